@@ -1,4 +1,4 @@
-// Package gitignore matches paths against rules in the syntax of .gitignore. It is pure.
+// Package gitignore matches paths against rules in the syntax of .gitignore. It does no I/O.
 package gitignore
 
 import (
@@ -53,7 +53,7 @@ func (rules Rules) Match(path string, isDir bool) (ignored, matched bool) {
 	return ignored, matched
 }
 
-// Below returns the rules whose patterns start with a directory. The rules must have been parsed without a prefix.
+// Below returns the rules whose patterns start with dir. The rules must have been parsed without a prefix.
 func (rules Rules) Below(dir string) (below Rules) {
 	for _, r := range rules {
 		if strings.HasPrefix(r.pattern, dir+"/") {

@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-var mainFunction = regexp.MustCompile(`(?m)^func main\(\)`)
+var mainFuncPattern = regexp.MustCompile(`(?m)^func main\(\)`)
 
 // FindMain returns the files with a main function at the top of a module or, if there are none, in cmd.
 func FindMain(dir string) (files []string) {
@@ -18,7 +18,7 @@ func FindMain(dir string) (files []string) {
 		files, _ = fs.Glob(tree, pattern) // the patterns are valid
 		files = slices.DeleteFunc(files, func(name string) bool {
 			text, err := fs.ReadFile(tree, name)
-			return err != nil || !mainFunction.Match(text) || bytes.Contains(text, []byte("//go:build ignore"))
+			return err != nil || !mainFuncPattern.Match(text) || bytes.Contains(text, []byte("//go:build ignore"))
 		})
 		if len(files) > 0 {
 			break
@@ -32,8 +32,8 @@ const serveSymbol = "net/http.(*Server).Serve"
 
 // The go command puts these markers around the build information. Package debug/buildinfo cannot read WebAssembly.
 const (
-	infoStart = "\x30\x77\xaf\x0c\x92\x74\x08\x02\x41\xe1\xc1\x07\xe6\xd6\x18\xe6"
-	infoEnd   = "\xf9\x32\x43\x31\x86\x18\x20\x72\x00\x82\x42\x10\x41\x16\xd8\xf2"
+	buildInfoStart = "\x30\x77\xaf\x0c\x92\x74\x08\x02\x41\xe1\xc1\x07\xe6\xd6\x18\xe6"
+	buildInfoEnd   = "\xf9\x32\x43\x31\x86\x18\x20\x72\x00\x82\x42\x10\x41\x16\xd8\xf2"
 )
 
 // Unadapted reports whether a module is a Go server or Lambda function that was built without the adapter, and so can
@@ -44,8 +44,8 @@ func Unadapted(wasm []byte) (config Config, ok bool) {
 		!contains(serveSymbol) && !contains(lambdaPath+".") {
 		return config, false
 	}
-	_, text, _ := bytes.Cut(wasm, []byte(infoStart))
-	text, _, found := bytes.Cut(text, []byte(infoEnd))
+	_, text, _ := bytes.Cut(wasm, []byte(buildInfoStart))
+	text, _, found := bytes.Cut(text, []byte(buildInfoEnd))
 	info, err := debug.ParseBuildInfo(string(text))
 	if !found || err != nil {
 		return config, false

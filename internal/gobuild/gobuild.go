@@ -2,7 +2,7 @@
 // command on the author's machine, and changes neither the project nor the Go installation.
 //
 // A build overlay adds an adapter to the program (see the directory overlay) and hooks to a few exported functions of
-// the standard library (see hooks). The adapter runs main until it starts an HTTP server or asks the AWS Lambda runtime
+// the standard library (see stdlibHooks). The adapter runs main until it starts an HTTP server or asks the AWS Lambda runtime
 // API for an event, and then passes the function's requests to it.
 package gobuild
 
@@ -56,12 +56,12 @@ const (
 
 type builder struct {
 	Config
-	work     string // a temporary directory
-	goroot   string
-	version  string
-	env      []string
-	packages []goPackage       // dependencies first, the main package last
-	overlay  map[string][]byte // by absolute path
+	tempDir   string // a temporary directory
+	goroot    string
+	goVersion string
+	env       []string
+	packages  []goPackage       // dependencies first, the main package last
+	overlay   map[string][]byte // by absolute path
 }
 
 // goPackage is part of the output of go list.
@@ -71,7 +71,7 @@ type goPackage struct {
 	Module                struct{ Main bool }
 }
 
-var callsGuest = regexp.MustCompile(`\bguest\.(Serve|Middleware)\(`)
+var guestCallPattern = regexp.MustCompile(`\bguest\.(Serve|Middleware)\(`)
 
 // Build compiles a program.
 func Build(ctx context.Context, config Config) (*Module, error) {
@@ -80,21 +80,21 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(work)
-	b := &builder{Config: config, work: work, env: []string{"GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0"}, overlay: map[string][]byte{}}
+	b := &builder{Config: config, tempDir: work, env: []string{"GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0"}, overlay: map[string][]byte{}}
 	if err := b.findToolchain(ctx); err != nil {
 		return nil, err
 	}
 	if err := b.listPackages(ctx); err != nil {
 		return nil, err
 	}
-	source, err := b.ownSource()
+	source, err := b.mainModuleSource()
 	if err != nil {
 		return nil, err
 	}
-	m := &Module{Adapted: !b.imports(guestPath) || !callsGuest.Match(source), Lambda: b.imports(lambdaPath)}
+	m := &Module{Adapted: !b.imports(guestPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaPath)}
 	if m.Adapted {
 		if err := b.addHooks(); err != nil {
-			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.version, err, minimumGo, Alternative)
+			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.goVersion, err, minimumGo, Alternative)
 		}
 		if err := b.addAdapter(source); err != nil {
 			return nil, err
@@ -109,7 +109,7 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	return m, nil
 }
 
-func (b *builder) run(ctx context.Context, args ...string) ([]byte, error) {
+func (b *builder) runGo(ctx context.Context, args ...string) ([]byte, error) {
 	program := "go"
 	if b.goroot != "" {
 		program = filepath.Join(b.goroot, "bin", "go")
@@ -132,7 +132,7 @@ func (b *builder) run(ctx context.Context, args ...string) ([]byte, error) {
 
 // findToolchain pins the toolchain that the go command selects for the project.
 func (b *builder) findToolchain(ctx context.Context) error {
-	out, err := b.run(ctx, "env", "-json", "GOROOT", "GOVERSION", "GOMODCACHE")
+	out, err := b.runGo(ctx, "env", "-json", "GOROOT", "GOVERSION", "GOMODCACHE")
 	if err != nil {
 		return err
 	}
@@ -140,13 +140,13 @@ func (b *builder) findToolchain(ctx context.Context) error {
 	if err := json.Unmarshal(out, &env); err != nil {
 		return fmt.Errorf("read the output of go env: %w", err)
 	}
-	b.goroot, b.version = env.GOROOT, env.GOVERSION
-	if version.IsValid(b.version) && version.Compare(b.version, minimumGo) < 0 {
-		return fmt.Errorf("%s is too old to build a function: install %s or later, or set GOTOOLCHAIN=%[2]s.0", b.version, minimumGo)
+	b.goroot, b.goVersion = env.GOROOT, env.GOVERSION
+	if version.IsValid(b.goVersion) && version.Compare(b.goVersion, minimumGo) < 0 {
+		return fmt.Errorf("%s is too old to build a function: install %s or later, or set GOTOOLCHAIN=%[2]s.0", b.goVersion, minimumGo)
 	}
 	// Overlays do not apply to paths in the module cache, which is where downloaded toolchains are.
 	if strings.HasPrefix(b.goroot, env.GOMODCACHE+string(filepath.Separator)) {
-		b.goroot = filepath.Join(b.work, "goroot")
+		b.goroot = filepath.Join(b.tempDir, "goroot")
 		err = os.Symlink(env.GOROOT, b.goroot)
 	}
 	b.env = append(b.env, "GOROOT="+b.goroot, "GOTOOLCHAIN=local")
@@ -154,7 +154,7 @@ func (b *builder) findToolchain(ctx context.Context) error {
 }
 
 func (b *builder) listPackages(ctx context.Context) error {
-	out, err := b.run(ctx, slices.Concat([]string{"list", "-deps", "-buildvcs=false", "-json=Dir,ImportPath,Name,GoFiles,Module"}, b.Flags, []string{"--", b.Package})...)
+	out, err := b.runGo(ctx, slices.Concat([]string{"list", "-deps", "-buildvcs=false", "-json=Dir,ImportPath,Name,GoFiles,Module"}, b.Flags, []string{"--", b.Package})...)
 	if err != nil {
 		return err
 	}
@@ -177,8 +177,8 @@ func (b *builder) imports(path string) bool {
 	return slices.ContainsFunc(b.packages, func(p goPackage) bool { return p.ImportPath == path })
 }
 
-// ownSource returns the concatenated source of the program without its dependencies.
-func (b *builder) ownSource() (source []byte, err error) {
+// mainModuleSource returns the concatenated source of the program without its dependencies.
+func (b *builder) mainModuleSource() (source []byte, err error) {
 	for _, p := range b.packages {
 		if !p.Module.Main || strings.HasPrefix(p.ImportPath, guestPath) {
 			continue
@@ -197,19 +197,19 @@ func (b *builder) ownSource() (source []byte, err error) {
 func (b *builder) compile(ctx context.Context) ([]byte, error) {
 	replace := map[string]string{}
 	for path, content := range b.overlay {
-		replace[path] = filepath.Join(b.work, fmt.Sprintf("%d-%s", len(replace), filepath.Base(path)))
+		replace[path] = filepath.Join(b.tempDir, fmt.Sprintf("%d-%s", len(replace), filepath.Base(path)))
 		if err := os.WriteFile(replace[path], content, 0o600); err != nil {
 			return nil, err
 		}
 	}
-	overlay, wasm := filepath.Join(b.work, "overlay.json"), filepath.Join(b.work, "main.wasm")
-	text, _ := json.Marshal(map[string]any{"Replace": replace}) // strings cannot fail
+	overlay, wasm := filepath.Join(b.tempDir, "overlay.json"), filepath.Join(b.tempDir, "main.wasm")
+	text, _ := json.Marshal(map[string]any{"Replace": replace}) // encoding strings cannot fail
 	if err := os.WriteFile(overlay, text, 0o600); err != nil {
 		return nil, err
 	}
 	args := []string{"build", "-buildmode=c-shared", "-trimpath", "-buildvcs=false", "-overlay", overlay, "-o", wasm}
-	if _, err := b.run(ctx, slices.Concat(args, b.Flags, []string{"--", b.Package})...); err != nil {
-		if version.Lang(b.version) != minimumGo {
+	if _, err := b.runGo(ctx, slices.Concat(args, b.Flags, []string{"--", b.Package})...); err != nil {
+		if version.Lang(b.goVersion) != minimumGo {
 			err = fmt.Errorf("%w\nthe adapter for main functions is tested with %s; if the error is not in your code, use that version, or %s", err, minimumGo, Alternative)
 		}
 		return nil, err

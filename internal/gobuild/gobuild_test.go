@@ -11,12 +11,12 @@ import (
 // TestRun in package project builds and runs whole programs.
 
 func TestHooksMatchInstalledGo(t *testing.T) {
-	b := &builder{work: t.TempDir(), overlay: map[string][]byte{}}
+	b := &builder{tempDir: t.TempDir(), overlay: map[string][]byte{}}
 	if err := b.findToolchain(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.addHooks(); err != nil {
-		t.Errorf("update hooks for %s: %v", b.version, err)
+		t.Errorf("update hooks for %s: %v", b.goVersion, err)
 	}
 }
 
@@ -29,7 +29,7 @@ func TestMovedFunctionIsReported(t *testing.T) {
 
 func TestUnadapted(t *testing.T) {
 	module := func(symbols, ldflags string) []byte {
-		return []byte(symbols + infoStart + "path\texample.com/cmd/web\nbuild\t-ldflags=\"" + ldflags + "\"\nbuild\t-tags=prod\n" + infoEnd)
+		return []byte(symbols + buildInfoStart + "path\texample.com/cmd/web\nbuild\t-ldflags=\"" + ldflags + "\"\nbuild\t-tags=prod\n" + buildInfoEnd)
 	}
 	for symbols, want := range map[string]bool{
 		serveSymbol: true, lambdaPath + ".Start": true, "main.main": false,

@@ -21,14 +21,14 @@ import (
 var overlayFiles embed.FS
 
 func overlayFile(name string) []byte {
-	text, _ := overlayFiles.ReadFile("overlay/" + name + ".go.txt") // it is embedded
+	text, _ := overlayFiles.ReadFile("overlay/" + name + ".go.txt") // reading an embedded file cannot fail
 	return text
 }
 
-// hooks lists the functions of the standard library that are renamed from X to originalX. The files overlay/std_*
+// stdlibHooks lists the functions of the standard library that are renamed from X to originalX. The files overlay/std_*
 // define their replacements. All are exported, so Go's compatibility promise covers their signatures, and only their
 // location can change between releases.
-var hooks = []struct{ file, receiver, function string }{
+var stdlibHooks = []struct{ file, receiver, function string }{
 	{"net/dial.go", "Dialer", "DialContext"},
 	{"net/dial.go", "ListenConfig", "Listen"},
 	{"net/lookup.go", "Resolver", "LookupHost"},
@@ -39,7 +39,7 @@ var hooks = []struct{ file, receiver, function string }{
 }
 
 func (b *builder) addHooks() (err error) {
-	for _, h := range hooks {
+	for _, h := range stdlibHooks {
 		file := filepath.Join(b.goroot, "src", h.file)
 		if b.overlay[file] == nil {
 			if b.overlay[file], err = os.ReadFile(file); err != nil {
@@ -110,19 +110,19 @@ func addPackages(files map[string][]byte, dir string, tree fs.FS) error {
 }
 
 var (
-	httpAPIEvents    = regexp.MustCompile(`\.(APIGatewayV2HTTPRequest|LambdaFunctionURLRequest)\b|\blambdaurl\.|adapter\.NewV2\(`)
-	restAPIEvents    = regexp.MustCompile(`\.(APIGatewayProxyRequest|ALBTargetGroupRequest)\b|adapter\.New(ALB)?\(`)
-	backgroundEvents = regexp.MustCompile(`\bevents\.\w+Event\b`)
+	httpAPIEventPattern    = regexp.MustCompile(`\.(APIGatewayV2HTTPRequest|LambdaFunctionURLRequest)\b|\blambdaurl\.|adapter\.NewV2\(`)
+	restAPIEventPattern    = regexp.MustCompile(`\.(APIGatewayProxyRequest|ALBTargetGroupRequest)\b|adapter\.New(ALB)?\(`)
+	backgroundEventPattern = regexp.MustCompile(`\bevents\.\w+Event\b`)
 )
 
 // inferLambdaHTTP chooses the payload format. Go ignores unknown JSON fields, so a handler that got the wrong format
 // would see an empty request. Clients may not invoke a handler for queues or schedules.
 func inferLambdaHTTP(source []byte) string {
 	switch {
-	case httpAPIEvents.Match(source):
-	case restAPIEvents.Match(source):
+	case httpAPIEventPattern.Match(source):
+	case restAPIEventPattern.Match(source):
 		return "1.0"
-	case backgroundEvents.Match(source):
+	case backgroundEventPattern.Match(source):
 		return "off"
 	}
 	return "2.0"

@@ -64,23 +64,23 @@ const (
 )
 
 type trigger struct {
-	Kind       string `json:"kind"`
-	ID         string `json:"id"`
-	Name       string `json:"name"`
-	Path       string `json:"path"`
-	Required   bool   `json:"required,omitempty"`
-	Batch      bool   `json:"batch,omitempty"`
-	Retries    int    `json:"retries"`
-	RetryDelay *int   `json:"retryDelay,omitempty"`
-	DeadLetter string `json:"deadLetter,omitempty"`
-	Target     target `json:"target,omitzero"`
-	Input      string `json:"input,omitempty"`
+	Kind       string     `json:"kind"`
+	ID         string     `json:"id"`
+	Name       string     `json:"name"`
+	Path       string     `json:"path"`
+	Required   bool       `json:"required,omitempty"`
+	Batch      bool       `json:"batch,omitempty"`
+	Retries    int        `json:"retries"`
+	RetryDelay *int       `json:"retryDelay,omitempty"`
+	DeadLetter string     `json:"deadLetter,omitempty"`
+	Target     handlerRef `json:"target,omitzero"`
+	Input      string     `json:"input,omitempty"`
 
-	index int // in Manifest.On
+	manifestIndex int // in Manifest.On
 }
 
-// binding returns the binding with a name, or the zero binding.
-func (p *Project) binding(name string) binding {
+// bindingByName returns the binding with a name, or the zero binding.
+func (p *Project) bindingByName(name string) binding {
 	if i := slices.IndexFunc(p.config.Bindings, func(b binding) bool { return b.Name == name }); i >= 0 {
 		return p.config.Bindings[i]
 	}
@@ -107,37 +107,37 @@ func (p *Project) setVariable(name, value string) {
 // schedule, that declaration is used, and details apply to it.
 func (p *Project) addTrigger(t perigee.Trigger, details trigger) {
 	m := p.Manifest
-	details.index = len(m.On)
+	details.manifestIndex = len(m.On)
 	for i, declared := range m.On {
-		if declared.Queue == t.Queue && declared.Cron == t.Cron && p.trigger(i) == nil {
-			details.index = i
+		if declared.Queue == t.Queue && declared.Cron == t.Cron && p.triggerAt(i) == nil {
+			details.manifestIndex = i
 			m.On[i].Retry, m.On[i].Batch = cmp.Or(declared.Retry, t.Retry), cmp.Or(declared.Batch, t.Batch)
 			m.On[i].Path = cmp.Or(declared.Path, t.Path)
 			break
 		}
 	}
-	if details.index == len(m.On) {
+	if details.manifestIndex == len(m.On) {
 		m.On = append(m.On, t)
 	}
 	p.config.Triggers = append(p.config.Triggers, details)
 }
 
-// trigger returns the details of Manifest.On[index], or nil.
-func (p *Project) trigger(index int) *trigger {
-	if i := slices.IndexFunc(p.config.Triggers, func(t trigger) bool { return t.index == index }); i >= 0 {
+// triggerAt returns the details of Manifest.On[index], or nil.
+func (p *Project) triggerAt(index int) *trigger {
+	if i := slices.IndexFunc(p.config.Triggers, func(t trigger) bool { return t.manifestIndex == index }); i >= 0 {
 		return &p.config.Triggers[i]
 	}
 	return nil
 }
 
-// bindManifest puts the manifest's files, buckets and queues on env and describes its triggers to the program.
-func (p *Project) bindManifest() {
+// addManifestBindings puts the manifest's files, buckets and queues on env and describes its triggers to the program.
+func (p *Project) addManifestBindings() {
 	m := p.Manifest
 	bind := func(kind, name, resource string) {
 		name = strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 		switch {
 		case slices.ContainsFunc(p.config.Bindings, func(b binding) bool { return b.Type == kind && b.Resource == resource }):
-		case !p.hasVariable(name) && p.binding(name).Name == "":
+		case !p.hasVariable(name) && p.bindingByName(name).Name == "":
 			p.config.Bindings = append(p.config.Bindings, binding{Name: name, Type: kind, Resource: resource})
 		case !source.IsPython(m.Source):
 			p.warn("env.%s is already defined, so the %s binding of that name is not available", name, kind)
@@ -158,10 +158,10 @@ func (p *Project) bindManifest() {
 		} else {
 			continue // another kind of trigger, or an error that the manifest check reports
 		}
-		if p.trigger(i) == nil {
-			p.config.Triggers = append(p.config.Triggers, trigger{Name: t.Queue + t.Cron, index: i})
+		if p.triggerAt(i) == nil {
+			p.config.Triggers = append(p.config.Triggers, trigger{Name: t.Queue + t.Cron, manifestIndex: i})
 		}
-		d := p.trigger(i)
+		d := p.triggerAt(i)
 		d.Kind, d.ID, d.Path, d.Batch, d.Retries = t.Kind(), id, t.Where(), t.Batch > 0, max(0, cmp.Or(t.Retry, perigee.DefaultRetry))
 	}
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/perigee-edge/perigee/schedule"
 )
 
-// weekdayNumber matches a day in the day-of-week field, but not a step.
-var weekdayNumber = regexp.MustCompile(`(^|[,-])[1-7]\b`)
+// weekdayNumberPattern matches a day in the day-of-week field, but not a step.
+var weekdayNumberPattern = regexp.MustCompile(`(^|[,-])[1-7]\b`)
 
-// fromQuartz converts a five-field expression of Cloudflare or AWS to a crontab expression. Both number the days of
+// crontabFromQuartz converts a five-field expression of Cloudflare or AWS to a crontab expression. Both number the days of
 // the week from Sunday = 1, whereas a crontab has Monday = 1.
-func fromQuartz(expression string) string {
+func crontabFromQuartz(expression string) string {
 	fields := strings.Fields(strings.ReplaceAll(expression, "?", "*"))
 	if len(fields) == 5 {
-		fields[4] = weekdayNumber.ReplaceAllStringFunc(fields[4], func(day string) string {
+		fields[4] = weekdayNumberPattern.ReplaceAllStringFunc(fields[4], func(day string) string {
 			return day[:len(day)-1] + string(day[len(day)-1]-1)
 		})
 	}
@@ -27,16 +27,16 @@ func fromQuartz(expression string) string {
 }
 
 var (
-	awsRate = regexp.MustCompile(`^rate\(([1-9]\d{0,5}) (minute|hour|day)s?\)$`)
-	awsCron = regexp.MustCompile(`^cron\((.*) \*\)$`)
+	awsRatePattern = regexp.MustCompile(`^rate\(([1-9]\d{0,5}) (minute|hour|day)s?\)$`)
+	awsCronPattern = regexp.MustCompile(`^cron\((.*) \*\)$`)
 )
 
-// fromEventBridge converts rate(…) or cron(…) to a crontab expression.
-func fromEventBridge(expression string) (string, error) {
-	if m := awsCron.FindStringSubmatch(expression); m != nil {
-		return fromQuartz(m[1]), nil
+// crontabFromEventBridge converts rate(…) or cron(…) to a crontab expression.
+func crontabFromEventBridge(expression string) (string, error) {
+	if m := awsCronPattern.FindStringSubmatch(expression); m != nil {
+		return crontabFromQuartz(m[1]), nil
 	}
-	if m := awsRate.FindStringSubmatch(expression); m != nil {
+	if m := awsRatePattern.FindStringSubmatch(expression); m != nil {
 		const hour, day = 60, 24 * 60
 		count, _ := strconv.Atoi(m[1]) // the pattern admits only digits
 		switch minutes := count * map[string]int{"minute": 1, "hour": hour, "day": day}[m[2]]; {

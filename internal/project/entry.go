@@ -33,12 +33,12 @@ func (f packageFile) dependsOn(name string) bool {
 	return f.Dependencies[name] != nil || f.DevDependencies[name] != nil
 }
 
-// adapterFrameworks have no entry point until they are built for a platform.
-var adapterFrameworks = []string{"next", "nuxt", "astro", "@sveltejs/kit"}
+// frameworksNeedingAdapter have no entry point until they are built for a platform.
+var frameworksNeedingAdapter = []string{"next", "nuxt", "astro", "@sveltejs/kit"}
 
 func (f packageFile) checkFramework() error {
-	if i := slices.IndexFunc(adapterFrameworks, f.dependsOn); i >= 0 {
-		return fmt.Errorf("this project uses %s: build it with its Cloudflare adapter and a Wrangler configuration, or set source and files in perigee.toml (see docs/migrate.md)", adapterFrameworks[i])
+	if i := slices.IndexFunc(frameworksNeedingAdapter, f.dependsOn); i >= 0 {
+		return fmt.Errorf("this project uses %s: build it with its Cloudflare adapter and a Wrangler configuration, or set source and files in perigee.toml (see docs/migrate.md)", frameworksNeedingAdapter[i])
 	}
 	return nil
 }
@@ -63,21 +63,21 @@ func (p *Project) detectEntry() error {
 		}
 	}
 	for _, candidate := range candidates {
-		if p.entry = p.findScript(candidate); p.entry != "" {
+		if p.entryFile = p.findScript(candidate); p.entryFile != "" {
 			break
 		}
 	}
-	if p.entry == "" {
+	if p.entryFile == "" {
 		return pkg.checkFramework()
 	}
-	if pkg.dependsOn("@nestjs/core") && filepath.Ext(p.entry) == ".ts" && p.Manifest.Build == "" {
-		return fmt.Errorf("NestJS needs decorator metadata, which only its own compiler emits: %s", buildAdvice)
+	if pkg.dependsOn("@nestjs/core") && filepath.Ext(p.entryFile) == ".ts" && p.Manifest.Build == "" {
+		return fmt.Errorf("NestJS needs decorator metadata, which only its own compiler emits: %s", buildFirstAdvice)
 	}
 	p.includeByDefault("views", "templates", "public", "static", "index.html")
 	return nil
 }
 
-// includeByDefault makes the existing ones of some paths readable by the program, unless the manifest has its own list.
+// includeByDefault lets the program read those of the paths that exist, unless the manifest has its own include list.
 func (p *Project) includeByDefault(paths ...string) {
 	if p.Manifest.Include == nil {
 		p.Manifest.Include = slices.DeleteFunc(paths, func(path string) bool { return !exists(p.Dir, path) })

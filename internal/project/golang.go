@@ -40,9 +40,9 @@ func loadGo(file string, o Options) (*Project, error) {
 	}
 	for dir := range source.Ancestors(filepath.Dir(real)) {
 		if exists(dir, bundle.ManifestName) || exists(dir, "go.mod") {
-			rel, _ := filepath.Rel(dir, real) // dir is above it
+			rel, _ := filepath.Rel(dir, real) // cannot fail: dir is an ancestor
 			p, err := load(dir, rel, o)
-			if err == nil && (!isGo(p.entry) || filepath.Dir(p.entry) != filepath.Dir(rel)) {
+			if err == nil && (!isGo(p.entryFile) || filepath.Dir(p.entryFile) != filepath.Dir(rel)) {
 				return nil, fmt.Errorf("%s declares another program: deploy its directory, or write source = %q there", filepath.Join(dir, bundle.ManifestName), rel)
 			}
 			return p, err
@@ -62,20 +62,20 @@ func (p *Project) detectGo() error {
 		return fmt.Errorf("%s has several Go programs: name one of %s on the command line, or as source in perigee.toml", p.Dir, strings.Join(files, ", "))
 	}
 	if len(files) > 0 {
-		p.entry = files[0]
+		p.entryFile = files[0]
 	}
 	return nil
 }
 
-// completeGo turns the manifest into that of a WebAssembly module, so that nodes need no knowledge of Go source.
-func (p *Project) completeGo() error {
+// completeGoManifest rewrites the manifest to describe a WebAssembly module, so that nodes need not know about Go source.
+func (p *Project) completeGoManifest() error {
 	m := p.Manifest
 	if m.Wasm != m.Source {
 		return fmt.Errorf("%s has both source and wasm: remove one of them", bundle.ManifestName)
 	}
 	m.Source, m.Wasm = "", goModuleName
 	if p.Unnamed = m.Name == ""; p.Unnamed {
-		m.Name = label(filepath.Base(p.realDir))
+		m.Name = toDNSLabel(filepath.Base(p.realDir))
 	}
 	return nil
 }
@@ -83,11 +83,11 @@ func (p *Project) completeGo() error {
 // packModule packs a WebAssembly function. It builds a Go program from source if the project names the source, or if
 // the module is a Go server that could not receive requests as it was built.
 func (p *Project) packModule(ctx context.Context, progress io.Writer) (*bundle.Archive, error) {
-	if isGo(p.entry) {
-		if !exists(p.Dir, p.entry) {
-			return nil, fmt.Errorf("source: %s does not exist in %s", p.entry, p.Dir)
+	if isGo(p.entryFile) {
+		if !exists(p.Dir, p.entryFile) {
+			return nil, fmt.Errorf("source: %s does not exist in %s", p.entryFile, p.Dir)
 		}
-		return p.packGo(ctx, progress, gobuild.Config{Package: "./" + filepath.Dir(p.entry)})
+		return p.packGo(ctx, progress, gobuild.Config{Package: "./" + filepath.Dir(p.entryFile)})
 	}
 	archive, err := bundle.Pack(p.Dir, p.Manifest)
 	if err != nil {
@@ -131,7 +131,7 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 	// Included files take the place of the static files. They stay private, because the adapter never calls next.
 	packed, rules := *m, ""
 	if module.Adapted && m.Files == "" {
-		if rules, err = p.goFileRules(); err != nil {
+		if rules, err = p.goIncludeRules(); err != nil {
 			return nil, err
 		}
 		packed.Files = "."
@@ -146,9 +146,9 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 	return archive, nil
 }
 
-// goFileRules returns ignore rules that select the files which the program may read. Without include, these are the
+// goIncludeRules returns ignore rules that select the files which the program may read. Without include, these are the
 // conventional directories, and other possible inputs get a warning.
-func (p *Project) goFileRules() (string, error) {
+func (p *Project) goIncludeRules() (string, error) {
 	include := p.Manifest.Include
 	if include == nil {
 		var omitted []string
@@ -173,7 +173,7 @@ func (p *Project) goFileRules() (string, error) {
 
 // defaultGoFiles returns the conventional directories in dir, and the other entries that the program might open.
 func (p *Project) defaultGoFiles(dir string) (include, omitted []string) {
-	entries, _ := os.ReadDir(filepath.Join(p.Dir, dir)) // the program could not read it either
+	entries, _ := os.ReadDir(filepath.Join(p.Dir, dir)) // an unreadable directory is of no use to the program
 	for _, entry := range entries {
 		switch name := path.Join(dir, entry.Name()); {
 		case entry.IsDir() && slices.Contains([]string{"assets", "html", "public", "static", "templates", "views"}, entry.Name()):
@@ -198,6 +198,6 @@ func mayBeGoInput(dir string, entry os.DirEntry) bool {
 		return slices.Contains(strings.Fields(".json .yaml .yml .toml .ini .conf .env .html .tmpl .gohtml .css .csv .txt .sql"), filepath.Ext(name))
 	}
 	dir = filepath.Join(dir, name)
-	children, _ := os.ReadDir(dir) // the program could not read it either
+	children, _ := os.ReadDir(dir) // an unreadable directory is of no use to the program
 	return slices.ContainsFunc(children, func(child os.DirEntry) bool { return mayBeGoInput(dir, child) })
 }

@@ -25,20 +25,20 @@ type lambdaConfig struct {
 }
 
 type lambdaRoute struct {
-	Method  string `json:"method"`
-	Path    string `json:"path"`
-	Version string `json:"version"`
-	Target  target `json:"target"`
+	Method  string     `json:"method"`
+	Path    string     `json:"path"`
+	Version string     `json:"version"`
+	Target  handlerRef `json:"target"`
 }
 
-// target is a handler in one of the program's files.
-type target struct {
+// handlerRef identifies a Lambda handler by its file and exported name.
+type handlerRef struct {
 	File   string `json:"file"`
 	Export string `json:"export"`
 	Module string `json:"module,omitempty"` // the name by which Python imports File
 }
 
-const sqsBatch = 10 // Lambda's default
+const defaultSQSBatchSize = 10 // as in AWS Lambda
 
 // lambdaStack collects the functions of a SAM template or a serverless.yml into one Perigee function.
 type lambdaStack struct {
@@ -60,7 +60,7 @@ func (p *Project) detectLambda() error {
 		stack := &lambdaStack{p, map[string]string{}}
 		apply := stack.applyServerless
 		if strings.HasPrefix(name, "template") {
-			if apply = stack.applySAM; !strings.Contains(string(text), samFunction) {
+			if apply = stack.applySAM; !strings.Contains(string(text), samFunctionType) {
 				continue
 			}
 		}
@@ -84,8 +84,8 @@ func (p *Project) detectLambda() error {
 }
 
 // addFunction adds the code of a handler such as "src/app.handler" and applies its settings.
-func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSeconds, memoryMB int, variables ...document) (target, error) {
-	var to target
+func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSeconds, memoryMB int, variables ...yamlValue) (handlerRef, error) {
+	var to handlerRef
 	var err error
 	switch {
 	case runtime == "" || strings.HasPrefix(runtime, "nodejs"):
@@ -96,16 +96,16 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 		err = fmt.Errorf("the runtime %s is not supported: expected Node.js or Python", runtime)
 	}
 	if err != nil {
-		return target{}, err
+		return handlerRef{}, err
 	}
 	if s.importRoot != "" && s.platform.Functions != nil {
-		return target{}, errors.New("the functions use both Node.js and Python: deploy them separately")
+		return handlerRef{}, errors.New("the functions use both Node.js and Python: deploy them separately")
 	}
 	if limits := s.Manifest.Limits; limits.Timeout == perigee.DefaultTimeout && time.Duration(timeoutSeconds)*time.Second > time.Duration(limits.Timeout) ||
 		limits.Memory == perigee.DefaultMemory && perigee.Bytes(memoryMB)*perigee.MiB > limits.Memory {
 		s.warn("%s has a higher timeout or memory size than Perigee's default: set [limits] in perigee.toml if it needs them", handler)
 	}
-	merged := map[string]document{}
+	merged := map[string]yamlValue{}
 	for _, table := range variables {
 		for _, name := range table.keys() {
 			merged[name] = table.get(name)
@@ -116,9 +116,9 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 		switch other, seen := s.variables[name]; {
 		case s.hasVariable(name):
 		case !isLiteral || strings.Contains(value, "${"):
-			return target{}, fmt.Errorf("the variable %s is computed during a deploy to AWS: define it under [env] or secrets in perigee.toml", name)
+			return handlerRef{}, fmt.Errorf("the variable %s is computed during a deploy to AWS: define it under [env] or secrets in perigee.toml", name)
 		case seen && other != value:
-			return target{}, fmt.Errorf("the variable %s differs between functions, which share one environment here: deploy them separately", name)
+			return handlerRef{}, fmt.Errorf("the variable %s differs between functions, which share one environment here: deploy them separately", name)
 		default:
 			s.variables[name] = value
 		}
@@ -126,20 +126,20 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 	return to, nil
 }
 
-func (s *lambdaStack) addNodeHandler(handler string) (target, error) {
+func (s *lambdaStack) addNodeHandler(handler string) (handlerRef, error) {
 	export := path.Ext(handler)
 	file := filepath.ToSlash(s.findScript(strings.TrimSuffix(handler, export)))
 	if file == "" || export == "" {
-		return target{}, fmt.Errorf("the file of the handler %q does not exist: %s", handler, buildAdvice)
+		return handlerRef{}, fmt.Errorf("the file of the handler %q does not exist: %s", handler, buildFirstAdvice)
 	}
 	if !slices.Contains(s.platform.Functions, file) {
 		s.platform.Functions = append(s.platform.Functions, file)
 	}
-	return target{File: file, Export: export[1:]}, nil
+	return handlerRef{File: file, Export: export[1:]}, nil
 }
 
 // addRoute adds an HTTP route. An empty path is the default route.
-func (s *lambdaStack) addRoute(to target, version, method, route string) error {
+func (s *lambdaStack) addRoute(to handlerRef, version, method, route string) error {
 	if method = strings.ToUpper(method); method == "" || method == "*" {
 		method = "ANY"
 	}
@@ -155,9 +155,9 @@ func (s *lambdaStack) addRoute(to target, version, method, route string) error {
 	return nil
 }
 
-func (s *lambdaStack) addSchedule(to target, function, expression, zone, input string) error {
-	cron, err := fromEventBridge(expression)
-	t := perigee.Trigger{Cron: cron, Zone: zone, Path: "/scheduled/" + label(function)}
+func (s *lambdaStack) addSchedule(to handlerRef, function, expression, zone, input string) error {
+	cron, err := crontabFromEventBridge(expression)
+	t := perigee.Trigger{Cron: cron, Zone: zone, Path: "/scheduled/" + toDNSLabel(function)}
 	if err = cmp.Or(err, checkCron(t)); err != nil {
 		return fmt.Errorf("schedule %q: %w", expression, err)
 	}
@@ -166,7 +166,7 @@ func (s *lambdaStack) addSchedule(to target, function, expression, zone, input s
 }
 
 // addQueue adds a queue, which is named after the last part of a literal ARN or after the referenced resource.
-func (s *lambdaStack) addQueue(to target, arn document, batch int) error {
+func (s *lambdaStack) addQueue(to handlerRef, arn yamlValue, batch int) error {
 	name := arn.text()
 	if reference := arn.get("Fn::GetAtt").list(); len(reference) > 0 {
 		name = strings.TrimSuffix(reference[0].text(), ".Arn")
@@ -175,13 +175,13 @@ func (s *lambdaStack) addQueue(to target, arn document, batch int) error {
 	if name == "" || strings.ContainsAny(name, "${}") {
 		return errors.New("cannot determine the name of the SQS queue: use a literal ARN or GetAtt")
 	}
-	s.warn("the SQS queue %s becomes the unordered Perigee queue %q: messages that are sent to AWS do not arrive there", name, label(name))
-	s.addTrigger(perigee.Trigger{Queue: label(name), Path: "/queues/" + label(name), Batch: cmp.Or(batch, sqsBatch)}, trigger{Name: name, Target: to})
+	s.warn("the SQS queue %s becomes the unordered Perigee queue %q: messages that are sent to AWS do not arrive there", name, toDNSLabel(name))
+	s.addTrigger(perigee.Trigger{Queue: toDNSLabel(name), Path: "/queues/" + toDNSLabel(name), Batch: cmp.Or(batch, defaultSQSBatchSize)}, trigger{Name: name, Target: to})
 	return nil
 }
 
-// checkGateway rejects settings with which AWS restricts or changes the events of a handler, and warns about CORS.
-func (s *lambdaStack) checkGateway(settings document) error {
+// checkAPIGatewaySettings rejects settings with which AWS restricts or changes the events of a handler, and warns about CORS.
+func (s *lambdaStack) checkAPIGatewaySettings(settings yamlValue) error {
 	for _, key := range settings.keys() {
 		if value := settings.get(key).text(); value == "false" || value == "NONE" || value == "lambda-proxy" {
 			continue

@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/source"
 )
 
-const buildAdvice = "build the project first, for example with `npm run build`, or set build in perigee.toml"
+const buildFirstAdvice = "build the project first, for example with `npm run build`, or set build in perigee.toml"
 
-// Pack makes the archive of a project that has been built. It may complete the manifest. finish, if it is not nil,
+// Pack creates the bundle archive of a project that has been built. It may complete the manifest. finish, if it is not nil,
 // can add files to a source program.
 func (p *Project) Pack(finish func(*source.Program) error) (*bundle.Archive, error) {
 	return p.PackContext(context.Background(), io.Discard, finish)
@@ -39,13 +39,13 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 		return nil, err
 	}
 	p.Inputs = program.Inputs
-	dir, located, err := p.locateFiles()
+	dir, located, err := p.locateStaticFiles()
 	if err != nil {
 		return nil, err
 	}
 	packed := *m
 	packed.Files = located
-	archive, err := bundle.PackSource(dir, &packed, program.Files, p.ignoreFiles)
+	archive, err := bundle.PackSource(dir, &packed, program.Files, p.staticIgnoreRules)
 	if err != nil {
 		return nil, err
 	}
@@ -54,12 +54,12 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 }
 
 func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Program, error) {
-	if source.IsPython(p.entry) {
+	if source.IsPython(p.entryFile) {
 		return p.bundlePython(ctx, progress)
 	}
 	m := p.Manifest
-	if p.entry != "" && !exists(p.Dir, p.entry) {
-		return nil, fmt.Errorf("the entry point %s does not exist: %s", filepath.Join(p.Dir, p.entry), buildAdvice)
+	if p.entryFile != "" && !exists(p.Dir, p.entryFile) {
+		return nil, fmt.Errorf("the entry point %s does not exist: %s", filepath.Join(p.Dir, p.entryFile), buildFirstAdvice)
 	}
 	o := source.Options{Warm: m.Warm, Include: m.Include, Platform: p.bundlerPlatform()}
 	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
@@ -68,7 +68,7 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 		maps.Copy(define, o.Platform.Define)
 		o.Platform.Define = define
 	}
-	program, err := source.Bundle(p.Dir, cmp.Or(p.entry, m.Source), o)
+	program, err := source.Bundle(p.Dir, cmp.Or(p.entryFile, m.Source), o)
 	if err != nil {
 		return nil, err
 	}
@@ -76,20 +76,20 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 		program.Notes = append(program.Notes, fmt.Sprintf("the variable TZ has no effect, because local time is always UTC: pass timeZone: %q to Intl and the toLocaleString methods", zone))
 	}
 	// A program that uses env.ASSETS was written for Workers, so it expects their rules for paths.
-	if m.Assets.IsZero() && m.Fallback == "" && m.NotFound == "" && p.binding(assetsBinding).Type == bindAssets && program.Mentions(assetsBinding) {
+	if m.Assets.IsZero() && m.Fallback == "" && m.NotFound == "" && p.bindingByName(assetsBinding).Type == bindAssets && program.Mentions(assetsBinding) {
 		m.Assets.HTMLHandling = defaultHTMLHandling
 	}
 	return program, nil
 }
 
-// locateFiles returns a directory and the path of the static files below it, and checks their routing rules.
-func (p *Project) locateFiles() (dir, files string, err error) {
+// locateStaticFiles returns a directory and the path of the static files below it, and checks their routing rules.
+func (p *Project) locateStaticFiles() (dir, files string, err error) {
 	if p.Manifest.Assets.IsZero() {
 		return p.Dir, p.Manifest.Files, nil
 	}
-	real, err := realPath(filepath.Join(p.realDir, p.files))
+	real, err := realPath(filepath.Join(p.realDir, p.staticDir))
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", "", fmt.Errorf("the assets directory %s does not exist: %s", filepath.Join(p.Dir, p.files), buildAdvice)
+		return "", "", fmt.Errorf("the assets directory %s does not exist: %s", filepath.Join(p.Dir, p.staticDir), buildFirstAdvice)
 	}
 	if err != nil {
 		return "", "", err
@@ -99,7 +99,7 @@ func (p *Project) locateFiles() (dir, files string, err error) {
 		return "", "", fmt.Errorf("the assets directory %s is outside the project %s: copy it into the project, or put both into one workspace", real, root)
 	}
 	if _, err := assets.New(os.DirFS(real), p.Manifest.Assets); err != nil {
-		return "", "", fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.files), err)
+		return "", "", fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.staticDir), err)
 	}
 	files, err = filepath.Rel(root, real)
 	return root, filepath.ToSlash(files), err

@@ -33,16 +33,16 @@ type Project struct {
 
 	Omitted map[string]string // after Pack: why each file of a Python project was left out
 
-	options     Options
-	realDir     string // Dir, absolute and without symbolic links
-	entry       string // the program, relative to Dir; "" = none, or platform.Functions
-	attribute   string // the Python application in entry; "" = detect it
-	importRoot  string // the code directory of the Python handlers in a Lambda template
-	files       string // the static files, relative to Dir; "" = none
-	ignoreFiles string // rules in addition to .assetsignore
-	platform    source.Platform
-	config      runtimeConfig
-	warnings    []string
+	options           Options
+	realDir           string // Dir, absolute and without symbolic links
+	entryFile         string // the program, relative to Dir; "" = none, or platform.Functions
+	pythonAttribute   string // the Python application in entry; "" = detect it
+	importRoot        string // the code directory of the Python handlers in a Lambda template
+	staticDir         string // the static files, relative to Dir; "" = none
+	staticIgnoreRules string // rules in addition to .assetsignore
+	platform          source.Platform
+	config            runtimeConfig
+	warnings          []string
 }
 
 // Options adjust how a project is loaded.
@@ -70,7 +70,7 @@ func Load(path string, o Options) (*Project, error) {
 	dir, file := filepath.Dir(path), filepath.Base(path)
 	if exists(dir, bundle.ManifestName) {
 		p, err := load(dir, file, o)
-		if err == nil && filepath.Clean(p.entry) != file {
+		if err == nil && filepath.Clean(p.entryFile) != file {
 			return nil, fmt.Errorf("%s declares the function %s, which is not in %s: write source = %q there, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
 		}
 		return p, err
@@ -80,7 +80,7 @@ func Load(path string, o Options) (*Project, error) {
 	} else if !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file", path)
 	}
-	if p, err := loadEnclosing(path, o); p != nil || err != nil {
+	if p, err := loadEnclosingProject(path, o); p != nil || err != nil {
 		return p, err
 	}
 	return load(dir, file, o)
@@ -96,17 +96,17 @@ func IsSharedConfig(path string) bool {
 	return (name == bundle.ManifestName || strings.HasPrefix(name, "wrangler.")) && wrangler.Find(filepath.Dir(path)) != ""
 }
 
-// loadEnclosing returns the configured project that a JavaScript file belongs to, or nil. As with `wrangler deploy FILE`,
+// loadEnclosingProject returns the configured project that a JavaScript file belongs to, or nil. As with `wrangler deploy FILE`,
 // a Wrangler configuration applies to any file below it, unless it names another entry point.
-func loadEnclosing(file string, o Options) (*Project, error) {
+func loadEnclosingProject(file string, o Options) (*Project, error) {
 	real, err := realPath(file)
 	if err != nil || !source.IsJavaScript(file) {
 		return nil, err
 	}
 	for dir := range source.Ancestors(filepath.Dir(real)) {
 		if exists(dir, bundle.ManifestName) || wrangler.Find(dir) != "" {
-			rel, _ := filepath.Rel(dir, real) // dir is above it
-			if p, err := load(dir, rel, o); err != nil || filepath.Clean(p.entry) == rel {
+			rel, _ := filepath.Rel(dir, real) // cannot fail: dir is an ancestor
+			if p, err := load(dir, rel, o); err != nil || filepath.Clean(p.entryFile) == rel {
 				return p, err
 			}
 			break
@@ -129,21 +129,21 @@ func load(dir, file string, o Options) (*Project, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Project{Dir: dir, Manifest: m, options: o, entry: m.Source, files: m.Files}
+	p := &Project{Dir: dir, Manifest: m, options: o, entryFile: m.Source, staticDir: m.Files}
 	isModule, named := m.Wasm != "" && m.Source == "", m.Source != ""
 	if p.realDir, err = realPath(dir); err == nil && !isModule {
-		if err := p.detect(file, readErr == nil); err != nil {
+		if err := p.detectPlatform(file, readErr == nil); err != nil {
 			return nil, err
 		}
 	}
-	if p.entry == "" && p.platform.Functions == nil {
+	if p.entryFile == "" && p.platform.Functions == nil {
 		if readErr != nil && pyproject.IsProject(dir) {
 			return nil, fmt.Errorf("cannot detect the entry point of the Python project in %s: name its file or module:attribute on the command line, or as source in %s", dir, bundle.ManifestName)
 		}
 		if readErr != nil {
 			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python or Go project: %w", bundle.ManifestName, dir, readErr)
 		}
-	} else if err := p.complete(file, named); err != nil {
+	} else if err := p.completeManifest(file, named); err != nil {
 		return nil, err
 	}
 	m.Name = cmp.Or(o.Name, m.Name)
@@ -164,13 +164,13 @@ func load(dir, file string, o Options) (*Project, error) {
 	return p, nil
 }
 
-// detect applies the configuration of the platform that the project was written for.
-func (p *Project) detect(file string, hasManifest bool) error {
-	if err := p.resolveReference(); err != nil {
+// detectPlatform applies the configuration of the platform that the project was written for.
+func (p *Project) detectPlatform(file string, hasManifest bool) error {
+	if err := p.resolvePythonReference(); err != nil {
 		return err
 	}
-	if entry := cmp.Or(p.entry, file); source.IsPython(entry) || isGo(entry) {
-		p.entry = entry
+	if entry := cmp.Or(p.entryFile, file); source.IsPython(entry) || isGo(entry) {
+		p.entryFile = entry
 		return nil
 	}
 	if wrangler.Find(p.Dir) != "" {
@@ -178,25 +178,25 @@ func (p *Project) detect(file string, hasManifest bool) error {
 		if err != nil {
 			return err
 		}
-		if file == "" || hasManifest || c.Main == "" || p.relative(c.File, c.Main) == file {
+		if file == "" || hasManifest || c.Main == "" || p.relativeToProject(c.File, c.Main) == file {
 			return p.applyWrangler(c, file)
 		}
 		p.warn("%s is not used, because its entry point is %s", c.File, c.Main)
 		if filepath.Dir(file) != "." {
-			p.entry = c.Main // tells loadEnclosing that the file is not this project's
+			p.entryFile = c.Main // signals to loadEnclosingProject that the file belongs to another project
 			return nil
 		}
 	}
-	p.entry = cmp.Or(p.entry, file)
+	p.entryFile = cmp.Or(p.entryFile, file)
 	for _, detect := range []func() error{p.detectLambda, p.detectGo, p.detectPythonProject, p.detectVercel, p.detectEntry, p.detectPython} {
-		if p.entry != "" || p.platform.Functions != nil {
+		if p.entryFile != "" || p.platform.Functions != nil {
 			break
 		}
 		if err := detect(); err != nil {
 			return err
 		}
 	}
-	if source.IsJavaScript(p.entry) {
+	if source.IsJavaScript(p.entryFile) {
 		p.detectVercelFunction()
 	}
 	if source.IsSupabaseFunctions(filepath.Dir(p.realDir)) {
@@ -205,32 +205,32 @@ func (p *Project) detect(file string, hasManifest bool) error {
 	return nil
 }
 
-// complete fills in the manifest of a source program. sourceNamed says that perigee.toml names the entry point.
-func (p *Project) complete(file string, sourceNamed bool) error {
+// completeManifest fills in the manifest of a source program. sourceNamed says that perigee.toml names the entry point.
+func (p *Project) completeManifest(file string, sourceNamed bool) error {
 	m := p.Manifest
-	if isGo(p.entry) {
-		return p.completeGo()
+	if isGo(p.entryFile) {
+		return p.completeGoManifest()
 	}
-	if p.entry != "" && !source.Is(p.entry) && filepath.Ext(p.entry) != "" {
-		return fmt.Errorf("source: %s is not JavaScript, TypeScript, Python or Go: for a WebAssembly module, use the key wasm", p.entry)
+	if p.entryFile != "" && !source.Is(p.entryFile) && filepath.Ext(p.entryFile) != "" {
+		return fmt.Errorf("source: %s is not JavaScript, TypeScript, Python or Go: for a WebAssembly module, use the key wasm", p.entryFile)
 	}
 	if !sourceNamed {
-		m.Source = manifestPath(p.entry, "index.js")
+		m.Source = manifestPath(p.entryFile, "index.js")
 		m.Wasm = m.Source
 	}
-	if m.Files == "" && p.files != "" {
-		m.Files = manifestPath(p.files, "assets")
+	if m.Files == "" && p.staticDir != "" {
+		m.Files = manifestPath(p.staticDir, "assets")
 	}
 	if p.Unnamed = m.Name == ""; p.Unnamed && p.options.Name == "" {
 		name := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
 		if file == "" || name == "app" || name == "index" || name == "main" || source.IsPython(file) && filepath.Dir(file) != "." {
 			name = filepath.Base(p.realDir)
 		}
-		if m.Name = label(name); perigee.CheckLabel(m.Name) != nil {
+		if m.Name = toDNSLabel(name); perigee.CheckLabel(m.Name) != nil {
 			return fmt.Errorf("cannot name a function after %q: %w: choose a name with --name", name, perigee.CheckLabel(m.Name))
 		}
 	}
-	p.bindManifest()
+	p.addManifestBindings()
 	return nil
 }
 
@@ -243,8 +243,8 @@ func manifestPath(path, otherwise string) string {
 	return filepath.ToSlash(path)
 }
 
-// relative converts a path in a configuration file to one that is relative to Dir.
-func (p *Project) relative(configFile, path string) string {
+// relativeToProject converts a path in a configuration file to one that is relative to Dir.
+func (p *Project) relativeToProject(configFile, path string) string {
 	if path == "" {
 		return ""
 	}
@@ -261,8 +261,8 @@ func (p *Project) warn(format string, args ...any) {
 	p.warnings = append(p.warnings, fmt.Sprintf(format, args...))
 }
 
-// label converts a name from another platform to the form of Perigee's function, bucket and queue names.
-func label(name string) string {
+// toDNSLabel converts a name from another platform to the form of Perigee's function, bucket and queue names.
+func toDNSLabel(name string) string {
 	return strings.Trim(strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
 			return r

@@ -41,32 +41,32 @@ func loadPython(path string, o Options) (p *Project, err error) {
 		}
 		if root := pyproject.Root(real); root != real || attribute != "" {
 			dir = root
-			file, _ = filepath.Rel(root, filepath.Join(real, filepath.Base(path))) // root is at or above real
+			file, _ = filepath.Rel(root, filepath.Join(real, filepath.Base(path))) // cannot fail: the file is inside root
 		}
 	}
 	if p, err = load(dir, file, o); err != nil {
 		return nil, err
 	}
-	if filepath.Clean(p.entry) != file {
+	if filepath.Clean(p.entryFile) != file {
 		return nil, fmt.Errorf("%s declares the function %s, which is not in %s: write source = %q there, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
 	}
-	p.attribute = cmp.Or(attribute, p.attribute)
+	p.pythonAttribute = cmp.Or(attribute, p.pythonAttribute)
 	return p, nil
 }
 
-// resolveReference replaces a source of the form module:attribute with its file, which nodes use to select the engine.
-func (p *Project) resolveReference() (err error) {
+// resolvePythonReference replaces a source of the form module:attribute with its file, which nodes use to select the engine.
+func (p *Project) resolvePythonReference() (err error) {
 	m := p.Manifest
 	if !pyproject.IsReference(m.Source) || exists(p.Dir, m.Source) {
 		return nil
 	}
-	if p.entry, p.attribute, err = pyproject.Resolve(p.Dir, m.Source); err != nil {
+	if p.entryFile, p.pythonAttribute, err = pyproject.Resolve(p.Dir, m.Source); err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
 	if m.Wasm == m.Source {
-		m.Wasm = p.entry
+		m.Wasm = p.entryFile
 	}
-	m.Source = p.entry
+	m.Source = p.entryFile
 	return nil
 }
 
@@ -79,12 +79,12 @@ func (p *Project) detectPythonProject() error {
 }
 
 func (p *Project) detectPython() error {
-	p.entry, p.attribute = pyproject.Detect(p.Dir)
+	p.entryFile, p.pythonAttribute = pyproject.Detect(p.Dir)
 	return nil
 }
 
 func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source.Program, error) {
-	m, entry := p.Manifest, filepath.ToSlash(filepath.Clean(p.entry))
+	m, entry := p.Manifest, filepath.ToSlash(filepath.Clean(p.entryFile))
 	contents, err := pyproject.Collect(ctx, pyproject.Config{
 		Dir: p.realDir, Entry: entry, ImportRoot: p.importRoot, Include: m.Include, Engine: pythonEngine, Progress: progress,
 	})
@@ -97,8 +97,8 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 		"name": m.Name, "warm": m.Warm, "timeout": config.Lambda.Timeout, "memory": config.Lambda.Memory,
 		"lambda": config.Lambda,
 	}
-	if p.attribute != "" {
-		settings["attribute"] = p.attribute
+	if p.pythonAttribute != "" {
+		settings["attribute"] = p.pythonAttribute
 	}
 	if len(config.Triggers) > 0 {
 		settings["triggers"] = config.Triggers
@@ -108,17 +108,17 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 
 // addPythonHandler adds a handler such as "orders/api.create", which is relative to codeDir. All handlers must have the
 // same codeDir, because they share one interpreter, in which modules with equal names would replace each other.
-func (p *Project) addPythonHandler(codeDir, handler string) (target, error) {
+func (p *Project) addPythonHandler(codeDir, handler string) (handlerRef, error) {
 	codeDir, export := path.Clean(codeDir), path.Ext(handler)
 	if export == "" || !filepath.IsLocal(codeDir) {
-		return target{}, fmt.Errorf("invalid handler %q in %s: expected module.function in a directory of the project", handler, codeDir)
+		return handlerRef{}, fmt.Errorf("invalid handler %q in %s: expected module.function in a directory of the project", handler, codeDir)
 	}
 	if p.importRoot != "" && p.importRoot != codeDir {
-		return target{}, fmt.Errorf("the Python functions have different code directories, %s and %s: deploy them separately", p.importRoot, codeDir)
+		return handlerRef{}, fmt.Errorf("the Python functions have different code directories, %s and %s: deploy them separately", p.importRoot, codeDir)
 	}
 	module := strings.ReplaceAll(path.Clean(strings.TrimSuffix(handler, export)), "/", ".")
 	file, _, err := pyproject.Resolve(filepath.Join(p.Dir, codeDir), module)
 	file = path.Join(codeDir, file)
-	p.entry, p.importRoot = cmp.Or(p.entry, file), codeDir
-	return target{File: file, Export: export[1:], Module: module}, err
+	p.entryFile, p.importRoot = cmp.Or(p.entryFile, file), codeDir
+	return handlerRef{File: file, Export: export[1:], Module: module}, err
 }

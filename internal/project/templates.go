@@ -7,20 +7,20 @@ import (
 	"strings"
 )
 
-const samFunction = "AWS::Serverless::Function"
+const samFunctionType = "AWS::Serverless::Function"
 
 // applySAM reads an AWS SAM template.
-func (s *lambdaStack) applySAM(root document) error {
-	if err := cmp.Or(s.checkGateway(root.get("Globals", "Api")), s.checkGateway(root.get("Globals", "HttpApi"))); err != nil {
+func (s *lambdaStack) applySAM(root yamlValue) error {
+	if err := cmp.Or(s.checkAPIGatewaySettings(root.get("Globals", "Api")), s.checkAPIGatewaySettings(root.get("Globals", "HttpApi"))); err != nil {
 		return fmt.Errorf("section Globals: %w", err)
 	}
 	for _, name := range root.get("Resources").keys() {
 		var err error
 		switch resource := root.get("Resources", name); resource.get("Type").text() {
-		case samFunction:
+		case samFunctionType:
 			err = s.addSAMFunction(name, resource.get("Properties"), root.get("Globals", "Function"))
 		case "AWS::Serverless::Api", "AWS::Serverless::HttpApi":
-			err = s.checkGateway(resource.get("Properties"))
+			err = s.checkAPIGatewaySettings(resource.get("Properties"))
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -29,15 +29,15 @@ func (s *lambdaStack) applySAM(root document) error {
 	return nil
 }
 
-func (s *lambdaStack) addSAMFunction(name string, function, globals document) error {
-	get := func(key string) document { return function.get(key).or(globals.get(key)) }
+func (s *lambdaStack) addSAMFunction(name string, function, globals yamlValue) error {
+	get := func(key string) yamlValue { return function.get(key).orElse(globals.get(key)) }
 	to, err := s.addFunction(get("Runtime").text(), get("CodeUri").text(), get("Handler").text(), get("Timeout").number(), get("MemorySize").number(),
 		globals.get("Environment", "Variables"), function.get("Environment", "Variables"))
 	if err != nil {
 		return err
 	}
 	if url := get("FunctionUrlConfig"); url.value != nil {
-		if err := cmp.Or(s.checkGateway(url), s.addRoute(to, "2.0", "", "")); err != nil {
+		if err := cmp.Or(s.checkAPIGatewaySettings(url), s.addRoute(to, "2.0", "", "")); err != nil {
 			return err
 		}
 	}
@@ -52,13 +52,13 @@ func (s *lambdaStack) addSAMFunction(name string, function, globals document) er
 		case "HttpApi":
 			err = s.addRoute(to, cmp.Or(event.get("PayloadFormatVersion").text(), "2.0"), event.get("Method").text(), event.get("Path").text())
 		case "Schedule", "ScheduleV2":
-			err = s.addSchedule(to, name, event.get("Schedule").or(event.get("ScheduleExpression")).text(), event.get("ScheduleExpressionTimezone").text(), event.get("Input").text())
+			err = s.addSchedule(to, name, event.get("Schedule").orElse(event.get("ScheduleExpression")).text(), event.get("ScheduleExpressionTimezone").text(), event.get("Input").text())
 		case "SQS":
 			err = s.addQueue(to, event.get("Queue"), event.get("BatchSize").number())
 		default:
 			err = fmt.Errorf("%s events are not supported: only Api, HttpApi, Schedule and SQS are", kind)
 		}
-		if err = cmp.Or(err, s.checkGateway(event)); err != nil {
+		if err = cmp.Or(err, s.checkAPIGatewaySettings(event)); err != nil {
 			return fmt.Errorf("event %s: %w", id, err)
 		}
 	}
@@ -66,25 +66,25 @@ func (s *lambdaStack) addSAMFunction(name string, function, globals document) er
 }
 
 // applyServerless reads the configuration of the Serverless Framework.
-func (s *lambdaStack) applyServerless(root document) error {
+func (s *lambdaStack) applyServerless(root yamlValue) error {
 	provider := root.get("provider")
 	if service := root.get("service").text(); !strings.Contains(service, "${") {
-		s.Manifest.Name = cmp.Or(s.Manifest.Name, label(service))
+		s.Manifest.Name = cmp.Or(s.Manifest.Name, toDNSLabel(service))
 	}
-	if err := cmp.Or(s.checkGateway(provider.get("httpApi")), s.checkGateway(provider.get("apiGateway"))); err != nil {
+	if err := cmp.Or(s.checkAPIGatewaySettings(provider.get("httpApi")), s.checkAPIGatewaySettings(provider.get("apiGateway"))); err != nil {
 		return fmt.Errorf("provider: %w", err)
 	}
 	for _, name := range root.get("functions").keys() {
 		function := root.get("functions", name)
-		get := func(key string) document { return function.get(key).or(provider.get(key)) }
+		get := func(key string) yamlValue { return function.get(key).orElse(provider.get(key)) }
 		to, err := s.addFunction(get("runtime").text(), "", get("handler").text(), get("timeout").number(), get("memorySize").number(), provider.get("environment"), function.get("environment"))
 		if url := function.get("url"); url.value != nil && url.text() != "false" {
-			err = cmp.Or(err, s.checkGateway(url), s.addRoute(to, "2.0", "", ""))
+			err = cmp.Or(err, s.checkAPIGatewaySettings(url), s.addRoute(to, "2.0", "", ""))
 		}
 		version := cmp.Or(get("httpApi").get("payload").text(), "2.0")
 		for _, event := range function.get("events").list() {
 			for _, kind := range event.keys() {
-				err = cmp.Or(err, s.checkGateway(event.get(kind)), s.addServerlessEvent(to, name, kind, version, event.get(kind)))
+				err = cmp.Or(err, s.checkAPIGatewaySettings(event.get(kind)), s.addServerlessEvent(to, name, kind, version, event.get(kind)))
 			}
 		}
 		if err != nil {
@@ -95,7 +95,7 @@ func (s *lambdaStack) applyServerless(root document) error {
 }
 
 // addServerlessEvent adds an event, which is written as a table or in a short form such as "GET /users".
-func (s *lambdaStack) addServerlessEvent(to target, function, kind, version string, event document) error {
+func (s *lambdaStack) addServerlessEvent(to handlerRef, function, kind, version string, event yamlValue) error {
 	if event.get("enabled").text() == "false" {
 		return nil
 	}
@@ -110,7 +110,7 @@ func (s *lambdaStack) addServerlessEvent(to target, function, kind, version stri
 		}
 		return s.addRoute(to, version, method, route)
 	case "sqs":
-		return s.addQueue(to, event.get("arn").or(event), event.get("batchSize").number())
+		return s.addQueue(to, event.get("arn").orElse(event), event.get("batchSize").number())
 	case "schedule":
 		input, isText := event.get("input").value.(string)
 		if value := event.get("input").value; value != nil && !isText {
@@ -120,7 +120,7 @@ func (s *lambdaStack) addServerlessEvent(to target, function, kind, version stri
 			}
 			input = string(encoded)
 		}
-		for _, rate := range event.get("rate").or(event).list() {
+		for _, rate := range event.get("rate").orElse(event).list() {
 			if err := s.addSchedule(to, function, rate.text(), event.get("timezone").text(), input); err != nil {
 				return err
 			}

@@ -51,10 +51,10 @@ func (p *Project) detectVercel() error {
 	} else if !isDir(p.Dir, "api") {
 		return nil
 	} else if !exists(p.Dir, ".vercel") && !exists(p.Dir, "index.html") {
-		if err := p.detectEntry(); err != nil || p.entry != "" && !strings.HasPrefix(p.entry, "api/") {
+		if err := p.detectEntry(); err != nil || p.entryFile != "" && !strings.HasPrefix(p.entryFile, "api/") {
 			return err
 		}
-		p.entry, p.Manifest.Include = "", slices.DeleteFunc(p.Manifest.Include, func(name string) bool { return name == "public" })
+		p.entryFile, p.Manifest.Include = "", slices.DeleteFunc(p.Manifest.Include, func(name string) bool { return name == "public" })
 	}
 	pkg, err := p.readPackage()
 	if err = cmp.Or(err, pkg.checkFramework()); err != nil {
@@ -76,10 +76,10 @@ func (p *Project) detectVercel() error {
 		}
 	}
 	if len(functions) == 0 && slices.ContainsFunc([]string{"express", "hono", "fastify", "koa", "h3"}, pkg.dependsOn) {
-		if err := p.detectEntry(); err != nil || p.entry == "" {
+		if err := p.detectEntry(); err != nil || p.entryFile == "" {
 			return err
 		}
-		functions, routing["app"], p.entry = []string{p.entry}, p.entry, ""
+		functions, routing["app"], p.entryFile = []string{p.entryFile}, p.entryFile, ""
 	}
 	// Beside an app's own entry point, a file of this name is more likely to be part of that app.
 	if middleware := p.findScript("middleware.js"); middleware != "" && routing["app"] == nil && len(c.Builds) == 0 {
@@ -88,10 +88,10 @@ func (p *Project) detectVercel() error {
 	p.config.Vercel = routing
 	p.platform.Functions, p.platform.Modules = append([]string{}, functions...), []string{"vercel"}
 	p.platform.Node = slices.ContainsFunc(functions, func(file string) bool { return file != routing["middleware"] && !p.isEdgeFunction(file) })
-	p.vercelStatic(c, pkg)
+	p.findVercelStaticFiles(c, pkg)
 
 	m := p.Manifest
-	m.Name, m.Build = cmp.Or(m.Name, label(c.Name)), cmp.Or(m.Build, c.BuildCommand)
+	m.Name, m.Build = cmp.Or(m.Name, toDNSLabel(c.Name)), cmp.Or(m.Build, c.BuildCommand)
 	for name, value := range c.Env {
 		if strings.HasPrefix(value, "@") && !p.hasVariable(name) {
 			return fmt.Errorf("%s: env.%s refers to a Vercel secret: add it to secrets in perigee.toml", file, name)
@@ -111,29 +111,29 @@ func (p *Project) detectVercel() error {
 	return nil
 }
 
-const maxFunctionSource = 64 << 10
+const maxVercelFunctionBytes = 64 << 10
 
-// nodeListener matches a default export whose second parameter is a Node.js response.
-var nodeListener = regexp.MustCompile(`\bVercelResponse\b|(export\s+default|module\.exports\s*=)\s*(async\s*)?(function\s*\w*\s*)?\([^,()]+,\s*res(ponse)?\b`)
+// nodeHandlerPattern matches a default export whose second parameter is a Node.js response.
+var nodeHandlerPattern = regexp.MustCompile(`\bVercelResponse\b|(export\s+default|module\.exports\s*=)\s*(async\s*)?(function\s*\w*\s*)?\([^,()]+,\s*res(ponse)?\b`)
 
 // detectVercelFunction configures an entry point that is a single Vercel function. Its second parameter is a response
 // or a context, where other programs expect env.
 func (p *Project) detectVercelFunction() {
-	text, _ := os.ReadFile(filepath.Join(p.Dir, p.entry)) // the bundler reports the error
-	isEdge := edgeRuntime.Match(text)
-	isBundle := len(text) > maxFunctionSource // in which the patterns may match a dependency
-	if !isBundle && (isEdge || nodeListener.Match(text)) {
-		file := filepath.ToSlash(filepath.Clean(p.entry))
+	text, _ := os.ReadFile(filepath.Join(p.Dir, p.entryFile)) // the bundler reports the error
+	isEdge := edgeRuntimePattern.Match(text)
+	isBundle := len(text) > maxVercelFunctionBytes // in a bundled file, the patterns could match a dependency
+	if !isBundle && (isEdge || nodeHandlerPattern.Match(text)) {
+		file := filepath.ToSlash(filepath.Clean(p.entryFile))
 		p.config.Vercel = map[string]any{"app": file}
 		p.platform = source.Platform{Functions: []string{file}, Modules: []string{"vercel"}, Node: !isEdge}
 	}
 }
 
-var edgeRuntime = regexp.MustCompile(`export\s+const\s+(config\b[^}]*\bruntime\s*:|runtime\s*=)\s*['"](experimental-)?edge`)
+var edgeRuntimePattern = regexp.MustCompile(`export\s+const\s+(config\b[^}]*\bruntime\s*:|runtime\s*=)\s*['"](experimental-)?edge`)
 
 func (p *Project) isEdgeFunction(file string) bool {
 	text, _ := os.ReadFile(filepath.Join(p.Dir, file)) // the bundler reports the error
-	return edgeRuntime.Match(text)
+	return edgeRuntimePattern.Match(text)
 }
 
 // vercelFunctions lists the files that Vercel deploys as functions. The list is also returned with an error.
@@ -166,31 +166,31 @@ func (p *Project) vercelFunctions(c vercelFile) (functions []string, err error) 
 	return slices.Compact(functions), errors.Join(errs...)
 }
 
-// vercelStatic finds the static files.
-func (p *Project) vercelStatic(c vercelFile, pkg packageFile) {
-	switch p.files = cmp.Or(p.files, c.OutputDirectory); {
-	case p.files != "":
+// findVercelStaticFiles finds the static files.
+func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile) {
+	switch p.staticDir = cmp.Or(p.staticDir, c.OutputDirectory); {
+	case p.staticDir != "":
 	case len(c.Builds) > 0: // only the listed files are published, under their own paths
 		for _, build := range c.Builds {
 			if build.Use == "@vercel/static" {
-				p.files, p.ignoreFiles = ".", cmp.Or(p.ignoreFiles, "*\n!*/\n")+"!"+path.Clean("/"+build.Src)+"\n"
+				p.staticDir, p.staticIgnoreRules = ".", cmp.Or(p.staticIgnoreRules, "*\n!*/\n")+"!"+path.Clean("/"+build.Src)+"\n"
 			}
 		}
 	case pkg.dependsOn("vite") && exists(p.Dir, "index.html"):
-		p.files = "dist"
+		p.staticDir = "dist"
 	case pkg.dependsOn("react-scripts"):
-		p.files = "build"
+		p.staticDir = "build"
 	case isDir(p.Dir, "public"):
-		p.files = "public"
+		p.staticDir = "public"
 	case exists(p.Dir, "index.html"):
-		p.files = "."
+		p.staticDir = "."
 	}
-	if p.files == "" {
+	if p.staticDir == "" {
 		return
 	}
-	if filepath.Clean(p.files) == "." {
+	if filepath.Clean(p.staticDir) == "." {
 		ignored, _ := strict.ReadForeign(filepath.Join(p.Dir, ".vercelignore")) // the file is optional
-		p.ignoreFiles += string(ignored) + "\n" + vercelPrivateFiles
+		p.staticIgnoreRules += string(ignored) + "\n" + vercelPrivateFiles
 	}
 	// Nodes serve exact file names directly, unless a rule has to see the request first.
 	p.Manifest.Assets.HTMLHandling = "none"

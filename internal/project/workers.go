@@ -21,19 +21,19 @@ import (
 
 // Cloudflare's defaults.
 const (
-	workersBatch     = 10
-	workersRetries   = 3
-	jsonMessagesDate = "2024-03-18" // from this compatibility date, queue messages are JSON by default
-	navigationDate   = "2025-04-01" // from this compatibility date, not_found_handling applies to browser navigations
+	defaultWorkersBatchSize = 10
+	defaultWorkersRetries   = 3
+	jsonMessagesCompatDate  = "2024-03-18" // from this compatibility date, queue messages are JSON by default
+	navigationCompatDate    = "2025-04-01" // from this compatibility date, not_found_handling applies to browser navigations
 )
 
 // applyWrangler completes the project from a Wrangler configuration. file is the entry point if nothing else names one.
 func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	m := p.Manifest
 	p.warnings = append(p.warnings, c.Warnings...)
-	m.Name = cmp.Or(m.Name, label(c.Name))
-	p.entry = cmp.Or(p.entry, p.relative(c.File, c.Main), file)
-	for _, apply := range []func(*wrangler.Config) error{p.wranglerPages, p.wranglerAssets, p.wranglerBuild, p.wranglerVariables, p.wranglerBindings, p.wranglerTriggers} {
+	m.Name = cmp.Or(m.Name, toDNSLabel(c.Name))
+	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file)
+	for _, apply := range []func(*wrangler.Config) error{p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerBindings, p.applyWranglerTriggers} {
 		if err := apply(c); err != nil {
 			return fmt.Errorf("%s: %w", c.File, err)
 		}
@@ -50,21 +50,21 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 }
 
 var (
-	listensForEvents = regexp.MustCompile(`\baddEventListener\(|\bfire\(`)
-	exportsDefault   = regexp.MustCompile(`\b(export|as)\s+default\b`)
+	eventListenerPattern = regexp.MustCompile(`\baddEventListener\(|\bfire\(`)
+	defaultExportPattern = regexp.MustCompile(`\b(export|as)\s+default\b`)
 )
 
-func (p *Project) wranglerBuild(c *wrangler.Config) error {
+func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 	m, o := p.Manifest, &p.platform
 	switch {
-	case source.IsPython(p.entry):
+	case source.IsPython(p.entryFile):
 		return errors.New("main: Python Workers are not supported: see docs/python.md for WSGI and ASGI apps")
-	case p.entry == "" && p.files == "" && m.Build == "":
-		return fmt.Errorf("neither main nor assets.directory is set: if a framework generates them, %s", buildAdvice)
-	case p.entry == "":
+	case p.entryFile == "" && p.staticDir == "" && m.Build == "":
+		return fmt.Errorf("neither main nor assets.directory is set: if a framework generates them, %s", buildFirstAdvice)
+	case p.entryFile == "":
 		o.Functions, o.Modules = []string{}, []string{"site"}
-	case !exists(p.Dir, p.entry):
-		p.entry = cmp.Or(p.findScript(p.entry), p.entry)
+	case !exists(p.Dir, p.entryFile):
+		p.entryFile = cmp.Or(p.findScript(p.entryFile), p.entryFile)
 	}
 	if m.Build == "" && c.Build.Command != "" {
 		if m.Build = c.Build.Command; c.Build.Cwd != "" {
@@ -72,7 +72,7 @@ func (p *Project) wranglerBuild(c *wrangler.Config) error {
 		}
 	}
 	o.Modules, o.Workers = append(o.Modules, "callee"), true
-	o.Define, o.Alias, o.KeepNames, o.TSConfig = c.Define, c.Alias, c.KeepNames, p.relative(c.File, c.TSConfig)
+	o.Define, o.Alias, o.KeepNames, o.TSConfig = c.Define, c.Alias, c.KeepNames, p.relativeToProject(c.File, c.TSConfig)
 	for _, rule := range c.Rules {
 		for _, glob := range rule.Globs {
 			if rule.Type == "Text" || rule.Type == "Data" {
@@ -82,24 +82,24 @@ func (p *Project) wranglerBuild(c *wrangler.Config) error {
 	}
 	o.Rules = append(o.Rules, source.Rule{Glob: "*.sql"}, source.Rule{Glob: "*.bin", Binary: true})
 	// In the service worker format, bindings are globals. A missing file is reported when the project is packed.
-	if text, err := os.ReadFile(filepath.Join(p.Dir, p.entry)); err == nil && listensForEvents.Match(text) && !exportsDefault.Match(text) {
+	if text, err := os.ReadFile(filepath.Join(p.Dir, p.entryFile)); err == nil && eventListenerPattern.Match(text) && !defaultExportPattern.Match(text) {
 		p.config.Globals, o.Modules = true, append(o.Modules, "variables")
 	}
 	return nil
 }
 
-// wranglerPages expresses a Pages project in the keys of a Worker with assets.
-func (p *Project) wranglerPages(c *wrangler.Config) error {
+// applyWranglerPages converts a Pages configuration to the equivalent configuration of a Worker with static assets.
+func (p *Project) applyWranglerPages(c *wrangler.Config) error {
 	if c.PagesOutput == "" {
 		return nil
 	}
-	out := p.relative(c.File, c.PagesOutput)
+	out := p.relativeToProject(c.File, c.PagesOutput)
 	c.Assets = wrangler.Assets{Directory: c.PagesOutput, NotFoundHandling: "single-page-application"}
 	if exists(p.Dir, out, "404.html") {
 		c.Assets.NotFoundHandling = "404-page"
 	}
 	worker := filepath.Join(out, "_worker.js")
-	if p.entry = cmp.Or(p.entry, p.findScript(worker)); p.entry == "" {
+	if p.entryFile = cmp.Or(p.entryFile, p.findScript(worker)); p.entryFile == "" {
 		if isDir(p.Dir, "functions") && isDir(p.Dir, out) {
 			return fmt.Errorf("the functions directory must be compiled first: run `npx wrangler pages functions build --outdir %s`", worker)
 		}
@@ -123,19 +123,19 @@ func (p *Project) wranglerPages(c *wrangler.Config) error {
 	return nil
 }
 
-func (p *Project) wranglerAssets(c *wrangler.Config) error {
-	if p.files = cmp.Or(p.files, p.relative(c.File, c.Assets.Directory)); p.files == "" {
+func (p *Project) applyWranglerAssets(c *wrangler.Config) error {
+	if p.staticDir = cmp.Or(p.staticDir, p.relativeToProject(c.File, c.Assets.Directory)); p.staticDir == "" {
 		return nil
 	}
 	a := &p.Manifest.Assets
 	a.HTMLHandling = cmp.Or(a.HTMLHandling, c.Assets.HTMLHandling, defaultHTMLHandling)
 	a.NotFoundHandling = cmp.Or(a.NotFoundHandling, c.Assets.NotFoundHandling)
 	a.NoNavigation = slices.Contains(c.CompatibilityFlags, "assets_navigation_has_no_effect") ||
-		c.CompatibilityDate < navigationDate && !slices.Contains(c.CompatibilityFlags, "assets_navigation_prefers_asset_serving")
+		c.CompatibilityDate < navigationCompatDate && !slices.Contains(c.CompatibilityFlags, "assets_navigation_prefers_asset_serving")
 	p.config.Bindings = append(p.config.Bindings, binding{Name: cmp.Or(c.Assets.Binding, assetsBinding), Type: bindAssets})
 	switch patterns, isList := c.Assets.RunWorkerFirst.([]any); {
 	case a.RunWorkerFirst != nil:
-	case p.entry == "":
+	case p.entryFile == "":
 		a.RunWorkerFirst = []string{"!/*"}
 	case isList:
 		for _, pattern := range patterns {
@@ -149,9 +149,9 @@ func (p *Project) wranglerAssets(c *wrangler.Config) error {
 	return nil
 }
 
-var dotenvName = regexp.MustCompile(`(?m)^\s*(?:export\s+)?([A-Z_][A-Z0-9_]*)\s*=[^=\r\n]`)
+var dotenvNamePattern = regexp.MustCompile(`(?m)^\s*(?:export\s+)?([A-Z_][A-Z0-9_]*)\s*=[^=\r\n]`)
 
-func (p *Project) wranglerVariables(c *wrangler.Config) error {
+func (p *Project) applyWranglerVariables(c *wrangler.Config) error {
 	for _, name := range slices.Sorted(maps.Keys(c.Vars)) {
 		value, isText := c.Vars[name].(string)
 		if !isText && !p.hasVariable(name) {
@@ -178,7 +178,7 @@ func (p *Project) wranglerVariables(c *wrangler.Config) error {
 	}
 	// Wrangler's configuration rarely lists secrets, but the file with their local values shows which ones exist.
 	local, _ := strict.ReadForeign(filepath.Join(p.Dir, ".dev.vars")) // the file is optional
-	for _, match := range dotenvName.FindAllSubmatch(local, -1) {
+	for _, match := range dotenvNamePattern.FindAllSubmatch(local, -1) {
 		if !p.hasVariable(string(match[1])) {
 			p.warn(".dev.vars sets %s, which will be undefined: add it to secrets in perigee.toml and run `perigee secret set`", match[1])
 		}
@@ -186,12 +186,12 @@ func (p *Project) wranglerVariables(c *wrangler.Config) error {
 	return nil
 }
 
-func (p *Project) wranglerBindings(c *wrangler.Config) error {
+func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 	m := p.Manifest
 	buckets := map[string]string{} // by namespace ID: two bindings of one namespace share their data
 	for _, kv := range c.KVNamespaces {
-		bucket := label(kv.Binding)
-		if namespaceID.MatchString(kv.ID) {
+		bucket := toDNSLabel(kv.Binding)
+		if kvNamespaceIDPattern.MatchString(kv.ID) {
 			bucket = cmp.Or(buckets[kv.ID], bucket)
 			buckets[kv.ID] = bucket
 		}
@@ -204,11 +204,11 @@ func (p *Project) wranglerBindings(c *wrangler.Config) error {
 		p.config.Bindings = append(p.config.Bindings, binding{Name: kv.Binding, Type: bindKV, Resource: bucket})
 	}
 	for _, s := range c.Services {
-		function := label(s.Service)
+		function := toDNSLabel(s.Service)
 		if s.Service == c.Name {
 			function = cmp.Or(p.options.Name, m.Name)
 		}
-		p.allowCalls(function)
+		p.allowOutboundTo(function)
 		p.config.Bindings = append(p.config.Bindings, binding{Name: s.Binding, Type: bindService, Resource: function, Entrypoint: s.Entrypoint, Props: s.Props})
 	}
 	for _, q := range c.Queues.Producers {
@@ -217,7 +217,7 @@ func (p *Project) wranglerBindings(c *wrangler.Config) error {
 			return fmt.Errorf("queues.producers: the binding %s sends to %q, which this Worker does not consume: name the consuming function in perigee.toml, as in wrangler.queues.%[2]s = \"FUNCTION\"", q.Binding, q.Queue)
 		}
 		b := binding{Name: q.Binding, Type: bindQueue, Resource: address, Delay: q.DeliveryDelay}
-		if c.CompatibilityDate != "" && c.CompatibilityDate < jsonMessagesDate && !slices.Contains(c.CompatibilityFlags, "queues_json_messages") {
+		if c.CompatibilityDate != "" && c.CompatibilityDate < jsonMessagesCompatDate && !slices.Contains(c.CompatibilityFlags, "queues_json_messages") {
 			b.Props = map[string]any{"contentType": "v8"}
 		}
 		p.config.Bindings = append(p.config.Bindings, b)
@@ -235,10 +235,10 @@ func (p *Project) wranglerBindings(c *wrangler.Config) error {
 	return nil
 }
 
-// namespaceID matches real IDs, but not placeholders such as "<YOUR_ID>", which templates repeat for different namespaces.
-var namespaceID = regexp.MustCompile(`^[0-9a-f]{32}$`)
+// kvNamespaceIDPattern matches real IDs, but not placeholders such as "<YOUR_ID>", which templates repeat for different namespaces.
+var kvNamespaceIDPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
 
-func (p *Project) allowCalls(function string) {
+func (p *Project) allowOutboundTo(function string) {
 	if rule := "fn:" + function; !slices.Contains(p.Manifest.Outbound, rule) {
 		p.Manifest.Outbound = append(p.Manifest.Outbound, rule)
 	}
@@ -247,19 +247,19 @@ func (p *Project) allowCalls(function string) {
 // queueAddress returns QUEUE for a queue of this function, QUEUE.FUNCTION for one of another function, or "".
 func (p *Project) queueAddress(c *wrangler.Config, queue string) string {
 	if function := p.Manifest.Wrangler.Queues[queue]; function != "" {
-		p.allowCalls(function)
-		return label(queue) + "." + function
+		p.allowOutboundTo(function)
+		return toDNSLabel(queue) + "." + function
 	}
 	if slices.ContainsFunc(c.Queues.Consumers, func(q wrangler.Consumer) bool { return q.Queue == queue }) ||
-		slices.ContainsFunc(p.Manifest.On, func(t perigee.Trigger) bool { return t.Queue == label(queue) }) {
-		return label(queue)
+		slices.ContainsFunc(p.Manifest.On, func(t perigee.Trigger) bool { return t.Queue == toDNSLabel(queue) }) {
+		return toDNSLabel(queue)
 	}
 	return ""
 }
 
-func (p *Project) wranglerTriggers(c *wrangler.Config) error {
+func (p *Project) applyWranglerTriggers(c *wrangler.Config) error {
 	for i, expression := range c.Triggers.Crons {
-		t := perigee.Trigger{Cron: fromQuartz(expression)}
+		t := perigee.Trigger{Cron: crontabFromQuartz(expression)}
 		if i > 0 {
 			t.Path = fmt.Sprintf("/scheduled/%d", i+1)
 		}
@@ -272,7 +272,7 @@ func (p *Project) wranglerTriggers(c *wrangler.Config) error {
 		if q.Queue == "" || q.Type != "" && q.Type != "worker" {
 			return fmt.Errorf("queues.consumers: queue %q of type %q is not supported: name a queue and export a queue() handler", q.Queue, q.Type)
 		}
-		t := perigee.Trigger{Queue: label(q.Queue), Path: "/queues/" + label(q.Queue), Batch: cmp.Or(q.MaxBatchSize, workersBatch), Retry: workersRetries}
+		t := perigee.Trigger{Queue: toDNSLabel(q.Queue), Path: "/queues/" + toDNSLabel(q.Queue), Batch: cmp.Or(q.MaxBatchSize, defaultWorkersBatchSize), Retry: defaultWorkersRetries}
 		if q.MaxRetries != nil {
 			t.Retry = cmp.Or(*q.MaxRetries, perigee.NoRetry)
 		}

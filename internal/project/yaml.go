@@ -9,11 +9,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// document is a YAML value whose shape varies: a string, a list, a map or nil.
-type document struct{ value any }
+// yamlValue is a YAML value whose shape varies: a string, a list, a map or nil.
+type yamlValue struct{ value any }
 
 // parseYAML parses a document and keeps scalars as they are written. !Name becomes {"Fn::Name": …}.
-func parseYAML(text []byte) (d document, err error) {
+func parseYAML(text []byte) (d yamlValue, err error) {
 	var root yaml.Node
 	if err := yaml.Unmarshal(text, &root); err != nil {
 		return d, err
@@ -39,7 +39,7 @@ func parseYAML(text []byte) (d document, err error) {
 	return d, err
 }
 
-func (d document) get(keys ...string) document {
+func (d yamlValue) get(keys ...string) yamlValue {
 	for _, key := range keys {
 		table, _ := d.value.(map[string]any)
 		d.value = table[key]
@@ -47,33 +47,33 @@ func (d document) get(keys ...string) document {
 	return d
 }
 
-// or returns d if it is present, and otherwise the fallback.
-func (d document) or(fallback document) document {
+// orElse returns d if it is present, and otherwise the fallback.
+func (d yamlValue) orElse(fallback yamlValue) yamlValue {
 	if d.value == nil {
 		return fallback
 	}
 	return d
 }
 
-func (d document) keys() []string {
+func (d yamlValue) keys() []string {
 	table, _ := d.value.(map[string]any)
 	return slices.Sorted(maps.Keys(table))
 }
 
 // list returns the items of a list. Any other value counts as a list of one.
-func (d document) list() (items []document) {
+func (d yamlValue) list() (items []yamlValue) {
 	values, isList := d.value.([]any)
 	if !isList && d.value != nil {
-		return []document{d}
+		return []yamlValue{d}
 	}
 	for _, value := range values {
-		items = append(items, document{value})
+		items = append(items, yamlValue{value})
 	}
 	return items
 }
 
 // text returns a scalar. A computed value is returned as "${…}", and a missing one as "".
-func (d document) text() string {
+func (d yamlValue) text() string {
 	text, ok := d.value.(string)
 	if !ok && d.value != nil {
 		return "${…}"
@@ -81,7 +81,7 @@ func (d document) text() string {
 	return text
 }
 
-func (d document) number() (n int) {
+func (d yamlValue) number() (n int) {
 	_, _ = fmt.Sscan(d.text(), &n) // 0 selects the default
 	return n
 }

@@ -16,16 +16,16 @@ import (
 var developmentTools = strings.Fields(`pip pip-* _virtualenv.py __editable__* pytest pytest-* _pytest mypy mypy-* mypyc ruff ruff-*
 	pyright pyright-* pylint pylint-* debugpy debugpy-* coverage coverage-* pre_commit pre_commit-* virtualenv virtualenv-* *-stubs`)
 
-// addDependencies adds the packages from the first source that the project has.
+// addDependencies adds the project's packages from lib, else from a virtual environment, else by installing them.
 func (c *collector) addDependencies(ctx context.Context) error {
-	declared, err := readRequirements(c.nearest(func(dir string) bool { return exists(dir, requirementsFile) || exists(dir, projectFile) }))
+	declared, err := readRequirements(c.nearestDir(func(dir string) bool { return exists(dir, requirementsFile) || exists(dir, pyprojectFile) }))
 	if vendored := c.vendoredVersions(); len(vendored) > 0 {
 		if missing := declared.missingFrom(vendored); missing != "" {
 			c.warn("%s lists packages that are not in %s: %s; install them there, or remove %[2]s to have them installed automatically", declared.file, LibDir, missing)
 		}
 		return c.Engine.checkPydantic(vendored)
 	}
-	if site := sitePackages(c.nearest(func(dir string) bool { return sitePackages(dir) != "" })); site != "" {
+	if site := sitePackages(c.nearestDir(func(dir string) bool { return sitePackages(dir) != "" })); site != "" {
 		installed := installedVersions(site)
 		missing := declared.missingFrom(installed)
 		if missing == "" {
@@ -43,8 +43,8 @@ func (c *collector) addDependencies(ctx context.Context) error {
 	return c.addInstalled(site, []string{"__editable__*"})
 }
 
-// nearest returns the first matching directory from the entry point upwards, or else the project directory.
-func (c *collector) nearest(matches func(dir string) bool) string {
+// nearestDir returns the first matching directory from the entry point upwards, or else the project directory.
+func (c *collector) nearestDir(matches func(dir string) bool) string {
 	dir := path.Dir(c.Entry)
 	for dir != "." && !matches(filepath.Join(c.Dir, dir)) {
 		dir = path.Dir(dir)
@@ -67,11 +67,11 @@ func (c *collector) addInstalled(site string, skip []string) error {
 	if err := c.Engine.checkPydantic(installedVersions(site)); err != nil {
 		return err
 	}
-	rules, err := readRules(filepath.Join(c.Dir, ".perigeeignore"), "")
+	rules, err := readIgnoreRules(filepath.Join(c.Dir, ".perigeeignore"), "")
 	if err != nil {
 		return err
 	}
-	if err := c.walk(directory{file: site, name: LibDir, perigee: rules.Below(LibDir), skip: skip}); err != nil {
+	if err := c.walk(walkState{diskPath: site, bundlePath: LibDir, perigeeignoreRules: rules.Below(LibDir), skipPatterns: skip}); err != nil {
 		return err
 	}
 	for _, target := range editableTargets(site) {
@@ -82,8 +82,8 @@ func (c *collector) addInstalled(site string, skip []string) error {
 	return nil
 }
 
-// setuptoolsMapping finds the package directories in the import hook that setuptools writes for an editable install.
-var setuptoolsMapping = regexp.MustCompile(`'\w+': '(/[^']+)'`)
+// setuptoolsMappingPattern finds the package directories in the import hook that setuptools writes for an editable install.
+var setuptoolsMappingPattern = regexp.MustCompile(`'\w+': '(/[^']+)'`)
 
 // editableTargets returns the directories that editable installs add to the search path.
 func editableTargets(site string) (dirs []string) {
@@ -93,7 +93,7 @@ func editableTargets(site string) (dirs []string) {
 			if filepath.IsAbs(line) {
 				dirs = append(dirs, strings.TrimSpace(line))
 			}
-			for _, match := range setuptoolsMapping.FindAllStringSubmatch(line, -1) {
+			for _, match := range setuptoolsMappingPattern.FindAllStringSubmatch(line, -1) {
 				dirs = append(dirs, filepath.Dir(match[1]))
 			}
 		}
@@ -108,7 +108,7 @@ func (c *collector) addEditable(dir string) error {
 		c.warn("an editable package is left out: %v", err)
 		return nil
 	}
-	if within(dir, c.Dir) {
+	if isWithinDir(dir, c.Dir) {
 		c.addToPath(path.Join(".", strings.TrimPrefix(dir, c.Dir)))
 		return nil
 	}
@@ -117,23 +117,23 @@ func (c *collector) addEditable(dir string) error {
 	c.addToPath(name)
 	c.warn("the editable package in %s is bundled from outside the project", dir)
 	git, _ := inheritedGitRules(dir)
-	return c.walk(directory{root: dir, file: dir, name: name, git: git})
+	return c.walk(walkState{root: dir, diskPath: dir, bundlePath: name, gitignoreRules: git})
 }
 
-// versions maps the normalized names of distributions to their versions.
-type versions map[string]string
+// packageVersions maps the normalized names of distributions to their versions.
+type packageVersions map[string]string
 
-func (v versions) add(distInfo string) {
+func (v packageVersions) add(distInfo string) {
 	name, version, _ := strings.Cut(strings.TrimSuffix(distInfo, ".dist-info"), "-")
-	v[normalize(name)] = version
+	v[normalizePackageName(name)] = version
 }
 
-func normalize(distribution string) string {
+func normalizePackageName(distribution string) string {
 	return strings.NewReplacer("_", "-", ".", "-").Replace(strings.ToLower(distribution))
 }
 
-func installedVersions(site string) versions {
-	v := versions{}
+func installedVersions(site string) packageVersions {
+	v := packageVersions{}
 	for _, name := range glob(site, "*.dist-info") {
 		v.add(name)
 	}
@@ -141,8 +141,8 @@ func installedVersions(site string) versions {
 }
 
 // vendoredVersions returns the packages that are installed in LibDir or, as for AWS Lambda, in the project itself.
-func (c *collector) vendoredVersions() versions {
-	v := versions{}
+func (c *collector) vendoredVersions() packageVersions {
+	v := packageVersions{}
 	for name := range c.Files {
 		if top, _, _ := strings.Cut(strings.TrimPrefix(name, LibDir+"/"), "/"); strings.HasSuffix(top, ".dist-info") {
 			v.add(top)
@@ -153,7 +153,7 @@ func (c *collector) vendoredVersions() versions {
 
 // checkPydantic rejects a pydantic 2 that needs another native core than the engine's. The core is compatible with its
 // earlier patch releases. pydantic 1 has no core and runs as pure Python.
-func (e Engine) checkPydantic(installed versions) error {
+func (e Engine) checkPydantic(installed packageVersions) error {
 	core, ok := installed["pydantic-core"]
 	if !ok || e.PydanticCore == "" || strings.HasPrefix(installed["pydantic"], "1.") {
 		return nil

@@ -13,22 +13,22 @@ import (
 )
 
 var (
-	// reference is the notation of gunicorn and uvicorn, such as shop.wsgi:application or app:create_app().
-	reference = regexp.MustCompile(`^([\pL\w./-]+):([\pL_][\pL\w.]*(?:\(.*\))?)$`)
+	// appReferencePattern is the notation of gunicorn and uvicorn, such as shop.wsgi:application or app:create_app().
+	appReferencePattern = regexp.MustCompile(`^([\pL\w./-]+):([\pL_][\pL\w.]*(?:\(.*\))?)$`)
 
-	// appDefinition matches a module that creates a web application or has a factory for one.
-	appDefinition = regexp.MustCompile(`(?m)^(?:def (?:create|make)_app|(?:app|application)\b[^=\n]*=\s*(?:\w+\.)?(?:Flask|FastAPI|Starlette|Quart|create_app|make_app))\(`)
+	// appDefinitionPattern matches a module that creates a web application or has a factory for one.
+	appDefinitionPattern = regexp.MustCompile(`(?m)^(?:def (?:create|make)_app|(?:app|application)\b[^=\n]*=\s*(?:\w+\.)?(?:Flask|FastAPI|Starlette|Quart|create_app|make_app))\(`)
 
-	// entryName matches a module that may define or import an entry point.
-	entryName = regexp.MustCompile(`(?m)^\s*(?:(?:async )?def |from .* import .*)?\b(?:app|application|create_app|make_app|handler|lambda_handler)\b`)
+	// entryPointNamePattern matches a module that may define or import an entry point.
+	entryPointNamePattern = regexp.MustCompile(`(?m)^\s*(?:(?:async )?def |from .* import .*)?\b(?:app|application|create_app|make_app|handler|lambda_handler)\b`)
 
-	serverCommand    = regexp.MustCompile(`(?m)^(?:web:|CMD|ENTRYPOINT|entrypoint:).*\b(?:gunicorn|uvicorn|hypercorn|daphne|granian|waitress-serve)\b(.*)`)
-	commandArgument  = regexp.MustCompile(`[\w./:-]+(?:\(.*\))?`)
-	conventionalApps = []string{"wsgi.py", "asgi.py", "app.py", "main.py", "application.py", "server.py", "lambda_function.py", "function_app.py", "handler.py", "index.py"}
+	serverCommandPattern   = regexp.MustCompile(`(?m)^(?:web:|CMD|ENTRYPOINT|entrypoint:).*\b(?:gunicorn|uvicorn|hypercorn|daphne|granian|waitress-serve)\b(.*)`)
+	commandArgumentPattern = regexp.MustCompile(`[\w./:-]+(?:\(.*\))?`)
+	conventionalAppFiles   = []string{"wsgi.py", "asgi.py", "app.py", "main.py", "application.py", "server.py", "lambda_function.py", "function_app.py", "handler.py", "index.py"}
 )
 
 // IsReference reports whether text has the form module:attribute or file.py:attribute.
-func IsReference(text string) bool { return reference.MatchString(text) }
+func IsReference(text string) bool { return appReferencePattern.MatchString(text) }
 
 // Resolve returns the file, relative to dir, and the attribute that a reference names.
 func Resolve(dir, text string) (file, attribute string, err error) {
@@ -48,7 +48,7 @@ func Resolve(dir, text string) (file, attribute string, err error) {
 
 // IsProject reports whether a directory has a file that marks the top of a Python project.
 func IsProject(dir string) bool {
-	return exists(dir, requirementsFile) || exists(dir, projectFile) || exists(dir, "manage.py")
+	return exists(dir, requirementsFile) || exists(dir, pyprojectFile) || exists(dir, "manage.py")
 }
 
 // Root returns the project directory for a module in the absolute directory dir. It differs from dir if the module is
@@ -57,7 +57,7 @@ func Root(dir string) string {
 	for !IsProject(dir) && !exists(dir, "perigee.toml") && !exists(dir, ".git") && (!exists(dir, LibDir) || exists(dir, LibDir, "__init__.py")) {
 		parent := filepath.Dir(dir)
 		isSourceDir := slices.Contains([]string{"src", "app", "api"}, filepath.Base(dir)) && IsProject(parent)
-		if isSharedDir(parent) || !isSourceDir && !exists(dir, "__init__.py") {
+		if isHomeOrTempDir(parent) || !isSourceDir && !exists(dir, "__init__.py") {
 			break
 		}
 		dir = parent
@@ -70,11 +70,11 @@ func Root(dir string) string {
 func Detect(dir string) (file, attribute string) {
 	for _, name := range []string{"Procfile", "Dockerfile", "app.yaml"} {
 		text, _ := os.ReadFile(filepath.Join(dir, name)) // optional
-		command := serverCommand.FindSubmatch(text)
+		command := serverCommandPattern.FindSubmatch(text)
 		if command == nil {
 			continue
 		}
-		arguments := commandArgument.FindAllString(string(command[1]), -1)
+		arguments := commandArgumentPattern.FindAllString(string(command[1]), -1)
 		for _, argument := range arguments {
 			if file, attribute, err := Resolve(dir, argument); err == nil && IsReference(argument) {
 				if slices.Contains(arguments, "--factory") || slices.Contains(arguments, "--call") {
@@ -84,23 +84,23 @@ func Detect(dir string) (file, attribute string) {
 			}
 		}
 	}
-	file = conventionalApp(dir)
+	file = findConventionalAppFile(dir)
 	// In a package, a file with a conventional name may be something else, such as a Flask blueprint named main.
-	if IsProject(dir) && (file == "" || path.Dir(file) != "." && !fileMatches(entryName, dir, file)) {
-		file = cmp.Or(definedApp(dir), file)
+	if IsProject(dir) && (file == "" || path.Dir(file) != "." && !fileMatches(entryPointNamePattern, dir, file)) {
+		file = cmp.Or(findAppDefinition(dir), file)
 	}
 	return file, ""
 }
 
-// conventionalApp returns the first file with a conventional name, or "".
-func conventionalApp(dir string) string {
+// findConventionalAppFile returns the first file with a conventional name, or "".
+func findConventionalAppFile(dir string) string {
 	prefixes := []string{""}
 	if IsProject(dir) {
 		prefixes = []string{"", "app/", "src/", "api/", "src/*/", "*/"}
 	}
 	for _, prefix := range prefixes {
-		for _, name := range conventionalApps {
-			if files := glob(dir, prefix+name); len(files) == 1 && !within(files[0], LibDir) {
+		for _, name := range conventionalAppFiles {
+			if files := glob(dir, prefix+name); len(files) == 1 && !isWithinDir(files[0], LibDir) {
 				return files[0]
 			}
 		}
@@ -108,13 +108,13 @@ func conventionalApp(dir string) string {
 	return ""
 }
 
-// definedApp returns the top-level module, or else the package, that creates an application. It returns "" if there
+// findAppDefinition returns the top-level module, or else the package, that creates an application. It returns "" if there
 // are none or several.
-func definedApp(dir string) string {
+func findAppDefinition(dir string) string {
 	for _, pattern := range []string{"*.py", "*/__init__.py", "src/*/__init__.py"} {
 		files := slices.DeleteFunc(glob(dir, pattern), func(file string) bool {
 			top, _, _ := strings.Cut(strings.TrimSuffix(file, ".py"), "/")
-			return matchesAny([]string{"test", "tests", "test_*", "*_test", "conftest"}, top) || !fileMatches(appDefinition, dir, file)
+			return matchesAny([]string{"test", "tests", "test_*", "*_test", "conftest"}, top) || !fileMatches(appDefinitionPattern, dir, file)
 		})
 		if len(files) == 1 {
 			return files[0]
@@ -137,9 +137,9 @@ func glob(dir, pattern string) []string {
 	return names
 }
 
-// locateModule chooses the main module's name and the search path. The name must be the one that the project's own
+// resolveMainModule chooses the main module's name and the search path. The name must be the one that the project's own
 // imports use. Otherwise Python would run the module twice, and routes would be added to the wrong copy of the app.
-func (c *collector) locateModule() {
+func (c *collector) resolveMainModule() {
 	root := path.Dir(c.Entry)
 	for root != "." && exists(c.Dir, root, "__init__.py") {
 		root = path.Dir(root)

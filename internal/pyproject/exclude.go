@@ -11,17 +11,17 @@ import (
 )
 
 var (
-	secretNames = strings.Fields(`.env .env.* .env-* .env_* *.env .envrc .dev.vars .dev.vars.* local.settings.json .netrc .npmrc
+	secretFilePatterns = strings.Fields(`.env .env.* .env-* .env_* *.env .envrc .dev.vars .dev.vars.* local.settings.json .netrc .npmrc
 		.pypirc .htpasswd .pgpass .git-credentials .ssh .gnupg .aws .azure .kube .docker *.p12 *.pfx *.jks *.keystore *.ppk
 		*.tfstate *.tfstate.*`)
 	versionControlNames = strings.Fields(`.git .hg .svn .bzr .jj`)
 
-	// toolingNames are left out unless the project asks for them.
-	toolingNames = strings.Fields(`__pycache__ *.pyc node_modules .*_cache .cache .tox .nox .hypothesis .coverage htmlcov
+	// toolingFilePatterns are left out unless the project asks for them.
+	toolingFilePatterns = strings.Fields(`__pycache__ *.pyc node_modules .*_cache .cache .tox .nox .hypothesis .coverage htmlcov
 		.ipynb_checkpoints .idea .vscode .github .aws-sam .serverless .terraform .vercel .python_packages .ds_store ._*
 		.*.sw[a-p] *~ .gitignore .perigeeignore perigee.toml uv.lock poetry.lock`)
 
-	nativeNames = strings.Fields(`*.so *.so.[0-9]* *.pyd *.dylib *.dll`)
+	nativeLibraryPatterns = strings.Fields(`*.so *.so.[0-9]* *.pyd *.dylib *.dll`)
 )
 
 // forbiddenReason returns why no configuration can add a file or directory to the bundle, or "".
@@ -29,9 +29,9 @@ func forbiddenReason(file string, isDir bool) string {
 	switch name := filepath.Base(file); {
 	case matchesAny(versionControlNames, name), isDir && IsEnvironment(file):
 		return reasonTooling
-	case matchesAny(secretNames, name):
+	case matchesAny(secretFilePatterns, name):
 		return reasonSecret
-	case isDir && isNodeData(file):
+	case isDir && isNodeDataDir(file):
 		return reasonNodeData
 	}
 	return ""
@@ -40,12 +40,12 @@ func forbiddenReason(file string, isDir bool) string {
 // IsEnvironment reports whether a directory is a virtual environment or a conda environment.
 func IsEnvironment(dir string) bool { return exists(dir, "pyvenv.cfg") || exists(dir, "conda-meta") }
 
-// isNodeData recognizes a node's data directory by its contents, because its name is configurable.
-func isNodeData(dir string) bool { return exists(dir, "genesis.rec") || exists(dir, "gossip.key") }
+// isNodeDataDir recognizes a node's data directory by its contents, because its name is configurable.
+func isNodeDataDir(dir string) bool { return exists(dir, "genesis.rec") || exists(dir, "gossip.key") }
 
-// isSharedDir reports whether a directory usually holds files that are unrelated to a script in it.
-func isSharedDir(dir string) bool {
-	home, _ := os.UserHomeDir() // without one, the other directories still apply
+// isHomeOrTempDir reports whether a directory usually holds files that are unrelated to a script in it.
+func isHomeOrTempDir(dir string) bool {
+	home, _ := os.UserHomeDir() // if there is no home directory, only the other paths are checked
 	for _, shared := range []string{home, home + "/Desktop", home + "/Documents", home + "/Downloads", os.TempDir(), "/tmp", "/"} {
 		if real, err := filepath.EvalSymlinks(shared); err == nil && real == dir {
 			return true

@@ -25,7 +25,7 @@ func (c *collector) install(ctx context.Context, r *requirements) (string, error
 		return "", fmt.Errorf("find a directory for Python packages: %w", err)
 	}
 	cache = filepath.Join(cache, "perigee", "python-packages")
-	key := sha256.Sum256(fmt.Appendf(nil, "%q %v %s", r.dir, c.Engine, r.inputs))
+	key := sha256.Sum256(fmt.Appendf(nil, "%q %v %s", r.dir, c.Engine, r.cacheKeyInput))
 	site := filepath.Join(cache, fmt.Sprintf("%x", key[:16]))
 	if info, err := os.Stat(site); err == nil && !localPackageChanged(site, info.ModTime()) {
 		return site, nil
@@ -46,12 +46,12 @@ func (c *collector) install(ctx context.Context, r *requirements) (string, error
 		fmt.Fprintf(c.Progress, "installing the packages in %s with %s\n", r.file, strings.Join(tool, " "))
 	}
 	target := filepath.Join(work, "site")
-	if err := tool.install(ctx, r, c.Engine.Python, target, r.locked); err != nil {
+	if err := tool.install(ctx, r, c.Engine.Python, target, r.lockedVersions); err != nil {
 		return "", err
 	}
 	// The constraint is only added when needed, because it would rule out pydantic 1 and hash-checking mode.
 	if unsupported := c.Engine.checkPydantic(installedVersions(target)); unsupported != nil {
-		if tool.install(ctx, r, c.Engine.Python, target, append(r.locked, "pydantic=="+c.Engine.Pydantic)) != nil {
+		if tool.install(ctx, r, c.Engine.Python, target, append(r.lockedVersions, "pydantic=="+c.Engine.Pydantic)) != nil {
 			return "", errors.Join(unsupported, ctx.Err())
 		}
 	}
@@ -89,7 +89,7 @@ func (tool installer) install(ctx context.Context, r *requirements, python, targ
 		}
 		args = append(args, "--constraint", file)
 	}
-	packages := append([]string{"--"}, r.lines...)
+	packages := append([]string{"--"}, r.specifiers...)
 	if r.file == requirementsFile || r.needsUV {
 		packages = []string{"-r", r.file}
 	}
@@ -139,7 +139,7 @@ func localPackageChanged(site string, since time.Time) (changed bool) {
 			if err != nil {
 				return err
 			}
-			if entry.IsDir() && (forbiddenReason(file, true) != "" || matchesAny(toolingNames, entry.Name())) {
+			if entry.IsDir() && (forbiddenReason(file, true) != "" || matchesAny(toolingFilePatterns, entry.Name())) {
 				return fs.SkipDir
 			}
 			info, err := entry.Info()

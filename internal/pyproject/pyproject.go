@@ -50,7 +50,7 @@ type Contents struct {
 type collector struct {
 	Config
 	Contents
-	size int64 // of all files so far
+	totalBytes int64 // size of all files collected so far
 }
 
 // Collect reads a project and its dependencies, and installs the dependencies first if necessary.
@@ -65,35 +65,35 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	if _, ok := c.Files[c.Entry]; !ok {
 		return nil, fmt.Errorf("the entry point %s cannot be bundled: it must be a regular file inside the project", c.Entry)
 	}
-	c.locateModule()
+	c.resolveMainModule()
 	if err := c.addDependencies(ctx); err != nil {
 		return nil, err
 	}
-	c.addOwnMetadata()
-	c.addInstanceFolder()
+	c.addProjectMetadata()
+	c.addFlaskInstanceFolder()
 	c.warnAboutOmissions()
 	return &c.Contents, nil
 }
 
 // Reasons for leaving out a file.
 const (
-	reasonGit       = "listed in .gitignore"
-	reasonIgnored   = "listed in .perigeeignore"
-	reasonSecret    = "may contain credentials"
-	reasonNodeData  = "data of a Perigee node"
-	reasonTooling   = "used only by development tools"
-	reasonLink      = "link that is broken, circular or leaves the project"
-	reasonSpecial   = "not a regular file"
-	reasonNative    = "native code"
-	reasonSharedDir = "the app is directly in a home or temporary directory"
+	reasonGitignore     = "listed in .gitignore"
+	reasonPerigeeignore = "listed in .perigeeignore"
+	reasonSecret        = "may contain credentials"
+	reasonNodeData      = "data of a Perigee node"
+	reasonTooling       = "used only by development tools"
+	reasonBadSymlink    = "link that is broken, circular or leaves the project"
+	reasonSpecialFile   = "not a regular file"
+	reasonNative        = "native code"
+	reasonHomeOrTempDir = "the app is directly in a home or temporary directory"
 )
 
 // omissionAdvice lists the reasons that get a warning, because the app may behave differently without the files.
 var omissionAdvice = []struct{ reason, advice string }{
-	{reasonGit, "add a file to include in perigee.toml if the app needs it, or to .perigeeignore to silence this warning"},
+	{reasonGitignore, "add a file to include in perigee.toml if the app needs it, or to .perigeeignore to silence this warning"},
 	{reasonSecret, "the app cannot read these files, so pass their values with secrets or [env] in perigee.toml"},
-	{reasonLink, "copy the target into the project if the app needs it"},
-	{reasonSharedDir, "move the app to its own directory to deploy all of its files"},
+	{reasonBadSymlink, "copy the target into the project if the app needs it"},
+	{reasonHomeOrTempDir, "move the app to its own directory to deploy all of its files"},
 }
 
 const maxListedFiles = 12
@@ -133,7 +133,7 @@ func exists(elem ...string) bool {
 	return err == nil
 }
 
-// within reports whether a slash-separated path is dir or lies below it.
-func within(name, dir string) bool {
+// isWithinDir reports whether a slash-separated path is dir or lies below it.
+func isWithinDir(name, dir string) bool {
 	return dir == "." || name == dir || strings.HasPrefix(name, dir+"/")
 }

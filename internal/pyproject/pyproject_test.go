@@ -94,11 +94,11 @@ func TestCollect(t *testing.T) {
 				site + "a/data/x": "", site + "a/big": "", site + "a/_fast.abi3.so": "", site + "pip/a.py": "", site + "a_b-1.dist-info/METADATA": "",
 			}},
 		{name: "own metadata", want: "lib/my_shop-1.2.dist-info/METADATA pyproject.toml",
-			tree: files{projectFile: "[tool.poetry]\nname = 'My-Shop'\nversion = '1.2'"}},
+			tree: files{pyprojectFile: "[tool.poetry]\nname = 'My-Shop'\nversion = '1.2'"}},
 		{name: "own metadata is installed", want: "lib/shop-1.dist-info/METADATA pyproject.toml",
-			tree: files{projectFile: "[project]\nname = 'shop'\nversion = '2'", "lib/shop-1.dist-info/METADATA": ""}},
+			tree: files{pyprojectFile: "[project]\nname = 'shop'\nversion = '2'", "lib/shop-1.dist-info/METADATA": ""}},
 		{name: "dynamic version", want: "pyproject.toml",
-			tree: files{projectFile: "[project]\nname = 'shop'\ndynamic = ['version']"}},
+			tree: files{pyprojectFile: "[project]\nname = 'shop'\ndynamic = ['version']"}},
 		{name: "instance folder", want: "factory.py instance/.keep", warning: "instance",
 			tree: files{"factory.py": "os.makedirs(app.instance_path, exist_ok=True)", ".gitignore": "instance/", "instance/config.py": ""}},
 		{name: "wheel", want: "lib/a-1.dist-info/METADATA lib/a/__init__.py requirements.txt", warning: "not in lib: b",
@@ -137,7 +137,7 @@ func TestHomeDirectoryIsNotCollected(t *testing.T) {
 	t.Setenv("HOME", home)
 	got, err := Collect(t.Context(), Config{Dir: home, Entry: "app.py"})
 	must(t, err)
-	if len(got.Files) != 2 || got.Omitted["taxes"] != reasonSharedDir {
+	if len(got.Files) != 2 || got.Omitted["taxes"] != reasonHomeOrTempDir {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -145,14 +145,14 @@ func TestHomeDirectoryIsNotCollected(t *testing.T) {
 func TestLayouts(t *testing.T) {
 	for want, tree := range map[string]files{
 		"site1.wsgi: in .":          {"manage.py": "", "site1/__init__.py": "", "site1/wsgi.py": "", "site1/asgi.py": ""},
-		"shop.app: in src":          {projectFile: "", "src/shop/__init__.py": "", "src/shop/app.py": ""},
-		"blog: in .":                {projectFile: "", "blog/__init__.py": "def create_app():", "conftest.py": "app = create_app()"},
-		"app: in .":                 {projectFile: "", "app/__init__.py": "def create_app():", "app/main.py": "from app import db\nmain = Blueprint()"},
-		"blog.wsgi: in .":           {projectFile: "", "blog/__init__.py": "def create_app(mode):", "blog/wsgi.py": "app = create_app('prod')"},
-		"run: in .":                 {projectFile: "", "blog/__init__.py": "def create_app(mode):", "run.py": "app = create_app('prod')", "cli.py": "app = Typer()"},
-		"main: in app":              {projectFile: "", "app/main.py": "import routes"},
-		"app.main: in .":            {projectFile: "", "app/main.py": "from app.routes import router"},
-		"api.index: in .":           {projectFile: "", "api/index.py": "from . import routes"},
+		"shop.app: in src":          {pyprojectFile: "", "src/shop/__init__.py": "", "src/shop/app.py": ""},
+		"blog: in .":                {pyprojectFile: "", "blog/__init__.py": "def create_app():", "conftest.py": "app = create_app()"},
+		"app: in .":                 {pyprojectFile: "", "app/__init__.py": "def create_app():", "app/main.py": "from app import db\nmain = Blueprint()"},
+		"blog.wsgi: in .":           {pyprojectFile: "", "blog/__init__.py": "def create_app(mode):", "blog/wsgi.py": "app = create_app('prod')"},
+		"run: in .":                 {pyprojectFile: "", "blog/__init__.py": "def create_app(mode):", "run.py": "app = create_app('prod')", "cli.py": "app = Typer()"},
+		"main: in app":              {pyprojectFile: "", "app/main.py": "import routes"},
+		"app.main: in .":            {pyprojectFile: "", "app/main.py": "from app.routes import router"},
+		"api.index: in .":           {pyprojectFile: "", "api/index.py": "from . import routes"},
 		"shop:create('prod') in .":  {"Procfile": `web: gunicorn -b 0.0.0.0:80 "shop:create('prod')"`, "shop/__init__.py": "", "app.py": ""},
 		"web:make_service() in src": {"Dockerfile": `CMD ["uvicorn", "--factory", "web:make_service"]`, "src/web.py": ""},
 	} {
@@ -170,7 +170,7 @@ func TestLayouts(t *testing.T) {
 }
 
 func TestAmbiguousAppIsNotDetected(t *testing.T) {
-	dir := write(t, files{projectFile: "", "admin.py": "app = Flask(__name__)", "shop.py": "app = Flask(__name__)"})
+	dir := write(t, files{pyprojectFile: "", "admin.py": "app = Flask(__name__)", "shop.py": "app = Flask(__name__)"})
 	if file, _ := Detect(dir); file != "" {
 		t.Errorf("detected %s", file)
 	}
@@ -204,7 +204,7 @@ func TestInstall(t *testing.T) {
 	}
 	for want, tree := range map[string]files{
 		"2.14.4": {requirementsFile: "-r base.txt\r\n", "base.txt": "pydantic"},
-		"2.14.3": {projectFile: "[project]\nname = 'a'\nversion = '1'\ndependencies = ['pydantic']", "uv.lock": "[[package]]\nname = 'pydantic'\nversion = '2.14.3'"},
+		"2.14.3": {pyprojectFile: "[project]\nname = 'a'\nversion = '1'\ndependencies = ['pydantic']", "uv.lock": "[[package]]\nname = 'pydantic'\nversion = '2.14.3'"},
 	} {
 		tree["app.py"] = ""
 		var progress strings.Builder

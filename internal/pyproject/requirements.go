@@ -16,23 +16,23 @@ import (
 
 const (
 	requirementsFile = "requirements.txt"
-	projectFile      = "pyproject.toml"
+	pyprojectFile    = "pyproject.toml"
 )
 
 // requirements are the dependencies that a project declares.
 type requirements struct {
-	dir, file string   // file is "" if there are none
-	lines     []string // requirement specifiers
-	locked    []string // name==version, from a lock file
-	needsUV   bool     // the project names package sources that pip would ignore
-	inputs    []byte   // the text of all files that were read, for the cache key
+	dir, file      string   // file is "" if there are none
+	specifiers     []string // requirement specifiers
+	lockedVersions []string // name==version, from a lock file
+	needsUV        bool     // the project names package sources that pip would ignore
+	cacheKeyInput  []byte   // the text of all files that were read, for the cache key
 }
 
 var (
-	nestedFile = regexp.MustCompile(`^(-r|--requirement|-c|--constraint)[\s=]*(\S+)`)
+	nestedFilePattern = regexp.MustCompile(`^(-r|--requirement|-c|--constraint)[\s=]*(\S+)`)
 
-	// unconditional matches a requirement that has a name and no environment marker.
-	unconditional = regexp.MustCompile(`^([A-Za-z0-9][\w.-]*)(?:$|[\s\[(<>=!~@][^;]*$)`)
+	// unconditionalRequirementPattern matches a requirement that has a name and no environment marker.
+	unconditionalRequirementPattern = regexp.MustCompile(`^([A-Za-z0-9][\w.-]*)(?:$|[\s\[(<>=!~@][^;]*$)`)
 
 	errUnsupportedDeclaration = errors.New("cannot install the dependencies from this file: install them into .venv, or export them to requirements.txt")
 )
@@ -43,15 +43,15 @@ func readRequirements(dir string) (r *requirements, err error) {
 	switch {
 	case exists(dir, requirementsFile):
 		r.file = requirementsFile
-		err = r.readList(filepath.Join(dir, r.file), true, nil)
-	case exists(dir, projectFile):
-		r.file = projectFile
-		err = r.readProject()
+		err = r.readRequirementsFile(filepath.Join(dir, r.file), true, nil)
+	case exists(dir, pyprojectFile):
+		r.file = pyprojectFile
+		err = r.readPyproject()
 	}
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", r.file, err)
 	}
-	if len(r.lines) == 0 && !r.needsUV {
+	if len(r.specifiers) == 0 && !r.needsUV {
 		r.file = ""
 	}
 	return r, nil
@@ -59,12 +59,12 @@ func readRequirements(dir string) (r *requirements, err error) {
 
 func (r *requirements) read(file string) ([]byte, error) {
 	text, err := strict.ReadForeign(file)
-	r.inputs = append(r.inputs, text...)
+	r.cacheKeyInput = append(r.cacheKeyInput, text...)
 	return strict.Text(text), err
 }
 
-// readList reads a requirements file, or a constraints file if required is false, and the files that it refers to.
-func (r *requirements) readList(file string, required bool, parents []string) error {
+// readRequirementsFile reads a requirements file, or a constraints file if required is false, and the files that it refers to.
+func (r *requirements) readRequirementsFile(file string, required bool, parents []string) error {
 	if slices.Contains(parents, file) {
 		return fmt.Errorf("%s includes itself", file)
 	}
@@ -74,16 +74,16 @@ func (r *requirements) readList(file string, required bool, parents []string) er
 	}
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSpace(line)
-		if match := nestedFile.FindStringSubmatch(line); match != nil && !strings.Contains(line, "://") {
+		if match := nestedFilePattern.FindStringSubmatch(line); match != nil && !strings.Contains(line, "://") {
 			nested := match[2]
 			if !filepath.IsAbs(nested) {
 				nested = filepath.Join(filepath.Dir(file), nested)
 			}
-			if err := r.readList(nested, strings.Contains(match[1], "-r"), append(parents, file)); err != nil {
+			if err := r.readRequirementsFile(nested, strings.Contains(match[1], "-r"), append(parents, file)); err != nil {
 				return err
 			}
 		} else if required && line != "" && line[0] != '#' {
-			r.lines = append(r.lines, line)
+			r.specifiers = append(r.specifiers, line)
 		}
 	}
 	return nil
@@ -97,7 +97,7 @@ func (r *requirements) readTOML(name string, v any) error {
 	return toml.Unmarshal(text, v)
 }
 
-func (r *requirements) readProject() error {
+func (r *requirements) readPyproject() error {
 	var config struct {
 		Project struct{ Dependencies, Dynamic []string }
 		Tool    struct {
@@ -109,10 +109,10 @@ func (r *requirements) readProject() error {
 			PDM struct{ Source []any }
 		}
 	}
-	if err := r.readTOML(projectFile, &config); err != nil {
+	if err := r.readTOML(pyprojectFile, &config); err != nil {
 		return err
 	}
-	r.lines = config.Project.Dependencies
+	r.specifiers = config.Project.Dependencies
 	if err := r.readLock(); err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (r *requirements) readProject() error {
 func (r *requirements) addPoetry(dependencies map[string]any) error {
 	for _, name := range slices.Sorted(maps.Keys(dependencies)) {
 		details, _ := dependencies[name].(map[string]any)
-		if _, isList := dependencies[name].([]any); isList || len(r.locked) == 0 || details != nil && details["version"] == nil {
+		if _, isList := dependencies[name].([]any); isList || len(r.lockedVersions) == 0 || details != nil && details["version"] == nil {
 			return errUnsupportedDeclaration
 		}
 		if details["optional"] == true {
@@ -143,10 +143,10 @@ func (r *requirements) addPoetry(dependencies map[string]any) error {
 		if text, ok := details["markers"].(string); ok {
 			marker = "; " + text
 		}
-		r.lines = append(r.lines, name+marker)
+		r.specifiers = append(r.specifiers, name+marker)
 		extras, _ := details["extras"].([]any)
 		for _, extra := range extras {
-			r.lines = append(r.lines, fmt.Sprintf("%s[%v]%s", name, extra, marker))
+			r.specifiers = append(r.specifiers, fmt.Sprintf("%s[%v]%s", name, extra, marker))
 		}
 	}
 	return nil
@@ -166,7 +166,7 @@ func (r *requirements) readLock() error {
 		}
 		for i, p := range lock.Package {
 			if isLast := i+1 == len(lock.Package) || lock.Package[i+1].Name != p.Name; isLast && p.Version != "" {
-				r.locked = append(r.locked, p.Name+"=="+p.Version)
+				r.lockedVersions = append(r.lockedVersions, p.Name+"=="+p.Version)
 			}
 		}
 		break
@@ -175,10 +175,10 @@ func (r *requirements) readLock() error {
 }
 
 // missingFrom lists the declared packages that are not installed, or returns "".
-func (r *requirements) missingFrom(installed versions) string {
+func (r *requirements) missingFrom(installed packageVersions) string {
 	var missing []string
-	for _, line := range r.lines {
-		if match := unconditional.FindStringSubmatch(line); match != nil && installed[normalize(match[1])] == "" {
+	for _, line := range r.specifiers {
+		if match := unconditionalRequirementPattern.FindStringSubmatch(line); match != nil && installed[normalizePackageName(match[1])] == "" {
 			missing = append(missing, match[1])
 		}
 	}

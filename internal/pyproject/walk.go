@@ -25,20 +25,20 @@ const (
 // generatedDirs are collected even if .gitignore lists them, because installers and asset pipelines write to them.
 var generatedDirs = []string{LibDir, "static", "staticfiles", "templates"}
 
-// directory is the state of the walk in one directory.
-type directory struct {
-	root    string          // symbolic links may not leave it; "" = no restriction
-	file    string          // the path on disk
-	name    string          // the path in the bundle
-	git     gitignore.Rules // match paths on disk
-	perigee gitignore.Rules // match paths in the bundle, so that they also apply to installed packages
-	omitted string          // the reason, if the directory is only entered to reach an included file
-	parents []string        // paths on disk, to detect cycles
-	skip    []string        // patterns of entries to leave out of this directory
+// walkState is the state of the walk in one directory.
+type walkState struct {
+	root               string          // symbolic links may not leave it; "" = no restriction
+	diskPath           string          // the path on disk
+	bundlePath         string          // the path in the bundle
+	gitignoreRules     gitignore.Rules // match paths on disk
+	perigeeignoreRules gitignore.Rules // match paths in the bundle, so that they also apply to installed packages
+	omitReason         string          // the reason, if the directory is only entered to reach an included file
+	parents            []string        // paths on disk, to detect cycles
+	skipPatterns       []string        // patterns of entries to leave out of this directory
 }
 
 func (c *collector) addProject() error {
-	if isNodeData(c.Dir) {
+	if isNodeDataDir(c.Dir) {
 		return fmt.Errorf("%s is the data directory of a node: move the app to its own directory", c.Dir)
 	}
 	for _, name := range c.Include {
@@ -47,7 +47,7 @@ func (c *collector) addProject() error {
 		}
 	}
 	git, _ := inheritedGitRules(c.Dir)
-	return c.walk(directory{root: c.Dir, file: c.Dir, name: ".", git: git})
+	return c.walk(walkState{root: c.Dir, diskPath: c.Dir, bundlePath: ".", gitignoreRules: git})
 }
 
 // inheritedGitRules returns the rules that dir inherits from its repository. If they ignore dir itself, it is build
@@ -55,14 +55,14 @@ func (c *collector) addProject() error {
 func inheritedGitRules(dir string) (rules gitignore.Rules, apply bool) {
 	parent := filepath.Dir(dir)
 	if exists(dir, ".git") {
-		rules, _ = readRules(filepath.Join(dir, ".git/info/exclude"), dir+"/") // optional
+		rules, _ = readIgnoreRules(filepath.Join(dir, ".git/info/exclude"), dir+"/") // optional
 		return rules, true
 	}
 	if parent == dir {
 		return nil, false
 	}
 	rules, apply = inheritedGitRules(parent)
-	own, _ := readRules(filepath.Join(parent, ".gitignore"), parent+"/") // Git skips invalid patterns too
+	own, _ := readIgnoreRules(filepath.Join(parent, ".gitignore"), parent+"/") // Git skips invalid patterns too
 	rules = append(rules, own...)
 	if ignored, _ := rules.Match(dir, true); ignored || !apply {
 		return nil, false
@@ -70,7 +70,7 @@ func inheritedGitRules(dir string) (rules gitignore.Rules, apply bool) {
 	return rules, true
 }
 
-func readRules(file, prefix string) (gitignore.Rules, error) {
+func readIgnoreRules(file, prefix string) (gitignore.Rules, error) {
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -81,17 +81,17 @@ func readRules(file, prefix string) (gitignore.Rules, error) {
 	return gitignore.Parse(file, prefix, string(strict.Text(text)))
 }
 
-func (c *collector) walk(d directory) error {
-	entries, err := os.ReadDir(d.file)
+func (c *collector) walk(d walkState) error {
+	entries, err := os.ReadDir(d.diskPath)
 	if err != nil {
 		return fmt.Errorf("%w: make it readable, or list it in .perigeeignore", err)
 	}
-	git, _ := readRules(filepath.Join(d.file, ".gitignore"), d.file+"/") // Git skips invalid patterns too
-	own, err := readRules(filepath.Join(d.file, ".perigeeignore"), strings.TrimPrefix(d.name+"/", "./"))
+	git, _ := readIgnoreRules(filepath.Join(d.diskPath, ".gitignore"), d.diskPath+"/") // Git skips invalid patterns too
+	own, err := readIgnoreRules(filepath.Join(d.diskPath, ".perigeeignore"), strings.TrimPrefix(d.bundlePath+"/", "./"))
 	if err != nil {
 		return err
 	}
-	d.git, d.perigee, d.parents = slices.Concat(d.git, git), slices.Concat(d.perigee, own), append(d.parents, d.file)
+	d.gitignoreRules, d.perigeeignoreRules, d.parents = slices.Concat(d.gitignoreRules, git), slices.Concat(d.perigeeignoreRules, own), append(d.parents, d.diskPath)
 	for _, entry := range entries {
 		if err := c.visit(d, entry); err != nil {
 			return err
@@ -101,9 +101,9 @@ func (c *collector) walk(d directory) error {
 }
 
 // visit adds one entry of a directory, or records why it is left out.
-func (c *collector) visit(d directory, entry fs.DirEntry) error {
-	file, name := filepath.Join(d.file, entry.Name()), path.Join(d.name, entry.Name())
-	if within(name, LibDir) && isUnusedPackageFile(name) {
+func (c *collector) visit(d walkState, entry fs.DirEntry) error {
+	file, name := filepath.Join(d.diskPath, entry.Name()), path.Join(d.bundlePath, entry.Name())
+	if isWithinDir(name, LibDir) && isUnusedPackageFile(name) {
 		return nil
 	}
 	info, err := os.Stat(file)
@@ -112,19 +112,19 @@ func (c *collector) visit(d directory, entry fs.DirEntry) error {
 	if forbidden == "" && entry.Type()&fs.ModeSymlink != 0 {
 		file, forbidden = d.resolveLink(file)
 	}
-	leadsToIncluded := isDir && slices.ContainsFunc(c.Include, func(included string) bool { return within(path.Clean(included), name) })
+	leadsToIncluded := isDir && slices.ContainsFunc(c.Include, func(included string) bool { return isWithinDir(path.Clean(included), name) })
 	switch {
-	case forbidden != "" && ignored != reasonIgnored:
+	case forbidden != "" && ignored != reasonPerigeeignore:
 		c.Omitted[name] = forbidden
 	case forbidden != "" || ignored != "" && !leadsToIncluded:
 		c.Omitted[name] = ignored
 	case err != nil:
 		return err
 	case isDir:
-		d.file, d.name, d.omitted, d.skip = file, name, ignored, nil
+		d.diskPath, d.bundlePath, d.omitReason, d.skipPatterns = file, name, ignored, nil
 		return c.walk(d)
 	case !info.Mode().IsRegular():
-		c.Omitted[name] = reasonSpecial
+		c.Omitted[name] = reasonSpecialFile
 	default:
 		return c.addFile(name, info.Size(), func() ([]byte, error) { return os.ReadFile(file) })
 	}
@@ -132,34 +132,34 @@ func (c *collector) visit(d directory, entry fs.DirEntry) error {
 }
 
 // ignoreReason applies the rules that a project can override, in order of precedence.
-func (c *collector) ignoreReason(d directory, file, name string, isDir bool) string {
-	isIncluded := func(included string) bool { return within(name, path.Clean(included)) }
-	ignored, matched := d.perigee.Match(name, isDir)
+func (c *collector) ignoreReason(d walkState, file, name string, isDir bool) string {
+	isIncluded := func(included string) bool { return isWithinDir(name, path.Clean(included)) }
+	ignored, matched := d.perigeeignoreRules.Match(name, isDir)
 	switch base := path.Base(name); {
-	case within(c.Entry, name), slices.ContainsFunc(c.Include, isIncluded) && base != "__pycache__", matched && !ignored:
+	case isWithinDir(c.Entry, name), slices.ContainsFunc(c.Include, isIncluded) && base != "__pycache__", matched && !ignored:
 		return ""
 	case ignored:
-		return reasonIgnored
-	case matchesAny(toolingNames, base) && (base != "node_modules" || !strings.Contains(name, "static/")), matchesAny(d.skip, base):
+		return reasonPerigeeignore
+	case matchesAny(toolingFilePatterns, base) && (base != "node_modules" || !strings.Contains(name, "static/")), matchesAny(d.skipPatterns, base):
 		return reasonTooling
-	case d.omitted != "":
-		return d.omitted
+	case d.omitReason != "":
+		return d.omitReason
 	case slices.ContainsFunc(generatedDirs, isIncluded):
 		return ""
-	case d.name == "." && path.Ext(name) != ".py" && !exists(file, "__init__.py") && isSharedDir(d.file):
-		return reasonSharedDir
+	case d.bundlePath == "." && path.Ext(name) != ".py" && !exists(file, "__init__.py") && isHomeOrTempDir(d.diskPath):
+		return reasonHomeOrTempDir
 	}
-	if ignored, _ := d.git.Match(file, isDir); ignored {
-		return reasonGit
+	if ignored, _ := d.gitignoreRules.Match(file, isDir); ignored {
+		return reasonGitignore
 	}
 	return ""
 }
 
 // resolveLink returns the target of a symbolic link, or the reason why it must not be followed.
-func (d directory) resolveLink(link string) (target, reason string) {
+func (d walkState) resolveLink(link string) (target, reason string) {
 	target, err := filepath.EvalSymlinks(link)
-	if err != nil || slices.Contains(d.parents, target) || d.root != "" && !within(target, d.root) {
-		return "", reasonLink
+	if err != nil || slices.Contains(d.parents, target) || d.root != "" && !isWithinDir(target, d.root) {
+		return "", reasonBadSymlink
 	}
 	for at := target; d.root != "" && at != d.root && reason == ""; at = filepath.Dir(at) {
 		reason = forbiddenReason(at, true)
@@ -172,18 +172,18 @@ func (c *collector) addFile(name string, size int64, read func() ([]byte, error)
 	if _, ok := c.Files[name]; ok {
 		return nil
 	}
-	if matchesAny(nativeNames, path.Base(name)) && !strings.Contains(name, "static/") {
+	if matchesAny(nativeLibraryPatterns, path.Base(name)) && !strings.Contains(name, "static/") {
 		c.omitNative(name)
 		return nil
 	}
-	if c.size += size; size < 0 || c.size > maxBytes || len(c.Files) >= maxFiles {
+	if c.totalBytes += size; size < 0 || c.totalBytes > maxBytes || len(c.Files) >= maxFiles {
 		return fmt.Errorf("the project exceeds %d MiB or %d files at %s: list files that the app does not need in .perigeeignore", maxBytes>>20, maxFiles, name)
 	}
 	content, err := read()
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w: make it readable, or list it in .perigeeignore", err)
-	case path.Ext(name) == ".whl" && within(name, LibDir):
+	case path.Ext(name) == ".whl" && isWithinDir(name, LibDir):
 		if err := c.addWheel(content); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}

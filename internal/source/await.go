@@ -14,26 +14,26 @@ import (
 // promiseContextMarker starts the module that carries the context of AsyncLocalStorage through Promise.prototype.then.
 const promiseContextMarker = "// " + embeddedNamespace + ":js/web/async-promises.ts\n"
 
-// envImport matches the only import statements that remain in a bundled script.
-var envImport = regexp.MustCompile(`(?m)^import [\w$]+ from "\./env\.js";$`)
+// envImportPattern matches the only import statements that remain in a bundled script.
+var envImportPattern = regexp.MustCompile(`(?m)^import [\w$]+ from "\./env\.js";$`)
 
-// asyncReturn matches the place where esbuild's helper resolves the promise of an async function.
-var asyncReturn = regexp.MustCompile(`(var step\d* = \(x\d*\) => x\d*\.done \? resolve\d*\()(x\d*\.value)`)
+// asyncReturnPattern matches the place where esbuild's helper resolves the promise of an async function.
+var asyncReturnPattern = regexp.MustCompile(`(var step\d* = \(x\d*\) => x\d*\.done \? resolve\d*\()(x\d*\.value)`)
 
-// emptyAsync matches an empty async function in parentheses, with which packages obtain the prototypes of async
-// functions and generators. These must not be lowered, so an identifier that encodes their head stands in for them.
+// emptyAsyncFuncPattern matches an empty async function in parentheses. Packages use those to obtain the prototypes of
+// async functions and generators, so they must not be lowered. A placeholder identifier encodes each one's signature.
 var (
-	emptyAsync       = regexp.MustCompile(`\((async (?:function\*? ?[\w$]*\(\)|\(\) =>)) \{(\n *)\}`)
-	hiddenEmptyAsync = regexp.MustCompile(`perigeeEmptyAsync_([0-9a-f]+)`)
+	emptyAsyncFuncPattern        = regexp.MustCompile(`\((async (?:function\*? ?[\w$]*\(\)|\(\) =>)) \{(\n *)\}`)
+	emptyAsyncPlaceholderPattern = regexp.MustCompile(`perigeeEmptyAsync_([0-9a-f]+)`)
 )
 
 func hideEmptyAsync(match []byte) []byte {
-	m := emptyAsync.FindSubmatch(match)
+	m := emptyAsyncFuncPattern.FindSubmatch(match)
 	return fmt.Appendf(nil, "(perigeeEmptyAsync_%x%s ", m[1], m[2])
 }
 
 func restoreEmptyAsync(match []byte) []byte {
-	head, _ := hex.DecodeString(string(hiddenEmptyAsync.FindSubmatch(match)[1]))
+	head, _ := hex.DecodeString(string(emptyAsyncPlaceholderPattern.FindSubmatch(match)[1]))
 	return fmt.Appendf(nil, "(%s {})", head)
 }
 
@@ -44,20 +44,20 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 	if !bytes.Contains(script, []byte(promiseContextMarker)) {
 		return script, sourceMap, nil
 	}
-	script = emptyAsync.ReplaceAllFunc(script, hideEmptyAsync)
-	imports := bytes.Join(envImport.FindAll(script, -1), nil)
+	script = emptyAsyncFuncPattern.ReplaceAllFunc(script, hideEmptyAsync)
+	imports := bytes.Join(envImportPattern.FindAll(script, -1), nil)
 	// The prefix shares its line with a helper or a comment, so the positions of the program's code stay valid.
 	// With an assignment instead of push, the engine would put the name of the variable into every stack frame.
 	wrapped := fmt.Sprintf("var perigeeStarted = []; perigeeStarted.push((async () => {%s\n})());\n%s\n//# sourceMappingURL=data:application/json;base64,%s\n",
-		envImport.ReplaceAll(script, nil), imports, base64.StdEncoding.EncodeToString(sourceMap))
+		envImportPattern.ReplaceAll(script, nil), imports, base64.StdEncoding.EncodeToString(sourceMap))
 	r := esbuild.Transform(wrapped, esbuild.TransformOptions{
 		Target: esbuild.ES2022, Supported: map[string]bool{"async-await": false},
 		Sourcemap: esbuild.SourceMapExternal, SourcesContent: esbuild.SourcesContentExclude, LogLevel: esbuild.LogLevelSilent,
 	})
 	if len(r.Errors) > 0 {
-		return nil, nil, errors.New(messages(r.Errors, esbuild.ErrorMessage))
+		return nil, nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))
 	}
-	code := asyncReturn.ReplaceAll(r.Code, []byte("${1}perigeeBindThenable($2)"))
-	code = hiddenEmptyAsync.ReplaceAllFunc(code, restoreEmptyAsync)
+	code := asyncReturnPattern.ReplaceAll(r.Code, []byte("${1}perigeeBindThenable($2)"))
+	code = emptyAsyncPlaceholderPattern.ReplaceAllFunc(code, restoreEmptyAsync)
 	return append(code, "await perigeeStarted[0];\n"...), r.Map, nil
 }

@@ -22,12 +22,12 @@ var denoMembers = strings.Fields("serve env cron openKv upgradeWebSocket errors 
 
 // denoResolver resolves import maps and npm:, jsr: and URL imports to files that Deno or npm installed in the project.
 type denoResolver struct {
-	dirs      []string          // from the program's directory up to the project's root
-	isProject bool              // there is a deno.json, or this is a Supabase function
-	imports   map[string]string // the import map; targets that are files are absolute
-	jsxSource string
-	locked    map[string]string // from deno.lock: the version of each npm: and jsr: requirement
-	urls      sync.Map          // the URL of each vendored file that has been resolved
+	searchDirs        []string          // from the program's directory up to the project's root
+	isProject         bool              // there is a deno.json, or this is a Supabase function
+	imports           map[string]string // the import map; targets that are files are absolute
+	jsxSource         string
+	lockedVersions    map[string]string // from deno.lock: the version of each npm: and jsr: requirement
+	urlByVendoredFile sync.Map          // the URL of each vendored file that has been resolved
 }
 
 // denoConfig is deno.json or an import map.
@@ -41,12 +41,12 @@ type denoConfig struct {
 }
 
 func newDenoResolver(dir, root string) (*denoResolver, error) {
-	d := &denoResolver{imports: map[string]string{}, locked: map[string]string{}}
+	d := &denoResolver{imports: map[string]string{}, lockedVersions: map[string]string{}}
 	for at := range Ancestors(dir) {
 		if !Contains(root, at) {
 			break
 		}
-		d.dirs = append(d.dirs, at)
+		d.searchDirs = append(d.searchDirs, at)
 		d.isProject = d.isProject || IsSupabaseFunctions(at)
 		for _, name := range []string{"deno.json", "deno.jsonc", "import_map.json"} {
 			if file := filepath.Join(at, name); isFile(file) {
@@ -58,13 +58,13 @@ func newDenoResolver(dir, root string) (*denoResolver, error) {
 		}
 		var lock struct{ Specifiers map[string]string }
 		if strict.ReadJSONC(filepath.Join(at, "deno.lock"), &lock) == nil { // without it, the installed version is used
-			maps.Copy(d.locked, lock.Specifiers)
+			maps.Copy(d.lockedVersions, lock.Specifiers)
 		}
 	}
 	if !d.isProject {
 		return d, nil
 	}
-	for _, pattern := range memberPatterns(root) {
+	for _, pattern := range workspaceMemberPatterns(root) {
 		members, _ := filepath.Glob(filepath.Join(root, pattern, "deno.json*")) // an invalid pattern matches nothing
 		for _, file := range members {
 			if err := d.readConfig(file, true); err != nil {
@@ -109,11 +109,11 @@ func (d *denoResolver) readConfig(file string, followImportMap bool) error {
 	return nil
 }
 
-// mapped marks a specifier that the import map has already been applied to.
-type mapped struct{}
+// importMapApplied is plugin data that marks a specifier to which the import map has already been applied.
+type importMapApplied struct{}
 
-// legacyServer is the serve() of Deno's old standard library, which listens on a socket.
-var legacyServer = regexp.MustCompile(`^https://deno\.land/std(@[^/]+)?/http/server\.ts$`)
+// legacyDenoServerPattern is the serve() of Deno's old standard library, which listens on a socket.
+var legacyDenoServerPattern = regexp.MustCompile(`^https://deno\.land/std(@[^/]+)?/http/server\.ts$`)
 
 func (d *denoResolver) setup(b esbuild.PluginBuild) {
 	for _, member := range denoMembers {
@@ -133,7 +133,7 @@ func (d *denoResolver) setup(b esbuild.PluginBuild) {
 			specifier = d.applyImportMap(specifier)
 		}
 		resolve := func(specifier, dir string) (esbuild.OnResolveResult, error) {
-			found := b.Resolve(specifier, esbuild.ResolveOptions{Importer: a.Importer, Namespace: "file", ResolveDir: dir, Kind: a.Kind, PluginData: mapped{}})
+			found := b.Resolve(specifier, esbuild.ResolveOptions{Importer: a.Importer, Namespace: "file", ResolveDir: dir, Kind: a.Kind, PluginData: importMapApplied{}})
 			if len(found.Errors) > 0 {
 				return r, errors.New(found.Errors[0].Text)
 			}
@@ -151,14 +151,14 @@ func (d *denoResolver) setup(b esbuild.PluginBuild) {
 			return resolve(specifier, a.ResolveDir)
 		case strings.HasSuffix(specifier, ".d.ts"): // types only
 			return esbuild.OnResolveResult{Path: "empty", Namespace: dataNamespace}, nil
-		case legacyServer.MatchString(specifier):
+		case legacyDenoServerPattern.MatchString(specifier):
 			return esbuild.OnResolveResult{Path: "js/platform/deno.ts", Namespace: embeddedNamespace}, nil
 		}
-		if r.Path, err = d.vendored(specifier); !errors.Is(err, fs.ErrNotExist) {
+		if r.Path, err = d.findVendored(specifier); !errors.Is(err, fs.ErrNotExist) {
 			return r, err
 		}
 		if pkg, ok := parseRequirement(specifier); ok {
-			dir, err := d.installed(pkg)
+			dir, err := d.findInstalled(pkg)
 			if err != nil {
 				return r, err
 			}

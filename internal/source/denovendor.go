@@ -17,31 +17,31 @@ import (
 	"github.com/perigee-edge/perigee/internal/strict"
 )
 
-// requirement is an import of a registry package, such as npm:hono@^4/cors.
-type requirement struct{ scheme, name, version, subpath string }
+// packageRequirement is an import of a registry package, such as npm:hono@^4/cors.
+type packageRequirement struct{ scheme, name, version, subpath string }
 
 // requirementPattern also accepts esm.sh, which serves npm packages.
 var requirementPattern = regexp.MustCompile(`^(npm:|jsr:|https://esm\.sh/)/?((?:@[\w.-]+/)?[\w.-]+)(?:@([^/?]+))?(/[^?]*)?(?:\?.*)?$`)
 
-func parseRequirement(specifier string) (requirement, bool) {
+func parseRequirement(specifier string) (packageRequirement, bool) {
 	m := requirementPattern.FindStringSubmatch(specifier)
 	if m == nil {
-		return requirement{}, false
+		return packageRequirement{}, false
 	}
-	return requirement{m[1], m[2], cmp.Or(m[3], "*"), m[4]}, true
+	return packageRequirement{m[1], m[2], cmp.Or(m[3], "*"), m[4]}, true
 }
 
 // npmName returns the package's name in node_modules.
-func (r requirement) npmName() string {
+func (r packageRequirement) npmName() string {
 	if r.scheme == "jsr:" {
 		return "@jsr/" + strings.Replace(strings.TrimPrefix(r.name, "@"), "/", "__", 1)
 	}
 	return r.name
 }
 
-// choose returns the version to use: the locked one, or else the highest that satisfies the requirement, or "".
-func (d *denoResolver) choose(r requirement, available map[string]string) string {
-	if locked, _, _ := strings.Cut(d.locked[r.scheme+r.name+"@"+r.version], "_"); available[locked] != "" {
+// chooseVersion returns the version to use: the locked one, or else the highest that satisfies the requirement, or "".
+func (d *denoResolver) chooseVersion(r packageRequirement, available map[string]string) string {
+	if locked, _, _ := strings.Cut(d.lockedVersions[r.scheme+r.name+"@"+r.version], "_"); available[locked] != "" {
 		return locked
 	}
 	constraint, err := semver.NewConstraint(r.version)
@@ -58,10 +58,10 @@ func (d *denoResolver) choose(r requirement, available map[string]string) string
 	return best.Original()
 }
 
-// installed returns the directory whose node_modules has a suitable version of a package, or "" if none is installed.
-func (d *denoResolver) installed(r requirement) (string, error) {
+// findInstalled returns the directory whose node_modules has a suitable version of a package, or "" if none is installed.
+func (d *denoResolver) findInstalled(r packageRequirement) (string, error) {
 	available, other := map[string]string{}, ""
-	for _, dir := range d.dirs {
+	for _, dir := range d.searchDirs {
 		versions, _ := fs.Glob(os.DirFS(dir), "node_modules/.deno/"+strings.ReplaceAll(r.npmName(), "/", "+")+"@*") // the pattern is valid
 		for _, at := range append([]string{"."}, versions...) {
 			var pkg struct{ Version string }
@@ -70,7 +70,7 @@ func (d *denoResolver) installed(r requirement) (string, error) {
 			}
 		}
 	}
-	version := d.choose(r, available)
+	version := d.chooseVersion(r, available)
 	if version == "" && other != "" {
 		return "", fmt.Errorf("the import needs %s@%s, but version %s is installed: install a matching version", r.name, r.version, other)
 	}
@@ -79,7 +79,7 @@ func (d *denoResolver) installed(r requirement) (string, error) {
 
 // relativeToURL resolves a relative import in a vendored file against that file's URL.
 func (d *denoResolver) relativeToURL(importer, specifier string) string {
-	if base, ok := d.urls.Load(importer); ok && (strings.HasPrefix(specifier, ".") || strings.HasPrefix(specifier, "/")) {
+	if base, ok := d.urlByVendoredFile.Load(importer); ok && (strings.HasPrefix(specifier, ".") || strings.HasPrefix(specifier, "/")) {
 		if u, err := base.(*url.URL).Parse(specifier); err == nil {
 			return u.String()
 		}
@@ -89,9 +89,9 @@ func (d *denoResolver) relativeToURL(importer, specifier string) string {
 
 const maxRedirects = 10
 
-// vendored returns the file in Deno's vendor directory for a jsr: or URL import, or fs.ErrNotExist.
-func (d *denoResolver) vendored(specifier string) (string, error) {
-	for _, dir := range d.dirs {
+// findVendored returns the file in Deno's vendor directory for a jsr: or URL import, or fs.ErrNotExist.
+func (d *denoResolver) findVendored(specifier string) (string, error) {
+	for _, dir := range d.searchDirs {
 		vendor := filepath.Join(dir, "vendor")
 		address := specifier
 		if r, ok := parseRequirement(specifier); ok && r.scheme == "jsr:" {
@@ -111,7 +111,7 @@ func (d *denoResolver) vendored(specifier string) (string, error) {
 			}
 		}
 		if file := vendorPath(vendor, u); isFile(file) {
-			d.urls.Store(file, u)
+			d.urlByVendoredFile.Store(file, u)
 			return file, nil
 		}
 	}
@@ -119,7 +119,7 @@ func (d *denoResolver) vendored(specifier string) (string, error) {
 }
 
 // jsrURL returns the URL of the module that a vendored JSR package exports, or "".
-func (d *denoResolver) jsrURL(vendor string, r requirement) string {
+func (d *denoResolver) jsrURL(vendor string, r packageRequirement) string {
 	dir := filepath.Join(vendor, "jsr.io", r.name)
 	entries, _ := os.ReadDir(dir) // the package may not be vendored
 	available := map[string]string{}
@@ -128,7 +128,7 @@ func (d *denoResolver) jsrURL(vendor string, r requirement) string {
 			available[version] = filepath.Join(dir, e.Name())
 		}
 	}
-	version := d.choose(r, available)
+	version := d.chooseVersion(r, available)
 	var meta struct{ Exports map[string]string }
 	if strict.ReadJSONC(available[version], &meta) != nil || meta.Exports["."+r.subpath] == "" {
 		return ""

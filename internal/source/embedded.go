@@ -13,25 +13,25 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 )
 
-// embedded holds the JavaScript layer: Perigee's TypeScript modules, and the npm packages that `make engine` bundles.
+// embeddedModules holds the JavaScript layer: Perigee's TypeScript modules, and the npm packages that `make engine` bundles.
 //
 //go:embed js modules/npm
-var embedded embed.FS
+var embeddedModules embed.FS
 
 // runtimeModule is evaluated first in every program. It exports run(program, file, warm).
 const runtimeModule = "perigee:js/runtime/index.ts"
 
 // The esbuild namespaces of modules that are not files of the project.
 const (
-	embeddedNamespace = "perigee" // paths in embedded
-	requireNamespace  = "require" // CommonJS views of embedded ES modules
-	importNamespace   = "import"  // re-exports of embedded ES modules
-	absentNamespace   = "absent"  // stubs for unsupported Node.js modules
+	embeddedNamespace    = "perigee" // paths in embeddedModules
+	requireNamespace     = "require" // CommonJS views of embedded ES modules
+	importNamespace      = "import"  // re-exports of embedded ES modules
+	unsupportedNamespace = "absent"  // stubs for unsupported Node.js modules
 )
 
 // Notices lists the embedded npm packages and their licences.
 func Notices() string {
-	b, _ := embedded.ReadFile("modules/npm/NOTICES") // it is embedded
+	b, _ := embeddedModules.ReadFile("modules/npm/NOTICES") // reading an embedded file cannot fail
 	return string(b)
 }
 
@@ -39,7 +39,7 @@ func Notices() string {
 func findEmbedded(names ...string) string {
 	for _, name := range names {
 		for _, file := range []string{name, strings.TrimSuffix(name, ".js") + ".ts", name + ".js", name + "/index.ts"} {
-			if info, err := fs.Stat(embedded, file); err == nil && !info.IsDir() {
+			if info, err := fs.Stat(embeddedModules, file); err == nil && !info.IsDir() {
 				return file
 			}
 		}
@@ -47,11 +47,11 @@ func findEmbedded(names ...string) string {
 	return ""
 }
 
-// builtin resolves an import of a node: or cloudflare: module to an embedded file. An unused import is dropped.
+// resolveBuiltin resolves an import of a node: or cloudflare: module to an embedded file. An unused import is dropped.
 //
 // Only a view of the module is marked as free of side effects. esbuild keeps the mark of whichever import it resolves
 // first, so marking the module itself could drop it where another module imports it to install a global.
-func builtin(file string, kind esbuild.ResolveKind) esbuild.OnResolveResult {
+func resolveBuiltin(file string, kind esbuild.ResolveKind) esbuild.OnResolveResult {
 	namespace := embeddedNamespace
 	if kind == esbuild.ResolveJSRequireCall && path.Ext(file) == ".ts" {
 		namespace = requireNamespace
@@ -61,11 +61,11 @@ func builtin(file string, kind esbuild.ResolveKind) esbuild.OnResolveResult {
 	return esbuild.OnResolveResult{Path: file, Namespace: namespace, SideEffects: esbuild.SideEffectsFalse}
 }
 
-var starExport = regexp.MustCompile(`(?m)^export \* from '(.*)'`)
+var starExportPattern = regexp.MustCompile(`(?m)^export \* from '(.*)'`)
 
 // exportNames lists the exports of an embedded TypeScript module.
 func exportNames(file string) []string {
-	module, _ := embedded.ReadFile(file)
+	module, _ := embeddedModules.ReadFile(file)
 	r := esbuild.Build(esbuild.BuildOptions{
 		Stdin:  &esbuild.StdinOptions{Contents: string(module), Loader: esbuild.LoaderTS},
 		Format: esbuild.FormatESModule, Metafile: true, LogLevel: esbuild.LogLevelSilent,
@@ -75,7 +75,7 @@ func exportNames(file string) []string {
 	}
 	_ = json.Unmarshal([]byte(r.Metafile), &meta) // errors are reported when the module itself is loaded
 	names := meta.Outputs["stdin.js"].Exports
-	for _, m := range starExport.FindAllStringSubmatch(string(module), -1) {
+	for _, m := range starExportPattern.FindAllStringSubmatch(string(module), -1) {
 		names = append(names, exportNames(path.Join(path.Dir(file), m[1]))...)
 	}
 	slices.Sort(names)
@@ -105,10 +105,10 @@ func setupEmbedded(b esbuild.PluginBuild) {
 		if file == "" {
 			return esbuild.OnResolveResult{}, fmt.Errorf("%s is not supported: see docs/javascript.md for the available modules", a.Path)
 		}
-		return builtin(file, a.Kind), nil
+		return resolveBuiltin(file, a.Kind), nil
 	})
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: embeddedNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
-		content, err := embedded.ReadFile(a.Path)
+		content, err := embeddedModules.ReadFile(a.Path)
 		text, loader := string(content), esbuild.LoaderJS
 		switch path.Ext(a.Path) {
 		case ".ts":
@@ -121,12 +121,12 @@ func setupEmbedded(b esbuild.PluginBuild) {
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: importNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
 		// The exports are listed because esbuild forgets to initialize a module that is reached through "export *"
 		// and is also required. The star covers the modules that use "export =".
-		text := fmt.Sprintf("export { %s } from %s;\nexport * from %[2]s;\n", strings.Join(exportNames(a.Path), ", "), quote("perigee:"+a.Path))
+		text := fmt.Sprintf("export { %s } from %s;\nexport * from %[2]s;\n", strings.Join(exportNames(a.Path), ", "), quoteJS("perigee:"+a.Path))
 		return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, nil
 	})
 	// As in Node.js, require() of a built-in module returns its default export.
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: requireNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
-		text := fmt.Sprintf("const m = require(%s);\nmodule.exports = m.default ?? m;\n", quote("perigee:"+a.Path))
+		text := fmt.Sprintf("const m = require(%s);\nmodule.exports = m.default ?? m;\n", quoteJS("perigee:"+a.Path))
 		return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, nil
 	})
 }

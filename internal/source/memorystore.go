@@ -7,23 +7,23 @@ import (
 )
 
 const (
-	noLimit    = "the limit is never reached"
-	noSessions = "sessions are lost"
+	rateLimitLostWarning = "the limit is never reached"
+	sessionsLostWarning  = "sessions are lost"
 )
 
-// memoryStores lists middleware that keeps its data in memory unless an option selects an external store.
-var memoryStores = []struct{ name, option, effect string }{
-	{"express-rate-limit", "store", noLimit},
-	{"hono-rate-limiter", "store", noLimit},
-	{"@fastify/rate-limit", "redis", noLimit},
-	{"express-session", "store", noSessions},
-	{"@fastify/session", "store", noSessions},
+// inMemoryMiddleware lists middleware that keeps its data in memory unless an option selects an external store.
+var inMemoryMiddleware = []struct{ name, option, effect string }{
+	{"express-rate-limit", "store", rateLimitLostWarning},
+	{"hono-rate-limiter", "store", rateLimitLostWarning},
+	{"@fastify/rate-limit", "redis", rateLimitLostWarning},
+	{"express-session", "store", sessionsLostWarning},
+	{"@fastify/session", "store", sessionsLostWarning},
 }
 
 // memoryStoreWarnings names the bundled middleware for which the project's own code appears to set no store. Such
 // middleware runs without errors but has no effect, because each request starts with fresh memory.
 func memoryStoreWarnings(script []byte) (warnings []string) {
-	for _, m := range memoryStores {
+	for _, m := range inMemoryMiddleware {
 		if bytes.Contains(script, []byte("node_modules/"+m.name+"/")) && !setsOption(script, m.option) {
 			warnings = append(warnings, fmt.Sprintf("%s keeps its data in memory by default, and memory is reset after each request, so %s: set its %q option to use an external database", m.name, m.effect, m.option))
 		}

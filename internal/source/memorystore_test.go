@@ -18,7 +18,7 @@ func TestMemoryStoreWarning(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Contains(strings.Join(p.Notes, "\n"), noLimit); got != want {
+		if got := strings.Contains(strings.Join(p.Notes, "\n"), rateLimitLostWarning); got != want {
 			t.Errorf("%s: got warnings %q, want a warning: %v", entry, p.Notes, want)
 		}
 	}

@@ -17,8 +17,8 @@ var nodeModules = strings.Fields(`assert assert/strict async_hooks buffer child_
 	stream/consumers stream/promises stream/web string_decoder timers timers/promises tls trace_events tty url util
 	util/types v8 vm wasi worker_threads zlib`)
 
-// alternatives suggests what to use in place of an unsupported module.
-var alternatives = map[string]string{
+// unsupportedModuleAdvice suggests what to use in place of an unsupported module.
+var unsupportedModuleAdvice = map[string]string{
 	"child_process": "a function cannot start processes",
 	"cluster":       "start the server directly, because Perigee already runs requests in parallel",
 	"dgram":         "a function can use TCP but not UDP",
@@ -29,16 +29,16 @@ var alternatives = map[string]string{
 }
 
 func unsupportedMessage(name string) string {
-	advice, ok := alternatives[name]
+	advice, ok := unsupportedModuleAdvice[name]
 	if !ok {
 		advice = "see docs/javascript.md for the available modules"
 	}
 	return fmt.Sprintf("node:%s is not supported: %s", name, advice)
 }
 
-// absentModule exports every name as a function that throws, because packages import many modules that they never
+// unsupportedModuleStub exports every name as a function that throws, because packages import many modules that they never
 // use. The names come from the prototype, which is the only part that survives esbuild's conversion to an ES module.
-const absentModule = `const stub = () => function () { throw new TypeError(%s) };
+const unsupportedModuleStub = `const stub = () => function () { throw new TypeError(%s) };
 module.exports = Object.create(new Proxy({}, {
 	get: (object, name) => name in object || typeof name === 'symbol' || name === 'then' || name === '__esModule' ? object[name] : stub(),
 }));`
@@ -48,8 +48,8 @@ func setupNode(b esbuild.PluginBuild) {
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^(node:.*|(` + strings.Join(nodeModules, "|") + `)/?)$`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
 		return resolveNode(b, a)
 	})
-	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: absentNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
-		text := fmt.Sprintf(absentModule, quote(unsupportedMessage(a.Path)))
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: unsupportedNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+		text := fmt.Sprintf(unsupportedModuleStub, quoteJS(unsupportedMessage(a.Path)))
 		return esbuild.OnLoadResult{Contents: &text}, nil
 	})
 	generateModule(b, "perigee-builtins", func() (string, error) {
@@ -72,16 +72,16 @@ func generateModule(b esbuild.PluginBuild, name string, generate func() (string,
 	})
 }
 
-// asked marks a call of Resolve from a plugin, so that the plugin does not handle its own call.
-type asked struct{}
+// nestedResolveMarker marks a call of Resolve from a plugin, so that the plugin does not handle its own call.
+type nestedResolveMarker struct{}
 
 // resolveDefault returns the result that esbuild finds without the calling plugin.
 func resolveDefault(b esbuild.PluginBuild, a esbuild.OnResolveArgs) esbuild.ResolveResult {
-	return b.Resolve(a.Path, esbuild.ResolveOptions{Importer: a.Importer, Namespace: a.Namespace, ResolveDir: a.ResolveDir, Kind: a.Kind, PluginData: asked{}})
+	return b.Resolve(a.Path, esbuild.ResolveOptions{Importer: a.Importer, Namespace: a.Namespace, ResolveDir: a.ResolveDir, Kind: a.Kind, PluginData: nestedResolveMarker{}})
 }
 
 func resolveNode(b esbuild.PluginBuild, a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
-	if _, ours := a.PluginData.(asked); ours {
+	if _, ours := a.PluginData.(nestedResolveMarker); ours {
 		return r, nil
 	}
 	name, explicit := strings.CutPrefix(strings.TrimSuffix(a.Path, "/"), "node:")
@@ -90,29 +90,33 @@ func resolveNode(b esbuild.PluginBuild, a esbuild.OnResolveArgs) (r esbuild.OnRe
 		// As in Node.js, a built-in module hides a package of the same name unless the import ends in a slash. It
 		// does not hide a file of the project that tsconfig.json maps the name to.
 		found := resolveDefault(b, a)
-		if _, err := os.Stat(found.Path); err == nil && filepath.IsAbs(found.Path) && (file == "" || a.Path != name || !inPackage(found.Path)) {
+		if _, err := os.Stat(found.Path); err == nil && filepath.IsAbs(found.Path) && (file == "" || a.Path != name || !inNodeModules(found.Path)) {
 			return esbuild.OnResolveResult{Path: found.Path, Namespace: found.Namespace}, nil
 		}
 	}
 	if file != "" {
-		return builtin(file, a.Kind), nil
+		return resolveBuiltin(file, a.Kind), nil
 	}
-	if written(a) && a.Kind != esbuild.ResolveJSDynamicImport && !isBuildOutput(b.InitialOptions.AbsWorkingDir, a.Importer) {
+	if isProjectImport(a) && a.Kind != esbuild.ResolveJSDynamicImport && !isBuildOutput(b.InitialOptions.AbsWorkingDir, a.Importer) {
 		r.Errors = []esbuild.Message{{Text: unsupportedMessage(name)}}
 		return r, nil
 	}
-	return esbuild.OnResolveResult{Path: name, Namespace: absentNamespace, SideEffects: esbuild.SideEffectsFalse}, nil
+	return esbuild.OnResolveResult{Path: name, Namespace: unsupportedNamespace, SideEffects: esbuild.SideEffectsFalse}, nil
 }
 
-// written reports whether an import is in the project's own files, not in a package.
-func written(a esbuild.OnResolveArgs) bool { return a.Namespace == "file" && !inPackage(a.Importer) }
+// isProjectImport reports whether an import is in the project's own files, not in a package.
+func isProjectImport(a esbuild.OnResolveArgs) bool {
+	return a.Namespace == "file" && !inNodeModules(a.Importer)
+}
 
-func inPackage(file string) bool { return strings.Contains(filepath.ToSlash(file), "/node_modules/") }
+func inNodeModules(file string) bool {
+	return strings.Contains(filepath.ToSlash(file), "/node_modules/")
+}
 
 // isBuildOutput reports whether a file is in a folder such as dist or .output. Frameworks bundle their packages into
 // those folders, together with the packages' unused imports.
 func isBuildOutput(dir, file string) bool {
-	rel, _ := filepath.Rel(dir, filepath.Dir(file)) // both are absolute
+	rel, _ := filepath.Rel(dir, filepath.Dir(file)) // cannot fail: both paths are absolute
 	return slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
 		return name == "dist" || name == "build" || name == "out" || len(name) > 2 && name[0] == '.'
 	})

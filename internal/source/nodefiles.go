@@ -23,7 +23,7 @@ type includedFile struct {
 
 // guestPath returns the path that the program sees for a file. The function's folder is the root directory.
 func (p *resolver) guestPath(file string) string {
-	rel, _ := filepath.Rel(p.dir, file) // both are absolute
+	rel, _ := filepath.Rel(p.dir, file) // cannot fail: both paths are absolute
 	return path.Join("/", filepath.ToSlash(rel))
 }
 
@@ -51,11 +51,11 @@ func listIncluded(dir string, names []string) (files []string, err error) {
 	return files, nil
 }
 
-// filesModule returns the module that holds the contents of the included files.
-func (p *resolver) filesModule() (string, error) {
+// includedFilesModule returns the module that holds the contents of the included files.
+func (p *resolver) includedFilesModule() (string, error) {
 	files, size := map[string]includedFile{}, int64(0)
-	for _, file := range p.included {
-		if err := p.inside(file); err != nil {
+	for _, file := range p.includedFiles {
+		if err := p.checkInsideProject(file); err != nil {
 			return "", err
 		}
 		info, err := os.Stat(file)
@@ -82,25 +82,25 @@ var (
 	// viewEngines are the packages that Express requires by the extension of a template.
 	viewEngines = []string{"ejs", "hbs", "hjs", "jade", "pug", "twig"}
 
-	moduleFile = regexp.MustCompile(`\.([cm]?js|json)$`)
-	// assetFolder matches folders whose scripts are meant for browsers, and might not bundle.
-	assetFolder = regexp.MustCompile(`/(assets|browser|client|public|static|templates|views|www)/`)
+	moduleFilePattern = regexp.MustCompile(`\.([cm]?js|json)$`)
+	// assetFolderPattern matches folders whose scripts are meant for browsers, and might not bundle.
+	assetFolderPattern = regexp.MustCompile(`/(assets|browser|client|public|static|templates|views|www)/`)
 )
 
-// loadersModule returns the table of the modules that a Node.js program can require by a computed name: the included
+// dynamicRequireModule returns the table of the modules that a Node.js program can require by a computed name: the included
 // modules, as used by plugin loaders, and the view engines that the project depends on.
-func (p *resolver) loadersModule() (string, error) {
+func (p *resolver) dynamicRequireModule() (string, error) {
 	text := "export default new Map([\n"
 	add := func(name, module string) {
-		text += fmt.Sprintf("[%s, () => require(%s)],\n", quote(name), quote(module))
+		text += fmt.Sprintf("[%s, () => require(%s)],\n", quoteJS(name), quoteJS(module))
 	}
-	for _, file := range p.included {
-		if name := p.guestPath(file); moduleFile.MatchString(name) && !assetFolder.MatchString(name) {
+	for _, file := range p.includedFiles {
+		if name := p.guestPath(file); moduleFilePattern.MatchString(name) && !assetFolderPattern.MatchString(name) {
 			add(name, "."+name)
 		}
 	}
 	var project struct{ Dependencies map[string]any }
-	content, _ := os.ReadFile(filepath.Join(p.dir, "package.json"))           // it is optional
+	content, _ := os.ReadFile(filepath.Join(p.dir, "package.json"))           // package.json is optional
 	_ = json.Unmarshal(bytes.TrimPrefix(content, []byte("\ufeff")), &project) // esbuild reports syntax errors
 	for _, name := range viewEngines {
 		if project.Dependencies[name] != nil {

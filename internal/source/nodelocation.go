@@ -16,11 +16,11 @@ import (
 // A module finds its own location with __dirname, __filename and import.meta. esbuild can only give those one value
 // for the whole bundle, so this file declares them in each module that uses them.
 
-var locationWords = []string{"__dirname", "__filename", "import.meta.url", "import.meta.dirname", "import.meta.filename"}
+var locationIdentifiers = []string{"__dirname", "__filename", "import.meta.url", "import.meta.dirname", "import.meta.filename"}
 
-// locationUse matches the uses of import.meta to rewrite. The first alternative declares a local require function,
+// importMetaPattern matches the uses of import.meta to rewrite. The first alternative declares a local require function,
 // whose calls esbuild would not follow.
-var locationUse = regexp.MustCompile(`\brequire(\s*=\s*[\w$.]*createRequire\()import\.meta\.url|\bimport\.meta\.(?:url|dirname|filename)\b`)
+var importMetaPattern = regexp.MustCompile(`\brequire(\s*=\s*[\w$.]*createRequire\()import\.meta\.url|\bimport\.meta\.(?:url|dirname|filename)\b`)
 
 var scriptLoaders = map[string]esbuild.Loader{
 	"": esbuild.LoaderJS, ".js": esbuild.LoaderJS, ".mjs": esbuild.LoaderJS, ".cjs": esbuild.LoaderJS, ".jsx": esbuild.LoaderJSX,
@@ -35,7 +35,7 @@ func (p *resolver) loadWithLocation(a esbuild.OnLoadArgs) (r esbuild.OnLoadResul
 	}
 	content, _ := os.ReadFile(a.Path) // esbuild reports the error
 	text := string(content)
-	if !slices.ContainsFunc(locationWords, func(word string) bool { return strings.Contains(text, word) }) {
+	if !slices.ContainsFunc(locationIdentifiers, func(word string) bool { return strings.Contains(text, word) }) {
 		return r, nil
 	}
 	text = declareLocation(text, p.guestPath(a.Path), loader)
@@ -48,7 +48,7 @@ func declareLocation(text, file string, loader esbuild.Loader) string {
 	// see which of the names it substitutes.
 	define := map[string]string{"__dirname": "PERIGEE_FREE__dirname", "__filename": "PERIGEE_FREE__filename"}
 	n := 0
-	numbered := locationUse.ReplaceAllStringFunc(text, func(use string) string {
+	numbered := importMetaPattern.ReplaceAllStringFunc(text, func(use string) string {
 		n++
 		name := fmt.Sprint("PERIGEE_USE_", n)
 		define[name] = fmt.Sprintf("PERIGEE_CODE_%d_", n)
@@ -59,11 +59,11 @@ func declareLocation(text, file string, loader esbuild.Loader) string {
 	}).Code)
 
 	n = 0
-	text = locationUse.ReplaceAllStringFunc(strings.TrimPrefix(text, "\ufeff"), func(use string) string {
+	text = importMetaPattern.ReplaceAllStringFunc(strings.TrimPrefix(text, "\ufeff"), func(use string) string {
 		if n++; !strings.Contains(parsed, fmt.Sprintf("PERIGEE_CODE_%d_", n)) {
 			return use
 		}
-		if rest, ok := strings.CutPrefix(use, "require"); ok && !exportsRequire.MatchString(text) {
+		if rest, ok := strings.CutPrefix(use, "require"); ok && !exportsRequirePattern.MatchString(text) {
 			use = "$unused" + rest
 		}
 		return strings.Replace(use, "import.meta", "import$meta", 1)
@@ -73,13 +73,13 @@ func declareLocation(text, file string, loader esbuild.Loader) string {
 	dir := path.Dir(file)
 	if strings.Contains(parsed, "PERIGEE_CODE_") {
 		address := url.URL{Scheme: "file", Path: file}
-		head += fmt.Sprintf("var import$meta = { url: %s, dirname: %s, filename: %s };", quote(address.String()), quote(dir), quote(file))
+		head += fmt.Sprintf("var import$meta = { url: %s, dirname: %s, filename: %s };", quoteJS(address.String()), quoteJS(dir), quoteJS(file))
 	}
 	if strings.Contains(parsed, define["__dirname"]) {
-		head += "var __dirname = " + quote(dir) + ";"
+		head += "var __dirname = " + quoteJS(dir) + ";"
 	}
 	if strings.Contains(parsed, define["__filename"]) {
-		head += "var __filename = " + quote(file) + ";"
+		head += "var __filename = " + quoteJS(file) + ";"
 	}
 	if strings.HasPrefix(text, "#!") {
 		head += "//"
@@ -87,5 +87,5 @@ func declareLocation(text, file string, loader esbuild.Loader) string {
 	return head + text
 }
 
-// exportsRequire matches a module that shares its require function with others, and so has to keep it.
-var exportsRequire = regexp.MustCompile(`\.require\s*=|export\s*(const\s+|\{[^}]*\b)require\b`)
+// exportsRequirePattern matches a module that shares its require function with others, and so has to keep it.
+var exportsRequirePattern = regexp.MustCompile(`\.require\s*=|export\s*(const\s+|\{[^}]*\b)require\b`)

@@ -17,62 +17,62 @@ import (
 // was written against. The Workers builds are the default.
 
 var (
-	nodeEntry    = regexp.MustCompile(`\bexports\.\w*[hH]andler\s*=|\bmodule\.exports\s*=\s*\{[^}]*[hH]andler\b|\bexport\s*(const\s|(async\s+)?function\s|\{[^}]*)\s*\w*[hH]andler\b|\.listen\(`)
-	webEntry     = regexp.MustCompile(`\bexport\s+default\b|\bas default\b|\bexport\b.*\b(GET|POST|fetch)\b|\b(Deno|Bun)\.serve\b|addEventListener\(['"]fetch`)
-	serverModule = regexp.MustCompile(`\n// \S*node_modules/(express|koa|fastify|@nestjs/core|@hapi/hapi|@hono/node-server)/`)
+	nodeEntryPattern       = regexp.MustCompile(`\bexports\.\w*[hH]andler\s*=|\bmodule\.exports\s*=\s*\{[^}]*[hH]andler\b|\bexport\s*(const\s|(async\s+)?function\s|\{[^}]*)\s*\w*[hH]andler\b|\.listen\(`)
+	fetchHandlerPattern    = regexp.MustCompile(`\bexport\s+default\b|\bas default\b|\bexport\b.*\b(GET|POST|fetch)\b|\b(Deno|Bun)\.serve\b|addEventListener\(['"]fetch`)
+	serverFrameworkPattern = regexp.MustCompile(`\n// \S*node_modules/(express|koa|fastify|@nestjs/core|@hapi/hapi|@hono/node-server)/`)
 )
 
 // isNodeEntry reports whether an entry file starts a server or exports a Lambda handler, and has no fetch handler.
 func isNodeEntry(file string) bool {
 	text, _ := os.ReadFile(file) // esbuild reports the error
-	return nodeEntry.Match(text) && !webEntry.Match(text)
+	return nodeEntryPattern.Match(text) && !fetchHandlerPattern.Match(text)
 }
 
 // isNodeScript reports whether a bundled script contains a Node.js server framework and is not a Worker.
 func isNodeScript(script []byte) bool {
-	return serverModule.Match(script) && !bytes.Contains(script, []byte("\n// "+embeddedNamespace+":js/cloudflare/node.ts"))
+	return serverFrameworkPattern.Match(script) && !bytes.Contains(script, []byte("\n// "+embeddedNamespace+":js/cloudflare/node.ts"))
 }
 
-// failingNamespace holds modules that throw when they are loaded. The path is the error message.
-const failingNamespace = "failing"
+// throwOnLoadNamespace holds modules that throw when they are loaded. The path is the error message.
+const throwOnLoadNamespace = "failing"
 
 // setupNodeProject provides the parts of the Node.js module system that depend on the project.
 func (p *resolver) setupNodeProject(b esbuild.PluginBuild) {
-	if o := b.InitialOptions; p.node {
+	if o := b.InitialOptions; p.useNodeBuilds {
 		o.Platform, o.Conditions, o.MainFields = esbuild.PlatformNode, []string{}, []string{"main", "module"}
 		o.KeepNames = true                    // Node.js programs are not written to be bundled, and rely on the names of their classes.
 		o.Supported["dynamic-import"] = false // An import() of a computed name goes through require too.
 		o.Inject = append(o.Inject, "perigee:js/node/internal/require.ts")
 	}
-	generateModule(b, "perigee-files", p.filesModule)
-	generateModule(b, "perigee-modules", p.loadersModule)
+	generateModule(b, "perigee-files", p.includedFilesModule)
+	generateModule(b, "perigee-modules", p.dynamicRequireModule)
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, p.loadWithLocation)
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `\.node$`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
-		return failingModule("ERR_DLOPEN_DISABLED", filepath.Base(a.Path)+" is a native addon, which is not supported: use a package written in JavaScript"), nil
+		return throwingModule("ERR_DLOPEN_DISABLED", filepath.Base(a.Path)+" is a native addon, which is not supported: use a package written in JavaScript"), nil
 	})
-	b.OnResolve(esbuild.OnResolveOptions{Filter: `^@nestjs/core$`}, rejectNestSource)
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^@nestjs/core$`}, rejectUncompiledNestJS)
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^[@a-z][^:]*$`, Namespace: "file"}, func(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
-		if message := loadFailure(b, a); message != "" {
-			r.Path, r.Namespace = message, failingNamespace
+		if message := deferredImportError(b, a); message != "" {
+			r.Path, r.Namespace = message, throwOnLoadNamespace
 		}
 		return r, nil
 	})
-	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: failingNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
-		return failingModule("MODULE_NOT_FOUND", a.Path), nil
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: throwOnLoadNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+		return throwingModule("MODULE_NOT_FOUND", a.Path), nil
 	})
 }
 
-// rejectNestSource stops a NestJS app that has not been compiled. esbuild does not emit the decorator metadata that
+// rejectUncompiledNestJS stops a NestJS app that has not been compiled. esbuild does not emit the decorator metadata that
 // NestJS needs, so the app would start with its dependencies undefined.
-func rejectNestSource(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
-	if written(a) && filepath.Ext(a.Importer) == ".ts" {
+func rejectUncompiledNestJS(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
+	if isProjectImport(a) && filepath.Ext(a.Importer) == ".ts" {
 		err = errors.New("NestJS needs decorator metadata from the TypeScript compiler: run nest build and deploy dist/main.js")
 	}
 	return r, err
 }
 
-// loadFailure returns the error message for an import that should fail only if the program reaches it, or "".
-func loadFailure(b esbuild.PluginBuild, a esbuild.OnResolveArgs) string {
+// deferredImportError returns the error message for an import that should fail only if the program reaches it, or "".
+func deferredImportError(b esbuild.PluginBuild, a esbuild.OnResolveArgs) string {
 	if a.PluginData != nil || a.Kind != esbuild.ResolveJSRequireCall && a.Kind != esbuild.ResolveJSDynamicImport {
 		return ""
 	}
@@ -81,7 +81,7 @@ func loadFailure(b esbuild.PluginBuild, a esbuild.OnResolveArgs) string {
 		return "the Vite development server is not supported: run vite build and serve its output"
 	}
 	// Packages load their optional dependencies, such as database drivers, on demand.
-	if inPackage(a.Importer) {
+	if inNodeModules(a.Importer) {
 		if errs := resolveDefault(b, a).Errors; len(errs) > 0 && strings.HasPrefix(errs[0].Text, "Could not resolve") {
 			return fmt.Sprintf("Cannot find module '%s'", a.Path)
 		}
@@ -89,7 +89,7 @@ func loadFailure(b esbuild.PluginBuild, a esbuild.OnResolveArgs) string {
 	return ""
 }
 
-func failingModule(code, message string) esbuild.OnLoadResult {
-	text := fmt.Sprintf("throw Object.assign(new Error(%s), { code: %q });", quote(message), code)
+func throwingModule(code, message string) esbuild.OnLoadResult {
+	text := fmt.Sprintf("throw Object.assign(new Error(%s), { code: %q });", quoteJS(message), code)
 	return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}
 }

@@ -19,8 +19,8 @@ const providesDirective = "//perigee:provides "
 // optionalModules maps the path of each optional module to its words.
 var optionalModules = sync.OnceValue(func() map[string][]string {
 	modules := map[string][]string{}
-	_ = fs.WalkDir(embedded, "js", func(file string, _ fs.DirEntry, _ error) error { // embedded files are always readable
-		text, _ := embedded.ReadFile(file)
+	_ = fs.WalkDir(embeddedModules, "js", func(file string, _ fs.DirEntry, _ error) error { // embedded files are always readable
+		text, _ := embeddedModules.ReadFile(file)
 		for line := range strings.Lines(string(text)) {
 			if words, ok := strings.CutPrefix(line, providesDirective); ok {
 				modules[file] = append(modules[file], strings.Fields(words)...)

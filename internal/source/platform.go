@@ -45,11 +45,11 @@ const dataNamespace = "perigee:data"
 // importProgram returns the statements that bind the variable "program".
 func (p *Platform) importProgram(file string) string {
 	if p.Functions == nil {
-		return fmt.Sprintf("import * as program from %s;\n", quote("./"+file))
+		return fmt.Sprintf("import * as program from %s;\n", quoteJS("./"+file))
 	}
 	text := "const program = {};\n"
 	for i, file := range p.Functions {
-		text += fmt.Sprintf("import * as m%d from %s;\nprogram[%s] = m%[1]d;\n", i, quote("./"+file), quote(file))
+		text += fmt.Sprintf("import * as m%d from %s;\nprogram[%s] = m%[1]d;\n", i, quoteJS("./"+file), quoteJS(file))
 	}
 	return text
 }
@@ -125,23 +125,23 @@ func (p *Platform) checkGlobals(script []byte) (warnings []string, err error) {
 
 // Mentions reports whether the JavaScript of the project or of its packages contains a word.
 func (p *Program) Mentions(word string) bool {
-	return containsWord(programText(p.bundled), word)
+	return containsWord(programText(p.unadaptedScript), word)
 }
 
 // BindingDeclarations returns the TypeScript declarations of the bindings and handlers, in the namespace Perigee.
 func BindingDeclarations() string {
-	text, _ := embedded.ReadFile("js/platform/api.d.ts") // it is embedded
+	text, _ := embeddedModules.ReadFile("js/platform/api.d.ts") // reading an embedded file cannot fail
 	return string(text)
 }
 
-var mainModuleTest = regexp.MustCompile(`\bimport\.meta\.main\b|\b__require\.main ===? module\d*\b`)
+var mainModuleCheckPattern = regexp.MustCompile(`\bimport\.meta\.main\b|\b__require\.main ===? module\d*\b`)
 
-// markMain makes the tests for "this is the main module" true in the entry file's part of a bundled script. The
+// rewriteMainModuleChecks makes the tests for "this is the main module" true in the entry file's part of a bundled script. The
 // replacement keeps all positions, so the source map stays valid.
-func markMain(script []byte, entry string) {
+func rewriteMainModuleChecks(script []byte, entry string) {
 	for section := range bytes.SplitSeq(script, []byte("\n\n// ")) {
 		if bytes.HasPrefix(section, []byte(entry+"\n")) {
-			for _, match := range mainModuleTest.FindAll(section, -1) {
+			for _, match := range mainModuleCheckPattern.FindAll(section, -1) {
 				copy(match, fmt.Sprintf("%-*s", len(match), "true"))
 			}
 		}

@@ -19,7 +19,7 @@ var hostAPIs = []struct{ module, limitation string }{
 func (p *Program) PortableLimitations() (limitations []string) {
 	for _, api := range hostAPIs {
 		// The source map lists the modules that contributed code.
-		if bytes.Contains(p.Files[mapName], []byte(quote(embeddedNamespace+":"+api.module))) {
+		if bytes.Contains(p.Files[sourceMapName], []byte(quoteJS(embeddedNamespace+":"+api.module))) {
 			limitations = append(limitations, api.limitation)
 		}
 	}

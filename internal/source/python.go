@@ -60,11 +60,11 @@ func PythonCompiler() map[string][]byte {
 type PythonModule struct {
 	Source   []byte
 	Bytecode string // the key of Program.Files at which the runtime looks for the result
-	Own      bool   // it belongs to the project, and not to a package or to the runtime
+	Own      bool   // true for the project's own modules, false for packages and the runtime
 }
 
-// smallPythonProgram is the amount of source, in bytes, that a node compiles faster than the compiler can be started.
-const smallPythonProgram = 64 << 10
+// minPrecompileBytes is the amount of source, in bytes, that a node compiles faster than the compiler can be started.
+const minPrecompileBytes = 64 << 10
 
 // PythonModules returns the modules that are worth compiling, by their file names in tracebacks.
 func (p *Program) PythonModules() map[string]PythonModule {
@@ -80,7 +80,7 @@ func (p *Program) PythonModules() map[string]PythonModule {
 			modules["<perigee>/"+name] = PythonModule{content, "compiled/.perigee/" + name + "c", false}
 		}
 	}
-	if size <= smallPythonProgram {
+	if size <= minPrecompileBytes {
 		return nil
 	}
 	return modules

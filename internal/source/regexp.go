@@ -26,8 +26,8 @@ var unicodeTable []byte
 
 // unicodeProperty is a line of unicodeTable.
 type unicodeProperty struct {
-	runs      string // the lengths of alternating runs of code points without and with the property
-	sequences string // its members of several characters, as alternatives of a pattern
+	runLengths string // the lengths of alternating runs of code points without and with the property
+	sequences  string // its members of several characters, as alternatives of a pattern
 }
 
 var unicodePropertiesByName = sync.OnceValue(func() map[string]unicodeProperty {
@@ -37,17 +37,17 @@ var unicodePropertiesByName = sync.OnceValue(func() map[string]unicodeProperty {
 	for line := range strings.Lines(string(text)) {
 		fields := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
 		for name := range strings.FieldsSeq(fields[0]) {
-			properties[name] = unicodeProperty{runs: fields[1], sequences: fields[2]}
+			properties[name] = unicodeProperty{runLengths: fields[1], sequences: fields[2]}
 		}
 	}
 	return properties
 })
 
-// class returns the contents of a character class that matches the property or its complement.
-func (p unicodeProperty) class(negated bool) string {
+// characterClass returns the contents of a character class that matches the property or its complement.
+func (p unicodeProperty) characterClass(negated bool) string {
 	var bounds []int
 	point := 0
-	for run := range strings.FieldsSeq(p.runs) {
+	for run := range strings.FieldsSeq(p.runLengths) {
 		length, _ := strconv.Atoi(run)
 		point += length
 		bounds = append(bounds, point)
@@ -67,25 +67,25 @@ func (p unicodeProperty) class(negated bool) string {
 	return b.String()
 }
 
-var propertyEscape = regexp.MustCompile(`\\([pP])\{([\w=]+)\}`)
+var propertyEscapePattern = regexp.MustCompile(`\\([pP])\{([\w=]+)\}`)
 
-// caselessFlags matches the flags of an expression whose negated classes js/web/regexp.ts has to correct.
-var caselessFlags = regexp.MustCompile(`"[dgmsy]*(i[dgmsy]*[uv]|[uv][dgmsy]*i)[dgmsy]*"\)`)
+// ignoreCaseFlagsPattern matches the flags of an expression whose negated classes js/web/regexp.ts has to correct.
+var ignoreCaseFlagsPattern = regexp.MustCompile(`"[dgmsy]*(i[dgmsy]*[uv]|[uv][dgmsy]*i)[dgmsy]*"\)`)
 
-// unicodeProperties returns the code that has to precede a script, or "" if the script needs none.
-func unicodeProperties(script []byte) string {
+// unicodePropertyPrelude returns the code that has to precede a script, or "" if the script needs none.
+func unicodePropertyPrelude(script []byte) string {
 	classes := map[string]string{}
-	for _, m := range propertyEscape.FindAllSubmatch(script, -1) {
+	for _, m := range propertyEscapePattern.FindAllSubmatch(script, -1) {
 		escape, negated := string(m[0]), string(m[1]) == "P"
 		if p, ok := unicodePropertiesByName()[string(m[2])]; ok && classes[escape] == "" && (!negated || p.sequences == "") {
-			classes[escape] = p.class(negated)
+			classes[escape] = p.characterClass(negated)
 		}
 	}
-	if len(classes) == 0 && !caselessFlags.Match(script) {
+	if len(classes) == 0 && !ignoreCaseFlagsPattern.Match(script) {
 		return ""
 	}
 	table, _ := json.Marshal(classes) // strings always encode
-	module, _ := embedded.ReadFile("js/web/regexp.ts")
+	module, _ := embeddedModules.ReadFile("js/web/regexp.ts")
 	return string(esbuild.Transform(string(module), esbuild.TransformOptions{
 		Loader: esbuild.LoaderTS, Format: esbuild.FormatIIFE, MinifyWhitespace: true,
 		Define: map[string]string{"UNICODE_CLASSES": string(table)},

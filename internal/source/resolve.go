@@ -11,18 +11,18 @@ import (
 
 // resolver finds the built-in modules and rejects files outside the project.
 type resolver struct {
-	dir      string // paths in the bundle are relative to it
-	root     string // no file outside it is bundled
-	platform *Platform
-	deno     *denoResolver
-	node     bool     // whether packages resolve to their builds for Node.js
-	included []string // the files of Options.Include
+	dir           string // paths in the bundle are relative to it
+	root          string // no file outside it is bundled
+	platform      *Platform
+	deno          *denoResolver
+	useNodeBuilds bool     // whether packages resolve to their builds for Node.js
+	includedFiles []string // the files of Options.Include
 }
 
 func (p *resolver) setup(b esbuild.PluginBuild) {
-	// This comes first, so that it also covers the files that later callbacks load.
+	// Register this check first, so that it also covers the files that later callbacks load.
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
-		return r, p.inside(a.Path)
+		return r, p.checkInsideProject(a.Path)
 	})
 	p.platform.setup(b, p.dir)
 	setupEmbedded(b)
@@ -34,8 +34,8 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 	p.setupNodeProject(b)
 }
 
-// inside rejects a file that is outside the project.
-func (p *resolver) inside(path string) error {
+// checkInsideProject rejects a file that is outside the project.
+func (p *resolver) checkInsideProject(path string) error {
 	real, err := filepath.EvalSymlinks(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the package disables this file for browsers

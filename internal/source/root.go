@@ -24,7 +24,7 @@ func Root(dir string) string {
 	root, found := dir, false
 	for at := range Ancestors(dir) {
 		isPackage := slices.ContainsFunc(rootMarkers, func(name string) bool { return isFile(filepath.Join(at, name)) })
-		if isPackage && !found || found && isMember(at, root) || IsSupabaseFunctions(at) {
+		if isPackage && !found || found && isWorkspaceMember(at, root) || IsSupabaseFunctions(at) {
 			root, found = at, found || isPackage
 		}
 	}
@@ -39,7 +39,7 @@ func IsSupabaseFunctions(dir string) bool {
 // Ancestors yields an absolute directory and its parents, up to the top of its repository. It stops before the home,
 // temporary and root directories: a stray package.json there must not make all of their files part of a project.
 func Ancestors(dir string) iter.Seq[string] {
-	home, _ := os.UserHomeDir() // without one, there is one limit fewer
+	home, _ := os.UserHomeDir() // if there is no home directory, only the other limits apply
 	limits := []string{home, os.TempDir(), string(filepath.Separator)}
 	for _, limit := range limits {
 		if real, err := filepath.EvalSymlinks(limit); err == nil {
@@ -61,13 +61,13 @@ func Contains(dir, path string) bool {
 	return err == nil && filepath.IsLocal(rel)
 }
 
-// isMember reports whether workspace is an npm, Yarn, Bun, pnpm or Deno workspace that includes a package.
-func isMember(workspace, pkg string) (member bool) {
+// isWorkspaceMember reports whether workspace is an npm, Yarn, Bun, pnpm or Deno workspace that includes a package.
+func isWorkspaceMember(workspace, pkg string) (member bool) {
 	rel, err := filepath.Rel(workspace, pkg)
 	if err != nil {
 		return false
 	}
-	for _, pattern := range memberPatterns(workspace) {
+	for _, pattern := range workspaceMemberPatterns(workspace) {
 		pattern, negated := strings.CutPrefix(pattern, "!")
 		if ok, _ := doublestar.Match(path.Clean(pattern), filepath.ToSlash(rel)); ok { // an invalid pattern matches nothing
 			member = !negated
@@ -76,8 +76,8 @@ func isMember(workspace, pkg string) (member bool) {
 	return member
 }
 
-// memberPatterns returns the patterns of a workspace's members. Missing and invalid files list none.
-func memberPatterns(dir string) (patterns []string) {
+// workspaceMemberPatterns returns the patterns of a workspace's members. Missing and invalid files list none.
+func workspaceMemberPatterns(dir string) (patterns []string) {
 	for _, name := range []string{"package.json", "deno.json", "deno.jsonc"} {
 		var config struct{ Workspaces, Workspace json.RawMessage }
 		if strict.ReadJSONC(filepath.Join(dir, name), &config) != nil {

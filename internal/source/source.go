@@ -23,13 +23,13 @@ type Program struct {
 	Inputs []string          // absolute paths of the bundled source files
 	Notes  []string          // warnings for the author
 
-	bundled []byte // the script before adaptToEngine
+	unadaptedScript []byte // the script before adaptToEngine
 }
 
 // Names of Program.Files.
 const (
-	scriptName = "source.js"
-	mapName    = "source.js.map"
+	scriptName    = "source.js"
+	sourceMapName = "source.js.map"
 )
 
 // Is reports whether Bundle supports a file's extension.
@@ -66,7 +66,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, included: included, node: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
+	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, useNodeBuilds: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
 	optional := o.Platform.modulePaths()
 	if deno.isProject {
 		optional = append(optional, "js/platform/deno-files.ts")
@@ -76,14 +76,14 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !p.node && isNodeScript(program.Files[scriptName]) {
-			p.node = true
+		if !p.useNodeBuilds && isNodeScript(program.Files[scriptName]) {
+			p.useNodeBuilds = true
 			continue
 		}
 		needed := neededModules(program.Files[scriptName], optional)
 		if len(needed) == len(optional) {
-			program.Inputs = append(program.Inputs, p.included...)
-			markMain(program.Files[scriptName], name)
+			program.Inputs = append(program.Inputs, p.includedFiles...)
+			rewriteMainModuleChecks(program.Files[scriptName], name)
 			warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
 			program.Notes = slices.Concat(program.Notes, warnings, memoryStoreWarnings(program.Files[scriptName]))
 			if err != nil {
@@ -98,11 +98,11 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 // entryModule returns the module that loads the runtime, the optional modules and the program, in that order.
 func entryModule(file string, optional []string, o Options) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "import { run } from %s;\n", quote(runtimeModule))
+	fmt.Fprintf(&b, "import { run } from %s;\n", quoteJS(runtimeModule))
 	for _, module := range optional {
-		fmt.Fprintf(&b, "import %s;\n", quote("perigee:"+module))
+		fmt.Fprintf(&b, "import %s;\n", quoteJS("perigee:"+module))
 	}
-	fmt.Fprintf(&b, "%sawait run(program, %s, %s);\n", o.Platform.importProgram(file), quote(file), quote(o.Warm))
+	fmt.Fprintf(&b, "%sawait run(program, %s, %s);\n", o.Platform.importProgram(file), quoteJS(file), quoteJS(o.Warm))
 	return b.String()
 }
 
@@ -124,7 +124,7 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 		Plugins:  []esbuild.Plugin{{Name: "perigee", Setup: p.setup}},
 	})
 	if len(r.Errors) > 0 {
-		return nil, errors.New(messages(r.Errors, esbuild.ErrorMessage))
+		return nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))
 	}
 	out := &Program{Files: map[string][]byte{}}
 	// Framework builds are full of bare imports of built-in modules, which have no effect.
@@ -132,7 +132,7 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 		return m.ID == "ignored-bare-import" && strings.Contains(m.Text, "by plugin")
 	})
 	if len(r.Warnings) > 0 {
-		out.Notes = []string{messages(r.Warnings, esbuild.WarningMessage)}
+		out.Notes = []string{formatMessages(r.Warnings, esbuild.WarningMessage)}
 	}
 	var script, places []byte
 	for _, f := range r.OutputFiles {
@@ -142,22 +142,22 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 			script = f.Contents
 		}
 	}
-	out.Files[scriptName], out.Files[mapName] = script, places
-	out.Inputs, err = inputs(dir, r.Metafile)
+	out.Files[scriptName], out.Files[sourceMapName] = script, places
+	out.Inputs, err = metafileInputs(dir, r.Metafile)
 	return out, err
 }
 
 // adaptToEngine rewrites the script for the features that the engine lacks. It has to be the last step, because it may
 // remove the comments that tell the modules of a script apart.
 func (p *Program) adaptToEngine() error {
-	p.bundled = p.Files[scriptName]
-	script, places, err := lowerAwait(p.bundled, p.Files[mapName])
+	p.unadaptedScript = p.Files[scriptName]
+	script, places, err := lowerAwait(p.unadaptedScript, p.Files[sourceMapName])
 	if err != nil {
 		return err
 	}
-	head := unicodeProperties(script)
+	head := unicodePropertyPrelude(script)
 	p.Files[scriptName] = append([]byte(head), script...)
-	p.Files[mapName], err = shift(places, strings.Count(head, "\n"))
+	p.Files[sourceMapName], err = shiftSourceMap(places, strings.Count(head, "\n"))
 	return err
 }
 
@@ -170,17 +170,17 @@ func realDir(dir string) (string, error) {
 	return filepath.EvalSymlinks(dir)
 }
 
-func quote(s string) string {
+func quoteJS(s string) string {
 	b, _ := json.Marshal(s) // strings always encode
 	return string(b)
 }
 
-func messages(list []esbuild.Message, kind esbuild.MessageKind) string {
+func formatMessages(list []esbuild.Message, kind esbuild.MessageKind) string {
 	return strings.TrimRight(strings.Join(esbuild.FormatMessages(list, esbuild.FormatMessagesOptions{Kind: kind}), ""), "\n")
 }
 
-// shift moves a source map's mappings down by a number of lines and drops unused fields.
-func shift(b []byte, lines int) ([]byte, error) {
+// shiftSourceMap moves a source map's mappings down by a number of lines and drops unused fields.
+func shiftSourceMap(b []byte, lines int) ([]byte, error) {
 	var m struct {
 		Version  int      `json:"version"`
 		Sources  []string `json:"sources"`
@@ -194,8 +194,8 @@ func shift(b []byte, lines int) ([]byte, error) {
 	return json.Marshal(m)
 }
 
-// inputs lists the files that are in a bundle.
-func inputs(dir, metafile string) (out []string, err error) {
+// metafileInputs lists the files that are in a bundle.
+func metafileInputs(dir, metafile string) (out []string, err error) {
 	var m struct{ Inputs map[string]any }
 	if err := json.Unmarshal([]byte(metafile), &m); err != nil {
 		return nil, fmt.Errorf("parse esbuild metafile: %w", err)

@@ -37,7 +37,7 @@ func TestBundle(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	script, places := string(p.Files[scriptName]), string(p.Files[mapName])
+	script, places := string(p.Files[scriptName]), string(p.Files[sourceMapName])
 	for _, want := range []string{"good day", "from a package"} {
 		if !strings.Contains(script, want) {
 			t.Errorf("the script has no %q", want)
@@ -58,7 +58,7 @@ func TestBundleRefuses(t *testing.T) {
 	outside := filepath.Join(write(t, map[string]string{"key.ts": "export default 'secret'"}), "key.ts")
 	for name, tt := range map[string]struct{ app, want string }{
 		"a mistake":         {"const a = \n\nexport default = 3", "app.ts:3:0"},
-		"a file elsewhere":  {"import k from " + quote(outside) + "; k()", "outside of the project's folder"},
+		"a file elsewhere":  {"import k from " + quoteJS(outside) + "; k()", "outside of the project's folder"},
 		"a link to it":      {"import k from './link'; k()", "outside of the project's folder"},
 		"what is not there": {"import x from 'nothing'; x()", `Could not resolve "nothing"`},
 	} {

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// unsupported maps the keys of bindings that Perigee lacks to their product names and, where one exists, an alternative.
-var unsupported = map[string]struct{ product, alternative string }{
+// unsupportedBindings maps the keys of bindings that Perigee lacks to their product names and, where one exists, an alternative.
+var unsupportedBindings = map[string]struct{ product, alternative string }{
 	"d1_databases":              {"D1", "use KV or an external database"},
 	"durable_objects":           {"Durable Objects", "use a bucket with conditional writes"},
 	"r2_buckets":                {"R2", "use its S3 API"},
@@ -34,13 +34,13 @@ var unsupported = map[string]struct{ product, alternative string }{
 	"unsafe":                    {product: "unsafe bindings"},
 }
 
-// noEffect lists keys that only concern Cloudflare's tools or dashboard. They are accepted without a warning.
-var noEffect = strings.Fields(`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env logpush
+// silentlyIgnoredKeys lists keys that only concern Cloudflare's tools or dashboard. They are accepted without a warning.
+var silentlyIgnoredKeys = strings.Fields(`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env logpush
 	migrations minify no_bundle node_compat observability preserve_file_names preview_urls previews send_metrics
 	upload_source_maps usage_model`)
 
-// replaced maps keys that are ignored with a warning to their counterparts in Perigee.
-var replaced = map[string]string{
+// ignoredKeyAdvice maps keys that are ignored with a warning to their counterparts in Perigee.
+var ignoredKeyAdvice = map[string]string{
 	"placement":                "use [placement] in perigee.toml",
 	"compliance_region":        "use placement.residency in perigee.toml",
 	"limits":                   "use [limits] in perigee.toml",
@@ -48,14 +48,14 @@ var replaced = map[string]string{
 	"streaming_tail_consumers": "use `perigee logs`",
 }
 
-// inherited reports whether an environment inherits a top-level key.
-func inherited(key string) bool {
+// isInheritedKey reports whether an environment inherits a top-level key.
+func isInheritedKey(key string) bool {
 	return slices.Contains(strings.Fields(`name main compatibility_date compatibility_flags workers_dev route routes
 		assets pages_build_output_dir build alias rules tsconfig keep_names triggers limits placement site
 		text_blobs data_blobs wasm_modules`), key)
 }
 
-func supported(key string) bool {
+func isSupportedKey(key string) bool {
 	return slices.ContainsFunc(reflect.VisibleFields(reflect.TypeFor[Config]()), func(f reflect.StructField) bool { return f.Tag.Get("json") == key })
 }
 
@@ -64,13 +64,13 @@ func supported(key string) bool {
 func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool) error {
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		if supported(key) || slices.Contains(noEffect, key) || isEmpty(keys[key]) {
+		if isSupportedKey(key) || slices.Contains(silentlyIgnoredKeys, key) || isEmpty(keys[key]) {
 			continue
 		}
-		kind, known := unsupported[key]
-		names := valuesOf(keys[key], "binding")
+		kind, known := unsupportedBindings[key]
+		names := collectFieldValues(keys[key], "binding")
 		if known && len(names) == 0 {
-			if names = valuesOf(keys[key], "name"); len(names) == 0 {
+			if names = collectFieldValues(keys[key], "name"); len(names) == 0 {
 				names = []string{key}
 			}
 		}
@@ -85,8 +85,8 @@ func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool)
 					c.File, key, name, cmp.Or(kind.product, key), cmp.Or(kind.alternative, "remove it")))
 			}
 		}
-		if len(names) == 0 && (replaced[key] != "" || !generated) {
-			c.Warnings = append(c.Warnings, fmt.Sprintf("%s: %s is ignored: %s", c.File, key, cmp.Or(replaced[key], "docs/migrate.md lists the supported keys")))
+		if len(names) == 0 && (ignoredKeyAdvice[key] != "" || !generated) {
+			c.Warnings = append(c.Warnings, fmt.Sprintf("%s: %s is ignored: %s", c.File, key, cmp.Or(ignoredKeyAdvice[key], "docs/migrate.md lists the supported keys")))
 		}
 	}
 	return errors.Join(errs...)
@@ -103,19 +103,19 @@ func isEmpty(value any) bool {
 	return value == nil
 }
 
-// valuesOf collects the strings that a field has anywhere in a value.
-func valuesOf(value any, field string) (found []string) {
+// collectFieldValues recursively collects the string values of all fields with the given name.
+func collectFieldValues(value any, field string) (found []string) {
 	switch v := value.(type) {
 	case map[string]any:
 		if name, ok := v[field].(string); ok {
 			return []string{name}
 		}
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			found = append(found, valuesOf(v[key], field)...)
+			found = append(found, collectFieldValues(v[key], field)...)
 		}
 	case []any:
 		for _, item := range v {
-			found = append(found, valuesOf(item, field)...)
+			found = append(found, collectFieldValues(item, field)...)
 		}
 	}
 	return found

@@ -114,7 +114,7 @@ func Load(dir, environment string, ignore []string) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	keys, err := read(file)
+	keys, err := readConfigFile(file)
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +158,7 @@ func followRedirect(dir string) (file string, generated bool, err error) {
 	return target, true, nil
 }
 
-func read(file string) (keys map[string]any, err error) {
+func readConfigFile(file string) (keys map[string]any, err error) {
 	if filepath.Ext(file) != ".toml" {
 		return keys, strict.ReadJSONC(file, &keys)
 	}
@@ -188,7 +188,7 @@ func selectEnvironment(keys map[string]any, environment string) error {
 	if !ok {
 		return fmt.Errorf("environment %q is not defined (found: %s)", environment, strings.Join(slices.Sorted(maps.Keys(all)), ", "))
 	}
-	maps.DeleteFunc(keys, func(key string, _ any) bool { return !inherited(key) })
+	maps.DeleteFunc(keys, func(key string, _ any) bool { return !isInheritedKey(key) })
 	if name, ok := keys["name"].(string); ok {
 		keys["name"] = name + "-" + environment
 	}

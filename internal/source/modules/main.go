@@ -14,8 +14,8 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 )
 
-// bundles maps the name of each generated file to the expression that it exports.
-var bundles = map[string]string{
+// exportsByBundle maps the name of each generated file to the expression that it exports.
+var exportsByBundle = map[string]string{
 	"assert":         `require("assert")`,
 	"buffer":         `require("buffer")`,
 	"comparisons":    `require("assert/build/internal/util/comparisons")`,
@@ -34,8 +34,8 @@ var bundles = map[string]string{
 	"xmldom":         `require("@xmldom/xmldom")`,
 }
 
-// replacements are used in place of the packages' own polyfills, so that a program has one Buffer class, for example.
-var replacements = map[string]string{
+// polyfillReplacements are used in place of the packages' own polyfills, so that a program has one Buffer class, for example.
+var polyfillReplacements = map[string]string{
 	"abort-controller":       `globalThis`,
 	"buffer":                 `require("node:buffer")`,
 	"call-bind/callBound":    `(name) => Function.call.bind(name.split(".").reduce((o, key) => o[key], globalThis))`,
@@ -69,7 +69,7 @@ func run(from, to string) error {
 		return err
 	}
 	notices := map[string]string{}
-	for name, exported := range bundles {
+	for name, exported := range exportsByBundle {
 		var drop esbuild.Drop
 		if name == "url" {
 			drop = esbuild.DropConsole // url.parse would log a deprecation warning in every request
@@ -100,13 +100,13 @@ func run(from, to string) error {
 
 func replacePolyfills(b esbuild.PluginBuild) {
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^[a-z]`}, func(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
-		if name := strings.TrimSuffix(a.Path, "/"); replacements[name] != "" && strings.Contains(a.Importer, "node_modules") {
+		if name := strings.TrimSuffix(a.Path, "/"); polyfillReplacements[name] != "" && strings.Contains(a.Importer, "node_modules") {
 			r.Path, r.Namespace = name, "replaced"
 		}
 		return r, nil
 	})
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "replaced"}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
-		text := "module.exports = " + replacements[a.Path]
+		text := "module.exports = " + polyfillReplacements[a.Path]
 		return esbuild.OnLoadResult{Contents: &text}, nil
 	})
 }
