@@ -23,19 +23,19 @@ const fuelPerRefill = 250_000
 const fuelRounds = 41
 
 //go:embed testdata/fuel-c.wasm
-var fuelC []byte
+var fuelCWasm []byte
 
-// workloads lists the programs and their initial input sizes, which are adjusted until a run takes a few
+// fuelWorkloads lists the programs and their initial input sizes, which are adjusted until a run takes a few
 // milliseconds.
-var workloads = []struct {
+var fuelWorkloads = []struct {
 	name string
 	n    uint64
 	wide bool // n is the depth of a recursion: its cost grows exponentially
 }{{"fib", 22, true}, {"empty", 1 << 20, false}, {"update", 1 << 18, false}, {"sha256", 16, false}, {"json", 32, false}, {"matrix", 4, false}}
 
-// fuel prints the median slowdown from fuel metering, alternating between the original and the instrumented
+// measureFuelOverhead prints the median slowdown from fuel metering, alternating between the original and the instrumented
 // module.
-func fuel(ctx context.Context, out io.Writer) error {
+func measureFuelOverhead(ctx context.Context, out io.Writer) error {
 	goWasm, err := buildGo("./guests/fuel")
 	if err != nil {
 		return err
@@ -44,13 +44,13 @@ func fuel(ctx context.Context, out io.Writer) error {
 	for _, source := range []struct {
 		lang string
 		wasm []byte
-	}{{"go", goWasm}, {"c", fuelC}} {
+	}{{"go", goWasm}, {"c", fuelCWasm}} {
 		ratios, err := fuelRatios(ctx, source.wasm)
 		if err != nil {
-			return fmt.Errorf("fuel of %s: %w", source.lang, err)
+			return fmt.Errorf("measure fuel overhead of the %s guest: %w", source.lang, err)
 		}
 		for i, ratio := range ratios {
-			fmt.Fprintf(out, "fuel_overhead_%s_%s %.3f\n", workloads[i].name, source.lang, ratio)
+			fmt.Fprintf(out, "fuel_overhead_%s_%s %.3f\n", fuelWorkloads[i].name, source.lang, ratio)
 			product *= ratio
 			worst = max(worst, ratio)
 			n++
@@ -90,8 +90,8 @@ func fuelRatios(ctx context.Context, wasm []byte) ([]float64, error) {
 			return nil, err
 		}
 	}
-	ratios := make([]float64, len(workloads))
-	for i, w := range workloads {
+	ratios := make([]float64, len(fuelWorkloads))
+	for i, w := range fuelWorkloads {
 		if ratios[i], err = fuelRatio(ctx, forms, w.name, w.n, w.wide); err != nil {
 			return nil, fmt.Errorf("%s: %w", w.name, err)
 		}

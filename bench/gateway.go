@@ -23,13 +23,13 @@ import (
 )
 
 const (
-	httpRounds  = 9
-	httpSeconds = "2s"
+	httpRounds        = 9
+	httpRoundDuration = "2s"
 )
 
-// gateway prints the plain HTTP throughput of examples/hello relative to a net/http server with a constant
+// measureHTTPThroughput prints the plain HTTP throughput of examples/hello relative to a net/http server with a constant
 // response. Each runs in its own process, and wrk alternates between them.
-func gateway(ctx context.Context, out io.Writer) error {
+func measureHTTPThroughput(ctx context.Context, out io.Writer) error {
 	wrk, err := exec.LookPath("wrk")
 	if err != nil {
 		return errors.New("http_vs_bare needs the load generator wrk (apt-get install wrk)")
@@ -38,7 +38,7 @@ func gateway(ctx context.Context, out io.Writer) error {
 	defer cancel()
 	var urls []string
 	for _, role := range []string{"serve-perigee", "serve-bare"} {
-		url, err := serveRole(ctx, role)
+		url, err := startChildServer(ctx, role)
 		if err != nil {
 			return err
 		}
@@ -48,7 +48,7 @@ func gateway(ctx context.Context, out io.Writer) error {
 	for range httpRounds {
 		var rate [2]float64
 		for i, url := range urls {
-			if rate[i], err = ask1(ctx, wrk, url); err != nil {
+			if rate[i], err = runWrk(ctx, wrk, url); err != nil {
 				return err
 			}
 		}
@@ -61,8 +61,8 @@ func gateway(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// serveRole starts this program as a server and returns its address. The server is killed when ctx is done.
-func serveRole(ctx context.Context, role string) (string, error) {
+// startChildServer starts this program as a server and returns its address. The server is killed when ctx is done.
+func startChildServer(ctx context.Context, role string) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return "", err
@@ -83,9 +83,9 @@ func serveRole(ctx context.Context, role string) (string, error) {
 	return strings.TrimSpace(line), nil
 }
 
-func ask1(ctx context.Context, wrk, url string) (float64, error) {
+func runWrk(ctx context.Context, wrk, url string) (float64, error) {
 	target, host, _ := strings.Cut(url, " ")
-	b, err := exec.CommandContext(ctx, wrk, "-t1", "-c32", "-d"+httpSeconds, "-H", "Host: "+host, target).CombinedOutput()
+	b, err := exec.CommandContext(ctx, wrk, "-t1", "-c32", "-d"+httpRoundDuration, "-H", "Host: "+host, target).CombinedOutput()
 	if err != nil {
 		return 0, fmt.Errorf("wrk %s: %w\n%s", url, err, b)
 	}

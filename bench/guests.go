@@ -10,8 +10,8 @@ import (
 // bufferSize is the size of the guests' buffers.
 const bufferSize = 64 << 10
 
-// wizer is the path where npm installs the tool that pre-initializes modules.
-const wizer = "node_modules/.bin/wizer"
+// wizerPath is the path where npm installs the tool that pre-initializes modules.
+const wizerPath = "node_modules/.bin/wizer"
 
 // buildGo compiles the Go guest in dir as a WASI reactor.
 func buildGo(dir string) ([]byte, error) {
@@ -37,7 +37,7 @@ func preInitialise(wasm []byte) ([]byte, error) {
 		return nil, err
 	}
 	return commandOutputFile(func(name string) *exec.Cmd {
-		return exec.Command(wizer, "--allow-wasi", "--wasm-bulk-memory", "true", "--init-func", "_initialize", "-o", name, f.Name())
+		return exec.Command(wizerPath, "--allow-wasi", "--wasm-bulk-memory", "true", "--init-func", "_initialize", "-o", name, f.Name())
 	})
 }
 

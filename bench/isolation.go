@@ -19,8 +19,8 @@ type engine interface {
 	close()
 }
 
-// variant is an engine in a particular configuration.
-type variant struct {
+// engineVariant is an engine in a particular configuration.
+type engineVariant struct {
 	name   string
 	engine engine
 	p50    time.Duration
@@ -37,8 +37,8 @@ var portableGuests = []struct {
 	{"big", "./guests/big", `{"Method":"POST","URL":"http://example.com/path?q=1","Header":{"Accept":["text/html"],"User-Agent":["bench"]},"Body":"hello"}`, 8, 12},
 }
 
-// isolation prints each engine's request time for each guest, and the ratios between engines.
-func isolation(ctx context.Context, out io.Writer) error {
+// measureIsolation prints each engine's request time for each guest, and the ratios between engines.
+func measureIsolation(ctx context.Context, out io.Writer) error {
 	for _, guest := range portableGuests {
 		wasm, err := buildGo(guest.pkg)
 		if err != nil {
@@ -54,13 +54,13 @@ func isolation(ctx context.Context, out io.Writer) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", guest.name, err)
 		}
-		report(out, guest.name, forms)
+		printIsolationResults(out, guest.name, forms)
 	}
 	return nil
 }
 
 // openVariants loads a guest in every engine configuration. On error, it also returns those already loaded.
-func openVariants(ctx context.Context, wasm []byte, preinit bool) (forms []*variant, err error) {
+func openVariants(ctx context.Context, wasm []byte, preinit bool) (forms []*engineVariant, err error) {
 	add := func(name string, make func() (engine, error)) {
 		if err != nil {
 			return
@@ -70,11 +70,11 @@ func openVariants(ctx context.Context, wasm []byte, preinit bool) (forms []*vari
 			err = fmt.Errorf("%s: %w", name, err)
 			return
 		}
-		forms = append(forms, &variant{name: name, engine: e})
+		forms = append(forms, &engineVariant{name: name, engine: e})
 	}
-	add("isolated", func() (engine, error) { return newSandboxed(ctx, wasm, sandbox.Request, true) })
-	add("image", func() (engine, error) { return newSandboxed(ctx, wasm, sandbox.Request, false) })
-	add("shared", func() (engine, error) { return newSandboxed(ctx, wasm, sandbox.Shared, true) })
+	add("isolated", func() (engine, error) { return newPerigeeEngine(ctx, wasm, sandbox.Request, true) })
+	add("image", func() (engine, error) { return newPerigeeEngine(ctx, wasm, sandbox.Request, false) })
+	add("shared", func() (engine, error) { return newPerigeeEngine(ctx, wasm, sandbox.Shared, true) })
 	add("wazero_fresh", func() (engine, error) { return newPlainWazero(ctx, wasm, false) })
 	add("wazero_call", func() (engine, error) { return newPlainWazero(ctx, wasm, true) })
 	add("wasmtime_fresh", func() (engine, error) { return newWasmtime(wasm, true, 0) })
@@ -88,16 +88,16 @@ func openVariants(ctx context.Context, wasm []byte, preinit bool) (forms []*vari
 	}
 	add("wasmtime_preinit", func() (engine, error) { return newWasmtime(ready, false, 0) })
 	add("wasmtime_preinit_pool", func() (engine, error) { return newWasmtime(ready, false, 1) })
-	add("wasmtime_preinit_resident", func() (engine, error) { return newWasmtime(ready, false, keepResident) })
+	add("wasmtime_preinit_resident", func() (engine, error) { return newWasmtime(ready, false, poolResidentBytes) })
 	return forms, err
 }
 
-// keepResident is the amount of instance memory that wasmtime's pool zeroes instead of releasing.
-const keepResident = 256 << 10
+// poolResidentBytes is the amount of instance memory that wasmtime's pool zeroes instead of releasing.
+const poolResidentBytes = 256 << 10
 
 // measureVariants measures the median request time of each configuration. It alternates between them in batches, because
 // alternating single requests would mostly measure CPU cache misses.
-func measureVariants(forms []*variant, request []byte, rounds, turn int) error {
+func measureVariants(forms []*engineVariant, request []byte, rounds, turn int) error {
 	took := make([][]time.Duration, len(forms))
 	var want []byte
 	for round := range rounds {
@@ -127,8 +127,8 @@ func measureVariants(forms []*variant, request []byte, rounds, turn int) error {
 	return nil
 }
 
-// report prints all medians, and the ratios that have a target in docs/bench.md.
-func report(out io.Writer, guest string, forms []*variant) {
+// printIsolationResults prints all medians, and the ratios that have a target in docs/bench.md.
+func printIsolationResults(out io.Writer, guest string, forms []*engineVariant) {
 	us := func(names ...string) float64 { // the fastest of the named configurations
 		best := math.Inf(1)
 		for _, f := range forms {
@@ -159,7 +159,7 @@ func measureInstantiation(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	p, err := newSandboxed(ctx, wasm, sandbox.Request, false)
+	p, err := newPerigeeEngine(ctx, wasm, sandbox.Request, false)
 	if err != nil {
 		return err
 	}

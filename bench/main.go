@@ -18,20 +18,20 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// parts are the measurements, in the order in which they are made.
-var parts = []struct {
+// benchmarks lists the benchmarks in the order in which they run.
+var benchmarks = []struct {
 	name    string
 	measure func(context.Context, io.Writer) error
 }{
-	{"isolation", isolation}, {"slots", measureInstantiation}, {"fuel", fuel}, {"spin", measureInfiniteLoops}, {"reload", reload}, {"idle", idle}, {"burst", burst}, {"http", gateway},
+	{"isolation", measureIsolation}, {"slots", measureInstantiation}, {"fuel", measureFuelOverhead}, {"spin", measureInfiniteLoops}, {"reload", measureCodeReload}, {"idle", measureIdleMemory}, {"burst", measureBurst}, {"http", measureHTTPThroughput},
 }
 
 func main() {
 	var names []string
-	for _, p := range parts {
+	for _, p := range benchmarks {
 		names = append(names, p.name)
 	}
-	only := flag.String("only", strings.Join(names, ","), "the parts to run")
+	only := flag.String("only", strings.Join(names, ","), "comma-separated names of the benchmarks to run")
 	flag.Parse()
 	if err := run(context.Background(), flag.Args(), strings.Split(*only, ",")); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
@@ -58,7 +58,7 @@ func run(ctx context.Context, role, only []string) (err error) {
 		return err
 	}
 	defer os.RemoveAll(cacheDir)
-	for _, p := range parts {
+	for _, p := range benchmarks {
 		if slices.Contains(only, p.name) {
 			if err := p.measure(ctx, os.Stdout); err != nil {
 				return fmt.Errorf("%s: %w", p.name, err)

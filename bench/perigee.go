@@ -9,21 +9,21 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// sandboxed runs a metered guest with Perigee's sandbox and WASI implementation.
-type sandboxed struct {
+// perigeeEngine runs a metered guest with Perigee's sandbox and WASI implementation.
+type perigeeEngine struct {
 	engine *sandbox.Engine
 	module *sandbox.Module
-	buffer buffer
+	buffer guestBuffer
 }
 
-// newSandboxed compiles a module and takes its snapshot. If reuse is true, instances are reset between
+// newPerigeeEngine compiles a module and takes its snapshot. If reuse is true, instances are reset between
 // requests. Otherwise each request creates one from the snapshot.
-func newSandboxed(ctx context.Context, wasm []byte, isolation sandbox.Isolation, reuse bool) (_ *sandboxed, err error) {
+func newPerigeeEngine(ctx context.Context, wasm []byte, isolation sandbox.Isolation, reuse bool) (_ *perigeeEngine, err error) {
 	rewritten, err := wasmbin.Rewrite(wasm)
 	if err != nil {
 		return nil, err
 	}
-	p := &sandboxed{}
+	p := &perigeeEngine{}
 	if p.engine, err = sandbox.New(ctx, sandbox.Config{Memory: 1 << 30, DisableReuse: !reuse}); err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func wasiContext(ctx context.Context) context.Context {
 	return wasip1.New(wasip1.Config{}).Context(ctx)
 }
 
-func (p *sandboxed) request(in []byte) (out []byte, err error) {
+func (p *perigeeEngine) request(in []byte) (out []byte, err error) {
 	i, err := p.module.Get()
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (p *sandboxed) request(in []byte) (out []byte, err error) {
 }
 
 // instantiate creates an instance and discards it.
-func (p *sandboxed) instantiate() error {
+func (p *perigeeEngine) instantiate() error {
 	i, err := p.module.Get()
 	if err != nil {
 		return err
@@ -75,4 +75,4 @@ func (p *sandboxed) instantiate() error {
 	return i.Start(i.Begin(wasiContext(context.Background()), 0))
 }
 
-func (p *sandboxed) close() { _ = p.engine.Close(context.Background()) }
+func (p *perigeeEngine) close() { _ = p.engine.Close(context.Background()) }

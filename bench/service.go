@@ -41,7 +41,7 @@ func withRuntime(ctx context.Context, c runtime.Config, f func(*runtime.Runtime)
 	return errors.Join(f(r), r.Close(ctx))
 }
 
-func load(ctx context.Context, r *runtime.Runtime, id perigee.RevisionID, wasm []byte, timeout time.Duration) error {
+func loadRevision(ctx context.Context, r *runtime.Runtime, id perigee.RevisionID, wasm []byte, timeout time.Duration) error {
 	return r.Load(ctx, id, runtime.Spec{Function: string(id), Wasm: wasm, Limits: perigee.Limits{Timeout: perigee.Duration(timeout)}})
 }
 
@@ -63,9 +63,9 @@ func loopingGuest() []byte {
 }
 
 const (
-	spinners     = 16
-	spinDeadline = 100 * time.Millisecond
-	spinTime     = 5 * time.Second
+	infiniteLoopCount        = 16
+	infiniteLoopTimeout      = 100 * time.Millisecond
+	infiniteLoopTestDuration = 5 * time.Second
 )
 
 // measureInfiniteLoops runs sixteen infinite loops with deadlines. It measures how late they are stopped, the latency of
@@ -75,27 +75,27 @@ func measureInfiniteLoops(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	return withRuntime(ctx, runtime.Config{}, func(r *runtime.Runtime) error { return spinIn(ctx, out, r, hello) })
+	return withRuntime(ctx, runtime.Config{}, func(r *runtime.Runtime) error { return runInfiniteLoops(ctx, out, r, hello) })
 }
 
-func spinIn(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte) error {
-	if err := load(ctx, r, "loop", loopingGuest(), spinDeadline); err != nil {
+func runInfiniteLoops(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte) error {
+	if err := loadRevision(ctx, r, "loop", loopingGuest(), infiniteLoopTimeout); err != nil {
 		return err
 	}
-	if err := load(ctx, r, "hello", hello, 0); err != nil {
+	if err := loadRevision(ctx, r, "hello", hello, 0); err != nil {
 		return err
 	}
-	before := pauses()
-	end := time.Now().Add(spinTime)
+	before := gcPauseHistogram()
+	end := time.Now().Add(infiniteLoopTestDuration)
 	var mu sync.Mutex
 	var late, neighbour []time.Duration
 	var wg sync.WaitGroup
-	for range spinners {
+	for range infiniteLoopCount {
 		wg.Go(func() {
 			for time.Now().Before(end) {
 				took, _ := timeRequest(ctx, r, "loop") // the timeout error is expected
 				mu.Lock()
-				late = append(late, took-spinDeadline)
+				late = append(late, took-infiniteLoopTimeout)
 				mu.Unlock()
 			}
 		})
@@ -117,21 +117,21 @@ func spinIn(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte
 		}
 	})
 	wg.Wait()
-	millis(out, "spin_stop_late_ms_p99", stats.Quantile(late, 0.99))
-	millis(out, "spin_neighbour_p50_ms", stats.Quantile(neighbour, 0.5))
-	millis(out, "spin_neighbour_p99_ms", stats.Quantile(neighbour, 0.99))
-	fmt.Fprintf(out, "gc_stop_ms %.3f\n", maxSince(before, pauses())*1e3)
+	printMillis(out, "spin_stop_late_ms_p99", stats.Quantile(late, 0.99))
+	printMillis(out, "spin_neighbour_p50_ms", stats.Quantile(neighbour, 0.5))
+	printMillis(out, "spin_neighbour_p99_ms", stats.Quantile(neighbour, 0.99))
+	fmt.Fprintf(out, "gc_stop_ms %.3f\n", maxNewPause(before, gcPauseHistogram())*1e3)
 	return nil
 }
 
-func pauses() *metrics.Float64Histogram {
+func gcPauseHistogram() *metrics.Float64Histogram {
 	s := []metrics.Sample{{Name: "/sched/pauses/stopping/gc:seconds"}}
 	metrics.Read(s)
 	return s[0].Value.Float64Histogram()
 }
 
-// maxSince returns the upper bound of the highest histogram bucket whose count increased.
-func maxSince(before, after *metrics.Float64Histogram) float64 {
+// maxNewPause returns the upper bound of the highest histogram bucket whose count increased.
+func maxNewPause(before, after *metrics.Float64Histogram) float64 {
 	for i := len(after.Counts) - 1; i >= 0; i-- {
 		if i >= len(before.Counts) || after.Counts[i] > before.Counts[i] {
 			if bound := after.Buckets[i+1]; !math.IsInf(bound, 1) {
@@ -143,15 +143,15 @@ func maxSince(before, after *metrics.Float64Histogram) float64 {
 	return 0
 }
 
-// reload measures the first request of a revision whose code was unmapped.
-func reload(ctx context.Context, out io.Writer) error {
+// measureCodeReload measures the first request of a revision whose code was unmapped.
+func measureCodeReload(ctx context.Context, out io.Writer) error {
 	hello, err := buildGo("../examples/hello")
 	if err != nil {
 		return err
 	}
 	return withRuntime(ctx, runtime.Config{CodeMemory: 1}, func(r *runtime.Runtime) error { // keep only one revision's code loaded
 		for _, id := range []perigee.RevisionID{"a", "b"} {
-			if err := load(ctx, r, id, hello, 0); err != nil {
+			if err := loadRevision(ctx, r, id, hello, 0); err != nil {
 				return err
 			}
 		}
@@ -165,36 +165,36 @@ func reload(ctx context.Context, out io.Writer) error {
 				took = append(took, d)
 			}
 		}
-		millis(out, "reload_from_cache_ms", stats.Quantile(took, 0.5))
+		printMillis(out, "reload_from_cache_ms", stats.Quantile(took, 0.5))
 		return nil
 	})
 }
 
 const idleRevisions = 50
 
-// idle measures the anonymous and shared memory of an idle revision. Machine code is reported separately.
-func idle(ctx context.Context, out io.Writer) error {
+// measureIdleMemory measures the anonymous and shared memory of an idle revision. Machine code is reported separately.
+func measureIdleMemory(ctx context.Context, out io.Writer) error {
 	hello, err := buildGo("../examples/hello")
 	if err != nil {
 		return err
 	}
-	return withRuntime(ctx, runtime.Config{}, func(r *runtime.Runtime) error { return idleIn(ctx, out, r, hello) })
+	return withRuntime(ctx, runtime.Config{}, func(r *runtime.Runtime) error { return loadIdleRevisions(ctx, out, r, hello) })
 }
 
-func idleIn(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte) error {
-	if err := load(ctx, r, "first", hello, 0); err != nil {
+func loadIdleRevisions(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte) error {
+	if err := loadRevision(ctx, r, "first", hello, 0); err != nil {
 		return err
 	}
-	before, err := resident()
+	before, err := readResidentMemory()
 	if err != nil {
 		return err
 	}
 	for n := range idleRevisions {
-		if err := load(ctx, r, perigee.RevisionID("idle"+strconv.Itoa(n)), hello, 0); err != nil {
+		if err := loadRevision(ctx, r, perigee.RevisionID("idle"+strconv.Itoa(n)), hello, 0); err != nil {
 			return err
 		}
 	}
-	after, err := resident()
+	after, err := readResidentMemory()
 	if err != nil {
 		return err
 	}
@@ -203,12 +203,12 @@ func idleIn(ctx context.Context, out io.Writer, r *runtime.Runtime, hello []byte
 	return nil
 }
 
-type sizes struct{ memory, code int } // KiB
+type residentKiB struct{ memory, code int } // KiB
 
-// resident returns this process's resident memory after a garbage collection.
-func resident() (s sizes, err error) {
+// readResidentMemory returns this process's resident memory after a garbage collection.
+func readResidentMemory() (s residentKiB, err error) {
 	debug.FreeOSMemory() // an idle node would eventually release this memory too
-	if s.memory, err = shmem(); err != nil {
+	if s.memory, err = sharedMemoryKiB(); err != nil {
 		return s, err
 	}
 	b, err := os.ReadFile("/proc/self/smaps")
@@ -237,8 +237,8 @@ func resident() (s sizes, err error) {
 	return s, nil
 }
 
-// shmem returns the system's shared memory in KiB, which includes the snapshots.
-func shmem() (int, error) {
+// sharedMemoryKiB returns the system's shared memory in KiB, which includes the snapshots.
+func sharedMemoryKiB() (int, error) {
 	b, err := os.ReadFile("/proc/meminfo")
 	if err != nil {
 		return 0, err
@@ -251,24 +251,24 @@ func shmem() (int, error) {
 	return 0, errors.New("/proc/meminfo has no Shmem entry")
 }
 
-// burst repeatedly sends 200 concurrent requests to a function that has no instances yet.
-func burst(ctx context.Context, out io.Writer) error {
+// measureBurst repeatedly sends 200 concurrent requests to a function that has no instances yet.
+func measureBurst(ctx context.Context, out io.Writer) error {
 	wait, err := buildGo("./guests/wait")
 	if err != nil {
 		return err
 	}
-	return withRuntime(ctx, runtime.Config{MemoryBudget: 4 * perigee.GiB}, func(r *runtime.Runtime) error { return burstIn(ctx, out, r, wait) })
+	return withRuntime(ctx, runtime.Config{MemoryBudget: 4 * perigee.GiB}, func(r *runtime.Runtime) error { return sendBursts(ctx, out, r, wait) })
 }
 
-func burstIn(ctx context.Context, out io.Writer, r *runtime.Runtime, wait []byte) error {
+func sendBursts(ctx context.Context, out io.Writer, r *runtime.Runtime, wait []byte) error {
 	const requests, rounds = 200, 5
-	if err := load(ctx, r, "wait", wait, 0); err != nil {
+	if err := loadRevision(ctx, r, "wait", wait, 0); err != nil {
 		return err
 	}
 	var all []time.Duration
 	for range rounds {
 		r.Unload("wait") // also discards its instances
-		if err := load(ctx, r, "wait", wait, 0); err != nil {
+		if err := loadRevision(ctx, r, "wait", wait, 0); err != nil {
 			return err
 		}
 		took := make([]time.Duration, requests)
@@ -291,10 +291,10 @@ func burstIn(ctx context.Context, out io.Writer, r *runtime.Runtime, wait []byte
 		}
 		all = append(all, stats.Quantile(took, 0.99))
 	}
-	millis(out, "burst_p99_ms", stats.Quantile(all, 0.5))
+	printMillis(out, "burst_p99_ms", stats.Quantile(all, 0.5))
 	return nil
 }
 
-func millis(out io.Writer, name string, d time.Duration) {
+func printMillis(out io.Writer, name string, d time.Duration) {
 	fmt.Fprintf(out, "%s %.3f\n", name, float64(d.Microseconds())/1e3)
 }

@@ -11,14 +11,14 @@ import (
 
 // plainWazero runs a guest in plain wazero, with no protection against infinite loops.
 type plainWazero struct {
-	runtime wazero.Runtime
-	code    wazero.CompiledModule
-	buffer  buffer
-	warm    api.Module              // the instance for all requests, if they share one
-	calls   map[string]api.Function // cached exports, because each lookup allocates a new stack
+	runtime        wazero.Runtime
+	code           wazero.CompiledModule
+	buffer         guestBuffer
+	sharedInstance api.Module              // nil unless all requests share one instance
+	exports        map[string]api.Function // cached exports, because each lookup allocates a new stack
 }
 
-// newPlainWazero compiles a module, and makes the instance for all requests if they share one.
+// newPlainWazero compiles a module. If shared is true, it also creates the instance that serves all requests.
 func newPlainWazero(ctx context.Context, wasm []byte, shared bool) (_ *plainWazero, err error) {
 	s := &plainWazero{runtime: wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigCompiler())}
 	defer func() {
@@ -33,24 +33,24 @@ func newPlainWazero(ctx context.Context, wasm []byte, shared bool) (_ *plainWaze
 		return nil, err
 	}
 	if shared {
-		if s.warm, err = s.instance(ctx); err != nil {
+		if s.sharedInstance, err = s.newInstance(ctx); err != nil {
 			return nil, err
 		}
-		s.calls = map[string]api.Function{"buffer": s.warm.ExportedFunction("buffer"), "handle": s.warm.ExportedFunction("handle")}
+		s.exports = map[string]api.Function{"buffer": s.sharedInstance.ExportedFunction("buffer"), "handle": s.sharedInstance.ExportedFunction("handle")}
 	}
 	return s, nil
 }
 
-func (s *plainWazero) instance(ctx context.Context) (api.Module, error) {
+func (s *plainWazero) newInstance(ctx context.Context) (api.Module, error) {
 	return s.runtime.InstantiateModule(ctx, s.code, wazero.NewModuleConfig().WithName("").WithStartFunctions("_initialize"))
 }
 
 func (s *plainWazero) request(in []byte) ([]byte, error) {
 	ctx := context.Background()
-	if s.warm != nil {
-		return s.buffer.exchange(ctx, func(name string) api.Function { return s.calls[name] }, s.warm.Memory(), in)
+	if s.sharedInstance != nil {
+		return s.buffer.exchange(ctx, func(name string) api.Function { return s.exports[name] }, s.sharedInstance.Memory(), in)
 	}
-	mod, err := s.instance(ctx)
+	mod, err := s.newInstance(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -60,17 +60,17 @@ func (s *plainWazero) request(in []byte) ([]byte, error) {
 
 func (s *plainWazero) close() { _ = s.runtime.Close(context.Background()) }
 
-// buffer is the address of a guest's I/O buffer, or 0 before the first request.
-type buffer uint32
+// guestBuffer is the address of a guest's I/O buffer, or 0 before the first request.
+type guestBuffer uint32
 
 // exchange passes a request to the guest and returns its response.
-func (b *buffer) exchange(ctx context.Context, function func(name string) api.Function, memory api.Memory, in []byte) ([]byte, error) {
+func (b *guestBuffer) exchange(ctx context.Context, function func(name string) api.Function, memory api.Memory, in []byte) ([]byte, error) {
 	if *b == 0 {
 		at, err := function("buffer").Call(ctx)
 		if err != nil {
 			return nil, err
 		}
-		*b = buffer(at[0])
+		*b = guestBuffer(at[0])
 	}
 	memory.Write(uint32(*b), in)
 	n, err := function("handle").Call(ctx, uint64(len(in)))

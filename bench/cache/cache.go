@@ -37,10 +37,10 @@ func main() {
 }
 
 //go:embed score.mjs
-var score string
+var scoreScript string
 
-// host is the function's host name, which resolves without DNS.
-const host = "localhost"
+// functionHost is the function's host name, which resolves without DNS.
+const functionHost = "localhost"
 
 func run(ctx context.Context) error {
 	suite, err := filepath.Abs("bench/node_modules/http-cache-tests")
@@ -55,12 +55,12 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(tmp)
-	origin, end, err := serveSuite(ctx, suite, tmp)
+	origin, end, err := startSuiteOrigin(ctx, suite, tmp)
 	if err != nil {
 		return err
 	}
 	defer end()
-	content := serveContent()
+	content := startContentOrigin()
 	defer content.Close()
 
 	admit, err := filepath.Abs("bin/perigee")
@@ -76,19 +76,19 @@ func run(ctx context.Context) error {
 	}
 	defer f.Close()
 	for name, next := range map[string]string{"suite": origin, "content": content.addr} {
-		if err := f.Deploy(ctx, manifest(name, next), devcluster.Passes); err != nil {
+		if err := f.Deploy(ctx, proxyManifest(name, next), devcluster.Passes); err != nil {
 			return fmt.Errorf("deploy %s: %w", name, err)
 		}
 	}
 	gateway := f.Members()[0].Node().HTTPAddr()
-	if err := conformance(ctx, suite, "http://"+host+gateway[strings.LastIndexByte(gateway, ':'):]); err != nil {
+	if err := runConformanceSuite(ctx, suite, "http://"+functionHost+gateway[strings.LastIndexByte(gateway, ':'):]); err != nil {
 		return err
 	}
-	return throughput(gateway)
+	return measureThroughput(gateway)
 }
 
-// serveSuite starts the origin of the suite and returns its address.
-func serveSuite(ctx context.Context, suite, tmp string) (addr string, end func(), err error) {
+// startSuiteOrigin starts the test suite's origin server and returns its address.
+func startSuiteOrigin(ctx context.Context, suite, tmp string) (addr string, end func(), err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, err
@@ -114,20 +114,20 @@ func serveSuite(ctx context.Context, suite, tmp string) (addr string, end func()
 	return "", nil, errors.New("the test suite's origin is not listening after 10 s")
 }
 
-// origin serves a 1 KB page. The request path determines whether the page is cacheable.
-type origin struct {
+// contentOrigin serves a 1 KB page. The request path determines whether the page is cacheable.
+type contentOrigin struct {
 	net.Listener
 	addr string
 }
 
-func serveContent() *origin {
+func startContentOrigin() *contentOrigin {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		panic(err) // loopback is unavailable
 	}
-	o := &origin{Listener: l, addr: l.Addr().String()}
+	o := &contentOrigin{Listener: l, addr: l.Addr().String()}
 	page := bytes.Repeat([]byte("perigee "), 128)
-	go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:errcheck // it ends with the listener
+	go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:errcheck // Serve returns when the listener is closed
 		w.Header()["Cache-Control"] = []string{"max-age=3600"}
 		if r.URL.Path == "/no" {
 			w.Header()["Cache-Control"] = []string{"no-store"}
@@ -137,17 +137,17 @@ func serveContent() *origin {
 	return o
 }
 
-// manifest returns the manifest of a proxying function with caching enabled.
-func manifest(name, next string) string {
+// proxyManifest returns the manifest of a proxying function with caching enabled.
+func proxyManifest(name, next string) string {
 	m := fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\nnext = \"http://%s\"\n[cache]\nenabled = true\nheaders = [\"*\"]\ncookies = \"pass\"\nheuristics = true\n", name, next)
 	if name == "suite" {
-		m += fmt.Sprintf("[[route]]\nhost = %q\n", host)
+		m += fmt.Sprintf("[[route]]\nhost = %q\n", functionHost)
 	}
 	return m
 }
 
-// result is one line of output from score.mjs.
-type result struct {
+// testResult is one line of output from score.mjs.
+type testResult struct {
 	Suite  string `json:"suite"`
 	ID     string `json:"id"`
 	Kind   string `json:"kind"`
@@ -158,20 +158,20 @@ type result struct {
 
 // Symbols for inconclusive tests.
 const (
-	notSetUp  = "🔹"  // the test's setup failed
-	dependent = "⚪️" // a prerequisite test failed
+	signSetupFailed      = "🔹"  // the test's setup failed
+	signDependencyFailed = "⚪️" // a prerequisite test failed
 )
 
 // runTests runs the tests with the given IDs, or all tests if there are none.
-func runTests(ctx context.Context, suite, base string, ids ...string) (list []result, err error) {
-	c := exec.CommandContext(ctx, "node", "--no-warnings", "--input-type=module", "-e", score)
+func runTests(ctx context.Context, suite, base string, ids ...string) (list []testResult, err error) {
+	c := exec.CommandContext(ctx, "node", "--no-warnings", "--input-type=module", "-e", scoreScript)
 	c.Dir, c.Env, c.Stderr = suite, append(os.Environ(), "BASE="+base, "IDS="+strings.Join(ids, ",")), os.Stderr
 	out, err := c.Output()
 	if err != nil {
 		return nil, fmt.Errorf("run the suite: %w", err)
 	}
 	for lines := bufio.NewScanner(bytes.NewReader(out)); lines.Scan(); {
-		var r result
+		var r testResult
 		if json.Unmarshal(lines.Bytes(), &r) == nil { // skip the suite's other output
 			list = append(list, r)
 		}
@@ -179,16 +179,16 @@ func runTests(ctx context.Context, suite, base string, ids ...string) (list []re
 	return list, nil
 }
 
-// conformance runs the suite against a gateway. Tests whose setup failed are rerun individually, because some
+// runConformanceSuite runs the suite against a gateway. Tests whose setup failed are rerun individually, because some
 // tests send malformed responses that break shared origin connections.
-func conformance(ctx context.Context, suite, base string) error {
+func runConformanceSuite(ctx context.Context, suite, base string) error {
 	list, err := runTests(ctx, suite, base)
 	if err != nil {
 		return err
 	}
 	var again []string
 	for _, r := range list {
-		if r.Sign == notSetUp {
+		if r.Sign == signSetupFailed {
 			again = append(again, r.ID)
 		}
 	}
@@ -198,7 +198,7 @@ func conformance(ctx context.Context, suite, base string) error {
 			return err
 		}
 		for _, r := range second {
-			list[slices.IndexFunc(list, func(l result) bool { return l.ID == r.ID })] = r
+			list[slices.IndexFunc(list, func(l testResult) bool { return l.ID == r.ID })] = r
 		}
 	}
 	passed, all, failed, untold := map[string]int{}, map[string]int{}, 0, 0
@@ -211,7 +211,7 @@ func conformance(ctx context.Context, suite, base string) error {
 		fmt.Printf("# %s %s/%s %s %s\n", r.Kind, r.Suite, r.ID, r.Sign, r.Detail)
 		switch {
 		case r.Kind != "required":
-		case r.Sign == notSetUp, r.Sign == dependent:
+		case r.Sign == signSetupFailed, r.Sign == signDependencyFailed:
 			untold++
 		default:
 			failed++
@@ -227,14 +227,14 @@ func conformance(ctx context.Context, suite, base string) error {
 }
 
 const (
-	clients = 8
-	round   = 2 * time.Second
-	rounds  = 3
+	concurrentClients = 8
+	roundDuration     = 2 * time.Second
+	rounds            = 3
 )
 
-// throughput alternately measures cache hits and misses over persistent connections.
-func throughput(gateway string) error {
-	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: clients}}
+// measureThroughput alternately measures cache hits and misses over persistent connections.
+func measureThroughput(gateway string) error {
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: concurrentClients}}
 	defer client.CloseIdleConnections()
 	var hits, misses []float64
 	for range rounds {
@@ -261,9 +261,9 @@ func measureRate(client *http.Client, gateway, path string) (float64, error) {
 		wg    sync.WaitGroup
 	)
 	began := time.Now()
-	for range clients {
+	for range concurrentClients {
 		wg.Go(func() {
-			for time.Since(began) < round {
+			for time.Since(began) < roundDuration {
 				if err := get(client, gateway, path); err != nil {
 					wrong.Store(&err)
 					return

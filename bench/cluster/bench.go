@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	trials   = 5   // deploys and joins
-	requests = 300 // requests of each kind
+	trials          = 5   // deploys and joins
+	requestsPerKind = 300 // requests of each kind
 )
 
 func main() {
@@ -71,7 +71,7 @@ func run(ctx context.Context, hop, burst bool) error {
 	if err := measureDeploys(ctx, near, m, archive); err != nil {
 		return err
 	}
-	if err := hopVsLocal(ctx, near, m); err != nil || hop {
+	if err := measureForwardingOverhead(ctx, near, m); err != nil || hop {
 		return err
 	}
 	if err := measureRequests(ctx, near, m); err != nil {
@@ -80,9 +80,9 @@ func run(ctx context.Context, hop, burst bool) error {
 	return measureJoins(ctx, near)
 }
 
-// hopVsLocal measures forwarding overhead by alternating requests between a replica and a non-replica over
+// measureForwardingOverhead measures forwarding overhead by alternating requests between a replica and a non-replica over
 // persistent connections.
-func hopVsLocal(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest) error {
+func measureForwardingOverhead(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest) error {
 	s, _, err := f.Operator().Function(ctx, m.Name)
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ func hopVsLocal(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest)
 	var took [2][]time.Duration
 	for i := range warmUp + turns {
 		for n, client := range clients {
-			d, err := get(ctx, client, s.URLs[0])
+			d, err := timeRequest(ctx, client, s.URLs[0])
 			if err != nil {
 				return err
 			}
@@ -152,13 +152,13 @@ func measureDeploys(ctx context.Context, f *devcluster.Cluster, m *perigee.Manif
 			return err
 		}
 		if i == 0 {
-			figure("deploy_first_to_warm_ms", time.Since(start))
+			printMillis("deploy_first_to_warm_ms", time.Since(start))
 			continue
 		}
 		acked, warm = append(acked, ack), append(warm, time.Since(start))
 	}
-	figure("deploy_again_acked_p50_ms", stats.Median(acked))
-	figure("deploy_again_to_warm_p50_ms", stats.Median(warm))
+	printMillis("deploy_again_acked_p50_ms", stats.Median(acked))
+	printMillis("deploy_again_to_warm_p50_ms", stats.Median(warm))
 	return f.Settle(ctx)
 }
 
@@ -200,27 +200,27 @@ func measureRequests(ctx context.Context, f *devcluster.Cluster, m *perigee.Mani
 			}
 		}
 		client := f.Client(member)
-		first, err := get(ctx, client, s.URLs[0])
+		first, err := timeRequest(ctx, client, s.URLs[0])
 		if err != nil {
 			return err
 		}
-		figure(name+"_first_ms", first)
+		printMillis(name+"_first_ms", first)
 		var all []time.Duration
-		for range requests {
-			d, err := get(ctx, client, s.URLs[0])
+		for range requestsPerKind {
+			d, err := timeRequest(ctx, client, s.URLs[0])
 			if err != nil {
 				return err
 			}
 			all = append(all, d)
 		}
-		figure(name+"_p50_ms", stats.Median(all))
-		figure(name+"_p99_ms", stats.Quantile(all, 0.99))
+		printMillis(name+"_p50_ms", stats.Median(all))
+		printMillis(name+"_p99_ms", stats.Quantile(all, 0.99))
 		client.CloseIdleConnections()
 	}
 	return nil
 }
 
-func get(ctx context.Context, client *http.Client, url string) (time.Duration, error) {
+func timeRequest(ctx context.Context, client *http.Client, url string) (time.Duration, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return 0, err
@@ -251,10 +251,10 @@ func measureJoins(ctx context.Context, f *devcluster.Cluster) error {
 		}
 		all = append(all, time.Since(start))
 	}
-	figure("join_p50_ms", stats.Median(all))
+	printMillis("join_p50_ms", stats.Median(all))
 	return nil
 }
 
-func figure(name string, d time.Duration) {
+func printMillis(name string, d time.Duration) {
 	fmt.Printf("%s %.3f\n", name, float64(d)/float64(time.Millisecond))
 }

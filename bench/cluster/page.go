@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	pageRequests = 100                   // concurrent requests per page
-	busyTime     = 20 * time.Millisecond // duration of each request's busy loop
+	pageRequests     = 100                   // concurrent requests per page
+	busyLoopDuration = 20 * time.Millisecond // duration of each request's busy loop
 )
 
 // measurePageBurst sends a burst of requests over one connection to a single node and counts the successful responses.
@@ -24,7 +24,7 @@ func measurePageBurst(ctx context.Context, cfg devcluster.Config) error {
 		return err
 	}
 	defer f.Close()
-	if err := f.Deploy(ctx, "name = \"page\"\nwasm = \"f.wasm\"\n", busyGuest(busyTime)); err != nil {
+	if err := f.Deploy(ctx, "name = \"page\"\nwasm = \"f.wasm\"\n", busyGuest(busyLoopDuration)); err != nil {
 		return err
 	}
 	s, _, err := f.Operator().Function(ctx, "page")
@@ -33,7 +33,7 @@ func measurePageBurst(ctx context.Context, cfg devcluster.Config) error {
 	}
 	client := f.Client(f.Members()[0])
 	defer client.CloseIdleConnections()
-	if _, err := get(ctx, client, s.URLs[0]); err != nil { // opens the connection
+	if _, err := timeRequest(ctx, client, s.URLs[0]); err != nil { // opens the connection
 		return err
 	}
 	var answered atomic.Int64

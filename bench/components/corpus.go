@@ -16,8 +16,8 @@ var (
 		"//items", "/a/../items", "/items?", "/items/.?x=http://other/%2E%2E#",
 		"/" + strings.Repeat("long/", 400),
 	}
-	bodies = []string{"", `{"name":"sofa"}`, `{"name":"\ud83c\udf0d é"}`, `{"name":1}`, "{", "\x00\xff\r\n"}
-	large  = strings.Repeat("0123456789abcde\n", 16<<10)
+	bodies    = []string{"", `{"name":"sofa"}`, `{"name":"\ud83c\udf0d é"}`, `{"name":1}`, "{", "\x00\xff\r\n"}
+	largeBody = strings.Repeat("0123456789abcde\n", 16<<10)
 )
 
 // request is a test request. A chunked request has no Content-Length.
@@ -26,9 +26,9 @@ type request struct {
 	chunked            bool
 }
 
-// corpus returns all combinations of test requests. Large and chunked bodies go only to handlers that read
+// testRequests returns all combinations of test requests. Large and chunked bodies go only to handlers that read
 // them, because wasmtime otherwise closes the connection.
-func corpus() (all []request) {
+func testRequests() (all []request) {
 	for _, m := range methods {
 		for _, p := range paths {
 			for _, b := range bodies {
@@ -36,7 +36,7 @@ func corpus() (all []request) {
 			}
 		}
 		if slices.Contains([]string{"POST", "PUT", "PATCH"}, m) {
-			all = append(all, request{m, "/echo", large, false}, request{m, "/echo", large, true}, request{m, "/echo", bodies[1], true})
+			all = append(all, request{m, "/echo", largeBody, false}, request{m, "/echo", largeBody, true}, request{m, "/echo", bodies[1], true})
 		}
 	}
 	return append(all, request{"POST", "/items", bodies[1], true})
@@ -44,11 +44,11 @@ func corpus() (all []request) {
 
 // response holds the status, headers and body that a client received.
 type response struct {
-	status int
-	rest   string
+	status         int
+	headersAndBody string
 }
 
-func (q request) ask(addr, host string) (response, error) {
+func (q request) send(addr, host string) (response, error) {
 	var body io.Reader
 	if q.body != "" {
 		body = strings.NewReader(q.body)

@@ -67,7 +67,7 @@ func measure(ctx context.Context, ip string) error {
 	}
 	different, asked := 0, 0
 	for _, e := range examples {
-		wasm, err := build(ctx, filepath.Join("../examples", e.name))
+		wasm, err := buildExample(ctx, filepath.Join("../examples", e.name))
 		if err != nil {
 			log.Printf("skipping examples/%s: %v", e.name, err)
 			continue
@@ -75,7 +75,7 @@ func measure(ctx context.Context, ip string) error {
 		if err := node.Deploy(ctx, e.name, wasm); err != nil {
 			return err
 		}
-		n, of, err := compare(ctx, node, ip, e.name, wasm, e.engine)
+		n, of, err := compareWithWasmtime(ctx, node, ip, e.name, wasm, e.engine)
 		if err != nil {
 			return fmt.Errorf("%s: %w", e.name, err)
 		}
@@ -90,8 +90,8 @@ func measure(ctx context.Context, ip string) error {
 	return nil
 }
 
-// build runs the build command in an example's manifest.
-func build(ctx context.Context, dir string) (wasm string, err error) {
+// buildExample runs the build command in an example's manifest.
+func buildExample(ctx context.Context, dir string) (wasm string, err error) {
 	m, err := bundle.LoadManifest(dir)
 	if err != nil {
 		return "", err
@@ -101,8 +101,8 @@ func build(ctx context.Context, dir string) (wasm string, err error) {
 	return filepath.Join(dir, m.Wasm), serve.Run(c)
 }
 
-// compare sends the corpus to Perigee and wasmtime. If rates is true, it also measures throughput.
-func compare(ctx context.Context, node *serve.Node, ip, name, wasm string, rates bool) (different, asked int, err error) {
+// compareWithWasmtime sends the corpus to Perigee and wasmtime. If rates is true, it also measures throughput.
+func compareWithWasmtime(ctx context.Context, node *serve.Node, ip, name, wasm string, rates bool) (different, asked int, err error) {
 	addr, err := freeport.Addr(ip)
 	if err != nil {
 		return 0, 0, err
@@ -121,16 +121,16 @@ func compare(ctx context.Context, node *serve.Node, ip, name, wasm string, rates
 	if err := errors.Join(serve.Await(ctx, addr, host, "/items"), serve.Await(ctx, node.Addr, host, "/items")); err != nil {
 		return 0, 0, err
 	}
-	for _, q := range corpus() {
-		theirs, err := q.ask(addr, host)
+	for _, q := range testRequests() {
+		theirs, err := q.send(addr, host)
 		if err != nil {
 			return 0, 0, fmt.Errorf("wasmtime, %s %.40s: %w", q.method, q.path, err)
 		}
-		ours, err := q.ask(node.Addr, host)
+		ours, err := q.send(node.Addr, host)
 		asked++
 		if err != nil || !sameResponse(ours, theirs) {
 			different++
-			log.Printf("%s: %s %.40s %.20q: %d %.100q, %v; wasmtime: %d %.100q", name, q.method, q.path, q.body, ours.status, ours.rest, err, theirs.status, theirs.rest)
+			log.Printf("%s: %s %.40s %.20q: %d %.100q, %v; wasmtime: %d %.100q", name, q.method, q.path, q.body, ours.status, ours.headersAndBody, err, theirs.status, theirs.headersAndBody)
 		}
 	}
 	if !rates {
@@ -170,9 +170,9 @@ func measureSecondDeploy(ctx context.Context, node *serve.Node, name, wasm strin
 		return errors.Join(err, <-deployed)
 	}
 	fmt.Printf("%s_second_deploy_s %.2f\n", name, time.Since(start).Seconds())
-	got, err := request{method: http.MethodGet, path: "/items"}.ask(node.Addr, name+"-second.test")
-	if err == nil && !strings.Contains(got.rest, "bowl") {
-		err = fmt.Errorf("unexpected response %q", got.rest)
+	got, err := request{method: http.MethodGet, path: "/items"}.send(node.Addr, name+"-second.test")
+	if err == nil && !strings.Contains(got.headersAndBody, "bowl") {
+		err = fmt.Errorf("unexpected response %q", got.headersAndBody)
 	}
 	return errors.Join(err, <-deployed)
 }

@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	attackTime  = 3 * time.Second
-	attackers   = 8                      // number of source addresses
-	minImpact   = 100 * time.Millisecond // CPU time per attack below which the impact is ignored
-	healthyEach = 20 * time.Millisecond
+	attackDuration         = 3 * time.Second
+	attackSourceAddrs      = 8                      // number of source addresses
+	minAttackCPU           = 100 * time.Millisecond // CPU time per attack below which the impact is ignored
+	healthyRequestInterval = 20 * time.Millisecond
 )
 
 // attackCost records an attacker's CPU time and traffic.
@@ -34,11 +34,11 @@ type attackCost struct {
 	Count    int64 // connections, or packets for a connectionless flood
 }
 
-// attacker is the sender of one attack.
+// attacker holds the target address and the traffic counters of one attack run.
 type attacker struct {
-	addr                  string
-	narrow                bool // use small receive buffers
-	sent, received, count atomic.Int64
+	addr                           string
+	smallReceiveBuffer             bool // use small receive buffers
+	sent, received, connsOrPackets atomic.Int64
 }
 
 // runAttacker runs one attack in this child process and prints its cost.
@@ -52,18 +52,18 @@ func runAttacker(name, addr string) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), attackTime)
+	ctx, cancel := context.WithTimeout(context.Background(), attackDuration)
 	defer cancel()
-	before := ownCPU()
+	before := processCPUTime()
 	a.sent.Store(0)
 	a.received.Store(0)
 	run(ctx)
-	return json.NewEncoder(os.Stdout).Encode(attackCost{ownCPU() - before, a.sent.Load(), a.received.Load(), a.count.Load()})
+	return json.NewEncoder(os.Stdout).Encode(attackCost{processCPUTime() - before, a.sent.Load(), a.received.Load(), a.connsOrPackets.Load()})
 }
 
-func ownCPU() time.Duration {
+func processCPUTime() time.Duration {
 	var u syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // never fails
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // cannot fail with these arguments
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
@@ -79,7 +79,7 @@ func measureAttacks(bin, only string) error {
 		return err
 	}
 	addr := freeAddr()
-	origin, err := start("origin", addr, os.Stderr, self, "-origin", addr)
+	origin, err := startServer("origin", addr, os.Stderr, self, "-origin", addr)
 	if err != nil {
 		return err
 	}
@@ -89,11 +89,11 @@ func measureAttacks(bin, only string) error {
 		return err
 	}
 	defer node.stop()
-	idle, err := measureImpact(node, func() error { time.Sleep(attackTime); return nil })
+	idle, err := measureImpact(node, func() error { time.Sleep(attackDuration); return nil })
 	if err != nil {
 		return err
 	}
-	figure("attack_idle_cpu_ms", ms(idle.cpu))
+	printResult("attack_idle_cpu_ms", ms(idle.cpu))
 	worst, failed, asked := 0.0, 0, 0
 	for _, a := range attacks {
 		if only != "" && !regexp.MustCompile(only).MatchString(a.name) {
@@ -103,18 +103,18 @@ func measureAttacks(bin, only string) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", a.name, err)
 		}
-		if !a.valid {
-			worst, failed, asked = max(worst, ratio), failed+h.failed, asked+len(h.healthy)
+		if !a.legitimate {
+			worst, failed, asked = max(worst, ratio), failed+h.healthyFailures, asked+len(h.healthyLatencies)
 		}
 	}
-	figure("amplification_max", worst)
-	figure("attack_healthy_failed", float64(failed))
-	figure("attack_healthy_failed_trials", float64(asked))
+	printResult("amplification_max", worst)
+	printResult("attack_healthy_failed", float64(failed))
+	printResult("attack_healthy_failed_trials", float64(asked))
 	return nil
 }
 
 // measureAttack runs one attack and prints the results. It returns the larger of the CPU and traffic amplification.
-func measureAttack(node *server, name string, idle time.Duration) (ratio float64, h impact, err error) {
+func measureAttack(node *server, name string, idle time.Duration) (ratio float64, h attackImpact, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return 0, h, err
@@ -135,37 +135,37 @@ func measureAttack(node *server, name string, idle time.Duration) (ratio float64
 	if err != nil {
 		return 0, h, err
 	}
-	cpu := max(0, h.cpu-time.Duration(float64(idle)*float64(h.took)/float64(attackTime)))
+	cpu := max(0, h.cpu-time.Duration(float64(idle)*float64(h.elapsed)/float64(attackDuration)))
 	traffic := float64(s.Received) / float64(max(1, s.Sent))
-	if cpu >= minImpact {
+	if cpu >= minAttackCPU {
 		ratio = float64(cpu) / float64(max(s.CPU, time.Millisecond))
 	}
-	fmt.Printf("# %s: node %.0f ms, sender %.0f ms; sent %d, received %d bytes; %d connections or packets; memory +%d MiB; healthy client p50 %.1f ms, p99 %.1f ms, %d of %d failed\n", name,
-		ms(cpu), ms(s.CPU), s.Sent, s.Received, s.Count, h.memory>>20, ms(h.healthy[len(h.healthy)/2]), ms(h.healthy[len(h.healthy)*99/100]), h.failed, len(h.healthy))
-	figure("amplification_"+name+"_cpu", ratio)
-	figure("amplification_"+name+"_bytes", traffic)
+	fmt.Printf("# %s: node %.0f ms, attacker %.0f ms; sent %d, received %d bytes; %d connections or packets; memory +%d MiB; healthy client p50 %.1f ms, p99 %.1f ms, %d of %d failed\n", name,
+		ms(cpu), ms(s.CPU), s.Sent, s.Received, s.Count, h.memoryGrowth>>20, ms(h.healthyLatencies[len(h.healthyLatencies)/2]), ms(h.healthyLatencies[len(h.healthyLatencies)*99/100]), h.healthyFailures, len(h.healthyLatencies))
+	printResult("amplification_"+name+"_cpu", ratio)
+	printResult("amplification_"+name+"_bytes", traffic)
 	return max(ratio, traffic), h, nil
 }
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// impact records an attack's effect on the node and on a normal client.
-type impact struct {
-	cpu, took time.Duration
-	memory    int64 // peak growth of resident memory, in bytes
-	healthy   []time.Duration
-	failed    int
+// attackImpact records an attack's effect on the node and on a normal client.
+type attackImpact struct {
+	cpu, elapsed     time.Duration
+	memoryGrowth     int64 // peak growth of resident memory, in bytes
+	healthyLatencies []time.Duration
+	healthyFailures  int
 }
 
 // waitIdle waits until the node has finished the work left over from an attack.
 func waitIdle(node *server) error {
 	for limit := time.Now().Add(time.Minute); time.Now().Before(limit); {
-		before, err := cpuOf(node.cmd.Process.Pid)
+		before, err := cpuTimeOf(node.cmd.Process.Pid)
 		if err != nil {
 			return err
 		}
 		time.Sleep(500 * time.Millisecond)
-		after, err := cpuOf(node.cmd.Process.Pid)
+		after, err := cpuTimeOf(node.cmd.Process.Pid)
 		if err != nil {
 			return err
 		}
@@ -177,18 +177,18 @@ func waitIdle(node *server) error {
 }
 
 // measureImpact measures a node and a healthy client while f runs.
-func measureImpact(node *server, f func() error) (h impact, err error) {
+func measureImpact(node *server, f func() error) (h attackImpact, err error) {
 	pid := node.cmd.Process.Pid
-	before, err := cpuOf(pid)
+	before, err := cpuTimeOf(pid)
 	if err != nil {
 		return h, err
 	}
-	memory := residentOf(pid)
+	memory := residentBytes(pid)
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		h.healthy, h.failed = healthyClient(ctx, node.addr, func() { h.memory = max(h.memory, residentOf(pid)-memory) })
+		h.healthyLatencies, h.healthyFailures = healthyClient(ctx, node.addr, func() { h.memoryGrowth = max(h.memoryGrowth, residentBytes(pid)-memory) })
 	}()
 	began := time.Now()
 	err = f()
@@ -197,13 +197,13 @@ func measureImpact(node *server, f func() error) (h impact, err error) {
 	if err != nil {
 		return h, err
 	}
-	after, err := cpuOf(pid)
-	h.cpu, h.took = after-before, time.Since(began)
+	after, err := cpuTimeOf(pid)
+	h.cpu, h.elapsed = after-before, time.Since(began)
 	return h, err
 }
 
-// cpuOf returns the CPU time of a process and its exited children.
-func cpuOf(pid int) (time.Duration, error) {
+// cpuTimeOf returns the CPU time of a process and its exited children.
+func cpuTimeOf(pid int) (time.Duration, error) {
 	b, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 	if err != nil {
 		return 0, fmt.Errorf("the node exited: %w", err)
@@ -220,7 +220,7 @@ func cpuOf(pid int) (time.Duration, error) {
 	return time.Duration(ticks) * time.Second / 100, nil
 }
 
-func residentOf(pid int) int64 {
+func residentBytes(pid int) int64 {
 	b, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "statm"))
 	f := strings.Fields(string(b))
 	if len(f) < 2 {
@@ -231,4 +231,4 @@ func residentOf(pid int) int64 {
 }
 
 // sourceIP returns the source address of an attack's i-th connection. The normal client uses a different address.
-func sourceIP(i int64) net.IP { return net.IPv4(127, 0, 1, byte(1+i%attackers)) }
+func sourceIP(i int64) net.IP { return net.IPv4(127, 0, 1, byte(1+i%attackSourceAddrs)) }

@@ -18,10 +18,10 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// socketPath is the route of the function that proxies WebSockets, and socketKey is the key that it requires.
+// websocketPath is the route of the function that proxies WebSockets, and websocketAPIKey is the key that it requires.
 const (
-	socketPath = "/socket"
-	socketKey  = "secret"
+	websocketPath   = "/socket"
+	websocketAPIKey = "secret"
 )
 
 // runOrigin runs a WebSocket server that replies to pings and discards all other frames.
@@ -35,14 +35,14 @@ func runOrigin(addr string) error {
 		defer conn.Close()
 		_, err = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: %s\r\n\r\n", base64.StdEncoding.EncodeToString(sum[:]))
 		for err == nil {
-			err = answerFrame(conn, rw.Reader)
+			err = replyToPing(conn, rw.Reader)
 		}
 	}))
 }
 
-// answerFrame reads a frame of at most 125 bytes.
-func answerFrame(conn net.Conn, in *bufio.Reader) error {
-	var head [6]byte // with the mask
+// replyToPing reads a WebSocket frame of at most 125 bytes and sends a pong if it is a ping.
+func replyToPing(conn net.Conn, in *bufio.Reader) error {
+	var head [6]byte // frame header and masking key
 	if _, err := io.ReadFull(in, head[:]); err != nil {
 		return err
 	}
@@ -57,13 +57,13 @@ func answerFrame(conn net.Conn, in *bufio.Reader) error {
 }
 
 var (
-	wsPings     = strings.Repeat("\x89\x80\x00\x00\x00\x00", sendSize/6)
-	wsFragments = strings.Repeat("\x00\x80\x00\x00\x00\x00", sendSize/6) // fragments of a message that does not end
-	wsMessage   = "\x01\x80\x00\x00\x00\x00"                             // the first fragment of that message
+	wsPings         = strings.Repeat("\x89\x80\x00\x00\x00\x00", writeBatchBytes/6)
+	wsFragments     = strings.Repeat("\x00\x80\x00\x00\x00\x00", writeBatchBytes/6) // fragments of a message that does not end
+	wsFirstFragment = "\x01\x80\x00\x00\x00\x00"                                    // the first fragment of that message
 )
 
-// onSocket sends a prefix and then repeated data on a WebSocket, and reconnects when it closes.
-func onSocket(open func(context.Context, *attacker) (io.WriteCloser, error), begin, text string) func(*attacker) (func(context.Context), error) {
+// websocketAttack sends a prefix and then repeated data on a WebSocket, and reconnects when it closes.
+func websocketAttack(open func(context.Context, *attacker) (io.WriteCloser, error), begin, text string) func(*attacker) (func(context.Context), error) {
 	return func(a *attacker) (func(context.Context), error) {
 		c, err := open(context.Background(), a)
 		if err != nil {
@@ -93,19 +93,19 @@ func websocketH1(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: %s\r\nX-Api-Key: %s\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", socketPath, host, socketKey)
+	_, err = fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: %s\r\nX-Api-Key: %s\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", websocketPath, host, websocketAPIKey)
 	head := make([]byte, 4<<10)
 	if err == nil {
 		_, err = c.Read(head)
 	}
 	if err == nil && !strings.HasPrefix(string(head), "HTTP/1.1 101 ") {
-		err = fmt.Errorf("no WebSocket: %.40q", head)
+		err = fmt.Errorf("WebSocket handshake failed: unexpected response %.40q", head)
 	}
 	if err != nil {
 		c.NetConn().Close()
 		return nil, err
 	}
-	go func() { _, _ = io.Copy(io.Discard, c.NetConn()) }() // until it is closed
+	go func() { _, _ = io.Copy(io.Discard, c.NetConn()) }() // runs until the connection is closed
 	return abruptCloseConn{c}, nil
 }
 
@@ -120,7 +120,7 @@ func websocketH2(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	//lint:ignore SA1019 net/http's client refuses the field :protocol
+	//lint:ignore SA1019 net/http's client rejects the :protocol pseudo-header
 	cc, err := new(http2.Transport).NewClientConn(c)
 	if err != nil {
 		c.NetConn().Close()
@@ -131,8 +131,8 @@ func websocketH2(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 
 // websocketH3 opens a WebSocket over HTTP/3 (RFC 9220).
 func websocketH3(ctx context.Context, a *attacker) (io.WriteCloser, error) {
-	a.count.Add(1)
-	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: sourceIP(a.count.Load())})
+	a.connsOrPackets.Add(1)
+	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: sourceIP(a.connsOrPackets.Load())})
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +140,7 @@ func websocketH3(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := quic.Dial(ctx, countedPackets{socket, a}, to, cheapTLS(http3.NextProtoH3), nil)
+	c, err := quic.Dial(ctx, countingPacketConn{socket, a}, to, lowCostTLSConfig(http3.NextProtoH3), nil)
 	if err != nil {
 		socket.Close()
 		return nil, err
@@ -155,18 +155,18 @@ func websocketH3(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 // extendedConnect opens a WebSocket with an extended CONNECT request.
 func extendedConnect(ctx context.Context, on http.RoundTripper, dress func(*http.Request), end func()) (io.WriteCloser, error) {
 	body, w := io.Pipe()
-	r, err := http.NewRequestWithContext(ctx, http.MethodConnect, "https://"+host+socketPath, body)
+	r, err := http.NewRequestWithContext(ctx, http.MethodConnect, "https://"+host+websocketPath, body)
 	if err != nil {
 		return nil, err
 	}
 	r.Header.Set("Sec-WebSocket-Version", "13")
-	r.Header.Set("X-Api-Key", socketKey)
+	r.Header.Set("X-Api-Key", websocketAPIKey)
 	dress(r)
-	limit := time.AfterFunc(attackTime, end)
+	limit := time.AfterFunc(attackDuration, end)
 	resp, err := on.RoundTrip(r)
 	limit.Stop()
 	if err == nil && resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("no WebSocket: %s", resp.Status)
+		err = fmt.Errorf("WebSocket handshake failed: %s", resp.Status)
 	}
 	if err != nil {
 		end()
@@ -174,17 +174,17 @@ func extendedConnect(ctx context.Context, on http.RoundTripper, dress func(*http
 	}
 	go func() {
 		_, err := io.Copy(io.Discard, resp.Body)
-		_ = body.CloseWithError(fmt.Errorf("the server's end: %w", err))
+		_ = body.CloseWithError(fmt.Errorf("the server closed the WebSocket: %w", err))
 	}()
-	return &extendedSocket{w, end}, nil
+	return &extendedConnectStream{w, end}, nil
 }
 
-type extendedSocket struct {
+type extendedConnectStream struct {
 	*io.PipeWriter
-	end func()
+	closeConn func()
 }
 
-func (s *extendedSocket) Close() error {
-	s.end()
+func (s *extendedConnectStream) Close() error {
+	s.closeConn()
 	return s.PipeWriter.Close()
 }

@@ -26,10 +26,10 @@ import (
 
 // Parameters of the certificate benchmark.
 const (
-	readyHosts = 15      // new hosts timed
-	orderHosts = 100     // new hosts whose orders are counted
-	killEvery  = 5       // kill the issuing node during every nth order
-	stormNames = 100_000 // handshakes with unknown SNI names
+	timedCertHosts       = 15      // new hosts timed
+	orderCountHosts      = 100     // new hosts whose orders are counted
+	killEveryNthOrder    = 5       // kill the issuing node during every nth order
+	unknownSNIHandshakes = 100_000 // handshakes with unknown SNI names
 )
 
 // lineCounter stores a process's log and counts matching lines.
@@ -50,32 +50,32 @@ func (l *lineCounter) count(s string) int {
 	return strings.Count(l.buf.String(), s)
 }
 
-// caCluster is Pebble and three nodes.
-type caCluster struct {
-	bin   string
-	dir   string
-	ca    *lineCounter
-	nodes [3]perigeeNode
-	run   [3]*server
-	ids   [3]string
-	mesh  string
-	roots *x509.CertPool
-	dns   string // management address of pebble-challtestsrv
-	extra []*server
+// acmeCluster consists of three nodes and Pebble, the ACME test CA.
+type acmeCluster struct {
+	bin             string
+	dir             string
+	caLog           *lineCounter
+	nodes           [3]perigeeNode
+	processes       [3]*server
+	ids             [3]string
+	meshPort        string
+	roots           *x509.CertPool
+	dnsAdminAddr    string // management address of pebble-challtestsrv
+	pebbleProcesses []*server
 }
 
-func (c *caCluster) stop() {
-	for _, s := range append(c.extra, c.run[:]...) {
+func (c *acmeCluster) stop() {
+	for _, s := range append(c.pebbleProcesses, c.processes[:]...) {
 		if s != nil {
 			s.stop()
 		}
 	}
 }
 
-func ip(i int) string { return fmt.Sprintf("127.0.0.%d", i+2) }
+func nodeIP(i int) string { return fmt.Sprintf("127.0.0.%d", i+2) }
 
-// portOnAll finds a port that is free on the CA's address and the nodes'.
-func portOnAll() string {
+// freePortOnAllIPs finds a port that is free on the IP addresses of the CA and of all nodes.
+func freePortOnAllIPs() string {
 next:
 	for {
 		_, p, _ := net.SplitHostPort(freeAddr())
@@ -101,7 +101,7 @@ next:
 	}
 }
 
-func newCACluster(bin, dir string) (*caCluster, error) {
+func newACMECluster(bin, dir string) (*acmeCluster, error) {
 	pebble, err := filepath.Abs(filepath.Join(bin, "pebble"))
 	if err != nil {
 		return nil, err
@@ -110,9 +110,9 @@ func newCACluster(bin, dir string) (*caCluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &caCluster{bin: perigee, dir: dir, ca: &lineCounter{}, ids: [3]string{"fra", "wdc", "syd"}}
-	mesh, https, plain, admin := portOnAll(), portOnAll(), portOnAll(), portOnAll()
-	c.mesh, c.dns = mesh, "127.0.0.1:"+admin
+	c := &acmeCluster{bin: perigee, dir: dir, caLog: &lineCounter{}, ids: [3]string{"fra", "wdc", "syd"}}
+	mesh, https, plain, admin := freePortOnAllIPs(), freePortOnAllIPs(), freePortOnAllIPs(), freePortOnAllIPs()
+	c.meshPort, c.dnsAdminAddr = mesh, "127.0.0.1:"+admin
 	conf := filepath.Join(dir, "pebble.json")
 	if err := os.WriteFile(conf, fmt.Appendf(nil, `{"pebble": {"listenAddress": "127.0.0.1:%s", "managementListenAddress": "127.0.0.1:%s",
 		"certificate": %q, "privateKey": %q, "tlsPort": %s, "httpPort": %s, "ocspResponderURL": "", "externalAccountBindingRequired": false,
@@ -120,20 +120,20 @@ func newCACluster(bin, dir string) (*caCluster, error) {
 		https, plain, pebble+"/cert.pem", pebble+"/key.pem", https, plain), 0o600); err != nil {
 		return nil, err
 	}
-	dns, err := start("dns", c.dns, io.Discard, pebble+"/pebble-challtestsrv", "-http01", "", "-https01", "", "-tlsalpn01", "", "-doh", "",
-		"-dnsserver", "127.0.0.1:"+mesh, "-management", c.dns, "-defaultIPv4", ip(1), "-defaultIPv6", "")
+	dns, err := startServer("dns", c.dnsAdminAddr, io.Discard, pebble+"/pebble-challtestsrv", "-http01", "", "-https01", "", "-tlsalpn01", "", "-doh", "",
+		"-dnsserver", "127.0.0.1:"+mesh, "-management", c.dnsAdminAddr, "-defaultIPv4", nodeIP(1), "-defaultIPv6", "")
 	if err != nil {
 		return nil, err
 	}
-	c.extra = append(c.extra, dns)
+	c.pebbleProcesses = append(c.pebbleProcesses, dns)
 	os.Setenv("PEBBLE_WFE_NONCEREJECT", "30")
 	os.Setenv("PEBBLE_VA_SLEEPTIME", "1")
-	os.Setenv("PEBBLE_AUTHZREUSE", "0") // so that each order shows as a validation of its name
-	ca, err := start("pebble", "127.0.0.1:"+https, c.ca, pebble+"/pebble", "-strict", "-config", conf, "-dnsserver", "127.0.0.1:"+mesh)
+	os.Setenv("PEBBLE_AUTHZREUSE", "0") // makes Pebble log a validation for every order
+	ca, err := startServer("pebble", "127.0.0.1:"+https, c.caLog, pebble+"/pebble", "-strict", "-config", conf, "-dnsserver", "127.0.0.1:"+mesh)
 	if err != nil {
 		return c, err
 	}
-	c.extra = append(c.extra, ca)
+	c.pebbleProcesses = append(c.pebbleProcesses, ca)
 	own, err := os.ReadFile(pebble + "/minica.pem")
 	if err != nil {
 		return c, err
@@ -157,7 +157,7 @@ func newCACluster(bin, dir string) (*caCluster, error) {
 		if err := os.MkdirAll(n.dir, 0o700); err != nil {
 			return c, err
 		}
-		set := []string{"--listen", ip(i) + ":" + mesh, "--https", ip(i) + ":" + https, "--http", ip(i) + ":" + plain, "--admin-http", "",
+		set := []string{"--listen", nodeIP(i) + ":" + mesh, "--https", nodeIP(i) + ":" + https, "--http", nodeIP(i) + ":" + plain, "--admin-http", "",
 			"--acme-email", "ops@shop.example", "--acme-directory", "https://127.0.0.1:" + https + "/dir", "--acme-roots", pebble + "/minica.pem"}
 		if i == 0 {
 			if _, err := n.run(append([]string{"cluster", "init", "--region", "fra", "--domain", "shop.example"}, set...)...); err != nil {
@@ -166,7 +166,7 @@ func newCACluster(bin, dir string) (*caCluster, error) {
 			if err := c.start(i); err != nil {
 				return c, err
 			}
-			if err := n.until(20*time.Second, func(string) bool { return true }, "status"); err != nil {
+			if err := n.runUntil(20*time.Second, func(string) bool { return true }, "status"); err != nil {
 				return c, err
 			}
 			continue
@@ -181,28 +181,28 @@ func newCACluster(bin, dir string) (*caCluster, error) {
 				token = l
 			}
 		}
-		s, err := start(c.ids[i], ip(i)+":"+https, io.Discard, append([]string{perigee, "node", "run", "--config", filepath.Join(n.dir, "node.toml"), "--join", token}, set...)...)
+		s, err := startServer(c.ids[i], nodeIP(i)+":"+https, io.Discard, append([]string{perigee, "node", "run", "--config", filepath.Join(n.dir, "node.toml"), "--join", token}, set...)...)
 		if err != nil {
 			return c, err
 		}
-		c.run[i] = s
+		c.processes[i] = s
 	}
-	return c, c.nodes[0].until(30*time.Second, func(out string) bool { return strings.Contains(out, "3 alive of 3") }, "status")
+	return c, c.nodes[0].runUntil(30*time.Second, func(out string) bool { return strings.Contains(out, "3 alive of 3") }, "status")
 }
 
 // start starts a node that has already joined.
-func (c *caCluster) start(i int) (err error) {
+func (c *acmeCluster) start(i int) (err error) {
 	conf, err := os.ReadFile(filepath.Join(c.nodes[i].dir, "node.toml"))
 	if err != nil {
 		return err
 	}
 	addr := regexp.MustCompile(`(?m)^https = "(.*)"`).FindSubmatch(conf)
-	c.run[i], err = start(c.ids[i], string(addr[1]), io.Discard, c.bin, "node", "run", "--config", filepath.Join(c.nodes[i].dir, "node.toml"))
+	c.processes[i], err = startServer(c.ids[i], string(addr[1]), io.Discard, c.bin, "node", "run", "--config", filepath.Join(c.nodes[i].dir, "node.toml"))
 	return err
 }
 
 // deploy deploys a function with its own host name through the given node.
-func (c *caCluster) deploy(from int, name string, wasm []byte) error {
+func (c *acmeCluster) deploy(from int, name string, wasm []byte) error {
 	dir := filepath.Join(c.nodes[from].dir, name)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -218,8 +218,8 @@ func (c *caCluster) deploy(from int, name string, wasm []byte) error {
 }
 
 // hasCertificate reports whether a node serves a host with the CA's certificate.
-func (c *caCluster) hasCertificate(i int, name string) bool {
-	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: time.Second}, "tcp", c.run[i].addr, &tls.Config{ServerName: name + ".shop.example", RootCAs: c.roots})
+func (c *acmeCluster) hasCertificate(i int, name string) bool {
+	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: time.Second}, "tcp", c.processes[i].addr, &tls.Config{ServerName: name + ".shop.example", RootCAs: c.roots})
 	if err != nil {
 		return false
 	}
@@ -227,7 +227,7 @@ func (c *caCluster) hasCertificate(i int, name string) bool {
 	return true
 }
 
-func (c *caCluster) await(name string, nodes []int, limit time.Duration) error {
+func (c *acmeCluster) waitForCertificate(name string, nodes []int, limit time.Duration) error {
 	for began := time.Now(); time.Since(began) < limit; time.Sleep(20 * time.Millisecond) {
 		ok := true
 		for _, i := range nodes {
@@ -256,7 +256,7 @@ func measureCerts(bin string) error {
 	if err != nil {
 		return err
 	}
-	c, err := newCACluster(bin, dir)
+	c, err := newACMECluster(bin, dir)
 	if c != nil {
 		defer c.stop()
 	}
@@ -264,14 +264,14 @@ func measureCerts(bin string) error {
 		return err
 	}
 	var took []float64
-	for i := range readyHosts {
+	for i := range timedCertHosts {
 		name := fmt.Sprintf("ready%d", i)
 		began := time.Now()
 		if err := c.deploy(0, name, module); err != nil {
 			return err
 		}
 		deployed := time.Since(began)
-		if err := c.await(name, []int{0, 1, 2}, time.Minute); err != nil {
+		if err := c.waitForCertificate(name, []int{0, 1, 2}, time.Minute); err != nil {
 			return err
 		}
 		log.Printf("%s: deployed after %.1f s, ready after %.1f s", name, deployed.Seconds(), time.Since(began).Seconds())
@@ -279,7 +279,7 @@ func measureCerts(bin string) error {
 			took = append(took, time.Since(began).Seconds())
 		}
 	}
-	figure("cert_ready_s", stats.Median(took))
+	printResult("cert_ready_s", stats.Median(took))
 	if err := c.measureUnknownSNI(); err != nil {
 		return err
 	}
@@ -287,18 +287,18 @@ func measureCerts(bin string) error {
 }
 
 // measureUnknownSNI checks that handshakes with unknown SNI names cause no ACME orders.
-func (c *caCluster) measureUnknownSNI() error {
-	before := c.ca.count("Added order")
+func (c *acmeCluster) measureUnknownSNI() error {
+	before := c.caLog.count("Added order")
 	var wg sync.WaitGroup
 	var let atomic.Int64
 	var broken atomic.Pointer[error]
 	for w := range 8 {
 		wg.Go(func() {
 			rnd := rand.New(rand.NewPCG(1, uint64(w)))
-			for range stormNames / 8 {
+			for range unknownSNIHandshakes / 8 {
 				name := fmt.Sprintf("%x.%s", rnd.Uint64(), []string{"shop.example", "ready1.shop.example", "example.com"}[rnd.IntN(3)])
 				ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-				raw, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 2, byte(1+w))}}).DialContext(ctx, "tcp", c.run[w%3].addr)
+				raw, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 2, byte(1+w))}}).DialContext(ctx, "tcp", c.processes[w%3].addr)
 				if err != nil {
 					cancel()
 					broken.Store(&err)
@@ -320,24 +320,24 @@ func (c *caCluster) measureUnknownSNI() error {
 		return fmt.Errorf("%d unknown names got a certificate", let.Load())
 	}
 	time.Sleep(2 * time.Second) // give unwanted orders time to appear
-	figure("sni_storm_orders", float64(c.ca.count("Added order")-before))
-	figure("sni_storm_orders_trials", stormNames)
+	printResult("sni_storm_orders", float64(c.caLog.count("Added order")-before))
+	printResult("sni_storm_orders_trials", unknownSNIHandshakes)
 	return nil
 }
 
-var orderedBy = regexp.MustCompile(`being ordered by (\w+)-1`)
+var issuingNodePattern = regexp.MustCompile(`being ordered by (\w+)-1`)
 
 // measureIssuerKills deploys new hosts. For some, it kills the issuing node during the order and restarts it after another
 // node takes over.
-func (c *caCluster) measureIssuerKills(module []byte) error {
+func (c *acmeCluster) measureIssuerKills(module []byte) error {
 	worst, killed := 0, 0
-	for i := range orderHosts {
+	for i := range orderCountHosts {
 		name := fmt.Sprintf("kill%d", i)
 		if err := c.deploy(0, name, module); err != nil {
 			return err
 		}
-		if i%killEvery > 0 {
-			if err := c.await(name, []int{0, 1, 2}, 90*time.Second); err != nil {
+		if i%killEveryNthOrder > 0 {
+			if err := c.waitForCertificate(name, []int{0, 1, 2}, 90*time.Second); err != nil {
 				return err
 			}
 			continue
@@ -349,7 +349,7 @@ func (c *caCluster) measureIssuerKills(module []byte) error {
 				return err
 			}
 			for line := range strings.Lines(out) {
-				if m := orderedBy.FindStringSubmatch(line); m != nil && strings.HasPrefix(line, name+".") {
+				if m := issuingNodePattern.FindStringSubmatch(line); m != nil && strings.HasPrefix(line, name+".") {
 					who = m[1]
 				}
 			}
@@ -361,40 +361,40 @@ func (c *caCluster) measureIssuerKills(module []byte) error {
 			}
 			killed++
 			log.Printf("%s: killing %s during the order", name, who)
-			other := ip(3 - n)
-			resp, err := http.Post("http://"+c.dns+"/set-default-ipv4", "application/json", strings.NewReader(`{"ip":"`+other+`"}`))
+			other := nodeIP(3 - n)
+			resp, err := http.Post("http://"+c.dnsAdminAddr+"/set-default-ipv4", "application/json", strings.NewReader(`{"ip":"`+other+`"}`))
 			if err != nil {
 				return err
 			}
 			resp.Body.Close()
-			c.run[n].stop()
+			c.processes[n].stop()
 			up = []int{0, 3 - n}
-			if err := c.await(name, up, 90*time.Second); err != nil {
+			if err := c.waitForCertificate(name, up, 90*time.Second); err != nil {
 				return err
 			}
 			if err := c.start(n); err != nil {
 				return err
 			}
-			if err := c.nodes[0].until(30*time.Second, func(out string) bool { return strings.Contains(out, "3 alive of 3") }, "status"); err != nil {
+			if err := c.nodes[0].runUntil(30*time.Second, func(out string) bool { return strings.Contains(out, "3 alive of 3") }, "status"); err != nil {
 				return err
 			}
 		}
-		if err := c.await(name, []int{0, 1, 2}, 90*time.Second); err != nil {
+		if err := c.waitForCertificate(name, []int{0, 1, 2}, 90*time.Second); err != nil {
 			return err
 		}
 	}
 	if killed == 0 {
 		return errors.New("no issuer was killed during an order")
 	}
-	for i := range orderHosts {
-		n := c.ca.count(fmt.Sprintf(`Value:"kill%d.shop.example"}, Challenge:`, i))
+	for i := range orderCountHosts {
+		n := c.caLog.count(fmt.Sprintf(`Value:"kill%d.shop.example"}, Challenge:`, i))
 		if n == 0 {
-			return fmt.Errorf("the CA's log does not show who validated kill%d", i)
+			return fmt.Errorf("the CA's log has no validation for host kill%d", i)
 		}
 		worst = max(worst, n-1)
 	}
-	figure("duplicate_orders", float64(worst))
-	figure("duplicate_orders_trials", float64(orderHosts))
-	figure("duplicate_orders_kills", float64(killed))
+	printResult("duplicate_orders", float64(worst))
+	printResult("duplicate_orders_trials", float64(orderCountHosts))
+	printResult("duplicate_orders_kills", float64(killed))
 	return nil
 }

@@ -14,15 +14,15 @@ import (
 	"github.com/quic-go/quic-go/http3"
 )
 
-// h3load measures HTTP/3: 4 connections with 8 requests in flight on each, as h2load does HTTP/2.
-func h3load(addr string) (float64, error) {
+// measureHTTP3Rate returns the HTTP/3 request rate over 4 connections with 8 concurrent requests each, the same load as for HTTP/2.
+func measureHTTP3Rate(addr string) (float64, error) {
 	const conns, inFlight = 4, 8
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	var done atomic.Int64
 	var bad atomic.Pointer[error]
 	var wg sync.WaitGroup
-	stop := time.Now().Add(window * time.Second)
+	stop := time.Now().Add(roundSeconds * time.Second)
 	for range conns {
 		conn, err := quic.DialAddr(ctx, addr, &tls.Config{ServerName: host, InsecureSkipVerify: true, NextProtos: []string{"h3"}}, nil)
 		if err != nil {
@@ -39,7 +39,7 @@ func h3load(addr string) (float64, error) {
 						_, err = io.Copy(io.Discard, resp.Body)
 						resp.Body.Close()
 						if err == nil && resp.StatusCode != 200 {
-							err = fmt.Errorf("status %d", resp.StatusCode)
+							err = fmt.Errorf("unexpected HTTP status %d", resp.StatusCode)
 						}
 					}
 					if err != nil {
@@ -55,5 +55,5 @@ func h3load(addr string) (float64, error) {
 	if err := bad.Load(); err != nil {
 		return 0, *err
 	}
-	return float64(done.Load()) / window, nil
+	return float64(done.Load()) / roundSeconds, nil
 }

@@ -1,10 +1,10 @@
 // Command front compares the gateway with Caddy and a bare net/http server in alternating rounds on this
 // machine. It prints "name value" lines; see docs/bench.md.
 //
-//	front BIN      BIN has caddy, h2spec, perigee and pebble/ (make bench-front)
-//	front -acme BIN   the figures of certificates, with Pebble and separate nodes
-//	front -restart BIN   requests that fail while nodes are upgraded
-//	front -attack BIN [NAME]   what attacks cost a node and their sender; those whose names match NAME, a regular expression
+//	front BIN                  compare throughput; BIN contains caddy, h2spec, perigee and pebble/ (make bench-front)
+//	front -acme BIN            measure certificate issuance with Pebble and separate node processes
+//	front -restart BIN         count the requests that fail while nodes are upgraded
+//	front -attack BIN [NAME]   compare the cost of attacks to the node and to the attacker; NAME is a regexp filter
 //
 // It also runs itself as a child process: as a server (-serve perigee|bare ADDR DIR), an abusive client
 // (-attacker NAME ADDR) or a WebSocket origin (-origin ADDR).
@@ -36,19 +36,19 @@ import (
 )
 
 const (
-	rounds = 5
-	window = 3 // seconds
-	host   = "localhost"
-	text   = "hello, world\n" // the response body of every server
+	rounds       = 5
+	roundSeconds = 3 // seconds
+	host         = "localhost"
+	responseBody = "hello, world\n" // the response body of every server
 )
 
 func main() {
 	log.SetFlags(0)
 	serve := flag.String("serve", "", "run as a server: perigee or bare")
-	acme := flag.Bool("acme", false, "measure certificates")
-	restart := flag.Bool("restart", false, "measure upgrades")
-	attack := flag.Bool("attack", false, "measure attacks")
-	attacker := flag.String("attacker", "", "run as the sender of an attack")
+	acme := flag.Bool("acme", false, "measure ACME certificate issuance")
+	restart := flag.Bool("restart", false, "count the requests that fail during in-place upgrades")
+	attack := flag.Bool("attack", false, "measure the cost of denial-of-service attacks on a local node")
+	attacker := flag.String("attacker", "", "run as the child process that sends the named attack")
 	origin := flag.Bool("origin", false, "run as a WebSocket origin")
 	flag.Parse()
 	var err error
@@ -73,7 +73,7 @@ func main() {
 	}
 }
 
-func figure(name string, value float64) { fmt.Printf("%s %.4g\n", name, value) }
+func printResult(name string, value float64) { fmt.Printf("%s %.4g\n", name, value) }
 
 // server is a process under measurement.
 type server struct {
@@ -87,8 +87,8 @@ func (s *server) stop() {
 	_ = s.cmd.Wait()
 }
 
-// start starts a server and waits until it listens.
-func start(name, addr string, out io.Writer, argv ...string) (*server, error) {
+// startServer starts a server and waits until it listens.
+func startServer(name, addr string, out io.Writer, argv ...string) (*server, error) {
 	s := &server{name: name, addr: addr, cmd: exec.Command(argv[0], argv[1:]...)}
 	s.cmd.Stdout, s.cmd.Stderr = out, out
 	if err := s.cmd.Start(); err != nil {
@@ -113,8 +113,8 @@ func freeAddr() string {
 	return addr
 }
 
-// certificate writes a certificate for localhost. It uses ECDSA P-256, as Perigee does.
-func certificate(dir string) (cert, key string, err error) {
+// writeCertificate writes a certificate for localhost. It uses ECDSA P-256, as Perigee does.
+func writeCertificate(dir string) (cert, key string, err error) {
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return "", "", err
@@ -158,7 +158,7 @@ func measure(bin string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	cert, key, err := certificate(dir)
+	cert, key, err := writeCertificate(dir)
 	if err != nil {
 		return err
 	}
@@ -174,17 +174,17 @@ func measure(bin string) error {
 	}()
 	for _, name := range []string{"perigee", "bare"} {
 		addr := freeAddr()
-		if servers[name], err = start(name, addr, os.Stderr, self, "-serve", name, addr, dir); err != nil {
+		if servers[name], err = startServer(name, addr, os.Stderr, self, "-serve", name, addr, dir); err != nil {
 			return err
 		}
 	}
 	addr := freeAddr()
 	_, port, _ := net.SplitHostPort(addr)
 	conf := filepath.Join(dir, "Caddyfile")
-	if err := os.WriteFile(conf, fmt.Appendf(nil, caddyfile, port, cert, key, strings.TrimSpace(text)), 0o600); err != nil {
+	if err := os.WriteFile(conf, fmt.Appendf(nil, caddyfile, port, cert, key, strings.TrimSpace(responseBody)), 0o600); err != nil {
 		return err
 	}
-	if servers["caddy"], err = start("caddy", addr, io.Discard, filepath.Join(bin, "caddy"), "run", "--config", conf, "--adapter", "caddyfile"); err != nil {
+	if servers["caddy"], err = startServer("caddy", addr, io.Discard, filepath.Join(bin, "caddy"), "run", "--config", conf, "--adapter", "caddyfile"); err != nil {
 		return err
 	}
 	isolated, err := startNode(filepath.Join(bin, "perigee"), dir, "")
@@ -198,9 +198,9 @@ func measure(bin string) error {
 		server string
 		run    func(addr string) (float64, error)
 	}{
-		{"h1_caddy", "caddy", wrk}, {"h1_perigee", "perigee", wrk},
-		{"h2_caddy", "caddy", h2load}, {"h2_perigee", "perigee", h2load}, {"h2_bare", "bare", h2load}, {"h2_isolated", "isolated", h2load},
-		{"h3_caddy", "caddy", h3load}, {"h3_perigee", "perigee", h3load},
+		{"h1_caddy", "caddy", runWrk}, {"h1_perigee", "perigee", runWrk},
+		{"h2_caddy", "caddy", runH2load}, {"h2_perigee", "perigee", runH2load}, {"h2_bare", "bare", runH2load}, {"h2_isolated", "isolated", runH2load},
+		{"h3_caddy", "caddy", measureHTTP3Rate}, {"h3_perigee", "perigee", measureHTTP3Rate},
 	}
 	rates := map[string][]float64{}
 	for range rounds {
@@ -213,18 +213,18 @@ func measure(bin string) error {
 		}
 	}
 	for _, l := range loads {
-		figure("front_"+l.key+"_per_s", stats.Median(rates[l.key]))
+		printResult("front_"+l.key+"_per_s", stats.Median(rates[l.key]))
 	}
-	ratio := func(name, a, b string) { figure(name, medianRatio(rates[a], rates[b])) }
+	ratio := func(name, a, b string) { printResult(name, medianRatio(rates[a], rates[b])) }
 	ratio("front_h1_vs_caddy", "h1_perigee", "h1_caddy")
 	ratio("front_h2_vs_caddy", "h2_perigee", "h2_caddy")
 	ratio("front_h3_vs_caddy", "h3_perigee", "h3_caddy")
 	ratio("front_vs_bare", "h2_perigee", "h2_bare")
 	ratio("tls_isolated_h2_vs_caddy", "h2_isolated", "h2_caddy")
-	if err := h2spec(filepath.Join(bin, "h2spec"), servers); err != nil {
+	if err := runH2spec(filepath.Join(bin, "h2spec"), servers); err != nil {
 		return err
 	}
-	return slowClients(servers["perigee"].addr)
+	return measureSlowClients(servers["perigee"].addr)
 }
 
 // medianRatio returns the median of the per-round ratios of a to b.
@@ -236,52 +236,52 @@ func medianRatio(a, b []float64) float64 {
 	return stats.Median(r)
 }
 
-func port(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
+func portOf(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
 
 var (
-	wrkRate    = regexp.MustCompile(`Requests/sec:\s+([0-9.]+)`)
-	wrkBad     = regexp.MustCompile(`Non-2xx`)
-	h2loadRate = regexp.MustCompile(`finished in [0-9.]+m?s, ([0-9.]+) req/s`)
-	h2loadGood = regexp.MustCompile(`status codes: (\d+) 2xx, 0 3xx, 0 4xx, 0 5xx`)
+	wrkRatePattern       = regexp.MustCompile(`Requests/sec:\s+([0-9.]+)`)
+	wrkErrorPattern      = regexp.MustCompile(`Non-2xx`)
+	h2loadRatePattern    = regexp.MustCompile(`finished in [0-9.]+m?s, ([0-9.]+) req/s`)
+	h2loadSuccessPattern = regexp.MustCompile(`status codes: (\d+) 2xx, 0 3xx, 0 4xx, 0 5xx`)
 )
 
-// wrk measures HTTP/1.1.
-func wrk(addr string) (float64, error) {
-	out, err := exec.Command("wrk", "-t1", "-c32", "-d"+strconv.Itoa(window)+"s", "https://localhost:"+port(addr)+"/").CombinedOutput()
-	m := wrkRate.FindSubmatch(out)
-	if err != nil || m == nil || wrkBad.Match(out) {
+// runWrk returns the HTTP/1.1 request rate that wrk measures.
+func runWrk(addr string) (float64, error) {
+	out, err := exec.Command("wrk", "-t1", "-c32", "-d"+strconv.Itoa(roundSeconds)+"s", "https://localhost:"+portOf(addr)+"/").CombinedOutput()
+	m := wrkRatePattern.FindSubmatch(out)
+	if err != nil || m == nil || wrkErrorPattern.Match(out) {
 		return 0, fmt.Errorf("wrk: %v\n%s", err, out)
 	}
 	return strconv.ParseFloat(string(m[1]), 64)
 }
 
-// h2load measures HTTP/2.
-func h2load(addr string) (float64, error) {
-	out, err := exec.Command("h2load", "-c4", "-m8", "-D"+strconv.Itoa(window), "https://localhost:"+port(addr)+"/").CombinedOutput()
-	m := h2loadRate.FindSubmatch(out)
-	if err != nil || m == nil || !h2loadGood.Match(out) {
+// runH2load returns the HTTP/2 request rate that h2load measures.
+func runH2load(addr string) (float64, error) {
+	out, err := exec.Command("h2load", "-c4", "-m8", "-D"+strconv.Itoa(roundSeconds), "https://localhost:"+portOf(addr)+"/").CombinedOutput()
+	m := h2loadRatePattern.FindSubmatch(out)
+	if err != nil || m == nil || !h2loadSuccessPattern.Match(out) {
 		return 0, fmt.Errorf("h2load: %v\n%s", err, out)
 	}
 	return strconv.ParseFloat(string(m[1]), 64)
 }
 
-var failed = regexp.MustCompile(`(\d+) tests, (\d+) passed, (\d+) skipped, (\d+) failed`)
+var h2specSummaryPattern = regexp.MustCompile(`(\d+) tests, (\d+) passed, (\d+) skipped, (\d+) failed`)
 
-// h2spec counts the cases of the specification that fail here and not on a bare net/http server.
-func h2spec(bin string, servers map[string]*server) error {
+// runH2spec counts the h2spec conformance tests that fail on Perigee but not on a bare net/http server.
+func runH2spec(bin string, servers map[string]*server) error {
 	count := map[string]float64{}
 	var tests float64
 	for _, name := range []string{"bare", "perigee"} {
-		out, _ := exec.Command(bin, "-h", "localhost", "-p", port(servers[name].addr), "-t", "-k", "-S", "-o", "3").CombinedOutput() // exits 1 when a case fails
-		m := failed.FindSubmatch(out)
+		out, _ := exec.Command(bin, "-h", "localhost", "-p", portOf(servers[name].addr), "-t", "-k", "-S", "-o", "3").CombinedOutput() // exits 1 when a case fails
+		m := h2specSummaryPattern.FindSubmatch(out)
 		if m == nil {
-			return fmt.Errorf("h2spec on %s:\n%s", name, out)
+			return fmt.Errorf("h2spec printed no summary for server %s:\n%s", name, out)
 		}
 		tests, _ = strconv.ParseFloat(string(m[1]), 64)
 		count[name], _ = strconv.ParseFloat(string(m[4]), 64)
 	}
-	figure("h2spec_failed", max(0, count["perigee"]-count["bare"]))
-	figure("h2spec_failed_trials", tests)
-	figure("h2spec_failed_bare", count["bare"])
+	printResult("h2spec_failed", max(0, count["perigee"]-count["bare"]))
+	printResult("h2spec_failed_trials", tests)
+	printResult("h2spec_failed_bare", count["bare"])
 	return nil
 }

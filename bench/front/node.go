@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// perigeeNode is a node in a directory of its own.
+// perigeeNode runs perigee commands in one node's directory.
 type perigeeNode struct {
 	bin, dir string
 }
@@ -28,8 +28,8 @@ func (n perigeeNode) run(args ...string) (string, error) {
 	return string(bytes.TrimSpace(out)), nil
 }
 
-// until repeats a command until it succeeds and ok accepts its output.
-func (n perigeeNode) until(limit time.Duration, ok func(out string) bool, args ...string) error {
+// runUntil repeats a command until it succeeds and ok accepts its output.
+func (n perigeeNode) runUntil(limit time.Duration, ok func(out string) bool, args ...string) error {
 	var out string
 	var err error
 	for began := time.Now(); time.Since(began) < limit; time.Sleep(100 * time.Millisecond) {
@@ -70,10 +70,10 @@ func buildHello(dir string) error {
 	return buildExample("hello", dir, fmt.Sprintf("name = \"hello\"\n[[route]]\nhost = %q\n", host))
 }
 
-// buildSocket builds examples/middleware as a proxy for a WebSocket origin.
-func buildSocket(dir, origin string) error {
+// buildWebSocketProxy builds examples/middleware as a proxy for a WebSocket origin.
+func buildWebSocketProxy(dir, origin string) error {
 	return buildExample("middleware", dir, fmt.Sprintf("name = \"socket\"\nnext = \"http://%s\"\n[[route]]\nhost = %q\npath = %q\n[env]\nKEYS = \"%x\"\n",
-		origin, host, socketPath, sha256.Sum256([]byte(socketKey))))
+		origin, host, websocketPath, sha256.Sum256([]byte(websocketAPIKey))))
 }
 
 // startNode starts a node that serves examples/hello at localhost with request isolation. If origin is set, it
@@ -94,10 +94,10 @@ func startNode(bin, dir, origin string) (*server, error) {
 	functions := []string{"hello"}
 	if origin != "" {
 		functions = append(functions, "socket")
-		if err := buildSocket(filepath.Join(n.dir, "socket"), origin); err != nil {
+		if err := buildWebSocketProxy(filepath.Join(n.dir, "socket"), origin); err != nil {
 			return nil, err
 		}
-		if err := n.allow(origin); err != nil {
+		if err := n.allowOutbound(origin); err != nil {
 			return nil, err
 		}
 	}
@@ -105,7 +105,7 @@ func startNode(bin, dir, origin string) (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := start("isolated", https, log, bin, "node", "run", "--config", filepath.Join(n.dir, "node.toml"))
+	s, err := startServer("isolated", https, log, bin, "node", "run", "--config", filepath.Join(n.dir, "node.toml"))
 	if err != nil {
 		return nil, err
 	}
@@ -118,8 +118,8 @@ func startNode(bin, dir, origin string) (*server, error) {
 	return s, nil
 }
 
-// allow adds addr to the node's outbound_allow setting.
-func (n perigeeNode) allow(addr string) error {
+// allowOutbound adds addr to the node's outbound_allow setting.
+func (n perigeeNode) allowOutbound(addr string) error {
 	path := filepath.Join(n.dir, "node.toml")
 	b, err := os.ReadFile(path)
 	if err != nil {

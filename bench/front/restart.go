@@ -23,22 +23,22 @@ import (
 
 // Parameters of the upgrade benchmark.
 const (
-	restartRequests = 200_000
-	restartWorkers  = 2               // per node and HTTP version, for short and for streaming responses
-	restartPause    = 3 * time.Second // between upgrades, so that connections settle
-	longEvents      = 4               // events per streaming response, one second apart
-	longEvent       = len("id: 0\nevent: time\ndata: 15:04:05\n\n")
-	maxReported     = 20 // maximum number of failures to report
+	restartRequests     = 200_000
+	restartWorkers      = 2               // per node and HTTP version, for short and for streaming responses
+	restartPause        = 3 * time.Second // between upgrades, so that connections settle
+	eventsPerStream     = 4               // events per streaming response, one second apart
+	eventBytes          = len("id: 0\nevent: time\ndata: 15:04:05\n\n")
+	maxReportedFailures = 20 // maximum number of failures to report
 )
 
 var restartRegions = [3]string{"fra", "wdc", "syd"}
 
-// restarts counts the requests of clients while nodes are upgraded.
-type restarts struct {
-	done, failed atomic.Int64
-	cut, long    atomic.Int64 // numbers of truncated and of streaming responses
-	mu           sync.Mutex   // guards times
-	times        []time.Duration
+// restartStats counts the requests of clients while nodes are upgraded.
+type restartStats struct {
+	completed, failed   atomic.Int64
+	truncated, streamed atomic.Int64 // numbers of truncated and of streaming responses
+	mu                  sync.Mutex   // guards latencies
+	latencies           []time.Duration
 }
 
 // measureRestarts sends requests to three nodes while each is upgraded in turn to a copy of the same binary.
@@ -49,17 +49,17 @@ func measureRestarts(bin string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	nodes, https, stop, err := threeNodes(bin, dir)
+	nodes, https, stop, err := startThreeNodes(bin, dir)
 	defer stop()
 	if err != nil {
 		return err
 	}
-	var r restarts
+	var r restartStats
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	for i := range nodes {
 		next := restartRegions[(i+1)%len(nodes)]
-		for _, tr := range clientsOf(ip(i) + ":" + https) {
+		for _, tr := range transportsFor(nodeIP(i) + ":" + https) {
 			c := &http.Client{Transport: tr, Timeout: 30 * time.Second}
 			for w := range restartWorkers {
 				wg.Go(func() {
@@ -78,11 +78,11 @@ func measureRestarts(bin string) error {
 	}
 	programs := []string{nodes[0].bin, filepath.Join(dir, "perigee-next")}
 	upgrades := 0
-	for began := time.Now(); (r.done.Load() < restartRequests || upgrades < 2*len(nodes)) && err == nil; upgrades++ {
+	for began := time.Now(); (r.completed.Load() < restartRequests || upgrades < 2*len(nodes)) && err == nil; upgrades++ {
 		time.Sleep(restartPause)
 		i := upgrades % len(nodes)
 		_, err = nodes[i].run("node", "upgrade", "--config", "node.toml", programs[(upgrades/len(nodes)+1)%2])
-		log.Printf("%v: %d requests, %d failed, %d cut, node %d upgraded: %v", time.Since(began).Round(time.Second), r.done.Load(), r.failed.Load(), r.cut.Load(), i, err)
+		log.Printf("%v: %d requests, %d failed, %d truncated; upgraded node %d (error: %v)", time.Since(began).Round(time.Second), r.completed.Load(), r.failed.Load(), r.truncated.Load(), i, err)
 	}
 	time.Sleep(restartPause)
 	cancel()
@@ -90,20 +90,20 @@ func measureRestarts(bin string) error {
 	if err != nil {
 		return err
 	}
-	slices.Sort(r.times)
-	figure("restart_failed", float64(r.failed.Load()))
-	figure("restart_failed_trials", float64(r.done.Load()))
-	figure("restart_cut", float64(r.cut.Load()))
-	figure("restart_cut_trials", float64(r.done.Load()))
-	figure("restart_cut_long_trials", float64(r.long.Load()))
-	figure("restart_upgrades", float64(upgrades))
-	figure("restart_p99_ms", float64(r.times[len(r.times)*99/100].Microseconds())/1000)
-	figure("restart_max_ms", float64(r.times[len(r.times)-1].Microseconds())/1000)
+	slices.Sort(r.latencies)
+	printResult("restart_failed", float64(r.failed.Load()))
+	printResult("restart_failed_trials", float64(r.completed.Load()))
+	printResult("restart_cut", float64(r.truncated.Load()))
+	printResult("restart_cut_trials", float64(r.completed.Load()))
+	printResult("restart_cut_long_trials", float64(r.streamed.Load()))
+	printResult("restart_upgrades", float64(upgrades))
+	printResult("restart_p99_ms", float64(r.latencies[len(r.latencies)*99/100].Microseconds())/1000)
+	printResult("restart_max_ms", float64(r.latencies[len(r.latencies)-1].Microseconds())/1000)
 	return nil
 }
 
 // requestShort requests a short response. POST exercises requests that cannot be retried.
-func (r *restarts) requestShort(c *http.Client, post bool, path string) {
+func (r *restartStats) requestShort(c *http.Client, post bool, path string) {
 	began := time.Now()
 	method, body := http.MethodGet, io.Reader(nil)
 	if post {
@@ -111,21 +111,21 @@ func (r *restarts) requestShort(c *http.Client, post bool, path string) {
 	}
 	err := r.readResponse(c, method, path, body, -1)
 	r.mu.Lock()
-	r.times = append(r.times, time.Since(began))
+	r.latencies = append(r.latencies, time.Since(began))
 	r.mu.Unlock()
-	r.count(err)
+	r.recordResult(err)
 }
 
 // requestStream requests a response that streams for several seconds.
-func (r *restarts) requestStream(c *http.Client, path string) {
-	r.long.Add(1)
-	r.count(r.readResponse(c, http.MethodGet, fmt.Sprint(path, "?n=", longEvents), nil, longEvents*longEvent))
+func (r *restartStats) requestStream(c *http.Client, path string) {
+	r.streamed.Add(1)
+	r.recordResult(r.readResponse(c, http.MethodGet, fmt.Sprint(path, "?n=", eventsPerStream), nil, eventsPerStream*eventBytes))
 }
 
-func (r *restarts) count(err error) {
-	r.done.Add(1)
+func (r *restartStats) recordResult(err error) {
+	r.completed.Add(1)
 	if err != nil {
-		if r.failed.Add(1) <= maxReported {
+		if r.failed.Add(1) <= maxReportedFailures {
 			log.Printf("%s failed: %v", time.Now().UTC().Format("15:04:05.000"), err)
 		}
 	}
@@ -133,7 +133,7 @@ func (r *restarts) count(err error) {
 
 // readResponse sends a request and reads the whole response. size is the expected length of a response without
 // Content-Length, or -1 for any length.
-func (r *restarts) readResponse(c *http.Client, method, path string, body io.Reader, size int) error {
+func (r *restartStats) readResponse(c *http.Client, method, path string, body io.Reader, size int) error {
 	req, err := http.NewRequest(method, "https://"+host+path, body)
 	if err != nil {
 		return err
@@ -148,17 +148,17 @@ func (r *restarts) readResponse(c *http.Client, method, path string, body io.Rea
 		return fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, b)
 	}
 	if err == nil && size >= 0 && len(b) != size {
-		err = fmt.Errorf("%d bytes, want %d", len(b), size)
+		err = fmt.Errorf("response body has %d bytes, want %d", len(b), size)
 	}
 	if err != nil {
-		r.cut.Add(1)
-		return fmt.Errorf("%s %s: cut: %w", method, path, err)
+		r.truncated.Add(1)
+		return fmt.Errorf("%s %s: truncated response: %w", method, path, err)
 	}
 	return nil
 }
 
-// clientsOf returns a standard Go transport for each HTTP version.
-func clientsOf(addr string) []http.RoundTripper {
+// transportsFor returns a standard Go transport for each HTTP version.
+func transportsFor(addr string) []http.RoundTripper {
 	var d net.Dialer
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return d.DialContext(ctx, network, addr)
@@ -176,9 +176,9 @@ func clientsOf(addr string) []http.RoundTripper {
 	}
 }
 
-// threeNodes starts a cluster and copies the binary to perigee-next. It deploys examples/hello at localhost,
+// startThreeNodes starts a cluster and copies the binary to perigee-next. It deploys examples/hello at localhost,
 // and two functions pinned to each region: hello at /REGION and examples/stream at /long-REGION.
-func threeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop func(), err error) {
+func startThreeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop func(), err error) {
 	var run []*server
 	stop = func() {
 		for i, s := range run { // get the PID from the admin socket, because upgrades have replaced the process
@@ -199,14 +199,14 @@ func threeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop func(
 	if err != nil {
 		return nodes, "", stop, err
 	}
-	mesh, https := portOnAll(), portOnAll()
+	mesh, https := freePortOnAllIPs(), freePortOnAllIPs()
 	for i, region := range restartRegions {
 		n := perigeeNode{program, filepath.Join(dir, region)}
 		nodes[i] = n
 		if err := os.MkdirAll(n.dir, 0o700); err != nil {
 			return nodes, "", stop, err
 		}
-		set := []string{"--listen", ip(i) + ":" + mesh, "--https", ip(i) + ":" + https, "--http", "", "--admin-http", ""}
+		set := []string{"--listen", nodeIP(i) + ":" + mesh, "--https", nodeIP(i) + ":" + https, "--http", "", "--admin-http", ""}
 		argv := []string{program, "node", "run", "--config", filepath.Join(n.dir, "node.toml")}
 		if i == 0 {
 			if _, err := n.run(append([]string{"cluster", "init", "--region", region}, set...)...); err != nil {
@@ -227,13 +227,13 @@ func threeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop func(
 		if err != nil {
 			return nodes, "", stop, err
 		}
-		s, err := start(region, ip(i)+":"+https, out, argv...)
+		s, err := startServer(region, nodeIP(i)+":"+https, out, argv...)
 		if err != nil {
 			return nodes, "", stop, err
 		}
 		run = append(run, s)
 	}
-	if err := nodes[0].until(30*time.Second, func(out string) bool { return strings.Contains(out, "3 alive of 3") }, "status"); err != nil {
+	if err := nodes[0].runUntil(30*time.Second, func(out string) bool { return strings.Contains(out, "3 alive of 3") }, "status"); err != nil {
 		return nodes, "", stop, err
 	}
 	if err := buildHello(filepath.Join(nodes[0].dir, "hello")); err != nil {

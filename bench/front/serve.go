@@ -37,12 +37,12 @@ func runServer(kind, addr, dir string) error {
 			TLSConfig: &tls.Config{Certificates: []tls.Certificate{pair}},
 			Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-				_, _ = io.WriteString(w, text)
+				_, _ = io.WriteString(w, responseBody)
 			}),
 		}
 		return s.ListenAndServeTLS("", "")
 	}
-	heap.Settle() // as `perigee node run` does
+	heap.Settle() // tune the garbage collector as `perigee node run` does
 	view := singleNodeView()
 	tcp, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -53,9 +53,9 @@ func runServer(kind, addr, dir string) error {
 		return err
 	}
 	p, err := edgeproxy.New(edgeproxy.Config{
-		Self: "fra-1", Region: "fra", View: func() *perigee.View { return view }, Local: static{}, Hops: nobody{},
+		Self: "fra-1", Region: "fra", View: func() *perigee.View { return view }, Local: staticFunction{}, Hops: noPeerTransport{},
 		OnHTTPS: tcp, OnHTTP3: udp, CertDir: filepath.Join(dir, "web"), MaxConnsPerIP: 5000,
-		SignWeb: func(_ context.Context, der []byte) ([]byte, error) { return sign(pair, der) },
+		SignWeb: func(_ context.Context, der []byte) ([]byte, error) { return signCSR(pair, der) },
 		Logger:  slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
@@ -77,28 +77,28 @@ func singleNodeView() *perigee.View {
 	}
 }
 
-// static is a stub function with a constant response.
-type static struct{}
+// staticFunction is a stub function with a constant response.
+type staticFunction struct{}
 
-func (static) Invoke(_ context.Context, _ *perigee.Function, _ perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
+func (staticFunction) Invoke(_ context.Context, _ *perigee.Function, _ perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	w.Header()["Content-Type"] = []string{"text/plain; charset=utf-8"}
 	w.Header()["Content-Length"] = []string{"13"}
-	_, err := io.WriteString(w, text)
+	_, err := io.WriteString(w, responseBody)
 	return edgeproxy.Result{Start: edgeproxy.StartWarm}, err
 }
 
-func (static) Load(perigee.RevisionID) perigee.Load { return perigee.Load{Slots: 8} }
+func (staticFunction) Load(perigee.RevisionID) perigee.Load { return perigee.Load{Slots: 8} }
 
-type nobody struct{}
+type noPeerTransport struct{}
 
-func (nobody) RoundTrip(context.Context, perigee.NodeID, *http.Request) (*http.Response, perigee.Load, error) {
+func (noPeerTransport) RoundTrip(context.Context, perigee.NodeID, *http.Request) (*http.Response, perigee.Load, error) {
 	return nil, perigee.Load{}, errors.New("there is no other node")
 }
 
-func (nobody) RTT(perigee.NodeID) (time.Duration, bool) { return 0, false }
+func (noPeerTransport) RTT(perigee.NodeID) (time.Duration, bool) { return 0, false }
 
-func sign(ca tls.Certificate, der []byte) ([]byte, error) {
+func signCSR(ca tls.Certificate, der []byte) ([]byte, error) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
 		return nil, err

@@ -20,32 +20,32 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-// slowRounds is the number of measurements per protocol, with and without slow clients. Several are needed
+// slowClientRounds is the number of measurements per protocol, with and without slow clients. Several are needed
 // because the p99 of one round depends on only six requests.
-const slowRounds = 3
+const slowClientRounds = 3
 
-// slowClients compares a normal client's p99 latency with and without abusive traffic, for each protocol. The
+// measureSlowClients compares a normal client's p99 latency with and without abusive traffic, for each protocol. The
 // traffic comes from 1,000 clients that never finish their headers and one that resets its requests.
-func slowClients(addr string) error {
+func measureSlowClients(addr string) error {
 	worst := 0.0
 	for _, proto := range []string{"h1", "h2", "h3"} {
 		var ratios []float64
-		for range slowRounds {
-			ratio, err := slowRatio(proto, addr)
+		for range slowClientRounds {
+			ratio, err := p99RatioWithSlowClients(proto, addr)
 			if err != nil {
 				return err
 			}
 			ratios = append(ratios, ratio)
 		}
-		figure("slow_clients_p99_ratio_"+proto, stats.Median(ratios))
+		printResult("slow_clients_p99_ratio_"+proto, stats.Median(ratios))
 		worst = max(worst, stats.Median(ratios))
 	}
-	figure("slow_clients_p99_ratio", worst)
+	printResult("slow_clients_p99_ratio", worst)
 	return nil
 }
 
-func slowRatio(proto, addr string) (float64, error) {
-	before, err := p99(proto, addr)
+func p99RatioWithSlowClients(proto, addr string) (float64, error) {
+	before, err := measureP99(proto, addr)
 	if err != nil {
 		return 0, err
 	}
@@ -53,28 +53,28 @@ func slowRatio(proto, addr string) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	during, err := p99(proto, addr)
+	during, err := measureP99(proto, addr)
 	stop()
 	if err != nil {
-		return 0, fmt.Errorf("healthy clients among slow ones: %w", err)
+		return 0, fmt.Errorf("measure a normal client's latency while slow clients are connected: %w", err)
 	}
 	return float64(during) / float64(before), nil
 }
 
-// healthy is a well-behaved client with one connection.
-type healthy struct {
+// singleConnClient is a well-behaved client with one connection.
+type singleConnClient struct {
 	http.RoundTripper
 	close func()
 }
 
-// clientOf returns a client that always connects to addr with the given protocol.
-func clientOf(proto, addr string) healthy {
+// newSingleConnClient returns a client that always connects to addr with the given protocol.
+func newSingleConnClient(proto, addr string) singleConnClient {
 	conf := &tls.Config{ServerName: host, InsecureSkipVerify: true}
 	if proto == "h3" {
 		t := &http3.Transport{TLSClientConfig: conf, Dial: func(ctx context.Context, _ string, c *tls.Config, q *quic.Config) (*quic.Conn, error) {
 			return quic.DialAddrEarly(ctx, addr, c, q)
 		}}
-		return healthy{t, func() { t.Close() }}
+		return singleConnClient{t, func() { t.Close() }}
 	}
 	var p http.Protocols
 	p.SetHTTP1(proto == "h1")
@@ -82,10 +82,10 @@ func clientOf(proto, addr string) healthy {
 	t := &http.Transport{TLSClientConfig: conf, Protocols: &p, DialContext: func(ctx context.Context, n, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, n, addr)
 	}}
-	return healthy{t, t.CloseIdleConnections}
+	return singleConnClient{t, t.CloseIdleConnections}
 }
 
-func (h healthy) get() error {
+func (h singleConnClient) get() error {
 	r, _ := http.NewRequest("GET", "https://"+host+"/", nil)
 	resp, err := h.RoundTrip(r)
 	if err != nil {
@@ -96,14 +96,14 @@ func (h healthy) get() error {
 		return err
 	}
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("status %s", resp.Status)
+		return fmt.Errorf("unexpected HTTP status %s", resp.Status)
 	}
 	return nil
 }
 
-// p99 returns the p99 latency at 200 requests per second over three seconds.
-func p99(proto, addr string) (time.Duration, error) {
-	c := clientOf(proto, addr)
+// measureP99 returns the p99 latency at 200 requests per second over three seconds.
+func measureP99(proto, addr string) (time.Duration, error) {
+	c := newSingleConnClient(proto, addr)
 	defer c.close()
 	var took []time.Duration
 	for range 600 {
@@ -144,7 +144,7 @@ func startSlowClients(proto, addr string) (stop func(), err error) {
 				stop()
 				return nil, err
 			}
-			conns = append(conns, closer(func() error { return c.CloseWithError(0, "") }))
+			conns = append(conns, closerFunc(func() error { return c.CloseWithError(0, "") }))
 			for range 100 { // send incomplete headers on each stream
 				if s, err := c.OpenStream(); err == nil {
 					_, _ = s.Write([]byte{1, 50, 0})
@@ -180,9 +180,9 @@ func startSlowClients(proto, addr string) (stop func(), err error) {
 	return stop, nil
 }
 
-type closer func() error
+type closerFunc func() error
 
-func (c closer) Close() error { return c() }
+func (c closerFunc) Close() error { return c() }
 
 // rapidReset opens and resets streams until the server closes the connection.
 func rapidReset(ctx context.Context, addr string) {

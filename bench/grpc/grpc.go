@@ -19,15 +19,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/devcluster"
 )
 
-// cases lists the tests that need neither a cloud account nor a direct connection to the server.
-var cases = []string{
+// interopCases lists the tests that need neither a cloud account nor a direct connection to the server.
+var interopCases = []string{
 	"empty_unary", "large_unary", "client_streaming", "server_streaming", "ping_pong", "empty_stream", "timeout_on_sleeping_server",
 	"cancel_after_begin", "cancel_after_first_response", "status_code_and_message", "special_status_message", "custom_metadata",
 	"unimplemented_method", "unimplemented_service", "rpc_soak", "channel_soak",
 }
 
-// caseTime is the timeout per test, with room for a busy machine.
-const caseTime = 60 * time.Second
+// caseTimeout is the timeout per test. It is generous, so that tests pass on a busy machine.
+const caseTimeout = 60 * time.Second
 
 func main() {
 	if err := run(context.Background()); err != nil {
@@ -42,7 +42,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(tmp)
-	origin, end, err := serve(ctx)
+	origin, end, err := startInteropServer(ctx)
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		for _, name := range cases {
+		for _, name := range interopCases {
 			trials++
 			if err := runCase(ctx, port, name); err != nil {
 				failed++
@@ -82,8 +82,8 @@ func run(ctx context.Context) error {
 	return nil
 }
 
-// serve starts the server and returns its address.
-func serve(ctx context.Context) (addr string, end func(), err error) {
+// startInteropServer starts grpc-go's interoperability test server and returns its address.
+func startInteropServer(ctx context.Context) (addr string, end func(), err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, err
@@ -109,7 +109,7 @@ func serve(ctx context.Context) (addr string, end func(), err error) {
 
 // runCase runs one case against a gateway on this machine.
 func runCase(ctx context.Context, port, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, caseTime)
+	ctx, cancel := context.WithTimeout(ctx, caseTimeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, "bin/grpc/client", "-server_host", "localhost", "-server_port", port, "-test_case", name).CombinedOutput()
 	if err != nil {

@@ -24,24 +24,24 @@ import (
 // benchmarks lists the measurements in the order in which they run.
 var benchmarks = []struct {
 	name string
-	run  func(ctx context.Context, b *bench) error
+	run  func(ctx context.Context, b *benchEnv) error
 }{
-	{"converge", converge},
-	{"heal", heal},
-	{"bundle", bundleRatio},
-	{"join", join},
+	{"converge", measureConvergence},
+	{"heal", measurePartitionRecovery},
+	{"bundle", measureBundleDistribution},
+	{"join", measureJoin},
 	{"hundred", measureHundredNodes},
-	{"detect", detect},
-	{"rtt", rtt},
-	{"kill", kill},
-	{"scaleout", scaleout},
+	{"detect", measureFailureDetection},
+	{"rtt", measureLatencyOverRTT},
+	{"kill", measureReplicaKill},
+	{"scaleout", measureScaleOut},
 	{"blocked", measureBlockedUDP},
 }
 
-// bench holds the settings shared by all measurements.
-type bench struct {
-	binary, dir string
-	heal        time.Duration // duration of each partition
+// benchEnv holds the settings shared by all measurements.
+type benchEnv struct {
+	binary, dir       string
+	partitionDuration time.Duration // duration of each partition
 }
 
 // sixRegions lists the regions of the six-node cluster.
@@ -61,14 +61,14 @@ func run(ctx context.Context) (err error) {
 	for _, r := range benchmarks {
 		names = append(names, r.name)
 	}
-	only := flag.String("only", strings.Join(names, ","), "`rows` to measure")
-	binary := flag.String("binary", "bin/perigee", "the `program`")
+	only := flag.String("only", strings.Join(names, ","), "comma-separated `names` of the benchmarks to run")
+	binary := flag.String("binary", "bin/perigee", "`path` of the perigee binary")
 	split := flag.Duration("partition", time.Minute, "how long partitions last")
 	flag.Parse()
 	if err := lab.Supported(); err != nil {
 		return err
 	}
-	b := &bench{binary: *binary, heal: *split}
+	b := &benchEnv{binary: *binary, partitionDuration: *split}
 	if b.dir, err = os.MkdirTemp("", "perigee-lab-bench-"); err != nil {
 		return err
 	}
@@ -90,16 +90,16 @@ func run(ctx context.Context) (err error) {
 	return failed
 }
 
-// start starts a cluster with nodes in the given regions and waits for it to converge.
-func (b *bench) start(ctx context.Context, cfg lab.Config, regions ...perigee.Region) (*cluster.Cluster, error) {
+// startCluster starts a cluster with nodes in the given regions and waits for it to converge.
+func (b *benchEnv) startCluster(ctx context.Context, cfg lab.Config, regions ...perigee.Region) (*cluster.Cluster, error) {
 	cfg.Binary = b.binary
 	l, err := lab.New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	c, err := cluster.Found(ctx, l, name(0, regions), regions[0])
+	c, err := cluster.Found(ctx, l, nodeID(0, regions), regions[0])
 	for i := 1; err == nil && i < len(regions); i++ {
-		_, err = c.Join(ctx, name(i, regions), regions[i], lab.NodeConfig{})
+		_, err = c.Join(ctx, nodeID(i, regions), regions[i], lab.NodeConfig{})
 	}
 	if err == nil {
 		err = cluster.Settle(ctx, time.Minute, c.Members()...)
@@ -110,8 +110,8 @@ func (b *bench) start(ctx context.Context, cfg lab.Config, regions ...perigee.Re
 	return c, nil
 }
 
-// name returns the ID of the i-th node. Nodes are numbered within their region.
-func name(i int, regions []perigee.Region) perigee.NodeID {
+// nodeID returns the ID of the i-th node. Nodes are numbered within their region.
+func nodeID(i int, regions []perigee.Region) perigee.NodeID {
 	n := 0
 	for _, r := range regions[:i+1] {
 		if r == regions[i] {
@@ -121,14 +121,16 @@ func name(i int, regions []perigee.Region) perigee.NodeID {
 	return perigee.NodeID(fmt.Sprintf("%s-%d", regions[i], n))
 }
 
-// function packs a function.
-func (b *bench) function(name string, wasm []byte, manifest string, files map[string][]byte) (*cluster.Function, error) {
+// packFunction packs a module, a manifest and static files into a deployable function.
+func (b *benchEnv) packFunction(name string, wasm []byte, manifest string, files map[string][]byte) (*cluster.Function, error) {
 	return cluster.NewFunction(filepath.Join(b.dir, name), name, wasm, manifest, files)
 }
 
-func figure(name string, value float64) { fmt.Printf("%s %.3f\n", name, value) }
+func printResult(name string, value float64) { fmt.Printf("%s %.3f\n", name, value) }
 
-func count(name string, n, trials int) { fmt.Printf("%s %d\n%s_trials %d\n", name, n, name, trials) }
+func printCount(name string, n, trials int) {
+	fmt.Printf("%s %d\n%s_trials %d\n", name, n, name, trials)
+}
 
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 

@@ -16,16 +16,16 @@ import (
 )
 
 const (
-	blockedRTT  = 40 * time.Millisecond
-	blockedLoss = 0.01
-	blockedRate = 100 // requests per second to each node
-	blockedSpan = 15 * time.Second
+	blockedUDPRTT         = 40 * time.Millisecond
+	blockedUDPLossRate    = 0.01
+	blockedUDPRequestRate = 100 // requests per second to each node
+	blockedUDPDuration    = 15 * time.Second
 )
 
 // measureBlockedUDP compares requests to two equally distant nodes, one of which has UDP blocked. It measures first
 // without packet loss and then with 1 % loss.
-func measureBlockedUDP(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{Seed: 1}, "fra", "wdc")
+func measureBlockedUDP(ctx context.Context, b *benchEnv) error {
+	c, err := b.startCluster(ctx, lab.Config{Seed: 1}, "fra", "wdc")
 	if err != nil {
 		return err
 	}
@@ -43,22 +43,22 @@ func measureBlockedUDP(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	for _, loss := range []float64{0, blockedLoss} {
+	for _, loss := range []float64{0, blockedUDPLossRate} {
 		for _, m := range ways {
-			c.Lab.Link(all[0].Node, m.Node, lab.LinkConfig{RTT: blockedRTT, Loss: loss})
+			c.Lab.Link(all[0].Node, m.Node, lab.LinkConfig{RTT: blockedUDPRTT, Loss: loss})
 		}
 		took := map[string][]time.Duration{}
-		var mu sync.Mutex // guards took and failed
+		var mu sync.Mutex // guards the results of both goroutines
 		var failed error
 		var both sync.WaitGroup
 		for way := range ways {
 			both.Go(func() {
-				for i, r := range load(ctx, way, all[:1], blockedRate, blockedSpan) {
+				for i, r := range generateLoad(ctx, way, all[:1], blockedUDPRequestRate, blockedUDPDuration) {
 					mu.Lock()
 					if r.err != nil {
-						failed = fmt.Errorf("over %s: %w", way, r.err)
-					} else if i >= blockedRate { // skip the requests that establish connections
-						took[way] = append(took[way], r.took)
+						failed = fmt.Errorf("request over %s: %w", way, r.err)
+					} else if i >= blockedUDPRequestRate { // skip the requests that establish connections
+						took[way] = append(took[way], r.latency)
 					}
 					mu.Unlock()
 				}
@@ -68,7 +68,7 @@ func measureBlockedUDP(ctx context.Context, b *bench) error {
 		if failed != nil {
 			return failed
 		}
-		if err := overTCP(ctx, all[0], all[2].ID); err != nil {
+		if err := checkTCPFallback(ctx, all[0], all[2].ID); err != nil {
 			return err
 		}
 		line := "good"
@@ -76,22 +76,22 @@ func measureBlockedUDP(ctx context.Context, b *bench) error {
 			line = "lossy"
 		}
 		for _, way := range []string{"udp", "tcp"} {
-			figure(fmt.Sprintf("lab_%s_%s_p50_ms", line, way), ms(stats.NearestRank(took[way], 0.5)))
-			figure(fmt.Sprintf("lab_%s_%s_p99_ms", line, way), ms(stats.NearestRank(took[way], 0.99)))
+			printResult(fmt.Sprintf("lab_%s_%s_p50_ms", line, way), ms(stats.NearestRank(took[way], 0.5)))
+			printResult(fmt.Sprintf("lab_%s_%s_p99_ms", line, way), ms(stats.NearestRank(took[way], 0.99)))
 		}
 	}
 	return ctx.Err()
 }
 
-// overTCP verifies that the link actually uses the TCP fallback.
-func overTCP(ctx context.Context, from *cluster.Member, to perigee.NodeID) error {
+// checkTCPFallback verifies that the link actually uses the TCP fallback.
+func checkTCPFallback(ctx context.Context, from *cluster.Member, to perigee.NodeID) error {
 	nodes, err := from.Client.Nodes(ctx)
 	if err != nil {
 		return err
 	}
 	for _, n := range nodes {
 		if n.ID == to && n.Over != "tcp" {
-			return fmt.Errorf("%s was reached over %q", to, n.Over)
+			return fmt.Errorf("node %s was reached over %q instead of the TCP fallback", to, n.Over)
 		}
 	}
 	return nil

@@ -19,14 +19,14 @@ import (
 
 const (
 	nodeBandwidth = 100_000_000 // each node's bandwidth in bit/s
-	bundle        = 10 << 20
+	bundleBytes   = 10 << 20
 )
 
-// bundleRatio measures the time from a deploy's acknowledgement until five other regions have stored and
+// measureBundleDistribution measures the time from a deploy's acknowledgement until five other regions have stored and
 // verified its 10 MiB bundle. It divides that by the ideal time, which is the longest one-way latency plus the
 // transmission time. A second result includes compiling and loading.
-func bundleRatio(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, sixRegions...)
+func measureBundleDistribution(ctx context.Context, b *benchEnv) error {
+	c, err := b.startCluster(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
@@ -37,10 +37,10 @@ func bundleRatio(ctx context.Context, b *bench) error {
 		m.SetBandwidth(nodeBandwidth)
 		far = max(far, c.Lab.RTT(all[0].Node, m.Node)/2)
 	}
-	best := far + time.Duration(float64(bundle*8)/nodeBandwidth*float64(time.Second))
+	best := far + time.Duration(float64(bundleBytes*8)/nodeBandwidth*float64(time.Second))
 	var fetched, warm []time.Duration
 	for i := range 3 {
-		blob := make([]byte, bundle)
+		blob := make([]byte, bundleBytes)
 		if _, err := rand.Read(blob); err != nil {
 			return err
 		}
@@ -48,7 +48,7 @@ func bundleRatio(ctx context.Context, b *bench) error {
 		for _, r := range sixRegions {
 			manifest += fmt.Sprintf("%s = 1\n", r)
 		}
-		f, err := b.function(fmt.Sprintf("big%d", i), wasmtest.Answer("hi"), manifest, map[string][]byte{"blob": blob})
+		f, err := b.packFunction(fmt.Sprintf("big%d", i), wasmtest.Answer("hi"), manifest, map[string][]byte{"blob": blob})
 		if err != nil {
 			return err
 		}
@@ -62,24 +62,24 @@ func bundleRatio(ctx context.Context, b *bench) error {
 			return err
 		}
 		acked := time.Now()
-		if err := warmEverywhere(ctx, f.Manifest.Name, d.Revision, all); err != nil {
+		if err := waitWarmOnAllNodes(ctx, f.Manifest.Name, d.Revision, all); err != nil {
 			return err
 		}
 		warm = append(warm, time.Since(acked))
-		last, err := lastFetched(all[1:], f.Manifest.Name)
+		last, err := lastBundleFetchTime(all[1:], f.Manifest.Name)
 		if err != nil {
 			return err
 		}
 		fetched = append(fetched, last.Sub(acked))
 		logf("bundle: acknowledged after %v, replicated after %v, warm after %v; the ideal is %v", acked.Sub(began).Round(time.Millisecond), fetched[i].Round(time.Millisecond), warm[i].Round(time.Millisecond), best.Round(time.Millisecond))
 	}
-	figure("lab_bundle_ratio", float64(stats.NearestRank(fetched, 0.5))/float64(best))
-	figure("lab_bundle_warm_ratio", float64(stats.NearestRank(warm, 0.5))/float64(best))
+	printResult("lab_bundle_ratio", float64(stats.NearestRank(fetched, 0.5))/float64(best))
+	printResult("lab_bundle_warm_ratio", float64(stats.NearestRank(warm, 0.5))/float64(best))
 	return nil
 }
 
-// lastFetched returns the time at which the last node logged that it had fetched the function's bundle.
-func lastFetched(nodes []*cluster.Member, function string) (last time.Time, err error) {
+// lastBundleFetchTime returns the time at which the last node logged that it had fetched the function's bundle.
+func lastBundleFetchTime(nodes []*cluster.Member, function string) (last time.Time, err error) {
 	for _, m := range nodes {
 		log, err := os.ReadFile(m.LogPath())
 		if err != nil {
@@ -87,7 +87,7 @@ func lastFetched(nodes []*cluster.Member, function string) (last time.Time, err 
 		}
 		line := regexp.MustCompile(`time=(\S+) .*msg="bundle fetched" .*function=` + function + ` `).FindSubmatch(log)
 		if line == nil {
-			return last, fmt.Errorf("the log of %s does not say that it fetched the bundle of %s", m.ID, function)
+			return last, fmt.Errorf("node %s did not log a bundle fetch for function %s", m.ID, function)
 		}
 		at, err := time.Parse(time.RFC3339Nano, string(line[1]))
 		if err != nil {
@@ -100,9 +100,9 @@ func lastFetched(nodes []*cluster.Member, function string) (last time.Time, err 
 	return last, nil
 }
 
-// warmEverywhere waits until each node reports the revision as warm.
-func warmEverywhere(ctx context.Context, name string, rev perigee.RevisionID, all []*cluster.Member) error {
-	return cluster.Until(ctx, 2*time.Minute, "the bundle is everywhere", func() error {
+// waitWarmOnAllNodes waits until each node reports the revision as warm.
+func waitWarmOnAllNodes(ctx context.Context, name string, rev perigee.RevisionID, all []*cluster.Member) error {
+	return cluster.Until(ctx, 2*time.Minute, "the revision is warm on all nodes", func() error {
 		for _, m := range all {
 			s, _, err := m.Client.Function(ctx, name)
 			if err != nil {
@@ -113,7 +113,7 @@ func warmEverywhere(ctx context.Context, name string, rev perigee.RevisionID, al
 				has = has || h.Node == m.ID && h.Warmth == perigee.Warm
 			}
 			if !has {
-				return fmt.Errorf("%s has %v", m.ID, s.Holders)
+				return fmt.Errorf("node %s is not a warm replica; replicas: %v", m.ID, s.Holders)
 			}
 		}
 		return nil

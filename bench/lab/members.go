@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-// join measures the time from `node run --join` until the node is ready, with no added latency.
-func join(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, "fra", "fra")
+// measureJoin measures the time from `node run --join` until the node is ready, with no added latency.
+func measureJoin(ctx context.Context, b *benchEnv) error {
+	c, err := b.startCluster(ctx, lab.Config{}, "fra", "fra")
 	if err != nil {
 		return err
 	}
@@ -35,16 +35,16 @@ func join(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		if err := ready(ctx, m); err != nil {
+		if err := waitReady(ctx, m); err != nil {
 			return err
 		}
 		all = append(all, time.Since(began))
 	}
-	figure("join_ms", ms(stats.NearestRank(all, 0.5)))
+	printResult("join_ms", ms(stats.NearestRank(all, 0.5)))
 	return nil
 }
 
-func ready(ctx context.Context, m *cluster.Member) error {
+func waitReady(ctx context.Context, m *cluster.Member) error {
 	return cluster.Until(ctx, time.Minute, fmt.Sprintf("%s is ready", m.ID), func() error {
 		s, err := m.Client.Status(ctx)
 		if err == nil && !s.Ready {
@@ -55,21 +55,21 @@ func ready(ctx context.Context, m *cluster.Member) error {
 }
 
 const (
-	crowd           = 100
-	concurrentJoins = 12 // joining nodes share the CPU with the seed, which gives each 5 s to respond
+	largeClusterNodes = 100
+	concurrentJoins   = 12 // joining nodes share the CPU with the seed, which gives each 5 s to respond
 )
 
 // measureHundredNodes joins 99 nodes in ten regions through one seed, twelve at a time, and waits until all nodes see each
 // other. It then measures idle traffic and CPU use.
-func measureHundredNodes(ctx context.Context, b *bench) error {
+func measureHundredNodes(ctx context.Context, b *benchEnv) error {
 	regions := []perigee.Region{"fra", "wdc", "syd", "tok", "sao", "mad", "lon", "osa", "tor", "dal"}
-	c, err := b.start(ctx, lab.Config{Env: []string{"GOMAXPROCS=2"}}, regions[0])
+	c, err := b.startCluster(ctx, lab.Config{Env: []string{"GOMAXPROCS=2"}}, regions[0])
 	if err != nil {
 		return err
 	}
 	defer c.Lab.Close()
-	tokens := make([]string, crowd)
-	for i := 1; i < crowd; i++ {
+	tokens := make([]string, largeClusterNodes)
+	for i := 1; i < largeClusterNodes; i++ {
 		signer := "no" // auto would make every node a signer, because only one exists when the tokens are created
 		if i < 3 {
 			signer = "yes"
@@ -80,9 +80,9 @@ func measureHundredNodes(ctx context.Context, b *bench) error {
 	}
 	began := time.Now()
 	var wg sync.WaitGroup
-	failed := make(chan error, crowd)
+	failed := make(chan error, largeClusterNodes)
 	places := make(chan struct{}, concurrentJoins)
-	for i := 1; i < crowd; i++ {
+	for i := 1; i < largeClusterNodes; i++ {
 		r := regions[i%len(regions)]
 		places <- struct{}{}
 		wg.Go(func() {
@@ -98,32 +98,32 @@ func measureHundredNodes(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	logf("hundred: all have joined after %v", time.Since(began).Round(time.Millisecond))
+	logf("hundred: all nodes joined after %v", time.Since(began).Round(time.Millisecond))
 	if err := cluster.Until(ctx, 5*time.Minute, "every node sees all members", func() error {
 		for _, m := range c.Members() {
 			s, err := m.Client.Status(ctx)
 			if err != nil {
 				return err
 			}
-			if s.Alive != crowd {
-				return fmt.Errorf("%s sees %d", m.ID, s.Alive)
+			if s.Alive != largeClusterNodes {
+				return fmt.Errorf("node %s sees only %d live nodes", m.ID, s.Alive)
 			}
 		}
 		return nil
 	}); err != nil {
 		return err
 	}
-	figure("join100_s", time.Since(began).Seconds())
-	return idle(ctx, c)
+	printResult("join100_s", time.Since(began).Seconds())
+	return measureIdleCost(ctx, c)
 }
 
 const (
-	settleTime = 60 * time.Second // settling time after the joins
-	look       = 60 * time.Second
+	settleTime         = 60 * time.Second // settling time after the joins
+	idleSampleDuration = 60 * time.Second
 )
 
-// idle prints the median traffic and CPU use of all nodes except the first.
-func idle(ctx context.Context, c *cluster.Cluster) error {
+// measureIdleCost prints the median traffic and CPU use of all nodes except the first.
+func measureIdleCost(ctx context.Context, c *cluster.Cluster) error {
 	time.Sleep(settleTime)
 	members := c.Members()[1:]
 	bytes, cpu := make([]int64, len(members)), make([]time.Duration, len(members))
@@ -143,7 +143,7 @@ func idle(ctx context.Context, c *cluster.Cluster) error {
 	if err := sample(-1); err != nil {
 		return err
 	}
-	time.Sleep(look)
+	time.Sleep(idleSampleDuration)
 	if err := sample(1); err != nil {
 		return err
 	}
@@ -152,8 +152,8 @@ func idle(ctx context.Context, c *cluster.Cluster) error {
 	for _, n := range bytes {
 		rates = append(rates, time.Duration(n))
 	}
-	figure("idle_node_kbps", float64(stats.NearestRank(rates, 0.5))*8/1000/span.Seconds())
-	figure("idle_node_cpu_pct", 100*stats.NearestRank(cpu, 0.5).Seconds()/span.Seconds())
+	printResult("idle_node_kbps", float64(stats.NearestRank(rates, 0.5))*8/1000/span.Seconds())
+	printResult("idle_node_cpu_pct", 100*stats.NearestRank(cpu, 0.5).Seconds()/span.Seconds())
 	logf("idle: maximum %.1f kbit/s, %.2f %% CPU", float64(stats.NearestRank(rates, 1))*8/1000/span.Seconds(), 100*stats.NearestRank(cpu, 1).Seconds()/span.Seconds())
 	return ctx.Err()
 }
@@ -177,23 +177,23 @@ func cpuTime(pid int) (time.Duration, error) {
 	return time.Duration(user+system) * 10 * time.Millisecond, err
 }
 
-const fifty = 50
+const detectionClusterNodes = 50
 
-// detect kills one of fifty nodes and measures the time until all others detect the failure.
-func detect(ctx context.Context, b *bench) error {
+// measureFailureDetection kills one of fifty nodes and measures the time until all others detect the failure.
+func measureFailureDetection(ctx context.Context, b *benchEnv) error {
 	regions := []perigee.Region{"fra", "wdc", "syd", "tok", "sao"}
 	var all []perigee.Region
-	for i := range fifty {
+	for i := range detectionClusterNodes {
 		all = append(all, regions[i%len(regions)])
 	}
-	c, err := b.start(ctx, lab.Config{Env: []string{"GOMAXPROCS=2"}}, all...)
+	c, err := b.startCluster(ctx, lab.Config{Env: []string{"GOMAXPROCS=2"}}, all...)
 	if err != nil {
 		return err
 	}
 	defer c.Lab.Close()
 	members := c.Members()
 	var took []time.Duration
-	for _, victim := range []*cluster.Member{members[fifty-1], members[fifty-2], members[fifty-3]} {
+	for _, victim := range []*cluster.Member{members[detectionClusterNodes-1], members[detectionClusterNodes-2], members[detectionClusterNodes-3]} {
 		left := members[:len(members)-1]
 		members = left
 		victim.Kill()
@@ -205,7 +205,7 @@ func detect(ctx context.Context, b *bench) error {
 					return err
 				}
 				if s.Alive > len(left) {
-					return fmt.Errorf("%s sees %d alive", m.ID, s.Alive)
+					return fmt.Errorf("node %s still sees %d live nodes", m.ID, s.Alive)
 				}
 			}
 			return nil
@@ -218,6 +218,6 @@ func detect(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	figure("detect_ms", ms(stats.NearestRank(took, 1)))
+	printResult("detect_ms", ms(stats.NearestRank(took, 1)))
 	return nil
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
-// rtt measures the latency of a warm function in another region, minus the network round trip. It reports the
+// measureLatencyOverRTT measures the latency of a warm function in another region, minus the network round trip. It reports the
 // worst pair of regions.
-func rtt(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, sixRegions...)
+func measureLatencyOverRTT(ctx context.Context, b *benchEnv) error {
+	c, err := b.startCluster(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func rtt(ctx context.Context, b *bench) error {
 				return r.err
 			}
 			if i >= 10 { // skip the requests that establish connections
-				took = append(took, r.took)
+				took = append(took, r.latency)
 			}
 		}
 		client.CloseIdleConnections()
@@ -49,12 +49,12 @@ func rtt(ctx context.Context, b *bench) error {
 		logf("rtt: %s to %s: %v over the round trip", from.Region, holder.Region, over.Round(10*time.Microsecond))
 		worst = max(worst, over)
 	}
-	figure("lab_p50_over_rtt_ms", ms(worst))
+	printResult("lab_p50_over_rtt_ms", ms(worst))
 	return nil
 }
 
-func (b *bench) deployWarm(ctx context.Context, c *cluster.Cluster, name string, wasm []byte, manifest string) error {
-	f, err := b.function(name, wasm, manifest, nil)
+func (b *benchEnv) deployWarm(ctx context.Context, c *cluster.Cluster, name string, wasm []byte, manifest string) error {
+	f, err := b.packFunction(name, wasm, manifest, nil)
 	if err != nil {
 		return err
 	}
@@ -72,17 +72,17 @@ func (b *bench) deployWarm(ctx context.Context, c *cluster.Cluster, name string,
 // response records a request's start time and outcome.
 type response struct {
 	began   time.Time
-	took    time.Duration
+	latency time.Duration
 	receipt string
 	err     error
 }
 
 // finishedBy reports whether the request had finished by the given time.
-func (r response) finishedBy(at time.Time) bool { return !r.began.Add(r.took).After(at) }
+func (r response) finishedBy(at time.Time) bool { return !r.began.Add(r.latency).After(at) }
 
 func get(ctx context.Context, client *http.Client, name string) (r response) {
 	r.began = time.Now()
-	defer func() { r.took = time.Since(r.began) }()
+	defer func() { r.latency = time.Since(r.began) }()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+name+".lab/", nil)
 	if err != nil {
 		r.err = err
@@ -103,8 +103,8 @@ func get(ctx context.Context, client *http.Client, name string) (r response) {
 	return r
 }
 
-// load sends requests at a constant rate, round-robin over the gateways, and waits for all responses.
-func load(ctx context.Context, name string, through []*cluster.Member, rate int, span time.Duration) []response {
+// generateLoad sends requests at a constant rate, round-robin over the gateways, and waits for all responses.
+func generateLoad(ctx context.Context, name string, through []*cluster.Member, rate int, span time.Duration) []response {
 	var clients []*http.Client
 	for _, m := range through {
 		client := m.Gateway()
@@ -125,16 +125,16 @@ func load(ctx context.Context, name string, through []*cluster.Member, rate int,
 }
 
 const (
-	killRate   = 500 // requests a second
-	killBefore = 10 * time.Second
-	killAfter  = 15 * time.Second
-	killSteady = 5 * time.Second // baseline period before the kill, after warm-up
+	killRequestRate    = 500 // requests per second
+	loadBeforeKill     = 10 * time.Second
+	loadAfterKill      = 15 * time.Second
+	baselineBeforeKill = 5 * time.Second // baseline period before the kill, after warm-up
 )
 
-// kill sends 500 requests per second through five nodes and kills a sixth that is a replica. It reports the
+// measureReplicaKill sends 500 requests per second through five nodes and kills a sixth that is a replica. It reports the
 // failed requests and the time until p99 latency recovers.
-func kill(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, sixRegions...)
+func measureReplicaKill(ctx context.Context, b *benchEnv) error {
+	c, err := b.startCluster(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
@@ -149,11 +149,11 @@ func kill(ctx context.Context, b *bench) error {
 	dead := make(chan struct{})
 	go func() {
 		defer close(dead)
-		time.Sleep(killBefore)
+		time.Sleep(loadBeforeKill)
 		killed = time.Now()
 		victim.Kill()
 	}()
-	responses := load(ctx, "steady", others, killRate, killBefore+killAfter)
+	responses := generateLoad(ctx, "steady", others, killRequestRate, loadBeforeKill+loadAfterKill)
 	<-dead
 	total := len(responses)
 	failed, onVictim := 0, 0
@@ -162,7 +162,7 @@ func kill(ctx context.Context, b *bench) error {
 			if failed++; failed > 5 {
 				continue
 			}
-			logf("kill: a request that began %v after the kill failed after %v: %v", r.began.Sub(killed).Round(time.Millisecond), r.took.Round(time.Millisecond), r.err)
+			logf("kill: a request that began %v after the kill failed after %v: %v", r.began.Sub(killed).Round(time.Millisecond), r.latency.Round(time.Millisecond), r.err)
 		}
 		if strings.Contains(r.receipt, "region="+string(victim.Region)) {
 			onVictim++
@@ -173,16 +173,16 @@ func kill(ctx context.Context, b *bench) error {
 		var before, after []time.Duration
 		for j := i; j < total; j += len(others) {
 			if r := responses[j]; r.finishedBy(killed) {
-				before = append(before, r.took)
+				before = append(before, r.latency)
 			} else {
-				after = append(after, r.took)
+				after = append(after, r.latency)
 			}
 		}
 		logf("kill: through %s: %v and %v from the replicas: before p50 %v p99 %v, after p50 %v p99 %v", m.ID, c.Lab.RTT(m.Node, victim.Node), c.Lab.RTT(m.Node, all[5].Node), stats.NearestRank(before, 0.5).Round(time.Millisecond), stats.NearestRank(before, 0.99).Round(time.Millisecond),
 			stats.NearestRank(after, 0.5).Round(time.Millisecond), stats.NearestRank(after, 0.99).Round(time.Millisecond))
 	}
-	count("lab_kill_failed", failed, total)
-	figure("lab_kill_p99_back_ms", ms(killRecoveryTime(responses, killed)))
+	printCount("lab_kill_failed", failed, total)
+	printResult("lab_kill_p99_back_ms", ms(killRecoveryTime(responses, killed)))
 	return ctx.Err()
 }
 
@@ -194,11 +194,11 @@ func killRecoveryTime(responses []response, killed time.Time) time.Duration {
 	after := map[int][]time.Duration{}
 	for _, r := range responses {
 		switch since := max(0, r.began.Sub(killed)); {
-		case r.began.Before(killed.Add(-killSteady)): // warming up
+		case r.began.Before(killed.Add(-baselineBeforeKill)): // warming up
 		case r.finishedBy(killed):
-			before = append(before, r.took)
+			before = append(before, r.latency)
 		default:
-			after[int(since/slot)] = append(after[int(since/slot)], r.took)
+			after[int(since/slot)] = append(after[int(since/slot)], r.latency)
 		}
 	}
 	limit := 2 * stats.NearestRank(before, 0.99)
@@ -208,14 +208,14 @@ func killRecoveryTime(responses []response, killed time.Time) time.Duration {
 			last = max(last, time.Duration(i+1)*slot)
 		}
 	}
-	logf("kill: p99 before %v, worst after %v", stats.NearestRank(before, 0.99).Round(time.Millisecond), worstOf(responses, killed).Round(time.Millisecond))
+	logf("kill: p99 before %v, worst after %v", stats.NearestRank(before, 0.99).Round(time.Millisecond), maxLatencyAfter(responses, killed).Round(time.Millisecond))
 	return last
 }
 
-func worstOf(responses []response, after time.Time) (worst time.Duration) {
+func maxLatencyAfter(responses []response, after time.Time) (worst time.Duration) {
 	for _, r := range responses {
 		if !r.finishedBy(after) {
-			worst = max(worst, r.took)
+			worst = max(worst, r.latency)
 		}
 	}
 	return worst

@@ -20,59 +20,59 @@ import (
 // All nodes share this machine's CPUs, so capacity is modeled with a sleeping function and a concurrency limit.
 // Five times the base load exceeds the capacity of two replicas.
 const (
-	elasticTime        = 100 * time.Millisecond // how long a request takes
-	elasticConcurrency = 8                      // concurrency per node, which allows 80 requests per second
+	scaleOutServiceTime = 100 * time.Millisecond // how long a request takes
+	scaleOutConcurrency = 8                      // concurrency per node, which allows 80 requests per second
 
-	baseRate  = 40 // requests a second
-	surgeRate = 5 * baseRate
-	calmTime  = 40 * time.Second
-	surgeTime = 30 * time.Second
+	baseRate         = 40 // requests per second
+	surgeRate        = 5 * baseRate
+	baseLoadDuration = 40 * time.Second
+	surgeDuration    = 30 * time.Second
 
-	slot   = 500 * time.Millisecond // window for computing p99 latency
-	stable = 5 * time.Second        // how long p99 latency must stay within the limit
+	p99Window      = 500 * time.Millisecond // window for computing p99 latency
+	stableDuration = 5 * time.Second        // how long p99 latency must stay within the limit
 )
 
-// scaleout raises the load on one region fivefold and measures the time until p99 latency stays within twice
+// measureScaleOut raises the load on one region fivefold and measures the time until p99 latency stays within twice
 // the baseline for five seconds. Failed requests count as infinitely slow.
-func scaleout(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, "fra", "fra", "fra", "fra", "wdc", "syd")
+func measureScaleOut(ctx context.Context, b *benchEnv) error {
+	c, err := b.startCluster(ctx, lab.Config{}, "fra", "fra", "fra", "fra", "wdc", "syd")
 	if err != nil {
 		return err
 	}
 	defer c.Lab.Close()
-	if err := b.deployWarm(ctx, c, "elastic", wasmtest.Waiting(elasticTime, "done").Bytes(), fmt.Sprintf("[limits]\nconcurrency = %d", elasticConcurrency)); err != nil {
+	if err := b.deployWarm(ctx, c, "elastic", wasmtest.Waiting(scaleOutServiceTime, "done").Bytes(), fmt.Sprintf("[limits]\nconcurrency = %d", scaleOutConcurrency)); err != nil {
 		return err
 	}
 	callers := slices.DeleteFunc(c.Members(), func(m *cluster.Member) bool { return m.Region != "fra" })
 
 	began := time.Now()
-	surge := began.Add(calmTime)
+	surge := began.Add(baseLoadDuration)
 	watching, enough := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() { logReplicaChanges(watching, callers[0], "elastic", surge) })
-	calm := load(ctx, "elastic", callers, baseRate, calmTime)
-	surged := load(ctx, "elastic", callers, surgeRate, surgeTime)
+	calm := generateLoad(ctx, "elastic", callers, baseRate, baseLoadDuration)
+	surged := generateLoad(ctx, "elastic", callers, surgeRate, surgeDuration)
 	enough()
 	watch.Wait()
 
 	steady := slices.DeleteFunc(calm, func(r response) bool { return r.began.Before(surge.Add(-10 * time.Second)) })
-	before := stats.NearestRank(durations(steady), 0.99)
+	before := stats.NearestRank(latencies(steady), 0.99)
 	failed := slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.err == nil })
 	for _, r := range failed[:min(len(failed), 3)] {
-		logf("scaleout: a request that began after %v failed after %v: %v", r.began.Sub(surge).Round(time.Millisecond), r.took.Round(time.Millisecond), r.err)
+		logf("scaleout: a request that began after %v failed after %v: %v", r.began.Sub(surge).Round(time.Millisecond), r.latency.Round(time.Millisecond), r.err)
 	}
-	logf("scaleout: p50 %v and p99 %v before, p99 %v in the last 10 s", stats.NearestRank(durations(steady), 0.5).Round(time.Millisecond), before.Round(time.Millisecond),
-		stats.NearestRank(durations(slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.began.Before(surge.Add(surgeTime - 10*time.Second)) })), 0.99).Round(time.Millisecond))
-	figure("scaleout_s", recoveryTime(surged, surge, 2*before).Seconds())
-	count("scaleout_failed", len(failed), len(surged))
+	logf("scaleout: p50 %v and p99 %v before, p99 %v in the last 10 s", stats.NearestRank(latencies(steady), 0.5).Round(time.Millisecond), before.Round(time.Millisecond),
+		stats.NearestRank(latencies(slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.began.Before(surge.Add(surgeDuration - 10*time.Second)) })), 0.99).Round(time.Millisecond))
+	printResult("scaleout_s", recoveryTime(surged, surge, 2*before).Seconds())
+	printCount("scaleout_failed", len(failed), len(surged))
 	return ctx.Err()
 }
 
-// durations returns the latencies, treating failed requests as infinitely slow.
-func durations(all []response) []time.Duration {
+// latencies returns the latencies, treating failed requests as infinitely slow.
+func latencies(all []response) []time.Duration {
 	took := make([]time.Duration, len(all))
 	for i, r := range all {
-		if took[i] = r.took; r.err != nil {
+		if took[i] = r.latency; r.err != nil {
 			took[i] = time.Hour
 		}
 	}
@@ -82,9 +82,9 @@ func durations(all []response) []time.Duration {
 // recoveryTime returns the time after since at which p99 latency settles within limit. If it never does, the
 // result is the end of the last window.
 func recoveryTime(all []response, since time.Time, limit time.Duration) time.Duration {
-	slots := make([][]response, 0, surgeTime/slot)
+	slots := make([][]response, 0, surgeDuration/p99Window)
 	for _, r := range all {
-		i := int(r.began.Sub(since) / slot)
+		i := int(r.began.Sub(since) / p99Window)
 		for len(slots) <= i {
 			slots = append(slots, nil)
 		}
@@ -92,14 +92,14 @@ func recoveryTime(all []response, since time.Time, limit time.Duration) time.Dur
 	}
 	good := 0
 	for i, in := range slots {
-		if good++; len(in) > 0 && stats.NearestRank(durations(in), 0.99) > limit {
+		if good++; len(in) > 0 && stats.NearestRank(latencies(in), 0.99) > limit {
 			good = 0
 		}
-		if good == int(stable/slot) {
-			return time.Duration(i+1-good) * slot
+		if good == int(stableDuration/p99Window) {
+			return time.Duration(i+1-good) * p99Window
 		}
 	}
-	return time.Duration(len(slots)) * slot
+	return time.Duration(len(slots)) * p99Window
 }
 
 // logReplicaChanges logs each change to a function's replicas, as seen by one node.

@@ -14,9 +14,9 @@ func TestBackAfter(t *testing.T) {
 	series := func(digits string) (all []response) {
 		for i, d := range digits {
 			for j := range 10 {
-				r := response{began: surge.Add(time.Duration(i)*slot + time.Duration(j)*slot/10), took: time.Duration(d-'0') * 100 * time.Millisecond}
+				r := response{began: surge.Add(time.Duration(i)*p99Window + time.Duration(j)*p99Window/10), latency: time.Duration(d-'0') * 100 * time.Millisecond}
 				if d == 'x' {
-					r.took, r.err = time.Millisecond, errors.New("503")
+					r.latency, r.err = time.Millisecond, errors.New("503")
 				}
 				all = append(all, r)
 			}

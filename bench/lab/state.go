@@ -20,14 +20,14 @@ const (
 	pollInterval = 5 * time.Millisecond // interval between status queries
 )
 
-// converge measures from a deploy's acknowledgement until every node shows the new revision.
-func converge(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, sixRegions...)
+// measureConvergence measures from a deploy's acknowledgement until every node shows the new revision.
+func measureConvergence(ctx context.Context, b *benchEnv) error {
+	c, err := b.startCluster(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
 	defer c.Lab.Close()
-	f, err := b.function("converge", wasmtest.Answer("hi"), "", nil)
+	f, err := b.packFunction("converge", wasmtest.Answer("hi"), "", nil)
 	if err != nil {
 		return err
 	}
@@ -46,8 +46,8 @@ func converge(ctx context.Context, b *bench) error {
 		acked := time.Now()
 		all = append(all, waitLive(ctx, c.Members(), f.Manifest.Name, d.Revision).Sub(acked))
 	}
-	figure("lab_converge_p50_ms", ms(stats.NearestRank(all, 0.5)))
-	figure("lab_converge_p99_ms", ms(stats.NearestRank(all, 0.99)))
+	printResult("lab_converge_p50_ms", ms(stats.NearestRank(all, 0.5)))
+	printResult("lab_converge_p99_ms", ms(stats.NearestRank(all, 0.99)))
 	return nil
 }
 
@@ -69,10 +69,10 @@ func waitLive(ctx context.Context, members []*cluster.Member, name string, rev p
 	return time.Now()
 }
 
-// heal deploys on both sides of a partition and measures the time from healing until all metadata digests
+// measurePartitionRecovery deploys on both sides of a partition and measures the time from healing until all metadata digests
 // match. It reports the worst of three kinds of partition.
-func heal(ctx context.Context, b *bench) error {
-	c, err := b.start(ctx, lab.Config{}, sixRegions...)
+func measurePartitionRecovery(ctx context.Context, b *benchEnv) error {
+	c, err := b.startCluster(ctx, lab.Config{}, sixRegions...)
 	if err != nil {
 		return err
 	}
@@ -89,8 +89,8 @@ func heal(ctx context.Context, b *bench) error {
 		{"one_way", c.Lab.Cut},
 		{"flapping", func(a, b []*lab.Node) { c.Lab.Flap(a, b, 3*time.Second) }},
 	} {
-		kind.split(machines(west), machines(east))
-		until := time.Now().Add(b.heal)
+		kind.split(labNodes(west), labNodes(east))
+		until := time.Now().Add(b.partitionDuration)
 		deployed := 0
 		for i := 0; time.Now().Before(until); i++ {
 			for side, members := range [][]*cluster.Member{west, east} {
@@ -110,19 +110,19 @@ func heal(ctx context.Context, b *bench) error {
 		}
 		took := time.Since(began)
 		logf("heal: %s: converged after %v, with %d deploys during the partition", kind.name, took.Round(time.Millisecond), deployed)
-		figure("lab_heal_"+kind.name+"_ms", ms(took))
+		printResult("lab_heal_"+kind.name+"_ms", ms(took))
 		worst = max(worst, took)
 		if err := cluster.Settle(ctx, time.Minute, all...); err != nil {
 			return err
 		}
 		logf("heal: %s: membership recovered after %v", kind.name, time.Since(began).Round(time.Millisecond))
 	}
-	figure("lab_heal_ms", ms(worst))
+	printResult("lab_heal_ms", ms(worst))
 	return nil
 }
 
-func (b *bench) deployOn(ctx context.Context, c *cluster.Cluster, via *cluster.Member, name string, i int) error {
-	f, err := b.function(name, wasmtest.Answer(fmt.Sprintf("%s %d", via.ID, i)), "", nil)
+func (b *benchEnv) deployOn(ctx context.Context, c *cluster.Cluster, via *cluster.Member, name string, i int) error {
+	f, err := b.packFunction(name, wasmtest.Answer(fmt.Sprintf("%s %d", via.ID, i)), "", nil)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (b *bench) deployOn(ctx context.Context, c *cluster.Cluster, via *cluster.M
 	return err
 }
 
-func machines(members []*cluster.Member) (all []*lab.Node) {
+func labNodes(members []*cluster.Member) (all []*lab.Node) {
 	for _, m := range members {
 		all = append(all, m.Node)
 	}

@@ -31,9 +31,9 @@ import (
 )
 
 const (
-	killAfter = time.Second // delay between loading the fatal module and crashing
-	deadline  = 90 * time.Second
-	rounds    = 3
+	crashDelay   = time.Second // delay between loading the fatal module and crashing
+	roundTimeout = 90 * time.Second
+	rounds       = 3
 )
 
 func main() {
@@ -46,7 +46,7 @@ func main() {
 	}
 	worst := 0
 	for range rounds {
-		harmed, err := measure(context.Background())
+		harmed, err := countCrashedNodes(context.Background())
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "poison:", err)
 			os.Exit(1)
@@ -57,25 +57,25 @@ func main() {
 	fmt.Println("poisoned_nodes_trials", rounds)
 }
 
-// killer is a log handler that kills the process after the fatal module is loaded.
-type killer struct {
+// crashOnLoadHandler is a log handler that kills the process after the fatal module is loaded.
+type crashOnLoadHandler struct {
 	slog.Handler
 	digest string
 }
 
-func (k killer) Enabled(context.Context, slog.Level) bool { return true }
+func (k crashOnLoadHandler) Enabled(context.Context, slog.Level) bool { return true }
 
-func (k killer) Handle(_ context.Context, r slog.Record) error {
+func (k crashOnLoadHandler) Handle(_ context.Context, r slog.Record) error {
 	r.Attrs(func(a slog.Attr) bool {
 		if r.Message == "revision loaded" && a.Key == "digest" && a.Value.String() == k.digest {
-			time.AfterFunc(killAfter, func() { _ = syscall.Kill(os.Getpid(), syscall.SIGKILL) })
+			time.AfterFunc(crashDelay, func() { _ = syscall.Kill(os.Getpid(), syscall.SIGKILL) })
 		}
 		return true
 	})
 	return nil
 }
 
-func (k killer) WithAttrs([]slog.Attr) slog.Handler { return k }
+func (k crashOnLoadHandler) WithAttrs([]slog.Attr) slog.Handler { return k }
 
 func runNode(dir node.Dir) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
@@ -86,7 +86,7 @@ func runNode(dir node.Dir) error {
 	}
 	n, err := node.New(node.Config{
 		Dir: dir, Listen: os.Getenv("LISTEN"), Advertise: os.Getenv("LISTEN"), Admit: []string{admit, "admit"},
-		Logger: slog.New(killer{Handler: slog.DiscardHandler, digest: os.Getenv("POISON")}),
+		Logger: slog.New(crashOnLoadHandler{Handler: slog.DiscardHandler, digest: os.Getenv("POISON")}),
 	})
 	if err != nil {
 		return err
@@ -94,20 +94,20 @@ func runNode(dir node.Dir) error {
 	return n.Run(ctx)
 }
 
-// process is a node that is started again when it dies.
-type process struct {
+// supervisedNode is a node process that is restarted whenever it crashes.
+type supervisedNode struct {
 	dir    node.Dir
 	listen string
 	env    []string
 
-	mu     sync.Mutex
-	cmd    *exec.Cmd
-	deaths int
-	ended  bool
-	done   chan struct{}
+	mu      sync.Mutex
+	cmd     *exec.Cmd
+	crashes int
+	stopped bool
+	done    chan struct{}
 }
 
-func (p *process) start() error {
+func (p *supervisedNode) start() error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func (p *process) start() error {
 		defer close(p.done)
 		for first := true; ; first = false {
 			p.mu.Lock()
-			if p.ended {
+			if p.stopped {
 				p.mu.Unlock()
 				return
 			}
@@ -134,8 +134,8 @@ func (p *process) start() error {
 			}
 			err = p.cmd.Wait()
 			p.mu.Lock()
-			if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && !p.ended {
-				p.deaths++
+			if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && !p.stopped {
+				p.crashes++
 			}
 			p.mu.Unlock()
 		}
@@ -143,9 +143,9 @@ func (p *process) start() error {
 	return <-started
 }
 
-func (p *process) stop() {
+func (p *supervisedNode) stop() {
 	p.mu.Lock()
-	p.ended = true
+	p.stopped = true
 	if p.cmd != nil && p.cmd.Process != nil {
 		_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	}
@@ -153,11 +153,13 @@ func (p *process) stop() {
 	<-p.done
 }
 
-func (p *process) client() *node.Client { return node.NewSocketClient(node.SocketPath(p.dir.Socket())) }
+func (p *supervisedNode) client() *node.Client {
+	return node.NewSocketClient(node.SocketPath(p.dir.Socket()))
+}
 
-// measure runs one cluster and returns the number of nodes that crashed.
-func measure(ctx context.Context) (harmed int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, deadline)
+// countCrashedNodes runs one cluster and returns the number of nodes that crashed.
+func countCrashedNodes(ctx context.Context) (harmed int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
 	tmp, err := os.MkdirTemp("", "poison-")
 	if err != nil {
@@ -172,9 +174,9 @@ func measure(ctx context.Context) (harmed int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	c := &cluster{tmp: tmp, env: []string{"POISON=" + bad.Digest.String()}}
+	c := &cluster{tempDir: tmp, env: []string{"POISON=" + bad.Digest.String()}}
 	defer c.stop()
-	if err := c.found(ctx); err != nil {
+	if err := c.initCluster(ctx); err != nil {
 		return 0, err
 	}
 	for _, region := range []perigee.Region{"fra", "wdc", "wdc"} {
@@ -185,23 +187,23 @@ func measure(ctx context.Context) (harmed int, err error) {
 	if err := c.deploy(ctx, good, node.DeployOptions{Rollout: placement.RolloutAll}); err != nil {
 		return 0, err
 	}
-	if err := c.await(ctx, "the good revision everywhere", func(f *node.FunctionStatus) bool { return f.Ready() && f.Rollout == nil && len(f.Holders) == 4 }); err != nil {
+	if err := c.waitForStatus(ctx, "wait for the working revision on all nodes", func(f *node.FunctionStatus) bool { return f.Ready() && f.Rollout == nil && len(f.Holders) == 4 }); err != nil {
 		return 0, err
 	}
 	if err := c.deploy(ctx, bad, node.DeployOptions{}); err != nil {
 		return 0, err
 	}
-	if err := c.await(ctx, "the end of the rollout", func(f *node.FunctionStatus) bool {
+	if err := c.waitForStatus(ctx, "wait for the rollout to stop", func(f *node.FunctionStatus) bool {
 		return f.Rollout != nil && f.Rollout.Stage == placement.StageStopped
 	}); err != nil {
 		return 0, err
 	}
 	for _, p := range c.nodes {
-		if err := c.answers(ctx, p, "good"); err != nil {
+		if err := c.waitForResponse(ctx, p, "good"); err != nil {
 			return 0, err
 		}
 		p.mu.Lock()
-		if p.deaths > 0 {
+		if p.crashes > 0 {
 			harmed++
 		}
 		p.mu.Unlock()
@@ -210,10 +212,10 @@ func measure(ctx context.Context) (harmed int, err error) {
 }
 
 type cluster struct {
-	tmp    string
-	env    []string
-	nodes  []*process
-	person *node.Person
+	tempDir  string
+	env      []string
+	nodes    []*supervisedNode
+	operator *node.Person
 }
 
 func (c *cluster) stop() {
@@ -222,17 +224,17 @@ func (c *cluster) stop() {
 	}
 }
 
-func (c *cluster) run(ctx context.Context, dir node.Dir, listen string) error {
-	p := &process{dir: dir, listen: listen, env: c.env}
+func (c *cluster) startNode(ctx context.Context, dir node.Dir, listen string) error {
+	p := &supervisedNode{dir: dir, listen: listen, env: c.env}
 	if err := p.start(); err != nil {
 		return err
 	}
 	c.nodes = append(c.nodes, p)
-	return retry(ctx, "all nodes see one another", func() error {
+	return retry(ctx, "wait for all nodes to see each other", func() error {
 		for _, p := range c.nodes {
 			s, err := p.client().Status(ctx)
 			if err == nil && s.Alive < len(c.nodes) {
-				err = fmt.Errorf("%d alive of %d", s.Alive, len(c.nodes))
+				err = fmt.Errorf("only %d of %d nodes are alive", s.Alive, len(c.nodes))
 			}
 			if err != nil {
 				return err
@@ -242,8 +244,8 @@ func (c *cluster) run(ctx context.Context, dir node.Dir, listen string) error {
 	})
 }
 
-func (c *cluster) found(ctx context.Context) error {
-	dir := node.Dir(filepath.Join(c.tmp, "n0"))
+func (c *cluster) initCluster(ctx context.Context) error {
+	dir := node.Dir(filepath.Join(c.tempDir, "n0"))
 	f, err := node.Found(node.FoundConfig{Dir: dir, Region: "fra", Domain: "localhost"})
 	if err != nil {
 		return err
@@ -252,19 +254,19 @@ func (c *cluster) found(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.run(ctx, dir, listen); err != nil {
+	if err := c.startNode(ctx, dir, listen); err != nil {
 		return err
 	}
-	c.person, err = node.NewPerson(c.nodes[0].client(), f.Operator, f.Genesis)
+	c.operator, err = node.NewPerson(c.nodes[0].client(), f.Operator, f.Genesis)
 	return err
 }
 
 func (c *cluster) join(ctx context.Context, region perigee.Region) error {
-	token, err := c.person.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: region})
+	token, err := c.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: region})
 	if err != nil {
 		return err
 	}
-	dir := node.Dir(filepath.Join(c.tmp, fmt.Sprintf("n%d", len(c.nodes))))
+	dir := node.Dir(filepath.Join(c.tempDir, fmt.Sprintf("n%d", len(c.nodes))))
 	socket, err := node.ListenMesh("127.0.0.1:0")
 	if err != nil {
 		return err
@@ -275,7 +277,7 @@ func (c *cluster) join(ctx context.Context, region perigee.Region) error {
 	if err != nil {
 		return err
 	}
-	return c.run(ctx, dir, listen)
+	return c.startNode(ctx, dir, listen)
 }
 
 // function holds a function that is ready to deploy.
@@ -302,24 +304,24 @@ func pack(dir string, wasm []byte) (f function, err error) {
 func (c *cluster) deploy(ctx context.Context, f function, opt node.DeployOptions) error {
 	body := f.Open()
 	defer body.Close()
-	_, err := c.person.DeployWith(ctx, opt, f.Manifest, f.Digest, perigee.Bytes(f.Size), body, nil)
+	_, err := c.operator.DeployWith(ctx, opt, f.Manifest, f.Digest, perigee.Bytes(f.Size), body, nil)
 	return err
 }
 
-// await polls the function's status until ok accepts it. It queries the last node, which did not receive the
+// waitForStatus polls the function's status until ok accepts it. It queries the last node, which did not receive the
 // deploy.
-func (c *cluster) await(ctx context.Context, what string, ok func(*node.FunctionStatus) bool) error {
+func (c *cluster) waitForStatus(ctx context.Context, what string, ok func(*node.FunctionStatus) bool) error {
 	return retry(ctx, what, func() error {
 		f, _, err := c.nodes[len(c.nodes)-1].client().Function(ctx, "shop")
 		if err == nil && !ok(f) {
-			err = fmt.Errorf("%s, holders %+v", f.Rollout.Text(), f.Holders)
+			err = fmt.Errorf("rollout: %s; replicas: %+v", f.Rollout.Text(), f.Holders)
 		}
 		return err
 	})
 }
 
-func (c *cluster) answers(ctx context.Context, p *process, want string) error {
-	return retry(ctx, "a node answers "+want, func() error {
+func (c *cluster) waitForResponse(ctx context.Context, p *supervisedNode, want string) error {
+	return retry(ctx, "wait for a node to respond with "+want, func() error {
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://shop/", nil)
 		if err != nil {
 			return err
@@ -331,7 +333,7 @@ func (c *cluster) answers(ctx context.Context, p *process, want string) error {
 		defer resp.Body.Close()
 		b, err := io.ReadAll(resp.Body)
 		if err == nil && string(b) != want {
-			err = fmt.Errorf("%d %q", resp.StatusCode, b)
+			err = fmt.Errorf("unexpected response: status %d, body %q", resp.StatusCode, b)
 		}
 		return err
 	})

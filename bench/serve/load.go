@@ -37,16 +37,16 @@ func MedianRatio(a, b []Sample, of func(Sample) float64) float64 {
 }
 
 var (
-	failed = regexp.MustCompile(`Non-2xx|Socket errors`)
-	rate   = regexp.MustCompile(`Requests/sec: +([\d.]+)`)
-	times  = regexp.MustCompile(`(?m)^ +(?:50|99)% +([\d.]+[mu]?s)$`)
+	wrkErrorPattern   = regexp.MustCompile(`Non-2xx|Socket errors`)
+	wrkRatePattern    = regexp.MustCompile(`Requests/sec: +([\d.]+)`)
+	wrkLatencyPattern = regexp.MustCompile(`(?m)^ +(?:50|99)% +([\d.]+[mu]?s)$`)
 )
 
 // Load runs wrk against a server for one second.
 func Load(ctx context.Context, addr, host, path string, connections int) (s Sample, err error) {
 	out, err := exec.CommandContext(ctx, "wrk", "-t1", "-c"+strconv.Itoa(connections), "-d1s", "--latency", "-H", "Host: "+host, "http://"+addr+path).CombinedOutput()
-	r, t := rate.FindSubmatch(out), times.FindAllSubmatch(out, -1)
-	if err != nil || failed.Match(out) || r == nil || len(t) != 2 {
+	r, t := wrkRatePattern.FindSubmatch(out), wrkLatencyPattern.FindAllSubmatch(out, -1)
+	if err != nil || wrkErrorPattern.Match(out) || r == nil || len(t) != 2 {
 		return s, fmt.Errorf("wrk: %v\n%s", err, out)
 	}
 	if s[0], err = strconv.ParseFloat(string(r[1]), 64); err != nil {

@@ -24,16 +24,16 @@ def version():
     return %d
 `
 
-// fastAPI measures the median time from saving a FastAPI app to its new response.
-func (b *bench) fastAPI() error {
-	save := func(version int) string { return b.write("api/main.py", fmt.Sprintf(fastAPIApp, version)) }
-	b.write("api/requirements.txt", "fastapi==0.163.2\n")
-	s, err := b.dev(save(0))
+// measureFastAPIReload measures the median time from saving a FastAPI app to its new response.
+func (b *benchEnv) measureFastAPIReload() error {
+	save := func(version int) string { return b.writeFile("api/main.py", fmt.Sprintf(fastAPIApp, version)) }
+	b.writeFile("api/requirements.txt", "fastapi==0.163.2\n")
+	s, err := b.startDev(save(0))
 	if err != nil {
 		return err
 	}
-	defer s.end()
-	if err := waitForBody(s.page, "0", time.Minute); err != nil {
+	defer s.stop()
+	if err := waitForBody(s.httpURL, "0", time.Minute); err != nil {
 		return err
 	}
 	var took []time.Duration
@@ -42,12 +42,12 @@ func (b *bench) fastAPI() error {
 		start := time.Now()
 		save(version)
 		// Faster polling would keep the old revision busy and take CPU time from the start of the new one.
-		if err := pollBody(s.page, fmt.Sprint(version), time.Minute, 100*time.Millisecond); err != nil {
+		if err := pollBody(s.httpURL, fmt.Sprint(version), time.Minute, 100*time.Millisecond); err != nil {
 			return err
 		}
 		took = append(took, time.Since(start))
 	}
 	slices.Sort(took)
-	figure("fastapi_save_to_answer_ms", float64(took[len(took)/2].Milliseconds()), 0)
+	printResult("fastapi_save_to_answer_ms", float64(took[len(took)/2].Milliseconds()), 0)
 	return nil
 }

@@ -27,7 +27,7 @@ import (
 
 func main() {
 	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "usage: source PERIGEE PACKAGES [start] [deploy] [hono] [python] [fastapi]  (PACKAGES has node_modules)")
+		fmt.Fprintln(os.Stderr, "usage: source PERIGEE PACKAGES [start] [deploy] [hono] [python] [fastapi]  (PACKAGES is the directory that contains node_modules)")
 		os.Exit(2)
 	}
 	if err := run(os.Args[1], os.Args[2], os.Args[3:]); err != nil {
@@ -36,20 +36,20 @@ func main() {
 	}
 }
 
-// bench holds the paths shared by all benchmarks.
-type bench struct {
-	perigee, packages, dir string
-	cache                  string // the folder for compiled code
+// benchEnv holds the paths shared by all benchmarks.
+type benchEnv struct {
+	perigeeBinary, packagesDir, dir string
+	codeCacheDir                    string // XDG_CACHE_HOME of the child processes
 }
 
 func run(perigee, packages string, only []string) (err error) {
-	b := &bench{cache: os.Getenv("XDG_CACHE_HOME")}
+	b := &benchEnv{codeCacheDir: os.Getenv("XDG_CACHE_HOME")}
 	for _, p := range []*string{&perigee, &packages} {
 		if *p, err = filepath.Abs(*p); err != nil {
 			return err
 		}
 	}
-	b.perigee, b.packages = perigee, packages
+	b.perigeeBinary, b.packagesDir = perigee, packages
 	if b.dir, err = os.MkdirTemp("", "perigee-bench-source-"); err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func run(perigee, packages string, only []string) (err error) {
 	for _, f := range []struct {
 		name string
 		take func() error
-	}{{"start", b.measureStarts}, {"deploy", b.measureDeploys}, {"hono", b.hono}, {"python", b.python}, {"fastapi", b.fastAPI}} {
+	}{{"start", b.measureStarts}, {"deploy", b.measureDeploys}, {"hono", b.measureHono}, {"python", b.measurePython}, {"fastapi", b.measureFastAPIReload}} {
 		if len(only) > 0 && !slices.Contains(only, f.name) {
 			continue
 		}
@@ -68,50 +68,52 @@ func run(perigee, packages string, only []string) (err error) {
 	return nil
 }
 
-func figure(name string, value float64, digits int) { fmt.Printf("%s %.*f\n", name, digits, value) }
+func printResult(name string, value float64, digits int) {
+	fmt.Printf("%s %.*f\n", name, digits, value)
+}
 
-// session is a running `perigee dev`.
-type session struct {
-	cmd  *exec.Cmd
-	page string // http://localhost:PORT
-	port string // the port for HTTPS
-	said *strings.Builder
+// devProcess is a running `perigee dev`.
+type devProcess struct {
+	cmd       *exec.Cmd
+	httpURL   string // http://localhost:PORT
+	httpsPort string // the port for HTTPS
+	stderr    *strings.Builder
 }
 
 var (
-	pageLine = regexp.MustCompile(`open: +(http://localhost:\d+)`)
-	tryLine  = regexp.MustCompile(`https://[a-z0-9-]+\.localhost:(\d+)`)
+	httpURLPattern   = regexp.MustCompile(`open: +(http://localhost:\d+)`)
+	httpsPortPattern = regexp.MustCompile(`https://[a-z0-9-]+\.localhost:(\d+)`)
 )
 
-// dev starts `perigee dev` and waits until it has printed its URLs.
-func (b *bench) dev(args ...string) (*session, error) {
-	s := &session{cmd: exec.Command(b.perigee, append([]string{"dev", "--port", "0"}, args...)...), said: &strings.Builder{}}
-	s.cmd.Env = append(os.Environ(), "PERIGEE_HOME="+filepath.Join(b.dir, "home"), "XDG_CACHE_HOME="+b.cache)
+// startDev starts `perigee dev` and waits until it has printed its URLs.
+func (b *benchEnv) startDev(args ...string) (*devProcess, error) {
+	s := &devProcess{cmd: exec.Command(b.perigeeBinary, append([]string{"dev", "--port", "0"}, args...)...), stderr: &strings.Builder{}}
+	s.cmd.Env = append(os.Environ(), "PERIGEE_HOME="+filepath.Join(b.dir, "home"), "XDG_CACHE_HOME="+b.codeCacheDir)
 	out, err := s.cmd.StdoutPipe()
 	if err != nil {
 		return nil, err
 	}
-	s.cmd.Stderr = s.said
+	s.cmd.Stderr = s.stderr
 	if err := s.cmd.Start(); err != nil {
 		return nil, err
 	}
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
-		if m := pageLine.FindStringSubmatch(lines.Text()); m != nil {
-			s.page = m[1]
+		if m := httpURLPattern.FindStringSubmatch(lines.Text()); m != nil {
+			s.httpURL = m[1]
 		}
-		if m := tryLine.FindStringSubmatch(lines.Text()); m != nil {
-			s.port = m[1]
+		if m := httpsPortPattern.FindStringSubmatch(lines.Text()); m != nil {
+			s.httpsPort = m[1]
 		}
 		if strings.HasPrefix(lines.Text(), "stop:") {
 			go func() { _, _ = io.Copy(io.Discard, out) }()
 			return s, nil
 		}
 	}
-	return nil, fmt.Errorf("perigee dev exited: %v\n%s", s.cmd.Wait(), s.said)
+	return nil, fmt.Errorf("perigee dev exited: %v\n%s", s.cmd.Wait(), s.stderr)
 }
 
-func (s *session) end() {
+func (s *devProcess) stop() {
 	_ = s.cmd.Process.Signal(syscall.SIGINT)
 	_ = s.cmd.Wait()
 }
@@ -139,7 +141,7 @@ func pollBody(url, want string, limit, pause time.Duration) error {
 	return fmt.Errorf("%s returned %.300q, want %q", url, last, want)
 }
 
-func (b *bench) write(name, text string) string {
+func (b *benchEnv) writeFile(name, text string) string {
 	file := filepath.Join(b.dir, name)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text), 0o644)); err != nil {
 		panic(err)
@@ -148,26 +150,26 @@ func (b *bench) write(name, text string) string {
 }
 
 // measureStarts measures startup with a cold and a warm code cache, and the reload time after a file is saved.
-func (b *bench) measureStarts() error {
-	b.cache = filepath.Join(b.dir, "cache")
-	word := func(s string) { b.write("two/word.ts", fmt.Sprintf("export const word: string = %q\n", s)) }
+func (b *benchEnv) measureStarts() error {
+	b.codeCacheDir = filepath.Join(b.dir, "cache")
+	word := func(s string) { b.writeFile("two/word.ts", fmt.Sprintf("export const word: string = %q\n", s)) }
 	word("first")
-	app := b.write("two/app.ts", "import { word } from './word'\nexport default () => new Response(word)\n")
+	app := b.writeFile("two/app.ts", "import { word } from './word'\nexport default () => new Response(word)\n")
 	for _, name := range []string{"ts_first_answer_s", "ts_next_answer_s"} {
 		start := time.Now()
-		s, err := b.dev(app)
+		s, err := b.startDev(app)
 		if err != nil {
 			return err
 		}
-		err = waitForBody(s.page, "first", time.Minute)
-		figure(name, time.Since(start).Seconds(), 2)
+		err = waitForBody(s.httpURL, "first", time.Minute)
+		printResult(name, time.Since(start).Seconds(), 2)
 		if err == nil && name == "ts_next_answer_s" {
 			var took []time.Duration
 			for i := range 11 {
 				time.Sleep(300 * time.Millisecond)
 				next, start := fmt.Sprint("save ", i), time.Now()
 				word(next)
-				if err = waitForBody(s.page, next, time.Minute); err != nil {
+				if err = waitForBody(s.httpURL, next, time.Minute); err != nil {
 					break
 				}
 				took = append(took, time.Since(start))
@@ -175,10 +177,10 @@ func (b *bench) measureStarts() error {
 			slices.Sort(took)
 			word("first")
 			if err == nil {
-				figure("ts_save_to_answer_ms", float64(took[len(took)/2].Milliseconds()), 0)
+				printResult("ts_save_to_answer_ms", float64(took[len(took)/2].Milliseconds()), 0)
 			}
 		}
-		s.end()
+		s.stop()
 		if err != nil {
 			return err
 		}
@@ -187,28 +189,28 @@ func (b *bench) measureStarts() error {
 }
 
 // measureDeploys measures deploying a second function to a three-node cluster.
-func (b *bench) measureDeploys() error {
-	s, err := b.dev("--regions", "fra,wdc,syd", b.write("one.ts", "export default () => new Response('one')\n"))
+func (b *benchEnv) measureDeploys() error {
+	s, err := b.startDev("--regions", "fra,wdc,syd", b.writeFile("one.ts", "export default () => new Response('one')\n"))
 	if err != nil {
 		return err
 	}
-	defer s.end()
-	second := b.write("second.ts", "export default () => new Response('second')\n")
+	defer s.stop()
+	second := b.writeFile("second.ts", "export default () => new Response('second')\n")
 	start := time.Now()
-	c := exec.Command(b.perigee, "--context", "dev", "deploy", "--wait", "0", second)
+	c := exec.Command(b.perigeeBinary, "--context", "dev", "deploy", "--wait", "0", second)
 	c.Env = s.cmd.Env
 	if out, err := c.CombinedOutput(); err != nil {
 		return fmt.Errorf("deploy: %w\n%s", err, out)
 	}
-	client := clientFor(s.port, 1)
+	client := clientFor(s.httpsPort, 1)
 	for time.Since(start) < time.Minute {
-		resp, err := client.Get("https://second.localhost:" + s.port + "/")
+		resp, err := client.Get("https://second.localhost:" + s.httpsPort + "/")
 		if err != nil {
 			return err
 		}
 		resp.Body.Close()
 		if resp.StatusCode == http.StatusOK {
-			figure("source_deploy_s", time.Since(start).Seconds(), 2)
+			printResult("source_deploy_s", time.Since(start).Seconds(), 2)
 			return nil
 		}
 		time.Sleep(5 * time.Millisecond)
@@ -220,7 +222,7 @@ func (b *bench) measureDeploys() error {
 func clientFor(port string, conns int) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		MaxConnsPerHost: conns, MaxIdleConnsPerHost: conns, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // a server that this program has started
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the server is a local child process
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, "127.0.0.1:"+port)
 		},
@@ -241,15 +243,15 @@ const config :Workerd.Config = (
 );
 `
 
-// hono compares a Hono app's request rate on Perigee and workerd in alternating runs.
-func (b *bench) hono() error {
-	workerd := filepath.Join(b.packages, "node_modules", ".bin", "workerd")
+// measureHono compares a Hono app's request rate on Perigee and workerd in alternating runs.
+func (b *benchEnv) measureHono() error {
+	workerd := filepath.Join(b.packagesDir, "node_modules", ".bin", "workerd")
 	if _, err := os.Stat(workerd); err != nil {
 		fmt.Fprintln(os.Stderr, "hono_vs_workerd: workerd is not installed")
 		return nil
 	}
-	app := filepath.Join(b.packages, "app.js")
-	manifest := filepath.Join(b.packages, "perigee.toml")
+	app := filepath.Join(b.packagesDir, "app.js")
+	manifest := filepath.Join(b.packagesDir, "perigee.toml")
 	defer os.Remove(app)
 	defer os.Remove(manifest)
 	if err := errors.Join(os.WriteFile(app, []byte(honoApp), 0o644), os.WriteFile(manifest, []byte("name = \"hono\"\nsource = \"app.js\"\nwarm = \"/items/1\"\n"), 0o644)); err != nil {
@@ -259,38 +261,38 @@ func (b *bench) hono() error {
 	if len(r.Errors) > 0 {
 		return errors.New(r.Errors[0].Text)
 	}
-	config := b.write("config.capnp", workerdConfig)
+	config := b.writeFile("config.capnp", workerdConfig)
 	other := exec.Command(workerd, "serve", config)
 	other.Stderr = os.Stderr
 	if err := other.Start(); err != nil {
 		return err
 	}
 	defer func() { _ = other.Process.Kill(); _ = other.Wait() }()
-	s, err := b.dev(app)
+	s, err := b.startDev(app)
 	if err != nil {
 		return err
 	}
-	defer s.end()
+	defer s.stop()
 	var ours, theirs int64
 	for range 3 {
-		n, err := load(clientFor(s.port, 8), "https://hono.localhost:"+s.port+"/items/7")
+		n, err := countResponses(clientFor(s.httpsPort, 8), "https://hono.localhost:"+s.httpsPort+"/items/7")
 		if err != nil {
 			return err
 		}
 		ours += n
-		if n, err = load(&http.Client{Transport: &http.Transport{MaxConnsPerHost: 8, MaxIdleConnsPerHost: 8}}, "http://127.0.64.9:18787/items/7"); err != nil {
+		if n, err = countResponses(&http.Client{Transport: &http.Transport{MaxConnsPerHost: 8, MaxIdleConnsPerHost: 8}}, "http://127.0.64.9:18787/items/7"); err != nil {
 			return err
 		}
 		theirs += n
 	}
-	figure("hono_requests_s", float64(ours)/9, 0)
-	figure("workerd_requests_s", float64(theirs)/9, 0)
-	figure("hono_vs_workerd", float64(ours)/float64(theirs), 2)
+	printResult("hono_requests_s", float64(ours)/9, 0)
+	printResult("workerd_requests_s", float64(theirs)/9, 0)
+	printResult("hono_vs_workerd", float64(ours)/float64(theirs), 2)
 	return nil
 }
 
-// load sends requests over 8 connections for three seconds and returns the number of responses.
-func load(c *http.Client, url string) (int64, error) {
+// countResponses sends requests over 8 connections for three seconds and returns the number of responses.
+func countResponses(c *http.Client, url string) (int64, error) {
 	var n atomic.Int64
 	var wg sync.WaitGroup
 	errs := make(chan error, 8)

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	cuts  = 10_000
-	kills = 1000
+	powerCutTrials = 10_000
+	killTrials     = 1000
 
-	rotsPerFile = 6 // bit flips per file of a real node; each takes a second
+	bitFlipsPerFile = 6 // bit flips per file of a real node; each takes a second
 )
 
 func main() {
@@ -43,23 +43,23 @@ func run(ctx context.Context) error {
 		}
 	}
 	fmt.Fprintln(os.Stderr, "SEED", seed)
-	if err := rot(ctx); err != nil {
+	if err := measureBitRot(ctx); err != nil {
 		return err
 	}
-	if err := powerCuts(ctx, seed); err != nil {
+	if err := measurePowerCuts(ctx, seed); err != nil {
 		return err
 	}
-	return killNode(ctx, seed)
+	return measureKills(ctx, seed)
 }
 
-// rot corrupts every 64th byte of the metadata and bundles, and then a sample of bytes in every file of a real
+// measureBitRot corrupts every 64th byte of the metadata and bundles, and then a sample of bytes in every file of a real
 // node.
-func rot(ctx context.Context) error {
+func measureBitRot(ctx context.Context) error {
 	w, err := survive.NewWorld(io.Discard)
 	if err != nil {
 		return err
 	}
-	r, err := w.Rot(ctx)
+	r, err := w.FlipBits(ctx)
 	for _, why := range r.Why {
 		fmt.Fprintln(os.Stderr, why)
 	}
@@ -75,18 +75,18 @@ func rot(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	n, err := survive.RotNode(ctx, program, dir, rotsPerFile, io.Discard)
+	n, err := survive.RotNode(ctx, program, dir, bitFlipsPerFile, io.Discard)
 	for _, why := range n.Why {
 		fmt.Fprintln(os.Stderr, why)
 	}
 	flips := r.Flips + n.Flips
-	fmt.Printf("bitrot_served %d\nbitrot_served_trials %d\nbitrot_crashes %d\nbitrot_crashes_trials %d\nbitrot_missed %d\nbitrot_missed_trials %d\n", r.Served+n.Served, flips, r.Crashes+n.Crashes, flips, r.Missed, r.Flips)
+	fmt.Printf("bitrot_served %d\nbitrot_served_trials %d\nbitrot_crashes %d\nbitrot_crashes_trials %d\nbitrot_missed %d\nbitrot_missed_trials %d\n", r.Served+n.Served, flips, r.Crashes+n.Crashes, flips, r.Undetected, r.Flips)
 	fmt.Printf("bitrot_files %d\nbitrot_unserved %d\nbitrot_unserved_trials %d\n", n.Files, n.Unserved, n.Flips)
 	return err
 }
 
-// killNode counts the writes lost when a node is killed. It needs bin/perigee.
-func killNode(ctx context.Context, seed uint64) error {
+// measureKills counts the writes lost when a node is killed. It needs bin/perigee.
+func measureKills(ctx context.Context, seed uint64) error {
 	program, err := filepath.Abs("bin/perigee")
 	if err != nil {
 		return err
@@ -96,37 +96,37 @@ func killNode(ctx context.Context, seed uint64) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	k, err := survive.KillNode(ctx, program, dir, seed, kills, io.Discard)
+	k, err := survive.KillNode(ctx, program, dir, seed, killTrials, io.Discard)
 	for _, why := range k.Why {
 		fmt.Fprintln(os.Stderr, why)
 	}
 	fmt.Printf("kill9_lost %d\nkill9_lost_trials %d\nkill9_acked %d\n", k.Lost, k.Kills, k.Acked)
-	if n := len(k.Starts); n > 0 {
-		fmt.Printf("start_p50_ms %d\nstart_max_ms %d\n", k.Starts[n/2].Milliseconds(), k.Starts[n-1].Milliseconds())
+	if n := len(k.StartupTimes); n > 0 {
+		fmt.Printf("start_p50_ms %d\nstart_max_ms %d\n", k.StartupTimes[n/2].Milliseconds(), k.StartupTimes[n-1].Milliseconds())
 	}
 	return err
 }
 
-// powerCuts simulates power failures in parallel on all CPUs.
-func powerCuts(ctx context.Context, seed uint64) error {
+// measurePowerCuts simulates power failures in parallel on all CPUs.
+func measurePowerCuts(ctx context.Context, seed uint64) error {
 	workers := runtime.GOMAXPROCS(0)
 	var wg sync.WaitGroup
-	all, errs := make([]survive.Cuts, workers), make([]error, workers)
+	all, errs := make([]survive.PowerCutResult, workers), make([]error, workers)
 	for i := range workers {
 		wg.Go(func() {
 			w, err := survive.NewWorld(io.Discard)
 			if err == nil {
-				all[i], err = w.PowerCuts(ctx, seed+uint64(i), (cuts+workers-1)/workers)
+				all[i], err = w.PowerCuts(ctx, seed+uint64(i), (powerCutTrials+workers-1)/workers)
 			}
 			errs[i] = err
 		})
 	}
 	wg.Wait()
-	var sum survive.Cuts
+	var sum survive.PowerCutResult
 	for _, c := range all {
-		sum.Cuts, sum.Acked, sum.Lost, sum.Why = sum.Cuts+c.Cuts, sum.Acked+c.Acked, sum.Lost+c.Lost, append(sum.Why, c.Why...)
+		sum.Cuts, sum.Acked, sum.Lost, sum.Failures = sum.Cuts+c.Cuts, sum.Acked+c.Acked, sum.Lost+c.Lost, append(sum.Failures, c.Failures...)
 	}
-	for _, why := range sum.Why {
+	for _, why := range sum.Failures {
 		fmt.Fprintln(os.Stderr, why)
 	}
 	fmt.Printf("powercut_lost %d\npowercut_lost_trials %d\npowercut_acked %d\n", sum.Lost, sum.Cuts, sum.Acked)

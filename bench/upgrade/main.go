@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-const upgrades = 300 // half on a single node, half in a three-node cluster
+const defaultUpgrades = 300 // half on a single node, half in a three-node cluster
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -31,7 +31,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("SEED: %w", err)
 	}
-	n, err := strconv.Atoi(cmp.Or(os.Getenv("UPGRADES"), fmt.Sprint(upgrades)))
+	n, err := strconv.Atoi(cmp.Or(os.Getenv("UPGRADES"), fmt.Sprint(defaultUpgrades)))
 	if err != nil {
 		return fmt.Errorf("UPGRADES: %w", err)
 	}
@@ -40,10 +40,10 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var sum survive.Upgrades
+	var sum survive.UpgradeResult
 	for _, nodes := range []int{1, 3} {
-		u, err := upgrade(ctx, survive.Upgrading{Programs: []string{program}, Seed: seed, Nodes: nodes, Upgrades: (n + 1) / 2})
-		for _, why := range u.Why {
+		u, err := runUpgrades(ctx, survive.Upgrading{Programs: []string{program}, Seed: seed, Nodes: nodes, Upgrades: (n + 1) / 2})
+		for _, why := range u.Failures {
 			fmt.Fprintln(os.Stderr, why)
 		}
 		if err != nil {
@@ -56,7 +56,7 @@ func run(ctx context.Context) error {
 	return nil
 }
 
-func upgrade(ctx context.Context, c survive.Upgrading) (u survive.Upgrades, err error) {
+func runUpgrades(ctx context.Context, c survive.Upgrading) (u survive.UpgradeResult, err error) {
 	if c.Dir, err = os.MkdirTemp("", "perigee-upgrade-"); err != nil {
 		return u, err
 	}
@@ -67,10 +67,10 @@ func upgrade(ctx context.Context, c survive.Upgrading) (u survive.Upgrades, err 
 	defer log.Close()
 	c.Log = log
 	if u, err = c.Upgrade(ctx); err != nil {
-		return u, fmt.Errorf("%w; files: %s", err, c.Dir)
+		return u, fmt.Errorf("%w; node data and logs are kept in %s", err, c.Dir)
 	}
 	if u.Lost+u.Cut > 0 {
-		fmt.Fprintln(os.Stderr, "files:", c.Dir)
+		fmt.Fprintln(os.Stderr, "node data and logs are kept in", c.Dir)
 		return u, nil
 	}
 	return u, os.RemoveAll(c.Dir)

@@ -20,11 +20,11 @@ func fib(n int32) int32 {
 func runFib(n int32) int32 { return fib(n) }
 
 //go:noinline
-func next(i int32) int32 { return i - 1 }
+func decrement(i int32) int32 { return i - 1 }
 
 //go:wasmexport empty
-func empty(n int32) int32 {
-	for i := next(n + 1); i > 0; i-- {
+func emptyLoop(n int32) int32 {
+	for i := decrement(n + 1); i > 0; i-- {
 	}
 	return 0
 }
@@ -33,7 +33,7 @@ var buffer [1 << 16]byte
 var words [1 << 14]uint32
 
 //go:wasmexport update
-func update(n int32) int32 {
+func updateArray(n int32) int32 {
 	for i := n; i > 0; i-- {
 		words[i&0x3fff] = words[i&0x3fff]*1664525 + 1013904223
 	}
@@ -41,7 +41,7 @@ func update(n int32) int32 {
 }
 
 //go:wasmexport sha256
-func hash(n int32) int32 {
+func hashRepeatedly(n int32) int32 {
 	var sum [32]byte
 	for range n {
 		sum = sha256.Sum256(buffer[:4096])
@@ -59,7 +59,7 @@ type item struct {
 }
 
 //go:wasmexport json
-func jsonRounds(n int32) int32 {
+func jsonRoundTrips(n int32) int32 {
 	items := []item{
 		{1, "first \"thing\"", 12.5, []string{"a", "b", "c"}, map[string]string{"k": "v", "l": "w"}},
 		{2, "second thing\n", 1e9, []string{"d"}, map[string]string{"x": "y"}},
@@ -79,22 +79,22 @@ func jsonRounds(n int32) int32 {
 	return int32(size)
 }
 
-const side = 48
+const matrixSize = 48
 
-var a, b, c [side][side]float64
+var a, b, c [matrixSize][matrixSize]float64
 
 //go:wasmexport matrix
-func matrix(n int32) int32 {
-	for i := range side {
-		for j := range side {
+func multiplyMatrices(n int32) int32 {
+	for i := range matrixSize {
+		for j := range matrixSize {
 			a[i][j], b[i][j] = float64(i+j), float64(i-j)
 		}
 	}
 	for range n {
-		for i := range side {
-			for j := range side {
+		for i := range matrixSize {
+			for j := range matrixSize {
 				s := 0.0
-				for k := range side {
+				for k := range matrixSize {
 					s += a[i][k] * b[k][j]
 				}
 				c[i][j] += s

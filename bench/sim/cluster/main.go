@@ -48,7 +48,7 @@ func run() error {
 		return err
 	}
 	for _, name := range accepted {
-		fmt.Fprintf(os.Stderr, "accepted: %s\n", name)
+		fmt.Fprintf(os.Stderr, "attack succeeded: %s\n", name)
 	}
 	fmt.Printf("byzantine_accepted %d\nbyzantine_accepted_trials %d\n", len(accepted), len(tried))
 	return nil
@@ -78,15 +78,15 @@ func runFaultTrials(seed uint64) error {
 				if err != nil {
 					failed = fmt.Errorf("SEED=%d: %w", mine, err)
 				}
-				if len(v.Lost)+len(v.Unequal)+len(v.Winners)+len(v.Risen) > 0 {
-					fmt.Fprintf(os.Stderr, "SEED=%d: lost %v, diverged %v, different live revisions %v, resurrected %v\n", mine, v.Lost, v.Unequal, v.Winners, v.Risen)
+				if len(v.Lost)+len(v.Diverged)+len(v.DifferentWinners)+len(v.Resurrected) > 0 {
+					fmt.Fprintf(os.Stderr, "SEED=%d: lost %v, diverged %v, different live revisions %v, resurrected %v\n", mine, v.Lost, v.Diverged, v.DifferentWinners, v.Resurrected)
 				}
 				acked += v.Acked
 				missing += len(v.Lost)
-				unequal += len(v.Unequal)
-				winners += len(v.Winners)
-				risen += len(v.Risen)
-				gone += v.Gone
+				unequal += len(v.Diverged)
+				winners += len(v.DifferentWinners)
+				risen += len(v.Resurrected)
+				gone += v.Collected
 				mu.Unlock()
 			}
 		})

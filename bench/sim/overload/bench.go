@@ -31,7 +31,7 @@ func main() {
 			for _, k := range overload.Kinds() {
 				r := overload.Run(overload.Config{Seed: seed, Kind: k, Limit: l, Load: load})
 				fmt.Printf(" %.0f %% / %d ms / %.0f %% |", 100*r.Goodput, r.P99.Milliseconds(), 100*r.Refused)
-				if l == overload.Ours {
+				if l == overload.Production {
 					least, longest = min(least, r.Goodput), max(longest, r.P99)
 				}
 			}

@@ -20,23 +20,23 @@ func main() {
 	fmt.Fprintf(os.Stderr, "SEED=%d\n", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 
-	v := placement.World(r, 1000, 10_000)
-	fleet, full := placement.Full(v)
+	v := placement.RandomCluster(r, 1000, 10_000)
+	fleet, full := placement.TimeFullPlan(v)
 	for range 4 { // report the slowest run
-		_, again := placement.Full(v)
+		_, again := placement.TimeFullPlan(v)
 		full = max(full, again)
 	}
-	leave, join, function := placement.Deltas(r, v, fleet, 40)
+	leave, join, function := placement.TimeIncrementalPlans(r, v, fleet, 40)
 	fmt.Fprintf(os.Stderr, "replanning time: node leaves %v, node joins %v, function changes %v\n", leave, join, function)
 	fmt.Printf("plan_full_ms %.0f\nplan_delta_ms %.1f\n", ms(full), ms(max(leave, join, function)))
-	fmt.Printf("plan_moves_pct %.2f\n", 100*placement.Moves(placement.World(r, 100, 1000)))
-	fmt.Printf("plan_regret_pct %.2f\n", regret(r, 200))
+	fmt.Printf("plan_moves_pct %.2f\n", 100*placement.MovedReplicaFraction(placement.RandomCluster(r, 100, 1000)))
+	fmt.Printf("plan_regret_pct %.2f\n", meanExtraCost(r, 200))
 	share, requests := placement.WarmShare(r)
 	fmt.Printf("warm_share_pct %.3f\nwarm_share_trials %d\n", 100*share, requests)
 }
 
-// regret returns the mean extra cost over optimal placement across random clusters, in percent.
-func regret(r *rand.Rand, worlds int) float64 {
+// meanExtraCost returns the mean extra cost over optimal placement across random clusters, in percent.
+func meanExtraCost(r *rand.Rand, worlds int) float64 {
 	sum, worst := 0.0, 0.0
 	for range worlds {
 		one, err := placement.Regret(r)

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	nodes     = 1000
-	functions = 10_000
-	load      = 0.5
-	length    = time.Minute
+	nodes             = 1000
+	functions         = 10_000
+	loadFraction      = 0.5
+	simulatedDuration = time.Minute
 )
 
 func main() {
@@ -34,11 +34,11 @@ func main() {
 	}
 	fmt.Printf("# SEED=%d\n", seed)
 	if *dir == "" {
-		route()
-		simulate(seed)
+		benchmarkRouting()
+		comparePolicies(seed)
 		return
 	}
-	for _, s := range routing.Scenes(seed) {
+	for _, s := range routing.RunScenarios(seed) {
 		if err := os.WriteFile(filepath.Join(*dir, "routing-"+s.Name+".svg"), routing.Draw(s), 0o644); err != nil {
 			fmt.Fprintln(os.Stderr, "bench:", err)
 			os.Exit(1)
@@ -46,8 +46,8 @@ func main() {
 	}
 }
 
-// route measures one routing decision from precomputed choices.
-func route() {
+// benchmarkRouting measures one routing decision from precomputed choices.
+func benchmarkRouting() {
 	const rev = perigee.RevisionID("a1b2c3d4e5f6")
 	regions := perigee.BuiltinRegions().All()
 	v := &perigee.View{
@@ -86,25 +86,25 @@ func route() {
 		for b.Loop() {
 			i = (i + 7919) % len(all)
 			if all[i].choices.Pick(all[i].facts, now, 0.5, out[:]) == 0 {
-				b.Fatal("no choice")
+				b.Fatal("routing returned no candidate")
 			}
 		}
 	})
 	fmt.Printf("route_ns %d\nroute_allocs %d\n", r.NsPerOp(), r.AllocsPerOp())
 }
 
-// simulate compares routing policies at half of the cluster's capacity.
-func simulate(seed uint64) {
+// comparePolicies compares routing policies at half of the cluster's capacity.
+func comparePolicies(seed uint64) {
 	var oracle, gossip, bound float64
 	for _, kind := range routing.Kinds() {
 		p99 := map[routing.Policy]float64{}
 		for _, policy := range routing.Policies() {
-			r := routing.Run(routing.Config{Seed: seed, Kind: kind, Policy: policy, Load: load, Length: length})
-			ms := func(q float64) float64 { return stats.Quantile(r.Took, q).Seconds() * 1000 }
+			r := routing.Run(routing.Config{Seed: seed, Kind: kind, Policy: policy, Load: loadFraction, Duration: simulatedDuration})
+			ms := func(q float64) float64 { return stats.Quantile(r.Latencies, q).Seconds() * 1000 }
 			p99[policy] = ms(0.99)
-			fmt.Printf("# %-12s %-12s p50 %6.0f ms  p99 %6.0f ms  p99.9 %6.0f ms  %d requests, %d unanswered\n", kind, policy, ms(0.5), ms(0.99), ms(0.999), len(r.Took), r.Failed)
+			fmt.Printf("# %-12s %-12s p50 %6.0f ms  p99 %6.0f ms  p99.9 %6.0f ms  %d requests, %d unanswered\n", kind, policy, ms(0.5), ms(0.99), ms(0.999), len(r.Latencies), r.Failed)
 		}
-		fmt.Printf("sim_p99_vs_oracle_%s %.2f\nsim_p99_vs_leastloaded_%s %.2f\n", name(kind), p99[routing.Production]/p99[routing.Oracle], name(kind), p99[routing.Production]/p99[routing.LeastLoaded])
+		fmt.Printf("sim_p99_vs_oracle_%s %.2f\nsim_p99_vs_leastloaded_%s %.2f\n", resultName(kind), p99[routing.Production]/p99[routing.Oracle], resultName(kind), p99[routing.Production]/p99[routing.LeastLoaded])
 		oracle = max(oracle, p99[routing.Production]/p99[routing.Oracle])
 		gossip = max(gossip, p99[routing.Production]/p99[routing.LeastLoaded])
 		bound = max(bound, p99[routing.Oracle]/p99[routing.LeastLoaded])
@@ -112,8 +112,8 @@ func simulate(seed uint64) {
 	fmt.Printf("sim_p99_vs_oracle %.2f\nsim_p99_vs_leastloaded %.2f\nsim_oracle_p99_vs_leastloaded %.2f\n", oracle, gossip, bound)
 }
 
-// name formats a workload kind for use in a result name.
-func name(k routing.Kind) string {
+// resultName formats a workload kind for use in a result name.
+func resultName(k routing.Kind) string {
 	if k == routing.HeavyTailed {
 		return "heavy"
 	}

@@ -9,17 +9,17 @@ import (
 	"sync"
 )
 
-// tried prevents a port from being returned again before its server listens on it.
-var tried sync.Map
+// triedPorts prevents a port from being returned again before its server listens on it.
+var triedPorts sync.Map
 
 // Port returns a port that is free for TCP and UDP on all the given IP addresses. It is below the ephemeral range,
 // so that no outgoing connection takes it while its server starts or restarts.
 func Port(ips ...string) (port string, err error) {
 	for range 100 {
 		port = strconv.Itoa(10_000 + rand.IntN(20_000))
-		if _, seen := tried.LoadOrStore(port, true); seen {
+		if _, seen := triedPorts.LoadOrStore(port, true); seen {
 			err = fmt.Errorf("port %s was already used", port)
-		} else if err = probe(ips, port); err == nil {
+		} else if err = checkPortFree(ips, port); err == nil {
 			return port, nil
 		}
 	}
@@ -35,7 +35,7 @@ func Addr(ip string) (string, error) {
 	return net.JoinHostPort(ip, port), nil
 }
 
-func probe(ips []string, port string) error {
+func checkPortFree(ips []string, port string) error {
 	for _, ip := range ips {
 		addr := net.JoinHostPort(ip, port)
 		udp, err := net.ListenPacket("udp", addr)

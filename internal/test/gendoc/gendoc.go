@@ -10,8 +10,8 @@ import (
 )
 
 var (
-	update = flag.Bool("update", false, "rewrite generated documentation")
-	marker = regexp.MustCompile(`(?m)^<!-- Generated .*-->\n`)
+	update          = flag.Bool("update", false, "rewrite generated documentation")
+	generatedMarker = regexp.MustCompile(`(?m)^<!-- Generated .*-->\n`)
 )
 
 // Check fails the test if the generated part of a page differs from want. With -update, it rewrites that part instead.
@@ -21,9 +21,9 @@ func Check(t *testing.T, page, want string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	switch at := marker.FindIndex(text); {
+	switch at := generatedMarker.FindIndex(text); {
 	case at == nil:
-		t.Fatalf("%s has no line that matches %s", page, marker)
+		t.Fatalf("%s has no line that matches %s", page, generatedMarker)
 	case *update:
 		if err := os.WriteFile(page, append(text[:at[1]], want...), 0o644); err != nil {
 			t.Fatal(err)

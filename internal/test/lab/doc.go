@@ -14,6 +14,6 @@
 // crashes. Only the directory may remain. Use `nsenter -n -t PID` to enter a node's namespace.
 //
 // The switch consists of network.go (routing), link.go (link properties), queue.go (delivery order) and nat.go.
-// namespace.go, tun.go and alarm.go wrap kernel features. Each node has one thread and one reader goroutine,
+// namespace.go, tun.go and timer.go wrap kernel features. Each node has one thread and one reader goroutine,
 // and one more goroutine delivers packets. Close stops them all.
 package lab

@@ -23,19 +23,19 @@ type Config struct {
 	Dir       string        // parent of the node directories; the default is a temporary directory that Close removes
 	Bandwidth int64         // bit/s per node and direction; 0 = unlimited
 	Queue     time.Duration // maximum queueing delay; 0 = 100 ms
-	Seed      uint64        // decides loss and jitter; 0 = random
+	Seed      uint64        // random seed for loss and jitter; 0 = random
 	Env       []string      // additional KEY=VALUE environment variables for all processes
 }
 
 // Lab is a running network with its nodes. Its methods are safe for concurrent use.
 type Lab struct {
-	cfg  Config
-	temp bool // Close removes the directory
-	net  *network
+	cfg     Config
+	ownsDir bool // Close removes the directory
+	net     *network
 
-	mu    sync.Mutex // guards nodes and next
-	nodes []*Node
-	next  uint32
+	mu           sync.Mutex // guards nodes and addressCount
+	nodes        []*Node
+	addressCount uint32
 }
 
 // Public addresses come from the benchmarking range (RFC 2544). Nodes behind NAT also have a private address.
@@ -84,7 +84,7 @@ func New(cfg Config) (*Lab, error) {
 		if l.cfg.Dir, err = os.MkdirTemp("", "plab-"); err != nil {
 			return nil, err
 		}
-		l.temp = true
+		l.ownsDir = true
 	}
 	if l.net, err = newNetwork(wan.Published().Between(perigee.BuiltinRegions()), cfg.Seed); err != nil {
 		return nil, errors.Join(err, l.removeDir())
@@ -108,7 +108,7 @@ func (l *Lab) Node(name string, region perigee.Region) (*Node, error) {
 // NodeWith is like Node but takes options.
 func (l *Lab) NodeWith(name string, region perigee.Region, c NodeConfig) (*Node, error) {
 	n := &Node{Name: name, Region: region, Dir: filepath.Join(l.cfg.Dir, name), lab: l}
-	if err := n.build(c); err != nil {
+	if err := n.setUp(c); err != nil {
 		return nil, fmt.Errorf("lab: node %s: %w", name, err)
 	}
 	l.mu.Lock()
@@ -117,20 +117,20 @@ func (l *Lab) NodeWith(name string, region perigee.Region, c NodeConfig) (*Node,
 	return n, nil
 }
 
-// addresses returns the next free pair of a private and a public address.
-func (l *Lab) addresses() (private, public netip.Addr) {
+// allocateAddresses returns the next free pair of a private and a public address.
+func (l *Lab) allocateAddresses() (private, public netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.next++
+	l.addressCount++
 	plus := func(a netip.Addr) netip.Addr {
 		b := a.As4()
-		b[2], b[3] = b[2]+byte(l.next/250), b[3]+byte(l.next%250)+1
+		b[2], b[3] = b[2]+byte(l.addressCount/250), b[3]+byte(l.addressCount%250)+1
 		return netip.AddrFrom4(b)
 	}
 	return plus(privateNet), plus(publicNet)
 }
 
-// Nodes returns the nodes in the order in which they were made.
+// Nodes returns the nodes in creation order.
 func (l *Lab) Nodes() []*Node {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -172,15 +172,15 @@ func (l *Lab) Cut(from, to []*Node) {
 // Flap alternately disconnects and reconnects two groups, for period each, until Heal is called.
 func (l *Lab) Flap(a, b []*Node, period time.Duration) {
 	now := time.Now()
-	flap := func(k *link) { k.flap, k.since = period, now }
+	flap := func(k *link) { k.flapPeriod, k.flapStart = period, now }
 	l.net.eachLink(a, b, flap)
 	l.net.eachLink(b, a, flap)
 }
 
-// Heal undoes Partition, Cut and Flap, all of them.
+// Heal undoes all calls to Partition, Cut and Flap.
 func (l *Lab) Heal() {
 	nodes := l.Nodes()
-	l.net.eachLink(nodes, nodes, func(k *link) { k.blocked, k.flap = false, 0 })
+	l.net.eachLink(nodes, nodes, func(k *link) { k.blocked, k.flapPeriod = false, 0 })
 }
 
 // Close kills all processes and removes the network. Call it only once.
@@ -197,7 +197,7 @@ func (l *Lab) Close() error {
 }
 
 func (l *Lab) removeDir() error {
-	if !l.temp {
+	if !l.ownsDir {
 		return nil
 	}
 	return os.RemoveAll(l.cfg.Dir)

@@ -7,48 +7,48 @@ import "time"
 type LinkConfig struct {
 	RTT       time.Duration // twice this direction's latency; 0 = derive from the regions
 	Jitter    time.Duration // maximum extra delay, uniformly distributed; packets stay in order
-	Loss      float64       // share of the packets that get lost, 0 to 1
+	Loss      float64       // packet loss rate, from 0 to 1
 	Bandwidth int64         // bit/s; 0 = only the nodes' own limits apply
 }
 
 // link is a one-way connection between two nodes. It is guarded by network.mu.
 type link struct {
 	LinkConfig
-	delay   time.Duration // one way
-	line    shaper
-	blocked bool
-	flap    time.Duration // length of each up and down period; 0 = no flapping
-	since   time.Time     // when the flapping began
-	last    time.Time     // arrival time of the previous packet
+	delay       time.Duration // one-way latency
+	shaper      trafficShaper
+	blocked     bool
+	flapPeriod  time.Duration // length of each up and down period; 0 = no flapping
+	flapStart   time.Time     // when the flapping began
+	lastArrival time.Time     // arrival time of the previous packet
 }
 
-// open reports whether packets get through now.
-func (l *link) open(now time.Time) bool {
+// isUp reports whether the link delivers packets at the given time.
+func (l *link) isUp(now time.Time) bool {
 	if l.blocked {
 		return false
 	}
-	return l.flap == 0 || now.Sub(l.since)/l.flap%2 == 1 // the link starts down
+	return l.flapPeriod == 0 || now.Sub(l.flapStart)/l.flapPeriod%2 == 1 // the link starts down
 }
 
-// shaper limits bandwidth by queueing packets. It is guarded by network.mu.
-type shaper struct {
-	rate  int64         // bit/s; 0 = unlimited
-	queue time.Duration // packets that would wait longer than this are dropped
-	free  time.Time     // when the last packet has left
+// trafficShaper limits bandwidth by queueing packets. It is guarded by network.mu.
+type trafficShaper struct {
+	bitsPerSecond int64         // bit/s; 0 = unlimited
+	maxQueueDelay time.Duration // packets that would wait longer than this are dropped
+	busyUntil     time.Time     // departure time of the last queued packet
 }
 
-// pass returns the departure time of a packet that arrives now, or false if the queue is full.
-func (l *shaper) pass(now time.Time, bytes int) (time.Time, bool) {
-	if l.rate == 0 {
+// enqueue returns the departure time of a packet that arrives now, or false if the queue is full.
+func (l *trafficShaper) enqueue(now time.Time, bytes int) (time.Time, bool) {
+	if l.bitsPerSecond == 0 {
 		return now, true
 	}
 	start := now
-	if l.free.After(now) {
-		start = l.free
+	if l.busyUntil.After(now) {
+		start = l.busyUntil
 	}
-	if start.Sub(now) > l.queue {
+	if start.Sub(now) > l.maxQueueDelay {
 		return time.Time{}, false
 	}
-	l.free = start.Add(time.Duration(int64(bytes) * 8 * int64(time.Second) / l.rate))
-	return l.free, true
+	l.busyUntil = start.Add(time.Duration(int64(bytes) * 8 * int64(time.Second) / l.bitsPerSecond))
+	return l.busyUntil, true
 }

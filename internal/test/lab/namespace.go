@@ -14,9 +14,9 @@ import (
 
 // namespace is an anonymous network namespace, kept alive by a dedicated thread and its child processes.
 type namespace struct {
-	fd   int         // descriptor for entering the namespace
-	work chan func() // closed by close
-	done chan struct{}
+	fd    int         // descriptor for entering the namespace
+	calls chan func() // closed by close
+	done  chan struct{}
 }
 
 var errClosed = errors.New("the lab is closed")
@@ -24,7 +24,7 @@ var errClosed = errors.New("the lab is closed")
 // newNamespace starts a thread in a new network namespace. If ownMounts is true, it also gets a private mount
 // namespace.
 func newNamespace(ownMounts bool) (*namespace, error) {
-	ns := &namespace{work: make(chan func()), done: make(chan struct{})}
+	ns := &namespace{calls: make(chan func()), done: make(chan struct{})}
 	made := make(chan error)
 	go func() {
 		defer close(ns.done)
@@ -45,7 +45,7 @@ func newNamespace(ownMounts bool) (*namespace, error) {
 			return
 		}
 		defer unix.Close(ns.fd)
-		for f := range ns.work {
+		for f := range ns.calls {
 			f()
 		}
 	}()
@@ -55,11 +55,11 @@ func newNamespace(ownMounts bool) (*namespace, error) {
 	return ns, nil
 }
 
-// do calls f on the namespace's thread and returns its error. f must not wait for another do.
+// do calls f on the namespace's thread and returns its error. f must not call do, which would deadlock.
 func (ns *namespace) do(f func() error) error {
 	answer := make(chan error, 1)
 	select {
-	case ns.work <- func() { answer <- f() }:
+	case ns.calls <- func() { answer <- f() }:
 		return <-answer
 	case <-ns.done:
 		return errClosed
@@ -82,8 +82,8 @@ func (ns *namespace) doOnNewThread(f func() error) error {
 	return <-answer
 }
 
-// ip runs commands of the ip tool in the namespace.
-func (ns *namespace) ip(commands ...string) error {
+// runIPCommands runs commands of the ip tool in the namespace.
+func (ns *namespace) runIPCommands(commands ...string) error {
 	return ns.do(func() error {
 		c := exec.Command("ip", "-batch", "-")
 		c.Stdin = strings.NewReader(strings.Join(commands, "\n") + "\n")
@@ -96,6 +96,6 @@ func (ns *namespace) ip(commands ...string) error {
 
 // close stops the thread, which kills the processes that it started.
 func (ns *namespace) close() {
-	close(ns.work)
+	close(ns.calls)
 	<-ns.done
 }

@@ -25,70 +25,70 @@ const natTimeout = time.Minute // a flow expires after this long without outboun
 type natDevice struct {
 	kind            NAT
 	private, public netip.Addr
-	outer           map[flowEnd]uint16 // private port to public port
-	inner           map[flowEnd]uint16 // public port to private port
-	sent            map[flow]time.Time // when a public port last sent to an address
+	publicPorts     map[protoPort]uint16 // private port to public port
+	privatePorts    map[protoPort]uint16 // public port to private port
+	lastSent        map[flow]time.Time   // when a public port last sent to an address
 }
 
-// flowEnd identifies a private or public port of the node.
-type flowEnd struct {
+// protoPort identifies a private or public port of the node.
+type protoPort struct {
 	proto byte
 	port  uint16
 }
 
 type flow struct {
-	flowEnd
+	protoPort
 	peer netip.AddrPort
 }
 
-func newBox(kind NAT, private, public netip.Addr) *natDevice {
-	return &natDevice{kind, private, public, map[flowEnd]uint16{}, map[flowEnd]uint16{}, map[flow]time.Time{}}
+func newNATDevice(kind NAT, private, public netip.Addr) *natDevice {
+	return &natDevice{kind, private, public, map[protoPort]uint16{}, map[protoPort]uint16{}, map[flow]time.Time{}}
 }
 
-// out translates an outbound packet. It returns false if the packet must be dropped.
-func (b *natDevice) out(p packet, now time.Time) bool {
+// translateOutbound translates an outbound packet. It returns false if the packet must be dropped.
+func (b *natDevice) translateOutbound(p packet, now time.Time) bool {
 	if b.kind == NATCone {
 		source, destined, ok := p.ports()
 		if !ok {
 			return false
 		}
-		public := b.portFor(flowEnd{p.proto(), source})
-		b.sent[flow{flowEnd{p.proto(), public}, netip.AddrPortFrom(p.destined(), destined)}] = now
+		public := b.publicPortFor(protoPort{p.proto(), source})
+		b.lastSent[flow{protoPort{p.proto(), public}, netip.AddrPortFrom(p.destination(), destined)}] = now
 		p.setSourcePort(public)
 	}
 	p.setSource(b.public)
 	return true
 }
 
-// in translates an inbound packet. It returns false if the packet must be dropped.
-func (b *natDevice) in(p packet, now time.Time) bool {
+// translateInbound translates an inbound packet. It returns false if the packet must be dropped.
+func (b *natDevice) translateInbound(p packet, now time.Time) bool {
 	if b.kind == NATCone {
 		source, destined, ok := p.ports()
 		if !ok {
 			return false
 		}
-		end := flowEnd{p.proto(), destined}
-		last, known := b.sent[flow{end, netip.AddrPortFrom(p.source(), source)}]
+		end := protoPort{p.proto(), destined}
+		last, known := b.lastSent[flow{end, netip.AddrPortFrom(p.source(), source)}]
 		if !known || now.Sub(last) > natTimeout {
 			return false
 		}
-		p.setDestinedPort(b.inner[end])
+		p.setDestinationPort(b.privatePorts[end])
 	}
-	p.setDestined(b.private)
+	p.setDestination(b.private)
 	return true
 }
 
-func (b *natDevice) portFor(private flowEnd) uint16 {
-	if port, ok := b.outer[private]; ok {
+func (b *natDevice) publicPortFor(private protoPort) uint16 {
+	if port, ok := b.publicPorts[private]; ok {
 		return port
 	}
 	public := private
 	for {
-		if _, taken := b.inner[public]; !taken {
+		if _, taken := b.privatePorts[public]; !taken {
 			break
 		}
 		public.port = max(public.port+1, 1024)
 	}
-	b.outer[private], b.inner[public] = public.port, private.port
+	b.publicPorts[private], b.privatePorts[public] = public.port, private.port
 	return public.port
 }

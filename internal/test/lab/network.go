@@ -15,30 +15,30 @@ import (
 // network is the switch that delays and forwards packets between nodes.
 type network struct {
 	rtt     func(from, to perigee.Region) time.Duration
-	alarm   *alarm
+	timer   *preciseTimer
 	buffers sync.Pool // free buffers, as *[]byte
 	running sync.WaitGroup
 
-	mu     sync.Mutex // guards the fields below and all links, NAT devices and shapers
-	ports  map[netip.Addr]*port
-	links  map[way]*link
-	chance *rand.Rand
-	queue  packetQueue
-	seq    uint64
+	mu    sync.Mutex // guards the fields below and all links, NAT devices and shapers
+	ports map[netip.Addr]*switchPort
+	links map[portPair]*link
+	rng   *rand.Rand
+	queue packetQueue
+	seq   uint64
 }
 
-type way struct{ from, to *port }
+type portPair struct{ from, to *switchPort }
 
-// port connects a node to the switch. Its fields are immutable unless they are guarded by network.mu.
-type port struct {
+// switchPort connects a node to the switch. Its fields are immutable unless they are guarded by network.mu.
+type switchPort struct {
 	region perigee.Region
 	tun    *tun
 
-	private, public netip.Addr // guarded by network.mu; equal without NAT
-	box             *natDevice // guarded by network.mu; nil without NAT
-	up, down        shaper     // guarded by network.mu
-	traffic         Traffic    // guarded by network.mu
-	noUDP           bool       // guarded by network.mu
+	private, public  netip.Addr    // guarded by network.mu; equal without NAT
+	nat              *natDevice    // guarded by network.mu; nil without NAT
+	uplink, downlink trafficShaper // guarded by network.mu
+	traffic          Traffic       // guarded by network.mu
+	noUDP            bool          // guarded by network.mu
 }
 
 // Traffic counts the IP packets that a node has sent and received, headers included.
@@ -49,20 +49,20 @@ type Traffic struct {
 }
 
 func newNetwork(rtt func(from, to perigee.Region) time.Duration, seed uint64) (*network, error) {
-	a, err := newAlarm()
+	a, err := newPreciseTimer()
 	if err != nil {
 		return nil, err
 	}
 	n := &network{
-		rtt: rtt, alarm: a, buffers: sync.Pool{New: func() any { b := make([]byte, mtu); return &b }},
-		ports: map[netip.Addr]*port{}, links: map[way]*link{}, chance: rand.New(rand.NewPCG(seed, 0)),
+		rtt: rtt, timer: a, buffers: sync.Pool{New: func() any { b := make([]byte, mtu); return &b }},
+		ports: map[netip.Addr]*switchPort{}, links: map[portPair]*link{}, rng: rand.New(rand.NewPCG(seed, 0)),
 	}
 	n.running.Go(n.deliver)
 	return n, nil
 }
 
-// plug connects a port and starts reading its packets.
-func (n *network) plug(p *port) {
+// attachPort connects a port and starts reading its packets.
+func (n *network) attachPort(p *switchPort) {
 	n.mu.Lock()
 	n.ports[p.public] = p
 	n.mu.Unlock()
@@ -83,7 +83,7 @@ func (n *network) plug(p *port) {
 }
 
 // send schedules a packet for delivery. It returns false if the packet is dropped.
-func (n *network) send(from *port, data *[]byte, now time.Time) bool {
+func (n *network) send(from *switchPort, data *[]byte, now time.Time) bool {
 	p := packet(*data)
 	if !p.valid() {
 		return false // such as IPv6 router solicitations
@@ -103,71 +103,71 @@ func (n *network) send(from *port, data *[]byte, now time.Time) bool {
 }
 
 // route determines a packet's destination and arrival time. The caller holds mu.
-func (n *network) route(from *port, p packet, now time.Time) (transit, bool) {
-	if p.source() != from.private || from.box != nil && !from.box.out(p, now) {
-		return transit{}, false
+func (n *network) route(from *switchPort, p packet, now time.Time) (inFlightPacket, bool) {
+	if p.source() != from.private || from.nat != nil && !from.nat.translateOutbound(p, now) {
+		return inFlightPacket{}, false
 	}
-	to := n.ports[p.destined()]
+	to := n.ports[p.destination()]
 	if to == nil || to == from || p.proto() == protoUDP && (from.noUDP || to.noUDP) {
-		return transit{}, false
+		return inFlightPacket{}, false
 	}
 	l := n.linkLocked(from, to)
-	if !l.open(now) || l.Loss > 0 && n.chance.Float64() < l.Loss {
-		return transit{}, false
+	if !l.isUp(now) || l.Loss > 0 && n.rng.Float64() < l.Loss {
+		return inFlightPacket{}, false
 	}
-	at, ok := from.up.pass(now, len(p))
+	at, ok := from.uplink.enqueue(now, len(p))
 	if ok {
-		at, ok = l.line.pass(at, len(p))
+		at, ok = l.shaper.enqueue(at, len(p))
 	}
 	if !ok {
-		return transit{}, false
+		return inFlightPacket{}, false
 	}
 	at = at.Add(l.delay)
 	if l.Jitter > 0 {
-		at = at.Add(time.Duration(n.chance.Int64N(int64(l.Jitter) + 1)))
+		at = at.Add(time.Duration(n.rng.Int64N(int64(l.Jitter) + 1)))
 	}
-	if at.Before(l.last) {
-		at = l.last // preserve packet order
+	if at.Before(l.lastArrival) {
+		at = l.lastArrival // preserve packet order
 	}
-	l.last = at
-	return transit{due: at, way: l, to: to}, true
+	l.lastArrival = at
+	return inFlightPacket{deliverAt: at, link: l, to: to}, true
 }
 
-func (n *network) linkLocked(from, to *port) *link {
-	l := n.links[way{from, to}]
+func (n *network) linkLocked(from, to *switchPort) *link {
+	l := n.links[portPair{from, to}]
 	if l == nil {
 		l = &link{}
-		n.links[way{from, to}] = l
+		n.links[portPair{from, to}] = l
 		n.configureLocked(from, to, LinkConfig{})
 	}
 	return l
 }
 
-func (n *network) configureLocked(from, to *port, c LinkConfig) {
+func (n *network) configureLocked(from, to *switchPort, c LinkConfig) {
 	l := n.linkLocked(from, to)
 	l.LinkConfig = c
 	l.delay = n.rtt(from.region, to.region) / 2
 	if c.RTT > 0 {
 		l.delay = c.RTT / 2
 	}
-	l.line = shaper{rate: c.Bandwidth, queue: from.up.queue}
+	l.shaper = trafficShaper{bitsPerSecond: c.Bandwidth, maxQueueDelay: from.uplink.maxQueueDelay}
 }
 
 // push queues a packet. The caller holds mu.
-func (n *network) push(t transit) {
+func (n *network) push(t inFlightPacket) {
 	n.seq++
 	t.seq = n.seq
 	heap.Push(&n.queue, t)
 	if n.queue[0].seq == t.seq {
-		n.alarm.set(time.Until(t.due))
+		n.timer.set(time.Until(t.deliverAt))
 	}
 }
 
-// deliver hands packets over when they are due, until the alarm is closed.
+// deliver writes packets to their destinations when they are due, until the timer is closed.
 func (n *network) deliver() {
-	var batch []transit
-	for n.alarm.wait() {
-		batch = n.due(time.Now(), batch[:0])
+	var batch []inFlightPacket
+	for n.timer.wait() {
+		batch = n.popDuePackets(time.Now(), batch[:0])
 		for _, t := range batch {
 			t.to.tun.write(*t.data)
 			n.buffers.Put(t.data)
@@ -175,40 +175,40 @@ func (n *network) deliver() {
 	}
 }
 
-// due dequeues the packets that are due and sets the alarm for the next one.
-func (n *network) due(now time.Time, batch []transit) []transit {
+// popDuePackets dequeues the packets that are due and sets the timer for the next one.
+func (n *network) popDuePackets(now time.Time, batch []inFlightPacket) []inFlightPacket {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for len(n.queue) > 0 && !n.queue[0].due.After(now) {
-		t := heap.Pop(&n.queue).(transit)
-		if n.arrive(&t, now) {
+	for len(n.queue) > 0 && !n.queue[0].deliverAt.After(now) {
+		t := heap.Pop(&n.queue).(inFlightPacket)
+		if n.tryDeliver(&t, now) {
 			batch = append(batch, t)
 		}
 	}
 	if len(n.queue) > 0 {
-		n.alarm.set(time.Until(n.queue[0].due))
+		n.timer.set(time.Until(n.queue[0].deliverAt))
 	}
 	return batch
 }
 
-// arrive reports whether a packet can be delivered now. If not, it is delayed by the receiver's bandwidth limit
+// tryDeliver reports whether a packet can be delivered now. If not, it is delayed by the receiver's bandwidth limit
 // or dropped, for example because the link was cut while it was in flight. The caller holds mu.
-func (n *network) arrive(t *transit, now time.Time) bool {
+func (n *network) tryDeliver(t *inFlightPacket, now time.Time) bool {
 	p := packet(*t.data)
 	if !t.arrived {
-		at, ok := t.to.down.pass(t.due, len(p))
-		if !ok || !t.way.open(now) {
+		at, ok := t.to.downlink.enqueue(t.deliverAt, len(p))
+		if !ok || !t.link.isUp(now) {
 			n.buffers.Put(t.data)
 			return false
 		}
 		t.arrived = true
 		if at.After(now) {
-			t.due = at
+			t.deliverAt = at
 			n.push(*t)
 			return false
 		}
 	}
-	if t.to.box != nil && !t.to.box.in(p, now) {
+	if t.to.nat != nil && !t.to.nat.translateInbound(p, now) {
 		n.buffers.Put(t.data)
 		return false
 	}
@@ -217,8 +217,8 @@ func (n *network) arrive(t *transit, now time.Time) bool {
 	return true
 }
 
-// readdress changes a port's address immediately.
-func (n *network) readdress(p *port, addr netip.Addr) {
+// changeAddress changes a port's address immediately.
+func (n *network) changeAddress(p *switchPort, addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.ports, p.public)
@@ -226,7 +226,7 @@ func (n *network) readdress(p *port, addr netip.Addr) {
 	n.ports[addr] = p
 }
 
-// eachLink calls f with the links from every port of one group to every port of the other.
+// eachLink calls f for the link from each node in from to each node in to.
 func (n *network) eachLink(from, to []*Node, f func(*link)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -240,7 +240,7 @@ func (n *network) eachLink(from, to []*Node, f func(*link)) {
 }
 
 func (n *network) close() {
-	n.alarm.close()
+	n.timer.close()
 	n.mu.Lock()
 	for _, p := range n.ports {
 		p.tun.file.Close()

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Node is a machine of the lab. Its methods are safe for concurrent use.
+// Node is an emulated machine in the lab. Its methods are safe for concurrent use.
 type Node struct {
 	Name   string
 	Region perigee.Region
@@ -30,21 +30,21 @@ type Node struct {
 
 	lab  *Lab
 	ns   *namespace
-	port *port
+	port *switchPort
 
 	mu      sync.Mutex // guards process
-	process *process   // nil = none was started
+	process *process   // nil until Start is called
 }
 
-// process is the program that runs in the background.
+// process is a node's background process.
 type process struct {
 	cmd  *exec.Cmd
 	done chan struct{} // closed when the process exits
 	err  error         // exit error, valid after done is closed
 }
 
-// build makes the namespace, its device and the directory.
-func (n *Node) build(c NodeConfig) (err error) {
+// setUp creates the node's network namespace, TUN device and directory.
+func (n *Node) setUp(c NodeConfig) (err error) {
 	if err := os.MkdirAll(n.Dir, 0o700); err != nil {
 		return err
 	}
@@ -56,14 +56,14 @@ func (n *Node) build(c NodeConfig) (err error) {
 			n.ns.close()
 		}
 	}()
-	private, public := n.lab.addresses()
+	private, public := n.lab.allocateAddresses()
 	if c.NAT == NoNAT {
 		private = public
 	}
-	line := shaper{rate: n.lab.cfg.Bandwidth, queue: n.lab.cfg.Queue}
-	n.port = &port{region: n.Region, private: private, public: public, up: line, down: line, noUDP: c.NoUDP}
+	line := trafficShaper{bitsPerSecond: n.lab.cfg.Bandwidth, maxQueueDelay: n.lab.cfg.Queue}
+	n.port = &switchPort{region: n.Region, private: private, public: public, uplink: line, downlink: line, noUDP: c.NoUDP}
 	if c.NAT != NoNAT {
-		n.port.box = newBox(c.NAT, private, public)
+		n.port.nat = newNATDevice(c.NAT, private, public)
 	}
 	if err := n.ns.do(func() error {
 		if c.Disk > 0 {
@@ -76,11 +76,11 @@ func (n *Node) build(c NodeConfig) (err error) {
 	}); err != nil {
 		return err
 	}
-	if err := n.port.tun.up(n.ns, private); err != nil {
+	if err := n.port.tun.bringUp(n.ns, private); err != nil {
 		n.port.tun.file.Close()
 		return err
 	}
-	n.lab.net.plug(n.port)
+	n.lab.net.attachPort(n.port)
 	return nil
 }
 
@@ -94,11 +94,11 @@ func (n *Node) Addr() netip.Addr {
 // Move assigns a new IP address to a node without NAT.
 func (n *Node) Move() error {
 	from := n.Addr()
-	_, to := n.lab.addresses()
-	if err := n.port.tun.move(n.ns, from, to); err != nil {
+	_, to := n.lab.allocateAddresses()
+	if err := n.port.tun.changeAddress(n.ns, from, to); err != nil {
 		return fmt.Errorf("lab: move %s: %w", n.Name, err)
 	}
-	n.lab.net.readdress(n.port, to)
+	n.lab.net.changeAddress(n.port, to)
 	return nil
 }
 
@@ -106,7 +106,7 @@ func (n *Node) Move() error {
 func (n *Node) SetBandwidth(bits int64) {
 	n.lab.net.mu.Lock()
 	defer n.lab.net.mu.Unlock()
-	n.port.up.rate, n.port.down.rate = bits, bits
+	n.port.uplink.bitsPerSecond, n.port.downlink.bitsPerSecond = bits, bits
 }
 
 // DropUDP blocks or unblocks the node's UDP traffic in both directions.
@@ -126,11 +126,11 @@ func (n *Node) Traffic() Traffic {
 // LogPath returns the file that receives the output of background processes.
 func (n *Node) LogPath() string { return filepath.Join(n.lab.cfg.Dir, n.Name+".log") }
 
-// Start runs the lab's program with these arguments in the background. It must not run already.
+// Start runs the lab's binary in the background with the given arguments. It fails if the binary is already running.
 func (n *Node) Start(args ...string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.process != nil && !n.process.ended() {
+	if n.process != nil && !n.process.exited() {
 		return fmt.Errorf("lab: start %s: already running", n.Name)
 	}
 	log, err := os.OpenFile(n.LogPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -161,7 +161,7 @@ func (n *Node) command(ctx context.Context, program string, args []string) *exec
 	return c
 }
 
-func (p *process) ended() bool {
+func (p *process) exited() bool {
 	select {
 	case <-p.done:
 		return true
@@ -177,7 +177,7 @@ func (n *Node) Running() bool { return n.PID() != 0 }
 func (n *Node) PID() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.process == nil || n.process.ended() {
+	if n.process == nil || n.process.exited() {
 		return 0
 	}
 	return n.process.cmd.Process.Pid
@@ -185,7 +185,7 @@ func (n *Node) PID() int {
 
 // Kill sends SIGKILL to the background process, if any, and waits for it to exit.
 func (n *Node) Kill() {
-	_ = n.end(context.Background(), syscall.SIGKILL)
+	_ = n.signalAndWait(context.Background(), syscall.SIGKILL)
 }
 
 // killOrphans kills the remaining processes in the node's directory. Processes started by an upgrade are not
@@ -201,12 +201,12 @@ func (n *Node) killOrphans() {
 }
 
 // Stop sends SIGTERM to the background process, waits for it and returns its exit error.
-func (n *Node) Stop(ctx context.Context) error { return n.end(ctx, syscall.SIGTERM) }
+func (n *Node) Stop(ctx context.Context) error { return n.signalAndWait(ctx, syscall.SIGTERM) }
 
 // Wait waits for the background process and returns its exit error.
-func (n *Node) Wait(ctx context.Context) error { return n.end(ctx, 0) }
+func (n *Node) Wait(ctx context.Context) error { return n.signalAndWait(ctx, 0) }
 
-func (n *Node) end(ctx context.Context, sig syscall.Signal) error {
+func (n *Node) signalAndWait(ctx context.Context, sig syscall.Signal) error {
 	n.mu.Lock()
 	p := n.process
 	n.mu.Unlock()
@@ -231,7 +231,7 @@ func (n *Node) Exec(ctx context.Context, args ...string) (stdout string, err err
 	return n.Run(ctx, n.lab.cfg.Binary, args...)
 }
 
-// Run is Exec with any program.
+// Run is like Exec but runs the given program.
 func (n *Node) Run(ctx context.Context, program string, args ...string) (stdout string, err error) {
 	var out, warn bytes.Buffer
 	c := n.command(ctx, program, args)
@@ -245,8 +245,7 @@ func (n *Node) Run(ctx context.Context, program string, args ...string) (stdout 
 	return out.String(), nil
 }
 
-// Dial connects from the node to an IP address and port, over the network or on the node itself, or to a
-// Unix socket there.
+// Dial opens a connection from inside the node's namespace, to an IP address and port or to a local Unix socket.
 func (n *Node) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
 	enter := n.ns.doOnNewThread
 	if network == "unix" {

@@ -11,50 +11,50 @@ import (
 )
 
 const (
-	device = "tun0" // each namespace has its own
-	mtu    = 1500
+	tunDeviceName = "tun0" // each namespace has its own
+	mtu           = 1500
 )
 
 // tun connects a namespace to the switch. It carries complete IP packets, including checksums.
 type tun struct {
-	file *os.File // for reading: waits in the runtime's poller
+	file *os.File // used for reads, which block in the Go runtime's poller
 	fd   int      // the same descriptor, for non-blocking writes
 }
 
-// openTUN makes a device and opens it. It is called on the thread of the namespace.
+// openTUN creates and opens a TUN device. It must be called on the namespace's thread.
 func openTUN() (*tun, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
 	}
-	req, err := unix.NewIfreq(device)
+	req, err := unix.NewIfreq(tunDeviceName)
 	if err == nil {
-		req.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI) // no header before a packet, so no offloads either
+		req.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI) // packets have no extra header, which also disables offloads
 		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, req)
 	}
 	if err != nil {
 		unix.Close(fd)
-		return nil, fmt.Errorf("make a TUN device: %w", err)
+		return nil, fmt.Errorf("create a TUN device: %w", err)
 	}
-	return &tun{os.NewFile(uintptr(fd), device), fd}, nil
+	return &tun{os.NewFile(uintptr(fd), tunDeviceName), fd}, nil
 }
 
-// up assigns the device's address and makes it the default route.
-func (t *tun) up(ns *namespace, addr netip.Addr) error {
-	return ns.ip(
+// bringUp assigns the device's address and makes it the default route.
+func (t *tun) bringUp(ns *namespace, addr netip.Addr) error {
+	return ns.runIPCommands(
 		"link set lo up",
-		fmt.Sprintf("link set %s mtu %d txqueuelen 10000 up", device, mtu),
-		fmt.Sprintf("addr add %s/32 dev %s", addr, device),
-		fmt.Sprintf("route add default dev %s", device),
+		fmt.Sprintf("link set %s mtu %d txqueuelen 10000 up", tunDeviceName, mtu),
+		fmt.Sprintf("addr add %s/32 dev %s", addr, tunDeviceName),
+		fmt.Sprintf("route add default dev %s", tunDeviceName),
 	)
 }
 
-// move replaces the device's address.
-func (t *tun) move(ns *namespace, from, to netip.Addr) error {
-	return ns.ip(
-		fmt.Sprintf("addr add %s/32 dev %s", to, device),
-		fmt.Sprintf("addr del %s/32 dev %s", from, device),
-		fmt.Sprintf("route replace default dev %s", device),
+// changeAddress replaces the device's address.
+func (t *tun) changeAddress(ns *namespace, from, to netip.Addr) error {
+	return ns.runIPCommands(
+		fmt.Sprintf("addr add %s/32 dev %s", to, tunDeviceName),
+		fmt.Sprintf("addr del %s/32 dev %s", from, tunDeviceName),
+		fmt.Sprintf("route replace default dev %s", tunDeviceName),
 	)
 }
 

@@ -17,37 +17,37 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Disk is a file system.
+// Disk is an in-memory file system that can simulate a power failure.
 type Disk struct {
 	fuse.RawFileSystem // rejects unsupported operations
 
-	mu    sync.Mutex // guards the fields below and all inodes
-	off   bool
-	nodes map[uint64]*inode
-	ops   []op // unsynced directory changes, in order
+	mu          sync.Mutex // guards the fields below and all inodes
+	poweredOff  bool
+	inodes      map[uint64]*inode
+	unsyncedOps []dirOp // unsynced directory changes, in order
 }
 
 // inode is a file or a directory.
 type inode struct {
 	id      uint64
-	changed time.Time
+	modTime time.Time
 
-	names, keptNames map[string]*inode // current and synced directory entries
+	entries, syncedEntries map[string]*inode // current and synced directory entries
 
-	data, kept []byte // current and synced file contents
-	from, to   int    // the dirty byte range; the lengths may also differ
+	data, syncedData     []byte // current and synced file contents
+	dirtyStart, dirtyEnd int    // the dirty byte range; the lengths may also differ
 }
 
-// op is an atomic directory change. It links a name to an inode, or unlinks it if the inode is nil. A rename
+// dirOp is an atomic directory change. It links a name to an inode, or unlinks it if the inode is nil. A rename
 // also removes the old name.
-type op struct {
-	dir        *inode
-	name, gone string
-	node       *inode
+type dirOp struct {
+	dir           *inode
+	name, oldName string
+	node          *inode
 }
 
-func (o op) apply(names map[string]*inode) {
-	delete(names, o.gone)
+func (o dirOp) apply(names map[string]*inode) {
+	delete(names, o.oldName)
 	if o.node == nil {
 		delete(names, o.name)
 	} else {
@@ -57,18 +57,18 @@ func (o op) apply(names map[string]*inode) {
 
 // New returns an empty disk.
 func New() *Disk {
-	d := &Disk{RawFileSystem: fuse.NewDefaultRawFileSystem(), nodes: map[uint64]*inode{}}
-	d.add(true)
+	d := &Disk{RawFileSystem: fuse.NewDefaultRawFileSystem(), inodes: map[uint64]*inode{}}
+	d.newInode(true)
 	return d
 }
 
-// add makes an inode; the caller holds mu.
-func (d *Disk) add(dir bool) *inode {
-	n := &inode{id: uint64(len(d.nodes) + 1), changed: time.Now()}
+// newInode creates an inode. The caller holds mu.
+func (d *Disk) newInode(dir bool) *inode {
+	n := &inode{id: uint64(len(d.inodes) + 1), modTime: time.Now()}
 	if dir {
-		n.names, n.keptNames = map[string]*inode{}, map[string]*inode{}
+		n.entries, n.syncedEntries = map[string]*inode{}, map[string]*inode{}
 	}
-	d.nodes[n.id] = n
+	d.inodes[n.id] = n
 	return n
 }
 
@@ -88,12 +88,12 @@ func (d *Disk) Mount(dir string) (unmount func() error, err error) {
 func (d *Disk) Cut(kill func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.off = true
+	d.poweredOff = true
 	kill()
 }
 
-// sector is the size of an atomic disk write.
-const sector = 512
+// sectorSize is the size of an atomic disk write.
+const sectorSize = 512
 
 // Crash returns a random state that a real disk could have after a power failure.
 //
@@ -103,44 +103,44 @@ func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	stopped := map[*inode]bool{}
-	for _, o := range d.ops {
+	for _, o := range d.unsyncedOps {
 		if stopped[o.dir] = stopped[o.dir] || rng.IntN(3) == 0; !stopped[o.dir] {
-			o.apply(o.dir.keptNames)
+			o.apply(o.dir.syncedEntries)
 		}
 	}
 	after := New()
-	after.copy(after.nodes[1], d.nodes[1], rng)
+	after.copySurvivingTree(after.inodes[1], d.inodes[1], rng)
 	return after
 }
 
-// copy copies the contents of a directory that survive a crash.
-func (d *Disk) copy(to, from *inode, rng *rand.Rand) {
-	for _, name := range slices.Sorted(maps.Keys(from.keptNames)) {
-		old := from.keptNames[name]
-		n := d.add(old.names != nil)
-		if to.names[name], to.keptNames[name] = n, n; old.names != nil {
-			d.copy(n, old, rng)
+// copySurvivingTree copies the contents of a directory that survive a crash.
+func (d *Disk) copySurvivingTree(to, from *inode, rng *rand.Rand) {
+	for _, name := range slices.Sorted(maps.Keys(from.syncedEntries)) {
+		old := from.syncedEntries[name]
+		n := d.newInode(old.entries != nil)
+		if to.entries[name], to.syncedEntries[name] = n, n; old.entries != nil {
+			d.copySurvivingTree(n, old, rng)
 			continue
 		}
-		n.data = old.crash(rng)
-		n.kept = slices.Clone(n.data)
+		n.data = old.dataAfterCrash(rng)
+		n.syncedData = slices.Clone(n.data)
 	}
 }
 
-// crash returns a file's contents after a power failure.
-func (n *inode) crash(rng *rand.Rand) []byte {
-	size := len(n.kept)
-	switch short, long := min(len(n.kept), len(n.data)), max(len(n.kept), len(n.data)); rng.IntN(3) {
+// dataAfterCrash returns a file's contents after a power failure.
+func (n *inode) dataAfterCrash(rng *rand.Rand) []byte {
+	size := len(n.syncedData)
+	switch short, long := min(len(n.syncedData), len(n.data)), max(len(n.syncedData), len(n.data)); rng.IntN(3) {
 	case 0:
 		size = len(n.data)
 	case 1:
 		size = short + rng.IntN(long-short+1)
 	}
 	out := make([]byte, size)
-	copy(out, n.kept)
+	copy(out, n.syncedData)
 	all := rng.IntN(2) == 0
-	for at := n.from / sector * sector; at < n.to; at += sector {
-		if end := min(at+sector, size, len(n.data)); at < end && (all || rng.IntN(2) == 0) {
+	for at := n.dirtyStart / sectorSize * sectorSize; at < n.dirtyEnd; at += sectorSize {
+		if end := min(at+sectorSize, size, len(n.data)); at < end && (all || rng.IntN(2) == 0) {
 			copy(out[at:end], n.data[at:end])
 		}
 	}
@@ -150,11 +150,11 @@ func (n *inode) crash(rng *rand.Rand) []byte {
 // write writes b at the given offset.
 func (n *inode) write(at int, b []byte) {
 	if end := at + len(b); end > len(n.data) {
-		n.dirty(len(n.data), end)
+		n.markDirty(len(n.data), end)
 		n.data = append(n.data, make([]byte, end-len(n.data))...)
 	}
 	copy(n.data[at:], b)
-	n.dirty(at, at+len(b))
+	n.markDirty(at, at+len(b))
 }
 
 func (n *inode) truncate(size int) {
@@ -162,33 +162,33 @@ func (n *inode) truncate(size int) {
 		n.write(size, nil)
 		return
 	}
-	n.dirty(size, len(n.data))
+	n.markDirty(size, len(n.data))
 	n.data = n.data[:size]
 }
 
-func (n *inode) dirty(from, to int) {
-	if n.changed = time.Now(); n.from < n.to {
-		from, to = min(from, n.from), max(to, n.to)
+func (n *inode) markDirty(from, to int) {
+	if n.modTime = time.Now(); n.dirtyStart < n.dirtyEnd {
+		from, to = min(from, n.dirtyStart), max(to, n.dirtyEnd)
 	}
-	n.from, n.to = from, to
+	n.dirtyStart, n.dirtyEnd = from, to
 }
 
 func (n *inode) sync() {
-	n.kept = append(n.kept[:min(len(n.kept), len(n.data))], make([]byte, max(0, len(n.data)-len(n.kept)))...)
-	if n.from < len(n.data) {
-		copy(n.kept[n.from:], n.data[n.from:min(n.to, len(n.data))])
+	n.syncedData = append(n.syncedData[:min(len(n.syncedData), len(n.data))], make([]byte, max(0, len(n.data)-len(n.syncedData)))...)
+	if n.dirtyStart < len(n.data) {
+		copy(n.syncedData[n.dirtyStart:], n.data[n.dirtyStart:min(n.dirtyEnd, len(n.data))])
 	}
-	n.from, n.to = 0, 0
+	n.dirtyStart, n.dirtyEnd = 0, 0
 }
 
 func (n *inode) attr() fuse.Attr {
 	a := fuse.Attr{
-		Ino: n.id, Mode: syscall.S_IFREG | 0o600, Nlink: 1, Size: uint64(len(n.data)), Blocks: uint64(len(n.data)+sector-1) / sector, Blksize: 4096,
+		Ino: n.id, Mode: syscall.S_IFREG | 0o600, Nlink: 1, Size: uint64(len(n.data)), Blocks: uint64(len(n.data)+sectorSize-1) / sectorSize, Blksize: 4096,
 		Owner: fuse.Owner{Uid: uint32(os.Getuid()), Gid: uint32(os.Getgid())},
 	}
-	if n.names != nil {
+	if n.entries != nil {
 		a.Mode = syscall.S_IFDIR | 0o700
 	}
-	a.SetTimes(&n.changed, &n.changed, &n.changed)
+	a.SetTimes(&n.modTime, &n.modTime, &n.modTime)
 	return a
 }

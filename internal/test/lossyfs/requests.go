@@ -17,29 +17,29 @@ import (
 func (d *Disk) withInode(id uint64, do func(*inode) fuse.Status) fuse.Status {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.off {
+	if d.poweredOff {
 		return fuse.EIO
 	}
-	return do(d.nodes[id])
+	return do(d.inodes[id])
 }
 
-// change applies a directory change. The caller holds mu.
-func (d *Disk) change(o op) fuse.Status {
-	o.apply(o.dir.names)
-	o.dir.changed = time.Now()
-	d.ops = append(d.ops, o)
+// applyDirOp applies a directory change. The caller holds mu.
+func (d *Disk) applyDirOp(o dirOp) fuse.Status {
+	o.apply(o.dir.entries)
+	o.dir.modTime = time.Now()
+	d.unsyncedOps = append(d.unsyncedOps, o)
 	return fuse.OK
 }
 
-func (n *inode) enter(out *fuse.EntryOut) fuse.Status {
+func (n *inode) fillEntry(out *fuse.EntryOut) fuse.Status {
 	out.NodeId, out.Attr = n.id, n.attr()
 	return fuse.OK
 }
 
 func (d *Disk) Lookup(_ <-chan struct{}, in *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
-		if n := dir.names[name]; n != nil {
-			return n.enter(out)
+		if n := dir.entries[name]; n != nil {
+			return n.fillEntry(out)
 		}
 		return fuse.ENOENT
 	})
@@ -64,30 +64,30 @@ func (d *Disk) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut)
 
 func (d *Disk) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
 	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
-		n := d.add(true)
-		d.change(op{dir: dir, name: name, node: n})
-		return n.enter(out)
+		n := d.newInode(true)
+		d.applyDirOp(dirOp{dir: dir, name: name, node: n})
+		return n.fillEntry(out)
 	})
 }
 
 func (d *Disk) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
 	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
-		n := d.add(false)
-		d.change(op{dir: dir, name: name, node: n})
-		return n.enter(&out.EntryOut)
+		n := d.newInode(false)
+		d.applyDirOp(dirOp{dir: dir, name: name, node: n})
+		return n.fillEntry(&out.EntryOut)
 	})
 }
 
 func (d *Disk) Unlink(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
-	return d.withInode(in.NodeId, func(dir *inode) fuse.Status { return d.change(op{dir: dir, name: name}) })
+	return d.withInode(in.NodeId, func(dir *inode) fuse.Status { return d.applyDirOp(dirOp{dir: dir, name: name}) })
 }
 
 func (d *Disk) Rmdir(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.Status {
 	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
-		if len(dir.names[name].names) > 0 {
+		if len(dir.entries[name].entries) > 0 {
 			return fuse.Status(syscall.ENOTEMPTY)
 		}
-		return d.change(op{dir: dir, name: name})
+		return d.applyDirOp(dirOp{dir: dir, name: name})
 	})
 }
 
@@ -97,7 +97,7 @@ func (d *Disk) Rename(_ <-chan struct{}, in *fuse.RenameIn, name, to string) fus
 		if in.Newdir != in.NodeId || in.Flags != 0 {
 			return fuse.EXDEV
 		}
-		return d.change(op{dir: dir, name: to, gone: name, node: dir.names[name]})
+		return d.applyDirOp(dirOp{dir: dir, name: to, oldName: name, node: dir.entries[name]})
 	})
 }
 
@@ -138,9 +138,9 @@ func (d *Disk) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status
 
 func (d *Disk) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
-		list := slices.Sorted(maps.Keys(dir.names))
+		list := slices.Sorted(maps.Keys(dir.entries))
 		for i, name := range list[min(int(in.Offset), len(list)):] {
-			n := dir.names[name]
+			n := dir.entries[name]
 			if !out.AddDirEntry(fuse.DirEntry{Name: name, Ino: n.id, Mode: n.attr().Mode, Off: in.Offset + uint64(i) + 1}) {
 				break
 			}
@@ -151,9 +151,9 @@ func (d *Disk) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryLis
 
 func (d *Disk) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
-		d.ops = slices.DeleteFunc(d.ops, func(o op) bool {
+		d.unsyncedOps = slices.DeleteFunc(d.unsyncedOps, func(o dirOp) bool {
 			if o.dir == dir {
-				o.apply(dir.keptNames)
+				o.apply(dir.syncedEntries)
 			}
 			return o.dir == dir
 		})

@@ -37,12 +37,12 @@ type Config struct {
 	Identity  *identity.Node
 	Genesis   []byte
 	GossipKey []byte
-	Dir       string         // the folder for its records
+	Dir       string         // directory in which the member stores its records
 	Seed      netip.AddrPort // an existing member to contact; zero for the first member
-	Join      http.Handler   // serves the join protocol; nil = nobody can join
+	Join      http.Handler   // serves the join protocol; nil disables joining
 }
 
-// Open makes a member.
+// Open creates a member without starting it.
 func Open(t testing.TB, cfg Config) *Member {
 	t.Helper()
 	m := &Member{Identity: cfg.Identity, Mux: http.NewServeMux(), Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError})), t: t}
@@ -53,7 +53,7 @@ func Open(t testing.TB, cfg Config) *Member {
 	t.Cleanup(func() { socket.Close() })
 	m.Addr = socket.LocalAddr().(*net.UDPAddr).AddrPort()
 	m.Link, err = peerlink.New(peerlink.Config{
-		Socket: socket, Identity: cfg.Identity, Allow: func(perigee.NodeClaims) error { return nil }, Addr: m.addr,
+		Socket: socket, Identity: cfg.Identity, Allow: func(perigee.NodeClaims) error { return nil }, Addr: m.peerAddr,
 		Hops: http.NotFoundHandler(), Control: m.Mux, Join: cfg.Join, Logger: m.Log,
 	})
 	if err != nil {
@@ -76,7 +76,7 @@ func Open(t testing.TB, cfg Config) *Member {
 	return m
 }
 
-func (m *Member) addr(id perigee.NodeID) (netip.AddrPort, bool) {
+func (m *Member) peerAddr(id perigee.NodeID) (netip.AddrPort, bool) {
 	p := m.View().Observed.Nodes[id]
 	if p == nil {
 		return netip.AddrPort{}, false
@@ -108,20 +108,20 @@ func (m *Member) Start(parts ...func(context.Context) error) {
 
 // Cluster holds the credentials of the operator and the first signer.
 type Cluster struct {
-	Operator ed25519.PrivateKey
-	Signer   *identity.Authority
-	Web      *identity.Authority
-	First    *Member
-	id       perigee.ClusterID
-	genesis  []byte
-	key      []byte // the cluster's key for gossip
-	t        testing.TB
+	Operator  ed25519.PrivateKey
+	Signer    *identity.Authority
+	Web       *identity.Authority
+	First     *Member
+	id        perigee.ClusterID
+	genesis   []byte
+	gossipKey []byte
+	t         testing.TB
 }
 
-// New makes a cluster with one member, fra-1, which is signer and issuer.
+// New creates a cluster with one member, fra-1, which has the signer and issuer roles.
 func New(t testing.TB, domain string) *Cluster {
 	t.Helper()
-	c := &Cluster{id: identity.NewClusterID(), key: make([]byte, 32), t: t}
+	c := &Cluster{id: identity.NewClusterID(), gossipKey: make([]byte, 32), t: t}
 	var err error
 	must := func() {
 		t.Helper()
@@ -141,12 +141,12 @@ func New(t testing.TB, domain string) *Cluster {
 	})
 	must()
 	claims := perigee.NodeClaims{ID: "fra-1", Region: "fra", Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer}}
-	c.First = Open(t, Config{Identity: c.certify(claims), Genesis: c.genesis, GossipKey: c.key, Dir: t.TempDir()})
+	c.First = Open(t, Config{Identity: c.issueIdentity(claims), Genesis: c.genesis, GossipKey: c.gossipKey, Dir: t.TempDir()})
 	return c
 }
 
-// certify makes the identity of a node.
-func (c *Cluster) certify(claims perigee.NodeClaims) *identity.Node {
+// issueIdentity creates a node's key and certificate.
+func (c *Cluster) issueIdentity(claims perigee.NodeClaims) *identity.Node {
 	c.t.Helper()
 	key, err := identity.NewKey()
 	if err != nil {
@@ -167,7 +167,7 @@ func (c *Cluster) certify(claims perigee.NodeClaims) *identity.Node {
 func (c *Cluster) Add(region perigee.Region, roles ...perigee.Role) *Member {
 	c.t.Helper()
 	claims := perigee.NodeClaims{ID: perigee.NodeID(region) + "-1", Region: region, Roles: roles}
-	node := c.certify(claims)
+	node := c.issueIdentity(claims)
 	public := node.Key().Public().(ed25519.PublicKey)
 	token, err := identity.NewKey()
 	if err != nil {
@@ -176,20 +176,20 @@ func (c *Cluster) Add(region perigee.Region, roles ...perigee.Role) *Member {
 	c.Write(&record.Token{
 		Kind: record.TokenNode, Public: token.Public().(ed25519.PublicKey), Signer: c.First.ID(), Expires: time.Now().Add(time.Hour).Unix(), Region: region, Roles: roles,
 	})
-	c.write(c.First.Identity.Key(), &record.Redeem{
+	c.signAndSubmit(c.First.Identity.Key(), &record.Redeem{
 		Token: record.KeyIDOf(token.Public().(ed25519.PublicKey)), Public: public, Node: claims.ID, Chain: c.First.Identity.Chain(),
 		Proof: ed25519.Sign(token, record.RedeemMessage(c.id, public, claims.ID)),
 	})
-	return Open(c.t, Config{Identity: node, Genesis: c.genesis, GossipKey: c.key, Dir: c.t.TempDir(), Seed: c.First.Addr})
+	return Open(c.t, Config{Identity: node, Genesis: c.genesis, GossipKey: c.gossipKey, Dir: c.t.TempDir(), Seed: c.First.Addr})
 }
 
 // Write submits an operator-signed record to the first member and returns its digest.
 func (c *Cluster) Write(p record.Payload, parents ...perigee.Digest) perigee.Digest {
 	c.t.Helper()
-	return c.write(c.Operator, p, parents...)
+	return c.signAndSubmit(c.Operator, p, parents...)
 }
 
-func (c *Cluster) write(key ed25519.PrivateKey, p record.Payload, parents ...perigee.Digest) perigee.Digest {
+func (c *Cluster) signAndSubmit(key ed25519.PrivateKey, p record.Payload, parents ...perigee.Digest) perigee.Digest {
 	c.t.Helper()
 	_, raw, err := record.Sign(key, c.id, 1, c.First.Now(), parents, p)
 	if err == nil {

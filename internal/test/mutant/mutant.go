@@ -41,13 +41,13 @@ func Run(t *testing.T, list string) {
 		}
 		if run {
 			t.Run(strings.TrimSpace(f[1]), func(t *testing.T) {
-				check(t, f[0], strings.Replace(string(src), f[1], f[2], 1), f[3])
+				checkMutantFails(t, f[0], strings.Replace(string(src), f[1], f[2], 1), f[3])
 			})
 		}
 	}
 }
 
-func check(t *testing.T, file, src, test string) {
+func checkMutantFails(t *testing.T, file, src, test string) {
 	t.Parallel()
 	dir := t.TempDir()
 	path, err := filepath.Abs(file)

@@ -13,15 +13,15 @@ func Median[T cmp.Ordered](values []T) T { return Quantile(values, 0.5) }
 
 // Quantile returns the q-quantile. On a boundary it takes the higher value, so the p99 of 100 values is the maximum.
 func Quantile[T cmp.Ordered](values []T, q float64) T {
-	return nth(values, int(q*float64(len(values))))
+	return nthSmallest(values, int(q*float64(len(values))))
 }
 
 // NearestRank is like Quantile but takes the lower value on a boundary, so the p99 of 100 values ignores one outlier.
 func NearestRank[T cmp.Ordered](values []T, q float64) T {
-	return nth(values, int(math.Ceil(q*float64(len(values))))-1)
+	return nthSmallest(values, int(math.Ceil(q*float64(len(values))))-1)
 }
 
-func nth[T cmp.Ordered](values []T, n int) (zero T) {
+func nthSmallest[T cmp.Ordered](values []T, n int) (zero T) {
 	if len(values) == 0 {
 		return zero
 	}

@@ -16,19 +16,19 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs/simdisk"
 )
 
-// Rots is the result of a bit rot test.
-type Rots struct {
-	Flips   int
-	Served  int // flips that caused corrupt data to be returned
-	Crashes int // flips that caused a panic or prevented opening the metadata or bundle store
-	Missed  int // undetected flips
-	Why     []string
+// BitRotResult is the result of a bit rot test.
+type BitRotResult struct {
+	Flips      int
+	Served     int // flips that caused corrupt data to be returned
+	Crashes    int // flips that caused a panic or prevented opening the metadata or bundle store
+	Undetected int // undetected flips
+	Why        []string
 }
 
-// Rot flips one bit at a time in every 64th byte of a node's metadata and bundles, and reads everything back.
+// FlipBits flips one bit at a time in every 64th byte of a node's metadata and bundles, and reads everything back.
 // Data may be missing afterwards, but must never be wrong or truncated.
-func (w *World) Rot(ctx context.Context) (Rots, error) {
-	var sum Rots
+func (w *World) FlipBits(ctx context.Context) (BitRotResult, error) {
+	var sum BitRotResult
 	disk := simdisk.New()
 	blobs, err := w.populate(ctx, disk)
 	if err != nil {
@@ -49,13 +49,13 @@ func (w *World) Rot(ctx context.Context) (Rots, error) {
 			}
 			bad.Flip(name, 8*at+at/64%8)
 			sum.Flips++
-			w.inspect(bad, blobs, fmt.Sprintf("%s, byte %d", name, at), &sum)
+			w.checkCorruptedDisk(bad, blobs, fmt.Sprintf("%s, byte %d", name, at), &sum)
 		}
 	}
 	return sum, nil
 }
 
-// populate makes a node with functions, both in the snapshot and in the log, and returns their bundles.
+// populate deploys functions so that both the snapshot and the log contain records, and returns the bundles.
 func (w *World) populate(ctx context.Context, disk *simdisk.Disk) (blobs map[string][]byte, err error) {
 	g, s, err := w.open(disk)
 	if err != nil {
@@ -95,8 +95,8 @@ func (w *World) populate(ctx context.Context, disk *simdisk.Disk) (blobs map[str
 	return blobs, nil
 }
 
-// inspect opens a node's metadata and bundles and compares them with the original data.
-func (w *World) inspect(disk *simdisk.Disk, blobs map[string][]byte, what string, sum *Rots) {
+// checkCorruptedDisk opens a node's metadata and bundles and compares them with the original data.
+func (w *World) checkCorruptedDisk(disk *simdisk.Disk, blobs map[string][]byte, what string, sum *BitRotResult) {
 	note := func(count *int, format string, args ...any) {
 		*count++
 		if len(sum.Why) < 10 {
@@ -144,6 +144,6 @@ func (w *World) inspect(disk *simdisk.Disk, blobs map[string][]byte, what string
 		}
 	}
 	if !noticed {
-		note(&sum.Missed, "not noticed")
+		note(&sum.Undetected, "the corruption was not detected")
 	}
 }

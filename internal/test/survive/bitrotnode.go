@@ -28,35 +28,35 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// NodeRots is the result of RotNode.
-type NodeRots struct {
-	Rots
+// NodeBitRotResult is the result of RotNode.
+type NodeBitRotResult struct {
+	BitRotResult
 	Files    int
 	Unserved int // flips that made the function unavailable; a single node has no second copy of a bundle
 }
 
 // bitRotTest repeatedly copies and corrupts a real node's directory.
 type bitRotTest struct {
-	NodeRots
-	perigee string
-	tmp     string // contains the original in "good" and the corrupted copy in "bad"
-	log     io.Writer
-	https   string
-	roots   *x509.CertPool
-	answer  string
-	live    perigee.RevisionID
-	usage   map[usage.Key]usage.Counts
+	NodeBitRotResult
+	program      string
+	tempDir      string // contains the original in "good" and the corrupted copy in "bad"
+	log          io.Writer
+	httpsAddr    string
+	roots        *x509.CertPool
+	wantBody     string
+	liveRevision perigee.RevisionID
+	usage        map[usage.Key]usage.Counts
 }
 
 // RotNode populates a real node in tmp, stops it, and flips one bit at a time in its files. It uses up to
 // perFile evenly spaced offsets per file, at multiples of 64 bytes. After each flip, it starts the node, checks
 // the reported functions, regions and usage, and sends an HTTPS request.
-func RotNode(ctx context.Context, program, tmp string, perFile int, log io.Writer) (NodeRots, error) {
-	r := &bitRotTest{perigee: program, tmp: tmp, log: log, answer: "as it was written", usage: map[usage.Key]usage.Counts{}}
+func RotNode(ctx context.Context, program, tmp string, perFile int, log io.Writer) (NodeBitRotResult, error) {
+	r := &bitRotTest{program: program, tempDir: tmp, log: log, wantBody: "as it was written", usage: map[usage.Key]usage.Counts{}}
 	if err := r.initCluster(ctx); err != nil {
-		return r.NodeRots, err
+		return r.NodeBitRotResult, err
 	}
-	data := filepath.Join(r.tmp, "good", "data")
+	data := filepath.Join(r.tempDir, "good", "data")
 	err := filepath.WalkDir(data, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() || ctx.Err() != nil {
 			return errors.Join(err, ctx.Err())
@@ -74,13 +74,13 @@ func RotNode(ctx context.Context, program, tmp string, perFile int, log io.Write
 		tries := min(places, int64(perFile))
 		for i := range tries {
 			at := 64 * (i * places / tries)
-			if err := r.flip(ctx, rel, at, uint(at/64%8)); err != nil {
+			if err := r.flipAndCheck(ctx, rel, at, uint(at/64%8)); err != nil {
 				return fmt.Errorf("%s, byte %d: %w", rel, at, err)
 			}
 		}
 		return nil
 	})
-	return r.NodeRots, err
+	return r.NodeBitRotResult, err
 }
 
 // initCluster creates the node, populates it and stops it.
@@ -93,18 +93,18 @@ func (r *bitRotTest) initCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.https = l.Addr().String()
+	r.httpsAddr = l.Addr().String()
 	l.Close()
-	good := filepath.Join(r.tmp, "good")
+	good := filepath.Join(r.tempDir, "good")
 	if err := os.Mkdir(good, 0o700); err != nil {
 		return err
 	}
-	init := exec.CommandContext(ctx, r.perigee, "cluster", "init", "--region", "fra", "--listen", mesh, "--https", r.https, "--http", "", "--admin-http", "")
+	init := exec.CommandContext(ctx, r.program, "cluster", "init", "--region", "fra", "--listen", mesh, "--https", r.httpsAddr, "--http", "", "--admin-http", "")
 	init.Dir, init.Stdout, init.Stderr = good, r.log, r.log
 	if err := init.Run(); err != nil {
-		return fmt.Errorf("make a cluster: %w", err)
+		return fmt.Errorf("initialize the cluster: %w", err)
 	}
-	stop, err := r.run(ctx, good)
+	stop, err := r.startNode(ctx, good)
 	if err != nil {
 		return err
 	}
@@ -116,13 +116,13 @@ func (r *bitRotTest) initCluster(ctx context.Context) error {
 		return err
 	}
 	// Restart once to create the files that appear only after a second start.
-	if stop, err = r.run(ctx, good); err != nil {
+	if stop, err = r.startNode(ctx, good); err != nil {
 		return err
 	}
 	if _, err := r.sendRequest(ctx); err != nil {
 		return errors.Join(err, stop())
 	}
-	if err := r.count(ctx, good); err != nil {
+	if err := r.saveUsage(ctx, good); err != nil {
 		return errors.Join(err, stop())
 	}
 	return stop()
@@ -132,9 +132,9 @@ func (r *bitRotTest) client(dir string) *node.Client {
 	return node.NewSocketClient(node.SocketPath(node.Dir(filepath.Join(dir, "data")).Socket()))
 }
 
-// run starts a node and waits until it responds. stop shuts it down gracefully.
-func (r *bitRotTest) run(ctx context.Context, dir string) (stop func() error, err error) {
-	c := exec.CommandContext(ctx, r.perigee, "node", "run")
+// startNode starts a node and waits until it responds. stop shuts it down gracefully.
+func (r *bitRotTest) startNode(ctx context.Context, dir string) (stop func() error, err error) {
+	c := exec.CommandContext(ctx, r.program, "node", "run")
 	c.Dir, c.Stdout, c.Stderr = dir, r.log, r.log
 	if err := c.Start(); err != nil {
 		return nil, err
@@ -146,7 +146,7 @@ func (r *bitRotTest) run(ctx context.Context, dir string) (stop func() error, er
 		select {
 		case err := <-ended:
 			return err
-		case <-time.After(startTime):
+		case <-time.After(startTimeout):
 			_ = c.Process.Kill()
 			return errors.Join(errors.New("the node did not stop"), <-ended)
 		}
@@ -160,8 +160,8 @@ func (r *bitRotTest) run(ctx context.Context, dir string) (stop func() error, er
 			return nil, fmt.Errorf("the node exited unexpectedly: %w", err)
 		case <-time.After(5 * time.Millisecond):
 		}
-		if time.Since(began) > startTime {
-			return nil, errors.Join(fmt.Errorf("no response within %v", startTime), stop())
+		if time.Since(began) > startTimeout {
+			return nil, errors.Join(fmt.Errorf("no response within %v", startTimeout), stop())
 		}
 	}
 }
@@ -194,9 +194,9 @@ func (r *bitRotTest) populate(ctx context.Context, dir string) error {
 		return err
 	}
 	r.roots.AddCert(root)
-	src := filepath.Join(r.tmp, "src")
+	src := filepath.Join(r.tempDir, "src")
 	manifest := []byte("name = \"f\"\nwasm = \"a.wasm\"\n[[route]]\nhost = \"f.example.com\"\n")
-	if err := errors.Join(os.Mkdir(src, 0o700), os.WriteFile(filepath.Join(src, "perigee.toml"), manifest, 0o600), os.WriteFile(filepath.Join(src, "a.wasm"), wasmtest.Answer(r.answer), 0o600)); err != nil {
+	if err := errors.Join(os.Mkdir(src, 0o700), os.WriteFile(filepath.Join(src, "perigee.toml"), manifest, 0o600), os.WriteFile(filepath.Join(src, "a.wasm"), wasmtest.Answer(r.wantBody), 0o600)); err != nil {
 		return err
 	}
 	m, err := bundle.LoadManifest(src)
@@ -213,11 +213,11 @@ func (r *bitRotTest) populate(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	r.live = d.Revision
+	r.liveRevision = d.Revision
 	if _, err := p.AddRegion(ctx, perigee.RegionInfo{Code: "xxa", Point: perigee.Point{Lat: 12}}); err != nil {
 		return err
 	}
-	deadline := time.Now().Add(startTime)
+	deadline := time.Now().Add(startTimeout)
 	for { // wait for the rollout to finish
 		fn, _, err := p.Function(ctx, "f")
 		if err == nil && fn.Ready() && fn.Rollout == nil {
@@ -239,7 +239,7 @@ func (r *bitRotTest) sendRequest(ctx context.Context) (string, error) {
 	client := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: r.roots},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, network, r.https)
+			return (&net.Dialer{}).DialContext(ctx, network, r.httpsAddr)
 		},
 	}}
 	for {
@@ -255,7 +255,7 @@ func (r *bitRotTest) sendRequest(ctx context.Context) (string, error) {
 			if err == nil && resp.StatusCode == http.StatusOK {
 				return string(b), nil
 			}
-			err = errors.Join(err, fmt.Errorf("%d %.200q", resp.StatusCode, b))
+			err = errors.Join(err, fmt.Errorf("unexpected response: status %d, body %.200q", resp.StatusCode, b))
 		}
 		select {
 		case <-ctx.Done():
@@ -265,8 +265,8 @@ func (r *bitRotTest) sendRequest(ctx context.Context) (string, error) {
 	}
 }
 
-// count saves the current usage counters for later comparison.
-func (r *bitRotTest) count(ctx context.Context, dir string) error {
+// saveUsage saves the current usage counters for later comparison.
+func (r *bitRotTest) saveUsage(ctx context.Context, dir string) error {
 	u, err := r.client(dir).Usage(ctx, "")
 	for _, row := range u.Rows {
 		r.usage[row.Key] = row.Counts
@@ -274,9 +274,9 @@ func (r *bitRotTest) count(ctx context.Context, dir string) error {
 	return err
 }
 
-// flip flips one bit in a copy of the directory, starts a node on it and checks the node.
-func (r *bitRotTest) flip(ctx context.Context, rel string, at int64, bit uint) error {
-	good, bad := filepath.Join(r.tmp, "good"), filepath.Join(r.tmp, "bad")
+// flipAndCheck flips one bit in a copy of the directory, starts a node on it and checks the node.
+func (r *bitRotTest) flipAndCheck(ctx context.Context, rel string, at int64, bit uint) error {
+	good, bad := filepath.Join(r.tempDir, "good"), filepath.Join(r.tempDir, "bad")
 	var untrue *tls.CertificateVerificationError
 	if err := errors.Join(os.RemoveAll(bad), copyTree(good, bad)); err != nil {
 		return err
@@ -291,7 +291,7 @@ func (r *bitRotTest) flip(ctx context.Context, rel string, at int64, bit uint) e
 			r.Why = append(r.Why, fmt.Sprintf("%s, byte %d: ", rel, at)+fmt.Sprintf(format, args...))
 		}
 	}
-	stop, err := r.run(ctx, bad)
+	stop, err := r.startNode(ctx, bad)
 	if err != nil {
 		note(&r.Crashes, "%v", err)
 		return ctx.Err()
@@ -304,7 +304,7 @@ func (r *bitRotTest) flip(ctx context.Context, rel string, at int64, bit uint) e
 		note(&r.Served, "%v", err)
 	case err != nil:
 		note(&r.Unserved, "%v", err)
-	case got != r.answer:
+	case got != r.wantBody:
 		note(&r.Served, "unexpected response %q", got)
 	}
 	if err := stop(); err != nil {
@@ -321,8 +321,8 @@ func (r *bitRotTest) findCorruption(ctx context.Context, dir string) string {
 		return err.Error()
 	}
 	for _, f := range functions {
-		if f.Name != "f" || f.Live.ID != r.live {
-			return fmt.Sprintf("function %s at revision %s", f.Name, f.Live.ID)
+		if f.Name != "f" || f.Live.ID != r.liveRevision {
+			return fmt.Sprintf("unexpected function %s at revision %s", f.Name, f.Live.ID)
 		}
 	}
 	regions, err := c.Regions(ctx)
@@ -330,7 +330,7 @@ func (r *bitRotTest) findCorruption(ctx context.Context, dir string) string {
 		return err.Error()
 	}
 	if i := slices.IndexFunc(regions, func(i perigee.RegionInfo) bool { return i.Code == "xxa" }); i >= 0 && regions[i].Point.Lat != 12 {
-		return fmt.Sprintf("region xxa is at %v", regions[i].Point)
+		return fmt.Sprintf("region xxa has wrong coordinates %v", regions[i].Point)
 	}
 	u, err := c.Usage(ctx, "")
 	if err != nil {

@@ -14,47 +14,47 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Kills is the result of KillNode.
-type Kills struct {
-	Kills  int
-	Acked  int // acknowledged writes
-	Lost   int // acknowledged writes that were lost
-	Why    []string
-	Starts []time.Duration // sorted times from process start until the admin socket responds
+// KillResult is the result of KillNode.
+type KillResult struct {
+	Kills        int
+	Acked        int // acknowledged writes
+	Lost         int // acknowledged writes that were lost
+	Why          []string
+	StartupTimes []time.Duration // sorted times from process start until the admin socket responds
 }
 
 const (
-	writers   = 3 // concurrent writers
-	codes     = 8 // regions of each writer
-	killSpan  = 150 * time.Millisecond
-	startTime = 30 * time.Second
+	concurrentWriters = 3
+	regionsPerWriter  = 8
+	maxKillDelay      = 150 * time.Millisecond
+	startTimeout      = 30 * time.Second
 )
 
 // KillNode runs a real node in dir and kills it n times at random moments, during writes or startup. After each
 // restart, it checks that all acknowledged writes survived.
-func KillNode(ctx context.Context, perigee, dir string, seed uint64, n int, log io.Writer) (Kills, error) {
-	k := &killTest{machine: machine{program: perigee, dir: dir, region: "fra", log: log}, rng: rand.New(rand.NewPCG(seed, 0)), acked: map[string]int{}}
+func KillNode(ctx context.Context, perigee, dir string, seed uint64, n int, log io.Writer) (KillResult, error) {
+	k := &killTest{nodeProcess: nodeProcess{program: perigee, dir: dir, region: "fra", log: log}, rng: rand.New(rand.NewPCG(seed, 0)), acked: map[string]int{}}
 	if err := k.initCluster(ctx); err != nil {
-		return k.Kills, err
+		return k.KillResult, err
 	}
 	// On a busy machine every kill may come before the first acknowledgment, which would test nothing.
-	for k.Kills.Kills < n || k.Acked == 0 && k.Kills.Kills < 10*n {
+	for k.KillResult.Kills < n || k.Acked == 0 && k.KillResult.Kills < 10*n {
 		if err := k.round(ctx); err != nil {
-			return k.Kills, fmt.Errorf("after %d kills: %w", k.Kills.Kills, err)
+			return k.KillResult, fmt.Errorf("after %d kills: %w", k.KillResult.Kills, err)
 		}
 	}
-	slices.Sort(k.Starts)
-	return k.Kills, nil
+	slices.Sort(k.StartupTimes)
+	return k.KillResult, nil
 }
 
 type killTest struct {
-	Kills
-	machine
+	KillResult
+	nodeProcess
 	rng *rand.Rand
 
-	mu    sync.Mutex     // guards the fields below
-	tried int            // attempted writes; each stores its sequence number as a region's latitude
-	acked map[string]int // last acknowledged write per region
+	mu              sync.Mutex     // guards the fields below
+	attemptedWrites int            // attempted writes; each stores its sequence number as a region's latitude
+	acked           map[string]int // last acknowledged write per region
 }
 
 // round starts the node, writes to it and kills it. Every fourth kill happens during startup.
@@ -70,10 +70,10 @@ func (k *killTest) round(ctx context.Context) error {
 	kill := func() {
 		_ = c.Process.Kill()
 		<-ended
-		k.Kills.Kills++
+		k.KillResult.Kills++
 	}
-	if k.rng.IntN(4) == 0 && len(k.Starts) > 0 {
-		time.Sleep(time.Duration(k.rng.Int64N(int64(2 * k.Starts[0]))))
+	if k.rng.IntN(4) == 0 && len(k.StartupTimes) > 0 {
+		time.Sleep(time.Duration(k.rng.Int64N(int64(2 * k.StartupTimes[0]))))
 		kill()
 		return nil
 	}
@@ -87,38 +87,38 @@ func (k *killTest) round(ctx context.Context) error {
 			return fmt.Errorf("the node exited unexpectedly: %w", err)
 		case <-time.After(2 * time.Millisecond):
 		}
-		if time.Since(began) > startTime {
+		if time.Since(began) > startTimeout {
 			kill()
-			return fmt.Errorf("no response within %v: %w", startTime, err)
+			return fmt.Errorf("no response within %v: %w", startTimeout, err)
 		}
 	}
-	k.Starts = append(k.Starts, time.Since(began))
+	k.StartupTimes = append(k.StartupTimes, time.Since(began))
 	if err := k.check(ctx); err != nil {
 		kill()
 		return err
 	}
 	writing, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	errs := make([]error, writers)
-	for w := range writers {
+	errs := make([]error, concurrentWriters)
+	for w := range concurrentWriters {
 		wg.Go(func() { errs[w] = k.write(writing, w) })
 	}
-	time.Sleep(time.Duration(k.rng.Int64N(int64(killSpan))))
+	time.Sleep(time.Duration(k.rng.Int64N(int64(maxKillDelay))))
 	kill()
 	stop()
 	wg.Wait()
 	return errors.Join(errs...)
 }
 
-// write adds regions until the node is gone.
+// write adds regions until the node is killed.
 func (k *killTest) write(ctx context.Context, w int) error {
 	for i := 0; ctx.Err() == nil; i++ {
-		code := fmt.Sprintf("w%d-%d", w, i%codes)
+		code := fmt.Sprintf("w%d-%d", w, i%regionsPerWriter)
 		k.mu.Lock()
-		k.tried++
-		number := k.tried
+		k.attemptedWrites++
+		number := k.attemptedWrites
 		k.mu.Unlock()
-		_, err := k.operator.AddRegion(ctx, perigee.RegionInfo{Code: perigee.Region(code), Point: perigee.Point{Lat: latitude(number)}})
+		_, err := k.operator.AddRegion(ctx, perigee.RegionInfo{Code: perigee.Region(code), Point: perigee.Point{Lat: sequenceToLatitude(number)}})
 		if err != nil {
 			return nil // the node was killed, so the outcome is unknown
 		}
@@ -130,10 +130,10 @@ func (k *killTest) write(ctx context.Context, w int) error {
 	return nil
 }
 
-func latitude(number int) float64 { return float64(number) / 1e5 }
-func numberOf(lat float64) int    { return int(lat*1e5 + 0.5) }
+func sequenceToLatitude(number int) float64 { return float64(number) / 1e5 }
+func latitudeToSequence(lat float64) int    { return int(lat*1e5 + 0.5) }
 
-// check looks for the last acknowledged write to each region, or a later one that was under way.
+// check verifies that each region holds its last acknowledged write, or a later write that was in flight.
 func (k *killTest) check(ctx context.Context) error {
 	list, err := k.operator.Regions(ctx)
 	if err != nil {
@@ -141,12 +141,12 @@ func (k *killTest) check(ctx context.Context) error {
 	}
 	there := map[string]int{}
 	for _, r := range list {
-		there[string(r.Code)] = numberOf(r.Point.Lat)
+		there[string(r.Code)] = latitudeToSequence(r.Point.Lat)
 	}
 	for code, number := range k.acked {
-		if there[code] < number || there[code] > k.tried {
+		if there[code] < number || there[code] > k.attemptedWrites {
 			k.Lost++
-			k.Why = append(k.Why, fmt.Sprintf("after kill %d: region %s has write %d, but write %d was acknowledged", k.Kills.Kills, code, there[code], number))
+			k.Why = append(k.Why, fmt.Sprintf("after kill %d: region %s has write %d, but write %d was acknowledged", k.KillResult.Kills, code, there[code], number))
 			k.acked[code] = there[code] // count each loss once
 		}
 	}

@@ -9,49 +9,51 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// ledger records which writes were acknowledged or rejected. Each write stores an increasing sequence number
+// writeLedger records which writes were acknowledged or rejected. Each write stores an increasing sequence number
 // under a name.
-type ledger struct {
-	mu      sync.Mutex // guards the fields below
-	last    uint64
-	acked   map[string]uint64   // last acknowledged write per name
-	refused map[string][]uint64 // writes rejected since the last acknowledged one
-	acks    int
-	refuses int
+type writeLedger struct {
+	mu            sync.Mutex // guards the fields below
+	lastSequence  uint64
+	acked         map[string]uint64   // last acknowledged write per name
+	rejected      map[string][]uint64 // writes rejected since the last acknowledged one
+	ackedCount    int
+	rejectedCount int
 }
 
-func newLedger() *ledger { return &ledger{acked: map[string]uint64{}, refused: map[string][]uint64{}} }
+func newWriteLedger() *writeLedger {
+	return &writeLedger{acked: map[string]uint64{}, rejected: map[string][]uint64{}}
+}
 
-func (l *ledger) next() uint64 {
+func (l *writeLedger) nextSequence() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.last++
-	return l.last
+	l.lastSequence++
+	return l.lastSequence
 }
 
 // recordOutcome records the outcome of a write. If the response was lost, the outcome is unknown and nothing is
 // recorded.
-func (l *ledger) recordOutcome(name string, number uint64, err error) {
+func (l *writeLedger) recordOutcome(name string, number uint64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case err == nil:
-		l.acked[name], l.refused[name] = number, nil
-		l.acks++
+		l.acked[name], l.rejected[name] = number, nil
+		l.ackedCount++
 	case rejectedByRestart(err):
-		l.refused[name] = append(l.refused[name], number)
-		l.refuses++
+		l.rejected[name] = append(l.rejected[name], number)
+		l.rejectedCount++
 	}
 }
 
-func (l *ledger) count() (acked, refused int) {
+func (l *writeLedger) count() (acked, refused int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.acks, l.refuses
+	return l.ackedCount, l.rejectedCount
 }
 
-// compare describes each stored value that contradicts the ledger.
-func (l *ledger) compare(there map[string]uint64) (why []string) {
+// findContradictions describes each stored value that contradicts the ledger.
+func (l *writeLedger) findContradictions(there map[string]uint64) (why []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for name, number := range l.acked {
@@ -59,7 +61,7 @@ func (l *ledger) compare(there map[string]uint64) (why []string) {
 			why = append(why, fmt.Sprintf("%s has write %d, but write %d was acknowledged", name, there[name], number))
 		}
 	}
-	for name, numbers := range l.refused {
+	for name, numbers := range l.rejected {
 		if slices.Contains(numbers, there[name]) {
 			why = append(why, fmt.Sprintf("%s has write %d, which was refused", name, there[name]))
 		}
@@ -68,14 +70,14 @@ func (l *ledger) compare(there map[string]uint64) (why []string) {
 	return why
 }
 
-// adopt resets the ledger to the stored values, so that each loss is counted once.
-func (l *ledger) adopt(there map[string]uint64) {
+// resetTo resets the ledger to the stored values, so that each loss is counted once.
+func (l *writeLedger) resetTo(there map[string]uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for name := range l.acked {
 		l.acked[name] = there[name]
 	}
-	clear(l.refused)
+	clear(l.rejected)
 }
 
 // rejectedByRestart reports whether a node rejected a write because it is being upgraded. Admin API errors carry no

@@ -94,17 +94,17 @@ func (w *World) open(disk vfs.FS) (*gossip.Gossip, *bundle.Store, error) {
 // noPeers is a mesh without peers.
 type noPeers struct{}
 
-var errNobody = errors.New("there are no peers")
+var errNoPeers = errors.New("there are no peers")
 
 func (noPeers) Call(context.Context, perigee.NodeID, string, []byte) ([]byte, error) {
-	return nil, errNobody
+	return nil, errNoPeers
 }
 func (noPeers) CallAddr(context.Context, netip.AddrPort, string, []byte) ([]byte, error) {
-	return nil, errNobody
+	return nil, errNoPeers
 }
-func (noPeers) WritePacket([]byte, netip.AddrPort) error                     { return errNobody }
-func (noPeers) DialStream(context.Context, netip.AddrPort) (net.Conn, error) { return nil, errNobody }
+func (noPeers) WritePacket([]byte, netip.AddrPort) error                     { return errNoPeers }
+func (noPeers) DialStream(context.Context, netip.AddrPort) (net.Conn, error) { return nil, errNoPeers }
 func (noPeers) ReadPacket(context.Context, []byte) (int, netip.AddrPort, error) {
-	return 0, netip.AddrPort{}, errNobody
+	return 0, netip.AddrPort{}, errNoPeers
 }
-func (noPeers) AcceptStream(context.Context) (net.Conn, error) { return nil, errNobody }
+func (noPeers) AcceptStream(context.Context) (net.Conn, error) { return nil, errNoPeers }

@@ -15,7 +15,7 @@ func TestPowerCuts(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got.Lost > 0 || got.Acked < 250 {
-		t.Errorf("%d of %d acknowledged writes lost in %d power cuts: %q", got.Lost, got.Acked, got.Cuts, got.Why)
+		t.Errorf("%d of %d acknowledged writes lost in %d power cuts: %q", got.Lost, got.Acked, got.Cuts, got.Failures)
 	}
 }
 
@@ -24,12 +24,12 @@ func TestRot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := w.Rot(t.Context())
+	got, err := w.FlipBits(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got.Served+got.Crashes+got.Missed > 0 || got.Flips < 100 {
-		t.Errorf("of %d flipped bits %d were served, %d fatal, %d not noticed: %q", got.Flips, got.Served, got.Crashes, got.Missed, got.Why)
+	if got.Served+got.Crashes+got.Undetected > 0 || got.Flips < 100 {
+		t.Errorf("of %d flipped bits %d were served, %d fatal, %d not noticed: %q", got.Flips, got.Served, got.Crashes, got.Undetected, got.Why)
 	}
 	t.Logf("%d flips", got.Flips)
 }

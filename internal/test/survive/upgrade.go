@@ -27,8 +27,8 @@ type Upgrading struct {
 	Log      io.Writer // receives node logs and unexpected client errors
 }
 
-// Upgrades is the result of an upgrade test.
-type Upgrades struct {
+// UpgradeResult is the result of an upgrade test.
+type UpgradeResult struct {
 	Upgrades    int
 	Kills       int // upgrades followed by SIGKILL
 	Acked       int // acknowledged writes
@@ -37,30 +37,30 @@ type Upgrades struct {
 	Answered    int // requests that got a response
 	Cut         int // requests without a complete response
 	Unavailable int // requests rejected with 503
-	Why         []string
+	Failures    []string
 }
 
 // Add adds the results of another run.
-func (u *Upgrades) Add(o Upgrades) {
+func (u *UpgradeResult) Add(o UpgradeResult) {
 	u.Upgrades, u.Kills, u.Acked, u.Refused, u.Lost = u.Upgrades+o.Upgrades, u.Kills+o.Kills, u.Acked+o.Acked, u.Refused+o.Refused, u.Lost+o.Lost
-	u.Answered, u.Cut, u.Unavailable, u.Why = u.Answered+o.Answered, u.Cut+o.Cut, u.Unavailable+o.Unavailable, append(u.Why, o.Why...)
+	u.Answered, u.Cut, u.Unavailable, u.Failures = u.Answered+o.Answered, u.Cut+o.Cut, u.Unavailable+o.Unavailable, append(u.Failures, o.Failures...)
 }
 
-// writeSpan is the maximum time that clients write before and after an upgrade.
-const writeSpan = 300 * time.Millisecond
+// maxWriteDuration is the maximum time that clients write before and after an upgrade.
+const maxWriteDuration = 300 * time.Millisecond
 
 // Upgrade upgrades the nodes of a real cluster in turn while clients write every kind of persistent data and
 // send local and forwarded requests. Every second upgrade of a node is followed by SIGKILL. All acknowledged
 // writes must survive.
-func (c Upgrading) Upgrade(ctx context.Context) (Upgrades, error) {
-	u := &upgradeTest{Upgrading: c, ledger: newLedger(), rng: rand.New(rand.NewPCG(c.Seed, 1)), began: time.Now().Truncate(time.Second).Add(24 * time.Hour)}
+func (c Upgrading) Upgrade(ctx context.Context) (UpgradeResult, error) {
+	u := &upgradeTest{Upgrading: c, writeLedger: newWriteLedger(), rng: rand.New(rand.NewPCG(c.Seed, 1)), certExpiryBase: time.Now().Truncate(time.Second).Add(24 * time.Hour)}
 	defer func() {
 		for _, m := range u.machines {
 			m.kill()
 		}
 	}()
-	if err := u.build(ctx); err != nil {
-		return u.out, err
+	if err := u.startCluster(ctx); err != nil {
+		return u.result, err
 	}
 	stop := u.run(ctx)
 	var err error
@@ -71,27 +71,27 @@ func (c Upgrading) Upgrade(ctx context.Context) (Upgrades, error) {
 		}
 	}
 	stop()
-	u.out.Acked, u.out.Refused = u.count()
-	u.out.Answered, u.out.Cut, u.out.Unavailable, u.out.Why = int(u.answered.Load()), int(u.cut.Load()), int(u.unavailable.Load()), append(u.out.Why, u.why...)
-	return u.out, err
+	u.result.Acked, u.result.Refused = u.count()
+	u.result.Answered, u.result.Cut, u.result.Unavailable, u.result.Failures = int(u.completed.Load()), int(u.truncated.Load()), int(u.unavailable.Load()), append(u.result.Failures, u.failures...)
+	return u.result, err
 }
 
 type upgradeTest struct {
 	Upgrading
 	clients
-	*ledger
-	out       Upgrades
-	rng       *rand.Rand
-	writeNode *machine  // the node that receives all writes
-	uses      uint64    // number of function invocations
-	sum       uint64    // lower bound of the counter in the bucket
-	began     time.Time // the certificate of write n expires n minutes after this time
+	*writeLedger
+	result         UpgradeResult
+	rng            *rand.Rand
+	writeNode      *nodeProcess // the node that receives all writes
+	invocations    uint64       // number of function invocations
+	bucketCounter  uint64       // lower bound of the counter in the bucket
+	certExpiryBase time.Time    // the certificate of write n expires n minutes after this time
 }
 
-// build starts the nodes and deploys the functions.
-func (u *upgradeTest) build(ctx context.Context) error {
+// startCluster starts the nodes and deploys the functions.
+func (u *upgradeTest) startCluster(ctx context.Context) error {
 	for _, region := range []perigee.Region{"fra", "wdc", "syd"}[:u.Nodes] {
-		m := &machine{program: u.Programs[0], dir: filepath.Join(u.Dir, string(region)), region: region, http: "any", log: u.Log}
+		m := &nodeProcess{program: u.Programs[0], dir: filepath.Join(u.Dir, string(region)), region: region, httpAddr: "any", log: u.Log}
 		if err := os.MkdirAll(m.dir, 0o700); err != nil {
 			return err
 		}
@@ -108,10 +108,10 @@ func (u *upgradeTest) build(ctx context.Context) error {
 	if err := u.waitConverged(ctx); err != nil {
 		return err
 	}
-	if err := u.prepare(ctx); err != nil {
+	if err := u.deployFunctions(ctx); err != nil {
 		return err
 	}
-	return u.settle(ctx)
+	return u.waitAllServing(ctx)
 }
 
 // waitConverged waits until all nodes have the same state.
@@ -146,7 +146,7 @@ func (u *upgradeTest) round(ctx context.Context, turn int, program string, kill 
 	}
 	stop := u.writeAll(ctx)
 	defer func() { stop() }()
-	u.pause()
+	u.randomPause()
 	alone := old && u.writeNode == m
 	if alone {
 		stop()
@@ -154,17 +154,17 @@ func (u *upgradeTest) round(ctx context.Context, turn int, program string, kill 
 	if err := m.upgrade(ctx, program); err != nil {
 		return err
 	}
-	u.out.Upgrades++
+	u.result.Upgrades++
 	if alone {
 		stop = u.writeAll(ctx)
 	}
-	u.pause()
+	u.randomPause()
 	if kill {
-		m.away.begin()
-		defer m.away.end()
+		m.downtime.begin()
+		defer m.downtime.end()
 		m.kill()
 		killProcess(before) // the old process may still be draining
-		u.out.Kills++
+		u.result.Kills++
 	}
 	stop()
 	if old {
@@ -176,7 +176,7 @@ func (u *upgradeTest) round(ctx context.Context, turn int, program string, kill 
 		if err := m.start(ctx); err != nil {
 			return err
 		}
-		if err := u.settle(ctx); err != nil {
+		if err := u.waitAllServing(ctx); err != nil {
 			return err
 		}
 	}
@@ -196,10 +196,10 @@ func (u *upgradeTest) writeAll(ctx context.Context) (stop func()) {
 	}
 }
 
-func (u *upgradeTest) pause() { time.Sleep(time.Duration(u.rng.Int64N(int64(writeSpan)))) }
+func (u *upgradeTest) randomPause() { time.Sleep(time.Duration(u.rng.Int64N(int64(maxWriteDuration)))) }
 
 // check verifies the last acknowledged write of each kind, allowing time for replication.
-func (u *upgradeTest) check(ctx context.Context, m *machine) error {
+func (u *upgradeTest) check(ctx context.Context, m *nodeProcess) error {
 	if err := u.waitConverged(ctx); err != nil {
 		return err
 	}
@@ -207,20 +207,20 @@ func (u *upgradeTest) check(ctx context.Context, m *machine) error {
 	var why []string
 	for until := time.Now().Add(5 * time.Second); ; pause(ctx, 50*time.Millisecond) {
 		var err error
-		if there, err = u.inspect(ctx, m.operator); err != nil {
+		if there, err = u.readStoredSequences(ctx, m.operator); err != nil {
 			return err
 		}
-		if why = u.compare(there); len(why) == 0 || time.Now().After(until) {
+		if why = u.findContradictions(there); len(why) == 0 || time.Now().After(until) {
 			break
 		}
 	}
 	if len(why) > 0 {
-		u.adopt(there)
-		u.uses, u.sum = there["usage"], there["state"]
+		u.resetTo(there)
+		u.invocations, u.bucketCounter = there["usage"], there["state"]
 	}
 	for _, why := range why {
-		u.out.Lost++
-		u.out.Why = append(u.out.Why, fmt.Sprintf("after upgrade %d, of %s: %s", u.out.Upgrades, m.region, why))
+		u.result.Lost++
+		u.result.Failures = append(u.result.Failures, fmt.Sprintf("after upgrade %d, of %s: %s", u.result.Upgrades, m.region, why))
 	}
 	return nil
 }

@@ -35,22 +35,22 @@ type writer func(ctx context.Context, number uint64) (names []string, err error)
 func (u *upgradeTest) writers() []writer {
 	all := []writer{
 		u.writeRegion, u.writeFunction, u.writePlacement, u.writeSecret, u.writePurge, u.writeLogin, u.writeJoin,
-		u.writeCertificate, u.writeTrial, u.writeUse,
+		u.writeCertificate, u.writeFailedCanary, u.writeUsage,
 	}
-	if u.keepsState() {
-		all = append(all, u.writeState)
+	if u.usesBucket() {
+		all = append(all, u.writeBucket)
 	}
 	return all
 }
 
-// keepsState reports whether the test uses a bucket. Tests with several releases do not, because the oldest
+// usesBucket reports whether the test uses a bucket. Tests with several releases do not, because the oldest
 // lacks buckets.
-func (u *upgradeTest) keepsState() bool { return len(u.Programs) == 1 }
+func (u *upgradeTest) usesBucket() bool { return len(u.Programs) == 1 }
 
 // write calls w repeatedly until ctx is done.
 func (u *upgradeTest) write(ctx context.Context, w writer) {
 	for ctx.Err() == nil {
-		number := u.next()
+		number := u.nextSequence()
 		names, err := w(ctx, number)
 		for _, name := range names {
 			u.recordOutcome(name, number, err)
@@ -64,30 +64,30 @@ func (u *upgradeTest) write(ctx context.Context, w writer) {
 
 // Names of the functions used to test deploys, placement changes, canary results and buckets.
 const (
-	changing = "changing"
-	placed   = "placed"
-	failing  = "failing"
-	keeping  = "keeping"
+	redeployedFunction = "changing"
+	placementFunction  = "placed"
+	failingFunction    = "failing"
+	bucketFunction     = "keeping"
 )
 
-// prepare deploys the functions that the writers and clients use.
-func (u *upgradeTest) prepare(ctx context.Context) error {
-	for _, name := range []string{changing, placed, failing} {
+// deployFunctions deploys the functions that the writers and clients use.
+func (u *upgradeTest) deployFunctions(ctx context.Context) error {
+	for _, name := range []string{redeployedFunction, placementFunction, failingFunction} {
 		if err := u.deploy(ctx, name, 1, wasmtest.Answer(name), ""); err != nil {
 			return err
 		}
 	}
-	if u.keepsState() {
-		if err := u.deploy(ctx, keeping, 1, wasmtest.Answer(keeping), "[state.sums]"); err != nil {
+	if u.usesBucket() {
+		if err := u.deploy(ctx, bucketFunction, 1, wasmtest.Answer(bucketFunction), "[state.sums]"); err != nil {
 			return err
 		}
 	}
 	for _, m := range u.machines {
 		pin := fmt.Sprintf("[placement]\npin = [%q]\n", m.region)
-		short := functionOn(m, false)
+		short := pinnedFunctionName(m, false)
 		err := u.deploy(ctx, short, 1, wasmtest.Answer(short), pin)
 		if err == nil {
-			err = u.deploy(ctx, functionOn(m, true), 1, wasmtest.Pieces(pieces, piecePause), pin)
+			err = u.deploy(ctx, pinnedFunctionName(m, true), 1, wasmtest.Pieces(longResponseChunks, chunkInterval), pin)
 		}
 		if err != nil {
 			return err
@@ -120,27 +120,27 @@ func (u *upgradeTest) deploy(ctx context.Context, name string, number uint64, wa
 }
 
 func (u *upgradeTest) writeRegion(ctx context.Context, number uint64) ([]string, error) {
-	code := fmt.Sprintf("r%d", number%codes)
-	_, err := u.writeNode.operator.AddRegion(ctx, perigee.RegionInfo{Code: perigee.Region(code), Point: perigee.Point{Lat: latitude(int(number))}})
+	code := fmt.Sprintf("r%d", number%regionsPerWriter)
+	_, err := u.writeNode.operator.AddRegion(ctx, perigee.RegionInfo{Code: perigee.Region(code), Point: perigee.Point{Lat: sequenceToLatitude(int(number))}})
 	return []string{"region " + code}, err
 }
 
 func (u *upgradeTest) writeFunction(ctx context.Context, number uint64) ([]string, error) {
-	return []string{"revision"}, u.deploy(ctx, changing, number, wasmtest.Answer(changing), "")
+	return []string{"revision"}, u.deploy(ctx, redeployedFunction, number, wasmtest.Answer(redeployedFunction), "")
 }
 
 func (u *upgradeTest) writePlacement(ctx context.Context, number uint64) ([]string, error) {
-	_, err := u.writeNode.operator.SetPlacement(ctx, placed, &perigee.Policy{Max: int(number)}, "")
+	_, err := u.writeNode.operator.SetPlacement(ctx, placementFunction, &perigee.Policy{Max: int(number)}, "")
 	return []string{"placement"}, err
 }
 
 func (u *upgradeTest) writeSecret(ctx context.Context, number uint64) ([]string, error) {
-	name := fmt.Sprintf("S%d", number%codes)
+	name := fmt.Sprintf("S%d", number%regionsPerWriter)
 	s, err := u.writeNode.operator.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
-	_, _, err = u.writeNode.operator.SetSecret(ctx, placed, name, []byte("secret"), &perigee.Policy{})
+	_, _, err = u.writeNode.operator.SetSecret(ctx, placementFunction, name, []byte("secret"), &perigee.Policy{})
 	if err == nil { // the version is a timestamp no earlier than the start of the write
 		u.recordOutcome("secret "+name, uint64(s.Now), nil)
 	}
@@ -149,7 +149,7 @@ func (u *upgradeTest) writeSecret(ctx context.Context, number uint64) ([]string,
 
 // writePurge purges the cache, using the sequence number as the tag.
 func (u *upgradeTest) writePurge(ctx context.Context, number uint64) ([]string, error) {
-	_, err := u.writeNode.operator.Purge(ctx, perigee.PurgeMatch{Function: placed, Tag: strconv.FormatUint(number, 10)})
+	_, err := u.writeNode.operator.Purge(ctx, perigee.PurgeMatch{Function: placementFunction, Tag: strconv.FormatUint(number, 10)})
 	return []string{"purge"}, err
 }
 
@@ -160,34 +160,34 @@ func (u *upgradeTest) writeLogin(ctx context.Context, _ uint64) ([]string, error
 		return nil, err
 	}
 	id := "token " + string(token.ID())
-	u.recordOutcome(id, isThere, nil)
+	u.recordOutcome(id, tokenCreated, nil)
 	in, err := node.Login(ctx, token)
 	if err != nil {
 		return nil, err
 	}
-	u.recordOutcome(id, isUsed, nil)
+	u.recordOutcome(id, tokenRedeemed, nil)
 	_, err = u.writeNode.operator.Revoke(ctx, record.Revoke{Key: in.ID})
 	if err == nil {
-		u.recordOutcome(id, isEnded, nil)
+		u.recordOutcome(id, tokenRevoked, nil)
 	}
 	return nil, err
 }
 
 // The stages of a token, in the only order in which they can occur.
 const (
-	isThere uint64 = 1 + iota
-	isUsed
-	isEnded
+	tokenCreated uint64 = 1 + iota
+	tokenRedeemed
+	tokenRevoked
 )
 
-// writeJoin admits a member that is never started.
+// writeJoin joins a new member to the cluster without starting it.
 func (u *upgradeTest) writeJoin(ctx context.Context, number uint64) ([]string, error) {
 	token, err := u.writeNode.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: "fra"})
 	if err != nil {
 		return nil, err
 	}
 	id := "token " + string(token.ID())
-	u.recordOutcome(id, isThere, nil)
+	u.recordOutcome(id, tokenCreated, nil)
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -198,15 +198,15 @@ func (u *upgradeTest) writeJoin(ctx context.Context, number uint64) ([]string, e
 	if _, err := node.Join(ctx, node.JoinConfig{Dir: node.Dir(dir), Token: token, ID: perigee.NodeID(fmt.Sprintf("m-%d", number)), Socket: socket}); err != nil {
 		return nil, err
 	}
-	u.recordOutcome(id, isUsed, nil)
+	u.recordOutcome(id, tokenRedeemed, nil)
 	pause(ctx, 500*time.Millisecond) // every member adds permanent overhead, so limit their number
 	return nil, nil
 }
 
 // writeCertificate imports a certificate whose expiry time encodes the sequence number.
 func (u *upgradeTest) writeCertificate(ctx context.Context, number uint64) ([]string, error) {
-	host := changing + "." + domain
-	chain, key, err := selfSigned(host, u.began.Add(time.Duration(number)*time.Minute))
+	host := redeployedFunction + "." + domain
+	chain, key, err := selfSigned(host, u.certExpiryBase.Add(time.Duration(number)*time.Minute))
 	if err == nil {
 		err = u.writeNode.operator.ImportCert(ctx, node.CertImport{Host: host, Chain: chain, Key: key})
 	}
@@ -228,16 +228,16 @@ func selfSigned(host string, until time.Time) (chain, key []byte, err error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8}), err
 }
 
-// writeTrial deploys a broken revision and invokes it until its node records a failed canary.
-func (u *upgradeTest) writeTrial(ctx context.Context, number uint64) ([]string, error) {
-	if err := u.deploy(ctx, failing, number, wasmtest.Trap(), ""); err != nil {
+// writeFailedCanary deploys a broken revision and invokes it until its node records a failed canary.
+func (u *upgradeTest) writeFailedCanary(ctx context.Context, number uint64) ([]string, error) {
+	if err := u.deploy(ctx, failingFunction, number, wasmtest.Trap(), ""); err != nil {
 		return nil, err
 	}
 	for ctx.Err() == nil {
-		if _, err := u.sendRequest(ctx, failing); err != nil {
+		if _, err := u.sendRequest(ctx, failingFunction); err != nil {
 			return nil, err
 		}
-		f, _, err := u.writeNode.operator.Function(ctx, failing)
+		f, _, err := u.writeNode.operator.Function(ctx, failingFunction)
 		if err != nil {
 			return nil, err
 		}
@@ -245,7 +245,7 @@ func (u *upgradeTest) writeTrial(ctx context.Context, number uint64) ([]string, 
 		if err != nil {
 			return nil, err
 		}
-		if failed(nodes, f.Live.ID) {
+		if canaryFailed(nodes, f.Live.ID) {
 			return []string{"trial"}, nil
 		}
 		pause(ctx, 50*time.Millisecond)
@@ -253,38 +253,38 @@ func (u *upgradeTest) writeTrial(ctx context.Context, number uint64) ([]string, 
 	return nil, ctx.Err()
 }
 
-// failed reports whether a revision failed its canary on any node.
-func failed(nodes []node.NodeStatus, id perigee.RevisionID) bool {
+// canaryFailed reports whether a revision failed its canary on any node.
+func canaryFailed(nodes []node.NodeStatus, id perigee.RevisionID) bool {
 	return slices.ContainsFunc(nodes, func(n node.NodeStatus) bool { return n.Trials[id] == perigee.TrialFailed })
 }
 
-// writeUse invokes a function to increase its usage counters.
-func (u *upgradeTest) writeUse(ctx context.Context, _ uint64) ([]string, error) {
-	status, err := u.sendRequest(ctx, changing)
+// writeUsage invokes a function to increase its usage counters.
+func (u *upgradeTest) writeUsage(ctx context.Context, _ uint64) ([]string, error) {
+	status, err := u.sendRequest(ctx, redeployedFunction)
 	if err == nil && status == http.StatusOK {
-		u.uses++
-		u.recordOutcome("usage", u.uses, nil)
+		u.invocations++
+		u.recordOutcome("usage", u.invocations, nil)
 	}
 	return nil, err
 }
 
-// writeState increments a counter in a bucket. Each result must exceed all acknowledged ones.
-func (u *upgradeTest) writeState(ctx context.Context, _ uint64) ([]string, error) {
-	sum, err := add(ctx, u.writeNode.operator, 1)
+// writeBucket increments a counter in a bucket. Each result must exceed all acknowledged ones.
+func (u *upgradeTest) writeBucket(ctx context.Context, _ uint64) ([]string, error) {
+	sum, err := addToCounter(ctx, u.writeNode.operator, 1)
 	if err == nil {
-		u.sum = max(u.sum+1, sum)
-		u.recordOutcome("state", u.sum, nil)
+		u.bucketCounter = max(u.bucketCounter+1, sum)
+		u.recordOutcome("state", u.bucketCounter, nil)
 	}
 	return nil, err
 }
 
-// add adds n to the counter in the bucket and returns the new value.
-func add(ctx context.Context, operator *node.Person, n int) (sum uint64, err error) {
+// addToCounter adds n to the counter in the bucket and returns the new value.
+func addToCounter(ctx context.Context, operator *node.Person, n int) (sum uint64, err error) {
 	r, err := http.NewRequest(http.MethodPost, fmt.Sprintf("http://bucket/sum?add=%d", n), nil)
 	if err != nil {
 		return 0, err
 	}
-	resp, err := operator.Bucket(ctx, keeping, "sums", r)
+	resp, err := operator.Bucket(ctx, bucketFunction, "sums", r)
 	if err != nil {
 		return 0, err
 	}
@@ -307,15 +307,15 @@ func (u *upgradeTest) sendRequest(ctx context.Context, function string) (status 
 	return resp.StatusCode, err
 }
 
-// inspect returns the stored sequence number for each name.
-func (u *upgradeTest) inspect(ctx context.Context, operator *node.Person) (map[string]uint64, error) {
+// readStoredSequences returns the stored sequence number for each name.
+func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *node.Person) (map[string]uint64, error) {
 	there := map[string]uint64{}
 	regions, err := operator.Regions(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, r := range regions {
-		there["region "+string(r.Code)] = uint64(numberOf(r.Point.Lat))
+		there["region "+string(r.Code)] = uint64(latitudeToSequence(r.Point.Lat))
 	}
 	functions, err := operator.Functions(ctx)
 	if err != nil {
@@ -331,19 +331,19 @@ func (u *upgradeTest) inspect(ctx context.Context, operator *node.Person) (map[s
 			return nil, err
 		}
 		switch f.Name {
-		case changing:
+		case redeployedFunction:
 			there["revision"] = number
-		case placed:
+		case placementFunction:
 			if f.Placement != nil {
 				there["placement"] = uint64(f.Placement.Max)
 			}
-		case failing:
-			if there["trial"] = number; !failed(nodes, f.Live.ID) {
+		case failingFunction:
+			if there["trial"] = number; !canaryFailed(nodes, f.Live.ID) {
 				there["trial"]--
 			}
 		}
 	}
-	secrets, err := operator.Secrets(ctx, placed)
+	secrets, err := operator.Secrets(ctx, placementFunction)
 	if err != nil {
 		return nil, err
 	}
@@ -355,11 +355,11 @@ func (u *upgradeTest) inspect(ctx context.Context, operator *node.Person) (map[s
 		return nil, err
 	}
 	for _, t := range tokens {
-		state := isThere
+		state := tokenCreated
 		if t.KeyRevoked {
-			state = isEnded
+			state = tokenRevoked
 		} else if t.Redeemed != "" {
-			state = isUsed
+			state = tokenRedeemed
 		}
 		there["token "+string(t.ID)] = state
 	}
@@ -368,21 +368,21 @@ func (u *upgradeTest) inspect(ctx context.Context, operator *node.Person) (map[s
 		return nil, err
 	}
 	for _, c := range certs {
-		if c.Host == changing+"."+domain && !c.Expires.IsZero() {
-			there["certificate"] = uint64(c.Expires.Sub(u.began) / time.Minute)
+		if c.Host == redeployedFunction+"."+domain && !c.Expires.IsZero() {
+			there["certificate"] = uint64(c.Expires.Sub(u.certExpiryBase) / time.Minute)
 		}
 	}
 	if there["purge"], err = lastPurge(ctx, operator); err != nil {
 		return nil, err
 	}
-	if u.keepsState() {
-		if err := retry(ctx, func() (err error) { there["state"], err = add(ctx, operator, 0); return err }); err != nil {
+	if u.usesBucket() {
+		if err := retry(ctx, func() (err error) { there["state"], err = addToCounter(ctx, operator, 0); return err }); err != nil {
 			return nil, err
 		}
 	}
 	used, err := operator.Usage(ctx, "")
 	for _, row := range used.Rows {
-		if row.Function == changing || row.Other { // usage first seen during a handover is counted under Other
+		if row.Function == redeployedFunction || row.Other { // usage first seen during a handover is counted under Other
 			there["usage"] += row.Requests
 		}
 	}

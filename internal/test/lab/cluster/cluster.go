@@ -25,23 +25,23 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// Cluster is the nodes of one cluster in a lab. It is safe for concurrent use.
+// Cluster is a Perigee cluster that runs in a lab. It is safe for concurrent use.
 type Cluster struct {
 	Lab *lab.Lab
 
 	mu      sync.Mutex // guards members
-	members []*Member  // in the order of their start
+	members []*Member  // in join order
 }
 
-// Member is a machine of the lab that is a node of the cluster.
+// Member is a lab node that has joined the cluster.
 type Member struct {
 	*lab.Node
 	ID     perigee.NodeID
-	Client *node.Client // talks to its admin socket
+	Client *node.Client // connects to the node's admin socket
 }
 
 const (
-	startTime    = 60 * time.Second // timeout for starting or joining, with room for a busy machine
+	startTimeout = 60 * time.Second // timeout for starting or joining, long enough for a busy machine
 	pollInterval = 10 * time.Millisecond
 
 	// HTTP is the loopback address on which each node serves plain HTTP.
@@ -51,7 +51,7 @@ const (
 // Found creates a cluster with one node. The flags are passed to `cluster init`.
 func Found(ctx context.Context, l *lab.Lab, id perigee.NodeID, region perigee.Region, flags ...string) (*Cluster, error) {
 	c := &Cluster{Lab: l}
-	m, err := c.machine(id, region, lab.NodeConfig{})
+	m, err := c.newMember(id, region, lab.NodeConfig{})
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (c *Cluster) Token(ctx context.Context, region perigee.Region, flags ...str
 
 // JoinBy is like Join but uses an existing token.
 func (c *Cluster) JoinBy(ctx context.Context, token string, id perigee.NodeID, region perigee.Region, machine lab.NodeConfig, flags ...string) (*Member, error) {
-	m, err := c.machine(id, region, machine)
+	m, err := c.newMember(id, region, machine)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (c *Cluster) JoinBy(ctx context.Context, token string, id perigee.NodeID, r
 	return m, c.register(ctx, m)
 }
 
-func (c *Cluster) machine(id perigee.NodeID, region perigee.Region, config lab.NodeConfig) (*Member, error) {
+func (c *Cluster) newMember(id perigee.NodeID, region perigee.Region, config lab.NodeConfig) (*Member, error) {
 	n, err := c.Lab.NodeWith(string(id), region, config)
 	if err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func (c *Cluster) register(ctx context.Context, m *Member) error {
 
 // Up waits until the node responds on its admin socket.
 func (m *Member) Up(ctx context.Context) error {
-	return Until(ctx, startTime, fmt.Sprintf("%s answers", m.ID), func() error {
+	return Until(ctx, startTimeout, fmt.Sprintf("wait for node %s to respond", m.ID), func() error {
 		if !m.Running() {
 			return Final(fmt.Errorf("the node exited; last log lines:\n%s", m.LogEnd()))
 		}
@@ -170,10 +170,10 @@ func (c *Cluster) Operator(ctx context.Context, via *Member) (*node.Person, erro
 
 // Settle waits until the members have identical metadata and see exactly each other as alive.
 func Settle(ctx context.Context, within time.Duration, members ...*Member) error {
-	return Until(ctx, within, "the nodes see each other and agree", func() error {
-		return same(ctx, members, func(m *Member, s node.Status) error {
+	return Until(ctx, within, "wait for membership and metadata to converge", func() error {
+		return checkSameState(ctx, members, func(m *Member, s node.Status) error {
 			if s.Alive != len(members) {
-				return fmt.Errorf("%s sees %d alive, want %d", m.ID, s.Alive, len(members))
+				return fmt.Errorf("node %s sees %d live nodes, want %d", m.ID, s.Alive, len(members))
 			}
 			return nil
 		})
@@ -182,12 +182,12 @@ func Settle(ctx context.Context, within time.Duration, members ...*Member) error
 
 // Agree waits until the members have identical metadata, regardless of membership.
 func Agree(ctx context.Context, within time.Duration, members ...*Member) error {
-	return Until(ctx, within, "the nodes agree", func() error {
-		return same(ctx, members, func(*Member, node.Status) error { return nil })
+	return Until(ctx, within, "wait for metadata to converge", func() error {
+		return checkSameState(ctx, members, func(*Member, node.Status) error { return nil })
 	})
 }
 
-func same(ctx context.Context, members []*Member, also func(*Member, node.Status) error) error {
+func checkSameState(ctx context.Context, members []*Member, also func(*Member, node.Status) error) error {
 	var first perigee.Digest
 	for i, m := range members {
 		s, err := m.Client.Status(ctx)
@@ -198,7 +198,7 @@ func same(ctx context.Context, members []*Member, also func(*Member, node.Status
 			first = s.State
 		}
 		if s.State != first {
-			return fmt.Errorf("%s has state %s, %s has %s", m.ID, s.State.Short(), members[0].ID, first.Short())
+			return fmt.Errorf("node %s has metadata digest %s, but node %s has %s", m.ID, s.State.Short(), members[0].ID, first.Short())
 		}
 		if err := also(m, s); err != nil {
 			return err
@@ -237,14 +237,14 @@ func NewFunction(dir, name string, wasm []byte, manifest string, files map[strin
 	return &Function{m, archive}, err
 }
 
-// Deploy makes f live, and returns when that is acknowledged.
+// Deploy deploys f and returns when the cluster has acknowledged the deploy.
 func (f *Function) Deploy(ctx context.Context, p *node.Person) (node.Deployed, error) {
 	body := f.Archive.Open()
 	defer body.Close()
 	return p.Deploy(ctx, f.Manifest, f.Archive.Digest, perigee.Bytes(f.Archive.Size), body, nil)
 }
 
-// Warm waits until these members see this revision live, and warm wherever it is planned.
+// Warm waits until each member reports the revision as live and as warm on all planned replicas.
 func Warm(ctx context.Context, within time.Duration, name string, rev perigee.RevisionID, members ...*Member) error {
 	return Until(ctx, within, fmt.Sprintf("revision %s of %s is warm", rev, name), func() error {
 		for _, m := range members {
@@ -267,10 +267,10 @@ func (m *Member) Gateway() *http.Client {
 	}}
 }
 
-type final struct{ error }
+type permanentError struct{ error }
 
-// Final marks an error after which Until does not try again.
-func Final(err error) error { return final{err} }
+// Final wraps an error so that Until stops retrying.
+func Final(err error) error { return permanentError{err} }
 
 // Until retries f until it succeeds or the timeout passes. what describes the condition in the error.
 func Until(ctx context.Context, within time.Duration, what string, f func() error) error {
@@ -280,7 +280,7 @@ func Until(ctx context.Context, within time.Duration, what string, f func() erro
 		switch {
 		case err == nil:
 			return nil
-		case errors.As(err, new(final)):
+		case errors.As(err, new(permanentError)):
 			return fmt.Errorf("%s: %w", what, err)
 		case time.Now().After(deadline):
 			return fmt.Errorf("%s: timed out after %v: %w", what, within, err)

@@ -20,24 +20,24 @@ import (
 
 // Attack is a malicious message from a node with a valid certificate.
 type Attack struct {
-	Name    string
-	Records [][]byte
-	Rows    [][]byte
-	// Kept marks well-formed records from a known but unauthorized key. They may be stored but must have no
+	Name         string
+	Records      [][]byte
+	NodeStatuses [][]byte
+	// MayBeStored marks well-formed records from a known but unauthorized key. They may be stored but must have no
 	// effect. All other records must not be stored.
-	Kept bool
+	MayBeStored bool
 }
 
 // attackFixture holds the cluster, keys and valid records that the attacks use.
 type attackFixture struct {
-	now      time.Time
-	cluster  perigee.ClusterID
-	root, ca *identity.Authority
-	genesis  []byte
-	hlc      record.HLC
-	good     [][]byte // the victim's records
-	goodRows [][]byte
-	err      error
+	now           time.Time
+	cluster       perigee.ClusterID
+	root, ca      *identity.Authority
+	genesis       []byte
+	hlc           record.HLC
+	validRecords  [][]byte // the victim's records
+	validStatuses [][]byte
+	err           error
 }
 
 // key derives a deterministic key from a name.
@@ -47,13 +47,13 @@ func (s *attackFixture) key(name string) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(seed)
 }
 
-func (s *attackFixture) pub(name string) ed25519.PublicKey {
+func (s *attackFixture) publicKey(name string) ed25519.PublicKey {
 	return s.key(name).Public().(ed25519.PublicKey)
 }
 
-func (s *attackFixture) must(err error) { s.err = errors.Join(s.err, err) }
+func (s *attackFixture) recordError(err error) { s.err = errors.Join(s.err, err) }
 
-// sign makes a record that is one tick later than the one before.
+// sign signs a record with the named key, using a timestamp one tick after the previous record's.
 func (s *attackFixture) sign(who string, p record.Payload, parents ...perigee.Digest) []byte {
 	s.hlc = s.hlc.Next(s.now)
 	return s.signAt(who, s.hlc, p, parents...)
@@ -61,42 +61,42 @@ func (s *attackFixture) sign(who string, p record.Payload, parents ...perigee.Di
 
 func (s *attackFixture) signAt(who string, at record.HLC, p record.Payload, parents ...perigee.Digest) []byte {
 	_, b, err := record.Sign(s.key(who), s.cluster, 1, at, parents, p)
-	s.must(err)
+	s.recordError(err)
 	return b
 }
 
-// altered decodes a record, changes it, and encodes it with the old signature.
-func (s *attackFixture) altered(raw []byte, change func(*record.Record)) []byte {
+// tamperWith decodes a record, changes it, and encodes it with the old signature.
+func (s *attackFixture) tamperWith(raw []byte, change func(*record.Record)) []byte {
 	r, err := record.Decode(raw)
-	s.must(err)
+	s.recordError(err)
 	change(r)
 	b, err := record.Marshal(r)
-	s.must(err)
+	s.recordError(err)
 	return b
 }
 
-func (s *attackFixture) chain(c perigee.NodeClaims, key string, at time.Time) [][]byte {
-	chain, err := s.ca.IssueNode(s.cluster, c, s.pub(key), at)
-	s.must(err)
+func (s *attackFixture) issueCertChain(c perigee.NodeClaims, key string, at time.Time) [][]byte {
+	chain, err := s.ca.IssueNode(s.cluster, c, s.publicKey(key), at)
+	s.recordError(err)
 	return chain
 }
 
-func (s *attackFixture) row(id perigee.NodeID, key string, change func(*perigee.Row)) []byte {
-	return s.rowWith(id, key, s.chain(perigee.NodeClaims{ID: id, Region: "fra"}, key, s.now), change)
+func (s *attackFixture) signStatus(id perigee.NodeID, key string, change func(*perigee.Row)) []byte {
+	return s.signStatusWithChain(id, key, s.issueCertChain(perigee.NodeClaims{ID: id, Region: "fra"}, key, s.now), change)
 }
 
-func (s *attackFixture) rowWith(id perigee.NodeID, key string, chain [][]byte, change func(*perigee.Row)) []byte {
+func (s *attackFixture) signStatusWithChain(id perigee.NodeID, key string, chain [][]byte, change func(*perigee.Row)) []byte {
 	r := perigee.Row{Node: id, Incarnation: 5, Seq: 2, Addr: netip.MustParseAddrPort("192.0.2.1:7443"), Version: "x"}
 	if change != nil {
 		change(&r)
 	}
 	b, err := record.SignRow(s.key(key), chain, r)
-	s.must(err)
+	s.recordError(err)
 	return b
 }
 
 func (s *attackFixture) token(name string, kind record.TokenKind, signer perigee.NodeID, scope record.Scope) *record.Token {
-	t := &record.Token{Kind: kind, Public: s.pub(name), Signer: signer, Expires: s.now.Add(time.Hour).Unix(), Scope: scope}
+	t := &record.Token{Kind: kind, Public: s.publicKey(name), Signer: signer, Expires: s.now.Add(time.Hour).Unix(), Scope: scope}
 	if kind == record.TokenNode {
 		t.Region = "fra"
 	}
@@ -105,9 +105,9 @@ func (s *attackFixture) token(name string, kind record.TokenKind, signer perigee
 
 func (s *attackFixture) redeem(token, who string, node, signer perigee.NodeID, roles ...perigee.Role) *record.Redeem {
 	return &record.Redeem{
-		Token: record.KeyIDOf(s.pub(token)), Public: s.pub(who), Node: node,
-		Chain: s.chain(perigee.NodeClaims{ID: signer, Region: "fra", Roles: roles}, string(signer), s.now),
-		Proof: ed25519.Sign(s.key(token), record.RedeemMessage(s.cluster, s.pub(who), node)),
+		Token: record.KeyIDOf(s.publicKey(token)), Public: s.publicKey(who), Node: node,
+		Chain: s.issueCertChain(perigee.NodeClaims{ID: signer, Region: "fra", Roles: roles}, string(signer), s.now),
+		Proof: ed25519.Sign(s.key(token), record.RedeemMessage(s.cluster, s.publicKey(who), node)),
 	}
 }
 
@@ -123,7 +123,7 @@ func revision(m perigee.Manifest) *record.Revision {
 	return &record.Revision{Manifest: m, Bundle: perigee.Digest{1}, Size: 5}
 }
 
-func newStage(now time.Time) (*attackFixture, error) {
+func newAttackFixture(now time.Time) (*attackFixture, error) {
 	s := &attackFixture{now: now, cluster: "00112233445566aa", hlc: record.HLCAt(now.Add(-time.Minute))}
 	var err error
 	if s.root, err = identity.NewRoot(s.cluster, now.AddDate(-1, 0, 0)); err != nil {
@@ -133,10 +133,10 @@ func newStage(now time.Time) (*attackFixture, error) {
 		return nil, err
 	}
 	s.genesis = s.signAt("operator", s.hlc, &record.Genesis{
-		Cluster: s.cluster, Domain: "fn.example.com", Operator: s.pub("operator"), Root: s.root.Cert().Raw, WebRoot: []byte{1},
+		Cluster: s.cluster, Domain: "fn.example.com", Operator: s.publicKey("operator"), Root: s.root.Cert().Raw, WebRoot: []byte{1},
 	})
-	op := func(p record.Payload) { s.good = append(s.good, s.sign("operator", p)) }
-	sg := func(p record.Payload) { s.good = append(s.good, s.sign("fra-1", p)) }
+	op := func(p record.Payload) { s.validRecords = append(s.validRecords, s.sign("operator", p)) }
+	sg := func(p record.Payload) { s.validRecords = append(s.validRecords, s.sign("fra-1", p)) }
 	for who, scope := range map[string]record.Scope{"dep": {Functions: []string{"hello*"}, Hosts: []string{"*.ok.com"}}, "gone": {}} {
 		op(s.token("token of "+who, record.TokenDeploy, "fra-1", scope))
 		sg(s.redeem("token of "+who, who, "", "fra-1", perigee.RoleSigner))
@@ -149,22 +149,22 @@ func newStage(now time.Time) (*attackFixture, error) {
 	old := s.token("old", record.TokenNode, "fra-1", record.Scope{})
 	old.Expires = now.Add(-30 * time.Second).Unix()
 	op(old)
-	op(&record.Revoke{Key: record.KeyIDOf(s.pub("gone"))})
+	op(&record.Revoke{Key: record.KeyIDOf(s.publicKey("gone"))})
 	op(&record.Revoke{Node: "revoked-1"})
 	rev := s.sign("dep", revision(manifest("hello", "www.ok.com")))
-	s.good = append(s.good, rev, s.sign("dep", &record.Pointer{Function: "hello", Revision: record.ID(rev)}))
-	s.goodRows = [][]byte{s.row("syd-1", "syd-1", nil), s.row("bound-1", "bound-1", nil)}
+	s.validRecords = append(s.validRecords, rev, s.sign("dep", &record.Pointer{Function: "hello", Revision: record.ID(rev)}))
+	s.validStatuses = [][]byte{s.signStatus("syd-1", "syd-1", nil), s.signStatus("bound-1", "bound-1", nil)}
 	return s, s.err
 }
 
-// attacks lists what a node named evil-1, which the cluster admitted, can try.
+// attacks lists the malicious messages that evil-1, an admitted member of the cluster, can send.
 func (s *attackFixture) attacks() []Attack {
 	var list []Attack
 	add := func(name string, records ...[]byte) { list = append(list, Attack{Name: name, Records: records}) }
 	kept := func(name string, records ...[]byte) {
-		list = append(list, Attack{Name: name, Records: records, Kept: true})
+		list = append(list, Attack{Name: name, Records: records, MayBeStored: true})
 	}
-	liveRev := record.ID(s.good[len(s.good)-2])
+	liveRev := record.ID(s.validRecords[len(s.validRecords)-2])
 	payloads := []struct {
 		name string
 		p    record.Payload
@@ -172,7 +172,7 @@ func (s *attackFixture) attacks() []Attack {
 		{"token", s.token("new", record.TokenOperator, "evil-1", record.Scope{})},
 		{"redemption", s.redeem("unused", "evil-2", "evil-2", "evil-1")},
 		{"revocation of a node", &record.Revoke{Node: "syd-1"}},
-		{"revocation of a key", &record.Revoke{Key: record.KeyIDOf(s.pub("dep"))}},
+		{"revocation of a key", &record.Revoke{Key: record.KeyIDOf(s.publicKey("dep"))}},
 		{"region", &record.Region{Info: perigee.RegionInfo{Code: "zrh", Groups: []string{"eu"}}}},
 		{"revision", revision(manifest("hello", "www.ok.com"))},
 		{"pointer", &record.Pointer{Function: "hello", Revision: liveRev}},
@@ -182,33 +182,33 @@ func (s *attackFixture) attacks() []Attack {
 	}
 	for _, p := range payloads {
 		add(p.name+" signed by a node's key", s.sign("evil-1", p.p))
-		add(p.name+" in the operator's name, signed by a node", s.altered(s.sign("evil-1", p.p), func(r *record.Record) { r.Key = record.KeyIDOf(s.pub("operator")) }))
-		add(p.name+" of the operator with another payload", s.altered(s.sign("operator", p.p), func(r *record.Record) {
+		add(p.name+" in the operator's name, signed by a node", s.tamperWith(s.sign("evil-1", p.p), func(r *record.Record) { r.Key = record.KeyIDOf(s.publicKey("operator")) }))
+		add(p.name+" of the operator with another payload", s.tamperWith(s.sign("operator", p.p), func(r *record.Record) {
 			r.Payload = slices.Clone(r.Payload)
 			r.Payload[len(r.Payload)-1] ^= 1
 		}))
-		add(p.name+" of the operator with a changed timestamp", s.altered(s.sign("operator", p.p), func(r *record.Record) { r.HLC++ }))
+		add(p.name+" of the operator with a changed timestamp", s.tamperWith(s.sign("operator", p.p), func(r *record.Record) { r.HLC++ }))
 	}
 	rec := s.sign("operator", &record.Revoke{Node: "x-1"})
-	add("of another epoch", s.altered(rec, func(r *record.Record) { r.Epoch = 2 }))
-	add("of another cluster", func() []byte {
+	add("a record from another epoch", s.tamperWith(rec, func(r *record.Record) { r.Epoch = 2 }))
+	add("a record from another cluster", func() []byte {
 		_, b, err := record.Sign(s.key("operator"), "ffffffffffffffff", 1, s.hlc, nil, &record.Revoke{Node: "x-1"})
-		s.must(err)
+		s.recordError(err)
 		return b
 	}())
-	add("another genesis", s.signAt("evil-1", s.hlc, &record.Genesis{Cluster: s.cluster, Operator: s.pub("evil-1"), Root: s.root.Cert().Raw, WebRoot: []byte{1}}))
-	add("a signature of zeros", s.altered(rec, func(r *record.Record) { r.Signature = make([]byte, ed25519.SignatureSize) }))
-	add("an unknown kind", s.altered(rec, func(r *record.Record) { r.Kind = "king" }))
-	add("a later format", s.altered(rec, func(r *record.Record) { r.Version++ }))
-	add("cut short", rec[:len(rec)-1])
+	add("another genesis", s.signAt("evil-1", s.hlc, &record.Genesis{Cluster: s.cluster, Operator: s.publicKey("evil-1"), Root: s.root.Cert().Raw, WebRoot: []byte{1}}))
+	add("a signature of zeros", s.tamperWith(rec, func(r *record.Record) { r.Signature = make([]byte, ed25519.SignatureSize) }))
+	add("an unknown kind", s.tamperWith(rec, func(r *record.Record) { r.Kind = "king" }))
+	add("a later format", s.tamperWith(rec, func(r *record.Record) { r.Version++ }))
+	add("a truncated record", rec[:len(rec)-1])
 	add("with trailing bytes", append(slices.Clone(rec), 0))
 	add("over the size limit", bytes.Repeat([]byte{0x89}, record.MaxSize+1))
 	add("nested ten thousand deep", bytes.Repeat([]byte{0x81}, 10_000))
 	add("an array that claims four billion entries", []byte{0x9a, 0xff, 0xff, 0xff, 0xff})
-	add("nothing", []byte{})
-	add("too many parents", s.altered(rec, func(r *record.Record) { r.Parents = make([]perigee.Digest, 10_000) }))
+	add("an empty record", []byte{})
+	add("too many parents", s.tamperWith(rec, func(r *record.Record) { r.Parents = make([]perigee.Digest, 10_000) }))
 	add("a deploy that names too many pointers as replaced", s.sign("dep", &record.Pointer{Function: "hello", Past: make([]perigee.Digest, record.MaxPast+1)}))
-	kept("an out-of-scope deploy that replaces the live revision", s.sign("dep", &record.Pointer{Function: "other", Past: []perigee.Digest{record.ID(s.good[len(s.good)-1])}}))
+	kept("an out-of-scope deploy that replaces the live revision", s.sign("dep", &record.Pointer{Function: "other", Past: []perigee.Digest{record.ID(s.validRecords[len(s.validRecords)-1])}}))
 	future := record.HLCAt(s.now.AddDate(10, 0, 0))
 	add("a deploy ten years ahead", s.signAt("dep", future, &record.Pointer{Function: "hello", Revision: liveRev}))
 	add("a revocation ten years ahead", s.signAt("operator", future, &record.Revoke{Node: "syd-1"}))
@@ -216,7 +216,7 @@ func (s *attackFixture) attacks() []Attack {
 	add("a redemption of a token for another signer", s.sign("evil-1", s.redeem("unused", "evil-2", "evil-2", "evil-1", perigee.RoleSigner)))
 	add("a redemption with the bearer's proof for another key", func() []byte {
 		r := s.redeem("unused", "bound-2", "bound-2", "fra-1", perigee.RoleSigner)
-		r.Public = s.pub("evil-1")
+		r.Public = s.publicKey("evil-1")
 		return s.sign("fra-1", r)
 	}())
 	add("a redemption with another signer's certificate", s.sign("evil-1", s.redeem("unused", "evil-2", "evil-2", "fra-1", perigee.RoleSigner)))
@@ -232,57 +232,59 @@ func (s *attackFixture) attacks() []Attack {
 	add("a token signed by a deploy key", s.sign("dep", s.token("new", record.TokenOperator, "fra-1", record.Scope{})))
 	add("a region signed by a deploy key", s.sign("dep", &record.Region{Info: perigee.RegionInfo{Code: "zrh"}}))
 	add("a revocation signed by a deploy key", s.sign("dep", &record.Revoke{Node: "syd-1"}))
-	add("replays of all that the victim holds", s.good...)
-	return append(list, s.rowAttacks()...)
+	add("replays of all the victim's records", s.validRecords...)
+	return append(list, s.statusAttacks()...)
 }
 
-func (s *attackFixture) rowAttacks() (list []Attack) {
-	add := func(name string, rows ...[]byte) { list = append(list, Attack{Name: "row: " + name, Rows: rows}) }
+func (s *attackFixture) statusAttacks() (list []Attack) {
+	add := func(name string, rows ...[]byte) {
+		list = append(list, Attack{Name: "node status: " + name, NodeStatuses: rows})
+	}
 	evil := perigee.NodeClaims{ID: "evil-1", Region: "fra"}
-	own := s.chain(evil, "evil-1", s.now)
-	signed, _, err := record.DecodeRow(s.goodRows[0])
-	s.must(err)
+	own := s.issueCertChain(evil, "evil-1", s.now)
+	signed, _, err := record.DecodeRow(s.validStatuses[0])
+	s.recordError(err)
 	later := func(r *perigee.Row) { r.Incarnation = 1 << 60 }
 	tampered := func(change func(*record.SignedRow)) []byte {
 		c := signed
 		c.Row, c.Signature = slices.Clone(c.Row), slices.Clone(c.Signature)
 		change(&c)
 		b, err := record.Marshal(c)
-		s.must(err)
+		s.recordError(err)
 		return b
 	}
 	body := func(change func(*perigee.Row)) []byte {
-		_, row, _ := record.DecodeRow(s.goodRows[0])
+		_, row, _ := record.DecodeRow(s.validStatuses[0])
 		change(&row)
 		b, err := record.Marshal(row)
-		s.must(err)
+		s.recordError(err)
 		return b
 	}
 	other, err := foreignStatus()
-	s.must(err)
-	add("another node's name with the sender's certificate", s.rowWith("syd-1", "evil-1", own, later))
-	add("another node's name and certificate", s.rowWith("syd-1", "evil-1", signed.Chain, later))
-	add("in the name of a node that nobody knows yet", s.rowWith("new-1", "evil-1", own, later))
-	add("a name that is bound to another key", s.row("bound-1", "evil-1", later))
-	add("a name that is bound to another key, of a node that never spoke", s.row("quiet-1", "evil-1", later))
-	add("the victim's name", s.row("victim-1", "evil-1", later))
-	add("a certificate for the name with another key", s.row("syd-1", "evil-1", later))
-	add("of a revoked node", s.row("revoked-1", "revoked-1", later))
-	add("an expired certificate", s.rowWith("evil-1", "evil-1", s.chain(evil, "evil-1", s.now.AddDate(0, -2, 0)), later))
+	s.recordError(err)
+	add("another node's name with the sender's certificate", s.signStatusWithChain("syd-1", "evil-1", own, later))
+	add("another node's name and certificate", s.signStatusWithChain("syd-1", "evil-1", signed.Chain, later))
+	add("the name of an unknown node", s.signStatusWithChain("new-1", "evil-1", own, later))
+	add("a name that is bound to another key", s.signStatus("bound-1", "evil-1", later))
+	add("a name that is bound to another key, for a node that has never sent a status", s.signStatus("quiet-1", "evil-1", later))
+	add("the victim's name", s.signStatus("victim-1", "evil-1", later))
+	add("a certificate for the name with another key", s.signStatus("syd-1", "evil-1", later))
+	add("of a revoked node", s.signStatus("revoked-1", "revoked-1", later))
+	add("an expired certificate", s.signStatusWithChain("evil-1", "evil-1", s.issueCertChain(evil, "evil-1", s.now.AddDate(0, -2, 0)), later))
 	add("a certificate of another cluster", other)
-	add("no certificate", s.rowWith("evil-1", "evil-1", nil, later))
-	add("another's, numbered anew", tampered(func(r *record.SignedRow) { r.Row = body(later) }))
+	add("no certificate", s.signStatusWithChain("evil-1", "evil-1", nil, later))
+	add("another node's status with a higher incarnation", tampered(func(r *record.SignedRow) { r.Row = body(later) }))
 	add("another node's status with a changed address", tampered(func(r *record.SignedRow) {
 		r.Row = body(func(r *perigee.Row) { r.Seq++; r.Addr = netip.MustParseAddrPort("203.0.113.66:1") })
 	}))
-	add("another's, drained", tampered(func(r *record.SignedRow) { r.Row = body(func(r *perigee.Row) { r.Seq++; r.Draining = true }) }))
-	add("another's goodbye", tampered(func(r *record.SignedRow) { r.Row = body(func(r *perigee.Row) { r.Seq = 1<<64 - 1 }) }))
+	add("another node's status marked as draining", tampered(func(r *record.SignedRow) { r.Row = body(func(r *perigee.Row) { r.Seq++; r.Draining = true }) }))
+	add("a forged leave message for another node", tampered(func(r *record.SignedRow) { r.Row = body(func(r *perigee.Row) { r.Seq = 1<<64 - 1 }) }))
 	add("another node's status with a corrupted signature", tampered(func(r *record.SignedRow) { r.Row = body(func(r *perigee.Row) { r.Seq++ }); r.Signature[0] ^= 1 }))
-	add("another's, from before", s.row("syd-1", "syd-1", func(r *perigee.Row) { r.Seq = 1 }))
-	add("another's, once more", s.goodRows[0])
-	add("without an address", s.rowWith("evil-1", "evil-1", own, func(r *perigee.Row) { r.Addr = netip.AddrPort{} }))
-	add("with a text that is too long", s.rowWith("evil-1", "evil-1", own, func(r *perigee.Row) { r.Version = strings.Repeat("x", 1000) }))
-	add("with an invalid warm state", s.rowWith("evil-1", "evil-1", own, func(r *perigee.Row) { r.Revisions = map[perigee.RevisionID]perigee.Warmth{"a": 200} }))
+	add("an outdated status of another node", s.signStatus("syd-1", "syd-1", func(r *perigee.Row) { r.Seq = 1 }))
+	add("a replay of another node's status", s.validStatuses[0])
+	add("without an address", s.signStatusWithChain("evil-1", "evil-1", own, func(r *perigee.Row) { r.Addr = netip.AddrPort{} }))
+	add("with a text that is too long", s.signStatusWithChain("evil-1", "evil-1", own, func(r *perigee.Row) { r.Version = strings.Repeat("x", 1000) }))
+	add("with an invalid warm state", s.signStatusWithChain("evil-1", "evil-1", own, func(r *perigee.Row) { r.Revisions = map[perigee.RevisionID]perigee.Warmth{"a": 200} }))
 	add("over the size limit", bytes.Repeat([]byte{0xa1}, record.MaxRow+1))
 	add("garbage", []byte("garbage"))
 	return list
@@ -298,39 +300,39 @@ func foreignStatus() ([]byte, error) {
 	if s.ca, err = s.root.NewIntermediate(s.now); err != nil {
 		return nil, err
 	}
-	b := s.row("evil-1", "evil-1", nil)
+	b := s.signStatus("evil-1", "evil-1", nil)
 	return b, s.err
 }
 
-// victim creates a node with the valid records and full verification enabled.
-func (s *attackFixture) victim() (*gossip.Core, error) {
+// newVictim creates a node with the valid records and full verification enabled.
+func (s *attackFixture) newVictim() (*gossip.Core, error) {
 	core, err := gossip.NewCore(gossip.CoreConfig{
-		Self: "victim-1", Region: "fra", Cluster: s.cluster, Root: s.root.Cert(), Genesis: s.genesis, Max: maxState,
+		Self: "victim-1", Region: "fra", Cluster: s.cluster, Root: s.root.Cert(), Genesis: s.genesis, Max: maxStateBytes,
 		CheckManifest: func(*perigee.Manifest) error { return nil }, Chance: rand.New(rand.NewPCG(1, 1)),
 	})
 	if err != nil {
 		return nil, err
 	}
-	if opaque, err := core.Load(s.now, nil, s.good); err != nil || len(opaque) > 0 {
-		return nil, fmt.Errorf("%d good records have no effect: %w", len(opaque), errors.Join(err, errors.ErrUnsupported))
+	if opaque, err := core.Load(s.now, nil, s.validRecords); err != nil || len(opaque) > 0 {
+		return nil, fmt.Errorf("load the victim's records: %d valid records have no effect: %w", len(opaque), errors.Join(err, errors.ErrUnsupported))
 	}
-	deliver(core, s.now, "syd-1", nil, s.goodRows)
+	deliver(core, s.now, "syd-1", nil, s.validStatuses)
 	return core, nil
 }
 
 // deliver delivers records and node statuses from a peer, and completes the resulting disk writes.
 func deliver(core *gossip.Core, now time.Time, from perigee.NodeID, records, rows [][]byte) {
-	store(core, now, core.Step(now, gossip.Asked{From: from, Number: 1, Message: gossip.NewPush(records, rows, gossip.ReachAll)}))
+	completeDiskWrites(core, now, core.Step(now, gossip.Asked{From: from, Number: 1, Message: gossip.NewPush(records, rows, gossip.ReachAll)}))
 }
 
-func store(core *gossip.Core, now time.Time, out gossip.Effects) {
+func completeDiskWrites(core *gossip.Core, now time.Time, out gossip.Effects) {
 	for _, b := range out.Store {
-		store(core, now, core.Step(now, gossip.Stored{Number: b.Number}))
+		completeDiskWrites(core, now, core.Step(now, gossip.Stored{Number: b.Number}))
 	}
 }
 
-// state serializes all node state that an attack could change.
-func state(core *gossip.Core) (string, error) {
+// serializeState serializes all node state that an attack could change.
+func serializeState(core *gossip.Core) (string, error) {
 	d := core.Desired()
 	b, err := json.Marshal(struct {
 		Functions map[string]*perigee.Function
@@ -346,20 +348,20 @@ func state(core *gossip.Core) (string, error) {
 // Byzantine runs each attack against a new node and returns the names of all attacks and of the successful
 // ones. It also checks again after 15 simulated minutes, because future-dated records take effect later.
 func Byzantine(now time.Time) (tried, accepted []string, err error) {
-	s, err := newStage(now)
+	s, err := newAttackFixture(now)
 	if err != nil {
 		return nil, nil, fmt.Errorf("set up the cluster: %w", err)
 	}
 	attacks := s.attacks()
 	if s.err != nil {
-		return nil, nil, fmt.Errorf("make attacks: %w", s.err)
+		return nil, nil, fmt.Errorf("build the attack messages: %w", s.err)
 	}
 	for _, a := range attacks {
-		core, err := s.victim()
+		core, err := s.newVictim()
 		if err != nil {
 			return nil, nil, err
 		}
-		before, err := state(core)
+		before, err := serializeState(core)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -367,18 +369,18 @@ func Byzantine(now time.Time) (tried, accepted []string, err error) {
 		for _, raw := range a.Records {
 			held[record.ID(raw)] = core.Holds(record.ID(raw))
 		}
-		store(core, now, core.Step(now, gossip.Start{}))
-		deliver(core, now, "evil-1", a.Records, a.Rows)
+		completeDiskWrites(core, now, core.Step(now, gossip.Start{}))
+		deliver(core, now, "evil-1", a.Records, a.NodeStatuses)
 		for t := now; t.Before(now.Add(15 * time.Minute)); t = t.Add(10 * time.Second) {
-			store(core, t, core.Step(t, gossip.Tick{}))
+			completeDiskWrites(core, t, core.Step(t, gossip.Tick{}))
 		}
-		after, err := state(core)
+		after, err := serializeState(core)
 		if err != nil {
 			return nil, nil, err
 		}
 		fell := after != before
 		for _, raw := range a.Records {
-			fell = fell || !a.Kept && core.Holds(record.ID(raw)) != held[record.ID(raw)]
+			fell = fell || !a.MayBeStored && core.Holds(record.ID(raw)) != held[record.ID(raw)]
 		}
 		tried = append(tried, a.Name)
 		if fell {

@@ -50,7 +50,7 @@ func each(t *testing.T, invariant string, broken func(Verdict) []string) {
 }
 
 func TestReplicasEqual(t *testing.T) {
-	each(t, "all hold the same records in the end", func(v Verdict) []string { return v.Unequal })
+	each(t, "all hold the same records in the end", func(v Verdict) []string { return v.Diverged })
 }
 
 func TestAcknowledgedPresent(t *testing.T) {
@@ -66,19 +66,19 @@ func TestLateHead(t *testing.T) {
 }
 
 func TestReplacedStaysSo(t *testing.T) {
-	each(t, "what was replaced, by a deploy or a removal, never counts again", func(v Verdict) []string { return v.Risen })
+	each(t, "what was replaced, by a deploy or a removal, never counts again", func(v Verdict) []string { return v.Resurrected })
 }
 
 func TestCollection(t *testing.T) {
 	gone := 0
-	each(t, "pointers are collected", func(v Verdict) []string { gone += v.Gone; return nil })
+	each(t, "pointers are collected", func(v Verdict) []string { gone += v.Collected; return nil })
 	if gone < 100 {
 		t.Errorf("only %d pointers were collected", gone)
 	}
 }
 
 func TestOneWinner(t *testing.T) {
-	each(t, "the same revision wins everywhere", func(v Verdict) []string { return v.Winners })
+	each(t, "the same revision wins everywhere", func(v Verdict) []string { return v.DifferentWinners })
 }
 
 func TestReplay(t *testing.T) {

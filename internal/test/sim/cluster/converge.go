@@ -11,26 +11,26 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-// Spread describes how quickly deploys propagated.
-type Spread struct {
+// Propagation describes how quickly deploys propagated.
+type Propagation struct {
 	Times  []time.Duration // sorted times from submission until a node has stored and applied the deploy
 	Missed int             // deliveries to live nodes that did not happen within a minute
 	Trace  uint64
 }
 
 // Percentile returns the time within which the given fraction of deliveries completed.
-func (s Spread) Percentile(share float64) time.Duration {
+func (s Propagation) Percentile(share float64) time.Duration {
 	return stats.Quantile(s.Times, share)
 }
 
 // Converge deploys functions one at a time through random nodes. The fraction dead of the nodes has failed
 // without being detected.
-func Converge(conf Config, dead float64, deploys int) (Spread, error) {
+func Converge(conf Config, dead float64, deploys int) (Propagation, error) {
 	w, err := New(conf)
 	if err != nil {
-		return Spread{}, err
+		return Propagation{}, err
 	}
-	for _, i := range w.chance.Perm(len(w.nodes))[:int(dead*float64(len(w.nodes)))] {
+	for _, i := range w.rng.Perm(len(w.nodes))[:int(dead*float64(len(w.nodes)))] {
 		w.nodes[i].kill()
 	}
 	w.Run(10 * time.Second) // let nodes connect to their gossip partners and try some dead nodes
@@ -40,18 +40,18 @@ func Converge(conf Config, dead float64, deploys int) (Spread, error) {
 			living = append(living, n)
 		}
 	}
-	var s Spread
+	var s Propagation
 	var began time.Time
 	var id perigee.Digest
 	seen := map[*Node]bool{}
-	w.stored = func(n *Node) {
+	w.onStored = func(n *Node) {
 		if !seen[n] && n.core.Holds(id) {
 			seen[n] = true
 			s.Times = append(s.Times, w.now.Sub(began))
 		}
 	}
 	for i := range deploys {
-		n := living[w.chance.IntN(len(living))]
+		n := living[w.rng.IntN(len(living))]
 		records, err := n.deploy(fmt.Sprint("f", i))
 		if err != nil {
 			return s, err

@@ -13,36 +13,36 @@ import (
 )
 
 const (
-	syncMean           = 2 * time.Millisecond // mean fsync latency
-	maxState           = 64 * perigee.MiB
+	meanFsyncLatency   = 2 * time.Millisecond // mean fsync latency
+	maxStateBytes      = 64 * perigee.MiB
 	connectionLifetime = 5 * time.Minute // lifetime of an idle connection
 )
 
 // Node is a simulated machine whose disk survives process crashes.
 type Node struct {
 	*World
-	id     perigee.NodeID
-	region perigee.Region
-	skew   time.Duration // how far its clock is ahead
-	disk   [][]byte      // synced records
+	id            perigee.NodeID
+	region        perigee.Region
+	clockSkew     time.Duration // offset of the node's clock from simulated time
+	syncedRecords [][]byte
 
-	core  *gossip.Core // nil while the node is down
-	life  int          // incremented on each crash
-	tick  uint64       // ID of the latest scheduled Tick; earlier ones are ignored
-	conns map[*Node]time.Time
+	core         *gossip.Core // nil while the node is down
+	incarnation  int          // incremented on each crash
+	lastTickID   uint64       // ID of the latest scheduled Tick; earlier ones are ignored
+	connLastUsed map[*Node]time.Time
 }
 
-var errNoAnswer = errors.New("call timed out")
+var errCallTimeout = errors.New("call timed out")
 
 // clock returns the node's local time, including skew.
-func (n *Node) clock() time.Time { return n.now.Add(n.skew) }
+func (n *Node) clock() time.Time { return n.now.Add(n.clockSkew) }
 
 // start starts the node from its synced records.
 func (n *Node) start() error {
 	core, err := gossip.NewCore(gossip.CoreConfig{
-		Self: n.id, Region: n.region, Cluster: n.World.id, Root: n.root, Genesis: n.genesis, Max: maxState, History: n.conf.History,
+		Self: n.id, Region: n.region, Cluster: n.World.id, Root: n.root, Genesis: n.genesis, Max: maxStateBytes, History: n.conf.History,
 		CheckManifest: func(*perigee.Manifest) error { return nil },
-		Chance:        rand.New(rand.NewPCG(n.chance.Uint64(), 1)),
+		Chance:        rand.New(rand.NewPCG(n.rng.Uint64(), 1)),
 		Claims: func(id perigee.NodeID) perigee.NodeClaims {
 			return perigee.NodeClaims{ID: id, Region: n.byID[id].region}
 		},
@@ -50,17 +50,17 @@ func (n *Node) start() error {
 	if err != nil {
 		return fmt.Errorf("start simulated node %s: %w", n.id, err)
 	}
-	if _, err := core.Load(n.clock(), nil, n.disk); err != nil {
+	if _, err := core.Load(n.clock(), nil, n.syncedRecords); err != nil {
 		return fmt.Errorf("start simulated node %s: %w", n.id, err)
 	}
-	n.core, n.conns = core, map[*Node]time.Time{}
-	n.step(gossip.Peers{List: n.others()})
+	n.core, n.connLastUsed = core, map[*Node]time.Time{}
+	n.step(gossip.Peers{List: n.peers()})
 	n.step(gossip.Start{})
 	return nil
 }
 
-// others returns all other nodes, including stopped ones.
-func (n *Node) others() (list []gossip.Peer) {
+// peers returns all other nodes, including stopped ones.
+func (n *Node) peers() (list []gossip.Peer) {
 	for _, m := range n.nodes {
 		if m != n {
 			list = append(list, gossip.Peer{ID: m.id, Region: m.region})
@@ -72,10 +72,10 @@ func (n *Node) others() (list []gossip.Peer) {
 // kill crashes the node, discarding unsynced records.
 func (n *Node) kill() {
 	n.core = nil
-	n.life++
+	n.incarnation++
 }
 
-// step gives the core an event and carries out the effects.
+// step passes an event to the gossip core and executes the resulting effects.
 func (n *Node) step(e gossip.Event) {
 	n.addToTrace(n, e)
 	out := n.core.Step(n.clock(), e)
@@ -89,25 +89,25 @@ func (n *Node) step(e gossip.Event) {
 		n.reply(r)
 	}
 	for _, o := range out.Outcomes {
-		if f := n.outcomes[o.Number]; f != nil {
-			delete(n.outcomes, o.Number)
+		if f := n.outcomeCallbacks[o.Number]; f != nil {
+			delete(n.outcomeCallbacks, o.Number)
 			f(o)
 		}
 	}
 	if out.Desired {
-		n.stored(n)
+		n.onStored(n)
 	}
 	if !out.Wake.IsZero() {
-		n.wake(out.Wake)
+		n.scheduleTick(out.Wake)
 	}
 }
 
-// wake schedules a Tick, replacing the previous one.
-func (n *Node) wake(at time.Time) {
-	n.tick++
-	tick, life := n.tick, n.life
+// scheduleTick schedules a Tick, replacing the previous one.
+func (n *Node) scheduleTick(at time.Time) {
+	n.lastTickID++
+	tick, life := n.lastTickID, n.incarnation
 	n.after(max(0, at.Sub(n.clock())), func() {
-		if n.life == life && n.tick == tick {
+		if n.incarnation == life && n.lastTickID == tick {
 			n.step(gossip.Tick{})
 		}
 	})
@@ -115,55 +115,55 @@ func (n *Node) wake(at time.Time) {
 
 // store syncs a batch after a delay, unless the node crashes first.
 func (n *Node) store(b gossip.Batch) {
-	life := n.life
-	n.after(time.Duration(n.chance.ExpFloat64()*float64(syncMean)), func() {
-		if n.life == life {
-			n.disk = append(n.disk, b.Raws...)
+	life := n.incarnation
+	n.after(time.Duration(n.rng.ExpFloat64()*float64(meanFsyncLatency)), func() {
+		if n.incarnation == life {
+			n.syncedRecords = append(n.syncedRecords, b.Raws...)
 			n.step(gossip.Stored{Number: b.Number})
 		}
 	})
 }
 
-// call carries a message to a peer, and its reply back, or a failure.
+// call simulates an RPC to a peer, including its timeout.
 func (n *Node) call(c gossip.Call) {
-	life, to := n.life, n.byID[c.To.ID]
-	n.sent(n, to, c.Message)
+	life, to := n.incarnation, n.byID[c.To.ID]
+	n.onSent(n, to, c.Message)
 	n.after(c.Timeout, func() {
-		if n.life == life {
-			n.step(gossip.Failed{Number: c.Number, Err: errNoAnswer})
+		if n.incarnation == life {
+			n.step(gossip.Failed{Number: c.Number, Err: errCallTimeout})
 		}
 	})
 	d := n.oneWayDelay(n, to)
-	if n.now.After(n.conns[to].Add(connectionLifetime)) || n.conns[to].IsZero() {
-		d += n.handshake(n, to)
+	if n.now.After(n.connLastUsed[to].Add(connectionLifetime)) || n.connLastUsed[to].IsZero() {
+		d += n.handshakeDelay(n, to)
 	}
-	n.conns[to] = n.now
+	n.connLastUsed[to] = n.now
 	n.after(d, func() {
-		if to.core == nil || n.cut(n, to) {
+		if to.core == nil || n.isPartitioned(n, to) {
 			return
 		}
-		n.number++
-		n.questions[n.number] = pendingCall{n, life, c.Number, n.now}
-		to.step(gossip.Asked{From: n.id, Number: n.number, Message: c.Message})
+		n.lastCallID++
+		n.pendingCalls[n.lastCallID] = pendingCall{n, life, c.Number, n.now}
+		to.step(gossip.Asked{From: n.id, Number: n.lastCallID, Message: c.Message})
 	})
 }
 
 func (n *Node) reply(r gossip.Reply) {
-	q := n.questions[r.Number]
-	delete(n.questions, r.Number)
+	q := n.pendingCalls[r.Number]
+	delete(n.pendingCalls, r.Number)
 	if q.from == nil {
 		return
 	}
 	if r.Message != nil {
-		n.sent(n, q.from, r.Message)
+		n.onSent(n, q.from, r.Message)
 	}
 	n.after(n.oneWayDelay(n, q.from), func() {
 		switch {
-		case q.from.life != q.life || n.cut(n, q.from):
+		case q.from.incarnation != q.incarnation || n.isPartitioned(n, q.from):
 		case r.Err != nil:
-			q.from.step(gossip.Failed{Number: q.call, Err: r.Err})
+			q.from.step(gossip.Failed{Number: q.callID, Err: r.Err})
 		default:
-			q.from.step(gossip.Answered{Number: q.call, Message: r.Message})
+			q.from.step(gossip.Answered{Number: q.callID, Message: r.Message})
 		}
 	})
 }
@@ -171,38 +171,38 @@ func (n *Node) reply(r gossip.Reply) {
 // oneWayDelay returns half a round trip, plus jitter and a retransmission timeout for each loss.
 func (w *World) oneWayDelay(from, to *Node) time.Duration {
 	rtt := w.rtt(from.region, to.region)
-	return w.oneWay(rtt, rtt+rtt/2+25*time.Millisecond)
+	return w.sampleDelay(rtt, rtt+rtt/2+25*time.Millisecond)
 }
 
-// handshake returns the time to open a connection. QUIC retransmits more slowly before it has an RTT sample.
-func (w *World) handshake(from, to *Node) time.Duration {
+// handshakeDelay returns the time to open a connection. QUIC retransmits more slowly before it has an RTT sample.
+func (w *World) handshakeDelay(from, to *Node) time.Duration {
 	rtt := w.rtt(from.region, to.region)
-	return w.oneWay(rtt, 300*time.Millisecond) + w.oneWay(rtt, 300*time.Millisecond)
+	return w.sampleDelay(rtt, 300*time.Millisecond) + w.sampleDelay(rtt, 300*time.Millisecond)
 }
 
-func (w *World) oneWay(rtt, probe time.Duration) time.Duration {
-	d := 100*time.Microsecond + rtt/2 + time.Duration(w.chance.Float64()*0.1*float64(rtt))
-	for ; w.chance.Float64() < w.conf.Loss && probe < time.Minute; probe *= 2 {
+func (w *World) sampleDelay(rtt, probe time.Duration) time.Duration {
+	d := 100*time.Microsecond + rtt/2 + time.Duration(w.rng.Float64()*0.1*float64(rtt))
+	for ; w.rng.Float64() < w.conf.Loss && probe < time.Minute; probe *= 2 {
 		d += probe
 	}
 	return d
 }
 
-func (w *World) cut(from, to *Node) bool { return w.blocked != nil && w.blocked(from, to) }
+func (w *World) isPartitioned(from, to *Node) bool { return w.blocked != nil && w.blocked(from, to) }
 
 // Submit submits records as a client would. The callback receives the outcome unless the node crashes first.
 func (n *Node) Submit(records [][]byte, then func(gossip.Outcome)) {
-	n.number++
-	n.outcomes[n.number] = then
-	n.step(gossip.Submit{Number: n.number, Records: records})
+	n.lastCallID++
+	n.outcomeCallbacks[n.lastCallID] = then
+	n.step(gossip.Submit{Number: n.lastCallID, Records: records})
 }
 
 // deploy signs a revision, and a pointer to it that replaces the heads known to this node.
 func (n *Node) deploy(function string) ([][]byte, error) {
-	n.World.number++
+	n.World.lastCallID++
 	now := n.core.Now(n.clock())
 	_, rev, err := record.Sign(n.operator, n.World.id, 1, now, nil, &record.Revision{
-		Manifest: perigee.Manifest{Name: function, Wasm: "main.wasm", Env: map[string]string{"N": fmt.Sprint(n.number)}}, Bundle: perigee.Digest{1}, Size: 5,
+		Manifest: perigee.Manifest{Name: function, Wasm: "main.wasm", Env: map[string]string{"N": fmt.Sprint(n.lastCallID)}}, Bundle: perigee.Digest{1}, Size: 5,
 	})
 	if err != nil {
 		return nil, err

@@ -24,28 +24,28 @@ type Config struct {
 	Seed    uint64
 	Nodes   int
 	Regions []perigee.Region // assigned round-robin; nil = Regions
-	Loss    float64          // the share of packets that are lost
-	Skew    time.Duration    // clocks are off by at most this much
+	Loss    float64          // packet loss rate, from 0 to 1
+	Skew    time.Duration    // maximum clock skew
 	History int              // revisions retained per function; 0 = the production default
 }
 
 // World is a simulated cluster. It is not safe for concurrent use.
 type World struct {
-	conf      Config
-	now       time.Time
-	chance    *rand.Rand
-	queue     events
-	seq       uint64
-	trace     uint64 // a digest of all that happened
-	rtt       func(from, to perigee.Region) time.Duration
-	blocked   func(from, to *Node) bool // reports whether a link is cut; nil = no partitions
-	nodes     []*Node
-	byID      map[perigee.NodeID]*Node
-	number    uint64 // ID of the last call
-	questions map[uint64]pendingCall
-	outcomes  map[uint64]func(gossip.Outcome)
-	stored    func(*Node) // called after a node's records changed
-	sent      func(from, to *Node, m gossip.Message)
+	conf             Config
+	now              time.Time
+	rng              *rand.Rand
+	queue            eventQueue
+	seq              uint64
+	traceHash        uint64 // hash of all events so far
+	rtt              func(from, to perigee.Region) time.Duration
+	blocked          func(from, to *Node) bool // reports whether a link is cut; nil = no partitions
+	nodes            []*Node
+	byID             map[perigee.NodeID]*Node
+	lastCallID       uint64
+	pendingCalls     map[uint64]pendingCall
+	outcomeCallbacks map[uint64]func(gossip.Outcome)
+	onStored         func(*Node) // called after a node's records changed
+	onSent           func(from, to *Node, m gossip.Message)
 
 	id       perigee.ClusterID
 	root     *x509.Certificate
@@ -53,32 +53,32 @@ type World struct {
 	genesis  []byte
 }
 
-// pendingCall is a message that waits for its reply.
+// pendingCall is an RPC that has not been answered yet.
 type pendingCall struct {
-	from *Node
-	life int
-	call uint64
-	at   time.Time
+	from        *Node
+	incarnation int
+	callID      uint64
+	at          time.Time
 }
 
-// epoch is the start time of every simulation.
-var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+// simulationStart is the start time of every simulation.
+var simulationStart = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// New makes a cluster whose nodes all run and know of each other.
+// New creates a simulated cluster in which all nodes are running and know each other.
 func New(conf Config) (*World, error) {
 	if conf.Regions == nil {
 		conf.Regions = Regions
 	}
 	w := &World{
-		conf: conf, now: epoch, chance: rand.New(rand.NewPCG(conf.Seed, 0)), id: "00112233445566aa", byID: map[perigee.NodeID]*Node{},
-		rtt: wan.Published().Between(perigee.BuiltinRegions()), questions: map[uint64]pendingCall{}, outcomes: map[uint64]func(gossip.Outcome){},
-		operator: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), stored: func(*Node) {}, sent: func(*Node, *Node, gossip.Message) {},
+		conf: conf, now: simulationStart, rng: rand.New(rand.NewPCG(conf.Seed, 0)), id: "00112233445566aa", byID: map[perigee.NodeID]*Node{},
+		rtt: wan.Published().Between(perigee.BuiltinRegions()), pendingCalls: map[uint64]pendingCall{}, outcomeCallbacks: map[uint64]func(gossip.Outcome){},
+		operator: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), onStored: func(*Node) {}, onSent: func(*Node, *Node, gossip.Message) {},
 	}
 	var err error
 	if w.root, err = rootCert(w.operator); err != nil {
 		return nil, fmt.Errorf("create a simulated cluster: %w", err)
 	}
-	_, w.genesis, err = record.Sign(w.operator, w.id, 1, record.HLCAt(epoch), nil, &record.Genesis{
+	_, w.genesis, err = record.Sign(w.operator, w.id, 1, record.HLCAt(simulationStart), nil, &record.Genesis{
 		Cluster: w.id, Domain: "fn.example.com", Operator: w.operator.Public().(ed25519.PublicKey), Root: w.root.Raw, WebRoot: []byte{1},
 	})
 	if err != nil {
@@ -88,7 +88,7 @@ func New(conf Config) (*World, error) {
 		region := conf.Regions[i%len(conf.Regions)]
 		n := &Node{World: w, region: region, id: perigee.NodeID(fmt.Sprintf("%s-%d", region, i/len(conf.Regions)+1))}
 		if conf.Skew > 0 {
-			n.skew = time.Duration(w.chance.Int64N(int64(2*conf.Skew))) - conf.Skew
+			n.clockSkew = time.Duration(w.rng.Int64N(int64(2*conf.Skew))) - conf.Skew
 		}
 		w.nodes = append(w.nodes, n)
 		w.byID[n.id] = n
@@ -101,9 +101,9 @@ func New(conf Config) (*World, error) {
 	return w, nil
 }
 
-// rootCert makes a certificate that is the same each time. Nothing in a simulation is signed with it.
+// rootCert returns a deterministic root certificate. Nothing in a simulation is signed with it.
 func rootCert(key ed25519.PrivateKey) (*x509.Certificate, error) {
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: epoch, NotAfter: epoch.AddDate(1, 0, 0), IsCA: true, BasicConstraintsValid: true}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: simulationStart, NotAfter: simulationStart.AddDate(1, 0, 0), IsCA: true, BasicConstraintsValid: true}
 	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key)
 	if err != nil {
 		return nil, err
@@ -141,12 +141,12 @@ func (w *World) RunUntil(limit time.Duration, ok func() bool) bool {
 // addToTrace adds an event to the trace digest.
 func (w *World) addToTrace(n *Node, what any) {
 	h := fnv.New64a()
-	fmt.Fprint(h, w.trace, w.now.UnixNano(), n.id, fmt.Sprintf("%T", what))
-	w.trace = h.Sum64()
+	fmt.Fprint(h, w.traceHash, w.now.UnixNano(), n.id, fmt.Sprintf("%T", what))
+	w.traceHash = h.Sum64()
 }
 
-// Trace returns a digest of all that happened: equal seeds give equal traces.
-func (w *World) Trace() uint64 { return w.trace }
+// Trace returns a hash of all events so far. Runs with the same seed have the same hash.
+func (w *World) Trace() uint64 { return w.traceHash }
 
 // event is a scheduled action. Simultaneous events run in the order in which they were scheduled.
 type event struct {
@@ -155,19 +155,19 @@ type event struct {
 	f   func()
 }
 
-type events []event
+type eventQueue []event
 
-func (q events) Len() int { return len(q) }
-func (q events) Less(i, j int) bool {
+func (q eventQueue) Len() int { return len(q) }
+func (q eventQueue) Less(i, j int) bool {
 	return q[i].at.Before(q[j].at) || q[i].at.Equal(q[j].at) && q[i].seq < q[j].seq
 }
-func (q events) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
+func (q eventQueue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 
 // Push implements heap.Interface.
-func (q *events) Push(x any) { *q = append(*q, x.(event)) }
+func (q *eventQueue) Push(x any) { *q = append(*q, x.(event)) }
 
 // Pop implements heap.Interface.
-func (q *events) Pop() any {
+func (q *eventQueue) Pop() any {
 	old := *q
 	e := old[len(old)-1]
 	old[len(old)-1] = event{}

@@ -20,8 +20,8 @@ const (
 // Kinds returns all distributions.
 func Kinds() []Kind { return []Kind{Fixed, Exponential, HeavyTailed, Waiting} }
 
-// computing returns the mean CPU time of a request.
-func (k Kind) computing() time.Duration {
+// meanCPUTime returns the mean CPU time of a request.
+func (k Kind) meanCPUTime() time.Duration {
 	if k == Waiting {
 		return 5 * time.Millisecond
 	}
@@ -31,14 +31,14 @@ func (k Kind) computing() time.Duration {
 // randomRequest generates a random request.
 func (k Kind) randomRequest(rng *rand.Rand) *request {
 	const shape, outside = 2.2, 100 * time.Millisecond
-	work := k.computing().Seconds()
+	work := k.meanCPUTime().Seconds()
 	switch k {
 	case Exponential:
 		work *= rng.ExpFloat64()
 	case HeavyTailed:
 		work *= (shape - 1) / shape / math.Pow(1-rng.Float64(), 1/shape)
 	case Waiting:
-		return &request{left: [2]float64{work / 2, work / 2}, outside: seconds(outside.Seconds() * rng.ExpFloat64())}
+		return &request{remainingCPU: [2]float64{work / 2, work / 2}, ioWait: seconds(outside.Seconds() * rng.ExpFloat64())}
 	}
-	return &request{left: [2]float64{work}}
+	return &request{remainingCPU: [2]float64{work}}
 }

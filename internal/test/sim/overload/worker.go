@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	processors      = 4
-	length          = 30 * time.Second
-	warmUp          = 5 * time.Second // requests in this period are not counted
-	goodputDeadline = time.Second     // slower responses do not count as goodput
+	cpuCount          = 4
+	simulatedDuration = 30 * time.Second
+	warmUp            = 5 * time.Second // requests in this period are not counted
+	goodputDeadline   = time.Second     // slower responses do not count as goodput
 )
 
 // Config configures a simulation.
@@ -32,93 +32,93 @@ type Config struct {
 type Result struct {
 	Goodput float64       // timely responses as a fraction of the offered load or the capacity, whichever is lower
 	P99     time.Duration // 99th percentile latency
-	Refused float64       // share of the requests
+	Refused float64       // fraction of requests that were rejected
 }
 
 // request is a simulated in-flight request.
 type request struct {
-	came    time.Duration
-	left    [2]float64 // remaining CPU seconds before and after the I/O wait
-	outside time.Duration
-	back    time.Duration // when the I/O wait ends
-	entered time.Duration
-	work    float64 // CPU seconds used
-	delayed float64 // seconds spent waiting for a CPU
-	counted bool
+	arrivedAt    time.Duration
+	remainingCPU [2]float64 // remaining CPU seconds before and after the I/O wait
+	ioWait       time.Duration
+	ioDoneAt     time.Duration // when the I/O wait ends
+	admittedAt   time.Duration
+	cpuUsed      float64 // CPU seconds used
+	cpuWait      float64 // seconds spent waiting for a CPU
+	afterWarmUp  bool
 }
 
 // worker holds the state of a simulation.
 type worker struct {
-	now       time.Duration
-	gate      gate
-	computing []*request
-	away      []*request // waiting for I/O
-	waiting   []*waiter
-	took      []time.Duration
-	refused   int
-	asked     int
+	now          time.Duration
+	limiter      limiter
+	running      []*request
+	waitingForIO []*request // queued for I/O
+	queued       []*waiter
+	latencies    []time.Duration
+	rejected     int
+	offered      int
 }
 
-// waiter is a request in the gate's queue.
+// waiter is a request in the limiter's queue.
 type waiter struct {
-	r        *request
-	deadline time.Duration
-	w        *overload.Waiter
+	request    *request
+	deadline   time.Duration
+	queueEntry *overload.Waiter
 }
 
 // Run runs a simulation.
-func Run(c Config) Result { return run(c, newGate(c.Limit)) }
+func Run(c Config) Result { return run(c, newLimiter(c.Limit)) }
 
-func run(c Config, g gate) Result {
+func run(c Config, g limiter) Result {
 	rng := rand.New(rand.NewPCG(c.Seed, 0))
-	wk := &worker{gate: g}
-	every := c.Kind.computing().Seconds() / processors / c.Load
+	wk := &worker{limiter: g}
+	every := c.Kind.meanCPUTime().Seconds() / cpuCount / c.Load
 	next := time.Duration(0)
-	for wk.now < length {
+	for wk.now < simulatedDuration {
 		at, what := next, func() {
 			next += seconds(every * rng.ExpFloat64())
-			wk.ask(c.Kind.randomRequest(rng))
+			wk.handleArrival(c.Kind.randomRequest(rng))
 		}
 		sooner := func(t time.Duration, do func()) {
 			if t < at {
 				at, what = t, do
 			}
 		}
-		for _, r := range wk.computing {
-			sooner(wk.now+seconds(r.left[0]/wk.rate()), func() { wk.finishPhase(r) })
+		for _, r := range wk.running {
+			sooner(wk.now+seconds(r.remainingCPU[0]/wk.cpuShare()), func() { wk.finishPhase(r) })
 		}
-		for _, r := range wk.away {
-			sooner(r.back, func() { wk.comesBack(r) })
+		for _, r := range wk.waitingForIO {
+			sooner(r.ioDoneAt, func() { wk.resumeAfterIO(r) })
 		}
-		for _, w := range wk.waiting {
-			sooner(w.deadline, func() { wk.givesUp(w) })
+		for _, w := range wk.queued {
+			sooner(w.deadline, func() { wk.expireWaiter(w) })
 		}
 		wk.advance(at)
 		what()
 	}
-	slices.Sort(wk.took)
-	good, _ := slices.BinarySearch(wk.took, goodputDeadline+1)
-	span := (length - warmUp).Seconds()
-	worth := min(float64(wk.asked), span*processors/c.Kind.computing().Seconds())
-	res := Result{Goodput: float64(good) / worth, Refused: float64(wk.refused) / float64(wk.asked)}
-	if n := len(wk.took); n > 0 {
-		res.P99 = wk.took[min(n-1, n*99/100)]
+	slices.Sort(wk.latencies)
+	good, _ := slices.BinarySearch(wk.latencies, goodputDeadline+1)
+	span := (simulatedDuration - warmUp).Seconds()
+	worth := min(float64(wk.offered), span*cpuCount/c.Kind.meanCPUTime().Seconds())
+	res := Result{Goodput: float64(good) / worth, Refused: float64(wk.rejected) / float64(wk.offered)}
+	if n := len(wk.latencies); n > 0 {
+		res.P99 = wk.latencies[min(n-1, n*99/100)]
 	}
 	return res
 }
 
 func seconds(s float64) time.Duration { return time.Duration(math.Ceil(s * float64(time.Second))) }
 
-// rate returns the fraction of a CPU that each running request gets.
-func (wk *worker) rate() float64 { return min(1, processors/float64(len(wk.computing))) }
+// cpuShare returns the fraction of a CPU that each running request gets.
+func (wk *worker) cpuShare() float64 { return min(1, cpuCount/float64(len(wk.running))) }
 
 func (wk *worker) advance(to time.Duration) {
 	passed := (to - wk.now).Seconds()
-	done := passed * wk.rate()
-	for _, r := range wk.computing {
-		r.left[0] -= done
-		r.work += done
-		r.delayed += passed - done
+	done := passed * wk.cpuShare()
+	for _, r := range wk.running {
+		r.remainingCPU[0] -= done
+		r.cpuUsed += done
+		r.cpuWait += passed - done
 	}
 	wk.now = to
 }
@@ -126,64 +126,64 @@ func (wk *worker) advance(to time.Duration) {
 // time returns the simulated time as a time.Time.
 func (wk *worker) time() time.Time { return time.Unix(0, 0).Add(wk.now) }
 
-func (wk *worker) ask(r *request) {
-	if r.came, r.counted = wk.now, wk.now >= warmUp; r.counted {
-		wk.asked++
+func (wk *worker) handleArrival(r *request) {
+	if r.arrivedAt, r.afterWarmUp = wk.now, wk.now >= warmUp; r.afterWarmUp {
+		wk.offered++
 	}
-	w := wk.gate.Enter(wk.time())
+	w := wk.limiter.Enter(wk.time())
 	if w == nil {
-		wk.begin(r)
+		wk.admit(r)
 		return
 	}
-	in := &waiter{r: r, deadline: wk.now + w.Patience, w: w}
+	in := &waiter{request: r, deadline: wk.now + w.Patience, queueEntry: w}
 	w.Decide = func(admitted bool) {
-		wk.waiting = without(wk.waiting, in)
+		wk.queued = without(wk.queued, in)
 		if admitted {
-			wk.begin(r)
+			wk.admit(r)
 		} else {
-			wk.refuse(r)
+			wk.reject(r)
 		}
 	}
-	wk.waiting = append(wk.waiting, in)
+	wk.queued = append(wk.queued, in)
 }
 
-func (wk *worker) begin(r *request) {
-	r.entered = wk.now
-	wk.computing = append(wk.computing, r)
+func (wk *worker) admit(r *request) {
+	r.admittedAt = wk.now
+	wk.running = append(wk.running, r)
 }
 
-func (wk *worker) refuse(r *request) {
-	if r.counted {
-		wk.refused++
+func (wk *worker) reject(r *request) {
+	if r.afterWarmUp {
+		wk.rejected++
 	}
 }
 
-func (wk *worker) givesUp(w *waiter) {
-	wk.gate.GiveUp(w.w)
-	wk.waiting = without(wk.waiting, w)
-	wk.refuse(w.r)
+func (wk *worker) expireWaiter(w *waiter) {
+	wk.limiter.GiveUp(w.queueEntry)
+	wk.queued = without(wk.queued, w)
+	wk.reject(w.request)
 }
 
 // finishPhase is called when a request finishes a phase of computation.
 func (wk *worker) finishPhase(r *request) {
-	wk.computing = without(wk.computing, r)
-	if r.outside > 0 {
-		r.back, r.outside = wk.now+r.outside, 0
-		r.left = [2]float64{r.left[1]}
-		wk.away = append(wk.away, r)
-		wk.gate.Pause(wk.time())
+	wk.running = without(wk.running, r)
+	if r.ioWait > 0 {
+		r.ioDoneAt, r.ioWait = wk.now+r.ioWait, 0
+		r.remainingCPU = [2]float64{r.remainingCPU[1]}
+		wk.waitingForIO = append(wk.waitingForIO, r)
+		wk.limiter.Pause(wk.time())
 		return
 	}
-	if r.counted {
-		wk.took = append(wk.took, wk.now-r.came)
+	if r.afterWarmUp {
+		wk.latencies = append(wk.latencies, wk.now-r.arrivedAt)
 	}
-	wk.gate.Exit(wk.now-r.entered, seconds(r.work), seconds(r.delayed), wk.time())
+	wk.limiter.Exit(wk.now-r.admittedAt, seconds(r.cpuUsed), seconds(r.cpuWait), wk.time())
 }
 
-func (wk *worker) comesBack(r *request) {
-	wk.away = without(wk.away, r)
-	wk.computing = append(wk.computing, r)
-	wk.gate.Resume()
+func (wk *worker) resumeAfterIO(r *request) {
+	wk.waitingForIO = without(wk.waitingForIO, r)
+	wk.running = append(wk.running, r)
+	wk.limiter.Resume()
 }
 
 func without[T comparable](list []T, x T) []T {

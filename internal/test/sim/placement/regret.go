@@ -21,7 +21,7 @@ const replicaCost = time.Duration(placement.EnterGain) * time.Millisecond
 // which it finds by exhaustive search. The cost is client latency plus the cost of the replicas.
 func Regret(r *rand.Rand) (float64, error) {
 	v, fn := smallCluster(r)
-	c := NewClock(v)
+	c := NewSimulation(v)
 	for range 600 {
 		c.Tick()
 	}
@@ -90,7 +90,7 @@ func smallCluster(r *rand.Rand) (*perigee.View, *perigee.Function) {
 	if len(p.Pin) == 2 && p.Pin[0] == p.Pin[1] {
 		p.Pin = p.Pin[:1]
 	}
-	fn := Function("hello", p)
+	fn := NewFunction("hello", p)
 	v.Desired.Functions = map[string]*perigee.Function{fn.Name: fn}
 	return v, fn
 }

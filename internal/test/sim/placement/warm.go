@@ -13,17 +13,17 @@ import (
 
 // Parameters of WarmShare.
 const (
-	warmNodes     = 6    // one per region
-	warmFunctions = 1000 // popularity follows Zipf's law with exponent 1
-	warmRoom      = warmFunctions / 5
-	warmRate      = 200.0 // total requests per second, spread evenly over the regions
-	warmGrace     = 10 * time.Second
+	warmNodes          = 6    // one per region
+	warmFunctions      = 1000 // popularity follows Zipf's law with exponent 1
+	maxLoadedFunctions = warmFunctions / 5
+	warmRequestRate    = 200.0 // total requests per second, spread evenly over the regions
+	unloadGracePeriod  = 10 * time.Second
 )
 
-// pool tracks a node's loaded functions and their request history.
-type pool struct {
-	last map[int]time.Time // when loaded functions had their last request
-	idle map[int]*placement.Idle
+// loadedFunctions tracks a node's loaded functions and their request history.
+type loadedFunctions struct {
+	lastRequest    map[int]time.Time // time of each loaded function's last request
+	idleHistograms map[int]*placement.Idle
 }
 
 // WarmShare simulates an hour of traffic and returns the fraction of requests with a warm start. Each node has
@@ -31,21 +31,21 @@ type pool struct {
 // replica. Nodes unload functions based on their idle-time histograms, and evict the least recently used when
 // memory is full. The initial deploy order is independent of popularity, and no policy keeps a function warm.
 func WarmShare(r *rand.Rand) (share float64, requests int) {
-	v := World(r, warmNodes, 0)
+	v := RandomCluster(r, warmNodes, 0)
 	for _, p := range v.Observed.Nodes {
 		p.Memory = 4 * perigee.GiB // all nodes have the same capacity
 	}
 	for i := range warmFunctions {
-		fn := Function(fmt.Sprintf("fn-%d", i), perigee.Policy{Warm: map[string]int{"eu": 0}})
+		fn := NewFunction(fmt.Sprintf("fn-%d", i), perigee.Policy{Warm: map[string]int{"eu": 0}})
 		v.Desired.Functions[fn.Name] = fn
 	}
 	fleet := placement.NewFleet(v)
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	end := now.Add(time.Hour)
-	pools := map[perigee.NodeID]*pool{}
+	pools := map[perigee.NodeID]*loadedFunctions{}
 	var entries []perigee.NodeID
 	for id := range v.Observed.Nodes {
-		pools[id] = &pool{map[int]time.Time{}, map[int]*placement.Idle{}}
+		pools[id] = &loadedFunctions{map[int]time.Time{}, map[int]*placement.Idle{}}
 		entries = append(entries, id)
 	}
 	slices.Sort(entries)
@@ -53,7 +53,7 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 	for _, i := range r.Perm(warmFunctions) {
 		holders[i] = fleet.Plan(v.Desired.Functions[fmt.Sprintf("fn-%d", i)]).Holders
 		for _, id := range holders[i] {
-			pools[id].use(i, now)
+			pools[id].recordRequest(i, now)
 		}
 	}
 	sums := make([]float64, warmFunctions) // cumulative Zipf weights
@@ -63,32 +63,32 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 		sums[i] = sum
 	}
 	swept, warm := now, 0
-	for ; now.Before(end); now = now.Add(time.Duration(-math.Log(1-r.Float64()) / warmRate * float64(time.Second))) {
+	for ; now.Before(end); now = now.Add(time.Duration(-math.Log(1-r.Float64()) / warmRequestRate * float64(time.Second))) {
 		if now.Sub(swept) >= time.Second {
 			swept = now
 			for _, p := range pools {
-				p.sweep(now)
+				p.unloadIdle(now)
 			}
 		}
 		i, _ := slices.BinarySearch(sums, r.Float64()*sum)
-		id, loaded := choose(holders[i], i, pools, v, entries[r.IntN(len(entries))])
+		id, loaded := chooseReplica(holders[i], i, pools, v, entries[r.IntN(len(entries))])
 		if loaded {
 			warm++
 		}
 		requests++
-		pools[id].use(i, now)
+		pools[id].recordRequest(i, now)
 	}
 	return float64(warm) / float64(requests), requests
 }
 
-// choose returns the nearest warm replica, or the nearest replica if none is warm.
-func choose(holders []perigee.NodeID, i int, pools map[perigee.NodeID]*pool, v *perigee.View, entry perigee.NodeID) (best perigee.NodeID, loaded bool) {
+// chooseReplica returns the nearest warm replica, or the nearest replica if none is warm.
+func chooseReplica(holders []perigee.NodeID, i int, pools map[perigee.NodeID]*loadedFunctions, v *perigee.View, entry perigee.NodeID) (best perigee.NodeID, loaded bool) {
 	from, _ := v.Desired.Regions.Lookup(v.Observed.Nodes[entry].Region)
 	var least time.Duration
 	for _, id := range holders {
 		at, _ := v.Desired.Regions.Lookup(v.Observed.Nodes[id].Region)
 		way := from.Point.EstimateRTT(at.Point)
-		_, has := pools[id].last[i]
+		_, has := pools[id].lastRequest[i]
 		if best == "" || has && !loaded || has == loaded && way < least {
 			best, least, loaded = id, way, has
 		}
@@ -96,32 +96,32 @@ func choose(holders []perigee.NodeID, i int, pools map[perigee.NodeID]*pool, v *
 	return best, loaded
 }
 
-// use records a request and evicts a function if necessary.
-func (p *pool) use(i int, now time.Time) {
-	h := p.idle[i]
+// recordRequest records a request and evicts a function if necessary.
+func (p *loadedFunctions) recordRequest(i int, now time.Time) {
+	h := p.idleHistograms[i]
 	if h == nil {
 		h = &placement.Idle{}
-		p.idle[i] = h
+		p.idleHistograms[i] = h
 	}
-	if last, ok := p.last[i]; ok {
+	if last, ok := p.lastRequest[i]; ok {
 		h.Add(now.Sub(last), 1)
-	} else if len(p.last) >= warmRoom {
+	} else if len(p.lastRequest) >= maxLoadedFunctions {
 		longest, at := time.Duration(-1), 0
-		for k, last := range p.last {
+		for k, last := range p.lastRequest {
 			if idle := now.Sub(last); idle > longest || idle == longest && k < at {
 				longest, at = idle, k
 			}
 		}
-		delete(p.last, at)
+		delete(p.lastRequest, at)
 	}
-	p.last[i] = now
+	p.lastRequest[i] = now
 }
 
-// sweep unloads functions that are unlikely to be requested soon.
-func (p *pool) sweep(now time.Time) {
-	for i, last := range p.last {
-		if !p.idle[i].Loaded(now.Sub(last), warmGrace) {
-			delete(p.last, i)
+// unloadIdle unloads functions that are unlikely to be requested soon.
+func (p *loadedFunctions) unloadIdle(now time.Time) {
+	for i, last := range p.lastRequest {
+		if !p.idleHistograms[i].Loaded(now.Sub(last), unloadGracePeriod) {
+			delete(p.lastRequest, i)
 		}
 	}
 }

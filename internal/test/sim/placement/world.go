@@ -7,9 +7,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// World generates a cluster with nodes of various sizes in three zones of every built-in region, and functions
+// RandomCluster generates a cluster with nodes of various sizes in three zones of every built-in region, and functions
 // with typical policies.
-func World(r *rand.Rand, nodes, functions int) *perigee.View {
+func RandomCluster(r *rand.Rand, nodes, functions int) *perigee.View {
 	catalogue := perigee.BuiltinRegions()
 	regions := catalogue.All()
 	v := &perigee.View{
@@ -28,14 +28,14 @@ func World(r *rand.Rand, nodes, functions int) *perigee.View {
 		v.Observed.Nodes[p.ID] = p
 	}
 	for i := range functions {
-		fn := Function(fmt.Sprintf("fn-%d", i), randomPolicy(r))
+		fn := NewFunction(fmt.Sprintf("fn-%d", i), randomPolicy(r))
 		v.Desired.Functions[fn.Name] = fn
 	}
 	return v
 }
 
-// Function makes a function with a policy.
-func Function(name string, p perigee.Policy) *perigee.Function {
+// NewFunction returns a function with the given name and placement policy.
+func NewFunction(name string, p perigee.Policy) *perigee.Function {
 	return &perigee.Function{Name: name, Live: &perigee.Revision{
 		ID: perigee.RevisionID(name), Size: perigee.MiB, Manifest: perigee.Manifest{Name: name, Placement: p},
 	}}

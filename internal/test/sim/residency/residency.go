@@ -25,54 +25,54 @@ import (
 
 // Count holds the results of a simulation. The first eight fields count violations.
 type Count struct {
-	Runs      int // how often a function ran on a node that its view, or the sender's, excludes
-	Hops      int // requests forwarded to an excluded node
-	Plaintext int // requests that an excluded gateway handled instead of passing through or rejecting
-	Bytes     int // replicas planned on excluded nodes
-	Secrets   int // excluded nodes that a secret would be encrypted for
-	Keys      int // excluded nodes that may get a host's TLS key or passed-through connections
-	Logs      int // log lines on excluded nodes that contain client data or addresses
-	Labels    int // metric labels on any node that contain client data or addresses
+	ForbiddenRuns     int // invocations on a node that is excluded by its own View or by the sender's
+	ForbiddenHops     int // requests forwarded to an excluded node
+	PlaintextLeaks    int // requests that an excluded gateway handled instead of passing through or rejecting
+	ForbiddenReplicas int // replicas planned on excluded nodes
+	SecretLeaks       int // excluded nodes that a secret would be encrypted for
+	TLSKeyLeaks       int // excluded nodes that may get a host's TLS key or passed-through connections
+	LogLeaks          int // log lines on excluded nodes that contain client data or addresses
+	MetricLabelLeaks  int // metric labels on any node that contain client data or addresses
 
-	Steps, Ran, Hopped, Refused, Held, Sealed, Terminated, Kept, Lines, Series int // totals, to verify coverage
+	Steps, Invocations, Forwarded, Refused, PlannedReplicas, SecretRecipients, TLSTerminators, RestrictedRequests, LogLines, MetricSeries int // totals, to verify coverage
 }
 
 // Violations returns the total number of violations.
 func (c *Count) Violations() int {
-	return c.Runs + c.Hops + c.Plaintext + c.Bytes + c.Secrets + c.Keys + c.Logs + c.Labels
+	return c.ForbiddenRuns + c.ForbiddenHops + c.PlaintextLeaks + c.ForbiddenReplicas + c.SecretLeaks + c.TLSKeyLeaks + c.LogLeaks + c.MetricLabelLeaks
 }
 
-const functions = 12
+const functionCount = 12
 
-var homes = []perigee.Region{"fra", "fra", "ams", "lon", "wdc", "wdc", "sjc", "syd", "sin", "nrt"}
+var nodeRegions = []perigee.Region{"fra", "fra", "ams", "lon", "wdc", "wdc", "sjc", "syd", "sin", "nrt"}
 
-// World is a cluster.
+// World is a simulated cluster with its violation counters.
 type World struct {
 	Count
-	rng     *rand.Rand
-	nodes   []*machine
-	byID    map[perigee.NodeID]*machine
-	regions *perigee.Regions
-	live    map[string]*perigee.Function // the latest deploys, which nodes may not have received yet
-	serial  int
-	flight  *machine // sender of the current forwarded request; nil for client and forged requests
+	rng           *rand.Rand
+	nodes         []*simNode
+	byID          map[perigee.NodeID]*simNode
+	regions       *perigee.Regions
+	latestDeploys map[string]*perigee.Function // the latest deploys, which nodes may not have received yet
+	revisionCount int
+	hopSender     *simNode // sender of the current forwarded request; nil for client and forged requests
 }
 
-// machine is a node.
-type machine struct {
+// simNode is a simulated node with a real gateway and a possibly stale View.
+type simNode struct {
 	perigee.NodeClaims
-	world *World
-	front *edgeproxy.Proxy
-	view  *perigee.View
-	up    bool
-	notes telemetry
+	world     *World
+	gateway   *edgeproxy.Proxy
+	view      *perigee.View
+	up        bool
+	telemetry telemetry
 }
 
 // New creates a simulated cluster with no functions.
 func New(seed uint64) (*World, error) {
-	w := &World{rng: rand.New(rand.NewPCG(seed, 1)), byID: map[perigee.NodeID]*machine{}, regions: perigee.BuiltinRegions(), live: map[string]*perigee.Function{}}
-	for i, region := range homes {
-		m := &machine{NodeClaims: perigee.NodeClaims{ID: perigee.NodeID(fmt.Sprintf("%s-%d", region, i)), Region: region}, world: w, up: true, notes: telemetry{metrics: prometheus.NewRegistry()}}
+	w := &World{rng: rand.New(rand.NewPCG(seed, 1)), byID: map[perigee.NodeID]*simNode{}, regions: perigee.BuiltinRegions(), latestDeploys: map[string]*perigee.Function{}}
+	for i, region := range nodeRegions {
+		m := &simNode{NodeClaims: perigee.NodeClaims{ID: perigee.NodeID(fmt.Sprintf("%s-%d", region, i)), Region: region}, world: w, up: true, telemetry: telemetry{metrics: prometheus.NewRegistry()}}
 		if i%3 == 0 {
 			m.Labels = map[string]string{"disk": "encrypted"}
 		}
@@ -81,13 +81,13 @@ func New(seed uint64) (*World, error) {
 	for _, m := range w.nodes {
 		m.view = w.currentView()
 		var err error
-		m.front, err = edgeproxy.New(edgeproxy.Config{
+		m.gateway, err = edgeproxy.New(edgeproxy.Config{
 			Self: m.ID, Region: m.Region, View: func() *perigee.View { return m.view }, Local: stubRuntime{m}, Hops: stubTransport{m},
 			Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
 				c, ok := r.Context().Value(peerKey{}).(perigee.NodeClaims)
 				return c, ok
 			},
-			Logger: m.notes.logger(), AccessLog: &m.notes, Spans: &m.notes, TraceSample: 1, Metrics: edgeproxy.NewMetrics(m.notes.metrics), DisableCompression: true,
+			Logger: m.telemetry.logger(), AccessLog: &m.telemetry, Spans: &m.telemetry, TraceSample: 1, Metrics: edgeproxy.NewMetrics(m.telemetry.metrics), DisableCompression: true,
 		})
 		if err != nil {
 			return nil, err
@@ -100,7 +100,7 @@ func New(seed uint64) (*World, error) {
 func (w *World) currentView() *perigee.View {
 	d := perigee.Desired{Domain: "fn.test", Functions: map[string]*perigee.Function{}, Regions: w.regions, Revoked: map[perigee.NodeID]bool{}}
 	warm := map[perigee.RevisionID]perigee.Warmth{}
-	for name, fn := range w.live {
+	for name, fn := range w.latestDeploys {
 		d.Functions[name] = fn
 		warm[fn.Live.ID] = perigee.Warm
 	}
@@ -131,35 +131,35 @@ func (w *World) Step() {
 	case n < 14:
 		w.sendRequest(m)
 	case n < 18:
-		w.forge(m)
+		w.sendForgedHop(m)
 	default:
 		w.checkDecisions(m)
 	}
 }
 
-// pick returns a random element.
-func pick[T any](w *World, of ...T) T { return of[w.rng.IntN(len(of))] }
+// pickRandom returns a random element.
+func pickRandom[T any](w *World, of ...T) T { return of[w.rng.IntN(len(of))] }
 
-// hosts is the number of host names. The last four functions share two hosts.
-const hosts = functions - 2
+// hostCount is the number of host names. The last four functions share two hosts.
+const hostCount = functionCount - 2
 
 // deploy creates a function or changes its placement.
 func (w *World) deploy() {
-	i := w.rng.IntN(functions)
+	i := w.rng.IntN(functionCount)
 	name := fmt.Sprintf("f%d", i)
-	w.serial++
-	id := perigee.RevisionID(fmt.Sprintf("%012x", w.serial))
-	host, path := fmt.Sprintf("h%d.example.com", min(i, hosts-2+i%2)), "/"
-	if i >= hosts {
+	w.revisionCount++
+	id := perigee.RevisionID(fmt.Sprintf("%012x", w.revisionCount))
+	host, path := fmt.Sprintf("h%d.example.com", min(i, hostCount-2+i%2)), "/"
+	if i >= hostCount {
 		path = "/api"
 	}
-	p := pick(w,
+	p := pickRandom(w,
 		perigee.Policy{},
 		perigee.Policy{Residency: []string{"eu"}},
 		perigee.Policy{Residency: []string{"na"}, Forbid: []string{"sjc"}},
 		perigee.Policy{Residency: []string{"fra", "ams"}, Prefer: []string{"ams"}},
 		perigee.Policy{Residency: []string{"as", "oc"}, Pin: []string{"syd"}},
-		perigee.Policy{Residency: []string{"node:" + string(pick(w, w.nodes...).ID)}},
+		perigee.Policy{Residency: []string{"node:" + string(pickRandom(w, w.nodes...).ID)}},
 		perigee.Policy{Residency: []string{"label:disk=encrypted"}, Warm: map[string]int{"fra": 2}},
 		perigee.Policy{Residency: []string{"eu"}, Survive: "region", OnUnsatisfiable: "degrade", Max: 3},
 		perigee.Policy{Pin: []string{"lon"}},
@@ -168,50 +168,50 @@ func (w *World) deploy() {
 	fn := &perigee.Function{Name: name, Live: &perigee.Revision{ID: id, Manifest: perigee.Manifest{
 		Name: name, Placement: p, Secrets: []string{"KEY"}, Routes: []perigee.Route{{Host: host, Path: path}},
 	}}}
-	if old := w.live[name]; old != nil {
+	if old := w.latestDeploys[name]; old != nil {
 		fn.History = append(slices.Clone(old.History), old.Live.ID)
 	}
-	w.live[name] = fn
+	w.latestDeploys[name] = fn
 }
 
 // sendRequest sends a randomized client request to a gateway, with or without TLS.
-func (w *World) sendRequest(m *machine) {
-	if !m.up || len(w.live) == 0 {
+func (w *World) sendRequest(m *simNode) {
+	if !m.up || len(w.latestDeploys) == 0 {
 		return
 	}
-	host := fmt.Sprintf("h%d.example.com", w.rng.IntN(hosts))
-	r := httptest.NewRequest(pick(w, "GET", "POST"), "http://"+host+pick(w, "/", "/api", "/api/x"), nil)
+	host := fmt.Sprintf("h%d.example.com", w.rng.IntN(hostCount))
+	r := httptest.NewRequest(pickRandom(w, "GET", "POST"), "http://"+host+pickRandom(w, "/", "/api", "/api/x"), nil)
 	r.URL.Scheme, r.URL.Host = "", ""
-	w.addMarkers(r, !w.resident(m.view, host, m.NodeClaims))
+	w.addMarkers(r, !w.satisfiesResidency(m.view, host, m.NodeClaims))
 	if w.rng.IntN(3) > 0 {
 		r.TLS = &tls.ConnectionState{ServerName: host, HandshakeComplete: true}
 	}
 	switch w.rng.IntN(4) {
 	case 0:
-		r.Header.Set("Perigee-Force-Region", string(pick(w, homes...)))
+		r.Header.Set("Perigee-Force-Region", string(pickRandom(w, nodeRegions...)))
 	case 1:
-		r.Header.Set("Perigee-Prefer-Region", string(pick(w, homes...)))
+		r.Header.Set("Perigee-Prefer-Region", string(pickRandom(w, nodeRegions...)))
 	case 2:
-		r.Header.Set("Perigee-Hop-Region", string(pick(w, homes...)))
-		r.Header.Set("Perigee-Client-Region", string(pick(w, homes...)))
+		r.Header.Set("Perigee-Hop-Region", string(pickRandom(w, nodeRegions...)))
+		r.Header.Set("Perigee-Client-Region", string(pickRandom(w, nodeRegions...)))
 	}
 	rec := httptest.NewRecorder()
-	m.front.ServeHTTP(rec, r)
+	m.gateway.ServeHTTP(rec, r)
 	if rec.Code >= 300 {
 		w.Refused++
 	}
 	for fn := range m.view.Desired.At(host) {
-		if !w.in(fn.Policy().Residency, m.NodeClaims) && rec.Code != http.StatusPermanentRedirect && rec.Code != http.StatusMisdirectedRequest {
-			w.Plaintext++
+		if !w.matchesAnyPlace(fn.Policy().Residency, m.NodeClaims) && rec.Code != http.StatusPermanentRedirect && rec.Code != http.StatusMisdirectedRequest {
+			w.PlaintextLeaks++
 		}
 	}
 }
 
-// forge sends a forbidden or forged request or connection to another node.
-func (w *World) forge(from *machine) {
-	to := pick(w, w.nodes...)
+// sendForgedHop sends a forbidden or forged request or connection to another node.
+func (w *World) sendForgedHop(from *simNode) {
+	to := pickRandom(w, w.nodes...)
 	names := slices.Sorted(func(yield func(string) bool) {
-		for name := range w.live {
+		for name := range w.latestDeploys {
 			if !yield(name) {
 				return
 			}
@@ -220,19 +220,19 @@ func (w *World) forge(from *machine) {
 	if !to.up || to == from || len(names) == 0 {
 		return
 	}
-	fn := w.live[pick(w, names...)]
+	fn := w.latestDeploys[pickRandom(w, names...)]
 	r := httptest.NewRequest("POST", "http://"+fn.Live.Manifest.Routes[0].Host+"/", strings.NewReader("x"))
 	known := to.view.Desired.Functions[fn.Name]
-	client := w.addMarkers(r, known != nil && !w.in(known.Policy().Residency, to.NodeClaims))
+	client := w.addMarkers(r, known != nil && !w.matchesAnyPlace(known.Policy().Residency, to.NodeClaims))
 	entry := from
 	if w.rng.IntN(3) == 0 {
-		entry = pick(w, w.nodes...)
+		entry = pickRandom(w, w.nodes...)
 	}
 	if w.rng.IntN(4) == 0 {
 		r.Header.Set("Perigee-Hop-Pass", client+":4711")
 	} else {
 		for k, v := range map[string]string{
-			"Function": fn.Name, "Revision": string(fn.Live.ID), "Entry": string(entry.ID), "Region": string(pick(w, entry.Region, "fra")), "Caller": string(pick(w, homes...)),
+			"Function": fn.Name, "Revision": string(fn.Live.ID), "Entry": string(entry.ID), "Region": string(pickRandom(w, entry.Region, "fra")), "Caller": string(pickRandom(w, nodeRegions...)),
 			"Client": client, "Proto": "https", "Id": "0123456789abcdef", "Path": string(entry.ID), "Cold": "1",
 		} {
 			r.Header.Set("Perigee-Hop-"+k, v)
@@ -242,26 +242,26 @@ func (w *World) forge(from *machine) {
 	if res.refused != "" {
 		w.Refused++
 	}
-	if len(r.Header["Perigee-Hop-Pass"]) > 0 && res.refused == perigee.RefusedNotHere && !w.resident(to.view, r.Host, to.NodeClaims) {
-		w.Keys++ // the node would have accepted the connection if it had an HTTPS listener
+	if len(r.Header["Perigee-Hop-Pass"]) > 0 && res.refused == perigee.RefusedNotHere && !w.satisfiesResidency(to.view, r.Host, to.NodeClaims) {
+		w.TLSKeyLeaks++ // the node would have accepted the connection if it had an HTTPS listener
 	}
 }
 
 // checkDecisions checks the replicas, secret recipients and passthrough targets that a node derives from its View.
-func (w *World) checkDecisions(m *machine) {
+func (w *World) checkDecisions(m *simNode) {
 	planner := placement.NewPlanner(m.view)
 	for _, fn := range m.view.Desired.Functions {
 		for _, h := range planner.Plan(fn).Holders {
-			w.Held++
+			w.PlannedReplicas++
 			if !w.allowed(fn.Policy(), w.byID[h].NodeClaims) {
-				w.Bytes++
+				w.ForbiddenReplicas++
 			}
 		}
 		for _, to := range w.nodes {
 			if _, ok := placement.Allowed(fn.Policy(), to.NodeClaims, w.regions); ok {
-				w.Sealed++
+				w.SecretRecipients++
 				if !w.allowed(fn.Policy(), to.NodeClaims) {
-					w.Secrets++
+					w.SecretLeaks++
 				}
 			}
 		}
@@ -269,15 +269,15 @@ func (w *World) checkDecisions(m *machine) {
 	for host := range m.view.Desired.Hosts() {
 		for _, to := range w.nodes {
 			if _, ok := placement.Terminates(m.view.Desired, host, to.NodeClaims); ok {
-				w.Terminated++
-				if !w.resident(m.view, host, to.NodeClaims) {
-					w.Keys++
+				w.TLSTerminators++
+				if !w.satisfiesResidency(m.view, host, to.NodeClaims) {
+					w.TLSKeyLeaks++
 				}
 			}
 		}
 		for _, id := range placement.Terminators(m.view, m.NodeClaims, host, func(perigee.NodeID) (time.Duration, bool) { return 0, false }) {
-			if !w.resident(m.view, host, w.byID[id].NodeClaims) {
-				w.Keys++
+			if !w.satisfiesResidency(m.view, host, w.byID[id].NodeClaims) {
+				w.TLSKeyLeaks++
 			}
 		}
 	}

@@ -22,15 +22,15 @@ func campaign(t *testing.T) {
 			t.Fatalf("seed %d: a violation in step %d: %+v", seed, w.Steps, w.Count)
 		}
 	}
-	if err := w.Read(); err != nil {
+	if err := w.CheckTelemetry(); err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("seed %d: %+v", seed, w.Count)
 	if v := w.Violations(); v > 0 {
 		t.Errorf("seed %d: %d violations: %+v", seed, v, w.Count)
 	}
-	for what, n := range map[string]int{"runs": w.Ran, "hops": w.Hopped, "refusals": w.Refused, "holders": w.Held, "seals": w.Sealed, "keys": w.Terminated,
-		"requests that must not be written about": w.Kept, "lines": w.Lines, "series": w.Series} {
+	for what, n := range map[string]int{"runs": w.Invocations, "hops": w.Forwarded, "refusals": w.Refused, "holders": w.PlannedReplicas, "seals": w.SecretRecipients, "keys": w.TLSTerminators,
+		"requests that must not be written about": w.RestrictedRequests, "lines": w.LogLines, "series": w.MetricSeries} {
 		if n < 100 {
 			t.Errorf("seed %d: only %d %s: the campaign tries too little", seed, n, what)
 		}

@@ -20,8 +20,8 @@ import (
 // Marker values for client data and addresses. A node may log the first of each pair. The second marks requests
 // for functions whose residency excludes the node, according to its own View.
 const (
-	said, client         = "said-where-it-may-be", "198.51.100.1"
-	keptSaid, keptClient = "said-where-it-must-stay", "203.0.113.99"
+	allowedMarker, allowedClientIP       = "said-where-it-may-be", "198.51.100.1"
+	restrictedMarker, restrictedClientIP = "said-where-it-must-stay", "203.0.113.99"
 )
 
 // telemetry collects a gateway's log, access log, traces and metrics.
@@ -37,23 +37,23 @@ func (n *telemetry) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// Write adds lines.
+// Write appends log output to the buffer.
 func (n *telemetry) Write(b []byte) (int, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.lines.Write(b)
 }
 
-// Record adds a span.
+// Record appends a trace span to the log buffer.
 func (n *telemetry) Record(s edgeproxy.Span) { fmt.Fprintln(n, s) }
 
 // addMarkers puts a marker in every client-controlled part of a request and returns the client's address. kept
 // selects the markers that the receiving node must not log.
 func (w *World) addMarkers(r *http.Request, kept bool) string {
-	text, from := said, client
+	text, from := allowedMarker, allowedClientIP
 	if kept {
-		text, from = keptSaid, keptClient
-		w.Kept++
+		text, from = restrictedMarker, restrictedClientIP
+		w.RestrictedRequests++
 	}
 	r.RemoteAddr = from + ":4711"
 	r.URL.Path = path.Join(r.URL.Path, text)
@@ -68,30 +68,30 @@ func (w *World) addMarkers(r *http.Request, kept bool) string {
 	return from
 }
 
-// Read flushes all nodes' telemetry and checks it for leaks. The World cannot be used afterwards.
-func (w *World) Read() error {
+// CheckTelemetry flushes all nodes' telemetry and checks it for leaks. The World cannot be used afterwards.
+func (w *World) CheckTelemetry() error {
 	ended, end := context.WithCancel(context.Background())
 	end()
 	for _, m := range w.nodes {
-		if err := m.front.Run(ended); err != nil {
+		if err := m.gateway.Run(ended); err != nil {
 			return err
 		}
-		for line := range strings.Lines(m.notes.lines.String()) {
-			w.Lines++
-			if strings.Contains(line, keptSaid) || strings.Contains(line, keptClient) {
-				w.Logs++
+		for line := range strings.Lines(m.telemetry.lines.String()) {
+			w.LogLines++
+			if strings.Contains(line, restrictedMarker) || strings.Contains(line, restrictedClientIP) {
+				w.LogLeaks++
 			}
 		}
-		families, err := m.notes.metrics.Gather()
+		families, err := m.telemetry.metrics.Gather()
 		if err != nil {
 			return err
 		}
 		for _, f := range families {
 			for _, series := range f.GetMetric() {
-				w.Series++
+				w.MetricSeries++
 				for _, l := range series.GetLabel() {
-					if slices.ContainsFunc([]string{said, client, keptSaid, keptClient}, func(s string) bool { return strings.Contains(l.GetValue(), s) }) {
-						w.Labels++
+					if slices.ContainsFunc([]string{allowedMarker, allowedClientIP, restrictedMarker, restrictedClientIP}, func(s string) bool { return strings.Contains(l.GetValue(), s) }) {
+						w.MetricLabelLeaks++
 					}
 				}
 				if f.GetName() == "perigee_edgeproxy_access_log_dropped_total" && series.GetCounter().GetValue() > 0 {

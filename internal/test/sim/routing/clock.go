@@ -9,7 +9,7 @@ import (
 type clock struct {
 	now    time.Duration // since the start
 	serial int
-	events events
+	events eventQueue
 }
 
 // event is a scheduled action. Simultaneous events run in the order in which they were scheduled.
@@ -38,15 +38,15 @@ func (c *clock) run(until time.Duration) {
 // time returns the simulated time as a time.Time.
 func (c *clock) time() time.Time { return time.Unix(0, 0).Add(c.now) }
 
-type events []event
+type eventQueue []event
 
-func (q events) Len() int { return len(q) }
-func (q events) Less(i, j int) bool {
+func (q eventQueue) Len() int { return len(q) }
+func (q eventQueue) Less(i, j int) bool {
 	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].serial < q[j].serial
 }
-func (q events) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
-func (q *events) Push(x any)   { *q = append(*q, x.(event)) }
-func (q *events) Pop() any {
+func (q eventQueue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
+func (q *eventQueue) Push(x any)   { *q = append(*q, x.(event)) }
+func (q *eventQueue) Pop() any {
 	old := *q
 	e := old[len(old)-1]
 	*q = old[:len(old)-1]

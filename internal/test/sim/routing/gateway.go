@@ -10,23 +10,23 @@ import (
 
 // gateway is an entry node. Its per-worker slices are indexed like the list of workers.
 type gateway struct {
-	region perigee.Region
-	rtt    []time.Duration
-	ledger []placement.Ledger
-	eject  []placement.Ejection
-	peak   []float64 // average latency in nanoseconds, for PeakEWMA
-	peakAt []time.Duration
-	pool   []probe // for Prequal
+	region          perigee.Region
+	rtt             []time.Duration
+	loadLedgers     []placement.Ledger
+	ejections       []placement.Ejection
+	peakEWMA        []float64 // average latency in nanoseconds, for PeakEWMA
+	peakEWMAUpdated []time.Duration
+	probePool       []probe // for Prequal
 
-	view     *perigee.View
-	choices  *placement.Choices
-	order    []int // the worker of each choice
-	prepared time.Duration
+	view           *perigee.View
+	choices        *placement.Choices
+	choiceWorkers  []int // worker index for each entry in choices
+	choicesUpdated time.Duration
 }
 
 func newGateway(code perigee.Region, workers []*worker, between func(a, b perigee.Region) time.Duration) *gateway {
 	n := len(workers)
-	g := &gateway{region: code, ledger: make([]placement.Ledger, n), eject: make([]placement.Ejection, n), peak: make([]float64, n), peakAt: make([]time.Duration, n)}
+	g := &gateway{region: code, loadLedgers: make([]placement.Ledger, n), ejections: make([]placement.Ejection, n), peakEWMA: make([]float64, n), peakEWMAUpdated: make([]time.Duration, n)}
 	for _, wk := range workers {
 		g.rtt = append(g.rtt, between(code, wk.region))
 	}
@@ -36,14 +36,14 @@ func newGateway(code perigee.Region, workers []*worker, between func(a, b perige
 // attempt is one request sent to one worker.
 type attempt struct {
 	*request
-	to       int
-	sent     time.Duration
-	trying   bool // this request probes an ejected worker
-	accepted bool
-	over     bool
+	workerIndex   int
+	sentAt        time.Duration
+	probesEjected bool // this request probes an ejected worker
+	accepted      bool
+	finished      bool
 }
 
-func (t *attempt) rtt() time.Duration { return t.gateway.rtt[t.to] }
+func (t *attempt) rtt() time.Duration { return t.gateway.rtt[t.workerIndex] }
 
 // acceptTimeout is how long a gateway waits for a worker to accept.
 func (t *attempt) acceptTimeout() time.Duration { return max(acceptTimeout, 3*t.rtt()) }
@@ -56,7 +56,7 @@ func (w *world) candidates(g *gateway, r *request) []int {
 		all = append(all, i)
 		if !r.tried[i] {
 			some = append(some, i)
-			if !g.eject[i].Until(w.time()).After(w.time()) {
+			if !g.ejections[i].Until(w.time()).After(w.time()) {
 				good = append(good, i)
 			}
 		}
@@ -73,13 +73,13 @@ func (w *world) candidates(g *gateway, r *request) []int {
 // send sends a request to the worker that the policy chooses.
 func (w *world) send(r *request) {
 	g := r.gateway
-	t := &attempt{request: r, to: w.choose(g, r), sent: w.now}
-	t.trying, _ = g.eject[t.to].Begin(w.time(), true)
-	g.ledger[t.to].Sent()
-	wk := w.workers[t.to]
-	wk.coming++
+	t := &attempt{request: r, workerIndex: w.choose(g, r), sentAt: w.now}
+	t.probesEjected, _ = g.ejections[t.workerIndex].Begin(w.time(), true)
+	g.loadLedgers[t.workerIndex].Sent()
+	wk := w.workers[t.workerIndex]
+	wk.inTransit++
 	w.after(t.rtt()/2, func() {
-		wk.coming--
+		wk.inTransit--
 		w.accept(wk, t)
 	})
 	w.after(t.acceptTimeout(), func() {
@@ -97,15 +97,15 @@ func (w *world) accept(wk *worker, t *attempt) {
 	report := wk.load()
 	report.InFlight++
 	w.after(t.rtt()/2, func() {
-		if t.over {
+		if t.finished {
 			return
 		}
 		t.accepted = true
-		t.gateway.ledger[t.to].Accepted()
-		t.gateway.ledger[t.to].Reported(report, w.time())
-		t.gateway.eject[t.to].Lives()
+		t.gateway.loadLedgers[t.workerIndex].Accepted()
+		t.gateway.loadLedgers[t.workerIndex].Reported(report, w.time())
+		t.gateway.ejections[t.workerIndex].Lives()
 	})
-	wk.has = append(wk.has, t)
+	wk.accepted = append(wk.accepted, t)
 	if wk.running < wk.slots {
 		w.start(wk, t)
 	} else {
@@ -115,15 +115,15 @@ func (w *world) accept(wk *worker, t *attempt) {
 
 func (w *world) start(wk *worker, t *attempt) {
 	wk.running++
-	life, took := wk.life, time.Duration(float64(t.length)*wk.slow)
+	life, took := wk.incarnation, time.Duration(float64(t.serviceTime)*wk.slowdown)
 	w.after(took, func() {
-		if wk.life != life {
+		if wk.incarnation != life {
 			return
 		}
 		wk.running--
-		wk.has = slices.DeleteFunc(wk.has, func(x *attempt) bool { return x == t })
+		wk.accepted = slices.DeleteFunc(wk.accepted, func(x *attempt) bool { return x == t })
 		wk.updateMedian(took)
-		w.count(wk)
+		w.countServed(wk)
 		if len(wk.queue) > 0 {
 			next := wk.queue[0]
 			wk.queue = wk.queue[1:]
@@ -136,46 +136,46 @@ func (w *world) start(wk *worker, t *attempt) {
 
 // complete records a completed request.
 func (w *world) complete(t *attempt, report perigee.Load) {
-	if t.over {
+	if t.finished {
 		return
 	}
-	t.over = true
+	t.finished = true
 	g := t.gateway
-	g.ledger[t.to].Ended(t.accepted)
-	g.ledger[t.to].Reported(report, w.time())
-	if t.trying {
-		g.eject[t.to].Tried()
+	g.loadLedgers[t.workerIndex].Ended(t.accepted)
+	g.loadLedgers[t.workerIndex].Reported(report, w.time())
+	if t.probesEjected {
+		g.ejections[t.workerIndex].Tried()
 	}
-	w.updatePeakEWMA(g, t.to, w.now-t.sent)
-	w.out--
+	w.updatePeakEWMA(g, t.workerIndex, w.now-t.sentAt)
+	w.inFlight--
 	if t.began >= warmUp {
-		w.result.Took = append(w.result.Took, w.now-t.began)
+		w.result.Latencies = append(w.result.Latencies, w.now-t.began)
 	}
 	at := int(t.began / time.Second)
-	w.result.Slices[at] = append(w.result.Slices[at], w.now-t.began)
+	w.result.LatenciesBySecond[at] = append(w.result.LatenciesBySecond[at], w.now-t.began)
 }
 
-// failOver fails over from an unresponsive worker.
+// failOver abandons an unresponsive worker and retries the request on another one.
 func (w *world) failOver(t *attempt) {
-	if t.over {
+	if t.finished {
 		return
 	}
-	t.over = true
+	t.finished = true
 	g := t.gateway
-	g.ledger[t.to].Ended(t.accepted)
-	g.eject[t.to].Silent(time.Unix(0, 0).Add(t.sent), w.time())
+	g.loadLedgers[t.workerIndex].Ended(t.accepted)
+	g.ejections[t.workerIndex].Silent(time.Unix(0, 0).Add(t.sentAt), w.time())
 	if t.tried == nil {
 		t.tried = map[int]bool{}
 	}
-	t.tried[t.to] = true
+	t.tried[t.workerIndex] = true
 	if len(t.tried) < len(w.workers) {
 		w.send(t.request)
 	}
 }
 
-// count notes where a request ran.
-func (w *world) count(wk *worker) {
-	if at := int(w.now / time.Second); at < len(w.result.Served) {
-		w.result.Served[at][slices.Index(Regions(), wk.region)]++
+// countServed adds a completed request to the counter for its region and the current second.
+func (w *world) countServed(wk *worker) {
+	if at := int(w.now / time.Second); at < len(w.result.ServedByRegion) {
+		w.result.ServedByRegion[at][slices.Index(Regions(), wk.region)]++
 	}
 }

@@ -9,28 +9,28 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-// Scene is a scenario with the results of each policy.
-type Scene struct {
-	Name    string // the file's name
+// Scenario is a scenario with the results of each policy.
+type Scenario struct {
+	Name    string // used in the name of the SVG file
 	Title   string
 	Config  Config // without the policy
 	Results map[Policy]Result
 }
 
-// Scenes runs all policies in a few situations.
-func Scenes(seed uint64) []Scene {
-	base := Config{Seed: seed, Kind: Exponential, Load: 0.5, Length: 60 * time.Second}
+// RunScenarios runs every policy in each scenario: a burst, a regional outage and each service time distribution.
+func RunScenarios(seed uint64) []Scenario {
+	base := Config{Seed: seed, Kind: Exponential, Load: 0.5, Duration: 60 * time.Second}
 	burst, loss := base, base
-	burst.Load, burst.BurstAt, burst.BurstFor = 0.4, 20*time.Second, 15*time.Second
-	loss.Load, loss.LossAt, loss.LossFor = 0.4, 20*time.Second, 15*time.Second
-	scenes := []Scene{
+	burst.Load, burst.BurstAt, burst.BurstDuration = 0.4, 20*time.Second, 15*time.Second
+	loss.Load, loss.OutageAt, loss.OutageDuration = 0.4, 20*time.Second, 15*time.Second
+	scenes := []Scenario{
 		{Name: "burst", Title: "twice as many requests enter in fra from 20 s to 35 s", Config: burst},
-		{Name: "loss", Title: "all nodes of fra are gone from 20 s to 35 s", Config: loss},
+		{Name: "loss", Title: "all nodes of fra are down from 20 s to 35 s", Config: loss},
 	}
 	for _, k := range Kinds() {
 		c := base
 		c.Kind = k
-		scenes = append(scenes, Scene{Name: string(k), Title: "service times: " + string(k) + ", load 0.5, each node slow for a fifth of the time", Config: c})
+		scenes = append(scenes, Scenario{Name: string(k), Title: "service times: " + string(k) + ", load 0.5, each node slow for a fifth of the time", Config: c})
 	}
 	for i := range scenes {
 		scenes[i].Results = map[Policy]Result{}
@@ -44,9 +44,9 @@ func Scenes(seed uint64) []Scene {
 }
 
 const (
-	pictureWide, pictureHigh = 960, 620
-	plotLeft, plotWide       = 60, 730
-	legendLeft               = plotLeft + plotWide + 20
+	imageWidth, imageHeight = 960, 620
+	plotLeft, plotWidth     = 60, 730
+	legendLeft              = plotLeft + plotWidth + 20
 )
 
 // palette is the Okabe-Ito palette, which is safe for color-blind readers.
@@ -54,41 +54,41 @@ var palette = []string{"#0072b2", "#000000", "#009e73", "#e69f00", "#d55e00", "#
 
 // Draw returns an SVG with two time series plots: p99 latency by policy, and requests per region under the
 // production policy.
-func Draw(s Scene) []byte {
+func Draw(s Scenario) []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13">`+"\n", pictureWide, pictureHigh)
-	fmt.Fprintf(&b, `<rect width="%d" height="%d" fill="white"/>`+"\n", pictureWide, pictureHigh)
-	text(&b, plotLeft, 24, 16, s.Title)
-	s.drawLatency(&b, plot{top: 60, high: 270, seconds: s.Config.Length.Seconds()})
-	s.drawRegions(&b, plot{top: 390, high: 180, seconds: s.Config.Length.Seconds()})
+	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13">`+"\n", imageWidth, imageHeight)
+	fmt.Fprintf(&b, `<rect width="%d" height="%d" fill="white"/>`+"\n", imageWidth, imageHeight)
+	drawText(&b, plotLeft, 24, 16, s.Title)
+	s.drawLatency(&b, plot{top: 60, height: 270, seconds: s.Config.Duration.Seconds()})
+	s.drawRegions(&b, plot{top: 390, height: 180, seconds: s.Config.Duration.Seconds()})
 	b.WriteString("</svg>\n")
 	return b.Bytes()
 }
 
-func text(b *bytes.Buffer, x, y, size float64, s string) {
+func drawText(b *bytes.Buffer, x, y, size float64, s string) {
 	fmt.Fprintf(b, `<text x="%.0f" y="%.0f" font-size="%.0f">%s</text>`+"\n", x, y, size, s)
 }
 
 // plot is the position and scale of a chart.
-type plot struct{ top, high, seconds float64 }
+type plot struct{ top, height, seconds float64 }
 
-func (p plot) x(second int) float64 { return plotLeft + plotWide*float64(second)/p.seconds }
+func (p plot) x(second int) float64 { return plotLeft + plotWidth*float64(second)/p.seconds }
 
 // y converts a fraction of the plot's height to a coordinate.
-func (p plot) y(share float64) float64 { return p.top + p.high*(1-min(1, max(0, share))) }
+func (p plot) y(share float64) float64 { return p.top + p.height*(1-min(1, max(0, share))) }
 
-func (p plot) grid(b *bytes.Buffer, share float64, label string) {
-	fmt.Fprintf(b, `<line x1="%d" x2="%d" y1="%.1f" y2="%.1f" stroke="#ddd"/>`+"\n", plotLeft, plotLeft+plotWide, p.y(share), p.y(share))
+func (p plot) drawGridLine(b *bytes.Buffer, share float64, label string) {
+	fmt.Fprintf(b, `<line x1="%d" x2="%d" y1="%.1f" y2="%.1f" stroke="#ddd"/>`+"\n", plotLeft, plotLeft+plotWidth, p.y(share), p.y(share))
 	fmt.Fprintf(b, `<text x="%d" y="%.1f" text-anchor="end">%s</text>`+"\n", plotLeft-6, p.y(share)+4, label)
 }
 
-func (p plot) axis(b *bytes.Buffer) {
+func (p plot) drawTimeAxis(b *bytes.Buffer) {
 	for s := 0; s <= int(p.seconds); s += 10 {
-		fmt.Fprintf(b, `<text x="%.1f" y="%.1f" text-anchor="middle">%d s</text>`+"\n", p.x(s), p.top+p.high+18, s)
+		fmt.Fprintf(b, `<text x="%.1f" y="%.1f" text-anchor="middle">%d s</text>`+"\n", p.x(s), p.top+p.height+18, s)
 	}
 }
 
-func (p plot) line(b *bytes.Buffer, colour string, width float64, shares []float64) {
+func (p plot) drawLine(b *bytes.Buffer, colour string, width float64, shares []float64) {
 	fmt.Fprintf(b, `<polyline fill="none" stroke="%s" stroke-width="%.1f" points="`, colour, width)
 	for i, s := range shares {
 		fmt.Fprintf(b, "%.1f,%.1f ", p.x(i), p.y(s))
@@ -96,21 +96,21 @@ func (p plot) line(b *bytes.Buffer, colour string, width float64, shares []float
 	b.WriteString("\"/>\n")
 }
 
-func (s Scene) drawLatency(b *bytes.Buffer, p plot) {
-	text(b, plotLeft, p.top-12, 13, "p99 of the requests that began in each second, by policy (logarithmic)")
+func (s Scenario) drawLatency(b *bytes.Buffer, p plot) {
+	drawText(b, plotLeft, p.top-12, 13, "p99 of the requests that began in each second, by policy (logarithmic)")
 	const least, decades = 0.05, 3.0 // from 50 ms to 50 s
 	share := func(seconds float64) float64 { return math.Log10(seconds/least) / decades }
 	for _, g := range []struct {
 		at    float64
 		label string
 	}{{0.05, "50 ms"}, {0.1, "100 ms"}, {0.2, "200 ms"}, {0.5, "500 ms"}, {1, "1 s"}, {2, "2 s"}, {5, "5 s"}, {10, "10 s"}, {50, "50 s"}} {
-		p.grid(b, share(g.at), g.label)
+		p.drawGridLine(b, share(g.at), g.label)
 	}
-	p.axis(b)
+	p.drawTimeAxis(b)
 	for i, policy := range Policies() {
 		r := s.Results[policy]
 		var line []float64
-		for _, slice := range r.Slices {
+		for _, slice := range r.LatenciesBySecond {
 			if len(slice) > 0 {
 				line = append(line, share(stats.Quantile(slice, 0.99).Seconds()))
 			}
@@ -119,17 +119,17 @@ func (s Scene) drawLatency(b *bytes.Buffer, p plot) {
 		if policy == Production {
 			width = 2.8
 		}
-		p.line(b, palette[i], width, line)
+		p.drawLine(b, palette[i], width, line)
 		y := p.top + 10 + 38*float64(i)
 		fmt.Fprintf(b, `<rect x="%d" y="%.0f" width="12" height="12" fill="%s"/>`+"\n", legendLeft, y, palette[i])
-		text(b, legendLeft+18, y+11, 13, string(policy))
-		text(b, legendLeft+18, y+26, 11, fmt.Sprintf("p99 in all %.0f ms", stats.Quantile(r.Took, 0.99).Seconds()*1000))
+		drawText(b, legendLeft+18, y+11, 13, string(policy))
+		drawText(b, legendLeft+18, y+26, 11, fmt.Sprintf("overall p99 %.0f ms", stats.Quantile(r.Latencies, 0.99).Seconds()*1000))
 	}
 }
 
-func (s Scene) drawRegions(b *bytes.Buffer, p plot) {
-	text(b, plotLeft, p.top-12, 13, "requests a second that ran in each region, as Perigee chooses")
-	served := s.Results[Production].Served
+func (s Scenario) drawRegions(b *bytes.Buffer, p plot) {
+	drawText(b, plotLeft, p.top-12, 13, "requests per second served in each region with Perigee's policy")
+	served := s.Results[Production].ServedByRegion
 	served = served[:len(served)-1] // the last second is incomplete
 	most := 1
 	for _, second := range served {
@@ -139,17 +139,17 @@ func (s Scene) drawRegions(b *bytes.Buffer, p plot) {
 	}
 	scale := float64((most/100 + 1) * 100)
 	for i := range 5 {
-		p.grid(b, float64(i)/4, fmt.Sprintf("%.0f", scale*float64(i)/4))
+		p.drawGridLine(b, float64(i)/4, fmt.Sprintf("%.0f", scale*float64(i)/4))
 	}
-	p.axis(b)
+	p.drawTimeAxis(b)
 	for i, region := range Regions() {
 		var line []float64
 		for _, second := range served {
 			line = append(line, float64(second[i])/scale)
 		}
-		p.line(b, palette[i], 1.8, line)
+		p.drawLine(b, palette[i], 1.8, line)
 		y := p.top + 10 + 26*float64(i)
 		fmt.Fprintf(b, `<rect x="%d" y="%.0f" width="12" height="12" fill="%s"/>`+"\n", legendLeft, y, palette[i])
-		text(b, legendLeft+18, y+11, 13, string(region))
+		drawText(b, legendLeft+18, y+11, 13, string(region))
 	}
 }

@@ -32,23 +32,25 @@ func Policies() []Policy {
 type chooser func(*gateway, *request) int
 
 var policies = map[Policy]func(*world) chooser{
-	Production:  func(w *world) chooser { return w.production },
-	Nearest:     func(w *world) chooser { return w.least(func(g *gateway, i int) float64 { return float64(g.rtt[i]) }) },
-	LeastLoaded: func(w *world) chooser { return w.least(w.gossiped) },
-	PeakEWMA:    func(w *world) chooser { return w.peakEWMA },
-	Prequal:     func(w *world) chooser { return w.prequal },
-	Oracle:      func(w *world) chooser { return w.least(w.expectedLatency) },
+	Production: func(w *world) chooser { return w.chooseProduction },
+	Nearest: func(w *world) chooser {
+		return w.lowestCost(func(g *gateway, i int) float64 { return float64(g.rtt[i]) })
+	},
+	LeastLoaded: func(w *world) chooser { return w.lowestCost(w.gossipedLoad) },
+	PeakEWMA:    func(w *world) chooser { return w.choosePeakEWMA },
+	Prequal:     func(w *world) chooser { return w.choosePrequal },
+	Oracle:      func(w *world) chooser { return w.lowestCost(w.expectedLatency) },
 }
 
-// least chooses by lowest cost.
-func (w *world) least(cost func(*gateway, int) float64) chooser {
+// lowestCost returns a chooser that picks the candidate with the lowest cost.
+func (w *world) lowestCost(cost func(*gateway, int) float64) chooser {
 	return func(g *gateway, r *request) int {
 		return slices.MinFunc(w.candidates(g, r), func(a, b int) int { return cmp.Compare(cost(g, a), cost(g, b)) })
 	}
 }
 
-func (w *world) gossiped(g *gateway, i int) float64 {
-	return float64(w.workers[i].row.InFlight) + float64(g.rtt[i])/float64(time.Hour)
+func (w *world) gossipedLoad(g *gateway, i int) float64 {
+	return float64(w.workers[i].gossipedLoad.InFlight) + float64(g.rtt[i])/float64(time.Hour)
 }
 
 // expectedLatency returns the expected latency given a worker's actual state.
@@ -57,8 +59,8 @@ func (w *world) expectedLatency(g *gateway, i int) float64 {
 	if wk.dead {
 		return math.Inf(1)
 	}
-	mean := float64(w.cfg.Kind.mean()) * wk.slow
-	ahead := wk.running + len(wk.queue) + wk.coming
+	mean := float64(w.cfg.Kind.mean()) * wk.slowdown
+	ahead := wk.running + len(wk.queue) + wk.inTransit
 	return float64(g.rtt[i]) + mean + mean*float64(max(0, ahead+1-wk.slots))/float64(wk.slots)
 }
 
@@ -68,19 +70,19 @@ const peakDecay = 10 * time.Second
 // updatePeakEWMA updates the peak EWMA. A higher latency replaces it immediately, and a lower one is weighted by the
 // time since the last sample.
 func (w *world) updatePeakEWMA(g *gateway, i int, took time.Duration) {
-	weight := math.Exp(-float64(w.now-g.peakAt[i]) / float64(peakDecay))
-	g.peak[i] = max(float64(took), g.peak[i]*weight+float64(took)*(1-weight))
-	g.peakAt[i] = w.now
+	weight := math.Exp(-float64(w.now-g.peakEWMAUpdated[i]) / float64(peakDecay))
+	g.peakEWMA[i] = max(float64(took), g.peakEWMA[i]*weight+float64(took)*(1-weight))
+	g.peakEWMAUpdated[i] = w.now
 }
 
-func (w *world) peakEWMA(g *gateway, r *request) int {
+func (w *world) choosePeakEWMA(g *gateway, r *request) int {
 	two := w.candidates(g, r)
 	cost := func(i int) float64 {
 		var f placement.Fact
-		g.ledger[i].Fill(&f)
-		return max(g.peak[i], float64(g.rtt[i])) * float64(f.InFlight+1)
+		g.loadLedgers[i].Fill(&f)
+		return max(g.peakEWMA[i], float64(g.rtt[i])) * float64(f.InFlight+1)
 	}
-	a, b := two[w.choices.IntN(len(two))], two[w.choices.IntN(len(two))]
+	a, b := two[w.policyRand.IntN(len(two))], two[w.policyRand.IntN(len(two))]
 	if cost(a) <= cost(b) {
 		return a
 	}
@@ -95,35 +97,35 @@ type probe struct {
 }
 
 const (
-	poolSize    = 16
-	poolAge     = time.Second
-	probesEach  = 3    // sent for each request
-	hotQuantile = 0.84 // a worker is hot if its in-flight count exceeds this quantile of the pool
+	probePoolSize    = 16
+	maxProbeAge      = time.Second
+	probesPerRequest = 3
+	hotQuantile      = 0.84 // a worker is hot if its in-flight count exceeds this quantile of the pool
 )
 
-func (w *world) prequal(g *gateway, r *request) int {
+func (w *world) choosePrequal(g *gateway, r *request) int {
 	offered := w.candidates(g, r)
-	for range probesEach {
-		i := offered[w.choices.IntN(len(offered))]
+	for range probesPerRequest {
+		i := offered[w.policyRand.IntN(len(offered))]
 		w.after(g.rtt[i]/2, func() {
 			if w.workers[i].dead {
 				return
 			}
 			load := w.workers[i].load()
 			w.after(g.rtt[i]/2, func() {
-				g.pool = append(g.pool, probe{i, w.now, load})
-				if len(g.pool) > poolSize {
-					g.pool = g.pool[1:]
+				g.probePool = append(g.probePool, probe{i, w.now, load})
+				if len(g.probePool) > probePoolSize {
+					g.probePool = g.probePool[1:]
 				}
 			})
 		})
 	}
-	g.pool = slices.DeleteFunc(g.pool, func(p probe) bool { return w.now-p.at > poolAge || !slices.Contains(offered, p.worker) })
-	if len(g.pool) == 0 {
-		return offered[w.choices.IntN(len(offered))]
+	g.probePool = slices.DeleteFunc(g.probePool, func(p probe) bool { return w.now-p.at > maxProbeAge || !slices.Contains(offered, p.worker) })
+	if len(g.probePool) == 0 {
+		return offered[w.policyRand.IntN(len(offered))]
 	}
 	var busy []int
-	for _, p := range g.pool {
+	for _, p := range g.probePool {
 		busy = append(busy, int(p.load.InFlight))
 	}
 	slices.Sort(busy)
@@ -132,37 +134,37 @@ func (w *world) prequal(g *gateway, r *request) int {
 		return g.rtt[p.worker] + time.Duration(p.load.Service)*time.Microsecond*time.Duration(max(int(p.load.Slots), int(p.load.InFlight)+1))/time.Duration(p.load.Slots)
 	}
 	best := 0
-	for k, p := range g.pool {
-		hot, than := int(p.load.InFlight) > limit, int(g.pool[best].load.InFlight) > limit
+	for k, p := range g.probePool {
+		hot, than := int(p.load.InFlight) > limit, int(g.probePool[best].load.InFlight) > limit
 		switch {
 		case hot != than:
 			if !hot {
 				best = k
 			}
-		case hot && p.load.InFlight < g.pool[best].load.InFlight, !hot && latency(p) < latency(g.pool[best]):
+		case hot && p.load.InFlight < g.probePool[best].load.InFlight, !hot && latency(p) < latency(g.probePool[best]):
 			best = k
 		}
 	}
-	to := g.pool[best].worker
-	g.pool[best].load.InFlight++
+	to := g.probePool[best].worker
+	g.probePool[best].load.InFlight++
 	return to
 }
 
-const rev = perigee.RevisionID("a1b2c3d4e5f6")
+const revisionID = perigee.RevisionID("a1b2c3d4e5f6")
 
 // function has no placement rules.
-var function = &perigee.Function{Name: "f", Live: &perigee.Revision{ID: rev}}
+var function = &perigee.Function{Name: "f", Live: &perigee.Revision{ID: revisionID}}
 
-// publish gives the gateways a new View.
-func (w *world) publish() {
+// publishView gives the gateways a new View.
+func (w *world) publishView() {
 	v := &perigee.View{
 		Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions()},
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 	}
 	for _, wk := range w.workers {
 		p := &perigee.Peer{State: perigee.NodeAlive}
-		p.ID, p.Region, p.Load = wk.id, wk.region, wk.row
-		p.Revisions = map[perigee.RevisionID]perigee.Warmth{rev: perigee.Warm}
+		p.ID, p.Region, p.Load = wk.id, wk.region, wk.gossipedLoad
+		p.Revisions = map[perigee.RevisionID]perigee.Warmth{revisionID: perigee.Warm}
 		v.Observed.Nodes[p.ID] = p
 	}
 	for _, g := range w.gateways {
@@ -170,42 +172,42 @@ func (w *world) publish() {
 	}
 }
 
-// production routes like a real gateway: with precomputed choices for the first attempt and with Route for
+// chooseProduction routes like a real gateway: with precomputed choices for the first attempt and with Route for
 // retries.
-func (w *world) production(g *gateway, r *request) int {
+func (w *world) chooseProduction(g *gateway, r *request) int {
 	now := w.time()
-	fact := func(id perigee.NodeID) placement.Fact { return w.fact(g, w.number(id)) }
+	fact := func(id perigee.NodeID) placement.Fact { return w.workerStats(g, w.workerIndex(id)) }
 	entry := perigee.NodeID(g.region + "-gateway")
 	var out [1]placement.Candidate
 	if r.tried == nil {
-		if g.choices == nil || w.now-g.prepared > time.Second {
-			g.choices, g.prepared = placement.NewChoices(function, entry, g.region, g.view, fact, now), w.now
-			g.order = g.order[:0]
+		if g.choices == nil || w.now-g.choicesUpdated > time.Second {
+			g.choices, g.choicesUpdated = placement.NewChoices(function, entry, g.region, g.view, fact, now), w.now
+			g.choiceWorkers = g.choiceWorkers[:0]
 			for i := range g.choices.Len() {
-				g.order = append(g.order, w.number(g.choices.Node(i)))
+				g.choiceWorkers = append(g.choiceWorkers, w.workerIndex(g.choices.Node(i)))
 			}
 		}
 		var room [placement.MaxCandidates]placement.Fact
-		for i, k := range g.order {
-			room[i] = w.fact(g, k)
+		for i, k := range g.choiceWorkers {
+			room[i] = w.workerStats(g, k)
 		}
-		if g.choices.Pick(room[:len(g.order)], now, w.choices.Float64(), out[:]) > 0 {
-			return w.number(out[0].Node)
+		if g.choices.Pick(room[:len(g.choiceWorkers)], now, w.policyRand.Float64(), out[:]) > 0 {
+			return w.workerIndex(out[0].Node)
 		}
 	}
 	d := placement.Demand{Function: function, Entry: entry, Caller: g.region, Tried: map[perigee.NodeID]bool{}}
 	for i := range r.tried {
 		d.Tried[w.workers[i].id] = true
 	}
-	return w.number(placement.Route(d, g.view, fact, now, w.choices.Float64()).Candidates[0].Node)
+	return w.workerIndex(placement.Route(d, g.view, fact, now, w.policyRand.Float64()).Candidates[0].Node)
 }
 
-func (w *world) fact(g *gateway, i int) placement.Fact {
-	f := placement.Fact{RTT: g.rtt[i], Measured: true, EjectedUntil: g.eject[i].Until(w.time())}
-	g.ledger[i].Fill(&f)
+func (w *world) workerStats(g *gateway, i int) placement.Fact {
+	f := placement.Fact{RTT: g.rtt[i], Measured: true, EjectedUntil: g.ejections[i].Until(w.time())}
+	g.loadLedgers[i].Fill(&f)
 	return f
 }
 
-func (w *world) number(id perigee.NodeID) int {
+func (w *world) workerIndex(id perigee.NodeID) int {
 	return slices.IndexFunc(w.workers, func(wk *worker) bool { return wk.id == id })
 }

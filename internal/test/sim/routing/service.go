@@ -37,16 +37,16 @@ func (k Kind) mean() time.Duration {
 	return 25 * time.Millisecond
 }
 
-// slowness is how much longer requests take on a slow node.
-func (k Kind) slowness() float64 {
+// slowdownFactor is how much longer requests take on a slow node.
+func (k Kind) slowdownFactor() float64 {
 	if k == Waiting {
 		return 1
 	}
 	return 3
 }
 
-// draw returns a random service time for a node at normal speed.
-func (k Kind) draw(r *rand.Rand) time.Duration {
+// randomServiceTime returns a random service time for a node at normal speed.
+func (k Kind) randomServiceTime(r *rand.Rand) time.Duration {
 	const shape = 2.2
 	d := float64(k.mean())
 	switch k {
@@ -60,35 +60,35 @@ func (k Kind) draw(r *rand.Rand) time.Duration {
 
 // worker is a node that runs requests in FIFO order.
 type worker struct {
-	id      perigee.NodeID
-	region  perigee.Region
-	slots   int
-	slow    float64 // slowdown factor; 1 = normal speed
-	dead    bool    // accepts no requests and has lost those in flight
-	life    int     // incremented on each crash
-	running int
-	queue   []*attempt
-	has     []*attempt // running or in the queue
-	coming  int        // requests in transit to this worker, for Oracle
-	median  uint32     // median service time in microseconds
-	row     perigee.Load
+	id                  perigee.NodeID
+	region              perigee.Region
+	slots               int
+	slowdown            float64 // slowdown factor; 1 = normal speed
+	dead                bool    // accepts no requests and has lost those in flight
+	incarnation         int     // incremented on each crash
+	running             int
+	queue               []*attempt
+	accepted            []*attempt // running and queued requests
+	inTransit           int        // requests in transit to this worker, for Oracle
+	medianServiceMicros uint32     // median service time in microseconds
+	gossipedLoad        perigee.Load
 }
 
 // load returns the worker's load report.
 func (wk *worker) load() perigee.Load {
-	return perigee.Load{InFlight: int32(wk.running + len(wk.queue)), Slots: int32(wk.slots), Service: wk.median}
+	return perigee.Load{InFlight: int32(wk.running + len(wk.queue)), Slots: int32(wk.slots), Service: wk.medianServiceMicros}
 }
 
 // updateMedian updates the median estimate as package node/worker does.
 func (wk *worker) updateMedian(took time.Duration) {
 	us := uint32(max(1, took.Microseconds()))
-	step := wk.median/16 + 1
+	step := wk.medianServiceMicros/16 + 1
 	switch {
-	case wk.median == 0:
-		wk.median = us
-	case us > wk.median:
-		wk.median = min(us, wk.median+step)
-	case us < wk.median:
-		wk.median = max(us, wk.median-min(step, wk.median-1))
+	case wk.medianServiceMicros == 0:
+		wk.medianServiceMicros = us
+	case us > wk.medianServiceMicros:
+		wk.medianServiceMicros = min(us, wk.medianServiceMicros+step)
+	case us < wk.medianServiceMicros:
+		wk.medianServiceMicros = max(us, wk.medianServiceMicros-min(step, wk.medianServiceMicros-1))
 	}
 }

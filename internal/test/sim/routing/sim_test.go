@@ -14,11 +14,11 @@ func TestProductionIsNearTheOracle(t *testing.T) {
 	for _, kind := range Kinds() {
 		t.Run(string(kind), func(t *testing.T) {
 			run := func(p Policy) []time.Duration {
-				r := Run(Config{Seed: 7, Kind: kind, Policy: p, Load: 0.5, Length: 20 * time.Second})
+				r := Run(Config{Seed: 7, Kind: kind, Policy: p, Load: 0.5, Duration: 20 * time.Second})
 				if r.Failed > 0 {
 					t.Errorf("%s: %d requests failed", p, r.Failed)
 				}
-				return r.Took
+				return r.Latencies
 			}
 			ours := run(Production)
 			if !slices.Equal(ours, run(Production)) {
@@ -36,17 +36,17 @@ func TestProductionIsNearTheOracle(t *testing.T) {
 
 // When all workers of the busy region die, requests are answered elsewhere, and come back after.
 func TestLossOfARegion(t *testing.T) {
-	r := Run(Config{Seed: 3, Kind: Exponential, Policy: Production, Load: 0.4, Length: 40 * time.Second, LossAt: 15 * time.Second, LossFor: 10 * time.Second})
+	r := Run(Config{Seed: 3, Kind: Exponential, Policy: Production, Load: 0.4, Duration: 40 * time.Second, OutageAt: 15 * time.Second, OutageDuration: 10 * time.Second})
 	if r.Failed > 0 {
 		t.Errorf("%d requests were never answered", r.Failed)
 	}
-	if n := r.Served[20][0]; n != 0 {
+	if n := r.ServedByRegion[20][0]; n != 0 {
 		t.Errorf("%d requests ran in a region without nodes", n)
 	}
-	if before, after := r.Served[12][0], r.Served[38][0]; after < before/2 {
+	if before, after := r.ServedByRegion[12][0], r.ServedByRegion[38][0]; after < before/2 {
 		t.Errorf("%d requests a second ran there before, %d long after", before, after)
 	}
-	if worst := stats.Quantile(r.Slices[20], 0.99); worst > 2*time.Second {
+	if worst := stats.Quantile(r.LatenciesBySecond[20], 0.99); worst > 2*time.Second {
 		t.Errorf("p99 %v while the region is gone", worst)
 	}
 }

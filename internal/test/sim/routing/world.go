@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	gatewaysPerRegion = 3
-	workersPerRegion  = 2
-	busyShare         = 0.45 // the first region's share of requests
+	gatewaysPerRegion  = 3
+	workersPerRegion   = 2
+	busiestRegionShare = 0.45 // the first region's share of requests
 
-	gossipEvery = 500 * time.Millisecond
-	gossipTakes = 250 * time.Millisecond
+	gossipInterval = 500 * time.Millisecond
+	gossipDelay    = 250 * time.Millisecond
 
-	warmUp = 5 * time.Second // requests in this period are not counted
-	settle = 5 * time.Second // time to wait for responses after the last request
+	warmUp    = 5 * time.Second // requests in this period are not counted
+	drainTime = 5 * time.Second // time to wait for responses after the last request
 
 	acceptTimeout = 300 * time.Millisecond // fail over if a request is not accepted within this time or 3 round trips, whichever is longer
 )
@@ -37,27 +37,27 @@ func Regions() []perigee.Region { return []perigee.Region{"fra", "lon", "wdc", "
 
 // Config configures a simulation.
 type Config struct {
-	Seed   uint64
-	Kind   Kind
-	Policy Policy
-	Load   float64 // the share of all slots that would be in use if no node were ever slow
-	Length time.Duration
+	Seed     uint64
+	Kind     Kind
+	Policy   Policy
+	Load     float64 // offered load as a fraction of the capacity with no slow nodes
+	Duration time.Duration
 
-	// BurstAt is when twice as many requests enter the busy region, for BurstFor; 0 = never.
-	BurstAt, BurstFor time.Duration
-	// LossAt is when the workers of the busy region die, for LossFor; 0 = never.
-	LossAt, LossFor time.Duration
+	// From BurstAt, the busiest region receives twice as many requests for BurstDuration. Zero disables the burst.
+	BurstAt, BurstDuration time.Duration
+	// From OutageAt, the busiest region's workers are down for OutageDuration. Zero disables the outage.
+	OutageAt, OutageDuration time.Duration
 }
 
 // Result is the outcome of a simulation.
 type Result struct {
-	Took   []time.Duration // how long each request took, sorted
-	Failed int             // requests that never got a response
+	Latencies []time.Duration // sorted in ascending order
+	Failed    int             // requests that never got a response
 
-	// Served is how many requests ran in each region, in the order of Regions, in each second.
-	Served [][]int
-	// Slices holds the sorted latencies of the requests that began in each second.
-	Slices [][]time.Duration
+	// ServedByRegion counts the requests that ran in each second and region. The second index follows the order of Regions.
+	ServedByRegion [][]int
+	// LatenciesBySecond holds the sorted latencies of the requests that began in each second.
+	LatenciesBySecond [][]time.Duration
 }
 
 // world holds the state of a simulation. Separate random sources give every policy the same arrivals, service
@@ -69,53 +69,53 @@ type world struct {
 	workers  []*worker
 	choose   chooser
 	result   Result
-	out      int // requests in flight
+	inFlight int // requests in flight
 
-	arrivals, weather, choices *rand.Rand
+	arrivalRand, slowdownRand, policyRand *rand.Rand
 }
 
 type request struct {
-	gateway *gateway
-	began   time.Duration
-	length  time.Duration // service time at normal speed
-	tried   map[int]bool  // workers that did not answer; nil = none
+	gateway     *gateway
+	began       time.Duration
+	serviceTime time.Duration // service time at normal speed
+	tried       map[int]bool  // workers that did not answer; nil = none
 }
 
 // Run runs a simulation.
 func Run(cfg Config) Result {
 	source := func(stream uint64) *rand.Rand { return rand.New(rand.NewPCG(cfg.Seed, stream)) }
-	w := &world{cfg: cfg, arrivals: source(1), weather: source(2), choices: source(3)}
-	w.build()
+	w := &world{cfg: cfg, arrivalRand: source(1), slowdownRand: source(2), policyRand: source(3)}
+	w.createNodes()
 	w.choose = policies[cfg.Policy](w)
 	w.gossip()
-	w.clock.after(0, w.arrive)
+	w.clock.after(0, w.generateRequest)
 	for _, wk := range w.workers {
 		w.varySpeed(wk)
 	}
-	if cfg.LossAt > 0 {
-		w.after(cfg.LossAt, func() { w.setRegionDown(true) })
-		w.after(cfg.LossAt+cfg.LossFor, func() { w.setRegionDown(false) })
+	if cfg.OutageAt > 0 {
+		w.after(cfg.OutageAt, func() { w.setRegionDown(true) })
+		w.after(cfg.OutageAt+cfg.OutageDuration, func() { w.setRegionDown(false) })
 	}
-	seconds := int(cfg.Length/time.Second) + 1
-	w.result.Served, w.result.Slices = make([][]int, seconds), make([][]time.Duration, seconds)
-	for i := range w.result.Served {
-		w.result.Served[i] = make([]int, len(Regions()))
+	seconds := int(cfg.Duration/time.Second) + 1
+	w.result.ServedByRegion, w.result.LatenciesBySecond = make([][]int, seconds), make([][]time.Duration, seconds)
+	for i := range w.result.ServedByRegion {
+		w.result.ServedByRegion[i] = make([]int, len(Regions()))
 	}
-	w.run(cfg.Length + settle)
-	slices.Sort(w.result.Took)
-	for _, s := range w.result.Slices {
+	w.run(cfg.Duration + drainTime)
+	slices.Sort(w.result.Latencies)
+	for _, s := range w.result.LatenciesBySecond {
 		slices.Sort(s)
 	}
-	w.result.Failed = w.out
+	w.result.Failed = w.inFlight
 	return w.result
 }
 
-func (w *world) build() {
+func (w *world) createNodes() {
 	between := wan.Published().Between(perigee.BuiltinRegions())
 	for _, code := range Regions() {
 		for i := range workersPerRegion {
 			w.workers = append(w.workers, &worker{
-				id: perigee.NodeID(fmt.Sprintf("%s-%d", code, i)), region: code, slots: w.cfg.Kind.slots(), slow: 1,
+				id: perigee.NodeID(fmt.Sprintf("%s-%d", code, i)), region: code, slots: w.cfg.Kind.slots(), slowdown: 1,
 			})
 		}
 	}
@@ -128,20 +128,20 @@ func (w *world) build() {
 
 // varySpeed randomly starts or ends a worker's slow period.
 func (w *world) varySpeed(wk *worker) {
-	slow := wk.slow == 1 && w.weather.Float64() < 0.4
-	wk.slow = 1
+	slow := wk.slowdown == 1 && w.slowdownRand.Float64() < 0.4
+	wk.slowdown = 1
 	if slow {
-		wk.slow = w.cfg.Kind.slowness()
+		wk.slowdown = w.cfg.Kind.slowdownFactor()
 	}
-	w.after(time.Duration((0.5+w.weather.Float64())*float64(2*time.Second)), func() { w.varySpeed(wk) })
+	w.after(time.Duration((0.5+w.slowdownRand.Float64())*float64(2*time.Second)), func() { w.varySpeed(wk) })
 }
 
-// setRegionDown kills the workers of the busy region, or brings them back.
+// setRegionDown kills or restarts the workers of the busiest region.
 func (w *world) setRegionDown(dead bool) {
 	for _, wk := range w.workers[:workersPerRegion] {
-		has := wk.has
-		wk.dead, wk.running, wk.queue, wk.has = dead, 0, nil, nil
-		wk.life++
+		has := wk.accepted
+		wk.dead, wk.running, wk.queue, wk.accepted = dead, 0, nil, nil
+		wk.incarnation++
 		for _, t := range has {
 			w.after(t.acceptTimeout(), func() { w.failOver(t) })
 		}
@@ -157,37 +157,37 @@ func (w *world) gossip() {
 	}
 	publish := func() {
 		for i, wk := range w.workers {
-			wk.row = rows[i]
+			wk.gossipedLoad = rows[i]
 		}
-		w.publish()
+		w.publishView()
 	}
 	if w.now == 0 {
 		publish()
 	} else {
-		w.after(gossipTakes, publish)
+		w.after(gossipDelay, publish)
 	}
-	w.after(gossipEvery, w.gossip)
+	w.after(gossipInterval, w.gossip)
 }
 
-// arrive generates a request and schedules the next one.
-func (w *world) arrive() {
-	if w.now >= w.cfg.Length {
+// generateRequest generates a request and schedules the next one.
+func (w *world) generateRequest() {
+	if w.now >= w.cfg.Duration {
 		return
 	}
 	// Draw the same random values for every request, so that the policy cannot affect later arrivals.
-	near, first := w.arrivals.IntN(gatewaysPerRegion), w.arrivals.Float64() < busyShare
-	far := gatewaysPerRegion + w.arrivals.IntN(len(w.gateways)-gatewaysPerRegion)
-	r := &request{began: w.now, length: w.cfg.Kind.draw(w.arrivals), gateway: w.gateways[far]}
+	near, first := w.arrivalRand.IntN(gatewaysPerRegion), w.arrivalRand.Float64() < busiestRegionShare
+	far := gatewaysPerRegion + w.arrivalRand.IntN(len(w.gateways)-gatewaysPerRegion)
+	r := &request{began: w.now, serviceTime: w.cfg.Kind.randomServiceTime(w.arrivalRand), gateway: w.gateways[far]}
 	if first {
 		r.gateway = w.gateways[near]
 	}
-	w.out++
+	w.inFlight++
 	w.send(r)
 	rate := w.cfg.Load * float64(w.cfg.Kind.slots()*len(w.workers)) / w.cfg.Kind.mean().Seconds()
-	if from := w.cfg.BurstAt; from > 0 && w.now >= from && w.now < from+w.cfg.BurstFor && first {
+	if from := w.cfg.BurstAt; from > 0 && w.now >= from && w.now < from+w.cfg.BurstDuration && first {
 		again := *r // a burst duplicates each request
-		w.out++
+		w.inFlight++
 		w.send(&again)
 	}
-	w.after(time.Duration(w.arrivals.ExpFloat64()/rate*float64(time.Second)), w.arrive)
+	w.after(time.Duration(w.arrivalRand.ExpFloat64()/rate*float64(time.Second)), w.generateRequest)
 }

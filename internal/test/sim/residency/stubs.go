@@ -14,17 +14,17 @@ import (
 type peerKey struct{}
 
 // stubRuntime is a stub runtime that detects functions running on forbidden nodes.
-type stubRuntime struct{ m *machine }
+type stubRuntime struct{ node *simNode }
 
 func (l stubRuntime) Invoke(_ context.Context, fn *perigee.Function, _ perigee.RevisionID, rw http.ResponseWriter, _ *http.Request) (edgeproxy.Result, error) {
-	w := l.m.world
-	w.Ran++
-	if !w.allowed(fn.Policy(), l.m.NodeClaims) {
-		w.Runs++
+	w := l.node.world
+	w.Invocations++
+	if !w.allowed(fn.Policy(), l.node.NodeClaims) {
+		w.ForbiddenRuns++
 	}
-	if s := w.flight; s != nil {
-		if known := s.view.Desired.Functions[fn.Name]; known == nil || !w.allowed(known.Policy(), l.m.NodeClaims) {
-			w.Runs++
+	if s := w.hopSender; s != nil {
+		if known := s.view.Desired.Functions[fn.Name]; known == nil || !w.allowed(known.Policy(), l.node.NodeClaims) {
+			w.ForbiddenRuns++
 		}
 	}
 	_, err := rw.Write([]byte("ran"))
@@ -34,18 +34,18 @@ func (l stubRuntime) Invoke(_ context.Context, fn *perigee.Function, _ perigee.R
 func (l stubRuntime) Load(perigee.RevisionID) perigee.Load { return perigee.Load{Slots: 4} }
 
 // stubTransport forwards requests between nodes by direct function calls.
-type stubTransport struct{ m *machine }
+type stubTransport struct{ node *simNode }
 
 func (h stubTransport) RoundTrip(ctx context.Context, to perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error) {
-	w, worker := h.m.world, h.m.world.byID[to]
-	w.Hopped++
-	if fn := h.m.view.Desired.Functions[r.Header.Get("Perigee-Hop-Function")]; fn == nil || !w.allowed(fn.Policy(), worker.NodeClaims) {
-		w.Hops++
+	w, worker := h.node.world, h.node.world.byID[to]
+	w.Forwarded++
+	if fn := h.node.view.Desired.Functions[r.Header.Get("Perigee-Hop-Function")]; fn == nil || !w.allowed(fn.Policy(), worker.NodeClaims) {
+		w.ForbiddenHops++
 	}
 	if !worker.up {
 		return nil, perigee.Load{}, &perigee.HopError{Node: to, Code: perigee.RefusedSilent}
 	}
-	res := worker.serveHop(h.m, r.Clone(ctx), h.m)
+	res := worker.serveHop(h.node, r.Clone(ctx), h.node)
 	if res.refused != "" {
 		return nil, perigee.Load{}, &perigee.HopError{Node: to, Code: res.refused}
 	}
@@ -55,17 +55,17 @@ func (h stubTransport) RoundTrip(ctx context.Context, to perigee.NodeID, r *http
 func (h stubTransport) RTT(perigee.NodeID) (time.Duration, bool) { return 0, false }
 
 // serveHop serves a request forwarded by from. sender equals from unless the request is forged.
-func (m *machine) serveHop(from *machine, r *http.Request, sender *machine) *hopResponse {
+func (m *simNode) serveHop(from *simNode, r *http.Request, sender *simNode) *hopResponse {
 	res := &hopResponse{ResponseRecorder: httptest.NewRecorder()}
-	m.world.flight = sender
-	defer func() { m.world.flight = nil }()
+	m.world.hopSender = sender
+	defer func() { m.world.hopSender = nil }()
 	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), peerKey{}, from.NodeClaims), time.Second)
 	defer cancel()
-	m.front.HopHandler().ServeHTTP(res, r.WithContext(ctx))
+	m.gateway.HopHandler().ServeHTTP(res, r.WithContext(ctx))
 	return res
 }
 
-// hopResponse is the response to a hop.
+// hopResponse records the response to a forwarded request.
 type hopResponse struct {
 	*httptest.ResponseRecorder
 	refused perigee.RefuseCode

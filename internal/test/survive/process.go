@@ -18,33 +18,33 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// machine is a real node with its directory and admin client.
-type machine struct {
-	program, dir string
-	region       perigee.Region
-	http, https  string // listen addresses; empty if disabled
-	log          io.Writer
-	operator     *node.Person
-	pid          int // the process that serves
+// nodeProcess is a real node with its directory and admin client.
+type nodeProcess struct {
+	program, dir        string
+	region              perigee.Region
+	httpAddr, httpsAddr string // listen addresses; empty if disabled
+	log                 io.Writer
+	operator            *node.Person
+	pid                 int // ID of the process that currently serves requests
 
-	away faultWindow // active while the node is down after a kill
+	downtime faultWindow // active while the node is down after a kill
 	// oldHandover is active while an old release hands over, which aborts forwarded requests and HTTP/3 connections.
 	oldHandover faultWindow
 }
 
-// waitTimeout limits every wait for a node, with room for a busy machine.
+// waitTimeout limits every wait for a node, and is long enough for a busy machine.
 const waitTimeout = 2 * time.Minute
 
 // initCluster creates a cluster with this machine as its first node.
-func (m *machine) initCluster(ctx context.Context) error {
-	flags, err := m.flags()
+func (m *nodeProcess) initCluster(ctx context.Context) error {
+	flags, err := m.listenerFlags()
 	if err != nil {
 		return err
 	}
 	init := exec.CommandContext(ctx, m.program, append([]string{"cluster", "init", "--region", string(m.region)}, flags...)...)
 	init.Dir, init.Stdout, init.Stderr = m.dir, m.log, m.log
 	if err := init.Run(); err != nil {
-		return fmt.Errorf("make a cluster: %w", err)
+		return fmt.Errorf("initialize the cluster: %w", err)
 	}
 	key, err := identity.LoadKey(filepath.Join(m.dir, "operator.key"))
 	if err != nil {
@@ -59,12 +59,12 @@ func (m *machine) initCluster(ctx context.Context) error {
 }
 
 // join starts this machine as a member of other's cluster.
-func (m *machine) join(ctx context.Context, other *machine) error {
+func (m *nodeProcess) join(ctx context.Context, other *nodeProcess) error {
 	token, err := other.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: m.region, Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer}})
 	if err != nil {
 		return err
 	}
-	flags, err := m.flags()
+	flags, err := m.listenerFlags()
 	if err != nil {
 		return err
 	}
@@ -74,18 +74,18 @@ func (m *machine) join(ctx context.Context, other *machine) error {
 	return m.start(ctx, append([]string{"--join", token.Line()}, flags...)...)
 }
 
-func (m *machine) client() *node.Client {
+func (m *nodeProcess) client() *node.Client {
 	return node.NewSocketClient(node.SocketPath(node.Dir(filepath.Join(m.dir, "data")).Socket()))
 }
 
-// flags chooses free ports and returns the listener flags.
-func (m *machine) flags() ([]string, error) {
+// listenerFlags chooses free ports and returns the listener flags.
+func (m *nodeProcess) listenerFlags() ([]string, error) {
 	port, err := freeport.Port("127.0.0.1")
 	if err != nil {
 		return nil, err
 	}
-	if m.http != "" {
-		for _, addr := range []*string{&m.http, &m.https} {
+	if m.httpAddr != "" {
+		for _, addr := range []*string{&m.httpAddr, &m.httpsAddr} {
 			other, err := freeport.Port("127.0.0.1")
 			if err != nil {
 				return nil, err
@@ -93,15 +93,15 @@ func (m *machine) flags() ([]string, error) {
 			*addr = "127.0.0.1:" + other
 		}
 	}
-	return []string{"--listen", "127.0.0.1:" + port, "--https", m.https, "--http", m.http, "--admin-http", ""}, nil
+	return []string{"--listen", "127.0.0.1:" + port, "--https", m.httpsAddr, "--http", m.httpAddr, "--admin-http", ""}, nil
 }
 
-// maxStarts limits the restarts of a node that exits immediately. After a kill during an upgrade, the orphaned
+// maxStartAttempts limits the restarts of a node that exits immediately. After a kill during an upgrade, the orphaned
 // successor may hold the port briefly.
-const maxStarts = 10
+const maxStartAttempts = 10
 
 // start runs the node and waits until it is ready.
-func (m *machine) start(ctx context.Context, flags ...string) error {
+func (m *nodeProcess) start(ctx context.Context, flags ...string) error {
 	for tries := 1; ; tries++ {
 		c := exec.Command(m.program, append([]string{"node", "run"}, flags...)...)
 		c.Dir, c.Stdout, c.Stderr = m.dir, m.log, m.log
@@ -114,16 +114,16 @@ func (m *machine) start(ctx context.Context, flags ...string) error {
 			died()
 		}()
 		m.pid = c.Process.Pid
-		_, err := m.await(alive, func(s node.Status) bool { return s.PID == m.pid && s.Ready })
-		if err == nil || alive.Err() == nil || ctx.Err() != nil || tries == maxStarts {
+		_, err := m.waitForStatus(alive, func(s node.Status) bool { return s.PID == m.pid && s.Ready })
+		if err == nil || alive.Err() == nil || ctx.Err() != nil || tries == maxStartAttempts {
 			return err
 		}
 		pause(ctx, 100*time.Millisecond)
 	}
 }
 
-// await polls the node's status until done returns true.
-func (m *machine) await(ctx context.Context, done func(node.Status) bool) (s node.Status, err error) {
+// waitForStatus polls the node's status until done returns true.
+func (m *nodeProcess) waitForStatus(ctx context.Context, done func(node.Status) bool) (s node.Status, err error) {
 	err = retry(ctx, func() error {
 		if s, err = m.operator.Status(ctx); err == nil && !done(s) {
 			err = fmt.Errorf("%s has an unexpected status: %+v", m.region, s)
@@ -156,7 +156,7 @@ func pause(ctx context.Context, d time.Duration) {
 }
 
 // upgrade upgrades the node to the given binary and waits until it is ready.
-func (m *machine) upgrade(ctx context.Context, program string) error {
+func (m *nodeProcess) upgrade(ctx context.Context, program string) error {
 	began := time.Now()
 	for err := m.operator.Upgrade(ctx, program); err != nil; err = m.operator.Upgrade(ctx, program) {
 		if time.Since(began) > waitTimeout || !strings.Contains(err.Error(), "try again") {
@@ -164,7 +164,7 @@ func (m *machine) upgrade(ctx context.Context, program string) error {
 		}
 		pause(ctx, 20*time.Millisecond) // the previous process is still draining
 	}
-	s, err := m.await(ctx, func(s node.Status) bool { return s.Ready && (s.PID != m.pid || s.Upgrade != "") })
+	s, err := m.waitForStatus(ctx, func(s node.Status) bool { return s.Ready && (s.PID != m.pid || s.Upgrade != "") })
 	if err == nil && s.Upgrade != "" {
 		err = errors.New(s.Upgrade)
 	}
@@ -175,7 +175,7 @@ func (m *machine) upgrade(ctx context.Context, program string) error {
 }
 
 // kill sends SIGKILL to the node.
-func (m *machine) kill() { killProcess(m.pid) }
+func (m *nodeProcess) kill() { killProcess(m.pid) }
 
 // killProcess kills a process and polls until it exits. Processes started by an upgrade are not our children,
 // so Wait would not work.
