@@ -3,10 +3,7 @@ package survive
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
-
-	"github.com/perigee-edge/perigee/node/control"
 )
 
 // writeLedger records which writes were acknowledged or rejected. Each write stores an increasing sequence number
@@ -31,19 +28,20 @@ func (l *writeLedger) nextSequence() uint64 {
 	return l.lastSequence
 }
 
-// recordOutcome records the outcome of a write. If the response was lost, the outcome is unknown and nothing is
-// recorded.
-func (l *writeLedger) recordOutcome(name string, number uint64, err error) {
+// recordAcked records a write that a node acknowledged.
+func (l *writeLedger) recordAcked(name string, number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch {
-	case err == nil:
-		l.acked[name], l.rejected[name] = number, nil
-		l.ackedCount++
-	case rejectedByRestart(err):
-		l.rejected[name] = append(l.rejected[name], number)
-		l.rejectedCount++
-	}
+	l.acked[name], l.rejected[name] = number, nil
+	l.ackedCount++
+}
+
+// recordRejected records a write that a node rejected during an upgrade, and that must therefore have no effect.
+func (l *writeLedger) recordRejected(name string, number uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.rejected[name] = append(l.rejected[name], number)
+	l.rejectedCount++
 }
 
 func (l *writeLedger) count() (acked, refused int) {
@@ -78,10 +76,4 @@ func (l *writeLedger) resetTo(there map[string]uint64) {
 		l.acked[name] = there[name]
 	}
 	clear(l.rejected)
-}
-
-// rejectedByRestart reports whether a node rejected a write because it is being upgraded. Admin API errors carry no
-// code, so this matches both the current message and the one that released nodes send.
-func rejectedByRestart(err error) bool {
-	return strings.Contains(err.Error(), control.ErrRestarts.Error()) || strings.Contains(err.Error(), "the node restarts")
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -75,7 +77,13 @@ func (m *nodeProcess) join(ctx context.Context, other *nodeProcess) error {
 }
 
 func (m *nodeProcess) client() *node.Client {
-	return node.NewSocketClient(node.SocketPath(node.Dir(filepath.Join(m.dir, "data")).Socket()))
+	socket := node.SocketPath(node.Dir(filepath.Join(m.dir, "data")).Socket())
+	return node.NewClient(statusRecorder{&http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", socket)
+		},
+		DisableKeepAlives: true, // an upgrade or a kill replaces the process behind the socket
+	}}, socket)
 }
 
 // listenerFlags chooses free ports and returns the listener flags.
@@ -158,11 +166,17 @@ func pause(ctx context.Context, d time.Duration) {
 // upgrade upgrades the node to the given binary and waits until it is ready.
 func (m *nodeProcess) upgrade(ctx context.Context, program string) error {
 	began := time.Now()
-	for err := m.operator.Upgrade(ctx, program); err != nil; err = m.operator.Upgrade(ctx, program) {
-		if time.Since(began) > waitTimeout || !strings.Contains(err.Error(), "try again") {
+	for {
+		status, err := lastStatusOf(ctx, func(ctx context.Context) error { return m.operator.Upgrade(ctx, program) })
+		if err == nil {
+			break
+		}
+		// A node responds with 409 while its previous process is still draining. It uses the same status for permanent
+		// failures, so those are reported only after the timeout.
+		if status != http.StatusConflict && status != http.StatusServiceUnavailable || time.Since(began) > waitTimeout {
 			return err
 		}
-		pause(ctx, 20*time.Millisecond) // the previous process is still draining
+		pause(ctx, 20*time.Millisecond)
 	}
 	s, err := m.waitForStatus(ctx, func(s node.Status) bool { return s.Ready && (s.PID != m.pid || s.Upgrade != "") })
 	if err == nil && s.Upgrade != "" {

@@ -51,11 +51,22 @@ func (u *upgradeTest) usesBucket() bool { return len(u.Programs) == 1 }
 func (u *upgradeTest) write(ctx context.Context, w writer) {
 	for ctx.Err() == nil {
 		number := u.nextSequence()
-		names, err := w(ctx, number)
+		var names []string
+		status, err := lastStatusOf(ctx, func(ctx context.Context) (err error) {
+			names, err = w(ctx, number)
+			return err
+		})
+		// A node that has handed its data over to a new process rejects writes with 503. After any other error the
+		// outcome is unknown. That includes a deploy that fails after its response has started, which has status 200.
+		rejected := err != nil && status == http.StatusServiceUnavailable
 		for _, name := range names {
-			u.recordOutcome(name, number, err)
+			if err == nil {
+				u.recordAcked(name, number)
+			} else if rejected {
+				u.recordRejected(name, number)
+			}
 		}
-		if err != nil && ctx.Err() == nil && !rejectedByRestart(err) {
+		if err != nil && ctx.Err() == nil && !rejected {
 			fmt.Fprintf(u.Log, "write %d %v: %v\n", number, names, err)
 		}
 		pause(ctx, 20*time.Millisecond) // leave CPU time for the nodes
@@ -142,7 +153,7 @@ func (u *upgradeTest) writeSecret(ctx context.Context, number uint64) ([]string,
 	}
 	_, _, err = u.writeNode.operator.SetSecret(ctx, placementFunction, name, []byte("secret"), &perigee.Policy{})
 	if err == nil { // the version is a timestamp no earlier than the start of the write
-		u.recordOutcome("secret "+name, uint64(s.Now), nil)
+		u.recordAcked("secret "+name, uint64(s.Now))
 	}
 	return nil, err
 }
@@ -160,15 +171,15 @@ func (u *upgradeTest) writeLogin(ctx context.Context, _ uint64) ([]string, error
 		return nil, err
 	}
 	id := "token " + string(token.ID())
-	u.recordOutcome(id, tokenCreated, nil)
+	u.recordAcked(id, tokenCreated)
 	in, err := node.Login(ctx, token)
 	if err != nil {
 		return nil, err
 	}
-	u.recordOutcome(id, tokenRedeemed, nil)
+	u.recordAcked(id, tokenRedeemed)
 	_, err = u.writeNode.operator.Revoke(ctx, record.Revoke{Key: in.ID})
 	if err == nil {
-		u.recordOutcome(id, tokenRevoked, nil)
+		u.recordAcked(id, tokenRevoked)
 	}
 	return nil, err
 }
@@ -187,7 +198,7 @@ func (u *upgradeTest) writeJoin(ctx context.Context, number uint64) ([]string, e
 		return nil, err
 	}
 	id := "token " + string(token.ID())
-	u.recordOutcome(id, tokenCreated, nil)
+	u.recordAcked(id, tokenCreated)
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -198,7 +209,7 @@ func (u *upgradeTest) writeJoin(ctx context.Context, number uint64) ([]string, e
 	if _, err := node.Join(ctx, node.JoinConfig{Dir: node.Dir(dir), Token: token, ID: perigee.NodeID(fmt.Sprintf("m-%d", number)), Socket: socket}); err != nil {
 		return nil, err
 	}
-	u.recordOutcome(id, tokenRedeemed, nil)
+	u.recordAcked(id, tokenRedeemed)
 	pause(ctx, 500*time.Millisecond) // every member adds permanent overhead, so limit their number
 	return nil, nil
 }
@@ -263,7 +274,7 @@ func (u *upgradeTest) writeUsage(ctx context.Context, _ uint64) ([]string, error
 	status, err := u.sendRequest(ctx, redeployedFunction)
 	if err == nil && status == http.StatusOK {
 		u.invocations++
-		u.recordOutcome("usage", u.invocations, nil)
+		u.recordAcked("usage", u.invocations)
 	}
 	return nil, err
 }
@@ -273,7 +284,7 @@ func (u *upgradeTest) writeBucket(ctx context.Context, _ uint64) ([]string, erro
 	sum, err := addToCounter(ctx, u.writeNode.operator, 1)
 	if err == nil {
 		u.bucketCounter = max(u.bucketCounter+1, sum)
-		u.recordOutcome("state", u.bucketCounter, nil)
+		u.recordAcked("state", u.bucketCounter)
 	}
 	return nil, err
 }
