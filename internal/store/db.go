@@ -1,0 +1,245 @@
+// Package store keeps one function's buckets, queues and Raft log in one SQLite database.
+//
+// All changes to buckets are Commands. Applying a Command is deterministic: it uses no clock, randomness or local
+// limit, so replicas that apply the same Commands in the same order have the same contents. The log is in the same file,
+// so one transaction appends new entries and applies committed ones, and a crash cannot separate the two.
+//
+// A database is a directory that holds state.db and its write-ahead log, which allows both to be renamed atomically.
+// Every page has a checksum. The package starts no goroutines; a timer closes idle connections.
+package store
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+)
+
+const (
+	fileName      = "state.db"
+	formatVersion = 1 // stored as PRAGMA user_version
+
+	// A connection takes about 0.5 MiB and 0.5 ms to open, so an idle database keeps none.
+	idleTimeout    = 5 * time.Second
+	maxIdleReaders = 4
+)
+
+// An entry's position is its bucket's ID in the high bits and a per-bucket counter in the low bits, so the table is
+// ordered by bucket and then by write order without another index.
+const schema = `
+CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
+CREATE TABLE log (position INTEGER PRIMARY KEY, term INTEGER NOT NULL, type INTEGER NOT NULL, data BLOB NOT NULL);
+CREATE TABLE requests (id BLOB PRIMARY KEY, result BLOB NOT NULL) WITHOUT ROWID;
+CREATE TABLE buckets (
+	id INTEGER PRIMARY KEY, name TEXT UNIQUE, label TEXT NOT NULL, created INTEGER NOT NULL, removed INTEGER NOT NULL,
+	max_age INTEGER NOT NULL, max_size INTEGER NOT NULL, history INTEGER NOT NULL, tombstone_age INTEGER NOT NULL,
+	counted INTEGER NOT NULL, next INTEGER NOT NULL, keys INTEGER NOT NULL, bytes INTEGER NOT NULL);
+CREATE TABLE counts (bucket INTEGER, prefix BLOB, keys INTEGER NOT NULL, PRIMARY KEY (bucket, prefix)) WITHOUT ROWID;
+CREATE TABLE entries (
+	position INTEGER PRIMARY KEY, bucket INTEGER NOT NULL, key BLOB NOT NULL, flags INTEGER NOT NULL,
+	number INTEGER NOT NULL, seq INTEGER NOT NULL, time INTEGER NOT NULL, expires INTEGER,
+	type BLOB NOT NULL, value BLOB NOT NULL);
+CREATE INDEX by_key ON entries (bucket, key);
+CREATE INDEX by_expiry ON entries (expires) WHERE expires IS NOT NULL;
+CREATE INDEX deleted_history ON entries (position) WHERE flags & 8;
+`
+
+var (
+	// ErrDamaged means that the file is corrupt. Trying again does not help.
+	ErrDamaged = errors.New("the database is damaged")
+	// ErrDiskFull means that a transaction was rolled back for lack of space.
+	ErrDiskFull = errors.New("the disk is full")
+	// ErrClosed is returned after Close.
+	ErrClosed = errors.New("the database is closed")
+)
+
+// DB is one function's database. Its methods are safe for concurrent use.
+type DB struct {
+	dir string
+
+	writeMu sync.Mutex // held during Update; taken before mu
+	writer  *conn
+
+	mu      sync.Mutex // guards the fields below
+	readers []*conn    // idle connections
+	used    bool       // a transaction has run since the timer was set
+	timer   *time.Timer
+	closed  bool
+}
+
+// Create makes an empty database in a new directory. The caller syncs the parent directory.
+func Create(dir string) (*DB, error) {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return nil, err
+	}
+	if err := initialize(filepath.Join(dir, fileName)); err != nil {
+		return nil, errors.Join(fmt.Errorf("create a database in %s: %w", dir, classify(err)), os.RemoveAll(dir))
+	}
+	return &DB{dir: dir}, nil
+}
+
+func initialize(path string) (err error) {
+	c, err := sqlite3.OpenFlags(path, sqlite3.OPEN_READWRITE|sqlite3.OPEN_CREATE)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	// Nothing is synced here: the database has no contents to lose before its first durable transaction.
+	if err := c.Exec("PRAGMA synchronous = OFF; PRAGMA auto_vacuum = INCREMENTAL"); err != nil {
+		return err
+	}
+	if err := c.EnableChecksums("main"); err != nil {
+		return err
+	}
+	if err := c.Exec(fmt.Sprintf("BEGIN; %s PRAGMA user_version = %d; COMMIT; PRAGMA journal_mode = WAL", schema, formatVersion)); err != nil {
+		return err
+	}
+	return errors.Join(syncPath(path), syncPath(filepath.Dir(path)))
+}
+
+func syncPath(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// Open returns the database in dir. It opens no file, so errors surface in the first transaction.
+func Open(dir string) *DB { return &DB{dir: dir} }
+
+// Dir returns the database's directory.
+func (db *DB) Dir() string { return db.dir }
+
+// Update runs f in a write transaction, which is rolled back if f or any statement fails. If durable is false, a power
+// cut may undo the transaction, but only together with all later ones.
+func (db *DB) Update(durable bool, f func(*Tx) error) (err error) {
+	db.writeMu.Lock()
+	defer db.writeMu.Unlock()
+	db.mu.Lock()
+	err = db.markUsed()
+	db.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	if db.writer == nil {
+		if db.writer, err = connect(db.dir); err != nil {
+			return err
+		}
+	}
+	if err = db.writer.setDurable(durable); err == nil {
+		err = db.writer.transact("BEGIN IMMEDIATE", f)
+	}
+	if err != nil {
+		db.writer.close()
+		db.writer = nil
+	}
+	return err
+}
+
+// View runs f in a read transaction, which sees one consistent state and does not block Update.
+func (db *DB) View(f func(*Tx) error) error {
+	c, err := db.reader()
+	if err != nil {
+		return err
+	}
+	err = c.transact("BEGIN", f)
+	db.mu.Lock()
+	keep := !c.broken && len(db.readers) < maxIdleReaders && db.markUsed() == nil
+	if keep {
+		db.readers = append(db.readers, c)
+	}
+	db.mu.Unlock()
+	if !keep {
+		c.close()
+	}
+	return err
+}
+
+func (db *DB) reader() (*conn, error) {
+	db.mu.Lock()
+	if db.closed {
+		db.mu.Unlock()
+		return nil, ErrClosed
+	}
+	if n := len(db.readers); n > 0 {
+		c := db.readers[n-1]
+		db.readers = db.readers[:n-1]
+		db.mu.Unlock()
+		return c, nil
+	}
+	db.mu.Unlock()
+	return connect(db.dir)
+}
+
+// markUsed postpones closing the connections. It requires mu.
+func (db *DB) markUsed() error {
+	if db.closed {
+		return ErrClosed
+	}
+	if db.used = db.timer != nil; db.timer == nil {
+		db.timer = time.AfterFunc(idleTimeout, db.closeIfIdle)
+	}
+	return nil
+}
+
+func (db *DB) closeIfIdle() {
+	db.mu.Lock()
+	used := db.used && db.timer != nil
+	if db.used = false; used {
+		db.timer.Reset(idleTimeout)
+	}
+	db.mu.Unlock()
+	if !used {
+		db.Release()
+	}
+}
+
+// Release closes the idle connections to free their memory. The next transaction opens a new one.
+func (db *DB) Release() {
+	db.writeMu.Lock()
+	defer db.writeMu.Unlock()
+	db.mu.Lock()
+	readers := db.readers
+	if db.timer != nil {
+		db.timer.Stop()
+	}
+	db.readers, db.timer = nil, nil
+	db.mu.Unlock()
+	for _, c := range readers {
+		c.close()
+	}
+	if db.writer != nil {
+		db.writer.close()
+		db.writer = nil
+	}
+}
+
+// Close waits for a running Update and makes later transactions fail. A running View continues.
+func (db *DB) Close() {
+	db.mu.Lock()
+	db.closed = true
+	db.mu.Unlock()
+	db.Release()
+}
+
+// Verify reads every page in use. It returns ErrDamaged if a checksum or the structure of a table is wrong.
+func (db *DB) Verify() error {
+	c, err := connect(db.dir) // a pooled connection might have a damaged page's earlier contents in its cache
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	return c.transact("BEGIN", func(tx *Tx) error {
+		for row := range tx.query("PRAGMA quick_check(1)") {
+			if text := row.ColumnText(0); text != "ok" {
+				return fmt.Errorf("%w: %s", ErrDamaged, text)
+			}
+		}
+		return nil
+	})
+}

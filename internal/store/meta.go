@@ -1,0 +1,53 @@
+package store
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+// Settings are the replicated properties of a whole database.
+type Settings struct {
+	// Number is the first half of the version of every new write. It rises whenever the history may have forked, so
+	// that an ETag never names two different values.
+	Number uint64 `json:"number"`
+	// Async is set in data converted from a release that replicated asynchronously. It applies if the manifest does not
+	// choose a replication mode.
+	Async bool `json:"async,omitempty"`
+	// Primary is the node that should lead whenever it can.
+	Primary string `json:"primary,omitempty"`
+}
+
+const settingsName = "settings"
+
+// Settings returns the database's settings.
+func (tx *Tx) Settings() Settings {
+	if tx.settings == nil {
+		tx.settings = &Settings{}
+		tx.Meta(settingsName, tx.settings)
+	}
+	return *tx.settings
+}
+
+// SetSettings replaces the settings. Use it only before the database is replicated; afterwards, use OpSetPrimary.
+func (tx *Tx) SetSettings(s Settings) {
+	tx.settings = &s
+	tx.SetMeta(settingsName, s)
+}
+
+// Meta decodes a named JSON record into v, and reports whether the record exists.
+func (tx *Tx) Meta(name string, v any) bool {
+	for row := range tx.query("SELECT value FROM meta WHERE name = ?", name) {
+		if err := json.Unmarshal(row.ColumnRawBlob(0), v); err != nil {
+			tx.fail(fmt.Errorf("%w: record %s: %w", ErrDamaged, name, err))
+		}
+		return true
+	}
+	return false
+}
+
+// SetMeta stores v as a named JSON record.
+func (tx *Tx) SetMeta(name string, v any) {
+	value, err := json.Marshal(v)
+	tx.fail(err)
+	tx.exec("INSERT INTO meta VALUES (?1, ?2) ON CONFLICT DO UPDATE SET value = ?2", name, value)
+}

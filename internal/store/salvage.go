@@ -1,0 +1,63 @@
+package store
+
+import (
+	"errors"
+	"io"
+)
+
+// Salvage copies the entries of a damaged database that are still readable into an empty one. It returns the number of
+// keys that are missing afterwards. It fails if the list of buckets is itself unreadable.
+func Salvage(from, to *DB) (lostKeys int, err error) {
+	var buckets []*Bucket
+	var settings Settings
+	if err := from.View(func(tx *Tx) error { buckets, settings = tx.Buckets(), tx.Settings(); return nil }); err != nil {
+		return 0, err
+	}
+	for _, source := range buckets {
+		var target *Bucket
+		position, limit, gap := uint64(1), 1000, uint64(1)
+		err := to.Load(func(tx *Tx) (size int, err error) {
+			if target = tx.Bucket(source.Name); target == nil {
+				target = tx.CreateBucket(Bucket{Name: source.Name, Limits: source.Limits, Created: source.Created, Removed: source.Removed})
+				tx.SetSettings(settings)
+			}
+			if position == 0 || position >= source.Next {
+				return 0, io.EOF
+			}
+			var page []*Entry
+			switch err := from.View(func(tx *Tx) error { page = tx.entriesFrom(source, position, limit); return nil }); {
+			case errors.Is(err, ErrDamaged) && limit > 1:
+				limit = 1 // approach the damaged page one entry at a time
+				return 0, nil
+			case errors.Is(err, ErrDamaged):
+				position, gap = position+1+gap/64, gap+1 // positions may be sparse, so the steps grow
+				return 0, nil
+			case err != nil:
+				return 0, err
+			}
+			position, limit, gap = 0, min(2*limit, 1000), 1
+			for _, e := range page {
+				tx.Import(target, *e)
+				position, size = e.Position+1, size+e.Size+entryOverhead
+			}
+			return size, nil
+		})
+		if err != nil {
+			return 0, err
+		}
+		lostKeys += max(0, source.Keys-target.Keys)
+	}
+	return lostKeys, nil
+}
+
+// entriesFrom reads entries without using an index and without looking past the last one that it returns.
+func (tx *Tx) entriesFrom(b *Bucket, position uint64, limit int) (list []*Entry) {
+	size := 0
+	for row := range tx.query("SELECT "+entryColumns+", value FROM entries WHERE position >= ? AND position < ?", b.rowID(position), b.rowID(b.Next)) {
+		e := scanEntry(row)
+		if list, size = append(list, e), size+e.Size; len(list) == limit || size > maxPageBytes {
+			break
+		}
+	}
+	return list
+}

@@ -1,0 +1,142 @@
+package store
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/ncruces/go-sqlite3"
+)
+
+// A snapshot is a stream of rows rather than a copy of the file, so it carries neither free pages nor corruption. Each
+// row is the number of its table (from 1) followed by its columns. A column is a SQLite type code and then a varint, or
+// a length and bytes. A zero byte ends the stream.
+
+// replicatedTables lists all tables but the log. The order is part of the snapshot format.
+var replicatedTables = []struct {
+	name    string
+	columns int
+}{{"meta", 2}, {"requests", 2}, {"buckets", 13}, {"counts", 3}, {"entries", 10}}
+
+const (
+	maxColumnBytes = 16 << 20
+	// loadBatchBytes bounds one transaction of a bulk load, and thereby the write-ahead log.
+	loadBatchBytes = 32 << 20
+)
+
+// WriteSnapshot writes the contents of the database, except for the log.
+func (tx *Tx) WriteSnapshot(w io.Writer) error {
+	out := bufio.NewWriterSize(w, 64<<10)
+	var buf []byte
+	for i, table := range replicatedTables {
+		for row := range tx.query("SELECT * FROM " + table.name) {
+			buf = append(buf[:0], byte(i+1))
+			for column := range table.columns {
+				kind := row.ColumnType(column)
+				switch buf = append(buf, byte(kind)); kind {
+				case sqlite3.INTEGER:
+					buf = binary.AppendVarint(buf, row.ColumnInt64(column))
+				case sqlite3.TEXT, sqlite3.BLOB:
+					data := row.ColumnRawBlob(column)
+					buf = append(binary.AppendUvarint(buf, uint64(len(data))), data...)
+				}
+			}
+			if _, err := out.Write(buf); err != nil {
+				return err
+			}
+		}
+	}
+	if tx.err != nil {
+		return tx.err
+	}
+	return errors.Join(out.WriteByte(0), out.Flush())
+}
+
+// ReadSnapshot fills an empty database from a snapshot. The data is durable after the next durable Update.
+func (db *DB) ReadSnapshot(in *bufio.Reader) error {
+	return db.Load(func(tx *Tx) (size int, err error) {
+		number, err := in.ReadByte()
+		switch {
+		case err != nil:
+			return 0, fmt.Errorf("read snapshot: %w", unexpectedEOF(err))
+		case number == 0:
+			return 0, io.EOF
+		case int(number) > len(replicatedTables):
+			return 0, fmt.Errorf("read snapshot: unknown table %d", number)
+		}
+		table := replicatedTables[number-1]
+		values := make([]any, table.columns)
+		for i := range values {
+			var n int
+			if values[i], n, err = readColumn(in); err != nil {
+				return 0, fmt.Errorf("read snapshot: %w", unexpectedEOF(err))
+			}
+			size += n
+		}
+		tx.exec("INSERT INTO "+table.name+" VALUES (?"+strings.Repeat(",?", table.columns-1)+")", values...)
+		return size, nil
+	})
+}
+
+func unexpectedEOF(err error) error {
+	if err == io.EOF {
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
+func readColumn(in *bufio.Reader) (value any, size int, err error) {
+	kind, err := in.ReadByte()
+	if err != nil {
+		return nil, 0, err
+	}
+	switch sqlite3.Datatype(kind) {
+	case sqlite3.NULL:
+		return nil, 1, nil
+	case sqlite3.INTEGER:
+		value, err = binary.ReadVarint(in)
+		return value, 8, err
+	case sqlite3.TEXT, sqlite3.BLOB:
+		n, err := binary.ReadUvarint(in)
+		if err != nil {
+			return nil, 0, err
+		}
+		if n > maxColumnBytes {
+			return nil, 0, fmt.Errorf("a column has %d bytes, but the limit is %d", n, maxColumnBytes)
+		}
+		data := make([]byte, n)
+		if _, err = io.ReadFull(in, data); sqlite3.Datatype(kind) == sqlite3.TEXT {
+			return string(data), len(data), err
+		}
+		return data, len(data), err
+	}
+	return nil, 0, fmt.Errorf("unknown column type %d", kind)
+}
+
+// Load calls step until it returns io.EOF, and groups the calls into transactions of a suitable size. step returns
+// roughly how many bytes it wrote. The data is durable after the next durable Update.
+func (db *DB) Load(step func(*Tx) (size int, err error)) error {
+	defer db.Release() // drops the large cache
+	for done := false; !done; {
+		err := db.Update(false, func(tx *Tx) error {
+			tx.fail(tx.conn.sqlite.Exec("PRAGMA cache_size = -32768")) // keys arrive in random order
+			for total := 0; total < loadBatchBytes && tx.err == nil; {
+				size, err := step(tx)
+				if done = err == io.EOF; done {
+					return nil
+				} else if err != nil {
+					return err
+				}
+				total += size + entryOverhead
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
