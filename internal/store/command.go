@@ -34,7 +34,9 @@ func NewRequestID(now time.Time) (id RequestID) {
 	return id
 }
 
-func (id RequestID) time() time.Time { return time.UnixMilli(int64(binary.BigEndian.Uint64(id[:]) >> 16)) }
+func (id RequestID) time() time.Time {
+	return time.UnixMilli(int64(binary.BigEndian.Uint64(id[:]) >> 16))
+}
 
 // OpKind says what an Op does.
 type OpKind uint8

@@ -1,0 +1,162 @@
+// Package replica replicates databases with Raft, one group per database. It decides nothing about placement: the caller
+// says which nodes a group should use, and the group's leader changes the membership step by step.
+//
+// A Host holds one node's replicas. Each replica has one goroutine, which owns its Raft state and is the only writer of
+// its database. The Host owns those goroutines and the ones that talk to peers, and Close ends them all. All groups share
+// two message streams per peer. A group without work stops its timers, and relies on the Hosts' pings to notice a failed
+// leader.
+//
+// A replica chooses a random member ID when it is created and stores it with its log. A node that loses its files
+// therefore rejoins as a new member, and cannot vote twice in one term.
+//
+// The Host's directory contains groups/NAME.N for each replica, aside/NAME.N for replicas of superseded groups,
+// damaged/NAME.N for replicas that were abandoned as corrupt, and tmp/ for databases under construction.
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Config holds the dependencies of a Host.
+type Config struct {
+	Dir  string // the caller ensures that no other process uses it
+	Self perigee.NodeID
+
+	// Call runs Serve on another node's Host, and streams body to it.
+	Call func(ctx context.Context, to perigee.NodeID, kind CallKind, name string, body io.Reader) ([]byte, error)
+	// Plan returns the membership that a group should have. The leader calls it from the group's goroutine, about once a
+	// second while the group is awake, and after Replan.
+	Plan func(name string, s Status) Target
+	// Changed is called from a group's goroutine when its leader, members or settings have changed. It must not block.
+	Changed func(name string)
+	// Leaving reports that this node should not become a leader, because it is stopping or starting. Optional.
+	Leaving func() bool
+
+	Logger *slog.Logger // default slog.Default()
+}
+
+// CallKind is the type of a call between Hosts.
+type CallKind string
+
+// The kinds of call.
+const (
+	CallMessages CallKind = "messages" // a stream of messages for any groups; name is empty
+	CallJoin     CallKind = "join"     // creates an empty replica
+	CallSnapshot CallKind = "snapshot" // replaces the contents of a replica
+)
+
+// Host holds the replicas of one node. Its methods are safe for concurrent use.
+type Host struct {
+	cfg  Config
+	log  *slog.Logger
+	ctx  context.Context // canceled by Close
+	stop context.CancelFunc
+	work sync.WaitGroup
+
+	// incarnation changes when this node may have lost a leadership without telling anybody.
+	incarnation atomic.Uint64
+
+	lifecycle sync.Mutex // held while a replica is created or replaced; taken before mu
+
+	mu     sync.Mutex // guards the fields below
+	groups map[string]*Group
+	peers  map[perigee.NodeID]*peer
+	closed bool
+}
+
+// ErrClosed means that the Host or the replica has stopped.
+var ErrClosed = errors.New("the replica has stopped")
+
+// Open starts the replicas in a directory, which it creates if necessary.
+func Open(c Config) (*Host, error) {
+	h := &Host{cfg: c, log: cmp.Or(c.Logger, slog.Default()), groups: map[string]*Group{}, peers: map[perigee.NodeID]*peer{}}
+	h.ctx, h.stop = context.WithCancel(context.Background())
+	h.incarnation.Store(rand.Uint64())
+	if err := h.load(); err != nil {
+		h.Close()
+		return nil, fmt.Errorf("open replicas in %s: %w", c.Dir, err)
+	}
+	h.spawn(h.watchPeers)
+	return h, nil
+}
+
+// Close stops all replicas and closes their files.
+func (h *Host) Close() {
+	h.mu.Lock()
+	h.closed = true
+	h.mu.Unlock()
+	h.stop()
+	h.work.Wait()
+}
+
+// begin registers work that Close must wait for. It returns false after Close.
+func (h *Host) begin() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.closed {
+		h.work.Add(1)
+	}
+	return !h.closed
+}
+
+func (h *Host) spawn(f func()) bool {
+	if !h.begin() {
+		return false
+	}
+	go func() {
+		defer h.work.Done()
+		f()
+	}()
+	return true
+}
+
+// Group returns this node's replica of a database, or nil.
+func (h *Host) Group(name string) *Group {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.groups[name]
+}
+
+// Groups returns all replicas on this node.
+func (h *Host) Groups() []*Group {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Collect(maps.Values(h.groups))
+}
+
+// Replan makes the groups that this node leads call Config.Plan again, even if they are asleep.
+func (h *Host) Replan() {
+	for _, g := range h.Groups() {
+		if g.Status().IsLeader {
+			g.enqueue(g.replan)
+		}
+	}
+}
+
+func (h *Host) leaving() bool { return h.cfg.Leaving != nil && h.cfg.Leaving() }
+
+// Serve handles a call from another node. The caller has authenticated the node and, unless kind is CallMessages, checked
+// that this node may store the database. Close does not interrupt a Serve that is blocked on reading body.
+func (h *Host) Serve(ctx context.Context, from perigee.NodeID, kind CallKind, name string, body io.Reader) ([]byte, error) {
+	switch kind {
+	case CallMessages:
+		return nil, h.receiveMessages(from, body)
+	case CallJoin:
+		return h.serveJoin(from, name, body)
+	case CallSnapshot:
+		return nil, h.receiveSnapshot(ctx, from, name, body)
+	}
+	return nil, fmt.Errorf("unknown replication call %.20q", kind)
+}

@@ -1,0 +1,151 @@
+package replica
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/perigee-edge/perigee"
+)
+
+const (
+	// learnerTimeout is how long a write waits for the learner before the leader continues without it.
+	learnerTimeout = 2 * time.Second
+	// maxLag is how many entries a member may lack and still count as current.
+	maxLag = 1000
+)
+
+// leadership is the state of a leader that has applied all entries of earlier terms.
+type leadership struct {
+	leaderTerm uint64 // 0 if this replica is not the leader
+	target     Target
+	// holdsWrites is set while a member on a forbidden node would receive them.
+	holdsWrites bool
+	// learnerDropped is set from the moment a write is acknowledged without the learner until it has caught up.
+	learnerDropped bool
+	changing       bool                         // a change of membership has been proposed and is not applied yet
+	lost           map[uint64]bool              // members whose node no longer has the replica
+	invitations    map[perigee.NodeID]time.Time // when each node may be invited again
+}
+
+func (g *Group) isLeader() bool { return g.leaderTerm != 0 }
+
+// lead starts or continues a leadership.
+func (g *Group) lead(term uint64, reconfigured bool) {
+	if !g.isLeader() {
+		g.leadership = leadership{leaderTerm: term, lost: map[uint64]bool{}, invitations: map[perigee.NodeID]time.Time{}}
+	}
+	if reconfigured {
+		g.changing = false
+	}
+	g.soleVoter.Store(g.state.Config.isSoleVoter(g.id) && !g.changing)
+	g.replan()
+}
+
+func (g *Group) stepDown() {
+	g.leadership = leadership{}
+	g.failRequests()
+}
+
+func (g *Group) tickLeader() {
+	if !g.isLeader() {
+		return
+	}
+	if g.ticks%replanTicks == 0 {
+		g.replan()
+	} else {
+		g.reconfigure()
+	}
+	if len(g.held) > 0 && time.Since(g.held[0].since) > learnerTimeout {
+		g.dropLearner()
+	}
+	g.sleepIfIdle()
+}
+
+// replan asks for the target membership and takes the next step towards it.
+func (g *Group) replan() {
+	if !g.isLeader() {
+		return
+	}
+	if g.learnerDropped && g.learnerMatch() >= g.state.Applied-min(g.state.Applied, maxLag) && g.learnerMatch() > 0 {
+		g.log.Info("the standby has caught up; writes wait for it again")
+		g.learnerDropped = false
+	}
+	g.target = g.host.cfg.Plan(g.name, g.currentStatus())
+	g.holdsWrites = slices.ContainsFunc(g.state.Config.members(), g.isForbidden)
+	if !g.isSettled() {
+		g.wake()
+	}
+	g.reconfigure()
+	g.publish()
+}
+
+// progress returns what the leader knows about a member's log.
+func (g *Group) progress(member uint64) (progress tracker.Progress) {
+	g.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		if id == member {
+			progress = p
+		}
+	})
+	return progress
+}
+
+// responsive reports whether a member's node answers and still has the replica.
+func (g *Group) responsive(id uint64) bool {
+	return id == g.id || !g.lost[id] && g.host.peer(g.state.Config.Nodes[id]).responsive()
+}
+
+// isCurrent reports whether a member follows the log closely.
+func (g *Group) isCurrent(id uint64) bool {
+	p := g.progress(id)
+	return id == g.id || g.responsive(id) && !g.isPaused(id) && p.Match > 0 && p.State == tracker.StateReplicate && p.Match+maxLag >= g.state.Commit
+}
+
+func (g *Group) isForbidden(id uint64) bool {
+	return slices.Contains(g.target.Forbidden, g.state.Config.Nodes[id])
+}
+
+// isPaused reports whether entries are withheld from a member with a full disk. That requires a majority without it.
+func (g *Group) isPaused(id uint64) bool {
+	config := g.state.Config
+	full := func(id uint64) bool { return id != g.id && slices.Contains(g.target.Full, config.Nodes[id]) }
+	return full(id) && (!config.isVoter(id) || !config.isJoint() && hasMajority(config.Voters, func(id uint64) bool { return !full(id) && g.responsive(id) }))
+}
+
+func hasMajority(voters []uint64, ok func(uint64) bool) bool {
+	n := 0
+	for _, id := range voters {
+		if ok(id) {
+			n++
+		}
+	}
+	return n > len(voters)/2
+}
+
+// learnerMatch returns the highest index that any responsive learner has on its disk.
+func (g *Group) learnerMatch() (match uint64) {
+	for _, id := range g.state.Config.Learners {
+		if g.responsive(id) && !g.isPaused(id) {
+			match = max(match, g.progress(id).Match)
+		}
+	}
+	return match
+}
+
+// acknowledgeUpTo returns the highest applied index whose writer may be answered.
+func (g *Group) acknowledgeUpTo() uint64 {
+	config := g.state.Config
+	if !g.target.WaitForLearner || g.learnerDropped || !config.isSoleVoter(g.id) || len(config.Learners) == 0 {
+		return math.MaxUint64
+	}
+	return g.learnerMatch()
+}
+
+func (g *Group) dropLearner() {
+	g.log.Warn("the standby does not keep up; writes are acknowledged with one copy")
+	g.learnerDropped = true
+	g.publish()
+}

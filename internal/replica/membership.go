@@ -1,0 +1,229 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Target is the membership that a group should reach. Without Voters, the membership stays as it is.
+type Target struct {
+	Leader   perigee.NodeID // one of Voters
+	Voters   []perigee.NodeID
+	Learners []perigee.NodeID
+
+	// Forbidden lists nodes that must not receive new data. They are removed first, and writes wait until they are.
+	Forbidden []perigee.NodeID
+	// Full lists nodes that get no entries while the group can do without them.
+	Full []perigee.NodeID
+	// WaitForLearner makes a sole voter acknowledge a write only when a learner has it too, unless none keeps up.
+	WaitForLearner bool
+}
+
+const (
+	joinTimeout    = 10 * time.Second
+	joinRetryDelay = 500 * time.Millisecond
+)
+
+// A node joins as a learner and becomes a voter when it has caught up. Voters are exchanged in one joint change, which
+// only turns voters into learners and back. A learner is removed by a later change: a replica deletes itself then, and by
+// that time a majority knows that its vote is no longer needed.
+
+// reconfigure takes the next step towards the target.
+func (g *Group) reconfigure() {
+	config := g.state.Config
+	if g.changing || g.node.BasicStatus().LeadTransferee != raft.None {
+		return
+	}
+	if config.isJoint() {
+		if slices.Contains(config.Voters, g.id) {
+			g.proposeChange(&pb.ConfChangeV2{}) // leaves the joint configuration
+		} else {
+			g.transferToAny(config.Voters)
+		}
+		return
+	}
+	if g.isSettled() {
+		return
+	}
+	wanted := slices.Concat(g.target.Voters, g.target.Learners)
+	complete := len(wanted) > 0 // every wanted node has a current replica
+	for _, node := range wanted {
+		id := g.memberOn(node)
+		if id == raft.None {
+			g.invite(node)
+		}
+		complete = complete && id != raft.None && (g.isCurrent(id) || config.isVoter(id))
+	}
+	for _, id := range config.Learners {
+		if g.lost[id] || g.isForbidden(id) || !slices.Contains(wanted, config.Nodes[id]) && complete {
+			g.proposeChange(&pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{change(pb.ConfChangeRemoveNode, id)}})
+			return
+		}
+	}
+	if voters := g.nextVoters(); voters != nil {
+		g.proposeVoters(voters)
+	} else if id := g.memberOn(g.target.Leader); id != g.id && config.isVoter(id) && g.isCurrent(id) {
+		g.node.TransferLeader(id)
+	}
+}
+
+// isSettled reports whether the group has reached its target.
+func (g *Group) isSettled() bool {
+	config, t := g.state.Config, g.target
+	if len(t.Voters) == 0 {
+		return !config.isJoint() && !slices.ContainsFunc(config.members(), func(id uint64) bool { return id != g.id && g.isForbidden(id) })
+	}
+	return !config.isJoint() && t.Leader == g.host.cfg.Self && len(config.Nodes) == len(t.Voters)+len(t.Learners) &&
+		!slices.ContainsFunc(t.Voters, func(node perigee.NodeID) bool { return !config.isVoter(g.memberOn(node)) }) &&
+		!slices.ContainsFunc(t.Learners, func(node perigee.NodeID) bool { return !slices.Contains(config.Learners, g.memberOn(node)) })
+}
+
+// memberOn returns the ID of a node's replica, or raft.None.
+func (g *Group) memberOn(node perigee.NodeID) uint64 {
+	for id, n := range g.state.Config.Nodes {
+		if n == node && !g.lost[id] {
+			return id
+		}
+	}
+	return raft.None
+}
+
+// nextVoters returns the voters to change to now, or nil.
+func (g *Group) nextVoters() []uint64 {
+	config := g.state.Config
+	var voters []uint64
+	ready := len(g.target.Voters) > 0
+	for _, node := range g.target.Voters {
+		id := g.memberOn(node)
+		voters, ready = append(voters, id), ready && id != raft.None && (config.isVoter(id) || g.isCurrent(id))
+	}
+	if !ready || !hasMajority(voters, g.isCurrent) {
+		if g.isForbidden(g.id) || !slices.ContainsFunc(config.Voters, g.isForbidden) {
+			return nil
+		}
+		// Writes wait for the removal of forbidden voters, so that does not wait for their replacements.
+		voters = slices.DeleteFunc(slices.Clone(config.Voters), func(id uint64) bool { return g.isForbidden(id) || !g.isCurrent(id) })
+	}
+	if slices.Sort(voters); slices.Equal(voters, slices.Sorted(slices.Values(config.Voters))) {
+		return nil
+	}
+	return voters
+}
+
+func (g *Group) proposeVoters(voters []uint64) {
+	config := g.state.Config
+	joint := &pb.ConfChangeV2{Transition: pb.ConfChangeTransitionJointExplicit.Enum()}
+	for _, id := range voters {
+		if !config.isVoter(id) {
+			joint.Changes = append(joint.Changes, change(pb.ConfChangeAddNode, id))
+		}
+	}
+	for _, id := range config.Voters {
+		if !slices.Contains(voters, id) {
+			joint.Changes = append(joint.Changes, change(pb.ConfChangeAddLearnerNode, id))
+		}
+	}
+	g.soleVoter.Store(false)
+	g.proposeChange(joint)
+}
+
+func change(kind pb.ConfChangeType, id uint64) *pb.ConfChangeSingle {
+	return &pb.ConfChangeSingle{Type: kind.Enum(), NodeId: &id}
+}
+
+func (g *Group) proposeChange(c *pb.ConfChangeV2) {
+	g.wake()
+	g.changing = g.node.ProposeConfChange(c) == nil // after an error, the next tick tries again
+}
+
+// transferToAny hands the leadership to one of the given voters, preferably the target's leader. It reports whether
+// there was a suitable one.
+func (g *Group) transferToAny(voters []uint64) bool {
+	for _, id := range append([]uint64{g.memberOn(g.target.Leader)}, voters...) {
+		if id != g.id && slices.Contains(voters, id) && g.isCurrent(id) {
+			g.wake()
+			g.node.TransferLeader(id)
+			return true
+		}
+	}
+	return false
+}
+
+// invite asks a node for a new replica, and adds that as a learner.
+func (g *Group) invite(node perigee.NodeID) {
+	if time.Now().Before(g.invitations[node]) {
+		return
+	}
+	g.invitations[node] = time.Now().Add(joinTimeout)
+	term := g.leaderTerm
+	request, _ := json.Marshal(joinRequest{g.group, g.state.Applied, g.state.Config.members()}) // only numbers
+	g.host.spawn(func() {
+		ctx, cancel := context.WithTimeout(g.host.ctx, joinTimeout)
+		defer cancel()
+		var id uint64
+		response, err := g.host.cfg.Call(ctx, node, CallJoin, g.name, bytes.NewReader(request))
+		if err == nil {
+			err = json.Unmarshal(response, &id)
+		}
+		g.enqueue(func() {
+			if g.leaderTerm != term {
+				return
+			}
+			config := g.state.Config
+			switch g.invitations[node] = time.Now().Add(joinRetryDelay); {
+			case err != nil:
+				g.log.Debug("cannot add a replica", "peer", node, "err", err)
+			case config.Nodes[id] != "":
+				delete(g.lost, id) // it was only restarting
+			case g.changing || config.isJoint() || g.memberOn(node) != raft.None:
+				delete(g.invitations, node) // the node keeps the empty replica for the next invitation
+			case slices.Contains(g.target.Voters, node) || slices.Contains(g.target.Learners, node):
+				g.proposeChange(&pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{change(pb.ConfChangeAddLearnerNode, id)}, Context: []byte(node)})
+			}
+		})
+	})
+}
+
+// askMembers is how a replica without a leader finds one, or learns that it was removed.
+func (g *Group) askMembers() {
+	for id, node := range g.state.Config.Nodes {
+		if id != g.id {
+			g.send(node, envelope{kind: kindHello})
+		}
+	}
+	if g.state.Inviter != "" && time.Since(g.leaderless) > joinTimeout {
+		g.send(g.state.Inviter, envelope{kind: kindHello})
+	}
+}
+
+// Ask makes a replica without a leader contact a node that may be one. All members that it knows may have been replaced.
+func (g *Group) Ask(node perigee.NodeID) {
+	g.enqueue(func() { g.send(node, envelope{kind: kindHello}) })
+}
+
+// Resign hands the leadership to another voter if there is one, without changing the membership. It returns when this
+// replica is no longer the leader, or cannot resign.
+func (g *Group) Resign(ctx context.Context) {
+	changed, started := g.LeaderChanged(), make(chan bool, 1)
+	g.enqueue(func() { started <- g.isLeader() && g.transferToAny(g.state.Config.Voters) })
+	for {
+		select {
+		case ok := <-started:
+			if ok {
+				continue
+			}
+		case <-changed:
+		case <-g.done:
+		case <-ctx.Done():
+		}
+		return
+	}
+}

@@ -1,0 +1,134 @@
+package replica
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+)
+
+const (
+	maxQueuedBytes = 64 << 20 // beyond this, messages are dropped and Raft sends them again
+	reconnectDelay = 100 * time.Millisecond
+	// A stream ends after streamLifetime, so that it does not keep a retired connection open.
+	streamLifetime = time.Minute
+)
+
+// outbox sends envelopes to a peer in order, over one stream at a time. Its goroutine runs only while there is traffic.
+type outbox struct {
+	peer *peer
+
+	mu      sync.Mutex // guards the fields below
+	queued  []byte     // whole envelopes
+	signal  chan struct{}
+	running bool
+}
+
+func (o *outbox) add(e envelope) {
+	o.mu.Lock()
+	if len(o.queued) < maxQueuedBytes {
+		o.queued = e.appendTo(o.queued)
+	}
+	start := !o.running
+	if o.running = true; o.signal == nil {
+		o.signal = make(chan struct{}, 1)
+	}
+	signal := o.signal
+	o.mu.Unlock()
+	select {
+	case signal <- struct{}{}:
+	default:
+	}
+	if start {
+		o.peer.host.spawn(o.run)
+	}
+}
+
+func (o *outbox) run() {
+	host := o.peer.host
+	for host.ctx.Err() == nil {
+		if err := o.stream(); err != nil {
+			o.mu.Lock()
+			o.queued = nil
+			o.mu.Unlock()
+			select {
+			case <-time.After(reconnectDelay):
+			case <-host.ctx.Done():
+			}
+		}
+		o.mu.Lock()
+		o.running = len(o.queued) > 0
+		running := o.running
+		o.mu.Unlock()
+		if !running {
+			return
+		}
+	}
+}
+
+// stream sends envelopes until the stream fails or reaches its lifetime. It gives up a stream to a silent peer early,
+// because a new one may find the peer restarted or reachable by another path.
+func (o *outbox) stream() error {
+	host := o.peer.host
+	ctx, cancel := context.WithCancel(host.ctx)
+	defer cancel()
+	body := &outboxReader{outbox: o, ctx: ctx, signal: make(chan struct{}, 1), expired: make(chan struct{})}
+	o.mu.Lock()
+	o.signal = body.signal
+	o.mu.Unlock()
+	host.spawn(func() {
+		defer cancel()
+		ticker := time.NewTicker(2 * silenceTimeout)
+		defer ticker.Stop()
+		for age := time.Duration(0); age < 2*streamLifetime; {
+			select {
+			case <-ctx.Done():
+				return
+			case <-ticker.C:
+			}
+			if age += 2 * silenceTimeout; age == streamLifetime {
+				close(body.expired)
+			}
+			if !o.peer.responsive() {
+				return
+			}
+		}
+	})
+	_, err := host.cfg.Call(ctx, o.peer.node, CallMessages, "", body)
+	return err
+}
+
+// outboxReader is the body of one stream.
+type outboxReader struct {
+	*outbox
+	ctx     context.Context
+	signal  chan struct{}
+	expired chan struct{}
+	unread  []byte
+}
+
+// Read blocks until there are envelopes.
+func (r *outboxReader) Read(p []byte) (int, error) {
+	for len(r.unread) == 0 {
+		select {
+		case <-r.expired:
+			return 0, io.EOF
+		case <-r.ctx.Done():
+			return 0, r.ctx.Err()
+		default:
+		}
+		r.mu.Lock()
+		r.unread, r.queued = r.queued, nil
+		r.mu.Unlock()
+		if len(r.unread) == 0 {
+			select {
+			case <-r.signal:
+			case <-r.expired:
+			case <-r.ctx.Done():
+			}
+		}
+	}
+	n := copy(p, r.unread)
+	r.unread = r.unread[n:]
+	return n, nil
+}

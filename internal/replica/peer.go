@@ -1,0 +1,154 @@
+package replica
+
+import (
+	"bufio"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+const (
+	pingInterval   = 500 * time.Millisecond
+	silenceTimeout = electionTicks * tickInterval
+)
+
+// peer is another node with which this one shares a group.
+type peer struct {
+	host          *Host
+	node          perigee.NodeID
+	control, bulk outbox
+
+	mu          sync.Mutex // guards the fields below
+	heard       time.Time  // last message, or when the pings began
+	pinged      time.Time
+	silent      bool
+	leaving     bool
+	incarnation uint64
+}
+
+func (h *Host) peer(node perigee.NodeID) *peer {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	p := h.peers[node]
+	if p == nil {
+		p = &peer{host: h, node: node, heard: time.Now(), pinged: time.Now()}
+		p.control.peer, p.bulk.peer = p, p
+		h.peers[node] = p
+	}
+	return p
+}
+
+func (p *peer) send(e envelope) {
+	switch {
+	case p.node == "" || p.node == p.host.cfg.Self:
+	case !e.bulk:
+		p.control.add(e)
+	case p.responsive():
+		p.bulk.add(e)
+	}
+}
+
+func (p *peer) responsive() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.silent
+}
+
+func (p *peer) state() (heard time.Time, leaving bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.heard, p.leaving
+}
+
+// receiveMessages reads a stream from another Host until it ends.
+func (h *Host) receiveMessages(from perigee.NodeID, body io.Reader) error {
+	p, in := h.peer(from), bufio.NewReaderSize(body, 16<<10)
+	for {
+		e, err := readEnvelope(in)
+		switch {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return err
+		case h.ctx.Err() != nil:
+			return ErrClosed
+		}
+		if p.noteMessage(e); e.kind != kindPing {
+			h.deliver(from, e)
+		}
+	}
+}
+
+// noteMessage wakes the groups that a peer belongs to if it was silent or has restarted.
+func (p *peer) noteMessage(e envelope) {
+	p.mu.Lock()
+	changed := p.silent
+	p.heard, p.silent = time.Now(), false
+	if e.kind == kindPing {
+		changed = changed || p.incarnation != e.from || p.leaving != (e.to == 1)
+		p.incarnation, p.leaving = e.from, e.to == 1
+	}
+	p.mu.Unlock()
+	if changed {
+		p.notifyGroups(false)
+	}
+}
+
+func (p *peer) notifyGroups(silent bool) {
+	for _, g := range p.host.Groups() {
+		if g.Status().Member(p.node) != nil {
+			g.enqueue(func() { g.peerChanged(p.node, silent) })
+		}
+	}
+}
+
+// watchPeers exchanges pings with all nodes that share a group with this one. The pings replace the heartbeats of
+// sleeping groups.
+func (h *Host) watchPeers() {
+	ticker := time.NewTicker(pingInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-h.ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		nodes := map[perigee.NodeID]bool{}
+		for _, g := range h.Groups() {
+			for _, m := range g.status.Load().Members {
+				nodes[m.Node] = true
+			}
+		}
+		delete(nodes, h.cfg.Self)
+		ping := envelope{kind: kindPing, from: h.incarnation.Load()}
+		if h.leaving() {
+			ping.to = 1
+		}
+		for _, node := range slices.Sorted(maps.Keys(nodes)) {
+			p := h.peer(node)
+			if p.send(ping); p.fellSilent() {
+				p.notifyGroups(true)
+			}
+		}
+	}
+}
+
+// fellSilent is called with each ping, and reports whether the peer has just exceeded silenceTimeout.
+func (p *peer) fellSilent() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if now.Sub(p.pinged) > silenceTimeout { // this process was paused, or had no group in common with the peer
+		p.heard, p.silent = now, false
+	}
+	p.pinged = now
+	if p.silent || now.Sub(p.heard) <= silenceTimeout {
+		return false
+	}
+	p.silent = true
+	return true
+}
