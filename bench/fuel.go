@@ -154,8 +154,8 @@ func fuelRatio(ctx context.Context, forms [2]api.Module, name string, n uint64, 
 func registerFuelImport(ctx context.Context, r wazero.Runtime) error {
 	i64 := []api.ValueType{api.ValueTypeI64}
 	b := r.NewHostModuleBuilder(wasmbin.HostModule)
-	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, s []uint64) { s[0] = fuelPerRefill }), i64, i64).Export(wasmbin.Refill)
-	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, stack []uint64) { stack[0] += wasmbin.MaxDepth }), i64, i64).Export(wasmbin.Deeper)
+	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, s []uint64) { s[0] = fuelPerRefill }), i64, i64).Export(wasmbin.RefillFuelImport)
+	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, stack []uint64) { stack[0] += wasmbin.MaxDepth }), i64, i64).Export(wasmbin.GrowDepthImport)
 	_, err := b.Instantiate(ctx)
 	return err
 }

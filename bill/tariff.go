@@ -89,10 +89,10 @@ func ParseTariffFor(file string, b []byte, regions *perigee.Regions) (*Tariff, e
 		}
 	}
 	if err := t.check(); err != nil {
-		return nil, doc.Place(err)
+		return nil, doc.AddPositions(err)
 	}
 	if err := t.resolveRegions(cmp.Or(regions, perigee.BuiltinRegions()), regions != nil); err != nil {
-		return nil, doc.Place(err)
+		return nil, doc.AddPositions(err)
 	}
 	return t, nil
 }

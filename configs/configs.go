@@ -145,7 +145,7 @@ func Parse(file string, b []byte) (Node, error) {
 		return Node{}, err
 	}
 	if err := n.Check(); err != nil {
-		return Node{}, doc.Place(err)
+		return Node{}, doc.AddPositions(err)
 	}
 	return n, nil
 }
@@ -387,7 +387,7 @@ func checkOneOf(ps *strict.Problems, key, value string, allowed ...string) {
 		return
 	}
 	hint := ""
-	if near := strict.Near(value, allowed); near != "" {
+	if near := strict.ClosestMatch(value, allowed); near != "" {
 		hint = fmt.Sprintf(" (did you mean %q?)", near)
 	}
 	ps.Add(key, "%.80q is not a valid value: use one of %q%s", value, allowed, hint)

@@ -52,7 +52,7 @@ func newHTTP3Server(p *Proxy, socket net.PacketConn) *http3Server {
 	h := &http3Server{p: p, socket: socket, handshakes: conn.NewHandshakes(), headerTimeout: headerTimeout, handshakeTimeout: quicHandshakeTimeout, draining: make(chan struct{}), stopped: make(chan struct{})}
 	h.conns.Add(1) // for the accept loop in run
 	h.transport = &quic.Transport{
-		Conn: socket, ConnectionIDGenerator: handover.Mark(p.cfg.Mark), StatelessResetKey: (*quic.StatelessResetKey)(p.cfg.ResetKey),
+		Conn: socket, ConnectionIDGenerator: handover.ConnIDPrefix(p.cfg.Mark), StatelessResetKey: (*quic.StatelessResetKey)(p.cfg.ResetKey),
 		VerifySourceAddress: func(a net.Addr) bool { return h.handshakes.Crowded(conn.AddrOf(a)) || !shake.Allow() },
 		ConnContext: func(ctx context.Context, client *quic.ClientInfo) (context.Context, error) {
 			if p.connLimiter.Full() { // the address may be spoofed, so do not count it yet

@@ -410,7 +410,7 @@ func TestAlone(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(2)
 		within(t, 20*time.Second, "all see all", func() bool { return allAlive(nodes...) })
-		nodes[1].conf.FS.(*simdisk.Disk).SetFail(func(string, string) error { return simdisk.ErrPower })
+		nodes[1].conf.FS.(*simdisk.Disk).SetFail(func(string, string) error { return simdisk.ErrPowerFailure })
 		start := time.Now()
 		rev, ptr := w.deploy("operator", manifest("one"))
 		if ack := nodes[0].submit(t, rev, ptr); len(ack.Stored) != 1 {

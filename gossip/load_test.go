@@ -79,7 +79,7 @@ func TestSubmitPowerCuts(t *testing.T) {
 		conf.FS, conf.Logger = sim, slog.New(slog.DiscardHandler)
 		var acked [][]byte
 		g, err := New(conf)
-		if err != nil && !errors.Is(err, simdisk.ErrPower) {
+		if err != nil && !errors.Is(err, simdisk.ErrPowerFailure) {
 			t.Fatal(err)
 		}
 		done = err == nil
@@ -132,10 +132,10 @@ func TestRot(t *testing.T) {
 		sim := simdisk.New()
 		if i < len(log) { // all is in the log
 			sim.Put("/state/"+logFileName, log)
-			sim.Flip("/state/"+logFileName, 8*i+i%8)
+			sim.FlipBit("/state/"+logFileName, 8*i+i%8)
 		} else { // all is in the snapshot
 			sim.Put("/state/"+snapshotFileName, snap)
-			sim.Flip("/state/"+snapshotFileName, 8*(i-len(log))+i%8)
+			sim.FlipBit("/state/"+snapshotFileName, 8*(i-len(log))+i%8)
 		}
 		conf := n.conf
 		conf.FS, conf.Logger = sim, slog.New(slog.DiscardHandler)
@@ -174,7 +174,7 @@ func TestLostAuthor(t *testing.T) {
 	n.submit(t, append(slices.Clone(people), rev, ptr)...)
 	want := describe(n.View().Desired)
 	sim := n.conf.FS.(*simdisk.Disk)
-	sim.Flip("/state/"+logFileName, 8*(bytes.Index(sim.Get("/state/"+logFileName), people[0])+20))
+	sim.FlipBit("/state/"+logFileName, 8*(bytes.Index(sim.Get("/state/"+logFileName), people[0])+20))
 	n.conf.Logger = slog.New(slog.DiscardHandler)
 	for range 3 {
 		g, err := New(n.conf)
@@ -203,7 +203,7 @@ func TestLostAuthorOnFullDisk(t *testing.T) {
 	n.submit(t, append(slices.Clone(people), rev, ptr)...)
 	want := describe(n.View().Desired)
 	sim := n.conf.FS.(*simdisk.Disk)
-	sim.Flip("/state/"+logFileName, 8*(bytes.Index(sim.Get("/state/"+logFileName), people[0])+20))
+	sim.FlipBit("/state/"+logFileName, 8*(bytes.Index(sim.Get("/state/"+logFileName), people[0])+20))
 	n.conf.Logger = slog.New(slog.DiscardHandler)
 	g, err := New(n.conf)
 	w.must(err)
@@ -350,7 +350,7 @@ func BenchmarkStart(b *testing.B) {
 			}
 			w.must(n.log.compact(nil))
 			if !sealed {
-				n.conf.FS.(*simdisk.Disk).Flip("/state/"+snapshotFileName, 8*len(snapshotMagic))
+				n.conf.FS.(*simdisk.Disk).FlipBit("/state/"+snapshotFileName, 8*len(snapshotMagic))
 			}
 			snap := n.conf.FS.(*simdisk.Disk).Get("/state/" + snapshotFileName)
 			n.conf.Logger = slog.New(slog.DiscardHandler)
@@ -412,7 +412,7 @@ func TestScrub(t *testing.T) {
 	}
 	for _, name := range []string{logFileName, snapshotFileName} {
 		for at := 0; at < len(sim.Get("/state/"+name)); at += 64 {
-			sim.Flip("/state/"+name, 8*at+at/64%8)
+			sim.FlipBit("/state/"+name, 8*at+at/64%8)
 			if damaged, err := n.Scrub(); !damaged || err != nil {
 				t.Errorf("%s, byte %d: %v, %v", name, at, damaged, err)
 			}

@@ -296,11 +296,11 @@ func TestDiskTrouble(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sim.Room = 40
+		sim.Capacity = 40
 		if err := l.append(sampleRecords(9)); !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("append to a full disk: %v", err)
 		}
-		sim.Room = 0
+		sim.Capacity = 0
 		if err := l.append(sampleRecords(9)); err != nil {
 			t.Errorf("append when there is room again: %v", err)
 		}

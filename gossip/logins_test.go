@@ -78,7 +78,7 @@ func TestSettledLogins(t *testing.T) {
 			}
 		}
 		compare("after the start")
-		n.conf.FS.(*simdisk.Disk).Flip("/state/"+packFileName, 99_999)
+		n.conf.FS.(*simdisk.Disk).FlipBit("/state/"+packFileName, 99_999)
 		if open(snapshotFileName, logFileName, packFileName).core.records.logins != nil {
 			t.Error("a packed copy that rotted is used")
 		}

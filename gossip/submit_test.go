@@ -323,7 +323,7 @@ func TestDiskFull(t *testing.T) {
 	sim := n.conf.FS.(*simdisk.Disk)
 	rev, ptr := w.deploy("operator", manifest("hello"))
 	n.submit(t, rev, ptr)
-	sim.SetRoom(used(sim) + 10)
+	sim.SetCapacity(used(sim) + 10)
 	rev2, ptr2 := w.deploy("operator", manifest("second"))
 	for range 2 {
 		_, err := n.Submit(t.Context(), rev2, ptr2)
@@ -335,7 +335,7 @@ func TestDiskFull(t *testing.T) {
 		t.Errorf("functions %v with a full disk", d.Functions)
 	}
 	n.submit(t, rev, ptr) // known, nothing to write
-	sim.SetRoom(0)
+	sim.SetCapacity(0)
 	n.submit(t, rev2, ptr2)
 	if got := n.again(w).View().Desired; got.Functions["second"] == nil || got.Digest != n.View().Desired.Digest {
 		t.Error("the state after a restart is another")

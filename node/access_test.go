@@ -235,7 +235,7 @@ type adminCaller struct {
 func dialAdmin(t *testing.T, f *devcluster.Cluster, id perigee.NodeID, key []byte) adminCaller {
 	p, err := admin.NewPerson(nil, key, f.Genesis())
 	noError(t, err)
-	config, err := identity.PersonClientTLS(peerlink.ALPNAdmin, key, p.Root, p.Cluster)
+	config, err := identity.AdminClientTLS(peerlink.ALPNAdmin, key, p.Root, p.Cluster)
 	noError(t, err)
 	conn, err := peerlink.Dial(t.Context(), f.Member(id).View().Observed.Nodes[id].Addr.String(), config)
 	noError(t, err)

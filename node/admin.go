@@ -76,7 +76,7 @@ func (n *Node) adminHandler() http.Handler {
 func (n *Node) meshAdminHandler() http.Handler {
 	inner := n.adminHandler()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		pub, ok := peerlink.PersonFrom(r.Context())
+		pub, ok := peerlink.AdminKeyFrom(r.Context())
 		if !ok {
 			writeJSONError(w, http.StatusUnauthorized, errors.New("authentication required: run `perigee login TOKEN` first"))
 			return

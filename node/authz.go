@@ -55,7 +55,7 @@ func (n *Node) requireMember(open string, h http.Handler) http.Handler {
 // functionAccessCheck returns a check of whether the admin API caller may read a function's logs and usage. The admin socket allows
 // everything. On the mesh, the caller must be an operator or be allowed to deploy the function.
 func (n *Node) functionAccessCheck(r *http.Request) func(function string) error {
-	pub, ok := peerlink.PersonFrom(r.Context())
+	pub, ok := peerlink.AdminKeyFrom(r.Context())
 	if !ok {
 		return func(string) error { return nil }
 	}
@@ -86,7 +86,7 @@ func (n *Node) checkResidency(function string) error {
 
 // mayReadAccount reports whether the caller may see an account's spending.
 func (n *Node) mayReadAccount(r *http.Request, account string) bool {
-	pub, remote := peerlink.PersonFrom(r.Context())
+	pub, remote := peerlink.AdminKeyFrom(r.Context())
 	if !remote {
 		return true
 	}

@@ -23,7 +23,7 @@ func (n *Node) registerCertRoutes(mux *http.ServeMux) {
 
 // requireOperator returns an error unless the request uses an operator key or the admin socket.
 func (n *Node) requireOperator(r *http.Request, what string) error {
-	if pub, ok := peerlink.PersonFrom(r.Context()); ok {
+	if pub, ok := peerlink.AdminKeyFrom(r.Context()); ok {
 		if p, known := n.gossip.Person(record.KeyIDOf(pub)); !known || p.Role != record.TokenOperator {
 			return &gossip.RefusedError{Rule: gossip.RuleRight, Text: what + ": an operator key is required"}
 		}

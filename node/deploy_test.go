@@ -257,7 +257,7 @@ func TestTwoDeploys(t *testing.T) {
 			t.Fatalf("nobody won: %v", errs)
 		}
 		eventually(t, time.Minute, "one revision is live everywhere", func() error {
-			if err := f.Settle(t.Context()); err != nil {
+			if err := f.WaitInSync(t.Context()); err != nil {
 				return err
 			}
 			live := f.Members()[0].View().Desired.Functions["twice"]

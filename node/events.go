@@ -60,7 +60,7 @@ func (n *Node) sampleTriggerRequest(r *http.Request, function, path string) (*ht
 		path = plain
 	}
 	fn = n.rollouts.Of(n.View(), fn).Function(fn)
-	for _, t := range triggerset.Of(&fn.Live.Manifest) {
+	for _, t := range triggerset.FromManifest(&fn.Live.Manifest) {
 		if t.Where() != path {
 			paths = append(paths, t.Where())
 			continue

@@ -32,7 +32,7 @@ func throwAtRoot(exception string) []byte {
 }
 
 func TestThrowingRevision(t *testing.T) {
-	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra"}, Trial: time.Minute})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra"}, CanaryDuration: time.Minute})
 	op := f.Operator()
 	try := func(name, health string, wasm []byte) error {
 		b := pack(t, name, wasm, perigee.Policy{})

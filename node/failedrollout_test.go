@@ -24,7 +24,7 @@ func TestFailedRevisionStaysOut(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra"}, Trial: time.Minute})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra"}, CanaryDuration: time.Minute})
 	op, ctx := f.Operator(), t.Context()
 	good, _, err := deployAs(ctx, op, pack(t, "shop", wasmtest.Answer("good"), perigee.Policy{}))
 	must(err)

@@ -88,5 +88,5 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 
 // functionTriggers returns the triggers that are in effect for a function.
 func (n *Node) functionTriggers(v *perigee.View, fn *perigee.Function) triggerset.Set {
-	return triggerset.For(v, fn, n.rollouts.Of)
+	return triggerset.ForFunction(v, fn, n.rollouts.Of)
 }

@@ -258,7 +258,7 @@ func TestKilled(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := f.Settle(ctx); err != nil {
+	if err := f.WaitInSync(ctx); err != nil {
 		t.Fatal(err)
 	}
 	warm(t, f, "kept", d.Revision)

@@ -40,7 +40,7 @@ func cluster(t *testing.T, regions ...perigee.Region) *devcluster.Cluster {
 // clusterWith is cluster with what else the configuration says.
 func clusterWith(t *testing.T, cfg devcluster.Config) *devcluster.Cluster {
 	t.Helper()
-	cfg.Near, cfg.Logger = true, quiet(t)
+	cfg.NoLatency, cfg.Logger = true, quiet(t)
 	return clustertest.Start(t, cfg)
 }
 

@@ -119,8 +119,8 @@ type Node struct {
 
 	advertisedAddr netip.AddrPort // where peers reach the mesh port
 
-	connectionMark  handover.Mark // marks this process's QUIC connections
-	upgradeRequests chan string   // paths of programs to upgrade to; read by Run
+	connectionMark  handover.ConnIDPrefix // marks this process's QUIC connections
+	upgradeRequests chan string           // paths of programs to upgrade to; read by Run
 	upgrade         upgradeState
 	pendingWrites   *control.Errands // in-flight write requests; an upgrade cancels them
 	handedOver      atomic.Bool      // the data directory has been handed over to a new process
@@ -132,7 +132,7 @@ type Node struct {
 
 // New opens the data directory and the sockets and creates the components. It does not start them.
 func New(cfg Config) (_ *Node, err error) {
-	n := &Node{cfg: cfg, registry: prometheus.NewRegistry(), connectionMark: handover.NewMark(), upgradeRequests: make(chan string), pendingWrites: control.NewErrands()}
+	n := &Node{cfg: cfg, registry: prometheus.NewRegistry(), connectionMark: handover.NewConnIDPrefix(), upgradeRequests: make(chan string), pendingWrites: control.NewErrands()}
 	defer func() {
 		if err != nil {
 			n.Close()
@@ -181,7 +181,7 @@ func New(cfg Config) (_ *Node, err error) {
 // initComponents creates and connects the components. Components that depend on each other use n to break the cycle, which is
 // safe because none runs until all exist.
 func (n *Node) initComponents() error {
-	n.fileLease = vfs.NewLease(vfs.Watch(vfs.OS{}, n.disk.Note))
+	n.fileLease = vfs.NewLease(vfs.WatchDiskFull(vfs.OS{}, n.disk.Note))
 	var err error
 	if n.bundleStore, err = bundle.OpenStore(n.fileLease, n.cfg.Dir.Path("bundles")); err != nil {
 		return err
@@ -285,7 +285,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Advertise: n.advertisedAddr, Seeds: join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
 		Hushed:        n.cfg.Predecessor != nil,
 		Row:           perigee.Row{Version: perigee.Version, Manifests: bundle.ManifestLevel(), HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget},
-		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckRecorded(m) }, Read: n.dryRunRecords,
+		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) }, Read: n.dryRunRecords,
 		Boot: bootID(), Peer: control.PeerOf, Logger: n.log, Metrics: gossip.NewMetrics(n.registry),
 	})
 	if errors.Is(err, gossip.ErrForeign) {
@@ -319,11 +319,11 @@ func (n *Node) initGateway() error {
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
-		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, WithAccepted: peerlink.WithAccepted,
-		WithPatience: peerlink.WithPatience, Peer: control.PeerOf, Client: n.geoLocator.Client,
+		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, WithAccepted: peerlink.WithAcceptCallback,
+		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
 		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gateways,
 		GatewayDomains: n.cfg.GatewayDomains, OnHTTPS: n.cfg.OnHTTPS, OnHTTP: n.cfg.OnHTTP, OnHTTP3: n.cfg.OnHTTP3,
-		Mark: n.connectionMark, ResetKey: n.statelessResetKey(" http3"), SignWeb: n.webSigner.Sign, WebRoot: identity.Endless(webRoot),
+		Mark: n.connectionMark, ResetKey: n.statelessResetKey(" http3"), SignWeb: n.webSigner.Sign, WebRoot: identity.WithoutExpiry(webRoot),
 		CertDir: n.cfg.Dir.Path("web"), Shared: n.webCerts.ForHost, TicketKeys: n.sessionTickets.ForHost,
 		Challenges: n.certIssuer.Challenges, Messages: n.queue.AcceptKey, MaxConns: n.cfg.MaxConns, MaxConnsPerIP: n.cfg.MaxConnsPerIP,
 		MinBodyRate: n.cfg.MinBodyRate, CacheSize: n.cfg.CacheSize, DisableCompression: n.cfg.NoCompression,

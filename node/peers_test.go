@@ -66,7 +66,7 @@ func TestLongAway(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := errors.Join(cfg.Dir.SaveChain(chain), os.WriteFile(cfg.Dir.Path("seeds.rec"), digest.WithLine(text), 0o600)); err != nil {
+			if err := errors.Join(cfg.Dir.SaveChain(chain), os.WriteFile(cfg.Dir.Path("seeds.rec"), digest.AppendChecksumLine(text), 0o600)); err != nil {
 				t.Fatal(err)
 			}
 			if removed {

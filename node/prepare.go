@@ -25,7 +25,7 @@ func (n *Node) prepareTakeover(before *handover.Predecessor) error {
 	if err := n.checkDNSPortFree(before); err != nil {
 		return err
 	}
-	return before.AwaitGo()
+	return before.AwaitRelease()
 }
 
 // CheckFiles checks that the files named in the settings are readable. Errors name the key in node.toml. A node can

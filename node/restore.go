@@ -135,7 +135,7 @@ func (n *Node) receiveRestore(w http.ResponseWriter, r *http.Request) {
 func (n *Node) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.Function) error {
 	body := control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 	if r.PathValue("item") == "state" {
-		return n.state.Restore(r.Context(), fn.Name, func() ([]byte, error) { return restore.ReadPart(body) })
+		return n.state.Restore(r.Context(), fn.Name, func() ([]byte, error) { return restore.ReadDumpPart(body) })
 	}
 	d, err := perigee.ParseDigest(r.PathValue("item"))
 	if err != nil {

@@ -28,7 +28,7 @@ func trapAtRoot() []byte {
 // TestBadRevisionStops deploys a revision whose guest traps for clients: it stops on the one node that tries it, and
 // clients of every node get the answer of the one before, with no operator.
 func TestBadRevisionStops(t *testing.T) {
-	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc"}, Trial: time.Minute})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc"}, CanaryDuration: time.Minute})
 	op := f.Operator()
 	first := pack(t, "shop", wasmtest.Answer("good"), perigee.Policy{Pin: []string{"fra", "wdc"}, Warm: map[string]int{"fra": 2, "wdc": 1}})
 	body := first.Open()

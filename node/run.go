@@ -199,7 +199,7 @@ func (n *Node) watchView(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-cut.C:
-			n.meshLink.Recheck()
+			n.meshLink.CloseUnauthorized()
 			continue
 		case <-changed:
 		case <-tick.C:

@@ -44,7 +44,7 @@ func TestSecrets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Settle(t.Context()); err != nil {
+	if err := f.WaitInSync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	fn.Placement.Warm = map[string]int{"fra": 3}

@@ -64,7 +64,7 @@ func (n *Node) nodeStatuses() []admin.NodeStatus {
 			s.RTT = perigee.Duration(rtt)
 		}
 		if !s.Self {
-			s.Over = n.meshLink.Over(p.ID)
+			s.Over = n.meshLink.TransportTo(p.ID)
 		}
 		out = append(out, s)
 	}

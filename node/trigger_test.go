@@ -42,7 +42,7 @@ func TestTriggers(t *testing.T) {
 			t.Fatalf("the function did not receive %q", want)
 		}
 	}
-	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "wdc"}, Near: true, Trial: time.Minute, OutboundAllow: []string{"127.0.0.1/32"}})
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "wdc"}, NoLatency: true, CanaryDuration: time.Minute, OutboundAllow: []string{"127.0.0.1/32"}})
 	op := f.Operator()
 	post := func(member perigee.NodeID, path string, header http.Header) {
 		t.Helper()

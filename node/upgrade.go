@@ -109,7 +109,7 @@ func (u *upgradeState) begin() error {
 // serveUpgrade is restricted to the admin socket, because choosing the program to run gives full control of the
 // machine.
 func (n *Node) serveUpgrade(r *http.Request) (any, error) {
-	if _, remote := peerlink.PersonFrom(r.Context()); remote {
+	if _, remote := peerlink.AdminKeyFrom(r.Context()); remote {
 		return nil, errRemoteUpgrade
 	}
 	return struct{}{}, n.Upgrade(r.Context(), r.URL.Query().Get("program"))
@@ -197,7 +197,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		if err = n.activateSuccessor(ctx, s); err == nil {
 			break
 		}
-		s.End(successorExitTimeout)
+		s.Terminate(successorExitTimeout)
 		n.closeSharedSockets(siblings)
 		n.log.Error("the new process failed; requests are still served", "pid", s.PID(), "err", err)
 		if ctx.Err() != nil {
@@ -224,8 +224,8 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		}
 	}
 	closeAll(siblings)
-	n.meshLink.Moved()
-	if err := handover.Notify(fmt.Sprintf("MAINPID=%d", s.PID())); err != nil {
+	n.meshLink.AnnounceHandover()
+	if err := handover.NotifySystemd(fmt.Sprintf("MAINPID=%d", s.PID())); err != nil {
 		n.log.Warn("failed to notify the service manager of the new process", "err", err)
 	}
 	n.log.Info("the new process is serving", "pid", s.PID())
@@ -243,7 +243,7 @@ func runningExecutablePath(path string) string {
 
 // startSuccessor starts a program, with copies of the sockets, and waits until it has read its settings.
 func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *handover.Successor, siblings []net.PacketConn, err error) {
-	offer := handover.Offer{Mark: n.connectionMark, Own: handover.NewMark(), Trouble: trouble, Patient: true, Holds: []string{n.socketName(socketDNS, n.cfg.DNS)}}
+	offer := handover.Offer{Mark: n.connectionMark, Own: handover.NewConnIDPrefix(), Trouble: trouble, Patient: true, Holds: []string{n.socketName(socketDNS, n.cfg.DNS)}}
 	sockets := map[string]any{}
 	defer func() {
 		if err != nil {
@@ -262,7 +262,7 @@ func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *
 		if c == nil {
 			continue
 		}
-		sibling, err := handover.Sibling(c, handover.Steering{Mark: offer.Own, PlainFirst: true})
+		sibling, err := handover.OpenSharedPort(c, handover.Steering{Mark: offer.Own, PlainFirst: true})
 		if err != nil {
 			return nil, siblings, err
 		}
@@ -284,7 +284,7 @@ func (n *Node) closeSharedSockets(siblings []net.PacketConn) {
 	closeAll(siblings)
 	for _, c := range []net.PacketConn{n.cfg.Socket, n.cfg.OnHTTP3} {
 		if c != nil {
-			_ = handover.Alone(c) // if this fails, SO_REUSEPORT stays set, which lets another node bind the port
+			_ = handover.StopSharingPort(c) // if this fails, SO_REUSEPORT stays set, which lets another node bind the port
 		}
 	}
 }
@@ -299,14 +299,14 @@ func closeAll(conns []net.PacketConn) {
 // fail, including those of operations that started earlier.
 func (n *Node) releaseDataDir(inner []runningComponent, successor *handover.Successor) {
 	n.handedOver.Store(true)
-	n.adminSocket.GiveUp(successor.Tells()) // older versions do not inherit the admin socket
+	n.adminSocket.GiveUp(successor.ReportsProgress()) // older versions do not inherit the admin socket
 	ctx, cancel := context.WithTimeout(context.Background(), pendingWriteTimeout)
 	defer cancel()
 	n.pendingWrites.Stop(ctx)
 	stopComponents(inner)
 	n.gossip.Freeze()
 	n.canaries.Rest()
-	n.fileLease.End(control.ErrRestarts)
+	n.fileLease.Revoke(control.ErrRestarts)
 	n.budgets.Settle()
 	n.usage.Settle()
 	n.unlockDataDir()
@@ -314,11 +314,11 @@ func (n *Node) releaseDataDir(inner []runningComponent, successor *handover.Succ
 
 // activateSuccessor lets a successor open the directory, and waits until it is ready.
 func (n *Node) activateSuccessor(ctx context.Context, s *handover.Successor) error {
-	defer context.AfterFunc(ctx, func() { s.End(successorExitTimeout) })()
+	defer context.AfterFunc(ctx, func() { s.Terminate(successorExitTimeout) })()
 	if err := handover.Steer(n.cfg.Socket, handover.Steering{Mark: s.Mark}); err != nil { // mesh packets now go to the successor
 		return err
 	}
-	if err := s.Go(); err != nil {
+	if err := s.SignalRelease(); err != nil {
 		return err
 	}
 	return s.AwaitReady(functionLoadTimeout, legacyReadyTimeout)
@@ -408,9 +408,9 @@ func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
 		if time.Since(lastReport) > time.Second {
 			lastReport = time.Now()
 			done, of, _ := n.countLoadedFunctions(n.View())
-			_ = p.Loading(done, of) // the previous process may have exited
+			_ = p.ReportProgress(done, of) // the previous process may have exited
 		}
-		if !p.Patient && p.SinceGo() > legacyTakeoverDeadline {
+		if !p.Patient && p.SinceRelease() > legacyTakeoverDeadline {
 			n.log.Warn("taking over before all functions are loaded, because the previous process waits only one minute", "err", err)
 			n.readiness.finishStartup()
 			return true
@@ -438,13 +438,13 @@ func (n *Node) notifyPredecessor(start func(string, func(context.Context) error)
 			n.log.Warn("failed to notify the previous process", "err", err)
 		}
 		n.upgrade.markPredecessorNotified()
-		p.AwaitEnd(ctx)
+		p.AwaitExit(ctx)
 		n.upgrade.setPredecessorRunning(false)
 		for _, c := range []net.PacketConn{n.cfg.Socket, n.cfg.OnHTTP3} {
 			if c == nil || ctx.Err() != nil {
 				continue
 			}
-			if err := handover.Alone(c); err != nil {
+			if err := handover.StopSharingPort(c); err != nil {
 				n.log.Warn("failed to disable port sharing", "addr", c.LocalAddr().String(), "err", err)
 			}
 		}

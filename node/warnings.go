@@ -89,7 +89,7 @@ func formatLastSeen(m gossip.Member, now time.Time) string {
 func (n *Node) tcpFallbackWarning(v *perigee.View) []string {
 	var over []string
 	for _, p := range v.Observed.ByID() {
-		if p.Routable() && p.ID != n.ID() && n.meshLink.Over(p.ID) == "tcp" {
+		if p.Routable() && p.ID != n.ID() && n.meshLink.TransportTo(p.ID) == "tcp" {
 			over = append(over, string(p.ID))
 		}
 	}
@@ -118,7 +118,7 @@ func outdatedEngineWarnings(v *perigee.View) []string {
 		if m.Engine.IsZero() {
 			continue
 		}
-		if e, err := engine.For(m.Source); err == nil && e.Digest != m.Engine {
+		if e, err := engine.ForSourceFile(m.Source); err == nil && e.Digest != m.Engine {
 			old = append(old, fn.Name)
 		}
 	}

@@ -53,7 +53,7 @@ func TestRefusals(t *testing.T) {
 		"text":           {[]byte("#!/bin/sh\nexit 0\n"), "not-wasm", "not WebAssembly"},
 		"empty":          {nil, "not-wasm", "not WebAssembly"},
 		"component":      {[]byte("\x00asm\x0d\x00\x01\x00"), "handler", "this component exports nothing"},
-		"lies":           {Cat(Preamble, Section(10, U(1<<32-1))), "count", "4294967295"},
+		"lies":           {Cat(Preamble, Section(10, ULEB128(1<<32-1))), "count", "4294967295"},
 		"threads":        {Cat(Preamble, Section(5, 1, 3, 1, 2)), "no-threads", "feature disabled"},
 		"nothing":        {[]byte(Preamble), "abi", "without a known entry point"},
 		"command":        {func() []byte { var m Module; m.Export("_start", 0, m.Func(":", 0)); return m.Bytes() }(), "abi", "found a WASI command that does not export its memory"},

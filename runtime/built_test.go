@@ -35,7 +35,7 @@ func TestBuilt(t *testing.T) {
 		const answer = async (q) => new Response(++asked + q.method + new URL(q.url).pathname + (await q.text()));
 		addEventListener('fetch', (e) => e.respondWith(answer(e.request)));
 	`
-	wasm, err := snapshot.Take(t.Context(), js, engine.Files(fstest.MapFS{"source.js": {Data: []byte(script)}}, nil), t.Output())
+	wasm, err := snapshot.Take(t.Context(), js, engine.WithGeneratedFiles(fstest.MapFS{"source.js": {Data: []byte(script)}}, nil), t.Output())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -106,7 +106,7 @@ func (e *engineCache) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
 	known := e.byDigest[key]
 	e.mu.Unlock()
 	if known != nil {
-		return known.With(data), nil
+		return known.WithDataFrom(data), nil
 	}
 	if core, err = linkComponent(wasm); err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (e *engineCache) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
 	if err != nil {
 		return nil, err
 	}
-	if kept := full.With(&wasmbin.Rewritten{Module: &wasmbin.Module{}}); kept != nil {
+	if kept := full.WithDataFrom(&wasmbin.Rewritten{Module: &wasmbin.Module{}}); kept != nil {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		if len(e.byDigest) >= maxCachedEngines || e.byDigest == nil {

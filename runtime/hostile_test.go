@@ -96,7 +96,7 @@ func hostile() map[string]struct {
 		"loop":                   {plain(Loop(Br(0)), Const64(0)), "deadline", "still running"},
 		"loop in start":          {starting(Loop(Br(0))), "deadline", "still running"},
 		"loop of calls":          {calling("wasi_snapshot_preview1", "sched_yield", ":i", true), "deadline", "still running"},
-		"sleep":                  {Waiting(time.Hour, ""), "deadline", "still running"},
+		"sleep":                  {SleepingHandler(time.Hour, ""), "deadline", "still running"},
 		"unreachable":            {plain(unreachable), "trap", "unreachable"},
 		"unreachable in start":   {starting(unreachable), "trap", "unreachable during startup"},
 		"divide by zero":         {plain(Const(1), Const(0), 0x6d, drop, Const64(0)), "trap", "divide by zero"},

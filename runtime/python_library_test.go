@@ -60,7 +60,7 @@ func TestPythonLibrary(t *testing.T) {
 		},
 		Program: &runtime.Program{
 			Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
-			Files:    engine.Files(engine.InMemory(p.Files), map[string]string{"PORT": port, "CA": string(ca), "KEY": string(key)}),
+			Files:    engine.WithGeneratedFiles(engine.InMemory(p.Files), map[string]string{"PORT": port, "CA": string(ca), "KEY": string(key)}),
 			Modified: time.Now().Add(-time.Hour),
 		},
 	}); err != nil {

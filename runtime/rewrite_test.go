@@ -28,8 +28,8 @@ func metering(t testing.TB) wazero.Runtime {
 	t.Cleanup(func() { _ = r.Close(context.Background()) })
 	i64 := []api.ValueType{api.ValueTypeI64}
 	b := r.NewHostModuleBuilder(wasmbin.HostModule)
-	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, s []uint64) { s[0] += 250_000 }), i64, i64).Export(wasmbin.Refill)
-	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, s []uint64) { s[0] += wasmbin.MaxDepth }), i64, i64).Export(wasmbin.Deeper)
+	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, s []uint64) { s[0] += 250_000 }), i64, i64).Export(wasmbin.RefillFuelImport)
+	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(_ context.Context, s []uint64) { s[0] += wasmbin.MaxDepth }), i64, i64).Export(wasmbin.GrowDepthImport)
 	if _, err := b.Instantiate(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func program(rng *rand.Rand, left *int, blocks int, loops []bool) []byte {
 				out = Cat(out, 0x02, 0x40, value(), 0x0e, 2, 0, 1, blocks, 0x0b)
 			}
 		case 12: // vectors: two splats, an operation, a shuffle with what is in memory, a lane
-			ops := [][]byte{U(0xae), U(0xb1), U(0xb5), U(0x51), U(0x4e)}
+			ops := [][]byte{ULEB128(0xae), ULEB128(0xb1), ULEB128(0xb5), ULEB128(0x51), ULEB128(0x4e)}
 			lanes := make([]byte, 16)
 			for i := range lanes {
 				lanes[i] = byte(rng.IntN(32))
@@ -283,14 +283,14 @@ func bulky(pages int, segment []byte) []byte {
 	args := Cat(0x20, 0, 0x20, 1, 0x20, 2)
 	body := func(b ...any) []byte {
 		code := Cat(0, Cat(b...), 0x0b)
-		return Cat(U(uint64(len(code))), code)
+		return Cat(ULEB128(uint64(len(code))), code)
 	}
 	return Cat(Preamble,
 		Section(1, Vec(Cat(0x60, 3, 0x7f, 0x7f, 0x7f, 0))),
-		Section(3, Vec(U(0), U(0), U(0), U(0))),
-		Section(5, Vec(Cat(0, U(uint64(pages))))),
+		Section(3, Vec(ULEB128(0), ULEB128(0), ULEB128(0), ULEB128(0))),
+		Section(5, Vec(Cat(0, ULEB128(uint64(pages))))),
 		Section(7, Vec(Cat(Name("memory"), 2, 0), Cat(Name("copy"), 0, 0), Cat(Name("fill"), 0, 1), Cat(Name("init"), 0, 2), Cat(Name("dropped"), 0, 3))),
-		Section(12, U(2)),
+		Section(12, ULEB128(2)),
 		Section(10, Vec(body(args, 0xfc, 10, 0, 0), body(args, 0xfc, 11, 0), body(args, 0xfc, 8, 0, 0), body(0xfc, 9, 1, args, 0xfc, 8, 1, 0))),
 		Section(11, Vec(Cat(1, Name(string(segment))), Cat(1, Name(string(segment))))))
 }
@@ -368,8 +368,8 @@ func TestBulkIsInterrupted(t *testing.T) {
 				panic(errors.New("enough"))
 			}
 			return 250_000
-		}).Export(wasmbin.Refill)
-		b.NewFunctionBuilder().WithFunc(func(left int64) int64 { return left }).Export(wasmbin.Deeper)
+		}).Export(wasmbin.RefillFuelImport)
+		b.NewFunctionBuilder().WithFunc(func(left int64) int64 { return left }).Export(wasmbin.GrowDepthImport)
 		if _, err := b.Instantiate(t.Context()); err != nil {
 			t.Fatal(err)
 		}

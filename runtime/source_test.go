@@ -25,7 +25,7 @@ func TestSource(t *testing.T) {
 			Function: "js", Digest: digest.Sum([]byte(script)), Limits: l,
 			Program: &runtime.Program{
 				Engine: engine.JavaScript.Digest, Component: func(context.Context) ([]byte, error) { return engine.JavaScript.Component() },
-				Files: engine.Files(fstest.MapFS{"source.js": {Data: []byte(script)}}, map[string]string{"KEY": "s3cret"}),
+				Files: engine.WithGeneratedFiles(fstest.MapFS{"source.js": {Data: []byte(script)}}, map[string]string{"KEY": "s3cret"}),
 			},
 		})
 	}

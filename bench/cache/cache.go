@@ -68,7 +68,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	f, err := devcluster.Start(ctx, devcluster.Config{
-		Dir: filepath.Join(tmp, "fleet"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, Near: true, Plain: true, Receipt: "region",
+		Dir: filepath.Join(tmp, "fleet"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, NoLatency: true, PlainHTTP: true, Receipt: "region",
 		OutboundAllow: []string{origin, content.addr}, Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})
 	if err != nil {
@@ -76,7 +76,7 @@ func run(ctx context.Context) error {
 	}
 	defer f.Close()
 	for name, next := range map[string]string{"suite": origin, "content": content.addr} {
-		if err := f.Deploy(ctx, proxyManifest(name, next), devcluster.Passes); err != nil {
+		if err := f.Deploy(ctx, proxyManifest(name, next), devcluster.PassThroughModule); err != nil {
 			return fmt.Errorf("deploy %s: %w", name, err)
 		}
 	}

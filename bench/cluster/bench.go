@@ -49,7 +49,7 @@ func run(ctx context.Context, hop, burst bool) error {
 	defer os.RemoveAll(tmp)
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	if !hop {
-		err := measurePageBurst(ctx, devcluster.Config{Dir: filepath.Join(tmp, "page"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, Near: true, Logger: logger})
+		err := measurePageBurst(ctx, devcluster.Config{Dir: filepath.Join(tmp, "page"), Regions: []perigee.Region{"fra"}, Admit: []string{admit, "admit"}, NoLatency: true, Logger: logger})
 		if err != nil || burst {
 			return err
 		}
@@ -62,7 +62,7 @@ func run(ctx context.Context, hop, burst bool) error {
 
 	// Disable simulated latency to measure only Perigee's overhead.
 	near, err := devcluster.Start(ctx, devcluster.Config{
-		Dir: filepath.Join(tmp, "near"), Regions: []perigee.Region{"fra", "wdc", "syd"}, Admit: []string{admit, "admit"}, Near: true, Plain: true, Logger: logger,
+		Dir: filepath.Join(tmp, "near"), Regions: []perigee.Region{"fra", "wdc", "syd"}, Admit: []string{admit, "admit"}, NoLatency: true, PlainHTTP: true, Logger: logger,
 	})
 	if err != nil {
 		return err
@@ -159,7 +159,7 @@ func measureDeploys(ctx context.Context, f *devcluster.Cluster, m *perigee.Manif
 	}
 	printMillis("deploy_again_acked_p50_ms", stats.Median(acked))
 	printMillis("deploy_again_to_warm_p50_ms", stats.Median(warm))
-	return f.Settle(ctx)
+	return f.WaitInSync(ctx)
 }
 
 func deploy(ctx context.Context, p *node.Person, m *perigee.Manifest, archive *bundle.Archive) (node.Deployed, error) {
@@ -246,7 +246,7 @@ func measureJoins(ctx context.Context, f *devcluster.Cluster) error {
 		if _, err := f.Join(ctx, "fra"); err != nil {
 			return err
 		}
-		if err := f.Settle(ctx); err != nil {
+		if err := f.WaitInSync(ctx); err != nil {
 			return err
 		}
 		all = append(all, time.Since(start))

@@ -42,7 +42,7 @@ func runServer(kind, addr, dir string) error {
 		}
 		return s.ListenAndServeTLS("", "")
 	}
-	heap.Settle() // tune the garbage collector as `perigee node run` does
+	heap.TuneGC() // tune the garbage collector as `perigee node run` does
 	view := singleNodeView()
 	tcp, err := net.Listen("tcp", addr)
 	if err != nil {

@@ -52,7 +52,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	f, err := devcluster.Start(ctx, devcluster.Config{
-		Dir: filepath.Join(tmp, "fleet"), Regions: []perigee.Region{"fra", "wdc"}, Admit: []string{admit, "admit"}, Near: true, Plain: true,
+		Dir: filepath.Join(tmp, "fleet"), Regions: []perigee.Region{"fra", "wdc"}, Admit: []string{admit, "admit"}, NoLatency: true, PlainHTTP: true,
 		OutboundAllow: []string{origin}, Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})
 	if err != nil {
@@ -61,7 +61,7 @@ func run(ctx context.Context) error {
 	defer f.Close()
 	// The client sends the name that it dials as the host, and localhost resolves without DNS.
 	manifest := fmt.Sprintf("name = \"interop\"\nwasm = \"f.wasm\"\nnext = \"http://%s\"\n[[route]]\nhost = \"localhost\"\n[placement]\npin = [\"fra\"]\n", origin)
-	if err := f.Deploy(ctx, manifest, devcluster.Passes); err != nil {
+	if err := f.Deploy(ctx, manifest, devcluster.PassThroughModule); err != nil {
 		return err
 	}
 	failed, trials := 0, 0

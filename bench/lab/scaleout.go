@@ -40,7 +40,7 @@ func measureScaleOut(ctx context.Context, b *benchEnv) error {
 		return err
 	}
 	defer c.Lab.Close()
-	if err := b.deployWarm(ctx, c, "elastic", wasmtest.Waiting(scaleOutServiceTime, "done").Bytes(), fmt.Sprintf("[limits]\nconcurrency = %d", scaleOutConcurrency)); err != nil {
+	if err := b.deployWarm(ctx, c, "elastic", wasmtest.SleepingHandler(scaleOutServiceTime, "done").Bytes(), fmt.Sprintf("[limits]\nconcurrency = %d", scaleOutConcurrency)); err != nil {
 		return err
 	}
 	callers := slices.DeleteFunc(c.Members(), func(m *cluster.Member) bool { return m.Region != "fra" })

@@ -60,7 +60,7 @@ func measureBitRot(ctx context.Context) error {
 		return err
 	}
 	r, err := w.FlipBits(ctx)
-	for _, why := range r.Why {
+	for _, why := range r.Failures {
 		fmt.Fprintln(os.Stderr, why)
 	}
 	if err != nil {
@@ -75,13 +75,13 @@ func measureBitRot(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	n, err := survive.RotNode(ctx, program, dir, bitFlipsPerFile, io.Discard)
-	for _, why := range n.Why {
+	n, err := survive.FlipBitsOnNode(ctx, program, dir, bitFlipsPerFile, io.Discard)
+	for _, why := range n.Failures {
 		fmt.Fprintln(os.Stderr, why)
 	}
 	flips := r.Flips + n.Flips
-	fmt.Printf("bitrot_served %d\nbitrot_served_trials %d\nbitrot_crashes %d\nbitrot_crashes_trials %d\nbitrot_missed %d\nbitrot_missed_trials %d\n", r.Served+n.Served, flips, r.Crashes+n.Crashes, flips, r.Undetected, r.Flips)
-	fmt.Printf("bitrot_files %d\nbitrot_unserved %d\nbitrot_unserved_trials %d\n", n.Files, n.Unserved, n.Flips)
+	fmt.Printf("bitrot_served %d\nbitrot_served_trials %d\nbitrot_crashes %d\nbitrot_crashes_trials %d\nbitrot_missed %d\nbitrot_missed_trials %d\n", r.CorruptServed+n.CorruptServed, flips, r.Crashes+n.Crashes, flips, r.Undetected, r.Flips)
+	fmt.Printf("bitrot_files %d\nbitrot_unserved %d\nbitrot_unserved_trials %d\n", n.Files, n.Unavailable, n.Flips)
 	return err
 }
 
@@ -97,7 +97,7 @@ func measureKills(ctx context.Context, seed uint64) error {
 	}
 	defer os.RemoveAll(dir)
 	k, err := survive.KillNode(ctx, program, dir, seed, killTrials, io.Discard)
-	for _, why := range k.Why {
+	for _, why := range k.Failures {
 		fmt.Fprintln(os.Stderr, why)
 	}
 	fmt.Printf("kill9_lost %d\nkill9_lost_trials %d\nkill9_acked %d\n", k.Lost, k.Kills, k.Acked)

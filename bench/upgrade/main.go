@@ -42,7 +42,7 @@ func run(ctx context.Context) error {
 	}
 	var sum survive.UpgradeResult
 	for _, nodes := range []int{1, 3} {
-		u, err := runUpgrades(ctx, survive.Upgrading{Programs: []string{program}, Seed: seed, Nodes: nodes, Upgrades: (n + 1) / 2})
+		u, err := runUpgrades(ctx, survive.UpgradeConfig{Programs: []string{program}, Seed: seed, Nodes: nodes, Upgrades: (n + 1) / 2})
 		for _, why := range u.Failures {
 			fmt.Fprintln(os.Stderr, why)
 		}
@@ -52,11 +52,11 @@ func run(ctx context.Context) error {
 		sum.Add(u)
 	}
 	fmt.Printf("upgrade_lost %d\nupgrade_lost_trials %d\nupgrade_kills %d\nupgrade_acked %d\nupgrade_refused %d\n", sum.Lost, sum.Upgrades, sum.Kills, sum.Acked, sum.Refused)
-	fmt.Printf("upgrade_cut %d\nupgrade_cut_trials %d\nupgrade_503 %d\n", sum.Cut, sum.Answered, sum.Unavailable)
+	fmt.Printf("upgrade_cut %d\nupgrade_cut_trials %d\nupgrade_503 %d\n", sum.Truncated, sum.Completed, sum.Unavailable)
 	return nil
 }
 
-func runUpgrades(ctx context.Context, c survive.Upgrading) (u survive.UpgradeResult, err error) {
+func runUpgrades(ctx context.Context, c survive.UpgradeConfig) (u survive.UpgradeResult, err error) {
 	if c.Dir, err = os.MkdirTemp("", "perigee-upgrade-"); err != nil {
 		return u, err
 	}
@@ -69,7 +69,7 @@ func runUpgrades(ctx context.Context, c survive.Upgrading) (u survive.UpgradeRes
 	if u, err = c.Upgrade(ctx); err != nil {
 		return u, fmt.Errorf("%w; node data and logs are kept in %s", err, c.Dir)
 	}
-	if u.Lost+u.Cut > 0 {
+	if u.Lost+u.Truncated > 0 {
 		fmt.Fprintln(os.Stderr, "node data and logs are kept in", c.Dir)
 		return u, nil
 	}

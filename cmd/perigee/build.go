@@ -64,8 +64,8 @@ func buildComponent(ctx context.Context, file string, cmd *cobra.Command) ([]byt
 	}
 	files := engine.InMemory(p.Files)
 	output := &strings.Builder{}
-	wasm, err := snapshot.Take(ctx, e, engine.Files(files, nil), output)
-	places := engine.Places(files)
+	wasm, err := snapshot.Take(ctx, e, engine.WithGeneratedFiles(files, nil), output)
+	places := engine.SourceMapper(files)
 	for line := range strings.Lines(output.String()) {
 		fmt.Fprint(cmd.ErrOrStderr(), places(line))
 	}

@@ -22,7 +22,7 @@ type certFiles struct {
 
 // add parses one file. For an unsupported format, the error includes a command that converts it.
 func (f *certFiles) add(name string, b []byte) error {
-	b = strict.Text(b)
+	b = strict.NormalizeEncoding(b)
 	block, rest := pem.Decode(b)
 	if block == nil {
 		return f.addDER(name, b)

@@ -117,7 +117,7 @@ func loadContext(name string) (c clusterContext, err error) {
 		return c, fmt.Errorf("there is no context %q: `perigee context ls` lists them, `perigee login TOKEN` creates one", name)
 	}
 	if err == nil {
-		err = json.Unmarshal(strict.Text(b), &c)
+		err = json.Unmarshal(strict.NormalizeEncoding(b), &c)
 	}
 	if err != nil {
 		return c, fmt.Errorf("context %s: %w: log in again with `perigee login TOKEN --name %s`", name, err, name)
@@ -140,7 +140,7 @@ func currentContext() (string, error) {
 		return "", err
 	}
 	b, err := os.ReadFile(filepath.Join(h, "current"))
-	return strings.TrimSpace(string(strict.Text(b))), err
+	return strings.TrimSpace(string(strict.NormalizeEncoding(b))), err
 }
 
 func newContext(t *clusterTarget) *cobra.Command {

@@ -20,6 +20,6 @@ func TestKilled(t *testing.T) {
 	seed := rand.Uint64()
 	k, err := survive.KillNode(t.Context(), program, t.TempDir(), seed, 12, t.Output())
 	if err != nil || k.Lost > 0 || k.Acked == 0 {
-		t.Errorf("seed %d: %d of %d acknowledged writes lost in %d kills, %v: %q", seed, k.Lost, k.Acked, k.Kills, err, k.Why)
+		t.Errorf("seed %d: %d of %d acknowledged writes lost in %d kills, %v: %q", seed, k.Lost, k.Acked, k.Kills, err, k.Failures)
 	}
 }

@@ -63,13 +63,13 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 				return r.checkConfig(t, cmd)
 			}
 			defer handleNodeSignals(cmd.Context(), logger)()
-			heap.Settle()
+			heap.TuneGC()
 			if err := r.connectToPredecessor(); err != nil {
 				return err
 			}
 			defer func() {
 				if err != nil {
-					r.predecessor.Failed(err)
+					r.predecessor.ReportFailure(err)
 				}
 			}()
 			if err := r.openConfiguredFiles(); err != nil {
@@ -354,7 +354,7 @@ func acmeConfig(path string, cfg configs.Node) (ca acme.Config, err error) {
 		if ca.Roots, err = os.ReadFile(file); err != nil {
 			return ca, fmt.Errorf("acme_roots: %w", err)
 		}
-		ca.Roots = strict.Text(ca.Roots)
+		ca.Roots = strict.NormalizeEncoding(ca.Roots)
 	}
 	if cfg.ACMEDNS != "" {
 		key := strings.Split(cfg.ACMEDNSKey, ":") // package configs validates the number of parts

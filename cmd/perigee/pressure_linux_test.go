@@ -66,11 +66,11 @@ func memoryBombs() map[string][]byte {
 		m.Memory(1, 0)
 		var used []byte
 		for i := range locals {
-			used = Cat(used, 0x20, 0, Const(i), 0x6a, 0x21, U(uint64(i+1)))
+			used = Cat(used, 0x20, 0, Const(i), 0x6a, 0x21, ULEB128(uint64(i+1)))
 		}
 		used = Cat(used, 0x20, 0, 0x04, 0x40, 0x20, 0, Const(1), 0x6b, Call(0), 0x1a, 0x0b, Const(0))
 		for i := range locals {
-			used = Cat(used, 0x20, U(uint64(i+1)), 0x6a)
+			used = Cat(used, 0x20, ULEB128(uint64(i+1)), 0x6a)
 		}
 		f := m.Func("i:i", locals, used)
 		return handle(&m, 0, Loop(Const(deepest(locals+1, len(used))), Call(f), 0x1a, Br(0)))

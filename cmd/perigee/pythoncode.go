@@ -105,7 +105,7 @@ func startPythonCompiler(ctx context.Context, cache string, e *engine.Engine) (*
 	}
 	program := &runtime.Program{
 		Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
-		Files: engine.Files(engine.InMemory(source.PythonCompiler()), nil),
+		Files: engine.WithGeneratedFiles(engine.InMemory(source.PythonCompiler()), nil),
 	}
 	if err := r.Load(ctx, pythonCompilerName, runtime.Spec{Function: pythonCompilerName, Digest: e.Digest, Program: program, Limits: perigee.Limits{Memory: perigee.DefaultMemory}}); err != nil {
 		return nil, fmt.Errorf("%w, %v", err, r.Close(ctx))

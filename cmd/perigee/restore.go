@@ -169,7 +169,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, t *clusterTarget, set *nodeC
 	if err := m.saveCAAndConfig(set, done.Founded); err != nil || len(m.Pending) == 0 {
 		return err
 	}
-	return restore.Remember(cfg.Dir, m.files)
+	return restore.SavePendingBackups(cfg.Dir, m.files)
 }
 
 func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Command) error {

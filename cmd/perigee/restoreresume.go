@@ -38,7 +38,7 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File)
 	var text strings.Builder
 	progress, restored, pending := restore.Progress{}, []string{}, []string{}
 	for _, f := range files {
-		sent, err := f.Send(ctx, f.Offers(progress.Remaining(needs)), dial)
+		sent, err := f.Send(ctx, f.AvailableData(progress.Remaining(needs)), dial)
 		progress.Add(sent)
 		for _, o := range sent {
 			parts := pluralize(len(o.Bundles), "bundle")
@@ -85,7 +85,7 @@ func newStateReset(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := restore.Empty(cmd.Context(), p.Client, args[0]); err != nil {
+			if err := restore.ResetState(cmd.Context(), p.Client, args[0]); err != nil {
 				return err
 			}
 			return t.printResult(cmd, struct{}{}, "%s now has empty buckets\n", args[0])

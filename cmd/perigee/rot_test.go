@@ -19,9 +19,9 @@ func TestRotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	perFile, _ := strconv.Atoi(os.Getenv("PERIGEE_ROTS"))
-	r, err := survive.RotNode(t.Context(), program, t.TempDir(), max(1, perFile), t.Output())
-	if err != nil || r.Served+r.Crashes > 0 || r.Flips < 15 {
-		t.Errorf("%d flips in %d files: %d served, %d fatal, %d unserved, %v: %q", r.Flips, r.Files, r.Served, r.Crashes, r.Unserved, err, r.Why)
+	r, err := survive.FlipBitsOnNode(t.Context(), program, t.TempDir(), max(1, perFile), t.Output())
+	if err != nil || r.CorruptServed+r.Crashes > 0 || r.Flips < 15 {
+		t.Errorf("%d flips in %d files: %d served, %d fatal, %d unserved, %v: %q", r.Flips, r.Files, r.CorruptServed, r.Crashes, r.Unavailable, err, r.Failures)
 	}
-	t.Logf("%d flips in %d files, unserved %d: %q", r.Flips, r.Files, r.Unserved, r.Why)
+	t.Logf("%d flips in %d files, unserved %d: %q", r.Flips, r.Files, r.Unavailable, r.Failures)
 }

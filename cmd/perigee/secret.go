@@ -102,7 +102,7 @@ func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the value of %s: %w", name, err)
 	}
-	value = strict.Text(value)
+	value = strict.NormalizeEncoding(value)
 	if line, ok := bytes.CutSuffix(value, []byte("\n")); ok {
 		value = bytes.TrimSuffix(line, []byte("\r"))
 	}

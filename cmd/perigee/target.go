@@ -159,7 +159,7 @@ func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*no
 		return nil, nil, fmt.Errorf("context %s: %w", name, err)
 	}
 	p, done, err := node.Dial(ctx, c.Addrs, key, c.Genesis)
-	if errors.Is(err, identity.ErrOtherCA) { // the cluster may have been restored from a backup
+	if errors.Is(err, identity.ErrUnknownCA) { // the cluster may have been restored from a backup
 		if c.Genesis, err = node.Follow(ctx, c.Addrs, c.Genesis); err == nil {
 			err = c.save()
 		}

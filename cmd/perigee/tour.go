@@ -54,7 +54,7 @@ func runPlacementTour(ctx context.Context, f *devcluster.Cluster, dir string, st
 	if err := f.Restart(ctx, pinned); err != nil {
 		return err
 	}
-	if err := f.Settle(ctx); err != nil {
+	if err := f.WaitInSync(ctx); err != nil {
 		return err
 	}
 	t.awaitRecovery(ctx, f.Members()[len(f.Members())-1], pinned.Region())
@@ -94,7 +94,7 @@ func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *b
 		return fmt.Errorf("%s is not warm on its replicas after a minute: %s", m.Name, formatReplicaReadiness(s))
 	}
 	// Wait for the deploy to reach the other gateways.
-	return t.cluster.Settle(ctx)
+	return t.cluster.WaitInSync(ctx)
 }
 
 // printRequestTable invokes the function over HTTPS from each region and prints a row for each. want is the region where it must
@@ -132,7 +132,7 @@ func (t *tourRunner) nearestWarmRegion(m *devcluster.Member) perigee.Region {
 		if p.Revisions[v.Desired.Functions[t.functionName].Live.ID] != perigee.Warm {
 			continue
 		}
-		if d := t.cluster.Distance(m.Region(), p.Region); d < shortest {
+		if d := t.cluster.RoundTripTime(m.Region(), p.Region); d < shortest {
 			best, shortest = p.Region, d
 		}
 	}

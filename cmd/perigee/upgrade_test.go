@@ -13,7 +13,7 @@ import (
 // TestUpgraded upgrades a node twice while clients write all that a cluster keeps and ask for functions, and kills it;
 // `make bench-upgrade` does it hundreds of times.
 func TestUpgraded(t *testing.T) {
-	upgraded(t, survive.Upgrading{Programs: []string{upgradable(t)}, Nodes: 1, Upgrades: 2})
+	upgraded(t, survive.UpgradeConfig{Programs: []string{upgradable(t)}, Nodes: 1, Upgrades: 2})
 }
 
 // TestUpgradedFromOld does so, node by node, with a cluster of an earlier release, whose program PERIGEE_OLD names.
@@ -22,7 +22,7 @@ func TestUpgradedFromOld(t *testing.T) {
 	if old == "" {
 		t.Skip("needs the first release: run `make test-all` in a clone with the full history")
 	}
-	upgraded(t, survive.Upgrading{Programs: []string{old, program}, Nodes: 3, Upgrades: 6})
+	upgraded(t, survive.UpgradeConfig{Programs: []string{old, program}, Nodes: 3, Upgrades: 6})
 }
 
 func upgradable(t *testing.T) string {
@@ -37,11 +37,11 @@ func upgradable(t *testing.T) string {
 	return program
 }
 
-func upgraded(t *testing.T, c survive.Upgrading) {
+func upgraded(t *testing.T, c survive.UpgradeConfig) {
 	t.Helper()
 	c.Dir, c.Seed, c.Log = t.TempDir(), rand.Uint64(), t.Output()
 	u, err := c.Upgrade(t.Context())
-	if err != nil || u.Lost+u.Cut > 0 || u.Acked == 0 || u.Kills == 0 || u.Answered == 0 {
+	if err != nil || u.Lost+u.Truncated > 0 || u.Acked == 0 || u.Kills == 0 || u.Completed == 0 {
 		t.Errorf("%v: %+v", err, u)
 	}
 }

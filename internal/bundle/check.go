@@ -74,9 +74,9 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	return c.problems.Err()
 }
 
-// CheckRecorded validates a manifest from a signed record. It ignores keys that earlier releases do not know, so that
+// CheckStoredManifest validates a manifest from a signed record. It ignores keys that earlier releases do not know, so that
 // every node in a mixed-version cluster reaches the same verdict.
-func CheckRecorded(m *perigee.Manifest) error {
+func CheckStoredManifest(m *perigee.Manifest) error {
 	old := *m
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
 	old.Account, old.Budget = "", perigee.Budget{}
@@ -198,7 +198,7 @@ func (c *manifestChecker) checkUpstream(s string) {
 	switch {
 	case err != nil:
 		c.addProblem("next", `%v; or use "files"`, err)
-	case r.Below:
+	case r.MatchSubdomains:
 		c.addProblem("next", "%s contains a wildcard: name a single host", quote(s))
 	case r.Scheme == origin.TCP:
 		c.addProblem("next", "%s does not speak HTTP: list it under outbound, and connect from the function", quote(s))

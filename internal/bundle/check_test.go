@@ -291,10 +291,10 @@ func TestCheckRecorded(t *testing.T) {
 	m := valid()
 	m.Fallback, m.NotFound = "/no such", "../page"
 	m.On = []perigee.Trigger{{Cron: "never"}}
-	if err := CheckRecorded(&m); err != nil {
+	if err := CheckStoredManifest(&m); err != nil {
 		t.Error(err)
 	}
-	if m.Limits.Memory = 1; CheckRecorded(&m) == nil {
+	if m.Limits.Memory = 1; CheckStoredManifest(&m) == nil {
 		t.Error("a rule of all releases does not hold")
 	}
 }

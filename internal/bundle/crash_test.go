@@ -33,7 +33,7 @@ func cutOnce(t *testing.T, rng *rand.Rand, d *simdisk.Disk) error {
 			err = s.Delete(gone)
 		}
 	}
-	if err != nil && !errors.Is(err, simdisk.ErrPower) {
+	if err != nil && !errors.Is(err, simdisk.ErrPowerFailure) {
 		t.Fatal(err)
 	}
 	after := d.Crash(rng)

@@ -19,7 +19,7 @@ func TestTriggersOfLevel4(t *testing.T) {
 		if c.checkTriggers(m); c.problems.Err() != nil {
 			t.Errorf("%v: %v", on, c.problems.Err())
 		}
-		if UnknownKey(m, 3) == "" {
+		if UnsupportedManifestKey(m, 3) == "" {
 			t.Errorf("%v is allowed on nodes that cannot run it", on)
 		}
 	}

@@ -33,7 +33,7 @@ func readIgnoreList(dir fs.FS, extra string) (ignoreList, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return ignoreList{}, err
 	}
-	rules, err := gitignore.Parse(ignoreFile, "", strings.ToLower(string(strict.Text(text))+extra))
+	rules, err := gitignore.Parse(ignoreFile, "", strings.ToLower(string(strict.NormalizeEncoding(text))+extra))
 	return ignoreList{rules}, err
 }
 

@@ -53,7 +53,7 @@ func ParseManifestFor(file string, b []byte, regions *perigee.Regions) (*perigee
 		return nil, err
 	}
 	if err := CheckManifest(m, regions); err != nil {
-		return nil, doc.Place(err)
+		return nil, doc.AddPositions(err)
 	}
 	return m, nil
 }
@@ -88,7 +88,7 @@ func ParsePlacement(file string, b []byte, regions *perigee.Regions) (name strin
 		return "", nil, fmt.Errorf("%s has no [placement] table: add one, or an empty one to allow every node", file)
 	}
 	if err := CheckPlacement(&m.Placement, regions); err != nil {
-		return "", nil, doc.Place(err)
+		return "", nil, doc.AddPositions(err)
 	}
 	return m.Name, &m.Placement, nil
 }

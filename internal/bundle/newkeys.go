@@ -63,8 +63,8 @@ const (
 // ManifestLevel returns this release's manifest level, which nodes advertise in their gossiped status.
 func ManifestLevel() uint32 { return manifestKeyLevels[len(manifestKeyLevels)-1].level }
 
-// UnknownKey returns a key in m that a node at the given level does not support, or "" if there is none.
-func UnknownKey(m *perigee.Manifest, level uint32) string {
+// UnsupportedManifestKey returns a key in m that a node at the given level does not support, or "" if there is none.
+func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {
 	for _, k := range manifestKeyLevels {
 		if k.level > level && k.used(m) {
 			return k.key

@@ -9,10 +9,10 @@ import (
 // TestUnknownKey: an entry of outbound that an earlier release can't read is a key that it does not know.
 func TestUnknownKey(t *testing.T) {
 	m := &perigee.Manifest{Outbound: []string{"https://a.example", "tcp://db.example:5432"}}
-	if got := UnknownKey(m, 1); got != `outbound with "tcp://"` {
+	if got := UnsupportedManifestKey(m, 1); got != `outbound with "tcp://"` {
 		t.Errorf("got %q", got)
 	}
-	if got := UnknownKey(m, ManifestLevel()); got != "" {
+	if got := UnsupportedManifestKey(m, ManifestLevel()); got != "" {
 		t.Errorf("this release does not know %s", got)
 	}
 }
@@ -37,7 +37,7 @@ func TestEngineLevel(t *testing.T) {
 		{"app.py", perigee.Digest{1}, ""},
 		{"app.ts", perigee.Digest{1}, engineManifestKey},
 	} {
-		if got := UnknownKey(&perigee.Manifest{Source: tt.source, Engine: tt.engine}, 3); got != tt.want {
+		if got := UnsupportedManifestKey(&perigee.Manifest{Source: tt.source, Engine: tt.engine}, 3); got != tt.want {
 			t.Errorf("%s on %s: got %q, want %q", tt.source, tt.engine.Short(), got, tt.want)
 		}
 	}

@@ -102,7 +102,7 @@ func (p *Partial) indexExistingSlices() {
 			return
 		}
 		i, length := int(binary.LittleEndian.Uint32(head[:])), int(binary.LittleEndian.Uint32(head[4:]))
-		if length > digest.MaxSealed {
+		if length > digest.MaxSliceWithProof {
 			return
 		}
 		w := extent{p.endOffset + entryHeaderSize, length}
@@ -123,19 +123,19 @@ func (p *Partial) recordLocked(i int, w extent) {
 }
 
 // Count returns how many slices the blob has.
-func (p *Partial) Count() int { return digest.Slices(p.size) }
+func (p *Partial) Count() int { return digest.SliceCount(p.size) }
 
-// After returns the indices of the slices that arrived after the first n, and a channel that is closed when more
+// SlicesAfter returns the indices of the slices that arrived after the first n, and a channel that is closed when more
 // arrive. A non-nil error means that the download has stopped.
-func (p *Partial) After(n int) ([]int, <-chan struct{}, error) {
+func (p *Partial) SlicesAfter(n int) ([]int, <-chan struct{}, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.arrivalOrder[min(n, len(p.arrivalOrder)):]), p.changed, p.err
 }
 
-// Add verifies and stores a sealed slice, ignoring duplicates. The error wraps digest.ErrSlice if verification fails.
+// Add verifies and stores a sealed slice, ignoring duplicates. The error wraps digest.ErrSliceMismatch if verification fails.
 func (p *Partial) Add(i int, sealed []byte) error {
-	if _, err := digest.Unseal(sealed, p.blobDigest, p.size, i); err != nil {
+	if _, err := digest.VerifySlice(sealed, p.blobDigest, p.size, i); err != nil {
 		return fmt.Errorf("bundle %s: %w", p.blobDigest, err)
 	}
 	p.mu.Lock()
@@ -173,7 +173,7 @@ func (p *Partial) readSlice(i int, w extent) (content, sealed []byte, err error)
 	if _, err := p.readFile.ReadAt(sealed, w.offset); err != nil {
 		return nil, nil, err
 	}
-	content, err = digest.Unseal(sealed, p.blobDigest, p.size, i)
+	content, err = digest.VerifySlice(sealed, p.blobDigest, p.size, i)
 	return content, sealed, err
 }
 
@@ -245,8 +245,8 @@ func (p *Partial) finish(why error, remove bool) (err error) {
 	return err
 }
 
-// Coming returns the download in progress for d, or nil.
-func (s *Store) Coming(d perigee.Digest) *Partial {
+// ActiveDownload returns the download in progress for d, or nil.
+func (s *Store) ActiveDownload(d perigee.Digest) *Partial {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.downloads[d]
@@ -257,7 +257,7 @@ func (s *Store) Coming(d perigee.Digest) *Partial {
 func (s *Store) Slice(d perigee.Digest, i int) ([]byte, error) {
 	f, size, err := s.open(d)
 	if errors.Is(err, ErrNotFound) {
-		p := s.Coming(d)
+		p := s.ActiveDownload(d)
 		if p == nil {
 			return nil, err
 		}
@@ -281,7 +281,7 @@ func (s *Store) Slice(d perigee.Digest, i int) ([]byte, error) {
 // readSliceWithProof reads a slice of a stored blob and adds its proof. It returns ErrCorrupt if the data on disk has
 // changed.
 func (s *Store) readSliceWithProof(d perigee.Digest, f vfs.File, size int64, i int) ([]byte, error) {
-	if i < 0 || i >= digest.Slices(size) {
+	if i < 0 || i >= digest.SliceCount(size) {
 		return nil, ErrNotFound
 	}
 	tree, err := s.treeCache.getOrCompute(d, func() ([]byte, error) {
@@ -294,18 +294,18 @@ func (s *Store) readSliceWithProof(d perigee.Digest, f vfs.File, size int64, i i
 	if err != nil {
 		return nil, err
 	}
-	at, length := digest.Span(size, i)
+	at, length := digest.SliceRange(size, i)
 	slice := make([]byte, length)
 	if _, err := f.ReadAt(slice, at); isMediaError(err) || errors.Is(err, io.EOF) {
 		return nil, s.quarantine(d, f)
 	} else if err != nil {
 		return nil, err
 	}
-	sealed, err := digest.Seal(slice, tree, i)
+	sealed, err := digest.SliceWithProof(slice, tree, i)
 	if err == nil {
-		_, err = digest.Unseal(sealed, d, size, i)
+		_, err = digest.VerifySlice(sealed, d, size, i)
 	}
-	if errors.Is(err, digest.ErrSlice) {
+	if errors.Is(err, digest.ErrSliceMismatch) {
 		return nil, s.quarantine(d, f)
 	}
 	return sealed, err
@@ -342,8 +342,8 @@ func (t *treeCache) getOrCompute(d perigee.Digest, compute func() ([]byte, error
 	return tree, nil
 }
 
-// Forget removes the files of inactive downloads, except those for which needed returns true.
-func (s *Store) Forget(needed func(perigee.Digest) bool) error {
+// PrunePartialDownloads removes the files of inactive downloads, except those for which needed returns true.
+func (s *Store) PrunePartialDownloads(needed func(perigee.Digest) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	entries, err := s.fs.ReadDir(s.path(partialDir))

@@ -29,7 +29,7 @@ func sealAll(t *testing.T, b []byte) (all [][]byte) {
 	t.Helper()
 	s := open(t, t.TempDir())
 	d := put(t, s, b)
-	for i := range digest.Slices(int64(len(b))) {
+	for i := range digest.SliceCount(int64(len(b))) {
 		sealed, err := s.Slice(d, i)
 		if err != nil {
 			t.Fatal(err)
@@ -71,7 +71,7 @@ func TestPartial(t *testing.T) {
 			t.Errorf("slice %d does not go on: %v", i, err)
 		}
 	}
-	if err := p.Add(order[2], all[order[3]]); !errors.Is(err, digest.ErrSlice) {
+	if err := p.Add(order[2], all[order[3]]); !errors.Is(err, digest.ErrSliceMismatch) {
 		t.Errorf("a slice at another's place: %v", err)
 	}
 	if _, err := s.Slice(d, order[2]); !errors.Is(err, ErrNotFound) {
@@ -83,7 +83,7 @@ func TestPartial(t *testing.T) {
 	if err := p.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := p.After(0); err == nil {
+	if _, _, err := p.SlicesAfter(0); err == nil {
 		t.Error("what is closed says that more will come")
 	}
 	if err := p.Add(order[2], all[order[2]]); err == nil {
@@ -100,10 +100,10 @@ func TestPartial(t *testing.T) {
 
 	s = open(t, dir) // as after a restart
 	p = partial()
-	if got, _, err := p.After(0); err != nil || !slices.Equal(got, order[:2]) {
+	if got, _, err := p.SlicesAfter(0); err != nil || !slices.Equal(got, order[:2]) {
 		t.Errorf("after a restart %v are here, want %v: %v", got, order[:2], err)
 	}
-	_, changed, _ := p.After(2)
+	_, changed, _ := p.SlicesAfter(2)
 	for _, i := range append(order[2:], order[0]) {
 		if err := p.Add(i, all[i]); err != nil {
 			t.Fatal(err)
@@ -117,10 +117,10 @@ func TestPartial(t *testing.T) {
 	if err := p.Commit(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if got, _, err := p.After(2); !errors.Is(err, io.EOF) || !slices.Equal(got, order[2:]) {
+	if got, _, err := p.SlicesAfter(2); !errors.Is(err, io.EOF) || !slices.Equal(got, order[2:]) {
 		t.Errorf("in the end: %v, %v", got, err)
 	}
-	if _, err := os.Stat(name); !errors.Is(err, os.ErrNotExist) || !s.Has(d) || s.Coming(d) != nil {
+	if _, err := os.Stat(name); !errors.Is(err, os.ErrNotExist) || !s.Has(d) || s.ActiveDownload(d) != nil {
 		t.Errorf("after the commit: %v", err)
 	}
 	if _, err := s.Load(d); err != nil {
@@ -153,7 +153,7 @@ func TestPartialRot(t *testing.T) {
 	if err := os.WriteFile(file, corrupted, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Slice(d, 1); !errors.Is(err, digest.ErrSlice) {
+	if _, err := s.Slice(d, 1); !errors.Is(err, digest.ErrSliceMismatch) {
 		t.Errorf("serve a rotten slice: %v", err)
 	}
 	again := open(t, t.TempDir())
@@ -164,10 +164,10 @@ func TestPartialRot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, _, _ := q.After(0); len(got) != 1 {
+	if got, _, _ := q.SlicesAfter(0); len(got) != 1 {
 		t.Errorf("%v are taken from a file whose second is rotten", got)
 	}
-	if err := p.Commit(t.Context()); !errors.Is(err, digest.ErrSlice) || s.Has(d) {
+	if err := p.Commit(t.Context()); !errors.Is(err, digest.ErrSliceMismatch) || s.Has(d) {
 		t.Errorf("commit with a rotten slice: %v", err)
 	}
 	if _, err := os.Stat(file); !errors.Is(err, os.ErrNotExist) {
@@ -176,10 +176,10 @@ func TestPartialRot(t *testing.T) {
 	if err := q.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := again.Forget(func(perigee.Digest) bool { return true }); err != nil || len(listed(t, again)) != 1 {
+	if err := again.PrunePartialDownloads(func(perigee.Digest) bool { return true }); err != nil || len(listed(t, again)) != 1 {
 		t.Errorf("slices that are needed were removed: %v", err)
 	}
-	if err := again.Forget(func(perigee.Digest) bool { return false }); err != nil || len(listed(t, again)) != 0 {
+	if err := again.PrunePartialDownloads(func(perigee.Digest) bool { return false }); err != nil || len(listed(t, again)) != 0 {
 		t.Errorf("slices that nothing needs stay: %v", err)
 	}
 }
@@ -210,7 +210,7 @@ func TestPartialPowerCut(t *testing.T) {
 				return err
 			}
 			defer p.Close()
-			here, _, _ := p.After(0)
+			here, _, _ := p.SlicesAfter(0)
 			kept += len(here)
 			for _, i := range rng.Perm(len(all)) {
 				if err := p.Add(i, all[i]); err != nil {

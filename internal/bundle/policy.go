@@ -100,7 +100,7 @@ func (c *manifestChecker) checkPlaceExists(key, place string) {
 
 // didYouMean returns a spelling suggestion for word, or "".
 func didYouMean(word string, known []string) string {
-	if near := strict.Near(word, known); near != "" {
+	if near := strict.ClosestMatch(word, known); near != "" {
 		return fmt.Sprintf(" (did you mean %q?)", near)
 	}
 	return ""

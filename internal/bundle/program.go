@@ -25,7 +25,7 @@ func newProgramTree(l Limits) *fileTree {
 // checkProgram applies a node's rules to the sorted files of a program, so that a violation is found before the upload.
 func checkProgram(m *perigee.Manifest, files []sourceFile) error {
 	var limits Limits
-	if UnknownKey(m, lastLevelWithLowFileLimit) == "" { // an earlier release may have to read this bundle
+	if UnsupportedManifestKey(m, lastLevelWithLowFileLimit) == "" { // an earlier release may have to read this bundle
 		limits.Entries = MaxEntries
 	}
 	t := newProgramTree(limits)

@@ -23,7 +23,7 @@ func TestScrub(t *testing.T) {
 	if corrupted, err := s.Scrub(t.Context(), 0); err != nil || corrupted != nil {
 		t.Errorf("nothing rotted: %v, %v", corrupted, err)
 	}
-	disk.Flip(s.blobPath(bad), 4000)
+	disk.FlipBit(s.blobPath(bad), 4000)
 	if corrupted, err := s.Scrub(t.Context(), 0); err != nil || !slices.Equal(corrupted, []perigee.Digest{bad}) || s.Has(bad) {
 		t.Errorf("scrub found %v, %v, want %s", corrupted, err, bad)
 	}

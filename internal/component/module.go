@@ -71,7 +71,7 @@ func (l *linker) instantiate(r reader, args map[string]coreExports) coreExports 
 	if l.codeBytesBudget -= r.end - r.pos; l.codeBytesBudget < 0 || len(l.modules) == maxModules {
 		panicInvalid(r.pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxModules, maxCodeBytes>>20)
 	}
-	if _, err := wasmbin.CheckPart(r.b[r.pos:r.end]); err != nil {
+	if _, err := wasmbin.CheckForLinking(r.b[r.pos:r.end]); err != nil {
 		var e *wasmbin.Error
 		if errors.As(err, &e) {
 			panicInvalid(r.pos+e.Offset, e.Rule, "%s", e.Detail)

@@ -42,7 +42,7 @@ func sameBut(t *testing.T, a, b []byte) bool {
 		return true
 	}
 	want.Wasm = nil
-	if got := rewritten(a).With(outlineB); got != nil && !reflect.DeepEqual(got, want) {
+	if got := rewritten(a).WithDataFrom(outlineB); got != nil && !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v\nwant %+v", got.Module, want.Module)
 	}
 	return true

@@ -39,9 +39,9 @@ type Config struct {
 	Admit   []string         // argv of the compiler process
 	Receipt string           // default "full"
 
-	Port  int  // HTTPS port of the first node, incremented for each further node; 0 = any free port
-	Plain bool // also open plain HTTP listeners, on any free port
-	Near  bool // disables the simulated latency
+	Port      int  // HTTPS port of the first node, incremented for each further node; 0 = any free port
+	PlainHTTP bool // also open plain HTTP listeners, on any free port
+	NoLatency bool // disables the simulated latency
 
 	OutboundAllow []string // this and the following fields are passed to node.Config
 	TraceEndpoint string
@@ -51,7 +51,7 @@ type Config struct {
 	NearerGateway  string
 	GatewayDomains map[perigee.NodeID]string
 
-	Trial time.Duration // duration of a new revision's canary run; default 50 ms
+	CanaryDuration time.Duration // duration of a new revision's canary run; default 50 ms
 
 	AccessLog func(node.Dir) io.Writer // returns each node's access log; nil = off
 	Logger    *slog.Logger             // nil = slog.Default()
@@ -86,8 +86,8 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	if cfg.Domain == "" {
 		cfg.Domain = "localhost"
 	}
-	if cfg.Trial == 0 {
-		cfg.Trial = 50 * time.Millisecond
+	if cfg.CanaryDuration == 0 {
+		cfg.CanaryDuration = 50 * time.Millisecond
 	}
 	if cfg.Receipt == "" {
 		cfg.Receipt = "full"
@@ -95,7 +95,7 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	f := &Cluster{cfg: cfg, latency: simulatedLatencyFunc(cfg.Near)}
+	f := &Cluster{cfg: cfg, latency: simulatedLatencyFunc(cfg.NoLatency)}
 	f.network = wan.New(f.latency)
 	defer func() {
 		if err != nil {
@@ -110,7 +110,7 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 			return nil, err
 		}
 	}
-	return f, f.Settle(ctx)
+	return f, f.WaitInSync(ctx)
 }
 
 func simulatedLatencyFunc(near bool) func(from, to perigee.Region) time.Duration {
@@ -216,11 +216,11 @@ func (f *Cluster) startMember(dir node.Dir, region perigee.Region, socket net.Pa
 func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error {
 	cfg := node.Config{
 		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit,
-		DrainTimeout: drainTimeout, Trial: f.cfg.Trial, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.Trusted,
+		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.Trusted,
 		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
 	}
 	cfg.NATS.Local = true // no external NATS server is needed
-	if f.cfg.Plain {
+	if f.cfg.PlainHTTP {
 		cfg.HTTP = "127.0.0.1:0"
 	}
 	if f.cfg.AccessLog != nil {
@@ -275,9 +275,9 @@ func (f *Cluster) Genesis() []byte { return f.genesis }
 // Roots returns the CA that certificates of the cluster's hosts chain to.
 func (f *Cluster) Roots() *x509.CertPool { return f.roots }
 
-// Settle waits until all running nodes see each other as alive, know each other's revisions and
+// WaitInSync waits until all running nodes see each other as alive, know each other's revisions and
 // have the same cluster metadata.
-func (f *Cluster) Settle(ctx context.Context) error {
+func (f *Cluster) WaitInSync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for !f.inSync() {
@@ -331,11 +331,11 @@ func (f *Cluster) Client(m *Member) *http.Client {
 	}}
 }
 
-// Distance returns the simulated round-trip time between two regions.
-func (f *Cluster) Distance(a, b perigee.Region) time.Duration { return f.latency(a, b) }
+// RoundTripTime returns the simulated round-trip time between two regions.
+func (f *Cluster) RoundTripTime(a, b perigee.Region) time.Duration { return f.latency(a, b) }
 
-// Cut drops every mesh packet to and from a region, or lets them through again.
-func (f *Cluster) Cut(region perigee.Region, cut bool) { f.network.Cut(region, cut) }
+// SetPartitioned drops every mesh packet to and from a region, or lets them through again.
+func (f *Cluster) SetPartitioned(region perigee.Region, cut bool) { f.network.Cut(region, cut) }
 
 // Close stops all nodes, waits for them and returns their errors.
 func (f *Cluster) Close() error {

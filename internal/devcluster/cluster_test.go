@@ -33,7 +33,7 @@ func hello(t *testing.T, policy perigee.Policy) (*perigee.Manifest, *bundle.Arch
 
 func start(t *testing.T, near bool, regions ...perigee.Region) *devcluster.Cluster {
 	t.Helper()
-	return startWith(t, devcluster.Config{Near: near, Regions: regions})
+	return startWith(t, devcluster.Config{NoLatency: near, Regions: regions})
 }
 
 var startWith = clustertest.Start
@@ -124,7 +124,7 @@ func TestDistance(t *testing.T) {
 	}
 	// The distance is measured, and a machine without a free processor makes every distance long.
 	eventually(t, time.Minute, "from syd the nearer holder answers, after the distance to it", func() error {
-		want, r := f.Distance("syd", "wdc"), get(t, f, syd)
+		want, r := f.RoundTripTime("syd", "wdc"), get(t, f, syd)
 		if r.receipt.Node != "wdc-1" || r.took < want*9/10 || r.took > want+want/2+100*time.Millisecond {
 			return fmt.Errorf("want wdc-1 after about %v: %+v", want, r)
 		}
@@ -272,11 +272,11 @@ func TestFailover(t *testing.T) {
 		return nil
 	}
 	eventually(t, time.Minute, "runs in wdc, which is preferred", inWashington)
-	f.Cut("wdc", true)
+	f.SetPartitioned("wdc", true)
 	if r := get(t, f, fra); r.status != 200 || r.receipt.Node != "syd-1" || r.took > 20*time.Second {
 		t.Errorf("with wdc cut off: %+v", r)
 	}
-	f.Cut("wdc", false)
+	f.SetPartitioned("wdc", false)
 	eventually(t, time.Minute, "runs in wdc again", inWashington)
 }
 
@@ -307,7 +307,7 @@ func TestMembers(t *testing.T) {
 	if err := f.Restart(t.Context(), wdc); err == nil {
 		t.Error("a running member was started again")
 	}
-	if err := f.Settle(t.Context()); err != nil {
+	if err := f.WaitInSync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := wdc.Stop(); err != nil {

@@ -18,7 +18,7 @@ import (
 // notes of it. As a figure, 32 schedules run for three minutes.
 func TestCron(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Pin: []string{"fra", "ams"}})
 	m.On = []perigee.Trigger{{Cron: "* * * * *", Path: "/nightly"}}
 	if os.Getenv("PERIGEE_FIGURES") != "" {

@@ -62,7 +62,7 @@ func TestDatabases(t *testing.T) {
 	serve(t, dir, vk, valkey, "--bind", databaseHost, "--port", "0", "--tls-port", vk, "--tls-auth-clients", "no", "--requirepass", "secret", "--save", "",
 		"--tls-cert-file", filepath.Join(dir, "cert.pem"), "--tls-key-file", filepath.Join(dir, "key.pem"), "--tls-ca-cert-file", filepath.Join(dir, "cert.pem"))
 
-	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra"}, OutboundAllow: []string{net.JoinHostPort(databaseHost, pg), net.JoinHostPort(databaseHost, vk)}})
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra"}, OutboundAllow: []string{net.JoinHostPort(databaseHost, pg), net.JoinHostPort(databaseHost, vk)}})
 	closed := freePort(t) // listed in the manifest, not allowed by the operator
 	ask := deployDatabase(t, f, dir, []string{pg, vk, closed}, "postgres://anna:secret@"+net.JoinHostPort(databaseHost, pg)+"/postgres?sslmode=verify-full",
 		"rediss://:secret@"+net.JoinHostPort(databaseHost, vk))

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// Passes is an http-wasm handler whose handle_request is `i64.const 1`, which calls the next handler.
-const Passes = "\x00asm\x01\x00\x00\x00" +
+// PassThroughModule is an http-wasm handler whose handle_request is `i64.const 1`, which calls the next handler.
+const PassThroughModule = "\x00asm\x01\x00\x00\x00" +
 	"\x01\x0a\x02\x60\x00\x01\x7e\x60\x02\x7f\x7f\x00" + // types: func() i64; func(i32, i32)
 	"\x03\x03\x02\x00\x01" + // two functions
 	"\x05\x03\x01\x00\x01" + // a page of memory

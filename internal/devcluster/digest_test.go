@@ -50,7 +50,7 @@ func TestDigest(t *testing.T) {
 	service.Start()
 	defer service.Close()
 
-	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "ams"}, OutboundAllow: []string{"127.0.22.1"}})
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams"}, OutboundAllow: []string{"127.0.22.1"}})
 	m, archive := digest(t, service.URL)
 	deploy(t, f, m, archive)
 	client := f.Client(f.Members()[1])

@@ -193,7 +193,7 @@ func TestSentToANearerNode(t *testing.T) {
 	t.Parallel()
 	folder := need.Conformance(t)
 	f := startWith(t, devcluster.Config{
-		Near: true, Regions: []perigee.Region{"syd", "fra"}, Trusted: loopback, NearerGateway: "redirect",
+		NoLatency: true, Regions: []perigee.Region{"syd", "fra"}, Trusted: loopback, NearerGateway: "redirect",
 		GatewayDomains: map[perigee.NodeID]string{"syd-1": "syd.localhost", "fra-1": "fra.localhost"},
 		GeoDatabases:   []string{filepath.Join(folder, "mmdb", "GeoLite2-City-Test.mmdb")},
 	})

@@ -17,7 +17,7 @@ import (
 // TestKeyvalue: a component in Rust reaches the buckets of its manifest by each function of wasi:keyvalue.
 func TestKeyvalue(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra"}})
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra"}})
 	wasm, err := os.ReadFile("testdata/keyvalue.wasm")
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +72,7 @@ func TestKeyvalue(t *testing.T) {
 // Spin's variant of wasi:keyvalue.
 func TestHealthCheckUsesNewBucket(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "ams"}})
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams"}})
 	wasm, err := os.ReadFile("testdata/spin.wasm")
 	if err != nil {
 		t.Fatal(err)
@@ -83,9 +83,9 @@ func TestHealthCheckUsesNewBucket(t *testing.T) {
 		ok                     bool
 	}{
 		{"first", "[state.b]", spin, true},
-		{"stateless", "", devcluster.Passes, true},
+		{"stateless", "", devcluster.PassThroughModule, true},
 		{"stateless", "[state.b]", spin, true},
-		{"moved", "placement = {pin = ['ams']}\n[state.a]", devcluster.Passes, true},
+		{"moved", "placement = {pin = ['ams']}\n[state.a]", devcluster.PassThroughModule, true},
 		{"moved", "placement = {pin = ['fra', 'ams']}\n[state.b]", spin, true},
 		{"retried", "placement = {pin = ['ams']}\n[state.misspelt]", spin, false},
 		{"retried", "[state.b]", spin, true},

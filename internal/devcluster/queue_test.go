@@ -24,7 +24,7 @@ func TestQueue(t *testing.T) {
 	if os.Getenv("PERIGEE_FIGURES") != "" {
 		messages = 2000
 	}
-	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "wdc"}})
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})
 	m.On = []perigee.Trigger{{Queue: "mail", Path: "/send", Key: queue.DigestOf("secret")}}
 	deploy(t, f, m, archive)

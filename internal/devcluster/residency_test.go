@@ -66,7 +66,7 @@ func TestResidencyOnDisk(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	log := &logged{}
 	f := startWith(t, devcluster.Config{
-		Regions: []perigee.Region{"fra", "wdc", "syd", "mad", "sjc"}, Near: true, Plain: true,
+		Regions: []perigee.Region{"fra", "wdc", "syd", "mad", "sjc"}, NoLatency: true, PlainHTTP: true,
 		Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		AccessLog: func(dir node.Dir) io.Writer {
 			w, err := os.OpenFile(filepath.Join(string(dir), accessLog), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)

@@ -21,7 +21,7 @@ import (
 // where the function may not run. It outlives a stop of its home, which has it again when it is back.
 func TestState(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})
 	m.State = map[string]perigee.Bucket{"cart": {}}
 	deploy(t, f, m, archive)

@@ -27,7 +27,7 @@ func TestStateFigures(t *testing.T) {
 	}
 	serve(t, dir, port, program(t, "valkey-server", "redis-server"), "--bind", databaseHost, "--port", port, "--save", "")
 	valkey := net.JoinHostPort(databaseHost, port)
-	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra"}, OutboundAllow: []string{valkey}})
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra"}, OutboundAllow: []string{valkey}})
 	manifest := fmt.Sprintf("name = 'database'\nwasm = 'database.wasm'\noutbound = ['tcp://%s']\nenv.VALKEY = '%[1]s'\n[state.b]\n", valkey)
 	ask := deployClient(t, f, t.TempDir(), manifest, "../../internal/devcluster/testdata/gets/main.go")
 	get := func(path string) func() {

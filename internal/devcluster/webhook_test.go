@@ -18,7 +18,7 @@ import (
 // secret.
 func TestWebhook(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, devcluster.Config{Near: true, Regions: []perigee.Region{"fra", "wdc"}})
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})
 	m.On = []perigee.Trigger{{Webhook: "github", Secret: "HUB", Path: "/hub"}}
 	if _, to, err := f.Operator().SetSecret(t.Context(), m.Name, "HUB", []byte("old\nnew"), &m.Placement); err != nil || len(to) != 1 {

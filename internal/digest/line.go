@@ -5,15 +5,15 @@ import (
 	"encoding/hex"
 )
 
-// WithLine returns a copy of b followed by a checksum line.
-func WithLine(b []byte) []byte {
+// AppendChecksumLine returns a copy of b followed by a checksum line.
+func AppendChecksumLine(b []byte) []byte {
 	sum := Sum(b)
 	return append(append(bytes.Clone(b), '\n'), hex.EncodeToString(sum[:])+"\n"...)
 }
 
-// CutLine removes the checksum line and reports whether it matches. Files from older releases have no such line and are
+// CutChecksumLine removes the checksum line and reports whether it matches. Files from older releases have no such line and are
 // accepted unchanged.
-func CutLine(b []byte) (content []byte, whole bool) {
+func CutChecksumLine(b []byte) (content []byte, whole bool) {
 	const line = 2*32 + 2 // hex digest and two newlines
 	if at := len(b) - line; at >= 0 && b[at] == '\n' && b[len(b)-1] == '\n' {
 		sum := Sum(b[:at])

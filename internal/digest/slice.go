@@ -21,18 +21,18 @@ const (
 	// SliceSize is the size of all slices but the last, in bytes.
 	SliceSize = 1 << (10 + chunkGroupLog2)
 
-	// MaxSealed is the maximum size of a sealed slice: the data, the content length, and two hashes per tree level.
-	MaxSealed = SliceSize + 8 + 64*(64-10-chunkGroupLog2)
+	// MaxSliceWithProof is the maximum size of a sealed slice: the data, the content length, and two hashes per tree level.
+	MaxSliceWithProof = SliceSize + 8 + 64*(64-10-chunkGroupLog2)
 )
 
-// ErrSlice is returned for a sealed slice that does not belong to the content.
-var ErrSlice = errors.New("slice does not match the content digest")
+// ErrSliceMismatch is returned for a sealed slice that does not belong to the content.
+var ErrSliceMismatch = errors.New("slice does not match the content digest")
 
-// Slices returns the number of slices in size bytes of content.
-func Slices(size int64) int { return int((size + SliceSize - 1) / SliceSize) }
+// SliceCount returns the number of slices in size bytes of content.
+func SliceCount(size int64) int { return int((size + SliceSize - 1) / SliceSize) }
 
-// Span returns the offset and length of slice i in size bytes of content.
-func Span(size int64, i int) (at, length int64) {
+// SliceRange returns the offset and length of slice i in size bytes of content.
+func SliceRange(size int64, i int) (at, length int64) {
 	at = int64(i) * SliceSize
 	return at, min(SliceSize, size-at)
 }
@@ -51,27 +51,27 @@ type fixedBuffer []byte
 // WriteAt implements io.WriterAt.
 func (b fixedBuffer) WriteAt(p []byte, at int64) (int, error) { return copy(b[at:], p), nil }
 
-// Seal returns slice i together with its Merkle proof from tree.
-func Seal(slice []byte, tree []byte, i int) ([]byte, error) {
+// SliceWithProof returns slice i together with its Merkle proof from tree.
+func SliceWithProof(slice []byte, tree []byte, i int) ([]byte, error) {
 	var out bytes.Buffer
-	out.Grow(MaxSealed)
+	out.Grow(MaxSliceWithProof)
 	err := bao.ExtractSlice(&out, bytes.NewReader(slice), bytes.NewReader(tree), chunkGroupLog2, uint64(i)*SliceSize, uint64(len(slice)))
 	return out.Bytes(), err
 }
 
-// Unseal verifies that sealed is slice i of the content with digest d and this size, and returns the slice.
-// The error is ErrSlice otherwise.
-func Unseal(sealed []byte, d perigee.Digest, size int64, i int) ([]byte, error) {
-	if i < 0 || i >= Slices(size) {
-		return nil, fmt.Errorf("slice %d of %d: %w", i, Slices(size), ErrSlice)
+// VerifySlice verifies that sealed is slice i of the content with digest d and this size, and returns the slice.
+// The error is ErrSliceMismatch otherwise.
+func VerifySlice(sealed []byte, d perigee.Digest, size int64, i int) ([]byte, error) {
+	if i < 0 || i >= SliceCount(size) {
+		return nil, fmt.Errorf("slice %d of %d: %w", i, SliceCount(size), ErrSliceMismatch)
 	}
 	if len(sealed) < 8 || binary.LittleEndian.Uint64(sealed) != uint64(size) {
-		return nil, fmt.Errorf("slice %d: %w", i, ErrSlice)
+		return nil, fmt.Errorf("slice %d: %w", i, ErrSliceMismatch)
 	}
-	at, length := Span(size, i)
+	at, length := SliceRange(size, i)
 	slice, _ := bao.VerifySlice(sealed, chunkGroupLog2, uint64(at), uint64(length), d)
 	if int64(len(slice)) != length { // VerifySlice's boolean result wrongly accepts a slice whose trailing zeros were truncated
-		return nil, fmt.Errorf("slice %d: %w", i, ErrSlice)
+		return nil, fmt.Errorf("slice %d: %w", i, ErrSliceMismatch)
 	}
 	return slice, nil
 }

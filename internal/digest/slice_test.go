@@ -27,35 +27,35 @@ func TestSlices(t *testing.T) {
 		if err != nil || d != Sum(b) {
 			t.Fatalf("size %d: the tree says %s, want %s: %v", size, d, Sum(b), err)
 		}
-		sealed := make([][]byte, Slices(int64(size)))
+		sealed := make([][]byte, SliceCount(int64(size)))
 		for i := range sealed {
-			at, n := Span(int64(size), i)
-			if sealed[i], err = Seal(b[at:at+n], tree, i); err != nil || len(sealed[i]) > MaxSealed {
+			at, n := SliceRange(int64(size), i)
+			if sealed[i], err = SliceWithProof(b[at:at+n], tree, i); err != nil || len(sealed[i]) > MaxSliceWithProof {
 				t.Fatalf("size %d, seal %d: %d bytes, %v", size, i, len(sealed[i]), err)
 			}
 		}
 		for i, s := range sealed {
-			at, n := Span(int64(size), i)
-			if got, err := Unseal(s, d, int64(size), i); err != nil || !bytes.Equal(got, b[at:at+n]) {
+			at, n := SliceRange(int64(size), i)
+			if got, err := VerifySlice(s, d, int64(size), i); err != nil || !bytes.Equal(got, b[at:at+n]) {
 				t.Errorf("size %d, slice %d: %v", size, i, err)
 			}
 			for what, f := range map[string]func() ([]byte, error){
-				"another place":   func() ([]byte, error) { return Unseal(s, d, int64(size), i+1) },
-				"a place before":  func() ([]byte, error) { return Unseal(s, d, int64(size), i-1) },
-				"another size":    func() ([]byte, error) { return Unseal(s, d, int64(size)+1, i) },
-				"another content": func() ([]byte, error) { return Unseal(s, perigee.Digest{1}, int64(size), i) },
-				"cut short":       func() ([]byte, error) { return Unseal(s[:len(s)-1], d, int64(size), i) },
-				"more after it":   func() ([]byte, error) { return Unseal(append(bytes.Clone(s), 0), d, int64(size), i) },
-				"nothing":         func() ([]byte, error) { return Unseal(nil, d, int64(size), i) },
+				"another place":   func() ([]byte, error) { return VerifySlice(s, d, int64(size), i+1) },
+				"a place before":  func() ([]byte, error) { return VerifySlice(s, d, int64(size), i-1) },
+				"another size":    func() ([]byte, error) { return VerifySlice(s, d, int64(size)+1, i) },
+				"another content": func() ([]byte, error) { return VerifySlice(s, perigee.Digest{1}, int64(size), i) },
+				"cut short":       func() ([]byte, error) { return VerifySlice(s[:len(s)-1], d, int64(size), i) },
+				"more after it":   func() ([]byte, error) { return VerifySlice(append(bytes.Clone(s), 0), d, int64(size), i) },
+				"nothing":         func() ([]byte, error) { return VerifySlice(nil, d, int64(size), i) },
 			} {
-				if _, err := f(); !errors.Is(err, ErrSlice) {
+				if _, err := f(); !errors.Is(err, ErrSliceMismatch) {
 					t.Errorf("size %d, slice %d as %s: %v", size, i, what, err)
 				}
 			}
 			for range 20 {
 				bad := bytes.Clone(s)
 				bad[rng.IntN(len(bad))] ^= 1 << rng.IntN(8)
-				if _, err := Unseal(bad, d, int64(size), i); !errors.Is(err, ErrSlice) {
+				if _, err := VerifySlice(bad, d, int64(size), i); !errors.Is(err, ErrSliceMismatch) {
 					t.Errorf("size %d, slice %d with a bit flipped: %v", size, i, err)
 				}
 			}
@@ -71,11 +71,11 @@ func TestCutZeros(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sealed, err := Seal(b, tree, 0)
+	sealed, err := SliceWithProof(b, tree, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Unseal(sealed[:len(sealed)-100], d, int64(len(b)), 0); !errors.Is(err, ErrSlice) {
+	if _, err := VerifySlice(sealed[:len(sealed)-100], d, int64(len(b)), 0); !errors.Is(err, ErrSliceMismatch) {
 		t.Errorf("cut: %v", err)
 	}
 }
@@ -88,9 +88,9 @@ func FuzzUnseal(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	for i := range Slices(size) {
-		at, n := Span(size, i)
-		s, err := Seal(b[at:at+n], tree, i)
+	for i := range SliceCount(size) {
+		at, n := SliceRange(size, i)
+		s, err := SliceWithProof(b[at:at+n], tree, i)
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -98,11 +98,11 @@ func FuzzUnseal(f *testing.F) {
 	}
 	f.Add([]byte{}, -1)
 	f.Fuzz(func(t *testing.T, sealed []byte, i int) {
-		got, err := Unseal(sealed, d, size, i)
+		got, err := VerifySlice(sealed, d, size, i)
 		if err != nil {
 			return
 		}
-		if at, n := Span(size, i); !bytes.Equal(got, b[at:at+n]) {
+		if at, n := SliceRange(size, i); !bytes.Equal(got, b[at:at+n]) {
 			t.Errorf("slice %d has other bytes", i)
 		}
 	})

@@ -168,8 +168,8 @@ func (c *slotReleasingConn) Close() error {
 	return c.Conn.Close()
 }
 
-// Distance measures the TCP connect latency to "name:port", excluding the DNS lookup. The Guard applies as usual.
-func (e *Egress) Distance(ctx context.Context, host string) (time.Duration, error) {
+// ConnectLatency measures the TCP connect latency to "name:port", excluding the DNS lookup. The Guard applies as usual.
+func (e *Egress) ConnectLatency(ctx context.Context, host string) (time.Duration, error) {
 	name, port, err := net.SplitHostPort(host)
 	if err != nil {
 		return 0, err

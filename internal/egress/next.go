@@ -36,7 +36,7 @@ func (e *Egress) Next(function, next string) (*Next, error) {
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("next of %s: %w", function, err)
-	case rule.Below:
+	case rule.MatchSubdomains:
 		return nil, fmt.Errorf("next of %s: %q must name one host, without a wildcard", function, next)
 	case rule.Scheme == origin.Function:
 		return &Next{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

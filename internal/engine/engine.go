@@ -54,7 +54,7 @@ func mustDigest(d perigee.Digest, err error) perigee.Digest {
 // embeddedEngines lists the embedded engines.
 var embeddedEngines = []*Engine{JavaScript, EmbeddedPython}
 
-// Find returns the engine with a digest if it is embedded or selected by PythonVariable, and otherwise nil.
+// Find returns the engine with a digest if it is embedded or selected by PythonEnvVar, and otherwise nil.
 func Find(d perigee.Digest) *Engine {
 	for _, e := range embeddedEngines {
 		if e.Digest == d {
@@ -67,8 +67,8 @@ func Find(d perigee.Digest) *Engine {
 	return nil
 }
 
-// For returns this release's engine for a source file.
-func For(file string) (*Engine, error) {
+// ForSourceFile returns this release's engine for a source file.
+func ForSourceFile(file string) (*Engine, error) {
 	if path.Ext(file) == ".py" {
 		return Python()
 	}

@@ -24,8 +24,8 @@ const (
 contentGlobal.perigeeHost = { memory, address: realloc(0, 0, 8, 65536), call };`
 )
 
-// Files adds the generated environment and initialization files to a program's files.
-func Files(source fs.FS, env map[string]string) fs.FS {
+// WithGeneratedFiles adds the generated environment and initialization files to a program's files.
+func WithGeneratedFiles(source fs.FS, env map[string]string) fs.FS {
 	b, err := json.Marshal(env)
 	if err != nil || env == nil {
 		b = []byte("{}") // env is nil; a string map always encodes

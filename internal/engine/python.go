@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// PythonVariable is the environment variable that selects a Python engine file instead of the embedded one.
-const PythonVariable = "PERIGEE_PYTHON"
+// PythonEnvVar is the environment variable that selects a Python engine file instead of the embedded one.
+const PythonEnvVar = "PERIGEE_PYTHON"
 
 // The Python engine contains the native module of one version of pydantic-core. It also serves the earlier patch
 // releases of that version.
@@ -35,12 +35,12 @@ var EmbeddedPython = &Engine{
 	Digest: mustDigest(perigee.ParseDigest("b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406")),
 }
 
-// pythonEnginesByPath caches the engines that PythonVariable has selected, by path.
+// pythonEnginesByPath caches the engines that PythonEnvVar has selected, by path.
 var pythonEnginesByPath sync.Map
 
-// Python returns the engine for new deploys of Python functions: the file that PythonVariable names, or EmbeddedPython.
+// Python returns the engine for new deploys of Python functions: the file that PythonEnvVar names, or EmbeddedPython.
 func Python() (*Engine, error) {
-	path := os.Getenv(PythonVariable)
+	path := os.Getenv(PythonEnvVar)
 	if path == "" {
 		return EmbeddedPython, nil
 	}
@@ -49,7 +49,7 @@ func Python() (*Engine, error) {
 	}
 	e, err := readPythonEngine(path)
 	if err != nil {
-		return nil, fmt.Errorf("%s=%s: %w; unset the variable to use the built-in engine", PythonVariable, path, err)
+		return nil, fmt.Errorf("%s=%s: %w; unset the variable to use the built-in engine", PythonEnvVar, path, err)
 	}
 	pythonEnginesByPath.Store(path, e)
 	return e, nil

@@ -14,9 +14,9 @@ import (
 // sourceMapFileName is the name of a program's source map (revision 3).
 const sourceMapFileName = "source.js.map"
 
-// Places returns a function that rewrites positions in a log line from the bundled script to the original source files.
+// SourceMapper returns a function that rewrites positions in a log line from the bundled script to the original source files.
 // Unmapped positions are unchanged. The source map is loaded on first use.
-func Places(source fs.FS) func(line string) string {
+func SourceMapper(source fs.FS) func(line string) string {
 	read := sync.OnceValue(func() *sourceMap {
 		b, err := fs.ReadFile(source, sourceMapFileName)
 		if err != nil {

@@ -16,7 +16,7 @@
 // "loading", so the predecessor advertises support in its offer and the successor in "prepared".
 //
 // UDP sockets cannot simply be shared, because each packet must reach the process that owns its connection. Each
-// process has its own socket on the port, and the kernel selects one by the Mark in the first four bytes of the
+// process has its own socket on the port, and the kernel selects one by the ConnIDPrefix in the first four bytes of the
 // connection ID (see Steer).
 //
 // The package is independent of the node's logic. Its only goroutine waits for the child process.
@@ -38,23 +38,23 @@ import (
 // predecessorFDEnv names the environment variable that holds the file descriptor connected to the predecessor.
 const predecessorFDEnv = "PERIGEE_PREDECESSOR_FD"
 
-// MarkSize is the length of a process's mark in its connection ids.
-const MarkSize = 4
+// ConnIDPrefixSize is the length of a process's mark in its connection ids.
+const ConnIDPrefixSize = 4
 
-// Mark is the prefix of all QUIC connection IDs of one process.
-type Mark [MarkSize]byte
+// ConnIDPrefix is the prefix of all QUIC connection IDs of one process.
+type ConnIDPrefix [ConnIDPrefixSize]byte
 
-// NewMark returns a random Mark.
-func NewMark() (m Mark) {
+// NewConnIDPrefix returns a random ConnIDPrefix.
+func NewConnIDPrefix() (m ConnIDPrefix) {
 	_, _ = rand.Read(m[:]) // never fails
 	return m
 }
 
 // Offer is the first message from the predecessor to the successor.
 type Offer struct {
-	Mark    Mark   `json:"mark"`    // the predecessor's mark
-	Own     Mark   `json:"own"`     // the mark assigned to the successor
-	Trouble string `json:"trouble"` // error of an earlier failed successor, if any
+	Mark    ConnIDPrefix `json:"mark"`    // the predecessor's mark
+	Own     ConnIDPrefix `json:"own"`     // the mark assigned to the successor
+	Trouble string       `json:"trouble"` // error of an earlier failed successor, if any
 
 	// Patient means that the predecessor waits as long as the successor reports progress. Older predecessors terminate
 	// a successor that is not ready one minute after "go".

@@ -38,17 +38,17 @@ func succeed(p *Predecessor, how string) error {
 		if err := errors.Join(p.channel.send(message{Is: msgPrepared}), second(p.channel.receive(0, msgGo))); err != nil {
 			return err
 		}
-	} else if err := p.AwaitGo(); err != nil {
+	} else if err := p.AwaitRelease(); err != nil {
 		return err
 	}
 	switch how {
 	case "unready":
 		return nil
 	case "gives up":
-		p.Failed(errors.New("my disk is full"))
+		p.ReportFailure(errors.New("my disk is full"))
 	case "loads", "stuck", "silent":
 		for i := range 4 {
-			if err := p.Loading(i, 9); err != nil {
+			if err := p.ReportProgress(i, 9); err != nil {
 				return err
 			}
 			if how == "loads" { // longer than it may stand still
@@ -71,7 +71,7 @@ func succeed(p *Predecessor, how string) error {
 		return err
 	}
 	fmt.Fprintf(c, "%x %x %s %s", p.Mark, p.Own, p.Trouble, os.Getenv(predecessorFDEnv))
-	p.AwaitEnd(context.Background())
+	p.AwaitExit(context.Background())
 	return c.Close()
 }
 
@@ -84,7 +84,7 @@ func start(t *testing.T, how string) (*Successor, net.Listener, Offer) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
-	offer := Offer{Mark: NewMark(), Own: NewMark(), Trouble: "none yet", Patient: true}
+	offer := Offer{Mark: NewConnIDPrefix(), Own: NewConnIDPrefix(), Trouble: "none yet", Patient: true}
 	s, err := Start(os.Args[0], []string{how}, offer, map[string]any{"web": l})
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func TestHandover(t *testing.T) {
 	if err := s.AwaitPrepared(10 * time.Second); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Go(); err != nil {
+	if err := s.SignalRelease(); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.AwaitReady(10*time.Second, 10*time.Second); err != nil {
@@ -136,7 +136,7 @@ func TestFailures(t *testing.T) {
 	if err := s.AwaitPrepared(10 * time.Second); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Go(); err != nil {
+	if err := s.SignalRelease(); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.AwaitReady(10*time.Second, 10*time.Second); err == nil || !strings.Contains(err.Error(), "the new process exited") {
@@ -182,7 +182,7 @@ func TestPatience(t *testing.T) {
 		s, _, _ := start(t, how)
 		err := s.AwaitPrepared(time.Minute)
 		if err == nil {
-			err = s.Go()
+			err = s.SignalRelease()
 		}
 		if err == nil {
 			err = s.AwaitReady(c.stall, c.silent)
@@ -190,6 +190,6 @@ func TestPatience(t *testing.T) {
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", how, err, c.want)
 		}
-		s.End(time.Minute)
+		s.Terminate(time.Minute)
 	}
 }

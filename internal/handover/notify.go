@@ -6,9 +6,9 @@ import (
 	"os"
 )
 
-// Notify sends an sd_notify message to systemd, such as "MAINPID=7" before this process exits in favor of its
+// NotifySystemd sends an sd_notify message to systemd, such as "MAINPID=7" before this process exits in favor of its
 // successor. It does nothing when not running under systemd.
-func Notify(state string) error {
+func NotifySystemd(state string) error {
 	path := os.Getenv("NOTIFY_SOCKET")
 	if path == "" {
 		return nil

@@ -119,9 +119,9 @@ func (p *Predecessor) PacketConn(name string) net.PacketConn {
 	return c
 }
 
-// AwaitGo reports that this process has validated its configuration, then waits for the predecessor to release its
+// AwaitRelease reports that this process has validated its configuration, then waits for the predecessor to release its
 // exclusive resources.
-func (p *Predecessor) AwaitGo() error {
+func (p *Predecessor) AwaitRelease() error {
 	if err := p.channel.send(message{Is: msgPrepared, Tells: true}); err != nil {
 		return err
 	}
@@ -132,19 +132,19 @@ func (p *Predecessor) AwaitGo() error {
 	return nil
 }
 
-// SinceGo returns the time since the predecessor released its exclusive resources.
-func (p *Predecessor) SinceGo() time.Duration { return time.Since(p.releasedAt) }
+// SinceRelease returns the time since the predecessor released its exclusive resources.
+func (p *Predecessor) SinceRelease() time.Duration { return time.Since(p.releasedAt) }
 
-// Loading reports startup progress, if the predecessor supports progress messages.
-func (p *Predecessor) Loading(done, of int) error {
+// ReportProgress reports startup progress, if the predecessor supports progress messages.
+func (p *Predecessor) ReportProgress(done, of int) error {
 	if !p.Patient {
 		return nil
 	}
 	return p.channel.send(message{Is: msgLoading, Done: done, Of: of})
 }
 
-// Failed tells the predecessor why this process cannot take over. It does nothing if p is nil or disconnected.
-func (p *Predecessor) Failed(err error) {
+// ReportFailure tells the predecessor why this process cannot take over. It does nothing if p is nil or disconnected.
+func (p *Predecessor) ReportFailure(err error) {
 	if p != nil {
 		_ = p.channel.send(message{Is: msgFailed, Why: err.Error()})
 	}
@@ -161,8 +161,8 @@ func (p *Predecessor) Ready() error {
 	return p.channel.send(message{Is: msgReady})
 }
 
-// AwaitEnd blocks until the predecessor exits or ctx is done.
-func (p *Predecessor) AwaitEnd(ctx context.Context) {
+// AwaitExit blocks until the predecessor exits or ctx is done.
+func (p *Predecessor) AwaitExit(ctx context.Context) {
 	defer context.AfterFunc(ctx, func() { p.channel.conn.Close() })()
 	_, _ = io.Copy(io.Discard, p.channel.conn) // no more messages are expected; wait for EOF
 	p.channel.conn.Close()

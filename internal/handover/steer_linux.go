@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Sibling opens a second socket on first's port for the successor. Packets are divided according to the Steering.
+// OpenSharedPort opens a second socket on first's port for the successor. Packets are divided according to the Steering.
 //
-// Ports are normally bound exclusively, so that a second node fails to start on them. Between Sibling and Alone, any
+// Ports are normally bound exclusively, so that a second node fails to start on them. Between OpenSharedPort and StopSharingPort, any
 // process of the same user could bind the port.
-func Sibling(first net.PacketConn, to Steering) (net.PacketConn, error) {
+func OpenSharedPort(first net.PacketConn, to Steering) (net.PacketConn, error) {
 	raw, err := rawConnOf(first)
 	if err != nil {
 		return nil, err
@@ -40,9 +40,9 @@ func Sibling(first net.PacketConn, to Steering) (net.PacketConn, error) {
 	return second, nil
 }
 
-// Alone makes the port exclusive again. Call it only after the other socket is closed, because the kernel steers
+// StopSharingPort makes the port exclusive again. Call it only after the other socket is closed, because the kernel steers
 // packets only while SO_REUSEPORT is set.
-func Alone(c net.PacketConn) error {
+func StopSharingPort(c net.PacketConn) error {
 	raw, err := rawConnOf(c)
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 )
 
 // packets are one of each kind, with a mark in the connection id.
-func packets(m Mark) map[string][]byte {
+func packets(m ConnIDPrefix) map[string][]byte {
 	return map[string][]byte{
 		"short": append(append([]byte{0x40}, m[:]...), "rest of the packet"...),
 		"long":  append(append([]byte{0xc0, 0, 0, 0, 1, 8}, m[:]...), "rest of the packet"...),
@@ -24,7 +24,7 @@ func TestSteer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		old, young := NewMark(), NewMark()
+		old, young := NewConnIDPrefix(), NewConnIDPrefix()
 		refused := func(when string) {
 			t.Helper()
 			share := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return setReusePort(c, 1) }} // as another node of the same user might
@@ -35,13 +35,13 @@ func TestSteer(t *testing.T) {
 		}
 		refused("at first")
 		for range 2 { // the second is an upgrade after the upgrade
-			second, err := Sibling(first, Steering{Mark: young})
+			second, err := OpenSharedPort(first, Steering{Mark: young})
 			if err != nil {
 				t.Fatal(err)
 			}
 			check := func(when string, want map[string]net.PacketConn) {
 				t.Helper()
-				for who, m := range map[string]Mark{"old": old, "young": young, "nobody": {1, 2, 3, 4}} {
+				for who, m := range map[string]ConnIDPrefix{"old": old, "young": young, "nobody": {1, 2, 3, 4}} {
 					for kind, b := range packets(m) {
 						arrives(t, when+": "+who+", "+kind, b, first, second, want[who])
 					}
@@ -62,11 +62,11 @@ func TestSteer(t *testing.T) {
 			}
 			check("after", map[string]net.PacketConn{"old": first, "young": second, "nobody": second})
 			first.Close()
-			first, old, young = second, young, NewMark()
-			if err := Alone(first); err != nil {
+			first, old, young = second, young, NewConnIDPrefix()
+			if err := StopSharingPort(first); err != nil {
 				t.Fatal(err)
 			}
-			for who, m := range map[string]Mark{"old": old, "young": young} {
+			for who, m := range map[string]ConnIDPrefix{"old": old, "young": young} {
 				for kind, b := range packets(m) {
 					arrives(t, "alone: "+who+", "+kind, b, nil, first, first)
 				}
@@ -84,7 +84,7 @@ func TestSibling(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr, old := first.LocalAddr().String(), NewMark()
+	addr, old := first.LocalAddr().String(), NewConnIDPrefix()
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	defer func() { close(stop); <-stopped }()
 	go func() {
@@ -109,7 +109,7 @@ func TestSibling(t *testing.T) {
 	}()
 	for range 100 {
 		for upgrade := range 2 {
-			second, err := Sibling(first, Steering{Mark: NewMark(), PlainFirst: true})
+			second, err := OpenSharedPort(first, Steering{Mark: NewConnIDPrefix(), PlainFirst: true})
 			if err != nil {
 				t.Fatal(err)
 			}

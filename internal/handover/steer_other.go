@@ -9,11 +9,13 @@ import (
 
 var errUpgradeUnsupported = errors.New("zero-downtime upgrades require Linux: stop the node and start it again")
 
-// Sibling is not supported on this platform.
-func Sibling(net.PacketConn, Steering) (net.PacketConn, error) { return nil, errUpgradeUnsupported }
+// OpenSharedPort is not supported on this platform.
+func OpenSharedPort(net.PacketConn, Steering) (net.PacketConn, error) {
+	return nil, errUpgradeUnsupported
+}
 
 // Steer is not supported on this platform.
 func Steer(net.PacketConn, Steering) error { return errUpgradeUnsupported }
 
-// Alone does nothing on this platform.
-func Alone(net.PacketConn) error { return nil }
+// StopSharingPort does nothing on this platform.
+func StopSharingPort(net.PacketConn) error { return nil }

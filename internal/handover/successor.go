@@ -21,7 +21,7 @@ type syscallConner interface {
 
 // Successor is the new process in a handover. Only Kill may be called concurrently with other methods.
 type Successor struct {
-	Mark Mark // prefix of its connection IDs
+	Mark ConnIDPrefix // prefix of its connection IDs
 
 	cmd     *exec.Cmd
 	channel *messageConn
@@ -33,7 +33,7 @@ type Successor struct {
 }
 
 // Start runs program and passes it duplicates of the named sockets, which are TCP listeners or UDP sockets from
-// Sibling. This process keeps its own descriptors.
+// OpenSharedPort. This process keeps its own descriptors.
 func Start(program string, args []string, offer Offer, sockets map[string]any) (*Successor, error) {
 	conn, child, err := socketPair()
 	if err != nil {
@@ -106,12 +106,12 @@ func (s *Successor) AwaitPrepared(d time.Duration) error {
 	return err
 }
 
-// Tells reports whether the successor sends progress messages. Early releases do not, and cannot inherit a Unix socket
+// ReportsProgress reports whether the successor sends progress messages. Early releases do not, and cannot inherit a Unix socket
 // either. The result is valid after AwaitPrepared, and false for a nil Successor.
-func (s *Successor) Tells() bool { return s != nil && s.reportsProgress }
+func (s *Successor) ReportsProgress() bool { return s != nil && s.reportsProgress }
 
-// Go tells the successor that the exclusive resources have been released.
-func (s *Successor) Go() error { return s.channel.send(message{Is: msgGo}) }
+// SignalRelease tells the successor that the exclusive resources have been released.
+func (s *Successor) SignalRelease() error { return s.channel.send(message{Is: msgGo}) }
 
 // AwaitReady waits until the successor can serve requests, and fails if it makes no progress for stall. For a successor
 // that does not report progress, silent is the total timeout.
@@ -151,8 +151,8 @@ func (s *Successor) receive(d time.Duration, is ...string) (message, error) {
 	}
 }
 
-// End stops the successor gracefully, so that its exit is not recorded as a crash, and kills it after d.
-func (s *Successor) End(d time.Duration) {
+// Terminate stops the successor gracefully, so that its exit is not recorded as a crash, and kills it after d.
+func (s *Successor) Terminate(d time.Duration) {
 	_ = s.cmd.Process.Signal(syscall.SIGTERM) // the process may already have exited
 	late := time.AfterFunc(d, func() { _ = s.cmd.Process.Kill() })
 	defer late.Stop()

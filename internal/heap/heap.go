@@ -14,10 +14,10 @@ const defaultGCPercent = 100
 // minHeapGrowthBytes is the minimum number of bytes allocated between collections.
 const minHeapGrowthBytes = 16 << 20
 
-// Settle tunes the garbage collector to allow at least 16 MiB of allocation between collections. A node's live heap is
+// TuneGC tunes the garbage collector to allow at least 16 MiB of allocation between collections. A node's live heap is
 // only a few megabytes, so a busy gateway would otherwise collect many times per second. Larger heaps keep the default
-// setting, so the memory cost is at most 16 MiB. Settle does nothing if GOGC is set. Call it once.
-func Settle() {
+// setting, so the memory cost is at most 16 MiB. TuneGC does nothing if GOGC is set. Call it once.
+func TuneGC() {
 	if os.Getenv("GOGC") == "" {
 		adjustGCPercent(&gcTuner{minGrowthBytes: minHeapGrowthBytes, gcPercent: defaultGCPercent})
 	}

@@ -1,7 +1,7 @@
 package hostcall
 
-// Standard lists the operations of this package. The comment on each function gives its arguments.
-var Standard = Ops{
+// StandardOps lists the operations of this package. The comment on each function gives its arguments.
+var StandardOps = Ops{
 	"close": closeResource,
 
 	"hash.names":  hashNames,

@@ -41,7 +41,7 @@ func newGuest(t testing.TB) *guest {
 		},
 		Random: func() {},
 		Await:  func(wait func()) { wait() },
-	}, Standard)
+	}, StandardOps)
 	t.Cleanup(func() {
 		if g.Close(); g.reservedBytes != 0 {
 			t.Errorf("%d bytes are still reserved after Close", g.reservedBytes)

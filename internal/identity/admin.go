@@ -14,11 +14,11 @@ import (
 )
 
 // AdminServerTLS returns the server configuration for admin clients. A client presents a self-signed certificate that
-// only conveys its key, which PersonKey returns. The caller must authorize that key. The server's chain includes the
+// only conveys its key, which AdminClientKey returns. The caller must authorize that key. The server's chain includes the
 // root, for clients that know only its digest.
 func (n *Node) AdminServerTLS(alpn string) *tls.Config {
 	c := n.serverTLS([]string{alpn}, func(c *credential) *tls.Certificate { return c.withRoot })
-	c.ClientAuth = tls.RequireAnyClientCert // the key is the identity, see PersonKey
+	c.ClientAuth = tls.RequireAnyClientCert // the key is the identity, see AdminClientKey
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		if err := checkProtocol(cs, []string{alpn}); err != nil {
 			return err
@@ -29,8 +29,8 @@ func (n *Node) AdminServerTLS(alpn string) *tls.Config {
 	return c
 }
 
-// PersonClientTLS returns the configuration for an admin client that connects to a known cluster.
-func PersonClientTLS(alpn string, key ed25519.PrivateKey, root *x509.Certificate, cluster perigee.ClusterID) (*tls.Config, error) {
+// AdminClientTLS returns the configuration for an admin client that connects to a known cluster.
+func AdminClientTLS(alpn string, key ed25519.PrivateKey, root *x509.Certificate, cluster perigee.ClusterID) (*tls.Config, error) {
 	if err := checkRoot(root, cluster); err != nil {
 		return nil, fmt.Errorf("set up admin connection: %w", err)
 	}
@@ -45,7 +45,7 @@ func PersonClientTLS(alpn string, key ed25519.PrivateKey, root *x509.Certificate
 			case chain[last].Equal(root):
 				chain = chain[:last]
 			case kind == caMesh:
-				return fmt.Errorf("verify node certificate: %w", ErrOtherCA)
+				return fmt.Errorf("verify node certificate: %w", ErrUnknownCA)
 			}
 		}
 		_, err := verifyNode(root, cluster, chain, time.Now())
@@ -55,9 +55,9 @@ func PersonClientTLS(alpn string, key ed25519.PrivateKey, root *x509.Certificate
 	return c, nil
 }
 
-// PersonKey returns the user key from a connection accepted with AdminServerTLS. It returns false if the handshake is
+// AdminClientKey returns the user key from a connection accepted with AdminServerTLS. It returns false if the handshake is
 // incomplete or the peer is not an admin client.
-func PersonKey(cs tls.ConnectionState) (ed25519.PublicKey, bool) {
+func AdminClientKey(cs tls.ConnectionState) (ed25519.PublicKey, bool) {
 	if !cs.HandshakeComplete {
 		return nil, false
 	}

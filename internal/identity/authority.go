@@ -109,7 +109,7 @@ func signCertificate(tmpl, issuer *x509.Certificate, pub crypto.PublicKey, signe
 }
 
 // clampNotBefore keeps a certificate from becoming valid before its issuer, and fails if the issuer is not valid yet. A
-// certificate may expire after its issuer; see Endless.
+// certificate may expire after its issuer; see WithoutExpiry.
 func (a *Authority) clampNotBefore(tmpl *x509.Certificate, now time.Time) error {
 	ca := a.Cert()
 	if now.Before(ca.NotBefore) {

@@ -31,7 +31,7 @@ func LoadKey(path string) (ed25519.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	block, rest := pem.Decode(strict.Text(b))
+	block, rest := pem.Decode(strict.NormalizeEncoding(b))
 	if another, _ := pem.Decode(rest); block == nil || block.Type != pemTypePrivateKey || another != nil {
 		return nil, fmt.Errorf("load %s: not a key file: want one PEM block %q", path, pemTypePrivateKey)
 	}

@@ -73,12 +73,12 @@ type Envelope struct {
 	_          struct{} `cbor:",toarray"`
 	Version    uint8
 	Commitment perigee.Digest
-	Text       []byte // nonce, ciphertext, tag
-	Keys       []Wrap // sorted by node, without duplicates
+	Text       []byte       // nonce, ciphertext, tag
+	Keys       []WrappedKey // sorted by node, without duplicates
 }
 
-// Wrap is the content key of an envelope, encrypted to one node.
-type Wrap struct {
+// WrappedKey is the content key of an envelope, encrypted to one node.
+type WrappedKey struct {
 	_    struct{} `cbor:",toarray"`
 	Node perigee.NodeID
 	Key  []byte
@@ -139,25 +139,25 @@ func keyCommitment(key []byte) perigee.Digest {
 	return digest.Sum(append([]byte("perigee content key v1\x00"), key...))
 }
 
-func wrapContentKey(key []byte, to Recipient, c SealContext) (Wrap, error) {
+func wrapContentKey(key []byte, to Recipient, c SealContext) (WrappedKey, error) {
 	public, err := envelopeKEM().NewPublicKey(to.Key)
 	if err != nil {
-		return Wrap{}, fmt.Errorf("seal %s %s to %s: its sealing key: %w", c.Kind, c.Name, to.Node, err)
+		return WrappedKey{}, fmt.Errorf("seal %s %s to %s: its sealing key: %w", c.Kind, c.Name, to.Node, err)
 	}
 	info, err := c.hpkeInfo(to.Node)
 	if err != nil {
-		return Wrap{}, err
+		return WrappedKey{}, err
 	}
 	sealed, err := hpke.Seal(public, hpke.HKDFSHA256(), hpke.AES256GCM(), info, key)
 	if err != nil {
-		return Wrap{}, fmt.Errorf("seal %s %s to %s: %w", c.Kind, c.Name, to.Node, err)
+		return WrappedKey{}, fmt.Errorf("seal %s %s to %s: %w", c.Kind, c.Name, to.Node, err)
 	}
-	return Wrap{Node: to.Node, Key: sealed}, nil
+	return WrappedKey{Node: to.Node, Key: sealed}, nil
 }
 
 func envelopeKEM() hpke.KEM { return hpke.DHKEM(ecdh.X25519()) }
 
-func compareWraps(a, b Wrap) int { return cmp.Compare(a.Node, b.Node) }
+func compareWraps(a, b WrappedKey) int { return cmp.Compare(a.Node, b.Node) }
 
 // Marshal encodes the envelope.
 func (e *Envelope) Marshal() ([]byte, error) { return record.Marshal(e) }
@@ -193,14 +193,14 @@ func ParseEnvelope(b []byte) (*Envelope, error) {
 
 // SealedTo reports whether the node is a recipient.
 func (e *Envelope) SealedTo(id perigee.NodeID) bool {
-	_, ok := slices.BinarySearchFunc(e.Keys, Wrap{Node: id}, compareWraps)
+	_, ok := slices.BinarySearchFunc(e.Keys, WrappedKey{Node: id}, compareWraps)
 	return ok
 }
 
 // With returns a copy of the envelope with an additional recipient. w comes from Node.Rewrap.
-func (e *Envelope) With(w Wrap) *Envelope {
+func (e *Envelope) With(w WrappedKey) *Envelope {
 	more := *e
-	more.Keys = slices.DeleteFunc(slices.Clone(e.Keys), func(old Wrap) bool { return old.Node == w.Node })
+	more.Keys = slices.DeleteFunc(slices.Clone(e.Keys), func(old WrappedKey) bool { return old.Node == w.Node })
 	at, _ := slices.BinarySearchFunc(more.Keys, w, compareWraps)
 	more.Keys = slices.Insert(more.Keys, at, w)
 	return &more
@@ -245,17 +245,17 @@ func (n *Node) Unseal(e *Envelope, c SealContext) ([]byte, error) {
 
 // Rewrap re-encrypts an envelope's content key for another node. The caller must check that the node is allowed to read
 // the content.
-func (n *Node) Rewrap(e *Envelope, c SealContext, to Recipient) (Wrap, error) {
+func (n *Node) Rewrap(e *Envelope, c SealContext, to Recipient) (WrappedKey, error) {
 	key, err := n.contentKey(e, c)
 	if err != nil {
-		return Wrap{}, err
+		return WrappedKey{}, err
 	}
 	return wrapContentKey(key, to, c)
 }
 
 func (n *Node) contentKey(e *Envelope, c SealContext) ([]byte, error) {
 	id := n.Claims().ID
-	at, ok := slices.BinarySearchFunc(e.Keys, Wrap{Node: id}, compareWraps)
+	at, ok := slices.BinarySearchFunc(e.Keys, WrappedKey{Node: id}, compareWraps)
 	if !ok {
 		return nil, fmt.Errorf("open %s %s: %w", c.Kind, c.Name, ErrNotRecipient)
 	}

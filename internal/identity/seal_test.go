@@ -67,7 +67,7 @@ func TestSeal(t *testing.T) {
 		if _, err := c.Rewrap(e, secretContext, recipient(c)); !errors.Is(err, ErrNotRecipient) {
 			t.Errorf("a node that can't open it hands it over: %v", err)
 		}
-		stolen := e.With(Wrap{Node: "c", Key: e.Keys[0].Key})
+		stolen := e.With(WrappedKey{Node: "c", Key: e.Keys[0].Key})
 		if _, err := c.Unseal(stolen, secretContext); err == nil {
 			t.Error("a key for another node opens")
 		}

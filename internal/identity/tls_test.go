@@ -85,7 +85,7 @@ func TestAllPairs(t *testing.T) {
 	l := newLab(t)
 	a, b := l.node("a", 0), l.node("b", 0)
 	operator := must(NewKey())(t)
-	person := must(PersonClientTLS(alpn, operator, l.root.Cert(), l.cluster))(t)
+	person := must(AdminClientTLS(alpn, operator, l.root.Cert(), l.cluster))(t)
 	var seen *x509.Certificate
 	clients := map[string]*tls.Config{
 		"peer":   b.PeerClientTLS(alpn, "a", nil),
@@ -112,14 +112,14 @@ func TestAllPairs(t *testing.T) {
 				if isNode != (node != "") || string(claims.ID) != node {
 					t.Errorf("server sees node %q", claims.ID)
 				}
-				key, isPerson := PersonKey(r.server)
+				key, isPerson := AdminClientKey(r.server)
 				if isPerson != (sn == "admin") || (isPerson && !key.Equal(operator.Public())) {
 					t.Errorf("server sees person %v, key %x", isPerson, key)
 				}
 				if claims, ok := PeerClaims(r.client); !ok || claims.ID != "a" {
 					t.Errorf("client sees node %q", claims.ID)
 				}
-				if _, ok := PersonKey(r.client); ok {
+				if _, ok := AdminClientKey(r.client); ok {
 					t.Error("client takes the server for a person")
 				}
 				root, ok := PeerRoot(r.client)
@@ -140,7 +140,7 @@ func TestAllPairs(t *testing.T) {
 func TestConfigsAreStrict(t *testing.T) {
 	l := newLab(t)
 	n := l.node("a", 0)
-	person := must(PersonClientTLS(alpn, n.Key(), l.root.Cert(), l.cluster))(t)
+	person := must(AdminClientTLS(alpn, n.Key(), l.root.Cert(), l.cluster))(t)
 	for name, c := range map[string]*tls.Config{
 		"peer server": n.PeerServerTLS([]string{alpn}, nil), "peer client": n.PeerClientTLS(alpn, "", nil), "join server": n.JoinServerTLS(alpn),
 		"join client": JoinClientTLS(alpn, nil), "admin server": n.AdminServerTLS(alpn), "person client": person,
@@ -209,7 +209,7 @@ func TestPeersRefuse(t *testing.T) {
 		"ECDSA server":                     {dial(client), answering(ecChain, ec), "ECDSA P-256 key: want an Ed25519 key", ""},
 		"RSA server":                       {dial(client), answering(rsChain, rs), "RSA 2048 bit key: want an Ed25519 key", ""},
 		"no client certificate":            {with(dial(client), func(c *tls.Config) { c.GetClientCertificate = nil }), serve(server), "", "didn't provide a certificate"},
-		"person at the peers' port":        {must(PersonClientTLS(alpn, thief, l.root.Cert(), l.cluster))(t), serve(server), "", "no identity URI"},
+		"person at the peers' port":        {must(AdminClientTLS(alpn, thief, l.root.Cert(), l.cluster))(t), serve(server), "", "no identity URI"},
 		"client with a stolen certificate": {presenting(client.Chain(), thief), serve(server), "", "invalid signature by the client certificate"},
 		"server with a stolen certificate": {dial(client), answering(server.Chain(), thief), "invalid signature by the server certificate", ""},
 		"client without intermediate":      {presenting(client.Chain()[:1], client.Key()), serve(server), "", "not signed by this cluster's CA"},
@@ -258,7 +258,7 @@ func TestAdminRefuses(t *testing.T) {
 	}
 	nothing := func(*x509.Certificate) {}
 	ec, rs := ecdsaKey(t), rsaKey(t)
-	noProtocol := must(PersonClientTLS(alpn, key, l.root.Cert(), l.cluster))(t)
+	noProtocol := must(AdminClientTLS(alpn, key, l.root.Cert(), l.cluster))(t)
 	noProtocol.NextProtos, noProtocol.VerifyConnection = nil, nil
 	withNode := clientTLS(alpn, func(tls.ConnectionState) error { return nil })
 	withNode.Certificates = []tls.Certificate{*n.current.Load().withoutRoot}
@@ -282,20 +282,20 @@ func TestAdminRefuses(t *testing.T) {
 			if _, ok := PeerClaims(r.server); ok {
 				t.Error("the server sees a node")
 			}
-			if _, ok := PersonKey(r.server); ok {
+			if _, ok := AdminClientKey(r.server); ok {
 				t.Error("the server sees a person")
 			}
 		})
 	}
 	other := newLab(t)
-	_, err := PersonClientTLS(alpn, key, other.root.Cert(), l.cluster)
+	_, err := AdminClientTLS(alpn, key, other.root.Cert(), l.cluster)
 	wantError(t, err, "root certificate belongs to cluster "+string(other.cluster))
-	_, err = PersonClientTLS(alpn, key, nil, l.cluster)
+	_, err = AdminClientTLS(alpn, key, nil, l.cluster)
 	wantError(t, err, "no root certificate")
-	_, err = PersonClientTLS(alpn, key[:10], l.root.Cert(), l.cluster)
+	_, err = AdminClientTLS(alpn, key[:10], l.root.Cert(), l.cluster)
 	wantError(t, err, "key of 10 bytes")
 	for name, bad := range map[string]*Node{"foreign": other.node("a", 0), "impostor": newLabOf(t, l.cluster).node("a", 0), "expired": l.node("a", 31*day)} {
-		r := handshake(t, must(PersonClientTLS(alpn, key, l.root.Cert(), l.cluster))(t), bad.AdminServerTLS(alpn))
+		r := handshake(t, must(AdminClientTLS(alpn, key, l.root.Cert(), l.cluster))(t), bad.AdminServerTLS(alpn))
 		if r.clientErr == nil {
 			t.Errorf("a person trusts a server that is %s", name)
 		}
@@ -369,11 +369,11 @@ func TestNothingIsKnownBeforeTheHandshake(t *testing.T) {
 	}
 	person := must(userCertificate(must(NewKey())(t)))(t)
 	cs.PeerCertificates = []*x509.Certificate{person.Leaf}
-	if _, ok := PersonKey(cs); ok {
-		t.Error("PersonKey answers")
+	if _, ok := AdminClientKey(cs); ok {
+		t.Error("AdminClientKey answers")
 	}
 	cs.HandshakeComplete = true
-	if _, ok := PersonKey(cs); !ok {
-		t.Error("PersonKey does not answer after the handshake")
+	if _, ok := AdminClientKey(cs); !ok {
+		t.Error("AdminClientKey does not answer after the handshake")
 	}
 }

@@ -143,7 +143,7 @@ var (
 // errors distinguish unrelated text, a damaged token and a token from a newer release. They never quote the input,
 // which may be secret.
 func ParseToken(s string) (Token, error) {
-	s = strings.Join(strings.Fields(string(strict.Text([]byte(s)))), "")
+	s = strings.Join(strings.Fields(string(strict.NormalizeEncoding([]byte(s)))), "")
 	if !strings.HasPrefix(s, tokenPrefix) {
 		return Token{}, prefixError(s)
 	}

@@ -223,7 +223,7 @@ func FuzzParseToken(f *testing.F) {
 	f.Add(tok.Line())
 	f.Add("pgt2_x")
 	f.Fuzz(func(t *testing.T, s string) {
-		if tok, err := ParseToken(s); err == nil && tok.Line() != strings.Join(strings.Fields(string(strict.Text([]byte(s)))), "") {
+		if tok, err := ParseToken(s); err == nil && tok.Line() != strings.Join(strings.Fields(string(strict.NormalizeEncoding([]byte(s)))), "") {
 			t.Errorf("accepted %q, whose line is %q", s, tok.Line())
 		}
 	})

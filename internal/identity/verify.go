@@ -108,9 +108,9 @@ func hasNodeKeyUsage(cert *x509.Certificate) bool {
 // checkSignatures verifies the chain exactly as presented, with no missing or extra certificates.
 func checkSignatures(root *x509.Certificate, chain []*x509.Certificate, at time.Time) error {
 	roots, between := x509.NewCertPool(), x509.NewCertPool()
-	roots.AddCert(Endless(root))
+	roots.AddCert(WithoutExpiry(root))
 	for _, ca := range chain[1:] {
-		between.AddCert(Endless(ca))
+		between.AddCert(WithoutExpiry(ca))
 	}
 	built, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
 	if err != nil {
@@ -128,10 +128,10 @@ func checkSignatures(root *x509.Certificate, chain []*x509.Certificate, at time.
 // noExpiry is the "no well-defined expiration date" of RFC 5280, section 4.1.2.5.
 var noExpiry = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
-// Endless returns a copy of a CA certificate that crypto/x509 treats as never expiring. No node has the root key to
+// WithoutExpiry returns a copy of a CA certificate that crypto/x509 treats as never expiring. No node has the root key to
 // replace an expired CA, so expiry would stop the whole cluster. Membership is limited by short-lived leaf certificates
 // and revocation records instead.
-func Endless(ca *x509.Certificate) *x509.Certificate {
+func WithoutExpiry(ca *x509.Certificate) *x509.Certificate {
 	c := *ca
 	c.NotAfter = noExpiry
 	return &c
@@ -148,11 +148,11 @@ func checkCAUsage(cas []*x509.Certificate) error {
 	return nil
 }
 
-// ErrOtherCA is returned for a node certificate that does not chain to this cluster's root.
-var ErrOtherCA = errors.New("its certificate is not signed by this cluster's CA")
+// ErrUnknownCA is returned for a node certificate that does not chain to this cluster's root.
+var ErrUnknownCA = errors.New("its certificate is not signed by this cluster's CA")
 
-// ErrOver is returned for a node certificate that has expired according to this machine's clock.
-var ErrOver = errors.New("its certificate has expired")
+// ErrCertExpired is returned for a node certificate that has expired according to this machine's clock.
+var ErrCertExpired = errors.New("its certificate has expired")
 
 // explainVerifyError converts an x509 verification error into one with a cause and remedy.
 func explainVerifyError(err error, chain []*x509.Certificate, at time.Time) error {
@@ -164,9 +164,9 @@ func explainVerifyError(err error, chain []*x509.Certificate, at time.Time) erro
 			formatTime(chain[0].NotAfter), chain[1].Subject.CommonName)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Errorf("%w: %.80q is valid from %s to %s, but the current time is %s: check the clocks of both machines; a node whose certificate ran out renews it when it starts",
-			ErrOver, invalid.Cert.Subject.CommonName, formatTime(invalid.Cert.NotBefore), formatTime(invalid.Cert.NotAfter), formatTime(at))
+			ErrCertExpired, invalid.Cert.Subject.CommonName, formatTime(invalid.Cert.NotBefore), formatTime(invalid.Cert.NotAfter), formatTime(at))
 	case errors.As(err, &unknown):
-		return ErrOtherCA
+		return ErrUnknownCA
 	}
 	return err
 }

@@ -46,7 +46,7 @@ type Origin struct {
 // Rule is an allowlist entry that matches one origin or all of its subdomains.
 type Rule struct {
 	Origin
-	Below bool // match the subdomains of Host, but not Host itself
+	MatchSubdomains bool // match the subdomains of Host, but not Host itself
 }
 
 // ParseRule reads an entry of a manifest: "https://host", "http://host:port", "https://*.host" (one label
@@ -82,12 +82,12 @@ func ParseRule(s string) (Rule, error) {
 	if _, isAddr := netip.ParseAddr(o.Host); below && (isAddr == nil || o.Scheme == Function || !strings.Contains(o.Host, ".")) {
 		return Rule{}, fmt.Errorf(`%.80q: a "*" must be followed by a domain of two labels or more, like "https://*.example.com"`, s)
 	}
-	return Rule{Origin: o, Below: below}, nil
+	return Rule{Origin: o, MatchSubdomains: below}, nil
 }
 
 // Allows reports whether a request to o falls under the rule.
 func (r Rule) Allows(o Origin) bool {
-	if r.Below {
+	if r.MatchSubdomains {
 		return o.Scheme == r.Scheme && o.Port == r.Port && strings.HasSuffix(o.Host, "."+r.Host)
 	}
 	return o == r.Origin
@@ -169,7 +169,7 @@ func (o Origin) String() string {
 
 // String formats the rule in manifest syntax.
 func (r Rule) String() string {
-	if r.Below {
+	if r.MatchSubdomains {
 		return r.Scheme + "://*." + r.Authority()
 	}
 	return r.Origin.String()

@@ -189,7 +189,7 @@ func FuzzOrigin(f *testing.F) {
 				t.Fatalf("%q goes to the host %q", target, o.Host)
 			}
 		}
-		if r.Allows(o) && (o.Scheme != r.Scheme || o.Port != r.Port || !strings.HasSuffix(o.Host, r.Host) || !r.Below && o.Host != r.Host) {
+		if r.Allows(o) && (o.Scheme != r.Scheme || o.Port != r.Port || !strings.HasSuffix(o.Host, r.Host) || !r.MatchSubdomains && o.Host != r.Host) {
 			t.Fatalf("%s allows %s", r, o)
 		}
 	})

@@ -38,9 +38,9 @@ func PeerFrom(ctx context.Context) (perigee.NodeClaims, bool) {
 	return in.claims, true
 }
 
-// PersonFrom returns the authenticated key of the admin client that sent the request, or false for other protocols. The
+// AdminKeyFrom returns the authenticated key of the admin client that sent the request, or false for other protocols. The
 // caller is responsible for authorization.
-func PersonFrom(ctx context.Context) (ed25519.PublicKey, bool) {
+func AdminKeyFrom(ctx context.Context) (ed25519.PublicKey, bool) {
 	in, ok := ctx.Value(inboundKey{}).(*inboundConn)
 	if !ok || in.adminKey == nil {
 		return nil, false
@@ -155,7 +155,7 @@ func (l *Link) identifyRemote(q *quic.Conn) (*inboundConn, error) {
 	case protoJoin:
 		return in, nil
 	case protoAdmin:
-		if in.adminKey, ok = identity.PersonKey(in.tls); !ok {
+		if in.adminKey, ok = identity.AdminClientKey(in.tls); !ok {
 			return nil, errors.New("missing admin client key")
 		}
 	default:

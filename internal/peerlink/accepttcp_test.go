@@ -178,10 +178,10 @@ func TestTunnelRevoked(t *testing.T) {
 	b, _, _ := m.fenced("b", nil)
 	conf := m.identity("a").PeerClientTLS(ALPNControl, "b", nil)
 	c := bareTunnel(t, b, conf, true)
-	b.Recheck()
+	b.CloseUnauthorized()
 	stays(t, "before", c)
 	m.revoke("a")
-	b.Recheck()
+	b.CloseUnauthorized()
 	ends(t, "after", c)
 	ends(t, "again", bareTunnel(t, b, conf, false))
 	other := newMesh(t)
@@ -246,7 +246,7 @@ func TestTunnelMoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	at := old.Addr()
-	old.Moved()
+	old.AnnounceHandover()
 	m.fenced("b", func(c *Config) {
 		_ = c.TCP.Close()
 		if c.TCP, err = net.Listen("tcp", at.String()); err != nil {

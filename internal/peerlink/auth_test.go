@@ -37,12 +37,12 @@ func TestRevocation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.Recheck()
+	b.CloseUnauthorized()
 	if !b.Connected("a") {
 		t.Fatal("recheck closed a connection that is allowed")
 	}
 	m.revoke("a")
-	b.Recheck()
+	b.CloseUnauthorized()
 	if _, err := io.ReadAll(resp.Body); !errors.Is(err, ErrIdentityRefused) {
 		t.Errorf("request under way: %v", err)
 	}
@@ -130,7 +130,7 @@ func TestJoin(t *testing.T) {
 			if _, isPeer := PeerFrom(r.Context()); isPeer || !ok {
 				t.Error("a joiner is no peer and has a TLS state")
 			}
-			if _, isPerson := PersonFrom(r.Context()); isPerson {
+			if _, isPerson := AdminKeyFrom(r.Context()); isPerson {
 				t.Error("a joiner is no person")
 			}
 			key, err := cs.ExportKeyingMaterial(identity.ExporterLabel, nil, 32)
@@ -183,7 +183,7 @@ func TestAdmin(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) {
 		c.Admin = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			key, ok := PersonFrom(r.Context())
+			key, ok := AdminKeyFrom(r.Context())
 			if _, isPeer := PeerFrom(r.Context()); isPeer || !ok {
 				t.Error("a person is no peer and has a key")
 			}
@@ -194,7 +194,7 @@ func TestAdmin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conf, err := identity.PersonClientTLS(ALPNAdmin, key, m.root(), m.cluster)
+	conf, err := identity.AdminClientTLS(ALPNAdmin, key, m.root(), m.cluster)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -350,7 +350,7 @@ func TestKeyRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conf, err := identity.PersonClientTLS(ALPNAdmin, key, m.root(), m.cluster)
+	conf, err := identity.AdminClientTLS(ALPNAdmin, key, m.root(), m.cluster)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -365,9 +365,9 @@ func TestKeyRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.Recheck()
+	b.CloseUnauthorized()
 	ended.Store(true)
-	b.Recheck()
+	b.CloseUnauthorized()
 	if _, err := io.ReadAll(resp.Body); !errors.Is(err, ErrIdentityRefused) || !strings.Contains(err.Error(), "not this key") {
 		t.Errorf("a request under way of a revoked key: %v", err)
 	}

@@ -34,11 +34,11 @@ type Config struct {
 	TCP net.Listener
 
 	// Allow returns an error to reject a node, for example a revoked one. It is called concurrently, on every handshake
-	// and by Recheck. Nil allows every node in the cluster.
+	// and by CloseUnauthorized. Nil allows every node in the cluster.
 	Allow func(perigee.NodeClaims) error
 
 	// AllowKey returns an error if a node's name is registered to a different key or, when id is empty, if an admin
-	// client's key is revoked. It is called for every node connection, and by Recheck for admin clients too. Nil allows
+	// client's key is revoked. It is called for every node connection, and by CloseUnauthorized for admin clients too. Nil allows
 	// every key.
 	AllowKey func(id perigee.NodeID, key ed25519.PublicKey) error
 

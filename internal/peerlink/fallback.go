@@ -345,8 +345,8 @@ func (l *Link) sendViaTunnel(b []byte, to netip.AddrPort) bool {
 	return tcp
 }
 
-// Over returns the transport used for new traffic to a node: "udp", "tcp", or "" if there is no connection.
-func (l *Link) Over(id perigee.NodeID) string {
+// TransportTo returns the transport used for new traffic to a node: "udp", "tcp", or "" if there is no connection.
+func (l *Link) TransportTo(id perigee.NodeID) string {
 	if addr, ok := l.cfg.Addr(id); ok {
 		if _, tcp := l.fallbacks.tunnel(addr); tcp {
 			return string(overTCP)

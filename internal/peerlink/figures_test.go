@@ -102,7 +102,7 @@ func TestFigures(t *testing.T) {
 	figure("tcp_hop_vs_quic_us", p50[1]-p50[0])
 	figure("tcp_hop_cpu_vs_quic", cpu[1]/cpu[0])
 	figure("tcp_bulk_vs_quic", pairs[1].rate/pairs[0].rate)
-	if over := tcp.Over("by-tcp"); over != "tcp" {
+	if over := tcp.TransportTo("by-tcp"); over != "tcp" {
 		t.Errorf("the second pair went over %q", over)
 	}
 }

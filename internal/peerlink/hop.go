@@ -27,7 +27,7 @@ const unresponsiveGracePeriod = time.Second
 //  2. A *perigee.HopError. If the worker rejected the request or was unreachable, nothing ran: either the request was
 //     not sent completely, or it has a body and the worker never got the confirmation that it needs to start.
 //     RefusedSilent means that the request was sent, but the connection closed or no reply came within
-//     max(Config.AcceptFloor, 3 round trips), so the worker may have run it. Use WithPatience if there is no other node
+//     max(Config.AcceptFloor, 3 round trips), so the worker may have run it. Use WithoutAcceptTimeout if there is no other node
 //     to try.
 //  3. A *StreamError. The exchange failed after the request was accepted.
 //  4. The cause of r's context, or an error about r itself.
@@ -62,16 +62,16 @@ type (
 	noAcceptTimeoutKey struct{}
 )
 
-// WithPatience disables RoundTripHop's accept timeout, for requests that cannot fail over to another node. Like a
+// WithoutAcceptTimeout disables RoundTripHop's accept timeout, for requests that cannot fail over to another node. Like a
 // reverse proxy with a single upstream, the call then waits until the context is done or the connection fails. A peer
 // that is already dead is detected within max(Config.AcceptFloor, 3 round trips) plus one second.
-func WithPatience(ctx context.Context) context.Context {
+func WithoutAcceptTimeout(ctx context.Context) context.Context {
 	return context.WithValue(ctx, noAcceptTimeoutKey{}, true)
 }
 
-// WithAccepted makes RoundTripHop call f once, with the worker's load, when the worker accepts the request. This
+// WithAcceptCallback makes RoundTripHop call f once, with the worker's load, when the worker accepts the request. This
 // happens before the response headers arrive. f must not block.
-func WithAccepted(ctx context.Context, f func(perigee.Load)) context.Context {
+func WithAcceptCallback(ctx context.Context, f func(perigee.Load)) context.Context {
 	return context.WithValue(ctx, acceptCallbackKey{}, f)
 }
 

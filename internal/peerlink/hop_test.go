@@ -443,7 +443,7 @@ func TestAcceptedLeaves(t *testing.T) {
 		})
 	})
 	r := request(t, "GET", "http://f/", "")
-	ctx, cancel := context.WithTimeout(WithAccepted(r.Context(), func(perigee.Load) { close(heard) }), time.Minute)
+	ctx, cancel := context.WithTimeout(WithAcceptCallback(r.Context(), func(perigee.Load) { close(heard) }), time.Minute)
 	defer cancel()
 	resp, err := a.RoundTripHop("b", r.WithContext(ctx))
 	if err != nil {

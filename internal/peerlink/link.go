@@ -174,9 +174,9 @@ func (l *Link) shutdown() {
 	}
 }
 
-// Moved tells peers to send new requests on new connections, which the node's replacement process accepts. In-flight
+// AnnounceHandover tells peers to send new requests on new connections, which the node's replacement process accepts. In-flight
 // requests and this process's outgoing requests continue.
-func (l *Link) Moved() {
+func (l *Link) AnnounceHandover() {
 	l.handedOver.Store(true)
 	l.closeTCP()
 	for _, t := range l.openTunnels() {
@@ -228,7 +228,7 @@ func (l *Link) waitUntilListening(ctx context.Context) error {
 	return nil
 }
 
-// register adds a connection after its handshake. It checks revocation again, because Recheck misses a revocation that
+// register adds a connection after its handshake. It checks revocation again, because CloseUnauthorized misses a revocation that
 // arrives between the handshake and registration.
 func (l *Link) register(c *conn) error {
 	limit := l.cfg.MaxPeers
@@ -355,9 +355,9 @@ func (l *Link) Disconnect(id perigee.NodeID) {
 	l.disconnectTunnels(id)
 }
 
-// Recheck closes every connection that Allow or AllowKey now rejects, aborting its requests. Call it when their results
+// CloseUnauthorized closes every connection that Allow or AllowKey now rejects, aborting its requests. Call it when their results
 // may have changed.
-func (l *Link) Recheck() {
+func (l *Link) CloseUnauthorized() {
 	defer l.recheckTunnels()
 	for _, c := range l.conns.snapshot() {
 		if err := l.checkPeerAllowed(c); err != nil {

@@ -15,7 +15,7 @@ func TestMoved(t *testing.T) {
 	m := newMesh(t)
 	id, socket := m.identity("b"), listenUDP(t)
 	running, release := make(chan struct{}), make(chan struct{})
-	old, young := handover.NewMark(), handover.NewMark()
+	old, young := handover.NewConnIDPrefix(), handover.NewConnIDPrefix()
 	first, _ := m.node("b", func(c *Config) {
 		c.Identity, c.Socket, c.Mark = id, socket, old
 		c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -36,7 +36,7 @@ func TestMoved(t *testing.T) {
 		got <- readBody(t, resp)
 	}()
 	<-running
-	sibling, err := handover.Sibling(socket, handover.Steering{Mark: young})
+	sibling, err := handover.OpenSharedPort(socket, handover.Steering{Mark: young})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestMoved(t *testing.T) {
 	if err := handover.Steer(socket, handover.Steering{Mark: old, MarkedFirst: true}); err != nil {
 		t.Fatal(err)
 	}
-	first.Moved()
+	first.AnnounceHandover()
 	if s := control(); s == "second" {
 		t.Error("a request reached the second link on a connection of the first")
 	}

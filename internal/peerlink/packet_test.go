@@ -223,7 +223,7 @@ func TestJoinerAnswersProbes(t *testing.T) {
 		c.Join = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			<-ready
 			addr := netip.MustParseAddrPort(r.URL.Query().Get("addr"))
-			if err := b.Reach(r.Context(), addr); err != nil {
+			if err := b.CheckReachable(r.Context(), addr); err != nil {
 				http.Error(w, err.Error(), http.StatusBadGateway)
 			}
 		})
@@ -246,10 +246,10 @@ func TestJoinerAnswersProbes(t *testing.T) {
 	}
 	// The socket is still good, and becomes the new node's.
 	n, _ := m.node("new", func(cfg *Config) { cfg.Socket = socket })
-	if err := n.Reach(t.Context(), b.Addr()); err != nil {
+	if err := n.CheckReachable(t.Context(), b.Addr()); err != nil {
 		t.Error(err)
 	}
-	if err := b.Reach(t.Context(), n.Addr()); err != nil {
+	if err := b.CheckReachable(t.Context(), n.Addr()); err != nil {
 		t.Error(err)
 	}
 }

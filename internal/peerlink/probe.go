@@ -171,11 +171,11 @@ func probeTCP(ctx context.Context, addr netip.AddrPort) error {
 	return nil
 }
 
-// Reach checks that a node, or a joining node's DialOn socket, responds at addr. It sends up to three UDP probes over
-// three seconds and, if TCP is enabled, one TCP probe in parallel. Either reply counts as success. Reach does not
+// CheckReachable checks that a node, or a joining node's DialOn socket, responds at addr. It sends up to three UDP probes over
+// three seconds and, if TCP is enabled, one TCP probe in parallel. Either reply counts as success. CheckReachable does not
 // identify the responder. An address behind NAT that has talked to this node may respond even though other nodes cannot
 // reach it.
-func (l *Link) Reach(ctx context.Context, addr netip.AddrPort) error {
+func (l *Link) CheckReachable(ctx context.Context, addr netip.AddrPort) error {
 	if err := l.waitUntilListening(ctx); err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func TestRunOnceAndCallsAfterTheEnd(t *testing.T) {
 	_, control := a.Control("b").RoundTrip(request(t, "GET", "http://f/", ""))
 	_, raw := a.DialRaw(t.Context(), addr)
 	_, _, accept := a.AcceptRaw(t.Context())
-	for _, err := range []error{hop, control, raw, accept, a.Reach(t.Context(), addr)} {
+	for _, err := range []error{hop, control, raw, accept, a.CheckReachable(t.Context(), addr)} {
 		if !errors.Is(err, net.ErrClosed) {
 			t.Errorf("got %v", err)
 		}

@@ -163,7 +163,7 @@ func TestSimPatience(t *testing.T) {
 			accepting(rw, r)
 		})
 		send := func(path string, limit time.Duration) (time.Duration, error) {
-			ctx, cancel := context.WithTimeoutCause(WithPatience(t.Context()), limit, errResponseFinished)
+			ctx, cancel := context.WithTimeoutCause(WithoutAcceptTimeout(t.Context()), limit, errResponseFinished)
 			defer cancel()
 			start := time.Now()
 			resp, err := a.RoundTripHop("b", request(t, "GET", "http://f"+path, "").WithContext(ctx))
@@ -285,7 +285,7 @@ func TestSimReach(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.pair(t, nil)
 		start := time.Now()
-		if err := a.Reach(t.Context(), b.Addr()); err != nil {
+		if err := a.CheckReachable(t.Context(), b.Addr()); err != nil {
 			t.Error(err)
 		}
 		if took := time.Since(start); took != 2*oneWay {
@@ -293,12 +293,12 @@ func TestSimReach(t *testing.T) {
 		}
 		w.cut.Store(true)
 		start = time.Now()
-		if err := a.Reach(t.Context(), b.Addr()); err == nil || time.Since(start) != 3*time.Second {
+		if err := a.CheckReachable(t.Context(), b.Addr()); err == nil || time.Since(start) != 3*time.Second {
 			t.Errorf("unreachable: %v after %v", err, time.Since(start))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if err := a.Reach(ctx, netip.MustParseAddrPort("10.0.0.9:1")); !errors.Is(err, context.DeadlineExceeded) {
+		if err := a.CheckReachable(ctx, netip.MustParseAddrPort("10.0.0.9:1")); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("canceled: %v", err)
 		}
 	})

@@ -138,8 +138,8 @@ func TestFallback(t *testing.T) {
 	fence.up.Store(true)
 	exchanged(t, a, b, "b")
 	exchanged(t, b, a, "a")
-	if a.Over("b") != "tcp" || b.Over("a") != "tcp" {
-		t.Errorf("a reaches b over %q, b a over %q, want tcp", a.Over("b"), b.Over("a"))
+	if a.TransportTo("b") != "tcp" || b.TransportTo("a") != "tcp" {
+		t.Errorf("a reaches b over %q, b a over %q, want tcp", a.TransportTo("b"), b.TransportTo("a"))
 	}
 	fence.up.Store(false)
 	poll.Until(t, "back on UDP", func() bool {
@@ -150,7 +150,7 @@ func TestFallback(t *testing.T) {
 			}
 			_ = resp.Body.Close()
 		}
-		return a.Over("b") == "udp" && b.Over("a") == "udp"
+		return a.TransportTo("b") == "udp" && b.TransportTo("a") == "udp"
 	})
 	exchanged(t, a, b, "b")
 	exchanged(t, b, a, "a")
@@ -177,11 +177,11 @@ func TestUDPStays(t *testing.T) {
 	b, _, _ := m.fenced("b", nil)
 	exchanged(t, a, b, "b")
 	exchanged(t, b, a, "a")
-	if a.Over("b") != "udp" || len(b.openTunnels()) != 0 {
-		t.Errorf("over %s with %d tunnels", a.Over("b"), len(b.openTunnels()))
+	if a.TransportTo("b") != "udp" || len(b.openTunnels()) != 0 {
+		t.Errorf("over %s with %d tunnels", a.TransportTo("b"), len(b.openTunnels()))
 	}
 	m.revoke("a")
-	b.Recheck()
+	b.CloseUnauthorized()
 	poll.Until(t, "the refusal arrives", func() bool {
 		_, err := a.Control("b").RoundTrip(request(t, "GET", "http://f/", ""))
 		return errors.Is(err, ErrIdentityRefused)
@@ -353,7 +353,7 @@ func TestClientOverTCP(t *testing.T) {
 		if err != nil || readBody(t, resp) != "hello" || c.OverTCP() != up {
 			t.Errorf("fence up is %v: %v, over TCP is %v", up, err, c.OverTCP())
 		}
-		if err := b.Reach(t.Context(), addrPort(joiner.LocalAddr())); err != nil || !c.Probed() {
+		if err := b.CheckReachable(t.Context(), addrPort(joiner.LocalAddr())); err != nil || !c.Probed() {
 			t.Errorf("fence up is %v: reach: %v, probed %v", up, err, c.Probed())
 		}
 		if err := c.Close(); err != nil {
@@ -362,7 +362,7 @@ func TestClientOverTCP(t *testing.T) {
 	}
 	fence.up.Store(true)
 	_ = port.Close()
-	if err := b.Reach(t.Context(), addrPort(joiner.LocalAddr())); err == nil || !strings.Contains(err.Error(), "TCP port") {
+	if err := b.CheckReachable(t.Context(), addrPort(joiner.LocalAddr())); err == nil || !strings.Contains(err.Error(), "TCP port") {
 		t.Errorf("nobody answers: %v", err)
 	}
 }

@@ -53,7 +53,7 @@ func (p *Project) detectLambda() error {
 		if !exists(file) {
 			continue
 		}
-		text, err := strict.ReadForeign(file)
+		text, err := strict.ReadThirdPartyConfig(file)
 		if err != nil {
 			return err
 		}

@@ -149,14 +149,14 @@ func load(dir, file string, o Options) (*Project, error) {
 	m.Name = cmp.Or(o.Name, m.Name)
 	if err := bundle.CheckManifest(m, o.Regions); err != nil {
 		if readErr == nil {
-			err = doc.Place(err)
+			err = doc.AddPositions(err)
 		}
 		return nil, err
 	}
 	if m.Source == "" {
 		return p, nil
 	}
-	e, err := engine.For(m.Source)
+	e, err := engine.ForSourceFile(m.Source)
 	if err != nil {
 		return nil, err
 	}

@@ -189,7 +189,7 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile) {
 		return
 	}
 	if filepath.Clean(p.staticDir) == "." {
-		ignored, _ := strict.ReadForeign(filepath.Join(p.Dir, ".vercelignore")) // the file is optional
+		ignored, _ := strict.ReadThirdPartyConfig(filepath.Join(p.Dir, ".vercelignore")) // the file is optional
 		p.staticIgnoreRules += string(ignored) + "\n" + vercelPrivateFiles
 	}
 	// Nodes serve exact file names directly, unless a rule has to see the request first.

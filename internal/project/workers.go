@@ -177,7 +177,7 @@ func (p *Project) applyWranglerVariables(c *wrangler.Config) error {
 		}
 	}
 	// Wrangler's configuration rarely lists secrets, but the file with their local values shows which ones exist.
-	local, _ := strict.ReadForeign(filepath.Join(p.Dir, ".dev.vars")) // the file is optional
+	local, _ := strict.ReadThirdPartyConfig(filepath.Join(p.Dir, ".dev.vars")) // the file is optional
 	for _, match := range dotenvNamePattern.FindAllSubmatch(local, -1) {
 		if !p.hasVariable(string(match[1])) {
 			p.warn(".dev.vars sets %s, which will be undefined: add it to secrets in perigee.toml and run `perigee secret set`", match[1])

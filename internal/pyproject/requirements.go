@@ -58,9 +58,9 @@ func readRequirements(dir string) (r *requirements, err error) {
 }
 
 func (r *requirements) read(file string) ([]byte, error) {
-	text, err := strict.ReadForeign(file)
+	text, err := strict.ReadThirdPartyConfig(file)
 	r.cacheKeyInput = append(r.cacheKeyInput, text...)
-	return strict.Text(text), err
+	return strict.NormalizeEncoding(text), err
 }
 
 // readRequirementsFile reads a requirements file, or a constraints file if required is false, and the files that it refers to.

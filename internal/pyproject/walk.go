@@ -78,7 +78,7 @@ func readIgnoreRules(file, prefix string) (gitignore.Rules, error) {
 	if err != nil {
 		return nil, err
 	}
-	return gitignore.Parse(file, prefix, string(strict.Text(text)))
+	return gitignore.Parse(file, prefix, string(strict.NormalizeEncoding(text)))
 }
 
 func (c *collector) walk(d walkState) error {

@@ -24,8 +24,8 @@ const (
 	maxBackoff         = time.Minute
 )
 
-// Remember records the backups that the node in dir will load from. Earlier files take precedence.
-func Remember(dir join.Dir, files []*File) error {
+// SavePendingBackups records the backups that the node in dir will load from. Earlier files take precedence.
+func SavePendingBackups(dir join.Dir, files []*File) error {
 	text, err := json.Marshal(files)
 	if err != nil {
 		return err
@@ -125,7 +125,7 @@ func (l *Loader) sendAvailable(ctx context.Context, files []*File, progress Prog
 	all := slices.DeleteFunc(l.Needs(), func(n admin.RestoreNeed) bool { return n.Lost })
 	for _, f := range files {
 		needs := progress.Remaining(all)
-		if f.Backup == nil || slices.ContainsFunc(f.Offers(needs), func(o admin.RestoreNeed) bool { return o.Node != "" }) {
+		if f.Backup == nil || slices.ContainsFunc(f.AvailableData(needs), func(o admin.RestoreNeed) bool { return o.Node != "" }) {
 			if err := f.verify(); err != nil {
 				if slices.ContainsFunc(needs, func(n admin.RestoreNeed) bool { return len(n.Pending) > 0 }) {
 					return true, err
@@ -133,7 +133,7 @@ func (l *Loader) sendAvailable(ctx context.Context, files []*File, progress Prog
 				continue // the file was taken away after all functions were restored
 			}
 		}
-		offers := f.Offers(needs)
+		offers := f.AvailableData(needs)
 		sent, err := f.Send(ctx, offers, l.Dial)
 		progress.Add(sent)
 		for _, o := range sent {

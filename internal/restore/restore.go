@@ -48,8 +48,8 @@ func Open(path string) (*File, error) {
 	return &File{Path: abs, Made: b.Made, Backup: b}, nil
 }
 
-// Offers reduces a list of needs to the data that the file contains.
-func (f *File) Offers(needs []admin.RestoreNeed) (offers []admin.RestoreNeed) {
+// AvailableData reduces a list of needs to the data that the file contains.
+func (f *File) AvailableData(needs []admin.RestoreNeed) (offers []admin.RestoreNeed) {
 	absent := func(d perigee.Digest) bool { return !f.Backup.HasBundle(d) }
 	for _, n := range needs {
 		n.State = n.State && f.Backup.HasState(n.Function)

@@ -58,14 +58,14 @@ func (u *stateUpload) finish(cause error) error {
 	return <-u.done
 }
 
-// Empty assigns a primary with empty buckets to a function whose state is missing.
-func Empty(ctx context.Context, c *admin.Client, function string) error {
+// ResetState assigns a primary with empty buckets to a function whose state is missing.
+func ResetState(ctx context.Context, c *admin.Client, function string) error {
 	return startStateUpload(ctx, c, function).finish(nil)
 }
 
-// ReadPart reads the next part of an upload. It returns io.EOF only at the end marker, so that a truncated upload is
+// ReadDumpPart reads the next part of an upload. It returns io.EOF only at the end marker, so that a truncated upload is
 // never taken for a complete one.
-func ReadPart(r io.Reader) ([]byte, error) {
+func ReadDumpPart(r io.Reader) ([]byte, error) {
 	var size uint32
 	switch err := binary.Read(r, binary.BigEndian, &size); {
 	case err != nil:

@@ -91,7 +91,7 @@ func workspaceMemberPatterns(dir string) (patterns []string) {
 		}
 	}
 	var pnpm struct{ Packages []string }
-	if text, err := strict.ReadForeign(filepath.Join(dir, "pnpm-workspace.yaml")); err == nil && yaml.Unmarshal(text, &pnpm) == nil {
+	if text, err := strict.ReadThirdPartyConfig(filepath.Join(dir, "pnpm-workspace.yaml")); err == nil && yaml.Unmarshal(text, &pnpm) == nil {
 		patterns = append(patterns, pnpm.Packages...)
 	}
 	return patterns

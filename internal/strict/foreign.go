@@ -14,8 +14,8 @@ import (
 // maxThirdPartyConfigBytes limits the configuration files of other tools.
 const maxThirdPartyConfigBytes = 1 << 20
 
-// ReadForeign reads a configuration file of another tool, such as package.json, without its byte order mark.
-func ReadForeign(path string) ([]byte, error) {
+// ReadThirdPartyConfig reads a configuration file of another tool, such as package.json, without its byte order mark.
+func ReadThirdPartyConfig(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -25,12 +25,12 @@ func ReadForeign(path string) ([]byte, error) {
 	if len(b) > maxThirdPartyConfigBytes {
 		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxThirdPartyConfigBytes>>20)
 	}
-	return Text(b), err
+	return NormalizeEncoding(b), err
 }
 
 // ReadJSONC reads a JSON file that may have comments and trailing commas. Unknown keys are allowed.
 func ReadJSONC(path string, v any) error {
-	b, err := ReadForeign(path)
+	b, err := ReadThirdPartyConfig(path)
 	if err != nil {
 		return err
 	}

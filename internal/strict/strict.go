@@ -2,7 +2,7 @@
 // line, column, key and violated rule. Unknown keys are always errors, with a suggestion for likely typos.
 //
 // Validating values is the caller's job. The caller decodes into a struct that holds the defaults, so an absent key
-// keeps its default while an empty one overrides it. It then validates the struct and calls Doc.Place to add positions
+// keeps its default while an empty one overrides it. It then validates the struct and calls Doc.AddPositions to add positions
 // to any problems.
 //
 // The package is stateless and starts no goroutines. Only the Read functions perform I/O. Input size limits bound its
@@ -56,7 +56,7 @@ func Decode(file string, b []byte, v any) (*Doc, error) {
 	if len(b) > MaxBytes {
 		return nil, Problems{{File: file, Text: fmt.Sprintf("the file is larger than the limit of %d KiB", MaxBytes>>10)}}
 	}
-	doc := &Doc{file: file, text: bytes.Clone(Text(b)), keyOffsets: map[string]int{}}
+	doc := &Doc{file: file, text: bytes.Clone(NormalizeEncoding(b)), keyOffsets: map[string]int{}}
 	w := schemaChecker{doc: doc, root: reflect.TypeOf(v).Elem(), arrayLengths: map[string]int{}}
 	w.walk()
 	if w.syntaxErr == nil && len(w.problems) > 0 {
@@ -83,9 +83,9 @@ func (d *Doc) problemFromError(err error) Problem {
 	return p
 }
 
-// Place adds the file, line and column to Problems and returns other errors unchanged. A key that is absent from the
+// AddPositions adds the file, line and column to Problems and returns other errors unchanged. A key that is absent from the
 // file gets the position of its nearest enclosing table, if any.
-func (d *Doc) Place(err error) error {
+func (d *Doc) AddPositions(err error) error {
 	var found Problems
 	if !errors.As(err, &found) {
 		return err

@@ -152,11 +152,11 @@ func TestPlace(t *testing.T) {
 	} {
 		var ps Problems
 		ps.Add(key, "bad")
-		if got := doc.Place(ps.Err()).Error(); got != want+key+": bad" {
+		if got := doc.AddPositions(ps.Err()).Error(); got != want+key+": bad" {
 			t.Errorf("got %q, want %q", got, want+key+": bad")
 		}
 	}
-	if other := errors.New("other"); doc.Place(other) != other || doc.Place(nil) != nil {
+	if other := errors.New("other"); doc.AddPositions(other) != other || doc.AddPositions(nil) != nil {
 		t.Error("an error without problems must stay as it is")
 	}
 }
@@ -191,7 +191,7 @@ func TestNear(t *testing.T) {
 		"memroy": "memory", "memori": "memory", "timeouts": "timeout", "time_out": "timeout", "fule": "fuel", "fuels": "fuel",
 		"MAX-OPEN": "max_open", "concurency": "concurrency", "cpu": "", "x": "", "": "", strings.Repeat("m", 1000): "",
 	} {
-		if got := Near(word, known); got != want {
+		if got := ClosestMatch(word, known); got != want {
 			t.Errorf("Near(%.20q) = %q, want %q", word, got, want)
 		}
 	}

@@ -2,9 +2,9 @@ package strict
 
 import "strings"
 
-// Near returns the known word that word is most likely a typo of, or "" if there is none. A match differs only in case
+// ClosestMatch returns the known word that word is most likely a typo of, or "" if there is none. A match differs only in case
 // or in '-' versus '_', or has an edit distance of at most a third of the word's length.
-func Near(word string, known []string) string {
+func ClosestMatch(word string, known []string) string {
 	const longest = 64 // no known word is longer, and edit distance takes quadratic time
 	if len(word) > longest {
 		return ""

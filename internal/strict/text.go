@@ -6,9 +6,9 @@ import (
 	"unicode/utf16"
 )
 
-// Text strips a byte order mark and converts UTF-16 to UTF-8. Windows editors write such files, which TOML, PEM and
+// NormalizeEncoding strips a byte order mark and converts UTF-16 to UTF-8. Windows editors write such files, which TOML, PEM and
 // JSON parsers reject. Input without a byte order mark is returned unchanged.
-func Text(b []byte) []byte {
+func NormalizeEncoding(b []byte) []byte {
 	var order binary.ByteOrder
 	switch {
 	case bytes.HasPrefix(b, []byte("\xef\xbb\xbf")):

@@ -38,7 +38,7 @@ func TestSavedOnWindows(t *testing.T) {
 			t.Errorf("%s: %+v, %v", form, v, err)
 		}
 	}
-	if got := Text([]byte("\xff\xfea\x00b")); string(got) != "a" {
+	if got := NormalizeEncoding([]byte("\xff\xfea\x00b")); string(got) != "a" {
 		t.Errorf("half a character at the end: %q", got)
 	}
 }

@@ -133,7 +133,7 @@ func (w *schemaChecker) reportUnknownKey(t reflect.Type, path, name string, at *
 		place = "in [" + path + "]"
 	}
 	text := fmt.Sprintf("unknown key %s %s", quote(name), place)
-	switch near := Near(name, tableKeys(t)); {
+	switch near := ClosestMatch(name, tableKeys(t)); {
 	case near != "":
 		text += fmt.Sprintf("; did you mean %q?", near)
 	case path != "" && fieldType(w.root, name) != nil:

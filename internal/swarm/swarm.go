@@ -44,8 +44,8 @@ type Source struct {
 	Complete bool          // the node has the whole blob; otherwise Announce reports its slices
 }
 
-// Ask is a request for a slice.
-type Ask struct {
+// SliceRequest is a request for a slice.
+type SliceRequest struct {
 	From  perigee.NodeID
 	Slice int
 }
@@ -92,11 +92,11 @@ func New(self perigee.NodeID, region perigee.Region, count int, now time.Time) *
 	}
 }
 
-// Left returns how many slices are missing.
-func (s *Swarm) Left() int { return s.missingSlices }
+// MissingSlices returns how many slices are missing.
+func (s *Swarm) MissingSlices() int { return s.missingSlices }
 
-// Progress returns the arrival time of the last slice, or the start time if none has arrived.
-func (s *Swarm) Progress() time.Time { return s.lastProgressAt }
+// LastProgressAt returns the arrival time of the last slice, or the start time if none has arrived.
+func (s *Swarm) LastProgressAt() time.Time { return s.lastProgressAt }
 
 // Sources returns how many sources there are, and how many of them are complete.
 func (s *Swarm) Sources() (all, complete int) {
@@ -108,16 +108,16 @@ func (s *Swarm) Sources() (all, complete int) {
 	return len(s.sources), complete
 }
 
-// Here marks slice i as available locally.
-func (s *Swarm) Here(i int) {
+// MarkDownloaded marks slice i as available locally.
+func (s *Swarm) MarkDownloaded(i int) {
 	if !s.slices[i].downloaded {
 		s.slices[i].downloaded = true
 		s.missingSlices--
 	}
 }
 
-// Join adds a source or updates an existing one. It reports whether the source is new.
-func (s *Swarm) Join(src Source) bool {
+// AddSource adds a source or updates an existing one. It reports whether the source is new.
+func (s *Swarm) AddSource(src Source) bool {
 	if old := s.sources[src.ID]; old != nil {
 		old.Complete, old.RTT = old.Complete || src.Complete, src.RTT
 		return false
@@ -155,20 +155,20 @@ func (s *Swarm) Drop(id perigee.NodeID) {
 	}
 }
 
-// Arrived records a verified slice and returns the other requests for it, which the caller can cancel.
-func (s *Swarm) Arrived(a Ask, now time.Time) (redundant []Ask) {
+// MarkReceived records a verified slice and returns the other requests for it, which the caller can cancel.
+func (s *Swarm) MarkReceived(a SliceRequest, now time.Time) (redundant []SliceRequest) {
 	sl := &s.slices[a.Slice]
 	for _, other := range sl.requests {
 		other.from.inFlight--
 		if other.from.ID == a.From {
 			other.from.adjustWindow(now.Sub(other.sentAt))
 		} else {
-			redundant = append(redundant, Ask{other.from.ID, a.Slice})
+			redundant = append(redundant, SliceRequest{other.from.ID, a.Slice})
 		}
 	}
 	sl.requests = nil
 	s.lastProgressAt = now
-	s.Here(a.Slice)
+	s.MarkDownloaded(a.Slice)
 	return redundant
 }
 
@@ -190,8 +190,8 @@ func (src *sourceState) adjustWindow(took time.Duration) {
 	}
 }
 
-// Busy records that an overloaded source rejected a request. It pauses the source and reschedules the slice.
-func (s *Swarm) Busy(a Ask, now time.Time) {
+// MarkBusy records that an overloaded source rejected a request. It pauses the source and reschedules the slice.
+func (s *Swarm) MarkBusy(a SliceRequest, now time.Time) {
 	sl := &s.slices[a.Slice]
 	for _, other := range sl.requests {
 		if other.from.ID == a.From {
@@ -204,7 +204,7 @@ func (s *Swarm) Busy(a Ask, now time.Time) {
 }
 
 // Next returns the requests to send now. Call it after every event and periodically.
-func (s *Swarm) Next(now time.Time) (asks []Ask) {
+func (s *Swarm) Next(now time.Time) (asks []SliceRequest) {
 	sh := s.assignSlices()
 	s.nodeShare.update(s, now, sh.inNodeShare)
 	s.regionShare.update(s, now, sh.inRegionShare)
@@ -228,7 +228,7 @@ func (s *Swarm) Next(now time.Time) (asks []Ask) {
 		}
 		src.inFlight++
 		s.slices[i].requests = append(s.slices[i].requests, pendingRequest{src, now})
-		asks = append(asks, Ask{src.ID, i})
+		asks = append(asks, SliceRequest{src.ID, i})
 	}
 }
 

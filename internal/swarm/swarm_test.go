@@ -88,7 +88,7 @@ func (w *world) run(limit time.Duration) bool {
 		}
 		for _, other := range w.order {
 			if o := w.nodes[other]; o != m {
-				m.swarm.Join(Source{ID: o.id, Region: o.region, RTT: 2 * w.way(m, o), Complete: o.swarm == nil})
+				m.swarm.AddSource(Source{ID: o.id, Region: o.region, RTT: 2 * w.way(m, o), Complete: o.swarm == nil})
 			}
 		}
 		w.tick(m)
@@ -98,7 +98,7 @@ func (w *world) run(limit time.Duration) bool {
 		w.queue = w.queue[1:]
 		w.now = e.at
 		e.do()
-		if !slices.ContainsFunc(w.order, func(id perigee.NodeID) bool { m := w.nodes[id]; return m.swarm != nil && m.swarm.Left() > 0 }) {
+		if !slices.ContainsFunc(w.order, func(id perigee.NodeID) bool { m := w.nodes[id]; return m.swarm != nil && m.swarm.MissingSlices() > 0 }) {
 			return true
 		}
 	}
@@ -109,7 +109,7 @@ const stall = 4 * time.Second
 
 func (w *world) tick(m *member) {
 	w.ask(m)
-	if m.swarm.Left() > 0 {
+	if m.swarm.MissingSlices() > 0 {
 		w.after(50*time.Millisecond, func() { w.tick(m) })
 	}
 }
@@ -126,7 +126,7 @@ func (w *world) ask(m *member) {
 	}
 }
 
-func (w *world) serve(from, to *member, a Ask) {
+func (w *world) serve(from, to *member, a SliceRequest) {
 	if from.deaf || !from.here[a.Slice] {
 		return
 	}
@@ -143,10 +143,10 @@ func (w *world) serve(from, to *member, a Ask) {
 		if from.liar {
 			to.swarm.Drop(from.id)
 		} else if !to.here[a.Slice] {
-			to.swarm.Arrived(a, w.now)
+			to.swarm.MarkReceived(a, w.now)
 			to.here[a.Slice] = true
 			w.announce(to, a.Slice)
-			if to.swarm.Left() == 0 {
+			if to.swarm.MissingSlices() == 0 {
 				to.done = w.now
 			}
 		}
@@ -231,7 +231,7 @@ func TestAnyWorld(t *testing.T) {
 		if !w.run(limit) {
 			for _, m := range w.nodes {
 				if m.swarm != nil {
-					t.Logf("%s lacks %d", m.id, m.swarm.Left())
+					t.Logf("%s lacks %d", m.id, m.swarm.MissingSlices())
 				}
 			}
 			t.Fatalf("world %d: not done within %v", seed, limit)
@@ -244,22 +244,22 @@ func TestAnyWorld(t *testing.T) {
 func TestBounds(t *testing.T) {
 	now := time.Unix(0, 0)
 	s := New("a", "fra", 100, now)
-	s.Join(Source{ID: "b", Region: "fra", Complete: true})
+	s.AddSource(Source{ID: "b", Region: "fra", Complete: true})
 	if asks := s.Next(now); len(asks) != initialRequestWindow {
 		t.Errorf("%d requests at once of a source that answered none", len(asks))
 	}
-	s.Join(Source{ID: "c", Region: "fra"})
+	s.AddSource(Source{ID: "c", Region: "fra"})
 	if asks := s.Next(now); len(asks) != 0 {
 		t.Errorf("%v, of one that has said nothing", asks)
 	}
 	if !s.Announce("c", 7) || s.Announce("c", 7) || s.Announce("c", -1) || s.Announce("c", 100) {
 		t.Error("announcements that can't be are believed, or one that can is not")
 	}
-	if asks := s.Next(now); !slices.Equal(asks, []Ask{{"c", 7}}) {
+	if asks := s.Next(now); !slices.Equal(asks, []SliceRequest{{"c", 7}}) {
 		t.Errorf("%v, of one that has slice 7", asks)
 	}
-	s.Join(Source{ID: "d", Region: "fra", Complete: true})
-	s.Join(Source{ID: "e", Region: "fra", Complete: true})
+	s.AddSource(Source{ID: "d", Region: "fra", Complete: true})
+	s.AddSource(Source{ID: "e", Region: "fra", Complete: true})
 	asked := map[int]int{7: 1}
 	for range 200 {
 		now = now.Add(100 * time.Millisecond)
@@ -277,7 +277,7 @@ func TestBounds(t *testing.T) {
 			t.Errorf("%s has %d requests at once, its window is %d", src.ID, src.inFlight, src.window)
 		}
 	}
-	s.Busy(Ask{"c", 7}, now)
+	s.MarkBusy(SliceRequest{"c", 7}, now)
 	for _, a := range s.Next(now) {
 		if a.From == "c" {
 			t.Error("a busy source is asked again at once")
@@ -296,20 +296,20 @@ func TestBounds(t *testing.T) {
 func TestLate(t *testing.T) {
 	now := time.Unix(0, 0)
 	s := New("a", "fra", 2, now)
-	s.Join(Source{ID: "b", Region: "fra", Complete: true})
-	s.Join(Source{ID: "c", Region: "syd", Complete: true, RTT: 200 * time.Millisecond})
-	if asks := s.Next(now); !slices.Equal(asks, []Ask{{"b", 0}, {"b", 1}}) {
+	s.AddSource(Source{ID: "b", Region: "fra", Complete: true})
+	s.AddSource(Source{ID: "c", Region: "syd", Complete: true, RTT: 200 * time.Millisecond})
+	if asks := s.Next(now); !slices.Equal(asks, []SliceRequest{{"b", 0}, {"b", 1}}) {
 		t.Errorf("at first: %v", asks)
 	}
 	if asks := s.Next(now.Add(stallTimeout / 2)); len(asks) != 0 {
 		t.Errorf("from far, while one near may bring it: %v", asks)
 	}
 	now = now.Add(2 * stallTimeout)
-	if asks := s.Next(now); !slices.Equal(asks, []Ask{{"c", 0}, {"c", 1}}) {
+	if asks := s.Next(now); !slices.Equal(asks, []SliceRequest{{"c", 0}, {"c", 1}}) {
 		t.Errorf("after a while without an answer: %v", asks)
 	}
-	if redundant := s.Arrived(Ask{"c", 1}, now); !slices.Equal(redundant, []Ask{{"b", 1}}) || s.Left() != 1 {
-		t.Errorf("useless %v, %d left", redundant, s.Left())
+	if redundant := s.MarkReceived(SliceRequest{"c", 1}, now); !slices.Equal(redundant, []SliceRequest{{"b", 1}}) || s.MissingSlices() != 1 {
+		t.Errorf("useless %v, %d left", redundant, s.MissingSlices())
 	}
 }
 

@@ -19,8 +19,8 @@ type Trigger struct {
 	routePrefix string // the route prefix that the function sees in front of Path
 }
 
-// Of returns the triggers of a manifest.
-func Of(m *perigee.Manifest) []Trigger {
+// FromManifest returns the triggers of a manifest.
+func FromManifest(m *perigee.Manifest) []Trigger {
 	prefix := ""
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		prefix = strings.TrimSuffix(m.Routes[0].Path, "/")
@@ -44,7 +44,7 @@ func (t Trigger) SameSource(o Trigger) bool {
 
 // HandledBy reports whether a revision expects the trigger's requests at the same path and in the same format.
 func (t Trigger) HandledBy(m *perigee.Manifest) bool {
-	return slices.ContainsFunc(Of(m), func(o Trigger) bool {
+	return slices.ContainsFunc(FromManifest(m), func(o Trigger) bool {
 		return t.SameSource(o) && t.Where() == o.Where() && t.routePrefix == o.routePrefix && (t.Batch > 0) == (o.Batch > 0)
 	})
 }
@@ -60,8 +60,8 @@ type Set struct {
 	fn     *perigee.Function
 }
 
-// For returns the triggers of a function, which may be nil. If rollout is nil, the live revision serves.
-func For(v *perigee.View, fn *perigee.Function, rollout func(*perigee.View, *perigee.Function) *placement.Rollout) Set {
+// ForFunction returns the triggers of a function, which may be nil. If rollout is nil, the live revision serves.
+func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.View, *perigee.Function) *placement.Rollout) Set {
 	if fn == nil {
 		return Set{}
 	}
@@ -92,7 +92,7 @@ func (s Set) Active() []Trigger {
 	if s.Serving == nil {
 		return nil
 	}
-	return slices.DeleteFunc(Of(&s.Serving.Manifest), func(t Trigger) bool {
+	return slices.DeleteFunc(FromManifest(&s.Serving.Manifest), func(t Trigger) bool {
 		return s.canary != nil && !t.HandledBy(&s.canary.Manifest)
 	})
 }
@@ -102,9 +102,9 @@ func (s Set) Declared() []Trigger {
 	if s.Serving == nil {
 		return nil
 	}
-	list := Of(&s.Serving.Manifest)
+	list := FromManifest(&s.Serving.Manifest)
 	if s.canary != nil {
-		for _, t := range Of(&s.canary.Manifest) {
+		for _, t := range FromManifest(&s.canary.Manifest) {
 			if !slices.Contains(list, t) {
 				list = append(list, t)
 			}
@@ -113,10 +113,10 @@ func (s Set) Declared() []Trigger {
 	return list
 }
 
-// Since returns the time from which the trigger has been deployed without interruption. If added is true,
+// DeployedSince returns the time from which the trigger has been deployed without interruption. If added is true,
 // the deployment before that time did not have the trigger, so nothing earlier may fire. Otherwise the
 // trigger may be older than the known history.
-func (s Set) Since(t Trigger) (since time.Time, added bool) {
+func (s Set) DeployedSince(t Trigger) (since time.Time, added bool) {
 	if s.Serving == nil {
 		return time.Now(), false
 	}
@@ -124,7 +124,7 @@ func (s Set) Since(t Trigger) (since time.Time, added bool) {
 	for _, d := range s.fn.Timeline {
 		switch {
 		case d.Revision != nil && d.Revision.ID != s.Serving.ID && s.failedCanary(d.Revision.ID): // its triggers never applied
-		case d.Revision != nil && slices.ContainsFunc(Of(&d.Revision.Manifest), t.SameSource):
+		case d.Revision != nil && slices.ContainsFunc(FromManifest(&d.Revision.Manifest), t.SameSource):
 			since, found = d.At, true
 		case found:
 			return since, true
@@ -143,9 +143,9 @@ func (s Set) failedCanary(id perigee.RevisionID) bool {
 	return false
 }
 
-// LastOwner returns the most recent trigger that used a queue name, and its manifest. The manifest is nil if
+// LastQueueOwner returns the most recent trigger that used a queue name, and its manifest. The manifest is nil if
 // the known history has no such trigger.
-func LastOwner(fn *perigee.Function, queue string) (*perigee.Manifest, Trigger) {
+func LastQueueOwner(fn *perigee.Function, queue string) (*perigee.Manifest, Trigger) {
 	var revisions []*perigee.Revision
 	for _, d := range fn.Timeline {
 		if d.Revision != nil {
@@ -153,7 +153,7 @@ func LastOwner(fn *perigee.Function, queue string) (*perigee.Manifest, Trigger) 
 		}
 	}
 	for _, rev := range append(revisions, fn.Kept...) {
-		for _, t := range Of(&rev.Manifest) {
+		for _, t := range FromManifest(&rev.Manifest) {
 			if t.QueueName == queue {
 				return &rev.Manifest, t
 			}

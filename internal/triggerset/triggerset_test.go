@@ -43,7 +43,7 @@ func TestRolloutStages(t *testing.T) {
 		{placement.StageRegion, perigee.NodeAlive, after, after},
 		{placement.StageAll, perigee.NodeAlive, after, after},
 	} {
-		s := For(viewWith(c.canary, "new", perigee.Trying), fn, func(*perigee.View, *perigee.Function) *placement.Rollout {
+		s := ForFunction(viewWith(c.canary, "new", perigee.Trying), fn, func(*perigee.View, *perigee.Function) *placement.Rollout {
 			return &placement.Rollout{Stage: c.stage, Live: "new", Before: "old", Canary: "a"}
 		})
 		if active, declared := names(s.Active()), names(s.Declared()); active != c.active || declared != c.declared {
@@ -70,7 +70,7 @@ func TestSince(t *testing.T) {
 		for i, rev := range c.timeline {
 			fn.Timeline = append(fn.Timeline, perigee.Deployment{Revision: rev, At: time.Unix(int64(100-i), 0)})
 		}
-		since, added := For(viewWith(perigee.NodeAlive, "broken", perigee.TrialFailed), fn, nil).Since(Of(&with.Manifest)[0])
+		since, added := ForFunction(viewWith(perigee.NodeAlive, "broken", perigee.TrialFailed), fn, nil).DeployedSince(FromManifest(&with.Manifest)[0])
 		if !since.Equal(fn.Timeline[c.index].At) || added != c.added {
 			t.Errorf("%s: since %d, added %v", name, since.Unix(), added)
 		}
@@ -91,7 +91,7 @@ func TestRenamedWebhook(t *testing.T) {
 		{[]perigee.Trigger{hook("OTHER", "/new")}, ""},
 		{[]perigee.Trigger{hook("S", "/a"), hook("S", "/b")}, ""},
 	} {
-		if got, _ := RenamedWebhook(Of(&perigee.Manifest{On: c.on}), WebhookOrigin(old, &old.On[0])); got.Path != c.want {
+		if got, _ := RenamedWebhook(FromManifest(&perigee.Manifest{On: c.on}), WebhookOrigin(old, &old.On[0])); got.Path != c.want {
 			t.Errorf("%v: got %q, want %q", c.on, got.Path, c.want)
 		}
 	}

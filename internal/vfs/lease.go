@@ -2,7 +2,7 @@ package vfs
 
 import "sync"
 
-// Lease is a file system whose write access can be revoked. It is read-only after End.
+// Lease is a file system whose write access can be revoked. It is read-only after Revoke.
 type Lease struct {
 	FS
 
@@ -13,8 +13,8 @@ type Lease struct {
 // NewLease wraps fsys in a Lease.
 func NewLease(fsys FS) *Lease { return &Lease{FS: fsys} }
 
-// End waits for writes in progress and makes all later writes fail with the given error.
-func (l *Lease) End(why error) {
+// Revoke waits for writes in progress and makes all later writes fail with the given error.
+func (l *Lease) Revoke(why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.revokedErr = why

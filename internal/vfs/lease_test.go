@@ -16,7 +16,7 @@ func TestLease(t *testing.T) {
 	must(t, vfs.Replace(l, "/d/a", []byte("x")))
 	f, err := l.Append("/d/a")
 	must(t, err)
-	l.End(over)
+	l.Revoke(over)
 	for what, err := range map[string]error{
 		"write": second(f.Write([]byte("y"))), "sync": f.Sync(), "truncate": f.Truncate(0),
 		"create": second(l.Create("/d/b")), "append": second(l.Append("/d/a")), "rename": l.Rename("/d/a", "/d/b"), "remove": l.Remove("/d/a"), "mkdir": l.MkdirAll("/e"),

@@ -126,7 +126,7 @@ func TestReplaceFull(t *testing.T) {
 	d := simdisk.New()
 	must(t, d.MkdirAll("/n"))
 	must(t, vfs.Replace(d, "/n/f", []byte("old")))
-	d.SetRoom(10)
+	d.SetCapacity(10)
 	if err := vfs.Replace(d, "/n/f", make([]byte, 100)); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("replace on a full disk: %v", err)
 	}

@@ -5,11 +5,13 @@ import (
 	"syscall"
 )
 
-// NoRoom reports whether err indicates a full disk or an exceeded quota.
-func NoRoom(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+// IsDiskFull reports whether err indicates a full disk or an exceeded quota.
+func IsDiskFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
 
-// Watch wraps fsys and calls full synchronously whenever an operation fails with a NoRoom error.
-func Watch(fsys FS, full func(error)) FS { return diskFullWatcher{fsys, full} }
+// WatchDiskFull wraps fsys and calls full synchronously whenever an operation fails because the disk is full (see IsDiskFull).
+func WatchDiskFull(fsys FS, full func(error)) FS { return diskFullWatcher{fsys, full} }
 
 type diskFullWatcher struct {
 	FS
@@ -17,7 +19,7 @@ type diskFullWatcher struct {
 }
 
 func (w diskFullWatcher) reportIfFull(err error) error {
-	if NoRoom(err) {
+	if IsDiskFull(err) {
 		w.onFull(err)
 	}
 	return err

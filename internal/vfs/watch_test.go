@@ -13,9 +13,9 @@ import (
 func TestWatch(t *testing.T) {
 	sim := simdisk.New()
 	var heard int
-	fsys := vfs.Watch(sim, func(err error) {
+	fsys := vfs.WatchDiskFull(sim, func(err error) {
 		heard++
-		if !vfs.NoRoom(err) {
+		if !vfs.IsDiskFull(err) {
 			t.Errorf("heard of %v", err)
 		}
 	})
@@ -37,7 +37,7 @@ func TestWatch(t *testing.T) {
 			} else if op == "append" {
 				_, err = fsys.Append("/a")
 			}
-			if !errors.Is(err, fault) || (heard > 0) != vfs.NoRoom(fault) {
+			if !errors.Is(err, fault) || (heard > 0) != vfs.IsDiskFull(fault) {
 				t.Errorf("%s with %v: %v, heard %d times", op, fault, err, heard)
 			}
 			sim.SetFail(nil)

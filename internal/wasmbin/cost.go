@@ -13,11 +13,11 @@ const (
 	maxUncheckedLeafCost = 64   // maximum cost of a function without loops or calls that skips the fuel check
 )
 
-// Limits for the call stack, in units of at most 1 KiB of engine stack. A guest starts with DepthPortion and requests
+// Limits for the call stack, in units of at most 1 KiB of engine stack. A guest starts with DepthIncrement and requests
 // each further portion from the host, so the host can track stack growth up to MaxDepth.
 const (
-	DepthPortion = 512
-	MaxDepth     = 128 << 10
+	DepthIncrement = 512
+	MaxDepth       = 128 << 10
 )
 
 // frameDepthUnits returns an upper bound on a function's frame size, in depth units. Every local and operand may need a

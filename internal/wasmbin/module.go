@@ -155,8 +155,8 @@ func (m *Module) Export(name string) (Export, bool) {
 // not panic on any input.
 func Check(b []byte) (m *Module, err error) { return checkModule(b, false) }
 
-// CheckPart is like Check for a module that will be linked with others. It allows extended constant expressions.
-func CheckPart(b []byte) (m *Module, err error) { return checkModule(b, true) }
+// CheckForLinking is like Check for a module that will be linked with others. It allows extended constant expressions.
+func CheckForLinking(b []byte) (m *Module, err error) { return checkModule(b, true) }
 
 func checkModule(b []byte, part bool) (m *Module, err error) {
 	defer func() {

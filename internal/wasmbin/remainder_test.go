@@ -22,8 +22,8 @@ func TestRemainders(t *testing.T) {
 	more := api.GoFunc(func(_ context.Context, s []uint64) { s[0] += wasmbin.MaxDepth })
 	i64 := []api.ValueType{api.ValueTypeI64}
 	if _, err := r.NewHostModuleBuilder(wasmbin.HostModule).
-		NewFunctionBuilder().WithGoFunction(more, i64, i64).Export(wasmbin.Refill).
-		NewFunctionBuilder().WithGoFunction(more, i64, i64).Export(wasmbin.Deeper).
+		NewFunctionBuilder().WithGoFunction(more, i64, i64).Export(wasmbin.RefillFuelImport).
+		NewFunctionBuilder().WithGoFunction(more, i64, i64).Export(wasmbin.GrowDepthImport).
 		Instantiate(t.Context()); err != nil {
 		t.Fatal(err)
 	}

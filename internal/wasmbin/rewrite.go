@@ -22,9 +22,9 @@ const arm64 = "arm64"
 
 // Imports and exports that Rewrite adds. Guests may not use these names.
 const (
-	HostModule = "perigee"
-	Refill     = "refill" // (i64) -> i64: takes the negative remaining fuel and returns a new, positive amount
-	Deeper     = "deeper" // (i64) -> i64: takes the negative remaining depth and returns a new, nonnegative one
+	HostModule       = "perigee"
+	RefillFuelImport = "refill" // (i64) -> i64: takes the negative remaining fuel and returns a new, positive amount
+	GrowDepthImport  = "deeper" // (i64) -> i64: takes the negative remaining depth and returns a new, nonnegative one
 
 	FuelGlobal  = "perigee:fuel"  // mutable i64, 0 at first
 	StartExport = "perigee:start" // the original start function, which no longer runs automatically
@@ -57,10 +57,10 @@ func (r *Rewritten) Restorable() bool {
 	return !r.OpaqueGlobals && !r.MutatesTables && !r.DropsSegments
 }
 
-// With combines r's code with other's data, initial globals and initial memory size, giving the same result as
+// WithDataFrom combines r's code with other's data, initial globals and initial memory size, giving the same result as
 // RewriteLinked but without Wasm. It returns nil if the code refers to data segments, which makes the data part of the
 // module.
-func (r *Rewritten) With(other *Rewritten) *Rewritten {
+func (r *Rewritten) WithDataFrom(other *Rewritten) *Rewritten {
 	if r.passiveSegments {
 		return nil
 	}
@@ -76,10 +76,10 @@ func (r *Rewritten) With(other *Rewritten) *Rewritten {
 //     Charges are placed at function entry, at each loop iteration and where paths of different cost diverge
 //     (charge.go). A function with loops accumulates them in a local, and deducts that from FuelGlobal on return and
 //     every thousand units. Other functions deduct directly. Bulk operations are charged in advance by length, one MiB
-//     at a time for memory. Refill is called if the fuel is negative at function entry or after a loop's deduction;
+//     at a time for memory. RefillFuelImport is called if the fuel is negative at function entry or after a loop's deduction;
 //     small functions without loops or calls leave this check to their callers. A guest can therefore overrun its fuel
 //     by at most about a thousand units per active call, plus one function body.
-//   - Depth. A function that calls others subtracts its frame size from a counter while it runs, and calls Deeper when
+//   - Depth. A function that calls others subtracts its frame size from a counter while it runs, and calls GrowDepthImport when
 //     the counter is exhausted. A trap leaves the counter unbalanced, so it is the last entry of State.
 //   - Image. Active data segments move to Image. They are replaced by empty passive segments, which is how memory.init
 //     sees them after instantiation, or removed if no instruction refers to a segment.
@@ -312,11 +312,11 @@ func (w *rewriter) rewriteTypeSection() encoder {
 func (w *rewriter) rewriteImportSection(refill uint32) encoder {
 	return w.extendSection(secImport, 2, func(e *encoder) {
 		e.appendName(HostModule)
-		e.appendName(Refill)
+		e.appendName(RefillFuelImport)
 		*e = append(*e, byte(Func))
 		e.u32(refill)
 		e.appendName(HostModule)
-		e.appendName(Deeper)
+		e.appendName(GrowDepthImport)
 		*e = append(*e, byte(Func))
 		e.u32(refill)
 	})
@@ -347,9 +347,9 @@ func (w *rewriter) rewriteGlobalSection() encoder {
 	}
 	w.result.State = append(w.result.State, fmt.Sprint(reservedExportPrefix, "g", w.depthGlobal))
 	if w.linked {
-		w.result.Initial = append(w.result.Initial, DepthPortion)
+		w.result.Initial = append(w.result.Initial, DepthIncrement)
 	}
-	for _, first := range []int64{0, DepthPortion} {
+	for _, first := range []int64{0, DepthIncrement} {
 		e = append(e, byte(I64), 1)
 		e.appendConst(opI64Const, first)
 		e = append(e, opEnd)

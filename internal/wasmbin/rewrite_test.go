@@ -16,17 +16,17 @@ func rewritable() []byte {
 	return []byte(Preamble + string(Cat(
 		Section(1, Vec(Cat(0x60, 0, 0), Cat(0x60, 1, 0x7f, 2, 0x7f, 0x7e))),
 		Section(2, Vec(Cat(Name("m"), Name("f"), 0, 0))),
-		Section(3, Vec(U(0), U(1))),
+		Section(3, Vec(ULEB128(0), ULEB128(1))),
 		Section(4, Vec(Cat(0x70, 0, 3))),
 		Section(5, Vec(Cat(0, 1))),
 		Section(6, Vec(Cat(0x7f, 1, 0x41, 7, 0x0b), Cat(0x70, 0, 0xd2, 1, 0x0b), Cat(0x7b, 1, 0xfd, 0x0c, Repeat(16, 0), 0x0b))),
-		Section(7, Vec(Cat(Name("f"), 0, U(1)), Cat(Name("memory"), 2, 0))),
-		Section(8, U(1)),
-		Section(9, Vec(Cat(0, 0x41, 0, 0x0b, Vec(U(0), U(2))), Cat(5, 0x70, Vec(Cat(0xd2, 1, 0x0b))))),
-		Section(12, U(2)),
+		Section(7, Vec(Cat(Name("f"), 0, ULEB128(1)), Cat(Name("memory"), 2, 0))),
+		Section(8, ULEB128(1)),
+		Section(9, Vec(Cat(0, 0x41, 0, 0x0b, Vec(ULEB128(0), ULEB128(2))), Cat(5, 0x70, Vec(Cat(0xd2, 1, 0x0b))))),
+		Section(12, ULEB128(2)),
 		Section(10, Vec(
-			Cat(U(9), 0, 0x10, 0, 0xd2, 1, 0x1a, 0x10, 0, 0x0b),
-			Cat(U(11), 0, 0x20, 0, 0x42, 5, 0x20, 0, 0x0d, 0, 0x0f, 0x0b), // two results, left by a branch
+			Cat(ULEB128(9), 0, 0x10, 0, 0xd2, 1, 0x1a, 0x10, 0, 0x0b),
+			Cat(ULEB128(11), 0, 0x20, 0, 0x42, 5, 0x20, 0, 0x0d, 0, 0x0f, 0x0b), // two results, left by a branch
 		)),
 		Section(11, Vec(Cat(0, 0x41, 8, 0x0b, Name("one")), Cat(1, Name("two")))),
 		Section(0, Name("name"), "anything"),

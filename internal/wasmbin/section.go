@@ -28,7 +28,7 @@ var sectionOrder = [...]int{
 type moduleChecker struct {
 	reader
 	out          Module
-	willBeLinked bool // the module will be linked with others (CheckPart)
+	willBeLinked bool // the module will be linked with others (CheckForLinking)
 
 	types         []FuncType
 	funcs         []uint32 // type index of each function, imports first

@@ -162,7 +162,7 @@ func readConfigFile(file string) (keys map[string]any, err error) {
 	if filepath.Ext(file) != ".toml" {
 		return keys, strict.ReadJSONC(file, &keys)
 	}
-	text, err := strict.ReadForeign(file)
+	text, err := strict.ReadThirdPartyConfig(file)
 	if err != nil {
 		return nil, err
 	}

@@ -57,7 +57,7 @@ func Dial(ctx context.Context, addrs []string, key ed25519.PrivateKey, genesis [
 	if err != nil {
 		return nil, nil, err
 	}
-	conf, err := identity.PersonClientTLS(peerlink.ALPNAdmin, key, p.Root, p.Cluster)
+	conf, err := identity.AdminClientTLS(peerlink.ALPNAdmin, key, p.Root, p.Cluster)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -232,7 +232,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	if err != nil {
 		return Deployed{}, err
 	}
-	if key := bundle.UnknownKey(m, status.Manifests); key != "" { // an older node would skip this check
+	if key := bundle.UnsupportedManifestKey(m, status.Manifests); key != "" { // an older node would skip this check
 		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, bundle.ErrUnknownKey(key, string(status.Node)))
 	}
 	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{Manifest: *m, Bundle: digest, Size: size})

@@ -95,7 +95,7 @@ func (r *Runner) assignedJobs() map[scheduledJob]bool {
 // nextStep decides what a schedule does next. A run from before the schedule was removed and added again is
 // not a starting point for catching up.
 func (r *Runner) nextStep(j scheduledJob, s *schedule.Schedule, last *schedule.Run, now time.Time) schedule.Step {
-	since, added := r.triggers(j.function).Since(j.trigger)
+	since, added := r.triggers(j.function).DeployedSince(j.trigger)
 	if added && last != nil && last.Slot.Before(since) {
 		if running := last.Ended.IsZero() && now.Sub(last.Seen) < schedule.Lease; !running {
 			last = nil
@@ -220,5 +220,5 @@ func Trigger(r *http.Request, function, id string, slot time.Time) *http.Request
 // triggers returns the current triggers of a function.
 func (r *Runner) triggers(function string) triggerset.Set {
 	v := r.cfg.View()
-	return triggerset.For(v, v.Desired.Functions[function], r.cfg.Rollout)
+	return triggerset.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

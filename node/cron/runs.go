@@ -168,7 +168,7 @@ const maxListedRuns = 5
 
 // List returns the schedules of a function.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) {
-	declared := triggerset.For(r.cfg.View(), fn, r.cfg.Rollout).Declared()
+	declared := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout).Declared()
 	for i, t := range declared {
 		if t.Cron == "" || slices.ContainsFunc(declared[:i], t.SameSource) {
 			continue

@@ -384,7 +384,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 func checkManifestKeysSupported(m *perigee.Manifest, v *perigee.View) error {
 	key, old := "", []string(nil)
 	for _, p := range v.Observed.ByID() {
-		if k := bundle.UnknownKey(m, p.Manifests); k != "" && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {
+		if k := bundle.UnsupportedManifestKey(m, p.Manifests); k != "" && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {
 			key, old = k, append(old, string(p.ID))
 		}
 	}

@@ -58,7 +58,7 @@ func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 	switch {
 	case err != nil:
 	case j == unique && atUnique.etag == "" && atShort.etag != "":
-		if _, added := r.triggers(j.function).Since(j.trigger); added && !r.lastOwnedShortQueueName(j) {
+		if _, added := r.triggers(j.function).DeployedSince(j.trigger); added && !r.lastOwnedShortQueueName(j) {
 			break // the cursor belongs to the other trigger, and may be past this one's first events
 		}
 		err = r.writeCursor(ctx, unique, atUnique, atShort.position)
@@ -73,7 +73,7 @@ func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 // lastOwnedShortQueueName reports whether the job's trigger was the last one to use its short queue name.
 func (r *Runner) lastOwnedShortQueueName(j eventSubscription) bool {
 	if fn := r.cfg.View().Desired.Functions[j.function]; fn != nil {
-		_, t := triggerset.LastOwner(fn, j.trigger.Line())
+		_, t := triggerset.LastQueueOwner(fn, j.trigger.Line())
 		return j.trigger.SameSource(t)
 	}
 	return false

@@ -160,5 +160,5 @@ func (r *Runner) enqueueNewEvents(ctx context.Context, j eventSubscription, find
 // triggers returns the current triggers of a function.
 func (r *Runner) triggers(function string) triggerset.Set {
 	v := r.cfg.View()
-	return triggerset.For(v, v.Desired.Functions[function], r.cfg.Rollout)
+	return triggerset.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

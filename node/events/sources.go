@@ -49,7 +49,7 @@ type stateEvent struct {
 func (r *Runner) pollBucketChanges(ctx context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
 	t := &j.trigger.Trigger
 	q := url.Values{"changes": {""}, "prefix": {t.Prefix}, "after": {position}}
-	since, added := r.triggers(j.function).Since(j.trigger)
+	since, added := r.triggers(j.function).DeployedSince(j.trigger)
 	if position == "" {
 		q.Set("since", strconv.FormatInt(since.UnixMilli(), 10))
 	}
@@ -86,7 +86,7 @@ type deployEvent struct {
 func (r *Runner) pollDeploys(_ context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
 	reported, err := decodePosition(position)
 	now := map[string]string{}
-	since, added := r.triggers(j.function).Since(j.trigger)
+	since, added := r.triggers(j.function).DeployedSince(j.trigger)
 	for _, fn := range r.cfg.View().Desired.ByName() {
 		now[fn.Name] = fn.Head.String()
 		if err != nil || reported[fn.Name] == now[fn.Name] || position == "" && fn.Name != j.function {
@@ -123,7 +123,7 @@ func (r *Runner) pollDeadNodes(_ context.Context, j eventSubscription, position 
 		}
 	}
 	first := position == ""
-	if since, added := r.triggers(j.function).Since(j.trigger); added {
+	if since, added := r.triggers(j.function).DeployedSince(j.trigger); added {
 		now[triggerAddedAtKey] = strconv.FormatInt(since.UnixMilli(), 10)
 		first = reported[triggerAddedAtKey] != now[triggerAddedAtKey]
 	}

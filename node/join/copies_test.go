@@ -20,7 +20,7 @@ func TestCopies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := atomicfile.WriteSync(s.dir.Path(seedsFile), digest.WithLine(b)); err != nil {
+	if err := atomicfile.WriteSync(s.dir.Path(seedsFile), digest.AppendChecksumLine(b)); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := s.dir.Load(); err != nil { // the copies are made

@@ -191,7 +191,7 @@ func (d Dir) Fill(m *Membership) error {
 			return err
 		}
 	}
-	if err := atomicfile.WriteSync(d.Path(gossipKeyFile), digest.WithLine([]byte(hex.EncodeToString(m.GossipKey)))); err != nil {
+	if err := atomicfile.WriteSync(d.Path(gossipKeyFile), digest.AppendChecksumLine([]byte(hex.EncodeToString(m.GossipKey)))); err != nil {
 		return err
 	}
 	return atomicfile.WriteSync(d.Path(genesisFile), m.GenesisRecord)
@@ -303,7 +303,7 @@ func (m *Membership) readGossipKey(path string) error {
 	if err != nil {
 		return err
 	}
-	text, checksumOK := digest.CutLine(text)
+	text, checksumOK := digest.CutChecksumLine(text)
 	if m.GossipKey, err = hex.DecodeString(strings.TrimSpace(string(text))); err != nil || !checksumOK || len(m.GossipKey) != gossipKeySize {
 		return fmt.Errorf("read %s: want %d bytes in hexadecimal, and on the next line their digest", path, gossipKeySize)
 	}
@@ -370,7 +370,7 @@ func (f *SeedFile) read(path string) error {
 	if err != nil {
 		return err
 	}
-	b, checksumOK := digest.CutLine(b)
+	b, checksumOK := digest.CutChecksumLine(b)
 	if err := record.Unmarshal(b, f); err != nil || !checksumOK {
 		*f = SeedFile{}
 		return fmt.Errorf("read %s: the file is corrupt", path)

@@ -172,7 +172,7 @@ func (d Dir) saveSeeds(socket net.PacketConn, reply joinReply) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.WriteSync(d.Path(seedsFile), digest.WithLine(b))
+	return atomicfile.WriteSync(d.Path(seedsFile), digest.AppendChecksumLine(b))
 }
 
 // lockForJoin creates and locks the directory and returns the node's key, reusing the key of an interrupted join.

@@ -39,7 +39,7 @@ const (
 )
 
 func newReachabilityChecker(self perigee.NodeClaims, view func() *perigee.View, link *peerlink.Link) *reachabilityChecker {
-	return &reachabilityChecker{self: self, view: view, probe: link.Reach, control: link.Control, limiter: rate.NewLimiter(reachabilityRateLimit, reachabilityBurstLimit)}
+	return &reachabilityChecker{self: self, view: view, probe: link.CheckReachable, control: link.Control, limiter: rate.NewLimiter(reachabilityRateLimit, reachabilityBurstLimit)}
 }
 
 // check returns an error unless this node and at least one of the queried peers can reach the address. Peers that do

@@ -52,8 +52,8 @@ func NewRevocationCheck(m *Membership, addrs func() []string, log *slog.Logger) 
 
 // NoteCall records the result of a call to a peer. It does not block.
 func (s *RevocationCheck) NoteCall(err error) {
-	refused := errors.Is(err, peerlink.ErrIdentityRefused) || errors.Is(err, identity.ErrOtherCA)
-	over := errors.Is(err, identity.ErrOver)
+	refused := errors.Is(err, peerlink.ErrIdentityRefused) || errors.Is(err, identity.ErrUnknownCA)
+	over := errors.Is(err, identity.ErrCertExpired)
 	if err != nil && !refused && !over {
 		return
 	}
@@ -150,7 +150,7 @@ func (s *RevocationCheck) queryPeer(ctx context.Context, addr string) (reply mem
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	session, err := openRenewalSession(ctx, s.membership.Identity.Root(), addr)
-	if errors.Is(err, identity.ErrOtherCA) {
+	if errors.Is(err, identity.ErrUnknownCA) {
 		err = s.checkSuperseded(ctx, addr, err)
 	}
 	if err != nil {

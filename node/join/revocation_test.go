@@ -28,7 +28,7 @@ func TestRefusedByAll(t *testing.T) {
 	if w := s.Worries(later); w != nil {
 		t.Errorf("after a peer took a call: %q", w)
 	}
-	s.NoteCall(fmt.Errorf("call: %w", identity.ErrOver))
+	s.NoteCall(fmt.Errorf("call: %w", identity.ErrCertExpired))
 	if w := s.Worries(later); len(w) != 1 || !strings.Contains(w[0], "this node's clock shows") {
 		t.Errorf("when all certificates are over: %q", w)
 	}

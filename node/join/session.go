@@ -68,7 +68,7 @@ func openJoinSession(ctx context.Context, token identity.Token, dial dialFunc) (
 func openRenewalSession(ctx context.Context, root *x509.Certificate, addr string) (*joinSession, error) {
 	c, err := peerlink.Dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, func(presented *x509.Certificate) error {
 		if !presented.Equal(root) {
-			return identity.ErrOtherCA
+			return identity.ErrUnknownCA
 		}
 		return nil
 	}))

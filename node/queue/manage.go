@@ -51,7 +51,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		}
 		return byName[queueName]
 	}
-	declared := triggerset.For(r.cfg.View(), fn, r.cfg.Rollout).Declared()
+	declared := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout).Declared()
 	for _, t := range slices.Backward(declared) {
 		if t.QueueName != "" {
 			of(t.QueueName).Path = t.Where()

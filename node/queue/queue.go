@@ -117,5 +117,5 @@ func (r *Runner) Run(ctx context.Context) error {
 // triggers returns the current triggers of a function.
 func (r *Runner) triggers(function string) triggerset.Set {
 	v := r.cfg.View()
-	return triggerset.For(v, v.Desired.Functions[function], r.cfg.Rollout)
+	return triggerset.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

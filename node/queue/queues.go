@@ -86,7 +86,7 @@ func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *
 	if fn == nil || !strings.Contains(j.queueName, ":") {
 		return triggerset.Trigger{}, false
 	}
-	manifest, owner := triggerset.LastOwner(fn, j.queueName)
+	manifest, owner := triggerset.LastQueueOwner(fn, j.queueName)
 	key := queue.DecodeAttribute(m.Header.Get("Ce-Subject"))
 	for _, t := range triggers {
 		if t.UniqueQueueName() == j.queueName || manifest != nil && t.SameSource(owner) ||

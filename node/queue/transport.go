@@ -81,7 +81,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	}
 	declared := r.triggers(function).Declared()
 	if sender != nil && sender.Name == function {
-		declared = append(declared, triggerset.Of(sender)...)
+		declared = append(declared, triggerset.FromManifest(sender)...)
 	}
 	if name == "" || !slices.ContainsFunc(declared, func(t triggerset.Trigger) bool { return t.Queue == name }) {
 		return textResponse(in, http.StatusNotFound, fmt.Sprintf("%s has no queue %q: add an [[on]] table with queue = %[2]q to its perigee.toml", function, name))

@@ -152,7 +152,7 @@ func TestRecipients(t *testing.T) {
 		}
 	}
 	wrapped := make([]byte, 80)
-	env := &identity.Envelope{Version: 1, Text: make([]byte, 64), Keys: []identity.Wrap{{Node: "i-fra-1", Key: wrapped}, {Node: "i-wdc-1", Key: wrapped}}}
+	env := &identity.Envelope{Version: 1, Text: make([]byte, 64), Keys: []identity.WrappedKey{{Node: "i-fra-1", Key: wrapped}, {Node: "i-wdc-1", Key: wrapped}}}
 	sealed, err := env.Marshal()
 	if err != nil {
 		t.Fatal(err)

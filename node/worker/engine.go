@@ -27,7 +27,7 @@ func (r *Replicator) sourceProgram(rev *perigee.Revision, b *bundle.Bundle) *run
 	d := rev.Manifest.Engine
 	return &runtime.Program{
 		Engine: d, Component: func(ctx context.Context) ([]byte, error) { return r.readEngine(ctx, d) },
-		Files: b.Source, Places: engine.Places(b.Source), Modified: rev.Created,
+		Files: b.Source, Places: engine.SourceMapper(b.Source), Modified: rev.Created,
 	}
 }
 

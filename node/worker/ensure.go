@@ -248,7 +248,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 		if spec.Env, spec.Outbound, spec.Dial = env, h.transports.guest, h.transports.dialer(); b.Source != nil {
-			spec.Program.Files = engine.Files(b.Source, env)
+			spec.Program.Files = engine.WithGeneratedFiles(b.Source, env)
 			if spec.Dial != nil {
 				spec.Resolve = h.transports.outbound.Resolve
 			}

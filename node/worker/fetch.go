@@ -66,7 +66,7 @@ type bundleDownload struct {
 	ctx            context.Context
 	events         chan func()
 	work           sync.WaitGroup
-	cancels        map[swarm.Ask]context.CancelCauseFunc
+	cancels        map[swarm.SliceRequest]context.CancelCauseFunc
 	retryAfter     map[perigee.NodeID]time.Time // when each dropped source may be retried
 	lastErrors     map[perigee.NodeID]error     // last error of each source
 	slicesBySource map[perigee.NodeID]int       // slices received from each source
@@ -108,12 +108,12 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, fro
 	self := r.self()
 	f := &bundleDownload{
 		replicator: r, rev: rev, preferredSource: from, partial: into, swarm: swarm.New(self.ID, self.Region, into.Count(), time.Now()),
-		events: make(chan func(), 64), cancels: map[swarm.Ask]context.CancelCauseFunc{},
+		events: make(chan func(), 64), cancels: map[swarm.SliceRequest]context.CancelCauseFunc{},
 		retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
-	here, _, _ := into.After(0)
+	here, _, _ := into.SlicesAfter(0)
 	for _, i := range here {
-		f.swarm.Here(i)
+		f.swarm.MarkDownloaded(i)
 	}
 	began := time.Now()
 	if err := f.run(ctx); err != nil {
@@ -135,7 +135,7 @@ func (f *bundleDownload) run(ctx context.Context) error {
 	tick := time.NewTicker(downloadScheduleInterval)
 	defer tick.Stop()
 	var looked time.Time
-	for f.swarm.Left() > 0 {
+	for f.swarm.MissingSlices() > 0 {
 		now := time.Now()
 		if now.Sub(looked) > sourceSearchInterval {
 			looked = now
@@ -161,7 +161,7 @@ func (f *bundleDownload) run(ctx context.Context) error {
 // checkProgress returns an error if the download can no longer make progress.
 func (f *bundleDownload) checkProgress(now time.Time) error {
 	all, complete := f.swarm.Sources()
-	switch idle := now.Sub(f.swarm.Progress()); {
+	switch idle := now.Sub(f.swarm.LastProgressAt()); {
 	case f.fatalErr != nil:
 		return f.fatalErr
 	case complete == 0 && len(f.lastErrors) > 0 && (all == 0 || idle > sliceIdleTimeout):
@@ -217,7 +217,7 @@ func (f *bundleDownload) addSource(id perigee.NodeID, complete bool, now time.Ti
 	if p := f.replicator.gossip.View().Observed.Nodes[id]; p != nil {
 		src.Region = p.Region
 	}
-	if f.swarm.Join(src) && !complete {
+	if f.swarm.AddSource(src) && !complete {
 		f.work.Go(func() { f.watchSource(id) })
 	}
 }
@@ -293,7 +293,7 @@ func (f *bundleDownload) readSliceList(id perigee.NodeID) error {
 }
 
 // startRequest starts downloading a slice in the background.
-func (f *bundleDownload) startRequest(a swarm.Ask) {
+func (f *bundleDownload) startRequest(a swarm.SliceRequest) {
 	ctx, cancel := context.WithCancelCause(f.ctx)
 	f.cancels[a] = cancel
 	f.work.Go(func() {
@@ -308,20 +308,20 @@ func (f *bundleDownload) startRequest(a swarm.Ask) {
 }
 
 // handleOutcome updates the download state with the outcome of a slice request.
-func (f *bundleDownload) handleOutcome(a swarm.Ask, outcome string, err error) {
+func (f *bundleDownload) handleOutcome(a swarm.SliceRequest, outcome string, err error) {
 	delete(f.cancels, a)
 	now := time.Now()
 	switch outcome {
 	case sliceOK:
 		f.slicesBySource[a.From]++
-		for _, other := range f.swarm.Arrived(a, now) {
+		for _, other := range f.swarm.MarkReceived(a, now) {
 			if cancel := f.cancels[other]; cancel != nil {
 				cancel(errSliceRedundant)
 			}
 		}
 	case sliceRedundant:
 	case slicePeerBusy:
-		f.swarm.Busy(a, now)
+		f.swarm.MarkBusy(a, now)
 	case sliceWriteFailed:
 		f.fatalErr = err
 	case sliceCorrupt:
@@ -334,7 +334,7 @@ func (f *bundleDownload) handleOutcome(a swarm.Ask, outcome string, err error) {
 }
 
 // fetchSlice downloads, verifies and stores one slice.
-func (f *bundleDownload) fetchSlice(ctx context.Context, cancel context.CancelCauseFunc, a swarm.Ask) (outcome string, err error) {
+func (f *bundleDownload) fetchSlice(ctx context.Context, cancel context.CancelCauseFunc, a swarm.SliceRequest) (outcome string, err error) {
 	alarm := time.AfterFunc(sliceIdleTimeout, func() { cancel(errSliceStalled) })
 	defer alarm.Stop()
 	defer func() {
@@ -361,12 +361,12 @@ func (f *bundleDownload) fetchSlice(ctx context.Context, cancel context.CancelCa
 		return sliceRefused, errors.New(control.ErrorText(resp.Body))
 	}
 	var sealed bytes.Buffer
-	sealed.Grow(digest.MaxSealed + bytes.MinRead)
-	if _, err := sealed.ReadFrom(io.LimitReader(idleTimerReader{resp.Body, alarm}, digest.MaxSealed+1)); err != nil {
+	sealed.Grow(digest.MaxSliceWithProof + bytes.MinRead)
+	if _, err := sealed.ReadFrom(io.LimitReader(idleTimerReader{resp.Body, alarm}, digest.MaxSliceWithProof+1)); err != nil {
 		return sliceTransportError, err
 	}
 	switch err := f.partial.Add(a.Slice, sealed.Bytes()); {
-	case errors.Is(err, digest.ErrSlice):
+	case errors.Is(err, digest.ErrSliceMismatch):
 		return sliceCorrupt, err
 	case err != nil:
 		return sliceWriteFailed, err

@@ -95,7 +95,7 @@ func (n *Near) measure(ctx context.Context, host string) (us uint32, ok bool) {
 	defer cancel()
 	best := latencyProbeTimeout
 	for range latencyProbeAttempts {
-		d, err := n.egress.Distance(ctx, host)
+		d, err := n.egress.ConnectLatency(ctx, host)
 		if err != nil {
 			n.log.Debug("failed to measure latency to a host", "host", host, "err", err)
 			continue

@@ -208,7 +208,7 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 		}
 		r.log.Info("bundle deleted", "digest", d)
 	}
-	if err := r.store.Forget(func(d perigee.Digest) bool { return needed[d] || r.bundleRefCounts[d] > 0 }); err != nil {
+	if err := r.store.PrunePartialDownloads(func(d perigee.Digest) bool { return needed[d] || r.bundleRefCounts[d] > 0 }); err != nil {
 		r.log.Warn("failed to delete incomplete downloads", "err", err)
 		r.needsBundleGC = true
 	}

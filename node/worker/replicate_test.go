@@ -365,11 +365,11 @@ func sender(t *testing.T, archive []byte, before func([]byte) []byte) member.Pee
 	}
 	return func(r *http.Request) (*http.Response, error) {
 		i, err := strconv.Atoi(path.Base(r.URL.Path))
-		if err != nil || i >= digest.Slices(int64(len(archive))) {
+		if err != nil || i >= digest.SliceCount(int64(len(archive))) {
 			return member.Says(http.StatusNotFound, []byte("no such slice"))(r)
 		}
-		at, n := digest.Span(int64(len(archive)), i)
-		sealed, err := digest.Seal(archive[at:at+n], tree, i)
+		at, n := digest.SliceRange(int64(len(archive)), i)
+		sealed, err := digest.SliceWithProof(archive[at:at+n], tree, i)
 		if err != nil {
 			return nil, err
 		}
@@ -390,7 +390,7 @@ func TestFetchResumes(t *testing.T) {
 	p := s.pack("a", bytes.Repeat([]byte("0123456789abcdef"), 5*digest.SliceSize/16), perigee.Policy{})
 	rev, _, _ := s.sign(p)
 	var served atomic.Int32
-	count := digest.Slices(p.Archive.Size)
+	count := digest.SliceCount(p.Archive.Size)
 	good := honest(t, p)
 	limited := member.Peer(func(r *http.Request) (*http.Response, error) {
 		if served.Add(1) > 3 {

@@ -120,7 +120,7 @@ func (r *Replicator) ServeList(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	defer done()
-	p := r.store.Coming(rev.Bundle)
+	p := r.store.ActiveDownload(rev.Bundle)
 	if p == nil {
 		http.Error(w, "this node is not downloading the bundle", http.StatusNotFound)
 		return
@@ -128,7 +128,7 @@ func (r *Replicator) ServeList(w http.ResponseWriter, req *http.Request) {
 	conn := http.NewResponseController(w)
 	_ = conn.SetWriteDeadline(time.Now().Add(sliceListStreamTimeout)) // mesh streams support deadlines
 	for n := 0; ; {
-		more, progressed, err := p.After(n)
+		more, progressed, err := p.SlicesAfter(n)
 		n += len(more)
 		b := make([]byte, 0, 4*len(more))
 		for _, i := range more {

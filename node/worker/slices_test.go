@@ -42,8 +42,8 @@ func TestSliceList(t *testing.T) {
 	}
 	add := func(i int) {
 		t.Helper()
-		at, n := digest.Span(p.Archive.Size, i)
-		sealed, err := digest.Seal(archive[at:at+n], tree, i)
+		at, n := digest.SliceRange(p.Archive.Size, i)
+		sealed, err := digest.SliceWithProof(archive[at:at+n], tree, i)
 		if err == nil {
 			err = coming.Add(i, sealed)
 		}
@@ -62,9 +62,9 @@ func TestSliceList(t *testing.T) {
 	defer cancel()
 	f := &bundleDownload{
 		replicator: wdc.rep, rev: rev, partial: into, swarm: swarm.New("wdc-1", "wdc", into.Count(), time.Now()), ctx: ctx, events: make(chan func(), 64),
-		cancels: map[swarm.Ask]context.CancelCauseFunc{}, retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
+		cancels: map[swarm.SliceRequest]context.CancelCauseFunc{}, retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
-	f.swarm.Join(swarm.Source{ID: "fra-1", Region: "fra"})
+	f.swarm.AddSource(swarm.Source{ID: "fra-1", Region: "fra"})
 	ended := make(chan error, 1)
 	go func() { ended <- f.readSliceList("fra-1") }()
 	next := func(what string, want int) {
@@ -94,10 +94,10 @@ func TestSliceList(t *testing.T) {
 	next("what was there", 3)
 	add(1)
 	next("what came then", 1)
-	if got, _, _ := into.After(0); len(got) != 2 {
+	if got, _, _ := into.SlicesAfter(0); len(got) != 2 {
 		t.Errorf("%v are here, want two slices", got)
 	}
-	if outcome, err := f.fetchSlice(ctx, func(error) {}, swarm.Ask{From: "fra-1", Slice: 2}); outcome != sliceNotFound {
+	if outcome, err := f.fetchSlice(ctx, func(error) {}, swarm.SliceRequest{From: "fra-1", Slice: 2}); outcome != sliceNotFound {
 		t.Errorf("a slice that has not come there: %s, %v", outcome, err)
 	}
 	if err := coming.Close(); err != nil {

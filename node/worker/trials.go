@@ -91,7 +91,7 @@ func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, 
 		}
 		tr := &canaryRun{}
 		b, err := os.ReadFile(filepath.Join(dir, f.Name()))
-		b, checksumOK := digest.CutLine(b)
+		b, checksumOK := digest.CutChecksumLine(b)
 		if err != nil || !checksumOK || len(b) > maxCanaryFileBytes || json.Unmarshal(b, tr) != nil {
 			tr = &canaryRun{State: perigee.Untried} // repeat the trial
 		}
@@ -354,7 +354,7 @@ func (t *Trials) save(id perigee.RevisionID, tr *canaryRun) error {
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.Write(filepath.Join(t.dir, string(id)), digest.WithLine(b)); err != nil {
+	if err := atomicfile.Write(filepath.Join(t.dir, string(id)), digest.AppendChecksumLine(b)); err != nil {
 		return fmt.Errorf("save the canary state of revision %s: %w", id, err)
 	}
 	return nil

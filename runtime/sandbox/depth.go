@@ -20,7 +20,7 @@ const unmeteredStackBytes = 256 << 10
 // growCallDepth is called when a guest has used up its call depth allowance; left is the negative balance. wazero
 // doubles a full stack on the Go heap, so twice the current size is reserved.
 func (i *Instance) growCallDepth(left int64) int64 {
-	more := int64(wasmbin.DepthPortion)
+	more := int64(wasmbin.DepthIncrement)
 	more *= max(1, (more-1-left)/more)
 	if i.grantedDepth += more; i.grantedDepth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
 		panic(ErrTooDeep)
@@ -29,7 +29,7 @@ func (i *Instance) growCallDepth(left int64) int64 {
 	for _, f := range i.exportedFuncs {
 		need += 2 * stackBytes(f)
 	}
-	need += (more - wasmbin.DepthPortion) << 10 // allow for a single frame larger than DepthPortion
+	need += (more - wasmbin.DepthIncrement) << 10 // allow for a single frame larger than DepthPortion
 	if more := need - i.stackReservedBytes; more > 0 && need > unmeteredStackBytes {
 		if !i.module.budget.reserve(more) {
 			panic(ErrStack)

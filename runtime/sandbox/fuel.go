@@ -134,10 +134,10 @@ func instantiateMeteringModule(ctx context.Context, r wazero.Runtime) error {
 	b := r.NewHostModuleBuilder(wasmbin.HostModule)
 	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(ctx context.Context, stack []uint64) {
 		stack[0] = uint64(instanceFrom(ctx).refillFuel(ctx, int64(stack[0])))
-	}), i64, i64).Export(wasmbin.Refill)
+	}), i64, i64).Export(wasmbin.RefillFuelImport)
 	b.NewFunctionBuilder().WithGoFunction(api.GoFunc(func(ctx context.Context, stack []uint64) {
 		stack[0] = uint64(instanceFrom(ctx).growCallDepth(int64(stack[0])))
-	}), i64, i64).Export(wasmbin.Deeper)
+	}), i64, i64).Export(wasmbin.GrowDepthImport)
 	if _, err := b.Instantiate(ctx); err != nil {
 		return fmt.Errorf("instantiate %s: %w", wasmbin.HostModule, err)
 	}

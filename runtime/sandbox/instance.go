@@ -72,7 +72,7 @@ func (i *Instance) Start(ctx context.Context) error {
 	i.fuel = mod.ExportedGlobal(wasmbin.FuelGlobal).(api.MutableGlobal)
 	i.mutableGlobals = m.lookupMutableGlobals(mod)
 	i.exportedFuncs = map[string]api.Function{}
-	i.grantedDepth = wasmbin.DepthPortion
+	i.grantedDepth = wasmbin.DepthIncrement
 	i.grantInitialFuel()
 	if more := (i.image.size - i.memory.size) / pageBytes; more > 0 {
 		if _, ok := mod.Memory().Grow(uint32(more)); !ok {
@@ -140,8 +140,8 @@ func (i *Instance) End(clean bool) {
 func (i *Instance) prepareForReuse() bool {
 	switch m := i.module; m.options.Isolation {
 	case Shared:
-		i.mutableGlobals[len(i.mutableGlobals)-1].Set(wasmbin.DepthPortion) // so that the next request's stack growth is counted too
-		i.grantedDepth = wasmbin.DepthPortion
+		i.mutableGlobals[len(i.mutableGlobals)-1].Set(wasmbin.DepthIncrement) // so that the next request's stack growth is counted too
+		i.grantedDepth = wasmbin.DepthIncrement
 		return true
 	case Request:
 		return m.restorable && i.restoreFromImage(m.engine.tracker)
@@ -154,7 +154,7 @@ func (i *Instance) restoreGlobals() {
 	for n, g := range i.mutableGlobals {
 		g.Set(i.image.globals[n])
 	}
-	i.grantedDepth = wasmbin.DepthPortion
+	i.grantedDepth = wasmbin.DepthIncrement
 }
 
 // maxReusableGrowth is the maximum memory growth, in bytes, of a reusable instance. The extra pages stay allocated.

@@ -128,7 +128,7 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	for _, g := range i.mutableGlobals {
 		img.globals = append(img.globals, g.Get())
 	}
-	img.globals[len(img.globals)-1] = wasmbin.DepthPortion // reset the depth allowance, which is the last global
+	img.globals[len(img.globals)-1] = wasmbin.DepthIncrement // reset the depth allowance, which is the last global
 	m.releaseImage()
 	m.image = img
 	m.peakMemoryBytes.Store(max(m.peakMemoryBytes.Load(), img.size))

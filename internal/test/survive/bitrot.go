@@ -18,11 +18,11 @@ import (
 
 // BitRotResult is the result of a bit rot test.
 type BitRotResult struct {
-	Flips      int
-	Served     int // flips that caused corrupt data to be returned
-	Crashes    int // flips that caused a panic or prevented opening the metadata or bundle store
-	Undetected int // undetected flips
-	Why        []string
+	Flips         int
+	CorruptServed int // flips that caused corrupt data to be returned
+	Crashes       int // flips that caused a panic or prevented opening the metadata or bundle store
+	Undetected    int // undetected flips
+	Failures      []string
 }
 
 // FlipBits flips one bit at a time in every 64th byte of a node's metadata and bundles, and reads everything back.
@@ -47,7 +47,7 @@ func (w *World) FlipBits(ctx context.Context) (BitRotResult, error) {
 			for _, other := range disk.Files() {
 				bad.Put(other, disk.Get(other))
 			}
-			bad.Flip(name, 8*at+at/64%8)
+			bad.FlipBit(name, 8*at+at/64%8)
 			sum.Flips++
 			w.checkCorruptedDisk(bad, blobs, fmt.Sprintf("%s, byte %d", name, at), &sum)
 		}
@@ -86,7 +86,7 @@ func (w *World) populate(ctx context.Context, disk *simdisk.Disk) (blobs map[str
 		}
 		blobs[name] = blob
 		if i == 2 { // move the records so far into the snapshot: a damaged log is compacted at startup
-			disk.Flip(path.Join(stateDir, "state.log"), 0)
+			disk.FlipBit(path.Join(stateDir, "state.log"), 0)
 			if g, s, err = w.open(disk); err != nil {
 				return nil, err
 			}
@@ -99,8 +99,8 @@ func (w *World) populate(ctx context.Context, disk *simdisk.Disk) (blobs map[str
 func (w *World) checkCorruptedDisk(disk *simdisk.Disk, blobs map[string][]byte, what string, sum *BitRotResult) {
 	note := func(count *int, format string, args ...any) {
 		*count++
-		if len(sum.Why) < 10 {
-			sum.Why = append(sum.Why, what+": "+fmt.Sprintf(format, args...))
+		if len(sum.Failures) < 10 {
+			sum.Failures = append(sum.Failures, what+": "+fmt.Sprintf(format, args...))
 		}
 	}
 	defer func() {
@@ -121,7 +121,7 @@ func (w *World) checkCorruptedDisk(disk *simdisk.Disk, blobs map[string][]byte, 
 	for name, fn := range g.View().Desired.Functions {
 		blob := blobs[name]
 		if blob == nil || fn.Live.Bundle != digest.Sum(blob) || int(fn.Live.Size) != len(blob) || fn.Live.Manifest.Wasm != name+".wasm" {
-			note(&sum.Served, "function %s differs from the deployed one", name)
+			note(&sum.CorruptServed, "function %s differs from the deployed one", name)
 		}
 	}
 	list, err := s.List()
@@ -140,7 +140,7 @@ func (w *World) checkCorruptedDisk(disk *simdisk.Disk, blobs map[string][]byte, 
 		if err != nil {
 			noticed = true
 		} else if !slices.ContainsFunc([]string{"f0", "f1", "f2", "f3", "f4", "f5"}, func(name string) bool { return bytes.Equal(got, blobs[name]) }) {
-			note(&sum.Served, "bundle %s is corrupt", d)
+			note(&sum.CorruptServed, "bundle %s is corrupt", d)
 		}
 	}
 	if !noticed {

@@ -28,11 +28,11 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// NodeBitRotResult is the result of RotNode.
+// NodeBitRotResult is the result of FlipBitsOnNode.
 type NodeBitRotResult struct {
 	BitRotResult
-	Files    int
-	Unserved int // flips that made the function unavailable; a single node has no second copy of a bundle
+	Files       int
+	Unavailable int // flips that made the function unavailable; a single node has no second copy of a bundle
 }
 
 // bitRotTest repeatedly copies and corrupts a real node's directory.
@@ -48,10 +48,10 @@ type bitRotTest struct {
 	usage        map[usage.Key]usage.Counts
 }
 
-// RotNode populates a real node in tmp, stops it, and flips one bit at a time in its files. It uses up to
+// FlipBitsOnNode populates a real node in tmp, stops it, and flips one bit at a time in its files. It uses up to
 // perFile evenly spaced offsets per file, at multiples of 64 bytes. After each flip, it starts the node, checks
 // the reported functions, regions and usage, and sends an HTTPS request.
-func RotNode(ctx context.Context, program, tmp string, perFile int, log io.Writer) (NodeBitRotResult, error) {
+func FlipBitsOnNode(ctx context.Context, program, tmp string, perFile int, log io.Writer) (NodeBitRotResult, error) {
 	r := &bitRotTest{program: program, tempDir: tmp, log: log, wantBody: "as it was written", usage: map[usage.Key]usage.Counts{}}
 	if err := r.initCluster(ctx); err != nil {
 		return r.NodeBitRotResult, err
@@ -287,8 +287,8 @@ func (r *bitRotTest) flipAndCheck(ctx context.Context, rel string, at int64, bit
 	r.Flips++
 	note := func(count *int, format string, args ...any) {
 		*count++
-		if len(r.Why) < 40 {
-			r.Why = append(r.Why, fmt.Sprintf("%s, byte %d: ", rel, at)+fmt.Sprintf(format, args...))
+		if len(r.Failures) < 40 {
+			r.Failures = append(r.Failures, fmt.Sprintf("%s, byte %d: ", rel, at)+fmt.Sprintf(format, args...))
 		}
 	}
 	stop, err := r.startNode(ctx, bad)
@@ -297,15 +297,15 @@ func (r *bitRotTest) flipAndCheck(ctx context.Context, rel string, at int64, bit
 		return ctx.Err()
 	}
 	if wrong := r.findCorruption(ctx, bad); wrong != "" {
-		note(&r.Served, "%s", wrong)
+		note(&r.CorruptServed, "%s", wrong)
 	}
 	switch got, err := r.sendRequest(ctx); {
 	case errors.As(err, &untrue):
-		note(&r.Served, "%v", err)
+		note(&r.CorruptServed, "%v", err)
 	case err != nil:
-		note(&r.Unserved, "%v", err)
+		note(&r.Unavailable, "%v", err)
 	case got != r.wantBody:
-		note(&r.Served, "unexpected response %q", got)
+		note(&r.CorruptServed, "unexpected response %q", got)
 	}
 	if err := stop(); err != nil {
 		note(&r.Crashes, "%v", err)

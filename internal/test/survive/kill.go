@@ -19,7 +19,7 @@ type KillResult struct {
 	Kills        int
 	Acked        int // acknowledged writes
 	Lost         int // acknowledged writes that were lost
-	Why          []string
+	Failures     []string
 	StartupTimes []time.Duration // sorted times from process start until the admin socket responds
 }
 
@@ -146,7 +146,7 @@ func (k *killTest) check(ctx context.Context) error {
 	for code, number := range k.acked {
 		if there[code] < number || there[code] > k.attemptedWrites {
 			k.Lost++
-			k.Why = append(k.Why, fmt.Sprintf("after kill %d: region %s has write %d, but write %d was acknowledged", k.KillResult.Kills, code, there[code], number))
+			k.Failures = append(k.Failures, fmt.Sprintf("after kill %d: region %s has write %d, but write %d was acknowledged", k.KillResult.Kills, code, there[code], number))
 			k.acked[code] = there[code] // count each loss once
 		}
 	}

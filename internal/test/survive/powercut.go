@@ -88,7 +88,7 @@ func (t *powerCutTrial) run() error {
 	for err == nil {
 		err = t.step()
 	}
-	if !errors.Is(err, simdisk.ErrPower) {
+	if !errors.Is(err, simdisk.ErrPowerFailure) {
 		return err
 	}
 	t.result.Cuts++
@@ -112,7 +112,7 @@ func (t *powerCutTrial) step() error {
 		for _, name := range t.disk.Files() {
 			used += int64(len(t.disk.Get(name)))
 		}
-		t.disk.SetRoom(used + free + 1)
+		t.disk.SetCapacity(used + free + 1)
 	case 1:
 		at := t.rng.IntN(12)
 		t.disk.SetFail(func(op, _ string) error {
@@ -126,9 +126,9 @@ func (t *powerCutTrial) step() error {
 		})
 	}
 	err := t.randomOperation()
-	t.disk.SetRoom(0)
+	t.disk.SetCapacity(0)
 	t.disk.SetFail(nil)
-	if trouble < 2 && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EIO)) && !errors.Is(err, simdisk.ErrPower) {
+	if trouble < 2 && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EIO)) && !errors.Is(err, simdisk.ErrPowerFailure) {
 		return nil
 	}
 	return err

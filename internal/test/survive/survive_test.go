@@ -28,8 +28,8 @@ func TestRot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got.Served+got.Crashes+got.Undetected > 0 || got.Flips < 100 {
-		t.Errorf("of %d flipped bits %d were served, %d fatal, %d not noticed: %q", got.Flips, got.Served, got.Crashes, got.Undetected, got.Why)
+	if got.CorruptServed+got.Crashes+got.Undetected > 0 || got.Flips < 100 {
+		t.Errorf("of %d flipped bits %d were served, %d fatal, %d not noticed: %q", got.Flips, got.CorruptServed, got.Crashes, got.Undetected, got.Failures)
 	}
 	t.Logf("%d flips", got.Flips)
 }

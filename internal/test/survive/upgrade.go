@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Upgrading configures an upgrade test.
-type Upgrading struct {
+// UpgradeConfig configures an upgrade test.
+type UpgradeConfig struct {
 	// Programs lists the binaries in upgrade order. Further upgrades reuse the last one. The first may be an old
 	// release that loses writes and aborts forwarded requests during a handover, so the test does not write
 	// through it then and tolerates those aborts.
@@ -34,8 +34,8 @@ type UpgradeResult struct {
 	Acked       int // acknowledged writes
 	Refused     int // writes that the node explicitly rejected
 	Lost        int // acknowledged writes that were lost, plus rejected writes that took effect
-	Answered    int // requests that got a response
-	Cut         int // requests without a complete response
+	Completed   int // requests that got a response
+	Truncated   int // requests without a complete response
 	Unavailable int // requests rejected with 503
 	Failures    []string
 }
@@ -43,7 +43,7 @@ type UpgradeResult struct {
 // Add adds the results of another run.
 func (u *UpgradeResult) Add(o UpgradeResult) {
 	u.Upgrades, u.Kills, u.Acked, u.Refused, u.Lost = u.Upgrades+o.Upgrades, u.Kills+o.Kills, u.Acked+o.Acked, u.Refused+o.Refused, u.Lost+o.Lost
-	u.Answered, u.Cut, u.Unavailable, u.Failures = u.Answered+o.Answered, u.Cut+o.Cut, u.Unavailable+o.Unavailable, append(u.Failures, o.Failures...)
+	u.Completed, u.Truncated, u.Unavailable, u.Failures = u.Completed+o.Completed, u.Truncated+o.Truncated, u.Unavailable+o.Unavailable, append(u.Failures, o.Failures...)
 }
 
 // maxWriteDuration is the maximum time that clients write before and after an upgrade.
@@ -52,8 +52,8 @@ const maxWriteDuration = 300 * time.Millisecond
 // Upgrade upgrades the nodes of a real cluster in turn while clients write every kind of persistent data and
 // send local and forwarded requests. Every second upgrade of a node is followed by SIGKILL. All acknowledged
 // writes must survive.
-func (c Upgrading) Upgrade(ctx context.Context) (UpgradeResult, error) {
-	u := &upgradeTest{Upgrading: c, writeLedger: newWriteLedger(), rng: rand.New(rand.NewPCG(c.Seed, 1)), certExpiryBase: time.Now().Truncate(time.Second).Add(24 * time.Hour)}
+func (c UpgradeConfig) Upgrade(ctx context.Context) (UpgradeResult, error) {
+	u := &upgradeTest{UpgradeConfig: c, writeLedger: newWriteLedger(), rng: rand.New(rand.NewPCG(c.Seed, 1)), certExpiryBase: time.Now().Truncate(time.Second).Add(24 * time.Hour)}
 	defer func() {
 		for _, m := range u.machines {
 			m.kill()
@@ -72,12 +72,12 @@ func (c Upgrading) Upgrade(ctx context.Context) (UpgradeResult, error) {
 	}
 	stop()
 	u.result.Acked, u.result.Refused = u.count()
-	u.result.Answered, u.result.Cut, u.result.Unavailable, u.result.Failures = int(u.completed.Load()), int(u.truncated.Load()), int(u.unavailable.Load()), append(u.result.Failures, u.failures...)
+	u.result.Completed, u.result.Truncated, u.result.Unavailable, u.result.Failures = int(u.completed.Load()), int(u.truncated.Load()), int(u.unavailable.Load()), append(u.result.Failures, u.failures...)
 	return u.result, err
 }
 
 type upgradeTest struct {
-	Upgrading
+	UpgradeConfig
 	clients
 	*writeLedger
 	result         UpgradeResult

@@ -98,7 +98,7 @@ func (u *upgradeTest) deployFunctions(ctx context.Context) error {
 		short := pinnedFunctionName(m, false)
 		err := u.deploy(ctx, short, 1, wasmtest.Answer(short), pin)
 		if err == nil {
-			err = u.deploy(ctx, pinnedFunctionName(m, true), 1, wasmtest.Pieces(longResponseChunks, chunkInterval), pin)
+			err = u.deploy(ctx, pinnedFunctionName(m, true), 1, wasmtest.ChunkedHandler(longResponseChunks, chunkInterval), pin)
 		}
 		if err != nil {
 			return err

@@ -18,14 +18,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/vfs"
 )
 
-// ErrPower is returned by every write operation after the simulated power failure.
-var ErrPower = errors.New("power is off")
+// ErrPowerFailure is returned by every write operation after the simulated power failure.
+var ErrPowerFailure = errors.New("power is off")
 
 // Disk is an in-memory vfs.FS. Set its exported fields only while it is not in use.
 type Disk struct {
-	CutAt int                         // number of the write operation at which power fails; 0 = never
-	Room  int64                       // capacity in bytes; 0 = unlimited
-	Fail  func(op, name string) error // injects errors for: open, read, create, append, write, sync, truncate, close, rename, remove, mkdir, syncdir
+	CutAt    int                         // number of the write operation at which power fails; 0 = never
+	Capacity int64                       // capacity in bytes; 0 = unlimited
+	Fail     func(op, name string) error // injects errors for: open, read, create, append, write, sync, truncate, close, rename, remove, mkdir, syncdir
 
 	mu            sync.Mutex // guards the fields below and all inodes
 	writeOpCount  int        // write operations so far
@@ -66,7 +66,7 @@ func (d *Disk) Steps() int {
 func (d *Disk) beginWriteOp(op, name string) error {
 	d.writeOpCount++
 	if d.CutAt > 0 && d.writeOpCount >= d.CutAt {
-		return ErrPower
+		return ErrPowerFailure
 	}
 	return d.injectedError(op, name)
 }
@@ -292,10 +292,10 @@ func (d *Disk) syncDir(dir string) {
 func (d *Disk) Free(string) (int64, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.Room == 0 {
+	if d.Capacity == 0 {
 		return math.MaxInt64, nil
 	}
-	return max(0, d.Room-d.usedBytes()), nil
+	return max(0, d.Capacity-d.usedBytes()), nil
 }
 
 func (d *Disk) usedBytes() (n int64) {
@@ -305,11 +305,11 @@ func (d *Disk) usedBytes() (n int64) {
 	return n
 }
 
-// SetRoom changes Room while the disk is used.
-func (d *Disk) SetRoom(room int64) {
+// SetCapacity changes Capacity while the disk is used.
+func (d *Disk) SetCapacity(room int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.Room = room
+	d.Capacity = room
 }
 
 // SetFail changes Fail while the disk is used.
@@ -354,8 +354,8 @@ func (d *Disk) Put(name string, content []byte) {
 	d.inodes[name], d.durableInodes[name] = n, n
 }
 
-// Flip inverts one bit of a file to simulate silent corruption.
-func (d *Disk) Flip(name string, bit int) {
+// FlipBit inverts one bit of a file to simulate silent corruption.
+func (d *Disk) FlipBit(name string, bit int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.inodes[name].data[bit/8] ^= 1 << (bit % 8)
@@ -408,7 +408,7 @@ func (h *fileHandle) Write(b []byte) (int, error) {
 		h.node.data = append(h.node.data, b[:n]...)
 		return n, err
 	}
-	if free := h.disk.Room - h.disk.usedBytes(); h.disk.Room > 0 && int64(len(b)) > free {
+	if free := h.disk.Capacity - h.disk.usedBytes(); h.disk.Capacity > 0 && int64(len(b)) > free {
 		n := max(0, free)
 		h.node.data = append(h.node.data, b[:n]...)
 		return int(n), &fs.PathError{Op: "write", Path: h.name, Err: syscall.ENOSPC}

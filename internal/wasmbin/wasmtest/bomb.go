@@ -100,140 +100,150 @@ func Bombs() []Bomb {
 
 // sectionWithFalseCount builds a module with one section that declares n items but contains none.
 func sectionWithFalseCount(section int) func(n int) []byte {
-	return func(n int) []byte { return Cat(Preamble, Section(section, U(uint64(n)))) }
+	return func(n int) []byte { return Cat(Preamble, Section(section, ULEB128(uint64(n)))) }
 }
 
-func falseParameterCount(n int) []byte { return Cat(Preamble, Section(1, 1, 0x60, U(uint64(n)))) }
+func falseParameterCount(n int) []byte { return Cat(Preamble, Section(1, 1, 0x60, ULEB128(uint64(n)))) }
 
-func falseResultCount(n int) []byte { return Cat(Preamble, Section(1, 1, 0x60, 0, U(uint64(n)))) }
+func falseResultCount(n int) []byte { return Cat(Preamble, Section(1, 1, 0x60, 0, ULEB128(uint64(n)))) }
 
 // sectionsBeforeCode returns the sections before the code section for a module with n functions.
 func sectionsBeforeCode(n int) []byte {
-	return Cat(Preamble, Section(1, 1, 0x60, 0, 0), Section(3, U(uint64(n)), Repeat(n, 0)), Section(4, 1, 0x70, 0, 1), Section(5, 1, 0, 1))
+	return Cat(Preamble, Section(1, 1, 0x60, 0, 0), Section(3, ULEB128(uint64(n)), Repeat(n, 0)), Section(4, 1, 0x70, 0, 1), Section(5, 1, 0, 1))
 }
 
 func falseBodySize(n int) []byte {
-	return Cat(sectionsBeforeCode(1), Section(10, 1, U(uint64(n)), 0x0b))
+	return Cat(sectionsBeforeCode(1), Section(10, 1, ULEB128(uint64(n)), 0x0b))
 }
 
 func falseLocalGroupCount(n int) []byte {
-	code := Cat(U(uint64(n)), 0x0b)
-	return Cat(sectionsBeforeCode(1), Section(10, 1, U(uint64(len(code))), code))
+	code := Cat(ULEB128(uint64(n)), 0x0b)
+	return Cat(sectionsBeforeCode(1), Section(10, 1, ULEB128(uint64(len(code))), code))
 }
 
-// Bodies is a module with copies of one function.
-func Bodies(copies int, locals []byte, code ...any) []byte {
+// ModuleWithBodies is a module with copies of one function.
+func ModuleWithBodies(copies int, locals []byte, code ...any) []byte {
 	b := Cat(locals, Cat(code...), 0x0b)
-	return Cat(sectionsBeforeCode(copies), Section(10, U(uint64(copies)), Repeat(copies, U(uint64(len(b))), b)))
+	return Cat(sectionsBeforeCode(copies), Section(10, ULEB128(uint64(copies)), Repeat(copies, ULEB128(uint64(len(b))), b)))
 }
 
 var noLocals = []byte{0}
 
-func falseBrTableCount(n int) []byte { return Bodies(1, noLocals, Const(0), 0x0e, U(uint64(n)), 0) }
+func falseBrTableCount(n int) []byte {
+	return ModuleWithBodies(1, noLocals, Const(0), 0x0e, ULEB128(uint64(n)), 0)
+}
 
 func falseElementCount(n int) []byte {
-	return Cat(sectionsBeforeCode(1), Section(9, 1, 1, 0, U(uint64(n))))
+	return Cat(sectionsBeforeCode(1), Section(9, 1, 1, 0, ULEB128(uint64(n))))
 }
 
 func falseDataSize(n int) []byte {
-	return Cat(Preamble, Section(5, 1, 0, 1), Section(11, 1, 1, U(uint64(n))))
+	return Cat(Preamble, Section(5, 1, 0, 1), Section(11, 1, 1, ULEB128(uint64(n))))
 }
 
 func falseNameLength(n int) []byte {
-	return Cat(Preamble, Section(5, 1, 0, 1), Section(7, 1, U(uint64(n)), "ab"))
+	return Cat(Preamble, Section(5, 1, 0, 1), Section(7, 1, ULEB128(uint64(n)), "ab"))
 }
 
-func falseCustomNameLength(n int) []byte { return Cat(Preamble, Section(0, U(uint64(n)), "name")) }
+func falseCustomNameLength(n int) []byte {
+	return Cat(Preamble, Section(0, ULEB128(uint64(n)), "name"))
+}
 
-func falseSectionSize(n int) []byte { return Cat(Preamble, 1, U(uint64(n))) }
+func falseSectionSize(n int) []byte { return Cat(Preamble, 1, ULEB128(uint64(n))) }
 
 func unterminatedLEB128(n int) []byte { return Cat(Preamble, 1, Repeat(n, 0x80)) }
 
-func moduleWithLocals(n int) []byte { return Bodies(1, Cat(1, U(uint64(n)), 0x7f)) }
+func moduleWithLocals(n int) []byte { return ModuleWithBodies(1, Cat(1, ULEB128(uint64(n)), 0x7f)) }
 
 func moduleWithLocalGroups(n int) []byte {
-	return Bodies(1, Cat(U(uint64(n)), Repeat(n, U(math.MaxUint32), 0x7f)))
+	return ModuleWithBodies(1, Cat(ULEB128(uint64(n)), Repeat(n, ULEB128(math.MaxUint32), 0x7f)))
 }
 
-func manyFunctionsWithLocals(n int) []byte { return Bodies(n, Cat(1, U(uint64(10_000)), 0x7f)) }
+func manyFunctionsWithLocals(n int) []byte {
+	return ModuleWithBodies(n, Cat(1, ULEB128(uint64(10_000)), 0x7f))
+}
 
 func nestedBlocks(op int) func(n int) []byte {
-	return func(n int) []byte { return Bodies(1, noLocals, Repeat(n, op, 0x40), Repeat(n, 0x0b)) }
+	return func(n int) []byte { return ModuleWithBodies(1, noLocals, Repeat(n, op, 0x40), Repeat(n, 0x0b)) }
 }
 
 func nestedIfs(n int) []byte {
-	return Bodies(1, noLocals, Repeat(n, 0x41, 0, 0x04, 0x40), Repeat(n, 0x0b))
+	return ModuleWithBodies(1, noLocals, Repeat(n, 0x41, 0, 0x04, 0x40), Repeat(n, 0x0b))
 }
 
 func moduleWithBrTargets(n int) []byte {
-	return Bodies(1, noLocals, Const(0), 0x0e, U(uint64(n)), Repeat(n+1, 0))
+	return ModuleWithBodies(1, noLocals, Const(0), 0x0e, ULEB128(uint64(n)), Repeat(n+1, 0))
 }
 
 func manyLoopsAndLocals(n int) []byte {
-	return Bodies(1, Cat(1, U(1000), 0x7f), Repeat(n, Loop(0x20, 0, 0x0d, 0)), Repeat(1000, 0x20, 0, 0x1a))
+	return ModuleWithBodies(1, Cat(1, ULEB128(1000), 0x7f), Repeat(n, Loop(0x20, 0, 0x0d, 0)), Repeat(1000, 0x20, 0, 0x1a))
 }
 
 func manyIfsAndLocals(n int) []byte {
-	return Bodies(1, Cat(1, U(1000), 0x7f), Repeat(n, 0x20, 0, 0x04, 0x40, Const(1), 0x21, 7, 0x0b))
+	return ModuleWithBodies(1, Cat(1, ULEB128(1000), 0x7f), Repeat(n, 0x20, 0, 0x04, 0x40, Const(1), 0x21, 7, 0x0b))
 }
 
-func longBody(n int) []byte { return Bodies(1, noLocals, Repeat(n, 0x01)) }
+func longBody(n int) []byte { return ModuleWithBodies(1, noLocals, Repeat(n, 0x01)) }
 
 func moduleWithParameters(n int) []byte {
-	return Cat(Preamble, Section(1, 1, 0x60, U(uint64(n)), Repeat(n, 0x7f), 0))
+	return Cat(Preamble, Section(1, 1, 0x60, ULEB128(uint64(n)), Repeat(n, 0x7f), 0))
 }
 
 func moduleWithResults(n int) []byte {
-	return Cat(Preamble, Section(1, 1, 0x60, 0, U(uint64(n)), Repeat(n, 0x7f)))
+	return Cat(Preamble, Section(1, 1, 0x60, 0, ULEB128(uint64(n)), Repeat(n, 0x7f)))
 }
 
 func moduleWithBlockParameters(n int) []byte {
-	code := Cat(0, 0x02, U(1), 0x0b, 0x0b)
-	return Cat(Preamble, Section(1, 2, 0x60, 0, 0, 0x60, U(uint64(n)), Repeat(n, 0x7f), 0), Section(3, 1, 0), Section(10, Vec(Cat(U(uint64(len(code))), code))))
+	code := Cat(0, 0x02, ULEB128(1), 0x0b, 0x0b)
+	return Cat(Preamble, Section(1, 2, 0x60, 0, 0, 0x60, ULEB128(uint64(n)), Repeat(n, 0x7f), 0), Section(3, 1, 0), Section(10, Vec(Cat(ULEB128(uint64(len(code))), code))))
 }
 
-func manyTypes(n int) []byte { return Cat(Preamble, Section(1, U(uint64(n)), Repeat(n, 0x60, 0, 0))) }
+func manyTypes(n int) []byte {
+	return Cat(Preamble, Section(1, ULEB128(uint64(n)), Repeat(n, 0x60, 0, 0)))
+}
 
-func moduleWithFunctions(n int) []byte { return Bodies(n, noLocals) }
+func moduleWithFunctions(n int) []byte { return ModuleWithBodies(n, noLocals) }
 
 func moduleWithTables(n int) []byte {
-	return Cat(Preamble, Section(4, U(uint64(n)), Repeat(n, 0x70, 0, 1)))
+	return Cat(Preamble, Section(4, ULEB128(uint64(n)), Repeat(n, 0x70, 0, 1)))
 }
 
-func moduleWithTableSize(n int) []byte { return Cat(Preamble, Section(4, 1, 0x70, 0, U(uint64(n)))) }
+func moduleWithTableSize(n int) []byte {
+	return Cat(Preamble, Section(4, 1, 0x70, 0, ULEB128(uint64(n))))
+}
 
 func moduleWithImportedTable(n int) []byte {
-	return Cat(Preamble, Section(2, 1, Name("a"), Name("b"), 1, 0x70, 0, U(uint64(n))))
+	return Cat(Preamble, Section(2, 1, Name("a"), Name("b"), 1, 0x70, 0, ULEB128(uint64(n))))
 }
 
 func growingTable(n int) []byte {
-	return Bodies(1, noLocals, 0xd0, 0x70, Const(n), 0xfc, 15, 0, 0x1a)
+	return ModuleWithBodies(1, noLocals, 0xd0, 0x70, Const(n), 0xfc, 15, 0, 0x1a)
 }
 
-func moduleWithMemoryPages(n int) []byte { return Cat(Preamble, Section(5, 1, 0, U(uint64(n)))) }
+func moduleWithMemoryPages(n int) []byte { return Cat(Preamble, Section(5, 1, 0, ULEB128(uint64(n)))) }
 
 func moduleWithGlobals(n int) []byte {
-	return Cat(Preamble, Section(6, U(uint64(n)), Repeat(n, 0x7f, 0, Const(0), 0x0b)))
+	return Cat(Preamble, Section(6, ULEB128(uint64(n)), Repeat(n, 0x7f, 0, Const(0), 0x0b)))
 }
 
 func moduleWithImports(n int) []byte {
-	return Cat(Preamble, Section(1, 1, 0x60, 0, 0), Section(2, U(uint64(n)), Repeat(n, Name("a"), Name("b"), 0, 0)))
+	return Cat(Preamble, Section(1, 1, 0x60, 0, 0), Section(2, ULEB128(uint64(n)), Repeat(n, Name("a"), Name("b"), 0, 0)))
 }
 
 func moduleWithExports(n int) []byte {
-	return Cat(Preamble, Section(7, U(uint64(n)), Repeat(n, Name(""), 0, 0)))
+	return Cat(Preamble, Section(7, ULEB128(uint64(n)), Repeat(n, Name(""), 0, 0)))
 }
 
 func moduleWithElements(n int) []byte {
-	return Cat(sectionsBeforeCode(1), Section(9, 1, 1, 0, U(uint64(n)), Repeat(n, 0)))
+	return Cat(sectionsBeforeCode(1), Section(9, 1, 1, 0, ULEB128(uint64(n)), Repeat(n, 0)))
 }
 
 func moduleWithElementSegments(n int) []byte {
-	return Cat(sectionsBeforeCode(1), Section(9, U(uint64(n)), Repeat(n, 1, 0, 0)))
+	return Cat(sectionsBeforeCode(1), Section(9, ULEB128(uint64(n)), Repeat(n, 1, 0, 0)))
 }
 
 func moduleWithDataSegments(n int) []byte {
-	return Cat(Preamble, Section(5, 1, 0, 1), Section(11, U(uint64(n)), Repeat(n, 1, 0)))
+	return Cat(Preamble, Section(5, 1, 0, 1), Section(11, ULEB128(uint64(n)), Repeat(n, 1, 0)))
 }
 
 func longName(n int) []byte {

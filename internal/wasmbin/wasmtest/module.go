@@ -20,11 +20,11 @@ type Module struct {
 // Preamble is the beginning of every core module.
 const Preamble = "\x00asm\x01\x00\x00\x00"
 
-// U encodes an unsigned LEB128.
-func U(n uint64) []byte { return binary.AppendUvarint(nil, n) }
+// ULEB128 encodes an unsigned LEB128.
+func ULEB128(n uint64) []byte { return binary.AppendUvarint(nil, n) }
 
-// S encodes a signed LEB128.
-func S(n int64) (out []byte) {
+// SLEB128 encodes a signed LEB128.
+func SLEB128(n int64) (out []byte) {
 	for {
 		c := byte(n & 0x7f)
 		if n >>= 7; (n == 0 && c&0x40 == 0) || (n == -1 && c&0x40 != 0) {
@@ -57,12 +57,12 @@ func Repeat(n int, parts ...any) []byte {
 // Section encodes one section.
 func Section(id int, parts ...any) []byte {
 	content := Cat(parts...)
-	return Cat(id, U(uint64(len(content))), content)
+	return Cat(id, ULEB128(uint64(len(content))), content)
 }
 
 // Vec encodes a length-prefixed vector.
 func Vec(items ...[]byte) []byte {
-	out := U(uint64(len(items)))
+	out := ULEB128(uint64(len(items)))
 	for _, it := range items {
 		out = append(out, it...)
 	}
@@ -70,12 +70,12 @@ func Vec(items ...[]byte) []byte {
 }
 
 // Name encodes a name.
-func Name(s string) []byte { return Cat(U(uint64(len(s))), s) }
+func Name(s string) []byte { return Cat(ULEB128(uint64(len(s))), s) }
 
 var valueTypes = map[rune]byte{'i': 0x7f, 'I': 0x7e, 'f': 0x7d, 'F': 0x7c, 'v': 0x7b, 'r': 0x70, 'x': 0x6f}
 
 func encodeValueTypes(s string) []byte {
-	out := U(uint64(len(s)))
+	out := ULEB128(uint64(len(s)))
 	for _, c := range s {
 		out = append(out, valueTypes[c])
 	}
@@ -91,31 +91,31 @@ func (m *Module) Type(sig string) int {
 
 // Import adds an imported function and returns its index.
 func (m *Module) Import(module, name, sig string) int {
-	m.imports = append(m.imports, Cat(Name(module), Name(name), 0, U(uint64(m.Type(sig)))))
+	m.imports = append(m.imports, Cat(Name(module), Name(name), 0, ULEB128(uint64(m.Type(sig)))))
 	m.nextFuncIndex++
 	return m.nextFuncIndex - 1
 }
 
 // Func adds a function with the given i32 locals and body (without its end) and returns its index.
 func (m *Module) Func(sig string, locals int, body ...any) int {
-	m.funcs = append(m.funcs, U(uint64(m.Type(sig))))
-	code := Cat(1, U(uint64(locals)), 0x7f, Cat(body...), 0x0b)
-	m.bodies = append(m.bodies, Cat(U(uint64(len(code))), code))
+	m.funcs = append(m.funcs, ULEB128(uint64(m.Type(sig))))
+	code := Cat(1, ULEB128(uint64(locals)), 0x7f, Cat(body...), 0x0b)
+	m.bodies = append(m.bodies, Cat(ULEB128(uint64(len(code))), code))
 	m.nextFuncIndex++
 	return m.nextFuncIndex - 1
 }
 
 // Export adds an export. kind is 0 for a function and 2 for the memory.
 func (m *Module) Export(name string, kind, index int) {
-	m.exports = append(m.exports, Cat(Name(name), kind, U(uint64(index))))
+	m.exports = append(m.exports, Cat(Name(name), kind, ULEB128(uint64(index))))
 }
 
 // Memory adds the memory, with a maximum if it is positive, and exports it as "memory".
 func (m *Module) Memory(pages, maximum int) {
 	if maximum > 0 {
-		m.memory = [][]byte{Cat(1, U(uint64(pages)), U(uint64(maximum)))}
+		m.memory = [][]byte{Cat(1, ULEB128(uint64(pages)), ULEB128(uint64(maximum)))}
 	} else {
-		m.memory = [][]byte{Cat(0, U(uint64(pages)))}
+		m.memory = [][]byte{Cat(0, ULEB128(uint64(pages)))}
 	}
 	m.Export("memory", 2, 0)
 }
@@ -123,9 +123,9 @@ func (m *Module) Memory(pages, maximum int) {
 // Table adds a table of function references, with a maximum if it is positive.
 func (m *Module) Table(size, maximum int) {
 	if maximum > 0 {
-		m.tables = append(m.tables, Cat(0x70, 1, U(uint64(size)), U(uint64(maximum))))
+		m.tables = append(m.tables, Cat(0x70, 1, ULEB128(uint64(size)), ULEB128(uint64(maximum))))
 	} else {
-		m.tables = append(m.tables, Cat(0x70, 0, U(uint64(size))))
+		m.tables = append(m.tables, Cat(0x70, 0, ULEB128(uint64(size))))
 	}
 }
 
@@ -137,11 +137,11 @@ func (m *Module) Global(value int) int {
 
 // Data adds an active data segment.
 func (m *Module) Data(offset int, content string) {
-	m.data = append(m.data, Cat(0, 0x41, S(int64(offset)), 0x0b, Name(content)))
+	m.data = append(m.data, Cat(0, 0x41, SLEB128(int64(offset)), 0x0b, Name(content)))
 }
 
 // Start makes a function the start function.
-func (m *Module) Start(f int) { m.start = U(uint64(f)) }
+func (m *Module) Start(f int) { m.start = ULEB128(uint64(f)) }
 
 // Bytes returns the module.
 func (m *Module) Bytes() []byte {
@@ -167,19 +167,19 @@ func (m *Module) Bytes() []byte {
 }
 
 // Const encodes an i32.const instruction.
-func Const(n int) []byte { return Cat(0x41, S(int64(n))) }
+func Const(n int) []byte { return Cat(0x41, SLEB128(int64(n))) }
 
 // Const64 encodes an i64.const instruction.
-func Const64(n int64) []byte { return Cat(0x42, S(n)) }
+func Const64(n int64) []byte { return Cat(0x42, SLEB128(n)) }
 
 // Call encodes a call instruction.
-func Call(f int) []byte { return Cat(0x10, U(uint64(f))) }
+func Call(f int) []byte { return Cat(0x10, ULEB128(uint64(f))) }
 
 // Loop is a loop without a result around body.
 func Loop(body ...any) []byte { return Cat(0x03, 0x40, Cat(body...), 0x0b) }
 
 // Br encodes a br instruction.
-func Br(label int) []byte { return Cat(0x0c, U(uint64(label))) }
+func Br(label int) []byte { return Cat(0x0c, ULEB128(uint64(label))) }
 
 // Answer returns an http-wasm handler that responds with text. At about 200 bytes, it compiles almost instantly.
 func Answer(text string) []byte {
@@ -192,8 +192,8 @@ func Answer(text string) []byte {
 	return m.Bytes()
 }
 
-// Waiting returns an http-wasm handler that sleeps for d in poll_oneoff, using no CPU, and then responds with text.
-func Waiting(d time.Duration, text string) *Module {
+// SleepingHandler returns an http-wasm handler that sleeps for d in poll_oneoff, using no CPU, and then responds with text.
+func SleepingHandler(d time.Duration, text string) *Module {
 	const drop, monotonic, at = 0x1a, "\x01", 512
 	var m Module
 	write := m.Import("http_handler", "write_body", "iii:")
@@ -210,8 +210,8 @@ func Waiting(d time.Duration, text string) *Module {
 	return &m
 }
 
-// Pieces returns an http-wasm handler that writes n chunks of 64 KiB and sleeps after each.
-func Pieces(n int, pause time.Duration) []byte {
+// ChunkedHandler returns an http-wasm handler that writes n chunks of 64 KiB and sleeps after each.
+func ChunkedHandler(n int, pause time.Duration) []byte {
 	const drop, get, tee, sub, branchIf, monotonic, at = 0x1a, 0x20, 0x22, 0x6b, 0x0d, "\x01", 512
 	var m Module
 	write := m.Import("http_handler", "write_body", "iii:")

@@ -23,8 +23,8 @@ func Handler(m *Module) []byte {
 func addLiveLocals(m *Module, n int) {
 	var set, get []byte
 	for i := range n {
-		set = append(set, Cat(Const(i), 0x21, U(uint64(i)))...)
-		get = append(get, Cat(0x20, U(uint64(i)), 0x6a)...)
+		set = append(set, Cat(Const(i), 0x21, ULEB128(uint64(i)))...)
+		get = append(get, Cat(0x20, ULEB128(uint64(i)), 0x6a)...)
 	}
 	m.Func(":", n, set, Const(0), get, 0x1a)
 }
@@ -37,16 +37,16 @@ func addBrTableTargets(m *Module, n int) {
 	depth := 1000
 	var all []byte
 	for i := range n + 1 {
-		all = append(all, U(uint64(i%depth))...)
+		all = append(all, ULEB128(uint64(i%depth))...)
 	}
-	m.Func(":", 1, Repeat(depth, 0x02, 0x40), 0x20, 0, 0x0e, U(uint64(n)), all, Repeat(depth, 0x0b))
+	m.Func(":", 1, Repeat(depth, 0x02, 0x40), 0x20, 0, 0x0e, ULEB128(uint64(n)), all, Repeat(depth, 0x0b))
 }
 
 // addLocalsLiveThroughLoops adds a function with 1000 locals that are live through n loops.
 func addLocalsLiveThroughLoops(m *Module, n int) {
 	var uses []byte
 	for i := range 1000 {
-		uses = append(uses, Cat(0x20, U(uint64(i)), 0x1a)...)
+		uses = append(uses, Cat(0x20, ULEB128(uint64(i)), 0x1a)...)
 	}
 	m.Func(":", 1000, Repeat(n, Loop(0x20, 0, 0x0d, 0)), uses)
 }
@@ -72,7 +72,7 @@ func addSequentialLoops(m *Module, n int) {
 func addNestedLoops(m *Module, n int) {
 	var uses []byte
 	for i := range n {
-		uses = append(uses, Cat(0x20, U(uint64(i)), 0x1a)...)
+		uses = append(uses, Cat(0x20, ULEB128(uint64(i)), 0x1a)...)
 	}
 	m.Func(":", n, Repeat(n, 0x03, 0x40), uses, Repeat(n, 0x20, 1, 0x0d, 0, 0x0b))
 }
@@ -81,8 +81,8 @@ func addNestedLoops(m *Module, n int) {
 func addLocalsLiveThroughBranches(m *Module, n int) {
 	var set, get []byte
 	for i := range n {
-		set = append(set, Cat(0x20, 0, 0x45, 0x21, U(uint64(i)))...)
-		get = append(get, Cat(0x20, U(uint64(i)), 0x6a)...)
+		set = append(set, Cat(0x20, 0, 0x45, 0x21, ULEB128(uint64(i)))...)
+		get = append(get, Cat(0x20, ULEB128(uint64(i)), 0x6a)...)
 	}
 	m.Func(":", n, set, Repeat(n, 0x20, 1, 0x0d, 0), Const(0), get, 0x21, 0)
 }
@@ -91,7 +91,7 @@ func addLocalsLiveThroughBranches(m *Module, n int) {
 func addMergePoints(m *Module, n int) {
 	var out []byte
 	for i := range n {
-		out = append(out, Cat(0x20, 0, 0x04, 0x40, Const(i), 0x21, U(uint64(i%1000)), 0x0b)...)
+		out = append(out, Cat(0x20, 0, 0x04, 0x40, Const(i), 0x21, ULEB128(uint64(i%1000)), 0x0b)...)
 	}
 	m.Func(":", 1000, out)
 }
@@ -132,7 +132,7 @@ func manyFunctions(n int) []byte {
 	m.Memory(1, 0)
 	t := m.Type(":")
 	for range n {
-		m.funcs = append(m.funcs, U(uint64(t)))
+		m.funcs = append(m.funcs, ULEB128(uint64(t)))
 		m.bodies = append(m.bodies, []byte{2, 0, 0x0b})
 	}
 	m.nextFuncIndex += n
@@ -146,7 +146,7 @@ func manyFunctionsAndTypes(n int) []byte {
 	}
 	m.Memory(1, 0)
 	for range n {
-		m.funcs = append(m.funcs, U(0))
+		m.funcs = append(m.funcs, ULEB128(0))
 		m.bodies = append(m.bodies, []byte{2, 0, 0x0b})
 	}
 	m.nextFuncIndex += n

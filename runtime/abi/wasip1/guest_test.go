@@ -45,14 +45,14 @@ func caller(with bool) []byte {
 		params, results, _ := strings.Cut(sig, ":")
 		var call []byte
 		for i := range params {
-			call = wasmtest.Cat(call, 0x20, wasmtest.U(uint64(i))) // local.get
+			call = wasmtest.Cat(call, 0x20, wasmtest.ULEB128(uint64(i))) // local.get
 		}
 		call = wasmtest.Cat(call, wasmtest.Call(imports[name]))
 		m.Export(name, 0, m.Func(sig, 0, call))
 		if results == "" {
 			continue
 		}
-		n := wasmtest.U(uint64(len(params)))
+		n := wasmtest.ULEB128(uint64(len(params)))
 		body := wasmtest.Loop(call, 0x1a, 0x20, n, wasmtest.Const(1), 0x6b, 0x22, n, 0x0d, 0) // drop; n--; br_if
 		m.Export("loop_"+name, 0, m.Func(params+"i:", 0, body))
 	}

@@ -16,7 +16,7 @@ const hostCallInterface = "perigee:engine/host"
 const HostCallImport = hostCallInterface + ".call"
 
 // hostOpTables lists the tables of host operations that language engines can call.
-var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.Standard, intl.Ops, lambda.Ops}
+var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.StandardOps, intl.Ops, lambda.Ops}
 
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
