@@ -2,10 +2,12 @@ package store
 
 import (
 	"bufio"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/ncruces/go-sqlite3"
@@ -28,11 +30,24 @@ const (
 )
 
 // WriteSnapshot writes the contents of the database, except for the log.
-func (tx *Tx) WriteSnapshot(w io.Writer) error {
+func (tx *Tx) WriteSnapshot(w io.Writer) error { return tx.writeRows(w, nil) }
+
+// Digest returns a hash of the contents of the database, except for the log and the named Meta records. Replicas that
+// have applied the same Commands have the same digest.
+func (tx *Tx) Digest(exceptMeta ...string) (sum [sha256.Size]byte, err error) {
+	hash := sha256.New()
+	err = tx.writeRows(hash, exceptMeta)
+	return [sha256.Size]byte(hash.Sum(nil)), err
+}
+
+func (tx *Tx) writeRows(w io.Writer, exceptMeta []string) error {
 	out := bufio.NewWriterSize(w, 64<<10)
 	var buf []byte
 	for i, table := range replicatedTables {
 		for row := range tx.query("SELECT * FROM " + table.name) {
+			if table.name == "meta" && slices.Contains(exceptMeta, row.ColumnText(0)) {
+				continue
+			}
 			buf = append(buf[:0], byte(i+1))
 			for column := range table.columns {
 				kind := row.ColumnType(column)
