@@ -88,6 +88,9 @@ func (g *Group) Barrier(ctx context.Context) error {
 func (g *Group) View(f func(*store.Tx) error) error {
 	db := g.db.Load()
 	err := db.View(f)
+	if errors.Is(err, store.ErrClosed) && g.db.Load() != db { // a snapshot has just replaced the database
+		return g.View(f)
+	}
 	if errors.Is(err, store.ErrDamaged) {
 		g.reportDamage(db, err)
 	}

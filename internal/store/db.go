@@ -61,7 +61,9 @@ var (
 type DB struct {
 	dir string
 
-	writeMu sync.Mutex // held during Update; taken before mu
+	// writing has a value during Update, and is taken before mu. It is not a mutex because SQLite sleeps while the file is
+	// locked, and testing/synctest stops its clock while a goroutine waits for a mutex.
+	writing chan struct{}
 	writer  *conn
 
 	mu      sync.Mutex // guards the fields below
@@ -79,7 +81,7 @@ func Create(dir string) (*DB, error) {
 	if err := initialize(filepath.Join(dir, fileName)); err != nil {
 		return nil, errors.Join(fmt.Errorf("create a database in %s: %w", dir, classify(err)), os.RemoveAll(dir))
 	}
-	return &DB{dir: dir}, nil
+	return Open(dir), nil
 }
 
 func initialize(path string) (err error) {
@@ -110,7 +112,7 @@ func syncPath(path string) error {
 }
 
 // Open returns the database in dir. It opens no file, so errors surface in the first transaction.
-func Open(dir string) *DB { return &DB{dir: dir} }
+func Open(dir string) *DB { return &DB{dir: dir, writing: make(chan struct{}, 1)} }
 
 // Dir returns the database's directory.
 func (db *DB) Dir() string { return db.dir }
@@ -118,8 +120,8 @@ func (db *DB) Dir() string { return db.dir }
 // Update runs f in a write transaction, which is rolled back if f or any statement fails. If durable is false, a power
 // cut may undo the transaction, but only together with all later ones.
 func (db *DB) Update(durable bool, f func(*Tx) error) (err error) {
-	db.writeMu.Lock()
-	defer db.writeMu.Unlock()
+	db.writing <- struct{}{}
+	defer func() { <-db.writing }()
 	db.mu.Lock()
 	err = db.markUsed()
 	db.mu.Unlock()
@@ -131,14 +133,16 @@ func (db *DB) Update(durable bool, f func(*Tx) error) (err error) {
 			return err
 		}
 	}
-	if err = db.writer.setDurable(durable); err == nil {
-		err = db.writer.transact("BEGIN IMMEDIATE", f)
+	defer func() {
+		if err != nil || db.writer.broken { // after a panic in f, closing releases the file's lock
+			db.writer.close()
+			db.writer = nil
+		}
+	}()
+	if err := db.writer.setDurable(durable); err != nil {
+		return err
 	}
-	if err != nil {
-		db.writer.close()
-		db.writer = nil
-	}
-	return err
+	return db.writer.transact("BEGIN IMMEDIATE", f)
 }
 
 // View runs f in a read transaction, which sees one consistent state and does not block Update.
@@ -147,7 +151,11 @@ func (db *DB) View(f func(*Tx) error) error {
 	if err != nil {
 		return err
 	}
-	err = c.transact("BEGIN", f)
+	defer db.releaseReader(c)
+	return c.transact("BEGIN", f)
+}
+
+func (db *DB) releaseReader(c *conn) {
 	db.mu.Lock()
 	keep := !c.broken && len(db.readers) < maxIdleReaders && db.markUsed() == nil
 	if keep {
@@ -157,23 +165,35 @@ func (db *DB) View(f func(*Tx) error) error {
 	if !keep {
 		c.close()
 	}
-	return err
 }
 
 func (db *DB) reader() (*conn, error) {
 	db.mu.Lock()
-	if db.closed {
-		db.mu.Unlock()
-		return nil, ErrClosed
-	}
-	if n := len(db.readers); n > 0 {
+	if n := len(db.readers); n > 0 && !db.closed {
 		c := db.readers[n-1]
 		db.readers = db.readers[:n-1]
 		db.mu.Unlock()
 		return c, nil
 	}
 	db.mu.Unlock()
-	return connect(db.dir)
+	return db.newReader()
+}
+
+func (db *DB) newReader() (*conn, error) {
+	if db.isClosed() {
+		return nil, ErrClosed
+	}
+	c, err := connect(db.dir)
+	if err != nil && db.isClosed() { // the directory may have been moved, which is not damage
+		return nil, ErrClosed
+	}
+	return c, err
+}
+
+func (db *DB) isClosed() bool {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	return db.closed
 }
 
 // markUsed postpones closing the connections. It requires mu.
@@ -201,8 +221,8 @@ func (db *DB) closeIfIdle() {
 
 // Release closes the idle connections to free their memory. The next transaction opens a new one.
 func (db *DB) Release() {
-	db.writeMu.Lock()
-	defer db.writeMu.Unlock()
+	db.writing <- struct{}{}
+	defer func() { <-db.writing }()
 	db.mu.Lock()
 	readers := db.readers
 	if db.timer != nil {
@@ -229,7 +249,7 @@ func (db *DB) Close() {
 
 // Verify reads every page in use. It returns ErrDamaged if a checksum or the structure of a table is wrong.
 func (db *DB) Verify() error {
-	c, err := connect(db.dir) // a pooled connection might have a damaged page's earlier contents in its cache
+	c, err := db.newReader() // a pooled connection might have a damaged page's earlier contents in its cache
 	if err != nil {
 		return err
 	}
