@@ -30,6 +30,12 @@ func connect(dir string) (_ *conn, err error) {
 		return nil, classify(err)
 	}
 	c := &conn{sqlite: sqlite, statements: map[string]*sqlite3.Stmt{}}
+	// The write-ahead log and its index stay on the disk when the connection closes. Otherwise an idle database could not
+	// be opened for reading once the disk is full.
+	if _, err := sqlite.FileControl("main", sqlite3.FCNTL_PERSIST_WAL, true); err != nil {
+		c.close()
+		return nil, classify(err)
+	}
 	err = classify(sqlite.Exec("PRAGMA busy_timeout = 10000; PRAGMA synchronous = NORMAL; PRAGMA journal_size_limit = 8388608; PRAGMA temp_store = MEMORY"))
 	if err == nil {
 		err = c.transact("BEGIN", checkFormat)
