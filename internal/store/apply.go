@@ -79,10 +79,14 @@ func (tx *Tx) applyOp(op *Op, now time.Time) (OpResult, Failure) {
 	case OpConfigure:
 		for op.Limits.Age != b.Limits.Age && tx.deleteAged(b, now) == sweepRows { // a longer TTL must not revive values
 		}
+		if op.Limits.Counted != b.Limits.Counted {
+			tx.recount(b, op.Limits.Counted)
+		}
 		b.Limits, b.Removed, b.dirty = op.Limits, time.Time{}, true
 	case OpRetire:
 		b.Removed, b.dirty = now, true
 	case OpDrop: // sweep deletes the entries, a few at a time
+		tx.flushBuckets() // or the row would depend on how the replica groups commands into transactions
 		tx.exec("UPDATE buckets SET name = NULL WHERE id = ?", b.id)
 		delete(tx.buckets, b.Name)
 	default:
@@ -124,7 +128,7 @@ func (tx *Tx) applyToKey(b *Bucket, op *Op, now time.Time) (OpResult, Failure) {
 
 // evicted returns the part of a key's history that the next write removes.
 func (b *Bucket) evicted(history []*Entry) []*Entry {
-	return history[:max(0, len(history)-b.Limits.History)]
+	return history[:max(0, len(history)-max(0, b.Limits.History))]
 }
 
 // fits reports whether writing e keeps the bucket within its size limit, or at least does not enlarge it.
@@ -186,7 +190,21 @@ func (tx *Tx) deleteRow(b *Bucket, e *Entry) {
 
 func (tx *Tx) countKeys(b *Bucket, key string, delta int) {
 	if b.Keys += delta; delta != 0 && b.Limits.Counted {
-		prefix, _, _ := strings.Cut(key, "/")
-		tx.exec("INSERT INTO counts VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET keys = keys + ?3", b.id, []byte(prefix), delta)
+		tx.countPrefix(b, key, delta)
+	}
+}
+
+func (tx *Tx) countPrefix(b *Bucket, key string, delta int) {
+	prefix, _, _ := strings.Cut(key, "/")
+	tx.exec("INSERT INTO counts VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET keys = keys + ?3", b.id, []byte(prefix), delta)
+}
+
+// recount rebuilds or deletes a bucket's counts when Limits.Counted changes.
+func (tx *Tx) recount(b *Bucket, counted bool) {
+	if tx.exec("DELETE FROM counts WHERE bucket = ?", b.id); !counted {
+		return
+	}
+	for row := range tx.query("SELECT key FROM entries WHERE position >= ? AND position < ? AND flags & ? = 0", b.rowID(0), b.rowID(b.Next), flagRemoved|flagSuperseded) {
+		tx.countPrefix(b, string(row.ColumnRawBlob(0)), 1)
 	}
 }

@@ -35,7 +35,7 @@ func (tx *Tx) forgetRequests(now time.Time) {
 
 // deleteAged deletes the oldest entries that are past the bucket's TTL, and returns their number.
 func (tx *Tx) deleteAged(b *Bucket, now time.Time) int {
-	if b.Limits.Age == 0 {
+	if b.Limits.Age <= 0 {
 		return 0
 	}
 	var aged, current []*Entry
@@ -62,14 +62,15 @@ func (tx *Tx) deleteExpired(now time.Time) int {
 	type expiredKey struct {
 		rowID       int64
 		bucket, key string
+		dropped     bool
 	}
 	var keys []expiredKey
-	for row := range tx.query("SELECT position, name, key FROM entries INDEXED BY by_expiry CROSS JOIN buckets ON id = bucket WHERE expires <= ? ORDER BY expires, position LIMIT ?", now.UnixMilli(), sweepRows) {
-		keys = append(keys, expiredKey{row.ColumnInt64(0), row.ColumnText(1), string(row.ColumnRawBlob(2))})
+	for row := range tx.query("SELECT position, name, key, name IS NULL FROM entries INDEXED BY by_expiry CROSS JOIN buckets ON id = bucket WHERE expires <= ? ORDER BY expires, position LIMIT ?", now.UnixMilli(), sweepRows) {
+		keys = append(keys, expiredKey{row.ColumnInt64(0), row.ColumnText(1), string(row.ColumnRawBlob(2)), row.ColumnBool(3)})
 	}
 	for _, k := range keys {
 		b := tx.Bucket(k.bucket)
-		if b == nil { // dropped
+		if k.dropped || b == nil {
 			tx.exec("DELETE FROM entries WHERE position = ?", k.rowID)
 			continue
 		}
@@ -103,16 +104,18 @@ func (tx *Tx) reclaim(b *Bucket, now time.Time) int {
 
 // NextSweep returns the time from which OpSweep has entries to delete, or zero if nothing is going to expire.
 func (tx *Tx) NextSweep() (next time.Time) {
-	consider := func(unixMilli int64, after time.Duration) {
-		if at := time.UnixMilli(unixMilli).Add(after); unixMilli != 0 && (next.IsZero() || at.Before(next)) {
-			next = at
+	consider := func(after time.Duration, sql string, args ...any) {
+		for row := range tx.query(sql, args...) {
+			if at := time.UnixMilli(row.ColumnInt64(0)).Add(after); next.IsZero() || at.Before(next) {
+				next = at
+			}
 		}
 	}
-	consider(tx.queryInt("SELECT created FROM buckets WHERE name IS NULL"), 0)
-	consider(tx.queryInt("SELECT expires FROM entries INDEXED BY by_expiry WHERE expires IS NOT NULL ORDER BY expires LIMIT 1"), 0)
+	consider(0, "SELECT created FROM buckets WHERE name IS NULL")
+	consider(0, "SELECT expires FROM entries INDEXED BY by_expiry WHERE expires IS NOT NULL ORDER BY expires LIMIT 1")
 	for _, b := range tx.Buckets() {
 		if b.Limits.Age > 0 {
-			consider(tx.queryInt("SELECT time FROM entries WHERE position >= ? AND position < ? LIMIT 1", b.rowID(0), b.rowID(b.Next)), b.Limits.Age+time.Millisecond)
+			consider(b.Limits.Age+time.Millisecond, "SELECT time FROM entries WHERE position >= ? AND position < ? LIMIT 1", b.rowID(0), b.rowID(b.Next))
 		}
 	}
 	return next
