@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -16,6 +17,9 @@ import (
 // ErrNotLeader means that this replica cannot complete a request now. A write may still be applied later, so it must be
 // repeated with the same ID.
 var ErrNotLeader = errors.New("this node is not the leader")
+
+// ErrInvalidCommand means that a command was not proposed, and that trying again does not help.
+var ErrInvalidCommand = errors.New("invalid command")
 
 // requests holds the reads and writes that wait for the group.
 type requests struct {
@@ -51,6 +55,13 @@ type readRound struct {
 func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, error) {
 	c.Time = time.Now().UnixMilli()
 	id, data, answer := c.ID, c.Encode(), make(chan reply, 1)
+	// An entry that cannot be sent or applied would stop the group for good.
+	if err := c.Validate(); err != nil {
+		return store.Result{}, fmt.Errorf("%w: %w", ErrInvalidCommand, err)
+	}
+	if len(data) > store.MaxCommandBytes {
+		return store.Result{}, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrInvalidCommand, len(data), store.MaxCommandBytes)
+	}
 	g.enqueue(func() {
 		if !g.isLeader() || g.holdsWrites {
 			answer <- reply{err: ErrNotLeader}

@@ -20,6 +20,9 @@ type Command struct {
 	Ops  []Op      `cbor:"3,keyasint"`
 }
 
+// MaxCommandBytes limits the encoding of a Command, so that it fits into one message and its values into a snapshot.
+const MaxCommandBytes = 16 << 20
+
 // RequestID identifies a write across retries. It starts with its creation time, so IDs are stored in order and old ones
 // can be forgotten.
 type RequestID [16]byte
@@ -114,12 +117,20 @@ func DecodeCommand(data []byte) (*Command, error) {
 	if err := decoder.Unmarshal(data, c); err != nil {
 		return nil, fmt.Errorf("decode command: %w", err)
 	}
-	for _, op := range c.Ops {
-		if op.Kind < OpPut || op.Kind > OpSetPrimary {
-			return nil, fmt.Errorf("decode command: unknown operation %d: upgrade this node", op.Kind)
-		}
+	if err := c.Validate(); err != nil {
+		return nil, fmt.Errorf("decode command: %w: upgrade this node", err)
 	}
 	return c, nil
+}
+
+// Validate returns an error if this release cannot apply the command.
+func (c *Command) Validate() error {
+	for _, op := range c.Ops {
+		if op.Kind < OpPut || op.Kind > OpSetPrimary {
+			return fmt.Errorf("unknown operation %d", op.Kind)
+		}
+	}
+	return nil
 }
 
 // Grows reports whether the command may need more disk space. Deletes and tombstones make room.

@@ -24,7 +24,7 @@ var replicatedTables = []struct {
 }{{"meta", 2}, {"requests", 2}, {"buckets", 13}, {"counts", 3}, {"entries", 10}}
 
 const (
-	maxColumnBytes = 16 << 20
+	maxColumnBytes = MaxCommandBytes
 	// loadBatchBytes bounds one transaction of a bulk load, and thereby the write-ahead log.
 	loadBatchBytes = 32 << 20
 )
