@@ -74,15 +74,20 @@ func (tx *Tx) deleteExpired(now time.Time) int {
 			tx.exec("DELETE FROM entries WHERE position = ?", k.rowID)
 			continue
 		}
-		history := tx.History(b, k.key)
-		for _, e := range history {
-			tx.deleteRow(b, e)
-		}
-		if n := len(history); n > 0 && !history[n-1].Removed {
-			tx.countKeys(b, k.key, -1)
-		}
+		tx.deleteKey(b, k.key)
 	}
 	return len(keys)
+}
+
+// deleteKey deletes all entries of a key, without leaving a tombstone.
+func (tx *Tx) deleteKey(b *Bucket, key string) {
+	history := tx.History(b, key)
+	for _, e := range history {
+		tx.deleteRow(b, e)
+	}
+	if n := len(history); n > 0 && !history[n-1].Removed {
+		tx.countKeys(b, key, -1)
+	}
 }
 
 // reclaim frees space in a full bucket, and returns the number of deletions. It deletes expired entries first, and then

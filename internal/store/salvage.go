@@ -6,11 +6,15 @@ import (
 )
 
 // Salvage copies the entries of a damaged database that are still readable into an empty one. It returns the number of
-// keys that are missing afterwards. It fails if the list of buckets is itself unreadable.
+// keys that are missing afterwards. A key whose latest entry is unreadable is left out with its history. Salvage fails if
+// the list of buckets is itself unreadable.
 func Salvage(from, to *DB) (lostKeys int, err error) {
 	var buckets []*Bucket
 	var settings Settings
 	if err := from.View(func(tx *Tx) error { buckets, settings = tx.Buckets(), tx.Settings(); return nil }); err != nil {
+		return 0, err
+	}
+	if err := to.Update(false, func(tx *Tx) error { tx.SetSettings(settings); return nil }); err != nil {
 		return 0, err
 	}
 	for _, source := range buckets {
@@ -19,12 +23,12 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 		err := to.Load(func(tx *Tx) (size int, err error) {
 			if target = tx.Bucket(source.Name); target == nil {
 				target = tx.CreateBucket(Bucket{Name: source.Name, Limits: source.Limits, Created: source.Created, Removed: source.Removed})
-				tx.SetSettings(settings)
 			}
 			if position == 0 || position >= source.Next {
+				tx.deleteOrphanedHistory(target)
 				return 0, io.EOF
 			}
-			var page []*Entry
+			var page []salvagedEntry
 			switch err := from.View(func(tx *Tx) error { page = tx.entriesFrom(source, position, limit); return nil }); {
 			case errors.Is(err, ErrDamaged) && limit > 1:
 				limit = 1 // approach the damaged page one entry at a time
@@ -37,7 +41,9 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 			}
 			position, limit, gap = 0, min(2*limit, 1000), 1
 			for _, e := range page {
-				tx.Import(target, *e)
+				if tx.Import(target, *e.Entry); e.superseded {
+					tx.exec("UPDATE entries SET flags = flags | ? WHERE position = ?", flagSuperseded, target.rowID(e.Position))
+				}
 				position, size = e.Position+1, size+e.Size+entryOverhead
 			}
 			return size, nil
@@ -50,14 +56,31 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 	return lostKeys, nil
 }
 
+type salvagedEntry struct {
+	*Entry
+	superseded bool
+}
+
 // entriesFrom reads entries without using an index and without looking past the last one that it returns.
-func (tx *Tx) entriesFrom(b *Bucket, position uint64, limit int) (list []*Entry) {
+func (tx *Tx) entriesFrom(b *Bucket, position uint64, limit int) (list []salvagedEntry) {
 	size := 0
 	for row := range tx.query("SELECT "+entryColumns+", value FROM entries WHERE position >= ? AND position < ?", b.rowID(position), b.rowID(b.Next)) {
 		e := scanEntry(row)
-		if list, size = append(list, e), size+e.Size; len(list) == limit || size > maxPageBytes {
+		if list, size = append(list, salvagedEntry{e, row.ColumnInt(2)&flagSuperseded != 0}), size+e.Size; len(list) == limit || size > maxPageBytes {
 			break
 		}
 	}
 	return list
+}
+
+// deleteOrphanedHistory deletes the keys whose latest entry was lost. An earlier value must not become current again.
+func (tx *Tx) deleteOrphanedHistory(b *Bucket) {
+	var keys []string
+	for row := range tx.query(`SELECT key FROM entries AS e WHERE position >= ? AND position < ? AND flags & ? AND NOT EXISTS
+		(SELECT 1 FROM entries INDEXED BY by_key WHERE bucket = e.bucket AND key = e.key AND position > e.position)`, b.rowID(0), b.rowID(b.Next), flagSuperseded) {
+		keys = append(keys, string(row.ColumnRawBlob(0)))
+	}
+	for _, key := range keys {
+		tx.deleteKey(b, key)
+	}
 }
