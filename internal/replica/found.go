@@ -49,8 +49,8 @@ func (h *Host) replacing(f func() error) error {
 		return ErrClosed
 	}
 	defer h.work.Done()
-	h.lifecycle.Lock()
-	defer h.lifecycle.Unlock()
+	h.lifecycle <- struct{}{}
+	defer func() { <-h.lifecycle }()
 	return f()
 }
 

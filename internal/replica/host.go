@@ -65,10 +65,10 @@ type Host struct {
 	stop context.CancelFunc
 	work sync.WaitGroup
 
-	// incarnation changes when this node may have lost a leadership without telling anybody.
+	// incarnation changes when this node restarts, or stops a replica without telling the other members.
 	incarnation atomic.Uint64
 
-	lifecycle sync.Mutex // held while a replica is created or replaced; taken before mu
+	lifecycle chan struct{} // has a value while a replica is created or replaced; taken before mu
 
 	mu     sync.Mutex // guards the fields below
 	groups map[string]*Group
@@ -82,6 +82,7 @@ var ErrClosed = errors.New("the replica has stopped")
 // Open starts the replicas in a directory, which it creates if necessary.
 func Open(c Config) (*Host, error) {
 	h := &Host{cfg: c, log: cmp.Or(c.Logger, slog.Default()), groups: map[string]*Group{}, peers: map[perigee.NodeID]*peer{}}
+	h.lifecycle = make(chan struct{}, 1)
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	h.incarnation.Store(rand.Uint64())
 	if err := h.load(); err != nil {

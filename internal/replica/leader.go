@@ -46,6 +46,9 @@ func (g *Group) lead(term uint64, reconfigured bool) {
 }
 
 func (g *Group) stepDown() {
+	if g.isLeader() {
+		g.greetMembers() // a sleeping member would otherwise go on trusting this replica
+	}
 	g.leadership = leadership{}
 	g.failRequests()
 }
@@ -74,13 +77,19 @@ func (g *Group) replan() {
 		g.log.Info("the standby has caught up; writes wait for it again")
 		g.learnerDropped = false
 	}
+	wasFull := g.target.Full
 	g.target = g.host.cfg.Plan(g.name, g.currentStatus())
 	g.holdsWrites = slices.ContainsFunc(g.state.Config.members(), g.isForbidden)
-	if !g.isSettled() {
+	// A member whose disk has room again needs the entries that it missed.
+	if !g.isSettled() || slices.ContainsFunc(wasFull, g.hasRoomAgain) {
 		g.wake()
 	}
 	g.reconfigure()
 	g.publish()
+}
+
+func (g *Group) hasRoomAgain(node perigee.NodeID) bool {
+	return g.memberOn(node) != raft.None && !slices.Contains(g.target.Full, node)
 }
 
 // progress returns what the leader knows about a member's log.

@@ -192,15 +192,28 @@ func (g *Group) invite(node perigee.NodeID) {
 	})
 }
 
+// dismissRemoved tells the members that a change has removed, because Raft sends them nothing more.
+func (g *Group) dismissRemoved(previous configuration) {
+	for id, node := range previous.Nodes {
+		if _, member := g.state.Config.Nodes[id]; !member {
+			g.send(node, envelope{kind: kindRemoved, to: id})
+		}
+	}
+}
+
 // askMembers is how a replica without a leader finds one, or learns that it was removed.
 func (g *Group) askMembers() {
+	g.greetMembers()
+	if g.state.Inviter != "" && time.Since(g.leaderless) > joinTimeout {
+		g.send(g.state.Inviter, envelope{kind: kindHello})
+	}
+}
+
+func (g *Group) greetMembers() {
 	for id, node := range g.state.Config.Nodes {
 		if id != g.id {
 			g.send(node, envelope{kind: kindHello})
 		}
-	}
-	if g.state.Inviter != "" && time.Since(g.leaderless) > joinTimeout {
-		g.send(g.state.Inviter, envelope{kind: kindHello})
 	}
 }
 

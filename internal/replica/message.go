@@ -13,7 +13,8 @@ import (
 
 // send completes an envelope with this replica's identity and position, and queues it.
 func (g *Group) send(node perigee.NodeID, e envelope) {
-	e.name, e.group, e.from, e.applied, e.appliedTerm = g.name, g.group, g.id, g.state.Applied, g.state.AppliedTerm
+	e.name, e.group, e.from = g.name, g.group, g.id
+	e.term, e.applied, e.appliedTerm = g.state.Term, g.state.Applied, g.state.AppliedTerm
 	g.host.peer(node).send(e)
 }
 
@@ -64,7 +65,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	case kindHello:
 		if !member && g.state.Applied > 0 {
 			g.send(from, envelope{kind: kindRemoved, to: e.from})
-		} else if g.isLeader() {
+		} else if g.isLeader() || g.ticker == nil && g.node.BasicStatus().Lead == e.from {
 			g.wake()
 		}
 	case kindRemoved: // member IDs are never reused, so a later configuration without this one is final

@@ -51,6 +51,9 @@ func (o *outbox) run() {
 			o.mu.Lock()
 			o.queued = nil
 			o.mu.Unlock()
+			if o == &o.peer.control {
+				o.peer.failures.Add(1)
+			}
 			select {
 			case <-time.After(reconnectDelay):
 			case <-host.ctx.Done():

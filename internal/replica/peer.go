@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -21,10 +22,15 @@ type peer struct {
 	host          *Host
 	node          perigee.NodeID
 	control, bulk outbox
+	// failures counts the control streams that broke. Pings add it to the incarnation, so that the peer's groups do not
+	// sleep through a lost message.
+	failures atomic.Uint64
 
 	mu          sync.Mutex // guards the fields below
-	heard       time.Time  // last message, or when the pings began
+	heard       time.Time  // last message, or when the peer became known
+	resumed     time.Time  // when the pings began, or continued after a pause
 	pinged      time.Time
+	asked       time.Time // last ping that needs an answer
 	silent      bool
 	leaving     bool
 	incarnation uint64
@@ -89,8 +95,10 @@ func (p *peer) noteMessage(e envelope) {
 	changed := p.silent
 	p.heard, p.silent = time.Now(), false
 	if e.kind == kindPing {
-		changed = changed || p.incarnation != e.from || p.leaving != (e.to == 1)
-		p.incarnation, p.leaving = e.from, e.to == 1
+		changed = changed || p.incarnation != e.from || p.leaving != (e.to&pingLeaving != 0)
+		if p.incarnation, p.leaving = e.from, e.to&pingLeaving != 0; e.to&pingAnswer == 0 {
+			p.asked = p.heard
+		}
 	}
 	p.mu.Unlock()
 	if changed {
@@ -107,7 +115,7 @@ func (p *peer) notifyGroups(silent bool) {
 }
 
 // watchPeers exchanges pings with all nodes that share a group with this one. The pings replace the heartbeats of
-// sleeping groups.
+// sleeping groups. It also answers the pings of other nodes, so that they notice a node that is back without its disk.
 func (h *Host) watchPeers() {
 	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
@@ -124,17 +132,34 @@ func (h *Host) watchPeers() {
 			}
 		}
 		delete(nodes, h.cfg.Self)
-		ping := envelope{kind: kindPing, from: h.incarnation.Load()}
-		if h.leaving() {
-			ping.to = 1
-		}
-		for _, node := range slices.Sorted(maps.Keys(nodes)) {
+		for node := range nodes {
 			p := h.peer(node)
-			if p.send(ping); p.fellSilent() {
+			if p.ping(0); p.fellSilent() {
 				p.notifyGroups(true)
 			}
 		}
+		h.mu.Lock()
+		peers := slices.Collect(maps.Values(h.peers))
+		h.mu.Unlock()
+		for _, p := range peers {
+			if !nodes[p.node] && p.awaitsAnswer() {
+				p.ping(pingAnswer)
+			}
+		}
 	}
+}
+
+func (p *peer) ping(flags uint64) {
+	if p.host.leaving() {
+		flags |= pingLeaving
+	}
+	p.send(envelope{kind: kindPing, from: p.host.incarnation.Load() + p.failures.Load(), to: flags})
+}
+
+func (p *peer) awaitsAnswer() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.asked) <= silenceTimeout
 }
 
 // fellSilent is called with each ping, and reports whether the peer has just exceeded silenceTimeout.
@@ -143,10 +168,10 @@ func (p *peer) fellSilent() bool {
 	defer p.mu.Unlock()
 	now := time.Now()
 	if now.Sub(p.pinged) > silenceTimeout { // this process was paused, or had no group in common with the peer
-		p.heard, p.silent = now, false
+		p.resumed, p.silent = now, false
 	}
 	p.pinged = now
-	if p.silent || now.Sub(p.heard) <= silenceTimeout {
+	if p.silent || min(now.Sub(p.heard), now.Sub(p.resumed)) <= silenceTimeout {
 		return false
 	}
 	p.silent = true

@@ -91,6 +91,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 		}
 	}
 	changed := rd.SoftState != nil || out.reconfigured || settings != g.settings || next.AppliedTerm != g.state.AppliedTerm
+	previous := g.state.Config
 	g.state, g.settings = next, settings
 	g.applied.Store(next.Applied)
 	g.raftLog.written(rd.Entries)
@@ -104,6 +105,9 @@ func (g *Group) handleReady(rd raft.Ready) error {
 	g.recordOutcome(out.results, rd.ReadStates)
 	if len(out.written) > 0 {
 		g.notifyWatches(out.written)
+	}
+	if out.reconfigured && g.isLeader() {
+		g.dismissRemoved(previous)
 	}
 	if changed {
 		g.afterChange(out.reconfigured)

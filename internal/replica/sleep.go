@@ -2,6 +2,7 @@ package replica
 
 import (
 	"encoding/binary"
+	"errors"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -27,6 +28,9 @@ func (g *Group) sleepIfIdle() {
 	if g.idleTicks++; g.idleTicks < sleepAfterTicks || g.pending() || g.changing || g.state.Applied != g.raftLog.last {
 		return
 	}
+	if g.node.HasReady() { // a heartbeat that follows the sleep message would wake the members again
+		return
+	}
 	common := g.state.Applied
 	for id := range g.state.Config.Nodes {
 		match := g.progress(id).Match
@@ -39,38 +43,58 @@ func (g *Group) sleepIfIdle() {
 			g.send(node, envelope{kind: kindSleep, to: id, payload: binary.AppendUvarint(nil, common)})
 		}
 	}
-	g.sleep(common)
+	g.sleep(common, true)
 }
 
+// followIntoSleep also applies to a member that is behind because its disk is full. It would otherwise wake the leader.
 func (g *Group) followIntoSleep(e envelope) {
+	if g.guarded(g.advance); g.node == nil { // the last heartbeat may have arrived together with this message
+		return
+	}
 	common, _ := binary.Uvarint(e.payload)
-	if s := g.node.BasicStatus(); s.Lead == e.from && s.GetTerm() == e.appliedTerm && g.state.Applied == e.applied && !g.node.HasReady() {
-		g.sleep(min(common, e.applied))
+	if s := g.node.BasicStatus(); s.Lead == e.from && s.GetTerm() == e.term && g.state.Applied <= e.applied {
+		g.sleep(min(common, g.state.Applied), g.state.Applied == e.applied)
 	}
 }
 
 // sleep deletes the log entries that all members have, and stops the timers.
-func (g *Group) sleep(common uint64) {
+func (g *Group) sleep(common uint64, upToDate bool) {
 	if term, err := g.raftLog.Term(common); err == nil && common > g.state.Compacted {
 		next := g.state
 		next.Compacted, next.CompactedTerm = common, term
 		if err := g.db.Load().Update(false, func(tx *store.Tx) error {
 			tx.DeleteLog(0, common)
 			tx.SetMeta(stateRecord, next)
-			tx.Shrink(1 << 20)
 			return nil
-		}); err != nil {
+		}); err == nil {
+			g.state = next
+			g.enqueue(g.shrink)
+		} else if !errors.Is(err, store.ErrDiskFull) { // a full disk only postpones the compaction
 			g.fail(err)
 			return
 		}
-		g.state = next
 	}
 	if g.ticker != nil {
 		g.ticker.Stop()
 	}
-	g.ticker = nil
-	clear(g.routes)
+	if g.ticker, g.sleepsBehind = nil, !upToDate; upToDate {
+		clear(g.routes)
+	}
 	g.publish()
+}
+
+// shrink returns unused pages to the file system, a few at a time, for as long as the group sleeps.
+func (g *Group) shrink() {
+	if g.ticker != nil {
+		return
+	}
+	more := false
+	err := g.db.Load().Update(false, func(tx *store.Tx) error { more = tx.Shrink(1 << 20); return nil })
+	if err != nil && !errors.Is(err, store.ErrDiskFull) {
+		g.fail(err)
+	} else if err == nil && more {
+		g.enqueue(g.shrink)
+	}
 }
 
 // tickLearner makes a learner, which never campaigns, notice that its leader has gone.

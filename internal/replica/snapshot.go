@@ -56,9 +56,11 @@ func (g *Group) sendSnapshot(m *pb.Message, node perigee.NodeID, withheld bool) 
 			}
 		}
 		g.enqueue(func() {
-			if g.node == sender {
+			if g.node != sender {
+				return
+			}
+			if g.node.ReportSnapshot(header.To, result); !withheld {
 				g.wake()
-				g.node.ReportSnapshot(header.To, result)
 			}
 		})
 	})

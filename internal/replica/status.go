@@ -23,6 +23,7 @@ type Status struct {
 	Settings   store.Settings
 	Fault      error // why the replica cannot write, or that it is damaged
 	Asleep     bool
+	behind     bool // the replica sleeps without having all entries
 
 	// Only the leader sets the remaining fields.
 	Target         Target
@@ -92,7 +93,7 @@ func (g *Group) Confirmed() time.Time {
 	}
 	at := time.Unix(0, nanos)
 	for _, m := range s.Members { // a write would have woken this replica
-		if s.Asleep && m.Node != g.host.cfg.Self && (m.Node == s.Leader || s.IsLeader && m.Voter) {
+		if s.Asleep && !s.behind && m.Node != g.host.cfg.Self && (m.Node == s.Leader || s.IsLeader && m.Voter) {
 			if heard, _ := g.host.peer(m.Node).state(); heard.After(at) {
 				at = heard
 			}
@@ -104,7 +105,7 @@ func (g *Group) Confirmed() time.Time {
 func (g *Group) currentStatus() Status {
 	s := Status{
 		Group: g.group, Term: g.state.Term, Applied: g.state.Applied, HasData: g.state.Applied > 0, IsLeader: g.isLeader(),
-		Settings: g.settings, Fault: g.fault, Asleep: g.ticker == nil && g.node != nil,
+		Settings: g.settings, Fault: g.fault, Asleep: g.ticker == nil && g.node != nil, behind: g.sleepsBehind,
 	}
 	if g.node != nil {
 		if leader := g.node.BasicStatus().Lead; leader != raft.None {
