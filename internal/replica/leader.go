@@ -14,8 +14,8 @@ import (
 const (
 	// learnerTimeout is how long a write waits for the learner before the leader continues without it.
 	learnerTimeout = 2 * time.Second
-	// maxLag is how many entries a member may lack and still count as current.
-	maxLag = 1000
+	// transferRetryDelay follows a transfer of leadership that failed. No write succeeds during an attempt.
+	transferRetryDelay = 10 * time.Second
 )
 
 // leadership is the state of a leader that has applied all entries of earlier terms.
@@ -26,9 +26,14 @@ type leadership struct {
 	holdsWrites bool
 	// learnerDropped is set from the moment a write is acknowledged without the learner until it has caught up.
 	learnerDropped bool
+	droppedAt      uint64                       // the applied index at that moment
 	changing       bool                         // a change of membership has been proposed and is not applied yet
 	lost           map[uint64]bool              // members whose node no longer has the replica
 	invitations    map[perigee.NodeID]time.Time // when each node may be invited again
+	transfers      map[uint64]time.Time         // when each member may be offered the leadership again
+	// A current member has the entry at recentCommit, which was committed one or two seconds ago. A limit on the number of
+	// missing entries would be too strict for a busy group, and too lax for a quiet one.
+	recentCommit, nextRecentCommit uint64
 }
 
 func (g *Group) isLeader() bool { return g.leaderTerm != 0 }
@@ -36,7 +41,10 @@ func (g *Group) isLeader() bool { return g.leaderTerm != 0 }
 // lead starts or continues a leadership.
 func (g *Group) lead(term uint64, reconfigured bool) {
 	if !g.isLeader() {
-		g.leadership = leadership{leaderTerm: term, lost: map[uint64]bool{}, invitations: map[perigee.NodeID]time.Time{}}
+		g.leadership = leadership{
+			leaderTerm: term, recentCommit: g.state.Applied, nextRecentCommit: g.state.Applied,
+			lost: map[uint64]bool{}, invitations: map[perigee.NodeID]time.Time{}, transfers: map[uint64]time.Time{},
+		}
 	}
 	if reconfigured {
 		g.changing = false
@@ -58,11 +66,12 @@ func (g *Group) tickLeader() {
 		return
 	}
 	if g.ticks%replanTicks == 0 {
+		g.recentCommit, g.nextRecentCommit = g.nextRecentCommit, g.state.Commit
 		g.replan()
 	} else {
 		g.reconfigure()
 	}
-	if len(g.held) > 0 && time.Since(g.held[0].since) > learnerTimeout {
+	if len(g.held) > 0 && (time.Since(g.held[0].since) > learnerTimeout || !slices.ContainsFunc(g.state.Config.Learners, g.receivesEntries)) {
 		g.dropLearner()
 	}
 	g.sleepIfIdle()
@@ -73,12 +82,14 @@ func (g *Group) replan() {
 	if !g.isLeader() {
 		return
 	}
-	if g.learnerDropped && g.learnerMatch() >= g.state.Applied-min(g.state.Applied, maxLag) && g.learnerMatch() > 0 {
+	wasFull := g.target.Full
+	g.target = g.host.cfg.Plan(g.name, g.currentStatus())
+	if !g.wantsLearner() {
+		g.learnerDropped = false
+	} else if g.learnerDropped && g.learnerMatch() >= max(g.droppedAt, g.recentCommit) {
 		g.log.Info("the standby has caught up; writes wait for it again")
 		g.learnerDropped = false
 	}
-	wasFull := g.target.Full
-	g.target = g.host.cfg.Plan(g.name, g.currentStatus())
 	g.holdsWrites = slices.ContainsFunc(g.state.Config.members(), g.isForbidden)
 	// A member whose disk has room again needs the entries that it missed.
 	if !g.isSettled() || slices.ContainsFunc(wasFull, g.hasRoomAgain) {
@@ -110,8 +121,10 @@ func (g *Group) responsive(id uint64) bool {
 // isCurrent reports whether a member follows the log closely.
 func (g *Group) isCurrent(id uint64) bool {
 	p := g.progress(id)
-	return id == g.id || g.responsive(id) && !g.isPaused(id) && p.Match > 0 && p.State == tracker.StateReplicate && p.Match+maxLag >= g.state.Commit
+	return id == g.id || g.receivesEntries(id) && p.State == tracker.StateReplicate && p.Match >= g.recentCommit
 }
+
+func (g *Group) receivesEntries(id uint64) bool { return g.responsive(id) && !g.isPaused(id) }
 
 func (g *Group) isForbidden(id uint64) bool {
 	return slices.Contains(g.target.Forbidden, g.state.Config.Nodes[id])
@@ -137,17 +150,20 @@ func hasMajority(voters []uint64, ok func(uint64) bool) bool {
 // learnerMatch returns the highest index that any responsive learner has on its disk.
 func (g *Group) learnerMatch() (match uint64) {
 	for _, id := range g.state.Config.Learners {
-		if g.responsive(id) && !g.isPaused(id) {
+		if g.receivesEntries(id) {
 			match = max(match, g.progress(id).Match)
 		}
 	}
 	return match
 }
 
+func (g *Group) wantsLearner() bool {
+	return g.target.WaitForLearner && g.state.Config.isSoleVoter(g.id)
+}
+
 // acknowledgeUpTo returns the highest applied index whose writer may be answered.
 func (g *Group) acknowledgeUpTo() uint64 {
-	config := g.state.Config
-	if !g.target.WaitForLearner || g.learnerDropped || !config.isSoleVoter(g.id) || len(config.Learners) == 0 {
+	if !g.wantsLearner() || g.learnerDropped || len(g.state.Config.Learners) == 0 {
 		return math.MaxUint64
 	}
 	return g.learnerMatch()
@@ -155,6 +171,6 @@ func (g *Group) acknowledgeUpTo() uint64 {
 
 func (g *Group) dropLearner() {
 	g.log.Warn("the standby does not keep up; writes are acknowledged with one copy")
-	g.learnerDropped = true
+	g.learnerDropped, g.droppedAt = true, g.state.Applied
 	g.publish()
 }

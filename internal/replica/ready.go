@@ -167,7 +167,7 @@ func (g *Group) compact(tx *store.Tx, next *persistentState) {
 	needed := next.Applied
 	if g.isLeader() {
 		g.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-			if g.responsive(id) && !g.isPaused(id) {
+			if g.receivesEntries(id) {
 				needed = min(needed, max(p.Match, p.PendingSnapshot, p.Next-1))
 			}
 		})

@@ -34,7 +34,7 @@ func (g *Group) sleepIfIdle() {
 	common := g.state.Applied
 	for id := range g.state.Config.Nodes {
 		match := g.progress(id).Match
-		if common = min(common, match); match != g.state.Applied && g.responsive(id) && !g.isPaused(id) {
+		if common = min(common, match); match != g.state.Applied && g.receivesEntries(id) {
 			return
 		}
 	}
