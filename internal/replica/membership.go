@@ -70,8 +70,8 @@ func (g *Group) reconfigure() {
 	}
 	if voters := g.nextVoters(); voters != nil {
 		g.proposeVoters(voters)
-	} else if id := g.memberOn(g.target.Leader); id != g.id && config.isVoter(id) && g.isCurrent(id) {
-		g.node.TransferLeader(id)
+	} else if id := g.memberOn(g.target.Leader); config.isVoter(id) {
+		g.transferTo(id)
 	}
 }
 
@@ -147,19 +147,37 @@ func (g *Group) proposeChange(c *pb.ConfChangeV2) {
 // transferToAny hands the leadership to one of the given voters, preferably the target's leader. It reports whether
 // there was a suitable one.
 func (g *Group) transferToAny(voters []uint64) bool {
-	for _, id := range append([]uint64{g.memberOn(g.target.Leader)}, voters...) {
-		if id != g.id && slices.Contains(voters, id) && g.isCurrent(id) {
-			g.wake()
-			g.node.TransferLeader(id)
-			return true
+	candidates := append([]uint64{g.memberOn(g.target.Leader)}, voters...)
+	for _, evenIfLeaving := range []bool{false, true} {
+		for _, id := range candidates {
+			if slices.Contains(voters, id) && (evenIfLeaving || !g.isLeaving(id)) && g.transferTo(id) {
+				return true
+			}
 		}
 	}
 	return false
 }
 
+func (g *Group) isLeaving(id uint64) bool {
+	_, leaving := g.host.peer(g.state.Config.Nodes[id]).state()
+	return leaving
+}
+
+// transferTo starts a transfer of leadership if the voter is suitable, and reports whether it did.
+func (g *Group) transferTo(id uint64) bool {
+	if id == g.id || !g.isCurrent(id) || time.Now().Before(g.transfers[id]) {
+		return false
+	}
+	g.transfers[id] = time.Now().Add(transferRetryDelay)
+	g.wake()
+	g.host.peer(g.state.Config.Nodes[id]).ping(0) // if this node is leaving, the new leader must not hand the group back
+	g.node.TransferLeader(id)
+	return true
+}
+
 // invite asks a node for a new replica, and adds that as a learner.
 func (g *Group) invite(node perigee.NodeID) {
-	if time.Now().Before(g.invitations[node]) {
+	if time.Now().Before(g.invitations[node]) || slices.Contains(g.target.Forbidden, node) {
 		return
 	}
 	g.invitations[node] = time.Now().Add(joinTimeout)
@@ -179,7 +197,7 @@ func (g *Group) invite(node perigee.NodeID) {
 			}
 			config := g.state.Config
 			switch g.invitations[node] = time.Now().Add(joinRetryDelay); {
-			case err != nil:
+			case err != nil || id == raft.None:
 				g.log.Debug("cannot add a replica", "peer", node, "err", err)
 			case config.Nodes[id] != "":
 				delete(g.lost, id) // it was only restarting
@@ -226,7 +244,11 @@ func (g *Group) Ask(node perigee.NodeID) {
 // replica is no longer the leader, or cannot resign.
 func (g *Group) Resign(ctx context.Context) {
 	changed, started := g.LeaderChanged(), make(chan bool, 1)
-	g.enqueue(func() { started <- g.isLeader() && g.transferToAny(g.state.Config.Voters) })
+	g.enqueue(func() {
+		started <- g.isLeader() && (g.node.BasicStatus().LeadTransferee != raft.None || g.transferToAny(g.state.Config.Voters))
+	})
+	ctx, cancel := context.WithTimeout(ctx, 2*electionTicks*tickInterval) // Raft has abandoned the transfer by then
+	defer cancel()
 	for {
 		select {
 		case ok := <-started:
