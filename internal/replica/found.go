@@ -82,18 +82,22 @@ func (h *Host) Promote(name string, group, number uint64) (lostKeys int, err err
 			tx.SetSettings(settings)
 			return nil
 		}
-		var err error
-		if errors.Is(g.Status().Fault, store.ErrDamaged) {
+		err := g.fault
+		if !errors.Is(err, store.ErrDamaged) {
+			err = db.Update(true, func(tx *store.Tx) error {
+				err := applyRemainingLog(tx, g.state.Applied)
+				tx.SetMeta(stateRecord, state)
+				return errors.Join(err, fork(tx))
+			})
+		}
+		if err == nil {
+			h.start(name, db, state)
+			return nil
+		}
+		if errors.Is(err, store.ErrDamaged) {
 			if lostKeys, err = h.salvage(name, db, state, fork); err == nil {
 				return nil
 			}
-		} else if err = db.Update(true, func(tx *store.Tx) error {
-			err := applyRemainingLog(tx, g.state.Applied)
-			tx.SetMeta(stateRecord, state)
-			return errors.Join(err, fork(tx))
-		}); err == nil {
-			h.start(name, db, state)
-			return nil
 		}
 		h.start(name, db, g.state)
 		return err

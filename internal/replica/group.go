@@ -177,13 +177,16 @@ func (g *Group) guarded(f func() error) {
 }
 
 // fail discards the Raft node, whose memory may be ahead of the disk. It restarts from the disk a moment later, as after
-// a crash. A damaged replica is abandoned instead if another member can replace it.
+// a crash. A damaged replica is abandoned instead if the group can continue without it.
 func (g *Group) fail(err error) {
 	if g.fault == nil || g.fault.Error() != err.Error() {
 		g.log.Error("replica failed", "err", err)
 	}
+	if errors.Is(g.fault, store.ErrDamaged) { // a passing error must not hide the damage
+		err = g.fault
+	}
 	g.node, g.fault, g.restartAt = nil, err, time.Now().Add(restartDelay)
-	if errors.Is(err, store.ErrDamaged) && g.hasOtherCopy() {
+	if errors.Is(err, store.ErrDamaged) && g.isDispensable() {
 		g.endWith(moveToDamaged)
 	}
 	g.stepDown()
@@ -191,8 +194,12 @@ func (g *Group) fail(err error) {
 	g.publish()
 }
 
-// hasOtherCopy reports whether another member is likely to have the data.
-func (g *Group) hasOtherCopy() bool { return len(g.state.Config.Nodes) > 1 || g.state.Applied == 0 }
+// isDispensable reports whether the other voters form a majority without this replica.
+func (g *Group) isDispensable() bool {
+	other := func(id uint64) bool { return id != g.id }
+	config := g.state.Config
+	return !config.isVoter(g.id) || hasMajority(config.Voters, other) && (!config.isJoint() || hasMajority(config.Outgoing, other))
+}
 
 // restart builds the Raft node from the disk.
 func (g *Group) restart() error {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/store"
 )
 
 const (
@@ -84,6 +86,9 @@ func (g *Group) replan() {
 	}
 	wasFull := g.target.Full
 	g.target = g.host.cfg.Plan(g.name, g.currentStatus())
+	if errors.Is(g.fault, store.ErrDamaged) {
+		g.planHandover()
+	}
 	if !g.wantsLearner() {
 		g.learnerDropped = false
 	} else if g.learnerDropped && g.learnerMatch() >= max(g.droppedAt, g.recentCommit) {
@@ -97,6 +102,17 @@ func (g *Group) replan() {
 	}
 	g.reconfigure()
 	g.publish()
+}
+
+// planHandover changes the target of a damaged leader so that a current member takes over, if there is one. The leader
+// then becomes a learner, which is replaced like any other damaged replica.
+func (g *Group) planHandover() {
+	for _, id := range g.state.Config.members() {
+		if node := g.state.Config.Nodes[id]; id != g.id && g.isCurrent(id) && !g.isForbidden(id) {
+			g.target.Leader, g.target.Voters, g.target.Learners = node, []perigee.NodeID{node}, []perigee.NodeID{g.host.cfg.Self}
+			return
+		}
+	}
 }
 
 func (g *Group) hasRoomAgain(node perigee.NodeID) bool {

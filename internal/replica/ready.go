@@ -146,6 +146,8 @@ func (g *Group) afterChange(reconfigured bool) {
 	s, config := g.node.BasicStatus(), g.state.Config
 	if _, member := config.Nodes[g.id]; !member && g.state.Applied > 0 {
 		g.endWith(deleteFiles)
+	} else if errors.Is(g.fault, store.ErrDamaged) && g.isDispensable() {
+		g.endWith(moveToDamaged)
 	}
 	if s.RaftState != raft.StateLeader || s.GetTerm() != g.leaderTerm {
 		g.stepDown()

@@ -122,12 +122,13 @@ func (g *Group) reportDamage(db *store.DB, err error) {
 	g.enqueue(func() {
 		switch {
 		case g.db.Load() != db:
-		case g.hasOtherCopy():
+		case g.isDispensable():
 			g.fail(err)
-		case g.fault == nil: // the undamaged part is all there is, so it stays in service
-			g.log.Error("the only copy of the state is damaged", "err", err)
+		case !errors.Is(g.fault, store.ErrDamaged): // the undamaged part stays in service until a member can take over
+			g.log.Error("this copy of the state is damaged, and the group cannot continue without it", "err", err)
 			g.fault = err
 			g.publish()
+			g.replan()
 		}
 	})
 }

@@ -156,6 +156,7 @@ func (g *Group) installSnapshot(next *persistentState) error {
 		return err
 	}
 	old := g.db.Swap(db)
+	g.fault = nil // it concerned the old file
 	g.state, g.settings, *g.raftLog = *next, settings, raftLog{g: g, last: next.Applied}
 	old.Close()
 	if err := errors.Join(g.host.Delete(old.Dir()), g.host.deleteDamaged(g.name)); err != nil {
