@@ -35,8 +35,9 @@ type Stored struct {
 func (h *Host) list(subdir string) (list []Stored, err error) {
 	entries, err := os.ReadDir(filepath.Join(h.cfg.Dir, subdir))
 	for _, e := range entries {
-		name, suffix, _ := strings.Cut(e.Name(), ".")
-		if nanos, err := strconv.ParseInt(suffix, 10, 64); err == nil {
+		suffix := filepath.Ext(e.Name())
+		name := strings.TrimSuffix(e.Name(), suffix)
+		if nanos, err := strconv.ParseInt(strings.TrimPrefix(suffix, "."), 10, 64); err == nil {
 			list = append(list, Stored{name, filepath.Join(h.cfg.Dir, subdir, e.Name()), time.Unix(0, nanos).UTC(), subdir == dirDamaged})
 		}
 	}
@@ -121,6 +122,9 @@ func (h *Host) install(db *store.DB, subdir, name string, state persistentState)
 		return nil, err
 	}
 	dir, err := h.move(db.Dir(), subdir, name)
+	if err != nil && dir != "" { // the caller keeps its old database, which this one would replace at the next start
+		err = errors.Join(err, os.Rename(dir, db.Dir()))
+	}
 	return store.Open(dir), err
 }
 

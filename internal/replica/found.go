@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -154,6 +155,9 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 	if err := json.NewDecoder(io.LimitReader(body, 1<<16)).Decode(&r); err != nil {
 		return nil, fmt.Errorf("invalid join request: %w", err)
 	}
+	if filepath.Base(name) != name {
+		return nil, fmt.Errorf("invalid database name %.80q", name)
+	}
 	var id uint64
 	err = h.replacing(func() error {
 		switch old := h.Group(name); {
@@ -165,6 +169,9 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 		case !old.Status().HasData || slices.Contains(r.Members, old.id):
 			id = old.id
 			return nil
+		case old.Status().Leader != "": // the caller may be a restored copy of a former sole voter
+			old.enqueue(old.wake) // if the replica was removed after all, it soon has no leader
+			return fmt.Errorf("the replica of %s on %s follows another leader than %s", name, h.cfg.Self, leader)
 		default: // it was removed while it was away
 			old.end(deleteFiles)
 		}

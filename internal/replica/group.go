@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,7 @@ const (
 	electionTicks = 15
 	replanTicks   = 10
 	restartDelay  = time.Second // after a storage error
+	maxTermJump   = 1 << 16
 )
 
 // Group is one node's replica of a database. Its exported methods are safe for concurrent use.
@@ -212,6 +214,11 @@ func (g *Group) restart() error {
 		return nil
 	}); err != nil {
 		return err
+	}
+	if g.state.Config.isSoleVoter(g.id) && len(g.state.Config.Learners) > 0 {
+		// A sole voter that was restored from an old copy would reuse a term. Its learner could not tell the new entries
+		// from the ones that it already has.
+		g.state.Term, g.state.Vote = g.state.Term+1+rand.Uint64N(maxTermJump), raft.None
 	}
 	node, err := raft.NewRawNode(&raft.Config{
 		ID: g.id, ElectionTick: electionTicks, HeartbeatTick: heartbeatTicks, Storage: g.raftLog, Applied: g.state.Applied,

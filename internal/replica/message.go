@@ -114,9 +114,9 @@ func (g *Group) detectRollback(e envelope, m *pb.Message) bool {
 		g.endWith(moveToDamaged)
 		return true
 	}
-	// A leader has every entry that anybody has applied. Nobody gets ahead of a sole voter.
+	// A leader has every entry that anybody has applied up to its term. Nobody gets ahead of a sole voter.
 	sole := g.state.Config.isSoleVoter(g.id) && g.soleVoter.Load()
-	if !g.isLeader() || m.GetTerm() > s.GetTerm() && !sole || e.appliedTerm > s.GetTerm() && !sole {
+	if !g.isLeader() || e.term > s.GetTerm() && !sole {
 		return false
 	}
 	term, err := g.raftLog.Term(e.applied)

@@ -125,6 +125,9 @@ func (h *Host) receiveSnapshot(ctx context.Context, from perigee.NodeID, name st
 	if err != nil {
 		return err
 	}
+	if state.Term != header.Term { // the sender read its database after it had been deposed
+		return fmt.Errorf("the snapshot of %s is from term %d, but was sent in term %d", name, state.Term, header.Term)
+	}
 	db.Release()
 	stepped := make(chan reply, 1)
 	g.enqueue(func() {
