@@ -30,6 +30,8 @@ type Target struct {
 const (
 	joinTimeout    = 10 * time.Second
 	joinRetryDelay = 500 * time.Millisecond
+	// emptyLifetime is how long an empty replica waits for a leader. The node that invited it may be gone.
+	emptyLifetime = time.Minute
 )
 
 // A node joins as a learner and becomes a voter when it has caught up. Voters are exchanged in one joint change, which
@@ -221,6 +223,10 @@ func (g *Group) dismissRemoved(previous configuration) {
 
 // askMembers is how a replica without a leader finds one, or learns that it was removed.
 func (g *Group) askMembers() {
+	if g.state.Applied == 0 && time.Since(g.leaderless) > emptyLifetime {
+		g.endWith(deleteFiles)
+		return
+	}
 	g.greetMembers()
 	if g.state.Inviter != "" && time.Since(g.leaderless) > joinTimeout {
 		g.send(g.state.Inviter, envelope{kind: kindHello})

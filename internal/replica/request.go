@@ -193,7 +193,8 @@ func (g *Group) releaseRequests() {
 		})
 	}
 	g.readRounds = slices.DeleteFunc(g.readRounds, func(r readRound) bool {
-		ready := r.index != 0 && r.index <= g.state.Applied
+		// Raft confirms a round when a member responds, which may never happen after the other voters were removed.
+		ready := r.index != 0 && r.index <= g.state.Applied || g.soleVoter.Load()
 		if ready {
 			answerAll(r.readers, reply{})
 		}
