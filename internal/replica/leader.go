@@ -31,6 +31,7 @@ type leadership struct {
 	droppedAt      uint64                       // the applied index at that moment
 	changing       bool                         // a change of membership has been proposed and is not applied yet
 	lost           map[uint64]bool              // members whose node no longer has the replica
+	damaged        map[uint64]bool              // members that must not be given more responsibility
 	invitations    map[perigee.NodeID]time.Time // when each node may be invited again
 	transfers      map[uint64]time.Time         // when each member may be offered the leadership again
 	// A current member has the entry at recentCommit, which was committed one or two seconds ago. A limit on the number of
@@ -45,7 +46,8 @@ func (g *Group) lead(term uint64, reconfigured bool) {
 	if !g.isLeader() {
 		g.leadership = leadership{
 			leaderTerm: term, recentCommit: g.state.Applied, nextRecentCommit: g.state.Applied,
-			lost: map[uint64]bool{}, invitations: map[perigee.NodeID]time.Time{}, transfers: map[uint64]time.Time{},
+			lost: map[uint64]bool{}, damaged: map[uint64]bool{},
+			invitations: map[perigee.NodeID]time.Time{}, transfers: map[uint64]time.Time{},
 		}
 	}
 	if reconfigured {
@@ -137,7 +139,7 @@ func (g *Group) responsive(id uint64) bool {
 // isCurrent reports whether a member follows the log closely.
 func (g *Group) isCurrent(id uint64) bool {
 	p := g.progress(id)
-	return id == g.id || g.receivesEntries(id) && p.State == tracker.StateReplicate && p.Match >= g.recentCommit
+	return id == g.id || g.receivesEntries(id) && !g.damaged[id] && p.State == tracker.StateReplicate && p.Match >= g.recentCommit
 }
 
 func (g *Group) receivesEntries(id uint64) bool { return g.responsive(id) && !g.isPaused(id) }

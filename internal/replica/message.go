@@ -9,12 +9,16 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/store"
 )
 
 // send completes an envelope with this replica's identity and position, and queues it.
 func (g *Group) send(node perigee.NodeID, e envelope) {
 	e.name, e.group, e.from = g.name, g.group, g.id
 	e.term, e.applied, e.appliedTerm = g.state.Term, g.state.Applied, g.state.AppliedTerm
+	if errors.Is(g.fault, store.ErrDamaged) {
+		e.flags |= flagDamaged
+	}
 	g.host.peer(node).send(e)
 }
 
@@ -53,6 +57,9 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	node, member := g.state.Config.Nodes[e.from]
 	if member && node != from {
 		return
+	}
+	if g.isLeader() && member {
+		g.damaged[e.from] = e.flags&flagDamaged != 0
 	}
 	switch e.kind {
 	case kindRaft:

@@ -95,8 +95,8 @@ func (p *peer) noteMessage(e envelope) {
 	changed := p.silent
 	p.heard, p.silent = time.Now(), false
 	if e.kind == kindPing {
-		changed = changed || p.incarnation != e.from || p.leaving != (e.to&pingLeaving != 0)
-		if p.incarnation, p.leaving = e.from, e.to&pingLeaving != 0; e.to&pingAnswer == 0 {
+		changed = changed || p.incarnation != e.from || p.leaving != (e.flags&flagLeaving != 0)
+		if p.incarnation, p.leaving = e.from, e.flags&flagLeaving != 0; e.flags&flagAnswer == 0 {
 			p.asked = p.heard
 		}
 	}
@@ -143,7 +143,7 @@ func (h *Host) watchPeers() {
 		h.mu.Unlock()
 		for _, p := range peers {
 			if !nodes[p.node] && p.awaitsAnswer() {
-				p.ping(pingAnswer)
+				p.ping(flagAnswer)
 			}
 		}
 	}
@@ -151,9 +151,9 @@ func (h *Host) watchPeers() {
 
 func (p *peer) ping(flags uint64) {
 	if p.host.leaving() {
-		flags |= pingLeaving
+		flags |= flagLeaving
 	}
-	p.send(envelope{kind: kindPing, from: p.host.incarnation.Load() + p.failures.Load(), to: flags})
+	p.send(envelope{kind: kindPing, from: p.host.incarnation.Load() + p.failures.Load(), flags: flags})
 }
 
 func (p *peer) awaitsAnswer() bool {
