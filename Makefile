@@ -23,7 +23,8 @@ export CGO_ENABLED ?= 0
 # Test binaries record no module versions. Given wazero's version, they share compiled engines with bin/perigee too.
 wazero = github.com/tetratelabs/wazero
 wazeroflag = -ldflags=-X=$(wazero)/internal/version.version=$(shell awk '$$1 == "$(wazero)" { print $$2 }' go.mod)
-gotest = PERIGEE_SHARED_CODE=1 go run -trimpath ./internal/test/runner $(RUNNERFLAGS) -flags '-trimpath -vet=off $(wazeroflag) $(TESTFLAGS) $(1)'
+runner = go run -trimpath ./internal/test/runner $(RUNNERFLAGS)
+gotest = PERIGEE_SHARED_CODE=1 $(runner) -flags '-trimpath -vet=off $(wazeroflag) $(TESTFLAGS) $(1)'
 benchmark = go build -C bench -trimpath -o ../bin/benchmarks/$(1) ./$(1) && bin/benchmarks/$(1)
 targets = awk -F ':.*\#\# ' '/^[a-z-]+:.*\#\# / { printf "  %-17s %s\n", $$1, $$2 }'
 
@@ -71,7 +72,7 @@ test-clients: bin/pebble ## test HTTPS with curl, Chromium, gtlsclient and bun, 
 
 .PHONY: lab
 lab: bin/perigee ## test real clusters in network namespaces (Linux, root); SHORT=1 runs a subset
-	PERIGEE_LAB=$(CURDIR)/bin/perigee go test -trimpath -vet=off -count=1 $(if $(SHORT),-short) ./internal/test/lab/...
+	PERIGEE_LAB=$(CURDIR)/bin/perigee $(runner) -flags '-trimpath -vet=off -count=1 -p 1 $(if $(SHORT),-short)' ./internal/test/lab/...
 
 .PHONY: race
 race: ## run the short tests under the race detector (needs a C compiler)
