@@ -130,7 +130,7 @@ bench-help: ## list the other benchmarks
 
 .PHONY: toolchains
 toolchains: bin/python/bin/componentize-py bin/wasmtime ## install the WebAssembly toolchains for Rust, C and Python (needs Debian, rustup and pip)
-	[ -d /usr/include/wasm32-wasi ] && command -v clang wasm-ld || \
+	[ -d /usr/include/wasm32-wasi ] && command -v clang && command -v wasm-ld || \
 		{ apt-get update -q && apt-get install -qy --no-install-recommends clang lld wasi-libc libclang-rt-dev-wasm32; }
 	[ -d "$$(rustc --print target-libdir --target wasm32-wasip2)" ] || rustup target add wasm32-wasip2
 
