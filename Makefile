@@ -117,7 +117,7 @@ vuln: ## check dependencies for known vulnerabilities; VULNDB=file://… works o
 	go run -trimpath $(GOVULNCHECK) -db $(VULNDB) ./...
 
 .PHONY: cross
-cross: bin/perigee ## build for every supported system
+cross: ## build for every supported system
 	for system in linux/amd64 linux/arm64 darwin/arm64; do \
 		GOOS=$${system%/*} GOARCH=$${system#*/} go build -trimpath -ldflags="-s -w" -o /dev/null ./cmd/perigee || exit 1; \
 	done
