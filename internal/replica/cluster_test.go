@@ -373,3 +373,25 @@ func (c *cluster) awaitNoFiles(names string) {
 		})
 	}
 }
+
+// pause blocks a replica's goroutine, as a stalled disk would.
+func (c *cluster) pause(name string, d time.Duration) {
+	if g := c.group(name); g != nil {
+		g.enqueue(func() {
+			select {
+			case <-time.After(d):
+			case <-g.host.ctx.Done():
+			}
+		})
+	}
+}
+
+// inGroup runs f in a replica's goroutine, unless the replica ends first.
+func inGroup(g *Group, f func()) {
+	done := make(chan struct{})
+	g.enqueue(func() { f(); close(done) })
+	select {
+	case <-done:
+	case <-g.done:
+	}
+}

@@ -100,7 +100,11 @@ func (g *Group) receiveRaft(e envelope) {
 		g.wake()
 	}
 	_ = g.node.Step(m) // fails only for a response from a removed member
-	switch s := g.node.BasicStatus(); {
+	s := g.node.BasicStatus()
+	if g.isLeader() && s.RaftState != raft.StateLeader { // more messages may be handled before the next Ready
+		g.stepDown()
+	}
+	switch {
 	case m.GetTerm() != s.GetTerm():
 	case s.Lead == e.from && g.state.Applied >= e.applied, g.isLeader() && g.state.Config.isVoter(e.from):
 		g.confirmed.Store(time.Now().UnixNano())
