@@ -1,11 +1,13 @@
-// Package engine keeps buckets of keys and values on one machine's disk: an embedded nats-server that listens
-// nowhere and forms no cluster. A write is on the disk when it is acknowledged. Remote has buckets in a NATS cluster
-// that somebody else runs.
+// Package engine stores key-value buckets in NATS JetStream. Remote accesses buckets in an external NATS cluster, for
+// functions that set store = "nats". Engine runs an embedded nats-server on a local directory; it opens no ports and
+// forms no cluster, and it acknowledges a write only once the write is on disk. The embedded server is now used only to
+// read and convert the data of earlier releases.
 //
-// Each bucket is one stream, each key a subject in it, and the last message of a subject is the key's entry. What a
-// bucket is for stands in the stream's metadata. The server can't cope with files that the disk has damaged, nor go on
-// after a write has failed: the engine checks the files for it (block.go, salvage.go, scrub.go) and starts it anew
-// (health.go). The package does not know where buckets live or who may use them. Open starts goroutines, Close ends them.
+// Each bucket is a stream, each key is a subject in that stream, and the last message on a subject is the key's entry.
+// The bucket's Info is stored in the stream's metadata. The server cannot handle corrupt files or continue after a
+// failed write, so the engine verifies the files (block.go, salvage.go, scrub.go) and restarts the server (health.go).
+// The package does not deal with the placement of buckets or with access control. Open starts goroutines, and Close
+// stops them.
 package engine
 
 import (
@@ -25,69 +27,70 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// MaxValue is how many bytes a value has at most.
+// MaxValue is the maximum size of a value in bytes.
 const MaxValue = 8_000_000
 
-// maxMessage is what nats-server is made for: a value and what stands before it.
-const maxMessage = 8 << 20
+// maxMessageBytes is the largest message that nats-server is designed for. It holds a value and the entry's header.
+const maxMessageBytes = 8 << 20
 
-// maxAnswers is how many messages the server may send before they are read: more than one batch has. The room for
-// them is made for each request that has several answers.
-const maxAnswers = 4096
+// maxPendingReplies is the number of unread messages that a subscription can buffer, which must exceed the size of a
+// batch. The buffer is allocated for each request that has several replies.
+const maxPendingReplies = 4096
 
-// Config says where an Engine keeps its files.
+// Config configures an Engine.
 type Config struct {
-	Dir    string       // a folder for this engine alone; made if it is not there
+	Dir    string       // directory used only by this engine; created if missing
 	Logger *slog.Logger // default slog.Default()
 
-	// Stuck is called once if the server loops for ever over a damaged bucket. Only a new process mends that, and
-	// gets the directory when this one has ended. Optional.
+	// Stuck, if set, is called once if the server hangs in an endless loop on a corrupt bucket. Only a new process can
+	// recover from that, and it can lock the directory only after this process has exited.
 	Stuck func()
 
-	patience time.Duration // for the server to answer; default requestTime
+	requestTimeout time.Duration // timeout for requests to the server; default defaultRequestTimeout
 }
 
 // Engine is a running server. Its methods are safe for concurrent use.
 type Engine struct {
-	cfg    Config
-	lock   *os.File
-	stop   context.CancelFunc // ends work
-	work   sync.WaitGroup
-	stuck  atomic.Bool
-	closed sync.Once
+	cfg            Config
+	dirLock        *os.File
+	stopBackground context.CancelFunc // stops the background goroutines
+	background     sync.WaitGroup
+	serverStuck    atomic.Bool
+	closeOnce      sync.Once
 
-	running sync.RWMutex   // held for reading by who talks to the server, for writing while it is replaced
-	server  *server.Server // nil = it does not run
-	clients [4]client      // the server answers the reads of each in turn: a long one must not hold up other buckets
+	serverMu sync.RWMutex   // held for reading during requests to the server, and for writing during a restart
+	server   *server.Server // nil while the server is stopped
+	clients  [4]client      // the server handles each connection's reads in order, and a slow read must not block other buckets
 
-	creating sync.Mutex // held from the choice of a bucket's name until it is among buckets
+	createMu sync.Mutex // held from choosing a bucket's ID until the bucket is added to buckets
 
-	mu      sync.Mutex // guards buckets; nobody waits for the server while holding it
+	mu      sync.Mutex // guards buckets; never held while waiting for the server
 	buckets map[string]*Bucket
 }
 
 // client is a connection to the server.
 type client struct {
-	conn  *nats.Conn
-	users atomic.Int32
+	conn        *nats.Conn
+	activeUsers atomic.Int32
 }
 
 const (
-	startTime   = time.Minute      // for a directory with many buckets on a busy machine
-	requestTime = 30 * time.Second // for a disk that is slow
+	startTimeout          = time.Minute      // allows for many buckets on a busy machine
+	defaultRequestTimeout = 30 * time.Second // allows for a slow disk
 )
 
-// Open starts a server on a directory. After a crash it reads all that is there. ErrLocked = another process has it.
+// Open starts a server on a directory. After a crash, it verifies all files first. It returns ErrLocked if another
+// process is using the directory.
 func Open(c Config) (*Engine, error) {
-	c.Logger, c.patience = cmp.Or(c.Logger, slog.Default()), cmp.Or(c.patience, requestTime)
+	c.Logger, c.requestTimeout = cmp.Or(c.Logger, slog.Default()), cmp.Or(c.requestTimeout, defaultRequestTimeout)
 	ctx, stop := context.WithCancel(context.Background())
-	e := &Engine{cfg: c, stop: stop, buckets: map[string]*Bucket{}}
+	e := &Engine{cfg: c, stopBackground: stop, buckets: map[string]*Bucket{}}
 	if err := e.open(); err != nil {
 		e.Close()
 		return nil, fmt.Errorf("open state in %s: %w", c.Dir, err)
 	}
-	e.work.Go(func() { e.watch(ctx) })
-	e.work.Go(func() { e.scrubOften(ctx) })
+	e.background.Go(func() { e.repairLoop(ctx) })
+	e.background.Go(func() { e.scrubLoop(ctx) })
 	return e, nil
 }
 
@@ -95,36 +98,36 @@ func (e *Engine) open() (err error) {
 	if err := os.MkdirAll(e.cfg.Dir, 0o700); err != nil {
 		return err
 	}
-	if e.lock, err = lock(filepath.Join(e.cfg.Dir, "lock")); err != nil {
+	if e.dirLock, err = lockFile(filepath.Join(e.cfg.Dir, "lock")); err != nil {
 		return err
 	}
 	found, err := e.salvageAll()
 	if err != nil {
 		return err
 	}
-	if err := e.start(); err != nil {
+	if err := e.startServer(); err != nil {
 		return err
 	}
-	return e.load(found)
+	return e.loadBuckets(found)
 }
 
-// start starts the server and connects to it.
-func (e *Engine) start() (err error) {
+// startServer starts the server and connects to it.
+func (e *Engine) startServer() (err error) {
 	e.server, err = server.NewServer(&server.Options{
 		ServerName: "perigee", DontListen: true, NoSigs: true, NoSystemAccount: true, DisableJetStreamBanner: true,
-		JetStream: true, StoreDir: e.cfg.Dir, SyncAlways: true, MaxPayload: maxMessage, MaxControlLine: 16 << 10,
-		JetStreamMaxMemory: 1, JetStreamMaxStore: 1 << 60, // how much fits is seen before each write
+		JetStream: true, StoreDir: e.cfg.Dir, SyncAlways: true, MaxPayload: maxMessageBytes, MaxControlLine: 16 << 10,
+		JetStreamMaxMemory: 1, JetStreamMaxStore: 1 << 60, // free space is checked before each write
 	})
 	if err != nil {
 		return err
 	}
-	e.server.SetLoggerV2(logger{e}, false, false, false)
+	e.server.SetLoggerV2(serverLogger{e}, false, false, false)
 	e.server.Start()
-	if !e.server.ReadyForConnections(startTime) {
-		return fmt.Errorf("the store is not ready after %v", startTime)
+	if !e.server.ReadyForConnections(startTimeout) {
+		return fmt.Errorf("the embedded NATS server is not ready after %v", startTimeout)
 	}
 	for i := range e.clients {
-		conn, err := nats.Connect("", nats.InProcessServer(e.server), nats.MaxReconnects(-1), nats.SyncQueueLen(maxAnswers), nats.Timeout(startTime))
+		conn, err := nats.Connect("", nats.InProcessServer(e.server), nats.MaxReconnects(-1), nats.SyncQueueLen(maxPendingReplies), nats.Timeout(startTimeout))
 		if err != nil {
 			return err
 		}
@@ -133,12 +136,12 @@ func (e *Engine) start() (err error) {
 	return nil
 }
 
-// shutdown ends the server, if it runs.
+// shutdown stops the server if it is running.
 func (e *Engine) shutdown() {
 	if e.server != nil {
 		for i := range e.clients {
 			e.clients[i].conn.Close()
-			e.clients[i].conn = nil // which refuses all, and lets go of the server's memory
+			e.clients[i].conn = nil // a nil connection fails all requests, and lets the server's memory be freed
 		}
 		e.server.Shutdown()
 		e.server.WaitForShutdown()
@@ -146,34 +149,34 @@ func (e *Engine) shutdown() {
 	}
 }
 
-// Close ends the server. What was acknowledged is on the disk, whether or not it is called.
+// Close stops the server. Acknowledged writes are on disk even if Close is never called.
 func (e *Engine) Close() {
-	e.closed.Do(func() {
-		e.stop()
-		e.work.Wait()
-		if e.lock == nil || e.stuck.Load() {
+	e.closeOnce.Do(func() {
+		e.stopBackground()
+		e.background.Wait()
+		if e.dirLock == nil || e.serverStuck.Load() {
 			return
 		}
-		defer e.lock.Close()
-		e.running.Lock()
-		defer e.running.Unlock()
+		defer e.dirLock.Close()
+		e.serverMu.Lock()
+		defer e.serverMu.Unlock()
 		ran := e.server != nil
 		e.shutdown()
-		faulty := e.faulty()
+		faulty := e.faultyBuckets()
 		for _, b := range faulty {
-			_ = b.outdateIndex() // the disk may be full: the next write finds the fault again
+			_ = b.invalidateIndex() // may fail on a full disk, in which case the next write detects the fault again
 		}
 		if ran && len(faulty) == 0 {
-			_ = os.WriteFile(filepath.Join(e.cfg.Dir, closedFile), nil, 0o600) // else the next start takes longer
+			_ = os.WriteFile(filepath.Join(e.cfg.Dir, cleanShutdownFile), nil, 0o600) // if this fails, the next start only takes longer
 		}
 	})
 }
 
-// streams returns the directory that has one for each bucket.
-func (e *Engine) streams() string { return filepath.Join(e.cfg.Dir, "jetstream", "$G", "streams") }
+// streamsDir returns the directory that contains one subdirectory per bucket.
+func (e *Engine) streamsDir() string { return filepath.Join(e.cfg.Dir, "jetstream", "$G", "streams") }
 
-// load takes those of the buckets on the disk that the server has.
-func (e *Engine) load(found map[string]*Bucket) error {
+// loadBuckets registers the buckets that were found on disk and that the server has loaded.
+func (e *Engine) loadBuckets(found map[string]*Bucket) error {
 	for offset := 0; ; {
 		var page server.JSApiStreamListResponse
 		if err := e.call("STREAM.LIST", server.JSApiStreamListRequest{ApiPagedRequest: server.ApiPagedRequest{Offset: offset}}, &page); err != nil {
@@ -181,10 +184,10 @@ func (e *Engine) load(found map[string]*Bucket) error {
 		}
 		for _, s := range page.Streams {
 			b := found[s.Config.Name]
-			if err := json.Unmarshal([]byte(s.Config.Metadata[infoKey]), &b.info); err != nil {
-				return fmt.Errorf("read what bucket %s is for: %w", b.id, err)
+			if err := json.Unmarshal([]byte(s.Config.Metadata[infoMetadataKey]), &b.info); err != nil {
+				return fmt.Errorf("read the metadata of bucket %s: %w", b.id, err)
 			}
-			b.health.began.Store(s.State.LastSeq + 1)
+			b.health.firstSequence.Store(s.State.LastSeq + 1)
 			e.mu.Lock()
 			e.buckets[b.id] = b
 			e.mu.Unlock()
@@ -195,7 +198,7 @@ func (e *Engine) load(found map[string]*Bucket) error {
 	}
 }
 
-// Buckets returns all buckets that are here.
+// Buckets returns all local buckets.
 func (e *Engine) Buckets() (list []*Bucket) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -205,47 +208,47 @@ func (e *Engine) Buckets() (list []*Bucket) {
 	return list
 }
 
-// find returns a bucket by its ID; nil = it is not here.
-func (e *Engine) find(id string) *Bucket {
+// bucketByID returns the bucket with an ID, or nil if there is none.
+func (e *Engine) bucketByID(id string) *Bucket {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.buckets[id]
 }
 
-// connection returns the one with the fewest users. The server is not replaced until done is called.
-func (e *Engine) connection() (conn *nats.Conn, done func()) {
-	e.running.RLock()
+// acquireConn returns the connection with the fewest users. The server is not restarted until done is called.
+func (e *Engine) acquireConn() (conn *nats.Conn, done func()) {
+	e.serverMu.RLock()
 	c := &e.clients[0]
 	for i := range e.clients {
-		if e.clients[i].users.Load() < c.users.Load() {
+		if e.clients[i].activeUsers.Load() < c.activeUsers.Load() {
 			c = &e.clients[i]
 		}
 	}
-	c.users.Add(1)
+	c.activeUsers.Add(1)
 	return c.conn, func() {
-		c.users.Add(-1)
-		e.running.RUnlock()
+		c.activeUsers.Add(-1)
+		e.serverMu.RUnlock()
 	}
 }
 
-// request has the server answer a message.
+// request sends a message to the server and returns the reply.
 func (e *Engine) request(subject string, body []byte) (*nats.Msg, error) {
-	conn, done := e.connection()
+	conn, done := e.acquireConn()
 	defer done()
-	return conn.Request(subject, body, e.cfg.patience)
+	return conn.Request(subject, body, e.cfg.requestTimeout)
 }
 
-// call sends a request to the server's API.
-func (e *Engine) call(what string, request, answer any) error {
-	return callAPI(e.request, what, request, answer)
+// call sends a request to the server's JetStream API.
+func (e *Engine) call(operation string, request, answer any) error {
+	return callAPI(e.request, operation, request, answer)
 }
 
-func callAPI(send func(subject string, body []byte) (*nats.Msg, error), what string, request, answer any) error {
+func callAPI(send func(subject string, body []byte) (*nats.Msg, error), operation string, request, answer any) error {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
-	m, err := send("$JS.API."+what, body)
+	m, err := send("$JS.API."+operation, body)
 	if err != nil {
 		return err
 	}

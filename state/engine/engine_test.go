@@ -76,7 +76,7 @@ func TestBatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	var list []*Entry
-	for i := range maxBatch + 500 {
+	for i := range maxBatchEntries + 500 {
 		list = append(list, &Entry{Key: fmt.Sprint(i % 700), Value: fmt.Append(nil, i), Version: Version{7, uint64(i + 1)}, Removed: i%700 == 3})
 	}
 	if err := b.PutAll(list); err != nil {

@@ -7,39 +7,39 @@ import (
 	"time"
 )
 
-// Entry is what a bucket has under a key.
+// Entry is a key's value or tombstone, with its metadata.
 type Entry struct {
 	Key     string
 	Version Version
 	Time    time.Time // when it was written
-	Type    string    // media type of the value; "" = not told
-	Removed bool      // there is no value; the entry says since when
-	Quiet   bool      // the write is no news for who follows the bucket
+	Type    string    // media type of the value; "" if unspecified
+	Removed bool      // the entry is a tombstone, and Time is when the key was deleted
+	Quiet   bool      // the write is not reported to the bucket's change feed
 	Value   []byte
 
-	Seq uint64 // its place among the writes on this disk
+	Seq uint64 // sequence number of the write in the local stream
 }
 
-// Version tells the writes of a key apart, also those of different homes.
+// Version identifies a write to a key. Versions are unique across changes of the primary.
 type Version struct {
-	Number uint64 // the home that took the write
-	Seq    uint64 // among that home's writes
+	Number uint64 // generation of the primary that accepted the write
+	Seq    uint64 // sequence number on that primary
 }
 
-// Before reports whether a write came before another one.
+// Before reports whether v is older than other.
 func (v Version) Before(other Version) bool {
 	return v.Number < other.Number || v.Number == other.Number && v.Seq < other.Seq
 }
 
-// The first byte of a message: its format, and whether there is a value.
+// The first byte of a message gives its format, which distinguishes values from tombstones.
 const (
 	formatValue   = 1
 	formatRemoved = 2
-	flagQuiet     = 0x80 // is added to either
+	flagQuiet     = 0x80 // may be combined with either format
 )
 
 // encode returns an entry as a message: format byte, uvarint number, uvarint seq, uvarint time in Unix milliseconds,
-// uvarint length and media type, value. Seq and time are 0 for a write that this engine stamps itself.
+// uvarint length and media type, value. Seq and time are 0 if the local server assigns them.
 func (e *Entry) encode() []byte {
 	b := make([]byte, 0, 40+len(e.Type)+len(e.Value))
 	if e.Removed {
@@ -62,12 +62,12 @@ func (e *Entry) encode() []byte {
 	return append(b, e.Value...)
 }
 
-var errDamaged = errors.New("the stored entry is damaged")
+var errCorrupt = errors.New("the stored entry is corrupt")
 
-// decode reads a message that was stored as number seq at that time.
+// decode parses a message that the server stored with the given sequence number and time.
 func decode(key string, b []byte, seq uint64, stored time.Time) (*Entry, error) {
 	if len(b) == 0 || b[0]&^flagQuiet != formatValue && b[0]&^flagQuiet != formatRemoved {
-		return nil, fmt.Errorf("read %.80q: %w", key, errDamaged)
+		return nil, fmt.Errorf("read %.80q: %w", key, errCorrupt)
 	}
 	e := &Entry{Key: key, Removed: b[0]&^flagQuiet == formatRemoved, Quiet: b[0]&flagQuiet != 0, Seq: seq}
 	var fields [4]uint64
@@ -75,12 +75,12 @@ func decode(key string, b []byte, seq uint64, stored time.Time) (*Entry, error) 
 	for i := range fields {
 		v, n := binary.Uvarint(b)
 		if n <= 0 {
-			return nil, fmt.Errorf("read %.80q: %w", key, errDamaged)
+			return nil, fmt.Errorf("read %.80q: %w", key, errCorrupt)
 		}
 		fields[i], b = v, b[n:]
 	}
 	if fields[3] > uint64(len(b)) {
-		return nil, fmt.Errorf("read %.80q: %w", key, errDamaged)
+		return nil, fmt.Errorf("read %.80q: %w", key, errCorrupt)
 	}
 	e.Version, e.Time = Version{fields[0], fields[1]}, time.UnixMilli(int64(fields[2])).UTC()
 	if e.Version.Seq == 0 {

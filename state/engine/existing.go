@@ -16,19 +16,19 @@ import (
 
 // This file deals with NATS buckets that the operator has configured or that other clients write to.
 
-// limitsKey is the stream metadata that records which limits came from the manifest. Only those limits are lifted when
+// limitsMetadataKey is the stream metadata that records which limits came from the manifest. Only those limits are lifted when
 // the manifest no longer names them.
-const limitsKey = "perigee.limits"
+const limitsMetadataKey = "perigee.limits"
 
 func limitsMetadata(l Limits) string {
-	text, _ := json.Marshal(l) // it has only numbers
+	text, _ := json.Marshal(l) // cannot fail, because Limits contains only numbers
 	return string(text)
 }
 
 // applyLimits changes the settings that the manifest names or used to name, and returns the resulting configuration.
 func applyLimits(ctx context.Context, js jetstream.JetStream, old jetstream.StreamConfig, want Limits) (jetstream.StreamConfig, error) {
 	var applied Limits
-	_ = json.Unmarshal([]byte(old.Metadata[limitsKey]), &applied) // without a record, all settings are the operator's
+	_ = json.Unmarshal([]byte(old.Metadata[limitsMetadataKey]), &applied) // without a record, all settings are the operator's
 	c := old
 	if want.Age != 0 || applied.Age != 0 {
 		if c.MaxAge = want.Age; c.MaxAge > 0 {
@@ -47,27 +47,27 @@ func applyLimits(ctx context.Context, js jetstream.JetStream, old jetstream.Stre
 	}
 	c.Metadata = map[string]string{}
 	maps.Copy(c.Metadata, old.Metadata)
-	c.Metadata[limitsKey] = limitsMetadata(want)
+	c.Metadata[limitsMetadataKey] = limitsMetadata(want)
 	if _, err := js.UpdateStream(ctx, c); err != nil && changed { // a user who may not update streams can do without the record
 		return old, err
 	}
 	return c, nil
 }
 
-var natsKey = regexp.MustCompile(`^[-/_=a-zA-Z0-9]+(\.[-/_=a-zA-Z0-9]+)*$`)
+var natsKeyPattern = regexp.MustCompile(`^[-/_=a-zA-Z0-9]+(\.[-/_=a-zA-Z0-9]+)*$`)
 
-// foreign reports whether name is a NATS key that subjectOf cannot produce, such as "users/anna" or "id=42". Such a key
-// has the same name in Perigee.
-func foreign(name string) bool {
-	key := keyOf(name)
-	return (subjectOf(key) != name || !utf8.ValidString(key)) && natsKey.MatchString(name)
+// isForeignKey reports whether name is a NATS key that keyToSubject cannot produce, such as "users/anna" or "id=42".
+// Such a key has the same name in Perigee.
+func isForeignKey(name string) bool {
+	key := subjectToKey(name)
+	return (keyToSubject(key) != name || !utf8.ValidString(key)) && natsKeyPattern.MatchString(name)
 }
 
 // subject returns the subject under which a key is stored. A foreign key is used in place, unless the encoded form of
 // the key exists as well.
 func (b *RemoteBucket) subject(key string) (string, error) {
-	encoded, literal := b.prefix()+subjectOf(key), b.prefix()+key
-	if !foreign(key) {
+	encoded, literal := b.subjectPrefix()+keyToSubject(key), b.subjectPrefix()+key
+	if !isForeignKey(key) {
 		return encoded, nil
 	}
 	if _, err := b.get(server.JSApiMsgGetRequest{LastFor: literal}); errors.Is(err, ErrNone) {
@@ -84,30 +84,30 @@ func (b *RemoteBucket) subject(key string) (string, error) {
 
 // key is the inverse of subject.
 func (b *RemoteBucket) key(subject string) string {
-	name := strings.TrimPrefix(subject, b.prefix())
-	if !foreign(name) {
-		return keyOf(name)
+	name := strings.TrimPrefix(subject, b.subjectPrefix())
+	if !isForeignKey(name) {
+		return subjectToKey(name)
 	}
-	b.hasForeign.Store(true)
+	b.hasForeignKeys.Store(true)
 	return name
 }
 
 // filter returns a subject filter for the keys with a prefix. No filter matches part of a token, so a bucket with
 // foreign keys has to be scanned in full. The first call that could use a filter checks the bucket for such keys.
 func (b *RemoteBucket) filter(prefix string) string {
-	filter := filterOf(b.prefix(), prefix)
+	filter := subjectFilter(b.subjectPrefix(), prefix)
 	if filter == anySubject {
 		return filter
 	}
-	b.inspect.Do(func() {
-		for offset := 0; !b.hasForeign.Load(); {
+	b.foreignKeyCheck.Do(func() {
+		for offset := 0; !b.hasForeignKeys.Load(); {
 			var answer struct {
 				Total int
 				State server.StreamState
 			}
 			request := server.JSApiStreamInfoRequest{SubjectsFilter: anySubject, ApiPagedRequest: server.ApiPagedRequest{Offset: offset}}
 			if err := b.call("STREAM.INFO", request, &answer); err != nil {
-				b.hasForeign.Store(true) // a full scan is always correct
+				b.hasForeignKeys.Store(true) // a full scan is always correct
 			}
 			for subject := range answer.State.Subjects {
 				b.key(subject)
@@ -117,7 +117,7 @@ func (b *RemoteBucket) filter(prefix string) string {
 			}
 		}
 	})
-	if b.hasForeign.Load() {
+	if b.hasForeignKeys.Load() {
 		return anySubject
 	}
 	return filter

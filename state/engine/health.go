@@ -16,73 +16,74 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// ErrFault says that a bucket takes no writes: the disk is full, or has damaged it. The engine mends that by
-// itself as soon as the disk has room.
-var ErrFault = errors.New("the bucket takes no writes until it is mended")
+// ErrFault is returned while a bucket rejects writes because the disk is full or the bucket's files are corrupt. The
+// engine repairs the bucket automatically as soon as the disk has free space.
+var ErrFault = errors.New("the bucket takes no writes until it has been repaired")
 
-// health says whether a bucket takes writes.
-type health struct {
-	suspect atomic.Bool   // its files are to be checked now
-	began   atomic.Uint64 // the place of the first write since the server read its files
-	lost    atomic.Int64  // when damaged records were taken out last, in Unix nanoseconds
+// bucketHealth tracks whether a bucket accepts writes.
+type bucketHealth struct {
+	needsScrub        atomic.Bool   // the bucket's files should be verified immediately
+	firstSequence     atomic.Uint64 // sequence number of the first write since the server loaded the files
+	lastDataLossNanos atomic.Int64  // when corrupt records were last removed, in Unix nanoseconds
 
-	mu   sync.Mutex      // guards what follows
-	well context.Context // ends with a fault, and with it the writes that wait
-	end  context.CancelCauseFunc
+	mu            sync.Mutex      // guards the fields below
+	healthyCtx    context.Context // canceled on a fault, which aborts pending writes
+	cancelHealthy context.CancelCauseFunc
 }
 
-func (h *health) reset() {
+func (h *bucketHealth) reset() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.well, h.end = context.WithCancelCause(context.Background())
+	h.healthyCtx, h.cancelHealthy = context.WithCancelCause(context.Background())
 }
 
-func (h *health) context() context.Context {
+func (h *bucketHealth) context() context.Context {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.well
+	return h.healthyCtx
 }
 
-func (h *health) fail(why string) {
+func (h *bucketHealth) markFaulty(reason string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.end(fmt.Errorf("%w: %s", ErrFault, why))
+	h.cancelHealthy(fmt.Errorf("%w: %s", ErrFault, reason))
 }
 
-// Damaged returns when this process last found that the bucket may have lost entries, in Unix nanoseconds; 0 = never.
-func (b *Bucket) Damaged() int64 { return b.health.lost.Load() }
+// Damaged returns when this process last detected that the bucket may have lost entries, in Unix nanoseconds. It
+// returns 0 if that never happened.
+func (b *Bucket) Damaged() int64 { return b.health.lastDataLossNanos.Load() }
 
-// Began returns the place of the first write since the start or the last repair. Writes that the disk lost may have
-// had it, and those after it.
-func (b *Bucket) Began() uint64 { return max(b.health.began.Load(), 1) }
+// Began returns the sequence number of the first write since startup or the last repair. This number and later ones may
+// have been used before, by writes that the disk lost.
+func (b *Bucket) Began() uint64 { return max(b.health.firstSequence.Load(), 1) }
 
-// faulty returns the buckets that take no writes.
-func (e *Engine) faulty() []*Bucket {
+// faultyBuckets returns the buckets that reject writes.
+func (e *Engine) faultyBuckets() []*Bucket {
 	return slices.DeleteFunc(e.Buckets(), func(b *Bucket) bool { return b.health.context().Err() == nil })
 }
 
 const (
-	watchEvery = 250 * time.Millisecond
-	repairRoom = 2 * maxMessage // bytes that the disk must have free, for a block to be written anew
-	repairRest = 10             // times as long as a repair took until the next, so that a dying disk is still read
+	healthCheckInterval   = 250 * time.Millisecond
+	minFreeBytesForRepair = 2 * maxMessageBytes // free disk space needed to rewrite a block
+	repairPauseFactor     = 10                  // the pause after a repair, as a multiple of its duration, so that a failing disk can still be read
 )
 
-// watch mends buckets that have a fault, until ctx ends.
-func (e *Engine) watch(ctx context.Context) {
-	for wait := watchEvery; sleep(ctx, wait); {
-		wait = watchEvery
+// repairLoop repairs faulty buckets until ctx is canceled.
+func (e *Engine) repairLoop(ctx context.Context) {
+	for wait := healthCheckInterval; sleep(ctx, wait); {
+		wait = healthCheckInterval
 		for _, b := range e.Buckets() {
-			if b.health.suspect.Swap(false) {
+			if b.health.needsScrub.Swap(false) {
 				b.scrub(ctx, time.Now())
 			}
 		}
-		faulty := e.faulty()
-		if len(faulty) == 0 || !e.hasRoom() {
+		faulty := e.faultyBuckets()
+		if len(faulty) == 0 || !e.hasSpaceForRepair() {
 			continue
 		}
-		if slices.ContainsFunc(faulty, (*Bucket).hangs) {
-			e.cfg.Logger.Error("the store of state hangs in a damaged bucket: a new process mends that")
-			e.stuck.Store(true)
+		if slices.ContainsFunc(faulty, (*Bucket).isUnresponsive) {
+			e.cfg.Logger.Error("the embedded NATS server is stuck on a corrupt bucket; the process must restart to repair it")
+			e.serverStuck.Store(true)
 			if e.cfg.Stuck != nil {
 				e.cfg.Stuck()
 			}
@@ -90,33 +91,34 @@ func (e *Engine) watch(ctx context.Context) {
 		}
 		began := time.Now()
 		if err := e.repair(faulty); err != nil {
-			e.cfg.Logger.Error("mend state: it is tried again", "err", err)
+			e.cfg.Logger.Error("failed to repair buckets; retrying", "err", err)
 		}
-		wait += min(repairRest*time.Since(began), time.Minute)
+		wait += min(repairPauseFactor*time.Since(began), time.Minute)
 	}
 }
 
-func (e *Engine) hasRoom() bool {
+func (e *Engine) hasSpaceForRepair() bool {
 	var disk syscall.Statfs_t
-	return syscall.Statfs(e.cfg.Dir, &disk) != nil || disk.Bavail*uint64(disk.Bsize) >= repairRoom
+	return syscall.Statfs(e.cfg.Dir, &disk) != nil || disk.Bavail*uint64(disk.Bsize) >= minFreeBytesForRepair
 }
 
-// hangs reports whether the server says nothing about a bucket any more. It could not be ended then.
-func (b *Bucket) hangs() bool {
+// isUnresponsive reports whether the server has stopped responding to requests for the bucket. In that state it cannot
+// be shut down.
+func (b *Bucket) isUnresponsive() bool {
 	answer := make(chan error, 1)
-	go func() { // even to send the question may take for ever
+	go func() { // even sending the request may block forever
 		_, err := b.Size()
 		answer <- err
 	}()
 	select {
 	case err := <-answer:
 		return errors.Is(err, nats.ErrTimeout)
-	case <-time.After(b.engine.cfg.patience):
+	case <-time.After(b.engine.cfg.requestTimeout):
 		return true
 	}
 }
 
-// repair has some buckets take writes again.
+// repair makes the given buckets writable again.
 func (e *Engine) repair(buckets []*Bucket) error {
 	if err := e.restart(buckets); err != nil {
 		return err
@@ -126,53 +128,53 @@ func (e *Engine) repair(buckets []*Bucket) error {
 		if err != nil {
 			return err
 		}
-		b.health.began.Store(size.Last + 1)
-		b.health.lost.Store(time.Now().UnixNano()) // the server may have cut a block short
+		b.health.firstSequence.Store(size.Last + 1)
+		b.health.lastDataLossNanos.Store(time.Now().UnixNano()) // the server may have truncated a block
 		b.health.reset()
-		e.cfg.Logger.Info("a bucket takes writes again", "bucket", b.id)
+		e.cfg.Logger.Info("bucket repaired and writable again", "bucket", b.id)
 	}
 	return nil
 }
 
-// restart starts the server anew, and salvages some buckets in between. Requests wait meanwhile.
+// restart stops the server, salvages the given buckets and starts the server again. Requests block in the meantime.
 func (e *Engine) restart(buckets []*Bucket) (err error) {
-	e.running.Lock()
-	defer e.running.Unlock()
+	e.serverMu.Lock()
+	defer e.serverMu.Unlock()
 	e.shutdown()
 	for _, b := range e.Buckets() {
 		err = errors.Join(err, b.restoreConfig())
 	}
 	for _, b := range buckets {
-		err = errors.Join(err, b.salvage(math.MaxInt, false), b.outdateIndex())
+		err = errors.Join(err, b.salvage(math.MaxInt, false), b.invalidateIndex())
 	}
-	return errors.Join(err, e.start())
+	return errors.Join(err, e.startServer())
 }
 
-// logger passes on what the server says; the default one ends the process at what it calls fatal. The log is also the
-// only place where the server tells that a write has failed.
-type logger struct{ engine *Engine }
+// serverLogger forwards the server's log to slog. The default logger would exit the process on a fatal message. The log
+// is also the only place where the server reports a failed write.
+type serverLogger struct{ engine *Engine }
 
-func (l logger) Noticef(format string, v ...any) { l.log(slog.LevelDebug, format, v) }
-func (l logger) Warnf(format string, v ...any)   { l.log(slog.LevelInfo, format, v) }
-func (l logger) Fatalf(format string, v ...any)  { l.log(slog.LevelError, format, v) }
-func (l logger) Errorf(format string, v ...any)  { l.log(slog.LevelError, format, v) }
-func (l logger) Debugf(string, ...any)           {}
-func (l logger) Tracef(string, ...any)           {}
+func (l serverLogger) Noticef(format string, v ...any) { l.log(slog.LevelDebug, format, v) }
+func (l serverLogger) Warnf(format string, v ...any)   { l.log(slog.LevelInfo, format, v) }
+func (l serverLogger) Fatalf(format string, v ...any)  { l.log(slog.LevelError, format, v) }
+func (l serverLogger) Errorf(format string, v ...any)  { l.log(slog.LevelError, format, v) }
+func (l serverLogger) Debugf(string, ...any)           {}
+func (l serverLogger) Tracef(string, ...any)           {}
 
-// faultLine finds the stream in a line about a write that failed or a block that is damaged.
-var faultLine = regexp.MustCompile(`(?:'\$G > |Filestore \[)([^'\]]+). ([cC]ritical write error.*|indexCacheBuf corrupt.*)`)
+// faultLogPattern extracts the stream's name from a log line about a failed write or a corrupt block.
+var faultLogPattern = regexp.MustCompile(`(?:'\$G > |Filestore \[)([^'\]]+). ([cC]ritical write error.*|indexCacheBuf corrupt.*)`)
 
-func (l logger) log(level slog.Level, format string, v []any) {
-	line := fmt.Sprintf("%.500s", fmt.Sprintf(format, v...)) // one has all bytes of a block
+func (l serverLogger) log(level slog.Level, format string, v []any) {
+	line := fmt.Sprintf("%.500s", fmt.Sprintf(format, v...)) // truncated, because one message contains an entire block
 	l.engine.cfg.Logger.Log(context.Background(), level, "state: "+line)
-	if m := faultLine.FindStringSubmatch(line); m != nil {
-		if b := l.engine.find(m[1]); b != nil {
-			b.health.fail(m[2])
+	if m := faultLogPattern.FindStringSubmatch(line); m != nil {
+		if b := l.engine.bucketByID(m[1]); b != nil {
+			b.health.markFaulty(m[2])
 		}
 	}
 }
 
-// sleep waits for some time; false = ctx ended before.
+// sleep waits for d. It returns false if ctx is canceled first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

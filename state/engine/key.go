@@ -4,17 +4,18 @@ import (
 	"strings"
 )
 
-// A key is a subject: each "/" begins a token, so that keys below one can be found without looking at others. What
-// subjects can't have is written as "=" and two digits, and an empty part as "=".
+// Each key maps to a subject. Every "/" starts a new token, so the keys under a path can be found without scanning the
+// others. A byte that subjects do not allow is escaped as "=" and two hex digits, and an empty segment is written as
+// "=".
 
-const digits = "0123456789ABCDEF"
+const hexDigits = "0123456789ABCDEF"
 
-func plain(c byte) bool {
+func isSubjectSafe(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '_'
 }
 
-// subjectOf returns the subject of a key.
-func subjectOf(key string) string {
+// keyToSubject encodes a key as a subject.
+func keyToSubject(key string) string {
 	var b strings.Builder
 	b.Grow(len(key) + 8)
 	empty := true
@@ -27,10 +28,10 @@ func subjectOf(key string) string {
 			b.WriteByte('.')
 			empty = true
 			continue
-		case plain(c):
+		case isSubjectSafe(c):
 			b.WriteByte(c)
 		default:
-			b.Write([]byte{'=', digits[c>>4], digits[c&15]})
+			b.Write([]byte{'=', hexDigits[c>>4], hexDigits[c&15]})
 		}
 		empty = false
 	}
@@ -40,15 +41,15 @@ func subjectOf(key string) string {
 	return b.String()
 }
 
-// keyOf returns the key of a subject that subjectOf made.
-func keyOf(subject string) string {
+// subjectToKey is the inverse of keyToSubject.
+func subjectToKey(subject string) string {
 	b := make([]byte, 0, len(subject))
 	for i := 0; i < len(subject); i++ {
 		switch c := subject[i]; {
 		case c == '.':
 			b = append(b, '/')
 		case c == '=' && i+2 < len(subject) && subject[i+1] != '.':
-			b = append(b, byte(strings.IndexByte(digits, subject[i+1])<<4|strings.IndexByte(digits, subject[i+2])))
+			b = append(b, byte(strings.IndexByte(hexDigits, subject[i+1])<<4|strings.IndexByte(hexDigits, subject[i+2])))
 			i += 2
 		case c != '=':
 			b = append(b, c)
@@ -57,17 +58,17 @@ func keyOf(subject string) string {
 	return string(b)
 }
 
-// subject returns that of a key in the bucket's stream.
-func (b *Bucket) subject(key string) string { return b.id + "." + subjectOf(key) }
+// subject returns a key's full subject in the bucket's stream.
+func (b *Bucket) subject(key string) string { return b.id + "." + keyToSubject(key) }
 
-// anySubject is the one filter for which the server does not count what fits.
+// anySubject is the only filter for which the server does not count the matching messages.
 const anySubject = ">"
 
-// filterOf returns a filter that lets all keys with a prefix through, and others below the same "/". All subjects
-// begin with stream.
-func filterOf(stream, prefix string) string {
+// subjectFilter returns a filter that matches all keys with a prefix. It also matches the other keys under the prefix's
+// last "/". All subjects start with stream.
+func subjectFilter(stream, prefix string) string {
 	if at := strings.LastIndexByte(prefix, '/'); at >= 0 {
-		return stream + subjectOf(prefix[:at]) + ".>"
+		return stream + keyToSubject(prefix[:at]) + ".>"
 	}
 	return anySubject
 }

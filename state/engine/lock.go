@@ -6,11 +6,11 @@ import (
 	"syscall"
 )
 
-// ErrLocked says that another process has the directory.
-var ErrLocked = errors.New("another process has it")
+// ErrLocked is returned if another process is using the directory.
+var ErrLocked = errors.New("the directory is locked by another process")
 
-// lock takes a file for this process: two servers on one directory lose writes.
-func lock(path string) (*os.File, error) {
+// lockFile takes an exclusive lock on a file. Two servers that share a directory would lose writes.
+func lockFile(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err

@@ -14,32 +14,32 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Get returns the last entry of a key, which may say that it was removed. ErrNone = there never was one, or it is
-// long gone.
+// Get returns the latest entry of a key, which may be a tombstone. It returns ErrNone if the key never existed or its
+// entry has expired.
 func (b *Bucket) Get(key string) (*Entry, error) {
-	e, err := b.found(b.engine.request("$JS.API.DIRECT.GET."+b.id+"."+b.subject(key), nil))
+	e, err := b.parseGetReply(b.engine.request("$JS.API.DIRECT.GET."+b.id+"."+b.subject(key), nil))
 	if err != nil && !errors.Is(err, ErrNone) {
 		err = fmt.Errorf("read %.80q: %w", key, err)
 	}
 	return e, err
 }
 
-// found reads the server's answer to a question for one message.
-func (b *Bucket) found(m *nats.Msg, err error) (*Entry, error) {
+// parseGetReply parses the server's reply to a request for one message.
+func (b *Bucket) parseGetReply(m *nats.Msg, err error) (*Entry, error) {
 	if err != nil {
 		return nil, err
 	}
 	switch m.Header.Get("Status") {
 	case "":
-		return b.entry(m)
+		return b.parseEntry(m)
 	case "404":
 		return nil, ErrNone
 	}
 	return nil, errors.New(m.Header.Get("Description"))
 }
 
-// entry reads a message that the server found.
-func (b *Bucket) entry(m *nats.Msg) (*Entry, error) {
+// parseEntry parses a stored message that the server returned.
+func (b *Bucket) parseEntry(m *nats.Msg) (*Entry, error) {
 	seq, err := strconv.ParseUint(m.Header.Get("Nats-Sequence"), 10, 64)
 	if err != nil {
 		return nil, err
@@ -48,23 +48,23 @@ func (b *Bucket) entry(m *nats.Msg) (*Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	return decode(keyOf(strings.TrimPrefix(m.Header.Get("Nats-Subject"), b.id+".")), m.Data, seq, at)
+	return decode(subjectToKey(strings.TrimPrefix(m.Header.Get("Nats-Subject"), b.id+".")), m.Data, seq, at)
 }
 
-// maxPage is how many bytes of values end what one Scan reads.
-const maxPage = 4 << 20
+// maxPageBytes is the total size of values at which Scan ends a page.
+const maxPageBytes = 4 << 20
 
-// Scan returns up to limit of the last entries of the keys with a prefix, in the order of their writes, beginning
-// with the place from. next is where the rest begins; 0 = there is none. A key that is written meanwhile moves to
-// the end, so that whoever goes on to the end misses none.
+// Scan returns the latest entries of up to limit keys with a prefix, in write order, starting at sequence number from.
+// The following page starts at next, which is 0 after the last page. A key that is written during a scan moves to the
+// end, so a caller that reads all pages misses no key.
 func (b *Bucket) Scan(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
 	list, next, err = b.Log(prefix, from, limit)
-	return latest(b, list), next, err
+	return withoutHistory(b, list), next, err
 }
 
-// Log is like Scan, with the earlier values that the bucket's history has.
+// Log is like Scan, but includes the previous values in the bucket's history.
 func (b *Bucket) Log(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
-	list, next, err = readPage(b.next, filterOf(b.id+".", prefix), from, limit)
+	list, next, err = readPage(b.nextEntry, subjectFilter(b.id+".", prefix), from, limit)
 	return withPrefix(list, prefix), next, err
 }
 
@@ -72,28 +72,29 @@ func withPrefix(list []*Entry, prefix string) []*Entry {
 	return slices.DeleteFunc(list, func(e *Entry) bool { return !strings.HasPrefix(e.Key, prefix) })
 }
 
-// List answers as Scan does. Where up to 1,024 keys are below the prefix's last "/" it asks the server's index for
-// them, while Scan reads all that was written since from: that is quicker only near the end.
+// List returns the same result as Scan. If at most 1,024 keys are under the prefix's last "/", it looks them up in the
+// server's index. Scan instead reads everything written since from, which is faster only near the end of the stream.
 func (b *Bucket) List(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
-	filter := filterOf(b.id+".", prefix)
-	if _, wide := b.wide.Load(filter); !wide && filter != anySubject {
-		if list, next, err = b.lookUp(filter, from, limit); !errors.Is(err, errWide) {
+	filter := subjectFilter(b.id+".", prefix)
+	if _, wide := b.unindexedFilters.Load(filter); !wide && filter != anySubject {
+		if list, next, err = b.listFromIndex(filter, from, limit); !errors.Is(err, errTooManyKeys) {
 			return withPrefix(list, prefix), next, err
 		}
-		b.wide.Store(filter, true)
+		b.unindexedFilters.Store(filter, true)
 	}
 	return b.Scan(prefix, from, limit)
 }
 
-var errWide = errors.New("too many keys for the index")
+var errTooManyKeys = errors.New("too many keys for the index")
 
-// lookUp returns the last entries of the few subjects that fit a filter.
-func (b *Bucket) lookUp(filter string, from uint64, limit int) (list []*Entry, next uint64, err error) {
-	request, err := json.Marshal(server.JSApiMsgGetRequest{Seq: from, MultiLastFor: []string{filter}, Batch: limit, MaxBytes: maxPage})
+// listFromIndex returns the latest entries of the subjects that match a filter. It returns errTooManyKeys if the index
+// cannot list them.
+func (b *Bucket) listFromIndex(filter string, from uint64, limit int) (list []*Entry, next uint64, err error) {
+	request, err := json.Marshal(server.JSApiMsgGetRequest{Seq: from, MultiLastFor: []string{filter}, Batch: limit, MaxBytes: maxPageBytes})
 	if err != nil {
 		return nil, 0, err
 	}
-	conn, done := b.engine.connection()
+	conn, done := b.engine.acquireConn()
 	defer done()
 	answers, err := conn.SubscribeSync(nats.NewInbox())
 	if err != nil {
@@ -104,7 +105,7 @@ func (b *Bucket) lookUp(filter string, from uint64, limit int) (list []*Entry, n
 		return nil, 0, fmt.Errorf("list keys: %w", err)
 	}
 	for {
-		m, err := answers.NextMsg(requestTime)
+		m, err := answers.NextMsg(defaultRequestTimeout)
 		if err != nil {
 			return nil, 0, fmt.Errorf("list keys: %w", err)
 		}
@@ -113,10 +114,10 @@ func (b *Bucket) lookUp(filter string, from uint64, limit int) (list []*Entry, n
 			return list, list[len(list)-1].Seq + 1, nil
 		case status == "204" || m.Header.Get("Description") == "No Results":
 			return list, 0, nil
-		case status != "": // also where one can't be read, which Scan leaves out
-			return nil, 0, errWide
+		case status != "": // also happens if an entry is unreadable, which Scan skips
+			return nil, 0, errTooManyKeys
 		}
-		e, err := b.entry(m)
+		e, err := b.parseEntry(m)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -124,23 +125,24 @@ func (b *Bucket) lookUp(filter string, from uint64, limit int) (list []*Entry, n
 	}
 }
 
-// History returns the entries that the bucket has of one key, the oldest first.
-func (b *Bucket) History(key string) ([]*Entry, error) { return readAll(b.next, b.subject(key)) }
+// History returns the stored entries of a key, oldest first.
+func (b *Bucket) History(key string) ([]*Entry, error) { return readAll(b.nextEntry, b.subject(key)) }
 
-// nextFunc returns the first entry from a place on whose subject fits a filter; ErrNone = there is none.
-type nextFunc func(filter string, from uint64) (*Entry, error)
+// nextEntryFunc returns the first entry at or after a sequence number whose subject matches a filter, or ErrNone.
+type nextEntryFunc func(filter string, from uint64) (*Entry, error)
 
-func (b *Bucket) next(filter string, from uint64) (*Entry, error) {
+func (b *Bucket) nextEntry(filter string, from uint64) (*Entry, error) {
 	request, err := json.Marshal(server.JSApiMsgGetRequest{Seq: from, NextFor: filter})
 	if err != nil {
 		return nil, err
 	}
-	return b.found(b.engine.request("$JS.API.DIRECT.GET."+b.id, request))
+	return b.parseGetReply(b.engine.request("$JS.API.DIRECT.GET."+b.id, request))
 }
 
-// readPage returns entries whose subjects fit a filter, and where the rest begins. It asks for one after the other: for
-// each batch the server counts all that come later, which takes a second for each million keys.
-func readPage(next nextFunc, filter string, from uint64, limit int) (list []*Entry, rest uint64, err error) {
+// readPage returns entries whose subjects match a filter, and the sequence number at which the next page starts. It
+// requests one entry at a time, because for a batch the server counts all later entries, which takes one second per
+// million keys.
+func readPage(next nextEntryFunc, filter string, from uint64, limit int) (list []*Entry, rest uint64, err error) {
 	for size := 0; ; {
 		e, err := next(filter, max(from, 1))
 		switch {
@@ -148,15 +150,15 @@ func readPage(next nextFunc, filter string, from uint64, limit int) (list []*Ent
 			return list, 0, nil
 		case err != nil:
 			return nil, 0, fmt.Errorf("list keys: %w", err)
-		case len(list) == limit || size > maxPage:
+		case len(list) == limit || size > maxPageBytes:
 			return list, e.Seq, nil
 		}
 		list, from, size = append(list, e), e.Seq+1, size+len(e.Value)
 	}
 }
 
-// readAll returns the entries of a subject.
-func readAll(next nextFunc, subject string) (list []*Entry, err error) {
+// readAll returns all entries of a subject.
+func readAll(next nextEntryFunc, subject string) (list []*Entry, err error) {
 	for from := uint64(1); from > 0; {
 		var page []*Entry
 		if page, from, err = readPage(next, subject, from, math.MaxInt); err != nil {
@@ -167,22 +169,22 @@ func readAll(next nextFunc, subject string) (list []*Entry, err error) {
 	return list, nil
 }
 
-// getter is a Bucket or a RemoteBucket.
-type getter interface {
+// entryGetter is implemented by Bucket and RemoteBucket.
+type entryGetter interface {
 	Info() Info
 	Get(key string) (*Entry, error)
 }
 
-// latest leaves out earlier values of keys.
-func latest(b getter, list []*Entry) []*Entry {
+// withoutHistory removes the previous values of keys from list.
+func withoutHistory(b entryGetter, list []*Entry) []*Entry {
 	if b.Info().Limits.History == 0 {
 		return list
 	}
-	return current(b, list)
+	return onlyCurrent(b, list)
 }
 
-// current keeps only the entries that Get would return.
-func current(b getter, list []*Entry) []*Entry {
+// onlyCurrent keeps only the entries that Get would return.
+func onlyCurrent(b entryGetter, list []*Entry) []*Entry {
 	return slices.DeleteFunc(list, func(e *Entry) bool {
 		last, err := b.Get(e.Key)
 		return err == nil && last.Seq != e.Seq

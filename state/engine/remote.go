@@ -16,41 +16,42 @@ import (
 	"golang.org/x/sync/singleflight"
 )
 
-// RemoteConfig says how to reach a NATS cluster with JetStream that somebody else runs.
+// RemoteConfig describes how to connect to an external NATS cluster with JetStream.
 type RemoteConfig struct {
 	Servers     []string // URLs, without passwords
-	Credentials string   // file with a user's JWT and seed, read for each connection; "" = none are needed
-	CA          string   // file with the authorities of the servers' certificates; "" = the system's
+	Credentials string   // file with a user's JWT and seed, read on each connection; "" for no authentication
+	CA          string   // file with the CA certificates that verify the servers; "" for the system roots
 }
 
-// Remote is a client of such a cluster. It connects when it is first used, and again whenever it has to. Its methods are
+// Remote is a client of an external NATS cluster. It connects on first use and reconnects as needed. Its methods are
 // safe for concurrent use.
 type Remote struct {
-	cfg     RemoteConfig
-	once    singleflight.Group // those who wait for the same connection or bucket share its fate
-	conn    atomic.Pointer[nats.Conn]
-	buckets sync.Map // *RemoteBucket by ID
+	cfg      RemoteConfig
+	inFlight singleflight.Group // concurrent callers share one attempt to connect or to open a bucket
+	conn     atomic.Pointer[nats.Conn]
+	buckets  sync.Map // *RemoteBucket by ID
 }
 
 // NewRemote returns a client that is not connected yet.
 func NewRemote(c RemoteConfig) *Remote { return &Remote{cfg: c} }
 
-// remoteTime is for the cluster to answer; it may have to choose a leader first.
-const remoteTime = 10 * time.Second
+// remoteTimeout limits a request to the cluster, which may have to elect a leader first.
+const remoteTimeout = 10 * time.Second
 
-// Close ends the connection.
+// Close closes the connection.
 func (r *Remote) Close() { r.conn.Load().Close() }
 
 func (r *Remote) connect() (*nats.Conn, error) {
 	if conn := r.conn.Load(); conn != nil && !conn.IsClosed() {
 		return conn, nil
 	}
-	_, err, _ := r.once.Do("", func() (any, error) {
+	_, err, _ := r.inFlight.Do("", func() (any, error) {
 		if conn := r.conn.Load(); conn != nil && !conn.IsClosed() {
 			return nil, nil
 		}
-		// Nothing is kept for a later connection: a write that was refused must not happen minutes later.
-		options := []nats.Option{nats.Name("perigee"), nats.MaxReconnects(-1), nats.ReconnectBufSize(-1), nats.PingInterval(remoteTime)}
+		// Do not buffer messages while disconnected: a write that was reported as failed must not be applied minutes
+		// later.
+		options := []nats.Option{nats.Name("perigee"), nats.MaxReconnects(-1), nats.ReconnectBufSize(-1), nats.PingInterval(remoteTimeout)}
 		if r.cfg.Credentials != "" {
 			options = append(options, nats.UserCredentials(r.cfg.Credentials))
 		}
@@ -66,25 +67,25 @@ func (r *Remote) connect() (*nats.Conn, error) {
 	return r.conn.Load(), err
 }
 
-// RemoteID returns the name that NATS and its tools know a bucket by. No name of a function has an underscore.
+// RemoteID returns a bucket's name in NATS. The name is unambiguous because function names contain no underscores.
 func RemoteID(function, bucket string) string { return "perigee_" + function + "_" + bucket }
 
 // Bucket returns a bucket, creating it if necessary. The nonzero limits of info are applied to an existing bucket.
-func (r *Remote) Bucket(info Info) (*RemoteBucket, error) { return r.bucket(info, true) }
+func (r *Remote) Bucket(info Info) (*RemoteBucket, error) { return r.openBucket(info, true) }
 
 // Open is like Bucket, but never changes the limits of an existing bucket.
-func (r *Remote) Open(info Info) (*RemoteBucket, error) { return r.bucket(info, false) }
+func (r *Remote) Open(info Info) (*RemoteBucket, error) { return r.openBucket(info, false) }
 
-func (r *Remote) bucket(info Info, apply bool) (*RemoteBucket, error) {
+func (r *Remote) openBucket(info Info, apply bool) (*RemoteBucket, error) {
 	id := RemoteID(info.Function, info.Name)
 	if cached, ok := r.buckets.Load(id); ok {
-		if b := cached.(*RemoteBucket); !apply || b.apply && b.wanted == info.Limits {
+		if b := cached.(*RemoteBucket); !apply || b.overrideLimits && b.manifestLimits == info.Limits {
 			return b, nil
 		}
 	}
-	b, err, _ := r.once.Do(id, func() (any, error) {
-		b := &RemoteBucket{remote: r, id: id, info: info, wanted: info.Limits, apply: apply}
-		err := b.ensure()
+	b, err, _ := r.inFlight.Do(id, func() (any, error) {
+		b := &RemoteBucket{remote: r, id: id, info: info, manifestLimits: info.Limits, overrideLimits: apply}
+		err := b.createOrUpdate()
 		if err == nil {
 			r.buckets.Store(id, b)
 		}
@@ -93,41 +94,41 @@ func (r *Remote) bucket(info Info, apply bool) (*RemoteBucket, error) {
 	return b.(*RemoteBucket), err
 }
 
-// RemoteBucket is a usual key-value bucket of NATS. Reads ask the leader of its stream, since a replica may be behind.
-// Its methods are safe for concurrent use.
+// RemoteBucket is a standard NATS key-value bucket. Reads go to the stream's leader, because a replica may lag. Its
+// methods are safe for concurrent use.
 type RemoteBucket struct {
-	remote *Remote
-	id     string
-	info   Info
-	wanted Limits // from the manifest
-	apply  bool   // whether wanted overrides the settings of an existing bucket
+	remote         *Remote
+	id             string
+	info           Info
+	manifestLimits Limits // from the manifest
+	overrideLimits bool   // whether manifestLimits overrides the settings of an existing bucket
 
-	inspect    sync.Once
-	hasForeign atomic.Bool // see foreign
+	foreignKeyCheck sync.Once
+	hasForeignKeys  atomic.Bool // see isForeignKey
 }
 
 var (
-	// ErrChanged says that a key was written since it was read.
-	ErrChanged = errors.New("the key was written meanwhile")
-	// ErrTooLarge says that a cluster takes no value of this size.
+	// ErrChanged is returned by a conditional write if the key was modified after it was read.
+	ErrChanged = errors.New("the key was modified concurrently")
+	// ErrTooLarge is returned if a value exceeds the cluster's maximum message size.
 	ErrTooLarge = errors.New("the value is larger than max_payload of the NATS servers")
 )
 
-// fieldOperation marks the message of a removed key.
-const fieldOperation = "KV-Operation"
+// headerOperation is the header that marks a message as a tombstone.
+const headerOperation = "KV-Operation"
 
-// Info returns what the bucket is for.
+// Info returns the bucket's metadata.
 func (b *RemoteBucket) Info() Info { return b.info }
 
 // ID returns the name of the bucket in NATS.
 func (b *RemoteBucket) ID() string { return b.id }
 
-func (b *RemoteBucket) stream() string { return "KV_" + b.id }
-func (b *RemoteBucket) prefix() string { return "$KV." + b.id + "." }
+func (b *RemoteBucket) streamName() string    { return "KV_" + b.id }
+func (b *RemoteBucket) subjectPrefix() string { return "$KV." + b.id + "." }
 
-// ensure makes the bucket, with three replicas in a cluster. An existing bucket keeps every setting that the
-// manifest does not name.
-func (b *RemoteBucket) ensure() error {
+// createOrUpdate creates the bucket if it does not exist, with three replicas if NATS is clustered. An existing bucket
+// keeps every setting that the manifest does not name.
+func (b *RemoteBucket) createOrUpdate() error {
 	conn, err := b.remote.connect()
 	if err != nil {
 		return err
@@ -136,13 +137,13 @@ func (b *RemoteBucket) ensure() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), remoteTime)
+	ctx, cancel := context.WithTimeout(context.Background(), remoteTimeout)
 	defer cancel()
 	limits := b.info.Limits
-	stream, err := js.Stream(ctx, b.stream())
+	stream, err := js.Stream(ctx, b.streamName())
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		c := jetstream.KeyValueConfig{Bucket: b.id, History: uint8(limits.History + 1), TTL: limits.Age, MaxBytes: limits.Size, Replicas: 1}
-		c.Metadata = map[string]string{limitsKey: limitsMetadata(limits)}
+		c.Metadata = map[string]string{limitsMetadataKey: limitsMetadata(limits)}
 		if conn.ConnectedClusterName() != "" {
 			c.Replicas = 3
 		}
@@ -153,7 +154,7 @@ func (b *RemoteBucket) ensure() error {
 		return err
 	}
 	c := stream.CachedInfo().Config
-	if b.apply {
+	if b.overrideLimits {
 		c, err = applyLimits(ctx, js, c, limits)
 	} else {
 		b.info.Limits.Age = 0 // the server expires values by the TTL that the bucket really has
@@ -162,47 +163,47 @@ func (b *RemoteBucket) ensure() error {
 	return err
 }
 
-// ask has the cluster answer a message.
-func (b *RemoteBucket) ask(m *nats.Msg) (*nats.Msg, error) {
+// request sends a message to the cluster and returns the reply.
+func (b *RemoteBucket) request(m *nats.Msg) (*nats.Msg, error) {
 	conn, err := b.remote.connect()
 	if err != nil {
 		return nil, err
 	}
-	reply, err := conn.RequestMsg(m, remoteTime)
+	reply, err := conn.RequestMsg(m, remoteTimeout)
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload):
 		err = fmt.Errorf("%w, %d bytes", ErrTooLarge, conn.MaxPayload())
 	case errors.Is(err, nats.ErrReconnectBufExceeded):
-		err = errors.New("the connection is lost")
+		err = errors.New("the connection to NATS was lost")
 	case errors.Is(err, nats.ErrNoResponders):
-		b.remote.buckets.Delete(b.id) // somebody may have deleted it
+		b.remote.buckets.Delete(b.id) // the bucket may have been deleted
 	}
 	return reply, err
 }
 
 // call sends a request about the stream to the cluster's API.
-func (b *RemoteBucket) call(what string, request, answer any) error {
+func (b *RemoteBucket) call(operation string, request, answer any) error {
 	err := callAPI(func(subject string, body []byte) (*nats.Msg, error) {
-		return b.ask(&nats.Msg{Subject: subject, Data: body})
-	}, what+"."+b.stream(), request, answer)
+		return b.request(&nats.Msg{Subject: subject, Data: body})
+	}, operation+"."+b.streamName(), request, answer)
 	if server.IsNatsErr(err, server.JSStreamNotFoundErr) {
 		b.remote.buckets.Delete(b.id)
 	}
 	return err
 }
 
-// Size returns what the bucket holds.
+// Size returns the bucket's key count, size in bytes and last sequence number.
 func (b *RemoteBucket) Size() (Size, error) {
 	var answer struct{ State server.StreamState }
 	err := b.call("STREAM.INFO", struct{}{}, &answer)
 	return Size{Keys: answer.State.NumSubjects, Bytes: int64(answer.State.Bytes), Last: answer.State.LastSeq}, err
 }
 
-// Get is Bucket.Get.
+// Get is like Bucket.Get.
 func (b *RemoteBucket) Get(key string) (*Entry, error) {
-	e, err := b.get(server.JSApiMsgGetRequest{LastFor: b.prefix() + subjectOf(key)})
-	if errors.Is(err, ErrNone) && foreign(key) {
-		return b.get(server.JSApiMsgGetRequest{LastFor: b.prefix() + key})
+	e, err := b.get(server.JSApiMsgGetRequest{LastFor: b.subjectPrefix() + keyToSubject(key)})
+	if errors.Is(err, ErrNone) && isForeignKey(key) {
+		return b.get(server.JSApiMsgGetRequest{LastFor: b.subjectPrefix() + key})
 	}
 	return e, err
 }
@@ -222,37 +223,37 @@ func (b *RemoteBucket) get(request server.JSApiMsgGetRequest) (*Entry, error) {
 	}
 	return &Entry{
 		Key: b.key(m.Subject), Version: Version{Number: b.info.Number, Seq: m.Sequence}, Seq: m.Sequence, Time: m.Time.UTC(),
-		Type: h.Get("Content-Type"), Removed: h.Get(fieldOperation)+h.Get(server.JSMarkerReason) != "", Value: m.Data,
+		Type: h.Get("Content-Type"), Removed: h.Get(headerOperation)+h.Get(server.JSMarkerReason) != "", Value: m.Data,
 	}, nil
 }
 
-// remotePage is how many entries one List reads: each is a round trip.
-const remotePage = 100
+// maxRemotePageEntries limits the entries that one call to List reads, because each costs a round trip.
+const maxRemotePageEntries = 100
 
-// List is Bucket.List.
+// List is like Bucket.List.
 func (b *RemoteBucket) List(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
-	list, next, err = readPage(b.next, b.filter(prefix), from, min(limit, remotePage))
-	if b.hasForeign.Load() { // a foreign key may be hidden by its encoded form
-		return current(b, withPrefix(list, prefix)), next, err
+	list, next, err = readPage(b.nextEntry, b.filter(prefix), from, min(limit, maxRemotePageEntries))
+	if b.hasForeignKeys.Load() { // a foreign key may be hidden by its encoded form
+		return onlyCurrent(b, withPrefix(list, prefix)), next, err
 	}
-	return latest(b, withPrefix(list, prefix)), next, err
+	return withoutHistory(b, withPrefix(list, prefix)), next, err
 }
 
-// History is Bucket.History.
+// History is like Bucket.History.
 func (b *RemoteBucket) History(key string) ([]*Entry, error) {
 	subject, err := b.subject(key)
 	if err != nil {
 		return nil, err
 	}
-	return readAll(b.next, subject)
+	return readAll(b.nextEntry, subject)
 }
 
-func (b *RemoteBucket) next(filter string, from uint64) (*Entry, error) {
+func (b *RemoteBucket) nextEntry(filter string, from uint64) (*Entry, error) {
 	return b.get(server.JSApiMsgGetRequest{Seq: from, NextFor: filter})
 }
 
-// Put writes an entry and returns its place. With after, the key's last entry must have that place, 0 for none: else
-// the error is ErrChanged.
+// Put writes an entry and returns its sequence number. If after is not nil, the key's latest entry must have that
+// sequence number, or 0 if the key must not exist. Otherwise Put returns ErrChanged.
 func (b *RemoteBucket) Put(e *Entry, after *uint64) (uint64, error) {
 	subject, err := b.subject(e.Key)
 	if err != nil {
@@ -263,16 +264,16 @@ func (b *RemoteBucket) Put(e *Entry, after *uint64) (uint64, error) {
 		m.Header.Set("Content-Type", e.Type)
 	}
 	if e.Removed {
-		m.Header.Set(fieldOperation, "DEL")
+		m.Header.Set(headerOperation, "DEL")
 	}
 	if after != nil {
 		m.Header.Set(server.JSExpectedLastSubjSeq, strconv.FormatUint(*after, 10))
 	}
-	seq, err := acked(b.ask(m))
+	seq, err := parseAck(b.request(m))
 	switch {
 	case server.IsNatsErr(err, server.JSStreamWrongLastSequenceErrF, server.JSStreamWrongLastSequenceConstantErr):
 		return 0, ErrChanged
-	case errors.Is(err, ErrFull) && e.Removed && after != nil: // there is no room for a tombstone
+	case errors.Is(err, ErrFull) && e.Removed && after != nil: // there is no space for a tombstone
 		return *after, b.call("STREAM.PURGE", server.JSApiStreamPurgeRequest{Subject: m.Subject, Sequence: *after + 1}, new(struct{}))
 	}
 	return seq, err

@@ -17,35 +17,36 @@ import (
 	"github.com/perigee-edge/perigee/internal/atomicfile"
 )
 
-// The server must not see a damaged record. Depending on the bit it cuts off all that follows, acknowledges writes that
-// nobody can read, loops for ever, or takes all memory. So such records are taken out while it does not run.
+// The server must never read a corrupt record. Depending on which bit is flipped, it discards all later records,
+// acknowledges writes that cannot be read, loops forever or exhausts memory. Corrupt records are therefore removed
+// while the server is stopped.
 
 const (
-	closedFile = "closed"     // is there from an orderly end until the next start
-	spareFile  = "meta.spare" // beside a stream's configuration: a copy of it
+	cleanShutdownFile = "closed"     // exists from a clean shutdown until the next start
+	configBackupFile  = "meta.spare" // backup of a stream's configuration, in the same directory
 
-	// quickCheck is how many bytes a start after an orderly end checks, since requests wait for it: a quarter of a
-	// second. The first scrub sees to the rest.
-	quickCheck = 256 << 20
+	// startupCheckBytes limits how much data is verified at startup after a clean shutdown. Requests wait for this
+	// check, which takes about 250 ms. The first scrub verifies the rest.
+	startupCheckBytes = 256 << 20
 )
 
-// salvageAll makes the buckets on the disk fit for the server, and returns them by their IDs.
+// salvageAll repairs the buckets on disk so that the server can load them, and returns them by ID.
 func (e *Engine) salvageAll() (map[string]*Bucket, error) {
-	dirs, err := os.ReadDir(e.streams())
+	dirs, err := os.ReadDir(e.streamsDir())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	crashed := os.Remove(filepath.Join(e.cfg.Dir, closedFile)) != nil
+	crashed := os.Remove(filepath.Join(e.cfg.Dir, cleanShutdownFile)) != nil
 	found := map[string]*Bucket{}
 	for _, dir := range dirs {
 		if !dir.IsDir() || strings.HasPrefix(dir.Name(), ".") { // the server was deleting it
 			continue
 		}
-		b, most := e.bucket(dir.Name()), quickCheck/len(dirs)
+		b, maxBytes := e.newBucket(dir.Name()), startupCheckBytes/len(dirs)
 		if crashed {
-			most = math.MaxInt
+			maxBytes = math.MaxInt
 		}
-		if err := errors.Join(b.restoreConfig(), b.salvage(most, crashed)); err != nil {
+		if err := errors.Join(b.restoreConfig(), b.salvage(maxBytes, crashed)); err != nil {
 			return nil, fmt.Errorf("check bucket %s: %w", b.id, err)
 		}
 		found[b.id] = b
@@ -53,42 +54,42 @@ func (e *Engine) salvageAll() (map[string]*Bucket, error) {
 	return found, nil
 }
 
-// salvage rewrites those of the latest blocks, of about so many bytes, that are damaged. With torn, a write may have been
-// cut off at the very end, which is no fault of the disk.
-func (b *Bucket) salvage(most int, torn bool) error {
-	numbers, err := b.blocks()
+// salvage verifies about maxBytes of the newest blocks and rewrites the corrupt ones. If afterCrash is set, the last
+// write may be torn, which does not indicate a faulty disk.
+func (b *Bucket) salvage(maxBytes int, afterCrash bool) error {
+	numbers, err := b.blockNumbers()
 	if err != nil {
 		return err
 	}
 	var buf bytes.Buffer
-	for i := 0; i < len(numbers) && most > 0; i++ {
+	for i := 0; i < len(numbers) && maxBytes > 0; i++ {
 		blk, err := b.readBlock(numbers[i], &buf)
 		if err != nil {
 			return err
 		}
-		if most -= blk.size; blk.lost == 0 {
+		if maxBytes -= blk.size; blk.corruptBytes == 0 {
 			continue
 		}
-		if err := b.outdateIndex(); err != nil {
+		if err := b.invalidateIndex(); err != nil {
 			return err
 		}
-		if err := b.rewrite(numbers[i], blk); err != nil {
+		if err := b.rewriteBlock(numbers[i], blk); err != nil {
 			return err
 		}
-		b.health.lost.Store(time.Now().UnixNano())
-		if torn && i < 2 { // a batch may reach into the next block
-			b.engine.cfg.Logger.Info("a write that a crash cut off, or that the disk has damaged, is left out", "bucket", b.id, "file", b.blockPath(numbers[i]), "bytes", blk.lost)
+		b.health.lastDataLossNanos.Store(time.Now().UnixNano())
+		if afterCrash && i < 2 { // a batch may span two blocks
+			b.engine.cfg.Logger.Info("discarded a write that was torn by a crash or corrupted on disk", "bucket", b.id, "file", b.blockPath(numbers[i]), "bytes", blk.corruptBytes)
 		} else {
-			b.engine.cfg.Logger.Warn("the disk has damaged state: what can't be read is left out", "bucket", b.id, "file", b.blockPath(numbers[i]), "bytes", blk.lost)
+			b.engine.cfg.Logger.Warn("bucket data is corrupt on disk; discarded the unreadable records", "bucket", b.id, "file", b.blockPath(numbers[i]), "bytes", blk.corruptBytes)
 		}
 	}
 	return nil
 }
 
-// rewrite leaves nothing in a block but its good records.
-func (b *Bucket) rewrite(number int, blk block) error {
-	if blk.damage+blk.lost == blk.size { // this needs no room on the disk
-		return os.Truncate(b.blockPath(number), int64(blk.damage))
+// rewriteBlock removes everything but the valid records from a block.
+func (b *Bucket) rewriteBlock(number int, blk block) error {
+	if blk.firstCorruptOffset+blk.corruptBytes == blk.size { // truncating needs no free disk space
+		return os.Truncate(b.blockPath(number), int64(blk.firstCorruptOffset))
 	}
 	var good []byte
 	for _, r := range blk.records {
@@ -97,48 +98,51 @@ func (b *Bucket) rewrite(number int, blk block) error {
 	return atomicfile.WriteSync(b.blockPath(number), good)
 }
 
-// outdateIndex has the server read all blocks at its next start, by an empty one that its index does not know. Without
-// the index it would give the places of lost writes to others.
-func (b *Bucket) outdateIndex() error {
-	numbers, err := b.blocks()
+// invalidateIndex forces the server to read all blocks at its next start, by adding an empty block that is not in its
+// index. Deleting the index instead would make the server reuse the sequence numbers of lost writes.
+func (b *Bucket) invalidateIndex() error {
+	numbers, err := b.blockNumbers()
 	if err != nil || len(numbers) == 0 {
 		return err
 	}
 	return atomicfile.WriteSync(b.blockPath(numbers[0]+1), nil)
 }
 
-// configPath returns that of a file about the whole stream.
-func (b *Bucket) configPath(name string) string { return filepath.Join(b.engine.streams(), b.id, name) }
+// configPath returns the path of a file in the stream's directory.
+func (b *Bucket) configPath(name string) string {
+	return filepath.Join(b.engine.streamsDir(), b.id, name)
+}
 
-// spareConfig copies the stream's configuration. The server writes it and its checksum one after the other, and passes
-// over a stream where they differ: a crash in between, or one bit, would take the whole bucket away.
-func (b *Bucket) spareConfig() error {
+// backUpConfig copies the stream's configuration. The server writes the configuration and its checksum separately, and
+// ignores a stream if they do not match. Without a backup, a crash between the two writes or one flipped bit would lose
+// the whole bucket.
+func (b *Bucket) backUpConfig() error {
 	config, err := os.ReadFile(b.configPath(server.JetStreamMetaFile))
 	if err != nil {
 		return err
 	}
-	if spare, _ := os.ReadFile(b.configPath(spareFile)); bytes.Equal(spare, config) {
+	if spare, _ := os.ReadFile(b.configPath(configBackupFile)); bytes.Equal(spare, config) {
 		return nil
 	}
-	return atomicfile.WriteSync(b.configPath(spareFile), config)
+	return atomicfile.WriteSync(b.configPath(configBackupFile), config)
 }
 
-// restoreConfig puts the copy in the place of a configuration that the server would not take.
+// restoreConfig restores the configuration from its backup if the server would reject it.
 func (b *Bucket) restoreConfig() error {
 	sumOf := func(config []byte) []byte {
-		sum := checksum(b.id)
+		sum := newChecksum(b.id)
 		sum.Write(config)
 		return hex.AppendEncode(nil, sum.Sum(nil))
 	}
 	configPath, sumPath := b.configPath(server.JetStreamMetaFile), b.configPath(server.JetStreamMetaFileSum)
-	config, _ := os.ReadFile(configPath) // what can't be read does not agree
+	config, _ := os.ReadFile(configPath) // an unreadable file fails the checksum comparison
 	if sum, _ := os.ReadFile(sumPath); bytes.Equal(sum, sumOf(config)) {
-		_ = b.spareConfig() // a full disk is no reason not to start
+		_ = b.backUpConfig() // a full disk must not prevent startup
 		return nil
 	}
-	config, err := os.ReadFile(b.configPath(spareFile))
+	config, err := os.ReadFile(b.configPath(configBackupFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // a crash came while the bucket was made
+		return nil // the process crashed while creating the bucket
 	}
 	if err != nil {
 		return err

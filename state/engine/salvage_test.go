@@ -31,7 +31,7 @@ const keys = 9
 func filled(e *Engine) *Bucket {
 	b := must(e.Create(Info{Function: "f", Name: "b"}))
 	for i := range keys {
-		m := b.message(&Entry{Key: fmt.Sprint("key", i), Value: []byte("v")})
+		m := b.encodeMessage(&Entry{Key: fmt.Sprint("key", i), Value: []byte("v")})
 		if i > keys/2 {
 			m.Header.Set("A", "b")
 		}
@@ -73,7 +73,7 @@ func recordOf(b *Bucket, key int) (at, size int) {
 // crash leaves the files of a closed engine as a killed process does.
 func crash(t testing.TB, e *Engine) {
 	t.Helper()
-	for _, path := range append(must(filepath.Glob(filepath.Join(e.streams(), "*", "msgs", "*.db"))), filepath.Join(e.cfg.Dir, closedFile)) {
+	for _, path := range append(must(filepath.Glob(filepath.Join(e.streamsDir(), "*", "msgs", "*.db"))), filepath.Join(e.cfg.Dir, cleanShutdownFile)) {
 		if err := os.Remove(path); err != nil {
 			t.Fatal(err)
 		}
@@ -131,11 +131,11 @@ func damagedWhileOpen(t *testing.T, c Config, key, offset int) *Bucket {
 	t.Cleanup(e.Close)
 	b := filled(e)
 	at, _ := recordOf(b, key)
-	e.running.Lock()
-	defer e.running.Unlock()
+	e.serverMu.Lock()
+	defer e.serverMu.Unlock()
 	e.shutdown() // else it has the block in memory for some minutes
 	flip(t, b.blockPath(1), at+offset)
-	if err := e.start(); err != nil {
+	if err := e.startServer(); err != nil {
 		t.Fatal(err)
 	}
 	return b
@@ -167,7 +167,7 @@ func TestStuck(t *testing.T) {
 	need.Long(t)
 	if dir := os.Getenv("PERIGEE_STATE_DIR"); dir != "" {
 		stuck := make(chan struct{})
-		b := damagedWhileOpen(t, Config{Dir: dir, Stuck: func() { close(stuck) }, patience: 5 * time.Second}, 1, 13)
+		b := damagedWhileOpen(t, Config{Dir: dir, Stuck: func() { close(stuck) }, requestTimeout: 5 * time.Second}, 1, 13)
 		must(b.Put(&Entry{Key: "key0", Value: []byte("n")}))
 		if _, err := b.Put(&Entry{Key: "key1", Value: []byte("n")}); !errors.Is(err, ErrFault) {
 			t.Fatalf("the server copes, so that Config.Stuck can go: %v", err)
@@ -193,7 +193,7 @@ func TestStuck(t *testing.T) {
 func TestConfigDamaged(t *testing.T) {
 	e := open(t, t.TempDir())
 	b := filled(e)
-	for _, name := range []string{spareFile, server.JetStreamMetaFile, server.JetStreamMetaFileSum} {
+	for _, name := range []string{configBackupFile, server.JetStreamMetaFile, server.JetStreamMetaFileSum} {
 		e.Close()
 		flip(t, b.configPath(name), 5)
 		e = open(t, e.cfg.Dir)
@@ -238,7 +238,7 @@ func FuzzBlock(f *testing.F) {
 	f.Add([]byte("\x2a\x00\x00\x80place...time....\x03\x00s.k\x04\x00\x00\x00\r\n\r\nvchecksum"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		blk := parseBlock("s", 1, data)
-		size := blk.lost
+		size := blk.corruptBytes
 		for _, r := range blk.records {
 			size += len(r.raw)
 		}

@@ -12,51 +12,51 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// Scrubs take a thousandth of the time, within these bounds for the pause between two.
+// Scrubbing runs for a thousandth of the time, within these bounds on the interval between scrubs.
 const (
-	scrubShare = 1000
-	scrubSoon  = time.Minute
-	scrubLate  = 24 * time.Hour
+	scrubPauseFactor = 1000
+	minScrubInterval = time.Minute
+	maxScrubInterval = 24 * time.Hour
 )
 
-// maxForget is how many removed keys one scrub of a bucket forgets: they are in memory meanwhile.
-const maxForget = 1_000_000
+// maxTombstonesPerScrub limits the tombstones that one scrub of a bucket collects, because they are held in memory.
+const maxTombstonesPerScrub = 1_000_000
 
-// scrubOften scrubs all buckets from time to time, until ctx ends.
-func (e *Engine) scrubOften(ctx context.Context) {
-	for wait := scrubSoon; sleep(ctx, wait); {
+// scrubLoop periodically scrubs all buckets until ctx is canceled.
+func (e *Engine) scrubLoop(ctx context.Context) {
+	for wait := minScrubInterval; sleep(ctx, wait); {
 		began := time.Now()
 		for _, b := range e.Buckets() {
 			b.scrub(ctx, began)
 		}
-		wait = min(max(scrubShare*time.Since(began), scrubSoon), scrubLate)
+		wait = min(max(scrubPauseFactor*time.Since(began), minScrubInterval), maxScrubInterval)
 	}
 }
 
-// scrub reads the files of a bucket, to find damage before the server does, and forgets keys that were removed long ago.
+// scrub reads a bucket's files to detect corruption before the server encounters it, and deletes expired tombstones.
 func (b *Bucket) scrub(ctx context.Context, now time.Time) {
-	old, err := b.survey(ctx, now)
-	if errors.Is(err, errDamaged) {
-		b.health.fail(err.Error())
+	old, err := b.verifyBlocks(ctx, now)
+	if errors.Is(err, errCorrupt) {
+		b.health.markFaulty(err.Error())
 		return
 	}
 	if err == nil && len(old) > 0 {
-		err = b.forget(ctx, old)
+		err = b.deleteTombstones(ctx, old)
 	}
-	if err != nil && ctx.Err() == nil && b.engine.find(b.id) != nil {
-		b.engine.cfg.Logger.Warn("scrub state", "bucket", b.id, "err", err)
+	if err != nil && ctx.Err() == nil && b.engine.bucketByID(b.id) != nil {
+		b.engine.cfg.Logger.Warn("failed to scrub bucket", "bucket", b.id, "err", err)
 	}
 }
 
 // tombstone is the entry of a removed key.
 type tombstone struct {
-	place uint64
-	hides bool // some block still has an earlier value
+	sequence   uint64
+	hidesValue bool // a block still contains an earlier value of the key
 }
 
-// survey checks all blocks, and returns by subject the tombstones that no copy needs any more.
-func (b *Bucket) survey(ctx context.Context, now time.Time) (map[string]*tombstone, error) {
-	numbers, err := b.blocks()
+// verifyBlocks verifies all blocks and returns, by subject, the tombstones that no standby needs any more.
+func (b *Bucket) verifyBlocks(ctx context.Context, now time.Time) (map[string]*tombstone, error) {
+	numbers, err := b.blockNumbers()
 	if err != nil {
 		return nil, err
 	}
@@ -64,42 +64,43 @@ func (b *Bucket) survey(ctx context.Context, now time.Time) (map[string]*tombsto
 	var buf bytes.Buffer
 	for _, number := range numbers {
 		blk, err := b.readBlock(number, &buf)
-		if at := blk.damage; blk.lost > 0 && sleep(ctx, time.Second) { // the server may be amid a write
-			if blk, err = b.readBlock(number, &buf); blk.lost > 0 && blk.damage == at {
-				err = fmt.Errorf("%s, byte %d: %w", b.blockPath(number), at, errDamaged)
+		if at := blk.firstCorruptOffset; blk.corruptBytes > 0 && sleep(ctx, time.Second) { // the server may be in the middle of a write
+			if blk, err = b.readBlock(number, &buf); blk.corruptBytes > 0 && blk.firstCorruptOffset == at {
+				err = fmt.Errorf("%s, byte %d: %w", b.blockPath(number), at, errCorrupt)
 			}
 		}
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return nil, err
 		}
 		for _, r := range slices.Backward(blk.records) {
-			if limits.Forget > 0 || r.place()&deleted != 0 || len(r.message) == 0 {
+			if limits.Forget > 0 || r.sequence()&sequenceDeletedBits != 0 || len(r.message) == 0 {
 				continue
 			}
 			removal := r.message[0]&^flagQuiet == formatRemoved
 			if t := old[string(r.subject)]; t != nil {
-				t.hides = t.hides || !removal
-			} else if removal && now.Sub(r.time()) > limits.Remembers() && len(old) < maxForget {
-				old[string(r.subject)] = &tombstone{place: r.place()}
+				t.hidesValue = t.hidesValue || !removal
+			} else if removal && now.Sub(r.time()) > limits.Remembers() && len(old) < maxTombstonesPerScrub {
+				old[string(r.subject)] = &tombstone{sequence: r.sequence()}
 			}
 		}
 	}
 	return old, nil
 }
 
-// forget deletes the history of removed keys, and the tombstones that hide nothing. The server does not note on the disk
-// that a value was replaced: without its tombstone, one that is still in a block would be back after a crash. It
-// rewrites blocks that are half empty, so few tombstones stay for that.
-func (b *Bucket) forget(ctx context.Context, old map[string]*tombstone) error {
-	if err := b.folder.synced(); err != nil { // blocks that are gone stay so
+// deleteTombstones deletes the history of deleted keys, and the tombstones that hide no earlier value. The server does
+// not record on disk that a value was replaced, so without its tombstone a value that is still in a block would
+// reappear after a crash. Few tombstones are kept for this reason, because the server compacts blocks that are half
+// empty.
+func (b *Bucket) deleteTombstones(ctx context.Context, old map[string]*tombstone) error {
+	if err := b.dir.syncIfChanged(); err != nil { // make the deletion of blocks durable first
 		return err
 	}
 	for subject, t := range old {
 		var err error
-		if !t.hides {
-			err = b.engine.call("STREAM.MSG.DELETE."+b.id, server.JSApiMsgDeleteRequest{Seq: t.place, NoErase: true}, new(server.JSApiMsgDeleteResponse))
+		if !t.hidesValue {
+			err = b.engine.call("STREAM.MSG.DELETE."+b.id, server.JSApiMsgDeleteRequest{Seq: t.sequence, NoErase: true}, new(server.JSApiMsgDeleteResponse))
 		} else if b.Info().Limits.History > 0 {
-			err = b.purge(subject, t.place)
+			err = b.purge(subject, t.sequence)
 		}
 		if _, gone := errors.AsType[*server.ApiError](err); err != nil && !gone || ctx.Err() != nil {
 			return err

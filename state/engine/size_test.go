@@ -61,7 +61,7 @@ func costs(t *testing.T, keys, size int) (list []cost) {
 	e, value := open(t, t.TempDir()), bytes.Repeat([]byte("x"), size)
 	b := must(e.Create(Info{Function: "f", Name: "b"}))
 	all("fill", func() {
-		for at, page := 0, min(maxBatch, 4_000_000/size); at < keys; at += page {
+		for at, page := 0, min(maxBatchEntries, 4_000_000/size); at < keys; at += page {
 			var entries []*Entry
 			for i := range page {
 				entries = append(entries, &Entry{Key: key(at + i), Value: value})

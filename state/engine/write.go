@@ -15,41 +15,41 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Put writes an entry and returns its place. It is on the disk then. After an error other than ErrFull it may be
-// written or not.
+// Put writes an entry to disk and returns its sequence number. After an error other than ErrFull, the entry may or may
+// not have been written.
 func (b *Bucket) Put(e *Entry) (uint64, error) {
 	began := time.Now()
-	seq, err := b.publish(b.message(e))
-	if errors.Is(err, ErrFull) && e.Removed { // which makes room
+	seq, err := b.publish(b.encodeMessage(e))
+	if errors.Is(err, ErrFull) && e.Removed { // a deletion frees space, so it must succeed in a full bucket
 		if err = b.purge(b.subject(e.Key), 0); err == nil {
-			seq, err = b.publish(b.message(e))
+			seq, err = b.publish(b.encodeMessage(e))
 		}
 	}
 	if err == nil {
-		err = b.readBack(e.Key, began)
+		err = b.verifyWrite(e.Key, began)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("write %.80q: %w", e.Key, err)
 	}
-	return seq, b.folder.synced()
+	return seq, b.dir.syncIfChanged()
 }
 
-// readBack looks for a key that was written since some time. A server that misses its damaged entry deletes the new one
-// in that one's place.
-func (b *Bucket) readBack(key string, since time.Time) error {
+// verifyWrite checks that a key can be read after a write that started at since. If the key's previous entry is corrupt
+// and the server cannot find it, the server deletes the new entry instead.
+func (b *Bucket) verifyWrite(key string, since time.Time) error {
 	_, err := b.Get(key)
 	if !errors.Is(err, ErrNone) {
 		return err
 	}
 	if limits := b.Info().Limits; time.Since(since) > cmp.Or(limits.Age, limits.Remembers())/2 {
-		return nil // it may have ended
+		return nil // the entry may have expired
 	}
-	b.health.fail("what was written can't be read")
+	b.health.markFaulty("a written entry cannot be read back")
 	return ErrFault
 }
 
-// message returns an entry as the server gets it.
-func (b *Bucket) message(e *Entry) *nats.Msg {
+// encodeMessage converts an entry to a NATS message.
+func (b *Bucket) encodeMessage(e *Entry) *nats.Msg {
 	m := nats.NewMsg(b.subject(e.Key))
 	m.Data = e.encode()
 	if forget := b.Info().Limits.Forget; e.Removed && forget > 0 {
@@ -58,30 +58,30 @@ func (b *Bucket) message(e *Entry) *nats.Msg {
 	return m
 }
 
-func (b *Bucket) messages(list []*Entry) (out []*nats.Msg) {
+func (b *Bucket) encodeMessages(list []*Entry) (out []*nats.Msg) {
 	for _, e := range list {
-		out = append(out, b.message(e))
+		out = append(out, b.encodeMessage(e))
 	}
 	return out
 }
 
-// purge deletes the messages of a subject that come before a place; 0 = all.
+// purge deletes a subject's messages with sequence numbers below before, or all of them if before is 0.
 func (b *Bucket) purge(subject string, before uint64) error {
 	var answer server.JSApiStreamPurgeResponse
 	return b.engine.call("STREAM.PURGE."+b.id, server.JSApiStreamPurgeRequest{Subject: subject, Sequence: before}, &answer)
 }
 
-// The server writes up to maxBatch entries as one, with one sync. It writes them twice for that, which costs as much as
-// some ten syncs and the bytes: few entries, or large ones, go one after the other.
+// The server writes up to maxBatchEntries entries atomically, with one sync. To do so it writes them twice, which costs
+// about ten syncs plus the extra bytes. Entries are therefore written individually if they are few or large.
 const (
-	minBatch = 10
-	maxBatch = 1000
-	maxTwice = 64 << 10 // bytes of an entry in a batch, on average
+	minBatchEntries    = 10
+	maxBatchEntries    = 1000
+	maxBatchEntryBytes = 64 << 10 // maximum average size of the entries in a batch
 )
 
-// PutAll writes entries in their order, whatever their keys have, and returns when all are on the disk.
+// PutAll writes entries in order, safely replacing existing values, and returns when all are on disk.
 func (b *Bucket) PutAll(list []*Entry) error {
-	if len(list) < minBatch {
+	if len(list) < minBatchEntries {
 		return b.PutNew(list)
 	}
 	from := 0
@@ -103,39 +103,39 @@ func (b *Bucket) PutAll(list []*Entry) error {
 	return b.PutNew(list[from:])
 }
 
-// PutNew is PutAll, in less time, for keys that have nothing to lose. In a batch the server deletes old values before the
-// new ones are synced: a loss of power may leave neither.
+// PutNew is a faster PutAll for keys that have no value worth keeping. In a batch, the server deletes old values before
+// it syncs the new ones, so a power failure may lose both.
 func (b *Bucket) PutNew(list []*Entry) error {
 	if len(list) == 0 {
 		return nil
 	}
-	for part := range slices.Chunk(list, maxBatch) {
+	for part := range slices.Chunk(list, maxBatchEntries) {
 		size := 0
 		for _, e := range part {
 			size += len(e.Value)
 		}
-		write := b.batch
-		if len(part) < minBatch || size > len(part)*maxTwice {
-			write = b.stream
+		write := b.writeBatch
+		if len(part) < minBatchEntries || size > len(part)*maxBatchEntryBytes {
+			write = b.writePipelined
 		}
 		if err := write(part); err == nil {
 			continue
 		} else if errors.Is(err, ErrFault) {
 			return err
 		}
-		for _, e := range part { // Put knows what to do if the bucket is full
+		for _, e := range part { // Put handles a full bucket
 			if _, err := b.Put(e); err != nil {
 				return err
 			}
 		}
 	}
-	return b.folder.synced()
+	return b.dir.syncIfChanged()
 }
 
-// stream has the server write entries one after the other, and waits for it at the end.
-func (b *Bucket) stream(list []*Entry) error {
-	messages := b.messages(list)
-	return b.write(func(ctx context.Context, conn *nats.Conn) error {
+// writePipelined sends entries as individual writes and then waits for all acknowledgments.
+func (b *Bucket) writePipelined(list []*Entry) error {
+	messages := b.encodeMessages(list)
+	return b.runWrite(func(ctx context.Context, conn *nats.Conn) error {
 		acks, err := conn.SubscribeSync(nats.NewInbox())
 		if err != nil {
 			return err
@@ -148,7 +148,7 @@ func (b *Bucket) stream(list []*Entry) error {
 			}
 		}
 		for range list {
-			if _, err := acked(acks.NextMsgWithContext(ctx)); err != nil {
+			if _, err := parseAck(acks.NextMsgWithContext(ctx)); err != nil {
 				return err
 			}
 		}
@@ -156,9 +156,9 @@ func (b *Bucket) stream(list []*Entry) error {
 	})
 }
 
-// batch has the server write some entries as one: it keeps them until the last one has come.
-func (b *Bucket) batch(list []*Entry) error {
-	id, messages := rand.Text(), b.messages(list)
+// writeBatch writes entries atomically. The server buffers them until the last one arrives.
+func (b *Bucket) writeBatch(list []*Entry) error {
+	id, messages := rand.Text(), b.encodeMessages(list)
 	for i, m := range messages {
 		m.Header.Set("Nats-Batch-Id", id)
 		m.Header.Set("Nats-Batch-Sequence", strconv.Itoa(i+1))
@@ -168,34 +168,35 @@ func (b *Bucket) batch(list []*Entry) error {
 	return err
 }
 
-// publish sends messages to the server, and returns the place that it gives to the last one.
+// publish sends messages to the server and returns the sequence number of the last one.
 func (b *Bucket) publish(messages ...*nats.Msg) (seq uint64, err error) {
 	last := len(messages) - 1
-	err = b.write(func(ctx context.Context, conn *nats.Conn) (err error) {
+	err = b.runWrite(func(ctx context.Context, conn *nats.Conn) (err error) {
 		for _, m := range messages[:last] {
 			if err := conn.PublishMsg(m); err != nil {
 				return err
 			}
 		}
-		seq, err = acked(conn.RequestMsgWithContext(ctx, messages[last]))
+		seq, err = parseAck(conn.RequestMsgWithContext(ctx, messages[last]))
 		return err
 	})
 	return seq, err
 }
 
-// write lets send talk to the server until the bucket has a fault: the server does not answer a write that failed.
-func (b *Bucket) write(send func(context.Context, *nats.Conn) error) error {
-	conn, done := b.engine.connection()
+// runWrite calls send with a context that is canceled if the bucket becomes faulty, because the server does not reply
+// to a failed write.
+func (b *Bucket) runWrite(send func(context.Context, *nats.Conn) error) error {
+	conn, done := b.engine.acquireConn()
 	defer done()
-	well := b.health.context()
-	if well.Err() != nil {
-		return context.Cause(well)
+	healthy := b.health.context()
+	if healthy.Err() != nil {
+		return context.Cause(healthy)
 	}
-	ctx, cancel := context.WithCancelCause(well)
+	ctx, cancel := context.WithCancelCause(healthy)
 	defer cancel(nil)
-	defer time.AfterFunc(b.engine.cfg.patience, func() {
-		b.health.suspect.Store(true)
-		cancel(fmt.Errorf("%w: no answer within %v", ErrFault, b.engine.cfg.patience))
+	defer time.AfterFunc(b.engine.cfg.requestTimeout, func() {
+		b.health.needsScrub.Store(true)
+		cancel(fmt.Errorf("%w: no answer within %v", ErrFault, b.engine.cfg.requestTimeout))
 	}).Stop()
 	if err := send(ctx, conn); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
@@ -203,8 +204,8 @@ func (b *Bucket) write(send func(context.Context, *nats.Conn) error) error {
 	return nil
 }
 
-// acked returns the place of a write that the server answers.
-func acked(reply *nats.Msg, err error) (uint64, error) {
+// parseAck returns the sequence number from the server's acknowledgment of a write.
+func parseAck(reply *nats.Msg, err error) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}

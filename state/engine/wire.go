@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Write sends an entry as others read it: uvarint length and key, uvarint length and message. The message has the
-// entry's own version and time, so that they are the same wherever it is stored.
+// Write serializes an entry for another node: uvarint length and key, uvarint length and message. The message contains
+// the entry's version and time, so that they are the same on every node.
 func (e *Entry) Write(w io.Writer) error {
 	b := binary.AppendUvarint(nil, uint64(len(e.Key)))
 	b = append(b, e.Key...)
@@ -23,13 +23,13 @@ func (e *Entry) Write(w io.Writer) error {
 	return err
 }
 
-// Read reads what Write wrote. io.EOF = there is no more.
+// Read reads an entry that Write serialized. It returns io.EOF at the end of the input.
 func Read(r *bufio.Reader) (*Entry, error) {
-	key, err := readPart(r, 1<<16)
+	key, err := readLengthPrefixed(r, 1<<16)
 	if err != nil {
 		return nil, err
 	}
-	m, err := readPart(r, maxMessage)
+	m, err := readLengthPrefixed(r, maxMessageBytes)
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
@@ -39,13 +39,13 @@ func Read(r *bufio.Reader) (*Entry, error) {
 	return decode(string(key), m, 0, time.Time{})
 }
 
-func readPart(r *bufio.Reader, most uint64) ([]byte, error) {
+func readLengthPrefixed(r *bufio.Reader, maxBytes uint64) ([]byte, error) {
 	n, err := binary.ReadUvarint(r)
 	if err != nil {
 		return nil, err
 	}
-	if n > most {
-		return nil, fmt.Errorf("read state: a part of %d bytes, the limit is %d", n, most)
+	if n > maxBytes {
+		return nil, fmt.Errorf("read bucket entry: a field has %d bytes, but the limit is %d", n, maxBytes)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
