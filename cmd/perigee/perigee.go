@@ -111,11 +111,8 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	}
 	add("functions", "Functions:", newNewCommand(t), newDev(t), newCheck(t), newPlan(t), newExplain(t), newWhatIf(t), newPlacement(t), newDeploy(t), newBuild(t), newTypes(t), newLsCommand(t), newShowCommand(t), newPromote(t), newRollback(t), newSecret(t), newState(t), newCron(t), newQueue(t), newTrigger(t), newCache(t), newInvoke(t), newLogs(t), newUsage(t), newBill(t), newBudget(t), newRmCommand(t))
 	add("cluster", "Clusters and their nodes:", newStatus(t), newCert(t), newCluster(t), newBackup(t), newRestore(t), newNode(t), newToken(t), newKey(t), newRegion(t))
-	add("person", "This person, this machine:", newLogin(t), newContext(t))
-	root.AddCommand(newAdmitCommand(), newLicenses())
+	root.AddCommand(newLogin(t), newContext(t), newAdmitCommand(), newLicenses())
 	root.SetHelpCommand(newHelp())
-	root.SetHelpCommandGroupID("person")
-	root.SetCompletionCommandGroupID("person")
 	return root
 }
 
