@@ -193,6 +193,9 @@ func (n *Node) serveDeploy(w http.ResponseWriter, r *http.Request) {
 	last, err := n.deployer.Deploy(r.Context(), revision, pointer, body, send)
 	if err != nil {
 		last = admin.DeployEvent{Error: err.Error(), Output: deploy.StartOutput(err)}
+		if errors.Is(err, control.ErrRestarts) {
+			last.Code = admin.CodeRestarting
+		}
 	}
 	send(last)
 	// In full-duplex mode, net/http requires the handler to consume the request body. The client is still uploading if

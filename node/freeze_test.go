@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/test/member"
+	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/join"
@@ -97,6 +98,27 @@ func TestFrozen(t *testing.T) {
 		t.Fatal(err)
 	}
 	next.Close()
+}
+
+// TestDeployAmidRestart checks that a deploy that is aborted after its response has started reports the restart as an
+// error code, and has no effect.
+func TestDeployAmidRestart(t *testing.T) {
+	s := newSingle(t)
+	s.run()
+	p := s.pack("late", wasmtest.Answer("late"), perigee.Policy{})
+	_, revision, pointer := s.sign(p)
+	_, err := s.Client().Deploy(t.Context(), revision, pointer, strings.NewReader("not a bundle"), nil)
+	if err == nil || errors.Is(err, admin.ErrRestarting) {
+		t.Errorf("deploy of an invalid bundle: got %v, want an error other than ErrRestarting", err)
+	}
+	s.fileLease.Revoke(control.ErrRestarts)
+	last, err := s.Client().Deploy(t.Context(), revision, pointer, p.Archive.Open(), nil)
+	if last.Code != admin.CodeRestarting || !errors.Is(err, admin.ErrRestarting) || err.Error() != last.Error {
+		t.Errorf("deploy during a restart: got code %q and error %v, want ErrRestarting with the node's message", last.Code, err)
+	}
+	if heads := s.gossip.Heads("late"); len(heads) > 0 {
+		t.Errorf("the aborted deploy was recorded: %v", heads)
+	}
 }
 
 func second[T any](_ T, err error) error { return err }

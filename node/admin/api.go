@@ -214,8 +214,14 @@ type DeployEvent struct {
 	Stored   []perigee.NodeID   `json:"stored,omitempty"` // nodes with the records on disk
 	Done     bool               `json:"done,omitempty"`
 	Error    string             `json:"error,omitempty"`
+	Code     string             `json:"code,omitempty"`   // with Error: CodeRestarting, or "" for any other cause
 	Output   string             `json:"output,omitempty"` // with Error: the output of a program that failed to start
 }
+
+// CodeRestarting is the error code of a deploy that was aborted because a new process took over the node. The deploy
+// had no effect and can be retried. A deploy needs this code in place of status 503 because its response starts, with
+// status 200, before the outcome is known. Nodes of earlier releases send no code.
+const CodeRestarting = "restarting"
 
 // The steps of a deploy.
 const (

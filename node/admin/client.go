@@ -138,11 +138,21 @@ func (c *Client) Submit(ctx context.Context, records ...[]byte) (a Ack, err erro
 	return a, c.post(ctx, "/v1/records", &body, &a)
 }
 
+// ErrRestarting matches the error of a deploy that failed with CodeRestarting.
+var ErrRestarting = errors.New("the node is restarting")
+
+// restartingError keeps the node's message and matches ErrRestarting.
+type restartingError string
+
+func (e restartingError) Error() string { return string(e) }
+func (e restartingError) Unwrap() error { return ErrRestarting }
+
 // maxDeployEventBytes is the maximum length of a line in a deploy response.
 const maxDeployEventBytes = 1 << 20
 
 // Deploy sends a revision, the pointer that makes it live, and its bundle. Each step is reported to
-// progress, which may be nil; the last event is returned.
+// progress, which may be nil; the last event is returned. If the node aborted the deploy because it is restarting, the
+// error matches ErrRestarting.
 func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io.Reader, progress func(DeployEvent)) (DeployEvent, error) {
 	var head bytes.Buffer
 	if err := WriteFrames(&head, revision, pointer); err != nil {
@@ -164,6 +174,8 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 			return e, fmt.Errorf("deploy through %s: read response: %w", c.name, err)
 		}
 		switch {
+		case e.Code == CodeRestarting:
+			return e, restartingError(e.Error)
 		case e.Output != "":
 			return e, &StartError{Err: errors.New(e.Error), Output: e.Output}
 		case e.Error != "":

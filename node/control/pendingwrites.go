@@ -11,7 +11,7 @@ import (
 )
 
 // ErrRestarts is returned for requests that fail because an upgrade has handed the data directory to a new process.
-var ErrRestarts = errors.New("the node restarts: try again")
+var ErrRestarts = errors.New("the node is restarting: try again")
 
 // isRestartError reports whether a request failed because of an in-place upgrade.
 func isRestartError(ctx context.Context, err error) bool {

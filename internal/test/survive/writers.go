@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -26,6 +27,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // writer writes one kind of data and returns the names that it attempted to write.
@@ -56,9 +58,7 @@ func (u *upgradeTest) write(ctx context.Context, w writer) {
 			names, err = w(ctx, number)
 			return err
 		})
-		// A node that has handed its data over to a new process rejects writes with 503. After any other error the
-		// outcome is unknown. That includes a deploy that fails after its response has started, which has status 200.
-		rejected := err != nil && status == http.StatusServiceUnavailable
+		rejected := rejectedByRestart(status, err)
 		for _, name := range names {
 			if err == nil {
 				u.recordAcked(name, number)
@@ -71,6 +71,18 @@ func (u *upgradeTest) write(ctx context.Context, w writer) {
 		}
 		pause(ctx, 20*time.Millisecond) // leave CPU time for the nodes
 	}
+}
+
+// releasedRestartMessage ends the error of a deploy that an earlier release aborts for an upgrade. Those releases send
+// no error code.
+const releasedRestartMessage = "the node restarts: try again"
+
+// rejectedByRestart reports whether a write was rejected by a node that has handed its data over to a new process. Such
+// a write must have no effect; after any other error the outcome is unknown. The node responds with 503 or, if a
+// deploy's response has already started, with an error code.
+func rejectedByRestart(status int, err error) bool {
+	return err != nil && (status == http.StatusServiceUnavailable || errors.Is(err, admin.ErrRestarting) ||
+		status == http.StatusOK && strings.HasSuffix(err.Error(), releasedRestartMessage))
 }
 
 // Names of the functions used to test deploys, placement changes, canary results and buckets.
