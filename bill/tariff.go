@@ -117,7 +117,7 @@ func (t *Tariff) check() error {
 		bad.Add("name", "the name is empty: enter the provider, or omit the key")
 	}
 	if len(t.Prices) == 0 {
-		bad.Add("price", "there is no price: add [[price]] with of and price")
+		bad.Add("price", "there is no price: add a [[price]] table with the keys \"of\" and \"price\"")
 	}
 	taken := map[priceKey]int{}
 	for i := range t.Prices {

@@ -45,13 +45,13 @@ type accessLogEntry struct {
 	Function  string             `json:"function,omitempty"`
 	Revision  perigee.RevisionID `json:"revision,omitempty"`
 	Via       perigee.NodeID     `json:"via,omitempty"`
-	Entry     perigee.NodeID     `json:"entry"`
+	EntryNode perigee.NodeID     `json:"entry"`
 	Node      perigee.NodeID     `json:"node,omitempty"`
 	Region    perigee.Region     `json:"region,omitempty"`
-	Start     string             `json:"start,omitempty"`
+	StartKind string             `json:"start,omitempty"`
 	Reason    string             `json:"reason,omitempty"`
 	Cache     string             `json:"cache,omitempty"`
-	Tries     int                `json:"tries"`
+	Attempts  int                `json:"tries"`
 	HopMillis float64            `json:"hop_ms,omitempty"`
 	Fuel      uint64             `json:"fuel,omitempty"`
 	Agent     string             `json:"user_agent,omitempty"`
@@ -94,9 +94,9 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 	line := accessLogEntry{
 		Time: v.startedAt.UTC().Format("2006-01-02T15:04:05.000Z07:00"), ID: v.meta.id, Trace: v.trace.traceIDHex(),
 		Method: r.Method, Scheme: v.meta.scheme, Host: truncateForDisplay(v.host), Protocol: r.Proto,
-		Status: v.response.status, Sent: v.response.wireBytes, Millis: millis(elapsed), Entry: v.proxy.cfg.Self,
-		Node: v.receipt.Node, Region: v.receipt.Region, Revision: v.receipt.Revision, Start: v.receipt.Start, Reason: v.receipt.Reason,
-		Cache: v.cacheResult, Tries: v.attempts, HopMillis: millis(v.receipt.Hop), Fuel: v.receipt.Fuel,
+		Status: v.response.status, Sent: v.response.wireBytes, Millis: millis(elapsed), EntryNode: v.proxy.cfg.Self,
+		Node: v.receipt.Node, Region: v.receipt.Region, Revision: v.receipt.Revision, StartKind: v.receipt.Start, Reason: v.receipt.Reason,
+		Cache: v.cacheResult, Attempts: v.attempts, HopMillis: millis(v.receipt.Hop), Fuel: v.receipt.Fuel,
 	}
 	if v.excludingRule == "" {
 		line.Client, line.Path = v.meta.clientIP, truncateBytes(r.URL.EscapedPath(), maxLoggedValueBytes)

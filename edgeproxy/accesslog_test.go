@@ -65,7 +65,7 @@ func TestAccessLog(t *testing.T) {
 	got.Time, got.ID, got.Millis = "", "", 0
 	want := accessLogEntry{
 		Trace: "0af7651916cd43dd8448eb211c80319c", Client: "127.0.0.1", Method: "POST", Scheme: "https", Host: testHost, Path: "/a%20b", Protocol: "HTTP/2.0", TLS: "TLS 1.3",
-		Status: 200, Received: 8, Sent: 5, Function: "hello", Revision: testRev, Entry: "fra-1", Node: "fra-1", Region: "fra", Start: "warm", Reason: "local-warm", Tries: 1,
+		Status: 200, Received: 8, Sent: 5, Function: "hello", Revision: testRev, EntryNode: "fra-1", Node: "fra-1", Region: "fra", StartKind: "warm", Reason: "local-warm", Attempts: 1,
 		Agent: `test "1"`, Referer: "https://example.com/from",
 	}
 	if got != want {

@@ -22,7 +22,7 @@ var encoderMemoryBytes = [numCodings]int64{codingGzip: 1280 << 10, codingBrotli:
 
 // encoderPool is a pool of response compressors. Unused ones are garbage collected.
 type encoderPool struct {
-	bytesInUse atomic.Int64 // bytes
+	bytesInUse atomic.Int64
 	maxBytes   int64
 	pools      [numCodings]sync.Pool // idle encoders, by content coding
 }
@@ -109,9 +109,9 @@ func (a *responseWriter) matchClientWeakETag(h http.Header) {
 }
 
 // clientBodyWriter writes encoder output to the client.
-type clientBodyWriter struct{ a *responseWriter }
+type clientBodyWriter struct{ response *responseWriter }
 
-func (w clientBodyWriter) Write(p []byte) (int, error) { return w.a.writeChunks(p) }
+func (w clientBodyWriter) Write(p []byte) (int, error) { return w.response.writeChunks(p) }
 
 // closeEncoder flushes and releases the encoder.
 func (a *responseWriter) closeEncoder() error {

@@ -15,8 +15,8 @@ const (
 	missingRevisionPenaltyTime = 2 * time.Second        // duration of missingRevisionPenalty; long enough for the View to catch up
 	lostRequestPenalty         = 100 * time.Millisecond // routing penalty when a request fails after acceptance
 	maxRoutingPenalty          = 2 * time.Second        // so that a node that has recovered is tried again within seconds
-	penaltyHalfLife            = 2 * time.Second        // half-life of a penalty
-	overloadPenalty            = 50 * time.Millisecond  // routing penalty for an overload rejection without a load report
+	penaltyHalfLife            = 2 * time.Second
+	overloadPenalty            = 50 * time.Millisecond // routing penalty for an overload rejection without a load report
 
 	maxRevisionsPerPeer = 256 // revisions tracked per peer
 )

@@ -59,9 +59,9 @@ func newQUIC(t *testing.T, ids []perigee.NodeID, hops http.Handler) quicMesh {
 		addrs[id] = socket.LocalAddr().(*net.UDPAddr).AddrPort()
 		link, err := peerlink.New(peerlink.Config{
 			Socket: socket, Identity: node, Hops: hops, Logger: slog.New(slog.DiscardHandler),
-			Allow:       func(perigee.NodeClaims) error { return nil },
-			Addr:        func(id perigee.NodeID) (netip.AddrPort, bool) { a, ok := addrs[id]; return a, ok },
-			AcceptFloor: 20 * time.Second, // a busy machine is no silent peer
+			Allow:            func(perigee.NodeClaims) error { return nil },
+			Addr:             func(id perigee.NodeID) (netip.AddrPort, bool) { a, ok := addrs[id]; return a, ok },
+			MinAcceptTimeout: 20 * time.Second, // a busy machine is no silent peer
 		})
 		if err != nil {
 			t.Fatal(err)

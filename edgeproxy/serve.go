@@ -54,7 +54,7 @@ type requestState struct {
 	timing           serverTiming
 	earlyHints       *earlyHintsRelay
 	cacheResult      string // cache result; empty if the cache was not consulted
-	receiptLevel     string // receipt level
+	receiptLevel     string
 	runLocation      int
 	attempts         int
 	lastCandidate    bool                             // the current candidate is the last
@@ -215,7 +215,7 @@ func (v *requestState) validateAndRoute() *errorResponse {
 		}
 		return &errorResponse{
 			status: http.StatusNotFound, cause: "unknown",
-			message: fmt.Sprintf("No function answers at %q.", truncateForDisplay(v.host+path)),
+			message: fmt.Sprintf("No function is routed to %q.", truncateForDisplay(v.host+path)),
 			remedy:  "Check the address. If you just deployed it, check the [[route]] of its manifest: `perigee ls` shows the routes.",
 		}
 	}

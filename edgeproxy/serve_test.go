@@ -88,7 +88,7 @@ func TestRefusedRequests(t *testing.T) {
 		status int
 		says   string
 	}{
-		{"unknown host", func(r *http.Request) { r.Host = "other.example.com" }, 404, `No function answers at "other.example.com/"`},
+		{"unknown host", func(r *http.Request) { r.Host = "other.example.com" }, 404, `No function is routed to "other.example.com/"`},
 		{"IP address", func(r *http.Request) { r.Host = "[::1]:80" }, 404, "No function"},
 		{"no host", func(r *http.Request) { r.Host = "" }, 400, "has no host"},
 		{"bad host", func(r *http.Request) { r.Host = "a_b.example.com" }, 400, "Host header is invalid"},

@@ -116,7 +116,7 @@ func errorResponseFor(err error, fn *perigee.Function) errorResponse {
 	case errors.Is(err, errNodeLost):
 		return errorResponse{
 			status: http.StatusBadGateway, cause: "lost",
-			message: fmt.Sprintf("The connection to the node that ran %q was lost before it answered.", fn.Name),
+			message: fmt.Sprintf("The connection to the node that ran %q was lost before it responded.", fn.Name),
 			remedy:  "It may have run. Requests with an idempotent method or an Idempotency-Key header are retried on another node automatically.",
 		}
 	}
@@ -152,7 +152,7 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 	switch e.Kind {
 	case FaultDeadline:
 		pr.status = http.StatusGatewayTimeout
-		pr.message = fmt.Sprintf("The function %q did not answer in time.", fn.Name)
+		pr.message = fmt.Sprintf("The function %q did not respond in time.", fn.Name)
 		pr.rule = fmt.Sprintf("timeout = %q", fn.Live.Manifest.Limits.Timeout)
 		pr.remedy = "Raise limits.timeout, or make the function faster."
 	case FaultTrap:
@@ -205,7 +205,7 @@ func errorResponseForHop(e *perigee.HopError, fn *perigee.Function) errorRespons
 	case perigee.RefusedNotHere, perigee.RefusedNotAllowed:
 		pr.message = fmt.Sprintf("The node that would run %q no longer runs it or is not ready yet.", fn.Name)
 	default:
-		pr.message = fmt.Sprintf("The nodes that may run %q do not answer.", fn.Name)
+		pr.message = fmt.Sprintf("The nodes that may run %q are not responding.", fn.Name)
 		pr.retryAfter = 5 * time.Second
 	}
 	return pr

@@ -281,7 +281,7 @@ func (a *authState) checkAdmissible(e *recordEntry) *RefusedError {
 		return nil // parse accepts only the configured genesis record
 	case *record.Redeem:
 		return a.checkRedeemAdmissible(e, body)
-	case *record.Web, *record.Home:
+	case *record.SharedTLSData, *record.Home:
 		return a.checkNodeRecordAdmissible(e)
 	}
 	known := a.grantsOf(e.rec.Key)

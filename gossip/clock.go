@@ -132,7 +132,7 @@ func (c *hybridClock) checkTimestamp(e *recordEntry, now time.Time) *RefusedErro
 					formatTime(now), peer, formatTime(now.Add(off)))
 			}
 		}
-		return newRefusedError(RuleClock, "this node's clock shows %s and differs from its peers' by %s: correct it (NTP), or ask another node",
+		return newRefusedError(RuleClock, "this node's clock shows %s and differs from its peers' by %s: correct it (NTP), or run the command on another node",
 			formatTime(now), off.Round(time.Millisecond))
 	}
 	if h := e.rec.HLC; durationAhead(h, now) > maxSubmitClockSkew && durationAhead(h, c.latestStored.Time()) > time.Millisecond {

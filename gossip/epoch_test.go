@@ -23,7 +23,7 @@ func (w *world) restore() {
 	before, until := w.genesis, w.hlc
 	w.epoch++
 	w.genesis = w.sign("operator", nil, &record.Genesis{
-		Cluster: w.cluster, Domain: "fn.example.com", Operator: pub("operator"), Root: w.root.Cert().Raw, WebRoot: []byte{1}, Before: before, Until: until,
+		Cluster: w.cluster, Domain: "fn.example.com", Operator: pub("operator"), Root: w.root.Cert().Raw, WebRoot: []byte{1}, PreviousGenesis: before, Until: until,
 	})
 }
 

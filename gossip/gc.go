@@ -43,7 +43,7 @@ func (part *recordSet) insertWithRelated(s *recordSet, e *recordEntry) {
 		if part.primaryClaims[body.Function] == nil {
 			part.primaryClaims[body.Function] = slices.Clone(s.primaryClaims[body.Function])
 		}
-	case *record.Web:
+	case *record.SharedTLSData:
 		name := perigee.WebName{Item: body.Item, Name: body.Name}
 		if part.tlsRecords[name] == nil {
 			part.tlsRecords[name] = slices.Clone(s.tlsRecords[name])

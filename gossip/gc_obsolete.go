@@ -61,7 +61,7 @@ func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, know
 		removed := c.removed[e.id]
 		switch {
 		case !h.replaced[e.id] || last[e.id] || basis[e.id]:
-		case h.effective[e.id] && !removed && e.body.(*record.Pointer).Revision.IsZero():
+		case h.effectivePointers[e.id] && !removed && e.body.(*record.Pointer).Revision.IsZero():
 		case covered && (removed || c.hasSameRoutesAsParent(e)):
 			gone = append(gone, e)
 			continue
@@ -91,15 +91,15 @@ func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, know
 // historyGC holds the working state for garbage-collecting one function's history.
 type historyGC struct {
 	*deployHistory
-	effectiveRevisions map[perigee.Digest]*recordEntry // effective revisions
-	removed            map[perigee.Digest]bool         // pointers reachable from the heads only through a removal
-	pinned             map[perigee.Digest]bool         // pointers needed to keep another pointer's ancestry connected
+	effectiveRevisions map[perigee.Digest]*recordEntry
+	removed            map[perigee.Digest]bool // pointers reachable from the heads only through a removal
+	pinned             map[perigee.Digest]bool // pointers needed to keep another pointer's ancestry connected
 }
 
 // markReachable fills in c.removed and c.pinned, and returns the heads and their ancestors, newest first.
 func (c *historyGC) markReachable() (list []*recordEntry) {
 	for id, e := range c.byID {
-		if !c.replaced[id] && !c.effective[id] {
+		if !c.replaced[id] && !c.effectivePointers[id] {
 			continue // neither a head nor an ancestor of one
 		}
 		list = append(list, e)
@@ -111,7 +111,7 @@ func (c *historyGC) markReachable() (list []*recordEntry) {
 		todo = todo[:len(todo)-1]
 		if c.removed[e.id] {
 			delete(c.removed, e.id)
-			if !c.effective[e.id] || !e.body.(*record.Pointer).Revision.IsZero() {
+			if !c.effectivePointers[e.id] || !e.body.(*record.Pointer).Revision.IsZero() {
 				todo = append(todo, c.allPredecessors(e)...)
 			}
 		}
@@ -124,7 +124,7 @@ func (c *historyGC) markReachable() (list []*recordEntry) {
 func (c *historyGC) allPredecessors(e *recordEntry) []*recordEntry {
 	list := c.predecessors(e)
 	for _, id := range e.rec.Parents {
-		if c.dangling[id] {
+		if c.danglingPointers[id] {
 			list = append(list, c.byID[id])
 		}
 	}
@@ -164,7 +164,7 @@ func (c *historyGC) pastDeployments(head *recordEntry) (list []*recordEntry) {
 // lastRemoval returns the position of the latest effective removal.
 func (c *historyGC) lastRemoval() (floor recordOrder) {
 	for id, e := range c.byID {
-		if c.effective[id] && e.body.(*record.Pointer).Revision.IsZero() && floor.before(e) {
+		if c.effectivePointers[id] && e.body.(*record.Pointer).Revision.IsZero() && floor.before(e) {
 			floor = recordOrderOf(e)
 		}
 	}
@@ -182,7 +182,7 @@ func (c *historyGC) hasSameRoutesAsParent(e *recordEntry) bool {
 // routes returns the routes that a pointer claims, or nil if it is ineffective or removed.
 func (c *historyGC) routes(e *recordEntry) []perigee.Route {
 	rev := c.effectiveRevisions[e.body.(*record.Pointer).Revision]
-	if rev == nil || !c.effective[e.id] || c.removed[e.id] {
+	if rev == nil || !c.effectivePointers[e.id] || c.removed[e.id] {
 		return nil
 	}
 	return rev.revision.Manifest.FullRoutes("")

@@ -84,7 +84,7 @@ func orphanedSharedRecords(part, s *recordSet, lineages map[string]*functionStat
 	if expired := expiredTLSRecords(part.tlsRecords, latestTLSRecordOrder(s.tlsRecords)); len(expired) > 0 {
 		hosts := servedHosts(functions, domain)
 		for _, e := range expired {
-			if name := e.body.(*record.Web).Name; !hosts[name] && name != perigee.AllHosts {
+			if name := e.body.(*record.SharedTLSData).Name; !hosts[name] && name != perigee.AllHosts {
 				gone = append(gone, e)
 			}
 		}
@@ -107,7 +107,7 @@ func latestTLSRecordOrder(web map[perigee.WebName][]*recordEntry) (last recordOr
 func expiredTLSRecords(web map[perigee.WebName][]*recordEntry, at recordOrder) (list []*recordEntry) {
 	for _, entries := range web {
 		for _, e := range entries {
-			if end := e.body.(*record.Web).Expires; end > 0 && e.before(at) && at.hlc.Time().Sub(time.Unix(end, 0)) > expiredCertGrace {
+			if end := e.body.(*record.SharedTLSData).Expires; end > 0 && e.before(at) && at.hlc.Time().Sub(time.Unix(end, 0)) > expiredCertGrace {
 				list = append(list, e)
 			}
 		}

@@ -29,7 +29,7 @@ func TestEnded(t *testing.T) {
 	issuer := []perigee.Role{perigee.RoleIssuer}
 	rev, ptr := w.deploy("operator", manifest("shop", "shop.example.com"))
 	n.submit(t, rev, ptr, w.secret("operator", "shop", "DB", "value"), w.secret("operator", "not-yet", "DB", "value"))
-	over := func(r *record.Web) { r.Expires = time.Now().Add(-2 * expiredCertGrace).Unix() }
+	over := func(r *record.SharedTLSData) { r.Expires = time.Now().Add(-2 * expiredCertGrace).Unix() }
 	for _, host := range []string{"shop.example.com", "*.example.com", "pr-1.example.org"} {
 		n.submit(t, w.issued("fra-1", host, issuer, over))
 	}

@@ -235,7 +235,7 @@ func TestBroughtBack(t *testing.T) {
 		t.Errorf("after the removal the state has %d bytes, the disk %d", n.core.records.bytes, disk)
 	}
 	disk := n.conf.FS.(*simdisk.Disk)
-	before, steps := n.View().Desired.Digest, disk.Steps()
+	before, steps := n.View().Desired.Digest, disk.WriteSteps()
 	for at := 0; at < len(old); at += maxItemsPerMessage / 4 {
 		if _, _, err := n.take(old[at:min(at+maxItemsPerMessage/4, len(old))]); err != nil {
 			t.Fatal(err)
@@ -244,7 +244,7 @@ func TestBroughtBack(t *testing.T) {
 	if n.View().Desired.Digest != before || n.View().Desired.Functions["hello"] != nil {
 		t.Error("what was replaced is back")
 	}
-	if disk.Steps() != steps {
+	if disk.WriteSteps() != steps {
 		t.Error("it was written to the disk")
 	}
 	if _, _, err := n.take(side); err != nil {
@@ -283,7 +283,7 @@ func TestCollectedOnDisk(t *testing.T) {
 		if got := used(disk); got > 64<<10 {
 			t.Fatalf("the files have %d bytes, the state %d", got, n.core.records.bytes)
 		}
-		disk.CutAt = disk.Steps() + cut
+		disk.PowerFailsAtStep = disk.WriteSteps() + cut
 		for i := 0; deploy(i) == nil; i++ {
 		}
 		conf := n.conf

@@ -75,7 +75,7 @@ func (g *Gossip) unconnectedAddrs() []netip.AddrPort {
 	rows := g.core.statuses.addrs()
 	g.mu.Unlock()
 	for _, r := range rows {
-		if r.left {
+		if r.leftCluster {
 			delete(lost, r.addr)
 		} else {
 			lost[r.addr] = true

@@ -74,7 +74,7 @@ func TestSubmitPowerCuts(t *testing.T) {
 	first := w.node("fra-1", "fra")
 	for cutAt, done := 1, false; !done; cutAt++ {
 		sim := simdisk.New()
-		sim.CutAt = cutAt
+		sim.PowerFailsAtStep = cutAt
 		conf := first.conf
 		conf.FS, conf.Logger = sim, slog.New(slog.DiscardHandler)
 		var acked [][]byte

@@ -39,7 +39,7 @@ type recordLog struct {
 	splitRecords func() (logins *loginTable, rest [][]byte)
 
 	compactThreshold    int64 // compaction threshold in bytes; see compactMinBytes
-	snapshotSize        int64 // size of the snapshot
+	snapshotSize        int64
 	sizeAfterCompaction int64 // size of the log after the last compaction
 	size                int64 // size of the intact, fsynced part of the log
 	garbageBytes        int64 // bytes of garbage-collected records in both files
@@ -79,7 +79,7 @@ func (d corruption) merge(o corruption) corruption {
 func openLog(fsys vfs.FS, dir string, key []byte, kept func() (verified, others [][]byte)) (*recordLog, logContents, error) {
 	l := &recordLog{fs: fsys, dir: dir, macKey: key, recordsToPersist: kept, compactThreshold: compactMinBytes}
 	if err := fsys.MkdirAll(dir); err != nil {
-		return nil, logContents{}, fmt.Errorf("make state directory: %w", err)
+		return nil, logContents{}, fmt.Errorf("create state directory: %w", err)
 	}
 	f, badSnap, err := l.readSnapshot()
 	if err != nil {

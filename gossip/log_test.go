@@ -109,7 +109,7 @@ func TestPowerCuts(t *testing.T) {
 		done := false
 		for seed := range uint64(20) {
 			sim := simdisk.New()
-			sim.CutAt = cutAt
+			sim.PowerFailsAtStep = cutAt
 			acked := writeUntilCut(sim, all)
 			done = len(acked) == len(all)
 			after := sim.Crash(rand.New(rand.NewPCG(seed, uint64(cutAt))))

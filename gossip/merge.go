@@ -126,7 +126,7 @@ func (e Stored) apply(c *Core, now time.Time) {
 	}
 	var err error
 	if e.Err != nil && !b.source.alreadyInLog { // records from the log are already durable
-		err = newRefusedError(RuleStorage, "this node cannot write cluster metadata to disk, so nothing was stored; it keeps serving requests: make room on its disk, or ask another node").withCause(e.Err)
+		err = newRefusedError(RuleStorage, "this node cannot write cluster metadata to disk, so nothing was stored; it keeps serving requests: make room on its disk, or run the command on another node").withCause(e.Err)
 	} else {
 		c.mergeBatch(now, b)
 	}

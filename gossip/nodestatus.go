@@ -258,7 +258,7 @@ func (t *statusTable) versionDigest() perigee.Digest {
 	for _, m := range t.versions() {
 		fmt.Fprintln(h, m.Node, m.Incarnation, m.Seq)
 	}
-	return digest.Of(h)
+	return digest.FromHash(h)
 }
 
 // nodesToRequest returns the nodes for which a peer has a newer status, up to the message limit. It skips throttled

@@ -140,7 +140,7 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 		err = p.parseRevision(e, b)
 	case *record.Pointer:
 		err = p.parsePointer(e, b)
-	case *record.Web:
+	case *record.SharedTLSData:
 		err = p.parseTLSRecord(e, b)
 	case *record.Secret:
 		err = validateSecret(b)
@@ -225,7 +225,7 @@ func (p *recordParser) verifySigner(e *recordEntry, chain *[][]byte) error {
 	return nil
 }
 
-func (p *recordParser) parseTLSRecord(e *recordEntry, w *record.Web) error {
+func (p *recordParser) parseTLSRecord(e *recordEntry, w *record.SharedTLSData) error {
 	host := w.Name
 	switch w.Item {
 	case perigee.WebCertificate, perigee.WebOrders:

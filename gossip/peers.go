@@ -32,8 +32,8 @@ const (
 
 // statusAddr is the mesh address from a node's status.
 type statusAddr struct {
-	addr netip.AddrPort
-	left bool
+	addr        netip.AddrPort
+	leftCluster bool
 }
 
 // knownPeer is the last known address and state of a peer.
@@ -144,7 +144,7 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 			g.logPeerState(id)
 		}
 		if known := g.knownPeers.addrs(); len(known) > 0 && g.knownPeers.countAlive() == 0 && g.knownPeers.discoveryDone(now) && now.Sub(told) >= noPeersWarningInterval {
-			g.logger.Warn("no other node answers at its last known address: start the other nodes or, if their addresses changed, add one to peers in node.toml", "addrs", known[:min(len(known), joinConcurrency)])
+			g.logger.Warn("no other node responds at its last known address: start the other nodes or, if their addresses changed, add one to peers in node.toml", "addrs", known[:min(len(known), joinConcurrency)])
 			told = now
 		}
 		dirty = dirty || changed
@@ -167,16 +167,16 @@ func (g *Gossip) logPeerState(id perigee.NodeID) {
 	case perigee.NodeLeft:
 		g.logger.Info("node left", "peer", id, "addr", at.addr)
 	default:
-		g.logger.Info("node came back", "peer", id, "addr", at.addr)
+		g.logger.Info("node is reachable again", "peer", id, "addr", at.addr)
 	}
 }
 
 // savedPeers is the format of peers.json.
 type savedPeers struct {
-	Version int                               `json:"version"`
-	At      time.Time                         `json:"at,omitzero"` // when the live peers were last seen
-	Peers   map[perigee.NodeID]netip.AddrPort `json:"peers"`
-	Gone    map[perigee.NodeID]savedDownPeer  `json:"gone,omitempty"`
+	Version   int                               `json:"version"`
+	LastSeen  time.Time                         `json:"at,omitzero"` // when the live peers were last seen
+	Peers     map[perigee.NodeID]netip.AddrPort `json:"peers"`
+	DownPeers map[perigee.NodeID]savedDownPeer  `json:"gone,omitempty"`
 }
 
 // savedDownPeer is a node that died or left.
@@ -204,8 +204,8 @@ func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, error) {
 		return byID, fmt.Errorf("read last known peers: %s has version %d and %d peers", name, s.Version, len(s.Peers))
 	}
 	for id, addr := range s.Peers {
-		at := knownPeer{addr, s.At, perigee.NodeAlive}
-		if gone, ok := s.Gone[id]; ok {
+		at := knownPeer{addr, s.LastSeen, perigee.NodeAlive}
+		if gone, ok := s.DownPeers[id]; ok {
 			at.lastSeen, at.state = gone.Seen, perigee.NodeDead
 			if gone.Left {
 				at.state = perigee.NodeLeft
@@ -226,14 +226,14 @@ func savePeers(fsys vfs.FS, dir string, seen *knownPeers) error {
 	ids := slices.SortedFunc(maps.Keys(byID), func(a, b perigee.NodeID) int {
 		return cmp.Or(byID[b].lastSeen.Compare(byID[a].lastSeen), cmp.Compare(a, b))
 	})
-	s := savedPeers{Version: 1, Peers: map[perigee.NodeID]netip.AddrPort{}, Gone: map[perigee.NodeID]savedDownPeer{}}
+	s := savedPeers{Version: 1, Peers: map[perigee.NodeID]netip.AddrPort{}, DownPeers: map[perigee.NodeID]savedDownPeer{}}
 	for _, id := range ids[:min(len(ids), maxSavedPeers)] {
 		at := byID[id]
 		s.Peers[id] = at.addr
 		if at.state == perigee.NodeAlive {
-			s.At = at.lastSeen
+			s.LastSeen = at.lastSeen
 		} else {
-			s.Gone[id] = savedDownPeer{at.lastSeen, at.state == perigee.NodeLeft}
+			s.DownPeers[id] = savedDownPeer{at.lastSeen, at.state == perigee.NodeLeft}
 		}
 	}
 	b, err := json.MarshalIndent(s, "", "  ")

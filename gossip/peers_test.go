@@ -138,7 +138,7 @@ func TestMembers(t *testing.T) {
 		if m := find(first, "syd-1"); m.State != perigee.NodeLeft {
 			t.Errorf("a node that left is %q", m.State)
 		}
-		if back, left := log.count("node came back"), log.count("node left"); back != 2 || left != 2 || log.count("node died") != 0 || log.count("peer=syd-1") != 4 {
+		if back, left := log.count("node is reachable again"), log.count("node left"); back != 2 || left != 2 || log.count("node died") != 0 || log.count("peer=syd-1") != 4 {
 			t.Errorf("two nodes logged that it came back %d times and that it left %d times:\n%s", back, left, log.b.String())
 		}
 		first.submit(t, w.sign("operator", nil, &record.Revoke{Node: "syd-1"}))

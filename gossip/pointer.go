@@ -11,13 +11,13 @@ import (
 // deployHistory is the causal graph of one function's pointer records. A pointer's parents are the pointers that its
 // author replaced, and its Past lists their ancestors. If the only record is a removal, only heads is set.
 type deployHistory struct {
-	byID          map[perigee.Digest]*recordEntry
-	effective     map[perigee.Digest]bool
-	replaced      map[perigee.Digest]bool // includes IDs of pointers that are not stored here
-	dangling      map[perigee.Digest]bool // pointers whose revision was collected or has not arrived
-	heads         []*recordEntry          // effective, unreplaced pointers, with the winner last
-	placementOnly map[perigee.Digest]bool // effective pointers written by placement-only keys
-	orderByID     map[perigee.Digest]recordOrder
+	byID              map[perigee.Digest]*recordEntry
+	effectivePointers map[perigee.Digest]bool
+	replaced          map[perigee.Digest]bool // includes IDs of pointers that are not stored here
+	danglingPointers  map[perigee.Digest]bool // pointers whose revision was collected or has not arrived
+	heads             []*recordEntry          // effective, unreplaced pointers, with the winner last
+	placementOnly     map[perigee.Digest]bool // effective pointers written by placement-only keys
+	orderByID         map[perigee.Digest]recordOrder
 }
 
 // newDeployHistory builds the graph from a function's sorted pointers. hasEffect may query the history for earlier
@@ -28,9 +28,9 @@ type deployHistory struct {
 // key could bring back old code by changing its placement.
 func newDeployHistory(pointers, revisions []*recordEntry, hasEffect func(*deployHistory, *recordEntry) bool, placesOnly func(*recordEntry) bool) *deployHistory {
 	h := &deployHistory{
-		byID: make(map[perigee.Digest]*recordEntry, len(pointers)), effective: make(map[perigee.Digest]bool, len(pointers)), replaced: map[perigee.Digest]bool{},
-		dangling:      map[perigee.Digest]bool{},
-		placementOnly: map[perigee.Digest]bool{}, orderByID: make(map[perigee.Digest]recordOrder, len(pointers)),
+		byID: make(map[perigee.Digest]*recordEntry, len(pointers)), effectivePointers: make(map[perigee.Digest]bool, len(pointers)), replaced: map[perigee.Digest]bool{},
+		danglingPointers: map[perigee.Digest]bool{},
+		placementOnly:    map[perigee.Digest]bool{}, orderByID: make(map[perigee.Digest]recordOrder, len(pointers)),
 	}
 	here := map[perigee.Digest]bool{{}: true} // a removal has the zero digest and needs no revision
 	for _, e := range revisions {
@@ -39,22 +39,22 @@ func newDeployHistory(pointers, revisions []*recordEntry, hasEffect func(*deploy
 	for _, e := range pointers {
 		h.byID[e.id] = e
 		if !here[e.body.(*record.Pointer).Revision] {
-			h.dangling[e.id] = true
+			h.danglingPointers[e.id] = true
 		}
-		h.effective[e.id] = hasEffect(h, e)
+		h.effectivePointers[e.id] = hasEffect(h, e)
 		h.orderByID[e.id] = recordOrderOf(e)
-		if h.effective[e.id] && placesOnly(e) {
+		if h.effectivePointers[e.id] && placesOnly(e) {
 			h.placementOnly[e.id] = true
 			h.orderByID[e.id] = h.latestParentStamp(e)
 		}
 	}
 	for _, e := range pointers {
-		if h.effective[e.id] && !h.replaced[e.id] {
+		if h.effectivePointers[e.id] && !h.replaced[e.id] {
 			h.markAncestors(e, h.replaced)
 		}
 	}
 	for _, e := range pointers {
-		if h.effective[e.id] && !h.replaced[e.id] {
+		if h.effectivePointers[e.id] && !h.replaced[e.id] {
 			h.heads = append(h.heads, e)
 		}
 	}
@@ -79,7 +79,7 @@ func (h *deployHistory) effectivePointer(id perigee.Digest) *recordEntry {
 	if win := h.winningHead(); win != nil && win.id == id {
 		return win
 	}
-	if !h.effective[id] {
+	if !h.effectivePointers[id] {
 		return nil
 	}
 	return h.byID[id]
@@ -111,7 +111,7 @@ func replacedIDs(e *recordEntry) []perigee.Digest {
 // which claims the same routes. A pointer whose revision is missing is treated as collected.
 func (h *deployHistory) predecessors(e *recordEntry) (list []*recordEntry) {
 	for _, id := range e.rec.Parents {
-		if p := h.byID[id]; p != nil && !h.dangling[id] {
+		if p := h.byID[id]; p != nil && !h.danglingPointers[id] {
 			list = append(list, p)
 		}
 	}
@@ -119,7 +119,7 @@ func (h *deployHistory) predecessors(e *recordEntry) (list []*recordEntry) {
 		return list
 	}
 	for _, id := range e.body.(*record.Pointer).Past {
-		if p := h.byID[id]; p != nil && !h.dangling[id] {
+		if p := h.byID[id]; p != nil && !h.danglingPointers[id] {
 			return []*recordEntry{p}
 		}
 	}
@@ -148,7 +148,7 @@ func (h *deployHistory) effectiveAncestors(e *recordEntry) []*recordEntry {
 	h.markAncestors(e, marked)
 	var out []*recordEntry
 	for id := range marked {
-		if h.effective[id] {
+		if h.effectivePointers[id] {
 			out = append(out, h.byID[id])
 		}
 	}
@@ -178,7 +178,7 @@ func (h *deployHistory) routeClaimStart(asks func(revision perigee.Digest) bool)
 			oldest = e
 		}
 		for _, p := range h.predecessors(e) {
-			if !seen[p.id] && h.effective[p.id] && asks(p.body.(*record.Pointer).Revision) {
+			if !seen[p.id] && h.effectivePointers[p.id] && asks(p.body.(*record.Pointer).Revision) {
 				seen[p.id] = true
 				todo = append(todo, p)
 			}

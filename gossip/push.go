@@ -291,10 +291,10 @@ func (box *outbox) nextRequest() (ask *pushRequest, waiting []func(time.Time, pu
 		box.order = box.order[1:]
 	}
 	for _, id := range slices.Sorted(maps.Keys(box.statuses)) {
-		if size += len(box.statuses[id]); size > maxBatchBytes || len(ask.Rows) >= maxItemsPerMessage {
+		if size += len(box.statuses[id]); size > maxBatchBytes || len(ask.Statuses) >= maxItemsPerMessage {
 			break
 		}
-		ask.Rows = append(ask.Rows, box.statuses[id])
+		ask.Statuses = append(ask.Statuses, box.statuses[id])
 		delete(box.statuses, id)
 	}
 	if len(box.order) == 0 {
@@ -306,11 +306,11 @@ func (box *outbox) nextRequest() (ask *pushRequest, waiting []func(time.Time, pu
 // handlePush stores and forwards the new data in a peer's push. A push over the rate limit gets an empty
 // acknowledgment, so the peer knows that nothing was stored.
 func (c *Core) handlePush(now time.Time, e Asked, ask *pushRequest) {
-	if !c.peerRateLimiter(e.From).AllowN(now, len(ask.Records)+len(ask.Rows)) {
+	if !c.peerRateLimiter(e.From).AllowN(now, len(ask.Records)+len(ask.Statuses)) {
 		c.reply(e.Number, &pushResponse{}, nil)
 		return
 	}
-	c.forwardUpdates(now, nil, c.receiveStatuses(now, ask.Rows), recordSource{from: e.From, reach: ask.Reach})
+	c.forwardUpdates(now, nil, c.receiveStatuses(now, ask.Statuses), recordSource{from: e.From, reach: ask.Reach})
 	c.receiveRecords(now, ask.Records, recordSource{from: e.From, untrusted: c.state.auth.nodeKeys[e.From] == nil, reach: ask.Reach}, func(_ time.Time, err error) {
 		c.reply(e.Number, &pushResponse{Held: concatDigests(c.acknowledgedIDs(ask.Records))}, err)
 	})

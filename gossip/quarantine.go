@@ -133,10 +133,10 @@ const (
 // are processed last and one at a time. This release permanently skips a record that is involved in a second crash. A
 // reboot of the machine does not count as a crash.
 type crashMarker struct {
-	Records []string       `json:"records,omitempty"` // IDs of the records being processed
-	Deaths  map[string]int `json:"deaths,omitempty"`  // crash count by record ID
-	Release string         `json:"release"`           // the release that crashed
-	Boot    string         `json:"boot"`              // the machine's boot ID; empty disables crash tracking
+	Records     []string       `json:"records,omitempty"` // IDs of the records being processed
+	CrashCounts map[string]int `json:"deaths,omitempty"`  // crash count by record ID
+	Release     string         `json:"release"`           // the release that crashed
+	BootID      string         `json:"boot"`              // the machine's boot ID; empty disables crash tracking
 
 	fs   vfs.FS
 	name string
@@ -151,18 +151,18 @@ func openCrashMarker(fsys vfs.FS, dir, release, boot string) *crashMarker {
 		*r = crashMarker{Release: release}
 	}
 	r.fs, r.name = fsys, name
-	if r.Deaths == nil {
-		r.Deaths = map[string]int{}
+	if r.CrashCounts == nil {
+		r.CrashCounts = map[string]int{}
 	}
-	if r.Boot == boot {
+	if r.BootID == boot {
 		for _, id := range r.Records {
-			r.Deaths[id]++
+			r.CrashCounts[id]++
 		}
 	} else {
-		maps.DeleteFunc(r.Deaths, func(_ string, n int) bool { return n < maxCrashes })
+		maps.DeleteFunc(r.CrashCounts, func(_ string, n int) bool { return n < maxCrashes })
 	}
-	r.Records, r.Boot = nil, boot
-	if len(r.Deaths) > 0 {
+	r.Records, r.BootID = nil, boot
+	if len(r.CrashCounts) > 0 {
 		r.save()
 	}
 	return r
@@ -171,13 +171,13 @@ func openCrashMarker(fsys vfs.FS, dir, release, boot string) *crashMarker {
 // crashStatus reports whether a record was involved in a crash, and whether it has reached maxCrashes and must be
 // skipped.
 func (r *crashMarker) crashStatus(id perigee.Digest) (suspect, skip bool) {
-	n := r.Deaths[hex.EncodeToString(id[:])]
+	n := r.CrashCounts[hex.EncodeToString(id[:])]
 	return n > 0, n >= maxCrashes
 }
 
 // splitSuspects separates the records that were involved in a crash from the rest.
 func (r *crashMarker) splitSuspects(raws [][]byte) (rest, held [][]byte) {
-	if len(r.Deaths) == 0 {
+	if len(r.CrashCounts) == 0 {
 		return raws, nil
 	}
 	for _, raw := range raws {
@@ -193,7 +193,7 @@ func (r *crashMarker) splitSuspects(raws [][]byte) (rest, held [][]byte) {
 // markProcessing saves the IDs of the records about to be processed. Processing continues even if the marker cannot be
 // written.
 func (r *crashMarker) markProcessing(raws [][]byte) {
-	if r.Boot == "" {
+	if r.BootID == "" {
 		return
 	}
 	r.Records = r.Records[:0]
@@ -207,14 +207,14 @@ func (r *crashMarker) markProcessing(raws [][]byte) {
 // clearProcessing clears the marker after successful processing. If a single record was processed, its crash count is
 // reset.
 func (r *crashMarker) clearProcessing() {
-	if r.Boot == "" {
+	if r.BootID == "" {
 		return
 	}
 	if len(r.Records) == 1 {
-		delete(r.Deaths, r.Records[0])
+		delete(r.CrashCounts, r.Records[0])
 	}
 	r.Records = nil
-	if len(r.Deaths) == 0 {
+	if len(r.CrashCounts) == 0 {
 		_ = r.fs.Remove(r.name)
 		return
 	}

@@ -25,7 +25,7 @@ func (s *recordSet) mayUseReserve(e *recordEntry) bool {
 		return body.Revision.IsZero()
 	case *record.Region:
 		return slices.ContainsFunc(s.regions, func(old *recordEntry) bool { return old.body.(*record.Region).Info.Code == body.Info.Code })
-	case *record.Web:
+	case *record.SharedTLSData:
 		return len(s.tlsRecords[perigee.WebName{Item: body.Item, Name: body.Name}]) > 0
 	case *record.Secret:
 		return slices.ContainsFunc(s.secrets[body.Function], func(old *recordEntry) bool { return old.body.(*record.Secret).Name == body.Name })
@@ -58,7 +58,7 @@ type spaceUsage struct {
 
 // spaceByCategory returns the space used by each category of records, largest first.
 func (c *Core) spaceByCategory() []spaceUsage {
-	live := spaceUsage{category: "functions", remedy: "remove functions that are not used (perigee rm), which frees their records at once"}
+	live := spaceUsage{category: "functions", remedy: "remove functions that are not used (perigee rm), which frees their records immediately"}
 	removed := spaceUsage{category: "removed functions", remedy: "each removed name keeps a record, so reuse the names of removed functions; remove functions that are not used (perigee rm)"}
 	logins := spaceUsage{category: "tokens and logins", remedy: "logins are stored permanently, so log in once per user and CI system and reuse the key; remove functions that are not used (perigee rm)"}
 	others := spaceUsage{category: "certificates, regions and purges", remedy: "remove functions that are not used (perigee rm)"}

@@ -144,7 +144,7 @@ func (s *recordSet) insertByKind(e *recordEntry) {
 		s.pointers[body.Function] = insertSorted(s.pointers[body.Function], e)
 	case *record.Secret:
 		s.secrets[body.Function] = insertSorted(s.secrets[body.Function], e)
-	case *record.Web:
+	case *record.SharedTLSData:
 		name := perigee.WebName{Item: body.Item, Name: body.Name}
 		s.tlsRecords[name] = insertSorted(s.tlsRecords[name], e)
 	case *record.Purge:
@@ -172,7 +172,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 		s.bytes -= int64(len(e.raw))
 		touched[s.tree.remove(e)] = true
 		functions[e.functionName()] = true
-		if w, ok := e.body.(*record.Web); ok {
+		if w, ok := e.body.(*record.SharedTLSData); ok {
 			web[perigee.WebName{Item: w.Item, Name: w.Name}] = true
 		}
 		if p, ok := e.body.(*record.Purge); ok {

@@ -319,7 +319,7 @@ func reduceTLSRecords(all map[perigee.WebName][]*recordEntry, auth *authState) m
 			if auth.checkAuthorized(e) != nil {
 				continue
 			}
-			w := e.body.(*record.Web)
+			w := e.body.(*record.SharedTLSData)
 			out[name] = &perigee.WebEntry{WebName: name, Version: w.Version, Created: e.rec.HLC.Time().UTC(), By: e.signer.ID, Sealed: w.Sealed}
 			if w.Expires > 0 {
 				out[name].Expires = time.Unix(w.Expires, 0).UTC()

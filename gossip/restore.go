@@ -109,7 +109,7 @@ func (p *Past) Continue(genesis []byte, fsys vfs.FS, dir string, key ed25519.Pri
 	if err != nil {
 		return nil, err
 	}
-	if last := core.parser.currentEpoch().Genesis; last.Before == nil || last.Until != p.latestTimestamp {
+	if last := core.parser.currentEpoch().Genesis; last.PreviousGenesis == nil || last.Until != p.latestTimestamp {
 		return nil, errors.New("the genesis does not follow the backup's epoch")
 	}
 	l, _, err := openLog(fsys, dir, snapshotMACKey(key), func() (verified, others [][]byte) { return core.verifiedRecords(), nil })

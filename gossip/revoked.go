@@ -59,7 +59,7 @@ func (a *authState) checkNotRevoked(e *recordEntry) *RefusedError {
 	if r, ok := e.body.(*record.Redeem); ok {
 		if t := a.tokenOf(r.Token); t != nil && t.entry != nil {
 			if key = t.entry.rec.Key; a.keyRevoked(key) {
-				return newRefusedError(RuleRevoked, "token %s was made by key %s, which was revoked since: ask an operator for a new one", r.Token, key)
+				return newRefusedError(RuleRevoked, "token %s was created by key %s, which was revoked later: ask an operator for a new one", r.Token, key)
 			}
 			key = r.Token
 		}

@@ -135,7 +135,7 @@ type syncSession struct {
 
 func (c *Core) startSync(now time.Time, to Peer, then func(time.Time, perigee.NodeID, bool, error)) {
 	s := &syncSession{Core: c, to: to, syncStartedAt: now, onDone: then}
-	c.callPeer(to, &syncRequest{Version: wireVersion, Root: c.Root(), Rows: c.statuses.versionDigest()}, syncFirstRequestTimeout, s.handleSummary)
+	c.callPeer(to, &syncRequest{Version: wireVersion, MerkleRoot: c.Root(), StatusDigest: c.statuses.versionDigest()}, syncFirstRequestTimeout, s.handleSummary)
 }
 
 func (s *syncSession) finish(now time.Time, differed bool, err error) {
@@ -152,15 +152,15 @@ func (s *syncSession) handleSummary(now time.Time, m Message, err error) {
 	tell := m.(*syncResponse)
 	s.node = tell.Node
 	s.clock.sampleOffset(tell.Node, time.UnixMilli(tell.Now), s.syncStartedAt, now)
-	if len(tell.Sums) > 0 && tell.Root != s.Root() {
-		theirs, _ := splitDigests(tell.Sums)
+	if len(tell.BucketDigests) > 0 && tell.MerkleRoot != s.Root() {
+		theirs, _ := splitDigests(tell.BucketDigests)
 		s.pendingBuckets = s.differingBuckets(theirs)
 	}
 	rows := &statusRequest{Version: wireVersion}
-	if tell.Marks != nil {
-		rows.Nodes, rows.Rows = s.statuses.nodesToRequest(tell.Marks, now), s.statuses.statusesToSend(tell.Marks, s.to.Region, now)
+	if tell.StatusVersions != nil {
+		rows.Nodes, rows.Statuses = s.statuses.nodesToRequest(tell.StatusVersions, now), s.statuses.statusesToSend(tell.StatusVersions, s.to.Region, now)
 	}
-	if len(rows.Nodes)+len(rows.Rows) == 0 {
+	if len(rows.Nodes)+len(rows.Statuses) == 0 {
 		s.compareBuckets(now)
 		return
 	}
@@ -169,7 +169,7 @@ func (s *syncSession) handleSummary(now time.Time, m Message, err error) {
 			s.finish(now, true, err)
 			return
 		}
-		s.receiveStatuses(now, m.(*statusResponse).Rows)
+		s.receiveStatuses(now, m.(*statusResponse).Statuses)
 		s.compareBuckets(now)
 	})
 }
@@ -269,19 +269,19 @@ func (s *syncSession) sendMissingToPeer(now time.Time) {
 func (e Asked) apply(c *Core, now time.Time) {
 	switch ask := e.Message.(type) {
 	case *syncRequest:
-		tell := &syncResponse{Version: wireVersion, Node: c.self, Now: now.UnixMilli(), Root: c.Root()}
-		if tell.Root != ask.Root {
-			tell.Sums = c.records.tree.concatBucketDigests()
+		tell := &syncResponse{Version: wireVersion, Node: c.self, Now: now.UnixMilli(), MerkleRoot: c.Root()}
+		if tell.MerkleRoot != ask.MerkleRoot {
+			tell.BucketDigests = c.records.tree.concatBucketDigests()
 		}
-		if c.statuses.versionDigest() != ask.Rows {
-			tell.Marks = c.statuses.versions()
+		if c.statuses.versionDigest() != ask.StatusDigest {
+			tell.StatusVersions = c.statuses.versions()
 		}
 		c.reply(e.Number, tell, nil)
 	case *statusRequest:
-		if c.peerRateLimiter(e.From).AllowN(now, len(ask.Rows)) {
-			c.receiveStatuses(now, ask.Rows)
+		if c.peerRateLimiter(e.From).AllowN(now, len(ask.Statuses)) {
+			c.receiveStatuses(now, ask.Statuses)
 		}
-		c.reply(e.Number, &statusResponse{Rows: c.statuses.encodedStatuses(ask.Nodes)}, nil)
+		c.reply(e.Number, &statusResponse{Statuses: c.statuses.encodedStatuses(ask.Nodes)}, nil)
 	case *idsRequest:
 		c.reply(e.Number, &idsResponse{IDs: c.bucketIDs(ask.Buckets, ask.After)}, nil)
 	case *getRequest:

@@ -185,7 +185,7 @@ func TestHostilePeer(t *testing.T) {
 	n.submit(t, slices.Concat(w.person("dep", record.TokenDeploy, record.Scope{}))...)
 	stranger, _ := w.deploy("mallory", manifest("evil"))
 	otherRoot := bytes.Repeat([]byte{5}, merkleBucketCount*32)
-	lie := syncResponse{Version: wireVersion, Node: "evil", Sums: otherRoot}
+	lie := syncResponse{Version: wireVersion, Node: "evil", BucketDigests: otherRoot}
 	var many []perigee.Digest
 	for i := range 3000 {
 		many = append(many, perigee.Digest{byte(i), byte(i >> 8), 7})
@@ -245,7 +245,7 @@ func TestHostilePeer(t *testing.T) {
 		}, 2, true},
 		{"more buckets than asked for", func(path string, ask Message) (any, error) {
 			if path == pathSync {
-				return &syncResponse{Version: wireVersion, Sums: append(bytes.Repeat([]byte{5}, 32), n.core.records.tree.concatBucketDigests()[32:]...)}, nil
+				return &syncResponse{Version: wireVersion, BucketDigests: append(bytes.Repeat([]byte{5}, 32), n.core.records.tree.concatBucketDigests()[32:]...)}, nil
 			}
 			return &idsResponse{IDs: make([][]byte, 2)}, nil
 		}, 2, true},
@@ -262,7 +262,7 @@ func TestHostilePeer(t *testing.T) {
 			return full(ask.(*idsRequest), make([]byte, 32*(maxIDsPerResponse+1))), nil
 		}, 2, true},
 		{"short digests", func(path string, ask Message) (any, error) {
-			return &syncResponse{Version: wireVersion, Sums: otherRoot[1:]}, nil
+			return &syncResponse{Version: wireVersion, BucketDigests: otherRoot[1:]}, nil
 		}, 1, true},
 		{"another version", func(path string, ask Message) (any, error) { return &syncResponse{Version: 9}, nil }, 1, true},
 		{"has newer rows of everybody, and gives none", func(path string, ask Message) (any, error) {
@@ -276,16 +276,16 @@ func TestHostilePeer(t *testing.T) {
 				}
 				return &statusResponse{}, nil
 			}
-			return &syncResponse{Version: wireVersion, Marks: marks, Root: n.core.Root()}, nil
+			return &syncResponse{Version: wireVersion, StatusVersions: marks, MerkleRoot: n.core.Root()}, nil
 		}, 2, false},
 		{"more marks than nodes", func(path string, ask Message) (any, error) {
-			return &syncResponse{Version: wireVersion, Marks: make([]statusVersion, maxNodes+1)}, nil
+			return &syncResponse{Version: wireVersion, StatusVersions: make([]statusVersion, maxNodes+1)}, nil
 		}, 1, true},
 		{"more rows than asked for", func(path string, ask Message) (any, error) {
 			if path == pathStatuses {
-				return &statusResponse{Rows: make([][]byte, maxItemsPerMessage+1)}, nil
+				return &statusResponse{Statuses: make([][]byte, maxItemsPerMessage+1)}, nil
 			}
-			return &syncResponse{Version: wireVersion, Marks: []statusVersion{{Node: "new-1"}}, Root: n.core.Root()}, nil
+			return &syncResponse{Version: wireVersion, StatusVersions: []statusVersion{{Node: "new-1"}}, MerkleRoot: n.core.Root()}, nil
 		}, 2, true},
 		{"gives up", func(path string, ask Message) (any, error) { return nil, errors.New("refused") }, 1, true},
 	}
@@ -441,8 +441,8 @@ func TestMessageSizes(t *testing.T) {
 	m, err := askCore(n.Gossip, "syd-1", &statusRequest{Version: wireVersion, Nodes: nodes})
 	w.must(err)
 	tell := m.(*statusResponse)
-	if b, err := encodeMessage(tell); err != nil || decodeMessage(b, &statusResponse{}) != nil || len(tell.Rows) == 0 || len(tell.Rows) == 40 {
-		t.Errorf("an answer of %d bytes with %d rows: %v", len(b), len(tell.Rows), err)
+	if b, err := encodeMessage(tell); err != nil || decodeMessage(b, &statusResponse{}) != nil || len(tell.Statuses) == 0 || len(tell.Statuses) == 40 {
+		t.Errorf("an answer of %d bytes with %d rows: %v", len(b), len(tell.Statuses), err)
 	}
 	for i := range maxNodes + 10 {
 		id := perigee.NodeID(fmt.Sprintf("a-node-with-a-name-that-is-as-long-as-labels-may-be-%011d", i))
@@ -483,7 +483,7 @@ func FuzzAnswer(f *testing.F) {
 		pathStatuses: &statusRequest{Version: wireVersion, Nodes: []perigee.NodeID{"a"}},
 		pathIDs:      &idsRequest{Version: wireVersion, Buckets: []byte{0, 1, 255}},
 		pathGet:      &getRequest{Version: wireVersion, IDs: make([]byte, 64)},
-		pathPush:     &pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}, Rows: [][]byte{{1}}, Reach: ReachAll},
+		pathPush:     &pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}, Statuses: [][]byte{{1}}, Reach: ReachAll},
 	} {
 		b, err := encodeMessage(m)
 		if err != nil {
@@ -523,7 +523,7 @@ func FuzzReply(f *testing.F) {
 	}
 	ids := idsResponse{IDs: make([][]byte, merkleBucketCount)}
 	ids.IDs[7] = concatDigests([]perigee.Digest{record.ID(rev), record.ID(ptr)})
-	add(syncResponse{Version: wireVersion, Node: "syd-1", Now: 1, Marks: []statusVersion{{Node: "a", Incarnation: 1, Seq: 2}}}, ids, getResponse{Records: [][]byte{rev, ptr}})
+	add(syncResponse{Version: wireVersion, Node: "syd-1", Now: 1, StatusVersions: []statusVersion{{Node: "a", Incarnation: 1, Seq: 2}}}, ids, getResponse{Records: [][]byte{rev, ptr}})
 	f.Fuzz(func(t *testing.T, sync, ids, get []byte) {
 		w := *w
 		w.t = t
@@ -540,8 +540,8 @@ func FuzzReply(f *testing.F) {
 			path := requestPath(ask)
 			tell := newResponse(path)
 			err := decodeMessage(map[string][]byte{pathSync: sync, pathStatuses: get, pathIDs: ids, pathGet: get, pathPush: {0xa0}}[path], tell)
-			if s, ok := tell.(*syncResponse); ok && len(s.Sums) == 0 {
-				s.Sums = make([]byte, merkleBucketCount*32) // all buckets differ; as input it would only slow the fuzzer down
+			if s, ok := tell.(*syncResponse); ok && len(s.BucketDigests) == 0 {
+				s.BucketDigests = make([]byte, merkleBucketCount*32) // all buckets differ; as input it would only slow the fuzzer down
 			}
 			return tell, err
 		})

@@ -26,7 +26,7 @@ func (l *functionState) timeline() (out []perigee.Deployment) {
 		out = append(out, d)
 		var parents []*recordEntry
 		for _, id := range e.rec.Parents {
-			if l.history.effective[id] {
+			if l.history.effectivePointers[id] {
 				parents = append(parents, l.history.byID[id])
 			}
 		}

@@ -321,7 +321,7 @@ func TestOutbox(t *testing.T) {
 	if len(answers) != 1 || answers[0].err != nil || !allAcknowledged(answers[0].storedIDs, entries[2:5]) {
 		t.Errorf("answers %+v", answers)
 	}
-	if len(asks) != 1 || len(asks[0].Records) != 5 || len(asks[0].Rows) != 1 || asks[0].Reach != ReachAll {
+	if len(asks) != 1 || len(asks[0].Records) != 5 || len(asks[0].Statuses) != 1 || asks[0].Reach != ReachAll {
 		t.Errorf("sent %d messages, want one with all: %+v", len(asks), asks)
 	}
 	asks, answers = nil, nil

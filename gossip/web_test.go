@@ -11,7 +11,7 @@ import (
 )
 
 // issued makes a web record for a host, signed by a node with these roles.
-func (w *world) issued(node perigee.NodeID, host string, roles []perigee.Role, edits ...func(*record.Web)) []byte {
+func (w *world) issued(node perigee.NodeID, host string, roles []perigee.Role, edits ...func(*record.SharedTLSData)) []byte {
 	w.t.Helper()
 	c := perigee.NodeClaims{ID: node, Region: "fra", Roles: roles}
 	var key [32]byte
@@ -20,7 +20,7 @@ func (w *world) issued(node perigee.NodeID, host string, roles []perigee.Role, e
 	w.must(err)
 	sealed, err := env.Marshal()
 	w.must(err)
-	p := &record.Web{Item: perigee.WebCertificate, Name: host, Version: 1, Expires: 1 << 33, Sealed: sealed, Chain: w.chain(c)}
+	p := &record.SharedTLSData{Item: perigee.WebCertificate, Name: host, Version: 1, Expires: 1 << 33, Sealed: sealed, Chain: w.chain(c)}
 	for _, edit := range edits {
 		edit(p)
 	}
@@ -77,13 +77,13 @@ func TestWebRights(t *testing.T) {
 func TestWebShape(t *testing.T) {
 	w := newWorld(t)
 	roles := []perigee.Role{perigee.RoleIssuer}
-	for name, edit := range map[string]func(*record.Web){
-		"item":     func(p *record.Web) { p.Item = "cookie" },
-		"host":     func(p *record.Web) { p.Name = "../key" },
-		"wildcard": func(p *record.Web) { p.Name = "*.*.com" },
-		"envelope": func(p *record.Web) { p.Sealed = []byte("secret") },
-		"expiry":   func(p *record.Web) { p.Expires = -1 },
-		"no chain": func(p *record.Web) { p.Chain = nil },
+	for name, edit := range map[string]func(*record.SharedTLSData){
+		"item":     func(p *record.SharedTLSData) { p.Item = "cookie" },
+		"host":     func(p *record.SharedTLSData) { p.Name = "../key" },
+		"wildcard": func(p *record.SharedTLSData) { p.Name = "*.*.com" },
+		"envelope": func(p *record.SharedTLSData) { p.Sealed = []byte("secret") },
+		"expiry":   func(p *record.SharedTLSData) { p.Expires = -1 },
+		"no chain": func(p *record.SharedTLSData) { p.Chain = nil },
 	} {
 		if _, err := w.parser().parse(w.issued("fra-1", "hello.com", roles, edit)); RuleOf(err) != RuleShape {
 			t.Errorf("%s: %v", name, err)
@@ -95,9 +95,9 @@ func TestWebShape(t *testing.T) {
 func TestWebLatest(t *testing.T) {
 	w := newWorld(t)
 	roles := []perigee.Role{perigee.RoleIssuer}
-	first := w.issued("fra-1", "a.hello.com", roles, func(p *record.Web) { p.Version = 1 })
-	second := w.issued("ams-1", "a.hello.com", roles, func(p *record.Web) { p.Version = 2 })
-	wild := w.issued("ams-1", "*.hello.com", roles, func(p *record.Web) { p.Version = 3 })
+	first := w.issued("fra-1", "a.hello.com", roles, func(p *record.SharedTLSData) { p.Version = 1 })
+	second := w.issued("ams-1", "a.hello.com", roles, func(p *record.SharedTLSData) { p.Version = 2 })
+	wild := w.issued("ams-1", "*.hello.com", roles, func(p *record.SharedTLSData) { p.Version = 3 })
 	_, f := w.fold(wild, second, first)
 	for host, want := range map[string]uint64{"a.hello.com": 2, "b.hello.com": 3, "hello.com": 0, "a.b.hello.com": 0} {
 		e := f.desired.CertificateFor(host)

@@ -51,31 +51,31 @@ func (m statusVersion) newerThan(old statusVersion) bool {
 
 // syncRequest starts anti-entropy with digests of the sender's state.
 type syncRequest struct {
-	Version uint8          `json:"v"`
-	Root    perigee.Digest `json:"root"`
-	Rows    perigee.Digest `json:"rows"` // digest of all status versions
+	Version      uint8          `json:"v"`
+	MerkleRoot   perigee.Digest `json:"root"`
+	StatusDigest perigee.Digest `json:"rows"` // digest of all status versions
 }
 
 // syncResponse details the parts of the responder's state whose digests differ.
 type syncResponse struct {
-	Version uint8           `json:"v"`
-	Node    perigee.NodeID  `json:"node"`
-	Now     int64           `json:"now"` // Unix milliseconds
-	Root    perigee.Digest  `json:"root"`
-	Sums    []byte          `json:"sums,omitempty"`  // the 256 bucket digests, when the roots differ
-	Marks   []statusVersion `json:"marks,omitempty"` // all status versions, when their digests differ
+	Version        uint8           `json:"v"`
+	Node           perigee.NodeID  `json:"node"`
+	Now            int64           `json:"now"` // Unix milliseconds
+	MerkleRoot     perigee.Digest  `json:"root"`
+	BucketDigests  []byte          `json:"sums,omitempty"`  // the 256 bucket digests, when the roots differ
+	StatusVersions []statusVersion `json:"marks,omitempty"` // all status versions, when their digests differ
 }
 
 // statusRequest delivers node statuses and requests those of the listed nodes.
 type statusRequest struct {
-	Version uint8            `json:"v"`
-	Nodes   []perigee.NodeID `json:"nodes,omitempty"`
-	Rows    [][]byte         `json:"rows,omitempty"`
+	Version  uint8            `json:"v"`
+	Nodes    []perigee.NodeID `json:"nodes,omitempty"`
+	Statuses [][]byte         `json:"rows,omitempty"`
 }
 
 // statusResponse contains the requested statuses that fit. The next sync fetches the rest.
 type statusResponse struct {
-	Rows [][]byte `json:"rows"`
+	Statuses [][]byte `json:"rows"`
 }
 
 // idsRequest requests the record IDs in the given Merkle buckets.
@@ -104,10 +104,10 @@ type getResponse struct {
 
 // pushRequest delivers records and node statuses.
 type pushRequest struct {
-	Version uint8    `json:"v"`
-	Records [][]byte `json:"records,omitempty"`
-	Rows    [][]byte `json:"rows,omitempty"`
-	Reach   Reach    `json:"reach,omitempty"` // scope within which the receiver forwards new data
+	Version  uint8    `json:"v"`
+	Records  [][]byte `json:"records,omitempty"`
+	Statuses [][]byte `json:"rows,omitempty"`
+	Reach    Reach    `json:"reach,omitempty"` // scope within which the receiver forwards new data
 }
 
 // pushResponse lists the pushed records that are now on the receiver's disk.
@@ -209,24 +209,24 @@ func checkVersion(v uint8) error {
 func (m *syncRequest) check() error { return checkVersion(m.Version) }
 
 func (m *syncResponse) check() error {
-	if len(m.Marks) > maxNodes {
+	if len(m.StatusVersions) > maxNodes {
 		return errListTooLong
 	}
-	if n := len(m.Sums); n != 0 && n != merkleBucketCount*len(perigee.Digest{}) {
+	if n := len(m.BucketDigests); n != 0 && n != merkleBucketCount*len(perigee.Digest{}) {
 		return fmt.Errorf("invalid bucket digest list of %d bytes", n)
 	}
 	return checkVersion(m.Version)
 }
 
 func (m *statusRequest) check() error {
-	if len(m.Nodes) > maxNodes || len(m.Rows) > maxItemsPerMessage {
+	if len(m.Nodes) > maxNodes || len(m.Statuses) > maxItemsPerMessage {
 		return errListTooLong
 	}
 	return checkVersion(m.Version)
 }
 
 func (m *statusResponse) check() error {
-	if len(m.Rows) > maxItemsPerMessage {
+	if len(m.Statuses) > maxItemsPerMessage {
 		return errListTooLong
 	}
 	return nil
@@ -274,7 +274,7 @@ func (m *getResponse) check() error {
 }
 
 func (m *pushRequest) check() error {
-	if len(m.Records) > maxItemsPerMessage || len(m.Rows) > maxItemsPerMessage {
+	if len(m.Records) > maxItemsPerMessage || len(m.Statuses) > maxItemsPerMessage {
 		return errListTooLong
 	}
 	if m.Reach > ReachAll {
@@ -292,5 +292,5 @@ func (m *pushResponse) check() error {
 
 // NewPush returns a push request for the given records and node statuses.
 func NewPush(records, rows [][]byte, reach Reach) Message {
-	return &pushRequest{Version: wireVersion, Records: records, Rows: rows, Reach: reach}
+	return &pushRequest{Version: wireVersion, Records: records, Statuses: rows, Reach: reach}
 }

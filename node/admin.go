@@ -24,7 +24,7 @@ import (
 
 const (
 	maxManifestBytes     = 256 << 10 // bytes of JSON, four times the limit for TOML
-	maxRecordsPerRequest = 64        // per request
+	maxRecordsPerRequest = 64
 )
 
 // adminHandler serves the admin API. Callers on the mesh need a key that the cluster knows. On the Unix socket, file

@@ -21,7 +21,7 @@ func TestAdmittedBusy(t *testing.T) {
 	if err != nil || len(sources) == 0 {
 		t.Fatalf("%d programs, %v", len(sources), err)
 	}
-	var programs []member.Packed
+	var programs []member.PackedFunction
 	s := newSingle(t)
 	for _, source := range sources {
 		name := strings.TrimSuffix(filepath.Base(source), ".go")

@@ -16,7 +16,7 @@ import (
 
 const (
 	scrapeTimeout        = 10 * time.Second // the default scrape timeout of Prometheus
-	maxConcurrentScrapes = 4                // concurrent scrapes
+	maxConcurrentScrapes = 4
 
 	// startupSyncTimeout is how long a restarted node waits to compare its cluster metadata with a peer. After that it serves
 	// from its own copy, because all peers may be down.

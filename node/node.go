@@ -272,7 +272,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	n.meshLink, err = peerlink.New(peerlink.Config{
 		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.member.Identity, Allow: n.checkPeerNotRemoved, AllowKey: n.checkPeerKey, Addr: n.peerAddr,
 		Hops:    n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
-		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.rejectAfterHandover(n.meshAdminHandler()), Mark: n.connectionMark,
+		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.rejectAfterHandover(n.meshAdminHandler()), ConnIDPrefix: n.connectionMark,
 		DialTimeout: dialTimeout, StatelessResetKey: n.statelessResetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.registry),
 	})
 	if err != nil {

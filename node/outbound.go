@@ -12,7 +12,7 @@ import (
 
 // initEgress sets up outbound networking for functions, subject to the operator's allow and deny lists.
 func (n *Node) initEgress() (err error) {
-	guard := egress.Guard{Own: n.isClusterAddress}
+	guard := egress.Guard{IsClusterEndpoint: n.isClusterAddress}
 	if guard.Allow, err = origin.ParseNetworks(n.cfg.OutboundAllow); err != nil {
 		return fmt.Errorf("outbound_allow: %w", err)
 	}

@@ -49,7 +49,7 @@ func (c Config) CheckFiles() error {
 // checkDNSPortFree checks that the DNS port is free, unless the previous process holds it until the handover. An older version
 // that does not report its ports is assumed to hold it.
 func (n *Node) checkDNSPortFree(before *handover.Predecessor) error {
-	if n.cfg.DNS == "" || !before.Patient || slices.Contains(before.Holds, n.socketName(socketDNS, n.cfg.DNS)) {
+	if n.cfg.DNS == "" || !before.WaitsForProgress || slices.Contains(before.HeldPorts, n.socketName(socketDNS, n.cfg.DNS)) {
 		return nil
 	}
 	c, err := net.ListenPacket("udp", n.cfg.DNS)

@@ -160,7 +160,7 @@ func TestRevokedWrites(t *testing.T) {
 		"signer": {gone.Identity.Key(), []record.Payload{&record.Redeem{
 			Token: record.KeyIDOf(public), Public: public, Chain: chain, Proof: ed25519.Sign(unused.Key(), record.RedeemMessage(a.member.Genesis.Cluster, public, "")),
 		}}},
-		"issuer": {gone.Identity.Key(), []record.Payload{&record.Web{Item: perigee.WebCertificate, Name: "a.example.com", Version: 1, Expires: 1 << 33, Sealed: sealed, Chain: chain}}},
+		"issuer": {gone.Identity.Key(), []record.Payload{&record.SharedTLSData{Item: perigee.WebCertificate, Name: "a.example.com", Version: 1, Expires: 1 << 33, Sealed: sealed, Chain: chain}}},
 	}
 	submit := map[string]func(context.Context, ...[]byte) (admin.Ack, error){"on the machine": a.Client().Submit, "over an open connection": good.Submit, "at another node": b.Client().Submit}
 	trials, taken := 0, 0

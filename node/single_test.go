@@ -117,18 +117,18 @@ func singleConfig(t *testing.T, dir join.Dir) Config {
 	}
 }
 
-func (s *single) pack(name string, wasm []byte, policy perigee.Policy) member.Packed {
+func (s *single) pack(name string, wasm []byte, policy perigee.Policy) member.PackedFunction {
 	s.t.Helper()
 	return member.Pack(s.t, name, wasm, policy)
 }
 
-func (s *single) sign(p member.Packed) (rev *perigee.Revision, revision, pointer []byte) {
+func (s *single) sign(p member.PackedFunction) (rev *perigee.Revision, revision, pointer []byte) {
 	s.t.Helper()
 	return p.Sign(s.t, s.operator, s.member.Genesis.Cluster, s.gossip)
 }
 
 // deploy deploys a function the whole way.
-func (s *single) deploy(p member.Packed) *perigee.Revision {
+func (s *single) deploy(p member.PackedFunction) *perigee.Revision {
 	s.t.Helper()
 	rev, revision, pointer := s.sign(p)
 	if _, err := s.deployer.Deploy(s.t.Context(), revision, pointer, p.Archive.Open(), func(admin.DeployEvent) {}); err != nil {
@@ -138,7 +138,7 @@ func (s *single) deploy(p member.Packed) *perigee.Revision {
 }
 
 // declare writes the records only, as if the deploy had gone through other nodes.
-func (s *single) declare(p member.Packed) *perigee.Revision {
+func (s *single) declare(p member.PackedFunction) *perigee.Revision {
 	s.t.Helper()
 	rev, revision, pointer := s.sign(p)
 	if _, err := s.gossip.Submit(s.t.Context(), revision, pointer); err != nil {
@@ -172,7 +172,7 @@ func (s *single) want(what string, id perigee.RevisionID, warmth perigee.Warmth)
 var guest = wasmtest.Answer
 
 // whole returns the bytes of a function's archive.
-func whole(t *testing.T, p member.Packed) []byte {
+func whole(t *testing.T, p member.PackedFunction) []byte {
 	t.Helper()
 	b, err := io.ReadAll(p.Archive.Open())
 	if err != nil {

@@ -141,7 +141,7 @@ func newKey(t *testing.T) ed25519.PrivateKey {
 }
 
 // archives are small functions, which have their bundles in the store.
-type archives []member.Packed
+type archives []member.PackedFunction
 
 func (s *single) modules() (all archives) {
 	s.t.Helper()
@@ -156,7 +156,7 @@ func (s *single) modules() (all archives) {
 }
 
 // of returns one of them under another name.
-func (a archives) of(i int, name string) member.Packed {
+func (a archives) of(i int, name string) member.PackedFunction {
 	p := a[i%len(a)]
 	m := *p.Manifest
 	m.Name = name

@@ -219,7 +219,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		if c == nil {
 			continue
 		}
-		if err := handover.Steer(c, handover.Steering{Mark: n.connectionMark, MarkedFirst: true}); err != nil {
+		if err := handover.Steer(c, handover.Steering{Prefix: n.connectionMark, MatchingToFirstSocket: true}); err != nil {
 			n.log.Error("failed to steer packets to the new process", "err", err)
 		}
 	}
@@ -243,7 +243,7 @@ func runningExecutablePath(path string) string {
 
 // startSuccessor starts a program, with copies of the sockets, and waits until it has read its settings.
 func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *handover.Successor, siblings []net.PacketConn, err error) {
-	offer := handover.Offer{Mark: n.connectionMark, Own: handover.NewConnIDPrefix(), Trouble: trouble, Patient: true, Holds: []string{n.socketName(socketDNS, n.cfg.DNS)}}
+	offer := handover.Offer{PredecessorPrefix: n.connectionMark, SuccessorPrefix: handover.NewConnIDPrefix(), PreviousError: trouble, WaitsForProgress: true, HeldPorts: []string{n.socketName(socketDNS, n.cfg.DNS)}}
 	sockets := map[string]any{}
 	defer func() {
 		if err != nil {
@@ -262,7 +262,7 @@ func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *
 		if c == nil {
 			continue
 		}
-		sibling, err := handover.OpenSharedPort(c, handover.Steering{Mark: offer.Own, PlainFirst: true})
+		sibling, err := handover.OpenSharedPort(c, handover.Steering{Prefix: offer.SuccessorPrefix, NonQUICToFirstSocket: true})
 		if err != nil {
 			return nil, siblings, err
 		}
@@ -315,7 +315,7 @@ func (n *Node) releaseDataDir(inner []runningComponent, successor *handover.Succ
 // activateSuccessor lets a successor open the directory, and waits until it is ready.
 func (n *Node) activateSuccessor(ctx context.Context, s *handover.Successor) error {
 	defer context.AfterFunc(ctx, func() { s.Terminate(successorExitTimeout) })()
-	if err := handover.Steer(n.cfg.Socket, handover.Steering{Mark: s.Mark}); err != nil { // mesh packets now go to the successor
+	if err := handover.Steer(n.cfg.Socket, handover.Steering{Prefix: s.Prefix}); err != nil { // mesh packets now go to the successor
 		return err
 	}
 	if err := s.SignalRelease(); err != nil {
@@ -363,8 +363,8 @@ func (n *Node) inheritableListeners() []inheritableListener {
 
 // inheritSockets adopts the sockets of the previous process.
 func (n *Node) inheritSockets(p *handover.Predecessor) {
-	n.connectionMark = p.Own
-	n.upgrade.lastFailure, n.upgrade.predecessorRunning = p.Trouble, true
+	n.connectionMark = p.SuccessorPrefix
+	n.upgrade.lastFailure, n.upgrade.predecessorRunning = p.PreviousError, true
 	for _, l := range n.inheritableListeners() {
 		if on := p.Listener(l.name); on != nil {
 			*l.destination = on
@@ -410,7 +410,7 @@ func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
 			done, of, _ := n.countLoadedFunctions(n.View())
 			_ = p.ReportProgress(done, of) // the previous process may have exited
 		}
-		if !p.Patient && p.SinceRelease() > legacyTakeoverDeadline {
+		if !p.WaitsForProgress && p.SinceRelease() > legacyTakeoverDeadline {
 			n.log.Warn("taking over before all functions are loaded, because the previous process waits only one minute", "err", err)
 			n.readiness.finishStartup()
 			return true

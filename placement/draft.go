@@ -24,8 +24,8 @@ type planDraft struct {
 	reachedMax        bool       // the max setting prevented adding a replica
 	skippedOnDemand   bool       // an on-demand replica's node was not eligible
 
-	unsatisfied []string
-	relaxed     []string
+	unsatisfied        []string
+	waivedRequirements []string
 }
 
 // eligibleNode is a routable node that the policy allows, with its ranking keys. It is kept small because there is one
@@ -60,7 +60,7 @@ const (
 type draftBuffers struct {
 	nodes                              []eligibleNode
 	replicasPerRegion, replicasPerZone []int32
-	nodesByPolicy                      map[string]*policyNodes    // by policy
+	nodesByPolicy                      map[string]*policyNodes
 	policies                           map[string]*compiledPolicy // by policy
 }
 
@@ -295,7 +295,7 @@ func (d *planDraft) toPlan() Plan {
 		Holders:     make([]perigee.NodeID, 0, len(d.replicas)),
 		Warm:        make(map[perigee.NodeID]bool, len(d.replicas)),
 		Unsatisfied: d.unsatisfied,
-		Relaxed:     d.relaxed,
+		Relaxed:     d.waivedRequirements,
 	}
 	for _, s := range d.replicas {
 		if len(d.policy.Warm) == 0 {

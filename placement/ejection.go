@@ -12,7 +12,7 @@ const (
 // ejected until the probe finishes. Any response, even a refusal, clears the ejection. The zero value is a peer that
 // has never failed. The caller provides the time and any locking.
 type Ejection struct {
-	consecutiveFailures int       // consecutive failures
+	consecutiveFailures int
 	lastFailureAt       time.Time // time of the last failure
 	ejectedUntil        time.Time
 	probing             bool // a probe is in flight

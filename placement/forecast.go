@@ -45,7 +45,7 @@ func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, c
 	if calls == nil {
 		calls = &Calls{}
 	}
-	d := &scalingRound{scalingState: &scalingState{traffic: calls}, planner: pl, fn: fn, view: v, rtts: w, buffers: at, now: time.Time{}, immediate: true}
+	d := &scalingRound{scalingState: &scalingState{traffic: calls}, planner: pl, fn: fn, view: v, rtts: w, buffers: at, now: time.Time{}, skipDelays: true}
 	d.adoptReplicas(pl.onDemand[fn.Name], d.now)
 	return d
 }
@@ -54,8 +54,8 @@ func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, c
 // combined cost of latency and replicas.
 func (pl *Planner) scaleToSteadyState(v *perigee.View, fn *perigee.Function, calls *Calls, w *rttCache, at *draftBuffers) *scalingRound {
 	d := pl.newScalingSimulation(v, fn, calls, w, at)
-	for before := -1; d.moves != before; {
-		before = d.moves
+	for before := -1; d.replicaChanges != before; {
+		before = d.replicaChanges
 		d.run()
 	}
 	return d

@@ -121,7 +121,7 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cached
 	k := &cachedPlan{
 		compiledPolicy: d.compiledPolicy, policyKey: d.key, fn: fn, plan: d.toPlan(), steps: make([]planStep, len(d.replicas)), nameHash: hashName(fn.Name),
 		dependsOnNearTarget: near != "" && near != perigee.NearClient,
-		incomplete:          len(d.unsatisfied)+len(d.relaxed) > 0 || len(d.replicas) < BaseHolders && !d.reachedMax || d.limitedByDisk() || d.skippedOnDemand,
+		incomplete:          len(d.unsatisfied)+len(d.waivedRequirements) > 0 || len(d.replicas) < BaseHolders && !d.reachedMax || d.limitedByDisk() || d.skippedOnDemand,
 		limitedByMax:        d.policy.Max > 0 && len(d.unmatchedRequirements) > 0,
 	}
 	for i, h := range d.replicas {

@@ -44,11 +44,11 @@ func newRouteRequest(d *Demand, v *perigee.View, buf []perigee.Term) routeReques
 type eligibility uint8
 
 const (
-	nodeUnavailable           eligibility = iota // revoked, left or dead
-	nodeExcludedByRule                           // a hard rule excludes it
-	nodeDraining                                 // draining
-	nodeAlreadyTried                             // refused this request, or did not answer
-	nodeOutsideForcedLocation                    // outside the location that the client forced
+	nodeUnavailable    eligibility = iota // revoked, left or dead
+	nodeExcludedByRule                    // a hard rule excludes it
+	nodeDraining
+	nodeAlreadyTried          // refused this request, or did not answer
+	nodeOutsideForcedLocation // outside the location that the client forced
 	nodeEligible
 )
 
@@ -98,11 +98,11 @@ func (r *routeRequest) rttTo(p *perigee.Peer, f *Fact) time.Duration {
 type candidateNode struct {
 	peer          *perigee.Peer
 	warmth        perigee.Warmth
-	preferTier    int           // index of the first matching prefer entry, or len(prefer) if none matches
-	lowestTier    int           // len(prefer)
-	hasPreference bool          // the client prefers a location
-	preferred     bool          // the node is in the client's preferred location
-	isEntryNode   bool          // the node is the entry node
+	preferTier    int  // index of the first matching prefer entry, or len(prefer) if none matches
+	lowestTier    int  // len(prefer)
+	hasPreference bool // the client prefers a location
+	preferred     bool // the node is in the client's preferred location
+	isEntryNode   bool
 	estimatedRTT  time.Duration // estimated round-trip time from the entry node
 	targetRTT     time.Duration // round-trip time from the node to the near target
 }

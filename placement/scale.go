@@ -22,10 +22,10 @@ type Scaler struct {
 	functions map[string]*scalingState
 	rtts      *rttCache
 
-	routableNodes     []perigee.NodeID // routable nodes when coordinated was computed
-	desired           *perigee.Desired // desired state when coordinated was computed
-	coordinated       map[string]bool
-	advertisedByPeers map[string]bool // functions for which another node, dead or alive, advertises replicas
+	routableNodes        []perigee.NodeID // routable nodes when coordinated was computed
+	desired              *perigee.Desired // desired state when coordinated was computed
+	coordinatedFunctions map[string]bool
+	advertisedByPeers    map[string]bool // functions for which another node, dead or alive, advertises replicas
 }
 
 // scalingState is the autoscaling state of one function.
@@ -57,9 +57,9 @@ func NewScaler(self perigee.NodeID) *Scaler {
 func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][]perigee.Optional {
 	pl := fleet.planner
 	s.updateCoordinated(v, pl)
-	calls := CallsOf(v, func(name string) bool { return s.coordinated[name] })
+	calls := CallsOf(v, func(name string) bool { return s.coordinatedFunctions[name] })
 	at := &draftBuffers{policies: map[string]*compiledPolicy{}}
-	for name := range s.coordinated {
+	for name := range s.coordinatedFunctions {
 		f := s.functions[name]
 		if f == nil && calls[name] == nil && !s.advertisedByPeers[name] {
 			continue
@@ -78,7 +78,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 		if !f.stable || f.lastPlanner != pl || !f.traffic.equal(c) {
 			f.lastPlanner, f.traffic = pl, c
 			d.run()
-			f.stable = d.moves == 0 && d.mayMove() && !slices.ContainsFunc(f.onDemand, func(c onDemandReplica) bool { return !c.lowGainSince.IsZero() || now.Sub(c.addedAt) < minReplicaAge })
+			f.stable = d.replicaChanges == 0 && d.mayMove() && !slices.ContainsFunc(f.onDemand, func(c onDemandReplica) bool { return !c.lowGainSince.IsZero() || now.Sub(c.addedAt) < minReplicaAge })
 		}
 	}
 	out := map[string][]perigee.Optional{}
@@ -87,7 +87,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 		case v.Desired.Functions[name] == nil:
 			delete(s.functions, name)
 			continue
-		case s.coordinated[name]:
+		case s.coordinatedFunctions[name]:
 			if len(f.onDemand) == 0 && calls[name] == nil && !s.advertisedByPeers[name] {
 				delete(s.functions, name)
 				continue
@@ -126,10 +126,10 @@ func (s *Scaler) updateCoordinated(v *perigee.View, pl *Planner) {
 	if s.desired == v.Desired && slices.Equal(members, s.routableNodes) {
 		return
 	}
-	s.desired, s.routableNodes, s.coordinated = v.Desired, members, map[string]bool{}
+	s.desired, s.routableNodes, s.coordinatedFunctions = v.Desired, members, map[string]bool{}
 	for name := range v.Desired.Functions {
 		if m := pl.scalingCoordinator(hashName(name)); m != nil && m.ID == s.self {
-			s.coordinated[name] = true
+			s.coordinatedFunctions[name] = true
 		}
 	}
 }

@@ -32,14 +32,14 @@ const (
 // scalingRound is one round of autoscaling for one function.
 type scalingRound struct {
 	*scalingState
-	planner   *Planner
-	fn        *perigee.Function
-	view      *perigee.View
-	rtts      *rttCache
-	buffers   *draftBuffers
-	now       time.Time
-	immediate bool // skip delays and rate limits to compute the steady state
-	moves     int
+	planner        *Planner
+	fn             *perigee.Function
+	view           *perigee.View
+	rtts           *rttCache
+	buffers        *draftBuffers
+	now            time.Time
+	skipDelays     bool // skip delays and rate limits to compute the steady state
+	replicaChanges int
 
 	candidates      []replicaLocation  // the best available node in each region
 	replicas        []replicaLocation  // replicas in the current plan
@@ -66,12 +66,12 @@ func (d *scalingRound) refillMoveTokens() {
 	d.lastRefill = d.now
 }
 
-func (d *scalingRound) mayMove() bool { return d.immediate || d.moveTokens >= 1 }
+func (d *scalingRound) mayMove() bool { return d.skipDelays || d.moveTokens >= 1 }
 
 // recordMove consumes a move token and returns true.
 func (d *scalingRound) recordMove() bool {
 	d.moveTokens--
-	d.moves++
+	d.replicaChanges++
 	return true
 }
 
@@ -190,7 +190,7 @@ func (d *scalingRound) addBestReplica() bool {
 func (d *scalingRound) moveReplica() bool {
 	at, best, most := -1, replicaLocation{}, minGainToMove
 	for i := range d.onDemand {
-		if !d.immediate && d.now.Sub(d.onDemand[i].addedAt) < minReplicaAge {
+		if !d.skipDelays && d.now.Sub(d.onDemand[i].addedAt) < minReplicaAge {
 			continue
 		}
 		for _, s := range d.candidates {
@@ -227,7 +227,7 @@ func (d *scalingRound) dropWorstReplica() bool {
 			c.lowGainSince = d.now
 		}
 		patient := d.now.Sub(c.lowGainSince) >= scaleDownDelay && d.now.Sub(c.addedAt) >= minReplicaAge && d.otherReplicasReady(i)
-		if (d.immediate || patient) && saves < least {
+		if (d.skipDelays || patient) && saves < least {
 			at, least = i, saves
 		}
 	}

@@ -37,7 +37,7 @@ func (d *planDraft) reportUnmetRequirement(req *replicaRequirement, have int) {
 // addProblem records a requirement as unsatisfied, or as relaxed if it is soft and the policy allows degrading.
 func (d *planDraft) addProblem(hard bool, what string) {
 	if !hard && d.policy.OnUnsatisfiable == perigee.OnDegrade {
-		d.relaxed = append(d.relaxed, what)
+		d.waivedRequirements = append(d.waivedRequirements, what)
 		return
 	}
 	d.unsatisfied = append(d.unsatisfied, what)

@@ -119,11 +119,11 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 
 // admissionResult is the result that the admission child prints as JSON.
 type admissionResult struct {
-	Engine  string         `json:"engine"`
-	Module  perigee.Digest `json:"module"` // digest of the skeleton (the module without its function bodies)
-	Report  *Report        `json:"report,omitempty"`
-	Refused *ErrRefused    `json:"refused,omitempty"`
-	Compile int64          `json:"compile_ms"`
+	Engine        string         `json:"engine"`
+	Module        perigee.Digest `json:"module"` // digest of the skeleton (the module without its function bodies)
+	Report        *Report        `json:"report,omitempty"`
+	Refused       *ErrRefused    `json:"refused,omitempty"`
+	CompileMillis int64          `json:"compile_ms"`
 }
 
 // compileInChild compiles a module in a child process and moves the code into the cache. If the child fails, its output
@@ -149,10 +149,10 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 		return compileReceipt{}, fmt.Errorf("the compiler process produced %d files of compiled code; want 1", len(codeFiles))
 	}
 	rec := compileReceipt{
-		Module: module, Engine: v.Engine, Linker: component.Version, Entry: r.codeID + "/" + filepath.Base(codeFiles[0]),
-		Skeleton: v.Module, Report: *v.Report, Made: time.Now().UTC(),
+		Module: module, Engine: v.Engine, Linker: component.Version, CodePath: r.codeID + "/" + filepath.Base(codeFiles[0]),
+		Skeleton: v.Module, Report: *v.Report, CreatedAt: time.Now().UTC(),
 	}
-	if rec.Code, rec.Size, err = digestFile(codeFiles[0]); err != nil {
+	if rec.CodeDigest, rec.Size, err = digestFile(codeFiles[0]); err != nil {
 		return compileReceipt{}, err
 	}
 	target := r.codePath(rec)
@@ -162,7 +162,7 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	if err := atomicfile.SyncDir(filepath.Dir(target)); err != nil {
 		return compileReceipt{}, fmt.Errorf("store compiled code: %w", err)
 	}
-	rec.Report.Compiled, rec.Report.Compile = rec.Size, v.Compile
+	rec.Report.Compiled, rec.Report.Compile = rec.Size, v.CompileMillis
 	if err := r.writeReceipt(rec); err != nil {
 		return compileReceipt{}, err
 	}

@@ -75,5 +75,5 @@ func validateAndCompile(wasm []byte, dir string) (admissionResult, error) {
 	if err != nil || len(dirs) != 1 {
 		return admissionResult{}, fmt.Errorf("the compiler created %d cache directories in %s, expected 1; this CPU may not be supported", len(dirs), filepath.Base(dir))
 	}
-	return admissionResult{Engine: engineID(dirs[0].Name()), Module: digest.Sum(module.Skeleton), Report: &report, Compile: elapsed.Milliseconds()}, nil
+	return admissionResult{Engine: engineID(dirs[0].Name()), Module: digest.Sum(module.Skeleton), Report: &report, CompileMillis: elapsed.Milliseconds()}, nil
 }

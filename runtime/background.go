@@ -111,7 +111,7 @@ func (q *invocation) continueInBackground(answered bool) {
 	}
 	l.outlivesClient.Store(true)
 	x.Answer.Alone()
-	if !answered || q.served {
+	if !answered || q.guestResponded {
 		return
 	}
 	x.Await(func() { x.Must(x.Answer.Finish()) })

@@ -33,9 +33,9 @@ type crashLoopBreaker struct {
 
 // crashRecord is the content of a module's breaker file.
 type crashRecord struct {
-	Loading bool      `json:"loading"`
-	Deaths  int       `json:"deaths"`
-	Last    time.Time `json:"last"` // time of the last crash
+	Loading   bool      `json:"loading"`
+	Crashes   int       `json:"deaths"`
+	LastCrash time.Time `json:"last"` // time of the last crash
 }
 
 // recordInterruptedLoads records a crash for each load that a previous process left unfinished. No load may be in
@@ -54,7 +54,7 @@ func (b *crashLoopBreaker) recordInterruptedLoads() error {
 		if !s.Loading {
 			continue
 		}
-		s.Loading, s.Deaths, s.Last = false, s.Deaths+1, time.Now()
+		s.Loading, s.Crashes, s.LastCrash = false, s.Crashes+1, time.Now()
 		if err := b.writeRecord(f.Name(), s); err != nil {
 			return err
 		}
@@ -68,13 +68,13 @@ func (b *crashLoopBreaker) beginLoad(module perigee.Digest) error {
 	defer b.mu.Unlock()
 	name := receiptName(module)
 	s := b.readRecord(name)
-	if wait := quarantineTime - time.Since(s.Last); s.Deaths >= quarantineCrashes && wait > 0 {
+	if wait := quarantineTime - time.Since(s.LastCrash); s.Crashes >= quarantineCrashes && wait > 0 {
 		return fmt.Errorf("%w: the node crashed %d times while loading it; wait %v or remove %s to retry",
-			ErrQuarantined, s.Deaths, wait.Round(time.Second), filepath.Join(b.dir, name))
+			ErrQuarantined, s.Crashes, wait.Round(time.Second), filepath.Join(b.dir, name))
 	}
 	s.Loading = true
 	err := b.writeRecord(name, s)
-	if errors.Is(err, syscall.ENOSPC) && s.Deaths == 0 {
+	if errors.Is(err, syscall.ENOSPC) && s.Crashes == 0 {
 		return nil // a full disk must not block a module that has never caused a crash
 	}
 	return err

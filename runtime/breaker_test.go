@@ -49,7 +49,7 @@ func TestBreaker(t *testing.T) {
 	// Once its time is over the module is tried again, and a load that ends clears it.
 	name := receiptName(bad)
 	s := b.readRecord(name)
-	s.Last = time.Now().Add(-quarantineTime)
+	s.LastCrash = time.Now().Add(-quarantineTime)
 	if err := b.writeRecord(name, s); err != nil {
 		t.Fatal(err)
 	}

@@ -72,7 +72,7 @@ func (r *Runtime) cacheEntries() (entries []cacheEntry, orphans []string) {
 	for _, name := range receipts {
 		e := cacheEntry{files: []string{name}}
 		b, err := os.ReadFile(name)
-		if err != nil || json.Unmarshal(b, &e.receipt) != nil || e.receipt.Engine != engineID(r.codeID) || !filepath.IsLocal(e.receipt.Entry) {
+		if err != nil || json.Unmarshal(b, &e.receipt) != nil || e.receipt.Engine != engineID(r.codeID) || !filepath.IsLocal(e.receipt.CodePath) {
 			orphans = append(orphans, name)
 			continue
 		}
@@ -124,14 +124,14 @@ func (r *Runtime) loadedModules() map[perigee.Digest]bool {
 
 // codePath returns the path of a receipt's compiled code.
 func (r *Runtime) codePath(rec compileReceipt) string {
-	return filepath.Join(r.config.Dir, codeDir, filepath.FromSlash(rec.Entry))
+	return filepath.Join(r.config.Dir, codeDir, filepath.FromSlash(rec.CodePath))
 }
 
 // checkCodeFile returns an error if the compiled code is missing or truncated. Call it before and after mapping the
 // code: on a cache miss, wazero silently compiles and stores the skeleton instead.
 func (r *Runtime) checkCodeFile(rec compileReceipt) error {
 	if info, err := os.Stat(r.codePath(rec)); err != nil || info.Size() != int64(rec.Size) {
-		return fmt.Errorf("compiled code %s is missing or truncated", rec.Entry)
+		return fmt.Errorf("compiled code %s is missing or truncated", rec.CodePath)
 	}
 	return nil
 }

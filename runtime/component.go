@@ -142,7 +142,7 @@ func linkComponent(wasm []byte) ([]byte, error) {
 		return nil, err
 	}
 	var missing []string
-	for _, f := range linked.Missing {
+	for _, f := range linked.MissingImports {
 		if iface, _, _ := strings.Cut(f, "#"); !wasip2.Absent(iface) {
 			missing = append(missing, f)
 		}
@@ -167,7 +167,7 @@ func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *w
 			continue
 		}
 		rep.Compiled = rec.Size
-		rec.Module, rec.Report, rec.Made = module, rep, time.Now().UTC()
+		rec.Module, rec.Report, rec.CreatedAt = module, rep, time.Now().UTC()
 		return rec, r.writeReceipt(rec) == nil
 	}
 	return compileReceipt{}, false
@@ -188,7 +188,7 @@ func startComponent(ctx context.Context, q *invocation) error {
 		config.Env = map[string]string{"IMPORT_CNT": "1", "IMPORT0_NAME": "call", "IMPORT0_ARGCNT": "3"}
 	}
 	q.component = wasip2.NewCall(q.exchange, config)
-	return q.callExports(q.component.Context(ctx), wasmbin.StartExport, component.Initialize, component.PostInitialize)
+	return q.callExports(q.component.Context(ctx), wasmbin.StartExport, component.InitializeExport, component.PostInitializeExport)
 }
 
 func saveComponentState(q *invocation) (err error) {

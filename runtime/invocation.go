@@ -37,13 +37,13 @@ type invocation struct {
 	flushResponse   func()          // flushes the response written so far
 	ctx             context.Context // the guest's context, for host functions that do not receive one
 	started         time.Time
-	initDuration    time.Duration   // time until the guest received the request
-	bytesIn         atomic.Int64    // request body bytes; the next handler may read from another goroutine
-	droppedLogBytes atomic.Int64    // log bytes dropped
+	initDuration    time.Duration // time until the guest received the request
+	bytesIn         atomic.Int64  // request body bytes; the next handler may read from another goroutine
+	droppedLogBytes atomic.Int64
 	features        uint32          // http-wasm features enabled during startup
 	preparing       bool            // the guest is being initialized for an image, without a request
 	holdsCPU        bool            // the request holds a slot in the CPU limiter
-	served          bool            // the guest has returned with a response
+	guestResponded  bool            // the guest has returned with a response
 	reusable        bool            // the request finished without a guest error, so the instance is reusable
 	finalUsage      *Usage          // final usage, set when the instance is released
 	background      *backgroundWork // nil if the guest cannot outlive its client
@@ -131,7 +131,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	if err != nil {
 		return q.classifyError(ctx, err, "")
 	}
-	q.served = true
+	q.guestResponded = true
 	q.releaseCPU()
 	i.Yield() // Finish waits for the receiver, which may be another guest that needs the turn
 	err = q.exchange.Answer.Finish()
@@ -193,7 +193,7 @@ func (q *invocation) usage() Usage {
 	return Usage{
 		Start: q.startKind(), Wall: wall, Init: q.initDuration, Guest: wall - q.instance.Waited(), Fuel: q.instance.Fuel(),
 		MemoryPages: int(q.instance.MemorySize() / pageBytes), Sent: q.exchange.Answer.Sent(),
-		BytesIn: q.bytesIn.Load(), BytesOut: q.exchange.Answer.Bytes(), Final: q.served, Exception: q.exchange.Exception(),
+		BytesIn: q.bytesIn.Load(), BytesOut: q.exchange.Answer.Bytes(), Final: q.guestResponded, Exception: q.exchange.Exception(),
 	}
 }
 

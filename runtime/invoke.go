@@ -182,7 +182,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 			}
 		}()
 	}
-	if rev.asleep.Load() {
+	if rev.codeUnmapped.Load() {
 		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil { // acknowledge first, because waking is slow
 			return nil, err
 		}

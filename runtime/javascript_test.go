@@ -42,7 +42,7 @@ func javaScriptSpec(t testing.TB, script string, options source.Options) runtime
 		Program: &runtime.Program{
 			Engine:    engine.JavaScript.Digest,
 			Component: func(context.Context) ([]byte, error) { return engine.JavaScript.Component() },
-			Files:     engine.WithGeneratedFiles(engine.InMemory(p.Files), nil),
+			Files:     engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), nil),
 		},
 	}
 }

@@ -54,13 +54,13 @@ func TestPythonLibrary(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	if err := r.Load(t.Context(), "py", runtime.Spec{
 		Function: "py", Digest: e.Digest, Limits: perigee.Limits{Memory: perigee.DefaultMemory},
-		Files: zoneinfo.Files(engine.InMemory(nil)),
+		Files: zoneinfo.Files(engine.InMemoryFS(nil)),
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		},
 		Program: &runtime.Program{
 			Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
-			Files:    engine.WithGeneratedFiles(engine.InMemory(p.Files), map[string]string{"PORT": port, "CA": string(ca), "KEY": string(key)}),
+			Files:    engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), map[string]string{"PORT": port, "CA": string(ca), "KEY": string(key)}),
 			Modified: time.Now().Add(-time.Hour),
 		},
 	}); err != nil {

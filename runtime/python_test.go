@@ -35,7 +35,7 @@ func TestPython(t *testing.T) {
 			Function: "py", Digest: digest.Sum([]byte(script)), Limits: perigee.Limits{Memory: perigee.DefaultMemory},
 			Program: &runtime.Program{
 				Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
-				Files: engine.WithGeneratedFiles(engine.InMemory(p.Files), map[string]string{"KEY": "s3cret"}),
+				Files: engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), map[string]string{"KEY": "s3cret"}),
 			},
 		})
 	}

@@ -33,21 +33,21 @@ const (
 // compileReceipt records that this machine compiled a module, with which engine and into which file. Its file name is
 // the digest of the original module.
 type compileReceipt struct {
-	Module   perigee.Digest `json:"module"`
-	Skeleton perigee.Digest `json:"skeleton"`         // digest of the rewritten module's skeleton
-	Engine   string         `json:"engine"`           // wazero version, architecture, OS, CPU features and rewriter version
-	Linker   int            `json:"linker,omitempty"` // version of the component linker
-	Entry    string         `json:"entry"`            // slash-separated path under code/
-	Code     perigee.Digest `json:"code"`             // digest of the Entry file
-	Size     perigee.Bytes  `json:"size"`             // size of the Entry file
-	Report   Report         `json:"report"`
-	Made     time.Time      `json:"made"`
-	Sum      perigee.Digest `json:"sum"` // checksum of the receipt's JSON with Sum zeroed
+	Module     perigee.Digest `json:"module"`
+	Skeleton   perigee.Digest `json:"skeleton"`         // digest of the rewritten module's skeleton
+	Engine     string         `json:"engine"`           // wazero version, architecture, OS, CPU features and rewriter version
+	Linker     int            `json:"linker,omitempty"` // version of the component linker
+	CodePath   string         `json:"entry"`            // slash-separated path under code/
+	CodeDigest perigee.Digest `json:"code"`             // digest of the file at CodePath
+	Size       perigee.Bytes  `json:"size"`             // size of the file at CodePath
+	Report     Report         `json:"report"`
+	CreatedAt  time.Time      `json:"made"`
+	Checksum   perigee.Digest `json:"sum"` // checksum of the receipt's JSON with Checksum zeroed
 }
 
 // checksum computes the receipt's checksum.
 func (rec compileReceipt) checksum() perigee.Digest {
-	rec.Sum = perigee.Digest{}
+	rec.Checksum = perigee.Digest{}
 	b, err := json.Marshal(rec)
 	if err != nil {
 		return perigee.Digest{} // unreachable: numbers and strings always encode
@@ -63,7 +63,7 @@ func engineID(codeID string) string { return codeID + "+" + cpuFingerprint() }
 var cpuFingerprint = sync.OnceValue(func() string {
 	h := digest.New()
 	fmt.Fprintf(h, "%v %v %s rewriter %d", cpu.X86, cpu.ARM64, goruntime.GOARCH, wasmbin.RewriterVersion(goruntime.GOARCH))
-	return digest.Of(h).Short()
+	return digest.FromHash(h).Short()
 })
 
 func digestFileName(d perigee.Digest) string { return hex.EncodeToString(d[:]) }
@@ -81,7 +81,7 @@ func (r *Runtime) readReceipt(module perigee.Digest) (compileReceipt, error) {
 		return rec, fmt.Errorf("read receipt: %w", err)
 	}
 	switch {
-	case rec.Sum != rec.checksum():
+	case rec.Checksum != rec.checksum():
 		return rec, errors.New("read receipt: checksum mismatch")
 	case rec.Module != module:
 		return rec, errors.New("read receipt: module digest mismatch")
@@ -89,22 +89,22 @@ func (r *Runtime) readReceipt(module perigee.Digest) (compileReceipt, error) {
 		return rec, fmt.Errorf("read receipt: the code was compiled by engine %s, but this process uses %s", rec.Engine, engineID(r.codeID))
 	case rec.Report.ABI == ABIComponent && rec.Linker != component.Version:
 		return rec, errors.New("read receipt: linker version mismatch")
-	case !filepath.IsLocal(rec.Entry):
+	case !filepath.IsLocal(rec.CodePath):
 		return rec, errors.New("read receipt: entry path is outside the cache")
 	}
 	got, size, err := digestFile(r.codePath(rec))
 	if err != nil {
 		return rec, err
 	}
-	if got != rec.Code || size != rec.Size {
-		return rec, fmt.Errorf("compiled code %s is damaged", rec.Entry)
+	if got != rec.CodeDigest || size != rec.Size {
+		return rec, fmt.Errorf("compiled code %s is damaged", rec.CodePath)
 	}
 	return rec, nil
 }
 
 // writeReceipt stores a receipt atomically.
 func (r *Runtime) writeReceipt(rec compileReceipt) error {
-	rec.Sum = rec.checksum()
+	rec.Checksum = rec.checksum()
 	b, err := json.MarshalIndent(rec, "", "\t")
 	if err == nil {
 		err = atomicfile.WriteSync(filepath.Join(r.config.Dir, receiptDir, receiptName(rec.Module)), b)
@@ -127,5 +127,5 @@ func digestFile(name string) (d perigee.Digest, size perigee.Bytes, err error) {
 	if err != nil {
 		return d, 0, fmt.Errorf("read %s: %w", name, err)
 	}
-	return digest.Of(h), perigee.Bytes(n), nil
+	return digest.FromHash(h), perigee.Bytes(n), nil
 }

@@ -90,8 +90,8 @@ type revision struct {
 	refs             atomic.Int32 // one reference while loaded plus one per request; releasing the last closes the module
 	lastRequestNanos atomic.Int64 // time of the last request in Unix nanoseconds
 
-	sleepMu sync.Mutex // serializes changes to asleep
-	asleep  atomic.Bool
+	sleepMu      sync.Mutex // serializes changes to codeUnmapped
+	codeUnmapped atomic.Bool
 }
 
 // maxInFlight limits concurrent requests when limits.concurrency is unset. The memory budget is usually reached first;

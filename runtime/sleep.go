@@ -19,7 +19,7 @@ func (r *Runtime) unmapIdleRevisions() {
 	var awake []*revision
 	total := perigee.Bytes(0)
 	for _, rev := range r.revs {
-		if !rev.asleep.Load() {
+		if !rev.codeUnmapped.Load() {
 			awake = append(awake, rev)
 			total += rev.receipt.Size
 		}
@@ -46,9 +46,9 @@ func (r *Runtime) unmapIfIdle(rev *revision) bool {
 	}
 	defer rev.sleepMu.Unlock()
 	r.mu.Lock()
-	idle := rev.refs.Load() == 1 && r.revs[rev.id] == rev // acquireRevision takes mu, so later requests will see asleep
+	idle := rev.refs.Load() == 1 && r.revs[rev.id] == rev // acquireRevision takes mu, so later requests will see codeUnmapped
 	if idle {
-		rev.asleep.Store(true)
+		rev.codeUnmapped.Store(true)
 		rev.refs.Add(1) // Unload must not close the module while it is being unmapped
 	}
 	r.mu.Unlock()
@@ -66,7 +66,7 @@ func (r *Runtime) unmapIfIdle(rev *revision) bool {
 func (r *Runtime) wakeRevision(ctx context.Context, rev *revision) error {
 	rev.sleepMu.Lock()
 	defer rev.sleepMu.Unlock()
-	if !rev.asleep.Load() {
+	if !rev.codeUnmapped.Load() {
 		return nil
 	}
 	start := time.Now()
@@ -80,7 +80,7 @@ func (r *Runtime) wakeRevision(ctx context.Context, rev *revision) error {
 		rev.logger.Warn("failed to remap compiled code", "err", err)
 		return fmt.Errorf("remap compiled code: %w", ErrNotLoaded)
 	}
-	rev.asleep.Store(false)
+	rev.codeUnmapped.Store(false)
 	r.config.Metrics.loadSeconds.Observe(time.Since(start).Seconds())
 	return nil
 }

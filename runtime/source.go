@@ -102,7 +102,7 @@ func (r *Runtime) awakeRevisionOnEngine(engine perigee.Digest) *revision {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for _, rev := range r.revs {
-		if rev.source != nil && rev.source.Engine == engine && !rev.asleep.Load() {
+		if rev.source != nil && rev.source.Engine == engine && !rev.codeUnmapped.Load() {
 			return rev
 		}
 	}

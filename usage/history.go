@@ -43,10 +43,10 @@ type History struct {
 
 // currentHourState is the content of the file named "open".
 type currentHourState struct {
-	Began  time.Time     `json:"began"` // the table's creation time
-	Hour   time.Time     `json:"hour"`
-	Sums   []Used        `json:"sums"`   // the table's totals at the start of Hour
-	Closed []encodedHour `json:"closed"` // closed hours that may not have their own files yet
+	TableCreatedAt    time.Time     `json:"began"` // the table's creation time
+	Hour              time.Time     `json:"hour"`
+	TotalsAtHourStart []Used        `json:"sums"`   // the table's totals at the start of Hour
+	ClosedHours       []encodedHour `json:"closed"` // closed hours that may not have their own files yet
 }
 
 // encodedHour is the file content of a closed hour. An hour is encoded only once, because another release might produce
@@ -69,11 +69,11 @@ func OpenHistory(fsys vfs.FS, dir string, node perigee.NodeID, t *Table, now tim
 	err := h.load()
 	switch {
 	case err != nil || h.state.Hour.IsZero():
-		h.state = currentHourState{Began: t.Began(), Hour: startOfHour(now), Sums: rowTotals(t.Rows())}
+		h.state = currentHourState{TableCreatedAt: t.Began(), Hour: startOfHour(now), TotalsAtHourStart: rowTotals(t.Rows())}
 		failed := h.save(now)
 		h.dirty, err = failed != nil, errors.Join(err, failed)
-	case !h.state.Began.Equal(t.Began()): // the table was recreated, so all of its counts are new
-		h.state.Began, h.state.Sums = t.Began(), nil
+	case !h.state.TableCreatedAt.Equal(t.Began()): // the table was recreated, so all of its counts are new
+		h.state.TableCreatedAt, h.state.TotalsAtHourStart = t.Began(), nil
 	}
 	t.currentHour.Store(h.state.Hour.Unix())
 	return h, err
@@ -133,7 +133,7 @@ func (h *History) saveHours(now time.Time, early bool) error {
 	if err := h.save(now); err != nil {
 		return fmt.Errorf("save usage history: %w", err)
 	}
-	h.state.Closed, h.dirty = nil, false
+	h.state.ClosedHours, h.dirty = nil, false
 	return nil
 }
 
@@ -142,9 +142,9 @@ func (h *History) finalizeEndedHours(now time.Time) {
 	for _, r := range h.table.takeSnapshots(now) {
 		for _, hour := range h.usageSinceLastSnapshot(&r) {
 			name, b := hour.encode()
-			h.state.Closed = append(h.state.Closed, encodedHour{name, b})
+			h.state.ClosedHours = append(h.state.ClosedHours, encodedHour{name, b})
 		}
-		h.state.Hour, h.state.Sums, h.dirty = startOfHour(r.takenAt), rowTotals(r.rows), true
+		h.state.Hour, h.state.TotalsAtHourStart, h.dirty = startOfHour(r.takenAt), rowTotals(r.rows), true
 	}
 }
 
@@ -163,7 +163,7 @@ func (h *History) save(now time.Time) error {
 	if err := vfs.Replace(h.fs, filepath.Join(h.dir, currentHourFile), buf.Bytes()); err != nil {
 		return err
 	}
-	for _, hour := range h.state.Closed {
+	for _, hour := range h.state.ClosedHours {
 		if err := h.writeHourFile(h.node, hour.Name, hour.Bytes); err != nil {
 			return err
 		}
@@ -173,9 +173,9 @@ func (h *History) save(now time.Time) error {
 
 // usageSinceLastSnapshot returns the usage between the previous snapshot and r, split by hour.
 func (h *History) usageSinceLastSnapshot(r *hourSnapshot) []Hour {
-	before := make(map[Key]Counts, len(h.state.Sums))
-	for i := range h.state.Sums {
-		before[h.state.Sums[i].Key] = h.state.Sums[i].Counts
+	before := make(map[Key]Counts, len(h.state.TotalsAtHourStart))
+	for i := range h.state.TotalsAtHourStart {
+		before[h.state.TotalsAtHourStart[i].Key] = h.state.TotalsAtHourStart[i].Counts
 	}
 	var out []Hour
 	for start, rows := range usageSince(before, r) {
@@ -202,7 +202,7 @@ func (h *History) Own(sums *Sums, now, from, to time.Time) (open time.Time, err 
 	for _, name := range names {
 		there[name] = true
 	}
-	for _, p := range h.state.Closed {
+	for _, p := range h.state.ClosedHours {
 		if there[p.Name] {
 			continue
 		}

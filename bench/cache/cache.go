@@ -152,7 +152,7 @@ type testResult struct {
 	ID     string `json:"id"`
 	Kind   string `json:"kind"`
 	Passed bool   `json:"passed"`
-	Sign   string `json:"sign"` // the symbol that the suite's web page shows for this outcome
+	Symbol string `json:"sign"` // the symbol that the suite's web page shows for this outcome
 	Detail string `json:"detail"`
 }
 
@@ -188,7 +188,7 @@ func runConformanceSuite(ctx context.Context, suite, base string) error {
 	}
 	var again []string
 	for _, r := range list {
-		if r.Sign == signSetupFailed {
+		if r.Symbol == signSetupFailed {
 			again = append(again, r.ID)
 		}
 	}
@@ -208,10 +208,10 @@ func runConformanceSuite(ctx context.Context, suite, base string) error {
 			passed[r.Kind]++
 			continue
 		}
-		fmt.Printf("# %s %s/%s %s %s\n", r.Kind, r.Suite, r.ID, r.Sign, r.Detail)
+		fmt.Printf("# %s %s/%s %s %s\n", r.Kind, r.Suite, r.ID, r.Symbol, r.Detail)
 		switch {
 		case r.Kind != "required":
-		case r.Sign == signSetupFailed, r.Sign == signDependencyFailed:
+		case r.Symbol == signSetupFailed, r.Symbol == signDependencyFailed:
 			untold++
 		default:
 			failed++

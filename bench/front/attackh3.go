@@ -195,8 +195,8 @@ func h3Request(method, more string) []byte {
 }
 
 var (
-	h3GetRequest     = h3Request("\xd1", "")                                // GET
-	h3PostRequest    = h3Request("\xd4", "")                                // POST
+	h3GetRequest     = h3Request("\xd1", "")
+	h3PostRequest    = h3Request("\xd4", "")
 	h3ManyHeaders    = h3Request("\xd1", strings.Repeat("\x21a\x01b", 120)) // length-prefixed names and values
 	h3TooManyHeaders = h3Request("\xd1", strings.Repeat("\x21a\x01b", 400))
 )

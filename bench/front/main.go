@@ -37,7 +37,7 @@ import (
 
 const (
 	rounds       = 5
-	roundSeconds = 3 // seconds
+	roundSeconds = 3
 	host         = "localhost"
 	responseBody = "hello, world\n" // the response body of every server
 )

@@ -97,12 +97,12 @@ func (b *benchEnv) startCluster(ctx context.Context, cfg lab.Config, regions ...
 	if err != nil {
 		return nil, err
 	}
-	c, err := cluster.Found(ctx, l, nodeID(0, regions), regions[0])
+	c, err := cluster.Create(ctx, l, nodeID(0, regions), regions[0])
 	for i := 1; err == nil && i < len(regions); i++ {
 		_, err = c.Join(ctx, nodeID(i, regions), regions[i], lab.NodeConfig{})
 	}
 	if err == nil {
-		err = cluster.Settle(ctx, time.Minute, c.Members()...)
+		err = cluster.WaitInSync(ctx, time.Minute, c.Members()...)
 	}
 	if err != nil {
 		return nil, errors.Join(err, l.Close())

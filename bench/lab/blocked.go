@@ -34,7 +34,7 @@ func measureBlockedUDP(ctx context.Context, b *benchEnv) error {
 		return err
 	}
 	all := c.Members()
-	if err := cluster.Settle(ctx, time.Minute, all...); err != nil {
+	if err := cluster.WaitInSync(ctx, time.Minute, all...); err != nil {
 		return err
 	}
 	ways := map[string]*cluster.Member{"udp": all[1], "tcp": all[2]}

@@ -31,7 +31,7 @@ func measureJoin(ctx context.Context, b *benchEnv) error {
 			return err
 		}
 		began := time.Now()
-		m, err := c.JoinBy(ctx, token, perigee.NodeID(fmt.Sprintf("fra-%d", i+3)), "fra", lab.NodeConfig{})
+		m, err := c.JoinWithToken(ctx, token, perigee.NodeID(fmt.Sprintf("fra-%d", i+3)), "fra", lab.NodeConfig{})
 		if err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ func measureHundredNodes(ctx context.Context, b *benchEnv) error {
 		places <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-places }()
-			_, err := c.JoinBy(ctx, tokens[i], perigee.NodeID(fmt.Sprintf("%s-%d", r, i/len(regions)+2)), r, lab.NodeConfig{})
+			_, err := c.JoinWithToken(ctx, tokens[i], perigee.NodeID(fmt.Sprintf("%s-%d", r, i/len(regions)+2)), r, lab.NodeConfig{})
 			failed <- err
 		})
 	}
@@ -214,7 +214,7 @@ func measureFailureDetection(ctx context.Context, b *benchEnv) error {
 		}
 		took = append(took, time.Since(began))
 		logf("detect: all nodes detected the failure of %s after %v", victim.ID, time.Since(began).Round(time.Millisecond))
-		if err := cluster.Settle(ctx, time.Minute, left...); err != nil {
+		if err := cluster.WaitInSync(ctx, time.Minute, left...); err != nil {
 			return err
 		}
 	}

@@ -66,7 +66,7 @@ func (b *benchEnv) deployWarm(ctx context.Context, c *cluster.Cluster, name stri
 	if err != nil {
 		return err
 	}
-	return cluster.Warm(ctx, time.Minute, name, d.Revision, c.Members()...)
+	return cluster.WaitWarm(ctx, time.Minute, name, d.Revision, c.Members()...)
 }
 
 // response records a request's start time and outcome.

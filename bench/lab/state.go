@@ -86,7 +86,7 @@ func measurePartitionRecovery(ctx context.Context, b *benchEnv) error {
 		split func(a, b []*lab.Node)
 	}{
 		{"two_way", c.Lab.Partition},
-		{"one_way", c.Lab.Cut},
+		{"one_way", c.Lab.PartitionOneWay},
 		{"flapping", func(a, b []*lab.Node) { c.Lab.Flap(a, b, 3*time.Second) }},
 	} {
 		kind.split(labNodes(west), labNodes(east))
@@ -105,14 +105,14 @@ func measurePartitionRecovery(ctx context.Context, b *benchEnv) error {
 		}
 		c.Lab.Heal()
 		began := time.Now()
-		if err := cluster.Agree(ctx, time.Minute, all...); err != nil {
+		if err := cluster.WaitSameMetadata(ctx, time.Minute, all...); err != nil {
 			return fmt.Errorf("%s: %w", kind.name, err)
 		}
 		took := time.Since(began)
 		logf("heal: %s: converged after %v, with %d deploys during the partition", kind.name, took.Round(time.Millisecond), deployed)
 		printResult("lab_heal_"+kind.name+"_ms", ms(took))
 		worst = max(worst, took)
-		if err := cluster.Settle(ctx, time.Minute, all...); err != nil {
+		if err := cluster.WaitInSync(ctx, time.Minute, all...); err != nil {
 			return err
 		}
 		logf("heal: %s: membership recovered after %v", kind.name, time.Since(began).Round(time.Millisecond))

@@ -62,7 +62,7 @@ func buildComponent(ctx context.Context, file string, cmd *cobra.Command) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	files := engine.InMemory(p.Files)
+	files := engine.InMemoryFS(p.Files)
 	output := &strings.Builder{}
 	wasm, err := snapshot.Take(ctx, e, engine.WithGeneratedFiles(files, nil), output)
 	places := engine.SourceMapper(files)

@@ -69,7 +69,7 @@ type clusterFiles struct {
 	OperatorKey string            `json:"operator_key"`
 	Root        string            `json:"root"`
 	Data        string            `json:"data"`
-	Next        string            `json:"next"` // the command to run next
+	NextCommand string            `json:"next"` // the command to run next
 }
 
 func newClusterFiles(dir, region string) clusterFiles {
@@ -109,9 +109,9 @@ func (m *clusterFiles) saveCAAndConfig(set *nodeConfigFlags, founded *node.Found
 	if err := identity.SaveSecret(m.Root, founded.Root); err != nil {
 		return err
 	}
-	m.Cluster, m.Node, m.Next = founded.Cluster, founded.Node, "perigee node run"
+	m.Cluster, m.Node, m.NextCommand = founded.Cluster, founded.Node, "perigee node run"
 	if m.Config != localConfigFile {
-		m.Next += " --config " + m.Config
+		m.NextCommand += " --config " + m.Config
 	}
 	return set.write(m.Config)
 }
@@ -134,6 +134,6 @@ func (m *clusterFiles) printSummary(t *clusterTarget, cmd *cobra.Command) error 
 back up %s and %s now, then take %s off this machine
 next: %s
 then, for each further machine: perigee token create --region REGION
-`, operatorKeyFile, rootCAFile, rootCAFile, m.Next)
+`, operatorKeyFile, rootCAFile, rootCAFile, m.NextCommand)
 	return err
 }

@@ -320,11 +320,11 @@ func (d *devSession) deploy(ctx context.Context) {
 
 // devSessionInfo holds the addresses of a session.
 type devSessionInfo struct {
-	Nodes   []devNodeInfo `json:"nodes"`
-	Context string        `json:"context"`
-	CA      string        `json:"ca"`             // certificate that clients must trust
-	Try     string        `json:"try,omitempty"`  // example curl command
-	Page    string        `json:"page,omitempty"` // plain HTTP URL of the function
+	Nodes       []devNodeInfo `json:"nodes"`
+	Context     string        `json:"context"`
+	CA          string        `json:"ca"`             // certificate that clients must trust
+	CurlCommand string        `json:"try,omitempty"`  // example curl command
+	FunctionURL string        `json:"page,omitempty"` // plain HTTP URL of the function
 }
 
 type devNodeInfo struct {
@@ -335,10 +335,10 @@ type devNodeInfo struct {
 
 // printAddresses prints the addresses and, once a function is live, an example request.
 func (d *devSession) printAddresses() error {
-	a := devSessionInfo{Context: devContext, CA: d.caFile, Try: d.exampleCurlCommand()}
-	d.addressesPrinted, d.examplePrinted = true, a.Try != ""
+	a := devSessionInfo{Context: devContext, CA: d.caFile, CurlCommand: d.exampleCurlCommand()}
+	d.addressesPrinted, d.examplePrinted = true, a.CurlCommand != ""
 	if d.proxy != nil {
-		a.Page = d.proxy.address
+		a.FunctionURL = d.proxy.address
 	}
 	out := newTable("NODE", "REGION", "HTTPS")
 	for _, m := range d.cluster.Members() {
@@ -353,11 +353,11 @@ func (d *devSession) printAddresses() error {
 		return err
 	}
 	fmt.Fprintln(d.stdout)
-	if a.Page != "" {
-		fmt.Fprintf(d.stdout, "open:    %s\n", a.Page)
+	if a.FunctionURL != "" {
+		fmt.Fprintf(d.stdout, "open:    %s\n", a.FunctionURL)
 	}
-	if a.Try != "" {
-		fmt.Fprintf(d.stdout, "try it:  %s\n", a.Try)
+	if a.CurlCommand != "" {
+		fmt.Fprintf(d.stdout, "try it:  %s\n", a.CurlCommand)
 	}
 	_, err := fmt.Fprintf(d.stdout, "inspect: perigee --context %s node ls\nstop:    Ctrl-C\n", devContext)
 	return err

@@ -27,9 +27,9 @@ type devProxy struct {
 	transport http.RoundTripper // transport to the first node
 
 	mu              sync.Mutex // guards the fields below
-	functionName    string     // function name
-	cancelLogStream func()     // stops following the log of the previous name
-	deployError     string     // the error of the last deploy; "" = none
+	functionName    string
+	cancelLogStream func() // stops following the log of the previous name
+	deployError     string // the error of the last deploy; "" = none
 	logLines        map[string][]string
 	requestOrder    []string // request IDs with buffered logs, oldest first
 	logUpdated      chan struct{}

@@ -41,7 +41,7 @@ func (d *devSession) redeployOnChange(ctx context.Context) error {
 	quiet := time.NewTimer(time.Hour) // debounces file events
 	quiet.Stop()
 	pause := debounceDelay
-	if source.Is(d.dir) || source.IsPython(d.project.Manifest.Source) {
+	if source.IsSupportedFile(d.dir) || source.IsPython(d.project.Manifest.Source) {
 		pause = sourceFileDebounceDelay
 	}
 	poll := time.NewTicker(time.Second)

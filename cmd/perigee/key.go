@@ -39,9 +39,9 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			if t.jsonOutput {
-				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.Line(), "id": token.ID(), "signer": token.Signer, "scope": spec.Scope, "use": "perigee login TOKEN"})
+				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.SecretString(), "id": token.ID(), "signer": token.Signer, "scope": spec.Scope, "use": "perigee login TOKEN"})
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), token.Line())
+			fmt.Fprintln(cmd.OutOrStdout(), token.SecretString())
 			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: perigee login TOKEN\n", formatDuration(spec.TTL), token.Signer)
 			return nil
 		},

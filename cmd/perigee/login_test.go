@@ -15,9 +15,9 @@ func TestReadToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	line := token.Line()
+	line := token.SecretString()
 	for _, in := range []string{line, line + "\nhello\n", line[:70] + "\r\n" + line[70:] + "\r\n"} {
-		if got, err := readToken(strings.NewReader(in)); err != nil || got.Line() != line {
+		if got, err := readToken(strings.NewReader(in)); err != nil || got.SecretString() != line {
 			t.Errorf("%q: %v", in, err)
 		}
 	}

@@ -45,10 +45,10 @@ const staticSiteModule = "\x00asm\x01\x00\x00\x00" +
 
 // newProjectResult is the output of `perigee new --json`.
 type newProjectResult struct {
-	Name  string   `json:"name"`
-	Dir   string   `json:"dir"`
-	Files []string `json:"files"`
-	Next  []string `json:"next"` // suggested next commands
+	Name         string   `json:"name"`
+	Dir          string   `json:"dir"`
+	Files        []string `json:"files"`
+	NextCommands []string `json:"next"` // suggested next commands
 }
 
 func newNewCommand(t *clusterTarget) *cobra.Command {
@@ -90,7 +90,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			}
 			n, next := newProjectResult{Name: name, Dir: dir, Files: files}, &table{}
 			for _, step := range nextSteps(dir, name) {
-				n.Next = append(n.Next, step[0])
+				n.NextCommands = append(n.NextCommands, step[0])
 				next.addRow(step[0], "# "+step[1])
 			}
 			if t.jsonOutput {
@@ -121,7 +121,7 @@ func checkEmptyDir(dir string) error {
 const guestModuleDir = "third_party/perigee-guest"
 
 func copyGuestModule(project string) error {
-	source, err := release.Guest()
+	source, err := release.GuestModuleFiles()
 	if err != nil {
 		return err
 	}

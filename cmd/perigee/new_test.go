@@ -25,7 +25,7 @@ func TestNew(t *testing.T) {
 			t.Chdir(t.TempDir())
 			code, out, errOut := perigeeRun("new", "shop", "--lang", lang, "--json")
 			var made newProjectResult
-			if err := json.Unmarshal([]byte(out), &made); code != 0 || err != nil || len(made.Next) != 3 {
+			if err := json.Unmarshal([]byte(out), &made); code != 0 || err != nil || len(made.NextCommands) != 3 {
 				t.Fatalf("new: %s%s, %v", out, errOut, err)
 			}
 			m, err := loadProject("shop", nil)

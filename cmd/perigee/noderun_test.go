@@ -31,7 +31,7 @@ func TestJoinKeepsToken(t *testing.T) {
 			}
 		}
 		var errs bytes.Buffer
-		code := run(t.Context(), []string{"node", "run", "--config", path, "--join", token.Line()}, strings.NewReader(""), &errs, &errs)
+		code := run(t.Context(), []string{"node", "run", "--config", path, "--join", token.SecretString()}, strings.NewReader(""), &errs, &errs)
 		if got := errs.String(); code != 1 || !strings.Contains(got, "did not join, the token is still valid") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: exit %d: %s", what, code, got)
 		}

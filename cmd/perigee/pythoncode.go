@@ -29,7 +29,7 @@ const compileBatchBytes = 256 << 10
 // that saving a file does not start the compiler.
 func compilePython(ctx context.Context, p *source.Program, dev bool, progress io.Writer) error {
 	modules := p.PythonModules()
-	maps.DeleteFunc(modules, func(_ string, m source.PythonModule) bool { return dev && m.Own })
+	maps.DeleteFunc(modules, func(_ string, m source.PythonModule) bool { return dev && m.InProject })
 	if len(modules) == 0 {
 		return nil
 	}
@@ -105,7 +105,7 @@ func startPythonCompiler(ctx context.Context, cache string, e *engine.Engine) (*
 	}
 	program := &runtime.Program{
 		Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
-		Files: engine.WithGeneratedFiles(engine.InMemory(source.PythonCompiler()), nil),
+		Files: engine.WithGeneratedFiles(engine.InMemoryFS(source.PythonCompiler()), nil),
 	}
 	if err := r.Load(ctx, pythonCompilerName, runtime.Spec{Function: pythonCompilerName, Digest: e.Digest, Program: program, Limits: perigee.Limits{Memory: perigee.DefaultMemory}}); err != nil {
 		return nil, fmt.Errorf("%w, %v", err, r.Close(ctx))

@@ -100,7 +100,7 @@ func openBackups(paths []string) (files []*restore.File, err error) {
 			return nil, fmt.Errorf("%s and %s are backups of different clusters", paths[0], path)
 		}
 	}
-	slices.SortStableFunc(files, func(a, b *restore.File) int { return b.Made.Compare(a.Made) })
+	slices.SortStableFunc(files, func(a, b *restore.File) int { return b.CreatedAt.Compare(a.CreatedAt) })
 	return files, nil
 }
 
@@ -127,11 +127,11 @@ func (p pendingRestore) nextStep() string {
 // restoredCluster is the result of a restore.
 type restoredCluster struct {
 	clusterFiles
-	Epoch   uint32           `json:"epoch"`
-	Backup  *node.Backup     `json:"backup"`
-	Missing []string         `json:"missing"` // functions whose bundle is not on the first node
-	Unset   []string         `json:"unset"`   // secrets to set again
-	Pending []pendingRestore `json:"pending"`
+	Epoch          uint32           `json:"epoch"`
+	Backup         *node.Backup     `json:"backup"`
+	MissingBundles []string         `json:"missing"` // functions whose bundle is not on the first node
+	SecretsToSet   []string         `json:"unset"`   // secrets to set again
+	Pending        []pendingRestore `json:"pending"`
 
 	files []*restore.File
 }
@@ -156,7 +156,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, t *clusterTarget, set *nodeC
 	if err != nil {
 		return err
 	}
-	m.Epoch, m.Backup, m.Missing, m.Unset = done.Epoch, done.Backup, done.Missing, done.Unset
+	m.Epoch, m.Backup, m.MissingBundles, m.SecretsToSet = done.Epoch, done.Backup, done.Missing, done.Unset
 	for _, p := range done.Pending {
 		pending := pendingRestore{Function: p.Function, Kind: p.Kind, Rule: p.Rule}
 		for _, f := range slices.Backward(m.files) {
@@ -185,11 +185,11 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	for _, p := range m.Pending {
 		fmt.Fprintf(w, "pending: %s of %s: %s\n", p.Kind, p.Function, p.nextStep())
 	}
-	for _, s := range m.Unset {
+	for _, s := range m.SecretsToSet {
 		function, name, _ := strings.Cut(s, "/")
 		fmt.Fprintf(w, "set again, once an allowed node runs: perigee secret set %s %s\n", function, name)
 	}
 	_, err := fmt.Fprintf(w, "back up %s now, then remove it from this machine; never start a node of the old epoch "+
-		"again: delete its data directory\nnext: %s\n", filepath.Base(m.Root), m.Next)
+		"again: delete its data directory\nnext: %s\n", filepath.Base(m.Root), m.NextCommand)
 	return err
 }

@@ -98,7 +98,7 @@ func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 		fmt.Fprintln(cmd.ErrOrStderr())
 		return value, err
 	}
-	value, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), 2*identity.MaxSealed+8)) // it may be UTF-16
+	value, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), 2*identity.MaxPlaintextBytes+8)) // it may be UTF-16
 	if err != nil {
 		return nil, fmt.Errorf("read the value of %s: %w", name, err)
 	}
@@ -109,8 +109,8 @@ func readSecret(cmd *cobra.Command, name string) ([]byte, error) {
 	switch {
 	case len(value) == 0:
 		return nil, fmt.Errorf("the value of %s is empty: provide it on standard input", name)
-	case len(value) > identity.MaxSealed:
-		return nil, fmt.Errorf("the value of %s has more than %d bytes", name, identity.MaxSealed)
+	case len(value) > identity.MaxPlaintextBytes:
+		return nil, fmt.Errorf("the value of %s has more than %d bytes", name, identity.MaxPlaintextBytes)
 	case bytes.IndexByte(value, 0) >= 0:
 		return nil, fmt.Errorf("the value of %s contains a NUL byte: encode it, for example as base64", name)
 	}

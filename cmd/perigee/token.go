@@ -57,9 +57,9 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 				use = "perigee node run --join TOKEN"
 			}
 			if t.jsonOutput {
-				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.Line(), "id": token.ID(), "signer": token.Signer, "kind": spec.Kind, "ttl": perigee.Duration(ttl), "use": use})
+				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.SecretString(), "id": token.ID(), "signer": token.Signer, "kind": spec.Kind, "ttl": perigee.Duration(ttl), "use": use})
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), token.Line())
+			fmt.Fprintln(cmd.OutOrStdout(), token.SecretString())
 			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: %s\n", formatDuration(ttl), token.Signer, use)
 			return nil
 		},

@@ -34,7 +34,7 @@ const FieldTags = "Cache-Tag"
 // Limits on the tags of one response. Tags beyond them are ignored.
 const (
 	maxTags     = 64
-	maxTagBytes = 256 // bytes
+	maxTagBytes = 256
 )
 
 // Age returns how old the response is.

@@ -20,7 +20,7 @@ const (
 	baseFrameCost         = 8
 	smallDataFrameCost    = 1 // cost of a DATA frame shorter than smallDataFrameBytes; larger ones are free
 	budgetBurst           = 300 * baseFrameCost
-	budgetRefillPerSecond = 50 * baseFrameCost // refill per second
+	budgetRefillPerSecond = 50 * baseFrameCost
 	headersFrameRefund    = 16 * baseFrameCost // refund for sending a HEADERS frame
 	dataFrameRefund       = 4 * baseFrameCost  // refund for sending a DATA frame, which causes two window updates
 	maxBudget             = 16 * budgetBurst   // maximum balance; large because window updates arrive late

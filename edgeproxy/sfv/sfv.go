@@ -85,7 +85,7 @@ const (
 )
 
 const (
-	maxDictionaryBytes = 4096 // bytes
+	maxDictionaryBytes = 4096
 	maxMembers         = 64
 )
 

@@ -21,7 +21,7 @@ const (
 
 	maxRulesSize    = 2 << 20 // bytes in each of the two files
 	maxPatternRules = 100     // rules in each file that every request is matched against
-	maxLineBytes    = 2000    // bytes
+	maxLineBytes    = 2000
 )
 
 // forEachRuleLine calls add for each line of a rules file that is not empty or a comment. The file is optional.

@@ -51,9 +51,9 @@ const (
 
 // Head identifies the cluster, the author and the time of a backup.
 type Head struct {
-	_       struct{}       `cbor:",toarray"`
-	Genesis []byte         // the record that began the cluster's epoch
-	Node    perigee.NodeID // the node that wrote the backup
-	Chain   [][]byte       // its certificate, DER, leaf first, without the root
-	Made    record.HLC
+	_         struct{}       `cbor:",toarray"`
+	Genesis   []byte         // the record that began the cluster's epoch
+	Node      perigee.NodeID // the node that wrote the backup
+	Chain     [][]byte       // its certificate, DER, leaf first, without the root
+	CreatedAt record.HLC
 }

@@ -23,7 +23,7 @@ var archives = [][]byte{[]byte("the first archive"), bytes.Repeat([]byte("anothe
 func written(t testing.TB) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	w, err := NewWriter(&b, &Head{Genesis: []byte("genesis"), Node: "fra-1", Chain: [][]byte{{1}}, Made: 9})
+	w, err := NewWriter(&b, &Head{Genesis: []byte("genesis"), Node: "fra-1", Chain: [][]byte{{1}}, CreatedAt: 9})
 	for _, raw := range []string{"record one", "record two"} {
 		if err == nil {
 			err = w.Record([]byte(raw))
@@ -76,7 +76,7 @@ func TestRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g.head.Node != "fra-1" || string(g.head.Genesis) != "genesis" || g.head.Made != 9 || strings.Join(g.records, ",") != "record one,record two" || g.state != "shop: a part" {
+	if g.head.Node != "fra-1" || string(g.head.Genesis) != "genesis" || g.head.CreatedAt != 9 || strings.Join(g.records, ",") != "record one,record two" || g.state != "shop: a part" {
 		t.Errorf("read %+v with records %q", g.head, g.records)
 	}
 	for i, a := range archives {

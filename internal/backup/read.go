@@ -141,7 +141,7 @@ func (b *reader) readBundle(length uint64, h Handler) error {
 	if left.N > 0 {
 		return io.ErrUnexpectedEOF
 	}
-	if got := digest.Of(own); got != d {
+	if got := digest.FromHash(own); got != d {
 		return invalidBackupError("the bundle that ends at byte %d has digest %s, expected %s", b.offset, got, d)
 	}
 	return nil

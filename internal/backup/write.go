@@ -64,7 +64,7 @@ func (b *Writer) Close(key ed25519.PrivateKey) error {
 
 // signedMessage returns the message to sign, given the hash of all bytes before the signature.
 func signedMessage(sum hash.Hash) []byte {
-	d := digest.Of(sum)
+	d := digest.FromHash(sum)
 	return append([]byte(signaturePrefix), d[:]...)
 }
 

@@ -23,8 +23,8 @@ func copyVerified(ctx context.Context, w io.Writer, d perigee.Digest, size int64
 		return fmt.Errorf("the source has more than the expected %d bytes", size)
 	case n < size:
 		return fmt.Errorf("the source ended after %d of %d bytes: %w", n, size, io.ErrUnexpectedEOF)
-	case digest.Of(h) != d:
-		return fmt.Errorf("digest mismatch: the source has %s", digest.Of(h))
+	case digest.FromHash(h) != d:
+		return fmt.Errorf("digest mismatch: the source has %s", digest.FromHash(h))
 	}
 	return nil
 }
@@ -60,7 +60,7 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	b.h.Write(p[:n])
 	b.remaining -= int64(n)
 	ended := b.remaining <= 0 || errors.Is(err, io.EOF)
-	if isMediaError(err) || ended && digest.Of(b.h) != b.wantDigest {
+	if isMediaError(err) || ended && digest.FromHash(b.h) != b.wantDigest {
 		b.err = b.onCorrupt()
 		return 0, b.err
 	}

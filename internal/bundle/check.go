@@ -34,7 +34,7 @@ const (
 	maxRate              = 1_000_000
 	minRateWindow        = perigee.Duration(time.Second)
 	maxRateWindow        = perigee.Duration(24 * time.Hour)
-	maxBuildCommandBytes = 4096 // bytes
+	maxBuildCommandBytes = 4096
 	maxPathBytes         = 1024 // bytes, of a file or a route
 	maxRoutes            = 100
 	maxEnvBytes          = 32 * perigee.KiB
@@ -372,7 +372,7 @@ func (c *manifestChecker) checkBuckets(all map[string]perigee.Bucket) {
 		}
 		c.checkOneOf(key+".store", b.Store, perigee.StoreNATS)
 		if b.TTL != 0 && b.TTL < minTTL {
-			c.addProblem(key+".ttl", `%s is too short: use "1s" or more, or leave it out to keep values for ever`, b.TTL)
+			c.addProblem(key+".ttl", `%s is too short: use "1s" or more, or omit it to keep values forever`, b.TTL)
 		}
 		if b.History < 0 || b.History > maxBucketHistory {
 			c.addProblem(key+".history", "%d is out of range: use 0 to %d", b.History, maxBucketHistory)

@@ -64,7 +64,7 @@ func cutOnce(t *testing.T, rng *rand.Rand, d *simdisk.Disk) error {
 func cut(seed uint64) (*rand.Rand, *simdisk.Disk) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	d := simdisk.New()
-	d.CutAt = 1 + rng.IntN(50)
+	d.PowerFailsAtStep = 1 + rng.IntN(50)
 	return rng, d
 }
 

@@ -233,7 +233,7 @@ func checkPagesExist(m *perigee.Manifest, list []sourceFile) error {
 	for _, page := range []struct{ key, name string }{{"fallback", m.Fallback}, {"not_found", m.NotFound}} {
 		name := filesPrefix + norm.NFC.String(cleanPath(page.name))
 		if page.name != "" && !slices.ContainsFunc(list, func(s sourceFile) bool { return s.name == name }) {
-			return fmt.Errorf("%s: there is no %s in %s: make it, or correct the path", page.key, cleanPath(page.name), cleanPath(m.Files))
+			return fmt.Errorf("%s: there is no %s in %s: create it, or correct the path", page.key, cleanPath(page.name), cleanPath(m.Files))
 		}
 	}
 	return nil

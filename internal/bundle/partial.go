@@ -96,7 +96,7 @@ func (p *Partial) open() (err error) {
 // indexExistingSlices indexes the slices in the file, stopping at the first truncated or invalid one. The file is never
 // synced, so every proof is verified again.
 func (p *Partial) indexExistingSlices() {
-	for len(p.arrivalOrder) < p.Count() {
+	for len(p.arrivalOrder) < p.SliceCount() {
 		var head [entryHeaderSize]byte
 		if _, err := p.readFile.ReadAt(head[:], p.endOffset); err != nil {
 			return
@@ -122,8 +122,8 @@ func (p *Partial) recordLocked(i int, w extent) {
 	p.arrivalOrder = append(p.arrivalOrder, i)
 }
 
-// Count returns how many slices the blob has.
-func (p *Partial) Count() int { return digest.SliceCount(p.size) }
+// SliceCount returns how many slices the blob has.
+func (p *Partial) SliceCount() int { return digest.SliceCount(p.size) }
 
 // SlicesAfter returns the indices of the slices that arrived after the first n, and a channel that is closed when more
 // arrive. A non-nil error means that the download has stopped.
@@ -195,14 +195,14 @@ type sliceReader struct {
 
 func (j *sliceReader) Read(b []byte) (int, error) {
 	if len(j.rest) == 0 {
-		if j.next == j.p.Count() {
+		if j.next == j.p.SliceCount() {
 			return 0, io.EOF
 		}
 		j.p.mu.Lock()
 		w, ok := j.p.extentBySlice[j.next]
 		j.p.mu.Unlock()
 		if !ok {
-			return 0, fmt.Errorf("slice %d of %d is missing", j.next, j.p.Count())
+			return 0, fmt.Errorf("slice %d of %d is missing", j.next, j.p.SliceCount())
 		}
 		content, _, err := j.p.readSlice(j.next, w)
 		if err != nil {

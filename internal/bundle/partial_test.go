@@ -203,7 +203,7 @@ func TestPartialPowerCut(t *testing.T) {
 	for seed := range uint64(100) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		disk := simdisk.New()
-		disk.CutAt = 4 + rng.IntN(30)
+		disk.PowerFailsAtStep = 4 + rng.IntN(30)
 		fill := func(s *Store) error {
 			p, err := s.Partial(d, size)
 			if err != nil {

@@ -32,7 +32,7 @@ func Read(r io.Reader, l Limits) (*Bundle, error) {
 		return nil, fmt.Errorf("read bundle: %w", err)
 	}
 	b := content.Bytes()
-	return s.toBundle(digest.Of(h), b[blockSize:blockSize+s.wasmSize:blockSize+s.wasmSize], bytes.NewReader(b)), nil
+	return s.toBundle(digest.FromHash(h), b[blockSize:blockSize+s.wasmSize:blockSize+s.wasmSize], bytes.NewReader(b)), nil
 }
 
 // archiveScanner parses an archive in one sequential pass.
@@ -105,7 +105,7 @@ func (s *archiveScanner) scanFiles(t *fileTree, prefix, name string, size int64)
 		if err := s.copyContent(h, size); err != nil {
 			return "", 0, err
 		}
-		t.nodes[path].digest = digest.Of(h)
+		t.nodes[path].digest = digest.FromHash(h)
 		var err error
 		if name, size, err = s.readEntryHeader(); err != nil {
 			return "", 0, err

@@ -141,7 +141,7 @@ func (s *Store) load(d perigee.Digest, f vfs.File, size int64) (*Bundle, error) 
 		return nil, corrupt()
 	case err != nil:
 		return nil, fmt.Errorf("load bundle %s: %w", d, err)
-	case digest.Of(h) != d:
+	case digest.FromHash(h) != d:
 		return nil, corrupt()
 	case scanErr != nil:
 		return nil, fmt.Errorf("load bundle %s: %w", d, scanErr)

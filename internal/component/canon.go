@@ -28,8 +28,8 @@ func (s *componentScope) readCanonDef(r *reader, _ int) {
 		h := &hostFunc{iface: f.iface, name: f.name, realloc: s.readCanonOptions(r).realloc}
 		switch {
 		case f.lift == nil:
-			h.traps = !s.linker.provided(h.iface, h.name)
-			h.missing = h.traps
+			h.traps = !s.linker.hostProvides(h.iface, h.name)
+			h.unimplemented = h.traps
 		case f.lift.core.hasBody(trapBody): // a stub for a missing import
 			h.traps = true
 		default:
@@ -39,7 +39,7 @@ func (s *componentScope) readCanonDef(r *reader, _ int) {
 	case canonResourceNew, canonResourceDrop, canonResourceRep:
 		t := readIndexed(r, s.items[sortType], "type")
 		h := &hostFunc{iface: t.iface, name: "[resource-drop]" + t.name}
-		h.traps = kind != canonResourceDrop || !s.linker.provided(h.iface, h.name) // guest-defined resources are not part of the handler interface
+		h.traps = kind != canonResourceDrop || !s.linker.hostProvides(h.iface, h.name) // guest-defined resources are not part of the handler interface
 		s.core[0] = append(s.core[0], &coreDef{host: h})
 	default:
 		panicInvalid(start, "async", "the component uses the asynchronous ABI of WASI 0.3 (built-in 0x%02x); %s", kind, rebuildForWASI2Hint)

@@ -30,12 +30,12 @@ const Version = 3
 
 // The exports of a linked module.
 const (
-	Memory         = "memory"
-	Handle         = "handle"
-	PostHandle     = "cabi_post_handle"
-	Realloc        = "cabi_realloc"
-	Initialize     = "wizer-initialize"
-	PostInitialize = "cabi_post_initialize"
+	MemoryExport         = "memory"
+	HandleExport         = "handle"
+	PostHandleExport     = "cabi_post_handle"
+	ReallocExport        = "cabi_realloc"
+	InitializeExport     = "wizer-initialize"
+	PostInitializeExport = "cabi_post_initialize"
 )
 
 // handlerInterface is the interface that a component exports to handle HTTP requests.
@@ -56,8 +56,8 @@ const rebuildForWASI2Hint = "this release runs WASI 0.2: rebuild for that versio
 
 // Linked is a component linked into one core module.
 type Linked struct {
-	Module  []byte
-	Missing []string // imports that the host lacks, as "interface#function"; calling one traps
+	Module         []byte
+	MissingImports []string // imports that the host lacks, as "interface#function"; calling one traps
 }
 
 // Link links an HTTP handler component into one core module. provided reports whether the host implements a function of
@@ -67,7 +67,7 @@ func Link(b []byte, provided func(iface, name string) bool) (out *Linked, err er
 	if wasmbin.Sniff(b) != wasmbin.Component {
 		panicInvalid(0, "component", "the file is not a WebAssembly component")
 	}
-	l := &linker{provided: provided, itemBudget: maxItems, codeBytesBudget: maxCodeBytes}
+	l := &linker{hostProvides: provided, itemBudget: maxItems, codeBytesBudget: maxCodeBytes}
 	root := &componentScope{linker: l}
 	exports := root.instantiate(reader{b: b, pos: preambleSize, end: len(b)}, 0)
 	if e := exports[engineInitializeExport]; e.lift != nil {

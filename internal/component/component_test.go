@@ -38,11 +38,11 @@ func TestLink(t *testing.T) {
 	if len(imports) != 7 || !slices.Contains(imports, "wasi:http/types#[constructor]fields") {
 		t.Errorf("imports %q", imports)
 	}
-	if !slices.Equal(exports, []string{Realloc, Handle, Memory}) {
+	if !slices.Equal(exports, []string{ReallocExport, HandleExport, MemoryExport}) {
 		t.Errorf("exports %q", exports)
 	}
-	if !slices.Equal(l.Missing, []string{"wasi:http/types#[static]outgoing-body.finish"}) {
-		t.Errorf("missing %q", l.Missing)
+	if !slices.Equal(l.MissingImports, []string{"wasi:http/types#[static]outgoing-body.finish"}) {
+		t.Errorf("missing %q", l.MissingImports)
 	}
 }
 

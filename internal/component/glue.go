@@ -71,8 +71,8 @@ func (l *linker) linkHostFuncs(hosts []*hostFunc, base [4]uint32) (added []glueF
 	}
 	for _, h := range hosts {
 		typ := l.internType(h.typ)
-		if h.missing {
-			l.missing = append(l.missing, h.iface+"#"+h.name)
+		if h.unimplemented {
+			l.missingImports = append(l.missingImports, h.iface+"#"+h.name)
 		}
 		body := encoder{opUnreachable}
 		if !h.traps {
@@ -109,23 +109,23 @@ func (l *linker) buildExportSection(handle, post *coreDef) (out itemVector) {
 		*e = append(*e, byte(kind))
 		e.u32(i)
 	}
-	add(Memory, wasmbin.Memory, 0)
-	add(Handle, wasmbin.Func, l.outputIndex(wasmbin.Func, handle))
+	add(MemoryExport, wasmbin.Memory, 0)
+	add(HandleExport, wasmbin.Func, l.outputIndex(wasmbin.Func, handle))
 	if post != nil {
-		add(PostHandle, wasmbin.Func, l.outputIndex(wasmbin.Func, post))
+		add(PostHandleExport, wasmbin.Func, l.outputIndex(wasmbin.Func, post))
 	}
 	if l.initialize != nil {
-		add(Initialize, wasmbin.Func, l.outputIndex(wasmbin.Func, l.initialize))
+		add(InitializeExport, wasmbin.Func, l.outputIndex(wasmbin.Func, l.initialize))
 	}
 	if l.postInitialize != nil {
-		add(PostInitialize, wasmbin.Func, l.outputIndex(wasmbin.Func, l.postInitialize))
+		add(PostInitializeExport, wasmbin.Func, l.outputIndex(wasmbin.Func, l.postInitialize))
 	}
 	switch len(l.reallocs) {
 	case 0:
 	case 1:
-		add(Realloc, wasmbin.Func, l.outputIndex(wasmbin.Func, l.reallocs[0]))
+		add(ReallocExport, wasmbin.Func, l.outputIndex(wasmbin.Func, l.reallocs[0]))
 	default:
-		add(Realloc, wasmbin.Func, l.addReallocDispatcher())
+		add(ReallocExport, wasmbin.Func, l.addReallocDispatcher())
 	}
 	return out
 }

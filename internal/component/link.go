@@ -8,7 +8,7 @@ import (
 
 // linker joins core modules.
 type linker struct {
-	provided        func(iface, name string) bool
+	hostProvides    func(iface, name string) bool
 	itemBudget      int // remaining budget of items
 	codeBytesBudget int // remaining budget of core module bytes
 	modules         []*moduleInstance
@@ -22,10 +22,10 @@ type linker struct {
 	firstDefinedFunc uint32 // index of the first function that is defined
 	reallocSelector  uint32 // index of the global that selects a realloc
 	reallocs         []*coreDef
-	missing          []string
+	missingImports   []string
 
-	initialize     *coreDef // exported as Initialize; nil unless this is an engine without a program
-	postInitialize *coreDef // exported as PostInitialize; may be nil
+	initialize     *coreDef // exported as InitializeExport; nil unless this is an engine without a program
+	postInitialize *coreDef // exported as PostInitializeExport; may be nil
 }
 
 // countItem counts one item against maxItems.
@@ -78,14 +78,14 @@ func (l *linker) buildLinkedModule(handle, post *coreDef) *Linked {
 	}
 	out.appendSection(secCode, l.bodies)
 	out.appendSection(secData, data)
-	return &Linked{Module: out, Missing: l.missing}
+	return &Linked{Module: out, MissingImports: l.missingImports}
 }
 
 // dropUnusedModules removes modules that are unreferenced and have no side effects, such as stubs for missing imports.
 func (l *linker) dropUnusedModules(handle, post *coreDef) {
 	use := func(d *coreDef) {
 		if d != nil && d.owner != nil {
-			d.owner.used = true
+			d.owner.referenced = true
 		}
 	}
 	use(handle)
@@ -94,7 +94,7 @@ func (l *linker) dropUnusedModules(handle, post *coreDef) {
 	use(l.postInitialize)
 	var kept []*moduleInstance
 	for _, m := range slices.Backward(l.modules) { // a module always precedes its users
-		if !m.used && m.start == nil && len(m.imports[wasmbin.Table])+len(m.imports[wasmbin.Memory]) == 0 {
+		if !m.referenced && m.start == nil && len(m.imports[wasmbin.Table])+len(m.imports[wasmbin.Memory]) == 0 {
 			continue
 		}
 		kept = append(kept, m)

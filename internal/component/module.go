@@ -27,10 +27,10 @@ const (
 
 // hostFunc is an imported function that no core module defines.
 type hostFunc struct {
-	iface, name string
-	realloc     *coreDef
-	traps       bool // the function is replaced by a stub that traps
-	missing     bool // it traps because the host does not provide it
+	iface, name   string
+	realloc       *coreDef
+	traps         bool // the function is replaced by a stub that traps
+	unimplemented bool // it traps because the host does not provide it
 
 	outputIndex uint32 // function index in the output; 0 until assigned
 	typ         []byte
@@ -45,15 +45,15 @@ type coreDef struct {
 
 // moduleInstance is an instance of a core module.
 type moduleInstance struct {
-	section [numSectionIDs]reader
-	types   [][]byte // encoded function types
-	imports [4][]*coreDef
-	funcs   []uint32 // type indices of the defined functions
-	tables  [][]byte
-	memory  []byte
-	globals []globalDef
-	start   *coreDef
-	used    bool // referenced by another module or by the host
+	section    [numSectionIDs]reader
+	types      [][]byte // encoded function types
+	imports    [4][]*coreDef
+	funcs      []uint32 // type indices of the defined functions
+	tables     [][]byte
+	memory     []byte
+	globals    []globalDef
+	start      *coreDef
+	referenced bool // referenced by another module or by the host
 
 	base        [4]uint32 // output index of the module's first definition of each kind
 	dataBase    uint32    // output index of its first data segment
@@ -90,8 +90,8 @@ func (l *linker) instantiate(r reader, args map[string]coreExports) coreExports 
 	m.resolveImports(args)
 	m.readDefinitions()
 	out := m.readExports()
-	if out["_initialize"].def != nil && out[Initialize].def != nil { // toolchains remove _initialize after pre-initialization
-		l.initialize = out[Initialize].def
+	if out["_initialize"].def != nil && out[InitializeExport].def != nil { // toolchains remove _initialize after pre-initialization
+		l.initialize = out[InitializeExport].def
 	}
 	return out
 }

@@ -43,9 +43,9 @@ type Config struct {
 	PlainHTTP bool // also open plain HTTP listeners, on any free port
 	NoLatency bool // disables the simulated latency
 
-	OutboundAllow []string // this and the following fields are passed to node.Config
-	TraceEndpoint string
-	Trusted       []netip.Prefix
+	OutboundAllow  []string // this and the following fields are passed to node.Config
+	TraceEndpoint  string
+	TrustedProxies []netip.Prefix
 
 	GeoDatabases   []string
 	NearerGateway  string
@@ -117,7 +117,7 @@ func simulatedLatencyFunc(near bool) func(from, to perigee.Region) time.Duration
 	if near {
 		return func(_, _ perigee.Region) time.Duration { return 0 }
 	}
-	return wan.Published().Between(perigee.BuiltinRegions())
+	return wan.PublishedRTTs().RTTFunc(perigee.BuiltinRegions())
 }
 
 // startFirstNode creates the cluster and starts its first node.
@@ -216,7 +216,7 @@ func (f *Cluster) startMember(dir node.Dir, region perigee.Region, socket net.Pa
 func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error {
 	cfg := node.Config{
 		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit,
-		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.Trusted,
+		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.TrustedProxies,
 		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
 	}
 	cfg.NATS.Local = true // no external NATS server is needed
@@ -335,7 +335,9 @@ func (f *Cluster) Client(m *Member) *http.Client {
 func (f *Cluster) RoundTripTime(a, b perigee.Region) time.Duration { return f.latency(a, b) }
 
 // SetPartitioned drops every mesh packet to and from a region, or lets them through again.
-func (f *Cluster) SetPartitioned(region perigee.Region, cut bool) { f.network.Cut(region, cut) }
+func (f *Cluster) SetPartitioned(region perigee.Region, cut bool) {
+	f.network.SetPartitioned(region, cut)
+}
 
 // Close stops all nodes, waits for them and returns their errors.
 func (f *Cluster) Close() error {

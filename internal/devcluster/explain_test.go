@@ -31,7 +31,7 @@ var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 // policy alone decides must be right each time.
 func TestReceiptsAgreeWithExplain(t *testing.T) {
 	t.Parallel()
-	f := startWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc", "syd"}, Trusted: loopback})
+	f := startWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc", "syd"}, TrustedProxies: loopback})
 	clients := []string{"85.214.132.117", "194.2.0.20", "8.8.8.8", "200.160.2.3", "133.11.0.1"} // in DE, FR, US, BR, JP
 	m, archive := hello(t, perigee.Policy{})
 	for _, c := range []struct {
@@ -193,7 +193,7 @@ func TestSentToANearerNode(t *testing.T) {
 	t.Parallel()
 	folder := need.Conformance(t)
 	f := startWith(t, devcluster.Config{
-		NoLatency: true, Regions: []perigee.Region{"syd", "fra"}, Trusted: loopback, NearerGateway: "redirect",
+		NoLatency: true, Regions: []perigee.Region{"syd", "fra"}, TrustedProxies: loopback, NearerGateway: "redirect",
 		GatewayDomains: map[perigee.NodeID]string{"syd-1": "syd.localhost", "fra-1": "fra.localhost"},
 		GeoDatabases:   []string{filepath.Join(folder, "mmdb", "GeoLite2-City-Test.mmdb")},
 	})

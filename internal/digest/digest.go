@@ -16,8 +16,8 @@ func Sum(b []byte) perigee.Digest { return blake3.Sum256(b) }
 // New returns a hash whose Sum is a digest of 32 bytes.
 func New() hash.Hash { return blake3.New() }
 
-// Of returns the digest of the data written to h, which must come from New.
-func Of(h hash.Hash) (d perigee.Digest) {
+// FromHash returns the digest of the data written to h, which must come from New.
+func FromHash(h hash.Hash) (d perigee.Digest) {
 	h.Sum(d[:0])
 	return d
 }

@@ -15,7 +15,7 @@ import (
 // Dial opens a TCP connection to "host:port" if the manifest lists "tcp://host:port" and the Guard allows the resolved
 // address. The caller must close the connection.
 func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) {
-	o, err := origin.OfTCP(address)
+	o, err := origin.FromTCPAddress(address)
 	if err != nil {
 		err = t.deniedError(truncateForMessage(address), "address", err.Error())
 	} else {
@@ -55,7 +55,7 @@ const maxDialAddrs = 8
 
 // dial connects to a host. The Guard checks each resolved address immediately before the socket connects.
 func (t *Transport) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.limits.DialTime, errDialTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.limits.DialTimeout, errDialTimeout)
 	defer cancel()
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {

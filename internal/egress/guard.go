@@ -18,8 +18,8 @@ type Guard struct {
 	// Deny lists blocked addresses. It takes precedence over Allow.
 	Deny []origin.Network
 
-	// Own reports whether an address is a mesh, gateway or admin endpoint of this cluster. It may be nil.
-	Own func(netip.AddrPort) bool
+	// IsClusterEndpoint reports whether an address is a mesh, gateway or admin endpoint of this cluster. It may be nil.
+	IsClusterEndpoint func(netip.AddrPort) bool
 }
 
 // DeniedError reports that a policy blocked an outbound request. Rule is a short, stable identifier.
@@ -58,7 +58,7 @@ func (g *Guard) denyingRule(a netip.AddrPort) string {
 	if networksContain(g.Allow, a, true) {
 		return ""
 	}
-	if g.Own != nil && g.Own(a) {
+	if g.IsClusterEndpoint != nil && g.IsClusterEndpoint(a) {
 		return "own-cluster"
 	}
 	if networksContain(g.Allow, a, false) {
@@ -100,7 +100,7 @@ func (g *Guard) embeddedRule(a netip.AddrPort) string {
 	switch {
 	case networksContain(g.Deny, a, false):
 		return "outbound_deny"
-	case g.Own != nil && g.Own(a):
+	case g.IsClusterEndpoint != nil && g.IsClusterEndpoint(a):
 		return "own-cluster"
 	}
 	return g.nonPublicRule(a)
@@ -114,7 +114,7 @@ func embeddedIPv4(addr netip.Addr, at int, xor byte) netip.Addr {
 
 func networksContain(list []origin.Network, a netip.AddrPort, exact bool) bool {
 	for _, n := range list {
-		if n.Has(a) && (!exact || n.Exact()) {
+		if n.Contains(a) && (!exact || n.IsSingleEndpoint()) {
 			return true
 		}
 	}

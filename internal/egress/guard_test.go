@@ -99,7 +99,7 @@ func TestGuardPolicy(t *testing.T) {
 	g := Guard{
 		Allow: networks(t, "10.1.0.0/16", "192.168.1.1:8080", "10.1.0.9:9443", "10.3.0.0/16", "8.8.4.4:80"),
 		Deny:  networks(t, "10.1.66.0/24", "1.1.1.1", "10.3.0.1:22"),
-		Own: func(a netip.AddrPort) bool {
+		IsClusterEndpoint: func(a netip.AddrPort) bool {
 			return a == own || a == ownPublic || a == netip.MustParseAddrPort("10.1.0.9:9443")
 		},
 	}

@@ -143,5 +143,5 @@ func writeOriginError(w http.ResponseWriter, r *http.Request, o origin.Origin, e
 	case isTimeout(err):
 		status, why = http.StatusGatewayTimeout, "the request timed out"
 	}
-	http.Error(w, fmt.Sprintf("The origin %s did not answer this request: %s.", o, why), status)
+	http.Error(w, fmt.Sprintf("The origin %s did not respond to this request: %s.", o, why), status)
 }

@@ -339,7 +339,7 @@ func TestOriginFails(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	slow := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-release }))
-	e, slowOrigin := loopback(t, slow, Limits{HeaderTime: 20 * time.Millisecond, Requests: 1})
+	e, slowOrigin := loopback(t, slow, Limits{HeaderTimeout: 20 * time.Millisecond, Requests: 1})
 	e.resolver.(*names).sets["gone.test"] = nil
 	for _, tt := range []struct {
 		next   string
@@ -409,7 +409,7 @@ func TestNextUpgrade(t *testing.T) {
 		if h := <-asked; h.Get("Upgrade") != "websocket" || h.Get("Connection") != "Upgrade" || len(h.Get("Sec-Websocket-Key")) != 24 {
 			t.Errorf("the origin is asked with %v", h)
 		}
-		if w.Code != http.StatusBadGateway || up.Take() != nil {
+		if w.Code != http.StatusBadGateway || up.TakeConn() != nil {
 			t.Errorf("accept %q: %d", accept, w.Code)
 		}
 	}

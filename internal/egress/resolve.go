@@ -31,7 +31,7 @@ func (t *Transport) Resolve(ctx context.Context, recordType, name string) ([]str
 	if len(ports) == 0 {
 		return nil, t.recordFailure(t.deniedError(truncateForMessage(name), "not-listed", "only hosts that are listed under outbound in perigee.toml can be looked up"))
 	}
-	ctx, cancel := context.WithTimeout(ctx, t.egress.limits.DialTime)
+	ctx, cancel := context.WithTimeout(ctx, t.egress.limits.DialTimeout)
 	defer cancel()
 	switch resolver, ok := t.egress.resolver.(recordResolver); {
 	case recordType == "IP":
@@ -51,7 +51,7 @@ func (t *Transport) Resolve(ctx context.Context, recordType, name string) ([]str
 
 // listedPorts returns the canonical form of a host name and the ports with which the function lists it.
 func (t *Transport) listedPorts(name string) (host string, ports []uint16) {
-	o, err := origin.OfTCP(net.JoinHostPort(name, "1"))
+	o, err := origin.FromTCPAddress(net.JoinHostPort(name, "1"))
 	if err != nil {
 		return "", nil
 	}

@@ -186,7 +186,7 @@ func TestOwnAddress(t *testing.T) {
 	v := newVictim(t)
 	own := netip.MustParseAddrPort("127.0.0.1:" + v.port)
 	e := newEgress(t, Config{Resolver: one("a.test", "127.0.0.1"), Guard: Guard{
-		Allow: networks(t, "127.0.0.0/8"), Own: func(a netip.AddrPort) bool { return a == own },
+		Allow: networks(t, "127.0.0.0/8"), IsClusterEndpoint: func(a netip.AddrPort) bool { return a == own },
 	}})
 	_, err := get(t, newTransport(t, e, "http://a.test:"+v.port), "http://a.test:"+v.port)
 	denied(t, "the node's own port", err)

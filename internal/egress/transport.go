@@ -59,12 +59,12 @@ func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 		DialContext:            t.dial,
 		ForceAttemptHTTP2:      true,
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
-		TLSHandshakeTimeout:    e.limits.TLSTime,
+		TLSHandshakeTimeout:    e.limits.TLSTimeout,
 		DisableCompression:     true,
 		MaxIdleConnsPerHost:    e.limits.Conns,
 		MaxConnsPerHost:        e.limits.Conns,
 		IdleConnTimeout:        60 * time.Second,
-		ResponseHeaderTimeout:  e.limits.HeaderTime,
+		ResponseHeaderTimeout:  e.limits.HeaderTimeout,
 		ExpectContinueTimeout:  time.Second,
 		MaxResponseHeaderBytes: e.limits.HeaderBytes,
 	}
@@ -130,7 +130,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
 	resp.Request = r
-	resp.Body = &limitedResponseBody{ReadCloser: resp.Body, remainingBytes: t.egress.limits.Response, metrics: t.egress.metrics, release: release}
+	resp.Body = &limitedResponseBody{ReadCloser: resp.Body, remainingBytes: t.egress.limits.MaxResponseBytes, metrics: t.egress.metrics, release: release}
 	return resp, nil
 }
 
@@ -142,7 +142,7 @@ func (t *Transport) checkedOrigin(r *http.Request) (origin.Origin, error) {
 	if r.Method == http.MethodConnect {
 		return origin.Origin{}, t.deniedError("CONNECT", "method", "functions cannot open CONNECT tunnels")
 	}
-	o, err := origin.Of(r.URL)
+	o, err := origin.FromURL(r.URL)
 	if err != nil {
 		return o, t.deniedError(truncateForMessage(r.URL.Host), "url", err.Error())
 	}

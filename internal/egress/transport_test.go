@@ -288,7 +288,7 @@ func TestLimits(t *testing.T) {
 		held.Body.Close()
 	})
 	t.Run("connections", func(t *testing.T) {
-		e, o := loopback(t, addr, Limits{Conns: 1, DialTime: 500 * time.Millisecond})
+		e, o := loopback(t, addr, Limits{Conns: 1, DialTimeout: 500 * time.Millisecond})
 		e.resolver.(*names).sets["b.test"] = e.resolver.(*names).sets["a.test"]
 		other := strings.Replace(o, "a.test", "b.test", 1)
 		tr := newTransport(t, e, o, other)
@@ -306,7 +306,7 @@ func TestLimits(t *testing.T) {
 		})
 	})
 	t.Run("response", func(t *testing.T) {
-		e, o := loopback(t, addr, Limits{Response: 1999, HeaderBytes: 4000})
+		e, o := loopback(t, addr, Limits{MaxResponseBytes: 1999, HeaderBytes: 4000})
 		tr := newTransport(t, e, o)
 		resp, err := get(t, tr, o+"/large")
 		if err != nil {
@@ -319,7 +319,7 @@ func TestLimits(t *testing.T) {
 		}
 	})
 	t.Run("time", func(t *testing.T) {
-		e, o := loopback(t, addr, Limits{HeaderTime: 20 * time.Millisecond, DialTime: 20 * time.Millisecond})
+		e, o := loopback(t, addr, Limits{HeaderTimeout: 20 * time.Millisecond, DialTimeout: 20 * time.Millisecond})
 		tr := newTransport(t, e, o)
 		slow, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()

@@ -31,8 +31,8 @@ func WithUpgrade(ctx context.Context) (context.Context, *Upgrade) {
 	return context.WithValue(ctx, upgradeKey{}, u), u
 }
 
-// Take returns the connection, or nil if there is none. The caller must close it.
-func (u *Upgrade) Take() io.ReadWriteCloser {
+// TakeConn returns the connection, or nil if there is none. The caller must close it.
+func (u *Upgrade) TakeConn() io.ReadWriteCloser {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	c := u.conn

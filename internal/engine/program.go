@@ -33,8 +33,8 @@ func WithGeneratedFiles(source fs.FS, env map[string]string) fs.FS {
 	return programFS{source, b}
 }
 
-// InMemory returns a read-only file system with the given files.
-func InMemory(files map[string][]byte) fs.FS {
+// InMemoryFS returns a read-only file system with the given files.
+func InMemoryFS(files map[string][]byte) fs.FS {
 	all := fstest.MapFS{}
 	for name, b := range files {
 		all[name] = &fstest.MapFile{Data: b, Mode: 0o444}

@@ -5,7 +5,7 @@ import "testing"
 // TestPlaces translates places by a map whose second line has two segments: column 0 is app.ts:1:1, column 8 is
 // app.ts:2:5.
 func TestPlaces(t *testing.T) {
-	translate := SourceMapper(InMemory(map[string][]byte{sourceMapFileName: []byte(`{"sources":["app.ts","perigee:runtime"],"mappings":";AAAA,QACI;ACDJ"}`)}))
+	translate := SourceMapper(InMemoryFS(map[string][]byte{sourceMapFileName: []byte(`{"sources":["app.ts","perigee:runtime"],"mappings":";AAAA,QACI;ACDJ"}`)}))
 	for line, want := range map[string]string{
 		"at f source.js:2:1":    "at f app.ts:1:1",
 		"at f source.js:2:12":   "at f app.ts:2:5",
@@ -19,7 +19,7 @@ func TestPlaces(t *testing.T) {
 			t.Errorf("%q: %q, want %q", line, got, want)
 		}
 	}
-	damaged := SourceMapper(InMemory(map[string][]byte{sourceMapFileName: []byte(`{"sources":["a"],"mappings":"A!AA,gggggggggggg;ZZZZ"}`)}))
+	damaged := SourceMapper(InMemoryFS(map[string][]byte{sourceMapFileName: []byte(`{"sources":["a"],"mappings":"A!AA,gggggggggggg;ZZZZ"}`)}))
 	if got := damaged("source.js:2:1"); got != "source.js:2:1" {
 		t.Errorf("by a damaged map: %q", got)
 	}

@@ -53,8 +53,8 @@ func (rules Rules) Match(path string, isDir bool) (ignored, matched bool) {
 	return ignored, matched
 }
 
-// Below returns the rules whose patterns start with dir. The rules must have been parsed without a prefix.
-func (rules Rules) Below(dir string) (below Rules) {
+// UnderDir returns the rules whose patterns start with dir. The rules must have been parsed without a prefix.
+func (rules Rules) UnderDir(dir string) (below Rules) {
 	for _, r := range rules {
 		if strings.HasPrefix(r.pattern, dir+"/") {
 			below = append(below, r)

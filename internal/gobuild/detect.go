@@ -36,9 +36,9 @@ const (
 	buildInfoEnd   = "\xf9\x32\x43\x31\x86\x18\x20\x72\x00\x82\x42\x10\x41\x16\xd8\xf2"
 )
 
-// Unadapted reports whether a module is a Go server or Lambda function that was built without the adapter, and so can
+// DetectMissingAdapter reports whether a module is a Go server or Lambda function that was built without the adapter, and so can
 // never receive a request. It returns the package and the flags with which the module was built.
-func Unadapted(wasm []byte) (config Config, ok bool) {
+func DetectMissingAdapter(wasm []byte) (config Config, ok bool) {
 	contains := func(text string) bool { return bytes.Contains(wasm, []byte(text)) }
 	if slices.ContainsFunc([]string{"handle_request", "wasi:http/", "net/http/cgi.", "GATEWAY_INTERFACE", "QUERY_STRING", "PATH_INFO"}, contains) ||
 		!contains(serveSymbol) && !contains(lambdaPath+".") {

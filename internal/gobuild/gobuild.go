@@ -38,13 +38,13 @@ type Config struct {
 
 // Module is a compiled program.
 type Module struct {
-	Wasm    []byte
-	Adapted bool // false if the program registers its handler with the guest package
-	Lambda  bool // the program imports the Lambda runtime
+	Wasm        []byte
+	UsesAdapter bool // false if the program registers its handler with the guest package
+	Lambda      bool // the program imports the Lambda runtime
 }
 
-// Alternative is the advice for a program that cannot be adapted.
-const Alternative = `add these two lines to the program instead, and build it with -buildmode=c-shared (see docs/go.md):
+// ManualAdapterAdvice is the advice for a program that cannot be adapted.
+const ManualAdapterAdvice = `add these two lines to the program instead, and build it with -buildmode=c-shared (see docs/go.md):
 	import "` + guestPath + `"
 	func init() { guest.Serve(yourHandler) }`
 
@@ -91,10 +91,10 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Module{Adapted: !b.imports(guestPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaPath)}
-	if m.Adapted {
+	m := &Module{UsesAdapter: !b.imports(guestPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaPath)}
+	if m.UsesAdapter {
 		if err := b.addHooks(); err != nil {
-			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.goVersion, err, minimumGo, Alternative)
+			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.goVersion, err, minimumGo, ManualAdapterAdvice)
 		}
 		if err := b.addAdapter(source); err != nil {
 			return nil, err
@@ -103,8 +103,8 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	if m.Wasm, err = b.compile(ctx); err != nil {
 		return nil, err
 	}
-	if m.Adapted && !m.Lambda && !bytes.Contains(m.Wasm, []byte(serveSymbol)) {
-		return nil, fmt.Errorf("%s neither starts a net/http server nor calls lambda.Start: %s", b.mainPackage().ImportPath, Alternative)
+	if m.UsesAdapter && !m.Lambda && !bytes.Contains(m.Wasm, []byte(serveSymbol)) {
+		return nil, fmt.Errorf("%s neither starts a net/http server nor calls lambda.Start: %s", b.mainPackage().ImportPath, ManualAdapterAdvice)
 	}
 	return m, nil
 }
@@ -210,7 +210,7 @@ func (b *builder) compile(ctx context.Context) ([]byte, error) {
 	args := []string{"build", "-buildmode=c-shared", "-trimpath", "-buildvcs=false", "-overlay", overlay, "-o", wasm}
 	if _, err := b.runGo(ctx, slices.Concat(args, b.Flags, []string{"--", b.Package})...); err != nil {
 		if version.Lang(b.goVersion) != minimumGo {
-			err = fmt.Errorf("%w\nthe adapter for main functions is tested with %s; if the error is not in your code, use that version, or %s", err, minimumGo, Alternative)
+			err = fmt.Errorf("%w\nthe adapter for main functions is tested with %s; if the error is not in your code, use that version, or %s", err, minimumGo, ManualAdapterAdvice)
 		}
 		return nil, err
 	}

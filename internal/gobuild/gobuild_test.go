@@ -35,12 +35,12 @@ func TestUnadapted(t *testing.T) {
 		serveSymbol: true, lambdaPath + ".Start": true, "main.main": false,
 		serveSymbol + " handle_request": false, serveSymbol + " net/http/cgi.Serve": false,
 	} {
-		if config, got := Unadapted(module(symbols, "-s")); got != want || got && config.Package != "example.com/cmd/web" {
+		if config, got := DetectMissingAdapter(module(symbols, "-s")); got != want || got && config.Package != "example.com/cmd/web" {
 			t.Errorf("%s: got %+v, %t", symbols, config, got)
 		}
 	}
 	for ldflags, kept := range map[string]bool{"-s -w -X main.v=1": true, "-X 'main.v=a b'": true, "-s -o other": false} {
-		config, _ := Unadapted(module(serveSymbol, ldflags))
+		config, _ := DetectMissingAdapter(module(serveSymbol, ldflags))
 		if slices.Contains(config.Flags, "-ldflags="+ldflags) != kept || !slices.Contains(config.Flags, "-tags=prod") {
 			t.Errorf("%s: got %q", ldflags, config.Flags)
 		}

@@ -72,7 +72,7 @@ func (b *builder) addAdapter(source []byte) error {
 
 	// A module can contain only one copy of the guest package, because of its exports.
 	if !b.imports(guestPath) && !b.imports(guestPath+"/outbound") {
-		guest, err := release.Guest()
+		guest, err := release.GuestModuleFiles()
 		if err == nil {
 			err = addPackages(files, "guest", guest)
 		}

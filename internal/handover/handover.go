@@ -52,25 +52,25 @@ func NewConnIDPrefix() (m ConnIDPrefix) {
 
 // Offer is the first message from the predecessor to the successor.
 type Offer struct {
-	Mark    ConnIDPrefix `json:"mark"`    // the predecessor's mark
-	Own     ConnIDPrefix `json:"own"`     // the mark assigned to the successor
-	Trouble string       `json:"trouble"` // error of an earlier failed successor, if any
+	PredecessorPrefix ConnIDPrefix `json:"mark"`    // the predecessor's mark
+	SuccessorPrefix   ConnIDPrefix `json:"own"`     // the mark assigned to the successor
+	PreviousError     string       `json:"trouble"` // error of an earlier failed successor, if any
 
-	// Patient means that the predecessor waits as long as the successor reports progress. Older predecessors terminate
+	// WaitsForProgress means that the predecessor waits as long as the successor reports progress. Older predecessors terminate
 	// a successor that is not ready one minute after "go".
-	Patient bool     `json:"patient,omitempty"`
-	Holds   []string `json:"holds,omitempty"` // names of the ports that the predecessor releases before "go"
+	WaitsForProgress bool     `json:"patient,omitempty"`
+	HeldPorts        []string `json:"holds,omitempty"` // names of the ports that the predecessor releases before "go"
 }
 
 // message is one JSON line of the handover protocol.
 type message struct {
-	Offer   *Offer   `json:"offer,omitempty"`
-	Sockets []string `json:"sockets,omitempty"` // names, in the order of the descriptors
-	Is      string   `json:"is,omitempty"`
-	Tells   bool     `json:"tells,omitempty"` // in "prepared": the successor will report progress
-	Done    int      `json:"done,omitempty"`  // in "loading": number of functions loaded
-	Of      int      `json:"of,omitempty"`    // in "loading": total number of functions
-	Why     string   `json:"why,omitempty"`   // in "failed": the error text
+	Offer           *Offer   `json:"offer,omitempty"`
+	Sockets         []string `json:"sockets,omitempty"` // names, in the order of the descriptors
+	Type            string   `json:"is,omitempty"`
+	ReportsProgress bool     `json:"tells,omitempty"` // in "prepared": the successor will report progress
+	LoadedFunctions int      `json:"done,omitempty"`  // in "loading": number of functions loaded
+	TotalFunctions  int      `json:"of,omitempty"`    // in "loading": total number of functions
+	Error           string   `json:"why,omitempty"`   // in "failed": the error text
 }
 
 const (
@@ -118,10 +118,10 @@ func (l *messageConn) receive(d time.Duration, is ...string) (w message, err err
 		return w, fmt.Errorf("no handover message %q within %v: %w", is[0], d, err)
 	case err != nil:
 		return w, fmt.Errorf("connection closed before handover message %q: %w", is[0], err)
-	case w.Is == msgFailed:
-		return w, successorError(w.Why)
-	case !slices.Contains(is, w.Is):
-		return w, fmt.Errorf("unexpected handover message %q, expected %q", w.Is, is[0])
+	case w.Type == msgFailed:
+		return w, successorError(w.Error)
+	case !slices.Contains(is, w.Type):
+		return w, fmt.Errorf("unexpected handover message %q, expected %q", w.Type, is[0])
 	}
 	return w, nil
 }

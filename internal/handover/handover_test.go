@@ -34,8 +34,8 @@ func succeed(p *Predecessor, how string) error {
 		return nil
 	}
 	if how == "silent" { // as the first programs were
-		p.Patient = false
-		if err := errors.Join(p.channel.send(message{Is: msgPrepared}), second(p.channel.receive(0, msgGo))); err != nil {
+		p.WaitsForProgress = false
+		if err := errors.Join(p.channel.send(message{Type: msgPrepared}), second(p.channel.receive(0, msgGo))); err != nil {
 			return err
 		}
 	} else if err := p.AwaitRelease(); err != nil {
@@ -70,7 +70,7 @@ func succeed(p *Predecessor, how string) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c, "%x %x %s %s", p.Mark, p.Own, p.Trouble, os.Getenv(predecessorFDEnv))
+	fmt.Fprintf(c, "%x %x %s %s", p.PredecessorPrefix, p.SuccessorPrefix, p.PreviousError, os.Getenv(predecessorFDEnv))
 	p.AwaitExit(context.Background())
 	return c.Close()
 }
@@ -84,7 +84,7 @@ func start(t *testing.T, how string) (*Successor, net.Listener, Offer) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
-	offer := Offer{Mark: NewConnIDPrefix(), Own: NewConnIDPrefix(), Trouble: "none yet", Patient: true}
+	offer := Offer{PredecessorPrefix: NewConnIDPrefix(), SuccessorPrefix: NewConnIDPrefix(), PreviousError: "none yet", WaitsForProgress: true}
 	s, err := Start(os.Args[0], []string{how}, offer, map[string]any{"web": l})
 	if err != nil {
 		t.Fatal(err)
@@ -113,7 +113,7 @@ func TestHandover(t *testing.T) {
 	defer c.Close()
 	b := make([]byte, 100)
 	n, _ := c.Read(b)
-	if want := fmt.Sprintf("%x %x none yet ", offer.Mark, offer.Own); string(b[:n]) != want {
+	if want := fmt.Sprintf("%x %x none yet ", offer.PredecessorPrefix, offer.SuccessorPrefix); string(b[:n]) != want {
 		t.Errorf("got %q, want %q", b[:n], want)
 	}
 	s.channel.conn.Close() // as if this process had ended

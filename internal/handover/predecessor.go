@@ -122,7 +122,7 @@ func (p *Predecessor) PacketConn(name string) net.PacketConn {
 // AwaitRelease reports that this process has validated its configuration, then waits for the predecessor to release its
 // exclusive resources.
 func (p *Predecessor) AwaitRelease() error {
-	if err := p.channel.send(message{Is: msgPrepared, Tells: true}); err != nil {
+	if err := p.channel.send(message{Type: msgPrepared, ReportsProgress: true}); err != nil {
 		return err
 	}
 	if _, err := p.channel.receive(0, msgGo); err != nil {
@@ -137,16 +137,16 @@ func (p *Predecessor) SinceRelease() time.Duration { return time.Since(p.release
 
 // ReportProgress reports startup progress, if the predecessor supports progress messages.
 func (p *Predecessor) ReportProgress(done, of int) error {
-	if !p.Patient {
+	if !p.WaitsForProgress {
 		return nil
 	}
-	return p.channel.send(message{Is: msgLoading, Done: done, Of: of})
+	return p.channel.send(message{Type: msgLoading, LoadedFunctions: done, TotalFunctions: of})
 }
 
 // ReportFailure tells the predecessor why this process cannot take over. It does nothing if p is nil or disconnected.
 func (p *Predecessor) ReportFailure(err error) {
 	if p != nil {
-		_ = p.channel.send(message{Is: msgFailed, Why: err.Error()})
+		_ = p.channel.send(message{Type: msgFailed, Error: err.Error()})
 	}
 }
 
@@ -158,7 +158,7 @@ func (p *Predecessor) Ready() error {
 	for _, c := range p.packetConns {
 		c.Close()
 	}
-	return p.channel.send(message{Is: msgReady})
+	return p.channel.send(message{Type: msgReady})
 }
 
 // AwaitExit blocks until the predecessor exits or ctx is done.

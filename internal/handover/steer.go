@@ -10,9 +10,9 @@ import (
 
 // Steering describes how to divide a port's packets between its two sockets.
 type Steering struct {
-	Mark        ConnIDPrefix // connection ID prefix to match
-	MarkedFirst bool         // matching packets go to the first socket and other QUIC packets to the second; false swaps them
-	PlainFirst  bool         // non-QUIC packets go to the first socket instead of the second
+	Prefix                ConnIDPrefix // connection ID prefix to match
+	MatchingToFirstSocket bool         // matching packets go to the first socket and other QUIC packets to the second; false swaps them
+	NonQUICToFirstSocket  bool         // non-QUIC packets go to the first socket instead of the second
 }
 
 // discardQueuedPackets discards packets that reached the second socket before steering was set up. The new process

@@ -76,12 +76,12 @@ func Steer(socket net.PacketConn, to Steering) error {
 
 // bpfProgram assembles a BPF program that returns a socket index, 0 for the first. Packets that are too short yield 0.
 func (s Steering) bpfProgram() ([]bpf.RawInstruction, error) {
-	mark := binary.BigEndian.Uint32(s.Mark[:])
+	mark := binary.BigEndian.Uint32(s.Prefix[:])
 	marked, other, plain := uint32(1), uint32(0), uint32(1)
-	if s.MarkedFirst {
+	if s.MatchingToFirstSocket {
 		marked, other = 0, 1
 	}
-	if s.PlainFirst {
+	if s.NonQUICToFirstSocket {
 		plain = 0
 	}
 	return bpf.Assemble([]bpf.Instruction{

@@ -35,7 +35,7 @@ func TestSteer(t *testing.T) {
 		}
 		refused("at first")
 		for range 2 { // the second is an upgrade after the upgrade
-			second, err := OpenSharedPort(first, Steering{Mark: young})
+			second, err := OpenSharedPort(first, Steering{Prefix: young})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -49,15 +49,15 @@ func TestSteer(t *testing.T) {
 				arrives(t, when+": membership", []byte{1, 2, 3, 4, 5, 6, 7, 8, 9}, first, second, second)
 				arrives(t, when+": too short", []byte{0xc0, 1}, first, second, first)
 			}
-			if err := Steer(first, Steering{Mark: young, PlainFirst: true}); err != nil {
+			if err := Steer(first, Steering{Prefix: young, NonQUICToFirstSocket: true}); err != nil {
 				t.Fatal(err)
 			}
 			arrives(t, "membership while it prepares", []byte{1, 2, 3, 4, 5, 6, 7, 8, 9}, first, second, first)
-			if err := Steer(first, Steering{Mark: young}); err != nil {
+			if err := Steer(first, Steering{Prefix: young}); err != nil {
 				t.Fatal(err)
 			}
 			check("before", map[string]net.PacketConn{"old": first, "young": second, "nobody": first})
-			if err := Steer(first, Steering{Mark: old, MarkedFirst: true}); err != nil {
+			if err := Steer(first, Steering{Prefix: old, MatchingToFirstSocket: true}); err != nil {
 				t.Fatal(err)
 			}
 			check("after", map[string]net.PacketConn{"old": first, "young": second, "nobody": second})
@@ -109,7 +109,7 @@ func TestSibling(t *testing.T) {
 	}()
 	for range 100 {
 		for upgrade := range 2 {
-			second, err := OpenSharedPort(first, Steering{Mark: NewConnIDPrefix(), PlainFirst: true})
+			second, err := OpenSharedPort(first, Steering{Prefix: NewConnIDPrefix(), NonQUICToFirstSocket: true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -117,7 +117,7 @@ func TestSibling(t *testing.T) {
 			if n, _, err := second.ReadFrom(make([]byte, 100)); err == nil {
 				t.Fatalf("upgrade %d: the second socket got a packet of %d bytes of the first one's connection", upgrade+1, n)
 			}
-			if err := Steer(first, Steering{Mark: old, MarkedFirst: true}); err != nil {
+			if err := Steer(first, Steering{Prefix: old, MatchingToFirstSocket: true}); err != nil {
 				t.Fatal(err)
 			}
 			first.Close()

@@ -21,7 +21,7 @@ type syscallConner interface {
 
 // Successor is the new process in a handover. Only Kill may be called concurrently with other methods.
 type Successor struct {
-	Mark ConnIDPrefix // prefix of its connection IDs
+	Prefix ConnIDPrefix // prefix of its connection IDs
 
 	cmd     *exec.Cmd
 	channel *messageConn
@@ -49,7 +49,7 @@ func Start(program string, args []string, offer Offer, sockets map[string]any) (
 		conn.Close()
 		return nil, fmt.Errorf("start %s: %w", program, err)
 	}
-	s := &Successor{Mark: offer.Own, cmd: cmd, channel: newMessageConn(conn), done: make(chan struct{})}
+	s := &Successor{Prefix: offer.SuccessorPrefix, cmd: cmd, channel: newMessageConn(conn), done: make(chan struct{})}
 	go func() {
 		s.err = cmd.Wait()
 		close(s.done)
@@ -102,7 +102,7 @@ func (s *Successor) PID() int { return s.cmd.Process.Pid }
 // AwaitPrepared waits up to d for the successor to validate its configuration.
 func (s *Successor) AwaitPrepared(d time.Duration) error {
 	w, err := s.receive(d, msgPrepared)
-	s.reportsProgress = w.Tells
+	s.reportsProgress = w.ReportsProgress
 	return err
 }
 
@@ -111,7 +111,7 @@ func (s *Successor) AwaitPrepared(d time.Duration) error {
 func (s *Successor) ReportsProgress() bool { return s != nil && s.reportsProgress }
 
 // SignalRelease tells the successor that the exclusive resources have been released.
-func (s *Successor) SignalRelease() error { return s.channel.send(message{Is: msgGo}) }
+func (s *Successor) SignalRelease() error { return s.channel.send(message{Type: msgGo}) }
 
 // AwaitReady waits until the successor can serve requests, and fails if it makes no progress for stall. For a successor
 // that does not report progress, silent is the total timeout.
@@ -125,10 +125,10 @@ func (s *Successor) AwaitReady(stall, silent time.Duration) error {
 		w, err := s.receive(max(time.Nanosecond, stall-time.Since(moved)), msgReady, msgLoading)
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return fmt.Errorf("the new process made no progress within %v: %d of %d functions are loaded", stall, last.Done, last.Of)
-		case err != nil || w.Is == msgReady:
+			return fmt.Errorf("the new process made no progress within %v: %d of %d functions are loaded", stall, last.LoadedFunctions, last.TotalFunctions)
+		case err != nil || w.Type == msgReady:
 			return err
-		case w.Done != last.Done || w.Of != last.Of:
+		case w.LoadedFunctions != last.LoadedFunctions || w.TotalFunctions != last.TotalFunctions:
 			last, moved = w, time.Now()
 		}
 	}

@@ -22,7 +22,7 @@ const (
 	argData
 
 	modeChaCha        = "chacha20-poly1305"
-	cipherFuelPerByte = 1 // per byte
+	cipherFuelPerByte = 1
 	fullTagSize       = 16
 	maxNonceSize      = 1024
 )

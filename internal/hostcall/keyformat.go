@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxEncodedKeyBytes = 64 << 10 // bytes of an encoded key
-	parseFuelPerByte   = 100      // per byte of an encoded key or certificate
+	maxEncodedKeyBytes = 64 << 10
+	parseFuelPerByte   = 100 // per byte of an encoded key or certificate
 )
 
 // pemFormats maps PEM labels to the formats of their contents.

@@ -30,8 +30,8 @@ type Host struct {
 
 	// Charge deducts fuel. It panics to unwind the guest when the fuel or the time is used up.
 	Charge func(fuel int)
-	// Take counts bytes against the guest's memory limit until the request ends, and reports whether they fit.
-	Take func(bytes int64) bool
+	// ReserveMemory counts bytes against the guest's memory limit until the request ends, and reports whether they fit.
+	ReserveMemory func(bytes int64) bool
 	// Random is called when an operation returns a random result, which a snapshot would repeat.
 	Random func()
 	// Await runs a function that blocks, and lets other guests compute meanwhile.
@@ -58,7 +58,7 @@ type Session struct {
 	event         Event
 	dnsQueryCount int   // DNS queries so far
 	reservedBytes int64 // bytes that are reserved now
-	grantedBytes  int64 // bytes that Host.Take has granted
+	grantedBytes  int64 // bytes that Host.ReserveMemory has granted
 }
 
 // resource is host state that the guest refers to by a handle.
@@ -111,7 +111,7 @@ func (s *Session) TakeEvent() Event {
 // peak stays counted until the request ends.
 func (s *Session) Reserve(bytes int64) error {
 	if more := s.reservedBytes + bytes - unmeteredMemoryBytes - s.grantedBytes; more > 0 {
-		if !s.host.Take(more) {
+		if !s.host.ReserveMemory(more) {
 			return Errorf(CodeMemory, "the operation needs %d KiB more memory than is available: use smaller inputs or raise limits.memory", (more+1023)>>10)
 		}
 		s.grantedBytes += more

@@ -32,7 +32,7 @@ func newGuest(t testing.TB) *guest {
 				panic(errOutOfFuel)
 			}
 		},
-		Take: func(bytes int64) bool {
+		ReserveMemory: func(bytes int64) bool {
 			fits := bytes <= g.memory
 			if fits {
 				g.memory -= bytes

@@ -52,13 +52,13 @@ func newRoot(cluster perigee.ClusterID, kind caKind, now time.Time) (*Authority,
 // NewIntermediate creates the intermediate CA that signer nodes hold. It can issue only node certificates.
 func (a *Authority) NewIntermediate(now time.Time) (*Authority, error) {
 	if a.kind != caMesh {
-		return nil, fmt.Errorf("make intermediate CA: the issuer must be the mesh root CA, not a %s", a.kind)
+		return nil, fmt.Errorf("create intermediate CA: the issuer must be the mesh root CA, not a %s", a.kind)
 	}
 	tmpl := caTemplate(a.cluster, caIntermediate, now, IntermediateLifetime)
 	tmpl.MaxPathLenZero = true
 	tmpl.ExtKeyUsage = nodeExtKeyUsage
 	if err := a.clampNotBefore(tmpl, now); err != nil {
-		return nil, fmt.Errorf("make intermediate CA: %w", err)
+		return nil, fmt.Errorf("create intermediate CA: %w", err)
 	}
 	return makeCA(&Authority{cluster: a.cluster, kind: caIntermediate}, tmpl, a)
 }
@@ -140,7 +140,7 @@ func (a *Authority) IssueNode(cluster perigee.ClusterID, c perigee.NodeClaims, p
 	}
 	for _, ca := range a.chain {
 		if pub.Equal(ca.PublicKey) {
-			return nil, errors.New("issue node certificate: the public key is that of a CA: make a key for the node")
+			return nil, errors.New("issue node certificate: the public key is that of a CA: generate a separate key for the node")
 		}
 	}
 	if err := checkClaims(cluster, c); err != nil {

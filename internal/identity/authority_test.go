@@ -145,7 +145,7 @@ func TestNothingBeginsBeforeItsIssuer(t *testing.T) {
 	_, err = l.signer.IssueNode(l.cluster, claimsFor("n1"), public(key), early)
 	wantError(t, err, "n1", "mesh intermediate CA is not valid until", "clock")
 	_, err = l.root.NewIntermediate(early)
-	wantError(t, err, "make intermediate CA", "mesh CA is not valid until")
+	wantError(t, err, "create intermediate CA", "mesh CA is not valid until")
 }
 
 func TestIssueNodeRefuses(t *testing.T) {

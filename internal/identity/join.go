@@ -75,11 +75,11 @@ func verifyWithRoot(certs []*x509.Certificate) (*x509.Certificate, error) {
 // that carries it. The handshake must be complete.
 func JoinProof(key ed25519.PrivateKey, cs tls.ConnectionState, body []byte) ([]byte, error) {
 	if len(key) != ed25519.PrivateKeySize {
-		return nil, fmt.Errorf("make join proof: key of %d bytes: want an Ed25519 key of %d", len(key), ed25519.PrivateKeySize)
+		return nil, fmt.Errorf("create join proof: key of %d bytes: want an Ed25519 key of %d", len(key), ed25519.PrivateKeySize)
 	}
 	msg, err := proofMessage(cs, body)
 	if err != nil {
-		return nil, fmt.Errorf("make join proof: %w", err)
+		return nil, fmt.Errorf("create join proof: %w", err)
 	}
 	return ed25519.Sign(key, msg), nil
 }

@@ -109,7 +109,7 @@ func TestJoinProof(t *testing.T) {
 		})
 	}
 	_, err := JoinProof(nil, first.client, body)
-	wantError(t, err, "make join proof: key of 0 bytes")
+	wantError(t, err, "create join proof: key of 0 bytes")
 	_, err = JoinProof(tok.Key(), tls.ConnectionState{}, body)
 	wantError(t, err, "no complete TLS 1.3 handshake")
 }

@@ -101,8 +101,8 @@ func (n *Node) Claims() perigee.NodeClaims { return n.current.Load().claims }
 // Expires returns the certificate's expiry time, which may be in the past.
 func (n *Node) Expires() time.Time { return n.current.Load().leaf.NotAfter }
 
-// Begins returns the certificate's NotBefore time: its backdated issue time according to the signer's clock.
-func (n *Node) Begins() time.Time { return n.current.Load().leaf.NotBefore }
+// NotBefore returns the certificate's NotBefore time: its backdated issue time according to the signer's clock.
+func (n *Node) NotBefore() time.Time { return n.current.Load().leaf.NotBefore }
 
 // String names the node. It does not show the key.
 func (n *Node) String() string { return fmt.Sprintf("node %s of cluster %s", n.Claims().ID, n.cluster) }

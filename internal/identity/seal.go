@@ -36,8 +36,8 @@ import (
 
 // Limits of an envelope.
 const (
-	MaxSealed     = 64 << 10 // maximum plaintext size in bytes
-	MaxRecipients = 512
+	MaxPlaintextBytes = 64 << 10 // maximum plaintext size in bytes
+	MaxRecipients     = 512
 
 	envelopeVersion = 1
 	contentKeySize  = 32
@@ -73,7 +73,7 @@ type Envelope struct {
 	_          struct{} `cbor:",toarray"`
 	Version    uint8
 	Commitment perigee.Digest
-	Text       []byte       // nonce, ciphertext, tag
+	Ciphertext []byte       // nonce, ciphertext, tag
 	Keys       []WrappedKey // sorted by node, without duplicates
 }
 
@@ -87,8 +87,8 @@ type WrappedKey struct {
 // Seal encrypts text for one or more recipients.
 func Seal(text []byte, to []Recipient, c SealContext) (*Envelope, error) {
 	switch {
-	case len(text) > MaxSealed:
-		return nil, fmt.Errorf("seal %s %s: %d bytes, the limit is %d", c.Kind, c.Name, len(text), MaxSealed)
+	case len(text) > MaxPlaintextBytes:
+		return nil, fmt.Errorf("seal %s %s: %d bytes, the limit is %d", c.Kind, c.Name, len(text), MaxPlaintextBytes)
 	case len(to) == 0 || len(to) > MaxRecipients:
 		return nil, fmt.Errorf("seal %s %s: %d recipients: want 1 to %d", c.Kind, c.Name, len(to), MaxRecipients)
 	}
@@ -98,7 +98,7 @@ func Seal(text []byte, to []Recipient, c SealContext) (*Envelope, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Envelope{Version: envelopeVersion, Commitment: keyCommitment(key), Text: aead.Seal(nil, nil, text, bound)}
+	e := &Envelope{Version: envelopeVersion, Commitment: keyCommitment(key), Ciphertext: aead.Seal(nil, nil, text, bound)}
 	for _, r := range to {
 		w, err := wrapContentKey(key, r, c)
 		if err != nil {
@@ -164,7 +164,7 @@ func (e *Envelope) Marshal() ([]byte, error) { return record.Marshal(e) }
 
 // ParseEnvelope decodes an envelope and checks its structure and limits. It does not decrypt it.
 func ParseEnvelope(b []byte) (*Envelope, error) {
-	const most = MaxSealed + MaxRecipients*(wrappedKeySize+80) + 256
+	const most = MaxPlaintextBytes + MaxRecipients*(wrappedKeySize+80) + 256
 	if len(b) > most {
 		return nil, fmt.Errorf("read envelope: %d bytes, the limit is %d", len(b), most)
 	}
@@ -175,8 +175,8 @@ func ParseEnvelope(b []byte) (*Envelope, error) {
 	switch {
 	case e.Version != envelopeVersion:
 		return nil, fmt.Errorf("read envelope: format version %d, this release reads %d", e.Version, envelopeVersion)
-	case len(e.Text) < gcmOverhead || len(e.Text) > MaxSealed+gcmOverhead:
-		return nil, fmt.Errorf("read envelope: invalid ciphertext size of %d bytes", len(e.Text))
+	case len(e.Ciphertext) < gcmOverhead || len(e.Ciphertext) > MaxPlaintextBytes+gcmOverhead:
+		return nil, fmt.Errorf("read envelope: invalid ciphertext size of %d bytes", len(e.Ciphertext))
 	case len(e.Keys) == 0 || len(e.Keys) > MaxRecipients:
 		return nil, fmt.Errorf("read envelope: %d recipients: want 1 to %d", len(e.Keys), MaxRecipients)
 	}
@@ -197,8 +197,8 @@ func (e *Envelope) SealedTo(id perigee.NodeID) bool {
 	return ok
 }
 
-// With returns a copy of the envelope with an additional recipient. w comes from Node.Rewrap.
-func (e *Envelope) With(w WrappedKey) *Envelope {
+// WithRecipient returns a copy of the envelope with an additional recipient. w comes from Node.Rewrap.
+func (e *Envelope) WithRecipient(w WrappedKey) *Envelope {
 	more := *e
 	more.Keys = slices.DeleteFunc(slices.Clone(e.Keys), func(old WrappedKey) bool { return old.Node == w.Node })
 	at, _ := slices.BinarySearchFunc(more.Keys, w, compareWraps)
@@ -236,7 +236,7 @@ func (n *Node) Unseal(e *Envelope, c SealContext) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := aead.Open(nil, nil, e.Text, bound)
+	text, err := aead.Open(nil, nil, e.Ciphertext, bound)
 	if err != nil {
 		return nil, fmt.Errorf("open %s %s: decryption failed: the ciphertext was modified or belongs to a different value", c.Kind, c.Name)
 	}

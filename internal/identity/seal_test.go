@@ -54,7 +54,7 @@ func TestSeal(t *testing.T) {
 	})
 	t.Run("handed over", func(t *testing.T) {
 		w := must(a.Rewrap(e, secretContext, recipient(c)))(t)
-		more := must(ParseEnvelope(must(e.With(w).Marshal())(t)))(t)
+		more := must(ParseEnvelope(must(e.WithRecipient(w).Marshal())(t)))(t)
 		if got, err := c.Unseal(more, secretContext); err != nil || !bytes.Equal(got, text) {
 			t.Errorf("after the handover: %q, %v", got, err)
 		}
@@ -67,7 +67,7 @@ func TestSeal(t *testing.T) {
 		if _, err := c.Rewrap(e, secretContext, recipient(c)); !errors.Is(err, ErrNotRecipient) {
 			t.Errorf("a node that can't open it hands it over: %v", err)
 		}
-		stolen := e.With(WrappedKey{Node: "c", Key: e.Keys[0].Key})
+		stolen := e.WithRecipient(WrappedKey{Node: "c", Key: e.Keys[0].Key})
 		if _, err := c.Unseal(stolen, secretContext); err == nil {
 			t.Error("a key for another node opens")
 		}
@@ -78,7 +78,7 @@ func TestSeal(t *testing.T) {
 		mixed.Keys = other.Keys
 		_, err := a.Unseal(&mixed, secretContext)
 		wantError(t, err, "does not match the key that encrypted")
-		mixed.Text = other.Text
+		mixed.Ciphertext = other.Ciphertext
 		if _, err := a.Unseal(&mixed, secretContext); err == nil {
 			t.Error("the commitment is not looked at")
 		}
@@ -108,7 +108,9 @@ func TestSealLimits(t *testing.T) {
 		many[i] = Recipient{Node: perigee.NodeID(fmt.Sprintf("n%d", i)), Key: a.Key}
 	}
 	for name, f := range map[string]func() (*Envelope, error){
-		"64 KiB":       func() (*Envelope, error) { return Seal(make([]byte, MaxSealed+1), []Recipient{a}, secretContext) },
+		"64 KiB": func() (*Envelope, error) {
+			return Seal(make([]byte, MaxPlaintextBytes+1), []Recipient{a}, secretContext)
+		},
 		"0 recipients": func() (*Envelope, error) { return Seal(nil, nil, secretContext) },
 		"many":         func() (*Envelope, error) { return Seal(nil, many, secretContext) },
 		"named twice":  func() (*Envelope, error) { return Seal(nil, []Recipient{a, a}, secretContext) },
@@ -122,7 +124,7 @@ func TestSealLimits(t *testing.T) {
 			t.Errorf("%s: %v, want an error", name, e)
 		}
 	}
-	most := must(Seal(make([]byte, MaxSealed), many[:MaxRecipients], secretContext))(t)
+	most := must(Seal(make([]byte, MaxPlaintextBytes), many[:MaxRecipients], secretContext))(t)
 	if _, err := ParseEnvelope(must(most.Marshal())(t)); err != nil {
 		t.Errorf("the largest: %v", err)
 	}

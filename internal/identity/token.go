@@ -24,7 +24,7 @@ const (
 	tokenPrefix  = "pgt1_"
 	tokenVersion = 1
 
-	maxTokenBytes   = 8 << 10 // bytes
+	maxTokenBytes   = 8 << 10
 	maxTokenAddrs   = 16
 	tokenHeaderSize = 2 + 32 + 32
 )
@@ -33,7 +33,7 @@ const (
 var tokenKinds = []record.TokenKind{record.TokenNode, record.TokenDeploy, record.TokenOperator}
 
 // Token is a single-use credential that lets a node join or a user register a key. Printing, logging or marshaling it
-// omits the secret. Use Line to get the full token string.
+// omits the secret. Use SecretString to get the full token string.
 type Token struct {
 	Kind    record.TokenKind
 	Genesis perigee.Digest // digest of the genesis record, which authenticates the cluster
@@ -53,7 +53,7 @@ func NewToken(kind record.TokenKind, genesis perigee.Digest, signer perigee.Node
 	return t, nil
 }
 
-// check validates the token's fields. Line can encode any token that passes.
+// check validates the token's fields. SecretString can encode any token that passes.
 func (t Token) check() error {
 	if !slices.Contains(tokenKinds, t.Kind) {
 		return fmt.Errorf("kind %.40q: want one of %q", t.Kind, tokenKinds)
@@ -94,9 +94,9 @@ func checkAddr(s string) error {
 	return nil
 }
 
-// Line returns the token string, including the secret. It should be shown only once, to the user who created it. Line
-// panics if the token is invalid.
-func (t Token) Line() string {
+// SecretString returns the token string, including the secret. It should be shown only once, to the user who created
+// it. SecretString panics if the token is invalid.
+func (t Token) SecretString() string {
 	if err := t.check(); err != nil {
 		panic("identity: cannot encode an invalid token: " + err.Error())
 	}

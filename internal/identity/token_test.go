@@ -44,7 +44,7 @@ func bytesOf(t *testing.T, line string) []byte {
 func TestTokenRoundTrip(t *testing.T) {
 	for _, kind := range tokenKinds {
 		want := must(NewToken(kind, perigee.Digest{9}, "syd-2", []string{"192.0.2.1:7443"}))(t)
-		for _, line := range []string{want.Line(), "  " + want.Line() + "\r\n"} {
+		for _, line := range []string{want.SecretString(), "  " + want.SecretString() + "\r\n"} {
 			got, err := ParseToken(line)
 			if err != nil || !reflect.DeepEqual(got, want) {
 				t.Errorf("%s: read %v, %v", kind, got, err)
@@ -62,7 +62,7 @@ func TestTokenRoundTrip(t *testing.T) {
 }
 
 func TestTokenLineIsStable(t *testing.T) {
-	if got := testToken().Line(); got != goldenLine {
+	if got := testToken().SecretString(); got != goldenLine {
 		t.Errorf("line\n%s, want\n%s", got, goldenLine)
 	}
 }
@@ -106,11 +106,11 @@ func TestLineOfInvalidTokenPanics(t *testing.T) {
 			t.Error("no panic")
 		}
 	}()
-	_ = Token{}.Line()
+	_ = Token{}.SecretString()
 }
 
 func TestTruncatedToken(t *testing.T) {
-	line := testToken().Line()
+	line := testToken().SecretString()
 	for n := range len(line) {
 		want := errCorruptToken
 		if n == 0 || n < 3 {
@@ -136,7 +136,7 @@ func TestChangedToken(t *testing.T) {
 	for _, signer := range []perigee.NodeID{"a", "ab", "abc"} { // the last character has 0, 2 or 4 bits to spare
 		tok := testToken()
 		tok.Signer = signer
-		line := tok.Line()
+		line := tok.SecretString()
 		for i := len(tokenPrefix); i < len(line); i++ {
 			for _, c := range []byte("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_+/ =\n\x00\xff") {
 				changed := line[:i] + string([]byte{c}) + line[i+1:]
@@ -149,9 +149,9 @@ func TestChangedToken(t *testing.T) {
 			}
 		}
 	}
-	line := testToken().Line()
+	line := testToken().SecretString()
 	for _, gap := range []string{" ", "\n", "\r\n", "\n    ", "\t"} {
-		if got, err := ParseToken(line[:2] + gap + line[2:50] + gap + line[50:]); err != nil || got.Line() != line {
+		if got, err := ParseToken(line[:2] + gap + line[2:50] + gap + line[50:]); err != nil || got.SecretString() != line {
 			t.Errorf("broken by %q: %v", gap, err)
 		}
 	}
@@ -174,7 +174,7 @@ func TestForeignText(t *testing.T) {
 }
 
 func TestNewerToken(t *testing.T) {
-	good := bytesOf(t, testToken().Line())
+	good := bytesOf(t, testToken().SecretString())
 	version, kind := bytes.Clone(good), bytes.Clone(good)
 	version[0], kind[1] = 2, 4
 	for name, line := range map[string]string{
@@ -188,7 +188,7 @@ func TestNewerToken(t *testing.T) {
 
 // TestBadTail has good checksums: what a broken or hostile maker could write.
 func TestBadTail(t *testing.T) {
-	good := bytesOf(t, testToken().Line())
+	good := bytesOf(t, testToken().SecretString())
 	head := good[:tokenHeaderSize]
 	tail := func(parts ...string) []byte { return append(bytes.Clone(head), strings.Join(parts, "")...) }
 	if _, err := ParseToken(lineOf(tail("\x01a", "\x01", "\x03h:1"))); err != nil {
@@ -218,13 +218,13 @@ func TestBadTail(t *testing.T) {
 
 func FuzzParseToken(f *testing.F) {
 	tok := testToken()
-	f.Add(tok.Line())
+	f.Add(tok.SecretString())
 	tok.Kind, tok.Addrs = record.TokenOperator, tok.Addrs[:1]
-	f.Add(tok.Line())
+	f.Add(tok.SecretString())
 	f.Add("pgt2_x")
 	f.Fuzz(func(t *testing.T, s string) {
-		if tok, err := ParseToken(s); err == nil && tok.Line() != strings.Join(strings.Fields(string(strict.NormalizeEncoding([]byte(s)))), "") {
-			t.Errorf("accepted %q, whose line is %q", s, tok.Line())
+		if tok, err := ParseToken(s); err == nil && tok.SecretString() != strings.Join(strings.Fields(string(strict.NormalizeEncoding([]byte(s)))), "") {
+			t.Errorf("accepted %q, whose line is %q", s, tok.SecretString())
 		}
 	})
 }
@@ -235,8 +235,8 @@ func FuzzTokenBytes(f *testing.F) {
 	f.Add(append(make([]byte, tokenHeaderSize), "\x01a\x01\x03h:1"...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		line := lineOf(b)
-		if tok, err := ParseToken(line); err == nil && tok.Line() != line {
-			t.Errorf("accepted %q, whose line is %q", line, tok.Line())
+		if tok, err := ParseToken(line); err == nil && tok.SecretString() != line {
+			t.Errorf("accepted %q, whose line is %q", line, tok.SecretString())
 		}
 	})
 }
@@ -292,7 +292,7 @@ func TestSecretsStaySecret(t *testing.T) {
 
 func TestTokenOfWindows(t *testing.T) {
 	token := must(NewToken(record.TokenNode, perigee.Digest{1}, "fra-1", []string{"127.0.0.1:1"}))(t)
-	if got, err := ParseToken("\ufeff" + token.Line() + "\r\n"); err != nil || got.ID() != token.ID() {
+	if got, err := ParseToken("\ufeff" + token.SecretString() + "\r\n"); err != nil || got.ID() != token.ID() {
 		t.Errorf("a file with a byte order mark: %v", err)
 	}
 }

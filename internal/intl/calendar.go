@@ -18,7 +18,7 @@ var knownCalendars = strings.Fields(`buddhist chinese coptic dangi ethioaa ethio
 	islamic-civil islamic-rgsa islamic-tbla islamic-umalqura islamicc iso8601 japanese persian roc`)
 
 func readCalendar(l *locale, o *optionReader) calendar {
-	name := cmp.Or(l.resolveKeyword("ca", o.patternOption("calendar", keywordPattern), knownCalendars...), regionCalendars(l.likely.region)[0])
+	name := cmp.Or(l.resolveKeyword("ca", o.patternOption("calendar", keywordPattern), knownCalendars...), regionCalendars(l.maximizedTag.region)[0])
 	c := calendar{l, l.resolveNumberingSystem(o), strings.Replace(name, "iso8601", "gregory", 1)}
 	if c.cldrValue("date/full") == "" {
 		o.recordError(rangeError(`Intl.DateTimeFormat: the calendar %q is not supported for the locale %s; use "gregory"`, name, l.tag.baseName()))

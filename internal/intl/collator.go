@@ -81,7 +81,7 @@ func newCollator(l *locale, o *optionReader) *collator {
 
 	table := language.Make(collationTable(l, usage, order))
 	c.keyGenerators.New = func() any { return &sortKeyGenerator{Collator: collate.New(table)} }
-	if bounds, ok := nativeScriptBounds[l.likely.script]; ok {
+	if bounds, ok := nativeScriptBounds[l.maximizedTag.script]; ok {
 		w := c.keyGenerators.Get().(*sortKeyGenerator)
 		weight := func(letter string) int {
 			primary, _ := nextPrimaryWeight(w.KeyFromString(&w.buffer, letter))
@@ -105,9 +105,9 @@ func collationTable(l *locale, usage, order string) string {
 		return "nn"
 	case lang == "gl":
 		return "es"
-	case lang == "sr" && l.likely.script == "Latn":
+	case lang == "sr" && l.maximizedTag.script == "Latn":
 		return "hr"
-	case l.likely.script == "Hant":
+	case l.maximizedTag.script == "Hant":
 		return "zh-Hant"
 	default:
 		return lang

@@ -90,7 +90,7 @@ func readHourCycle(l *locale, o *optionReader) string {
 	case "false":
 		return "h23"
 	}
-	return cmp.Or(l.resolveKeyword("hc", option, hourCycles...), defaultHourCycle(l.likely))
+	return cmp.Or(l.resolveKeyword("hc", option, hourCycles...), defaultHourCycle(l.maximizedTag))
 }
 
 func defaultHourCycle(likely languageTag) string {

@@ -48,7 +48,7 @@ const (
 	buildFormatterFuel = 300_000 // building a formatter, or choosing a pattern for a range of dates
 	localeLookupFuel   = 50_000  // describing a locale
 	formatFuel         = 5_000
-	fuelPerTextByte    = 100 // per byte of text
+	fuelPerTextByte    = 100
 )
 
 // formatterSpec describes an Intl object.

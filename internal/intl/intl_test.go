@@ -35,7 +35,7 @@ func (g *guest) call(op string, args ...any) any {
 			add(tagString, []byte(arg)...)
 		}
 	}
-	host := hostcall.Host{Charge: func(fuel int) { g.fuel += fuel }, Take: func(int64) bool { return false }}
+	host := hostcall.Host{Charge: func(fuel int) { g.fuel += fuel }, ReserveMemory: func(int64) bool { return false }}
 	reply := hostcall.NewSession(host, Ops).Call(frame)
 	var result any
 	switch reply[0] & 7 {

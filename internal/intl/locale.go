@@ -15,7 +15,7 @@ const defaultLocale = "en-US"
 type locale struct {
 	*cldr.Table
 	tag             languageTag       // the resolved tag, with the keywords that took effect
-	likely          languageTag       // the resolved tag with its likely script and region
+	maximizedTag    languageTag       // the resolved tag with its likely script and region
 	requested       map[string]string // the keywords of the requested tag
 	omittedLanguage string            // a preferred language that CLDR has but the embedded data omits
 }
@@ -43,7 +43,7 @@ func negotiateLocale(service string, requested []languageTag) *locale {
 		}
 	}
 	l.tag, _ = parseTag(name) // A prefix of a valid tag is valid.
-	l.likely = l.tag.maximize()
+	l.maximizedTag = l.tag.maximize()
 	l.Table = cldr.Locale(cmp.Or(l.tag.longestAvailablePrefix(cldr.Has), defaultLocale))
 	return l
 }

@@ -14,10 +14,10 @@ type patternSet struct {
 }
 
 type patternCandidate struct {
-	skeleton skeleton
-	pattern  datePattern
-	depth    int  // how far the pattern is inherited
-	declared bool // CLDR gives the skeleton; otherwise it is derived from the pattern
+	skeleton         skeleton
+	pattern          datePattern
+	depth            int  // how far the pattern is inherited
+	skeletonFromCLDR bool // CLDR gives the skeleton; otherwise it is derived from the pattern
 }
 
 var dateStyles = []string{"full", "long", "medium", "short"}
@@ -41,13 +41,13 @@ func newPatternSet(c calendar) *patternSet {
 	for _, key := range c.locale.Children(c.name, "skeleton") {
 		next := patternCandidate{
 			skeleton: parseDatePattern(key).skeleton().normalized(), pattern: parseDatePattern(c.cldrValue("skeleton/" + key)),
-			depth: c.locale.Depth(c.name, "skeleton", key), declared: true,
+			depth: c.locale.Depth(c.name, "skeleton", key), skeletonFromCLDR: true,
 		}
 		if next.pattern == nil {
 			continue
 		}
 		if i := slices.IndexFunc(set.candidates, func(c patternCandidate) bool { return c.skeleton == next.skeleton }); i >= 0 {
-			set.candidates[i].pattern, set.candidates[i].declared = next.pattern, true
+			set.candidates[i].pattern, set.candidates[i].skeletonFromCLDR = next.pattern, true
 		} else {
 			set.candidates = append(set.candidates, next)
 		}
@@ -169,7 +169,7 @@ func (c patternCandidate) withRequestedWidths(want skeleton) datePattern {
 		if f == weekday {
 			wanted.width = max(3, wanted.width)
 		}
-		if !c.declared || declared.width != wanted.width && t.isNumeric() == declared.isNumeric() {
+		if !c.skeletonFromCLDR || declared.width != wanted.width && t.isNumeric() == declared.isNumeric() {
 			p[i].width = wanted.width
 		}
 		if f == dayPeriod || f == zoneName {

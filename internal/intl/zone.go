@@ -110,7 +110,7 @@ func (z timeZone) genericName(l *locale, metazone, width string, t time.Time) st
 		return substituteText(l.Get("zone/regionFormat"), place)
 	}
 	// If the zone currently differs from the one that readers associate with the name, add the place.
-	reference, err := time.LoadLocation(cmp.Or(data.Get("referenceZone", metazone, l.likely.region), data.Get("referenceZone", metazone, "001")))
+	reference, err := time.LoadLocation(cmp.Or(data.Get("referenceZone", metazone, l.maximizedTag.region), data.Get("referenceZone", metazone, "001")))
 	if err == nil && offsetAt(t.In(reference)) != offsetAt(t) {
 		return substituteText(l.Get("zone/fallbackFormat"), place, generic)
 	}

@@ -38,8 +38,8 @@ const (
 
 type jsonObject = map[string]any
 
-// Event returns the event for a request and its body, as JSON.
-func Event(r *http.Request, body []byte, o Options, now time.Time) ([]byte, error) {
+// EventFromRequest returns the event for a request and its body, as JSON.
+func EventFromRequest(r *http.Request, body []byte, o Options, now time.Time) ([]byte, error) {
 	switch r.Header.Get(headerTrigger) {
 	case triggerCron:
 		return json.Marshal(scheduledEvent(r, o))
@@ -52,8 +52,8 @@ func Event(r *http.Request, body []byte, o Options, now time.Time) ([]byte, erro
 	return json.Marshal(httpEvent(r, body, o, now))
 }
 
-// Respond returns the response for the JSON result of a handler that received the event of r.
-func Respond(r *http.Request, result []byte, o Options) (Response, error) {
+// ResponseFromResult returns the response for the JSON result of a handler that received the event of r.
+func ResponseFromResult(r *http.Request, result []byte, o Options) (Response, error) {
 	switch r.Header.Get(headerTrigger) {
 	case triggerCron:
 		return Response{Status: http.StatusOK}, nil

@@ -31,7 +31,7 @@ func TestEvent(t *testing.T) {
 		"message":    {request(headerTrigger, "queue", "Ce-Id", "a%20b"), "", "test", []string{`"messageId":"a b"`, `"md5OfBody":"098f6bcd4621d373cade4e832627b4f6"`}},
 		"batch":      {request(headerTrigger, "queue"), "", `[{"id":"1","try":3,"time":"1970-01-01T00:00:01Z","data":{"n":1}}]`, []string{`"body":"{\"n\":1}"`, `"ApproximateReceiveCount":"3"`, `"SentTimestamp":"1000"`}},
 	} {
-		event, err := Event(tt.r, []byte(tt.body), Options{Version: tt.version}, time.Now())
+		event, err := EventFromRequest(tt.r, []byte(tt.body), Options{Version: tt.version}, time.Now())
 		for _, want := range tt.want {
 			if !strings.Contains(string(event), want) {
 				t.Errorf("%s: no %s in %s (error %v)", name, want, event, err)
@@ -60,7 +60,7 @@ func TestRespond(t *testing.T) {
 		{request(headerTrigger, "queue", "Ce-Id", "a"), "", failure, "500 [] "},
 	} {
 		got := "error"
-		if resp, err := Respond(tt.r, []byte(tt.result), Options{Version: tt.version}); err == nil {
+		if resp, err := ResponseFromResult(tt.r, []byte(tt.result), Options{Version: tt.version}); err == nil {
 			got = fmt.Sprintf("%d %v %s", resp.Status, resp.Header["Set-Cookie"], resp.Body)
 		}
 		if got != tt.want {

@@ -47,12 +47,12 @@ func adaptRequestOp(op func(*http.Request, []byte, Options) (any, error)) func(*
 }
 
 func eventOp(r *http.Request, body []byte, o Options) (any, error) {
-	event, err := Event(r, body, o, time.Now())
+	event, err := EventFromRequest(r, body, o, time.Now())
 	return string(event), err
 }
 
 func responseOp(r *http.Request, result []byte, o Options) (any, error) {
-	resp, err := Respond(r, result, o)
+	resp, err := ResponseFromResult(r, result, o)
 	if err != nil {
 		return nil, err
 	}

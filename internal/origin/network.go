@@ -50,10 +50,10 @@ func ParseNetworks(list []string) ([]Network, error) {
 	return out, nil
 }
 
-// Has reports whether an address falls into the network. The address must be unmapped.
-func (n Network) Has(a netip.AddrPort) bool {
+// Contains reports whether an address falls into the network. The address must be unmapped.
+func (n Network) Contains(a netip.AddrPort) bool {
 	return (n.Port == 0 || n.Port == a.Port()) && n.Prefix.Contains(a.Addr())
 }
 
-// Exact reports whether the network is one address and one port.
-func (n Network) Exact() bool { return n.Port != 0 }
+// IsSingleEndpoint reports whether the network is one address and one port.
+func (n Network) IsSingleEndpoint() bool { return n.Port != 0 }

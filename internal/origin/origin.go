@@ -1,5 +1,5 @@
 // Package origin parses outbound destinations: the origins that a function may call or proxy to (Rule), the target of a
-// request (Of), and an operator's network ranges (Network). It canonicalizes host names, so that the name that is
+// request (FromURL), and an operator's network ranges (Network). It canonicalizes host names, so that the name that is
 // checked is also the name that is dialed.
 //
 // It opens no connections and resolves no names. Package egress checks the resolved addresses.
@@ -93,17 +93,19 @@ func (r Rule) Allows(o Origin) bool {
 	return o == r.Origin
 }
 
-// Of returns the origin of u. It rejects URLs whose host is ambiguous between parsers: those with user information, an
+// FromURL returns the origin of u. It rejects URLs whose host is ambiguous between parsers: those with user information, an
 // IPv6 zone or a nonstandard IP address notation.
-func Of(u *url.URL) (Origin, error) {
+func FromURL(u *url.URL) (Origin, error) {
 	if u.Scheme != "https" && !isCleartextHTTP(u.Scheme) {
 		return Origin{}, fmt.Errorf("scheme %.20q: use https or http", u.Scheme)
 	}
 	return fromURL(u)
 }
 
-// OfTCP returns the TCP origin for "host:port".
-func OfTCP(address string) (Origin, error) { return fromURL(&url.URL{Scheme: TCP, Host: address}) }
+// FromTCPAddress returns the TCP origin for "host:port".
+func FromTCPAddress(address string) (Origin, error) {
+	return fromURL(&url.URL{Scheme: TCP, Host: address})
+}
 
 func fromURL(u *url.URL) (Origin, error) {
 	switch {

@@ -125,7 +125,7 @@ func TestAllows(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o, err := Of(u)
+		o, err := FromURL(u)
 		if got := err == nil && r.Allows(o); got != tt.want {
 			t.Errorf("%s allows %s: %v (%v), want %v", tt.rule, tt.url, got, err, tt.want)
 		}
@@ -145,10 +145,10 @@ func TestParseNetwork(t *testing.T) {
 		"127.0.0.1:443": "127.0.0.1:443",
 	} {
 		n, err := ParseNetwork(s)
-		if err != nil || !n.Has(netip.MustParseAddrPort(has)) || n.Exact() != strings.Contains(s, ":4") && !strings.HasPrefix(s, "[") && n.Port != 0 {
+		if err != nil || !n.Contains(netip.MustParseAddrPort(has)) || n.IsSingleEndpoint() != strings.Contains(s, ":4") && !strings.HasPrefix(s, "[") && n.Port != 0 {
 			t.Errorf("%s: %+v, %v", s, n, err)
 		}
-		if n.Has(netip.MustParseAddrPort("[2001:db8::1]:9")) {
+		if n.Contains(netip.MustParseAddrPort("[2001:db8::1]:9")) {
 			t.Errorf("%s has another address", s)
 		}
 	}
@@ -180,7 +180,7 @@ func FuzzOrigin(f *testing.F) {
 		if err != nil {
 			return
 		}
-		o, err := Of(u)
+		o, err := FromURL(u)
 		if err != nil {
 			return
 		}

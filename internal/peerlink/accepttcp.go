@@ -167,7 +167,7 @@ func (l *Link) runTunnel(t *tunnel) error {
 }
 
 // checkTunnelLimits enforces the limits on inbound tunnels. Nodes may open MaxPeers in total and maxTunnelsPerNode
-// each. Joining nodes and admin clients may open MaxGuests, at most a quarter of them from one source network. The
+// each. Joining nodes and admin clients may open MaxNonMemberConns, at most a quarter of them from one source network. The
 // caller must hold tunnelsMu.
 func (l *Link) checkTunnelLimits(t *tunnel) error {
 	if t.outbound {
@@ -197,8 +197,8 @@ func (l *Link) checkTunnelLimits(t *tunnel) error {
 		}
 		return nil
 	}
-	if all >= l.cfg.MaxGuests || near >= max(1, l.cfg.MaxGuests/4) {
-		return fmt.Errorf("too many tunnels from joining nodes and admin clients (limit %d, or a quarter of that per source)", l.cfg.MaxGuests)
+	if all >= l.cfg.MaxNonMemberConns || near >= max(1, l.cfg.MaxNonMemberConns/4) {
+		return fmt.Errorf("too many tunnels from joining nodes and admin clients (limit %d, or a quarter of that per source)", l.cfg.MaxNonMemberConns)
 	}
 	return nil
 }
@@ -215,7 +215,7 @@ func (l *Link) unregisterTunnel(t *tunnel) {
 	}
 	l.metrics.addTunnels(t, -1)
 	for _, c := range l.conns.snapshot() {
-		if tunnelOf(c.q) == t {
+		if tunnelOf(c.quicConn) == t {
 			c.close(closeUnused, "TCP tunnel closed")
 		}
 	}
@@ -247,7 +247,7 @@ func (l *Link) openTunnels() []*tunnel {
 func (l *Link) closeIdleTunnels(now time.Time) {
 	used := map[*tunnel]bool{}
 	for _, c := range l.conns.snapshot() {
-		if t := tunnelOf(c.q); t != nil {
+		if t := tunnelOf(c.quicConn); t != nil {
 			used[t] = true
 		}
 	}

@@ -129,7 +129,7 @@ func TestManyStrangers(t *testing.T) {
 // nothing passes.
 func TestGuestTunnels(t *testing.T) {
 	m := newMesh(t)
-	b, _, _ := m.fenced("b", func(c *Config) { c.Join, c.MaxGuests = http.NotFoundHandler(), 8 })
+	b, _, _ := m.fenced("b", func(c *Config) { c.Join, c.MaxNonMemberConns = http.NotFoundHandler(), 8 })
 	first := bareTunnel(t, b, joinerTLS(), true)
 	bareTunnel(t, b, joinerTLS(), true)
 	ends(t, "one too many from here", bareTunnel(t, b, joinerTLS(), false))
@@ -229,7 +229,7 @@ func TestTunnelFormat(t *testing.T) {
 // TestTunnelMoved: what is new goes to the process that took over, on another tunnel; what runs goes on.
 func TestTunnelMoved(t *testing.T) {
 	m := newMesh(t)
-	a, fence, _ := m.fenced("a", func(c *Config) { c.RetryUDP = time.Hour })
+	a, fence, _ := m.fenced("a", func(c *Config) { c.UDPRetryInterval = time.Hour })
 	goOn := make(chan struct{})
 	end := sync.OnceFunc(func() { close(goOn) })
 	defer end()

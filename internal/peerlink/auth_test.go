@@ -269,7 +269,7 @@ func TestDialErrors(t *testing.T) {
 func TestGuestLimits(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) {
-		c.MaxGuests = 8 // 2 from one place
+		c.MaxNonMemberConns = 8 // 2 from one place
 		c.Join = http.HandlerFunc(stallUntilDone)
 	})
 	conf := identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return nil })

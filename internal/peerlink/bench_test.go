@@ -20,7 +20,7 @@ func BenchmarkHop(b *testing.B) {
 	m := newMesh(b)
 	quiet := func(c *Config) {
 		c.Logger = slog.New(slog.DiscardHandler)
-		c.AcceptFloor, c.DialTimeout = time.Minute, time.Minute // a busy machine stalls for longer than a good one would wait
+		c.MinAcceptTimeout, c.DialTimeout = time.Minute, time.Minute // a busy machine stalls for longer than a good one would wait
 	}
 	a, _ := m.node("a", quiet)
 	m.node("b", func(c *Config) {

@@ -37,7 +37,7 @@ type Client struct {
 	tunnels      *tunnelPacketConn // packet connection underlying tcpTransport
 	tcpListener  net.Listener      // TCP mesh port, used to answer probes; may be nil
 
-	probesAnswered atomic.Int64 // probes answered
+	probesAnswered atomic.Int64
 
 	once   sync.Once
 	cancel context.CancelFunc
@@ -61,10 +61,10 @@ func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error
 	return c, nil
 }
 
-// DialOn is like Dial but uses the caller's socket. Close leaves the socket open so that it can be passed to New. Until
+// DialFromSocket is like Dial but uses the caller's socket. Close leaves the socket open so that it can be passed to New. Until
 // Close, the socket and the TCP listener port answer probes, which lets the cluster verify a joining node's advertised
 // address. If port is nil, only UDP is tried.
-func DialOn(ctx context.Context, socket net.PacketConn, port net.Listener, addr string, tlsConf *tls.Config) (*Client, error) {
+func DialFromSocket(ctx context.Context, socket net.PacketConn, port net.Listener, addr string, tlsConf *tls.Config) (*Client, error) {
 	c, err := dialOn(ctx, socket, addr, tlsConf, port != nil)
 	if err == nil && port != nil {
 		c.tcpListener = port
@@ -213,9 +213,9 @@ func (c *Client) answerTCPProbes() {
 	}
 }
 
-// Probed reports whether a probe has arrived since the dial. If so, a node that reports this address as unreachable
+// ReceivedProbe reports whether a probe has arrived since the dial. If so, a node that reports this address as unreachable
 // timed out waiting for the reply.
-func (c *Client) Probed() bool { return c.probesAnswered.Load() > 0 }
+func (c *Client) ReceivedProbe() bool { return c.probesAnswered.Load() > 0 }
 
 // RoundTrip sends a request to the node. It closes the request's body, also after an error.
 func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -242,7 +242,7 @@ func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) {
 func (c *Client) explainAuthError(err error) error {
 	if err != nil && errors.Is(err, ErrIdentityRefused) {
 		var said *quic.ApplicationError
-		if errors.As(context.Cause(c.conn.q.Context()), &said) {
+		if errors.As(context.Cause(c.conn.quicConn.Context()), &said) {
 			return fmt.Errorf("%s: %w: %s", c.addr, ErrIdentityRefused, said.ErrorMessage)
 		}
 		return fmt.Errorf("%s: %w", c.addr, ErrIdentityRefused)
@@ -252,16 +252,16 @@ func (c *Client) explainAuthError(err error) error {
 
 // OverTCP reports whether the connection fell back to TCP. In that case the node cannot observe the port of the
 // caller's UDP socket.
-func (c *Client) OverTCP() bool { return tunnelOf(c.conn.q) != nil }
+func (c *Client) OverTCP() bool { return tunnelOf(c.conn.quicConn) != nil }
 
 // TLS returns the connection's TLS state, which provides keying material and the node's certificate.
-func (c *Client) TLS() tls.ConnectionState { return c.conn.q.ConnectionState().TLS }
+func (c *Client) TLS() tls.ConnectionState { return c.conn.quicConn.ConnectionState().TLS }
 
 // Close closes the connection, aborts in-flight requests and releases the socket. It is idempotent.
 func (c *Client) Close() (err error) {
 	c.once.Do(func() {
 		c.conn.close(closeUnused, "done")
-		if t := tunnelOf(c.conn.q); t != nil {
+		if t := tunnelOf(c.conn.quicConn); t != nil {
 			t.close()
 		}
 		c.cancel()

@@ -52,11 +52,11 @@ type Config struct {
 	Logger  *slog.Logger // nil = slog.Default()
 	Metrics *Metrics     // nil = not counted
 
-	// AcceptFloor is how long a worker has to accept a request before it fails over to the next node. The effective
+	// MinAcceptTimeout is how long a worker has to accept a request before it fails over to the next node. The effective
 	// timeout is at least three round trips. The default is 300 ms. With all CPUs busy, a node's p99 accept latency is
 	// 120 ms with one guest per CPU and 250 ms with three (its queue decides after overload.Patience, 150 ms). A lower
 	// value would run requests twice on busy nodes, and a higher one delays failover after a crash.
-	AcceptFloor time.Duration
+	MinAcceptTimeout time.Duration
 
 	DialTimeout time.Duration // handshake timeout, capped at 3 RTTs + 1 s if the RTT is known; default 3 s
 	HeadTimeout time.Duration // timeout for request headers and for TCP handshakes; default 10 s
@@ -74,15 +74,15 @@ type Config struct {
 	// keep-alive packets against the round trip needed to reconnect. Joining nodes and admin clients get a tenth of it.
 	UnusedTimeout time.Duration
 
-	// RetryUDP is the delay before retrying UDP after a fallback to TCP. It doubles after each failure, up to one
+	// UDPRetryInterval is the delay before retrying UDP after a fallback to TCP. It doubles after each failure, up to one
 	// minute. The default is 5 s.
-	RetryUDP time.Duration
+	UDPRetryInterval time.Duration
 
-	DataConns  int // connections per peer for forwarded requests (each is bound to one core); default 2
-	MaxStreams int // concurrent streams per inbound connection; default 10000
-	MaxPeers   int // inbound node connections per protocol (peer, control); default 8192
-	MaxGuests  int // inbound connections per protocol (join, admin), at most a quarter per source; default 64
-	RetryAbove int // handshakes per second above which address validation is required; default 200
+	DataConns             int // connections per peer for forwarded requests (each is bound to one core); default 2
+	MaxStreams            int // concurrent streams per inbound connection; default 10000
+	MaxPeers              int // inbound node connections per protocol (peer, control); default 8192
+	MaxNonMemberConns     int // inbound connections per protocol (join, admin), at most a quarter per source; default 64
+	AddressValidationRate int // handshakes per second above which address validation is required; default 200
 
 	PacketQueue int // packets waiting for ReadPacket; more are dropped and counted; default 1024
 	RawQueue    int // raw streams waiting for AcceptRaw; more are refused; default 64
@@ -95,9 +95,9 @@ type Config struct {
 	// and peers notice only after IdleTimeout.
 	StatelessResetKey *[32]byte
 
-	// Mark is the prefix of this process's QUIC connection IDs. It defaults to zeros. Processes that share a port must
+	// ConnIDPrefix is the prefix of this process's QUIC connection IDs. It defaults to zeros. Processes that share a port must
 	// use different marks.
-	Mark [4]byte
+	ConnIDPrefix [4]byte
 }
 
 func (c Config) withDefaults() (Config, error) {
@@ -126,13 +126,13 @@ func (c Config) withDefaults() (Config, error) {
 		value *time.Duration
 		def   time.Duration
 	}{
-		{"AcceptFloor", &c.AcceptFloor, 300 * time.Millisecond},
+		{"MinAcceptTimeout", &c.MinAcceptTimeout, 300 * time.Millisecond},
 		{"DialTimeout", &c.DialTimeout, 3 * time.Second},
 		{"HeadTimeout", &c.HeadTimeout, 10 * time.Second},
 		{"IdleTimeout", &c.IdleTimeout, 15 * time.Second},
 		{"KeepAlive", &c.KeepAlive, 5 * time.Second},
 		{"UnusedTimeout", &c.UnusedTimeout, 5 * time.Minute},
-		{"RetryUDP", &c.RetryUDP, 5 * time.Second},
+		{"RetryUDP", &c.UDPRetryInterval, 5 * time.Second},
 	} {
 		if *d.value < 0 {
 			return c, fmt.Errorf("peerlink config: %s is %v: use a positive duration, or 0 for %v", d.name, *d.value, d.def)
@@ -149,8 +149,8 @@ func (c Config) withDefaults() (Config, error) {
 		{"DataConns", &c.DataConns, 2},
 		{"MaxStreams", &c.MaxStreams, 10000},
 		{"MaxPeers", &c.MaxPeers, 8192},
-		{"MaxGuests", &c.MaxGuests, 64},
-		{"RetryAbove", &c.RetryAbove, 200},
+		{"MaxNonMemberConns", &c.MaxNonMemberConns, 64},
+		{"RetryAbove", &c.AddressValidationRate, 200},
 		{"PacketQueue", &c.PacketQueue, 1024},
 		{"RawQueue", &c.RawQueue, 64},
 	} {

@@ -38,7 +38,7 @@ func (p protocol) betweenNodes() bool { return p == protoPeer || p == protoContr
 
 // conn is a QUIC connection with its peer identity and usage state.
 type conn struct {
-	q        *quic.Conn
+	quicConn *quic.Conn
 	proto    protocol
 	outbound bool
 	claims   perigee.NodeClaims // the peer's identity; zero for joining nodes and admin clients
@@ -55,7 +55,7 @@ type conn struct {
 }
 
 func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
-	c := &conn{q: q, proto: p, outbound: outbound, remote: addrPort(q.RemoteAddr()), openedAt: time.Now()}
+	c := &conn{quicConn: q, proto: p, outbound: outbound, remote: addrPort(q.RemoteAddr()), openedAt: time.Now()}
 	if certs := q.ConnectionState().TLS.PeerCertificates; len(certs) > 0 {
 		c.key, _ = certs[0].PublicKey.(ed25519.PublicKey)
 	}
@@ -68,9 +68,9 @@ func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
 func (c *conn) openStream(ctx context.Context, dontWait bool) (st *quic.Stream, err error) {
 	c.trackStream()
 	if dontWait {
-		st, err = c.q.OpenStream()
+		st, err = c.quicConn.OpenStream()
 	} else {
-		st, err = c.q.OpenStreamSync(ctx)
+		st, err = c.quicConn.OpenStreamSync(ctx)
 	}
 	if err != nil {
 		c.closeStream()
@@ -99,18 +99,18 @@ func (c *conn) idleDuration(now time.Time) time.Duration {
 // retire stops new streams from using the connection and its tunnel. Existing streams continue. It returns false if the
 // connection was already retired.
 func (c *conn) retire() bool {
-	if t := tunnelOf(c.q); t != nil {
+	if t := tunnelOf(c.quicConn); t != nil {
 		t.retired.Store(true)
 	}
 	return !c.retired.Swap(true)
 }
 
-func (c *conn) alive() bool { return c.q.Context().Err() == nil && !c.retired.Load() }
+func (c *conn) alive() bool { return c.quicConn.Context().Err() == nil && !c.retired.Load() }
 
 // rtt returns the smoothed round-trip time, or the handshake duration until QUIC has a sample. A handshake slower than
 // 200 ms retransmits its first packet and yields no sample, so quic-go would report its default of 100 ms.
 func (c *conn) rtt() time.Duration {
-	stats := c.q.ConnectionStats()
+	stats := c.quicConn.ConnectionStats()
 	if stats.MeanDeviation == 0 { // zero only before the first sample
 		return max(stats.SmoothedRTT, c.handshakeDuration)
 	}
@@ -118,10 +118,10 @@ func (c *conn) rtt() time.Duration {
 }
 
 // packetsReceived returns how many packets came from the peer so far.
-func (c *conn) packetsReceived() uint64 { return c.q.ConnectionStats().PacketsReceived }
+func (c *conn) packetsReceived() uint64 { return c.quicConn.ConnectionStats().PacketsReceived }
 
 func (c *conn) close(code quic.ApplicationErrorCode, why string) {
-	_ = c.q.CloseWithError(code, why) // fails only if already closed
+	_ = c.quicConn.CloseWithError(code, why) // fails only if already closed
 }
 
 // sourceNetwork returns the network that the other side dialled from: an IPv4 address or an IPv6 /64.

@@ -21,12 +21,12 @@ import (
 // clientStream is the client side of one request stream and also serves as the response body. Only one goroutine may
 // call Read, but Close may be called concurrently.
 type clientStream struct {
-	st               *quic.Stream
+	stream           *quic.Stream
 	ctx              context.Context
 	conn             *conn
 	stopContextWatch func() bool // stops watching ctx
 
-	fr            frameReader
+	frames        frameReader
 	resp          *http.Response
 	bodyRemaining int64 // remaining bytes of the declared response length; -1 if unknown
 	err           error // sticky error returned by Read
@@ -61,7 +61,7 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 	if err != nil {
 		return nil, err
 	}
-	x := &clientStream{st: st, ctx: ctx, conn: c, bodyRemaining: -1, stopContextWatch: func() bool { return true }}
+	x := &clientStream{stream: st, ctx: ctx, conn: c, bodyRemaining: -1, stopContextWatch: func() bool { return true }}
 	if err := head.setTimeout(ctx); err != nil {
 		x.abort(ResetCanceled)
 		return nil, err
@@ -81,7 +81,7 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 	if head.flags&flagNoBody != 0 {
 		_ = st.Close() // fails only if the peer reset the stream, which the reader will see
 	}
-	x.fr = newFrameReader(st)
+	x.frames = newFrameReader(st)
 	return x, nil
 }
 
@@ -139,25 +139,25 @@ const (
 // awaitDecision waits for the worker to accept or reject the request, until the deadline passed to startRequest.
 func (x *clientStream) awaitDecision(deadline time.Time, wait time.Duration) (acceptDecision, error) {
 	for range maxDeadlineExtensions {
-		_, err := x.fr.br.Peek(1)
+		_, err := x.frames.br.Peek(1)
 		if !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(deadline) < lateTimerThreshold {
 			break // nextFrame reports any error again
 		}
 		deadline = time.Now().Add(wait)
-		_ = x.st.SetDeadline(deadline) // never fails
+		_ = x.stream.SetDeadline(deadline) // never fails
 	}
-	t, size, err := x.fr.nextFrame()
+	t, size, err := x.frames.nextFrame()
 	if err != nil {
 		return acceptDecision{}, unexpectedEOF(err)
 	}
 	if t != frameAccepted && t != frameRefused {
 		return acceptDecision{}, newFormatError("unexpected frame type %#02x before the request was accepted", byte(t))
 	}
-	payload, err := x.fr.readPayload(size)
+	payload, err := x.frames.readPayload(size)
 	if err != nil {
 		return acceptDecision{}, err
 	}
-	_ = x.st.SetDeadline(time.Time{}) // never fails
+	_ = x.stream.SetDeadline(time.Time{}) // never fails
 	return x.decodeDecision(t, payload)
 }
 
@@ -187,7 +187,7 @@ func (x *clientStream) Close() error {
 // fail aborts the stream after err and returns the error to report to the caller. Only the reading goroutine may call
 // it.
 func (x *clientStream) fail(err error) error {
-	x.fr.release()
+	x.frames.release()
 	canceled := x.ctx.Err() != nil
 	var fe *formatError
 	if errors.As(err, &fe) {
@@ -210,8 +210,8 @@ func (x *clientStream) abort(code ResetCode) {
 }
 
 func (x *clientStream) reset(code ResetCode) {
-	x.st.CancelWrite(quic.StreamErrorCode(code))
-	x.st.CancelRead(quic.StreamErrorCode(code))
+	x.stream.CancelWrite(quic.StreamErrorCode(code))
+	x.stream.CancelRead(quic.StreamErrorCode(code))
 }
 
 // release releases the exchange's resources. A request body that is still uploading is closed in a goroutine, because
@@ -226,7 +226,7 @@ func (x *clientStream) release() {
 	x.upload = nil
 	x.mu.Unlock()
 	if upload != nil {
-		x.st.CancelWrite(quic.StreamErrorCode(ResetNone))
+		x.stream.CancelWrite(quic.StreamErrorCode(ResetNone))
 		go func() { _ = upload.Close() }()
 	}
 	x.conn.closeStream()

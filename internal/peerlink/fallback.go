@@ -275,7 +275,7 @@ func (l *Link) useTCP(addr netip.AddrPort, t *tunnel) {
 	l.metrics.fallbacks.Inc()
 	l.log.Info("peer is unreachable over UDP, falling back to TCP", "addr", addr.String())
 	for _, c := range l.conns.snapshot() {
-		if c.outbound && c.remote == addr && tunnelOf(c.q) == nil && c.retire() {
+		if c.outbound && c.remote == addr && tunnelOf(c.quicConn) == nil && c.retire() {
 			l.closeIfSilent(c, c.packetsReceived(), l.cfg.KeepAlive+unresponsiveGracePeriod)
 		}
 	}
@@ -288,7 +288,7 @@ func (l *Link) useUDP(addr netip.AddrPort) {
 	}
 	l.log.Info("peer is reachable over UDP again", "addr", addr.String())
 	for _, c := range l.conns.snapshot() {
-		if t := tunnelOf(c.q); t != nil && c.outbound && l.tunnelConnectsTo(t, addr) {
+		if t := tunnelOf(c.quicConn); t != nil && c.outbound && l.tunnelConnectsTo(t, addr) {
 			c.retired.Store(true)
 		}
 	}
@@ -355,7 +355,7 @@ func (l *Link) TransportTo(id perigee.NodeID) string {
 	on := ""
 	for _, c := range l.conns.connsToNode(id) {
 		switch {
-		case tunnelOf(c.q) == nil:
+		case tunnelOf(c.quicConn) == nil:
 			return string(overUDP)
 		default:
 			on = string(overTCP)

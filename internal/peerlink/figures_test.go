@@ -35,7 +35,7 @@ func TestFigures(t *testing.T) {
 	m := newMesh(t)
 	udp, _ := m.node("udp", nil)
 	m.node("by-udp", serve)
-	tcp, fence, _ := m.fenced("tcp", func(c *Config) { c.RetryUDP = time.Hour })
+	tcp, fence, _ := m.fenced("tcp", func(c *Config) { c.UDPRetryInterval = time.Hour })
 	m.fenced("by-tcp", serve)
 	fence.up.Store(true)
 

@@ -27,7 +27,7 @@ const unresponsiveGracePeriod = time.Second
 //  2. A *perigee.HopError. If the worker rejected the request or was unreachable, nothing ran: either the request was
 //     not sent completely, or it has a body and the worker never got the confirmation that it needs to start.
 //     RefusedSilent means that the request was sent, but the connection closed or no reply came within
-//     max(Config.AcceptFloor, 3 round trips), so the worker may have run it. Use WithoutAcceptTimeout if there is no other node
+//     max(Config.MinAcceptTimeout, 3 round trips), so the worker may have run it. Use WithoutAcceptTimeout if there is no other node
 //     to try.
 //  3. A *StreamError. The exchange failed after the request was accepted.
 //  4. The cause of r's context, or an error about r itself.
@@ -64,7 +64,7 @@ type (
 
 // WithoutAcceptTimeout disables RoundTripHop's accept timeout, for requests that cannot fail over to another node. Like a
 // reverse proxy with a single upstream, the call then waits until the context is done or the connection fails. A peer
-// that is already dead is detected within max(Config.AcceptFloor, 3 round trips) plus one second.
+// that is already dead is detected within max(Config.MinAcceptTimeout, 3 round trips) plus one second.
 func WithoutAcceptTimeout(ctx context.Context) context.Context {
 	return context.WithValue(ctx, noAcceptTimeoutKey{}, true)
 }
@@ -99,7 +99,7 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 		if err != nil {
 			return nil, unreachableError(ctx, id, err)
 		}
-		seen, sent, wait := c.packetsReceived(), time.Now(), max(l.cfg.AcceptFloor, 3*c.rtt())
+		seen, sent, wait := c.packetsReceived(), time.Now(), max(l.cfg.MinAcceptTimeout, 3*c.rtt())
 		x, err := startRequest(ctx, c, head, sent.Add(wait))
 		switch {
 		case err == nil:
@@ -165,7 +165,7 @@ func unreachableError(ctx context.Context, id perigee.NodeID, err error) error {
 
 // rejectionError closes an exchange that the worker rejected and returns the HopError.
 func rejectionError(x *clientStream, id perigee.NodeID, a acceptDecision) error {
-	x.fr.release()
+	x.frames.release()
 	x.abort(ResetNone)
 	he := &perigee.HopError{Node: id, Limit: a.exhaustedLimit}
 	if a.load != (perigee.Load{}) {
@@ -181,11 +181,11 @@ func rejectionError(x *clientStream, id perigee.NodeID, a acceptDecision) error 
 // waitWithoutDeadline clears the stream's deadline if it expires before the worker replies. The exchange then lasts
 // until its context is done or the connection closes.
 func (l *Link) waitWithoutDeadline(x *clientStream, seen uint64) {
-	if _, err := x.fr.br.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
+	if _, err := x.frames.br.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
 		return
 	}
 	l.retireIfSilent(x.conn, seen)
-	_ = x.st.SetDeadline(time.Time{}) // never fails
+	_ = x.stream.SetDeadline(time.Time{}) // never fails
 }
 
 // classifyAcceptFailure closes an exchange that the worker neither accepted nor rejected, and classifies the error.
@@ -236,7 +236,7 @@ func (l *Link) closeIfSilent(c *conn, seen uint64, after time.Duration) {
 			if c.packetsReceived() == seen {
 				c.close(closeUnresponsive, "no packet arrived")
 			}
-		case <-c.q.Context().Done():
+		case <-c.quicConn.Context().Done():
 		}
 	})
 }

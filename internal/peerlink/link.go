@@ -71,17 +71,17 @@ func New(cfg Config) (*Link, error) {
 		rawStreams:    make(chan acceptedRawStream, cfg.RawQueue),
 		listening:     make(chan struct{}),
 		pools:         map[poolKey]*connPool{},
-		fallbacks:     fallbackTable{initialBackoff: cfg.RetryUDP, byAddr: map[netip.AddrPort]*fallbackState{}},
+		fallbacks:     fallbackTable{initialBackoff: cfg.UDPRetryInterval, byAddr: map[netip.AddrPort]*fallbackState{}},
 		activeTunnels: map[*tunnel]struct{}{},
 		tunnelDials:   map[netip.AddrPort]*tunnelDial{},
 	}
 	l.runCtx, l.cancelRun = context.WithCancelCause(context.Background())
 	l.outboundQUIC = clientQUICConfig(cfg.IdleTimeout, cfg.KeepAlive)
 	l.outboundQUIC.AllowConnectionWindowIncrease = l.windowBudget.allowIncrease
-	l.udpTransport = newTransport(cfg.Socket, cfg.StatelessResetKey, cfg.Mark)
+	l.udpTransport = newTransport(cfg.Socket, cfg.StatelessResetKey, cfg.ConnIDPrefix)
 	l.udpTransport.VerifySourceAddress = l.newAddressValidator()
 	l.tunnels = newTunnelPacketConn(cfg.Socket.LocalAddr(), cfg.IdleTimeout, l.metrics.tunnelDrops.Inc)
-	l.tcpTransport = newTransport(l.tunnels, cfg.StatelessResetKey, cfg.Mark)
+	l.tcpTransport = newTransport(l.tunnels, cfg.StatelessResetKey, cfg.ConnIDPrefix)
 	l.probes = newProber(l.udpTransport.WriteTo, l.metrics.probes.Inc)
 	return l, nil
 }
@@ -89,7 +89,7 @@ func New(cfg Config) (*Link, error) {
 // newAddressValidator requires QUIC address validation, which costs a round trip, while the handshake rate is high. A
 // flood from spoofed addresses then causes no certificate operations.
 func (l *Link) newAddressValidator() func(net.Addr) bool {
-	usual := rate.NewLimiter(rate.Limit(l.cfg.RetryAbove), l.cfg.RetryAbove)
+	usual := rate.NewLimiter(rate.Limit(l.cfg.AddressValidationRate), l.cfg.AddressValidationRate)
 	return func(net.Addr) bool {
 		if usual.Allow() {
 			return false
@@ -233,15 +233,15 @@ func (l *Link) waitUntilListening(ctx context.Context) error {
 func (l *Link) register(c *conn) error {
 	limit := l.cfg.MaxPeers
 	if !c.proto.betweenNodes() {
-		limit = l.cfg.MaxGuests
+		limit = l.cfg.MaxNonMemberConns
 	}
 	if !l.conns.add(c, limit) {
 		c.close(closeTooManyConns, "too many connections")
 		return fmt.Errorf("more than %d inbound %s connections", limit, c.proto)
 	}
-	l.windowBudget.addConn(c.q)
+	l.windowBudget.addConn(c.quicConn)
 	l.metrics.addConnections(c, 1)
-	if t := tunnelOf(c.q); t != nil {
+	if t := tunnelOf(c.quicConn); t != nil {
 		l.routeTunnel(t)
 	} else if addr, ok := l.cfg.Addr(c.claims.ID); ok && !c.outbound {
 		l.fallbacks.retryUDPSoon(addr, time.Now())
@@ -277,7 +277,7 @@ func (l *Link) checkPeerAllowed(c *conn) error {
 // unregister unregisters a connection. It is idempotent.
 func (l *Link) unregister(c *conn) {
 	if l.conns.remove(c) {
-		l.windowBudget.removeConn(c.q)
+		l.windowBudget.removeConn(c.quicConn)
 		l.metrics.addConnections(c, -1)
 	}
 }
@@ -287,7 +287,7 @@ const maxJoinDuration = time.Minute
 
 // closeIdleLoop periodically closes idle connections, drained retired connections and expired join connections.
 func (l *Link) closeIdleLoop() {
-	every := min(5*time.Second, l.cfg.UnusedTimeout/10, l.cfg.RetryUDP)
+	every := min(5*time.Second, l.cfg.UnusedTimeout/10, l.cfg.UDPRetryInterval)
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for {

@@ -97,7 +97,7 @@ func (m *mesh) node(id perigee.NodeID, change func(*Config)) (l *Link, stop func
 	m.t.Helper()
 	cfg := Config{
 		Identity: m.identity(id), Allow: m.allow, Addr: m.addr, Control: http.NotFoundHandler(),
-		AcceptFloor: 20 * time.Second, DialTimeout: 20 * time.Second, // a busy machine is no silent peer
+		MinAcceptTimeout: 20 * time.Second, DialTimeout: 20 * time.Second, // a busy machine is no silent peer
 		Logger: slog.New(slog.NewTextHandler(m.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", id),
 	}
 	if change != nil {

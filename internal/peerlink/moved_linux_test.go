@@ -17,7 +17,7 @@ func TestMoved(t *testing.T) {
 	running, release := make(chan struct{}), make(chan struct{})
 	old, young := handover.NewConnIDPrefix(), handover.NewConnIDPrefix()
 	first, _ := m.node("b", func(c *Config) {
-		c.Identity, c.Socket, c.Mark = id, socket, old
+		c.Identity, c.Socket, c.ConnIDPrefix = id, socket, old
 		c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.(Responder).Accept(perigee.Load{})
 			close(running)
@@ -36,12 +36,12 @@ func TestMoved(t *testing.T) {
 		got <- readBody(t, resp)
 	}()
 	<-running
-	sibling, err := handover.OpenSharedPort(socket, handover.Steering{Mark: young})
+	sibling, err := handover.OpenSharedPort(socket, handover.Steering{Prefix: young})
 	if err != nil {
 		t.Fatal(err)
 	}
 	m.node("b", func(c *Config) {
-		c.Identity, c.Socket, c.Mark = id, sibling, young
+		c.Identity, c.Socket, c.ConnIDPrefix = id, sibling, young
 		c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.(Responder).Accept(perigee.Load{})
 			_, _ = io.WriteString(w, "second")
@@ -56,7 +56,7 @@ func TestMoved(t *testing.T) {
 		return readBody(t, resp)
 	}
 	control() // opens a connection to the first
-	if err := handover.Steer(socket, handover.Steering{Mark: old, MarkedFirst: true}); err != nil {
+	if err := handover.Steer(socket, handover.Steering{Prefix: old, MatchingToFirstSocket: true}); err != nil {
 		t.Fatal(err)
 	}
 	first.AnnounceHandover()

@@ -151,10 +151,10 @@ func (p *connPool) aliasKey(c *conn) poolKey {
 
 // removeWhenClosed waits for a connection to close and removes it from its pools.
 func (l *Link) removeWhenClosed(c *conn, pools []*connPool) {
-	<-c.q.Context().Done()
+	<-c.quicConn.Context().Done()
 	l.unregister(c)
 	for _, p := range pools {
-		p.removeConn(c, context.Cause(c.q.Context()), time.Since(c.openedAt))
+		p.removeConn(c, context.Cause(c.quicConn.Context()), time.Since(c.openedAt))
 	}
 }
 

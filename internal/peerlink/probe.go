@@ -23,7 +23,7 @@ const (
 	probeAttempts = 3
 	probeTimeout  = time.Second // timeout per attempt
 
-	probeRepliesPerSecond = 50 // replies per second
+	probeRepliesPerSecond = 50
 )
 
 // probeNonce matches a probe reply to its request.
@@ -171,7 +171,7 @@ func probeTCP(ctx context.Context, addr netip.AddrPort) error {
 	return nil
 }
 
-// CheckReachable checks that a node, or a joining node's DialOn socket, responds at addr. It sends up to three UDP probes over
+// CheckReachable checks that a node, or a joining node's DialFromSocket socket, responds at addr. It sends up to three UDP probes over
 // three seconds and, if TCP is enabled, one TCP probe in parallel. Either reply counts as success. CheckReachable does not
 // identify the responder. An address behind NAT that has talked to this node may respond even though other nodes cannot
 // reach it.
@@ -193,7 +193,7 @@ func (l *Link) CheckReachable(ctx context.Context, addr netip.AddrPort) error {
 		cancel(nil)
 	}
 	if terr := <-overTCP; err != nil && terr != nil {
-		return fmt.Errorf("%w; nor does TCP port %d answer: %w", err, addr.Port(), terr)
+		return fmt.Errorf("%w; TCP port %d does not respond either: %w", err, addr.Port(), terr)
 	}
 	return nil
 }

@@ -35,8 +35,8 @@ func (l *Link) DialRaw(ctx context.Context, addr netip.AddrPort) (net.Conn, erro
 		b = quicvarint.Append(b, rawStreamMembership)
 		endFrame(b, at)
 		l.retireIfUnresponsive(c)
-		raw = &rawConn{st: st, conn: c}
-		if _, err := raw.st.Write(b); err != nil {
+		raw = &rawConn{stream: st, conn: c}
+		if _, err := raw.stream.Write(b); err != nil {
 			_ = raw.Close()
 			return err
 		}
@@ -52,7 +52,7 @@ func (l *Link) DialRaw(ctx context.Context, addr netip.AddrPort) (net.Conn, erro
 // opens a stream when its packets go unanswered, so the next stream should be able to try another transport.
 func (l *Link) retireIfUnresponsive(c *conn) {
 	seen := c.packetsReceived()
-	time.AfterFunc(max(l.cfg.AcceptFloor, 3*c.rtt()), func() {
+	time.AfterFunc(max(l.cfg.MinAcceptTimeout, 3*c.rtt()), func() {
 		if c.packetsReceived() == seen {
 			c.retire()
 		}
@@ -81,7 +81,7 @@ func (l *Link) serveRaw(in *inboundConn, st *quic.Stream, fr frameReader, payloa
 	}
 	_ = st.SetReadDeadline(time.Time{}) // never fails
 	in.trackStream()                    // counts the stream until rawConn.Close, which outlives the caller
-	raw := &rawConn{st: st, conn: in.conn, fr: fr}
+	raw := &rawConn{stream: st, conn: in.conn, frames: fr}
 	select {
 	case l.rawStreams <- acceptedRawStream{raw, in.claims}:
 		l.metrics.rawStreams.Inc()
@@ -93,12 +93,12 @@ func (l *Link) serveRaw(in *inboundConn, st *quic.Stream, fr frameReader, payloa
 
 // rawConn is a raw stream as a net.Conn.
 type rawConn struct {
-	st        *quic.Stream
+	stream    *quic.Stream
 	conn      *conn
 	closeOnce sync.Once
 
 	readMu sync.Mutex  // guards fr
-	fr     frameReader // data buffered with the first frame; released once consumed
+	frames frameReader // data buffered with the first frame; released once consumed
 
 	writeMu sync.Mutex // held during a Write, which Close must not overlap
 }
@@ -107,13 +107,13 @@ type rawConn struct {
 func (r *rawConn) Read(p []byte) (int, error) {
 	r.readMu.Lock()
 	defer r.readMu.Unlock()
-	if br := r.fr.br; br != nil {
+	if br := r.frames.br; br != nil {
 		if br.Buffered() > 0 {
 			return br.Read(p)
 		}
-		r.fr.release()
+		r.frames.release()
 	}
-	n, err := r.st.Read(p)
+	n, err := r.stream.Read(p)
 	return n, toStreamError(err)
 }
 
@@ -121,7 +121,7 @@ func (r *rawConn) Read(p []byte) (int, error) {
 func (r *rawConn) Write(p []byte) (int, error) {
 	r.writeMu.Lock()
 	defer r.writeMu.Unlock()
-	n, err := r.st.Write(p)
+	n, err := r.stream.Write(p)
 	return n, toStreamError(err)
 }
 
@@ -129,28 +129,28 @@ func (r *rawConn) Write(p []byte) (int, error) {
 func (r *rawConn) Close() error {
 	r.closeOnce.Do(func() {
 		if r.writeMu.TryLock() {
-			_ = r.st.Close() // fails only if the peer reset the stream
+			_ = r.stream.Close() // fails only if the peer reset the stream
 			r.writeMu.Unlock()
 		} else {
-			r.st.CancelWrite(quic.StreamErrorCode(ResetCanceled))
+			r.stream.CancelWrite(quic.StreamErrorCode(ResetCanceled))
 		}
-		r.st.CancelRead(quic.StreamErrorCode(ResetNone))
+		r.stream.CancelRead(quic.StreamErrorCode(ResetNone))
 		r.conn.closeStream()
 	})
 	return nil
 }
 
 // LocalAddr implements net.Conn.
-func (r *rawConn) LocalAddr() net.Addr { return r.conn.q.LocalAddr() }
+func (r *rawConn) LocalAddr() net.Addr { return r.conn.quicConn.LocalAddr() }
 
 // RemoteAddr implements net.Conn.
-func (r *rawConn) RemoteAddr() net.Addr { return r.conn.q.RemoteAddr() }
+func (r *rawConn) RemoteAddr() net.Addr { return r.conn.quicConn.RemoteAddr() }
 
 // SetDeadline implements net.Conn.
-func (r *rawConn) SetDeadline(t time.Time) error { return r.st.SetDeadline(t) }
+func (r *rawConn) SetDeadline(t time.Time) error { return r.stream.SetDeadline(t) }
 
 // SetReadDeadline implements net.Conn.
-func (r *rawConn) SetReadDeadline(t time.Time) error { return r.st.SetReadDeadline(t) }
+func (r *rawConn) SetReadDeadline(t time.Time) error { return r.stream.SetReadDeadline(t) }
 
 // SetWriteDeadline implements net.Conn.
-func (r *rawConn) SetWriteDeadline(t time.Time) error { return r.st.SetWriteDeadline(t) }
+func (r *rawConn) SetWriteDeadline(t time.Time) error { return r.stream.SetWriteDeadline(t) }

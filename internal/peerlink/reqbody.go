@@ -11,12 +11,12 @@ import (
 // requestBody is the server side of a request body. Reading it implicitly accepts the request, because the client sends
 // no body until then. Close may be called while Read blocks.
 type requestBody struct {
-	st *quic.Stream
-	w  *responder
-	r  *http.Request
+	stream *quic.Stream
+	w      *responder
+	r      *http.Request
 
 	mu            sync.Mutex // guards the fields below; held during a blocking Read
-	fr            frameReader
+	frames        frameReader
 	bodyRemaining int64 // remaining bytes of the declared request length; -1 if unknown
 	err           error // sticky error returned by Read
 }
@@ -48,20 +48,20 @@ func (b *requestBody) Read(p []byte) (int, error) {
 func (b *requestBody) awaitData() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if _, err := b.fr.br.Peek(1); err != io.EOF {
+	if _, err := b.frames.br.Peek(1); err != io.EOF {
 		return err
 	}
 	return nil
 }
 
 func (b *requestBody) read(p []byte) (int, error) {
-	if b.fr.dataRemaining == 0 {
-		t, size, err := b.fr.nextFrame()
+	if b.frames.dataRemaining == 0 {
+		t, size, err := b.frames.nextFrame()
 		switch {
 		case err != nil:
 			return 0, err
 		case t == frameEnd:
-			_, trailer, err := readEndFrame(&b.fr, size)
+			_, trailer, err := readEndFrame(&b.frames, size)
 			if err != nil {
 				return 0, err
 			}
@@ -71,12 +71,12 @@ func (b *requestBody) read(p []byte) (int, error) {
 			return 0, newFormatError("unexpected frame type %#02x in the request body", byte(t))
 		}
 	}
-	return b.fr.readData(p)
+	return b.frames.readData(p)
 }
 
 // Close tells the client to stop sending the body.
 func (b *requestBody) Close() error {
-	b.st.CancelRead(quic.StreamErrorCode(ResetNone)) // unblocks Read; no effect after EOF
+	b.stream.CancelRead(quic.StreamErrorCode(ResetNone)) // unblocks Read; no effect after EOF
 	return nil
 }
 
@@ -88,5 +88,5 @@ func (b *requestBody) cleanup() {
 	if b.err == nil {
 		b.err = http.ErrBodyReadAfterClose
 	}
-	b.fr.release()
+	b.frames.release()
 }

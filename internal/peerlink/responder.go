@@ -51,7 +51,7 @@ var (
 // responder writes the response side of a stream. The request body may call it from another goroutine, so mu guards its
 // mutable state.
 type responder struct {
-	st              *quic.Stream
+	stream          *quic.Stream
 	requiresAccept  bool         // the requester expects an accepted or refused frame first
 	hasRequestBody  bool         // the requester sends a body after acceptance
 	isHEAD          bool         // the method is HEAD
@@ -83,7 +83,7 @@ const acceptFlushDelay = time.Millisecond
 func newResponder(st *quic.Stream, flags uint64, headOnly bool) *responder {
 	answerFirst := flags&flagRequireAccept != 0
 	return &responder{
-		st: st, w: frameWriter{w: st}, header: make(http.Header),
+		stream: st, w: frameWriter{w: st}, header: make(http.Header),
 		requiresAccept: answerFirst, hasRequestBody: flags&flagNoBody == 0, decisionSent: !answerFirst, isHEAD: headOnly, declaredLength: -1,
 	}
 }
@@ -197,7 +197,7 @@ func (w *responder) Refuse(code perigee.RefuseCode, l perigee.Load, limit string
 		return appendString(appendLoad(append(b, byte(refuseToResetCode(code))), l), limit)
 	})
 	if w.w.flush() == nil {
-		_ = w.st.Close() // fails only if the requester has gone
+		_ = w.stream.Close() // fails only if the requester has gone
 	}
 }
 
@@ -310,10 +310,10 @@ func (w *responder) FlushError() error {
 }
 
 // SetReadDeadline is called by http.ResponseController.
-func (w *responder) SetReadDeadline(t time.Time) error { return w.st.SetReadDeadline(t) }
+func (w *responder) SetReadDeadline(t time.Time) error { return w.stream.SetReadDeadline(t) }
 
 // SetWriteDeadline is called by http.ResponseController.
-func (w *responder) SetWriteDeadline(t time.Time) error { return w.st.SetWriteDeadline(t) }
+func (w *responder) SetWriteDeadline(t time.Time) error { return w.stream.SetWriteDeadline(t) }
 
 // EnableFullDuplex is called by http.ResponseController. Streams are always full duplex.
 func (w *responder) EnableFullDuplex() error { return nil }
@@ -337,7 +337,7 @@ func (w *responder) finish() error {
 		return toStreamError(err)
 	}
 	w.finished = true
-	return toStreamError(w.st.Close())
+	return toStreamError(w.stream.Close())
 }
 
 // writeEnd appends the trailers and load, and sets the body length if the whole response is still buffered.
@@ -385,5 +385,5 @@ func (w *responder) abort(code ResetCode) {
 
 func (w *responder) reset(code ResetCode) {
 	w.finished = true
-	resetStream(w.st, code)
+	resetStream(w.stream, code)
 }

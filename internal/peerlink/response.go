@@ -17,14 +17,14 @@ import (
 // readResponse waits for the response header. The clientStream itself serves as the response body.
 func (x *clientStream) readResponse(r *http.Request) (*http.Response, error) {
 	for {
-		t, size, err := x.fr.nextFrame()
+		t, size, err := x.frames.nextFrame()
 		if err != nil {
 			return nil, x.fail(unexpectedEOF(err))
 		}
 		if t == frameData {
 			return nil, x.fail(newFormatError("data frame received before the response header"))
 		}
-		payload, err := x.fr.readPayload(size)
+		payload, err := x.frames.readPayload(size)
 		if err != nil {
 			return nil, x.fail(err)
 		}
@@ -112,7 +112,7 @@ func (x *clientStream) Read(p []byte) (int, error) {
 		x.err = x.fail(io.ErrUnexpectedEOF)
 	case err == io.EOF:
 		x.err = err
-		x.fr.release()
+		x.frames.release()
 		x.release()
 	case err != nil:
 		x.err = x.fail(err)
@@ -121,13 +121,13 @@ func (x *clientStream) Read(p []byte) (int, error) {
 }
 
 func (x *clientStream) read(p []byte) (int, error) {
-	for x.fr.dataRemaining == 0 {
-		t, size, err := x.fr.nextFrame()
+	for x.frames.dataRemaining == 0 {
+		t, size, err := x.frames.nextFrame()
 		switch {
 		case err != nil:
 			return 0, err
 		case t == frameInterim: // 100 Continue may arrive after the response starts
-			payload, err := x.fr.readPayload(size)
+			payload, err := x.frames.readPayload(size)
 			if err == nil {
 				err = x.handleInterimResponse(context.Background(), payload)
 			}
@@ -140,12 +140,12 @@ func (x *clientStream) read(p []byte) (int, error) {
 			return 0, newFormatError("unexpected frame type %#02x in the response body", byte(t))
 		}
 	}
-	return x.fr.readData(p)
+	return x.frames.readData(p)
 }
 
 // readEnd reads the last frame and then the end of the stream.
 func (x *clientStream) readEnd(size uint64) error {
-	load, trailer, err := readEndFrame(&x.fr, size)
+	load, trailer, err := readEndFrame(&x.frames, size)
 	if err != nil {
 		return err
 	}

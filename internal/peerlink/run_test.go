@@ -30,7 +30,7 @@ func TestConfigErrors(t *testing.T) {
 		"Socket is nil":                    func(c *Config) { c.Socket = nil },
 		"Identity is nil":                  func(c *Config) { c.Identity = nil },
 		"Addr is nil":                      func(c *Config) { c.Addr = nil },
-		"AcceptFloor is -1s":               func(c *Config) { c.AcceptFloor = -time.Second },
+		"MinAcceptTimeout is -1s":          func(c *Config) { c.MinAcceptTimeout = -time.Second },
 		"MaxPeers is -1":                   func(c *Config) { c.MaxPeers = -1 },
 		"must be less than IdleTimeout 5s": func(c *Config) { c.IdleTimeout, c.KeepAlive = 5*time.Second, 5*time.Second },
 	} {
@@ -70,7 +70,7 @@ func TestRunOnceAndCallsAfterTheEnd(t *testing.T) {
 func TestCallsWaitForRun(t *testing.T) {
 	m := newMesh(t)
 	m.node("b", hops(accepting))
-	l, err := New(Config{Socket: listenUDP(t), Identity: m.identity("a"), Addr: m.addr, Logger: slog.New(slog.DiscardHandler), AcceptFloor: time.Minute, DialTimeout: time.Minute})
+	l, err := New(Config{Socket: listenUDP(t), Identity: m.identity("a"), Addr: m.addr, Logger: slog.New(slog.DiscardHandler), MinAcceptTimeout: time.Minute, DialTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -249,7 +249,7 @@ func TestManyHandshakesMustProveTheirAddress(t *testing.T) {
 	a, _ := m.node("a", nil)
 	m.node("b", func(c *Config) {
 		c.Hops = http.HandlerFunc(accepting)
-		c.RetryAbove, c.Metrics = 1, NewMetrics(reg)
+		c.AddressValidationRate, c.Metrics = 1, NewMetrics(reg)
 	})
 	for range 4 {
 		hopOK(t, a, "b", request(t, "GET", "http://f/", ""))

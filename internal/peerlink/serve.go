@@ -94,10 +94,10 @@ func (l *Link) serveRequest(in *inboundConn, st *quic.Stream, fr frameReader, pa
 	}).WithContext(ctx)
 	w := newResponder(st, head.flags, head.method == http.MethodHead)
 	w.expectsContinue, w.handedOver = head.flags&flagExpectContinue != 0, &l.handedOver
-	body := &requestBody{st: st, w: w, r: r, fr: fr, bodyRemaining: head.size}
+	body := &requestBody{stream: st, w: w, r: r, frames: fr, bodyRemaining: head.size}
 	if head.flags&flagNoBody != 0 {
 		r.ContentLength, body.err = 0, io.EOF
-		body.fr.release() // the handler does not need the buffer
+		body.frames.release() // the handler does not need the buffer
 	} else {
 		r.Body = body
 		if head.flags&flagRequireConfirm != 0 {

@@ -53,7 +53,7 @@ func (w *world) config(h http.HandlerFunc) func(*Config) {
 	addr := &net.UDPAddr{IP: net.IPv4(10, 0, 0, w.next).To4(), Port: 7443}
 	socket := w.net.NewEndpoint(addr, simnet.NodeBiDiLinkSettings{Latency: cmp.Or(w.latency, oneWay)})
 	return func(c *Config) {
-		c.Socket, c.AcceptFloor, c.DialTimeout = socket, 0, 0
+		c.Socket, c.MinAcceptTimeout, c.DialTimeout = socket, 0, 0
 		if h != nil {
 			c.Hops = h
 		}
@@ -318,7 +318,7 @@ func TestSimJoinersLeave(t *testing.T) {
 			configB(c)
 			c.Join = http.HandlerFunc(stallUntilDone)
 		})
-		c, err := DialOn(t.Context(), joiner, nil, b.Addr().String(), identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return nil }))
+		c, err := DialFromSocket(t.Context(), joiner, nil, b.Addr().String(), identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return nil }))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -61,7 +61,7 @@ func (m *mesh) fenced(id perigee.NodeID, change func(*Config)) (*Link, *fence, f
 	m.t.Helper()
 	f, tcp := bothPorts(m.t)
 	l, stop := m.node(id, func(c *Config) {
-		c.Socket, c.TCP, c.RetryUDP = f, tcp, 20*time.Millisecond
+		c.Socket, c.TCP, c.UDPRetryInterval = f, tcp, 20*time.Millisecond
 		c.Hops, c.Control = http.HandlerFunc(echo), http.HandlerFunc(echo)
 		if change != nil {
 			change(c)
@@ -262,7 +262,7 @@ func TestPathHold(t *testing.T) {
 // TestHeadStart: a peer that UDP did not reach lately is reached without the wait for it.
 func TestHeadStart(t *testing.T) {
 	m := newMesh(t)
-	a, fence, _ := m.fenced("a", func(c *Config) { c.RetryUDP = time.Hour })
+	a, fence, _ := m.fenced("a", func(c *Config) { c.UDPRetryInterval = time.Hour })
 	b, _, _ := m.fenced("b", nil)
 	fence.up.Store(true)
 	hopOK(t, a, "b", request(t, "GET", "http://f/", ""))
@@ -283,7 +283,7 @@ func TestHeadStart(t *testing.T) {
 // way, long before it times out.
 func TestSilentRaw(t *testing.T) {
 	m := newMesh(t)
-	a, fence, _ := m.fenced("a", func(c *Config) { c.AcceptFloor, c.RetryUDP = 50*time.Millisecond, time.Hour })
+	a, fence, _ := m.fenced("a", func(c *Config) { c.MinAcceptTimeout, c.UDPRetryInterval = 50*time.Millisecond, time.Hour })
 	b, _, _ := m.fenced("b", nil)
 	raw, err := a.DialRaw(t.Context(), b.Addr())
 	if err != nil {
@@ -297,7 +297,7 @@ func TestSilentRaw(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer raw.Close()
-		return tunnelOf(raw.(*rawConn).conn.q) != nil
+		return tunnelOf(raw.(*rawConn).conn.quicConn) != nil
 	})
 }
 
@@ -345,7 +345,7 @@ func TestClientOverTCP(t *testing.T) {
 	defer joiner.Close()
 	for _, up := range []bool{true, false} {
 		fence.up.Store(up)
-		c, err := DialOn(t.Context(), joiner, port, b.Addr().String(), joinerTLS())
+		c, err := DialFromSocket(t.Context(), joiner, port, b.Addr().String(), joinerTLS())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -353,8 +353,8 @@ func TestClientOverTCP(t *testing.T) {
 		if err != nil || readBody(t, resp) != "hello" || c.OverTCP() != up {
 			t.Errorf("fence up is %v: %v, over TCP is %v", up, err, c.OverTCP())
 		}
-		if err := b.CheckReachable(t.Context(), addrPort(joiner.LocalAddr())); err != nil || !c.Probed() {
-			t.Errorf("fence up is %v: reach: %v, probed %v", up, err, c.Probed())
+		if err := b.CheckReachable(t.Context(), addrPort(joiner.LocalAddr())); err != nil || !c.ReceivedProbe() {
+			t.Errorf("fence up is %v: reach: %v, probed %v", up, err, c.ReceivedProbe())
 		}
 		if err := c.Close(); err != nil {
 			t.Error(err)

@@ -18,7 +18,7 @@ func (x *clientStream) sendBody(r *http.Request) {
 
 // sendConfirm acknowledges the accepted frame, which allows the worker to start.
 func (x *clientStream) sendConfirm() {
-	w := frameWriter{w: x.st}
+	w := frameWriter{w: x.stream}
 	w.writeFrame(frameConfirm, func(b []byte) []byte { return b })
 	_ = w.flush() // reading the response reports the error
 }
@@ -52,7 +52,7 @@ func (x *clientStream) copyBody(r *http.Request) {
 	var stopped *quic.StreamError
 	switch {
 	case err == nil:
-		_ = x.st.Close()
+		_ = x.stream.Close()
 	case errors.As(err, &stopped) && stopped.Remote:
 		// The worker stopped reading the body or reset the whole stream. Reading the response shows which.
 	default:
@@ -61,7 +61,7 @@ func (x *clientStream) copyBody(r *http.Request) {
 }
 
 func (x *clientStream) copyFrames(r *http.Request) error {
-	w := frameWriter{w: x.st}
+	w := frameWriter{w: x.stream}
 	defer w.discard()
 	promised := int64(-1)
 	if r.ContentLength > 0 {

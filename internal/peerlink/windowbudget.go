@@ -11,7 +11,7 @@ import (
 // closes. It is safe for concurrent use.
 type windowBudget struct {
 	remainingBytes atomic.Int64
-	granted        sync.Map // *quic.Conn -> *atomic.Int64
+	bytesByConn    sync.Map // *quic.Conn -> *atomic.Int64
 }
 
 func newWindowBudget(n int64) *windowBudget {
@@ -20,11 +20,11 @@ func newWindowBudget(n int64) *windowBudget {
 	return b
 }
 
-func (b *windowBudget) addConn(q *quic.Conn) { b.granted.Store(q, new(atomic.Int64)) }
+func (b *windowBudget) addConn(q *quic.Conn) { b.bytesByConn.Store(q, new(atomic.Int64)) }
 
 // allowIncrease is quic.Config.AllowConnectionWindowIncrease.
 func (b *windowBudget) allowIncrease(q *quic.Conn, delta uint64) bool {
-	g, ok := b.granted.Load(q)
+	g, ok := b.bytesByConn.Load(q)
 	if !ok || delta > maxConnWindow {
 		return false // the connection is not registered, or the increase is too large
 	}
@@ -37,7 +37,7 @@ func (b *windowBudget) allowIncrease(q *quic.Conn, delta uint64) bool {
 }
 
 func (b *windowBudget) removeConn(q *quic.Conn) {
-	if g, ok := b.granted.LoadAndDelete(q); ok {
+	if g, ok := b.bytesByConn.LoadAndDelete(q); ok {
 		b.remainingBytes.Add(g.(*atomic.Int64).Load())
 	}
 }

@@ -93,13 +93,13 @@ func (p *Project) packModule(ctx context.Context, progress io.Writer) (*bundle.A
 	if err != nil {
 		return nil, err
 	}
-	config, unadapted := gobuild.Unadapted(archive.Wasm)
+	config, unadapted := gobuild.DetectMissingAdapter(archive.Wasm)
 	if !unadapted {
 		return archive, nil
 	}
 	problem := p.Manifest.Wasm + " is a Go server or Lambda function, which cannot receive requests as it was built"
 	if goModuleDir(p.realDir) == "" {
-		return nil, fmt.Errorf("%s: deploy the directory with its source, or %s", problem, gobuild.Alternative)
+		return nil, fmt.Errorf("%s: deploy the directory with its source, or %s", problem, gobuild.ManualAdapterAdvice)
 	}
 	p.warn(`%s, so it was rebuilt from the current source: replace wasm with source = "main.go" in perigee.toml, and pass any build flags in GOFLAGS`, problem)
 	if archive, err = p.packGo(ctx, progress, config); err != nil {
@@ -130,7 +130,7 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 	}
 	// Included files take the place of the static files. They stay private, because the adapter never calls next.
 	packed, rules := *m, ""
-	if module.Adapted && m.Files == "" {
+	if module.UsesAdapter && m.Files == "" {
 		if rules, err = p.goIncludeRules(); err != nil {
 			return nil, err
 		}

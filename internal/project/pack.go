@@ -76,7 +76,7 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 		program.Notes = append(program.Notes, fmt.Sprintf("the variable TZ has no effect, because local time is always UTC: pass timeZone: %q to Intl and the toLocaleString methods", zone))
 	}
 	// A program that uses env.ASSETS was written for Workers, so it expects their rules for paths.
-	if m.Assets.IsZero() && m.Fallback == "" && m.NotFound == "" && p.bindingByName(assetsBinding).Type == bindAssets && program.Mentions(assetsBinding) {
+	if m.Assets.IsZero() && m.Fallback == "" && m.NotFound == "" && p.bindingByName(assetsBinding).Type == bindAssets && program.ContainsWord(assetsBinding) {
 		m.Assets.HTMLHandling = defaultHTMLHandling
 	}
 	return program, nil

@@ -87,7 +87,9 @@ func Load(path string, o Options) (*Project, error) {
 }
 
 // IsSourceFile reports whether a path names a source file. A directory may also have a name such as next.js.
-func IsSourceFile(path string) bool { return (source.Is(path) || isGo(path)) && !isDir(path) }
+func IsSourceFile(path string) bool {
+	return (source.IsSupportedFile(path) || isGo(path)) && !isDir(path)
+}
 
 // IsSharedConfig reports whether a path names a Wrangler configuration or the manifest beside one. Such a file is
 // only meaningful together with its directory.
@@ -211,7 +213,7 @@ func (p *Project) completeManifest(file string, sourceNamed bool) error {
 	if isGo(p.entryFile) {
 		return p.completeGoManifest()
 	}
-	if p.entryFile != "" && !source.Is(p.entryFile) && filepath.Ext(p.entryFile) != "" {
+	if p.entryFile != "" && !source.IsSupportedFile(p.entryFile) && filepath.Ext(p.entryFile) != "" {
 		return fmt.Errorf("source: %s is not JavaScript, TypeScript, Python or Go: for a WebAssembly module, use the key wasm", p.entryFile)
 	}
 	if !sourceNamed {

@@ -17,10 +17,10 @@ import (
 
 // pythonEngine describes the embedded Python engine to the installer.
 var pythonEngine = pyproject.Engine{
-	Python:       "3.14",
-	Pydantic:     engine.Pydantic,
-	PydanticCore: engine.PydanticCore,
-	Native:       []string{"pydantic_core", "bcrypt", "cryptography", "_argon2_cffi_bindings"},
+	Python:         "3.14",
+	Pydantic:       engine.Pydantic,
+	PydanticCore:   engine.PydanticCore,
+	NativePackages: []string{"pydantic_core", "bcrypt", "cryptography", "_argon2_cffi_bindings"},
 }
 
 // loadPython loads the project of a Python file, or of a module:attribute reference in the working directory.

@@ -71,7 +71,7 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 			m.Build = "cd '" + strings.ReplaceAll(c.Build.Cwd, "'", `'\''`) + "' && " + m.Build
 		}
 	}
-	o.Modules, o.Workers = append(o.Modules, "callee"), true
+	o.Modules, o.HasWranglerConfig = append(o.Modules, "callee"), true
 	o.Define, o.Alias, o.KeepNames, o.TSConfig = c.Define, c.Alias, c.KeepNames, p.relativeToProject(c.File, c.TSConfig)
 	for _, rule := range c.Rules {
 		for _, glob := range rule.Globs {
@@ -222,7 +222,7 @@ func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 		}
 		p.config.Bindings = append(p.config.Bindings, b)
 	}
-	for _, name := range c.Unusable {
+	for _, name := range c.UnsupportedBindings {
 		p.config.Bindings = append(p.config.Bindings, binding{Name: name, Type: bindUnsupported})
 	}
 	seen := map[string]bool{}

@@ -71,7 +71,7 @@ func (c *collector) addInstalled(site string, skip []string) error {
 	if err != nil {
 		return err
 	}
-	if err := c.walk(walkState{diskPath: site, bundlePath: LibDir, perigeeignoreRules: rules.Below(LibDir), skipPatterns: skip}); err != nil {
+	if err := c.walk(walkState{diskPath: site, bundlePath: LibDir, perigeeignoreRules: rules.UnderDir(LibDir), skipPatterns: skip}); err != nil {
 		return err
 	}
 	for _, target := range editableTargets(site) {

@@ -34,17 +34,17 @@ type Config struct {
 type Engine struct {
 	Python                 string   // such as "3.14"
 	Pydantic, PydanticCore string   // the latest supported versions; "" = do not check
-	Native                 []string // top-level packages whose native modules the engine replaces
+	NativePackages         []string // top-level packages whose native modules the engine replaces
 }
 
 // Contents is a collected project. All paths are relative to the project and use slashes.
 type Contents struct {
-	Files    map[string][]byte
-	Module   string            // the dotted name of the main module
-	Path     []string          // the module search path
-	Native   []string          // dotted names of the native modules that were left out
-	Omitted  map[string]string // the reason for each file or directory that was left out
-	Warnings []string
+	Files                map[string][]byte
+	Module               string            // the dotted name of the main module
+	Path                 []string          // the module search path
+	OmittedNativeModules []string          // dotted names of the native modules that were left out
+	Omitted              map[string]string // the reason for each file or directory that was left out
+	Warnings             []string
 }
 
 type collector struct {
@@ -108,10 +108,10 @@ func (c *collector) warnAboutOmissions() {
 			c.warn("left out (%s): %s; %s", o.reason, strings.Join(names, ", "), o.advice)
 		}
 	}
-	if len(c.Native) > 0 {
-		slices.Sort(c.Native)
-		c.Native = slices.Compact(c.Native)
-		c.warn("native modules are left out, so their packages work only if they have a pure Python fallback: %s", strings.Join(c.Native, ", "))
+	if len(c.OmittedNativeModules) > 0 {
+		slices.Sort(c.OmittedNativeModules)
+		c.OmittedNativeModules = slices.Compact(c.OmittedNativeModules)
+		c.warn("native modules are left out, so their packages work only if they have a pure Python fallback: %s", strings.Join(c.OmittedNativeModules, ", "))
 	}
 }
 

@@ -23,7 +23,7 @@ type files map[string]string
 
 const site = ".venv/lib/python3.14/site-packages/"
 
-var testEngine = Engine{Python: "3.14", Pydantic: "2.14.4", PydanticCore: "2.50.5", Native: []string{"pydantic_core"}}
+var testEngine = Engine{Python: "3.14", Pydantic: "2.14.4", PydanticCore: "2.50.5", NativePackages: []string{"pydantic_core"}}
 
 func must(t *testing.T, err error) {
 	t.Helper()

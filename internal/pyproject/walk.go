@@ -200,9 +200,9 @@ func (c *collector) omitNative(name string) {
 	dir, base := path.Split(strings.TrimPrefix(name, LibDir+"/"))
 	top, _, _ := strings.Cut(dir, "/")
 	// Directories such as numpy.libs hold shared libraries, which are not modules.
-	if !strings.Contains(dir, ".") && !slices.Contains(c.Engine.Native, top) {
+	if !strings.Contains(dir, ".") && !slices.Contains(c.Engine.NativePackages, top) {
 		module, _, _ := strings.Cut(base, ".")
-		c.Native = append(c.Native, strings.ReplaceAll(dir, "/", ".")+module)
+		c.OmittedNativeModules = append(c.OmittedNativeModules, strings.ReplaceAll(dir, "/", ".")+module)
 	}
 }
 

@@ -28,7 +28,7 @@ func OpenGenesis(encoded []byte) ([]Epoch, error) {
 			return nil, fmt.Errorf("genesis record: %w", err)
 		}
 		epochs = append(epochs, e)
-		raw, end = e.Genesis.Before, e.Genesis.Until
+		raw, end = e.Genesis.PreviousGenesis, e.Genesis.Until
 	}
 	slices.Reverse(epochs)
 	for i, e := range epochs {
@@ -55,7 +55,7 @@ func decodeEpoch(raw []byte, end HLC) (e Epoch, err error) {
 		return e, fmt.Errorf("expected a genesis record, got a %s record", r.Kind)
 	case r.Cluster != g.Cluster:
 		return e, errors.New("the envelope and the payload have different cluster IDs")
-	case (g.Before == nil) != (g.Until == 0) || g.Until >= r.HLC || r.HLC > end:
+	case (g.PreviousGenesis == nil) != (g.Until == 0) || g.Until >= r.HLC || r.HLC > end:
 		return e, errors.New("its epoch overlaps the previous epoch")
 	}
 	if err := r.Verify(g.Operator); err != nil {

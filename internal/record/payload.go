@@ -46,7 +46,7 @@ func (k Kind) newPayload() Payload {
 	case KindPointer:
 		return new(Pointer)
 	case KindWeb:
-		return new(Web)
+		return new(SharedTLSData)
 	case KindSecret:
 		return new(Secret)
 	case KindPurge:
@@ -66,10 +66,10 @@ type Genesis struct {
 	Root     []byte            `json:"root"`     // DER of the CA certificate that node certificates chain to
 	WebRoot  []byte            `json:"web_root"` // DER of the CA certificate for hosts without a public name
 
-	// Before and Until are set after a restore. Before is the previous epoch's genesis record, and Until is the latest
-	// timestamp in the backup. Later records of the previous epoch are invalid.
-	Before []byte `json:"before,omitempty"`
-	Until  HLC    `json:"until,omitempty"`
+	// PreviousGenesis and Until are set after a restore. PreviousGenesis is the previous epoch's genesis record, and
+	// Until is the latest timestamp in the backup. Later records of the previous epoch are invalid.
+	PreviousGenesis []byte `json:"before,omitempty"`
+	Until           HLC    `json:"until,omitempty"`
 }
 
 // TokenKind is the role that a token grants.
@@ -214,9 +214,9 @@ type Pointer struct {
 // MaxPast bounds Pointer.Past.
 const MaxPast = 64
 
-// Web is TLS data shared between nodes: a certificate with its key, an ACME account, the history of certificate orders,
+// SharedTLSData is TLS data shared between nodes: a certificate with its key, an ACME account, the history of certificate orders,
 // or session ticket keys. An issuer node writes it. The latest record for each Item and Name wins.
-type Web struct {
+type SharedTLSData struct {
 	Item    perigee.WebItem `json:"item"`
 	Name    string          `json:"name"`    // host or wildcard (certificate, orders), directory URL (account), host or "*" (tickets)
 	Version uint64          `json:"version"` // authenticated with the envelope, to prevent substitution
@@ -247,14 +247,14 @@ type Home struct {
 	Chain    [][]byte       `json:"chain"`             // DER certificates of the node, leaf first, without the root
 }
 
-func (*Home) kind() Kind     { return KindHome }
-func (*Purge) kind() Kind    { return KindPurge }
-func (*Secret) kind() Kind   { return KindSecret }
-func (*Web) kind() Kind      { return KindWeb }
-func (*Genesis) kind() Kind  { return KindGenesis }
-func (*Token) kind() Kind    { return KindToken }
-func (*Redeem) kind() Kind   { return KindRedeem }
-func (*Revoke) kind() Kind   { return KindRevoke }
-func (*Region) kind() Kind   { return KindRegion }
-func (*Revision) kind() Kind { return KindRevision }
-func (*Pointer) kind() Kind  { return KindPointer }
+func (*Home) kind() Kind          { return KindHome }
+func (*Purge) kind() Kind         { return KindPurge }
+func (*Secret) kind() Kind        { return KindSecret }
+func (*SharedTLSData) kind() Kind { return KindWeb }
+func (*Genesis) kind() Kind       { return KindGenesis }
+func (*Token) kind() Kind         { return KindToken }
+func (*Redeem) kind() Kind        { return KindRedeem }
+func (*Revoke) kind() Kind        { return KindRevoke }
+func (*Region) kind() Kind        { return KindRegion }
+func (*Revision) kind() Kind      { return KindRevision }
+func (*Pointer) kind() Kind       { return KindPointer }

@@ -25,7 +25,7 @@ var Licenses string
 //go:embed guest.zip
 var guestArchive string
 
-// Guest returns the source files of the guest module, without tests.
-func Guest() (fs.FS, error) {
+// GuestModuleFiles returns the source files of the guest module, without tests.
+func GuestModuleFiles() (fs.FS, error) {
 	return zip.NewReader(strings.NewReader(guestArchive), int64(len(guestArchive)))
 }

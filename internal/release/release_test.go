@@ -100,7 +100,7 @@ func TestGuest(t *testing.T) {
 	check(t, err)
 	want["LICENSE"] = license
 	// Compare the contents, because compressed bytes can differ between Go releases.
-	if got, err := Guest(); err == nil && maps.EqualFunc(sources(t, got), want, bytes.Equal) {
+	if got, err := GuestModuleFiles(); err == nil && maps.EqualFunc(sources(t, got), want, bytes.Equal) {
 		return
 	}
 	if !*update {

@@ -153,7 +153,7 @@ func (f *File) verify() error {
 	if err != nil {
 		return err
 	}
-	if !now.Made.Equal(f.Made) {
+	if !now.CreatedAt.Equal(f.CreatedAt) {
 		return fmt.Errorf("%s was replaced by a different backup", f.Path)
 	}
 	f.Backup = now.Backup

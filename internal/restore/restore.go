@@ -25,9 +25,9 @@ import (
 
 // File is a verified backup file.
 type File struct {
-	Path   string       `json:"path"`
-	Made   time.Time    `json:"made"`
-	Backup *join.Backup `json:"-"`
+	Path      string       `json:"path"`
+	CreatedAt time.Time    `json:"made"`
+	Backup    *join.Backup `json:"-"`
 }
 
 // Open reads and verifies a backup file.
@@ -45,7 +45,7 @@ func Open(path string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("verify %s: %w", path, err)
 	}
-	return &File{Path: abs, Made: b.Made, Backup: b}, nil
+	return &File{Path: abs, CreatedAt: b.Made, Backup: b}, nil
 }
 
 // AvailableData reduces a list of needs to the data that the file contains.
@@ -75,7 +75,7 @@ func (f *File) Send(ctx context.Context, offers []admin.RestoreNeed, dial Dialer
 	}
 	var errs []error
 	for id, offers := range byNode {
-		d := nodeTransfer{file: f, offers: offers, failed: map[string]error{}}
+		d := nodeTransfer{file: f, availableData: offers, failed: map[string]error{}}
 		if err := d.run(ctx, id, dial); err != nil {
 			errs = append(errs, err)
 			continue
@@ -93,10 +93,10 @@ func (f *File) Send(ctx context.Context, offers []admin.RestoreNeed, dial Dialer
 
 // nodeTransfer is the transfer from one file to one node.
 type nodeTransfer struct {
-	file   *File
-	client *admin.Client
-	offers []admin.RestoreNeed
-	failed map[string]error // by function
+	file          *File
+	client        *admin.Client
+	availableData []admin.RestoreNeed
+	failed        map[string]error // by function
 }
 
 // run reads the file twice. State and engines go first, because a node runs a function's health check as soon as it
@@ -117,7 +117,7 @@ func (d *nodeTransfer) run(ctx context.Context, id perigee.NodeID, dial Dialer) 
 	err = d.scanBackup(ctx, func(o admin.RestoreNeed) []perigee.Digest { return o.Engines }, func(function string, part []byte) error {
 		if current == nil || current.function != function { // the parts of a function are consecutive
 			finish(nil)
-			if !slices.ContainsFunc(d.offers, func(o admin.RestoreNeed) bool { return o.State && o.Function == function }) {
+			if !slices.ContainsFunc(d.availableData, func(o admin.RestoreNeed) bool { return o.State && o.Function == function }) {
 				return ctx.Err()
 			}
 			current = startStateUpload(ctx, client, function)
@@ -144,7 +144,7 @@ func (d *nodeTransfer) scanBackup(ctx context.Context, wanted func(admin.Restore
 		State:  state,
 		Bundle: func(digest perigee.Digest, size int64, r io.Reader) error {
 			var users []string
-			for _, o := range d.offers {
+			for _, o := range d.availableData {
 				if d.failed[o.Function] == nil && slices.Contains(wanted(o), digest) {
 					users = append(users, o.Function)
 				}

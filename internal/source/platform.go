@@ -25,13 +25,13 @@ type Platform struct {
 	// one of Modules routes requests to them.
 	Functions []string
 
-	Define, Alias map[string]string // as in esbuild
-	TSConfig      string
-	Node          bool // resolve packages as Node.js does, without waiting for the program to show that it needs this
-	KeepNames     bool
-	Workers       bool     // the project has a wrangler configuration
-	Rules         []Rule   // the first match applies
-	Ignore        []string // unsupported globals that the program may mention
+	Define, Alias     map[string]string // as in esbuild
+	TSConfig          string
+	Node              bool // resolve packages as Node.js does, without waiting for the program to show that it needs this
+	KeepNames         bool
+	HasWranglerConfig bool     // the project has a wrangler configuration
+	Rules             []Rule   // the first match applies
+	Ignore            []string // unsupported globals that the program may mention
 }
 
 // Rule makes matching files importable as text or as an ArrayBuffer.
@@ -123,8 +123,8 @@ func (p *Platform) checkGlobals(script []byte) (warnings []string, err error) {
 	return warnings, nil
 }
 
-// Mentions reports whether the JavaScript of the project or of its packages contains a word.
-func (p *Program) Mentions(word string) bool {
+// ContainsWord reports whether the JavaScript of the project or of its packages contains a word.
+func (p *Program) ContainsWord(word string) bool {
 	return containsWord(programText(p.unadaptedScript), word)
 }
 

@@ -23,7 +23,7 @@ func PythonProgram(entry string, c *pyproject.Contents, settings map[string]any)
 	// The runtime uses the omitted modules to explain a failed import.
 	omitted := maps.Clone(c.Omitted)
 	maps.DeleteFunc(omitted, func(name, _ string) bool { return !IsPython(name) })
-	config := map[string]any{"file": entry, "module": c.Module, "path": c.Path, "compiled": append([]string{}, c.Native...), "omitted": omitted}
+	config := map[string]any{"file": entry, "module": c.Module, "path": c.Path, "compiled": append([]string{}, c.OmittedNativeModules...), "omitted": omitted}
 	maps.Copy(config, settings)
 	text, err := json.Marshal(config)
 	if err != nil {
@@ -58,9 +58,9 @@ func PythonCompiler() map[string][]byte {
 
 // PythonModule is a source file that can be compiled ahead of time.
 type PythonModule struct {
-	Source   []byte
-	Bytecode string // the key of Program.Files at which the runtime looks for the result
-	Own      bool   // true for the project's own modules, false for packages and the runtime
+	Source    []byte
+	Bytecode  string // the key of Program.Files at which the runtime looks for the result
+	InProject bool   // true for the project's own modules, false for packages and the runtime
 }
 
 // minPrecompileBytes is the amount of source, in bytes, that a node compiles faster than the compiler can be started.

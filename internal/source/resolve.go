@@ -28,7 +28,7 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 	setupEmbedded(b)
 	p.deno.setup(b)
 	setupNode(b)
-	if !p.platform.Workers {
+	if !p.platform.HasWranglerConfig {
 		preferNodePostgres(b)
 	}
 	p.setupNodeProject(b)

@@ -32,8 +32,8 @@ const (
 	sourceMapName = "source.js.map"
 )
 
-// Is reports whether Bundle supports a file's extension.
-func Is(file string) bool { return IsPython(file) || IsJavaScript(file) }
+// IsSupportedFile reports whether Bundle supports a file's extension.
+func IsSupportedFile(file string) bool { return IsPython(file) || IsJavaScript(file) }
 
 // IsJavaScript reports whether a file has a JavaScript or TypeScript extension.
 func IsJavaScript(file string) bool {

@@ -111,7 +111,7 @@ func TestReplaceCut(t *testing.T) {
 			d := simdisk.New()
 			must(t, d.MkdirAll("/n"))
 			must(t, vfs.Replace(d, "/n/f", old))
-			d.CutAt = d.Steps() + cutAt
+			d.PowerFailsAtStep = d.WriteSteps() + cutAt
 			err := vfs.Replace(d, "/n/f", now)
 			got := d.Crash(rand.New(rand.NewPCG(seed, uint64(cutAt)))).Get("/n/f")
 			if !bytes.Equal(got, now) && (err == nil || !bytes.Equal(got, old)) {

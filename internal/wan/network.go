@@ -10,7 +10,7 @@ import (
 )
 
 // Network simulates a wide-area network between the wrapped sockets of one process. It is safe for concurrent use.
-// Changes take effect immediately, and Block and Cut also drop packets in flight.
+// Changes take effect immediately, and Block and SetPartitioned also drop packets in flight.
 type Network struct {
 	rtt func(from, to perigee.Region) time.Duration
 
@@ -36,7 +36,7 @@ type address struct {
 	text string
 }
 
-// New returns a network that delays each packet by half of rtt(from, to). rtt, for example from Table.Between, is
+// New returns a network that delays each packet by half of rtt(from, to). rtt, for example from Table.RTTFunc, is
 // called concurrently for every packet. A result of zero or less means no delay.
 func New(rtt func(from, to perigee.Region) time.Duration) *Network {
 	return &Network{
@@ -81,9 +81,9 @@ func (n *Network) Block(a, b perigee.Region, blocked bool) {
 	n.blocked[regionPair{a, b}], n.blocked[regionPair{b, a}] = blocked, blocked
 }
 
-// Cut isolates a region or reconnects it. All packets that wrapped sockets send to or from an isolated region are
+// SetPartitioned isolates a region or reconnects it. All packets that wrapped sockets send to or from an isolated region are
 // dropped. Packets from sockets outside the network still arrive, but get no reply.
-func (n *Network) Cut(region perigee.Region, cut bool) {
+func (n *Network) SetPartitioned(region perigee.Region, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.isolated[region] = cut

@@ -25,7 +25,7 @@ type world struct {
 func newWorld(t *testing.T) *world {
 	t.Helper()
 	e := newEther()
-	n := New(Published().Between(perigee.BuiltinRegions()))
+	n := New(PublishedRTTs().RTTFunc(perigee.BuiltinRegions()))
 	w := &world{
 		ether: e, net: n,
 		fra: n.Wrap(e.listen(t, "127.0.0.1:1"), "fra"),
@@ -260,7 +260,7 @@ func TestCut(t *testing.T) {
 		defer neighbour.Close()
 		send(t, w.fra, w.wdc, "under way when it happens")
 		send(t, w.wdc, w.syd, "under way when it happens")
-		w.net.Cut("wdc", true)
+		w.net.SetPartitioned("wdc", true)
 		for _, to := range []net.PacketConn{w.fra, w.syd, neighbour, stranger} {
 			send(t, w.wdc, to, "x")
 		}
@@ -270,7 +270,7 @@ func TestCut(t *testing.T) {
 		if fra, wdc, syd, near, out := arrived(w.fra), arrived(w.wdc), arrived(w.syd), arrived(neighbour), len(stranger.in); fra+wdc+near+out != 0 || syd != 1 {
 			t.Errorf("arrived at fra %d, wdc %d, its neighbour %d, a stranger %d, syd %d: want 0, 0, 0, 0, 1", fra, wdc, near, out, syd)
 		}
-		w.net.Cut("wdc", false)
+		w.net.SetPartitioned("wdc", false)
 		send(t, w.wdc, w.fra, "healed")
 		if got := receive(t, w.fra); got != "healed" {
 			t.Errorf("received %q", got)

@@ -31,8 +31,8 @@ type regionPair struct{ from, to perigee.Region }
 //go:embed wan-rtt.csv
 var publishedCSV string
 
-// Published returns the round-trip times of wan-rtt.csv; the file names its source.
-var Published = sync.OnceValue(func() *Table {
+// PublishedRTTs returns the round-trip times of wan-rtt.csv; the file names its source.
+var PublishedRTTs = sync.OnceValue(func() *Table {
 	t, err := parseTable(publishedCSV)
 	if err != nil {
 		panic(fmt.Sprintf("wan: wan-rtt.csv: %v", err)) // embedded at build time
@@ -77,8 +77,8 @@ func (t *Table) RTT(a, b perigee.Region, pa, pb perigee.Point) time.Duration {
 	return pa.EstimateRTT(pb)
 }
 
-// Between returns an RTT function for New. Regions missing from the catalogue are placed at 0°N 0°E.
-func (t *Table) Between(regions *perigee.Regions) func(from, to perigee.Region) time.Duration {
+// RTTFunc returns an RTT function for New. Regions missing from the catalogue are placed at 0°N 0°E.
+func (t *Table) RTTFunc(regions *perigee.Regions) func(from, to perigee.Region) time.Duration {
 	return func(from, to perigee.Region) time.Duration {
 		a, _ := regions.Lookup(from)
 		b, _ := regions.Lookup(to)

@@ -12,7 +12,7 @@ import (
 
 func TestPublishedFigures(t *testing.T) {
 	regions := perigee.BuiltinRegions()
-	rtt := Published().Between(regions)
+	rtt := PublishedRTTs().RTTFunc(regions)
 	for _, tc := range []struct {
 		from, to perigee.Region
 		want     time.Duration
@@ -30,14 +30,14 @@ func TestPublishedFigures(t *testing.T) {
 			t.Errorf("%s to %s: %v, want %v", tc.from, tc.to, got, tc.want)
 		}
 	}
-	if got := len(Published().rtt); got != 100 {
+	if got := len(PublishedRTTs().rtt); got != 100 {
 		t.Errorf("%d published figures, want 10 x 10", got)
 	}
 }
 
 func TestPublishedFiguresArePossible(t *testing.T) {
 	regions := perigee.BuiltinRegions()
-	for p, d := range Published().rtt {
+	for p, d := range PublishedRTTs().rtt {
 		a, okA := regions.Lookup(p.from)
 		b, okB := regions.Lookup(p.to)
 		if !okA || !okB {
@@ -48,7 +48,7 @@ func TestPublishedFiguresArePossible(t *testing.T) {
 		if d < light {
 			t.Errorf("%s to %s: %v is faster than light in fibre (%v): a row or column is misplaced", p.from, p.to, d, light)
 		}
-		if back := Published().rtt[regionPair{p.to, p.from}]; math.Abs((d - back).Seconds()) > 0.005 {
+		if back := PublishedRTTs().rtt[regionPair{p.to, p.from}]; math.Abs((d - back).Seconds()) > 0.005 {
 			t.Errorf("%s to %s: %v there, %v back: a row or column is misplaced", p.from, p.to, d, back)
 		}
 	}
@@ -58,7 +58,7 @@ func TestEstimateWhereNothingIsPublished(t *testing.T) {
 	regions := perigee.BuiltinRegions()
 	fra, _ := regions.Lookup("fra")
 	waw, _ := regions.Lookup("waw")
-	got := Published().RTT("fra", "waw", fra.Point, waw.Point)
+	got := PublishedRTTs().RTT("fra", "waw", fra.Point, waw.Point)
 	if want := fra.Point.EstimateRTT(waw.Point); got != want || got < 10*time.Millisecond || got > 25*time.Millisecond {
 		t.Errorf("fra to waw: %v, want the estimate %v, between 10 and 25 ms", got, want)
 	}
@@ -78,8 +78,8 @@ func TestParseTableRefuses(t *testing.T) {
 	}
 }
 
-func ExampleTable_Between() {
-	rtt := Published().Between(perigee.BuiltinRegions())
+func ExampleTable_RTTFunc() {
+	rtt := PublishedRTTs().RTTFunc(perigee.BuiltinRegions())
 	fmt.Println(rtt("fra", "wdc"))
 	fmt.Println(rtt("fra", "fra"))
 	// Output:

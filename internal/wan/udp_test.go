@@ -106,7 +106,7 @@ func TestEverythingAtOnce(t *testing.T) {
 		for i := range 300 {
 			n.SetLoss("a", "b", float64(i%3)/2)
 			n.Block("b", "c", i%2 == 0)
-			n.Cut("c", i%5 == 0)
+			n.SetPartitioned("c", i%5 == 0)
 			n.Wrap(listenUDP(t), "a").Close()
 		}
 	})

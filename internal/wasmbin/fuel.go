@@ -131,9 +131,9 @@ func (w *rewriter) emitRefillIfExhausted(e *encoder) {
 // funcRewriter adds fuel and stack metering to one function.
 type funcRewriter struct {
 	*rewriter
-	typ    FuncType
-	out    encoder
-	copied int // input offset up to which code has been copied to out
+	typ          FuncType
+	out          encoder
+	copiedOffset int // input offset up to which code has been copied to out
 
 	size             int    // body size in bytes
 	locals           uint32 // original number of parameters and locals
@@ -163,7 +163,7 @@ func (f *funcRewriter) parseBody() {
 		f.pos++
 	}
 	f.localDecls = f.b[at:f.pos]
-	f.copied = f.pos
+	f.copiedOffset = f.pos
 	f.cost = f.scanRewritePoints()
 	f.placeCharges()
 }
@@ -310,37 +310,37 @@ func (f *funcRewriter) emitInstructions(wrapped bool) {
 		case opBr, opBrIf:
 			f.copyTo(p.offset)
 			f.out.appendOp(p.op, label(p.index))
-			f.copied = p.nextOffset
+			f.copiedOffset = p.nextOffset
 		case opBrTable:
 			if shifted != 0 {
 				f.copyTo(p.offset + 1)
-				labels := reader{b: f.b, pos: f.copied, end: p.nextOffset}
+				labels := reader{b: f.b, pos: f.copiedOffset, end: p.nextOffset}
 				n := labels.u32()
 				f.out.u32(n)
 				for range n + 1 {
 					f.out.u32(label(labels.u32()))
 				}
-				f.copied = p.nextOffset
+				f.copiedOffset = p.nextOffset
 			}
 		case opReturn:
 			if wrapped {
 				f.copyTo(p.offset)
 				f.out.appendOp(opBr, label(open))
-				f.copied = p.nextOffset
+				f.copiedOffset = p.nextOffset
 			}
 		case opCall, opRefFunc:
 			f.copyTo(p.offset)
 			f.out.appendOp(p.op, f.remapFuncIndex(p.index))
-			f.copied = p.nextOffset
+			f.copiedOffset = p.nextOffset
 		case opI32RemS, opI32RemU, opI64RemS, opI64RemU:
 			f.copyTo(p.offset)
 			f.emitRemainderAsDivision(p.op)
-			f.copied = p.nextOffset
+			f.copiedOffset = p.nextOffset
 		case opPrefixFC: // the length is on top of the stack
 			f.copyTo(p.offset)
 			if p.index != 0 {
 				f.out.appendOp(opCall, p.index)
-				f.copied = p.nextOffset
+				f.copiedOffset = p.nextOffset
 				continue
 			}
 			f.out.appendOp(opLocalTee, f.bulkLengthLocal)
@@ -395,6 +395,6 @@ func (f *funcRewriter) emitFuelCharge(n int64) {
 
 // copyTo copies the input to the output up to the given offset.
 func (f *funcRewriter) copyTo(at int) {
-	f.out = append(f.out, f.b[f.copied:at]...)
-	f.copied = at
+	f.out = append(f.out, f.b[f.copiedOffset:at]...)
+	f.copiedOffset = at
 }

@@ -24,7 +24,7 @@ func (w *rewriter) extractDataSegments() encoder {
 			w.fail(at, "data", "a data segment of %d bytes at %d lies outside the memory of %d", len(content), offset, size)
 		}
 		if len(content) > 0 {
-			w.result.Image = append(w.result.Image, Chunk{Offset: offset, Bytes: content})
+			w.result.Image = append(w.result.Image, MemoryChunk{Offset: offset, Bytes: content})
 		}
 		e = append(e, 1, 0)
 	}

@@ -19,10 +19,10 @@ type Format int
 
 // The formats that Sniff recognizes.
 const (
-	Unknown   Format = iota // not WebAssembly
-	Core                    // a core module, version 1 of the binary format
-	Component               // a component (layer 1)
-	Other                   // WebAssembly with an unknown version or layer
+	Unknown        Format = iota // not WebAssembly
+	Core                         // a core module, version 1 of the binary format
+	Component                    // a component (layer 1)
+	UnknownVersion               // WebAssembly with an unknown version or layer
 )
 
 // Sniff detects a file's format from its first eight bytes.
@@ -36,7 +36,7 @@ func Sniff(b []byte) Format {
 	case [4]byte{0x0d, 0, 1, 0}:
 		return Component
 	}
-	return Other
+	return UnknownVersion
 }
 
 // ValueType is the type of a value, by its byte in the binary format.
@@ -173,7 +173,7 @@ func checkModule(b []byte, part bool) (m *Module, err error) {
 		return nil, &Error{Rule: "not-wasm", Detail: "the file does not start with \"\\0asm\" and a version"}
 	case Component:
 		return nil, &Error{Rule: "component", Detail: "the file is a component, not a core module"}
-	case Other:
+	case UnknownVersion:
 		return nil, &Error{Rule: "version", Offset: 4, Detail: fmt.Sprintf("binary format % x is unknown; want version 1 (01 00 00 00)", b[4:8])}
 	}
 	c := moduleChecker{reader: reader{b: b, pos: 8, end: len(b)}, willBeLinked: part}

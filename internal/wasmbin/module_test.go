@@ -58,7 +58,7 @@ func TestSniff(t *testing.T) {
 		"#!/bin/sh\n":                  wasmbin.Unknown,
 		Preamble:                       wasmbin.Core,
 		"\x00asm\x0d\x00\x01\x00rest":  wasmbin.Component,
-		"\x00asm\x02\x00\x00\x00whats": wasmbin.Other,
+		"\x00asm\x02\x00\x00\x00whats": wasmbin.UnknownVersion,
 	} {
 		if got := wasmbin.Sniff([]byte(in)); got != want {
 			t.Errorf("%q: %v, want %v", in, got, want)

@@ -51,7 +51,7 @@ func TestRemainders(t *testing.T) {
 		sum = Cat(sum, 0x20, i+1, 0x20, (7*i+3)%values+1, 0x70)
 	}
 	m.Export("sum", 0, m.Func("i:i", values, fill, sum, sum, Repeat(2*values-1, 0x6a)))
-	rewritten, err := wasmbin.RewriteFor("arm64", m.Bytes())
+	rewritten, err := wasmbin.RewriteForArch("arm64", m.Bytes())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,24 +32,27 @@ const (
 	reservedExportPrefix = "perigee:"
 )
 
-// Chunk is part of a memory's initial content.
-type Chunk struct {
+// MemoryChunk is part of a memory's initial content.
+type MemoryChunk struct {
 	Offset uint32
 	Bytes  []byte
 }
 
 // Rewritten is the result of Rewrite.
+//
+// The runtime caches it on disk in gob format, so renaming a field of Rewritten or of a type that it contains makes
+// existing cache files decode with that field missing.
 type Rewritten struct {
-	*Module                  // describes the original module
-	Wasm            []byte   // the module with metering added
-	Skeleton        []byte   // Wasm with trapping bodies, plus its digest; enough to load already compiled code
-	Image           []Chunk  // active data segments in order; they may overlap, and they alias the input
-	State           []string // export names of the mutable numeric globals, with the depth counter but not FuelGlobal
-	Initial         []uint64 // initial values of State, if omitted from Wasm (see RewriteLinked)
-	OpaqueGlobals   bool     // has mutable non-numeric globals, which the host cannot restore
-	MutatesTables   bool     // it contains instructions that change tables
-	DropsSegments   bool     // it contains data.drop or elem.drop
-	passiveSegments bool     // the code refers to data segments, so the data section must stay
+	*Module                       // describes the original module
+	Wasm            []byte        // the module with metering added
+	Skeleton        []byte        // Wasm with trapping bodies, plus its digest; enough to load already compiled code
+	Image           []MemoryChunk // active data segments in order; they may overlap, and they alias the input
+	State           []string      // export names of the mutable numeric globals, with the depth counter but not FuelGlobal
+	Initial         []uint64      // initial values of State, if omitted from Wasm (see RewriteLinked)
+	OpaqueGlobals   bool          // has mutable non-numeric globals, which the host cannot restore
+	MutatesTables   bool          // it contains instructions that change tables
+	DropsSegments   bool          // it contains data.drop or elem.drop
+	passiveSegments bool          // the code refers to data segments, so the data section must stay
 }
 
 // Restorable reports whether memory and State are all that an instance of the module can change.
@@ -87,7 +90,7 @@ func (r *Rewritten) WithDataFrom(other *Rewritten) *Rewritten {
 //
 // The start function is exported as StartExport, and custom sections are removed. Results and traps are unchanged,
 // except when a budget is exhausted. Operand types are left for the compiler to validate.
-func Rewrite(b []byte) (*Rewritten, error) { return RewriteFor(runtime.GOARCH, b) }
+func Rewrite(b []byte) (*Rewritten, error) { return RewriteForArch(runtime.GOARCH, b) }
 
 // RewriteLinked is like Rewrite for a module linked from a component. Toolchains embed a pre-initialized language
 // engine in each program, so programs differ only in data, global values and initial memory size. RewriteLinked omits
@@ -95,8 +98,8 @@ func Rewrite(b []byte) (*Rewritten, error) { return RewriteFor(runtime.GOARCH, b
 // same module, which is compiled once.
 func RewriteLinked(b []byte) (*Rewritten, error) { return rewrite(runtime.GOARCH, b, true) }
 
-// RewriteFor is like Rewrite for the given GOARCH. On arm64 it expands remainders to work around an engine bug.
-func RewriteFor(arch string, b []byte) (*Rewritten, error) { return rewrite(arch, b, false) }
+// RewriteForArch is like Rewrite for the given GOARCH. On arm64 it expands remainders to work around an engine bug.
+func RewriteForArch(arch string, b []byte) (*Rewritten, error) { return rewrite(arch, b, false) }
 
 func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
 	defer func() {

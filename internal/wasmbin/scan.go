@@ -8,10 +8,10 @@ type rewritePoint struct {
 	index               uint32 // label or function index; for a bulk operation, its helper function or 0
 	cost                int64  // fuel cost of the segment
 	charge              int64  // fuel charged at the start of the segment
-	startsInnermostLoop bool   // starts an innermost loop
-	endsLoop            bool   // ends a loop
-	notPrepaid          bool   // ends a block whose branches do not prepay the code after it
-	endsFunction        bool   // ends the function
+	startsInnermostLoop bool
+	endsLoop            bool
+	notPrepaid          bool // ends a block whose branches do not prepay the code after it
+	endsFunction        bool
 }
 
 // openBlock is an entry on the control stack during scanRewritePoints.

@@ -78,7 +78,7 @@ func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool)
 			switch {
 			case slices.Contains(ignore, name):
 			case generated && key == "images":
-				c.Unusable = append(c.Unusable, name)
+				c.UnsupportedBindings = append(c.UnsupportedBindings, name)
 				c.Warnings = append(c.Warnings, fmt.Sprintf("%s: the build added the binding %s, but Perigee does not support Images: transforming an image at run time will throw", c.File, name))
 			default:
 				errs = append(errs, fmt.Errorf("%s: %s: the binding %s needs %s, which Perigee does not support: %s, or add %[3]q to wrangler.ignore in perigee.toml if the app can run without it",

@@ -21,9 +21,9 @@ import (
 
 // Config holds the supported keys. Paths are relative to the directory of File.
 type Config struct {
-	File     string   `json:"-"`
-	Warnings []string `json:"-"`
-	Unusable []string `json:"-"` // unsupported bindings that a build has added, whether or not the app uses them
+	File                string   `json:"-"`
+	Warnings            []string `json:"-"`
+	UnsupportedBindings []string `json:"-"` // unsupported bindings that a build has added, whether or not the app uses them
 
 	Name               string   `json:"name"`
 	Main               string   `json:"main"`

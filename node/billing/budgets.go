@@ -136,24 +136,24 @@ func (b *Budgets) serveLedger(w http.ResponseWriter, r *http.Request) {
 // mergeLedger applies a ledgerRequest and returns this node's entries.
 func (b *Budgets) mergeLedger(q ledgerRequest) budget.Book {
 	b.mu.Lock()
-	p := b.localBudgets[q.Pool]
+	p := b.localBudgets[q.BudgetID]
 	b.mu.Unlock()
 	if p != nil {
 		p.mu.Lock()
-		p.ledger.Merge(q.Tells)
+		p.ledger.Merge(q.KnownEntries)
 		p.mu.Unlock()
-		if q.Release {
+		if q.ReleaseAllowance {
 			p.allowance.Release(time.Now())
 		}
 	}
-	return b.localLedger(q.Pool)
+	return b.localLedger(q.BudgetID)
 }
 
 // ledgerRequest requests a node's copy of a budget's ledger, and optionally sends it newer entries.
 type ledgerRequest struct {
-	Pool    budgetID    `json:"pool"`
-	Tells   budget.Book `json:"tells"`
-	Release bool        `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
+	BudgetID         budgetID    `json:"pool"`
+	KnownEntries     budget.Book `json:"tells"`
+	ReleaseAllowance bool        `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
 }
 
 // localLedger returns this node's copy of a ledger, with its own entry up to date.

@@ -234,7 +234,7 @@ func BenchmarkMeter(b *testing.B) {
 	q := p.allowance.Question(time.Now())
 	q.Allowed = 1e12
 	p.allowance.Answer(&q, q.Entry)
-	m := &Meter{enforced: []*localBudget{p}}
+	m := &Meter{enforcedBudgets: []*localBudget{p}}
 	used := usage.Counts{Requests: 1, Fuel: 1000}
 	for b.Loop() {
 		s, err := m.Begin(b.Context(), nil)

@@ -21,8 +21,8 @@ type coordinatorLedger struct {
 	lock          chan struct{}    // lock for the fields below; held during requests to peers
 	members       []perigee.NodeID // live members when the entries were last gathered
 	entries       budget.Book
-	monthlyLimit  float64 // monthly limit
-	warnedPercent int     // highest percentage that has been logged
+	monthlyLimit  float64
+	warnedPercent int // highest percentage that has been logged
 }
 
 // replicateLedger copies the ledger to the node that would become the coordinator after a failover.
@@ -34,7 +34,7 @@ func (b *Budgets) replicateLedger(ctx context.Context, id budgetID, entries budg
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	var has budget.Book
-	if err := postJSON(ctx, b.To(next), "/budget/known", ledgerRequest{Pool: id, Tells: entries}, &has); err != nil {
+	if err := postJSON(ctx, b.To(next), "/budget/known", ledgerRequest{BudgetID: id, KnownEntries: entries}, &has); err != nil {
 		b.Log.Debug("failed to replicate a budget ledger", "peer", next, "err", err)
 	}
 }
@@ -64,19 +64,19 @@ func (b *Budgets) grantAllowance(ctx context.Context, node perigee.NodeID, q *al
 	nodes := aliveNodeIDs(b.Members())
 	entries := b.recordGrant(ctx, node, q, nodes)
 	if entries[node].Allowed > q.Question.Allowed {
-		b.replicateLedger(ctx, q.Pool, entries, nodes)
+		b.replicateLedger(ctx, q.BudgetID, entries, nodes)
 	}
 	return entries
 }
 
 // recordGrant records a grant and returns a copy of the ledger.
 func (b *Budgets) recordGrant(ctx context.Context, node perigee.NodeID, q *allowanceRequest, alive []perigee.NodeID) budget.Book {
-	k := b.ledgerFor(q.Pool)
+	k := b.ledgerFor(q.BudgetID)
 	k.lock <- struct{}{}
 	defer func() { <-k.lock }()
 	if !slices.Equal(alive, k.members) {
-		k.entries.Merge(b.localLedger(q.Pool))
-		b.collectLedgers(ctx, ledgerRequest{Pool: q.Pool}, k.entries, alive, control.AskTime)
+		k.entries.Merge(b.localLedger(q.BudgetID))
+		b.collectLedgers(ctx, ledgerRequest{BudgetID: q.BudgetID}, k.entries, alive, control.AskTime)
 		k.members = alive
 	}
 	limit := q.Limit
@@ -86,7 +86,7 @@ func (b *Budgets) recordGrant(ctx context.Context, node perigee.NodeID, q *allow
 	if e := k.entries.Grant(node, &q.Question, limit); q.Question.Want > 0 && e.Allowed <= e.Spent {
 		// The node is about to reject requests. First reclaim the allowances that other nodes have not used.
 		holders := slices.DeleteFunc(slices.Clone(alive), func(id perigee.NodeID) bool { return k.entries[id].Allowed <= k.entries[id].Spent })
-		b.collectLedgers(ctx, ledgerRequest{Pool: q.Pool, Release: true}, k.entries, holders, coordinatorTimeout/2)
+		b.collectLedgers(ctx, ledgerRequest{BudgetID: q.BudgetID, ReleaseAllowance: true}, k.entries, holders, coordinatorTimeout/2)
 		k.entries.Grant(node, &q.Question, limit)
 	}
 	b.logThresholdWarnings(k, q)
@@ -145,7 +145,7 @@ func (b *Budgets) logThresholdWarnings(k *coordinatorLedger, q *allowanceRequest
 	for _, percent := range []int{100, 80} {
 		if spent*100 >= q.Amount*float64(percent)*0.99 && k.warnedPercent < percent {
 			k.warnedPercent = percent
-			b.Log.Warn("budget spending has reached a warning threshold", "budget", q.Pool.subject(), "amount", q.Amount, "month", q.Pool.Month, "percent", percent)
+			b.Log.Warn("budget spending has reached a warning threshold", "budget", q.BudgetID.subject(), "amount", q.Amount, "month", q.BudgetID.Month, "percent", percent)
 			return
 		}
 	}

@@ -49,9 +49,9 @@ type hourFilesByNode map[perigee.NodeID][]string
 
 // nodeUsage is one node's usage for a period.
 type nodeUsage struct {
-	Rows []usage.Span    `json:"rows"`
-	Open time.Time       `json:"open"` // start of the hour that the node is recording
-	Kept hourFilesByNode `json:"kept"` // closed hours that it stores, including replicas
+	Rows        []usage.Span    `json:"rows"`
+	CurrentHour time.Time       `json:"open"` // start of the hour that the node is recording
+	StoredHours hourFilesByNode `json:"kept"` // closed hours that it stores, including replicas
 }
 
 // Report is the usage of all nodes for a period.
@@ -122,15 +122,15 @@ func unreportedHours(answered map[perigee.NodeID]nodeUsage) map[perigee.NodeID]h
 	out := map[perigee.NodeID]hourFilesByNode{}
 	seen := map[string]bool{}
 	for id, a := range answered {
-		for _, name := range a.Kept[id] {
+		for _, name := range a.StoredHours[id] {
 			seen[name] = true
 		}
 	}
 	for keeper, a := range answered {
-		for node, list := range a.Kept {
+		for node, list := range a.StoredHours {
 			counter, there := answered[node]
 			for _, name := range list {
-				if seen[name] || there && !usage.Before(name, counter.Open) { // the hour was still open, so the node's own response includes it
+				if seen[name] || there && !usage.Before(name, counter.CurrentHour) { // the hour was still open, so the node's own response includes it
 					continue
 				}
 				seen[name] = true
@@ -158,17 +158,17 @@ func (h *Hours) fetchNodeUsage(ctx context.Context, id perigee.NodeID, query str
 
 func (h *Hours) localUsage(from, to time.Time, byHour bool) (a nodeUsage, err error) {
 	sums := usage.Sums{ByHour: byHour}
-	if a.Open, err = h.Kept.Own(&sums, time.Now(), from, to); err != nil {
+	if a.CurrentHour, err = h.Kept.Own(&sums, time.Now(), from, to); err != nil {
 		return a, err
 	}
-	a.Rows, a.Kept = sums.Rows(), hourFilesByNode{}
+	a.Rows, a.StoredHours = sums.Rows(), hourFilesByNode{}
 	nodes, err := h.Kept.Nodes()
 	for _, node := range nodes {
 		list, err := h.Kept.Names(node, from, to)
 		if err != nil {
 			return a, err
 		}
-		a.Kept[node] = list
+		a.StoredHours[node] = list
 	}
 	return a, err
 }
@@ -219,13 +219,13 @@ func (h *Hours) fetchReplicaTotals(ctx context.Context, id perigee.NodeID, of ho
 }
 
 type sumRequest struct {
-	Of     hourFilesByNode `json:"of"`
+	Hours  hourFilesByNode `json:"of"`
 	ByHour bool            `json:"by_hour"`
 }
 
 func (h *Hours) sumStoredHours(q *sumRequest) ([]usage.Span, error) {
 	sums := usage.Sums{ByHour: q.ByHour}
-	for node, list := range q.Of {
+	for node, list := range q.Hours {
 		if err := h.Kept.Add(&sums, node, list); err != nil {
 			return nil, err
 		}

@@ -12,8 +12,8 @@ import (
 
 // Meter applies a function's own budget and its account's budgets to its requests.
 type Meter struct {
-	enforced    []*localBudget
-	trackedOnly []*localBudget // account budgets whose authors may not stop this function
+	enforcedBudgets []*localBudget
+	trackedOnly     []*localBudget // account budgets whose authors may not stop this function
 }
 
 // For returns a function's meter, or nil if no budget applies.
@@ -46,8 +46,8 @@ func (m *Meter) Begin(ctx context.Context, waits func()) (*Spending, error) {
 	if m == nil {
 		return nil, nil
 	}
-	s := &Spending{meter: m, spent: make([]float64, len(m.enforced))}
-	for _, p := range m.enforced {
+	s := &Spending{meter: m, spent: make([]float64, len(m.enforcedBudgets))}
+	for _, p := range m.enforcedBudgets {
 		r, err := p.allowance.Take(ctx, waits)
 		if err != nil {
 			copy(s.spent, s.reserved) // a request that never ran must not lower the cost estimates
@@ -67,7 +67,7 @@ func (s *Spending) Add(c *usage.Counts) {
 	if s == nil {
 		return
 	}
-	for i, p := range s.meter.enforced {
+	for i, p := range s.meter.enforcedBudgets {
 		cost := p.prices.cost(c)
 		s.spent[i] += cost
 		p.allowance.Spend(cost)
@@ -83,7 +83,7 @@ func (s *Spending) End() {
 		return
 	}
 	for i, r := range s.reserved {
-		s.meter.enforced[i].allowance.Give(r, s.spent[i])
+		s.meter.enforcedBudgets[i].allowance.Give(r, s.spent[i])
 	}
 }
 

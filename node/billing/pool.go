@@ -68,7 +68,7 @@ func (b *Budgets) maintainAllowance(ctx context.Context, p *localBudget) {
 
 // allowanceRequest is a node's request to a budget's coordinator.
 type allowanceRequest struct {
-	Pool     budgetID        `json:"pool"`
+	BudgetID budgetID        `json:"pool"`
 	Limit    float64         `json:"limit"`  // current limit; below Amount for a throttling budget
 	Amount   float64         `json:"amount"` // limit for the whole month
 	Soft     bool            `json:"soft"`
@@ -81,7 +81,7 @@ func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
 	amount := p.config.Amount.Float()
 	limit := spendingLimitAt(p.config, now)
 	p.allowance.Set(limit, len(nodes))
-	q := allowanceRequest{Pool: p.id, Limit: limit, Amount: amount, Soft: p.config.Then == perigee.BudgetWarn, Question: p.allowance.Question(now)}
+	q := allowanceRequest{BudgetID: p.id, Limit: limit, Amount: amount, Soft: p.config.Then == perigee.BudgetWarn, Question: p.allowance.Question(now)}
 	if p.fallbackAllowance == 0 {
 		p.updateFallbackAllowance(b.Self, limit, len(nodes))
 	}

@@ -41,17 +41,17 @@ func (b *Budgets) Refresh(now time.Time) {
 	for name, rev := range revisions {
 		m, meter := &rev.Manifest, &Meter{}
 		if m.Budget.Amount != "" && m.Budget.For != perigee.BudgetAccount {
-			meter.enforced = append(meter.enforced, poolFor("function "+name, &m.Budget))
+			meter.enforcedBudgets = append(meter.enforcedBudgets, poolFor("function "+name, &m.Budget))
 		}
 		covers := func(author perigee.KeyID) bool { return b.Covers == nil || b.Covers(author, m.Account, name) }
 		for _, a := range accounts[m.Account] {
 			if p := poolFor(a.name, a.terms); slices.ContainsFunc(a.authors, covers) {
-				meter.enforced = append(meter.enforced, p)
+				meter.enforcedBudgets = append(meter.enforcedBudgets, p)
 			} else {
 				meter.trackedOnly = append(meter.trackedOnly, p)
 			}
 		}
-		if len(meter.enforced)+len(meter.trackedOnly) > 0 {
+		if len(meter.enforcedBudgets)+len(meter.trackedOnly) > 0 {
 			meters[name] = meter
 		}
 	}

@@ -23,9 +23,9 @@ type State struct {
 
 // ledgerCopy is one node's copy of a budget's ledger.
 type ledgerCopy struct {
-	Pool    budgetID       `json:"pool"`
-	Terms   perigee.Budget `json:"terms"`
-	Entries budget.Book    `json:"entries"`
+	BudgetID budgetID       `json:"pool"`
+	Terms    perigee.Budget `json:"terms"`
+	Entries  budget.Book    `json:"entries"`
 }
 
 func (b *Budgets) ledgerCopies() []ledgerCopy {
@@ -62,15 +62,15 @@ func (b *Budgets) States(ctx context.Context) ([]State, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, ledgerCopy := range ledgerCopies {
-			if books[ledgerCopy.Pool] == nil {
-				books[ledgerCopy.Pool], terms[ledgerCopy.Pool] = budget.Book{}, ledgerCopy.Terms
+			if books[ledgerCopy.BudgetID] == nil {
+				books[ledgerCopy.BudgetID], terms[ledgerCopy.BudgetID] = budget.Book{}, ledgerCopy.Terms
 			}
 			// A node's own entry is newer than a copy with the same sequence number.
 			if own, ok := ledgerCopy.Entries[p.ID]; ok {
 				own.Seq++
 				ledgerCopy.Entries[p.ID] = own
 			}
-			books[ledgerCopy.Pool].Merge(ledgerCopy.Entries)
+			books[ledgerCopy.BudgetID].Merge(ledgerCopy.Entries)
 		}
 		return nil
 	}, func(p *perigee.Peer, err error) {

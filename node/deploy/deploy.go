@@ -52,7 +52,7 @@ type Deployer struct {
 const (
 	Timeout              = worker.DeployTime
 	AuthorWait           = 2 * time.Second // time for the key of a user who just logged in to propagate
-	maxConcurrentDeploys = 16              // concurrent deploys
+	maxConcurrentDeploys = 16
 	bundleOfferTimeout   = 5 * time.Second // short, because a replica that has just crashed never responds
 	gossipTimeout        = 5 * time.Second // time for gossip to report that a replica is warm
 

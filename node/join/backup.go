@@ -127,7 +127,7 @@ func (b *Backup) verifyHeader(h *backup.Head) (ed25519.PublicKey, error) {
 	if claims.ID != h.Node {
 		return nil, fmt.Errorf("the backup names %s as its author but contains the certificate of %s", h.Node, claims.ID)
 	}
-	b.Cluster, b.Epoch, b.Node, b.Made, b.genesis = now.Genesis.Cluster, now.Number, h.Node, h.Made.Time().UTC(), h.Genesis
+	b.Cluster, b.Epoch, b.Node, b.Made, b.genesis = now.Genesis.Cluster, now.Number, h.Node, h.CreatedAt.Time().UTC(), h.Genesis
 	key, _ := leaf.PublicKey.(ed25519.PublicKey) // VerifyNode accepts only Ed25519 keys
 	return key, nil
 }

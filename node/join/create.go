@@ -131,7 +131,7 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 	}
 	_, c.firstNode.GenesisRecord, err = record.Sign(c.operator, c.id, c.epoch, c.previousEpochEnd.Next(now), nil, &record.Genesis{
 		Cluster: c.id, Domain: cfg.Domain, Operator: c.operator.Public().(ed25519.PublicKey),
-		Root: c.root.Cert().Raw, WebRoot: c.firstNode.Web.Cert().Raw, Before: c.previousGenesis, Until: c.previousEpochEnd,
+		Root: c.root.Cert().Raw, WebRoot: c.firstNode.Web.Cert().Raw, PreviousGenesis: c.previousGenesis, Until: c.previousEpochEnd,
 	})
 	return err
 }

@@ -84,7 +84,7 @@ var errNodeTooSlow = errors.New("the node is reachable but responds too slowly: 
 // attemptJoin makes one attempt to join. It is safe to retry with the same key and token.
 func (cfg JoinConfig) attemptJoin(ctx context.Context, key ed25519.PrivateKey) (*Membership, joinReply, error) {
 	s, err := openJoinSession(ctx, cfg.Token, func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error) {
-		return peerlink.DialOn(ctx, cfg.Socket, cfg.TCP, addr, conf)
+		return peerlink.DialFromSocket(ctx, cfg.Socket, cfg.TCP, addr, conf)
 	})
 	if err != nil {
 		return nil, joinReply{}, err
@@ -92,7 +92,7 @@ func (cfg JoinConfig) attemptJoin(ctx context.Context, key ed25519.PrivateKey) (
 	defer s.close()
 	m, reply, err := s.join(ctx, cfg, key)
 	var serverErr *serverError
-	if errors.As(err, &serverErr) && serverErr.Deaf && s.client.Probed() {
+	if errors.As(err, &serverErr) && serverErr.JoinerUnreachable && s.client.ReceivedProbe() {
 		err = fmt.Errorf("%w: %w", errNodeTooSlow, err)
 	}
 	return m, reply, err
@@ -112,11 +112,11 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 	for try := 1; ; try++ {
 		var name nodeIDReply
 		var reply joinReply
-		err := s.post(ctx, "/name", nodeIDRequest{Token: s.tokenID(), Want: cfg.ID, Public: pub}, &name)
+		err := s.post(ctx, "/name", nodeIDRequest{Token: s.tokenID(), RequestedID: cfg.ID, PublicKey: pub}, &name)
 		if err == nil {
 			err = s.postSigned(ctx, "/join", cfg.Token.Key(), key, joinRequest{
-				Token: s.tokenID(), ID: name.ID, Public: pub, Advertise: cfg.Advertise,
-				Redeem: ed25519.Sign(cfg.Token.Key(), record.RedeemMessage(s.genesis.Cluster, pub, name.ID)),
+				Token: s.tokenID(), ID: name.ID, PublicKey: pub, Advertise: cfg.Advertise,
+				RedeemSignature: ed25519.Sign(cfg.Token.Key(), record.RedeemMessage(s.genesis.Cluster, pub, name.ID)),
 			}, &reply)
 		}
 		if err == nil {
@@ -124,7 +124,7 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 			return m, reply, err
 		}
 		var serverErr *serverError
-		if try == maxJoinAttempts || ctx.Err() != nil || errors.As(err, &serverErr) && (!serverErr.Taken || cfg.ID != "") {
+		if try == maxJoinAttempts || ctx.Err() != nil || errors.As(err, &serverErr) && (!serverErr.IDTaken || cfg.ID != "") {
 			return nil, reply, err
 		}
 		if serverErr == nil { // the connection is gone
@@ -146,13 +146,13 @@ func (s *joinSession) parseJoinReply(key ed25519.PrivateKey, reply joinReply) (*
 	if len(reply.GossipKey) != gossipKeySize {
 		return nil, fmt.Errorf("the gossip key in the join response has %d bytes, want %d", len(reply.GossipKey), gossipKeySize)
 	}
-	if len(reply.Signer) == 0 {
+	if len(reply.IntermediateCA) == 0 {
 		return m, nil
 	}
-	if m.Signer, err = identity.ParseAuthority(reply.Signer); err != nil {
+	if m.Signer, err = identity.ParseAuthority(reply.IntermediateCA); err != nil {
 		return nil, fmt.Errorf("invalid CA in the join response: %w", err)
 	}
-	if m.Web, err = identity.ParseAuthority(reply.Web); err != nil {
+	if m.Web, err = identity.ParseAuthority(reply.WebCA); err != nil {
 		return nil, fmt.Errorf("invalid web CA in the join response: %w", err)
 	}
 	return m, nil

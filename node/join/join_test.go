@@ -150,7 +150,7 @@ func TestJoinAgain(t *testing.T) {
 	member.WantErr(t, "two joins in one directory", err, "another node is using")
 	open := func() *joinSession {
 		session, err := openJoinSession(ctx, token, func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error) {
-			return peerlink.DialOn(ctx, cfg.Socket, nil, addr, conf)
+			return peerlink.DialFromSocket(ctx, cfg.Socket, nil, addr, conf)
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -171,8 +171,8 @@ func TestJoinAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	req := joinRequest{
-		Token: session.tokenID(), ID: "wdc-1", Public: pub,
-		Redeem: ed25519.Sign(token.Key(), record.RedeemMessage(session.genesis.Cluster, pub, "wdc-1")),
+		Token: session.tokenID(), ID: "wdc-1", PublicKey: pub,
+		RedeemSignature: ed25519.Sign(token.Key(), record.RedeemMessage(session.genesis.Cluster, pub, "wdc-1")),
 	}
 	var stolen joinReply
 	err = session.postSigned(ctx, "/join", token.Key(), thief, req, &stolen)
@@ -181,7 +181,7 @@ func TestJoinAgain(t *testing.T) {
 	member.WantErr(t, "with one proof only", err, "does not hold the key")
 	err = session.postSigned(ctx, "/join", thief, key, req, &stolen)
 	member.WantErr(t, "without the token", err, "does not match the token")
-	if len(stolen.Chain)+len(stolen.Signer)+len(stolen.GossipKey) > 0 {
+	if len(stolen.Chain)+len(stolen.IntermediateCA)+len(stolen.GossipKey) > 0 {
 		t.Errorf("the thief got %+v", stolen)
 	}
 	session.close()
@@ -315,7 +315,7 @@ func TestReachOthers(t *testing.T) {
 	for id, region := range map[perigee.NodeID]perigee.Region{"fra-1": "fra", "fra-2": "fra", "wdc-1": "wdc", "syd-1": "syd"} {
 		view.Observed.Nodes[id] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: region}, State: perigee.NodeAlive}
 	}
-	no, yes, silent := member.Says(http.StatusConflict, nil), member.Says(http.StatusNoContent, nil), member.Says(http.StatusInternalServerError, nil)
+	no, yes, silent := member.FixedResponsePeer(http.StatusConflict, nil), member.FixedResponsePeer(http.StatusNoContent, nil), member.FixedResponsePeer(http.StatusInternalServerError, nil)
 	for _, c := range []struct {
 		here     error
 		syd, wdc member.Peer

@@ -64,8 +64,8 @@ func loginWith(ctx context.Context, token identity.Token, key ed25519.PrivateKey
 func (s *joinSession) login(ctx context.Context, key ed25519.PrivateKey) (reply loginReply, err error) {
 	pub := key.Public().(ed25519.PublicKey)
 	req := loginRequest{
-		Token: s.tokenID(), Public: pub,
-		Redeem: ed25519.Sign(s.token.Key(), record.RedeemMessage(s.genesis.Cluster, pub, "")),
+		Token: s.tokenID(), PublicKey: pub,
+		RedeemSignature: ed25519.Sign(s.token.Key(), record.RedeemMessage(s.genesis.Cluster, pub, "")),
 	}
 	for try := 1; ; try++ {
 		err = s.postSigned(ctx, "/login", s.token.Key(), key, req, &reply)

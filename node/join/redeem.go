@@ -27,11 +27,11 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 		return nil, err
 	}
 	ctx := r.Context()
-	t, again, err := s.checkToken(ctx, req.Token, req.Public, isNodeToken)
+	t, again, err := s.checkToken(ctx, req.Token, req.PublicKey, isNodeToken)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.verifyTokenProofs(t, p, req.Public, req.ID, req.Redeem); err != nil {
+	if err := s.verifyTokenProofs(t, p, req.PublicKey, req.ID, req.RedeemSignature); err != nil {
 		return nil, err
 	}
 	desired := s.gossip.View().Desired
@@ -52,12 +52,12 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 		return nil, err
 	}
 	claims := perigee.NodeClaims{ID: req.ID, Region: t.Token.Region, Zone: t.Token.Zone, Labels: t.Token.Labels, Roles: t.Token.Roles}
-	reply, err := s.newJoinReply(claims, req.Public, advertise)
+	reply, err := s.newJoinReply(claims, req.PublicKey, advertise)
 	if err != nil {
 		return nil, err
 	}
 	if !again {
-		err := s.recordRedemption(ctx, &record.Redeem{Token: req.Token, Public: req.Public, Node: req.ID, Proof: req.Redeem})
+		err := s.recordRedemption(ctx, &record.Redeem{Token: req.Token, Public: req.PublicKey, Node: req.ID, Proof: req.RedeemSignature})
 		if gossip.RuleOf(err) == gossip.RuleUsed {
 			err = cmp.Or(s.checkNodeIDAvailable(req.ID), err) // another machine may have just taken the ID
 		}
@@ -79,10 +79,10 @@ func (s *Server) newJoinReply(claims perigee.NodeClaims, public []byte, advertis
 		reply.Seeds = append(reply.Seeds, seed{ID: p.ID, Addr: p.Addr.String()})
 	}
 	if claims.HasRole(perigee.RoleSigner) {
-		if reply.Signer, err = s.membership.Signer.Marshal(); err != nil {
+		if reply.IntermediateCA, err = s.membership.Signer.Marshal(); err != nil {
 			return reply, err
 		}
-		reply.Web, err = s.membership.Web.Marshal()
+		reply.WebCA, err = s.membership.Web.Marshal()
 	}
 	return reply, err
 }
@@ -108,19 +108,19 @@ func (s *Server) handleLogin(r *http.Request, raw []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, again, err := s.checkToken(r.Context(), req.Token, req.Public, isUserToken)
+	t, again, err := s.checkToken(r.Context(), req.Token, req.PublicKey, isUserToken)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.verifyTokenProofs(t, p, req.Public, "", req.Redeem); err != nil {
+	if err := s.verifyTokenProofs(t, p, req.PublicKey, "", req.RedeemSignature); err != nil {
 		return nil, err
 	}
 	if !again {
-		if err := s.recordRedemption(r.Context(), &record.Redeem{Token: req.Token, Public: req.Public, Proof: req.Redeem}); err != nil {
+		if err := s.recordRedemption(r.Context(), &record.Redeem{Token: req.Token, Public: req.PublicKey, Proof: req.RedeemSignature}); err != nil {
 			return nil, err
 		}
 	}
-	reply := loginReply{Key: record.KeyIDOf(req.Public), Role: string(t.Token.Kind)}
+	reply := loginReply{Key: record.KeyIDOf(req.PublicKey), Role: string(t.Token.Kind)}
 	for _, p := range s.seedPeers() {
 		reply.Addrs = append(reply.Addrs, p.Addr.String())
 	}

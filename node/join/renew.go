@@ -66,7 +66,7 @@ func (r *Renewer) renewIfDue(ctx context.Context) time.Duration {
 // but reject records that are signed before it becomes valid. If the latest record is also in the future, no renewal is
 // needed: either the local clock is behind, or new records get later timestamps anyway.
 func (r *Renewer) issuedInFuture(now time.Time) bool {
-	begins := r.membership.Identity.Begins()
+	begins := r.membership.Identity.NotBefore()
 	return begins.After(now) && r.latestRecordTime().Before(begins)
 }
 
@@ -87,8 +87,8 @@ func (r *Renewer) installCertificate(chain [][]byte) error {
 	}
 	was := r.membership.Identity
 	newer := fresh.Expires().After(was.Expires())
-	if was.Begins().After(time.Now()) { // issued by a clock that was ahead
-		newer = fresh.Begins().Before(was.Begins())
+	if was.NotBefore().After(time.Now()) { // issued by a clock that was ahead
+		newer = fresh.NotBefore().Before(was.NotBefore())
 	}
 	switch {
 	case fresh.Claims().ID != was.Claims().ID:

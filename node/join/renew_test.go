@@ -69,11 +69,11 @@ func TestRenewFromFuture(t *testing.T) {
 	}
 	wrote := s.renewer.latestRecordTime
 	s.renewer.latestRecordTime = func() time.Time { return time.Now().AddDate(2, 0, 0) }
-	if s.renewer.renewIfDue(t.Context()); !s.m.Identity.Begins().After(time.Now()) {
+	if s.renewer.renewIfDue(t.Context()); !s.m.Identity.NotBefore().After(time.Now()) {
 		t.Error("it was renewed by a clock that is behind the records")
 	}
 	s.renewer.latestRecordTime = wrote
-	if s.renewer.renewIfDue(t.Context()); s.m.Identity.Begins().After(time.Now()) {
-		t.Errorf("it still begins at %v", s.m.Identity.Begins())
+	if s.renewer.renewIfDue(t.Context()); s.m.Identity.NotBefore().After(time.Now()) {
+		t.Errorf("it still begins at %v", s.m.Identity.NotBefore())
 	}
 }

@@ -106,7 +106,7 @@ func (s *Server) cborHandler(kind string, f func(r *http.Request, body []byte) (
 		if err != nil {
 			e := s.toRequestError(err)
 			s.log.Log(r.Context(), e.logLevel(), "join refused", "path", r.URL.Path, "from", r.RemoteAddr, "err", err)
-			status, reply = e.status, joinError{Error: e.text, Dial: e.redirectAddr, Taken: e.nodeIDTaken, Deaf: e.unreachable, Again: e.retryable}
+			status, reply = e.status, joinError{Error: e.text, RetryAddr: e.redirectAddr, IDTaken: e.nodeIDTaken, JoinerUnreachable: e.unreachable, Retryable: e.retryable}
 		}
 		b, err := record.Marshal(reply)
 		if err != nil {
@@ -195,18 +195,18 @@ func (s *Server) assignNodeID(r *http.Request, body []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	reply := nodeIDReply{ID: req.Want, Region: t.Token.Region}
+	reply := nodeIDReply{ID: req.RequestedID, Region: t.Token.Region}
 	switch {
 	case t.Token.Kind != record.TokenNode:
 		_, _, err := s.checkToken(r.Context(), req.Token, nil, isNodeToken)
 		return nil, err
-	case t.Redeemed != nil && bytes.Equal(t.Redeemed.Public, req.Public):
-		if reply.ID = t.Redeemed.Node; req.Want != "" && req.Want != reply.ID {
+	case t.Redeemed != nil && bytes.Equal(t.Redeemed.Public, req.PublicKey):
+		if reply.ID = t.Redeemed.Node; req.RequestedID != "" && req.RequestedID != reply.ID {
 			return nil, newRequestError(http.StatusConflict, "this token already registered this machine as %s: omit id, or set it to that name", reply.ID)
 		}
 		return reply, nil
-	case req.Want != "":
-		return reply, s.checkNodeIDAvailable(req.Want)
+	case req.RequestedID != "":
+		return reply, s.checkNodeIDAvailable(req.RequestedID)
 	}
 	for i := range maxNodeIDCandidates {
 		reply.ID = perigee.NodeID(fmt.Sprintf("%s-%d", t.Token.Region, i+1))
@@ -260,5 +260,5 @@ func decodeSigned(r *http.Request, raw []byte, req any) (p signedRequestProofs, 
 	if !ok {
 		return p, newRequestError(http.StatusBadRequest, "this request requires a dedicated connection")
 	}
-	return signedRequestProofs{env.Body, env.Proof, env.Owner, conn}, nil
+	return signedRequestProofs{env.Body, env.Proof, env.KeySignature, conn}, nil
 }

@@ -44,7 +44,7 @@ func (e *serverError) Error() string { return e.joinError.Error }
 // shouldRetry reports whether the request should be retried because the server is restarting.
 func shouldRetry(err error) bool {
 	var serverErr *serverError
-	return errors.As(err, &serverErr) && serverErr.Again
+	return errors.As(err, &serverErr) && serverErr.Retryable
 }
 
 // openJoinSession tries the token's addresses in turn until one is a node of the token's cluster.
@@ -162,14 +162,14 @@ func (s *joinSession) postSigned(ctx context.Context, path string, key, owner ed
 	}
 	err = s.sendSigned(ctx, path, key, owner, b, reply)
 	var serverErr *serverError
-	if !errors.As(err, &serverErr) || serverErr.Dial == "" {
+	if !errors.As(err, &serverErr) || serverErr.RetryAddr == "" {
 		return err
 	}
 	// Only the signer named in the token may redeem it. Proofs are bound to the connection to prevent relaying, so
 	// connect to that signer directly.
 	s.client.Close()
-	if err := s.connect(ctx, serverErr.Dial); err != nil {
-		return fmt.Errorf("redeem the token at %s: %w", serverErr.Dial, err)
+	if err := s.connect(ctx, serverErr.RetryAddr); err != nil {
+		return fmt.Errorf("redeem the token at %s: %w", serverErr.RetryAddr, err)
 	}
 	return s.sendSigned(ctx, path, key, owner, b, reply)
 }
@@ -180,7 +180,7 @@ func (s *joinSession) sendSigned(ctx context.Context, path string, key, owner ed
 		return err
 	}
 	if owner != nil {
-		if env.Owner, err = identity.JoinProof(owner, s.client.TLS(), body); err != nil {
+		if env.KeySignature, err = identity.JoinProof(owner, s.client.TLS(), body); err != nil {
 			return err
 		}
 	}
@@ -210,7 +210,7 @@ func (s *joinSession) post(ctx context.Context, path string, body, reply any) er
 	}
 	var e joinError
 	if err := record.Unmarshal(b, &e); err != nil || e.Error == "" {
-		e.Error, e.Again = "the cluster responded with "+resp.Status, resp.StatusCode == http.StatusServiceUnavailable
+		e.Error, e.Retryable = "the cluster responded with "+resp.Status, resp.StatusCode == http.StatusServiceUnavailable
 	}
 	return &serverError{e}
 }

@@ -17,9 +17,9 @@ import (
 // request.
 
 type nodeIDRequest struct {
-	Token  perigee.KeyID  `json:"token"`
-	Want   perigee.NodeID `json:"want"`   // "" = the cluster chooses <region>-<n>
-	Public []byte         `json:"public"` // the node's key; a retry with the same key gets the same ID
+	Token       perigee.KeyID  `json:"token"`
+	RequestedID perigee.NodeID `json:"want"`   // "" = the cluster chooses <region>-<n>
+	PublicKey   []byte         `json:"public"` // the node's key; a retry with the same key gets the same ID
 }
 
 type nodeIDReply struct {
@@ -28,11 +28,11 @@ type nodeIDReply struct {
 }
 
 type joinRequest struct {
-	Token     perigee.KeyID  `json:"token"`
-	ID        perigee.NodeID `json:"id"`
-	Public    []byte         `json:"public"`    // the node's key
-	Redeem    []byte         `json:"redeem"`    // the token key's signature over record.RedeemMessage
-	Advertise string         `json:"advertise"` // the node's mesh address; an empty host means the observed IP
+	Token           perigee.KeyID  `json:"token"`
+	ID              perigee.NodeID `json:"id"`
+	PublicKey       []byte         `json:"public"`    // the node's key
+	RedeemSignature []byte         `json:"redeem"`    // the token key's signature over record.RedeemMessage
+	Advertise       string         `json:"advertise"` // the node's mesh address; an empty host means the observed IP
 }
 
 type seed struct {
@@ -41,18 +41,18 @@ type seed struct {
 }
 
 type joinReply struct {
-	Chain     [][]byte `json:"chain"`
-	GossipKey []byte   `json:"gossip_key"`
-	Advertise string   `json:"advertise"` // the address that the cluster reached
-	Seeds     []seed   `json:"seeds"`
-	Signer    []byte   `json:"signer,omitempty"` // the intermediate CA, for signers only
-	Web       []byte   `json:"web,omitempty"`
+	Chain          [][]byte `json:"chain"`
+	GossipKey      []byte   `json:"gossip_key"`
+	Advertise      string   `json:"advertise"` // the address that the cluster reached
+	Seeds          []seed   `json:"seeds"`
+	IntermediateCA []byte   `json:"signer,omitempty"` // the intermediate CA, for signers only
+	WebCA          []byte   `json:"web,omitempty"`
 }
 
 type loginRequest struct {
-	Token  perigee.KeyID `json:"token"`
-	Public []byte        `json:"public"` // the user's key
-	Redeem []byte        `json:"redeem"`
+	Token           perigee.KeyID `json:"token"`
+	PublicKey       []byte        `json:"public"` // the user's key
+	RedeemSignature []byte        `json:"redeem"`
 }
 
 type loginReply struct {
@@ -80,17 +80,17 @@ type renewReply struct {
 
 // signedRequest wraps a request with proofs of key possession (identity.JoinProof over Body).
 type signedRequest struct {
-	Body  []byte `json:"body"`
-	Proof []byte `json:"proof"`           // signed by the token's key or the certificate's key
-	Owner []byte `json:"owner,omitempty"` // signed by the key being registered
+	Body         []byte `json:"body"`
+	Proof        []byte `json:"proof"`           // signed by the token's key or the certificate's key
+	KeySignature []byte `json:"owner,omitempty"` // signed by the key being registered
 }
 
 type joinError struct {
-	Error string `json:"error"`
-	Dial  string `json:"dial,omitempty"`  // retry at this address
-	Taken bool   `json:"taken,omitempty"` // the node ID is taken; choose another
-	Deaf  bool   `json:"deaf,omitempty"`  // the queried node could not reach the joining machine
-	Again bool   `json:"again,omitempty"` // retry shortly with the same token
+	Error             string `json:"error"`
+	RetryAddr         string `json:"dial,omitempty"`  // retry at this address
+	IDTaken           bool   `json:"taken,omitempty"` // the node ID is taken; choose another
+	JoinerUnreachable bool   `json:"deaf,omitempty"`  // the queried node could not reach the joining machine
+	Retryable         bool   `json:"again,omitempty"` // retry shortly with the same token
 }
 
 // SeedFile is the content of seeds.rec, which a join writes for the node's first start.

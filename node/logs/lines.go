@@ -13,10 +13,10 @@ import (
 
 // Limits of the log buffers.
 const (
-	maxLinesPerFunction = 1000      // lines per function
-	maxBytesPerFunction = 256 << 10 // bytes per function
-	maxTotalBytes       = 16 << 20  // bytes for all functions
-	lineOverheadBytes   = 160       // overhead per line in bytes
+	maxLinesPerFunction = 1000
+	maxBytesPerFunction = 256 << 10
+	maxTotalBytes       = 16 << 20 // bytes for all functions
+	lineOverheadBytes   = 160      // overhead per line in bytes
 )
 
 // Lines buffers the latest log lines of each function in memory. When the total limit is exceeded, the lines of the

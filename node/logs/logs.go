@@ -33,7 +33,7 @@ import (
 // serve as heartbeats so that both sides detect a lost connection.
 
 const (
-	maxLinesPerBatch  = 200              // lines per batch
+	maxLinesPerBatch  = 200
 	heartbeatInterval = time.Second      // interval between empty lines on an idle stream
 	peerIdleTimeout   = 5 * time.Second  // idle timeout after which a node is considered down
 	batchWriteTimeout = 10 * time.Second // write timeout per batch; lines dropped in the meantime are counted

@@ -62,8 +62,8 @@ const (
 	issuerStartupDelay     = 2 * time.Second  // gives gossip time to discover the other nodes
 	clockCheckTimeout      = time.Minute      // maximum wait for clock offset measurements
 	orderTimeout           = 4 * time.Minute  // timeout per order, including challenges
-	maxConcurrentOrders    = 4                // concurrent orders
-	maxOrdersPerDay        = 10               // certificates per name in orderLimitWindow, close to typical CA rate limits
+	maxConcurrentOrders    = 4
+	maxOrdersPerDay        = 10 // certificates per name in orderLimitWindow, close to typical CA rate limits
 	orderLimitWindow       = 24 * time.Hour
 	busyRetryDelay         = time.Second
 	accountCreationStagger = 3 * time.Second // delay before the next issuer in line tries to create the account

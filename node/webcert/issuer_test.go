@@ -75,7 +75,7 @@ func TestOrderPace(t *testing.T) {
 		orders++
 		o.recentOrders = append(o.recentOrders, now)
 		o.failures++
-		o.Running, o.Next = false, now.Add(min(maxOrderBackoff, initialOrderBackoff<<min(o.failures-1, 10)))
+		o.Running, o.NextAttempt = false, now.Add(min(maxOrderBackoff, initialOrderBackoff<<min(o.failures-1, 10)))
 	}
 	if orders != maxOrdersPerDay {
 		t.Errorf("%d orders in a day, want %d", orders, maxOrdersPerDay)
@@ -100,8 +100,8 @@ func TestOrderDue(t *testing.T) {
 		"to be asked about":      {e, &certOrder{version: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now}, 0},
 		"to be renewed":          {e, &certOrder{version: 7, renewAt: now, recheckRenewalAt: now.Add(time.Hour)}, 0},
 		"another one":            {&perigee.WebEntry{Version: 8}, known(), 0},
-		"failed a moment ago":    {nil, &certOrder{Next: now.Add(time.Minute)}, time.Minute},
-		"asked for, and failed":  {e, &certOrder{version: 7, Next: now.Add(time.Minute), renewalRequested: true}, time.Minute},
+		"failed a moment ago":    {nil, &certOrder{NextAttempt: now.Add(time.Minute)}, time.Minute},
+		"asked for, and failed":  {e, &certOrder{version: 7, NextAttempt: now.Add(time.Minute), renewalRequested: true}, time.Minute},
 		"good, and asked for":    {e, &certOrder{version: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now.Add(time.Hour), renewalRequested: true}, 0},
 		"running, and asked for": {e, &certOrder{Running: true, renewalRequested: true}, issuerCheckInterval},
 	} {
@@ -152,7 +152,7 @@ func TestRecipients(t *testing.T) {
 		}
 	}
 	wrapped := make([]byte, 80)
-	env := &identity.Envelope{Version: 1, Text: make([]byte, 64), Keys: []identity.WrappedKey{{Node: "i-fra-1", Key: wrapped}, {Node: "i-wdc-1", Key: wrapped}}}
+	env := &identity.Envelope{Version: 1, Ciphertext: make([]byte, 64), Keys: []identity.WrappedKey{{Node: "i-fra-1", Key: wrapped}, {Node: "i-wdc-1", Key: wrapped}}}
 	sealed, err := env.Marshal()
 	if err != nil {
 		t.Fatal(err)

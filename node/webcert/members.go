@@ -64,7 +64,7 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 			c = &admin.CertStatus{Host: name, From: "public", Expires: e.Expires, Created: e.Created, By: e.By, Here: certs.ForHost(host) != nil}
 		}
 		if o, ok := orders[name]; ok {
-			c.Issuer, c.Running, c.Error, c.Next = s.responsibleIssuer(view, name), o.Running, o.Error, o.Next
+			c.Issuer, c.Running, c.Error, c.Next = s.responsibleIssuer(view, name), o.Running, o.Error, o.NextAttempt
 		}
 		byName[name] = c
 	}
@@ -152,7 +152,7 @@ func (s *Issuer) renewNow(name string) error {
 	if o == nil {
 		return fmt.Errorf("renew %s: no function serves a public host with this name: `perigee cert ls` lists the hosts", name)
 	}
-	o.renewalRequested, o.Next = true, time.Time{}
+	o.renewalRequested, o.NextAttempt = true, time.Time{}
 	select {
 	case s.wake <- struct{}{}:
 	default:

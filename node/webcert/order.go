@@ -15,9 +15,9 @@ import (
 
 // certOrder is the ordering state of a name that this node is responsible for.
 type certOrder struct {
-	Running bool      `json:"running,omitempty"`
-	Error   string    `json:"error,omitempty"` // why the last attempt failed
-	Next    time.Time `json:"next,omitzero"`   // earliest time of the next attempt
+	Running     bool      `json:"running,omitempty"`
+	Error       string    `json:"error,omitempty"` // why the last attempt failed
+	NextAttempt time.Time `json:"next,omitzero"`   // earliest time of the next attempt
 
 	failures         int
 	recentOrders     []time.Time // times of the orders in the last day, excluding failures
@@ -32,15 +32,15 @@ func (s *Issuer) timeUntilDueLocked(o *certOrder, e *perigee.WebEntry, now time.
 	switch {
 	case o.Running:
 		return issuerCheckInterval
-	case now.Before(o.Next):
-		return o.Next.Sub(now)
+	case now.Before(o.NextAttempt):
+		return o.NextAttempt.Sub(now)
 	case e != nil && !o.renewalRequested && o.version == e.Version && now.Before(o.renewAt) && now.Before(o.recheckRenewalAt):
 		return min(o.renewAt.Sub(now), o.recheckRenewalAt.Sub(now))
 	}
 	if o.recentOrders = timesWithinLastDay(o.recentOrders, now); len(o.recentOrders) >= maxOrdersPerDay {
 		o.Error = fmt.Sprintf("reached the limit of %d orders in a day: waiting", len(o.recentOrders))
-		o.Next, o.renewalRequested = o.recentOrders[0].Add(orderLimitWindow), false
-		return o.Next.Sub(now)
+		o.NextAttempt, o.renewalRequested = o.recentOrders[0].Add(orderLimitWindow), false
+		return o.NextAttempt.Sub(now)
 	}
 	o.Running = true
 	return 0
@@ -55,19 +55,19 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 	o.Running = false
 	switch {
 	case err == nil:
-		o.Error, o.failures, o.Next = "", 0, time.Time{}
+		o.Error, o.failures, o.NextAttempt = "", 0, time.Time{}
 	case errors.Is(err, errWaitingForIssuer):
-		o.Next = time.Now().Add(busyRetryDelay)
+		o.NextAttempt = time.Now().Add(busyRetryDelay)
 		if account := s.orders[s.acmeDirectoryURL()]; account != nil && account.Error != "" {
 			o.Error = account.Error // the order is blocked by the account
 		}
 	case ctx.Err() == nil || errors.Is(ctx.Err(), context.DeadlineExceeded):
 		o.failures++
-		o.Error, o.Next = err.Error(), time.Now().Add(min(maxOrderBackoff, initialOrderBackoff<<min(o.failures-1, 10)))
+		o.Error, o.NextAttempt = err.Error(), time.Now().Add(min(maxOrderBackoff, initialOrderBackoff<<min(o.failures-1, 10)))
 		if wait := (*acme.Later)(nil); errors.As(err, &wait) {
-			o.Next = maxTime(o.Next, wait.At)
+			o.NextAttempt = maxTime(o.NextAttempt, wait.At)
 		}
-		s.log.Warn("ACME request failed; the cluster's own CA remains the fallback", "host", name, "err", err, "dur", time.Until(o.Next).Round(time.Second))
+		s.log.Warn("ACME request failed; the cluster's own CA remains the fallback", "host", name, "err", err, "dur", time.Until(o.NextAttempt).Round(time.Second))
 	}
 	s.mu.Unlock()
 	select {
@@ -164,7 +164,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 
 // orderHistory is a name's order history for the last day. It is shared so that the daily limit applies across issuers.
 type orderHistory struct {
-	Made []time.Time `json:"made"`
+	OrderTimes []time.Time `json:"made"`
 }
 
 // recordOrder records an order before it is placed. If the daily limit is reached, the order waits until
@@ -179,7 +179,7 @@ func (s *Issuer) recordOrder(ctx context.Context, name string, o *certOrder) (at
 	}
 	now := time.Now()
 	s.mu.Lock()
-	o.recentOrders = timesWithinLastDay(append(o.recentOrders, shared.Made...), now) // the View may lag behind this node's last write
+	o.recentOrders = timesWithinLastDay(append(o.recentOrders, shared.OrderTimes...), now) // the View may lag behind this node's last write
 	if len(o.recentOrders) >= maxOrdersPerDay {
 		s.mu.Unlock()
 		return at, errWaitingForIssuer

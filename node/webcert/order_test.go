@@ -362,8 +362,8 @@ func TestFailedOrders(t *testing.T) {
 		return o
 	}
 	for i := range maxOrdersPerDay + 1 {
-		if o := failed(i + 1); len(o.recentOrders) != 0 || time.Until(o.Next) < 110*time.Minute {
-			t.Fatalf("after %d failures %d orders count, and the next is in %v; want none, and two hours", i+1, len(o.recentOrders), time.Until(o.Next))
+		if o := failed(i + 1); len(o.recentOrders) != 0 || time.Until(o.NextAttempt) < 110*time.Minute {
+			t.Fatalf("after %d failures %d orders count, and the next is in %v; want none, and two hours", i+1, len(o.recentOrders), time.Until(o.NextAttempt))
 		}
 		closed.Store(i < maxOrdersPerDay)
 		if err := s.issuer.renewNow(host); err != nil {
@@ -430,12 +430,12 @@ func TestDailyOrders(t *testing.T) {
 	if err := other.publishEncrypted(t.Context(), item, time.Now().Add(time.Hour), &orderHistory{append(made, old)}); err != nil {
 		t.Fatal(err)
 	}
-	member.Wait(t, time.Minute, "it is known here", func() bool { return len(noted(s.issuer).Made) == maxOrdersPerDay })
+	member.Wait(t, time.Minute, "it is known here", func() bool { return len(noted(s.issuer).OrderTimes) == maxOrdersPerDay })
 	if err := s.issuer.orderIfDue(t.Context(), mine, &certOrder{}, nil); err != nil {
 		t.Errorf("the tenth of a day: %v", err)
 	}
 	member.Wait(t, time.Minute, "the other issuer knows", func() bool {
-		got := noted(other).Made
+		got := noted(other).OrderTimes
 		return len(got) == maxOrdersPerDay && time.Since(got[len(got)-1]) < time.Hour && !slices.ContainsFunc(got, old.Equal)
 	})
 	e, _ := s.shared(mine, 0, "fra-1", "wdc-1")

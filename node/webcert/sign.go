@@ -36,7 +36,7 @@ const (
 	maxCSRBytes           = 16 << 10
 	signRequestTimeout    = 2500 * time.Millisecond // timeout per signer; short because a TLS handshake is waiting
 	maxSignersToTry       = 3                       // maximum number of signers to try
-	signRequestsPerSecond = 20                      // requests per second
+	signRequestsPerSecond = 20
 )
 
 // NewSigner returns a signer; nearest sorts nodes by their distance.

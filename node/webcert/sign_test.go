@@ -79,9 +79,9 @@ func TestWebSign(t *testing.T) {
 		case "silent":
 			return member.Peer(func(r *http.Request) (*http.Response, error) { <-r.Context().Done(); return nil, r.Context().Err() })
 		case "liar":
-			return member.Says(http.StatusForbidden, []byte("not today"))
+			return member.FixedResponsePeer(http.StatusForbidden, []byte("not today"))
 		}
-		return member.Says(http.StatusOK, []byte("a chain"))
+		return member.FixedResponsePeer(http.StatusOK, []byte("a chain"))
 	}
 	_, err := asks.Sign(t.Context(), good)
 	if err == nil || len(asked) != 1 {

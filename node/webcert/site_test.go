@@ -27,7 +27,7 @@ type site struct {
 func newSite(t *testing.T, c *member.Cluster, m *member.Member, client *acme.Client) *site {
 	s := &site{Member: m, Cluster: c, t: t, config: Config{Identity: m.Identity, Epoch: 1, Gossip: m.Gossip, Control: m.Link.Control, Logger: m.Log}}
 	if m == c.First {
-		s.config.CA = c.Web
+		s.config.CA = c.WebCA
 	}
 	s.issuer, s.webCerts = NewIssuer(s.config, client), NewCerts(s.config)
 	s.issuer.Handle(m.Mux, func(h http.Handler) http.Handler { return h })

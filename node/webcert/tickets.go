@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	ticketKeyRotationInterval = 12 * time.Hour // key rotation interval
+	ticketKeyRotationInterval = 12 * time.Hour
 	ticketKeysRetained        = 3              // keys retained, so a session can be resumed for 24 to 36 hours
 	ticketKeyLifetime         = 36 * time.Hour // if the keys are not rotated by then, each node falls back to local keys
 	ticketRotationRetryDelay  = 5 * time.Second

@@ -38,7 +38,7 @@ func (r *Replicator) readEngine(ctx context.Context, d perigee.Digest) ([]byte, 
 		b, err := e.Component()
 		if err == nil && !r.store.Has(d) && r.beginWork() {
 			go func() {
-				defer r.work.Done()
+				defer r.goroutines.Done()
 				defer r.Use(d)()
 				if err := r.store.Put(r.lifetimeCtx, d, int64(len(b)), bytes.NewReader(b)); err != nil {
 					r.log.Warn("failed to store an engine for use after an upgrade", "language", e.Language, "digest", d, "err", err)

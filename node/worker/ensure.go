@@ -51,7 +51,7 @@ func (r *Replicator) Ensure(ctx context.Context, rev *perigee.Revision, to perig
 		if !r.beginWork() {
 			return nil, errStopping
 		}
-		defer r.work.Done()
+		defer r.goroutines.Done()
 		defer r.publishStatus() // callers may route requests here immediately
 		return nil, r.replicate(rev, to, from, r.foregroundSlots)
 	})
@@ -93,7 +93,7 @@ func (r *Replicator) warmUp(rev *perigee.Revision) {
 	busy := r.stopped || r.inProgress[rev.ID] || time.Now().Before(r.backoffs[rev.ID].retryAt)
 	if !busy {
 		r.inProgress[rev.ID] = true
-		r.work.Go(func() {
+		r.goroutines.Go(func() {
 			ctx, cancel := context.WithTimeout(r.lifetimeCtx, baseDownloadTimeout)
 			defer cancel()
 			err := r.loadOnDemand(ctx, rev)
@@ -126,7 +126,7 @@ func (r *Replicator) beginWork() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.stopped {
-		r.work.Add(1)
+		r.goroutines.Add(1)
 	}
 	return !r.stopped
 }
@@ -270,7 +270,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		r.log.Info("revision available", "function", name, "revision", rev.ID, "warmth", to.String(), "dur", time.Since(start))
 	}
 	if to == perigee.Warm && r.trials.probePending(rev.ID) && !r.stopped {
-		r.work.Go(func() { r.probe(rev, h) })
+		r.goroutines.Go(func() { r.probe(rev, h) })
 	}
 	return nil
 }

@@ -44,7 +44,7 @@ const (
 	slicePeerBusy       = "busy"    // the peer has reached its transfer limit
 	sliceRefused        = "refused" // denied by a placement rule
 	sliceStalled        = "stalled" // idle timeout
-	sliceTransportError = "failed"  // transport error
+	sliceTransportError = "failed"
 	sliceWriteFailed    = "lost"    // the local write failed
 	sliceRedundant      = "useless" // another peer delivered the slice first
 )
@@ -65,7 +65,7 @@ type bundleDownload struct {
 
 	ctx            context.Context
 	events         chan func()
-	work           sync.WaitGroup
+	goroutines     sync.WaitGroup
 	cancels        map[swarm.SliceRequest]context.CancelCauseFunc
 	retryAfter     map[perigee.NodeID]time.Time // when each dropped source may be retried
 	lastErrors     map[perigee.NodeID]error     // last error of each source
@@ -107,7 +107,7 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, fro
 	defer into.Close()
 	self := r.self()
 	f := &bundleDownload{
-		replicator: r, rev: rev, preferredSource: from, partial: into, swarm: swarm.New(self.ID, self.Region, into.Count(), time.Now()),
+		replicator: r, rev: rev, preferredSource: from, partial: into, swarm: swarm.New(self.ID, self.Region, into.SliceCount(), time.Now()),
 		events: make(chan func(), 64), cancels: map[swarm.SliceRequest]context.CancelCauseFunc{},
 		retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
@@ -130,7 +130,7 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, fro
 func (f *bundleDownload) run(ctx context.Context) error {
 	var cancel context.CancelFunc
 	f.ctx, cancel = context.WithCancel(ctx)
-	defer f.work.Wait()
+	defer f.goroutines.Wait()
 	defer cancel()
 	tick := time.NewTicker(downloadScheduleInterval)
 	defer tick.Stop()
@@ -218,7 +218,7 @@ func (f *bundleDownload) addSource(id perigee.NodeID, complete bool, now time.Ti
 		src.Region = p.Region
 	}
 	if f.swarm.AddSource(src) && !complete {
-		f.work.Go(func() { f.watchSource(id) })
+		f.goroutines.Go(func() { f.watchSource(id) })
 	}
 }
 
@@ -278,7 +278,7 @@ func (f *bundleDownload) readSliceList(id perigee.NodeID) error {
 		return errors.New(control.ErrorText(resp.Body))
 	}
 	in := bufio.NewReader(resp.Body)
-	for n := 0; n < f.partial.Count(); n++ {
+	for n := 0; n < f.partial.SliceCount(); n++ {
 		var b [4]byte
 		if _, err := io.ReadFull(in, b[:]); err != nil {
 			return err
@@ -296,7 +296,7 @@ func (f *bundleDownload) readSliceList(id perigee.NodeID) error {
 func (f *bundleDownload) startRequest(a swarm.SliceRequest) {
 	ctx, cancel := context.WithCancelCause(f.ctx)
 	f.cancels[a] = cancel
-	f.work.Go(func() {
+	f.goroutines.Go(func() {
 		outcome, err := f.fetchSlice(ctx, cancel, a)
 		cancel(nil)
 		if f.ctx.Err() != nil && outcome != sliceOK {

@@ -90,12 +90,12 @@ func (r *Replicator) releaseUnneeded(view *perigee.View, targets map[perigee.Rev
 	}
 	for id, h := range r.revisions.all() {
 		a := targets[id]
-		h.rollbackOnly = a.rollbackOnly || !a.keep
+		h.rollbackOnly = a.rollbackOnly || !a.keepBundle
 		switch {
-		case a.keep && a.replicaState == perigee.Held && h.replicaState == perigee.Warm:
+		case a.keepBundle && a.replicaState == perigee.Held && h.replicaState == perigee.Warm:
 			h.unneededSince = time.Time{}
 			r.unloadIfIdleLocked(id, h, now, a.rollbackOnly)
-		case a.keep || r.pendingDeploys[id].fn != nil || h.keepUntil.After(now) && r.placementAllows(view, h):
+		case a.keepBundle || r.pendingDeploys[id].fn != nil || h.keepUntil.After(now) && r.placementAllows(view, h):
 			h.unneededSince = time.Time{}
 		case h.unneededSince.IsZero() && r.placementAllows(view, h):
 			h.unneededSince = now
@@ -176,11 +176,11 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 	settling := now.Sub(r.startedAt) < bundleGCStartupDelay
 	needed := map[perigee.Digest]bool{}
 	for _, fn := range view.Desired.Functions {
-		if targets[fn.Live.ID].keep || settling && r.placementAllows(view, &localRevision{rev: fn.Live}) {
+		if targets[fn.Live.ID].keepBundle || settling && r.placementAllows(view, &localRevision{rev: fn.Live}) {
 			needed[fn.Live.Bundle], needed[fn.Live.Manifest.Engine] = true, true
 		}
 		for _, rev := range fn.Kept {
-			if targets[rev.ID].keep || settling && r.placementAllows(view, &localRevision{rev: rev}) {
+			if targets[rev.ID].keepBundle || settling && r.placementAllows(view, &localRevision{rev: rev}) {
 				needed[rev.Bundle], needed[rev.Manifest.Engine] = true, true
 			}
 		}

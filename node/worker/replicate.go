@@ -69,7 +69,7 @@ type Replicator struct {
 	initialLoadsDone bool // live revisions had their first attempt, so rollback revisions may follow; used only by reconcile
 
 	mu              sync.Mutex // guards the fields below and the marked fields of localRevision
-	work            sync.WaitGroup
+	goroutines      sync.WaitGroup
 	stopped         bool // set by Stop; no new work may start
 	startedAt       time.Time
 	inProgress      map[perigee.RevisionID]bool // background work in progress
@@ -226,13 +226,13 @@ func (r *Replicator) Stop() {
 	r.mu.Lock()
 	r.stopped = true
 	r.mu.Unlock()
-	r.work.Wait()
+	r.goroutines.Wait()
 }
 
 // desiredState is the target state of one revision in a reconciliation round.
 type desiredState struct {
 	replicaState perigee.Warmth // Absent means that nothing needs to be downloaded or loaded
-	keep         bool
+	keepBundle   bool
 	rollbackOnly bool // kept only for rollbacks, so it need not stay loaded
 }
 
@@ -267,7 +267,7 @@ func (r *Replicator) reconcile(now time.Time, thorough bool) {
 			missing++
 			for _, id := range warm[mine.Name] { // gateways with a stale View still request older revisions
 				if id != mine.Live.ID {
-					targets[id] = desiredState{keep: true}
+					targets[id] = desiredState{keepBundle: true}
 				}
 			}
 		}
@@ -301,7 +301,7 @@ func (r *Replicator) reconcile(now time.Time, thorough bool) {
 func (r *Replicator) desiredLiveState(view *perigee.View, fn *perigee.Function, plan placement.Plan) desiredState {
 	self := r.self()
 	if want := Wanted(plan, self.ID); want > perigee.Absent {
-		return desiredState{replicaState: want, keep: true}
+		return desiredState{replicaState: want, keepBundle: true}
 	}
 	if _, ok := placement.Allowed(fn.Policy(), self, view.Desired.Regions); !ok || fullyReplicated(view, fn, plan) {
 		return desiredState{}
@@ -309,9 +309,9 @@ func (r *Replicator) desiredLiveState(view *perigee.View, fn *perigee.Function, 
 	// Make before break: keep the revision until every planned replica has it. This includes a bundle found on disk
 	// after a restart, which may be the only copy.
 	if r.replicaState(fn.Live.ID) == perigee.Absent && r.store.Has(fn.Live.Bundle) {
-		return desiredState{replicaState: perigee.Held, keep: true}
+		return desiredState{replicaState: perigee.Held, keepBundle: true}
 	}
-	return desiredState{keep: true}
+	return desiredState{keepBundle: true}
 }
 
 // prefetchLive makes a replica store the bundle of a live revision whose rollout has not reached this node.
@@ -319,7 +319,7 @@ func (r *Replicator) prefetchLive(fn *perigee.Function, plan placement.Plan, tar
 	if Wanted(plan, r.self().ID) == perigee.Absent {
 		return
 	}
-	targets[fn.Live.ID] = desiredState{replicaState: perigee.Held, keep: true, rollbackOnly: true}
+	targets[fn.Live.ID] = desiredState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
 	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
@@ -331,7 +331,7 @@ func (r *Replicator) advertiseStored(view *perigee.View, fn *perigee.Function, t
 	if !r.placementAllows(view, &localRevision{rev: fn.Live}) || !r.store.Has(fn.Live.Bundle) {
 		return
 	}
-	targets[fn.Live.ID] = desiredState{replicaState: perigee.Held, keep: true}
+	targets[fn.Live.ID] = desiredState{replicaState: perigee.Held, keepBundle: true}
 	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
@@ -346,7 +346,7 @@ func (r *Replicator) keepForRollback(fn *perigee.Function, plan placement.Plan, 
 		if _, targeted := targets[rev.ID]; targeted { // the previous revision stays warm for a while
 			continue
 		}
-		targets[rev.ID] = desiredState{replicaState: perigee.Held, keep: true, rollbackOnly: true}
+		targets[rev.ID] = desiredState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
 		if r.initialLoadsDone && r.replicaState(rev.ID) == perigee.Absent {
 			r.replicateInBackground(rev, perigee.Held, now)
 		}
@@ -409,7 +409,7 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 		return
 	}
 	r.inProgress[rev.ID] = true
-	r.work.Go(func() {
+	r.goroutines.Go(func() {
 		err := r.replicate(rev, to, "", r.backgroundSlots)
 		r.mu.Lock()
 		delete(r.inProgress, rev.ID)

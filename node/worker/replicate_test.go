@@ -31,7 +31,7 @@ import (
 // step runs one thorough round at a time and waits for the work it starts.
 func (s *single) step(at time.Time) {
 	s.rep.reconcile(at, true)
-	s.rep.work.Wait()
+	s.rep.goroutines.Wait()
 	s.rep.publishStatus()
 }
 
@@ -262,7 +262,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-func whole(t *testing.T, p member.Packed) []byte {
+func whole(t *testing.T, p member.PackedFunction) []byte {
 	t.Helper()
 	b, err := io.ReadAll(p.Archive.Open())
 	if err != nil {
@@ -297,10 +297,10 @@ func TestFetchLies(t *testing.T) {
 		"a bit flipped":  {sender(t, whole(t, p), func(b []byte) []byte { b[len(b)/2] ^= 1; return b }), "slice does not match", sliceCorrupt},
 		"cut":            {sender(t, whole(t, p), func(b []byte) []byte { return b[:len(b)-100] }), "slice does not match", sliceCorrupt},
 		"longer":         {sender(t, whole(t, p), func(b []byte) []byte { return append(b, make([]byte, 1<<20)...) }), "slice does not match", sliceCorrupt},
-		"nothing":        {member.Says(http.StatusOK, nil), "slice does not match", sliceCorrupt},
-		"absent":         {member.Says(http.StatusNotFound, []byte("none")), "none", sliceNotFound},
-		"refused":        {member.Says(http.StatusForbidden, []byte("fra-1 may not hold it\n")), "fra-1 may not hold it", sliceRefused},
-		"a long refusal": {member.Says(http.StatusForbidden, bytes.Repeat([]byte("no"), 1<<20)), "nono", sliceRefused},
+		"nothing":        {member.FixedResponsePeer(http.StatusOK, nil), "slice does not match", sliceCorrupt},
+		"absent":         {member.FixedResponsePeer(http.StatusNotFound, []byte("none")), "none", sliceNotFound},
+		"refused":        {member.FixedResponsePeer(http.StatusForbidden, []byte("fra-1 may not hold it\n")), "fra-1 may not hold it", sliceRefused},
+		"a long refusal": {member.FixedResponsePeer(http.StatusForbidden, bytes.Repeat([]byte("no"), 1<<20)), "nono", sliceRefused},
 	} {
 		t.Run(name, func(t *testing.T) {
 			clear(s.rep.bannedUntil)
@@ -366,19 +366,19 @@ func sender(t *testing.T, archive []byte, before func([]byte) []byte) member.Pee
 	return func(r *http.Request) (*http.Response, error) {
 		i, err := strconv.Atoi(path.Base(r.URL.Path))
 		if err != nil || i >= digest.SliceCount(int64(len(archive))) {
-			return member.Says(http.StatusNotFound, []byte("no such slice"))(r)
+			return member.FixedResponsePeer(http.StatusNotFound, []byte("no such slice"))(r)
 		}
 		at, n := digest.SliceRange(int64(len(archive)), i)
 		sealed, err := digest.SliceWithProof(archive[at:at+n], tree, i)
 		if err != nil {
 			return nil, err
 		}
-		return member.Says(http.StatusOK, before(sealed))(r)
+		return member.FixedResponsePeer(http.StatusOK, before(sealed))(r)
 	}
 }
 
 // honest is one that sends what it has.
-func honest(t *testing.T, p member.Packed) member.Peer {
+func honest(t *testing.T, p member.PackedFunction) member.Peer {
 	t.Helper()
 	return sender(t, whole(t, p), func(b []byte) []byte { return b })
 }
@@ -522,7 +522,7 @@ func TestSweepSpares(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	p, stray := s.pack("a", guest("1"), perigee.Policy{}), s.pack("b", guest("2"), perigee.Policy{})
-	for _, q := range []member.Packed{p, stray} {
+	for _, q := range []member.PackedFunction{p, stray} {
 		if err := s.store.Put(t.Context(), q.Archive.Digest, q.Archive.Size, q.Archive.Open()); err != nil {
 			t.Fatal(err)
 		}

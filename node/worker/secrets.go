@@ -174,14 +174,14 @@ func (s *Secrets) envelope(ctx context.Context, function string, e *perigee.Secr
 	file := filepath.Join(s.dir, function+"."+e.Name)
 	if b, err := os.ReadFile(file); err == nil {
 		if version, wrap, ok := strings.Cut(string(b), "\n"); ok && version == strconv.FormatUint(e.Version, 10) {
-			return env.With(identity.WrappedKey{Node: s.self.Claims().ID, Key: []byte(wrap)}), nil
+			return env.WithRecipient(identity.WrappedKey{Node: s.self.Claims().ID, Key: []byte(wrap)}), nil
 		}
 	}
 	wrap, err := s.fetchKey(ctx, function, e, env)
 	if err != nil {
 		return nil, err
 	}
-	env = env.With(identity.WrappedKey{Node: s.self.Claims().ID, Key: wrap})
+	env = env.WithRecipient(identity.WrappedKey{Node: s.self.Claims().ID, Key: wrap})
 	if _, err := s.self.Unseal(env, identity.SecretContext(s.self.Cluster(), function, e.Name, e.Version)); err != nil {
 		return nil, err // the peer sent a wrong key
 	}
@@ -293,7 +293,7 @@ func (s *Secrets) wrapKeyFor(peer perigee.NodeClaims, function, name, version st
 		if errors.Is(err, fs.ErrNotExist) || !ok || kept != version {
 			return none, identity.ErrNotRecipient
 		}
-		env = env.With(identity.WrappedKey{Node: id, Key: []byte(wrap)})
+		env = env.WithRecipient(identity.WrappedKey{Node: id, Key: []byte(wrap)})
 	}
 	return s.self.Rewrap(env, identity.SecretContext(s.self.Cluster(), function, name, e.Version), identity.Recipient{Node: peer.ID, Key: p.Sealing})
 }

@@ -105,18 +105,18 @@ func (s *single) close() {
 	s.rep.CloseOutlets()
 }
 
-func (s *single) pack(name string, wasm []byte, policy perigee.Policy) member.Packed {
+func (s *single) pack(name string, wasm []byte, policy perigee.Policy) member.PackedFunction {
 	s.t.Helper()
 	return member.Pack(s.t, name, wasm, policy)
 }
 
-func (s *single) sign(p member.Packed) (rev *perigee.Revision, revision, pointer []byte) {
+func (s *single) sign(p member.PackedFunction) (rev *perigee.Revision, revision, pointer []byte) {
 	s.t.Helper()
 	return p.Sign(s.t, s.Operator, s.Identity.Cluster(), s.Gossip)
 }
 
 // arrive brings a function here as a deploy does, before its records are written.
-func (s *single) arrive(p member.Packed, rev *perigee.Revision) {
+func (s *single) arrive(p member.PackedFunction, rev *perigee.Revision) {
 	s.t.Helper()
 	fn := &perigee.Function{Name: p.Manifest.Name, Live: rev}
 	err := s.rep.Expect(fn)
@@ -135,7 +135,7 @@ func (s *single) arrive(p member.Packed, rev *perigee.Revision) {
 }
 
 // deploy makes a function live here.
-func (s *single) deploy(p member.Packed) *perigee.Revision {
+func (s *single) deploy(p member.PackedFunction) *perigee.Revision {
 	s.t.Helper()
 	rev, revision, pointer := s.sign(p)
 	s.arrive(p, rev)
@@ -144,7 +144,7 @@ func (s *single) deploy(p member.Packed) *perigee.Revision {
 }
 
 // declare writes the records only, as if the deploy had gone through other nodes.
-func (s *single) declare(p member.Packed) *perigee.Revision {
+func (s *single) declare(p member.PackedFunction) *perigee.Revision {
 	s.t.Helper()
 	rev, revision, pointer := s.sign(p)
 	s.submit(revision, pointer)
@@ -178,7 +178,7 @@ func (s *single) want(what string, id perigee.RevisionID, warmth perigee.Warmth)
 }
 
 // wantStored requires which bundles are on the disk.
-func (s *single) wantStored(what string, want ...member.Packed) {
+func (s *single) wantStored(what string, want ...member.PackedFunction) {
 	s.t.Helper()
 	list, err := s.store.List()
 	if err != nil {

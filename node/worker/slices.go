@@ -134,7 +134,7 @@ func (r *Replicator) ServeList(w http.ResponseWriter, req *http.Request) {
 		for _, i := range more {
 			b = binary.BigEndian.AppendUint32(b, uint32(i))
 		}
-		if _, werr := w.Write(b); werr != nil || conn.Flush() != nil || n == p.Count() {
+		if _, werr := w.Write(b); werr != nil || conn.Flush() != nil || n == p.SliceCount() {
 			return
 		}
 		if err != nil {

@@ -61,7 +61,7 @@ func TestSliceList(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	f := &bundleDownload{
-		replicator: wdc.rep, rev: rev, partial: into, swarm: swarm.New("wdc-1", "wdc", into.Count(), time.Now()), ctx: ctx, events: make(chan func(), 64),
+		replicator: wdc.rep, rev: rev, partial: into, swarm: swarm.New("wdc-1", "wdc", into.SliceCount(), time.Now()), ctx: ctx, events: make(chan func(), 64),
 		cancels: map[swarm.SliceRequest]context.CancelCauseFunc{}, retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
 	f.swarm.AddSource(swarm.Source{ID: "fra-1", Region: "fra"})

@@ -49,9 +49,9 @@ type Trials struct {
 
 // canaryRun is the canary state of one revision. The exported fields are persisted.
 type canaryRun struct {
-	State  perigee.Trial `json:"state"`
-	Deaths int           `json:"deaths,omitempty"` // node crashes while State was Trying
-	Reason string        `json:"reason,omitempty"` // why it failed
+	State   perigee.Trial `json:"state"`
+	Crashes int           `json:"deaths,omitempty"` // node crashes while State was Trying
+	Reason  string        `json:"reason,omitempty"` // why it failed
 
 	isFirstRevision    bool // there is no earlier revision, so failed requests do not fail the trial
 	startedAt          time.Time
@@ -100,8 +100,8 @@ func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, 
 			continue
 		}
 		tr.State = perigee.Untried
-		if tr.Deaths++; tr.Deaths >= maxCanaryNodeCrashes {
-			tr.State, tr.Reason = perigee.TrialFailed, fmt.Sprintf("the node crashed %d times during the revision's canary run", tr.Deaths)
+		if tr.Crashes++; tr.Crashes >= maxCanaryNodeCrashes {
+			tr.State, tr.Reason = perigee.TrialFailed, fmt.Sprintf("the node crashed %d times during the revision's canary run", tr.Crashes)
 			log.Error("revision quarantined", "revision", id, "err", tr.Reason)
 		}
 		if err := t.save(id, tr); err != nil { // not fatal: begin refuses to run a trial that it cannot save
@@ -250,7 +250,7 @@ func (t *Trials) finishDue(now time.Time) {
 			failed[id] = tr.failureSummary()
 			continue
 		}
-		tr.State, tr.Deaths = perigee.TrialNone, 0
+		tr.State, tr.Crashes = perigee.TrialNone, 0
 		if err := t.put(id, tr); err != nil {
 			t.log.Warn("failed to record a successful canary run", "revision", id, "err", err)
 		}

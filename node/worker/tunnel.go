@@ -22,7 +22,7 @@ func (m *meteredWriter) tunnelWebSocket(ctx context.Context, client io.Reader) e
 	if m.upgrade == nil || m.status != http.StatusSwitchingProtocols {
 		return nil
 	}
-	conn := m.upgrade.Take()
+	conn := m.upgrade.TakeConn()
 	if conn == nil {
 		return nil
 	}
@@ -38,7 +38,7 @@ func (m *meteredWriter) tunnelWebSocket(ctx context.Context, client io.Reader) e
 	defer close(done)
 	var left atomic.Bool
 	go func() { // exits when the caller closes the client's stream
-		_, _ = io.Copy(countingWriter{conn, &t.in}, client) // the read loop below detects origin errors
+		_, _ = io.Copy(countingWriter{conn, &t.bytesIn}, client) // the read loop below detects origin errors
 		left.Store(true)
 		time.AfterFunc(tunnelCloseDelay, closing)
 	}()
@@ -46,7 +46,7 @@ func (m *meteredWriter) tunnelWebSocket(ctx context.Context, client io.Reader) e
 	for {
 		n, err := conn.Read(buf)
 		if n > 0 {
-			t.out.Add(int64(n))
+			t.bytesOut.Add(int64(n))
 			if _, err := m.ResponseWriter.Write(buf[:n]); err != nil {
 				return context.Canceled // the client has disconnected
 			}
@@ -68,13 +68,13 @@ func (m *meteredWriter) closeUnusedUpgrade() {
 	if m.upgrade == nil {
 		return
 	}
-	if conn := m.upgrade.Take(); conn != nil {
+	if conn := m.upgrade.TakeConn(); conn != nil {
 		_ = conn.Close()
 	}
 }
 
 // tunnelCounters counts the bytes that pass through a tunnel.
-type tunnelCounters struct{ in, out atomic.Int64 }
+type tunnelCounters struct{ bytesIn, bytesOut atomic.Int64 }
 
 // recordUsage records the tunnel's usage periodically and when it closes.
 func (t *tunnelCounters) recordUsage(b *requestUsage, done <-chan struct{}) {
@@ -87,7 +87,7 @@ func (t *tunnelCounters) recordUsage(b *requestUsage, done <-chan struct{}) {
 		case <-done:
 			open = false
 		}
-		now, i, o := time.Now(), t.in.Load(), t.out.Load()
+		now, i, o := time.Now(), t.bytesIn.Load(), t.bytesOut.Load()
 		b.add(&usage.Counts{Wall: uint64(now.Sub(last)), BytesIn: uint64(i - in), BytesOut: uint64(o - out)}, now)
 		last, in, out = now, i, o
 	}

@@ -17,8 +17,8 @@ import (
 // Limits on guest logging. Each function has its own rate limit, so a noisy function cannot suppress the logs of
 // others.
 const (
-	maxLogLine            = 4 << 10  // bytes; longer lines are cut
-	maxLogBytesPerRequest = 64 << 10 // bytes per request
+	maxLogLine            = 4 << 10 // bytes; longer lines are cut
+	maxLogBytesPerRequest = 64 << 10
 	logBytesPerSecond     = rate.Limit(256 << 10)
 	logBurst              = 1 << 20
 )

@@ -17,7 +17,7 @@ func TestImagesEndWithPages(t *testing.T) {
 	defer ready.close()
 	raw, err := imageFromDataSegments(&wasmbin.Rewritten{
 		Module: &wasmbin.Module{Memory: &wasmbin.Limits{Min: 3}},
-		Image:  []wasmbin.Chunk{{Offset: pageBytes + 5, Bytes: []byte{1}}},
+		Image:  []wasmbin.MemoryChunk{{Offset: pageBytes + 5, Bytes: []byte{1}}},
 	})
 	if err != nil {
 		t.Fatal(err)

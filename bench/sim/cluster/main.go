@@ -35,7 +35,7 @@ func run() error {
 	if err := runFaultTrials(seed); err != nil {
 		return err
 	}
-	s, err := cluster.Converge(cluster.Config{Seed: seed, Nodes: 1000, Loss: 0.05}, 0.1, deploys)
+	s, err := cluster.MeasurePropagation(cluster.Config{Seed: seed, Nodes: 1000, Loss: 0.05}, 0.1, deploys)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func runFaultTrials(seed uint64) error {
 				if stop {
 					return
 				}
-				v, err := cluster.Trial(mine)
+				v, err := cluster.RunFaultTrial(mine)
 				mu.Lock()
 				if err != nil {
 					failed = fmt.Errorf("SEED=%d: %w", mine, err)

@@ -26,7 +26,7 @@ func main() {
 			fmt.Printf(" %s |", k)
 		}
 		fmt.Println("\n# |---|---|---|---|---|")
-		for _, l := range overload.Limits() {
+		for _, l := range overload.Algorithms() {
 			fmt.Printf("# | %s |", l)
 			for _, k := range overload.Kinds() {
 				r := overload.Run(overload.Config{Seed: seed, Kind: k, Limit: l, Load: load})

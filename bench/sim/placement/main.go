@@ -39,7 +39,7 @@ func main() {
 func meanExtraCost(r *rand.Rand, worlds int) float64 {
 	sum, worst := 0.0, 0.0
 	for range worlds {
-		one, err := placement.Regret(r)
+		one, err := placement.ExtraCostOverOptimum(r)
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)

@@ -31,7 +31,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
-	c := w.Count
+	c := w.Results
 	fmt.Printf("# invocations %d, forwarded %d, rejected %d, replicas %d, secret recipients %d, TLS terminators %d, restricted requests %d, log lines %d, metric series %d\n", c.Invocations, c.Forwarded, c.Refused, c.PlannedReplicas, c.SecretRecipients, c.TLSTerminators, c.RestrictedRequests, c.LogLines, c.MetricSeries)
 	fmt.Printf("# violations: invocations %d, forwarded requests %d, plaintext %d, replicas %d, secrets %d, TLS keys %d, log lines %d, metric labels %d\n", c.ForbiddenRuns, c.ForbiddenHops, c.PlaintextLeaks, c.ForbiddenReplicas, c.SecretLeaks, c.TLSKeyLeaks, c.LogLeaks, c.MetricLabelLeaks)
 	fmt.Printf("residency_violations %d\n", c.Violations())

@@ -39,7 +39,7 @@ func main() {
 		return
 	}
 	for _, s := range routing.RunScenarios(seed) {
-		if err := os.WriteFile(filepath.Join(*dir, "routing-"+s.Name+".svg"), routing.Draw(s), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(*dir, "routing-"+s.Name+".svg"), routing.PlotSVG(s), 0o644); err != nil {
 			fmt.Fprintln(os.Stderr, "bench:", err)
 			os.Exit(1)
 		}

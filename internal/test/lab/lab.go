@@ -19,12 +19,12 @@ import (
 
 // Config configures a Lab.
 type Config struct {
-	Binary    string        // the program that nodes run; required
-	Dir       string        // parent of the node directories; the default is a temporary directory that Close removes
-	Bandwidth int64         // bit/s per node and direction; 0 = unlimited
-	Queue     time.Duration // maximum queueing delay; 0 = 100 ms
-	Seed      uint64        // random seed for loss and jitter; 0 = random
-	Env       []string      // additional KEY=VALUE environment variables for all processes
+	Binary        string        // the program that nodes run; required
+	Dir           string        // parent of the node directories; the default is a temporary directory that Close removes
+	Bandwidth     int64         // bit/s per node and direction; 0 = unlimited
+	MaxQueueDelay time.Duration // maximum queueing delay; 0 = 100 ms
+	Seed          uint64        // random seed for loss and jitter; 0 = random
+	Env           []string      // additional KEY=VALUE environment variables for all processes
 }
 
 // Lab is a running network with its nodes. Its methods are safe for concurrent use.
@@ -73,8 +73,8 @@ func New(cfg Config) (*Lab, error) {
 		return nil, fmt.Errorf("lab: find the binary: %w", err)
 	}
 	cfg.Binary = binary
-	if cfg.Queue == 0 {
-		cfg.Queue = 100 * time.Millisecond
+	if cfg.MaxQueueDelay == 0 {
+		cfg.MaxQueueDelay = 100 * time.Millisecond
 	}
 	if cfg.Seed == 0 {
 		cfg.Seed = rand.Uint64()
@@ -86,7 +86,7 @@ func New(cfg Config) (*Lab, error) {
 		}
 		l.ownsDir = true
 	}
-	if l.net, err = newNetwork(wan.Published().Between(perigee.BuiltinRegions()), cfg.Seed); err != nil {
+	if l.net, err = newNetwork(wan.PublishedRTTs().RTTFunc(perigee.BuiltinRegions()), cfg.Seed); err != nil {
 		return nil, errors.Join(err, l.removeDir())
 	}
 	return l, nil
@@ -102,11 +102,11 @@ type NodeConfig struct {
 // Node creates a namespace and a directory without starting a process. The name is only a label, and the region
 // must be a built-in one.
 func (l *Lab) Node(name string, region perigee.Region) (*Node, error) {
-	return l.NodeWith(name, region, NodeConfig{})
+	return l.NodeWithConfig(name, region, NodeConfig{})
 }
 
-// NodeWith is like Node but takes options.
-func (l *Lab) NodeWith(name string, region perigee.Region, c NodeConfig) (*Node, error) {
+// NodeWithConfig is like Node but takes options.
+func (l *Lab) NodeWithConfig(name string, region perigee.Region, c NodeConfig) (*Node, error) {
 	n := &Node{Name: name, Region: region, Dir: filepath.Join(l.cfg.Dir, name), lab: l}
 	if err := n.setUp(c); err != nil {
 		return nil, fmt.Errorf("lab: node %s: %w", name, err)
@@ -160,12 +160,12 @@ func (l *Lab) OneWay(from, to *Node, c LinkConfig) {
 
 // Partition drops all packets between two groups, including those in flight, until Heal is called.
 func (l *Lab) Partition(a, b []*Node) {
-	l.Cut(a, b)
-	l.Cut(b, a)
+	l.PartitionOneWay(a, b)
+	l.PartitionOneWay(b, a)
 }
 
-// Cut drops the packets from one group to another, in that direction only.
-func (l *Lab) Cut(from, to []*Node) {
+// PartitionOneWay drops the packets from one group to another, in that direction only.
+func (l *Lab) PartitionOneWay(from, to []*Node) {
 	l.net.eachLink(from, to, func(k *link) { k.blocked = true })
 }
 
@@ -177,7 +177,7 @@ func (l *Lab) Flap(a, b []*Node, period time.Duration) {
 	l.net.eachLink(b, a, flap)
 }
 
-// Heal undoes all calls to Partition, Cut and Flap.
+// Heal undoes all calls to Partition, PartitionOneWay and Flap.
 func (l *Lab) Heal() {
 	nodes := l.Nodes()
 	l.net.eachLink(nodes, nodes, func(k *link) { k.blocked, k.flapPeriod = false, 0 })

@@ -283,7 +283,7 @@ func TestPartition(t *testing.T) {
 		t.Error("not healed")
 	}
 
-	l.Cut(n[:1], n[1:2])
+	l.PartitionOneWay(n[:1], n[1:2])
 	in, err := n[0].ListenPacket("0.0.0.0:8")
 	if err != nil {
 		t.Fatal(err)
@@ -323,7 +323,7 @@ func TestNAT(t *testing.T) {
 	l, _ := start(t, Config{}, "fra", "fra")
 	outside, stranger := l.Nodes()[0], l.Nodes()[1]
 	echo(t, outside)
-	one, err := l.NodeWith("one", "fra", NodeConfig{NAT: NATOneToOne})
+	one, err := l.NodeWithConfig("one", "fra", NodeConfig{NAT: NATOneToOne})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -331,7 +331,7 @@ func TestNAT(t *testing.T) {
 	if !reaches(t, one, outside) || !reaches(t, outside, one) {
 		t.Error("1:1 lets everything through, both ways")
 	}
-	cone, err := l.NodeWith("cone", "fra", NodeConfig{NAT: NATCone})
+	cone, err := l.NodeWithConfig("cone", "fra", NodeConfig{NAT: NATCone})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -380,7 +380,7 @@ func TestMove(t *testing.T) {
 	_, n := start(t, Config{}, "fra", "fra")
 	echo(t, n[0])
 	before := n[0].Addr()
-	if err := n[0].Move(); err != nil {
+	if err := n[0].ChangeIP(); err != nil {
 		t.Fatal(err)
 	}
 	if n[0].Addr() == before || !reaches(t, n[1], n[0]) {
@@ -412,7 +412,7 @@ func TestProcess(t *testing.T) {
 	if err := n[0].Stop(t.Context()); err == nil || !strings.Contains(err.Error(), "terminated") {
 		t.Errorf("stop: %v", err)
 	}
-	small, err := l.NodeWith("small", "fra", NodeConfig{Disk: 1 * perigee.MiB})
+	small, err := l.NodeWithConfig("small", "fra", NodeConfig{Disk: 1 * perigee.MiB})
 	if err != nil {
 		t.Fatal(err)
 	}

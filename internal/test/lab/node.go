@@ -60,7 +60,7 @@ func (n *Node) setUp(c NodeConfig) (err error) {
 	if c.NAT == NoNAT {
 		private = public
 	}
-	line := trafficShaper{bitsPerSecond: n.lab.cfg.Bandwidth, maxQueueDelay: n.lab.cfg.Queue}
+	line := trafficShaper{bitsPerSecond: n.lab.cfg.Bandwidth, maxQueueDelay: n.lab.cfg.MaxQueueDelay}
 	n.port = &switchPort{region: n.Region, private: private, public: public, uplink: line, downlink: line, noUDP: c.NoUDP}
 	if c.NAT != NoNAT {
 		n.port.nat = newNATDevice(c.NAT, private, public)
@@ -91,8 +91,8 @@ func (n *Node) Addr() netip.Addr {
 	return n.port.public
 }
 
-// Move assigns a new IP address to a node without NAT.
-func (n *Node) Move() error {
+// ChangeIP assigns a new IP address to a node without NAT.
+func (n *Node) ChangeIP() error {
 	from := n.Addr()
 	_, to := n.lab.allocateAddresses()
 	if err := n.port.tun.changeAddress(n.ns, from, to); err != nil {

@@ -14,14 +14,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// Packed is a function with its archive.
-type Packed struct {
+// PackedFunction is a function with its archive.
+type PackedFunction struct {
 	Manifest *perigee.Manifest
 	Archive  *bundle.Archive
 }
 
 // Pack packs a module with one static file, sub/a.txt, which contains the function's name.
-func Pack(t testing.TB, name string, wasm []byte, policy perigee.Policy) Packed {
+func Pack(t testing.TB, name string, wasm []byte, policy perigee.Policy) PackedFunction {
 	t.Helper()
 	dir := t.TempDir()
 	if err := errors.Join(
@@ -41,11 +41,11 @@ func Pack(t testing.TB, name string, wasm []byte, policy perigee.Policy) Packed 
 		t.Fatal(err)
 	}
 	m.Placement = policy
-	return Packed{m, archive}
+	return PackedFunction{m, archive}
 }
 
 // Sign signs the records that make the function live, replacing the live revision known to g.
-func (p Packed) Sign(t testing.TB, key ed25519.PrivateKey, cluster perigee.ClusterID, g *gossip.Gossip) (rev *perigee.Revision, revision, pointer []byte) {
+func (p PackedFunction) Sign(t testing.TB, key ed25519.PrivateKey, cluster perigee.ClusterID, g *gossip.Gossip) (rev *perigee.Revision, revision, pointer []byte) {
 	t.Helper()
 	name, size := p.Manifest.Name, perigee.Bytes(p.Archive.Size)
 	_, revision, err := record.Sign(key, cluster, 1, g.Now(), nil, &record.Revision{Manifest: *p.Manifest, Bundle: p.Archive.Digest, Size: size})

@@ -110,7 +110,7 @@ func (m *Member) Start(parts ...func(context.Context) error) {
 type Cluster struct {
 	Operator  ed25519.PrivateKey
 	Signer    *identity.Authority
-	Web       *identity.Authority
+	WebCA     *identity.Authority
 	First     *Member
 	id        perigee.ClusterID
 	genesis   []byte
@@ -134,10 +134,10 @@ func New(t testing.TB, domain string) *Cluster {
 	must()
 	c.Signer, err = identity.NewRoot(c.id, now)
 	must()
-	c.Web, err = identity.NewWebRoot(c.id, now)
+	c.WebCA, err = identity.NewWebRoot(c.id, now)
 	must()
 	_, c.genesis, err = record.Sign(c.Operator, c.id, 1, record.HLCAt(now), nil, &record.Genesis{
-		Cluster: c.id, Domain: domain, Operator: c.Operator.Public().(ed25519.PublicKey), Root: c.Signer.Cert().Raw, WebRoot: c.Web.Cert().Raw,
+		Cluster: c.id, Domain: domain, Operator: c.Operator.Public().(ed25519.PublicKey), Root: c.Signer.Cert().Raw, WebRoot: c.WebCA.Cert().Raw,
 	})
 	must()
 	claims := perigee.NodeClaims{ID: "fra-1", Region: "fra", Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer}}

@@ -32,8 +32,8 @@ type Peer func(*http.Request) (*http.Response, error)
 
 func (p Peer) RoundTrip(r *http.Request) (*http.Response, error) { return p(r) }
 
-// Says returns a Peer with a fixed response.
-func Says(status int, body []byte) Peer {
+// FixedResponsePeer returns a Peer with a fixed response.
+func FixedResponsePeer(status int, body []byte) Peer {
 	return func(r *http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: status, Status: http.StatusText(status), Body: io.NopCloser(bytes.NewReader(body)), Request: r}, nil
 	}

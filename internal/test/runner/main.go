@@ -30,7 +30,7 @@ type runner struct {
 	out          io.Writer
 	flags        []string // flags for go test
 	save         string   // file to which the skipped tests are written
-	only         string   // file that lists the tests to run
+	testListFile string   // file that lists the tests to run
 	strict       bool     // whether an unexpected skip is a failure
 	retryable    []string // names of the tests that may be retried
 	allowedSkips []string // prefixes of the expected skip messages
@@ -40,7 +40,7 @@ func main() {
 	r := runner{out: os.Stdout, retryable: entries(retryList), allowedSkips: entries(skipList)}
 	flags := flag.String("flags", "", "flags for go test, separated by spaces")
 	flag.StringVar(&r.save, "save", "", "write the list of skipped tests to `file`")
-	flag.StringVar(&r.only, "only", "", "run only the tests that -save wrote to `file`")
+	flag.StringVar(&r.testListFile, "only", "", "run only the tests that -save wrote to `file`")
 	flag.BoolVar(&r.strict, "strict", false, "fail if a test is skipped for a reason that skips.txt does not list")
 	flag.Parse()
 	r.flags = strings.Fields(*flags)
@@ -61,8 +61,8 @@ func entries(list string) (lines []string) {
 }
 
 func (r runner) run(args []string) error {
-	if r.only != "" {
-		tests, err := loadTests(r.only)
+	if r.testListFile != "" {
+		tests, err := loadTests(r.testListFile)
 		if err != nil {
 			return err
 		}
@@ -91,7 +91,7 @@ func (r runner) run(args []string) error {
 
 func (r runner) mayRetry(res *results) bool {
 	unlisted := func(t test) bool { return !slices.Contains(r.retryable, t.String()) }
-	return !res.broken && len(res.failed) > 0 && !slices.ContainsFunc(res.failed, unlisted)
+	return !res.failedOutsideTests && len(res.failed) > 0 && !slices.ContainsFunc(res.failed, unlisted)
 }
 
 func (r runner) goTest(args []string) (*results, error) {

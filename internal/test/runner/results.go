@@ -13,12 +13,12 @@ import (
 
 // results collects the outcome of one run of `go test -json`.
 type results struct {
-	passed  int
-	failed  []test // a test is omitted if one of its subtests is listed
-	skipped []test
-	retried []test
-	broken  bool              // there was a build error, panic, data race or failure outside any test
-	output  map[test][]string // output of the tests that are still running
+	passed             int
+	failed             []test // a test is omitted if one of its subtests is listed
+	skipped            []test
+	retried            []test
+	failedOutsideTests bool              // there was a build error, panic, data race or failure outside any test
+	output             map[test][]string // output of the tests that are still running
 }
 
 // test identifies a test, or a package if Name is empty.
@@ -86,14 +86,14 @@ func (r *results) finish(t test, action string, out io.Writer) {
 		for unfinished, lines := range r.output {
 			if t.contains(unfinished) {
 				fmt.Fprintf(out, "--- UNFINISHED: %s\n%s", unfinished.Name, strings.Join(lines, ""))
-				r.broken = true
+				r.failedOutsideTests = true
 			}
 		}
 		fmt.Fprint(out, text)
-		r.broken = r.broken || crashLine.MatchString(text) || !slices.ContainsFunc(r.failed, t.contains)
+		r.failedOutsideTests = r.failedOutsideTests || crashLine.MatchString(text) || !slices.ContainsFunc(r.failed, t.contains)
 	case action == "fail":
 		fmt.Fprint(out, text)
-		r.broken = r.broken || crashLine.MatchString(text)
+		r.failedOutsideTests = r.failedOutsideTests || crashLine.MatchString(text)
 		if !slices.ContainsFunc(r.failed, t.contains) {
 			r.failed = append(r.failed, t)
 		}

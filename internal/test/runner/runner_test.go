@@ -47,7 +47,7 @@ func TestRunner(t *testing.T) {
 		{name: "a panic is not retried", run: "Panic", fails: true, want: "panic: crash"},
 		{name: "an unexpected skip fails", run: "Tools", runner: runner{strict: true}, fails: true, want: "needs a compiler"},
 		{name: "an expected skip passes", run: "Pass|Tools", runner: runner{strict: true, allowedSkips: []string{"needs"}, save: saved}, want: "sample.TestTools/c++"},
-		{name: "only skipped tests run again", tool: "1", runner: runner{strict: true, only: saved}, want: "2 passed, 0 failed, 0 skipped"},
+		{name: "only skipped tests run again", tool: "1", runner: runner{strict: true, testListFile: saved}, want: "2 passed, 0 failed, 0 skipped"},
 	} {
 		t.Setenv("MARKS", t.TempDir())
 		t.Setenv("HAVE_TOOL", tt.tool)

@@ -111,13 +111,13 @@ func (w *World) checkCorruptedDisk(disk *simdisk.Disk, blobs map[string][]byte, 
 	for _, sub := range []string{"tmp", "corrupt"} {
 		_ = disk.MkdirAll(path.Join(bundleDir, sub)) // empty directories were not copied
 	}
-	before := disk.Steps()
+	before := disk.WriteSteps()
 	g, s, err := w.open(disk)
 	if err != nil {
 		note(&sum.Crashes, "%v", err)
 		return
 	}
-	noticed := disk.Steps() > before // the node rewrote its metadata
+	noticed := disk.WriteSteps() > before // the node rewrote its metadata
 	for name, fn := range g.View().Desired.Functions {
 		blob := blobs[name]
 		if blob == nil || fn.Live.Bundle != digest.Sum(blob) || int(fn.Live.Size) != len(blob) || fn.Live.Manifest.Wasm != name+".wasm" {

@@ -21,8 +21,8 @@ const (
 	domain              = "perigee.internal"
 	longResponseChunks  = 8 // 64 KiB chunks in a long response
 	chunkInterval       = 100 * time.Millisecond
-	requestTimeout      = time.Minute // request timeout
-	maxReportedFailures = 20          // maximum number of failures to report
+	requestTimeout      = time.Minute
+	maxReportedFailures = 20 // maximum number of failures to report
 )
 
 // clients sends local and forwarded requests to every node over each HTTP version, and checks that the

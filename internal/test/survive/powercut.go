@@ -70,7 +70,7 @@ type allowedValues[T any] struct {
 	acked  bool // if false, the key may also be absent
 }
 
-func (b allowedValues[T]) plus(x T) allowedValues[T] {
+func (b allowedValues[T]) with(x T) allowedValues[T] {
 	return allowedValues[T]{append(slices.Clone(b.values), x), b.acked}
 }
 func ackedValue[T any](x T) allowedValues[T] { return allowedValues[T]{[]T{x}, true} }
@@ -83,7 +83,7 @@ type deployedRevision struct {
 
 // run writes until the power fails and then checks the surviving data.
 func (t *powerCutTrial) run() error {
-	t.disk.CutAt = t.disk.Steps() + 1 + t.rng.IntN(150)
+	t.disk.PowerFailsAtStep = t.disk.WriteSteps() + 1 + t.rng.IntN(150)
 	err := t.start()
 	for err == nil {
 		err = t.step()
@@ -164,7 +164,7 @@ func (t *powerCutTrial) addRegion(code perigee.Region) error {
 		return err
 	}
 	if _, err = t.gossip.Submit(t.ctx, raw); err != nil {
-		t.regions[code] = t.regions[code].plus(lat)
+		t.regions[code] = t.regions[code].with(lat)
 		return err
 	}
 	t.regions[code] = ackedValue(lat)
@@ -192,7 +192,7 @@ func (t *powerCutTrial) deploy(name string) error {
 		return err
 	}
 	if _, err := t.gossip.Submit(t.ctx, rev, ptr); err != nil {
-		t.functions[name] = t.functions[name].plus(d)
+		t.functions[name] = t.functions[name].with(d)
 		return err
 	}
 	t.functions[name] = ackedValue(d)
@@ -206,7 +206,7 @@ func (t *powerCutTrial) remove(name string) error {
 		return err
 	}
 	if _, err := t.gossip.Submit(t.ctx, raw); err != nil {
-		t.functions[name] = t.functions[name].plus(deployedRevision{})
+		t.functions[name] = t.functions[name].with(deployedRevision{})
 		return err
 	}
 	t.functions[name] = ackedValue(deployedRevision{})

@@ -73,7 +73,7 @@ func (m *nodeProcess) join(ctx context.Context, other *nodeProcess) error {
 	person := *other.operator
 	person.Client = m.client()
 	m.operator = &person
-	return m.start(ctx, append([]string{"--join", token.Line()}, flags...)...)
+	return m.start(ctx, append([]string{"--join", token.SecretString()}, flags...)...)
 }
 
 func (m *nodeProcess) client() *node.Client {

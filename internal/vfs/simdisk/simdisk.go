@@ -23,9 +23,9 @@ var ErrPowerFailure = errors.New("power is off")
 
 // Disk is an in-memory vfs.FS. Set its exported fields only while it is not in use.
 type Disk struct {
-	CutAt    int                         // number of the write operation at which power fails; 0 = never
-	Capacity int64                       // capacity in bytes; 0 = unlimited
-	Fail     func(op, name string) error // injects errors for: open, read, create, append, write, sync, truncate, close, rename, remove, mkdir, syncdir
+	PowerFailsAtStep int                         // number of the write operation at which power fails; 0 = never
+	Capacity         int64                       // capacity in bytes; 0 = unlimited
+	Fail             func(op, name string) error // injects errors for: open, read, create, append, write, sync, truncate, close, rename, remove, mkdir, syncdir
 
 	mu            sync.Mutex // guards the fields below and all inodes
 	writeOpCount  int        // write operations so far
@@ -55,8 +55,8 @@ func New() *Disk {
 	return &Disk{inodes: map[string]*inode{"/": root}, durableInodes: map[string]*inode{"/": root}}
 }
 
-// Steps returns the number of write operations so far.
-func (d *Disk) Steps() int {
+// WriteSteps returns the number of write operations so far.
+func (d *Disk) WriteSteps() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.writeOpCount
@@ -65,7 +65,7 @@ func (d *Disk) Steps() int {
 // beginWriteOp counts a write operation and returns any simulated failure. The caller must hold mu.
 func (d *Disk) beginWriteOp(op, name string) error {
 	d.writeOpCount++
-	if d.CutAt > 0 && d.writeOpCount >= d.CutAt {
+	if d.PowerFailsAtStep > 0 && d.writeOpCount >= d.PowerFailsAtStep {
 		return ErrPowerFailure
 	}
 	return d.injectedError(op, name)
@@ -366,7 +366,7 @@ type fileHandle struct {
 	node       *inode
 	name       string
 	writable   bool
-	readOffset int64 // read offset
+	readOffset int64
 }
 
 // Read implements io.Reader.

@@ -107,8 +107,8 @@ func (c *Call) Handles() (Handles, error) {
 func (c *Call) Serve(ctx context.Context) error {
 	c.Phase = abi.Requesting
 	request, out := c.addResource(&incomingRequest{}), c.addResource(responseOutparam{})
-	_, err := c.config.Function(component.Handle).Call(ctx, request, out)
-	if post := c.config.Function(component.PostHandle); err == nil && post != nil {
+	_, err := c.config.Function(component.HandleExport).Call(ctx, request, out)
+	if post := c.config.Function(component.PostHandleExport); err == nil && post != nil {
 		_, err = post.Call(ctx)
 	}
 	var exit *sys.ExitError

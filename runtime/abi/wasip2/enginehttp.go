@@ -127,7 +127,7 @@ func (c *Call) beginResponse(status int, headers string, body []byte, streams bo
 	c.Must(addHeaders(header, headers))
 	c.responseSet, c.engine.responded = true, true
 	if streams {
-		c.responseBody = &outgoingBody{wrote: true}
+		c.responseBody = &outgoingBody{wroteBytes: true}
 		// The client of an event stream waits for the headers, however late the first event is.
 		c.engine.flushHead = header.Values("Content-Length") == nil && header.Values("Content-Encoding") == nil
 	} else if len(body) > 0 {

@@ -43,13 +43,13 @@ func socketsChanged(c *Call, call *hostcall.Call) (any, error) {
 }
 
 type socketState struct {
-	socket                      *socket.Socket
-	settled, readable, writable bool
+	socket                              *socket.Socket
+	connectFinished, readable, writable bool
 }
 
 func stateOfSocket(s *socket.Socket) socketState {
 	state := socketState{socket: s}
-	state.settled, _ = s.Settled()
+	state.connectFinished, _ = s.Settled()
 	_, state.readable = s.Readable()
 	_, state.writable = s.Writable()
 	return state

@@ -115,8 +115,8 @@ func (c *Call) newSession() *hostcall.Session {
 			}
 			c.Pay(fuel * bytesPerFuel)
 		},
-		Take:   func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
-		Random: c.recordRandomUse,
+		ReserveMemory: func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
+		Random:        c.recordRandomUse,
 	}, hostOpTables...)
 }
 

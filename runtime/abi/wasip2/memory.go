@@ -22,7 +22,7 @@ func (c *Call) readString(p, n uint64) string { return c.ReadString(c.mod, uint3
 
 // allocate calls the guest's allocator. It does so for an empty list too, because the guest may free the address.
 func (c *Call) allocate(n, align int) uint64 {
-	f := c.config.Function(component.Realloc)
+	f := c.config.Function(component.ReallocExport)
 	if n == 0 && f == nil {
 		return uint64(align)
 	}

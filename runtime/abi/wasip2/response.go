@@ -69,12 +69,12 @@ type outgoingResponse struct {
 
 // outgoingBody is the body of the guest's response or of an outbound request.
 type outgoingBody struct {
-	sink     bodySink
-	opened   bool
-	wrote    bool // at least one byte was written
-	finished bool // finish was called
-	dropped  bool // dropped without calling finish
-	trailer  http.Header
+	sink       bodySink
+	opened     bool
+	wroteBytes bool // at least one byte was written
+	finished   bool // finish was called
+	dropped    bool // dropped without calling finish
+	trailer    http.Header
 }
 
 // bodySink is the destination of an outgoing body.
@@ -86,7 +86,9 @@ type bodySink interface {
 
 // isComplete reports whether the body was fully written. An untouched body counts as complete, because the JavaScript
 // engine leaves it that way when a handler fails.
-func (b *outgoingBody) isComplete() bool { return b == nil || b.finished || !b.wrote && !b.dropped }
+func (b *outgoingBody) isComplete() bool {
+	return b == nil || b.finished || !b.wroteBytes && !b.dropped
+}
 
 func (b *outgoingBody) drop(*Call) {
 	b.dropped = true
@@ -114,7 +116,7 @@ func (s *responseBodySink) freeBytes() int {
 }
 
 func (s *responseBodySink) write(c *Call, b []byte) (err error) {
-	s.body.wrote = s.body.wrote || len(b) > 0
+	s.body.wroteBytes = s.body.wroteBytes || len(b) > 0
 	if !s.isActiveResponse() {
 		s.buffered = c.Keep(s.buffered, b)
 		return nil

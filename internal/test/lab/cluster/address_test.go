@@ -21,17 +21,17 @@ func TestNAT(t *testing.T) {
 
 	token, err := s.Token(t.Context(), "mad")
 	s.must(err)
-	cone, err := s.lab.NodeWith("cone", "mad", lab.NodeConfig{NAT: lab.NATCone})
+	cone, err := s.lab.NodeWithConfig("cone", "mad", lab.NodeConfig{NAT: lab.NATCone})
 	s.must(err)
 	join := []string{"node", "run", "--join", token, "--https", "", "--http", "", "--advertise", cone.Addr().String() + ":7443"}
 	if _, err := cone.Exec(t.Context(), join...); err == nil || !strings.Contains(err.Error(), "is not reachable from") || !strings.Contains(err.Error(), "the token is still valid") {
 		t.Errorf("a node that nobody can reach: %v", err)
 	}
 
-	machine, err := s.lab.NodeWith("reserved", "mad", lab.NodeConfig{NAT: lab.NATOneToOne}) // its address is the next one's neighbour
+	machine, err := s.lab.NodeWithConfig("reserved", "mad", lab.NodeConfig{NAT: lab.NATOneToOne}) // its address is the next one's neighbour
 	s.must(err)
 	next := machine.Addr().Next()
-	mad, err := s.JoinBy(t.Context(), token, "mad-1", "mad", lab.NodeConfig{NAT: lab.NATOneToOne}, "--advertise", next.String()+":7443")
+	mad, err := s.JoinWithToken(t.Context(), token, "mad-1", "mad", lab.NodeConfig{NAT: lab.NATOneToOne}, "--advertise", next.String()+":7443")
 	s.must(err)
 	if mad.Addr() != next {
 		t.Fatalf("the lab gave %s, want %s", mad.Addr(), next)
@@ -54,7 +54,7 @@ func TestMove(t *testing.T) {
 	s.answers(time.Minute, wdc, "hello", "hi")
 
 	mad.Kill()
-	s.must(mad.Move())
+	s.must(mad.ChangeIP())
 	s.must(mad.Restart(t.Context()))
 	s.seenAt(30*time.Second, mad, fra, wdc)
 	s.settle(time.Minute, s.Members()...)
@@ -71,7 +71,7 @@ func TestMoveWhileRunning(t *testing.T) {
 	s.deploy(fra, "hello", "hi", `placement.pin = ["mad"]`)
 	s.answers(time.Minute, wdc, "hello", "hi")
 
-	s.must(mad.Move())
+	s.must(mad.ChangeIP())
 	s.seenAt(60*time.Second, mad, fra, wdc)
 	for _, m := range s.Members() {
 		s.answers(time.Minute, m, "hello", "hi")

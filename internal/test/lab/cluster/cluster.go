@@ -48,8 +48,8 @@ const (
 	HTTP = "127.0.0.1:8080"
 )
 
-// Found creates a cluster with one node. The flags are passed to `cluster init`.
-func Found(ctx context.Context, l *lab.Lab, id perigee.NodeID, region perigee.Region, flags ...string) (*Cluster, error) {
+// Create creates a cluster with one node. The flags are passed to `cluster init`.
+func Create(ctx context.Context, l *lab.Lab, id perigee.NodeID, region perigee.Region, flags ...string) (*Cluster, error) {
 	c := &Cluster{Lab: l}
 	m, err := c.newMember(id, region, lab.NodeConfig{})
 	if err != nil {
@@ -71,7 +71,7 @@ func (c *Cluster) Join(ctx context.Context, id perigee.NodeID, region perigee.Re
 	if err != nil {
 		return nil, err
 	}
-	return c.JoinBy(ctx, token, id, region, machine, flags...)
+	return c.JoinWithToken(ctx, token, id, region, machine, flags...)
 }
 
 // Token creates a join token on the first node. The flags are passed to `token create`.
@@ -80,8 +80,8 @@ func (c *Cluster) Token(ctx context.Context, region perigee.Region, flags ...str
 	return strings.TrimSpace(token), err
 }
 
-// JoinBy is like Join but uses an existing token.
-func (c *Cluster) JoinBy(ctx context.Context, token string, id perigee.NodeID, region perigee.Region, machine lab.NodeConfig, flags ...string) (*Member, error) {
+// JoinWithToken is like Join but uses an existing token.
+func (c *Cluster) JoinWithToken(ctx context.Context, token string, id perigee.NodeID, region perigee.Region, machine lab.NodeConfig, flags ...string) (*Member, error) {
 	m, err := c.newMember(id, region, machine)
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (c *Cluster) JoinBy(ctx context.Context, token string, id perigee.NodeID, r
 }
 
 func (c *Cluster) newMember(id perigee.NodeID, region perigee.Region, config lab.NodeConfig) (*Member, error) {
-	n, err := c.Lab.NodeWith(string(id), region, config)
+	n, err := c.Lab.NodeWithConfig(string(id), region, config)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (c *Cluster) newMember(id perigee.NodeID, region perigee.Region, config lab
 
 // register waits until a started node responds and adds it to the member list.
 func (c *Cluster) register(ctx context.Context, m *Member) error {
-	if err := m.Up(ctx); err != nil {
+	if err := m.WaitUp(ctx); err != nil {
 		return err
 	}
 	c.mu.Lock()
@@ -118,19 +118,19 @@ func (c *Cluster) register(ctx context.Context, m *Member) error {
 	return nil
 }
 
-// Up waits until the node responds on its admin socket.
-func (m *Member) Up(ctx context.Context) error {
+// WaitUp waits until the node responds on its admin socket.
+func (m *Member) WaitUp(ctx context.Context) error {
 	return Until(ctx, startTimeout, fmt.Sprintf("wait for node %s to respond", m.ID), func() error {
 		if !m.Running() {
-			return Final(fmt.Errorf("the node exited; last log lines:\n%s", m.LogEnd()))
+			return PermanentError(fmt.Errorf("the node exited; last log lines:\n%s", m.LogTail()))
 		}
 		_, err := m.Client.Status(ctx)
 		return err
 	})
 }
 
-// LogEnd returns the last lines of the node's log.
-func (m *Member) LogEnd() string {
+// LogTail returns the last lines of the node's log.
+func (m *Member) LogTail() string {
 	const lines = 20
 	b, err := os.ReadFile(m.LogPath())
 	if err != nil {
@@ -145,7 +145,7 @@ func (m *Member) Restart(ctx context.Context) error {
 	if err := m.Start("node", "run"); err != nil {
 		return err
 	}
-	return m.Up(ctx)
+	return m.WaitUp(ctx)
 }
 
 // Members returns all nodes, including stopped ones, in join order.
@@ -168,8 +168,8 @@ func (c *Cluster) Operator(ctx context.Context, via *Member) (*node.Person, erro
 	return node.NewPerson(via.Client, key, s.Record)
 }
 
-// Settle waits until the members have identical metadata and see exactly each other as alive.
-func Settle(ctx context.Context, within time.Duration, members ...*Member) error {
+// WaitInSync waits until the members have identical metadata and see exactly each other as alive.
+func WaitInSync(ctx context.Context, within time.Duration, members ...*Member) error {
 	return Until(ctx, within, "wait for membership and metadata to converge", func() error {
 		return checkSameState(ctx, members, func(m *Member, s node.Status) error {
 			if s.Alive != len(members) {
@@ -180,8 +180,8 @@ func Settle(ctx context.Context, within time.Duration, members ...*Member) error
 	})
 }
 
-// Agree waits until the members have identical metadata, regardless of membership.
-func Agree(ctx context.Context, within time.Duration, members ...*Member) error {
+// WaitSameMetadata waits until the members have identical metadata, regardless of membership.
+func WaitSameMetadata(ctx context.Context, within time.Duration, members ...*Member) error {
 	return Until(ctx, within, "wait for metadata to converge", func() error {
 		return checkSameState(ctx, members, func(*Member, node.Status) error { return nil })
 	})
@@ -244,8 +244,8 @@ func (f *Function) Deploy(ctx context.Context, p *node.Person) (node.Deployed, e
 	return p.Deploy(ctx, f.Manifest, f.Archive.Digest, perigee.Bytes(f.Archive.Size), body, nil)
 }
 
-// Warm waits until each member reports the revision as live and as warm on all planned replicas.
-func Warm(ctx context.Context, within time.Duration, name string, rev perigee.RevisionID, members ...*Member) error {
+// WaitWarm waits until each member reports the revision as live and as warm on all planned replicas.
+func WaitWarm(ctx context.Context, within time.Duration, name string, rev perigee.RevisionID, members ...*Member) error {
 	return Until(ctx, within, fmt.Sprintf("revision %s of %s is warm", rev, name), func() error {
 		for _, m := range members {
 			s, _, err := m.Client.Function(ctx, name)
@@ -269,8 +269,8 @@ func (m *Member) Gateway() *http.Client {
 
 type permanentError struct{ error }
 
-// Final wraps an error so that Until stops retrying.
-func Final(err error) error { return permanentError{err} }
+// PermanentError wraps an error so that Until stops retrying.
+func PermanentError(err error) error { return permanentError{err} }
 
 // Until retries f until it succeeds or the timeout passes. what describes the condition in the error.
 func Until(ctx context.Context, within time.Duration, what string, f func() error) error {

@@ -41,7 +41,7 @@ func TestDiskFull(t *testing.T) {
 	}
 	s.answers(time.Minute, fra, "hello", "hi")
 	if !mad.Running() {
-		t.Fatalf("mad-1 ended:\n%s", mad.LogEnd())
+		t.Fatalf("mad-1 ended:\n%s", mad.LogTail())
 	}
 
 	// Now nothing at all fits: not even the records of a deploy that does not concern it.

@@ -22,7 +22,7 @@ func TestPartition(t *testing.T) {
 		split func()
 	}{
 		{"two-way", func() { s.lab.Partition(machines(west), machines(east)) }},
-		{"one-way", func() { s.lab.Cut(machines(west), machines(east)) }},
+		{"one-way", func() { s.lab.PartitionOneWay(machines(west), machines(east)) }},
 		{"flapping", func() { s.lab.Flap(machines(west), machines(east), 700*time.Millisecond) }},
 	} {
 		t.Run(kind.name, func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestPartition(t *testing.T) {
 				}
 			}
 			s.lab.Heal()
-			s.until(time.Minute, "equal after the heal", func() error { return cluster.Agree(s.Context(), 0, s.Members()...) })
+			s.until(time.Minute, "equal after the heal", func() error { return cluster.WaitSameMetadata(s.Context(), 0, s.Members()...) })
 			for _, m := range s.Members() {
 				f, _, err := m.Client.Function(t.Context(), "hello")
 				s.must(err)
@@ -132,7 +132,7 @@ func (s *story) ends(m *cluster.Member, within time.Duration) {
 		return
 	}
 	s.Logf("%s ended %v after it could know", m.ID, time.Since(began).Round(time.Millisecond))
-	if log := m.LogEnd(); !strings.Contains(log, "removed") {
+	if log := m.LogTail(); !strings.Contains(log, "removed") {
 		s.Errorf("%s does not say why it ended:\n%s", m.ID, log)
 	}
 }

@@ -60,14 +60,14 @@ func begin(t *testing.T, regions ...perigee.Region) *story {
 	t.Cleanup(func() {
 		if t.Failed() && s.Cluster != nil {
 			for _, m := range s.Members() {
-				t.Logf("--- %s\n%s", m.ID, m.LogEnd())
+				t.Logf("--- %s\n%s", m.ID, m.LogTail())
 			}
 		}
 		if err := l.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	s.Cluster, err = cluster.Found(t.Context(), l, id(regions[0]), regions[0])
+	s.Cluster, err = cluster.Create(t.Context(), l, id(regions[0]), regions[0])
 	s.must(err)
 	for _, r := range regions[1:] {
 		_, err := s.Join(t.Context(), id(r), r, lab.NodeConfig{})
@@ -89,7 +89,7 @@ func (s *story) must(err error) {
 func (s *story) settle(within time.Duration, members ...*cluster.Member) {
 	s.Helper()
 	began := time.Now()
-	s.must(cluster.Settle(s.Context(), within, members...))
+	s.must(cluster.WaitInSync(s.Context(), within, members...))
 	s.Logf("%d nodes agree after %v", len(members), time.Since(began).Round(time.Millisecond))
 }
 
@@ -194,7 +194,7 @@ func TestSix(t *testing.T) {
 	s := begin(t, six...)
 	fra, wdc, syd := s.member("fra"), s.member("wdc"), s.member("syd")
 	rev := s.deploy(fra, "hello", "one", `placement.pin = ["wdc", "syd"]`)
-	s.must(cluster.Warm(t.Context(), 20*time.Second, "hello", rev, s.Members()...))
+	s.must(cluster.WaitWarm(t.Context(), 20*time.Second, "hello", rev, s.Members()...))
 	for _, m := range s.Members() {
 		s.answers(time.Minute, m, "hello", "one")
 	}
@@ -213,7 +213,7 @@ func TestSix(t *testing.T) {
 	}
 	s.must(wdc.Restart(t.Context()))
 	s.settle(time.Minute, s.Members()...)
-	s.must(cluster.Warm(t.Context(), 20*time.Second, "hello", next, s.Members()...))
+	s.must(cluster.WaitWarm(t.Context(), 20*time.Second, "hello", next, s.Members()...))
 	s.answers(time.Minute, wdc, "hello", "two")
 
 	// Draining: no more requests for wdc, which goes on running and passes on what comes to it.

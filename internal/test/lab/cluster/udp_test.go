@@ -32,7 +32,7 @@ func TestBlockedUDP(t *testing.T) {
 	}
 
 	rev := s.deploy(sao, "hello", "one", `placement.pin = ["sao"]`)
-	s.must(cluster.Warm(t.Context(), 20*time.Second, "hello", rev, all...))
+	s.must(cluster.WaitWarm(t.Context(), 20*time.Second, "hello", rev, all...))
 	s.deploy(fra, "far", "there", `placement.pin = ["wdc"]`)
 	for _, m := range all {
 		s.answers(time.Minute, m, "hello", "one")

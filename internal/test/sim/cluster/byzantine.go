@@ -177,7 +177,7 @@ func (s *attackFixture) attacks() []Attack {
 		{"revision", revision(manifest("hello", "www.ok.com"))},
 		{"pointer", &record.Pointer{Function: "hello", Revision: liveRev}},
 		{"removal", &record.Pointer{Function: "hello"}},
-		{"web certificate", &record.Web{}},
+		{"web certificate", &record.SharedTLSData{}},
 		{"bucket primary assignment", &record.Home{Function: "hello", Number: 1}},
 	}
 	for _, p := range payloads {

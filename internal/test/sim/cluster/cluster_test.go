@@ -19,10 +19,10 @@ var firstSeed = func() uint64 {
 }()
 
 // trials runs a few trials, once for all tests; make bench-cluster runs a thousand.
-var trials = sync.OnceValues(func() (verdicts map[uint64]Verdict, err error) {
-	verdicts = map[uint64]Verdict{}
+var trials = sync.OnceValues(func() (verdicts map[uint64]TrialResult, err error) {
+	verdicts = map[uint64]TrialResult{}
 	for seed := firstSeed; seed < firstSeed+15; seed++ {
-		if verdicts[seed], err = Trial(seed); err != nil {
+		if verdicts[seed], err = RunFaultTrial(seed); err != nil {
 			return nil, fmt.Errorf("SEED=%d: %w", seed, err)
 		}
 	}
@@ -30,7 +30,7 @@ var trials = sync.OnceValues(func() (verdicts map[uint64]Verdict, err error) {
 })
 
 // each checks one invariant in all trials.
-func each(t *testing.T, invariant string, broken func(Verdict) []string) {
+func each(t *testing.T, invariant string, broken func(TrialResult) []string) {
 	t.Helper()
 	t.Logf("SEED=%d", firstSeed)
 	verdicts, err := trials()
@@ -50,49 +50,49 @@ func each(t *testing.T, invariant string, broken func(Verdict) []string) {
 }
 
 func TestReplicasEqual(t *testing.T) {
-	each(t, "all hold the same records in the end", func(v Verdict) []string { return v.Diverged })
+	each(t, "all hold the same records in the end", func(v TrialResult) []string { return v.Diverged })
 }
 
 func TestAcknowledgedPresent(t *testing.T) {
-	each(t, "what was acknowledged is everywhere in the end", func(v Verdict) []string { return v.Lost })
+	each(t, "what was acknowledged is everywhere in the end", func(v TrialResult) []string { return v.Lost })
 }
 
 // TestLateHead replays a trial in which a node stores a conflicting head just after the last copy of one of its
 // ancestors was collected.
 func TestLateHead(t *testing.T) {
-	if v, err := Trial(2672099839); err != nil || len(v.Lost) > 0 {
+	if v, err := RunFaultTrial(2672099839); err != nil || len(v.Lost) > 0 {
 		t.Errorf("lost %v, error %v", v.Lost, err)
 	}
 }
 
 func TestReplacedStaysSo(t *testing.T) {
-	each(t, "what was replaced, by a deploy or a removal, never counts again", func(v Verdict) []string { return v.Resurrected })
+	each(t, "what was replaced, by a deploy or a removal, never counts again", func(v TrialResult) []string { return v.Resurrected })
 }
 
 func TestCollection(t *testing.T) {
 	gone := 0
-	each(t, "pointers are collected", func(v Verdict) []string { gone += v.Collected; return nil })
+	each(t, "pointers are collected", func(v TrialResult) []string { gone += v.Collected; return nil })
 	if gone < 100 {
 		t.Errorf("only %d pointers were collected", gone)
 	}
 }
 
 func TestOneWinner(t *testing.T) {
-	each(t, "the same revision wins everywhere", func(v Verdict) []string { return v.DifferentWinners })
+	each(t, "the same revision wins everywhere", func(v TrialResult) []string { return v.DifferentWinners })
 }
 
 func TestReplay(t *testing.T) {
 	seed := firstSeed
 	t.Logf("SEED=%d", seed)
-	one, err := Trial(seed)
+	one, err := RunFaultTrial(seed)
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := Trial(seed)
+	again, err := RunFaultTrial(seed)
 	if err != nil {
 		t.Fatal(err)
 	}
-	other, err := Trial(seed + 1)
+	other, err := RunFaultTrial(seed + 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +106,7 @@ func TestReplay(t *testing.T) {
 
 func TestConverge(t *testing.T) {
 	t.Logf("SEED=%d", firstSeed)
-	s, err := Converge(Config{Seed: firstSeed, Nodes: 200, Loss: 0.05}, 0.1, 20)
+	s, err := MeasurePropagation(Config{Seed: firstSeed, Nodes: 200, Loss: 0.05}, 0.1, 20)
 	if err != nil {
 		t.Fatal(err)
 	}

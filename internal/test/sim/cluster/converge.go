@@ -23,9 +23,9 @@ func (s Propagation) Percentile(share float64) time.Duration {
 	return stats.Quantile(s.Times, share)
 }
 
-// Converge deploys functions one at a time through random nodes. The fraction dead of the nodes has failed
+// MeasurePropagation deploys functions one at a time through random nodes. The fraction dead of the nodes has failed
 // without being detected.
-func Converge(conf Config, dead float64, deploys int) (Propagation, error) {
+func MeasurePropagation(conf Config, dead float64, deploys int) (Propagation, error) {
 	w, err := New(conf)
 	if err != nil {
 		return Propagation{}, err

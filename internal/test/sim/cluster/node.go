@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	meanFsyncLatency   = 2 * time.Millisecond // mean fsync latency
+	meanFsyncLatency   = 2 * time.Millisecond
 	maxStateBytes      = 64 * perigee.MiB
 	connectionLifetime = 5 * time.Minute // lifetime of an idle connection
 )

@@ -18,8 +18,8 @@ const (
 	convergeTimeout   = time.Minute      // time allowed for convergence after the faults
 )
 
-// Verdict is the result of a trial. Lost, Resurrected, Diverged and DifferentWinners should be empty.
-type Verdict struct {
+// TrialResult is the result of a trial. Lost, Resurrected, Diverged and DifferentWinners should be empty.
+type TrialResult struct {
 	Acked            int      // deploys that were acknowledged
 	Refused          int      // deploys rejected because of clock skew
 	Lost             []string // acknowledged records that are missing from a node but are not obsolete
@@ -30,10 +30,10 @@ type Verdict struct {
 	Trace            uint64
 }
 
-// Trial deploys during partitions, packet loss, crashes and clock skew. It then heals all faults and checks the
+// RunFaultTrial deploys during partitions, packet loss, crashes and clock skew. It then heals all faults and checks the
 // invariants. The seed determines the whole run.
-func Trial(seed uint64) (Verdict, error) {
-	var v Verdict
+func RunFaultTrial(seed uint64) (TrialResult, error) {
+	var v TrialResult
 	w, err := New(Config{Seed: seed, Nodes: 5 + int(seed%5), Regions: Regions[:3+seed%4], Loss: 0.05, Skew: 400 * time.Millisecond, History: retainedRevisions})
 	if err != nil {
 		return v, err
@@ -65,7 +65,7 @@ func Trial(seed uint64) (Verdict, error) {
 
 type trial struct {
 	*World
-	verdict       *Verdict
+	verdict       *TrialResult
 	faultsEnded   bool
 	signedChanges map[perigee.Digest]pointerChange // all signed pointers, acknowledged or not
 	err           error

@@ -71,7 +71,7 @@ func New(conf Config) (*World, error) {
 	}
 	w := &World{
 		conf: conf, now: simulationStart, rng: rand.New(rand.NewPCG(conf.Seed, 0)), id: "00112233445566aa", byID: map[perigee.NodeID]*Node{},
-		rtt: wan.Published().Between(perigee.BuiltinRegions()), pendingCalls: map[uint64]pendingCall{}, outcomeCallbacks: map[uint64]func(gossip.Outcome){},
+		rtt: wan.PublishedRTTs().RTTFunc(perigee.BuiltinRegions()), pendingCalls: map[uint64]pendingCall{}, outcomeCallbacks: map[uint64]func(gossip.Outcome){},
 		operator: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), onStored: func(*Node) {}, onSent: func(*Node, *Node, gossip.Message) {},
 	}
 	var err error

@@ -14,15 +14,15 @@ const (
 	Fixed       Kind = "fixed"        // compute for 25 ms
 	Exponential Kind = "exponential"  // compute for 25 ms on average
 	HeavyTailed Kind = "heavy-tailed" // Pareto with shape 2.2
-	Waiting     Kind = "waiting"      // compute for 5 ms, with an exponentially distributed I/O wait (mean 100 ms) in between
+	IOBound     Kind = "waiting"      // compute for 5 ms, with an exponentially distributed I/O wait (mean 100 ms) in between
 )
 
 // Kinds returns all distributions.
-func Kinds() []Kind { return []Kind{Fixed, Exponential, HeavyTailed, Waiting} }
+func Kinds() []Kind { return []Kind{Fixed, Exponential, HeavyTailed, IOBound} }
 
 // meanCPUTime returns the mean CPU time of a request.
 func (k Kind) meanCPUTime() time.Duration {
-	if k == Waiting {
+	if k == IOBound {
 		return 5 * time.Millisecond
 	}
 	return 25 * time.Millisecond
@@ -37,7 +37,7 @@ func (k Kind) randomRequest(rng *rand.Rand) *request {
 		work *= rng.ExpFloat64()
 	case HeavyTailed:
 		work *= (shape - 1) / shape / math.Pow(1-rng.Float64(), 1/shape)
-	case Waiting:
+	case IOBound:
 		return &request{remainingCPU: [2]float64{work / 2, work / 2}, ioWait: seconds(outside.Seconds() * rng.ExpFloat64())}
 	}
 	return &request{remainingCPU: [2]float64{work}}

@@ -16,27 +16,27 @@ type limiter interface {
 	Resume()
 }
 
-// Limit names a concurrency limiting algorithm.
-type Limit string
+// Algorithm names a concurrency limiting algorithm.
+type Algorithm string
 
 // The algorithms. Those not based on runtime/overload see only request durations, like Netflix's
 // concurrency-limits.
 const (
-	Production           Limit = "ours"      // runtime/overload
-	ProductionSingleNode Limit = "alone"     // runtime/overload with no other node to fail over to
-	FixedLow             Limit = "fixed 8"   // two per CPU
-	FixedHigh            Limit = "fixed 64"  // sixteen per CPU
-	AIMD                 Limit = "AIMD"      // adds one, or backs off by 10 % when a request takes 200 ms
-	Vegas                Limit = "Vegas"     // compares latency with the minimum observed
-	Gradient2            Limit = "Gradient2" // compares latency with a long-term average
+	Production           Algorithm = "ours"      // runtime/overload
+	ProductionSingleNode Algorithm = "alone"     // runtime/overload with no other node to fail over to
+	FixedLow             Algorithm = "fixed 8"   // two per CPU
+	FixedHigh            Algorithm = "fixed 64"  // sixteen per CPU
+	AIMD                 Algorithm = "AIMD"      // adds one, or backs off by 10 % when a request takes 200 ms
+	Vegas                Algorithm = "Vegas"     // compares latency with the minimum observed
+	Gradient2            Algorithm = "Gradient2" // compares latency with a long-term average
 )
 
-// Limits returns all algorithms.
-func Limits() []Limit {
-	return []Limit{Production, ProductionSingleNode, FixedLow, FixedHigh, AIMD, Vegas, Gradient2}
+// Algorithms returns all algorithms.
+func Algorithms() []Algorithm {
+	return []Algorithm{Production, ProductionSingleNode, FixedLow, FixedHigh, AIMD, Vegas, Gradient2}
 }
 
-func newLimiter(l Limit) limiter {
+func newLimiter(l Algorithm) limiter {
 	switch l {
 	case Production:
 		return productionLimiter{overload.New(cpuCount, 64*cpuCount), &overload.Flow{}, false}

@@ -24,7 +24,7 @@ const (
 type Config struct {
 	Seed  uint64
 	Kind  Kind
-	Limit Limit
+	Limit Algorithm
 	Load  float64 // offered load as a multiple of CPU capacity
 }
 
@@ -49,14 +49,14 @@ type request struct {
 
 // worker holds the state of a simulation.
 type worker struct {
-	now          time.Duration
-	limiter      limiter
-	running      []*request
-	waitingForIO []*request // queued for I/O
-	queued       []*waiter
-	latencies    []time.Duration
-	rejected     int
-	offered      int
+	now             time.Duration
+	limiter         limiter
+	running         []*request
+	waitingForIO    []*request // queued for I/O
+	queued          []*waiter
+	latencies       []time.Duration
+	rejected        int
+	offeredRequests int
 }
 
 // waiter is a request in the limiter's queue.
@@ -99,8 +99,8 @@ func run(c Config, g limiter) Result {
 	slices.Sort(wk.latencies)
 	good, _ := slices.BinarySearch(wk.latencies, goodputDeadline+1)
 	span := (simulatedDuration - warmUp).Seconds()
-	worth := min(float64(wk.offered), span*cpuCount/c.Kind.meanCPUTime().Seconds())
-	res := Result{Goodput: float64(good) / worth, Refused: float64(wk.rejected) / float64(wk.offered)}
+	worth := min(float64(wk.offeredRequests), span*cpuCount/c.Kind.meanCPUTime().Seconds())
+	res := Result{Goodput: float64(good) / worth, Refused: float64(wk.rejected) / float64(wk.offeredRequests)}
 	if n := len(wk.latencies); n > 0 {
 		res.P99 = wk.latencies[min(n-1, n*99/100)]
 	}
@@ -128,7 +128,7 @@ func (wk *worker) time() time.Time { return time.Unix(0, 0).Add(wk.now) }
 
 func (wk *worker) handleArrival(r *request) {
 	if r.arrivedAt, r.afterWarmUp = wk.now, wk.now >= warmUp; r.afterWarmUp {
-		wk.offered++
+		wk.offeredRequests++
 	}
 	w := wk.limiter.Enter(wk.time())
 	if w == nil {

@@ -17,9 +17,9 @@ import (
 // which the planner adds a replica.
 const replicaCost = time.Duration(placement.EnterGain) * time.Millisecond
 
-// Regret simulates a small cluster for ten minutes and returns the plan's relative extra cost over the optimum,
+// ExtraCostOverOptimum simulates a small cluster for ten minutes and returns the plan's relative extra cost over the optimum,
 // which it finds by exhaustive search. The cost is client latency plus the cost of the replicas.
-func Regret(r *rand.Rand) (float64, error) {
+func ExtraCostOverOptimum(r *rand.Rand) (float64, error) {
 	v, fn := smallCluster(r)
 	c := NewSimulation(v)
 	for range 600 {

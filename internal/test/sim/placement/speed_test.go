@@ -29,7 +29,7 @@ func TestWorld(t *testing.T) {
 func TestRegret(t *testing.T) {
 	sum := 0.0
 	for i := range 20 {
-		regret, err := Regret(rand.New(rand.NewPCG(7, uint64(i))))
+		regret, err := ExtraCostOverOptimum(rand.New(rand.NewPCG(7, uint64(i))))
 		if err != nil {
 			t.Errorf("world %d: %v", i, err)
 		}

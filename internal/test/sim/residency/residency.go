@@ -23,8 +23,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Count holds the results of a simulation. The first eight fields count violations.
-type Count struct {
+// Results holds the results of a simulation. The first eight fields count violations.
+type Results struct {
 	ForbiddenRuns     int // invocations on a node that is excluded by its own View or by the sender's
 	ForbiddenHops     int // requests forwarded to an excluded node
 	PlaintextLeaks    int // requests that an excluded gateway handled instead of passing through or rejecting
@@ -38,7 +38,7 @@ type Count struct {
 }
 
 // Violations returns the total number of violations.
-func (c *Count) Violations() int {
+func (c *Results) Violations() int {
 	return c.ForbiddenRuns + c.ForbiddenHops + c.PlaintextLeaks + c.ForbiddenReplicas + c.SecretLeaks + c.TLSKeyLeaks + c.LogLeaks + c.MetricLabelLeaks
 }
 
@@ -48,7 +48,7 @@ var nodeRegions = []perigee.Region{"fra", "fra", "ams", "lon", "wdc", "wdc", "sj
 
 // World is a simulated cluster with its violation counters.
 type World struct {
-	Count
+	Results
 	rng           *rand.Rand
 	nodes         []*simNode
 	byID          map[perigee.NodeID]*simNode

@@ -19,15 +19,15 @@ func campaign(t *testing.T) {
 	}
 	for range 10_000 {
 		if w.Step(); w.Violations() > 0 {
-			t.Fatalf("seed %d: a violation in step %d: %+v", seed, w.Steps, w.Count)
+			t.Fatalf("seed %d: a violation in step %d: %+v", seed, w.Steps, w.Results)
 		}
 	}
 	if err := w.CheckTelemetry(); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("seed %d: %+v", seed, w.Count)
+	t.Logf("seed %d: %+v", seed, w.Results)
 	if v := w.Violations(); v > 0 {
-		t.Errorf("seed %d: %d violations: %+v", seed, v, w.Count)
+		t.Errorf("seed %d: %d violations: %+v", seed, v, w.Results)
 	}
 	for what, n := range map[string]int{"runs": w.Invocations, "hops": w.Forwarded, "refusals": w.Refused, "holders": w.PlannedReplicas, "seals": w.SecretRecipients, "keys": w.TLSTerminators,
 		"requests that must not be written about": w.RestrictedRequests, "lines": w.LogLines, "series": w.MetricSeries} {

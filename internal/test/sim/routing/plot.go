@@ -52,9 +52,9 @@ const (
 // palette is the Okabe-Ito palette, which is safe for color-blind readers.
 var palette = []string{"#0072b2", "#000000", "#009e73", "#e69f00", "#d55e00", "#cc79a7"}
 
-// Draw returns an SVG with two time series plots: p99 latency by policy, and requests per region under the
+// PlotSVG returns an SVG with two time series plots: p99 latency by policy, and requests per region under the
 // production policy.
-func Draw(s Scenario) []byte {
+func PlotSVG(s Scenario) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13">`+"\n", imageWidth, imageHeight)
 	fmt.Fprintf(&b, `<rect width="%d" height="%d" fill="white"/>`+"\n", imageWidth, imageHeight)

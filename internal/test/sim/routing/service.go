@@ -16,22 +16,22 @@ const (
 	Fixed       Kind = "fixed"        // 25 ms
 	Exponential Kind = "exponential"  // 25 ms on average
 	HeavyTailed Kind = "heavy-tailed" // Pareto with shape 2.2: one in a thousand takes more than 300 ms
-	Waiting     Kind = "waiting"      // I/O-bound: exponential with a mean of 100 ms, 16 concurrent requests, no slow nodes
+	IOBound     Kind = "waiting"      // I/O-bound: exponential with a mean of 100 ms, 16 concurrent requests, no slow nodes
 )
 
 // Kinds returns all distributions.
-func Kinds() []Kind { return []Kind{Fixed, Exponential, HeavyTailed, Waiting} }
+func Kinds() []Kind { return []Kind{Fixed, Exponential, HeavyTailed, IOBound} }
 
 // slots returns a node's concurrency limit.
 func (k Kind) slots() int {
-	if k == Waiting {
+	if k == IOBound {
 		return 16
 	}
 	return 4
 }
 
 func (k Kind) mean() time.Duration {
-	if k == Waiting {
+	if k == IOBound {
 		return 100 * time.Millisecond
 	}
 	return 25 * time.Millisecond
@@ -39,7 +39,7 @@ func (k Kind) mean() time.Duration {
 
 // slowdownFactor is how much longer requests take on a slow node.
 func (k Kind) slowdownFactor() float64 {
-	if k == Waiting {
+	if k == IOBound {
 		return 1
 	}
 	return 3
@@ -50,7 +50,7 @@ func (k Kind) randomServiceTime(r *rand.Rand) time.Duration {
 	const shape = 2.2
 	d := float64(k.mean())
 	switch k {
-	case Exponential, Waiting:
+	case Exponential, IOBound:
 		d *= r.ExpFloat64()
 	case HeavyTailed:
 		d *= (shape - 1) / shape / math.Pow(1-r.Float64(), 1/shape)

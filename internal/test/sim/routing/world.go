@@ -111,7 +111,7 @@ func Run(cfg Config) Result {
 }
 
 func (w *world) createNodes() {
-	between := wan.Published().Between(perigee.BuiltinRegions())
+	between := wan.PublishedRTTs().RTTFunc(perigee.BuiltinRegions())
 	for _, code := range Regions() {
 		for i := range workersPerRegion {
 			w.workers = append(w.workers, &worker{
