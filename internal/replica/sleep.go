@@ -38,6 +38,9 @@ func (g *Group) sleepIfIdle() {
 			return
 		}
 	}
+	if g.replan(); g.idleTicks == 0 { // a member may have caught up since the last plan
+		return
+	}
 	for id, node := range g.state.Config.Nodes {
 		if id != g.id {
 			g.send(node, envelope{kind: kindSleep, to: id, payload: binary.AppendUvarint(nil, common)})
