@@ -201,6 +201,12 @@ func (c *cluster) setTarget(target Target) {
 	synctest.Wait()
 }
 
+func (c *cluster) setLeaving(names string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.leaving = names
+}
+
 func (c *cluster) reach(target Target) {
 	c.t.Helper()
 	c.setTarget(target)

@@ -2,10 +2,12 @@ package replica
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -16,10 +18,13 @@ import (
 type network struct {
 	host func(perigee.NodeID) *Host // nil while the node is down
 
-	linkMu sync.Mutex // guards the fields below
-	links  map[[2]perigee.NodeID]link
-	sent   map[envelopeKind]int
-	calls  map[CallKind]int
+	leaked atomic.Bool // see forbid
+
+	linkMu  sync.Mutex // guards the fields below
+	links   map[[2]perigee.NodeID]link
+	sent    map[envelopeKind]int
+	calls   map[CallKind]int
+	secrets map[perigee.NodeID][]byte
 }
 
 // link is one direction between two nodes.
@@ -58,6 +63,27 @@ func (n *network) link(from, to perigee.NodeID) link {
 	n.linkMu.Lock()
 	defer n.linkMu.Unlock()
 	return n.links[[2]perigee.NodeID{from, to}]
+}
+
+// forbid sets leaked as soon as a message or a snapshot carries a text to one of some nodes.
+func (n *network) forbid(nodes []perigee.NodeID, text string) {
+	n.linkMu.Lock()
+	defer n.linkMu.Unlock()
+	n.secrets = map[perigee.NodeID][]byte{}
+	for _, node := range nodes {
+		n.secrets[node] = []byte(text)
+	}
+}
+
+func (n *network) inspect(to perigee.NodeID, body io.Reader) io.Reader {
+	return io.TeeReader(body, writerFunc(func(p []byte) (int, error) {
+		n.linkMu.Lock()
+		defer n.linkMu.Unlock()
+		if secret := n.secrets[to]; secret != nil && bytes.Contains(p, secret) {
+			n.leaked.Store(true)
+		}
+		return len(p), nil
+	}))
 }
 
 // traffic returns the numbers of messages and calls since it was last called.
@@ -101,7 +127,7 @@ func (n *network) cross(ctx context.Context, from, to perigee.NodeID, sent time.
 func (n *network) caller(from perigee.NodeID) func(context.Context, perigee.NodeID, CallKind, string, io.Reader) ([]byte, error) {
 	return func(ctx context.Context, to perigee.NodeID, kind CallKind, name string, body io.Reader) ([]byte, error) {
 		count(n, &n.calls, kind)
-		h := n.host(to)
+		h, body := n.host(to), n.inspect(to, body)
 		if h == nil {
 			return nil, errUnreachable
 		}

@@ -1,0 +1,234 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestMembershipChanges(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("a"))
+		for _, target := range []Target{withLearner("a", "b"), withLearner("b", "a"), voters("abc"), voters("cde"), voters("a"), voters("be"), voters("c")} {
+			c.put("k", string(target.Voters[0]))
+			c.reach(target)
+			c.expect("k", string(target.Voters[0]))
+			c.expectIdentical()
+		}
+		c.awaitNoFiles("abde")
+	})
+}
+
+func TestLostDisk(t *testing.T) {
+	for name, victim := range map[string]string{"leader": "a", "follower": "b"} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(c *cluster) {
+				c.found(voters("abc"))
+				c.put("k", "1")
+				id := c.group(victim).id
+				c.wipe(victim)
+				time.Sleep(5 * time.Second)
+				c.awaitSleep(without("abc", victim))
+				c.start(victim)
+				c.expectIdentical()
+				if c.group(victim).id == id {
+					c.t.Error("the new replica has the old one's ID, so it could vote twice")
+				}
+				c.expect("k", "1")
+			})
+		})
+	}
+}
+
+func TestRemovedMemberDeletesItsFiles(t *testing.T) {
+	for _, absence := range []string{"stopped", "isolated"} {
+		t.Run(absence, func(t *testing.T) {
+			simulate(t, func(c *cluster) {
+				c.found(voters("abc"))
+				c.awaitSleep("abc")
+				if c.isolate("c", link{broken: true}); absence == "stopped" {
+					c.stop("c")
+				}
+				c.reach(voters("abd"))
+				c.awaitSleep("abd")
+				c.heal()
+				c.start("c")
+				c.awaitNoFiles("c")
+			})
+		})
+	}
+}
+
+func TestAskFindsNewMembers(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("abc"))
+		c.stop("c")
+		c.reach(voters("de"))
+		c.awaitSleep("de")
+		c.start("c")
+		time.Sleep(10 * time.Second)
+		c.group("c").Ask("d")
+		c.awaitNoFiles("c")
+	})
+}
+
+func TestAbandonedEmptyReplicaIsDeleted(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		_, err := c.host("b").Serve(context.Background(), "a", CallJoin, testName, strings.NewReader(`{"group":1}`))
+		c.must(err)
+		c.awaitNoFiles("b")
+	})
+}
+
+func TestLearnerWait(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(withLearner("a", "b"))
+		c.setLinks("a", "b", link{delay: 300 * time.Millisecond})
+		if took := c.put("k", "1"); took < 300*time.Millisecond || c.status("a").LearnerDropped {
+			c.t.Errorf("a write took %v, want a round trip to the learner", took)
+		}
+		c.heal()
+
+		c.pause("b", 10*time.Second) // its node still answers pings
+		if took := c.put("k", "2"); took < learnerTimeout || !c.status("a").LearnerDropped {
+			c.t.Errorf("a write took %v, want it to drop the learner after %v", took, learnerTimeout)
+		}
+		for range 5 {
+			if took := c.put("k", "3"); took > 0 {
+				c.t.Errorf("a write waited %v for the dropped learner", took)
+			}
+			time.Sleep(time.Second)
+		}
+		c.await("writes wait for the learner again", func() bool { return !c.status("a").LearnerDropped })
+		if e, err := readLocal(c.group("b"), "k"); string(e.Value) != "3" {
+			c.t.Errorf("the readmitted learner has %q, %v", e.Value, err)
+		}
+
+		c.stop("b")
+		time.Sleep(2 * silenceTimeout)
+		if took := c.put("k", "4"); took > tickInterval || !c.status("a").LearnerDropped {
+			c.t.Errorf("a write waited %v for a learner that is down", took)
+		}
+	})
+}
+
+func TestAsynchronousLearner(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(Target{Voters: nodes("a"), Learners: nodes("b")})
+		c.setLinks("a", "b", link{delay: time.Second})
+		if took := c.put("k", "1"); took > 0 {
+			c.t.Errorf("a write took %v", took)
+		}
+		c.expectIdentical()
+	})
+}
+
+func TestForbiddenMemberGetsNoWrites(t *testing.T) {
+	for name, target := range map[string]Target{
+		"follower":            {Voters: nodes("abd"), Forbidden: nodes("c")},
+		"leader":              {Voters: nodes("bcd"), Forbidden: nodes("a")},
+		"majority":            {Voters: nodes("ade"), Forbidden: nodes("bc")},
+		"all":                 {Voters: nodes("d"), Forbidden: nodes("abc")},
+		"without replacement": {Forbidden: nodes("c")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(c *cluster) {
+				c.found(voters("abc"))
+				c.setLinks(allNodes, allNodes, link{delay: 100 * time.Millisecond})
+				c.forbid(target.Forbidden, "secret value")
+				c.setTarget(target)
+				c.put("k", "secret value")
+				c.expectIdentical()
+				for _, node := range target.Forbidden {
+					c.awaitNoFiles(string(node))
+				}
+				if c.leaked.Load() {
+					c.t.Error("the value was sent to a forbidden node")
+				}
+			})
+		})
+	}
+}
+
+func TestFullMemberGetsNoEntries(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		full := Target{Voters: nodes("abc"), Full: nodes("c")}
+		has := func(value string) func() bool {
+			return func() bool { e, _ := readLocal(c.group("c"), "k"); return string(e.Value) == value }
+		}
+		c.found(voters("abc"))
+		c.setTarget(full)
+		c.put("k", "1")
+		written := time.Now()
+		c.awaitSleep("abc")
+		if time.Sleep(10 * time.Second); !has("")() || !c.asleep("abc") {
+			c.t.Error("the full member got the write, or woke the group")
+		}
+		if at := c.group("c").Confirmed(); at.After(written) {
+			c.t.Errorf("the full member claims to have been current %v after the write", at.Sub(written))
+		}
+		c.setTarget(voters("abc"))
+		c.await("c has caught up", has("1"))
+
+		c.setTarget(full)
+		c.stop("b")
+		c.put("k", "2") // needs c after all
+		c.await("c has the write", has("2"))
+	})
+}
+
+func TestLaggingLearnerIsNotPromoted(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(withLearner("a", "b"))
+		c.pause("b", 30*time.Second)
+		c.put("k", "1")
+		time.Sleep(3 * time.Second)
+		c.setTarget(withLearner("b", "a"))
+		if took := c.put("k", "2"); took > 0 {
+			c.t.Errorf("a write waited %v for a learner that cannot take over", took)
+		}
+		c.expectIdentical()
+	})
+}
+
+func TestResign(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(Target{Leader: "a", Voters: nodes("abc")})
+		c.awaitSleep("abc")
+		c.setLeaving("b")
+		time.Sleep(time.Second)
+		c.setLeaving("ab")
+		start := time.Now()
+		c.group("a").Resign(context.Background())
+		if c.put("k", "1"); time.Since(start) > tickInterval {
+			c.t.Errorf("the handover took %v", time.Since(start))
+		}
+		term := c.status("c").Term
+		if time.Sleep(5 * time.Second); c.leader() != "c" || c.status("c").Term != term {
+			c.t.Errorf("%s leads in term %d, want c to keep term %d", c.leader(), c.status("c").Term, term)
+		}
+		c.setLeaving("")
+		c.await("a leads again", func() bool { return c.leaderAmong(allNodes) == "a" })
+
+		c.reach(withLearner("a", "b"))
+		c.group("a").Resign(context.Background())
+		c.expect("k", "1")
+	})
+}
+
+func TestFailedTransferLetsWritesThrough(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("abc"))
+		c.pause("b", time.Minute)
+		c.setTarget(Target{Leader: "b", Voters: nodes("abc")})
+		if _, err := c.propose("a", time.Second, command()); !errors.Is(err, ErrNotLeader) {
+			c.t.Fatalf("got %v during the transfer, want ErrNotLeader", err)
+		}
+		c.group("a").Resign(context.Background()) // must return although the transfer fails
+		if took := c.put("k", "1"); took > 2*time.Second {
+			c.t.Errorf("a write took %v", took)
+		}
+	})
+}

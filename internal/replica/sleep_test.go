@@ -1,0 +1,135 @@
+package replica
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// openFiles counts this process's descriptors in the cluster's directory. It returns 0 on systems without /proc.
+func (c *cluster) openFiles() (n int) {
+	links, _ := filepath.Glob("/proc/self/fd/*") // the pattern is valid
+	for _, link := range links {
+		if path, _ := os.Readlink(link); strings.HasPrefix(path, c.dir+"/") {
+			n++
+		}
+	}
+	return n
+}
+
+func TestIdleGroupSleeps(t *testing.T) {
+	for name, target := range map[string]Target{"one node": voters("a"), "two nodes": withLearner("a", "b"), "three nodes": voters("abc")} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(c *cluster) {
+				c.found(target)
+				time.Sleep(2 * pingInterval) // the first pings wake the group
+				members := allNodes[:len(target.Voters)+len(target.Learners)]
+				for i := range 4 { // the last tick before sleep may or may not send a heartbeat
+					time.Sleep(time.Duration(i) * tickInterval)
+					c.put("k", "1")
+					time.Sleep(time.Duration(i) * tickInterval)
+					c.expect("k", "1")
+					if took := c.await("all sleep", func() bool { return c.asleep(members) }); took > (sleepAfterTicks+2)*tickInterval {
+						c.t.Fatalf("falling asleep took %v", took)
+					}
+					c.traffic()
+					time.Sleep(20 * time.Second)
+					c.host("a").Replan()
+					if sent, _ := c.traffic(); sent[kindRaft]+sent[kindHello]+sent[kindSleep] > 0 || !c.asleep(members) {
+						c.t.Fatalf("an idle group sent %v", sent)
+					}
+					if n := c.openFiles(); n > 0 {
+						c.t.Errorf("an idle group has %d open files", n)
+					}
+				}
+				for _, name := range strings.Split(members, "") {
+					if s := c.persistentState(name); s.Compacted != s.Applied {
+						c.t.Errorf("%s keeps the log from %d to %d", name, s.Compacted, s.Applied)
+					}
+					if age := time.Since(c.group(name).Confirmed()); age > 2*pingInterval {
+						c.t.Errorf("%s was last confirmed %v ago", name, age)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestSleepWithMemberDown(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("abc"))
+		c.stop("c")
+		c.put("k", "1")
+		c.awaitSleep("ab")
+		if time.Sleep(20 * time.Second); !c.asleep("ab") {
+			c.t.Error("the group woke up")
+		}
+		c.start("c")
+		c.expectIdentical()
+		c.awaitSleep("abc")
+	})
+}
+
+func TestPingsEndWithTheLastSharedGroup(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("abc"))
+		time.Sleep(time.Second)
+		c.reach(voters("a"))
+		time.Sleep(5 * time.Second)
+		c.traffic()
+		time.Sleep(5 * time.Second)
+		if sent, _ := c.traffic(); sent[kindPing] > 0 {
+			c.t.Errorf("%d pings were sent", sent[kindPing])
+		}
+	})
+}
+
+func TestSleepingMemberNoticesLostMessages(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(withLearner("a", "b"))
+		c.awaitSleep("ab")
+		c.setLinks("a", "b", link{broken: true})
+		c.reach(voters("a"))
+		time.Sleep(200 * time.Millisecond) // too short for b to notice any silence
+		c.heal()
+		h := c.host("a")
+		for range 10 { // as if the nodes shared another group
+			h.peer("b").ping(0)
+			time.Sleep(pingInterval)
+		}
+		if c.group("b") != nil {
+			c.t.Error("the removed member still sleeps")
+		}
+	})
+}
+
+func TestSleepingMemberNoticesDeposedLeader(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("abc"))
+		c.awaitSleep("abc")
+		c.setLinks("bc", "a", link{stalled: true}) // b and c still get the pings of a
+		g := c.group("a")
+		inGroup(g, func() { g.fail(os.ErrInvalid); g.restartAt = time.Now().Add(time.Hour) })
+		c.await("b or c leads", func() bool { return c.leaderAmong("bc") != "" })
+	})
+}
+
+func TestConfirmedStopsInAPartition(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("abc"))
+		c.awaitSleep("abc")
+		c.isolate("a", link{stalled: true})
+		c.isolate("b", link{stalled: true})
+		cut := time.Now()
+		for range 20 {
+			time.Sleep(pingInterval)
+			for _, name := range []string{"a", "b"} {
+				if at := c.group(name).Confirmed(); at.After(cut) {
+					c.t.Fatalf("%s claims to have been current %v into the partition", name, at.Sub(cut))
+				}
+			}
+		}
+	})
+}
