@@ -58,6 +58,7 @@ func runTrial(t *testing.T, seed uint64) (linearizable bool) {
 	simulate(t, func(c *cluster) {
 		tr := &trial{cluster: c, rand: rand.New(rand.NewPCG(seed, 0))}
 		c.found(voters("abc"))
+		start := time.Now()
 		ctx, cancel := context.WithCancel(context.Background())
 		var clients sync.WaitGroup
 		defer clients.Wait()
@@ -82,10 +83,17 @@ func runTrial(t *testing.T, seed uint64) (linearizable bool) {
 				c.logf("client %d, %d to %d: %+v: %+v", op.ClientId, op.Call, op.Return, op.Input, op.Output)
 			}
 		}
+		c.t.Logf("%d operations in %v", len(tr.history), time.Since(start).Round(time.Second))
 		c.expectIdentical()
 		others := allNodes
 		for _, m := range c.status(c.leader()).Members {
 			others = without(others, string(m.Node))
+		}
+		time.Sleep(5 * time.Second) // for delayed invitations and snapshots
+		for _, name := range strings.Split(others, "") {
+			if g := c.group(name); g != nil { // all members that it knows may have been replaced
+				g.Ask(nodes(c.leader())[0])
+			}
 		}
 		c.awaitNoFiles(others)
 		if c.logged("was its data directory restored?") {
@@ -118,8 +126,12 @@ func (tr *trial) randomNodes(n int) (names string) {
 }
 
 func (tr *trial) injectFault() {
+	if tr.rand.IntN(2) == 0 { // otherwise the faults add up
+		tr.logf("repair")
+		tr.repair()
+	}
 	victim := tr.randomNodes(1)
-	if leader := tr.leaderAmong(allNodes); tr.rand.IntN(2) == 0 && leader != "" {
+	if leader := tr.leaderAmong(allNodes); tr.rand.IntN(3) > 0 && leader != "" {
 		victim = leader
 	}
 	cut := link{stalled: true}
@@ -131,7 +143,6 @@ func (tr *trial) injectFault() {
 		weight int
 		inject func()
 	}{
-		{"repair", 5, tr.repair},
 		{"isolate", 2, func() { tr.isolate(victim, cut) }},
 		{"split", 1, func() { tr.isolate(victim+tr.randomNodes(1), cut) }},
 		{"cut outgoing links", 1, func() { tr.setLinks(victim, tr.randomNodes(1+tr.rand.IntN(5)), cut) }},
@@ -160,7 +171,7 @@ func (tr *trial) repair() {
 }
 
 func (tr *trial) changeTarget() {
-	n := 1 + tr.rand.IntN(3)
+	n := min(3, 1+tr.rand.IntN(5))
 	names := tr.randomNodes(n + tr.rand.IntN(2))
 	target := Target{Voters: nodes(names[:n]), Learners: nodes(names[n:]), WaitForLearner: tr.rand.IntN(2) == 0}
 	if tr.rand.IntN(2) == 0 {

@@ -109,8 +109,7 @@ func TestSleepingMemberNoticesDeposedLeader(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.awaitSleep("abc")
-		c.setLinks("bc", "a", link{stalled: true}) // b and c still get the pings of a
-		g := c.group("a")
+		g := c.group("a") // its node goes on sending pings
 		inGroup(g, func() { g.fail(os.ErrInvalid); g.restartAt = time.Now().Add(time.Hour) })
 		c.await("b or c leads", func() bool { return c.leaderAmong("bc") != "" })
 	})

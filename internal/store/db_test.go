@@ -304,9 +304,6 @@ func TestBitFlips(t *testing.T) {
 		for range 50 {
 			header, anywhere = append(header, r.IntN(8*100)), append(anywhere, r.IntN(8*len(d.file)))
 		}
-		for i := range 8 {
-			header = append(header, 8*20+i) // the number of reserved bytes per page, which turns checksums on
-		}
 		for i, bit := range append(header, anywhere...) {
 			t.Run(fmt.Sprintf("byte %d bit %d", bit/8, bit%8), func(t *testing.T) {
 				db := d.flip(t, bit)
@@ -320,6 +317,19 @@ func TestBitFlips(t *testing.T) {
 			})
 		}
 	})
+}
+
+// Byte 20 is the number of reserved bytes per page. Any value but 8 silently turns checksums off.
+func TestFlipInHeaderByte20(t *testing.T) {
+	db := newDB(t)
+	db.Close()
+	file, err := os.ReadFile(filepath.Join(db.Dir(), fileName))
+	must(t, err)
+	for bit := range 8 {
+		if err := (damageable{file: file}).flip(t, 8*20+bit).View(func(*Tx) error { return nil }); !errors.Is(err, ErrDamaged) {
+			t.Errorf("bit %d: got %v, want ErrDamaged", bit, err)
+		}
+	}
 }
 
 func TestSalvage(t *testing.T) {
