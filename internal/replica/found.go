@@ -170,7 +170,9 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 			id = old.id
 			return nil
 		case old.Status().Leader != "": // the caller may be a restored copy of a former sole voter
-			old.enqueue(old.wake) // if the replica was removed after all, it soon has no leader
+			if old.Status().Asleep {
+				old.enqueue(old.wake) // if the replica was removed after all, it soon has no leader
+			}
 			return fmt.Errorf("the replica of %s on %s follows another leader than %s", name, h.cfg.Self, leader)
 		default: // it was removed while it was away
 			old.end(deleteFiles)

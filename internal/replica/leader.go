@@ -49,6 +49,9 @@ func (g *Group) lead(term uint64, reconfigured bool) {
 			lost: map[uint64]bool{}, damaged: map[uint64]bool{},
 			invitations: map[perigee.NodeID]time.Time{}, transfers: map[uint64]time.Time{},
 		}
+		for id, node := range g.state.Config.Nodes { // no message reports the loss of this node's earlier replica
+			g.lost[id] = node == g.host.cfg.Self && id != g.id
+		}
 	}
 	if reconfigured {
 		g.changing = false

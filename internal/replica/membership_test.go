@@ -42,6 +42,36 @@ func TestLostDisk(t *testing.T) {
 	}
 }
 
+func TestLeaderRemovesItsOwnLostReplica(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("abc"))
+		c.setLinks(allNodes, allNodes, link{delay: 100 * time.Millisecond})
+		c.wipe("b")
+		c.start("b")
+		c.await("b has a new replica that votes", func() bool {
+			return c.group("b") != nil && c.persistentState("b").Config.isVoter(c.group("b").id)
+		})
+		g, id := c.group("a"), c.group("b").id
+		inGroup(g, func() { g.node.TransferLeader(id) })
+		c.await("b leads", func() bool { return c.status("b").IsLeader })
+		if len(c.status("b").Members) != 4 {
+			c.t.Fatal("the lost replica is already removed, so the test proves nothing")
+		}
+		c.awaitSettled()
+	})
+}
+
+func TestRemovedLearnerIsInvitedAgain(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(withLearner("a", "b"))
+		c.setLinks("a", "b", link{broken: true})
+		c.reach(voters("a"))
+		time.Sleep(2 * reconnectDelay) // b misses its removal
+		c.heal()
+		c.reach(withLearner("a", "b"))
+	})
+}
+
 func TestRemovedMemberDeletesItsFiles(t *testing.T) {
 	for _, absence := range []string{"stopped", "isolated"} {
 		t.Run(absence, func(t *testing.T) {
