@@ -31,6 +31,8 @@ type Manifest struct {
 	State     map[string]Bucket `toml:"state" json:"state,omitempty"` // key-value buckets by name
 	On        []Trigger         `toml:"on" json:"on,omitempty"`       // triggers, such as schedules and queues
 
+	Replication string `toml:"replication" json:"replication,omitempty"` // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
+
 	Assets   Assets   `toml:"assets" json:"assets,omitzero"`
 	Include  []string `toml:"include" json:"-"` // files and directories that Source reads with node:fs; bundled with it
 	Lambda   Lambda   `toml:"lambda" json:"-"`
@@ -45,6 +47,12 @@ type Bucket struct {
 	Size    Bytes    `toml:"size" json:"size,omitempty"`       // disk space limit; 0 = unlimited
 	Store   string   `toml:"store" json:"store,omitempty"`     // StoreNATS; "" = on the nodes
 }
+
+// Values of Manifest.Replication.
+const (
+	ReplicationSync  = "sync"  // a write is acknowledged once a second node has it
+	ReplicationAsync = "async" // a write is acknowledged once the primary has it, and failover is manual
+)
 
 // StoreNATS stores a bucket in the external NATS cluster from the node configuration. Residency rules are not enforced
 // there.

@@ -220,7 +220,7 @@ func (n *Node) initComponents() error {
 	n.plans = &worker.Plans{}
 	n.rollouts = worker.NewRollouts(n.plans)
 	n.secrets = worker.NewSecrets(n.member.Identity, n.gossip, n.meshLink.Control, n.cfg.Dir.Path("secrets"), n.log)
-	n.wireState(mux)
+	n.initState(mux)
 	n.initCron(mux)
 	n.initQueue(mux)
 	n.initEvents()

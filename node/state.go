@@ -10,12 +10,13 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// wireState sets up key-value storage. Nothing runs and no file is created until a function has a bucket.
-func (n *Node) wireState(mux *http.ServeMux) {
+// initState sets up key-value storage. Nothing runs and no file is created until a function has a bucket.
+func (n *Node) initState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
 		Watch: n.gossip.Watch, Control: n.meshLink.Control, Bulk: n.meshLink.Bulk, Peer: control.PeerOf, Claim: n.claimState, Logger: n.log,
 		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of,
+		RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor,
 	})
 	n.state.Handle(mux)
 	n.initRestore(mux)

@@ -72,6 +72,12 @@ func (u *upgradeState) checkPredecessorNotified() error {
 	return nil
 }
 
+func (u *upgradeState) overlapsPredecessor() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.predecessorRunning
+}
+
 func (u *upgradeState) failureReason() string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -303,6 +309,7 @@ func (n *Node) releaseDataDir(inner []runningComponent, successor *handover.Succ
 	ctx, cancel := context.WithTimeout(context.Background(), pendingWriteTimeout)
 	defer cancel()
 	n.pendingWrites.Stop(ctx)
+	n.state.Release() // while gossip still runs, so that this process learns of the new primaries
 	stopComponents(inner)
 	n.gossip.Freeze()
 	n.canaries.Rest()

@@ -18,6 +18,7 @@ func (n *Node) warnings(v *perigee.View, now time.Time) []string {
 		noOperatorKeyWarning(n.gossip.Operators()),
 		n.memberWarnings(now),
 		n.outageWarnings(v),
+		n.state.Warnings(),
 		clockWarnings(n.gossip.Clocks(), now),
 		n.revocationCheck.Worries(now),
 		n.webCerts.Worries(now),

@@ -1,119 +1,156 @@
 package state
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// maxPart is how many bytes a part of a dump has at most.
-const maxPart = 64 << 20
+// A dump is a sequence of parts. Each part is a line of JSON (dumpHeader) followed by entries in the format of
+// engine.Entry.Write, bucket by bucket in write order. A key that is written during the dump appears again in a later
+// part, and the last part is read in one transaction, so the dump describes the state at that moment. Backups store the
+// parts unchanged, and nodes of earlier releases request and serve them too.
 
-// Dump gives all that a function keeps to part, one after the other: what Restorer takes. The parts are those that a
-// standby gets.
+type dumpRequest struct {
+	Next map[string]uint64 `json:"next"`           // by bucket: the position at which to continue
+	Once bool              `json:"once,omitempty"` // false if the sender is a standby of an earlier release
+}
+
+type dumpHeader struct {
+	Number  uint64       `json:"number"` // no version in the dump has a higher number
+	Whole   bool         `json:"whole"`  // this is the last part
+	Buckets []dumpBucket `json:"buckets"`
+	Sync    bool         `json:"sync,omitempty"` // the opposite of store.Settings.Async
+}
+
+type dumpBucket struct {
+	Name    string        `json:"name"`
+	Limits  engine.Limits `json:"limits"`
+	Entries int           `json:"entries"`
+	Next    uint64        `json:"next"`
+}
+
+const dumpPartTimeout = time.Minute
+
+// Dump passes all state of a function to part, in pieces that Restore and Restorer accept.
 func (s *Service) Dump(ctx context.Context, function string, part func([]byte) error) error {
-	h, err := Home(s.cfg.View(), function)
-	if err != nil {
-		return err
-	}
-	if rule, ok := mayHave(s.cfg.View(), function, s.cfg.Self); !ok {
+	if rule, ok := mayStore(s.cfg.View(), function, s.cfg.Self); !ok {
 		return fmt.Errorf("%s may not have the state of %s: %s", s.cfg.Self.ID, function, rule)
 	}
+	var number uint64
 	for next := map[string]uint64{}; ; {
-		var body []byte
-		if h.Node == s.cfg.Self.ID {
-			p, err := s.awaitPart(ctx, function)
-			if err != nil {
-				return err
-			}
-			if body, _, err = p.page(logPage{Number: h.Number}, next); err != nil {
-				return err
-			}
-		} else if body, err = s.askPage(ctx, function, h.Node, next); err != nil {
+		body, err := s.fetchDumpPart(ctx, function, next)
+		if err != nil {
 			return err
 		}
 		line, _, _ := bytes.Cut(body, []byte("\n"))
-		var page logPage
-		if err := json.Unmarshal(line, &page); err != nil {
+		var header dumpHeader
+		if err := json.Unmarshal(line, &header); err != nil {
 			return fmt.Errorf("read the state of %s: %w", function, err)
 		}
-		if err := part(body); err != nil || page.Whole {
+		if number != 0 && header.Number != number { // positions may have changed
+			return fmt.Errorf("the state of %s was converted or promoted during the backup: try again", function)
+		}
+		if err := part(body); err != nil || header.Whole {
 			return err
 		}
-		for _, b := range page.Buckets {
+		number = header.Number
+		for _, b := range header.Buckets {
 			next[b.Name] = b.Next
 		}
 	}
 }
 
-func (s *Service) askPage(ctx context.Context, function string, node perigee.NodeID, next map[string]uint64) ([]byte, error) {
-	text, err := json.Marshal(logRequest{Next: next, Once: true})
-	if err != nil {
+// fetchDumpPart asks the primary for the next part. Positions are the same on all replicas, so a dump survives a failover.
+func (s *Service) fetchDumpPart(ctx context.Context, function string, next map[string]uint64) (body []byte, err error) {
+	text, _ := json.Marshal(dumpRequest{Next: next, Once: true}) // only strings and numbers
+	ctx, cancel := context.WithTimeout(ctx, dumpPartTimeout)
+	defer cancel()
+	for began := time.Now(); ; {
+		v := s.cfg.View()
+		h, homeErr := Home(v, function)
+		primary := s.primaryOf(v, function)
+		switch {
+		case h == nil || homeErr != nil && primary == h.Node:
+			return nil, homeErr
+		case primary == s.cfg.Self.ID:
+			body, err = s.dumpPart(ctx, function, next)
+		default:
+			body, err = request(ctx, s.cfg.Bulk(primary), http.MethodPost, "/state/log/"+function, bytes.NewReader(text))
+		}
+		p, answered := errors.AsType[*problem](err)
+		if err == nil || answered && p.status != http.StatusMisdirectedRequest {
+			return body, err
+		}
+		if time.Since(began) > s.patience(function, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !pause(ctx, maxRetryPause) {
+			return nil, err
+		}
+	}
+}
+
+func (s *Service) serveDumpPart(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	var req dumpRequest
+	if err := json.NewDecoder(io.LimitReader(r.Body, 1<<20)).Decode(&req); err != nil {
+		return nil, badRequest("invalid dump request: %v", err)
+	}
+	if !req.Once {
+		return nil, newProblem(http.StatusGone, "%s no longer replicates to nodes of earlier releases: upgrade this node", s.cfg.Self.ID)
+	}
+	body, err := s.dumpPart(r.Context(), r.PathValue("function"), req.Next)
+	return respond(r, http.StatusOK, http.Header{}, body), err
+}
+
+func (s *Service) dumpPart(ctx context.Context, function string, next map[string]uint64) ([]byte, error) {
+	if _, err := s.awaitStorage(ctx); err != nil {
 		return nil, err
 	}
-	return s.tell(ctx, node, "log/"+function, text)
+	g := s.replicaOf(s.cfg.View(), function)
+	if g == nil {
+		s.startConversion(function)
+		return nil, retryLater("%s has no current copy of the state of %s yet", s.cfg.Self.ID, function)
+	}
+	var header dumpHeader
+	var entries bytes.Buffer
+	err := g.Barrier(ctx)
+	if err == nil {
+		err = g.View(func(tx *store.Tx) (err error) { header, err = readDumpPart(tx, next, &entries); return err })
+	}
+	if errors.Is(err, replica.ErrNotLeader) || errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrClosed) {
+		return nil, s.storageError(function, g, err)
+	} else if err != nil {
+		return nil, err
+	}
+	line, err := json.Marshal(header)
+	return append(append(line, '\n'), entries.Bytes()...), err
 }
 
-// Restorer writes dumps into the directory of a node that does not run, which is their functions' home when it starts.
-type Restorer struct {
-	engine  *engine.Engine
-	buckets map[[2]string]*engine.Bucket // by function and name
-	numbers map[string]uint64            // by function: the number of its next home
-	staged  bool                         // the node is running and must not serve the buckets yet
-}
-
-// OpenRestorer opens a directory, which is made at the first part.
-func OpenRestorer(dir string) (*Restorer, error) {
-	e, err := engine.Open(engine.Config{Dir: dir})
-	return &Restorer{engine: e, buckets: map[[2]string]*engine.Bucket{}, numbers: map[string]uint64{}}, err
-}
-
-// Close ends the work. What was written is on the disk.
-func (r *Restorer) Close() { r.engine.Close() }
-
-// Add writes a part of a function's dump.
-func (r *Restorer) Add(function string, part []byte) error {
-	in := bufio.NewReader(bytes.NewReader(part))
-	line, err := in.ReadBytes('\n')
-	var page logPage
-	if err := errors.Join(err, json.Unmarshal(line, &page)); err != nil {
-		return fmt.Errorf("restore the state of %s: %w", function, err)
-	}
-	r.numbers[function] = page.Number + 1
-	if len(page.Buckets) == 0 && !r.staged { // at its start, the node claims only functions of which it has a bucket
-		page.Buckets = []logBucket{{Name: Events}}
-	}
-	for _, one := range page.Buckets {
-		name := [2]string{function, one.Name}
-		if r.buckets[name] == nil { // its number is one that no version has yet
-			info := engine.Info{Function: function, Name: one.Name, Limits: one.Limits, Number: page.Number + 1, Since: time.Now().Unix()}
-			if r.staged {
-				info.Role = aside
+func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (dumpHeader, error) {
+	header := dumpHeader{Number: tx.Settings().Number, Sync: !tx.Settings().Async, Whole: true}
+	for _, b := range tx.Buckets() {
+		one := dumpBucket{Name: b.Name, Limits: toEngineLimits(b.Limits), Next: max(next[b.Name], 1)}
+		for one.Next < b.Next && entries.Len() < engine.MaxValue {
+			list, more := tx.Scan(b, store.Range{From: one.Next, Limit: maxListed, Values: true, Tombstones: true, History: true})
+			for _, e := range list {
+				if err := toEngineEntry(e).Write(entries); err != nil {
+					return header, err
+				}
 			}
-			b, err := r.engine.Create(info)
-			if err != nil {
-				return err
+			if one.Entries, one.Next = one.Entries+len(list), more; more == 0 {
+				one.Next = b.Next
 			}
-			r.buckets[name] = b
 		}
-		var list []*engine.Entry
-		for range one.Entries {
-			e, err := engine.Read(in)
-			if err != nil {
-				return fmt.Errorf("restore the state of %s: %w", function, err)
-			}
-			list = append(list, e)
-		}
-		if err := r.buckets[name].PutNew(list); err != nil {
-			return err
-		}
+		header.Whole = header.Whole && one.Next >= b.Next
+		header.Buckets = append(header.Buckets, one)
 	}
-	return nil
+	return header, nil
 }

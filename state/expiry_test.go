@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/store"
 )
 
 const cartURL = "cart.state.internal/"
 
 func expiringIn(d time.Duration) string {
-	return fmt.Sprint("text/plain", expiresParameter, time.Now().Add(d).Unix())
+	return fmt.Sprint("text/plain", store.ExpiresParameter, time.Now().Add(d).Unix())
 }
 
 // keysInOrder follows all pages of a listing by key.
@@ -52,20 +53,51 @@ func TestExpiry(t *testing.T) {
 	if keys := w.keysInOrder(""); !slices.Equal(keys, []string{"later", "renewed"}) {
 		t.Errorf("listed %q", keys)
 	}
-	home := w.node["fra-1"]
-	home.sweep(t.Context())
-	for key, removed := range map[string]bool{"later": false, "past": true, "renewed": false} {
-		if e, err := home.here(function).all()["cart"].Get(key); err != nil || e.Removed != removed {
-			t.Errorf("%s after the sweep: %+v, %v", key, e, err)
-		}
+	w.must(w.node["fra-1"].applyUpkeep(t.Context(), w.node["fra-1"].replicaOf(w.View(), function), time.Now()))
+	if kept := must(w.node["fra-1"].Kept(function)); kept[0].Keys != 2 {
+		t.Errorf("after the sweep: %+v", kept)
 	}
 }
 
+func TestTTL(t *testing.T) {
+	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1")
+	expiry := func(key string) time.Duration {
+		at, ok := store.Expiry(w.want("ams-1", "GET", cartURL+key, "", 200, "").Get("Content-Type"))
+		if !ok {
+			return 0
+		}
+		return time.Until(at).Round(time.Hour)
+	}
+	w.want("ams-1", "PUT", cartURL+"session?ttl=2d", "x", 204, "")
+	w.want("ams-1", "POST", cartURL+"hits?add=1&ttl=3600", "", 200, "1")
+	w.want("ams-1", "POST", cartURL+"hits?add=1&ttl=9h", "", 200, "2")
+	w.want("ams-1", "POST", cartURL+"hits?add=1", "", 200, "3")
+	if session, hits := expiry("session"), expiry("hits"); session != 48*time.Hour || hits != time.Hour {
+		t.Errorf("the session expires in %v, the counter in %v", session, hits)
+	}
+	if w.want("ams-1", "PUT", cartURL+"session", "y", 204, ""); expiry("session") != 0 {
+		t.Error("a put without ttl kept the expiry")
+	}
+	for _, ttl := range []string{"", "0", "-5s", "10ms", "soon", "99999d", "18446744073709551615"} {
+		w.want("ams-1", "PUT", cartURL+"bad?ttl="+ttl, "x", 400, "invalid ttl")
+	}
+	w.want("ams-1", "PUT", cartURL+"bad?ttl=60", "x", 400, "both", "Content-Type", expiringIn(time.Hour))
+	w.want("ams-1", "DELETE", cartURL+"bad?ttl=60", "", 400, "ttl")
+	w.want("ams-1", "PUT", cartURL+"brief?ttl=1s", "x", 204, "")
+	w.until("the key to expire", func() bool { status, _, _ := w.ask("fra-1", "GET", cartURL+"brief", ""); return status == 404 })
+}
+
 func TestListByKey(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
+	w.listByKey()
+}
+
+func (w *world) listByKey() {
+	t := w.t
 	var want []string
 	for i := range minIndexed + 10 {
 		key := fmt.Sprint("u/", i*7919%1000)

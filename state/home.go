@@ -2,14 +2,15 @@ package state
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Home returns where the state of a function is written, as the cluster's records say. With an error it can't be used
-// there: nobody has it yet, or whoever has it may not any more. Home is nil if nobody has it.
+// Home returns the primary of a function's state according to the cluster's records. The error says why that node cannot
+// serve it. The Home is nil if the function has no state.
 func Home(v *perigee.View, function string) (*perigee.Home, error) {
 	claims := v.Desired.Homes[function]
 	if len(claims) == 0 && AwaitsRestore(v, function) {
@@ -18,43 +19,111 @@ func Home(v *perigee.View, function string) (*perigee.Home, error) {
 	if len(claims) == 0 {
 		return nil, fmt.Errorf("the state of %s has no home yet: buckets become available once a revision that declares them is deployed", function)
 	}
-	h := claims[0] // the last one wins, whoever it is: others have what is older
+	h := claims[0]
 	if lost(v, h) {
 		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster, and there is no standby: load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", function, h.Node, function)
 	}
 	if v.Desired.Revoked[h.Node] {
-		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster: fail over to the standby with `perigee state promote %s`", function, h.Node, function)
+		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster: if no other node takes over, fail over to the standby with `perigee state promote %s`", function, h.Node, function)
 	}
-	if p := v.Observed.Nodes[h.Node]; p != nil {
-		if rule, ok := mayHave(v, function, p.NodeClaims); !ok {
-			return h, fmt.Errorf("the state of %s is on %s, which its placement no longer allows (%s): it will move as soon as an allowed node is up", function, h.Node, rule)
-		}
+	if rule, ok := mayStoreOn(v, function, h.Node); !ok {
+		return h, fmt.Errorf("the state of %s is on %s, which its placement no longer allows (%s): it will move as soon as an allowed node is up", function, h.Node, rule)
 	}
 	return h, nil
 }
 
-// Allows returns why the values of a function may not pass through a node; nil = they may. The rules of a function that
-// was removed are not known any more, so that only its home and its standby may.
+// Allows returns an error if a function's values may not pass through a node. The rules of a removed function are no
+// longer known, so only its primary and its standby are allowed.
 func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
-	through := "a node that may"
-	h, _ := Home(v, function)
+	alternative := "a node that may"
+	h := latestHome(v, function)
 	if h != nil {
-		through = string(h.Node)
+		alternative = string(h.Node)
 	}
-	if rule, ok := mayHave(v, function, node); !ok {
-		return &problem{http.StatusForbidden, fmt.Sprintf("%s may not have state of %s (%s): ask through %s", node.ID, function, rule, through)}
+	if rule, ok := mayStore(v, function, node); !ok {
+		return newProblem(http.StatusForbidden, "%s may not have state of %s (%s): ask through %s", node.ID, function, rule, alternative)
 	}
 	if h != nil && v.Desired.Functions[function] == nil && node.ID != h.Node && node.ID != h.Standby { // or its deploy is on the way
-		return &problem{http.StatusMisdirectedRequest, fmt.Sprintf("there is no function %s: ask through %s for what it kept", function, through)}
+		return newProblem(http.StatusMisdirectedRequest, "there is no function %s: ask through %s for its remaining state", function, alternative)
 	}
 	return nil
 }
 
-// mayHave reports whether the hard rules of a function let a node have its state, and if not, which one.
-func mayHave(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
+func latestHome(v *perigee.View, function string) *perigee.Home {
+	if claims := v.Desired.Homes[function]; len(claims) > 0 {
+		return claims[0]
+	}
+	return nil
+}
+
+// mayStore reports whether a function's hard placement rules allow its state on a node, and if not, which rule forbids it.
+func mayStore(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
 	fn := v.Desired.Functions[function]
 	if fn == nil {
-		return "", true // it was removed; who had its state keeps it for a while
+		return "", true // the state of a removed function stays where it is
 	}
 	return placement.Allowed(fn.Policy(), node, v.Desired.Regions)
+}
+
+// mayStoreOn is like mayStore. It allows a node that is not in the View, because nothing is known against it.
+func mayStoreOn(v *perigee.View, function string, id perigee.NodeID) (rule string, ok bool) {
+	if p := v.Observed.Nodes[id]; p != nil {
+		return mayStore(v, function, p.NodeClaims)
+	}
+	return "", true
+}
+
+// The highest Home.Number wins, on nodes of every release. A primary composes it of three parts:
+//
+//	generation (20 bits)  rises when a group is founded anew: by conversion, promotion or restore
+//	random     (20 bits)  separates groups that were founded on both sides of a network partition
+//	term       (24 bits)  the Raft term
+//
+// The first two are the ID of the Raft group. Earlier releases counted from 1, so their generation is 0.
+const (
+	termBits   = 24
+	randomBits = 20
+)
+
+func newGroupID(generation uint64) uint64 {
+	return generation<<randomBits | rand.Uint64N(1<<randomBits)
+}
+
+func homeNumber(group, term uint64) uint64 { return group<<termBits | min(term, 1<<termBits-1) }
+
+func groupOf(h *perigee.Home) uint64 { return h.Number >> termBits }
+
+// isLegacyHome reports whether a record describes state in the format of an earlier release.
+func isLegacyHome(h *perigee.Home) bool { return groupOf(h)>>randomBits == 0 }
+
+// nextGeneration returns a generation that supersedes a record, which may be nil. It is also above the numbers in the
+// ETags that an earlier release has issued.
+func nextGeneration(h *perigee.Home) uint64 {
+	switch {
+	case h == nil:
+		return 1
+	case isLegacyHome(h):
+		return h.Number + 1
+	}
+	return groupOf(h)>>randomBits + 1
+}
+
+// raftLevel is the first manifest level (perigee.Row.Manifests) whose nodes can be members of a group.
+const raftLevel = 5
+
+// runsEarlierRelease reports whether a node is known to predate Raft groups.
+func runsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
+	p := v.Observed.Nodes[id]
+	return p != nil && p.Version != "" && p.Manifests < raftLevel
+}
+
+// superseded reports whether another group has taken a group's place. A promotion on a node of an earlier release only
+// adds 1 to the number.
+func superseded(v *perigee.View, function string, group uint64) bool {
+	h := latestHome(v, function)
+	if h == nil || groupOf(h) != group {
+		return h != nil && groupOf(h) > group
+	}
+	claims := v.Desired.Homes[function]
+	return len(claims) > 1 && h.Number == claims[1].Number+1 && runsEarlierRelease(v, h.Node)
 }

@@ -1,23 +1,22 @@
 package state
 
 import (
-	"cmp"
 	"encoding/base64"
-	"encoding/json"
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/store"
 )
 
-// The engine lists entries in the order of their writes. To list them by key, a node builds a sorted index of the keys
+// A NATS stream lists entries in the order of their writes. To list them by key, a node builds a sorted index of the keys
 // in one directory (the prefix up to its last "/"), and updates it from the log before each page.
 
 const (
-	indexTime     = 8 * time.Second // how long one request works on an index; below askTime
+	indexTime     = 8 * time.Second // how long one request works on an index; below forwardTimeout
 	indexLifetime = 6 * time.Hour
 	minIndexed    = 256 // an index of fewer log entries is not kept, because building it again is cheap
 )
@@ -32,7 +31,7 @@ type keyIndex struct {
 	read int    // entries applied so far
 }
 
-type indexID struct{ disk, directory string }
+type indexID struct{ label, directory string }
 
 // typedKey is a key in a list that is ordered by key.
 type typedKey struct {
@@ -40,60 +39,64 @@ type typedKey struct {
 	Type string `json:"type,omitempty"`
 }
 
-// listByKey serves GET /?order=key&prefix=P&from=NEXT&limit=N. The cursor is the next key, so it is valid on any node.
-func (b handler) listByKey(r *http.Request) (*http.Response, error) {
+// serveListByKey serves GET /?order=key&prefix=P&from=NEXT&limit=N. The cursor is the next key, so it is valid on any node.
+func (b reader) serveListByKey(r *http.Request) (*http.Response, error) {
 	q := r.URL.Query()
 	if q.Get("order") != "key" {
 		return nil, badRequest("invalid order %.20q: use order=key, or omit it for the order of writes", q.Get("order"))
 	}
-	limit, err := strconv.Atoi(cmp.Or(q.Get("limit"), strconv.Itoa(maxListed)))
-	if err != nil || limit < 1 || limit > maxListed {
-		return nil, badRequest("limit=%.20s: use 1 to %d", q.Get("limit"), maxListed)
+	limit, err := parseLimit(q.Get("limit"))
+	if err != nil {
+		return nil, err
 	}
 	from, err := base64.RawURLEncoding.DecodeString(q.Get("from"))
 	if err != nil {
 		return nil, badRequest("invalid cursor %.20q: use the value of next from the previous page", q.Get("from"))
 	}
-	keys, err := b.sortedKeys(q.Get("prefix"), string(from), limit+1)
+	list, next, err := b.scanKeys(q.Get("prefix"), string(from), limit)
 	if err != nil {
 		return nil, err
 	}
 	out := struct {
 		Keys []typedKey `json:"keys"`
 		Next string     `json:"next,omitempty"`
-	}{Keys: []typedKey{}}
+	}{[]typedKey{}, base64.RawURLEncoding.EncodeToString([]byte(next))}
+	for _, e := range list {
+		out.Keys = append(out.Keys, typedKey{listed(e), e.Type})
+	}
+	return respondJSON(r, out)
+}
+
+func (k streamKeyspace) scanKeys(prefix, from string, limit int) (list []*store.Entry, next string, err error) {
+	keys, err := k.sortedKeys(prefix, from, limit+1)
 	if len(keys) > limit {
-		keys, out.Next = keys[:limit], base64.RawURLEncoding.EncodeToString([]byte(keys[limit]))
+		keys, next = keys[:limit], keys[limit]
 	}
 	for _, key := range keys {
-		e, err := b.read(key)
+		e, err := k.get(key)
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
-		if e != nil { // otherwise it has expired since it was indexed
-			out.Keys = append(out.Keys, typedKey{Listed{key, etag(e.Version), len(e.Value), e.Time}, e.Type})
+		if e.HasValue(k.limits(), time.Now()) { // otherwise it has expired since it was indexed
+			e.Value, list = nil, append(list, e)
 		}
 	}
-	body, err := json.Marshal(out)
-	if err != nil {
-		return nil, err
-	}
-	return respond(r, http.StatusOK, http.Header{"Content-Type": {"application/json"}}, append(body, '\n')), nil
+	return list, next, err
 }
 
 // sortedKeys returns up to limit keys that have a prefix and do not sort before from.
-func (b handler) sortedKeys(prefix, from string, limit int) (keys []string, err error) {
+func (k streamKeyspace) sortedKeys(prefix, from string, limit int) (keys []string, err error) {
 	deadline := time.Now().Add(indexTime)
-	id := indexID{b.ID(), prefix[:strings.LastIndexByte(prefix, '/')+1]}
-	stored, _ := b.listings.indexes.LoadOrStore(id, &keyIndex{next: 1, built: time.Now()})
+	id := indexID{k.label(), prefix[:strings.LastIndexByte(prefix, '/')+1]}
+	stored, _ := k.listings.indexes.LoadOrStore(id, &keyIndex{next: 1, built: time.Now()})
 	index := stored.(*keyIndex)
 	index.mu.Lock()
 	defer index.mu.Unlock()
-	if err := index.update(b, id.directory, deadline); err != nil {
+	if err := index.update(k, id.directory, deadline); err != nil {
 		return nil, err
 	}
 	if index.read < minIndexed {
-		b.listings.indexes.Delete(id)
+		k.listings.indexes.Delete(id)
 	}
 	start, _ := slices.BinarySearch(index.keys, max(prefix, from))
 	for _, key := range index.keys[start:] {
@@ -106,16 +109,16 @@ func (b handler) sortedKeys(prefix, from string, limit int) (keys []string, err 
 }
 
 // update applies the new entries of the log. If the deadline passes, the next request continues the work.
-func (x *keyIndex) update(s store, directory string, deadline time.Time) error {
+func (x *keyIndex) update(k keyspace, directory string, deadline time.Time) error {
 	changes := map[string]bool{} // whether each written key has a value
 	defer x.apply(changes)
 	for time.Now().Before(deadline) {
-		page, next, err := s.List(directory, x.next, maxListed)
+		page, next, err := k.scan(store.Range{Prefix: directory, From: x.next, Limit: maxListed, Tombstones: true})
 		if err != nil {
 			return err
 		}
 		for _, e := range page {
-			changes[e.Key], x.next = !gone(s, e), max(x.next, e.Seq+1)
+			changes[e.Key], x.next = e.HasValue(k.limits(), time.Now()), max(x.next, e.Position+1)
 		}
 		if x.read += len(page); next == 0 {
 			return nil

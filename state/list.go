@@ -2,7 +2,6 @@ package state
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"hash/maphash"
 	"maps"
@@ -13,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/state/engine"
+	"github.com/perigee-edge/perigee/internal/store"
 )
 
 // A listing walks the bucket's log, in which an update moves a key to the end. Stopping where the log ended when the
@@ -39,27 +38,32 @@ const (
 	listTime  = 2 * time.Second // a page is cut short after this time: few of millions of keys may have the prefix
 )
 
-// list serves GET /?prefix=P&from=NEXT&limit=N.
-func (b handler) list(r *http.Request) (*http.Response, error) {
-	q := r.URL.Query()
-	if q.Has("order") {
-		return b.listByKey(r)
+func listed(e *store.Entry) Listed { return Listed{e.Key, e.Version.ETag(), e.Size, e.Time} }
+
+func parseLimit(s string) (int, error) {
+	limit, err := strconv.Atoi(cmp.Or(s, strconv.Itoa(maxListed)))
+	if err != nil || limit < 1 || limit > maxListed {
+		return 0, badRequest("limit=%.20s: use 1 to %d", s, maxListed)
 	}
-	at, err := parseCursor(q.Get("from"), b.ID())
+	return limit, nil
+}
+
+// serveList serves GET /?prefix=P&from=NEXT&limit=N.
+func (b reader) serveList(r *http.Request) (*http.Response, error) {
+	q := r.URL.Query()
+	at, err := parseCursor(q.Get("from"), b.label())
 	if err != nil {
 		return nil, err
 	}
-	limit := maxListed
-	if s := q.Get("limit"); s != "" {
-		if limit, err = strconv.Atoi(s); err != nil || limit < 1 || limit > maxListed {
-			return nil, badRequest("limit=%.20s: use 1 to %d", s, maxListed)
-		}
+	limit, err := parseLimit(q.Get("limit"))
+	if err != nil {
+		return nil, err
 	}
-	returned, start := b.listings.take(at), at.place
+	returned, start := b.listings.take(at), at.position
 	defer func() { b.listings.put(at, returned) }()
 	out := List{Keys: []Listed{}}
-	for began := time.Now(); len(out.Keys) < limit && at.place > 0 && time.Since(began) < listTime; {
-		page, next, err := b.List(q.Get("prefix"), at.place, limit-len(out.Keys))
+	for began := time.Now(); len(out.Keys) < limit && at.position > 0 && time.Since(began) < listTime; {
+		page, next, err := b.scan(store.Range{Prefix: q.Get("prefix"), From: at.position, Limit: limit - len(out.Keys)})
 		if err != nil {
 			return nil, err
 		}
@@ -67,37 +71,33 @@ func (b handler) list(r *http.Request) (*http.Response, error) {
 			if at.seeking = at.seeking && !at.last.Before(e.Version); at.seeking {
 				continue
 			}
-			if at.last = e.Version; !gone(b, e) && returned.add(e, start) {
-				out.Keys = append(out.Keys, Listed{e.Key, etag(e.Version), len(e.Value), e.Time})
+			if at.last = e.Version; b.hasValue(e) && returned.add(e, start) {
+				out.Keys = append(out.Keys, listed(e))
 			}
 		}
-		at.place = next
+		at.position = next
 	}
-	if at.place > 0 {
+	if at.position > 0 {
 		out.Next = at.String()
 	}
-	body, err := json.Marshal(out)
-	if err != nil {
-		return nil, err
-	}
-	return respond(r, http.StatusOK, http.Header{"Content-Type": {"application/json"}}, append(body, '\n')), nil
+	return respondJSON(r, out)
 }
 
 // cursor is the position of a listing.
 type cursor struct {
 	mark
 	listing uint64 // random ID
-	seeking bool   // the bucket has moved to another disk, where entries up to mark.last must be skipped
+	seeking bool   // positions have changed since the cursor was issued, so entries up to mark.last must be skipped
 }
 
 const cursorFormat = "%d-%t-%s"
 
 func (c cursor) String() string { return fmt.Sprintf(cursorFormat, c.listing, c.seeking, c.mark) }
 
-// parseCursor reads a cursor for use with the bucket whose ID is disk. Older nodes issue plain log positions.
-func parseCursor(s, disk string) (c cursor, err error) {
-	if place, err := strconv.ParseUint(cmp.Or(s, "1"), 10, 64); err == nil {
-		return cursor{mark: mark{place: max(place, 1), disk: disk}, listing: rand.Uint64()}, nil
+// parseCursor reads a cursor for use with the bucket that has the label. Older nodes issue plain log positions.
+func parseCursor(s, label string) (c cursor, err error) {
+	if position, err := strconv.ParseUint(cmp.Or(s, "1"), 10, 64); err == nil {
+		return cursor{mark: mark{position: max(position, 1), label: label}, listing: rand.Uint64()}, nil
 	}
 	var rest string
 	if _, err = fmt.Sscanf(s, cursorFormat, &c.listing, &c.seeking, &rest); err == nil {
@@ -106,8 +106,8 @@ func parseCursor(s, disk string) (c cursor, err error) {
 	if err != nil {
 		return c, badRequest("invalid cursor %.20q: use the value of next from the previous page", s)
 	}
-	if c.disk != disk {
-		c.place, c.disk, c.seeking = 1, disk, true
+	if c.label != label {
+		c.position, c.label, c.seeking = 1, label, true
 	}
 	return c, nil
 }
@@ -121,18 +121,18 @@ type listing struct {
 }
 
 type listedAt struct {
-	place uint64
-	page  int
+	position uint64
+	page     int
 }
 
 // add reports whether an entry belongs on the page that starts at a log position. A client may request a page again,
 // so keys that a previous request returned from that position onwards do not count as duplicates.
-func (l *listing) add(e *engine.Entry, start uint64) bool {
+func (l *listing) add(e *store.Entry, start uint64) bool {
 	hash := maphash.String(l.seed, e.Key)
-	if at, ok := l.keys[hash]; ok && (at.place < start || at.page == l.pages) {
+	if at, ok := l.keys[hash]; ok && (at.position < start || at.page == l.pages) {
 		return false
 	}
-	l.keys[hash] = listedAt{e.Seq, l.pages}
+	l.keys[hash] = listedAt{e.Position, l.pages}
 	return true
 }
 
@@ -153,15 +153,15 @@ type listings struct {
 }
 
 type listingID struct {
-	disk string
-	id   uint64
+	label string
+	id    uint64
 }
 
 // take returns the listing of a cursor, or a new one, for the exclusive use of one request.
 func (ls *listings) take(c cursor) *listing {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	l := ls.remove(listingID{c.disk, c.listing})
+	l := ls.remove(listingID{c.label, c.listing})
 	if l == nil {
 		l = &listing{seed: maphash.MakeSeed(), keys: map[uint64]listedAt{}}
 	}
@@ -172,7 +172,7 @@ func (ls *listings) take(c cursor) *listing {
 // put keeps a listing for its next page. If memory is short, it first evicts listings that never got past their first
 // page, then the least recently used.
 func (ls *listings) put(c cursor, l *listing) {
-	if c.place == 0 {
+	if c.position == 0 {
 		return
 	}
 	ls.mu.Lock()
@@ -190,7 +190,7 @@ func (ls *listings) put(c cursor, l *listing) {
 			}
 		}
 	}
-	id := listingID{c.disk, c.listing}
+	id := listingID{c.label, c.listing}
 	ls.remove(id)
 	ls.open[id] = l
 	ls.cost += l.cost()

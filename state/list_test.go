@@ -65,7 +65,7 @@ func TestListWhileChanging(t *testing.T) {
 		check("updating the listed keys", prefix, update)
 		check("updating all keys", prefix, func([]string) { update(all) })
 	}
-	w.run() // the standby starts late, so its log positions differ from the home's
+	w.run()
 	check("moving the bucket", "", func([]string) { w.must(w.node[w.home().Node].Move(t.Context(), function, "ams-1")) })
 }
 
@@ -77,7 +77,7 @@ func TestHistoryAfterStandbyRestart(t *testing.T) {
 	stop := w.run()
 	for _, value := range []string{"one", "two", "three"} {
 		w.ask("fra-1", "PUT", key, value)
-		w.copied(value)
+		w.copied("ams-1", value)
 	}
 	_, before, _ := w.ask("fra-1", "GET", key+"?history", "")
 	stop()

@@ -10,25 +10,25 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// Messages is the bucket in which messages for a function's triggers wait. It is none that a manifest can name, so guests
-// don't reach it. What it takes and gives are many entries at once:
+// Messages is the bucket that holds the messages of a function's queues. A manifest cannot declare it, so guests cannot
+// reach it. It exchanges many entries per request:
 //
-//	POST /                     new ones; those whose key has an entry, or had one in the last ForgetMessages, are left out
-//	DELETE /                   what became of others, also where the disk is full
-//	GET /?prefix=P&from=N      up to a thousand of those written since that are not gone
+//	POST /                     adds messages, except those whose key exists or was deleted in the last ForgetMessages
+//	DELETE /                   records the outcome of deliveries, even if the disk is full
+//	GET /?prefix=P&from=N      returns up to 1,000 messages from a position on
+//	GET /?counts               returns the number of messages in each queue
 const Messages = "_queue"
 
-// ForgetMessages is how long the key of a message that is gone stays known.
+// ForgetMessages is how long the key of a delivered message is remembered, to detect duplicates.
 const ForgetMessages = time.Hour
 
 // Undelivered is the Type of the removed entry that a purged or dead-lettered message leaves behind. Such an
@@ -36,165 +36,93 @@ const ForgetMessages = time.Hour
 const Undelivered = "undelivered"
 
 const (
-	entriesType = "application/vnd.perigee.entries" // one after the other, as engine.Entry.Write writes them
-	fieldNext   = "Perigee-Next"                    // where the entries after those in a response begin
-	fieldMore   = "Perigee-More"                    // "true" = there are some
-	maxPost     = engine.MaxValue / 2
+	entriesType      = "application/vnd.perigee.entries" // a sequence of entries in the format of engine.Entry.Write
+	headerNext       = "Perigee-Next"                    // the position after the entries of a response
+	headerMore       = "Perigee-More"                    // "true" if there are entries from that position on
+	maxExchangeBytes = engine.MaxValue / 2
 )
 
-// news tells of writes. The zero news is ready.
-type news struct {
-	mu   sync.Mutex    // guards next
-	next chan struct{} // closed at the next write; nil = nobody waits
+func isMessageExchange(r *http.Request) bool {
+	return strings.TrimPrefix(r.URL.Path, "/") == "" && r.Header.Get("Content-Type") == entriesType
 }
 
-func (n *news) wait() <-chan struct{} {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.next == nil {
-		n.next = make(chan struct{})
-	}
-	return n.next
-}
-
-func (n *news) tell() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.next != nil {
-		close(n.next)
-		n.next = nil
-	}
-}
-
-// exchange answers a request about many entries.
-func (b *bucket) exchange(r *http.Request) (*http.Response, error) {
-	if r.Method == http.MethodGet {
-		return b.since(r)
-	}
-	var list []*engine.Entry
-	for in := bufio.NewReader(r.Body); ; {
+func decodeEntries(data []byte) (list []*engine.Entry, err error) {
+	for in := bufio.NewReader(bytes.NewReader(data)); ; {
 		e, err := engine.Read(in)
 		if errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-			break
+			return list, nil
+		} else if err != nil {
+			return nil, err
 		}
-		if err != nil {
-			return nil, &problem{http.StatusBadRequest, err.Error()}
-		}
-		e.Version, e.Time = engine.Version{Number: b.Info().Number}, time.Now().UTC().Truncate(time.Millisecond)
 		list = append(list, e)
 	}
-	if r.Method == http.MethodPost {
-		defer b.lockAll(list)()
-		var err error
-		if list, err = b.unknown(list); err != nil {
-			return nil, err
-		}
-	}
-	var err error
-	switch {
-	case len(list) == 1:
-		_, err = b.Put(list[0])
-	case r.Method == http.MethodPost:
-		err = b.PutNew(list)
-	default:
-		err = b.PutAll(list)
-	}
-	b.news.tell()
+}
+
+func messageCommand(r *http.Request) (*store.Command, error) {
+	list, err := decodeEntries(bodyOf(r))
 	if err != nil {
-		return nil, err
+		return nil, badRequest("invalid list of messages: %v", err)
 	}
-	return respond(r, http.StatusNoContent, http.Header{}, nil), nil
-}
-
-// lockAll takes the locks of the entries' keys, in an order that all keep, and returns what gives them back.
-func (b *bucket) lockAll(list []*engine.Entry) (unlock func()) {
-	var locks []int
+	c := &store.Command{}
 	for _, e := range list {
-		locks = append(locks, b.lockOf(e.Key))
-	}
-	slices.Sort(locks)
-	locks = slices.Compact(locks)
-	for _, i := range locks {
-		b.locks[i].Lock()
-	}
-	return func() {
-		for _, i := range locks {
-			b.locks[i].Unlock()
+		op := store.Op{Kind: store.OpPut, Bucket: Messages, Limits: messageLimits, Key: e.Key, Type: e.Type, Value: e.Value}
+		if e.Removed {
+			op.Kind = store.OpTombstone
+		} else if r.Method == http.MethodPost {
+			op.Kind = store.OpInsert
 		}
+		c.Ops = append(c.Ops, op)
 	}
+	return c, nil
 }
 
-// unknown returns the entries whose key has none, the first of each.
-func (b *bucket) unknown(list []*engine.Entry) (out []*engine.Entry, err error) {
-	seen := map[string]bool{}
-	for _, e := range list {
-		if seen[e.Key] {
-			continue
-		}
-		seen[e.Key] = true
-		switch old, err := b.Get(e.Key); {
-		case errors.Is(err, engine.ErrNone), err == nil && old.Removed && old.Type == Undelivered:
-			out = append(out, e)
-		case err != nil:
-			return nil, err
-		}
-	}
-	return out, nil
-}
-
-// maxPages is how many pages a request looks through for messages of one line.
-const maxPages = 32
-
-func (b *bucket) since(r *http.Request) (*http.Response, error) {
+func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) {
 	q := r.URL.Query()
+	if q.Has("counts") {
+		counts := map[string]int{}
+		if k.bucket != nil {
+			counts = k.tx.Counts(k.bucket)
+		}
+		return respondJSON(r, counts)
+	}
 	from, err := strconv.ParseUint(q.Get("from"), 10, 64)
 	if err != nil {
-		return nil, &problem{http.StatusBadRequest, err.Error()}
+		return nil, badRequest("invalid from parameter: %v", err)
 	}
+	list, next, err := k.scan(store.Range{Prefix: q.Get("prefix"), From: from, Limit: maxListed, Values: true})
 	var body bytes.Buffer
-	more := uint64(1)
-	for pages := 0; more > 0 && body.Len() == 0 && pages < maxPages; pages++ {
-		var list []*engine.Entry
-		if list, more, err = b.Log("", from, logLimit); err != nil { // of all: the engine is quicker at that
-			return nil, err
-		}
-		for _, e := range list {
-			from = e.Seq + 1
-			if e.Removed || !strings.HasPrefix(e.Key, q.Get("prefix")) {
-				continue
-			}
-			if err := e.Write(&body); err != nil {
-				return nil, err
-			}
-		}
+	for _, e := range list {
+		err = errors.Join(err, toEngineEntry(e).Write(&body))
 	}
-	h := http.Header{fieldNext: {strconv.FormatUint(from, 10)}, fieldMore: {strconv.FormatBool(more > 0)}}
-	return respond(r, http.StatusOK, h, body.Bytes()), nil
+	if from = max(from, next); next == 0 && k.bucket != nil {
+		from = k.bucket.Next
+	}
+	h := http.Header{headerNext: {strconv.FormatUint(from, 10)}, headerMore: {strconv.FormatBool(next > 0)}}
+	return respond(r, http.StatusOK, h, body.Bytes()), err
 }
 
-// Post has the home keep messages of a function, and returns when they are on its disk. Those whose key it has, or had in
-// the last ForgetMessages, change nothing. It may have kept some of them if there is an error.
+// Post adds messages to a function's queues, and returns once they are stored like any other write. It ignores a message
+// whose key exists or was delivered in the last ForgetMessages. After an error, some of them may have been stored.
 func (s *Service) Post(ctx context.Context, function string, list []*engine.Entry) error {
 	// The caller has checked that the queue is declared, possibly by a revision that is still in its health check.
-	ctx = withDeclaration(ctx, perigee.Bucket{})
-	return s.exchange(ctx, http.MethodPost, function, list)
+	return s.writeMessages(withDeclaration(ctx, perigee.Bucket{}), http.MethodPost, function, list)
 }
 
-// Settle has the home write what became of messages: an entry that is removed, or another value.
+// Settle records the outcome of deliveries: each entry removes a message or replaces it.
 func (s *Service) Settle(ctx context.Context, function string, list []*engine.Entry) error {
-	return s.exchange(ctx, http.MethodDelete, function, list)
+	return s.writeMessages(ctx, http.MethodDelete, function, list)
 }
 
-func (s *Service) exchange(ctx context.Context, method, function string, list []*engine.Entry) error {
+func (s *Service) writeMessages(ctx context.Context, method, function string, list []*engine.Entry) error {
 	for len(list) > 0 {
 		var body bytes.Buffer
 		n := 0
-		for ; n < len(list) && (n == 0 || body.Len()+len(list[n].Value) < maxPost); n++ {
+		for ; n < min(len(list), 4*maxListed) && (n == 0 || body.Len()+len(list[n].Value) < maxExchangeBytes); n++ {
 			if err := list[n].Write(&body); err != nil {
 				return err
 			}
 		}
-		if _, _, err := s.askMessages(ctx, method, function, &url.URL{Path: "/"}, body.Bytes()); err != nil {
+		if _, _, err := s.requestMessages(ctx, method, function, &url.URL{Path: "/"}, body.Bytes()); err != nil {
 			return err
 		}
 		list = list[n:]
@@ -202,32 +130,25 @@ func (s *Service) exchange(ctx context.Context, method, function string, list []
 	return nil
 }
 
-// Since returns messages whose keys have a prefix, in the order in which they were written, and from where on to ask for
-// what comes after them; more = there is something already.
+// Since returns the messages whose keys have a prefix in write order, starting at the position from. next is the position
+// for the following call, and more reports whether that call would find entries now.
 func (s *Service) Since(ctx context.Context, function, prefix string, from uint64) (list []*engine.Entry, next uint64, more bool, err error) {
 	query := url.Values{"prefix": {prefix}, "from": {strconv.FormatUint(from, 10)}}.Encode()
-	h, body, err := s.askMessages(ctx, http.MethodGet, function, &url.URL{Path: "/", RawQuery: query}, nil)
+	h, body, err := s.requestMessages(ctx, http.MethodGet, function, &url.URL{Path: "/", RawQuery: query}, nil)
 	if err != nil {
 		return nil, 0, false, err
 	}
-	for in := bufio.NewReader(bytes.NewReader(body)); ; {
-		e, err := engine.Read(in)
-		if err != nil {
-			if errors.Is(err, io.ErrUnexpectedEOF) || !errors.Is(err, io.EOF) {
-				return nil, 0, false, err
-			}
-			break
-		}
-		list = append(list, e)
+	if list, err = decodeEntries(body); err != nil {
+		return nil, 0, false, err
 	}
-	next, err = strconv.ParseUint(h.Get(fieldNext), 10, 64)
-	return list, next, h.Get(fieldMore) == "true", err
+	next, err = strconv.ParseUint(h.Get(headerNext), 10, 64)
+	return list, next, h.Get(headerMore) == "true", err
 }
 
-// Message returns what a key has; nil = nothing.
+// Message returns the message with a key, or nil.
 func (s *Service) Message(ctx context.Context, function, key string) (*engine.Entry, error) {
-	_, body, err := s.askMessages(ctx, http.MethodGet, function, &url.URL{Path: "/" + key}, nil)
-	if e := (*MessageError)(nil); errors.As(err, &e) && e.Status == http.StatusNotFound {
+	_, body, err := s.requestMessages(ctx, http.MethodGet, function, &url.URL{Path: "/" + key}, nil)
+	if e, ok := errors.AsType[*MessageError](err); ok && e.Status == http.StatusNotFound {
 		return nil, nil
 	}
 	if err != nil {
@@ -236,39 +157,32 @@ func (s *Service) Message(ctx context.Context, function, key string) (*engine.En
 	return &engine.Entry{Key: key, Value: body}, nil
 }
 
-// CountMessages counts the messages whose keys start with prefix, using the engine's key index. It reads one
-// page of keys; more reports that n is only a lower bound.
-func (s *Service) CountMessages(ctx context.Context, function, prefix string) (n int, more bool, err error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://bucket/?prefix="+url.QueryEscape(prefix), nil)
+// CountMessages returns the exact number of messages in each of a function's queues that is not empty. It fails if the
+// primary runs an earlier release.
+func (s *Service) CountMessages(ctx context.Context, function string) (counts map[string]int, err error) {
+	_, body, err := s.requestMessages(ctx, http.MethodGet, function, &url.URL{Path: "/", RawQuery: "counts"}, nil)
 	if err != nil {
-		return 0, false, err
+		return nil, err
 	}
-	resp, _ := s.Do(function, Messages, r) // the response describes the error
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return 0, false, fmt.Errorf("count messages of %s: %s", function, resp.Status)
-	}
-	var page List
-	err = json.NewDecoder(resp.Body).Decode(&page)
-	return len(page.Keys), page.Next != "", err
+	return counts, json.Unmarshal(body, &counts)
 }
 
-// MessageError says why the home did not answer about messages as it was asked to.
+// MessageError is the primary's refusal of a request about messages.
 type MessageError struct {
-	Status int // as HTTP has it
+	Status int // an HTTP status
 	Text   string
 }
 
 func (e *MessageError) Error() string { return e.Text }
 
-func (s *Service) askMessages(ctx context.Context, method, function string, u *url.URL, body []byte) (http.Header, []byte, error) {
+func (s *Service) requestMessages(ctx context.Context, method, function string, u *url.URL, body []byte) (http.Header, []byte, error) {
 	r, err := http.NewRequestWithContext(ctx, method, "http://bucket", bytes.NewReader(body))
 	if err != nil {
 		return nil, nil, err
 	}
 	r.URL = u
 	r.Header.Set("Content-Type", entriesType)
-	resp, _ := s.Do(function, Messages, r) // the response tells the error
+	resp, _ := s.Do(function, Messages, r) // the response describes the error
 	defer resp.Body.Close()
 	answer, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode >= http.StatusMultipleChoices {
@@ -280,20 +194,14 @@ func (s *Service) askMessages(ctx context.Context, method, function string, u *u
 	return resp.Header, answer, nil
 }
 
-// News returns a channel that is closed when messages of a function are written here; nil = another process or node has
-// them.
+// News is Written for the bucket Messages.
 func (s *Service) News(function string) <-chan struct{} { return s.Written(function, Messages) }
 
-// Written is News for any bucket.
+// Written returns a channel that is closed after the next write to a bucket. It returns nil if this node has no replica,
+// and during an upgrade, while the previous process may still be delivering messages.
 func (s *Service) Written(function, name string) <-chan struct{} {
-	p := s.here(function)
-	if p == nil {
-		return nil
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if b := p.buckets[name]; b != nil {
-		return b.news.wait()
+	if g := s.replicaOf(s.cfg.View(), function); g != nil && !s.upgrading() {
+		return g.Written(name)
 	}
 	return nil
 }

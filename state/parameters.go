@@ -1,7 +1,6 @@
 package state
 
 import (
-	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -38,7 +37,7 @@ func checkParameters(r *http.Request) (*http.Request, error) {
 			return nil, badRequest("parameter %q is repeated: give it once", name)
 		case name == "version" && q.Get(name) == "":
 			return nil, badRequest("version is empty: use an ETag from ?history")
-		case (name == "history" || name == "changes") && !slices.Contains([]string{"", "1", "true"}, q.Get(name)):
+		case (name == "history" || name == "changes" || name == "batch") && !slices.Contains([]string{"", "1", "true"}, q.Get(name)):
 			return nil, badRequest("parameter %q takes no value", name)
 		}
 	}
@@ -48,10 +47,16 @@ func checkParameters(r *http.Request) (*http.Request, error) {
 func supportedParameters(r *http.Request, q url.Values) []string {
 	lists := strings.TrimPrefix(r.URL.Path, "/") == ""
 	switch {
+	case r.Method == http.MethodPost && lists && !q.Has("add"):
+		return []string{"batch"}
 	case r.Method == http.MethodPost:
-		return []string{"add"}
-	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		return []string{"add", "ttl"}
+	case r.Method == http.MethodPut:
+		return []string{"ttl"}
+	case !isRead(r):
 		return nil
+	case isMessageExchange(r):
+		return []string{"prefix", "from", "counts"}
 	case lists && q.Has("changes"):
 		return []string{"changes", "prefix", "after", "since"}
 	case lists:
@@ -65,15 +70,11 @@ func supportedParameters(r *http.Request, q url.Values) []string {
 func parameterHint(method, name string, supported []string) string {
 	switch {
 	case name == "ttl":
-		return "expiry is set per bucket, with ttl under [state.NAME] in perigee.toml, or per key in Content-Type (see docs/state.md)"
+		return "set a ttl when you write the key, with PUT or POST"
 	case name == "version" && method != http.MethodGet && method != http.MethodHead:
 		return "use If-Match for a conditional write"
 	case len(supported) == 0:
 		return "this request takes no parameters; write a question mark in a key as %3F"
 	}
-	return "this request takes " + strings.Join(supported, ", ")
-}
-
-func badRequest(format string, args ...any) error {
-	return &problem{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+	return "this request takes " + strings.Join(supported, ", ") + "; write a question mark in a key as %3F"
 }

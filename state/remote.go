@@ -3,31 +3,27 @@ package state
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// NATS says where the buckets are whose manifest has store = "nats". They have no home: each node asks the operator's
-// cluster itself.
+// NATS configures the buckets with store = "nats". They have no primary: each node connects to the operator's cluster.
 type NATS struct {
 	engine.RemoteConfig      // without servers, requests for such buckets are refused
-	Local               bool // they are like all others, as in perigee dev
+	Local               bool // store them on the nodes like all others, as perigee dev does
 }
-
-// remote is such a bucket.
-type remote struct{ *engine.RemoteBucket }
 
 // inNATS reports whether a bucket is in the operator's cluster.
 func (s *Service) inNATS(m *perigee.Manifest, name string) bool {
 	return m.State[name].Store == perigee.StoreNATS && !s.cfg.NATS.Local
 }
 
-// NeedsHome reports whether a function with the manifest keeps something on the nodes.
+// NeedsHome reports whether a function with the manifest stores data on the nodes.
 func (s *Service) NeedsHome(m *perigee.Manifest) bool {
 	return m.KeepsState() || s.cfg.NATS.Local && len(m.State) > 0
 }
@@ -46,13 +42,13 @@ func (s *Service) declaredInNATS(ctx context.Context, function, name string) *pe
 	return declared
 }
 
-// remote returns a bucket of the operator's cluster.
-func (s *Service) remote(function, name string, declared perigee.Bucket) (remote, error) {
-	if rule, ok := mayHave(s.cfg.View(), function, s.cfg.Self); !ok {
-		return remote{}, &problem{http.StatusForbidden, fmt.Sprintf("%s may not have state of %s (%s): ask through a node that may", s.cfg.Self.ID, function, rule)}
+// openRemote returns a bucket in the operator's cluster.
+func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*engine.RemoteBucket, error) {
+	if rule, ok := mayStore(s.cfg.View(), function, s.cfg.Self); !ok {
+		return nil, newProblem(http.StatusForbidden, "%s may not have state of %s (%s): ask through a node that may", s.cfg.Self.ID, function, rule)
 	}
 	if len(s.cfg.NATS.Servers) == 0 {
-		return remote{}, &problem{http.StatusServiceUnavailable, fmt.Sprintf("bucket %s is in NATS, and %s knows no server: name some under nats_servers in its node.toml", name, s.cfg.Self.ID)}
+		return nil, newProblem(http.StatusServiceUnavailable, "bucket %s is in NATS, but %s has no NATS server configured: set nats_servers in its node.toml", name, s.cfg.Self.ID)
 	}
 	open := s.nats.Open
 	if m, frozen := s.manifestFor(s.cfg.View(), function, name); m != nil && s.inNATS(m, name) {
@@ -60,8 +56,7 @@ func (s *Service) remote(function, name string, declared perigee.Bucket) (remote
 			open = s.nats.Bucket
 		}
 	}
-	b, err := open(engine.Info{Function: function, Name: name, Number: 1, Limits: limitsOf(declared)})
-	return remote{b}, err
+	return open(engine.Info{Function: function, Name: name, Number: 1, Limits: toEngineLimits(limitsOf(declared))})
 }
 
 // serveRemote answers a request from the operator's cluster.
@@ -69,79 +64,95 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 	if r.URL.Query().Has("changes") {
 		return nil, badRequest("bucket %s is in NATS, where ?changes is not supported: watch the bucket with a NATS client", name)
 	}
-	b, err := s.remote(function, name, declared)
-	if err == nil {
-		resp, err = handler{b, &s.listings}.serve(r)
+	if isBatch(r) {
+		return nil, errBatchInNATS(name)
 	}
-	if _, told := errors.AsType[*problem](err); err == nil || told {
+	b, err := s.openRemote(function, name, declared)
+	if err == nil && isRead(r) {
+		resp, err = reader{streamKeyspace{b, &s.listings}, &s.listings}.serve(r)
+	} else if err == nil {
+		resp, err = serveRemoteWrite(b, r)
+	}
+	if _, expected := errors.AsType[*problem](err); err == nil || expected {
 		return resp, err
 	}
 	if errors.Is(err, engine.ErrTooLarge) {
-		return nil, &problem{http.StatusRequestEntityTooLarge, err.Error()}
+		return nil, newProblem(http.StatusRequestEntityTooLarge, "%v", err)
 	}
-	return nil, &problem{http.StatusServiceUnavailable, fmt.Sprintf("bucket %s is in NATS, which %s can't use: %v", name, s.cfg.Self.ID, err)}
+	return nil, newProblem(http.StatusServiceUnavailable, "bucket %s is in NATS, which %s can't use: %v", name, s.cfg.Self.ID, err)
 }
 
-// KeptInNATS lists the buckets of a function that are in the operator's cluster. Those that this node can't look at have
-// no size, and the error says why.
+// KeptInNATS lists the buckets of a function that are in the operator's cluster. If this node cannot reach that cluster,
+// their sizes are zero and the error says why.
 func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 	for name, declared := range m.State {
 		if !s.inNATS(m, name) {
 			continue
 		}
-		var b remote
+		var b *engine.RemoteBucket
 		var size engine.Size
 		if err == nil {
-			b, err = s.remote(m.Name, name, declared)
+			b, err = s.openRemote(m.Name, name, declared)
 		}
 		if err == nil {
 			size, err = b.Size()
 		}
 		list = append(list, Kept{
 			Function: m.Name, Bucket: name, Node: s.cfg.Self.ID, ID: engine.RemoteID(m.Name, name), Role: KeptNATS,
-			Keys: size.Keys, Bytes: size.Bytes, Limits: limitsOf(declared),
+			Keys: size.Keys, Bytes: size.Bytes, Limits: toEngineLimits(limitsOf(declared)),
 		})
 	}
 	return list, err
 }
 
-func (b remote) read(key string) (*engine.Entry, error) {
-	e, _, err := b.last(key)
-	return e, err
+func serveRemoteWrite(b *engine.RemoteBucket, r *http.Request) (*http.Response, error) {
+	op, err := parseWrite(r)
+	if err != nil {
+		return nil, err
+	}
+	op.Bucket = b.Info().Name
+	result, failure, err := writeRemote(r.Context(), b, &op)
+	if errors.Is(err, engine.ErrFull) {
+		result, failure = store.OpResult{Number: b.Info().Limits.Size}, store.BucketFull
+	} else if err != nil {
+		return nil, err
+	}
+	return writeResponse(r, op, store.Result{Failure: failure, Ops: []store.OpResult{result}})
 }
 
-// last returns the value of a key, if it has one, and the place of its last entry; 0 = there is none.
-func (b remote) last(key string) (*engine.Entry, uint64, error) {
-	e, err := b.Get(key)
-	switch {
-	case errors.Is(err, engine.ErrNone):
-		return nil, 0, nil
-	case err != nil:
-		return nil, 0, err
-	case gone(b, e):
-		return nil, e.Seq, nil
-	}
-	return e, e.Seq, nil
-}
+// maxConflictPause bounds the pause of a writer that lost a race for a key.
+const maxConflictPause = 50 * time.Millisecond
 
-// maxBackoff bounds the pause of a writer that another one came before.
-const maxBackoff = 50 * time.Millisecond
-
-func (b remote) write(ctx context.Context, e *engine.Entry, decide func(old *engine.Entry) bool) (err error) {
-	e.Version.Number = b.Info().Number
-	if decide == nil {
-		e.Version.Seq, err = b.Put(e, nil)
-		return err
-	}
-	for backoff := time.Millisecond; ctx.Err() == nil; backoff = min(2*backoff, maxBackoff) {
-		old, place, err := b.last(e.Key)
-		if err != nil || !decide(old) {
-			return err
+// writeRemote applies an operation. One that depends on the current value uses optimistic concurrency.
+func writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (store.OpResult, store.Failure, error) {
+	keys := streamKeyspace{stream: b}
+	for delay := time.Millisecond; ; delay = min(2*delay, maxConflictPause) {
+		var current *store.Entry
+		var expected *uint64 // position of the key's latest entry
+		if op.Kind != store.OpPut || len(op.IfMatch)+len(op.IfNoneMatch) > 0 {
+			latest, err := keys.get(op.Key)
+			if err != nil {
+				return store.OpResult{}, 0, err
+			}
+			if expected = new(uint64); latest != nil {
+				*expected = latest.Position
+			}
+			if latest.HasValue(keys.limits(), time.Now()) {
+				current = latest
+			}
 		}
-		if e.Version.Seq, err = b.Put(e, &place); !errors.Is(err, engine.ErrChanged) {
-			return err
+		e, result, failure := op.Evaluate(current)
+		if e == nil {
+			return result, failure, nil
 		}
-		time.Sleep(rand.N(backoff))
+		var err error
+		e.Version.Number = b.Info().Number
+		if e.Version.Seq, err = b.Put(toEngineEntry(e), expected); !errors.Is(err, engine.ErrChanged) {
+			result.Version = e.Version
+			return result, failure, err
+		}
+		if !pause(ctx, rand.N(delay)) {
+			return result, failure, context.Cause(ctx)
+		}
 	}
-	return context.Cause(ctx)
 }

@@ -104,6 +104,8 @@ func TestRemote(t *testing.T) {
 	servers, c := w.natsCluster()
 	answers(key, 404)
 	w.requests(1 << 19)
+	w.listByKey()
+	want("fra-1", "POST", cartURL+"?batch", `{"operations":[]}`, 400, "in NATS")
 	want("fra-1", "PUT", key, strings.Repeat("x", 2<<20), 413, "max_payload")
 	want("wdc-1", "GET", key, "", 403, "may not have state")
 	want("fra-1", "PUT", "small.state.internal/a", strings.Repeat("x", 10_150), 204, "")
@@ -125,7 +127,7 @@ func TestRemote(t *testing.T) {
 	fra := w.node["fra-1"]
 	var export strings.Builder
 	w.must(fra.Export(function, "perigee_shop_cart", &export))
-	if kept := must(fra.KeptInNATS(&w.View().Desired.Functions[function].Live.Manifest)); len(kept) != 3 || strings.Count(export.String(), `"key":"sum"`) != 1 || fra.engine != nil {
+	if kept := must(fra.KeptInNATS(&w.View().Desired.Functions[function].Live.Manifest)); len(kept) != 3 || strings.Count(export.String(), `"key":"sum"`) != 1 || fra.storage.Load() != nil {
 		t.Errorf("listed %v, exported %.200s", kept, &export)
 	}
 

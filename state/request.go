@@ -1,21 +1,25 @@
 package state
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
+	"io"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
-
-	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// MaxKey is how many bytes a key has at most.
+// MaxKey is the maximum length of a key in bytes.
 const MaxKey = 1024
 
-// bucketOf returns the bucket that a guest's URL names: http://<bucket>.state.internal/<key>.
+const defaultType = "application/octet-stream"
+
+// bucketOf returns the bucket in a URL of the form http://BUCKET.state.internal/KEY.
 func bucketOf(u *url.URL) (bucket string, ok bool) {
 	if u == nil || u.Scheme != "http" {
 		return "", false
@@ -23,67 +27,61 @@ func bucketOf(u *url.URL) (bucket string, ok bool) {
 	return strings.CutSuffix(strings.ToLower(u.Host), ".state.internal")
 }
 
-// keyOf returns the key that a URL names; "" = none: the request is about all keys.
+// keyOf returns the key in a URL, or "" if the request is about the whole bucket.
 func keyOf(u *url.URL) (string, error) {
 	key := strings.TrimPrefix(u.Path, "/")
-	if len(key) > MaxKey {
-		return "", &problem{http.StatusBadRequest, fmt.Sprintf("the key has %d bytes: use at most %d, a digest of it for example", len(key), MaxKey)}
-	}
-	if !utf8.ValidString(key) {
-		return "", &problem{http.StatusBadRequest, "the key is not UTF-8: encode it, for example as base64"}
-	}
-	return key, nil
+	return key, checkKey(key)
 }
 
-// problem is an error with the status that tells it.
+func checkKey(key string) error {
+	if len(key) > MaxKey {
+		return badRequest("the key has %d bytes: use at most %d, a digest of it for example", len(key), MaxKey)
+	}
+	if !utf8.ValidString(key) {
+		return badRequest("the key is not UTF-8: encode it, for example as base64")
+	}
+	return nil
+}
+
+// problem is an error with an HTTP status.
 type problem struct {
 	status int
 	text   string
 }
 
+func newProblem(status int, format string, args ...any) error {
+	return &problem{status, fmt.Sprintf(format, args...)}
+}
+
+func badRequest(format string, args ...any) error {
+	return newProblem(http.StatusBadRequest, format, args...)
+}
+
 func (p *problem) Error() string { return p.text }
 
-// etag is how a version is written.
-func etag(v engine.Version) string { return fmt.Sprintf(`"%d-%d"`, v.Number, v.Seq) }
-
-// precondition holds If-Match and If-None-Match (RFC 9110, section 13.1) against what a key has; nil = nothing.
-func precondition(h http.Header, e *engine.Entry) bool {
-	if list := h.Values("If-Match"); len(list) > 0 && !matches(list, e) {
-		return false
-	}
-	list := h.Values("If-None-Match")
-	return len(list) == 0 || !matches(list, e)
-}
-
-// conditional reports whether a write depends on what is there.
-func conditional(h http.Header) bool {
-	return len(h.Values("If-Match"))+len(h.Values("If-None-Match")) > 0
-}
-
-func matches(list []string, e *engine.Entry) bool {
-	if e == nil {
-		return false
-	}
-	for _, line := range list {
+// entityTags returns the tags in an If-Match or If-None-Match header.
+func entityTags(h http.Header, name string) (tags []string) {
+	for _, line := range h.Values(name) {
 		for tag := range strings.SplitSeq(line, ",") {
-			if tag = strings.TrimPrefix(strings.TrimSpace(tag), "W/"); tag == "*" || tag == etag(e.Version) {
-				return true
-			}
+			tags = append(tags, strings.TrimPrefix(strings.TrimSpace(tag), "W/"))
 		}
 	}
-	return false
+	return tags
 }
 
-// maxStale returns how old an answer may be (RFC 9111, section 5.2.1.2); false = it must be what was written last.
-func maxStale(h http.Header) (time.Duration, bool) {
-	for _, line := range h.Values("Cache-Control") {
+// maxStale returns how old the result of a read may be (RFC 9111, section 5.2.1.2), and false if it must be current.
+func maxStale(r *http.Request) (time.Duration, bool) {
+	if !isRead(r) {
+		return 0, false
+	}
+	for _, line := range r.Header.Values("Cache-Control") {
 		for part := range strings.SplitSeq(line, ",") {
 			name, value, limited := strings.Cut(strings.TrimSpace(part), "=")
 			if !strings.EqualFold(name, "max-stale") {
 				continue
 			}
 			if !limited {
-				return 1<<63 - 1, true
+				return math.MaxInt64, true
 			}
 			if n, err := strconv.ParseUint(strings.Trim(value, `"`), 10, 32); err == nil {
 				return time.Duration(n) * time.Second, true
@@ -91,4 +89,31 @@ func maxStale(h http.Header) (time.Duration, bool) {
 		}
 	}
 	return 0, false
+}
+
+// respond builds a response. Its Content-Length is that of body, also for a HEAD request.
+func respond(r *http.Request, status int, h http.Header, body []byte) *http.Response {
+	resp := &http.Response{
+		Status: strconv.Itoa(status) + " " + http.StatusText(status), StatusCode: status, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+		Header: h, Trailer: http.Header{}, ContentLength: int64(len(body)), Body: http.NoBody, Request: r,
+	}
+	if status != http.StatusNoContent && status != http.StatusNotModified {
+		h.Set("Content-Length", strconv.Itoa(len(body)))
+		if r.Method != http.MethodHead && len(body) > 0 {
+			resp.Body = io.NopCloser(bytes.NewReader(body))
+		}
+	}
+	return resp
+}
+
+func errorResponse(r *http.Request, err error) *http.Response {
+	status, h := http.StatusInternalServerError, http.Header{"Content-Type": {"text/plain; charset=utf-8"}}
+	if p, ok := errors.AsType[*problem](err); ok {
+		status = p.status
+	} else if retry, ok := errors.AsType[*retryError](err); ok {
+		if status = http.StatusMisdirectedRequest; retry.primary != "" {
+			h.Set(headerPrimary, string(retry.primary))
+		}
+	}
+	return respond(r, status, h, []byte(err.Error()+"\n"))
 }

@@ -56,7 +56,7 @@ func (w *world) requests(largest int) {
 		{"POST", cart + "n?add=1", "", `If-Match: "9-9"`, 412, "read it again"},
 		{"POST", cart + "n?add=1", "", `If-None-Match: *`, 412, "read it again"},
 		{"POST", cart + "n?add=1&add=2", "", "", 400, "repeated"},
-		{"PUT", cart + "n?ttl=1s", "x", "", 400, "per bucket"},
+		{"PUT", cart + "n?ttl=soon", "x", "", 400, "invalid ttl"},
 		{"PUT", cart + "n?really", "x", "", 400, "%3F"},
 		{"PUT", cart + "n", "x", "If-Unmodified-Since: Mon, 02 Jan 2006 15:04:05 GMT", 400, "If-Match"},
 		{"PUT", cart + "n", "x", "Content-Range: bytes 1-1/2", 400, "whole value"},
@@ -196,7 +196,9 @@ func TestResidency(t *testing.T) {
 	if status, body, _ := w.ask("wdc-1", "GET", "cart.state.internal/a", ""); status != http.StatusForbidden || !strings.Contains(body, "wdc-1 may not have") {
 		t.Errorf("from Washington: %d %s", status, body)
 	}
+	w.mu.Lock()
 	w.full["fra-1"] = true
+	w.mu.Unlock()
 	if status, body, _ := w.ask("fra-1", "PUT", "cart.state.internal/a", "more"); status != http.StatusInsufficientStorage || !strings.Contains(body, "no room") {
 		t.Errorf("full: %d %s", status, body)
 	}

@@ -1,13 +1,22 @@
 package state
 
 import (
+	"bufio"
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/atomicfile"
+	"github.com/perigee-edge/perigee/internal/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -21,7 +30,7 @@ func AwaitsRestore(v *perigee.View, function string) bool {
 
 // Lost reports whether both the home and the standby of a function's state were removed from the cluster.
 func Lost(v *perigee.View, function string) bool {
-	h, _ := Home(v, function)
+	h := latestHome(v, function)
 	return h != nil && lost(v, h)
 }
 
@@ -29,86 +38,189 @@ func lost(v *perigee.View, h *perigee.Home) bool {
 	return v.Desired.Revoked[h.Node] && (h.Standby == "" || v.Desired.Revoked[h.Standby])
 }
 
-// Restore loads a function's dump into the running node and makes the node its home. next returns the parts that Dump
+// LostHere reports whether this node should have the only copy of a function's state, and that copy is missing or
+// damaged. Restore accepts such a function too.
+func (s *Service) LostHere(function string) bool {
+	v := s.cfg.View()
+	h := latestHome(v, function)
+	if h == nil || h.Node != s.cfg.Self.ID || isLegacyHome(h) || h.Standby != "" && !v.Desired.Revoked[h.Standby] {
+		return false
+	}
+	if _, err := s.openExisting(); err != nil {
+		return false
+	}
+	g := s.replicaOf(v, function)
+	return g == nil && !s.legacy.pending.Load() || g != nil && errors.Is(g.Status().Fault, store.ErrDamaged)
+}
+
+// Restore loads a function's dump into the running node and makes the node its primary. next returns the parts that Dump
 // produced, then io.EOF. Without any parts, the function starts with empty buckets. Restore never replaces state that
 // is in use, and nothing is visible until the whole dump is on disk.
 func (s *Service) Restore(ctx context.Context, function string, next func() ([]byte, error)) error {
-	p, err := s.awaitPart(ctx, function)
+	st, err := s.awaitStorage(ctx)
 	if err != nil {
 		return err
 	}
-	p.gate.RLock()
-	err = s.restorable(p)
-	p.gate.RUnlock()
+	if err := s.checkRestorable(function); err != nil {
+		return err
+	}
+	db, err := st.host.Stage()
 	if err != nil {
 		return err
 	}
-	e, err := s.opened()
-	if e == nil {
-		return errors.Join(err, errMoves)
-	}
-	staged := &Restorer{engine: e, staged: true, buckets: map[[2]string]*engine.Bucket{}, numbers: map[string]uint64{}}
-	defer func() {
-		for _, b := range staged.buckets {
-			_ = b.Delete() // if it stays, it is listed as set aside and never served
-		}
-	}()
+	defer st.host.Discard(db)
 	for {
 		part, err := next()
 		if err == io.EOF {
-			return s.adopt(ctx, p, staged)
+			break
 		}
 		if err := errors.Join(err, s.cfg.Full()); err != nil {
 			return err
 		}
-		if err := staged.Add(function, part); err != nil {
-			return err
+		if err := loadDumpPart(db, part, false); err != nil {
+			return fmt.Errorf("restore the state of %s: %w", function, err)
 		}
 	}
+	if err := s.checkRestorable(function); err != nil {
+		return err
+	}
+	return s.foundFromDump(ctx, st, function, db)
 }
 
-// restorable requires p.gate.
-func (s *Service) restorable(p *part) error {
+func (s *Service) checkRestorable(function string) error {
 	v := s.cfg.View()
-	if rule, ok := mayHave(v, p.function, s.cfg.Self); !ok {
-		return fmt.Errorf("%s may not store the state of %s (%s)", s.cfg.Self.ID, p.function, rule)
+	if rule, ok := mayStore(v, function, s.cfg.Self); !ok {
+		return fmt.Errorf("%s may not store the state of %s (%s)", s.cfg.Self.ID, function, rule)
 	}
-	h, _ := Home(v, p.function)
-	if h != nil && !Lost(v, p.function) || h == nil && p.role == live && len(p.all()) > 0 {
-		return fmt.Errorf("the state of %s still has a home or a standby and was not replaced: see `perigee state ls %s`", p.function, p.function)
+	h := latestHome(v, function)
+	if h != nil && !lost(v, h) && !s.LostHere(function) || h == nil && (s.replicaOf(v, function) != nil || exists(restoredPath(s.cfg.Dir, function))) {
+		return fmt.Errorf("the state of %s still has a home or a standby and was not replaced: see `perigee state ls %s`", function, function)
 	}
 	return nil
 }
 
-// adopt puts staged buckets into service. They are a complete copy until the claim is recorded, so after a crash they
-// are either all unused or all taken over by obey.
-func (s *Service) adopt(ctx context.Context, p *part, staged *Restorer) error {
-	p.gate.Lock()
-	defer p.gate.Unlock()
-	if err := s.restorable(p); err != nil {
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+func (s *Service) foundFromDump(ctx context.Context, st *storage, function string, db *store.DB) error {
+	generation := nextGeneration(latestHome(s.cfg.View(), function))
+	if err := db.View(func(tx *store.Tx) error {
+		generation = max(generation, tx.Settings().Number%(1<<randomBits))
+		return nil
+	}); err != nil {
 		return err
 	}
-	number := max(staged.numbers[p.function], 1)
-	if h, _ := Home(s.cfg.View(), p.function); h != nil {
-		number = max(number, h.Number+1)
-	}
-	if err := p.become(aside, p.number); err != nil { // an outdated copy may still be newer than the backup
+	if err := s.foundGroup(st, function, generation, db); err != nil {
 		return err
 	}
-	p.forget()
-	p.mu.Lock()
-	for name, b := range staged.buckets {
-		p.buckets[name[1]] = newBucket(b)
-	}
-	p.mu.Unlock()
-	clear(staged.buckets)
-	if err := p.become(copied, number); err != nil {
+	return s.announceNewGroup(ctx, function)
+}
+
+// loadDumpPart adds a part of a dump to a database that is not in service yet.
+func loadDumpPart(db *store.DB, part []byte, durable bool) error {
+	in := bufio.NewReader(bytes.NewReader(part))
+	line, err := in.ReadBytes('\n')
+	var header dumpHeader
+	if err := errors.Join(err, json.Unmarshal(line, &header)); err != nil {
 		return err
 	}
-	p.claims.Lock()
-	defer p.claims.Unlock()
-	if err := s.cfg.Claim(ctx, p.function, number, ""); err != nil {
+	return db.Update(durable, func(tx *store.Tx) error {
+		tx.SetSettings(store.Settings{Number: max(tx.Settings().Number, header.Number+1), Async: !header.Sync})
+		for _, one := range header.Buckets {
+			b := tx.Bucket(one.Name)
+			if b == nil {
+				b = tx.CreateBucket(store.Bucket{Name: one.Name, Limits: fromEngineLimits(one.Name, one.Limits), Created: time.Now()})
+			}
+			for range one.Entries {
+				e, err := engine.Read(in)
+				if err != nil {
+					return err
+				}
+				tx.Import(b, *fromEngineEntry(e))
+			}
+		}
+		return nil
+	})
+}
+
+// restoredDir holds the databases that a Restorer has written, until the node starts them.
+const restoredDir = "restored"
+
+func restoredPath(dir, function string) string { return filepath.Join(dir, restoredDir, function) }
+
+// Restorer writes dumps into the state directory of a node that is not running. When the node starts, it becomes the
+// primary of those functions.
+type Restorer struct {
+	dir       string
+	lock      *os.File
+	databases map[string]*store.DB // by function
+}
+
+// OpenRestorer opens a state directory, and creates it if necessary.
+func OpenRestorer(dir string) (*Restorer, error) {
+	r := &Restorer{dir: dir, databases: map[string]*store.DB{}}
+	var err error
+	if r.lock, err = lockDir(dir); err == nil {
+		err = os.MkdirAll(filepath.Join(dir, restoredDir), 0o700)
+	}
+	return r, err
+}
+
+// Close releases the directory. Everything that Add has accepted is on the disk.
+func (r *Restorer) Close() {
+	for _, db := range r.databases {
+		db.Close()
+	}
+	if r.lock != nil {
+		r.lock.Close()
+	}
+}
+
+// Add writes a part of a function's dump.
+func (r *Restorer) Add(function string, part []byte) error {
+	if err := r.add(function, part); err != nil {
+		return fmt.Errorf("restore the state of %s: %w", function, err)
+	}
+	return nil
+}
+
+func (r *Restorer) add(function string, part []byte) error {
+	if err := perigee.CheckLabel(function); err != nil {
 		return err
 	}
-	return p.become(live, number)
+	if r.databases[function] == nil {
+		for _, other := range r.databases {
+			other.Release()
+		}
+		path := restoredPath(r.dir, function)
+		db, err := store.Create(path)
+		if err != nil {
+			return err
+		}
+		r.databases[function] = db
+		if err := errors.Join(atomicfile.SyncDir(filepath.Dir(path)), atomicfile.SyncDir(r.dir), atomicfile.SyncDir(filepath.Dir(r.dir))); err != nil {
+			return err
+		}
+	}
+	return loadDumpPart(r.databases[function], part, true)
+}
+
+// foundRestored starts the databases that a Restorer has written.
+func (s *Service) foundRestored(ctx context.Context, st *storage) error {
+	entries, _ := os.ReadDir(filepath.Join(s.cfg.Dir, restoredDir)) // usually there is no such directory
+	var errs []error
+	for _, e := range entries {
+		v, function := s.cfg.View(), e.Name()
+		db := store.Open(restoredPath(s.cfg.Dir, function))
+		switch {
+		case latestHome(v, function) != nil:
+			errs = append(errs, st.host.KeepAside(function, db))
+		case v.Desired.Functions[function] != nil:
+			errs = append(errs, s.foundFromDump(ctx, st, function, db))
+		}
+		db.Close()
+	}
+	return errors.Join(errs...)
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
+	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/store"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/state/engine"
 )
 
 // fallback returns the manifest of the previous revision while that revision still serves, which is during a rollout
@@ -42,12 +44,61 @@ func (s *Service) manifestFor(v *perigee.View, function, name string) (m *perige
 	return &fn.Live.Manifest, false
 }
 
-// limits returns the limits of a bucket on the nodes, if a serving revision declares it.
-func (s *Service) limits(v *perigee.View, function, name string) (engine.Limits, bool) {
-	if m, _ := s.manifestFor(v, function, name); m != nil {
-		return s.declared(m, name)
+// The gateway's own buckets have names that a manifest cannot declare, so guests cannot reach them.
+const (
+	Schedules = "_cron"     // the runs of schedules
+	Events    = "_events"   // the positions of event triggers
+	Webhooks  = "_webhooks" // the IDs of recent webhooks
+)
+
+const (
+	webhookRetention = 7 * 24 * time.Hour   // longer than senders retry
+	runRetention     = 400 * 24 * time.Hour // longer than the interval of a yearly schedule
+)
+
+var messageLimits = store.Limits{TombstoneAge: ForgetMessages, Counted: true}
+
+// declared returns the limits of a bucket, and whether a function with the manifest has that bucket on the nodes.
+func (s *Service) declared(m *perigee.Manifest, name string) (store.Limits, bool) {
+	switch name {
+	case Schedules:
+		return store.Limits{Age: runRetention}, len(m.On) > 0
+	case Events:
+		return store.Limits{}, len(m.On) > 0
+	case Webhooks:
+		return store.Limits{Age: webhookRetention}, len(m.On) > 0
+	case Messages:
+		return messageLimits, slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Line() != "" })
 	}
-	return engine.Limits{}, false
+	b, ok := m.State[name]
+	return limitsOf(b), ok && !s.inNATS(m, name)
+}
+
+func limitsOf(b perigee.Bucket) store.Limits {
+	return store.Limits{Age: time.Duration(b.TTL), Size: int64(b.Size), History: b.History}
+}
+
+// limitsForNew returns the limits with which a request creates a bucket, or an error if it may not.
+func (s *Service) limitsForNew(ctx context.Context, function, name string) (store.Limits, error) {
+	m, _ := s.manifestFor(s.cfg.View(), function, name)
+	if m != nil {
+		if limits, ok := s.declared(m, name); ok {
+			return limits, nil
+		}
+	}
+	switch declared := declarationFrom(ctx); {
+	case declared != nil && name == Messages:
+		return messageLimits, nil
+	case declared != nil && perigee.CheckLabel(name) == nil:
+		return limitsOf(*declared), nil
+	case m == nil:
+		return store.Limits{}, badRequest("there is no function %q", function)
+	}
+	return store.Limits{}, undeclared(function, name)
+}
+
+func undeclared(function, bucket string) error {
+	return badRequest("%s has no bucket %q: write [state.%s] in its perigee.toml", function, bucket, bucket)
 }
 
 // A guest's request carries the bucket's declaration from the guest's own manifest, because a new revision runs its

@@ -7,370 +7,290 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/state/engine"
+	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/store"
 )
-
-// guest is how one revision of a function reaches state.
-type guest struct {
-	service  *Service
-	function string
-	buckets  map[string]perigee.Bucket
-	next     http.RoundTripper
-}
-
-// Transport returns what sends the requests of a function whose manifest declares these buckets: those about state
-// to their homes, the others to next.
-func (s *Service) Transport(function string, buckets map[string]perigee.Bucket, next http.RoundTripper) http.RoundTripper {
-	return &guest{s, function, buckets, next}
-}
-
-// RoundTrip answers a request. What is wrong with it is told by the response.
-func (g *guest) RoundTrip(r *http.Request) (*http.Response, error) {
-	bucket, ok := bucketOf(r.URL)
-	if !ok {
-		return g.next.RoundTrip(r)
-	}
-	declared, ok := g.buckets[bucket]
-	if !ok {
-		closeBody(r)
-		return refuse(r, undeclared(g.function, bucket)), nil
-	}
-	if r.Method == http.MethodOptions { // whether there is such a bucket, which its home need not be asked
-		closeBody(r)
-		return respond(r, http.StatusNoContent, http.Header{"Allow": {"GET, HEAD, PUT, DELETE, POST"}}, nil), nil
-	}
-	r = r.WithContext(withDeclaration(r.Context(), declared))
-	r.Method = cmp.Or(r.Method, http.MethodGet)
-	h := http.Header{}
-	maps.Copy(h, r.Header)
-	delete(h, HeaderQuiet)
-	if perigee.TriggerFrom(r.Context()) == perigee.TriggerState { // else a function would set itself off for ever
-		h[HeaderQuiet] = []string{"1"}
-	}
-	r.Header = h
-	resp, err := g.service.Do(g.function, bucket, r)
-	if err != nil && r.Context().Err() != nil {
-		return nil, err
-	}
-	return resp, nil
-}
-
-func closeBody(r *http.Request) {
-	if r.Body != nil {
-		r.Body.Close()
-	}
-}
 
 const (
-	moveTime  = 5 * time.Second // for a request to wait until all know who is home
-	moveRetry = 5 * time.Millisecond
-	askTime   = 10 * time.Second // for a home to begin its answer
-	doubtTime = time.Second      // the same, if the cluster doubts that it is there, or a copy would do
+	failoverWait   = 8 * time.Second  // how long a request waits for a new primary
+	forwardTimeout = 10 * time.Second // for the primary to start its response
+	// shortWait replaces both if the primary is known to be down and no other node is about to take over.
+	shortWait = time.Second
+
+	minRetryPause = 2 * time.Millisecond
+	maxRetryPause = 100 * time.Millisecond
+
+	// headerPrimary in a 421 response names the node that is the primary instead.
+	headerPrimary = "Perigee-Primary"
 )
 
-// Do answers a request about a bucket: at its home, or from a copy if the request allows that. There is a response
-// also if there is an error.
-func (s *Service) Do(function, bucket string, r *http.Request) (*http.Response, error) {
-	resp, err := s.do(function, bucket, r)
-	if err == nil {
-		return resp, nil
-	}
-	if p := (*problem)(nil); !errors.As(err, &p) && r.Context().Err() == nil {
-		s.log.Error("answer for state", "function", function, "bucket", bucket, "err", err)
-	}
-	return refuse(r, err), err
+// retryError means that another attempt at a request may succeed.
+type retryError struct {
+	text        string
+	primary     perigee.NodeID // where to try next, if known
+	unreachable bool           // the node did not answer
 }
 
-func (s *Service) do(function, bucket string, r *http.Request) (*http.Response, error) {
-	if err := buffer(r); err != nil {
-		return nil, err
-	}
-	r, err := checkParameters(r)
-	if err != nil {
-		return nil, err
-	}
-	if declared := s.declaredInNATS(r.Context(), function, bucket); declared != nil {
-		return s.serveRemote(function, bucket, *declared, r)
-	}
-	most, old := maxStale(r.Header)
-	old = old && (r.Method == http.MethodGet || r.Method == http.MethodHead)
-	for began := time.Now(); ; {
-		h, err := Home(s.cfg.View(), function)
+func (e *retryError) Error() string { return e.text }
+
+func retryLater(format string, args ...any) *retryError {
+	return &retryError{text: fmt.Sprintf(format, args...)}
+}
+
+// route sends a prepared request to the primary. It repeats the request during a failover. The request ID makes that safe
+// for writes.
+func (s *Service) route(function, bucket string, r *http.Request) (*http.Response, error) {
+	maxAge, allowsStale := maxStale(r)
+	var hint perigee.NodeID
+	for began, delay := time.Now(), minRetryPause; ; delay = min(2*delay, maxRetryPause) {
+		v := s.cfg.View()
+		h, homeErr := Home(v, function)
 		if h == nil {
-			return nil, &problem{http.StatusServiceUnavailable, err.Error()}
+			return nil, newProblem(http.StatusServiceUnavailable, "%v", homeErr)
 		}
-		if old && h.Node != s.cfg.Self.ID {
-			if resp := s.fromCopy(function, bucket, r, most); resp != nil {
+		if allowsStale {
+			if resp := s.serveStale(v, function, bucket, r, maxAge); resp != nil {
 				return resp, nil
 			}
 		}
+		primary := cmp.Or(hint, s.primaryOf(v, function))
 		var resp *http.Response
+		var err error
 		switch {
-		case err != nil:
-			err = &problem{http.StatusServiceUnavailable, err.Error()}
-		case h.Node == s.cfg.Self.ID:
-			resp, err = s.local(function, bucket, h, r)
+		case homeErr != nil && primary == h.Node:
+			err = &retryError{text: homeErr.Error(), unreachable: v.Desired.Revoked[h.Node]}
+		case primary == s.cfg.Self.ID:
+			resp, err = s.serveLocal(function, bucket, r)
+		case runsEarlierRelease(v, primary) && usesNewFeature(r):
+			err = newProblem(http.StatusBadRequest, "batches, expiry times and order=key need a newer release on %s, the primary of this state: upgrade that node", primary)
 		default:
-			resp, err = s.ask(h.Node, function, bucket, r, old)
+			resp, err = s.forward(primary, function, bucket, r, allowsStale)
 		}
-		if err != nil && old && h.Standby != "" && h.Standby != s.cfg.Self.ID {
-			if resp, err := s.ask(h.Standby, function, bucket, r, old); err == nil && resp.StatusCode != http.StatusMisdirectedRequest {
-				return resp, nil
-			}
-		}
-		moves := resp != nil && resp.StatusCode == http.StatusMisdirectedRequest || errors.Is(err, errMoves)
-		if !moves {
+		retry, ok := errors.AsType[*retryError](err)
+		if !ok {
 			return resp, err
 		}
-		if resp != nil {
-			why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
-			resp.Body.Close()
-			err = errors.New(string(bytes.TrimSpace(why)))
+		if allowsStale && h.Standby != "" && h.Standby != s.cfg.Self.ID {
+			if resp, err := s.forward(h.Standby, function, bucket, r, true); err == nil {
+				return resp, nil
+			}
 		}
-		if time.Since(began) > moveTime {
-			return nil, &problem{http.StatusServiceUnavailable, fmt.Sprintf("the state of %s is on %s, which did not take the request within %v: %v", function, h.Node, moveTime, err)}
+		if time.Since(began) >= s.patience(function, retry) {
+			return nil, unavailable(r, retry)
 		}
-		select { // the home has just changed, and not everybody knows it
-		case <-time.After(moveRetry):
-		case <-r.Context().Done():
+		if hint = retry.primary; !pause(r.Context(), delay) {
 			return nil, context.Cause(r.Context())
 		}
 	}
 }
 
-// buffer reads the value that a request carries, so that it can be sent again.
-func buffer(r *http.Request) error {
-	if r.Body == nil || r.Body == http.NoBody {
-		r.Body = http.NoBody
-		return nil
-	}
-	defer r.Body.Close()
-	if r.ContentLength > engine.MaxValue {
-		return errTooLarge
-	}
-	value, err := io.ReadAll(io.LimitReader(r.Body, engine.MaxValue+1))
-	if err != nil {
-		return &problem{http.StatusBadRequest, fmt.Sprintf("the request body is incomplete, nothing was written: %v", err)}
-	}
-	if len(value) > engine.MaxValue {
-		return errTooLarge
-	}
-	r.ContentLength = int64(len(value))
-	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(value)), nil }
-	r.Body, _ = r.GetBody()
-	return nil
+func usesNewFeature(r *http.Request) bool {
+	return isBatch(r) || r.URL.Query().Has("order") || mentionsExpiry(r.Header.Get("Content-Type"))
 }
 
-var errTooLarge = &problem{http.StatusRequestEntityTooLarge, fmt.Sprintf("the value exceeds %d bytes: split it, or put it in an object store and save its URL here", engine.MaxValue)}
-
-// local answers a request at the home.
-func (s *Service) local(function, bucket string, h *perigee.Home, r *http.Request) (*http.Response, error) {
-	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
-	if !reads && r.Method != http.MethodDelete {
-		if err := s.cfg.Full(); err != nil {
-			return nil, &problem{http.StatusInsufficientStorage, fmt.Sprintf("%s, the home of this bucket, takes no writes: %v", h.Node, err)}
+// primaryOf returns the node that most likely leads a function's group. A member learns of an election before gossip
+// reports it.
+func (s *Service) primaryOf(v *perigee.View, function string) perigee.NodeID {
+	if g := s.replicaOf(v, function); g != nil {
+		if g.Reads() {
+			return s.cfg.Self.ID
+		}
+		if leader := g.Status().Leader; leader != "" {
+			return leader
 		}
 	}
-	p, err := s.part(function)
-	if errors.Is(err, engine.ErrLocked) {
-		return s.askOther(function, bucket, h, r)
+	if h := latestHome(v, function); h != nil {
+		return h.Node
 	}
-	if err != nil {
-		return nil, err
-	}
-	leave, err := s.enter(p, h)
-	if err != nil {
-		return nil, err
-	}
-	defer leave()
-	b, err := s.bucket(p, bucket, h.Number, declarationFrom(r.Context()))
-	if err != nil {
-		return nil, err
-	}
-	if r.GetBody != nil {
-		r.Body, _ = r.GetBody() // never fails
-	}
-	resp, err := b.serve(r, &s.listings)
-	if !reads {
-		p.wrote()
-	}
-	if errors.Is(err, engine.ErrFault) {
-		err = &problem{http.StatusServiceUnavailable, fmt.Sprintf("%s, the home of this bucket: %v", h.Node, err)}
-	}
-	return resp, err
+	return ""
 }
 
-// fromCopy answers a request from the copy that is here; nil = there is none, or it is too old.
-func (s *Service) fromCopy(function, bucket string, r *http.Request, most time.Duration) *http.Response {
-	s.mu.Lock()
-	p := s.parts[function]
-	s.mu.Unlock()
-	if p == nil {
+// patience returns how long a request is worth repeating after a failure.
+func (s *Service) patience(function string, failure *retryError) time.Duration {
+	v := s.cfg.View()
+	h := latestHome(v, function)
+	if h == nil || lost(v, h) || isLegacyHome(h) && failure.unreachable { // an earlier release would apply a repeated write twice
+		return 0
+	}
+	if _, ok := mayStoreOn(v, function, h.Node); !ok && !anyAllowedNodeUp(v, function) {
+		return 0
+	}
+	var status replica.Status
+	if g := s.replicaOf(v, function); g != nil {
+		status = g.Status()
+	}
+	switch p := v.Observed.Nodes[h.Node]; {
+	case status.Voters() > 1 && status.Leader == "" && time.Since(status.Leaderless) > failoverWait:
+		return shortWait // no majority is reachable
+	case !failure.unreachable || status.Voters() > 1:
+		return failoverWait
+	case status.HasData || h.Standby == "" || p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft:
+		return shortWait
+	}
+	return failoverWait
+}
+
+func anyAllowedNodeUp(v *perigee.View, function string) bool {
+	for _, p := range v.Observed.Nodes {
+		if _, ok := mayStore(v, function, p.NodeClaims); ok && isAvailable(v, p) {
+			return true
+		}
+	}
+	return false
+}
+
+func unavailable(r *http.Request, cause error) error {
+	if !isRead(r) {
+		return newProblem(http.StatusServiceUnavailable, "%v; the write may or may not have been applied", cause)
+	}
+	if _, allowsStale := maxStale(r); allowsStale {
+		return newProblem(http.StatusServiceUnavailable, "%v", cause)
+	}
+	return newProblem(http.StatusServiceUnavailable, "%v; a request with Cache-Control: max-stale can read a copy on another node, if there is one", cause)
+}
+
+// serveStale answers a read from this node's replica without asking the primary. It returns nil if there is no copy that
+// is recent enough.
+func (s *Service) serveStale(v *perigee.View, function, bucket string, r *http.Request, maxAge time.Duration) *http.Response {
+	g := s.replicaOf(v, function)
+	if _, allowed := mayStore(v, function, s.cfg.Self); g == nil || !allowed {
 		return nil
 	}
-	p.mu.Lock()
-	b, age := p.buckets[bucket], time.Since(p.whole)
-	whole := !p.whole.IsZero()
-	p.mu.Unlock()
-	if b == nil || !whole || age > most || b.Info().Partial {
+	status, confirmed := g.Status(), g.Confirmed()
+	age := time.Since(confirmed)
+	if !status.HasData || confirmed.IsZero() || age > maxAge || status.Voters() == 1 && g.Reads() { // the last needs no round trip anyway
 		return nil
 	}
-	resp, err := b.serve(r, &s.listings)
-	if err != nil {
-		resp = refuse(r, err)
+	resp, err := s.serveRead(g, function, bucket, r)
+	if p, ok := errors.AsType[*problem](err); ok {
+		resp = errorResponse(r, p)
+	} else if err != nil {
+		return nil
 	}
 	resp.Header.Set("Age", strconv.Itoa(int(age/time.Second)))
 	return resp
 }
 
-// passed are the fields of a request that mean something here.
-var passed = []string{"Content-Type", "If-Match", "If-None-Match", "Cache-Control", HeaderQuiet}
+// forwardedHeaders are the request headers that have a meaning for a bucket.
+var forwardedHeaders = []string{"Content-Type", "If-Match", "If-None-Match", "Cache-Control", HeaderQuiet, headerRequestID}
 
-// outgoing returns a guest's request as another process is asked, with the guest's URL in the query.
-func outgoing(ctx context.Context, path string, r *http.Request) *http.Request {
+// forwardedRequest returns a guest's request in the form for another process, with the guest's URL in the query.
+func forwardedRequest(ctx context.Context, path string, r *http.Request) *http.Request {
 	out := (&http.Request{
 		Method: r.Method, Host: "perigee", Header: http.Header{}, Body: http.NoBody, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 		URL: &url.URL{Scheme: "http", Host: "perigee", Path: path, RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode()},
 	}).WithContext(ctx)
 	sendDeclaration(out)
-	for _, f := range passed {
-		if v := r.Header.Values(f); len(v) > 0 {
-			out.Header[f] = v
+	for _, name := range forwardedHeaders {
+		if values := r.Header.Values(name); len(values) > 0 {
+			out.Header[name] = values
 		}
 	}
-	if r.GetBody != nil {
+	if r.GetBody != nil && r.ContentLength > 0 {
 		out.ContentLength = r.ContentLength
 		out.Body, _ = r.GetBody() // never fails
 	}
 	return out
 }
 
-// ask has another node answer.
-func (s *Service) ask(node perigee.NodeID, function, bucket string, r *http.Request, hurry bool) (*http.Response, error) {
-	limit := askTime
-	if p := s.cfg.View().Observed.Nodes[node]; hurry || p == nil || p.State != perigee.NodeAlive {
-		limit = doubtTime
+// receiveForwarded is the inverse of forwardedRequest.
+func receiveForwarded(r *http.Request) (*http.Request, error) {
+	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
+	if err != nil {
+		return nil, badRequest("invalid uri parameter: %v", err)
 	}
-	late := fmt.Errorf("no answer within %v", limit)
-	ctx, cancel := context.WithCancelCause(r.Context())
-	timer := time.AfterFunc(limit, func() { cancel(late) })
-	resp, err := s.cfg.Control(node).RoundTrip(outgoing(ctx, "/buckets/"+function+"/"+bucket, r))
-	if err == nil && timer.Stop() {
-		resp.Request, resp.Body = r, &body{resp.Body, cancel}
-		return resp, nil
-	}
-	if err == nil {
-		resp.Body.Close()
-		err = late
-	}
-	cancel(nil)
-	if r.Context().Err() != nil {
-		return nil, context.Cause(r.Context())
-	}
-	text := "the state of %s is on %s, which can't be reached from %s: %v"
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		text += "; it may have been written or not"
-	} else if !hurry {
-		text += "; a request with Cache-Control: max-stale gets the copy on another node, if there is one"
-	}
-	return nil, &problem{http.StatusServiceUnavailable, fmt.Sprintf(text, function, node, s.cfg.Self.ID, err)}
+	r = r.WithContext(receiveDeclaration(r))
+	r.URL = u
+	return r, bufferBody(r)
 }
 
-// body is the body of another node's answer; closing it ends the request.
-type body struct {
+// forward sends a request to another node. It stops waiting as soon as a different node becomes the primary.
+func (s *Service) forward(node perigee.NodeID, function, bucket string, r *http.Request, hasAlternative bool) (*http.Response, error) {
+	v := s.cfg.View()
+	timeout, primary := forwardTimeout, s.primaryOf(v, function)
+	if p := v.Observed.Nodes[node]; hasAlternative || p == nil || p.State != perigee.NodeAlive {
+		timeout = shortWait
+	}
+	ctx, cancel := context.WithCancelCause(r.Context())
+	answered := make(chan struct{})
+	watch := time.AfterFunc(maxRetryPause, func() {
+		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
+			v := s.cfg.View()
+			if now := s.primaryOf(v, function); now != primary && now != node && !isLegacyHome(cmp.Or(latestHome(v, function), &perigee.Home{})) {
+				break
+			}
+			select {
+			case <-answered:
+				return
+			case <-time.After(maxRetryPause / 2):
+			}
+		}
+		select {
+		case <-answered:
+		default:
+			cancel(errors.New("it did not answer in time"))
+		}
+	})
+	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, "/buckets/"+function+"/"+bucket, r))
+	close(answered)
+	watch.Stop()
+	if err != nil {
+		err = cmp.Or(context.Cause(ctx), err)
+		if cancel(nil); r.Context().Err() != nil {
+			return nil, context.Cause(r.Context())
+		}
+		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", function, node, s.cfg.Self.ID, err), unreachable: true}
+	}
+	resp.Request, resp.Body = r, &cancelingBody{resp.Body, cancel}
+	return checkRedirect(resp)
+}
+
+// checkRedirect turns a 421 response into a retryError.
+func checkRedirect(resp *http.Response) (*http.Response, error) {
+	if resp.StatusCode != http.StatusMisdirectedRequest {
+		return resp, nil
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // only used in a message
+	return nil, &retryError{text: string(bytes.TrimSpace(text)), primary: perigee.NodeID(resp.Header.Get(headerPrimary))}
+}
+
+// cancelingBody ends a request's context when the response body is closed.
+type cancelingBody struct {
 	io.ReadCloser
 	cancel context.CancelCauseFunc
 }
 
-// Close ends the request.
-func (b *body) Close() error {
+func (b *cancelingBody) Close() error {
 	defer b.cancel(nil)
 	return b.ReadCloser.Close()
 }
 
-// Handle answers other nodes.
-func (s *Service) Handle(mux *http.ServeMux) {
-	mux.HandleFunc("/buckets/{function}/{bucket}", s.admitted(s.answer)) // ?uri= the guest's
-	mux.HandleFunc("POST /state/found/{function}", s.admitted(func(r *http.Request) (*http.Response, error) {
-		return respond(r, http.StatusNoContent, http.Header{}, nil), s.Found(r.Context(), r.PathValue("function"))
-	}))
-	mux.HandleFunc("POST /state/log/{function}", s.admitted(s.serveLog))
-	mux.HandleFunc("POST /state/lacks/{function}/{bucket}", s.asHome((*bucket).answerLacks))
-	mux.HandleFunc("POST /state/stamps/{function}/{bucket}", s.asHome((*bucket).answerStamps))
-	mux.HandleFunc("POST /state/yield/{function}/{bucket}", s.admitted(s.serveYield))
-	s.serveManage(mux)
-	mux.HandleFunc("POST /state/take/{function}", answering(s.serveTake)) // a home that is none any more is asked, too
+// storageError converts an error of this node's replica into one for a client.
+func (s *Service) storageError(function string, g *replica.Group, err error) error {
+	status := g.Status()
+	sole := len(status.Members) == 1 || status.Voters() == 1 && errors.Is(status.Fault, store.ErrDiskFull)
+	switch {
+	case errors.Is(err, store.ErrDamaged) && sole, errors.Is(status.Fault, store.ErrDamaged) && sole && !status.IsLeader:
+		return newProblem(http.StatusServiceUnavailable, "%s", damagedText(function, s.cfg.Self.ID))
+	case status.Fault != nil && sole && !status.IsLeader:
+		return newProblem(http.StatusServiceUnavailable, "%s cannot write the state of %s: %v; the write may or may not have been applied", s.cfg.Self.ID, function, status.Fault)
+	case errors.Is(err, context.DeadlineExceeded):
+		return retryLater("%s did not reach a majority of the replicas of %s in time", s.cfg.Self.ID, function)
+	case !errors.Is(err, replica.ErrNotLeader) && !errors.Is(err, store.ErrClosed) && !errors.Is(err, store.ErrDamaged):
+		return err
+	case status.Leader == "":
+		return retryLater("the state of %s has no primary, because %s reaches no majority of its replicas: see `perigee state ls %[1]s`", function, s.cfg.Self.ID)
+	}
+	return &retryError{text: fmt.Sprintf("the primary of the state of %s is changing", function), primary: status.Leader}
 }
 
-// admitted is for requests of nodes that may have the state of the function named.
-func (s *Service) admitted(answer func(*http.Request) (*http.Response, error)) http.HandlerFunc {
-	return answering(func(r *http.Request) (*http.Response, error) {
-		if err := s.admit(r); err != nil {
-			return nil, err
-		}
-		return answer(r)
-	})
-}
-
-func answering(answer func(*http.Request) (*http.Response, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		deadline := http.NewResponseController(w).SetWriteDeadline // a mesh stream has one
-		_ = deadline(time.Time{})                                  // a move takes as long as the bucket is large
-		resp, err := answer(r)
-		if err != nil {
-			resp = refuse(r, err)
-		}
-		defer resp.Body.Close()
-		for k, v := range resp.Header {
-			w.Header()[k] = v
-		}
-		w.WriteHeader(resp.StatusCode)
-		for err = nil; err == nil; _, err = io.CopyN(w, resp.Body, engine.MaxValue) {
-			_ = deadline(time.Now().Add(pageTime))
-		}
-		if err != io.EOF { // whoever asked must not take a part for all
-			panic(http.ErrAbortHandler)
-		}
-	}
-}
-
-var errNoPeer = &problem{http.StatusForbidden, "only nodes may ask for state"}
-
-func (s *Service) admit(r *http.Request) error {
-	peer, ok := s.cfg.Peer(r)
-	if !ok {
-		return errNoPeer
-	}
-	return Allows(s.cfg.View(), r.PathValue("function"), peer)
-}
-
-// answer answers the request of a guest on another node, from what is here.
-func (s *Service) answer(r *http.Request) (*http.Response, error) {
-	function, bucket := r.PathValue("function"), r.PathValue("bucket")
-	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
-	if err != nil {
-		return nil, &problem{http.StatusBadRequest, err.Error()}
-	}
-	r = r.WithContext(receiveDeclaration(r))
-	r.URL = u
-	h, err := Home(s.cfg.View(), function)
-	if err == nil && h.Node == s.cfg.Self.ID {
-		if err := buffer(r); err != nil {
-			return nil, err
-		}
-		return s.local(function, bucket, h, r)
-	}
-	if most, old := maxStale(r.Header); old && (r.Method == http.MethodGet || r.Method == http.MethodHead) {
-		if resp := s.fromCopy(function, bucket, r, most); resp != nil {
-			return resp, nil
-		}
-	}
-	return nil, &problem{http.StatusMisdirectedRequest, fmt.Sprintf("%s is not the home of the state of %s", s.cfg.Self.ID, function)}
+func damagedText(function string, node perigee.NodeID) string {
+	return fmt.Sprintf("the only current copy of the state of %s, on %s, is damaged: keep its readable keys with `perigee state promote %[1]s --at %[2]s --force`, or restore a backup", function, node)
 }

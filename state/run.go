@@ -3,306 +3,266 @@ package state
 import (
 	"context"
 	"errors"
-	"slices"
+	"fmt"
+	"hash/maphash"
+	"net/http"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/replica"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
 const (
-	lookEvery   = time.Second
-	standbyGone = 30 * time.Second // until a standby that is silent is replaced
+	checkInterval = time.Second
+	// fullCheckInterval is how often the functions in which nothing has changed are checked too.
+	fullCheckInterval = 15 * time.Second
+	reopenDelay       = 10 * time.Second
+	scrubInterval     = 24 * time.Hour
+	// replaceDelay lets a node's View catch up before it concludes that its replica is missing.
+	replaceDelay = 3 * time.Second
 )
 
-// Run follows the cluster's records until ctx ends: it keeps copies of what other nodes are the home of, finds a
-// standby for what this one is, and hands on what it may not have any more.
+// Run keeps the replicas in line with the cluster until ctx is canceled. It announces new primaries, applies the
+// manifests' bucket settings, frees the space of expired values, and converts the data of earlier releases.
 func (s *Service) Run(ctx context.Context) error {
-	r := runner{s: s, busy: map[string]bool{}, rolling: map[string]bool{}, silent: map[string]time.Time{}}
-	defer r.work.Wait()
-	r.work.Go(func() { s.sweepPeriodically(ctx) })
-	changed := s.cfg.Watch(ctx)
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
-	for ctx.Err() == nil {
-		r.look(ctx, time.Now())
+	var scrubbing sync.WaitGroup
+	defer scrubbing.Wait()
+	scrubbing.Go(func() { s.scrubPeriodically(ctx) })
+	r := reconciler{Service: s, seed: maphash.MakeSeed(), upkeep: map[string]upkeepState{}, missing: map[string]time.Time{}}
+	viewChanged := s.cfg.Watch(ctx)
+	ticker := time.NewTicker(checkInterval)
+	defer ticker.Stop()
+	for ticked := true; ctx.Err() == nil; {
+		r.reconcile(time.Now(), ticked)
+		var locked <-chan time.Time
+		if r.locked {
+			locked = time.After(lockPoll)
+		}
 		select {
-		case <-changed:
-		case <-tick.C:
+		case <-viewChanged:
+			ticked = false
+		case <-s.changes.signal:
+			ticked = false
+		case <-ticker.C:
+			ticked = true
+		case <-locked:
 		case <-ctx.Done():
 		}
 	}
 	return nil
 }
 
-// runner is what Run has under way.
-type runner struct {
-	s      *Service
-	work   sync.WaitGroup
-	silent map[string]time.Time // by function: since when its standby is not there
+// reconciler is the state of Run.
+type reconciler struct {
+	*Service
+	seed      maphash.Seed
+	desired   *perigee.Desired // as of the last pass
+	nodes     uint64           // fingerprint of the nodes in the last pass
+	fullCheck time.Time
+	reopen    time.Time // when to try again to open the directory
+	locked    bool      // the previous process still has the directory
 
-	seen    *perigee.Desired // whose manifests the buckets here follow
-	tended  time.Time
-	rolling map[string]bool // functions whose previous revision still served at the last look
-	reopen  time.Time       // when to try again an engine that did not start
-
-	mu   sync.Mutex // guards busy
-	busy map[string]bool
+	upkeep  map[string]upkeepState // by function
+	missing map[string]time.Time   // by function: since when this node has been its primary without a replica
 }
 
-// start does something for a function, unless something is done for it.
-func (r *runner) start(ctx context.Context, function string, do func(context.Context)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.busy[function] {
+// upkeepState says when a function's buckets need attention again.
+type upkeepState struct {
+	applied    uint64 // log index at the last check
+	due        time.Time
+	rollingOut bool
+}
+
+func (r *reconciler) reconcile(now time.Time, ticked bool) {
+	if now.Before(r.reopen) {
 		return
 	}
-	r.busy[function] = true
-	r.work.Go(func() {
-		defer func() {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			delete(r.busy, function)
-		}()
-		do(ctx)
-	})
-}
-
-// follow keeps a copy for as long as the home is the same.
-func (r *runner) follow(ctx context.Context, function string, h *perigee.Home) {
-	r.start(ctx, function, func(ctx context.Context) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		changed := r.s.cfg.Watch(ctx)
-		r.work.Go(func() { // it would wait for writes of a home that is none any more
-			for ctx.Err() == nil {
-				if now, _ := Home(r.s.cfg.View(), function); now == nil || now.Number != h.Number || now.Standby != h.Standby {
-					cancel()
-				}
-				select {
-				case <-changed:
-				case <-ctx.Done():
-				}
-			}
-		})
-		less := make(chan struct{}, 1)
-		r.work.Go(func() { r.s.compareOften(ctx, function, less) })
-		r.s.follow(ctx, function, less)
-	})
-}
-
-func (r *runner) look(ctx context.Context, now time.Time) {
-	v, self := r.s.cfg.View(), r.s.cfg.Self
-	if now.After(r.reopen) {
-		if _, err := r.s.opened(); errors.Is(err, engine.ErrLocked) { // until the process before this one has ended
-			return
-		} else if err != nil {
-			r.reopen = now.Add(time.Minute)
-			r.s.log.Error("open state: it is tried again", "err", err)
-		}
-	}
-	r.s.listings.expire(now)
-	tend := v.Desired != r.seen || now.Sub(r.tended) > time.Hour
-	if tend {
-		r.seen, r.tended = v.Desired, now
-	}
-	for _, p := range r.s.restored(v) {
-		if err := r.s.cfg.Claim(ctx, p.function, p.number, ""); err != nil && ctx.Err() == nil {
-			r.s.log.Warn("be the home of restored state", "function", p.function, "err", err)
-		}
-	}
-	for function := range v.Desired.Homes {
-		h, err := Home(v, function)
-		switch {
-		case h.Node == self.ID:
-			if r.rollsOut(v, function) || tend {
-				if err := r.s.tend(v, function, now); err != nil {
-					r.s.log.Warn("follow the manifest's buckets", "function", function, "err", err)
-				}
-			}
-			r.home(ctx, v, function, h, err, now)
-		case h.Standby == self.ID:
-			r.follow(ctx, function, h)
-		default:
-			r.start(ctx, function, func(context.Context) { r.s.leave(function, h) })
-		}
-	}
-}
-
-// rollsOut reports whether a function's rollout is unfinished or has just finished. No record marks its end.
-func (r *runner) rollsOut(v *perigee.View, function string) bool {
-	was := r.rolling[function]
-	delete(r.rolling, function)
-	if r.s.fallback(v, v.Desired.Functions[function]) != nil {
-		r.rolling[function] = true
-	}
-	return was || r.rolling[function]
-}
-
-// restored returns what is here of functions whose state has no home: the cluster was made again from a backup.
-func (s *Service) restored(v *perigee.View) (list []*part) {
-	s.mu.Lock()
-	for function, p := range s.parts {
-		if len(v.Desired.Homes[function]) == 0 && v.Desired.Functions[function] != nil {
-			list = append(list, p)
-		}
-	}
-	s.mu.Unlock()
-	return slices.DeleteFunc(list, func(p *part) bool {
-		p.gate.RLock()
-		defer p.gate.RUnlock()
-		return p.role != live || len(p.all()) == 0
-	})
-}
-
-// home does what a home has to.
-func (r *runner) home(ctx context.Context, v *perigee.View, function string, h *perigee.Home, misplaced error, now time.Time) {
-	if r.s.handing(function, h) {
-		r.start(ctx, function, func(ctx context.Context) { r.s.resumeMove(ctx, function, h) })
+	st, err := r.openExisting()
+	if r.locked = errors.Is(err, engine.ErrLocked); r.locked {
+		return
+	} else if err != nil {
+		r.reopen = now.Add(reopenDelay)
+		r.log.Error("cannot open the state directory; retrying", "err", err)
 		return
 	}
-	if misplaced != nil {
-		if others := candidates(v, function, r.s.cfg.Self); len(others) > 0 {
-			r.start(ctx, function, func(ctx context.Context) {
-				if err := r.s.Move(ctx, function, others[0]); err != nil && ctx.Err() == nil {
-					r.s.log.Warn("state can't stay here, and does not move on yet", "function", function, "err", err)
+	v, changed := r.cfg.View(), r.changes.take()
+	nodes := r.fingerprint(v)
+	all := v.Desired != r.desired || nodes != r.nodes || now.After(r.fullCheck)
+	if all {
+		r.desired, r.nodes, r.fullCheck = v.Desired, nodes, now.Add(fullCheckInterval)
+		r.listings.expire(now)
+	}
+	if all || ticked && r.legacy.pending.Load() || len(changed) > 0 || len(r.missing) > 0 && ticked {
+		r.findMissingReplicas(v, st, now)
+	}
+	if st == nil {
+		return
+	}
+	if all {
+		st.host.Replan()
+		r.jobs.start("cleanup", "", func(ctx context.Context) { r.cleanUp(ctx, st) })
+	}
+	if r.legacy.pending.Load() && (all || ticked) {
+		r.jobs.start("legacy", "", r.convertAll)
+	}
+	for _, g := range st.host.Groups() {
+		if all || changed[g.Name()] || ticked {
+			r.check(v, g, now, all || changed[g.Name()])
+		}
+	}
+}
+
+// fingerprint summarizes the properties of the nodes that affect the choice of members.
+func (r *reconciler) fingerprint(v *perigee.View) (sum uint64) {
+	type properties struct {
+		id                   perigee.NodeID
+		state                perigee.NodeState
+		draining, full, twin bool
+		level                uint32
+	}
+	for id, p := range v.Observed.Nodes {
+		sum += maphash.Comparable(r.seed, properties{id, p.State, p.Draining, p.Full, p.Twin != "", p.Manifests})
+	}
+	return sum
+}
+
+func (r *reconciler) check(v *perigee.View, g *replica.Group, now time.Time, changed bool) {
+	function, status := g.Name(), g.Status()
+	h := latestHome(v, function)
+	switch {
+	case superseded(v, function, status.Group):
+		r.jobs.start("set aside", function, func(context.Context) { g.SetAside() })
+	case status.IsLeader:
+		if needsAnnouncing(h, status, r.cfg.Self.ID) && (h != nil || v.Desired.Functions[function] != nil) {
+			r.jobs.start("announce", function, func(ctx context.Context) {
+				if err := r.announce(ctx, g); err != nil && ctx.Err() == nil {
+					r.log.Warn("cannot announce this node as the primary; retrying", "function", function, "err", err)
 				}
 			})
 		}
-		return
-	}
-	if good(v, function, h.Standby) {
-		delete(r.silent, function)
-		if r.s.borrowed(function) == h.Standby && slices.Contains(candidates(v, function, r.s.cfg.Self), h.Standby) {
-			r.start(ctx, function, func(ctx context.Context) { _ = r.s.Move(ctx, function, h.Standby) }) // it is tried again
+		if last := r.upkeep[function]; changed || last.rollingOut || last.applied != status.Applied || !last.due.IsZero() && now.After(last.due) {
+			r.upkeep[function] = r.keepUp(v, g, now, last)
 		}
-		return
+	case status.Leader == "" && h != nil && changed:
+		g.Ask(h.Node)
+		fallthrough
+	default:
+		delete(r.upkeep, function)
 	}
-	if _, ok := r.silent[function]; !ok {
-		r.silent[function] = now
-	}
-	_, may := mayBe(v, function, h.Standby)
-	if h.Standby != "" && may && now.Sub(r.silent[function]) < standbyGone {
-		return
-	}
-	others := candidates(v, function, r.s.cfg.Self)
-	if len(others) == 0 {
-		return
-	}
-	r.start(ctx, function, func(ctx context.Context) {
-		p, err := r.s.part(function)
-		if err == nil {
-			err = r.s.appoint(ctx, p, h, others[0], false)
+}
+
+// standbyOf returns the member that a Home record names beside the primary. It keeps the present one if it can.
+func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (standby perigee.NodeID) {
+	best := 0
+	for _, m := range status.Members {
+		named, score := h != nil && h.Standby == m.Node && groupOf(h) == status.Group, 0
+		switch {
+		case m.Node == self || m.Lost:
+		case named && m.SilentSince.IsZero():
+			score = 4
+		case m.Current:
+			score = 3
+		case named:
+			score = 2
+		case m.Voter || h != nil && h.Node == m.Node: // it has had a complete copy
+			score = 1
 		}
-		if err != nil && ctx.Err() == nil && !errors.Is(err, engine.ErrLocked) { // the process before this one does it
-			r.s.log.Warn("find a standby for state", "function", function, "err", err)
+		if score > best {
+			standby, best = m.Node, score
 		}
-	})
-}
-
-// good reports whether a node can keep the copy of a function's state.
-func good(v *perigee.View, function string, id perigee.NodeID) bool {
-	p := v.Observed.Nodes[id]
-	if p == nil || v.Desired.Revoked[id] || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect {
-		return false
 	}
-	_, ok := mayHave(v, function, p.NodeClaims)
-	return ok
+	return standby
 }
 
-// mayBe is mayHave for a node that may be unknown.
-func mayBe(v *perigee.View, function string, id perigee.NodeID) (rule string, ok bool) {
-	if p := v.Observed.Nodes[id]; p != nil {
-		return mayHave(v, function, p.NodeClaims)
+func needsAnnouncing(h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
+	if h == nil || h.Node != self || groupOf(h) != status.Group {
+		return h == nil || h.Number < homeNumber(status.Group, status.Term)
 	}
-	return "", true
+	return h.Standby != standbyOf(h, status, self)
 }
 
-// here returns what is here of a function's state; nil = nothing.
-func (s *Service) here(function string) *part {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.parts[function]
-}
-
-// borrowed returns to whom the state of a function goes back; "" = nobody.
-func (s *Service) borrowed(function string) perigee.NodeID {
-	p := s.here(function)
-	if p == nil {
-		return ""
+// announce publishes a Home record if this node leads a group and the View says otherwise.
+func (s *Service) announce(ctx context.Context, g *replica.Group) error {
+	status, h := g.Status(), latestHome(s.cfg.View(), g.Name())
+	if s.cfg.Claim == nil || !status.IsLeader || !needsAnnouncing(h, status, s.cfg.Self.ID) {
+		return nil
 	}
-	p.gate.RLock()
-	defer p.gate.RUnlock()
-	return p.back
+	return s.cfg.Claim(ctx, g.Name(), homeNumber(status.Group, status.Term), standbyOf(h, status, s.cfg.Self.ID))
 }
 
-// HandOn gives all state of which this node is the home to others, before it stops. They give it back when it is there
-// again.
-func (s *Service) HandOn(ctx context.Context) {
-	v := s.cfg.View()
-	var all sync.WaitGroup
-	defer all.Wait()
+// announceNewGroup waits until this node leads a group that it has just founded, and announces that.
+func (s *Service) announceNewGroup(ctx context.Context, function string) error {
+	g, err := s.awaitLeadership(ctx, function)
+	if err != nil {
+		if latestHome(s.cfg.View(), function) != nil && s.primaryOf(s.cfg.View(), function) != s.cfg.Self.ID {
+			return nil // another node was quicker
+		}
+		return err
+	}
+	return s.announce(ctx, g)
+}
+
+// awaitLeadership returns a function's replica once this node leads it.
+func (s *Service) awaitLeadership(ctx context.Context, function string) (*replica.Group, error) {
+	for began := time.Now(); ; {
+		g := s.replicaOf(s.cfg.View(), function)
+		if g != nil && g.Status().IsLeader {
+			return g, nil
+		}
+		if g != nil && g.Status().Fault != nil {
+			return nil, g.Status().Fault
+		}
+		if time.Since(began) > failoverWait || !pause(ctx, minRetryPause) {
+			return nil, fmt.Errorf("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
+		}
+	}
+}
+
+// findMissingReplicas looks for functions that name this node as their primary although it has no replica.
+func (r *reconciler) findMissingReplicas(v *perigee.View, st *storage, now time.Time) {
+	missing := map[string]time.Time{}
 	for function := range v.Desired.Homes {
-		h, _ := Home(v, function)
-		others := candidates(v, function, s.cfg.Self)
-		if h.Node != s.cfg.Self.ID || len(others) == 0 || s.here(function) == nil {
+		h := latestHome(v, function)
+		if h == nil || h.Node != r.cfg.Self.ID || st != nil && st.host.Group(function) != nil {
 			continue
 		}
-		to := others[0]
-		if slices.Contains(others, h.Standby) {
-			to = h.Standby
+		if missing[function] = r.missing[function]; missing[function].IsZero() {
+			missing[function] = now
 		}
-		all.Go(func() {
-			if err := s.move(ctx, function, to, true); err != nil {
-				s.log.Warn("state stays on this node, which stops", "function", function, "err", err)
+		switch {
+		case isLegacyHome(h) && !r.upgrading(): // the previous process may still create buckets
+			r.startConversion(function)
+		case !isLegacyHome(h) && h.Standby != "" && now.Sub(missing[function]) > replaceDelay:
+			r.jobs.start("replace", function, func(ctx context.Context) {
+				ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
+				defer cancel()
+				_, _ = request(ctx, r.cfg.Control(h.Standby), http.MethodPost, "/state/replace/"+function, nil) // Warnings reports the outage
+			})
+		}
+	}
+	r.missing = missing
+}
+
+// scrubPeriodically finds damage in pages that no request reads, while other replicas can still repair it.
+func (s *Service) scrubPeriodically(ctx context.Context) {
+	for delay := scrubInterval / 24; pause(ctx, delay); delay = scrubInterval { // nodes that restart daily are scrubbed too
+		st := s.storage.Load()
+		if st == nil {
+			continue
+		}
+		for _, g := range st.host.Groups() {
+			verified := make(chan error, 1)
+			go func() { verified <- g.Verify() }() // it only reads, so shutdown need not wait for it
+			select {
+			case err := <-verified:
+				if err != nil {
+					s.log.Warn("verification of state failed", "function", g.Name(), "err", err)
+				}
+			case <-ctx.Done():
+				return
 			}
-		})
-	}
-}
-
-// handing reports whether this node has handed on what it is still said to be the home of.
-func (s *Service) handing(function string, h *perigee.Home) bool {
-	p := s.here(function)
-	if p == nil {
-		return false
-	}
-	p.gate.RLock()
-	defer p.gate.RUnlock()
-	return p.role == handed && p.number >= h.Number
-}
-
-// resumeMove goes on with a move that was cut off after this node had noted it.
-func (s *Service) resumeMove(ctx context.Context, function string, h *perigee.Home) {
-	if p := s.here(function); p != nil && h.Standby != "" {
-		if err := s.pass(ctx, p, h, h.Standby, false); err != nil && ctx.Err() == nil {
-			s.log.Warn("hand on state", "function", function, "err", err)
 		}
 	}
 }
-
-// leave sees to what is here of state that lives elsewhere.
-func (s *Service) leave(function string, h *perigee.Home) {
-	p := s.here(function)
-	if p == nil {
-		return
-	}
-	p.gate.Lock()
-	defer p.gate.Unlock()
-	if err := s.obey(p, h); err != nil {
-		s.log.Warn("leave state to another home", "function", function, "peer", h.Node, "err", err)
-		return
-	}
-	if _, ok := mayHave(s.cfg.View(), function, s.cfg.Self); ok && time.Since(h.Since) < keepCopies {
-		return
-	}
-	for name, b := range p.all() {
-		if err := p.drop(name, b); err != nil {
-			s.log.Warn("delete a copy of state", "function", function, "bucket", name, "err", err)
-			return
-		}
-	}
-}
-
-// keepCopies is how long a copy stays that nobody wants any more: the new one may not be whole yet.
-const keepCopies = 24 * time.Hour

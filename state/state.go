@@ -1,10 +1,12 @@
-// Package state keeps what functions want to remember: buckets of keys and values, each on one node, its home, among
-// those that the function's hard rules allow. A guest reaches them as http://<bucket>.state.internal/<key> from
-// wherever it runs. Package engine has the bytes on the disk; this one knows where they live, what a request may be
-// told (route.go, serve.go), and what becomes of them when their home changes (part.go, copy.go, move.go).
+// Package state stores the buckets, queues and trigger records of functions. A guest reaches a bucket at
+// http://BUCKET.state.internal/KEY from any node.
 //
-// It decides nothing together with others: who is home stands in the cluster's records, and each node follows them.
-// New starts nothing. Run owns all goroutines but those of the engine, which Close ends.
+// Each function has one database (package internal/store), replicated by one Raft group (package internal/replica) among
+// the nodes that its placement allows. This package gives requests their meaning, routes them to the group's leader,
+// chooses the members, and converts the data of earlier releases. The leader is called the primary or the home. It
+// announces itself in a Home record, which is only a routing hint: a request that reaches another node is redirected.
+//
+// New starts nothing. The replicas start with the first request or with Run, and Close ends them.
 package state
 
 import (
@@ -14,31 +16,35 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// Config says what a Service rests on.
+// Config holds the dependencies of a Service.
 type Config struct {
-	Dir     string // the engine's folder; made when there is state to keep
-	Socket  string // where the process that has Dir answers another one for the same node; "" = nowhere
+	Dir     string // created when there is state to store
+	Socket  string // Unix socket over which the two processes of an upgrade share the state; "" = none
 	Self    perigee.NodeClaims
 	View    func() *perigee.View
-	Watch   func(context.Context) <-chan struct{}          // gets a value when the View changed, and is closed when ctx ends
-	Control func(perigee.NodeID) http.RoundTripper         // to what Handle serves on another node
-	Bulk    func(perigee.NodeID) http.RoundTripper         // the same, for much data
-	Peer    func(*http.Request) (perigee.NodeClaims, bool) // the node that sent a request
+	Watch   func(context.Context) <-chan struct{}          // signals changes of the View, and is closed when the context is canceled
+	Control func(perigee.NodeID) http.RoundTripper         // reaches Handle on another node, and streams request bodies
+	Bulk    func(perigee.NodeID) http.RoundTripper         // like Control, for large transfers
+	Peer    func(*http.Request) (perigee.NodeClaims, bool) // returns the node that sent a request
 
-	// Claim has the cluster know that this node is the home of a function's state, and returns when it is on disk
-	// and in the View.
+	// Claim publishes a Home record for this node, and returns once the record is on disk and in the View.
 	Claim func(ctx context.Context, function string, number uint64, standby perigee.NodeID) error
-	Full  func() error // why there is no room on the disk; nil = there is some
-	Stuck func()       // asks for a new process, since the engine hangs; optional
+	Full  func() error // returns an error while the disk is too full for new data
+	Stuck func()       // requests a new process, because the reader of an earlier release's data hangs; optional
 
 	// Rollout returns the progress of a function's live revision, or nil once it runs everywhere. It is optional.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
+	// RTT returns the measured round-trip time to a node. It is optional.
+	RTT func(perigee.NodeID) (time.Duration, bool)
+	// Upgrading reports that the process that this one replaces is still running. It is optional.
+	Upgrading func() bool
 
 	NATS   NATS
 	Logger *slog.Logger // default slog.Default()
@@ -46,42 +52,60 @@ type Config struct {
 
 // Service is one node's part in the state of all functions. Its methods are safe for concurrent use.
 type Service struct {
-	cfg  Config
-	log  *slog.Logger
-	nats *engine.Remote
-	hot  atomic.Int64 // bytes of values in memory
-
+	cfg      Config
+	log      *slog.Logger
+	nats     *engine.Remote
 	listings listings
+	jobs     jobs
+	legacy   legacyData
+	changes  changeSet
 
-	mu     sync.Mutex // guards what follows
-	engine *engine.Engine
-	parts  map[string]*part // by function
+	storage     atomic.Pointer[storage] // nil until the directory is open
+	leaving     atomic.Bool             // HandOn was called
+	handingOver atomic.Bool             // Release was called
+	released    atomic.Bool             // the directory belongs to the next process
+
+	openMu sync.Mutex // held while the directory is opened or closed; guards closed
 	closed bool
-	shared *http.Server // for another process of this node
+
+	asideMu sync.Mutex        // guards asides
+	asides  map[string][]Kept // buckets of the databases that were set aside, by directory
 }
 
 // New returns a Service. It starts nothing.
 func New(c Config) *Service {
-	return &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default()), nats: engine.NewRemote(c.NATS.RemoteConfig), parts: map[string]*part{}}
+	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default()), nats: engine.NewRemote(c.NATS.RemoteConfig)}
+	s.jobs.ctx, s.jobs.cancel = context.WithCancel(context.Background())
+	s.changes.signal = make(chan struct{}, 1)
+	return s
 }
 
-// Close ends the engine. Requests that come later are refused.
+// Close stops the replicas and closes their files. Later requests are refused.
 func (s *Service) Close() {
-	s.endSharing()
+	s.closeStorage()
 	s.nats.Close()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.closed = true
-	if s.engine != nil {
-		s.engine.Close()
-		s.engine = nil
-	}
 }
 
-// Found makes this node the home of a function's state if there is none yet.
+func (s *Service) upgrading() bool { return s.cfg.Upgrading != nil && s.cfg.Upgrading() }
+
+// Found creates the state of a function on this node, unless it has a primary already.
 func (s *Service) Found(ctx context.Context, function string) error {
 	if len(s.cfg.View().Desired.Homes[function]) > 0 {
 		return nil
 	}
-	return s.cfg.Claim(ctx, function, 1, "")
+	st, err := s.awaitStorage(ctx)
+	if err != nil {
+		return err
+	}
+	if st.host.Group(function) == nil {
+		db, err := st.host.Stage()
+		if err != nil {
+			return err
+		}
+		defer st.host.Discard(db)
+		if err := s.foundGroup(st, function, 1, db); err != nil && st.host.Group(function) == nil { // else a concurrent deploy won
+			return err
+		}
+	}
+	return s.announceNewGroup(ctx, function)
 }

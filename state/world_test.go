@@ -7,10 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -34,11 +36,15 @@ type world struct {
 	cut  map[perigee.NodeID]bool // can't be reached, and reaches nobody
 	full map[perigee.NodeID]bool
 
-	rollout  atomic.Pointer[placement.Rollout]
-	watchers []chan struct{}
+	rollout      atomic.Pointer[placement.Rollout]
+	loseResponse atomic.Pointer[func(*http.Request) bool]
+	watchers     []chan struct{}
 }
 
-const function = "shop"
+const (
+	function = "shop"
+	key      = "cart.state.internal/a"
+)
 
 // newWorld starts nodes, named for their regions, and a function with the bucket cart that may run in the EU.
 func newWorld(t testing.TB, buckets map[string]perigee.Bucket, nodes ...perigee.NodeID) *world {
@@ -141,6 +147,124 @@ func (w *world) run() (stop func()) {
 	return stop
 }
 
+// runNode runs one node, which was started after run.
+func (w *world) runNode(s *Service) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { _ = s.Run(ctx) })
+	w.t.Cleanup(func() { cancel(); running.Wait() })
+}
+
+func (w *world) service(id perigee.NodeID) *Service {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.node[id]
+}
+
+func (w *world) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) home() *perigee.Home { return latestHome(w.View(), function) }
+
+func (w *world) cutOff(id perigee.NodeID, cut bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.cut[id] = cut
+}
+
+// changeFunction replaces the function's live revision and placement by changed copies.
+func (w *world) changeFunction(f func(*perigee.Function)) {
+	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
+		fn, live := *d.Functions[function], *d.Functions[function].Live
+		fn.Live = &live
+		f(&fn)
+		d.Functions = map[string]*perigee.Function{function: &fn}
+	})
+}
+
+func (w *world) changePeer(id perigee.NodeID, f func(*perigee.Peer)) {
+	w.change(func(_ *perigee.Desired, o *perigee.Observed) {
+		p := *o.Nodes[id]
+		f(&p)
+		o.Nodes[id] = &p
+	})
+}
+
+// newCluster returns a running world in which the first node is the primary and the key has the value "one".
+func newCluster(t *testing.T, guarantee Guarantee, nodes ...perigee.NodeID) *world {
+	t.Parallel()
+	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, nodes...)
+	if guarantee == GuaranteeAsync {
+		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
+	}
+	w.run()
+	w.must(w.node[nodes[0]].Found(t.Context(), function))
+	w.want(nodes[0], "PUT", key, "one", 204, "")
+	w.settled(guarantee)
+	return w
+}
+
+// settled waits until all replicas are in place, and returns their nodes in alphabetical order.
+func (w *world) settled(guarantee Guarantee) (nodes []perigee.NodeID) {
+	w.t.Helper()
+	poll.NoError(w.t, time.Minute, "the replicas to settle", func() error {
+		h := w.home()
+		r, err := w.service(h.Node).Replication(w.t.Context(), function)
+		if err != nil || r.Changing || r.Guarantee != guarantee || r.Primary != h.Node || r.Warning != "" || len(r.Replicas) > 1 && h.Standby == "" {
+			return fmt.Errorf("%#v, %v", r, err)
+		}
+		nodes = nil
+		for _, c := range r.Replicas {
+			nodes = append(nodes, c.Node)
+		}
+		return nil
+	})
+	return slices.Sorted(slices.Values(nodes))
+}
+
+// want checks the status of a request, and that its body contains a text.
+func (w *world) want(from perigee.NodeID, method, url, body string, status int, text string, header ...string) http.Header {
+	w.t.Helper()
+	got, answer, h := w.ask(from, method, url, body, header...)
+	if got != status || !strings.Contains(answer, text) {
+		w.t.Errorf("%s %s from %s: %d %.300q, want %d %q", method, url, from, got, answer, status, text)
+	}
+	return h
+}
+
+// copied waits until a node's own replica has a value for the key.
+func (w *world) copied(id perigee.NodeID, value string) {
+	w.t.Helper()
+	w.until("a copy of "+value, func() bool { return strings.Contains(w.export(id, KeptCopy), `"value":"`+value+`"`) })
+}
+
+// export returns the contents of a node's buckets with a role.
+func (w *world) export(id perigee.NodeID, role string) string {
+	var out strings.Builder
+	kept, _ := w.service(id).Kept(function)
+	for _, k := range kept {
+		if k.Role == role {
+			_ = w.service(id).Export(function, k.ID, &out) // the caller finds a value missing
+		}
+	}
+	return out.String()
+}
+
+// filesWith returns the files of a node that contain a text.
+func (w *world) filesWith(id perigee.NodeID, text string) (paths []string) {
+	_ = filepath.WalkDir(filepath.Join(w.dir, string(id)), func(path string, _ fs.DirEntry, _ error) error {
+		if data, _ := os.ReadFile(path); bytes.Contains(data, []byte(text)) {
+			paths = append(paths, path)
+		}
+		return nil
+	})
+	return paths
+}
+
 // until waits for a condition.
 func (w *world) until(what string, f func() bool) {
 	w.t.Helper()
@@ -164,19 +288,32 @@ type link struct {
 }
 
 func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
-	l.w.mu.Lock()
-	to, cut := l.w.node[l.to], l.w.cut[l.from] || l.w.cut[l.to]
-	l.w.mu.Unlock()
-	if cut || to == nil {
-		return nil, fmt.Errorf("%s is silent", l.to)
+	to := l.w.service(l.to)
+	connected := func() error {
+		l.w.mu.Lock()
+		defer l.w.mu.Unlock()
+		if l.w.cut[l.from] || l.w.cut[l.to] || to == nil || l.w.node[l.to] != to {
+			return fmt.Errorf("%s is silent", l.to)
+		}
+		return nil
 	}
+	if err := connected(); err != nil {
+		return nil, err
+	}
+	if r.Body == nil {
+		r.Body = http.NoBody
+	}
+	defer r.Body.Close()
 	mux := http.NewServeMux()
 	to.Handle(mux)
-	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), peerKey{}, claims(l.from)), r.Method, r.URL.RequestURI(), r.Body)
+	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), peerKey{}, claims(l.from)), r.Method, r.URL.RequestURI(), checkedReader{r.Body, connected})
 	in.Header, in.ContentLength = r.Header, r.ContentLength
 	out := httptest.NewRecorder()
 	mux.ServeHTTP(out, in)
-	return out.Result(), nil
+	if lose := l.w.loseResponse.Load(); lose != nil && (*lose)(r) {
+		return nil, errors.New("the response was lost")
+	}
+	return out.Result(), connected()
 }
 
 // ask sends a guest's request from a node and returns its status and body.
@@ -187,10 +324,7 @@ func (w *world) ask(from perigee.NodeID, method, url, body string, header ...str
 	for i := 0; i+1 < len(header); i += 2 {
 		r.Header.Add(header[i], header[i+1])
 	}
-	w.mu.Lock()
-	s := w.node[from]
-	w.mu.Unlock()
-	resp, err := s.Transport(function, w.View().Desired.Functions[function].Live.Manifest.State, http.DefaultTransport).RoundTrip(r)
+	resp, err := w.service(from).TransportFor(&w.View().Desired.Functions[function].Live.Manifest, http.DefaultTransport).RoundTrip(r)
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -126,6 +126,7 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkStaticPage("fallback", m.Fallback, m)
 	c.checkStaticPage("not_found", m.NotFound, m)
 	c.checkOneOf("receipt", m.Receipt, "full", "region", "off")
+	c.checkOneOf("replication", m.Replication, perigee.ReplicationSync, perigee.ReplicationAsync)
 	c.checkOneOf("steer", m.Steer, "off", steerPrefer, "force")
 	c.checkOneOf("isolation", m.Isolation, isolationRequest, "image", "fresh", "shared")
 	c.checkUpstream(m.Next)

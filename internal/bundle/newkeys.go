@@ -50,6 +50,7 @@ var manifestKeyLevels = []struct {
 		return !slices.EqualFunc(m.On, m.QueueNames(), func(t perigee.Trigger, name string) bool { return t.Line() == name })
 	}},
 	{4, "assets", func(m *perigee.Manifest) bool { return !m.Assets.IsZero() }},
+	{5, "replication", func(m *perigee.Manifest) bool { return m.Replication != "" }}, // package state also relies on this level
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does

@@ -39,8 +39,12 @@ type Waiting struct {
 	Base64 []byte  `json:"base64,omitempty"` // the body, if it is binary
 }
 
-// messageCountTimeout limits each of the two counting passes of List.
-const messageCountTimeout = 2 * time.Second
+const (
+	// sampledMessages is how many messages List reads to find the oldest one. The counts come from the storage.
+	sampledMessages = 2000
+	// messageCountTimeout limits counting by a scan, for a primary that runs an earlier release.
+	messageCountTimeout = 2 * time.Second
+)
 
 // List returns the queues of a function, including those of removed triggers that still have messages.
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
@@ -57,8 +61,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 			of(t.QueueName).Path = t.Where()
 		}
 	}
-	end, more := time.Now().Add(messageCountTimeout), false
-	err := r.scanMessages(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
+	observe := func(e *engine.Entry, m *queue.Message) {
 		queueName, _, _ := strings.Cut(e.Key, "/")
 		live, dead := queue.Live(queueName)
 		if byName[live] == nil {
@@ -66,51 +69,50 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 				of(live).Path = t.Where()
 			}
 		}
-		if dead {
-			of(live).Dead++
-		} else {
-			s := of(queueName)
-			if s.Waiting++; s.Oldest == nil || m.Sent.Before(*s.Oldest) {
-				s.Oldest = &m.Sent
-			}
+		if s := of(live); dead {
+			s.Dead++
+		} else if s.Waiting++; s.Oldest == nil || m.Sent.Before(*s.Oldest) {
+			s.Oldest = &m.Sent
 		}
-		more = time.Now().After(end)
+	}
+	counts := r.exactCounts(ctx, fn.Name)
+	end, read, more := time.Now().Add(messageCountTimeout), 0, false
+	err := r.scanMessages(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
+		observe(e, m)
+		read++
+		more = counts != nil && read == sampledMessages || time.Now().After(end)
 		return !more
 	})
+	for name := range counts { // a large backlog in one queue must not hide the others
+		live, dead := queue.Live(name)
+		if s := byName[live]; more && err == nil && (s == nil || !dead && s.Oldest == nil) {
+			err = r.scanMessages(ctx, fn.Name, queue.Prefix(name), func(e *engine.Entry, m *queue.Message) bool { observe(e, m); return false })
+		}
+	}
 	var out []Status
-	for _, s := range byName {
-		if s.More = more; err != nil {
+	for name, s := range byName {
+		if s.More = more && counts == nil; more && counts != nil {
+			s.Waiting, s.Dead = counts[name], counts[queue.Dead(name)]
+		}
+		if err != nil {
 			s.Trouble = err.Error()
 		}
 		out = append(out, *s)
-	}
-	if more {
-		r.recountFromIndex(ctx, out)
 	}
 	slices.SortFunc(out, func(a, b Status) int { return strings.Compare(a.Queue, b.Queue) })
 	return out
 }
 
-// recountFromIndex counts queues by the storage's key index after a scan has timed out, so that a large backlog in one
-// queue does not hide the messages of the others. It starts with the queues that seem smallest.
-func (r *Runner) recountFromIndex(ctx context.Context, list []Status) {
-	index, ok := r.cfg.State.(interface {
-		CountMessages(ctx context.Context, function, prefix string) (int, bool, error)
+// exactCounts returns the number of messages in each queue, or nil if the storage cannot tell.
+func (r *Runner) exactCounts(ctx context.Context, function string) map[string]int {
+	counter, ok := r.cfg.State.(interface {
+		CountMessages(ctx context.Context, function string) (map[string]int, error)
 	})
 	if !ok {
-		return
+		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, messageCountTimeout)
-	defer cancel()
-	slices.SortFunc(list, func(a, b Status) int { return a.Waiting + a.Dead - b.Waiting - b.Dead })
-	for i := 0; i < len(list) && ctx.Err() == nil; i++ {
-		s := &list[i]
-		s.More = false
-		for name, count := range map[string]*int{s.Queue: &s.Waiting, queue.Dead(s.Queue): &s.Dead} {
-			n, more, err := index.CountMessages(ctx, s.Function, queue.Prefix(name))
-			*count, s.More = max(*count, n), s.More || more || err != nil
-		}
-	}
+	counts, _ := counter.CountMessages(ctx, function) // the scan reports the error
+	return counts
 }
 
 // checkQueueExists returns an error if a queue has neither a trigger nor any messages.

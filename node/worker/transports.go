@@ -27,7 +27,7 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 		if o.outbound, err = e.Transport(m.Name, m.Outbound); err != nil {
 			return o, err
 		}
-		o.guest = r.queueTransport(m, r.state.Transport(m.Name, m.State, o.outbound))
+		o.guest = r.queueTransport(m, r.state.TransportFor(m, o.outbound))
 	}
 	local := map[string]http.Handler{}
 	if m.Source != "" {

@@ -13,11 +13,7 @@ import (
 
 // declare changes the buckets of the function's manifest.
 func (w *world) declare(buckets map[string]perigee.Bucket) {
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
-		fn, live := *d.Functions[function], *d.Functions[function].Live
-		live.Manifest.State, fn.Live = buckets, &live
-		d.Functions = map[string]*perigee.Function{function: &fn}
-	})
+	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.State = buckets })
 }
 
 // TestRemoved: a bucket that no manifest declares any more stays for 30 days, and is there again for who declares it.
@@ -30,7 +26,7 @@ func TestRemoved(t *testing.T) {
 	w.ask("fra-1", "PUT", key, "one")
 	now := time.Now()
 	kept := func() Kept {
-		if err := s.tend(w.View(), function, now); err != nil {
+		if err := s.applyUpkeep(t.Context(), s.replicaOf(w.View(), function), now); err != nil {
 			t.Fatal(err)
 		}
 		list, err := s.Kept(function)
@@ -47,6 +43,9 @@ func TestRemoved(t *testing.T) {
 		t.Errorf("it answers with %d", status)
 	}
 	now = now.Add(29 * 24 * time.Hour)
+	if k := kept(); k.Role != KeptRemoved {
+		t.Errorf("after 29 days: %+v", k)
+	}
 	w.declare(map[string]perigee.Bucket{"cart": {History: 2}})
 	if k := kept(); k.Role != KeptHome || k.Limits.History != 2 {
 		t.Errorf("declared again: %+v", k)
@@ -56,7 +55,7 @@ func TestRemoved(t *testing.T) {
 	}
 	w.declare(nil)
 	kept()
-	now = now.Add(31 * 24 * time.Hour)
+	now = now.Add(2 * 24 * time.Hour)
 	if k := kept(); k.Role != "" {
 		t.Errorf("after 31 days: %+v", k)
 	}
@@ -127,7 +126,8 @@ func TestRestore(t *testing.T) {
 	again.start("mad-1")
 	again.run()
 	again.until("a home", func() bool { return len(again.View().Desired.Homes[function]) > 0 })
-	if _, body, _ := again.ask("mad-1", "GET", key, ""); body != "one" || again.home().Number != 2 {
-		t.Errorf("restored: %q, home %v", body, again.home())
+	old, next := again.want("mad-1", "GET", key, "", 200, "one").Get("Etag"), again.want("mad-1", "PUT", key, "two", 204, "").Get("Etag")
+	if settings := again.service("mad-1").replicaOf(again.View(), function).Status().Settings; old != `"1-1"` || next != `"2-2"` || settings.Async {
+		t.Errorf("restored ETag %s, next ETag %s, %+v", old, next, settings)
 	}
 }

@@ -1,0 +1,211 @@
+package state
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/state/engine"
+)
+
+// A conversion writes a new database, reads it back, and compares counts and digests. One synced rename then puts it in
+// service. The old buckets are deleted last, and recognized after a crash by their IDs, which the new buckets keep as
+// their labels. Until the rename, a crash or a full disk leaves the old buckets as they were.
+
+// convert deals with a function's old buckets, according to the role that the cluster's records give this node.
+func (s *Service) convert(ctx context.Context, function string) error {
+	st, err := s.open()
+	if err != nil {
+		return err
+	}
+	buckets, err := s.legacyBuckets(function)
+	if err != nil {
+		return err
+	}
+	current := slices.DeleteFunc(slices.Clone(buckets), func(b *engine.Bucket) bool { return b.Info().Role == legacyAside })
+	v := s.cfg.View()
+	h := latestHome(v, function)
+	generation := nextGeneration(h)
+	wasPrimary := slices.ContainsFunc(current, func(b *engine.Bucket) bool {
+		return b.Info().Role == legacyPrimary && (h == nil || b.Info().Number == h.Number)
+	})
+	switch {
+	case s.replicaOf(v, function) != nil:
+	case h == nil && wasPrimary && v.Desired.Functions[function] != nil: // an earlier release restored a backup
+		generation = current[0].Info().Number + 1
+		fallthrough
+	case h != nil && h.Node == s.cfg.Self.ID && (isLegacyHome(h) || wasPrimary):
+		if s.legacy.record(function, false, nil); h != nil {
+			if err := s.confirmPrimary(ctx, v, function, h); err != nil {
+				return err
+			}
+		}
+		if err := s.convertToGroup(ctx, st, function, generation, current); err != nil {
+			return err
+		}
+	}
+	return s.retireLegacy(ctx, st, function)
+}
+
+// convertToGroup founds a group on old buckets. The function keeps asynchronous replication by default.
+func (s *Service) convertToGroup(ctx context.Context, st *storage, function string, generation uint64, buckets []*engine.Bucket) error {
+	s.legacy.converting.Lock()
+	began := time.Now()
+	db, err := s.convertBuckets(ctx, st, buckets)
+	if err == nil {
+		defer st.host.Discard(db)
+		err = s.foundGroup(st, function, generation, db)
+	}
+	if s.legacy.converting.Unlock(); err != nil {
+		return err
+	}
+	s.log.Info("converted state to the format of this release", "function", function, "buckets", len(buckets), "dur", time.Since(began))
+	return s.announceNewGroup(ctx, function)
+}
+
+// retireLegacy deletes the old buckets that are converted or outdated, and sets aside those that have writes of their own.
+func (s *Service) retireLegacy(ctx context.Context, st *storage, function string) error {
+	s.legacy.converting.Lock()
+	defer s.legacy.converting.Unlock()
+	buckets, err := s.legacyBuckets(function)
+	v := s.cfg.View()
+	h, g := latestHome(v, function), s.replicaOf(v, function)
+	if err != nil || len(buckets) == 0 || h == nil || g != nil && g.Status().Group > groupOf(h) { // the new group is not announced yet
+		return err
+	}
+	converted, err := s.keptInDatabases(st, function)
+	if err != nil {
+		return err
+	}
+	_, allowed := mayStore(v, function, s.cfg.Self)
+	waiting := g == nil && h.Node == s.cfg.Self.ID || isLegacyHome(h) && h.Standby == s.cfg.Self.ID
+	copyOutdated := !waiting && (g != nil && g.Status().HasData || !allowed || time.Since(h.Since) > keepLegacyCopy)
+	for _, b := range buckets {
+		switch role := b.Info().Role; {
+		case slices.ContainsFunc(converted, func(k Kept) bool { return k.ID == b.ID() }):
+		case role == legacyAside || role == legacyPrimary && (g != nil || h.Node != s.cfg.Self.ID):
+			db, err := s.convertBuckets(ctx, st, []*engine.Bucket{b})
+			if err != nil {
+				return err
+			}
+			err = st.host.KeepAside(function, db)
+			if st.host.Discard(db); err != nil {
+				return err
+			}
+		case !copyOutdated:
+			continue
+		}
+		if err := b.Delete(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// convertBuckets returns a staged database with verified copies of old buckets.
+func (s *Service) convertBuckets(ctx context.Context, st *storage, buckets []*engine.Bucket) (*store.DB, error) {
+	db, err := st.host.Stage()
+	if err != nil {
+		return nil, err
+	}
+	settings := store.Settings{Async: true}
+	for _, b := range buckets {
+		var written *entryDigest
+		if written, err = s.copyBucket(ctx, b, db); err == nil {
+			settings.Number = max(settings.Number, b.Info().Number+1, written.maxNumber+1)
+			err = verifyBucket(db, b, written)
+		}
+		if err != nil {
+			st.host.Discard(db)
+			return nil, fmt.Errorf("bucket %s: %w", b.Info().Name, err)
+		}
+	}
+	if err := db.Update(false, func(tx *store.Tx) error { tx.SetSettings(settings); return nil }); err != nil {
+		st.host.Discard(db)
+		return nil, err
+	}
+	return db, nil
+}
+
+// smallConversion is how many bytes of a bucket are converted even while the disk is below its reserve.
+const smallConversion = 16 << 20
+
+// copyBucket copies all entries with their versions, times and positions, so that ETags and cursors stay valid.
+func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store.DB) (*entryDigest, error) {
+	info, digest, position, total := from.Info(), newEntryDigest(), uint64(1), 0
+	limits := fromEngineLimits(info.Name, info.Limits)
+	return digest, to.Load(func(tx *store.Tx) (size int, err error) {
+		b := tx.Bucket(info.Name)
+		if b == nil {
+			b = tx.CreateBucket(store.Bucket{Name: info.Name, Label: from.ID(), Limits: limits, Created: time.Unix(info.Since, 0)})
+			if b.Limits.History = 1 << 10; info.Removed > 0 { // nothing is evicted while it is copied
+				b.Removed = time.Unix(info.Removed, 0)
+			}
+		}
+		if position == 0 {
+			size, err := from.Size()
+			if err != nil {
+				return 0, err
+			}
+			if size.Keys > digest.entries {
+				return 0, fmt.Errorf("it has %d keys, but only %d entries are readable", size.Keys, digest.entries)
+			}
+			b.Limits = limits
+			b.AdvanceTo(size.Last + 1)
+			return 0, io.EOF
+		}
+		var page []*engine.Entry
+		if page, position, err = from.Log("", position, maxListed); err != nil {
+			return 0, err
+		}
+		for _, e := range fromEngineEntries(page) {
+			tx.Import(b, *e)
+			digest.add(e)
+			size += len(e.Key) + e.Size + 64
+		}
+		if total += size; total > smallConversion {
+			err = s.cfg.Full()
+		}
+		return size, errors.Join(err, context.Cause(ctx))
+	})
+}
+
+func verifyBucket(db *store.DB, original *engine.Bucket, written *entryDigest) error {
+	read := newEntryDigest()
+	err := db.View(func(tx *store.Tx) error {
+		b := tx.Bucket(original.Info().Name)
+		for position := uint64(1); position > 0 && b != nil; {
+			var page []*store.Entry
+			page, position = tx.Scan(b, store.Range{From: position, Limit: maxListed, Values: true, Tombstones: true, History: true})
+			for _, e := range page {
+				read.add(e)
+			}
+		}
+		return nil
+	})
+	if err == nil && (read.entries != written.entries || !slices.Equal(read.hash.Sum(nil), written.hash.Sum(nil))) {
+		err = fmt.Errorf("the copy differs from the original: it has %d of %d entries", read.entries, written.entries)
+	}
+	return err
+}
+
+// entryDigest summarizes a sequence of entries.
+type entryDigest struct {
+	hash      hash.Hash
+	entries   int
+	maxNumber uint64
+}
+
+func newEntryDigest() *entryDigest { return &entryDigest{hash: sha256.New()} }
+
+func (d *entryDigest) add(e *store.Entry) {
+	fmt.Fprintln(d.hash, e.Position)
+	_ = toEngineEntry(e).Write(d.hash) // a hash never fails
+	d.entries, d.maxNumber = d.entries+1, max(d.maxNumber, e.Version.Number)
+}

@@ -1,0 +1,126 @@
+package state
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/state/engine"
+)
+
+// Exported is one line of an export.
+type Exported struct {
+	Key      string    `json:"key"`
+	Value    *string   `json:"value,omitempty"`  // if the value is text
+	Base64   []byte    `json:"base64,omitempty"` // if it is binary
+	Type     string    `json:"type,omitempty"`
+	ETag     string    `json:"etag"`
+	Modified time.Time `json:"modified"`
+}
+
+// Data returns the value.
+func (e *Exported) Data() []byte {
+	if e.Value != nil {
+		return []byte(*e.Value)
+	}
+	return e.Base64
+}
+
+// Export writes a bucket on this node or in NATS as JSON Lines of Exported, oldest write first. id is a Kept.ID, and the
+// bucket may have any role.
+func (s *Service) Export(function, id string, w io.Writer) error {
+	name, remote := strings.CutPrefix(id, engine.RemoteID(function, ""))
+	if m, _ := s.manifestFor(s.cfg.View(), function, name); remote && m != nil && s.inNATS(m, name) {
+		b, err := s.openRemote(function, name, m.State[name])
+		if err != nil {
+			return err
+		}
+		return export(streamKeyspace{stream: b}, w, map[string]bool{})
+	}
+	st, err := s.openExisting()
+	if err != nil {
+		return err
+	}
+	found := false
+	exportIfFound := func(tx *store.Tx) error {
+		buckets := tx.Buckets()
+		i := slices.IndexFunc(buckets, func(b *store.Bucket) bool { return b.Label == id })
+		if found = i >= 0; !found {
+			return nil
+		}
+		return export(localKeyspace{tx, buckets[i]}, w, nil)
+	}
+	if st != nil {
+		if g := st.host.Group(function); g != nil {
+			ctx, cancel := context.WithTimeout(context.Background(), shortWait)
+			_ = g.Barrier(ctx) // an export must also work on a copy, and without a majority
+			cancel()
+			if err := g.View(exportIfFound); err != nil || found {
+				return err
+			}
+		}
+		unused, err := st.host.Unused()
+		for _, stored := range unused {
+			if stored.Name == function && !stored.Damaged && err == nil && !found {
+				db := store.Open(stored.Dir)
+				err = db.View(exportIfFound)
+				db.Close()
+			}
+		}
+		if err != nil || found {
+			return err
+		}
+		old, err := s.legacyBuckets(function)
+		if err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(old, func(b *engine.Bucket) bool { return b.ID() == id }); i >= 0 {
+			return export(streamKeyspace{stream: old[i]}, w, nil)
+		}
+	}
+	return newProblem(http.StatusNotFound, "%s has no bucket %q of %s: `perigee state ls` lists them", s.cfg.Self.ID, id, function)
+}
+
+// export writes a bucket's values. If the bucket can change meanwhile, written records the keys to avoid duplicates.
+func export(k keyspace, w io.Writer, written map[string]bool) error {
+	out := json.NewEncoder(w)
+	out.SetEscapeHTML(false)
+	for from := uint64(1); from > 0; {
+		list, next, err := k.scan(store.Range{From: from, Limit: maxListed, Values: true})
+		if err != nil {
+			return err
+		}
+		for _, e := range list {
+			if !e.HasValue(k.limits(), time.Now()) || written[e.Key] {
+				continue
+			}
+			if written != nil {
+				written[e.Key] = true
+			}
+			line := Exported{Key: e.Key, Type: e.Type, ETag: e.Version.ETag(), Modified: e.Time}
+			if utf8.Valid(e.Value) {
+				line.Value = new(string(e.Value))
+			} else {
+				line.Base64 = e.Value
+			}
+			if err := out.Encode(line); err != nil {
+				return err
+			}
+		}
+		from = next
+	}
+	return nil
+}
+
+func (s *Service) serveExport(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	body, w := io.Pipe()
+	go func() { w.CloseWithError(s.Export(r.PathValue("function"), r.PathValue("id"), w)) }() // ends when the body is closed
+	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: body}, nil
+}

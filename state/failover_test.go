@@ -1,0 +1,371 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// count adds to a counter from several nodes until the returned function is called. That function checks that every
+// addition succeeded and was applied once.
+func (w *world) count(from ...perigee.NodeID) (finish func()) {
+	const url = cartURL + "counter"
+	var sum atomic.Int64
+	var stop atomic.Bool
+	var all sync.WaitGroup
+	for _, id := range from {
+		all.Go(func() {
+			for first := true; first || !stop.Load(); first = false {
+				if status, body, _ := w.ask(id, "POST", url+"?add=1", ""); status != 200 {
+					w.t.Errorf("add from %s: %d %s", id, status, body)
+					return
+				}
+				sum.Add(1)
+				time.Sleep(2 * time.Millisecond)
+			}
+		})
+	}
+	w.t.Cleanup(func() { stop.Store(true); all.Wait() })
+	return func() {
+		w.t.Helper()
+		stop.Store(true)
+		all.Wait()
+		if _, body, _ := w.ask(from[0], "GET", url, ""); body != fmt.Sprint(sum.Load()) {
+			w.t.Errorf("the counter is %s after %d additions", body, sum.Load())
+		}
+	}
+}
+
+func (w *world) awaitPrimary(id perigee.NodeID) {
+	w.t.Helper()
+	w.until("primary "+string(id), func() bool { return w.home().Node == id })
+}
+
+// restart closes a node, lets change alter its directory, and starts it again.
+func (w *world) restart(id perigee.NodeID, change func(dir string)) {
+	w.service(id).Close()
+	change(w.service(id).cfg.Dir)
+	w.runNode(w.start(id))
+}
+
+func (w *world) warns(id perigee.NodeID, text string) {
+	w.t.Helper()
+	w.until("a warning with "+text, func() bool { return strings.Contains(strings.Join(w.service(id).Warnings(), "\n"), text) })
+}
+
+// Requests from a member and from another node succeed throughout a failover, and the old primary serves nothing stale.
+func TestFailover(t *testing.T) {
+	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
+	if nodes := w.settled(GuaranteeMajority); slices.Contains(nodes, "mad-1") {
+		t.Fatalf("the members %v are not the nearest nodes", nodes)
+	}
+	finish := w.count("ams-1", "mad-1")
+	w.cutOff("fra-1", true)
+	w.until("another primary", func() bool { return w.home().Node != "fra-1" })
+	w.want("mad-1", "PUT", key, "two", 204, "")
+	w.want("fra-1", "GET", key, "", 503, "")
+	if h := w.want("fra-1", "GET", key, "", 200, "one", "Cache-Control", "max-stale"); h.Get("Age") == "" {
+		t.Error("a stale response has no Age")
+	}
+	w.warns(w.home().Node, "on fra-1 is unreachable")
+	w.cutOff("fra-1", false)
+	w.awaitPrimary("fra-1")
+	finish()
+	w.want("fra-1", "GET", key, "", 200, "two")
+}
+
+func TestRetriedWriteAppliesOnce(t *testing.T) {
+	w := newCluster(t, GuaranteeSingle, "fra-1")
+	w.change(func(_ *perigee.Desired, o *perigee.Observed) {
+		o.Nodes["ams-1"] = &perigee.Peer{NodeClaims: claims("ams-1"), State: perigee.NodeAlive, Row: perigee.Row{Full: true}}
+	})
+	w.start("ams-1")
+	var responses atomic.Int64
+	lose := func(r *http.Request) bool { return r.Header.Get(headerRequestID) != "" && responses.Add(1)%2 == 1 }
+	w.loseResponse.Store(&lose)
+	w.want("ams-1", "POST", cartURL+"n?add=5", "", 200, "5")
+	w.want("ams-1", "PUT", cartURL+"new", "x", 204, "", "If-None-Match", "*")
+	if w.want("ams-1", "GET", cartURL+"n", "", 200, "5"); responses.Load() != 4 {
+		t.Errorf("%d attempts for two writes", responses.Load())
+	}
+}
+
+// With two nodes, failover is manual. Writes that only the old primary has are set aside.
+func TestPromoteStandby(t *testing.T) {
+	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
+	w.want("fra-1", "PUT", key, "acknowledged", 204, "")
+	w.cutOff("fra-1", true)
+	w.want("ams-1", "GET", key, "", 503, "is on fra-1")
+	w.want("fra-1", "PUT", cartURL+"b", "only on the old primary", 204, "")
+	w.warns("fra-1", "one node only")
+	if err := w.node["wdc-1"].Promote(t.Context(), function, true); err == nil {
+		t.Error("a forbidden node without a copy was promoted")
+	}
+	w.must(w.node["ams-1"].Promote(t.Context(), function, false))
+	w.want("ams-1", "GET", key, "", 200, "acknowledged")
+	if etag := w.want("ams-1", "PUT", key, "three", 204, "").Get("Etag"); !strings.HasPrefix(etag, `"2-`) {
+		t.Errorf("ETag %s may have been issued by the old primary", etag)
+	}
+	w.cutOff("fra-1", false)
+	w.want("fra-1", "GET", key, "", 200, "three")
+	w.until("the old data to be set aside", func() bool { return strings.Contains(w.export("fra-1", KeptAside), "only on the old primary") })
+	w.copied("fra-1", "three")
+}
+
+func TestPromoteAfterLostMajority(t *testing.T) {
+	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w.copied("par-1", "one")
+	group := groupOf(w.home())
+	if w.must(w.node["par-1"].Promote(t.Context(), function, false)); groupOf(w.home()) != group {
+		t.Fatal("a working group was replaced without force")
+	}
+	w.cutOff("fra-1", true)
+	w.cutOff("ams-1", true)
+	w.warns("par-1", "perigee state promote shop --at par-1")
+	w.must(w.node["par-1"].Promote(t.Context(), function, false))
+	w.want("par-1", "PUT", cartURL+"b", "two", 204, "")
+	w.cutOff("fra-1", false)
+	w.cutOff("ams-1", false)
+	w.settled(GuaranteeMajority)
+	w.want("fra-1", "GET", key, "", 200, "one")
+}
+
+func TestMove(t *testing.T) {
+	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeAsync} {
+		t.Run(string(guarantee), func(t *testing.T) {
+			w := newCluster(t, guarantee, "fra-1", "ams-1", "par-1", "mad-1", "wdc-1")
+			finish := w.count("fra-1", "ams-1", "mad-1")
+			for _, to := range []perigee.NodeID{"ams-1", "mad-1", "fra-1"} {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				w.must(w.service(w.home().Node).Move(ctx, function, to))
+				cancel()
+				w.settled(guarantee)
+				w.awaitPrimary(to)
+			}
+			finish()
+			if err := w.node["fra-1"].Move(t.Context(), function, "wdc-1"); err == nil || !strings.Contains(err.Error(), "may not have it") {
+				t.Errorf("move to a forbidden node: %v", err)
+			}
+		})
+	}
+}
+
+// The manifest changes the guarantee of existing state in both directions.
+func TestChangeReplication(t *testing.T) {
+	w := newCluster(t, GuaranteeAsync, "fra-1", "ams-1", "par-1")
+	finish := w.count("fra-1", "par-1")
+	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationSync })
+	w.settled(GuaranteeMajority)
+	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
+	if nodes := w.settled(GuaranteeAsync); len(nodes) != 2 {
+		t.Errorf("replicas on %v", nodes)
+	}
+	finish()
+}
+
+func TestPlacementChange(t *testing.T) {
+	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "wdc-1", "wdc-2")
+	w.want("fra-1", "PUT", key, "written in Europe", 204, "")
+	for _, id := range []perigee.NodeID{"wdc-1", "wdc-2"} {
+		if files := w.filesWith(id, "written in Europe"); files != nil {
+			t.Errorf("a forbidden node has the value in %v", files)
+		}
+	}
+	w.changeFunction(func(fn *perigee.Function) { fn.Placement = &perigee.Policy{Residency: []string{"na"}} })
+	w.until("a write", func() bool {
+		status, _, _ := w.ask("wdc-1", "PUT", cartURL+"b", "written in America")
+		return status == 204
+	})
+	w.want("wdc-2", "GET", key, "", 200, "written in Europe")
+	for _, id := range []perigee.NodeID{"fra-1", "ams-1", "par-1"} {
+		if files := w.filesWith(id, "written in America"); files != nil {
+			t.Errorf("a forbidden node got a new value in %v", files)
+		}
+		w.until("the files to be deleted", func() bool { return w.filesWith(id, "written in") == nil })
+	}
+	w.settled(GuaranteeStandby)
+}
+
+func TestRemovedNodeIsReplaced(t *testing.T) {
+	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
+	finish := w.count("ams-1")
+	w.cutOff("fra-1", true)
+	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["fra-1"] = true })
+	w.until("another primary", func() bool { return w.home().Node != "fra-1" })
+	w.copied("mad-1", "one")
+	if nodes := w.settled(GuaranteeMajority); !slices.Equal(nodes, []perigee.NodeID{"ams-1", "mad-1", "par-1"}) {
+		t.Errorf("replicas on %v", nodes)
+	}
+	finish()
+}
+
+// A node that stops gracefully hands its leadership on, and gets it back.
+func TestHandOn(t *testing.T) {
+	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeAsync} {
+		t.Run(string(guarantee), func(t *testing.T) {
+			w := newCluster(t, guarantee, "fra-1", "ams-1", "par-1")
+			finish := w.count("ams-1", "par-1")
+			w.changePeer("fra-1", func(p *perigee.Peer) { p.Draining = true })
+			w.service("fra-1").HandOn(t.Context())
+			w.restart("fra-1", func(string) { w.want("ams-1", "PUT", key, "two", 204, "") })
+			w.changePeer("fra-1", func(p *perigee.Peer) { p.Draining = false })
+			w.awaitPrimary("fra-1")
+			finish()
+			w.want("fra-1", "GET", key, "", 200, "two")
+		})
+	}
+}
+
+// Both processes of an upgrade serve requests, before and after the successor has opened the directory.
+func TestUpgrade(t *testing.T) {
+	for guarantee, nodes := range map[Guarantee][]perigee.NodeID{
+		GuaranteeSingle: {"fra-1"}, GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
+	} {
+		t.Run(string(guarantee), func(t *testing.T) {
+			w := newCluster(t, guarantee, nodes...)
+			finish, old := w.count(nodes...), w.service("fra-1")
+			old.Release()
+			next := w.start("fra-1")
+			w.mu.Lock()
+			w.node["fra-1"] = old // peers stay connected to the old process for a while
+			w.mu.Unlock()
+			w.runNode(next)
+			w.want("fra-1", "PUT", key, "through the old process", 204, "")
+			w.until("the new process to lead", func() bool {
+				g := next.replicaOf(w.View(), function)
+				return g != nil && g.Status().IsLeader
+			})
+			w.mu.Lock()
+			w.node["fra-1"] = next
+			w.mu.Unlock()
+			w.want("fra-1", "GET", key, "", 200, "through the old process")
+			finish()
+		})
+	}
+}
+
+// flipBit damages every copy of a value in a node's files.
+func (w *world) flipBit(id perigee.NodeID, value string) {
+	paths := w.filesWith(id, value)
+	if paths == nil {
+		w.t.Fatalf("%s has no file with %q", id, value)
+	}
+	for _, path := range paths {
+		w.must(os.WriteFile(path, []byte(strings.ReplaceAll(string(must(os.ReadFile(path))), value, string(value[0]^1)+value[1:])), 0o600))
+	}
+}
+
+// A primary that starts without its files, from an old copy of them or with a flipped bit gives way to another replica.
+func TestPrimaryLosesData(t *testing.T) {
+	for guarantee, nodes := range map[Guarantee][]perigee.NodeID{GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
+		for _, how := range []string{"empty", "clone", "flip"} {
+			t.Run(string(guarantee)+" "+how, func(t *testing.T) {
+				w, clone := newCluster(t, guarantee, nodes...), t.TempDir()
+				if how == "clone" {
+					w.restart("fra-1", func(dir string) { w.must(os.CopyFS(clone, os.DirFS(dir))) })
+					w.want("fra-1", "GET", key, "", 200, "one")
+					w.settled(guarantee)
+					w.awaitPrimary("fra-1")
+				}
+				w.want("fra-1", "PUT", key, "the second", 204, "")
+				for _, id := range nodes[1:] {
+					w.copied(id, "the second")
+				}
+				w.restart("fra-1", func(dir string) {
+					if how == "flip" {
+						w.flipBit("fra-1", "the second")
+					} else {
+						w.must(errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(clone))))
+					}
+				})
+				w.until("the acknowledged value", func() bool {
+					status, body, _ := w.ask("fra-1", "GET", key, "")
+					if status != 503 && body != "the second" {
+						t.Fatalf("wrong answer: %d %s", status, body)
+					}
+					return status == 200
+				})
+				w.until("a new copy", func() bool {
+					return strings.Contains(w.export("fra-1", KeptHome)+w.export("fra-1", KeptCopy), "the second")
+				})
+			})
+		}
+	}
+}
+
+// The only copy never answers with wrong or missing data. The operator chooses between salvage and restore.
+func TestOnlyCopyDamaged(t *testing.T) {
+	w := newCluster(t, GuaranteeSingle, "fra-1")
+	w.want("fra-1", "PUT", cartURL+"large", strings.Repeat("x", 20_000)+"the damaged part", 204, "")
+	g := w.service("fra-1").replicaOf(w.View(), function)
+	w.until("the log to be compacted", func() bool { return g.Status().Asleep })
+	w.restart("fra-1", func(string) { w.flipBit("fra-1", "the damaged part") })
+	w.want("fra-1", "GET", cartURL+"large", "", 503, "--force")
+	w.want("fra-1", "GET", key, "", 200, "one")
+	w.warns("fra-1", "is damaged")
+	if s := w.service("fra-1"); !s.LostHere(function) || s.Promote(t.Context(), function, false) == nil {
+		t.Error("the state cannot be restored, or was salvaged without force")
+	}
+	w.must(w.service("fra-1").Promote(t.Context(), function, true))
+	w.want("fra-1", "GET", key, "", 200, "one")
+	w.want("fra-1", "GET", cartURL+"large", "", 404, "")
+
+	w.restart("fra-1", func(dir string) { w.must(os.RemoveAll(filepath.Join(dir, "groups"))) })
+	w.warns("fra-1", "perigee restore --resume")
+}
+
+func TestFullReplicas(t *testing.T) {
+	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w.changePeer("ams-1", func(p *perigee.Peer) { p.Full = true })
+	w.warns("fra-1", "on ams-1 is out of disk space")
+	w.want("fra-1", "PUT", key, "two", 204, "")
+	w.changePeer("par-1", func(p *perigee.Peer) { p.Full = true })
+	w.until("writes to be refused", func() bool { status, _, _ := w.ask("fra-1", "PUT", key, "two"); return status == 507 })
+	w.want("fra-1", "DELETE", key, "", 204, "")
+}
+
+// Removing a function does not open its remaining state to all nodes.
+func TestRemovedStaysInside(t *testing.T) {
+	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
+	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
+	for id, allowed := range map[perigee.NodeID]bool{"ams-1": true, "wdc-1": false} {
+		_, err := request(t.Context(), link{w, id, "fra-1"}, "POST", "/state/log/"+function, strings.NewReader(`{"once":true}`))
+		if (err == nil) != allowed {
+			t.Errorf("%s: %v", id, err)
+		}
+	}
+}
+
+// Both sides of a partition may found the state. One group wins, and the other one's writes are set aside.
+func TestFoundedTwice(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
+	w.cutOff("fra-1", true)
+	var claims []*perigee.Home
+	for _, id := range []perigee.NodeID{"fra-1", "ams-1"} {
+		w.change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Homes, function) })
+		w.must(w.node[id].Found(t.Context(), function))
+		w.want(id, "PUT", key, "from "+string(id), 204, "")
+		claims = append(claims, w.home())
+	}
+	w.claim(function, claims[0])
+	winner, loser := w.home().Node, w.View().Desired.Homes[function][1].Node
+	w.cutOff("fra-1", false)
+	w.run()
+	w.want(loser, "GET", key, "", 200, "from "+string(winner))
+	w.copied(loser, "from "+string(winner))
+	if aside := w.export(loser, KeptAside); !strings.Contains(aside, "from "+string(loser)) {
+		t.Errorf("set aside: %q", aside)
+	}
+}

@@ -1,0 +1,68 @@
+package state
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/http"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// guestTransport intercepts the bucket requests of one revision.
+type guestTransport struct {
+	service  *Service
+	manifest *perigee.Manifest
+	next     http.RoundTripper
+}
+
+// Transport returns a RoundTripper for the outbound requests of a function with the given buckets. It serves requests
+// to buckets and passes all others to next.
+func (s *Service) Transport(function string, buckets map[string]perigee.Bucket, next http.RoundTripper) http.RoundTripper {
+	return s.TransportFor(&perigee.Manifest{Name: function, State: buckets}, next)
+}
+
+// TransportFor is like Transport. It also lets a batch send to the manifest's queues before the revision is live.
+func (s *Service) TransportFor(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper {
+	return &guestTransport{s, m, next}
+}
+
+// RoundTrip implements http.RoundTripper. An invalid bucket request gets an error response, not an error.
+func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	bucket, ok := bucketOf(r.URL)
+	if !ok {
+		return g.next.RoundTrip(r)
+	}
+	declared, ok := g.manifest.State[bucket]
+	if !ok {
+		closeBody(r)
+		return errorResponse(r, undeclared(g.manifest.Name, bucket)), nil
+	}
+	if r.Method == http.MethodOptions { // asks whether the bucket exists, which the manifest answers
+		closeBody(r)
+		return respond(r, http.StatusNoContent, http.Header{"Allow": {"GET, HEAD, PUT, DELETE, POST"}}, nil), nil
+	}
+	r = r.WithContext(context.WithValue(withDeclaration(r.Context(), declared), manifestKey{}, g.manifest))
+	r.Method = cmp.Or(r.Method, http.MethodGet)
+	h := http.Header{}
+	maps.Copy(h, r.Header)
+	delete(h, HeaderQuiet)
+	if perigee.TriggerFrom(r.Context()) == perigee.TriggerState { // otherwise the function would trigger itself forever
+		h[HeaderQuiet] = []string{"1"}
+	}
+	r.Header = h
+	resp, err := g.service.Do(g.manifest.Name, bucket, r)
+	if err != nil && r.Context().Err() != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+// manifestKey is the context key for the manifest of the revision that sent a request.
+type manifestKey struct{}
+
+func closeBody(r *http.Request) {
+	if r.Body != nil {
+		r.Body.Close()
+	}
+}

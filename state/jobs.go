@@ -1,0 +1,75 @@
+package state
+
+import (
+	"context"
+	"sync"
+)
+
+// jobs runs the Service's background work, at most one job of each kind per function.
+type jobs struct {
+	ctx    context.Context // canceled by stop
+	cancel context.CancelFunc
+	work   sync.WaitGroup
+
+	mu      sync.Mutex // guards running
+	running map[jobKey]bool
+}
+
+type jobKey struct{ kind, function string }
+
+// start runs a job unless it is running already or the Service has stopped, and reports whether it did.
+func (j *jobs) start(kind, function string, job func(context.Context)) bool {
+	key := jobKey{kind, function}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.running[key] || j.ctx.Err() != nil {
+		return false
+	}
+	if j.running == nil {
+		j.running = map[jobKey]bool{}
+	}
+	j.running[key] = true
+	j.work.Go(func() {
+		job(j.ctx)
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		delete(j.running, key)
+	})
+	return true
+}
+
+func (j *jobs) stop() {
+	j.mu.Lock()
+	j.cancel()
+	j.mu.Unlock()
+	j.work.Wait()
+}
+
+// changeSet collects the functions whose replicas have changed, for Run.
+type changeSet struct {
+	signal chan struct{}
+
+	mu        sync.Mutex // guards functions
+	functions map[string]bool
+}
+
+func (c *changeSet) add(function string) {
+	c.mu.Lock()
+	if c.functions == nil {
+		c.functions = map[string]bool{}
+	}
+	c.functions[function] = true
+	c.mu.Unlock()
+	select {
+	case c.signal <- struct{}{}:
+	default:
+	}
+}
+
+func (c *changeSet) take() map[string]bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	functions := c.functions
+	c.functions = nil
+	return functions
+}

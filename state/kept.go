@@ -1,0 +1,151 @@
+package state
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/state/engine"
+)
+
+// Kept describes a bucket on one node.
+type Kept struct {
+	Function string         `json:"function"`
+	Bucket   string         `json:"bucket"`
+	Node     perigee.NodeID `json:"node"`
+	ID       string         `json:"id"`   // selects the bucket for Export on that node
+	Role     string         `json:"role"` // one of the constants below
+	Keys     int            `json:"keys"`
+	Bytes    int64          `json:"bytes"`
+	Since    time.Time      `json:"since,omitzero"`  // when it was created, removed or set aside
+	Until    time.Time      `json:"until,omitzero"`  // when it will be deleted
+	Whole    time.Time      `json:"whole,omitzero"`  // when a copy was last known to be up to date
+	Number   uint64         `json:"number"`          // the first part of the ETags of new writes
+	Limits   engine.Limits  `json:"limits,omitzero"` // the bucket's settings
+}
+
+// The roles of a Kept bucket.
+const (
+	KeptHome    = "home"           // on the primary
+	KeptCopy    = "copy"           // on another replica
+	KeptPartial = "part of a copy" // an earlier release had not finished copying it
+	KeptNATS    = "in NATS"        // in the operator's cluster
+	KeptAside   = "set aside"      // superseded by a promotion or a restore; it may have writes that are nowhere else
+	KeptRemoved = "removed"        // no manifest declares it any more
+)
+
+// Kept lists this node's buckets of a function, or of all functions if function is "".
+func (s *Service) Kept(function string) (list []Kept, err error) {
+	st, err := s.openExisting()
+	if st == nil {
+		return nil, err
+	}
+	old, err := s.legacyBuckets(function)
+	if err != nil {
+		return nil, err
+	}
+	if list, err = s.keptInDatabases(st, function); err != nil {
+		return nil, err
+	}
+	for _, b := range old {
+		size, err := b.Size()
+		if err != nil || slices.ContainsFunc(list, func(k Kept) bool { return k.ID == b.ID() }) {
+			continue // it has just been converted
+		}
+		info := b.Info()
+		k := Kept{
+			Function: info.Function, Bucket: info.Name, Node: s.cfg.Self.ID, ID: b.ID(), Role: KeptCopy, Keys: size.Keys, Bytes: size.Bytes,
+			Since: time.Unix(info.Since, 0).UTC(), Number: info.Number, Limits: info.Limits,
+		}
+		switch {
+		case info.Role == legacyAside:
+			k.Role = KeptAside
+		case info.Role == legacyPrimary:
+			k.Role = KeptHome
+		case info.Partial:
+			k.Role = KeptPartial
+		case info.Noted > 0:
+			k.Whole = time.Unix(info.Noted, 0).UTC()
+		}
+		list = append(list, k)
+	}
+	return list, nil
+}
+
+func (s *Service) keptInDatabases(st *storage, function string) (list []Kept, err error) {
+	for _, g := range st.host.Groups() {
+		if function != "" && g.Name() != function {
+			continue
+		}
+		summary, err := g.Summary()
+		if errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrClosed) {
+			continue // Warnings reports damage
+		} else if err != nil {
+			return nil, err
+		}
+		for _, b := range summary.Buckets {
+			k := s.describeBucket(g.Name(), b, g.Status().Settings)
+			switch {
+			case !g.Reads():
+				k.Role, k.Whole = KeptCopy, g.Confirmed()
+			case !b.Removed.IsZero():
+				k.Role, k.Since, k.Until = KeptRemoved, b.Removed, b.Removed.Add(keepRemoved)
+			}
+			list = append(list, k)
+		}
+	}
+	unused, err := st.host.Unused()
+	for _, stored := range unused {
+		if !stored.Damaged && (function == "" || stored.Name == function) {
+			list = append(list, s.keptAside(stored)...)
+		}
+	}
+	return list, err
+}
+
+func (s *Service) describeBucket(function string, b *store.Bucket, settings store.Settings) Kept {
+	return Kept{
+		Function: function, Bucket: b.Name, Node: s.cfg.Self.ID, ID: b.Label, Role: KeptHome, Keys: b.Keys, Bytes: b.Bytes,
+		Since: b.Created, Number: settings.Number, Limits: toEngineLimits(b.Limits),
+	}
+}
+
+// keptAside lists the buckets of a database that was set aside. It never changes, so it is read only once.
+func (s *Service) keptAside(stored replica.Stored) []Kept {
+	s.asideMu.Lock()
+	defer s.asideMu.Unlock()
+	if list, ok := s.asides[stored.Dir]; ok {
+		return list
+	}
+	var list []Kept
+	db := store.Open(stored.Dir)
+	defer db.Close()
+	if err := db.View(func(tx *store.Tx) error {
+		for _, b := range tx.Buckets() {
+			k := s.describeBucket(stored.Name, b, tx.Settings())
+			k.Role, k.Since = KeptAside, stored.Since
+			list = append(list, k)
+		}
+		return nil
+	}); err != nil {
+		s.log.Warn("cannot read state that was set aside", "dir", stored.Dir, "err", err)
+		return nil
+	}
+	if s.asides == nil {
+		s.asides = map[string][]Kept{}
+	}
+	s.asides[stored.Dir] = list
+	return list
+}
+
+func (s *Service) serveKept(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	list, err := s.Kept(r.URL.Query().Get("function"))
+	if err != nil {
+		return nil, err
+	}
+	return respondJSON(r, list)
+}

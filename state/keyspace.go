@@ -1,0 +1,159 @@
+package state
+
+import (
+	"errors"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/state/engine"
+)
+
+// keyspace reads one bucket. The entries that it returns may be tombstones or have expired, unless stated otherwise.
+type keyspace interface {
+	label() string // see store.Bucket.Label
+	limits() store.Limits
+	get(key string) (*store.Entry, error) // nil if there is no entry
+	getVersion(key, etag string) (*store.Entry, error)
+	history(key string) ([]*store.Entry, error)
+	// scan is like store.Tx.Scan without History. It may return values and tombstones that were not requested.
+	scan(store.Range) (list []*store.Entry, next uint64, err error)
+	// scanKeys is like store.Tx.ScanKeys.
+	scanKeys(prefix, from string, limit int) (list []*store.Entry, next string, err error)
+}
+
+// localKeyspace is a bucket in a function's database. The transaction reports its errors when it ends.
+type localKeyspace struct {
+	tx     *store.Tx
+	bucket *store.Bucket // nil if nothing has been written yet
+}
+
+func (k localKeyspace) label() string {
+	if k.bucket == nil {
+		return "empty"
+	}
+	return k.bucket.Label
+}
+
+func (k localKeyspace) limits() store.Limits {
+	if k.bucket == nil {
+		return store.Limits{}
+	}
+	return k.bucket.Limits
+}
+
+func (k localKeyspace) get(key string) (*store.Entry, error) {
+	if k.bucket == nil {
+		return nil, nil
+	}
+	return k.tx.Get(k.bucket, key), nil
+}
+
+func (k localKeyspace) getVersion(key, etag string) (*store.Entry, error) {
+	e, err := findVersion(k, key, etag)
+	if e != nil {
+		e.Value = k.tx.Value(k.bucket, e.Position)
+	}
+	return e, err
+}
+
+func findVersion(k keyspace, key, etag string) (*store.Entry, error) {
+	list, err := k.history(key)
+	for _, e := range list {
+		if e.Version.ETag() == etag {
+			return e, nil
+		}
+	}
+	return nil, err
+}
+
+func (k localKeyspace) history(key string) ([]*store.Entry, error) {
+	if k.bucket == nil {
+		return nil, nil
+	}
+	return k.tx.History(k.bucket, key), nil
+}
+
+func (k localKeyspace) scan(r store.Range) (list []*store.Entry, next uint64, err error) {
+	if k.bucket != nil {
+		list, next = k.tx.Scan(k.bucket, r)
+	}
+	return list, next, k.tx.Err()
+}
+
+func (k localKeyspace) scanKeys(prefix, from string, limit int) (list []*store.Entry, next string, err error) {
+	if k.bucket != nil {
+		list, next = k.tx.ScanKeys(k.bucket, prefix, from, limit, time.Now())
+	}
+	return list, next, nil
+}
+
+// streamKeyspace is a bucket in a NATS stream: in the operator's cluster, or in an earlier release's directory.
+type streamKeyspace struct {
+	stream interface {
+		ID() string
+		Info() engine.Info
+		Get(key string) (*engine.Entry, error)
+		History(key string) ([]*engine.Entry, error)
+		List(prefix string, from uint64, limit int) ([]*engine.Entry, uint64, error)
+	}
+	listings *listings
+}
+
+func (k streamKeyspace) label() string { return k.stream.ID() }
+
+func (k streamKeyspace) limits() store.Limits { return fromEngineLimits("", k.stream.Info().Limits) }
+
+func (k streamKeyspace) get(key string) (*store.Entry, error) {
+	e, err := k.stream.Get(key)
+	if errors.Is(err, engine.ErrNone) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	return fromEngineEntry(e), nil
+}
+
+func (k streamKeyspace) getVersion(key, etag string) (*store.Entry, error) {
+	return findVersion(k, key, etag)
+}
+
+func (k streamKeyspace) history(key string) ([]*store.Entry, error) {
+	list, err := k.stream.History(key)
+	return fromEngineEntries(list), err
+}
+
+func (k streamKeyspace) scan(r store.Range) ([]*store.Entry, uint64, error) {
+	list, next, err := k.stream.List(r.Prefix, r.From, r.Limit)
+	return fromEngineEntries(list), next, err
+}
+
+// Package engine's types remain in this package's API and in the formats that nodes exchange.
+
+func fromEngineEntry(e *engine.Entry) *store.Entry {
+	return &store.Entry{
+		Key: e.Key, Version: store.Version{Number: e.Version.Number, Seq: e.Version.Seq}, Time: e.Time, Type: e.Type,
+		Removed: e.Removed, Quiet: e.Quiet, Value: e.Value, Size: len(e.Value), Position: e.Seq,
+	}
+}
+
+func fromEngineEntries(list []*engine.Entry) (out []*store.Entry) {
+	for _, e := range list {
+		out = append(out, fromEngineEntry(e))
+	}
+	return out
+}
+
+func toEngineEntry(e *store.Entry) *engine.Entry {
+	return &engine.Entry{
+		Key: e.Key, Version: engine.Version{Number: e.Version.Number, Seq: e.Version.Seq}, Time: e.Time, Type: e.Type,
+		Removed: e.Removed, Quiet: e.Quiet, Value: e.Value, Seq: e.Position,
+	}
+}
+
+func fromEngineLimits(bucket string, l engine.Limits) store.Limits {
+	return store.Limits{Age: l.Age, Size: l.Size, History: l.History, TombstoneAge: l.Forget, Counted: bucket == Messages}
+}
+
+func toEngineLimits(l store.Limits) engine.Limits {
+	return engine.Limits{Age: l.Age, Size: l.Size, History: l.History, Forget: l.TombstoneAge}
+}

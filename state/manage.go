@@ -1,0 +1,234 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/state/engine"
+)
+
+const (
+	managePoll = 10 * time.Millisecond
+	// electionWait is how long Promote gives the remaining voters to elect a primary by themselves.
+	electionWait = 5 * time.Second
+)
+
+// Move makes another node the primary of a function's state, and returns once it is. It must be called on the present
+// primary. No write is lost. The choice is permanent: after a failover, the state returns to that node.
+func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) error {
+	if err := s.move(ctx, function, to); err != nil {
+		return fmt.Errorf("move the state of %s: %w", function, err)
+	}
+	return nil
+}
+
+func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) error {
+	if h := latestHome(s.cfg.View(), function); h == nil || h.Node != s.cfg.Self.ID {
+		return fmt.Errorf("%s is not its home", s.cfg.Self.ID)
+	}
+	if err := checkDestination(s.cfg.View(), function, to); err != nil && to != s.cfg.Self.ID {
+		return err
+	}
+	g, err := s.awaitLeadership(ctx, function)
+	if err != nil {
+		return err
+	}
+	for began := time.Now(); ; {
+		err := propose(ctx, g, store.Op{Kind: store.OpSetPrimary, Key: string(to)})
+		if err == nil {
+			break
+		}
+		if !errors.Is(err, replica.ErrNotLeader) || time.Since(began) > failoverWait || !pause(ctx, managePoll) {
+			return err
+		}
+	}
+	for unavailableSince := time.Now(); ; {
+		v := s.cfg.View()
+		if h := latestHome(v, function); h != nil && h.Node == to {
+			return nil
+		}
+		if err := checkDestination(v, function, to); err == nil {
+			unavailableSince = time.Now()
+		} else if time.Since(unavailableSince) > failoverWait {
+			return fmt.Errorf("%w; the move continues when that changes", err)
+		}
+		if !pause(ctx, managePoll) {
+			return fmt.Errorf("%s has not taken over yet, but the move continues: %w", to, context.Cause(ctx))
+		}
+	}
+}
+
+func checkDestination(v *perigee.View, function string, to perigee.NodeID) error {
+	p := v.Observed.Nodes[to]
+	if p == nil {
+		return fmt.Errorf("there is no node %s", to)
+	}
+	switch rule, allowed := mayStore(v, function, p.NodeClaims); {
+	case !allowed:
+		return fmt.Errorf("%s may not have it: %s", to, rule)
+	case v.Desired.Functions[function] == nil:
+		return errors.New("the function was removed, so its placement rules are unknown: deploy it again, or export its buckets")
+	case runsEarlierRelease(v, to):
+		return fmt.Errorf("%s runs an earlier release: upgrade it first", to)
+	case !isAvailable(v, p):
+		return fmt.Errorf("%s is down, stopping or out of disk space: see `perigee node ls`", to)
+	}
+	return nil
+}
+
+// HandOn transfers all leaderships to other nodes before this node stops. They return when it is back.
+func (s *Service) HandOn(ctx context.Context) {
+	s.leaving.Store(true)
+	st := s.storage.Load()
+	if st == nil {
+		return
+	}
+	st.host.Replan()
+	for _, g := range st.host.Groups() {
+		for !s.mayStop(g) {
+			if !pause(ctx, managePoll) {
+				s.log.Warn("stopping while still the primary of a function's state", "function", g.Name())
+				break
+			}
+		}
+	}
+}
+
+// mayStop reports whether a group no longer needs this node, or has no way to do without it.
+func (s *Service) mayStop(g *replica.Group) bool {
+	v, status, self := s.cfg.View(), g.Status(), s.cfg.Self.ID
+	if status.IsLeader {
+		leader := s.plan(g.Name(), status).Leader
+		return leader == "" || leader == self
+	}
+	h, me := latestHome(v, g.Name()), status.Member(self)
+	switch {
+	case h == nil || me == nil || status.Fault != nil || s.replicaOf(v, g.Name()) != g:
+		return true
+	case status.Leader == "":
+		return h.Node != self || time.Since(status.Leaderless) > shortWait
+	}
+	// A standby that is taking over needs this node's vote to complete the change.
+	return h.Node != self && !(me.Voter && status.Voters() == 2) || !isAvailable(v, v.Observed.Nodes[status.Leader])
+}
+
+// Promote makes this node's copy of a function's state the primary without the consent of the other replicas. It is for
+// a lost primary without automatic failover, and for a lost majority. Writes that only other replicas have are set aside
+// on their disks. Without force, Promote does nothing if the group has a working primary, and refuses a copy that is
+// known to be incomplete.
+func (s *Service) Promote(ctx context.Context, function string, force bool) error {
+	if err := s.promote(ctx, function, force); err != nil {
+		return fmt.Errorf("promote the state of %s: %w", function, err)
+	}
+	return nil
+}
+
+func (s *Service) promote(ctx context.Context, function string, force bool) error {
+	self, h := s.cfg.Self.ID, latestHome(s.cfg.View(), function)
+	if h == nil {
+		return errors.New("it has none")
+	}
+	if rule, ok := mayStore(s.cfg.View(), function, s.cfg.Self); !ok && h.Node != self && s.replicaOf(s.cfg.View(), function) == nil {
+		return fmt.Errorf("%s may not have it: %s", self, rule)
+	}
+	st, err := s.awaitStorage(ctx)
+	if err != nil {
+		return err
+	}
+	g := s.replicaOf(s.cfg.View(), function)
+	if g == nil || !g.Status().HasData {
+		return s.promoteLegacyCopy(ctx, st, function, h, force)
+	}
+	if !errors.Is(g.Status().Fault, store.ErrDamaged) {
+		if s.hasWorkingPrimary(ctx, g, force) {
+			return nil
+		}
+	} else if !force {
+		return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
+	}
+	generation := max(nextGeneration(latestHome(s.cfg.View(), function)), g.Status().Group>>randomBits+1)
+	lostKeys, err := st.host.Promote(function, newGroupID(generation), generation)
+	if err != nil {
+		return err
+	}
+	s.log.Warn("this node was promoted to the primary of a function's state", "function", function, "before", h.Node, "unreadable_keys", lostKeys)
+	return s.announceNewGroup(ctx, function)
+}
+
+// hasWorkingPrimary reports whether a promotion is unnecessary. With force, only this node counts as a primary.
+func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force bool) bool {
+	for began := time.Now(); ; {
+		status := g.Status()
+		if status.IsLeader {
+			probe, cancel := context.WithTimeout(ctx, shortWait)
+			err := g.Barrier(probe)
+			if cancel(); err == nil {
+				return true
+			}
+		} else if force || status.Voters() == 1 && status.Leader != s.cfg.Self.ID {
+			return false
+		} else if status.Leader != "" && g.Confirmed().After(began) {
+			return true
+		}
+		if time.Since(began) > electionWait || !pause(ctx, managePoll) {
+			return ctx.Err() != nil
+		}
+	}
+}
+
+// promoteLegacyCopy promotes a copy that this node made under an earlier release, or else empty buckets.
+func (s *Service) promoteLegacyCopy(ctx context.Context, st *storage, function string, h *perigee.Home, force bool) error {
+	self := s.cfg.Self.ID
+	if h.Node == self && isLegacyHome(h) {
+		return nil // it is being converted
+	}
+	buckets, err := s.legacyBuckets(function)
+	if err != nil {
+		return err
+	}
+	buckets = slices.DeleteFunc(buckets, func(b *engine.Bucket) bool { return b.Info().Role == legacyAside })
+	switch {
+	case len(buckets) == 0 && (!force || h.Standby != self):
+		return fmt.Errorf("%s has no copy of it: if it is the standby, --force starts with empty buckets", self)
+	case !force:
+		return fmt.Errorf("the copy on %s was made by an earlier release and lacks all writes since that node's upgrade: --force promotes it anyway", self)
+	}
+	return s.convertToGroup(ctx, st, function, nextGeneration(h)+1, buckets) // + 1 supersedes a conversion by the old primary
+}
+
+// serveReplace promotes a standby at the request of its primary, which has lost its own copy. That cannot leave two
+// primaries.
+func (s *Service) serveReplace(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
+	function := r.PathValue("function")
+	v := s.cfg.View()
+	h, g := latestHome(v, function), s.replicaOf(v, function)
+	if h == nil || g == nil || h.Node != peer.ID {
+		return respondDone(r, errors.New("this node is not the standby"))
+	}
+	if status := g.Status(); status.Voters() != 1 || status.Member(peer.ID) == nil || !status.Member(peer.ID).Voter {
+		return respondDone(r, errors.New("the group elects a new primary by itself"))
+	}
+	return respondDone(r, s.Promote(r.Context(), function, false))
+}
+
+func (s *Service) serveMove(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	return respondDone(r, s.Move(r.Context(), r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))))
+}
+
+func (s *Service) servePromote(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	return respondDone(r, s.Promote(r.Context(), r.PathValue("function"), r.URL.Query().Get("force") != ""))
+}
+
+func respondDone(r *http.Request, err error) (*http.Response, error) {
+	if err != nil {
+		return nil, newProblem(http.StatusConflict, "%v", err)
+	}
+	return respond(r, http.StatusNoContent, http.Header{}, nil), nil
+}

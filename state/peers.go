@@ -1,0 +1,205 @@
+package state
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/state/engine"
+)
+
+// responseStall is how long a peer may take to read one more value of a response.
+const responseStall = time.Minute
+
+// peerHandler serves a request from another node.
+type peerHandler func(r *http.Request, peer perigee.NodeClaims) (*http.Response, error)
+
+// Handle registers the routes for other nodes.
+func (s *Service) Handle(mux *http.ServeMux) {
+	s.handlePeers(mux, func(r *http.Request) (perigee.NodeClaims, bool) { return s.cfg.Peer(r) })
+}
+
+func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (perigee.NodeClaims, bool)) {
+	for pattern, serve := range map[string]peerHandler{
+		"/buckets/{function}/{bucket}":          s.fromAllowedNode(s.serveForwarded), // ?uri= is the guest's URL
+		"POST /state/found/{function}":          s.fromAllowedNode(s.serveFound),
+		"POST /state/log/{function}":            s.fromAllowedNode(s.serveDumpPart),
+		"GET /state/export/{function}/{id}":     s.fromAllowedNode(s.serveExport),
+		"POST /state/move/{function}":           s.serveMove,
+		"POST /state/promote/{function}":        s.servePromote,
+		"POST /state/replace/{function}":        s.serveReplace,
+		"GET /state/kept":                       s.serveKept,
+		"GET /state/replication/{function}":     s.serveReplication,
+		"POST /state/raft/{kind}/{function...}": s.serveReplica,
+	} {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			peer, ok := identify(r)
+			writeResponseOf(w, r, func() (*http.Response, error) {
+				if !ok {
+					return nil, newProblem(http.StatusForbidden, "only nodes may ask for state")
+				}
+				if s.released.Load() {
+					return s.relayToSuccessor(r, peer)
+				}
+				return serve(r, peer)
+			})
+		})
+	}
+}
+
+func writeResponseOf(w http.ResponseWriter, r *http.Request, serve func() (*http.Response, error)) {
+	setDeadline := http.NewResponseController(w).SetWriteDeadline
+	_ = setDeadline(time.Time{}) // a move takes as long as the state is large
+	resp, err := serve()
+	if err != nil {
+		resp = errorResponse(r, err)
+	}
+	defer resp.Body.Close()
+	maps.Copy(w.Header(), resp.Header)
+	w.WriteHeader(resp.StatusCode)
+	for err = nil; err == nil; _, err = io.CopyN(w, resp.Body, engine.MaxValue) {
+		_ = setDeadline(time.Now().Add(responseStall))
+	}
+	if err != io.EOF { // the peer must not mistake a part for the whole
+		panic(http.ErrAbortHandler)
+	}
+}
+
+// fromAllowedNode refuses requests from nodes through which the function's values may not pass.
+func (s *Service) fromAllowedNode(serve peerHandler) peerHandler {
+	return func(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
+		if err := Allows(s.cfg.View(), r.PathValue("function"), peer); err != nil {
+			return nil, err
+		}
+		return serve(r, peer)
+	}
+}
+
+// serveForwarded serves a request from a guest on another node.
+func (s *Service) serveForwarded(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	function, bucket := r.PathValue("function"), r.PathValue("bucket")
+	r, err := receiveForwarded(r)
+	if err != nil {
+		return nil, err
+	}
+	if !isRead(r) && r.Header.Get(headerRequestID) == "" { // an earlier release, which cannot repeat a write safely
+		return s.do(function, bucket, r)
+	}
+	v := s.cfg.View()
+	if maxAge, ok := maxStale(r); ok {
+		if resp := s.serveStale(v, function, bucket, r, maxAge); resp != nil {
+			return resp, nil
+		}
+	}
+	if primary := s.primaryOf(v, function); primary != s.cfg.Self.ID {
+		return nil, &retryError{text: fmt.Sprintf("%s is not the primary of the state of %s", s.cfg.Self.ID, function), primary: primary}
+	}
+	return s.serveLocal(function, bucket, r)
+}
+
+func (s *Service) serveFound(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	return respond(r, http.StatusNoContent, http.Header{}, nil), s.Found(r.Context(), r.PathValue("function"))
+}
+
+// callReplica implements replica.Config.Call.
+func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind replica.CallKind, function string, body io.Reader) ([]byte, error) {
+	if err := checkReplicaCall(s.cfg.View(), kind, function, s.cfg.Self.ID, to); err != nil {
+		return nil, err
+	}
+	link := s.cfg.Control
+	if kind == replica.CallSnapshot {
+		link = s.cfg.Bulk
+	}
+	return request(ctx, link(to), http.MethodPost, "/state/raft/"+string(kind)+"/"+function, body)
+}
+
+func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
+	v, kind, function := s.cfg.View(), replica.CallKind(r.PathValue("kind")), r.PathValue("function")
+	if err := checkReplicaCall(v, kind, function, peer.ID, s.cfg.Self.ID); err != nil {
+		return nil, err
+	}
+	if kind != replica.CallMessages {
+		if _, ok := mayStore(v, function, s.cfg.Self); !ok || perigee.CheckLabel(function) != nil {
+			return nil, newProblem(http.StatusForbidden, "%s may not store the state of %.80q", s.cfg.Self.ID, function)
+		}
+		if err := s.cfg.Full(); err != nil {
+			return nil, newProblem(http.StatusInsufficientStorage, "%v", err)
+		}
+	}
+	st, err := s.open()
+	if err != nil {
+		return nil, err
+	}
+	response, err := st.host.Serve(r.Context(), peer.ID, kind, function, checkedReader{r.Body, func() error {
+		if kind == replica.CallSnapshot {
+			if err := s.cfg.Full(); err != nil {
+				return err
+			}
+		}
+		return checkReplicaCall(s.cfg.View(), kind, function, peer.ID, s.cfg.Self.ID)
+	}})
+	return respond(r, http.StatusOK, http.Header{}, response), err
+}
+
+// checkReplicaCall is evaluated by both the sender and the receiver of replication traffic.
+func checkReplicaCall(v *perigee.View, kind replica.CallKind, function string, from, to perigee.NodeID) error {
+	for _, id := range []perigee.NodeID{from, to} {
+		if p := v.Observed.Nodes[id]; p != nil && p.Twin != "" { // the two machines would vote under one member ID
+			return newProblem(http.StatusConflict, "%s runs on two machines: stop one of them", id)
+		}
+	}
+	if kind == replica.CallMessages {
+		return nil
+	}
+	if _, ok := mayStoreOn(v, function, to); !ok || v.Desired.Functions[function] == nil {
+		return newProblem(http.StatusForbidden, "%s may not store the state of %.80q", to, function)
+	}
+	return nil
+}
+
+// checkedReader ends a long stream when the conditions under which it was accepted no longer hold.
+type checkedReader struct {
+	io.Reader
+	check func() error
+}
+
+func (r checkedReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if err := r.check(); err != nil {
+		return 0, err
+	}
+	return n, err
+}
+
+// maxResponseBytes bounds the responses that request reads. The largest is a part of a dump.
+const maxResponseBytes = 64 << 20
+
+// request sends a request to another node and returns the body of a successful response.
+func request(ctx context.Context, link http.RoundTripper, method, target string, body io.Reader) ([]byte, error) {
+	r, err := http.NewRequestWithContext(ctx, method, "http://perigee"+target, body)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := link.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(data) > maxResponseBytes:
+		return nil, errors.New("the response is too large")
+	case resp.StatusCode/100 != 2:
+		return nil, newProblem(resp.StatusCode, "%s", bytes.TrimSpace(data))
+	}
+	return data, nil
+}

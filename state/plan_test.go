@@ -1,0 +1,72 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/store"
+)
+
+func TestPlan(t *testing.T) {
+	// A node is written as ID[:FLAG...]. The first one leads, and the policy allows only Europe.
+	for _, tt := range []struct {
+		name, nodes, survive, preferred string
+		async                           bool
+		want                            string // leader, voters, learners
+	}{
+		{name: "one node", nodes: "fra-1:member wdc-1", want: "fra-1 [fra-1] []"},
+		{name: "two nodes", nodes: "fra-1:member mad-1 wdc-1", want: "fra-1 [fra-1] [mad-1]"},
+		{name: "the nearest three", nodes: "fra-1:member mad-1 ams-1 fra-2", want: "fra-1 [ams-1 fra-1 fra-2] []"},
+		{name: "survive region", nodes: "fra-1:member mad-1 ams-1 fra-2", survive: "region", want: "fra-1 [ams-1 fra-1 mad-1] []"},
+		{name: "survive zone", nodes: "fra-1:member fra-2 fra-3:b ams-1", survive: "zone", want: "fra-1 [ams-1 fra-1 fra-3] []"},
+		{name: "async prefers another region", nodes: "fra-1:member fra-2 ams-1 mad-1", async: true, want: "fra-1 [fra-1] [ams-1]"},
+		{name: "unsuitable nodes", nodes: "fra-1:member fra-2:old fra-3:full fra-4:dead mad-1", want: "fra-1 [fra-1] [mad-1]"},
+		{name: "a reboot changes nothing", nodes: "fra-1:member fra-2:member:silent fra-3:member mad-1", want: "fra-1 [fra-1 fra-2 fra-3] []"},
+		{name: "a lost member is replaced", nodes: "fra-1:member fra-2:member:gone fra-3:member mad-1", want: "fra-1 [fra-1 fra-3 mad-1] []"},
+		{name: "a lost member stays without a spare", nodes: "fra-1:member fra-2:member:gone fra-3:member", want: "fra-1 [fra-1 fra-2 fra-3] []"},
+		{name: "equal nodes do not displace members", nodes: "fra-1:member fra-2 fra-3 fra-4:member fra-5:member", want: "fra-1 [fra-1 fra-4 fra-5] []"},
+		{name: "the preferred node is down", nodes: "ams-1:member fra-1:member:silent par-1:member", preferred: "fra-1", want: "ams-1 [ams-1 fra-1 par-1] []"},
+		{name: "the preferred node is back", nodes: "ams-1:member fra-1:member", preferred: "fra-1", want: "fra-1 [fra-1] [ams-1]"},
+		{name: "a forbidden leader", nodes: "wdc-1:member mad-1:member", want: "mad-1 [mad-1] []"},
+		{name: "nowhere to go", nodes: "wdc-1:member", want: " [] []"},
+	} {
+		policy := perigee.Policy{Residency: []string{"eu"}, Survive: tt.survive}
+		p := planner{function: function, now: time.Now(), async: tt.async, status: replica.Status{Settings: store.Settings{Primary: tt.preferred}}, view: &perigee.View{
+			Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{function: {Placement: &policy}}},
+			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
+		}}
+		for i, node := range strings.Fields(tt.nodes) {
+			flags := strings.Split(node, ":")
+			has := func(flag string) bool { return slices.Contains(flags, flag) }
+			peer := &perigee.Peer{NodeClaims: claims(perigee.NodeID(flags[0])), State: perigee.NodeAlive, Row: perigee.Row{Full: has("full"), Version: "x", Manifests: raftLevel}}
+			m := replica.Member{Node: peer.ID}
+			switch {
+			case has("b"):
+				peer.Zone = "b"
+			case has("old"):
+				peer.Manifests--
+			case has("dead"):
+				peer.State = perigee.NodeDead
+			case has("silent"):
+				m.SilentSince = p.now.Add(-replaceAfter / 2)
+			case has("gone"):
+				m.SilentSince = p.now.Add(-2 * replaceAfter)
+			}
+			if p.view.Observed.Nodes[peer.ID] = peer; has("member") {
+				p.status.Members = append(p.status.Members, m)
+			}
+			if i == 0 {
+				p.self = peer.NodeClaims
+			}
+		}
+		target := p.target()
+		if got := fmt.Sprintf("%s %v %v", target.Leader, slices.Sorted(slices.Values(target.Voters)), target.Learners); got != tt.want {
+			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
+		}
+	}
+}

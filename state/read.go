@@ -1,0 +1,90 @@
+package state
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/store"
+)
+
+// reader serves GET and HEAD requests.
+type reader struct {
+	keyspace
+	listings *listings
+}
+
+func (b reader) hasValue(e *store.Entry) bool { return e.HasValue(b.limits(), time.Now()) }
+
+func (b reader) serve(r *http.Request) (*http.Response, error) {
+	key, err := keyOf(r.URL)
+	switch q := r.URL.Query(); {
+	case err != nil:
+		return nil, err
+	case key == "" && q.Has("changes"):
+		return b.serveChanges(r)
+	case key == "" && q.Has("order"):
+		return b.serveListByKey(r)
+	case key == "":
+		return b.serveList(r)
+	case q.Has("history"):
+		return b.serveHistory(r, key)
+	default:
+		return b.serveValue(r, key, q.Get("version"))
+	}
+}
+
+func (b reader) serveValue(r *http.Request, key, version string) (*http.Response, error) {
+	var e *store.Entry
+	var err error
+	if version == "" {
+		e, err = b.get(key)
+	} else {
+		e, err = b.getVersion(key, `"`+strings.Trim(version, `"`)+`"`)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !b.hasValue(e) {
+		return nil, newProblem(http.StatusNotFound, "%.80q has no value", key)
+	}
+	h := validators(e.Version, e.Time)
+	if tags := entityTags(r.Header, "If-Match"); len(tags) > 0 && !store.Matches(tags, e) {
+		return respond(r, http.StatusPreconditionFailed, h, nil), nil
+	}
+	if store.Matches(entityTags(r.Header, "If-None-Match"), e) {
+		return respond(r, http.StatusNotModified, h, nil), nil
+	}
+	h.Set("Content-Type", cmp.Or(e.Type, defaultType))
+	return respond(r, http.StatusOK, h, e.Value), nil
+}
+
+func validators(v store.Version, modified time.Time) http.Header {
+	return http.Header{"Etag": {v.ETag()}, "Last-Modified": {modified.UTC().Format(http.TimeFormat)}}
+}
+
+// serveHistory serves GET /KEY?history with the stored versions, newest first.
+func (b reader) serveHistory(r *http.Request, key string) (*http.Response, error) {
+	list, err := b.history(key)
+	if err != nil {
+		return nil, err
+	}
+	out := List{Keys: []Listed{}}
+	for _, e := range slices.Backward(list) {
+		if b.hasValue(e) {
+			out.Keys = append(out.Keys, listed(e))
+		}
+	}
+	return respondJSON(r, out)
+}
+
+func respondJSON(r *http.Request, v any) (*http.Response, error) {
+	body, err := json.Marshal(v)
+	if err != nil {
+		return nil, err
+	}
+	return respond(r, http.StatusOK, http.Header{"Content-Type": {"application/json"}}, append(body, '\n')), nil
+}

@@ -1,0 +1,241 @@
+package state
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/store"
+)
+
+// Replication describes how a function's state is protected at present.
+type Replication struct {
+	Guarantee Guarantee      `json:"guarantee"`
+	Primary   perigee.NodeID `json:"primary"`
+	Replicas  []Replica      `json:"replicas"` // the primary comes first
+	// WriteLatency is the round trip that a write waits for between nodes, in addition to a disk sync. With
+	// GuaranteeMajority, a read that does not allow a stale result waits for it too.
+	WriteLatency perigee.Duration `json:"write_latency"`
+	Changing     bool             `json:"changing,omitempty"` // replicas are being added, removed or exchanged
+	Warning      string           `json:"warning,omitempty"`  // why the protection is weaker than it should be
+}
+
+// Guarantee says when a write is acknowledged, and what the loss of the primary means.
+type Guarantee string
+
+// The guarantees, from the strongest to the weakest.
+const (
+	GuaranteeMajority Guarantee = "majority" // on two of three disks; failover is automatic
+	GuaranteeStandby  Guarantee = "standby"  // on both disks while the standby is reachable; failover is manual
+	GuaranteeAsync    Guarantee = "async"    // on the primary's disk; failover is manual and can lose the last writes
+	GuaranteeSingle   Guarantee = "single"   // on the only disk
+)
+
+// Replica is a copy of a function's state.
+type Replica struct {
+	Node    perigee.NodeID `json:"node"`
+	Voter   bool           `json:"voter"`
+	Current bool           `json:"current"` // it is reachable and up to date
+}
+
+// String explains the guarantee and its cost in one sentence.
+func (r Replication) String() string {
+	var others []string
+	for _, c := range r.Replicas {
+		if c.Node != r.Primary {
+			others = append(others, string(c.Node))
+		}
+	}
+	nodes, latency := fmt.Sprintf("primary %s, copied to %s", r.Primary, strings.Join(others, " and ")), max(time.Duration(r.WriteLatency).Round(time.Millisecond), time.Millisecond)
+	switch r.Guarantee {
+	case GuaranteeMajority:
+		return fmt.Sprintf("%s; a write waits for a majority (about %v), and failover is automatic", nodes, latency)
+	case GuaranteeStandby:
+		return fmt.Sprintf("%s; a write waits for both (about %v), and failover is manual until a third node is allowed", nodes, latency)
+	case GuaranteeAsync:
+		return nodes + "; a write waits only for the primary's disk, and failover is manual and can lose the last writes"
+	}
+	return fmt.Sprintf("only on %s; a write waits only for its disk, and losing that disk loses the state", r.Primary)
+}
+
+// Replication asks the primary of a function's state how it is replicated.
+func (s *Service) Replication(ctx context.Context, function string) (Replication, error) {
+	v := s.cfg.View()
+	h, err := Home(v, function)
+	if h == nil {
+		return Replication{}, err
+	}
+	if isLegacyHome(h) {
+		return legacyReplication(v, function, h), nil
+	}
+	primary := s.primaryOf(v, function)
+	if primary == s.cfg.Self.ID {
+		return s.localReplication(v, function)
+	}
+	var r Replication
+	body, err := request(ctx, s.cfg.Control(primary), http.MethodGet, "/state/replication/"+function, nil)
+	if err != nil {
+		return r, fmt.Errorf("ask %s about the state of %s: %w", primary, function, err)
+	}
+	return r, json.Unmarshal(body, &r)
+}
+
+func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	replication, err := s.localReplication(s.cfg.View(), r.PathValue("function"))
+	if err != nil {
+		return nil, err
+	}
+	return respondJSON(r, replication)
+}
+
+func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replication {
+	r := Replication{Guarantee: GuaranteeSingle, Primary: h.Node, Replicas: []Replica{{h.Node, true, true}}}
+	switch {
+	case h.Standby == "":
+	case runsEarlierRelease(v, h.Standby) || v.Observed.Nodes[h.Standby] == nil:
+		r.Guarantee, r.Replicas = GuaranteeAsync, append(r.Replicas, Replica{Node: h.Standby, Current: true})
+	case runsEarlierRelease(v, h.Node):
+		r.Warning = fmt.Sprintf("the state of %s has no current copy, because its primary %s runs an earlier release than its standby %s: upgrade %[2]s", function, h.Node, h.Standby)
+	}
+	return r
+}
+
+func (s *Service) localReplication(v *perigee.View, function string) (Replication, error) {
+	g := s.replicaOf(v, function)
+	if g == nil || !g.Status().IsLeader {
+		return Replication{}, retryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
+	}
+	status, self := g.Status(), s.cfg.Self
+	target := s.plan(function, status)
+	r := Replication{Guarantee: GuaranteeSingle, Primary: self.ID, Replicas: []Replica{{self.ID, true, true}}}
+	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
+	for _, m := range status.Members {
+		if m.Node == self.ID {
+			continue
+		}
+		r.Replicas = append(r.Replicas, Replica{m.Node, m.Voter, m.Current})
+		r.Changing = r.Changing || !m.Current && m.SilentSince.IsZero() && !slices.Contains(target.Full, m.Node)
+		if rtt := s.rtt(v, m.Node); m.Current && (m.Voter || status.Voters() == 1) && (r.WriteLatency == 0 || rtt < r.WriteLatency) {
+			r.WriteLatency = rtt
+		}
+	}
+	switch {
+	case status.Voters() > 1:
+		r.Guarantee = GuaranteeMajority
+	case len(r.Replicas) > 1 && target.WaitForLearner:
+		r.Guarantee = GuaranteeStandby
+	case len(r.Replicas) > 1:
+		r.Guarantee, r.WriteLatency = GuaranteeAsync, 0
+	}
+	r.Warning = replicationWarning(v, function, status, target)
+	return r, nil
+}
+
+func (s *Service) rtt(v *perigee.View, node perigee.NodeID) perigee.Duration {
+	if s.cfg.RTT != nil {
+		if rtt, ok := s.cfg.RTT(node); ok {
+			return perigee.Duration(max(rtt, 1))
+		}
+	}
+	return perigee.Duration(estimateRTT(v, s.cfg.Self.Region, cmp.Or(v.Observed.Nodes[node], &perigee.Peer{}).Region))
+}
+
+// replicationWarning explains why a leader's group is less safe than its placement would allow, or returns "".
+func replicationWarning(v *perigee.View, function string, status replica.Status, target replica.Target) string {
+	consequence := "so writes are stored on one node only"
+	if status.Voters() > 1 {
+		consequence = "so the loss of another replica would stop it"
+	}
+	for _, m := range status.Members {
+		switch {
+		case !m.SilentSince.IsZero():
+			return fmt.Sprintf("the replica of the state of %s on %s is unreachable, %s: start %[2]s, or join another allowed node", function, m.Node, consequence)
+		case slices.Contains(target.Full, m.Node) && len(status.Members) > 1:
+			return fmt.Sprintf("the replica of the state of %s on %s is out of disk space, %s: free space there, or join another allowed node", function, m.Node, consequence)
+		case status.LearnerDropped && !m.Voter:
+			return fmt.Sprintf("the standby of the state of %s on %s is behind, %s until it has caught up", function, m.Node, consequence)
+		}
+	}
+	fn := v.Desired.Functions[function]
+	if fn == nil {
+		return ""
+	}
+	if size := len(status.Members); size == 1 || size == 2 && target.WaitForLearner {
+		for _, p := range v.Observed.ByID() {
+			if _, ok := mayStore(v, function, p.NodeClaims); ok && runsEarlierRelease(v, p.ID) && !v.Desired.Revoked[p.ID] {
+				return fmt.Sprintf("the state of %s is not replicated to %s, which runs an earlier release; any copy there is outdated: upgrade %[2]s", function, p.ID)
+			}
+		}
+	}
+	return survivalWarning(v, fn, status)
+}
+
+// survivalWarning reports a failure domain that survive names and that holds a majority of the voters.
+func survivalWarning(v *perigee.View, fn *perigee.Function, status replica.Status) string {
+	survive, voters := fn.Policy().Survive, map[string]int{}
+	for _, m := range status.Members {
+		p := v.Observed.Nodes[m.Node]
+		if p == nil || !m.Voter || !status.Settled || status.Voters() < 3 || survive != perigee.SurviveRegion && survive != perigee.SurviveZone {
+			continue
+		}
+		domain := string(p.Region)
+		if survive == perigee.SurviveZone && p.Zone != "" {
+			domain += "/" + p.Zone
+		}
+		if voters[domain]++; voters[domain] > 1 {
+			return fmt.Sprintf("a majority of the replicas of the state of %s is in %s, so losing that %s needs `perigee state promote` and can lose writes: allow a node in a third %[3]s", fn.Name, domain, survive)
+		}
+	}
+	return ""
+}
+
+// Warnings returns the problems of the state on this node, each with its remedy.
+func (s *Service) Warnings() (warnings []string) {
+	v, self := s.cfg.View(), s.cfg.Self.ID
+	st, err := s.openExisting()
+	if err != nil && !s.upgrading() {
+		return []string{fmt.Sprintf("%s cannot open its state directory: %v", self, err)}
+	}
+	if _, failure := s.legacy.progress(""); failure != nil {
+		warnings = append(warnings, fmt.Sprintf("%s cannot read the state of an earlier release: %v", self, failure))
+	}
+	for function := range v.Desired.Homes {
+		h, g := latestHome(v, function), s.replicaOf(v, function)
+		_, failure := s.legacy.progress(function)
+		switch {
+		case h == nil:
+		case g != nil:
+			warnings = append(warnings, s.replicaWarning(v, function, g.Status()))
+		case h.Node == self && failure != nil:
+			warnings = append(warnings, conversionFailureText(function, self, failure))
+		case h.Node == self && !isLegacyHome(h) && (st != nil || err == nil):
+			warnings = append(warnings, missingText(function, h))
+		case h.Standby == self && isLegacyHome(h):
+			warnings = append(warnings, legacyReplication(v, function, h).Warning)
+		}
+	}
+	slices.Sort(warnings)
+	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })
+}
+
+func (s *Service) replicaWarning(v *perigee.View, function string, status replica.Status) string {
+	switch me := status.Member(s.cfg.Self.ID); {
+	case errors.Is(status.Fault, store.ErrDamaged):
+		return damagedText(function, s.cfg.Self.ID)
+	case status.Fault != nil:
+		return fmt.Sprintf("%s cannot write its replica of the state of %s: %v: check its disk", s.cfg.Self.ID, function, status.Fault)
+	case status.IsLeader:
+		return replicationWarning(v, function, status, status.Target)
+	case status.Leader == "" && me != nil && me.Voter && time.Since(status.Leaderless) > electionWait:
+		return fmt.Sprintf("the state of %s is unavailable because %s reaches no majority of its replicas: start their nodes or, if they are lost, run `perigee state promote %[1]s --at %[2]s`", function, s.cfg.Self.ID)
+	}
+	return ""
+}

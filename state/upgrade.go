@@ -1,0 +1,138 @@
+package state
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// During an upgrade two processes serve requests, but only one owns the state directory. The other one forwards to it
+// over a Unix socket. This release gives the directory up before its successor starts. An earlier release keeps it until
+// it exits.
+
+const (
+	// headerPeer carries the claims of the node whose request the previous process relays.
+	headerPeer = "Perigee-Peer"
+	// resignTimeout bounds the transfer of leaderships before an upgrade.
+	resignTimeout = 2 * time.Second
+)
+
+// Release hands the state directory to the next process of an upgrade. Groups with several voters get another primary
+// first. The others pause until the next process has opened them. Afterwards, the Service forwards its requests.
+func (s *Service) Release() {
+	if st := s.storage.Load(); st != nil {
+		s.handingOver.Store(true)
+		ctx, cancel := context.WithTimeout(context.Background(), resignTimeout)
+		defer cancel()
+		var all sync.WaitGroup
+		for _, g := range st.host.Groups() {
+			all.Go(func() { g.Resign(ctx) })
+		}
+		all.Wait()
+	}
+	s.released.Store(true)
+	s.closeStorage()
+}
+
+func (s *Service) listenForOtherProcess() *http.Server {
+	if s.cfg.Socket == "" {
+		return nil
+	}
+	_ = os.Remove(s.cfg.Socket) // left by a killed process
+	l, err := net.Listen("unix", s.cfg.Socket)
+	if err == nil {
+		l.(*net.UnixListener).SetUnlinkOnClose(false) // the file may belong to the next process by then
+		err = os.Chmod(s.cfg.Socket, 0o600)
+	}
+	if err != nil {
+		s.log.Warn("cannot open the state socket; during an upgrade, some requests to buckets will fail", "err", err)
+		return nil
+	}
+	peers := http.NewServeMux()
+	s.handlePeers(peers, func(r *http.Request) (peer perigee.NodeClaims, ok bool) {
+		return peer, json.Unmarshal([]byte(r.Header.Get(headerPeer)), &peer) == nil
+	})
+	guests := http.NewServeMux()
+	guests.HandleFunc("/{number}/{function}/{bucket}", func(w http.ResponseWriter, r *http.Request) {
+		writeResponseOf(w, r, func() (*http.Response, error) { return s.serveOtherProcess(r) })
+	})
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get(headerPeer) == "" {
+			guests.ServeHTTP(w, r)
+			return
+		}
+		_ = http.NewResponseController(w).EnableFullDuplex() // otherwise an error response waits for an endless request body
+		peers.ServeHTTP(w, r)
+	})}
+	go func() { _ = server.Serve(l) }() // ends with stopListening
+	return server
+}
+
+func (s *Service) stopListening(server *http.Server) {
+	if server != nil {
+		_ = os.Remove(s.cfg.Socket)
+		_ = server.Close() // the other process repeats its requests
+	}
+}
+
+func (s *Service) serveOtherProcess(r *http.Request) (*http.Response, error) {
+	function, bucket := r.PathValue("function"), r.PathValue("bucket")
+	r, err := receiveForwarded(r)
+	if err != nil {
+		return nil, err
+	}
+	if r.Header.Get(headerRequestID) == "" {
+		return s.do(function, bucket, r)
+	}
+	return s.route(function, bucket, r)
+}
+
+func (s *Service) otherProcess() http.RoundTripper {
+	return &http.Transport{DisableKeepAlives: true, DisableCompression: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", s.cfg.Socket)
+	}}
+}
+
+// forwardToOtherProcess sends a bucket request to the process that owns the directory.
+func (s *Service) forwardToOtherProcess(function, bucket string, r *http.Request) (*http.Response, error) {
+	h, toPredecessor := latestHome(s.cfg.View(), function), !s.released.Load()
+	if h == nil || toPredecessor && (usesNewFeature(r) || !isLegacyHome(h)) {
+		return nil, retryLater("%s is being upgraded", s.cfg.Self.ID)
+	}
+	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("/%d/%s/%s", h.Number, function, bucket), r))
+	if err == nil {
+		resp.Request = r
+		return checkRedirect(resp)
+	}
+	failure := retryLater("%s is being upgraded, and the process that has the state did not answer: %v", s.cfg.Self.ID, err)
+	if dial, ok := errors.AsType[*net.OpError](err); toPredecessor && !isRead(r) && !(ok && dial.Op == "dial") {
+		return nil, unavailable(r, errors.New(failure.text)) // an earlier release records no request IDs
+	}
+	return nil, failure
+}
+
+// relayToSuccessor passes on a request from a node that is still connected to this process.
+func (s *Service) relayToSuccessor(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
+	claims, err := json.Marshal(peer)
+	if err != nil {
+		return nil, err
+	}
+	out := r.Clone(r.Context())
+	out.RequestURI, out.URL.Scheme, out.URL.Host, out.Host = "", "http", "perigee", "perigee"
+	out.Header.Set(headerPeer, string(claims))
+	resp, err := s.otherProcess().RoundTrip(out)
+	if dial, ok := errors.AsType[*net.OpError](err); err != nil && (ok && dial.Op == "dial" || isRead(r) || r.Header.Get(headerRequestID) != "") {
+		return nil, retryLater("%s is being upgraded", s.cfg.Self.ID)
+	} else if err != nil {
+		return nil, newProblem(http.StatusServiceUnavailable, "%s is being upgraded, and its new process did not answer: %v", s.cfg.Self.ID, err)
+	}
+	return resp, nil
+}

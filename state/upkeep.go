@@ -1,0 +1,114 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/store"
+)
+
+const (
+	// keepRemoved is how long a bucket outlives its declaration. Declaring it again in that time brings it back.
+	keepRemoved = 30 * 24 * time.Hour
+	// sweepDelay lets expired entries accumulate, so that a steady trickle of them does not keep a group awake.
+	sweepDelay = 10 * time.Second
+	// keepDamaged is how long a damaged copy stays on a node that does not get a new one.
+	keepDamaged = 7 * 24 * time.Hour
+)
+
+// keepUp starts the writes that a function's buckets need, if any. It runs at the primary.
+func (r *reconciler) keepUp(v *perigee.View, g *replica.Group, now time.Time, last upkeepState) upkeepState {
+	function := g.Name()
+	next := upkeepState{applied: g.Status().Applied, rollingOut: r.fallback(v, v.Desired.Functions[function]) != nil}
+	if last.rollingOut && !next.rollingOut { // no record marks the end of a rollout, which may change the replication mode
+		if st := r.storage.Load(); st != nil {
+			st.host.Replan()
+		}
+	}
+	summary, err := g.Summary()
+	if err != nil {
+		return next // the replica reports its own faults
+	}
+	if !summary.NextSweep.IsZero() {
+		next.due = summary.NextSweep.Add(sweepDelay)
+	}
+	if len(r.bucketChanges(v, function, summary.Buckets, now)) == 0 && (next.due.IsZero() || now.Before(next.due)) {
+		return next
+	}
+	r.jobs.start("upkeep", function, func(ctx context.Context) {
+		if err := r.applyUpkeep(ctx, g, now); err != nil && ctx.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
+			r.log.Warn("cannot update buckets or delete expired keys; retrying", "function", function, "err", err)
+		}
+	})
+	next.due = now // check the result
+	return next
+}
+
+func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Time) error {
+	for {
+		summary, err := g.Summary()
+		if err != nil {
+			return err
+		}
+		ops := s.bucketChanges(s.cfg.View(), g.Name(), summary.Buckets, now)
+		if !summary.NextSweep.IsZero() && summary.NextSweep.Before(now) && summary.NextSweep.Before(time.Now()) {
+			ops = append(ops, store.Op{Kind: store.OpSweep})
+		}
+		if len(ops) == 0 {
+			return nil
+		}
+		if err := propose(ctx, g, ops...); err != nil {
+			return err
+		}
+	}
+}
+
+// bucketChanges returns the operations that make a function's buckets match its manifest.
+func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*store.Bucket, now time.Time) (ops []store.Op) {
+	for _, b := range buckets {
+		limits, declared := b.Limits, false
+		if m, frozen := s.manifestFor(v, function, b.Name); m != nil {
+			if limits, declared = s.declared(m, b.Name); frozen {
+				limits = b.Limits
+			}
+		}
+		switch {
+		case declared && (limits != b.Limits || !b.Removed.IsZero()):
+			ops = append(ops, store.Op{Kind: store.OpConfigure, Bucket: b.Name, Limits: limits})
+		case declared:
+		case b.Removed.IsZero():
+			ops = append(ops, store.Op{Kind: store.OpRetire, Bucket: b.Name})
+		case now.Sub(b.Removed) > keepRemoved:
+			ops = append(ops, store.Op{Kind: store.OpDrop, Bucket: b.Name})
+		}
+	}
+	if fn := v.Desired.Functions[function]; fn != nil && s.fallback(v, fn) == nil {
+		for name := range fn.Live.Manifest.State { // so that they are listed before their first write
+			limits, declared := s.declared(&fn.Live.Manifest, name)
+			if declared && !slices.ContainsFunc(buckets, func(b *store.Bucket) bool { return b.Name == name }) {
+				ops = append(ops, store.Op{Kind: store.OpConfigure, Bucket: name, Limits: limits})
+			}
+		}
+	}
+	return ops
+}
+
+// cleanUp deletes damaged copies that are no longer needed, and starts the databases of an offline restore.
+func (s *Service) cleanUp(ctx context.Context, st *storage) {
+	unused, err := st.host.Unused()
+	v := s.cfg.View()
+	for _, stored := range unused {
+		h := latestHome(v, stored.Name)
+		_, allowed := mayStore(v, stored.Name, s.cfg.Self)
+		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || time.Since(stored.Since) > keepDamaged) {
+			err = errors.Join(err, st.host.Delete(stored.Dir))
+		}
+	}
+	if err := errors.Join(err, s.foundRestored(ctx, st)); err != nil && ctx.Err() == nil {
+		s.log.Warn("maintenance of the state directory failed; retrying", "err", err)
+	}
+}
