@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,7 @@ const (
 	// A follower campaigns after one to two times electionTicks without a leader. The timeout is five times the longest
 	// round trip on Earth, and short enough for a failover within five seconds.
 	electionTicks = 15
+	verifyTicks   = 50 // how long a sole voter waits for a learner whose node is reachable
 	replanTicks   = 10
 	restartDelay  = time.Second // after a storage error
 	maxTermJump   = 1 << 16
@@ -39,6 +41,8 @@ type Group struct {
 	confirmed atomic.Int64 // when the replica last knew that it was up to date, in Unix nanoseconds
 	// soleVoter is set while no other replica can commit anything, so that reads need no round trip.
 	soleVoter atomic.Bool
+	// unverified is set from the start of a sole voter until a learner has shown that its files are not an old copy.
+	unverified atomic.Bool
 
 	signal chan struct{} // has a value when there are tasks
 	done   chan struct{} // closed when the goroutine has ended
@@ -86,6 +90,7 @@ func (h *Host) start(name string, db *store.DB, state persistentState) {
 		signal: make(chan struct{}, 1), done: make(chan struct{}), changed: make(chan struct{}), routes: map[uint64]perigee.NodeID{},
 	}
 	g.db.Store(db)
+	g.unverified.Store(state.Config.isSoleVoter(g.id) && len(state.Config.Learners) > 0)
 	g.publish()
 	h.mu.Lock()
 	h.groups[name] = g
@@ -112,9 +117,12 @@ func (g *Group) enqueue(task func()) {
 
 // SetAside stops the replica and keeps its data for export, because another group has taken its place.
 func (g *Group) SetAside() {
-	if g.Status().HasData {
+	switch s := g.Status(); {
+	case errors.Is(s.Fault, store.ErrDamaged):
+		g.end(moveToDamaged)
+	case s.HasData:
 		g.end(moveAside)
-	} else {
+	default:
 		g.end(deleteFiles)
 	}
 }
@@ -243,6 +251,9 @@ func (g *Group) restart() error {
 
 func (g *Group) tick() error {
 	g.ticks++
+	if g.unverified.Load() && (g.ticks > verifyTicks || !slices.ContainsFunc(g.state.Config.Learners, g.responsive)) {
+		g.unverified.Store(false)
+	}
 	if g.node == nil {
 		if time.Now().Before(g.restartAt) {
 			return nil

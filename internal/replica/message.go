@@ -96,6 +96,9 @@ func (g *Group) receiveRaft(e envelope) {
 	if g.detectRollback(e, m) {
 		return
 	}
+	if g.isLeader() {
+		g.unverified.Store(false)
+	}
 	if !isRoutine(m) || !g.isLeader() {
 		g.wake()
 	}

@@ -84,6 +84,9 @@ func (g *Group) LeaderChanged() <-chan struct{} {
 // of one message. It is zero if that has not been known since the process started.
 func (g *Group) Confirmed() time.Time {
 	s := g.status.Load()
+	if g.unverified.Load() {
+		return time.Time{}
+	}
 	if g.soleVoter.Load() {
 		return time.Now()
 	}
