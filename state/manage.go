@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -203,8 +204,8 @@ func (s *Service) promoteLegacyCopy(ctx context.Context, st *storage, function s
 	return s.convertToGroup(ctx, st, function, nextGeneration(h)+1, buckets) // + 1 supersedes a conversion by the old primary
 }
 
-// serveReplace promotes a standby at the request of its primary, which has lost its own copy. That cannot leave two
-// primaries.
+// serveReplace promotes a standby at the request of its primary, whose own copy is lost or damaged. That cannot leave
+// two primaries.
 func (s *Service) serveReplace(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
 	function := r.PathValue("function")
 	v := s.cfg.View()
@@ -214,6 +215,9 @@ func (s *Service) serveReplace(r *http.Request, peer perigee.NodeClaims) (*http.
 	}
 	if status := g.Status(); status.Voters() != 1 || status.Member(peer.ID) == nil || !status.Member(peer.ID).Voter {
 		return respondDone(r, errors.New("the group elects a new primary by itself"))
+	}
+	if applied, err := strconv.ParseUint(r.URL.Query().Get("applied"), 10, 64); err != nil || g.Status().Applied < applied {
+		return respondDone(r, errors.New("the standby is behind the damaged copy"))
 	}
 	return respondDone(r, s.Promote(r.Context(), function, false))
 }

@@ -117,6 +117,9 @@ func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind repli
 	if kind == replica.CallSnapshot {
 		link = s.cfg.Bulk
 	}
+	if link == nil {
+		return nil, errors.New("the state service is configured without peers")
+	}
 	return request(ctx, link(to), http.MethodPost, "/state/raft/"+string(kind)+"/"+function, body)
 }
 

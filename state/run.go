@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -80,7 +81,7 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 		return
 	}
 	st, err := r.openExisting()
-	if r.locked = errors.Is(err, engine.ErrLocked); r.locked {
+	if r.locked = errors.Is(err, engine.ErrLocked); r.locked || r.jobs.ctx.Err() != nil {
 		return
 	} else if err != nil {
 		r.reopen = now.Add(reopenDelay)
@@ -145,6 +146,8 @@ func (r *reconciler) check(v *perigee.View, g *replica.Group, now time.Time, cha
 		if last := r.upkeep[function]; changed || last.rollingOut || last.applied != status.Applied || !last.due.IsZero() && now.After(last.due) {
 			r.upkeep[function] = r.keepUp(v, g, now, last)
 		}
+	case errors.Is(status.Fault, store.ErrDamaged) && h != nil && h.Node == r.cfg.Self.ID && h.Standby != "": // too damaged to hand over
+		r.askToReplace(function, h.Standby, status.Applied)
 	case status.Leader == "" && h != nil && changed:
 		g.Ask(h.Node)
 		fallthrough
@@ -235,14 +238,19 @@ func (r *reconciler) findMissingReplicas(v *perigee.View, st *storage, now time.
 		case isLegacyHome(h) && !r.upgrading(): // the previous process may still create buckets
 			r.startConversion(function)
 		case !isLegacyHome(h) && h.Standby != "" && now.Sub(missing[function]) > replaceDelay:
-			r.jobs.start("replace", function, func(ctx context.Context) {
-				ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
-				defer cancel()
-				_, _ = request(ctx, r.cfg.Control(h.Standby), http.MethodPost, "/state/replace/"+function, nil) // Warnings reports the outage
-			})
+			r.askToReplace(function, h.Standby, 0)
 		}
 	}
 	r.missing = missing
+}
+
+// askToReplace asks the standby to take over from this node, provided that it has the log up to an index.
+func (r *reconciler) askToReplace(function string, standby perigee.NodeID, applied uint64) {
+	r.jobs.start("replace", function, func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
+		defer cancel()
+		_, _ = request(ctx, r.cfg.Control(standby), http.MethodPost, fmt.Sprintf("/state/replace/%s?applied=%d", function, applied), nil) // Warnings reports the outage
+	})
 }
 
 // scrubPeriodically finds damage in pages that no request reads, while other replicas can still repair it.
