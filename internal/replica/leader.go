@@ -31,12 +31,19 @@ type leadership struct {
 	droppedAt      uint64                       // the applied index at that moment
 	changing       bool                         // a change of membership has been proposed and is not applied yet
 	lost           map[uint64]bool              // members whose node no longer has the replica
-	damaged        map[uint64]bool              // members that must not be given more responsibility
+	reports        map[uint64]report            // from each member's last message
+	configuredAt   uint64                       // an index at which the present membership was applied
 	invitations    map[perigee.NodeID]time.Time // when each node may be invited again
 	transfers      map[uint64]time.Time         // when each member may be offered the leadership again
 	// A current member has the entry at recentCommit, which was committed one or two seconds ago. A limit on the number of
 	// missing entries would be too strict for a busy group, and too lax for a quiet one.
 	recentCommit, nextRecentCommit uint64
+}
+
+// report is a member's own account of its state.
+type report struct {
+	applied uint64
+	damaged bool // it must not be given more responsibility
 }
 
 func (g *Group) isLeader() bool { return g.leaderTerm != 0 }
@@ -45,8 +52,8 @@ func (g *Group) isLeader() bool { return g.leaderTerm != 0 }
 func (g *Group) lead(term uint64, reconfigured bool) {
 	if !g.isLeader() {
 		g.leadership = leadership{
-			leaderTerm: term, recentCommit: g.state.Applied, nextRecentCommit: g.state.Applied,
-			lost: map[uint64]bool{}, damaged: map[uint64]bool{},
+			leaderTerm: term, configuredAt: g.state.Applied, recentCommit: g.state.Applied, nextRecentCommit: g.state.Applied,
+			lost: map[uint64]bool{}, reports: map[uint64]report{},
 			invitations: map[perigee.NodeID]time.Time{}, transfers: map[uint64]time.Time{},
 		}
 		for id, node := range g.state.Config.Nodes { // no message reports the loss of this node's earlier replica
@@ -54,7 +61,7 @@ func (g *Group) lead(term uint64, reconfigured bool) {
 		}
 	}
 	if reconfigured {
-		g.changing = false
+		g.changing, g.configuredAt = false, g.state.Applied
 	}
 	g.soleVoter.Store(g.state.Config.isSoleVoter(g.id) && !g.changing)
 	g.replan()
@@ -142,7 +149,7 @@ func (g *Group) responsive(id uint64) bool {
 // isCurrent reports whether a member follows the log closely.
 func (g *Group) isCurrent(id uint64) bool {
 	p := g.progress(id)
-	return id == g.id || g.receivesEntries(id) && !g.damaged[id] && p.State == tracker.StateReplicate && p.Match >= g.recentCommit
+	return id == g.id || g.receivesEntries(id) && !g.reports[id].damaged && p.State == tracker.StateReplicate && p.Match >= g.recentCommit
 }
 
 func (g *Group) receivesEntries(id uint64) bool { return g.responsive(id) && !g.isPaused(id) }

@@ -147,7 +147,9 @@ func (tr *trial) injectFault() {
 		{"split", 1, func() { tr.isolate(victim+tr.randomNodes(1), cut) }},
 		{"cut outgoing links", 1, func() { tr.setLinks(victim, tr.randomNodes(1+tr.rand.IntN(5)), cut) }},
 		{"cut incoming links", 1, func() { tr.setLinks(tr.randomNodes(1+tr.rand.IntN(5)), victim, cut) }},
-		{"delay", 2, func() { tr.setLinks(tr.randomNodes(3), allNodes, link{delay: randomDuration(tr.rand, time.Second)}) }},
+		{"delay", 2, func() {
+			tr.setLinks(tr.randomNodes(3), allNodes, link{delay: randomDuration(tr.rand, time.Second), bulkDelay: randomDuration(tr.rand, time.Second)})
+		}},
 		{"pause", 3, func() { tr.pause(victim, 2*time.Second+randomDuration(tr.rand, 6*time.Second)) }},
 		{"stop", 1, func() { tr.stop(victim) }},
 		{"restart", 2, func() { tr.stop(victim); tr.start(victim) }},

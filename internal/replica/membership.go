@@ -167,7 +167,8 @@ func (g *Group) isLeaving(id uint64) bool {
 
 // transferTo starts a transfer of leadership if the voter is suitable, and reports whether it did.
 func (g *Group) transferTo(id uint64) bool {
-	if id == g.id || !g.isCurrent(id) || time.Now().Before(g.transfers[id]) {
+	// Raft ignores the offer until the member has applied the last change of membership.
+	if id == g.id || !g.isCurrent(id) || g.reports[id].applied < g.configuredAt || time.Now().Before(g.transfers[id]) {
 		return false
 	}
 	g.transfers[id] = time.Now().Add(transferRetryDelay)

@@ -21,6 +21,19 @@ func TestMembershipChanges(t *testing.T) {
 	})
 }
 
+func TestSoleVoterHandsOverQuickly(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(withLearner("a", "b"))
+		c.setLinks("ab", "ab", link{bulkDelay: 20 * time.Millisecond}) // control messages overtake entries
+		for _, target := range []Target{withLearner("b", "a"), withLearner("a", "b")} {
+			start := time.Now()
+			if c.reach(target); time.Since(start) > time.Second {
+				c.t.Errorf("the handover took %v", time.Since(start))
+			}
+		}
+	})
+}
+
 func TestLostDisk(t *testing.T) {
 	for name, victim := range map[string]string{"leader": "a", "follower": "b"} {
 		t.Run(name, func(t *testing.T) {

@@ -10,6 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/perigee-edge/perigee"
 )
 
@@ -29,9 +32,10 @@ type network struct {
 
 // link is one direction between two nodes.
 type link struct {
-	stalled bool // nothing arrives until the link is healed
-	broken  bool // calls fail
-	delay   time.Duration
+	stalled   bool // nothing arrives until the link is healed
+	broken    bool // calls fail
+	delay     time.Duration
+	bulkDelay time.Duration // added for the stream of entries
 }
 
 const latency = time.Millisecond
@@ -157,8 +161,12 @@ func (n *network) carry(ctx context.Context, from, to perigee.NodeID, body io.Re
 		for in := bufio.NewReader(body); ctx.Err() == nil; {
 			e, err := readEnvelope(in)
 			count(n, &n.sent, e.kind)
+			sent, m := time.Now(), &pb.Message{}
+			if e.kind == kindRaft && proto.Unmarshal(e.payload, m) == nil && m.GetType() == pb.MsgApp {
+				sent = sent.Add(n.link(from, to).bulkDelay)
+			}
 			select {
-			case packets <- packet{e.appendTo(nil), time.Now(), err}:
+			case packets <- packet{e.appendTo(nil), sent, err}:
 			case <-ctx.Done():
 			}
 			if err != nil {
