@@ -54,21 +54,22 @@ type Group struct {
 	summary *Summary
 
 	// Only the group's goroutine uses the remaining fields, until done is closed.
-	state        persistentState
-	settings     store.Settings
-	raftLog      *raftLog
-	node         *raft.RawNode // nil after a fault, until the restart
-	fault        error
-	restartAt    time.Time
-	disposition  disposition
-	routes       map[uint64]perigee.NodeID // nodes of senders that are not in the configuration
-	ticker       *time.Ticker              // nil while asleep
-	ticks        int
-	idleTicks    int
-	sleepsBehind bool      // the replica lacked entries when it last went to sleep
-	leaderless   time.Time // since when; zero if a leader is known
-	appended     int       // cost of the entries since the last compaction
-	incoming     *stagedSnapshot
+	state         persistentState
+	settings      store.Settings
+	raftLog       *raftLog
+	node          *raft.RawNode // nil after a fault, until the restart
+	fault         error
+	restartAt     time.Time
+	disposition   disposition
+	routes        map[uint64]perigee.NodeID // nodes of senders that are not in the configuration
+	ticker        *time.Ticker              // nil while asleep
+	ticks         int
+	leaderHeardAt int // the value of ticks at the leader's last message
+	idleTicks     int
+	sleepsBehind  bool      // the replica lacked entries when it last went to sleep
+	leaderless    time.Time // since when; zero if a leader is known
+	appended      int       // cost of the entries since the last compaction
+	incoming      *stagedSnapshot
 	requests
 	leadership
 }

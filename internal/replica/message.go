@@ -107,6 +107,9 @@ func (g *Group) receiveRaft(e envelope) {
 	if g.isLeader() && s.RaftState != raft.StateLeader { // more messages may be handled before the next Ready
 		g.stepDown()
 	}
+	if s.Lead == e.from {
+		g.leaderHeardAt = g.ticks
+	}
 	switch {
 	case m.GetTerm() != s.GetTerm():
 	case s.Lead == e.from && g.state.Applied >= e.applied, g.isLeader() && g.state.Config.isVoter(e.from):

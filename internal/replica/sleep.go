@@ -117,7 +117,7 @@ func (g *Group) peerChanged(node perigee.NodeID, silent bool) {
 		g.replan()
 		return
 	}
-	if leader := g.node.BasicStatus().Lead; leader != raft.None && g.nodeOf(leader) != node || g.ticker != nil {
+	if leader := g.node.BasicStatus().Lead; leader == raft.None || g.nodeOf(leader) != node || !silent && g.ticker != nil {
 		return
 	}
 	g.wake()
@@ -125,8 +125,9 @@ func (g *Group) peerChanged(node perigee.NodeID, silent bool) {
 		g.send(node, envelope{kind: kindHello}) // wakes the leader, if it still is one
 		return
 	}
-	_ = g.node.ForgetLeader()     // never fails for a follower
-	for range electionTicks - 2 { // the silence has already lasted an election timeout
+	_ = g.node.ForgetLeader() // never fails for a follower
+	// The silence has already lasted an election timeout. Make up for the part of it that this replica slept through.
+	for range electionTicks - 2 - (g.ticks - g.leaderHeardAt) {
 		g.node.Tick()
 	}
 }
