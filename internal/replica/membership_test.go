@@ -21,13 +21,13 @@ func TestMembershipChanges(t *testing.T) {
 	})
 }
 
-func TestSoleVoterHandsOverQuickly(t *testing.T) {
+func TestHandoverIsQuick(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
-		c.setLinks("ab", "ab", link{bulkDelay: 20 * time.Millisecond}) // control messages overtake entries
-		for _, target := range []Target{withLearner("b", "a"), withLearner("a", "b")} {
+		c.setLinks(allNodes, allNodes, link{bulkDelay: 20 * time.Millisecond}) // control messages overtake entries
+		for _, target := range []Target{withLearner("b", "a"), voters("abc"), voters("dac"), voters("e")} {
 			start := time.Now()
-			if c.reach(target); time.Since(start) > time.Second {
+			if c.reach(target); time.Since(start) > silenceTimeout {
 				c.t.Errorf("the handover took %v", time.Since(start))
 			}
 		}
