@@ -261,6 +261,9 @@ func (g *Group) tick() error {
 		}
 		return g.restart()
 	}
+	if s := g.node.BasicStatus().RaftState; s == raft.StatePreCandidate || s == raft.StateCandidate {
+		g.node.Tick() // an election takes only two round trips, so a failed one is repeated after half the timeout
+	}
 	g.node.Tick()
 	switch s := g.node.BasicStatus(); {
 	case s.RaftState == raft.StateLeader:

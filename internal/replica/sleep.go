@@ -3,6 +3,7 @@ package replica
 import (
 	"encoding/binary"
 	"errors"
+	"math/rand/v2"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -18,7 +19,8 @@ const sleepAfterTicks = 30
 
 func (g *Group) wake() {
 	if g.idleTicks = 0; g.ticker == nil {
-		g.ticker = time.NewTicker(tickInterval)
+		// One message wakes all followers. With equal intervals, they would tick in step and often split their votes.
+		g.ticker = time.NewTicker(tickInterval - rand.N(tickInterval/10))
 		g.publish()
 	}
 }
