@@ -99,6 +99,8 @@ func TestCheckManifest(t *testing.T) {
 		{"files above", func(m *M) { m.Files = ".." }, "files", "without '..'"},
 
 		{"receipt", func(m *M) { m.Receipt = "full" }, "", ""},
+		{"replication", func(m *M) { m.Replication = "async" }, "", ""},
+		{"replication unknown", func(m *M) { m.Replication = "quorum" }, "replication", `"sync" or "async"`},
 		{"receipt unknown", func(m *M) { m.Receipt = "none" }, "receipt", `"full", "region" or "off"`},
 		{"steer", func(m *M) { m.Steer = "force" }, "", ""},
 		{"steer unknown", func(m *M) { m.Steer = "on" }, "steer", `"off", "prefer" or "force"`},
