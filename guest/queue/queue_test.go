@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// TestHandler: messages come one by one, also out of a batch, and those that fail are named.
+// TestHandler checks that the handler receives one message at a time, and that a batch response lists the failed ones.
 func TestHandler(t *testing.T) {
 	var got []string
 	h := Handler(func(_ context.Context, m Message) error {
@@ -21,7 +21,7 @@ func TestHandler(t *testing.T) {
 		}
 		return nil
 	})
-	ask := func(body string, header ...string) (int, string) {
+	post := func(body string, header ...string) (int, string) {
 		r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body))
 		for i := 0; i < len(header); i += 2 {
 			r.Header.Set(header[i], header[i+1])
@@ -30,21 +30,21 @@ func TestHandler(t *testing.T) {
 		h.ServeHTTP(w, r)
 		return w.Code, strings.TrimSpace(w.Body.String())
 	}
-	if status, _ := ask("x"); status != http.StatusForbidden {
-		t.Errorf("a client's request: %d", status)
+	if status, _ := post("x"); status != http.StatusForbidden {
+		t.Errorf("client request: status %d", status)
 	}
-	if status, _ := ask("good", "Perigee-Trigger", "queue", "Ce-Id", "1%25"); status != http.StatusOK {
-		t.Errorf("a good one: %d", status)
+	if status, _ := post("good", "Perigee-Trigger", "queue", "Ce-Id", "1%25"); status != http.StatusOK {
+		t.Errorf("successful message: status %d", status)
 	}
-	if status, _ := ask("bad", "Perigee-Trigger", "queue", "Ce-Id", "2"); status != http.StatusInternalServerError {
-		t.Errorf("a bad one: %d", status)
+	if status, _ := post("bad", "Perigee-Trigger", "queue", "Ce-Id", "2"); status != http.StatusInternalServerError {
+		t.Errorf("failed message: status %d", status)
 	}
 	batch := `[{"id":"3","datacontenttype":"text/plain","data":"bad"},{"id":"4","data":{"a":1},"datacontenttype":"application/json"},{"id":"5","data_base64":"eA=="}]`
-	if status, text := ask(batch, "Perigee-Trigger", "queue", "Content-Type", batchType); status != http.StatusOK || text != `{"retry":["3"]}` {
-		t.Errorf("a batch: %d %s", status, text)
+	if status, text := post(batch, "Perigee-Trigger", "queue", "Content-Type", batchType); status != http.StatusOK || text != `{"retry":["3"]}` {
+		t.Errorf("batch: %d %s", status, text)
 	}
 	if all := strings.Join(got, ", "); all != `1% good, 2 bad, 3 bad, 4 {"a":1}, 5 x` {
-		t.Errorf("taken were %s", all)
+		t.Errorf("handled messages: %s", all)
 	}
 }
 
@@ -61,14 +61,14 @@ func TestSend(t *testing.T) {
 		if got := r.URL.String() + " " + r.Header.Get("Ce-Id") + " " + string(b); got != "http://mail.queue.internal/?delay=1m0s 17%25 hello" {
 			t.Errorf("sent %s", got)
 		}
-		return &http.Response{StatusCode: status, Status: "507 Insufficient Storage", Body: io.NopCloser(strings.NewReader("no room"))}, nil
+		return &http.Response{StatusCode: status, Status: "507 Insufficient Storage", Body: io.NopCloser(strings.NewReader("disk full"))}, nil
 	})
 	m := Message{ID: "17%", Data: []byte("hello"), Delay: time.Minute}
 	if err := Queue("mail").Send(t.Context(), m); err != nil {
 		t.Error(err)
 	}
 	status = http.StatusInsufficientStorage
-	if err := Queue("mail").Send(t.Context(), m); err == nil || !strings.Contains(err.Error(), "no room") {
-		t.Errorf("a full disk: %v", err)
+	if err := Queue("mail").Send(t.Context(), m); err == nil || !strings.Contains(err.Error(), "disk full") {
+		t.Errorf("Send with a full disk: %v", err)
 	}
 }

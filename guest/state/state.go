@@ -1,4 +1,4 @@
-// Package state lets a Perigee function keep values under keys, in the buckets that its manifest declares:
+// Package state lets a Perigee function store values under keys, in the buckets that its manifest declares:
 //
 //	# perigee.toml
 //	[state.visits]
@@ -47,22 +47,22 @@ type Key struct {
 }
 
 var (
-	// ErrNone says that a key has no value.
+	// ErrNone means that the key does not exist.
 	ErrNone = errors.New("the key has no value")
 	// ErrChanged means that a conditional write failed because the key has changed.
 	ErrChanged = errors.New("the key was written meanwhile")
 )
 
-// Get returns the value that was written last.
+// Get returns the current value of a key, or ErrNone.
 func (b Bucket) Get(ctx context.Context, key string) (Value, error) { return b.get(ctx, key, "") }
 
 // Stale is like Get, but may read from the standby if it is at most maxAge behind. Zero accepts any age.
 func (b Bucket) Stale(ctx context.Context, key string, maxAge time.Duration) (Value, error) {
-	allowed := "cache-control: max-stale"
+	cacheControl := "cache-control: max-stale"
 	if maxAge > 0 {
-		allowed += "=" + strconv.Itoa(int((maxAge+time.Second-1)/time.Second))
+		cacheControl += "=" + strconv.Itoa(int((maxAge+time.Second-1)/time.Second))
 	}
-	return b.get(ctx, key, allowed+"\n")
+	return b.get(ctx, key, cacheControl+"\n")
 }
 
 func (b Bucket) get(ctx context.Context, key, fields string) (Value, error) {
@@ -131,13 +131,13 @@ func (b Bucket) Add(ctx context.Context, key string, n int64) (sum int64, err er
 	return strconv.ParseInt(strings.TrimSpace(string(body)), 10, 64)
 }
 
-// Delete removes a key's value, if it has one.
+// Delete removes a key. Deleting a missing key is not an error.
 func (b Bucket) Delete(ctx context.Context, key string) error {
 	_, _, err := b.send(ctx, http.MethodDelete, key, "", "", nil)
 	return err
 }
 
-// List goes through the keys that begin with a prefix, ordered by their last write. It is safe to update or delete
+// List iterates over the keys that begin with a prefix, ordered by their last write. It is safe to update or delete
 // keys in the loop.
 func (b Bucket) List(ctx context.Context, prefix string) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {

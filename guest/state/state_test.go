@@ -8,17 +8,17 @@ import (
 	"testing"
 )
 
-// gateway is one with one key, as far as the package needs it.
-type gateway struct {
-	value   string
-	version int // 0 = there is none
-	asked   string
-	meddle  func() // called before a write
+// fakeBucket implements the HTTP API of a bucket that has a single key.
+type fakeBucket struct {
+	value       string
+	version     int // 0 if the key does not exist
+	lastRequest string
+	beforeWrite func() // called once, before the next write
 }
 
-func (h *gateway) RoundTrip(r *http.Request) (*http.Response, error) {
+func (h *fakeBucket) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
-	h.asked = r.Method + " " + r.URL.String()
+	h.lastRequest = r.Method + " " + r.URL.String()
 	etag := fmt.Sprintf(`"1-%d"`, h.version)
 	switch {
 	case r.Method == "GET" && r.URL.Path == "/":
@@ -34,9 +34,9 @@ func (h *gateway) RoundTrip(r *http.Request) (*http.Response, error) {
 		w.Header().Set("Age", "3")
 		fmt.Fprint(w, h.value)
 	case r.Method == "PUT":
-		if meddle := h.meddle; meddle != nil {
-			h.meddle = nil
-			meddle()
+		if beforeWrite := h.beforeWrite; beforeWrite != nil {
+			h.beforeWrite = nil
+			beforeWrite()
 			etag = fmt.Sprintf(`"1-%d"`, h.version)
 		}
 		if want := r.Header.Get("If-Match"); want != "" && want != etag || r.Header.Get("If-None-Match") == "*" && h.version > 0 {
@@ -52,35 +52,35 @@ func (h *gateway) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestBucket: what the host answers becomes values and errors, and Update loses no change.
+// TestBucket checks that responses are converted to values and errors, and that Update retries after a conflict.
 func TestBucket(t *testing.T) {
-	h := &gateway{}
+	h := &fakeBucket{}
 	before := http.DefaultTransport
 	http.DefaultTransport = h
 	defer func() { http.DefaultTransport = before }()
 	ctx, b := t.Context(), Bucket("cart")
-	if _, err := b.Get(ctx, "a b/ü"); err != ErrNone || h.asked != "GET http://cart.state.internal/a%20b/%C3%BC" {
-		t.Errorf("%s: %v", h.asked, err)
+	if _, err := b.Get(ctx, "a b/ü"); err != ErrNone || h.lastRequest != "GET http://cart.state.internal/a%20b/%C3%BC" {
+		t.Errorf("%s: %v", h.lastRequest, err)
 	}
 	if _, err := b.Get(ctx, ""); err == nil {
-		t.Error("an empty key is no key")
+		t.Error("Get accepted an empty key")
 	}
 	grow := func(old []byte) ([]byte, error) { return append(old, 'x'), nil }
 	if err := b.Update(ctx, "a", grow); err != nil || h.value != "x" {
-		t.Errorf("new: %q, %v", h.value, err)
+		t.Errorf("Update of a missing key: %q, %v", h.value, err)
 	}
-	h.meddle = func() { h.value, h.version = "somebody else's ", h.version+1 }
-	if err := b.Update(ctx, "a", grow); err != nil || h.value != "somebody else's x" {
-		t.Errorf("written meanwhile: %q, %v", h.value, err)
+	h.beforeWrite = func() { h.value, h.version = "concurrent ", h.version+1 }
+	if err := b.Update(ctx, "a", grow); err != nil || h.value != "concurrent x" {
+		t.Errorf("Update after a concurrent write: %q, %v", h.value, err)
 	}
 	if _, err := b.Replace(ctx, "a", nil, ""); err != ErrChanged {
-		t.Errorf("replace nothing: %v", err)
+		t.Errorf("Replace of an existing key with an empty ETag: got %v, want ErrChanged", err)
 	}
 	if v, err := b.Stale(ctx, "a", 0); err != nil || v.Age.Seconds() != 3 {
-		t.Errorf("stale: %+v, %v", v, err)
+		t.Errorf("Stale: %+v, %v", v, err)
 	}
 	if err := b.Delete(ctx, "a"); err == nil || err.Error() != "state cart: 507 Insufficient Storage: the bucket is full" {
-		t.Errorf("full: %v", err)
+		t.Errorf("Delete in a full bucket: %v", err)
 	}
 	all := ""
 	for k, err := range b.List(ctx, "p") {
