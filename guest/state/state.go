@@ -8,13 +8,15 @@
 //	n, err := visits.Add(r.Context(), "anna", 1)
 //
 // Reads see all acknowledged writes, wherever in the cluster they run. Each operation is an HTTP request to a URL such
-// as http://visits.state.internal/anna, and counts towards the request's limit on outbound calls.
+// as http://visits.state.internal/anna, and counts towards the request's limit on outbound calls. A [Batch]
+// applies several operations atomically with one request.
 package state
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"iter"
 	"net/http"
 	"net/url"
@@ -26,6 +28,9 @@ import (
 	_ "github.com/perigee-edge/perigee/guest/outbound" // sets host.Exchange
 )
 
+// valueType is the media type of the values that this package writes.
+const valueType = "application/octet-stream"
+
 // Bucket is the name of a bucket.
 type Bucket string
 
@@ -35,6 +40,7 @@ type Value struct {
 	Type     string // media type, if the value was written with one
 	ETag     string // changes with each write
 	Modified time.Time
+	Expires  time.Time     // zero unless the key has its own TTL
 	Age      time.Duration // for Stale: how long ago the standby was last known to be up to date
 }
 
@@ -44,12 +50,13 @@ type Key struct {
 	ETag     string    `json:"etag"`
 	Size     int       `json:"size"`
 	Modified time.Time `json:"modified"`
+	Expires  time.Time `json:"expires,omitzero"` // for ListByKey: zero unless the key has its own TTL
 }
 
 var (
 	// ErrNone means that the key does not exist.
 	ErrNone = errors.New("the key has no value")
-	// ErrChanged means that a conditional write failed because the key has changed.
+	// ErrChanged means that a conditional write, or a check in a Batch, failed because the key has changed.
 	ErrChanged = errors.New("the key was written meanwhile")
 )
 
@@ -70,7 +77,8 @@ func (b Bucket) get(ctx context.Context, key, fields string) (Value, error) {
 	if err != nil {
 		return Value{}, err
 	}
-	v := Value{Data: body, Type: host.Field(head, "content-type"), ETag: host.Field(head, "etag")}
+	v := Value{Data: body, ETag: host.Field(head, "etag")}
+	v.Type, v.Expires = splitExpiry(host.Field(head, "content-type"))
 	v.Modified, _ = http.ParseTime(host.Field(head, "last-modified"))
 	if age := host.Field(head, "age"); age != "" {
 		s, _ := strconv.Atoi(age)
@@ -79,25 +87,34 @@ func (b Bucket) get(ctx context.Context, key, fields string) (Value, error) {
 	return v, nil
 }
 
-// Put writes a value unconditionally. It is on the primary's disk when Put returns.
+// Put writes a value unconditionally. It is on disk when Put returns.
 func (b Bucket) Put(ctx context.Context, key string, value []byte) (etag string, err error) {
-	return b.put(ctx, key, value, "")
+	return b.put(ctx, key, value, "", "")
+}
+
+// PutTTL is like Put, but the value expires after ttl, which must be positive and is rounded up to whole seconds.
+func (b Bucket) PutTTL(ctx context.Context, key string, value []byte, ttl time.Duration) (etag string, err error) {
+	seconds, err := formatTTL(ttl)
+	if err != nil {
+		return "", fmt.Errorf("state %s: %w", b, err)
+	}
+	return b.put(ctx, key, value, "ttl="+seconds, "")
 }
 
 // Replace writes a value if the key still has this ETag, and returns ErrChanged otherwise. An empty ETag requires
 // that the key does not exist.
 func (b Bucket) Replace(ctx context.Context, key string, value []byte, etag string) (string, error) {
 	if etag == "" {
-		return b.put(ctx, key, value, "if-none-match: *\n")
+		return b.put(ctx, key, value, "", "if-none-match: *\n")
 	}
 	if strings.ContainsAny(etag, "\r\n") { // never a valid ETag
 		return "", ErrChanged
 	}
-	return b.put(ctx, key, value, "if-match: "+etag+"\n")
+	return b.put(ctx, key, value, "", "if-match: "+etag+"\n")
 }
 
-func (b Bucket) put(ctx context.Context, key string, value []byte, fields string) (string, error) {
-	head, _, err := b.send(ctx, http.MethodPut, key, "", fields+"content-type: application/octet-stream\n", value)
+func (b Bucket) put(ctx context.Context, key string, value []byte, query, fields string) (string, error) {
+	head, _, err := b.send(ctx, http.MethodPut, key, query, fields+"content-type: "+valueType+"\n", value)
 	if err != nil {
 		return "", err
 	}
@@ -124,7 +141,21 @@ func (b Bucket) Update(ctx context.Context, key string, change func(old []byte) 
 
 // Add atomically adds n to an integer value and returns the sum. A missing key counts as 0.
 func (b Bucket) Add(ctx context.Context, key string, n int64) (sum int64, err error) {
-	_, body, err := b.send(ctx, http.MethodPost, key, "add="+strconv.FormatInt(n, 10), "", nil)
+	return b.add(ctx, key, n, "")
+}
+
+// AddTTL is like Add, but also makes the key expire after ttl unless it already has an expiry. A counter for a time
+// window therefore keeps the deadline that its first addition set.
+func (b Bucket) AddTTL(ctx context.Context, key string, n int64, ttl time.Duration) (sum int64, err error) {
+	seconds, err := formatTTL(ttl)
+	if err != nil {
+		return 0, fmt.Errorf("state %s: %w", b, err)
+	}
+	return b.add(ctx, key, n, "&ttl="+seconds)
+}
+
+func (b Bucket) add(ctx context.Context, key string, n int64, extraQuery string) (int64, error) {
+	_, body, err := b.send(ctx, http.MethodPost, key, "add="+strconv.FormatInt(n, 10)+extraQuery, "", nil)
 	if err != nil {
 		return 0, err
 	}
@@ -140,14 +171,29 @@ func (b Bucket) Delete(ctx context.Context, key string) error {
 // List iterates over the keys that begin with a prefix, ordered by their last write. It is safe to update or delete
 // keys in the loop.
 func (b Bucket) List(ctx context.Context, prefix string) iter.Seq2[Key, error] {
+	return b.list(ctx, prefix, "")
+}
+
+// ListByKey is like List, but orders the keys by their UTF-8 bytes.
+func (b Bucket) ListByKey(ctx context.Context, prefix string) iter.Seq2[Key, error] {
+	return b.list(ctx, prefix, "key")
+}
+
+func (b Bucket) list(ctx context.Context, prefix, order string) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		for from := ""; ; {
 			q := url.Values{"prefix": {prefix}}
+			if order != "" {
+				q.Set("order", order)
+			}
 			if from != "" {
 				q.Set("from", from)
 			}
 			var page struct {
-				Keys []Key  `json:"keys"`
+				Keys []struct {
+					Key
+					Type string `json:"type"`
+				} `json:"keys"`
 				Next string `json:"next"`
 			}
 			_, body, err := b.send(ctx, http.MethodGet, "", q.Encode(), "", nil)
@@ -159,7 +205,8 @@ func (b Bucket) List(ctx context.Context, prefix string) iter.Seq2[Key, error] {
 				return
 			}
 			for _, k := range page.Keys {
-				if !yield(k, nil) {
+				_, k.Expires = splitExpiry(k.Type)
+				if !yield(k.Key, nil) {
 					return
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 )
 
 // fakeBucket implements the HTTP API of a bucket that has a single key.
@@ -91,4 +92,55 @@ func TestBucket(t *testing.T) {
 	if all != "ab" {
 		t.Errorf("listed %q", all)
 	}
+}
+
+func TestTTL(t *testing.T) {
+	s := newStub(t, http.StatusOK, "5")
+	ctx, b := t.Context(), Bucket("cart")
+	if _, err := b.PutTTL(ctx, "a", []byte("x"), 1500*time.Millisecond); err != nil {
+		t.Error(err)
+	}
+	if sum, err := b.AddTTL(ctx, "n", 2, time.Hour); sum != 5 || err != nil {
+		t.Errorf("AddTTL = %d, %v, want 5", sum, err)
+	}
+	if _, err := b.PutTTL(ctx, "a", nil, 0); err == nil {
+		t.Error("PutTTL accepted a TTL of zero")
+	}
+	if _, err := b.AddTTL(ctx, "n", 1, -time.Second); err == nil {
+		t.Error("AddTTL accepted a negative TTL")
+	}
+	if _, err := b.PutTTL(ctx, "", nil, time.Second); err == nil {
+		t.Error("PutTTL accepted an empty key")
+	}
+	s.expect(t, "PUT http://cart.state.internal/a?ttl=2s x", "POST http://cart.state.internal/n?add=2&ttl=3600s")
+}
+
+func TestGetExpiry(t *testing.T) {
+	s := newStub(t, http.StatusOK, "")
+	for _, test := range []struct {
+		contentType, want string
+		expires           time.Time
+	}{
+		{"text/plain; charset=utf-8", "text/plain; charset=utf-8", time.Time{}},
+		{"text/plain; perigee-expires=1800000000", "text/plain", time.Unix(1800000000, 0)},
+		{"text/plain; perigee-expires=1800000000; charset=utf-8", "text/plain; charset=utf-8", time.Unix(1800000000, 0)},
+	} {
+		s.contentType = test.contentType
+		if v, err := Bucket("cart").Get(t.Context(), "a"); err != nil || v.Type != test.want || !v.Expires.Equal(test.expires) {
+			t.Errorf("%s: got %+v, %v", test.contentType, v, err)
+		}
+	}
+}
+
+func TestListByKey(t *testing.T) {
+	s := newStub(t, http.StatusOK, `{"keys": [{"key": "p/a", "size": 1, "type": "text/plain; perigee-expires=1800000000"}], "next": "Yg"}`)
+	for k, err := range Bucket("cart").ListByKey(t.Context(), "p/") {
+		if err != nil || k.Key != "p/a" || k.Size != 1 || k.Expires.Unix() != 1800000000 {
+			t.Errorf("got %+v, %v", k, err)
+		}
+		if len(s.requests) == 2 {
+			break
+		}
+	}
+	s.expect(t, "GET http://cart.state.internal/?order=key&prefix=p%2F", "GET http://cart.state.internal/?from=Yg&order=key&prefix=p%2F")
 }
