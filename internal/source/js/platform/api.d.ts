@@ -36,7 +36,7 @@ declare namespace Perigee {
   interface KVPutOptions {
     /** Seconds since the Unix epoch. */
     expiration?: number;
-    /** Seconds from now, at least 60. */
+    /** Seconds from now, at least 60. In a batch, any positive number. */
     expirationTtl?: number;
     /** A JSON value of at most 1,024 bytes. */
     metadata?: unknown;
@@ -60,7 +60,19 @@ declare namespace Perigee {
     metadata: unknown;
   }
 
-  /** A bucket, with the interface of Workers KV. */
+  interface KVVersionedEntry<Value = unknown> extends KVEntry<Value> {
+    /** Changes with each write, and is null for a missing key. Pass it to check(). */
+    etag: string | null;
+    /** Seconds since the Unix epoch, if the key has its own expiry. */
+    expiration?: number;
+  }
+
+  interface KVAddOptions {
+    /** Seconds from now. It applies only if the key has no expiry yet. */
+    expirationTtl?: number;
+  }
+
+  /** A bucket, with the interface of Workers KV and the extensions getEntry(), add() and atomic(). */
   interface KVNamespace {
     get<T extends keyof KVValues = 'text'>(key: string, type?: KVType<T>): Promise<KVValues[T] | null>;
     get<Value>(key: string, type: KVType<'json'>): Promise<Value | null>;
@@ -70,7 +82,35 @@ declare namespace Perigee {
     put(key: string, value: string | ArrayBuffer | ArrayBufferView | ReadableStream, options?: KVPutOptions): Promise<void>;
     delete(key: string): Promise<void>;
     list<Metadata = unknown>(options?: KVListOptions): Promise<KVList<Metadata>>;
+    /** Reads a value with its ETag and expiry. */
+    getEntry<T extends keyof KVValues = 'text'>(key: string, type?: KVType<T>): Promise<KVVersionedEntry<KVValues[T]>>;
+    getEntry<Value>(key: string, type: KVType<'json'>): Promise<KVVersionedEntry<Value>>;
+    /** Atomically adds an integer, by default 1, and returns the sum. A missing key counts as 0. */
+    add(key: string, amount?: number, options?: KVAddOptions): Promise<number>;
+    /** Starts a batch. Nothing is written until commit(). */
+    atomic(): AtomicBatch;
   }
+
+  interface InBucket {
+    /** Another bucket of this function. The default is the bucket that started the batch. */
+    bucket?: KVNamespace;
+  }
+
+  /** Up to 1,000 operations that are applied together or not at all. */
+  interface AtomicBatch {
+    /** Requires that the key has this ETag before the batch. null requires a missing key, and "*" any value. */
+    check(key: string, etag: string | null, options?: InBucket): this;
+    put(key: string, value: string | ArrayBuffer | ArrayBufferView, options?: KVPutOptions & InBucket): this;
+    add(key: string, amount?: number, options?: KVAddOptions & InBucket): this;
+    delete(key: string, options?: InBucket): this;
+    /** Sends a message to one of this function's queues. A message with a recent id is dropped. */
+    send<Body>(queue: Queue<Body>, body: Body, options?: SendOptions & { id?: string }): this;
+    /** Resolves with ok: false if a check fails, and rejects on any other error. */
+    commit(): Promise<CommitResult>;
+  }
+
+  /** One result for each operation, in order: put has etag, add has etag and sum, and send has id. */
+  type CommitResult = { ok: true; results: { etag?: string; sum?: number; id?: string }[] } | { ok: false };
 
   interface Delay {
     delaySeconds?: number;

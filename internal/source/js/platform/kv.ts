@@ -1,13 +1,10 @@
 // Workers KV on a bucket. Values are stored as they are, so other languages and `perigee state` can read them.
-// Expiry and metadata are parameters of the value's media type (state/expiry.go).
-import { isBytes } from '../host.ts';
-import { utf8 } from './bytes.ts';
+// getEntry(), add() and atomic() are extensions that Workers KV does not have.
+import { AtomicBatch, bucketNames } from './atomic.ts';
 import { bind } from './config.ts';
+import { decodeAttributes, encodeAttributes, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
 
 // The limits of Workers KV.
-const maxKeyBytes = 512;
-const maxMetadataBytes = 1024;
-const minTTLSeconds = 60;
 const maxListed = 1000;
 const maxBulk = 100;
 
@@ -21,6 +18,7 @@ class KvNamespace {
 
   constructor(bucket: string) {
     this.#origin = `http://${bucket}.state.internal/`;
+    bucketNames.set(this, bucket);
   }
 
   async get(key: string | string[], type?: Perigee.KVType): Promise<unknown> {
@@ -29,18 +27,33 @@ class KvNamespace {
   }
 
   async getWithMetadata(key: string | string[], type?: Perigee.KVType): Promise<unknown> {
-    if (Array.isArray(key)) return bulk(key, (one) => this.#read(one, type));
-    return { value: null, metadata: null, ...(await this.#read(key, type)), cacheStatus: null };
+    const read = async (one: string) => {
+      const entry = await this.#read(one, type);
+      return entry && { value: entry.value, metadata: entry.metadata };
+    };
+    if (Array.isArray(key)) return bulk(key, read);
+    return { value: null, metadata: null, ...(await read(key)), cacheStatus: null };
+  }
+
+  async getEntry(key: string, type?: Perigee.KVType): Promise<Perigee.KVVersionedEntry> {
+    return (await this.#read(key, type)) ?? { value: null, metadata: null, etag: null };
   }
 
   async put(key: string, value: unknown, options?: Perigee.KVPutOptions): Promise<void> {
     const path = pathOf('PUT', key);
     if (value instanceof ReadableStream) value = await new Response(value).arrayBuffer();
-    if (value === undefined || (typeof value === 'object' && !isBytes(value))) {
-      throw new TypeError('KV put() accepts only strings, ArrayBuffers, ArrayBufferViews, and ReadableStreams as values.');
-    }
-    const [body, type] = isBytes(value) ? [value as BufferSource, 'application/octet-stream'] : [String(value), 'text/plain; charset=utf-8'];
+    const [body, type] = encodeValue(value);
     await this.#send(path, { method: 'PUT', body, headers: { 'content-type': type + encodeAttributes(options ?? {}) } });
+  }
+
+  async add(key: string, amount = 1, options?: Perigee.KVAddOptions): Promise<number> {
+    const ttl = formatTTL(options?.expirationTtl);
+    const response = await this.#send(`${pathOf('POST', key)}?add=${validateAmount(amount)}${ttl ? `&ttl=${ttl}` : ''}`, { method: 'POST' });
+    return Number(await response!.text());
+  }
+
+  atomic(): Perigee.AtomicBatch {
+    return new AtomicBatch(this.#origin);
   }
 
   async delete(key: string): Promise<void> {
@@ -57,15 +70,15 @@ class KvNamespace {
   }
 
   // cacheTtl permits stale reads. Buckets always return the latest value, which satisfies it.
-  async #read(key: string, options?: Perigee.KVType): Promise<Perigee.KVEntry | null> {
+  async #read(key: string, options?: Perigee.KVType): Promise<Perigee.KVVersionedEntry | null> {
     const type = (typeof options === 'string' ? options : options?.type) ?? 'text';
     if (!['text', 'json', 'arrayBuffer', 'stream'].includes(type)) {
       throw new TypeError('Unknown response type. Possible types are "text", "arrayBuffer", "json", and "stream".');
     }
     const response = await this.#send(pathOf('GET', key), { method: 'GET' });
     if (!response) return null;
-    const { metadata = null } = decodeAttributes(response.headers.get('content-type') ?? '');
-    return { value: type === 'stream' ? (await response.blob()).stream() : await response[type](), metadata };
+    const value = type === 'stream' ? (await response.blob()).stream() : await response[type]();
+    return { value, metadata: null, etag: response.headers.get('etag'), ...decodeAttributes(response.headers.get('content-type') ?? '') };
   }
 
   /** Returns null if the key has no value. */
@@ -84,41 +97,7 @@ async function bulk(keys: string[], read: (key: string) => Promise<unknown>): Pr
 }
 
 function pathOf(method: string, key: unknown): string {
-  const name = String(key);
-  if (name === '') throw new TypeError('Key name cannot be empty.');
-  if (name === '.' || name === '..') throw new TypeError(`"${name}" is not allowed as a key name.`);
-  const { length } = utf8(name);
-  if (length > maxKeyBytes) throw new Error(`KV ${method} failed: 414 UTF-8 encoded length of ${length} exceeds key length limit of ${maxKeyBytes}.`);
-  return encodeURIComponent(name);
-}
-
-function encodeAttributes({ expiration, expirationTtl, metadata }: Perigee.KVPutOptions): string {
-  const now = Math.floor(Date.now() / 1000);
-  if (expirationTtl !== undefined) {
-    if (!(expirationTtl >= minTTLSeconds)) throw new Error(`KV PUT failed: 400 Invalid expiration_ttl of ${expirationTtl}. Expiration TTL must be at least ${minTTLSeconds}.`);
-    expiration = now + Number(expirationTtl);
-  }
-  let parameters = '';
-  if (expiration !== undefined) {
-    if (expiration >= 2 ** 32) throw new TypeError(`The expiration ${expiration} is out of range: use seconds, not milliseconds.`);
-    if (!(expiration >= now + minTTLSeconds)) {
-      throw new Error(`KV PUT failed: 400 Invalid expiration of ${expiration}. Expiration times must be at least ${minTTLSeconds} seconds in the future.`);
-    }
-    parameters += `; perigee-expires=${Math.trunc(expiration)}`;
-  }
-  if (metadata !== undefined && metadata !== null) {
-    const json = JSON.stringify(metadata);
-    const { length } = utf8(json);
-    if (length > maxMetadataBytes) throw new Error(`KV PUT failed: 413 Metadata length of ${length} exceeds limit of ${maxMetadataBytes}.`);
-    parameters += `; perigee-metadata="${encodeURIComponent(json)}"`;
-  }
-  return parameters;
-}
-
-function decodeAttributes(mediaType: string): { expiration?: number; metadata?: unknown } {
-  const expires = /; perigee-expires=(\d+)/.exec(mediaType);
-  const metadata = /; perigee-metadata="([^"]*)"/.exec(mediaType);
-  return { ...(expires && { expiration: Number(expires[1]) }), ...(metadata && { metadata: JSON.parse(decodeURIComponent(metadata[1])) }) };
+  return encodeURIComponent(validateKey(method, key));
 }
 
 bind('kv', ({ resource }) => new KvNamespace(resource));

@@ -37,6 +37,12 @@ export function encodeBody(body: unknown, contentType = 'json'): Payload {
   throw new TypeError(`Unsupported queue message content type: ${contentType}`);
 }
 
+/** Returns the fields of a bucket's batch operation that queue the same bytes and media type as sendMessages(). */
+export function toBatchContent({ datacontenttype: type, data, data_base64: base64 }: Payload): object {
+  if (base64 !== undefined) return { base64 };
+  return { value: type!.endsWith('json') ? (JSON.stringify(data) ?? '') : data, type };
+}
+
 export function decodeBody(payload: Payload): unknown {
   if (!('data' in payload)) return fromBase64(payload.data_base64 ?? '').buffer;
   return payload.datacontenttype === cloneType ? deserialize(payload.data) : payload.data;
