@@ -36,7 +36,7 @@ class Queue:
     """A queue of this function, or of another function that outbound lists as fn:NAME."""
 
     def __init__(self, name: str, function: str | None = None) -> None:
-        self._host = f'{name}.{function}.queue.internal' if function else f'{name}.queue.internal'
+        self._address = f'{name}.{function}' if function else name
 
     def send(self, body: object, *, delay: float = 0, id: str | None = None) -> None:
         """Queues text, bytes or a JSON value for delivery after delay seconds. A message with a recent id is dropped."""
@@ -51,7 +51,7 @@ class Queue:
             self._post({'content-type': BATCH_TYPE}, json.dumps(events).encode(), delay)
 
     def _post(self, headers: dict[str, str], body: bytes, delay: float) -> None:
-        request('POST', self._host, f'/?delay={round(delay * 1000)}ms' if delay else '/', headers, body)
+        request('POST', f'{self._address}.queue.internal', f'/?delay={format_delay(delay)}' if delay else '/', headers, body)
 
     @staticmethod
     def messages(headers: Headers, body: bytes) -> list[Message]:
@@ -61,6 +61,10 @@ class Queue:
         if id := headers.get('ce-id'):
             return [Message(unquote(id), decompress(body, headers.get('content-encoding')), int(headers.get('ce-try') or 1))]
         return [Message(event['id'], event_body(event), int(event.get('try', 1))) for event in json.loads(body)]
+
+
+def format_delay(seconds: float) -> str:
+    return f'{round(seconds * 1000)}ms'
 
 
 def decompress(body: bytes, encoding: str | None) -> bytes:

@@ -1,5 +1,6 @@
 """Requests to the HTTP APIs of buckets and queues."""
 import json
+import math
 
 from _perigee import outbound, wasi
 
@@ -13,7 +14,7 @@ class ServiceError(OSError):
 
 
 class ConflictError(ServiceError):
-    """The condition of a write, if_match or if_absent, did not hold."""
+    """A condition did not hold: if_match, if_absent, or a check in a batch."""
 
 
 def request(method: str, host: str, target: str, headers: dict[str, str], body: bytes = b'') -> tuple[dict[str, str], bytes]:
@@ -37,3 +38,10 @@ def encode(value: object) -> tuple[str, bytes]:
     if isinstance(value, (bytes, bytearray, memoryview)):
         return 'application/octet-stream', bytes(value)
     return 'application/json', json.dumps(value, allow_nan=False).encode()
+
+
+def format_ttl(seconds: float) -> str:
+    """Formats a TTL, rounded up to whole seconds."""
+    if not 0 < seconds < math.inf:
+        raise ValueError(f'ttl must be positive, but is {seconds}')
+    return f'{math.ceil(seconds)}s'

@@ -1,19 +1,25 @@
 """Key-value buckets (docs/state.md)."""
 import json
-import math
-import time
+import re
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 from urllib.parse import quote, urlencode
 
-from ._service import ServiceError, encode, request
+from ._batch import Batch
+from ._service import ServiceError, encode, format_ttl, request
 
 
-class Entry(NamedTuple):
-    """A stored value. Pass its etag as if_match to change it only if nobody else has."""
+class EntryFields(NamedTuple):
     value: bytes
     etag: str
     content_type: str
+
+
+class Entry(EntryFields):
+    """A stored value. Pass its etag as if_match to change it only if nobody else has."""
+
+    # The Unix time at which the key's own TTL ends. It is not a field of the tuple, which programs unpack into three names.
+    expires: int | None = None
 
     @property
     def text(self) -> str:
@@ -27,6 +33,7 @@ class Bucket:
     """The bucket that the manifest declares as [state.NAME]. Failed operations raise ServiceError."""
 
     def __init__(self, name: str) -> None:
+        self._name = name
         self._host = f'{name}.state.internal'
 
     def get(self, key: str, *, max_stale: int | None = None) -> Entry | None:
@@ -37,28 +44,39 @@ class Bucket:
             if e.status == 404:
                 return None
             raise
-        return Entry(value, headers['etag'], headers.get('content-type', '').partition('; perigee-')[0])
+        content_type = headers.get('content-type', '')
+        entry = Entry(value, headers['etag'], content_type.partition('; perigee-')[0])
+        if match := re.search(r'; perigee-expires=(\d+)', content_type):
+            entry.expires = int(match[1])
+        return entry
 
     def put(self, key: str, value: object, *, ttl: float | None = None, if_match: str | None = None, if_absent: bool = False) -> str:
         """Stores text, bytes or a JSON value and returns its ETag. The value expires after ttl seconds."""
         content_type, body = encode(value)
-        if ttl is not None:
-            if ttl <= 0:
-                raise ValueError(f'ttl must be positive, but is {ttl}')
-            content_type += f'; perigee-expires={math.ceil(time.time() + ttl)}'
-        return request('PUT', self._host, path(key), {'content-type': content_type, **conditions(if_match, if_absent)}, body)[0]['etag']
+        query = '' if ttl is None else f'?ttl={format_ttl(ttl)}'
+        return request('PUT', self._host, path(key) + query, {'content-type': content_type, **conditions(if_match, if_absent)}, body)[0]['etag']
 
     def delete(self, key: str, *, if_match: str | None = None) -> None:
         """Removes a key if it exists."""
         request('DELETE', self._host, path(key), conditions(if_match))
 
-    def add(self, key: str, amount: int = 1) -> int:
-        """Atomically adds to a 64-bit integer and returns the sum. A missing key counts as 0."""
-        return int(request('POST', self._host, f'{path(key)}?add={amount:d}', {})[1])
+    def add(self, key: str, amount: int = 1, *, ttl: float | None = None) -> int:
+        """Atomically adds to a 64-bit integer and returns the sum. A missing key counts as 0.
 
-    def keys(self, prefix: str = '') -> Iterator[str]:
-        """Yields the keys in the order of their last write, fetching one page at a time."""
-        query = {'prefix': prefix}
+        The key expires after ttl seconds, unless it already has an expiry.
+        """
+        query = '' if ttl is None else f'&ttl={format_ttl(ttl)}'
+        return int(request('POST', self._host, f'{path(key)}?add={amount:d}{query}', {})[1])
+
+    def batch(self) -> Batch:
+        """Starts an atomic batch whose operations use this bucket by default."""
+        return Batch(self)
+
+    def keys(self, prefix: str = '', *, order: Literal['write', 'key'] = 'write') -> Iterator[str]:
+        """Yields the keys in the order of their last write or of their UTF-8 bytes, fetching one page at a time."""
+        if order not in ('write', 'key'):
+            raise ValueError(f"order must be 'write' or 'key', but is {order!r}")
+        query = {'prefix': prefix} | ({'order': 'key'} if order == 'key' else {})
         while True:
             page = json.loads(request('GET', self._host, '/?' + urlencode(query), {})[1])
             yield from (item['key'] for item in page['keys'] or ())
