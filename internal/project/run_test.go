@@ -37,6 +37,7 @@ func TestMain(m *testing.M) {
 //
 // Requests go to the last function deployed. "STATUS BODY", followed by the headers, must contain each TEXT. The method
 // CRON runs a schedule, and POLL repeats a GET until it matches. internal/test/apps compares with reference runtimes.
+// In the files, $GUEST stands for the directory of the guest module.
 func TestRun(t *testing.T) {
 	need.Long(t)
 	cluster, err := devcluster.Start(t.Context(), devcluster.Config{
@@ -47,6 +48,10 @@ func TestRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cluster.Close()
+	guest, err := filepath.Abs("../../guest")
+	if err != nil {
+		t.Fatal(err)
+	}
 	archives, _ := filepath.Glob("testdata/*.txtar") // the pattern is valid
 	for _, file := range archives {
 		t.Run(filepath.Base(file), func(t *testing.T) {
@@ -56,7 +61,7 @@ func TestRun(t *testing.T) {
 			}
 			tree := files{}
 			for _, f := range archive.Files {
-				tree[f.Name] = string(f.Data)
+				tree[f.Name] = strings.ReplaceAll(string(f.Data), "$GUEST", filepath.ToSlash(guest))
 			}
 			s := session{t: t, cluster: cluster, dir: tree.write(t)}
 			for line := range strings.Lines(string(archive.Comment)) {
