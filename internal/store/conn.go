@@ -25,7 +25,7 @@ func connect(dir string) (_ *conn, err error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	sqlite, err := sqlite3.OpenFlags(path, sqlite3.OPEN_READWRITE)
+	sqlite, err := openUnmapped(path)
 	if err != nil {
 		return nil, classify(err)
 	}
@@ -62,7 +62,11 @@ func checkFormat(tx *Tx) error {
 }
 
 func (c *conn) close() {
-	defer func() { _ = recover() }() // the connection may have panicked in the middle of a statement
+	defer func() {
+		if recover() != nil { // after a panic, Close bypasses SQLite and only releases the files and their locks
+			_ = c.sqlite.Close()
+		}
+	}()
 	for _, s := range c.statements {
 		_ = s.Close() // repeats the statement's last error
 	}

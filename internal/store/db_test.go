@@ -35,7 +35,7 @@ func tempDir(t testing.TB) string {
 }
 
 func emptyDB(t testing.TB) *DB {
-	db, err := Create(filepath.Join(tempDir(t), "db"))
+	db, err := Create(filepath.Join(tempDir(t), "a b?c#d%20"))
 	must(t, err)
 	t.Cleanup(db.Close)
 	return db
@@ -121,6 +121,20 @@ func TestIdleDatabaseKeepsItsIndexFile(t *testing.T) {
 	if info, err := os.Stat(filepath.Join(db.Dir(), fileName+"-shm")); err != nil || info.Size() == 0 {
 		t.Errorf("the index of the write-ahead log is gone or empty: %v", err)
 	}
+}
+
+// The last connection to close runs a checkpoint. See vfs.go.
+func TestReaderClosesLast(t *testing.T) {
+	db := newDB(t)
+	reader, err := connect(db.Dir())
+	must(t, err)
+	update(t, db, func(tx *Tx) { fill(tx, Bucket{Name: "b"}, 1, "") })
+	db.Release()
+	reader.close()
+	if info, err := os.Stat(filepath.Join(db.Dir(), fileName+"-wal")); err != nil || info.Size() > 0 {
+		t.Fatalf("the checkpoint did not empty the write-ahead log: %v", err)
+	}
+	must(t, db.Verify())
 }
 
 func TestConcurrentUse(t *testing.T) {
