@@ -129,9 +129,8 @@ func (r *Runner) runSchedule(ctx, life context.Context, j scheduledJob) {
 				}
 			} else if wait = step.Wait; wait.IsZero() {
 				wait = now.Add(maxSleep)
-			} else { // skip the read when the slot is due: the conditional write detects a conflict
-				wait = wait.Add(-claimLeadTime)
-				known = wait.Sub(now) <= maxSleep
+			} else { // another read would wake the function's replicas, and the conditional write detects a conflict anyway
+				wait, known = wait.Add(-claimLeadTime), true
 			}
 		}
 		if err == nil {

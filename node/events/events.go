@@ -108,6 +108,7 @@ func (r *Runner) assignedSubscriptions() map[eventSubscription]eventSource {
 // watchTrigger enqueues the events of one trigger until ctx is canceled.
 func (r *Runner) watchTrigger(ctx context.Context, j eventSubscription, find eventSource) {
 	var written <-chan struct{}
+	var idle *idlePoll
 	migrated := j.trigger.State == ""
 	for lastErr := ""; ctx.Err() == nil; {
 		if j.trigger.State != "" {
@@ -119,8 +120,12 @@ func (r *Runner) watchTrigger(ctx context.Context, j eventSubscription, find eve
 			err = r.migrateCursor(ctx, j)
 			migrated = err == nil
 		}
-		if err == nil {
-			more, err = r.enqueueNewEvents(ctx, j, find)
+		if err == nil && !idle.stillIdle(ctx, j, find, written) {
+			var position string
+			position, more, err = r.enqueueNewEvents(ctx, j, find)
+			if idle = nil; err == nil && !more {
+				idle = &idlePoll{position, written}
+			}
 		}
 		switch {
 		case err != nil:
@@ -141,11 +146,26 @@ func (r *Runner) watchTrigger(ctx context.Context, j eventSubscription, find eve
 	}
 }
 
-// enqueueNewEvents enqueues new events and then advances the cursor.
-func (r *Runner) enqueueNewEvents(ctx context.Context, j eventSubscription, find eventSource) (more bool, err error) {
+// idlePoll records a poll after which no events were left.
+type idlePoll struct {
+	position string
+	written  <-chan struct{}
+}
+
+// stillIdle reports that there are no new events. It does not read the function's state, which would wake its replicas.
+func (p *idlePoll) stillIdle(ctx context.Context, j eventSubscription, find eventSource, written <-chan struct{}) bool {
+	if p == nil || j.trigger.State != "" {
+		return p != nil && written != nil && written == p.written
+	}
+	list, next, _, err := find(ctx, j, p.position)
+	return err == nil && len(list) == 0 && next == p.position
+}
+
+// enqueueNewEvents enqueues new events, and then advances the cursor and returns it.
+func (r *Runner) enqueueNewEvents(ctx context.Context, j eventSubscription, find eventSource) (position string, more bool, err error) {
 	n, err := r.readCursor(ctx, j)
 	if err != nil {
-		return false, err
+		return "", false, err
 	}
 	list, next, more, err := find(ctx, j, n.position)
 	if err == nil && len(list) > 0 {
@@ -154,7 +174,7 @@ func (r *Runner) enqueueNewEvents(ctx context.Context, j eventSubscription, find
 	if err == nil && next != n.position {
 		err = r.writeCursor(ctx, j, n, next)
 	}
-	return more, err
+	return next, more, err
 }
 
 // triggers returns the current triggers of a function.

@@ -44,7 +44,7 @@ func (w *world) poll(want ...string) {
 				w.t.Fatal(err)
 			}
 		}
-		if _, err := r.enqueueNewEvents(w.t.Context(), j, find); err != nil {
+		if _, _, err := r.enqueueNewEvents(w.t.Context(), j, find); err != nil {
 			w.t.Fatal(err)
 		}
 	}

@@ -78,9 +78,15 @@ func (c *consumer) run(ctx, life context.Context) {
 	}
 	live, dead := queue.Prefix(c.queueName), queue.Prefix(queue.Dead(c.queueName))
 	from, lastErr, firstScan := uint64(1), "", true
+	var readUpTo <-chan struct{} // the signal for the first write that has not been read
 	for ctx.Err() == nil && !c.cfg.Resting() {
 		written := c.cfg.State.News(c.function)
-		list, next, more, err := c.cfg.State.Since(ctx, c.function, c.queueName, from) // also matches longer queue names
+		var list []*engine.Entry
+		var err error
+		next, more := from, false
+		if written == nil || written != readUpTo { // a needless read would wake the function's replicas
+			list, next, more, err = c.cfg.State.Since(ctx, c.function, c.queueName, from) // also matches longer queue names
+		}
 		if err != nil {
 			if text := err.Error(); text != lastErr && ctx.Err() == nil {
 				lastErr = text
@@ -106,7 +112,7 @@ func (c *consumer) run(ctx, life context.Context) {
 		c.sendDueMessages(ctx)
 		c.flushBatch(ctx)
 		if from, lastErr = next, ""; !more {
-			firstScan = false
+			firstScan, readUpTo = false, written
 			c.waitForWork(ctx, written)
 		}
 	}
