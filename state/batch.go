@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"mime"
 	"net/http"
 	"slices"
 	"strconv"
@@ -154,7 +155,7 @@ func parseBatch(body []byte) ([]batchOperation, error) {
 	return operations, nil
 }
 
-// translate validates an operation. It gives a message without an ID a random one.
+// translate checks an operation and converts it to a store.Op. It fills in o.ID for a message that has no ID.
 func (s *Service) translate(r *http.Request, function, defaultBucket string, o *batchOperation) (op store.Op, err error) {
 	if (o.Op == "put" || o.Op == "send") && (o.Value == nil) == (o.Base64 == nil) {
 		return op, badRequest("%s needs either value or base64", o.Op)
@@ -252,6 +253,9 @@ func (s *Service) translateSend(r *http.Request, function string, o *batchOperat
 	}
 	if len(body) > queue.MaxMessage {
 		return op, newProblem(http.StatusRequestEntityTooLarge, "the message has %d bytes, but the limit is %d: put the data in a bucket and send its key", len(body), queue.MaxMessage)
+	}
+	if mediaType, _, _ := mime.ParseMediaType(o.Type); mediaType == queue.BatchType || mediaType == queue.StructuredType {
+		return op, badRequest("a batch cannot send structured CloudEvents: send each event's data, or post the events to the queue")
 	}
 	o.ID = cmp.Or(o.ID, queue.NewID())
 	m := &queue.Message{ID: o.ID, Header: http.Header{}, Sent: time.Now().UTC(), Body: body}

@@ -64,12 +64,13 @@ func TestBatch(t *testing.T) {
 func TestInvalidBatch(t *testing.T) {
 	w := newBatchWorld(t)
 	for body, text := range map[string]string{
-		``:                         "invalid batch",
-		`{"ops":[]}`:               "unknown field",
-		batchOf() + "{}":           "more data",
-		batchOf(`{"op":"set"}`):    "unknown op",
-		batchOf(`{"op":"put"}`):    "either value or base64",
-		batchOf(`{"op":"delete"}`): "needs a key",
+		``:               "invalid batch",
+		`{"ops":[]}`:     "unknown field",
+		batchOf() + "{}": "more data",
+		batchOf(`{"op":"send","queue":"jobs","value":"{}","type":"application/cloudevents+json"}`): "structured CloudEvents",
+		batchOf(`{"op":"set"}`):                                        "unknown op",
+		batchOf(`{"op":"put"}`):                                        "either value or base64",
+		batchOf(`{"op":"delete"}`):                                     "needs a key",
 		batchOf(`{"op":"put","key":"a","value":"` + "\xff" + `"}`):     "not UTF-8",
 		batchOf(`{"op":"put","key":"a","value":1}`):                    "operation 1 is invalid",
 		batchOf(`{"op":"put","key":"a","value":"","etag":"1-1"}`):      `no field "etag"`,
