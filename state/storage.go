@@ -65,6 +65,10 @@ func (s *Service) open() (*storage, error) {
 	if err = s.legacy.relocate(s.cfg.Dir); err == nil {
 		st.host, err = replica.Open(replica.Config{
 			Dir: s.cfg.Dir, Self: s.cfg.Self.ID, Call: s.callReplica, Plan: s.plan, Changed: s.changes.add, Logger: s.log,
+			Allows: func(function string, node perigee.NodeID) bool {
+				_, ok := mayStoreOn(s.cfg.View(), function, node)
+				return ok
+			},
 			Leaving: func() bool { return s.leaving.Load() || s.handingOver.Load() || s.upgrading() },
 		})
 	}

@@ -41,6 +41,9 @@ type Config struct {
 	Plan func(name string, s Status) Target
 	// Changed is called from a group's goroutine when its leader, members or settings have changed. It must not block.
 	Changed func(name string)
+	// Allows reports whether a node may hold a replica. A replica with data ignores other nodes unless they are members.
+	// Optional.
+	Allows func(name string, node perigee.NodeID) bool
 	// Leaving reports that this node should not become a leader, because it is stopping or starting. Optional.
 	Leaving func() bool
 

@@ -63,6 +63,9 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	}
 	switch e.kind {
 	case kindRaft:
+		if allows := g.host.cfg.Allows; !member && g.state.Applied > 0 && allows != nil && !allows(g.name, from) {
+			return
+		}
 		if !member {
 			g.routes[e.from] = from
 		}
