@@ -260,6 +260,8 @@ func (c *cluster) awaitSettled() {
 			return !m.Current || c.status(string(m.Node)).Applied != s.Applied
 		})
 	})
+	time.Sleep(10 * latency) // until the leader knows that too
+	synctest.Wait()
 }
 
 func (c *cluster) asleep(names string) bool {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ncruces/go-sqlite3"
@@ -72,6 +73,7 @@ func TestFullDiskOfSoleVoter(t *testing.T) {
 		if _, err := c.propose("a", time.Second, command(putOp("k", largeValue))); err == nil {
 			c.t.Fatal("a write succeeded on a full disk")
 		}
+		synctest.Wait()
 		if e, err := c.read("a", "k", time.Second); string(e.Value) != "1" || !errors.Is(c.status("a").Fault, store.ErrDiskFull) {
 			c.t.Errorf("read %.10q, %v with the fault %v", e.Value, err, c.status("a").Fault)
 		}
