@@ -89,7 +89,18 @@ func newGroupID(generation uint64) uint64 {
 	return generation<<randomBits | rand.Uint64N(1<<randomBits)
 }
 
-func homeNumber(group, term uint64) uint64 { return group<<termBits | min(term, 1<<termBits-1) }
+// maxHomeTerm is the highest term that a number represents. A sole voter skips many terms at each start, so a group can
+// pass it after a few hundred restarts. The numbers above it count the announcements instead.
+const maxHomeTerm = 1 << (termBits - 1)
+
+// homeNumber returns the number with which the leader of a term announces itself. latest may be nil.
+func homeNumber(latest *perigee.Home, group, term uint64) uint64 {
+	number := group<<termBits | min(term, maxHomeTerm)
+	if term >= maxHomeTerm && latest != nil && groupOf(latest) == group {
+		return max(number, min(latest.Number+1, (group+1)<<termBits-1))
+	}
+	return number
+}
 
 func groupOf(h *perigee.Home) uint64 { return h.Number >> termBits }
 

@@ -181,7 +181,7 @@ func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (sta
 
 func needsAnnouncing(h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
 	if h == nil || h.Node != self || groupOf(h) != status.Group {
-		return h == nil || h.Number < homeNumber(status.Group, status.Term)
+		return h == nil || h.Number < homeNumber(h, status.Group, status.Term)
 	}
 	return h.Standby != standbyOf(h, status, self)
 }
@@ -192,7 +192,14 @@ func (s *Service) announce(ctx context.Context, g *replica.Group) error {
 	if s.cfg.Claim == nil || !status.IsLeader || !needsAnnouncing(h, status, s.cfg.Self.ID) {
 		return nil
 	}
-	return s.cfg.Claim(ctx, g.Name(), homeNumber(status.Group, status.Term), standbyOf(h, status, s.cfg.Self.ID))
+	if status.Term >= maxHomeTerm { // the number no longer keeps a deposed leader from winning
+		probe, cancel := context.WithTimeout(ctx, failoverWait)
+		defer cancel()
+		if err := g.Barrier(probe); err != nil {
+			return err
+		}
+	}
+	return s.cfg.Claim(ctx, g.Name(), homeNumber(h, status.Group, status.Term), standbyOf(h, status, s.cfg.Self.ID))
 }
 
 // announceNewGroup waits until this node leads a group that it has just founded, and announces that.
