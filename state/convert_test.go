@@ -100,7 +100,18 @@ func TestConvertAfterCrash(t *testing.T) {
 	}
 }
 
-// While the disk is too full to convert, the old buckets stay intact and readable.
+// The embedded server renames a deleted bucket's directory and removes it later. That is not an unreadable bucket.
+func TestRemoveLegacyDuringDeletion(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), legacyDir)
+	l := &legacyData{dir: dir, engine: must(engine.Open(engine.Config{Dir: dir}))}
+	err := os.MkdirAll(filepath.Join(dir, streamsName, "$G", "streams", ".shop_cart_1"), 0o700)
+	if err = errors.Join(err, l.removeIfEmpty()); err != nil || exists(dir) {
+		t.Errorf("the old directory was not deleted: %v", err)
+	}
+}
+
+// While the disk is too full to convert, the old buckets stay intact and readable, and can be backed up.
 func TestConvertWithFullDisk(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
@@ -120,8 +131,30 @@ func TestConvertWithFullDisk(t *testing.T) {
 	w.run()
 	w.warns("fra-1", "read-only until fra-1 has converted it")
 	w.want("fra-1", "GET", key, "", 200, "one")
-	room.Store(true)
-	w.legacyGone("fra-1")
+	w.want("fra-1", "PUT", key, "refused", 507, "read-only until fra-1 has converted it")
+
+	// One backup ends before the conversion. The other one begins before it and ends after it.
+	for _, afterPart := range []func(){func() {}, func() { room.Store(true); w.legacyGone("fra-1") }} {
+		restored := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "mad-1")
+		restorer, parts := must(OpenRestorer(restored.node["mad-1"].cfg.Dir)), 0
+		w.must(w.node["fra-1"].Dump(t.Context(), function, func(part []byte) error {
+			afterPart()
+			parts++
+			return restorer.Add(function, part)
+		}))
+		if restorer.Close(); parts < 2 {
+			t.Errorf("the dump has %d parts, want several", parts)
+		}
+		restored.run()
+		restored.until("a primary", func() bool { return restored.home() != nil })
+		for _, entry := range entries {
+			name, value, _ := strings.Cut(entry, "=")
+			if _, got, _ := restored.ask("mad-1", "GET", cartURL+name, ""); got != value {
+				t.Errorf("%s has %d bytes after the restore, want %d", name, len(got), len(value))
+			}
+		}
+		restored.want("mad-1", "PUT", key, "two", 204, "", "If-Match", `"1-1"`)
+	}
 	w.want("fra-1", "PUT", key, "two", 204, "", "If-Match", `"1-1"`)
 }
 

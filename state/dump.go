@@ -117,7 +117,7 @@ func (s *Service) dumpPart(ctx context.Context, function string, next map[string
 	g := s.replicaOf(s.cfg.View(), function)
 	if g == nil {
 		s.startConversion(function)
-		return nil, retryLater("%s has no current copy of the state of %s yet", s.cfg.Self.ID, function)
+		return s.legacyDumpPart(function, next)
 	}
 	var header dumpHeader
 	var entries bytes.Buffer
@@ -130,8 +130,46 @@ func (s *Service) dumpPart(ctx context.Context, function string, next map[string
 	} else if err != nil {
 		return nil, err
 	}
+	return encodeDumpPart(header, &entries)
+}
+
+func encodeDumpPart(header dumpHeader, entries *bytes.Buffer) ([]byte, error) {
 	line, err := json.Marshal(header)
 	return append(append(line, '\n'), entries.Bytes()...), err
+}
+
+// legacyDumpPart reads a part from the old buckets, so that a slow or failing conversion does not prevent backups. The
+// conversion keeps the positions, so the dump can continue from the converted state.
+func (s *Service) legacyDumpPart(function string, next map[string]uint64) ([]byte, error) {
+	notYet := retryLater("%s has no current copy of the state of %s yet", s.cfg.Self.ID, function)
+	h, buckets := latestHome(s.cfg.View(), function), s.readableLegacyBuckets(function)
+	if h == nil || h.Node != s.cfg.Self.ID || len(buckets) == 0 {
+		return nil, notYet
+	}
+	header := dumpHeader{Number: nextGeneration(h), Whole: true}
+	var entries bytes.Buffer
+	var err error
+	for _, b := range buckets {
+		header.Number = max(header.Number, b.Info().Number+1)
+		one, more := dumpBucket{Name: b.Info().Name, Limits: b.Info().Limits, Next: max(next[b.Info().Name], 1)}, true
+		for more && err == nil && entries.Len() < engine.MaxValue {
+			var list []*engine.Entry
+			var rest uint64
+			list, rest, err = b.Log("", one.Next, maxListed)
+			for _, e := range list {
+				err, one.Next = errors.Join(err, e.Write(&entries)), e.Seq+1
+			}
+			one.Entries, more = one.Entries+len(list), rest > 0
+		}
+		header.Whole = header.Whole && !more
+		header.Buckets = append(header.Buckets, one)
+	}
+	if s.replicaOf(s.cfg.View(), function) != nil { // the old buckets may have been deleted meanwhile
+		return nil, notYet
+	} else if err != nil {
+		return nil, err
+	}
+	return encodeDumpPart(header, &entries)
 }
 
 func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (dumpHeader, error) {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -124,7 +125,9 @@ func (l *legacyData) removeIfEmpty() error {
 	l.engine.Close()
 	l.engine = nil
 	l.pending.Store(false)
-	if unreadable, _ := os.ReadDir(filepath.Join(l.dir, streamsName, "$G", "streams")); len(unreadable) > 0 {
+	left, _ := os.ReadDir(filepath.Join(l.dir, streamsName, "$G", "streams"))
+	beingDeleted := func(dir fs.DirEntry) bool { return strings.HasPrefix(dir.Name(), ".") } // by the server, in the background
+	if unreadable := slices.DeleteFunc(left, beingDeleted); len(unreadable) > 0 {
 		return fmt.Errorf("%s has %d unreadable buckets of an earlier release: delete the directory if they are not needed", l.dir, len(unreadable))
 	}
 	return os.RemoveAll(l.dir)
@@ -167,11 +170,9 @@ func (s *Service) serveWithoutReplica(v *perigee.View, function, bucket string, 
 		return nil, retryLater("%s", missingText(function, h))
 	}
 	s.startConversion(function)
-	started, failure := s.legacy.progress(function)
-	if isRead(r) && perigee.CheckLabel(bucket) == nil && !started.IsZero() && time.Since(started) > shortWait {
-		buckets, _ := s.legacyBuckets(function) // the conversion reports errors
-		for _, b := range buckets {
-			if info := b.Info(); info.Name == bucket && info.Role == legacyPrimary {
+	if isRead(r) && perigee.CheckLabel(bucket) == nil {
+		for _, b := range s.readableLegacyBuckets(function) {
+			if b.Info().Name == bucket {
 				resp, err := reader{streamKeyspace{b, &s.listings}, &s.listings}.serve(r)
 				if _, final := errors.AsType[*problem](err); (err == nil || final) && s.replicaOf(v, function) == nil { // else it may have been deleted
 					return resp, err
@@ -179,10 +180,23 @@ func (s *Service) serveWithoutReplica(v *perigee.View, function, bucket string, 
 			}
 		}
 	}
-	if failure != nil {
-		return nil, retryLater("%s", conversionFailureText(function, s.cfg.Self.ID, failure))
+	if _, failure := s.legacy.progress(function); failure != nil {
+		text := conversionFailureText(function, s.cfg.Self.ID, failure)
+		if !isRead(r) && s.cfg.Full() != nil { // waiting does not help
+			return nil, newProblem(http.StatusInsufficientStorage, "%s", text)
+		}
+		return nil, retryLater("%s", text)
 	}
 	return nil, retryLater("%s is converting the state of %s to the format of this release", s.cfg.Self.ID, function)
+}
+
+// readableLegacyBuckets returns a primary's old buckets once their conversion has taken too long to wait for.
+func (s *Service) readableLegacyBuckets(function string) []*engine.Bucket {
+	if started, _ := s.legacy.progress(function); started.IsZero() || time.Since(started) <= shortWait {
+		return nil
+	}
+	buckets, _ := s.legacyBuckets(function) // the conversion reports errors
+	return slices.DeleteFunc(buckets, func(b *engine.Bucket) bool { return b.Info().Role != legacyPrimary })
 }
 
 func missingText(function string, h *perigee.Home) string {
