@@ -240,7 +240,7 @@ func (cfg *Config) applyDefaults() error {
 		return err
 	}
 	if !isValidReceiptLevel(cfg.Receipt) {
-		return fmt.Errorf("edgeproxy: invalid Receipt level %q: expected %q, %q or %q", cfg.Receipt, ReceiptFull, ReceiptRegion, ReceiptOff)
+		return fmt.Errorf("edgeproxy: invalid receipt level %q: expected %q, %q or %q", cfg.Receipt, ReceiptFull, ReceiptRegion, ReceiptOff)
 	}
 	if cfg.StallTimeout == 0 {
 		cfg.StallTimeout = defaultStallTimeout
