@@ -56,7 +56,7 @@ func TestKeyvalue(t *testing.T) {
 		`exists true false`,
 		`keys KeyResponse { keys: ["a", "Grüße / *?x=%zz"], cursor: None } Some(Error::Other("invalid cursor \"x\": use the value of next from the previous page"))`,
 		`empty Some(Error::Other("the key is empty"))`,
-		`increment 5 -2 Some(Error::Other("\"Grüße / *?x=%zz\" is \"\", which is not an integer: nothing was added"))`,
+		`increment 5 -2 Some(Error::Other("the value of \"Grüße / *?x=%zz\" is not an integer: nothing was added"))`,
 		`swap Some([50]) true`,
 		`new true Some([52])`,
 		`many true None`,
