@@ -254,6 +254,38 @@ func TestCountBehindBacklog(t *testing.T) {
 	}
 }
 
+func TestCountsAreExactBeyondSample(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, nil, perigee.Trigger{Queue: "mail"}, perigee.Trigger{Queue: "sms"})
+	r := w.runner()
+	check := func(mail, dead, sms int) {
+		t.Helper()
+		list := r.List(t.Context(), w.View().Desired.Functions["digest"])
+		if len(list) != 2 || list[0].Waiting != mail || list[0].Dead != dead || list[1].Waiting != sms || list[1].Dead != 0 {
+			t.Fatalf("got %+v, want %d waiting and %d dead in mail, and %d waiting in sms", list, mail, dead, sms)
+		}
+		for _, s := range list {
+			if s.More || s.Trouble != "" || (s.Oldest != nil) != (s.Waiting > 0) {
+				t.Errorf("got %+v, want an exact count and the oldest message", s)
+			}
+		}
+	}
+	const backlog = sampledMessages + 500
+	for range backlog / 500 {
+		w.mustSend(r, "mail", make([]Message, 500)...)
+	}
+	w.mustSend(r, queue.Dead("mail"), Message{ID: "1"}, Message{ID: "2"})
+	w.mustSend(r, "sms", Message{ID: "same"}, Message{ID: "same"}, Message{ID: "other", Delay: time.Hour})
+	check(backlog, 2, 2)
+	if _, err := r.Retry(t.Context(), "digest", "mail", []string{"1"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.Purge(t.Context(), "digest", "sms", nil); err != nil {
+		t.Fatal(err)
+	}
+	check(backlog+1, 1, 0)
+}
+
 // A revision can send to its first queue before the cluster has recorded the revision.
 func TestSendFromHealthCheck(t *testing.T) {
 	t.Parallel()
