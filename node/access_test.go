@@ -86,6 +86,7 @@ var adminRoutes = []struct {
 	{route: "/v1/state/{function}/{bucket}", request: "GET /v1/state/shop/carts?uri=/anna", needs: deployKey, reads: true, resident: true},
 	{route: "/v1/state/{function}/{bucket}", request: "GET /v1/state/shop/carts?uri=/", needs: deployKey, resident: true},
 	{route: "GET /v1/state-export/{function}/{node}/{id}", needs: deployKey, reads: true, resident: true},
+	{route: "GET /v1/state-replication/{function}", request: "GET /v1/state-replication/shop", needs: deployKey},
 	{route: "POST /v1/state-move/{function}", request: "POST /v1/state-move/shop?to=wdc-1", needs: deployKey, status: 409},
 	{route: "POST /v1/state-promote/{function}", request: "POST /v1/state-promote/shop?at=wdc-1&force=1", needs: deployKey, status: 409},
 	{route: "/v1/queue/{function}/{line}", request: "POST /v1/queue/shop/mail?delay=1h", body: literalBody(private), needs: deployKey, status: 202, resident: true},

@@ -31,7 +31,7 @@ const (
 // permissions control access. The handler is created before the node's components, so it accesses them through n.
 func (n *Node) adminHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/status", jsonHandler(func(*http.Request) (any, error) { return n.status(), nil }))
+	mux.HandleFunc("GET /v1/status", jsonHandler(n.serveStatus))
 	mux.HandleFunc("GET /v1/nodes", jsonHandler(func(*http.Request) (any, error) { return n.nodeStatuses(), nil }))
 	mux.HandleFunc("GET /v1/functions", jsonHandler(func(*http.Request) (any, error) { return n.functionStatuses(), nil }))
 	mux.HandleFunc("GET /v1/functions/{name}", n.serveFunction)

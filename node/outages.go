@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// outageWarnings names every function that cannot serve its live revision or reach its state.
+// outageWarnings names every function that cannot serve its live revision or awaits a restore.
 func (n *Node) outageWarnings(v *perigee.View) (out []string) {
 	if err := n.restorer.Err(); err != nil {
 		out = append(out, fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume FILE`", err))
@@ -26,7 +26,7 @@ func (n *Node) outageWarnings(v *perigee.View) (out []string) {
 		if state.AwaitsRestore(v, fn.Name) {
 			out = append(out, pendingRestoreWarning(need))
 		} else {
-			out = append(out, n.functionUnavailableWarning(v, fn, slices.Contains(need.Pending, "code")), stateUnavailableWarning(v, fn))
+			out = append(out, n.functionUnavailableWarning(v, fn, slices.Contains(need.Pending, "code")))
 		}
 	}
 	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
@@ -68,22 +68,4 @@ func anyAllowedNodeUp(v *perigee.View, fn *perigee.Function) bool {
 func isNodeUp(v *perigee.View, id perigee.NodeID) bool {
 	p := v.Observed.Nodes[id]
 	return p != nil && control.Askable(p) == nil && !v.Desired.Revoked[id]
-}
-
-// stateUnavailableWarning explains why a function's buckets, queues and schedules are unavailable. It returns "" if they are not.
-func stateUnavailableWarning(v *perigee.View, fn *perigee.Function) string {
-	h, err := state.Home(v, fn.Name)
-	switch {
-	case h == nil:
-		return ""
-	case err != nil:
-		return err.Error()
-	case isNodeUp(v, h.Node):
-		return ""
-	}
-	text := fmt.Sprintf("the state of %s is unavailable because its primary %s is down: start %s", fn.Name, h.Node, h.Node)
-	if isNodeUp(v, h.Standby) {
-		return text + fmt.Sprintf(", or fail over to %s with `perigee state promote %s`", h.Standby, fn.Name)
-	}
-	return text + "; no standby is up, so if the data is lost, remove the dead nodes and run `perigee restore --resume FILE`"
 }

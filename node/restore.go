@@ -48,9 +48,17 @@ func (n *Node) runRestore(ctx context.Context) error {
 
 // pendingRestores lists the functions for which the cluster would accept data from a backup.
 func (n *Node) pendingRestores(v *perigee.View) []admin.RestoreNeed {
+	return n.pendingRestoresWith(&stateSurvey{view: v})
+}
+
+// pendingRestoresWith also uses the nodes' reports, which can reveal a surviving replica or a damaged only copy.
+func (n *Node) pendingRestoresWith(survey *stateSurvey) []admin.RestoreNeed {
+	v := survey.view
 	needs, plans := []admin.RestoreNeed{}, n.plans.At(v)
 	for _, fn := range v.Desired.ByName() {
-		need := admin.RestoreNeed{Function: fn.Name, Lost: state.Lost(v, fn.Name)}
+		need := admin.RestoreNeed{Function: fn.Name}
+		need.Lost, need.Node = survey.lost(fn.Name)
+		fixedNode := need.Node != ""
 		need.State = need.Lost || len(v.Desired.Homes[fn.Name]) == 0
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
 			if n.bundleAvailable(v, rev) {
@@ -70,7 +78,7 @@ func (n *Node) pendingRestores(v *perigee.View) []admin.RestoreNeed {
 			continue
 		}
 		for _, id := range plans.Plan(fn).Holders { // other nodes would delete the bundles of rollback targets
-			if p := v.Observed.Nodes[id]; p != nil && p.Routable() && (need.Node == "" || id == n.ID()) {
+			if p := v.Observed.Nodes[id]; p != nil && p.Routable() && !fixedNode && (need.Node == "" || id == n.ID()) {
 				need.Node = id
 			}
 		}
@@ -98,7 +106,7 @@ func (n *Node) servePendingRestores(r *http.Request) (any, error) {
 	if err := n.requireOperator(r, "restore"); err != nil {
 		return nil, err
 	}
-	return n.pendingRestores(n.View()), nil
+	return n.pendingRestoresWith(n.surveyState(r.Context(), "")), nil
 }
 
 func (n *Node) serveRestore(w http.ResponseWriter, r *http.Request) {
@@ -135,6 +143,11 @@ func (n *Node) receiveRestore(w http.ResponseWriter, r *http.Request) {
 func (n *Node) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.Function) error {
 	body := control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 	if r.PathValue("item") == "state" {
+		if state.Lost(n.View(), fn.Name) || n.state.LostHere(fn.Name) { // the records name only two of three replicas
+			if id := n.surveyState(r.Context(), fn.Name).intactCopy(fn.Name); id != "" {
+				return fmt.Errorf("the state of %s was not replaced, because %s still has a copy: continue from it with `perigee state promote %[1]s`", fn.Name, id)
+			}
+		}
 		return n.state.Restore(r.Context(), fn.Name, func() ([]byte, error) { return restore.ReadDumpPart(body) })
 	}
 	d, err := perigee.ParseDigest(r.PathValue("item"))

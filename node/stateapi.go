@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -18,43 +17,35 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// bucketTime is the timeout for uploading a value.
-const bucketTime = 5 * time.Minute
+// valueUploadTimeout limits the upload of one value.
+const valueUploadTimeout = 5 * time.Minute
 
 func (n *Node) stateRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/state", jsonHandler(n.serveState))
 	mux.HandleFunc("/v1/state/{function}/{bucket}", n.serveBucket)
 	mux.HandleFunc("GET /v1/state-export/{function}/{node}/{id}", n.serveStateExport)
+	mux.HandleFunc("GET /v1/state-replication/{function}", jsonHandler(n.serveStateReplication))
 	mux.HandleFunc("POST /v1/state-move/{function}", jsonHandler(n.serveStateMove))
 	mux.HandleFunc("POST /v1/state-promote/{function}", jsonHandler(n.serveStatePromote))
 	mux.HandleFunc("GET /v1/restore", jsonHandler(n.servePendingRestores))
 	mux.Handle("PUT /v1/restore/{function}/{item}", n.trackPendingWrite(http.HandlerFunc(n.serveRestore)))
 }
 
-// serveState lists the buckets on all nodes.
+// serveState lists the buckets on all nodes, and describes how each function's state is replicated.
 func (n *Node) serveState(r *http.Request) (any, error) {
-	function, may := r.URL.Query().Get("function"), n.functionAccessCheck(r)
+	function, checkAccess := r.URL.Query().Get("function"), n.functionAccessCheck(r)
 	out := admin.State{Buckets: []state.Kept{}, Homes: map[string]admin.StateHome{}, Missing: map[perigee.NodeID]string{}}
-	v := n.View()
-	for name := range v.Desired.Homes {
-		if (function == "" || function == name) && may(name) == nil {
-			h, err := state.Home(v, name)
-			one := admin.StateHome{Home: *h}
-			if err != nil {
-				one.Trouble = err.Error()
-			} else if fn := v.Desired.Functions[name]; fn != nil {
-				one.Trouble = stateUnavailableWarning(v, fn)
-			}
-			out.Homes[name] = one
-		}
-	}
+	surveyed := make(chan *stateSurvey, 1) // in parallel, so that an unresponsive node costs only one timeout
+	go func() { surveyed <- n.surveyState(r.Context(), function) }()
 	var mu sync.Mutex // guards out
 	err := control.AskAll(r.Context(), n.gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+		ctx, cancel := limitIfSuspect(ctx, p)
+		defer cancel()
 		list, err := n.listNodeBuckets(ctx, p.ID, function)
 		mu.Lock()
 		defer mu.Unlock()
 		for _, k := range list {
-			if may(k.Function) == nil {
+			if checkAccess(k.Function) == nil {
 				out.Buckets = append(out.Buckets, k)
 			}
 		}
@@ -64,8 +55,14 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 		defer mu.Unlock()
 		out.Missing[p.ID] = err.Error()
 	})
-	for name, fn := range v.Desired.Functions {
-		if len(fn.Live.Manifest.State) > 0 && (function == "" || function == name) && may(name) == nil {
+	survey := <-surveyed
+	for name, claims := range survey.view.Desired.Homes {
+		if len(claims) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
+			out.Homes[name] = survey.home(name)
+		}
+	}
+	for name, fn := range survey.view.Desired.Functions {
+		if len(fn.Live.Manifest.State) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
 			list, err := n.state.KeptInNATS(&fn.Live.Manifest)
 			if out.Buckets = append(out.Buckets, list...); err != nil {
 				out.NATS = err.Error()
@@ -89,6 +86,17 @@ func (n *Node) listNodeBuckets(ctx context.Context, id perigee.NodeID, function 
 	return list, json.Unmarshal(b, &list)
 }
 
+// serveStateReplication asks only the primary, so that a deploy can poll it cheaply.
+func (n *Node) serveStateReplication(r *http.Request) (any, error) {
+	function := r.PathValue("function")
+	if err := n.functionAccessCheck(r)(function); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), control.AskTime)
+	defer cancel()
+	return n.state.Replication(ctx, function)
+}
+
 // serveBucket performs a bucket request as if the function had made it. The request URI is in the query string.
 func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
@@ -102,7 +110,7 @@ func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	in := r.WithContext(r.Context())
-	in.URL, in.Body = u, io.NopCloser(control.PacedReader(w, r, time.Now().Add(bucketTime)))
+	in.URL, in.Body = u, io.NopCloser(control.PacedReader(w, r, time.Now().Add(valueUploadTimeout)))
 	resp, _ := n.state.Do(function, r.PathValue("bucket"), in) // the response describes any error
 	defer resp.Body.Close()
 	for k, v := range resp.Header {
@@ -139,7 +147,7 @@ func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveStateMove asks the primary of a function's buckets to move them to another node.
+// serveStateMove asks the primary of a function's state to move it to another node.
 func (n *Node) serveStateMove(r *http.Request) (any, error) {
 	function, to := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))
 	if err := n.functionAccessCheck(r)(function); err != nil {
@@ -153,29 +161,5 @@ func (n *Node) serveStateMove(r *http.Request) (any, error) {
 		return struct{}{}, n.state.Move(r.Context(), function, to)
 	}
 	_, err = control.Post(r.Context(), n.meshLink.Control(h.Node), "/state/move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)), nil)
-	return struct{}{}, err
-}
-
-// serveStatePromote promotes a node that has a copy of a function's buckets to primary.
-func (n *Node) serveStatePromote(r *http.Request) (any, error) {
-	function, at, force := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("at")), r.URL.Query().Get("force")
-	if err := n.functionAccessCheck(r)(function); err != nil {
-		return nil, err
-	}
-	v := n.View()
-	h, err := state.Home(v, function)
-	if h == nil {
-		return nil, err
-	}
-	if at = cmp.Or(at, h.Standby); at == "" {
-		return nil, fmt.Errorf("promote the state of %s: its home %s has no standby", function, h.Node)
-	}
-	if p := v.Observed.Nodes[h.Node]; err == nil && p != nil && p.State == perigee.NodeAlive && force == "" {
-		return nil, fmt.Errorf("promote the state of %s: its home %s is up: use `perigee state move %s %s`, which loses no writes, or --force to fail over anyway", function, h.Node, function, at)
-	}
-	if at == n.ID() {
-		return struct{}{}, n.state.Promote(r.Context(), function, force != "")
-	}
-	_, err = control.Post(r.Context(), n.meshLink.Control(at), "/state/promote/"+url.PathEscape(function)+"?force="+url.QueryEscape(force), nil)
 	return struct{}{}, err
 }

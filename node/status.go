@@ -17,7 +17,17 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-func (n *Node) status() admin.Status {
+// serveStatus contacts other nodes only on request, because most commands begin by fetching the status.
+func (n *Node) serveStatus(r *http.Request) (any, error) {
+	if r.URL.Query().Get("cluster") != "" {
+		return n.statusWith(n.surveyState(r.Context(), "")), nil
+	}
+	return n.status(), nil
+}
+
+func (n *Node) status() admin.Status { return n.statusWith(n.localStateSurvey(n.View(), "")) }
+
+func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	v := n.View()
 	me := n.Claims()
 	s := admin.Status{
@@ -31,7 +41,7 @@ func (n *Node) status() admin.Status {
 	}
 	s.Ready, s.Records = s.Why == "", n.gossip.Usage()
 	s.PID, s.Upgrade = os.Getpid(), n.upgrade.failureReason()
-	s.Worries, s.Operators = n.warnings(v, time.Now()), n.gossip.Operators()
+	s.Worries, s.Operators = n.warnings(v, survey, time.Now()), n.gossip.Operators()
 	for _, p := range n.gossip.Members() {
 		s.Nodes++
 		if p.HasRole(perigee.RoleSigner) && control.Askable(p.Peer) == nil {

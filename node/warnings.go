@@ -13,12 +13,12 @@ import (
 )
 
 // warnings returns the problems that `perigee status` shows. Each message names its subject and the next step.
-func (n *Node) warnings(v *perigee.View, now time.Time) []string {
+func (n *Node) warnings(v *perigee.View, survey *stateSurvey, now time.Time) []string {
 	return slices.Concat(
 		noOperatorKeyWarning(n.gossip.Operators()),
 		n.memberWarnings(now),
 		n.outageWarnings(v),
-		n.state.Warnings(),
+		survey.warnings(),
 		clockWarnings(n.gossip.Clocks(), now),
 		n.revocationCheck.Worries(now),
 		n.webCerts.Worries(now),

@@ -21,7 +21,7 @@ func Home(v *perigee.View, function string) (*perigee.Home, error) {
 	}
 	h := claims[0]
 	if lost(v, h) {
-		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster, and there is no standby: load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", function, h.Node, function)
+		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster, and there is no standby: promote a remaining replica if `perigee state ls %[1]s` lists one, load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %[1]s`", function, h.Node)
 	}
 	if v.Desired.Revoked[h.Node] {
 		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster: if no other node takes over, fail over to the standby with `perigee state promote %s`", function, h.Node, function)

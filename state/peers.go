@@ -35,6 +35,7 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 		"POST /state/move/{function}":           s.serveMove,
 		"POST /state/promote/{function}":        s.servePromote,
 		"POST /state/replace/{function}":        s.serveReplace,
+		"GET /state/report":                     s.serveReport,
 		"GET /state/kept":                       s.serveKept,
 		"GET /state/replication/{function}":     s.serveReplication,
 		"POST /state/raft/{kind}/{function...}": s.serveReplica,

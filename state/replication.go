@@ -19,13 +19,16 @@ import (
 // Replication describes how a function's state is protected at present.
 type Replication struct {
 	Guarantee Guarantee      `json:"guarantee"`
-	Primary   perigee.NodeID `json:"primary"`
+	Primary   perigee.NodeID `json:"primary"`  // "" in a list of all state if there is no working primary
 	Replicas  []Replica      `json:"replicas"` // the primary comes first
 	// WriteLatency is the round trip that a write waits for between nodes, in addition to a disk sync. With
 	// GuaranteeMajority, a read that does not allow a stale result waits for it too.
 	WriteLatency perigee.Duration `json:"write_latency"`
 	Changing     bool             `json:"changing,omitempty"` // replicas are being added, removed or exchanged
 	Warning      string           `json:"warning,omitempty"`  // why the protection is weaker than it should be
+	// Revision is the live revision whose placement and replication mode the primary follows. It is "" during a rollout that
+	// changes the mode.
+	Revision perigee.RevisionID `json:"revision,omitempty"`
 }
 
 // Guarantee says when a write is acknowledged, and what the loss of the primary means.
@@ -98,6 +101,9 @@ func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http
 
 func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replication {
 	r := Replication{Guarantee: GuaranteeSingle, Primary: h.Node, Replicas: []Replica{{h.Node, true, true}}}
+	if fn := v.Desired.Functions[function]; fn != nil {
+		r.Revision = fn.Live.ID
+	}
 	switch {
 	case h.Standby == "":
 	case runsEarlierRelease(v, h.Standby) || v.Observed.Nodes[h.Standby] == nil:
@@ -117,6 +123,9 @@ func (s *Service) localReplication(v *perigee.View, function string) (Replicatio
 	target := s.plan(function, status)
 	r := Replication{Guarantee: GuaranteeSingle, Primary: self.ID, Replicas: []Replica{{self.ID, true, true}}}
 	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
+	if fn := v.Desired.Functions[function]; fn != nil && cmp.Or(s.fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
+		r.Revision = fn.Live.ID
+	}
 	for _, m := range status.Members {
 		if m.Node == self.ID {
 			continue
@@ -199,28 +208,10 @@ func survivalWarning(v *perigee.View, fn *perigee.Function, status replica.Statu
 
 // Warnings returns the problems of the state on this node, each with its remedy.
 func (s *Service) Warnings() (warnings []string) {
-	v, self := s.cfg.View(), s.cfg.Self.ID
-	st, err := s.openExisting()
-	if err != nil && !s.upgrading() {
-		return []string{fmt.Sprintf("%s cannot open its state directory: %v", self, err)}
-	}
-	if _, failure := s.legacy.progress(""); failure != nil {
-		warnings = append(warnings, fmt.Sprintf("%s cannot read the state of an earlier release: %v", self, failure))
-	}
-	for function := range v.Desired.Homes {
-		h, g := latestHome(v, function), s.replicaOf(v, function)
-		_, failure := s.legacy.progress(function)
-		switch {
-		case h == nil:
-		case g != nil:
-			warnings = append(warnings, s.replicaWarning(v, function, g.Status()))
-		case h.Node == self && failure != nil:
-			warnings = append(warnings, conversionFailureText(function, self, failure))
-		case h.Node == self && !isLegacyHome(h) && (st != nil || err == nil):
-			warnings = append(warnings, missingText(function, h))
-		case h.Standby == self && isLegacyHome(h):
-			warnings = append(warnings, legacyReplication(v, function, h).Warning)
-		}
+	report := s.Report("")
+	warnings = report.Warnings
+	for _, r := range report.Functions {
+		warnings = append(warnings, r.Warning)
 	}
 	slices.Sort(warnings)
 	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })

@@ -94,7 +94,7 @@ func (s *Service) checkRestorable(function string) error {
 	}
 	h := latestHome(v, function)
 	if h != nil && !lost(v, h) && !s.LostHere(function) || h == nil && (s.replicaOf(v, function) != nil || exists(restoredPath(s.cfg.Dir, function))) {
-		return fmt.Errorf("the state of %s still has a home or a standby and was not replaced: see `perigee state ls %s`", function, function)
+		return fmt.Errorf("the state of %s still has a primary or a standby and was not replaced: see `perigee state ls %s`", function, function)
 	}
 	return nil
 }

@@ -5,7 +5,7 @@
 // that the cluster knows. Usage and logs require an operator key or a key that may deploy the function. Every change is
 // a signed record, so the API grants no authority of its own.
 //
-//	GET  /v1/status               Status
+//	GET  /v1/status               Status; ?cluster=1 adds the state problems of other nodes
 //	GET  /v1/nodes                []NodeStatus
 //	GET  /v1/functions            []FunctionStatus
 //	GET  /v1/functions/{name}     FunctionStatus; 404 with the name's heads if it does not exist
@@ -26,8 +26,9 @@
 //	GET  /v1/state                State; ?function= for one
 //	ANY  /v1/state/{function}/{bucket}  a request in the guest's bucket protocol; ?uri=/KEY…
 //	GET  /v1/state-export/{function}/{node}/{id}  lines of state.Exported
+//	GET  /v1/state-replication/{function}  state.Replication
 //	POST /v1/state-move/{function}     ?to= the new primary
-//	POST /v1/state-promote/{function}  ?at= a node with a copy, &force=1
+//	POST /v1/state-promote/{function}  Promotion; ?at= a node with a copy, &force=1
 //	GET  /v1/cron                 []cron.Status; ?function=
 //	GET  /v1/certs                []CertStatus
 //	POST /v1/certs/renew          renew the certificate of ?name= (socket and operators)

@@ -46,6 +46,12 @@ func (c *Client) Status(ctx context.Context) (s Status, err error) {
 	return s, c.get(ctx, "/v1/status", &s)
 }
 
+// ClusterStatus is like Status, but its warnings also cover the state on other nodes. It can take a few seconds if a node
+// is unresponsive.
+func (c *Client) ClusterStatus(ctx context.Context) (s Status, err error) {
+	return s, c.get(ctx, "/v1/status?cluster=1", &s)
+}
+
 // Nodes lists the members.
 func (c *Client) Nodes(ctx context.Context) (s []NodeStatus, err error) {
 	return s, c.get(ctx, "/v1/nodes", &s)

@@ -17,7 +17,7 @@ type RestoreNeed struct {
 	Function string           `json:"function"`
 	Node     perigee.NodeID   `json:"node,omitempty"`    // where to send the data; "" if no allowed node is up
 	State    bool             `json:"state,omitempty"`   // no node has any state for the function
-	Lost     bool             `json:"lost,omitempty"`    // the state was on nodes that have been removed
+	Lost     bool             `json:"lost,omitempty"`    // the state was on removed nodes, or its only copy is missing or damaged
 	Bundles  []perigee.Digest `json:"bundles,omitempty"` // missing bundles: the live revision's first, then rollback targets
 	Engines  []perigee.Digest `json:"engines,omitempty"` // the engines that those bundles run on
 	Pending  []string         `json:"pending,omitempty"` // "code", "state" or both, if the function cannot work without them

@@ -25,11 +25,27 @@ type State struct {
 	NATS    string                    `json:"nats,omitempty"` // why the sizes of external NATS buckets are unavailable
 }
 
-// StateHome describes the primary of a function's buckets.
+// StateHome describes the primary and the other replicas of a function's state.
 type StateHome struct {
 	perigee.Home
-	Trouble string `json:"trouble,omitempty"` // why the buckets are unavailable; "" if no problem is known
+	Trouble  string   `json:"trouble,omitempty"`  // why the buckets are unavailable; "" if no problem is known
+	Warnings []string `json:"warnings,omitempty"` // problems that weaken the guarantee
+	// Replication is nil if no running node has a copy, or if the connected node runs an earlier release.
+	Replication *state.Replication `json:"replication,omitempty"`
 }
+
+// Promotion is the result of a request to promote a copy. Nodes of earlier releases leave it empty.
+type Promotion struct {
+	Outcome string         `json:"outcome,omitempty"` // one of the constants below
+	Primary perigee.NodeID `json:"primary,omitempty"`
+}
+
+// The outcomes of a Promotion.
+const (
+	PromotionDone        = "promoted"
+	PromotionSalvaged    = "salvaged"    // the copy was damaged, and its readable keys were kept
+	PromotionUnnecessary = "unnecessary" // nothing was changed, because the state has a working primary
+)
 
 // State lists the buckets of a function on all nodes. If function is "", it covers all functions.
 func (c *Client) State(ctx context.Context, function string) (s State, err error) {
@@ -42,6 +58,24 @@ func (c *Client) State(ctx context.Context, function string) (s State, err error
 		return s, nil // older versions have no buckets
 	}
 	return s, c.decode(resp, &s)
+}
+
+// StateReplication asks the primary of a function's state how it is replicated. It returns nil if the connected node runs
+// an earlier release.
+func (c *Client) StateReplication(ctx context.Context, function string) (*state.Replication, error) {
+	resp, err := c.do(ctx, http.MethodGet, "/v1/state-replication/"+url.PathEscape(function), nil)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return nil, nil
+	}
+	r := new(state.Replication)
+	if err := c.decode(resp, r); err != nil {
+		return nil, err
+	}
+	return r, nil
 }
 
 // StateNodes lists the running nodes through which a function's data may pass. If the connected node is one of them, it
@@ -114,12 +148,18 @@ func (c *Client) MoveState(ctx context.Context, function string, to perigee.Node
 	return c.post(ctx, "/v1/state-move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)), nil, new(struct{}))
 }
 
-// PromoteState fails a function's buckets over to the copy on node at, or to the standby if at is "". force allows this
-// while the primary is still up.
+// PromoteState is FailOverState without the result.
 func (c *Client) PromoteState(ctx context.Context, function string, at perigee.NodeID, force bool) error {
+	_, err := c.FailOverState(ctx, function, at, force)
+	return err
+}
+
+// FailOverState makes the copy on node at the primary of a function's state. If at is "", it chooses the most recent copy
+// on a running node. force allows this while the primary is still up, and for a damaged copy.
+func (c *Client) FailOverState(ctx context.Context, function string, at perigee.NodeID, force bool) (p Promotion, err error) {
 	q := url.Values{"at": {string(at)}}
 	if force {
 		q.Set("force", "1")
 	}
-	return c.post(ctx, "/v1/state-promote/"+url.PathEscape(function)+"?"+q.Encode(), nil, new(struct{}))
+	return p, c.post(ctx, "/v1/state-promote/"+url.PathEscape(function)+"?"+q.Encode(), nil, &p)
 }

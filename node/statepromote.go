@@ -1,0 +1,100 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// primaryRecordWait is how long a promotion waits for gossip to bring the new primary's record to this node.
+const primaryRecordWait = 2 * time.Second
+
+// serveStatePromote makes a copy of a function's state the primary without the consent of the other replicas.
+func (n *Node) serveStatePromote(r *http.Request) (any, error) {
+	function := r.PathValue("function")
+	if err := n.functionAccessCheck(r)(function); err != nil {
+		return nil, err
+	}
+	if h, err := state.Home(n.View(), function); h == nil {
+		return nil, err
+	}
+	return n.promoteState(r.Context(), function, perigee.NodeID(r.URL.Query().Get("at")), r.URL.Query().Get("force") != "")
+}
+
+func (n *Node) promoteState(ctx context.Context, function string, at perigee.NodeID, force bool) (admin.Promotion, error) {
+	survey := n.surveyState(ctx, function)
+	home := survey.home(function)
+	at, needed, err := survey.choosePromotion(function, home, at, force)
+	if err != nil {
+		return admin.Promotion{}, fmt.Errorf("promote the state of %s: %w", function, err)
+	}
+	if !needed {
+		return admin.Promotion{Outcome: admin.PromotionUnnecessary, Primary: at}, nil
+	}
+	if at == n.ID() {
+		err = n.state.Promote(ctx, function, force)
+	} else {
+		q := url.Values{}
+		if force {
+			q.Set("force", "1")
+		}
+		_, err = control.Post(ctx, n.meshLink.Control(at), "/state/promote/"+url.PathEscape(function)+"?"+q.Encode(), nil)
+	}
+	if err != nil {
+		return admin.Promotion{}, err
+	}
+	before, result := survey.replicaOn(at, function), admin.Promotion{Outcome: admin.PromotionDone, Primary: at}
+	report, err := n.stateReport(ctx, at, function) // fails on an earlier release, which always promotes
+	switch after := report.Functions[function]; {
+	case err == nil && before.HasCopy() && after.Group == before.Group: // the replicas elected a primary meanwhile
+		return admin.Promotion{Outcome: admin.PromotionUnnecessary, Primary: after.Leader}, nil
+	case before.Damaged:
+		result.Outcome = admin.PromotionSalvaged
+	}
+	control.Await(ctx, n.gossip, primaryRecordWait, func() bool {
+		h, _ := state.Home(n.View(), function)
+		return h != nil && h.Number > home.Number
+	})
+	return result, nil
+}
+
+// choosePromotion returns the node to promote, given the operator's choice, which may be "". If no promotion is needed,
+// it returns the present primary.
+func (s *stateSurvey) choosePromotion(function string, h admin.StateHome, at perigee.NodeID, force bool) (_ perigee.NodeID, needed bool, _ error) {
+	if at != "" && !s.isUp(at) {
+		return "", false, fmt.Errorf("%s is not a running node: see `perigee node ls`", at)
+	}
+	var primary perigee.NodeID
+	if h.Replication != nil && !s.replicaOn(h.Replication.Primary, function).Damaged {
+		primary = h.Replication.Primary
+	}
+	_, homeErr := state.Home(s.view, function) // set if the placement forbids the primary
+	switch {
+	case primary == "" || force && at != primary:
+	case at == primary || at == "" && h.Replication.Guarantee == state.GuaranteeMajority:
+		return primary, false, nil
+	case homeErr == nil:
+		return "", false, fmt.Errorf("its primary %s is up: use `perigee state move %s NODE`, which loses no writes, or --force to fail over anyway", primary, function)
+	}
+	if at != "" {
+		return at, true, nil
+	}
+	copies := slices.DeleteFunc(s.copies(function), func(id perigee.NodeID) bool { return id == primary })
+	switch {
+	case len(copies) > 0:
+		return copies[0], true, nil
+	case h.Standby != primary && s.isUp(h.Standby): // it may have a copy in the format of an earlier release
+		return h.Standby, true, nil
+	case primary != "":
+		return "", false, fmt.Errorf("its primary %s has the only copy on a running node", primary)
+	}
+	return "", false, fmt.Errorf("no running node has a copy: see `perigee state ls %s` for the next step", function)
+}

@@ -1,0 +1,118 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/store"
+)
+
+// Report describes the replicas on one node. It contains no keys or values, so any node may request it.
+type Report struct {
+	Functions map[string]LocalReplica `json:"functions,omitempty"`
+	Warnings  []string                `json:"warnings,omitempty"` // problems that affect all functions on the node
+}
+
+// LocalReplica describes the replica of one function's state that a node has, or should have.
+type LocalReplica struct {
+	Replication *Replication `json:"replication,omitempty"` // set only by the primary
+	Warning     string       `json:"warning,omitempty"`     // as in Service.Warnings
+	Lost        bool         `json:"lost,omitempty"`        // see Service.LostHere
+
+	// The remaining fields are zero unless the node has a copy in the current format.
+	Group      uint64         `json:"group,omitempty"` // changes with every promotion or restore
+	Term       uint64         `json:"term,omitempty"`
+	Applied    uint64         `json:"applied,omitempty"`  // index of the last applied log entry
+	Confirmed  time.Time      `json:"confirmed,omitzero"` // when the copy was last known to be up to date
+	Members    []Replica      `json:"members,omitempty"`  // without Current
+	Async      bool           `json:"async,omitempty"`    // writes do not wait for another node
+	Leader     perigee.NodeID `json:"leader,omitempty"`
+	Leaderless bool           `json:"leaderless,omitempty"` // it has known no primary for longer than an election takes
+	Faulty     bool           `json:"faulty,omitempty"`     // it is damaged or cannot be written
+	Damaged    bool           `json:"damaged,omitempty"`
+}
+
+// HasCopy reports whether the node has a copy in the current format, which may be damaged.
+func (r LocalReplica) HasCopy() bool { return r.Group != 0 }
+
+// Report describes this node's replica of a function's state, or all its replicas if function is "". It reads no
+// database and contacts no other node.
+func (s *Service) Report(function string) Report {
+	v, self := s.cfg.View(), s.cfg.Self.ID
+	r := Report{Functions: map[string]LocalReplica{}}
+	_, err := s.openExisting()
+	if err != nil && !s.upgrading() {
+		r.Warnings = []string{fmt.Sprintf("%s cannot open its state directory: %v", self, err)}
+		return r
+	}
+	if _, failure := s.legacy.progress(""); failure != nil {
+		r.Warnings = []string{fmt.Sprintf("%s cannot read the state of an earlier release: %v", self, failure)}
+	}
+	for name := range v.Desired.Homes {
+		if function != "" && name != function {
+			continue
+		}
+		if local := s.describeReplica(v, name, err == nil); local.HasCopy() || local.Lost || local.Warning != "" {
+			r.Functions[name] = local
+		}
+	}
+	return r
+}
+
+// describeReplica describes one function. opened is false while another process has the state directory.
+func (s *Service) describeReplica(v *perigee.View, function string, opened bool) (r LocalReplica) {
+	self, h, g := s.cfg.Self.ID, latestHome(v, function), s.replicaOf(v, function)
+	_, failure := s.legacy.progress(function)
+	r.Lost = s.LostHere(function)
+	switch {
+	case h == nil:
+		return r
+	case g != nil:
+		r.Warning = s.replicaWarning(v, function, g.Status())
+	case h.Node == self && failure != nil:
+		r.Warning = conversionFailureText(function, self, failure)
+	case h.Node == self && !isLegacyHome(h) && opened:
+		r.Warning = missingText(function, h)
+	case h.Standby == self && isLegacyHome(h):
+		r.Warning = legacyReplication(v, function, h).Warning
+	}
+	if g == nil {
+		return r
+	}
+	status := g.Status()
+	r.Faulty, r.Damaged = status.Fault != nil, errors.Is(status.Fault, store.ErrDamaged)
+	if !status.HasData && !r.Damaged {
+		return r
+	}
+	r.Group, r.Term, r.Applied, r.Confirmed, r.Leader = status.Group, status.Term, status.Applied, g.Confirmed(), status.Leader
+	r.Async = s.isAsync(v, function, status)
+	r.Leaderless = status.Leader == "" && time.Since(status.Leaderless) > electionWait
+	for _, m := range status.Members {
+		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})
+	}
+	if !status.IsLeader {
+		return r
+	}
+	if replication, err := s.localReplication(v, function); err == nil {
+		r.Replication = &replication
+	}
+	return r
+}
+
+func (s *Service) serveReport(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	return respondJSON(r, s.Report(r.URL.Query().Get("function")))
+}
+
+// LegacyReplication describes state that is still in the format of an earlier release. It returns nil for other state.
+func LegacyReplication(v *perigee.View, function string) *Replication {
+	if h := latestHome(v, function); h != nil && isLegacyHome(h) {
+		return new(legacyReplication(v, function, h))
+	}
+	return nil
+}
+
+// RunsEarlierRelease reports whether a node is known to predate Raft groups, and therefore serves no Report.
+func RunsEarlierRelease(v *perigee.View, id perigee.NodeID) bool { return runsEarlierRelease(v, id) }
