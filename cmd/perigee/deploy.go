@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/state"
 )
 
 // recordVisibilityTimeout is how long a new record may take to appear in the View of the node that wrote it.
@@ -36,6 +37,8 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 		Long: "Deploy runs the manifest's build command, validates the function and uploads a revision signed with\n" +
 			"your key. One node compiles it and another stores a copy before it goes live. The command then waits\n" +
 			"until the planned replicas are warm, which means loaded and ready to serve.\n\n" +
+			"If the function has state, deploy waits up to five more seconds for the replicas of the state, then prints\n" +
+			"the guarantee that holds for writes and their latency.\n\n" +
 			"The exit status is 1 if the revision does not go live, is not warm in time, or claims a route that\n" +
 			"belongs to another function.\n\n" +
 			"Use --name to deploy a copy, for example for staging. The copy has its own secrets and state. If\n" +
@@ -105,7 +108,13 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			if err := reportDeploy(t, cmd, d, status, wait); err != nil {
+			var replication *state.Replication
+			if status.Live.Manifest.KeepsState() && !rolloutStopped(status, status.Live.ID) {
+				if replication, err = awaitReplication(ctx, p, status.Live, min(wait.timeout, settleTimeout), newProgress(cmd.ErrOrStderr())); err != nil {
+					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the replication of its state is unknown: %v\n", err)
+				}
+			}
+			if err := reportDeploy(t, cmd, d, status, replication, wait); err != nil {
 				return err
 			}
 			printMissingDNSRecords(cmd.Context(), cmd.ErrOrStderr(), p, functionHosts(status))
@@ -260,13 +269,14 @@ func formatReplicaReadiness(s *node.FunctionStatus) string {
 }
 
 // reportDeploy prints the result. It returns an error if the revision is not live, not warm or not reachable.
-func reportDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, s *node.FunctionStatus, wait replicaWaitCondition) error {
+func reportDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, s *node.FunctionStatus, replication *state.Replication, wait replicaWaitCondition) error {
 	if t.jsonOutput {
 		if err := printJSON(cmd.OutOrStdout(), struct {
 			node.Deployed
-			Function *node.FunctionStatus `json:"function"`
-			Ready    bool                 `json:"ready"`
-		}{d, s, s.Ready()}); err != nil {
+			Function    *node.FunctionStatus `json:"function"`
+			Ready       bool                 `json:"ready"`
+			Replication *state.Replication   `json:"replication,omitempty"`
+		}{d, s, s.Ready(), replication}); err != nil {
 			return err
 		}
 	} else {
@@ -278,6 +288,12 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, s *node
 		fmt.Fprintf(w, "%s: revision %s %s\n", s.Name, d.Revision, how)
 		for _, u := range s.URLs {
 			fmt.Fprintf(w, "  %s\n", u)
+		}
+		if replication != nil {
+			printReplication(w, s.Name, replication)
+			if replication.Warning != "" {
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", replication.Warning)
+			}
 		}
 		if s.Placement != nil {
 			fmt.Fprintf(w, "its placement override stays in effect: perigee placement show %s\n", s.Name)

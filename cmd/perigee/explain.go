@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -13,7 +14,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/state"
 )
 
 func newExplain(t *clusterTarget) *cobra.Command {
@@ -23,6 +26,8 @@ func newExplain(t *clusterTarget) *cobra.Command {
 func newExplainPlacement(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "placement FUNCTION", Short: "Explain why each node does or does not host a function", Args: exactArgs("FUNCTION"),
+		Long: "For a function with state, the output also names the primary and the other replicas, the guarantee that\n" +
+			"holds for writes, and their latency.",
 		Example: "  perigee explain placement shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -33,8 +38,20 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			var home *admin.StateHome
+			var homeErr error // the placement is worth printing without it
+			if s.Live.Manifest.KeepsState() {
+				var all admin.State
+				all, homeErr = p.State(cmd.Context(), s.Name)
+				if h, ok := all.Homes[s.Name]; ok {
+					home = &h
+				}
+			}
 			if t.jsonOutput {
-				return printJSON(cmd.OutOrStdout(), s)
+				return printJSON(cmd.OutOrStdout(), struct {
+					*node.FunctionStatus
+					State *admin.StateHome `json:"state,omitempty"`
+				}{s, home})
 			}
 			if err := explainPlacement(cmd, s); err != nil {
 				return err
@@ -44,33 +61,42 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 					fmt.Fprintf(cmd.OutOrStdout(), "\nBucket %s is in the operator's NATS cluster, where these rules do not apply.\n", name)
 				}
 			}
-			if !s.Live.Manifest.KeepsState() {
-				return nil
+			if s.Live.Manifest.KeepsState() && homeErr == nil {
+				explainState(cmd.OutOrStdout(), s.Name, home)
 			}
-			return explainState(cmd, p, s.Name)
+			return homeErr
 		},
 	}
 }
 
-// explainState prints which nodes store a function's buckets, and why.
-func explainState(cmd *cobra.Command, p *node.Person, function string) error {
-	s, err := p.State(cmd.Context(), function)
-	if err != nil {
-		return err
+// explainState prints which nodes store a function's state, why, and with which guarantee. h is nil if it has no primary yet.
+func explainState(w io.Writer, function string, h *admin.StateHome) {
+	fmt.Fprintln(w)
+	if h == nil {
+		fmt.Fprintln(w, "Its state has no primary yet: `perigee status` shows the next step, or deploy it again.")
+		return
 	}
-	h, ok := s.Homes[function]
-	switch {
-	case !ok:
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nIts buckets have no primary yet: deploy it again.\n")
+	switch r := h.Replication; {
+	case r != nil && r.Primary != "":
+		printReplication(w, function, r)
+		fmt.Fprintf(w, "  %s\n", replicaChoices[r.Guarantee])
 	case h.Trouble != "":
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nIts buckets: %s.\n", h.Trouble)
-	case h.Standby == "":
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nIts buckets are on %s only: no other running node may store them.\n", h.Node)
+	case h.Standby == "": // the connected node runs an earlier release
+		fmt.Fprintf(w, "state: only on %s\n", h.Node)
 	default:
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nIts buckets have their primary on %s, chosen at the first deploy "+
-			"or by a later move, and their standby on %s, the most distant allowed node.\n", h.Node, h.Standby)
+		fmt.Fprintf(w, "state: primary %s, standby %s\n", h.Node, h.Standby)
 	}
-	return err
+	for _, problem := range stateProblems(*h) {
+		fmt.Fprintf(w, "warning: %s\n", problem)
+	}
+}
+
+// replicaChoices explains how the nodes are chosen under each guarantee.
+var replicaChoices = map[state.Guarantee]string{
+	state.GuaranteeMajority: "The first deploy or `perigee state move` chooses the primary. The replicas are the nearest allowed nodes that satisfy survive.",
+	state.GuaranteeStandby:  "The first deploy or `perigee state move` chooses the primary. Only two allowed nodes are available.",
+	state.GuaranteeAsync:    "Replication is asynchronous. For automatic failover on three nodes, set replication = \"sync\" in the manifest.",
+	state.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
 }
 
 func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {

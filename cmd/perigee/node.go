@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -114,7 +113,10 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate", Args: exactArgs("NODE"),
 		Long: "Rm disconnects the node from the cluster and moves its functions to other nodes. Its name cannot be\n" +
-			"reused. Afterwards, stop the node and delete its data directory.",
+			"reused. Afterwards, stop the node and delete its data directory.\n\n" +
+			"State with three replicas fails over automatically, and another allowed node receives a new replica. Rm\n" +
+			"refuses, and names the next step, if the node has the only copy of a function's state, is needed for a\n" +
+			"majority, or is a primary without automatic failover.",
 		Example: "  perigee node rm fra-2",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())
@@ -129,7 +131,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			if !lose {
-				if err := checkNotPrimary(cmd.Context(), p, perigee.NodeID(args[0])); err != nil {
+				if err := checkStateSurvives(cmd.Context(), p, perigee.NodeID(args[0])); err != nil {
 					return err
 				}
 			}
@@ -146,25 +148,8 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it and delete its data directory\n", args[0], joinWithCommas(ack.Stored))
 		},
 	}
-	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if it is the primary for a function's state, which may lose data")
+	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if a function's state depends on it, which may lose data")
 	return c
-}
-
-// checkNotPrimary returns an error if the node is the primary for a function's state.
-func checkNotPrimary(ctx context.Context, p *node.Person, id perigee.NodeID) error {
-	s, err := p.State(ctx, "")
-	if err != nil {
-		return err
-	}
-	for function, h := range s.Homes {
-		if h.Node == id {
-			return fmt.Errorf("%s is the primary for the buckets of %s: move them with `perigee state move %s NODE`, "+
-				"or, if %s is permanently lost, fail over to the standby with `perigee state promote %s`; "+
-				"--lose-state removes the node anyway",
-				id, function, function, id, function)
-		}
-	}
-	return nil
 }
 
 // checkRemovable returns an error if the node is unknown, is the connected node or is the last signer.

@@ -76,14 +76,25 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File)
 func newStateReset(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "reset FUNCTION", Short: "Give up on lost state and start with empty buckets", Args: exactArgs("FUNCTION"),
-		Long: "Use reset when a function's state is not in any backup, after a restore or after its primary and standby were\n" +
-			"removed. Afterwards, `perigee restore --resume` no longer loads state for the function. Reset is refused while\n" +
-			"the state still has a primary or a standby. It requires an operator key.",
+		Long: "Use reset when a function's state is lost and is not in any backup: after a restore, after all nodes with a\n" +
+			"replica were removed, or when the only copy is missing or damaged. Afterwards, `perigee restore --resume` no\n" +
+			"longer loads state for the function. Reset is refused while an intact copy remains. It requires an operator key.",
 		Example: "  perigee state reset shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])
 			if err != nil {
 				return err
+			}
+			needs, err := p.RestoreNeeds(cmd.Context())
+			if err != nil {
+				return err
+			}
+			for _, need := range needs { // only the primary can replace its own missing or damaged copy
+				if need.Function == args[0] && need.Lost && need.Node != "" && p.Key != nil {
+					if p, err = t.via(cmd.Context(), p, need.Node); err != nil {
+						return err
+					}
+				}
 			}
 			if err := restore.ResetState(cmd.Context(), p.Client, args[0]); err != nil {
 				return err

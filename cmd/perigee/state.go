@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -28,9 +30,13 @@ func newState(t *clusterTarget) *cobra.Command {
 func newStateLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, or the keys in a bucket", Args: maxArgs(3),
-		Long: "Without a bucket, ls lists the buckets on every node with their role. \"home\" is the primary and \"copy\" the\n" +
-			"standby. \"set aside\" is a former primary's data after a failover. \"removed\" buckets are no longer in the\n" +
-			"manifest and are deleted after 30 days, unless you declare them again.\n" +
+		Long: "Without a bucket, ls lists the buckets on every node with their role: \"primary\", \"replica\", \"set aside\" for\n" +
+			"data that a promotion or a restore has superseded, or \"removed\" for a bucket that is no longer in the\n" +
+			"manifest. Removed buckets are deleted after 30 days, unless you declare them again. In JSON, the first two\n" +
+			"roles are \"home\" and \"copy\".\n\n" +
+			"A second table shows when each function's writes are acknowledged: once two of three nodes have them\n" +
+			"(\"majority\"), once both nodes have them (\"standby\"), or once the primary has them (\"async\" and \"single\").\n" +
+			"The write latency is a disk sync plus the round trip from the primary to the replica that it waits for.\n\n" +
 			"With a bucket, ls lists its keys, ordered by their last write.",
 		Example: "  perigee state ls\n  perigee state ls shop carts users/",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -45,36 +51,66 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("FUNCTION", "BUCKET", "NODE", "ROLE", "KEYS", "SIZE", "SINCE", "ID")
-			out.emptyMessage = "no buckets yet"
-			for _, k := range s.Buckets {
-				what := k.Role
-				if !k.Until.IsZero() {
-					what += ", deleted on " + k.Until.Format(time.DateOnly)
-				}
-				on, since := string(k.Node), formatAge(k.Since)
-				if k.Role == state.KeptNATS {
-					on, since = "-", "-"
-				}
-				out.addRow(k.Function, k.Bucket, on, what, strconv.Itoa(k.Keys), formatSize(perigee.Bytes(k.Bytes)), since, k.ID)
+			if t.jsonOutput {
+				return printJSON(cmd.OutOrStdout(), s)
 			}
-			if err := t.printTable(cmd, s, out); err != nil || t.jsonOutput {
-				return err
-			}
-			for name, h := range s.Homes {
-				if h.Trouble != "" {
-					fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", name, h.Trouble)
-				}
-			}
-			if s.NATS != "" {
-				fmt.Fprintf(cmd.ErrOrStderr(), "sizes of NATS buckets are unavailable: %s\n", s.NATS)
-			}
-			for id, why := range s.Missing {
-				fmt.Fprintf(cmd.ErrOrStderr(), "buckets on %s are not listed: %s\n", id, why)
-			}
-			return nil
+			return printState(cmd.OutOrStdout(), cmd.ErrOrStderr(), s)
 		},
 	}
+}
+
+// printState prints the buckets, the replication of each function, and any problems.
+func printState(stdout, stderr io.Writer, s admin.State) error {
+	out := newTable("FUNCTION", "BUCKET", "NODE", "ROLE", "KEYS", "SIZE", "SINCE", "ID")
+	out.emptyMessage = "no buckets yet"
+	if len(s.Homes) > 0 {
+		out.emptyMessage = "no buckets on the running nodes"
+	}
+	for _, k := range s.Buckets {
+		location, since := string(k.Node), formatAge(k.Since)
+		if k.Role == state.KeptNATS {
+			location, since = "-", "-"
+		}
+		out.addRow(k.Function, k.Bucket, location, formatBucketRole(k), strconv.Itoa(k.Keys), formatSize(perigee.Bytes(k.Bytes)), since, k.ID)
+	}
+	if err := out.write(stdout); err != nil {
+		return err
+	}
+	if replication := replicationTable(s.Homes); replication != nil {
+		fmt.Fprintln(stdout)
+		if err := replication.write(stdout); err != nil {
+			return err
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Homes)) {
+		for _, problem := range stateProblems(s.Homes[name]) {
+			fmt.Fprintf(stderr, "warning: %s\n", problem)
+		}
+	}
+	if s.NATS != "" {
+		fmt.Fprintf(stderr, "sizes of NATS buckets are unavailable: %s\n", s.NATS)
+	}
+	for _, id := range slices.Sorted(maps.Keys(s.Missing)) {
+		fmt.Fprintf(stderr, "buckets on %s are not listed: %s\n", id, s.Missing[id])
+	}
+	return nil
+}
+
+// formatBucketRole translates a role into the terms of the documentation. The JSON values are older and cannot change.
+func formatBucketRole(k state.Kept) string {
+	role := k.Role
+	switch role {
+	case state.KeptHome:
+		role = "primary"
+	case state.KeptCopy:
+		role = "replica"
+	case state.KeptPartial:
+		role = "incomplete replica"
+	}
+	if !k.Until.IsZero() {
+		role += ", deleted on " + k.Until.Format(time.DateOnly)
+	}
+	return role
 }
 
 func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
@@ -119,8 +155,8 @@ func keyRequest(method, key, query string, value io.Reader) *http.Request {
 	return r
 }
 
-// reachBucket checks that the connected node may handle the bucket, before any value is sent to it.
-func reachBucket(ctx context.Context, p *node.Person, function, bucket string) error {
+// checkBucketAccess checks that the connected node may handle the bucket, before any value is sent to it.
+func checkBucketAccess(ctx context.Context, p *node.Person, function, bucket string) error {
 	resp, err := p.Bucket(ctx, function, bucket, keyRequest(http.MethodGet, "", "limit=1", nil))
 	if err != nil {
 		return err
@@ -149,7 +185,7 @@ func newStateGet(t *clusterTarget) *cobra.Command {
 }
 
 func newStatePut(t *clusterTarget) *cobra.Command {
-	var kind string
+	var mediaType string
 	c := &cobra.Command{
 		Use: "put FUNCTION BUCKET KEY [VALUE]", Short: "Set a key to a value, or to standard input", Args: cobra.RangeArgs(3, 4),
 		Example: "  perigee state put shop carts anna tea\n  perigee state put shop images logo --type image/png < logo.png",
@@ -158,7 +194,7 @@ func newStatePut(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := reachBucket(cmd.Context(), p, args[0], args[1]); err != nil {
+			if err := checkBucketAccess(cmd.Context(), p, args[0], args[1]); err != nil {
 				return err
 			}
 			value := cmd.InOrStdin()
@@ -166,8 +202,8 @@ func newStatePut(t *clusterTarget) *cobra.Command {
 				value = strings.NewReader(args[3])
 			}
 			r := keyRequest(http.MethodPut, args[2], "", value)
-			if kind != "" {
-				r.Header.Set("Content-Type", kind)
+			if mediaType != "" {
+				r.Header.Set("Content-Type", mediaType)
 			}
 			resp, err := p.Bucket(cmd.Context(), args[0], args[1], r)
 			if err != nil {
@@ -177,7 +213,7 @@ func newStatePut(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, map[string]string{"etag": resp.Header.Get("Etag")}, "wrote %s, ETag %s\n", args[2], resp.Header.Get("Etag"))
 		},
 	}
-	c.Flags().StringVar(&kind, "type", "", "media `TYPE` of the value")
+	c.Flags().StringVar(&mediaType, "type", "", "media `TYPE` of the value")
 	return c
 }
 
@@ -204,58 +240,86 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 	var id string
 	c := &cobra.Command{
 		Use: "export FUNCTION BUCKET", Short: "Export a bucket as JSON Lines", Args: exactArgs("FUNCTION", "BUCKET"),
-		Long: "Export reads the bucket on its home node. Use --id to export another entry of `perigee state ls`, such as a\n" +
-			"bucket that was set aside after a failover.",
+		Long: "Export reads the bucket on the primary. Use --id to export another entry of `perigee state ls`, such as a\n" +
+			"replica while there is no primary, or a bucket that was set aside by a promotion.",
 		Example: "  perigee state export shop carts > carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
-			s, err := p.State(cmd.Context(), args[0])
+			k, err := findBucket(cmd.Context(), p, args[0], args[1], id)
 			if err != nil {
 				return err
 			}
-			if id == "" { // a NATS bucket may coexist with the local bucket that it replaced
-				if i := slices.IndexFunc(s.Buckets, func(k state.Kept) bool { return k.Bucket == args[1] && k.Role == state.KeptNATS }); i >= 0 {
-					id = s.Buckets[i].ID
-				}
-			}
-			for _, k := range s.Buckets {
-				if k.Bucket != args[1] || id == "" && k.Role != state.KeptHome && k.Role != state.KeptRemoved || id != "" && k.ID != id {
-					continue
-				}
-				lines, err := p.ExportBucket(cmd.Context(), k)
-				if err != nil {
-					return err
-				}
-				defer lines.Close()
-				_, err = io.Copy(cmd.OutOrStdout(), lines)
+			lines, err := p.ExportBucket(cmd.Context(), k)
+			if err != nil {
 				return err
 			}
-			return fmt.Errorf("bucket not found on any reachable node: see `perigee state ls %s`", args[0])
+			defer lines.Close()
+			_, err = io.Copy(cmd.OutOrStdout(), lines)
+			return err
 		},
 	}
 	c.Flags().StringVar(&id, "id", "", "export the bucket with this `ID` in the output of state ls")
 	return c
 }
 
+// findBucket returns the bucket to export. Like a function's request, it waits for a failover that is in progress.
+func findBucket(ctx context.Context, p *node.Person, function, bucket, id string) (state.Kept, error) {
+	for deadline := time.Now().Add(2 * settleTimeout); ; time.Sleep(settlePoll) {
+		s, err := p.State(ctx, function)
+		if err != nil {
+			return state.Kept{}, err
+		}
+		h := s.Homes[function]
+		if k, ok := selectBucket(s.Buckets, primaryOf(h), bucket, id); ok {
+			return k, nil
+		}
+		i := slices.IndexFunc(s.Buckets, func(k state.Kept) bool { return k.Bucket == bucket && k.Role == state.KeptCopy })
+		switch {
+		case id != "" || i < 0:
+			return state.Kept{}, fmt.Errorf("bucket not found on any reachable node: see `perigee state ls %s`", function)
+		case !hasMajority(h.Replication) || time.Now().After(deadline):
+			return state.Kept{}, fmt.Errorf("the primary of the state of %s is unavailable: --id %s exports a replica, which may lack the last writes", function, s.Buckets[i].ID)
+		}
+	}
+}
+
+// selectBucket returns the entry with an ID, or the one that the function uses if id is "".
+func selectBucket(buckets []state.Kept, primary perigee.NodeID, bucket, id string) (found state.Kept, ok bool) {
+	for _, k := range buckets {
+		inUse := k.Node == primary && (k.Role == state.KeptHome || k.Role == state.KeptRemoved)
+		switch {
+		case k.Bucket != bucket || id != "" && k.ID != id:
+		case k.Role == state.KeptNATS: // it may coexist with the local bucket that it replaced
+			return k, true
+		case inUse || id != "" && !ok: // the replicas of a bucket share its ID
+			found, ok = k, true
+		}
+	}
+	return found, ok
+}
+
 func newStateMove(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "move FUNCTION NODE", Short: "Move a function's state to another node", Args: exactArgs("FUNCTION", "NODE"),
-		Long: "Move copies all buckets and queues of a function to an allowed node and makes that node their home (primary).\n" +
-			"The function keeps running, and no write is lost or rejected.",
+		Long: "Move makes an allowed node the primary of all buckets and queues of a function, after copying them there if\n" +
+			"necessary. The other replicas follow to nodes near it. The function keeps running, and no write is lost or\n" +
+			"rejected.\n\n" +
+			"The choice is permanent: after a failover or a restart, that node becomes the primary again as soon as it\n" +
+			"has caught up. To change that, move the state again.",
 		Example: "  perigee state move shop ams-1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
-			began := time.Now()
+			start := time.Now()
 			if err := moveState(cmd.Context(), p, args[0], perigee.NodeID(args[1]), newProgress(cmd.ErrOrStderr())); err != nil {
 				return err
 			}
-			return t.printResult(cmd, struct{}{}, "moved the state of %s to %s in %.1f s\n", args[0], args[1], time.Since(began).Seconds())
+			return t.printResult(cmd, struct{}{}, "moved the state of %s to %s in %.1f s\n", args[0], args[1], time.Since(start).Seconds())
 		},
 	}
 }
@@ -269,45 +333,16 @@ func moveState(ctx context.Context, p *node.Person, function string, to perigee.
 		select {
 		case err := <-done:
 			return err
-		case <-time.After(progressEvery):
+		case <-time.After(progressInterval):
 		}
 		if s, err := p.State(ctx, function); err == nil {
-			on := map[perigee.NodeID]perigee.Bytes{}
+			sizes := map[perigee.NodeID]perigee.Bytes{}
 			for _, k := range s.Buckets {
 				if k.Role != state.KeptAside && k.Role != state.KeptNATS {
-					on[k.Node] += perigee.Bytes(k.Bytes)
+					sizes[k.Node] += perigee.Bytes(k.Bytes)
 				}
 			}
-			show.showPending("%s has %s of %s", to, formatSize(on[to]), formatSize(on[s.Homes[function].Node]))
+			show.showPending("%s has %s of %s", to, formatSize(sizes[to]), formatSize(sizes[primaryOf(s.Homes[function])]))
 		}
 	}
-}
-
-func newStatePromote(t *clusterTarget) *cobra.Command {
-	var at string
-	var force bool
-	c := &cobra.Command{
-		Use: "promote FUNCTION", Short: "Fail over a function's state to its standby", Args: exactArgs("FUNCTION"),
-		Long: "Promote makes the standby the home (primary) of a function's state. Use it when the home is lost.\n" +
-			"Replication is asynchronous, so the last writes may be missing. If the old home returns, its data is\n" +
-			"set aside: find it with `perigee state ls` and read it with `perigee state export --id`.",
-		Example: "  perigee state promote shop",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateManager(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
-			if err := p.PromoteState(cmd.Context(), args[0], perigee.NodeID(at), force); err != nil {
-				return err
-			}
-			s, err := p.State(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
-			return t.printResult(cmd, map[string]any{"home": s.Homes[args[0]]}, "the state of %s has failed over\n", args[0])
-		},
-	}
-	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy to promote (default: the standby)")
-	c.Flags().BoolVar(&force, "force", false, "promote even if the home is up or the copy is incomplete")
-	return c
 }

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	importAtOnce  = 32 // concurrent writes, to hide the network latency
-	progressEvery = 2 * time.Second
+	importConcurrency = 32 // concurrent writes, to hide the network latency
+	progressInterval  = 2 * time.Second
 )
 
 func newStateImport(t *clusterTarget) *cobra.Command {
@@ -36,7 +36,7 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := reachBucket(cmd.Context(), p, args[0], args[1]); err != nil {
+			if err := checkBucketAccess(cmd.Context(), p, args[0], args[1]); err != nil {
 				return err
 			}
 			ttl, err := bucketTTL(cmd.Context(), p, args[0], args[1])
@@ -98,7 +98,7 @@ func importKeys(from io.Reader, show *progressPrinter, skip func(state.Exported)
 	if err != nil {
 		return 0, err
 	}
-	results, keys := make(chan error, importAtOnce), map[string]bool{}
+	results, keys := make(chan error, importConcurrency), map[string]bool{}
 	wait := func() {
 		for range len(keys) {
 			if failed := <-results; failed != nil {
@@ -120,14 +120,14 @@ func importKeys(from io.Reader, show *progressPrinter, skip func(state.Exported)
 		case skip(e):
 			continue
 		}
-		if keys[e.Key] || len(keys) == importAtOnce {
+		if keys[e.Key] || len(keys) == importConcurrency {
 			if wait(); err != nil {
 				return written, err
 			}
 		}
 		keys[e.Key] = true
 		go func() { results <- put(e) }()
-		if time.Since(shown) > progressEvery {
+		if time.Since(shown) > progressInterval {
 			show.showPending("%s written", pluralize(written, "key"))
 			shown = time.Now()
 		}

@@ -13,14 +13,14 @@ func newStatus(t *clusterTarget) *cobra.Command {
 		Use: "status", Short: "Show the cluster's health", Args: exactArgs(),
 		Long: "Status shows the cluster as the connected node sees it, followed by any warnings. The \"metadata\" line\n" +
 			"is a digest of the cluster's configuration, with the number of nodes that agree on it. All nodes\n" +
-			"normally agree within a second of a change.",
+			"normally agree within a second of a change. Warnings about the state of functions cover all running nodes.",
 		Example: "  perigee status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
-			s, err := p.Status(cmd.Context())
+			s, err := p.ClusterStatus(cmd.Context())
 			if err != nil {
 				return err
 			}

@@ -1,0 +1,200 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+const (
+	// settleTimeout is how long a command waits for replicas to be added or removed. Empty state needs a few round trips.
+	settleTimeout = 5 * time.Second
+	settlePoll    = 100 * time.Millisecond
+)
+
+// awaitReplication returns the replication of a function's state once it reflects the live revision, or when the time
+// is up, in which case Changing is set. It returns nil if the node runs a release that does not report replication.
+func awaitReplication(ctx context.Context, p *node.Person, live *perigee.Revision, wait time.Duration, show *progressPrinter) (r *state.Replication, err error) {
+	defer show.clearPending()
+	ctx, cancel := context.WithTimeout(ctx, wait+2*time.Second) // the primary may be unreachable
+	defer cancel()
+	for deadline := time.Now().Add(wait); ; {
+		if r, err = p.StateReplication(ctx, live.Manifest.Name); r != nil {
+			r.Changing = r.Changing || r.Revision != live.ID
+		}
+		if err == nil && (r == nil || !r.Changing) || time.Now().After(deadline) {
+			return r, err
+		}
+		show.showPending("waiting for the replicas of its state")
+		select {
+		case <-ctx.Done():
+			return r, err
+		case <-time.After(settlePoll):
+		}
+	}
+}
+
+// printReplication explains the guarantee that holds for a function's state.
+func printReplication(w io.Writer, function string, r *state.Replication) {
+	fmt.Fprintf(w, "state: %s\n", r)
+	if r.Changing {
+		fmt.Fprintf(w, "  its replicas are still being copied or rearranged, so this may change: perigee state ls %s\n", function)
+	}
+}
+
+// replicationTable lists the replicas and the guarantee of each function. It returns nil if none are known.
+func replicationTable(homes map[string]admin.StateHome) (out *table) {
+	for _, name := range slices.Sorted(maps.Keys(homes)) {
+		r := homes[name].Replication
+		if r == nil {
+			continue
+		}
+		if out == nil {
+			out = newTable("FUNCTION", "PRIMARY", "REPLICAS", "GUARANTEE", "WRITE LATENCY", "FAILOVER")
+		}
+		var others []string
+		for _, c := range r.Replicas {
+			switch {
+			case c.Node == r.Primary:
+			case c.Current:
+				others = append(others, string(c.Node))
+			default:
+				others = append(others, string(c.Node)+" (not current)")
+			}
+		}
+		guarantee, latency, failover := string(r.Guarantee), "disk", "manual"
+		if r.Changing {
+			guarantee += ", changing"
+		}
+		if r.Primary == "" {
+			latency = "-"
+		} else if r.WriteLatency > 0 {
+			latency += " + " + formatMillisRounded(max(time.Duration(r.WriteLatency), 100*time.Microsecond))
+		}
+		switch r.Guarantee {
+		case state.GuaranteeMajority:
+			failover = "automatic"
+		case state.GuaranteeSingle:
+			failover = "none"
+		}
+		out.addRow(name, string(r.Primary), joinWithCommas(others), guarantee, latency, failover)
+	}
+	return out
+}
+
+// stateProblems returns the outage and the warnings of a function's state.
+func stateProblems(h admin.StateHome) []string {
+	if h.Trouble == "" {
+		return h.Warnings
+	}
+	return append([]string{h.Trouble}, h.Warnings...)
+}
+
+// primaryOf returns the primary of a function's state. Just after a failover, the replicas know it before the cluster's
+// records do.
+func primaryOf(h admin.StateHome) perigee.NodeID {
+	if h.Replication != nil && h.Replication.Primary != "" {
+		return h.Replication.Primary
+	}
+	return h.Node
+}
+
+// hasMajority reports whether enough voters are working to elect a primary. r may be nil.
+func hasMajority(r *state.Replication) bool {
+	if r == nil {
+		return false
+	}
+	margin := 0
+	for _, c := range r.Replicas {
+		if c.Voter && c.Current {
+			margin++
+		} else if c.Voter {
+			margin--
+		}
+	}
+	return margin > 0
+}
+
+// checkStateSurvives returns an error if the removal of a node would lose a function's state or make it unavailable. It
+// waits briefly for replicas that are being rearranged, as they are after the removal of another node.
+func checkStateSurvives(ctx context.Context, p *node.Person, id perigee.NodeID) error {
+	for deadline := time.Now().Add(2 * settleTimeout); ; {
+		s, err := p.State(ctx, "")
+		if err != nil {
+			return err
+		}
+		var blocked []string
+		var reason string
+		changing := true
+		for _, function := range slices.Sorted(maps.Keys(s.Homes)) {
+			h := s.Homes[function]
+			if why := removalObstacle(function, h, id); why != "" {
+				if blocked = append(blocked, function); reason == "" {
+					reason = why
+				}
+				changing = changing && h.Replication != nil && h.Replication.Changing
+			}
+		}
+		switch {
+		case len(blocked) == 0:
+			return nil
+		case changing && time.Now().Before(deadline):
+			time.Sleep(settlePoll)
+			continue
+		case len(blocked) > 1:
+			reason += fmt.Sprintf("; the state of %s also depends on it (see `perigee state ls`)", pluralize(len(blocked)-1, "other function"))
+		}
+		return fmt.Errorf("%s; --lose-state removes the node anyway", reason)
+	}
+}
+
+// removalObstacle explains why a function's state needs a node, and what to do first. It returns "" if the node can go.
+func removalObstacle(function string, h admin.StateHome, id perigee.NodeID) string {
+	r := h.Replication
+	if r == nil { // no running node has a copy, or the connected node runs an earlier release
+		switch {
+		case h.Trouble != "" && (id == h.Node || id == h.Standby):
+			return fmt.Sprintf("%s may have the last copy of the state of %s, and %s", id, function, h.Trouble)
+		case id == h.Node:
+			return fmt.Sprintf("%s is the primary of the state of %s: move it with `perigee state move %[2]s NODE`", id, function)
+		}
+		return ""
+	}
+	var member, voter bool
+	var voters, remaining int
+	var missing []perigee.NodeID
+	for _, c := range r.Replicas {
+		if c.Voter {
+			voters++
+		}
+		switch {
+		case c.Node == id:
+			member, voter = true, c.Voter
+		case c.Voter && c.Current:
+			remaining++
+		case c.Voter:
+			missing = append(missing, c.Node)
+		}
+	}
+	switch {
+	case !member || remaining > voters/2 || !voter && r.Primary != "":
+		return ""
+	case r.Primary == "":
+		return fmt.Sprintf("%s has a replica of the state of %s, which has no primary: %s", id, function, h.Trouble)
+	case len(missing) > 0:
+		return fmt.Sprintf("the state of %s would lose its majority without %s, because its replica on %s is down or behind: start or remove that node first", function, id, joinWithCommas(missing))
+	case r.Changing:
+		return fmt.Sprintf("the state of %s needs %s while its replicas are being copied: try again when `perigee state ls %[1]s` no longer shows \"changing\"", function, id)
+	case len(r.Replicas) == 1:
+		return fmt.Sprintf("%s has the only copy of the state of %s: join another node that its placement allows, then run `perigee state move %[2]s NODE`", id, function)
+	}
+	return fmt.Sprintf("%s is the primary of the state of %s, which has no automatic failover: move it with `perigee state move %[2]s NODE`", id, function)
+}
