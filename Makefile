@@ -40,7 +40,7 @@ bin/perigee:
 	go build -trimpath -ldflags="-s -w" -o $@ ./cmd/perigee
 
 .PHONY: demo
-demo: bin/perigee ## show placement on three local nodes; ONCE=1 exits afterwards
+demo: bin/perigee ## show placement and failover on three local nodes; ONCE=1 exits afterwards
 ifdef ONCE
 	bin/perigee dev --regions fra,wdc,syd --port 0 --tour --once examples/hello
 else

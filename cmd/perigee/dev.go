@@ -93,7 +93,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 	f.StringSliceVar(&d.outboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
 	f.StringVar(&d.stateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
 	f.BoolVarP(&d.verbose, "verbose", "v", false, "print the nodes' logs")
-	f.BoolVar(&d.tour, "tour", false, "demonstrate placement: call the function from each region, pin it to one, then stop that region")
+	f.BoolVar(&d.tour, "tour", false, "demonstrate placement and failover: call the function from each region, pin it to one and stop that region, then kill the primary of a counter")
 	f.BoolVar(&d.exitAfterTour, "once", false, "with --tour, exit after the tour, with status 1 if a step had an unexpected result")
 	return c
 }
@@ -191,7 +191,11 @@ func (d *devSession) run(ctx context.Context) (err error) {
 		}
 	}
 	if d.tour {
-		if err := runPlacementTour(ctx, d.cluster, d.dir, d.stdout, d.stderr); ctx.Err() == nil && (err != nil || d.exitAfterTour) {
+		err := runPlacementTour(ctx, d.cluster, d.dir, d.stdout, d.stderr)
+		if err == nil {
+			err = runFailoverTour(ctx, d.cluster, d.stdout)
+		}
+		if ctx.Err() == nil && (err != nil || d.exitAfterTour) {
 			return err
 		}
 	} else if d.dir != "" {
@@ -371,6 +375,9 @@ func (d *devSession) exampleCurlCommand() string {
 		return ""
 	}
 	for _, fn := range m.View().Desired.Functions {
+		if d.tour && fn.Name == tourCounter {
+			continue
+		}
 		for _, r := range fn.Routes(m.View().Desired.Domain) {
 			return fmt.Sprintf("curl -i --cacert %s --resolve %s:%s:127.0.0.1 https://%s:%s%s", d.caFile, r.Host, port, r.Host, port, r.Path)
 		}

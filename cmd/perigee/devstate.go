@@ -68,7 +68,7 @@ func saveState(ctx context.Context, p *node.Person, file string) error {
 	return atomicfile.WriteFunc(file, func(f *os.File) error {
 		out := json.NewEncoder(f)
 		for _, b := range s.Buckets {
-			if b.Role != state.KeptHome || tracksTriggerProgress(b.Bucket) {
+			if b.Role != state.KeptHome || tracksTriggerProgress(b.Bucket) || b.Function == tourCounter {
 				continue
 			}
 			lines, err := p.ExportBucket(ctx, b)
