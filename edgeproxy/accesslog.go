@@ -20,7 +20,7 @@ const accessLogQueueSize = 4096
 // accessLog writes a line of JSON per request. docs/accesslog.md explains the fields.
 type accessLog struct {
 	w      io.Writer
-	lines  chan []byte // never closed
+	lines  chan []byte // log lines waiting to be written; the channel is never closed
 	onDrop func()
 }
 
@@ -98,7 +98,7 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 		Node: v.receipt.Node, Region: v.receipt.Region, Revision: v.receipt.Revision, StartKind: v.receipt.Start, Reason: v.receipt.Reason,
 		Cache: v.cacheResult, Attempts: v.attempts, HopMillis: millis(v.receipt.Hop), Fuel: v.receipt.Fuel,
 	}
-	if v.excludingRule == "" {
+	if v.excludingResidencyRule == "" {
 		line.Client, line.Path = v.meta.clientIP, truncateBytes(r.URL.EscapedPath(), maxLoggedValueBytes)
 		line.Agent, line.Referer = truncateBytes(r.Header.Get("User-Agent"), maxLoggedValueBytes), withoutQuery(r.Header.Get("Referer"))
 	}

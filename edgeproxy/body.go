@@ -12,21 +12,21 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// maxReplayBytes is the number of request body bytes buffered for a retry on another node.
-const maxReplayBytes = 64 << 10
+// maxReplayBufferBytes is the number of request body bytes buffered for a retry on another node.
+const maxReplayBufferBytes = 64 << 10
 
 // replayableBody is a request body that can be sent again on a retry. Each attempt reads it from the start through
-// its own attemptBodyReader. Data read by earlier attempts is buffered up to maxReplayBytes.
+// its own attemptBodyReader. Data read by earlier attempts is buffered up to maxReplayBufferBytes.
 type replayableBody struct {
-	src         io.Reader // the server's body, which the server closes
-	stall       *stallGuard
+	src         io.Reader // the client's request body; the HTTP server closes it
+	stallGuard  *stallGuard
 	frameBudget *conn.FrameBudget // the connection's HTTP/2 frame budget, or nil
-	chunked     bool              // the length is unknown
+	chunked     bool              // the body has no Content-Length
 	trailer     http.Header       // filled when src reaches EOF; shared with derived requests
 
-	bytesRead atomic.Int64 // bytes read from src
-	buffering atomic.Bool  // buffer for retries; cleared when the response begins
-	readErr   atomic.Pointer[error]
+	bytesRead          atomic.Int64 // bytes read from src
+	bufferingForReplay atomic.Bool  // buffer for retries; cleared when the response begins
+	readErr            atomic.Pointer[error]
 
 	beforeFirstRead func() // optional; called before the first read of src
 
@@ -52,7 +52,7 @@ const (
 // close the connection without notice, or parse the rest as the next request. Closing every such connection made 52 of
 // 33,860 POSTs fail. The limit for chunked bodies is lower because one-byte chunks are expensive to read.
 const (
-	maxDrainBytes        = 256 << 10
+	maxBodyDrainBytes    = 256 << 10
 	maxChunkedDrainBytes = 16 << 10
 )
 
@@ -63,8 +63,8 @@ var (
 
 func newReplayableBody(r *http.Request, s *stallGuard, rate int64) *replayableBody {
 	stripForbiddenRequestTrailers(r.Trailer)
-	b := &replayableBody{src: r.Body, stall: s, chunked: r.ContentLength < 0, trailer: r.Trailer, minBytesPerSecond: rate}
-	b.buffering.Store(true)
+	b := &replayableBody{src: r.Body, stallGuard: s, chunked: r.ContentLength < 0, trailer: r.Trailer, minBytesPerSecond: rate}
+	b.bufferingForReplay.Store(true)
 	return b
 }
 
@@ -78,7 +78,7 @@ func (b *replayableBody) state() bodyState {
 		return bodyFailed
 	case b.bytesRead.Load() == 0:
 		return bodyUnread
-	case b.bytesRead.Load() <= maxReplayBytes:
+	case b.bytesRead.Load() <= maxReplayBufferBytes:
 		return bodyBuffered
 	}
 	return bodyTooLargeToReplay
@@ -98,8 +98,8 @@ func (b *replayableBody) err() error {
 // stopBuffering stops saving the body for replay. It is called once no more retries are possible.
 func (b *replayableBody) stopBuffering() {
 	if b != nil {
-		b.buffering.Store(false)
-		b.stall.resetReadDeadline()
+		b.bufferingForReplay.Store(false)
+		b.stallGuard.resetReadDeadline()
 	}
 }
 
@@ -157,14 +157,14 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 		b.beforeFirstRead = nil
 	}
 	began := time.Now()
-	if !b.stall.beforeRead(b.bytesRead.Load() == 0, b.readTimeout()) {
+	if !b.stallGuard.beforeRead(b.bytesRead.Load() == 0, b.readTimeout()) {
 		return 0, os.ErrDeadlineExceeded
 	}
 	n, err := b.src.Read(p)
-	timely := b.stall.afterRead(n)
+	timely := b.stallGuard.afterRead(n)
 	b.timeInReads += time.Since(began)
 	b.frameBudget.Refund(n)
-	if size := b.bytesRead.Add(int64(n)); size <= maxReplayBytes && b.buffering.Load() {
+	if size := b.bytesRead.Add(int64(n)); size <= maxReplayBufferBytes && b.bufferingForReplay.Load() {
 		b.replayBuffer = append(b.replayBuffer, p[:n]...)
 	} else {
 		b.replayBuffer = nil
@@ -172,7 +172,7 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 	switch {
 	case err == io.EOF:
 		b.reachedEOF = true
-		b.stall.clearReadDeadline()
+		b.stallGuard.clearReadDeadline()
 		stripForbiddenRequestTrailers(b.trailer)
 	case errors.Is(err, os.ErrDeadlineExceeded) && !timely: // we aborted the read, so the client is not at fault
 	case errors.Is(err, os.ErrDeadlineExceeded):
@@ -189,11 +189,11 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 // bytes could otherwise occupy a function forever. The rate no longer applies once the response has begun, since the
 // exchange may be interactive.
 func (b *replayableBody) readTimeout() time.Duration {
-	if b.minBytesPerSecond < 0 || !b.buffering.Load() {
-		return b.stall.timeout
+	if b.minBytesPerSecond < 0 || !b.bufferingForReplay.Load() {
+		return b.stallGuard.timeout
 	}
 	earned := time.Duration(float64(b.bytesRead.Load()) / float64(b.minBytesPerSecond) * float64(time.Second))
-	return max(0, b.stall.timeout+earned-b.timeInReads)
+	return max(0, b.stallGuard.timeout+earned-b.timeInReads)
 }
 
 // drain discards the rest of the body and reports whether it reached EOF. Other readers get an error from now on.
@@ -201,7 +201,7 @@ func (b *replayableBody) drain() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.reachedEOF && b.readErr.CompareAndSwap(nil, &errRequestFinished) {
-		limit := int64(maxDrainBytes)
+		limit := int64(maxBodyDrainBytes)
 		if b.chunked {
 			limit = maxChunkedDrainBytes
 		}

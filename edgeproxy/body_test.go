@@ -43,10 +43,10 @@ func TestBodyReplay(t *testing.T) {
 }
 
 func TestBodyTooLargeToKeep(t *testing.T) {
-	b := bodyOf(bytes.NewReader(make([]byte, maxReplayBytes+1)))
+	b := bodyOf(bytes.NewReader(make([]byte, maxReplayBufferBytes+1)))
 	v := b.newReader()
 	n, err := io.Copy(io.Discard, v)
-	if n != maxReplayBytes+1 || err != nil {
+	if n != maxReplayBufferBytes+1 || err != nil {
 		t.Fatalf("read %d, %v", n, err)
 	}
 	equal(t, "state", b.state(), bodyTooLargeToReplay)

@@ -21,51 +21,51 @@ import (
 //
 // It is the http.ResponseWriter for its own requestState.
 type cacheFill struct {
-	responseCache  *responseCache
-	key            fillKey
-	collapsible    bool // listed in responseCache.fills until followers are released
-	state          *requestState
-	rules          cache.Rules
-	requestControl cache.Control
-	requestHeader  http.Header  // request headers visible to the function
-	header         http.Header  // response headers, as returned by Header
-	staleEntry     *cache.Entry // entry to revalidate, or nil
-	requestedAt    time.Time
-	cancel         context.CancelFunc
+	responseCache       *responseCache
+	key                 cacheFillKey
+	acceptsFollowers    bool // other requests may join this fill, which is listed in responseCache.fillsInProgress
+	upstreamRequest     *requestState
+	rules               cache.Rules
+	requestCacheControl cache.Control
+	requestHeader       http.Header  // request headers visible to the function
+	header              http.Header  // response headers, as returned by Header
+	staleEntry          *cache.Entry // entry to revalidate, or nil
+	requestedAt         time.Time
+	cancel              context.CancelFunc
 
-	targetedControl []string                   // value of cache.TargetedField, saved before it is stripped
-	earlyHints      chan informationalResponse // informational responses; never closed
-	headerReady     chan struct{}              // closed when the response header has arrived
-	entryReady      chan struct{}              // closed once entry is final
-	done            chan struct{}              // closed when the fill has finished
+	gatewayCacheControl []string                   // value of cache.TargetedField, saved before it is stripped
+	earlyHints          chan informationalResponse // informational responses; never closed
+	headerReady         chan struct{}              // closed when the response header has arrived
+	entryReady          chan struct{}              // closed once entry is final
+	done                chan struct{}              // closed when the fill has finished
 
 	// These fields are set before headerReady is closed.
-	status            int // 0 = there is no response
-	sentHeader        http.Header
-	runInfoAtHeader   runInfo
-	pendingEntry      *cache.Entry // entry being recorded, or nil
-	uncacheableReason string       // reason why the response is not cacheable
+	status                int // the function's HTTP status; 0 if it did not respond
+	sentHeader            http.Header
+	executionInfoAtHeader executionInfo
+	pendingEntry          *cache.Entry // cache entry whose body is still being received, or nil
+	uncacheableReason     string       // reason why the response is not cacheable
 
 	// These fields are set before entryReady is closed.
-	entry         *cache.Entry // shared result; if nil, followers send their own requests
-	leaderOnly    bool         // only the leader may use the entry
-	replacesError bool         // the entry is used in place of an error
+	entry              *cache.Entry // shared result; if nil, followers send their own requests
+	onlyForFirstClient bool         // only the client that started the fill may use the cache entry
+	servesStaleOnError bool         // the function failed, so the stale cache entry is served instead (stale-if-error)
 
 	mu                 sync.Mutex // guards the rest
 	clientCount        int
 	runsWithoutClients bool // the fill continues even without clients
-	recording          bool
+	recordingBody      bool
 	body               []byte // the whole body while recording, otherwise the unread part
 	readOffset         int
-	reservedBytes      int64 // bytes of body counted in responseCache.fillBytes
+	reservedBytes      int64 // bytes of body counted in responseCache.bufferedFillBytes
 	finished           bool
 	bodyChanged        chan struct{} // closed and replaced when body or readOffset changes
 	err                error
-	finalRunInfo       runInfo
+	finalExecutionInfo executionInfo
 	trailer            http.Header
 }
 
-type fillKey struct {
+type cacheFillKey struct {
 	cache.Key
 	variantGroup string
 }
@@ -76,8 +76,9 @@ type informationalResponse struct {
 	header http.Header
 }
 
-// runInfo describes a function's execution, for the receipts of all clients that share its response.
-type runInfo struct {
+// executionInfo describes where and how a function ran. It fills the Perigee-Receipt header of every client that shares
+// the response.
+type executionInfo struct {
 	receipt     Receipt
 	timing      serverTiming
 	runLocation int
@@ -85,19 +86,19 @@ type runInfo struct {
 }
 
 const (
-	fillBufferBytes   = 256 << 10        // bytes buffered for the client when the response is not recorded
-	fillLingerTimeout = 30 * time.Second // how long recording continues after the last client leaves
+	cacheFillBufferBytes      = 256 << 10        // bytes buffered for the client when the response is not recorded
+	abandonedCacheFillTimeout = 30 * time.Second // how long recording continues after the last client leaves
 )
 
 // joinOrStartCacheFill joins or starts the fill for a lookup, and reports whether this client is the leader. With
 // renew, the fill is a background revalidation that no client waits for.
 func (v *requestState) joinOrStartCacheFill(q *cacheLookup, plan *cache.Plan, renew bool) (f *cacheFill, leads bool) {
-	c, key := v.proxy.responseCache, fillKey{q.key, plan.Group}
-	shared := renew || !plan.Alone && !q.requestControl.Impatient()
+	c, key := v.proxy.responseCache, cacheFillKey{q.key, plan.Group}
+	shared := renew || !plan.Alone && !q.requestCacheControl.Impatient()
 	if shared {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if f = c.fills[key]; f != nil {
+		if f = c.fillsInProgress[key]; f != nil {
 			if !renew {
 				f.addClient()
 			}
@@ -105,14 +106,14 @@ func (v *requestState) joinOrStartCacheFill(q *cacheLookup, plan *cache.Plan, re
 		}
 	}
 	f = &cacheFill{
-		responseCache: c, key: key, collapsible: shared, rules: q.rules, requestControl: q.requestControl, requestHeader: q.header, header: http.Header{}, staleEntry: plan.Entry, requestedAt: time.Now(), runsWithoutClients: renew,
+		responseCache: c, key: key, acceptsFollowers: shared, rules: q.rules, requestCacheControl: q.requestCacheControl, requestHeader: q.header, header: http.Header{}, staleEntry: plan.Entry, requestedAt: time.Now(), runsWithoutClients: renew,
 		earlyHints: make(chan informationalResponse, maxEarlyHints), headerReady: make(chan struct{}), entryReady: make(chan struct{}), done: make(chan struct{}), bodyChanged: make(chan struct{}),
 	}
 	if !renew {
 		f.clientCount = 1
 	}
 	if shared {
-		c.fills[key] = f
+		c.fillsInProgress[key] = f
 	}
 	f.start(v, q)
 	return f, true
@@ -147,12 +148,12 @@ func (f *cacheFill) start(of *requestState, q *cacheLookup) {
 	}
 	v := &requestState{
 		proxy: p, startedAt: f.requestedAt, clientRequest: in, outRequest: in, meta: q.meta, trace: of.trace, host: of.host,
-		view: of.view, fn: of.fn, rollout: of.rollout, steer: of.steer, receiptLevel: ReceiptOff,
+		view: of.view, fn: of.fn, rollout: of.rollout, regionSteering: of.regionSteering, receiptLevel: ReceiptOff,
 	}
 	v.receipt = Receipt{Entry: of.receipt.Entry, Reason: ReasonRefused, ID: of.meta.id}
-	v.stall.idleCtx = quiet
-	v.response = responseWriter{w: f, request: v, stall: &v.stall, metrics: p.metrics, onHeader: f.saveTargetedControl}
-	f.state = v
+	v.stallGuard.idleCtx = quiet
+	v.response = responseWriter{w: f, request: v, stallGuard: &v.stallGuard, metrics: p.metrics, onHeader: f.saveGatewayCacheControl}
+	f.upstreamRequest = v
 	leave := p.cacheFillGate.leave
 	if !p.cacheFillGate.enter() { // the proxy is shutting down
 		leave = func() {}
@@ -169,7 +170,7 @@ func (f *cacheFill) start(of *requestState, q *cacheLookup) {
 
 // forward runs the function and converts panics to errors.
 func (f *cacheFill) forward(ctx context.Context) (err error) {
-	v := f.state
+	v := f.upstreamRequest
 	defer func() {
 		switch r := recover(); r {
 		case nil:
@@ -188,15 +189,15 @@ func (f *cacheFill) forward(ctx context.Context) (err error) {
 	switch {
 	case v.response.headerErr != nil:
 		return v.response.headerErr
-	case v.response.truncated():
+	case v.response.isBodyTruncated():
 		return errNodeLost
 	}
 	return nil
 }
 
-// saveTargetedControl saves the gateway-specific cache directives before they are stripped.
-func (f *cacheFill) saveTargetedControl(_ int, h http.Header) {
-	f.targetedControl = h[cache.TargetedField]
+// saveGatewayCacheControl saves the gateway-specific cache directives before they are stripped.
+func (f *cacheFill) saveGatewayCacheControl(_ int, h http.Header) {
+	f.gatewayCacheControl = h[cache.TargetedField]
 }
 
 // Header returns the header fields of the response.
@@ -211,23 +212,23 @@ func (f *cacheFill) WriteHeader(status int) {
 		}
 		return
 	}
-	now, v := time.Now(), f.state
-	f.status, f.sentHeader, f.runInfoAtHeader = status, maps.Clone(f.header), v.runInfo()
+	now, v := time.Now(), f.upstreamRequest
+	f.status, f.sentHeader, f.executionInfoAtHeader = status, maps.Clone(f.header), v.executionInfo()
 	x := cache.Exchange{Request: f.requestHeader, Status: status, Response: f.sentHeader, Asked: f.requestedAt, Answered: now}
-	if f.targetedControl != nil {
+	if f.gatewayCacheControl != nil {
 		x.Response = maps.Clone(f.sentHeader)
-		x.Response[cache.TargetedField] = f.targetedControl
+		x.Response[cache.TargetedField] = f.gatewayCacheControl
 	}
 	settled := true
 	switch {
 	case f.staleEntry != nil && status == http.StatusNotModified:
 		keep := false
 		f.entry, keep = f.rules.Freshen(f.staleEntry, x)
-		if f.leaderOnly = !keep || !f.responseCache.store.Store(f.key.Key, f.entry); f.leaderOnly {
+		if f.onlyForFirstClient = !keep || !f.responseCache.store.Store(f.key.Key, f.entry); f.onlyForFirstClient {
 			f.responseCache.store.Drop(f.key.Key, f.staleEntry)
 		}
 	case f.canServeStale(status, now):
-		f.entry, f.replacesError = f.staleEntry, true
+		f.entry, f.servesStaleOnError = f.staleEntry, true
 	default:
 		f.pendingEntry, f.uncacheableReason = f.checkCacheable(x)
 		if settled = f.pendingEntry == nil; settled && status < 500 {
@@ -236,8 +237,8 @@ func (f *cacheFill) WriteHeader(status int) {
 		}
 	}
 	f.mu.Lock()
-	if f.recording = f.pendingEntry != nil; f.recording && v.response.contentLength > 0 {
-		f.body = make([]byte, 0, min(v.response.contentLength, fillBufferBytes)) // grows as more data arrives
+	if f.recordingBody = f.pendingEntry != nil; f.recordingBody && v.response.contentLength > 0 {
+		f.body = make([]byte, 0, min(v.response.contentLength, cacheFillBufferBytes)) // grows as more data arrives
 	}
 	if settled && f.entry == nil {
 		f.cancelWithoutClientsLocked()
@@ -251,14 +252,14 @@ func (f *cacheFill) WriteHeader(status int) {
 
 // canServeStale reports whether the stale entry may replace an error. Status 0 means that there was no response.
 func (f *cacheFill) canServeStale(status int, now time.Time) bool {
-	return f.staleEntry != nil && (status == 0 || status >= 500) && f.staleEntry.MayReplaceError(f.requestControl, now)
+	return f.staleEntry != nil && (status == 0 || status >= 500) && f.staleEntry.MayReplaceError(f.requestCacheControl, now)
 }
 
 // checkCacheable returns a new entry for the response, or the reason why it is not cacheable.
 func (f *cacheFill) checkCacheable(x cache.Exchange) (*cache.Entry, string) {
-	a := &f.state.response
+	a := &f.upstreamRequest.response
 	switch {
-	case f.runInfoAtHeader.receipt.Revision != f.key.Revision: // happens during a rollout
+	case f.executionInfoAtHeader.receipt.Revision != f.key.Revision: // during a rollout, a different revision than the cache key's may respond
 		return nil, "revision"
 	case a.contentLength > f.responseCache.store.MaxBody():
 		return nil, "too-large"
@@ -268,9 +269,9 @@ func (f *cacheFill) checkCacheable(x cache.Exchange) (*cache.Entry, string) {
 
 // releaseFollowers wakes the waiting followers. The fill's goroutine calls it exactly once.
 func (f *cacheFill) releaseFollowers() {
-	if f.collapsible {
+	if f.acceptsFollowers {
 		f.responseCache.mu.Lock()
-		delete(f.responseCache.fills, f.key)
+		delete(f.responseCache.fillsInProgress, f.key)
 		f.responseCache.mu.Unlock()
 	}
 	close(f.entryReady)
@@ -283,8 +284,8 @@ func (f *cacheFill) Write(p []byte) (int, error) {
 	if f.entry != nil && f.pendingEntry == nil {
 		return len(p), nil // a cached entry is served instead
 	}
-	if f.recording && !f.reserveBytesLocked(len(p)) {
-		f.recording = false
+	if f.recordingBody && !f.reserveBytesLocked(len(p)) {
+		f.recordingBody = false
 		f.releaseBytesLocked()
 		f.mu.Unlock()
 		f.releaseFollowers()
@@ -292,14 +293,14 @@ func (f *cacheFill) Write(p []byte) (int, error) {
 		f.cancelWithoutClientsLocked()
 		f.discardConsumedLocked()
 	}
-	for !f.recording && len(f.body)-f.readOffset >= fillBufferBytes {
+	for !f.recordingBody && len(f.body)-f.readOffset >= cacheFillBufferBytes {
 		moved := f.bodyChanged
 		f.mu.Unlock()
 		select {
 		case <-moved:
-		case <-f.state.clientRequest.Context().Done():
+		case <-f.upstreamRequest.clientRequest.Context().Done():
 			f.mu.Lock()
-			return 0, context.Cause(f.state.clientRequest.Context())
+			return 0, context.Cause(f.upstreamRequest.clientRequest.Context())
 		}
 		f.mu.Lock()
 	}
@@ -318,18 +319,18 @@ func (f *cacheFill) cancelWithoutClientsLocked() {
 // reserveBytesLocked accounts for n more recorded bytes and reports whether they fit within the limits.
 func (f *cacheFill) reserveBytesLocked(n int) bool {
 	f.reservedBytes += int64(n)
-	return f.responseCache.fillBytes.Add(int64(n)) <= f.responseCache.maxFillBytes && int64(len(f.body)+n) <= f.responseCache.store.MaxBody()
+	return f.responseCache.bufferedFillBytes.Add(int64(n)) <= f.responseCache.maxFillBytes && int64(len(f.body)+n) <= f.responseCache.store.MaxBody()
 }
 
 func (f *cacheFill) releaseBytesLocked() {
-	f.responseCache.fillBytes.Add(-f.reservedBytes)
+	f.responseCache.bufferedFillBytes.Add(-f.reservedBytes)
 	f.reservedBytes = 0
 }
 
 // discardConsumedLocked discards the consumed part of a body that is not recorded. It copies the rest, because the
 // leader may still be using the old slice.
 func (f *cacheFill) discardConsumedLocked() {
-	if !f.recording && f.readOffset > 0 {
+	if !f.recordingBody && f.readOffset > 0 {
 		f.body = append([]byte(nil), f.body[f.readOffset:]...)
 		f.readOffset = 0
 	}
@@ -375,7 +376,7 @@ func (f *cacheFill) finish(err error) {
 	now := time.Now()
 	headless := f.status == 0
 	if headless && f.canServeStale(0, now) {
-		f.entry, f.replacesError = f.staleEntry, true
+		f.entry, f.servesStaleOnError = f.staleEntry, true
 	}
 	f.mu.Lock()
 	trailer := http.Header{}
@@ -384,8 +385,8 @@ func (f *cacheFill) finish(err error) {
 			trailer[name] = values
 		}
 	}
-	unsettled := f.recording || headless
-	if f.recording && err == nil && len(trailer) == 0 {
+	unsettled := f.recordingBody || headless
+	if f.recordingBody && err == nil && len(trailer) == 0 {
 		if cap(f.body)-len(f.body) > len(f.body)/8 { // avoid caching unused capacity
 			f.body = bytes.Clone(f.body)
 		}
@@ -394,9 +395,9 @@ func (f *cacheFill) finish(err error) {
 		}
 	}
 	f.releaseBytesLocked()
-	f.recording, f.finished, f.err, f.finalRunInfo, f.trailer = false, true, err, f.state.runInfo(), trailer
+	f.recordingBody, f.finished, f.err, f.finalExecutionInfo, f.trailer = false, true, err, f.upstreamRequest.executionInfo(), trailer
 	if headless {
-		f.runInfoAtHeader = f.finalRunInfo
+		f.executionInfoAtHeader = f.finalExecutionInfo
 		close(f.headerReady)
 	}
 	f.wakeWaitersLocked()
@@ -404,7 +405,7 @@ func (f *cacheFill) finish(err error) {
 	if unsettled {
 		f.releaseFollowers()
 	}
-	f.state.proxy.metrics.cachedBytes.Set(float64(f.responseCache.store.Size()))
+	f.upstreamRequest.proxy.metrics.cachedBytes.Set(float64(f.responseCache.store.Size()))
 	close(f.done)
 }
 
@@ -414,20 +415,20 @@ func (f *cacheFill) addClient() {
 	f.clientCount++
 }
 
-// removeClient removes a client. The fill is canceled when the last one leaves, unless it is recording, in which
-// case it has fillLingerTimeout to finish.
+// removeClient records that a client stopped waiting for the response. When the last one leaves, the fill is canceled,
+// unless the response is being cached, in which case it has abandonedCacheFillTimeout to finish.
 func (f *cacheFill) removeClient() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.clientCount--; f.clientCount > 0 || f.runsWithoutClients || f.finished {
 		return
 	}
-	if !f.recording {
+	if !f.recordingBody {
 		f.cancel()
 		return
 	}
 	f.runsWithoutClients = true
-	timer := time.AfterFunc(fillLingerTimeout, f.cancel)
+	timer := time.AfterFunc(abandonedCacheFillTimeout, f.cancel)
 	go func() { // exits when the fill finishes
 		<-f.done
 		timer.Stop()

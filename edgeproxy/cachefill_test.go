@@ -205,7 +205,7 @@ func TestCacheDoesNotSerialise(t *testing.T) {
 		leader := start(p, "/")
 		synctest.Wait()
 		follower := start(p, "/")
-		time.Sleep(collapseTimeout - time.Millisecond)
+		time.Sleep(collapsedRequestWaitTimeout - time.Millisecond)
 		equal(t, "runs within its patience", guest.runs(), 1)
 		time.Sleep(2 * time.Millisecond)
 		synctest.Wait()
@@ -227,12 +227,12 @@ func TestCacheStreams(t *testing.T) {
 		c := start(p, "/")
 		synctest.Wait()
 		p.responseCache.mu.Lock()
-		for _, f := range p.responseCache.fills {
+		for _, f := range p.responseCache.fillsInProgress {
 			f.mu.Lock()
 			equal(t, "read before the end", f.readOffset, len("begin "))
 			f.mu.Unlock()
 		}
-		equal(t, "fetches", len(p.responseCache.fills), 1)
+		equal(t, "fetches", len(p.responseCache.fillsInProgress), 1)
 		p.responseCache.mu.Unlock()
 		close(rest)
 		equal(t, "body", c.body(), "begin end")
@@ -245,7 +245,7 @@ func TestCacheEndsWhatNobodyWants(t *testing.T) {
 		name, control string
 		after         time.Duration
 	}{
-		{"not stored", "private", 0}, {"on its way into the store", "max-age=60", fillLingerTimeout},
+		{"not stored", "private", 0}, {"on its way into the store", "max-age=60", abandonedCacheFillTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", c.control)
@@ -265,7 +265,7 @@ func TestCacheEndsWhatNobodyWants(t *testing.T) {
 			<-ended
 			equal(t, c.name, time.Since(began), c.after)
 			synctest.Wait()
-			equal(t, "stored", p.responseCache.fillBytes.Load(), 0)
+			equal(t, "stored", p.responseCache.bufferedFillBytes.Load(), 0)
 			close(rest)
 			guest.mu.Lock()
 			guest.handler = nil
@@ -326,7 +326,7 @@ func TestCacheBounds(t *testing.T) {
 			equal(t, name, len(b.body()), 64*len(part))
 			equal(t, "runs", guest.runs(), 2)
 			synctest.Wait()
-			equal(t, "recorded", p.responseCache.fillBytes.Load(), 0)
+			equal(t, "recorded", p.responseCache.bufferedFillBytes.Load(), 0)
 			if n := p.responseCache.store.Size(); n > 4096 {
 				t.Errorf("%s: %d bytes are stored", name, n)
 			}
@@ -354,6 +354,6 @@ func TestLongResponsesLeaveRoom(t *testing.T) {
 		}
 		wg.Wait()
 		synctest.Wait()
-		equal(t, "bytes on their way", p.responseCache.fillBytes.Load(), 0)
+		equal(t, "bytes on their way", p.responseCache.bufferedFillBytes.Load(), 0)
 	})
 }

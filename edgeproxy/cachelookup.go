@@ -22,19 +22,19 @@ import (
 type responseCache struct {
 	store *cache.Cache
 
-	fillBytes    atomic.Int64 // bytes buffered by fills in progress
-	maxFillBytes int64        // limit for fillBytes
+	bufferedFillBytes atomic.Int64 // bytes buffered by fills in progress
+	maxFillBytes      int64        // limit for bufferedFillBytes
 
-	mu    sync.Mutex // guards the rest
-	fills map[fillKey]*cacheFill
+	mu              sync.Mutex // guards the rest
+	fillsInProgress map[cacheFillKey]*cacheFill
 
-	lastDesired   atomic.Pointer[perigee.Desired] // the state whose purges were last applied, or nil
-	purgeMu       sync.Mutex                      // held while purges are applied; guards appliedPurges
-	appliedPurges map[perigee.Digest]bool         // IDs of the purges already applied
+	lastPurgedState atomic.Pointer[perigee.Desired] // the cluster configuration whose cache purges were last applied, or nil
+	purgeMu         sync.Mutex                      // held while purges are applied; guards appliedPurges
+	appliedPurges   map[perigee.Digest]bool         // IDs of the purges already applied
 }
 
 func newResponseCache(size int64) *responseCache {
-	return &responseCache{store: cache.New(size), maxFillBytes: size / 4, fills: map[fillKey]*cacheFill{}}
+	return &responseCache{store: cache.New(size), maxFillBytes: size / 4, fillsInProgress: map[cacheFillKey]*cacheFill{}}
 }
 
 // Cache lookup results, as shown in metrics and the access log.
@@ -48,18 +48,18 @@ const (
 	cacheOnlyIfCachedMiss = "refused" // only-if-cached request that missed
 )
 
-// collapseTimeout is how long a request waits to share the response to an identical request.
-const collapseTimeout = 5 * time.Second
+// collapsedRequestWaitTimeout is how long a request waits to share the response to an identical request.
+const collapsedRequestWaitTimeout = 5 * time.Second
 
 // cacheLookup is a request in the normalized form in which the cache and the function see it.
 type cacheLookup struct {
-	key                cache.Key
-	header             http.Header
-	requestControl     cache.Control
-	rules              cache.Rules
-	meta               requestMeta
-	forwardsAllHeaders bool // all client headers are forwarded to the function
-	placementAllowed   bool // the placement rules allow the function on this node for this client
+	key                 cache.Key
+	header              http.Header
+	requestCacheControl cache.Control
+	rules               cache.Rules
+	meta                requestMeta
+	forwardsAllHeaders  bool // all client headers are forwarded to the function
+	functionAllowedHere bool // the placement rules allow the function on this node for this client
 }
 
 // conditionalHeaders lists the headers of conditional and range requests.
@@ -86,7 +86,7 @@ func (v *requestState) serveWithCache(ctx context.Context) error {
 		return v.bypassCache(ctx, q, cacheBypass, cache.Status{Forward: "method"})
 	}
 	c, now := v.proxy.responseCache, time.Now()
-	plan := c.store.Plan(q.key, q.header, q.requestControl, now)
+	plan := c.store.Plan(q.key, q.header, q.requestCacheControl, now)
 	switch plan.Use {
 	case cache.Serve:
 		return v.serveCached(plan.Entry, cacheHit, cache.Status{Hit: true})
@@ -106,7 +106,7 @@ func (v *requestState) serveWithCache(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			v.copyRunInfo(f.runInfoAtHeader)
+			v.copyExecutionInfo(f.executionInfoAtHeader)
 			return v.serveCached(e, cacheCollapsed, cache.Status{Forward: plan.Why, Collapsed: true})
 		}
 		plan.Alone = true
@@ -134,9 +134,9 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 		key: cache.Key{
 			Function: v.fn.Name, Revision: v.fn.Live.ID, Scheme: v.meta.scheme, Host: v.host, Port: portOf(v.clientRequest.Host), Target: v.outRequest.URL.RequestURI(),
 		},
-		requestControl: cache.ParseControl(v.clientRequest.Header["Cache-Control"]),
-		rules:          cache.Rules{Cookies: m.Cookies, Heuristics: m.Heuristics},
-		meta:           v.meta, forwardsAllHeaders: slices.Contains(m.Headers, "*"),
+		requestCacheControl: cache.ParseControl(v.clientRequest.Header["Cache-Control"]),
+		rules:               cache.Rules{Cookies: m.Cookies, Heuristics: m.Heuristics},
+		meta:                v.meta, forwardsAllHeaders: slices.Contains(m.Headers, "*"),
 	}
 	if q.rules.Cookies == "" {
 		q.rules.Cookies = perigee.CookiesBypass
@@ -176,7 +176,7 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 		delete(q.header, "Cookie")
 	}
 	q.meta.addGuestHeaders(q.header, "", q.host())
-	_, q.placementAllowed = placement.AllowedFrom(v.fn.Policy(), v.meta.clientRegion, v.proxy.ownClaims(v.view), v.view.Desired.Regions)
+	_, q.functionAllowedHere = placement.AllowedFrom(v.fn.Policy(), v.meta.clientRegion, v.proxy.ownCertificateClaims(v.view), v.view.Desired.Regions)
 	return q
 }
 
@@ -192,15 +192,15 @@ func (q *cacheLookup) host() string {
 func (v *requestState) bypassReason(q *cacheLookup) string {
 	in := v.clientRequest.Header
 	switch {
-	case !q.placementAllowed: // responses are cached only where the function may run
+	case !q.functionAllowedHere: // responses are cached only where the function may run
 		return "placement"
-	case v.steer.Mode == placement.SteerForce:
+	case v.regionSteering.Mode == placement.SteerForce:
 		return "steer"
 	case len(in["Authorization"]) > 0 && len(q.header["Authorization"]) == 0:
 		return "authorization"
 	case len(in["Cookie"]) > 0 && q.rules.Cookies == perigee.CookiesBypass && !slices.Contains(q.rules.Keyed, "Cookie"):
 		return "cookie"
-	case q.requestControl.NoStore:
+	case q.requestCacheControl.NoStore:
 		return "no-store"
 	}
 	return ""

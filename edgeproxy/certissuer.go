@@ -13,8 +13,8 @@ import (
 	"github.com/caddyserver/certmagic"
 )
 
-// maxChainBytes is the maximum size of an issued certificate chain, in bytes.
-const maxChainBytes = 64 << 10
+// maxCertChainBytes is the maximum size of an issued certificate chain, in bytes.
+const maxCertChainBytes = 64 << 10
 
 // IssuerKey identifies the cluster's web CA in storage paths, so that certificates from another CA are not reused.
 func (c *certManager) IssuerKey() string {
@@ -28,7 +28,7 @@ func (c *certManager) IssuerKey() string {
 // otherwise retry for days, and the next handshake retries anyway.
 func (c *certManager) Issue(ctx context.Context, csr *x509.CertificateRequest) (*certmagic.IssuedCertificate, error) {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, issueTimeout)
+	ctx, cancel := context.WithTimeout(ctx, certIssueTimeout)
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)() // cancel background renewals when Run returns
 	chain, err := c.cfg.SignWeb(ctx, csr.Raw)
@@ -46,8 +46,8 @@ func (c *certManager) Issue(ctx context.Context, csr *x509.CertificateRequest) (
 
 // checkChain verifies that a chain matches the request and the cluster's root before it is stored.
 func (c *certManager) checkChain(chain []byte, csr *x509.CertificateRequest) error {
-	if len(chain) > maxChainBytes {
-		return fmt.Errorf("the certificate chain has %d bytes, the limit is %d", len(chain), maxChainBytes)
+	if len(chain) > maxCertChainBytes {
+		return fmt.Errorf("the certificate chain has %d bytes, the limit is %d", len(chain), maxCertChainBytes)
 	}
 	var all []*x509.Certificate
 	for rest := chain; ; {
@@ -62,12 +62,12 @@ func (c *certManager) checkChain(chain []byte, csr *x509.CertificateRequest) err
 		all = append(all, cert)
 	}
 	if len(all) == 0 {
-		return errors.New("the signer returned no certificate")
+		return errors.New("the cluster CA returned no certificate")
 	}
 	leaf := all[0]
 	key, ok := csr.PublicKey.(*ecdsa.PublicKey)
 	if !ok || !key.Equal(leaf.PublicKey) || !slices.Equal(leaf.DNSNames, csr.DNSNames) {
-		return errors.New("the signer returned a certificate for another key or other names")
+		return errors.New("the cluster CA returned a certificate for another key or other names")
 	}
 	if c.cfg.WebRoot == nil {
 		return nil

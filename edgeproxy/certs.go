@@ -23,11 +23,11 @@ import (
 
 const (
 	maxCachedCerts         = 10_000          // maximum number of certificates kept in memory
-	issueTimeout           = 8 * time.Second // timeout for the cluster CA to sign; the handshake itself times out after headerTimeout
+	certIssueTimeout       = 8 * time.Second // timeout for the cluster CA to sign; the handshake itself times out after headerTimeout
 	certCleanupInterval    = 24 * time.Hour  // how often expired certificates are deleted
 	residencyCheckInterval = 2 * time.Second // how soon keys are deleted after a policy excludes this node
-	issueBackoff           = time.Second     // delay after a failed issuance, because clients retry immediately
-	maxBackoffHosts        = 1000            // further hosts are retried without backoff
+	certIssueRetryDelay    = time.Second     // delay after a failed issuance, because clients retry immediately
+	maxHostsInIssueBackoff = 1000            // maximum number of hosts tracked for issuance backoff; further hosts get none
 	challengeLookupRate    = 50              // ACME challenge lookups per second
 	challengeLookupBurst   = 200
 )
@@ -44,11 +44,11 @@ type certManager struct {
 	log             *slog.Logger
 	store           *certStorage
 
-	ctx              context.Context // the context of Run, set by start; used for certmagic's handshakes
-	cache            *certmagic.Cache
-	certmagicConfig  *certmagic.Config
-	firstIssuance    singleflight.Group // deduplicates the first issuance for each host
-	challengeLimiter *rate.Limiter      // limits ACME challenge lookups
+	ctx                 context.Context // the context of Run, set by start; used for certmagic's handshakes
+	cache               *certmagic.Cache
+	certmagicConfig     *certmagic.Config
+	firstIssuanceByHost singleflight.Group // deduplicates the first issuance for each host
+	challengeLimiter    *rate.Limiter      // limits ACME challenge lookups
 
 	defaultHostCache atomic.Pointer[cachedDefaultHost]
 
@@ -128,12 +128,12 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 			return cert, nil
 		}
 	}
-	if c.inBackoff(name, time.Now()) {
+	if c.inIssueBackoff(name, time.Now()) {
 		return nil, errIssueBackoff
 	}
 	cert, err := c.getOrIssue(name, hello)
 	if err != nil {
-		c.startBackoff(name, time.Now())
+		c.startIssueBackoff(name, time.Now())
 		c.log.Warn("cannot get a TLS certificate", "host", name, "err", err)
 		return nil, err
 	}
@@ -147,8 +147,8 @@ type cachedDefaultHost struct {
 	name    string // empty if no host qualifies
 }
 
-// cachedDefaultHost returns the host for clients without SNI: the configured one, or else the first in
-// alphabetical order. nginx and Envoy have a similar default.
+// defaultHost returns the host for clients without SNI: the configured one, or else the first in alphabetical order.
+// nginx and Envoy have a similar default.
 func (c *certManager) defaultHost() string {
 	d := c.cfg.View().Desired
 	if last := c.defaultHostCache.Load(); last != nil && last.desired == d {
@@ -202,10 +202,10 @@ func (c *certManager) pendingChallenges(ctx context.Context, host string) []acme
 
 func (c *certManager) getOrIssue(name string, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	// Do not use the handshake's context, because other handshakes may wait for the same certificate.
-	ctx, cancel := context.WithTimeout(c.ctx, issueTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, certIssueTimeout)
 	defer cancel()
 	if !c.isCached(name) {
-		if _, err, _ := c.firstIssuance.Do(name, func() (any, error) { return nil, c.loadOrIssue(ctx, name) }); err != nil {
+		if _, err, _ := c.firstIssuanceByHost.Do(name, func() (any, error) { return nil, c.loadOrIssue(ctx, name) }); err != nil {
 			return nil, err
 		}
 	}
@@ -222,7 +222,7 @@ func (c *certManager) loadOrIssue(ctx context.Context, name string) error {
 	if c.isCached(name) {
 		return nil
 	}
-	if err := c.certmagicConfig.ObtainCertSync(ctx, name); err != nil { // does nothing if it is on disk
+	if err := c.certmagicConfig.ObtainCertSync(ctx, name); err != nil { // does nothing if the certificate is already on disk
 		return err
 	}
 	_, err := c.certmagicConfig.CacheManagedCertificate(ctx, name)
@@ -249,7 +249,7 @@ func (c *certManager) enforceResidency(ctx context.Context) error {
 	for {
 		if now := c.cfg.View().Desired; now != seen {
 			seen = now
-			c.deleteOutsideResidency(ctx)
+			c.deleteCertsOutsideResidency(ctx)
 		}
 		select {
 		case <-ctx.Done():
@@ -259,7 +259,7 @@ func (c *certManager) enforceResidency(ctx context.Context) error {
 	}
 }
 
-func (c *certManager) deleteOutsideResidency(ctx context.Context) {
+func (c *certManager) deleteCertsOutsideResidency(ctx context.Context) {
 	sites, err := c.store.List(ctx, certmagic.StorageKeys.CertsPrefix(c.IssuerKey()), false)
 	if err != nil {
 		return // no certificates are stored
@@ -278,22 +278,22 @@ func (c *certManager) deleteOutsideResidency(ctx context.Context) {
 	}
 }
 
-// inBackoff reports whether issuance for a host failed recently. The backoff protects the CA from clients that retry
-// immediately.
-func (c *certManager) inBackoff(name string, now time.Time) bool {
+// inIssueBackoff reports whether issuance for a host failed recently. The backoff protects the CA from clients that
+// retry immediately.
+func (c *certManager) inIssueBackoff(name string, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return now.Before(c.backoffUntil[name])
 }
 
-func (c *certManager) startBackoff(name string, now time.Time) {
+func (c *certManager) startIssueBackoff(name string, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.backoffUntil) >= maxBackoffHosts {
+	if len(c.backoffUntil) >= maxHostsInIssueBackoff {
 		maps.DeleteFunc(c.backoffUntil, func(_ string, until time.Time) bool { return !now.Before(until) })
 	}
-	if len(c.backoffUntil) < maxBackoffHosts {
-		c.backoffUntil[name] = now.Add(issueBackoff)
+	if len(c.backoffUntil) < maxHostsInIssueBackoff {
+		c.backoffUntil[name] = now.Add(certIssueRetryDelay)
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 type certStorage struct {
 	certmagic.FileStorage
 
-	writing sync.RWMutex // held for reading by Store, and for writing by cleanupStorage.Delete
+	writeMu sync.RWMutex // held for reading by Store, and for writing by cleanupStorage.Delete
 
 	mu    sync.Mutex // guards locks
 	locks map[string]chan struct{}
@@ -31,8 +31,8 @@ func newCertStorage(dir string) *certStorage {
 // Store implements certmagic.Storage. It prefixes the value with its SHA-256.
 func (s *certStorage) Store(ctx context.Context, key string, value []byte) error {
 	sum := sha256.Sum256(value)
-	s.writing.RLock()
-	defer s.writing.RUnlock()
+	s.writeMu.RLock()
+	defer s.writeMu.RUnlock()
 	return s.FileStorage.Store(ctx, key, append(sum[:], value...))
 }
 
@@ -98,8 +98,8 @@ type cleanupStorage struct{ *certStorage }
 
 // Delete deletes a file or an empty directory. It waits for writes in progress, and keeps a directory that has files.
 func (s cleanupStorage) Delete(_ context.Context, key string) error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	err := os.Remove(s.Filename(key))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist) { // ErrExist matches ENOTEMPTY
 		return nil

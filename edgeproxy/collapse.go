@@ -9,24 +9,25 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 )
 
-// runInfo returns the current details of the function's execution.
-func (v *requestState) runInfo() runInfo {
-	return runInfo{v.receipt, v.timing, v.runLocation, v.attempts}
+// executionInfo returns where the function ran, its timing and the number of attempts so far.
+func (v *requestState) executionInfo() executionInfo {
+	return executionInfo{v.receipt, v.timing, v.runLocation, v.attempts}
 }
 
-// copyRunInfo copies the execution details of a cache fill into this request's receipt.
-func (v *requestState) copyRunInfo(r runInfo) {
+// copyExecutionInfo adopts the node, timing and attempt count of a shared cache fill, so that this request reports them
+// too.
+func (v *requestState) copyExecutionInfo(r executionInfo) {
 	mine := v.receipt
 	v.receipt = r.receipt
 	v.receipt.Via, v.receipt.Entry, v.receipt.ID = mine.Via, mine.Entry, mine.ID
 	v.timing, v.runLocation, v.attempts = r.timing, r.runLocation, r.attempts
 }
 
-// waitForCacheFill waits for a fill that another client started. It returns the resulting entry if this request
-// can use it.
+// waitForCacheFill waits while another client's identical request fetches the response. It returns the resulting cache
+// entry if this request can use it.
 func (v *requestState) waitForCacheFill(ctx context.Context, f *cacheFill, q *cacheLookup) (*cache.Entry, error) {
 	defer f.removeClient()
-	timer := time.NewTimer(collapseTimeout)
+	timer := time.NewTimer(collapsedRequestWaitTimeout)
 	defer timer.Stop()
 	select {
 	case <-f.entryReady:
@@ -36,13 +37,13 @@ func (v *requestState) waitForCacheFill(ctx context.Context, f *cacheFill, q *ca
 		return nil, v.rootCause(ctx, context.Cause(ctx))
 	}
 	now := time.Now()
-	if e := f.entry; e != nil && !f.leaderOnly && (f.replacesError && e.Matches(q.header) || e.Shared(q.header, q.requestControl, now)) {
+	if e := f.entry; e != nil && !f.onlyForFirstClient && (f.servesStaleOnError && e.Matches(q.header) || e.Shared(q.header, q.requestCacheControl, now)) {
 		return e, nil
 	}
 	return nil, nil
 }
 
-// serveAsFillLeader streams the response of a fill to the client that started it.
+// serveAsFillLeader streams the function's response to the client whose cache miss triggered the request.
 func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan *cache.Plan) error {
 	defer f.removeClient()
 	gone := func() error { return v.rootCause(ctx, context.Cause(ctx)) }
@@ -65,12 +66,12 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 			return gone()
 		}
 	}
-	v.copyRunInfo(f.runInfoAtHeader)
+	v.copyExecutionInfo(f.executionInfoAtHeader)
 	s := cache.Status{Forward: plan.Why, Stored: f.pendingEntry != nil, Detail: f.uncacheableReason}
 	select {
 	case <-f.entryReady:
 		switch {
-		case f.entry != nil && f.replacesError:
+		case f.entry != nil && f.servesStaleOnError:
 			s.Status, s.Stored = f.status, false
 			return v.serveCached(f.entry, cacheStale, s)
 		case f.entry != nil && f.pendingEntry == nil:
@@ -83,8 +84,8 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 	}
 	if f.status == 0 {
 		v.setCacheStatus(cacheMiss, s)
-		v.lastOverload = f.state.lastOverload
-		return f.failure()
+		v.lastOverload = f.upstreamRequest.lastOverload
+		return f.errorWithoutResponse()
 	}
 	if f.pendingEntry != nil {
 		s.TTL, s.HasTTL = f.pendingEntry.Left(time.Now()), true
@@ -93,8 +94,8 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 	return v.streamCacheFill(ctx, f)
 }
 
-// failure returns the error of a fill that produced no response.
-func (f *cacheFill) failure() error {
+// errorWithoutResponse returns the error of a fill that produced no response.
+func (f *cacheFill) errorWithoutResponse() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if errors.Is(f.err, errClientGone) { // the cache canceled the fill, not the client
@@ -111,7 +112,7 @@ func (v *requestState) streamCacheFill(ctx context.Context, f *cacheFill) error 
 	if v.response.headerErr != nil {
 		return v.response.headerErr
 	}
-	if v.response.contentLength < 0 && !v.response.bodiless {
+	if v.response.contentLength < 0 && !v.response.mustOmitBody {
 		if v.response.FlushError() != nil {
 			return errClientGone
 		}
@@ -124,9 +125,9 @@ func (v *requestState) streamCacheFill(ctx context.Context, f *cacheFill) error 
 		case over:
 			f.mu.Lock()
 			maps.Copy(h, f.trailer)
-			last := f.finalRunInfo
+			last := f.finalExecutionInfo
 			f.mu.Unlock()
-			v.copyRunInfo(last)
+			v.copyExecutionInfo(last)
 			return nil
 		case err != nil:
 			return v.rootCause(ctx, err)

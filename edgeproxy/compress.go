@@ -91,7 +91,7 @@ func (a *responseWriter) negotiateCompression(status int, h http.Header) {
 			a.metrics.countCompression("none")
 			return
 		}
-		a.coding = c
+		a.contentCoding = c
 		a.metrics.countCompression(c.String())
 	}
 	h["Content-Encoding"] = []string{c.String()}
@@ -126,7 +126,7 @@ func (a *responseWriter) closeEncoder() error {
 // releaseEncoder releases the encoder and discards its buffered data.
 func (a *responseWriter) releaseEncoder() {
 	if a.encoder != nil {
-		a.encoders.release(a.coding, a.encoder)
+		a.encoders.release(a.contentCoding, a.encoder)
 		a.encoder = nil
 	}
 }

@@ -38,7 +38,7 @@ type Config struct {
 	// Alt-Svc), or "redirect" (also with a 307 where that is safe).
 	NearerGateway  string
 	Gateways       *gateways.Chooser         // finds gateways near a client; required unless "off"
-	GatewayDomains map[perigee.NodeID]string // <label>.<domain> reaches only that gateway; required for "redirect"
+	GatewayDomains map[perigee.NodeID]string // domain of each gateway, under which hosts resolve only to that gateway; required for "redirect"
 
 	// Measured is called with the round-trip time of each client connection when it closes, unless it came through a
 	// load balancer. It may be nil.
@@ -63,8 +63,8 @@ type Config struct {
 	// WarmUp loads a function on this node in the background. It is called whenever a request is forwarded only because
 	// the function is cold here, and must not block. It may be nil.
 	WarmUp func(*perigee.Function)
-	// Peer returns the authenticated sender of a hop. Hops that claim a different entry node are rejected. If it is
-	// nil, the claim is trusted.
+	// Peer returns the authenticated node that forwarded a request. Forwarded requests that claim a different entry
+	// node are rejected. If Peer is nil, the claim is trusted.
 	Peer func(*http.Request) (perigee.NodeClaims, bool)
 
 	HTTPS   string       // TCP address for HTTPS, opened by New; "" = off
@@ -134,7 +134,7 @@ type Config struct {
 	AccessLog io.Writer // receives one JSON line per request, in a single Write; may be nil
 
 	Logger  *slog.Logger // nil = slog.Default()
-	Metrics *Metrics     // nil = not registered anywhere
+	Metrics *Metrics     // if nil, metrics are collected but not registered
 }
 
 const (
@@ -174,7 +174,7 @@ type Hops interface {
 	RoundTrip(ctx context.Context, to perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error)
 
 	// RTT returns the smoothed round-trip time of a live connection.
-	RTT(perigee.NodeID) (time.Duration, bool)
+	RTT(node perigee.NodeID) (time.Duration, bool)
 }
 
 // Result holds metadata about one invocation.
@@ -212,11 +212,11 @@ type Lone interface{ Alone() bool }
 func (cfg *Config) applyDefaults() error {
 	switch {
 	case cfg.Self == "" || cfg.Region == "":
-		return fmt.Errorf("edgeproxy: Self and Region are required, got %q and %q", cfg.Self, cfg.Region)
+		return fmt.Errorf("edgeproxy: Config.Self and Config.Region are required, got %q and %q", cfg.Self, cfg.Region)
 	case cfg.View == nil || cfg.Local == nil || cfg.Hops == nil:
-		return errors.New("edgeproxy: View, Local and Hops are required")
+		return errors.New("edgeproxy: Config.View, Config.Local and Config.Hops are required")
 	case (cfg.HTTPS != "" || cfg.OnHTTPS != nil) && (cfg.SignWeb == nil || cfg.CertDir == ""):
-		return errors.New("edgeproxy: HTTPS needs SignWeb and CertDir")
+		return errors.New("edgeproxy: HTTPS requires Config.SignWeb and Config.CertDir")
 	case cfg.StallTimeout < 0 || cfg.IdleTimeout < 0:
 		return errors.New("edgeproxy: timeouts can't be negative")
 	case !(cfg.TraceSample >= 0 && cfg.TraceSample <= 1):

@@ -33,7 +33,7 @@ func (pr *errorResponse) render(h http.Header, accept []string, id string) []byt
 	var body []byte
 	if prefersJSON(accept) {
 		h.Set("Content-Type", "application/json")
-		body, _ = json.Marshal(errorResponseJSON{pr.status, pr.message, pr.rule, pr.remedy, id}) // encoding these types cannot fail
+		body, _ = json.Marshal(errorResponseJSON{pr.status, pr.message, pr.responsibleRule, pr.remedy, id}) // encoding these types cannot fail
 		body = append(body, '\n')
 	} else {
 		h.Set("Content-Type", "text/plain; charset=utf-8")
@@ -66,8 +66,8 @@ func (pr *errorResponse) plainText(id string) []byte {
 	line(strconv.Itoa(pr.status), " ", http.StatusText(pr.status))
 	line()
 	line(pr.message)
-	if pr.rule != "" {
-		line("Rule: ", pr.rule)
+	if pr.responsibleRule != "" {
+		line("Rule: ", pr.responsibleRule)
 	}
 	if pr.remedy != "" {
 		line(pr.remedy)

@@ -20,7 +20,7 @@ func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks Wish) 
 	}
 	now := time.Now()
 	view := p.cfg.View()
-	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), routing: p.routes.getOrCreate(fn, view.Desired.Functions)}
+	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), functionRouting: p.functionRouting.getOrCreate(fn, view.Desired.Functions)}
 	d := placement.Demand{Function: fn, Entry: p.cfg.Self, Caller: caller, Steer: steer, Rollout: v.rollout}
 	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now)
 	report.Hedge = v.planHedge(report.Candidates, now)
@@ -29,7 +29,7 @@ func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks Wish) 
 
 // planHedge returns when and where a request to the best candidate would be hedged, or nil if it would not be.
 func (v *requestState) planHedge(list []placement.Ranked, now time.Time) *placement.Hedge {
-	hedgeDelay, known := v.routing.hedgeDelay()
+	hedgeDelay, known := v.functionRouting.hedgeDelay()
 	if !known || len(list) < 2 || list[0].Node == v.proxy.cfg.Self {
 		return nil
 	}
@@ -37,7 +37,7 @@ func (v *requestState) planHedge(list []placement.Ranked, now time.Time) *placem
 	for i, c := range list[1:] {
 		others[i] = placement.Candidate(c)
 	}
-	to := v.idleCandidate(others, now)
+	to := v.firstIdleCandidate(others, now)
 	if to == nil {
 		return nil
 	}

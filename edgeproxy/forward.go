@@ -19,8 +19,8 @@ import (
 // forward tries candidate nodes until one responds. Otherwise it returns the error of the last attempt, or the
 // placement refusal if there was no candidate.
 func (v *requestState) forward(ctx context.Context) error {
-	v.routing = v.proxy.routes.getOrCreate(v.fn, v.view.Desired.Functions)
-	v.routing.countRequest()
+	v.functionRouting = v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions)
+	v.functionRouting.countRequest()
 	demand := v.placementInput()
 	excluded := false // a node rejected the request under a hard placement rule
 	var lost error
@@ -51,7 +51,7 @@ func (v *requestState) forward(ctx context.Context) error {
 		if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), isIdempotent(v.clientRequest), v.body.state()}) {
 			return err
 		}
-		if !isExplicitRejection(err) && !v.routing.allowRetry() {
+		if !isExplicitRejection(err) && !v.functionRouting.allowRetry() {
 			v.proxy.metrics.retryBudgetExhausted.Inc()
 			return err
 		}
@@ -66,7 +66,7 @@ func (v *requestState) forward(ctx context.Context) error {
 				excluded = true
 			}
 		}
-		v.response.reset()
+		v.response.discardHeaders()
 		v.resetReceipt()
 		v.proxy.metrics.retries.Inc()
 		if demand.Tried == nil {
@@ -78,22 +78,22 @@ func (v *requestState) forward(ctx context.Context) error {
 
 // placementInput returns the input for placement.Route.
 func (v *requestState) placementInput() placement.Demand {
-	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.meta.clientRegion, Steer: v.steer, Rollout: v.rollout, Tried: v.nodesWithRejectedRevision()}
+	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.meta.clientRegion, Steer: v.regionSteering, Rollout: v.rollout, Tried: v.nodesWithRejectedRevision()}
 }
 
 // rootCause returns the underlying cause of a failed attempt. Client errors and timeouts take precedence over the
 // errors that they cause downstream.
 func (v *requestState) rootCause(ctx context.Context, err error) error {
 	gone := v.clientRequest.Context().Err() != nil
-	if gone && v.stall.wasReadAborted() { // we aborted the read, which net/http treats as a disconnect
+	if gone && v.stallGuard.wasReadAborted() { // we aborted the read, which net/http treats as a disconnect
 		if v.timedOutOnBody(ctx, err) {
 			return errBodyStalled
 		}
 		return err
 	}
-	if gone && v.body != nil && v.stall.readDeadliner != nil {
+	if gone && v.body != nil && v.stallGuard.readDeadliner != nil {
 		// When a body stalls, net/http cancels the request before Read returns the error.
-		v.stall.setFinalReadDeadline(lingerTimeout)
+		v.stallGuard.setFinalReadDeadline(lingerTimeout)
 		v.body.waitForPendingRead()
 	}
 	switch {
@@ -113,14 +113,14 @@ func (v *requestState) rootCause(ctx context.Context, err error) error {
 
 // timedOutOnBody reports whether limits.timeout expired while the attempt was waiting for the request body.
 func (v *requestState) timedOutOnBody(ctx context.Context, err error) bool {
-	return v.body != nil && v.stall.waitingForBody() && (exceededLimit(err, nil) == LimitTimeout || exceededLimit(context.Cause(ctx), nil) == LimitTimeout)
+	return v.body != nil && v.stallGuard.waitingForBody() && (exceededLimit(err, nil) == LimitTimeout || exceededLimit(context.Cause(ctx), nil) == LimitTimeout)
 }
 
 // tryFirstCandidate sends the request to the first candidate, skipping nodes that another request is probing after
 // an ejection.
 func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []placement.Candidate, now time.Time) (perigee.NodeID, error) {
 	v.attempts++
-	v.lastCandidate = len(candidates) == 1 || v.attempts == maxAttempts
+	v.isLastCandidate = len(candidates) == 1 || v.attempts == maxAttemptsPerRequest
 	for i := range candidates {
 		c := &candidates[i]
 		if c.Node == v.proxy.cfg.Self {
@@ -157,7 +157,7 @@ func (v *requestState) warmUpLocally(candidates []placement.Candidate) {
 // nodeStats returns the load and latency of a node for placement.Route.
 func (v *requestState) nodeStats(id perigee.NodeID, now time.Time) (f placement.Fact) {
 	rev := v.revisionOn(id)
-	f.Start = v.routing.coldStartEstimate()
+	f.Start = v.functionRouting.coldStartEstimate()
 	if id == v.proxy.cfg.Self {
 		f.Load, f.LoadAt, f.Measured = v.proxy.cfg.Local.Load(rev), now, true
 		return f
@@ -177,7 +177,7 @@ func (v *requestState) revisionOn(id perigee.NodeID) perigee.RevisionID {
 	return v.fn.Live.ID
 }
 
-// prepareReceipt fills in the receipt on the assumption that the attempt succeeds.
+// prepareReceipt fills in the values of the Perigee-Receipt header, assuming that the attempt on this node succeeds.
 func (v *requestState) prepareReceipt(c *placement.Candidate) {
 	v.receipt.Region, v.receipt.Node, v.receipt.Revision = c.Region, c.Node, v.revisionOn(c.Node)
 	v.receipt.Reason, v.receipt.Hop, v.receipt.Fuel, v.receipt.Partial = string(c.Reason), 0, 0, false
@@ -187,7 +187,7 @@ func (v *requestState) prepareReceipt(c *placement.Candidate) {
 	}
 }
 
-// resetReceipt undoes prepareReceipt when the guest was not started.
+// resetReceipt clears the values that prepareReceipt set, for an attempt that did not start the guest.
 func (v *requestState) resetReceipt() {
 	v.timing = serverTiming{}
 	v.receipt = Receipt{Entry: v.receipt.Entry, Reason: ReasonRefused, ID: v.receipt.ID}
@@ -225,7 +225,7 @@ func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) err
 // recordColdStart records the duration of a start if it was cold.
 func (v *requestState) recordColdStart(start string, elapsed time.Duration) {
 	if start == StartCold && elapsed > 0 {
-		v.routing.recordColdStart(elapsed)
+		v.functionRouting.recordColdStart(elapsed)
 	}
 }
 
@@ -233,59 +233,59 @@ func (v *requestState) recordColdStart(start string, elapsed time.Duration) {
 // The last candidate is allowed a cold start, which is better than a rejection.
 func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr *peerRequest, others []placement.Candidate) (perigee.NodeID, error) {
 	v.earlyHints = &earlyHintsRelay{response: &v.response}
-	f := v.newHopAttempt(ctx, c, tr, v.lastCandidate || !c.Warm)
+	f := v.newHopAttempt(ctx, c, tr, v.isLastCandidate || !c.Warm)
 	v.prepareReceipt(c)
 	v.runLocation = ranOnPeer
 	f = v.sendHedged(ctx, f, others)
 	defer f.release()
 	if f.err != nil {
 		err := v.handleHopError(ctx, f.err, f.peerRequest)
-		v.endChildSpan(f.span, f.candidate.Node, err)
-		return f.candidate.Node, err
+		v.endChildSpan(f.span, f.targetNode.Node, err)
+		return f.targetNode.Node, err
 	}
-	if f.candidate != c {
-		f.candidate.Reason = placement.ReasonHedge
-		v.prepareReceipt(f.candidate)
+	if f.targetNode != c {
+		f.targetNode.Reason = placement.ReasonHedge
+		v.prepareReceipt(f.targetNode)
 	}
-	f.peerRequest.ensureAccepted(f.load, time.Now())
+	f.peerRequest.ensureAccepted(f.reportedLoad, time.Now())
 	v.receipt.Hop, v.timing = time.Since(f.sentAt), serverTiming{attemptStart: f.sentAt}
 	v.readRunTimeHeader(f.resp.Header)
-	v.routing.recordLatency(v.receipt.Hop - f.candidate.Score.Way)
+	v.functionRouting.recordLatency(v.receipt.Hop - f.targetNode.Score.Way)
 	if f.resp.Header.Get(headerHopStartKind) == StartCold {
-		v.recordColdStart(StartCold, v.receipt.Hop-f.candidate.Score.Way-f.candidate.Score.Service)
+		v.recordColdStart(StartCold, v.receipt.Hop-f.targetNode.Score.Way-f.targetNode.Score.Service)
 	}
-	err := v.relayPeerResponse(f.candidate.Node, f.resp, f.peerRequest)
+	err := v.relayPeerResponse(f.targetNode.Node, f.resp, f.peerRequest)
 	if v.proxy.cfg.LoadOf != nil {
 		if last, ok := v.proxy.cfg.LoadOf(f.resp); ok {
-			f.load = last
+			f.reportedLoad = last
 		}
 	}
-	f.peerRequest.recordLoad(f.load, time.Now())
-	v.proxy.metrics.sentHops.WithLabelValues(hopOutcomeLabel(err)).Inc()
-	v.endChildSpan(f.span, f.candidate.Node, err)
-	return f.candidate.Node, err
+	f.peerRequest.recordLoad(f.reportedLoad, time.Now())
+	v.proxy.metrics.requestsForwardedToPeers.WithLabelValues(hopOutcomeLabel(err)).Inc()
+	v.endChildSpan(f.span, f.targetNode.Node, err)
+	return f.targetNode.Node, err
 }
 
 // newHopAttempt prepares a request to a peer.
 func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate, tr *peerRequest, cold bool) *hopAttempt {
 	cfg := &v.proxy.cfg
-	f := &hopAttempt{candidate: c, peerRequest: tr}
+	f := &hopAttempt{targetNode: c, peerRequest: tr}
 	ctx, f.cancel = context.WithCancelCause(ctx)
 	meta := hopMeta{
 		requestMeta: v.meta, function: v.fn.Name, revision: v.revisionOn(c.Node), entryNode: cfg.Self,
-		visitedNodes: []perigee.NodeID{cfg.Self}, allowColdStart: cold, lastCandidate: v.lastCandidate, callDepth: perigee.DepthFrom(ctx), callingFunction: perigee.CallerFrom(ctx),
+		visitedNodes: []perigee.NodeID{cfg.Self}, allowColdStart: cold, isLastCandidateNode: v.isLastCandidate, callDepth: perigee.DepthFrom(ctx), callingFunction: perigee.CallerFrom(ctx),
 	}
 	if v.upgrade != nil {
-		meta.upgrade = protocolWebSocket
+		meta.upgradeProtocol = protocolWebSocket
 	}
 	if deadline, ok := v.responseHeaderDeadline(ctx); ok {
 		meta.timeout = max(time.Millisecond, time.Until(deadline))
 	}
-	ctx = noDeadlineContext{ctx} // meta carries the timeout to the worker
+	ctx = noDeadlineContext{ctx} // the worker gets the timeout in a header and enforces it itself
 	if cfg.WithAccepted != nil {
 		ctx = cfg.WithAccepted(ctx, func(l perigee.Load) { tr.markAccepted(l, time.Now()) })
 	}
-	if v.lastCandidate && cfg.WithPatience != nil {
+	if v.isLastCandidate && cfg.WithPatience != nil {
 		ctx = cfg.WithPatience(ctx)
 	}
 	f.request = v.outRequest.WithContext(v.earlyHints.contextFor(ctx, f))
@@ -301,21 +301,21 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 func (v *requestState) sendHedged(ctx context.Context, f *hopAttempt, others []placement.Candidate) *hopAttempt {
 	now := time.Now()
 	second := v.hedgeCandidate(others, now)
-	hedgeDelay, known := v.routing.hedgeDelay()
+	hedgeDelay, known := v.functionRouting.hedgeDelay()
 	if second == nil || !known {
 		f.send(v.proxy.cfg.Hops)
 		return f
 	}
-	winner, loser := raceWithHedge(v.proxy.cfg.Hops, f, f.candidate.Score.Way+hedgeDelay, func() *hopAttempt {
+	winner, loser := raceWithHedge(v.proxy.cfg.Hops, f, f.targetNode.Score.Way+hedgeDelay, func() *hopAttempt {
 		tr, ok := v.proxy.peers.beginRequest(second.Node, v.revisionOn(second.Node), v.view.Observed.Nodes, time.Now(), false)
 		if !ok {
 			return nil
 		}
-		if !v.routing.allowHedge() {
+		if !v.functionRouting.allowHedge() {
 			tr.done()
 			return nil
 		}
-		v.proxy.metrics.hedges.Inc()
+		v.proxy.metrics.hedgedRequests.Inc()
 		return v.newHopAttempt(ctx, second, &tr, false)
 	})
 	if loser != nil {
@@ -358,11 +358,11 @@ func (v *requestState) handleHopError(ctx context.Context, err error, tr *peerRe
 	if hop != nil {
 		v.resetReceipt()
 	}
-	v.proxy.metrics.sentHops.WithLabelValues(hopOutcomeLabel(err)).Inc()
+	v.proxy.metrics.requestsForwardedToPeers.WithLabelValues(hopOutcomeLabel(err)).Inc()
 	return err
 }
 
-// hopOutcomeLabel returns the metric label for the result of a hop.
+// hopOutcomeLabel returns the metric label for the result of a request forwarded to another node.
 func hopOutcomeLabel(err error) string {
 	var (
 		hop   *perigee.HopError

@@ -67,7 +67,7 @@ func TestLastCandidate(t *testing.T) {
 
 // TestNextCandidate has the nearest node fail in each way, for each kind of request.
 func TestNextCandidate(t *testing.T) {
-	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxReplayBytes+1000)
+	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxReplayBufferBytes+1000)
 	for _, c := range []struct {
 		name   string
 		fail   func(*http.Request) (*http.Response, perigee.Load, error)
@@ -171,7 +171,7 @@ func TestAllRefuse(t *testing.T) {
 	p := newProxy(t, w, "wdc-1", failing(nil), h)
 	rec, _ := send(p, request("GET", "/", nil))
 	r := receiptOf(t, rec.Header())
-	if rec.Code != 503 || len(h.tried()) != maxAttempts || r.Reason != ReasonRefused || r.Node != "" {
+	if rec.Code != 503 || len(h.tried()) != maxAttemptsPerRequest || r.Reason != ReasonRefused || r.Node != "" {
 		t.Errorf("%d after %v, receipt %+v\n%s", rec.Code, h.tried(), r, rec.Body)
 	}
 	h = newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedOverloaded)).on("fra-1", refuses("fra-1", perigee.RefusedOverloaded))
@@ -196,7 +196,7 @@ func TestAlone(t *testing.T) {
 	for _, id := range []perigee.NodeID{"lhr-1", "fra-1"} {
 		h.on(id, func(r *http.Request) (*http.Response, perigee.Load, error) {
 			m, err := parseHopMeta(r.Header)
-			said = append(said, fmt.Sprint(id, " ", m.lastCandidate))
+			said = append(said, fmt.Sprint(id, " ", m.isLastCandidateNode))
 			return nil, perigee.Load{}, cmp.Or(err, error(&perigee.HopError{Node: id, Code: perigee.RefusedOverloaded}))
 		})
 	}
@@ -360,8 +360,8 @@ func TestHalfOpen(t *testing.T) {
 			tr.done()
 			t.Error("two try it")
 		}
-		v := &requestState{proxy: p, view: p.cfg.View(), fn: p.cfg.View().Desired.Functions["hello"], clientRequest: request("GET", "/", nil), routing: &routingState{}}
-		v.response = responseWriter{w: httptest.NewRecorder(), request: v, stall: &v.stall}
+		v := &requestState{proxy: p, view: p.cfg.View(), fn: p.cfg.View().Desired.Functions["hello"], clientRequest: request("GET", "/", nil), functionRouting: &routingState{}}
+		v.response = responseWriter{w: httptest.NewRecorder(), request: v, stallGuard: &v.stallGuard}
 		v.outRequest = v.clientRequest
 		list := []placement.Candidate{{Node: "lhr-1", Reason: "nearest-warm"}, {Node: "fra-1", Warm: true}}
 		if node, err := v.tryFirstCandidate(t.Context(), list, now); node != "fra-1" || err != nil || v.receipt.Reason != "next-candidate" {

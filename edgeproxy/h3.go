@@ -22,7 +22,7 @@ import (
 const (
 	maxUniStreams           = 8               // per connection: one control stream, two for QPACK, and spares for reserved types
 	quicHandshakeTimeout    = 5 * time.Second // idle timeout of a handshake; the total timeout is twice this
-	quicHandshakesPerSecond = 500             // per second; above this, clients must validate their address (Retry)
+	quicHandshakesPerSecond = 500             // above this rate, clients must first validate their address with a QUIC Retry
 	drainGracePeriod        = time.Second     // time for clients to notice a drain before their connection closes
 	quicPacketSize          = 1200            // initial packet size, which every network path supports
 )

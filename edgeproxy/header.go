@@ -87,7 +87,7 @@ const (
 	maxHeaderBytes = 48 << 10
 )
 
-// checkHeaderLimits describes the header limit that a request exceeds, or returns "".
+// checkHeaderLimits returns the error message for a request that exceeds a header limit, or "".
 func checkHeaderLimits(r *http.Request) string {
 	n, size := 0, len(r.Host)+len(r.RequestURI)
 	for name, values := range r.Header {
@@ -97,9 +97,9 @@ func checkHeaderLimits(r *http.Request) string {
 	}
 	switch {
 	case n > maxHeaderCount:
-		return fmt.Sprintf("more than %d header fields", maxHeaderCount)
+		return fmt.Sprintf("The request has more than %d header fields.", maxHeaderCount)
 	case size > maxHeaderBytes:
-		return fmt.Sprintf("more than %d KiB of path and header fields", maxHeaderBytes>>10)
+		return fmt.Sprintf("The request has more than %d KiB of path and header fields.", maxHeaderBytes>>10)
 	}
 	return ""
 }

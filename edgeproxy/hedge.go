@@ -85,12 +85,12 @@ func (v *requestState) hedgeCandidate(others []placement.Candidate, now time.Tim
 	if v.upgrade != nil || !mayHedge(v.clientRequest, v.body) {
 		return nil
 	}
-	return v.idleCandidate(others, now)
+	return v.firstIdleCandidate(others, now)
 }
 
-// idleCandidate returns the first peer that is warm, has a free slot and has not failed recently. Hedging to a busy
-// node would only add load.
-func (v *requestState) idleCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
+// firstIdleCandidate returns the first peer that is warm, has a free slot and has not failed recently. Hedging to a
+// busy node would only add load.
+func (v *requestState) firstIdleCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
 	for i := range others {
 		c := &others[i]
 		if c.Node != v.proxy.cfg.Self && c.Warm && c.Score.Wait == 0 && !v.nodeStats(c.Node, now).EjectedUntil.After(now) {
@@ -102,21 +102,21 @@ func (v *requestState) idleCandidate(others []placement.Candidate, now time.Time
 
 // hopAttempt is one attempt to forward a request to a peer. It lasts until the response header arrives.
 type hopAttempt struct {
-	candidate   *placement.Candidate
-	peerRequest *peerRequest
-	request     *http.Request
-	cancel      context.CancelCauseFunc
-	sentAt      time.Time
-	resp        *http.Response
-	load        perigee.Load
-	err         error
-	span        *Span // nil = not traced
+	targetNode   *placement.Candidate
+	peerRequest  *peerRequest
+	request      *http.Request
+	cancel       context.CancelCauseFunc
+	sentAt       time.Time
+	resp         *http.Response
+	reportedLoad perigee.Load
+	err          error
+	span         *Span // trace span of the attempt; nil if the request is not traced
 }
 
 // send sends the request and waits for the response header.
 func (f *hopAttempt) send(hops Hops) {
 	f.sentAt = time.Now()
-	f.resp, f.load, f.err = hops.RoundTrip(f.request.Context(), f.candidate.Node, f.request)
+	f.resp, f.reportedLoad, f.err = hops.RoundTrip(f.request.Context(), f.targetNode.Node, f.request)
 }
 
 // discard cleans up an attempt that lost a hedge race, and drops its response.
@@ -125,16 +125,16 @@ func (f *hopAttempt) discard(m *Metrics) {
 	var hop *perigee.HopError
 	switch {
 	case f.err == nil:
-		_ = f.resp.Body.Close() // nothing was read
+		_ = f.resp.Body.Close() // the response is discarded, so the error is irrelevant
 	case errors.As(f.err, &hop):
 		f.peerRequest.recordRejection(hop, time.Now())
 		outcome = string(hop.Code)
 	}
-	m.sentHops.WithLabelValues(outcome).Inc()
+	m.requestsForwardedToPeers.WithLabelValues(outcome).Inc()
 	f.release()
 }
 
-// release releases the attempt's resources.
+// release closes the attempt's request body, cancels it and removes it from the peer's in-flight count.
 func (f *hopAttempt) release() {
 	_ = f.request.Body.Close() // the underlying body tracks its own errors
 	f.cancel(errHedgeLost)

@@ -57,7 +57,7 @@ func TestHedge(t *testing.T) {
 		equal(t, "requests given up", *gaveUp, 1)
 		for id, peer := range *p.peers.table.Load() {
 			for _, r := range peer.revisions {
-				if !r.ledger.Idle() {
+				if !r.loadLedger.Idle() {
 					t.Errorf("%s: a request is still counted as in flight", id)
 				}
 			}

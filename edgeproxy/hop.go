@@ -21,13 +21,13 @@ import (
 // the node-to-node protocol.
 type hopResponder interface {
 	http.ResponseWriter
-	Accept(perigee.Load)                             // signals that the guest is about to start; call before Write
-	Refuse(perigee.RefuseCode, perigee.Load, string) // rejects the hop and names the exhausted limit; must be the last call
-	SetLoad(perigee.Load)                            // sets the load reported at the end of the response
+	Accept(perigee.Load)                                             // signals that the guest is about to start; call before Write
+	Refuse(code perigee.RefuseCode, load perigee.Load, limit string) // rejects the hop and names the exhausted limit; must be the last call
+	SetLoad(perigee.Load)                                            // sets the load reported at the end of the response
 }
 
-// minTimeToStart is the minimum remaining time for which starting a guest is worthwhile.
-const minTimeToStart = 2 * time.Millisecond
+// minRemainingTimeToStart is the minimum remaining time for which starting a guest is worthwhile.
+const minRemainingTimeToStart = 2 * time.Millisecond
 
 // HopHandler serves requests that other nodes send here. Its response writers must have the methods
 // Accept, Refuse and SetLoad of package peerlink's Responder.
@@ -55,15 +55,15 @@ func (p *Proxy) serveHop(w http.ResponseWriter, r *http.Request) {
 		p.refuseHop(hw, code, load, "")
 		return
 	}
-	if !p.hopGate.enter() {
+	if !p.peerRequestGate.enter() {
 		p.refuseHop(hw, perigee.RefusedDraining, load, "")
 		return
 	}
-	defer p.hopGate.leave()
+	defer p.peerRequestGate.leave()
 	span := p.startHopSpan(r.Header, m.function)
 	outcome := p.runHop(hw, r, &m, fn)
 	p.endHopSpan(span, &m, outcome)
-	p.metrics.servedHops.WithLabelValues(outcome).Inc()
+	p.metrics.requestsServedForPeers.WithLabelValues(outcome).Inc()
 	if outcome == outcomeAborted || outcome == outcomeCanceled {
 		panic(http.ErrAbortHandler)
 	}
@@ -71,7 +71,7 @@ func (p *Proxy) serveHop(w http.ResponseWriter, r *http.Request) {
 }
 
 func (p *Proxy) refuseHop(w hopResponder, code perigee.RefuseCode, load perigee.Load, limit string) {
-	p.metrics.servedHops.WithLabelValues(string(code)).Inc()
+	p.metrics.requestsServedForPeers.WithLabelValues(string(code)).Inc()
 	w.Refuse(code, load, limit)
 }
 
@@ -105,7 +105,7 @@ func (p *Proxy) validateHop(r *http.Request, m *hopMeta, load perigee.Load) (*pe
 		return nil, perigee.RefusedNotHere
 	case !loaded && !m.allowColdStart, !loaded && (mine == nil || mine.Live.ID != m.revision):
 		return nil, perigee.RefusedNotHere
-	case m.timeout > 0 && m.timeout < minTimeToStart:
+	case m.timeout > 0 && m.timeout < minRemainingTimeToStart:
 		return nil, perigee.RefusedDeadline
 	}
 	return fn, ""
@@ -124,9 +124,9 @@ const (
 // runHop runs a function for a peer and returns the outcome.
 func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee.Function) string {
 	ctx := r.Context()
-	w := &hopResponseWriter{w: hw, startedAt: time.Now(), currentLoad: func() perigee.Load { return p.cfg.Local.Load(m.revision) }, lastCandidate: m.lastCandidate, tunnels: &p.tunnels}
+	w := &hopResponseWriter{w: hw, startedAt: time.Now(), currentLoad: func() perigee.Load { return p.cfg.Local.Load(m.revision) }, isLastCandidateNode: m.isLastCandidateNode, tunnels: &p.tunnels}
 	switch {
-	case m.upgrade != "":
+	case m.upgradeProtocol != "":
 		ctx, w.stopHandshakeTimer, w.tunnel.cancel = withHandshakeTimeout(ctx, cmp.Or(m.timeout, defaultUpgradeTimeout))
 		defer w.tunnel.cancel(nil)
 		defer p.tunnels.remove(&w.tunnel)
@@ -144,8 +144,8 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	}
 	r = r.WithContext(ctx)
 	dropInternalHeaders(r.Header)
-	if m.upgrade != "" {
-		r.Header["Upgrade"] = []string{m.upgrade}
+	if m.upgradeProtocol != "" {
+		r.Header["Upgrade"] = []string{m.upgradeProtocol}
 	}
 	m.addGuestHeaders(r.Header, p.cfg.Region, r.Host)
 	if r.RemoteAddr = ""; m.clientIP != "" {
@@ -160,7 +160,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	if err == nil {
 		w.WriteHeader(http.StatusOK)
 		stripForbiddenResponseTrailers(w.Header())
-		if w.fuelPending && !w.hasContentLength {
+		if w.fuelNeedsTrailer && !w.hasContentLength {
 			w.Header()[http.TrailerPrefix+headerHopFuel] = []string{strconv.FormatUint(result.Fuel, 10)}
 		}
 		if err = w.headerErr; err == nil {
@@ -192,9 +192,9 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 		}
 	}
 	switch {
-	case errors.As(err, &hop) && !w.accepted:
+	case errors.As(err, &hop) && !w.acceptanceSent:
 		load := w.currentLoad()
-		w.accepted, w.wroteHeader = true, true
+		w.acceptanceSent, w.wroteHeader = true, true
 		w.w.Refuse(hop.Code, load, hop.Limit)
 		return string(hop.Code)
 	case errors.As(err, &hop):
@@ -212,7 +212,7 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 	case errors.Is(err, context.Canceled), ctx.Err() != nil:
 		return outcomeCanceled
 	}
-	p.log.Warn("cannot run function for a peer", "function", m.function, "peer", m.entryNode, "id", m.id, "err", err)
+	p.log.Warn("cannot run function for a request forwarded by another node", "function", m.function, "peer", m.entryNode, "id", m.id, "err", err)
 	respondWith(http.StatusInternalServerError, headerHopFault, faultInternal)
 	return outcomeInternalError
 }
@@ -230,11 +230,11 @@ type hopResponseWriter struct {
 	earlyHintsSent   int   // number of Early Hints responses sent
 	wroteHeader      bool
 	hasContentLength bool
-	fuelPending      bool // the fuel in the header is not final
+	fuelNeedsTrailer bool // the fuel in the header is not final
 
-	idleCtx       *idleContext // nil if there is no timeout
-	accepted      bool         // Accept or Refuse has been called
-	lastCandidate bool         // no other node can take the request
+	idleCtx             *idleContext // nil if there is no timeout
+	acceptanceSent      bool         // Accept or Refuse has been called
+	isLastCandidateNode bool         // no other node can take the request
 
 	stopHandshakeTimer func() bool // stops the handshake timeout; nil unless a WebSocket was requested
 	upgraded           bool        // the connection was upgraded to a WebSocket
@@ -244,14 +244,14 @@ type hopResponseWriter struct {
 
 // Accept implements Accepter.
 func (a *hopResponseWriter) Accept() {
-	if !a.accepted {
-		a.accepted = true
+	if !a.acceptanceSent {
+		a.acceptanceSent = true
 		a.w.Accept(a.currentLoad())
 	}
 }
 
-// Alone implements Lone.
-func (a *hopResponseWriter) Alone() bool { return a.lastCandidate }
+// Alone reports whether no other node can take the request.
+func (a *hopResponseWriter) Alone() bool { return a.isLastCandidateNode }
 
 // Report implements Reporter.
 func (a *hopResponseWriter) Report(r Result) { a.result = r }
@@ -291,7 +291,7 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	}
 	if a.result.Fuel > 0 || a.result.Partial {
 		fuel := strconv.FormatUint(a.result.Fuel, 10)
-		if a.fuelPending = a.result.Partial; a.fuelPending {
+		if a.fuelNeedsTrailer = a.result.Partial; a.fuelNeedsTrailer {
 			fuel += ";" + partialFuelParam
 		}
 		h[headerHopFuel] = []string{fuel}
@@ -310,7 +310,7 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	_, a.hasContentLength = h["Content-Length"]
 	a.w.WriteHeader(status)
 	if a.upgraded {
-		_ = a.flush() // the next Write fails too
+		_ = a.flush() // if the flush fails, the next Write reports the error
 		a.tunnels.add(&a.tunnel)
 	}
 }

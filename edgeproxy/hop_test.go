@@ -148,7 +148,7 @@ func TestHopIsRefused(t *testing.T) {
 			w.changeNode("fra-1", func(p *perigee.Peer) { p.Draining = true })
 		}, perigee.RefusedDraining},
 		{"draining", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { p.draining.Store(true) }, perigee.RefusedDraining},
-		{"stopped", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { p.hopGate.close() }, perigee.RefusedDraining},
+		{"stopped", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { p.peerRequestGate.close() }, perigee.RefusedDraining},
 		{"no time left", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Set(headerHopTimeout, "1") }, perigee.RefusedDeadline},
 		{"no timeout", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) { r.Header.Del(headerHopTimeout) }, ""},
 		{"another sender", func(w *world, l *fakeLocal, r *http.Request, p *Proxy) {

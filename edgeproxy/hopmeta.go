@@ -46,9 +46,9 @@ const (
 const faultInternal = "internal"
 
 const (
-	maxHopPathNodes     = 8   // nodes in a hop's path; a request normally visits two
+	maxVisitedNodes     = 8   // nodes in a hop's path; a request normally visits two
 	maxFaultDetailBytes = 512 // maximum length of a failure description, in bytes
-	requestIDDigits     = 16  // 64 bits
+	requestIDDigits     = 16  // hexadecimal digits in a 64-bit request ID
 )
 
 // requestMeta is the request metadata that is available on whichever node runs the function.
@@ -60,22 +60,22 @@ type requestMeta struct {
 	clientRegion perigee.Region // the client's region; defaults to the entry region
 	scheme       string         // "https" or "http"
 	httpVersion  string         // "HTTP/1.1" and the like, as http.Request.Proto
-	trigger      string         // perigee.TriggerFrom
+	triggerKind  string         // kind of trigger that sent the request, such as "cron"; "" for other requests
 }
 
 // hopMeta is the metadata that the entry node sends to the worker with a request.
 type hopMeta struct {
 	requestMeta
-	function        string
-	revision        perigee.RevisionID
-	entryNode       perigee.NodeID
-	timeout         time.Duration // 0 = none
-	visitedNodes    []perigee.NodeID
-	allowColdStart  bool
-	lastCandidate   bool   // the worker is the last candidate
-	callDepth       int    // see perigee.DepthFrom
-	callingFunction string // see perigee.CallerFrom
-	upgrade         string // protocolWebSocket, or "" = none
+	function            string
+	revision            perigee.RevisionID
+	entryNode           perigee.NodeID
+	timeout             time.Duration // time left for the request; 0 means no timeout
+	visitedNodes        []perigee.NodeID
+	allowColdStart      bool
+	isLastCandidateNode bool   // no other node is left to try after this worker
+	callDepth           int    // depth of nested function-to-function calls; 0 for a client request
+	callingFunction     string // name of the function that made the request; "" for a client request
+	upgradeProtocol     string // protocolWebSocket, or "" = none
 }
 
 // writeHeaders adds the metadata to the headers of a forwarded request, replacing those of an earlier attempt.
@@ -115,7 +115,7 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 		set(headerHopCold, "1")
 	}
 	delete(h, headerHopLastCandidate)
-	if m.lastCandidate {
+	if m.isLastCandidateNode {
 		set(headerHopLastCandidate, "1")
 	}
 	delete(h, headerHopDepth)
@@ -127,12 +127,12 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 		set(headerHopCallingFunction, m.callingFunction)
 	}
 	delete(h, headerHopUpgrade)
-	if m.upgrade != "" {
-		set(headerHopUpgrade, m.upgrade)
+	if m.upgradeProtocol != "" {
+		set(headerHopUpgrade, m.upgradeProtocol)
 	}
 	delete(h, headerHopTrigger)
-	if m.trigger != "" {
-		set(headerHopTrigger, m.trigger)
+	if m.triggerKind != "" {
+		set(headerHopTrigger, m.triggerKind)
 	}
 	path := make([]string, len(m.visitedNodes))
 	for i, id := range m.visitedNodes {
@@ -145,49 +145,49 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 func parseHopMeta(h http.Header) (hopMeta, error) {
 	var m hopMeta
 	p := hopHeaderParser{h: h}
-	m.function = p.labelValue(headerHopFunction, true)
+	m.function = p.dnsLabelValue(headerHopFunction, true)
 	m.revision = perigee.RevisionID(p.hexValue(headerHopRevision, 64))
-	m.entryNode = perigee.NodeID(p.labelValue(headerHopEntry, true))
-	m.entryRegion = perigee.Region(p.labelValue(headerHopRegion, true))
+	m.entryNode = perigee.NodeID(p.dnsLabelValue(headerHopEntry, true))
+	m.entryRegion = perigee.Region(p.dnsLabelValue(headerHopRegion, true))
 	m.id = p.hexValue(headerHopID, requestIDDigits)
 	m.clientIP = p.singleValue(headerHopClient, false)
 	if m.clientIP != "" {
 		if _, err := netip.ParseAddr(m.clientIP); err != nil {
-			p.fail(headerHopClient, "is not an IP address")
+			p.fail(headerHopClient, "the header value is not an IP address")
 		}
 	}
 	if m.country = p.singleValue(headerHopCountry, false); m.country != "" && !isCountryCode(m.country) {
-		p.fail(headerHopCountry, "is not a country code")
+		p.fail(headerHopCountry, "the header value is not a country code")
 	}
-	if m.clientRegion = perigee.Region(p.labelValue(headerHopCaller, false)); m.clientRegion == "" {
+	if m.clientRegion = perigee.Region(p.dnsLabelValue(headerHopCaller, false)); m.clientRegion == "" {
 		m.clientRegion = m.entryRegion
 	}
 	if m.scheme = p.singleValue(headerHopProto, true); m.scheme != "https" && m.scheme != "http" {
-		p.fail(headerHopProto, `is neither "https" nor "http"`)
+		p.fail(headerHopProto, `the scheme is neither "https" nor "http"`)
 	}
 	if m.httpVersion = p.singleValue(headerHopVersion, false); m.httpVersion != "" {
 		if _, _, ok := http.ParseHTTPVersion(m.httpVersion); !ok {
-			p.fail(headerHopVersion, "is not an HTTP version")
+			p.fail(headerHopVersion, "the header value is not an HTTP version")
 		}
 	}
 	if t := p.singleValue(headerHopTimeout, false); t != "" {
 		ms, err := strconv.ParseUint(t, 10, 40)
 		if err != nil || ms == 0 {
-			p.fail(headerHopTimeout, "is not a positive number of milliseconds")
+			p.fail(headerHopTimeout, "the timeout is not a positive number of milliseconds")
 		}
 		m.timeout = time.Duration(ms) * time.Millisecond
 	}
-	m.allowColdStart, m.lastCandidate = p.boolValue(headerHopCold), p.boolValue(headerHopLastCandidate)
+	m.allowColdStart, m.isLastCandidateNode = p.boolValue(headerHopCold), p.boolValue(headerHopLastCandidate)
 	if d := p.singleValue(headerHopDepth, false); d != "" {
 		if m.callDepth = int(d[0] - '0'); len(d) != 1 || m.callDepth < 1 || m.callDepth > perigee.MaxDepth {
-			p.fail(headerHopDepth, "is not a valid call depth")
+			p.fail(headerHopDepth, "the header value is not a valid call depth")
 		}
 	}
-	m.callingFunction = p.labelValue(headerHopCallingFunction, false)
-	if m.upgrade = p.singleValue(headerHopUpgrade, false); m.upgrade != "" && m.upgrade != protocolWebSocket {
-		p.fail(headerHopUpgrade, `is not "websocket"`)
+	m.callingFunction = p.dnsLabelValue(headerHopCallingFunction, false)
+	if m.upgradeProtocol = p.singleValue(headerHopUpgrade, false); m.upgradeProtocol != "" && m.upgradeProtocol != protocolWebSocket {
+		p.fail(headerHopUpgrade, `the upgrade protocol is not "websocket"`)
 	}
-	m.trigger = p.labelValue(headerHopTrigger, false)
+	m.triggerKind = p.dnsLabelValue(headerHopTrigger, false)
 	m.visitedNodes = p.nodeList(headerHopPath)
 	return m, p.err
 }
@@ -204,7 +204,7 @@ type hopHeaderParser struct {
 
 func (p *hopHeaderParser) fail(name, why string) {
 	if p.err == nil {
-		p.err = fmt.Errorf("invalid forwarded request: header %s %s: %.80q", name, why, p.h[name])
+		p.err = fmt.Errorf("invalid forwarded request: header %s: %s: %.80q", name, why, p.h[name])
 	}
 }
 
@@ -212,16 +212,16 @@ func (p *hopHeaderParser) singleValue(name string, required bool) string {
 	v := p.h[name]
 	switch {
 	case len(v) > 1:
-		p.fail(name, "occurs more than once")
+		p.fail(name, "the header occurs more than once")
 		return ""
 	case len(v) == 0 && required:
-		p.fail(name, "is missing")
+		p.fail(name, "the header is missing")
 		return ""
 	case len(v) == 0:
 		return ""
 	}
 	if v[0] == "" {
-		p.fail(name, "is empty")
+		p.fail(name, "the header is empty")
 	}
 	return v[0]
 }
@@ -229,15 +229,15 @@ func (p *hopHeaderParser) singleValue(name string, required bool) string {
 func (p *hopHeaderParser) boolValue(name string) bool {
 	s := p.singleValue(name, false)
 	if s != "" && s != "1" {
-		p.fail(name, `is not "1"`)
+		p.fail(name, `the header value is not "1"`)
 	}
 	return s == "1"
 }
 
-func (p *hopHeaderParser) labelValue(name string, required bool) string {
+func (p *hopHeaderParser) dnsLabelValue(name string, required bool) string {
 	s := p.singleValue(name, required)
 	if s != "" && perigee.CheckLabel(s) != nil {
-		p.fail(name, "is not a valid name")
+		p.fail(name, "the header value is not a valid name")
 	}
 	return s
 }
@@ -246,12 +246,12 @@ func (p *hopHeaderParser) hexValue(name string, maxLen int) string {
 	s := p.singleValue(name, true)
 	for i := range len(s) {
 		if c := s[i]; !isDigit(c) && (c < 'a' || c > 'f') {
-			p.fail(name, "is not lowercase hexadecimal")
+			p.fail(name, "the header value is not lowercase hexadecimal")
 			break
 		}
 	}
 	if len(s) > maxLen {
-		p.fail(name, "is too long")
+		p.fail(name, "the header value is too long")
 	}
 	return s
 }
@@ -263,8 +263,8 @@ func (p *hopHeaderParser) nodeList(name string) []perigee.NodeID {
 	}
 	var out []perigee.NodeID
 	for id := range strings.SplitSeq(s, ",") {
-		if perigee.CheckLabel(id) != nil || len(out) == maxHopPathNodes {
-			p.fail(name, "is not a list of at most 8 nodes")
+		if perigee.CheckLabel(id) != nil || len(out) == maxVisitedNodes {
+			p.fail(name, "the header value is not a list of at most 8 nodes")
 			return nil
 		}
 		out = append(out, perigee.NodeID(id))
@@ -296,8 +296,8 @@ func (f *requestMeta) addGuestHeaders(h http.Header, region perigee.Region, host
 	if f.clientRegion != "" && f.clientRegion != regionUnknown {
 		set(headerClientRegion, string(f.clientRegion))
 	}
-	if f.trigger != "" {
-		set(HeaderTrigger, f.trigger)
+	if f.triggerKind != "" {
+		set(HeaderTrigger, f.triggerKind)
 	}
 	set(HeaderRequestID, f.id)
 	set(headerForwardedProto, f.scheme)

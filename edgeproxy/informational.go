@@ -12,9 +12,9 @@ import (
 // earlyHintsRelay forwards informational responses from other nodes to the client until the final response arrives. For
 // a hedged request, it forwards only those of the node that sends one first.
 type earlyHintsRelay struct {
-	mu       sync.Mutex // guards the rest
-	response *responseWriter
-	source   *hopAttempt
+	mu             sync.Mutex // guards the rest
+	response       *responseWriter
+	relayedAttempt *hopAttempt
 }
 
 // contextFor returns a context that relays the informational responses of an attempt.
@@ -22,10 +22,10 @@ func (e *earlyHintsRelay) contextFor(ctx context.Context, f *hopAttempt) context
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if e.source != nil && e.source != f {
+		if e.relayedAttempt != nil && e.relayedAttempt != f {
 			return nil
 		}
-		e.source = f
+		e.relayedAttempt = f
 		out := e.response.Header()
 		maps.Copy(out, h)
 		e.response.WriteHeader(status)

@@ -51,12 +51,12 @@ func exceededLimit(err error, busy *perigee.HopError) string {
 		return guest.Limit
 	case errors.As(err, &refusal):
 		if refusal.Cause == placement.CauseAllTried && busy != nil {
-			return overloadLimit(busy)
+			return limitCausingOverload(busy)
 		}
 	case errors.As(err, &hop):
 		switch hop.Code {
 		case perigee.RefusedOverloaded:
-			return overloadLimit(hop)
+			return limitCausingOverload(hop)
 		case perigee.RefusedDeadline:
 			return LimitTimeout
 		}
@@ -66,9 +66,9 @@ func exceededLimit(err error, busy *perigee.HopError) string {
 	return ""
 }
 
-// overloadLimit returns the limit that made an overloaded node reject a request. The default is the function's
+// limitCausingOverload returns the limit that made an overloaded node reject a request. The default is the function's
 // concurrency.
-func overloadLimit(e *perigee.HopError) string {
+func limitCausingOverload(e *perigee.HopError) string {
 	if e.Limit == LimitNodeMemory || e.Limit == LimitNodeProcessor {
 		return e.Limit
 	}
@@ -80,8 +80,8 @@ func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 	switch limit {
 	case LimitConcurrency:
 		pr.remedy = "Try again in a moment. The function has reached limits.concurrency: raise it, or add a node that may run the function."
-		if n := fn.Live.Manifest.Limits.Concurrency; n > 0 && pr.rule == "" {
-			pr.rule = fmt.Sprintf("concurrency = %d", n)
+		if n := fn.Live.Manifest.Limits.Concurrency; n > 0 && pr.responsibleRule == "" {
+			pr.responsibleRule = fmt.Sprintf("concurrency = %d", n)
 		}
 	case LimitNodeMemory:
 		pr.remedy = "Try again in a moment. The node has no memory left for functions: lower limits.memory, or add memory or a node."

@@ -21,7 +21,7 @@ import (
 const (
 	maxHeaderReadBytes = 256 << 10        // request header bytes read; above maxHeaderBytes so that we can send our own error
 	headerTimeout      = 10 * time.Second // also applies to TLS handshakes
-	maxStreamsPerConn  = 100              // per connection (h2)
+	maxStreamsPerConn  = 100              // maximum concurrent HTTP/2 streams per connection
 	streamWindowBytes  = 256 << 10        // flow control window per stream
 	maxHTTP2FrameSize  = 16 << 10         // maximum HTTP/2 frame size; the lowest value that the protocol allows
 	connWindowBytes    = 1 << 20          // flow control window per connection
@@ -56,7 +56,7 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 			s.By, s.Passed = passthroughSender(s.Conn)
 			return ctx
 		},
-		DisableGeneralOptionsHandler: true, // handle "OPTIONS *" ourselves, so that it gets a receipt
+		DisableGeneralOptionsHandler: true, // handle "OPTIONS *" ourselves, so that the response gets a Perigee-Receipt header
 		ErrorLog:                     slog.NewLogLogger(p.log.Handler(), slog.LevelDebug),
 	}
 	p.enforceFrameBudget(server)
@@ -78,7 +78,7 @@ func (p *Proxy) enforceFrameBudget(server *http.Server) {
 	}
 	serve := func(s *http.Server, c net.Conn, h http.Handler, prefaced bool) {
 		ctx := h.(interface{ BaseContext() context.Context }).BaseContext() // as in http2.ConfigureServer
-		limited := conn.NewBudgetConn(c, p.cfg.StallTimeout, &conn.SessionOf(ctx).Budget, p.metrics.floodedConns.Inc, prefaced)
+		limited := conn.NewBudgetConn(c, p.cfg.StallTimeout, &conn.SessionOf(ctx).Budget, p.metrics.connsClosedForFrameFlood.Inc, prefaced)
 		//lint:ignore SA1019 as above
 		h2.ServeConn(limited, &http2.ServeConnOpts{Context: ctx, Handler: h, BaseConfig: s, SawClientPreface: prefaced})
 	}

@@ -334,7 +334,7 @@ func TestSignerFailures(t *testing.T) {
 	addr, _ := p.Addrs()
 	fails := func(what string) {
 		t.Helper()
-		poll.Until(t, "the host rests no more", func() bool { return !p.certs.inBackoff(testHost, time.Now()) })
+		poll.Until(t, "the host rests no more", func() bool { return !p.certs.inIssueBackoff(testHost, time.Now()) })
 		began := time.Now()
 		conn, err := tls.Dial("tcp", addr.String(), &tls.Config{ServerName: testHost, RootCAs: ca.pool()})
 		if err == nil {
@@ -358,18 +358,18 @@ func TestSignerFailures(t *testing.T) {
 	if _, err := tls.Dial("tcp", addr.String(), &tls.Config{ServerName: testHost, RootCAs: ca.pool()}); err == nil || ca.signed.Load() != 2 {
 		t.Errorf("the signer is asked again at once: %d, %v", ca.signed.Load(), err)
 	}
-	poll.Until(t, "the host rests no more", func() bool { return !p.certs.inBackoff(testHost, time.Now()) })
+	poll.Until(t, "the host rests no more", func() bool { return !p.certs.inIssueBackoff(testHost, time.Now()) })
 	get(t, client(t, p, ca, true), "https://"+testHost+"/") // and then it works
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_certificates_total", "failed"), 3)
 }
 
 func TestRestingHostsAreBounded(t *testing.T) {
 	c, now := newCertManager(&Config{}, func(string) bool { return true }), time.Unix(1000, 0)
-	for i := range 3 * maxBackoffHosts {
-		c.startBackoff(fmt.Sprint(i), now)
+	for i := range 3 * maxHostsInIssueBackoff {
+		c.startIssueBackoff(fmt.Sprint(i), now)
 	}
-	equal(t, "hosts", len(c.backoffUntil), maxBackoffHosts)
-	c.startBackoff("late", now.Add(2*issueBackoff))
+	equal(t, "hosts", len(c.backoffUntil), maxHostsInIssueBackoff)
+	c.startIssueBackoff("late", now.Add(2*certIssueRetryDelay))
 	equal(t, "hosts, later", len(c.backoffUntil), 1)
 }
 
@@ -406,7 +406,7 @@ func TestCertStorageLocks(t *testing.T) {
 func TestCheckChain(t *testing.T) {
 	c := newCertManager(&Config{}, func(string) bool { return true })
 	for name, chain := range map[string]string{
-		"empty": "", "no PEM": "hello", "too long": strings.Repeat("x", maxChainBytes+1),
+		"empty": "", "no PEM": "hello", "too long": strings.Repeat("x", maxCertChainBytes+1),
 		"no certificate": "-----BEGIN CERTIFICATE-----\naGVsbG8=\n-----END CERTIFICATE-----\n",
 	} {
 		if err := c.checkChain([]byte(chain), &x509.CertificateRequest{}); err == nil {

@@ -8,13 +8,13 @@ import (
 
 // Metrics are the counters of one Proxy. docs/metrics.md explains them.
 type Metrics struct {
-	requests        *prometheus.CounterVec
-	requestDuration *prometheus.HistogramVec
-	sentHops        *prometheus.CounterVec
-	servedHops      *prometheus.CounterVec
-	refusals        *prometheus.CounterVec
-	retries         prometheus.Counter
-	hedges          prometheus.Counter
+	requests                 *prometheus.CounterVec
+	requestDuration          *prometheus.HistogramVec
+	requestsForwardedToPeers *prometheus.CounterVec
+	requestsServedForPeers   *prometheus.CounterVec
+	gatewayErrorResponses    *prometheus.CounterVec
+	retries                  prometheus.Counter
+	hedgedRequests           prometheus.Counter
 
 	retryBudgetExhausted prometheus.Counter
 	certRequests         *prometheus.CounterVec
@@ -24,21 +24,21 @@ type Metrics struct {
 	passthroughIn    *prometheus.CounterVec
 	openPassthroughs prometheus.Gauge
 
-	openWebSockets      prometheus.Gauge
-	compressedResponses *prometheus.CounterVec
-	refusedConns        prometheus.Counter
-	floodedConns        prometheus.Counter
-	droppedLogLines     prometheus.Counter
-	cacheResults        *prometheus.CounterVec
-	cachedBytes         prometheus.Gauge
+	openWebSockets           prometheus.Gauge
+	compressedResponses      *prometheus.CounterVec
+	refusedConns             prometheus.Counter
+	connsClosedForFrameFlood prometheus.Counter
+	droppedLogLines          prometheus.Counter
+	cacheResults             *prometheus.CounterVec
+	cachedBytes              prometheus.Gauge
 
-	requestsByLabel    [len(statusClasses)][len(startLabels)]prometheus.Counter // children of requests, cached to avoid label lookups
+	requestsByLabel    [len(statusClasses)][len(startKindLabels)]prometheus.Counter // children of requests, cached to avoid label lookups
 	durationByLocation [len(runLocationLabels)]prometheus.Observer
 }
 
 var (
 	statusClasses     = [...]string{"1xx", "2xx", "3xx", "4xx", "5xx", "gone"} // gone: the client left before a response
-	startLabels       = [...]string{"none", StartWarm, StartImage, StartCold}
+	startKindLabels   = [...]string{"none", StartWarm, StartImage, StartCold}
 	runLocationLabels = [...]string{"nowhere", "here", "hop", "cache"}
 )
 
@@ -59,12 +59,12 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		requests: counter("requests_total", "Completed client requests. "+
 			"Label status: 1xx (WebSocket), 2xx, 3xx, 4xx, 5xx, gone (the client disconnected). "+
 			"Label start: none, warm, image, cold.", "status", "start"),
-		sentHops: counter("hops_total", "Requests forwarded to other nodes. "+
+		requestsForwardedToPeers: counter("hops_total", "Requests forwarded to other nodes. "+
 			"Label outcome: ok, fault, lost, given-up, outrun (the slower copy of a hedged request), or a rejection "+
 			"(overloaded, draining, not-here, not-allowed, deadline, unreachable, silent).", "outcome"),
-		servedHops: counter("served_hops_total", "Requests that other nodes forwarded to this node. "+
+		requestsServedForPeers: counter("served_hops_total", "Requests that other nodes forwarded to this node. "+
 			"Label outcome: ok, fault, given-up, internal, cut-off, or the reason for a rejection.", "outcome"),
-		refusals: counter("refusals_total", "Responses that the gateway generated because it rejected a request or the function failed. "+
+		gatewayErrorResponses: counter("refusals_total", "Responses that the gateway generated because it rejected a request or the function failed. "+
 			"Label cause: the reason, such as unknown, draining or allowed-down; nearer-gateway counts redirects.", "cause"),
 		certRequests: counter("certificates_total", "Certificates requested by TLS handshakes. "+
 			"Label outcome: issued, failed, unknown-host.", "outcome"),
@@ -82,7 +82,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "perigee_edgeproxy_retries_total",
 			Help: "Attempts to run a request after the first attempt.",
 		}),
-		hedges: prometheus.NewCounter(prometheus.CounterOpts{
+		hedgedRequests: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "perigee_edgeproxy_hedges_total",
 			Help: "Hedged requests: second copies sent because the first was unusually slow.",
 		}),
@@ -109,7 +109,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Name: "perigee_edgeproxy_refused_connections_total",
 		Help: "Client connections closed immediately because a connection limit was reached.",
 	})
-	m.floodedConns = prometheus.NewCounter(prometheus.CounterOpts{
+	m.connsClosedForFrameFlood = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "perigee_edgeproxy_flooded_connections_total",
 		Help: "HTTP/2 connections closed because the client sent too many control frames or empty frames.",
 	})
@@ -124,14 +124,14 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Help: "Approximate memory used by cached responses.",
 	})
 	for i, status := range statusClasses {
-		for j, start := range startLabels {
+		for j, start := range startKindLabels {
 			m.requestsByLabel[i][j] = m.requests.WithLabelValues(status, start)
 		}
 	}
 	for i, where := range runLocationLabels {
 		m.durationByLocation[i] = m.requestDuration.WithLabelValues(where)
 	}
-	reg.MustRegister(m.requests, m.requestDuration, m.sentHops, m.servedHops, m.refusals, m.retries, m.hedges, m.retryBudgetExhausted, m.certRequests, m.inFlight, m.passthroughOut, m.passthroughIn, m.openPassthroughs, m.openWebSockets, m.compressedResponses, m.refusedConns, m.floodedConns, m.droppedLogLines, m.cacheResults, m.cachedBytes)
+	reg.MustRegister(m.requests, m.requestDuration, m.requestsForwardedToPeers, m.requestsServedForPeers, m.gatewayErrorResponses, m.retries, m.hedgedRequests, m.retryBudgetExhausted, m.certRequests, m.inFlight, m.passthroughOut, m.passthroughIn, m.openPassthroughs, m.openWebSockets, m.compressedResponses, m.refusedConns, m.connsClosedForFrameFlood, m.droppedLogLines, m.cacheResults, m.cachedBytes)
 	return m
 }
 
@@ -147,7 +147,7 @@ func (m *Metrics) observeRequest(status int, start string, where int, elapsed ti
 		class = status/100 - 1
 	}
 	label := 0
-	for i, s := range startLabels {
+	for i, s := range startKindLabels {
 		if s == start {
 			label = i
 		}

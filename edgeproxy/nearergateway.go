@@ -28,8 +28,8 @@ var nearerGatewayModes = []string{nearerGatewayOff, nearerGatewayHint, nearerGat
 const ReasonNearer = "nearer-gateway"
 
 const (
-	nearerHintMaxAge     = 10 * time.Minute // how long clients cache a hint; short because the gateway may go down
-	maxRedirectBodyBytes = 64 << 10         // largest body that a redirect may force a client to resend
+	nearerGatewayAltSvcMaxAge = 10 * time.Minute // how long clients cache a hint; short because the gateway may go down
+	maxRedirectBodyBytes      = 64 << 10         // largest body that a redirect may force a client to resend
 )
 
 // Nearer describes how this node directs a client to a much nearer gateway.
@@ -40,7 +40,7 @@ type Nearer struct {
 	There    perigee.Duration `json:"there,omitempty"`    // approximate RTT between the client and the nearer gateway
 	AltSvc   string           `json:"alt_svc,omitempty"`  // Alt-Svc header sent over HTTP/1 and HTTP/2, if any
 	Location string           `json:"location,omitempty"` // target of the 307 redirect, if any
-	Not      string           `json:"not,omitempty"`      // why there is no hint or no redirect
+	Not      string           `json:"not,omitempty"`      // why the client gets no Alt-Svc header or no redirect
 }
 
 // findNearerGateway determines the hint and redirect for a client, as far as Config.NearerGateway allows them. The
@@ -100,7 +100,7 @@ func (v *requestState) redirectToNearer(client netip.Addr) bool {
 	}
 	v.receipt.Reason = ReasonNearer
 	v.writeError(&errorResponse{
-		status: http.StatusTemporaryRedirect, cause: ReasonNearer, location: n.Location,
+		status: http.StatusTemporaryRedirect, causeLabel: ReasonNearer, location: n.Location,
 		message: "A gateway much nearer to you can serve this request.", remedy: "Repeat the request with the same method and body at: " + n.Location,
 	})
 	return true
@@ -120,7 +120,7 @@ func (p *Proxy) nearerAltSvc(o gateways.Offer) string {
 	if p.altSvc == "" {
 		return ""
 	}
-	return fmt.Sprintf(`h3="%s"; ma=%d, %s`, o.Addr, int(nearerHintMaxAge.Seconds()), p.altSvc)
+	return fmt.Sprintf(`h3="%s"; ma=%d, %s`, o.Addr, int(nearerGatewayAltSvcMaxAge.Seconds()), p.altSvc)
 }
 
 // whyNotRedirectable returns why a request cannot safely be redirected to another host, or "". Browsers get only
@@ -196,7 +196,7 @@ func (cfg *Config) applyNearerDefaults() error {
 	case !slices.Contains(nearerGatewayModes, cfg.NearerGateway):
 		return fmt.Errorf("edgeproxy: invalid NearerGateway mode %q: expected one of %q", cfg.NearerGateway, nearerGatewayModes)
 	case cfg.NearerGateway != nearerGatewayOff && cfg.Gateways == nil:
-		return errors.New("edgeproxy: NearerGateway requires Gateways")
+		return errors.New("edgeproxy: Config.NearerGateway requires Config.Gateways")
 	case cfg.NearerGateway == nearerGatewayRedirect && len(cfg.GatewayDomains) == 0:
 		return errors.New("edgeproxy: redirects require GatewayDomains, because a redirect needs a separate domain for each gateway")
 	}

@@ -20,7 +20,7 @@ const (
 	maxPassthroughAttempts = 3                // gateways to try; the last may take up to the handshake timeout
 	passthroughIdleTimeout = 30 * time.Minute // a backstop, since the terminating gateway has its own timeouts
 	drainIdleTimeout       = 5 * time.Second  // idle timeout while this node drains
-	passthroughLinger      = time.Second      // time for a client to notice the close
+	passthroughCloseWait   = time.Second      // time for a client to notice the close
 	passthroughBufferSize  = 32 << 10         // read buffer size
 )
 
@@ -35,11 +35,11 @@ const (
 // mayTerminateTLS reports whether this node may terminate TLS for a host. If not, it returns the rule that forbids
 // it.
 func (p *Proxy) mayTerminateTLS(v *perigee.View, host string) (rule string, ok bool) {
-	return placement.Terminates(v.Desired, host, p.ownClaims(v))
+	return placement.Terminates(v.Desired, host, p.ownCertificateClaims(v))
 }
 
-// ownClaims returns the claims in this node's certificate.
-func (p *Proxy) ownClaims(v *perigee.View) perigee.NodeClaims {
+// ownCertificateClaims returns the claims in this node's certificate.
+func (p *Proxy) ownCertificateClaims(v *perigee.View) perigee.NodeClaims {
 	if self := v.Observed.Nodes[p.cfg.Self]; self != nil {
 		return self.NodeClaims
 	}
@@ -72,7 +72,7 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	x := &passthroughBody{conn: conn, peeked: read}
 	x.markActive()
-	gateways := placement.Terminators(v, p.ownClaims(v), host, p.cfg.Hops.RTT)
+	gateways := placement.Terminators(v, p.ownCertificateClaims(v), host, p.cfg.Hops.RTT)
 	gateways = gateways[:min(len(gateways), maxPassthroughAttempts)]
 	for i, id := range gateways {
 		ctx := ctx
@@ -87,7 +87,7 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 		resp, _, err := p.cfg.Hops.RoundTrip(ctx, id, r)
 		late.Stop()
 		if errors.As(err, new(*perigee.HopError)) {
-			p.log.Debug("gateway rejected a passthrough connection", "peer", id, "host", host, "err", err)
+			p.log.Debug("another gateway rejected a TLS passthrough connection", "peer", id, "host", host, "err", err)
 			continue
 		}
 		if err != nil {
@@ -97,7 +97,7 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 		defer p.metrics.openPassthroughs.Dec()
 		return p.relayPassthrough(x, resp.Body, cancel)
 	}
-	_ = conn.SetWriteDeadline(time.Now().Add(passthroughLinger))
+	_ = conn.SetWriteDeadline(time.Now().Add(passthroughCloseWait))
 	_, _ = conn.Write(tlsAlertInternalError) // the client may have disconnected
 	return passthroughNoGateway
 }
@@ -120,7 +120,7 @@ func (p *Proxy) relayPassthrough(x *passthroughBody, back io.ReadCloser, cancel 
 			x.markActive()
 			_ = x.conn.SetWriteDeadline(time.Now().Add(p.cfg.StallTimeout))
 			if _, werr := x.conn.Write(buf[:n]); werr != nil {
-				return passthroughOK // the client left
+				return passthroughOK // the client disconnected
 			}
 			x.markActive()
 		}
@@ -131,7 +131,7 @@ func (p *Proxy) relayPassthrough(x *passthroughBody, back io.ReadCloser, cancel 
 		case x.timedOut.Load():
 			return passthroughTimedOut
 		case err != nil && x.clientClosed.Load():
-			return passthroughOK // the client left first
+			return passthroughOK // the client closed the connection before the other gateway did
 		case err != nil:
 			return passthroughBroken
 		}
@@ -194,6 +194,6 @@ func (x *passthroughBody) closeGracefully() {
 	if c := conn.HalfOf(x.conn); c == nil || c.CloseWrite() != nil {
 		return
 	}
-	_ = x.conn.SetReadDeadline(time.Now().Add(passthroughLinger))
+	_ = x.conn.SetReadDeadline(time.Now().Add(passthroughCloseWait))
 	_, _ = io.Copy(io.Discard, x.conn)
 }

@@ -18,7 +18,7 @@ import (
 // routing, so they are never passed through again.
 type passthroughListener struct {
 	addr  net.Addr
-	conns chan net.Conn // never closed
+	conns chan net.Conn // connections waiting for Accept; the channel is never closed
 	ctx   context.Context
 	stop  context.CancelFunc
 }
@@ -54,7 +54,7 @@ func (p *Proxy) servePassthrough(w hopResponder, r *http.Request) {
 		w.Refuse(code, perigee.Load{}, "")
 		return
 	}
-	defer p.hopGate.leave() // entered by admitPassthrough
+	defer p.peerRequestGate.leave() // entered by admitPassthrough
 	c := newPassthroughConn(w, r.Body, client, p.passthroughListener.addr, from)
 	front := &conn.Conn{Conn: c, Limiter: p.connLimiter, Refused: p.rejectionLog, Life: p.lifetimeCtx}
 	if !front.Count(client.Addr()) {
@@ -87,7 +87,7 @@ func (p *Proxy) servePassthrough(w hopResponder, r *http.Request) {
 
 // admitPassthrough validates a passthrough connection against this node's View. It returns the sending node and the
 // client address, or a refusal code. On success, the connection has been counted in p.connLimiter and the caller must
-// call p.hopGate.leave.
+// call p.peerRequestGate.leave.
 func (p *Proxy) admitPassthrough(r *http.Request) (from perigee.NodeClaims, client netip.AddrPort, code perigee.RefuseCode) {
 	v := p.cfg.View()
 	if p.cfg.Peer != nil {
@@ -101,7 +101,7 @@ func (p *Proxy) admitPassthrough(r *http.Request) (from perigee.NodeClaims, clie
 	_, mine := p.mayTerminateTLS(v, host)
 	switch {
 	case from.ID == "" || from.ID == p.cfg.Self || !client.IsValid() || !mine:
-		p.log.Warn("rejected a passthrough connection that is not allowed", "peer", from.ID, "host", truncateForDisplay(host))
+		p.log.Warn("rejected a TLS passthrough connection that is not allowed", "peer", from.ID, "host", truncateForDisplay(host))
 		return from, client, perigee.RefusedNotAllowed
 	case p.passthroughListener == nil || !v.Desired.HasHost(host):
 		return from, client, perigee.RefusedNotHere
@@ -110,7 +110,7 @@ func (p *Proxy) admitPassthrough(r *http.Request) (from perigee.NodeClaims, clie
 	case !p.connLimiter.Enter():
 		p.rejectionLog.Full(p.connLimiter.Most)
 		return from, client, perigee.RefusedOverloaded
-	case !p.hopGate.enter():
+	case !p.peerRequestGate.enter():
 		p.connLimiter.Leave()
 		return from, client, perigee.RefusedDraining
 	}

@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	missingRevisionPenalty     = time.Second            // routing penalty when a node reports that it lacks the revision
-	missingRevisionPenaltyTime = 2 * time.Second        // duration of missingRevisionPenalty; long enough for the View to catch up
-	lostRequestPenalty         = 100 * time.Millisecond // routing penalty when a request fails after acceptance
-	maxRoutingPenalty          = 2 * time.Second        // so that a node that has recovered is tried again within seconds
-	penaltyHalfLife            = 2 * time.Second
-	overloadPenalty            = 50 * time.Millisecond // routing penalty for an overload rejection without a load report
+	missingRevisionPenalty         = time.Second            // routing penalty when a node reports that it lacks the revision
+	missingRevisionPenaltyDuration = 2 * time.Second        // duration of missingRevisionPenalty; long enough for the View to catch up
+	lostRequestPenalty             = 100 * time.Millisecond // routing penalty when a request fails after acceptance
+	maxRoutingPenalty              = 2 * time.Second        // so that a node that has recovered is tried again within seconds
+	penaltyHalfLife                = 2 * time.Second
+	overloadPenalty                = 50 * time.Millisecond // routing penalty for an overload rejection without a load report
 
 	maxRevisionsPerPeer = 256 // revisions tracked per peer
 )
@@ -30,18 +30,18 @@ type peerStatsTable struct {
 
 // peerStats holds the routing statistics of one node.
 type peerStats struct {
-	mu        sync.Mutex // guards all below
-	ejection  placement.Ejection
-	revisions map[perigee.RevisionID]*peerRevisionStats
+	mu             sync.Mutex // guards all below
+	circuitBreaker placement.Ejection
+	revisions      map[perigee.RevisionID]*peerRevisionStats
 }
 
 // peerRevisionStats holds the statistics of one revision on one node. Penalties are per revision, so that a
 // function that crashes in mid-response does not affect others.
 type peerRevisionStats struct {
-	ledger       placement.Ledger
-	penalty      time.Duration // as of penaltyAt; it decays
-	penaltyAt    time.Time
-	missingUntil time.Time // when missingRevisionPenalty expires
+	loadLedger           placement.Ledger
+	routingPenalty       time.Duration // routing penalty at the time penaltyAt; it decays exponentially from then on
+	penaltyAt            time.Time
+	revisionMissingUntil time.Time // when missingRevisionPenalty expires
 }
 
 func newPeerStatsTable() *peerStatsTable {
@@ -58,21 +58,21 @@ func (t *peerStatsTable) fillStats(f *placement.Fact, id perigee.NodeID, rev per
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	f.EjectedUntil = p.ejection.Until(now)
+	f.EjectedUntil = p.circuitBreaker.Until(now)
 	if r := p.revisions[rev]; r != nil {
-		r.ledger.Fill(f)
+		r.loadLedger.Fill(f)
 		f.Penalty = r.decayedPenalty(now)
-		if now.Before(r.missingUntil) {
+		if now.Before(r.revisionMissingUntil) {
 			f.Penalty = max(f.Penalty, missingRevisionPenalty)
 		}
 	}
 }
 
 func (r *peerRevisionStats) decayedPenalty(now time.Time) time.Duration {
-	if r.penalty == 0 {
+	if r.routingPenalty == 0 {
 		return 0
 	}
-	left := r.penalty >> min(62, max(0, now.Sub(r.penaltyAt)/penaltyHalfLife))
+	left := r.routingPenalty >> min(62, max(0, now.Sub(r.penaltyAt)/penaltyHalfLife))
 	if left < time.Millisecond {
 		return 0
 	}
@@ -80,7 +80,7 @@ func (r *peerRevisionStats) decayedPenalty(now time.Time) time.Duration {
 }
 
 func (r *peerRevisionStats) addPenalty(d time.Duration, now time.Time) {
-	r.penalty, r.penaltyAt = min(maxRoutingPenalty, r.decayedPenalty(now)+d), now
+	r.routingPenalty, r.penaltyAt = min(maxRoutingPenalty, r.decayedPenalty(now)+d), now
 }
 
 // getOrCreate returns the entry for a node, creating it if necessary. Creating an entry also removes those of
@@ -108,7 +108,7 @@ func (p *peerStats) revisionLocked(rev perigee.RevisionID) *peerRevisionStats {
 	r := p.revisions[rev]
 	if r == nil {
 		if len(p.revisions) >= maxRevisionsPerPeer {
-			maps.DeleteFunc(p.revisions, func(_ perigee.RevisionID, r *peerRevisionStats) bool { return r.ledger.Idle() })
+			maps.DeleteFunc(p.revisions, func(_ perigee.RevisionID, r *peerRevisionStats) bool { return r.loadLedger.Idle() })
 		}
 		r = &peerRevisionStats{}
 		p.revisions[rev] = r
@@ -119,11 +119,11 @@ func (p *peerStats) revisionLocked(rev perigee.RevisionID) *peerRevisionStats {
 // peerRequest tracks one request in a peer's statistics. It is not safe for concurrent use, and done must be called
 // exactly once.
 type peerRequest struct {
-	peer      *peerStats
-	rev       *peerRevisionStats
-	startedAt time.Time
-	isProbe   bool // the request probes a node whose ejection has expired
-	accepted  bool // guarded by peer.mu
+	peer              *peerStats
+	rev               *peerRevisionStats
+	startedAt         time.Time
+	probesEjectedPeer bool // the request probes a node whose ejection has expired
+	accepted          bool // guarded by peer.mu
 }
 
 // beginRequest starts tracking a request to a node. Unless force is set, it returns false if another request is
@@ -132,12 +132,12 @@ func (t *peerStatsTable) beginRequest(id perigee.NodeID, rev perigee.RevisionID,
 	p := t.getOrCreate(id, known)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	trying, ok := p.ejection.Begin(now, force)
+	trying, ok := p.circuitBreaker.Begin(now, force)
 	if !ok {
 		return peerRequest{}, false
 	}
-	tr := peerRequest{peer: p, rev: p.revisionLocked(rev), startedAt: now, isProbe: trying}
-	tr.rev.ledger.Sent()
+	tr := peerRequest{peer: p, rev: p.revisionLocked(rev), startedAt: now, probesEjectedPeer: trying}
+	tr.rev.loadLedger.Sent()
 	return tr, true
 }
 
@@ -147,10 +147,10 @@ func (tr *peerRequest) markAccepted(l perigee.Load, now time.Time) {
 	defer tr.peer.mu.Unlock()
 	if !tr.accepted {
 		tr.accepted = true
-		tr.rev.ledger.Accepted()
+		tr.rev.loadLedger.Accepted()
 	}
-	tr.rev.ledger.Reported(l, now)
-	tr.peer.ejection.Lives()
+	tr.rev.loadLedger.Reported(l, now)
+	tr.peer.circuitBreaker.Lives()
 }
 
 // ensureAccepted is called when the response header arrives. It records the acceptance if that has not happened yet.
@@ -166,15 +166,15 @@ func (tr *peerRequest) ensureAccepted(l perigee.Load, now time.Time) {
 // recordLoad records the node's reported load. A zero Load is ignored.
 func (tr *peerRequest) recordLoad(l perigee.Load, now time.Time) {
 	tr.peer.mu.Lock()
-	tr.rev.ledger.Reported(l, now)
+	tr.rev.loadLedger.Reported(l, now)
 	tr.peer.mu.Unlock()
 }
 
 // recordResponse records that the node responded, and clears its penalties.
 func (tr *peerRequest) recordResponse() {
 	tr.peer.mu.Lock()
-	tr.peer.ejection.Lives()
-	tr.rev.penalty, tr.rev.missingUntil = 0, time.Time{}
+	tr.peer.circuitBreaker.Lives()
+	tr.rev.routingPenalty, tr.rev.revisionMissingUntil = 0, time.Time{}
 	tr.peer.mu.Unlock()
 }
 
@@ -188,19 +188,19 @@ func (tr *peerRequest) recordRejection(e *perigee.HopError, now time.Time) {
 	defer p.mu.Unlock()
 	switch e.Code {
 	case perigee.RefusedUnreachable, perigee.RefusedSilent:
-		p.ejection.Silent(tr.startedAt, now)
+		p.circuitBreaker.Silent(tr.startedAt, now)
 	case perigee.RefusedDraining:
-		p.ejection.Leaves(now)
+		p.circuitBreaker.Leaves(now)
 	case perigee.RefusedNotHere, perigee.RefusedNotAllowed:
-		p.ejection.Lives()
-		tr.rev.missingUntil = now.Add(missingRevisionPenaltyTime)
+		p.circuitBreaker.Lives()
+		tr.rev.revisionMissingUntil = now.Add(missingRevisionPenaltyDuration)
 	case perigee.RefusedOverloaded:
-		p.ejection.Lives()
+		p.circuitBreaker.Lives()
 		if e.Load == nil {
 			tr.rev.addPenalty(overloadPenalty, now)
 		}
 	case perigee.RefusedDeadline:
-		p.ejection.Lives()
+		p.circuitBreaker.Lives()
 	}
 }
 
@@ -214,9 +214,9 @@ func (tr *peerRequest) recordFailure(now time.Time) {
 // done stops tracking the request.
 func (tr *peerRequest) done() {
 	tr.peer.mu.Lock()
-	tr.rev.ledger.Ended(tr.accepted)
-	if tr.isProbe {
-		tr.peer.ejection.Tried()
+	tr.rev.loadLedger.Ended(tr.accepted)
+	if tr.probesEjectedPeer {
+		tr.peer.circuitBreaker.Tried()
 	}
 	tr.peer.mu.Unlock()
 }

@@ -82,7 +82,7 @@ func TestTrigger(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			seen = m.trigger
+			seen = m.triggerKind
 			return answers("from Frankfurt")(r)
 		})
 		p := newProxy(t, newWorld(home, "fra-1"), "wdc-1", local, hops)

@@ -18,12 +18,12 @@ import (
 
 // Proxy serves a node's client requests and the requests that other nodes forward to it. It is safe for concurrent use.
 type Proxy struct {
-	cfg     Config
-	log     *slog.Logger
-	metrics *Metrics
-	peers   *peerStatsTable
-	routes  *routingTable
-	buffers *bufferPool
+	cfg             Config
+	log             *slog.Logger
+	metrics         *Metrics
+	peers           *peerStatsTable
+	functionRouting *routingTable
+	buffers         *bufferPool
 
 	rateLimiter   *rateLimiter
 	encoders      *encoderPool   // nil if compression is disabled
@@ -41,12 +41,12 @@ type Proxy struct {
 	lifetimeCtx         context.Context      // canceled when Run returns, which closes passthrough connections
 	cancelLifetime      context.CancelFunc
 
-	clientGate      drainGate // client requests
-	hopGate         drainGate // requests from peers
-	passthroughGate drainGate // outgoing passthrough connections
-	cacheFillGate   drainGate // cache fills
-	tunnels         tunnelRegistry
-	draining        atomic.Bool
+	clientRequestGate drainGate // tracks client requests in progress
+	peerRequestGate   drainGate // tracks requests that other nodes forwarded here
+	passthroughGate   drainGate // tracks TLS connections that this node passes through to other gateways
+	cacheFillGate     drainGate // tracks requests that the cache sends to functions
+	tunnels           tunnelRegistry
+	draining          atomic.Bool
 }
 
 // listener pairs a socket with its HTTP server.
@@ -62,7 +62,7 @@ func New(cfg Config) (*Proxy, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeerStatsTable(), routes: newRoutingTable(), rateLimiter: newRateLimiter(), buffers: newBufferPool()}
+	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeerStatsTable(), functionRouting: newRoutingTable(), rateLimiter: newRateLimiter(), buffers: newBufferPool()}
 	if !cfg.DisableCompression {
 		p.encoders = newEncoderPool()
 	}
@@ -205,10 +205,10 @@ func sleepContext(ctx context.Context, d time.Duration) {
 func (p *Proxy) waitForHandlers() error {
 	ctx, cancel := context.WithTimeoutCause(context.Background(), handlerExitTimeout, errors.New("shutdown timed out: request handlers did not return after being canceled"))
 	defer cancel()
-	p.clientGate.close()
-	p.hopGate.close()
+	p.clientRequestGate.close()
+	p.peerRequestGate.close()
 	p.cacheFillGate.close()
-	return errors.Join(p.clientGate.wait(ctx), p.hopGate.wait(ctx), p.cacheFillGate.wait(ctx))
+	return errors.Join(p.clientRequestGate.wait(ctx), p.peerRequestGate.wait(ctx), p.cacheFillGate.wait(ctx))
 }
 
 // Drain shuts down gracefully. It rejects new hops, closes the listeners, asks clients to disconnect and waits for
@@ -217,7 +217,7 @@ func (p *Proxy) waitForHandlers() error {
 func (p *Proxy) Drain(ctx context.Context) error {
 	p.draining.Store(true)
 	p.tunnels.closeAllGracefully()
-	p.hopGate.close()
+	p.peerRequestGate.close()
 	var group errgroup.Group
 	if p.h3 != nil {
 		group.Go(func() error { return p.h3.drain(ctx) })
@@ -243,10 +243,10 @@ func (p *Proxy) Drain(ctx context.Context) error {
 		})
 	}
 	err := group.Wait()
-	p.clientGate.close() // not earlier, because a closing connection may deliver one last request
+	p.clientRequestGate.close() // not earlier, because a closing connection may deliver one last request
 	p.passthroughGate.close()
 	if err == nil {
-		err = errors.Join(p.clientGate.wait(ctx), p.hopGate.wait(ctx), p.passthroughGate.wait(ctx))
+		err = errors.Join(p.clientRequestGate.wait(ctx), p.peerRequestGate.wait(ctx), p.passthroughGate.wait(ctx))
 	}
 	if err != nil {
 		return fmt.Errorf("drain: %w", err)

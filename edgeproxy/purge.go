@@ -13,7 +13,7 @@ import (
 // request calls it before using the cache. Also call it when the View changes, so that entries are dropped even without
 // traffic.
 func (p *Proxy) ObeyPurges() {
-	if p.responseCache != nil && p.responseCache.lastDesired.Load() != p.cfg.View().Desired {
+	if p.responseCache != nil && p.responseCache.lastPurgedState.Load() != p.cfg.View().Desired {
 		p.responseCache.applyPurges(p)
 	}
 }
@@ -22,7 +22,7 @@ func (c *responseCache) applyPurges(p *Proxy) {
 	c.purgeMu.Lock()
 	defer c.purgeMu.Unlock()
 	v := p.cfg.View() // use the latest View, even if the request has an older one
-	d, self, now := v.Desired, p.ownClaims(v), time.Now()
+	d, self, now := v.Desired, p.ownCertificateClaims(v), time.Now()
 	for function := range c.store.Functions() {
 		fn := d.Functions[function]
 		if fn != nil && fn.Live.Manifest.Cache.Enabled {
@@ -46,5 +46,5 @@ func (c *responseCache) applyPurges(p *Proxy) {
 		}
 	}
 	c.appliedPurges = obeyed
-	c.lastDesired.Store(d)
+	c.lastPurgedState.Store(d)
 }

@@ -19,8 +19,8 @@ import (
 // The rate limit table holds 65,536 keys across all functions, which takes about 4 MB.
 const (
 	rateLimitShards    = 16
-	maxKeysPerShard    = 4096 // in each shard
-	evictionSampleSize = 8    // keys sampled for each eviction
+	maxKeysPerShard    = 4096
+	evictionSampleSize = 8 // keys sampled for each eviction
 )
 
 // rateLimiter enforces rate limits with the generic cell rate algorithm (GCRA, ITU-T I.371). For each key it
@@ -33,22 +33,22 @@ type rateLimiter struct {
 }
 
 type rateLimitShard struct {
-	mu          sync.Mutex // guards nextArrival
-	nextArrival map[uint64]time.Duration
+	mu               sync.Mutex // guards nextArrivalByKey
+	nextArrivalByKey map[uint64]time.Duration
 }
 
 func newRateLimiter() *rateLimiter {
 	r := &rateLimiter{seed: maphash.MakeSeed(), epoch: time.Now()}
 	for i := range r.shards {
-		r.shards[i].nextArrival = map[uint64]time.Duration{}
+		r.shards[i].nextArrivalByKey = map[uint64]time.Duration{}
 	}
 	return r
 }
 
 // rateQuota holds the GCRA parameters of a rate limit.
 type rateQuota struct {
-	interval time.Duration // interval between requests at the sustained rate
-	burst    int64
+	requestInterval time.Duration // interval between requests at the sustained rate
+	burst           int64
 }
 
 func newRateQuota(l *perigee.RateLimit) rateQuota {
@@ -63,7 +63,7 @@ func newRateQuota(l *perigee.RateLimit) rateQuota {
 }
 
 // refillTime returns how long an exhausted quota takes to refill.
-func (q rateQuota) refillTime() time.Duration { return q.interval * time.Duration(q.burst) }
+func (q rateQuota) refillTime() time.Duration { return q.requestInterval * time.Duration(q.burst) }
 
 // takeToken counts a request for a key. If the request exceeds the limit, wait is the time until the next one is
 // allowed. left is the remaining burst, and untilFull is the time until the quota is fully refilled.
@@ -72,25 +72,25 @@ func (r *rateLimiter) takeToken(key uint64, q rateQuota, now time.Time) (wait ti
 	s := &r.shards[key%rateLimitShards]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	due, known := s.nextArrival[key]
+	due, known := s.nextArrivalByKey[key]
 	due = min(max(due, at), at+q.refillTime()) // a deploy may have made the quota smaller
-	if wait = due + q.interval - at - q.refillTime(); wait > 0 {
+	if wait = due + q.requestInterval - at - q.refillTime(); wait > 0 {
 		return wait, 0, due - at
 	}
-	if !known && len(s.nextArrival) >= maxKeysPerShard {
+	if !known && len(s.nextArrivalByKey) >= maxKeysPerShard {
 		s.evict()
 	}
-	due += q.interval
-	s.nextArrival[key] = due
-	return 0, int64((q.refillTime() - (due - at)) / q.interval), due - at
+	due += q.requestInterval
+	s.nextArrivalByKey[key] = due
+	return 0, int64((q.refillTime() - (due - at)) / q.requestInterval), due - at
 }
 
-// exhausted reports whether take would reject a request, without counting one.
-func (r *rateLimiter) exhausted(key uint64, q rateQuota, now time.Time) bool {
+// isQuotaExhausted reports whether takeToken would reject a request, without counting one.
+func (r *rateLimiter) isQuotaExhausted(key uint64, q rateQuota, now time.Time) bool {
 	s := &r.shards[key%rateLimitShards]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.nextArrival[key]+q.interval > now.Sub(r.epoch)+q.refillTime()
+	return s.nextArrivalByKey[key]+q.requestInterval > now.Sub(r.epoch)+q.refillTime()
 }
 
 // evict samples some keys and drops the one closest to a full quota. An attacker with many addresses therefore cannot
@@ -98,15 +98,15 @@ func (r *rateLimiter) exhausted(key uint64, q rateQuota, now time.Time) bool {
 func (s *rateLimitShard) evict() {
 	var first uint64
 	n := 0
-	for key, due := range s.nextArrival {
-		if n == 0 || due < s.nextArrival[first] {
+	for key, due := range s.nextArrivalByKey {
+		if n == 0 || due < s.nextArrivalByKey[first] {
 			first = key
 		}
 		if n++; n == evictionSampleSize {
 			break
 		}
 	}
-	delete(s.nextArrival, first)
+	delete(s.nextArrivalByKey, first)
 }
 
 // rateKeyHeaderPrefix is the prefix of rate limit keys that refer to a request header.
@@ -146,7 +146,7 @@ func (v *requestState) applyRateLimit() *errorResponse {
 	if v.isWebhook() {
 		// Some senders never retry, so only rejected webhooks count, in a quota of their own.
 		key = ^key
-		if !v.proxy.rateLimiter.exhausted(key, q, v.startedAt) {
+		if !v.proxy.rateLimiter.isQuotaExhausted(key, q, v.startedAt) {
 			v.onClientError = func() { v.proxy.rateLimiter.takeToken(^v.rateLimitKey(l), q, time.Now()) }
 			return nil
 		}
@@ -159,8 +159,8 @@ func (v *requestState) applyRateLimit() *errorResponse {
 	}
 	v.receipt.Limit = LimitRate
 	return &errorResponse{
-		status: http.StatusTooManyRequests, retryAfter: wait, cause: "rate",
-		message: "Too many requests from this client.", rule: fmt.Sprintf("limits.rate: %d per %v, %d at once", l.Requests, q.interval*time.Duration(l.Requests), q.burst),
+		status: http.StatusTooManyRequests, retryAfter: wait, causeLabel: "rate",
+		message: "Too many requests from this client.", responsibleRule: fmt.Sprintf("limits.rate: %d requests per %v, in bursts of up to %d", l.Requests, q.requestInterval*time.Duration(l.Requests), q.burst),
 		remedy: "Wait for the time in Retry-After, and reduce your request rate.",
 	}
 }

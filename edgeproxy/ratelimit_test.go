@@ -60,7 +60,7 @@ func TestRatesAreBounded(t *testing.T) {
 	for key := uint64(rateLimitShards); key < 3*rateLimitShards*maxKeysPerShard; key += rateLimitShards { // all of one shard
 		r.takeToken(key, q, r.epoch)
 	}
-	equal(t, "keys", len(r.shards[0].nextArrival), maxKeysPerShard)
+	equal(t, "keys", len(r.shards[0].nextArrivalByKey), maxKeysPerShard)
 	if wait, _, _ := r.takeToken(0, q, r.epoch); wait == 0 {
 		t.Error("a flood of keys has cleared the one that was used up")
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/sfv"
 )
 
-// The levels of detail of a receipt.
+// The levels of detail of the Perigee-Receipt response header.
 const (
 	ReceiptFull   = "full"   // all fields
 	ReceiptRegion = "region" // entry, region, start, reason and id

@@ -37,7 +37,7 @@ func copyHeader(h http.Header, resp *http.Response) {
 // copyBody streams a peer's response body to the client. It flushes after a short read, which means that no more data
 // has arrived yet.
 func (v *requestState) copyBody(resp *http.Response) error {
-	if v.response.bodiless {
+	if v.response.mustOmitBody {
 		return nil
 	}
 	if v.response.contentLength < 0 {
@@ -63,14 +63,14 @@ func (v *requestState) copyBody(resp *http.Response) error {
 			}
 		}
 		switch {
-		case err == io.EOF && v.response.truncated():
+		case err == io.EOF && v.response.isBodyTruncated():
 			return errNodeLost
 		case err == io.EOF:
 			return nil
 		case v.outRequest.Context().Err() != nil:
 			return context.Cause(v.outRequest.Context())
 		case err != nil:
-			return fmt.Errorf("%w during the response body: %v", errNodeLost, err)
+			return fmt.Errorf("%w while the response body was being relayed: %v", errNodeLost, err)
 		}
 	}
 }

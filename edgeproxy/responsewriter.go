@@ -15,9 +15,9 @@ type responseWriter struct {
 	w      http.ResponseWriter
 	isHEAD bool // the request's method is HEAD
 
-	request *requestState
-	stall   *stallGuard
-	altSvc  string // value of the Alt-Svc header, if any
+	request    *requestState
+	stallGuard *stallGuard
+	altSvc     string // value of the Alt-Svc header, if any
 
 	onHeader func(status int, h http.Header) // optional; called before reserved headers are stripped
 
@@ -31,12 +31,12 @@ type responseWriter struct {
 	encoders      *encoderPool // nil if compression is disabled
 	requestHeader http.Header
 	metrics       *Metrics
-	coding        contentCoding
+	contentCoding contentCoding
 	encoder       bodyEncoder // nil if this response is not compressed
 
 	earlyHintsSent    int   // number of Early Hints responses sent
 	status            int   // 0 until the header is written
-	bodiless          bool  // the response has no body: HEAD, 204, 304
+	mustOmitBody      bool  // the response has no body: HEAD, 204, 304
 	contentLength     int64 // -1 if unknown
 	uncompressedBytes int64 // body bytes written, before compression
 	wireBytes         int64 // body bytes written, after compression
@@ -159,7 +159,7 @@ func (a *responseWriter) validateHeader(status int, h http.Header) error {
 	if status == http.StatusNoContent {
 		delete(h, "Content-Length")
 	}
-	a.bodiless = a.isHEAD || noBody
+	a.mustOmitBody = a.isHEAD || noBody
 	return nil
 }
 
@@ -169,7 +169,7 @@ func (a *responseWriter) Write(p []byte) (int, error) {
 	switch {
 	case a.headerErr != nil:
 		return 0, a.headerErr
-	case a.bodiless:
+	case a.mustOmitBody:
 		return len(p), nil
 	case a.status == http.StatusSwitchingProtocols:
 		n, err := a.upgrade.tunnel.Write(p)
@@ -197,11 +197,11 @@ const writeChunkSize = 64 << 10
 // writeChunks writes p in chunks and extends the write deadline before each one.
 func (a *responseWriter) writeChunks(p []byte) (int, error) {
 	return writeInChunks(p, func(piece []byte) (int, error) {
-		if err := a.stall.beforeWrite(len(piece)); err != nil {
+		if err := a.stallGuard.beforeWrite(len(piece)); err != nil {
 			return 0, err
 		}
 		n, err := a.w.Write(piece)
-		a.stall.afterWrite(false)
+		a.stallGuard.afterWrite(false)
 		a.wireBytes += int64(n)
 		return n, err
 	})
@@ -225,10 +225,10 @@ func (a *responseWriter) flush() error {
 			return err
 		}
 	}
-	if err := a.stall.beforeWrite(http2WriteBufferBytes); err != nil {
+	if err := a.stallGuard.beforeWrite(http2WriteBufferBytes); err != nil {
 		return err
 	}
-	defer a.stall.afterWrite(true)
+	defer a.stallGuard.afterWrite(true)
 	switch f := a.w.(type) {
 	case interface{ FlushError() error }:
 		return f.FlushError()
@@ -243,14 +243,14 @@ func (a *responseWriter) flush() error {
 // goroutine.
 func (a *responseWriter) SetReadDeadline(t time.Time) error {
 	if isPast(t) {
-		a.stall.abortReads()
+		a.stallGuard.abortReads()
 	}
 	return nil
 }
 
 // SetWriteDeadline aborts writes if t is in the past. Any other value allows writes again.
 func (a *responseWriter) SetWriteDeadline(t time.Time) error {
-	a.stall.setWritesAborted(isPast(t))
+	a.stallGuard.setWritesAborted(isPast(t))
 	return nil
 }
 
@@ -260,18 +260,18 @@ func isPast(t time.Time) bool { return !t.IsZero() && !t.After(time.Now()) }
 func (a *responseWriter) Report(r Result) { a.request.recordResult(r) }
 
 // Alone implements Lone.
-func (a *responseWriter) Alone() bool { return a.request.lastCandidate }
+func (a *responseWriter) Alone() bool { return a.request.isLastCandidate }
 
 // headerWritten reports whether the response header has been written.
 func (a *responseWriter) headerWritten() bool { return a.status != 0 }
 
-// reset discards headers that were set but not yet written.
-func (a *responseWriter) reset() {
+// discardHeaders discards headers that were set but not yet written.
+func (a *responseWriter) discardHeaders() {
 	clear(a.w.Header())
 	a.headerErr = nil
 }
 
-// truncated reports whether the body is shorter than its Content-Length.
-func (a *responseWriter) truncated() bool {
-	return !a.bodiless && a.contentLength > a.uncompressedBytes
+// isBodyTruncated reports whether the body is shorter than its Content-Length.
+func (a *responseWriter) isBodyTruncated() bool {
+	return !a.mustOmitBody && a.contentLength > a.uncompressedBytes
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// maxAttempts limits the number of nodes tried for one request. Three unresponsive nodes delay the client by about a
-// second, and the fourth may use all of the remaining time.
-const maxAttempts = 4
+// maxAttemptsPerRequest limits the number of nodes tried for one request. Three unresponsive nodes delay the client by
+// about a second, and the fourth may use all of the remaining time.
+const maxAttemptsPerRequest = 4
 
 // errNodeLost means that a node failed after accepting a request, so the guest may have run.
 var errNodeLost = errors.New("the connection to the worker node was lost")
@@ -21,7 +21,7 @@ type failedAttempt struct {
 	attempts        int  // attempts so far, including this one
 	responseStarted bool // the response header was sent to the client
 	idempotent      bool // the request is safe to repeat
-	body            bodyState
+	bodyState       bodyState
 }
 
 // mayRetry decides whether a failed request may be sent to the next node. The guest must not have started, unless the
@@ -35,9 +35,9 @@ func mayRetry(a failedAttempt) bool {
 		hop   *perigee.HopError
 	)
 	switch {
-	case a.responseStarted, a.attempts >= maxAttempts:
+	case a.responseStarted, a.attempts >= maxAttemptsPerRequest:
 		return false
-	case a.body == bodyTooLargeToReplay, a.body == bodyFailed:
+	case a.bodyState == bodyTooLargeToReplay, a.bodyState == bodyFailed:
 		return false
 	case errors.As(a.err, &guest):
 		return false
@@ -61,7 +61,7 @@ func isUnresponsive(err error) bool {
 }
 
 // isExplicitRejection reports whether a node explicitly rejected a request without starting it. Such rejections
-// are cheap, so the next attempt does not use the retry budget and is limited only by maxAttempts.
+// are cheap, so the next attempt does not use the retry budget and is limited only by maxAttemptsPerRequest.
 func isExplicitRejection(err error) bool {
 	hop := (*perigee.HopError)(nil)
 	if !errors.As(err, &hop) {

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	maxChoicesAge             = time.Second           // maximum age of cached routing choices
-	minChoicesRebuildInterval = 50 * time.Millisecond // minimum interval between rebuilds for node status changes in a large cluster
-	smallClusterSize          = 64                    // clusters up to this size rebuild on every View change
+	maxCandidateCacheAge        = time.Second           // maximum age of cached routing choices
+	minCandidateRebuildInterval = 50 * time.Millisecond // minimum interval between rebuilds for node status changes in a large cluster
+	smallClusterSize            = 64                    // clusters up to this size rebuild on every View change
 
 	// Retries are limited to a tenth of requests, so that an outage adds at most 10% load (see Google's Site
 	// Reliability Engineering, chapter 21).
@@ -30,8 +30,8 @@ type routingTable struct {
 
 // routingState is this node's routing state for one function.
 type routingState struct {
-	candidates atomic.Pointer[cachedCandidates]
-	requests   atomic.Uint64 // requests routed by this node
+	candidates   atomic.Pointer[cachedCandidates]
+	requestCount atomic.Uint64 // requests routed by this node
 
 	mu           sync.Mutex // guards the fields below
 	retryBudget  float64    // remaining retry budget
@@ -83,8 +83,8 @@ func (t *routingTable) getOrCreate(fn *perigee.Function, known map[string]*perig
 // from local functions. The count may restart if a function is deleted and redeployed.
 func (p *Proxy) Asked() iter.Seq2[string, uint64] {
 	return func(yield func(string, uint64) bool) {
-		for name, r := range *p.routes.table.Load() {
-			if !yield(name, r.requests.Load()) {
+		for name, r := range *p.functionRouting.table.Load() {
+			if !yield(name, r.requestCount.Load()) {
 				return
 			}
 		}
@@ -94,13 +94,13 @@ func (p *Proxy) Asked() iter.Seq2[string, uint64] {
 // isFresh reports whether the cached choices are still valid.
 func (p *cachedCandidates) isFresh(fn *perigee.Function, v *perigee.View, now time.Time) bool {
 	age := now.Sub(p.computedAt)
-	return p.fn == fn && p.desired == v.Desired && age < maxChoicesAge &&
-		(p.observed == v.Observed || age < minChoicesRebuildInterval && len(v.Observed.Nodes) > smallClusterSize)
+	return p.fn == fn && p.desired == v.Desired && age < maxCandidateCacheAge &&
+		(p.observed == v.Observed || age < minCandidateRebuildInterval && len(v.Observed.Nodes) > smallClusterSize)
 }
 
 // countRequest counts a request and adds to the retry budget.
 func (r *routingState) countRequest() {
-	r.requests.Add(1)
+	r.requestCount.Add(1)
 	r.mu.Lock()
 	r.retryBudget = min(maxRetryBudget, r.retryBudget+retryBudgetPerRequest)
 	r.mu.Unlock()
@@ -139,17 +139,17 @@ func (r *routingState) coldStartEstimate() time.Duration {
 // returns the number of candidates written to out, or 0 if the caller must use placement.Route.
 func (v *requestState) pickCachedCandidates(now time.Time, random float64, out []placement.Candidate) int {
 	elsewhere := v.meta.clientRegion != "" && v.meta.clientRegion != v.proxy.cfg.Region
-	if v.steer.Mode != placement.SteerNone || v.rollout != nil || elsewhere && len(v.fn.Policy().Callers) > 0 {
+	if v.regionSteering.Mode != placement.SteerNone || v.rollout != nil || elsewhere && len(v.fn.Policy().Callers) > 0 {
 		return 0
 	}
-	p := v.routing.candidates.Load()
+	p := v.functionRouting.candidates.Load()
 	if p == nil || !p.isFresh(v.fn, v.view, now) {
 		fact := func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }
 		p = &cachedCandidates{
 			fn: v.fn, desired: v.view.Desired, observed: v.view.Observed, computedAt: now,
 			choices: placement.NewChoices(v.fn, v.proxy.cfg.Self, "", v.view, fact, now),
 		}
-		v.routing.candidates.Store(p)
+		v.functionRouting.candidates.Store(p)
 	}
 	var buf [placement.MaxCandidates]placement.Fact
 	facts := buf[:p.choices.Len()]

@@ -31,18 +31,18 @@ func TestMayRetry(t *testing.T) {
 		{"silent, idempotent", failedAttempt{err: refused(perigee.RefusedSilent), attempts: 1, idempotent: true}, true},
 		{"wrapped", failedAttempt{err: fmt.Errorf("x: %w", refused(perigee.RefusedOverloaded)), attempts: 1}, true},
 		{"too late everywhere", failedAttempt{err: refused(perigee.RefusedDeadline), attempts: 1}, false},
-		{"refused, body kept", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, body: bodyBuffered}, true},
-		{"refused, body gone", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, body: bodyTooLargeToReplay}, false},
-		{"refused, body failed", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, body: bodyFailed}, false},
-		{"refused, last try", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: maxAttempts}, false},
+		{"refused, body kept", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, bodyState: bodyBuffered}, true},
+		{"refused, body gone", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, bodyState: bodyTooLargeToReplay}, false},
+		{"refused, body failed", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, bodyState: bodyFailed}, false},
+		{"refused, last try", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: maxAttemptsPerRequest}, false},
 		{"refused, response begun", failedAttempt{err: refused(perigee.RefusedOverloaded), attempts: 1, responseStarted: true}, false},
 
 		{"lost, not idempotent", failedAttempt{err: errNodeLost, attempts: 1}, false},
 		{"lost, idempotent", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true}, true},
-		{"lost, idempotent, body kept", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true, body: bodyBuffered}, true},
-		{"lost, idempotent, body gone", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true, body: bodyTooLargeToReplay}, false},
+		{"lost, idempotent, body kept", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true, bodyState: bodyBuffered}, true},
+		{"lost, idempotent, body gone", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true, bodyState: bodyTooLargeToReplay}, false},
 		{"lost, idempotent, response begun", failedAttempt{err: errNodeLost, attempts: 1, idempotent: true, responseStarted: true}, false},
-		{"lost, idempotent, last try", failedAttempt{err: errNodeLost, attempts: maxAttempts, idempotent: true}, false},
+		{"lost, idempotent, last try", failedAttempt{err: errNodeLost, attempts: maxAttemptsPerRequest, idempotent: true}, false},
 
 		{"guest crashed", failedAttempt{err: &GuestError{Kind: FaultTrap}, attempts: 1, idempotent: true}, false},
 		{"guest too slow", failedAttempt{err: &GuestError{Kind: FaultDeadline}, attempts: 1, idempotent: true}, false},
@@ -107,8 +107,8 @@ func TestProblemOf(t *testing.T) {
 	} {
 		pr := errorResponseFor(c.err, fn)
 		text := string(pr.plainText("id"))
-		if pr.status != c.status || pr.cause != c.cause || !strings.Contains(text, c.says) {
-			t.Errorf("%v: got %d %s\n%s", c.err, pr.status, pr.cause, text)
+		if pr.status != c.status || pr.causeLabel != c.cause || !strings.Contains(text, c.says) {
+			t.Errorf("%v: got %d %s\n%s", c.err, pr.status, pr.causeLabel, text)
 		}
 		if (pr.status == 503) != (pr.retryAfter > 0) {
 			t.Errorf("%v: Retry-After %v with %d", c.err, pr.retryAfter, pr.status)
@@ -227,7 +227,7 @@ func TestSteering(t *testing.T) {
 		if got != c.want || status != c.status {
 			t.Errorf("steer %q, %+v: got %+v, %d", c.allowed, c.w, got, status)
 		}
-		if status == 403 && !strings.Contains(pr.rule, "steer = ") {
+		if status == 403 && !strings.Contains(pr.responsibleRule, "steer = ") {
 			t.Errorf("steer %q: the refusal names no rule: %+v", c.allowed, pr)
 		}
 	}
@@ -312,7 +312,7 @@ func TestParseHopRefuses(t *testing.T) {
 		headerHopTrigger:         {"", "UPPER", "a/b"},
 	} {
 		good := http.Header{}
-		m := hopMeta{requestMeta: requestMeta{id: "00", entryRegion: "wdc", clientIP: "::1", scheme: "http", httpVersion: "HTTP/1.1", trigger: "cron"}, function: "f", revision: "0", entryNode: "a", visitedNodes: []perigee.NodeID{"a"}, timeout: time.Second, allowColdStart: true, callDepth: 1, callingFunction: "g"}
+		m := hopMeta{requestMeta: requestMeta{id: "00", entryRegion: "wdc", clientIP: "::1", scheme: "http", httpVersion: "HTTP/1.1", triggerKind: "cron"}, function: "f", revision: "0", entryNode: "a", visitedNodes: []perigee.NodeID{"a"}, timeout: time.Second, allowColdStart: true, callDepth: 1, callingFunction: "g"}
 		m.writeHeaders(good)
 		if _, err := parseHopMeta(good); err != nil {
 			t.Fatal(err)

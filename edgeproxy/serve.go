@@ -25,43 +25,43 @@ import (
 
 // requestState holds the state of one client request until its response is complete.
 type requestState struct {
-	proxy             *Proxy
-	session           *conn.Session // the client connection; nil if unknown
-	startedAt         time.Time
-	clientRequest     *http.Request // the original request; never modified
-	outRequest        *http.Request // the request to forward; nil until it has been routed
-	outRequestStorage http.Request  // storage for outRequest, to avoid an allocation
-	meta              requestMeta
-	trace             traceContext
-	host              string // see canonicalHost
-	excludingRule     string // residency rule that forbids this node to see the request, if any
-	onClientError     func() // optional; called after a 4xx response
+	proxy                  *Proxy
+	clientSession          *conn.Session // the client connection; nil if unknown
+	startedAt              time.Time
+	clientRequest          *http.Request // the original request; never modified
+	outRequest             *http.Request // the request to forward; nil until it has been routed
+	outRequestStorage      http.Request  // storage for outRequest, to avoid an allocation
+	meta                   requestMeta
+	trace                  traceContext
+	host                   string // the request's host in lower case, without a port or trailing dot
+	excludingResidencyRule string // residency rule that forbids this node to see the request, if any
+	onClientError          func() // optional; called after a 4xx response
 
-	target          *Target // nil if the function is found by its route
+	targetFunction  *Target // nil if the function is found by its route
 	view            *perigee.View
 	fn              *perigee.Function  // nil until a function is found
 	rollout         *placement.Rollout // nil unless a rollout of fn is in progress
-	routing         *routingState      // routing state of fn; set by forward
-	steer           placement.Steer
+	functionRouting *routingState      // routing state of fn; set by forward
+	regionSteering  placement.Steer
 	body            *replayableBody   // nil if the request has no body
 	upgrade         *webSocketUpgrade // nil unless the client requested a WebSocket
 	redirectToHTTPS bool              // redirect plain HTTP to HTTPS
 	mustDrainBody   bool              // net/http will not drain the body; see discardUnreadBody
 
-	response         responseWriter
-	stall            stallGuard
-	receipt          Receipt
-	timing           serverTiming
-	earlyHints       *earlyHintsRelay
-	cacheResult      string // cache result; empty if the cache was not consulted
-	receiptLevel     string
-	runLocation      int
-	attempts         int
-	lastCandidate    bool                             // the current candidate is the last
-	candidateStorage [maxAttempts]placement.Candidate // storage for the candidates in forward
-	lastOverload     *perigee.HopError                // the last rejection by an overloaded node
-	receiptPending   bool                             // the receipt in the header is not final
-	err              error                            // why the request failed, or nil
+	response            responseWriter
+	stallGuard          stallGuard
+	receipt             Receipt
+	timing              serverTiming
+	earlyHints          *earlyHintsRelay
+	cacheResult         string // cache result; empty if the cache was not consulted
+	receiptLevel        string
+	runLocation         int
+	attempts            int
+	isLastCandidate     bool                                       // no other node is left to try after the current one
+	candidateStorage    [maxAttemptsPerRequest]placement.Candidate // storage for the candidates in forward
+	lastOverload        *perigee.HopError                          // the last rejection by an overloaded node
+	receiptNeedsTrailer bool                                       // the Perigee-Receipt header has preliminary values, which a trailer must update
+	err                 error                                      // why the request failed, or nil
 }
 
 // ServeHTTP handles a client request. It panics with http.ErrAbortHandler to abort a response that cannot be completed,
@@ -82,13 +82,13 @@ func (p plainHTTPHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, target *Target) *requestState {
 	r, up := parseWebSocketUpgrade(w, r)
-	v := &requestState{proxy: p, session: conn.SessionOf(r.Context()), startedAt: time.Now(), clientRequest: r, upgrade: up, receiptLevel: p.cfg.Receipt, view: p.cfg.View(), redirectToHTTPS: toTLS, target: target}
-	v.session.GiveWay(r, v.startedAt)
-	v.meta = requestMeta{id: newRequestID(), entryRegion: p.cfg.Region, httpVersion: r.Proto, trigger: perigee.TriggerFrom(r.Context())}
-	client, proto := p.clientOf(r, v.session)
+	v := &requestState{proxy: p, clientSession: conn.SessionOf(r.Context()), startedAt: time.Now(), clientRequest: r, upgrade: up, receiptLevel: p.cfg.Receipt, view: p.cfg.View(), redirectToHTTPS: toTLS, targetFunction: target}
+	v.clientSession.GiveWay(r, v.startedAt)
+	v.meta = requestMeta{id: newRequestID(), entryRegion: p.cfg.Region, httpVersion: r.Proto, triggerKind: perigee.TriggerFrom(r.Context())}
+	client, proto := p.clientOf(r, v.clientSession)
 	v.meta.clientIP, v.meta.scheme = client.Text, proto
 	near := p.cfg.Region
-	by, passed := v.session.PassedFrom()
+	by, passed := v.clientSession.PassedFrom()
 	if passed {
 		near = by.Region
 	}
@@ -97,26 +97,26 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, 
 		v.meta.clientRegion = target.Caller
 	}
 	v.receipt = Receipt{Via: by.Region, Entry: p.cfg.Region, Reason: ReasonRefused, ID: v.meta.id}
-	v.stall.init(w, r.ProtoMajor, p.cfg.StallTimeout, v.session)
-	v.response = responseWriter{w: w, isHEAD: r.Method == http.MethodHead, request: v, stall: &v.stall, encoders: p.encoders, requestHeader: r.Header, metrics: p.metrics}
-	if r.TLS != nil && r.ProtoMajor < 3 && p.altSvc != "" && !passed && !p.draining.Load() && v.session.First() {
+	v.stallGuard.init(w, r.ProtoMajor, p.cfg.StallTimeout, v.clientSession)
+	v.response = responseWriter{w: w, isHEAD: r.Method == http.MethodHead, request: v, stallGuard: &v.stallGuard, encoders: p.encoders, requestHeader: r.Header, metrics: p.metrics}
+	if r.TLS != nil && r.ProtoMajor < 3 && p.altSvc != "" && !passed && !p.draining.Load() && v.clientSession.First() {
 		v.response.altSvc = p.altSvc
 	}
-	v.response.closeConn = r.ProtoMajor == 1 && (p.draining.Load() || p.risksRequestSmuggling(r, v.session))
+	v.response.closeConn = r.ProtoMajor == 1 && (p.draining.Load() || p.risksRequestSmuggling(r, v.clientSession))
 	if _, has := r.Header[headerTraceParent]; has || p.accessLog != nil || p.cfg.Spans != nil { // skip tracing if nothing uses it
 		v.trace = traceContextFromHeader(r.Header)
 		v.decideTraceSampling()
 	}
 	if r.Body != nil && r.Body != http.NoBody && r.ContentLength != 0 {
-		v.body = newReplayableBody(r, &v.stall, p.cfg.MinBodyRate)
-		v.body.frameBudget = v.session.BudgetOf(r)
+		v.body = newReplayableBody(r, &v.stallGuard, p.cfg.MinBodyRate)
+		v.body.frameBudget = v.clientSession.BudgetOf(r)
 		if d, ok := w.(interface{ EnableFullDuplex() error }); ok {
 			v.mustDrainBody = r.ProtoMajor == 1
 			_ = d.EnableFullDuplex() // HTTP/2 and HTTP/3 are always full duplex
 		}
 	}
 	if up != nil {
-		up.frameBudget = v.session.BudgetOf(r)
+		up.frameBudget = v.clientSession.BudgetOf(r)
 		v.response.upgrade, v.response.tunnels = up, &p.tunnels
 	}
 	p.metrics.inFlight.Inc()
@@ -130,15 +130,15 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, 
 func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 	p, r := v.proxy, v.clientRequest
 	v.host = canonicalHost(r.Host)
-	v.excludingRule = v.findExcludingResidencyRule(v.view)
-	if !p.clientGate.enter() {
+	v.excludingResidencyRule = v.findExcludingResidencyRule(v.view)
+	if !p.clientRequestGate.enter() {
 		v.writeError(&errorResponse{
-			status: http.StatusServiceUnavailable, retryAfter: time.Second, cause: "draining",
+			status: http.StatusServiceUnavailable, retryAfter: time.Second, causeLabel: "draining",
 			message: "This node is shutting down.", remedy: "Try again: other nodes can serve the request.",
 		})
 		return
 	}
-	defer p.clientGate.leave()
+	defer p.clientRequestGate.leave()
 	if v.isTrigger() {
 		v.serveTrigger(w)
 		return
@@ -154,7 +154,7 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 	}
 	if pr := v.validateAndRoute(); pr != nil {
 		if pr.isMalformedRequest() {
-			defer v.session.Wasted(conn.MalformedCost)
+			defer v.clientSession.Wasted(conn.MalformedCost)
 		}
 		v.writeError(pr)
 		return
@@ -175,29 +175,29 @@ func (v *requestState) validateAndRoute() *errorResponse {
 	r := v.clientRequest
 	if r.TLS != nil && !v.proxy.certs.canCoalesceConnection(canonicalHost(r.TLS.ServerName), v.host) {
 		return &errorResponse{
-			status: http.StatusMisdirectedRequest, cause: "misdirected",
+			status: http.StatusMisdirectedRequest, causeLabel: "misdirected",
 			message: fmt.Sprintf("The request is for the host %q, but the connection was opened for %q.", truncateForDisplay(v.host), r.TLS.ServerName),
 			remedy:  "Open a separate connection for each host.",
 		}
 	}
-	if v.excludingRule != "" {
-		return v.proxy.residencyError(r, v.host, v.excludingRule)
+	if v.excludingResidencyRule != "" {
+		return v.proxy.residencyError(r, v.host, v.excludingResidencyRule)
 	}
 	if r.Method == http.MethodConnect && len(r.Header[pseudoHeaderProtocol]) > 0 || r.ProtoMajor == 3 && r.Proto != "HTTP/3.0" {
 		return &errorResponse{
-			status: http.StatusNotImplemented, cause: "protocol",
+			status: http.StatusNotImplemented, causeLabel: "protocol",
 			message: "The protocol requested with CONNECT is not supported.", remedy: "Only WebSocket is supported.",
 		}
 	}
 	if r.Method == http.MethodConnect {
 		return &errorResponse{
-			status: http.StatusMethodNotAllowed, cause: "method", allowedMethods: allowHeaderValue,
+			status: http.StatusMethodNotAllowed, causeLabel: "method", allowedMethods: allowHeaderValue,
 			message: "The CONNECT method is not supported.", remedy: "Use another method.",
 		}
 	}
-	if why := checkHeaderLimits(r); why != "" {
+	if message := checkHeaderLimits(r); message != "" {
 		return &errorResponse{
-			status: http.StatusRequestHeaderFieldsTooLarge, cause: "header", message: "The request has " + why + ".",
+			status: http.StatusRequestHeaderFieldsTooLarge, causeLabel: "header", message: message,
 			remedy: "Send fewer or smaller headers. In a browser, delete the cookies for this site.",
 		}
 	}
@@ -206,22 +206,22 @@ func (v *requestState) validateAndRoute() *errorResponse {
 		path = "/"
 	}
 	if path[0] != '/' {
-		return &errorResponse{status: http.StatusBadRequest, cause: "path", message: "The path of the request does not start with a slash."}
+		return &errorResponse{status: http.StatusBadRequest, causeLabel: "path", message: "The path of the request does not start with a slash."}
 	}
 	v.fn = v.lookupFunction(path)
 	if v.fn == nil {
 		if err := checkHost(v.host); err != nil {
-			return &errorResponse{status: http.StatusBadRequest, cause: "host", message: "The Host header is invalid: " + err.Error() + "."}
+			return &errorResponse{status: http.StatusBadRequest, causeLabel: "host", message: "The Host header is invalid: " + err.Error() + "."}
 		}
 		return &errorResponse{
-			status: http.StatusNotFound, cause: "unknown",
+			status: http.StatusNotFound, causeLabel: "unknown",
 			message: fmt.Sprintf("No function is routed to %q.", truncateForDisplay(v.host+path)),
 			remedy:  "Check the address. If you just deployed it, check the [[route]] of its manifest: `perigee ls` shows the routes.",
 		}
 	}
 	if v.redirectToHTTPS && v.meta.scheme == "http" {
 		return &errorResponse{
-			status: http.StatusPermanentRedirect, cause: "plain", location: v.proxy.httpsURL(r, v.host),
+			status: http.StatusPermanentRedirect, causeLabel: "plain", location: v.proxy.httpsURL(r, v.host),
 			message: fmt.Sprintf("%q is served over https.", truncateForDisplay(v.host)),
 		}
 	}
@@ -249,7 +249,7 @@ func (v *requestState) setFunction(view *perigee.View, fn *perigee.Function) {
 // HTTP, or over a TLS connection opened before the policy changed.
 func (p *Proxy) residencyError(r *http.Request, host, rule string) *errorResponse {
 	pr := &errorResponse{
-		status: http.StatusMisdirectedRequest, cause: "residency", rule: rule,
+		status: http.StatusMisdirectedRequest, causeLabel: "residency", responsibleRule: rule,
 		message: fmt.Sprintf("This node, in %s, may not see requests for %q.", p.cfg.Region, truncateForDisplay(host)),
 		remedy:  "Use https: encrypted connections are passed through to a permitted node.",
 	}
@@ -311,19 +311,19 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		v.upgrade.handshakeDeadline = v.startedAt.Add(cmp.Or(limit, defaultUpgradeTimeout))
 		v.upgrade.idleTimeout = v.proxy.cfg.IdleTimeout
 		if r.ProtoMajor < 3 { // a QUIC connection cannot outlast IdleTimeout
-			v.upgrade.idleTimeout = max(v.upgrade.idleTimeout, cmp.Or(limit, unlimitedTimeout))
+			v.upgrade.idleTimeout = max(v.upgrade.idleTimeout, cmp.Or(limit, effectivelyNoTimeout))
 		}
 		ctx, v.upgrade.stopHandshakeTimer, end = withHandshakeTimeout(ctx, time.Until(v.upgrade.handshakeDeadline))
 		v.upgrade.tunnel.cancel, cancel = end, func() { end(nil) }
 	case limit > 0:
-		v.stall.idleCtx, cancel = withIdleTimeout(ctx, limit-time.Since(v.startedAt), limit)
-		ctx = v.stall.idleCtx
+		v.stallGuard.idleCtx, cancel = withIdleTimeout(ctx, limit-time.Since(v.startedAt), limit)
+		ctx = v.stallGuard.idleCtx
 	}
 	defer cancel()
 
 	asked, query := extractSteering(r.Header, r.URL.RawQuery)
 	var pr *errorResponse
-	if v.steer, pr = resolveSteering(asked, v.fn, v.proxy.cfg.Steer); pr != nil {
+	if v.regionSteering, pr = resolveSteering(asked, v.fn, v.proxy.cfg.Steer); pr != nil {
 		v.writeError(pr)
 		return
 	}
@@ -376,7 +376,7 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 func (v *requestState) finishResponse() {
 	v.response.WriteHeader(http.StatusOK)
 	stripForbiddenResponseTrailers(v.response.Header())
-	if v.receiptPending && v.response.status != http.StatusSwitchingProtocols && v.response.contentLength < 0 && !v.response.bodiless {
+	if v.receiptNeedsTrailer && v.response.status != http.StatusSwitchingProtocols && v.response.contentLength < 0 && !v.response.mustOmitBody {
 		v.response.Header()[http.TrailerPrefix+ReceiptHeader] = []string{v.receipt.Format(v.receiptLevel)}
 	}
 	switch {
@@ -384,7 +384,7 @@ func (v *requestState) finishResponse() {
 		v.err = v.response.headerErr
 		problem := errorResponseFor(v.err, v.fn)
 		v.writeError(&problem)
-	case v.response.truncated():
+	case v.response.isBodyTruncated():
 		v.err = errNodeLost
 		v.abortResponse()
 	case v.response.closeEncoder() != nil:
@@ -405,14 +405,14 @@ func (v *requestState) abortResponse() {
 // writeError sends an error response, unless the client has disconnected.
 func (v *requestState) writeError(pr *errorResponse) {
 	if v.err == nil {
-		v.err = rejectionCauseError(pr.cause)
+		v.err = rejectionCauseError(pr.causeLabel)
 	}
-	v.proxy.metrics.refusals.WithLabelValues(pr.cause).Inc()
+	v.proxy.metrics.gatewayErrorResponses.WithLabelValues(pr.causeLabel).Inc()
 	if pr.status == statusClientClosedRequest {
 		v.response.status = statusClientClosedRequest
 		panic(http.ErrAbortHandler)
 	}
-	v.response.reset()
+	v.response.discardHeaders()
 	body := pr.render(v.response.Header(), v.clientRequest.Header["Accept"], v.meta.id)
 	addCORSHeaders(v.response.Header(), v.clientRequest.Header.Get("Origin"))
 	v.response.WriteHeader(pr.status)
@@ -434,7 +434,7 @@ func (v *requestState) recordResult(r Result) {
 
 // formatReceipt returns the receipt for the response header and notes whether a trailer must update it.
 func (v *requestState) formatReceipt() string {
-	v.receiptPending = v.receiptLevel == ReceiptFull && v.receipt.Partial
+	v.receiptNeedsTrailer = v.receiptLevel == ReceiptFull && v.receipt.Partial
 	return v.receipt.Format(v.receiptLevel)
 }
 
@@ -445,10 +445,10 @@ func (v *requestState) discardUnreadBody(w http.ResponseWriter) {
 	if !v.mustDrainBody || v.body.atEOF() {
 		return
 	}
-	v.stall.setFinalReadDeadline(unreadBodyTimeout)
+	v.stallGuard.setFinalReadDeadline(unreadBodyTimeout)
 	if v.body.state() == bodyUnread && v.clientRequest.Header.Get("Expect") != "" || !v.body.drain() { // the client sends no body without a 100 Continue
 		closeConnAfterResponse(w)
-		v.session.Linger()
+		v.clientSession.Linger()
 	}
 }
 
@@ -465,12 +465,12 @@ func (v *requestState) cleanUpAndLog() {
 		v.proxy.closeWebSocket(v.upgrade) // no other goroutine writes after this
 	}
 	if !v.body.atEOF() {
-		v.stall.setFinalReadDeadline(lingerTimeout)
+		v.stallGuard.setFinalReadDeadline(lingerTimeout)
 	}
 	v.response.releaseEncoder()
-	v.stall.extendWriteDeadline() // covers net/http's final flush
+	v.stallGuard.extendWriteDeadline() // covers net/http's final flush
 	p, elapsed := v.proxy, time.Since(v.startedAt)
-	v.session.Ended(v.clientRequest, v.startedAt.Add(elapsed))
+	v.clientSession.Ended(v.clientRequest, v.startedAt.Add(elapsed))
 	if v.response.status == 0 { // the handler is panicking
 		v.response.status = http.StatusInternalServerError
 	}
@@ -482,7 +482,7 @@ func (v *requestState) cleanUpAndLog() {
 	}
 	p.metrics.inFlight.Dec()
 	if v.clientRequest.ProtoMajor > 1 && v.clientRequest.Context().Err() != nil {
-		v.session.Wasted(1)
+		v.clientSession.Wasted(1)
 	}
 	p.metrics.observeRequest(v.response.status, v.receipt.Start, v.runLocation, elapsed)
 	if v.cacheResult != "" {

@@ -346,10 +346,10 @@ func TestPanicOfAnInvoker(t *testing.T) {
 		p.ServeHTTP(httptest.NewRecorder(), request("GET", "/", nil))
 	}()
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_requests_total", "5xx"), 1)
-	p.clientGate.close()
+	p.clientRequestGate.close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if err := p.clientGate.wait(ctx); err != nil {
+	if err := p.clientRequestGate.wait(ctx); err != nil {
 		t.Error("the gate still counts it")
 	}
 }
@@ -376,7 +376,7 @@ func counter(t *testing.T, p *Proxy, name, label string) (sum float64) {
 func metricsText(p *Proxy) string {
 	reg := prometheus.NewPedanticRegistry()
 	m := p.metrics
-	reg.MustRegister(m.requests, m.requestDuration, m.sentHops, m.servedHops, m.refusals, m.retries, m.hedges, m.certRequests, m.inFlight, m.refusedConns, m.droppedLogLines, m.compressedResponses, m.openWebSockets)
+	reg.MustRegister(m.requests, m.requestDuration, m.requestsForwardedToPeers, m.requestsServedForPeers, m.gatewayErrorResponses, m.retries, m.hedgedRequests, m.certRequests, m.inFlight, m.refusedConns, m.droppedLogLines, m.compressedResponses, m.openWebSockets)
 	rec := httptest.NewRecorder()
 	promhttp.HandlerFor(reg, promhttp.HandlerOpts{}).ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 	return rec.Body.String()

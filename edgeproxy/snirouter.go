@@ -21,7 +21,7 @@ type sniRouter struct {
 	clientHelloTimeout time.Duration // timeout for the ClientHello
 
 	startOnce  sync.Once
-	conns      chan net.Conn // never closed
+	conns      chan net.Conn // connections waiting for Accept; the channel is never closed
 	closed     atomic.Bool   // accepting has stopped
 	acceptErrs chan error    // errors from the underlying Accept; never closed
 	ctx        context.Context

@@ -93,7 +93,7 @@ func (v *requestState) recordSpan(elapsed time.Duration) {
 			slog.String("perigee.reason", v.receipt.Reason), slog.Int("perigee.tries", v.attempts),
 		},
 	}
-	if v.excludingRule == "" {
+	if v.excludingResidencyRule == "" {
 		s.Attributes = append(s.Attributes, slog.String("url.path", truncateBytes(v.clientRequest.URL.EscapedPath(), maxLoggedValueBytes)))
 	}
 	if v.fn != nil {

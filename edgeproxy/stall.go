@@ -48,7 +48,7 @@ type stallGuard struct {
 	mu                    sync.Mutex // guards the read state, because other goroutines may read the body
 	readDeadlineSetAt     time.Time
 	readDeadlineShortened bool // the read deadline is sooner than the full timeout
-	bodyAbandoned         bool
+	bodyLeftUnread        bool
 	reading               bool // a read is in progress
 	readsAborted          bool // reads were aborted by abortReads
 	readInterrupted       bool // abortReads interrupted a read in progress
@@ -114,9 +114,9 @@ func (s *stallGuard) extendWriteDeadline() {
 	}
 }
 
-// beforeRead extends the read deadline like extendWriteDeadline, but by at most patience. The first HTTP/1 read
-// may write a 100 Continue, so it also renews the write deadline left by an earlier request. It returns false if
-// reads were aborted.
+// beforeRead extends the read deadline like extendWriteDeadline, but by at most maxWait. The first HTTP/1 read may
+// write a 100 Continue, so it also renews the write deadline left by an earlier request. It returns false if reads were
+// aborted.
 func (s *stallGuard) beforeRead(first bool, maxWait time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,10 +125,10 @@ func (s *stallGuard) beforeRead(first bool, maxWait time.Duration) bool {
 	}
 	s.reading = true
 	now := time.Now()
-	if first && s.isHTTP1 && s.writeDeadliner != nil && !s.bodyAbandoned {
+	if first && s.isHTTP1 && s.writeDeadliner != nil && !s.bodyLeftUnread {
 		_ = s.writeDeadliner.SetWriteDeadline(now.Add(s.timeout)) // on failure, Read fails too
 	}
-	if !s.bodyAbandoned && (now.Sub(s.readDeadlineSetAt) > s.timeout/4 || maxWait < s.timeout) {
+	if !s.bodyLeftUnread && (now.Sub(s.readDeadlineSetAt) > s.timeout/4 || maxWait < s.timeout) {
 		s.readDeadlineSetAt, s.readDeadlineShortened = now, maxWait < s.timeout
 		_ = s.readDeadliner.SetReadDeadline(now.Add(min(s.timeout, maxWait))) // on failure, Read fails too
 	}
@@ -151,7 +151,7 @@ func (s *stallGuard) abortReads() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.readsAborted, s.readInterrupted = true, s.readInterrupted || s.reading
-	if s.reading && !s.bodyAbandoned { // otherwise net/http's background read would treat the deadline as a disconnect
+	if s.reading && !s.bodyLeftUnread { // otherwise net/http's background read would treat the deadline as a disconnect
 		_ = s.readDeadliner.SetReadDeadline(expiredDeadline) // fails on closed connections
 	}
 }
@@ -163,7 +163,7 @@ func (s *stallGuard) resetReadDeadline() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.bodyAbandoned && !s.readsAborted && s.readDeadlineShortened {
+	if !s.bodyLeftUnread && !s.readsAborted && s.readDeadlineShortened {
 		s.readDeadlineShortened = false
 		s.readDeadlineSetAt = time.Now()
 		_ = s.readDeadliner.SetReadDeadline(s.readDeadlineSetAt.Add(s.timeout)) // fails on closed connections
@@ -192,7 +192,7 @@ func (s *stallGuard) clearReadDeadline() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.bodyAbandoned {
+	if !s.bodyLeftUnread {
 		_ = s.readDeadliner.SetReadDeadline(time.Time{}) // fails on closed connections
 		s.readDeadlineSetAt, s.readDeadlineShortened = time.Time{}, false
 	}
@@ -205,6 +205,6 @@ func (s *stallGuard) setFinalReadDeadline(after time.Duration) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.bodyAbandoned = true
+	s.bodyLeftUnread = true
 	_ = s.readDeadliner.SetReadDeadline(time.Now().Add(after)) // fails on closed connections
 }

@@ -33,12 +33,12 @@ func (p *Proxy) ServeFunction(w http.ResponseWriter, r *http.Request, t Target) 
 }
 
 // isTrigger reports whether a trigger addressed the request to its function.
-func (v *requestState) isTrigger() bool { return v.target != nil && v.meta.trigger != "" }
+func (v *requestState) isTrigger() bool { return v.targetFunction != nil && v.meta.triggerKind != "" }
 
 // lookupFunction returns the function that handles the request, or nil.
 func (v *requestState) lookupFunction(path string) *perigee.Function {
-	if v.target != nil {
-		return v.view.Desired.Functions[v.target.Function]
+	if v.targetFunction != nil {
+		return v.view.Desired.Functions[v.targetFunction.Function]
 	}
 	return v.view.Desired.Lookup(v.host, path)
 }
@@ -47,8 +47,8 @@ func (v *requestState) lookupFunction(path string) *perigee.Function {
 func (v *requestState) findExcludingResidencyRule(view *perigee.View) (rule string) {
 	if !v.isTrigger() {
 		rule, _ = v.proxy.mayTerminateTLS(view, v.host)
-	} else if fn := view.Desired.Functions[v.target.Function]; fn != nil {
-		rule, _ = placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, v.proxy.ownClaims(view), view.Desired.Regions)
+	} else if fn := view.Desired.Functions[v.targetFunction.Function]; fn != nil {
+		rule, _ = placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, v.proxy.ownCertificateClaims(view), view.Desired.Regions)
 	}
 	return rule
 }
@@ -60,12 +60,12 @@ func (v *requestState) serveTrigger(w http.ResponseWriter) {
 	switch {
 	case fn == nil:
 		v.writeError(&errorResponse{
-			status: http.StatusServiceUnavailable, cause: "unknown", retryAfter: time.Second,
-			message: fmt.Sprintf("The function %q is not deployed.", v.target.Function),
+			status: http.StatusServiceUnavailable, causeLabel: "unknown", retryAfter: time.Second,
+			message: fmt.Sprintf("The function %q is not deployed.", v.targetFunction.Function),
 		})
-	case v.excludingRule != "":
+	case v.excludingResidencyRule != "":
 		v.writeError(&errorResponse{
-			status: http.StatusServiceUnavailable, cause: "residency", rule: v.excludingRule,
+			status: http.StatusServiceUnavailable, causeLabel: "residency", responsibleRule: v.excludingResidencyRule,
 			message: fmt.Sprintf("This node, in %s, may not see requests for %q.", v.proxy.cfg.Region, fn.Name),
 			remedy:  "Send the request through a node that the function's residency allows.",
 		})
@@ -77,12 +77,12 @@ func (v *requestState) serveTrigger(w http.ResponseWriter) {
 
 // nodesWithRejectedRevision returns the nodes that run a revision which the target does not accept, or nil.
 func (v *requestState) nodesWithRejectedRevision() map[perigee.NodeID]bool {
-	if v.target == nil || v.target.Accepts == nil || v.rollout == nil && v.target.Accepts(&v.fn.Live.Manifest) {
+	if v.targetFunction == nil || v.targetFunction.Accepts == nil || v.rollout == nil && v.targetFunction.Accepts(&v.fn.Live.Manifest) {
 		return nil
 	}
 	nodes := map[perigee.NodeID]bool{}
 	for id, p := range v.view.Observed.Nodes {
-		if fn := v.rollout.On(v.fn, p); fn != nil && !v.target.Accepts(&fn.Live.Manifest) {
+		if fn := v.rollout.On(v.fn, p); fn != nil && !v.targetFunction.Accepts(&fn.Live.Manifest) {
 			nodes[id] = true
 		}
 	}

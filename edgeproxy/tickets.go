@@ -5,12 +5,12 @@ import (
 	"sync"
 )
 
-// maxTicketConfigs limits the number of cached TLS configurations, which are cheap to recreate.
-const maxTicketConfigs = 1024
+// maxSessionTicketConfigs limits the number of cached TLS configurations, which are cheap to recreate.
+const maxSessionTicketConfigs = 1024
 
-// ticketConfigs caches a TLS configuration for each set of cluster-wide session ticket keys, so that clients can resume
-// a session on any node.
-type ticketConfigs struct {
+// sessionTicketConfigCache caches a TLS configuration for each set of cluster-wide session ticket keys, so that clients
+// can resume a session on any node.
+type sessionTicketConfigCache struct {
 	base *tls.Config
 	keys func(host string) [][32]byte
 
@@ -23,13 +23,13 @@ func (p *Proxy) withSessionTickets(base *tls.Config) *tls.Config {
 	if p.cfg.TicketKeys == nil {
 		return base
 	}
-	t := &ticketConfigs{base: base.Clone(), keys: p.cfg.TicketKeys, byKeys: map[[32]byte]*tls.Config{}}
+	t := &sessionTicketConfigCache{base: base.Clone(), keys: p.cfg.TicketKeys, byKeys: map[[32]byte]*tls.Config{}}
 	base.GetConfigForClient = t.forClient
 	return base
 }
 
 // forClient implements tls.Config.GetConfigForClient. It returns nil to keep the base configuration.
-func (t *ticketConfigs) forClient(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+func (t *sessionTicketConfigCache) forClient(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	keys := t.keys(canonicalHost(hello.ServerName))
 	if len(keys) == 0 {
 		return nil, nil
@@ -38,7 +38,7 @@ func (t *ticketConfigs) forClient(hello *tls.ClientHelloInfo) (*tls.Config, erro
 	defer t.mu.Unlock()
 	c := t.byKeys[keys[0]]
 	if c == nil {
-		if len(t.byKeys) >= maxTicketConfigs {
+		if len(t.byKeys) >= maxSessionTicketConfigs {
 			clear(t.byKeys)
 		}
 		c = t.base.Clone()

@@ -81,15 +81,15 @@ func TestTickets(t *testing.T) {
 // TestTicketConfigs keeps a bounded number of configurations, one for each set of keys.
 func TestTicketConfigs(t *testing.T) {
 	keys := [][32]byte{{1}}
-	c := &ticketConfigs{base: &tls.Config{}, keys: func(string) [][32]byte { return keys }, byKeys: map[[32]byte]*tls.Config{}}
+	c := &sessionTicketConfigCache{base: &tls.Config{}, keys: func(string) [][32]byte { return keys }, byKeys: map[[32]byte]*tls.Config{}}
 	one, _ := c.forClient(&tls.ClientHelloInfo{})
 	two, _ := c.forClient(&tls.ClientHelloInfo{})
 	equal(t, "made once", one == two, true)
-	for i := range 3 * maxTicketConfigs {
+	for i := range 3 * maxSessionTicketConfigs {
 		keys = [][32]byte{{byte(i), byte(i >> 8), 1}}
 		_, _ = c.forClient(&tls.ClientHelloInfo{})
 	}
-	if len(c.byKeys) > maxTicketConfigs {
+	if len(c.byKeys) > maxSessionTicketConfigs {
 		t.Errorf("%d configurations", len(c.byKeys))
 	}
 }

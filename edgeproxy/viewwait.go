@@ -28,11 +28,11 @@ func (v *requestState) awaitViewUpdate(ctx context.Context) bool {
 			return false
 		}
 		if fn != was {
-			if v.excludingRule = v.findExcludingResidencyRule(view); v.excludingRule != "" {
+			if v.excludingResidencyRule = v.findExcludingResidencyRule(view); v.excludingResidencyRule != "" {
 				return false
 			}
 			v.setFunction(view, fn)
-			v.routing = v.proxy.routes.getOrCreate(v.fn, v.view.Desired.Functions)
+			v.functionRouting = v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions)
 			return true
 		}
 		select {

@@ -46,7 +46,7 @@ func frameHeaderSize(b []byte) int {
 		n += 8
 	}
 	if b[1]&0x80 != 0 {
-		n += 4 // the mask
+		n += 4 // a masked frame has a 4-byte masking key
 	}
 	return n
 }

@@ -50,8 +50,8 @@ type webSocketUpgrade struct {
 // defaultUpgradeTimeout is the WebSocket handshake timeout for functions that have no timeout.
 const defaultUpgradeTimeout = time.Minute
 
-// unlimitedTimeout is longer than any process runs.
-const unlimitedTimeout = 1000 * 24 * time.Hour
+// effectivelyNoTimeout is longer than any process runs.
+const effectivelyNoTimeout = 1000 * 24 * time.Hour
 
 // parseWebSocketUpgrade detects a WebSocket handshake and returns the normalized request. The upgrade is nil if
 // none was requested or it is unsupported, since servers may ignore Upgrade.
@@ -91,7 +91,7 @@ func parseWebSocketUpgrade(w http.ResponseWriter, r *http.Request) (*http.Reques
 // addUpgradeHeaders turns an outgoing request into a WebSocket upgrade request.
 func (u *webSocketUpgrade) addUpgradeHeaders(out *http.Request) {
 	for _, name := range []string{"Sec-Websocket-Key", "Content-Length"} {
-		delete(out.Header, name) // specific to the client's connection
+		delete(out.Header, name) // these headers apply only to the client's own connection
 	}
 	out.Header["Upgrade"] = []string{protocolWebSocket}
 	out.ContentLength = -1
@@ -111,7 +111,7 @@ func (u *webSocketUpgrade) completeHandshake(w http.ResponseWriter) (http.Respon
 	}
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		return w, fmt.Errorf("take over the connection: %w", err)
+		return w, fmt.Errorf("hijack the connection for a WebSocket: %w", err)
 	}
 	u.conn, u.src = conn, buffered.Reader
 	_ = conn.SetDeadline(time.Time{}) // on failure, Write fails too

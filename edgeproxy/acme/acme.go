@@ -31,7 +31,7 @@ const Protocol = acmez.ACMETLS1Protocol
 // Config identifies the CA. It must not be modified after New. Its JSON form can be passed to another issuing node, and
 // must be kept secret.
 type Config struct {
-	Directory string `json:"directory"`       // URL; required
+	Directory string `json:"directory"`       // URL of the CA's ACME directory; required
 	Email     string `json:"email,omitempty"` // optional contact address
 	EABKey    string `json:"-"`               // key ID for external account binding, if any
 	EABMAC    string `json:"-"`               // MAC key for external account binding, base64url; needed only to register
@@ -103,7 +103,7 @@ func New(cfg Config) (*Client, error) {
 // Account holds the credentials of an ACME account. It must be kept secret.
 type Account struct {
 	URL  string `json:"url"`
-	Key  []byte `json:"key"`            // PKCS #8
+	Key  []byte `json:"key"`            // the account's private key, in PKCS #8 format
 	Next []byte `json:"next,omitempty"` // PKCS #8; the new key of a rollover, which the CA may already have
 	CA   Config `json:"ca"`             // the CA that the account belongs to
 }
@@ -120,7 +120,7 @@ func (c *Client) Register(ctx context.Context) (*Account, error) {
 	}
 	if c.cfg.EABKey != "" {
 		if err := a.SetExternalAccountBinding(ctx, c.httpALPNClient.Client, rfc8555.EAB{KeyID: c.cfg.EABKey, MACKey: c.cfg.EABMAC}); err != nil {
-			return nil, fmt.Errorf("bind the new account at %s to key %s: %w", c.cfg.Directory, c.cfg.EABKey, err)
+			return nil, fmt.Errorf("create an ACME account at %s with external account binding key %s: %w", c.cfg.Directory, c.cfg.EABKey, err)
 		}
 	}
 	ctx, retryAfter := withRetryAfterRecorder(ctx)
@@ -184,7 +184,7 @@ func Refused(err error) bool {
 func (a *Account) toLibraryAccount(der []byte) (rfc8555.Account, error) {
 	key, err := x509.ParsePKCS8PrivateKey(der)
 	if err != nil {
-		return rfc8555.Account{}, fmt.Errorf("key of account %s: %w", a.URL, err)
+		return rfc8555.Account{}, fmt.Errorf("parse the key of ACME account %s: %w", a.URL, err)
 	}
 	signer, ok := key.(*ecdsa.PrivateKey)
 	if !ok {

@@ -11,10 +11,10 @@ import (
 // DNS configures a name server that accepts dynamic updates (RFC 2136) signed with TSIG (RFC 8945). BIND, Knot,
 // PowerDNS and many DNS providers support them.
 type DNS struct {
-	Server    string // "HOST:PORT"
+	Server    string // "HOST:PORT" of the name server
 	KeyName   string
 	Algorithm string   // for example "hmac-sha256"
-	Key       string   // base64
+	Key       string   // the TSIG secret, in base64
 	Resolvers []string // "HOST:PORT" of servers for propagation checks; default: the authoritative servers
 }
 

@@ -29,20 +29,20 @@ type Key struct {
 	Revision perigee.RevisionID // each revision starts with an empty cache
 	Scheme   string
 	Host     string // lower case, without port or trailing dot
-	Port     string // as the client sent it; "" = none
+	Port     string // port in the client's Host header; "" if there is none
 	Target   string // path and query, as the client sent them
 }
 
 // variantSet holds all variants for a key. It is immutable and is replaced on update.
 type variantSet struct {
-	variants        []*Entry // newest first
-	noCollapseUntil time.Time
+	variants                []*Entry // newest first
+	collapsingDisabledUntil time.Time
 }
 
 const (
-	maxVariants          = 64               // per key; the oldest are evicted
-	entryOverheadBytes   = 512              // approximate overhead of an entry, in bytes
-	collapseDisabledTime = 30 * time.Second // how long request collapsing is disabled after an uncacheable response
+	maxVariantsPerKey          = 64               // maximum cached responses per key; the oldest are evicted
+	entryOverheadBytes         = 512              // approximate overhead of an entry, in bytes
+	collapsingDisabledDuration = 30 * time.Second // how long request collapsing is disabled after an uncacheable response
 )
 
 // Cache is the in-memory response cache of one gateway.
@@ -50,9 +50,9 @@ type Cache struct {
 	store    *otter.Cache[Key, *variantSet]
 	maxBytes int64
 
-	mu          sync.RWMutex // read-locked while storing, write-locked to record an invalidation
-	purged      invalidationLog[perigee.PurgeMatch]
-	invalidated invalidationLog[Key] // invalidations caused by unsafe methods
+	mu              sync.RWMutex // read-locked while storing, write-locked to record an invalidation
+	purgeLog        invalidationLog[perigee.PurgeMatch]
+	unsafeMethodLog invalidationLog[Key] // invalidations caused by unsafe methods
 }
 
 // New returns a Cache limited to the given size, including per-entry overhead.
@@ -99,14 +99,14 @@ func (c *Cache) Store(k Key, e *Entry) bool {
 	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if c.purged.invalidatedSince(e.requestedAt, e.purgeKeys(k)...) || c.invalidated.invalidatedSince(e.requestedAt, k) {
+	if c.purgeLog.invalidatedSince(e.requestedAt, e.purgeKeys(k)...) || c.unsafeMethodLog.invalidatedSince(e.requestedAt, k) {
 		return false
 	}
 	c.store.Compute(k, func(old *variantSet, _ bool) (*variantSet, otter.ComputeOp) {
 		r := &variantSet{variants: []*Entry{e}}
 		if old != nil {
 			for _, o := range old.variants {
-				if !o.sameVariant(e) && len(r.variants) < maxVariants {
+				if !o.sameVariant(e) && len(r.variants) < maxVariantsPerKey {
 					r.variants = append(r.variants, o)
 				}
 			}
@@ -122,7 +122,7 @@ func (c *Cache) Drop(k Key, e *Entry) {
 		if !ok || !slices.Contains(old.variants, e) {
 			return old, otter.CancelOp
 		}
-		r := &variantSet{noCollapseUntil: old.noCollapseUntil}
+		r := &variantSet{collapsingDisabledUntil: old.collapsingDisabledUntil}
 		for _, o := range old.variants {
 			if o != e {
 				r.variants = append(r.variants, o)
@@ -135,7 +135,7 @@ func (c *Cache) Drop(k Key, e *Entry) {
 // Alone marks a key as uncacheable, which temporarily disables request collapsing for it.
 func (c *Cache) Alone(k Key, now time.Time) {
 	c.store.Compute(k, func(old *variantSet, _ bool) (*variantSet, otter.ComputeOp) {
-		r := &variantSet{noCollapseUntil: now.Add(collapseDisabledTime)}
+		r := &variantSet{collapsingDisabledUntil: now.Add(collapsingDisabledDuration)}
 		if old != nil {
 			r.variants = old.variants
 		}
@@ -147,7 +147,7 @@ func (c *Cache) Alone(k Key, now time.Time) {
 // will not be stored.
 func (c *Cache) Changed(k Key, now time.Time) {
 	c.mu.Lock()
-	c.invalidated.set(k, now)
+	c.unsafeMethodLog.set(k, now)
 	c.mu.Unlock()
 	c.store.Invalidate(k)
 }
@@ -164,7 +164,7 @@ func (c *Cache) Functions() map[string]bool {
 // Purge drops the matching entries. Matching responses to requests already in flight will not be stored.
 func (c *Cache) Purge(m perigee.PurgeMatch, now time.Time) {
 	c.mu.Lock()
-	c.purged.set(m, now)
+	c.purgeLog.set(m, now)
 	c.mu.Unlock()
 	for k, r := range c.store.All() {
 		for _, e := range r.variants {
@@ -183,10 +183,10 @@ type invalidationLog[K comparable] struct {
 	allInvalidatedAt time.Time
 }
 
-const maxInvalidations = 8192
+const maxInvalidationLogEntries = 8192
 
 func (m *invalidationLog[K]) set(k K, now time.Time) {
-	if len(m.invalidatedAt) >= maxInvalidations {
+	if len(m.invalidatedAt) >= maxInvalidationLogEntries {
 		for _, t := range m.invalidatedAt {
 			if t.After(m.allInvalidatedAt) {
 				m.allInvalidatedAt = t

@@ -126,7 +126,7 @@ func TestKeptToCheck(t *testing.T) {
 	for _, lines := range []string{"Cache-Control: no-cache\nEtag: \"a\"", "Cache-Control: max-age=0\nLast-Modified: " + date(-time.Hour), "Cache-Control: max-age=0, stale-while-revalidate=5"} {
 		c := New(1 << 20)
 		c.Store(key, stored(t, bare, exchange(200, strings.Split(lines, "\n")...)))
-		if p := c.Plan(key, nil, emptyControl(), epoch.Add(time.Second)); p.Use != Check && p.Use != Renew {
+		if p := c.Plan(key, nil, emptyCacheControl(), epoch.Add(time.Second)); p.Use != Check && p.Use != Renew {
 			t.Errorf("%q: %+v", lines, p)
 		}
 	}
@@ -183,7 +183,7 @@ func TestVariants(t *testing.T) {
 	c := New(1 << 20)
 	r := Rules{Cookies: perigee.CookiesBypass, Keyed: []string{"X-Key"}}
 	ask := func(lines ...string) string {
-		if p := c.Plan(key, header(lines...), emptyControl(), epoch); p.Entry != nil {
+		if p := c.Plan(key, header(lines...), emptyCacheControl(), epoch); p.Entry != nil {
 			return string(p.Entry.Body)
 		} else {
 			return p.Why
@@ -206,13 +206,13 @@ func TestVariants(t *testing.T) {
 			t.Errorf("%q: %s, want %s", q.lines, got, q.want)
 		}
 	}
-	for i := range 3 * maxVariants {
+	for i := range 3 * maxVariantsPerKey {
 		x := exchange(200, "Cache-Control: max-age=60", "Vary: a")
 		x.Request = header(fmt.Sprint("A: ", i))
 		e, _ := r.Judge(x)
 		c.Store(key, e)
 	}
-	if res, _ := c.store.GetIfPresent(key); len(res.variants) != maxVariants {
+	if res, _ := c.store.GetIfPresent(key); len(res.variants) != maxVariantsPerKey {
 		t.Errorf("%d variants", len(res.variants))
 	}
 }
@@ -256,7 +256,7 @@ func TestEnds(t *testing.T) {
 		"all":              {func(c *Cache, at time.Time) { c.Purge(perigee.PurgeMatch{}, at) }, true},
 		"changed":          {func(c *Cache, at time.Time) { c.Changed(key, at) }, true},
 		"too many marks": {func(c *Cache, at time.Time) {
-			for i := range maxInvalidations + 1 {
+			for i := range maxInvalidationLogEntries + 1 {
 				c.Purge(perigee.PurgeMatch{Tag: fmt.Sprint(i)}, at)
 			}
 		}, true},
@@ -267,7 +267,7 @@ func TestEnds(t *testing.T) {
 		if name != "too many marks" {
 			c.Store(key, entry)
 			e.end(c, epoch.Add(time.Second))
-			if gone := c.Plan(key, nil, emptyControl(), epoch).Entry == nil; gone != e.match {
+			if gone := c.Plan(key, nil, emptyCacheControl(), epoch).Entry == nil; gone != e.match {
 				t.Errorf("%s: gone %t", name, gone)
 			}
 		} else {
@@ -295,7 +295,7 @@ func TestBounded(t *testing.T) {
 		k.Target = fmt.Sprint("/", i)
 		e, _ := bare.Judge(exchange(200, "Cache-Control: max-age=60"))
 		c.Store(k, e.WithBody(make([]byte, 4096)))
-		if c.Plan(key, nil, emptyControl(), epoch).Use != Serve {
+		if c.Plan(key, nil, emptyCacheControl(), epoch).Use != Serve {
 			lost++
 			c.Store(key, popular)
 		}
@@ -320,7 +320,7 @@ func FuzzParseControl(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		c := ParseControl([]string{s})
 		for _, d := range []deltaSeconds{c.MaxAge, c.SharedMaxAge, c.StaleIfError, c.StaleWhileRevalidate, c.MinFresh, c.MaxStale} {
-			if d < deltaUnset || d > maxDeltaSeconds {
+			if d < deltaSecondsUnset || d > maxDeltaSeconds {
 				t.Fatalf("%q: %d seconds", s, d)
 			}
 		}
@@ -330,7 +330,7 @@ func FuzzParseControl(f *testing.F) {
 		if !strings.Contains(s, `"`) && !ParseControl([]string{s, "private"}).Private {
 			t.Fatalf("%q hides another line", s)
 		}
-		if p, ok := parseTargetedControl(s); ok && (p.MaxAge < deltaUnset || p.MaxAge > maxDeltaSeconds) {
+		if p, ok := parseCDNCacheControl(s); ok && (p.MaxAge < deltaSecondsUnset || p.MaxAge > maxDeltaSeconds) {
 			t.Fatalf("%q: targeted for %d seconds", s, p.MaxAge)
 		}
 	})

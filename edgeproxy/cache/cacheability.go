@@ -12,14 +12,14 @@ import (
 
 // Rules holds the cache settings from a function's manifest.
 type Rules struct {
-	Cookies    string   // as in perigee.Cache
+	Cookies    string   // how cookies affect caching; see perigee.Cache.Cookies
 	Heuristics bool     // a Last-Modified alone makes a response fresh for a tenth of its age
 	Keyed      []string // canonical names of request headers on which every response varies
 }
 
 // Exchange holds the headers of a request to a function and of its response.
 type Exchange struct {
-	Request  http.Header // as the function saw it
+	Request  http.Header // the request headers that were passed to the function
 	Status   int
 	Response http.Header
 	Asked    time.Time // when the request was sent
@@ -35,12 +35,12 @@ const (
 // Judge decides whether the response to a GET is cacheable (RFC 9111, section 3). It returns either an entry without a
 // body or the reason for not caching.
 func (r *Rules) Judge(x Exchange) (*Entry, string) {
-	h, c := x.Response, responseControl(x.Response)
+	h, c := x.Response, responseCacheControl(x.Response)
 	vary, any := varyHeaderNames(h, r.Keyed)
 	switch {
 	case x.Status == http.StatusPartialContent || x.Status == http.StatusNotModified || x.Status < 200:
 		return nil, "status"
-	case c.MustUnderstand && !isUnderstoodStatus(x.Status):
+	case c.MustUnderstand && !implementsCachingForStatus(x.Status):
 		return nil, "status"
 	case c.NoStore && !c.MustUnderstand:
 		return nil, "no-store"
@@ -56,7 +56,7 @@ func (r *Rules) Judge(x Exchange) (*Entry, string) {
 		return nil, "trailer"
 	}
 	e := &Entry{
-		Status: x.Status, Header: cacheableHeaders(h), tags: tagsOf(h), control: c, requestedAt: x.Asked,
+		Status: x.Status, Header: cacheableHeaders(h), tags: tagsOf(h), cacheControl: c, requestedAt: x.Asked,
 		vary: varyValues(vary, x.Request),
 	}
 	if r.Cookies == perigee.CookiesStrip {
@@ -159,9 +159,9 @@ func varyValues(names []string, request http.Header) []varyValue {
 	return list
 }
 
-// isUnderstoodStatus reports whether this cache implements all caching rules for a status, as must-understand
+// implementsCachingForStatus reports whether this cache implements all caching rules for a status, as must-understand
 // requires.
-func isUnderstoodStatus(status int) bool {
+func implementsCachingForStatus(status int) bool {
 	switch status {
 	case 200, 203, 204, 300, 301, 302, 303, 307, 308, 400, 401, 403, 404, 405, 410, 414, 421, 451, 500, 501, 502, 503, 504:
 		return true
@@ -176,7 +176,7 @@ func explicitLifetime(h http.Header, c Control, answered time.Time) (d time.Dura
 		return c.SharedMaxAge.duration(), true
 	case c.MaxAge.isSet():
 		return c.MaxAge.duration(), true
-	case c.fromTargetedHeader || len(expires) == 0:
+	case c.fromCDNCacheControl || len(expires) == 0:
 		return 0, false
 	default:
 		at, err := http.ParseTime(expires[0])

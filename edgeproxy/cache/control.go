@@ -17,13 +17,13 @@ const (
 	headerCDNCacheControl              = "Cdn-Cache-Control"
 	headerCacheControl                 = "Cache-Control"
 	maxDeltaSeconds                    = math.MaxInt32 // seconds; larger values are clamped (RFC 9111, section 1.2.2)
-	deltaUnset            deltaSeconds = -1
+	deltaSecondsUnset     deltaSeconds = -1
 )
 
-// deltaSeconds is a directive's value in seconds, or deltaUnset if the directive is absent.
+// deltaSeconds is a directive's value in seconds, or deltaSecondsUnset if the directive is absent.
 type deltaSeconds int64
 
-func (d deltaSeconds) isSet() bool             { return d != deltaUnset }
+func (d deltaSeconds) isSet() bool             { return d != deltaSecondsUnset }
 func (d deltaSeconds) duration() time.Duration { return time.Duration(d) * time.Second }
 
 // Control holds the parsed cache directives of a request or response.
@@ -33,19 +33,19 @@ type Control struct {
 
 	MaxAge, SharedMaxAge, StaleWhileRevalidate, StaleIfError, MinFresh, MaxStale deltaSeconds
 
-	fromTargetedHeader bool
+	fromCDNCacheControl bool
 }
 
-// emptyControl returns a Control with no directives.
-func emptyControl() Control {
-	return Control{MaxAge: deltaUnset, SharedMaxAge: deltaUnset, StaleWhileRevalidate: deltaUnset, StaleIfError: deltaUnset, MinFresh: deltaUnset, MaxStale: deltaUnset}
+// emptyCacheControl returns a Control with no directives.
+func emptyCacheControl() Control {
+	return Control{MaxAge: deltaSecondsUnset, SharedMaxAge: deltaSecondsUnset, StaleWhileRevalidate: deltaSecondsUnset, StaleIfError: deltaSecondsUnset, MinFresh: deltaSecondsUnset, MaxStale: deltaSecondsUnset}
 }
 
-// responseControl returns the response directives that apply to this cache.
-func responseControl(h http.Header) Control {
+// responseCacheControl returns the response directives that apply to this cache.
+func responseCacheControl(h http.Header) Control {
 	for _, name := range [...]string{TargetedField, headerCDNCacheControl} {
 		if lines := h[name]; len(lines) > 0 {
-			if c, ok := parseTargetedControl(strings.Join(lines, ", ")); ok {
+			if c, ok := parseCDNCacheControl(strings.Join(lines, ", ")); ok {
 				return c
 			}
 		}
@@ -53,13 +53,13 @@ func responseControl(h http.Header) Control {
 	return ParseControl(h[headerCacheControl])
 }
 
-// parseTargetedControl parses a targeted cache control header. An empty or invalid header is treated as absent.
-func parseTargetedControl(s string) (Control, bool) {
+// parseCDNCacheControl parses a targeted cache control header. An empty or invalid header is treated as absent.
+func parseCDNCacheControl(s string) (Control, bool) {
 	d, err := sfv.ParseDictionary(s)
 	if err != nil || len(d) == 0 {
 		return Control{}, false
 	}
-	c := emptyControl()
+	c := emptyCacheControl()
 	for name, item := range d {
 		value := ""
 		switch item.Kind {
@@ -75,14 +75,14 @@ func parseTargetedControl(s string) (Control, bool) {
 		}
 		c.setDirective(name, value)
 	}
-	c.fromTargetedHeader = true
+	c.fromCDNCacheControl = true
 	return c, true
 }
 
 // ParseControl parses Cache-Control headers. Like other caches, it is lenient: it skips malformed directives and treats
 // an invalid duration as zero. If a directive is repeated, the first occurrence wins.
 func ParseControl(lines []string) Control {
-	c := emptyControl()
+	c := emptyCacheControl()
 	seen := map[string]bool{}
 	for _, line := range lines {
 		for line != "" {

@@ -13,14 +13,14 @@ import (
 // Entry is a cached response.
 type Entry struct {
 	Status int
-	Header http.Header // read-only
-	Body   []byte      // read-only
+	Header http.Header // response headers; must not be modified
+	Body   []byte      // response body; must not be modified
 
-	vary              []varyValue // sorted
+	vary              []varyValue // request headers named by Vary, sorted by name
 	tags              []string
-	control           Control
+	cacheControl      Control
 	requestedAt       time.Time     // when the request was sent to the function
-	initialAge        time.Duration // estimated age at that time
+	initialAge        time.Duration // estimated age of the response at requestedAt
 	freshnessLifetime time.Duration
 	size              int // approximate size in bytes
 }
@@ -33,8 +33,8 @@ const FieldTags = "Cache-Tag"
 
 // Limits on the tags of one response. Tags beyond them are ignored.
 const (
-	maxTags     = 64
-	maxTagBytes = 256
+	maxTagsPerResponse = 64
+	maxTagBytes        = 256
 )
 
 // Age returns how old the response is.
@@ -93,11 +93,11 @@ func (e *Entry) Validators(h http.Header) bool {
 // MayReplaceError reports whether stale-if-error in the response or the request allows serving the entry (RFC 5861,
 // section 4).
 func (e *Entry) MayReplaceError(reqControl Control, now time.Time) bool {
-	if e.control.forbidsStale() {
+	if e.cacheControl.forbidsStale() {
 		return false
 	}
 	staleFor := -e.Left(now)
-	return e.control.StaleIfError.isSet() && staleFor <= e.control.StaleIfError.duration() ||
+	return e.cacheControl.StaleIfError.isSet() && staleFor <= e.cacheControl.StaleIfError.duration() ||
 		reqControl.StaleIfError.isSet() && staleFor <= reqControl.StaleIfError.duration()
 }
 
@@ -106,7 +106,7 @@ func tagsOf(h http.Header) (tags []string) {
 	for _, line := range h[FieldTags] {
 		for tag := range strings.SplitSeq(line, ",") {
 			tag = strings.Trim(tag, " \t")
-			if tag != "" && len(tag) <= maxTagBytes && len(tags) < maxTags && !slices.Contains(tags, tag) {
+			if tag != "" && len(tag) <= maxTagBytes && len(tags) < maxTagsPerResponse && !slices.Contains(tags, tag) {
 				tags = append(tags, tag)
 			}
 		}

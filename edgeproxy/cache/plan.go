@@ -21,8 +21,8 @@ const (
 // Plan is the result of a cache lookup.
 type Plan struct {
 	Use   Use
-	Entry *Entry // nil with Ask and Refuse
-	Why   string // for Ask and Check: the value of fwd in Cache-Status
+	Entry *Entry // the cached response; nil if the action is Ask or Refuse
+	Why   string // why the request goes to the function (the fwd parameter of Cache-Status), if it does
 	Alone bool   // do not collapse requests, because a recent response was uncacheable
 	Group string // requests with the same key and group probably select the same variant
 }
@@ -32,26 +32,26 @@ func (c *Cache) Plan(k Key, h http.Header, reqControl Control, now time.Time) Pl
 	e, r := c.findVariant(k, h)
 	p := Plan{Use: Ask, Why: "uri-miss"}
 	if r != nil {
-		p.Alone, p.Group = r.noCollapseUntil.After(now), r.variantGroup(h)
+		p.Alone, p.Group = r.collapsingDisabledUntil.After(now), r.varyGroupKey(h)
 		if len(r.variants) > 0 {
 			p.Why = "vary-miss"
 		}
 	}
 	switch {
 	case e == nil:
-	case !e.control.NoCache && !reqControl.NoCache && e.isFreshEnough(reqControl, now):
+	case !e.cacheControl.NoCache && !reqControl.NoCache && e.isFreshEnough(reqControl, now):
 		p.Use, p.Entry, p.Why = Serve, e, ""
 	default:
 		p.Use, p.Entry, p.Why = Check, e, "stale"
 		staleFor := -e.Left(now)
 		if staleFor < 0 {
 			p.Why = "request"
-			if e.control.NoCache {
+			if e.cacheControl.NoCache {
 				p.Why = "stale"
 			}
 		}
-		if staleFor >= 0 && !reqControl.Impatient() && !e.control.forbidsStale() &&
-			e.control.StaleWhileRevalidate.isSet() && staleFor <= e.control.StaleWhileRevalidate.duration() {
+		if staleFor >= 0 && !reqControl.Impatient() && !e.cacheControl.forbidsStale() &&
+			e.cacheControl.StaleWhileRevalidate.isSet() && staleFor <= e.cacheControl.StaleWhileRevalidate.duration() {
 			p.Use = Renew
 		}
 	}
@@ -63,7 +63,7 @@ func (c *Cache) Plan(k Key, h http.Header, reqControl Control, now time.Time) Pl
 
 // Shared reports whether an entry fetched for one request also satisfies another, concurrent request.
 func (e *Entry) Shared(h http.Header, reqControl Control, now time.Time) bool {
-	return e.Matches(h) && !e.control.NoCache && e.isFreshEnough(reqControl, now)
+	return e.Matches(h) && !e.cacheControl.NoCache && e.isFreshEnough(reqControl, now)
 }
 
 // Impatient reports whether a request restricts the age of the response.
@@ -80,11 +80,11 @@ func (e *Entry) isFreshEnough(reqControl Control, now time.Time) bool {
 	case left > 0:
 		return true
 	}
-	return reqControl.MaxStale.isSet() && !e.control.forbidsStale() && -left <= reqControl.MaxStale.duration()
+	return reqControl.MaxStale.isSet() && !e.cacheControl.forbidsStale() && -left <= reqControl.MaxStale.duration()
 }
 
-// variantGroup returns a key made of the request headers on which the latest response varied.
-func (r *variantSet) variantGroup(h http.Header) string {
+// varyGroupKey returns a key made of the request headers on which the latest response varied.
+func (r *variantSet) varyGroupKey(h http.Header) string {
 	if len(r.variants) == 0 || len(r.variants[0].vary) == 0 {
 		return ""
 	}

@@ -20,7 +20,7 @@ type Status struct {
 	HasTTL    bool
 	Stored    bool
 	Collapsed bool
-	Detail    string // a token; "" = none
+	Detail    string // the detail parameter of Cache-Status; "" omits it
 }
 
 // String returns the Cache-Status header value.

@@ -9,9 +9,9 @@ import (
 // maxBatchBytes is the number of bytes that can be queued while another batch is being sent.
 const maxBatchBytes = 32 << 10
 
-// maxIdleBuffer is the buffer capacity that an idle connection keeps. It matches the usual size of a write from
+// maxIdleBufferBytes is the buffer capacity that an idle connection keeps. It matches the usual size of a write from
 // net/http.
-const maxIdleBuffer = 4 << 10
+const maxIdleBufferBytes = 4 << 10
 
 // batchWriter coalesces writes to a connection, preserving their order. Everything written while one batch is being
 // sent forms the next batch. Concurrent responses thus share a TLS record and a system call, which dominate their cost.
@@ -72,7 +72,7 @@ func (g *batchWriter) run() {
 	defer g.mu.Unlock()
 	for {
 		for len(g.queued) == 0 && g.err == nil && !g.closed {
-			if cap(sending)+cap(g.queued) > maxIdleBuffer {
+			if cap(sending)+cap(g.queued) > maxIdleBufferBytes {
 				sending, g.queued = nil, nil // free large buffers while idle
 			}
 			g.dataReady.Wait()

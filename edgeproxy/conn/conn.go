@@ -68,16 +68,16 @@ type Conn struct {
 	Limiter            *Limiter
 	Refused            *Refusals
 	Measure            func(client netip.Addr, rtt time.Duration) // optional; receives the RTT on Close
-	behindLoadBalancer bool                                       // its client is behind a load balancer
+	behindLoadBalancer bool                                       // the connection comes from a load balancer and starts with a PROXY header
 	countOnce          sync.Once                                  // counts the connection once the PROXY header is read
 	Life               context.Context                            // canceling it stops a lingering Close
 	lingerOnClose      atomic.Bool                                // the client is still uploading after the response
 	response           pendingResponse
 
-	mu           sync.Mutex // guards the rest
-	clientPrefix netip.Prefix
-	counted      bool // counted towards the limit for clientPrefix
-	closed       bool
+	mu                       sync.Mutex // guards the rest
+	clientPrefix             netip.Prefix
+	countedTowardClientLimit bool // counted towards the limit for clientPrefix
+	closed                   bool
 }
 
 // Of returns the Conn underlying c, or nil if there is none.
@@ -124,9 +124,9 @@ func (c *Conn) Count(a netip.Addr) bool {
 	c.mu.Lock()
 	if !c.closed {
 		c.clientPrefix = ClientOf(a)
-		c.counted = c.Limiter.EnterClient(c.clientPrefix)
+		c.countedTowardClientLimit = c.Limiter.EnterClient(c.clientPrefix)
 	}
-	counted := c.counted
+	counted := c.countedTowardClientLimit
 	c.mu.Unlock()
 	if !counted {
 		c.Refused.Crowded(c.clientPrefix, c.Limiter.PerClient)
@@ -145,7 +145,7 @@ func (c *Conn) Close() error {
 	if !c.closed {
 		c.closed = true
 		c.Limiter.Leave()
-		if c.counted {
+		if c.countedTowardClientLimit {
 			c.Limiter.LeaveClient(c.clientPrefix)
 			if rtt := tcpRTT(c.Conn); rtt > 0 && c.Measure != nil {
 				c.Measure(AddrOf(c.Conn.RemoteAddr()), rtt)

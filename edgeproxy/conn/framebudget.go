@@ -19,11 +19,11 @@ import (
 const (
 	baseFrameCost         = 8
 	smallDataFrameCost    = 1 // cost of a DATA frame shorter than smallDataFrameBytes; larger ones are free
-	budgetBurst           = 300 * baseFrameCost
+	frameBudgetBurst      = 300 * baseFrameCost
 	budgetRefillPerSecond = 50 * baseFrameCost
-	headersFrameRefund    = 16 * baseFrameCost // refund for sending a HEADERS frame
-	dataFrameRefund       = 4 * baseFrameCost  // refund for sending a DATA frame, which causes two window updates
-	maxBudget             = 16 * budgetBurst   // maximum balance; large because window updates arrive late
+	headersFrameRefund    = 16 * baseFrameCost    // refund for sending a HEADERS frame
+	dataFrameRefund       = 4 * baseFrameCost     // refund for sending a DATA frame, which causes two window updates
+	maxFrameBudget        = 16 * frameBudgetBurst // maximum balance; large because window updates arrive late
 	smallDataFrameBytes   = 1 << 10
 )
 
@@ -36,7 +36,7 @@ type FrameBudget struct {
 }
 
 func (t *FrameBudget) init(now time.Time) {
-	t.tokens.Store(budgetBurst)
+	t.tokens.Store(frameBudgetBurst)
 	t.lastRefill = now
 }
 
@@ -46,20 +46,20 @@ func (t *FrameBudget) spend(n int64) bool {
 		return true
 	}
 	now := time.Now()
-	t.tokens.Add(int64(min(budgetBurst, now.Sub(t.lastRefill).Seconds()*budgetRefillPerSecond)))
+	t.tokens.Add(int64(min(frameBudgetBurst, now.Sub(t.lastRefill).Seconds()*budgetRefillPerSecond)))
 	t.lastRefill = now
 	return t.tokens.Load() >= 0
 }
 
 // Refund adds n to the budget unless it is full. It does nothing on a nil receiver.
 func (t *FrameBudget) Refund(n int) {
-	if t != nil && n > 0 && t.tokens.Load() < maxBudget {
+	if t != nil && n > 0 && t.tokens.Load() < maxFrameBudget {
 		t.tokens.Add(int64(n))
 	}
 }
 
-// budgetConn is an HTTP/2 connection that enforces a FrameBudget.
-type budgetConn struct {
+// frameBudgetConn is an HTTP/2 connection that enforces a FrameBudget.
+type frameBudgetConn struct {
 	net.Conn
 	out                       *batchWriter
 	budget                    *FrameBudget
@@ -67,11 +67,11 @@ type budgetConn struct {
 	onExhausted               func() // called when the budget is exhausted
 }
 
-// budgetTLSConn is a budgetConn that exposes its TLS state.
-type budgetTLSConn struct{ *budgetConn }
+// frameBudgetTLSConn is a frameBudgetConn that exposes its TLS state.
+type frameBudgetTLSConn struct{ *frameBudgetConn }
 
 // ConnectionState returns the TLS state for the HTTP/2 server.
-func (c budgetTLSConn) ConnectionState() tls.ConnectionState {
+func (c frameBudgetTLSConn) ConnectionState() tls.ConnectionState {
 	return c.Conn.(*tls.Conn).ConnectionState()
 }
 
@@ -79,18 +79,18 @@ func (c budgetTLSConn) ConnectionState() tls.ConnectionState {
 // exhausted. prefaced means that the client preface has already been read.
 func NewBudgetConn(c net.Conn, stall time.Duration, t *FrameBudget, ended func(), prefaced bool) net.Conn {
 	t.init(time.Now())
-	limited := &budgetConn{Conn: c, out: newBatchWriter(c, stall), budget: t, onExhausted: ended}
+	limited := &frameBudgetConn{Conn: c, out: newBatchWriter(c, stall), budget: t, onExhausted: ended}
 	if !prefaced {
 		limited.readScanner.bytesToSkip = len(http2.ClientPreface)
 	}
 	if _, ok := c.(*tls.Conn); ok {
-		return budgetTLSConn{limited}
+		return frameBudgetTLSConn{limited}
 	}
 	return limited
 }
 
 // Read charges for incoming frames and fails once the budget is exhausted.
-func (c *budgetConn) Read(p []byte) (int, error) {
+func (c *frameBudgetConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	var due int64
 	c.readScanner.scan(p[:n], func(f http2.FrameHeader) { due += frameCost(f) })
@@ -103,7 +103,7 @@ func (c *budgetConn) Read(p []byte) (int, error) {
 }
 
 // Write sends p and refunds budget for the response frames in it.
-func (c *budgetConn) Write(p []byte) (int, error) {
+func (c *frameBudgetConn) Write(p []byte) (int, error) {
 	var back int
 	c.writeScanner.scan(p, func(f http2.FrameHeader) {
 		switch {
@@ -118,10 +118,10 @@ func (c *budgetConn) Write(p []byte) (int, error) {
 }
 
 // SetWriteDeadline does nothing, because batchWriter manages the deadline.
-func (c *budgetConn) SetWriteDeadline(time.Time) error { return nil }
+func (c *frameBudgetConn) SetWriteDeadline(time.Time) error { return nil }
 
 // Close flushes queued data and closes the connection.
-func (c *budgetConn) Close() error {
+func (c *frameBudgetConn) Close() error {
 	_ = c.out.Close() // never fails
 	return c.Conn.Close()
 }

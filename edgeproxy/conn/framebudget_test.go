@@ -11,13 +11,13 @@ import (
 func TestTollComesBack(t *testing.T) {
 	var l FrameBudget
 	l.init(time.Now().Add(-2 * time.Second))
-	equal(t, "all at once", l.spend(budgetBurst), true)
+	equal(t, "all at once", l.spend(frameBudgetBurst), true)
 	equal(t, "what came back", l.spend(budgetRefillPerSecond), true)
 	equal(t, "more", l.spend(2*budgetRefillPerSecond), false)
 	for range 100 {
-		l.Refund(budgetBurst)
+		l.Refund(frameBudgetBurst)
 	}
-	equal(t, "a hoard", l.tokens.Load() > maxBudget+budgetBurst, false)
+	equal(t, "a hoard", l.tokens.Load() > maxFrameBudget+frameBudgetBurst, false)
 	(*FrameBudget)(nil).Refund(1)
 }
 

@@ -19,9 +19,9 @@ var responseFirstByte = []byte{'H'}
 
 // pendingResponse tracks the pending response on a plain HTTP connection.
 type pendingResponse struct {
-	mu            sync.Mutex // guards the fields below and serializes writes
-	pending       bool       // the server has not started writing the response
-	firstByteSent bool       // responseFirstByte was sent early
+	mu                 sync.Mutex // guards the fields below and serializes writes
+	awaitingFirstWrite bool       // the server has not started writing the response
+	firstByteSent      bool       // responseFirstByte was sent early
 }
 
 // WatchReplies is an http.Server.ConnState hook that tracks when a plain HTTP connection awaits a response.
@@ -29,7 +29,7 @@ func WatchReplies(c net.Conn, s http.ConnState) {
 	if f, ok := c.(*Conn); ok && (s == http.StateActive || s == http.StateIdle) {
 		f.response.mu.Lock()
 		defer f.response.mu.Unlock()
-		f.response.pending, f.response.firstByteSent = true, false
+		f.response.awaitingFirstWrite, f.response.firstByteSent = true, false
 	}
 }
 
@@ -38,10 +38,10 @@ func (r *pendingResponse) write(c net.Conn, b []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	skip := 0
-	if r.pending && r.firstByteSent && len(b) > 0 {
+	if r.awaitingFirstWrite && r.firstByteSent && len(b) > 0 {
 		skip = len(responseFirstByte)
 	}
-	r.pending = r.pending && len(b) == 0
+	r.awaitingFirstWrite = r.awaitingFirstWrite && len(b) == 0
 	n, err := c.Write(b[skip:])
 	return n + skip, err
 }
@@ -50,7 +50,7 @@ func (r *pendingResponse) write(c net.Conn, b []byte) (int, error) {
 func (r *pendingResponse) sendFirstByte(c net.Conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.pending || r.firstByteSent {
+	if !r.awaitingFirstWrite || r.firstByteSent {
 		return false
 	}
 	_, err := c.Write(responseFirstByte)

@@ -12,10 +12,10 @@ import (
 // Limits on concurrent QUIC handshakes. A single packet can start one, and it then holds about 50 KiB until it
 // completes or times out.
 const (
-	maxUnvalidatedHandshakes = 128 // from unvalidated addresses; above this, clients get a Retry
-	maxUnvalidatedPerClient  = 32  // the same limit per source address, which may be spoofed
-	maxValidatedHandshakes   = 512 // from validated addresses; above this, clients are rejected
-	maxValidatedPerClient    = 64
+	maxUnvalidatedHandshakes          = 128 // limit for unvalidated client addresses; above it, clients get a QUIC Retry packet
+	maxUnvalidatedHandshakesPerClient = 32  // limit per unvalidated source address, which may be spoofed
+	maxValidatedHandshakes            = 512 // limit for validated client addresses; above it, clients are rejected
+	maxValidatedHandshakesPerClient   = 64
 )
 
 var errTooManyHandshakes = errors.New("too many handshakes in progress")
@@ -28,7 +28,7 @@ type Handshakes struct {
 
 // NewHandshakes returns the handshake counters for one UDP socket.
 func NewHandshakes() *Handshakes {
-	return &Handshakes{NewLimiter(maxUnvalidatedHandshakes, maxUnvalidatedPerClient), NewLimiter(maxValidatedHandshakes, maxValidatedPerClient)}
+	return &Handshakes{NewLimiter(maxUnvalidatedHandshakes, maxUnvalidatedHandshakesPerClient), NewLimiter(maxValidatedHandshakes, maxValidatedHandshakesPerClient)}
 }
 
 // Crowded reports whether a client must prove its address before another handshake begins.

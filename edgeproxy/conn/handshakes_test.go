@@ -17,9 +17,9 @@ func TestHandshakesEnd(t *testing.T) {
 	for _, proven := range []bool{false, true} {
 		client.AddrVerified = proven
 		ctx, cancel := context.WithCancel(t.Context())
-		most := maxUnvalidatedPerClient
+		most := maxUnvalidatedHandshakesPerClient
 		if proven {
-			most = maxValidatedPerClient
+			most = maxValidatedHandshakesPerClient
 		}
 		for range most {
 			if _, err := h.Begin(ctx, client); err != nil {

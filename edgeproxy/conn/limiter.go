@@ -17,19 +17,19 @@ type Limiter struct {
 	Most      int // maximum connections in total
 	PerClient int // maximum connections per client
 
-	mu       sync.Mutex // guards the rest
-	total    int
-	byClient map[netip.Prefix]int
+	mu                sync.Mutex // guards the rest
+	openConns         int
+	openConnsByClient map[netip.Prefix]int
 }
 
 // NewLimiter returns a Limiter with the given total and per-client limits.
 func NewLimiter(limit, perClient int) *Limiter {
-	return &Limiter{Most: limit, PerClient: perClient, byClient: map[netip.Prefix]int{}}
+	return &Limiter{Most: limit, PerClient: perClient, openConnsByClient: map[netip.Prefix]int{}}
 }
 
-// reservedFiles is the number of file descriptors reserved for state, bundles, logs, the admin socket, peers and
-// origins.
-const reservedFiles = 512
+// reservedFileDescriptors is the number of file descriptors reserved for state, bundles, logs, the admin socket, peers
+// and origins.
+const reservedFileDescriptors = 512
 
 // Openable lowers a connection limit to fit the process's file descriptor limit.
 func Openable(limit int) int { return capConnsToFileLimit(openFileLimit(), limit) }
@@ -40,7 +40,7 @@ func capConnsToFileLimit(files uint64, limit int) int {
 	if files == 0 {
 		return limit
 	}
-	return int(min(uint64(limit), max(1, files-min(files/2, reservedFiles))))
+	return int(min(uint64(limit), max(1, files-min(files/2, reservedFileDescriptors))))
 }
 
 // ClientOf returns the prefix that identifies a client, or the zero prefix for an invalid address.
@@ -57,10 +57,10 @@ func ClientOf(a netip.Addr) netip.Prefix {
 func (c *Limiter) Enter() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.total >= c.Most {
+	if c.openConns >= c.Most {
 		return false
 	}
-	c.total++
+	c.openConns++
 	return true
 }
 
@@ -68,28 +68,28 @@ func (c *Limiter) Enter() bool {
 func (c *Limiter) Leave() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.total--
+	c.openConns--
 }
 
 // Empty reports whether no connections are open.
 func (c *Limiter) Empty() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.total == 0
+	return c.openConns == 0
 }
 
-// Full reports whether Enter would refuse.
+// Full reports whether the total connection limit has been reached.
 func (c *Limiter) Full() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.total >= c.Most
+	return c.openConns >= c.Most
 }
 
-// Room reports whether both Enter and EnterClient would succeed.
+// Room reports whether a client's new connection would be within both the total and the per-client limit.
 func (c *Limiter) Room(client netip.Prefix) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.total < c.Most && c.byClient[client] < c.PerClient
+	return c.openConns < c.Most && c.openConnsByClient[client] < c.PerClient
 }
 
 // EnterClient takes a slot from a client's limit and reports whether one was free. Clients without an address share one
@@ -97,10 +97,10 @@ func (c *Limiter) Room(client netip.Prefix) bool {
 func (c *Limiter) EnterClient(client netip.Prefix) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.byClient[client] >= c.PerClient {
+	if c.openConnsByClient[client] >= c.PerClient {
 		return false
 	}
-	c.byClient[client]++
+	c.openConnsByClient[client]++
 	return true
 }
 
@@ -108,8 +108,8 @@ func (c *Limiter) EnterClient(client netip.Prefix) bool {
 func (c *Limiter) LeaveClient(client netip.Prefix) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.byClient[client]--; c.byClient[client] == 0 {
-		delete(c.byClient, client)
+	if c.openConnsByClient[client]--; c.openConnsByClient[client] == 0 {
+		delete(c.openConnsByClient, client)
 	}
 }
 

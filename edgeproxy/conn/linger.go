@@ -10,8 +10,8 @@ import (
 // data would send a reset, and the client would lose the response (RFC 9112, section 9.6). These timeouts match nginx's
 // lingering close.
 const (
-	LingerTime  = 30 * time.Second // total timeout
-	LingerPause = 5 * time.Second  // idle timeout
+	LingerTime  = 30 * time.Second // maximum total duration of a lingering close
+	LingerPause = 5 * time.Second  // a lingering close ends if the client sends nothing for this long
 )
 
 // lingeringClose half-closes c and discards input until the client closes, a timeout expires or ctx is canceled.

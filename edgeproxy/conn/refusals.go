@@ -9,8 +9,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// logInterval is the minimum time between log messages of the same kind.
-const logInterval = time.Minute
+// minLogInterval is the minimum time between log messages of the same kind.
+const minLogInterval = time.Minute
 
 // Refusals logs why connections are rejected, since their clients get no explanation. Each kind of message is logged at
 // most once a minute.
@@ -24,7 +24,7 @@ type Refusals struct {
 func NewRefusals(log *slog.Logger, count func()) *Refusals {
 	r := &Refusals{log: log, onReject: count}
 	for _, s := range []*rate.Sometimes{&r.totalLimitLog, &r.clientLimitLog, &r.proxyHeaderLog, &r.outOfFilesLog} {
-		s.Interval = logInterval
+		s.Interval = minLogInterval
 	}
 	return r
 }

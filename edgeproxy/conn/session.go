@@ -13,12 +13,12 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// To stop rapid reset attacks, a connection is closed if its client cancels more than maxCancelBurst requests in a
-// burst or maxCancelsPerSecond per second. A browser that leaves a page cancels at most 100 requests on one
+// To stop rapid reset attacks, a connection is closed if its client cancels more than maxCanceledRequestBurst requests
+// in a burst or maxCancelsPerSecond per second. A browser that leaves a page cancels at most 100 requests on one
 // connection.
 const (
-	maxCancelBurst      = 200
-	maxCancelsPerSecond = 20
+	maxCanceledRequestBurst = 200
+	maxCancelsPerSecond     = 20
 )
 
 // MalformedCost is the number of canceled requests that one malformed request counts as. Such requests are cheap to
@@ -34,21 +34,21 @@ type Session struct {
 	Conn          *Conn  // nil unless the connection uses TCP
 	cancelLimiter *rate.Limiter
 	sawRequest    atomic.Bool
-	Budget        FrameBudget // HTTP/2 only
+	Budget        FrameBudget // limits the frames that the client may send; HTTP/2 only
 
 	ArmedWrite     time.Time // HTTP/1: when the write deadline was last extended; owned by the current request
 	lastResponseAt time.Time // HTTP/1: when the last request ended
 	cachedRemote   atomic.Pointer[Remote]
 
-	Passed bool               // another gateway passed the connection through
-	By     perigee.NodeClaims // the gateway that passed it through
+	Passed bool               // another gateway tunneled the TLS connection to this node
+	By     perigee.NodeClaims // the gateway that tunneled the connection, if Passed is set
 }
 
 type sessionKey struct{}
 
 // WithSession creates a Session and adds it to the context. The end function must close the connection.
 func WithSession(ctx context.Context, end func()) (context.Context, *Session) {
-	s := &Session{closeConn: end, cancelLimiter: rate.NewLimiter(maxCancelsPerSecond, maxCancelBurst)}
+	s := &Session{closeConn: end, cancelLimiter: rate.NewLimiter(maxCancelsPerSecond, maxCanceledRequestBurst)}
 	return context.WithValue(ctx, sessionKey{}, s), s
 }
 

@@ -57,18 +57,18 @@ const (
 
 // Server is a DNS server. Its methods are safe for concurrent use.
 type Server struct {
-	conf        Config
-	udp         net.PacketConn
-	tcp         net.Listener
-	rateLimiter *responseRateLimiter
-	ancestors   atomic.Pointer[hostAncestors]
-	logger      *slog.Logger
+	conf          Config
+	udp           net.PacketConn
+	tcp           net.Listener
+	rateLimiter   *responseRateLimiter
+	parentDomains atomic.Pointer[parentDomainIndex]
+	logger        *slog.Logger
 }
 
 // New opens the sockets. Call Run to serve them.
 func New(conf Config) (*Server, error) {
 	if conf.View == nil || conf.Choose == nil || len(conf.Zones) == 0 || len(conf.Servers) == 0 {
-		return nil, errors.New("set up DNS: View, Choose, Zones and Servers are required")
+		return nil, errors.New("set up DNS: the Config fields View, Choose, Zones and Servers are required")
 	}
 	if conf.Rate == 0 {
 		conf.Rate = defaultResponsesPerSecond
@@ -112,7 +112,7 @@ func (s *Server) Close() { s.udp.Close(); s.tcp.Close() }
 func (s *Server) Run(ctx context.Context) error {
 	servers := []*dns.Server{
 		{PacketConn: s.udp, Handler: dns.HandlerFunc(s.serveUDP), UDPSize: maxUDPResponseBytes, MsgAcceptFunc: acceptOnlyQueries},
-		{Listener: &cappedListener{s.tcp, make(chan struct{}, maxTCPConns)}, Handler: dns.HandlerFunc(s.serveTCP), ReadTimeout: tcpTimeout, WriteTimeout: tcpTimeout,
+		{Listener: &connLimitListener{s.tcp, make(chan struct{}, maxTCPConns)}, Handler: dns.HandlerFunc(s.serveTCP), ReadTimeout: tcpTimeout, WriteTimeout: tcpTimeout,
 			IdleTimeout: func() time.Duration { return tcpTimeout }, MaxTCPQueries: 100, MsgAcceptFunc: acceptOnlyQueries},
 	}
 	errs := make(chan error, len(servers))
@@ -133,7 +133,7 @@ func (s *Server) Run(ctx context.Context) error {
 		started.Wait()
 	}
 	for _, d := range servers {
-		_ = d.Shutdown() // fails if it does not run
+		_ = d.Shutdown() // fails only if the server is not running
 	}
 	s.Close()
 	for range pending {
@@ -213,28 +213,28 @@ func addrOf(a net.Addr) netip.Addr {
 	return ap.Addr().Unmap().WithZone("")
 }
 
-// cappedListener is a listener with a bounded number of open connections; more wait in the kernel.
-type cappedListener struct {
+// connLimitListener is a listener with a bounded number of open connections; more wait in the kernel.
+type connLimitListener struct {
 	net.Listener
 	semaphore chan struct{} // holds one token for each open connection; never closed
 }
 
-func (l *cappedListener) Accept() (net.Conn, error) {
+func (l *connLimitListener) Accept() (net.Conn, error) {
 	l.semaphore <- struct{}{}
 	c, err := l.Listener.Accept()
 	if err != nil {
 		<-l.semaphore
 		return nil, err
 	}
-	return &cappedConn{Conn: c, release: sync.OnceFunc(func() { <-l.semaphore })}, nil
+	return &connLimitConn{Conn: c, release: sync.OnceFunc(func() { <-l.semaphore })}, nil
 }
 
-type cappedConn struct {
+type connLimitConn struct {
 	net.Conn
 	release func()
 }
 
-func (c *cappedConn) Close() error {
+func (c *connLimitConn) Close() error {
 	defer c.release()
 	return c.Conn.Close()
 }
@@ -250,29 +250,30 @@ func (s *Server) zoneOf(name string) string {
 	return best
 }
 
-// hostAncestors holds the parent names of all hosts, such as "b.example" for "a.b.example". These empty
+// parentDomainIndex holds the parent names of all hosts, such as "b.example" for "a.b.example". These empty
 // non-terminals exist but have no records.
-type hostAncestors struct {
-	desired *perigee.Desired
-	names   map[string]bool
+type parentDomainIndex struct {
+	builtFromState *perigee.Desired
+	parentDomains  map[string]bool
 }
 
-// hasDescendant reports whether any host is a subdomain of name. The index is rebuilt when the desired state changes.
-func (s *Server) hasDescendant(d *perigee.Desired, name string) bool {
-	a := s.ancestors.Load()
-	if a == nil || a.desired != d {
-		a = &hostAncestors{d, map[string]bool{}}
+// hasHostInSubdomain reports whether any host is a subdomain of name. The index is rebuilt when the desired state
+// changes.
+func (s *Server) hasHostInSubdomain(d *perigee.Desired, name string) bool {
+	a := s.parentDomains.Load()
+	if a == nil || a.builtFromState != d {
+		a = &parentDomainIndex{d, map[string]bool{}}
 		for host := range d.Hosts() {
 			for {
 				_, parent, ok := strings.Cut(host, ".")
-				if !ok || a.names[parent] {
+				if !ok || a.parentDomains[parent] {
 					break
 				}
-				a.names[parent] = true
+				a.parentDomains[parent] = true
 				host = parent
 			}
 		}
-		s.ancestors.Store(a)
+		s.parentDomains.Store(a)
 	}
-	return a.names[name]
+	return a.parentDomains[name]
 }

@@ -4,7 +4,7 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // Metrics holds the counters of a Server.
 type Metrics struct {
-	Answers *prometheus.CounterVec // by result
+	Answers *prometheus.CounterVec // DNS queries received, labeled by result
 }
 
 // NewMetrics creates the metrics and registers them unless reg is nil.

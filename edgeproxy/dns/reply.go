@@ -87,7 +87,7 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 		if self := view.Observed.Nodes[view.Observed.Self]; self != nil {
 			address(self.Addr.Addr().Unmap(), addressTTL)
 		}
-	case !host && name != zone && !s.hasDescendant(view.Desired, name):
+	case !host && name != zone && !s.hasHostInSubdomain(view.Desired, name):
 		m.Rcode = dns.RcodeNameError
 	}
 	if len(m.Answer) == 0 && m.Rcode != dns.RcodeServerFailure {

@@ -51,7 +51,7 @@ type Gateway struct {
 }
 
 const (
-	maxGateways          = 3                     // gateways per result
+	maxGatewaysPerAnswer = 3                     // gateways per result
 	rttTolerance         = 10 * time.Millisecond // extra RTT that still counts as equally near
 	rttToleranceFraction = 0.25                  // the same tolerance as a fraction of the best RTT; the larger applies
 )
@@ -79,17 +79,17 @@ func (c *Chooser) regionsByRTT(v *perigee.View, host string, place geo.Place, me
 		}
 		list[i] = a
 	}
-	applyMeasurements(list, measured)
+	applyMeasuredRTTs(list, measured)
 	slices.SortFunc(list, func(a, b regionGateways) int {
 		return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.region, b.region))
 	})
 	return list
 }
 
-// applyMeasurements replaces RTT estimates with measurements. The remaining estimates are raised by the smallest excess
+// applyMeasuredRTTs replaces RTT estimates with measurements. The remaining estimates are raised by the smallest excess
 // of a measurement over its estimate. That approximates the client's last-mile latency, which is the same for every
 // region.
-func applyMeasurements(list []regionGateways, measured map[perigee.Region]time.Duration) {
+func applyMeasuredRTTs(list []regionGateways, measured map[perigee.Region]time.Duration) {
 	more := time.Duration(math.MaxInt64)
 	for _, a := range list {
 		if rtt, ok := measured[a.region]; ok {
@@ -174,7 +174,7 @@ func pickNearest(list []regionGateways, usable func(Gateway) bool) []Gateway {
 			here = slices.DeleteFunc(slices.Clone(here), func(g Gateway) bool { return !usable(g) })
 		}
 		for _, i := range randomIndexes(len(here)) {
-			if len(out) == maxGateways {
+			if len(out) == maxGatewaysPerAnswer {
 				return out
 			}
 			g := here[i]
@@ -189,10 +189,10 @@ func pickNearest(list []regionGateways, usable func(Gateway) bool) []Gateway {
 // randomIndexes returns distinct random indexes below n. It returns up to twice as many as a result needs, because
 // gateways may share an address.
 func randomIndexes(n int) []int {
-	if n <= 2*maxGateways {
+	if n <= 2*maxGatewaysPerAnswer {
 		return rand.Perm(n)
 	}
-	out := make([]int, 0, 2*maxGateways)
+	out := make([]int, 0, 2*maxGatewaysPerAnswer)
 	for len(out) < cap(out) {
 		if i := rand.IntN(n); !slices.Contains(out, i) {
 			out = append(out, i)

@@ -25,7 +25,7 @@ var (
 )
 
 const (
-	minRTTGain              = 50 * time.Millisecond // a smaller gain is not worth the three round trips of a new connection
+	minRTTSavingToRedirect  = 50 * time.Millisecond // a smaller gain is not worth the three round trips of a new connection
 	defaultAccuracyRadiusKm = 100                   // default accuracy radius of a city database, in kilometers
 )
 
@@ -51,7 +51,7 @@ func (c *Chooser) Nearer(v *perigee.View, host string, client netip.Addr, usable
 		return Offer{}, ErrNear
 	}
 	o := Offer{chosen[0], list[here].rtt, list[indexOf(chosen[0].Region)].rtt}
-	if o.Here-o.There < minRTTGain || o.There > o.Here/2 {
+	if o.Here-o.There < minRTTSavingToRedirect || o.There > o.Here/2 {
 		if _, known := rttUncertainty(place, measured, self.Region); !known {
 			return Offer{}, ErrPlace
 		}
@@ -65,7 +65,7 @@ func (c *Chooser) Nearer(v *perigee.View, host string, client netip.Addr, usable
 		}
 		uncertainty += d
 	}
-	if o.Here-o.There-uncertainty < minRTTGain {
+	if o.Here-o.There-uncertainty < minRTTSavingToRedirect {
 		return Offer{}, ErrUnsure
 	}
 	return o, nil

@@ -19,9 +19,9 @@ type cache struct {
 }
 
 type cacheEntry struct {
-	addr       netip.Addr
-	place      Place
-	generation uint64 // value of Locator.generation at the time of the lookup
+	addr        netip.Addr
+	place       Place
+	reloadCount uint64 // value of Locator.generation at the time of the lookup
 
 	regions *perigee.Regions // the catalog used to compute region; nil if not computed
 	region  perigee.Region

@@ -32,7 +32,7 @@ var embeddedCountryDB lazyDatabase
 
 type lazyDatabase struct {
 	once sync.Once
-	db   flatDatabase
+	db   flatSchemaDatabase
 }
 
 func (t *lazyDatabase) locate(addr netip.Addr) Place {

@@ -30,10 +30,10 @@ type database interface {
 // databaseFile is a database file and its last loaded contents. locate is safe for concurrent use, but
 // reloadIfChanged is not.
 type databaseFile struct {
-	path      string
-	logger    *slog.Logger
-	lastStamp fileStamp
-	current   atomic.Value // holds a databaseValue
+	path            string
+	logger          *slog.Logger
+	lastLoadedStamp fileStamp
+	current         atomic.Value // holds a databaseValue
 }
 
 // fileStamp is the metadata used to detect that a file has changed.
@@ -66,10 +66,10 @@ func (f *databaseFile) reloadIfChanged() bool {
 	if err == nil {
 		now = fileStamp{modified: info.ModTime(), size: info.Size()}
 	}
-	if now == f.lastStamp {
+	if now == f.lastLoadedStamp {
 		return false
 	}
-	f.lastStamp = now
+	f.lastLoadedStamp = now
 	db, built, err := readDatabase(f.path, now.size)
 	if err != nil {
 		f.logger.Warn("geographic database not used: falling back to its previous version or the built-in country table", "path", f.path, "err", err)
@@ -103,16 +103,16 @@ func openDatabase(raw []byte) (database, time.Time, error) {
 	if err != nil {
 		return nil, time.Time{}, err
 	}
-	kinds := []database{flatDatabase{r}}
+	kinds := []database{flatSchemaDatabase{r}}
 	if g, err := geoip2.OpenBytes(raw); err == nil { // succeeds only for known database types
 		if _, err := g.City(netip.IPv6Loopback()); err == nil {
-			kinds = []database{cityDatabase{g}, flatDatabase{r}}
+			kinds = []database{cityDatabase{g}, flatSchemaDatabase{r}}
 		} else if _, err := g.Country(netip.IPv6Loopback()); err == nil {
-			kinds = []database{countryDatabase{g}, flatDatabase{r}}
+			kinds = []database{countryDatabase{g}, flatSchemaDatabase{r}}
 		}
 	}
 	for _, db := range kinds {
-		known, err := validateSample(r, db)
+		known, err := validateSampleRecords(r, db)
 		if err != nil {
 			return nil, time.Time{}, err
 		}
@@ -126,17 +126,17 @@ func openDatabase(raw []byte) (database, time.Time, error) {
 // maxSampledNetworks is the number of networks checked before a database is used.
 const maxSampledNetworks = 20_000
 
-// validateSample decodes the first networks of a database to detect corruption. It reports whether any of them has
-// a country.
-func validateSample(r *maxminddb.Reader, db database) (known bool, err error) {
+// validateSampleRecords decodes the first networks of a database to detect corruption. It reports whether any of them
+// has a country.
+func validateSampleRecords(r *maxminddb.Reader, db database) (known bool, err error) {
 	n := 0
 	for res := range r.Networks() {
 		if err := res.Err(); err != nil {
-			return false, fmt.Errorf("the file is damaged: %w", err)
+			return false, fmt.Errorf("the geolocation database is damaged: %w", err)
 		}
 		p, err := db.find(res.Prefix().Addr())
 		if err != nil {
-			return false, fmt.Errorf("the file is damaged: %w", err)
+			return false, fmt.Errorf("the geolocation database is damaged: %w", err)
 		}
 		known = known || p.Country != ""
 		if n++; n == maxSampledNetworks {
@@ -172,17 +172,17 @@ func (db countryDatabase) find(addr netip.Addr) (Place, error) {
 	return Place{Country: rec.Country.ISOCode}, nil
 }
 
-// flatDatabase reads databases with top-level country_code, latitude and longitude fields.
-type flatDatabase struct{ r *maxminddb.Reader }
+// flatSchemaDatabase reads databases with top-level country_code, latitude and longitude fields.
+type flatSchemaDatabase struct{ r *maxminddb.Reader }
 
-type flatRecord struct {
+type flatSchemaRecord struct {
 	Country string   `maxminddb:"country_code"`
 	Lat     *float64 `maxminddb:"latitude"`
 	Lon     *float64 `maxminddb:"longitude"`
 }
 
-func (db flatDatabase) find(addr netip.Addr) (Place, error) {
-	var rec flatRecord
+func (db flatSchemaDatabase) find(addr netip.Addr) (Place, error) {
+	var rec flatSchemaRecord
 	if err := db.r.Lookup(addr).Decode(&rec); err != nil {
 		return Place{}, err
 	}

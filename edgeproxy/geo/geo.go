@@ -32,13 +32,13 @@ const defaultReloadInterval = 10 * time.Second
 // Sources of a Place.
 const (
 	SourceDatabase = "database" // a configured database
-	SourceCountry  = "country"  // the middle of a country
+	SourceCountry  = "country"  // the country is known, so its center is used
 )
 
 // Place is the location of an address. The zero value means unknown.
 type Place struct {
 	Country  string         // ISO 3166-1 alpha-2, upper case; "" = not known
-	Point    *perigee.Point // nil = not known; must not be changed
+	Point    *perigee.Point // coordinates, or nil if unknown; must not be modified
 	RadiusKm float64        // accuracy radius reported by the database; 0 if unknown
 	Source   string         // origin of Point: SourceDatabase or SourceCountry
 }
@@ -47,7 +47,7 @@ type Place struct {
 type Locator struct {
 	reloadInterval time.Duration
 	files          []*databaseFile
-	generation     atomic.Uint64 // number of reloads; invalidates the cache
+	reloadCount    atomic.Uint64 // number of reloads; invalidates the cache
 	cache          cache
 }
 
@@ -84,7 +84,7 @@ func (l *Locator) Run(ctx context.Context) error {
 		case <-tick.C:
 			for _, f := range l.files {
 				if f.reloadIfChanged() {
-					l.generation.Add(1)
+					l.reloadCount.Add(1)
 				}
 			}
 		}
@@ -98,21 +98,21 @@ func (l *Locator) Locate(addr netip.Addr) Place {
 	if !addr.IsValid() {
 		return Place{}
 	}
-	slot, since := l.cache.slot(addr), l.generation.Load()
-	if f := slot.Load(); f != nil && f.addr == addr && f.generation == since {
+	slot, since := l.cache.slot(addr), l.reloadCount.Load()
+	if f := slot.Load(); f != nil && f.addr == addr && f.reloadCount == since {
 		return f.place
 	}
 	p := l.lookupUncached(addr)
-	slot.Store(&cacheEntry{addr: addr, place: p, generation: since})
+	slot.Store(&cacheEntry{addr: addr, place: p, reloadCount: since})
 	return p
 }
 
 // Client returns the country and region of an address; see Place.Region. Unknown values are empty.
 func (l *Locator) Client(addr netip.Addr, regions *perigee.Regions) (country string, region perigee.Region) {
 	p := l.Locate(addr)
-	slot, since := l.cache.slot(addr), l.generation.Load()
+	slot, since := l.cache.slot(addr), l.reloadCount.Load()
 	f := slot.Load()
-	if f != nil && f.addr == addr && f.generation == since && f.regions == regions {
+	if f != nil && f.addr == addr && f.reloadCount == since && f.regions == regions {
 		return f.place.Country, f.region
 	}
 	region, _ = p.Region(regions)

@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	maxNetworks     = 4096             // capacity of the table
-	minSamples      = 3                // samples needed before an RTT is reported
-	maxAge          = 6 * time.Hour    // an entry expires after this long without a sample
-	newSampleWeight = 0.25             // weight of a new sample in the moving average
-	maxRTT          = 10 * time.Second // larger samples indicate an outage and are ignored
+	maxNetworks        = 4096             // capacity of the table
+	minSamplesToReport = 3                // samples needed before an RTT is reported
+	maxSampleAge       = 6 * time.Hour    // an entry expires after this long without a sample
+	newSampleWeight    = 0.25             // weight of a new sample in the moving average
+	maxPlausibleRTT    = 10 * time.Second // larger samples indicate an outage and are ignored
 )
 
 // Table holds the round-trip times from one node to client networks. It is safe for concurrent use.
 type Table struct {
-	mu   sync.Mutex // guards nets
-	nets *lru.TwoQueueCache[netip.Prefix, networkRTT]
+	mu           sync.Mutex // guards nets
+	rttByNetwork *lru.TwoQueueCache[netip.Prefix, networkRTT]
 }
 
 type networkRTT struct {
@@ -38,7 +38,7 @@ func New() *Table {
 	if err != nil { // only an invalid size fails
 		panic(err)
 	}
-	return &Table{nets: nets}
+	return &Table{rttByNetwork: nets}
 }
 
 // Network returns the network of a client. It returns false for addresses that are not public.
@@ -58,19 +58,19 @@ func Network(a netip.Addr) (netip.Prefix, bool) {
 // Observe records the round-trip time of one connection.
 func (t *Table) Observe(client netip.Addr, rtt time.Duration, now time.Time) {
 	n, ok := Network(client)
-	if !ok || rtt <= 0 || rtt > maxRTT {
+	if !ok || rtt <= 0 || rtt > maxPlausibleRTT {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e, known := t.nets.Get(n)
-	if known && now.Sub(e.lastSampleAt) <= maxAge {
+	e, known := t.rttByNetwork.Get(n)
+	if known && now.Sub(e.lastSampleAt) <= maxSampleAge {
 		e.rtt += time.Duration(newSampleWeight * float64(rtt-e.rtt))
 	} else {
 		e = networkRTT{rtt: rtt}
 	}
 	e.samples, e.lastSampleAt = e.samples+1, now
-	t.nets.Add(n, e)
+	t.rttByNetwork.Add(n, e)
 }
 
 // Figures returns the round-trip time in microseconds for each network with enough recent samples.
@@ -78,8 +78,8 @@ func (t *Table) Figures(now time.Time) map[netip.Prefix]uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	out := map[netip.Prefix]uint32{}
-	for _, p := range t.nets.Keys() {
-		if e, _ := t.nets.Peek(p); e.samples >= minSamples && now.Sub(e.lastSampleAt) <= maxAge {
+	for _, p := range t.rttByNetwork.Keys() {
+		if e, _ := t.rttByNetwork.Peek(p); e.samples >= minSamplesToReport && now.Sub(e.lastSampleAt) <= maxSampleAge {
 			out[p] = uint32(max(1, e.rtt.Microseconds()))
 		}
 	}

@@ -22,22 +22,22 @@ func TestTable(t *testing.T) {
 		t.Errorf("20, 20, 40 ms: %v", f)
 	}
 	for _, a := range []string{"10.1.2.3", "127.0.0.1", "fe80::1", "0.0.0.0"} {
-		for range minSamples {
+		for range minSamplesToReport {
 			tab.Observe(addr(a), time.Millisecond, now)
 		}
 	}
-	for range minSamples {
+	for range minSamplesToReport {
 		tab.Observe(addr("2001:db8:1:2::1"), time.Millisecond, now)
 		tab.Observe(addr("203.0.113.1"), time.Minute, now)
 	}
 	if f := tab.Figures(now); len(f) != 2 || f[netip.MustParsePrefix("2001:db8:1::/48")] != 1000 {
 		t.Errorf("networks: %v", f)
 	}
-	if f := tab.Figures(now.Add(maxAge + 1)); len(f) != 0 {
+	if f := tab.Figures(now.Add(maxSampleAge + 1)); len(f) != 0 {
 		t.Errorf("long after: %v", f)
 	}
-	tab.Observe(addr("198.51.100.7"), 90*time.Millisecond, now.Add(maxAge+1))
-	if e, _ := tab.nets.Peek(net); e.rtt != 90*time.Millisecond || e.samples != 1 {
+	tab.Observe(addr("198.51.100.7"), 90*time.Millisecond, now.Add(maxSampleAge+1))
+	if e, _ := tab.rttByNetwork.Peek(net); e.rtt != 90*time.Millisecond || e.samples != 1 {
 		t.Errorf("a network that comes back: %+v", e)
 	}
 }
@@ -56,13 +56,13 @@ func TestBounded(t *testing.T) {
 		tab.Observe(netip.AddrFrom4([4]byte{20, byte(i >> 16), byte(i >> 8), byte(i)}).Next(), time.Millisecond, now.Add(time.Second))
 		tab.Observe(netip.AddrFrom4([4]byte{byte(30 + i>>16), byte(i >> 8), byte(i), 1}), time.Millisecond, now.Add(time.Second))
 	}
-	if tab.nets.Len() > maxNetworks {
-		t.Errorf("%d networks", tab.nets.Len())
+	if tab.rttByNetwork.Len() > maxNetworks {
+		t.Errorf("%d networks", tab.rttByNetwork.Len())
 	}
 	left := 0
 	for i := range 200 {
 		n, _ := Network(regular(i))
-		if _, ok := tab.nets.Peek(n); ok {
+		if _, ok := tab.rttByNetwork.Peek(n); ok {
 			left++
 		}
 	}

@@ -70,7 +70,7 @@ type Item struct {
 	Text    string  // the value of a token or string
 	Number  float64 // the value of an integer or decimal
 	Kind    Kind
-	Partial bool // it has the parameter "partial"
+	Partial bool // the item has the parameter "partial"
 }
 
 // Kind is the type of an Item.
@@ -85,8 +85,8 @@ const (
 )
 
 const (
-	maxDictionaryBytes = 4096
-	maxMembers         = 64
+	maxDictionaryBytes   = 4096
+	maxDictionaryMembers = 64
 )
 
 // partialParam is the only item parameter that the parser keeps.
@@ -100,7 +100,7 @@ func ParseDictionary(s string) (map[string]Item, error) {
 	}
 	d := map[string]Item{}
 	p := parser{strings.Trim(s, " ")}
-	for p.s != "" {
+	for p.remaining != "" {
 		key, err := p.parseKey()
 		if err != nil {
 			return nil, err
@@ -114,17 +114,17 @@ func ParseDictionary(s string) (map[string]Item, error) {
 		if v.Partial, err = p.parseParameters(); err != nil {
 			return nil, fmt.Errorf("%s: %w", key, err)
 		}
-		if d[key] = v; len(d) > maxMembers {
-			return nil, fmt.Errorf("the dictionary has more than %d keys", maxMembers)
+		if d[key] = v; len(d) > maxDictionaryMembers {
+			return nil, fmt.Errorf("the dictionary has more than %d keys", maxDictionaryMembers)
 		}
-		p.s = strings.TrimLeft(p.s, " \t")
-		if p.s == "" {
+		p.remaining = strings.TrimLeft(p.remaining, " \t")
+		if p.remaining == "" {
 			break
 		}
 		if !p.consumeByte(',') {
-			return nil, fmt.Errorf("expected a comma, found %.20q", p.s)
+			return nil, fmt.Errorf("expected a comma, found %.20q", p.remaining)
 		}
-		if p.s = strings.TrimLeft(p.s, " \t"); p.s == "" {
+		if p.remaining = strings.TrimLeft(p.remaining, " \t"); p.remaining == "" {
 			return nil, errors.New("the dictionary ends with a comma")
 		}
 	}
@@ -132,30 +132,30 @@ func ParseDictionary(s string) (map[string]Item, error) {
 }
 
 // parser holds the remaining input.
-type parser struct{ s string }
+type parser struct{ remaining string }
 
 func (p *parser) consumeByte(c byte) bool {
-	if p.s == "" || p.s[0] != c {
+	if p.remaining == "" || p.remaining[0] != c {
 		return false
 	}
-	p.s = p.s[1:]
+	p.remaining = p.remaining[1:]
 	return true
 }
 
 // consumeWhile consumes the longest prefix whose bytes satisfy pass.
 func (p *parser) consumeWhile(pass func(byte) bool) string {
 	n := 0
-	for n < len(p.s) && pass(p.s[n]) {
+	for n < len(p.remaining) && pass(p.remaining[n]) {
 		n++
 	}
-	out := p.s[:n]
-	p.s = p.s[n:]
+	out := p.remaining[:n]
+	p.remaining = p.remaining[n:]
 	return out
 }
 
 func (p *parser) parseKey() (string, error) {
-	if p.s == "" || !(p.s[0] >= 'a' && p.s[0] <= 'z') && p.s[0] != '*' {
-		return "", fmt.Errorf("expected a key, found %.20q", p.s)
+	if p.remaining == "" || !(p.remaining[0] >= 'a' && p.remaining[0] <= 'z') && p.remaining[0] != '*' {
+		return "", fmt.Errorf("expected a key, found %.20q", p.remaining)
 	}
 	return p.consumeWhile(func(c byte) bool {
 		return c >= 'a' && c <= 'z' || isDigit(c) || c == '_' || c == '-' || c == '.' || c == '*'
@@ -164,7 +164,7 @@ func (p *parser) parseKey() (string, error) {
 
 func (p *parser) parseParameters() (found bool, err error) {
 	for p.consumeByte(';') {
-		p.s = strings.TrimLeft(p.s, " ")
+		p.remaining = strings.TrimLeft(p.remaining, " ")
 		key, err := p.parseKey()
 		if err != nil {
 			return false, err
@@ -181,32 +181,32 @@ func (p *parser) parseParameters() (found bool, err error) {
 
 func (p *parser) parseItem() (Item, error) {
 	switch {
-	case p.s == "":
-		return Item{}, errors.New("the value is missing")
-	case p.s[0] == '"':
+	case p.remaining == "":
+		return Item{}, errors.New("a dictionary key has no value after \"=\"")
+	case p.remaining[0] == '"':
 		return p.parseString()
-	case p.s[0] == '-' || isDigit(p.s[0]):
+	case p.remaining[0] == '-' || isDigit(p.remaining[0]):
 		return p.parseNumber()
-	case p.s[0] == '?':
+	case p.remaining[0] == '?':
 		return p.parseBoolean()
-	case isAlpha(p.s[0]) || p.s[0] == '*':
+	case isAlpha(p.remaining[0]) || p.remaining[0] == '*':
 		return Item{Kind: Text, Text: p.consumeWhile(isTokenChar)}, nil
 	}
-	return Item{}, fmt.Errorf("%.20q is not a token, string, number or boolean", p.s)
+	return Item{}, fmt.Errorf("%.20q is not a token, string, number or boolean", p.remaining)
 }
 
 func (p *parser) parseString() (Item, error) {
 	var b strings.Builder
-	for i := 1; i < len(p.s); i++ {
-		switch c := p.s[i]; {
+	for i := 1; i < len(p.remaining); i++ {
+		switch c := p.remaining[i]; {
 		case c == '"':
-			p.s = p.s[i+1:]
+			p.remaining = p.remaining[i+1:]
 			return Item{Kind: Text, Text: b.String()}, nil
 		case c == '\\':
-			if i++; i == len(p.s) || p.s[i] != '"' && p.s[i] != '\\' {
+			if i++; i == len(p.remaining) || p.remaining[i] != '"' && p.remaining[i] != '\\' {
 				return Item{}, errors.New("bad escape in a string")
 			}
-			b.WriteByte(p.s[i])
+			b.WriteByte(p.remaining[i])
 		case c < 0x20 || c > 0x7e:
 			return Item{}, fmt.Errorf("invalid character %#02x in a string", c)
 		default:
@@ -237,13 +237,13 @@ func (p *parser) parseNumber() (Item, error) {
 }
 
 func (p *parser) parseBoolean() (Item, error) {
-	if len(p.s) < 2 || p.s[1] != '0' && p.s[1] != '1' {
+	if len(p.remaining) < 2 || p.remaining[1] != '0' && p.remaining[1] != '1' {
 		return Item{}, errors.New("a boolean must be ?0 or ?1")
 	}
 	kind := True
-	if p.s[1] == '0' {
+	if p.remaining[1] == '0' {
 		kind = False
 	}
-	p.s = p.s[2:]
+	p.remaining = p.remaining[2:]
 	return Item{Kind: kind}, nil
 }

@@ -43,17 +43,17 @@ type CA struct {
 	key    *ecdsa.PrivateKey
 
 	mu              sync.Mutex                  // guards the rest
-	accounts        map[string]*ecdsa.PublicKey // by URL
-	accountsCreated int                         // number of accounts created
-	deactivated     map[string]bool             // accounts that are deactivated, by URL
+	accounts        map[string]*ecdsa.PublicKey // account keys by account URL
+	accountsCreated int
+	deactivated     map[string]bool // accounts that are deactivated, by URL
 	orders          []*order
 }
 
 type order struct {
 	account, name, status string
-	replaces              bool
+	replacesCertificate   bool
 	chain                 []byte
-	problem               string
+	errorDetail           string
 }
 
 // NewCA starts a CA that is shut down when the test ends.
@@ -100,7 +100,7 @@ func (ca *CA) Replaced(name string) (n int) {
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
 	for _, o := range ca.orders {
-		if o.name == name && o.replaces {
+		if o.name == name && o.replacesCertificate {
 			n++
 		}
 	}
@@ -218,7 +218,7 @@ func (ca *CA) authenticate(m *jwsMessage, base string) (url string, err error) {
 	}
 	var in struct{ OnlyReturnExisting bool }
 	if err := json.Unmarshal(m.payload, &in); err != nil || in.OnlyReturnExisting {
-		return "", fmt.Errorf("%w with this key (%v)", errNoAccount, err)
+		return "", fmt.Errorf("look up account by key: %w (%v)", errNoAccount, err)
 	}
 	url = fmt.Sprintf("%s/account/%d", base, ca.accountsCreated)
 	ca.accounts[url] = key
@@ -323,7 +323,7 @@ func (m *jwsMessage) verify(key *ecdsa.PublicKey) error {
 func (ca *CA) newOrder(w http.ResponseWriter, account string, payload []byte) error {
 	var in struct {
 		Identifiers []struct{ Value string }
-		Replaces    string // RFC 9773, section 5
+		Replaces    string // ID of the certificate that this order renews (RFC 9773, section 5)
 	}
 	if err := json.Unmarshal(payload, &in); err != nil || len(in.Identifiers) != 1 {
 		return errors.New("an order must have exactly one identifier")
@@ -341,7 +341,7 @@ func (ca *CA) newOrder(w http.ResponseWriter, account string, payload []byte) er
 	}
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
-	o := &order{account: account, name: in.Identifiers[0].Value, status: "pending", replaces: in.Replaces != ""}
+	o := &order{account: account, name: in.Identifiers[0].Value, status: "pending", replacesCertificate: in.Replaces != ""}
 	ca.orders = append(ca.orders, o)
 	n := len(ca.orders) - 1
 	w.Header().Set("Location", fmt.Sprintf("%s/order/%d", ca.server.URL, n))
@@ -396,8 +396,8 @@ func (ca *CA) authorizationObject(n int) map[string]any {
 	list := []any{}
 	for _, kind := range ca.Types {
 		c := map[string]any{"type": kind, "url": fmt.Sprintf("%s/challenge/%s/%d", ca.server.URL, kind, n), "status": status, "token": fmt.Sprintf("token-%d", n)}
-		if o.problem != "" {
-			c["error"] = map[string]any{"type": "urn:ietf:params:acme:error:unauthorized", "detail": o.problem, "status": http.StatusForbidden}
+		if o.errorDetail != "" {
+			c["error"] = map[string]any{"type": "urn:ietf:params:acme:error:unauthorized", "detail": o.errorDetail, "status": http.StatusForbidden}
 		}
 		list = append(list, c)
 	}
@@ -418,7 +418,7 @@ func (ca *CA) validateChallenge(o *order, kind, token string) {
 		ca.mu.Lock()
 		defer ca.mu.Unlock()
 		if o.status = "ready"; err != nil {
-			o.status, o.problem = "invalid", err.Error()
+			o.status, o.errorDetail = "invalid", err.Error()
 		}
 	}()
 }

@@ -16,7 +16,7 @@ import (
 type Zone struct {
 	Name  string // fully qualified, for example "shop.example."
 	Key   string // in the format of acme_dns_key: NAME:ALGORITHM:SECRET
-	Addr  string // where it listens
+	Addr  string // address on which the name server listens
 	Leads net.IP // the address in all A records
 
 	mu              sync.Mutex // guards the rest
@@ -48,7 +48,7 @@ func NewZone(t testing.TB, name, addr string, leads net.IP) *Zone {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			_ = s.ActivateAndServe() // until Shutdown
+			_ = s.ActivateAndServe() // returns when the server is shut down
 		}()
 		<-started
 		t.Cleanup(func() {
