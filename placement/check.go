@@ -29,7 +29,7 @@ func Check(function string, p *perigee.Policy, regions *perigee.Regions) error {
 	for i, r := range p.Callers {
 		c.checkCallerLists(i, r)
 	}
-	c.checkWarm()
+	c.checkWarmReplicaCounts()
 	switch near, err := perigee.ParseNear(p.Near); {
 	case err != nil:
 		c.addError("near: %w", err)
@@ -45,7 +45,7 @@ func Check(function string, p *perigee.Policy, regions *perigee.Regions) error {
 	}
 	if len(c.errs) == 0 {
 		c.checkMaxReplicas()
-		c.checkSurvive()
+		c.checkSurviveSetting()
 	}
 	return errors.Join(c.errs...)
 }
@@ -84,7 +84,7 @@ func (c *policyChecker) checkKnownLocation(key, place string) {
 	}
 }
 
-func (c *policyChecker) checkWarm() {
+func (c *policyChecker) checkWarmReplicaCounts() {
 	for _, place := range slices.Sorted(maps.Keys(c.policy.Warm)) {
 		t, err := perigee.ParseTerm(place)
 		switch n := c.policy.Warm[place]; {
@@ -93,7 +93,7 @@ func (c *policyChecker) checkWarm() {
 		case t.Place == "":
 			c.addError("warm: %q is not a region or group: warm replicas can be set only for those", place)
 		case n < 0:
-			c.addError("%s: use 0 or more", formatWarm(place, n))
+			c.addError("%s: the number of warm replicas must be 0 or more", formatWarmSetting(place, n))
 		default:
 			c.checkKnownLocation("warm", place)
 		}
@@ -124,7 +124,7 @@ func (c *policyChecker) checkSatisfiable() {
 	}
 	for _, place := range slices.Sorted(maps.Keys(c.policy.Warm)) {
 		if n := c.policy.Warm[place]; n > 0 && !c.rules.anyRegionIn(perigee.Term{Place: place}, c.rules.mayRunInRegion) {
-			c.addError("%s cannot be satisfied, given %s: remove the entry", formatWarm(place, n), c.formatHardRules())
+			c.addError("%s cannot be satisfied, given %s: remove the entry", formatWarmSetting(place, n), c.formatHardRules())
 		}
 	}
 	for _, s := range c.policy.Prefer {
@@ -199,7 +199,7 @@ func (c *policyChecker) checkShadowedPreferences() {
 		if !c.rules.anyRegionIn(t, func(r perigee.Region) bool {
 			return c.rules.mayRunInRegion(r) && !c.rules.matchesAny(before, perigee.NodeClaims{Region: r})
 		}) {
-			c.addError("prefer: %q has no effect, because all of it%s is in %s before it: remove the entry", s, c.restrictionClause(), c.describeOverlap(t, before))
+			c.addError("prefer: %q has no effect, because all of it%s is in %s before it: remove the entry", s, c.hardRulesClause(), c.describeOverlap(t, before))
 			return
 		}
 		before = append(before, t)
@@ -224,16 +224,16 @@ func (c *policyChecker) describeOverlap(t perigee.Term, places []perigee.Term) s
 	return strings.Join(out, " and ")
 }
 
-// restrictionClause returns a message fragment that names the policy's hard rules, if it has any.
-func (c *policyChecker) restrictionClause() string {
+// hardRulesClause returns a message fragment that names the policy's hard rules, if it has any.
+func (c *policyChecker) hardRulesClause() string {
 	if c.rules.isEmpty() {
 		return ""
 	}
 	return fmt.Sprintf(" that is allowed, given %s,", c.formatHardRules())
 }
 
-// checkSurvive checks that the hard rules and max permit replicas in two failure domains.
-func (c *policyChecker) checkSurvive() {
+// checkSurviveSetting checks that the hard rules and max permit replicas in two failure domains.
+func (c *policyChecker) checkSurviveSetting() {
 	goal := c.policy.Survive
 	if goal != perigee.SurviveZone && goal != perigee.SurviveRegion {
 		return
@@ -263,7 +263,7 @@ func (c *policyChecker) checkMaxReplicas() {
 	p := c.policy
 	switch {
 	case p.Max < 0:
-		c.addError("max = %d: use 1 or more, or 0 for no limit", p.Max)
+		c.addError("max = %d: use 1 or more replicas, or 0 for no limit", p.Max)
 	case p.Max == 0:
 	case p.Max < len(p.Pin):
 		c.addError("max = %d is less than the %d locations in %s, each of which needs a replica: raise max or pin fewer locations", p.Max, len(p.Pin), c.rules.formatRule(excludedByPin))
@@ -349,7 +349,7 @@ func (a regionRequirement) countSharedRegions(b regionRequirement) (n int) {
 	return n
 }
 
-// replicaRegions returns the regions of a location. An unknown location is treated as a single region.
+// regionsOf returns the regions of a location. An unknown location is treated as a single region.
 func (c *policyChecker) regionsOf(place string) map[perigee.Region]bool {
 	t := perigee.Term{Place: place}
 	set := map[perigee.Region]bool{}

@@ -29,7 +29,7 @@ func TestCheck(t *testing.T) {
 warm: "yy" is not a region or group of this cluster: see perigee region ls, or add it with perigee region add`},
 		{"warm by node", perigee.Policy{Warm: map[string]int{"node:fra-1": 1}}, `warm: "node:fra-1" is not a region or group: warm replicas can be set only for those`},
 		{"warm that can't be read", perigee.Policy{Warm: map[string]int{"label:x": 1}}, `warm: invalid selector "label:x": expected label:<key>=<value>`},
-		{"negative warm", perigee.Policy{Warm: map[string]int{"fra": -1}}, `warm = { fra = -1 }: use 0 or more`},
+		{"negative warm", perigee.Policy{Warm: map[string]int{"fra": -1}}, `warm = { fra = -1 }: the number of warm replicas must be 0 or more`},
 
 		{"pin outside residency", perigee.Policy{Residency: []string{"eu"}, Pin: []string{"fra", "wdc"}}, `pin: "wdc" lies outside residency = ["eu"]: remove the entry or widen the residency`},
 		{"pin forbidden by the same word", perigee.Policy{Pin: []string{"node:fra-1"}, Forbid: []string{"node:fra-1"}}, `pin and forbid both name "node:fra-1": remove one`},
@@ -42,7 +42,7 @@ warm: "yy" is not a region or group of this cluster: see perigee region ls, or a
 		{"prefer outside the rules", perigee.Policy{Pin: []string{"fra"}, Prefer: []string{"fra", "ams"}}, `prefer: "ams" can never be used, given pin = ["fra"]: remove the entry`},
 		{"prefer of a forbidden node", perigee.Policy{Prefer: []string{"node:fra-1"}, Forbid: []string{"node:fra-1"}}, `prefer: "node:fra-1" can never be used, given forbid = ["node:fra-1"]: remove the entry`},
 
-		{"negative max", perigee.Policy{Max: -1}, `max = -1: use 1 or more, or 0 for no limit`},
+		{"negative max", perigee.Policy{Max: -1}, `max = -1: use 1 or more replicas, or 0 for no limit`},
 		{"max below pins", perigee.Policy{Pin: []string{"fra", "ams", "lon"}, Max: 2}, `max = 2 is less than the 3 locations in pin = ["fra", "ams", "lon"], each of which needs a replica: raise max or pin fewer locations`},
 		{"max equal to pins", perigee.Policy{Pin: []string{"fra", "ams"}, Max: 2}, ""},
 		{"max below warm", perigee.Policy{Warm: map[string]int{"fra": 2, "syd": 1}, Max: 2}, `max = 2 is less than the 3 replicas that warm and pin require: raise max or lower the warm counts`},

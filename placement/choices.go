@@ -15,18 +15,18 @@ const maxPrecomputedCandidates = 16
 // built from, and only for first attempts without client steering. It is immutable and safe for concurrent use. Picking
 // from it takes 2 µs, compared with 100 µs for ranking a thousand nodes.
 type Choices struct {
-	request       routeRequest
-	demand        Demand
-	nodes         []candidateNode
-	singleAllowed bool // the hard rules leave no other node
-	truncated     bool // more nodes are eligible than the list holds
+	parsedRequest        routeRequest
+	requestToRoute       Demand
+	nodes                []candidateNode
+	onlyOneNodeAllowed   bool // the hard rules leave no other node
+	hasMoreEligibleNodes bool // more nodes are eligible than the list holds
 }
 
 // NewChoices precomputes candidates for requests to fn that arrive at entry. caller is the clients' region and defaults
 // to the entry node's. fact is the same as for Route. If the result is empty, call Route instead.
 func NewChoices(fn *perigee.Function, entry perigee.NodeID, caller perigee.Region, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time) *Choices {
-	c := &Choices{demand: Demand{Function: fn, Entry: entry, Caller: caller}}
-	c.request = newRouteRequest(&c.demand, v, nil)
+	c := &Choices{requestToRoute: Demand{Function: fn, Entry: entry, Caller: caller}}
+	c.parsedRequest = newRouteRequest(&c.requestToRoute, v, nil)
 	type rated struct {
 		rankedNode
 		candidateNode
@@ -35,12 +35,12 @@ func NewChoices(fn *perigee.Function, entry perigee.NodeID, caller perigee.Regio
 	var n eligibilityCounts
 	for _, p := range v.Observed.Nodes {
 		warmth := p.Revisions[fn.Live.ID]
-		if n.count(c.request.eligibilityOf(p), warmth) != nodeEligible || warmth == perigee.Absent {
+		if n.count(c.parsedRequest.eligibilityOf(p), warmth) != nodeEligible || warmth == perigee.Absent {
 			continue
 		}
 		known := fact(p.ID)
-		one := c.request.newCandidateNode(p, warmth)
-		idle := one // rank the node as if idle; Pick accounts for the current load
+		one := c.parsedRequest.newCandidateNode(p, warmth)
+		idle := one // a copy that is ranked as if the node were idle; Pick accounts for the current load
 		quiet := *p
 		quiet.Load = perigee.Load{Service: p.Load.Service}
 		idle.peer = &quiet
@@ -49,11 +49,11 @@ func NewChoices(fn *perigee.Function, entry perigee.NodeID, caller perigee.Regio
 		all = append(all, r)
 	}
 	slices.SortFunc(all, func(a, b rated) int { return compareRank(&a.rankedNode, &b.rankedNode) })
-	c.truncated = len(all) > maxPrecomputedCandidates
+	c.hasMoreEligibleNodes = len(all) > maxPrecomputedCandidates
 	for _, o := range all[:min(len(all), maxPrecomputedCandidates)] {
 		c.nodes = append(c.nodes, o.candidateNode)
 	}
-	c.singleAllowed = n.singleAllowed()
+	c.onlyOneNodeAllowed = n.onlyOneNodeAllowed()
 	return c
 }
 
@@ -75,10 +75,10 @@ func (c *Choices) Pick(facts []Fact, now time.Time, chance float64, out []Candid
 			options[k], options[k-1] = options[k-1], options[k]
 		}
 	}
-	if len(options) == 0 || c.truncated && (options[0].isSaturated() || options[0].class&classEjected != 0) {
+	if len(options) == 0 || c.hasMoreEligibleNodes && (options[0].isSaturated() || options[0].class&classEjected != 0) {
 		return 0
 	}
 	n := min(len(options), len(out))
-	c.request.selectCandidates(options, c.singleAllowed, chance, out[:n])
+	c.parsedRequest.selectCandidates(options, c.onlyOneNodeAllowed, chance, out[:n])
 	return n
 }

@@ -54,8 +54,9 @@ func (pl *Planner) scalingCoordinator(function uint64) (best *indexedNode) {
 	return best
 }
 
-// diffOnDemand returns the functions whose on-demand replicas changed. differ is also true if only a gain changed.
-func (pl *Planner) diffOnDemand(next *Planner) (others map[string]bool, differ bool) {
+// diffOnDemandReplicas returns the functions whose on-demand replicas changed. differ is also true if only a gain
+// changed.
+func (pl *Planner) diffOnDemandReplicas(next *Planner) (others map[string]bool, differ bool) {
 	others = map[string]bool{}
 	compare := func(name string, a, b []perigee.Optional) {
 		differ = differ || !slices.Equal(a, b)
@@ -63,11 +64,11 @@ func (pl *Planner) diffOnDemand(next *Planner) (others map[string]bool, differ b
 			others[name] = true
 		}
 	}
-	for name, list := range pl.onDemand {
-		compare(name, list, next.onDemand[name])
+	for name, list := range pl.onDemandReplicas {
+		compare(name, list, next.onDemandReplicas[name])
 	}
-	for name, list := range next.onDemand {
-		compare(name, pl.onDemand[name], list)
+	for name, list := range next.onDemandReplicas {
+		compare(name, pl.onDemandReplicas[name], list)
 	}
 	return others, differ
 }

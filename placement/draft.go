@@ -12,19 +12,19 @@ import (
 // planDraft is a function's placement plan under construction.
 type planDraft struct {
 	*Planner
-	*policyNodes
-	fn     *perigee.Function
-	target *nearTarget
+	*evaluatedPolicy
+	fn         *perigee.Function
+	nearTarget *nearTarget
 
-	requirements      []replicaRequirement // from the policy, recounted if a node's disk is full
-	nodes             []eligibleNode
-	replicas          []*replica // in order of selection
-	replicasPerRegion []int32    // replica count, indexed by indexedNode.regionIndex
-	replicasPerZone   []int32    // replica count, indexed by indexedNode.zoneIndex
-	reachedMax        bool       // the max setting prevented adding a replica
-	skippedOnDemand   bool       // an on-demand replica's node was not eligible
+	requirements           []replicaRequirement // replicas that the policy requires, recounted if a node's disk is full
+	nodes                  []eligibleNode
+	replicas               []*replica // in order of selection
+	replicasPerRegion      []int32    // replica count, indexed by indexedNode.regionIndex
+	replicasPerZone        []int32    // replica count, indexed by indexedNode.zoneIndex
+	reachedMaxReplicas     bool       // the max setting prevented adding a replica
+	skippedOnDemandReplica bool       // an on-demand replica's node was not eligible
 
-	unsatisfied        []string
+	unmetRequirements  []string
 	waivedRequirements []string
 }
 
@@ -32,19 +32,19 @@ type planDraft struct {
 // per function and node.
 type eligibleNode struct {
 	*indexedNode
-	rendezvousScore   uint64
-	index             int32 // position in policyNodes.eligible
-	region, zone      int32 // copied from indexedNode for speed
-	preferTier        int32 // index of the first matching prefer entry, or len(prefer) if none matches
-	nearLatencyBucket int8  // latency to the near target on a log2 scale; 0 if under 1 ms or there is no target
-	selected          bool
+	rendezvousScore         uint64
+	index                   int32 // position in evaluatedPolicy.eligible
+	region, zone            int32 // copied from indexedNode for speed
+	preferListIndex         int32 // index of the first matching prefer entry, or len(prefer) if none matches
+	nearTargetLatencyBucket int8  // latency to the near target on a log2 scale; 0 if under 1 ms or there is no target
+	selected                bool
 }
 
 // replica is an eligible node that was selected for the plan.
 type replica struct {
 	*eligibleNode
 	warm             bool
-	requirementIndex int16 // index of the requirement it was selected for, or noRequirement or onDemandSelection
+	requirementIndex int16 // index of the requirement it was selected for, or noRequirement or selectedByAutoscaling
 	reason           Reason
 	rule             string
 	latencyGain      uint32 // latency saved by an on-demand replica
@@ -52,46 +52,46 @@ type replica struct {
 
 // Values of replica.requirementIndex for replicas that were not selected for a requirement.
 const (
-	noRequirement     = -1 - iota // selected as the best available node
-	onDemandSelection             // selected by name as an on-demand replica
+	noRequirement         = -1 - iota // selected as the best available node
+	selectedByAutoscaling             // selected because autoscaling chose this node
 )
 
 // draftBuffers holds buffers and caches that successive drafts reuse.
 type draftBuffers struct {
 	nodes                              []eligibleNode
 	replicasPerRegion, replicasPerZone []int32
-	nodesByPolicy                      map[string]*policyNodes
-	policies                           map[string]*compiledPolicy // by policy
+	nodesByPolicy                      map[string]*evaluatedPolicy
+	policies                           map[string]*compiledPolicy // compiled policies by policyKey
 }
 
 func newPlanDraft(pl *Planner, fn *perigee.Function, at *draftBuffers) *planDraft {
 	d := &planDraft{
-		Planner: pl, fn: fn, policyNodes: pl.nodesForPolicy(fn.Policy(), at), target: pl.resolveNearTarget(fn),
+		Planner: pl, fn: fn, evaluatedPolicy: pl.nodesForPolicy(fn.Policy(), at), nearTarget: pl.resolveNearTarget(fn),
 		replicasPerRegion: resizeAndZero(&at.replicasPerRegion, pl.regionCount), replicasPerZone: resizeAndZero(&at.replicasPerZone, pl.zoneCount),
 	}
 	d.nodes = at.nodes[:0]
 	hash := hashName(fn.Name)
-	for i := range d.policyNodes.eligible {
-		s := d.policyNodes.eligible[i]
+	for i := range d.evaluatedPolicy.eligible {
+		s := d.evaluatedPolicy.eligible[i]
 		if lacksDiskSpace(s.indexedNode, fn) {
 			continue
 		}
 		s.rendezvousScore = s.indexedNode.weightedScore(hash)
-		if d.target != nil {
-			s.nearLatencyBucket = int8(d.target.latencyBucket(s.indexedNode))
+		if d.nearTarget != nil {
+			s.nearTargetLatencyBucket = int8(d.nearTarget.latencyBucket(s.indexedNode))
 		}
 		d.nodes = append(d.nodes, s)
 	}
 	at.nodes = d.nodes
-	d.requirements = d.policyNodes.requirements
-	if d.limitedByDisk() {
+	d.requirements = d.evaluatedPolicy.requirements
+	if d.limitedByFullDisk() {
 		d.requirements = recountRequirements(d.requirements, d.nodes)
 	}
 	return d
 }
 
-// limitedByDisk reports whether a full disk excludes an otherwise eligible node.
-func (d *planDraft) limitedByDisk() bool { return len(d.nodes) < len(d.policyNodes.eligible) }
+// limitedByFullDisk reports whether a full disk excludes an otherwise eligible node.
+func (d *planDraft) limitedByFullDisk() bool { return len(d.nodes) < len(d.evaluatedPolicy.eligible) }
 
 // lacksDiskSpace reports whether a node's disk is full and it does not already have the live revision.
 func lacksDiskSpace(m *indexedNode, fn *perigee.Function) bool {
@@ -124,7 +124,7 @@ func (d *planDraft) placeRequiredReplicas() {
 		for ; have < req.replicas; have++ {
 			reserve := 0
 			if !req.isHard() {
-				reserve = d.reservedReplicas(req, list[i:])
+				reserve = d.replicasReservedForHardRules(req, list[i:])
 			}
 			s := d.placeOnBestNode(req.matches, req.reason, req.rule, reserve)
 			if s == nil {
@@ -136,9 +136,9 @@ func (d *planDraft) placeRequiredReplicas() {
 	}
 }
 
-// reservedReplicas returns how many replicas must be held back under max for unsatisfied hard requirements that a
-// replica placed for req might not satisfy.
-func (d *planDraft) reservedReplicas(req *replicaRequirement, rest []replicaRequirement) (n int) {
+// replicasReservedForHardRules returns how many replicas must be held back under max for unsatisfied hard requirements
+// that a replica placed for req might not satisfy.
+func (d *planDraft) replicasReservedForHardRules(req *replicaRequirement, rest []replicaRequirement) (n int) {
 	if d.policy.Max == 0 {
 		return 0
 	}
@@ -161,13 +161,13 @@ func (d *planDraft) requirementCovers(outer, inner *replicaRequirement) bool {
 	return true
 }
 
-// placeOnDemand adds the on-demand replicas in order, as far as survive and max permit.
-func (d *planDraft) placeOnDemand(list []perigee.Optional) {
+// placeOnDemandReplicas adds the on-demand replicas in order, as far as survive and max permit.
+func (d *planDraft) placeOnDemandReplicas(list []perigee.Optional) {
 	for _, o := range list {
 		at, found := slices.BinarySearchFunc(d.nodes, o.Node, func(s eligibleNode, id perigee.NodeID) int { return cmp.Compare(s.ID, id) })
 		switch {
 		case !found:
-			d.skippedOnDemand = true
+			d.skippedOnDemandReplica = true
 		case d.nodes[at].selected:
 			for _, h := range d.replicas {
 				if h.ID == o.Node {
@@ -176,7 +176,7 @@ func (d *planDraft) placeOnDemand(list []perigee.Optional) {
 			}
 		default:
 			if h := d.placeOnNode(&d.nodes[at], ReasonForDemand, "", d.missingFailureDomains(&d.nodes[at])); h != nil {
-				h.requirementIndex, h.latencyGain, h.warm = onDemandSelection, o.Gain, true
+				h.requirementIndex, h.latencyGain, h.warm = selectedByAutoscaling, o.Gain, true
 			}
 		}
 	}
@@ -199,7 +199,7 @@ func (d *planDraft) missingFailureDomains(with *eligibleNode) int {
 func (d *planDraft) placeMinimumReplicas() {
 	places, taken := d.failureDomains()
 	for places != nil && countNonZero(*places) < BaseHolders {
-		s := d.placeOnBestNode(func(s *eligibleNode) bool { return (*places)[taken(s)] == 0 }, ReasonSurvives, formatSurvive(d.policy.Survive), 0)
+		s := d.placeOnBestNode(func(s *eligibleNode) bool { return (*places)[taken(s)] == 0 }, ReasonSurvives, formatSurviveSetting(d.policy.Survive), 0)
 		if s == nil {
 			d.reportSurviveUnmet(countNonZero(*places))
 			break
@@ -211,9 +211,9 @@ func (d *planDraft) placeMinimumReplicas() {
 			break
 		}
 		switch n := len(d.policy.Prefer); {
-		case n > 0 && int(s.preferTier) < n:
+		case n > 0 && int(s.preferListIndex) < n:
 			s.reason, s.rule = ReasonWanted, formatList("prefer", d.policy.Prefer)
-		case d.target != nil:
+		case d.nearTarget != nil:
 			s.reason, s.rule = ReasonNear, "near = \""+d.policy.Near+"\""
 		}
 	}
@@ -266,7 +266,7 @@ func (d *planDraft) placeOnBestNode(fits func(*eligibleNode) bool, reason Reason
 // placeOnNode adds a replica on the given node, unless the plan has reached max minus reserve.
 func (d *planDraft) placeOnNode(best *eligibleNode, reason Reason, rule string, reserve int) *replica {
 	if d.policy.Max > 0 && len(d.replicas)+reserve >= d.policy.Max {
-		d.reachedMax = true
+		d.reachedMaxReplicas = true
 		return nil
 	}
 	best.selected = true
@@ -280,7 +280,7 @@ func (d *planDraft) placeOnNode(best *eligibleNode, reason Reason, rule string, 
 // sortKey returns a node's sort key; lower is better. It orders by prefer entry, latency to the near target,
 // replicas in the zone, and replicas in the region. winsTieBreak breaks ties.
 func (d *planDraft) sortKey(s *eligibleNode) uint64 {
-	return uint64(s.preferTier)<<48 | uint64(s.nearLatencyBucket)<<40 | uint64(d.replicasPerZone[s.zone])<<20 | uint64(d.replicasPerRegion[s.region])
+	return uint64(s.preferListIndex)<<48 | uint64(s.nearTargetLatencyBucket)<<40 | uint64(d.replicasPerZone[s.zone])<<20 | uint64(d.replicasPerRegion[s.region])
 }
 
 // winsTieBreak orders nodes by rendezvous score, then by ID.
@@ -294,7 +294,7 @@ func (d *planDraft) toPlan() Plan {
 		Function:    d.fn.Name,
 		Holders:     make([]perigee.NodeID, 0, len(d.replicas)),
 		Warm:        make(map[perigee.NodeID]bool, len(d.replicas)),
-		Unsatisfied: d.unsatisfied,
+		Unsatisfied: d.unmetRequirements,
 		Relaxed:     d.waivedRequirements,
 	}
 	for _, s := range d.replicas {
@@ -332,7 +332,7 @@ func (d *planDraft) eligibleVerdict(v *Verdict, s *eligibleNode) {
 	case s.selected:
 		h := d.replicas[slices.IndexFunc(d.replicas, func(h *replica) bool { return h.eligibleNode == s })]
 		v.Warm, v.Reason, v.Rule, v.Gain = h.warm, h.reason, h.rule, h.latencyGain
-	case d.reachedMax:
+	case d.reachedMaxReplicas:
 		v.Reason, v.Rule = ReasonOverMax, fmt.Sprintf("max = %d", d.policy.Max)
 	default:
 		v.Reason = ReasonNotNeeded
@@ -358,10 +358,12 @@ func (d *planDraft) ineligibleVerdict(m *indexedNode) Verdict {
 	return v
 }
 
-// formatWarm formats one warm entry in manifest syntax.
-func formatWarm(place string, n int) string { return fmt.Sprintf("warm = { %s = %d }", place, n) }
+// formatWarmSetting formats one warm entry in manifest syntax.
+func formatWarmSetting(place string, n int) string {
+	return fmt.Sprintf("warm = { %s = %d }", place, n)
+}
 
-func formatSurvive(goal string) string { return fmt.Sprintf("survive = %q", goal) }
+func formatSurviveSetting(goal string) string { return fmt.Sprintf("survive = %q", goal) }
 
 // latencyBucket maps a round-trip time in milliseconds to a log2 scale, so that measurement jitter does not move
 // replicas.

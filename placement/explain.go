@@ -98,7 +98,7 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 	out := []string{}
 	if len(report.Candidates) == 0 {
 		if n := report.Refusal.Nearest; n != nil {
-			out = append(out, fmt.Sprintf("to let %s serve it, change %s so that it allows %s", n.Node, report.Refusal.Rule, n.Region))
+			out = append(out, fmt.Sprintf("to let %s serve the request, change %s so that it allows %s", n.Node, report.Refusal.Rule, n.Region))
 		}
 		return out
 	}

@@ -75,7 +75,7 @@ func TestExplainSaysWhatToChange(t *testing.T) {
 			`forbid = ["node:syd-1"] excludes syd-1 in syd, which is 214 ms nearer: change the rule to allow it` + "\n" +
 				"syd-2 in syd is nearer and busy, a request waits 991 ms there: add a node in syd"},
 		{"syd-1 warm, wdc-1 warm", perigee.Policy{}, ""},
-		{"syd-1, wdc-1 warm dead", perigee.Policy{Pin: []string{"wdc"}}, `to let syd-1 serve it, change pin = ["wdc"] so that it allows syd`},
+		{"syd-1, wdc-1 warm dead", perigee.Policy{Pin: []string{"wdc"}}, `to let syd-1 serve the request, change pin = ["wdc"] so that it allows syd`},
 	} {
 		got := ExplainRoute(Demand{Function: function(tt.policy), Entry: "syd-1"}, cluster(t, strings.Split(tt.nodes, ", ")...), ms, noon)
 		if s := strings.Join(got.Changes, "\n"); s != tt.want {
@@ -137,7 +137,7 @@ func TestWhatIf(t *testing.T) {
 			t.Errorf("clients in %s: %+v", w.From, w)
 		}
 	}
-	if len(o.Overload) != 1 || o.Overload[0] != "ams-1 in ams: 12 concurrent requests exceed its 8 slots" {
+	if len(o.Overload) != 1 || o.Overload[0] != "ams-1 in ams: 12 concurrent requests exceed the node's capacity of 8" {
 		t.Errorf("overload: %q", o.Overload)
 	}
 

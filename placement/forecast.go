@@ -16,12 +16,12 @@ type Offer struct {
 }
 
 // EnterGain is the minimum gain for adding an on-demand replica, in milliseconds per second of traffic.
-const EnterGain = uint32(1000 * minGainToAdd)
+const EnterGain = uint32(1000 * minLatencyGainToAddReplica)
 
 // Foresee returns the steady-state plan that autoscaling would reach if the function's traffic stayed constant.
 func Foresee(v *perigee.View, fn *perigee.Function) Plan {
 	pl := NewPlanner(v)
-	d := pl.scaleToSteadyState(v, fn, CallsOf(v, func(name string) bool { return name == fn.Name })[fn.Name], newRTTCache(pl.catalogue), &draftBuffers{})
+	d := pl.scaleToSteadyState(v, fn, CallsOf(v, func(name string) bool { return name == fn.Name })[fn.Name], newRTTCache(pl.regionCatalogue), &draftBuffers{})
 	dr := pl.draftPlanWithOnDemand(fn, &draftBuffers{}, d.replicaList())
 	p := dr.toPlan()
 	p.Verdicts = dr.verdicts()
@@ -35,9 +35,9 @@ func (f *Fleet) Demand(v *perigee.View, fn *perigee.Function) (*Calls, []Offer) 
 	if calls == nil {
 		return nil, nil
 	}
-	d := f.planner.newScalingSimulation(v, fn, calls, newRTTCache(f.planner.catalogue), &draftBuffers{})
+	d := f.planner.newScalingSimulation(v, fn, calls, newRTTCache(f.planner.regionCatalogue), &draftBuffers{})
 	d.recomputePlan()
-	return calls, d.candidateGains()
+	return calls, d.latencyGainsByRegion()
 }
 
 // newScalingSimulation returns a scaling round without delays that starts from the currently advertised replicas.
@@ -46,7 +46,7 @@ func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, c
 		calls = &Calls{}
 	}
 	d := &scalingRound{scalingState: &scalingState{traffic: calls}, planner: pl, fn: fn, view: v, rtts: w, buffers: at, now: time.Time{}, skipDelays: true}
-	d.adoptReplicas(pl.onDemand[fn.Name], d.now)
+	d.adoptReplicas(pl.onDemandReplicas[fn.Name], d.now)
 	return d
 }
 
@@ -63,24 +63,24 @@ func (pl *Planner) scaleToSteadyState(v *perigee.View, fn *perigee.Function, cal
 
 // scaleAllToSteadyState replaces the advertised on-demand replicas of all functions with their steady state.
 func (pl *Planner) scaleAllToSteadyState(v *perigee.View) {
-	calls, w, at := CallsOf(v, nil), newRTTCache(pl.catalogue), &draftBuffers{}
+	calls, w, at := CallsOf(v, nil), newRTTCache(pl.regionCatalogue), &draftBuffers{}
 	ends := map[string][]perigee.Optional{}
 	for name, fn := range v.Desired.Functions {
-		if calls[name] == nil && pl.onDemand[name] == nil {
+		if calls[name] == nil && pl.onDemandReplicas[name] == nil {
 			continue
 		}
 		if list := pl.scaleToSteadyState(v, fn, calls[name], w, at).replicaList(); len(list) > 0 {
 			ends[name] = list
 		}
 	}
-	pl.onDemand = ends
+	pl.onDemandReplicas = ends
 }
 
-// candidateGains lists the regions where another replica would reduce latency, highest gain first.
-func (d *scalingRound) candidateGains() (out []Offer) {
-	for _, s := range d.candidates {
+// latencyGainsByRegion lists the regions where another replica would reduce latency, highest gain first.
+func (d *scalingRound) latencyGainsByRegion() (out []Offer) {
+	for _, s := range d.bestNodePerRegion {
 		list := append(append(d.replicaList(), d.minimumReplicas...), perigee.Optional{Node: s.id})
-		if gain := secondsToMillis(d.totalLatency - d.traffic.totalLatency(replicaLocations(d.draftWith(list)), d.rtts)); gain > 0 {
+		if gain := secondsToMillis(d.totalLatency - d.traffic.totalLatency(replicaLocations(d.draftWithOnDemandReplicas(list)), d.rtts)); gain > 0 {
 			out = append(out, Offer{s.region, s.id, gain})
 		}
 	}

@@ -20,33 +20,33 @@ const (
 // keep the code loaded, following Shahrad et al., "Serverless in the Wild" (USENIX ATC 2020). The zero value is empty.
 // It is not safe for concurrent use.
 type Idle struct {
-	bins     [idleBinCount]uint32
-	samples  uint32
-	overflow uint32 // number of idle periods beyond the last bin
+	bins            [idleBinCount]uint32
+	samples         uint32
+	overflowSamples uint32 // number of idle periods beyond the last bin
 }
 
 // Add records n idle periods of the given length.
 func (h *Idle) Add(length time.Duration, n uint32) {
 	if h.samples >= 1<<20 { // decay old samples to adapt to new traffic patterns
-		h.samples, h.overflow = 0, h.overflow/2
+		h.samples, h.overflowSamples = 0, h.overflowSamples/2
 		for i := range h.bins {
 			h.bins[i] /= 2
 			h.samples += h.bins[i]
 		}
-		h.samples += h.overflow
+		h.samples += h.overflowSamples
 	}
 	h.samples += n
 	if i := length / idleBinWidth; i < idleBinCount {
 		h.bins[i] += n
 	} else {
-		h.overflow += n
+		h.overflowSamples += n
 	}
 }
 
 // Windows returns the interval after the last request during which the code should be loaded. 95% of idle periods are
 // longer than from, and 99% are shorter than to.
 func (h *Idle) Windows() (from, to time.Duration) {
-	if h.samples < idleMinSamples || h.overflow > h.samples/20 {
+	if h.samples < idleMinSamples || h.overflowSamples > h.samples/20 {
 		return 0, KeepIdle // too few samples, or too many out of range
 	}
 	head, tail, sum := -1, idleBinCount-1, uint32(0)

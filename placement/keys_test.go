@@ -62,10 +62,10 @@ func TestSurvive(t *testing.T) {
 	}{
 		{"two zones of one region", "zone", "fra-1 zone=a, fra-2 zone=a, fra-3 zone=b", "fra-3 and one", "", perigee.Policy{}},
 		{"one zone only", "zone", "fra-1 zone=a, fra-2 zone=a", "fra-1 fra-2",
-			`survive = "zone": all allowed nodes in service are in zone "a" of fra, so there is no second zone; join one in another zone with: perigee token create --region fra --zone <another>`, perigee.Policy{}},
+			`survive = "zone": all allowed nodes in service are in zone "a" of fra, so there is no second zone; join a node in another zone with: perigee token create --region fra --zone <another>`, perigee.Policy{}},
 		{"two regions beside the warm ones", "region", "fra-1, fra-2, wdc-1", "fra-1 fra-2 wdc-1", "", perigee.Policy{Warm: map[string]int{"fra": 2}}},
 		{"one region only", "region", "fra-1, fra-2, wdc-1 dead", "fra-1 fra-2",
-			`survive = "region": all allowed nodes in service are in fra, so there is no second region; join one elsewhere with: perigee token create --region <another>, or use survive = "zone"`, perigee.Policy{}},
+			`survive = "region": all allowed nodes in service are in fra, so there is no second region; join a node in another region with: perigee token create --region <another>, or use survive = "zone"`, perigee.Policy{}},
 		{"max leaves no room", "region", "fra-1, fra-2, wdc-1", "fra-1 fra-2",
 			`survive = "region": max = 2 leaves no room for a replica elsewhere; raise max`, perigee.Policy{Warm: map[string]int{"fra": 2}, Max: 2}},
 	} {

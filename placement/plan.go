@@ -22,14 +22,14 @@ type Plan struct {
 
 // Planner plans the functions of one View. It is immutable and safe for concurrent use.
 type Planner struct {
-	allNodes    []indexedNode // sorted by ID
-	catalogue   *perigee.Regions
-	functions   map[string]*perigee.Function // possible targets of the near setting; may be nil
-	onDemand    map[string][]perigee.Optional
-	regions     []perigee.Region // indexed by indexedNode.regionIndex
-	regionCount int              // number of distinct regions
-	zoneCount   int              // number of distinct zones
-	anyDiskFull bool             // some node's disk is full
+	allNodes         []indexedNode // sorted by ID
+	regionCatalogue  *perigee.Regions
+	functions        map[string]*perigee.Function // possible targets of the near setting; may be nil
+	onDemandReplicas map[string][]perigee.Optional
+	regions          []perigee.Region // indexed by indexedNode.regionIndex
+	regionCount      int              // number of distinct regions
+	zoneCount        int              // number of distinct zones
+	anyDiskFull      bool             // some node's disk is full
 }
 
 // indexedNode is a node with its region and zone converted to indexes.
@@ -63,7 +63,7 @@ func (m *indexedNode) weightedScore(function uint64) uint64 {
 func NewPlanner(v *perigee.View) *Planner {
 	pl := newPlanner(v.Observed.Nodes, v.Desired.Revoked, v.Desired.Regions)
 	pl.functions = v.Desired.Functions
-	pl.onDemand = advertisedReplicas(pl.allNodes)
+	pl.onDemandReplicas = advertisedReplicas(pl.allNodes)
 	return pl
 }
 
@@ -79,7 +79,7 @@ func newPlanner(nodes map[perigee.NodeID]*perigee.Peer, revoked map[perigee.Node
 		name   string
 	}
 	regionNumber, zoneNumber := map[perigee.Region]int{}, map[zone]int{}
-	pl := &Planner{allNodes: make([]indexedNode, 0, len(nodes)), catalogue: regions}
+	pl := &Planner{allNodes: make([]indexedNode, 0, len(nodes)), regionCatalogue: regions}
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
 		p := nodes[id]
 		pl.anyDiskFull = pl.anyDiskFull || p.Full
@@ -87,8 +87,8 @@ func newPlanner(nodes map[perigee.NodeID]*perigee.Peer, revoked map[perigee.Node
 			Peer:        p,
 			revoked:     revoked[id],
 			routable:    p.Routable(),
-			regionIndex: intern(regionNumber, p.Region),
-			zoneIndex:   intern(zoneNumber, zone{p.Region, p.Zone}),
+			regionIndex: indexOrAssign(regionNumber, p.Region),
+			zoneIndex:   indexOrAssign(zoneNumber, zone{p.Region, p.Zone}),
 			weight:      nodeWeight(p),
 			idHash:      hashName(string(id)),
 		})
@@ -101,8 +101,8 @@ func newPlanner(nodes map[perigee.NodeID]*perigee.Peer, revoked map[perigee.Node
 	return pl
 }
 
-// intern returns the index of key, assigning the next one if key is new.
-func intern[K comparable](numbers map[K]int, key K) int {
+// indexOrAssign returns the index of key, assigning the next one if key is new.
+func indexOrAssign[K comparable](numbers map[K]int, key K) int {
 	n, ok := numbers[key]
 	if !ok {
 		n = len(numbers)
@@ -131,14 +131,14 @@ func (pl *Planner) Plan(fn *perigee.Function) Plan {
 }
 
 func (pl *Planner) draftPlan(fn *perigee.Function, at *draftBuffers) *planDraft {
-	return pl.draftPlanWithOnDemand(fn, at, pl.onDemand[fn.Name])
+	return pl.draftPlanWithOnDemand(fn, at, pl.onDemandReplicas[fn.Name])
 }
 
 // draftPlanWithOnDemand is like draftPlan, but uses the given on-demand replicas.
 func (pl *Planner) draftPlanWithOnDemand(fn *perigee.Function, at *draftBuffers, optional []perigee.Optional) *planDraft {
 	d := newPlanDraft(pl, fn, at)
 	d.placeRequiredReplicas()
-	d.placeOnDemand(optional)
+	d.placeOnDemandReplicas(optional)
 	d.placeMinimumReplicas()
 	return d
 }

@@ -152,13 +152,13 @@ func TestPlanUnsatisfied(t *testing.T) {
 		{"all down", []string{"fra-1 dead", "fra-2 draining"}, perigee.Policy{}, "no rule excludes a node, but none is in service (fra-1 is dead, fra-2 is draining)"},
 		{"nobody there", []string{"wdc-1"}, perigee.Policy{Residency: []string{"eu"}}, `residency = ["eu"] allows no node of this cluster; add a node there or change the rule`},
 		{"nobody there is up", []string{"fra-1 dead", "wdc-1"}, perigee.Policy{Residency: []string{"eu"}, Forbid: []string{"lon"}}, `residency = ["eu"] and forbid = ["lon"]: no allowed node is in service (fra-1 is dead)`},
-		{"pin without a node", []string{"fra-1", "fra-2"}, perigee.Policy{Pin: []string{"fra", "ams"}}, `pin = ["fra", "ams"]: no allowed node in ams is in service; start one, or join one with: perigee token create --region ams`},
-		{"pinned node is down", []string{"fra-1", "ams-1 dead"}, perigee.Policy{Pin: []string{"fra", "ams"}}, `pin = ["fra", "ams"]: no allowed node in ams is in service (ams-1 is dead); start one, or join one with: perigee token create --region ams`},
-		{"pinned node is forbidden", []string{"fra-1", "ams-1 label=old:yes"}, perigee.Policy{Pin: []string{"fra", "ams"}, Forbid: []string{"label:old=yes"}}, `pin = ["fra", "ams"]: no allowed node in ams is in service (ams-1 is excluded by forbid = ["label:old=yes"]); start one, or join one with: perigee token create --region ams`},
-		{"pinned group", []string{"wdc-1"}, perigee.Policy{Pin: []string{"eu", "wdc"}}, `pin = ["eu", "wdc"]: no allowed node in eu is in service; start one, or join one with: perigee token create --region <a region of eu>`},
+		{"pin without a node", []string{"fra-1", "fra-2"}, perigee.Policy{Pin: []string{"fra", "ams"}}, `pin = ["fra", "ams"]: no allowed node in ams is in service; start a node there, or join a new one with: perigee token create --region ams`},
+		{"pinned node is down", []string{"fra-1", "ams-1 dead"}, perigee.Policy{Pin: []string{"fra", "ams"}}, `pin = ["fra", "ams"]: no allowed node in ams is in service (ams-1 is dead); start a node there, or join a new one with: perigee token create --region ams`},
+		{"pinned node is forbidden", []string{"fra-1", "ams-1 label=old:yes"}, perigee.Policy{Pin: []string{"fra", "ams"}, Forbid: []string{"label:old=yes"}}, `pin = ["fra", "ams"]: no allowed node in ams is in service (ams-1 is excluded by forbid = ["label:old=yes"]); start a node there, or join a new one with: perigee token create --region ams`},
+		{"pinned group", []string{"wdc-1"}, perigee.Policy{Pin: []string{"eu", "wdc"}}, `pin = ["eu", "wdc"]: no allowed node in eu is in service; start a node there, or join a new one with: perigee token create --region <a region of eu>`},
 		{"pinned by name", []string{"wdc-1"}, perigee.Policy{Pin: []string{"node:fra-1"}}, `pin = ["node:fra-1"]: no allowed node named fra-1 is in service; start that node or change the rule`},
 		{"pinned by label", []string{"wdc-1 revoked"}, perigee.Policy{Pin: []string{"label:gpu=yes"}}, `pin = ["label:gpu=yes"]: no allowed node labelled gpu=yes is in service; join a node whose token gives it that label, or change the rule`},
-		{"too few to keep warm", []string{"fra-1", "fra-2 left", "wdc-1"}, perigee.Policy{Warm: map[string]int{"fra": 2}}, `warm = { fra = 2 }: only 1 of the 2 required nodes in fra can host a replica (fra-2 is left); start one, or join one with: perigee token create --region fra`},
+		{"too few to keep warm", []string{"fra-1", "fra-2 left", "wdc-1"}, perigee.Policy{Warm: map[string]int{"fra": 2}}, `warm = { fra = 2 }: only 1 of the 2 required nodes in fra can host a replica (fra-2 is left); start a node there, or join a new one with: perigee token create --region fra`},
 		{"max in the way of overlapping places", []string{"dxb-1", "nrt-1", "sin-1", "wdc-1"}, perigee.Policy{Warm: map[string]int{"as": 2}, Pin: []string{"me", "na", "as"}, Max: 2}, `warm = { as = 2 }: max = 2 allows only 1 of the 2 replicas required in as; raise max`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -224,7 +224,7 @@ func TestVerdicts(t *testing.T) {
 		Prefer: []string{"ams"}, Warm: map[string]int{"fra": 1},
 	})
 	want := `ams-1: replica, pin = ["fra", "ams", "mad"]: each pinned location needs a replica
-ams-2: its certificate is revoked
+ams-2: the node's certificate is revoked
 fra-1: warm replica, pin = ["fra", "ams", "mad"]: each pinned location needs a replica; the node is suspected to be down, but keeps its replicas until it is declared dead
 fra-2: allowed, but dead
 fra-3: allowed, but draining
@@ -237,10 +237,10 @@ wdc-1: excluded by residency = ["eu"]`
 
 	v = cluster(t, "ams-1", "fra-1", "fra-2", "wdc-1")
 	p = planOf(v, perigee.Policy{Warm: map[string]int{"wdc": 1}, Prefer: []string{"ams"}})
-	want = `ams-1: replica, prefer = ["ams"]: ranked highest by the prefer list
-fra-1: allowed, but not needed: enough replicas elsewhere
-fra-2: allowed, but not needed: enough replicas elsewhere
-wdc-1: warm replica, warm = { wdc = 1 }: required by the warm setting`
+	want = `ams-1: replica, prefer = ["ams"]: placement.prefer ranks this node highest
+fra-1: allowed, but not needed: other nodes hold enough replicas
+fra-2: allowed, but not needed: other nodes hold enough replicas
+wdc-1: warm replica, warm = { wdc = 1 }: placement.warm requires a replica here`
 	if got := texts(p); got != want {
 		t.Errorf("verdicts:\n%s\nwant:\n%s", got, want)
 	}
@@ -252,7 +252,7 @@ wdc-1: excluded by pin = ["ams"]` {
 	}
 	p = planOf(cluster(t, "ams-1", "ams-2"), perigee.Policy{Max: 1, Prefer: []string{"node:ams-2"}})
 	if got := texts(p); got != `ams-1: allowed, but not needed: max = 1 is reached
-ams-2: warm replica, prefer = ["node:ams-2"]: ranked highest by the prefer list` {
+ams-2: warm replica, prefer = ["node:ams-2"]: placement.prefer ranks this node highest` {
 		t.Errorf("verdicts:\n%s", got)
 	}
 	p = planOf(cluster(t, "ams-1"), perigee.Policy{})

@@ -12,38 +12,38 @@ import (
 type Fleet struct {
 	desired        *perigee.Desired
 	planner        *Planner
-	policies       map[string]*compiledPolicy  // by policy
+	policies       map[string]*compiledPolicy  // compiled policies by policyKey
 	eligibleCounts map[*compiledPolicy][]int32 // number of eligible nodes for each requirement of a policy
-	plans          map[string]*cachedPlan      // by function
+	plans          map[string]*cachedPlan      // plans by function name
 }
 
 // cachedPlan is a function's plan, with the data needed to decide whether a cluster change invalidates it.
 type cachedPlan struct {
 	*compiledPolicy
-	policyKey           string
-	fn                  *perigee.Function
-	plan                Plan
-	steps               []planStep
-	nameHash            uint64
-	dependsOnNearTarget bool // the plan depends on latency measurements or on another function
-	incomplete          bool // the plan is incomplete, so any node change may improve it
-	limitedByMax        bool // max limits the requirements, so every step depends on all nodes
+	policyKey            string
+	fn                   *perigee.Function
+	plan                 Plan
+	selectionSteps       []replicaSelectionStep
+	nameHash             uint64
+	dependsOnNearTarget  bool // the plan depends on latency measurements or on another function
+	hasUnmetRequirements bool // the plan is incomplete, so any node change may improve it
+	limitedByMaxReplicas bool // placement.max prevents some required replicas, so any node change may alter the plan
 }
 
-// planStep records which node one step of a draft selected, and why.
-type planStep struct {
+// replicaSelectionStep records one replica that the planner selected, and the values that ranked its node first.
+type replicaSelectionStep struct {
 	region           perigee.Region
 	zone             string
 	id               perigee.NodeID
-	preferTier       int32
+	preferListIndex  int32
 	rendezvousScore  uint64
-	requirementIndex int16 // index of the requirement, or noRequirement or onDemandSelection
+	requirementIndex int16 // index of the requirement, or noRequirement or selectedByAutoscaling
 	emptyDomain      byte  // 'z' or 'r' if the step required a zone or region without replicas
 }
 
 // NewFleet plans all functions of a View.
 func NewFleet(v *perigee.View) *Fleet {
-	f := &Fleet{planner: &Planner{catalogue: v.Desired.Regions}, policies: map[string]*compiledPolicy{}, plans: make(map[string]*cachedPlan, len(v.Desired.Functions))}
+	f := &Fleet{planner: &Planner{regionCatalogue: v.Desired.Regions}, policies: map[string]*compiledPolicy{}, plans: make(map[string]*cachedPlan, len(v.Desired.Functions))}
 	return f.Next(v)
 }
 
@@ -51,24 +51,24 @@ func NewFleet(v *perigee.View) *Fleet {
 // NewFleet.
 func (f *Fleet) Next(v *perigee.View) *Fleet {
 	next := &Fleet{desired: v.Desired, planner: NewPlanner(v), policies: f.policies, plans: maps.Clone(f.plans), eligibleCounts: map[*compiledPolicy][]int32{}}
-	fresh := !f.planner.catalogue.Equal(next.planner.catalogue)
+	fresh := !f.planner.regionCatalogue.Equal(next.planner.regionCatalogue)
 	if fresh || len(f.policies) > 2*len(v.Desired.Functions)+100 {
 		next.policies = map[string]*compiledPolicy{}
 	} else {
-		next.planner.catalogue = f.planner.catalogue // keep the equal catalogue that cached policies use
+		next.planner.regionCatalogue = f.planner.regionCatalogue // the region catalogues are equal, so keep the one that the cached policies refer to
 	}
 	changes := f.planner.diffNodes(next.planner)
-	moved, differ := f.planner.diffOnDemand(next.planner)
+	moved, differ := f.planner.diffOnDemandReplicas(next.planner)
 	if !fresh && len(changes) == 0 && !differ && f.desired == v.Desired {
 		return f
 	}
 	at := &draftBuffers{policies: next.policies}
-	seen := map[*compiledPolicy]*policyImpact{}
+	seen := map[*compiledPolicy]*nodeChangeImpact{}
 	carry := func(name string, fn *perigee.Function, k *cachedPlan) {
 		if !fresh && k != nil && k.matches(fn) && !moved[name] && !next.planner.revisionAffectsPlan(k.fn, fn) {
 			e := seen[k.compiledPolicy]
 			if e == nil {
-				e = newPolicyImpact(k.compiledPolicy, changes, f.eligibleCounts[k.compiledPolicy])
+				e = newNodeChangeImpact(k.compiledPolicy, changes, f.eligibleCounts[k.compiledPolicy])
 				seen[k.compiledPolicy] = e
 				next.eligibleCounts[k.compiledPolicy] = e.eligibleCounts
 			}
@@ -119,17 +119,17 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cached
 	d := pl.draftPlan(fn, at)
 	near := d.policy.Near
 	k := &cachedPlan{
-		compiledPolicy: d.compiledPolicy, policyKey: d.key, fn: fn, plan: d.toPlan(), steps: make([]planStep, len(d.replicas)), nameHash: hashName(fn.Name),
-		dependsOnNearTarget: near != "" && near != perigee.NearClient,
-		incomplete:          len(d.unsatisfied)+len(d.waivedRequirements) > 0 || len(d.replicas) < BaseHolders && !d.reachedMax || d.limitedByDisk() || d.skippedOnDemand,
-		limitedByMax:        d.policy.Max > 0 && len(d.unmatchedRequirements) > 0,
+		compiledPolicy: d.compiledPolicy, policyKey: d.key, fn: fn, plan: d.toPlan(), selectionSteps: make([]replicaSelectionStep, len(d.replicas)), nameHash: hashName(fn.Name),
+		dependsOnNearTarget:  near != "" && near != perigee.NearClient,
+		hasUnmetRequirements: len(d.unmetRequirements)+len(d.waivedRequirements) > 0 || len(d.replicas) < BaseHolders && !d.reachedMaxReplicas || d.limitedByFullDisk() || d.skippedOnDemandReplica,
+		limitedByMaxReplicas: d.policy.Max > 0 && len(d.requirementsBeforeMatching) > 0,
 	}
 	for i, h := range d.replicas {
-		t := planStep{region: h.Region, zone: h.Zone, id: h.ID, preferTier: h.preferTier, rendezvousScore: h.rendezvousScore, requirementIndex: h.requirementIndex}
+		t := replicaSelectionStep{region: h.Region, zone: h.Zone, id: h.ID, preferListIndex: h.preferListIndex, rendezvousScore: h.rendezvousScore, requirementIndex: h.requirementIndex}
 		if h.reason == ReasonSurvives {
 			t.emptyDomain = d.policy.Survive[0]
 		}
-		k.steps[i] = t
+		k.selectionSteps[i] = t
 	}
 	return k
 }
@@ -187,8 +187,8 @@ func equalForPlanning(a, b *indexedNode) bool {
 			a.Full == b.Full && (!a.Full || maps.Equal(a.Revisions, b.Revisions)) && a.weight == b.weight && maps.Equal(a.Labels, b.Labels) && maps.Equal(a.Near, b.Near)
 }
 
-// policyImpact summarizes how node changes affect the functions that share a policy.
-type policyImpact struct {
+// nodeChangeImpact summarizes how node changes affect the functions that share a policy.
+type nodeChangeImpact struct {
 	removed               []*indexedNode // changed nodes that were eligible before
 	added                 []addedNode    // changed nodes that are eligible now
 	affectsRequirement    bool           // a changed node matches a requirement
@@ -200,12 +200,12 @@ type policyImpact struct {
 // addedNode is a node that became eligible under a policy.
 type addedNode struct {
 	*indexedNode
-	preferTier           int32
+	preferListIndex      int32
 	satisfiesRequirement []bool // which requirements it satisfies
 }
 
-func newPolicyImpact(r *compiledPolicy, changes []nodeChange, open []int32) *policyImpact {
-	e := &policyImpact{eligibleCounts: slices.Clone(open)}
+func newNodeChangeImpact(r *compiledPolicy, changes []nodeChange, open []int32) *nodeChangeImpact {
+	e := &nodeChangeImpact{eligibleCounts: slices.Clone(open)}
 	if e.eligibleCounts == nil {
 		e.eligibleCounts = []int32{}
 	}
@@ -213,9 +213,9 @@ func newPolicyImpact(r *compiledPolicy, changes []nodeChange, open []int32) *pol
 		return m != nil && m.routable && !m.revoked && r.rules.excludingRule(m.NodeClaims) == notExcluded
 	}
 	count := func(m *indexedNode, n int32) []bool {
-		in := make([]bool, len(r.unmatchedRequirements))
-		for i := range r.unmatchedRequirements {
-			if in[i] = r.rules.matchesAny(r.unmatchedRequirements[i].terms, m.NodeClaims); in[i] {
+		in := make([]bool, len(r.requirementsBeforeMatching))
+		for i := range r.requirementsBeforeMatching {
+			if in[i] = r.rules.matchesAny(r.requirementsBeforeMatching[i].terms, m.NodeClaims); in[i] {
 				e.eligibleCounts[i] += n
 				e.affectsRequirement = true
 			}
@@ -229,7 +229,7 @@ func newPolicyImpact(r *compiledPolicy, changes []nodeChange, open []int32) *pol
 			e.removed = append(e.removed, c.old)
 		}
 		if isEligible(c.new) {
-			e.added = append(e.added, addedNode{c.new, r.preferTier(c.new.NodeClaims), count(c.new, 1)})
+			e.added = append(e.added, addedNode{c.new, r.preferListIndex(c.new.NodeClaims), count(c.new, 1)})
 		}
 	}
 	e.requirementsReordered = !slices.Equal(requirementOrder(open), requirementOrder(e.eligibleCounts))
@@ -247,8 +247,8 @@ func requirementOrder(open []int32) []int {
 }
 
 // stillValid reports whether replanning is certain to produce the same plan.
-func (k *cachedPlan) stillValid(e *policyImpact, changes int) bool {
-	if k.dependsOnNearTarget || k.incomplete && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMax && e.affectsRequirement {
+func (k *cachedPlan) stillValid(e *nodeChangeImpact, changes int) bool {
+	if k.dependsOnNearTarget || k.hasUnmetRequirements && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMaxReplicas && e.affectsRequirement {
 		return false
 	}
 	for _, m := range e.removed {
@@ -266,9 +266,9 @@ func (k *cachedPlan) stillValid(e *policyImpact, changes int) bool {
 
 // wouldSelectNode reports whether any step of the plan would have selected the added node.
 func (k *cachedPlan) wouldSelectNode(m *addedNode) bool {
-	n := planStep{region: m.Region, zone: m.Zone, id: m.ID, preferTier: m.preferTier, rendezvousScore: m.weightedScore(k.nameHash)}
-	for i := range k.steps {
-		if t := &k.steps[i]; (t.requirementIndex == noRequirement || t.requirementIndex >= 0 && m.satisfiesRequirement[t.requirementIndex]) && k.fitsFailureDomain(&n, t, i) && k.outranks(&n, t, i) {
+	n := replicaSelectionStep{region: m.Region, zone: m.Zone, id: m.ID, preferListIndex: m.preferListIndex, rendezvousScore: m.weightedScore(k.nameHash)}
+	for i := range k.selectionSteps {
+		if t := &k.selectionSteps[i]; (t.requirementIndex == noRequirement || t.requirementIndex >= 0 && m.satisfiesRequirement[t.requirementIndex]) && k.fitsFailureDomain(&n, t, i) && k.outranks(&n, t, i) {
 			return true
 		}
 	}
@@ -276,19 +276,19 @@ func (k *cachedPlan) wouldSelectNode(m *addedNode) bool {
 }
 
 // fitsFailureDomain reports whether a node meets the zone or region constraint of step i.
-func (k *cachedPlan) fitsFailureDomain(n, t *planStep, i int) bool {
+func (k *cachedPlan) fitsFailureDomain(n, t *replicaSelectionStep, i int) bool {
 	zones, regions := k.replicasBeforeStep(n, i)
 	return t.emptyDomain == 0 || t.emptyDomain == 'z' && zones == 0 || t.emptyDomain == 'r' && regions == 0
 }
 
 // outranks reports whether candidate n ranks above t, the node that was selected in step i. It must match the
 // order in planDraft.placeOnBestNode.
-func (k *cachedPlan) outranks(n, t *planStep, i int) bool {
+func (k *cachedPlan) outranks(n, t *replicaSelectionStep, i int) bool {
 	nz, nr := k.replicasBeforeStep(n, i)
 	tz, tr := k.replicasBeforeStep(t, i)
 	switch {
-	case n.preferTier != t.preferTier:
-		return n.preferTier < t.preferTier
+	case n.preferListIndex != t.preferListIndex:
+		return n.preferListIndex < t.preferListIndex
 	case nz != tz:
 		return nz < tz
 	case nr != tr:
@@ -300,9 +300,9 @@ func (k *cachedPlan) outranks(n, t *planStep, i int) bool {
 }
 
 // replicasBeforeStep returns the number of replicas in n's zone and region before step i.
-func (k *cachedPlan) replicasBeforeStep(n *planStep, i int) (zone, region int) {
-	for j := range k.steps[:i] {
-		if t := &k.steps[j]; t.region == n.region {
+func (k *cachedPlan) replicasBeforeStep(n *replicaSelectionStep, i int) (zone, region int) {
+	for j := range k.selectionSteps[:i] {
+		if t := &k.selectionSteps[j]; t.region == n.region {
 			region++
 			if t.zone == n.zone {
 				zone++

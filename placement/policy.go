@@ -44,11 +44,11 @@ const (
 
 // hardRules holds a policy's hard rules, parsed for repeated evaluation.
 type hardRules struct {
-	policy                 *perigee.Policy
-	regions                *perigee.Regions
-	residency, pin, forbid []perigee.Term
-	malformedForbid        bool // a forbid entry is malformed, so all nodes are treated as forbidden
-	callers                []callerRule
+	policy                  *perigee.Policy
+	regions                 *perigee.Regions
+	residency, pin, forbid  []perigee.Term
+	hasMalformedForbidEntry bool // a forbid entry is malformed, so all nodes are treated as forbidden
+	callers                 []callerRule
 }
 
 // callerRule is a caller rule that applies to the current request.
@@ -69,7 +69,7 @@ func compileHardRules(p *perigee.Policy, regions *perigee.Regions, buf []perigee
 	r := hardRules{policy: p, regions: regions}
 	r.residency, buf, _ = parseTerms(p.Residency, buf)
 	r.pin, buf, _ = parseTerms(p.Pin, buf)
-	r.forbid, _, r.malformedForbid = parseTerms(p.Forbid, buf)
+	r.forbid, _, r.hasMalformedForbidEntry = parseTerms(p.Forbid, buf)
 	return r
 }
 
@@ -125,7 +125,7 @@ func (r *hardRules) excludingRule(n perigee.NodeClaims) exclusion {
 		return excludedByResidency
 	case len(r.policy.Pin) > 0 && !r.matchesAny(r.pin, n):
 		return excludedByPin
-	case r.malformedForbid || r.forbids(n):
+	case r.hasMalformedForbidEntry || r.forbids(n):
 		return excludedByForbid
 	}
 	for i := range r.callers {
@@ -233,8 +233,8 @@ func (r *hardRules) formatRule(ex exclusion) string {
 	return ""
 }
 
-// maxListedItems limits the number of list entries shown in a message.
-const maxListedItems = 8
+// maxItemsInMessage limits the number of list entries shown in a message.
+const maxItemsInMessage = 8
 
 // formatCallerRule formats a caller rule in manifest syntax.
 func formatCallerRule(c *perigee.CallerRule) string {
@@ -249,7 +249,7 @@ func formatList(key string, list []string) string {
 		if i > 0 {
 			b.WriteString(", ")
 		}
-		if i == maxListedItems {
+		if i == maxItemsInMessage {
 			b.WriteString("and " + strconv.Itoa(len(list)-i) + " more")
 			break
 		}

@@ -70,7 +70,7 @@ func TestLongRulesAreCut(t *testing.T) {
 		many = append(many, "wdc")
 	}
 	rule, _ := Allowed(&perigee.Policy{Pin: many}, perigee.NodeClaims{ID: "fra-1", Region: "fra"}, perigee.BuiltinRegions())
-	if strings.Count(rule, "wdc") != maxListedItems || !strings.HasSuffix(rule, `, and 12 more]`) {
+	if strings.Count(rule, "wdc") != maxItemsInMessage || !strings.HasSuffix(rule, `, and 12 more]`) {
 		t.Errorf("rule = %s", rule)
 	}
 }

@@ -124,7 +124,7 @@ func routeViolation(w *world, d Decision) string {
 			return fmt.Sprintf("candidate %s: warm = %v", c.Node, c.Warm)
 		case p.Revisions[rev] == perigee.Absent:
 			fetchers++
-			if fetchers > maxNodesWithoutBundle {
+			if fetchers > maxTriesWithoutBundle {
 				return "too many nodes without the bundle"
 			}
 		}

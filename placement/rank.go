@@ -50,10 +50,10 @@ const queueTimeWeight = 2
 type priorityClass uint64
 
 const (
-	classPreferTier    priorityClass = 1 << 1  // multiplied by the index in prefer
-	classNotPreferred  priorityClass = 1 << 40 // outside the client's preferred location
-	classEjected       priorityClass = 1 << 41 // failed recently
-	classNeedsDownload priorityClass = 1 << 42 // must download the bundle, possibly from the failing node
+	classPerPreferListIndex      priorityClass = 1 << 1  // multiplied by the index in prefer
+	classOutsideClientPreference priorityClass = 1 << 40 // outside the client's preferred location
+	classEjected                 priorityClass = 1 << 41 // failed recently
+	classNeedsDownload           priorityClass = 1 << 42 // must download the bundle, possibly from the failing node
 )
 
 // isSaturated reports whether a new request would have to queue. A node with an unknown slot count is assumed to have

@@ -59,11 +59,11 @@ func (r Reason) Text() string {
 	case ReasonLessLoaded:
 		return "a nearer warm node is busier, so this node responds sooner"
 	case ReasonPreferred:
-		return "in the first location of the prefer list that has capacity"
+		return "the node is in the first location of the prefer list that has capacity"
 	case ReasonClientPrefers:
-		return "in the location that the client preferred"
+		return "the node is in the location that the client preferred"
 	case ReasonClientForces:
-		return "in the location that the client forced"
+		return "the node is in the location that the client forced"
 	case ReasonOnlyAllowed:
 		return "the only node in service that the hard rules allow"
 	case ReasonColdNearest:
@@ -73,7 +73,7 @@ func (r Reason) Text() string {
 	case ReasonColdSooner:
 		return "a cold start here is faster than the round trip to a warm node"
 	case ReasonThrough:
-		return "lowest combined latency from the gateway to the node and on to the near target"
+		return "the node has the lowest total latency from the gateway through it to the target of placement.near"
 	case ReasonNext:
 		return "higher-ranked nodes rejected the request or did not respond"
 	case ReasonHedge:
@@ -83,9 +83,9 @@ func (r Reason) Text() string {
 	case ReasonPinned:
 		return "each pinned location needs a replica"
 	case ReasonKeptWarm:
-		return "required by the warm setting"
+		return "placement.warm requires a replica here"
 	case ReasonWanted:
-		return "ranked highest by the prefer list"
+		return "placement.prefer ranks this node highest"
 	case ReasonSpread:
 		return "chosen by hashing, to spread replicas across zones and regions"
 	case ReasonForCallers:
@@ -93,25 +93,25 @@ func (r Reason) Text() string {
 	case ReasonSurvives:
 		return "a replica must survive the loss of one zone or region"
 	case ReasonNear:
-		return "closest to the target of the near setting"
+		return "this node is closest to the target of placement.near"
 	case ReasonForDemand:
-		return "reduces latency for its callers"
+		return "a replica here reduces latency for the function's clients"
 	case ReasonNoCopy:
-		return "it has no copy of the bundle"
+		return "the node has no copy of the bundle"
 	case ReasonNotAllowed:
-		return "a hard rule excludes it"
+		return "a hard placement rule excludes the node"
 	case ReasonDown:
 		return "the node has left the cluster or is dead"
 	case ReasonDraining:
 		return "the node is draining and accepts no new requests"
 	case ReasonDiskFull:
-		return "its disk is full, and it does not have the bundle"
+		return "the node's disk is full, and it does not have the bundle"
 	case ReasonRevoked:
-		return "its certificate is revoked"
+		return "the node's certificate is revoked"
 	case ReasonOverMax:
-		return "max is reached"
+		return "the function has as many replicas as placement.max allows"
 	case ReasonNotNeeded:
-		return "enough replicas elsewhere"
+		return "other nodes hold enough replicas"
 	}
 	return ""
 }

@@ -13,7 +13,7 @@ import (
 // Refusal explains why no node can serve a request. Its text is sent to the client and contains no network addresses.
 type Refusal struct {
 	Status  int      `json:"status"`            // 503 if no node is available, 403 if a forced location is not allowed
-	Cause   Cause    `json:"cause"`             // see docs/placement.md
+	Cause   Cause    `json:"cause"`             // category of the refusal; docs/placement.md describes each one
 	Rule    string   `json:"rule,omitempty"`    // the excluding rule in manifest syntax, such as `pin = ["fra"]`, if any
 	Nearest *Nearest `json:"nearest,omitempty"` // the nearest routable node that Rule excludes, if any
 	Detail  string   `json:"detail"`            // the full explanation in one sentence
@@ -51,11 +51,11 @@ func (r *routeRequest) explainRefusal(facts func(perigee.NodeID) Fact) *Refusal 
 	case c.nodeCount == 0:
 		return c.buildRefusal(503, CauseNoneAllowed, "", "this cluster has no node")
 	case len(c.allowedNodes) == 0:
-		return c.buildRefusal(503, CauseNoneAllowed, rule, fmt.Sprintf("%s %s no node of this cluster", rule, c.allowVerb()))
+		return c.buildRefusal(503, CauseNoneAllowed, rule, fmt.Sprintf("%s %s no node of this cluster", rule, c.allowOrAllows()))
 	case rule == "":
 		return c.buildRefusal(503, c.cause(), "", "no placement rule excludes a node, but no node can serve the request: "+joinTruncated(c.allowedNodes))
 	}
-	return c.buildRefusal(503, c.cause(), rule, fmt.Sprintf("%s %s only %s", rule, c.allowVerb(), joinTruncated(c.allowedNodes)))
+	return c.buildRefusal(503, c.cause(), rule, fmt.Sprintf("%s %s only %s", rule, c.allowOrAllows(), joinTruncated(c.allowedNodes)))
 }
 
 // explainForcedRefusal explains a refusal when the client forced a location. c covers only the nodes in that
@@ -74,7 +74,7 @@ func (r *routeRequest) explainForcedRefusal(c *refusalSummary) *Refusal {
 		fallthrough
 	case len(c.allowedNodes) == 0:
 		rule := strings.Join(c.excludingRules, " and ")
-		return c.buildRefusal(403, CauseForceDenied, rule, fmt.Sprintf("the client forced %s, where %s %s no node", place, rule, c.allowVerb()))
+		return c.buildRefusal(403, CauseForceDenied, rule, fmt.Sprintf("the client forced %s, where %s %s no node", place, rule, c.allowOrAllows()))
 	}
 	c.excludingRules, c.nearestExcluded = nil, c.nearestOutsideForced
 	return c.buildRefusal(503, c.cause(), force, fmt.Sprintf("the client forced %s, where only %s may run it", place, joinTruncated(c.allowedNodes)))
@@ -84,7 +84,7 @@ func (r *routeRequest) explainForcedRefusal(c *refusalSummary) *Refusal {
 type refusalSummary struct {
 	nodeCount            int      // number of unrevoked nodes, within the forced location if there is one
 	allowedNodes         []string // allowed nodes and why each is unavailable, nearest first
-	anyTried             bool     // an allowed node was already tried
+	anyNodeTried         bool     // an allowed node was already tried
 	anyLacksBundle       bool     // an allowed node is up and untried, but lacks the bundle
 	excludingRules       []string // the hard rules that exclude some node
 	nearestExcluded      *Nearest // the nearest routable node that the rules exclude
@@ -138,7 +138,7 @@ func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *re
 	return c
 }
 
-// unavailableReason returns why an allowed node cannot serve, and updates c.anyTried and c.anyLacksBundle.
+// unavailableReason returns why an allowed node cannot serve, and updates c.anyNodeTried and c.anyLacksBundle.
 func (c *refusalSummary) unavailableReason(r *routeRequest, p *perigee.Peer) string {
 	switch {
 	case p.State == perigee.NodeLeft:
@@ -148,11 +148,11 @@ func (c *refusalSummary) unavailableReason(r *routeRequest, p *perigee.Peer) str
 	case p.Draining:
 		return "draining"
 	case r.Tried[p.ID]:
-		c.anyTried = true
-		return "refused or unresponsive"
+		c.anyNodeTried = true
+		return "rejected the request or did not respond"
 	case r.Rollout.On(r.Function, p) == nil:
 		c.anyLacksBundle = true
-		return "its rollout is " + r.Rollout.Text()
+		return "not reached by the rollout: " + r.Rollout.Text()
 	}
 	c.anyLacksBundle = true
 	return "no copy of the bundle"
@@ -160,7 +160,7 @@ func (c *refusalSummary) unavailableReason(r *routeRequest, p *perigee.Peer) str
 
 func (c *refusalSummary) cause() Cause {
 	switch {
-	case c.anyTried:
+	case c.anyNodeTried:
 		return CauseAllTried
 	case c.anyLacksBundle:
 		return CauseNoCopy
@@ -168,8 +168,8 @@ func (c *refusalSummary) cause() Cause {
 	return CauseAllowedDown
 }
 
-// allowVerb returns "allow" or "allows", depending on the number of rules.
-func (c *refusalSummary) allowVerb() string {
+// allowOrAllows returns "allow" or "allows", depending on the number of rules.
+func (c *refusalSummary) allowOrAllows() string {
 	if len(c.excludingRules) > 1 {
 		return "allow"
 	}

@@ -62,12 +62,12 @@ func TestRefusal(t *testing.T) {
 			name: "tried and refused", nodes: []string{"fra-1 warm", "fra-2 dead", "wdc-1"}, policy: perigee.Policy{Pin: []string{"fra"}}, tried: []perigee.NodeID{"fra-1"},
 			ms:     map[perigee.NodeID]float64{"fra-1": 91, "fra-2": 92},
 			status: 503, cause: CauseAllTried, rule: `pin = ["fra"]`, nearest: place{"wdc-1", 0},
-			detail: `pin = ["fra"] allows only fra-1 (refused or unresponsive), fra-2 (down); the nearest node it excludes is wdc-1 in wdc, which received the request`,
+			detail: `pin = ["fra"] allows only fra-1 (rejected the request or did not respond), fra-2 (down); the nearest node it excludes is wdc-1 in wdc, which received the request`,
 		},
 		{
 			name: "no rule, all tried", nodes: []string{"fra-1 warm", "wdc-1 warm"}, tried: []perigee.NodeID{"fra-1", "wdc-1"},
 			status: 503, cause: CauseAllTried,
-			detail: `no placement rule excludes a node, but no node can serve the request: wdc-1 (refused or unresponsive), fra-1 (refused or unresponsive)`,
+			detail: `no placement rule excludes a node, but no node can serve the request: wdc-1 (rejected the request or did not respond), fra-1 (rejected the request or did not respond)`,
 		},
 		{
 			name: "nobody has it", nodes: []string{"fra-1 dead warm", "fra-2", "wdc-1"}, policy: perigee.Policy{Pin: []string{"fra"}},
@@ -106,7 +106,7 @@ func TestRefusal(t *testing.T) {
 		{
 			name: "forced and refused there", nodes: []string{"fra-1 warm", "syd-1 warm"}, tried: []perigee.NodeID{"syd-1"}, steer: Steer{SteerForce, "syd"},
 			status: 503, cause: CauseAllTried, rule: `force = "syd"`, nearest: place{"fra-1", -1},
-			detail: `the client forced syd, where only syd-1 (refused or unresponsive) may run it; the nearest node it excludes is fra-1 in fra, about 302 ms away`,
+			detail: `the client forced syd, where only syd-1 (rejected the request or did not respond) may run it; the nearest node it excludes is fra-1 in fra, about 302 ms away`,
 		},
 		{
 			name: "forced where nobody is", nodes: []string{"fra-1 warm", "fra-2 draining"}, steer: Steer{SteerForce, "syd"},

@@ -7,7 +7,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// routeRequest is a Demand with its parsed policy. It serves one call of Route, or all calls of one Choices.
+// routeRequest is a request to be routed, together with the function's parsed placement policy. Route builds one per
+// call, and Choices reuses one for many requests.
 type routeRequest struct {
 	*Demand
 	view            *perigee.View
@@ -15,14 +16,14 @@ type routeRequest struct {
 	prefer          []perigee.Term
 	entryRegion     perigee.Region // the entry node's region; empty if unknown
 	steeredLocation perigee.Term   // the location that the client requested
-	target          *nearTarget    // the near target; nil if there is none or its location is unknown
+	nearTarget      *nearTarget    // the near target; nil if there is none or its location is unknown
 
 	rttEstimates rttEstimateCache
 }
 
 func newRouteRequest(d *Demand, v *perigee.View, buf []perigee.Term) routeRequest {
 	p := d.Function.Policy()
-	r := routeRequest{Demand: d, view: v, target: currentTarget(d.Function, v)}
+	r := routeRequest{Demand: d, view: v, nearTarget: currentNearTarget(d.Function, v)}
 	r.prefer, buf, _ = parseTerms(p.Prefer, buf)
 	r.rules = compileHardRules(p, v.Desired.Regions, buf)
 	if entry := v.Observed.Nodes[d.Entry]; entry != nil {
@@ -45,7 +46,7 @@ type eligibility uint8
 
 const (
 	nodeUnavailable    eligibility = iota // revoked, left or dead
-	nodeExcludedByRule                    // a hard rule excludes it
+	nodeExcludedByRule                    // a hard placement rule excludes the node
 	nodeDraining
 	nodeAlreadyTried          // refused this request, or did not answer
 	nodeOutsideForcedLocation // outside the location that the client forced
@@ -96,26 +97,26 @@ func (r *routeRequest) rttTo(p *perigee.Peer, f *Fact) time.Duration {
 
 // candidateNode is a candidate node with the ranking inputs that are the same for every request.
 type candidateNode struct {
-	peer          *perigee.Peer
-	warmth        perigee.Warmth
-	preferTier    int  // index of the first matching prefer entry, or len(prefer) if none matches
-	lowestTier    int  // len(prefer)
-	hasPreference bool // the client prefers a location
-	preferred     bool // the node is in the client's preferred location
-	isEntryNode   bool
-	estimatedRTT  time.Duration // estimated round-trip time from the entry node
-	targetRTT     time.Duration // round-trip time from the node to the near target
+	peer                      *perigee.Peer
+	warmth                    perigee.Warmth
+	preferListIndex           int  // index of the first matching prefer entry, or len(prefer) if none matches
+	preferListLength          int  // preferListIndex of a node that matches no prefer entry, which is len(prefer)
+	clientHasPreference       bool // the client prefers a location
+	inClientPreferredLocation bool // the node is in the client's preferred location
+	isEntryNode               bool
+	estimatedRTT              time.Duration // estimated round-trip time from the entry node
+	nearTargetRTT             time.Duration // round-trip time from the node to the near target
 }
 
 func (r *routeRequest) newCandidateNode(p *perigee.Peer, warmth perigee.Warmth) candidateNode {
 	return candidateNode{
 		peer: p, warmth: warmth,
-		preferTier: preferTier(r.prefer, p.NodeClaims, r.rules.regions), lowestTier: len(r.prefer),
-		hasPreference: r.Steer.Mode == SteerPrefer,
-		preferred:     r.Steer.Mode == SteerPrefer && r.inSteeredLocation(p.NodeClaims),
-		isEntryNode:   p.ID == r.Entry,
-		estimatedRTT:  r.rttTo(p, &Fact{}),
-		targetRTT:     r.target.rttFrom(p),
+		preferListIndex: preferListIndex(r.prefer, p.NodeClaims, r.rules.regions), preferListLength: len(r.prefer),
+		clientHasPreference:       r.Steer.Mode == SteerPrefer,
+		inClientPreferredLocation: r.Steer.Mode == SteerPrefer && r.inSteeredLocation(p.NodeClaims),
+		isEntryNode:               p.ID == r.Entry,
+		estimatedRTT:              r.rttTo(p, &Fact{}),
+		nearTargetRTT:             r.nearTarget.rttFrom(p),
 	}
 }
 
@@ -148,16 +149,16 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 			s.Start = f.Start
 		}
 	}
-	s.Target, s.Penalty = c.targetRTT, f.Penalty
+	s.Target, s.Penalty = c.nearTargetRTT, f.Penalty
 	s.Total = max(s.Way+s.Service+queueTimeWeight*s.Wait+s.Start+s.Target, s.Penalty)
 
-	tier := c.lowestTier
+	tier := c.preferListLength
 	if !o.isSaturated() {
-		tier = c.preferTier
+		tier = c.preferListIndex
 	}
-	o.class = classPreferTier * priorityClass(tier)
-	if c.hasPreference && (o.isSaturated() || !c.preferred) {
-		o.class |= classNotPreferred
+	o.class = classPerPreferListIndex * priorityClass(tier)
+	if c.clientHasPreference && (o.isSaturated() || !c.inClientPreferredLocation) {
+		o.class |= classOutsideClientPreference
 	}
 	if c.warmth == perigee.Absent {
 		o.class |= classNeedsDownload
@@ -182,9 +183,9 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 		return ReasonLastResort
 	case o.class&classNeedsDownload != 0:
 		return ReasonColdFetch
-	case r.Steer.Mode == SteerPrefer && o.class&classNotPreferred == 0:
+	case r.Steer.Mode == SteerPrefer && o.class&classOutsideClientPreference == 0:
 		return ReasonClientPrefers
-	case preferTier(r.prefer, o.peer.NodeClaims, r.rules.regions) < len(r.prefer) && !o.isSaturated():
+	case preferListIndex(r.prefer, o.peer.NodeClaims, r.rules.regions) < len(r.prefer) && !o.isSaturated():
 		return ReasonPreferred
 	}
 	others := options[1:]

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// policyNodes is a policy evaluated against the current nodes: the eligible nodes and the locations that require
+// evaluatedPolicy is a policy evaluated against the current nodes: the eligible nodes and the locations that require
 // replicas. It is immutable and shared by functions with equal policies.
-type policyNodes struct {
+type evaluatedPolicy struct {
 	*compiledPolicy
 	eligible     []eligibleNode // sorted by ID; function-specific fields are unset
 	requirements []replicaRequirement
@@ -20,44 +20,44 @@ type policyNodes struct {
 
 // compiledPolicy is a parsed policy. It depends on the region catalogue but not on the nodes.
 type compiledPolicy struct {
-	key                   string // policyKey(policy)
-	policy                *perigee.Policy
-	rules                 hardRules
-	prefer                []perigee.Term
-	unmatchedRequirements []replicaRequirement // requirements, not yet matched to nodes
+	key                        string // cache key that is the same for equal policies
+	policy                     *perigee.Policy
+	rules                      hardRules
+	prefer                     []perigee.Term
+	requirementsBeforeMatching []replicaRequirement // requirements, not yet matched to nodes
 }
 
 // nodesForPolicy evaluates a policy against the nodes, reusing the cached result for an equal policy.
-func (pl *Planner) nodesForPolicy(p *perigee.Policy, at *draftBuffers) *policyNodes {
+func (pl *Planner) nodesForPolicy(p *perigee.Policy, at *draftBuffers) *evaluatedPolicy {
 	key := policyKey(p)
 	if s := at.nodesByPolicy[key]; s != nil {
 		return s
 	}
 	if at.nodesByPolicy == nil {
-		at.nodesByPolicy = map[string]*policyNodes{}
+		at.nodesByPolicy = map[string]*evaluatedPolicy{}
 	}
 	if at.policies == nil {
 		at.policies = map[string]*compiledPolicy{}
 	}
 	r := at.policies[key]
 	if r == nil {
-		r = &compiledPolicy{key: key, policy: p, rules: compileHardRules(p, pl.catalogue, nil)}
+		r = &compiledPolicy{key: key, policy: p, rules: compileHardRules(p, pl.regionCatalogue, nil)}
 		r.prefer, _, _ = parseTerms(p.Prefer, nil)
-		r.unmatchedRequirements = r.rules.requirements()
+		r.requirementsBeforeMatching = r.rules.requirements()
 		at.policies[key] = r
 	}
-	s := pl.newPolicyNodes(r)
+	s := pl.evaluatePolicy(r)
 	at.nodesByPolicy[key] = s
 	return s
 }
 
-func (pl *Planner) newPolicyNodes(r *compiledPolicy) *policyNodes {
-	s := &policyNodes{compiledPolicy: r, requirements: slices.Clone(r.unmatchedRequirements)}
+func (pl *Planner) evaluatePolicy(r *compiledPolicy) *evaluatedPolicy {
+	s := &evaluatedPolicy{compiledPolicy: r, requirements: slices.Clone(r.requirementsBeforeMatching)}
 	regional := r.rules.dependsOnlyOnRegion() && !slices.ContainsFunc(r.prefer, func(t perigee.Term) bool { return t.Place == "" })
 	status, tiers := make([]exclusion, len(pl.regions)), make([]int32, len(pl.regions)) // per-region results, valid if no rule names a node or label
 	for i, region := range pl.regions {
 		n := perigee.NodeClaims{Region: region}
-		status[i], tiers[i] = r.rules.excludingRule(n), r.preferTier(n)
+		status[i], tiers[i] = r.rules.excludingRule(n), r.preferListIndex(n)
 	}
 	for i := range pl.allNodes {
 		m := &pl.allNodes[i]
@@ -66,18 +66,18 @@ func (pl *Planner) newPolicyNodes(r *compiledPolicy) *policyNodes {
 		}
 		out, tier := status[m.regionIndex], tiers[m.regionIndex]
 		if !regional {
-			out, tier = r.rules.excludingRule(m.NodeClaims), r.preferTier(m.NodeClaims)
+			out, tier = r.rules.excludingRule(m.NodeClaims), r.preferListIndex(m.NodeClaims)
 		}
 		if out == notExcluded {
-			s.eligible = append(s.eligible, eligibleNode{indexedNode: m, index: int32(len(s.eligible)), region: int32(m.regionIndex), zone: int32(m.zoneIndex), preferTier: tier})
+			s.eligible = append(s.eligible, eligibleNode{indexedNode: m, index: int32(len(s.eligible)), region: int32(m.regionIndex), zone: int32(m.zoneIndex), preferListIndex: tier})
 		}
 	}
 	for i := range s.requirements {
 		req := &s.requirements[i]
-		req.matching = make([]bool, len(s.eligible))
+		req.nodeMatches = make([]bool, len(s.eligible))
 		for k := range s.eligible {
 			if r.rules.matchesAny(req.terms, s.eligible[k].NodeClaims) {
-				req.matching[k] = true
+				req.nodeMatches[k] = true
 				req.eligibleCount++
 			}
 		}
@@ -109,7 +109,7 @@ func sortNarrowestFirst(list []replicaRequirement) {
 }
 
 // eligibleCounts returns the number of eligible nodes for each requirement, in manifest order.
-func (s *policyNodes) eligibleCounts() []int32 {
+func (s *evaluatedPolicy) eligibleCounts() []int32 {
 	out := make([]int32, len(s.requirements))
 	for i := range s.requirements {
 		out[s.requirements[i].manifestIndex] = int32(s.requirements[i].eligibleCount)
@@ -117,12 +117,12 @@ func (s *policyNodes) eligibleCounts() []int32 {
 	return out
 }
 
-func (r *compiledPolicy) preferTier(n perigee.NodeClaims) int32 {
-	return int32(preferTier(r.prefer, n, r.rules.regions))
+func (r *compiledPolicy) preferListIndex(n perigee.NodeClaims) int32 {
+	return int32(preferListIndex(r.prefer, n, r.rules.regions))
 }
 
-// preferTier returns the index of the first prefer entry that matches the node, or len(prefer) if none does.
-func preferTier(prefer []perigee.Term, n perigee.NodeClaims, regions *perigee.Regions) int {
+// preferListIndex returns the index of the first prefer entry that matches the node, or len(prefer) if none does.
+func preferListIndex(prefer []perigee.Term, n perigee.NodeClaims, regions *perigee.Regions) int {
 	for i, t := range prefer {
 		if t.Matches(n, regions) {
 			return i
@@ -167,11 +167,11 @@ type replicaRequirement struct {
 	replicas      int
 	manifestIndex int16  // index in manifest order
 	eligibleCount int    // number of eligible nodes in the location
-	matching      []bool // which nodes are in the location, by eligibleNode.index
+	nodeMatches   []bool // which nodes are in the location, by eligibleNode.index
 }
 
 // matches reports whether a node is in the required location.
-func (req *replicaRequirement) matches(s *eligibleNode) bool { return req.matching[s.index] }
+func (req *replicaRequirement) matches(s *eligibleNode) bool { return req.nodeMatches[s.index] }
 
 // isHard reports whether the requirement comes from pin or callers rather than warm.
 func (req *replicaRequirement) isHard() bool { return req.reason != ReasonKeptWarm }
@@ -198,7 +198,7 @@ func (r *hardRules) requirements() (list []replicaRequirement) {
 	}
 	for _, place := range slices.Sorted(maps.Keys(r.policy.Warm)) {
 		n := r.policy.Warm[place]
-		add(replicaRequirement{rule: formatWarm(place, n), reason: ReasonKeptWarm, replicas: n}, place)
+		add(replicaRequirement{rule: formatWarmSetting(place, n), reason: ReasonKeptWarm, replicas: n}, place)
 	}
 	return list
 }

@@ -26,12 +26,12 @@ type Rollout struct {
 	Stage  Stage              `json:"stage"`
 	Live   perigee.RevisionID `json:"live"`
 	Before perigee.RevisionID `json:"before,omitempty"`  // fallback revision for nodes that do not run Live, if any
-	Canary perigee.NodeID     `json:"canary,omitempty"`  // set in StageOne
+	Canary perigee.NodeID     `json:"canary,omitempty"`  // the node that tests the revision first; set only in StageOne
 	Region []perigee.Region   `json:"regions,omitempty"` // regions that run Live in StageRegion
 	Passed []perigee.NodeID   `json:"passed,omitempty"`
 	Failed []perigee.NodeID   `json:"failed,omitempty"`
 
-	fallback *perigee.Function
+	fallbackFunction *perigee.Function
 }
 
 // Stage is the progress of a rollout.
@@ -50,21 +50,21 @@ const RolloutAll = "all"
 
 // Rollouts computes rollout states for one View. It is immutable and safe for concurrent use.
 type Rollouts struct {
-	view      *perigee.View
-	reporters map[perigee.RevisionID][]*perigee.Peer // nodes whose status mentions each revision, sorted by ID
+	view            *perigee.View
+	nodesByRevision map[perigee.RevisionID][]*perigee.Peer // nodes whose status mentions each revision, sorted by ID
 }
 
 // NewRollouts indexes the revisions and canary results that the nodes in v report.
 func NewRollouts(v *perigee.View) *Rollouts {
-	all := &Rollouts{view: v, reporters: map[perigee.RevisionID][]*perigee.Peer{}}
+	all := &Rollouts{view: v, nodesByRevision: map[perigee.RevisionID][]*perigee.Peer{}}
 	for _, id := range slices.Sorted(maps.Keys(v.Observed.Nodes)) {
 		p := v.Observed.Nodes[id]
 		for rev := range p.Revisions {
-			all.reporters[rev] = append(all.reporters[rev], p)
+			all.nodesByRevision[rev] = append(all.nodesByRevision[rev], p)
 		}
 		for rev := range p.Trials {
 			if _, twice := p.Revisions[rev]; !twice {
-				all.reporters[rev] = append(all.reporters[rev], p)
+				all.nodesByRevision[rev] = append(all.nodesByRevision[rev], p)
 			}
 		}
 	}
@@ -104,7 +104,7 @@ func (all *Rollouts) Of(fn *perigee.Function, plan Plan, except perigee.NodeID) 
 // tallyCanaryResults records on which allowed nodes the live revision passed or failed. It returns the nodes that
 // are still testing it, including dead ones.
 func (r *Rollout) tallyCanaryResults(all *Rollouts, fn *perigee.Function, except perigee.NodeID) (trying []*perigee.Peer) {
-	reported := all.reporters[r.Live]
+	reported := all.nodesByRevision[r.Live]
 	if len(reported) == 0 {
 		return nil
 	}
@@ -144,7 +144,7 @@ func (r *Rollout) passedRegionStage(plan Plan, nodes map[perigee.NodeID]*perigee
 
 func chooseCanary(live perigee.RevisionID, plan Plan, nodes map[perigee.NodeID]*perigee.Peer, trying []*perigee.Peer) perigee.NodeID {
 	if len(trying) > 0 {
-		return trying[0].ID // sorted by ID
+		return trying[0].ID // the list is sorted by ID, so every node picks the same canary
 	}
 	for _, id := range plan.Holders {
 		if p := nodes[id]; p != nil && p.Revisions[live] >= perigee.Held {
@@ -166,7 +166,7 @@ func (r *Rollout) setFallback(all *Rollouts, fn *perigee.Function, except perige
 			f := *fn
 			f.Placement = fn.Policy() // the current policy also applies to the fallback revision
 			f.Live, f.Kept = rev, slices.DeleteFunc(slices.Clone(fn.Kept), func(k *perigee.Revision) bool { return k == rev })
-			r.fallback = &f
+			r.fallbackFunction = &f
 			return
 		}
 	}
@@ -184,14 +184,14 @@ func (r *Rollout) On(fn *perigee.Function, p *perigee.Peer) *perigee.Function {
 	if live && p.Trials[r.Live] != perigee.TrialFailed {
 		return fn
 	}
-	return r.fallback
+	return r.fallbackFunction
 }
 
 // Function returns the function with its fallback revision if the rollout has stopped and there is one. Otherwise it
 // returns fn.
 func (r *Rollout) Function(fn *perigee.Function) *perigee.Function {
-	if r != nil && r.Stage == StageStopped && r.fallback != nil {
-		return r.fallback
+	if r != nil && r.Stage == StageStopped && r.fallbackFunction != nil {
+		return r.fallbackFunction
 	}
 	return fn
 }
@@ -210,15 +210,15 @@ func (r *Rollout) Text() string {
 	}
 	switch r.Stage {
 	case StageOne:
-		return "tried on " + string(r.Canary) + " first"
+		return "testing on canary node " + string(r.Canary)
 	case StageRegion:
-		return "passed on " + ids(r.Passed) + ", now in that region"
+		return "passed on " + ids(r.Passed) + ", now rolling out in the same region"
 	case StageStopped:
-		text := "stopped: it failed on " + ids(r.Failed)
+		text := "stopped: the revision failed on " + ids(r.Failed)
 		if r.Before != "" {
 			return text + "; revision " + string(r.Before) + " serves"
 		}
 		return text + ", and there is no earlier revision to fall back to"
 	}
-	return "passed on " + ids(r.Passed) + ", now everywhere"
+	return "passed on " + ids(r.Passed) + ", now rolling out to all nodes"
 }

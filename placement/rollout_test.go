@@ -94,7 +94,7 @@ func TestRollout(t *testing.T) {
 			if got := strings.Join(runs, " "); stage != tt.stage || got != tt.runs {
 				t.Errorf("stage %q on %q, want %q on %q", stage, got, tt.stage, tt.runs)
 			}
-			if r != nil && len(r.fallback.Policy().Pin) == 0 {
+			if r != nil && len(r.fallbackFunction.Policy().Pin) == 0 {
 				t.Error("what served before is not bound by the rules of now")
 			}
 			if serves := r.Function(fn).Live.ID; (serves == "old") != (stage == StageStopped) {
@@ -140,7 +140,7 @@ func TestRolloutOfTheFirst(t *testing.T) {
 	nodes["fra-1"].Trials["new"] = perigee.TrialFailed
 	r = rolloutOf(fn, plan, nodes)
 	d = Route(Demand{Function: fn, Entry: "fra-2", Rollout: r}, v, nil, v.Observed.At, 0)
-	if d.Refusal == nil || !strings.Contains(d.Refusal.Detail, "stopped: it failed on fra-1") {
+	if d.Refusal == nil || !strings.Contains(d.Refusal.Detail, "stopped: the revision failed on fra-1") {
 		t.Errorf("candidates %+v, refusal %+v", d.Candidates, d.Refusal)
 	}
 }

@@ -67,9 +67,9 @@ type Decision struct {
 	Refusal    *Refusal    // why no node can serve the request
 }
 
-// maxNodesWithoutBundle limits how many nodes without the bundle are tried for one request, across all attempts.
+// maxTriesWithoutBundle limits how many nodes without the bundle are tried for one request, across all attempts.
 // Each would download and start the function, which must not happen cluster-wide on every load spike.
-const maxNodesWithoutBundle = 2
+const maxTriesWithoutBundle = 2
 
 // Route returns the nodes that may serve a request, best first, or the reason there are none. fact, which may be nil,
 // supplies the entry node's measurements. chance is a random number in [0, 1); the result is otherwise deterministic.
@@ -91,7 +91,7 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 	if fact != nil {
 		facts = fact
 	}
-	list, fetch := topRankedNodes{limit: MaxCandidates}, topRankedNodes{limit: maxNodesWithoutBundle}
+	list, fetch := topRankedNodes{limit: MaxCandidates}, topRankedNodes{limit: maxTriesWithoutBundle}
 	var c eligibilityCounts
 	for _, p := range v.Observed.Nodes {
 		status := r.eligibilityOf(p)
@@ -114,14 +114,14 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 			list.add(&o)
 		}
 	}
-	fetch.n = min(fetch.n, c.remainingWithoutBundle())
-	var buf [MaxCandidates + maxNodesWithoutBundle]rankedNode
+	fetch.n = min(fetch.n, c.remainingTriesWithoutBundle())
+	var buf [MaxCandidates + maxTriesWithoutBundle]rankedNode
 	options := append(append(buf[:0], list.sorted()...), fetch.sorted()...)
 	if len(options) == 0 {
 		return Decision{Refusal: r.explainRefusal(facts)}
 	}
 	out := make([]Candidate, min(len(options), MaxCandidates))
-	r.selectCandidates(options, c.singleAllowed(), chance, out)
+	r.selectCandidates(options, c.onlyOneNodeAllowed(), chance, out)
 	return Decision{Candidates: out}
 }
 
@@ -160,13 +160,13 @@ func (c *eligibilityCounts) count(s eligibility, w perigee.Warmth) eligibility {
 	return s
 }
 
-// remainingWithoutBundle returns how many nodes without the bundle may become candidates.
-func (c *eligibilityCounts) remainingWithoutBundle() int {
+// remainingTriesWithoutBundle returns how many nodes without the bundle may become candidates.
+func (c *eligibilityCounts) remainingTriesWithoutBundle() int {
 	if !c.bundleAvailable {
 		return 0
 	}
-	return max(0, maxNodesWithoutBundle-c.triedWithoutBundle)
+	return max(0, maxTriesWithoutBundle-c.triedWithoutBundle)
 }
 
-// singleAllowed reports whether the hard rules exclude all nodes but one.
-func (c *eligibilityCounts) singleAllowed() bool { return c.allowed == 1 && c.excluded > 0 }
+// onlyOneNodeAllowed reports whether the hard rules exclude all nodes but one.
+func (c *eligibilityCounts) onlyOneNodeAllowed() bool { return c.allowed == 1 && c.excluded > 0 }

@@ -7,8 +7,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// handoverPeriod is how long a former coordinator keeps advertising its replicas, so that its successor can adopt them.
-const handoverPeriod = 30 * time.Second
+// coordinatorHandoverPeriod is how long a former coordinator keeps advertising its replicas, so that its successor can
+// adopt them.
+const coordinatorHandoverPeriod = 30 * time.Second
 
 // Scaler chooses the on-demand replicas of the functions that one node coordinates. It uses greedy facility location:
 // it keeps adding a replica in the region where that saves the most latency, until the gain is too small. It remembers
@@ -22,29 +23,29 @@ type Scaler struct {
 	functions map[string]*scalingState
 	rtts      *rttCache
 
-	routableNodes        []perigee.NodeID // routable nodes when coordinated was computed
-	desired              *perigee.Desired // desired state when coordinated was computed
-	coordinatedFunctions map[string]bool
-	advertisedByPeers    map[string]bool // functions for which another node, dead or alive, advertises replicas
+	routableNodes          []perigee.NodeID // the routable nodes when coordinatedFunctions was computed
+	desired                *perigee.Desired // the desired state when coordinatedFunctions was computed
+	coordinatedFunctions   map[string]bool
+	functionsScaledByPeers map[string]bool // functions for which another node, dead or alive, advertises replicas
 }
 
 // scalingState is the autoscaling state of one function.
 type scalingState struct {
-	onDemand           []onDemandReplica
-	moveTokens         float64 // token bucket that limits moves
+	onDemandReplicas   []onDemandReplica
+	replicaMoveTokens  float64 // token bucket that limits moves
 	lastRefill         time.Time
 	lostCoordinationAt time.Time // when another node became coordinator; zero while this node is
 
-	stable      bool     // the last round left nothing to do
-	lastPlanner *Planner // planner used in the last round
-	traffic     *Calls   // traffic used in the last round
+	reachedSteadyState bool     // the last round left nothing to do
+	lastPlanner        *Planner // planner used in the last round
+	traffic            *Calls   // traffic used in the last round
 }
 
 // onDemandReplica is a replica that was added in response to traffic.
 type onDemandReplica struct {
 	perigee.Optional
 	addedAt      time.Time
-	lowGainSince time.Time // when its gain fell below the threshold; zero while above
+	lowGainSince time.Time // since when the replica has saved too little latency to be kept; zero while it saves enough
 }
 
 // NewScaler returns the Scaler of a node.
@@ -56,17 +57,17 @@ func NewScaler(self perigee.NodeID) *Scaler {
 // plans for v. Call it about once a second.
 func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][]perigee.Optional {
 	pl := fleet.planner
-	s.updateCoordinated(v, pl)
+	s.updateCoordinatedFunctions(v, pl)
 	calls := CallsOf(v, func(name string) bool { return s.coordinatedFunctions[name] })
 	at := &draftBuffers{policies: map[string]*compiledPolicy{}}
 	for name := range s.coordinatedFunctions {
 		f := s.functions[name]
-		if f == nil && calls[name] == nil && !s.advertisedByPeers[name] {
+		if f == nil && calls[name] == nil && !s.functionsScaledByPeers[name] {
 			continue
 		}
 		if f == nil {
-			f = &scalingState{moveTokens: moveBurst, lastRefill: now}
-			f.adoptReplicas(pl.onDemand[name], now)
+			f = &scalingState{replicaMoveTokens: replicaMoveBurst, lastRefill: now}
+			f.adoptReplicas(pl.onDemandReplicas[name], now)
 			s.functions[name] = f
 		}
 		f.lostCoordinationAt = time.Time{}
@@ -75,10 +76,10 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			c = &Calls{}
 		}
 		d := scalingRound{scalingState: f, planner: pl, fn: v.Desired.Functions[name], view: v, rtts: s.rtts, buffers: at, now: now}
-		if !f.stable || f.lastPlanner != pl || !f.traffic.equal(c) {
+		if !f.reachedSteadyState || f.lastPlanner != pl || !f.traffic.equal(c) {
 			f.lastPlanner, f.traffic = pl, c
 			d.run()
-			f.stable = d.replicaChanges == 0 && d.mayMove() && !slices.ContainsFunc(f.onDemand, func(c onDemandReplica) bool { return !c.lowGainSince.IsZero() || now.Sub(c.addedAt) < minReplicaAge })
+			f.reachedSteadyState = d.replicaChanges == 0 && d.mayMove() && !slices.ContainsFunc(f.onDemandReplicas, func(c onDemandReplica) bool { return !c.lowGainSince.IsZero() || now.Sub(c.addedAt) < minReplicaAge })
 		}
 	}
 	out := map[string][]perigee.Optional{}
@@ -88,30 +89,30 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			delete(s.functions, name)
 			continue
 		case s.coordinatedFunctions[name]:
-			if len(f.onDemand) == 0 && calls[name] == nil && !s.advertisedByPeers[name] {
+			if len(f.onDemandReplicas) == 0 && calls[name] == nil && !s.functionsScaledByPeers[name] {
 				delete(s.functions, name)
 				continue
 			}
 		case f.lostCoordinationAt.IsZero():
 			f.lostCoordinationAt = now
-		case now.Sub(f.lostCoordinationAt) > handoverPeriod:
+		case now.Sub(f.lostCoordinationAt) > coordinatorHandoverPeriod:
 			delete(s.functions, name)
 			continue
 		}
-		if list := f.replicaList(); len(list) > 0 || s.advertisedByPeers[name] {
+		if list := f.replicaList(); len(list) > 0 || s.functionsScaledByPeers[name] {
 			out[name] = list
 		}
 	}
 	return out
 }
 
-// updateCoordinated recomputes which functions this node coordinates.
-func (s *Scaler) updateCoordinated(v *perigee.View, pl *Planner) {
-	if s.rtts == nil || !s.rtts.catalogue.Equal(pl.catalogue) {
-		s.rtts = newRTTCache(pl.catalogue)
+// updateCoordinatedFunctions recomputes which functions this node coordinates.
+func (s *Scaler) updateCoordinatedFunctions(v *perigee.View, pl *Planner) {
+	if s.rtts == nil || !s.rtts.catalogue.Equal(pl.regionCatalogue) {
+		s.rtts = newRTTCache(pl.regionCatalogue)
 	}
 	var members []perigee.NodeID
-	s.advertisedByPeers = map[string]bool{}
+	s.functionsScaledByPeers = map[string]bool{}
 	for i := range pl.allNodes {
 		m := &pl.allNodes[i]
 		if m.routable && !m.revoked {
@@ -119,7 +120,7 @@ func (s *Scaler) updateCoordinated(v *perigee.View, pl *Planner) {
 		}
 		if m.ID != s.self {
 			for name := range m.Optional {
-				s.advertisedByPeers[name] = true
+				s.functionsScaledByPeers[name] = true
 			}
 		}
 	}
@@ -137,14 +138,14 @@ func (s *Scaler) updateCoordinated(v *perigee.View, pl *Planner) {
 // adoptReplicas takes over the replicas that the previous coordinator chose.
 func (f *scalingState) adoptReplicas(list []perigee.Optional, now time.Time) {
 	for _, o := range list {
-		f.onDemand = append(f.onDemand, onDemandReplica{Optional: o, addedAt: now})
+		f.onDemandReplicas = append(f.onDemandReplicas, onDemandReplica{Optional: o, addedAt: now})
 	}
 }
 
 func (f *scalingState) replicaList() []perigee.Optional {
-	out := make([]perigee.Optional, len(f.onDemand))
-	for i := range f.onDemand {
-		out[i] = f.onDemand[i].Optional
+	out := make([]perigee.Optional, len(f.onDemandReplicas))
+	for i := range f.onDemandReplicas {
+		out[i] = f.onDemandReplicas[i].Optional
 	}
 	return out
 }

@@ -63,7 +63,7 @@ func (s *stage) calls(rates map[string]float64) {
 
 // optional returns the optional holders, as the plan has them.
 func (s *stage) optional() (out []perigee.NodeID) {
-	for _, o := range s.fleet.planner.onDemand["hello"] {
+	for _, o := range s.fleet.planner.onDemandReplicas["hello"] {
 		out = append(out, o.Node)
 	}
 	return out
@@ -231,7 +231,7 @@ func TestScalerBoundsMoves(t *testing.T) {
 	}
 	s.calls(rates)
 	s.second()
-	if got := len(s.optional()); got > moveBurst+BaseHolders { // with those that were holders without being chosen
+	if got := len(s.optional()); got > replicaMoveBurst+BaseHolders { // with those that were holders without being chosen
 		t.Errorf("%d at once", got)
 	}
 	s.seconds(60)
@@ -259,7 +259,7 @@ func TestScalerBoundsMoves(t *testing.T) {
 					n++
 				}
 			}
-			if n > 2*(movesPerMinute+moveBurst) { // a swap changes two
+			if n > 2*(replicaMovesPerMinute+replicaMoveBurst) { // a swap changes two
 				t.Fatalf("world %d: %d changes in the minute after %v", i, n, at.Sub(noon))
 			}
 		}
@@ -318,9 +318,9 @@ func TestScalerIsTakenOver(t *testing.T) {
 		delete(s.scalers, boss.ID) // it starts again, with nothing in its row, and waits at first
 		s.set(boss.ID, func(p *perigee.Peer) { p.State, p.Optional = perigee.NodeAlive, nil })
 		s.fleet = s.fleet.Next(s.view)
-		s.seconds(int(handoverPeriod/time.Second) / 2)
+		s.seconds(int(coordinatorHandoverPeriod/time.Second) / 2)
 		s.scalers[boss.ID] = NewScaler(boss.ID)
-		s.seconds(int(handoverPeriod/time.Second) + 3)
+		s.seconds(int(coordinatorHandoverPeriod/time.Second) + 3)
 		if got := len(s.changes) - moves; got > 0 {
 			t.Fatalf("%s returned: %d changes", boss.ID, got)
 		}
@@ -328,7 +328,7 @@ func TestScalerIsTakenOver(t *testing.T) {
 			t.Fatalf("%s still says %v", next.ID, p.Optional)
 		}
 		s.set(boss.ID, func(p *perigee.Peer) { p.Draining = true }) // for the next round
-		s.seconds(int(handoverPeriod/time.Second) + 3)
+		s.seconds(int(coordinatorHandoverPeriod/time.Second) + 3)
 	}
 }
 
@@ -403,9 +403,9 @@ func TestScalerEnds(t *testing.T) {
 	if got := len(s.optional()); got > MaxOptional || got < len(everywhere) {
 		t.Errorf("endless demand: %d optional holders", got)
 	}
-	for _, o := range s.fleet.planner.onDemand["hello"] {
+	for _, o := range s.fleet.planner.onDemandReplicas["hello"] {
 		if o.Gain == 0 {
-			t.Errorf("%s saves nothing: %v", o.Node, fmt.Sprint(s.fleet.planner.onDemand["hello"]))
+			t.Errorf("%s saves nothing: %v", o.Node, fmt.Sprint(s.fleet.planner.onDemandReplicas["hello"]))
 		}
 	}
 }

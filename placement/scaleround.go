@@ -12,18 +12,18 @@ import (
 // An on-demand replica costs memory and disk space, so it must reduce latency. Its gain is the total latency that it
 // saves, in seconds per second of traffic.
 const (
-	minGainToAdd  = 0.050 // minimum gain to add a replica: 50 ms saved at one request per second
-	minGainToKeep = 0.020 // a replica is dropped if its gain stays below this for scaleDownDelay
+	minLatencyGainToAddReplica  = 0.050 // minimum gain to add a replica: 50 ms saved at one request per second
+	minLatencyGainToKeepReplica = 0.020 // a replica is dropped if its gain stays below this for scaleDownDelay
 
 	// Lower thresholds apply when one replica replaces another, because the only cost is the move.
-	minGainToMove      = 0.020
-	minGainToKeepMoved = 0.005
+	minLatencyGainToMoveReplica = 0.020
+	minLatencyGainToKeepMoved   = 0.005
 
 	scaleDownDelay = time.Minute     // keeps a short pause in traffic from removing a replica
 	minReplicaAge  = 2 * time.Minute // minimum lifetime of an on-demand replica
 
-	movesPerMinute = 12 // rate limit on changes to one function's on-demand replicas
-	moveBurst      = 8  // burst allowance for sudden load
+	replicaMovesPerMinute = 12 // rate limit on changes to one function's on-demand replicas
+	replicaMoveBurst      = 8  // burst allowance for sudden load
 
 	// MaxOptional is the maximum number of on-demand replicas per function.
 	MaxOptional = 32
@@ -41,36 +41,36 @@ type scalingRound struct {
 	skipDelays     bool // skip delays and rate limits to compute the steady state
 	replicaChanges int
 
-	candidates      []replicaLocation  // the best available node in each region
-	replicas        []replicaLocation  // replicas in the current plan
-	minimumReplicas []perigee.Optional // replicas that exist only to reach the minimum count
-	totalLatency    float64            // total latency with the current plan
+	bestNodePerRegion []replicaLocation  // the best available node in each region
+	replicas          []replicaLocation  // replicas in the current plan
+	minimumReplicas   []perigee.Optional // replicas that exist only to reach the minimum count
+	totalLatency      float64            // total latency with the current plan
 }
 
 func (d *scalingRound) run() {
 	d.refillMoveTokens()
-	d.onDemand = slices.DeleteFunc(d.onDemand, func(c onDemandReplica) bool { return !d.canHost(c.Node) })
+	d.onDemandReplicas = slices.DeleteFunc(d.onDemandReplicas, func(c onDemandReplica) bool { return !d.canHost(c.Node) })
 	d.recomputePlan()
-	for len(d.onDemand) < MaxOptional && d.mayMove() && (d.addBestReplica() || d.moveReplica()) {
+	for len(d.onDemandReplicas) < MaxOptional && d.mayMove() && (d.addBestReplica() || d.moveReplica()) {
 		d.recomputePlan()
 	}
 	for d.mayMove() && d.dropWorstReplica() {
 		d.recomputePlan()
 	}
-	d.updateGains()
+	d.updateLatencyGains()
 }
 
 // refillMoveTokens replenishes the token bucket that limits moves.
 func (d *scalingRound) refillMoveTokens() {
-	d.moveTokens = min(moveBurst, d.moveTokens+movesPerMinute*d.now.Sub(d.lastRefill).Minutes())
+	d.replicaMoveTokens = min(replicaMoveBurst, d.replicaMoveTokens+replicaMovesPerMinute*d.now.Sub(d.lastRefill).Minutes())
 	d.lastRefill = d.now
 }
 
-func (d *scalingRound) mayMove() bool { return d.skipDelays || d.moveTokens >= 1 }
+func (d *scalingRound) mayMove() bool { return d.skipDelays || d.replicaMoveTokens >= 1 }
 
 // recordMove consumes a move token and returns true.
 func (d *scalingRound) recordMove() bool {
-	d.moveTokens--
+	d.replicaMoveTokens--
 	d.replicaChanges++
 	return true
 }
@@ -81,26 +81,26 @@ func (d *scalingRound) canHost(id perigee.NodeID) bool {
 	if p == nil || d.view.Desired.Revoked[id] || !p.Routable() {
 		return false
 	}
-	_, ok := Allowed(d.fn.Policy(), p.NodeClaims, d.planner.catalogue)
+	_, ok := Allowed(d.fn.Policy(), p.NodeClaims, d.planner.regionCatalogue)
 	return ok
 }
 
-// draftPlanWithOnDemand returns the plan that would result from the given on-demand replicas.
-func (d *scalingRound) draftWith(list []perigee.Optional) *planDraft {
+// draftWithOnDemandReplicas returns the plan that would result from the given on-demand replicas.
+func (d *scalingRound) draftWithOnDemandReplicas(list []perigee.Optional) *planDraft {
 	return d.planner.draftPlanWithOnDemand(d.fn, d.buffers, list)
 }
 
 func replicaLocations(dr *planDraft) []replicaLocation {
 	out := make([]replicaLocation, len(dr.replicas))
 	for i, h := range dr.replicas {
-		out[i] = replicaLocation{id: h.ID, region: h.Region, targetRTT: dr.target.rttFrom(h.Peer)}
+		out[i] = replicaLocation{id: h.ID, region: h.Region, nearTargetRTT: dr.nearTarget.rttFrom(h.Peer)}
 	}
 	return out
 }
 
 // recomputePlan recomputes the plan, its latency and the candidate nodes for the current on-demand replicas.
 func (d *scalingRound) recomputePlan() {
-	dr := d.draftWith(d.replicaList())
+	dr := d.draftWithOnDemandReplicas(d.replicaList())
 	d.replicas = replicaLocations(dr)
 	d.totalLatency = d.traffic.totalLatency(d.replicas, d.rtts)
 	d.minimumReplicas = d.minimumReplicas[:0]
@@ -121,11 +121,11 @@ func (d *scalingRound) recomputePlan() {
 			best[s.region] = s
 		}
 	}
-	d.candidates = d.candidates[:0]
+	d.bestNodePerRegion = d.bestNodePerRegion[:0]
 	for _, s := range best {
-		d.candidates = append(d.candidates, replicaLocation{id: s.ID, region: s.Region, targetRTT: dr.target.rttFrom(s.Peer)})
+		d.bestNodePerRegion = append(d.bestNodePerRegion, replicaLocation{id: s.ID, region: s.Region, nearTargetRTT: dr.nearTarget.rttFrom(s.Peer)})
 	}
-	slices.SortFunc(d.candidates, func(a, b replicaLocation) int { return cmp.Compare(a.region, b.region) })
+	slices.SortFunc(d.bestNodePerRegion, func(a, b replicaLocation) int { return cmp.Compare(a.region, b.region) })
 }
 
 // prefersNode ranks two nodes in a region. It prefers a node that already has the revision, then the less used
@@ -159,13 +159,13 @@ func (d *scalingRound) addBestReplica() bool {
 	var best []perigee.Optional
 	most, saves := 0.0, 0.0
 	try := func(more ...perigee.Optional) {
-		sites := replicaLocations(d.draftWith(append(d.replicaList(), more...)))
+		sites := replicaLocations(d.draftWithOnDemandReplicas(append(d.replicaList(), more...)))
 		gain, grows := d.totalLatency-d.traffic.totalLatency(sites, d.rtts), len(sites)-len(d.replicas)
-		if least := max(minGainToAdd*float64(grows), minGainToMove); gain >= least && gain-minGainToAdd*float64(grows) > most {
-			best, most, saves = more, gain-minGainToAdd*float64(grows), gain
+		if least := max(minLatencyGainToAddReplica*float64(grows), minLatencyGainToMoveReplica); gain >= least && gain-minLatencyGainToAddReplica*float64(grows) > most {
+			best, most, saves = more, gain-minLatencyGainToAddReplica*float64(grows), gain
 		}
 	}
-	for _, s := range d.candidates {
+	for _, s := range d.bestNodePerRegion {
 		one := perigee.Optional{Node: s.id}
 		try(one)
 		others := slices.DeleteFunc(slices.Clone(d.minimumReplicas), func(o perigee.Optional) bool { return o.Node == s.id })
@@ -181,22 +181,22 @@ func (d *scalingRound) addBestReplica() bool {
 	}
 	best[len(best)-1].Gain = secondsToMillis(saves)
 	for _, o := range best {
-		d.onDemand = append(d.onDemand, onDemandReplica{Optional: o, addedAt: d.now})
+		d.onDemandReplicas = append(d.onDemandReplicas, onDemandReplica{Optional: o, addedAt: d.now})
 	}
 	return d.recordMove()
 }
 
 // moveReplica moves a replica older than minReplicaAge to a better node.
 func (d *scalingRound) moveReplica() bool {
-	at, best, most := -1, replicaLocation{}, minGainToMove
-	for i := range d.onDemand {
-		if !d.skipDelays && d.now.Sub(d.onDemand[i].addedAt) < minReplicaAge {
+	at, best, most := -1, replicaLocation{}, minLatencyGainToMoveReplica
+	for i := range d.onDemandReplicas {
+		if !d.skipDelays && d.now.Sub(d.onDemandReplicas[i].addedAt) < minReplicaAge {
 			continue
 		}
-		for _, s := range d.candidates {
+		for _, s := range d.bestNodePerRegion {
 			list := d.replicaList()
 			list[i] = perigee.Optional{Node: s.id}
-			if gain := d.totalLatency - d.traffic.totalLatency(replicaLocations(d.draftWith(list)), d.rtts); gain >= most && (gain > most || at < 0) {
+			if gain := d.totalLatency - d.traffic.totalLatency(replicaLocations(d.draftWithOnDemandReplicas(list)), d.rtts); gain >= most && (gain > most || at < 0) {
 				at, best, most = i, s, gain
 			}
 		}
@@ -204,20 +204,20 @@ func (d *scalingRound) moveReplica() bool {
 	if at < 0 {
 		return false
 	}
-	d.onDemand[at] = onDemandReplica{Optional: perigee.Optional{Node: best.id, Gain: secondsToMillis(most)}, addedAt: d.now}
+	d.onDemandReplicas[at] = onDemandReplica{Optional: perigee.Optional{Node: best.id, Gain: secondsToMillis(most)}, addedAt: d.now}
 	return d.recordMove()
 }
 
 // dropWorstReplica removes the replica with the lowest gain, if the gain has stayed below the threshold and the
 // remaining replicas are ready.
 func (d *scalingRound) dropWorstReplica() bool {
-	at, least := -1, minGainToKeep
-	for i := range d.onDemand {
-		c := &d.onDemand[i]
+	at, least := -1, minLatencyGainToKeepReplica
+	for i := range d.onDemandReplicas {
+		c := &d.onDemandReplicas[i]
 		saves, alone := d.removalCost(i)
-		limit := minGainToKeep
+		limit := minLatencyGainToKeepReplica
 		if alone {
-			limit = minGainToKeepMoved
+			limit = minLatencyGainToKeepMoved
 		}
 		if saves >= limit {
 			c.lowGainSince = time.Time{}
@@ -234,14 +234,14 @@ func (d *scalingRound) dropWorstReplica() bool {
 	if at < 0 {
 		return false
 	}
-	d.onDemand = slices.Delete(d.onDemand, at, at+1)
+	d.onDemandReplicas = slices.Delete(d.onDemandReplicas, at, at+1)
 	return d.recordMove()
 }
 
 // removalCost returns the added latency without the i-th on-demand replica, and whether another node would replace it
 // to keep the minimum count.
 func (d *scalingRound) removalCost(i int) (longer float64, another bool) {
-	sites := replicaLocations(d.draftWith(slices.Delete(d.replicaList(), i, i+1)))
+	sites := replicaLocations(d.draftWithOnDemandReplicas(slices.Delete(d.replicaList(), i, i+1)))
 	return d.traffic.totalLatency(sites, d.rtts) - d.totalLatency, len(sites) == len(d.replicas)
 }
 
@@ -249,18 +249,18 @@ func (d *scalingRound) removalCost(i int) (longer float64, another bool) {
 // removal adds a replacement to the plan, the outgoing node itself waits for it.
 func (d *scalingRound) otherReplicasReady(i int) bool {
 	for _, s := range d.replicas {
-		if s.id != d.onDemand[i].Node && d.view.Observed.Nodes[s.id].Revisions[d.fn.Live.ID] == perigee.Absent {
+		if s.id != d.onDemandReplicas[i].Node && d.view.Observed.Nodes[s.id].Revisions[d.fn.Live.ID] == perigee.Absent {
 			return false
 		}
 	}
 	return true
 }
 
-// updateGains refreshes each replica's advertised gain, ignoring changes of up to 25%.
-func (d *scalingRound) updateGains() {
-	for i := range d.onDemand {
+// updateLatencyGains refreshes each replica's advertised gain, ignoring changes of up to 25%.
+func (d *scalingRound) updateLatencyGains() {
+	for i := range d.onDemandReplicas {
 		longer, _ := d.removalCost(i)
-		c, gain := &d.onDemand[i], secondsToMillis(longer)
+		c, gain := &d.onDemandReplicas[i], secondsToMillis(longer)
 		if c.Gain == 0 || math.Abs(float64(gain)-float64(c.Gain)) > 0.25*float64(c.Gain) {
 			c.Gain = gain
 		}

@@ -40,7 +40,7 @@ func (d *planDraft) addProblem(hard bool, what string) {
 		d.waivedRequirements = append(d.waivedRequirements, what)
 		return
 	}
-	d.unsatisfied = append(d.unsatisfied, what)
+	d.unmetRequirements = append(d.unmetRequirements, what)
 }
 
 // isEligible reports whether the node can host the function.
@@ -50,8 +50,8 @@ func (d *planDraft) isEligible(m *indexedNode) bool {
 
 // reportSurviveUnmet records that the replicas span fewer failure domains than the survive setting requires.
 func (d *planDraft) reportSurviveUnmet(have int) {
-	rule := formatSurvive(d.policy.Survive)
-	if d.reachedMax {
+	rule := formatSurviveSetting(d.policy.Survive)
+	if d.reachedMaxReplicas {
 		d.addProblem(false, fmt.Sprintf("%s: max = %d leaves no room for a replica elsewhere; raise max", rule, d.policy.Max))
 		return
 	}
@@ -60,10 +60,10 @@ func (d *planDraft) reportSurviveUnmet(have int) {
 	}
 	at := d.replicas[0]
 	what, where := "zone", fmt.Sprintf("zone %q of %s", at.Zone, at.Region)
-	fix := fmt.Sprintf("join one in another zone with: perigee token create --region %s --zone <another>", at.Region)
+	fix := fmt.Sprintf("join a node in another zone with: perigee token create --region %s --zone <another>", at.Region)
 	if d.policy.Survive == perigee.SurviveRegion {
 		what, where = "region", string(at.Region)
-		fix = "join one elsewhere with: perigee token create --region <another>, or use survive = \"zone\""
+		fix = "join a node in another region with: perigee token create --region <another>, or use survive = \"zone\""
 	}
 	d.addProblem(false, fmt.Sprintf("%s: all allowed nodes in service are in %s, so there is no second %s; %s", rule, where, what, fix))
 }
@@ -85,7 +85,7 @@ func (d *planDraft) reportNoNodes() {
 	default:
 		rule += ": no allowed node is in service"
 	}
-	d.unsatisfied = append(d.unsatisfied, rule+parenthesizeList(down))
+	d.unmetRequirements = append(d.unmetRequirements, rule+parenthesizeList(down))
 }
 
 // ineligibleReason briefly describes why a node is not eligible.
@@ -126,10 +126,10 @@ func (d *planDraft) suggestAddingNode(t perigee.Term) string {
 	if _, ok := d.rules.regions.Lookup(perigee.Region(t.Place)); !ok {
 		region = fmt.Sprintf("<a region of %s>", t.Place)
 	}
-	return fmt.Sprintf("start one, or join one with: perigee token create --region %s", region)
+	return fmt.Sprintf("start a node there, or join a new one with: perigee token create --region %s", region)
 }
 
-// parenthesizeList formats up to maxListedItems items in parentheses.
+// parenthesizeList formats up to maxItemsInMessage items in parentheses.
 func parenthesizeList(list []string) string {
 	if len(list) == 0 {
 		return ""
@@ -138,8 +138,8 @@ func parenthesizeList(list []string) string {
 }
 
 func joinTruncated(list []string) string {
-	if n := len(list) - maxListedItems; n > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(list[:maxListedItems], ", "), n)
+	if n := len(list) - maxItemsInMessage; n > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(list[:maxItemsInMessage], ", "), n)
 	}
 	return strings.Join(list, ", ")
 }

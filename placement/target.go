@@ -27,7 +27,7 @@ func (pl *Planner) resolveNearTarget(fn *perigee.Function) *nearTarget {
 		return nil
 	}
 	if t.Host != "" {
-		return &nearTarget{host: t.Host, catalogue: pl.catalogue}
+		return &nearTarget{host: t.Host, catalogue: pl.regionCatalogue}
 	}
 	other := pl.functions[t.Function]
 	if other == nil || other.Name == fn.Name {
@@ -48,7 +48,7 @@ func (pl *Planner) replicaRegions(fn *perigee.Function) (regions []perigee.Regio
 }
 
 func (pl *Planner) nearTargetInRegions(regions []perigee.Region) *nearTarget {
-	t := &nearTarget{regions: regions, catalogue: pl.catalogue}
+	t := &nearTarget{regions: regions, catalogue: pl.regionCatalogue}
 	for _, from := range pl.regions {
 		t.rtt = append(t.rtt, t.nearestReplicaRTT(from))
 	}
@@ -65,9 +65,9 @@ func (t *nearTarget) latencyBucket(m *indexedNode) int {
 	return latencyBucket(t.rtt[m.regionIndex])
 }
 
-// currentTarget resolves the near setting for routing. It uses a target function's actual replicas rather than its
+// currentNearTarget resolves the near setting for routing. It uses a target function's actual replicas rather than its
 // plan.
-func currentTarget(fn *perigee.Function, v *perigee.View) *nearTarget {
+func currentNearTarget(fn *perigee.Function, v *perigee.View) *nearTarget {
 	near := fn.Policy().Near
 	if near == "" || near == perigee.NearClient {
 		return nil

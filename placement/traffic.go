@@ -65,18 +65,18 @@ const (
 
 // replicaLocation is a replica's location in the latency model.
 type replicaLocation struct {
-	id        perigee.NodeID
-	region    perigee.Region
-	targetRTT time.Duration // round-trip time to the policy's near target
+	id            perigee.NodeID
+	region        perigee.Region
+	nearTargetRTT time.Duration // round-trip time to the policy's near target
 }
 
 // Waiting returns the total network latency of one second's requests, given these replicas. Lower is better.
 func (c *Calls) Waiting(fn *perigee.Function, holders []perigee.NodeID, v *perigee.View) time.Duration {
-	t := currentTarget(fn, v)
+	t := currentNearTarget(fn, v)
 	var sites []replicaLocation
 	for _, id := range holders {
 		if p := v.Observed.Nodes[id]; p != nil {
-			sites = append(sites, replicaLocation{id: id, region: p.Region, targetRTT: t.rttFrom(p)})
+			sites = append(sites, replicaLocation{id: id, region: p.Region, nearTargetRTT: t.rttFrom(p)})
 		}
 	}
 	return time.Duration(c.totalLatency(sites, newRTTCache(v.Desired.Regions)) * float64(time.Second))
@@ -118,7 +118,7 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 		total += left[i]
 		nearest[i] = farthestRTT
 		for k := range sites {
-			rtt := w.between(region, sites[k].region) + sites[k].targetRTT
+			rtt := w.between(region, sites[k].region) + sites[k].nearTargetRTT
 			nearest[i] = min(nearest[i], rtt)
 			legs = append(legs, leg{i, k, rtt})
 		}

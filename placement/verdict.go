@@ -47,7 +47,7 @@ func (v Verdict) Text() string {
 		why = v.Rule + ": " + why
 	}
 	if v.Gain > 0 {
-		why += fmt.Sprintf(", saving a total of %s per second", formatMillis(time.Duration(v.Gain)*time.Millisecond))
+		why += fmt.Sprintf(", saving %s of total latency per second of traffic", formatMillis(time.Duration(v.Gain)*time.Millisecond))
 	}
 	if v.State == perigee.NodeSuspect {
 		why += "; the node is suspected to be down, but keeps its replicas until it is declared dead"

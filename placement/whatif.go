@@ -75,7 +75,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 	regions, calls := regionsWithNodes(v, then), CallsOf(then, nil)
 	for _, name := range slices.Sorted(maps.Keys(then.Desired.Functions)) {
 		fn := then.Desired.Functions[name]
-		f := FunctionOutcome{Function: name, Calls: calls[name], Gains: onDemandGains(end.onDemand[name], plansThen[name]), After: plansThen[name].Holders, Unsatisfied: plansThen[name].Unsatisfied, Relaxed: plansThen[name].Relaxed}
+		f := FunctionOutcome{Function: name, Calls: calls[name], Gains: onDemandLatencyGains(end.onDemandReplicas[name], plansThen[name]), After: plansThen[name].Holders, Unsatisfied: plansThen[name].Unsatisfied, Relaxed: plansThen[name].Relaxed}
 		old := v.Desired.Functions[name]
 		if old != nil {
 			f.Before = plansNow[name].Holders
@@ -105,8 +105,8 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 	return out, nil
 }
 
-// onDemandGains returns the latency saved by each on-demand replica in the plan.
-func onDemandGains(list []perigee.Optional, p Plan) map[perigee.NodeID]uint32 {
+// onDemandLatencyGains returns the latency saved by each on-demand replica in the plan.
+func onDemandLatencyGains(list []perigee.Optional, p Plan) map[perigee.NodeID]uint32 {
 	out := map[perigee.NodeID]uint32{}
 	for _, o := range list {
 		if slices.Contains(p.Holders, o.Node) {
@@ -293,7 +293,7 @@ func overloadedNodes(v *perigee.View, plans map[string]Plan) []string {
 	out := []string{}
 	for _, id := range slices.Sorted(maps.Keys(load)) {
 		if slots := v.Observed.Nodes[id].Load.Slots; slots > 0 && load[id] > float64(slots) {
-			out = append(out, fmt.Sprintf("%s in %s: %.0f concurrent requests exceed its %d slots", id, v.Observed.Nodes[id].Region, load[id], slots))
+			out = append(out, fmt.Sprintf("%s in %s: %.0f concurrent requests exceed the node's capacity of %d", id, v.Observed.Nodes[id].Region, load[id], slots))
 		}
 	}
 	return out
