@@ -25,9 +25,9 @@ import (
 // primary applies the command and returns the store.Result as JSON.
 
 const (
-	commandType        = "application/vnd.perigee.command"
+	commandMediaType   = "application/vnd.perigee.command"
 	maxBatchOperations = 1000
-	maxAttributeBytes  = 4 << 10 // of a media type or a message ID
+	maxAttributeBytes  = 4 << 10 // maximum length of a media type or a message ID
 )
 
 // batchOperation is an element of the request to POST /?batch.
@@ -46,8 +46,8 @@ type batchOperation struct {
 	Delay  string          `json:"delay"`
 }
 
-// batchFields lists the fields that each operation accepts, besides op.
-var batchFields = map[string][]string{
+// fieldsByBatchOp lists the fields that each operation accepts, besides op.
+var fieldsByBatchOp = map[string][]string{
 	"check":  {"bucket", "key", "etag"},
 	"put":    {"bucket", "key", "value", "base64", "type", "ttl"},
 	"add":    {"bucket", "key", "delta", "ttl"},
@@ -76,15 +76,15 @@ func (s *Service) doBatch(function, bucket string, r *http.Request) (*http.Respo
 	}
 	c, results := &store.Command{}, make([]batchResult, len(operations))
 	for i := range operations {
-		op, err := s.translate(r, function, bucket, &operations[i])
-		if p, ok := errors.AsType[*problem](err); ok {
-			return nil, newProblem(p.status, "operation %d: %s", i+1, p.text)
+		op, err := s.batchOpToStoreOp(r, function, bucket, &operations[i])
+		if p, ok := errors.AsType[*httpError](err); ok {
+			return nil, newHTTPError(p.status, "operation %d: %s", i+1, p.text)
 		} else if err != nil {
 			return nil, err
 		}
 		c.Ops, results[i].ID = append(c.Ops, op), operations[i].ID
 	}
-	r.Header.Set("Content-Type", commandType)
+	r.Header.Set("Content-Type", commandMediaType)
 	setBody(r, c.Encode())
 	resp, err := s.route(function, bucket, r)
 	if err != nil || resp.StatusCode != http.StatusOK {
@@ -93,7 +93,7 @@ func (s *Service) doBatch(function, bucket string, r *http.Request) (*http.Respo
 	defer resp.Body.Close()
 	var result store.Result
 	if err := json.NewDecoder(resp.Body).Decode(&result); err != nil || len(result.Ops) > len(results) {
-		return nil, unavailable(r, fmt.Errorf("the primary's response to the batch is incomplete: %w", err))
+		return nil, unavailableError(r, fmt.Errorf("the primary's response to the batch is incomplete: %w", err))
 	}
 	for i, one := range result.Ops {
 		switch c.Ops[i].Kind {
@@ -131,10 +131,10 @@ func parseBatch(body []byte) ([]batchOperation, error) {
 		err = errors.New("more data follows the JSON object")
 	}
 	if err != nil || batch.Operations == nil {
-		return nil, badRequest(`invalid batch: %v: send {"operations": [...]}`, cmp.Or(err, errors.New("operations is missing")))
+		return nil, badRequest(`invalid batch: %v: send {"operations": [...]}`, cmp.Or(err, errors.New("the field \"operations\" is missing")))
 	}
 	if len(batch.Operations) > maxBatchOperations {
-		return nil, newProblem(http.StatusRequestEntityTooLarge, "the batch has %d operations, but the limit is %d: split it", len(batch.Operations), maxBatchOperations)
+		return nil, newHTTPError(http.StatusRequestEntityTooLarge, "the batch has %d operations, but the limit is %d: split it", len(batch.Operations), maxBatchOperations)
 	}
 	operations := make([]batchOperation, len(batch.Operations))
 	for i, raw := range batch.Operations {
@@ -142,7 +142,7 @@ func parseBatch(body []byte) ([]batchOperation, error) {
 		if err := cmp.Or(json.Unmarshal(raw, &fields), json.Unmarshal(raw, &operations[i])); err != nil {
 			return nil, badRequest("operation %d is invalid: %v", i+1, err)
 		}
-		accepted := batchFields[operations[i].Op]
+		accepted := fieldsByBatchOp[operations[i].Op]
 		if accepted == nil {
 			return nil, badRequest("operation %d: unknown op %.20q: use check, put, add, delete or send", i+1, operations[i].Op)
 		}
@@ -155,23 +155,24 @@ func parseBatch(body []byte) ([]batchOperation, error) {
 	return operations, nil
 }
 
-// translate checks an operation and converts it to a store.Op. It fills in o.ID for a message that has no ID.
-func (s *Service) translate(r *http.Request, function, defaultBucket string, o *batchOperation) (op store.Op, err error) {
+// batchOpToStoreOp validates one operation of a batch request and converts it to a store.Op. If the operation sends a
+// queue message and o.ID is empty, it generates a random ID.
+func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket string, o *batchOperation) (op store.Op, err error) {
 	if (o.Op == "put" || o.Op == "send") && (o.Value == nil) == (o.Base64 == nil) {
-		return op, badRequest("%s needs either value or base64", o.Op)
+		return op, badRequest("operation %s needs either the field value or the field base64", o.Op)
 	}
 	if len(o.Type) > maxAttributeBytes || len(o.ID) > maxAttributeBytes || strings.ContainsFunc(o.Type, func(c rune) bool { return c < ' ' && c != '\t' || c == 0x7f }) {
-		return op, badRequest("type and id may have up to %d bytes, and type no control characters", maxAttributeBytes)
+		return op, badRequest("the fields type and id may have up to %d bytes each, and type must not contain control characters", maxAttributeBytes)
 	}
 	if op.Value = o.Base64; o.Value != nil {
 		op.Value = []byte(*o.Value)
 	}
 	if o.Op == "send" {
-		return s.translateSend(r, function, o, op.Value)
+		return s.sendOpToStoreOp(r, function, o, op.Value)
 	}
 	op.Bucket, op.Key, op.Type, op.Quiet = strings.ToLower(cmp.Or(o.Bucket, defaultBucket)), o.Key, o.Type, r.Header.Get(HeaderQuiet) != ""
 	if o.Key == "" {
-		return op, badRequest("%s needs a key", o.Op)
+		return op, badRequest("operation %s needs a key", o.Op)
 	}
 	if op.Limits, err = s.batchLimits(r, function, op.Bucket); err != nil {
 		return op, err
@@ -190,17 +191,17 @@ func (s *Service) translate(r *http.Request, function, defaultBucket string, o *
 	case "delete":
 		op.Kind = store.OpDelete
 	case "add":
-		op.Kind, op.Type = store.OpAdd, counterTypeFrom(op.Type)
+		op.Kind, op.Type = store.OpAdd, counterMediaTypeFrom(op.Type)
 		if o.Delta != nil {
 			op.Delta, err = o.Delta.Int64()
 		}
 		if o.Delta == nil || err != nil {
-			return op, badRequest("add needs delta, a 64-bit integer")
+			return op, badRequest("operation add needs the field delta, a 64-bit integer")
 		}
 	case "check":
 		var tag *string
 		if json.Unmarshal(o.ETag, &tag) != nil || tag != nil && *tag == "" {
-			return op, badRequest(`check needs etag: the key's ETag, "*" if the key must exist, or null if it must not`)
+			return op, badRequest(`operation check needs the field etag: the key's ETag, "*" if the key must exist, or null if it must not`)
 		}
 		if op.Kind = store.OpCheck; tag == nil {
 			op.IfNoneMatch = []string{"*"}
@@ -211,15 +212,15 @@ func (s *Service) translate(r *http.Request, function, defaultBucket string, o *
 	return op, nil
 }
 
-// senderManifests returns the manifests whose buckets and queues a request may use: a guest's own, or else those of the
-// serving revisions.
+// senderManifests returns the manifests that declare the buckets and queues which a request may use. For a guest's
+// request, that is the guest's own manifest. Otherwise it is the manifests of the revisions that serve traffic.
 func (s *Service) senderManifests(r *http.Request, function string) (manifests []*perigee.Manifest) {
 	if m, ok := r.Context().Value(manifestKey{}).(*perigee.Manifest); ok {
 		return []*perigee.Manifest{m}
 	}
 	v := s.cfg.View()
 	if fn := v.Desired.Functions[function]; fn != nil {
-		if m := s.fallback(v, fn); m != nil {
+		if m := s.fallbackManifest(v, fn); m != nil {
 			manifests = append(manifests, m)
 		}
 		manifests = append(manifests, &fn.Live.Manifest)
@@ -233,17 +234,17 @@ func (s *Service) batchLimits(r *http.Request, function, bucket string) (store.L
 			return store.Limits{}, errBatchInNATS(bucket)
 		}
 		if declared, ok := m.State[bucket]; ok {
-			return s.limitsForNew(withDeclaration(r.Context(), declared), function, bucket)
+			return s.limitsForNewBucket(withBucketSettings(r.Context(), declared), function, bucket)
 		}
 	}
-	return store.Limits{}, undeclared(function, bucket)
+	return store.Limits{}, errUndeclaredBucket(function, bucket)
 }
 
 func errBatchInNATS(bucket string) error {
 	return badRequest("bucket %s is in NATS, where batches are not supported: write its keys one at a time", bucket)
 }
 
-func (s *Service) translateSend(r *http.Request, function string, o *batchOperation, body []byte) (op store.Op, err error) {
+func (s *Service) sendOpToStoreOp(r *http.Request, function string, o *batchOperation, body []byte) (op store.Op, err error) {
 	name := strings.ToLower(o.Queue)
 	declares := func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Queue == name })
@@ -252,7 +253,7 @@ func (s *Service) translateSend(r *http.Request, function string, o *batchOperat
 		return op, badRequest("%s has no queue %.80q: a batch can send only to the function's own queues", function, o.Queue)
 	}
 	if len(body) > queue.MaxMessage {
-		return op, newProblem(http.StatusRequestEntityTooLarge, "the message has %d bytes, but the limit is %d: put the data in a bucket and send its key", len(body), queue.MaxMessage)
+		return op, newHTTPError(http.StatusRequestEntityTooLarge, "the message has %d bytes, but the limit is %d: put the data in a bucket and send its key", len(body), queue.MaxMessage)
 	}
 	if mediaType, _, _ := mime.ParseMediaType(o.Type); mediaType == queue.BatchType || mediaType == queue.StructuredType {
 		return op, badRequest("a batch cannot send structured CloudEvents: send each event's data, or post the events to the queue")

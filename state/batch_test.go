@@ -120,7 +120,7 @@ func FuzzParseBatch(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		operations, err := parseBatch(body)
 		for _, o := range operations {
-			if err != nil || batchFields[o.Op] == nil {
+			if err != nil || fieldsByBatchOp[o.Op] == nil {
 				t.Errorf("accepted %+v, %v", o, err)
 			}
 		}

@@ -18,8 +18,9 @@ import (
 // service. The old buckets are deleted last, and recognized after a crash by their IDs, which the new buckets keep as
 // their labels. Until the rename, a crash or a full disk leaves the old buckets as they were.
 
-// convert deals with a function's old buckets, according to the role that the cluster's records give this node.
-func (s *Service) convert(ctx context.Context, function string) error {
+// convertLegacyBuckets converts or retires a function's buckets from an earlier release, depending on whether the
+// cluster's records name this node as the primary.
+func (s *Service) convertLegacyBuckets(ctx context.Context, function string) error {
 	st, err := s.open()
 	if err != nil {
 		return err
@@ -28,12 +29,12 @@ func (s *Service) convert(ctx context.Context, function string) error {
 	if err != nil {
 		return err
 	}
-	current := slices.DeleteFunc(slices.Clone(buckets), func(b *engine.Bucket) bool { return b.Info().Role == legacyAside })
+	current := slices.DeleteFunc(slices.Clone(buckets), func(b *engine.Bucket) bool { return b.Info().Role == legacyRoleSetAside })
 	v := s.cfg.View()
 	h := latestHome(v, function)
 	generation := nextGeneration(h)
 	wasPrimary := slices.ContainsFunc(current, func(b *engine.Bucket) bool {
-		return b.Info().Role == legacyPrimary && (h == nil || b.Info().Number == h.Number)
+		return b.Info().Role == legacyRolePrimary && (h == nil || b.Info().Number == h.Number)
 	})
 	switch {
 	case s.replicaOf(v, function) != nil:
@@ -41,7 +42,7 @@ func (s *Service) convert(ctx context.Context, function string) error {
 		generation = current[0].Info().Number + 1
 		fallthrough
 	case h != nil && h.Node == s.cfg.Self.ID && (isLegacyHome(h) || wasPrimary):
-		if s.legacy.record(function, false, nil); h != nil {
+		if s.legacy.recordConversion(function, false, nil); h != nil {
 			if err := s.confirmPrimary(ctx, v, function, h); err != nil {
 				return err
 			}
@@ -50,52 +51,54 @@ func (s *Service) convert(ctx context.Context, function string) error {
 			return err
 		}
 	}
-	return s.retireLegacy(ctx, st, function)
+	return s.retireLegacyBuckets(ctx, st, function)
 }
 
-// convertToGroup founds a group on old buckets. The function keeps asynchronous replication by default.
+// convertToGroup converts buckets of an earlier release and starts a new Raft group with them. The function keeps
+// asynchronous replication by default.
 func (s *Service) convertToGroup(ctx context.Context, st *storage, function string, generation uint64, buckets []*engine.Bucket) error {
-	s.legacy.converting.Lock()
+	s.legacy.convertMu.Lock()
 	began := time.Now()
 	db, err := s.convertBuckets(ctx, st, buckets)
 	if err == nil {
-		defer st.host.Discard(db)
-		err = s.foundGroup(st, function, generation, db)
+		defer st.replicaHost.Discard(db)
+		err = s.createGroup(st, function, generation, db)
 	}
-	if s.legacy.converting.Unlock(); err != nil {
+	if s.legacy.convertMu.Unlock(); err != nil {
 		return err
 	}
 	s.log.Info("converted state to the format of this release", "function", function, "buckets", len(buckets), "dur", time.Since(began))
 	return s.announceNewGroup(ctx, function)
 }
 
-// retireLegacy deletes the old buckets that are converted or outdated, and sets aside those that have writes of their own.
-func (s *Service) retireLegacy(ctx context.Context, st *storage, function string) error {
-	s.legacy.converting.Lock()
-	defer s.legacy.converting.Unlock()
+// retireLegacyBuckets deletes the buckets of an earlier release that are converted or outdated. It keeps those with
+// writes that exist nowhere else, and marks them as set aside.
+func (s *Service) retireLegacyBuckets(ctx context.Context, st *storage, function string) error {
+	s.legacy.convertMu.Lock()
+	defer s.legacy.convertMu.Unlock()
 	buckets, err := s.legacyBuckets(function)
 	v := s.cfg.View()
 	h, g := latestHome(v, function), s.replicaOf(v, function)
-	if err != nil || len(buckets) == 0 || h == nil || g != nil && g.Status().Group > groupOf(h) { // the new group is not announced yet
+	if err != nil || len(buckets) == 0 || h == nil || g != nil && g.Status().Group > raftGroupIDOf(h) { // the new group is not announced yet
 		return err
 	}
-	converted, err := s.keptInDatabases(st, function)
+	converted, err := s.listDatabaseBuckets(st, function)
 	if err != nil {
 		return err
 	}
 	_, allowed := mayStore(v, function, s.cfg.Self)
 	waiting := g == nil && h.Node == s.cfg.Self.ID || isLegacyHome(h) && h.Standby == s.cfg.Self.ID
-	copyOutdated := !waiting && (g != nil && g.Status().HasData || !allowed || time.Since(h.Since) > keepLegacyCopy)
+	copyOutdated := !waiting && (g != nil && g.Status().HasData || !allowed || time.Since(h.Since) > legacyCopyRetention)
 	for _, b := range buckets {
 		switch role := b.Info().Role; {
 		case slices.ContainsFunc(converted, func(k Kept) bool { return k.ID == b.ID() }):
-		case role == legacyAside || role == legacyPrimary && (g != nil || h.Node != s.cfg.Self.ID):
+		case role == legacyRoleSetAside || role == legacyRolePrimary && (g != nil || h.Node != s.cfg.Self.ID):
 			db, err := s.convertBuckets(ctx, st, []*engine.Bucket{b})
 			if err != nil {
 				return err
 			}
-			err = st.host.KeepAside(function, db)
-			if st.host.Discard(db); err != nil {
+			err = st.replicaHost.KeepAside(function, db)
+			if st.replicaHost.Discard(db); err != nil {
 				return err
 			}
 		case !copyOutdated:
@@ -110,7 +113,7 @@ func (s *Service) retireLegacy(ctx context.Context, st *storage, function string
 
 // convertBuckets returns a staged database with verified copies of old buckets.
 func (s *Service) convertBuckets(ctx context.Context, st *storage, buckets []*engine.Bucket) (*store.DB, error) {
-	db, err := st.host.Stage()
+	db, err := st.replicaHost.Stage()
 	if err != nil {
 		return nil, err
 	}
@@ -118,23 +121,24 @@ func (s *Service) convertBuckets(ctx context.Context, st *storage, buckets []*en
 	for _, b := range buckets {
 		var written *entryDigest
 		if written, err = s.copyBucket(ctx, b, db); err == nil {
-			settings.Number = max(settings.Number, b.Info().Number+1, written.maxNumber+1)
+			settings.Number = max(settings.Number, b.Info().Number+1, written.maxGeneration+1)
 			err = verifyBucket(db, b, written)
 		}
 		if err != nil {
-			st.host.Discard(db)
+			st.replicaHost.Discard(db)
 			return nil, fmt.Errorf("bucket %s: %w", b.Info().Name, err)
 		}
 	}
 	if err := db.Update(false, func(tx *store.Tx) error { tx.SetSettings(settings); return nil }); err != nil {
-		st.host.Discard(db)
+		st.replicaHost.Discard(db)
 		return nil, err
 	}
 	return db, nil
 }
 
-// smallConversion is how many bytes of a bucket are converted even while the disk is below its reserve.
-const smallConversion = 16 << 20
+// maxLowDiskConversionBytes is the amount of a bucket's data that is converted even while free disk space is below the
+// reserve.
+const maxLowDiskConversionBytes = 16 << 20
 
 // copyBucket copies all entries with their versions, times and positions, so that ETags and cursors stay valid.
 func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store.DB) (*entryDigest, error) {
@@ -144,7 +148,7 @@ func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store
 		b := tx.Bucket(info.Name)
 		if b == nil {
 			b = tx.CreateBucket(store.Bucket{Name: info.Name, Label: from.ID(), Limits: limits, Created: time.Unix(info.Since, 0)})
-			if b.Limits.History = 1 << 10; info.Removed > 0 { // nothing is evicted while it is copied
+			if b.Limits.History = 1 << 10; info.Removed > 0 { // raise the history limit so that no entry is evicted during the copy
 				b.Removed = time.Unix(info.Removed, 0)
 			}
 		}
@@ -154,14 +158,14 @@ func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store
 				return 0, err
 			}
 			if size.Keys > digest.entries {
-				return 0, fmt.Errorf("it has %d keys, but only %d entries are readable", size.Keys, digest.entries)
+				return 0, fmt.Errorf("the bucket has %d keys, but only %d entries are readable", size.Keys, digest.entries)
 			}
 			b.Limits = limits
 			b.AdvanceTo(size.Last + 1)
 			return 0, io.EOF
 		}
 		var page []*engine.Entry
-		if page, position, err = from.Log("", position, maxListed); err != nil {
+		if page, position, err = from.Log("", position, maxKeysPerPage); err != nil {
 			return 0, err
 		}
 		for _, e := range fromEngineEntries(page) {
@@ -169,7 +173,7 @@ func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store
 			digest.add(e)
 			size += len(e.Key) + e.Size + 64
 		}
-		if total += size; total > smallConversion {
+		if total += size; total > maxLowDiskConversionBytes {
 			err = s.cfg.Full()
 		}
 		return size, errors.Join(err, context.Cause(ctx))
@@ -182,7 +186,7 @@ func verifyBucket(db *store.DB, original *engine.Bucket, written *entryDigest) e
 		b := tx.Bucket(original.Info().Name)
 		for position := uint64(1); position > 0 && b != nil; {
 			var page []*store.Entry
-			page, position = tx.Scan(b, store.Range{From: position, Limit: maxListed, Values: true, Tombstones: true, History: true})
+			page, position = tx.Scan(b, store.Range{From: position, Limit: maxKeysPerPage, Values: true, Tombstones: true, History: true})
 			for _, e := range page {
 				read.add(e)
 			}
@@ -190,16 +194,16 @@ func verifyBucket(db *store.DB, original *engine.Bucket, written *entryDigest) e
 		return nil
 	})
 	if err == nil && (read.entries != written.entries || !slices.Equal(read.hash.Sum(nil), written.hash.Sum(nil))) {
-		err = fmt.Errorf("the copy differs from the original: it has %d of %d entries", read.entries, written.entries)
+		err = fmt.Errorf("the copy differs from the original: the converted bucket has %d of %d entries", read.entries, written.entries)
 	}
 	return err
 }
 
 // entryDigest summarizes a sequence of entries.
 type entryDigest struct {
-	hash      hash.Hash
-	entries   int
-	maxNumber uint64
+	hash          hash.Hash
+	entries       int
+	maxGeneration uint64
 }
 
 func newEntryDigest() *entryDigest { return &entryDigest{hash: sha256.New()} }
@@ -207,5 +211,5 @@ func newEntryDigest() *entryDigest { return &entryDigest{hash: sha256.New()} }
 func (d *entryDigest) add(e *store.Entry) {
 	fmt.Fprintln(d.hash, e.Position)
 	_ = toEngineEntry(e).Write(d.hash) // a hash never fails
-	d.entries, d.maxNumber = d.entries+1, max(d.maxNumber, e.Version.Number)
+	d.entries, d.maxGeneration = d.entries+1, max(d.maxGeneration, e.Version.Number)
 }

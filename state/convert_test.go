@@ -29,7 +29,7 @@ func (w *world) writeLegacy(id perigee.NodeID, info engine.Info, entries ...stri
 
 func (w *world) legacyGone(id perigee.NodeID) {
 	w.t.Helper()
-	w.until("the old files to be deleted", func() bool { return !exists(filepath.Join(w.service(id).cfg.Dir, legacyDir)) })
+	w.until("the old files to be deleted", func() bool { return !pathExists(filepath.Join(w.service(id).cfg.Dir, legacyDir)) })
 }
 
 func TestConvert(t *testing.T) {
@@ -37,7 +37,7 @@ func TestConvert(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 1}}, "fra-1", "ams-1", "par-1")
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 7, Standby: "ams-1", Since: time.Now()})
 	label := w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 7, Limits: engine.Limits{History: 1}}, "a=0", "a=1", "gone=x", "b=2", "a=3", "gone")
-	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 3, Role: legacyAside}, "a=lost a promotion")
+	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 3, Role: legacyRoleSetAside}, "a=lost a promotion")
 	w.writeLegacy("fra-1", engine.Info{Name: "dropped", Number: 7, Removed: time.Now().Unix()}, "a=undeclared")
 	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 7, Role: "copy"}, "a=an outdated copy")
 	w.run()
@@ -74,19 +74,19 @@ func TestConvertAfterCrash(t *testing.T) {
 			legacyHome, dir, saved, want := &perigee.Home{Node: "fra-1", Number: 1}, w.service("fra-1").cfg.Dir, t.TempDir(), "old"
 			w.claim(function, legacyHome)
 			w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, "a=old")
-			w.must(os.CopyFS(saved, os.DirFS(filepath.Join(dir, streamsName))))
+			w.must(os.CopyFS(saved, os.DirFS(filepath.Join(dir, legacyStreamsDirName))))
 			if step == "not announced" || step == "not deleted" {
 				want = "new"
 				w.want("fra-1", "PUT", key, want, 204, "")
 			}
 			w.restart("fra-1", func(string) {
-				w.must(errors.Join(os.RemoveAll(filepath.Join(dir, legacyDir)), os.CopyFS(filepath.Join(dir, legacyDir, streamsName), os.DirFS(saved))))
+				w.must(errors.Join(os.RemoveAll(filepath.Join(dir, legacyDir)), os.CopyFS(filepath.Join(dir, legacyDir, legacyStreamsDirName), os.DirFS(saved))))
 				switch step {
 				case "half written":
 					w.must(errors.Join(os.MkdirAll(filepath.Join(dir, "tmp", "1"), 0o700), os.WriteFile(filepath.Join(dir, "tmp", "1", "state.db"), []byte("SQLite"), 0o600)))
 					fallthrough
 				case "moved":
-					w.must(os.RemoveAll(filepath.Join(dir, streamsName)))
+					w.must(os.RemoveAll(filepath.Join(dir, legacyStreamsDirName)))
 				case "not announced":
 					w.claim(function, legacyHome)
 				}
@@ -105,8 +105,8 @@ func TestRemoveLegacyDuringDeletion(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), legacyDir)
 	l := &legacyData{dir: dir, engine: must(engine.Open(engine.Config{Dir: dir}))}
-	err := os.MkdirAll(filepath.Join(dir, streamsName, "$G", "streams", ".shop_cart_1"), 0o700)
-	if err = errors.Join(err, l.removeIfEmpty()); err != nil || exists(dir) {
+	err := os.MkdirAll(filepath.Join(dir, legacyStreamsDirName, "$G", "streams", ".shop_cart_1"), 0o700)
+	if err = errors.Join(err, l.removeIfEmpty()); err != nil || pathExists(dir) {
 		t.Errorf("the old directory was not deleted: %v", err)
 	}
 }
@@ -118,7 +118,7 @@ func TestConvertWithFullDisk(t *testing.T) {
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 1})
 	entries := []string{"a=one"}
 	for i := range 3 {
-		entries = append(entries, fmt.Sprint("large", i, "=", strings.Repeat("x", smallConversion/3+1)))
+		entries = append(entries, fmt.Sprint("large", i, "=", strings.Repeat("x", maxLowDiskConversionBytes/3+1)))
 	}
 	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, entries...)
 	var room atomic.Bool
@@ -165,7 +165,7 @@ func TestConvertAfterMissedPromotion(t *testing.T) {
 	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, "a=outdated")
 	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 2}, "a=current")
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 1, Standby: "ams-1"})
-	if err := w.node["fra-1"].convert(t.Context(), function); !errors.Is(err, errStandbyUnknown) {
+	if err := w.node["fra-1"].convertLegacyBuckets(t.Context(), function); !errors.Is(err, errStandbyMayBePromoted) {
 		t.Fatalf("conversion: %v", err)
 	}
 	w.claim(function, &perigee.Home{Node: "ams-1", Number: 2})
@@ -180,7 +180,7 @@ func TestLegacyCopy(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 1, Role: "copy"}, "a=outdated")
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 1, Standby: "ams-1"})
-	w.changePeer("fra-1", func(p *perigee.Peer) { p.Version, p.Manifests = "0.2.0", raftLevel-2 })
+	w.changePeer("fra-1", func(p *perigee.Peer) { p.Version, p.Manifests = "0.2.0", minManifestLevelForRaft-2 })
 	w.cutOff("fra-1", true)
 	w.runNode(w.node["ams-1"])
 	w.warns("ams-1", "upgrade fra-1")

@@ -27,10 +27,10 @@ type dumpRequest struct {
 }
 
 type dumpHeader struct {
-	Number  uint64       `json:"number"` // no version in the dump has a higher number
+	Number  uint64       `json:"number"` // highest primary generation (store.Version.Number) of any entry in the dump
 	Whole   bool         `json:"whole"`  // this is the last part
 	Buckets []dumpBucket `json:"buckets"`
-	Sync    bool         `json:"sync,omitempty"` // the opposite of store.Settings.Async
+	Sync    bool         `json:"sync,omitempty"` // the function uses synchronous replication
 }
 
 type dumpBucket struct {
@@ -45,7 +45,7 @@ const dumpPartTimeout = time.Minute
 // Dump passes all state of a function to part, in pieces that Restore and Restorer accept.
 func (s *Service) Dump(ctx context.Context, function string, part func([]byte) error) error {
 	if rule, ok := mayStore(s.cfg.View(), function, s.cfg.Self); !ok {
-		return fmt.Errorf("%s may not have the state of %s: %s", s.cfg.Self.ID, function, rule)
+		return fmt.Errorf("node %s may not store the state of %s: %s", s.cfg.Self.ID, function, rule)
 	}
 	var number uint64
 	for next := map[string]uint64{}; ; {
@@ -58,7 +58,7 @@ func (s *Service) Dump(ctx context.Context, function string, part func([]byte) e
 		if err := json.Unmarshal(line, &header); err != nil {
 			return fmt.Errorf("read the state of %s: %w", function, err)
 		}
-		if number != 0 && header.Number != number { // positions may have changed
+		if number != 0 && header.Number != number { // the state was converted or promoted, so log positions may have changed
 			return fmt.Errorf("the state of %s was converted or promoted during the backup: try again", function)
 		}
 		if err := part(body); err != nil || header.Whole {
@@ -73,7 +73,7 @@ func (s *Service) Dump(ctx context.Context, function string, part func([]byte) e
 
 // fetchDumpPart asks the primary for the next part. Positions are the same on all replicas, so a dump survives a failover.
 func (s *Service) fetchDumpPart(ctx context.Context, function string, next map[string]uint64) (body []byte, err error) {
-	text, _ := json.Marshal(dumpRequest{Next: next, Once: true}) // only strings and numbers
+	text, _ := json.Marshal(dumpRequest{Next: next, Once: true}) // cannot fail, because the request holds only strings and numbers
 	ctx, cancel := context.WithTimeout(ctx, dumpPartTimeout)
 	defer cancel()
 	for began := time.Now(); ; {
@@ -86,13 +86,13 @@ func (s *Service) fetchDumpPart(ctx context.Context, function string, next map[s
 		case primary == s.cfg.Self.ID:
 			body, err = s.dumpPart(ctx, function, next)
 		default:
-			body, err = request(ctx, s.cfg.Bulk(primary), http.MethodPost, "/state/log/"+function, bytes.NewReader(text))
+			body, err = requestFromPeer(ctx, s.cfg.Bulk(primary), http.MethodPost, "/state/log/"+function, bytes.NewReader(text))
 		}
-		p, answered := errors.AsType[*problem](err)
+		p, answered := errors.AsType[*httpError](err)
 		if err == nil || answered && p.status != http.StatusMisdirectedRequest {
 			return body, err
 		}
-		if time.Since(began) > s.patience(function, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !pause(ctx, maxRetryPause) {
+		if time.Since(began) > s.retryTimeLimit(function, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !sleepContext(ctx, maxRetryPause) {
 			return nil, err
 		}
 	}
@@ -104,7 +104,7 @@ func (s *Service) serveDumpPart(r *http.Request, _ perigee.NodeClaims) (*http.Re
 		return nil, badRequest("invalid dump request: %v", err)
 	}
 	if !req.Once {
-		return nil, newProblem(http.StatusGone, "%s no longer replicates to nodes of earlier releases: upgrade this node", s.cfg.Self.ID)
+		return nil, newHTTPError(http.StatusGone, "%s no longer replicates to nodes of earlier releases: upgrade this node", s.cfg.Self.ID)
 	}
 	body, err := s.dumpPart(r.Context(), r.PathValue("function"), req.Next)
 	return respond(r, http.StatusOK, http.Header{}, body), err
@@ -155,7 +155,7 @@ func (s *Service) legacyDumpPart(function string, next map[string]uint64) ([]byt
 		for more && err == nil && entries.Len() < engine.MaxValue {
 			var list []*engine.Entry
 			var rest uint64
-			list, rest, err = b.Log("", one.Next, maxListed)
+			list, rest, err = b.Log("", one.Next, maxKeysPerPage)
 			for _, e := range list {
 				err, one.Next = errors.Join(err, e.Write(&entries)), e.Seq+1
 			}
@@ -177,7 +177,7 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 	for _, b := range tx.Buckets() {
 		one := dumpBucket{Name: b.Name, Limits: toEngineLimits(b.Limits), Next: max(next[b.Name], 1)}
 		for one.Next < b.Next && entries.Len() < engine.MaxValue {
-			list, more := tx.Scan(b, store.Range{From: one.Next, Limit: maxListed, Values: true, Tombstones: true, History: true})
+			list, more := tx.Scan(b, store.Range{From: one.Next, Limit: maxKeysPerPage, Values: true, Tombstones: true, History: true})
 			for _, e := range list {
 				if err := toEngineEntry(e).Write(entries); err != nil {
 					return header, err

@@ -99,7 +99,7 @@ func TestListByKey(t *testing.T) {
 func (w *world) listByKey() {
 	t := w.t
 	var want []string
-	for i := range minIndexed + 10 {
+	for i := range minEntriesToCacheIndex + 10 {
 		key := fmt.Sprint("u/", i*7919%1000)
 		w.ask("fra-1", "PUT", cartURL+key, "1")
 		want = append(want, key)

@@ -18,8 +18,8 @@ import (
 // Exported is one line of an export.
 type Exported struct {
 	Key      string    `json:"key"`
-	Value    *string   `json:"value,omitempty"`  // if the value is text
-	Base64   []byte    `json:"base64,omitempty"` // if it is binary
+	Value    *string   `json:"value,omitempty"`  // set if the value is text
+	Base64   []byte    `json:"base64,omitempty"` // set if the value is binary
 	Type     string    `json:"type,omitempty"`
 	ETag     string    `json:"etag"`
 	Modified time.Time `json:"modified"`
@@ -42,7 +42,7 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		if err != nil {
 			return err
 		}
-		return export(streamKeyspace{stream: b}, w, map[string]bool{})
+		return export(natsKeyspace{stream: b}, w, map[string]bool{})
 	}
 	st, err := s.openExisting()
 	if err != nil {
@@ -58,15 +58,15 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		return export(localKeyspace{tx, buckets[i]}, w, nil)
 	}
 	if st != nil {
-		if g := st.host.Group(function); g != nil {
-			ctx, cancel := context.WithTimeout(context.Background(), shortWait)
-			_ = g.Barrier(ctx) // an export must also work on a copy, and without a majority
+		if g := st.replicaHost.Group(function); g != nil {
+			ctx, cancel := context.WithTimeout(context.Background(), primaryDownWait)
+			_ = g.Barrier(ctx) // ignore errors, because an export must also work on a follower and without a majority
 			cancel()
 			if err := g.View(exportIfFound); err != nil || found {
 				return err
 			}
 		}
-		unused, err := st.host.Unused()
+		unused, err := st.replicaHost.Unused()
 		for _, stored := range unused {
 			if stored.Name == function && !stored.Damaged && err == nil && !found {
 				db := store.Open(stored.Dir)
@@ -82,10 +82,10 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 			return err
 		}
 		if i := slices.IndexFunc(old, func(b *engine.Bucket) bool { return b.ID() == id }); i >= 0 {
-			return export(streamKeyspace{stream: old[i]}, w, nil)
+			return export(natsKeyspace{stream: old[i]}, w, nil)
 		}
 	}
-	return newProblem(http.StatusNotFound, "%s has no bucket %q of %s: `perigee state ls` lists them", s.cfg.Self.ID, id, function)
+	return newHTTPError(http.StatusNotFound, "%s has no bucket %q of %s: `perigee state ls` lists them", s.cfg.Self.ID, id, function)
 }
 
 // export writes a bucket's values. If the bucket can change meanwhile, written records the keys to avoid duplicates.
@@ -93,7 +93,7 @@ func export(k keyspace, w io.Writer, written map[string]bool) error {
 	out := json.NewEncoder(w)
 	out.SetEscapeHTML(false)
 	for from := uint64(1); from > 0; {
-		list, next, err := k.scan(store.Range{From: from, Limit: maxListed, Values: true})
+		list, next, err := k.scan(store.Range{From: from, Limit: maxKeysPerPage, Values: true})
 		if err != nil {
 			return err
 		}

@@ -126,8 +126,8 @@ func TestPromoteStandby(t *testing.T) {
 func TestPromoteAfterLostMajority(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.copied("par-1", "one")
-	group := groupOf(w.home())
-	if w.must(w.node["par-1"].Promote(t.Context(), function, false)); groupOf(w.home()) != group {
+	group := raftGroupIDOf(w.home())
+	if w.must(w.node["par-1"].Promote(t.Context(), function, false)); raftGroupIDOf(w.home()) != group {
 		t.Fatal("a working group was replaced without force")
 	}
 	w.cutOff("fra-1", true)
@@ -154,7 +154,7 @@ func TestMove(t *testing.T) {
 				w.awaitPrimary(to)
 			}
 			finish()
-			if err := w.node["fra-1"].Move(t.Context(), function, "wdc-1"); err == nil || !strings.Contains(err.Error(), "may not have it") {
+			if err := w.node["fra-1"].Move(t.Context(), function, "wdc-1"); err == nil || !strings.Contains(err.Error(), "may not store this state") {
 				t.Errorf("move to a forbidden node: %v", err)
 			}
 		})
@@ -340,7 +340,7 @@ func TestRemovedStaysInside(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
 	for id, allowed := range map[perigee.NodeID]bool{"ams-1": true, "wdc-1": false} {
-		_, err := request(t.Context(), link{w, id, "fra-1"}, "POST", "/state/log/"+function, strings.NewReader(`{"once":true}`))
+		_, err := requestFromPeer(t.Context(), link{w, id, "fra-1"}, "POST", "/state/log/"+function, strings.NewReader(`{"once":true}`))
 		if (err == nil) != allowed {
 			t.Errorf("%s: %v", id, err)
 		}

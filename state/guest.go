@@ -36,13 +36,13 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	declared, ok := g.manifest.State[bucket]
 	if !ok {
 		closeBody(r)
-		return errorResponse(r, undeclared(g.manifest.Name, bucket)), nil
+		return errorResponse(r, errUndeclaredBucket(g.manifest.Name, bucket)), nil
 	}
 	if r.Method == http.MethodOptions { // asks whether the bucket exists, which the manifest answers
 		closeBody(r)
 		return respond(r, http.StatusNoContent, http.Header{"Allow": {"GET, HEAD, PUT, DELETE, POST"}}, nil), nil
 	}
-	r = r.WithContext(context.WithValue(withDeclaration(r.Context(), declared), manifestKey{}, g.manifest))
+	r = r.WithContext(context.WithValue(withBucketSettings(r.Context(), declared), manifestKey{}, g.manifest))
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	h := http.Header{}
 	maps.Copy(h, r.Header)

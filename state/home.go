@@ -17,10 +17,10 @@ func Home(v *perigee.View, function string) (*perigee.Home, error) {
 		return nil, fmt.Errorf("the state of %s has not been restored from a backup yet: `perigee status` shows the next step", function)
 	}
 	if len(claims) == 0 {
-		return nil, fmt.Errorf("the state of %s has no home yet: buckets become available once a revision that declares them is deployed", function)
+		return nil, fmt.Errorf("the state of %s has no primary node yet: buckets become available once a revision that declares them is deployed", function)
 	}
 	h := claims[0]
-	if lost(v, h) {
+	if primaryAndStandbyRemoved(v, h) {
 		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster, and there is no standby: promote a remaining replica if `perigee state ls %[1]s` lists one, load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %[1]s`", function, h.Node)
 	}
 	if v.Desired.Revoked[h.Node] {
@@ -35,16 +35,16 @@ func Home(v *perigee.View, function string) (*perigee.Home, error) {
 // Allows returns an error if a function's values may not pass through a node. The rules of a removed function are no
 // longer known, so only its primary and its standby are allowed.
 func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
-	alternative := "a node that may"
+	alternative := "an allowed node"
 	h := latestHome(v, function)
 	if h != nil {
 		alternative = string(h.Node)
 	}
 	if rule, ok := mayStore(v, function, node); !ok {
-		return newProblem(http.StatusForbidden, "%s may not have state of %s (%s): ask through %s", node.ID, function, rule, alternative)
+		return newHTTPError(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through %s", node.ID, function, rule, alternative)
 	}
-	if h != nil && v.Desired.Functions[function] == nil && node.ID != h.Node && node.ID != h.Standby { // or its deploy is on the way
-		return newProblem(http.StatusMisdirectedRequest, "there is no function %s: ask through %s for its remaining state", function, alternative)
+	if h != nil && v.Desired.Functions[function] == nil && node.ID != h.Node && node.ID != h.Standby { // the function was removed, or this node has not received its deploy yet
+		return newHTTPError(http.StatusMisdirectedRequest, "there is no function %s: to reach its remaining state, send the request through %s", function, alternative)
 	}
 	return nil
 }
@@ -65,7 +65,8 @@ func mayStore(v *perigee.View, function string, node perigee.NodeClaims) (rule s
 	return placement.Allowed(fn.Policy(), node, v.Desired.Regions)
 }
 
-// mayStoreOn is like mayStore. It allows a node that is not in the View, because nothing is known against it.
+// mayStoreOn is like mayStore, but takes a node ID. A node that is missing from the View is allowed, because no rule
+// can be evaluated for it.
 func mayStoreOn(v *perigee.View, function string, id perigee.NodeID) (rule string, ok bool) {
 	if p := v.Observed.Nodes[id]; p != nil {
 		return mayStore(v, function, p.NodeClaims)
@@ -81,34 +82,34 @@ func mayStoreOn(v *perigee.View, function string, id perigee.NodeID) (rule strin
 //
 // The first two are the ID of the Raft group. Earlier releases counted from 1, so their generation is 0.
 const (
-	termBits   = 24
-	randomBits = 20
+	raftTermBits      = 24
+	groupIDRandomBits = 20
 )
 
 func newGroupID(generation uint64) uint64 {
-	return generation<<randomBits | rand.Uint64N(1<<randomBits)
+	return generation<<groupIDRandomBits | rand.Uint64N(1<<groupIDRandomBits)
 }
 
 // maxHomeTerm is the highest term that a number represents. A sole voter skips many terms at each start, so a group can
 // pass it after a few hundred restarts. The numbers above it count the announcements instead.
-const maxHomeTerm = 1 << (termBits - 1)
+const maxHomeTerm = 1 << (raftTermBits - 1)
 
 // homeNumber returns the number with which the leader of a term announces itself. latest may be nil.
 func homeNumber(latest *perigee.Home, group, term uint64) uint64 {
-	number := group<<termBits | min(term, maxHomeTerm)
-	if term >= maxHomeTerm && latest != nil && groupOf(latest) == group {
-		return max(number, min(latest.Number+1, (group+1)<<termBits-1))
+	number := group<<raftTermBits | min(term, maxHomeTerm)
+	if term >= maxHomeTerm && latest != nil && raftGroupIDOf(latest) == group {
+		return max(number, min(latest.Number+1, (group+1)<<raftTermBits-1))
 	}
 	return number
 }
 
-func groupOf(h *perigee.Home) uint64 { return h.Number >> termBits }
+func raftGroupIDOf(h *perigee.Home) uint64 { return h.Number >> raftTermBits }
 
-// isLegacyHome reports whether a record describes state in the format of an earlier release.
-func isLegacyHome(h *perigee.Home) bool { return groupOf(h)>>randomBits == 0 }
+// isLegacyHome reports whether a Home record was written by a release that stored state in embedded NATS.
+func isLegacyHome(h *perigee.Home) bool { return raftGroupIDOf(h)>>groupIDRandomBits == 0 }
 
-// nextGeneration returns a generation that supersedes a record, which may be nil. It is also above the numbers in the
-// ETags that an earlier release has issued.
+// nextGeneration returns a Raft group generation higher than that of h, which may be nil. The result also exceeds the
+// version numbers in ETags that an earlier release issued.
 func nextGeneration(h *perigee.Home) uint64 {
 	switch {
 	case h == nil:
@@ -116,24 +117,24 @@ func nextGeneration(h *perigee.Home) uint64 {
 	case isLegacyHome(h):
 		return h.Number + 1
 	}
-	return groupOf(h)>>randomBits + 1
+	return raftGroupIDOf(h)>>groupIDRandomBits + 1
 }
 
-// raftLevel is the first manifest level (perigee.Row.Manifests) whose nodes can be members of a group.
-const raftLevel = 5
+// minManifestLevelForRaft is the first manifest level (perigee.Row.Manifests) whose nodes can be members of a group.
+const minManifestLevelForRaft = 5
 
 // runsEarlierRelease reports whether a node is known to predate Raft groups.
 func runsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 	p := v.Observed.Nodes[id]
-	return p != nil && p.Version != "" && p.Manifests < raftLevel
+	return p != nil && p.Version != "" && p.Manifests < minManifestLevelForRaft
 }
 
-// superseded reports whether another group has taken a group's place. A promotion on a node of an earlier release only
-// adds 1 to the number.
-func superseded(v *perigee.View, function string, group uint64) bool {
+// isGroupSuperseded reports whether a newer Raft group has replaced the given one. A promotion on a node of an earlier
+// release only adds 1 to Home.Number.
+func isGroupSuperseded(v *perigee.View, function string, group uint64) bool {
 	h := latestHome(v, function)
-	if h == nil || groupOf(h) != group {
-		return h != nil && groupOf(h) > group
+	if h == nil || raftGroupIDOf(h) != group {
+		return h != nil && raftGroupIDOf(h) > group
 	}
 	claims := v.Desired.Homes[function]
 	return len(claims) > 1 && h.Number == claims[1].Number+1 && runsEarlierRelease(v, h.Node)

@@ -11,16 +11,16 @@ import (
 func TestAnnounceWithLargeTerms(t *testing.T) {
 	group, nodes := newGroupID(1), []perigee.NodeID{"ams-1", "fra-1"}
 	var h *perigee.Home
-	for i, term := range []uint64{2, maxHomeTerm - 1, maxHomeTerm, maxHomeTerm + 1, 1 << termBits, 1<<termBits + 1, 1 << 40} {
+	for i, term := range []uint64{2, maxHomeTerm - 1, maxHomeTerm, maxHomeTerm + 1, 1 << raftTermBits, 1<<raftTermBits + 1, 1 << 40} {
 		leader, status := nodes[i%2], replica.Status{Group: group, Term: term}
 		next := &perigee.Home{Node: leader, Number: homeNumber(h, group, term)}
-		if !needsAnnouncing(h, status, leader) || h != nil && next.Number <= h.Number || groupOf(next) != group {
+		if !homeRecordIsOutdated(h, status, leader) || h != nil && next.Number <= h.Number || raftGroupIDOf(next) != group {
 			t.Fatalf("term %d: %+v does not supersede %+v", term, next, h)
 		}
-		if h = next; needsAnnouncing(h, status, leader) {
+		if h = next; homeRecordIsOutdated(h, status, leader) {
 			t.Errorf("term %d: the leader announces itself again", term)
 		}
-		if needsAnnouncing(h, replica.Status{Group: group, Term: 1}, "par-1") {
+		if homeRecordIsOutdated(h, replica.Status{Group: group, Term: 1}, "par-1") {
 			t.Errorf("term %d: the leader of term 1 announces itself", term)
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// jobs runs the Service's background work, at most one job of each kind per function.
-type jobs struct {
+// backgroundJobs runs the Service's background work, at most one job of each kind per function.
+type backgroundJobs struct {
 	ctx    context.Context // canceled by stop
 	cancel context.CancelFunc
 	work   sync.WaitGroup
@@ -18,7 +18,7 @@ type jobs struct {
 type jobKey struct{ kind, function string }
 
 // start runs a job unless it is running already or the Service has stopped, and reports whether it did.
-func (j *jobs) start(kind, function string, job func(context.Context)) bool {
+func (j *backgroundJobs) start(kind, function string, job func(context.Context)) bool {
 	key := jobKey{kind, function}
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -38,22 +38,22 @@ func (j *jobs) start(kind, function string, job func(context.Context)) bool {
 	return true
 }
 
-func (j *jobs) stop() {
+func (j *backgroundJobs) stop() {
 	j.mu.Lock()
 	j.cancel()
 	j.mu.Unlock()
 	j.work.Wait()
 }
 
-// changeSet collects the functions whose replicas have changed, for Run.
-type changeSet struct {
+// changedFunctionSet collects the functions whose replicas have changed, for Run.
+type changedFunctionSet struct {
 	signal chan struct{}
 
 	mu        sync.Mutex // guards functions
 	functions map[string]bool
 }
 
-func (c *changeSet) add(function string) {
+func (c *changedFunctionSet) add(function string) {
 	c.mu.Lock()
 	if c.functions == nil {
 		c.functions = map[string]bool{}
@@ -66,7 +66,7 @@ func (c *changeSet) add(function string) {
 	}
 }
 
-func (c *changeSet) take() map[string]bool {
+func (c *changedFunctionSet) take() map[string]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	functions := c.functions

@@ -18,22 +18,22 @@ type Kept struct {
 	Bucket   string         `json:"bucket"`
 	Node     perigee.NodeID `json:"node"`
 	ID       string         `json:"id"`   // selects the bucket for Export on that node
-	Role     string         `json:"role"` // one of the constants below
+	Role     string         `json:"role"` // the bucket's role on this node, such as KeptHome or KeptCopy
 	Keys     int            `json:"keys"`
 	Bytes    int64          `json:"bytes"`
-	Since    time.Time      `json:"since,omitzero"`  // when it was created, removed or set aside
-	Until    time.Time      `json:"until,omitzero"`  // when it will be deleted
+	Since    time.Time      `json:"since,omitzero"`  // when the bucket was created, removed or set aside
+	Until    time.Time      `json:"until,omitzero"`  // when the bucket will be deleted
 	Whole    time.Time      `json:"whole,omitzero"`  // when a copy was last known to be up to date
-	Number   uint64         `json:"number"`          // the first part of the ETags of new writes
+	Number   uint64         `json:"number"`          // generation of the primary, which is the first part of the ETags of new writes
 	Limits   engine.Limits  `json:"limits,omitzero"` // the bucket's settings
 }
 
 // The roles of a Kept bucket.
 const (
-	KeptHome    = "home"           // on the primary
-	KeptCopy    = "copy"           // on another replica
+	KeptHome    = "home"           // this node is the bucket's primary
+	KeptCopy    = "copy"           // this node holds a replica, but is not the primary
 	KeptPartial = "part of a copy" // an earlier release had not finished copying it
-	KeptNATS    = "in NATS"        // in the operator's cluster
+	KeptNATS    = "in NATS"        // the bucket is in the operator's external NATS cluster
 	KeptAside   = "set aside"      // superseded by a promotion or a restore; it may have writes that are nowhere else
 	KeptRemoved = "removed"        // no manifest declares it any more
 )
@@ -48,13 +48,13 @@ func (s *Service) Kept(function string) (list []Kept, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if list, err = s.keptInDatabases(st, function); err != nil {
+	if list, err = s.listDatabaseBuckets(st, function); err != nil {
 		return nil, err
 	}
 	for _, b := range old {
 		size, err := b.Size()
 		if err != nil || slices.ContainsFunc(list, func(k Kept) bool { return k.ID == b.ID() }) {
-			continue // it has just been converted
+			continue // the bucket has just been converted to the new format
 		}
 		info := b.Info()
 		k := Kept{
@@ -62,9 +62,9 @@ func (s *Service) Kept(function string) (list []Kept, err error) {
 			Since: time.Unix(info.Since, 0).UTC(), Number: info.Number, Limits: info.Limits,
 		}
 		switch {
-		case info.Role == legacyAside:
+		case info.Role == legacyRoleSetAside:
 			k.Role = KeptAside
-		case info.Role == legacyPrimary:
+		case info.Role == legacyRolePrimary:
 			k.Role = KeptHome
 		case info.Partial:
 			k.Role = KeptPartial
@@ -76,14 +76,14 @@ func (s *Service) Kept(function string) (list []Kept, err error) {
 	return list, nil
 }
 
-func (s *Service) keptInDatabases(st *storage, function string) (list []Kept, err error) {
-	for _, g := range st.host.Groups() {
+func (s *Service) listDatabaseBuckets(st *storage, function string) (list []Kept, err error) {
+	for _, g := range st.replicaHost.Groups() {
 		if function != "" && g.Name() != function {
 			continue
 		}
 		summary, err := g.Summary()
 		if errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrClosed) {
-			continue // Warnings reports damage
+			continue // Service.Warnings reports damaged databases
 		} else if err != nil {
 			return nil, err
 		}
@@ -93,15 +93,15 @@ func (s *Service) keptInDatabases(st *storage, function string) (list []Kept, er
 			case !g.Reads():
 				k.Role, k.Whole = KeptCopy, g.Confirmed()
 			case !b.Removed.IsZero():
-				k.Role, k.Since, k.Until = KeptRemoved, b.Removed, b.Removed.Add(keepRemoved)
+				k.Role, k.Since, k.Until = KeptRemoved, b.Removed, b.Removed.Add(removedBucketRetention)
 			}
 			list = append(list, k)
 		}
 	}
-	unused, err := st.host.Unused()
+	unused, err := st.replicaHost.Unused()
 	for _, stored := range unused {
 		if !stored.Damaged && (function == "" || stored.Name == function) {
-			list = append(list, s.keptAside(stored)...)
+			list = append(list, s.setAsideBuckets(stored)...)
 		}
 	}
 	return list, err
@@ -114,11 +114,12 @@ func (s *Service) describeBucket(function string, b *store.Bucket, settings stor
 	}
 }
 
-// keptAside lists the buckets of a database that was set aside. It never changes, so it is read only once.
-func (s *Service) keptAside(stored replica.Stored) []Kept {
-	s.asideMu.Lock()
-	defer s.asideMu.Unlock()
-	if list, ok := s.asides[stored.Dir]; ok {
+// setAsideBuckets lists the buckets of a database that a promotion or restore has superseded. That database never
+// changes, so the result is cached.
+func (s *Service) setAsideBuckets(stored replica.Stored) []Kept {
+	s.setAsideMu.Lock()
+	defer s.setAsideMu.Unlock()
+	if list, ok := s.setAsideCache[stored.Dir]; ok {
 		return list
 	}
 	var list []Kept
@@ -132,17 +133,17 @@ func (s *Service) keptAside(stored replica.Stored) []Kept {
 		}
 		return nil
 	}); err != nil {
-		s.log.Warn("cannot read state that was set aside", "dir", stored.Dir, "err", err)
+		s.log.Warn("cannot read a superseded copy of a function's state", "dir", stored.Dir, "err", err)
 		return nil
 	}
-	if s.asides == nil {
-		s.asides = map[string][]Kept{}
+	if s.setAsideCache == nil {
+		s.setAsideCache = map[string][]Kept{}
 	}
-	s.asides[stored.Dir] = list
+	s.setAsideCache[stored.Dir] = list
 	return list
 }
 
-func (s *Service) serveKept(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+func (s *Service) serveBucketList(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	list, err := s.Kept(r.URL.Query().Get("function"))
 	if err != nil {
 		return nil, err

@@ -16,31 +16,31 @@ import (
 // in one directory (the prefix up to its last "/"), and updates it from the log before each page.
 
 const (
-	indexTime     = 8 * time.Second // how long one request works on an index; below forwardTimeout
-	indexLifetime = 6 * time.Hour
-	minIndexed    = 256 // an index of fewer log entries is not kept, because building it again is cheap
+	maxIndexingTimePerRequest = 8 * time.Second // how long one request may spend updating a key index; less than forwardTimeout
+	keyIndexLifetime          = 6 * time.Hour
+	minEntriesToCacheIndex    = 256 // an index of fewer log entries is not kept, because building it again is cheap
 )
 
 // keyIndex holds the keys of one directory, in byte order.
 type keyIndex struct {
-	built time.Time
+	builtAt time.Time
 
-	mu   sync.Mutex // guards the fields below
-	keys []string
-	next uint64 // the log position of the first entry that has not been applied
-	read int    // entries applied so far
+	mu              sync.Mutex // guards the fields below
+	keys            []string
+	nextLogPosition uint64 // the log position of the first entry that has not been applied
+	appliedEntries  int    // number of log entries applied so far
 }
 
-type indexID struct{ label, directory string }
+type keyIndexID struct{ bucketLabel, directory string }
 
-// typedKey is a key in a list that is ordered by key.
-type typedKey struct {
+// keyWithMediaType is a key in a list that is ordered by key.
+type keyWithMediaType struct {
 	Listed
 	Type string `json:"type,omitempty"`
 }
 
 // serveListByKey serves GET /?order=key&prefix=P&from=NEXT&limit=N. The cursor is the next key, so it is valid on any node.
-func (b reader) serveListByKey(r *http.Request) (*http.Response, error) {
+func (b bucketReader) serveListByKey(r *http.Request) (*http.Response, error) {
 	q := r.URL.Query()
 	if q.Get("order") != "key" {
 		return nil, badRequest("invalid order %.20q: use order=key, or omit it for the order of writes", q.Get("order"))
@@ -58,16 +58,16 @@ func (b reader) serveListByKey(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	out := struct {
-		Keys []typedKey `json:"keys"`
-		Next string     `json:"next,omitempty"`
-	}{[]typedKey{}, base64.RawURLEncoding.EncodeToString([]byte(next))}
+		Keys []keyWithMediaType `json:"keys"`
+		Next string             `json:"next,omitempty"`
+	}{[]keyWithMediaType{}, base64.RawURLEncoding.EncodeToString([]byte(next))}
 	for _, e := range list {
-		out.Keys = append(out.Keys, typedKey{listed(e), e.Type})
+		out.Keys = append(out.Keys, keyWithMediaType{toListedKey(e), e.Type})
 	}
 	return respondJSON(r, out)
 }
 
-func (k streamKeyspace) scanKeys(prefix, from string, limit int) (list []*store.Entry, next string, err error) {
+func (k natsKeyspace) scanKeys(prefix, from string, limit int) (list []*store.Entry, next string, err error) {
 	keys, err := k.sortedKeys(prefix, from, limit+1)
 	if len(keys) > limit {
 		keys, next = keys[:limit], keys[limit]
@@ -85,18 +85,18 @@ func (k streamKeyspace) scanKeys(prefix, from string, limit int) (list []*store.
 }
 
 // sortedKeys returns up to limit keys that have a prefix and do not sort before from.
-func (k streamKeyspace) sortedKeys(prefix, from string, limit int) (keys []string, err error) {
-	deadline := time.Now().Add(indexTime)
-	id := indexID{k.label(), prefix[:strings.LastIndexByte(prefix, '/')+1]}
-	stored, _ := k.listings.indexes.LoadOrStore(id, &keyIndex{next: 1, built: time.Now()})
+func (k natsKeyspace) sortedKeys(prefix, from string, limit int) (keys []string, err error) {
+	deadline := time.Now().Add(maxIndexingTimePerRequest)
+	id := keyIndexID{k.label(), prefix[:strings.LastIndexByte(prefix, '/')+1]}
+	stored, _ := k.listings.keyIndexes.LoadOrStore(id, &keyIndex{nextLogPosition: 1, builtAt: time.Now()})
 	index := stored.(*keyIndex)
 	index.mu.Lock()
 	defer index.mu.Unlock()
 	if err := index.update(k, id.directory, deadline); err != nil {
 		return nil, err
 	}
-	if index.read < minIndexed {
-		k.listings.indexes.Delete(id)
+	if index.appliedEntries < minEntriesToCacheIndex {
+		k.listings.keyIndexes.Delete(id)
 	}
 	start, _ := slices.BinarySearch(index.keys, max(prefix, from))
 	for _, key := range index.keys[start:] {
@@ -113,19 +113,19 @@ func (x *keyIndex) update(k keyspace, directory string, deadline time.Time) erro
 	changes := map[string]bool{} // whether each written key has a value
 	defer x.apply(changes)
 	for time.Now().Before(deadline) {
-		page, next, err := k.scan(store.Range{Prefix: directory, From: x.next, Limit: maxListed, Tombstones: true})
+		page, next, err := k.scan(store.Range{Prefix: directory, From: x.nextLogPosition, Limit: maxKeysPerPage, Tombstones: true})
 		if err != nil {
 			return err
 		}
 		for _, e := range page {
-			changes[e.Key], x.next = e.HasValue(k.limits(), time.Now()), max(x.next, e.Position+1)
+			changes[e.Key], x.nextLogPosition = e.HasValue(k.limits(), time.Now()), max(x.nextLogPosition, e.Position+1)
 		}
-		if x.read += len(page); next == 0 {
+		if x.appliedEntries += len(page); next == 0 {
 			return nil
 		}
-		x.next = next
+		x.nextLogPosition = next
 	}
-	return &problem{http.StatusServiceUnavailable, "the bucket's keys are still being indexed: repeat the request"}
+	return &httpError{http.StatusServiceUnavailable, "the bucket's keys are still being indexed: repeat the request"}
 }
 
 // apply merges changes into the sorted keys.
@@ -147,10 +147,10 @@ func (x *keyIndex) apply(changes map[string]bool) {
 }
 
 // expireIndexes frees old indexes. This also drops keys that a bucket's TTL has removed without a log entry.
-func (ls *listings) expireIndexes(now time.Time) {
-	for id, index := range ls.indexes.Range {
-		if now.Sub(index.(*keyIndex).built) > indexLifetime {
-			ls.indexes.Delete(id)
+func (ls *keyListingCache) expireIndexes(now time.Time) {
+	for id, index := range ls.keyIndexes.Range {
+		if now.Sub(index.(*keyIndex).builtAt) > keyIndexLifetime {
+			ls.keyIndexes.Delete(id)
 		}
 	}
 }

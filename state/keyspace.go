@@ -10,14 +10,15 @@ import (
 
 // keyspace reads one bucket. The entries that it returns may be tombstones or have expired, unless stated otherwise.
 type keyspace interface {
-	label() string // see store.Bucket.Label
+	label() string // identifies this copy of the bucket's log; see store.Bucket.Label
 	limits() store.Limits
 	get(key string) (*store.Entry, error) // nil if there is no entry
 	getVersion(key, etag string) (*store.Entry, error)
 	history(key string) ([]*store.Entry, error)
-	// scan is like store.Tx.Scan without History. It may return values and tombstones that were not requested.
+	// scan returns the latest entries in a range, in write order. It may also return values and tombstones outside the
+	// range.
 	scan(store.Range) (list []*store.Entry, next uint64, err error)
-	// scanKeys is like store.Tx.ScanKeys.
+	// scanKeys returns a page of entries with a prefix, in key order.
 	scanKeys(prefix, from string, limit int) (list []*store.Entry, next string, err error)
 }
 
@@ -87,8 +88,8 @@ func (k localKeyspace) scanKeys(prefix, from string, limit int) (list []*store.E
 	return list, next, nil
 }
 
-// streamKeyspace is a bucket in a NATS stream: in the operator's cluster, or in an earlier release's directory.
-type streamKeyspace struct {
+// natsKeyspace is a bucket in a NATS stream: in the operator's cluster, or in an earlier release's directory.
+type natsKeyspace struct {
 	stream interface {
 		ID() string
 		Info() engine.Info
@@ -96,14 +97,14 @@ type streamKeyspace struct {
 		History(key string) ([]*engine.Entry, error)
 		List(prefix string, from uint64, limit int) ([]*engine.Entry, uint64, error)
 	}
-	listings *listings
+	listings *keyListingCache
 }
 
-func (k streamKeyspace) label() string { return k.stream.ID() }
+func (k natsKeyspace) label() string { return k.stream.ID() }
 
-func (k streamKeyspace) limits() store.Limits { return fromEngineLimits("", k.stream.Info().Limits) }
+func (k natsKeyspace) limits() store.Limits { return fromEngineLimits("", k.stream.Info().Limits) }
 
-func (k streamKeyspace) get(key string) (*store.Entry, error) {
+func (k natsKeyspace) get(key string) (*store.Entry, error) {
 	e, err := k.stream.Get(key)
 	if errors.Is(err, engine.ErrNone) {
 		return nil, nil
@@ -113,16 +114,16 @@ func (k streamKeyspace) get(key string) (*store.Entry, error) {
 	return fromEngineEntry(e), nil
 }
 
-func (k streamKeyspace) getVersion(key, etag string) (*store.Entry, error) {
+func (k natsKeyspace) getVersion(key, etag string) (*store.Entry, error) {
 	return findVersion(k, key, etag)
 }
 
-func (k streamKeyspace) history(key string) ([]*store.Entry, error) {
+func (k natsKeyspace) history(key string) ([]*store.Entry, error) {
 	list, err := k.stream.History(key)
 	return fromEngineEntries(list), err
 }
 
-func (k streamKeyspace) scan(r store.Range) ([]*store.Entry, uint64, error) {
+func (k natsKeyspace) scan(r store.Range) ([]*store.Entry, uint64, error) {
 	list, next, err := k.stream.List(r.Prefix, r.From, r.Limit)
 	return fromEngineEntries(list), next, err
 }

@@ -34,24 +34,24 @@ type List struct {
 }
 
 const (
-	maxListed = 1000
-	listTime  = 2 * time.Second // a page is cut short after this time: few of millions of keys may have the prefix
+	maxKeysPerPage     = 1000
+	maxScanTimePerPage = 2 * time.Second // a page ends early after this time, because a scan may pass millions of keys without a match
 )
 
-func listed(e *store.Entry) Listed { return Listed{e.Key, e.Version.ETag(), e.Size, e.Time} }
+func toListedKey(e *store.Entry) Listed { return Listed{e.Key, e.Version.ETag(), e.Size, e.Time} }
 
 func parseLimit(s string) (int, error) {
-	limit, err := strconv.Atoi(cmp.Or(s, strconv.Itoa(maxListed)))
-	if err != nil || limit < 1 || limit > maxListed {
-		return 0, badRequest("limit=%.20s: use 1 to %d", s, maxListed)
+	limit, err := strconv.Atoi(cmp.Or(s, strconv.Itoa(maxKeysPerPage)))
+	if err != nil || limit < 1 || limit > maxKeysPerPage {
+		return 0, badRequest("limit=%.20s: use 1 to %d", s, maxKeysPerPage)
 	}
 	return limit, nil
 }
 
 // serveList serves GET /?prefix=P&from=NEXT&limit=N.
-func (b reader) serveList(r *http.Request) (*http.Response, error) {
+func (b bucketReader) serveList(r *http.Request) (*http.Response, error) {
 	q := r.URL.Query()
-	at, err := parseCursor(q.Get("from"), b.label())
+	at, err := parseListCursor(q.Get("from"), b.label())
 	if err != nil {
 		return nil, err
 	}
@@ -59,161 +59,163 @@ func (b reader) serveList(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	returned, start := b.listings.take(at), at.position
+	returned, start := b.listings.take(at), at.logPosition
 	defer func() { b.listings.put(at, returned) }()
 	out := List{Keys: []Listed{}}
-	for began := time.Now(); len(out.Keys) < limit && at.position > 0 && time.Since(began) < listTime; {
-		page, next, err := b.scan(store.Range{Prefix: q.Get("prefix"), From: at.position, Limit: limit - len(out.Keys)})
+	for began := time.Now(); len(out.Keys) < limit && at.logPosition > 0 && time.Since(began) < maxScanTimePerPage; {
+		page, next, err := b.scan(store.Range{Prefix: q.Get("prefix"), From: at.logPosition, Limit: limit - len(out.Keys)})
 		if err != nil {
 			return nil, err
 		}
 		for _, e := range page {
-			if at.seeking = at.seeking && !at.last.Before(e.Version); at.seeking {
+			if at.skipToLastVersion = at.skipToLastVersion && !at.lastVersion.Before(e.Version); at.skipToLastVersion {
 				continue
 			}
-			if at.last = e.Version; b.hasValue(e) && returned.add(e, start) {
-				out.Keys = append(out.Keys, listed(e))
+			if at.lastVersion = e.Version; b.hasValue(e) && returned.recordIfNew(e, start) {
+				out.Keys = append(out.Keys, toListedKey(e))
 			}
 		}
-		at.position = next
+		at.logPosition = next
 	}
-	if at.position > 0 {
+	if at.logPosition > 0 {
 		out.Next = at.String()
 	}
 	return respondJSON(r, out)
 }
 
-// cursor is the position of a listing.
-type cursor struct {
-	mark
-	listing uint64 // random ID
-	seeking bool   // positions have changed since the cursor was issued, so entries up to mark.last must be skipped
+// listCursor is the position of a listing.
+type listCursor struct {
+	changeCursor
+	listingID         uint64 // random ID of the listing that the cursor continues
+	skipToLastVersion bool   // positions have changed since the cursor was issued, so entries up to lastVersion must be skipped
 }
 
-const cursorFormat = "%d-%t-%s"
+const listCursorFormat = "%d-%t-%s"
 
-func (c cursor) String() string { return fmt.Sprintf(cursorFormat, c.listing, c.seeking, c.mark) }
+func (c listCursor) String() string {
+	return fmt.Sprintf(listCursorFormat, c.listingID, c.skipToLastVersion, c.changeCursor)
+}
 
-// parseCursor reads a cursor for use with the bucket that has the label. Older nodes issue plain log positions.
-func parseCursor(s, label string) (c cursor, err error) {
+// parseListCursor reads a cursor for use with the bucket that has the label. Older nodes issue plain log positions.
+func parseListCursor(s, label string) (c listCursor, err error) {
 	if position, err := strconv.ParseUint(cmp.Or(s, "1"), 10, 64); err == nil {
-		return cursor{mark: mark{position: max(position, 1), label: label}, listing: rand.Uint64()}, nil
+		return listCursor{changeCursor: changeCursor{logPosition: max(position, 1), bucketLabel: label}, listingID: rand.Uint64()}, nil
 	}
 	var rest string
-	if _, err = fmt.Sscanf(s, cursorFormat, &c.listing, &c.seeking, &rest); err == nil {
-		c.mark, err = parseMark(rest)
+	if _, err = fmt.Sscanf(s, listCursorFormat, &c.listingID, &c.skipToLastVersion, &rest); err == nil {
+		c.changeCursor, err = parseChangeCursor(rest)
 	}
 	if err != nil {
 		return c, badRequest("invalid cursor %.20q: use the value of next from the previous page", s)
 	}
-	if c.label != label {
-		c.position, c.label, c.seeking = 1, label, true
+	if c.bucketLabel != label {
+		c.logPosition, c.bucketLabel, c.skipToLastVersion = 1, label, true
 	}
 	return c, nil
 }
 
-// listing records the keys that one listing has returned.
-type listing struct {
-	seed  maphash.Seed
-	keys  map[uint64]listedAt // by the hash of the key
-	pages int
-	used  time.Time
+// keyListing records the keys that one listing has returned.
+type keyListing struct {
+	seed         maphash.Seed
+	returnedKeys map[uint64]returnedKeyLocation // where each key was returned, by the hash of the key
+	pageCount    int
+	lastUsedAt   time.Time
 }
 
-type listedAt struct {
+type returnedKeyLocation struct {
 	position uint64
 	page     int
 }
 
-// add reports whether an entry belongs on the page that starts at a log position. A client may request a page again,
-// so keys that a previous request returned from that position onwards do not count as duplicates.
-func (l *listing) add(e *store.Entry, start uint64) bool {
+// recordIfNew reports whether an entry belongs on the page that starts at a log position. A client may request a page
+// again, so keys that a previous request returned from that position onwards do not count as duplicates.
+func (l *keyListing) recordIfNew(e *store.Entry, start uint64) bool {
 	hash := maphash.String(l.seed, e.Key)
-	if at, ok := l.keys[hash]; ok && (at.position < start || at.page == l.pages) {
+	if at, ok := l.returnedKeys[hash]; ok && (at.position < start || at.page == l.pageCount) {
 		return false
 	}
-	l.keys[hash] = listedAt{e.Position, l.pages}
+	l.returnedKeys[hash] = returnedKeyLocation{e.Position, l.pageCount}
 	return true
 }
 
-func (l *listing) cost() int { return len(l.keys) + 16 }
+func (l *keyListing) memoryCost() int { return len(l.returnedKeys) + 16 }
 
 const (
-	maxListingKeys = 500_000 // about 20 MB
-	listingIdle    = 10 * time.Minute
+	maxListingKeys     = 500_000 // about 20 MB
+	listingIdleTimeout = 10 * time.Minute
 )
 
-// listings holds a node's unfinished listings between their pages. The zero value is ready to use.
-type listings struct {
-	indexes sync.Map // *keyIndex by indexID
+// keyListingCache holds a node's unfinished listings between their pages. The zero value is ready to use.
+type keyListingCache struct {
+	keyIndexes sync.Map // *keyIndex by keyIndexID
 
-	mu   sync.Mutex
-	open map[listingID]*listing
-	cost int
+	mu              sync.Mutex
+	unfinished      map[listingID]*keyListing
+	totalMemoryCost int
 }
 
 type listingID struct {
-	label string
-	id    uint64
+	bucketLabel string
+	id          uint64
 }
 
 // take returns the listing of a cursor, or a new one, for the exclusive use of one request.
-func (ls *listings) take(c cursor) *listing {
+func (ls *keyListingCache) take(c listCursor) *keyListing {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	l := ls.remove(listingID{c.label, c.listing})
+	l := ls.remove(listingID{c.bucketLabel, c.listingID})
 	if l == nil {
-		l = &listing{seed: maphash.MakeSeed(), keys: map[uint64]listedAt{}}
+		l = &keyListing{seed: maphash.MakeSeed(), returnedKeys: map[uint64]returnedKeyLocation{}}
 	}
-	l.pages, l.used = l.pages+1, time.Now()
+	l.pageCount, l.lastUsedAt = l.pageCount+1, time.Now()
 	return l
 }
 
 // put keeps a listing for its next page. If memory is short, it first evicts listings that never got past their first
 // page, then the least recently used.
-func (ls *listings) put(c cursor, l *listing) {
-	if c.position == 0 {
+func (ls *keyListingCache) put(c listCursor, l *keyListing) {
+	if c.logPosition == 0 {
 		return
 	}
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.open == nil {
-		ls.open = map[listingID]*listing{}
+	if ls.unfinished == nil {
+		ls.unfinished = map[listingID]*keyListing{}
 	}
-	if ls.cost > maxListingKeys {
-		for _, id := range slices.SortedFunc(maps.Keys(ls.open), func(a, b listingID) int {
-			x, y := ls.open[a], ls.open[b]
-			return cmp.Or(cmp.Compare(min(x.pages, 2), min(y.pages, 2)), x.used.Compare(y.used))
+	if ls.totalMemoryCost > maxListingKeys {
+		for _, id := range slices.SortedFunc(maps.Keys(ls.unfinished), func(a, b listingID) int {
+			x, y := ls.unfinished[a], ls.unfinished[b]
+			return cmp.Or(cmp.Compare(min(x.pageCount, 2), min(y.pageCount, 2)), x.lastUsedAt.Compare(y.lastUsedAt))
 		}) {
-			if ls.cost > maxListingKeys/2 && len(ls.open) > 1 { // one listing may be as large as its bucket
+			if ls.totalMemoryCost > maxListingKeys/2 && len(ls.unfinished) > 1 { // one listing may be as large as its bucket
 				ls.remove(id)
 			}
 		}
 	}
-	id := listingID{c.label, c.listing}
+	id := listingID{c.bucketLabel, c.listingID}
 	ls.remove(id)
-	ls.open[id] = l
-	ls.cost += l.cost()
+	ls.unfinished[id] = l
+	ls.totalMemoryCost += l.memoryCost()
 }
 
 // expire forgets abandoned listings.
-func (ls *listings) expire(now time.Time) {
+func (ls *keyListingCache) expire(now time.Time) {
 	ls.expireIndexes(now)
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	for id, l := range ls.open {
-		if now.Sub(l.used) > listingIdle {
+	for id, l := range ls.unfinished {
+		if now.Sub(l.lastUsedAt) > listingIdleTimeout {
 			ls.remove(id)
 		}
 	}
 }
 
-// remove requires mu.
-func (ls *listings) remove(id listingID) *listing {
-	l := ls.open[id]
+// remove deletes a listing and returns it. The caller must hold ls.mu.
+func (ls *keyListingCache) remove(id listingID) *keyListing {
+	l := ls.unfinished[id]
 	if l != nil {
-		delete(ls.open, id)
-		ls.cost -= l.cost()
+		delete(ls.unfinished, id)
+		ls.totalMemoryCost -= l.memoryCost()
 	}
 	return l
 }

@@ -40,7 +40,7 @@ func (s *Service) serveLocal(function, bucket string, r *http.Request) (*http.Re
 	} else if err = g.Barrier(ctx); err == nil {
 		resp, err = s.serveRead(g, function, bucket, r)
 	}
-	if _, final := errors.AsType[*problem](err); err == nil || final {
+	if _, final := errors.AsType[*httpError](err); err == nil || final {
 		return resp, err
 	}
 	if r.Context().Err() != nil {
@@ -52,15 +52,15 @@ func (s *Service) serveLocal(function, bucket string, r *http.Request) (*http.Re
 func (s *Service) serveRead(g *replica.Group, function, bucket string, r *http.Request) (resp *http.Response, err error) {
 	err = g.View(func(tx *store.Tx) error {
 		keys := localKeyspace{tx, tx.Bucket(bucket)}
-		if keys.bucket == nil { // it is created by its first write
-			if _, err := s.limitsForNew(r.Context(), function, bucket); err != nil {
+		if keys.bucket == nil { // a bucket does not exist in the database until its first write
+			if _, err := s.limitsForNewBucket(r.Context(), function, bucket); err != nil {
 				return err
 			}
 		}
-		if bucket == Messages && isMessageExchange(r) {
+		if bucket == Messages && isQueueMessageRequest(r) {
 			resp, err = serveMessageRead(keys, r)
 		} else {
-			resp, err = reader{keys, &s.listings}.serve(r)
+			resp, err = bucketReader{keys, &s.listings}.serve(r)
 		}
 		return err
 	})
@@ -91,7 +91,7 @@ func (s *Service) serveWrite(ctx context.Context, g *replica.Group, function, bu
 		return nil, err
 	case isBatch(r):
 		return encodeBatchResult(r, c, result)
-	case bucket == Messages && isMessageExchange(r):
+	case bucket == Messages && isQueueMessageRequest(r):
 		return respond(r, http.StatusNoContent, http.Header{}, nil), failureError(c.Ops, result)
 	}
 	return writeResponse(r, c.Ops[0], result)
@@ -102,14 +102,14 @@ func (s *Service) commandFor(g *replica.Group, function, bucket string, r *http.
 	if isBatch(r) {
 		return store.DecodeCommand(bodyOf(r))
 	}
-	limits, err := s.limitsForNew(r.Context(), function, bucket)
+	limits, err := s.limitsForNewBucket(r.Context(), function, bucket)
 	if err != nil { // a bucket stays writable for some time after its removal from the manifest
 		summary, readErr := g.Summary()
 		if readErr != nil || !slices.ContainsFunc(summary.Buckets, func(b *store.Bucket) bool { return b.Name == bucket }) {
 			return nil, errors.Join(readErr, err)
 		}
 	}
-	if bucket == Messages && isMessageExchange(r) {
+	if bucket == Messages && isQueueMessageRequest(r) {
 		return messageCommand(r)
 	}
 	op, err := parseWrite(r)
@@ -120,13 +120,13 @@ func (s *Service) commandFor(g *replica.Group, function, bucket string, r *http.
 // checkSpace returns an error unless this node and a majority of the voters have room for new data.
 func (s *Service) checkSpace(status replica.Status) error {
 	if err := s.cfg.Full(); err != nil {
-		return newProblem(http.StatusInsufficientStorage, "%s, the primary of this bucket, takes no writes: %v", s.cfg.Self.ID, err)
+		return newHTTPError(http.StatusInsufficientStorage, "%s, the primary of this bucket, takes no writes: %v", s.cfg.Self.ID, err)
 	}
 	full := slices.DeleteFunc(slices.Clone(status.Members), func(m replica.Member) bool {
 		return !m.Voter || m.Node == s.cfg.Self.ID || !slices.Contains(status.Target.Full, m.Node)
 	})
 	if len(full) > 0 && len(full) >= (status.Voters()+1)/2 {
-		return newProblem(http.StatusInsufficientStorage, "most replicas of this bucket have a full disk, such as %s: free space there", full[0].Node)
+		return newHTTPError(http.StatusInsufficientStorage, "most replicas of this bucket have a full disk, such as %s: free space there", full[0].Node)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	managePoll = 10 * time.Millisecond
+	leaderPollInterval = 10 * time.Millisecond
 	// electionWait is how long Promote gives the remaining voters to elect a primary by themselves.
 	electionWait = 5 * time.Second
 )
@@ -32,7 +32,7 @@ func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) 
 
 func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) error {
 	if h := latestHome(s.cfg.View(), function); h == nil || h.Node != s.cfg.Self.ID {
-		return fmt.Errorf("%s is not its home", s.cfg.Self.ID)
+		return fmt.Errorf("node %s is not the primary of this state", s.cfg.Self.ID)
 	}
 	if err := checkDestination(s.cfg.View(), function, to); err != nil && to != s.cfg.Self.ID {
 		return err
@@ -46,7 +46,7 @@ func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) 
 		if err == nil {
 			break
 		}
-		if !errors.Is(err, replica.ErrNotLeader) || time.Since(began) > failoverWait || !pause(ctx, managePoll) {
+		if !errors.Is(err, replica.ErrNotLeader) || time.Since(began) > failoverWait || !sleepContext(ctx, leaderPollInterval) {
 			return err
 		}
 	}
@@ -58,9 +58,9 @@ func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) 
 		if err := checkDestination(v, function, to); err == nil {
 			unavailableSince = time.Now()
 		} else if time.Since(unavailableSince) > failoverWait {
-			return fmt.Errorf("%w; the move continues when that changes", err)
+			return fmt.Errorf("%w; the state will move once that is resolved", err)
 		}
-		if !pause(ctx, managePoll) {
+		if !sleepContext(ctx, leaderPollInterval) {
 			return fmt.Errorf("%s has not taken over yet, but the move continues: %w", to, context.Cause(ctx))
 		}
 	}
@@ -73,7 +73,7 @@ func checkDestination(v *perigee.View, function string, to perigee.NodeID) error
 	}
 	switch rule, allowed := mayStore(v, function, p.NodeClaims); {
 	case !allowed:
-		return fmt.Errorf("%s may not have it: %s", to, rule)
+		return fmt.Errorf("node %s may not store this state: %s", to, rule)
 	case v.Desired.Functions[function] == nil:
 		return errors.New("the function was removed, so its placement rules are unknown: deploy it again, or export its buckets")
 	case runsEarlierRelease(v, to):
@@ -84,17 +84,18 @@ func checkDestination(v *perigee.View, function string, to perigee.NodeID) error
 	return nil
 }
 
-// HandOn transfers all leaderships to other nodes before this node stops. They return when it is back.
+// HandOn transfers the leadership of all Raft groups to other nodes before this node stops. The leadership moves back
+// after the node restarts.
 func (s *Service) HandOn(ctx context.Context) {
-	s.leaving.Store(true)
+	s.shuttingDown.Store(true)
 	st := s.storage.Load()
 	if st == nil {
 		return
 	}
-	st.host.Replan()
-	for _, g := range st.host.Groups() {
+	st.replicaHost.Replan()
+	for _, g := range st.replicaHost.Groups() {
 		for !s.mayStop(g) {
-			if !pause(ctx, managePoll) {
+			if !sleepContext(ctx, leaderPollInterval) {
 				s.log.Warn("stopping while still the primary of a function's state", "function", g.Name())
 				break
 			}
@@ -102,11 +103,12 @@ func (s *Service) HandOn(ctx context.Context) {
 	}
 }
 
-// mayStop reports whether a group no longer needs this node, or has no way to do without it.
+// mayStop reports whether this node can shut down now: either the Raft group no longer needs it, or no other node could
+// take over.
 func (s *Service) mayStop(g *replica.Group) bool {
 	v, status, self := s.cfg.View(), g.Status(), s.cfg.Self.ID
 	if status.IsLeader {
-		leader := s.plan(g.Name(), status).Leader
+		leader := s.planMembers(g.Name(), status).Leader
 		return leader == "" || leader == self
 	}
 	h, me := latestHome(v, g.Name()), status.Member(self)
@@ -114,7 +116,7 @@ func (s *Service) mayStop(g *replica.Group) bool {
 	case h == nil || me == nil || status.Fault != nil || s.replicaOf(v, g.Name()) != g:
 		return true
 	case status.Leader == "":
-		return h.Node != self || time.Since(status.Leaderless) > shortWait
+		return h.Node != self || time.Since(status.Leaderless) > primaryDownWait
 	}
 	// A standby that is taking over needs this node's vote to complete the change.
 	return h.Node != self && !(me.Voter && status.Voters() == 2) || !isAvailable(v, v.Observed.Nodes[status.Leader])
@@ -134,10 +136,10 @@ func (s *Service) Promote(ctx context.Context, function string, force bool) erro
 func (s *Service) promote(ctx context.Context, function string, force bool) error {
 	self, h := s.cfg.Self.ID, latestHome(s.cfg.View(), function)
 	if h == nil {
-		return errors.New("it has none")
+		return errors.New("the function has no state")
 	}
 	if rule, ok := mayStore(s.cfg.View(), function, s.cfg.Self); !ok && h.Node != self && s.replicaOf(s.cfg.View(), function) == nil {
-		return fmt.Errorf("%s may not have it: %s", self, rule)
+		return fmt.Errorf("node %s may not store this state: %s", self, rule)
 	}
 	st, err := s.awaitStorage(ctx)
 	if err != nil {
@@ -154,8 +156,8 @@ func (s *Service) promote(ctx context.Context, function string, force bool) erro
 	} else if !force {
 		return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
 	}
-	generation := max(nextGeneration(latestHome(s.cfg.View(), function)), g.Status().Group>>randomBits+1)
-	lostKeys, err := st.host.Promote(function, newGroupID(generation), generation)
+	generation := max(nextGeneration(latestHome(s.cfg.View(), function)), g.Status().Group>>groupIDRandomBits+1)
+	lostKeys, err := st.replicaHost.Promote(function, newGroupID(generation), generation)
 	if err != nil {
 		return err
 	}
@@ -168,7 +170,7 @@ func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force
 	for began := time.Now(); ; {
 		status := g.Status()
 		if status.IsLeader {
-			probe, cancel := context.WithTimeout(ctx, shortWait)
+			probe, cancel := context.WithTimeout(ctx, primaryDownWait)
 			err := g.Barrier(probe)
 			if cancel(); err == nil {
 				return true
@@ -178,7 +180,7 @@ func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force
 		} else if status.Leader != "" && g.Confirmed().After(began) {
 			return true
 		}
-		if time.Since(began) > electionWait || !pause(ctx, managePoll) {
+		if time.Since(began) > electionWait || !sleepContext(ctx, leaderPollInterval) {
 			return ctx.Err() != nil
 		}
 	}
@@ -188,51 +190,51 @@ func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force
 func (s *Service) promoteLegacyCopy(ctx context.Context, st *storage, function string, h *perigee.Home, force bool) error {
 	self := s.cfg.Self.ID
 	if h.Node == self && isLegacyHome(h) {
-		return nil // it is being converted
+		return nil // the copy is already being converted
 	}
 	buckets, err := s.legacyBuckets(function)
 	if err != nil {
 		return err
 	}
-	buckets = slices.DeleteFunc(buckets, func(b *engine.Bucket) bool { return b.Info().Role == legacyAside })
+	buckets = slices.DeleteFunc(buckets, func(b *engine.Bucket) bool { return b.Info().Role == legacyRoleSetAside })
 	switch {
 	case len(buckets) == 0 && (!force || h.Standby != self):
-		return fmt.Errorf("%s has no copy of it: if it is the standby, --force starts with empty buckets", self)
+		return fmt.Errorf("%s has no copy of this state: if that node is the standby, --force starts with empty buckets", self)
 	case !force:
 		return fmt.Errorf("the copy on %s was made by an earlier release and lacks all writes since that node's upgrade: --force promotes it anyway", self)
 	}
 	return s.convertToGroup(ctx, st, function, nextGeneration(h)+1, buckets) // + 1 supersedes a conversion by the old primary
 }
 
-// serveReplace promotes a standby at the request of its primary, whose own copy is lost or damaged. That cannot leave
-// two primaries.
-func (s *Service) serveReplace(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
+// serveStandbyTakeover promotes a standby at the request of its primary, whose own copy is lost or damaged. That cannot
+// leave two primaries.
+func (s *Service) serveStandbyTakeover(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
 	function := r.PathValue("function")
 	v := s.cfg.View()
 	h, g := latestHome(v, function), s.replicaOf(v, function)
 	if h == nil || g == nil || h.Node != peer.ID {
-		return respondDone(r, errors.New("this node is not the standby"))
+		return respondWithOutcome(r, errors.New("this node is not the standby"))
 	}
 	if status := g.Status(); status.Voters() != 1 || status.Member(peer.ID) == nil || !status.Member(peer.ID).Voter {
-		return respondDone(r, errors.New("the group elects a new primary by itself"))
+		return respondWithOutcome(r, errors.New("no promotion is needed: the replicas elect a new primary automatically"))
 	}
 	if applied, err := strconv.ParseUint(r.URL.Query().Get("applied"), 10, 64); err != nil || g.Status().Applied < applied {
-		return respondDone(r, errors.New("the standby is behind the damaged copy"))
+		return respondWithOutcome(r, errors.New("the standby lacks writes that the primary's damaged copy has"))
 	}
-	return respondDone(r, s.Promote(r.Context(), function, false))
+	return respondWithOutcome(r, s.Promote(r.Context(), function, false))
 }
 
 func (s *Service) serveMove(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return respondDone(r, s.Move(r.Context(), r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))))
+	return respondWithOutcome(r, s.Move(r.Context(), r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))))
 }
 
 func (s *Service) servePromote(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return respondDone(r, s.Promote(r.Context(), r.PathValue("function"), r.URL.Query().Get("force") != ""))
+	return respondWithOutcome(r, s.Promote(r.Context(), r.PathValue("function"), r.URL.Query().Get("force") != ""))
 }
 
-func respondDone(r *http.Request, err error) (*http.Response, error) {
+func respondWithOutcome(r *http.Request, err error) (*http.Response, error) {
 	if err != nil {
-		return nil, newProblem(http.StatusConflict, "%v", err)
+		return nil, newHTTPError(http.StatusConflict, "%v", err)
 	}
 	return respond(r, http.StatusNoContent, http.Header{}, nil), nil
 }

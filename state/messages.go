@@ -31,19 +31,19 @@ const Messages = "_queue"
 // ForgetMessages is how long the key of a delivered message is remembered, to detect duplicates.
 const ForgetMessages = time.Hour
 
-// Undelivered is the Type of the removed entry that a purged or dead-lettered message leaves behind. Such an
-// entry does not make a later message with the same key a duplicate.
+// Undelivered is the Type of the tombstone that a purged or dead-lettered message leaves behind. Unlike the tombstone
+// of a delivered message, it does not cause a later message with the same key to be dropped as a duplicate.
 const Undelivered = "undelivered"
 
 const (
-	entriesType      = "application/vnd.perigee.entries" // a sequence of entries in the format of engine.Entry.Write
-	headerNext       = "Perigee-Next"                    // the position after the entries of a response
-	headerMore       = "Perigee-More"                    // "true" if there are entries from that position on
-	maxExchangeBytes = engine.MaxValue / 2
+	entriesMediaType        = "application/vnd.perigee.entries" // a sequence of entries in the format of engine.Entry.Write
+	headerNextPosition      = "Perigee-Next"                    // the position after the entries of a response
+	headerHasMore           = "Perigee-More"                    // "true" if there are entries from that position on
+	maxMessageTransferBytes = engine.MaxValue / 2
 )
 
-func isMessageExchange(r *http.Request) bool {
-	return strings.TrimPrefix(r.URL.Path, "/") == "" && r.Header.Get("Content-Type") == entriesType
+func isQueueMessageRequest(r *http.Request) bool {
+	return strings.TrimPrefix(r.URL.Path, "/") == "" && r.Header.Get("Content-Type") == entriesMediaType
 }
 
 func decodeEntries(data []byte) (list []*engine.Entry, err error) {
@@ -89,7 +89,7 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 	if err != nil {
 		return nil, badRequest("invalid from parameter: %v", err)
 	}
-	list, next, err := k.scan(store.Range{Prefix: q.Get("prefix"), From: from, Limit: maxListed, Values: true})
+	list, next, err := k.scan(store.Range{Prefix: q.Get("prefix"), From: from, Limit: maxKeysPerPage, Values: true})
 	var body bytes.Buffer
 	for _, e := range list {
 		err = errors.Join(err, toEngineEntry(e).Write(&body))
@@ -97,7 +97,7 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 	if from = max(from, next); next == 0 && k.bucket != nil {
 		from = k.bucket.Next
 	}
-	h := http.Header{headerNext: {strconv.FormatUint(from, 10)}, headerMore: {strconv.FormatBool(next > 0)}}
+	h := http.Header{headerNextPosition: {strconv.FormatUint(from, 10)}, headerHasMore: {strconv.FormatBool(next > 0)}}
 	return respond(r, http.StatusOK, h, body.Bytes()), err
 }
 
@@ -105,7 +105,7 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 // whose key exists or was delivered in the last ForgetMessages. After an error, some of them may have been stored.
 func (s *Service) Post(ctx context.Context, function string, list []*engine.Entry) error {
 	// The caller has checked that the queue is declared, possibly by a revision that is still in its health check.
-	return s.writeMessages(withDeclaration(ctx, perigee.Bucket{}), http.MethodPost, function, list)
+	return s.writeMessages(withBucketSettings(ctx, perigee.Bucket{}), http.MethodPost, function, list)
 }
 
 // Settle records the outcome of deliveries: each entry removes a message or replaces it.
@@ -117,7 +117,7 @@ func (s *Service) writeMessages(ctx context.Context, method, function string, li
 	for len(list) > 0 {
 		var body bytes.Buffer
 		n := 0
-		for ; n < min(len(list), 4*maxListed) && (n == 0 || body.Len()+len(list[n].Value) < maxExchangeBytes); n++ {
+		for ; n < min(len(list), 4*maxKeysPerPage) && (n == 0 || body.Len()+len(list[n].Value) < maxMessageTransferBytes); n++ {
 			if err := list[n].Write(&body); err != nil {
 				return err
 			}
@@ -141,8 +141,8 @@ func (s *Service) Since(ctx context.Context, function, prefix string, from uint6
 	if list, err = decodeEntries(body); err != nil {
 		return nil, 0, false, err
 	}
-	next, err = strconv.ParseUint(h.Get(headerNext), 10, 64)
-	return list, next, h.Get(headerMore) == "true", err
+	next, err = strconv.ParseUint(h.Get(headerNextPosition), 10, 64)
+	return list, next, h.Get(headerHasMore) == "true", err
 }
 
 // Message returns the message with a key, or nil.
@@ -181,7 +181,7 @@ func (s *Service) requestMessages(ctx context.Context, method, function string, 
 		return nil, nil, err
 	}
 	r.URL = u
-	r.Header.Set("Content-Type", entriesType)
+	r.Header.Set("Content-Type", entriesMediaType)
 	resp, _ := s.Do(function, Messages, r) // the response describes the error
 	defer resp.Body.Close()
 	answer, err := io.ReadAll(resp.Body)
@@ -194,7 +194,7 @@ func (s *Service) requestMessages(ctx context.Context, method, function string, 
 	return resp.Header, answer, nil
 }
 
-// News is Written for the bucket Messages.
+// News returns a channel that is closed after the next write to a function's queues; see Written.
 func (s *Service) News(function string) <-chan struct{} { return s.Written(function, Messages) }
 
 // Written returns a channel that is closed after the next write to a bucket. It returns nil if this node has no replica,

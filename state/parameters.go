@@ -55,7 +55,7 @@ func supportedParameters(r *http.Request, q url.Values) []string {
 		return []string{"ttl"}
 	case !isRead(r):
 		return nil
-	case isMessageExchange(r):
+	case isQueueMessageRequest(r):
 		return []string{"prefix", "from", "counts"}
 	case lists && q.Has("changes"):
 		return []string{"changes", "prefix", "after", "since"}

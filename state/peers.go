@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// responseStall is how long a peer may take to read one more value of a response.
-const responseStall = time.Minute
+// peerReadStallTimeout is how long another node may take to read the next part of a response.
+const peerReadStallTimeout = time.Minute
 
 // peerHandler serves a request from another node.
 type peerHandler func(r *http.Request, peer perigee.NodeClaims) (*http.Response, error)
@@ -29,14 +29,14 @@ func (s *Service) Handle(mux *http.ServeMux) {
 func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (perigee.NodeClaims, bool)) {
 	for pattern, serve := range map[string]peerHandler{
 		"/buckets/{function}/{bucket}":          s.fromAllowedNode(s.serveForwarded), // ?uri= is the guest's URL
-		"POST /state/found/{function}":          s.fromAllowedNode(s.serveFound),
+		"POST /state/found/{function}":          s.fromAllowedNode(s.serveCreateState),
 		"POST /state/log/{function}":            s.fromAllowedNode(s.serveDumpPart),
 		"GET /state/export/{function}/{id}":     s.fromAllowedNode(s.serveExport),
 		"POST /state/move/{function}":           s.serveMove,
 		"POST /state/promote/{function}":        s.servePromote,
-		"POST /state/replace/{function}":        s.serveReplace,
+		"POST /state/replace/{function}":        s.serveStandbyTakeover,
 		"GET /state/report":                     s.serveReport,
-		"GET /state/kept":                       s.serveKept,
+		"GET /state/kept":                       s.serveBucketList,
 		"GET /state/replication/{function}":     s.serveReplication,
 		"POST /state/raft/{kind}/{function...}": s.serveReplica,
 	} {
@@ -44,9 +44,9 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 			peer, ok := identify(r)
 			writeResponseOf(w, r, func() (*http.Response, error) {
 				if !ok {
-					return nil, newProblem(http.StatusForbidden, "only nodes may ask for state")
+					return nil, newHTTPError(http.StatusForbidden, "only cluster nodes may request function state")
 				}
-				if s.released.Load() {
+				if s.dirReleased.Load() {
 					return s.relayToSuccessor(r, peer)
 				}
 				return serve(r, peer)
@@ -57,7 +57,7 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 
 func writeResponseOf(w http.ResponseWriter, r *http.Request, serve func() (*http.Response, error)) {
 	setDeadline := http.NewResponseController(w).SetWriteDeadline
-	_ = setDeadline(time.Time{}) // a move takes as long as the state is large
+	_ = setDeadline(time.Time{}) // no deadline, because moving a large state can take arbitrarily long
 	resp, err := serve()
 	if err != nil {
 		resp = errorResponse(r, err)
@@ -66,9 +66,9 @@ func writeResponseOf(w http.ResponseWriter, r *http.Request, serve func() (*http
 	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
 	for err = nil; err == nil; _, err = io.CopyN(w, resp.Body, engine.MaxValue) {
-		_ = setDeadline(time.Now().Add(responseStall))
+		_ = setDeadline(time.Now().Add(peerReadStallTimeout))
 	}
-	if err != io.EOF { // the peer must not mistake a part for the whole
+	if err != io.EOF { // abort the response, so that the peer does not take a truncated body as complete
 		panic(http.ErrAbortHandler)
 	}
 }
@@ -90,7 +90,7 @@ func (s *Service) serveForwarded(r *http.Request, _ perigee.NodeClaims) (*http.R
 	if err != nil {
 		return nil, err
 	}
-	if !isRead(r) && r.Header.Get(headerRequestID) == "" { // an earlier release, which cannot repeat a write safely
+	if !isRead(r) && r.Header.Get(headerRequestID) == "" { // a write without a request ID comes from an earlier release, and cannot be retried safely
 		return s.do(function, bucket, r)
 	}
 	v := s.cfg.View()
@@ -105,11 +105,11 @@ func (s *Service) serveForwarded(r *http.Request, _ perigee.NodeClaims) (*http.R
 	return s.serveLocal(function, bucket, r)
 }
 
-func (s *Service) serveFound(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+func (s *Service) serveCreateState(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	return respond(r, http.StatusNoContent, http.Header{}, nil), s.Found(r.Context(), r.PathValue("function"))
 }
 
-// callReplica implements replica.Config.Call.
+// callReplica sends a replication request to another node. It implements replica.Config.Call.
 func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind replica.CallKind, function string, body io.Reader) ([]byte, error) {
 	if err := checkReplicaCall(s.cfg.View(), kind, function, s.cfg.Self.ID, to); err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind repli
 	if link == nil {
 		return nil, errors.New("the state service is configured without peers")
 	}
-	return request(ctx, link(to), http.MethodPost, "/state/raft/"+string(kind)+"/"+function, body)
+	return requestFromPeer(ctx, link(to), http.MethodPost, "/state/raft/"+string(kind)+"/"+function, body)
 }
 
 func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
@@ -131,17 +131,17 @@ func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.
 	}
 	if kind != replica.CallMessages {
 		if _, ok := mayStore(v, function, s.cfg.Self); !ok || perigee.CheckLabel(function) != nil {
-			return nil, newProblem(http.StatusForbidden, "%s may not store the state of %.80q", s.cfg.Self.ID, function)
+			return nil, newHTTPError(http.StatusForbidden, "%s may not store the state of %.80q", s.cfg.Self.ID, function)
 		}
 		if err := s.cfg.Full(); err != nil {
-			return nil, newProblem(http.StatusInsufficientStorage, "%v", err)
+			return nil, newHTTPError(http.StatusInsufficientStorage, "%v", err)
 		}
 	}
 	st, err := s.open()
 	if err != nil {
 		return nil, err
 	}
-	response, err := st.host.Serve(r.Context(), peer.ID, kind, function, checkedReader{r.Body, func() error {
+	response, err := st.replicaHost.Serve(r.Context(), peer.ID, kind, function, checkedReader{r.Body, func() error {
 		if kind == replica.CallSnapshot {
 			if err := s.cfg.Full(); err != nil {
 				return err
@@ -156,14 +156,14 @@ func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.
 func checkReplicaCall(v *perigee.View, kind replica.CallKind, function string, from, to perigee.NodeID) error {
 	for _, id := range []perigee.NodeID{from, to} {
 		if p := v.Observed.Nodes[id]; p != nil && p.Twin != "" { // the two machines would vote under one member ID
-			return newProblem(http.StatusConflict, "%s runs on two machines: stop one of them", id)
+			return newHTTPError(http.StatusConflict, "%s runs on two machines: stop one of them", id)
 		}
 	}
 	if kind == replica.CallMessages {
 		return nil
 	}
 	if _, ok := mayStoreOn(v, function, to); !ok || v.Desired.Functions[function] == nil {
-		return newProblem(http.StatusForbidden, "%s may not store the state of %.80q", to, function)
+		return newHTTPError(http.StatusForbidden, "%s may not store the state of %.80q", to, function)
 	}
 	return nil
 }
@@ -182,11 +182,11 @@ func (r checkedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// maxResponseBytes bounds the responses that request reads. The largest is a part of a dump.
+// maxResponseBytes bounds the responses that requestFromPeer reads. The largest is a part of a dump.
 const maxResponseBytes = 64 << 20
 
-// request sends a request to another node and returns the body of a successful response.
-func request(ctx context.Context, link http.RoundTripper, method, target string, body io.Reader) ([]byte, error) {
+// requestFromPeer sends a request to another node and returns the body of a successful response.
+func requestFromPeer(ctx context.Context, link http.RoundTripper, method, target string, body io.Reader) ([]byte, error) {
 	r, err := http.NewRequestWithContext(ctx, method, "http://perigee"+target, body)
 	if err != nil {
 		return nil, err
@@ -203,7 +203,7 @@ func request(ctx context.Context, link http.RoundTripper, method, target string,
 	case len(data) > maxResponseBytes:
 		return nil, errors.New("the response is too large")
 	case resp.StatusCode/100 != 2:
-		return nil, newProblem(resp.StatusCode, "%s", bytes.TrimSpace(data))
+		return nil, newHTTPError(resp.StatusCode, "%s", bytes.TrimSpace(data))
 	}
 	return data, nil
 }

@@ -36,14 +36,14 @@ func TestPlan(t *testing.T) {
 		{name: "nowhere to go", nodes: "wdc-1:member", want: " [] []"},
 	} {
 		policy := perigee.Policy{Residency: []string{"eu"}, Survive: tt.survive}
-		p := planner{function: function, now: time.Now(), async: tt.async, status: replica.Status{Settings: store.Settings{Primary: tt.preferred}}, view: &perigee.View{
+		p := memberPlanner{function: function, now: time.Now(), asyncReplication: tt.async, status: replica.Status{Settings: store.Settings{Primary: tt.preferred}}, view: &perigee.View{
 			Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{function: {Placement: &policy}}},
 			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 		}}
 		for i, node := range strings.Fields(tt.nodes) {
 			flags := strings.Split(node, ":")
 			has := func(flag string) bool { return slices.Contains(flags, flag) }
-			peer := &perigee.Peer{NodeClaims: claims(perigee.NodeID(flags[0])), State: perigee.NodeAlive, Row: perigee.Row{Full: has("full"), Version: "x", Manifests: raftLevel}}
+			peer := &perigee.Peer{NodeClaims: claims(perigee.NodeID(flags[0])), State: perigee.NodeAlive, Row: perigee.Row{Full: has("full"), Version: "x", Manifests: minManifestLevelForRaft}}
 			m := replica.Member{Node: peer.ID}
 			switch {
 			case has("b"):
@@ -53,9 +53,9 @@ func TestPlan(t *testing.T) {
 			case has("dead"):
 				peer.State = perigee.NodeDead
 			case has("silent"):
-				m.SilentSince = p.now.Add(-replaceAfter / 2)
+				m.SilentSince = p.now.Add(-unreachableMemberTimeout / 2)
 			case has("gone"):
-				m.SilentSince = p.now.Add(-2 * replaceAfter)
+				m.SilentSince = p.now.Add(-2 * unreachableMemberTimeout)
 			}
 			if p.view.Observed.Nodes[peer.ID] = peer; has("member") {
 				p.status.Members = append(p.status.Members, m)
@@ -64,7 +64,7 @@ func TestPlan(t *testing.T) {
 				p.self = peer.NodeClaims
 			}
 		}
-		target := p.target()
+		target := p.targetMembership()
 		if got := fmt.Sprintf("%s %v %v", target.Leader, slices.Sorted(slices.Values(target.Voters)), target.Learners); got != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
 		}

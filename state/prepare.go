@@ -27,7 +27,7 @@ func (s *Service) Do(function, bucket string, r *http.Request) (*http.Response, 
 	if err == nil {
 		return resp, nil
 	}
-	if _, expected := errors.AsType[*problem](err); !expected && r.Context().Err() == nil {
+	if _, expected := errors.AsType[*httpError](err); !expected && r.Context().Err() == nil {
 		s.log.Error("bucket request failed", "function", function, "bucket", bucket, "err", err)
 	}
 	return errorResponse(r, err), err
@@ -49,7 +49,7 @@ func (s *Service) do(function, bucket string, r *http.Request) (*http.Response, 
 		}
 		id := store.NewRequestID(time.Now())
 		r.Header.Set(headerRequestID, hex.EncodeToString(id[:]))
-		if err := moveTTLToType(r); err != nil {
+		if err := moveTTLToMediaType(r); err != nil {
 			return nil, err
 		}
 	}
@@ -72,7 +72,7 @@ func bufferBody(r *http.Request) error {
 	}
 	defer r.Body.Close()
 	limit := int64(engine.MaxValue)
-	if r.Header.Get("Content-Type") == commandType {
+	if r.Header.Get("Content-Type") == commandMediaType {
 		limit *= 2 // a translated batch can be larger than its JSON
 	}
 	if r.ContentLength > limit {
@@ -89,7 +89,7 @@ func bufferBody(r *http.Request) error {
 	return nil
 }
 
-var errTooLarge = newProblem(http.StatusRequestEntityTooLarge, "the value exceeds %d bytes: split it, or put it in an object store and save its URL here", engine.MaxValue)
+var errTooLarge = newHTTPError(http.StatusRequestEntityTooLarge, "the value exceeds %d bytes: split it, or put it in an object store and save its URL here", engine.MaxValue)
 
 // bufferedBody is the body of a request after bufferBody.
 type bufferedBody struct {
@@ -109,8 +109,8 @@ func bodyOf(r *http.Request) []byte {
 	return body.data
 }
 
-// moveTTLToType replaces the ttl parameter by an expiry time in the media type, which a retry does not extend.
-func moveTTLToType(r *http.Request) error {
+// moveTTLToMediaType replaces the ttl parameter by an expiry time in the media type, which a retry does not extend.
+func moveTTLToMediaType(r *http.Request) error {
 	if r.URL.RawQuery == "" {
 		return nil
 	}
@@ -146,7 +146,7 @@ func withTTL(mediaType, ttl string) (string, error) {
 		return "", badRequest("the value has both a ttl and an expiry in its Content-Type: use one of them")
 	}
 	expires := time.Now().Add(time.Duration(d) + time.Second - 1).Unix()
-	return fmt.Sprintf("%s%s%d", cmp.Or(mediaType, defaultType), store.ExpiresParameter, expires), nil
+	return fmt.Sprintf("%s%s%d", cmp.Or(mediaType, defaultMediaType), store.ExpiresParameter, expires), nil
 }
 
 func mentionsExpiry(mediaType string) bool {

@@ -11,15 +11,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/store"
 )
 
-// reader serves GET and HEAD requests.
-type reader struct {
+// bucketReader serves GET and HEAD requests.
+type bucketReader struct {
 	keyspace
-	listings *listings
+	listings *keyListingCache
 }
 
-func (b reader) hasValue(e *store.Entry) bool { return e.HasValue(b.limits(), time.Now()) }
+func (b bucketReader) hasValue(e *store.Entry) bool { return e.HasValue(b.limits(), time.Now()) }
 
-func (b reader) serve(r *http.Request) (*http.Response, error) {
+func (b bucketReader) serve(r *http.Request) (*http.Response, error) {
 	key, err := keyOf(r.URL)
 	switch q := r.URL.Query(); {
 	case err != nil:
@@ -37,7 +37,7 @@ func (b reader) serve(r *http.Request) (*http.Response, error) {
 	}
 }
 
-func (b reader) serveValue(r *http.Request, key, version string) (*http.Response, error) {
+func (b bucketReader) serveValue(r *http.Request, key, version string) (*http.Response, error) {
 	var e *store.Entry
 	var err error
 	if version == "" {
@@ -49,25 +49,25 @@ func (b reader) serveValue(r *http.Request, key, version string) (*http.Response
 		return nil, err
 	}
 	if !b.hasValue(e) {
-		return nil, newProblem(http.StatusNotFound, "%.80q has no value", key)
+		return nil, newHTTPError(http.StatusNotFound, "key %.80q has no value", key)
 	}
-	h := validators(e.Version, e.Time)
+	h := validatorHeaders(e.Version, e.Time)
 	if tags := entityTags(r.Header, "If-Match"); len(tags) > 0 && !store.Matches(tags, e) {
 		return respond(r, http.StatusPreconditionFailed, h, nil), nil
 	}
 	if store.Matches(entityTags(r.Header, "If-None-Match"), e) {
 		return respond(r, http.StatusNotModified, h, nil), nil
 	}
-	h.Set("Content-Type", cmp.Or(e.Type, defaultType))
+	h.Set("Content-Type", cmp.Or(e.Type, defaultMediaType))
 	return respond(r, http.StatusOK, h, e.Value), nil
 }
 
-func validators(v store.Version, modified time.Time) http.Header {
+func validatorHeaders(v store.Version, modified time.Time) http.Header {
 	return http.Header{"Etag": {v.ETag()}, "Last-Modified": {modified.UTC().Format(http.TimeFormat)}}
 }
 
 // serveHistory serves GET /KEY?history with the stored versions, newest first.
-func (b reader) serveHistory(r *http.Request, key string) (*http.Response, error) {
+func (b bucketReader) serveHistory(r *http.Request, key string) (*http.Response, error) {
 	list, err := b.history(key)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (b reader) serveHistory(r *http.Request, key string) (*http.Response, error
 	out := List{Keys: []Listed{}}
 	for _, e := range slices.Backward(list) {
 		if b.hasValue(e) {
-			out.Keys = append(out.Keys, listed(e))
+			out.Keys = append(out.Keys, toListedKey(e))
 		}
 	}
 	return respondJSON(r, out)

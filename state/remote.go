@@ -15,7 +15,7 @@ import (
 // NATS configures the buckets with store = "nats". They have no primary: each node connects to the operator's cluster.
 type NATS struct {
 	engine.RemoteConfig      // without servers, requests for such buckets are refused
-	Local               bool // store them on the nodes like all others, as perigee dev does
+	Local               bool // ignore store = "nats" and keep those buckets on the nodes, as perigee dev does
 }
 
 // inNATS reports whether a bucket is in the operator's cluster.
@@ -30,7 +30,7 @@ func (s *Service) NeedsHome(m *perigee.Manifest) bool {
 
 // declaredInNATS returns the declaration of the bucket that a request addresses, or nil if the bucket is on the nodes.
 func (s *Service) declaredInNATS(ctx context.Context, function, name string) *perigee.Bucket {
-	declared := declarationFrom(ctx)
+	declared := bucketSettingsFrom(ctx)
 	if declared == nil {
 		if m, _ := s.manifestFor(s.cfg.View(), function, name); m != nil {
 			declared = new(m.State[name])
@@ -45,10 +45,10 @@ func (s *Service) declaredInNATS(ctx context.Context, function, name string) *pe
 // openRemote returns a bucket in the operator's cluster.
 func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*engine.RemoteBucket, error) {
 	if rule, ok := mayStore(s.cfg.View(), function, s.cfg.Self); !ok {
-		return nil, newProblem(http.StatusForbidden, "%s may not have state of %s (%s): ask through a node that may", s.cfg.Self.ID, function, rule)
+		return nil, newHTTPError(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through an allowed node", s.cfg.Self.ID, function, rule)
 	}
 	if len(s.cfg.NATS.Servers) == 0 {
-		return nil, newProblem(http.StatusServiceUnavailable, "bucket %s is in NATS, but %s has no NATS server configured: set nats_servers in its node.toml", name, s.cfg.Self.ID)
+		return nil, newHTTPError(http.StatusServiceUnavailable, "bucket %s is in NATS, but %s has no NATS server configured: set nats_servers in its node.toml", name, s.cfg.Self.ID)
 	}
 	open := s.nats.Open
 	if m, frozen := s.manifestFor(s.cfg.View(), function, name); m != nil && s.inNATS(m, name) {
@@ -59,7 +59,7 @@ func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*e
 	return open(engine.Info{Function: function, Name: name, Number: 1, Limits: toEngineLimits(limitsOf(declared))})
 }
 
-// serveRemote answers a request from the operator's cluster.
+// serveRemote serves a request to a bucket in the operator's external NATS cluster.
 func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r *http.Request) (resp *http.Response, err error) {
 	if r.URL.Query().Has("changes") {
 		return nil, badRequest("bucket %s is in NATS, where ?changes is not supported: watch the bucket with a NATS client", name)
@@ -69,17 +69,17 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 	}
 	b, err := s.openRemote(function, name, declared)
 	if err == nil && isRead(r) {
-		resp, err = reader{streamKeyspace{b, &s.listings}, &s.listings}.serve(r)
+		resp, err = bucketReader{natsKeyspace{b, &s.listings}, &s.listings}.serve(r)
 	} else if err == nil {
 		resp, err = serveRemoteWrite(b, r)
 	}
-	if _, expected := errors.AsType[*problem](err); err == nil || expected {
+	if _, expected := errors.AsType[*httpError](err); err == nil || expected {
 		return resp, err
 	}
 	if errors.Is(err, engine.ErrTooLarge) {
-		return nil, newProblem(http.StatusRequestEntityTooLarge, "%v", err)
+		return nil, newHTTPError(http.StatusRequestEntityTooLarge, "%v", err)
 	}
-	return nil, newProblem(http.StatusServiceUnavailable, "bucket %s is in NATS, which %s can't use: %v", name, s.cfg.Self.ID, err)
+	return nil, newHTTPError(http.StatusServiceUnavailable, "bucket %s is in NATS, which %s can't use: %v", name, s.cfg.Self.ID, err)
 }
 
 // KeptInNATS lists the buckets of a function that are in the operator's cluster. If this node cannot reach that cluster,
@@ -120,13 +120,14 @@ func serveRemoteWrite(b *engine.RemoteBucket, r *http.Request) (*http.Response, 
 	return writeResponse(r, op, store.Result{Failure: failure, Ops: []store.OpResult{result}})
 }
 
-// maxConflictPause bounds the pause of a writer that lost a race for a key.
-const maxConflictPause = 50 * time.Millisecond
+// maxWriteConflictBackoff bounds the pause of a writer that lost a race for a key.
+const maxWriteConflictBackoff = 50 * time.Millisecond
 
-// writeRemote applies an operation. One that depends on the current value uses optimistic concurrency.
+// writeRemote applies a write to a bucket in external NATS. A write that depends on the current value uses optimistic
+// concurrency.
 func writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (store.OpResult, store.Failure, error) {
-	keys := streamKeyspace{stream: b}
-	for delay := time.Millisecond; ; delay = min(2*delay, maxConflictPause) {
+	keys := natsKeyspace{stream: b}
+	for delay := time.Millisecond; ; delay = min(2*delay, maxWriteConflictBackoff) {
 		var current *store.Entry
 		var expected *uint64 // position of the key's latest entry
 		if op.Kind != store.OpPut || len(op.IfMatch)+len(op.IfNoneMatch) > 0 {
@@ -151,7 +152,7 @@ func writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (sto
 			result.Version = e.Version
 			return result, failure, err
 		}
-		if !pause(ctx, rand.N(delay)) {
+		if !sleepContext(ctx, rand.N(delay)) {
 			return result, failure, context.Cause(ctx)
 		}
 	}

@@ -36,17 +36,17 @@ type Guarantee string
 
 // The guarantees, from the strongest to the weakest.
 const (
-	GuaranteeMajority Guarantee = "majority" // on two of three disks; failover is automatic
-	GuaranteeStandby  Guarantee = "standby"  // on both disks while the standby is reachable; failover is manual
-	GuaranteeAsync    Guarantee = "async"    // on the primary's disk; failover is manual and can lose the last writes
-	GuaranteeSingle   Guarantee = "single"   // on the only disk
+	GuaranteeMajority Guarantee = "majority" // a write is stored on two of three disks; failover is automatic
+	GuaranteeStandby  Guarantee = "standby"  // a write is stored on both disks while the standby is reachable; failover is manual
+	GuaranteeAsync    Guarantee = "async"    // a write is stored on the primary's disk; failover is manual and can lose the last writes
+	GuaranteeSingle   Guarantee = "single"   // a write is stored on a single node
 )
 
 // Replica is a copy of a function's state.
 type Replica struct {
 	Node    perigee.NodeID `json:"node"`
 	Voter   bool           `json:"voter"`
-	Current bool           `json:"current"` // it is reachable and up to date
+	Current bool           `json:"current"` // the replica is reachable and up to date
 }
 
 // String explains the guarantee and its cost in one sentence.
@@ -62,7 +62,7 @@ func (r Replication) String() string {
 	case GuaranteeMajority:
 		return fmt.Sprintf("%s; a write waits for a majority (about %v), and failover is automatic", nodes, latency)
 	case GuaranteeStandby:
-		return fmt.Sprintf("%s; a write waits for both (about %v), and failover is manual until a third node is allowed", nodes, latency)
+		return fmt.Sprintf("%s; a write waits for both nodes (about %v), and failover is manual until a third node is allowed", nodes, latency)
 	case GuaranteeAsync:
 		return nodes + "; a write waits only for the primary's disk, and failover is manual and can lose the last writes"
 	}
@@ -84,7 +84,7 @@ func (s *Service) Replication(ctx context.Context, function string) (Replication
 		return s.localReplication(v, function)
 	}
 	var r Replication
-	body, err := request(ctx, s.cfg.Control(primary), http.MethodGet, "/state/replication/"+function, nil)
+	body, err := requestFromPeer(ctx, s.cfg.Control(primary), http.MethodGet, "/state/replication/"+function, nil)
 	if err != nil {
 		return r, fmt.Errorf("ask %s about the state of %s: %w", primary, function, err)
 	}
@@ -120,10 +120,10 @@ func (s *Service) localReplication(v *perigee.View, function string) (Replicatio
 		return Replication{}, retryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
 	}
 	status, self := g.Status(), s.cfg.Self
-	target := s.plan(function, status)
+	target := s.planMembers(function, status)
 	r := Replication{Guarantee: GuaranteeSingle, Primary: self.ID, Replicas: []Replica{{self.ID, true, true}}}
 	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
-	if fn := v.Desired.Functions[function]; fn != nil && cmp.Or(s.fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
+	if fn := v.Desired.Functions[function]; fn != nil && cmp.Or(s.fallbackManifest(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
 		r.Revision = fn.Live.ID
 	}
 	for _, m := range status.Members {
@@ -161,7 +161,7 @@ func (s *Service) rtt(v *perigee.View, node perigee.NodeID) perigee.Duration {
 func replicationWarning(v *perigee.View, function string, status replica.Status, target replica.Target) string {
 	consequence := "so writes are stored on one node only"
 	if status.Voters() > 1 {
-		consequence = "so the loss of another replica would stop it"
+		consequence = "so losing another replica would make the state unavailable"
 	}
 	for _, m := range status.Members {
 		switch {
@@ -187,7 +187,8 @@ func replicationWarning(v *perigee.View, function string, status replica.Status,
 	return survivalWarning(v, fn, status)
 }
 
-// survivalWarning reports a failure domain that survive names and that holds a majority of the voters.
+// survivalWarning returns a warning if placement.survive requires tolerating the loss of a zone or region, but a
+// majority of the voters is in a single one.
 func survivalWarning(v *perigee.View, fn *perigee.Function, status replica.Status) string {
 	survive, voters := fn.Policy().Survive, map[string]int{}
 	for _, m := range status.Members {
@@ -220,7 +221,7 @@ func (s *Service) Warnings() (warnings []string) {
 func (s *Service) replicaWarning(v *perigee.View, function string, status replica.Status) string {
 	switch me := status.Member(s.cfg.Self.ID); {
 	case errors.Is(status.Fault, store.ErrDamaged):
-		return damagedText(function, s.cfg.Self.ID)
+		return damagedCopyText(function, s.cfg.Self.ID)
 	case status.Fault != nil:
 		return fmt.Sprintf("%s cannot write its replica of the state of %s: %v: check its disk", s.cfg.Self.ID, function, status.Fault)
 	case status.IsLeader:

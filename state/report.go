@@ -48,7 +48,7 @@ func (s *Service) Report(function string) Report {
 		r.Warnings = []string{fmt.Sprintf("%s cannot open its state directory: %v", self, err)}
 		return r
 	}
-	if _, failure := s.legacy.progress(""); failure != nil {
+	if _, failure := s.legacy.conversionStatus(""); failure != nil {
 		r.Warnings = []string{fmt.Sprintf("%s cannot read the state of an earlier release: %v", self, failure)}
 	}
 	for name := range v.Desired.Homes {
@@ -65,7 +65,7 @@ func (s *Service) Report(function string) Report {
 // describeReplica describes one function. opened is false while another process has the state directory.
 func (s *Service) describeReplica(v *perigee.View, function string, opened bool) (r LocalReplica) {
 	self, h, g := s.cfg.Self.ID, latestHome(v, function), s.replicaOf(v, function)
-	_, failure := s.legacy.progress(function)
+	_, failure := s.legacy.conversionStatus(function)
 	r.Lost = s.LostHere(function)
 	switch {
 	case h == nil:
@@ -75,7 +75,7 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 	case h.Node == self && failure != nil:
 		r.Warning = conversionFailureText(function, self, failure)
 	case h.Node == self && !isLegacyHome(h) && opened:
-		r.Warning = missingText(function, h)
+		r.Warning = lostPrimaryCopyText(function, h)
 	case h.Standby == self && isLegacyHome(h):
 		r.Warning = legacyReplication(v, function, h).Warning
 	}
@@ -88,7 +88,7 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 		return r
 	}
 	r.Group, r.Term, r.Applied, r.Confirmed, r.Leader = status.Group, status.Term, status.Applied, g.Confirmed(), status.Leader
-	r.Async = s.isAsync(v, function, status)
+	r.Async = s.replicatesAsync(v, function, status)
 	r.Leaderless = status.Leader == "" && time.Since(status.Leaderless) > electionWait
 	for _, m := range status.Members {
 		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})

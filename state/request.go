@@ -17,7 +17,7 @@ import (
 // MaxKey is the maximum length of a key in bytes.
 const MaxKey = 1024
 
-const defaultType = "application/octet-stream"
+const defaultMediaType = "application/octet-stream"
 
 // bucketOf returns the bucket in a URL of the form http://BUCKET.state.internal/KEY.
 func bucketOf(u *url.URL) (bucket string, ok bool) {
@@ -43,21 +43,21 @@ func checkKey(key string) error {
 	return nil
 }
 
-// problem is an error with an HTTP status.
-type problem struct {
+// httpError is an error with an HTTP status.
+type httpError struct {
 	status int
 	text   string
 }
 
-func newProblem(status int, format string, args ...any) error {
-	return &problem{status, fmt.Sprintf(format, args...)}
+func newHTTPError(status int, format string, args ...any) error {
+	return &httpError{status, fmt.Sprintf(format, args...)}
 }
 
 func badRequest(format string, args ...any) error {
-	return newProblem(http.StatusBadRequest, format, args...)
+	return newHTTPError(http.StatusBadRequest, format, args...)
 }
 
-func (p *problem) Error() string { return p.text }
+func (p *httpError) Error() string { return p.text }
 
 // entityTags returns the tags in an If-Match or If-None-Match header.
 func entityTags(h http.Header, name string) (tags []string) {
@@ -108,7 +108,7 @@ func respond(r *http.Request, status int, h http.Header, body []byte) *http.Resp
 
 func errorResponse(r *http.Request, err error) *http.Response {
 	status, h := http.StatusInternalServerError, http.Header{"Content-Type": {"text/plain; charset=utf-8"}}
-	if p, ok := errors.AsType[*problem](err); ok {
+	if p, ok := errors.AsType[*httpError](err); ok {
 		status = p.status
 	} else if retry, ok := errors.AsType[*retryError](err); ok {
 		if status = http.StatusMisdirectedRequest; retry.primary != "" {

@@ -193,7 +193,7 @@ func TestResidency(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.ask("fra-1", "PUT", "cart.state.internal/a", "secret")
-	if status, body, _ := w.ask("wdc-1", "GET", "cart.state.internal/a", ""); status != http.StatusForbidden || !strings.Contains(body, "wdc-1 may not have") {
+	if status, body, _ := w.ask("wdc-1", "GET", "cart.state.internal/a", ""); status != http.StatusForbidden || !strings.Contains(body, "wdc-1 may not handle") {
 		t.Errorf("from Washington: %d %s", status, body)
 	}
 	w.mu.Lock()

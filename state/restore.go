@@ -20,21 +20,21 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// AwaitsRestore reports whether a function has had state, but no node is its home. A deploy chooses the home before it
-// records the revision, so this only happens in a cluster that was restored from a backup.
+// AwaitsRestore reports whether a function has had state, but no node is its primary. A deploy chooses the primary
+// before it records the revision, so this only happens in a cluster that was restored from a backup.
 func AwaitsRestore(v *perigee.View, function string) bool {
 	fn := v.Desired.Functions[function]
 	keeps := func(r *perigee.Revision) bool { return r.Manifest.KeepsState() }
 	return fn != nil && len(v.Desired.Homes[function]) == 0 && (keeps(fn.Live) || slices.ContainsFunc(fn.Kept, keeps))
 }
 
-// Lost reports whether both the home and the standby of a function's state were removed from the cluster.
+// Lost reports whether both the primary and the standby of a function's state were removed from the cluster.
 func Lost(v *perigee.View, function string) bool {
 	h := latestHome(v, function)
-	return h != nil && lost(v, h)
+	return h != nil && primaryAndStandbyRemoved(v, h)
 }
 
-func lost(v *perigee.View, h *perigee.Home) bool {
+func primaryAndStandbyRemoved(v *perigee.View, h *perigee.Home) bool {
 	return v.Desired.Revoked[h.Node] && (h.Standby == "" || v.Desired.Revoked[h.Standby])
 }
 
@@ -50,7 +50,7 @@ func (s *Service) LostHere(function string) bool {
 		return false
 	}
 	g := s.replicaOf(v, function)
-	return g == nil && !s.legacy.pending.Load() || g != nil && errors.Is(g.Status().Fault, store.ErrDamaged)
+	return g == nil && !s.legacy.hasUnconvertedData.Load() || g != nil && errors.Is(g.Status().Fault, store.ErrDamaged)
 }
 
 // Restore loads a function's dump into the running node and makes the node its primary. next returns the parts that Dump
@@ -64,11 +64,11 @@ func (s *Service) Restore(ctx context.Context, function string, next func() ([]b
 	if err := s.checkRestorable(function); err != nil {
 		return err
 	}
-	db, err := st.host.Stage()
+	db, err := st.replicaHost.Stage()
 	if err != nil {
 		return err
 	}
-	defer st.host.Discard(db)
+	defer st.replicaHost.Discard(db)
 	for {
 		part, err := next()
 		if err == io.EOF {
@@ -84,7 +84,7 @@ func (s *Service) Restore(ctx context.Context, function string, next func() ([]b
 	if err := s.checkRestorable(function); err != nil {
 		return err
 	}
-	return s.foundFromDump(ctx, st, function, db)
+	return s.createGroupFromDump(ctx, st, function, db)
 }
 
 func (s *Service) checkRestorable(function string) error {
@@ -93,26 +93,26 @@ func (s *Service) checkRestorable(function string) error {
 		return fmt.Errorf("%s may not store the state of %s (%s)", s.cfg.Self.ID, function, rule)
 	}
 	h := latestHome(v, function)
-	if h != nil && !lost(v, h) && !s.LostHere(function) || h == nil && (s.replicaOf(v, function) != nil || exists(restoredPath(s.cfg.Dir, function))) {
+	if h != nil && !primaryAndStandbyRemoved(v, h) && !s.LostHere(function) || h == nil && (s.replicaOf(v, function) != nil || pathExists(restoredPath(s.cfg.Dir, function))) {
 		return fmt.Errorf("the state of %s still has a primary or a standby and was not replaced: see `perigee state ls %s`", function, function)
 	}
 	return nil
 }
 
-func exists(path string) bool {
+func pathExists(path string) bool {
 	_, err := os.Stat(path)
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-func (s *Service) foundFromDump(ctx context.Context, st *storage, function string, db *store.DB) error {
+func (s *Service) createGroupFromDump(ctx context.Context, st *storage, function string, db *store.DB) error {
 	generation := nextGeneration(latestHome(s.cfg.View(), function))
 	if err := db.View(func(tx *store.Tx) error {
-		generation = max(generation, tx.Settings().Number%(1<<randomBits))
+		generation = max(generation, tx.Settings().Number%(1<<groupIDRandomBits))
 		return nil
 	}); err != nil {
 		return err
 	}
-	if err := s.foundGroup(st, function, generation, db); err != nil {
+	if err := s.createGroup(st, function, generation, db); err != nil {
 		return err
 	}
 	return s.announceNewGroup(ctx, function)
@@ -155,7 +155,7 @@ func restoredPath(dir, function string) string { return filepath.Join(dir, resto
 type Restorer struct {
 	dir       string
 	lock      *os.File
-	databases map[string]*store.DB // by function
+	databases map[string]*store.DB // databases being restored, by function name
 }
 
 // OpenRestorer opens a state directory, and creates it if necessary.
@@ -207,8 +207,8 @@ func (r *Restorer) add(function string, part []byte) error {
 	return loadDumpPart(r.databases[function], part, true)
 }
 
-// foundRestored starts the databases that a Restorer has written.
-func (s *Service) foundRestored(ctx context.Context, st *storage) error {
+// startRestoredGroups starts the databases that a Restorer has written.
+func (s *Service) startRestoredGroups(ctx context.Context, st *storage) error {
 	entries, _ := os.ReadDir(filepath.Join(s.cfg.Dir, restoredDir)) // usually there is no such directory
 	var errs []error
 	for _, e := range entries {
@@ -216,9 +216,9 @@ func (s *Service) foundRestored(ctx context.Context, st *storage) error {
 		db := store.Open(restoredPath(s.cfg.Dir, function))
 		switch {
 		case latestHome(v, function) != nil:
-			errs = append(errs, st.host.KeepAside(function, db))
+			errs = append(errs, st.replicaHost.KeepAside(function, db))
 		case v.Desired.Functions[function] != nil:
-			errs = append(errs, s.foundFromDump(ctx, st, function, db))
+			errs = append(errs, s.createGroupFromDump(ctx, st, function, db))
 		}
 		db.Close()
 	}

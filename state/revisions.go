@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// fallback returns the manifest of the previous revision while that revision still serves, which is during a rollout
-// and after a failed one. Otherwise it returns nil.
-func (s *Service) fallback(v *perigee.View, fn *perigee.Function) *perigee.Manifest {
+// fallbackManifest returns the manifest of the previous revision while that revision still serves, which is during a
+// rollout and after a failed one. Otherwise it returns nil.
+func (s *Service) fallbackManifest(v *perigee.View, fn *perigee.Function) *perigee.Manifest {
 	if fn == nil || s.cfg.Rollout == nil || len(fn.Kept) == 0 {
 		return nil
 	}
@@ -36,8 +36,8 @@ func (s *Service) manifestFor(v *perigee.View, function, name string) (m *perige
 	if fn == nil {
 		return nil, false
 	}
-	if m := s.fallback(v, fn); m != nil {
-		if _, ok := s.declared(m, name); ok || s.inNATS(m, name) {
+	if m := s.fallbackManifest(v, fn); m != nil {
+		if _, ok := s.declaredLimits(m, name); ok || s.inNATS(m, name) {
 			return m, true
 		}
 	}
@@ -46,23 +46,23 @@ func (s *Service) manifestFor(v *perigee.View, function, name string) (m *perige
 
 // The gateway's own buckets have names that a manifest cannot declare, so guests cannot reach them.
 const (
-	Schedules = "_cron"     // the runs of schedules
-	Events    = "_events"   // the positions of event triggers
-	Webhooks  = "_webhooks" // the IDs of recent webhooks
+	Schedules = "_cron"     // bucket that records the runs of cron schedules
+	Events    = "_events"   // bucket that records how far each event trigger has read
+	Webhooks  = "_webhooks" // bucket that records the IDs of recent webhooks, to detect duplicates
 )
 
 const (
-	webhookRetention = 7 * 24 * time.Hour   // longer than senders retry
-	runRetention     = 400 * 24 * time.Hour // longer than the interval of a yearly schedule
+	webhookRetention = 7 * 24 * time.Hour   // longer than webhook senders keep retrying a delivery
+	cronRunRetention = 400 * 24 * time.Hour // longer than the interval of a yearly schedule
 )
 
 var messageLimits = store.Limits{TombstoneAge: ForgetMessages, Counted: true}
 
-// declared returns the limits of a bucket, and whether a function with the manifest has that bucket on the nodes.
-func (s *Service) declared(m *perigee.Manifest, name string) (store.Limits, bool) {
+// declaredLimits returns the limits of a bucket, and whether a function with the manifest has that bucket on the nodes.
+func (s *Service) declaredLimits(m *perigee.Manifest, name string) (store.Limits, bool) {
 	switch name {
 	case Schedules:
-		return store.Limits{Age: runRetention}, len(m.On) > 0
+		return store.Limits{Age: cronRunRetention}, len(m.On) > 0
 	case Events:
 		return store.Limits{}, len(m.On) > 0
 	case Webhooks:
@@ -78,15 +78,15 @@ func limitsOf(b perigee.Bucket) store.Limits {
 	return store.Limits{Age: time.Duration(b.TTL), Size: int64(b.Size), History: b.History}
 }
 
-// limitsForNew returns the limits with which a request creates a bucket, or an error if it may not.
-func (s *Service) limitsForNew(ctx context.Context, function, name string) (store.Limits, error) {
+// limitsForNewBucket returns the limits with which a request creates a bucket, or an error if it may not.
+func (s *Service) limitsForNewBucket(ctx context.Context, function, name string) (store.Limits, error) {
 	m, _ := s.manifestFor(s.cfg.View(), function, name)
 	if m != nil {
-		if limits, ok := s.declared(m, name); ok {
+		if limits, ok := s.declaredLimits(m, name); ok {
 			return limits, nil
 		}
 	}
-	switch declared := declarationFrom(ctx); {
+	switch declared := bucketSettingsFrom(ctx); {
 	case declared != nil && name == Messages:
 		return messageLimits, nil
 	case declared != nil && perigee.CheckLabel(name) == nil:
@@ -94,42 +94,43 @@ func (s *Service) limitsForNew(ctx context.Context, function, name string) (stor
 	case m == nil:
 		return store.Limits{}, badRequest("there is no function %q", function)
 	}
-	return store.Limits{}, undeclared(function, name)
+	return store.Limits{}, errUndeclaredBucket(function, name)
 }
 
-func undeclared(function, bucket string) error {
+func errUndeclaredBucket(function, bucket string) error {
 	return badRequest("%s has no bucket %q: write [state.%s] in its perigee.toml", function, bucket, bucket)
 }
 
 // A guest's request carries the bucket's declaration from the guest's own manifest, because a new revision runs its
 // health check before the cluster has any record of it. Between processes, the declaration travels in a header.
 const (
-	headerDeclaration = "Perigee-Bucket"
-	declarationFormat = "ttl=%d size=%d history=%d"
+	headerBucketSettings = "Perigee-Bucket"
+	bucketSettingsFormat = "ttl=%d size=%d history=%d"
 )
 
 type declarationKey struct{}
 
-func withDeclaration(ctx context.Context, b perigee.Bucket) context.Context {
+func withBucketSettings(ctx context.Context, b perigee.Bucket) context.Context {
 	return context.WithValue(ctx, declarationKey{}, &b)
 }
 
-// declarationFrom returns nil for requests that do not come from a guest.
-func declarationFrom(ctx context.Context) *perigee.Bucket {
+// bucketSettingsFrom returns the bucket's settings from the manifest of the guest that sent the request, or nil if no
+// guest sent it.
+func bucketSettingsFrom(ctx context.Context) *perigee.Bucket {
 	b, _ := ctx.Value(declarationKey{}).(*perigee.Bucket)
 	return b
 }
 
-func sendDeclaration(r *http.Request) {
-	if b := declarationFrom(r.Context()); b != nil {
-		r.Header.Set(headerDeclaration, fmt.Sprintf(declarationFormat, b.TTL, b.Size, b.History))
+func setBucketSettingsHeader(r *http.Request) {
+	if b := bucketSettingsFrom(r.Context()); b != nil {
+		r.Header.Set(headerBucketSettings, fmt.Sprintf(bucketSettingsFormat, b.TTL, b.Size, b.History))
 	}
 }
 
-func receiveDeclaration(r *http.Request) context.Context {
+func contextWithBucketSettingsHeader(r *http.Request) context.Context {
 	var b perigee.Bucket
-	if _, err := fmt.Sscanf(r.Header.Get(headerDeclaration), declarationFormat, &b.TTL, &b.Size, &b.History); err != nil {
+	if _, err := fmt.Sscanf(r.Header.Get(headerBucketSettings), bucketSettingsFormat, &b.TTL, &b.Size, &b.History); err != nil {
 		return r.Context()
 	}
-	return withDeclaration(r.Context(), b)
+	return withBucketSettings(r.Context(), b)
 }

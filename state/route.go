@@ -19,9 +19,10 @@ import (
 
 const (
 	failoverWait   = 8 * time.Second  // how long a request waits for a new primary
-	forwardTimeout = 10 * time.Second // for the primary to start its response
-	// shortWait replaces both if the primary is known to be down and no other node is about to take over.
-	shortWait = time.Second
+	forwardTimeout = 10 * time.Second // how long the primary may take to start its response
+	// primaryDownWait replaces failoverWait and forwardTimeout if the primary is known to be down and no other node is
+	// about to take over.
+	primaryDownWait = time.Second
 
 	minRetryPause = 2 * time.Millisecond
 	maxRetryPause = 100 * time.Millisecond
@@ -52,7 +53,7 @@ func (s *Service) route(function, bucket string, r *http.Request) (*http.Respons
 		v := s.cfg.View()
 		h, homeErr := Home(v, function)
 		if h == nil {
-			return nil, newProblem(http.StatusServiceUnavailable, "%v", homeErr)
+			return nil, newHTTPError(http.StatusServiceUnavailable, "%v", homeErr)
 		}
 		if allowsStale {
 			if resp := s.serveStale(v, function, bucket, r, maxAge); resp != nil {
@@ -67,8 +68,8 @@ func (s *Service) route(function, bucket string, r *http.Request) (*http.Respons
 			err = &retryError{text: homeErr.Error(), unreachable: v.Desired.Revoked[h.Node]}
 		case primary == s.cfg.Self.ID:
 			resp, err = s.serveLocal(function, bucket, r)
-		case runsEarlierRelease(v, primary) && usesNewFeature(r):
-			err = newProblem(http.StatusBadRequest, "batches, expiry times and order=key need a newer release on %s, the primary of this state: upgrade that node", primary)
+		case runsEarlierRelease(v, primary) && needsCurrentRelease(r):
+			err = newHTTPError(http.StatusBadRequest, "batches, expiry times and order=key need a newer release on %s, the primary of this state: upgrade that node", primary)
 		default:
 			resp, err = s.forward(primary, function, bucket, r, allowsStale)
 		}
@@ -81,16 +82,16 @@ func (s *Service) route(function, bucket string, r *http.Request) (*http.Respons
 				return resp, nil
 			}
 		}
-		if time.Since(began) >= s.patience(function, retry) {
-			return nil, unavailable(r, retry)
+		if time.Since(began) >= s.retryTimeLimit(function, retry) {
+			return nil, unavailableError(r, retry)
 		}
-		if hint = retry.primary; !pause(r.Context(), delay) {
+		if hint = retry.primary; !sleepContext(r.Context(), delay) {
 			return nil, context.Cause(r.Context())
 		}
 	}
 }
 
-func usesNewFeature(r *http.Request) bool {
+func needsCurrentRelease(r *http.Request) bool {
 	return isBatch(r) || r.URL.Query().Has("order") || mentionsExpiry(r.Header.Get("Content-Type"))
 }
 
@@ -111,11 +112,11 @@ func (s *Service) primaryOf(v *perigee.View, function string) perigee.NodeID {
 	return ""
 }
 
-// patience returns how long a request is worth repeating after a failure.
-func (s *Service) patience(function string, failure *retryError) time.Duration {
+// retryTimeLimit returns how long a request is worth repeating after a failure.
+func (s *Service) retryTimeLimit(function string, failure *retryError) time.Duration {
 	v := s.cfg.View()
 	h := latestHome(v, function)
-	if h == nil || lost(v, h) || isLegacyHome(h) && failure.unreachable { // an earlier release would apply a repeated write twice
+	if h == nil || primaryAndStandbyRemoved(v, h) || isLegacyHome(h) && failure.unreachable { // an earlier release would apply a repeated write twice
 		return 0
 	}
 	if _, ok := mayStoreOn(v, function, h.Node); !ok && !anyAllowedNodeUp(v, function) {
@@ -127,11 +128,11 @@ func (s *Service) patience(function string, failure *retryError) time.Duration {
 	}
 	switch p := v.Observed.Nodes[h.Node]; {
 	case status.Voters() > 1 && status.Leader == "" && time.Since(status.Leaderless) > failoverWait:
-		return shortWait // no majority is reachable
+		return primaryDownWait // no majority is reachable
 	case !failure.unreachable || status.Voters() > 1:
 		return failoverWait
 	case status.HasData || h.Standby == "" || p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft:
-		return shortWait
+		return primaryDownWait
 	}
 	return failoverWait
 }
@@ -145,14 +146,14 @@ func anyAllowedNodeUp(v *perigee.View, function string) bool {
 	return false
 }
 
-func unavailable(r *http.Request, cause error) error {
+func unavailableError(r *http.Request, cause error) error {
 	if !isRead(r) {
-		return newProblem(http.StatusServiceUnavailable, "%v; the write may or may not have been applied", cause)
+		return newHTTPError(http.StatusServiceUnavailable, "%v; the write may or may not have been applied", cause)
 	}
 	if _, allowsStale := maxStale(r); allowsStale {
-		return newProblem(http.StatusServiceUnavailable, "%v", cause)
+		return newHTTPError(http.StatusServiceUnavailable, "%v", cause)
 	}
-	return newProblem(http.StatusServiceUnavailable, "%v; a request with Cache-Control: max-stale can read a copy on another node, if there is one", cause)
+	return newHTTPError(http.StatusServiceUnavailable, "%v; a request with Cache-Control: max-stale can read a copy on another node, if there is one", cause)
 }
 
 // serveStale answers a read from this node's replica without asking the primary. It returns nil if there is no copy that
@@ -164,11 +165,11 @@ func (s *Service) serveStale(v *perigee.View, function, bucket string, r *http.R
 	}
 	status, confirmed := g.Status(), g.Confirmed()
 	age := time.Since(confirmed)
-	if !status.HasData || confirmed.IsZero() || age > maxAge || status.Voters() == 1 && g.Reads() { // the last needs no round trip anyway
+	if !status.HasData || confirmed.IsZero() || age > maxAge || status.Voters() == 1 && g.Reads() { // a sole voter can serve a current read without a round trip anyway
 		return nil
 	}
 	resp, err := s.serveRead(g, function, bucket, r)
-	if p, ok := errors.AsType[*problem](err); ok {
+	if p, ok := errors.AsType[*httpError](err); ok {
 		resp = errorResponse(r, p)
 	} else if err != nil {
 		return nil
@@ -186,7 +187,7 @@ func forwardedRequest(ctx context.Context, path string, r *http.Request) *http.R
 		Method: r.Method, Host: "perigee", Header: http.Header{}, Body: http.NoBody, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 		URL: &url.URL{Scheme: "http", Host: "perigee", Path: path, RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode()},
 	}).WithContext(ctx)
-	sendDeclaration(out)
+	setBucketSettingsHeader(out)
 	for _, name := range forwardedHeaders {
 		if values := r.Header.Values(name); len(values) > 0 {
 			out.Header[name] = values
@@ -205,7 +206,7 @@ func receiveForwarded(r *http.Request) (*http.Request, error) {
 	if err != nil {
 		return nil, badRequest("invalid uri parameter: %v", err)
 	}
-	r = r.WithContext(receiveDeclaration(r))
+	r = r.WithContext(contextWithBucketSettingsHeader(r))
 	r.URL = u
 	return r, bufferBody(r)
 }
@@ -215,7 +216,7 @@ func (s *Service) forward(node perigee.NodeID, function, bucket string, r *http.
 	v := s.cfg.View()
 	timeout, primary := forwardTimeout, s.primaryOf(v, function)
 	if p := v.Observed.Nodes[node]; hasAlternative || p == nil || p.State != perigee.NodeAlive {
-		timeout = shortWait
+		timeout = primaryDownWait
 	}
 	ctx, cancel := context.WithCancelCause(r.Context())
 	answered := make(chan struct{})
@@ -234,7 +235,7 @@ func (s *Service) forward(node perigee.NodeID, function, bucket string, r *http.
 		select {
 		case <-answered:
 		default:
-			cancel(errors.New("it did not answer in time"))
+			cancel(errors.New("the node did not respond in time"))
 		}
 	})
 	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, "/buckets/"+function+"/"+bucket, r))
@@ -278,9 +279,9 @@ func (s *Service) storageError(function string, g *replica.Group, err error) err
 	sole := len(status.Members) == 1 || status.Voters() == 1 && errors.Is(status.Fault, store.ErrDiskFull)
 	switch {
 	case errors.Is(err, store.ErrDamaged) && sole, errors.Is(status.Fault, store.ErrDamaged) && sole && !status.IsLeader:
-		return newProblem(http.StatusServiceUnavailable, "%s", damagedText(function, s.cfg.Self.ID))
+		return newHTTPError(http.StatusServiceUnavailable, "%s", damagedCopyText(function, s.cfg.Self.ID))
 	case status.Fault != nil && sole && !status.IsLeader:
-		return newProblem(http.StatusServiceUnavailable, "%s cannot write the state of %s: %v; the write may or may not have been applied", s.cfg.Self.ID, function, status.Fault)
+		return newHTTPError(http.StatusServiceUnavailable, "%s cannot write the state of %s: %v; the write may or may not have been applied", s.cfg.Self.ID, function, status.Fault)
 	case errors.Is(err, context.DeadlineExceeded):
 		return retryLater("%s did not reach a majority of the replicas of %s in time", s.cfg.Self.ID, function)
 	case !errors.Is(err, replica.ErrNotLeader) && !errors.Is(err, store.ErrClosed) && !errors.Is(err, store.ErrDamaged):
@@ -291,6 +292,6 @@ func (s *Service) storageError(function string, g *replica.Group, err error) err
 	return &retryError{text: fmt.Sprintf("the primary of the state of %s is changing", function), primary: status.Leader}
 }
 
-func damagedText(function string, node perigee.NodeID) string {
+func damagedCopyText(function string, node perigee.NodeID) string {
 	return fmt.Sprintf("the only current copy of the state of %s, on %s, is damaged: keep its readable keys with `perigee state promote %[1]s --at %[2]s --force`, or restore a backup", function, node)
 }

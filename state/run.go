@@ -16,13 +16,14 @@ import (
 )
 
 const (
-	checkInterval = time.Second
-	// fullCheckInterval is how often the functions in which nothing has changed are checked too.
+	reconcileInterval = time.Second
+	// fullCheckInterval is how often all functions are checked, including those for which no change was reported.
 	fullCheckInterval = 15 * time.Second
 	reopenDelay       = 10 * time.Second
 	scrubInterval     = 24 * time.Hour
-	// replaceDelay lets a node's View catch up before it concludes that its replica is missing.
-	replaceDelay = 3 * time.Second
+	// missingReplicaDelay gives this node's View time to catch up before the node concludes that its replica is
+	// missing.
+	missingReplicaDelay = 3 * time.Second
 )
 
 // Run keeps the replicas in line with the cluster until ctx is canceled. It announces new primaries, applies the
@@ -31,20 +32,20 @@ func (s *Service) Run(ctx context.Context) error {
 	var scrubbing sync.WaitGroup
 	defer scrubbing.Wait()
 	scrubbing.Go(func() { s.scrubPeriodically(ctx) })
-	r := reconciler{Service: s, seed: maphash.MakeSeed(), upkeep: map[string]upkeepState{}, missing: map[string]time.Time{}}
+	r := reconciler{Service: s, seed: maphash.MakeSeed(), upkeep: map[string]upkeepState{}, replicaMissingSince: map[string]time.Time{}}
 	viewChanged := s.cfg.Watch(ctx)
-	ticker := time.NewTicker(checkInterval)
+	ticker := time.NewTicker(reconcileInterval)
 	defer ticker.Stop()
 	for ticked := true; ctx.Err() == nil; {
 		r.reconcile(time.Now(), ticked)
 		var locked <-chan time.Time
-		if r.locked {
-			locked = time.After(lockPoll)
+		if r.dirLockedByOldProcess {
+			locked = time.After(lockPollInterval)
 		}
 		select {
 		case <-viewChanged:
 			ticked = false
-		case <-s.changes.signal:
+		case <-s.changedFunctions.signal:
 			ticked = false
 		case <-ticker.C:
 			ticked = true
@@ -55,68 +56,68 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// reconciler is the state of Run.
+// reconciler holds what Service.Run remembers between its passes over the replicas.
 type reconciler struct {
 	*Service
-	seed      maphash.Seed
-	desired   *perigee.Desired // as of the last pass
-	nodes     uint64           // fingerprint of the nodes in the last pass
-	fullCheck time.Time
-	reopen    time.Time // when to try again to open the directory
-	locked    bool      // the previous process still has the directory
+	seed                  maphash.Seed
+	desired               *perigee.Desired // the desired state seen in the last pass
+	nodesFingerprint      uint64           // fingerprint of the nodes in the last pass
+	fullCheckAt           time.Time
+	nextOpenAttemptAt     time.Time // when to try again to open the directory
+	dirLockedByOldProcess bool      // the previous process still has the directory
 
-	upkeep  map[string]upkeepState // by function
-	missing map[string]time.Time   // by function: since when this node has been its primary without a replica
+	upkeep              map[string]upkeepState // when each function's buckets next need maintenance
+	replicaMissingSince map[string]time.Time   // by function: since when this node has been its primary without a replica
 }
 
 // upkeepState says when a function's buckets need attention again.
 type upkeepState struct {
-	applied    uint64 // log index at the last check
-	due        time.Time
-	rollingOut bool
+	appliedLogIndex uint64 // log index at the last check
+	nextCheckAt     time.Time
+	rollingOut      bool
 }
 
 func (r *reconciler) reconcile(now time.Time, ticked bool) {
-	if now.Before(r.reopen) {
+	if now.Before(r.nextOpenAttemptAt) {
 		return
 	}
 	st, err := r.openExisting()
-	if r.locked = errors.Is(err, engine.ErrLocked); r.locked || r.jobs.ctx.Err() != nil {
+	if r.dirLockedByOldProcess = errors.Is(err, engine.ErrLocked); r.dirLockedByOldProcess || r.jobs.ctx.Err() != nil {
 		return
 	} else if err != nil {
-		r.reopen = now.Add(reopenDelay)
+		r.nextOpenAttemptAt = now.Add(reopenDelay)
 		r.log.Error("cannot open the state directory; retrying", "err", err)
 		return
 	}
-	v, changed := r.cfg.View(), r.changes.take()
-	nodes := r.fingerprint(v)
-	all := v.Desired != r.desired || nodes != r.nodes || now.After(r.fullCheck)
+	v, changed := r.cfg.View(), r.changedFunctions.take()
+	nodes := r.fingerprintNodes(v)
+	all := v.Desired != r.desired || nodes != r.nodesFingerprint || now.After(r.fullCheckAt)
 	if all {
-		r.desired, r.nodes, r.fullCheck = v.Desired, nodes, now.Add(fullCheckInterval)
+		r.desired, r.nodesFingerprint, r.fullCheckAt = v.Desired, nodes, now.Add(fullCheckInterval)
 		r.listings.expire(now)
 	}
-	if all || ticked && r.legacy.pending.Load() || len(changed) > 0 || len(r.missing) > 0 && ticked {
+	if all || ticked && r.legacy.hasUnconvertedData.Load() || len(changed) > 0 || len(r.replicaMissingSince) > 0 && ticked {
 		r.findMissingReplicas(v, st, now)
 	}
 	if st == nil {
 		return
 	}
 	if all {
-		st.host.Replan()
+		st.replicaHost.Replan()
 		r.jobs.start("cleanup", "", func(ctx context.Context) { r.cleanUp(ctx, st) })
 	}
-	if r.legacy.pending.Load() && (all || ticked) {
+	if r.legacy.hasUnconvertedData.Load() && (all || ticked) {
 		r.jobs.start("legacy", "", r.convertAll)
 	}
-	for _, g := range st.host.Groups() {
+	for _, g := range st.replicaHost.Groups() {
 		if all || changed[g.Name()] || ticked {
-			r.check(v, g, now, all || changed[g.Name()])
+			r.checkGroup(v, g, now, all || changed[g.Name()])
 		}
 	}
 }
 
-// fingerprint summarizes the properties of the nodes that affect the choice of members.
-func (r *reconciler) fingerprint(v *perigee.View) (sum uint64) {
+// fingerprintNodes summarizes the properties of the nodes that affect the choice of members.
+func (r *reconciler) fingerprintNodes(v *perigee.View) (sum uint64) {
 	type properties struct {
 		id                   perigee.NodeID
 		state                perigee.NodeState
@@ -129,25 +130,25 @@ func (r *reconciler) fingerprint(v *perigee.View) (sum uint64) {
 	return sum
 }
 
-func (r *reconciler) check(v *perigee.View, g *replica.Group, now time.Time, changed bool) {
+func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time, changed bool) {
 	function, status := g.Name(), g.Status()
 	h := latestHome(v, function)
 	switch {
-	case superseded(v, function, status.Group):
+	case isGroupSuperseded(v, function, status.Group):
 		r.jobs.start("set aside", function, func(context.Context) { g.SetAside() })
 	case status.IsLeader:
-		if needsAnnouncing(h, status, r.cfg.Self.ID) && (h != nil || v.Desired.Functions[function] != nil) {
+		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && (h != nil || v.Desired.Functions[function] != nil) {
 			r.jobs.start("announce", function, func(ctx context.Context) {
-				if err := r.announce(ctx, g); err != nil && ctx.Err() == nil {
+				if err := r.announcePrimary(ctx, g); err != nil && ctx.Err() == nil {
 					r.log.Warn("cannot announce this node as the primary; retrying", "function", function, "err", err)
 				}
 			})
 		}
-		if last := r.upkeep[function]; changed || last.rollingOut || last.applied != status.Applied || !last.due.IsZero() && now.After(last.due) {
-			r.upkeep[function] = r.keepUp(v, g, now, last)
+		if last := r.upkeep[function]; changed || last.rollingOut || last.appliedLogIndex != status.Applied || !last.nextCheckAt.IsZero() && now.After(last.nextCheckAt) {
+			r.upkeep[function] = r.startUpkeep(v, g, now, last)
 		}
-	case errors.Is(status.Fault, store.ErrDamaged) && h != nil && h.Node == r.cfg.Self.ID && h.Standby != "": // too damaged to hand over
-		r.askToReplace(function, h.Standby, status.Applied)
+	case errors.Is(status.Fault, store.ErrDamaged) && h != nil && h.Node == r.cfg.Self.ID && h.Standby != "": // the primary's copy is too damaged for a normal leadership transfer
+		r.askStandbyToTakeOver(function, h.Standby, status.Applied)
 	case status.Leader == "" && h != nil && changed:
 		g.Ask(h.Node)
 		fallthrough
@@ -156,11 +157,11 @@ func (r *reconciler) check(v *perigee.View, g *replica.Group, now time.Time, cha
 	}
 }
 
-// standbyOf returns the member that a Home record names beside the primary. It keeps the present one if it can.
+// standbyOf returns the member to name as the standby in the Home record. It keeps the current standby if possible.
 func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (standby perigee.NodeID) {
 	best := 0
 	for _, m := range status.Members {
-		named, score := h != nil && h.Standby == m.Node && groupOf(h) == status.Group, 0
+		named, score := h != nil && h.Standby == m.Node && raftGroupIDOf(h) == status.Group, 0
 		switch {
 		case m.Node == self || m.Lost:
 		case named && m.SilentSince.IsZero():
@@ -169,7 +170,7 @@ func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (sta
 			score = 3
 		case named:
 			score = 2
-		case m.Voter || h != nil && h.Node == m.Node: // it has had a complete copy
+		case m.Voter || h != nil && h.Node == m.Node: // this member has had a complete copy of the state
 			score = 1
 		}
 		if score > best {
@@ -179,17 +180,18 @@ func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (sta
 	return standby
 }
 
-func needsAnnouncing(h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
-	if h == nil || h.Node != self || groupOf(h) != status.Group {
+func homeRecordIsOutdated(h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
+	if h == nil || h.Node != self || raftGroupIDOf(h) != status.Group {
 		return h == nil || h.Number < homeNumber(h, status.Group, status.Term)
 	}
 	return h.Standby != standbyOf(h, status, self)
 }
 
-// announce publishes a Home record if this node leads a group and the View says otherwise.
-func (s *Service) announce(ctx context.Context, g *replica.Group) error {
+// announcePrimary publishes a Home record that names this node as the primary, if it leads the Raft group and the View
+// does not show that yet.
+func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) error {
 	status, h := g.Status(), latestHome(s.cfg.View(), g.Name())
-	if s.cfg.Claim == nil || !status.IsLeader || !needsAnnouncing(h, status, s.cfg.Self.ID) {
+	if s.cfg.Claim == nil || !status.IsLeader || !homeRecordIsOutdated(h, status, s.cfg.Self.ID) {
 		return nil
 	}
 	if status.Term >= maxHomeTerm { // the number no longer keeps a deposed leader from winning
@@ -207,11 +209,11 @@ func (s *Service) announceNewGroup(ctx context.Context, function string) error {
 	g, err := s.awaitLeadership(ctx, function)
 	if err != nil {
 		if latestHome(s.cfg.View(), function) != nil && s.primaryOf(s.cfg.View(), function) != s.cfg.Self.ID {
-			return nil // another node was quicker
+			return nil // another node has already become the primary
 		}
 		return err
 	}
-	return s.announce(ctx, g)
+	return s.announcePrimary(ctx, g)
 }
 
 // awaitLeadership returns a function's replica once this node leads it.
@@ -224,7 +226,7 @@ func (s *Service) awaitLeadership(ctx context.Context, function string) (*replic
 		if g != nil && g.Status().Fault != nil {
 			return nil, g.Status().Fault
 		}
-		if time.Since(began) > failoverWait || !pause(ctx, minRetryPause) {
+		if time.Since(began) > failoverWait || !sleepContext(ctx, minRetryPause) {
 			return nil, fmt.Errorf("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
 		}
 	}
@@ -235,39 +237,39 @@ func (r *reconciler) findMissingReplicas(v *perigee.View, st *storage, now time.
 	missing := map[string]time.Time{}
 	for function := range v.Desired.Homes {
 		h := latestHome(v, function)
-		if h == nil || h.Node != r.cfg.Self.ID || st != nil && st.host.Group(function) != nil {
+		if h == nil || h.Node != r.cfg.Self.ID || st != nil && st.replicaHost.Group(function) != nil {
 			continue
 		}
-		if missing[function] = r.missing[function]; missing[function].IsZero() {
+		if missing[function] = r.replicaMissingSince[function]; missing[function].IsZero() {
 			missing[function] = now
 		}
 		switch {
 		case isLegacyHome(h) && !r.upgrading(): // the previous process may still create buckets
 			r.startConversion(function)
-		case !isLegacyHome(h) && h.Standby != "" && now.Sub(missing[function]) > replaceDelay:
-			r.askToReplace(function, h.Standby, 0)
+		case !isLegacyHome(h) && h.Standby != "" && now.Sub(missing[function]) > missingReplicaDelay:
+			r.askStandbyToTakeOver(function, h.Standby, 0)
 		}
 	}
-	r.missing = missing
+	r.replicaMissingSince = missing
 }
 
-// askToReplace asks the standby to take over from this node, provided that it has the log up to an index.
-func (r *reconciler) askToReplace(function string, standby perigee.NodeID, applied uint64) {
+// askStandbyToTakeOver asks the standby to take over from this node, provided that it has the log up to an index.
+func (r *reconciler) askStandbyToTakeOver(function string, standby perigee.NodeID, applied uint64) {
 	r.jobs.start("replace", function, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 		defer cancel()
-		_, _ = request(ctx, r.cfg.Control(standby), http.MethodPost, fmt.Sprintf("/state/replace/%s?applied=%d", function, applied), nil) // Warnings reports the outage
+		_, _ = requestFromPeer(ctx, r.cfg.Control(standby), http.MethodPost, fmt.Sprintf("/state/replace/%s?applied=%d", function, applied), nil) // Warnings reports the outage
 	})
 }
 
 // scrubPeriodically finds damage in pages that no request reads, while other replicas can still repair it.
 func (s *Service) scrubPeriodically(ctx context.Context) {
-	for delay := scrubInterval / 24; pause(ctx, delay); delay = scrubInterval { // nodes that restart daily are scrubbed too
+	for delay := scrubInterval / 24; sleepContext(ctx, delay); delay = scrubInterval { // nodes that restart daily are scrubbed too
 		st := s.storage.Load()
 		if st == nil {
 			continue
 		}
-		for _, g := range st.host.Groups() {
+		for _, g := range st.replicaHost.Groups() {
 			verified := make(chan error, 1)
 			go func() { verified <- g.Verify() }() // it only reads, so shutdown need not wait for it
 			select {

@@ -25,7 +25,7 @@ import (
 
 // Config holds the dependencies of a Service.
 type Config struct {
-	Dir     string // created when there is state to store
+	Dir     string // directory for function state; created on first use
 	Socket  string // Unix socket over which the two processes of an upgrade share the state; "" = none
 	Self    perigee.NodeClaims
 	View    func() *perigee.View
@@ -52,31 +52,31 @@ type Config struct {
 
 // Service is one node's part in the state of all functions. Its methods are safe for concurrent use.
 type Service struct {
-	cfg      Config
-	log      *slog.Logger
-	nats     *engine.Remote
-	listings listings
-	jobs     jobs
-	legacy   legacyData
-	changes  changeSet
+	cfg              Config
+	log              *slog.Logger
+	nats             *engine.Remote
+	listings         keyListingCache
+	jobs             backgroundJobs
+	legacy           legacyData
+	changedFunctions changedFunctionSet
 
-	storage     atomic.Pointer[storage] // nil until the directory is open
-	leaving     atomic.Bool             // HandOn was called
-	handingOver atomic.Bool             // Release was called
-	released    atomic.Bool             // the directory belongs to the next process
+	storage              atomic.Pointer[storage] // nil until the directory is open
+	shuttingDown         atomic.Bool             // the node is shutting down and is transferring its leaderships (HandOn)
+	handingToNextProcess atomic.Bool             // an upgrade is handing the state directory to the next process (Release)
+	dirReleased          atomic.Bool             // the directory belongs to the next process
 
 	openMu sync.Mutex // held while the directory is opened or closed; guards closed
 	closed bool
 
-	asideMu sync.Mutex        // guards asides
-	asides  map[string][]Kept // buckets of the databases that were set aside, by directory
+	setAsideMu    sync.Mutex        // guards asides
+	setAsideCache map[string][]Kept // buckets of the databases that were set aside, by directory
 }
 
 // New returns a Service. It starts nothing.
 func New(c Config) *Service {
 	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default()), nats: engine.NewRemote(c.NATS.RemoteConfig)}
 	s.jobs.ctx, s.jobs.cancel = context.WithCancel(context.Background())
-	s.changes.signal = make(chan struct{}, 1)
+	s.changedFunctions.signal = make(chan struct{}, 1)
 	return s
 }
 
@@ -97,13 +97,13 @@ func (s *Service) Found(ctx context.Context, function string) error {
 	if err != nil {
 		return err
 	}
-	if st.host.Group(function) == nil {
-		db, err := st.host.Stage()
+	if st.replicaHost.Group(function) == nil {
+		db, err := st.replicaHost.Stage()
 		if err != nil {
 			return err
 		}
-		defer st.host.Discard(db)
-		if err := s.foundGroup(st, function, 1, db); err != nil && st.host.Group(function) == nil { // else a concurrent deploy won
+		defer st.replicaHost.Discard(db)
+		if err := s.createGroup(st, function, 1, db); err != nil && st.replicaHost.Group(function) == nil { // if a group exists, a concurrent deploy created it first
 			return err
 		}
 	}

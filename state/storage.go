@@ -19,15 +19,15 @@ import (
 
 // storage is the state directory while this process owns it.
 type storage struct {
-	lock   *os.File
-	host   *replica.Host
-	socket *http.Server // for the other process of an upgrade; may be nil
+	lock                *os.File
+	replicaHost         *replica.Host
+	upgradeSocketServer *http.Server // serves requests that the other process forwards during an upgrade; may be nil
 }
 
 const (
-	lockFile     = "lock" // earlier releases lock the same file
-	lockPoll     = 50 * time.Millisecond
-	lockWaitTime = time.Minute
+	lockFile         = "lock" // earlier releases lock the same file
+	lockPollInterval = 50 * time.Millisecond
+	lockWaitTime     = time.Minute
 )
 
 // openExisting is like open, but returns nil if this node has never stored any state.
@@ -52,30 +52,30 @@ func (s *Service) open() (*storage, error) {
 	switch st := s.storage.Load(); {
 	case st != nil:
 		return st, nil
-	case s.released.Load():
+	case s.dirReleased.Load():
 		return nil, fmt.Errorf("the node is restarting: try again: %w", engine.ErrLocked)
 	case s.closed:
-		return nil, newProblem(http.StatusServiceUnavailable, "%s is stopping", s.cfg.Self.ID)
+		return nil, newHTTPError(http.StatusServiceUnavailable, "%s is stopping", s.cfg.Self.ID)
 	}
 	lock, err := lockDir(s.cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
 	st := &storage{lock: lock}
-	if err = s.legacy.relocate(s.cfg.Dir); err == nil {
-		st.host, err = replica.Open(replica.Config{
-			Dir: s.cfg.Dir, Self: s.cfg.Self.ID, Call: s.callReplica, Plan: s.plan, Changed: s.changes.add, Logger: s.log,
+	if err = s.legacy.moveToLegacyDir(s.cfg.Dir); err == nil {
+		st.replicaHost, err = replica.Open(replica.Config{
+			Dir: s.cfg.Dir, Self: s.cfg.Self.ID, Call: s.callReplica, Plan: s.planMembers, Changed: s.changedFunctions.add, Logger: s.log,
 			Allows: func(function string, node perigee.NodeID) bool {
 				_, ok := mayStoreOn(s.cfg.View(), function, node)
 				return ok
 			},
-			Leaving: func() bool { return s.leaving.Load() || s.handingOver.Load() || s.upgrading() },
+			Leaving: func() bool { return s.shuttingDown.Load() || s.handingToNextProcess.Load() || s.upgrading() },
 		})
 	}
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
-	st.socket = s.listenForOtherProcess()
+	st.upgradeSocketServer = s.listenForOtherProcess()
 	s.storage.Store(st)
 	return st, nil
 }
@@ -101,14 +101,14 @@ func lockDir(dir string) (*os.File, error) {
 func (s *Service) awaitStorage(ctx context.Context) (*storage, error) {
 	for began := time.Now(); ; {
 		st, err := s.open()
-		if !errors.Is(err, engine.ErrLocked) || s.released.Load() || time.Since(began) > lockWaitTime || !pause(ctx, lockPoll) {
+		if !errors.Is(err, engine.ErrLocked) || s.dirReleased.Load() || time.Since(began) > lockWaitTime || !sleepContext(ctx, lockPollInterval) {
 			return st, err
 		}
 	}
 }
 
-// pause waits for d, and returns false if ctx is canceled first.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleepContext waits for d, and returns false if ctx is canceled first.
+func sleepContext(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -128,8 +128,8 @@ func (s *Service) closeStorage() {
 	if st == nil {
 		return
 	}
-	s.stopListening(st.socket)
-	st.host.Close()
+	s.stopListening(st.upgradeSocketServer)
+	st.replicaHost.Close()
 	s.legacy.close()
 	st.lock.Close()
 }
@@ -137,15 +137,15 @@ func (s *Service) closeStorage() {
 // replicaOf returns this node's replica of a function's state, or nil if there is none or it is superseded.
 func (s *Service) replicaOf(v *perigee.View, function string) *replica.Group {
 	if st := s.storage.Load(); st != nil {
-		if g := st.host.Group(function); g != nil && !superseded(v, function, g.Status().Group) {
+		if g := st.replicaHost.Group(function); g != nil && !isGroupSuperseded(v, function, g.Status().Group) {
 			return g
 		}
 	}
 	return nil
 }
 
-// foundGroup starts a new group from a staged database, with this node as its primary.
-func (s *Service) foundGroup(st *storage, function string, generation uint64, db *store.DB) error {
+// createGroup starts a new group from a staged database, with this node as its primary.
+func (s *Service) createGroup(st *storage, function string, generation uint64, db *store.DB) error {
 	if err := db.Update(false, func(tx *store.Tx) error {
 		settings := tx.Settings()
 		settings.Number, settings.Primary = max(settings.Number, generation), string(s.cfg.Self.ID)
@@ -154,5 +154,5 @@ func (s *Service) foundGroup(st *storage, function string, generation uint64, db
 	}); err != nil {
 		return err
 	}
-	return st.host.Found(function, newGroupID(generation), db)
+	return st.replicaHost.Found(function, newGroupID(generation), db)
 }

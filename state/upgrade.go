@@ -21,24 +21,24 @@ import (
 const (
 	// headerPeer carries the claims of the node whose request the previous process relays.
 	headerPeer = "Perigee-Peer"
-	// resignTimeout bounds the transfer of leaderships before an upgrade.
-	resignTimeout = 2 * time.Second
+	// leadershipTransferTimeout bounds the transfer of leaderships before an upgrade.
+	leadershipTransferTimeout = 2 * time.Second
 )
 
 // Release hands the state directory to the next process of an upgrade. Groups with several voters get another primary
 // first. The others pause until the next process has opened them. Afterwards, the Service forwards its requests.
 func (s *Service) Release() {
 	if st := s.storage.Load(); st != nil {
-		s.handingOver.Store(true)
-		ctx, cancel := context.WithTimeout(context.Background(), resignTimeout)
+		s.handingToNextProcess.Store(true)
+		ctx, cancel := context.WithTimeout(context.Background(), leadershipTransferTimeout)
 		defer cancel()
 		var all sync.WaitGroup
-		for _, g := range st.host.Groups() {
+		for _, g := range st.replicaHost.Groups() {
 			all.Go(func() { g.Resign(ctx) })
 		}
 		all.Wait()
 	}
-	s.released.Store(true)
+	s.dirReleased.Store(true)
 	s.closeStorage()
 }
 
@@ -103,8 +103,8 @@ func (s *Service) otherProcess() http.RoundTripper {
 
 // forwardToOtherProcess sends a bucket request to the process that owns the directory.
 func (s *Service) forwardToOtherProcess(function, bucket string, r *http.Request) (*http.Response, error) {
-	h, toPredecessor := latestHome(s.cfg.View(), function), !s.released.Load()
-	if h == nil || toPredecessor && (usesNewFeature(r) || !isLegacyHome(h)) {
+	h, toPredecessor := latestHome(s.cfg.View(), function), !s.dirReleased.Load()
+	if h == nil || toPredecessor && (needsCurrentRelease(r) || !isLegacyHome(h)) {
 		return nil, retryLater("%s is being upgraded", s.cfg.Self.ID)
 	}
 	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("/%d/%s/%s", h.Number, function, bucket), r))
@@ -114,7 +114,7 @@ func (s *Service) forwardToOtherProcess(function, bucket string, r *http.Request
 	}
 	failure := retryLater("%s is being upgraded, and the process that has the state did not answer: %v", s.cfg.Self.ID, err)
 	if dial, ok := errors.AsType[*net.OpError](err); toPredecessor && !isRead(r) && !(ok && dial.Op == "dial") {
-		return nil, unavailable(r, errors.New(failure.text)) // an earlier release records no request IDs
+		return nil, unavailableError(r, errors.New(failure.text)) // the write cannot be retried, because an earlier release does not deduplicate by request ID
 	}
 	return nil, failure
 }
@@ -132,7 +132,7 @@ func (s *Service) relayToSuccessor(r *http.Request, peer perigee.NodeClaims) (*h
 	if dial, ok := errors.AsType[*net.OpError](err); err != nil && (ok && dial.Op == "dial" || isRead(r) || r.Header.Get(headerRequestID) != "") {
 		return nil, retryLater("%s is being upgraded", s.cfg.Self.ID)
 	} else if err != nil {
-		return nil, newProblem(http.StatusServiceUnavailable, "%s is being upgraded, and its new process did not answer: %v", s.cfg.Self.ID, err)
+		return nil, newHTTPError(http.StatusServiceUnavailable, "%s is being upgraded, and its new process did not answer: %v", s.cfg.Self.ID, err)
 	}
 	return resp, nil
 }

@@ -12,21 +12,24 @@ import (
 )
 
 const (
-	// keepRemoved is how long a bucket outlives its declaration. Declaring it again in that time brings it back.
-	keepRemoved = 30 * 24 * time.Hour
-	// sweepDelay lets expired entries accumulate, so that a steady trickle of them does not keep a group awake.
-	sweepDelay = 10 * time.Second
-	// keepDamaged is how long a damaged copy stays on a node that does not get a new one.
-	keepDamaged = 7 * 24 * time.Hour
+	// removedBucketRetention is how long a bucket is kept after it is removed from the manifest. Declaring it again in
+	// that time restores it.
+	removedBucketRetention = 30 * 24 * time.Hour
+	// expirySweepDelay batches the deletion of expired entries, so that a steady trickle of them does not cause
+	// constant Raft writes.
+	expirySweepDelay = 10 * time.Second
+	// damagedCopyRetention is how long a damaged database is kept on a node that does not receive a replacement.
+	damagedCopyRetention = 7 * 24 * time.Hour
 )
 
-// keepUp starts the writes that a function's buckets need, if any. It runs at the primary.
-func (r *reconciler) keepUp(v *perigee.View, g *replica.Group, now time.Time, last upkeepState) upkeepState {
+// startUpkeep starts a job that updates a function's bucket settings and deletes expired entries, if either is due. It
+// runs on the primary.
+func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Time, last upkeepState) upkeepState {
 	function := g.Name()
-	next := upkeepState{applied: g.Status().Applied, rollingOut: r.fallback(v, v.Desired.Functions[function]) != nil}
+	next := upkeepState{appliedLogIndex: g.Status().Applied, rollingOut: r.fallbackManifest(v, v.Desired.Functions[function]) != nil}
 	if last.rollingOut && !next.rollingOut { // no record marks the end of a rollout, which may change the replication mode
 		if st := r.storage.Load(); st != nil {
-			st.host.Replan()
+			st.replicaHost.Replan()
 		}
 	}
 	summary, err := g.Summary()
@@ -34,9 +37,9 @@ func (r *reconciler) keepUp(v *perigee.View, g *replica.Group, now time.Time, la
 		return next // the replica reports its own faults
 	}
 	if !summary.NextSweep.IsZero() {
-		next.due = summary.NextSweep.Add(sweepDelay)
+		next.nextCheckAt = summary.NextSweep.Add(expirySweepDelay)
 	}
-	if len(r.bucketChanges(v, function, summary.Buckets, now)) == 0 && (next.due.IsZero() || now.Before(next.due)) {
+	if len(r.bucketChanges(v, function, summary.Buckets, now)) == 0 && (next.nextCheckAt.IsZero() || now.Before(next.nextCheckAt)) {
 		return next
 	}
 	r.jobs.start("upkeep", function, func(ctx context.Context) {
@@ -44,7 +47,7 @@ func (r *reconciler) keepUp(v *perigee.View, g *replica.Group, now time.Time, la
 			r.log.Warn("cannot update buckets or delete expired keys; retrying", "function", function, "err", err)
 		}
 	})
-	next.due = now // check the result
+	next.nextCheckAt = now // check again on the next pass whether the job succeeded
 	return next
 }
 
@@ -72,7 +75,7 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 	for _, b := range buckets {
 		limits, declared := b.Limits, false
 		if m, frozen := s.manifestFor(v, function, b.Name); m != nil {
-			if limits, declared = s.declared(m, b.Name); frozen {
+			if limits, declared = s.declaredLimits(m, b.Name); frozen {
 				limits = b.Limits
 			}
 		}
@@ -82,13 +85,13 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 		case declared:
 		case b.Removed.IsZero():
 			ops = append(ops, store.Op{Kind: store.OpRetire, Bucket: b.Name})
-		case now.Sub(b.Removed) > keepRemoved:
+		case now.Sub(b.Removed) > removedBucketRetention:
 			ops = append(ops, store.Op{Kind: store.OpDrop, Bucket: b.Name})
 		}
 	}
-	if fn := v.Desired.Functions[function]; fn != nil && s.fallback(v, fn) == nil {
-		for name := range fn.Live.Manifest.State { // so that they are listed before their first write
-			limits, declared := s.declared(&fn.Live.Manifest, name)
+	if fn := v.Desired.Functions[function]; fn != nil && s.fallbackManifest(v, fn) == nil {
+		for name := range fn.Live.Manifest.State { // create declared buckets now, so that they are listed before their first write
+			limits, declared := s.declaredLimits(&fn.Live.Manifest, name)
 			if declared && !slices.ContainsFunc(buckets, func(b *store.Bucket) bool { return b.Name == name }) {
 				ops = append(ops, store.Op{Kind: store.OpConfigure, Bucket: name, Limits: limits})
 			}
@@ -99,16 +102,16 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 
 // cleanUp deletes damaged copies that are no longer needed, and starts the databases of an offline restore.
 func (s *Service) cleanUp(ctx context.Context, st *storage) {
-	unused, err := st.host.Unused()
+	unused, err := st.replicaHost.Unused()
 	v := s.cfg.View()
 	for _, stored := range unused {
 		h := latestHome(v, stored.Name)
 		_, allowed := mayStore(v, stored.Name, s.cfg.Self)
-		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || time.Since(stored.Since) > keepDamaged) {
-			err = errors.Join(err, st.host.Delete(stored.Dir))
+		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || time.Since(stored.Since) > damagedCopyRetention) {
+			err = errors.Join(err, st.replicaHost.Delete(stored.Dir))
 		}
 	}
-	if err := errors.Join(err, s.foundRestored(ctx, st)); err != nil && ctx.Err() == nil {
+	if err := errors.Join(err, s.startRestoredGroups(ctx, st)); err != nil && ctx.Err() == nil {
 		s.log.Warn("maintenance of the state directory failed; retrying", "err", err)
 	}
 }

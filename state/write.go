@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-const counterType = "text/plain; charset=utf-8"
+const counterMediaType = "text/plain; charset=utf-8"
 
 // parseWrite returns the operation of a PUT, DELETE or POST to a key, without its bucket.
 func parseWrite(r *http.Request) (op store.Op, err error) {
@@ -31,22 +31,22 @@ func parseWrite(r *http.Request) (op store.Op, err error) {
 		op.Kind = store.OpDelete
 		return op, nil
 	case http.MethodPost:
-		op.Kind, op.Type = store.OpAdd, counterTypeFrom(mediaType)
+		op.Kind, op.Type = store.OpAdd, counterMediaTypeFrom(mediaType)
 		if op.Delta, err = strconv.ParseInt(r.URL.Query().Get("add"), 10, 64); err != nil {
 			return op, badRequest("POST adds to a number: say how much, like ?add=1; PUT writes a value")
 		}
 	default:
-		return op, newProblem(http.StatusMethodNotAllowed, "%.20s is not supported: use GET, HEAD, PUT, DELETE, or POST with ?add=1", r.Method)
+		return op, newHTTPError(http.StatusMethodNotAllowed, "%.20s is not supported: use GET, HEAD, PUT, DELETE, or POST with ?add=1", r.Method)
 	}
 	return op, checkExpiry(mediaType)
 }
 
-// counterTypeFrom returns the media type of a counter, with the expiry time of another type.
-func counterTypeFrom(mediaType string) string {
+// counterMediaTypeFrom returns the media type for a counter value, copying any expiry parameter from mediaType.
+func counterMediaTypeFrom(mediaType string) string {
 	if at, ok := store.Expiry(mediaType); ok {
-		return counterType + store.ExpiresParameter + strconv.FormatInt(at.Unix(), 10)
+		return counterMediaType + store.ExpiresParameter + strconv.FormatInt(at.Unix(), 10)
 	}
-	return counterType
+	return counterMediaType
 }
 
 // writeResponse returns the response to a single operation.
@@ -54,7 +54,7 @@ func writeResponse(r *http.Request, op store.Op, result store.Result) (*http.Res
 	if result.Failure == store.ConditionFailed {
 		h := http.Header{}
 		if current := result.Ops[0]; current.Version != (store.Version{}) {
-			h = validators(current.Version, time.UnixMilli(current.Time))
+			h = validatorHeaders(current.Version, time.UnixMilli(current.Time))
 		}
 		h.Set("Content-Type", "text/plain; charset=utf-8")
 		return respond(r, http.StatusPreconditionFailed, h, fmt.Appendf(nil, "precondition failed for %.80q: read it again\n", op.Key)), nil
@@ -78,16 +78,16 @@ func failureError(ops []store.Op, result store.Result) error {
 	case store.Succeeded:
 		return nil
 	case store.RequestExpired:
-		return newProblem(http.StatusServiceUnavailable, "the write is more than %v old by the primary's clock and was not applied: synchronize the clocks of the nodes", store.RequestLifetime)
+		return newHTTPError(http.StatusServiceUnavailable, "the write is more than %v old by the primary's clock and was not applied: synchronize the clocks of the nodes", store.RequestLifetime)
 	}
 	op := ops[result.Failed]
 	switch result.Failure {
 	case store.ConditionFailed:
-		return newProblem(http.StatusPreconditionFailed, "the check of %.80q in bucket %s failed, so nothing was written: read it again", op.Key, op.Bucket)
+		return newHTTPError(http.StatusPreconditionFailed, "the check of %.80q in bucket %s failed, so nothing was written: read it again", op.Key, op.Bucket)
 	case store.NotInteger:
-		return newProblem(http.StatusConflict, "the value of %.80q is not an integer: nothing was added", op.Key)
+		return newHTTPError(http.StatusConflict, "the value of %.80q is not an integer: nothing was added", op.Key)
 	case store.Overflow:
-		return newProblem(http.StatusConflict, "the sum of %.80q and %d does not fit in 64 bits: nothing was added", op.Key, op.Delta)
+		return newHTTPError(http.StatusConflict, "the sum of %.80q and %d does not fit in 64 bits: nothing was added", op.Key, op.Delta)
 	}
-	return newProblem(http.StatusInsufficientStorage, "bucket %s is full (limit %d bytes): delete keys, or raise state.%[1]s.size in perigee.toml", op.Bucket, result.Ops[0].Number)
+	return newHTTPError(http.StatusInsufficientStorage, "bucket %s is full (limit %d bytes): delete keys, or raise state.%[1]s.size in perigee.toml", op.Bucket, result.Ops[0].Number)
 }

@@ -46,7 +46,7 @@ func TestState(t *testing.T) {
 	if got, err := ask(home, "GET", ""); got != secret {
 		t.Fatalf("read %q, %v", got, err)
 	}
-	if _, err := ask(far, "GET", ""); err == nil || !strings.Contains(err.Error(), "may not have state") {
+	if _, err := ask(far, "GET", ""); err == nil || !strings.Contains(err.Error(), "may not handle the state") {
 		t.Errorf("through Washington: %v", err)
 	}
 	kept := func(role string, at *devcluster.Member) func() bool {

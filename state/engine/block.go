@@ -104,7 +104,7 @@ func parseRecord(data, prefix []byte, sum hash.Hash64) (r record, ok bool) {
 // hasValidSubject reports whether the subject belongs to the stream and ends exactly where an entry begins. This check
 // is needed because the checksum does not cover the subject's length.
 func (r record) hasValidSubject(prefix []byte) bool {
-	control := func(c byte) bool { return c&^flagQuiet < ' ' } // true for every format byte, and for no byte of a subject
+	control := func(c byte) bool { return c&^flagSkipChangeFeed < ' ' } // true for every format byte, and for no byte of a subject
 	return bytes.HasPrefix(r.subject, prefix) && !slices.ContainsFunc(r.subject, control) && len(r.message) > 0 && control(r.message[0])
 }
 

@@ -47,9 +47,9 @@ type Bucket struct {
 	mu   sync.RWMutex // guards info
 	info Info
 
-	dir              blockDir
-	health           bucketHealth
-	unindexedFilters sync.Map // filters that match too many keys for the server's index; cached because finding out costs as much as counting them
+	dir                    blockDir
+	health                 bucketHealth
+	filtersTooWideForIndex sync.Map // filters that match too many keys for the server's index; cached because finding out costs as much as counting them
 }
 
 var (

@@ -33,9 +33,9 @@ func (v Version) Before(other Version) bool {
 
 // The first byte of a message gives its format, which distinguishes values from tombstones.
 const (
-	formatValue   = 1
-	formatRemoved = 2
-	flagQuiet     = 0x80 // may be combined with either format
+	formatValue        = 1
+	formatTombstone    = 2
+	flagSkipChangeFeed = 0x80 // may be combined with either format
 )
 
 // encode returns an entry as a message: format byte, uvarint number, uvarint seq, uvarint time in Unix milliseconds,
@@ -43,12 +43,12 @@ const (
 func (e *Entry) encode() []byte {
 	b := make([]byte, 0, 40+len(e.Type)+len(e.Value))
 	if e.Removed {
-		b = append(b, formatRemoved)
+		b = append(b, formatTombstone)
 	} else {
 		b = append(b, formatValue)
 	}
 	if e.Quiet {
-		b[0] |= flagQuiet
+		b[0] |= flagSkipChangeFeed
 	}
 	b = binary.AppendUvarint(b, e.Version.Number)
 	b = binary.AppendUvarint(b, e.Version.Seq)
@@ -66,10 +66,10 @@ var errCorrupt = errors.New("the stored entry is corrupt")
 
 // decode parses a message that the server stored with the given sequence number and time.
 func decode(key string, b []byte, seq uint64, stored time.Time) (*Entry, error) {
-	if len(b) == 0 || b[0]&^flagQuiet != formatValue && b[0]&^flagQuiet != formatRemoved {
+	if len(b) == 0 || b[0]&^flagSkipChangeFeed != formatValue && b[0]&^flagSkipChangeFeed != formatTombstone {
 		return nil, fmt.Errorf("read %.80q: %w", key, errCorrupt)
 	}
-	e := &Entry{Key: key, Removed: b[0]&^flagQuiet == formatRemoved, Quiet: b[0]&flagQuiet != 0, Seq: seq}
+	e := &Entry{Key: key, Removed: b[0]&^flagSkipChangeFeed == formatTombstone, Quiet: b[0]&flagSkipChangeFeed != 0, Seq: seq}
 	var fields [4]uint64
 	b = b[1:]
 	for i := range fields {

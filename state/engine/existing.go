@@ -28,7 +28,7 @@ func limitsMetadata(l Limits) string {
 // applyLimits changes the settings that the manifest names or used to name, and returns the resulting configuration.
 func applyLimits(ctx context.Context, js jetstream.JetStream, old jetstream.StreamConfig, want Limits) (jetstream.StreamConfig, error) {
 	var applied Limits
-	_ = json.Unmarshal([]byte(old.Metadata[limitsMetadataKey]), &applied) // without a record, all settings are the operator's
+	_ = json.Unmarshal([]byte(old.Metadata[limitsMetadataKey]), &applied) // without this metadata, all settings count as set by the operator
 	c := old
 	if want.Age != 0 || applied.Age != 0 {
 		if c.MaxAge = want.Age; c.MaxAge > 0 {
@@ -48,7 +48,7 @@ func applyLimits(ctx context.Context, js jetstream.JetStream, old jetstream.Stre
 	c.Metadata = map[string]string{}
 	maps.Copy(c.Metadata, old.Metadata)
 	c.Metadata[limitsMetadataKey] = limitsMetadata(want)
-	if _, err := js.UpdateStream(ctx, c); err != nil && changed { // a user who may not update streams can do without the record
+	if _, err := js.UpdateStream(ctx, c); err != nil && changed { // failing to save only the metadata is harmless, and the NATS user may lack the permission
 		return old, err
 	}
 	return c, nil
@@ -56,9 +56,9 @@ func applyLimits(ctx context.Context, js jetstream.JetStream, old jetstream.Stre
 
 var natsKeyPattern = regexp.MustCompile(`^[-/_=a-zA-Z0-9]+(\.[-/_=a-zA-Z0-9]+)*$`)
 
-// isForeignKey reports whether name is a NATS key that keyToSubject cannot produce, such as "users/anna" or "id=42".
-// Such a key has the same name in Perigee.
-func isForeignKey(name string) bool {
+// isUnencodedNATSKey reports whether name is a key that another NATS client may have written but keyToSubject cannot
+// produce, such as "users/anna" or "id=42". Such a "foreign" key has the same name in Perigee.
+func isUnencodedNATSKey(name string) bool {
 	key := subjectToKey(name)
 	return (keyToSubject(key) != name || !utf8.ValidString(key)) && natsKeyPattern.MatchString(name)
 }
@@ -67,7 +67,7 @@ func isForeignKey(name string) bool {
 // the key exists as well.
 func (b *RemoteBucket) subject(key string) (string, error) {
 	encoded, literal := b.subjectPrefix()+keyToSubject(key), b.subjectPrefix()+key
-	if !isForeignKey(key) {
+	if !isUnencodedNATSKey(key) {
 		return encoded, nil
 	}
 	if _, err := b.get(server.JSApiMsgGetRequest{LastFor: literal}); errors.Is(err, ErrNone) {
@@ -85,10 +85,10 @@ func (b *RemoteBucket) subject(key string) (string, error) {
 // key is the inverse of subject.
 func (b *RemoteBucket) key(subject string) string {
 	name := strings.TrimPrefix(subject, b.subjectPrefix())
-	if !isForeignKey(name) {
+	if !isUnencodedNATSKey(name) {
 		return subjectToKey(name)
 	}
-	b.hasForeignKeys.Store(true)
+	b.hasUnencodedKeys.Store(true)
 	return name
 }
 
@@ -96,18 +96,18 @@ func (b *RemoteBucket) key(subject string) string {
 // foreign keys has to be scanned in full. The first call that could use a filter checks the bucket for such keys.
 func (b *RemoteBucket) filter(prefix string) string {
 	filter := subjectFilter(b.subjectPrefix(), prefix)
-	if filter == anySubject {
+	if filter == matchAllSubjects {
 		return filter
 	}
-	b.foreignKeyCheck.Do(func() {
-		for offset := 0; !b.hasForeignKeys.Load(); {
+	b.unencodedKeyCheck.Do(func() {
+		for offset := 0; !b.hasUnencodedKeys.Load(); {
 			var answer struct {
 				Total int
 				State server.StreamState
 			}
-			request := server.JSApiStreamInfoRequest{SubjectsFilter: anySubject, ApiPagedRequest: server.ApiPagedRequest{Offset: offset}}
+			request := server.JSApiStreamInfoRequest{SubjectsFilter: matchAllSubjects, ApiPagedRequest: server.ApiPagedRequest{Offset: offset}}
 			if err := b.call("STREAM.INFO", request, &answer); err != nil {
-				b.hasForeignKeys.Store(true) // a full scan is always correct
+				b.hasUnencodedKeys.Store(true) // a full scan is always correct
 			}
 			for subject := range answer.State.Subjects {
 				b.key(subject)
@@ -117,8 +117,8 @@ func (b *RemoteBucket) filter(prefix string) string {
 			}
 		}
 	})
-	if b.hasForeignKeys.Load() {
-		return anySubject
+	if b.hasUnencodedKeys.Load() {
+		return matchAllSubjects
 	}
 	return filter
 }

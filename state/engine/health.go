@@ -22,9 +22,9 @@ var ErrFault = errors.New("the bucket takes no writes until it has been repaired
 
 // bucketHealth tracks whether a bucket accepts writes.
 type bucketHealth struct {
-	needsScrub        atomic.Bool   // the bucket's files should be verified immediately
-	firstSequence     atomic.Uint64 // sequence number of the first write since the server loaded the files
-	lastDataLossNanos atomic.Int64  // when corrupt records were last removed, in Unix nanoseconds
+	needsScrub             atomic.Bool   // the bucket's files should be verified immediately
+	firstSequenceSinceLoad atomic.Uint64 // sequence number of the first write since the server loaded the files
+	lastDataLossNanos      atomic.Int64  // when corrupt records were last removed, in Unix nanoseconds
 
 	mu            sync.Mutex      // guards the fields below
 	healthyCtx    context.Context // canceled on a fault, which aborts pending writes
@@ -55,7 +55,7 @@ func (b *Bucket) Damaged() int64 { return b.health.lastDataLossNanos.Load() }
 
 // Began returns the sequence number of the first write since startup or the last repair. This number and later ones may
 // have been used before, by writes that the disk lost.
-func (b *Bucket) Began() uint64 { return max(b.health.firstSequence.Load(), 1) }
+func (b *Bucket) Began() uint64 { return max(b.health.firstSequenceSinceLoad.Load(), 1) }
 
 // faultyBuckets returns the buckets that reject writes.
 func (e *Engine) faultyBuckets() []*Bucket {
@@ -65,7 +65,7 @@ func (e *Engine) faultyBuckets() []*Bucket {
 const (
 	healthCheckInterval   = 250 * time.Millisecond
 	minFreeBytesForRepair = 2 * maxMessageBytes // free disk space needed to rewrite a block
-	repairPauseFactor     = 10                  // the pause after a repair, as a multiple of its duration, so that a failing disk can still be read
+	repairIdleToWorkRatio = 10                  // the pause after a repair, as a multiple of its duration, so that a failing disk can still be read
 )
 
 // repairLoop repairs faulty buckets until ctx is canceled.
@@ -93,7 +93,7 @@ func (e *Engine) repairLoop(ctx context.Context) {
 		if err := e.repair(faulty); err != nil {
 			e.cfg.Logger.Error("failed to repair buckets; retrying", "err", err)
 		}
-		wait += min(repairPauseFactor*time.Since(began), time.Minute)
+		wait += min(repairIdleToWorkRatio*time.Since(began), time.Minute)
 	}
 }
 
@@ -128,7 +128,7 @@ func (e *Engine) repair(buckets []*Bucket) error {
 		if err != nil {
 			return err
 		}
-		b.health.firstSequence.Store(size.Last + 1)
+		b.health.firstSequenceSinceLoad.Store(size.Last + 1)
 		b.health.lastDataLossNanos.Store(time.Now().UnixNano()) // the server may have truncated a block
 		b.health.reset()
 		e.cfg.Logger.Info("bucket repaired and writable again", "bucket", b.id)

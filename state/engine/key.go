@@ -61,8 +61,8 @@ func subjectToKey(subject string) string {
 // subject returns a key's full subject in the bucket's stream.
 func (b *Bucket) subject(key string) string { return b.id + "." + keyToSubject(key) }
 
-// anySubject is the only filter for which the server does not count the matching messages.
-const anySubject = ">"
+// matchAllSubjects is the only filter for which the server does not count the matching messages.
+const matchAllSubjects = ">"
 
 // subjectFilter returns a filter that matches all keys with a prefix. It also matches the other keys under the prefix's
 // last "/". All subjects start with stream.
@@ -70,5 +70,5 @@ func subjectFilter(stream, prefix string) string {
 	if at := strings.LastIndexByte(prefix, '/'); at >= 0 {
 		return stream + keyToSubject(prefix[:at]) + ".>"
 	}
-	return anySubject
+	return matchAllSubjects
 }

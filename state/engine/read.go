@@ -76,16 +76,16 @@ func withPrefix(list []*Entry, prefix string) []*Entry {
 // server's index. Scan instead reads everything written since from, which is faster only near the end of the stream.
 func (b *Bucket) List(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
 	filter := subjectFilter(b.id+".", prefix)
-	if _, wide := b.unindexedFilters.Load(filter); !wide && filter != anySubject {
+	if _, wide := b.filtersTooWideForIndex.Load(filter); !wide && filter != matchAllSubjects {
 		if list, next, err = b.listFromIndex(filter, from, limit); !errors.Is(err, errTooManyKeys) {
 			return withPrefix(list, prefix), next, err
 		}
-		b.unindexedFilters.Store(filter, true)
+		b.filtersTooWideForIndex.Store(filter, true)
 	}
 	return b.Scan(prefix, from, limit)
 }
 
-var errTooManyKeys = errors.New("too many keys for the index")
+var errTooManyKeys = errors.New("too many keys to list from the NATS subject index")
 
 // listFromIndex returns the latest entries of the subjects that match a filter. It returns errTooManyKeys if the index
 // cannot list them.
@@ -180,11 +180,11 @@ func withoutHistory(b entryGetter, list []*Entry) []*Entry {
 	if b.Info().Limits.History == 0 {
 		return list
 	}
-	return onlyCurrent(b, list)
+	return filterCurrentEntries(b, list)
 }
 
-// onlyCurrent keeps only the entries that Get would return.
-func onlyCurrent(b entryGetter, list []*Entry) []*Entry {
+// filterCurrentEntries keeps only the entries that Get would return.
+func filterCurrentEntries(b entryGetter, list []*Entry) []*Entry {
 	return slices.DeleteFunc(list, func(e *Entry) bool {
 		last, err := b.Get(e.Key)
 		return err == nil && last.Seq != e.Seq

@@ -26,10 +26,10 @@ type RemoteConfig struct {
 // Remote is a client of an external NATS cluster. It connects on first use and reconnects as needed. Its methods are
 // safe for concurrent use.
 type Remote struct {
-	cfg      RemoteConfig
-	inFlight singleflight.Group // concurrent callers share one attempt to connect or to open a bucket
-	conn     atomic.Pointer[nats.Conn]
-	buckets  sync.Map // *RemoteBucket by ID
+	cfg             RemoteConfig
+	connectAttempts singleflight.Group // concurrent callers share one attempt to connect or to open a bucket
+	conn            atomic.Pointer[nats.Conn]
+	buckets         sync.Map // *RemoteBucket by ID
 }
 
 // NewRemote returns a client that is not connected yet.
@@ -45,7 +45,7 @@ func (r *Remote) connect() (*nats.Conn, error) {
 	if conn := r.conn.Load(); conn != nil && !conn.IsClosed() {
 		return conn, nil
 	}
-	_, err, _ := r.inFlight.Do("", func() (any, error) {
+	_, err, _ := r.connectAttempts.Do("", func() (any, error) {
 		if conn := r.conn.Load(); conn != nil && !conn.IsClosed() {
 			return nil, nil
 		}
@@ -83,7 +83,7 @@ func (r *Remote) openBucket(info Info, apply bool) (*RemoteBucket, error) {
 			return b, nil
 		}
 	}
-	b, err, _ := r.inFlight.Do(id, func() (any, error) {
+	b, err, _ := r.connectAttempts.Do(id, func() (any, error) {
 		b := &RemoteBucket{remote: r, id: id, info: info, manifestLimits: info.Limits, overrideLimits: apply}
 		err := b.createOrUpdate()
 		if err == nil {
@@ -100,11 +100,11 @@ type RemoteBucket struct {
 	remote         *Remote
 	id             string
 	info           Info
-	manifestLimits Limits // from the manifest
+	manifestLimits Limits // the limits that the function's manifest declares
 	overrideLimits bool   // whether manifestLimits overrides the settings of an existing bucket
 
-	foreignKeyCheck sync.Once
-	hasForeignKeys  atomic.Bool // see isForeignKey
+	unencodedKeyCheck sync.Once
+	hasUnencodedKeys  atomic.Bool // other NATS clients have written keys that are not in Perigee's encoding
 }
 
 var (
@@ -202,7 +202,7 @@ func (b *RemoteBucket) Size() (Size, error) {
 // Get is like Bucket.Get.
 func (b *RemoteBucket) Get(key string) (*Entry, error) {
 	e, err := b.get(server.JSApiMsgGetRequest{LastFor: b.subjectPrefix() + keyToSubject(key)})
-	if errors.Is(err, ErrNone) && isForeignKey(key) {
+	if errors.Is(err, ErrNone) && isUnencodedNATSKey(key) {
 		return b.get(server.JSApiMsgGetRequest{LastFor: b.subjectPrefix() + key})
 	}
 	return e, err
@@ -233,8 +233,8 @@ const maxRemotePageEntries = 100
 // List is like Bucket.List.
 func (b *RemoteBucket) List(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
 	list, next, err = readPage(b.nextEntry, b.filter(prefix), from, min(limit, maxRemotePageEntries))
-	if b.hasForeignKeys.Load() { // a foreign key may be hidden by its encoded form
-		return onlyCurrent(b, withPrefix(list, prefix)), next, err
+	if b.hasUnencodedKeys.Load() { // skip a key written by another NATS client if Perigee's encoding of that key exists too
+		return filterCurrentEntries(b, withPrefix(list, prefix)), next, err
 	}
 	return withoutHistory(b, withPrefix(list, prefix)), next, err
 }

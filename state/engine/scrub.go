@@ -14,9 +14,9 @@ import (
 
 // Scrubbing runs for a thousandth of the time, within these bounds on the interval between scrubs.
 const (
-	scrubPauseFactor = 1000
-	minScrubInterval = time.Minute
-	maxScrubInterval = 24 * time.Hour
+	scrubIdleToWorkRatio = 1000
+	minScrubInterval     = time.Minute
+	maxScrubInterval     = 24 * time.Hour
 )
 
 // maxTombstonesPerScrub limits the tombstones that one scrub of a bucket collects, because they are held in memory.
@@ -29,7 +29,7 @@ func (e *Engine) scrubLoop(ctx context.Context) {
 		for _, b := range e.Buckets() {
 			b.scrub(ctx, began)
 		}
-		wait = min(max(scrubPauseFactor*time.Since(began), minScrubInterval), maxScrubInterval)
+		wait = min(max(scrubIdleToWorkRatio*time.Since(began), minScrubInterval), maxScrubInterval)
 	}
 }
 
@@ -50,8 +50,8 @@ func (b *Bucket) scrub(ctx context.Context, now time.Time) {
 
 // tombstone is the entry of a removed key.
 type tombstone struct {
-	sequence   uint64
-	hidesValue bool // a block still contains an earlier value of the key
+	sequence          uint64
+	shadowsOlderValue bool // a block still contains an earlier value of the key
 }
 
 // verifyBlocks verifies all blocks and returns, by subject, the tombstones that no standby needs any more.
@@ -76,9 +76,9 @@ func (b *Bucket) verifyBlocks(ctx context.Context, now time.Time) (map[string]*t
 			if limits.Forget > 0 || r.sequence()&sequenceDeletedBits != 0 || len(r.message) == 0 {
 				continue
 			}
-			removal := r.message[0]&^flagQuiet == formatRemoved
+			removal := r.message[0]&^flagSkipChangeFeed == formatTombstone
 			if t := old[string(r.subject)]; t != nil {
-				t.hidesValue = t.hidesValue || !removal
+				t.shadowsOlderValue = t.shadowsOlderValue || !removal
 			} else if removal && now.Sub(r.time()) > limits.Remembers() && len(old) < maxTombstonesPerScrub {
 				old[string(r.subject)] = &tombstone{sequence: r.sequence()}
 			}
@@ -97,7 +97,7 @@ func (b *Bucket) deleteTombstones(ctx context.Context, old map[string]*tombstone
 	}
 	for subject, t := range old {
 		var err error
-		if !t.hidesValue {
+		if !t.shadowsOlderValue {
 			err = b.engine.call("STREAM.MSG.DELETE."+b.id, server.JSApiMsgDeleteRequest{Seq: t.sequence, NoErase: true}, new(server.JSApiMsgDeleteResponse))
 		} else if b.Info().Limits.History > 0 {
 			err = b.purge(subject, t.sequence)

@@ -92,7 +92,7 @@ func TestStateStaysInside(t *testing.T) {
 
 	refused := func(_ any, err error) {
 		t.Helper()
-		if err == nil || !strings.Contains(err.Error(), "may not have") && !strings.Contains(err.Error(), "ask through fra-1") {
+		if err == nil || !strings.Contains(err.Error(), "may not handle") && !strings.Contains(err.Error(), "send the request through fra-1") {
 			t.Errorf("for Washington: %v", err)
 		}
 	}
