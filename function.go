@@ -22,7 +22,7 @@ type Manifest struct {
 	Health    string            `toml:"health" json:"health,omitempty"`       // health check path for the canary phase; "" = none
 	Receipt   string            `toml:"receipt" json:"receipt,omitempty"`     // "full", "region" or "off"; "" = the node's setting
 	Steer     string            `toml:"steer" json:"steer,omitempty"`         // how clients may influence routing: "off", "prefer" (default) or "force"
-	Routes    []Route           `toml:"route" json:"routes,omitempty"`        // none = the root of <name>.<cluster domain>
+	Routes    []Route           `toml:"route" json:"routes,omitempty"`        // hosts and paths that the function serves; empty = the root of <name>.<cluster domain>
 	Limits    Limits            `toml:"limits" json:"limits"`
 	Placement Policy            `toml:"placement" json:"placement"`
 	Cache     Cache             `toml:"cache" json:"cache,omitzero"` // zero disables response caching
@@ -45,7 +45,7 @@ type Bucket struct {
 	TTL     Duration `toml:"ttl" json:"ttl,omitempty"`         // time from a write until the value expires; 0 = never
 	History int      `toml:"history" json:"history,omitempty"` // earlier values of a key that stay readable
 	Size    Bytes    `toml:"size" json:"size,omitempty"`       // disk space limit; 0 = unlimited
-	Store   string   `toml:"store" json:"store,omitempty"`     // StoreNATS; "" = on the nodes
+	Store   string   `toml:"store" json:"store,omitempty"`     // StoreNATS for an external NATS cluster; "" = stored on the Perigee nodes
 }
 
 // Values of Manifest.Replication.
@@ -106,7 +106,7 @@ const MaxPurges = 256
 // Purge is a request to invalidate cached responses.
 type Purge struct {
 	PurgeMatch
-	ID      Digest    `json:"id"` // the digest of its record
+	ID      Digest    `json:"id"` // digest of the signed record that requested the purge
 	Author  KeyID     `json:"author"`
 	Created time.Time `json:"created"`
 }
@@ -144,11 +144,11 @@ type Revision struct {
 type Function struct {
 	Name      string           `json:"name"`
 	Live      *Revision        `json:"live"`
-	Head      Digest           `json:"head"`                // pointer record that activated Live; parent of the next one
+	Head      Digest           `json:"head"`                // digest of the signed record that selected Live; the next deploy names it as its predecessor
 	Rollout   string           `json:"rollout,omitempty"`   // "all" = on all nodes simultaneously; "" = staged
 	Placement *Policy          `json:"placement,omitempty"` // placement override; nil = use Live's manifest
 	Conflicts []Conflict       `json:"conflicts,omitempty"` // concurrent deploys that lost, until someone deploys again
-	History   []RevisionID     `json:"history"`             // newest first, Live included
+	History   []RevisionID     `json:"history"`             // IDs of the function's revisions, newest first, including Live
 	Kept      []*Revision      `json:"kept,omitempty"`      // inactive revisions that replicas retain: previous ones, newest first, then conflicts
 	Contested []ContestedRoute `json:"contested,omitempty"` // routes that another function claimed first
 
@@ -174,7 +174,7 @@ func (fn *Function) Policy() *Policy {
 // Conflict is a deploy that lost to a concurrent deploy on the other side of a network partition.
 type Conflict struct {
 	Pointer  Digest     `json:"pointer"`
-	Revision RevisionID `json:"revision,omitempty"` // "" = a removal
+	Revision RevisionID `json:"revision,omitempty"` // the revision that the losing deploy selected; "" if it removed the function
 	Author   KeyID      `json:"author"`
 	Created  time.Time  `json:"created"`
 }

@@ -15,7 +15,7 @@ const (
 	RefusedNotAllowed  RefuseCode = "not-allowed" // a hard placement rule excludes the node
 	RefusedDeadline    RefuseCode = "deadline"    // too little time left to start
 	RefusedUnreachable RefuseCode = "unreachable" // no connection, or no reply from a worker that starts only after confirmation
-	RefusedSilent      RefuseCode = "silent"      // connected, but no "accepted" in time
+	RefusedSilent      RefuseCode = "silent"      // the worker is connected, but did not acknowledge the request in time
 )
 
 // HopError reports that a forwarded request (a hop) failed before the other node accepted it. After any other hop
@@ -24,7 +24,7 @@ type HopError struct {
 	Node NodeID
 	Code RefuseCode
 	Load *Load // load reported with the rejection; may be nil
-	Err  error // the cause, for unreachable; may be nil
+	Err  error // the underlying error if Code is RefusedUnreachable; may be nil
 
 	// Limit names the resource that an overloaded node exhausted, if it reported one.
 	Limit string

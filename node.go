@@ -49,7 +49,7 @@ type Row struct {
 	Addr        netip.AddrPort        `json:"addr"`        // advertised mesh address
 	HTTPS       string                `json:"https,omitempty"`
 	Version     string                `json:"version"`
-	Manifests   uint32                `json:"manifests,omitempty"` // highest supported manifest level; 0 = the first release
+	Manifests   uint32                `json:"manifests,omitempty"` // highest level of manifest features that the node supports; 0 = the first release
 	Draining    bool                  `json:"draining,omitempty"`
 	Full        bool                  `json:"full,omitempty"` // disk is full: serves its existing bundles but accepts no new ones
 	Revisions   map[RevisionID]Warmth `json:"revisions,omitempty"`
@@ -57,7 +57,7 @@ type Row struct {
 	Load        Load                  `json:"load"`
 	ClockOff    Offset                `json:"clock_off,omitempty"` // clock lag behind the peers' median, in 100 ms steps; negative = ahead
 	Memory      Bytes                 `json:"memory,omitempty"`    // memory available to guests; 0 = not reported
-	Near        map[string]uint32     `json:"near,omitempty"`      // RTT in microseconds to each host in a near policy
+	Near        map[string]uint32     `json:"near,omitempty"`      // RTT in microseconds to each host that a placement.near setting names
 	Traffic     map[string]Traffic    `json:"traffic,omitempty"`   // by function; omits idle ones and, if there are many, the least busy
 	Optional    map[string][]Optional `json:"optional,omitempty"`  // by function: demand-driven replicas chosen by this node, best first
 	Sealing     []byte                `json:"sealing,omitempty"`   // X25519 public key for encrypting data to this node
@@ -93,7 +93,7 @@ type Warmth uint8
 // Warmth levels, from least to most ready.
 const (
 	Absent Warmth = iota // the node does not have the bundle
-	Held                 // the bundle is on disk and admitted
+	Held                 // the bundle is on disk and has passed validation
 	Warm                 // compiled and loaded
 )
 
@@ -113,7 +113,7 @@ type Trial uint8
 
 // Canary states.
 const (
-	TrialNone   Trial = iota // passed, or unknown to the node
+	TrialNone   Trial = iota // the revision passed its canary checks, or the node does not know it
 	Untried                  // stored or being fetched, but not yet run
 	Trying                   // running under observation
 	TrialFailed              // crashed the node or failed its health check, so it is disabled on this node

@@ -14,7 +14,7 @@ import (
 // Bill lists the costs of one month.
 type Bill struct {
 	From     time.Time `json:"from"`
-	To       time.Time `json:"to"` // exclusive
+	To       time.Time `json:"to"` // end of the billing period, exclusive
 	Name     string    `json:"name"`
 	Currency string    `json:"currency"`
 	Lines    []Line    `json:"lines"`
@@ -30,7 +30,7 @@ type Line struct {
 	Of       string         `json:"of"`
 	Tier     string         `json:"tier"` // "free", "above …", or "" for the first price
 	Quantity Decimal        `json:"quantity"`
-	Price    Decimal        `json:"price"` // per unit
+	Price    Decimal        `json:"price"` // price of one unit
 	Cost     Decimal        `json:"cost"`
 }
 
@@ -39,7 +39,7 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 	from := time.Date(month.Year(), month.Month(), 1, 0, 0, 0, 0, time.UTC)
 	b := &Bill{From: from, To: from.AddDate(0, 1, 0), Name: t.Name, Currency: t.Currency, Lines: []Line{}, Unpriced: []string{}}
 	unpriced := map[string]bool{}
-	pools := map[pricePool]map[functionRegion]*big.Int{}
+	pools := map[sharedUsagePool]map[functionRegion]*big.Int{}
 	for i := range rows {
 		row := &rows[i]
 		for _, u := range billingUnits {
@@ -54,7 +54,7 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 				}
 				continue
 			}
-			at := pricePool{row.Account, p}
+			at := sharedUsagePool{row.Account, p}
 			if pools[at] == nil {
 				pools[at] = map[functionRegion]*big.Int{}
 			}
@@ -71,15 +71,15 @@ func Make(t *Tariff, month time.Time, rows []usage.Used) *Bill {
 	}
 	slices.SortFunc(b.Lines, func(a, b Line) int {
 		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Function, b.Function), cmp.Compare(a.Region, b.Region),
-			cmp.Compare(unitOrder(a.Of), unitOrder(b.Of)), b.Price.value().Cmp(a.Price.value()), cmp.Compare(a.Tier, b.Tier))
+			cmp.Compare(unitSortIndex(a.Of), unitSortIndex(b.Of)), b.Price.toRat().Cmp(a.Price.toRat()), cmp.Compare(a.Tier, b.Tier))
 	})
 	for i := range b.Lines {
-		b.Total = Decimal{new(big.Rat).Add(b.Total.value(), b.Lines[i].Cost.value())}
+		b.Total = Decimal{new(big.Rat).Add(b.Total.toRat(), b.Lines[i].Cost.toRat())}
 	}
 	return b
 }
 
-func unitOrder(of string) int {
+func unitSortIndex(of string) int {
 	return slices.IndexFunc(billingUnits, func(u billingUnit) bool { return u.name == of })
 }
 
@@ -102,8 +102,8 @@ func (t *Tariff) billableQuantity(u *billingUnit, c *usage.Counts) *big.Int {
 	return n
 }
 
-// pricePool identifies the usage that shares a free amount and price tiers.
-type pricePool struct {
+// sharedUsagePool identifies the usage that shares a free amount and price tiers.
+type sharedUsagePool struct {
 	account string
 	price   *Price
 }
@@ -115,7 +115,7 @@ type functionRegion struct {
 
 // billLines divides a pool's usage into tiers. Each consumer gets a proportional share of each tier, in whole counter
 // units.
-func (at pricePool) billLines(consumers map[functionRegion]*big.Int) []Line {
+func (at sharedUsagePool) billLines(consumers map[functionRegion]*big.Int) []Line {
 	sorted := slices.SortedFunc(maps.Keys(consumers), func(a, b functionRegion) int {
 		return cmp.Or(cmp.Compare(a.function, b.function), cmp.Compare(a.region, b.region))
 	})

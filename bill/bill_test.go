@@ -139,10 +139,10 @@ func TestNothingIsLost(t *testing.T) {
 		got := new(big.Rat)
 		b := Make(tariff, december, rows)
 		for _, l := range b.Lines {
-			if l.Quantity.value().Sign() < 0 {
+			if l.Quantity.toRat().Sign() < 0 {
 				t.Errorf("a line has %s", l.Quantity)
 			}
-			got.Add(got, l.Quantity.value())
+			got.Add(got, l.Quantity.toRat())
 		}
 		first, above := uint64(0), uint64(0)
 		if sum > 100 {
@@ -151,7 +151,7 @@ func TestNothingIsLost(t *testing.T) {
 		if sum > 1000 {
 			above = sum - 1000
 		}
-		if cost := big.NewRat(int64(2*first+above), 10000); got.Cmp(new(big.Rat).SetUint64(sum)) != 0 || b.Total.value().Cmp(cost) != 0 {
+		if cost := big.NewRat(int64(2*first+above), 10000); got.Cmp(new(big.Rat).SetUint64(sum)) != 0 || b.Total.toRat().Cmp(cost) != 0 {
 			t.Errorf("%d requests: %s in lines, %s, want %s", sum, got, b.Total, Decimal{cost})
 		}
 	}

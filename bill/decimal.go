@@ -9,7 +9,7 @@ import (
 // value is 0.
 type Decimal struct{ rat *big.Rat }
 
-func (d Decimal) value() *big.Rat {
+func (d Decimal) toRat() *big.Rat {
 	if d.rat == nil {
 		return new(big.Rat)
 	}
@@ -22,15 +22,15 @@ const repeatingDecimalPlaces = 20
 
 // String formats d exactly, unless it is a repeating decimal.
 func (d Decimal) String() string {
-	n, exact := d.value().FloatPrec()
+	n, exact := d.toRat().FloatPrec()
 	if !exact {
 		n = repeatingDecimalPlaces
 	}
-	return d.value().FloatString(n)
+	return d.toRat().FloatString(n)
 }
 
 // Round formats d with n decimal places, rounding halves away from zero.
-func (d Decimal) Round(n int) string { return d.value().FloatString(n) }
+func (d Decimal) Round(n int) string { return d.toRat().FloatString(n) }
 
 // MarshalJSON returns d as a number.
 func (d Decimal) MarshalJSON() ([]byte, error) { return []byte(d.String()), nil }

@@ -38,7 +38,7 @@ func (t *Tariff) resolveRegions(catalogue *perigee.Regions, complete bool) error
 					continue
 				}
 				if other, taken := byGroup[at]; taken && other != i {
-					bad.Add(key, "%s has two prices in %s, because group %s overlaps a group of price[%d]: list the regions of one of them", p.Of, info.Code, name, other)
+					bad.Add(key, "%s has two prices in %s, because group %s overlaps a group of price[%d]: replace one of the groups with a list of regions", p.Of, info.Code, name, other)
 					break
 				} else if !taken {
 					byGroup[at], regions = i, append(regions, info.Code)

@@ -19,7 +19,7 @@ import (
 type Tariff struct {
 	Name     string  `toml:"name"`     // name of the provider
 	Source   string  `toml:"source"`   // origin of the prices; informational
-	Currency string  `toml:"currency"` // ISO 4217
+	Currency string  `toml:"currency"` // ISO 4217 currency code, such as "EUR"
 	Least    Least   `toml:"least"`
 	Prices   []Price `toml:"price"`
 }
@@ -49,7 +49,7 @@ type Step struct {
 // billingUnit is a billable resource.
 type billingUnit struct {
 	name          string
-	countsPerUnit int64 // in raw counter units
+	countsPerUnit int64 // number of raw counter increments in one billed unit
 	counter       func(*usage.Counts) uint64
 }
 
@@ -114,7 +114,7 @@ func (t *Tariff) check() error {
 		bad.Add("currency", "%q is not a valid currency: use a three-letter ISO 4217 code, like \"EUR\"", t.Currency)
 	}
 	if t.Name == "" {
-		bad.Add("name", "the name is empty: enter the provider, or omit the key")
+		bad.Add("name", "the name is empty: enter the provider's name, or omit the key")
 	}
 	if len(t.Prices) == 0 {
 		bad.Add("price", "there is no price: add a [[price]] table with the keys \"of\" and \"price\"")
@@ -139,7 +139,7 @@ func (t *Tariff) check() error {
 		for j, s := range p.Steps {
 			key := fmt.Sprintf("%sstep[%d].", key, j)
 			if s.Above <= last {
-				bad.Add(key+"above", "%d is not above %d: thresholds must increase and exceed the free amount", s.Above, last)
+				bad.Add(key+"above", "threshold %d is not above %d: thresholds must increase and exceed the free amount", s.Above, last)
 			}
 			last = s.Above
 			if !decimalPattern.MatchString(s.Price) {
@@ -190,8 +190,8 @@ func (t *Tariff) priceOf(of string, region perigee.Region) *Price {
 // priceTier is a range of monthly usage that has one price.
 type priceTier struct {
 	name      string
-	threshold *big.Int // in raw counter units
-	price     *big.Rat // per unit
+	threshold *big.Int // usage at which the tier starts, in raw counter increments
+	price     *big.Rat // price of one billed unit
 }
 
 func (p *Price) tiers() []priceTier {

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// WriteCSV writes one row for each line.
+// WriteCSV writes the bill as CSV, with one row per line item.
 func (b *Bill) WriteCSV(w io.Writer) error {
 	out := csv.NewWriter(w)
-	_ = out.Write([]string{"month", "account", "function", "region", "of", "tier", "quantity", "price", "cost", "currency"}) // Flush keeps the error
+	_ = out.Write([]string{"month", "account", "function", "region", "of", "tier", "quantity", "price", "cost", "currency"}) // a write error is reported after Flush
 	for i := range b.Lines {
 		l := &b.Lines[i]
 		_ = out.Write(escapeFormulas([]string{b.From.Format("2006-01"), l.Account, l.Function, string(l.Region), l.Of, l.Tier,
@@ -111,7 +111,7 @@ func (b *Bill) WriteFOCUS(w io.Writer) error {
 		if i < 0 {
 			cells = names
 		}
-		_ = out.Write(escapeFormulas(cells)) // Flush keeps the error
+		_ = out.Write(escapeFormulas(cells)) // a write error is reported after Flush
 	}
 	out.Flush()
 	return out.Error()

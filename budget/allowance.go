@@ -12,7 +12,7 @@ import (
 var ErrSpent = errors.New("the budget of this month is spent")
 
 const (
-	grantTimeout           = 3 * time.Second // how long a request waits for an allowance from the coordinator
+	allowanceWaitTimeout   = 3 * time.Second // how long a request waits for an allowance from the coordinator
 	idleBudgetFraction     = 0.01            // fraction of the budget that idle nodes hold in total
 	initialReserveFraction = 0.001           // fraction of the budget that a request reserves while no cost is known
 	costEstimateDecay      = 0.9             // weight of the previous cost estimate when a cheaper request ends
@@ -26,51 +26,51 @@ const (
 type Purse struct {
 	requestAllowance func() // schedules a Question to the coordinator; must not block
 
-	mu         sync.Mutex // guards the fields below
-	reportOnly bool       // count costs, but never delay or reject a request
-	limit      float64
-	nodeCount  int // number of nodes that share the budget
-	entry      Entry
+	mu           sync.Mutex // guards the fields below
+	reportOnly   bool       // count costs, but never delay or reject a request
+	monthlyLimit float64
+	nodeCount    int // number of nodes that share the budget
+	entry        Entry
 
-	minCost             float64 // fixed price of every request
+	minRequestCost      float64 // fixed price of every request
 	costEstimate        float64 // expected cost of a request; 0 until one has cost something
-	inFlight            int     // requests that hold a reservation
+	requestsInFlight    int     // number of running requests that have reserved part of the balance
 	ignoredReservations int     // reservations that are ignored so that long requests cannot block all others
-	waiting             int     // requests blocked in Take
+	waitingRequests     int     // requests blocked in Take
 	changed             chan struct{}
 
-	lastRequestAmount float64   // increase requested in the last Question
-	lastRequestAt     time.Time // when that increase was requested
-	denied            bool      // the coordinator granted nothing for the last Question
-	exhausted         bool      // the coordinator granted nothing although this purse was empty
+	lastIncreaseRequested float64   // increase requested in the last Question
+	increaseRequestedAt   time.Time // when that increase was requested
+	lastIncreaseDenied    bool      // the coordinator granted no allowance in reply to the last request
+	budgetExhausted       bool      // the coordinator granted nothing although this purse was empty
 
-	// Activity since the last call of Look.
-	rejected  bool
-	admitted  bool
-	lastSpent float64
+	// These fields record activity since the last periodic check (Purse.Look).
+	rejectedSinceCheck bool
+	admittedSinceCheck bool
+	spentAtLastCheck   float64
 }
 
 // NewPurse returns the purse of a node that has already spent the given amount this month. The purse calls ask when it
 // runs low. A soft purse admits every request and only reports costs to the coordinator.
 func NewPurse(spent float64, soft bool, ask func()) *Purse {
-	return &Purse{requestAllowance: ask, reportOnly: soft, entry: Entry{Spent: spent, Allowed: spent}, lastSpent: spent, changed: make(chan struct{})}
+	return &Purse{requestAllowance: ask, reportOnly: soft, entry: Entry{Spent: spent, Allowed: spent}, spentAtLastCheck: spent, changed: make(chan struct{})}
 }
 
 // Set sets the cluster-wide limit and the number of nodes that share it.
 func (p *Purse) Set(limit float64, nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.limit, p.nodeCount = limit, max(1, nodes)
+	p.monthlyLimit, p.nodeCount = limit, max(1, nodes)
 }
 
 // SetMinCost sets the fixed price that every request costs, whatever resources it uses.
 func (p *Purse) SetMinCost(cost float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.minCost = cost
+	p.minRequestCost = cost
 }
 
-// Soften makes the purse admit every request from now on.
+// Soften switches the purse to report-only mode: it still counts costs, but admits every request.
 func (p *Purse) Soften() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -85,21 +85,21 @@ func (p *Purse) Take(ctx context.Context, waits func()) (reserved float64, err e
 	timedOut := false
 	for waited := 0; ; waited = 1 {
 		p.mu.Lock()
-		p.waiting -= waited
+		p.waitingRequests -= waited
 		blocked := false
 		switch {
 		case err != nil:
 		case p.canAdmit():
-			p.inFlight++
-			reserved, p.admitted = p.expectedCost(), true
+			p.requestsInFlight++
+			reserved, p.admittedSinceCheck = p.expectedCost(), true
 		case p.reportOnly:
-		case p.isEmpty() && (p.exhausted || timedOut):
-			err, p.rejected = ErrSpent, true
+		case p.isEmpty() && (p.budgetExhausted || timedOut):
+			err, p.rejectedSinceCheck = ErrSpent, true
 		default:
-			p.waiting++
+			p.waitingRequests++
 			blocked = true
 		}
-		ask, empty, changed := p.isLow() && !p.denied || p.isEmpty() && !p.exhausted, p.isEmpty(), p.changed
+		ask, empty, changed := p.needsLargerAllowance() && !p.lastIncreaseDenied || p.isEmpty() && !p.budgetExhausted, p.isEmpty(), p.changed
 		p.mu.Unlock()
 		if ask {
 			p.requestAllowance()
@@ -111,14 +111,14 @@ func (p *Purse) Take(ctx context.Context, waits func()) (reserved float64, err e
 			if waits != nil {
 				waits()
 			}
-			timeout = time.NewTicker(grantTimeout)
+			timeout = time.NewTicker(allowanceWaitTimeout)
 			defer timeout.Stop()
 		}
 		timedOut = false
 		select {
 		case <-changed:
 			if !empty {
-				timeout.Reset(grantTimeout) // waiting for other requests does not count
+				timeout.Reset(allowanceWaitTimeout) // time spent waiting for other requests to finish does not count toward the timeout
 			}
 		case <-timeout.C:
 			timedOut = empty
@@ -128,7 +128,7 @@ func (p *Purse) Take(ctx context.Context, waits func()) (reserved float64, err e
 	}
 }
 
-// Spend records a cost.
+// Spend adds a cost to this node's spending for the month.
 func (p *Purse) Spend(cost float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -140,10 +140,10 @@ func (p *Purse) Give(reserved, cost float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if reserved > 0 {
-		p.inFlight--
+		p.requestsInFlight--
 	}
 	p.costEstimate = max(cost, costEstimateDecay*p.costEstimate+(1-costEstimateDecay)*cost)
-	if p.waiting > 0 && (p.canAdmit() || p.isEmpty()) {
+	if p.waitingRequests > 0 && (p.canAdmit() || p.isEmpty()) {
 		p.wakeWaiters()
 	}
 }
@@ -153,19 +153,19 @@ func (p *Purse) Give(reserved, cost float64) {
 func (p *Purse) Question(now time.Time) Question {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.entry.Seq = max(p.entry.Seq+1, now.UnixNano()) // higher than in an earlier process
+	p.entry.Seq = max(p.entry.Seq+1, now.UnixNano()) // using the clock keeps sequence numbers increasing across restarts
 	if p.isEmpty() {
-		p.entry.Allowed = p.entry.Spent // return a remainder that pays for no request
+		p.entry.Allowed = p.entry.Spent // give back a remaining allowance that is too small for one request
 	}
-	q := Question{Entry: p.entry, Least: p.minBalance() + p.epsilon()}
-	if !p.isLow() {
+	q := Question{Entry: p.entry, Least: p.minBalance() + p.roundingMargin()}
+	if !p.needsLargerAllowance() {
 		return q
 	}
-	if p.lastRequestAmount *= 2; now.Sub(p.lastRequestAt) > time.Second || p.lastRequestAmount < p.idleBalance() {
-		p.lastRequestAmount = p.idleBalance()
+	if p.lastIncreaseRequested *= 2; now.Sub(p.increaseRequestedAt) > time.Second || p.lastIncreaseRequested < p.idleBalance() {
+		p.lastIncreaseRequested = p.idleBalance()
 	}
-	p.lastRequestAmount = min(max(p.lastRequestAmount, float64(p.waiting)*p.expectedCost()), max(p.limit, p.idleBalance()))
-	p.lastRequestAt, q.Want = now, p.lastRequestAmount
+	p.lastIncreaseRequested = min(max(p.lastIncreaseRequested, float64(p.waitingRequests)*p.expectedCost()), max(p.monthlyLimit, p.idleBalance()))
+	p.increaseRequestedAt, q.Want = now, p.lastIncreaseRequested
 	return q
 }
 
@@ -176,8 +176,8 @@ func (p *Purse) Answer(q *Question, e Entry) {
 	switch {
 	case e.Seq == p.entry.Seq && e.Seq == q.Seq:
 		p.entry.Allowed = e.Allowed
-		p.denied = q.Want > 0 && e.Allowed <= q.committed()
-		p.exhausted = p.denied && q.Allowed <= q.Spent
+		p.lastIncreaseDenied = q.Want > 0 && e.Allowed <= q.spentOrGranted()
+		p.budgetExhausted = p.lastIncreaseDenied && q.Allowed <= q.Spent
 	case e.Seq > p.entry.Seq: // the clock was set back; make sure that the coordinator accepts the next Question
 		p.entry.Seq = e.Seq
 	}
@@ -199,13 +199,13 @@ func (p *Purse) Allow(upTo float64) {
 func (p *Purse) Release(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.isEmpty() && p.waiting > 0 {
+	if p.isEmpty() && p.waitingRequests > 0 {
 		return // a new sequence number would cancel the grant that these requests are waiting for
 	}
 	// Reservations are estimates, so give up enough for one request even if the whole balance is reserved.
-	balance, requests := max(0, p.balance()), float64(p.inFlight)
+	balance, requests := max(0, p.balance()), float64(p.requestsInFlight)
 	keep := min(requests*p.expectedCost(), max(balance-p.expectedCost(), balance/2))
-	p.entry.Allowed = p.entry.Spent + min(balance, max(keep, requests*p.minCost))
+	p.entry.Allowed = p.entry.Spent + min(balance, max(keep, requests*p.minRequestCost))
 	p.entry.Seq = max(p.entry.Seq+1, now.UnixNano())
 }
 
@@ -214,20 +214,20 @@ func (p *Purse) Release(now time.Time) {
 func (p *Purse) Look() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	idle := p.entry.Spent == p.lastSpent && p.inFlight == 0
-	retry := p.rejected || p.waiting > 0
-	overspent := p.entry.Spent > max(p.entry.Allowed, p.lastSpent) // the coordinator does not know about this cost yet
-	if p.waiting == 0 {
+	idle := p.entry.Spent == p.spentAtLastCheck && p.requestsInFlight == 0
+	retry := p.rejectedSinceCheck || p.waitingRequests > 0
+	overspent := p.entry.Spent > max(p.entry.Allowed, p.spentAtLastCheck) // the coordinator does not know about this cost yet
+	if p.waitingRequests == 0 {
 		p.ignoredReservations = 0
-	} else if !p.admitted && !p.isEmpty() {
+	} else if !p.admittedSinceCheck && !p.isEmpty() {
 		// Long requests have reserved the whole balance. Admit one more: if it is cheap, the estimate falls.
-		p.ignoredReservations = max(0, p.inFlight-int(min(float64(p.inFlight), (p.balance()-p.minBalance())/p.expectedCost())))
+		p.ignoredReservations = max(0, p.requestsInFlight-int(min(float64(p.requestsInFlight), (p.balance()-p.minBalance())/p.expectedCost())))
 		p.wakeWaiters()
 	}
-	if !retry { // the limit may rise, so the next request asks again
-		p.denied, p.exhausted = false, false
+	if !retry { // the budget may be raised, so the next request asks the coordinator again
+		p.lastIncreaseDenied, p.budgetExhausted = false, false
 	}
-	p.lastSpent, p.rejected, p.admitted = p.entry.Spent, false, false
+	p.spentAtLastCheck, p.rejectedSinceCheck, p.admittedSinceCheck = p.entry.Spent, false, false
 	if keep := p.entry.Spent + p.idleBalance(); idle && p.entry.Allowed > keep {
 		p.entry.Allowed = keep
 		return true
@@ -251,12 +251,14 @@ func (p *Purse) wakeWaiters() {
 }
 
 func (p *Purse) canAdmit() bool {
-	reserved := max(float64(p.inFlight-p.ignoredReservations)*p.expectedCost(), float64(p.inFlight)*p.minCost)
+	reserved := max(float64(p.requestsInFlight-p.ignoredReservations)*p.expectedCost(), float64(p.requestsInFlight)*p.minRequestCost)
 	return p.balance()-reserved >= p.minBalance()
 }
 
-// isLow reports whether to request a larger allowance. It becomes true before requests have to wait.
-func (p *Purse) isLow() bool { return p.balance() < (float64(p.inFlight)+1.5)*p.expectedCost() }
+// needsLargerAllowance reports whether to request a larger allowance. It becomes true before requests have to wait.
+func (p *Purse) needsLargerAllowance() bool {
+	return p.balance() < (float64(p.requestsInFlight)+1.5)*p.expectedCost()
+}
 
 func (p *Purse) isEmpty() bool { return p.balance() < p.minBalance() }
 
@@ -264,18 +266,22 @@ func (p *Purse) isEmpty() bool { return p.balance() < p.minBalance() }
 func (p *Purse) balance() float64 { return p.entry.Allowed - p.entry.Spent }
 
 // minBalance is the smallest balance that admits a request.
-func (p *Purse) minBalance() float64 { return max(p.minCost-2*p.epsilon(), p.epsilon()) }
+func (p *Purse) minBalance() float64 {
+	return max(p.minRequestCost-2*p.roundingMargin(), p.roundingMargin())
+}
 
 // idleBalance is the balance that a node keeps while it has little traffic.
 func (p *Purse) idleBalance() float64 {
-	return max(p.limit*idleBudgetFraction/float64(max(1, p.nodeCount)), 2*p.expectedCost())
+	return max(p.monthlyLimit*idleBudgetFraction/float64(max(1, p.nodeCount)), 2*p.expectedCost())
 }
 
 func (p *Purse) expectedCost() float64 {
 	if p.costEstimate == 0 {
-		return max(p.limit*initialReserveFraction, p.minCost, p.epsilon())
+		return max(p.monthlyLimit*initialReserveFraction, p.minRequestCost, p.roundingMargin())
 	}
-	return max(p.costEstimate, p.minCost, p.epsilon())
+	return max(p.costEstimate, p.minRequestCost, p.roundingMargin())
 }
 
-func (p *Purse) epsilon() float64 { return max(p.limit*roundingTolerance, math.SmallestNonzeroFloat64) }
+func (p *Purse) roundingMargin() float64 {
+	return max(p.monthlyLimit*roundingTolerance, math.SmallestNonzeroFloat64)
+}

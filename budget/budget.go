@@ -21,13 +21,13 @@ type Entry struct {
 	Allowed float64 `json:"allowed"` // total for the month, including Spent
 }
 
-// committed returns the amount that is unavailable to other nodes.
-func (e Entry) committed() float64 { return max(e.Spent, e.Allowed) }
+// spentOrGranted returns the amount that is unavailable to other nodes.
+func (e Entry) spentOrGranted() float64 { return max(e.Spent, e.Allowed) }
 
 // Book is the ledger of a budget for one month, by node.
 type Book map[perigee.NodeID]Entry
 
-// Merge copies the entries of o that are newer.
+// Merge copies each node's entry from o if it has a higher sequence number than the entry in this ledger.
 func (b Book) Merge(o Book) {
 	for id, e := range o {
 		if has, ok := b[id]; !ok || e.Seq > has.Seq {
@@ -39,19 +39,19 @@ func (b Book) Merge(o Book) {
 // Taken returns the total that has been spent or granted.
 func (b Book) Taken() (sum float64) {
 	for _, e := range b {
-		sum += e.committed()
+		sum += e.spentOrGranted()
 	}
 	return sum
 }
 
-// Clone returns a copy.
+// Clone returns a copy of the ledger.
 func (b Book) Clone() Book { return maps.Clone(b) }
 
 // Question is a message that reports a node's spending to the budget coordinator and may request a larger allowance.
 type Question struct {
 	Entry
 	Want  float64 `json:"want"`  // requested increase of Allowed
-	Least float64 `json:"least"` // smallest useful increase
+	Least float64 `json:"least"` // smallest increase of the allowance that would let the node admit a request
 }
 
 // Grant raises a node's allowance within limit and returns its entry. To leave some for other nodes, it grants at
@@ -71,7 +71,7 @@ func (b Book) Grant(node perigee.NodeID, q *Question, limit float64) Entry {
 	}
 	if give >= q.Least && give > 0 {
 		e := q.Entry
-		e.Allowed = e.committed() + give
+		e.Allowed = e.spentOrGranted() + give
 		b[node] = e
 	}
 	return b[node]

@@ -39,7 +39,7 @@ type Node struct {
 	RedirectHTTP bool   `toml:"redirect_http"` // requests without TLS are sent to https
 	DefaultHost  string `toml:"default_host"`  // host whose certificate is used without SNI; "" = the first by name
 
-	ACMEEmail      string   `toml:"acme_email"`         // "" = no public CA
+	ACMEEmail      string   `toml:"acme_email"`         // contact address of the ACME account; "" = do not use a public CA
 	ACMEDirectory  string   `toml:"acme_directory"`     // URL of the CA
 	ACMERoots      string   `toml:"acme_roots"`         // PEM file of roots for the ACME server; "" = the system's
 	ACMEEAB        string   `toml:"acme_eab"`           // "ID:KEY" for external account binding; "" = none
@@ -52,12 +52,12 @@ type Node struct {
 	AdminSocket string `toml:"admin_socket"` // path; "" = <data_dir>/admin.sock, relative = beside the settings file
 	AdminHTTP   string `toml:"admin_http"`   // TCP address of /livez, /readyz and /metrics; "" = off
 
-	Receipt string `toml:"receipt"` // default receipt level: "full", "region" or "off"
+	Receipt string `toml:"receipt"` // default level of detail of the Perigee-Receipt header: "full", "region" or "off"
 	Steer   string `toml:"steer"`   // maximum client steering: "off", "prefer" or "force"
 
 	GeoDatabases []string `toml:"geo_databases"` // paths; relative = beside the settings file
 	DNS          string   `toml:"dns"`           // UDP and TCP address; "" = off
-	DNSZones     []string `toml:"dns_zones"`     // none = the cluster's domain
+	DNSZones     []string `toml:"dns_zones"`     // zones that the name server answers for; empty = the cluster's domain
 	DNSServers   []string `toml:"dns_servers"`   // names in the zones' NS records; required with DNS
 
 	NearerGateway  string   `toml:"nearer_gateway"`  // "off", "hint" or "redirect"
@@ -67,17 +67,17 @@ type Node struct {
 	OutboundDeny  []string `toml:"outbound_deny"`  // addresses that functions may not reach; overrides outbound_allow
 
 	NATSServers     []string `toml:"nats_servers"`     // URLs, for buckets with store = "nats"
-	NATSCredentials string   `toml:"nats_credentials"` // file; "" = none
-	NATSCA          string   `toml:"nats_ca"`          // file; "" = the system's authorities
+	NATSCredentials string   `toml:"nats_credentials"` // path of the NATS credentials file; "" = none
+	NATSCA          string   `toml:"nats_ca"`          // path of the CA certificates that verify the NATS servers; "" = the system's
 
 	Memory       perigee.Bytes    `toml:"memory"`        // total for all guests; 0 = half of the machine
 	DiskReserve  perigee.Bytes    `toml:"disk_reserve"`  // free bytes below which the disk counts as full
-	MaxResponse  perigee.Bytes    `toml:"max_response"`  // body of one response
+	MaxResponse  perigee.Bytes    `toml:"max_response"`  // maximum size of one response body
 	DrainTimeout perigee.Duration `toml:"drain_timeout"` // time for in-flight requests at shutdown
 	TrialTime    perigee.Duration `toml:"trial_time"`    // canary period of each rollout stage
 
-	MaxConnections      int           `toml:"max_connections"`        // open connections of clients
-	MaxConnectionsPerIP int           `toml:"max_connections_per_ip"` // open connections per client
+	MaxConnections      int           `toml:"max_connections"`        // maximum number of open client connections
+	MaxConnectionsPerIP int           `toml:"max_connections_per_ip"` // maximum number of open connections per client address
 	MinBodyRate         perigee.Bytes `toml:"min_body_rate"`          // minimum upload rate per second; 0 = no minimum
 
 	TraceEndpoint string `toml:"trace_endpoint"` // URL of a collector of OpenTelemetry traces; "" = none
@@ -196,16 +196,16 @@ func (n Node) Check() error {
 		ps.Add("memory", `%s is too small to run a function: use at least %s, or "0B" for half of the machine's memory`, n.Memory, minMemory)
 	}
 	if n.MaxResponse <= 0 {
-		ps.Add("max_response", "%s would reject every response: use a size like %q", n.MaxResponse, Default().MaxResponse)
+		ps.Add("max_response", "a limit of %s would reject every response: use a size like %q", n.MaxResponse, Default().MaxResponse)
 	}
 	n.checkACME(&ps)
 	checkPrefixes(&ps, "proxy_protocol", n.ProxyProtocol)
 	checkPrefixes(&ps, "trusted_proxies", n.TrustedProxies)
 	if n.MaxConnections < 1 {
-		ps.Add("max_connections", "%d connections would block all clients: use a number like %d", n.MaxConnections, Default().MaxConnections)
+		ps.Add("max_connections", "a limit of %d connections would block all clients: use a number like %d", n.MaxConnections, Default().MaxConnections)
 	}
 	if n.MaxConnectionsPerIP < 1 {
-		ps.Add("max_connections_per_ip", "%d connections would block all clients: use a number like %d", n.MaxConnectionsPerIP, Default().MaxConnectionsPerIP)
+		ps.Add("max_connections_per_ip", "a limit of %d connections would block all clients: use a number like %d", n.MaxConnectionsPerIP, Default().MaxConnectionsPerIP)
 	}
 	if u, err := url.Parse(n.TraceEndpoint); n.TraceEndpoint != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
 		ps.Add("trace_endpoint", `%.80q is not a valid collector URL: use one like "http://127.0.0.1:4318/v1/traces"`, n.TraceEndpoint)
@@ -220,13 +220,13 @@ func (n Node) Check() error {
 		ps.Add("min_body_rate", `%s is negative: use "0B" to disable the check`, n.MinBodyRate)
 	}
 	if n.DrainTimeout <= 0 {
-		ps.Add("drain_timeout", `%s would abort all in-flight requests: use a duration like "30s"`, n.DrainTimeout)
+		ps.Add("drain_timeout", `a timeout of %s would abort all in-flight requests: use a duration like "30s"`, n.DrainTimeout)
 	}
 	if n.TrialTime <= 0 {
-		ps.Add("trial_time", `%s would skip the canary period: use a duration like "2s"`, n.TrialTime)
+		ps.Add("trial_time", `a duration of %s would skip the canary period: use a duration like "2s"`, n.TrialTime)
 	}
 	if n.DiskReserve < minDiskReserve {
-		ps.Add("disk_reserve", "%s leaves no room for cluster metadata: use at least %s", n.DiskReserve, minDiskReserve)
+		ps.Add("disk_reserve", "a disk reserve of %s leaves no room for cluster metadata: use at least %s", n.DiskReserve, minDiskReserve)
 	}
 	checkOneOf(&ps, "log_level", n.LogLevel, "debug", "info", "warn", "error")
 	checkOneOf(&ps, "log_format", n.LogFormat, "text", "json")
@@ -264,7 +264,7 @@ func (n Node) checkNearerGateway(ps *strict.Problems) {
 		}
 	}
 	if n.NearerGateway == "redirect" && len(n.GatewayDomains) == 0 {
-		ps.Add("gateway_domains", `redirects need a domain for each gateway, such as ["syd-1=syd.example.com"]`)
+		ps.Add("gateway_domains", `redirecting clients to a nearer gateway requires a domain for each gateway, such as ["syd-1=syd.example.com"]`)
 	}
 }
 
@@ -343,7 +343,7 @@ func (n *Node) checkACME(ps *strict.Problems) {
 		}
 	}
 	if strings.Count(n.ACMEDNSKey, ":") != 2 {
-		ps.Add("acme_dns_key", `write "NAME:ALGORITHM:SECRET", for example "perigee.:hmac-sha256:c2VjcmV0"`)
+		ps.Add("acme_dns_key", `invalid TSIG key: write "NAME:ALGORITHM:SECRET", for example "perigee.:hmac-sha256:c2VjcmV0"`)
 	}
 }
 

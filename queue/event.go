@@ -35,7 +35,8 @@ func (m *Message) Event(function, line string) http.Header {
 	for name, values := range m.Header {
 		h[name] = values
 	}
-	// A sender that used binary mode gets its own spelling of the ID back, because not all SDKs decode headers.
+	// If the sender used CloudEvents binary mode, the ID is delivered exactly as it was sent, because not all SDKs
+	// decode percent-encoded headers.
 	h["Ce-Specversion"], h["Ce-Id"] = []string{"1.0"}, []string{cmp.Or(m.Header.Get("Ce-Id"), encodeAttribute(m.ID))}
 	h["Ce-Try"] = []string{strconv.Itoa(m.Tries + 1)}
 	return h

@@ -83,11 +83,11 @@ func Dead(line string) string { return line + ".dead" }
 func Live(line string) (string, bool) { return strings.CutSuffix(line, ".dead") }
 
 const (
-	initialBackoff  = time.Second
-	backoffFactor   = 4
-	maxBackoff      = time.Hour
-	maxBusyBackoff  = 5 * time.Minute    // backoff after 429 or 503; not shorter, because each retry rewrites the message
-	busyGracePeriod = 7 * 24 * time.Hour // message age until which 429 and 503 do not count as attempts
+	initialBackoff            = time.Second
+	backoffFactor             = 4
+	maxBackoff                = time.Hour
+	maxBackoffAfter429Or503   = 5 * time.Minute    // backoff after 429 or 503; not shorter, because each retry rewrites the message
+	maxAgeForUncountedRetries = 7 * 24 * time.Hour // message age until which 429 and 503 do not count as attempts
 )
 
 // MaxDelay is the longest delay that can be requested for a delivery or a retry.
@@ -123,8 +123,8 @@ func (m *Message) After(status int, after time.Duration, retry int, now time.Tim
 		return Done
 	}
 	pause, age := Pause(m.Tries+1), now.Sub(m.Sent)
-	if busy := status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable; busy && age < busyGracePeriod {
-		pause = max(min(max(pause, age/2), maxBusyBackoff), min(after, MaxDelay))
+	if busy := status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable; busy && age < maxAgeForUncountedRetries {
+		pause = max(min(max(pause, age/2), maxBackoffAfter429Or503), min(after, MaxDelay))
 	} else if m.Tries++; m.Tries > retry {
 		return Died
 	} else if after > 0 {

@@ -33,11 +33,11 @@ func TestAfter(t *testing.T) {
 		t.Errorf("Retry-After is not heeded: %v", m.Due)
 	}
 	for at := now; at.Before(now.Add(time.Hour)); at = m.Due {
-		if m.After(http.StatusServiceUnavailable, time.Second, 10, at); m.Due.Sub(at) < min(at.Sub(now)/2, maxBusyBackoff) {
+		if m.After(http.StatusServiceUnavailable, time.Second, 10, at); m.Due.Sub(at) < min(at.Sub(now)/2, maxBackoffAfter429Or503) {
 			t.Fatalf("tried after %v, and again %v later", at.Sub(now), m.Due.Sub(at))
 		}
 	}
-	if fate := m.After(http.StatusServiceUnavailable, 0, 4, now.Add(busyGracePeriod+1)); fate != Died {
+	if fate := m.After(http.StatusServiceUnavailable, 0, 4, now.Add(maxAgeForUncountedRetries+1)); fate != Died {
 		t.Errorf("nobody has been there for a week: %v", fate)
 	}
 	if fate := (&Message{Sent: now}).After(http.StatusInternalServerError, 0, perigee.NoRetry, now); fate != Died {

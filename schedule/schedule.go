@@ -125,7 +125,7 @@ func (e *KeyError) Unwrap() error { return e.Err }
 // 12 years.
 func (s *Schedule) Next(t time.Time) time.Time {
 	if s.matchesEveryHour {
-		return s.nextHourly(t.In(s.zone))
+		return s.nextByElapsedTime(t.In(s.zone))
 	}
 	for wall := wallClock(t.In(s.zone)); ; {
 		if wall = s.spec.Next(wall); wall.IsZero() {
@@ -143,8 +143,8 @@ func wallClock(t time.Time) time.Time {
 	return t.Add(time.Duration(offset) * time.Second).UTC()
 }
 
-// nextHourly searches each period between two zone transitions separately.
-func (s *Schedule) nextHourly(t time.Time) time.Time {
+// nextByElapsedTime searches each period between two zone transitions separately.
+func (s *Schedule) nextByElapsedTime(t time.Time) time.Time {
 	for from := wallClock(t); ; {
 		wall := s.spec.Next(from)
 		if wall.IsZero() {
@@ -179,7 +179,7 @@ func (s *Schedule) firstOccurrence(wall time.Time) time.Time {
 	return change.In(s.zone)
 }
 
-// Run is the stored record of a slot.
+// Run records the execution of one scheduled time (slot) of a cron trigger.
 type Run struct {
 	Slot   time.Time      `json:"slot"`
 	Node   perigee.NodeID `json:"node"`  // the node that sent the request

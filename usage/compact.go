@@ -17,7 +17,7 @@ import (
 func (t *Table) Fold(now time.Time) (folded int, err error) {
 	t.diskMu.Lock()
 	defer t.diskMu.Unlock()
-	if t.closed || t.inMemoryOnly || !t.exclusive {
+	if t.closed || t.inMemoryOnly || !t.ownsFileExclusively {
 		return 0, nil
 	}
 	old := map[Key]bool{}
@@ -42,7 +42,7 @@ func (t *Table) Fold(now time.Time) (folded int, err error) {
 
 // moveToFile moves an in-memory table to a new file. It never overwrites a file that was created in the meantime.
 func (t *Table) moveToFile() error {
-	if t.handedOver {
+	if t.handedToNextProcess {
 		return errors.New("another process owns the usage file: usage counted only in memory is lost")
 	}
 	if _, err := os.Lstat(t.path); !errors.Is(err, fs.ErrNotExist) {
@@ -65,7 +65,7 @@ func (t *Table) rebuild(old map[Key]bool) error {
 		}
 		k := r.Key
 		if old[k] {
-			k = k.compacted()
+			k = k.keyAfterCompaction()
 		}
 		n.Add(k, &r.Counts, r.First)
 		n.Add(k, &Counts{}, r.Last)
@@ -87,17 +87,17 @@ func (t *Table) rebuild(old map[Key]bool) error {
 	}
 	if err != nil {
 		t.mu.Unlock()
-		return errors.Join(err, n.mem.close(), os.Remove(path))
+		return errors.Join(err, n.storage.close(), os.Remove(path))
 	}
-	mem := t.mem
-	t.mem, t.rows, t.nextFreeSlot, t.slotCount, t.inMemoryOnly = n.mem, n.rows, n.nextFreeSlot, n.slotCount, false
+	mem := t.storage
+	t.storage, t.rows, t.nextFreeSlot, t.slotCount, t.inMemoryOnly = n.storage, n.rows, n.nextFreeSlot, n.slotCount, false
 	t.dirty.Store(true)
 	t.mu.Unlock()
 	return errors.Join(atomicfile.SyncDir(filepath.Dir(t.path)), mem.close())
 }
 
-// compacted returns the key of the row into which Fold merges k.
-func (k Key) compacted() Key { return Key{Function: k.Function, Region: k.Region} }
+// keyAfterCompaction returns the key of the row into which Fold merges k.
+func (k Key) keyAfterCompaction() Key { return Key{Function: k.Function, Region: k.Region} }
 
 // subtract subtracts o from c, leaving PeakPages unchanged.
 func (c *Counts) subtract(o Counts) {

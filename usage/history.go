@@ -36,9 +36,9 @@ type History struct {
 	node  perigee.NodeID
 	table *Table
 
-	mu    sync.Mutex // guards the fields below
-	state currentHourState
-	dirty bool
+	mu          sync.Mutex // guards the fields below
+	currentHour currentHourState
+	dirty       bool
 }
 
 // currentHourState is the content of the file named "open".
@@ -68,14 +68,14 @@ func OpenHistory(fsys vfs.FS, dir string, node perigee.NodeID, t *Table, now tim
 	h := &History{fs: fsys, dir: dir, node: node, table: t}
 	err := h.load()
 	switch {
-	case err != nil || h.state.Hour.IsZero():
-		h.state = currentHourState{TableCreatedAt: t.Began(), Hour: startOfHour(now), TotalsAtHourStart: rowTotals(t.Rows())}
+	case err != nil || h.currentHour.Hour.IsZero():
+		h.currentHour = currentHourState{TableCreatedAt: t.Began(), Hour: startOfHour(now), TotalsAtHourStart: rowTotals(t.Rows())}
 		failed := h.save(now)
 		h.dirty, err = failed != nil, errors.Join(err, failed)
-	case !h.state.TableCreatedAt.Equal(t.Began()): // the table was recreated, so all of its counts are new
-		h.state.TableCreatedAt, h.state.TotalsAtHourStart = t.Began(), nil
+	case !h.currentHour.TableCreatedAt.Equal(t.Began()): // the table was recreated, so all of its counts are new
+		h.currentHour.TableCreatedAt, h.currentHour.TotalsAtHourStart = t.Began(), nil
 	}
-	t.currentHour.Store(h.state.Hour.Unix())
+	t.currentHour.Store(h.currentHour.Hour.Unix())
 	return h, err
 }
 
@@ -85,7 +85,7 @@ func (h *History) load() error {
 		return nil
 	}
 	if err == nil {
-		err = decodeGzipJSON(b, &h.state)
+		err = decodeGzipJSON(b, &h.currentHour)
 	}
 	if err != nil {
 		return fmt.Errorf("open usage history: %w", err)
@@ -133,7 +133,7 @@ func (h *History) saveHours(now time.Time, early bool) error {
 	if err := h.save(now); err != nil {
 		return fmt.Errorf("save usage history: %w", err)
 	}
-	h.state.ClosedHours, h.dirty = nil, false
+	h.currentHour.ClosedHours, h.dirty = nil, false
 	return nil
 }
 
@@ -142,14 +142,14 @@ func (h *History) finalizeEndedHours(now time.Time) {
 	for _, r := range h.table.takeSnapshots(now) {
 		for _, hour := range h.usageSinceLastSnapshot(&r) {
 			name, b := hour.encode()
-			h.state.ClosedHours = append(h.state.ClosedHours, encodedHour{name, b})
+			h.currentHour.ClosedHours = append(h.currentHour.ClosedHours, encodedHour{name, b})
 		}
-		h.state.Hour, h.state.TotalsAtHourStart, h.dirty = startOfHour(r.takenAt), rowTotals(r.rows), true
+		h.currentHour.Hour, h.currentHour.TotalsAtHourStart, h.dirty = startOfHour(r.takenAt), rowTotals(r.rows), true
 	}
 }
 
 func (h *History) save(now time.Time) error {
-	if err := h.table.Sync(); err != nil { // after a power loss, the table must not be behind the saved totals
+	if err := h.table.Sync(); err != nil { // sync first, so that a power loss cannot leave the table's counters below the saved totals
 		return err
 	}
 	if err := h.fs.MkdirAll(filepath.Join(h.dir, string(h.node))); err != nil {
@@ -157,13 +157,13 @@ func (h *History) save(now time.Time) error {
 	}
 	var buf bytes.Buffer
 	z := gzip.NewWriter(&buf)
-	if err := errors.Join(json.NewEncoder(z).Encode(h.state), z.Close()); err != nil {
+	if err := errors.Join(json.NewEncoder(z).Encode(h.currentHour), z.Close()); err != nil {
 		return err
 	}
 	if err := vfs.Replace(h.fs, filepath.Join(h.dir, currentHourFile), buf.Bytes()); err != nil {
 		return err
 	}
-	for _, hour := range h.state.ClosedHours {
+	for _, hour := range h.currentHour.ClosedHours {
 		if err := h.writeHourFile(h.node, hour.Name, hour.Bytes); err != nil {
 			return err
 		}
@@ -173,9 +173,9 @@ func (h *History) save(now time.Time) error {
 
 // usageSinceLastSnapshot returns the usage between the previous snapshot and r, split by hour.
 func (h *History) usageSinceLastSnapshot(r *hourSnapshot) []Hour {
-	before := make(map[Key]Counts, len(h.state.TotalsAtHourStart))
-	for i := range h.state.TotalsAtHourStart {
-		before[h.state.TotalsAtHourStart[i].Key] = h.state.TotalsAtHourStart[i].Counts
+	before := make(map[Key]Counts, len(h.currentHour.TotalsAtHourStart))
+	for i := range h.currentHour.TotalsAtHourStart {
+		before[h.currentHour.TotalsAtHourStart[i].Key] = h.currentHour.TotalsAtHourStart[i].Counts
 	}
 	var out []Hour
 	for start, rows := range usageSince(before, r) {
@@ -202,7 +202,7 @@ func (h *History) Own(sums *Sums, now, from, to time.Time) (open time.Time, err 
 	for _, name := range names {
 		there[name] = true
 	}
-	for _, p := range h.state.ClosedHours {
+	for _, p := range h.currentHour.ClosedHours {
 		if there[p.Name] {
 			continue
 		}
@@ -212,10 +212,10 @@ func (h *History) Own(sums *Sums, now, from, to time.Time) (open time.Time, err 
 		}
 		sums.add(hour, from, to)
 	}
-	for _, hour := range h.usageSinceLastSnapshot(&hourSnapshot{h.state.Hour, now.UTC(), h.table.Rows()}) {
+	for _, hour := range h.usageSinceLastSnapshot(&hourSnapshot{h.currentHour.Hour, now.UTC(), h.table.Rows()}) {
 		sums.add(&hour, from, to)
 	}
-	return h.state.Hour, nil
+	return h.currentHour.Hour, nil
 }
 
 // Add adds the usage in a node's named hourly files to sums.
@@ -281,7 +281,7 @@ func (h *History) Read(node perigee.NodeID, name string) ([]byte, error) {
 	if err := perigee.CheckLabel(string(node)); err != nil {
 		return nil, fmt.Errorf("node %.60q: %w", node, err)
 	}
-	return vfs.ReadFile(h.fs, filepath.Join(h.dir, string(node), name), maxHourBytes)
+	return vfs.ReadFile(h.fs, filepath.Join(h.dir, string(node), name), maxHourFileBytes)
 }
 
 // Put stores a closed hour received from another node. An existing file is left unchanged.

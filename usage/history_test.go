@@ -271,12 +271,12 @@ func BenchmarkMonth(b *testing.B) {
 		}
 		now = now.Add(time.Hour)
 		h.finalizeEndedHours(now) // what Save does, without its writes to a real disk
-		for _, p := range h.state.ClosedHours {
+		for _, p := range h.currentHour.ClosedHours {
 			if err := errors.Join(h.fs.MkdirAll("/hours/fra-1"), h.writeHourFile("fra-1", p.Name, p.Bytes)); err != nil {
 				b.Fatal(err)
 			}
 		}
-		h.state.ClosedHours = nil
+		h.currentHour.ClosedHours = nil
 	}
 	for b.Loop() {
 		var sums Sums

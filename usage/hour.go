@@ -33,8 +33,8 @@ type Used struct {
 }
 
 const (
-	hourLayout   = "2006-01-02T15"
-	maxHourBytes = 16 << 20 // uncompressed size limit; a full Table takes half of it, or a tenth compressed
+	hourLayout       = "2006-01-02T15"
+	maxHourFileBytes = 16 << 20 // uncompressed size limit; a full Table takes half of it, or a tenth compressed
 
 	// MaxUsed is the number of rows in an hour above which rows are merged by function, region and account.
 	MaxUsed = 1000
@@ -96,14 +96,14 @@ func (h *Hour) decode(b []byte) error {
 	if err != nil {
 		return err
 	}
-	r := csv.NewReader(io.LimitReader(z, maxHourBytes))
+	r := csv.NewReader(io.LimitReader(z, maxHourFileBytes))
 	r.FieldsPerRecord, r.ReuseRecord = -1, true
 	about, err := r.Read()
 	if err != nil {
 		return err
 	}
 	if len(about) != 3 {
-		return fmt.Errorf("first line has %d fields, expected 3", len(about))
+		return fmt.Errorf("the first CSV line has %d fields, expected 3", len(about))
 	}
 	h.Node = perigee.NodeID(about[0])
 	if h.Read, err = time.Parse(time.RFC3339Nano, about[2]); err != nil {
@@ -163,7 +163,7 @@ func usageSince(before map[Key]Counts, r *hourSnapshot) map[time.Time][]Used {
 	base := map[Key]Counts{}
 	for k, c := range before {
 		if !there[k] { // Fold merged this row
-			k = k.compacted()
+			k = k.keyAfterCompaction()
 		}
 		sum := base[k]
 		sum.Plus(&c)
@@ -173,7 +173,7 @@ func usageSince(before map[Key]Counts, r *hourSnapshot) map[time.Time][]Used {
 	for i := range r.rows {
 		row := &r.rows[i]
 		was, c := base[row.Key], row.Counts
-		if c.anyLess(&was) {
+		if c.hasLowerCounterThan(&was) {
 			// The row was dropped as corrupt. Its counts are usable only if it was recreated during this period.
 			if row.First.Before(r.hour) {
 				continue
@@ -221,8 +221,8 @@ func (k *Key) compare(o *Key) int {
 		cmp.Compare(k.Caller, o.Caller), cmp.Compare(k.Account, o.Account))
 }
 
-// anyLess reports whether any cumulative counter is lower in c than in o.
-func (c *Counts) anyLess(o *Counts) bool {
+// hasLowerCounterThan reports whether any cumulative counter is lower in c than in o.
+func (c *Counts) hasLowerCounterThan(o *Counts) bool {
 	from := o.counterPointers()
 	for i, n := range c.counterPointers() {
 		if n != nil && i != colPeakPages && *n < *from[i] {

@@ -62,7 +62,7 @@ func Open(path string, cfg Config) (*Table, Opened, error) {
 		report.Unsaved = err
 		t = newInMemoryTable(cfg)
 	}
-	t.path, t.configuredSlots, t.exclusive = path, cfg.Rows+1, !cfg.Shared
+	t.path, t.configuredSlots, t.ownsFileExclusively = path, cfg.Rows+1, !cfg.Shared
 	report.Folded, report.Unfolded = t.Fold(cfg.Now)
 	return t, report, nil
 }
@@ -92,9 +92,9 @@ func openFile(path string, cfg Config, report *Opened) (*Table, error) {
 
 // newInMemoryTable returns an empty table without a file.
 func newInMemoryTable(cfg Config) *Table {
-	t := &Table{mem: newHeapStorage(int(fileSize(cfg.Rows + 1))), slotCount: cfg.Rows + 1, nextFreeSlot: 1, createdAt: time.Unix(cfg.Now.Unix(), 0).UTC(), inMemoryOnly: true}
-	rest := slotAt(t.mem.data(), 0)
-	rest.claim(Key{})
+	t := &Table{storage: newHeapStorage(int(fileSize(cfg.Rows + 1))), slotCount: cfg.Rows + 1, nextFreeSlot: 1, createdAt: time.Unix(cfg.Now.Unix(), 0).UTC(), inMemoryOnly: true}
+	rest := slotAt(t.storage.data(), 0)
+	rest.assignKey(Key{})
 	t.rows = map[Key]*slot{{}: rest}
 	return t
 }
@@ -113,17 +113,17 @@ func readHeader(path string) (h fileHeader, err error) {
 	}
 	var b [headerChecksumOffset + 4]byte
 	if _, err := io.ReadFull(f, b[:]); err != nil {
-		return h, fmt.Errorf("%w: it has %d bytes", errInvalidFile, info.Size())
+		return h, fmt.Errorf("%w: the file has only %d bytes", errInvalidFile, info.Size())
 	}
 	o := binary.NativeEndian
 	h = fileHeader{version: o.Uint32(b[16:]), slotSize: o.Uint32(b[20:]), slotCount: o.Uint32(b[24:]), checksumState: o.Uint32(b[28:]), createdAt: int64(o.Uint64(b[32:]))}
 	switch {
 	case string(b[:16]) != fileMagic:
-		return h, fmt.Errorf("%w: it begins with %q", errInvalidFile, b[:16])
+		return h, fmt.Errorf("%w: the file begins with unexpected bytes %q", errInvalidFile, b[:16])
 	case h.version != fileVersion:
-		return h, fmt.Errorf("%w: version %d, this release supports %d", errInvalidFile, h.version, fileVersion)
+		return h, fmt.Errorf("%w: the file has format version %d, but this release supports %d", errInvalidFile, h.version, fileVersion)
 	case o.Uint32(b[headerChecksumOffset:]) != crc32.Checksum(b[:headerChecksumOffset], castagnoli):
-		return h, fmt.Errorf("%w: its header is damaged", errInvalidFile)
+		return h, fmt.Errorf("%w: the file header is damaged", errInvalidFile)
 	case h.slotSize != slotSize || h.slotCount < 2 || h.slotCount > maxRows+1 || info.Size() != fileSize(int(h.slotCount)):
 		return h, fmt.Errorf("%w: file size of %d bytes is invalid for %d rows of %d bytes", errInvalidFile, info.Size(), h.slotCount, h.slotSize)
 	}
@@ -148,7 +148,7 @@ func createTableFile(path string, rows int, began time.Time) (*Table, error) {
 		return nil, fmt.Errorf("create usage file: %w", err)
 	}
 	if err := renameDurably(tmp, path); err != nil {
-		_ = t.mem.close()
+		_ = t.storage.close()
 		return nil, fmt.Errorf("create usage file: %w", err)
 	}
 	return t, nil
@@ -178,13 +178,13 @@ func loadTableFile(path string, h fileHeader, shared bool, report *Opened) (*Tab
 	if err != nil {
 		return nil, err
 	}
-	t := &Table{mem: mem, rows: map[Key]*slot{}, slotCount: int(h.slotCount), createdAt: time.Unix(h.createdAt, 0).UTC()}
+	t := &Table{storage: mem, rows: map[Key]*slot{}, slotCount: int(h.slotCount), createdAt: time.Unix(h.createdAt, 0).UTC()}
 	rest := slotAt(mem.data(), 0)
 	if k, taken, damaged := rest.readKey(); !taken || k != (Key{}) || h.checksumState == rowChecksumsValid && rest.isCorrupt() {
 		if damaged || taken {
 			report.Damaged++
 		}
-		rest.claim(Key{})
+		rest.assignKey(Key{})
 	}
 	t.rows[Key{}] = rest
 	// Slots are allocated in order. A power loss can leave gaps, which are filled by moving later rows.

@@ -40,8 +40,8 @@ func slotAt(file []byte, i int) *slot {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// claim assigns a free slot to k, or returns false if k is too long. A crash midway leaves the slot free.
-func (s *slot) claim(k Key) bool {
+// assignKey assigns a free slot to k, or returns false if k is too long. A crash midway leaves the slot free.
+func (s *slot) assignKey(k Key) bool {
 	var b [keySize]byte
 	at := 0
 	for _, part := range []string{k.Function, string(k.Revision), string(k.Region), k.Caller, k.Account} {
@@ -102,26 +102,26 @@ func (s *slot) add(c *Counts, now int64) {
 	}
 	plus(colRequests, c.Requests)
 	plus(colErrors, c.Errors)
-	plus(colAborted, c.Cut)
+	plus(colAbortedRequests, c.Cut)
 	plus(colFuel, c.Fuel)
 	plus(colWallTime, c.Wall)
 	plus(colGuestTime, c.Guest)
-	plus(colPageMicros, c.PageMicros)
+	plus(colMemoryPageMicroseconds, c.PageMicros)
 	plus(colBytesIn, c.BytesIn)
 	plus(colBytesOut, c.BytesOut)
-	plus(colFreshStarts, c.Fresh)
+	plus(colFreshInstanceStarts, c.Fresh)
 	plus(colSnapshotStarts, c.Image)
-	plus(colResetStarts, c.Reset)
+	plus(colReusedInstanceStarts, c.Reset)
 	plus(colColdStarts, c.Cold)
 	plus(colStoredKiBSeconds, c.Stored)
-	s.storeMax(colPeakPages, c.PeakPages)
-	s.storeMax(colLastUpdate, uint64(max(1, now)))
+	s.raiseCounterTo(colPeakPages, c.PeakPages)
+	s.raiseCounterTo(colLastUpdate, uint64(max(1, now)))
 	if s.counters[colFirstUpdate].Load() == 0 {
 		s.counters[colFirstUpdate].CompareAndSwap(0, uint64(max(1, now)))
 	}
 }
 
-func (s *slot) storeMax(i int, n uint64) {
+func (s *slot) raiseCounterTo(i int, n uint64) {
 	for {
 		old := s.counters[i].Load()
 		if n <= old || s.counters[i].CompareAndSwap(old, n) {
@@ -158,7 +158,7 @@ func (s *slot) checksum() uint64 {
 // change afterwards.
 func (s *slot) storeChecksum() { s.counters[colChecksum].Store(s.checksum()) }
 
-// isCorrupt reports whether a sealed row no longer matches its checksum.
+// isCorrupt reports whether a row no longer matches the checksum that storeChecksum wrote.
 func (s *slot) isCorrupt() bool { return s.counters[colChecksum].Load() != s.checksum() }
 
 // fileHeader is the header of the usage file.

@@ -35,7 +35,7 @@ func (s *Sums) add(h *Hour, from, to time.Time) {
 	}
 }
 
-// Plus adds a row.
+// Plus adds a row of usage to the sums.
 func (s *Sums) Plus(r *Span) {
 	k := hourAndKey{r.Hour.UTC(), r.Key}
 	if !s.ByHour {

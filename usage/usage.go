@@ -77,17 +77,17 @@ type Counts struct {
 const (
 	colRequests = iota
 	colErrors
-	colAborted
+	colAbortedRequests
 	colFuel
 	colWallTime
 	colGuestTime
-	colPageMicros
+	colMemoryPageMicroseconds
 	colPeakPages
 	colBytesIn
 	colBytesOut
-	colFreshStarts
+	colFreshInstanceStarts
 	colSnapshotStarts
-	colResetStarts
+	colReusedInstanceStarts
 	colColdStarts
 	colFirstUpdate // Unix seconds
 	colLastUpdate  // Unix seconds
@@ -136,15 +136,15 @@ type Table struct {
 	configuredSlots int // configured number of slots
 	createdAt       time.Time
 
-	mu           sync.RWMutex // guards the fields below; counter updates hold the read lock
-	mem          tableStorage
-	rows         map[Key]*slot
-	nextFreeSlot int // index of the next free slot
-	slotCount    int
-	closed       bool
-	handedOver   bool // another process has taken over creating rows
-	exclusive    bool // no other process updates the rows, so they may be compacted and sealed
-	inMemoryOnly bool // there is no file yet
+	mu                  sync.RWMutex // guards the fields below; counter updates hold the read lock
+	storage             tableStorage
+	rows                map[Key]*slot
+	nextFreeSlot        int // index of the next free slot
+	slotCount           int
+	closed              bool
+	handedToNextProcess bool // another process has taken over creating rows
+	ownsFileExclusively bool // no other process updates the rows, so they may be compacted and sealed
+	inMemoryOnly        bool // there is no file yet
 
 	dirty atomic.Bool // modified since the last Sync
 
@@ -183,11 +183,11 @@ func (t *Table) findOrAllocateSlot(k Key) *slot {
 	if s, ok := t.rows[k]; ok {
 		return s
 	}
-	if t.handedOver || t.nextFreeSlot == t.slotCount {
+	if t.handedToNextProcess || t.nextFreeSlot == t.slotCount {
 		return t.rows[Key{}]
 	}
-	s := slotAt(t.mem.data(), t.nextFreeSlot)
-	if !s.claim(k) {
+	s := slotAt(t.storage.data(), t.nextFreeSlot)
+	if !s.assignKey(k) {
 		return t.rows[Key{}]
 	}
 	t.rows[k] = s
@@ -203,7 +203,7 @@ func (t *Table) Settle() {
 	_ = t.syncLocked() // creates the file if it is missing; Close reports a failure
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.handedOver, t.exclusive = true, false
+	t.handedToNextProcess, t.ownsFileExclusively = true, false
 	t.currentHour.Store(0)
 }
 
@@ -213,10 +213,10 @@ func (t *Table) Alone() {
 	defer t.diskMu.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed || t.handedOver || t.exclusive {
+	if t.closed || t.handedToNextProcess || t.ownsFileExclusively {
 		return
 	}
-	t.exclusive = true
+	t.ownsFileExclusively = true
 	t.writeHeader(rowChecksumsStale) // release 5b61081 marks the rows as sealed on exit, and would trust that after a rollback
 	t.dirty.Store(true)
 }
@@ -252,7 +252,7 @@ func (t *Table) syncLocked() error {
 	if t.closed || !t.dirty.Swap(false) {
 		return nil
 	}
-	sync := t.mem.sync
+	sync := t.storage.sync
 	if t.inMemoryOnly {
 		sync = t.moveToFile
 	}
@@ -274,11 +274,11 @@ func (t *Table) Close() error {
 		return err
 	}
 	t.closed = true
-	if t.exclusive && !t.inMemoryOnly {
+	if t.ownsFileExclusively && !t.inMemoryOnly {
 		err = errors.Join(err, t.writeRowChecksums())
 	}
 	t.rows = nil
-	return errors.Join(err, t.mem.close())
+	return errors.Join(err, t.storage.close())
 }
 
 // writeRowChecksums writes and syncs the row checksums before marking the header as sealed.
@@ -286,13 +286,13 @@ func (t *Table) writeRowChecksums() error {
 	for _, s := range t.rows {
 		s.storeChecksum()
 	}
-	if err := t.mem.sync(); err != nil {
+	if err := t.storage.sync(); err != nil {
 		return err
 	}
 	t.writeHeader(rowChecksumsValid)
-	return t.mem.sync()
+	return t.storage.sync()
 }
 
 func (t *Table) writeHeader(seals uint32) {
-	fileHeader{fileVersion, slotSize, uint32(t.slotCount), seals, t.createdAt.Unix()}.write(t.mem.data())
+	fileHeader{fileVersion, slotSize, uint32(t.slotCount), seals, t.createdAt.Unix()}.write(t.storage.data())
 }

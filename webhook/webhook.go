@@ -49,11 +49,11 @@ func Secrets(text string) (list []string) {
 // bytes received. Errors say what to check and never contain a secret.
 func Verify(scheme string, secrets []string, h http.Header, body []byte, now time.Time) (*Event, error) {
 	if len(secrets) == 0 {
-		return nil, fmt.Errorf("no secret is set")
+		return nil, fmt.Errorf("no webhook secret is set")
 	}
 	switch scheme {
 	case Standard:
-		return verifyStandard(secrets, h, body, now)
+		return verifyStandardWebhook(secrets, h, body, now)
 	case GitHub:
 		return verifyGitHub(secrets, h, body)
 	case Stripe:
@@ -62,16 +62,16 @@ func Verify(scheme string, secrets []string, h http.Header, body []byte, now tim
 	return nil, fmt.Errorf("unknown scheme %q: use one of %s", scheme, strings.Join(Schemes(), ", "))
 }
 
-// verifyStandard checks signatures of the form "v1,<base64>" over "<id>.<Unix time>.<body>". The header may
+// verifyStandardWebhook checks signatures of the form "v1,<base64>" over "<id>.<Unix time>.<body>". The header may
 // contain several.
-func verifyStandard(secrets []string, h http.Header, body []byte, now time.Time) (*Event, error) {
+func verifyStandardWebhook(secrets []string, h http.Header, body []byte, now time.Time) (*Event, error) {
 	prefix := "Webhook-"
 	if h.Get("Webhook-Signature") == "" && h.Get("Svix-Signature") != "" {
 		prefix = "Svix-"
 	}
 	id, stamp, err := h.Get(prefix+"Id"), h.Get(prefix+"Timestamp"), error(nil)
 	if id == "" || stamp == "" || h.Get(prefix+"Signature") == "" {
-		return nil, missingHeaderError("webhook-id, webhook-timestamp and webhook-signature")
+		return nil, missingHeaderError("the headers webhook-id, webhook-timestamp and webhook-signature")
 	}
 	var signatures [][]byte
 	for one := range strings.FieldsSeq(h.Get(prefix + "Signature")) {
@@ -88,9 +88,9 @@ func verifyStandard(secrets []string, h http.Header, body []byte, now time.Time)
 		}
 	}
 	if !anySignatureMatches(signatures, keys, id+"."+stamp+".", body) {
-		return nil, mismatchError(len(secrets))
+		return nil, signatureMismatchError(len(secrets))
 	}
-	e := &Event{ID: id, Type: eventFields(body).Type}
+	e := &Event{ID: id, Type: parseEventIDAndType(body).Type}
 	e.Time, err = checkTimestamp(stamp, now)
 	return e, err
 }
@@ -100,14 +100,14 @@ func verifyStandard(secrets []string, h http.Header, body []byte, now time.Time)
 func verifyGitHub(secrets []string, h http.Header, body []byte) (*Event, error) {
 	text, id := h.Get("X-Hub-Signature-256"), h.Get("X-Github-Delivery")
 	if text == "" {
-		return nil, missingHeaderError("X-Hub-Signature-256, which GitHub sends once the webhook has a secret")
+		return nil, missingHeaderError("the header X-Hub-Signature-256, which GitHub sends once the webhook has a secret")
 	}
 	if id == "" {
 		return nil, missingHeaderError("X-GitHub-Delivery")
 	}
 	signature, err := hex.DecodeString(strings.TrimPrefix(text, "sha256="))
-	if err != nil || !anySignatureMatches([][]byte{signature}, rawKeys(secrets), "", body) {
-		return nil, mismatchError(len(secrets))
+	if err != nil || !anySignatureMatches([][]byte{signature}, secretsAsBytes(secrets), "", body) {
+		return nil, signatureMismatchError(len(secrets))
 	}
 	return &Event{ID: id, Type: h.Get("X-Github-Event")}, nil
 }
@@ -128,12 +128,12 @@ func verifyStripe(secrets []string, h http.Header, body []byte, now time.Time) (
 		}
 	}
 	if stamp == "" || len(signatures) == 0 {
-		return nil, missingHeaderError("Stripe-Signature, with t= and v1=")
+		return nil, missingHeaderError("a Stripe-Signature header with the fields t= and v1=")
 	}
-	if !anySignatureMatches(signatures, rawKeys(secrets), stamp+".", body) {
-		return nil, mismatchError(len(secrets))
+	if !anySignatureMatches(signatures, secretsAsBytes(secrets), stamp+".", body) {
+		return nil, signatureMismatchError(len(secrets))
 	}
-	f := eventFields(body)
+	f := parseEventIDAndType(body)
 	if f.ID == "" {
 		return nil, fmt.Errorf("invalid Stripe event: the body has no id")
 	}
@@ -155,7 +155,7 @@ func anySignatureMatches(signatures, keys [][]byte, prefix string, body []byte) 
 	return ok
 }
 
-func rawKeys(secrets []string) [][]byte {
+func secretsAsBytes(secrets []string) [][]byte {
 	keys := make([][]byte, len(secrets))
 	for i, s := range secrets {
 		keys[i] = []byte(s)
@@ -163,8 +163,8 @@ func rawKeys(secrets []string) [][]byte {
 	return keys
 }
 
-// eventFields returns the top-level id and type of a JSON body.
-func eventFields(body []byte) (f struct{ ID, Type string }) {
+// parseEventIDAndType returns the top-level id and type of a JSON body.
+func parseEventIDAndType(body []byte) (f struct{ ID, Type string }) {
 	_ = json.Unmarshal(body, &f) // other formats leave the fields empty
 	return f
 }
@@ -190,7 +190,7 @@ func missingHeaderError(field string) error {
 	return fmt.Errorf("the request lacks %s: either it is from another sender, or a proxy removed the headers", field)
 }
 
-func mismatchError(secrets int) error {
+func signatureMismatchError(secrets int) error {
 	which := "the secret"
 	if secrets > 1 {
 		which = fmt.Sprintf("any of the %d secrets", secrets)
