@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/vfs"
+	"github.com/perigee-edge/perigee/state"
 )
 
 // EchoGuest is a guest that answers with the request.
@@ -26,3 +27,6 @@ func LookAtDisk(n *Node) { n.disk.Look() }
 
 // SingleConfig returns the configuration of a node without peers.
 var SingleConfig = singleConfig
+
+// StateOf returns a node's state service.
+func StateOf(n *Node) *state.Service { return n.state }
