@@ -93,7 +93,7 @@ func TestProblemOf(t *testing.T) {
 		{hop(perigee.RefusedNotAllowed), 503, "not-allowed", "no longer runs it"},
 		{hop(perigee.RefusedUnreachable), 503, "unreachable", "are not responding"},
 		{hop(perigee.RefusedSilent), 503, "silent", "are not responding"},
-		{hop(perigee.RefusedDeadline), 504, "deadline", "Too little time"},
+		{hop(perigee.RefusedDeadline), 504, "deadline", "Too little of the request's timeout"},
 		{errNodeLost, 502, "lost", "Idempotency-Key"},
 		{context.DeadlineExceeded, 504, "deadline", "in time"},
 		{context.Canceled, statusClientClosedRequest, "client-gone", ""},

@@ -68,8 +68,7 @@ func ExamplePlanFunction() {
 	// fra-1 (kept-warm): warm replica, warm = { fra = 2 }: placement.warm requires a replica here
 	// syd-1 (spread): replica, chosen by hashing, to spread replicas across zones and regions
 	// wdc-1 (not-allowed): excluded by forbid = ["na"]
-	// unsatisfied: warm = { fra = 2 }: only 1 of the 2 required nodes in fra can host a replica; start a node there, or
-	// join a new one with: perigee token create --region fra
+	// unsatisfied: warm = { fra = 2 }: only 1 of the 2 required nodes in fra can host a replica; start a node there, or join a new one with: perigee token create --region fra
 }
 
 func ExampleRoute() {

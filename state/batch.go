@@ -159,7 +159,7 @@ func parseBatch(body []byte) ([]batchOperation, error) {
 // queue message and o.ID is empty, it generates a random ID.
 func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket string, o *batchOperation) (op store.Op, err error) {
 	if (o.Op == "put" || o.Op == "send") && (o.Value == nil) == (o.Base64 == nil) {
-		return op, badRequest("operation %s needs either the field value or the field base64", o.Op)
+		return op, badRequest("a %s operation needs either value or base64", o.Op)
 	}
 	if len(o.Type) > maxAttributeBytes || len(o.ID) > maxAttributeBytes || strings.ContainsFunc(o.Type, func(c rune) bool { return c < ' ' && c != '\t' || c == 0x7f }) {
 		return op, badRequest("the fields type and id may have up to %d bytes each, and type must not contain control characters", maxAttributeBytes)
@@ -172,7 +172,7 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 	}
 	op.Bucket, op.Key, op.Type, op.Quiet = strings.ToLower(cmp.Or(o.Bucket, defaultBucket)), o.Key, o.Type, r.Header.Get(HeaderQuiet) != ""
 	if o.Key == "" {
-		return op, badRequest("operation %s needs a key", o.Op)
+		return op, badRequest("the %s operation needs a key", o.Op)
 	}
 	if op.Limits, err = s.batchLimits(r, function, op.Bucket); err != nil {
 		return op, err
@@ -196,12 +196,12 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 			op.Delta, err = o.Delta.Int64()
 		}
 		if o.Delta == nil || err != nil {
-			return op, badRequest("operation add needs the field delta, a 64-bit integer")
+			return op, badRequest("an add operation needs the field delta, a 64-bit integer")
 		}
 	case "check":
 		var tag *string
 		if json.Unmarshal(o.ETag, &tag) != nil || tag != nil && *tag == "" {
-			return op, badRequest(`operation check needs the field etag: the key's ETag, "*" if the key must exist, or null if it must not`)
+			return op, badRequest(`a check operation needs the field etag: the key's ETag, "*" if the key must exist, or null if it must not`)
 		}
 		if op.Kind = store.OpCheck; tag == nil {
 			op.IfNoneMatch = []string{"*"}

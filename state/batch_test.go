@@ -75,7 +75,7 @@ func TestInvalidBatch(t *testing.T) {
 		batchOf(`{"op":"put","key":"a","value":1}`):                    "operation 1 is invalid",
 		batchOf(`{"op":"put","key":"a","value":"","etag":"1-1"}`):      `no field "etag"`,
 		batchOf(`{"op":"put","key":"a","value":"","ttl":"never"}`):     "invalid ttl",
-		batchOf(`{"op":"check","key":"a"}`):                            "check needs etag",
+		batchOf(`{"op":"check","key":"a"}`):                            "check operation needs the field etag",
 		batchOf(`{"op":"add","key":"a","delta":1.5}`):                  "64-bit integer",
 		batchOf(`{"op":"delete","key":"a","bucket":"_queue"}`):         "has no bucket",
 		batchOf(`{"op":"send","queue":"other","value":""}`):            "has no queue",
