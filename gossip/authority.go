@@ -64,41 +64,41 @@ type permissionGrant struct {
 	publicKey ed25519.PublicKey
 	role      keyRole
 	scope     record.Scope
-	effective bool // false if the redemption was ineffective, for example because the token was already used
+	inEffect  bool // false if the token redemption was invalid, for example because the token was already used
 }
 
 // authState holds the permissions of all keys. It is built by replaying the authorization records in timestamp order,
 // so it does not depend on arrival order. It is immutable after newAuthState.
 //
-// The checkAdmissible method decides whether a record may be stored. It depends only on the presence of other records,
+// The checkMayStore method decides whether a record may be stored. It depends only on the presence of other records,
 // never on their absence, so that nodes converge. The checkAuthorized method decides whether a record is effective,
 // which also depends on revocations. All nodes store and ignore a record written after its key was revoked.
 type authState struct {
-	genesis       *record.Genesis
-	logins        *loginTable                         // archived old logins; their grants and tokens are not in the maps below
-	epoch         uint32                              // the current epoch
-	grants        map[perigee.KeyID][]permissionGrant // in redemption order, including ineffective grants
-	tokens        map[perigee.KeyID]*tokenEntry
-	nodeKeys      map[perigee.NodeID]ed25519.PublicKey
-	keyRevokedAt  map[perigee.KeyID]recordOrder
-	nodeRevokedAt map[perigee.NodeID]recordOrder
-	rejections    map[perigee.Digest]*RefusedError // why each authorization record is ineffective; nil if effective
+	genesis           *record.Genesis
+	archivedLogins    *loginArchive                       // archived old logins; their grants and tokens are not in the maps below
+	epoch             uint32                              // incremented each time the cluster is restored from a backup
+	grants            map[perigee.KeyID][]permissionGrant // in redemption order, including ineffective grants
+	tokens            map[perigee.KeyID]*tokenEntry
+	nodeKeys          map[perigee.NodeID]ed25519.PublicKey
+	keyRevokedAt      map[perigee.KeyID]recordOrder
+	nodeRevokedAt     map[perigee.NodeID]recordOrder
+	rejectionByRecord map[perigee.Digest]*RefusedError // why each authorization record has no effect; nil for a record that is valid
 }
 
 type tokenEntry struct {
-	entry      *recordEntry // the effective token record, or nil
-	token      *record.Token
-	allRecords []*recordEntry // all records for this token, effective or not
-	redemption *recordEntry
+	effectiveRecord *recordEntry // the valid record that created the token, or nil
+	token           *record.Token
+	tokenRecords    []*recordEntry // all records for this token, effective or not
+	redemption      *recordEntry
 }
 
 // newAuthState replays sorted authorization records on top of the archived logins.
-func newAuthState(genesis *record.Genesis, governing []*recordEntry, logins *loginTable) *authState {
+func newAuthState(genesis *record.Genesis, governing []*recordEntry, logins *loginArchive) *authState {
 	n := len(governing)
 	a := &authState{
-		genesis: genesis, logins: logins,
+		genesis: genesis, archivedLogins: logins,
 		grants: make(map[perigee.KeyID][]permissionGrant, n/2), tokens: make(map[perigee.KeyID]*tokenEntry, n/2), // two records per login
-		nodeKeys: map[perigee.NodeID]ed25519.PublicKey{}, rejections: make(map[perigee.Digest]*RefusedError, n),
+		nodeKeys: map[perigee.NodeID]ed25519.PublicKey{}, rejectionByRecord: make(map[perigee.Digest]*RefusedError, n),
 		keyRevokedAt: map[perigee.KeyID]recordOrder{}, nodeRevokedAt: map[perigee.NodeID]recordOrder{},
 	}
 	for _, e := range governing {
@@ -109,11 +109,11 @@ func newAuthState(genesis *record.Genesis, governing []*recordEntry, logins *log
 		case *record.Token:
 			verdict = a.replayToken(e, body)
 		case *record.Redeem:
-			verdict = a.replayRedeem(e, body)
+			verdict = a.replayRedemption(e, body)
 		case *record.Revoke:
-			verdict = a.replayRevoke(e, body)
+			verdict = a.replayRevocation(e, body)
 		}
-		a.rejections[e.id] = verdict
+		a.rejectionByRecord[e.id] = verdict
 	}
 	return a
 }
@@ -127,7 +127,7 @@ func (a *authState) grantsOf(key perigee.KeyID) []permissionGrant {
 	if list, ok := a.grants[key]; ok {
 		return list
 	}
-	return a.logins.grants(key)
+	return a.archivedLogins.grants(key)
 }
 
 // tokenOf returns the token with the given key ID, or nil.
@@ -135,14 +135,15 @@ func (a *authState) tokenOf(key perigee.KeyID) *tokenEntry {
 	if t := a.tokens[key]; t != nil {
 		return t
 	}
-	return a.logins.token(key)
+	return a.archivedLogins.token(key)
 }
 
-// beginEpoch replays a genesis record. Users keep their permissions, including earlier operators. Nodes of the previous
-// epoch cease to be members, which frees their names.
+// beginEpoch applies a genesis record, which starts a new epoch when the cluster is created or restored. Users keep
+// their permissions, including earlier operators. Nodes of the previous epoch cease to be members, which frees their
+// names.
 func (a *authState) beginEpoch(e *recordEntry, g *record.Genesis) {
 	a.epoch = e.rec.Epoch
-	a.addGrant(record.KeyIDOf(g.Operator), permissionGrant{publicKey: g.Operator, role: roleOperator, effective: true})
+	a.addGrant(record.KeyIDOf(g.Operator), permissionGrant{publicKey: g.Operator, role: roleOperator, inEffect: true})
 	clear(a.nodeKeys)
 	clear(a.nodeRevokedAt)
 }
@@ -153,19 +154,19 @@ func (a *authState) replayToken(e *recordEntry, t *record.Token) *RefusedError {
 		st = &tokenEntry{}
 	}
 	a.tokens[e.subjectKeyID] = st
-	st.allRecords = append(st.allRecords, e)
+	st.tokenRecords = append(st.tokenRecords, e)
 	if err := a.checkAuthorized(e); err != nil {
 		return err
 	}
-	if st.entry != nil {
+	if st.effectiveRecord != nil {
 		return newRefusedError(RuleUsed, "token %s already exists", e.subjectKeyID)
 	}
-	st.entry, st.token = e, t
+	st.effectiveRecord, st.token = e, t
 	return nil
 }
 
-func (a *authState) replayRedeem(e *recordEntry, r *record.Redeem) *RefusedError {
-	verdict := a.checkRedeem(e, r)
+func (a *authState) replayRedemption(e *recordEntry, r *record.Redeem) *RefusedError {
+	verdict := a.checkRedemption(e, r)
 	st := a.tokenOf(r.Token)
 	if st == nil {
 		return verdict
@@ -179,12 +180,12 @@ func (a *authState) replayRedeem(e *recordEntry, r *record.Redeem) *RefusedError
 	}
 	// Register the key even if the redemption is ineffective, so that every node can verify and store the key's records
 	// and agree that they have no effect.
-	for _, other := range st.allRecords {
+	for _, other := range st.tokenRecords {
 		if !redemptionMatchesToken(e, other) {
 			continue
 		}
 		t := other.body.(*record.Token)
-		g := permissionGrant{publicKey: r.Public, effective: verdict == nil && t == st.token}
+		g := permissionGrant{publicKey: r.Public, inEffect: verdict == nil && t == st.token}
 		switch t.Kind {
 		case record.TokenOperator:
 			g.role = roleOperator
@@ -217,17 +218,17 @@ func (a *authState) bindNodeKey(id perigee.NodeID, key ed25519.PublicKey) {
 	}
 }
 
-// checkRedeem returns the reason a redemption is ineffective, or nil.
-func (a *authState) checkRedeem(e *recordEntry, r *record.Redeem) *RefusedError {
-	if err := a.checkAdmissible(e); err != nil {
+// checkRedemption returns the reason why a token redemption is invalid, or nil.
+func (a *authState) checkRedemption(e *recordEntry, r *record.Redeem) *RefusedError {
+	if err := a.checkMayStore(e); err != nil {
 		return err
 	}
 	st := a.tokenOf(r.Token)
-	if st.entry == nil {
+	if st.effectiveRecord == nil {
 		return newRefusedError(RuleRevoked, "token %s was created by a key without permission to create tokens: ask an operator for a new one", r.Token)
 	}
 	t := st.token
-	if !redemptionMatchesToken(e, st.entry) {
+	if !redemptionMatchesToken(e, st.effectiveRecord) {
 		return newRefusedError(RuleRight, "token %s can only be redeemed by %s, as a %s token", r.Token, t.Signer, t.Kind)
 	}
 	if end, ok := a.nodeRevokedAt[e.signer.ID]; ok && end.before(e) {
@@ -256,7 +257,7 @@ func (a *authState) checkRedeem(e *recordEntry, r *record.Redeem) *RefusedError 
 	return nil
 }
 
-func (a *authState) replayRevoke(e *recordEntry, r *record.Revoke) *RefusedError {
+func (a *authState) replayRevocation(e *recordEntry, r *record.Revoke) *RefusedError {
 	if err := a.checkAuthorized(e); err != nil {
 		return err
 	}
@@ -272,43 +273,44 @@ func (a *authState) replayRevoke(e *recordEntry, r *record.Revoke) *RefusedError
 	return nil
 }
 
-// checkAdmissible checks whether a record may be stored: it must be signed by a known key that was at some time
+// checkMayStore checks whether a record may be stored: it must be signed by a known key that was at some time
 // permitted to write it. RuleAuthor means that the key is unknown, which may change when more records arrive. The first
 // successful check caches the author in the entry; until then, the entry must not be shared between goroutines.
-func (a *authState) checkAdmissible(e *recordEntry) *RefusedError {
+func (a *authState) checkMayStore(e *recordEntry) *RefusedError {
 	switch body := e.body.(type) {
 	case *record.Genesis:
 		return nil // parse accepts only the configured genesis record
 	case *record.Redeem:
-		return a.checkRedeemAdmissible(e, body)
+		return a.checkMayStoreRedemption(e, body)
 	case *record.SharedTLSData, *record.Home:
-		return a.checkNodeRecordAdmissible(e)
+		return a.checkMayStoreNodeRecord(e)
 	}
 	known := a.grantsOf(e.rec.Key)
 	if len(known) == 0 {
 		return newRefusedError(RuleAuthor, "key %s is not known to this cluster: log in with a token, or retry in a few seconds if you just did", e.rec.Key)
 	}
-	for i := 0; e.author == nil && i < len(known); i++ {
-		if e.fromSnapshot && grantsShareKey(known) || e.rec.Verify(known[i].publicKey) == nil {
-			e.author = known[i].publicKey
+	for i := 0; e.authorKey == nil && i < len(known); i++ {
+		if e.fromSnapshot && grantsHaveSamePublicKey(known) || e.rec.Verify(known[i].publicKey) == nil {
+			e.authorKey = known[i].publicKey
 		}
 	}
-	if e.author == nil {
+	if e.authorKey == nil {
 		return newRefusedError(RuleSignature, "key %s did not sign this %s record, or it was changed since", e.rec.Key, e.rec.Kind)
 	}
 	return checkGrants(known, e, false)
 }
 
-// grantsShareKey reports whether all grants have the same public key, that is, whether the key ID has no collision.
-func grantsShareKey(grants []permissionGrant) bool {
+// grantsHaveSamePublicKey reports whether all grants have the same public key, that is, whether the key ID has no
+// collision.
+func grantsHaveSamePublicKey(grants []permissionGrant) bool {
 	return !slices.ContainsFunc(grants, func(g permissionGrant) bool { return !g.publicKey.Equal(grants[0].publicKey) })
 }
 
-func (a *authState) checkRedeemAdmissible(e *recordEntry, r *record.Redeem) *RefusedError {
-	if e.author == nil && !e.fromSnapshot && e.rec.Verify(e.signerKey) != nil {
-		return newRefusedError(RuleSignature, "node %s did not sign this redemption, or it was changed since", e.signer.ID)
+func (a *authState) checkMayStoreRedemption(e *recordEntry, r *record.Redeem) *RefusedError {
+	if e.authorKey == nil && !e.fromSnapshot && e.rec.Verify(e.signerKey) != nil {
+		return newRefusedError(RuleSignature, "node %s did not sign this token redemption, or it was changed since", e.signer.ID)
 	}
-	e.author = e.signerKey
+	e.authorKey = e.signerKey
 	if !e.signer.HasRole(perigee.RoleSigner) || !mayWrite(roleSigner, e.rec.Kind) {
 		return newRefusedError(RuleRight, "node %s has no signer role and cannot redeem tokens", e.signer.ID)
 	}
@@ -316,21 +318,21 @@ func (a *authState) checkRedeemAdmissible(e *recordEntry, r *record.Redeem) *Ref
 	if st == nil {
 		return newRefusedError(RuleAuthor, "token %s is unknown to this node; it may not have replicated yet", r.Token)
 	}
-	if !slices.ContainsFunc(st.allRecords, func(other *recordEntry) bool { return redemptionMatchesToken(e, other) }) {
-		t := st.allRecords[0].body.(*record.Token)
-		return newRefusedError(RuleRight, "the redemption of token %s by node %s for node %q is invalid: this %s token can only be redeemed by %s, and the bearer must sign the new key",
+	if !slices.ContainsFunc(st.tokenRecords, func(other *recordEntry) bool { return redemptionMatchesToken(e, other) }) {
+		t := st.tokenRecords[0].body.(*record.Token)
+		return newRefusedError(RuleRight, "the redemption of token %s through signer node %s (new node name %q) is invalid: this %s token can only be redeemed by %s, and the new key must be signed with the token's secret",
 			r.Token, e.signer.ID, r.Node, t.Kind, t.Signer)
 	}
 	return nil
 }
 
-// checkNodeRecordAdmissible checks a record signed by a node. Publishing certificates requires the issuer role. Any
-// node may write a Home record, which can only declare its own signer to be the primary.
-func (a *authState) checkNodeRecordAdmissible(e *recordEntry) *RefusedError {
-	if e.author == nil && e.rec.Verify(e.signerKey) != nil {
+// checkMayStoreNodeRecord checks a record signed by a node. Publishing certificates requires the issuer role. Any node
+// may write a record.Home, because it can only make the signing node the primary for a function's storage.
+func (a *authState) checkMayStoreNodeRecord(e *recordEntry) *RefusedError {
+	if e.authorKey == nil && e.rec.Verify(e.signerKey) != nil {
 		return newRefusedError(RuleSignature, "node %s did not sign this record, or it was changed since", e.signer.ID)
 	}
-	e.author = e.signerKey
+	e.authorKey = e.signerKey
 	if !mayWrite(roleNode, e.rec.Kind) && !(e.signer.HasRole(perigee.RoleIssuer) && mayWrite(roleIssuer, e.rec.Kind)) {
 		return newRefusedError(RuleRight, "node %s has no issuer role and cannot publish certificates", e.signer.ID)
 	}
@@ -349,10 +351,10 @@ func (a *authState) checkSignerNotRevoked(e *recordEntry) *RefusedError {
 	return nil
 }
 
-// checkAuthorized returns the reason a record is ineffective, or nil. During replay it considers only the earlier
-// authorization records; afterwards it considers all of them.
+// checkAuthorized returns the reason why a record's author was not permitted to write it, or nil. While the
+// authorization records are being replayed it considers only the earlier ones; afterwards it considers all of them.
 func (a *authState) checkAuthorized(e *recordEntry) *RefusedError {
-	if err := a.checkAdmissible(e); err != nil {
+	if err := a.checkMayStore(e); err != nil {
 		return err
 	}
 	if e.rec.Kind == record.KindWeb || e.rec.Kind == record.KindHome {
@@ -367,12 +369,13 @@ func (a *authState) checkAuthorized(e *recordEntry) *RefusedError {
 	return nil
 }
 
-// checkGrants checks a record against its author's permissions. If inForce is set, only effective grants count.
+// checkGrants checks a record against its author's permissions. If inForce is set, grants from invalid token
+// redemptions are ignored.
 func checkGrants(grants []permissionGrant, e *recordEntry, inForce bool) *RefusedError {
 	var err *RefusedError
 	for _, g := range grants {
 		switch {
-		case inForce && !g.effective || !g.publicKey.Equal(e.author):
+		case inForce && !g.inEffect || !g.publicKey.Equal(e.authorKey):
 			continue
 		case !mayWrite(g.role, e.rec.Kind):
 			err = newRefusedError(RuleRight, "key %s is a %s key and may not write %s records: ask an operator", e.rec.Key, g.role, e.rec.Kind)
@@ -432,19 +435,19 @@ func (g permissionGrant) coversManifest(key perigee.KeyID, m *perigee.Manifest) 
 		}
 	}
 	if !g.scope.AllowsPlacement(&m.Placement) {
-		return newRefusedError(RuleScope, "key %s may place functions only within %s: name nothing else in placement.residency or placement.pin, or ask an operator for a wider token",
+		return newRefusedError(RuleScope, "key %s may place functions only within %s: list only those locations in placement.residency or placement.pin, or ask an operator for a wider token",
 			key, formatPatterns(g.scope.Placements))
 	}
 	return nil
 }
 
-// checkMayDeploy checks that the pointer's author may deploy a revision with this manifest. The author's scope must
-// cover the manifest, regardless of who wrote the revision. The keeps callback returns an error if the pointer changes
-// more than the placement.
+// checkMayDeploy checks that the author of a deployment record (pointer) may deploy a revision with this manifest. The
+// author's scope must cover the manifest, regardless of who wrote the revision. The keeps callback returns an error if
+// the deployment changes more than the placement.
 func (a *authState) checkMayDeploy(pointer *recordEntry, m *perigee.Manifest, keeps func() *RefusedError) *RefusedError {
 	var err *RefusedError
 	for _, g := range a.grantsOf(pointer.rec.Key) {
-		if !g.effective || !g.publicKey.Equal(pointer.author) || !mayWrite(g.role, record.KindPointer) {
+		if !g.inEffect || !g.publicKey.Equal(pointer.authorKey) || !mayWrite(g.role, record.KindPointer) {
 			continue
 		}
 		if g.role == roleOperator {
@@ -464,7 +467,7 @@ func (a *authState) checkMayDeploy(pointer *recordEntry, m *perigee.Manifest, ke
 func (a *authState) isPlacementOnly(e *recordEntry) bool {
 	only := false
 	for _, g := range a.grantsOf(e.rec.Key) {
-		if !g.effective || !g.publicKey.Equal(e.author) {
+		if !g.inEffect || !g.publicKey.Equal(e.authorKey) {
 			continue
 		}
 		if g.role == roleOperator || !g.scope.PlacementOnly {

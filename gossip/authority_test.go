@@ -24,7 +24,7 @@ func (w *world) fold(raws ...[]byte) (*recordSet, *reducedState) {
 		progress = false
 		var left []*recordEntry
 		for _, e := range waiting {
-			if auth.checkAdmissible(e) != nil {
+			if auth.checkMayStore(e) != nil {
 				left = append(left, e)
 				continue
 			}
@@ -42,8 +42,8 @@ func (w *world) fold(raws ...[]byte) (*recordSet, *reducedState) {
 // collected folds a set and takes out of it what is outlived.
 func collected(s *recordSet, auth *authState) *reducedState {
 	f := reduceRecords(s, auth, nil, nil)
-	s.remove(f.obsolete)
-	f.desired.Digest = s.tree.root
+	s.remove(f.obsoleteRecords)
+	f.desired.Digest = s.merkle.root
 	return f
 }
 
@@ -52,12 +52,12 @@ func ruleOf(s *recordSet, f *reducedState, raw []byte, w *world) Rule {
 	e := s.byID[record.ID(raw)]
 	if e == nil {
 		e = w.parsed(raw)[0]
-		if err := f.auth.checkAdmissible(e); err != nil {
+		if err := f.auth.checkMayStore(e); err != nil {
 			return "not admitted: " + err.Rule
 		}
 		return "not tried"
 	}
-	if err := (recordValidator{f.auth, f.revision, f.pointer}).validate(e); err != nil {
+	if err := (recordValidator{f.auth, f.findRevision, f.findDeployPointer}).validate(e); err != nil {
 		return err.Rule
 	}
 	return ""
@@ -365,7 +365,7 @@ func TestVoidRedemption(t *testing.T) {
 	for who, want := range map[string]keyRole{"first": roleOperator, "second": "", "late": "", "both": roleDeployer} {
 		var got keyRole
 		for _, g := range f.auth.grants[keyID(who)] {
-			if g.effective {
+			if g.inEffect {
 				got = g.role
 			}
 		}
@@ -381,7 +381,7 @@ func TestRefusalTexts(t *testing.T) {
 	people := w.person("narrow", record.TokenDeploy, record.Scope{Functions: []string{"hello*", "api"}})
 	raw := w.sign("narrow", nil, &record.Pointer{Function: "other"})
 	_, f := w.fold(people...)
-	err := f.auth.checkAdmissible(w.parsed(raw)[0])
+	err := f.auth.checkMayStore(w.parsed(raw)[0])
 	want := fmt.Sprintf(`key %s may deploy only functions matching hello*, api, not "other"; ask an operator for a wider token`, keyID("narrow"))
 	if err == nil || err.Error() != want {
 		t.Errorf("got %q, want %q", err, want)

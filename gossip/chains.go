@@ -19,8 +19,8 @@ const maxCachedSigners = 4096
 // signerCache caches verified certificate chains, so that a chain used in thousands of records is verified once. It is
 // safe for concurrent use.
 type signerCache struct {
-	mu     sync.Mutex            // guards byLeaf
-	byLeaf map[string]nodeSigner // keyed by leaf certificate
+	mu         sync.Mutex            // guards byLeafCert
+	byLeafCert map[string]nodeSigner // keyed by leaf certificate
 }
 
 // nodeSigner is the identity proved by a certificate chain, with its validity period.
@@ -36,7 +36,7 @@ type nodeSigner struct {
 func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, chain [][]byte, at time.Time) (nodeSigner, error) {
 	if len(chain) > 0 {
 		s.mu.Lock()
-		known, ok := s.byLeaf[string(chain[0])]
+		known, ok := s.byLeafCert[string(chain[0])]
 		s.mu.Unlock()
 		if ok && known.root.Equal(root) && slices.EqualFunc(known.chain, chain, bytes.Equal) && !at.Before(known.notBefore) && !at.After(known.notAfter) {
 			return known, nil
@@ -44,20 +44,20 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 	}
 	claims, leaf, err := identity.VerifyNode(root, cluster, chain, at)
 	if err != nil {
-		return nodeSigner{}, fmt.Errorf("certificate of the signer: %w", err)
+		return nodeSigner{}, fmt.Errorf("check the certificate of the node that signed the record: %w", err)
 	}
 	if at.Before(leaf.NotBefore) { // release 0.1.0 enforces this, and all releases must store the same records
 		return nodeSigner{}, fmt.Errorf("certificate of the signer %s is not valid until %s, which is after the record's timestamp %s: correct that node's clock so that it obtains a new certificate", claims.ID, formatTime(leaf.NotBefore), formatTime(at))
 	}
 	key, ok := leaf.PublicKey.(ed25519.PublicKey)
 	if !ok {
-		return nodeSigner{}, fmt.Errorf("certificate of the signer has a %T, want an Ed25519 key", leaf.PublicKey)
+		return nodeSigner{}, fmt.Errorf("the signing node's certificate has a key of type %T, want an Ed25519 key", leaf.PublicKey)
 	}
 	proved := nodeSigner{root: root, chain: chain, claims: claims, key: key, notBefore: root.NotBefore, notAfter: leaf.NotAfter} // CA expiry is ignored
 	for _, der := range chain {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {
-			return nodeSigner{}, fmt.Errorf("certificate of the signer: %w", err)
+			return nodeSigner{}, fmt.Errorf("check the certificate of the node that signed the record: %w", err)
 		}
 		if cert.NotBefore.After(proved.notBefore) {
 			proved.notBefore = cert.NotBefore
@@ -65,9 +65,9 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.byLeaf == nil || len(s.byLeaf) >= maxCachedSigners {
-		s.byLeaf = map[string]nodeSigner{}
+	if s.byLeafCert == nil || len(s.byLeafCert) >= maxCachedSigners {
+		s.byLeafCert = map[string]nodeSigner{}
 	}
-	s.byLeaf[string(chain[0])] = proved
+	s.byLeafCert[string(chain[0])] = proved
 	return proved, nil
 }

@@ -20,8 +20,8 @@ func TestSigners(t *testing.T) {
 	}
 	w.must(verify(time.Now()))
 	w.must(verify(time.Now()))
-	if len(s.byLeaf) != 1 {
-		t.Errorf("%d chains are remembered", len(s.byLeaf))
+	if len(s.byLeafCert) != 1 {
+		t.Errorf("%d chains are remembered", len(s.byLeafCert))
 	}
 	if verify(time.Now().AddDate(0, 3, 0)) == nil || verify(time.Now().AddDate(0, 0, -3)) == nil {
 		t.Error("a certificate counts outside its life")

@@ -10,7 +10,7 @@ import (
 )
 
 // validateSubmission parses submitted records and returns the first reason to reject one. It validates them together
-// with the stored records, so a revision and its pointer can be submitted in one batch.
+// with the stored records, so a revision and the record that deploys it can be submitted in one batch.
 func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntry, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -41,7 +41,7 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 			return nil, err.withRecord(e.id)
 		}
 	}
-	j := c.validatorWith(unknown)
+	j := c.validatorIncluding(unknown)
 	for _, e := range unknown {
 		if err := j.validate(e); err != nil {
 			return nil, c.explainEarlyTimestamp(j.auth, e, err).withRecord(e.id)
@@ -56,11 +56,11 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 	return entries, nil
 }
 
-// validatorWith returns a validator for the stored records plus the given entries.
-func (c *Core) validatorWith(more []*recordEntry) recordValidator {
+// validatorIncluding returns a validator for the stored records plus the given entries.
+func (c *Core) validatorIncluding(more []*recordEntry) recordValidator {
 	c.unarchiveIfNeeded(more)
 	f := c.state
-	j := recordValidator{auth: f.auth, pointer: f.pointer}
+	j := recordValidator{auth: f.auth, findDeployPointer: f.findDeployPointer}
 	if slices.ContainsFunc(more, (*recordEntry).isAuthRecord) {
 		governing := slices.Clone(c.records.authRecords)
 		for _, e := range more {
@@ -68,14 +68,14 @@ func (c *Core) validatorWith(more []*recordEntry) recordValidator {
 				governing = insertSorted(governing, e)
 			}
 		}
-		j.auth = newAuthState(f.auth.genesis, governing, c.records.logins)
+		j.auth = newAuthState(f.auth.genesis, governing, c.records.archivedLogins)
 	}
 	beside := map[perigee.Digest]*recordEntry{}
-	j.revision = func(function string, id perigee.Digest) *recordEntry {
+	j.findRevision = func(function string, id perigee.Digest) *recordEntry {
 		if e := beside[id]; e != nil && e.functionName() == function {
 			return e
 		}
-		return f.revision(function, id)
+		return f.findRevision(function, id)
 	}
 	for _, e := range more {
 		if e.rec.Kind == record.KindRevision && j.validate(e) == nil {
@@ -95,24 +95,24 @@ func (c *Core) explainEarlyTimestamp(auth *authState, e *recordEntry, err *Refus
 		formatTime(e.rec.HLC.Time()), e.rec.Key)
 }
 
-// checkRedemptionConflict rejects a redemption whose earlier timestamp would invalidate an effective redemption,
-// because that one has already been acknowledged to a client.
+// checkRedemptionConflict rejects a token redemption whose earlier timestamp would invalidate one that was already
+// accepted and acknowledged to a client.
 func checkRedemptionConflict(before, after *authState, e *recordEntry) *RefusedError {
 	if _, ok := e.body.(*record.Redeem); !ok || before == after {
 		return nil
 	}
-	for id, verdict := range before.rejections {
-		if verdict == nil && after.rejections[id] != nil {
-			return newRefusedError(RuleUsed, "the token or the node's name was used at the same moment: a token works once, ask an operator for a new one")
+	for id, verdict := range before.rejectionByRecord {
+		if verdict == nil && after.rejectionByRecord[id] != nil {
+			return newRefusedError(RuleUsed, "another request used the same token or node name at the same moment: a token works once, ask an operator for a new one")
 		}
 	}
 	return nil
 }
 
-// confirmEffective checks that newly stored entries are effective. A conflicting record may have arrived while they
-// were being written.
-func (c *Core) confirmEffective(entries []*recordEntry) error {
-	j := recordValidator{c.state.auth, c.state.revision, c.state.pointer}
+// checkStoredRecordsTookEffect checks that newly stored records changed the state as intended. A conflicting record may
+// have arrived while they were being written.
+func (c *Core) checkStoredRecordsTookEffect(entries []*recordEntry) error {
+	j := recordValidator{c.state.auth, c.state.findRevision, c.state.findDeployPointer}
 	for _, e := range entries {
 		if err := c.quarantineErr(e.id); err != nil {
 			return err

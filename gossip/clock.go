@@ -31,10 +31,10 @@ const (
 
 // hybridClock is this node's hybrid logical clock. It also tracks the clock offsets of peers.
 type hybridClock struct {
-	epochStart   record.HLC                     // start of the current epoch
-	last         record.HLC                     // latest timestamp issued or observed
-	latestStored record.HLC                     // latest timestamp observed in a record
-	offsets      map[perigee.NodeID]clockSample // latest sample for each peer
+	epochStart            record.HLC                     // when the cluster was created or last restored
+	lastTimestamp         record.HLC                     // latest timestamp issued or observed
+	latestRecordTimestamp record.HLC                     // latest timestamp observed in a record
+	peerOffsets           map[perigee.NodeID]clockSample // latest sample for each peer
 }
 
 // clockSample is a peer's clock minus ours.
@@ -46,15 +46,16 @@ type clockSample struct {
 // now returns a timestamp later than any issued or observed so far. The exception is timestamps that were issued while
 // the wall clock was ahead and never used in a record: they are forgotten once the clock is corrected.
 func (c *hybridClock) now(t time.Time) record.HLC {
-	if durationAhead(c.last, t) > maxSubmitClockSkew && durationAhead(c.last, c.latestStored.Time()) > maxSubmitClockSkew {
-		c.last = c.latestStored
+	if durationAhead(c.lastTimestamp, t) > maxSubmitClockSkew && durationAhead(c.lastTimestamp, c.latestRecordTimestamp.Time()) > maxSubmitClockSkew {
+		c.lastTimestamp = c.latestRecordTimestamp
 	}
-	c.last = c.last.Next(t)
-	return c.last
+	c.lastTimestamp = c.lastTimestamp.Next(t)
+	return c.lastTimestamp
 }
 
-// clampToEpoch returns now, or the start of the epoch if that is later. The founding node's clock may have been ahead.
-func (c *hybridClock) clampToEpoch(now time.Time) time.Time {
+// clampToEpochStart returns now, or the time when the cluster was created or last restored if that is later. The
+// founding node's clock may have been ahead.
+func (c *hybridClock) clampToEpochStart(now time.Time) time.Time {
 	if began := c.epochStart.Time(); now.Before(began) {
 		return began
 	}
@@ -63,7 +64,7 @@ func (c *hybridClock) clampToEpoch(now time.Time) time.Time {
 
 // observe advances the clock so that future timestamps are later than h.
 func (c *hybridClock) observe(h record.HLC) {
-	c.last, c.latestStored = max(c.last, h), max(c.latestStored, h)
+	c.lastTimestamp, c.latestRecordTimestamp = max(c.lastTimestamp, h), max(c.latestRecordTimestamp, h)
 }
 
 // sampleOffset records a peer's clock offset. The peer read its clock between sent and received.
@@ -79,30 +80,30 @@ func (c *hybridClock) sampleOffset(peer perigee.NodeID, theirs, sent, received t
 	default:
 		by = 0
 	}
-	if c.offsets == nil {
-		c.offsets = map[perigee.NodeID]clockSample{}
+	if c.peerOffsets == nil {
+		c.peerOffsets = map[perigee.NodeID]clockSample{}
 	}
-	if _, known := c.offsets[peer]; !known && len(c.offsets) >= maxClockSamples {
+	if _, known := c.peerOffsets[peer]; !known && len(c.peerOffsets) >= maxClockSamples {
 		return
 	}
-	c.offsets[peer] = clockSample{by, received}
+	c.peerOffsets[peer] = clockSample{by, received}
 }
 
 // removePeerSample drops the clock offset of a departed peer.
 func (c *hybridClock) removePeerSample(peer perigee.NodeID) {
-	delete(c.offsets, peer)
+	delete(c.peerOffsets, peer)
 }
 
 // expireOffsets drops old samples, so that a departed peer with a wrong clock stops affecting the median.
 func (c *hybridClock) expireOffsets(now time.Time) {
-	maps.DeleteFunc(c.offsets, func(_ perigee.NodeID, o clockSample) bool { return now.Sub(o.sampledAt).Abs() > clockSampleTTL })
+	maps.DeleteFunc(c.peerOffsets, func(_ perigee.NodeID, o clockSample) bool { return now.Sub(o.sampledAt).Abs() > clockSampleTTL })
 }
 
 // skew returns this node's offset from the median of all clocks, including its own. It is positive if this node is
 // behind. With a single peer there is no majority, so both nodes report the full difference.
 func (c *hybridClock) skew() time.Duration {
 	all := []time.Duration{0}
-	for _, o := range c.offsets {
+	for _, o := range c.peerOffsets {
 		all = append(all, o.offset)
 	}
 	slices.SortFunc(all, func(a, b time.Duration) int { return cmp.Compare(a, b) })
@@ -119,23 +120,23 @@ func (c *hybridClock) skew() time.Duration {
 }
 
 // hasEnoughSamples reports whether the clocks of two peers were sampled, or of all peers if there are fewer.
-func (c *hybridClock) hasEnoughSamples(peers int) bool { return len(c.offsets) >= min(2, peers) }
+func (c *hybridClock) hasEnoughSamples(peers int) bool { return len(c.peerOffsets) >= min(2, peers) }
 
 // checkTimestamp rejects a record with a future timestamp, and any record but a revocation while this node's clock is
 // skewed. A timestamp directly after the latest stored record does not count as future, because stored records can be
 // ahead of a corrected clock.
 func (c *hybridClock) checkTimestamp(e *recordEntry, now time.Time) *RefusedError {
 	if off := c.skew(); off.Abs() > MaxClockOff && e.rec.Kind != record.KindRevoke {
-		if len(c.offsets) == 1 {
-			for peer := range c.offsets {
-				return newRefusedError(RuleClock, "this node's clock shows %s but the clock of %s shows %s, and there is no third node to decide which is right: correct the wrong one (NTP), then try again; until then both nodes accept only revocations",
+		if len(c.peerOffsets) == 1 {
+			for peer := range c.peerOffsets {
+				return newRefusedError(RuleClock, "this node's clock shows %s but the clock of %s shows %s, and there is no third node to decide which is right: correct the wrong one (NTP), then try again; until then both nodes reject all changes except revocations",
 					formatTime(now), peer, formatTime(now.Add(off)))
 			}
 		}
 		return newRefusedError(RuleClock, "this node's clock shows %s and differs from its peers' by %s: correct it (NTP), or run the command on another node",
 			formatTime(now), off.Round(time.Millisecond))
 	}
-	if h := e.rec.HLC; durationAhead(h, now) > maxSubmitClockSkew && durationAhead(h, c.latestStored.Time()) > time.Millisecond {
+	if h := e.rec.HLC; durationAhead(h, now) > maxSubmitClockSkew && durationAhead(h, c.latestRecordTimestamp.Time()) > time.Millisecond {
 		return newRefusedError(RuleClock, "the record's timestamp is %s, but this node's clock shows %s: run the command again; if the error persists, correct the clock of the node you are connected to (NTP)",
 			formatTime(h.Time()), formatTime(now))
 	}

@@ -81,7 +81,7 @@ func TestClockWasAhead(t *testing.T) {
 				}
 				fn := fresh.View().Desired.Functions["hello"]
 				if fn == nil || fn.Live.ID != record.RevisionID(record.ID(rev)) || fresh.core.Root() != n.core.Root() {
-					t.Errorf("a node that joins has %+v, %d records wait", fn, fresh.core.pending.len())
+					t.Errorf("a node that joins has %+v, %d records wait", fn, fresh.core.deferredRecords.len())
 				}
 			})
 		})
@@ -165,7 +165,7 @@ func TestClockAwaited(t *testing.T) {
 		started(b)
 		b.submit(t, w.sign("operator", nil, &record.Region{Info: perigee.RegionInfo{Code: "aaa"}}))
 		b.mu.Lock()
-		read := len(b.core.clock.offsets)
+		read := len(b.core.clock.peerOffsets)
 		b.mu.Unlock()
 		if read == 0 {
 			t.Error("it was taken before another clock was read")

@@ -32,35 +32,35 @@ type Core struct {
 	started       bool
 	startedAt     time.Time
 
-	parser         *recordParser
-	genesisRecords []*recordEntry // the genesis record of each epoch, oldest first
-	records        *recordSet
-	state          *reducedState
-	pending        *pendingRecords
-	quarantined    map[perigee.Digest]Aside
-	obsoleteIDs    map[perigee.Digest]bool          // cache of garbage-collected record IDs; see gc.go
-	gcTotals       Collected                        // totals since startup
-	trialRead      func(*perigee.Desired, []string) // see Config.Read
-	clock          *hybridClock
-	statuses       statusTable
+	parser          *recordParser
+	genesisRecords  []*recordEntry // the genesis record of each epoch, oldest first
+	records         *recordSet
+	state           *reducedState
+	deferredRecords *pendingRecords
+	quarantined     map[perigee.Digest]Aside
+	obsoleteIDs     map[perigee.Digest]bool          // cache of garbage-collected record IDs; see gc.go
+	gcTotals        Collected                        // records garbage-collected since startup
+	dryRunConsumer  func(*perigee.Desired, []string) // processes a new state before its records are replicated, to catch panics; see Config.Read
+	clock           *hybridClock
+	statuses        statusTable
 
-	peers          []Peer
-	outboxes       map[perigee.NodeID]*outbox
-	calls          map[uint64]*pendingCall
-	batches        map[uint64]*writeBatch
-	writesInFlight map[perigee.Digest]*writeBatch // records being written to disk
-	rateLimiters   map[perigee.NodeID]*rate.Limiter
-	lastRequestID  uint64 // the number of the last call or batch
+	peers               []Peer
+	outboxes            map[perigee.NodeID]*outbox
+	pendingCalls        map[uint64]*pendingCall
+	pendingWriteBatches map[uint64]*writeBatch
+	writesInFlight      map[perigee.Digest]*writeBatch // records being written to disk
+	rateLimiters        map[perigee.NodeID]*rate.Limiter
+	lastRequestID       uint64 // the number of the last call or batch
 
-	submitQueue  []Submit // queued behind the submission that is being stored
-	activeSubmit *Submit
-	replications []*pendingReplication
+	submitQueue         []Submit // submissions waiting for activeSubmit to be stored
+	activeSubmit        *Submit
+	pendingReplications []*pendingReplication
 
-	syncing             bool
-	nextSync            time.Time
-	obsoleteCacheExpiry time.Time // when to clear the obsolete cache
-	nextPendingCheck    time.Time // when to recheck records with future timestamps
-	nextGCNegotiation   time.Time // when to recheck which garbage collection rules the peers support
+	syncInProgress           bool
+	nextSync                 time.Time
+	obsoleteCacheExpiry      time.Time // when to clear the obsolete cache
+	nextDeferredCheck        time.Time // when to recheck records with future timestamps
+	nextOrphanGCSupportCheck time.Time // when to recheck which garbage collection rules the peers support
 
 	effects Effects
 }
@@ -72,8 +72,8 @@ type CoreConfig struct {
 	Cluster       perigee.ClusterID
 	Root          *x509.Certificate
 	Genesis       []byte
-	CheckManifest func(*perigee.Manifest) error                // see Config
-	Read          func(d *perigee.Desired, functions []string) // optional; see Config
+	CheckManifest func(*perigee.Manifest) error                // validates a manifest; see Config.CheckManifest
+	Read          func(d *perigee.Desired, functions []string) // optional dry run of the node's processing; see Config.Read
 	Max           perigee.Bytes                                // limit on the total size of all records
 	History       int                                          // past revisions kept per function (default 20); must match on all nodes
 	Chance        *rand.Rand
@@ -97,8 +97,8 @@ func NewCore(conf CoreConfig) (*Core, error) {
 	}
 	c := &Core{
 		self: conf.Self, region: conf.Region, rng: conf.Chance, maxStateBytes: int64(conf.Max),
-		parser: p, genesisRecords: geneses, records: newRecordSet(), pending: newPendingRecords(), quarantined: map[perigee.Digest]Aside{}, obsoleteIDs: map[perigee.Digest]bool{}, trialRead: conf.Read, clock: &hybridClock{},
-		outboxes: map[perigee.NodeID]*outbox{}, calls: map[uint64]*pendingCall{}, batches: map[uint64]*writeBatch{},
+		parser: p, genesisRecords: geneses, records: newRecordSet(), deferredRecords: newPendingRecords(), quarantined: map[perigee.Digest]Aside{}, obsoleteIDs: map[perigee.Digest]bool{}, dryRunConsumer: conf.Read, clock: &hybridClock{},
+		outboxes: map[perigee.NodeID]*outbox{}, pendingCalls: map[uint64]*pendingCall{}, pendingWriteBatches: map[uint64]*writeBatch{},
 		writesInFlight: map[perigee.Digest]*writeBatch{}, rateLimiters: map[perigee.NodeID]*rate.Limiter{},
 	}
 	for _, e := range geneses {
@@ -110,7 +110,7 @@ func NewCore(conf CoreConfig) (*Core, error) {
 	}
 	auth := func() *authState { return c.state.auth }
 	c.statuses = statusTable{
-		self: conf.Self, region: conf.Region, auth: auth, verify: newStatusVerifier(conf.Cluster, conf.Root, auth),
+		self: conf.Self, region: conf.Region, currentAuthState: auth, verify: newStatusVerifier(conf.Cluster, conf.Root, auth),
 		byNode: map[perigee.NodeID]*verifiedStatus{}, tombstones: map[perigee.NodeID]statusTombstone{},
 	}
 	if conf.Claims != nil {
@@ -192,8 +192,8 @@ type Reach uint8
 
 // Forwarding scopes.
 const (
-	ReachOne  Reach = iota // not forwarded
-	ReachNear              // within the region
+	ReachOne  Reach = iota // not forwarded by the recipient
+	ReachNear              // forwarded within the region
 	ReachAll
 )
 
@@ -243,7 +243,7 @@ type Outcome struct {
 // Counts holds the metric increments of one step.
 type Counts struct {
 	Refused               map[Rule]int
-	FromPeers, FromPeople int // records stored
+	FromPeers, FromPeople int // number of records stored, replicated from peers or submitted to this node
 	Collected
 	RowsNew, RowsRefused            int
 	PushesOK, PushesFailed, Dropped int
@@ -276,7 +276,7 @@ func (Tick) apply(*Core, time.Time) {}
 
 func (Start) apply(c *Core, now time.Time) {
 	c.started, c.startedAt = true, now
-	c.nextGCNegotiation = now.Add(gcNegotiationDelay)
+	c.nextOrphanGCSupportCheck = now.Add(orphanGCSupportCheckDelay)
 	c.scheduleSync(now)
 }
 
@@ -307,11 +307,11 @@ func (c *Core) runTimers(now time.Time) {
 	}
 	c.expireReplications(now)
 	c.processSubmissions(now)
-	if c.pending.len() > 0 && !now.Before(c.nextPendingCheck) {
-		c.nextPendingCheck = now.Add(pendingCheckInterval)
-		c.retryPending(now, c.pending.takeDue(now, c.clock.clampToEpoch(now)))
+	if c.deferredRecords.len() > 0 && !now.Before(c.nextDeferredCheck) {
+		c.nextDeferredCheck = now.Add(pendingCheckInterval)
+		c.retryPending(now, c.deferredRecords.takeDue(now, c.clock.clampToEpochStart(now)))
 	}
-	if !c.syncing && !now.Before(c.nextSync) {
+	if !c.syncInProgress && !now.Before(c.nextSync) {
 		c.startAntiEntropyRound(now)
 	}
 	c.flushOutboxes(now)
@@ -327,11 +327,11 @@ func (c *Core) nextWake(now time.Time) (at time.Time) {
 			at = t
 		}
 	}
-	if !c.syncing {
+	if !c.syncInProgress {
 		soonest(c.nextSync)
 	}
-	if c.pending.len() > 0 {
-		soonest(c.nextPendingCheck)
+	if c.deferredRecords.len() > 0 {
+		soonest(c.nextDeferredCheck)
 	}
 	if c.activeSubmit == nil && len(c.submitQueue) > 0 {
 		soonest(c.startedAt.Add(clockSampleTimeout))
@@ -341,7 +341,7 @@ func (c *Core) nextWake(now time.Time) (at time.Time) {
 			soonest(box.sendAt)
 		}
 	}
-	for _, r := range c.replications {
+	for _, r := range c.pendingReplications {
 		soonest(r.deadline)
 	}
 	if at.Before(now) && !at.IsZero() {
@@ -359,7 +359,7 @@ type pendingCall struct {
 // callPeer sends a request. A later step invokes the callback with the response or an error.
 func (c *Core) callPeer(to Peer, m Message, timeout time.Duration, then func(time.Time, Message, error)) {
 	c.lastRequestID++
-	c.calls[c.lastRequestID] = &pendingCall{to, then}
+	c.pendingCalls[c.lastRequestID] = &pendingCall{to, then}
 	c.effects.Calls = append(c.effects.Calls, Call{c.lastRequestID, to, m, timeout})
 }
 
@@ -368,11 +368,11 @@ func (e Answered) apply(c *Core, now time.Time) { c.completeCall(now, e.Number, 
 func (e Failed) apply(c *Core, now time.Time) { c.completeCall(now, e.Number, nil, e.Err) }
 
 func (c *Core) completeCall(now time.Time, number uint64, m Message, err error) {
-	p := c.calls[number]
+	p := c.pendingCalls[number]
 	if p == nil {
 		return
 	}
-	delete(c.calls, number)
+	delete(c.pendingCalls, number)
 	for i := range c.peers { // the Suspect flag set here lasts until the next Peers event
 		if c.peers[i].ID == p.to.ID && p.to.ID != "" {
 			c.peers[i].Suspect = err != nil
@@ -382,7 +382,7 @@ func (c *Core) completeCall(now time.Time, number uint64, m Message, err error) 
 }
 
 // Root returns the Merkle root over all record IDs.
-func (c *Core) Root() perigee.Digest { return c.records.tree.root }
+func (c *Core) Root() perigee.Digest { return c.records.merkle.root }
 
 // Holds reports whether a record is known to be on this node's disk.
 func (c *Core) Holds(id perigee.Digest) bool { return c.records.has(id) }
@@ -393,10 +393,11 @@ func (c *Core) Desired() *perigee.Desired { return c.state.desired }
 // Now returns an HLC timestamp later than that of every record seen by this node.
 func (c *Core) Now(now time.Time) record.HLC { return c.clock.now(now) }
 
-// Heads returns the IDs of the function's pointer records that have not been replaced.
-func (c *Core) Heads(function string) []perigee.Digest { return c.state.heads(function) }
+// Heads returns the record IDs of the function's latest deployments. There are several after concurrent deploys.
+func (c *Core) Heads(function string) []perigee.Digest { return c.state.latestDeployIDs(function) }
 
-// Past returns the ancestor IDs for record.Pointer.Past of a new pointer that replaces all heads.
+// Past returns the IDs of earlier deployments that the function's next deployment record should list in
+// record.Pointer.Past.
 func (c *Core) Past(function string) []perigee.Digest { return c.state.ancestorIDs(function) }
 
 // Rows returns the latest verified status of each node.
@@ -410,7 +411,7 @@ func (c *Core) Rows() map[perigee.NodeID]perigee.Row {
 
 // Rights returns all authorized user keys and their permissions, sorted by key.
 func (c *Core) Rights() (all []Person) {
-	keys := slices.AppendSeq(c.state.auth.logins.keyIDs(true), maps.Keys(c.state.auth.grants))
+	keys := slices.AppendSeq(c.state.auth.archivedLogins.keyIDs(true), maps.Keys(c.state.auth.grants))
 	slices.Sort(keys)
 	for _, id := range slices.Compact(keys) {
 		if p, ok := c.state.auth.userPermissions(id); ok {

@@ -19,8 +19,8 @@ type diskWriter struct {
 	queueMu sync.Mutex // guards queue
 	queue   []*pendingWrite
 
-	commitMu   sync.Mutex // held by the caller that performs the group commit; guards log and handedOver
-	handedOver bool
+	commitMu           sync.Mutex // held by the caller that performs the group commit; guards log and stateDirHandedOver
+	stateDirHandedOver bool
 }
 
 // errStateHandedOver is returned for writes after Freeze.
@@ -32,7 +32,7 @@ func (g *Gossip) Freeze() {
 	g.diskWriter.commitMu.Lock()
 	defer g.diskWriter.commitMu.Unlock()
 	g.diskWriter.shutdownLocked()
-	g.diskWriter.handedOver = true
+	g.diskWriter.stateDirHandedOver = true
 }
 
 // shutdown compacts the log if that will speed up the next start.
@@ -43,7 +43,7 @@ func (d *diskWriter) shutdown() {
 }
 
 func (d *diskWriter) shutdownLocked() {
-	if !d.handedOver && d.log.compactForShutdown() != nil { // no data is lost if compaction fails
+	if !d.stateDirHandedOver && d.log.compactForShutdown() != nil { // no data is lost if compaction fails
 		d.metrics.AppendFails.Inc()
 	}
 }
@@ -82,7 +82,7 @@ func (d *diskWriter) store(batches []Batch, step func(Event) Effects) (out []Eff
 }
 
 func (d *diskWriter) writeLocked(all []*pendingWrite, step func(Event) Effects) {
-	if d.handedOver {
+	if d.stateDirHandedOver {
 		for _, c := range all {
 			c.done, c.effects = true, step(Stored{c.Number, errStateHandedOver})
 		}
@@ -114,11 +114,11 @@ func (d *diskWriter) writeLocked(all []*pendingWrite, step func(Event) Effects) 
 
 // verifiedRecords returns all records in the set, encoded.
 func (c *Core) verifiedRecords() [][]byte {
-	return append(c.records.logins.encodedRecords(), c.unarchivedRecords(c.records.logins)...)
+	return append(c.records.archivedLogins.encodedRecords(), c.unarchivedRecords(c.records.archivedLogins)...)
 }
 
 // unarchivedRecords returns the encoded records that are not in the given login table.
-func (c *Core) unarchivedRecords(logins *loginTable) (raws [][]byte) {
+func (c *Core) unarchivedRecords(logins *loginArchive) (raws [][]byte) {
 	// Authorization records come first, so that a reader knows each key before it sees the key's records.
 	for _, e := range c.records.authRecords {
 		if _, settled := logins.find(e.id); !settled {
@@ -133,13 +133,13 @@ func (c *Core) unarchivedRecords(logins *loginTable) (raws [][]byte) {
 	return raws
 }
 
-// unappliedRecords returns the records that are in the log but not in the set.
+// unappliedRecords returns the records that are on disk but were not applied, because they are deferred or quarantined.
 func (c *Core) unappliedRecords() [][]byte {
-	raws := c.pending.loggedRecords()
+	raws := c.deferredRecords.recordsOnDisk()
 	for _, a := range c.quarantined {
 		raws = append(raws, a.raw)
 	}
-	for _, b := range c.batches {
+	for _, b := range c.pendingWriteBatches {
 		if b.source.alreadyInLog {
 			for _, e := range b.entries {
 				raws = append(raws, e.raw)

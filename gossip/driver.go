@@ -10,15 +10,15 @@ import (
 
 // coreDriver feeds events to the Core one at a time and performs the resulting I/O.
 type coreDriver struct {
-	mu          sync.Mutex    // guards the core
-	tickChanged chan struct{} // signals that the tick time changed; capacity 1, never closed
+	mu              sync.Mutex    // guards the core
+	nextTickChanged chan struct{} // signals that the tick time changed; capacity 1, never closed
 
-	stateMu       sync.Mutex // guards the fields below
-	nextTick      time.Time  // when the next Tick is due; zero if none is
-	lastRequestID uint64     // number of the latest request to the Core
-	replies       map[uint64]chan<- Reply
-	results       map[uint64]chan<- Outcome
-	spawn         func(func(context.Context)) // nil unless Run is running
+	stateMu        sync.Mutex // guards the fields below
+	nextTick       time.Time  // when the next Tick is due; zero if none is
+	lastRequestID  uint64     // number of the latest request to the Core
+	replyChans     map[uint64]chan<- Reply
+	outcomeChans   map[uint64]chan<- Outcome
+	startGoroutine func(func(context.Context)) // nil unless Run is running
 }
 
 // step passes an event to the Core and performs the effects. It waits for disk writes, but sends messages
@@ -36,7 +36,7 @@ func (g *Gossip) stepCore(e Event) Effects {
 		g.metrics.State.Set(float64(g.core.records.bytes))
 		g.publishDesired(g.core.state)
 	}
-	g.metrics.Waiting.Set(float64(g.core.pending.len()))
+	g.metrics.Waiting.Set(float64(g.core.deferredRecords.len()))
 	g.metrics.Step.Observe(time.Since(start).Seconds())
 	return out
 }
@@ -44,23 +44,23 @@ func (g *Gossip) stepCore(e Event) Effects {
 func (g *Gossip) performEffects(out Effects) {
 	g.metrics.addCounts(out.Counts)
 	for _, err := range out.Refused {
-		g.logger.Debug("peer status rejected or synchronization failed", "err", err)
+		g.logger.Debug("rejected a peer's status update or failed to synchronize with a peer", "err", err)
 	}
 	for _, a := range out.Aside {
 		g.saveQuarantined(a)
 	}
 	if out.Observed {
-		g.wakeObserver()
+		g.requestObservedRefresh()
 	}
 	if out.Outrun.Node != "" {
 		g.localStatus.raiseIncarnation(&out.Outrun, time.Now())
 	}
 	g.scheduleTick(out.Wake)
 	for _, r := range out.Replies {
-		deliverResult(&g.coreDriver, g.replies, r.Number, r)
+		deliverResult(&g.coreDriver, g.replyChans, r.Number, r)
 	}
 	for _, r := range out.Outcomes {
-		deliverResult(&g.coreDriver, g.results, r.Number, r)
+		deliverResult(&g.coreDriver, g.outcomeChans, r.Number, r)
 	}
 	for _, c := range out.Calls {
 		g.startCall(c)
@@ -110,7 +110,7 @@ func (g *Gossip) scheduleTick(t time.Time) {
 	g.stateMu.Unlock()
 	if changed {
 		select {
-		case g.tickChanged <- struct{}{}:
+		case g.nextTickChanged <- struct{}{}:
 		default:
 		}
 	}
@@ -130,17 +130,17 @@ func (g *Gossip) tickLoop(ctx context.Context) {
 		select {
 		case <-timer.C:
 			g.step(Tick{})
-		case <-g.tickChanged:
+		case <-g.nextTickChanged:
 		case <-ctx.Done():
 		}
 		timer.Stop()
 	}
 }
 
-// setSpawner sets the function that starts goroutines for outgoing calls. Passing nil disables outgoing calls.
-func (g *Gossip) setSpawner(spawn func(func(context.Context))) {
+// setGoroutineStarter sets the function that starts goroutines for outgoing calls. Passing nil disables outgoing calls.
+func (g *Gossip) setGoroutineStarter(spawn func(func(context.Context))) {
 	g.stateMu.Lock()
-	g.spawn = spawn
+	g.startGoroutine = spawn
 	g.stateMu.Unlock()
 }
 
@@ -148,11 +148,11 @@ func (g *Gossip) setSpawner(spawn func(func(context.Context))) {
 func (g *Gossip) startCall(c Call) {
 	g.stateMu.Lock()
 	defer g.stateMu.Unlock()
-	if g.spawn == nil {
+	if g.startGoroutine == nil {
 		go g.step(Failed{c.Number, errors.New("gossip is not running")})
 		return
 	}
-	g.spawn(func(ctx context.Context) {
+	g.startGoroutine(func(ctx context.Context) {
 		tell, err := g.postToPeer(ctx, c)
 		if err != nil {
 			g.step(Failed{c.Number, err})

@@ -132,7 +132,7 @@ func TestPast(t *testing.T) {
 		t.Fatalf("%+v, %v", desired, err)
 	}
 	_, found, err := openLog(disk, "/state", snapshotMACKey(node), nil)
-	if err != nil || len(found.sealed) != len(records)+1 || found.corruption.found() {
-		t.Errorf("the snapshot has %d records, want %d and the new genesis: %v, %+v", len(found.sealed), len(records), err, found.corruption)
+	if err != nil || len(found.verifiedRecords) != len(records)+1 || found.corruption.found() {
+		t.Errorf("the snapshot has %d records, want %d and the new genesis: %v, %+v", len(found.verifiedRecords), len(records), err, found.corruption)
 	}
 }

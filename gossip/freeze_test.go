@@ -96,8 +96,8 @@ func TestEnd(t *testing.T) {
 		n.submit(t, raws...)
 		end(n)
 		_, f, err := openLog(n.conf.FS, n.conf.Dir, snapshotMACKey(n.conf.Identity.Key()), nil)
-		if want := 1 + len(raws); err != nil || len(f.sealed) != want || len(f.records) > 0 {
-			t.Errorf("%s left %d records sealed and %d to verify, %v; want %d and 0", name, len(f.sealed), len(f.records), err, want)
+		if want := 1 + len(raws); err != nil || len(f.verifiedRecords) != want || len(f.unverifiedRecords) > 0 {
+			t.Errorf("%s left %d records sealed and %d to verify, %v; want %d and 0", name, len(f.verifiedRecords), len(f.unverifiedRecords), err, want)
 		}
 	}
 }

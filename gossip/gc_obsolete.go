@@ -20,14 +20,15 @@ import (
 // records, which are never collected. While one of those is replicating, nodes may collect differently; they converge
 // once all have it.
 
-// maxGCHeads limits how many of the latest heads have their ancestry examined. Each costs a walk of the whole history,
-// and a user with deploy permission could create thousands.
-const maxGCHeads = 16
+// maxHeadsExaminedByGC limits how many concurrent latest deployments (heads) have their ancestry examined. Each costs a
+// walk of the whole history, and a user with deploy permission could create thousands.
+const maxHeadsExaminedByGC = 16
 
 // obsoleteRecords returns a function's obsolete pointers and the revisions that only they refer to.
 //
 // A replaced pointer is kept if:
-//   - it is the latest pointer to one of the last keep revisions that one of maxGCHeads heads replaced since a removal;
+//   - it is the latest pointer to one of the last keep revisions that one of maxHeadsExaminedByGC heads replaced since
+//     a removal;
 //   - it is the only one that lists some other pointer as replaced, which is needed if that pointer reappears;
 //   - it changes the routes or merges two branches, because such pointers determine the age of route claims;
 //   - it is a removal that no other removal replaced; or
@@ -36,13 +37,13 @@ const maxGCHeads = 16
 // Pointers before a removal matter only for the IDs they list. Collection is idempotent, because every ID listed by a
 // collected pointer is also listed by a remaining one.
 func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, known map[perigee.Digest]*recordEntry) (gone []*recordEntry) {
-	c := historyGC{deployHistory: h, effectiveRevisions: known, removed: map[perigee.Digest]bool{}, pinned: map[perigee.Digest]bool{}}
-	list, floor := c.markReachable(), c.lastRemoval()
-	if len(list) == len(h.heads) && floor.hlc == 0 {
-		return nil // nothing is replaced or removed
+	c := historyGC{deployHistory: h, effectiveRevisions: known, precedesRemoval: map[perigee.Digest]bool{}, neededForAncestry: map[perigee.Digest]bool{}}
+	list, floor := c.markReachable(), c.lastFunctionRemoval()
+	if len(list) == len(h.latestDeploys) && floor.hlc == 0 {
+		return nil // with no superseded deployment and no removal, there is nothing to collect
 	}
 	last := map[perigee.Digest]bool{}
-	for _, head := range h.heads[max(0, len(h.heads)-maxGCHeads):] {
+	for _, head := range h.latestDeploys[max(0, len(h.latestDeploys)-maxHeadsExaminedByGC):] {
 		served := c.pastDeployments(head)
 		for _, e := range served[:min(keep, len(served))] {
 			last[e.id] = true
@@ -58,15 +59,15 @@ func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, know
 			covered = covered && named[id]
 			named[id] = true
 		}
-		removed := c.removed[e.id]
+		removed := c.precedesRemoval[e.id]
 		switch {
-		case !h.replaced[e.id] || last[e.id] || basis[e.id]:
-		case h.effectivePointers[e.id] && !removed && e.body.(*record.Pointer).Revision.IsZero():
+		case !h.replacedIDs[e.id] || last[e.id] || basis[e.id]:
+		case h.validDeployIDs[e.id] && !removed && e.body.(*record.Pointer).Revision.IsZero():
 		case covered && (removed || c.hasSameRoutesAsParent(e)):
 			gone = append(gone, e)
 			continue
 		}
-		if h.placementOnly[e.id] {
+		if h.placementOnlyDeploys[e.id] {
 			for _, id := range e.rec.Parents {
 				basis[id] = true
 			}
@@ -76,12 +77,12 @@ func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, know
 		}
 	}
 	for _, e := range h.byID {
-		if !h.replaced[e.id] {
+		if !h.replacedIDs[e.id] {
 			wanted[e.body.(*record.Pointer).Revision] = true
 		}
 	}
 	for _, e := range revisions {
-		if !wanted[e.id] && e.before(floor) { // a newer revision's pointer may still be replicating
+		if !wanted[e.id] && e.before(floor) { // a newer revision is kept, because the record that deploys it may still be replicating
 			gone = append(gone, e)
 		}
 	}
@@ -92,26 +93,27 @@ func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, know
 type historyGC struct {
 	*deployHistory
 	effectiveRevisions map[perigee.Digest]*recordEntry
-	removed            map[perigee.Digest]bool // pointers reachable from the heads only through a removal
-	pinned             map[perigee.Digest]bool // pointers needed to keep another pointer's ancestry connected
+	precedesRemoval    map[perigee.Digest]bool // deployments made before the function was removed
+	neededForAncestry  map[perigee.Digest]bool // deployments that connect another deployment to its ancestors
 }
 
-// markReachable fills in c.removed and c.pinned, and returns the heads and their ancestors, newest first.
+// markReachable fills in c.precedesRemoval and c.neededForAncestry, and returns the latest deployments and their
+// ancestors, newest first.
 func (c *historyGC) markReachable() (list []*recordEntry) {
 	for id, e := range c.byID {
-		if !c.replaced[id] && !c.effectivePointers[id] {
-			continue // neither a head nor an ancestor of one
+		if !c.replacedIDs[id] && !c.validDeployIDs[id] {
+			continue // neither a latest deployment nor an ancestor of one
 		}
 		list = append(list, e)
-		c.removed[id] = true
-		c.pinAncestors(e)
+		c.precedesRemoval[id] = true
+		c.retainAncestors(e)
 	}
-	for todo := slices.Clone(c.heads); len(todo) > 0; {
+	for todo := slices.Clone(c.latestDeploys); len(todo) > 0; {
 		e := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
-		if c.removed[e.id] {
-			delete(c.removed, e.id)
-			if !c.effectivePointers[e.id] || !e.body.(*record.Pointer).Revision.IsZero() {
+		if c.precedesRemoval[e.id] {
+			delete(c.precedesRemoval, e.id)
+			if !c.validDeployIDs[e.id] || !e.body.(*record.Pointer).Revision.IsZero() {
 				todo = append(todo, c.allPredecessors(e)...)
 			}
 		}
@@ -124,36 +126,37 @@ func (c *historyGC) markReachable() (list []*recordEntry) {
 func (c *historyGC) allPredecessors(e *recordEntry) []*recordEntry {
 	list := c.predecessors(e)
 	for _, id := range e.rec.Parents {
-		if c.danglingPointers[id] {
+		if c.deploysMissingRevision[id] {
 			list = append(list, c.byID[id])
 		}
 	}
 	return list
 }
 
-// pinAncestors marks the predecessors that must be kept to preserve e's ancestry: all parents of a merge, and any
+// retainAncestors marks the predecessors that must be kept to preserve e's ancestry: all parents of a merge, and any
 // predecessor whose own parent is not listed in e's Past.
-func (c *historyGC) pinAncestors(e *recordEntry) {
+func (c *historyGC) retainAncestors(e *recordEntry) {
 	if len(e.rec.Parents) > 1 {
 		for _, id := range e.rec.Parents {
-			c.pinned[id] = true
+			c.neededForAncestry[id] = true
 		}
 		return
 	}
 	for _, p := range c.predecessors(e) {
 		for _, id := range p.rec.Parents {
 			if !slices.Contains(e.body.(*record.Pointer).Past, id) {
-				c.pinned[p.id] = true
+				c.neededForAncestry[p.id] = true
 			}
 		}
 	}
 }
 
-// pastDeployments returns the latest pointer to each revision that head replaced since the last removal, newest first.
+// pastDeployments returns, for each revision that was live before head, its most recent deployment record, newest
+// first. It stops at the last removal of the function.
 func (c *historyGC) pastDeployments(head *recordEntry) (list []*recordEntry) {
 	seen := map[perigee.Digest]bool{head.body.(*record.Pointer).Revision: true}
 	for _, e := range c.effectiveAncestors(head) {
-		if rev := e.body.(*record.Pointer).Revision; !c.removed[e.id] && !seen[rev] {
+		if rev := e.body.(*record.Pointer).Revision; !c.precedesRemoval[e.id] && !seen[rev] {
 			seen[rev] = true
 			list = append(list, e)
 		}
@@ -161,28 +164,29 @@ func (c *historyGC) pastDeployments(head *recordEntry) (list []*recordEntry) {
 	return list
 }
 
-// lastRemoval returns the position of the latest effective removal.
-func (c *historyGC) lastRemoval() (floor recordOrder) {
+// lastFunctionRemoval returns the timestamp and ID of the latest valid record that removed the function.
+func (c *historyGC) lastFunctionRemoval() (floor recordOrder) {
 	for id, e := range c.byID {
-		if c.effectivePointers[id] && e.body.(*record.Pointer).Revision.IsZero() && floor.before(e) {
+		if c.validDeployIDs[id] && e.body.(*record.Pointer).Revision.IsZero() && floor.before(e) {
 			floor = recordOrderOf(e)
 		}
 	}
 	return floor
 }
 
-// hasSameRoutesAsParent reports whether e is unpinned, has a single parent, and claims the same routes as its
-// predecessor.
+// hasSameRoutesAsParent reports whether deployment e has a single parent and claims the same routes as its predecessor.
+// It returns false if another deployment needs e to reach its ancestors.
 func (c *historyGC) hasSameRoutesAsParent(e *recordEntry) bool {
 	before := c.predecessors(e)
-	return len(e.rec.Parents) == 1 && !c.pinned[e.id] && len(before) == 1 &&
-		slices.Equal(c.routes(e), c.routes(before[0])) && c.routes(e) != nil
+	return len(e.rec.Parents) == 1 && !c.neededForAncestry[e.id] && len(before) == 1 &&
+		slices.Equal(c.claimedRoutes(e), c.claimedRoutes(before[0])) && c.claimedRoutes(e) != nil
 }
 
-// routes returns the routes that a pointer claims, or nil if it is ineffective or removed.
-func (c *historyGC) routes(e *recordEntry) []perigee.Route {
+// claimedRoutes returns the routes that a deployment claims, or nil if the deployment is invalid or the function was
+// removed afterwards.
+func (c *historyGC) claimedRoutes(e *recordEntry) []perigee.Route {
 	rev := c.effectiveRevisions[e.body.(*record.Pointer).Revision]
-	if rev == nil || !c.effectivePointers[e.id] || c.removed[e.id] {
+	if rev == nil || !c.validDeployIDs[e.id] || c.precedesRemoval[e.id] {
 		return nil
 	}
 	return rev.revision.Manifest.FullRoutes("")
@@ -193,23 +197,23 @@ func obsoleteSecrets(list []*recordEntry, auth *authState) []*recordEntry {
 	return supersededEntries(list, auth, func(e *recordEntry) string { return e.body.(*record.Secret).Name })
 }
 
-// obsoleteSharedRecords returns the superseded records outside the deployment histories: regions, TLS records, purges
-// and Home records.
+// obsoleteSharedRecords returns the superseded records outside the deployment histories: regions, TLS records, cache
+// purges and claims to be a storage primary.
 func obsoleteSharedRecords(s *recordSet, auth *authState) []*recordEntry {
 	gone := supersededEntries(s.regions, auth, func(e *recordEntry) perigee.Region { return e.body.(*record.Region).Info.Code })
 	for _, list := range s.tlsRecords {
 		gone = append(gone, supersededEntries(list, auth, func(*recordEntry) struct{} { return struct{}{} })...)
 	}
-	for _, list := range s.purges {
-		gone = append(gone, obsoletePurges(list, s.maxPurges, auth)...)
+	for _, list := range s.cachePurges {
+		gone = append(gone, obsoletePurges(list, s.maxCachePurges, auth)...)
 	}
-	for _, list := range s.primaryClaims {
+	for _, list := range s.storagePrimaryClaims {
 		gone = append(gone, supersededEntries(list, auth, func(e *recordEntry) perigee.NodeID { return e.signer.ID })...)
 	}
 	return gone
 }
 
-// obsoletePurges returns the purges that were repeated later or exceed the retention count.
+// obsoletePurges returns the cache purge records that were repeated later or exceed the retention count.
 func obsoletePurges(list []*recordEntry, lately int, auth *authState) []*recordEntry {
 	gone := supersededEntries(list, auth, func(e *recordEntry) perigee.PurgeMatch { return e.body.(*record.Purge).PurgeMatch })
 	for _, e := range slices.Backward(excludeEntries(list, gone)) {
@@ -223,7 +227,8 @@ func obsoletePurges(list []*recordEntry, lately int, auth *authState) []*recordE
 	return gone
 }
 
-// supersededEntries returns the entries of a sorted list that are followed by an effective entry with the same key.
+// supersededEntries returns the entries of a sorted list that are overwritten by a later authorized entry with the same
+// key.
 func supersededEntries[K comparable](list []*recordEntry, auth *authState, key func(*recordEntry) K) (gone []*recordEntry) {
 	if len(list) < 2 {
 		return nil

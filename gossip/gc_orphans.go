@@ -17,17 +17,17 @@ import (
 const orphanGCVersion = 1
 
 const (
-	gcNegotiationDelay    = time.Minute         // delay after startup, to let every node's status arrive
-	gcNegotiationInterval = 10 * time.Second    // interval between checks of the peers' advertised support
-	expiredCertGrace      = 30 * 24 * time.Hour // how long an expired certificate is kept
+	orphanGCSupportCheckDelay    = time.Minute         // delay after startup, to let every node's status arrive
+	orphanGCSupportCheckInterval = 10 * time.Second    // interval between checks of the peers' advertised support
+	expiredCertGrace             = 30 * 24 * time.Hour // how long an expired certificate is kept
 )
 
-// negotiateGCRules enables collection of orphaned records if all nodes support it, and disables it otherwise.
-func (c *Core) negotiateGCRules(now time.Time) {
-	if now.Before(c.nextGCNegotiation) {
+// checkOrphanGCSupport enables collection of orphaned records if all nodes support it, and disables it otherwise.
+func (c *Core) checkOrphanGCSupport(now time.Time) {
+	if now.Before(c.nextOrphanGCSupportCheck) {
 		return
 	}
-	c.nextGCNegotiation = now.Add(gcNegotiationInterval)
+	c.nextOrphanGCSupportCheck = now.Add(orphanGCSupportCheckInterval)
 	ends := true
 	for _, s := range c.statuses.byNode {
 		ends = ends && s.status.Collects >= orphanGCVersion
@@ -37,20 +37,21 @@ func (c *Core) negotiateGCRules(now time.Time) {
 	}
 	c.lastRequestID++ // store an empty batch so that the log learns how many bytes became garbage
 	b := &writeBatch{source: recordSource{alreadyInLog: true}}
-	c.batches[c.lastRequestID] = b
+	c.pendingWriteBatches[c.lastRequestID] = b
 	c.effects.Store = append(c.effects.Store, Batch{Number: c.lastRequestID})
 	(&writeWaiter{onDone: func(_ time.Time, err error) {
 		if err == nil {
 			c.records.collectOrphans = ends
 			clear(c.obsoleteIDs)
-			c.reduceAll(c.state.auth)
+			c.recomputeAllFunctions(c.state.auth)
 		}
 	}}).waitFor(b)
 }
 
-// removedAt returns the function's latest removal. ok is false unless all heads are removals.
+// removedAt returns when the function was last removed. ok is false if it is deployed, even by a deploy concurrent with
+// the removal.
 func (l *functionState) removedAt() (at recordOrder, ok bool) {
-	for _, e := range l.history.heads {
+	for _, e := range l.history.latestDeploys {
 		if !e.body.(*record.Pointer).Revision.IsZero() {
 			return recordOrder{}, false
 		}
@@ -58,11 +59,11 @@ func (l *functionState) removedAt() (at recordOrder, ok bool) {
 			at = recordOrderOf(e)
 		}
 	}
-	return at, len(l.history.heads) > 0
+	return at, len(l.history.latestDeploys) > 0
 }
 
-// entriesBeforeRemoval returns the entries that were written before the function was removed.
-func (l *functionState) entriesBeforeRemoval(list []*recordEntry) (gone []*recordEntry) {
+// recordsBeforeRemoval returns the entries that were written before the function was removed.
+func (l *functionState) recordsBeforeRemoval(list []*recordEntry) (gone []*recordEntry) {
 	if at, ok := l.removedAt(); ok {
 		for _, e := range list {
 			if e.before(at) {
@@ -76,9 +77,9 @@ func (l *functionState) entriesBeforeRemoval(list []*recordEntry) (gone []*recor
 // orphanedSharedRecords returns the purges of removed functions and the expired TLS records of hosts that no function
 // serves.
 func orphanedSharedRecords(part, s *recordSet, lineages map[string]*functionState, functions map[string]*perigee.Function, domain string) (gone []*recordEntry) {
-	for name, list := range part.purges {
+	for name, list := range part.cachePurges {
 		if l := lineages[name]; l != nil {
-			gone = append(gone, l.entriesBeforeRemoval(list)...)
+			gone = append(gone, l.recordsBeforeRemoval(list)...)
 		}
 	}
 	if expired := expiredTLSRecords(part.tlsRecords, latestTLSRecordOrder(s.tlsRecords)); len(expired) > 0 {

@@ -102,16 +102,16 @@ func TestEndedBesideOld(t *testing.T) {
 				return true
 			}
 		}
-		time.Sleep(5 * gcNegotiationDelay)
+		time.Sleep(5 * orphanGCSupportCheckDelay)
 		if !hold(5)() {
 			t.Error("the nodes do not hold what the old one holds")
 		}
 		rules(nodes[2], orphanGCVersion)
 		within(t, time.Minute, "all let go of it", hold(0))
 		rules(nodes[2], 0)
-		time.Sleep(gcNegotiationDelay)
+		time.Sleep(orphanGCSupportCheckDelay)
 		rules(nodes[2], orphanGCVersion)
-		time.Sleep(gcNegotiationDelay)
+		time.Sleep(orphanGCSupportCheckDelay)
 		if !hold(0)() {
 			t.Error("it is back")
 		}

@@ -41,7 +41,7 @@ func newCrowd(t *testing.T, seed uint64, nodes int) *crowd {
 // of returns a set of some entries, collected.
 func (c *crowd) of(entries []*recordEntry) *recordSet {
 	s := newRecordSet()
-	s.maxRevisions, s.maxPurges = keepInTests, keepInTests
+	s.maxRevisions, s.maxCachePurges = keepInTests, keepInTests
 	s.add(entries...)
 	collected(s, c.auth)
 	return s
@@ -50,7 +50,7 @@ func (c *crowd) of(entries []*recordEntry) *recordSet {
 func (c *crowd) entry(p record.Payload, parents ...perigee.Digest) *recordEntry {
 	e, err := c.parsing.parse(c.sign("operator", parents, p))
 	c.must(err)
-	e.author = pub("operator")
+	e.authorKey = pub("operator")
 	c.all = append(c.all, e)
 	return e
 }
@@ -81,7 +81,7 @@ func (c *crowd) act() {
 		ptr.Revision = rev.id
 		new = append(new, rev)
 	}
-	e := c.entry(ptr, f.heads(name)...)
+	e := c.entry(ptr, f.latestDeployIDs(name)...)
 	s.add(append(new, e)...)
 	collected(s, c.auth)
 }
@@ -106,12 +106,12 @@ func (c *crowd) everything() *reducedState {
 	s := newRecordSet()
 	s.add(c.all...)
 	f := &reducedState{auth: c.auth, functions: map[string]*functionState{}}
-	for name := range s.pointers {
-		f.functions[name] = reduceFunction(name, s.revisions[name], s.pointers[name], s.secrets[name], c.auth)
+	for name := range s.deployPointers {
+		f.functions[name] = reduceFunction(name, s.revisions[name], s.deployPointers[name], s.secrets[name], c.auth)
 	}
 	domain := c.auth.genesis.Domain
 	f.desired = perigee.NewDesired(perigee.Desired{
-		Cluster: c.cluster, Domain: domain, Functions: resolveRouteConflicts(f.functions, domain), Regions: reduceRegions(nil, c.auth), Secrets: secretsByFunction(f.functions), Purges: reducePurges(s.purges, keepInTests, c.auth),
+		Cluster: c.cluster, Domain: domain, Functions: resolveRouteConflicts(f.functions, domain), Regions: reduceRegions(nil, c.auth), Secrets: secretsByFunction(f.functions), Purges: reduceCachePurges(s.cachePurges, keepInTests, c.auth),
 	})
 	return f
 }
@@ -159,7 +159,7 @@ func TestCollected(t *testing.T) {
 		}
 		want := meant(all)
 		for i, s := range c.sets {
-			if s.tree.root != c.sets[0].tree.root {
+			if s.merkle.root != c.sets[0].merkle.root {
 				t.Fatalf("seed %d: node %d holds other records than node 0", seed, i)
 			}
 			f := reduceRecords(s, c.auth, nil, nil)
@@ -196,7 +196,7 @@ func TestCollectedLate(t *testing.T) {
 			before := c.all[:c.rng.IntN(len(c.all))]
 			late := c.of(slices.Concat(c.of(before).entries(), c.sets[0].entries(), c.sets[1].entries()))
 			back := c.of(slices.Concat(before, late.entries())) // and somebody brings all of it back
-			if late.tree.root != whole.tree.root || back.tree.root != whole.tree.root {
+			if late.merkle.root != whole.merkle.root || back.merkle.root != whole.merkle.root {
 				t.Fatalf("seed %d, after %d of %d: of those who collected early %d are left, late %d, brought back %d", seed, len(before), len(c.all), len(late.byID), len(whole.byID), len(back.byID))
 			}
 		}

@@ -91,15 +91,15 @@ type Gossip struct {
 
 	cachedRoster atomic.Pointer[memberRoster] // cached member list
 
-	viewMu   sync.Mutex // serializes updates of the View
-	view     atomic.Pointer[perigee.View]
-	reduced  atomic.Pointer[reducedState]
-	watchers viewWatchers
+	viewMu       sync.Mutex // serializes updates of the View
+	view         atomic.Pointer[perigee.View]
+	currentState atomic.Pointer[reducedState]
+	watchers     viewWatchers
 
-	observerWake chan struct{} // capacity 1; never closed
-	clockKnown   atomic.Bool
-	nodeJoined   atomic.Bool // a node joined since the last iteration of observeLoop
-	running      atomic.Bool
+	wakeObserveLoop  chan struct{} // capacity 1; never closed
+	clockOffsetKnown atomic.Bool
+	nodeJoined       atomic.Bool // a node joined since the last iteration of observeLoop
+	running          atomic.Bool
 
 	memberlistMu sync.Mutex             // keeps Leave from using a list that was shut down
 	memberlist   *memberlist.Memberlist // nil unless Run is running
@@ -121,13 +121,13 @@ func New(conf Config) (*Gossip, error) {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
 	g := &Gossip{
-		core: core, self: claims.ID, diskWriter: diskWriter{metrics: conf.Metrics}, conf: conf, logger: conf.Logger.With("node", claims.ID), observerWake: make(chan struct{}, 1),
-		coreDriver: coreDriver{tickChanged: make(chan struct{}, 1), replies: map[uint64]chan<- Reply{}, results: map[uint64]chan<- Outcome{}},
+		core: core, self: claims.ID, diskWriter: diskWriter{metrics: conf.Metrics}, conf: conf, logger: conf.Logger.With("node", claims.ID), wakeObserveLoop: make(chan struct{}, 1),
+		coreDriver: coreDriver{nextTickChanged: make(chan struct{}, 1), replyChans: map[uint64]chan<- Reply{}, outcomeChans: map[uint64]chan<- Outcome{}},
 	}
 	g.seeds.Store(&[]netip.AddrPort{})
 	g.members = memberTable{self: g.self, byID: map[perigee.NodeID]*memberLiveness{}, onChange: g.membersChanged}
 	g.localStatus.node, g.localStatus.status, g.localStatus.wake = conf.Identity, conf.Row, make(chan struct{}, 1)
-	g.localStatus.suspended = conf.Hushed
+	g.localStatus.publishingSuspended = conf.Hushed
 	g.localStatus.status.Revisions, g.localStatus.status.Collects = maps.Clone(conf.Row.Revisions), orphanGCVersion
 	g.localStatus.status.Sealing = conf.Identity.SealingKey()
 	g.localStatus.status.Node, g.localStatus.status.Incarnation, g.localStatus.status.Seq = g.self, uint64(time.Now().UnixMilli()), 0
@@ -186,7 +186,7 @@ func (g *Gossip) View() *perigee.View { return g.view.Load() }
 
 // ClockKnown reports whether this node's clock offset in the View is meaningful. That requires samples from two peers,
 // or from all peers if there are fewer.
-func (g *Gossip) ClockKnown() bool { return g.clockKnown.Load() }
+func (g *Gossip) ClockKnown() bool { return g.clockOffsetKnown.Load() }
 
 // Watch returns a channel that is signaled after each View update. Signals are coalesced. The channel is closed when
 // ctx is done.
@@ -218,7 +218,7 @@ func (g *Gossip) SetRow(change func(*perigee.Row)) {
 		return
 	}
 	if g.running.Load() {
-		g.wakeObserver()
+		g.requestObservedRefresh()
 	} else {
 		g.refreshObserved(time.Now())
 	}
@@ -250,7 +250,7 @@ func (g *Gossip) NodeKey(id perigee.NodeID) (ed25519.PublicKey, bool) {
 	if id == g.self {
 		return g.conf.Identity.Key().Public().(ed25519.PublicKey), true
 	}
-	if key := g.reduced.Load().auth.nodeKeys[id]; key != nil {
+	if key := g.currentState.Load().auth.nodeKeys[id]; key != nil {
 		return key, true
 	}
 	g.mu.Lock()
@@ -260,19 +260,19 @@ func (g *Gossip) NodeKey(id perigee.NodeID) (ed25519.PublicKey, bool) {
 
 // Governing returns the number of authorization records. It changes whenever a permission is granted or revoked.
 func (g *Gossip) Governing() int {
-	auth := g.reduced.Load().auth
-	return len(auth.rejections) + auth.logins.len()
+	auth := g.currentState.Load().auth
+	return len(auth.rejectionByRecord) + auth.archivedLogins.len()
 }
 
 func (g *Gossip) currentObserved() *perigee.Observed { return g.view.Load().Observed }
 
 // publishDesired replaces the Desired part of the View. Callers must publish states in order.
 func (g *Gossip) publishDesired(f *reducedState) {
-	g.reduced.Store(f)
+	g.currentState.Store(f)
 	g.viewMu.Lock()
 	g.view.Store(&perigee.View{Desired: f.desired, Observed: g.currentObserved()})
 	g.viewMu.Unlock()
-	g.localStatus.setDigest(f.desired.Digest)
+	g.localStatus.setRecordSetDigest(f.desired.Digest)
 	g.watchers.signal()
 }
 
@@ -284,7 +284,7 @@ func (g *Gossip) publishObserved(o *perigee.Observed) {
 }
 
 func (g *Gossip) membersChanged(joined bool) {
-	g.wakeObserver()
+	g.requestObservedRefresh()
 	if joined {
 		g.nodeJoined.Store(true)
 	}

@@ -32,7 +32,7 @@ func (h *gossipHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !ok:
 		http.Error(w, "gossip is for nodes of the cluster only", http.StatusForbidden)
 		return
-	case h.reduced.Load().desired.Revoked[peer.ID]:
+	case h.currentState.Load().desired.Revoked[peer.ID]:
 		http.Error(w, fmt.Sprintf("node %s was revoked", peer.ID), http.StatusForbidden)
 		return
 	case r.Method != http.MethodPost:
@@ -82,7 +82,7 @@ func (g *Gossip) handleRequest(ctx context.Context, peer perigee.NodeID, path st
 	if err := decodeMessage(body, m); err != nil {
 		return nil, err
 	}
-	reply, err := stepAndWait(ctx, g, g.replies, func(number uint64) Event { return Asked{peer, number, m} })
+	reply, err := stepAndWait(ctx, g, g.replyChans, func(number uint64) Event { return Asked{peer, number, m} })
 	if err := cmp.Or(err, reply.Err); err != nil {
 		return nil, err
 	}

@@ -33,8 +33,8 @@ func TestHomes(t *testing.T) {
 		slices.Reverse(raws)
 	}
 	s, f := w.fold(old, tie, again)
-	if len(f.obsolete) != 1 || f.obsolete[0].id != record.ID(old) {
-		t.Errorf("outlived: %d of %d", len(f.obsolete), len(s.primaryClaims["cart"]))
+	if len(f.obsoleteRecords) != 1 || f.obsoleteRecords[0].id != record.ID(old) {
+		t.Errorf("outlived: %d of %d", len(f.obsoleteRecords), len(s.storagePrimaryClaims["cart"]))
 	}
 	if f.desired.Homes["cart"][0].Node != "ams-1" {
 		t.Errorf("home: %v", f.desired.Homes["cart"][0])

@@ -21,26 +21,26 @@ func (g *Gossip) load(fsys vfs.FS, dir string, logger *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	g.log, l.splitRecords = l, g.packedRecords
+	g.log, l.recordsForPackFile = l, g.recordsForPackFile
 	if f.corruption.found() {
-		g.metrics.Damage.Add(float64(f.Bytes + f.Torn))
-		logger.Warn("cluster metadata on disk is corrupt; lost records will be fetched from peers", "stretches", f.Skipped, "bytes", f.Bytes, "torn", f.Torn, "unsealed", f.Unsealed, "kept_in", corruptFileName)
+		g.metrics.Damage.Add(float64(f.SkippedBytes + f.TornTailBytes))
+		logger.Warn("cluster metadata on disk is corrupt; lost records will be fetched from peers", "stretches", f.SkippedRanges, "bytes", f.SkippedBytes, "torn", f.TornTailBytes, "unsealed", f.InvalidMAC, "kept_in", corruptFileName)
 	}
-	if f.Quarantine != nil {
-		logger.Warn("failed to save a copy of the corrupt state log bytes", "err", f.Quarantine)
+	if f.SaveErr != nil {
+		logger.Warn("failed to save a copy of the corrupt state log bytes", "err", f.SaveErr)
 	}
 	g.diskWriter.crashMarker = openCrashMarker(fsys, dir, perigee.Version, g.conf.Boot)
-	sealed, held := g.diskWriter.crashMarker.splitSuspects(f.sealed)
-	records, more := g.diskWriter.crashMarker.splitSuspects(f.records)
-	if g.unreadableRecords, err = g.core.load(time.Now(), f.logins, sealed, records); err != nil {
+	sealed, held := g.diskWriter.crashMarker.splitCrashSuspects(f.verifiedRecords)
+	records, more := g.diskWriter.crashMarker.splitCrashSuspects(f.unverifiedRecords)
+	if g.unreadableRecords, err = g.core.load(time.Now(), f.archivedLogins, sealed, records); err != nil {
 		return fmt.Errorf("open state in %s: %w", dir, err)
 	}
 	g.loadCrashSuspects(append(held, more...))
 	for _, a := range g.core.effects.Aside {
 		g.saveQuarantined(a)
 	}
-	if n := len(g.unreadableRecords) + g.core.pending.len(); n > 0 {
-		logger.Warn("some records in the state log could not be applied", "unreadable", len(g.unreadableRecords), "without_author", g.core.pending.len())
+	if n := len(g.unreadableRecords) + g.core.deferredRecords.len(); n > 0 {
+		logger.Warn("some records in the state log could not be applied", "unreadable", len(g.unreadableRecords), "without_author", g.core.deferredRecords.len())
 	}
 	l.garbageBytes = g.core.effects.Counts.OutlivedBytes
 	if err := errors.Join(l.repair(), l.compactIfNeeded()); err != nil {
@@ -56,8 +56,8 @@ func (g *Gossip) recordsToPersist() (verified, others [][]byte) {
 	return g.core.verifiedRecords(), append(g.core.unappliedRecords(), g.unreadableRecords...)
 }
 
-// packedRecords returns the verified records as a table of archived logins and a list of the rest.
-func (g *Gossip) packedRecords() (logins *loginTable, rest [][]byte) {
+// recordsForPackFile returns the verified records as a table of archived logins and a list of the rest.
+func (g *Gossip) recordsForPackFile() (logins *loginArchive, rest [][]byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	logins = g.core.records.archiveLogins(g.core.state.auth)
@@ -72,7 +72,7 @@ func (c *Core) Load(now time.Time, sealed, others [][]byte) (opaque [][]byte, er
 }
 
 // load is like Load, but also takes archived logins.
-func (c *Core) load(now time.Time, logins *loginTable, sealed, others [][]byte) (opaque [][]byte, err error) {
+func (c *Core) load(now time.Time, logins *loginArchive, sealed, others [][]byte) (opaque [][]byte, err error) {
 	entries, opaque, err := c.parseStored(sealed, others)
 	if err != nil {
 		return nil, err
@@ -93,30 +93,30 @@ func (c *Core) load(now time.Time, logins *loginTable, sealed, others [][]byte) 
 func (c *Core) tryReplay(entries []*recordEntry) (rest []*recordEntry, why any) {
 	defer func() { why = recover() }()
 	rest, auth := c.replayLog(entries)
-	c.reduceAll(auth)
+	c.recomputeAllFunctions(auth)
 	return rest, nil
 }
 
-// reduceAll recomputes the state of every function using the given authority.
-func (c *Core) reduceAll(auth *authState) {
+// recomputeAllFunctions recomputes the state of every function with the permissions in auth.
+func (c *Core) recomputeAllFunctions(auth *authState) {
 	c.state = &reducedState{auth: auth}
-	c.updateState(nil)
+	c.updateDesiredState(nil)
 }
 
 // replayIncrementally replays a log incrementally after tryReplay panicked, and quarantines the records that cause the
 // panic.
 func (c *Core) replayIncrementally(entries []*recordEntry) (rest []*recordEntry) {
-	history, logins := c.records.maxRevisions, c.records.logins
+	history, logins := c.records.maxRevisions, c.records.archivedLogins
 	c.records, c.state = newRecordSet(), nil
 	c.records.maxRevisions = history
 	c.records.attachArchive(logins)
 	c.records.add(c.genesisRecords...)
-	c.updateState(nil)
+	c.updateDesiredState(nil)
 	slices.SortFunc(entries, compareEntries)
 	for progress := true; progress; {
 		progress, rest = false, nil
 		for _, e := range entries {
-			if e.isAuthRecord() && !c.Holds(e.id) && checkAdmissibleNoPanic(c.state.auth, e) == nil {
+			if e.isAuthRecord() && !c.Holds(e.id) && checkMayStoreNoPanic(c.state.auth, e) == nil {
 				progress = len(c.addOrQuarantine([]*recordEntry{e})) > 0 || progress
 			} else if !c.Holds(e.id) {
 				rest = append(rest, e)
@@ -126,7 +126,7 @@ func (c *Core) replayIncrementally(entries []*recordEntry) (rest []*recordEntry)
 	}
 	var admitted []*recordEntry
 	rest = slices.DeleteFunc(rest, func(e *recordEntry) bool {
-		if e.isAuthRecord() || checkAdmissibleNoPanic(c.state.auth, e) != nil {
+		if e.isAuthRecord() || checkMayStoreNoPanic(c.state.auth, e) != nil {
 			return false
 		}
 		admitted = append(admitted, e)
@@ -142,16 +142,16 @@ func (c *Core) loadRecord(raw []byte) (opaque [][]byte) {
 	if err != nil || c.Holds(record.ID(raw)) {
 		return [][]byte{raw}
 	}
-	if checkAdmissibleNoPanic(c.state.auth, e) != nil {
+	if checkMayStoreNoPanic(c.state.auth, e) != nil {
 		return c.deferUnknownAuthors(time.Time{}, []*recordEntry{e})
 	}
 	c.addOrQuarantine([]*recordEntry{e})
 	if e.isAuthRecord() { // pending records may have been waiting for this key
-		for _, w := range c.pending.takeUnknownAuthors() {
-			if checkAdmissibleNoPanic(c.state.auth, w.entry) == nil {
+		for _, w := range c.deferredRecords.takeAwaitingAuthor() {
+			if checkMayStoreNoPanic(c.state.auth, w.entry) == nil {
 				c.addOrQuarantine([]*recordEntry{w.entry})
 			} else {
-				c.pending.add(w)
+				c.deferredRecords.add(w)
 			}
 		}
 	}
@@ -185,8 +185,8 @@ func (c *Core) isForeignGenesis(raw []byte) bool {
 	return err == nil && rec.Kind == record.KindGenesis && !slices.ContainsFunc(c.genesisRecords, func(g *recordEntry) bool { return bytes.Equal(raw, g.raw) })
 }
 
-// replayLog verifies entries from the log and adds them to the set. It processes authorization records until no more
-// can be admitted, then all other records. It returns the rejected entries and the resulting authority.
+// replayLog verifies records from the log and adds them to the set. It processes authorization records until no more
+// can be accepted, then all other records. It returns the rejected records and the resulting permissions.
 func (c *Core) replayLog(entries []*recordEntry) (rest []*recordEntry, auth *authState) {
 	c.records.add(c.genesisRecords...)
 	var sealed, governing, others []*recordEntry
@@ -204,19 +204,19 @@ func (c *Core) replayLog(entries []*recordEntry) (rest []*recordEntry, auth *aut
 	slices.SortFunc(governing, compareEntries)
 	markProofsVerified(sealed, governing)
 	c.records.add(sealed...) // these were verified together before the snapshot was written
-	auth = newAuthState(c.parser.currentEpoch().Genesis, c.records.authRecords, c.records.logins)
-	if bad := c.replayAdmissible(auth, sealed); len(bad) > 0 { // a different release accepted these
+	auth = newAuthState(c.parser.currentEpoch().Genesis, c.records.authRecords, c.records.archivedLogins)
+	if bad := c.replayStorableRecords(auth, sealed); len(bad) > 0 { // the snapshot was written by another release, which accepted these records
 		c.records.remove(bad)
 		governing = append(governing, bad...)
-		auth = newAuthState(auth.genesis, c.records.authRecords, c.records.logins)
+		auth = newAuthState(auth.genesis, c.records.authRecords, c.records.archivedLogins)
 	}
 	for progress := true; progress && len(governing) > 0; {
 		before := len(governing)
-		governing = c.replayAdmissible(auth, governing)
+		governing = c.replayStorableRecords(auth, governing)
 		progress = len(governing) < before
-		auth = newAuthState(auth.genesis, c.records.authRecords, c.records.logins)
+		auth = newAuthState(auth.genesis, c.records.authRecords, c.records.archivedLogins)
 	}
-	return append(governing, c.replayAdmissible(auth, others)...), auth
+	return append(governing, c.replayStorableRecords(auth, others)...), auth
 }
 
 // markProofsVerified sets the token key of each redemption from an authenticated snapshot, so that its proof is not
@@ -242,8 +242,8 @@ func markProofsVerified(sealed, others []*recordEntry) {
 // deferUnknownAuthors queues the entries whose author is not known yet, and returns those that can never be admitted.
 func (c *Core) deferUnknownAuthors(now time.Time, rest []*recordEntry) (opaque [][]byte) {
 	for _, e := range rest {
-		if err := checkAdmissibleNoPanic(c.state.auth, e); err != nil && err.Rule == RuleAuthor {
-			c.pending.add(&pendingRecord{entry: e, queuedAt: now, inLog: true, unknownAuthor: true})
+		if err := checkMayStoreNoPanic(c.state.auth, e); err != nil && err.Rule == RuleAuthor {
+			c.deferredRecords.add(&pendingRecord{entry: e, queuedAt: now, alreadyOnDisk: true, unknownAuthor: true})
 		} else {
 			opaque = append(opaque, e.raw)
 		}
@@ -251,10 +251,10 @@ func (c *Core) deferUnknownAuthors(now time.Time, rest []*recordEntry) (opaque [
 	return opaque
 }
 
-// replayAdmissible adds the entries that auth admits and returns the others.
-func (c *Core) replayAdmissible(auth *authState, entries []*recordEntry) (rest []*recordEntry) {
+// replayStorableRecords adds the records that auth allows this node to store, and returns the others.
+func (c *Core) replayStorableRecords(auth *authState, entries []*recordEntry) (rest []*recordEntry) {
 	verdicts := make([]*RefusedError, len(entries))
-	parallelFor(len(entries), func(i int) { verdicts[i] = checkAdmissibleNoPanic(auth, entries[i]) })
+	parallelFor(len(entries), func(i int) { verdicts[i] = checkMayStoreNoPanic(auth, entries[i]) })
 	var admitted []*recordEntry
 	for i, e := range entries {
 		if verdicts[i] != nil {

@@ -148,7 +148,7 @@ func TestRot(t *testing.T) {
 				t.Fatalf("byte %d: record %s was never written", i, id)
 			}
 		}
-		if lost := len(known) - len(g.core.records.byID) - g.core.pending.len(); lost > 1 {
+		if lost := len(known) - len(g.core.records.byID) - g.core.deferredRecords.len(); lost > 1 {
 			t.Errorf("byte %d: %d records lost", i, lost)
 		}
 		if _, _, err := g.take(all); err != nil {
@@ -179,7 +179,7 @@ func TestLostAuthor(t *testing.T) {
 	for range 3 {
 		g, err := New(n.conf)
 		w.must(err)
-		if got := g.core.pending.len(); got != 3 || g.View().Desired.Functions["hello"] != nil {
+		if got := g.core.deferredRecords.len(); got != 3 || g.View().Desired.Functions["hello"] != nil {
 			t.Fatalf("%d records wait, want the redemption, the revision and the pointer", got)
 		}
 	}
@@ -188,7 +188,7 @@ func TestLostAuthor(t *testing.T) {
 	if _, err := g.Submit(t.Context(), people[0]); err != nil {
 		t.Fatal(err)
 	}
-	if got := describe(g.View().Desired); got != want || g.core.pending.len() != 0 {
+	if got := describe(g.View().Desired); got != want || g.core.deferredRecords.len() != 0 {
 		t.Errorf("with the author back: got\n%s\nwant\n%s", got, want)
 	}
 }

@@ -15,14 +15,14 @@ import (
 // immediately. Other changes are rate-limited and pushed only within the region. An unchanged status periodically gets
 // a new sequence number, which serves as a heartbeat during anti-entropy.
 const (
-	urgentUpdateInterval     = 50 * time.Millisecond
-	minRoutineUpdateInterval = 500 * time.Millisecond
-	regionUpdateRate         = 20 // maximum routine updates per second for a whole region
-	minHeartbeatInterval     = 5 * time.Second
-	heartbeatIntervalPerNode = 3 * time.Second // the whole cluster produces one heartbeat per this interval
+	urgentStatusInterval            = 50 * time.Millisecond
+	minRoutineStatusInterval        = 500 * time.Millisecond
+	maxRegionStatusUpdatesPerSecond = 20 // maximum routine updates per second for a whole region
+	minHeartbeatInterval            = 5 * time.Second
+	heartbeatIntervalPerNode        = 3 * time.Second // the whole cluster produces one heartbeat per this interval
 
-	duplicateNodeThreshold = 4               // number of conflicting statuses that indicates a cloned node
-	duplicateNodeTimeout   = 2 * time.Minute // a clone is considered gone after this long without a conflict
+	clonedNodeConflictThreshold = 4               // number of conflicting statuses that indicates a cloned node
+	clonedNodeTimeout           = 2 * time.Minute // a clone is considered gone after this long without a conflict
 )
 
 // heartbeatInterval returns how often an unchanged status is republished. It grows with the cluster to keep the total
@@ -31,25 +31,25 @@ func heartbeatInterval(nodes int) time.Duration {
 	return max(minHeartbeatInterval, heartbeatIntervalPerNode*time.Duration(nodes))
 }
 
-// routineUpdateInterval returns the minimum time between updates that are pushed only within the region.
-func routineUpdateInterval(near int) time.Duration {
-	return max(minRoutineUpdateInterval, time.Second*time.Duration(near)/regionUpdateRate)
+// routineStatusInterval returns the minimum time between updates that are pushed only within the region.
+func routineStatusInterval(near int) time.Duration {
+	return max(minRoutineStatusInterval, time.Second*time.Duration(near)/maxRegionStatusUpdatesPerSecond)
 }
 
 // localStatus holds the status that this node publishes.
 type localStatus struct {
 	node *identity.Node
 
-	mu            sync.Mutex // guards the fields below
-	status        perigee.Row
-	urgentChange  bool // an unpublished change affects routing
-	routineChange bool // some other change is unpublished
-	leaving       bool
-	suspended     bool      // publishing is suspended; see Config.Hushed
-	signedAt      time.Time // when the status was last signed
-	conflicts     int       // number of recent conflicting statuses; see raiseIncarnation
-	lastConflict  time.Time // time of the latest conflicting status
-	wake          chan struct{}
+	mu                  sync.Mutex // guards the fields below
+	status              perigee.Row
+	hasUrgentChange     bool // an unpublished change affects routing
+	hasRoutineChange    bool // some other change is unpublished
+	leaving             bool
+	publishingSuspended bool      // publishing is suspended; see Config.Hushed
+	signedAt            time.Time // when the status was last signed
+	nameConflictCount   int       // number of recent statuses that another process published in this node's name
+	lastNameConflictAt  time.Time // when another process last published a status in this node's name
+	wake                chan struct{}
 }
 
 // update applies change to the status, preserving the fields that this package manages.
@@ -69,22 +69,22 @@ func (o *localStatus) update(change func(*perigee.Row)) (changed bool) {
 		return false
 	}
 	o.status = row
-	o.urgentChange, o.routineChange = o.urgentChange || loud, o.routineChange || quiet
+	o.hasUrgentChange, o.hasRoutineChange = o.hasUrgentChange || loud, o.hasRoutineChange || quiet
 	o.wakeLocked()
 	return true
 }
 
-// sameReplicas reports whether two lists contain the same nodes, ignoring Gain.
+// sameReplicas reports whether two lists of replicas name the same nodes, regardless of their estimated benefit (Gain).
 func sameReplicas(a, b []perigee.Optional) bool {
 	return slices.EqualFunc(a, b, func(a, b perigee.Optional) bool { return a.Node == b.Node })
 }
 
-// setDigest updates the advertised digest of the record set.
-func (o *localStatus) setDigest(d perigee.Digest) {
+// setRecordSetDigest updates the advertised digest of the record set.
+func (o *localStatus) setRecordSetDigest(d perigee.Digest) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.status.Digest != d {
-		o.status.Digest, o.routineChange = d, true
+		o.status.Digest, o.hasRoutineChange = d, true
 		o.wakeLocked()
 	}
 }
@@ -94,7 +94,7 @@ func (o *localStatus) setClockOffset(off time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if d := perigee.Offset(off.Round(100 * time.Millisecond)); o.status.ClockOff != d {
-		o.status.ClockOff, o.routineChange = d, true
+		o.status.ClockOff, o.hasRoutineChange = d, true
 		o.wakeLocked()
 	}
 }
@@ -102,7 +102,7 @@ func (o *localStatus) setClockOffset(off time.Duration) {
 func (o *localStatus) resumePublishing() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.suspended, o.urgentChange = false, true
+	o.publishingSuspended, o.hasUrgentChange = false, true
 	o.wakeLocked()
 }
 
@@ -116,10 +116,10 @@ func (o *localStatus) raiseIncarnation(other *perigee.Row, now time.Time) {
 		return
 	}
 	o.status.Incarnation, o.status.Seq = other.Incarnation+1, 0
-	if o.conflicts, o.lastConflict = o.conflicts+1, now; o.conflicts >= duplicateNodeThreshold {
+	if o.nameConflictCount, o.lastNameConflictAt = o.nameConflictCount+1, now; o.nameConflictCount >= clonedNodeConflictThreshold {
 		o.status.Twin = other.Addr.String()
 	}
-	o.routineChange, o.urgentChange = true, o.urgentChange || o.conflicts <= duplicateNodeThreshold // stop broadcasting once the clone has been reported
+	o.hasRoutineChange, o.hasUrgentChange = true, o.hasUrgentChange || o.nameConflictCount <= clonedNodeConflictThreshold // stop broadcasting once the clone has been reported
 	o.wakeLocked()
 }
 
@@ -143,12 +143,12 @@ func (o *localStatus) timeUntilPublish(now time.Time, near, nodes int) time.Dura
 	defer o.mu.Unlock()
 	spacing := heartbeatInterval(nodes)
 	switch {
-	case o.suspended:
+	case o.publishingSuspended:
 		return spacing // resumePublishing wakes the loop earlier
-	case o.urgentChange:
-		spacing = urgentUpdateInterval
-	case o.routineChange:
-		spacing = routineUpdateInterval(near)
+	case o.hasUrgentChange:
+		spacing = urgentStatusInterval
+	case o.hasRoutineChange:
+		spacing = routineStatusInterval(near)
 	}
 	return o.signedAt.Add(spacing).Sub(now)
 }
@@ -157,8 +157,8 @@ func (o *localStatus) timeUntilPublish(now time.Time, near, nodes int) time.Dura
 func (o *localStatus) sign(now time.Time) (raw []byte, row perigee.Row, reach Reach, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.conflicts > 0 && now.Sub(o.lastConflict) > duplicateNodeTimeout {
-		o.conflicts, o.status.Twin = 0, ""
+	if o.nameConflictCount > 0 && now.Sub(o.lastNameConflictAt) > clonedNodeTimeout {
+		o.nameConflictCount, o.status.Twin = 0, ""
 	}
 	row = o.status
 	row.Seq++
@@ -166,12 +166,12 @@ func (o *localStatus) sign(now time.Time) (raw []byte, row perigee.Row, reach Re
 		row.Seq = leavingSequenceNumber
 	}
 	switch {
-	case o.urgentChange || o.leaving || o.signedAt.IsZero():
+	case o.hasUrgentChange || o.leaving || o.signedAt.IsZero():
 		reach = ReachAll
-	case o.routineChange:
+	case o.hasRoutineChange:
 		reach = ReachNear
 	}
-	o.urgentChange, o.routineChange, o.signedAt = false, false, now
+	o.hasUrgentChange, o.hasRoutineChange, o.signedAt = false, false, now
 	raw, err = record.SignRow(o.node.Key(), o.node.Chain(), row)
 	if err != nil {
 		return nil, row, reach, err

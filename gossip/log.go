@@ -34,43 +34,43 @@ type recordLog struct {
 	dir              string
 	macKey           []byte // MAC key for the snapshot
 	recordsToPersist func() (verified, others [][]byte)
-	// splitRecords, if set, returns the verified records split into archived logins (nil if there are none) and the
+	// recordsForPackFile, if set, returns the verified records split into archived logins (nil if there are none) and the
 	// rest.
-	splitRecords func() (logins *loginTable, rest [][]byte)
+	recordsForPackFile func() (logins *loginArchive, rest [][]byte)
 
-	compactThreshold    int64 // compaction threshold in bytes; see compactMinBytes
-	snapshotSize        int64
-	sizeAfterCompaction int64 // size of the log after the last compaction
-	size                int64 // size of the intact, fsynced part of the log
-	garbageBytes        int64 // bytes of garbage-collected records in both files
-	retryThreshold      int64 // raised compaction threshold after a failed compaction
+	compactThreshold      int64 // compaction threshold in bytes; see compactMinBytes
+	snapshotSize          int64
+	sizeAfterCompaction   int64 // size of the log after the last compaction
+	size                  int64 // size of the intact, fsynced part of the log
+	garbageBytes          int64 // bytes of garbage-collected records in both files
+	compactRetryThreshold int64 // raised compaction threshold after a failed compaction
 	// needsRewrite is set when the files may differ from the acknowledged data. The next append then rewrites both
 	// files.
 	needsRewrite bool
-	hasPackFile  bool // the snapshot has a packed copy
+	hasPackFile  bool // state.pack exists for the current snapshot
 }
 
 // logContents is the result of openLog: the records with valid checksums, and any corruption.
 type logContents struct {
-	logins  *loginTable // archived logins, already verified
-	sealed  [][]byte    // records from an authenticated snapshot, already verified
-	records [][]byte    // records that the caller must verify
+	archivedLogins    *loginArchive // archived logins, already verified
+	verifiedRecords   [][]byte      // unverifiedRecords from an authenticated snapshot, already verified
+	unverifiedRecords [][]byte      // records that the caller must verify
 	corruption
 }
 
 // corruption describes corruption found in the files.
 type corruption struct {
-	Skipped    int   // number of corrupt ranges between valid entries
-	Bytes      int64 // total size of those ranges
-	Torn       int64 // bytes after the last valid entry, typically from a crash during a write
-	Unsealed   bool  // the snapshot's MAC is invalid
-	Quarantine error // error from saving the corrupt bytes to state.log.bad
+	SkippedRanges int   // number of corrupt byte ranges between valid entries
+	SkippedBytes  int64 // total size of the corrupt byte ranges
+	TornTailBytes int64 // bytes after the last valid entry, typically from a crash during a write
+	InvalidMAC    bool  // the snapshot's MAC is invalid
+	SaveErr       error // error from saving the corrupt bytes to state.log.bad
 }
 
-func (d corruption) found() bool { return d.Skipped > 0 || d.Torn > 0 || d.Unsealed }
+func (d corruption) found() bool { return d.SkippedRanges > 0 || d.TornTailBytes > 0 || d.InvalidMAC }
 
 func (d corruption) merge(o corruption) corruption {
-	return corruption{d.Skipped + o.Skipped, d.Bytes + o.Bytes, d.Torn + o.Torn, d.Unsealed || o.Unsealed, cmp.Or(d.Quarantine, o.Quarantine)}
+	return corruption{d.SkippedRanges + o.SkippedRanges, d.SkippedBytes + o.SkippedBytes, d.TornTailBytes + o.TornTailBytes, d.InvalidMAC || o.InvalidMAC, cmp.Or(d.SaveErr, o.SaveErr)}
 }
 
 // openLog reads the snapshot and log in dir, creating the directory if necessary. key is the node's MAC key. The
@@ -90,10 +90,10 @@ func openLog(fsys vfs.FS, dir string, key []byte, kept func() (verified, others 
 		return nil, logContents{}, fmt.Errorf("read state log: %w", err)
 	}
 	records, badLog, d := scanLog(b)
-	f.records, f.corruption = append(f.records, records...), f.corruption.merge(d)
+	f.unverifiedRecords, f.corruption = append(f.unverifiedRecords, records...), f.corruption.merge(d)
 	l.size, l.sizeAfterCompaction, l.needsRewrite = int64(len(b)), int64(len(logMagic)), err != nil || l.snapshotSize == 0 || f.corruption.found()
 	if bad := append(badSnap, badLog...); len(bad) > 0 {
-		f.Quarantine = l.saveCorruptBytes(bad)
+		f.SaveErr = l.saveCorruptBytes(bad)
 	}
 	return l, f, nil
 }
@@ -134,8 +134,8 @@ func scanLog(b []byte) (records [][]byte, bad []byte, d corruption) {
 		return scanEntries(b[len(logMagic):])
 	}
 	records, bad, d = scanEntries(b)
-	if len(b) > 0 && d.Skipped == 0 && d.Torn == 0 {
-		d.Skipped = 1 // only the magic number is missing
+	if len(b) > 0 && d.SkippedRanges == 0 && d.TornTailBytes == 0 {
+		d.SkippedRanges = 1 // only the magic number is missing
 	}
 	return records, bad, d
 }
@@ -150,8 +150,8 @@ func scanEntries(b []byte) (records [][]byte, bad []byte, d corruption) {
 		}
 		if gap < at {
 			bad = append(bad, b[gap:at]...)
-			d.Skipped++
-			d.Bytes += int64(at - gap)
+			d.SkippedRanges++
+			d.SkippedBytes += int64(at - gap)
 		}
 		records = append(records, rec)
 		at += entryHeaderSize + len(rec)
@@ -159,7 +159,7 @@ func scanEntries(b []byte) (records [][]byte, bad []byte, d corruption) {
 	}
 	if gap < len(b) {
 		bad = append(bad, b[gap:]...)
-		d.Torn = int64(len(b) - gap)
+		d.TornTailBytes = int64(len(b) - gap)
 	}
 	return records, bad, d
 }

@@ -35,7 +35,7 @@ func openTest(fsys vfs.FS, dir string, kept *[][]byte) (*recordLog, [][]byte, co
 		return slices.Clone(*kept), nil
 	})
 	var got [][]byte
-	for _, rec := range append(f.sealed, f.records...) {
+	for _, rec := range append(f.verifiedRecords, f.unverifiedRecords...) {
 		if !slices.ContainsFunc(got, func(r []byte) bool { return bytes.Equal(r, rec) }) {
 			got = append(got, rec) // a crash between the two files of a fold leaves some in both
 		}
@@ -155,8 +155,8 @@ func checkAfterCut(t *testing.T, after *simdisk.Disk, all, acked [][]byte, what 
 	if err != nil {
 		t.Fatalf("%s: open: %v", what, err)
 	}
-	if d.Skipped > 0 {
-		t.Fatalf("%s: %d bad stretches in the middle", what, d.Skipped)
+	if d.SkippedRanges > 0 {
+		t.Fatalf("%s: %d bad stretches in the middle", what, d.SkippedRanges)
 	}
 	if len(got) < len(acked) || len(got) > len(all) || !slices.EqualFunc(got, all[:len(got)], bytes.Equal) {
 		t.Fatalf("%s: %d records, %d were confirmed", what, len(got), len(acked))
@@ -241,7 +241,7 @@ func TestScanLog(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			records, bad, d := scanLog(tt.file)
-			if len(records) != tt.records || d.Skipped != tt.skipped || d.Torn != tt.torn || int64(len(bad)) != d.Bytes+d.Torn {
+			if len(records) != tt.records || d.SkippedRanges != tt.skipped || d.TornTailBytes != tt.torn || int64(len(bad)) != d.SkippedBytes+d.TornTailBytes {
 				t.Errorf("%d records, %d bad bytes, %+v, want %d records, %d stretches, %d torn",
 					len(records), len(bad), d, tt.records, tt.skipped, tt.torn)
 			}

@@ -24,18 +24,18 @@ import (
 // binary after a failed upgrade.
 
 const (
-	loginArchiveAge   = 30 * 24 * time.Hour // age relative to the newest authorization record; ample time to replicate
-	minArchiveRecords = 1000                // fewer records do not justify building or rebuilding a table
-	maxCachedGrants   = 10_000              // enough for the authors of live records, without caching every listed token
+	loginArchiveAge     = 30 * 24 * time.Hour // age at which a login is archived, measured from the newest authorization record; ample time to replicate
+	minRecordsToArchive = 1000                // fewer records do not justify building or rebuilding a table
+	maxCachedGrants     = 10_000              // enough for the authors of live records, without caching every listed token
 )
 
-// loginTable is an immutable archive of old logins. Each login is a deploy token and its single redemption, which was
+// loginArchive is an immutable archive of old logins. Each login is a deploy token and its single redemption, which was
 // the key's only grant at the time. A nil table is empty.
-type loginTable struct {
+type loginArchive struct {
 	latestTimestamp   record.HLC        // timestamp of the newest record
 	uncompressedBytes int64             // uncompressed size of the records
 	indexRows         []byte            // index with loginIndexRowSize bytes per record, sorted by record ID
-	compressed        []byte            // compressed records; see deltaEncoder
+	compressedRecords []byte            // compressed records; see deltaEncoder
 	rowByKey          map[uint64]uint32 // index row by key ID of the token or of the redeeming user
 
 	grantCache     sync.Map // cache of decoded grants by key ID
@@ -43,18 +43,18 @@ type loginTable struct {
 }
 
 // An index row holds the record ID, the numeric key ID, the offset in compressed, and the row number of the login's
-// other record. The loginRedeemFlag bit of the last field marks a redemption.
+// other record. The indexRowRedemptionFlag bit of the last field marks a redemption.
 const (
-	loginIndexRowSize = 32 + 8 + 4 + 4
-	loginRedeemFlag   = 1 << 31
+	loginIndexRowSize      = 32 + 8 + 4 + 4
+	indexRowRedemptionFlag = 1 << 31
 )
 
 // archivedLogin is a token and its redemption.
 type archivedLogin struct{ token, redeem *recordEntry }
 
-// newLoginTable returns a table that contains the logins in old and in more.
-func newLoginTable(old *loginTable, more []archivedLogin) *loginTable {
-	t := &loginTable{latestTimestamp: old.newestTimestamp()}
+// newLoginArchive returns a table that contains the logins in old and in more.
+func newLoginArchive(old *loginArchive, more []archivedLogin) *loginArchive {
+	t := &loginArchive{latestTimestamp: old.newestTimestamp()}
 	var p deltaEncoder
 	var rows [][loginIndexRowSize]byte
 	add := func(e *recordEntry, flag uint32) {
@@ -70,7 +70,7 @@ func newLoginTable(old *loginTable, more []archivedLogin) *loginTable {
 	}
 	for _, l := range append(old.decodeLogins(), more...) {
 		add(l.token, 0)
-		add(l.redeem, loginRedeemFlag)
+		add(l.redeem, indexRowRedemptionFlag)
 	}
 	order := make([]int, len(rows)) // maps a sorted position to the original position
 	for i := range order {
@@ -85,82 +85,82 @@ func newLoginTable(old *loginTable, more []archivedLogin) *loginTable {
 	for _, from := range order {
 		row := rows[from]
 		other := binary.BigEndian.Uint32(row[44:])
-		binary.BigEndian.PutUint32(row[44:], place[other&^loginRedeemFlag]|other&loginRedeemFlag)
+		binary.BigEndian.PutUint32(row[44:], place[other&^indexRowRedemptionFlag]|other&indexRowRedemptionFlag)
 		t.indexRows = append(t.indexRows, row[:]...)
 	}
-	t.compressed = p.out
+	t.compressedRecords = p.out
 	t.buildKeyIndex()
 	return t
 }
 
 // buildKeyIndex builds the rowByKey lookup map from indexRows.
-func (t *loginTable) buildKeyIndex() {
+func (t *loginArchive) buildKeyIndex() {
 	t.rowByKey = make(map[uint64]uint32, t.len())
 	for row := range t.len() {
 		t.rowByKey[binary.BigEndian.Uint64(t.indexRows[row*loginIndexRowSize+32:])] = uint32(row)
 	}
 }
 
-func (t *loginTable) len() int {
+func (t *loginArchive) len() int {
 	if t == nil {
 		return 0
 	}
 	return len(t.indexRows) / loginIndexRowSize
 }
 
-func (t *loginTable) bytes() int64 {
+func (t *loginArchive) uncompressedSize() int64 {
 	if t == nil {
 		return 0
 	}
 	return t.uncompressedBytes
 }
 
-func (t *loginTable) newestTimestamp() record.HLC {
+func (t *loginArchive) newestTimestamp() record.HLC {
 	if t == nil {
 		return 0
 	}
 	return t.latestTimestamp
 }
 
-func (t *loginTable) id(row int) perigee.Digest {
+func (t *loginArchive) id(row int) perigee.Digest {
 	return perigee.Digest(t.indexRows[row*loginIndexRowSize:][:32])
 }
 
-func (t *loginTable) keyID(row int) perigee.KeyID {
+func (t *loginArchive) keyID(row int) perigee.KeyID {
 	return perigee.KeyID("k" + hex.EncodeToString(t.indexRows[row*loginIndexRowSize+32:][:8]))
 }
 
-func (t *loginTable) encodedRecord(row int) []byte {
-	return decodeDelta(t.compressed, int(binary.BigEndian.Uint32(t.indexRows[row*loginIndexRowSize+40:])))
+func (t *loginArchive) encodedRecord(row int) []byte {
+	return decodeDelta(t.compressedRecords, int(binary.BigEndian.Uint32(t.indexRows[row*loginIndexRowSize+40:])))
 }
 
-func (t *loginTable) pairedRow(row int) (other int, isRedeem bool) {
+func (t *loginArchive) otherRowOfLogin(row int) (other int, isRedeem bool) {
 	n := binary.BigEndian.Uint32(t.indexRows[row*loginIndexRowSize+44:])
-	return int(n &^ loginRedeemFlag), n&loginRedeemFlag != 0
+	return int(n &^ indexRowRedemptionFlag), n&indexRowRedemptionFlag != 0
 }
 
 // encodedByID returns the encoded record with the given ID, or nil.
-func (t *loginTable) encodedByID(id perigee.Digest) []byte {
+func (t *loginArchive) encodedByID(id perigee.Digest) []byte {
 	if row, ok := t.find(id); ok {
 		return t.encodedRecord(row)
 	}
 	return nil
 }
 
-func (t *loginTable) find(id perigee.Digest) (row int, ok bool) {
+func (t *loginArchive) find(id perigee.Digest) (row int, ok bool) {
 	row = sort.Search(t.len(), func(i int) bool { return bytes.Compare(t.indexRows[i*loginIndexRowSize:][:32], id[:]) >= 0 })
 	return row, row < t.len() && t.id(row) == id
 }
 
 // hasKey reports whether the table contains a token or a redemption for key.
-func (t *loginTable) hasKey(key perigee.KeyID) bool {
+func (t *loginArchive) hasKey(key perigee.KeyID) bool {
 	_, _, token := t.findByKey(key, false)
 	_, _, person := t.findByKey(key, true)
 	return token || person
 }
 
 // findByKey returns the index row of a key's token or redemption, and the row of the login's other record.
-func (t *loginTable) findByKey(key perigee.KeyID, redeem bool) (row, other int, ok bool) {
+func (t *loginArchive) findByKey(key perigee.KeyID, redeem bool) (row, other int, ok bool) {
 	if t == nil {
 		return 0, 0, false
 	}
@@ -169,7 +169,7 @@ func (t *loginTable) findByKey(key perigee.KeyID, redeem bool) (row, other int, 
 	if !ok || !there {
 		return 0, 0, false
 	}
-	other, isRedeem := t.pairedRow(int(at))
+	other, isRedeem := t.otherRowOfLogin(int(at))
 	return int(at), other, isRedeem == redeem
 }
 
@@ -184,7 +184,7 @@ func keyIDToUint64(id perigee.KeyID) (n uint64, ok bool) {
 }
 
 // decodeEntry decodes a record without filling in its signer.
-func (t *loginTable) decodeEntry(row int) *recordEntry {
+func (t *loginArchive) decodeEntry(row int) *recordEntry {
 	e := &recordEntry{id: t.id(row), raw: t.encodedRecord(row), subjectKeyID: t.keyID(row), fromSnapshot: true}
 	var err error
 	if e.rec, err = record.DecodeTrusted(e.raw); err == nil {
@@ -197,17 +197,17 @@ func (t *loginTable) decodeEntry(row int) *recordEntry {
 }
 
 // token returns the token with the given key ID, or nil.
-func (t *loginTable) token(key perigee.KeyID) *tokenEntry {
+func (t *loginArchive) token(key perigee.KeyID) *tokenEntry {
 	row, other, ok := t.findByKey(key, false)
 	if !ok {
 		return nil
 	}
 	e := t.decodeEntry(row)
-	return &tokenEntry{entry: e, token: e.body.(*record.Token), allRecords: []*recordEntry{e}, redemption: t.decodeEntry(other)}
+	return &tokenEntry{effectiveRecord: e, token: e.body.(*record.Token), tokenRecords: []*recordEntry{e}, redemption: t.decodeEntry(other)}
 }
 
 // grants returns the permission that an archived login granted to key, or nil.
-func (t *loginTable) grants(key perigee.KeyID) []permissionGrant {
+func (t *loginArchive) grants(key perigee.KeyID) []permissionGrant {
 	row, token, ok := t.findByKey(key, true)
 	if !ok {
 		return nil
@@ -217,7 +217,7 @@ func (t *loginTable) grants(key perigee.KeyID) []permissionGrant {
 	}
 	list := []permissionGrant{{
 		publicKey: slices.Clone(t.decodeEntry(row).body.(*record.Redeem).Public), role: roleDeployer,
-		scope: t.decodeEntry(token).body.(*record.Token).Scope, effective: true,
+		scope: t.decodeEntry(token).body.(*record.Token).Scope, inEffect: true,
 	}}
 	if t.grantCacheSize.Add(1) > maxCachedGrants {
 		t.grantCacheSize.Store(0)
@@ -228,9 +228,9 @@ func (t *loginTable) grants(key perigee.KeyID) []permissionGrant {
 }
 
 // keyIDs returns the key IDs of all users if redeem is set, and of all tokens otherwise.
-func (t *loginTable) keyIDs(redeem bool) (ids []perigee.KeyID) {
+func (t *loginArchive) keyIDs(redeem bool) (ids []perigee.KeyID) {
 	for row := range t.len() {
-		if _, isRedeem := t.pairedRow(row); isRedeem == redeem {
+		if _, isRedeem := t.otherRowOfLogin(row); isRedeem == redeem {
 			ids = append(ids, t.keyID(row))
 		}
 	}
@@ -238,10 +238,10 @@ func (t *loginTable) keyIDs(redeem bool) (ids []perigee.KeyID) {
 }
 
 // decodeLogins decodes all logins, oldest first.
-func (t *loginTable) decodeLogins() []archivedLogin {
+func (t *loginArchive) decodeLogins() []archivedLogin {
 	list := make([]archivedLogin, 0, t.len()/2)
 	for row := range t.len() {
-		if other, isRedeem := t.pairedRow(row); !isRedeem {
+		if other, isRedeem := t.otherRowOfLogin(row); !isRedeem {
 			list = append(list, archivedLogin{t.decodeEntry(row), t.decodeEntry(other)})
 		}
 	}
@@ -250,16 +250,16 @@ func (t *loginTable) decodeLogins() []archivedLogin {
 }
 
 // encodedRecords returns all records, decompressed.
-func (t *loginTable) encodedRecords() [][]byte {
+func (t *loginArchive) encodedRecords() [][]byte {
 	list := make([][]byte, t.len())
 	parallelFor(len(list), func(row int) { list[row] = t.encodedRecord(row) })
 	return list
 }
 
 // archiveLogins returns a table of the set's old logins. It reuses the current table if there are few to add.
-func (s *recordSet) archiveLogins(auth *authState) *loginTable {
-	if len(s.authRecords) < minArchiveRecords {
-		return s.logins
+func (s *recordSet) archiveLogins(auth *authState) *loginArchive {
+	if len(s.authRecords) < minRecordsToArchive {
+		return s.archivedLogins
 	}
 	uses := make(map[perigee.KeyID]int, len(s.authRecords)/2) // redemption count by token
 	for _, e := range s.authRecords {
@@ -277,55 +277,55 @@ func (s *recordSet) archiveLogins(auth *authState) *loginTable {
 	var more []archivedLogin
 	for _, e := range s.authRecords {
 		r, ok := e.body.(*record.Redeem)
-		if !ok || auth.rejections[e.id] != nil {
+		if !ok || auth.rejectionByRecord[e.id] != nil {
 			continue
 		}
 		if by := (member{e.rec.Epoch, e.signer.ID}); !bound[by] {
-			bound[by] = true // not archived: the first redemption binds the signer's name to its key
+			bound[by] = true // keep this login out of the archive: a signer's first redemption is what registers its node name and key
 			continue
 		}
 		t := auth.tokens[r.Token]
-		if e.rec.HLC > until || t == nil || t.redemption != e || t.token.Kind != record.TokenDeploy || len(t.allRecords) > 1 || uses[r.Token] > 1 ||
-			len(auth.grants[e.subjectKeyID]) != 1 || about[r.Token] || about[e.subjectKeyID] || r.Token == e.subjectKeyID || s.logins.hasKey(r.Token) || s.logins.hasKey(e.subjectKeyID) {
+		if e.rec.HLC > until || t == nil || t.redemption != e || t.token.Kind != record.TokenDeploy || len(t.tokenRecords) > 1 || uses[r.Token] > 1 ||
+			len(auth.grants[e.subjectKeyID]) != 1 || about[r.Token] || about[e.subjectKeyID] || r.Token == e.subjectKeyID || s.archivedLogins.hasKey(r.Token) || s.archivedLogins.hasKey(e.subjectKeyID) {
 			continue
 		}
 		about[r.Token], about[e.subjectKeyID] = true, true
-		more = append(more, archivedLogin{t.entry, e})
+		more = append(more, archivedLogin{t.effectiveRecord, e})
 	}
-	if 2*len(more) < max(minArchiveRecords, s.logins.len()/8) { // limits repacking to about eight times per login
-		return s.logins
+	if 2*len(more) < max(minRecordsToArchive, s.archivedLogins.len()/8) { // wait for enough new logins, so that each login is recompressed only about eight times
+		return s.archivedLogins
 	}
-	return newLoginTable(s.logins, more)
+	return newLoginArchive(s.archivedLogins, more)
 }
 
 // attachArchive adds archived logins to a set that has none.
-func (s *recordSet) attachArchive(t *loginTable) {
+func (s *recordSet) attachArchive(t *loginArchive) {
 	if t == nil {
 		return
 	}
-	s.logins = t
+	s.archivedLogins = t
 	s.bytes += t.uncompressedBytes
 	ids := make([]perigee.Digest, t.len(), t.len()+t.len()/4) // spare capacity for unarchived records
 	for row := range ids {
 		ids[row] = t.id(row)
 	}
-	s.tree.ids[0] = mergeSorted(ids, s.tree.ids[0])
-	s.tree.rehash(map[int]bool{0: true})
+	s.merkle.ids[0] = mergeSorted(ids, s.merkle.ids[0])
+	s.merkle.rehash(map[int]bool{0: true})
 }
 
 // unarchiveLogins decodes the archived logins into ordinary entries.
 func (s *recordSet) unarchiveLogins(p *recordParser) {
-	entries := s.logins.parseAll(p)
+	entries := s.archivedLogins.parseAll(p)
 	for _, e := range entries {
 		s.byID[e.id] = e
 	}
 	s.authRecords = append(s.authRecords, entries...)
 	slices.SortFunc(s.authRecords, compareEntries)
-	s.logins = nil
+	s.archivedLogins = nil
 }
 
-// parseAll decodes all records and marks them as already verified.
-func (t *loginTable) parseAll(p *recordParser) []*recordEntry {
+// parseAll decodes all archived records and marks them as already verified.
+func (t *loginArchive) parseAll(p *recordParser) []*recordEntry {
 	entries, errs, raws := make([]*recordEntry, t.len()), make([]error, t.len()), t.encodedRecords()
 	parallelFor(len(raws), func(i int) { entries[i], errs[i] = p.parseRecord(raws[i], true) })
 	if err := errors.Join(errs...); err != nil {
@@ -337,14 +337,14 @@ func (t *loginTable) parseAll(p *recordParser) []*recordEntry {
 
 // unarchiveIfNeeded decodes and replays all logins if any entry could change the outcome of an archived one.
 func (c *Core) unarchiveIfNeeded(entries []*recordEntry) {
-	if slices.ContainsFunc(entries, c.records.logins.invalidatedBy) {
+	if slices.ContainsFunc(entries, c.records.archivedLogins.invalidatedBy) {
 		c.records.unarchiveLogins(c.parser)
-		c.reduceAll(newAuthState(c.parser.currentEpoch().Genesis, c.records.authRecords, nil))
+		c.recomputeAllFunctions(newAuthState(c.parser.currentEpoch().Genesis, c.records.authRecords, nil))
 	}
 }
 
 // invalidatedBy reports whether e is a new authorization record that predates the newest archived login.
-func (t *loginTable) invalidatedBy(e *recordEntry) bool {
+func (t *loginArchive) invalidatedBy(e *recordEntry) bool {
 	if !e.isAuthRecord() || e.rec.HLC > t.newestTimestamp() {
 		return false
 	}

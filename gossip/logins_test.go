@@ -29,7 +29,7 @@ func TestSettledLogins(t *testing.T) {
 			w.sign("operator", nil, &record.Revoke{Key: keyID("t5")}), w.token("t7", record.TokenDeploy),
 		}
 		var raws [][]byte
-		for i := range minArchiveRecords/2 + 10 {
+		for i := range minRecordsToArchive/2 + 10 {
 			raws = append(raws, login(fmt.Sprint("t", i), fmt.Sprint("p", i), func(tok *record.Token) {
 				if i%3 == 0 {
 					tok.Scope.Functions = []string{fmt.Sprint("shop-", i%7)}
@@ -68,8 +68,8 @@ func TestSettledLogins(t *testing.T) {
 			return &again
 		}
 		packed, plain := open(snapshotFileName, logFileName, packFileName), open(snapshotFileName, logFileName)
-		if got := packed.core.records.logins.len(); got < minArchiveRecords || plain.core.records.logins != nil {
-			t.Fatalf("%d records are packed, and %d without the packed copy", got, plain.core.records.logins.len())
+		if got := packed.core.records.archivedLogins.len(); got < minRecordsToArchive || plain.core.records.archivedLogins != nil {
+			t.Fatalf("%d records are packed, and %d without the packed copy", got, plain.core.records.archivedLogins.len())
 		}
 		compare := func(what string) {
 			t.Helper()
@@ -79,7 +79,7 @@ func TestSettledLogins(t *testing.T) {
 		}
 		compare("after the start")
 		n.conf.FS.(*simdisk.Disk).FlipBit("/state/"+packFileName, 99_999)
-		if open(snapshotFileName, logFileName, packFileName).core.records.logins != nil {
+		if open(snapshotFileName, logFileName, packFileName).core.records.archivedLogins != nil {
 			t.Error("a packed copy that rotted is used")
 		}
 		if !bytes.Equal(packed.conf.FS.(*simdisk.Disk).Get("/state/"+snapshotFileName), plain.conf.FS.(*simdisk.Disk).Get("/state/"+snapshotFileName)) {
@@ -104,7 +104,7 @@ func TestSettledLogins(t *testing.T) {
 		try("the end of a settled key", w.sign("operator", nil, &record.Revoke{Key: keyID("p6")}))
 		rev, ptr = w.deploy("p6", manifest("shop-6", "x.example.com"))
 		try("what it signs then", rev, ptr)
-		if packed.core.records.logins == nil {
+		if packed.core.records.archivedLogins == nil {
 			t.Error("nothing was older than the settled logins, and they were judged anew")
 		}
 
@@ -120,7 +120,7 @@ func TestSettledLogins(t *testing.T) {
 			w.must(err)
 		}
 		compare("with records that were away")
-		if packed.core.records.logins != nil {
+		if packed.core.records.archivedLogins != nil {
 			t.Error("older records came, and the logins were not judged anew")
 		}
 		if _, ok := packed.Person(keyID("p5")); ok {

@@ -22,7 +22,7 @@ type Person struct {
 // Person returns the permissions of a user key, or false if it has none. For a key that redeemed several tokens, it
 // returns the highest role and, for a deploy key, the latest scope. All of the key's grants still apply.
 func (g *Gossip) Person(id perigee.KeyID) (Person, bool) {
-	return g.reduced.Load().auth.userPermissions(id)
+	return g.currentState.Load().auth.userPermissions(id)
 }
 
 func (auth *authState) userPermissions(id perigee.KeyID) (Person, bool) {
@@ -32,7 +32,7 @@ func (auth *authState) userPermissions(id perigee.KeyID) (Person, bool) {
 	var p Person
 	for _, gr := range auth.grantsOf(id) {
 		switch {
-		case !gr.effective:
+		case !gr.inEffect:
 		case gr.role == roleOperator:
 			return Person{Key: id, Public: gr.publicKey, Role: record.TokenOperator}, true
 		default:
@@ -53,34 +53,34 @@ type TokenState struct {
 
 // Token returns the token with the given key ID.
 func (g *Gossip) Token(id perigee.KeyID) (TokenState, bool) {
-	auth := g.reduced.Load().auth
+	auth := g.currentState.Load().auth
 	return auth.tokenState(auth.tokenOf(id))
 }
 
 func (auth *authState) tokenState(st *tokenEntry) (TokenState, bool) {
-	if st == nil || st.entry == nil {
+	if st == nil || st.effectiveRecord == nil {
 		return TokenState{}, false
 	}
-	state := TokenState{Token: *st.token, Record: st.entry.id}
+	state := TokenState{Token: *st.token, Record: st.effectiveRecord.id}
 	if st.redemption != nil {
 		state.Redeemed = st.redemption.body.(*record.Redeem)
 	}
-	_, state.Revoked = auth.keyRevokedAt[st.entry.subjectKeyID]
-	state.Former = st.entry.rec.Epoch < auth.epoch
+	_, state.Revoked = auth.keyRevokedAt[st.effectiveRecord.subjectKeyID]
+	state.Former = st.effectiveRecord.rec.Epoch < auth.epoch
 	return state, true
 }
 
 // Tokens returns all tokens, oldest first.
 func (g *Gossip) Tokens() []TokenState {
-	auth := g.reduced.Load().auth
+	auth := g.currentState.Load().auth
 	all := maps.Clone(auth.tokens)
-	for _, id := range auth.logins.keyIDs(false) {
+	for _, id := range auth.archivedLogins.keyIDs(false) {
 		if all[id] == nil {
-			all[id] = auth.logins.token(id)
+			all[id] = auth.archivedLogins.token(id)
 		}
 	}
 	ids := slices.SortedFunc(maps.Keys(all), func(a, b perigee.KeyID) int {
-		return cmp.Or(compareEntries(all[a].allRecords[0], all[b].allRecords[0]), cmp.Compare(a, b))
+		return cmp.Or(compareEntries(all[a].tokenRecords[0], all[b].tokenRecords[0]), cmp.Compare(a, b))
 	})
 	var states []TokenState
 	for _, id := range ids {
@@ -104,12 +104,12 @@ type Clocks struct {
 func (g *Gossip) Clocks() (c Clocks) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	c.Off, c.Latest = g.core.clock.skew(), g.core.clock.latestStored.Time()
-	if len(g.core.clock.offsets) == 1 {
-		for c.Peer = range g.core.clock.offsets {
+	c.Off, c.Latest = g.core.clock.skew(), g.core.clock.latestRecordTimestamp.Time()
+	if len(g.core.clock.peerOffsets) == 1 {
+		for c.Peer = range g.core.clock.peerOffsets {
 		}
 	}
-	for _, w := range g.core.pending.byID {
+	for _, w := range g.core.deferredRecords.byID {
 		if due := w.entry.rec.HLC.Time().Add(-maxReplicatedClockSkew); !w.unknownAuthor {
 			if c.Waiting++; c.Until.IsZero() || due.Before(c.Until) {
 				c.Until = due
@@ -121,17 +121,19 @@ func (g *Gossip) Clocks() (c Clocks) {
 
 // NameKey returns the key bound to a node name in this epoch, or nil if no node has joined with that name.
 func (g *Gossip) NameKey(id perigee.NodeID) ed25519.PublicKey {
-	return g.reduced.Load().auth.nodeKeys[id]
+	return g.currentState.Load().auth.nodeKeys[id]
 }
 
-// Heads returns the function's pointer records that have not been replaced, including removals, with the winner last. A
-// deploy, rollback or removal replaces them by listing them as its parents.
-func (g *Gossip) Heads(function string) []perigee.Digest { return g.reduced.Load().heads(function) }
+// Heads returns the record IDs of the function's latest deployments or removals. There are several after concurrent
+// deploys, and the one in effect is last. A deploy, rollback or removal replaces them by listing them as its parents.
+func (g *Gossip) Heads(function string) []perigee.Digest {
+	return g.currentState.Load().latestDeployIDs(function)
+}
 
-// Past returns the ancestor IDs for record.Pointer.Past of a new pointer that replaces all heads. Listing them allows
-// the ancestors to be garbage-collected.
+// Past returns the IDs of earlier deployments that the function's next deployment record should list in
+// record.Pointer.Past. Listing them allows their records to be garbage-collected.
 func (g *Gossip) Past(function string) []perigee.Digest {
-	return g.reduced.Load().ancestorIDs(function)
+	return g.currentState.Load().ancestorIDs(function)
 }
 
 // Revision returns the revision with the given record ID, whether or not it is live. It returns false if the record is
@@ -140,7 +142,7 @@ func (g *Gossip) Revision(id perigee.Digest) (*perigee.Revision, bool) {
 	g.mu.Lock()
 	e := g.core.records.byID[id]
 	g.mu.Unlock()
-	if e == nil || g.reduced.Load().revision(e.functionName(), id) == nil {
+	if e == nil || g.currentState.Load().findRevision(e.functionName(), id) == nil {
 		return nil, false
 	}
 	return e.revision, true
@@ -156,7 +158,7 @@ func (g *Gossip) Record(id perigee.Digest) ([]byte, bool) {
 
 // RevisionByID looks up a function's revision by its short ID and also returns its record ID.
 func (g *Gossip) RevisionByID(function string, id perigee.RevisionID) (*perigee.Revision, perigee.Digest, bool) {
-	l := g.reduced.Load().functions[function]
+	l := g.currentState.Load().functions[function]
 	if l == nil {
 		return nil, perigee.Digest{}, false
 	}
@@ -183,6 +185,6 @@ func (g *Gossip) Rows() [][]byte {
 // Member reports whether signed records admit the node to the cluster. False may mean that they have not replicated
 // yet.
 func (g *Gossip) Member(id perigee.NodeID) bool {
-	auth := g.reduced.Load().auth
+	auth := g.currentState.Load().auth
 	return auth.nodeKeys[id] != nil || len(auth.nodeKeys) == 0
 }

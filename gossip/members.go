@@ -103,8 +103,8 @@ func (t *memberTable) aliveAddrs() map[perigee.NodeID]netip.AddrPort {
 	return alive
 }
 
-// drop removes the given nodes unless they are alive.
-func (t *memberTable) drop(ids []perigee.NodeID) {
+// removeUnlessAlive removes the given nodes unless they are alive.
+func (t *memberTable) removeUnlessAlive(ids []perigee.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, id := range ids {
@@ -212,7 +212,7 @@ func (d *memberDelegate) NotifyAlive(n *memberlist.Node) error {
 	case p != nil && time.Now().After(p.Expires):
 		return fmt.Errorf("certificate of node %s expired at %s", n.Name, formatTime(p.Expires))
 	case d.memberCount() >= maxNodes:
-		return errors.New("too many members")
+		return errors.New("the cluster has too many members to admit another")
 	}
 	return nil
 }

@@ -11,11 +11,11 @@ import (
 
 // recordSource describes where records came from and how far to forward them.
 type recordSource struct {
-	from         perigee.NodeID // empty for this node
-	untrusted    bool           // the peer is not a known member, or was dialed by address only
-	submitted    bool           // the records were submitted to this node
-	alreadyInLog bool           // the records are already in this node's log
-	reach        Reach
+	fromNode          perigee.NodeID // empty for this node
+	fromUntrustedPeer bool           // the peer is not a known member, or was dialed by address only
+	submittedLocally  bool           // the records were submitted to this node
+	alreadyInLog      bool           // the records are already in this node's log
+	forwardScope      Reach
 }
 
 // writeBatch is a group of records being written to disk.
@@ -40,7 +40,7 @@ func (w *writeWaiter) waitFor(b *writeBatch) {
 	}
 }
 
-// quotaReserveDivisor sets the reserve for essential records to 1/16 of the size limit; see mayUseReserve.
+// quotaReserveDivisor sets the reserve for essential records to 1/16 of the size limit; see mayExceedQuota.
 const quotaReserveDivisor = 16
 
 // receiveRecords validates records from a peer and stores the acceptable ones, leaving out deferred and rejected
@@ -52,15 +52,15 @@ func (c *Core) receiveRecords(now time.Time, raws [][]byte, src recordSource, th
 		id := record.ID(raw)
 		if b := c.writesInFlight[id]; b != nil {
 			entries = append(entries, b.entry(id))
-		} else if !c.Holds(id) && !c.shouldSkipFetch(id) {
+		} else if !c.Holds(id) && !c.shouldSkipFetchingRecord(id) {
 			unknown = append(unknown, raw)
 		}
 	}
 	parsed := c.parseAll(now, unknown)
-	if src.untrusted && len(c.state.auth.nodeKeys) > 0 { // a removed signer can still forge any node's certificate
+	if src.fromUntrustedPeer && len(c.state.auth.nodeKeys) > 0 { // a removed signer can still forge any node's certificate
 		parsed = slices.DeleteFunc(parsed, func(e *recordEntry) bool { return e.rec.Kind == record.KindWeb || e.rec.Kind == record.KindHome })
 	}
-	c.storeEntries(now, append(entries, c.filterObsolete(c.admitOrDefer(now, parsed, false))...), src, then)
+	c.storeEntries(now, append(entries, c.withoutObsolete(c.acceptOrDeferRecords(now, parsed, false))...), src, then)
 }
 
 func (b *writeBatch) entry(id perigee.Digest) *recordEntry {
@@ -85,24 +85,24 @@ func (c *Core) storeEntries(now time.Time, entries []*recordEntry, src recordSou
 		}
 	}
 	used := c.records.bytes
-	for _, other := range c.batches {
+	for _, other := range c.pendingWriteBatches {
 		used += other.bytes
 	}
 	limit := c.maxStateBytes
-	if !slices.ContainsFunc(b.entries, func(e *recordEntry) bool { return !c.records.mayUseReserve(e) }) {
+	if !slices.ContainsFunc(b.entries, func(e *recordEntry) bool { return !c.records.mayExceedQuota(e) }) {
 		limit += c.maxStateBytes / quotaReserveDivisor
 	}
 	if b.bytes > 0 && used+b.bytes > limit && !src.alreadyInLog {
 		for _, e := range b.entries {
 			delete(c.writesInFlight, e.id)
 		}
-		w.onDone = func(time.Time, error) {} // keep the batches that w joined from invoking the callback again
+		w.onDone = func(time.Time, error) {} // drop the callback, so that batches still being written do not invoke it a second time
 		then(now, c.stateFullError())
 		return
 	}
 	if len(b.entries) > 0 {
 		c.lastRequestID++
-		c.batches[c.lastRequestID] = b
+		c.pendingWriteBatches[c.lastRequestID] = b
 		w.waitFor(b)
 		raws := make([][]byte, len(b.entries))
 		for i, e := range b.entries {
@@ -116,11 +116,11 @@ func (c *Core) storeEntries(now time.Time, entries []*recordEntry, src recordSou
 }
 
 func (e Stored) apply(c *Core, now time.Time) {
-	b := c.batches[e.Number]
+	b := c.pendingWriteBatches[e.Number]
 	if b == nil {
 		return
 	}
-	delete(c.batches, e.Number)
+	delete(c.pendingWriteBatches, e.Number)
 	for _, e := range b.entries {
 		delete(c.writesInFlight, e.id)
 	}
@@ -144,7 +144,7 @@ func (e Stored) apply(c *Core, now time.Time) {
 // them.
 func (c *Core) mergeBatch(now time.Time, b *writeBatch) {
 	good := c.addOrQuarantine(b.entries)
-	if b.source.submitted {
+	if b.source.submittedLocally {
 		c.effects.Counts.FromPeople += len(good)
 	} else {
 		c.effects.Counts.FromPeers += len(good)
@@ -152,33 +152,33 @@ func (c *Core) mergeBatch(now time.Time, b *writeBatch) {
 	}
 	if slices.ContainsFunc(good, (*recordEntry).isAuthRecord) {
 		clear(c.obsoleteIDs) // permission changes affect which records are obsolete
-		c.retryPending(now, c.pending.takeUnknownAuthors())
+		c.retryPending(now, c.deferredRecords.takeAwaitingAuthor())
 	}
 }
 
-// updateState recomputes the desired state after entries were added. It rebuilds the authorization state only if they
-// include authorization records.
-func (c *Core) updateState(fresh []*recordEntry) {
+// updateDesiredState recomputes the desired state after entries were added. It rebuilds the authorization state only if
+// they include authorization records.
+func (c *Core) updateDesiredState(fresh []*recordEntry) {
 	old := c.state
 	var auth *authState
 	if old != nil && !slices.ContainsFunc(fresh, (*recordEntry).isAuthRecord) {
 		auth = old.auth
 	} else {
-		auth = newAuthState(c.parser.currentEpoch().Genesis, c.records.authRecords, c.records.logins)
+		auth = newAuthState(c.parser.currentEpoch().Genesis, c.records.authRecords, c.records.archivedLogins)
 	}
 	touched := map[string]bool{}
 	for _, e := range fresh {
 		touched[e.functionName()] = true
 	}
 	f := reduceRecords(c.records, auth, old, touched)
-	if c.trialRead != nil {
+	if c.dryRunConsumer != nil {
 		if old == nil || old.functions == nil { // treat every function as changed
 			touched = map[string]bool{}
 			for name := range f.desired.Functions {
 				touched[name] = true
 			}
 		}
-		c.trialRead(f.desired, slices.Sorted(maps.Keys(touched)))
+		c.dryRunConsumer(f.desired, slices.Sorted(maps.Keys(touched)))
 	}
 	c.collectGarbage(f)
 	c.state = f
@@ -189,16 +189,16 @@ func (c *Core) updateState(fresh []*recordEntry) {
 func (c *Core) retryPending(now time.Time, list []*pendingRecord) {
 	var mine, others []*recordEntry
 	for _, w := range list {
-		if w.inLog {
+		if w.alreadyOnDisk {
 			mine = append(mine, w.entry)
 		} else {
 			others = append(others, w.entry)
 		}
 	}
 	nothing := func(time.Time, error) {}
-	c.storeEntries(now, c.admitOrDefer(now, mine, true), recordSource{alreadyInLog: true}, nothing)
-	others = c.filterObsolete(c.admitOrDefer(now, others, false))
-	c.storeEntries(now, others, recordSource{reach: batchForwardingScope(len(others))}, nothing)
+	c.storeEntries(now, c.acceptOrDeferRecords(now, mine, true), recordSource{alreadyInLog: true}, nothing)
+	others = c.withoutObsolete(c.acceptOrDeferRecords(now, others, false))
+	c.storeEntries(now, others, recordSource{forwardScope: batchForwardingScope(len(others))}, nothing)
 }
 
 // batchForwardingScope returns the forwarding scope for a batch. Large batches are not forwarded, because they mean
@@ -210,23 +210,23 @@ func batchForwardingScope(records int) Reach {
 	return ReachAll
 }
 
-// admitOrDefer returns the entries that may be stored now, and defers those with an unknown author or a future
+// acceptOrDeferRecords returns the entries that may be stored now, and defers those with an unknown author or a future
 // timestamp. stored means that the entries come from this node's log and were admitted before.
-func (c *Core) admitOrDefer(now time.Time, entries []*recordEntry, stored bool) (admitted []*recordEntry) {
-	auth, present := c.state.auth, c.clock.clampToEpoch(now)
+func (c *Core) acceptOrDeferRecords(now time.Time, entries []*recordEntry, stored bool) (admitted []*recordEntry) {
+	auth, present := c.state.auth, c.clock.clampToEpochStart(now)
 	verdicts := make([]*RefusedError, len(entries))
-	parallelFor(len(entries), func(i int) { verdicts[i] = checkAdmissibleNoPanic(auth, entries[i]) })
+	parallelFor(len(entries), func(i int) { verdicts[i] = checkMayStoreNoPanic(auth, entries[i]) })
 	for i, e := range entries {
 		switch err := verdicts[i]; {
 		case err == nil && (stored || durationAhead(e.rec.HLC, present) <= maxReplicatedClockSkew):
 			admitted = append(admitted, e)
 		case err == nil:
-			c.pending.add(&pendingRecord{entry: e, queuedAt: now, inLog: stored})
+			c.deferredRecords.add(&pendingRecord{entry: e, queuedAt: now, alreadyOnDisk: stored})
 		case err.Rule == RuleAuthor:
-			c.pending.add(&pendingRecord{entry: e, queuedAt: now, inLog: stored, unknownAuthor: true})
+			c.deferredRecords.add(&pendingRecord{entry: e, queuedAt: now, alreadyOnDisk: stored, unknownAuthor: true})
 		default:
 			c.countRejection(err.Rule)
-			c.pending.markRejected(e.id, now)
+			c.deferredRecords.markRejected(e.id, now)
 		}
 	}
 	return admitted
@@ -240,7 +240,7 @@ func (c *Core) parseAll(now time.Time, raws [][]byte) (entries []*recordEntry) {
 	for i, e := range parsed {
 		if errs[i] != nil {
 			c.countRejection(RuleOf(errs[i]))
-			c.pending.markRejected(record.ID(raws[i]), now)
+			c.deferredRecords.markRejected(record.ID(raws[i]), now)
 			continue
 		}
 		entries = append(entries, e)

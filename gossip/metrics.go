@@ -17,8 +17,8 @@ type Metrics struct {
 	AppendFails prometheus.Counter
 	Step        prometheus.Histogram   // seconds to process one event
 	Rows        *prometheus.CounterVec // status updates received, by result: new, refused
-	Pushes      *prometheus.CounterVec // by result: ok, failed, dropped
-	Syncs       *prometheus.CounterVec // by result: equal, repaired, failed
+	Pushes      *prometheus.CounterVec // messages pushed to peers, by result: ok, failed, dropped
+	Syncs       *prometheus.CounterVec // anti-entropy syncs, by result: equal, repaired, failed
 	Peers       *prometheus.GaugeVec   // other nodes, by state
 	ClockOff    prometheus.Gauge       // clock offset from the peers in seconds
 }

@@ -23,10 +23,10 @@ const (
 	leavingSequenceNumber = math.MaxUint64
 	// deadNodeRetention is how long a node that died or left stays in the View.
 	deadNodeRetention = 10 * time.Minute
-	// Anti-entropy replaces the status of a node in another region at most once per minRemoteStatusInterval, or per
-	// remoteStatusIntervalPerNode times the number of nodes if that is longer.
-	minRemoteStatusInterval     = 3 * time.Second
-	remoteStatusIntervalPerNode = 30 * time.Millisecond
+	// Anti-entropy replaces the status of a node in another region at most once per minCrossRegionStatusInterval, or per
+	// crossRegionStatusIntervalPerNode times the number of nodes if that is longer.
+	minCrossRegionStatusInterval     = 3 * time.Second
+	crossRegionStatusIntervalPerNode = 30 * time.Millisecond
 	// tombstoneTTL is how long the version of a dropped status is kept, so that a peer that still has the status cannot
 	// bring it back.
 	tombstoneTTL = 24 * time.Hour
@@ -40,10 +40,10 @@ type statusVerifier func(signed record.SignedRow, row perigee.Row, old *verified
 // statusTable holds the latest verified status (perigee.Row) of each node, in memory only. The package comment
 // describes how status updates propagate within and between regions.
 type statusTable struct {
-	self   perigee.NodeID
-	region perigee.Region
-	verify statusVerifier
-	auth   func() *authState
+	self             perigee.NodeID
+	region           perigee.Region
+	verify           statusVerifier
+	currentAuthState func() *authState
 
 	byNode     map[perigee.NodeID]*verifiedStatus
 	tombstones map[perigee.NodeID]statusTombstone
@@ -100,7 +100,7 @@ func (t *statusTable) receive(raw []byte, now time.Time, echo *perigee.Row) (id 
 // find returns a node's stored status and reports whether version m is stale. It discards a status signed by a key
 // other than the one that the name has since been bound to.
 func (t *statusTable) find(m statusVersion) (old *verifiedStatus, stale bool) {
-	if old = t.byNode[m.Node]; old != nil && m.Node != t.self && !t.auth().isMember(m.Node, old.key) && t.auth().nodeKeys[m.Node] != nil {
+	if old = t.byNode[m.Node]; old != nil && m.Node != t.self && !t.currentAuthState().isMember(m.Node, old.key) && t.currentAuthState().nodeKeys[m.Node] != nil {
 		delete(t.byNode, m.Node)
 		return nil, false
 	}
@@ -120,11 +120,11 @@ func newStatusVerifier(cluster perigee.ClusterID, root *x509.Certificate, auth f
 		}
 		switch {
 		case now.After(s.expires):
-			return nil, fmt.Errorf("its certificate expired at %s", formatTime(s.expires))
+			return nil, fmt.Errorf("the node's certificate expired at %s", formatTime(s.expires))
 		case s.claims.ID != row.Node:
-			return nil, fmt.Errorf("signed by a different node, %s", s.claims.ID)
+			return nil, fmt.Errorf("the status was signed by a different node, %s", s.claims.ID)
 		case old != nil && !old.key.Equal(s.key):
-			return nil, fmt.Errorf("a second node uses the name with another key: rename one of them")
+			return nil, fmt.Errorf("two nodes with different keys use this node name: rename one of them")
 		case auth().nodeRevoked(row.Node, s.key):
 			return nil, fmt.Errorf("the node was revoked")
 		}
@@ -163,35 +163,35 @@ func validateStatus(r *perigee.Row) error {
 		return fmt.Errorf("invalid address %s", r.Addr)
 	case len(r.Sealing) != 0 && len(r.Sealing) != encryptionKeySize:
 		return fmt.Errorf("invalid encryption key size in node status: got %d bytes, expected %d", len(r.Sealing), encryptionKeySize)
-	case len(r.Version) > maxTextBytes || len(r.HTTPS) > maxTextBytes || len(r.Twin) > maxTextBytes:
-		return fmt.Errorf("version or address is longer than %d bytes", maxTextBytes)
+	case len(r.Version) > maxTextFieldBytes || len(r.HTTPS) > maxTextFieldBytes || len(r.Twin) > maxTextFieldBytes:
+		return fmt.Errorf("a version or address in the node status is longer than %d bytes", maxTextFieldBytes)
 	}
 	for id, w := range r.Revisions {
-		if len(id) > maxTextBytes || w > perigee.Warm {
-			return fmt.Errorf("invalid revision %.40q or load state %d", id, w)
+		if len(id) > maxTextFieldBytes || w > perigee.Warm {
+			return fmt.Errorf("node status has an invalid revision ID (%.40q) or revision load state (%d)", id, w)
 		}
 	}
 	for id, trial := range r.Trials {
-		if len(id) > maxTextBytes || trial > perigee.TrialFailed {
-			return fmt.Errorf("invalid revision %.40q or canary state %d", id, trial)
+		if len(id) > maxTextFieldBytes || trial > perigee.TrialFailed {
+			return fmt.Errorf("node status has an invalid revision ID (%.40q) or canary state (%d)", id, trial)
 		}
 	}
-	return validateTrafficFields(r)
+	return validateTrafficStats(r)
 }
 
-// maxTrafficEntries limits the number of functions, and of hosts, in a node status.
-const maxTrafficEntries = 4096
+// maxTrafficStatsEntries limits the number of functions, and of hosts, in a node status.
+const maxTrafficStatsEntries = 4096
 
 // maxOnDemandReplicas limits the on-demand replicas per function in a node status.
 const maxOnDemandReplicas = 64
 
-// validateTrafficFields validates the traffic, latency and replica fields of a node status.
-func validateTrafficFields(r *perigee.Row) error {
-	if len(r.Near) > maxTrafficEntries || len(r.Traffic) > maxTrafficEntries || len(r.Optional) > maxTrafficEntries {
-		return fmt.Errorf("status lists more than %d functions or hosts", maxTrafficEntries)
+// validateTrafficStats validates the traffic, latency and replica fields of a node status.
+func validateTrafficStats(r *perigee.Row) error {
+	if len(r.Near) > maxTrafficStatsEntries || len(r.Traffic) > maxTrafficStatsEntries || len(r.Optional) > maxTrafficStatsEntries {
+		return fmt.Errorf("node status lists more than %d functions or hosts", maxTrafficStatsEntries)
 	}
 	for host := range r.Near {
-		if len(host) > 2*maxTextBytes {
+		if len(host) > 2*maxTextFieldBytes {
 			return fmt.Errorf("host name %.40q is too long", host)
 		}
 	}
@@ -202,10 +202,10 @@ func validateTrafficFields(r *perigee.Row) error {
 	}
 	for name, list := range r.Optional {
 		if perigee.CheckLabel(name) != nil || len(list) > maxOnDemandReplicas {
-			return fmt.Errorf("%d on-demand replicas of function %.40q, the limit is %d", len(list), name, maxOnDemandReplicas)
+			return fmt.Errorf("node status lists %d on-demand replicas of function %.40q, the limit is %d", len(list), name, maxOnDemandReplicas)
 		}
 		for _, o := range list {
-			if len(o.Node) > maxTextBytes {
+			if len(o.Node) > maxTextFieldBytes {
 				return fmt.Errorf("invalid replica node name %.40q", o.Node)
 			}
 		}
@@ -249,7 +249,7 @@ func (t *statusTable) versions() []statusVersion {
 
 // isUpdateThrottled reports whether a status is from another region and so recent that its next update can wait.
 func (t *statusTable) isUpdateThrottled(s *verifiedStatus, region perigee.Region, now time.Time) bool {
-	return s.claims.Region != region && now.Sub(s.receivedAt) < max(minRemoteStatusInterval, remoteStatusIntervalPerNode*time.Duration(len(t.byNode)))
+	return s.claims.Region != region && now.Sub(s.receivedAt) < max(minCrossRegionStatusInterval, crossRegionStatusIntervalPerNode*time.Duration(len(t.byNode)))
 }
 
 // versionDigest returns a digest of all status versions.
@@ -312,10 +312,10 @@ func (t *statusTable) encodedStatuses(ids []perigee.NodeID) (rows [][]byte) {
 	return rows
 }
 
-// pruneAndClassify calls judge to get each peer's state for the View, where "" omits the peer. It drops the status of
-// nodes that were revoked or have been down for a long time.
-func (t *statusTable) pruneAndClassify(now time.Time, judge func(*verifiedStatus) perigee.NodeState) (states map[perigee.NodeID]perigee.NodeState, rows map[perigee.NodeID]*verifiedStatus, dropped []perigee.NodeID) {
-	auth := t.auth()
+// pruneAndGetNodeStates calls judge to get each peer's state for the View, where "" omits the peer. It drops the status
+// of nodes that were revoked or have been down for a long time.
+func (t *statusTable) pruneAndGetNodeStates(now time.Time, judge func(*verifiedStatus) perigee.NodeState) (states map[perigee.NodeID]perigee.NodeState, rows map[perigee.NodeID]*verifiedStatus, dropped []perigee.NodeID) {
+	auth := t.currentAuthState()
 	states, rows = map[perigee.NodeID]perigee.NodeState{}, map[perigee.NodeID]*verifiedStatus{}
 	for id, s := range t.byNode {
 		if id == t.self {
@@ -357,10 +357,10 @@ func (t *statusTable) signingKey(id perigee.NodeID) (ed25519.PublicKey, bool) {
 }
 
 // addrs returns the mesh address that each node advertises.
-func (t *statusTable) addrs() map[perigee.NodeID]statusAddr {
-	all := make(map[perigee.NodeID]statusAddr, len(t.byNode))
+func (t *statusTable) addrs() map[perigee.NodeID]advertisedAddr {
+	all := make(map[perigee.NodeID]advertisedAddr, len(t.byNode))
 	for id, s := range t.byNode {
-		all[id] = statusAddr{s.status.Addr, s.status.Seq == leavingSequenceNumber}
+		all[id] = advertisedAddr{s.status.Addr, s.status.Seq == leavingSequenceNumber}
 	}
 	return all
 }

@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	minObserveInterval     = 50 * time.Millisecond // at most 20 times a second
-	observeRefreshInterval = time.Second           // periodic refresh, because node states also change by timeout
+	minObservedRefreshInterval = 50 * time.Millisecond // the Observed view is rebuilt at most 20 times a second
+	maxObservedRefreshInterval = time.Second           // periodic refresh, because node states also change by timeout
 )
 
 // refreshObserved builds the Observed part of the View from node status and membership, and publishes it if it changed.
 func (g *Gossip) refreshObserved(now time.Time) {
 	size := len(g.currentObserved().Nodes)
 	g.mu.Lock()
-	states, rows, dropped := g.core.statuses.pruneAndClassify(now, func(s *verifiedStatus) perigee.NodeState {
+	states, rows, dropped := g.core.statuses.pruneAndGetNodeStates(now, func(s *verifiedStatus) perigee.NodeState {
 		return peerLiveness(now, s, g.members.get(s.status.Node), heartbeatInterval(size), deathGracePeriod(size))
 	})
 	for _, id := range dropped {
@@ -27,10 +27,10 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	off := g.core.clock.skew()
 	known := g.core.clock.hasEnoughSamples(max(len(g.core.peers), g.previouslyAlivePeers))
 	g.mu.Unlock()
-	defer g.clockKnown.Store(known)
+	defer g.clockOffsetKnown.Store(known)
 	g.metrics.ClockOff.Set(off.Seconds())
 	g.localStatus.setClockOffset(off)
-	g.members.drop(dropped)
+	g.members.removeUnlessAlive(dropped)
 	nodes := make(map[perigee.NodeID]*perigee.Peer, len(rows)+1)
 	nodes[g.self] = &perigee.Peer{
 		NodeClaims: g.conf.Identity.Claims(), Row: g.localStatus.get(), State: perigee.NodeAlive, Expires: g.conf.Identity.Expires(),
@@ -79,25 +79,25 @@ func samePeer(p, q *perigee.Peer) bool {
 
 // observeLoop rebuilds the Observed part of the View after each change and once a second.
 func (g *Gossip) observeLoop(ctx context.Context) {
-	aging := time.NewTicker(observeRefreshInterval)
+	aging := time.NewTicker(maxObservedRefreshInterval)
 	defer aging.Stop()
 	for ctx.Err() == nil {
 		g.refreshObserved(time.Now())
 		if g.nodeJoined.Swap(false) {
 			g.step(Joined{})
 		}
-		sleepContext(ctx, minObserveInterval)
+		sleepContext(ctx, minObservedRefreshInterval)
 		select {
-		case <-g.observerWake:
+		case <-g.wakeObserveLoop:
 		case <-aging.C:
 		case <-ctx.Done():
 		}
 	}
 }
 
-func (g *Gossip) wakeObserver() {
+func (g *Gossip) requestObservedRefresh() {
 	select {
-	case g.observerWake <- struct{}{}:
+	case g.wakeObserveLoop <- struct{}{}:
 	default: // a wakeup is already pending
 	}
 }

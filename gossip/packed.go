@@ -23,13 +23,13 @@ const (
 
 // packHeader follows the magic number and a MAC computed over the MACs of all chunks.
 type packHeader struct {
-	Release  [32]byte
-	Snapshot [snapshotHeaderSize]byte // the snapshot's header, including its MAC
-	Size     int64                    // size of the snapshot
-	Until    uint64                   // this and the following fields describe the login table
-	Bytes    int64
-	Rows     uint32
-	Packed   uint32
+	ReleaseVersion         [32]byte
+	SnapshotHeader         [snapshotHeaderSize]byte // the snapshot's header, including its MAC
+	SnapshotSize           int64                    // size of the snapshot
+	LatestLoginTimestamp   uint64                   // this and the following fields describe the login archive
+	UncompressedLoginBytes int64
+	IndexBytes             uint32
+	CompressedLoginBytes   uint32
 }
 
 func paddedReleaseVersion() (name [32]byte) {
@@ -42,21 +42,21 @@ func (l *recordLog) packPath() string { return filepath.Join(l.dir, packFileName
 // writePackFile writes state.pack for the snapshot with the given header. A failure only slows down the next start.
 func (l *recordLog) writePackFile(head []byte, records [][]byte) {
 	l.hasPackFile = false
-	if l.splitRecords == nil {
+	if l.recordsForPackFile == nil {
 		return
 	}
-	logins, rest := l.splitRecords()
+	logins, rest := l.recordsForPackFile()
 	if logins == nil {
 		return
 	}
 	b, err := binary.Append(make([]byte, snapshotHeaderSize), binary.BigEndian, packHeader{
-		Release: paddedReleaseVersion(), Snapshot: [snapshotHeaderSize]byte(head), Size: l.snapshotSize,
-		Until: uint64(logins.latestTimestamp), Bytes: logins.uncompressedBytes, Rows: uint32(len(logins.indexRows)), Packed: uint32(len(logins.compressed)),
+		ReleaseVersion: paddedReleaseVersion(), SnapshotHeader: [snapshotHeaderSize]byte(head), SnapshotSize: l.snapshotSize,
+		LatestLoginTimestamp: uint64(logins.latestTimestamp), UncompressedLoginBytes: logins.uncompressedBytes, IndexBytes: uint32(len(logins.indexRows)), CompressedLoginBytes: uint32(len(logins.compressedRecords)),
 	})
 	if err != nil {
 		return // unreachable: the header has a fixed size
 	}
-	b = append(append(b, logins.indexRows...), logins.compressed...)
+	b = append(append(b, logins.indexRows...), logins.compressedRecords...)
 	for _, rec := range append(rest, records...) {
 		b = appendEntry(b, rec)
 	}
@@ -66,21 +66,21 @@ func (l *recordLog) writePackFile(head []byte, records [][]byte) {
 }
 
 // readPackFile returns the contents of state.pack if it is intact and matches the snapshot.
-func (l *recordLog) readPackFile() (logins *loginTable, rest [][]byte) {
+func (l *recordLog) readPackFile() (logins *loginArchive, rest [][]byte) {
 	b := l.readVerifiedPack()
 	if b == nil {
 		return nil, nil
 	}
 	var h packHeader
 	n, err := binary.Decode(b[snapshotHeaderSize:], binary.BigEndian, &h)
-	if err != nil || h.Release != paddedReleaseVersion() || !l.snapshotMatches(h.Snapshot[:], h.Size) {
+	if err != nil || h.ReleaseVersion != paddedReleaseVersion() || !l.snapshotMatches(h.SnapshotHeader[:], h.SnapshotSize) {
 		return nil, nil
 	}
 	b = b[snapshotHeaderSize+n:]
-	logins = &loginTable{latestTimestamp: record.HLC(h.Until), uncompressedBytes: h.Bytes, indexRows: b[:h.Rows:h.Rows], compressed: b[h.Rows:][:h.Packed:h.Packed]}
+	logins = &loginArchive{latestTimestamp: record.HLC(h.LatestLoginTimestamp), uncompressedBytes: h.UncompressedLoginBytes, indexRows: b[:h.IndexBytes:h.IndexBytes], compressedRecords: b[h.IndexBytes:][:h.CompressedLoginBytes:h.CompressedLoginBytes]}
 	logins.buildKeyIndex()
-	rest, _, _ = scanEntries(b[h.Rows+h.Packed:])
-	l.snapshotSize, l.hasPackFile = h.Size, true
+	rest, _, _ = scanEntries(b[h.IndexBytes+h.CompressedLoginBytes:])
+	l.snapshotSize, l.hasPackFile = h.SnapshotSize, true
 	return logins, rest
 }
 
@@ -131,9 +131,9 @@ func (l *recordLog) snapshotMatches(head []byte, size int64) bool {
 
 // needsPackFile reports whether the snapshot lacks a packed copy that compaction would create.
 func (l *recordLog) needsPackFile() bool {
-	if l.hasPackFile || l.splitRecords == nil {
+	if l.hasPackFile || l.recordsForPackFile == nil {
 		return false
 	}
-	logins, _ := l.splitRecords()
+	logins, _ := l.recordsForPackFile()
 	return logins != nil
 }

@@ -16,10 +16,10 @@ import (
 
 // Limits on payload fields, in addition to the limit on record size.
 const (
-	maxListEntries = 64  // maximum number of roles, labels, scope patterns, groups or chain certificates
-	maxTextBytes   = 256 // maximum length of a name, pattern or label in bytes
+	maxPayloadListEntries = 64  // maximum number of roles, labels, scope patterns, groups or chain certificates
+	maxTextFieldBytes     = 256 // maximum length of a name, pattern or label in bytes
 
-	rolloutAll = "all"
+	rolloutAllAtOnce = "all"
 )
 
 // recordParser decodes records into entries. Its checks depend only on the record, so they give the same result on
@@ -69,7 +69,7 @@ func (p *recordParser) genesisEntries() (entries []*recordEntry, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("genesis record: %w", err)
 		}
-		e.author = ep.Genesis.Operator // OpenGenesis verified it
+		e.authorKey = ep.Genesis.Operator // record.OpenGenesis already verified this key's signature
 		entries = append(entries, e)
 	}
 	return entries, nil
@@ -121,7 +121,7 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 	}
 	e.body = body
 	if rec.Kind != record.KindPointer && len(rec.Parents) > 0 {
-		return newRefusedError(RuleShape, "a %s record has %d parents; only pointers have parents", rec.Kind, len(rec.Parents))
+		return newRefusedError(RuleShape, "a %s record lists %d parent records, but only deployment records (kind pointer) may have parents", rec.Kind, len(rec.Parents))
 	}
 	switch b := body.(type) {
 	case *record.Genesis:
@@ -131,15 +131,15 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 	case *record.Token:
 		e.subjectKeyID, err = record.KeyIDOf(b.Public), validateToken(b)
 	case *record.Redeem:
-		err = p.parseRedeem(e, b)
+		err = p.parseRedemption(e, b)
 	case *record.Revoke:
-		err = validateRevoke(b)
+		err = validateRevocation(b)
 	case *record.Region:
 		err = validateRegion(b)
 	case *record.Revision:
 		err = p.parseRevision(e, b)
 	case *record.Pointer:
-		err = p.parsePointer(e, b)
+		err = p.parseDeployPointer(e, b)
 	case *record.SharedTLSData:
 		err = p.parseTLSRecord(e, b)
 	case *record.Secret:
@@ -155,11 +155,12 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 	return nil
 }
 
-// checkEpoch accepts records of an earlier epoch only up to the time of the restored backup. It rejects that epoch's
-// secrets and TLS records, which no current node can decrypt, and its Home records, which refer to former nodes.
+// checkEpoch validates a record from before a restore, which is accepted only if it is no newer than the restored
+// backup. It rejects secrets and TLS records from before the restore, which no current node can decrypt, and claims to
+// be a storage primary, which refer to former nodes.
 func (p *recordParser) checkEpoch(rec *record.Record) *RefusedError {
 	if rec.Epoch < 1 || int(rec.Epoch) > len(p.epochs) {
-		return newRefusedError(RuleShape, "the record belongs to epoch %d, the cluster is in epoch %d", rec.Epoch, len(p.epochs))
+		return newRefusedError(RuleShape, "the record belongs to epoch %d, but the cluster is in epoch %d (each restore from a backup starts a new epoch)", rec.Epoch, len(p.epochs))
 	}
 	if end := p.epochs[rec.Epoch-1].End; rec.HLC > end {
 		return newRefusedError(RuleEpoch, "the record belongs to epoch %d and has timestamp %s, later than the backup of %s from which the cluster was restored",
@@ -190,20 +191,20 @@ func validateToken(t *record.Token) error {
 	if err := perigee.CheckLabel(string(t.Signer)); err != nil {
 		return fmt.Errorf("signer: %w", err)
 	}
-	if n := max(len(t.Labels), len(t.Roles), len(t.Scope.Functions), len(t.Scope.Hosts), len(t.Scope.Placements)); n > maxListEntries {
-		return fmt.Errorf("token has a label, role or scope list with %d entries, the limit is %d", n, maxListEntries)
+	if n := max(len(t.Labels), len(t.Roles), len(t.Scope.Functions), len(t.Scope.Hosts), len(t.Scope.Placements)); n > maxPayloadListEntries {
+		return fmt.Errorf("token has a label, role or scope list with %d entries, the limit is %d", n, maxPayloadListEntries)
 	}
 	for _, pattern := range slices.Concat(t.Scope.Functions, t.Scope.Hosts, t.Scope.Placements) {
-		if _, err := path.Match(pattern, ""); err != nil || len(pattern) > maxTextBytes {
+		if _, err := path.Match(pattern, ""); err != nil || len(pattern) > maxTextFieldBytes {
 			return fmt.Errorf("scope pattern %.80q is malformed", pattern)
 		}
 	}
 	return nil
 }
 
-func (p *recordParser) parseRedeem(e *recordEntry, r *record.Redeem) error {
-	if len(r.Public) != ed25519.PublicKeySize || len(r.Proof) != ed25519.SignatureSize || len(r.Chain) > maxListEntries {
-		return fmt.Errorf("invalid key size (%d bytes), proof size (%d bytes) or chain length (%d certificates)", len(r.Public), len(r.Proof), len(r.Chain))
+func (p *recordParser) parseRedemption(e *recordEntry, r *record.Redeem) error {
+	if len(r.Public) != ed25519.PublicKeySize || len(r.Proof) != ed25519.SignatureSize || len(r.Chain) > maxPayloadListEntries {
+		return fmt.Errorf("token redemption has an invalid key size (%d bytes), proof size (%d bytes) or chain length (%d certificates)", len(r.Public), len(r.Proof), len(r.Chain))
 	}
 	if r.Node != "" {
 		if err := perigee.CheckLabel(string(r.Node)); err != nil {
@@ -233,7 +234,7 @@ func (p *recordParser) parseTLSRecord(e *recordEntry, w *record.SharedTLSData) e
 			return err
 		}
 	case perigee.WebAccount:
-		if len(w.Name) > maxTextBytes {
+		if len(w.Name) > maxTextFieldBytes {
 			return fmt.Errorf("CA name is too long (%d bytes)", len(w.Name))
 		}
 	case perigee.WebTickets:
@@ -245,8 +246,8 @@ func (p *recordParser) parseTLSRecord(e *recordEntry, w *record.SharedTLSData) e
 	default:
 		return fmt.Errorf("invalid TLS record type %.40q: want certificate, orders, account or tickets", w.Item)
 	}
-	if w.Expires < 0 || len(w.Chain) > maxListEntries {
-		return fmt.Errorf("invalid expiry time (%d) or chain length (%d certificates)", w.Expires, len(w.Chain))
+	if w.Expires < 0 || len(w.Chain) > maxPayloadListEntries {
+		return fmt.Errorf("TLS record has an invalid expiry time (%d) or chain length (%d certificates)", w.Expires, len(w.Chain))
 	}
 	if _, err := identity.ParseEnvelope(w.Sealed); err != nil {
 		return err
@@ -263,17 +264,17 @@ func (p *recordParser) parsePrimaryClaim(e *recordEntry, h *record.Home) error {
 			return fmt.Errorf("standby: %w", err)
 		}
 	}
-	if h.Number == 0 || len(h.Chain) > maxListEntries {
-		return fmt.Errorf("invalid generation number (%d) or chain length (%d certificates)", h.Number, len(h.Chain))
+	if h.Number == 0 || len(h.Chain) > maxPayloadListEntries {
+		return fmt.Errorf("a node's claim to be the storage primary has an invalid generation number (%d) or chain length (%d certificates)", h.Number, len(h.Chain))
 	}
 	return p.verifySigner(e, &h.Chain)
 }
 
-func validateRevoke(r *record.Revoke) error {
+func validateRevocation(r *record.Revoke) error {
 	if (r.Node == "") == (r.Key == "") {
 		return fmt.Errorf("a revocation must name either a node or a key, but has node %.80q and key %.80q", r.Node, r.Key)
 	}
-	if len(r.Key) > maxTextBytes {
+	if len(r.Key) > maxTextFieldBytes {
 		return fmt.Errorf("key ID is too long (%d bytes)", len(r.Key))
 	}
 	if r.Node != "" {
@@ -292,7 +293,7 @@ func validateRegion(r *record.Region) error {
 			return fmt.Errorf("group: %w", err)
 		}
 	}
-	if len(info.Groups) > maxListEntries || len(info.City) > maxTextBytes || len(info.Country) > maxTextBytes {
+	if len(info.Groups) > maxPayloadListEntries || len(info.City) > maxTextFieldBytes || len(info.Country) > maxTextFieldBytes {
 		return fmt.Errorf("region %s: the group list, city or country is too long", info.Code)
 	}
 	// A comparison with NaN is false, so that NaN is refused too.
@@ -317,16 +318,17 @@ func (p *recordParser) parseRevision(e *recordEntry, r *record.Revision) error {
 	return nil
 }
 
-// parsePointer validates a pointer. It checks a placement override by wrapping it in a minimal manifest.
-func (p *recordParser) parsePointer(e *recordEntry, ptr *record.Pointer) error {
+// parseDeployPointer validates the record that selects a function's live revision. It checks a placement override by
+// wrapping it in a minimal manifest.
+func (p *recordParser) parseDeployPointer(e *recordEntry, ptr *record.Pointer) error {
 	if err := perigee.CheckLabel(ptr.Function); err != nil {
 		return err
 	}
-	if ptr.Rollout != "" && ptr.Rollout != rolloutAll {
-		return fmt.Errorf("invalid rollout mode %.40q: expected %q or an empty value", ptr.Rollout, rolloutAll)
+	if ptr.Rollout != "" && ptr.Rollout != rolloutAllAtOnce {
+		return fmt.Errorf("invalid rollout mode %.40q: expected %q or an empty value", ptr.Rollout, rolloutAllAtOnce)
 	}
 	if len(ptr.Past) > record.MaxPast {
-		return fmt.Errorf("deployment record lists %d ancestors, the limit is %d", len(ptr.Past), record.MaxPast)
+		return fmt.Errorf("deployment record lists %d earlier deployments, the limit is %d", len(ptr.Past), record.MaxPast)
 	}
 	if ptr.Placement == nil {
 		return nil
@@ -352,8 +354,8 @@ func validatePurge(p *record.Purge) error {
 			return err
 		}
 	}
-	if len(p.Tag) > maxTextBytes {
-		return fmt.Errorf("cache tag is too long: %d bytes, the limit is %d", len(p.Tag), maxTextBytes)
+	if len(p.Tag) > maxTextFieldBytes {
+		return fmt.Errorf("cache tag is too long: %d bytes, the limit is %d", len(p.Tag), maxTextFieldBytes)
 	}
 	return nil
 }

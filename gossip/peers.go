@@ -30,8 +30,8 @@ const (
 	peerDiscoveryTimeout = 30 * time.Second
 )
 
-// statusAddr is the mesh address from a node's status.
-type statusAddr struct {
+// advertisedAddr is the mesh address from a node's status.
+type advertisedAddr struct {
 	addr        netip.AddrPort
 	leftCluster bool
 }
@@ -39,7 +39,7 @@ type statusAddr struct {
 // knownPeer is the last known address and state of a peer.
 type knownPeer struct {
 	addr     netip.AddrPort
-	lastSeen time.Time         // when it was last alive
+	lastSeen time.Time         // when the peer was last seen alive
 	state    perigee.NodeState // alive, dead or left
 }
 
@@ -115,7 +115,7 @@ func (s *knownPeers) update(v *perigee.View, now time.Time) (news []perigee.Node
 		case v.Desired.Revoked[id]:
 			delete(s.byID, id)
 			changed = true
-		case settled && at.state == perigee.NodeAlive && v.Observed.Nodes[id] == nil: // it died while this node was off
+		case settled && at.state == perigee.NodeAlive && v.Observed.Nodes[id] == nil: // the peer died while this node was not running
 			at.state = perigee.NodeDead
 			s.byID[id] = at
 			news, changed = append(news, id), true
@@ -201,7 +201,7 @@ func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, error) {
 		return byID, fmt.Errorf("read last known peers: %s: %w", name, err)
 	}
 	if s.Version != 1 || len(s.Peers) > maxSavedPeers {
-		return byID, fmt.Errorf("read last known peers: %s has version %d and %d peers", name, s.Version, len(s.Peers))
+		return byID, fmt.Errorf("read last known peers: %s has an unsupported format version (%d) or too many peers (%d)", name, s.Version, len(s.Peers))
 	}
 	for id, addr := range s.Peers {
 		at := knownPeer{addr, s.LastSeen, perigee.NodeAlive}

@@ -183,7 +183,7 @@ func TestTwin(t *testing.T) {
 			t.Errorf("its twin is at %s", got)
 		}
 		second.stop(t)
-		within(t, duplicateNodeTimeout+time.Minute, "one is left", func() bool { return twin() == "" && allAlive(nodes...) })
+		within(t, clonedNodeTimeout+time.Minute, "one is left", func() bool { return twin() == "" && allAlive(nodes...) })
 		stopAll(t, nodes...)
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 const (
 	maxPendingRecords  = 4096             // maximum number of pending records
-	maxPendingBytes    = 16 << 20         // 1/16 of DefaultMaxState
+	maxPendingBytes    = 16 << 20         // total size limit of pending records: 1/16 of DefaultMaxState
 	pendingRecordTTL   = 10 * time.Minute // how long a record waits for its author's key to arrive
 	maxCachedRecordIDs = 4096             // limit for each cache of rejected, obsolete or quarantined record IDs
 )
@@ -27,7 +27,7 @@ type pendingRecords struct {
 type pendingRecord struct {
 	entry         *recordEntry
 	queuedAt      time.Time
-	inLog         bool // the record is in this node's log
+	alreadyOnDisk bool // the record is in this node's log
 	unknownAuthor bool // true for an unknown author, false for a future timestamp
 }
 
@@ -40,7 +40,7 @@ func (p *pendingRecords) add(w *pendingRecord) {
 	if p.byID[w.entry.id] != nil {
 		return
 	}
-	for !w.inLog && (len(p.byID) >= maxPendingRecords || p.bytes+len(w.entry.raw) > maxPendingBytes) {
+	for !w.alreadyOnDisk && (len(p.byID) >= maxPendingRecords || p.bytes+len(w.entry.raw) > maxPendingBytes) {
 		if !p.evict() {
 			return
 		}
@@ -52,7 +52,7 @@ func (p *pendingRecords) add(w *pendingRecord) {
 func (p *pendingRecords) evict() bool {
 	var oldest *pendingRecord
 	for _, w := range p.byID {
-		if !w.inLog && (oldest == nil || cmp.Or(w.queuedAt.Compare(oldest.queuedAt), compareDigests(w.entry.id, oldest.entry.id)) < 0) {
+		if !w.alreadyOnDisk && (oldest == nil || cmp.Or(w.queuedAt.Compare(oldest.queuedAt), compareDigests(w.entry.id, oldest.entry.id)) < 0) {
 			oldest = w
 		}
 	}
@@ -77,7 +77,7 @@ func (p *pendingRecords) has(id perigee.Digest) bool {
 }
 
 // takeDue removes and returns the entries whose timestamps are now acceptable, and drops expired entries. present is
-// the result of hybridClock.clampToEpoch.
+// the result of hybridClock.clampToEpochStart.
 func (p *pendingRecords) takeDue(now, present time.Time) (due []*pendingRecord) {
 	for id, at := range p.rejectedAt {
 		if now.Sub(at) > pendingRecordTTL {
@@ -89,16 +89,16 @@ func (p *pendingRecords) takeDue(now, present time.Time) (due []*pendingRecord) 
 		case !w.unknownAuthor && durationAhead(w.entry.rec.HLC, present) <= maxReplicatedClockSkew:
 			p.drop(w)
 			due = append(due, w)
-		case w.unknownAuthor && !w.inLog && now.Sub(w.queuedAt) > pendingRecordTTL:
+		case w.unknownAuthor && !w.alreadyOnDisk && now.Sub(w.queuedAt) > pendingRecordTTL:
 			p.drop(w)
 		}
 	}
 	return sortPending(due)
 }
 
-// takeUnknownAuthors removes and returns the entries that wait for their author. It is called when permissions change,
+// takeAwaitingAuthor removes and returns the entries that wait for their author. It is called when permissions change,
 // so it also clears the cache of rejections.
-func (p *pendingRecords) takeUnknownAuthors() (orphans []*pendingRecord) {
+func (p *pendingRecords) takeAwaitingAuthor() (orphans []*pendingRecord) {
 	clear(p.rejectedAt)
 	for _, w := range p.byID {
 		if w.unknownAuthor {
@@ -122,10 +122,10 @@ func (p *pendingRecords) markRejected(id perigee.Digest, now time.Time) {
 	}
 }
 
-// loggedRecords returns the encoded pending records that are in this node's log.
-func (p *pendingRecords) loggedRecords() (raws [][]byte) {
+// recordsOnDisk returns the encoded pending records that are in this node's log.
+func (p *pendingRecords) recordsOnDisk() (raws [][]byte) {
 	for _, w := range p.byID {
-		if w.inLog {
+		if w.alreadyOnDisk {
 			raws = append(raws, w.entry.raw)
 		}
 	}

@@ -65,7 +65,7 @@ func TestPlacementKey(t *testing.T) {
 		{"without what it replaces", with(&record.Pointer{Function: "f", Revision: two, Placement: eu}), RuleScope, ""},
 		{"of what is not there", with(&record.Pointer{Function: "f", Revision: two, Placement: eu}, perigee.Digest{9}), RuleReference, ""},
 		{"of another function's pointer", with(&record.Pointer{Function: "f", Revision: two, Placement: eu}, otherID), RuleReference, ""},
-		{"another rollout", with(&record.Pointer{Function: "f", Revision: two, Placement: eu, Rollout: rolloutAll}, now...), RuleScope, ""},
+		{"another rollout", with(&record.Pointer{Function: "f", Revision: two, Placement: eu, Rollout: rolloutAllAtOnce}, now...), RuleScope, ""},
 	} {
 		for author, want := range map[string]Rule{"placer": c.want, "both": c.both} {
 			t.Run(c.name+" by "+author, func(t *testing.T) {

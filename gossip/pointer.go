@@ -8,16 +8,17 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// deployHistory is the causal graph of one function's pointer records. A pointer's parents are the pointers that its
-// author replaced, and its Past lists their ancestors. If the only record is a removal, only heads is set.
+// deployHistory is the causal graph of one function's pointers, the signed records that deploy a revision or remove the
+// function. A pointer's parents are the pointers that its author replaced, and its Past lists their ancestors. If the
+// only record is a removal, only latestDeploys is set.
 type deployHistory struct {
-	byID              map[perigee.Digest]*recordEntry
-	effectivePointers map[perigee.Digest]bool
-	replaced          map[perigee.Digest]bool // includes IDs of pointers that are not stored here
-	danglingPointers  map[perigee.Digest]bool // pointers whose revision was collected or has not arrived
-	heads             []*recordEntry          // effective, unreplaced pointers, with the winner last
-	placementOnly     map[perigee.Digest]bool // effective pointers written by placement-only keys
-	orderByID         map[perigee.Digest]recordOrder
+	byID                   map[perigee.Digest]*recordEntry
+	validDeployIDs         map[perigee.Digest]bool
+	replacedIDs            map[perigee.Digest]bool // superseded deployments, including those that this node does not store
+	deploysMissingRevision map[perigee.Digest]bool // deployments whose revision was garbage-collected or has not arrived
+	latestDeploys          []*recordEntry          // valid deployments that nothing has replaced (heads), with the one in effect last
+	placementOnlyDeploys   map[perigee.Digest]bool // valid deployments written by keys that may only change placement
+	orderByID              map[perigee.Digest]recordOrder
 }
 
 // newDeployHistory builds the graph from a function's sorted pointers. hasEffect may query the history for earlier
@@ -28,9 +29,9 @@ type deployHistory struct {
 // key could bring back old code by changing its placement.
 func newDeployHistory(pointers, revisions []*recordEntry, hasEffect func(*deployHistory, *recordEntry) bool, placesOnly func(*recordEntry) bool) *deployHistory {
 	h := &deployHistory{
-		byID: make(map[perigee.Digest]*recordEntry, len(pointers)), effectivePointers: make(map[perigee.Digest]bool, len(pointers)), replaced: map[perigee.Digest]bool{},
-		danglingPointers: map[perigee.Digest]bool{},
-		placementOnly:    map[perigee.Digest]bool{}, orderByID: make(map[perigee.Digest]recordOrder, len(pointers)),
+		byID: make(map[perigee.Digest]*recordEntry, len(pointers)), validDeployIDs: make(map[perigee.Digest]bool, len(pointers)), replacedIDs: map[perigee.Digest]bool{},
+		deploysMissingRevision: map[perigee.Digest]bool{},
+		placementOnlyDeploys:   map[perigee.Digest]bool{}, orderByID: make(map[perigee.Digest]recordOrder, len(pointers)),
 	}
 	here := map[perigee.Digest]bool{{}: true} // a removal has the zero digest and needs no revision
 	for _, e := range revisions {
@@ -39,33 +40,33 @@ func newDeployHistory(pointers, revisions []*recordEntry, hasEffect func(*deploy
 	for _, e := range pointers {
 		h.byID[e.id] = e
 		if !here[e.body.(*record.Pointer).Revision] {
-			h.danglingPointers[e.id] = true
+			h.deploysMissingRevision[e.id] = true
 		}
-		h.effectivePointers[e.id] = hasEffect(h, e)
+		h.validDeployIDs[e.id] = hasEffect(h, e)
 		h.orderByID[e.id] = recordOrderOf(e)
-		if h.effectivePointers[e.id] && placesOnly(e) {
-			h.placementOnly[e.id] = true
-			h.orderByID[e.id] = h.latestParentStamp(e)
+		if h.validDeployIDs[e.id] && placesOnly(e) {
+			h.placementOnlyDeploys[e.id] = true
+			h.orderByID[e.id] = h.latestParentOrder(e)
 		}
 	}
 	for _, e := range pointers {
-		if h.effectivePointers[e.id] && !h.replaced[e.id] {
-			h.markAncestors(e, h.replaced)
+		if h.validDeployIDs[e.id] && !h.replacedIDs[e.id] {
+			h.markAncestors(e, h.replacedIDs)
 		}
 	}
 	for _, e := range pointers {
-		if h.effectivePointers[e.id] && !h.replaced[e.id] {
-			h.heads = append(h.heads, e)
+		if h.validDeployIDs[e.id] && !h.replacedIDs[e.id] {
+			h.latestDeploys = append(h.latestDeploys, e)
 		}
 	}
-	slices.SortFunc(h.heads, func(a, b *recordEntry) int {
+	slices.SortFunc(h.latestDeploys, func(a, b *recordEntry) int {
 		return cmp.Or(h.orderByID[a.id].compare(h.orderByID[b.id]), compareEntries(a, b))
 	})
 	return h
 }
 
-// latestParentStamp returns the latest ordering timestamp among e's parents.
-func (h *deployHistory) latestParentStamp(e *recordEntry) (latest recordOrder) {
+// latestParentOrder returns the latest ordering timestamp among e's parents.
+func (h *deployHistory) latestParentOrder(e *recordEntry) (latest recordOrder) {
 	for _, id := range e.rec.Parents {
 		if at, ok := h.orderByID[id]; ok && latest.compare(at) < 0 {
 			latest = at
@@ -74,19 +75,19 @@ func (h *deployHistory) latestParentStamp(e *recordEntry) (latest recordOrder) {
 	return latest
 }
 
-// effectivePointer returns the effective pointer with the given ID, or nil.
-func (h *deployHistory) effectivePointer(id perigee.Digest) *recordEntry {
-	if win := h.winningHead(); win != nil && win.id == id {
+// validDeploy returns the deployment record with the given ID, or nil if it is unknown or has no effect.
+func (h *deployHistory) validDeploy(id perigee.Digest) *recordEntry {
+	if win := h.winningDeploy(); win != nil && win.id == id {
 		return win
 	}
-	if !h.effectivePointers[id] {
+	if !h.validDeployIDs[id] {
 		return nil
 	}
 	return h.byID[id]
 }
 
-// markAncestors marks all pointers that e replaces, directly or indirectly. It stops at marked pointers, so repeated
-// calls visit each pointer only once.
+// markAncestors marks all deployments that e replaces, directly or indirectly. It stops at marked ones, so repeated
+// calls visit each deployment only once.
 func (h *deployHistory) markAncestors(e *recordEntry, marked map[perigee.Digest]bool) {
 	todo := replacedIDs(e)
 	for len(todo) > 0 {
@@ -102,16 +103,17 @@ func (h *deployHistory) markAncestors(e *recordEntry, marked map[perigee.Digest]
 	}
 }
 
-// replacedIDs returns the IDs that a pointer lists as replaced, nearest first.
+// replacedIDs returns the IDs of the earlier deployments that a deployment record lists as replaced, nearest first.
 func replacedIDs(e *recordEntry) []perigee.Digest {
 	return slices.Concat(e.rec.Parents, e.body.(*record.Pointer).Past)
 }
 
-// predecessors returns e's stored parents. If its only parent was collected, it returns the nearest stored ancestor,
-// which claims the same routes. A pointer whose revision is missing is treated as collected.
+// predecessors returns the stored deployments that e directly replaced. If its only parent was garbage-collected, it
+// returns the nearest stored ancestor, which claims the same routes. A deployment whose revision is missing is treated
+// as collected.
 func (h *deployHistory) predecessors(e *recordEntry) (list []*recordEntry) {
 	for _, id := range e.rec.Parents {
-		if p := h.byID[id]; p != nil && !h.danglingPointers[id] {
+		if p := h.byID[id]; p != nil && !h.deploysMissingRevision[id] {
 			list = append(list, p)
 		}
 	}
@@ -119,17 +121,18 @@ func (h *deployHistory) predecessors(e *recordEntry) (list []*recordEntry) {
 		return list
 	}
 	for _, id := range e.body.(*record.Pointer).Past {
-		if p := h.byID[id]; p != nil && !h.danglingPointers[id] {
+		if p := h.byID[id]; p != nil && !h.deploysMissingRevision[id] {
 			return []*recordEntry{p}
 		}
 	}
 	return nil
 }
 
-// ancestorIDs returns the ancestor IDs for a new pointer that replaces the heads. If there are more than
-// record.MaxPast, it returns nil. The list then starts over, and the current heads are kept for the IDs they list.
+// ancestorIDs returns the IDs of earlier deployments that the next deployment record should list in its Past. If there
+// are more than record.MaxPast, it returns nil. The list then starts over, and the current latest deployments are kept
+// for the IDs they list.
 func (h *deployHistory) ancestorIDs() (ids []perigee.Digest) {
-	for _, e := range slices.Backward(h.heads) {
+	for _, e := range slices.Backward(h.latestDeploys) {
 		for _, id := range replacedIDs(e) {
 			if !slices.Contains(ids, id) {
 				ids = append(ids, id)
@@ -142,13 +145,13 @@ func (h *deployHistory) ancestorIDs() (ids []perigee.Digest) {
 	return ids
 }
 
-// effectiveAncestors returns the effective ancestors of e, newest first.
+// effectiveAncestors returns the valid deployments that e replaces, directly or indirectly, newest first.
 func (h *deployHistory) effectiveAncestors(e *recordEntry) []*recordEntry {
 	marked := map[perigee.Digest]bool{}
 	h.markAncestors(e, marked)
 	var out []*recordEntry
 	for id := range marked {
-		if h.effectivePointers[id] {
+		if h.validDeployIDs[id] {
 			out = append(out, h.byID[id])
 		}
 	}
@@ -156,19 +159,19 @@ func (h *deployHistory) effectiveAncestors(e *recordEntry) []*recordEntry {
 	return out
 }
 
-// winningHead returns the latest head, breaking ties by record ID, or nil if no pointer is effective.
-func (h *deployHistory) winningHead() *recordEntry {
-	if len(h.heads) == 0 {
+// winningDeploy returns the newest of the unreplaced deployments, breaking ties by record ID, or nil if none is valid.
+func (h *deployHistory) winningDeploy() *recordEntry {
+	if len(h.latestDeploys) == 0 {
 		return nil
 	}
-	return h.heads[len(h.heads)-1]
+	return h.latestDeploys[len(h.latestDeploys)-1]
 }
 
-// routeClaimStart returns the start of the function's uninterrupted claim to a route: the oldest pointer connected to
-// the winner by pointers for whose revisions the asks callback returns true. Dropping the route or removing the
-// function resets the claim.
-func (h *deployHistory) routeClaimStart(asks func(revision perigee.Digest) bool) recordOrder {
-	oldest := h.winningHead()
+// routeClaimedSince returns since when the function has claimed a route without interruption. It walks back from the
+// live deployment for as long as asks reports that the deployed revision has the route. Dropping the route or removing
+// the function resets the claim.
+func (h *deployHistory) routeClaimedSince(asks func(revision perigee.Digest) bool) recordOrder {
+	oldest := h.winningDeploy()
 	seen := map[perigee.Digest]bool{oldest.id: true}
 	todo := []*recordEntry{oldest}
 	for len(todo) > 0 {
@@ -178,7 +181,7 @@ func (h *deployHistory) routeClaimStart(asks func(revision perigee.Digest) bool)
 			oldest = e
 		}
 		for _, p := range h.predecessors(e) {
-			if !seen[p.id] && h.effectivePointers[p.id] && asks(p.body.(*record.Pointer).Revision) {
+			if !seen[p.id] && h.validDeployIDs[p.id] && asks(p.body.(*record.Pointer).Revision) {
 				seen[p.id] = true
 				todo = append(todo, p)
 			}

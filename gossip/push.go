@@ -15,7 +15,7 @@ import (
 
 const (
 	pushBatchDelay             = 5 * time.Millisecond // batches writes that occur close together
-	pushTimeout                = 5 * time.Second      // per message, including connection setup
+	pushTimeout                = 5 * time.Second      // timeout for each pushed message, including connection setup
 	regionalFanout             = 4                    // number of same-region peers to push to; see choosePushPeers
 	maxBroadcastPeers          = 5                    // with at most this many peers, push to all of them
 	crossRegionPushProbability = 0.25                 // probability of also pushing to another region
@@ -116,13 +116,13 @@ func (c *Core) selectPushPeers(reach Reach, begins bool) (first, rest []Peer, al
 
 // forwardUpdates forwards new records and status updates to peers.
 func (c *Core) forwardUpdates(now time.Time, entries []*recordEntry, rows map[perigee.NodeID][]byte, src recordSource) {
-	if src.reach == ReachOne || len(entries)+len(rows) == 0 {
+	if src.forwardScope == ReachOne || len(entries)+len(rows) == 0 {
 		return
 	}
-	first, _, all := c.selectPushPeers(src.reach, src.from == "")
+	first, _, all := c.selectPushPeers(src.forwardScope, src.fromNode == "")
 	for _, to := range first {
-		if to.ID != src.from {
-			c.enqueuePush(now, to, entries, rows, forwardingScope(src.reach, all), nil)
+		if to.ID != src.fromNode {
+			c.enqueuePush(now, to, entries, rows, forwardingScope(src.forwardScope, all), nil)
 		}
 	}
 }
@@ -141,7 +141,7 @@ func (c *Core) pushOwnStatus(now time.Time, e Own) {
 	first, rest, all := c.selectPushPeers(e.Reach, true)
 	rows := map[perigee.NodeID][]byte{c.self: e.Row.raw}
 	if e.Number == 0 {
-		c.forwardUpdates(now, nil, rows, recordSource{reach: e.Reach})
+		c.forwardUpdates(now, nil, rows, recordSource{forwardScope: e.Reach})
 		return
 	}
 	left := len(first) + len(rest)
@@ -170,15 +170,15 @@ type pushResult struct {
 // outbox queues updates for one peer and exists only while there are any. One message is in flight at a time, and
 // updates that arrive meanwhile go into the next. Overflow is dropped and later repaired by anti-entropy.
 type outbox struct {
-	to        Peer
-	sendAt    time.Time
-	inFlight  bool // a message is in flight
-	records   map[perigee.Digest][]byte
-	order     []perigee.Digest
-	statuses  map[perigee.NodeID][]byte
-	reach     Reach
-	callbacks []func(time.Time, pushResult)
-	storedIDs map[perigee.Digest]bool
+	to               Peer
+	sendAt           time.Time
+	inFlight         bool // a message is in flight
+	records          map[perigee.Digest][]byte
+	recordIDsInOrder []perigee.Digest
+	statuses         map[perigee.NodeID][]byte
+	forwardScope     Reach
+	resultCallbacks  []func(time.Time, pushResult)
+	idsStoredByPeer  map[perigee.Digest]bool
 }
 
 // enqueuePush queues records and status updates for one peer. If the answer callback is not nil, it is called exactly
@@ -193,7 +193,7 @@ func (c *Core) enqueuePush(now time.Time, to Peer, records []*recordEntry, rows 
 	box := c.outboxes[to.ID]
 	if box == nil {
 		box = &outbox{
-			to: to, sendAt: now.Add(pushBatchDelay), records: map[perigee.Digest][]byte{}, statuses: map[perigee.NodeID][]byte{}, storedIDs: map[perigee.Digest]bool{},
+			to: to, sendAt: now.Add(pushBatchDelay), records: map[perigee.Digest][]byte{}, statuses: map[perigee.NodeID][]byte{}, idsStoredByPeer: map[perigee.Digest]bool{},
 		}
 		c.outboxes[to.ID] = box
 	}
@@ -201,17 +201,17 @@ func (c *Core) enqueuePush(now time.Time, to Peer, records []*recordEntry, rows 
 		if box.records[e.id] != nil {
 			continue
 		}
-		if len(box.order) >= maxOutboxRecords && answer == nil {
+		if len(box.recordIDsInOrder) >= maxOutboxRecords && answer == nil {
 			c.effects.Counts.Dropped++
 			break
 		}
 		box.records[e.id] = e.raw
-		box.order = append(box.order, e.id)
+		box.recordIDsInOrder = append(box.recordIDsInOrder, e.id)
 	}
 	maps.Copy(box.statuses, rows)
-	box.reach = max(box.reach, reach)
+	box.forwardScope = max(box.forwardScope, reach)
 	if answer != nil {
-		box.callbacks = append(box.callbacks, answer)
+		box.resultCallbacks = append(box.resultCallbacks, answer)
 	}
 }
 
@@ -243,13 +243,13 @@ func (c *Core) handlePushResponse(now time.Time, box *outbox, waiting []func(tim
 		return
 	}
 	c.effects.Counts.PushesOK++
-	ids, _ := splitDigests(m.(*pushResponse).Held)
+	ids, _ := splitDigests(m.(*pushResponse).StoredIDs)
 	for _, id := range ids {
-		box.storedIDs[id] = true
+		box.idsStoredByPeer[id] = true
 	}
 	if len(waiting) > 0 {
-		held := box.storedIDs
-		box.storedIDs = map[perigee.Digest]bool{}
+		held := box.idsStoredByPeer
+		box.idsStoredByPeer = map[perigee.Digest]bool{}
 		for _, answer := range waiting {
 			answer(now, pushResult{node: box.to.ID, storedIDs: held})
 		}
@@ -258,8 +258,8 @@ func (c *Core) handlePushResponse(now time.Time, box *outbox, waiting []func(tim
 
 // fail reports err to all callbacks that are waiting for an unreachable peer.
 func (box *outbox) fail(now time.Time, waiting []func(time.Time, pushResult), err error) {
-	waiting = append(waiting, box.callbacks...)
-	box.callbacks = nil
+	waiting = append(waiting, box.resultCallbacks...)
+	box.resultCallbacks = nil
 	for _, answer := range waiting {
 		answer(now, pushResult{node: box.to.ID, err: err})
 	}
@@ -276,19 +276,19 @@ func (c *Core) failOutboxes(now time.Time) {
 // nextRequest dequeues one message. It returns the waiting callbacks with the message that contains the last queued
 // record.
 func (box *outbox) nextRequest() (ask *pushRequest, waiting []func(time.Time, pushResult)) {
-	if len(box.order) == 0 && len(box.statuses) == 0 && len(box.callbacks) == 0 {
+	if len(box.recordIDsInOrder) == 0 && len(box.statuses) == 0 && len(box.resultCallbacks) == 0 {
 		return nil, nil
 	}
-	ask = &pushRequest{Version: wireVersion, Reach: box.reach}
+	ask = &pushRequest{Version: wireVersion, Reach: box.forwardScope}
 	size := 0
-	for len(box.order) > 0 && len(ask.Records) < maxItemsPerMessage {
-		raw := box.records[box.order[0]]
+	for len(box.recordIDsInOrder) > 0 && len(ask.Records) < maxItemsPerMessage {
+		raw := box.records[box.recordIDsInOrder[0]]
 		if size += len(raw); size > maxBatchBytes && len(ask.Records) > 0 {
 			break
 		}
 		ask.Records = append(ask.Records, raw)
-		delete(box.records, box.order[0])
-		box.order = box.order[1:]
+		delete(box.records, box.recordIDsInOrder[0])
+		box.recordIDsInOrder = box.recordIDsInOrder[1:]
 	}
 	for _, id := range slices.Sorted(maps.Keys(box.statuses)) {
 		if size += len(box.statuses[id]); size > maxBatchBytes || len(ask.Statuses) >= maxItemsPerMessage {
@@ -297,8 +297,8 @@ func (box *outbox) nextRequest() (ask *pushRequest, waiting []func(time.Time, pu
 		ask.Statuses = append(ask.Statuses, box.statuses[id])
 		delete(box.statuses, id)
 	}
-	if len(box.order) == 0 {
-		waiting, box.callbacks = box.callbacks, nil
+	if len(box.recordIDsInOrder) == 0 {
+		waiting, box.resultCallbacks = box.resultCallbacks, nil
 	}
 	return ask, waiting
 }
@@ -310,9 +310,9 @@ func (c *Core) handlePush(now time.Time, e Asked, ask *pushRequest) {
 		c.reply(e.Number, &pushResponse{}, nil)
 		return
 	}
-	c.forwardUpdates(now, nil, c.receiveStatuses(now, ask.Statuses), recordSource{from: e.From, reach: ask.Reach})
-	c.receiveRecords(now, ask.Records, recordSource{from: e.From, untrusted: c.state.auth.nodeKeys[e.From] == nil, reach: ask.Reach}, func(_ time.Time, err error) {
-		c.reply(e.Number, &pushResponse{Held: concatDigests(c.acknowledgedIDs(ask.Records))}, err)
+	c.forwardUpdates(now, nil, c.receiveStatuses(now, ask.Statuses), recordSource{fromNode: e.From, forwardScope: ask.Reach})
+	c.receiveRecords(now, ask.Records, recordSource{fromNode: e.From, fromUntrustedPeer: c.state.auth.nodeKeys[e.From] == nil, forwardScope: ask.Reach}, func(_ time.Time, err error) {
+		c.reply(e.Number, &pushResponse{StoredIDs: concatDigests(c.acknowledgedIDs(ask.Records))}, err)
 	})
 }
 

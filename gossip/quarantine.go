@@ -40,7 +40,7 @@ func (c *Core) addOrQuarantine(entries []*recordEntry) (good []*recordEntry) {
 		for _, e := range entries {
 			c.clock.observe(e.rec.HLC)
 		}
-		c.invalidateObsolete(entries)
+		c.invalidateObsoleteCache(entries)
 		return entries
 	case len(entries) == 1:
 		c.quarantine(entries[0].id, entries[0].raw, fmt.Sprint(why))
@@ -60,7 +60,7 @@ func (c *Core) tryAdd(entries []*recordEntry) (why any) {
 		}
 	}()
 	c.records.add(entries...)
-	c.updateState(entries)
+	c.updateDesiredState(entries)
 	return nil
 }
 
@@ -73,10 +73,11 @@ func (c *Core) quarantine(id perigee.Digest, raw []byte, why string) {
 	c.effects.Aside = append(c.effects.Aside, a)
 }
 
-// shouldSkipFetch reports whether a missing record is quarantined, obsolete or pending, and so need not be fetched.
-func (c *Core) shouldSkipFetch(id perigee.Digest) bool {
+// shouldSkipFetchingRecord reports whether a missing record is quarantined, obsolete or pending, and so need not be
+// fetched.
+func (c *Core) shouldSkipFetchingRecord(id perigee.Digest) bool {
 	_, aside := c.quarantined[id]
-	return aside || c.obsoleteIDs[id] || c.pending.has(id)
+	return aside || c.obsoleteIDs[id] || c.deferredRecords.has(id)
 }
 
 // quarantineErr returns an error if the record is quarantined.
@@ -88,14 +89,14 @@ func (c *Core) quarantineErr(id perigee.Digest) *RefusedError {
 	return newRefusedError(RuleShape, "this release crashes when it processes the record, so %s quarantined it and will not apply or replicate it: submit a new record and report this bug (%s)", c.self, a.Why).withRecord(id)
 }
 
-// checkAdmissibleNoPanic calls authState.checkAdmissible and converts a panic into a rejection.
-func checkAdmissibleNoPanic(auth *authState, e *recordEntry) (err *RefusedError) {
+// checkMayStoreNoPanic calls authState.checkMayStore and converts a panic into a rejection.
+func checkMayStoreNoPanic(auth *authState, e *recordEntry) (err *RefusedError) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = newRefusedError(RuleShape, "panic while processing the record: %v", r).withRecord(e.id)
 		}
 	}()
-	return auth.checkAdmissible(e)
+	return auth.checkMayStore(e)
 }
 
 // without returns a copy of the set that omits the given entries.
@@ -108,8 +109,8 @@ func (s *recordSet) without(bad []*recordEntry) *recordSet {
 	}
 	slices.SortFunc(rest, compareEntries)
 	out := newRecordSet()
-	out.maxRevisions, out.maxPurges, out.collectOrphans = s.maxRevisions, s.maxPurges, s.collectOrphans
-	out.attachArchive(s.logins)
+	out.maxRevisions, out.maxCachePurges, out.collectOrphans = s.maxRevisions, s.maxCachePurges, s.collectOrphans
+	out.attachArchive(s.archivedLogins)
 	out.add(rest...)
 	return out
 }
@@ -122,10 +123,10 @@ func (g *Gossip) Asides() []Aside {
 }
 
 const (
-	quarantineDir       = "aside"
-	crashMarkerFileName = "reading.json"
-	maxMarkerSize       = 1 << 20
-	maxCrashes          = 2 // a record is quarantined after this many crashes
+	quarantineDir           = "aside"
+	crashMarkerFileName     = "reading.json"
+	maxCrashMarkerBytes     = 1 << 20
+	crashesBeforeQuarantine = 2 // a record is quarantined after this many crashes
 )
 
 // crashMarker is a file that lists the records being processed, so that the next process knows which ones may have
@@ -146,7 +147,7 @@ type crashMarker struct {
 func openCrashMarker(fsys vfs.FS, dir, release, boot string) *crashMarker {
 	r := &crashMarker{}
 	name := filepath.Join(dir, crashMarkerFileName)
-	b, err := vfs.ReadFile(fsys, name, maxMarkerSize)
+	b, err := vfs.ReadFile(fsys, name, maxCrashMarkerBytes)
 	if err != nil || json.Unmarshal(b, r) != nil || r.Release != release {
 		*r = crashMarker{Release: release}
 	}
@@ -159,7 +160,7 @@ func openCrashMarker(fsys vfs.FS, dir, release, boot string) *crashMarker {
 			r.CrashCounts[id]++
 		}
 	} else {
-		maps.DeleteFunc(r.CrashCounts, func(_ string, n int) bool { return n < maxCrashes })
+		maps.DeleteFunc(r.CrashCounts, func(_ string, n int) bool { return n < crashesBeforeQuarantine })
 	}
 	r.Records, r.BootID = nil, boot
 	if len(r.CrashCounts) > 0 {
@@ -168,15 +169,15 @@ func openCrashMarker(fsys vfs.FS, dir, release, boot string) *crashMarker {
 	return r
 }
 
-// crashStatus reports whether a record was involved in a crash, and whether it has reached maxCrashes and must be
-// skipped.
+// crashStatus reports whether a record was involved in a crash, and whether it has reached crashesBeforeQuarantine and
+// must be skipped.
 func (r *crashMarker) crashStatus(id perigee.Digest) (suspect, skip bool) {
 	n := r.CrashCounts[hex.EncodeToString(id[:])]
-	return n > 0, n >= maxCrashes
+	return n > 0, n >= crashesBeforeQuarantine
 }
 
-// splitSuspects separates the records that were involved in a crash from the rest.
-func (r *crashMarker) splitSuspects(raws [][]byte) (rest, held [][]byte) {
+// splitCrashSuspects separates the records that were involved in a crash from the rest.
+func (r *crashMarker) splitCrashSuspects(raws [][]byte) (rest, held [][]byte) {
 	if len(r.CrashCounts) == 0 {
 		return raws, nil
 	}
@@ -237,7 +238,7 @@ func (g *Gossip) loadCrashSuspects(raws [][]byte) {
 	for _, raw := range raws {
 		id := record.ID(raw)
 		if _, skip := g.diskWriter.crashMarker.crashStatus(id); skip {
-			g.core.quarantine(id, raw, fmt.Sprintf("the node crashed %d times while processing the record", maxCrashes))
+			g.core.quarantine(id, raw, fmt.Sprintf("the node crashed %d times while processing the record", crashesBeforeQuarantine))
 			continue
 		}
 		g.diskWriter.crashMarker.markProcessing([][]byte{raw})

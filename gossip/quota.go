@@ -10,10 +10,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// mayUseReserve reports whether an entry may be stored even though the state is full. This applies to records that free
-// space (removals, and replacements such as a renewed certificate) and to records that must never be blocked
+// mayExceedQuota reports whether an entry may be stored even though the state is full. This applies to records that
+// free space (removals, and replacements such as a renewed certificate) and to records that must never be blocked
 // (revocations and node joins).
-func (s *recordSet) mayUseReserve(e *recordEntry) bool {
+func (s *recordSet) mayExceedQuota(e *recordEntry) bool {
 	switch body := e.body.(type) {
 	case *record.Revoke:
 		return true
@@ -30,9 +30,9 @@ func (s *recordSet) mayUseReserve(e *recordEntry) bool {
 	case *record.Secret:
 		return slices.ContainsFunc(s.secrets[body.Function], func(old *recordEntry) bool { return old.body.(*record.Secret).Name == body.Name })
 	case *record.Purge:
-		return slices.ContainsFunc(s.purges[body.Function], func(old *recordEntry) bool { return old.body.(*record.Purge).PurgeMatch == body.PurgeMatch })
+		return slices.ContainsFunc(s.cachePurges[body.Function], func(old *recordEntry) bool { return old.body.(*record.Purge).PurgeMatch == body.PurgeMatch })
 	case *record.Home:
-		return len(s.primaryClaims[body.Function]) > 0
+		return len(s.storagePrimaryClaims[body.Function]) > 0
 	}
 	return false
 }
@@ -59,10 +59,10 @@ type spaceUsage struct {
 // spaceByCategory returns the space used by each category of records, largest first.
 func (c *Core) spaceByCategory() []spaceUsage {
 	live := spaceUsage{category: "functions", remedy: "remove functions that are not used (perigee rm), which frees their records immediately"}
-	removed := spaceUsage{category: "removed functions", remedy: "each removed name keeps a record, so reuse the names of removed functions; remove functions that are not used (perigee rm)"}
+	removed := spaceUsage{category: "removed functions", remedy: "every removed function name still takes up one record, so reuse the names of removed functions; remove functions that are not used (perigee rm)"}
 	logins := spaceUsage{category: "tokens and logins", remedy: "logins are stored permanently, so log in once per user and CI system and reuse the key; remove functions that are not used (perigee rm)"}
-	others := spaceUsage{category: "certificates, regions and purges", remedy: "remove functions that are not used (perigee rm)"}
-	logins.bytes = c.records.logins.bytes()
+	others := spaceUsage{category: "certificates, regions and cache purges", remedy: "remove functions that are not used (perigee rm)"}
+	logins.bytes = c.records.archivedLogins.uncompressedSize()
 	for _, e := range c.records.byID {
 		to := &others
 		if name := e.functionName(); name != "" {

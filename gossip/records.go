@@ -19,8 +19,8 @@ type recordEntry struct {
 	rec  *record.Record
 	body record.Payload
 
-	// author is the signing key. It is nil until an authState admits the record.
-	author       ed25519.PublicKey
+	// authorKey is the signing key. It is nil until an authState admits the record.
+	authorKey    ed25519.PublicKey
 	fromSnapshot bool // loaded from this node's authenticated snapshot, so the signature is already verified
 
 	// signer and signerKey identify the signing node, as proved by its certificate chain. For a redemption, tokenKey is
@@ -32,7 +32,7 @@ type recordEntry struct {
 	subjectKeyID perigee.KeyID // ID of the public key in a token or redemption
 
 	// revision is a revision record as it appears in the View. validationErr is the validation error of a revision's
-	// manifest or a pointer's placement. An invalid record has no effect, but is stored because other releases may
+	// manifest or a deployment's placement. An invalid record has no effect, but is stored because other releases may
 	// accept it.
 	revision      *perigee.Revision
 	validationErr error
@@ -54,7 +54,8 @@ func (e *recordEntry) isAuthRecord() bool {
 	return false
 }
 
-// functionName returns the function name of a revision, pointer or secret, and "" for other records.
+// functionName returns the function name of a revision, deployment (pointer) or secret record, and "" for other
+// records.
 func (e *recordEntry) functionName() string {
 	switch body := e.body.(type) {
 	case *record.Revision:
@@ -70,21 +71,21 @@ func (e *recordEntry) functionName() string {
 // recordSet indexes all records that this node has stored and not garbage-collected (see gc.go). It is not safe for
 // concurrent use; coreDriver.mu guards it.
 type recordSet struct {
-	maxRevisions   int         // number of past revisions to keep per function
-	logins         *loginTable // archived logins, which appear in none of the indexes below
-	byID           map[perigee.Digest]*recordEntry
-	authRecords    []*recordEntry                     // genesis, token, redeem and revoke records, sorted
-	regions        []*recordEntry                     // sorted
-	revisions      map[string][]*recordEntry          // by function, sorted
-	pointers       map[string][]*recordEntry          // by function, sorted
-	secrets        map[string][]*recordEntry          // by function, sorted
-	tlsRecords     map[perigee.WebName][]*recordEntry // sorted
-	purges         map[string][]*recordEntry          // by function, sorted
-	primaryClaims  map[string][]*recordEntry          // by function, sorted
-	maxPurges      int                                // number of purges to keep per function
-	collectOrphans bool                               // enables the rules in gc_orphans.go
-	tree           merkleTree
-	bytes          int64 // the size of all encoded records
+	maxRevisions         int           // number of past revisions to keep per function
+	archivedLogins       *loginArchive // archived logins, which appear in none of the indexes below
+	byID                 map[perigee.Digest]*recordEntry
+	authRecords          []*recordEntry                     // genesis, token, redeem and revoke records, sorted
+	regions              []*recordEntry                     // region definitions, oldest first
+	revisions            map[string][]*recordEntry          // revision records by function name, oldest first
+	deployPointers       map[string][]*recordEntry          // records that deploy or remove a function, by function name, oldest first
+	secrets              map[string][]*recordEntry          // secret records by function name, oldest first
+	tlsRecords           map[perigee.WebName][]*recordEntry // certificates and other shared TLS data by name, oldest first
+	cachePurges          map[string][]*recordEntry          // cache purge records by function name, oldest first
+	storagePrimaryClaims map[string][]*recordEntry          // claims to be a function's storage primary, by function name, oldest first
+	maxCachePurges       int                                // number of purges to keep per function
+	collectOrphans       bool                               // enables the rules in gc_orphans.go
+	merkle               merkleTree
+	bytes                int64 // the size of all encoded records
 }
 
 // has reports whether a record is in the set.
@@ -92,7 +93,7 @@ func (s *recordSet) has(id perigee.Digest) bool {
 	if s.byID[id] != nil {
 		return true
 	}
-	_, ok := s.logins.find(id)
+	_, ok := s.archivedLogins.find(id)
 	return ok
 }
 
@@ -101,15 +102,15 @@ func (s *recordSet) encodedRecord(id perigee.Digest) []byte {
 	if e := s.byID[id]; e != nil {
 		return e.raw
 	}
-	return s.logins.encodedByID(id)
+	return s.archivedLogins.encodedByID(id)
 }
 
-func (s *recordSet) len() int { return len(s.byID) + s.logins.len() }
+func (s *recordSet) len() int { return len(s.byID) + s.archivedLogins.len() }
 
 func newRecordSet() *recordSet {
 	return &recordSet{
-		maxRevisions: maxRevisionHistory, maxPurges: perigee.MaxPurges, purges: map[string][]*recordEntry{}, primaryClaims: map[string][]*recordEntry{},
-		byID: map[perigee.Digest]*recordEntry{}, revisions: map[string][]*recordEntry{}, pointers: map[string][]*recordEntry{}, secrets: map[string][]*recordEntry{}, tlsRecords: map[perigee.WebName][]*recordEntry{}, tree: newMerkleTree(),
+		maxRevisions: maxRevisionHistory, maxCachePurges: perigee.MaxPurges, cachePurges: map[string][]*recordEntry{}, storagePrimaryClaims: map[string][]*recordEntry{},
+		byID: map[perigee.Digest]*recordEntry{}, revisions: map[string][]*recordEntry{}, deployPointers: map[string][]*recordEntry{}, secrets: map[string][]*recordEntry{}, tlsRecords: map[perigee.WebName][]*recordEntry{}, merkle: newMerkleTree(),
 	}
 }
 
@@ -122,7 +123,7 @@ func (s *recordSet) add(entries ...*recordEntry) {
 	}
 	fresh := make([]*recordEntry, 0, len(entries))
 	for _, e := range entries {
-		if s.byID[e.id] != nil || e.isAuthRecord() && s.logins.encodedByID(e.id) != nil {
+		if s.byID[e.id] != nil || e.isAuthRecord() && s.archivedLogins.encodedByID(e.id) != nil {
 			continue
 		}
 		s.byID[e.id] = e
@@ -130,7 +131,7 @@ func (s *recordSet) add(entries ...*recordEntry) {
 		s.insertByKind(e)
 		fresh = append(fresh, e)
 	}
-	s.tree.rehash(s.tree.insert(fresh))
+	s.merkle.rehash(s.merkle.insert(fresh))
 }
 
 // insertByKind puts an entry into the list of its kind.
@@ -141,16 +142,16 @@ func (s *recordSet) insertByKind(e *recordEntry) {
 	case *record.Revision:
 		s.revisions[body.Manifest.Name] = insertSorted(s.revisions[body.Manifest.Name], e)
 	case *record.Pointer:
-		s.pointers[body.Function] = insertSorted(s.pointers[body.Function], e)
+		s.deployPointers[body.Function] = insertSorted(s.deployPointers[body.Function], e)
 	case *record.Secret:
 		s.secrets[body.Function] = insertSorted(s.secrets[body.Function], e)
 	case *record.SharedTLSData:
 		name := perigee.WebName{Item: body.Item, Name: body.Name}
 		s.tlsRecords[name] = insertSorted(s.tlsRecords[name], e)
 	case *record.Purge:
-		s.purges[body.Function] = insertSorted(s.purges[body.Function], e)
+		s.cachePurges[body.Function] = insertSorted(s.cachePurges[body.Function], e)
 	case *record.Home:
-		s.primaryClaims[body.Function] = insertSorted(s.primaryClaims[body.Function], e)
+		s.storagePrimaryClaims[body.Function] = insertSorted(s.storagePrimaryClaims[body.Function], e)
 	default:
 		s.authRecords = insertSorted(s.authRecords, e)
 	}
@@ -170,7 +171,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 	for e := range gone {
 		delete(s.byID, e.id)
 		s.bytes -= int64(len(e.raw))
-		touched[s.tree.remove(e)] = true
+		touched[s.merkle.remove(e)] = true
 		functions[e.functionName()] = true
 		if w, ok := e.body.(*record.SharedTLSData); ok {
 			web[perigee.WebName{Item: w.Item, Name: w.Name}] = true
@@ -184,7 +185,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 	}
 	s.regions = dropFrom(s.regions, gone)
 	for name := range functions {
-		for _, lists := range []map[string][]*recordEntry{s.revisions, s.pointers, s.secrets} {
+		for _, lists := range []map[string][]*recordEntry{s.revisions, s.deployPointers, s.secrets} {
 			dropFromMap(lists, name, gone)
 		}
 	}
@@ -192,12 +193,12 @@ func (s *recordSet) remove(entries []*recordEntry) {
 		dropFromMap(s.tlsRecords, name, gone)
 	}
 	for name := range purges {
-		dropFromMap(s.purges, name, gone)
+		dropFromMap(s.cachePurges, name, gone)
 	}
 	for name := range homes {
-		dropFromMap(s.primaryClaims, name, gone)
+		dropFromMap(s.storagePrimaryClaims, name, gone)
 	}
-	s.tree.rehash(touched)
+	s.merkle.rehash(touched)
 }
 
 // dropFrom returns a copy of list that omits the entries in gone.

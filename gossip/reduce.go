@@ -16,26 +16,26 @@ const maxRevisionHistory = 20
 
 // reducedState is the state computed from a record set. It is immutable, and readers obtain it with one atomic load.
 type reducedState struct {
-	desired   *perigee.Desired
-	auth      *authState
-	functions map[string]*functionState // by function, removed ones included
-	obsolete  []*recordEntry            // entries to garbage-collect, excluding those of functions whose state was reused
+	desired         *perigee.Desired
+	auth            *authState
+	functions       map[string]*functionState // by function, removed ones included
+	obsoleteRecords []*recordEntry            // entries to garbage-collect, excluding those of functions whose state was reused
 }
 
 // functionState is the state computed from one function's records.
 type functionState struct {
-	revisions          map[perigee.Digest]*recordEntry // effective revisions
+	revisions          map[perigee.Digest]*recordEntry // the function's valid revisions, by record ID
 	digestByRevisionID map[perigee.RevisionID]perigee.Digest
 	history            *deployHistory
 	secrets            map[string]*perigee.Secret
-	fn                 *perigee.Function // nil if removed or never deployed; Contested is not filled in
-	obsolete           []*recordEntry    // entries to garbage-collect, excluded from the fields above
+	liveFunction       *perigee.Function // nil if removed or never deployed; Contested is not filled in
+	obsoleteRecords    []*recordEntry    // entries to garbage-collect, excluded from the fields above
 }
 
 // reduceRecords computes the desired state from a record set. The result does not depend on the order in which records
 // arrived. If old has the same authorization state, the states of untouched functions are reused.
 func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map[string]bool) *reducedState {
-	f := &reducedState{auth: auth, functions: make(map[string]*functionState, len(s.pointers))}
+	f := &reducedState{auth: auth, functions: make(map[string]*functionState, len(s.deployPointers))}
 	if old != nil && old.auth == auth {
 		maps.Copy(f.functions, old.functions)
 		for name := range touched {
@@ -43,7 +43,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 		}
 	}
 	var names []string
-	for _, lists := range []map[string][]*recordEntry{s.revisions, s.pointers, s.secrets} {
+	for _, lists := range []map[string][]*recordEntry{s.revisions, s.deployPointers, s.secrets} {
 		for name := range lists {
 			if _, has := f.functions[name]; !has {
 				f.functions[name], names = nil, append(names, name)
@@ -54,30 +54,30 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 	parallelFor(len(names), func(i int) { fresh[i] = newFunctionState(names[i], s, auth) })
 	for i, l := range fresh {
 		f.functions[names[i]] = l
-		f.obsolete = append(f.obsolete, l.obsolete...)
+		f.obsoleteRecords = append(f.obsoleteRecords, l.obsoleteRecords...)
 	}
-	f.obsolete = append(f.obsolete, obsoleteSharedRecords(s, auth)...)
+	f.obsoleteRecords = append(f.obsoleteRecords, obsoleteSharedRecords(s, auth)...)
 	functions := resolveRouteConflicts(f.functions, auth.genesis.Domain)
-	web, purges := s.tlsRecords, s.purges
+	web, purges := s.tlsRecords, s.cachePurges
 	if s.collectOrphans {
 		ended := orphanedSharedRecords(s, s, f.functions, functions, auth.genesis.Domain)
 		web, purges = withoutEntries(web, ended), withoutEntries(purges, ended)
-		f.obsolete = append(f.obsolete, ended...)
+		f.obsoleteRecords = append(f.obsoleteRecords, ended...)
 	}
 	f.desired = perigee.NewDesired(perigee.Desired{
 		Cluster: auth.genesis.Cluster, Domain: auth.genesis.Domain, Functions: functions,
-		Regions: reduceRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: reduceTLSRecords(web, auth), Purges: reducePurges(purges, s.maxPurges, auth), Secrets: secretsByFunction(f.functions),
-		Homes: reducePrimaryClaims(s.primaryClaims, auth), Digest: s.tree.root,
+		Regions: reduceRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: reduceTLSRecords(web, auth), Purges: reduceCachePurges(purges, s.maxCachePurges, auth), Secrets: secretsByFunction(f.functions),
+		Homes: reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth), Digest: s.merkle.root,
 	})
 	return f
 }
 
 // newFunctionState computes one function's state and identifies its obsolete records.
 func newFunctionState(name string, s *recordSet, auth *authState) *functionState {
-	revisions, pointers, secrets := s.revisions[name], s.pointers[name], s.secrets[name]
-	if len(pointers) == 1 && len(revisions)+len(secrets) == 0 { // fast path: in an old cluster, most names have only a removal
+	revisions, pointers, secrets := s.revisions[name], s.deployPointers[name], s.secrets[name]
+	if len(pointers) == 1 && len(revisions)+len(secrets) == 0 { // fast path: in an old cluster, most functions have been removed and have only their removal record
 		if e := pointers[0]; e.body.(*record.Pointer).Revision.IsZero() && (recordValidator{auth: auth}).validate(e) == nil {
-			return &functionState{history: &deployHistory{heads: []*recordEntry{e}}}
+			return &functionState{history: &deployHistory{latestDeploys: []*recordEntry{e}}}
 		}
 	}
 	outlived := obsoleteSecrets(secrets, auth)
@@ -87,12 +87,12 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 		l = reduceFunction(name, excludeEntries(revisions, gone), excludeEntries(pointers, gone), secrets, auth)
 	}
 	if s.collectOrphans {
-		if ended := l.entriesBeforeRemoval(secrets); len(ended) > 0 {
+		if ended := l.recordsBeforeRemoval(secrets); len(ended) > 0 {
 			outlived = append(outlived, ended...)
 			l.secrets = reduceSecrets(excludeEntries(secrets, ended), auth)
 		}
 	}
-	l.obsolete = outlived
+	l.obsoleteRecords = outlived
 	return l
 }
 
@@ -100,7 +100,7 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, au
 	l := &functionState{
 		revisions: map[perigee.Digest]*recordEntry{}, digestByRevisionID: map[perigee.RevisionID]perigee.Digest{}, secrets: reduceSecrets(secrets, auth),
 	}
-	judge := recordValidator{auth: auth, revision: func(_ string, id perigee.Digest) *recordEntry { return l.revisions[id] }}
+	judge := recordValidator{auth: auth, findRevision: func(_ string, id perigee.Digest) *recordEntry { return l.revisions[id] }}
 	for _, e := range revisions {
 		if judge.validate(e) != nil {
 			continue
@@ -112,10 +112,10 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, au
 		}
 	}
 	l.history = newDeployHistory(pointers, revisions, func(h *deployHistory, e *recordEntry) bool {
-		judge.pointer = func(_ string, id perigee.Digest) *recordEntry { return h.effectivePointer(id) }
+		judge.findDeployPointer = func(_ string, id perigee.Digest) *recordEntry { return h.validDeploy(id) }
 		return judge.validate(e) == nil
 	}, auth.isPlacementOnly)
-	win := l.history.winningHead()
+	win := l.history.winningDeploy()
 	if win == nil {
 		return l
 	}
@@ -123,17 +123,17 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, au
 	if live == nil {
 		return l
 	}
-	l.fn = &perigee.Function{
+	l.liveFunction = &perigee.Function{
 		Name: name, Live: live.revision, Head: win.id, Placement: win.body.(*record.Pointer).Placement, Rollout: win.body.(*record.Pointer).Rollout,
-		History: l.recentRevisions(revisions, live.revision.ID), Kept: l.retainedRevisions(live), Timeline: l.timeline(),
+		History: l.recentRevisions(revisions, live.revision.ID), Kept: l.retainedRevisions(live), Timeline: l.recentDeployments(),
 	}
-	heads := l.history.heads
+	heads := l.history.latestDeploys
 	for _, e := range heads[:len(heads)-1] {
 		c := perigee.Conflict{Pointer: e.id, Author: e.rec.Key, Created: e.rec.HLC.Time().UTC()}
 		if rev := l.revisions[e.body.(*record.Pointer).Revision]; rev != nil {
 			c.Revision = rev.revision.ID
 		}
-		l.fn.Conflicts = append(l.fn.Conflicts, c)
+		l.liveFunction.Conflicts = append(l.liveFunction.Conflicts, c)
 	}
 	return l
 }
@@ -180,13 +180,13 @@ func (l *functionState) retainedRevisions(live *recordEntry) (out []*perigee.Rev
 			out = append(out, rev.revision)
 		}
 	}
-	for _, e := range l.history.effectiveAncestors(l.history.winningHead()) {
+	for _, e := range l.history.effectiveAncestors(l.history.winningDeploy()) {
 		if len(out) == maxRetainedRevisions || e.body.(*record.Pointer).Revision.IsZero() {
 			break
 		}
 		add(e)
 	}
-	for _, e := range slices.Backward(l.history.heads) {
+	for _, e := range slices.Backward(l.history.latestDeploys) {
 		add(e)
 	}
 	return out
@@ -216,11 +216,11 @@ func resolveRouteConflicts(lineages map[string]*functionState, domain string) ma
 	functions := map[string]*perigee.Function{}
 	wanted := map[perigee.Route][]string{}
 	for name, l := range lineages {
-		if l.fn == nil {
+		if l.liveFunction == nil {
 			continue
 		}
-		functions[name] = l.fn
-		for _, r := range l.fn.Live.Manifest.FullRoutes(domain) {
+		functions[name] = l.liveFunction
+		for _, r := range l.liveFunction.Live.Manifest.FullRoutes(domain) {
 			if !slices.Contains(wanted[r], name) {
 				wanted[r] = append(wanted[r], name)
 			}
@@ -249,7 +249,7 @@ func oldestRouteClaimant(lineages map[string]*functionState, names []string, rou
 	var since recordOrder
 	for _, name := range names {
 		l := lineages[name]
-		at := l.history.routeClaimStart(func(id perigee.Digest) bool {
+		at := l.history.routeClaimedSince(func(id perigee.Digest) bool {
 			rev := l.revisions[id]
 			return rev != nil && slices.Contains(rev.revision.Manifest.FullRoutes(domain), route)
 		})
@@ -274,8 +274,8 @@ func reduceRegions(list []*recordEntry, auth *authState) *perigee.Regions {
 	return perigee.BuiltinRegions().With(infos...)
 }
 
-// reducePurges returns the effective cache purges by function.
-func reducePurges(all map[string][]*recordEntry, lately int, auth *authState) map[string][]*perigee.Purge {
+// reduceCachePurges returns the effective cache purges by function.
+func reduceCachePurges(all map[string][]*recordEntry, lately int, auth *authState) map[string][]*perigee.Purge {
 	out := map[string][]*perigee.Purge{}
 	for function, list := range all {
 		for _, e := range excludeEntries(list, obsoletePurges(list, lately, auth)) {
@@ -289,10 +289,10 @@ func reducePurges(all map[string][]*recordEntry, lately int, auth *authState) ma
 	return out
 }
 
-// reducePrimaryClaims returns each node's latest claim to be the primary for a function's storage. Claims are sorted by
-// descending number, then by node name. Timestamps cannot break ties, because they change when a primary announces its
-// standby.
-func reducePrimaryClaims(all map[string][]*recordEntry, auth *authState) map[string][]*perigee.Home {
+// reduceStoragePrimaryClaims returns each node's latest claim to be the primary for a function's storage. Claims are
+// sorted by descending number, then by node name. Timestamps cannot break ties, because they change when a primary
+// announces its standby.
+func reduceStoragePrimaryClaims(all map[string][]*recordEntry, auth *authState) map[string][]*perigee.Home {
 	out := make(map[string][]*perigee.Home, len(all))
 	for function, list := range all {
 		said := map[perigee.NodeID]bool{}
@@ -330,33 +330,34 @@ func reduceTLSRecords(all map[perigee.WebName][]*recordEntry, auth *authState) m
 	return out
 }
 
-// revision returns a function's revision record, or nil if it is missing or ineffective.
-func (f *reducedState) revision(function string, id perigee.Digest) *recordEntry {
+// findRevision returns a function's revision record, or nil if it is missing or invalid.
+func (f *reducedState) findRevision(function string, id perigee.Digest) *recordEntry {
 	if l := f.functions[function]; l != nil {
 		return l.revisions[id]
 	}
 	return nil
 }
 
-// pointer returns a function's pointer record, or nil if it is missing or ineffective.
-func (f *reducedState) pointer(function string, id perigee.Digest) *recordEntry {
+// findDeployPointer returns one of a function's deployment records, or nil if it is missing or invalid.
+func (f *reducedState) findDeployPointer(function string, id perigee.Digest) *recordEntry {
 	if l := f.functions[function]; l != nil {
-		return l.history.effectivePointer(id)
+		return l.history.validDeploy(id)
 	}
 	return nil
 }
 
-// heads returns the IDs of the function's pointers that have not been replaced.
-func (f *reducedState) heads(function string) (ids []perigee.Digest) {
+// latestDeployIDs returns the IDs of the function's deployment records that no later deployment has replaced.
+func (f *reducedState) latestDeployIDs(function string) (ids []perigee.Digest) {
 	if l := f.functions[function]; l != nil {
-		for _, e := range l.history.heads {
+		for _, e := range l.history.latestDeploys {
 			ids = append(ids, e.id)
 		}
 	}
 	return ids
 }
 
-// ancestorIDs returns the ancestor IDs for a new pointer that replaces the function's heads.
+// ancestorIDs returns the IDs of earlier deployments that the function's next deployment record should list in its
+// Past.
 func (f *reducedState) ancestorIDs(function string) []perigee.Digest {
 	if l := f.functions[function]; l != nil {
 		return l.history.ancestorIDs()
@@ -364,18 +365,18 @@ func (f *reducedState) ancestorIDs(function string) []perigee.Digest {
 	return nil
 }
 
-// recordValidator decides whether records are effective, given the permissions and the effective revisions and
-// pointers. Its lookup functions return nil for missing or ineffective records.
+// recordValidator decides whether records take effect, given the permissions and the valid revisions and deployments.
+// Its lookup functions return nil for missing or invalid records.
 type recordValidator struct {
-	auth     *authState
-	revision func(function string, id perigee.Digest) *recordEntry
-	pointer  func(function string, id perigee.Digest) *recordEntry
+	auth              *authState
+	findRevision      func(function string, id perigee.Digest) *recordEntry
+	findDeployPointer func(function string, id perigee.Digest) *recordEntry
 }
 
-// validate returns the reason an admitted record is ineffective, or nil.
+// validate returns the reason why a stored record has no effect, or nil.
 func (j recordValidator) validate(e *recordEntry) *RefusedError {
 	if e.isAuthRecord() {
-		return j.auth.rejections[e.id]
+		return j.auth.rejectionByRecord[e.id]
 	}
 	if err := j.auth.checkAuthorized(e); err != nil {
 		return err
@@ -389,20 +390,20 @@ func (j recordValidator) validate(e *recordEntry) *RefusedError {
 		if e.validationErr != nil {
 			return newRefusedError(RuleManifest, "invalid placement for function %s", body.Function).withCause(e.validationErr)
 		}
-		return j.validatePointer(e, body)
+		return j.validateDeployPointer(e, body)
 	}
 	return nil
 }
 
-// validatePointer checks that the revision is effective, belongs to the function and is within the scope of the
-// pointer's author.
-func (j recordValidator) validatePointer(e *recordEntry, p *record.Pointer) *RefusedError {
+// validateDeployPointer checks that the revision being deployed is valid, belongs to the function and is within the
+// scope of the deploying key.
+func (j recordValidator) validateDeployPointer(e *recordEntry, p *record.Pointer) *RefusedError {
 	if p.Revision.IsZero() {
 		return nil
 	}
-	rev := j.revision(p.Function, p.Revision)
+	rev := j.findRevision(p.Function, p.Revision)
 	if rev == nil {
-		return newRefusedError(RuleReference, "%s is not known here as a revision of function %s: submit the revision before or with its pointer", p.Revision, p.Function)
+		return newRefusedError(RuleReference, "%s is not known to this node as a revision of function %s: submit the revision before or together with the record that deploys it", p.Revision, p.Function)
 	}
 	m := rev.body.(*record.Revision).Manifest
 	if p.Placement != nil {
@@ -411,13 +412,13 @@ func (j recordValidator) validatePointer(e *recordEntry, p *record.Pointer) *Ref
 	return j.auth.checkMayDeploy(e, &m, func() *RefusedError { return j.checkPlacementOnly(e, p) })
 }
 
-// checkPlacementOnly checks that a pointer changes only the placement. It must have parents, all with the same revision
-// and rollout mode. Its Past may list only IDs that those parents list; otherwise it could cancel deploys that are
-// still replicating.
+// checkPlacementOnly checks that a deployment record changes only the placement. It must replace at least one
+// deployment (its parents), all with the same revision and rollout mode. Its Past may list only IDs that those parents
+// list; otherwise it could cancel deploys that are still replicating.
 func (j recordValidator) checkPlacementOnly(e *recordEntry, p *record.Pointer) *RefusedError {
 	var past []perigee.Digest
 	for _, id := range e.rec.Parents {
-		was := j.pointer(p.Function, id)
+		was := j.findDeployPointer(p.Function, id)
 		if was == nil {
 			return newRefusedError(RuleReference, "the deployment that this change replaces has not reached this node: try again in a moment")
 		}
@@ -427,7 +428,7 @@ func (j recordValidator) checkPlacementOnly(e *recordEntry, p *record.Pointer) *
 		past = append(past, replacedIDs(was)...)
 	}
 	if slices.ContainsFunc(p.Past, func(id perigee.Digest) bool { return !slices.Contains(past, id) }) {
-		return newRefusedError(RuleScope, "key %s may only replace the deployment of %s whose placement it changes: ask an operator for a wider token", e.rec.Key, p.Function)
+		return newRefusedError(RuleScope, "key %s may only change the placement of %s, and this change would also cancel another deployment: ask an operator for a wider token", e.rec.Key, p.Function)
 	}
 	if len(e.rec.Parents) == 0 {
 		return newRefusedError(RuleScope, "key %s may change where %s runs, but cannot deploy it: ask an operator for a wider token", e.rec.Key, p.Function)

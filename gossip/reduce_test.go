@@ -69,8 +69,8 @@ func TestOrder(t *testing.T) {
 		if s := describe(got.desired); s != text {
 			t.Fatalf("seed %d: got\n%s\nwant\n%s", seed, s, text)
 		}
-		if !slices.Equal(got.heads("hello"), want.heads("hello")) {
-			t.Fatalf("seed %d: heads %v, want %v", seed, got.heads("hello"), want.heads("hello"))
+		if !slices.Equal(got.latestDeployIDs("hello"), want.latestDeployIDs("hello")) {
+			t.Fatalf("seed %d: heads %v, want %v", seed, got.latestDeployIDs("hello"), want.latestDeployIDs("hello"))
 		}
 	}
 }
@@ -247,8 +247,8 @@ func TestPointers(t *testing.T) {
 			for _, h := range tt.heads {
 				want = append(want, record.ID(h))
 			}
-			if !slices.Equal(f.heads("f"), want) {
-				t.Errorf("heads %v, want %v", f.heads("f"), want)
+			if !slices.Equal(f.latestDeployIDs("f"), want) {
+				t.Errorf("heads %v, want %v", f.latestDeployIDs("f"), want)
 			}
 		})
 	}
@@ -280,7 +280,7 @@ func TestPointersWithoutEffect(t *testing.T) {
 			}
 			over := point("operator", bad, record.ID(rev))
 			_, f = w.fold(append(slices.Clone(base), bad, over)...)
-			if got := f.heads("f"); len(got) != 1 || got[0] != record.ID(over) {
+			if got := f.latestDeployIDs("f"); len(got) != 1 || got[0] != record.ID(over) {
 				t.Errorf("heads %v, want only the newest: its author saw all of them", got)
 			}
 		})
@@ -473,12 +473,12 @@ func TestTree(t *testing.T) {
 		other.add(e)
 	}
 	other.add(entries[0])
-	if one.tree.root != other.tree.root || one.bytes != other.bytes {
+	if one.merkle.root != other.merkle.root || one.bytes != other.bytes {
 		t.Error("the tree depends on the order")
 	}
 	less := newRecordSet()
 	less.add(entries[1:]...)
-	if less.tree.root == one.tree.root {
+	if less.merkle.root == one.merkle.root {
 		t.Error("the root does not notice a missing record")
 	}
 	for _, e := range entries {
@@ -487,15 +487,15 @@ func TestTree(t *testing.T) {
 		}
 	}
 	differ := 0
-	for b := range one.tree.bucketDigests {
-		if one.tree.bucketDigests[b] != less.tree.bucketDigests[b] {
+	for b := range one.merkle.bucketDigests {
+		if one.merkle.bucketDigests[b] != less.merkle.bucketDigests[b] {
 			differ++
 		}
 	}
 	if differ != 1 {
 		t.Errorf("one missing record changes %d buckets, want 1", differ)
 	}
-	if newRecordSet().tree.root == (perigee.Digest{}) {
+	if newRecordSet().merkle.root == (perigee.Digest{}) {
 		t.Error("the empty tree has no digest")
 	}
 }
@@ -512,7 +512,7 @@ func BenchmarkReduce(b *testing.B) {
 			rev, ptr := w.deploy("operator", manifest(fmt.Sprintf("f%d", i)), parents...)
 			parents = []perigee.Digest{record.ID(ptr)}
 			for _, e := range w.parsed(rev, ptr) {
-				e.author = pub("operator")
+				e.authorKey = pub("operator")
 				s.add(e)
 			}
 		}

@@ -30,10 +30,10 @@ func (c *Core) processSubmissions(now time.Time) {
 			continue
 		}
 		c.activeSubmit = &e
-		c.storeEntries(now, entries, recordSource{submitted: true}, func(now time.Time, err error) {
+		c.storeEntries(now, entries, recordSource{submittedLocally: true}, func(now time.Time, err error) {
 			c.activeSubmit = nil
 			if err == nil {
-				err = c.confirmEffective(entries)
+				err = c.checkStoredRecordsTookEffect(entries)
 			}
 			if err != nil {
 				c.effects.Outcomes = append(c.effects.Outcomes, Outcome{Number: e.Number, Err: err})
@@ -48,7 +48,7 @@ func (c *Core) processSubmissions(now time.Time) {
 // awaitingClockSample reports whether submissions must wait for a peer's clock, because this node's clock may be wrong
 // after startup. If no peer responds within clockSampleTimeout, the node trusts its own clock.
 func (c *Core) awaitingClockSample(now time.Time) bool {
-	return c.started && len(c.peers) > 0 && len(c.clock.offsets) == 0 && now.Before(c.startedAt.Add(clockSampleTimeout))
+	return c.started && len(c.peers) > 0 && len(c.clock.peerOffsets) == 0 && now.Before(c.startedAt.Add(clockSampleTimeout))
 }
 
 // pendingReplication is a submission that is waiting for a peer to store it.
@@ -67,7 +67,7 @@ type pendingReplication struct {
 func (c *Core) replicate(now time.Time, number uint64, entries []*recordEntry) {
 	first, rest, all := c.selectPushPeers(ReachAll, true)
 	r := &pendingReplication{c, number, now.Add(replicationTimeout), entries, rest, forwardingScope(ReachAll, all), len(first)}
-	c.replications = append(c.replications, r)
+	c.pendingReplications = append(c.pendingReplications, r)
 	for _, to := range first {
 		c.enqueuePush(now, to, entries, nil, r.forwardScope, r.handleResult)
 	}
@@ -81,7 +81,7 @@ func (r *pendingReplication) handleResult(now time.Time, a pushResult) {
 	switch {
 	case a.err == nil && allAcknowledged(a.storedIDs, r.entries):
 		r.finish(a.node)
-	case len(r.fallbackPeers) > 0 && slices.Contains(r.replications, r): // try the next fallback peer
+	case len(r.fallbackPeers) > 0 && slices.Contains(r.pendingReplications, r): // try the next fallback peer
 		to := r.fallbackPeers[0]
 		r.fallbackPeers = r.fallbackPeers[1:]
 		r.inFlight++
@@ -93,15 +93,15 @@ func (r *pendingReplication) handleResult(now time.Time, a pushResult) {
 
 // finish reports the outcome, unless it was already reported.
 func (r *pendingReplication) finish(node perigee.NodeID) {
-	if i := slices.Index(r.replications, r); i >= 0 {
-		r.replications = slices.Delete(r.replications, i, i+1)
+	if i := slices.Index(r.pendingReplications, r); i >= 0 {
+		r.pendingReplications = slices.Delete(r.pendingReplications, i, i+1)
 		r.effects.Outcomes = append(r.effects.Outcomes, Outcome{Number: r.requestID, Node: node})
 	}
 }
 
 // expireReplications finishes the replications whose deadline has passed.
 func (c *Core) expireReplications(now time.Time) {
-	for _, r := range slices.Clone(c.replications) {
+	for _, r := range slices.Clone(c.pendingReplications) {
 		if !now.Before(r.deadline) {
 			r.finish("")
 		}

@@ -110,7 +110,7 @@ func (p *Past) Continue(genesis []byte, fsys vfs.FS, dir string, key ed25519.Pri
 		return nil, err
 	}
 	if last := core.parser.currentEpoch().Genesis; last.PreviousGenesis == nil || last.Until != p.latestTimestamp {
-		return nil, errors.New("the genesis does not follow the backup's epoch")
+		return nil, errors.New("the new genesis record does not continue from the end of this backup")
 	}
 	l, _, err := openLog(fsys, dir, snapshotMACKey(key), func() (verified, others [][]byte) { return core.verifiedRecords(), nil })
 	if err != nil {

@@ -45,7 +45,7 @@ func (a *authState) revokedNodes() map[perigee.NodeID]bool {
 // checkNotRevoked rejects a submission from a revoked key or node, and the redemption of a token whose creator was
 // revoked.
 func (a *authState) checkNotRevoked(e *recordEntry) *RefusedError {
-	if e.rec.Epoch != a.epoch { // node revocations of earlier epochs are no longer tracked
+	if e.rec.Epoch != a.epoch { // the record predates a restore, and node revocations from before a restore are no longer tracked
 		return newRefusedError(RuleEpoch, "the record belongs to epoch %d, and the cluster was restored since: run the command again, or log in again", e.rec.Epoch)
 	}
 	switch {
@@ -57,8 +57,8 @@ func (a *authState) checkNotRevoked(e *recordEntry) *RefusedError {
 	}
 	key := e.rec.Key
 	if r, ok := e.body.(*record.Redeem); ok {
-		if t := a.tokenOf(r.Token); t != nil && t.entry != nil {
-			if key = t.entry.rec.Key; a.keyRevoked(key) {
+		if t := a.tokenOf(r.Token); t != nil && t.effectiveRecord != nil {
+			if key = t.effectiveRecord.rec.Key; a.keyRevoked(key) {
 				return newRefusedError(RuleRevoked, "token %s was created by key %s, which was revoked later: ask an operator for a new one", r.Token, key)
 			}
 			key = r.Token
@@ -94,7 +94,7 @@ func checkOperatorLockout(auth *authState, e *recordEntry) *RefusedError {
 // operators returns the IDs of the valid operator keys.
 func (a *authState) operators() (keys []perigee.KeyID) {
 	for id, grants := range a.grants {
-		if !a.keyRevoked(id) && slices.ContainsFunc(grants, func(g permissionGrant) bool { return g.effective && g.role == roleOperator }) {
+		if !a.keyRevoked(id) && slices.ContainsFunc(grants, func(g permissionGrant) bool { return g.inEffect && g.role == roleOperator }) {
 			keys = append(keys, id)
 		}
 	}
@@ -104,11 +104,11 @@ func (a *authState) operators() (keys []perigee.KeyID) {
 
 // Operators returns the IDs of the valid operator keys. There is at least one, unless nodes of release 0.1.0 let the
 // last operators revoke themselves during a partition.
-func (g *Gossip) Operators() []perigee.KeyID { return g.reduced.Load().auth.operators() }
+func (g *Gossip) Operators() []perigee.KeyID { return g.currentState.Load().auth.operators() }
 
 // KeyEnded reports whether a user key has lost its permissions. It returns false for a key that is not known yet.
 func (g *Gossip) KeyEnded(key ed25519.PublicKey) bool {
-	auth, id := g.reduced.Load().auth, record.KeyIDOf(key)
+	auth, id := g.currentState.Load().auth, record.KeyIDOf(key)
 	_, has := auth.userPermissions(id)
 	return !has && (auth.keyRevoked(id) || len(auth.grantsOf(id)) > 0)
 }
@@ -117,14 +117,14 @@ func (g *Gossip) KeyEnded(key ed25519.PublicKey) bool {
 // preceded by the records that authorize its author, back to the genesis record, because the node may have been offline
 // when they were written.
 func (g *Gossip) Revocations(id perigee.NodeID, key ed25519.PublicKey) (records [][]byte) {
-	auth := g.reduced.Load().auth
+	auth := g.currentState.Load().auth
 	if !auth.nodeRevoked(id, key) {
 		return nil
 	}
 	g.mu.Lock()
 	at := slices.IndexFunc(g.core.records.authRecords, func(e *recordEntry) bool {
 		r, ok := e.body.(*record.Revoke)
-		return ok && auth.rejections[e.id] == nil && (r.Node == id || r.Key != "" && r.Key == record.KeyIDOf(key))
+		return ok && auth.rejectionByRecord[e.id] == nil && (r.Node == id || r.Key != "" && r.Key == record.KeyIDOf(key))
 	})
 	if at < 0 { // the set changed after auth was loaded
 		g.mu.Unlock()
@@ -153,7 +153,7 @@ func (a *authState) authorizationChain(e *recordEntry) (list []*recordEntry) {
 			slices.Reverse(list)
 			return list
 		}
-		list = append(list, token.redemption, token.entry)
-		e = token.entry
+		list = append(list, token.redemption, token.effectiveRecord)
+		e = token.effectiveRecord
 	}
 }

@@ -199,7 +199,7 @@ func TestGhost(t *testing.T) {
 	}
 	push := func(from perigee.NodeID) bool {
 		t.Helper()
-		reply, err := stepAndWait(t.Context(), n.Gossip, n.replies, func(number uint64) Event { return Asked{from, number, NewPush([][]byte{web}, nil, ReachOne)} })
+		reply, err := stepAndWait(t.Context(), n.Gossip, n.replyChans, func(number uint64) Event { return Asked{from, number, NewPush([][]byte{web}, nil, ReachOne)} })
 		w.must(cmp.Or(err, reply.Err))
 		_, here := n.Record(record.ID(web))
 		return here

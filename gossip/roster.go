@@ -17,7 +17,7 @@ type Member struct {
 	// Peer is the node's entry in the View. For a node missing from the View, it holds only the claims, the last known
 	// address and a state: dead, left, or suspect if it may still be discovered.
 	*perigee.Peer
-	Seen time.Time // when this node last saw it alive; zero if never
+	Seen time.Time // when this node last saw the member alive; zero if never
 }
 
 // memberRoster is the member list derived from token redemptions.
@@ -38,7 +38,7 @@ func newMemberRoster(a *authState) *memberRoster {
 	r := &memberRoster{auth: a, nodes: map[perigee.NodeID]rosterEntry{}}
 	for _, st := range a.tokens {
 		e := st.redemption
-		if e == nil || e.rec.Epoch != a.epoch { // membership does not carry over between epochs
+		if e == nil || e.rec.Epoch != a.epoch { // nodes that joined before a restore are no longer members
 			continue
 		}
 		if _, ok := r.nodes[e.signer.ID]; !ok && a.isActiveMember(e.signer.ID, e.signerKey) {
@@ -58,7 +58,7 @@ func (a *authState) isActiveMember(id perigee.NodeID, key ed25519.PublicKey) boo
 }
 
 func (g *Gossip) roster() map[perigee.NodeID]rosterEntry {
-	auth := g.reduced.Load().auth
+	auth := g.currentState.Load().auth
 	r := g.cachedRoster.Load()
 	if r == nil || r.auth != auth {
 		r = newMemberRoster(auth)

@@ -47,10 +47,10 @@ func (g *Gossip) Run(ctx context.Context) error {
 	} {
 		spawn(loop)
 	}
-	g.setSpawner(spawn)
+	g.setGoroutineStarter(spawn)
 	g.step(Start{})
 	<-ctx.Done()
-	g.setSpawner(nil)
+	g.setGoroutineStarter(nil)
 	g.step(Stop{})
 	g.diskWriter.shutdown()
 	g.setMemberlist(nil)
@@ -77,10 +77,10 @@ func (g *Gossip) Leave(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("leave: %w", err)
 	}
-	g.wakeObserver()
+	g.requestObservedRefresh()
 	left := make(chan error, 1)
 	go func() { left <- g.leaveMemberlist(ctx) }()
-	_, _ = stepAndWait(ctx, g, g.results, func(number uint64) Event {
+	_, _ = stepAndWait(ctx, g, g.outcomeChans, func(number uint64) Event {
 		return Own{Number: number, Row: localVerifiedStatus(raw, row, g.conf.Identity, now), Reach: reach}
 	})
 	return <-left

@@ -11,17 +11,17 @@ import (
 func (g *Gossip) Scrub() (damaged bool, err error) {
 	g.diskWriter.commitMu.Lock()
 	defer g.diskWriter.commitMu.Unlock()
-	if g.diskWriter.handedOver {
+	if g.diskWriter.stateDirHandedOver {
 		return false, nil
 	}
 	if damaged, err = g.log.isCorrupt(); err != nil {
-		return damaged, fmt.Errorf("scrub the state: %w", err)
+		return damaged, fmt.Errorf("check the cluster metadata files for corruption: %w", err)
 	}
 	if damaged {
 		g.log.needsRewrite = true
 	}
 	if err := g.log.repair(); err != nil {
-		return damaged, fmt.Errorf("scrub the state: %w", err)
+		return damaged, fmt.Errorf("check the cluster metadata files for corruption: %w", err)
 	}
 	return damaged, nil
 }

@@ -44,7 +44,7 @@ func (l *recordLog) mac(entries []byte) []byte {
 
 // readSnapshot returns the snapshot's records and any corrupt bytes.
 func (l *recordLog) readSnapshot() (f logContents, bad []byte, err error) {
-	if f.logins, f.sealed = l.readPackFile(); f.logins != nil {
+	if f.archivedLogins, f.verifiedRecords = l.readPackFile(); f.archivedLogins != nil {
 		return f, nil, nil
 	}
 	b, err := readSkippingBadBlocks(l.fs, l.snapshotPath())
@@ -52,15 +52,15 @@ func (l *recordLog) readSnapshot() (f logContents, bad []byte, err error) {
 	case vfs.NotExist(err):
 		return f, nil, nil
 	case err != nil:
-		return f, nil, fmt.Errorf("read snapshot of the state: %w", err)
+		return f, nil, fmt.Errorf("read cluster metadata snapshot: %w", err)
 	}
 	l.snapshotSize = int64(len(b))
 	if l.hasValidMAC(b) {
-		f.sealed, bad, f.corruption = scanEntries(b[snapshotHeaderSize:])
+		f.verifiedRecords, bad, f.corruption = scanEntries(b[snapshotHeaderSize:])
 		return f, bad, nil
 	}
-	f.records, bad, f.corruption = scanEntries(b[min(snapshotHeaderSize, len(b)):])
-	f.Unsealed = true
+	f.unverifiedRecords, bad, f.corruption = scanEntries(b[min(snapshotHeaderSize, len(b)):])
+	f.InvalidMAC = true
 	return f, bad, nil
 }
 
@@ -79,7 +79,7 @@ func (l *recordLog) compact(records [][]byte) error {
 	copy(b, snapshotMagic)
 	copy(b[len(snapshotMagic):], l.mac(b[snapshotHeaderSize:]))
 	if err := vfs.Replace(l.fs, l.snapshotPath(), b); err != nil {
-		return fmt.Errorf("write snapshot of the state: %w", err)
+		return fmt.Errorf("write cluster metadata snapshot: %w", err)
 	}
 	l.snapshotSize, l.garbageBytes = int64(len(b)), 0
 	l.writePackFile(b[:snapshotHeaderSize], records)
@@ -96,14 +96,14 @@ func (l *recordLog) compact(records [][]byte) error {
 // that amount has doubled.
 func (l *recordLog) compactIfNeeded() error {
 	long := l.size - l.sizeAfterCompaction + l.garbageBytes
-	if l.needsRewrite || long <= max(l.compactThreshold, l.snapshotSize/compactSnapshotDivisor, l.retryThreshold) {
+	if l.needsRewrite || long <= max(l.compactThreshold, l.snapshotSize/compactSnapshotDivisor, l.compactRetryThreshold) {
 		return nil
 	}
 	if err := l.compact(nil); err != nil {
-		l.retryThreshold = 2 * long
+		l.compactRetryThreshold = 2 * long
 		return err
 	}
-	l.retryThreshold = 0
+	l.compactRetryThreshold = 0
 	return nil
 }
 

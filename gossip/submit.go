@@ -18,7 +18,7 @@ type Ack struct {
 // seconds have passed; the Ack shows which. It is idempotent and safe for concurrent use. It works before Run, and
 // fails after Freeze or if the disk is full.
 func (g *Gossip) Submit(ctx context.Context, records ...[]byte) (Ack, error) {
-	out, err := stepAndWait(ctx, g, g.results, func(number uint64) Event { return Submit{number, records} })
+	out, err := stepAndWait(ctx, g, g.outcomeChans, func(number uint64) Event { return Submit{number, records} })
 	if err != nil {
 		return Ack{}, fmt.Errorf("submit %d records: %w: they may have been stored", len(records), err)
 	}

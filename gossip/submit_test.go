@@ -141,7 +141,7 @@ func TestSubmitRefuses(t *testing.T) {
 		{"another cluster", other.sign("operator", nil, &record.Revoke{Node: "a-1"}), RuleShape, "belongs to cluster"},
 		{"another epoch", otherEpoch, RuleShape, "belongs to epoch 2"},
 		{"another genesis", w.sign("operator", nil, &record.Genesis{Cluster: w.cluster}), RuleRight, "different genesis"},
-		{"parents of a revision", w.sign("dep", []perigee.Digest{{1}}, &record.Revision{Manifest: manifest("hello"), Bundle: perigee.Digest{1}}), RuleShape, "only pointers have parents"},
+		{"parents of a revision", w.sign("dep", []perigee.Digest{{1}}, &record.Revision{Manifest: manifest("hello"), Bundle: perigee.Digest{1}}), RuleShape, "may have parents"},
 		{"bad name", w.sign("dep", nil, &record.Pointer{Function: "Hello!"}), RuleShape, "use only a-z"},
 		{"region nowhere", w.sign("operator", nil, &record.Region{Info: perigee.RegionInfo{Code: "zrh", Point: perigee.Point{Lat: 91}}}), RuleShape, "latitude must be within"},
 		{"revoke nothing", w.sign("operator", nil, &record.Revoke{}), RuleShape, "either a node or a key"},
@@ -268,13 +268,13 @@ func TestPendingBounds(t *testing.T) {
 			t.Fatalf("held %d, %v", len(held), err)
 		}
 	}
-	if got := n.core.pending.len(); got != maxPendingRecords {
+	if got := n.core.deferredRecords.len(); got != maxPendingRecords {
 		t.Errorf("%d records wait, want %d", got, maxPendingRecords)
 	}
 	_, fresh, err := n.take(people)
 	// The redemption waits for the token for a moment, in the place of one of the others.
-	if err != nil || fresh != 2+maxPendingRecords-1 || n.core.pending.len() != 0 {
-		t.Errorf("with their author %d records are stored, %d wait, %v", fresh, n.core.pending.len(), err)
+	if err != nil || fresh != 2+maxPendingRecords-1 || n.core.deferredRecords.len() != 0 {
+		t.Errorf("with their author %d records are stored, %d wait, %v", fresh, n.core.deferredRecords.len(), err)
 	}
 
 	big := newPendingRecords()
@@ -287,8 +287,8 @@ func TestPendingBounds(t *testing.T) {
 	if big.len() != 2 || big.bytes > maxPendingBytes {
 		t.Errorf("%d records of %d bytes wait", big.len(), big.bytes)
 	}
-	big.add(&pendingRecord{entry: &recordEntry{id: perigee.Digest{99}, raw: huge.raw}, inLog: true, unknownAuthor: true})
-	if big.len() != 3 || len(big.loggedRecords()) != 1 {
+	big.add(&pendingRecord{entry: &recordEntry{id: perigee.Digest{99}, raw: huge.raw}, alreadyOnDisk: true, unknownAuthor: true})
+	if big.len() != 3 || len(big.recordsOnDisk()) != 1 {
 		t.Error("a record of the log was not kept")
 	}
 	if due := big.takeDue(time.Now().Add(pendingRecordTTL+time.Minute), time.Now()); len(due) != 0 || big.len() != 1 {
@@ -409,8 +409,8 @@ func TestClockCompare(t *testing.T) {
 	for i := range 2 * maxClockSamples {
 		c.sampleOffset(perigee.NodeID(fmt.Sprint(i)), now, now, now)
 	}
-	if len(c.offsets) > maxClockSamples {
-		t.Errorf("%d clocks remembered", len(c.offsets))
+	if len(c.peerOffsets) > maxClockSamples {
+		t.Errorf("%d clocks remembered", len(c.peerOffsets))
 	}
 }
 

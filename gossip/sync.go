@@ -22,12 +22,12 @@ const (
 	obsoleteCacheTTL        = 10 * time.Second       // lifetime of the obsolete ID cache; nodes with partial histories can disagree
 	pendingCheckInterval    = 200 * time.Millisecond // interval between checks of pending records
 
-	sameRegionSyncProbability = 0.8  // probability of syncing with a peer in the same region
-	suspectSyncProbability    = 0.25 // probability of also syncing with a suspect
+	sameRegionSyncProbability  = 0.8  // probability of syncing with a peer in the same region
+	suspectPeerSyncProbability = 0.25 // probability of also syncing with a suspect
 	// A node syncs with only a few peers so that it can reuse connections; a new connection costs more than a minute of
 	// messages. The peers rotate hourly.
-	sameRegionSyncPeers      = 4
-	crossRegionSyncPeers     = 2
+	sameRegionSyncPeerCount  = 4
+	crossRegionSyncPeerCount = 2
 	syncPeerRotationInterval = time.Hour
 )
 
@@ -39,14 +39,14 @@ func (c *Core) scheduleSync(now time.Time) {
 // startAntiEntropyRound starts a round of anti-entropy.
 func (c *Core) startAntiEntropyRound(now time.Time) {
 	c.clock.expireOffsets(now)
-	c.negotiateGCRules(now)
+	c.checkOrphanGCSupport(now)
 	if !now.Before(c.obsoleteCacheExpiry) {
 		clear(c.obsoleteIDs)
 		c.obsoleteCacheExpiry = now.Add(obsoleteCacheTTL)
 	}
 	// Occasionally probe a suspect, which may be healthy. The round does not wait for the result.
 	suspects := slices.DeleteFunc(slices.Clone(c.peers), func(p Peer) bool { return !p.Suspect })
-	if len(suspects) > 0 && c.rng.Float64() < suspectSyncProbability {
+	if len(suspects) > 0 && c.rng.Float64() < suspectPeerSyncProbability {
 		c.startSync(now, suspects[c.rng.IntN(len(suspects))], c.recordSyncResult)
 	}
 	to, ok := c.pickSyncPeer(now)
@@ -54,9 +54,9 @@ func (c *Core) startAntiEntropyRound(now time.Time) {
 		c.scheduleSync(now)
 		return
 	}
-	c.syncing = true
+	c.syncInProgress = true
 	c.startSync(now, to, func(now time.Time, peer perigee.NodeID, differed bool, err error) {
-		c.syncing = false
+		c.syncInProgress = false
 		c.scheduleSync(now)
 		if RuleOf(err) == RuleStorage { // back off, since fetched records cannot be stored
 			c.nextSync = now.Add(storageRetryDelay)
@@ -90,9 +90,9 @@ func (c *Core) pickSyncPeer(now time.Time) (Peer, bool) {
 	}
 	list := far
 	if len(far) == 0 || len(near) > 0 && c.rng.Float64() < sameRegionSyncProbability {
-		list = c.rotatingSyncPeers(near, sameRegionSyncPeers, now)
+		list = c.rotatingSyncPeers(near, sameRegionSyncPeerCount, now)
 	} else {
-		list = c.rotatingSyncPeers(far, crossRegionSyncPeers, now)
+		list = c.rotatingSyncPeers(far, crossRegionSyncPeerCount, now)
 	}
 	if len(list) == 0 {
 		return Peer{}, false
@@ -124,47 +124,47 @@ func (c *Core) rotatingSyncPeers(list []Peer, n int, now time.Time) []Peer {
 // and sends those that the peer is missing.
 type syncSession struct {
 	*Core
-	to                            Peer
+	peer                          Peer
 	syncStartedAt                 time.Time
-	node                          perigee.NodeID // the responding node
-	pendingBuckets                []byte         // buckets that differ
-	pageCursor                    []byte         // last record ID compared in the first bucket of todo
+	respondingNode                perigee.NodeID // the responding node
+	pendingBuckets                []byte         // numbers of the Merkle buckets that differ and are still to be compared
+	pageCursor                    []byte         // last record ID compared in the first of pendingBuckets
 	missingLocally, missingOnPeer []perigee.Digest
 	onDone                        func(now time.Time, peer perigee.NodeID, differed bool, err error)
 }
 
 func (c *Core) startSync(now time.Time, to Peer, then func(time.Time, perigee.NodeID, bool, error)) {
-	s := &syncSession{Core: c, to: to, syncStartedAt: now, onDone: then}
-	c.callPeer(to, &syncRequest{Version: wireVersion, MerkleRoot: c.Root(), StatusDigest: c.statuses.versionDigest()}, syncFirstRequestTimeout, s.handleSummary)
+	s := &syncSession{Core: c, peer: to, syncStartedAt: now, onDone: then}
+	c.callPeer(to, &syncRequest{Version: wireVersion, MerkleRoot: c.Root(), StatusDigest: c.statuses.versionDigest()}, syncFirstRequestTimeout, s.handleSyncResponse)
 }
 
 func (s *syncSession) finish(now time.Time, differed bool, err error) {
-	s.onDone(now, s.node, differed, err)
+	s.onDone(now, s.respondingNode, differed, err)
 }
 
-// handleSummary processes the peer's first response. Node statuses are exchanged before records, because they establish
-// the peers' identities.
-func (s *syncSession) handleSummary(now time.Time, m Message, err error) {
+// handleSyncResponse processes the peer's first response. Node statuses are exchanged before records, because they
+// establish the peers' identities.
+func (s *syncSession) handleSyncResponse(now time.Time, m Message, err error) {
 	if err != nil {
 		s.finish(now, false, err)
 		return
 	}
 	tell := m.(*syncResponse)
-	s.node = tell.Node
+	s.respondingNode = tell.Node
 	s.clock.sampleOffset(tell.Node, time.UnixMilli(tell.Now), s.syncStartedAt, now)
 	if len(tell.BucketDigests) > 0 && tell.MerkleRoot != s.Root() {
 		theirs, _ := splitDigests(tell.BucketDigests)
-		s.pendingBuckets = s.differingBuckets(theirs)
+		s.pendingBuckets = s.differingMerkleBuckets(theirs)
 	}
 	rows := &statusRequest{Version: wireVersion}
 	if tell.StatusVersions != nil {
-		rows.Nodes, rows.Statuses = s.statuses.nodesToRequest(tell.StatusVersions, now), s.statuses.statusesToSend(tell.StatusVersions, s.to.Region, now)
+		rows.Nodes, rows.Statuses = s.statuses.nodesToRequest(tell.StatusVersions, now), s.statuses.statusesToSend(tell.StatusVersions, s.peer.Region, now)
 	}
 	if len(rows.Nodes)+len(rows.Statuses) == 0 {
 		s.compareBuckets(now)
 		return
 	}
-	s.callPeer(s.to, rows, syncRequestTimeout, func(now time.Time, m Message, err error) {
+	s.callPeer(s.peer, rows, syncRequestTimeout, func(now time.Time, m Message, err error) {
 		if err != nil {
 			s.finish(now, true, err)
 			return
@@ -180,14 +180,14 @@ func (s *syncSession) compareBuckets(now time.Time) {
 		s.finish(now, s.pendingBuckets != nil, nil)
 		return
 	}
-	s.callPeer(s.to, &idsRequest{Version: wireVersion, Buckets: s.pendingBuckets, After: s.pageCursor}, syncRequestTimeout, func(now time.Time, m Message, err error) {
+	s.callPeer(s.peer, &listIDsRequest{Version: wireVersion, Buckets: s.pendingBuckets, After: s.pageCursor}, syncRequestTimeout, func(now time.Time, m Message, err error) {
 		if err != nil {
 			s.finish(now, true, err)
 			return
 		}
-		lists := m.(*idsResponse).IDs
+		lists := m.(*listIDsResponse).IDs
 		if len(lists) == 0 || len(lists) > len(s.pendingBuckets) {
-			s.finish(now, true, fmt.Errorf("sync with %s: requested %d Merkle tree buckets, got %d", s.node, len(s.pendingBuckets), len(lists)))
+			s.finish(now, true, fmt.Errorf("sync with %s: requested %d Merkle tree buckets, got %d", s.respondingNode, len(s.pendingBuckets), len(lists)))
 			return
 		}
 		s.missingLocally, s.missingOnPeer = nil, nil // accumulated across buckets to fill each message
@@ -213,7 +213,7 @@ func (s *syncSession) fetchMissing(now time.Time) {
 		return
 	}
 	chunk := s.missingLocally[:min(len(s.missingLocally), maxItemsPerMessage)]
-	s.callPeer(s.to, &getRequest{Version: wireVersion, IDs: concatDigests(chunk)}, syncRequestTimeout, func(now time.Time, m Message, err error) {
+	s.callPeer(s.peer, &getRecordsRequest{Version: wireVersion, IDs: concatDigests(chunk)}, syncRequestTimeout, func(now time.Time, m Message, err error) {
 		if err != nil {
 			s.finish(now, true, err)
 			return
@@ -223,18 +223,18 @@ func (s *syncSession) fetchMissing(now time.Time) {
 			asked[id] = true
 		}
 		var raws [][]byte
-		for _, raw := range m.(*getResponse).Records {
+		for _, raw := range m.(*getRecordsResponse).Records {
 			if id := record.ID(raw); asked[id] {
 				delete(asked, id)
 				raws = append(raws, raw)
 			}
 		}
 		if len(raws) == 0 {
-			s.finish(now, true, fmt.Errorf("sync with %s: peer returned none of the %d records that it listed", s.node, len(chunk)))
+			s.finish(now, true, fmt.Errorf("sync with %s: peer returned none of the %d records that it listed", s.respondingNode, len(chunk)))
 			return
 		}
 		s.missingLocally = append(filterIDs(chunk, asked), s.missingLocally[len(chunk):]...)
-		s.receiveRecords(now, raws, recordSource{from: s.node, untrusted: s.to.Addr.IsValid() || s.state.auth.nodeKeys[s.to.ID] == nil, reach: batchForwardingScope(len(raws))}, func(now time.Time, err error) {
+		s.receiveRecords(now, raws, recordSource{fromNode: s.respondingNode, fromUntrustedPeer: s.peer.Addr.IsValid() || s.state.auth.nodeKeys[s.peer.ID] == nil, forwardScope: batchForwardingScope(len(raws))}, func(now time.Time, err error) {
 			if err != nil {
 				s.finish(now, true, err)
 				return
@@ -256,7 +256,7 @@ func (s *syncSession) sendMissingToPeer(now time.Time) {
 		return
 	}
 	s.missingOnPeer = s.missingOnPeer[len(raws):]
-	s.callPeer(s.to, &pushRequest{Version: wireVersion, Records: raws}, syncRequestTimeout, func(now time.Time, _ Message, err error) {
+	s.callPeer(s.peer, &pushRequest{Version: wireVersion, Records: raws}, syncRequestTimeout, func(now time.Time, _ Message, err error) {
 		if err != nil {
 			s.finish(now, true, err)
 			return
@@ -271,7 +271,7 @@ func (e Asked) apply(c *Core, now time.Time) {
 	case *syncRequest:
 		tell := &syncResponse{Version: wireVersion, Node: c.self, Now: now.UnixMilli(), MerkleRoot: c.Root()}
 		if tell.MerkleRoot != ask.MerkleRoot {
-			tell.BucketDigests = c.records.tree.concatBucketDigests()
+			tell.BucketDigests = c.records.merkle.concatBucketDigests()
 		}
 		if c.statuses.versionDigest() != ask.StatusDigest {
 			tell.StatusVersions = c.statuses.versions()
@@ -282,11 +282,11 @@ func (e Asked) apply(c *Core, now time.Time) {
 			c.receiveStatuses(now, ask.Statuses)
 		}
 		c.reply(e.Number, &statusResponse{Statuses: c.statuses.encodedStatuses(ask.Nodes)}, nil)
-	case *idsRequest:
-		c.reply(e.Number, &idsResponse{IDs: c.bucketIDs(ask.Buckets, ask.After)}, nil)
-	case *getRequest:
+	case *listIDsRequest:
+		c.reply(e.Number, &listIDsResponse{IDs: c.recordIDsInBuckets(ask.Buckets, ask.After)}, nil)
+	case *getRecordsRequest:
 		ids, _ := splitDigests(ask.IDs)
-		c.reply(e.Number, &getResponse{Records: c.encodedRecords(ids)}, nil)
+		c.reply(e.Number, &getRecordsResponse{Records: c.encodedRecords(ids)}, nil)
 	case *pushRequest:
 		c.handlePush(now, e, ask)
 	}
@@ -299,9 +299,9 @@ func (c *Core) reply(number uint64, m Message, err error) {
 	c.effects.Replies = append(c.effects.Replies, Reply{number, m, err})
 }
 
-// differingBuckets returns the numbers of the buckets whose digests differ from the peer's.
-func (c *Core) differingBuckets(theirs []perigee.Digest) (list []byte) {
-	for b, sum := range c.records.tree.bucketDigests {
+// differingMerkleBuckets returns the numbers of the buckets whose digests differ from the peer's.
+func (c *Core) differingMerkleBuckets(theirs []perigee.Digest) (list []byte) {
+	for b, sum := range c.records.merkle.bucketDigests {
 		if b < len(theirs) && sum != theirs[b] {
 			list = append(list, byte(b))
 		}
@@ -312,9 +312,9 @@ func (c *Core) differingBuckets(theirs []perigee.Digest) (list []byte) {
 // diffBucket compares one page of a peer's bucket with the local IDs greater than after. It returns the IDs missing
 // locally and those that the peer lacks. If more pages may follow, last is the cursor for the next one.
 func (c *Core) diffBucket(bucket int, after []byte, theirs []perigee.Digest) (missing, extra []perigee.Digest, last []byte) {
-	mine := idsAfter(c.records.tree.ids[bucket], after)
+	mine := idsAfter(c.records.merkle.ids[bucket], after)
 	if after != nil && len(theirs) > 0 && bytes.Compare(theirs[0][:], after) <= 0 {
-		return nil, nil, nil // an older release, which always returns the first page
+		return nil, nil, nil // the peer runs an older release, which always returns the first page
 	}
 	if end := len(theirs) - 1; len(theirs) >= maxIDsPerResponse && bytes.Compare(theirs[end][:], after) > 0 {
 		last = theirs[end][:]
@@ -323,7 +323,7 @@ func (c *Core) diffBucket(bucket int, after []byte, theirs []perigee.Digest) (mi
 	their := make(map[perigee.Digest]bool, len(theirs))
 	for _, id := range theirs {
 		their[id] = true
-		if !c.Holds(id) && !c.shouldSkipFetch(id) {
+		if !c.Holds(id) && !c.shouldSkipFetchingRecord(id) {
 			missing = append(missing, id)
 		}
 	}
@@ -344,12 +344,12 @@ func idsAfter(ids []perigee.Digest, after []byte) []perigee.Digest {
 	return ids[at:]
 }
 
-// bucketIDs returns the concatenated record IDs of as many buckets as fit in a message. The cursor after applies to the
-// first bucket only.
-func (c *Core) bucketIDs(numbers []byte, after []byte) (lists [][]byte) {
+// recordIDsInBuckets returns the concatenated record IDs of as many buckets as fit in a message. The cursor after
+// applies to the first bucket only.
+func (c *Core) recordIDsInBuckets(numbers []byte, after []byte) (lists [][]byte) {
 	total := 0
 	for i, b := range numbers {
-		ids := c.records.tree.ids[b]
+		ids := c.records.merkle.ids[b]
 		if i == 0 {
 			ids = idsAfter(ids, after)
 		}

@@ -68,13 +68,13 @@ func (g *Gossip) take(raws [][]byte) (held []perigee.Digest, fresh int, err erro
 	before := len(g.core.records.byID)
 	for chunk := range slices.Chunk(raws, maxItemsPerMessage) {
 		clear(g.core.rateLimiters)
-		reply, err := stepAndWait(context.Background(), g, g.replies, func(number uint64) Event {
+		reply, err := stepAndWait(context.Background(), g, g.replyChans, func(number uint64) Event {
 			return Asked{"syd-1", number, &pushRequest{Version: wireVersion, Records: chunk}}
 		})
 		if err := errors.Join(err, reply.Err); err != nil {
 			return held, 0, err
 		}
-		ids, _ := splitDigests(reply.Message.(*pushResponse).Held)
+		ids, _ := splitDigests(reply.Message.(*pushResponse).StoredIDs)
 		held = append(held, ids...)
 	}
 	return held, len(g.core.records.byID) - before, nil
@@ -160,13 +160,13 @@ func TestLargeBucket(t *testing.T) {
 	is := func(not perigee.Digest) []perigee.Digest {
 		return slices.DeleteFunc(slices.Clone(ids), func(id perigee.Digest) bool { return id == not })
 	}
-	a.records.tree.ids[0], b.records.tree.ids[0] = is(extra), is(missing)
+	a.records.merkle.ids[0], b.records.merkle.ids[0] = is(extra), is(missing)
 	old := func(after []byte) []byte { return nil } // an earlier release does not know where to go on
 	for name, from := range map[string]func([]byte) []byte{"this release": func(after []byte) []byte { return after }, "an earlier one": old} {
 		var lack, more []perigee.Digest
 		rounds := 0
 		for after := []byte(nil); rounds == 0 || after != nil; rounds++ {
-			theirs, _ := splitDigests(a.bucketIDs([]byte{0}, from(after))[0])
+			theirs, _ := splitDigests(a.recordIDsInBuckets([]byte{0}, from(after))[0])
 			l, m, last := b.diffBucket(0, after, theirs)
 			lack, more, after = append(lack, l...), append(more, m...), last
 		}
@@ -190,8 +190,8 @@ func TestHostilePeer(t *testing.T) {
 	for i := range 3000 {
 		many = append(many, perigee.Digest{byte(i), byte(i >> 8), 7})
 	}
-	full := func(ask *idsRequest, list []byte) *idsResponse {
-		tell := &idsResponse{}
+	full := func(ask *listIDsRequest, list []byte) *listIDsResponse {
+		tell := &listIDsResponse{}
 		for range ask.Buckets {
 			tell.IDs = append(tell.IDs, nil)
 		}
@@ -208,58 +208,58 @@ func TestHostilePeer(t *testing.T) {
 			switch path {
 			case pathSync:
 				return &lie, nil
-			case pathIDs:
-				return full(ask.(*idsRequest), concatDigests(many)), nil
+			case pathListRecordIDs:
+				return full(ask.(*listIDsRequest), concatDigests(many)), nil
 			}
-			return &getResponse{}, nil
+			return &getRecordsResponse{}, nil
 		}, 3, true},
 		{"gives other records than asked for", func(path string, ask Message) (any, error) {
 			switch path {
 			case pathSync:
 				return &lie, nil
-			case pathIDs:
-				return full(ask.(*idsRequest), concatDigests(many)), nil
+			case pathListRecordIDs:
+				return full(ask.(*listIDsRequest), concatDigests(many)), nil
 			}
-			return &getResponse{Records: [][]byte{stranger, []byte("x"), w.genesis}}, nil
+			return &getRecordsResponse{Records: [][]byte{stranger, []byte("x"), w.genesis}}, nil
 		}, 3, true},
 		{"gives what nobody may write", func(path string, ask Message) (any, error) {
 			switch path {
 			case pathSync:
 				return &lie, nil
-			case pathIDs:
-				return full(ask.(*idsRequest), concatDigests([]perigee.Digest{record.ID(stranger), record.ID([]byte("junk"))})), nil
+			case pathListRecordIDs:
+				return full(ask.(*listIDsRequest), concatDigests([]perigee.Digest{record.ID(stranger), record.ID([]byte("junk"))})), nil
 			}
-			return &getResponse{Records: [][]byte{stranger, []byte("junk")}}, nil
+			return &getRecordsResponse{Records: [][]byte{stranger, []byte("junk")}}, nil
 		}, 4, false},
 		{"no buckets", func(path string, ask Message) (any, error) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return &idsResponse{}, nil
+			return &listIDsResponse{}, nil
 		}, 2, true},
 		{"too many buckets", func(path string, ask Message) (any, error) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return &idsResponse{IDs: make([][]byte, merkleBucketCount+1)}, nil
+			return &listIDsResponse{IDs: make([][]byte, merkleBucketCount+1)}, nil
 		}, 2, true},
 		{"more buckets than asked for", func(path string, ask Message) (any, error) {
 			if path == pathSync {
-				return &syncResponse{Version: wireVersion, BucketDigests: append(bytes.Repeat([]byte{5}, 32), n.core.records.tree.concatBucketDigests()[32:]...)}, nil
+				return &syncResponse{Version: wireVersion, BucketDigests: append(bytes.Repeat([]byte{5}, 32), n.core.records.merkle.concatBucketDigests()[32:]...)}, nil
 			}
-			return &idsResponse{IDs: make([][]byte, 2)}, nil
+			return &listIDsResponse{IDs: make([][]byte, 2)}, nil
 		}, 2, true},
 		{"odd identities", func(path string, ask Message) (any, error) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return full(ask.(*idsRequest), make([]byte, 33)), nil
+			return full(ask.(*listIDsRequest), make([]byte, 33)), nil
 		}, 2, true},
 		{"too many identities", func(path string, ask Message) (any, error) {
 			if path == pathSync {
 				return &lie, nil
 			}
-			return full(ask.(*idsRequest), make([]byte, 32*(maxIDsPerResponse+1))), nil
+			return full(ask.(*listIDsRequest), make([]byte, 32*(maxIDsPerResponse+1))), nil
 		}, 2, true},
 		{"short digests", func(path string, ask Message) (any, error) {
 			return &syncResponse{Version: wireVersion, BucketDigests: otherRoot[1:]}, nil
@@ -353,7 +353,7 @@ func TestHandler(t *testing.T) {
 		{"GET", "GET", "syd-1", pathSync, nil, 405},
 		{"unknown path", "POST", "syd-1", "/gossip/secret", nil, 404},
 		{"garbage", "POST", "syd-1", pathSync, []byte("garbage"), 400},
-		{"empty", "POST", "syd-1", pathGet, nil, 400},
+		{"empty", "POST", "syd-1", pathGetRecords, nil, 400},
 		{"too large", "POST", "syd-1", pathPush, make([]byte, maxMessageBytes+1), 400},
 		{"state full", "POST", "syd-1", pathPush, full, 507},
 	}
@@ -373,7 +373,7 @@ func TestHandler(t *testing.T) {
 				return
 			}
 			var tell pushResponse
-			if err := decodeMessage(rec.Body.Bytes(), &tell); err != nil || len(tell.Held) != 64 {
+			if err := decodeMessage(rec.Body.Bytes(), &tell); err != nil || len(tell.StoredIDs) != 64 {
 				t.Errorf("answer %+v, %v, want two records held", tell, err)
 			}
 		})
@@ -396,7 +396,7 @@ func TestHandler(t *testing.T) {
 			t.Helper()
 			reply, err := askCore(n.Gossip, peer, ask)
 			w.must(err)
-			return len(reply.(*pushResponse).Held) > 0
+			return len(reply.(*pushResponse).StoredIDs) > 0
 		}
 		most := &pushRequest{Version: wireVersion, Records: slices.Repeat([][]byte{rev}, maxItemsPerMessage)}
 		answered := 0
@@ -415,7 +415,7 @@ func TestHandler(t *testing.T) {
 }
 
 func askCore(g *Gossip, peer perigee.NodeID, m Message) (Message, error) {
-	reply, err := stepAndWait(context.Background(), g, g.replies, func(number uint64) Event { return Asked{peer, number, m} })
+	reply, err := stepAndWait(context.Background(), g, g.replyChans, func(number uint64) Event { return Asked{peer, number, m} })
 	return reply.Message, errors.Join(err, reply.Err)
 }
 
@@ -457,16 +457,16 @@ func TestMessageSizes(t *testing.T) {
 	for b := range merkleBucketCount {
 		all = append(all, byte(b))
 	}
-	ids := &idsResponse{IDs: h.core.bucketIDs(all, nil)}
-	if b, err := encodeMessage(ids); err != nil || decodeMessage(b, &idsResponse{}) != nil || len(ids.IDs) != merkleBucketCount {
+	ids := &listIDsResponse{IDs: h.core.recordIDsInBuckets(all, nil)}
+	if b, err := encodeMessage(ids); err != nil || decodeMessage(b, &listIDsResponse{}) != nil || len(ids.IDs) != merkleBucketCount {
 		t.Errorf("an ids answer of %d bytes for %d buckets: %v", len(b), len(ids.IDs), err)
 	}
 	var want []perigee.Digest
 	for _, e := range entries {
 		want = append(want, e.id)
 	}
-	got := &getResponse{Records: h.core.encodedRecords(want)}
-	if b, err := encodeMessage(got); err != nil || decodeMessage(b, &getResponse{}) != nil || len(got.Records) < 800 {
+	got := &getRecordsResponse{Records: h.core.encodedRecords(want)}
+	if b, err := encodeMessage(got); err != nil || decodeMessage(b, &getRecordsResponse{}) != nil || len(got.Records) < 800 {
 		t.Errorf("a get answer of %d bytes with %d records: %v", len(b), len(got.Records), err)
 	}
 	if got := h.core.encodedRecords([]perigee.Digest{{9, 9, 9}}); len(got) != 0 {
@@ -479,11 +479,11 @@ func FuzzAnswer(f *testing.F) {
 	w := newWorld(&testing.T{})
 	rev, ptr := w.deploy("operator", manifest("hello"))
 	for path, m := range map[string]Message{
-		pathSync:     &syncRequest{Version: wireVersion},
-		pathStatuses: &statusRequest{Version: wireVersion, Nodes: []perigee.NodeID{"a"}},
-		pathIDs:      &idsRequest{Version: wireVersion, Buckets: []byte{0, 1, 255}},
-		pathGet:      &getRequest{Version: wireVersion, IDs: make([]byte, 64)},
-		pathPush:     &pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}, Statuses: [][]byte{{1}}, Reach: ReachAll},
+		pathSync:          &syncRequest{Version: wireVersion},
+		pathStatuses:      &statusRequest{Version: wireVersion, Nodes: []perigee.NodeID{"a"}},
+		pathListRecordIDs: &listIDsRequest{Version: wireVersion, Buckets: []byte{0, 1, 255}},
+		pathGetRecords:    &getRecordsRequest{Version: wireVersion, IDs: make([]byte, 64)},
+		pathPush:          &pushRequest{Version: wireVersion, Records: [][]byte{rev, ptr}, Statuses: [][]byte{{1}}, Reach: ReachAll},
 	} {
 		b, err := encodeMessage(m)
 		if err != nil {
@@ -512,7 +512,7 @@ func FuzzAnswer(f *testing.F) {
 func FuzzReply(f *testing.F) {
 	w := newWorld(&testing.T{})
 	rev, ptr := w.deploy("operator", manifest("hello"))
-	add := func(tell syncResponse, ids idsResponse, get getResponse) {
+	add := func(tell syncResponse, ids listIDsResponse, get getRecordsResponse) {
 		a, errA := encodeMessage(&tell)
 		b, errB := encodeMessage(&ids)
 		c, errC := encodeMessage(&get)
@@ -521,9 +521,9 @@ func FuzzReply(f *testing.F) {
 		}
 		f.Add(a, b, c)
 	}
-	ids := idsResponse{IDs: make([][]byte, merkleBucketCount)}
+	ids := listIDsResponse{IDs: make([][]byte, merkleBucketCount)}
 	ids.IDs[7] = concatDigests([]perigee.Digest{record.ID(rev), record.ID(ptr)})
-	add(syncResponse{Version: wireVersion, Node: "syd-1", Now: 1, StatusVersions: []statusVersion{{Node: "a", Incarnation: 1, Seq: 2}}}, ids, getResponse{Records: [][]byte{rev, ptr}})
+	add(syncResponse{Version: wireVersion, Node: "syd-1", Now: 1, StatusVersions: []statusVersion{{Node: "a", Incarnation: 1, Seq: 2}}}, ids, getRecordsResponse{Records: [][]byte{rev, ptr}})
 	f.Fuzz(func(t *testing.T, sync, ids, get []byte) {
 		w := *w
 		w.t = t
@@ -539,7 +539,7 @@ func FuzzReply(f *testing.F) {
 			}
 			path := requestPath(ask)
 			tell := newResponse(path)
-			err := decodeMessage(map[string][]byte{pathSync: sync, pathStatuses: get, pathIDs: ids, pathGet: get, pathPush: {0xa0}}[path], tell)
+			err := decodeMessage(map[string][]byte{pathSync: sync, pathStatuses: get, pathListRecordIDs: ids, pathGetRecords: get, pathPush: {0xa0}}[path], tell)
 			if s, ok := tell.(*syncResponse); ok && len(s.BucketDigests) == 0 {
 				s.BucketDigests = make([]byte, merkleBucketCount*32) // all buckets differ; as input it would only slow the fuzzer down
 			}
@@ -578,7 +578,7 @@ func FuzzParse(f *testing.F) {
 			}
 			return
 		}
-		e.author = pub("operator")
+		e.authorKey = pub("operator")
 		s, folded := w.fold(busy(&w)...)
 		s.add(e)
 		auth := newAuthState(folded.auth.genesis, s.authRecords, nil)

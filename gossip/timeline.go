@@ -10,10 +10,10 @@ import (
 // maxTimelineEntries limits the length of perigee.Function.Timeline.
 const maxTimelineEntries = 32
 
-// timeline returns the function's recent deployments, newest first. It follows the latest parent of each
-// pointer and stops at a garbage-collected record, so that the result has no holes.
-func (l *functionState) timeline() (out []perigee.Deployment) {
-	for e := l.history.winningHead(); len(out) < maxTimelineEntries; {
+// recentDeployments returns the function's recent deployments, newest first. It follows each deployment to the latest
+// one that it replaced, and stops at a garbage-collected record, so that the result has no holes.
+func (l *functionState) recentDeployments() (out []perigee.Deployment) {
+	for e := l.history.winningDeploy(); len(out) < maxTimelineEntries; {
 		d := perigee.Deployment{At: e.rec.HLC.Time().UTC()}
 		id := e.body.(*record.Pointer).Revision
 		if id.IsZero() { // the function was removed
@@ -26,7 +26,7 @@ func (l *functionState) timeline() (out []perigee.Deployment) {
 		out = append(out, d)
 		var parents []*recordEntry
 		for _, id := range e.rec.Parents {
-			if l.history.effectivePointers[id] {
+			if l.history.validDeployIDs[id] {
 				parents = append(parents, l.history.byID[id])
 			}
 		}

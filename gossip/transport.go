@@ -14,8 +14,8 @@ import (
 
 const (
 	packetQueueLength = 1024                  // packets buffered for memberlist; overflow is dropped
-	maxPacketBytes    = 64 << 10              // the largest datagram
-	maxStreams        = 64                    // maximum number of concurrent inbound streams
+	maxPacketBytes    = 64 << 10              // size of the largest datagram
+	maxInboundStreams = 64                    // maximum number of concurrent inbound streams
 	maxDialTimeout    = 3 * time.Second       // allows an intercontinental handshake with one lost packet
 	readRetryDelay    = 50 * time.Millisecond // avoids busy-looping on a failing socket
 )
@@ -38,7 +38,7 @@ var _ memberlist.NodeAwareTransport = (*memberlistTransport)(nil)
 func newMemberlistTransport(ctx context.Context, mesh Mesh, advertise netip.AddrPort, logger *slog.Logger) *memberlistTransport {
 	t := &memberlistTransport{
 		mesh: mesh, advertise: advertise, packets: make(chan *memberlist.Packet, packetQueueLength),
-		streams: make(chan net.Conn), streamSlots: make(chan struct{}, maxStreams),
+		streams: make(chan net.Conn), streamSlots: make(chan struct{}, maxInboundStreams),
 	}
 	t.ctx, t.cancel = context.WithCancel(ctx)
 	t.wg.Go(func() { t.readPackets(logger) })
@@ -155,7 +155,7 @@ func (t *memberlistTransport) backOffAfterError(logger *slog.Logger, err error) 
 	if t.ctx.Err() != nil {
 		return
 	}
-	logger.Debug("failed to read from the mesh", "err", err)
+	logger.Debug("failed to read membership traffic from the mesh port", "err", err)
 	timer := time.NewTimer(readRetryDelay)
 	defer timer.Stop()
 	select {

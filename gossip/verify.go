@@ -17,7 +17,7 @@ func (g *Gossip) Verify(records ...[]byte) error {
 // Learn imports records as if a peer had pushed them. Unlike Submit, it accepts any record whose key was authorized at
 // the record's timestamp. It is safe for concurrent use.
 func (g *Gossip) Learn(ctx context.Context, records ...[]byte) error {
-	reply, err := stepAndWait(ctx, g, g.replies, func(number uint64) Event {
+	reply, err := stepAndWait(ctx, g, g.replyChans, func(number uint64) Event {
 		return Asked{Number: number, Message: NewPush(records, nil, ReachOne)}
 	})
 	return cmp.Or(err, reply.Err)

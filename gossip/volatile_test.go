@@ -71,7 +71,7 @@ func TestRowChecks(t *testing.T) {
 		{"an older incarnation", w.row(syd, "syd-1", seq(4, 9)), false, ""},
 		{"newer", w.row(syd, "syd-1", seq(5, 3)), true, ""},
 		{"another incarnation", w.row(syd, "syd-1", seq(6, 0)), true, ""},
-		{"another key", w.row(syd, "thief", seq(7, 0)), false, "second node uses the name"},
+		{"another key", w.row(syd, "thief", seq(7, 0)), false, "two nodes with different keys"},
 		{"another node's certificate", func() []byte {
 			b, err := record.SignRow(key("ams-1"), w.chain(perigee.NodeClaims{ID: "ams-1", Region: "ams"}), perigee.Row{Node: "new-1", Addr: addrOf("new-1")})
 			w.must(err)
@@ -86,7 +86,7 @@ func TestRowChecks(t *testing.T) {
 		{"a long text", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) { r.Version = strings.Repeat("x", 300) }), false, "longer than 256 bytes"},
 		{"warmer than warm", w.row(perigee.NodeClaims{ID: "x-1", Region: "ams"}, "x-1", func(r *perigee.Row) {
 			r.Revisions = map[perigee.RevisionID]perigee.Warmth{"a": 9}
-		}), false, "load state 9"},
+		}), false, "load state (9)"},
 		{"this node's name, another key", w.row(perigee.NodeClaims{ID: "fra-1", Region: "fra"}, "thief", seq(1<<60, 0)), false, "a different key"},
 	}
 	for _, tt := range tests {
@@ -166,11 +166,11 @@ func TestGoneRow(t *testing.T) {
 		t.Fatal("the row was not kept")
 	}
 	start := time.Now()
-	n.core.statuses.pruneAndClassify(start, dead)
-	if states, _, dropped := n.core.statuses.pruneAndClassify(start.Add(deadNodeRetention), dead); len(dropped) > 0 || states["syd-1"] != perigee.NodeDead {
+	n.core.statuses.pruneAndGetNodeStates(start, dead)
+	if states, _, dropped := n.core.statuses.pruneAndGetNodeStates(start.Add(deadNodeRetention), dead); len(dropped) > 0 || states["syd-1"] != perigee.NodeDead {
 		t.Fatalf("dropped %v too early", dropped)
 	}
-	if _, _, dropped := n.core.statuses.pruneAndClassify(start.Add(deadNodeRetention+time.Second), dead); !slices.Equal(dropped, []perigee.NodeID{"syd-1"}) {
+	if _, _, dropped := n.core.statuses.pruneAndGetNodeStates(start.Add(deadNodeRetention+time.Second), dead); !slices.Equal(dropped, []perigee.NodeID{"syd-1"}) {
 		t.Fatalf("dropped %v", dropped)
 	}
 	if offer(raw) {
@@ -186,7 +186,7 @@ func TestGoneRow(t *testing.T) {
 	if !offer(w.row(syd, "syd-1", func(r *perigee.Row) { r.Seq++ })) {
 		t.Error("a newer row was not kept")
 	}
-	n.core.statuses.pruneAndClassify(start.Add(deadNodeRetention+tombstoneTTL+time.Minute), dead)
+	n.core.statuses.pruneAndGetNodeStates(start.Add(deadNodeRetention+tombstoneTTL+time.Minute), dead)
 	if len(n.core.statuses.tombstones) != 0 {
 		t.Error("the mark of a dropped row is kept for ever")
 	}
@@ -296,7 +296,7 @@ func TestOutbox(t *testing.T) {
 				if fail != nil {
 					c.Step(now, Failed{call.Number, fail})
 				} else {
-					c.Step(now, Answered{call.Number, &pushResponse{Held: concatDigests(held)}})
+					c.Step(now, Answered{call.Number, &pushResponse{StoredIDs: concatDigests(held)}})
 				}
 			}
 		}

@@ -10,11 +10,11 @@ import (
 
 // Paths of the control protocol. Each accepts a POST with one message and responds with one message.
 const (
-	pathSync     = "/gossip/sync"
-	pathStatuses = "/gossip/rows"
-	pathIDs      = "/gossip/ids"
-	pathGet      = "/gossip/get"
-	pathPush     = "/gossip/push"
+	pathSync          = "/gossip/sync"
+	pathStatuses      = "/gossip/rows"
+	pathListRecordIDs = "/gossip/ids"
+	pathGetRecords    = "/gossip/get"
+	pathPush          = "/gossip/push"
 )
 
 const (
@@ -60,7 +60,7 @@ type syncRequest struct {
 type syncResponse struct {
 	Version        uint8           `json:"v"`
 	Node           perigee.NodeID  `json:"node"`
-	Now            int64           `json:"now"` // Unix milliseconds
+	Now            int64           `json:"now"` // the responder's clock, in Unix milliseconds
 	MerkleRoot     perigee.Digest  `json:"root"`
 	BucketDigests  []byte          `json:"sums,omitempty"`  // the 256 bucket digests, when the roots differ
 	StatusVersions []statusVersion `json:"marks,omitempty"` // all status versions, when their digests differ
@@ -78,27 +78,27 @@ type statusResponse struct {
 	Statuses [][]byte `json:"rows"`
 }
 
-// idsRequest requests the record IDs in the given Merkle buckets.
-type idsRequest struct {
+// listIDsRequest requests the record IDs in the given Merkle buckets.
+type listIDsRequest struct {
 	Version uint8  `json:"v"`
 	Buckets []byte `json:"buckets"`         // bucket numbers
 	After   []byte `json:"after,omitempty"` // pagination cursor for the first bucket
 }
 
-// idsResponse contains the concatenated IDs of each requested bucket, in order. Trailing buckets are omitted if they do
-// not fit. A bucket with maxIDsPerResponse entries may have further pages.
-type idsResponse struct {
+// listIDsResponse contains the concatenated IDs of each requested bucket, in order. Trailing buckets are omitted if
+// they do not fit. A bucket with maxIDsPerResponse entries may have further pages.
+type listIDsResponse struct {
 	IDs [][]byte `json:"ids"`
 }
 
-// getRequest requests records by ID.
-type getRequest struct {
+// getRecordsRequest requests records by ID.
+type getRecordsRequest struct {
 	Version uint8  `json:"v"`
 	IDs     []byte `json:"ids"`
 }
 
-// getResponse contains the requested records that fit. The caller requests the rest again.
-type getResponse struct {
+// getRecordsResponse contains the requested records that fit. The caller requests the rest again.
+type getRecordsResponse struct {
 	Records [][]byte `json:"records"`
 }
 
@@ -112,7 +112,7 @@ type pushRequest struct {
 
 // pushResponse lists the pushed records that are now on the receiver's disk.
 type pushResponse struct {
-	Held []byte `json:"held"`
+	StoredIDs []byte `json:"held"`
 }
 
 // Message is a request or response of the gossip protocol.
@@ -127,10 +127,10 @@ func requestPath(ask Message) string {
 		return pathSync
 	case *statusRequest:
 		return pathStatuses
-	case *idsRequest:
-		return pathIDs
-	case *getRequest:
-		return pathGet
+	case *listIDsRequest:
+		return pathListRecordIDs
+	case *getRecordsRequest:
+		return pathGetRecords
 	}
 	return pathPush
 }
@@ -142,10 +142,10 @@ func newRequest(path string) Message {
 		return &syncRequest{}
 	case pathStatuses:
 		return &statusRequest{}
-	case pathIDs:
-		return &idsRequest{}
-	case pathGet:
-		return &getRequest{}
+	case pathListRecordIDs:
+		return &listIDsRequest{}
+	case pathGetRecords:
+		return &getRecordsRequest{}
 	case pathPush:
 		return &pushRequest{}
 	}
@@ -158,10 +158,10 @@ func newResponse(path string) Message {
 		return &syncResponse{}
 	case pathStatuses:
 		return &statusResponse{}
-	case pathIDs:
-		return &idsResponse{}
-	case pathGet:
-		return &getResponse{}
+	case pathListRecordIDs:
+		return &listIDsResponse{}
+	case pathGetRecords:
+		return &getRecordsResponse{}
 	}
 	return &pushResponse{}
 }
@@ -213,7 +213,7 @@ func (m *syncResponse) check() error {
 		return errListTooLong
 	}
 	if n := len(m.BucketDigests); n != 0 && n != merkleBucketCount*len(perigee.Digest{}) {
-		return fmt.Errorf("invalid bucket digest list of %d bytes", n)
+		return fmt.Errorf("invalid list of Merkle bucket digests (%d bytes)", n)
 	}
 	return checkVersion(m.Version)
 }
@@ -232,14 +232,14 @@ func (m *statusResponse) check() error {
 	return nil
 }
 
-func (m *idsRequest) check() error {
+func (m *listIDsRequest) check() error {
 	if len(m.Buckets) > merkleBucketCount {
 		return errListTooLong
 	}
 	return checkVersion(m.Version)
 }
 
-func (m *idsResponse) check() error {
+func (m *listIDsResponse) check() error {
 	if len(m.IDs) > merkleBucketCount {
 		return errListTooLong
 	}
@@ -256,7 +256,7 @@ func (m *idsResponse) check() error {
 	return nil
 }
 
-func (m *getRequest) check() error {
+func (m *getRecordsRequest) check() error {
 	if len(m.IDs)%len(perigee.Digest{}) != 0 {
 		return fmt.Errorf("invalid record ID list of %d bytes", len(m.IDs))
 	}
@@ -266,7 +266,7 @@ func (m *getRequest) check() error {
 	return checkVersion(m.Version)
 }
 
-func (m *getResponse) check() error {
+func (m *getRecordsResponse) check() error {
 	if len(m.Records) > maxItemsPerMessage {
 		return errListTooLong
 	}
@@ -278,13 +278,13 @@ func (m *pushRequest) check() error {
 		return errListTooLong
 	}
 	if m.Reach > ReachAll {
-		return fmt.Errorf("invalid forwarding scope %d", m.Reach)
+		return fmt.Errorf("gossip push has an invalid forwarding scope %d", m.Reach)
 	}
 	return checkVersion(m.Version)
 }
 
 func (m *pushResponse) check() error {
-	if len(m.Held)%len(perigee.Digest{}) != 0 || len(m.Held)/len(perigee.Digest{}) > maxItemsPerMessage {
+	if len(m.StoredIDs)%len(perigee.Digest{}) != 0 || len(m.StoredIDs)/len(perigee.Digest{}) > maxItemsPerMessage {
 		return errListTooLong
 	}
 	return nil
