@@ -20,18 +20,18 @@ const maxNonMemberStreams = 64
 // inboundConn is an accepted connection and the identity of its remote end.
 type inboundConn struct {
 	*conn
-	handler  http.Handler
-	addr     string // remote address
-	tls      tls.ConnectionState
-	adminKey ed25519.PublicKey // nil unless the protocol is admin
-	credits  streamCreditBatcher
+	handler       http.Handler
+	addr          string // remote address
+	tls           tls.ConnectionState
+	adminKey      ed25519.PublicKey // nil unless the protocol is admin
+	streamCredits streamCreditBatcher
 }
 
-type inboundKey struct{}
+type inboundConnContextKey struct{}
 
 // PeerFrom returns the node that sent the request. It returns false for joining nodes and admin clients.
 func PeerFrom(ctx context.Context) (perigee.NodeClaims, bool) {
-	in, ok := ctx.Value(inboundKey{}).(*inboundConn)
+	in, ok := ctx.Value(inboundConnContextKey{}).(*inboundConn)
 	if !ok || !in.proto.betweenNodes() {
 		return perigee.NodeClaims{}, false
 	}
@@ -41,7 +41,7 @@ func PeerFrom(ctx context.Context) (perigee.NodeClaims, bool) {
 // AdminKeyFrom returns the authenticated key of the admin client that sent the request, or false for other protocols. The
 // caller is responsible for authorization.
 func AdminKeyFrom(ctx context.Context) (ed25519.PublicKey, bool) {
-	in, ok := ctx.Value(inboundKey{}).(*inboundConn)
+	in, ok := ctx.Value(inboundConnContextKey{}).(*inboundConn)
 	if !ok || in.adminKey == nil {
 		return nil, false
 	}
@@ -50,7 +50,7 @@ func AdminKeyFrom(ctx context.Context) (ed25519.PublicKey, bool) {
 
 // TLSFrom returns the TLS state of the request's connection, so that handlers can export keying material.
 func TLSFrom(ctx context.Context) (tls.ConnectionState, bool) {
-	in, ok := ctx.Value(inboundKey{}).(*inboundConn)
+	in, ok := ctx.Value(inboundConnContextKey{}).(*inboundConn)
 	if !ok {
 		return tls.ConnectionState{}, false
 	}
@@ -116,7 +116,7 @@ func (l *Link) serveConn(q *quic.Conn) {
 		err = l.register(in.conn)
 	}
 	if err != nil {
-		_ = q.CloseWithError(closeRefused, err.Error()) // unless register closed it already
+		_ = q.CloseWithError(closeCodeRefused, err.Error()) // register may have closed the connection already
 		l.log.Debug("connection refused", "addr", q.RemoteAddr().String(), "err", err)
 		return
 	}
@@ -131,11 +131,11 @@ func (l *Link) serveConn(q *quic.Conn) {
 		if !in.proto.betweenNodes() && in.streams.Load() > maxNonMemberStreams {
 			resetStream(st, ResetOverloaded)
 			in.closeStream()
-			in.credits.streamFinished(st, batch)
+			in.streamCredits.streamFinished(st, batch)
 			continue
 		}
 		l.wg.Go(func() { // safe without spawn: wg already counts the current goroutine
-			defer in.credits.streamFinished(st, batch)
+			defer in.streamCredits.streamFinished(st, batch)
 			defer in.closeStream()
 			l.serveStream(in, st)
 		})
@@ -160,7 +160,7 @@ func (l *Link) identifyRemote(q *quic.Conn) (*inboundConn, error) {
 		}
 	default:
 		if in.claims, ok = identity.PeerClaims(in.tls); !ok {
-			return nil, errors.New("no node certificate")
+			return nil, errors.New("peer presented no node certificate")
 		}
 	}
 	return in, nil

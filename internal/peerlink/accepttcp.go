@@ -108,7 +108,7 @@ func (l *Link) acceptTunnel(raw net.Conn, conf *tls.Config) (*tunnel, error) {
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
-	first, probe, err := l.probes.handleTCPProbe(raw)
+	first, probe, err := l.reachabilityProber.handleTCPProbe(raw)
 	if err != nil || probe {
 		_ = raw.Close()
 		return nil, err
@@ -117,7 +117,7 @@ func (l *Link) acceptTunnel(raw net.Conn, conf *tls.Config) (*tunnel, error) {
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
-	t := newTunnel(l.tunnels, conn, false)
+	t := newTunnel(l.tunnelSocket, conn, false)
 	p := slices.Index(alpnByProtocol[:], conn.ConnectionState().NegotiatedProtocol)
 	if p < 0 {
 		return nil, errors.New("no supported ALPN protocol was negotiated")
@@ -216,19 +216,19 @@ func (l *Link) unregisterTunnel(t *tunnel) {
 	l.metrics.addTunnels(t, -1)
 	for _, c := range l.conns.snapshot() {
 		if tunnelOf(c.quicConn) == t {
-			c.close(closeUnused, "TCP tunnel closed")
+			c.close(closeCodeUnused, "TCP tunnel closed")
 		}
 	}
 }
 
-// routeTunnel routes outgoing traffic for a node through a tunnel that the node opened and is using. The node would not
-// use the tunnel if UDP worked.
-func (l *Link) routeTunnel(t *tunnel) {
-	if t.outbound || t.routed.Load() || !t.betweenNodes() || !t.alive() {
+// routeOutboundViaTunnel routes outgoing traffic for a node through a tunnel that the node opened and is using. The
+// node would not use the tunnel if UDP worked.
+func (l *Link) routeOutboundViaTunnel(t *tunnel) {
+	if t.outbound || t.usedAsOutboundRoute.Load() || !t.betweenNodes() || !t.alive() {
 		return
 	}
-	if addr, ok := l.cfg.Addr(t.claims.ID); ok && !t.routed.Swap(true) {
-		l.useTCP(addr, t)
+	if addr, ok := l.cfg.Addr(t.claims.ID); ok && !t.usedAsOutboundRoute.Swap(true) {
+		l.switchPeerToTCP(addr, t)
 	}
 }
 
@@ -253,12 +253,12 @@ func (l *Link) closeIdleTunnels(now time.Time) {
 	}
 	for _, t := range l.openTunnels() {
 		if used[t] {
-			l.routeTunnel(t) // retry, in case the node's address was unknown earlier
+			l.routeOutboundViaTunnel(t) // retry, in case the node's address was unknown earlier
 		}
 		idle := now.Sub(time.Unix(0, t.lastActivity.Load()))
 		limit := l.cfg.UnusedTimeout
-		if transportKind, _ := l.fallbacks.tunnel(t.remote); t.outbound && transportKind != t && !used[t] && now.Sub(t.openedAt) >= l.cfg.DialTimeout {
-			t.retired.Store(true) // UDP connected first or has recovered
+		if transportKind, _ := l.tcpFallbacks.tunnel(t.remote); t.outbound && transportKind != t && !used[t] && now.Sub(t.openedAt) >= l.cfg.DialTimeout {
+			t.retired.Store(true) // the tunnel is not needed, because UDP connected first or has recovered
 		}
 		switch {
 		case !t.betweenNodes():
@@ -275,8 +275,8 @@ func (l *Link) closeIdleTunnels(now time.Time) {
 	}
 }
 
-// recheckTunnels closes the tunnels of nodes that Allow refuses now.
-func (l *Link) recheckTunnels() {
+// closeUnauthorizedTunnels closes the tunnels of nodes that Allow refuses now.
+func (l *Link) closeUnauthorizedTunnels() {
 	for _, t := range l.openTunnels() {
 		if t.betweenNodes() && l.cfg.Allow(t.claims) != nil {
 			t.close()

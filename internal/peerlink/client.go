@@ -34,14 +34,14 @@ type Client struct {
 	udpTransport *quic.Transport
 	socket       net.PacketConn // closed by Close; nil if the caller owns the socket
 	tcpTransport *quic.Transport
-	tunnels      *tunnelPacketConn // packet connection underlying tcpTransport
+	tunnelSocket *tunnelPacketConn // packet connection underlying tcpTransport
 	tcpListener  net.Listener      // TCP mesh port, used to answer probes; may be nil
 
 	probesAnswered atomic.Int64
 
 	once   sync.Once
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // the packet reader
+	wg     sync.WaitGroup // waits for the goroutines that answer probes
 }
 
 // Dial connects to a node at host:port from an ephemeral port and waits for the handshake. tlsConf is a client
@@ -52,7 +52,7 @@ func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
-	c, err := dialOn(ctx, socket, addr, tlsConf, true)
+	c, err := dialFromPacketConn(ctx, socket, addr, tlsConf, true)
 	if err != nil {
 		_ = socket.Close()
 		return nil, err
@@ -65,7 +65,7 @@ func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error
 // Close, the socket and the TCP listener port answer probes, which lets the cluster verify a joining node's advertised
 // address. If port is nil, only UDP is tried.
 func DialFromSocket(ctx context.Context, socket net.PacketConn, port net.Listener, addr string, tlsConf *tls.Config) (*Client, error) {
-	c, err := dialOn(ctx, socket, addr, tlsConf, port != nil)
+	c, err := dialFromPacketConn(ctx, socket, addr, tlsConf, port != nil)
 	if err == nil && port != nil {
 		c.tcpListener = port
 		c.wg.Go(c.answerTCPProbes)
@@ -73,15 +73,15 @@ func DialFromSocket(ctx context.Context, socket net.PacketConn, port net.Listene
 	return c, err
 }
 
-func dialOn(ctx context.Context, socket net.PacketConn, addr string, tlsConf *tls.Config, tcp bool) (*Client, error) {
+func dialFromPacketConn(ctx context.Context, socket net.PacketConn, addr string, tlsConf *tls.Config, tcp bool) (*Client, error) {
 	addrs, err := resolveAddr(ctx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
 	c := &Client{addr: addr, udpTransport: newTransport(socket, nil, [4]byte{})}
 	if tcp {
-		c.tunnels = newTunnelPacketConn(socket.LocalAddr(), clientIdleTimeout, func() {})
-		c.tcpTransport = newTransport(c.tunnels, nil, [4]byte{})
+		c.tunnelSocket = newTunnelPacketConn(socket.LocalAddr(), clientIdleTimeout, func() {})
+		c.tcpTransport = newTransport(c.tunnelSocket, nil, [4]byte{})
 	}
 	enableNonQUICPackets(c.udpTransport)
 	var errs []error
@@ -97,7 +97,7 @@ func dialOn(ctx context.Context, socket net.PacketConn, addr string, tlsConf *tl
 			break
 		}
 	}
-	_ = c.closeTransports() // the dial errors are more useful
+	_ = c.closeTransports() // ignore close errors, because the dial errors are more useful
 	c.wg.Wait()
 	return nil, fmt.Errorf("connect to %s: %w", addr, errors.Join(errs...))
 }
@@ -117,7 +117,7 @@ func (c *Client) connect(ctx context.Context, addr netip.AddrPort, tlsConf *tls.
 	q, on, err := raceTransports(ctx, overUDP, overTCP, map[transportKind]dialFunc{
 		overUDP: udp,
 		overTCP: func(ctx context.Context) (_ *quic.Conn, err error) {
-			if t, err = openTunnel(ctx, c.tunnels, addr, tlsConf); err != nil {
+			if t, err = openTunnel(ctx, c.tunnelSocket, addr, tlsConf); err != nil {
 				return nil, err
 			}
 			c.wg.Go(t.run)
@@ -260,7 +260,7 @@ func (c *Client) TLS() tls.ConnectionState { return c.conn.quicConn.ConnectionSt
 // Close closes the connection, aborts in-flight requests and releases the socket. It is idempotent.
 func (c *Client) Close() (err error) {
 	c.once.Do(func() {
-		c.conn.close(closeUnused, "done")
+		c.conn.close(closeCodeUnused, "done")
 		if t := tunnelOf(c.conn.quicConn); t != nil {
 			t.close()
 		}

@@ -132,11 +132,11 @@ var ErrClosed = fmt.Errorf("peerlink: %w", net.ErrClosed)
 
 // The codes with which connections are closed.
 const (
-	closeUnused       quic.ApplicationErrorCode = 0x00
-	closeShutdown     quic.ApplicationErrorCode = 0x01
-	closeRefused      quic.ApplicationErrorCode = 0x02
-	closeUnresponsive quic.ApplicationErrorCode = 0x03
-	closeTooManyConns quic.ApplicationErrorCode = 0x04
+	closeCodeUnused       quic.ApplicationErrorCode = 0x00
+	closeCodeShutdown     quic.ApplicationErrorCode = 0x01
+	closeCodeRefused      quic.ApplicationErrorCode = 0x02
+	closeCodeUnresponsive quic.ApplicationErrorCode = 0x03
+	closeCodeTooManyConns quic.ApplicationErrorCode = 0x04
 )
 
 // isHandoverReset reports whether the peer did not start the request and asked for a retry on a new connection.
@@ -184,8 +184,8 @@ func isConnErr(err error) bool {
 
 // TLS alerts that do not indicate an authentication failure (RFC 8446, section 6). QUIC adds 0x100.
 const (
-	alertNoProtocol = 0x100 + 120
-	alertInternal   = 0x100 + 80
+	tlsAlertNoALPNProtocol = 0x100 + 120
+	tlsAlertInternalError  = 0x100 + 80
 )
 
 // explainConnError adds a user-readable explanation to a connection error.
@@ -198,17 +198,17 @@ func explainConnError(err error) error {
 		re *quic.StatelessResetError
 	)
 	switch {
-	case errors.As(err, &te) && te.Remote && te.ErrorCode == alertNoProtocol:
+	case errors.As(err, &te) && te.Remote && te.ErrorCode == tlsAlertNoALPNProtocol:
 		return fmt.Errorf("the node does not offer this protocol: %w", err)
-	case errors.As(err, &te) && te.Remote && te.ErrorCode.IsCryptoError() && te.ErrorCode != alertInternal:
+	case errors.As(err, &te) && te.Remote && te.ErrorCode.IsCryptoError() && te.ErrorCode != tlsAlertInternalError:
 		return fmt.Errorf("%w: %w", ErrIdentityRefused, err)
 	case errors.As(err, &te) && te.Remote && te.ErrorCode == quic.ConnectionRefused:
 		return fmt.Errorf("%w: %w", ErrBusy, err)
-	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeTooManyConns:
+	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeCodeTooManyConns:
 		return fmt.Errorf("%w: %s", ErrBusy, ae.ErrorMessage)
 	case errors.As(err, &te) && te.ErrorCode.IsCryptoError() && !te.Remote:
 		return fmt.Errorf("cannot verify the node's certificate: %w", err)
-	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeRefused:
+	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeCodeRefused:
 		return fmt.Errorf("%w: %s", ErrIdentityRefused, ae.ErrorMessage)
 	case errors.As(err, &ae):
 		side := "closed locally"

@@ -50,7 +50,7 @@ type Config struct {
 	Hops, Control, Join, Admin http.Handler
 
 	Logger  *slog.Logger // nil = slog.Default()
-	Metrics *Metrics     // nil = not counted
+	Metrics *Metrics     // if nil, metrics are not exported
 
 	// MinAcceptTimeout is how long a worker has to accept a request before it fails over to the next node. The effective
 	// timeout is at least three round trips. The default is 300 ms. With all CPUs busy, a node's p99 accept latency is
@@ -95,8 +95,8 @@ type Config struct {
 	// and peers notice only after IdleTimeout.
 	StatelessResetKey *[32]byte
 
-	// ConnIDPrefix is the prefix of this process's QUIC connection IDs. It defaults to zeros. Processes that share a port must
-	// use different marks.
+	// ConnIDPrefix is the prefix of this process's QUIC connection IDs. It defaults to zeros. Processes that share a
+	// port must use different prefixes.
 	ConnIDPrefix [4]byte
 }
 

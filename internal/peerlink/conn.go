@@ -48,10 +48,10 @@ type conn struct {
 
 	handshakeDuration time.Duration // handshake duration; 0 for inbound connections
 
-	streams         atomic.Int64 // number of open streams
-	lastUse         atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
-	retired         atomic.Bool  // no new streams; closed when the last one ends
-	supportsConfirm atomic.Bool  // the peer supports flagRequireConfirm
+	streams              atomic.Int64 // number of open streams
+	lastUse              atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
+	retired              atomic.Bool  // no new streams; closed when the last one ends
+	supportsConfirmFrame atomic.Bool  // the peer supports flagRequireConfirm
 }
 
 func newConn(q *quic.Conn, p protocol, outbound bool) *conn {

@@ -17,7 +17,7 @@ func (l *Link) Control(id perigee.NodeID) http.RoundTripper {
 
 // Bulk is like Control but spreads large transfers over dedicated connections.
 func (l *Link) Bulk(id perigee.NodeID) http.RoundTripper {
-	return controlRoundTripper{l, poolKey{proto: protoControl, node: id, bulk: true}}
+	return controlRoundTripper{l, poolKey{proto: protoControl, node: id, forBulkTransfers: true}}
 }
 
 // ControlAddr is like Control for whichever node of the cluster has the address.

@@ -26,18 +26,18 @@ type clientStream struct {
 	conn             *conn
 	stopContextWatch func() bool // stops watching ctx
 
-	frames        frameReader
-	resp          *http.Response
-	bodyRemaining int64 // remaining bytes of the declared response length; -1 if unknown
-	err           error // sticky error returned by Read
-	interimCount  int   // interim frames read
+	frames               frameReader
+	resp                 *http.Response
+	bodyRemaining        int64 // remaining bytes of the declared response length; -1 if unknown
+	err                  error // sticky error returned by Read
+	interimResponseCount int   // interim frames read
 
 	finished atomic.Bool // the requester is done with the stream
 
 	mu             sync.Mutex   // guards the rest
-	load           perigee.Load // the load most recently reported by the worker
-	hasLoad        bool
-	upload         io.Closer     // request body whose upload is pending or in progress
+	workerLoad     perigee.Load // the load most recently reported by the worker
+	hasWorkerLoad  bool
+	uploadBody     io.Closer     // request body whose upload is pending or in progress
 	pendingRequest *http.Request // request whose upload has not started
 }
 
@@ -45,12 +45,12 @@ var errBodyClosed = errors.New("read of a closed response body")
 
 // acceptDecision is the worker's decision to accept or reject a request.
 type acceptDecision struct {
-	refused          bool
-	code             ResetCode
-	load             perigee.Load
-	exhaustedLimit   string // the exhausted resource, if reported
-	supportsContinue bool   // the worker supports flagExpectContinue
-	supportsConfirm  bool   // the worker supports flagRequireConfirm
+	refused                bool
+	refusalCode            ResetCode
+	workerLoad             perigee.Load
+	exhaustedLimit         string // the exhausted resource, if reported
+	supportsExpectContinue bool   // the worker supports flagExpectContinue
+	supportsConfirmFrame   bool   // the worker supports flagRequireConfirm
 }
 
 // startRequest sends the request head on a new stream, and closes the send side if there is no body. A nonzero
@@ -85,9 +85,9 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 	return x, nil
 }
 
-// newRequestHeader builds the head for r and validates it as the receiver would.
+// newRequestHeader builds the request frame's contents for r and validates them as the receiver would.
 func newRequestHeader(r *http.Request, flags uint64) (*requestHeader, error) {
-	h := &requestHeader{flags: flags, size: -1, method: r.Method, authority: r.Host, target: r.URL.RequestURI(), header: r.Header}
+	h := &requestHeader{flags: flags, bodySize: -1, method: r.Method, authority: r.Host, target: r.URL.RequestURI(), header: r.Header}
 	if h.method == "" {
 		h.method = http.MethodGet
 	}
@@ -97,9 +97,9 @@ func newRequestHeader(r *http.Request, flags uint64) (*requestHeader, error) {
 	switch {
 	case !hasBody(r):
 		h.flags |= flagNoBody
-		h.size = 0
+		h.bodySize = 0
 	case r.ContentLength > 0:
-		h.size = r.ContentLength
+		h.bodySize = r.ContentLength
 	}
 	if len(r.Trailer) > 0 && len(r.Header["Trailer"]) == 0 {
 		h.header = http.Header{"Trailer": nil}
@@ -136,8 +136,8 @@ const (
 	maxDeadlineExtensions = 3
 )
 
-// awaitDecision waits for the worker to accept or reject the request, until the deadline passed to startRequest.
-func (x *clientStream) awaitDecision(deadline time.Time, wait time.Duration) (acceptDecision, error) {
+// awaitAcceptOrRefusal waits for the worker to accept or reject the request, until the deadline passed to startRequest.
+func (x *clientStream) awaitAcceptOrRefusal(deadline time.Time, wait time.Duration) (acceptDecision, error) {
 	for range maxDeadlineExtensions {
 		_, err := x.frames.br.Peek(1)
 		if !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(deadline) < lateTimerThreshold {
@@ -162,19 +162,19 @@ func (x *clientStream) awaitDecision(deadline time.Time, wait time.Duration) (ac
 }
 
 func (x *clientStream) decodeDecision(t frameType, payload string) (acceptDecision, error) {
-	c := payloadReader{s: payload}
+	c := payloadReader{remaining: payload}
 	a := acceptDecision{refused: t == frameRefused}
 	if a.refused {
-		a.code = ResetCode(c.readVarint())
+		a.refusalCode = ResetCode(c.readVarint())
 	}
-	a.load = c.readLoad()
+	a.workerLoad = c.readLoad()
 	switch {
 	case !a.refused:
-		a.supportsContinue, a.supportsConfirm = strings.HasPrefix(c.s, "\x01"), len(c.s) > 1 && c.s[1] == 1
-	case c.s != "": // older releases omit this field
+		a.supportsExpectContinue, a.supportsConfirmFrame = strings.HasPrefix(c.remaining, "\x01"), len(c.remaining) > 1 && c.remaining[1] == 1
+	case c.remaining != "": // older releases omit this field
 		a.exhaustedLimit = c.readString()
 	}
-	x.setLoad(a.load)
+	x.setLoad(a.workerLoad)
 	return a, c.err
 }
 
@@ -222,8 +222,8 @@ func (x *clientStream) release() {
 	}
 	x.stopContextWatch()
 	x.mu.Lock()
-	upload := x.upload
-	x.upload = nil
+	upload := x.uploadBody
+	x.uploadBody = nil
 	x.mu.Unlock()
 	if upload != nil {
 		x.stream.CancelWrite(quic.StreamErrorCode(ResetNone))
@@ -237,6 +237,6 @@ func (x *clientStream) setLoad(l perigee.Load) {
 		return
 	}
 	x.mu.Lock()
-	x.load, x.hasLoad = l, true
+	x.workerLoad, x.hasWorkerLoad = l, true
 	x.mu.Unlock()
 }

@@ -36,7 +36,7 @@ type fallbackState struct {
 // fallbackTable records which peers need the TCP fallback. It is safe for concurrent use.
 type fallbackTable struct {
 	initialBackoff time.Duration // initial backoff before retrying UDP
-	anyUsesTCP     atomic.Bool   // some peer uses TCP; lookups skip the lock when false
+	anyPeerUsesTCP atomic.Bool   // some peer uses TCP; lookups skip the lock when false
 
 	mu     sync.Mutex // guards byAddr
 	byAddr map[netip.AddrPort]*fallbackState
@@ -44,7 +44,7 @@ type fallbackTable struct {
 
 // tunnel returns the live tunnel to addr, if any, and whether addr needs the TCP fallback.
 func (p *fallbackTable) tunnel(addr netip.AddrPort) (t *tunnel, tcp bool) {
-	if !p.anyUsesTCP.Load() {
+	if !p.anyPeerUsesTCP.Load() {
 		return nil, false
 	}
 	p.mu.Lock()
@@ -72,7 +72,7 @@ func (p *fallbackTable) markUDPBlocked(addr netip.AddrPort, t *tunnel, now time.
 	if q.useTCP {
 		return false
 	}
-	p.anyUsesTCP.Store(true)
+	p.anyPeerUsesTCP.Store(true)
 	q.useTCP, q.udpBackoff = true, min(max(p.initialBackoff, 2*q.udpBackoff), maxUDPBackoff)
 	q.retryAt = now.Add(q.udpBackoff)
 	return true
@@ -87,7 +87,7 @@ func (p *fallbackTable) markUDPReachable(addr netip.AddrPort, now time.Time) (ch
 		return false
 	}
 	q.useTCP, q.retryAt = false, now.Add(fallbackStateTTL)
-	p.refreshAnyUsesTCP()
+	p.refreshAnyPeerUsesTCP()
 	return true
 }
 
@@ -118,7 +118,7 @@ func (p *fallbackTable) recordFailedUDPRetry(addr netip.AddrPort, now time.Time)
 	}
 	if q.tunnel == nil || !q.tunnel.alive() {
 		delete(p.byAddr, addr)
-		p.refreshAnyUsesTCP()
+		p.refreshAnyPeerUsesTCP()
 		return
 	}
 	q.udpBackoff = min(2*q.udpBackoff, maxUDPBackoff)
@@ -135,14 +135,14 @@ func (p *fallbackTable) retryUDPSoon(addr netip.AddrPort, now time.Time) {
 	}
 }
 
-// refreshAnyUsesTCP clears p.anyUsesTCP if no peer uses TCP. The caller must hold mu.
-func (p *fallbackTable) refreshAnyUsesTCP() {
+// refreshAnyPeerUsesTCP clears p.anyPeerUsesTCP if no peer uses TCP. The caller must hold mu.
+func (p *fallbackTable) refreshAnyPeerUsesTCP() {
 	for _, q := range p.byAddr {
 		if q.useTCP {
 			return
 		}
 	}
-	p.anyUsesTCP.Store(false)
+	p.anyPeerUsesTCP.Store(false)
 }
 
 // beginTunnelDial reports whether the caller should open a tunnel to addr for membership packets. If so, the caller
@@ -172,7 +172,7 @@ func (l *Link) connect(ctx context.Context, addr netip.AddrPort, conf *tls.Confi
 		return l.connectUDP(ctx, addr, conf)
 	}
 	first, second := overUDP, overTCP
-	if _, tcp := l.fallbacks.tunnel(addr); tcp {
+	if _, tcp := l.tcpFallbacks.tunnel(addr); tcp {
 		first, second = overTCP, overUDP
 	}
 	q, on, err := raceTransports(ctx, first, second, map[transportKind]dialFunc{
@@ -183,15 +183,15 @@ func (l *Link) connect(ctx context.Context, addr netip.AddrPort, conf *tls.Confi
 	case err != nil:
 		return nil, err
 	case on == overTCP:
-		l.useTCP(addr, tunnelOf(q))
+		l.switchPeerToTCP(addr, tunnelOf(q))
 	default:
-		l.useUDP(addr)
+		l.switchPeerToUDP(addr)
 	}
 	return q, nil
 }
 
 func (l *Link) connectUDP(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
-	return l.udpTransport.Dial(ctx, net.UDPAddrFromAddrPort(addr), conf, l.outboundQUIC)
+	return l.udpTransport.Dial(ctx, net.UDPAddrFromAddrPort(addr), conf, l.outboundQUICConfig)
 }
 
 // connectTCP dials through the peer's tunnel, opening one if needed. It retires the tunnel if the dial fails.
@@ -200,7 +200,7 @@ func (l *Link) connectTCP(ctx context.Context, addr netip.AddrPort, conf *tls.Co
 	if err != nil {
 		return nil, err
 	}
-	q, err := l.tcpTransport.Dial(ctx, t, conf, tunnelQUICConfig(l.outboundQUIC))
+	q, err := l.tcpTransport.Dial(ctx, t, conf, tunnelQUICConfig(l.outboundQUICConfig))
 	if err != nil {
 		t.retired.Store(true)
 	}
@@ -217,7 +217,7 @@ type tunnelDial struct {
 // tunnelTo returns the tunnel to a peer, opening one if needed. Concurrent callers share one dial, which continues even
 // if they cancel.
 func (l *Link) tunnelTo(ctx context.Context, addr netip.AddrPort) (*tunnel, error) {
-	if t, _ := l.fallbacks.tunnel(addr); t != nil {
+	if t, _ := l.tcpFallbacks.tunnel(addr); t != nil {
 		return t, nil
 	}
 	l.tunnelsMu.Lock()
@@ -243,7 +243,7 @@ func (l *Link) tunnelTo(ctx context.Context, addr netip.AddrPort) (*tunnel, erro
 func (l *Link) dialPendingTunnel(o *tunnelDial, addr netip.AddrPort) {
 	ctx, cancel := context.WithTimeout(l.runCtx, l.cfg.DialTimeout)
 	defer cancel()
-	o.tunnel, o.err = openTunnel(ctx, l.tunnels, addr, l.cfg.Identity.PeerClientTLS(ALPNControl, "", l.cfg.Allow))
+	o.tunnel, o.err = openTunnel(ctx, l.tunnelSocket, addr, l.cfg.Identity.PeerClientTLS(ALPNControl, "", l.cfg.Allow))
 	if o.err == nil {
 		o.err = l.runTunnel(o.tunnel)
 	}
@@ -266,13 +266,13 @@ func tunnelOf(q *quic.Conn) *tunnel {
 	return t
 }
 
-// useTCP routes new traffic for a peer through t. Existing UDP connections may still work, so they are closed only if a
-// keep-alive goes unanswered.
-func (l *Link) useTCP(addr netip.AddrPort, t *tunnel) {
-	if !l.fallbacks.markUDPBlocked(addr, t, time.Now()) {
+// switchPeerToTCP routes new traffic for a peer through t. Existing UDP connections may still work, so they are closed
+// only if a keep-alive goes unanswered.
+func (l *Link) switchPeerToTCP(addr netip.AddrPort, t *tunnel) {
+	if !l.tcpFallbacks.markUDPBlocked(addr, t, time.Now()) {
 		return
 	}
-	l.metrics.fallbacks.Inc()
+	l.metrics.tcpFallbacks.Inc()
 	l.log.Info("peer is unreachable over UDP, falling back to TCP", "addr", addr.String())
 	for _, c := range l.conns.snapshot() {
 		if c.outbound && c.remote == addr && tunnelOf(c.quicConn) == nil && c.retire() {
@@ -281,9 +281,9 @@ func (l *Link) useTCP(addr netip.AddrPort, t *tunnel) {
 	}
 }
 
-// useUDP routes new traffic for a peer over UDP again. In-flight requests finish on their tunnels.
-func (l *Link) useUDP(addr netip.AddrPort) {
-	if !l.fallbacks.markUDPReachable(addr, time.Now()) {
+// switchPeerToUDP routes new traffic for a peer over UDP again. In-flight requests finish on their tunnels.
+func (l *Link) switchPeerToUDP(addr netip.AddrPort) {
+	if !l.tcpFallbacks.markUDPReachable(addr, time.Now()) {
 		return
 	}
 	l.log.Info("peer is reachable over UDP again", "addr", addr.String())
@@ -306,15 +306,15 @@ func (l *Link) tunnelConnectsTo(t *tunnel, addr netip.AddrPort) bool {
 // retryUDP dials over UDP the peers whose backoff has expired, since only a real connection proves that UDP works.
 // Successful connections are added to the pool.
 func (l *Link) retryUDP() {
-	for _, addr := range l.fallbacks.dueForUDPRetry(time.Now()) {
+	for _, addr := range l.tcpFallbacks.dueForUDPRetry(time.Now()) {
 		l.spawn(func() {
 			p := l.poolFor(controlPoolKey(addr))
 			c, err := l.dialWith(p.key, 0, l.connectUDP)
 			if err != nil {
-				l.fallbacks.recordFailedUDPRetry(addr, time.Now())
+				l.tcpFallbacks.recordFailedUDPRetry(addr, time.Now())
 				return
 			}
-			l.useUDP(addr)
+			l.switchPeerToUDP(addr)
 			l.removeWhenClosed(c, l.addToPools(p, c))
 		})
 	}
@@ -323,23 +323,23 @@ func (l *Link) retryUDP() {
 // sendViaTunnel sends a membership packet through the peer's tunnel, reopening the tunnel if needed. It returns false
 // if the peer uses UDP.
 func (l *Link) sendViaTunnel(b []byte, to netip.AddrPort) bool {
-	t, tcp := l.fallbacks.tunnel(to)
+	t, tcp := l.tcpFallbacks.tunnel(to)
 	switch {
 	case t != nil:
 		t.send(b)
-	case tcp && l.fallbacks.beginTunnelDial(to):
+	case tcp && l.tcpFallbacks.beginTunnelDial(to):
 		b = append([]byte(nil), b...)
 		if !l.spawn(func() {
-			defer l.fallbacks.endTunnelDial(to)
+			defer l.tcpFallbacks.endTunnelDial(to)
 			t, err := l.tunnelTo(l.runCtx, to)
 			if err != nil {
-				l.log.Debug("cannot open a tunnel for membership packets", "addr", to.String(), "err", err)
+				l.log.Debug("cannot open a TCP tunnel for membership packets", "addr", to.String(), "err", err)
 				return
 			}
-			l.useTCP(to, t)
+			l.switchPeerToTCP(to, t)
 			t.send(b)
 		}) {
-			l.fallbacks.endTunnelDial(to)
+			l.tcpFallbacks.endTunnelDial(to)
 		}
 	}
 	return tcp
@@ -348,7 +348,7 @@ func (l *Link) sendViaTunnel(b []byte, to netip.AddrPort) bool {
 // TransportTo returns the transport used for new traffic to a node: "udp", "tcp", or "" if there is no connection.
 func (l *Link) TransportTo(id perigee.NodeID) string {
 	if addr, ok := l.cfg.Addr(id); ok {
-		if _, tcp := l.fallbacks.tunnel(addr); tcp {
+		if _, tcp := l.tcpFallbacks.tunnel(addr); tcp {
 			return string(overTCP)
 		}
 	}

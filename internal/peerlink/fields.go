@@ -31,13 +31,13 @@ func appendString(b []byte, s string) []byte {
 func appendHeaders(b []byte, h http.Header) []byte {
 	n := 0
 	for name, values := range h {
-		if isForwardable(name) {
+		if isForwardableHeader(name) {
 			n += len(values)
 		}
 	}
 	b = quicvarint.Append(b, uint64(n))
 	for name, values := range h {
-		if !isForwardable(name) {
+		if !isForwardableHeader(name) {
 			continue
 		}
 		for _, v := range values {
@@ -48,9 +48,9 @@ func appendHeaders(b []byte, h http.Header) []byte {
 	return b
 }
 
-// isForwardable reports whether a header is sent to the peer. It excludes hop-by-hop headers (RFC 9114, section 4.2),
-// and Host and Content-Length, which are encoded separately.
-func isForwardable(name string) bool {
+// isForwardableHeader reports whether a header is sent to the peer. It excludes hop-by-hop headers (RFC 9114, section
+// 4.2), and Host and Content-Length, which are encoded separately.
+func isForwardableHeader(name string) bool {
 	switch name {
 	case "Connection", "Keep-Alive", "Proxy-Connection", "Transfer-Encoding", "Upgrade", "Content-Length", "Host":
 		return false
@@ -64,7 +64,7 @@ func validateHeaders(h http.Header, others int) error {
 	const lengths = 8 // maximum size of the name and value length prefixes
 	n, size := 0, others+64
 	for name, values := range h {
-		if !isForwardable(name) {
+		if !isForwardableHeader(name) {
 			continue
 		}
 		if !validToken(name) {
@@ -86,32 +86,32 @@ func validateHeaders(h http.Header, others int) error {
 // payloadReader decodes a frame payload. After the first error, all reads return zero values. Strings share the
 // payload's memory.
 type payloadReader struct {
-	s   string
-	err error
+	remaining string
+	err       error
 }
 
 func (c *payloadReader) fail(what string) {
 	if c.err == nil {
 		c.err = newFormatError("malformed %s", what)
 	}
-	c.s = ""
+	c.remaining = ""
 }
 
 func (c *payloadReader) readVarint() uint64 {
-	if c.s == "" {
+	if c.remaining == "" {
 		c.fail("integer")
 		return 0
 	}
-	n := 1 << (c.s[0] >> 6)
-	if len(c.s) < n {
+	n := 1 << (c.remaining[0] >> 6)
+	if len(c.remaining) < n {
 		c.fail("integer")
 		return 0
 	}
-	v := uint64(c.s[0] & 0x3f)
+	v := uint64(c.remaining[0] & 0x3f)
 	for i := 1; i < n; i++ {
-		v = v<<8 | uint64(c.s[i])
+		v = v<<8 | uint64(c.remaining[i])
 	}
-	c.s = c.s[n:]
+	c.remaining = c.remaining[n:]
 	return v
 }
 
@@ -124,12 +124,12 @@ func (c *payloadReader) readBodySize() int64 { return int64(c.readVarint()) - 1 
 
 func (c *payloadReader) readString() string {
 	n := c.readVarint()
-	if n > uint64(len(c.s)) {
+	if n > uint64(len(c.remaining)) {
 		c.fail("string")
 		return ""
 	}
-	s := c.s[:n]
-	c.s = c.s[n:]
+	s := c.remaining[:n]
+	c.remaining = c.remaining[n:]
 	return s
 }
 
@@ -148,7 +148,7 @@ func (c *payloadReader) readLoad() (l perigee.Load) {
 // readHeaders reads a list of header fields. Names become canonical.
 func (c *payloadReader) readHeaders() http.Header {
 	n := c.readVarint()
-	if n > maxHeaderFields || n > uint64(len(c.s))/2 {
+	if n > maxHeaderFields || n > uint64(len(c.remaining))/2 {
 		c.fail("field count")
 		return nil
 	}

@@ -14,27 +14,27 @@ import (
 type frameType byte
 
 const (
-	frameRequest  frameType = 0x01
-	frameAccepted frameType = 0x02
-	frameRefused  frameType = 0x03
-	frameResponse frameType = 0x04
-	frameData     frameType = 0x05
-	frameEnd      frameType = 0x06
-	frameRaw      frameType = 0x07
+	frameRequest   frameType = 0x01
+	frameAccepted  frameType = 0x02
+	frameRefused   frameType = 0x03
+	frameResponse  frameType = 0x04
+	frameData      frameType = 0x05
+	frameEnd       frameType = 0x06
+	frameRawStream frameType = 0x07
 
 	firstSkippableFrameType frameType = 0x80
 
-	frameInterim frameType = 0x80 // older releases skip it
-	frameConfirm frameType = 0x81 // skipped by the reader; only its arrival matters
+	frameInterimResponse frameType = 0x80 // a 1xx response, which older releases skip
+	frameConfirm         frameType = 0x81 // skipped by the reader; only its arrival matters
 )
 
 const (
 	frameVersion = 1
 
-	maxHeaderBytes       = 64 << 10 // payload of a request, response or end frame
-	maxControlFrameBytes = 1 << 10  // payload of an accepted, refused or raw frame
+	maxHeaderBytes       = 64 << 10 // size limit for the payload of a request, response or end frame
+	maxControlFrameBytes = 1 << 10  // size limit for the payload of an accepted, refused or raw frame
 	maxHeaderFields      = 256
-	maxSkippedFrames     = 16 // frames skipped in a row
+	maxSkippedFrames     = 16 // maximum number of consecutive unknown frames to skip
 
 	// maxDataFrameBytes is the maximum payload of a data frame, and the amount of a response buffered before a flush.
 	// It is slightly below the 20 KiB that quic-go passes to the kernel in one call.
@@ -115,9 +115,9 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 			}
 			r.dataRemaining = size
 			return t, size, nil
-		case frameRequest, frameResponse, frameEnd, frameInterim:
+		case frameRequest, frameResponse, frameEnd, frameInterimResponse:
 			limit = maxHeaderBytes
-		case frameAccepted, frameRefused, frameRaw:
+		case frameAccepted, frameRefused, frameRawStream:
 		default:
 			if t < firstSkippableFrameType {
 				return 0, 0, newFormatError("unknown frame type %#02x: upgrade this node", byte(t))
@@ -127,7 +127,7 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 		if size > limit {
 			return 0, 0, newFormatError("frame type %#02x of %d bytes, the limit is %d", byte(t), size, limit)
 		}
-		if t < firstSkippableFrameType || t == frameInterim {
+		if t < firstSkippableFrameType || t == frameInterimResponse {
 			return t, size, nil
 		}
 		if _, err := r.br.Discard(int(size)); err != nil {

@@ -15,9 +15,9 @@ import (
 
 func TestRequestHeadRoundTrip(t *testing.T) {
 	for _, h := range []requestHeader{
-		{size: -1, method: "GET", target: "/", header: http.Header{}},
+		{bodySize: -1, method: "GET", target: "/", header: http.Header{}},
 		{
-			flags: flagRequireAccept | flagNoBody, timeout: 3 * time.Second, size: 1 << 40, method: "M-SEARCH", authority: "[::1]:80", target: "*",
+			flags: flagRequireAccept | flagNoBody, timeout: 3 * time.Second, bodySize: 1 << 40, method: "M-SEARCH", authority: "[::1]:80", target: "*",
 			header: http.Header{"A": {"", "2"}, "Set-Cookie": {"x=y; \ttab", "ü"}},
 		},
 	} {
@@ -30,8 +30,8 @@ func TestRequestHeadRoundTrip(t *testing.T) {
 
 func TestResponseHeadRoundTrip(t *testing.T) {
 	for _, h := range []responseHeader{
-		{status: 200, size: -1, header: http.Header{}},
-		{status: 999, size: 1<<61 - 2, header: http.Header{"A": {"b"}}},
+		{status: 200, bodySize: -1, header: http.Header{}},
+		{status: 999, bodySize: 1<<61 - 2, header: http.Header{"A": {"b"}}},
 	} {
 		b, at := h.append(nil)
 		got, err := decodeResponse(string(b))
@@ -39,7 +39,7 @@ func TestResponseHeadRoundTrip(t *testing.T) {
 			t.Errorf("got %+v %v, want %+v", got, err, h)
 		}
 		patchBodySize(b, at, 7)
-		if got, err = decodeResponse(string(b)); err != nil || got.size != 7 {
+		if got, err = decodeResponse(string(b)); err != nil || got.bodySize != 7 {
 			t.Errorf("patched: %+v %v", got, err)
 		}
 	}
@@ -53,12 +53,12 @@ func TestDecodeRefusesFields(t *testing.T) {
 		"empty name": field("", "x"), "space in name": field("a b", "x"), "newline": field("A", "x\ny"), "nul": field("A", "\x00"), "delete": field("A", "\x7f"),
 		"count beyond the payload": "\x05", "too many": "\x41\x01" + strings.Repeat("\x01A\x00", 257), "cut off": "\x01\x01", "no count": "",
 	} {
-		c := payloadReader{s: s}
+		c := payloadReader{remaining: s}
 		if h := c.readHeaders(); c.err == nil {
 			t.Errorf("%s: got %v", name, h)
 		}
 	}
-	c := payloadReader{s: field("x-lower", "v")}
+	c := payloadReader{remaining: field("x-lower", "v")}
 	if h := c.readHeaders(); h.Get("X-Lower") != "v" {
 		t.Errorf("name is not made canonical: %v", h)
 	}
@@ -66,12 +66,12 @@ func TestDecodeRefusesFields(t *testing.T) {
 
 func TestLoadRoundTrip(t *testing.T) {
 	for _, l := range []perigee.Load{{}, {InFlight: 1}, {InFlight: 1<<31 - 1, Slots: 1<<31 - 1, Service: 1<<31 - 1}, {Service: 7}} {
-		c := payloadReader{s: string(appendLoad(nil, l))}
-		if got := c.readLoad(); got != l || c.err != nil || c.s != "" {
+		c := payloadReader{remaining: string(appendLoad(nil, l))}
+		if got := c.readLoad(); got != l || c.err != nil || c.remaining != "" {
 			t.Errorf("got %v %v, want %v", got, c.err, l)
 		}
 	}
-	c := payloadReader{s: string(appendLoad(nil, perigee.Load{InFlight: -5, Slots: 2}))}
+	c := payloadReader{remaining: string(appendLoad(nil, perigee.Load{InFlight: -5, Slots: 2}))}
 	if got := c.readLoad(); got != (perigee.Load{Slots: 2}) {
 		t.Errorf("negative load became %v", got)
 	}
@@ -165,12 +165,12 @@ func (b *breakable) Write(p []byte) (int, error) {
 
 // FuzzFrames reads hostile input as each of the roles would.
 func FuzzFrames(f *testing.F) {
-	head := requestHeader{flags: flagRequireAccept, timeout: time.Second, size: 3, method: "POST", authority: "f", target: "/x?y", header: http.Header{"A": {"b"}}}
-	response := responseHeader{status: 200, size: -1, header: http.Header{"Trailer": {"X"}}}
+	head := requestHeader{flags: flagRequireAccept, timeout: time.Second, bodySize: 3, method: "POST", authority: "f", target: "/x?y", header: http.Header{"A": {"b"}}}
+	response := responseHeader{status: 200, bodySize: -1, header: http.Header{"Trailer": {"X"}}}
 	payload, _ := response.append(nil)
 	f.Add([]byte(frame(frameRequest, string(head.append(nil))) + frame(frameData, "abc") + frame(frameEnd, "\x01\x02\x03\x01\x01X\x01y")))
 	f.Add([]byte(frame(frameAccepted, "\x01\x02\x03") + frame(frameResponse, string(payload)) + frame(frameData, "abc")))
-	f.Add([]byte(frame(frameRefused, "\x10\x00") + frame(frameRaw, "\x01") + frame(0x83, "skip") + frame(frameInterim, "\x40\x67\x00")))
+	f.Add([]byte(frame(frameRefused, "\x10\x00") + frame(frameRawStream, "\x01") + frame(0x83, "skip") + frame(frameInterimResponse, "\x40\x67\x00")))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		fr := newFrameReader(bytes.NewReader(b))
 		defer fr.release()
@@ -207,7 +207,7 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 // fuzzPayload decodes a payload as each kind of head; what decodes must encode to the same meaning.
 func fuzzPayload(t *testing.T, s string) {
 	if h, err := decodeRequest(s); err == nil {
-		if h.size < -1 || h.timeout < 0 || len(h.header) > maxHeaderFields {
+		if h.bodySize < -1 || h.timeout < 0 || len(h.header) > maxHeaderFields {
 			t.Fatalf("decoded %+v", h)
 		}
 		_, _ = h.url()
@@ -228,7 +228,7 @@ func fuzzPayload(t *testing.T, s string) {
 
 func dropUnsent(h http.Header) {
 	for name := range h {
-		if !isForwardable(name) {
+		if !isForwardableHeader(name) {
 			delete(h, name)
 		}
 	}

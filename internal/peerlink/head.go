@@ -22,7 +22,7 @@ const (
 type requestHeader struct {
 	flags     uint64
 	timeout   time.Duration // 0 = none
-	size      int64         // bytes of the body; -1 = not known
+	bodySize  int64         // bytes of the body; -1 = not known
 	method    string
 	authority string
 	target    string
@@ -32,7 +32,7 @@ type requestHeader struct {
 func (h *requestHeader) append(b []byte) []byte {
 	b = quicvarint.Append(b, h.flags)
 	b = quicvarint.Append(b, uint64(max(0, h.timeout.Microseconds())))
-	b = quicvarint.Append(b, uint64(h.size+1))
+	b = quicvarint.Append(b, uint64(h.bodySize+1))
 	b = appendString(b, h.method)
 	b = appendString(b, h.authority)
 	b = appendString(b, h.target)
@@ -40,8 +40,8 @@ func (h *requestHeader) append(b []byte) []byte {
 }
 
 func decodeRequest(payload string) (requestHeader, error) {
-	c := payloadReader{s: payload}
-	h := requestHeader{flags: c.readVarint(), timeout: c.readMicroseconds(), size: c.readBodySize(), method: c.readString(), authority: c.readString(), target: c.readString()}
+	c := payloadReader{remaining: payload}
+	h := requestHeader{flags: c.readVarint(), timeout: c.readMicroseconds(), bodySize: c.readBodySize(), method: c.readString(), authority: c.readString(), target: c.readString()}
 	h.header = c.readHeaders()
 	switch {
 	case c.err != nil:
@@ -70,9 +70,9 @@ func (h *requestHeader) url() (*url.URL, error) {
 
 // responseHeader is the payload of a response frame.
 type responseHeader struct {
-	status int
-	size   int64 // bytes of the body; -1 = not known
-	header http.Header
+	status   int
+	bodySize int64 // bytes of the body; -1 = not known
+	header   http.Header
 }
 
 // append encodes the head and returns the offset of the size field for patchBodySize.
@@ -80,7 +80,7 @@ func (h *responseHeader) append(b []byte) ([]byte, int) {
 	b = quicvarint.Append(b, uint64(h.status))
 	at := len(b)
 	b = append(b, 0xc0, 0, 0, 0, 0, 0, 0, 0) // a varint of 8 bytes
-	patchBodySize(b, at, h.size)
+	patchBodySize(b, at, h.bodySize)
 	return appendHeaders(b, h.header), at
 }
 
@@ -92,8 +92,8 @@ func patchBodySize(b []byte, at int, size int64) {
 }
 
 func decodeResponse(payload string) (responseHeader, error) {
-	c := payloadReader{s: payload}
-	h := responseHeader{status: int(min(c.readVarint(), 1000)), size: c.readBodySize(), header: c.readHeaders()}
+	c := payloadReader{remaining: payload}
+	h := responseHeader{status: int(min(c.readVarint(), 1000)), bodySize: c.readBodySize(), header: c.readHeaders()}
 	if c.err == nil && (h.status < 200 || h.status > 999) {
 		c.fail("status")
 	}

@@ -48,13 +48,13 @@ func hopOutcomeLabel(ctx context.Context, err error) string {
 	var he *perigee.HopError
 	switch {
 	case err == nil:
-		return forwardAccepted
+		return forwardOutcomeAccepted
 	case errors.As(err, &he):
 		return string(he.Code)
 	case ctx.Err() != nil:
-		return forwardCanceled
+		return forwardOutcomeCanceled
 	}
-	return forwardFailed
+	return forwardOutcomeFailed
 }
 
 type (
@@ -104,9 +104,9 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 		switch {
 		case err == nil:
 			if ctx.Value(noAcceptTimeoutKey{}) != nil {
-				l.waitWithoutDeadline(x, seen)
+				l.clearDeadlineIfExpired(x, seen)
 			}
-			a, err := x.awaitDecision(sent.Add(wait), wait)
+			a, err := x.awaitAcceptOrRefusal(sent.Add(wait), wait)
 			l.metrics.acceptLatency.Observe(time.Since(sent).Seconds())
 			if isHandoverReset(toStreamError(err)) {
 				c.retire()
@@ -116,7 +116,7 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 			}
 			if err != nil {
 				err = l.classifyAcceptFailure(ctx, x, id, seen, err)
-				if he := (*perigee.HopError)(nil); flags&flagRequireConfirm != 0 && c.supportsConfirm.Load() && errors.As(err, &he) && he.Code == perigee.RefusedSilent {
+				if he := (*perigee.HopError)(nil); flags&flagRequireConfirm != 0 && c.supportsConfirmFrame.Load() && errors.As(err, &he) && he.Code == perigee.RefusedSilent {
 					he.Code, he.Err = perigee.RefusedUnreachable, cmp.Or(he.Err, errAcceptTimeout)
 				}
 				return nil, err
@@ -124,16 +124,16 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 			if a.refused {
 				return nil, rejectionError(x, id, a)
 			}
-			if a.supportsConfirm {
-				c.supportsConfirm.Store(true)
+			if a.supportsConfirmFrame {
+				c.supportsConfirmFrame.Store(true)
 			}
 			if f, ok := ctx.Value(acceptCallbackKey{}).(func(perigee.Load)); ok {
-				f(a.load)
+				f(a.workerLoad)
 			}
 			if flags&flagRequireConfirm != 0 {
 				x.sendConfirm()
 			}
-			if x.deferUpload(r); flags&flagExpectContinue == 0 || !a.supportsContinue {
+			if x.deferUpload(r); flags&flagExpectContinue == 0 || !a.supportsExpectContinue {
 				x.startUpload()
 			}
 			return x, nil
@@ -168,19 +168,19 @@ func rejectionError(x *clientStream, id perigee.NodeID, a acceptDecision) error 
 	x.frames.release()
 	x.abort(ResetNone)
 	he := &perigee.HopError{Node: id, Limit: a.exhaustedLimit}
-	if a.load != (perigee.Load{}) {
-		he.Load = &a.load
+	if a.workerLoad != (perigee.Load{}) {
+		he.Load = &a.workerLoad
 	}
 	var known bool
-	if he.Code, known = resetToRefuseCode(a.code); !known { // unknown code from a newer release
-		he.Code, he.Err = perigee.RefusedOverloaded, &StreamError{Code: a.code, Remote: true}
+	if he.Code, known = resetToRefuseCode(a.refusalCode); !known { // unknown code from a newer release
+		he.Code, he.Err = perigee.RefusedOverloaded, &StreamError{Code: a.refusalCode, Remote: true}
 	}
 	return he
 }
 
-// waitWithoutDeadline clears the stream's deadline if it expires before the worker replies. The exchange then lasts
+// clearDeadlineIfExpired clears the stream's deadline if it expires before the worker replies. The exchange then lasts
 // until its context is done or the connection closes.
-func (l *Link) waitWithoutDeadline(x *clientStream, seen uint64) {
+func (l *Link) clearDeadlineIfExpired(x *clientStream, seen uint64) {
 	if _, err := x.frames.br.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
 		return
 	}
@@ -234,7 +234,7 @@ func (l *Link) closeIfSilent(c *conn, seen uint64, after time.Duration) {
 		select {
 		case <-grace.C:
 			if c.packetsReceived() == seen {
-				c.close(closeUnresponsive, "no packet arrived")
+				c.close(closeCodeUnresponsive, "the peer stopped sending packets")
 			}
 		case <-c.quicConn.Context().Done():
 		}

@@ -24,15 +24,15 @@ type Link struct {
 	log     *slog.Logger
 	metrics *Metrics
 
-	udpTransport *quic.Transport   // over UDP
-	tcpTransport *quic.Transport   // through tunnels
-	tunnels      *tunnelPacketConn // packet connection underlying tcpTransport
-	outboundQUIC *quic.Config
-	conns        *connRegistry
-	windowBudget *windowBudget
-	probes       *prober
-	packets      chan membershipPacket  // never closed
-	rawStreams   chan acceptedRawStream // never closed
+	udpTransport       *quic.Transport   // carries QUIC over the UDP socket
+	tcpTransport       *quic.Transport   // carries QUIC through TCP tunnels
+	tunnelSocket       *tunnelPacketConn // packet connection underlying tcpTransport
+	outboundQUICConfig *quic.Config
+	conns              *connRegistry
+	windowBudget       *windowBudget
+	reachabilityProber *prober
+	membershipPackets  chan membershipPacket  // queue for ReadPacket; never closed
+	rawStreams         chan acceptedRawStream // queue for AcceptRaw; never closed
 
 	// runCtx is canceled when Run stops. It is independent of any caller's context.
 	runCtx    context.Context
@@ -40,9 +40,9 @@ type Link struct {
 
 	listening chan struct{} // closed by Run when the socket listens
 
-	running    atomic.Bool // Run was called
-	draining   atomic.Bool // new streams are refused
-	handedOver atomic.Bool // new streams are refused because a new process has taken over
+	running           atomic.Bool // Run was called
+	draining          atomic.Bool // new streams are refused
+	processHandedOver atomic.Bool // new streams are refused because a new process has taken over
 
 	mu      sync.Mutex // guards stopped, so that wg.Go cannot race with wg.Wait
 	stopped bool       // no goroutine may start
@@ -51,7 +51,7 @@ type Link struct {
 	poolsMu sync.RWMutex // guards pools
 	pools   map[poolKey]*connPool
 
-	fallbacks     fallbackTable
+	tcpFallbacks  fallbackTable
 	tunnelsMu     sync.Mutex // guards the fields below
 	activeTunnels map[*tunnel]struct{}
 	tunnelDials   map[netip.AddrPort]*tunnelDial
@@ -65,24 +65,24 @@ func New(cfg Config) (*Link, error) {
 	}
 	l := &Link{
 		cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics,
-		conns:         newConnRegistry(),
-		windowBudget:  newWindowBudget(int64(cfg.WindowBudget)),
-		packets:       make(chan membershipPacket, cfg.PacketQueue),
-		rawStreams:    make(chan acceptedRawStream, cfg.RawQueue),
-		listening:     make(chan struct{}),
-		pools:         map[poolKey]*connPool{},
-		fallbacks:     fallbackTable{initialBackoff: cfg.UDPRetryInterval, byAddr: map[netip.AddrPort]*fallbackState{}},
-		activeTunnels: map[*tunnel]struct{}{},
-		tunnelDials:   map[netip.AddrPort]*tunnelDial{},
+		conns:             newConnRegistry(),
+		windowBudget:      newWindowBudget(int64(cfg.WindowBudget)),
+		membershipPackets: make(chan membershipPacket, cfg.PacketQueue),
+		rawStreams:        make(chan acceptedRawStream, cfg.RawQueue),
+		listening:         make(chan struct{}),
+		pools:             map[poolKey]*connPool{},
+		tcpFallbacks:      fallbackTable{initialBackoff: cfg.UDPRetryInterval, byAddr: map[netip.AddrPort]*fallbackState{}},
+		activeTunnels:     map[*tunnel]struct{}{},
+		tunnelDials:       map[netip.AddrPort]*tunnelDial{},
 	}
 	l.runCtx, l.cancelRun = context.WithCancelCause(context.Background())
-	l.outboundQUIC = clientQUICConfig(cfg.IdleTimeout, cfg.KeepAlive)
-	l.outboundQUIC.AllowConnectionWindowIncrease = l.windowBudget.allowIncrease
+	l.outboundQUICConfig = clientQUICConfig(cfg.IdleTimeout, cfg.KeepAlive)
+	l.outboundQUICConfig.AllowConnectionWindowIncrease = l.windowBudget.allowIncrease
 	l.udpTransport = newTransport(cfg.Socket, cfg.StatelessResetKey, cfg.ConnIDPrefix)
 	l.udpTransport.VerifySourceAddress = l.newAddressValidator()
-	l.tunnels = newTunnelPacketConn(cfg.Socket.LocalAddr(), cfg.IdleTimeout, l.metrics.tunnelDrops.Inc)
-	l.tcpTransport = newTransport(l.tunnels, cfg.StatelessResetKey, cfg.ConnIDPrefix)
-	l.probes = newProber(l.udpTransport.WriteTo, l.metrics.probes.Inc)
+	l.tunnelSocket = newTunnelPacketConn(cfg.Socket.LocalAddr(), cfg.IdleTimeout, l.metrics.tunnelDrops.Inc)
+	l.tcpTransport = newTransport(l.tunnelSocket, cfg.StatelessResetKey, cfg.ConnIDPrefix)
+	l.reachabilityProber = newProber(l.udpTransport.WriteTo, l.metrics.probesAnswered.Inc)
 	return l, nil
 }
 
@@ -158,7 +158,7 @@ func (l *Link) shutdown() {
 	l.mu.Unlock()
 	l.cancelRun(ErrClosed)
 	for _, c := range l.conns.snapshot() {
-		c.close(closeShutdown, "the node is stopping")
+		c.close(closeCodeShutdown, "the node is stopping")
 	}
 	l.closeTCP()
 	for _, t := range l.openTunnels() {
@@ -177,7 +177,7 @@ func (l *Link) shutdown() {
 // AnnounceHandover tells peers to send new requests on new connections, which the node's replacement process accepts. In-flight
 // requests and this process's outgoing requests continue.
 func (l *Link) AnnounceHandover() {
-	l.handedOver.Store(true)
+	l.processHandedOver.Store(true)
 	l.closeTCP()
 	for _, t := range l.openTunnels() {
 		t.send(nil)
@@ -236,24 +236,24 @@ func (l *Link) register(c *conn) error {
 		limit = l.cfg.MaxNonMemberConns
 	}
 	if !l.conns.add(c, limit) {
-		c.close(closeTooManyConns, "too many connections")
+		c.close(closeCodeTooManyConns, "too many connections")
 		return fmt.Errorf("more than %d inbound %s connections", limit, c.proto)
 	}
 	l.windowBudget.addConn(c.quicConn)
 	l.metrics.addConnections(c, 1)
 	if t := tunnelOf(c.quicConn); t != nil {
-		l.routeTunnel(t)
+		l.routeOutboundViaTunnel(t)
 	} else if addr, ok := l.cfg.Addr(c.claims.ID); ok && !c.outbound {
-		l.fallbacks.retryUDPSoon(addr, time.Now())
+		l.tcpFallbacks.retryUDPSoon(addr, time.Now())
 	}
 	if l.runCtx.Err() != nil { // shutdown may have missed this connection
-		c.close(closeShutdown, "the node is stopping")
+		c.close(closeCodeShutdown, "the node is stopping")
 		l.unregister(c)
 		return ErrClosed
 	}
 	if c.proto.betweenNodes() {
 		if err := l.checkPeerAllowed(c); err != nil {
-			c.close(closeRefused, err.Error())
+			c.close(closeCodeRefused, err.Error())
 			l.unregister(c)
 			return fmt.Errorf("refuse node %s: %w", c.claims.ID, err)
 		}
@@ -314,7 +314,7 @@ func (l *Link) closeConnIfIdle(c *conn, now time.Time, every time.Duration) {
 		limit /= 10
 	}
 	if c.idleDuration(now) >= limit || c.proto == protoJoin && now.Sub(c.openedAt) >= maxJoinDuration {
-		c.close(closeUnused, "unused")
+		c.close(closeCodeUnused, "unused")
 	}
 }
 
@@ -350,7 +350,7 @@ func (l *Link) Connected(id perigee.NodeID) bool { return len(l.conns.connsToNod
 // Disconnect closes all connections to a node, failing their requests. Use Config.Allow to prevent reconnection.
 func (l *Link) Disconnect(id perigee.NodeID) {
 	for _, c := range l.conns.connsToNode(id) {
-		c.close(closeUnused, "disconnected")
+		c.close(closeCodeUnused, "disconnected")
 	}
 	l.disconnectTunnels(id)
 }
@@ -358,10 +358,10 @@ func (l *Link) Disconnect(id perigee.NodeID) {
 // CloseUnauthorized closes every connection that Allow or AllowKey now rejects, aborting its requests. Call it when their results
 // may have changed.
 func (l *Link) CloseUnauthorized() {
-	defer l.recheckTunnels()
+	defer l.closeUnauthorizedTunnels()
 	for _, c := range l.conns.snapshot() {
 		if err := l.checkPeerAllowed(c); err != nil {
-			c.close(closeRefused, err.Error())
+			c.close(closeCodeRefused, err.Error())
 			l.log.Info("closed connection to a peer that is no longer authorized", "peer", string(c.claims.ID), "addr", c.remote.String(), "err", err)
 		}
 	}

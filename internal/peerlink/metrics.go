@@ -21,19 +21,19 @@ type Metrics struct {
 	packetsDropped    prometheus.Counter
 	packetsOut        prometheus.Counter
 	packetsFailed     prometheus.Counter
-	probes            prometheus.Counter
+	probesAnswered    prometheus.Counter
 
 	tunnels        *prometheus.GaugeVec
 	tunnelsRefused prometheus.Counter
 	tunnelDrops    prometheus.Counter
-	fallbacks      prometheus.Counter
+	tcpFallbacks   prometheus.Counter
 }
 
-// The outcomes of a hop that are not a perigee.RefuseCode.
+// Values of the outcome label for forwarded requests, in addition to the perigee.RefuseCode values.
 const (
-	forwardAccepted = "accepted"
-	forwardCanceled = "canceled" // canceled before the worker replied
-	forwardFailed   = "failed"   // anything else
+	forwardOutcomeAccepted = "accepted"
+	forwardOutcomeCanceled = "canceled" // canceled before the worker replied
+	forwardOutcomeFailed   = "failed"   // any other failure
 )
 
 // NewMetrics creates the metrics and registers them with reg, unless reg is nil.
@@ -83,7 +83,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: space + "handler_panics_total",
 			Help: "Panics in request handlers. Each one indicates a bug.",
 		}),
-		probes: prometheus.NewCounter(prometheus.CounterOpts{
+		probesAnswered: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: space + "probes_answered_total", Help: "Reachability probes answered.",
 		}),
 		tunnels: prometheus.NewGaugeVec(prometheus.GaugeOpts{
@@ -99,7 +99,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: space + "tunnel_packets_dropped_total",
 			Help: "Packets dropped because the queue of a TCP tunnel was full.",
 		}),
-		fallbacks: prometheus.NewCounter(prometheus.CounterOpts{
+		tcpFallbacks: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: space + "fallbacks_total",
 			Help: "Fallbacks to TCP because a peer was unreachable over UDP.",
 		}),
@@ -109,7 +109,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		forwardedRequests: map[string]prometheus.Counter{},
 	}
 	for _, o := range []string{
-		forwardAccepted, forwardCanceled, forwardFailed,
+		forwardOutcomeAccepted, forwardOutcomeCanceled, forwardOutcomeFailed,
 		string(perigee.RefusedOverloaded), string(perigee.RefusedDraining), string(perigee.RefusedNotHere), string(perigee.RefusedNotAllowed),
 		string(perigee.RefusedDeadline), string(perigee.RefusedUnreachable), string(perigee.RefusedSilent),
 	} {
@@ -119,7 +119,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		m.requestsServed[p] = served.WithLabelValues(p.String())
 	}
 	if reg != nil {
-		reg.MustRegister(m.connections, dials, m.handshakeRetries, hops, m.acceptLatency, served, m.rawStreams, m.panics, packets, m.probes, m.tunnels, m.tunnelsRefused, m.tunnelDrops, m.fallbacks)
+		reg.MustRegister(m.connections, dials, m.handshakeRetries, hops, m.acceptLatency, served, m.rawStreams, m.panics, packets, m.probesAnswered, m.tunnels, m.tunnelsRefused, m.tunnelDrops, m.tcpFallbacks)
 	}
 	return m
 }

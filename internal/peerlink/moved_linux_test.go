@@ -89,9 +89,9 @@ func TestMovedMeanwhile(t *testing.T) {
 	b, _ = m.node("b", func(c *Config) {
 		c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if asked++; asked == 1 {
-				b.handedOver.Store(true)
+				b.processHandedOver.Store(true)
 				w.(Responder).Refuse(perigee.RefusedDraining, perigee.Load{}, "")
-				b.handedOver.Store(false) // from here on it stands for the other process
+				b.processHandedOver.Store(false) // from here on it stands for the other process
 				return
 			}
 			w.(Responder).Accept(perigee.Load{})

@@ -38,16 +38,16 @@ func (l *Link) readPackets(tr *quic.Transport) {
 		}
 		if isProbe(b[:n]) {
 			if tr == l.udpTransport { // probes are never sent through tunnels
-				l.probes.handle(b[:n], from)
+				l.reachabilityProber.handle(b[:n], from)
 			}
 			continue
 		}
 		if t, ok := from.(*tunnel); ok {
-			l.routeTunnel(t)
+			l.routeOutboundViaTunnel(t)
 		}
 		l.metrics.packetsIn.Inc()
 		select {
-		case l.packets <- membershipPacket{bytes.Clone(b[:n]), addrPort(from)}:
+		case l.membershipPackets <- membershipPacket{bytes.Clone(b[:n]), addrPort(from)}:
 		default:
 			l.metrics.packetsDropped.Inc()
 		}
@@ -58,7 +58,7 @@ func (l *Link) readPackets(tr *quic.Transport) {
 // truncated if b is shorter than MaxPacket.
 func (l *Link) ReadPacket(ctx context.Context, b []byte) (int, netip.AddrPort, error) {
 	select {
-	case p := <-l.packets:
+	case p := <-l.membershipPackets:
 		return copy(b, p.data), p.from, nil
 	case <-ctx.Done():
 		return 0, netip.AddrPort{}, context.Cause(ctx)

@@ -98,7 +98,7 @@ func TestPacketQueueIsBounded(t *testing.T) {
 		_ = a.WritePacket([]byte{1}, b.Addr())
 		return metricSum(t, reg, "packets_total", "dropped") > 0
 	})
-	if n := len(b.packets); n != 4 {
+	if n := len(b.membershipPackets); n != 4 {
 		t.Errorf("%d packets queued", n)
 	}
 }

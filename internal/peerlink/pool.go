@@ -30,10 +30,10 @@ const (
 
 // poolKey identifies a pool by protocol and by either node ID or address.
 type poolKey struct {
-	proto protocol
-	node  perigee.NodeID
-	addr  netip.AddrPort // zero if node is set
-	bulk  bool           // separates large transfers so that they do not delay other calls
+	proto            protocol
+	node             perigee.NodeID
+	addr             netip.AddrPort // zero if node is set
+	forBulkTransfers bool           // separates large transfers so that they do not delay other calls
 }
 
 func (k poolKey) String() string {
@@ -49,13 +49,13 @@ type connPool struct {
 	maxConns       int   // maximum number of connections
 	streamsPerConn int64 // streams per connection before another is opened
 
-	mu      sync.Mutex // guards the rest
-	conns   []*conn
-	dialing chan struct{} // closed when the current dial finishes; nil if not dialing
-	err     error         // why the last dial failed; nil after a success
-	backoff time.Duration
-	retryAt time.Time     // earliest time of the next dial
-	rtt     time.Duration // last known round-trip time; 0 if unknown
+	mu          sync.Mutex // guards the rest
+	conns       []*conn
+	dialDone    chan struct{} // closed when the current dial finishes; nil if not dialing
+	lastDialErr error         // why the last dial failed; nil after a success
+	backoff     time.Duration
+	retryAt     time.Time     // earliest time of the next dial
+	rtt         time.Duration // last known round-trip time; 0 if unknown
 }
 
 // getConn returns a connection to the peer, dialing if needed. The dial runs in the background, so one canceled request
@@ -65,14 +65,14 @@ func (l *Link) getConn(ctx context.Context, p *connPool) (*conn, error) {
 		p.mu.Lock()
 		c, alive := p.leastLoadedConn()
 		more := c == nil || alive < p.maxConns && c.streams.Load() >= p.streamsPerConn
-		if more && p.dialing == nil && !time.Now().Before(p.retryAt) {
-			p.dialing = make(chan struct{})
+		if more && p.dialDone == nil && !time.Now().Before(p.retryAt) {
+			p.dialDone = make(chan struct{})
 			if !l.spawn(func() { l.dialForPool(p) }) {
-				close(p.dialing)
-				p.dialing, p.err = nil, ErrClosed
+				close(p.dialDone)
+				p.dialDone, p.lastDialErr = nil, ErrClosed
 			}
 		}
-		dialing, err := p.dialing, p.err
+		dialing, err := p.dialDone, p.lastDialErr
 		p.mu.Unlock()
 		switch {
 		case c != nil:
@@ -120,8 +120,8 @@ func (l *Link) dialForPool(p *connPool) {
 	}
 	p.mu.Lock()
 	p.recordDialResult(err)
-	close(p.dialing)
-	p.dialing = nil
+	close(p.dialDone)
+	p.dialDone = nil
 	p.mu.Unlock()
 	if err == nil {
 		l.removeWhenClosed(c, pools)
@@ -131,8 +131,8 @@ func (l *Link) dialForPool(p *connPool) {
 // addToPools adds a new connection to its pools and returns them for removeWhenClosed.
 func (l *Link) addToPools(p *connPool, c *conn) []*connPool {
 	pools := []*connPool{p}
-	if c.proto == protoControl && !p.key.bulk {
-		pools = append(pools, l.poolFor(p.aliasKey(c)))
+	if c.proto == protoControl && !p.key.forBulkTransfers {
+		pools = append(pools, l.poolFor(p.alternatePoolKey(c)))
 	}
 	for _, p := range pools {
 		p.mu.Lock()
@@ -142,7 +142,7 @@ func (l *Link) addToPools(p *connPool, c *conn) []*connPool {
 	return pools
 }
 
-func (p *connPool) aliasKey(c *conn) poolKey {
+func (p *connPool) alternatePoolKey(c *conn) poolKey {
 	if p.key.node != "" {
 		return poolKey{proto: c.proto, addr: c.remote}
 	}
@@ -160,7 +160,7 @@ func (l *Link) removeWhenClosed(c *conn, pools []*connPool) {
 
 // recordDialResult records the result of a dial and updates the backoff. The caller must hold mu.
 func (p *connPool) recordDialResult(err error) {
-	p.err = err
+	p.lastDialErr = err
 	if err == nil {
 		p.backoff, p.retryAt = 0, time.Time{}
 		return
@@ -185,7 +185,7 @@ func (p *connPool) removeConn(c *conn, cause error, lived time.Duration) {
 func (p *connPool) canEvict() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.conns) == 0 && p.dialing == nil && p.rtt == 0 && time.Since(p.retryAt) > maxDialBackoff
+	return len(p.conns) == 0 && p.dialDone == nil && p.rtt == 0 && time.Since(p.retryAt) > maxDialBackoff
 }
 
 // poolFor returns the connection pool for key, creating it if necessary.
@@ -203,7 +203,7 @@ func (l *Link) poolFor(key poolKey) *connPool {
 		switch {
 		case key.proto == protoPeer:
 			p.maxConns = l.cfg.DataConns
-		case key.bulk:
+		case key.forBulkTransfers:
 			p.maxConns, p.streamsPerConn = bulkConnsPerPeer, 1
 		}
 		l.pools[key] = p
@@ -243,7 +243,7 @@ func (l *Link) dialWith(key poolKey, rtt time.Duration, connect func(context.Con
 	c.remote, c.handshakeDuration = addr, time.Since(began)
 	claims, ok := identity.PeerClaims(q.ConnectionState().TLS)
 	if !ok {
-		c.close(closeRefused, "no node certificate")
+		c.close(closeCodeRefused, "no node certificate")
 		return nil, fmt.Errorf("connect to %s at %s: peer presented no node certificate", key, addr)
 	}
 	c.claims = claims

@@ -38,16 +38,16 @@ func isProbe(b []byte) bool {
 // prober sends and answers reachability probes. Replies are the same size as requests, which prevents amplification
 // attacks.
 type prober struct {
-	write   func([]byte, net.Addr) (int, error)
-	onReply func() // called for each reply sent
-	limit   *rate.Limiter
+	write        func([]byte, net.Addr) (int, error)
+	onReply      func() // called for each reply sent
+	replyLimiter *rate.Limiter
 
 	mu             sync.Mutex // guards pendingByNonce
 	pendingByNonce map[probeNonce]chan struct{}
 }
 
 func newProber(write func([]byte, net.Addr) (int, error), answered func()) *prober {
-	return &prober{write: write, onReply: answered, limit: rate.NewLimiter(probeRepliesPerSecond, probeRepliesPerSecond), pendingByNonce: map[probeNonce]chan struct{}{}}
+	return &prober{write: write, onReply: answered, replyLimiter: rate.NewLimiter(probeRepliesPerSecond, probeRepliesPerSecond), pendingByNonce: map[probeNonce]chan struct{}{}}
 }
 
 // handle processes a probe request or reply. Replies are matched by nonce only, because a multihomed host may reply
@@ -59,7 +59,7 @@ func (p *prober) handle(b []byte, from net.Addr) {
 	nonce := probeNonce(b[len(probeMagic)+1:])
 	switch b[len(probeMagic)] {
 	case probeRequest:
-		if p.limit.Allow() {
+		if p.replyLimiter.Allow() {
 			p.onReply()
 			_, _ = p.write(encodeProbe(probeReply, nonce), from) // the sender retries if the reply is lost
 		}
@@ -122,7 +122,7 @@ func (p *prober) handleTCPProbe(c net.Conn) (net.Conn, bool, error) {
 	if _, err := io.ReadFull(c, b[len(probeMagic):]); err != nil {
 		return nil, true, err
 	}
-	if b[len(probeMagic)] != probeRequest || !p.limit.Allow() {
+	if b[len(probeMagic)] != probeRequest || !p.replyLimiter.Allow() {
 		return nil, true, nil
 	}
 	p.onReply()
@@ -184,11 +184,11 @@ func (l *Link) CheckReachable(ctx context.Context, addr netip.AddrPort) error {
 	stop := context.AfterFunc(l.runCtx, func() { cancel(ErrClosed) })
 	defer stop()
 	if l.cfg.TCP == nil {
-		return l.probes.probeUDP(ctx, addr)
+		return l.reachabilityProber.probeUDP(ctx, addr)
 	}
 	overTCP := make(chan error, 1)
 	go func() { overTCP <- probeTCP(ctx, addr) }()
-	err := l.probes.probeUDP(ctx, addr)
+	err := l.reachabilityProber.probeUDP(ctx, addr)
 	if err == nil {
 		cancel(nil)
 	}

@@ -53,7 +53,7 @@ func raceTransports(ctx context.Context, first, second transportKind, attempts m
 			case r.err == nil && won.q == nil:
 				won = r
 			case r.err == nil:
-				_ = r.q.CloseWithError(closeUnused, "another transport connected first")
+				_ = r.q.CloseWithError(closeCodeUnused, "this connection is not needed because the other transport (UDP or TCP) connected first")
 			default:
 				failed[r.on] = r.err
 			}
@@ -79,7 +79,7 @@ func raceTransports(ctx context.Context, first, second transportKind, attempts m
 	if failed[overTCP] == nil {
 		return nil, "", failed[overUDP]
 	}
-	return nil, "", fmt.Errorf("%w; and over TCP: %w", failed[overUDP], failed[overTCP])
+	return nil, "", fmt.Errorf("%w; connecting over TCP also failed: %w", failed[overUDP], failed[overTCP])
 }
 
 // isHandshakeRejection reports whether a dial failed because one side rejected the other, as opposed to a network

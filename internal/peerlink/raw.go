@@ -31,7 +31,7 @@ func (l *Link) DialRaw(ctx context.Context, addr netip.AddrPort) (net.Conn, erro
 		if err != nil {
 			return err
 		}
-		b, at := beginFrame(nil, frameRaw)
+		b, at := beginFrame(nil, frameRawStream)
 		b = quicvarint.Append(b, rawStreamMembership)
 		endFrame(b, at)
 		l.retireIfUnresponsive(c)
@@ -73,7 +73,7 @@ func (l *Link) AcceptRaw(ctx context.Context) (net.Conn, perigee.NodeClaims, err
 
 // serveRaw queues a raw stream for AcceptRaw, or refuses it when the queue is full.
 func (l *Link) serveRaw(in *inboundConn, st *quic.Stream, fr frameReader, payload string) {
-	c := payloadReader{s: payload}
+	c := payloadReader{remaining: payload}
 	if kind := c.readVarint(); c.err != nil || kind != rawStreamMembership {
 		resetStream(st, ResetProtocol)
 		fr.release()
@@ -97,7 +97,7 @@ type rawConn struct {
 	conn      *conn
 	closeOnce sync.Once
 
-	readMu sync.Mutex  // guards fr
+	readMu sync.Mutex  // guards frames
 	frames frameReader // data buffered with the first frame; released once consumed
 
 	writeMu sync.Mutex // held during a Write, which Close must not overlap

@@ -28,7 +28,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	if b.err != nil || len(p) == 0 {
 		return 0, b.err
 	}
-	if b.err = b.w.acceptForBody(); b.err != nil {
+	if b.err = b.w.acceptAndRequestBody(); b.err != nil {
 		return 0, b.err
 	}
 	n, err := b.read(p)

@@ -51,29 +51,29 @@ var (
 // responder writes the response side of a stream. The request body may call it from another goroutine, so mu guards its
 // mutable state.
 type responder struct {
-	stream          *quic.Stream
-	requiresAccept  bool         // the requester expects an accepted or refused frame first
-	hasRequestBody  bool         // the requester sends a body after acceptance
-	isHEAD          bool         // the method is HEAD
-	expectsContinue bool         // the requester withholds the body until 100 Continue
-	handedOver      *atomic.Bool // a replacement process handles new requests
-	awaitConfirm    func() error // waits for the requester to confirm acceptance; nil without flagRequireConfirm
-	header          http.Header
+	stream            *quic.Stream
+	requiresAccept    bool         // the requester expects an accepted or refused frame first
+	hasRequestBody    bool         // the requester sends a body after acceptance
+	isHEAD            bool         // the method is HEAD
+	expectsContinue   bool         // the requester withholds the body until 100 Continue
+	processHandedOver *atomic.Bool // a replacement process handles new requests
+	awaitConfirm      func() error // waits for the requester to confirm acceptance; nil without flagRequireConfirm
+	header            http.Header
 
-	mu              sync.Mutex // guards the rest
-	w               frameWriter
-	continueSent    bool // 100 Continue was sent
-	earlyHintsSent  int
-	decisionSent    bool // an accepted or refused frame was written, or none is required
-	refused         bool
-	finished        bool
-	status          int   // 0 until the head is written
-	sizeFieldOffset int   // offset of the size field in the buffered head; 0 if it must not be patched
-	declaredLength  int64 // declared body length; -1 if unknown
-	written         int64 // bytes of body
-	trailers        []string
-	load            perigee.Load
-	acceptTimer     *time.Timer // flushes a delayed accepted frame; nil if none was delayed
+	mu                  sync.Mutex // guards the rest
+	w                   frameWriter
+	continueSent        bool // 100 Continue was sent
+	earlyHintsSent      int
+	acceptOrRefusalSent bool // an accepted or refused frame was written, or none is required
+	refused             bool
+	finished            bool
+	status              int   // 0 until the head is written
+	sizeFieldOffset     int   // offset of the size field in the buffered head; 0 if it must not be patched
+	declaredLength      int64 // declared body length; -1 if unknown
+	bodyBytesWritten    int64 // number of body bytes written
+	trailers            []string
+	loadToReport        perigee.Load
+	acceptFlushTimer    *time.Timer // flushes a delayed accepted frame; nil if none was delayed
 }
 
 // acceptFlushDelay is how long the accepted frame is buffered for a request without a body. Most guests respond within
@@ -84,7 +84,7 @@ func newResponder(st *quic.Stream, flags uint64, headOnly bool) *responder {
 	answerFirst := flags&flagRequireAccept != 0
 	return &responder{
 		stream: st, w: frameWriter{w: st}, header: make(http.Header),
-		requiresAccept: answerFirst, hasRequestBody: flags&flagNoBody == 0, decisionSent: !answerFirst, isHEAD: headOnly, declaredLength: -1,
+		requiresAccept: answerFirst, hasRequestBody: flags&flagNoBody == 0, acceptOrRefusalSent: !answerFirst, isHEAD: headOnly, declaredLength: -1,
 	}
 }
 
@@ -105,13 +105,13 @@ func (w *responder) Accept(l perigee.Load) {
 func (w *responder) sendAccepted(l perigee.Load) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.decisionSent {
+	if w.acceptOrRefusalSent {
 		return false
 	}
 	if w.writeAccepted(l); w.hasRequestBody {
 		_ = w.w.flush() // the next write reports the error
 	} else {
-		w.acceptTimer = time.AfterFunc(acceptFlushDelay, w.flushAccepted)
+		w.acceptFlushTimer = time.AfterFunc(acceptFlushDelay, w.flushAccepted)
 	}
 	return true
 }
@@ -128,13 +128,13 @@ func (w *responder) flushAccepted() {
 
 // stopAcceptTimer cancels the delayed flush of the accepted frame.
 func (w *responder) stopAcceptTimer() {
-	if w.acceptTimer != nil {
-		w.acceptTimer.Stop()
+	if w.acceptFlushTimer != nil {
+		w.acceptFlushTimer.Stop()
 	}
 }
 
 func (w *responder) writeAccepted(l perigee.Load) {
-	w.decisionSent = true
+	w.acceptOrRefusalSent = true
 	w.w.writeFrame(frameAccepted, func(b []byte) []byte {
 		holds := byte(0)
 		if w.expectsContinue {
@@ -144,17 +144,17 @@ func (w *responder) writeAccepted(l perigee.Load) {
 	})
 }
 
-// acceptForBody makes the requester send the body.
-func (w *responder) acceptForBody() error {
+// acceptAndRequestBody makes the requester send the body.
+func (w *responder) acceptAndRequestBody() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.refused {
 		return errRefused
 	}
-	if w.decisionSent && (w.continueSent || !w.expectsContinue) {
+	if w.acceptOrRefusalSent && (w.continueSent || !w.expectsContinue) {
 		return nil
 	}
-	if !w.decisionSent {
+	if !w.acceptOrRefusalSent {
 		w.writeAccepted(perigee.Load{})
 	}
 	if w.expectsContinue && !w.continueSent {
@@ -165,7 +165,7 @@ func (w *responder) acceptForBody() error {
 }
 
 func (w *responder) writeInterim(status int, h http.Header) {
-	w.w.writeFrame(frameInterim, func(b []byte) []byte { return appendHeaders(quicvarint.Append(b, uint64(status)), h) })
+	w.w.writeFrame(frameInterimResponse, func(b []byte) []byte { return appendHeaders(quicvarint.Append(b, uint64(status)), h) })
 }
 
 // sendEarlyHints sends 103 Early Hints on a best-effort basis.
@@ -174,7 +174,7 @@ func (w *responder) sendEarlyHints() {
 		return
 	}
 	w.earlyHintsSent++
-	if !w.decisionSent {
+	if !w.acceptOrRefusalSent {
 		w.writeAccepted(perigee.Load{})
 	}
 	w.writeInterim(http.StatusEarlyHints, w.header)
@@ -185,11 +185,11 @@ func (w *responder) sendEarlyHints() {
 func (w *responder) Refuse(code perigee.RefuseCode, l perigee.Load, limit string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.decisionSent && w.requiresAccept || w.status != 0 || w.finished {
+	if w.acceptOrRefusalSent && w.requiresAccept || w.status != 0 || w.finished {
 		return
 	}
-	w.decisionSent, w.refused, w.finished = true, true, true
-	if code == perigee.RefusedDraining && w.handedOver.Load() { // the request arrived just before the handover
+	w.acceptOrRefusalSent, w.refused, w.finished = true, true, true
+	if code == perigee.RefusedDraining && w.processHandedOver.Load() { // the request arrived just before the handover
 		w.reset(ResetMoved)
 		return
 	}
@@ -205,7 +205,7 @@ func (w *responder) Refuse(code perigee.RefuseCode, l perigee.Load, limit string
 func (w *responder) SetLoad(l perigee.Load) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.load = l
+	w.loadToReport = l
 }
 
 // Header implements http.ResponseWriter.
@@ -236,7 +236,7 @@ func (w *responder) bufferResponseHeader(status int) error {
 	case w.status != 0:
 		return nil
 	}
-	if !w.decisionSent {
+	if !w.acceptOrRefusalSent {
 		w.writeAccepted(perigee.Load{})
 		_ = w.w.flush() // accept now in case the handler is slow; the next write reports any error
 	}
@@ -258,7 +258,7 @@ func (w *responder) bufferResponseHeader(status int) error {
 		}
 	}
 	w.declaredLength = size
-	head := responseHeader{status: status, size: size, header: w.header}
+	head := responseHeader{status: status, bodySize: size, header: w.header}
 	w.w.writeFrame(frameResponse, func(b []byte) []byte {
 		b, w.sizeFieldOffset = head.append(b)
 		return b
@@ -281,15 +281,15 @@ func (w *responder) Write(p []byte) (int, error) {
 	if !bodyAllowed(w.status) {
 		return 0, http.ErrBodyNotAllowed
 	}
-	if w.declaredLength >= 0 && w.written+int64(len(p)) > w.declaredLength {
+	if w.declaredLength >= 0 && w.bodyBytesWritten+int64(len(p)) > w.declaredLength {
 		return 0, http.ErrContentLength
 	}
-	w.written += int64(len(p))
+	w.bodyBytesWritten += int64(len(p))
 	if w.isHEAD {
 		return len(p), nil
 	}
 	n, err := w.w.writeData(p)
-	if w.written >= maxDataFrameBytes { // the head has been sent
+	if w.bodyBytesWritten >= maxDataFrameBytes { // the head has been sent
 		w.sizeFieldOffset = 0
 	}
 	return n, toStreamError(err)
@@ -329,8 +329,8 @@ func (w *responder) finish() error {
 	if err := w.bufferResponseHeader(http.StatusOK); err != nil {
 		return err
 	}
-	if w.declaredLength > w.written && !w.isHEAD && bodyAllowed(w.status) {
-		return fmt.Errorf("handler wrote %d body bytes, but Content-Length is %d", w.written, w.declaredLength)
+	if w.declaredLength > w.bodyBytesWritten && !w.isHEAD && bodyAllowed(w.status) {
+		return fmt.Errorf("handler wrote %d body bytes, but Content-Length is %d", w.bodyBytesWritten, w.declaredLength)
 	}
 	w.writeEnd()
 	if err := w.w.flush(); err != nil {
@@ -343,11 +343,11 @@ func (w *responder) finish() error {
 // writeEnd appends the trailers and load, and sets the body length if the whole response is still buffered.
 func (w *responder) writeEnd() {
 	trailer := w.trailer()
-	if len(trailer) == 0 && w.sizeFieldOffset > 0 && (!w.isHEAD || w.written > 0) {
-		patchBodySize(*w.w.buf, w.sizeFieldOffset, w.written)
+	if len(trailer) == 0 && w.sizeFieldOffset > 0 && (!w.isHEAD || w.bodyBytesWritten > 0) {
+		patchBodySize(*w.w.buf, w.sizeFieldOffset, w.bodyBytesWritten)
 	}
-	if len(trailer) > 0 || w.load != (perigee.Load{}) {
-		w.w.writeFrame(frameEnd, func(b []byte) []byte { return appendHeaders(appendLoad(b, w.load), trailer) })
+	if len(trailer) > 0 || w.loadToReport != (perigee.Load{}) {
+		w.w.writeFrame(frameEnd, func(b []byte) []byte { return appendHeaders(appendLoad(b, w.loadToReport), trailer) })
 	}
 }
 

@@ -32,12 +32,12 @@ func (x *clientStream) readResponse(r *http.Request) (*http.Response, error) {
 		case frameAccepted, frameRefused:
 			a, err := x.decodeDecision(t, payload)
 			if err == nil && a.refused {
-				err = &quic.StreamError{ErrorCode: quic.StreamErrorCode(a.code), Remote: true}
+				err = &quic.StreamError{ErrorCode: quic.StreamErrorCode(a.refusalCode), Remote: true}
 			}
 			if err != nil {
 				return nil, x.fail(err)
 			}
-		case frameInterim:
+		case frameInterimResponse:
 			if err := x.handleInterimResponse(r.Context(), payload); err != nil {
 				return nil, x.fail(err)
 			}
@@ -56,13 +56,13 @@ func (x *clientStream) readResponse(r *http.Request) (*http.Response, error) {
 // handleInterimResponse handles a 1xx response. 100 Continue starts the upload, and other statuses go to the client
 // trace.
 func (x *clientStream) handleInterimResponse(ctx context.Context, payload string) error {
-	c := payloadReader{s: payload}
+	c := payloadReader{remaining: payload}
 	status, h := int(min(c.readVarint(), 1000)), c.readHeaders()
 	if c.err == nil && (status < 100 || status > 199) {
 		c.fail("status")
 	}
-	if x.interimCount++; c.err == nil && x.interimCount > maxSkippedFrames {
-		return newFormatError("more than %d interim frames", maxSkippedFrames)
+	if x.interimResponseCount++; c.err == nil && x.interimResponseCount > maxSkippedFrames {
+		return newFormatError("more than %d interim (1xx) responses", maxSkippedFrames)
 	}
 	if c.err != nil {
 		return c.err
@@ -81,14 +81,14 @@ func (x *clientStream) newResponse(r *http.Request, h *responseHeader) *http.Res
 	x.resp = &http.Response{
 		Status:     strconv.Itoa(h.status) + " " + http.StatusText(h.status),
 		StatusCode: h.status, Proto: "HTTP/2.0", ProtoMajor: 2,
-		Header: h.header, ContentLength: h.size, Body: x, Request: r,
+		Header: h.header, ContentLength: h.bodySize, Body: x, Request: r,
 		Trailer: extractDeclaredTrailers(h.header),
 	}
-	if h.size >= 0 {
-		h.header["Content-Length"] = []string{strconv.FormatInt(h.size, 10)}
+	if h.bodySize >= 0 {
+		h.header["Content-Length"] = []string{strconv.FormatInt(h.bodySize, 10)}
 	}
 	if r.Method != http.MethodHead && bodyAllowed(h.status) {
-		x.bodyRemaining = h.size
+		x.bodyRemaining = h.bodySize
 	}
 	return x.resp
 }
@@ -126,7 +126,7 @@ func (x *clientStream) read(p []byte) (int, error) {
 		switch {
 		case err != nil:
 			return 0, err
-		case t == frameInterim: // 100 Continue may arrive after the response starts
+		case t == frameInterimResponse: // 100 Continue may arrive after the response starts
 			payload, err := x.frames.readPayload(size)
 			if err == nil {
 				err = x.handleInterimResponse(context.Background(), payload)
@@ -160,7 +160,7 @@ func readEndFrame(fr *frameReader, size uint64) (perigee.Load, http.Header, erro
 	if err != nil {
 		return perigee.Load{}, nil, err
 	}
-	c := payloadReader{s: payload}
+	c := payloadReader{remaining: payload}
 	load, trailer := c.readLoad(), c.readHeaders()
 	if c.err != nil {
 		return load, nil, c.err
@@ -169,7 +169,7 @@ func readEndFrame(fr *frameReader, size uint64) (perigee.Load, http.Header, erro
 	case io.EOF:
 		return load, trailer, nil
 	case nil:
-		return load, nil, newFormatError("frame after the end frame")
+		return load, nil, newFormatError("unexpected frame after the stream's end frame")
 	default:
 		return load, nil, err
 	}
@@ -184,7 +184,7 @@ func LoadOf(r *http.Response) (perigee.Load, bool) {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.load, x.hasLoad
+	return x.workerLoad, x.hasWorkerLoad
 }
 
 func bodyAllowed(status int) bool {
@@ -210,7 +210,7 @@ func extractDeclaredTrailers(h http.Header) http.Header {
 }
 
 func trailerAllowed(name string) bool {
-	return name != "" && isForwardable(name) && name != "Trailer"
+	return name != "" && isForwardableHeader(name) && name != "Trailer"
 }
 
 func mergeTrailer(t, add http.Header) http.Header {

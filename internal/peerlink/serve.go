@@ -20,7 +20,7 @@ func (l *Link) serveStream(in *inboundConn, st *quic.Stream) {
 		resetStream(st, ResetDraining)
 		return
 	}
-	if l.handedOver.Load() {
+	if l.processHandedOver.Load() {
 		resetStream(st, ResetMoved)
 		return
 	}
@@ -32,7 +32,7 @@ func (l *Link) serveStream(in *inboundConn, st *quic.Stream) {
 		resetStream(st, ResetTimeout)
 	case err != nil:
 		resetStream(st, resetCodeOf(err))
-	case t == frameRaw && in.proto == protoControl:
+	case t == frameRawStream && in.proto == protoControl:
 		l.serveRaw(in, st, fr, payload)
 		return
 	case t == frameRequest && in.handler != nil:
@@ -77,7 +77,7 @@ func (l *Link) serveRequest(in *inboundConn, st *quic.Stream, fr frameReader, pa
 	}
 	l.metrics.requestsServed[in.proto].Inc()
 	// The stream's context is canceled when the requester resets the stream or the connection closes.
-	ctx := context.WithValue(st.Context(), inboundKey{}, in)
+	ctx := context.WithValue(st.Context(), inboundConnContextKey{}, in)
 	var deadline time.Time
 	if head.timeout > 0 {
 		deadline = time.Now().Add(head.timeout)
@@ -89,12 +89,12 @@ func (l *Link) serveRequest(in *inboundConn, st *quic.Stream, fr frameReader, pa
 	r := (&http.Request{
 		Method: head.method, URL: url, Proto: "HTTP/2.0", ProtoMajor: 2,
 		Header: head.header, Host: head.authority, RequestURI: head.target,
-		ContentLength: head.size, RemoteAddr: in.addr, TLS: &in.tls,
+		ContentLength: head.bodySize, RemoteAddr: in.addr, TLS: &in.tls,
 		Trailer: extractDeclaredTrailers(head.header), Body: http.NoBody,
 	}).WithContext(ctx)
 	w := newResponder(st, head.flags, head.method == http.MethodHead)
-	w.expectsContinue, w.handedOver = head.flags&flagExpectContinue != 0, &l.handedOver
-	body := &requestBody{stream: st, w: w, r: r, frames: fr, bodyRemaining: head.size}
+	w.expectsContinue, w.processHandedOver = head.flags&flagExpectContinue != 0, &l.processHandedOver
+	body := &requestBody{stream: st, w: w, r: r, frames: fr, bodyRemaining: head.bodySize}
 	if head.flags&flagNoBody != 0 {
 		r.ContentLength, body.err = 0, io.EOF
 		body.frames.release() // the handler does not need the buffer
@@ -103,8 +103,8 @@ func (l *Link) serveRequest(in *inboundConn, st *quic.Stream, fr frameReader, pa
 		if head.flags&flagRequireConfirm != 0 {
 			w.awaitConfirm = body.awaitData
 		}
-		if head.size >= 0 {
-			r.Header["Content-Length"] = []string{strconv.FormatInt(head.size, 10)}
+		if head.bodySize >= 0 {
+			r.Header["Content-Length"] = []string{strconv.FormatInt(head.bodySize, 10)}
 		}
 	}
 	defer func() {

@@ -254,7 +254,7 @@ func TestPathHold(t *testing.T) {
 	}
 	close(tun.done)
 	p.recordFailedUDPRetry(addr, now)
-	if len(p.byAddr) != 0 || p.anyUsesTCP.Load() {
+	if len(p.byAddr) != 0 || p.anyPeerUsesTCP.Load() {
 		t.Error("a path that leads nowhere is remembered")
 	}
 }

@@ -37,19 +37,19 @@ type tunnel struct {
 	remote     netip.AddrPort
 	openedAt   time.Time
 
-	sendQueue    chan *packetBuffer // never closed
-	lastActivity atomic.Int64       // time of the last packet in either direction, in Unix nanoseconds
-	retired      atomic.Bool        // not used for new connections
-	routed       atomic.Bool        // recorded as the route to the node that opened the tunnel
-	closeOnce    sync.Once
-	done         chan struct{} // closed by close
+	sendQueue           chan *packetBuffer // outgoing packets; never closed
+	lastActivity        atomic.Int64       // time of the last packet in either direction, in Unix nanoseconds
+	retired             atomic.Bool        // not used for new connections
+	usedAsOutboundRoute atomic.Bool        // recorded as the route to the node that opened the tunnel
+	closeOnce           sync.Once
+	done                chan struct{} // closed when the tunnel closes
 }
 
 // packetBuffer holds a packet and its length prefix.
 type packetBuffer struct {
-	b [2 + MaxPacket]byte
-	n int // bytes in b
-	t *tunnel
+	b            [2 + MaxPacket]byte
+	n            int // bytes in b
+	sourceTunnel *tunnel
 }
 
 var packetPool = sync.Pool{New: func() any { return new(packetBuffer) }}
@@ -189,7 +189,7 @@ func (t *tunnel) readLoop() {
 		case p.b[0]&0xc0 == 0 && !t.betweenNodes():
 		default:
 			t.lastActivity.Store(time.Now().UnixNano())
-			p.t = t
+			p.sourceTunnel = t
 			if t.packetConn.enqueue(p) {
 				continue
 			}
@@ -219,7 +219,7 @@ type tunnelPacketConn struct {
 	local        net.Addr
 	writeTimeout time.Duration
 	onDrop       func()             // called when a full queue drops a packet
-	incoming     chan *packetBuffer // never closed
+	incoming     chan *packetBuffer // packets received from all tunnels; never closed
 	once         sync.Once
 	closed       chan struct{}
 }
@@ -242,8 +242,8 @@ func (s *tunnelPacketConn) enqueue(p *packetBuffer) bool {
 func (s *tunnelPacketConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	select {
 	case p := <-s.incoming:
-		n, t := copy(b, p.b[:p.n]), p.t
-		p.t = nil
+		n, t := copy(b, p.b[:p.n]), p.sourceTunnel
+		p.sourceTunnel = nil
 		packetPool.Put(p)
 		return n, t, nil
 	case <-s.closed:
@@ -255,7 +255,7 @@ func (s *tunnelPacketConn) ReadFrom(b []byte) (int, net.Addr, error) {
 func (s *tunnelPacketConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	t, ok := to.(*tunnel)
 	if !ok || len(b) > MaxPacket {
-		return 0, errors.New("packet is too large or not addressed to a tunnel")
+		return 0, errors.New("packet is too large or not addressed to a TCP tunnel")
 	}
 	t.send(b)
 	return len(b), nil

@@ -30,14 +30,14 @@ func (x *clientStream) deferUpload(r *http.Request) {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.pendingRequest, x.upload = r, r.Body
+	x.pendingRequest, x.uploadBody = r, r.Body
 }
 
 // startUpload starts sending the saved body, unless the exchange is closed.
 func (x *clientStream) startUpload() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if r := x.pendingRequest; r != nil && x.upload != nil {
+	if r := x.pendingRequest; r != nil && x.uploadBody != nil {
 		go x.copyBody(r)
 	}
 	x.pendingRequest = nil
@@ -46,7 +46,7 @@ func (x *clientStream) startUpload() {
 func (x *clientStream) copyBody(r *http.Request) {
 	err := x.copyFrames(r)
 	x.mu.Lock()
-	x.upload = nil
+	x.uploadBody = nil
 	x.mu.Unlock()
 	_ = r.Body.Close()
 	var stopped *quic.StreamError

@@ -26,14 +26,14 @@ func frame(t frameType, payload string) string {
 }
 
 func requestPayload(flags uint64, target string) string {
-	h := requestHeader{flags: flags, size: -1, method: "GET", authority: "f", target: target}
+	h := requestHeader{flags: flags, bodySize: -1, method: "GET", authority: "f", target: target}
 	return string(h.append(nil))
 }
 
 // TestWireGolden pins the bytes that other releases must understand.
 func TestWireGolden(t *testing.T) {
 	head := requestHeader{
-		flags: flagRequireAccept, timeout: 250 * time.Millisecond, size: 5, method: "PUT", authority: "f.example", target: "/a?b=c",
+		flags: flagRequireAccept, timeout: 250 * time.Millisecond, bodySize: 5, method: "PUT", authority: "f.example", target: "/a?b=c",
 		header: http.Header{"X-Y": {"z"}, "Connection": {"close"}},
 	}
 	var b bytes.Buffer
@@ -41,7 +41,7 @@ func TestWireGolden(t *testing.T) {
 	w.writeFrame(frameRequest, head.append)
 	w.writeFrame(frameAccepted, func(b []byte) []byte { return appendLoad(b, perigee.Load{InFlight: 70, Slots: 8}) })
 	w.writeFrame(frameRefused, func(b []byte) []byte { return appendLoad(append(b, byte(ResetNotHere)), perigee.Load{}) })
-	response := responseHeader{status: 404, size: 3, header: http.Header{"A": {"b"}}}
+	response := responseHeader{status: 404, bodySize: 3, header: http.Header{"A": {"b"}}}
 	w.writeFrame(frameResponse, func(b []byte) []byte { b, _ = response.append(b); return b })
 	if _, err := w.writeData([]byte("abc")); err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func TestWireRequests(t *testing.T) {
 	ok := func(s string) string {
 		b := &bytes.Buffer{}
 		w := frameWriter{w: b}
-		head := responseHeader{status: 200, size: int64(len(s)), header: http.Header{}}
+		head := responseHeader{status: 200, bodySize: int64(len(s)), header: http.Header{}}
 		w.writeFrame(frameResponse, func(b []byte) []byte { b, _ = head.append(b); return b })
 		_, _ = w.writeData([]byte(s))
 		_ = w.flush()
@@ -120,7 +120,7 @@ func TestWireRequests(t *testing.T) {
 		{name: "unknown type", send: frame(0x20, "") + good, code: ResetProtocol},
 		{name: "another version", send: "\x01\x02\x00", open: true, code: ResetVersion},
 		{name: "data first", send: frame(frameData, "x"), open: true, code: ResetProtocol},
-		{name: "raw stream of hops", send: frame(frameRaw, "\x01"), open: true, code: ResetProtocol},
+		{name: "raw stream of hops", send: frame(frameRawStream, "\x01"), open: true, code: ResetProtocol},
 		{name: "head too long", send: "\x01\x01\x80\x01\x00\x01", open: true, code: ResetProtocol},
 		{name: "frame to skip too long", send: "\x80\x01\x80\x01\x00\x01", open: true, code: ResetProtocol},
 		{name: "head cut off", send: good[:len(good)-2], code: ResetProtocol},
@@ -171,7 +171,7 @@ func TestWireResponses(t *testing.T) {
 			_, _ = io.WriteString(st, <-send)
 		}
 	})
-	head := responseHeader{status: 200, size: 3, header: http.Header{}}
+	head := responseHeader{status: 200, bodySize: 3, header: http.Header{}}
 	payload, _ := head.append(nil)
 	accepted, response := frame(frameAccepted, "\x00"), frame(frameResponse, string(payload))
 	code := func(err error) string {
@@ -202,17 +202,17 @@ func TestWireResponses(t *testing.T) {
 		{"data before the response", accepted + frame(frameData, "abc"), "protocol error, peer frame: data frame received before the response header"},
 		{"end before the response", accepted + frame(frameEnd, "\x00\x00"), "protocol error, peer frame: unexpected frame type 0x06 before the response header"},
 		{"refused after accepted", accepted + frame(frameRefused, "\x10\x00"), "overloaded"},
-		{"interim", accepted + frame(frameInterim, "\x40\x67\x01\x04Link\x01x") + frame(frameInterim, "\x40\x64\x00") + response + frame(frameInterim, "\x40\x64\x00") + frame(frameData, "abc"), "ok"},
-		{"bad interim status", accepted + frame(frameInterim, "\x40\xc8\x00") + response, "protocol error, peer frame: malformed status"},
-		{"interim without end", accepted + strings.Repeat(frame(frameInterim, "\x40\x67\x00"), maxSkippedFrames+1) + response, "protocol error, peer frame: more than 16 interim frames"},
-		{"interim before accepted", frame(frameInterim, "\x40\x67\x00") + accepted + response, "protocol error, peer frame: unexpected frame type 0x80 before the request was accepted"},
+		{"interim", accepted + frame(frameInterimResponse, "\x40\x67\x01\x04Link\x01x") + frame(frameInterimResponse, "\x40\x64\x00") + response + frame(frameInterimResponse, "\x40\x64\x00") + frame(frameData, "abc"), "ok"},
+		{"bad interim status", accepted + frame(frameInterimResponse, "\x40\xc8\x00") + response, "protocol error, peer frame: malformed status"},
+		{"interim without end", accepted + strings.Repeat(frame(frameInterimResponse, "\x40\x67\x00"), maxSkippedFrames+1) + response, "protocol error, peer frame: more than 16 interim (1xx) responses"},
+		{"interim before accepted", frame(frameInterimResponse, "\x40\x67\x00") + accepted + response, "protocol error, peer frame: unexpected frame type 0x80 before the request was accepted"},
 		{"bad status", accepted + frame(frameResponse, "\x40\x64\x00\x00"), "protocol error, peer frame: malformed status"},
 		{"cut off", accepted + response[:len(response)-1], "protocol error, unexpected EOF"},
 		{"short body", accepted + response + frame(frameData, "ab"), "protocol error, unexpected EOF"},
 		{"long body", accepted + response + frame(frameData, "abcd"), "protocol error, peer frame: response body exceeds its declared length"},
 		{"cut off in the body", accepted + response + frame(frameData, "abc")[:8], "protocol error, unexpected EOF"},
 		{"response in a body", accepted + response + response, "protocol error, peer frame: unexpected frame type 0x04 in the response body"},
-		{"frame after the end", accepted + response + frame(frameData, "abc") + frame(frameEnd, "\x00\x00") + frame(frameEnd, "\x00\x00"), "protocol error, peer frame: frame after the end frame"},
+		{"frame after the end", accepted + response + frame(frameData, "abc") + frame(frameEnd, "\x00\x00") + frame(frameEnd, "\x00\x00"), "protocol error, peer frame: unexpected frame after the stream's end frame"},
 		{"malformed end", accepted + response + frame(frameData, "abc") + frame(frameEnd, "\x00"), "protocol error, peer frame: malformed integer"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
