@@ -12,7 +12,7 @@ const (
 	wasmEntryName = "perigee/handler.wasm"
 	sourcePrefix  = "app/"
 	filesPrefix   = "files/"
-	blockSize     = 512
+	tarBlockSize  = 512
 )
 
 // Limits bounds an archive. Zero fields mean the defaults.
@@ -44,8 +44,8 @@ func (l Limits) withDefaults() Limits {
 
 // Sizes of archives that can exist under the default limits.
 const (
-	minArchiveBytes = 4 * blockSize // one header, one data block and the end marker
-	maxArchiveBytes = int64(MaxWasm) + int64(MaxFiles) + (MaxEntries+1)*(maxEntryHeaderBytes+blockSize) + 2*blockSize
+	minArchiveBytes = 4 * tarBlockSize // one header, one data block and the end marker
+	maxArchiveBytes = int64(MaxWasm) + int64(MaxFiles) + (MaxEntries+1)*(maxEntryHeaderBytes+tarBlockSize) + 2*tarBlockSize
 )
 
 // A path too long for a ustar header is stored in a preceding pax extended header. The two headers use these
@@ -53,12 +53,12 @@ const (
 const (
 	paxHeaderName       = "pax/path"
 	longNamePlaceholder = "files/long-name"
-	maxPaxRecordBytes   = 3 * blockSize // for a path of maxPathBytes bytes
-	maxEntryHeaderBytes = blockSize + maxPaxRecordBytes + blockSize
+	maxPaxRecordBytes   = 3 * tarBlockSize // large enough for a path of maxPathBytes bytes
+	maxEntryHeaderBytes = tarBlockSize + maxPaxRecordBytes + tarBlockSize
 )
 
 // roundUpToBlock rounds a size up to whole blocks.
-func roundUpToBlock(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
+func roundUpToBlock(size int64) int64 { return (size + tarBlockSize - 1) / tarBlockSize * tarBlockSize }
 
 // encodeEntryHeaders returns the canonical header blocks for an entry, including a pax header if the name needs one.
 func encodeEntryHeaders(name string, size int64) ([]byte, error) {
@@ -99,15 +99,15 @@ const (
 )
 
 // ustarHeader returns the canonical ustar header for an entry.
-func ustarHeader(kind byte, name string, size int64) (h [blockSize]byte, err error) {
-	prefix, base, ok := splitName(name)
+func ustarHeader(kind byte, name string, size int64) (h [tarBlockSize]byte, err error) {
+	prefix, base, ok := splitUstarName(name)
 	if !ok {
-		return h, fmt.Errorf("the path %s does not fit into a header", quote(name))
+		return h, fmt.Errorf("the path %s does not fit into a tar header", quote(name))
 	}
 	copy(h[0:], base)
 	copy(h[100:], "0000644\x00"+"0000000\x00"+"0000000\x00") // mode, owner, group
 	copy(h[124:], fmt.Sprintf("%011o\x00", size))
-	copy(h[136:], "00000000000\x00") // time
+	copy(h[136:], "00000000000\x00") // modification time
 	copy(h[148:], "        ")        // the checksum is computed with spaces in this field
 	h[156] = kind
 	copy(h[257:], "ustar\x00"+"00")
@@ -121,8 +121,8 @@ func ustarHeader(kind byte, name string, size int64) (h [blockSize]byte, err err
 	return h, nil
 }
 
-// splitName divides a name between the two fields that ustar has for it.
-func splitName(name string) (prefix, base string, ok bool) {
+// splitUstarName divides a name between the two fields that ustar has for it.
+func splitUstarName(name string) (prefix, base string, ok bool) {
 	const maxBase, maxPrefix = 100, 155
 	if len(name) <= maxBase {
 		return "", name, name != ""

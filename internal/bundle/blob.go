@@ -20,11 +20,11 @@ func copyVerified(ctx context.Context, w io.Writer, d perigee.Digest, size int64
 	case err != nil:
 		return err
 	case n > size:
-		return fmt.Errorf("the source has more than the expected %d bytes", size)
+		return fmt.Errorf("the bundle data has more than the expected %d bytes", size)
 	case n < size:
-		return fmt.Errorf("the source ended after %d of %d bytes: %w", n, size, io.ErrUnexpectedEOF)
+		return fmt.Errorf("the bundle data ended after %d of %d bytes: %w", n, size, io.ErrUnexpectedEOF)
 	case digest.FromHash(h) != d:
-		return fmt.Errorf("digest mismatch: the source has %s", digest.FromHash(h))
+		return fmt.Errorf("digest mismatch: the received data has digest %s", digest.FromHash(h))
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ func (c *manifestChecker) checkBudget(m *perigee.Manifest) {
 	if err := b.Amount.Check(); err != nil {
 		c.addProblem("budget.amount", "%v", err)
 	} else if b.Amount.Float() == 0 {
-		c.addProblem("budget.amount", "must be greater than 0: raise it, or remove the function")
+		c.addProblem("budget.amount", "the budget must be greater than 0: raise it, or remove the function")
 	}
 	c.checkOneOf("budget.for", b.For, perigee.BudgetFunction, perigee.BudgetAccount)
 	c.checkOneOf("budget.then", b.Then, perigee.BudgetStop, perigee.BudgetThrottle, perigee.BudgetWarn)

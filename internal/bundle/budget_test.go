@@ -13,7 +13,7 @@ func TestBudget(t *testing.T) {
 		"account = 'Shop'":                                              "f.toml:3:1: account: \"Shop\" contains",
 		"[budget]\namount = '20'":                                       "budget.price: all prices are zero",
 		"[budget]\nprice = { fuel = '1' }":                              "budget.amount: \"\" is not a valid amount",
-		"[budget]\namount = '0.0'\nprice = {fuel = '1'}":                "f.toml:4:1: budget.amount: must be greater than 0",
+		"[budget]\namount = '0.0'\nprice = {fuel = '1'}":                "f.toml:4:1: budget.amount: the budget must be greater than 0",
 		"[budget]\namount = '1e9'\nprice = {fuel = '1'}":                "f.toml:4:1: budget.amount: \"1e9\" is not a valid amount",
 		"[budget]\namount = '1'\nprice = {fuel = '-1'}":                 "budget.price.fuel: \"-1\" is not a valid amount",
 		"[budget]\namount = '1'\nfor = 'account'\nprice = {fuel = '1'}": "f.toml:5:1: budget.for: an account budget requires an account",

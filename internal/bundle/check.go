@@ -21,38 +21,38 @@ import (
 
 // Default values of the manifest's enumerations.
 const (
-	nextFiles        = "files"
-	isolationRequest = "request"
-	steerPrefer      = "prefer"
+	upstreamStaticFiles = "files"
+	isolationPerRequest = "request"
+	steeringModePrefer  = "prefer"
 )
 
 // Manifest limits, enforced both by the CLI and by nodes.
 const (
-	wasmPageSize         = 64 * perigee.KiB
-	maxMemory            = 4 * perigee.GiB
-	maxConcurrency       = 100_000
-	maxRate              = 1_000_000
-	minRateWindow        = perigee.Duration(time.Second)
-	maxRateWindow        = perigee.Duration(24 * time.Hour)
-	maxBuildCommandBytes = 4096
-	maxPathBytes         = 1024 // bytes, of a file or a route
-	maxRoutes            = 100
-	maxEnvBytes          = 32 * perigee.KiB
-	maxPlacementTerms    = 256 // entries in one placement list
-	maxReplicas          = 100_000
-	maxCallerRules       = 32
-	maxOutboundOrigins   = 100
-	maxSecrets           = 64
-	maxCacheKeyHeaders   = 16
-	maxBuckets           = 32
-	minTTL               = perigee.Duration(time.Second)
-	minBucketSize        = perigee.MiB
-	maxBucketHistory     = 63
-	maxTriggers          = 32
-	minCatchUp           = perigee.Duration(time.Minute)
-	maxCatchUp           = perigee.Duration(7 * 24 * time.Hour)
-	maxTriggerRetries    = 1000
-	maxTriggerBatchSize  = 1000
+	wasmPageSize            = 64 * perigee.KiB
+	maxMemory               = 4 * perigee.GiB
+	maxConcurrency          = 100_000
+	maxRateLimitRequests    = 1_000_000
+	minRateWindow           = perigee.Duration(time.Second)
+	maxRateWindow           = perigee.Duration(24 * time.Hour)
+	maxBuildCommandBytes    = 4096
+	maxPathBytes            = 1024 // length limit of a file path or route path
+	maxRoutes               = 100
+	maxEnvBytes             = 32 * perigee.KiB
+	maxPlacementTerms       = 256 // entries in one placement list
+	maxReplicas             = 100_000
+	maxPlacementCallerRules = 32
+	maxOutboundOrigins      = 100
+	maxSecrets              = 64
+	maxCacheKeyHeaders      = 16
+	maxBuckets              = 32
+	minBucketTTL            = perigee.Duration(time.Second)
+	minBucketSize           = perigee.MiB
+	maxBucketHistory        = 63
+	maxTriggers             = 32
+	minCronCatchUp          = perigee.Duration(time.Minute)
+	maxCronCatchUp          = perigee.Duration(7 * 24 * time.Hour)
+	maxTriggerRetries       = 1000
+	maxTriggerBatchSize     = 1000
 )
 
 // CheckManifest validates a manifest against all rules that do not depend on cluster state. If regions is not nil, it
@@ -70,7 +70,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkEnv(m.Env)
 	c.checkBuckets(m.State)
 	c.checkTriggers(m)
-	c.checkPlatformKeys(m)
+	c.checkPlatformCompatKeys(m)
 	return c.problems.Err()
 }
 
@@ -127,8 +127,8 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkStaticPage("not_found", m.NotFound, m)
 	c.checkOneOf("receipt", m.Receipt, "full", "region", "off")
 	c.checkOneOf("replication", m.Replication, perigee.ReplicationSync, perigee.ReplicationAsync)
-	c.checkOneOf("steer", m.Steer, "off", steerPrefer, "force")
-	c.checkOneOf("isolation", m.Isolation, isolationRequest, "image", "fresh", "shared")
+	c.checkOneOf("steer", m.Steer, "off", steeringModePrefer, "force")
+	c.checkOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared")
 	c.checkUpstream(m.Next)
 	c.checkOutbound(m.Outbound)
 	c.checkSecrets(m)
@@ -140,7 +140,7 @@ func (c *manifestChecker) checkWarmUpPath(m *perigee.Manifest) {
 		return
 	}
 	if m.Source == "" {
-		c.addProblem("warm", "warm requires source: remove it")
+		c.addProblem("warm", "warm requires source, because only source programs can be warmed up: remove the key warm")
 	} else if err := checkRoutePath(m.Warm); err != nil {
 		c.addProblem("warm", "%v", err)
 	}
@@ -155,7 +155,7 @@ func (c *manifestChecker) checkSource(m *perigee.Manifest) {
 		c.addProblem("wasm", "source and wasm are mutually exclusive: remove one of them")
 	}
 	if m.Isolation == "fresh" || m.Isolation == "shared" {
-		c.addProblem("isolation", "this mode is not available with source, where each request gets its own copy of the initialized program's memory: remove the key")
+		c.addProblem("isolation", "this isolation mode is not available with source, where each request gets its own copy of the initialized program's memory: remove the key")
 	}
 }
 
@@ -163,8 +163,8 @@ func (c *manifestChecker) checkSource(m *perigee.Manifest) {
 func (c *manifestChecker) checkStaticPage(key, name string, m *perigee.Manifest) {
 	switch err := checkPath(name); {
 	case name == "":
-	case m.Files == "" || m.Next != "" && m.Next != nextFiles:
-		c.addProblem(key, `this key requires static files: name their directory in files, and leave next at "files"`)
+	case m.Files == "" || m.Next != "" && m.Next != upstreamStaticFiles:
+		c.addProblem(key, `this key requires static files: set the key files to their directory, and leave the key next at its default, "files"`)
 	case err != nil:
 		c.addProblem(key, "%v", err)
 	}
@@ -192,7 +192,7 @@ func (c *manifestChecker) checkSecrets(m *perigee.Manifest) {
 
 // checkUpstream checks the function's upstream, which is an origin, another function or the static files.
 func (c *manifestChecker) checkUpstream(s string) {
-	if s == "" || s == nextFiles {
+	if s == "" || s == upstreamStaticFiles {
 		return
 	}
 	r, err := origin.ParseRule(s)
@@ -210,7 +210,7 @@ func (c *manifestChecker) checkUpstream(s string) {
 // compromised handler could abuse it.
 func (c *manifestChecker) checkOutbound(list []string) {
 	if len(list) > maxOutboundOrigins {
-		c.addProblem("outbound", "there are %d origins: use at most %d, or one with a *", len(list), maxOutboundOrigins)
+		c.addProblem("outbound", "there are %d origins: use at most %d, or cover several with a wildcard host", len(list), maxOutboundOrigins)
 		return
 	}
 	seen := map[origin.Rule]int{}
@@ -282,17 +282,17 @@ func (c *manifestChecker) checkLimits(l *perigee.Limits) {
 }
 
 func (c *manifestChecker) checkRateLimit(l *perigee.RateLimit) {
-	if l.Requests < 0 || l.Requests > maxRate {
-		c.addProblem("limits.rate.requests", "%d is out of range: use 1 to %d, or 0 for no limit", l.Requests, maxRate)
+	if l.Requests < 0 || l.Requests > maxRateLimitRequests {
+		c.addProblem("limits.rate.requests", "%d is out of range: use 1 to %d, or 0 for no limit", l.Requests, maxRateLimitRequests)
 	}
 	if l.Requests == 0 && *l != (perigee.RateLimit{}) {
-		c.addProblem("limits.rate.requests", "required by the other keys of limits.rate: set it, or remove them")
+		c.addProblem("limits.rate.requests", "this key is required by the other keys of limits.rate: set it, or remove them")
 	}
 	if l.Per < 0 || l.Per > maxRateWindow || l.Per > 0 && l.Per < minRateWindow {
 		c.addProblem("limits.rate.per", `%s is out of range: use "1s" to "24h"`, l.Per)
 	}
-	if l.Burst < 0 || l.Burst > maxRate {
-		c.addProblem("limits.rate.burst", "%d is out of range: use 1 to %d, or 0 to use the value of requests", l.Burst, maxRate)
+	if l.Burst < 0 || l.Burst > maxRateLimitRequests {
+		c.addProblem("limits.rate.burst", "%d is out of range: use 1 to %d, or 0 to use the value of requests", l.Burst, maxRateLimitRequests)
 	}
 	name, field := strings.CutPrefix(l.Key, "header:")
 	switch {
@@ -306,7 +306,7 @@ func (c *manifestChecker) checkRateLimit(l *perigee.RateLimit) {
 // checkCache checks the response cache settings.
 func (c *manifestChecker) checkCache(m *perigee.Cache) {
 	if !m.Enabled && (len(m.Headers) > 0 || m.Cookies != "" || m.Heuristics) {
-		c.addProblem("cache.enabled", "required by the other keys of cache: set it to true, or remove them")
+		c.addProblem("cache.enabled", "this key is required by the other keys of cache: set it to true, or remove them")
 	}
 	c.checkOneOf("cache.cookies", m.Cookies, perigee.CookiesBypass, perigee.CookiesStrip, perigee.CookiesPass)
 	if len(m.Headers) > maxCacheKeyHeaders {
@@ -345,7 +345,7 @@ func (c *manifestChecker) checkEnv(env map[string]string) {
 		total += perigee.Bytes(len(name) + len(value) + len("=\x00"))
 	}
 	if total > maxEnvBytes {
-		c.addProblem("env", "names and values have %d bytes together: use at most %s, and put the rest into files", total, maxEnvBytes)
+		c.addProblem("env", "the environment variables' names and values have %d bytes together: use at most %s, and put the rest into files", total, maxEnvBytes)
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
@@ -372,7 +372,7 @@ func (c *manifestChecker) checkBuckets(all map[string]perigee.Bucket) {
 			c.addProblem(key, "%v", err)
 		}
 		c.checkOneOf(key+".store", b.Store, perigee.StoreNATS)
-		if b.TTL != 0 && b.TTL < minTTL {
+		if b.TTL != 0 && b.TTL < minBucketTTL {
 			c.addProblem(key+".ttl", `%s is too short: use "1s" or more, or omit it to keep values forever`, b.TTL)
 		}
 		if b.History < 0 || b.History > maxBucketHistory {
@@ -387,7 +387,7 @@ func (c *manifestChecker) checkBuckets(all map[string]perigee.Bucket) {
 func (c *manifestChecker) checkTriggers(m *perigee.Manifest) {
 	all := m.On
 	if len(all) > maxTriggers {
-		c.addProblem("on", "there are %d triggers: use at most %d, or a path that does several things", len(all), maxTriggers)
+		c.addProblem("on", "there are %d triggers: use at most %d, or let one trigger's handler do several jobs", len(all), maxTriggers)
 		return
 	}
 	seen := map[string]int{}
@@ -412,7 +412,7 @@ func (c *manifestChecker) checkTriggers(m *perigee.Manifest) {
 			continue
 		}
 		if first, dup := seen[id]; dup {
-			c.addProblem(key, "duplicates on[%d]: remove one of them", first)
+			c.addProblem(key, "this trigger duplicates on[%d]: remove one of them", first)
 		} else {
 			seen[id] = i
 		}
@@ -431,8 +431,8 @@ func triggerSourceKeys(t *perigee.Trigger) (keys []string) {
 
 // checkCronTrigger checks a cron trigger and returns an ID for detecting duplicates.
 func (c *manifestChecker) checkCronTrigger(key string, t *perigee.Trigger) (id string, ok bool) {
-	if t.CatchUp != 0 && (t.CatchUp < minCatchUp || t.CatchUp > maxCatchUp) {
-		c.addProblem(key+".catch_up", "%s is out of range: use %s to %s", t.CatchUp, minCatchUp, maxCatchUp)
+	if t.CatchUp != 0 && (t.CatchUp < minCronCatchUp || t.CatchUp > maxCronCatchUp) {
+		c.addProblem(key+".catch_up", "%s is out of range: use %s to %s", t.CatchUp, minCronCatchUp, maxCronCatchUp)
 	}
 	if t.Retry != 0 || t.Batch != 0 || t.Key != "" {
 		c.addProblem(key, "retry, batch and key do not apply to cron triggers: remove them; use catch_up to limit how late a run may start")

@@ -15,16 +15,16 @@ var crc32cTable = crc32.MakeTable(crc32.Castagnoli)
 // blockChecksums computes a CRC-32C for each block written to it. The checksums detect disk corruption that occurs
 // after the digest was verified. They do not protect against tampering.
 type blockChecksums struct {
-	sums []uint32
-	crc  uint32
-	n    int // bytes in the block so far
+	sums         []uint32
+	currentCRC   uint32
+	bytesInBlock int // bytes in the block so far
 }
 
 func (s *blockChecksums) Write(b []byte) (int, error) {
 	for rest := b; len(rest) > 0; {
-		part := rest[:min(len(rest), checksumBlockSize-s.n)]
-		s.crc = crc32.Update(s.crc, crc32cTable, part)
-		if s.n += len(part); s.n == checksumBlockSize {
+		part := rest[:min(len(rest), checksumBlockSize-s.bytesInBlock)]
+		s.currentCRC = crc32.Update(s.currentCRC, crc32cTable, part)
+		if s.bytesInBlock += len(part); s.bytesInBlock == checksumBlockSize {
 			s.finishBlock()
 		}
 		rest = rest[len(part):]
@@ -34,9 +34,9 @@ func (s *blockChecksums) Write(b []byte) (int, error) {
 
 // finishBlock finishes the current block, if it is not empty.
 func (s *blockChecksums) finishBlock() {
-	if s.n > 0 {
-		s.sums = append(s.sums, s.crc)
-		s.crc, s.n = 0, 0
+	if s.bytesInBlock > 0 {
+		s.sums = append(s.sums, s.currentCRC)
+		s.currentCRC, s.bytesInBlock = 0, 0
 	}
 }
 

@@ -15,7 +15,7 @@ func (c *manifestChecker) checkEventTrigger(key string, m *perigee.Manifest, t *
 		c.addProblem(key+".state", "bucket %s is in NATS, where changes cannot trigger functions: remove its store key, or send a message to a queue", quote(t.State))
 	}
 	if t.Prefix != "" && t.State == "" {
-		c.addProblem(key+".prefix", "prefix applies only to state triggers: remove it, or name the bucket in state")
+		c.addProblem(key+".prefix", "prefix applies only to state triggers: remove it, or set the key state to a bucket name")
 	}
 	c.checkOneOf(key+".event", t.Event, perigee.EventDeploy, perigee.EventNodeDied)
 	c.checkOneOf(key+".webhook", t.Webhook, webhook.Schemes()...)

@@ -11,7 +11,7 @@ import (
 // are meant to be public.
 var excludedNames = []struct{ why, names string }{
 	{"version control history contains everything ever committed", ".git .hg .svn .bzr .jj CVS"},
-	{"it may contain passwords and keys: use `secrets` in the manifest, or `env` for values that are not secret", ".env .env.* .dev.vars .dev.vars.* .netrc .npmrc .pypirc .htpasswd .git-credentials .ssh .gnupg .aws .azure .kube .docker"},
+	{"such files may contain passwords and keys: use `secrets` in the manifest, or `env` for values that are not secret", ".env .env.* .dev.vars .dev.vars.* .netrc .npmrc .pypirc .htpasswd .git-credentials .ssh .gnupg .aws .azure .kube .docker"},
 	{"file manager metadata can reveal the names of other files", ".DS_Store ._* .AppleDouble .Spotlight-V100 .Trashes __MACOSX Thumbs.db desktop.ini"},
 	{"editor files can contain settings or earlier versions of the text", ".idea .vscode .*.sw[a-p]"},
 }

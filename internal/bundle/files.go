@@ -44,8 +44,8 @@ func (f *archiveFile) Close() error               { return nil }
 
 // archiveDir is an open directory.
 type archiveDir struct {
-	node *treeNode
-	next int
+	node      *treeNode
+	nextEntry int
 }
 
 func (d *archiveDir) Stat() (fs.FileInfo, error) { return nodeInfo{d.node}, nil }
@@ -57,14 +57,14 @@ func (d *archiveDir) Read([]byte) (int, error) {
 
 // ReadDir implements fs.ReadDirFile.
 func (d *archiveDir) ReadDir(n int) ([]fs.DirEntry, error) {
-	rest := d.node.children[d.next:]
+	rest := d.node.children[d.nextEntry:]
 	if n > 0 {
 		if len(rest) == 0 {
 			return nil, io.EOF
 		}
 		rest = rest[:min(n, len(rest))]
 	}
-	d.next += len(rest)
+	d.nextEntry += len(rest)
 	entries := make([]fs.DirEntry, len(rest))
 	for i, child := range rest {
 		entries[i] = fs.FileInfoToDirEntry(nodeInfo{child})

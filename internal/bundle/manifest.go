@@ -16,9 +16,9 @@ const ManifestName = "perigee.toml"
 // DefaultManifest returns a manifest with the default values. Name and Wasm have no default.
 func DefaultManifest() perigee.Manifest {
 	return perigee.Manifest{
-		Next:      nextFiles,
-		Isolation: isolationRequest,
-		Steer:     steerPrefer,
+		Next:      upstreamStaticFiles,
+		Isolation: isolationPerRequest,
+		Steer:     steeringModePrefer,
 		Limits:    perigee.Limits{Memory: perigee.DefaultMemory, Timeout: perigee.DefaultTimeout},
 		Placement: perigee.Policy{Near: perigee.NearClient, Survive: perigee.SurviveNode, OnUnsatisfiable: perigee.OnReject},
 	}

@@ -79,5 +79,5 @@ func ErrUnknownKey(key string, nodes ...string) error {
 	if key == engineManifestKey {
 		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
 	}
-	return fmt.Errorf("the key %s of its manifest is not known to the earlier release that runs on %s: upgrade there first, or leave the key out", key, strings.Join(nodes, ", "))
+	return fmt.Errorf("the manifest key %s is not known to the earlier release that runs on %s: upgrade there first, or leave the key out", key, strings.Join(nodes, ", "))
 }

@@ -20,8 +20,8 @@ import (
 // Archive is a packed bundle, in memory.
 type Archive struct {
 	Digest perigee.Digest
-	Size   int64    // bytes
-	Wasm   []byte   // the module; part of the archive, not to be changed
+	Size   int64    // size of the archive in bytes
+	Wasm   []byte   // the Wasm module; it aliases the archive and must not be modified
 	Notes  []string // user-facing notes about excluded files
 
 	content []byte
@@ -43,7 +43,7 @@ func Pack(dir string, m *perigee.Manifest) (*Archive, error) { return PackSource
 // PackSource is like Pack for a function deployed as source code. program maps paths to the files that the engine
 // reads. ignore adds rules to those in .assetsignore.
 func PackSource(dir string, m *perigee.Manifest, program map[string][]byte, ignore ...string) (*Archive, error) {
-	p := packer{program: program, extraIgnoreRules: strings.Join(ignore, "\n")}
+	p := packer{programFiles: program, extraIgnoreRules: strings.Join(ignore, "\n")}
 	return p.buildArchive(dir, m)
 }
 
@@ -75,14 +75,14 @@ func (p *packer) buildArchive(dir string, m *perigee.Manifest) (*Archive, error)
 		Notes:   notes,
 		Digest:  digest.Sum(content),
 		Size:    int64(len(content)),
-		Wasm:    content[blockSize : blockSize+p.wasmSize : blockSize+p.wasmSize],
+		Wasm:    content[tarBlockSize : tarBlockSize+p.wasmSize : tarBlockSize+p.wasmSize],
 		content: content,
 	}, nil
 }
 
 type packer struct {
 	root             *os.Root
-	program          map[string][]byte // source files, used instead of a Wasm module
+	programFiles     map[string][]byte // source files, used instead of a Wasm module
 	wasmModule       []byte            // the module, used instead of its file
 	extraIgnoreRules string
 	out              bytes.Buffer
@@ -100,8 +100,8 @@ type sourceFile struct {
 func (p *packer) pack(m *perigee.Manifest) error {
 	var sources []sourceFile
 	var err error
-	for _, name := range slices.Sorted(maps.Keys(p.program)) {
-		sources = append(sources, sourceFile{name: sourcePrefix + name, size: int64(len(p.program[name]))})
+	for _, name := range slices.Sorted(maps.Keys(p.programFiles)) {
+		sources = append(sources, sourceFile{name: sourcePrefix + name, size: int64(len(p.programFiles[name]))})
 	}
 	if err := checkProgram(m, sources); err != nil {
 		return err
@@ -116,12 +116,12 @@ func (p *packer) pack(m *perigee.Manifest) error {
 		if err != nil {
 			return fmt.Errorf("files: %w", err)
 		}
-		if err := checkPagesExist(m, list); err != nil {
+		if err := checkFallbackPagesExist(m, list); err != nil {
 			return err
 		}
 		sources = append(sources, list...)
 	}
-	total := int64(2 * blockSize)
+	total := int64(2 * tarBlockSize)
 	for _, s := range sources {
 		total += maxEntryHeaderBytes + roundUpToBlock(s.size)
 	}
@@ -131,7 +131,7 @@ func (p *packer) pack(m *perigee.Manifest) error {
 			return err
 		}
 	}
-	p.writeZeros(2 * blockSize)
+	p.writeZeros(2 * tarBlockSize)
 	if size := int64(p.out.Len()); size > maxArchiveBytes {
 		return fmt.Errorf("the program and the static files have %d MiB together, and the limit is %d MiB: remove files, or list the static files in .perigeeignore so that they are sent only once", size>>20, maxArchiveBytes>>20)
 	}
@@ -228,8 +228,8 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 	return list, nil
 }
 
-// checkPagesExist checks that the fallback and not_found pages are among the static files.
-func checkPagesExist(m *perigee.Manifest, list []sourceFile) error {
+// checkFallbackPagesExist checks that the fallback and not_found pages are among the static files.
+func checkFallbackPagesExist(m *perigee.Manifest, list []sourceFile) error {
 	for _, page := range []struct{ key, name string }{{"fallback", m.Fallback}, {"not_found", m.NotFound}} {
 		name := filesPrefix + norm.NFC.String(cleanPath(page.name))
 		if page.name != "" && !slices.ContainsFunc(list, func(s sourceFile) bool { return s.name == name }) {
@@ -248,7 +248,7 @@ func (p *packer) writeEntry(s sourceFile) error {
 	if s.path == "" {
 		content := p.wasmModule
 		if s.name != wasmEntryName {
-			content = p.program[strings.TrimPrefix(s.name, sourcePrefix)]
+			content = p.programFiles[strings.TrimPrefix(s.name, sourcePrefix)]
 		}
 		p.out.Write(content)
 		p.writeZeros(int(roundUpToBlock(s.size) - s.size))

@@ -21,7 +21,7 @@ type Partial struct {
 	store      *Store
 	blobDigest perigee.Digest
 	size       int64
-	name       string
+	filePath   string
 	readFile   vfs.File
 
 	mu            sync.Mutex     // guards the fields below
@@ -63,7 +63,7 @@ func (s *Store) openPartial(d perigee.Digest, size int64) (*Partial, error) {
 	if s.downloads[d] != nil {
 		return nil, errors.New("download already in progress")
 	}
-	p := &Partial{store: s, blobDigest: d, size: size, name: s.path(partialDir, blobFileName(d)), extentBySlice: map[int]extent{}, changed: make(chan struct{})}
+	p := &Partial{store: s, blobDigest: d, size: size, filePath: s.path(partialDir, blobFileName(d)), extentBySlice: map[int]extent{}, changed: make(chan struct{})}
 	if err := p.open(); err != nil {
 		return nil, err
 	}
@@ -73,14 +73,14 @@ func (s *Store) openPartial(d perigee.Digest, size int64) (*Partial, error) {
 
 // open opens or creates the partial file.
 func (p *Partial) open() (err error) {
-	p.writeFile, err = p.store.fs.Append(p.name)
+	p.writeFile, err = p.store.fs.Append(p.filePath)
 	if vfs.NotExist(err) {
-		p.writeFile, err = p.store.fs.Create(p.name)
+		p.writeFile, err = p.store.fs.Create(p.filePath)
 	}
 	if err != nil {
 		return err
 	}
-	if p.readFile, err = p.store.fs.Open(p.name); err == nil {
+	if p.readFile, err = p.store.fs.Open(p.filePath); err == nil {
 		p.indexExistingSlices()
 		err = p.writeFile.Truncate(p.endOffset)
 	}
@@ -112,12 +112,12 @@ func (p *Partial) indexExistingSlices() {
 		if _, _, err := p.readSlice(i, w); err != nil {
 			return
 		}
-		p.recordLocked(i, w)
+		p.indexSliceLocked(i, w)
 	}
 }
 
-// recordLocked adds a slice to the index. The caller must hold mu or have exclusive access to p.
-func (p *Partial) recordLocked(i int, w extent) {
+// indexSliceLocked adds a slice to the index. The caller must hold mu or have exclusive access to p.
+func (p *Partial) indexSliceLocked(i int, w extent) {
 	p.extentBySlice[i], p.endOffset = w, w.offset+int64(w.length)
 	p.arrivalOrder = append(p.arrivalOrder, i)
 }
@@ -133,7 +133,8 @@ func (p *Partial) SlicesAfter(n int) ([]int, <-chan struct{}, error) {
 	return slices.Clone(p.arrivalOrder[min(n, len(p.arrivalOrder)):]), p.changed, p.err
 }
 
-// Add verifies and stores a sealed slice, ignoring duplicates. The error wraps digest.ErrSliceMismatch if verification fails.
+// Add verifies and stores slice i, given with its Merkle proof, and ignores duplicates. The error wraps
+// digest.ErrSliceMismatch if verification fails.
 func (p *Partial) Add(i int, sealed []byte) error {
 	if _, err := digest.VerifySlice(sealed, p.blobDigest, p.size, i); err != nil {
 		return fmt.Errorf("bundle %s: %w", p.blobDigest, err)
@@ -148,7 +149,7 @@ func (p *Partial) Add(i int, sealed []byte) error {
 	if _, err := p.writeFile.Write(entry); err != nil {
 		return fmt.Errorf("store a slice of bundle %s: %w", p.blobDigest, errors.Join(err, p.writeFile.Truncate(p.endOffset)))
 	}
-	p.recordLocked(i, extent{p.endOffset + entryHeaderSize, len(sealed)})
+	p.indexSliceLocked(i, extent{p.endOffset + entryHeaderSize, len(sealed)})
 	close(p.changed)
 	p.changed = make(chan struct{})
 	return nil
@@ -179,7 +180,7 @@ func (p *Partial) readSlice(i int, w extent) (content, sealed []byte, err error)
 
 // Commit durably stores the assembled blob and closes p. All slices must be present.
 func (p *Partial) Commit(ctx context.Context) error {
-	err := p.store.Put(ctx, p.blobDigest, p.size, &sliceReader{p: p})
+	err := p.store.Put(ctx, p.blobDigest, p.size, &sliceReader{download: p})
 	if err == nil {
 		err = p.discard(nil)
 	}
@@ -188,31 +189,31 @@ func (p *Partial) Commit(ctx context.Context) error {
 
 // sliceReader reads a Partial's slices in index order.
 type sliceReader struct {
-	p    *Partial
-	next int
-	rest []byte
+	download  *Partial
+	nextSlice int
+	unread    []byte
 }
 
 func (j *sliceReader) Read(b []byte) (int, error) {
-	if len(j.rest) == 0 {
-		if j.next == j.p.SliceCount() {
+	if len(j.unread) == 0 {
+		if j.nextSlice == j.download.SliceCount() {
 			return 0, io.EOF
 		}
-		j.p.mu.Lock()
-		w, ok := j.p.extentBySlice[j.next]
-		j.p.mu.Unlock()
+		j.download.mu.Lock()
+		w, ok := j.download.extentBySlice[j.nextSlice]
+		j.download.mu.Unlock()
 		if !ok {
-			return 0, fmt.Errorf("slice %d of %d is missing", j.next, j.p.SliceCount())
+			return 0, fmt.Errorf("slice %d of %d is missing", j.nextSlice, j.download.SliceCount())
 		}
-		content, _, err := j.p.readSlice(j.next, w)
+		content, _, err := j.download.readSlice(j.nextSlice, w)
 		if err != nil {
-			return 0, errors.Join(err, j.p.discard(err)) // the file is corrupt, so the next attempt starts over
+			return 0, errors.Join(err, j.download.discard(err)) // the file is corrupt, so the next attempt starts over
 		}
-		j.rest = content
-		j.next++
+		j.unread = content
+		j.nextSlice++
 	}
-	n := copy(b, j.rest)
-	j.rest = j.rest[n:]
+	n := copy(b, j.unread)
+	j.unread = j.unread[n:]
 	return n, nil
 }
 
@@ -240,7 +241,7 @@ func (p *Partial) finish(why error, remove bool) (err error) {
 	}
 	close(p.changed)
 	if remove {
-		err = errors.Join(err, p.store.fs.Remove(p.name))
+		err = errors.Join(err, p.store.fs.Remove(p.filePath))
 	}
 	return err
 }
@@ -314,22 +315,22 @@ func (s *Store) readSliceWithProof(d perigee.Digest, f vfs.File, size int64, i i
 // maxCachedMerkleTrees is the number of cached Merkle trees. Each is typically a few KiB, and at most 160 KiB.
 const maxCachedMerkleTrees = 32
 
-// treeCache caches the Merkle trees of recently served blobs. It is safe for concurrent use.
-type treeCache struct {
+// merkleTreeCache caches the Merkle trees of recently served blobs. It is safe for concurrent use.
+type merkleTreeCache struct {
 	mu     sync.Mutex // guards recent; held while a tree is computed, which happens once for each blob
 	recent []cachedTree
 }
 
 type cachedTree struct {
-	d    perigee.Digest
-	tree []byte
+	blobDigest perigee.Digest
+	tree       []byte
 }
 
-func (t *treeCache) getOrCompute(d perigee.Digest, compute func() ([]byte, error)) ([]byte, error) {
+func (t *merkleTreeCache) getOrCompute(d perigee.Digest, compute func() ([]byte, error)) ([]byte, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, e := range t.recent {
-		if e.d == d {
+		if e.blobDigest == d {
 			return e.tree, nil
 		}
 	}

@@ -9,8 +9,8 @@ import (
 
 const maxAssetPatterns = 100
 
-// checkPlatformKeys checks the keys for programs that were written for other platforms.
-func (c *manifestChecker) checkPlatformKeys(m *perigee.Manifest) {
+// checkPlatformCompatKeys checks the keys for programs that were written for other platforms.
+func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
 	c.checkOneOf("lambda.http", m.Lambda.HTTP, "2.0", "1.0", "off")
 	for i, name := range m.Include {
 		if err := checkPath(name); err != nil {
@@ -21,11 +21,11 @@ func (c *manifestChecker) checkPlatformKeys(m *perigee.Manifest) {
 	if a.IsZero() {
 		return
 	}
-	if m.Source == "" || m.Files == "" || m.Next != "" && m.Next != nextFiles {
-		c.addProblem("assets", `this table needs source and files, and next must be "files"`)
+	if m.Source == "" || m.Files == "" || m.Next != "" && m.Next != upstreamStaticFiles {
+		c.addProblem("assets", `[assets] needs the keys source and files, and the key next must be "files"`)
 	}
 	if m.Fallback != "" || m.NotFound != "" {
-		c.addProblem("assets", "fallback and not_found cannot be combined with this table: use assets.not_found_handling")
+		c.addProblem("assets", "fallback and not_found cannot be combined with [assets]: use assets.not_found_handling")
 	}
 	c.checkOneOf("assets.html_handling", a.HTMLHandling, "auto-trailing-slash", "force-trailing-slash", "drop-trailing-slash", "none")
 	c.checkOneOf("assets.not_found_handling", a.NotFoundHandling, "none", "single-page-application", "404-page")

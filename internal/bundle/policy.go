@@ -17,7 +17,7 @@ func (c *manifestChecker) checkPlacement(p *perigee.Policy) {
 	c.checkPlacementTerms("placement.pin", p.Pin)
 	c.checkPlacementTerms("placement.forbid", p.Forbid)
 	c.checkPlacementTerms("placement.prefer", p.Prefer)
-	c.checkWarmCounts(p.Warm)
+	c.checkWarmReplicaCounts(p.Warm)
 	if p.Max < 0 || p.Max > maxReplicas {
 		c.addProblem("placement.max", "%d is out of range: use 1 to %d, or 0 for no limit", p.Max, maxReplicas)
 	}
@@ -32,17 +32,17 @@ func (c *manifestChecker) checkPlacement(p *perigee.Policy) {
 // checkCallerRules checks the caller rules. An empty from would match nothing, and an empty run would forbid
 // everything.
 func (c *manifestChecker) checkCallerRules(rules []perigee.CallerRule) {
-	if len(rules) > maxCallerRules {
-		c.addProblem("placement.callers", "there are %d rules: use at most %d, or groups that cover several places", len(rules), maxCallerRules)
+	if len(rules) > maxPlacementCallerRules {
+		c.addProblem("placement.callers", "there are %d rules: use at most %d, or groups that cover several places", len(rules), maxPlacementCallerRules)
 		return
 	}
 	for i, r := range rules {
 		key := fmt.Sprintf("placement.callers[%d]", i)
 		if len(r.From) == 0 {
-			c.addProblem(key+".from", "is empty: list the caller locations to which this rule applies")
+			c.addProblem(key+".from", "the list is empty: list the caller locations to which this rule applies")
 		}
 		if len(r.Run) == 0 {
-			c.addProblem(key+".run", "is empty: list the locations where matching requests may run")
+			c.addProblem(key+".run", "the list is empty: list the locations where matching requests may run")
 		}
 		c.checkPlacementTerms(key+".from", r.From)
 		c.checkPlacementTerms(key+".run", r.Run)
@@ -63,12 +63,12 @@ func (c *manifestChecker) checkPlacementTerms(key string, list []string) {
 		case slices.Index(list, s) < i:
 			c.addProblem(key, "%q is named twice: remove one", s)
 		case term.Place != "":
-			c.checkPlaceExists(key, term.Place)
+			c.checkRegionOrGroupExists(key, term.Place)
 		}
 	}
 }
 
-func (c *manifestChecker) checkWarmCounts(warm map[string]int) {
+func (c *manifestChecker) checkWarmReplicaCounts(warm map[string]int) {
 	if len(warm) > maxPlacementTerms {
 		c.addProblem("placement.warm", "there are %d places: use at most %d, or a group that covers several", len(warm), maxPlacementTerms)
 		return
@@ -76,9 +76,9 @@ func (c *manifestChecker) checkWarmCounts(warm map[string]int) {
 	for _, place := range slices.Sorted(maps.Keys(warm)) {
 		key := "placement.warm." + place
 		if err := perigee.CheckLabel(place); err != nil {
-			c.addProblem(key, "%v: a key here is a region or a group", err)
+			c.addProblem(key, "%v: each key of placement.warm must be a region or a group", err)
 		} else {
-			c.checkPlaceExists(key, place)
+			c.checkRegionOrGroupExists(key, place)
 		}
 		if n := warm[place]; n < 0 || n > maxReplicas {
 			c.addProblem(key, "%d is out of range: use 0 to %d", n, maxReplicas)
@@ -86,8 +86,8 @@ func (c *manifestChecker) checkWarmCounts(warm map[string]int) {
 	}
 }
 
-// checkPlaceExists checks that a region or group exists in the cluster.
-func (c *manifestChecker) checkPlaceExists(key, place string) {
+// checkRegionOrGroupExists checks that a region or group exists in the cluster.
+func (c *manifestChecker) checkRegionOrGroupExists(key, place string) {
 	if c.regions == nil || c.regions.Known(place) {
 		return
 	}

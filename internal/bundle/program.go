@@ -14,8 +14,8 @@ import (
 // for static files, because Django alone has 6,000.
 const MaxProgramEntries = 50_000
 
-// lastLevelWithLowFileLimit is the last manifest level whose nodes apply MaxEntries to a program.
-const lastLevelWithLowFileLimit = 3
+// lastManifestLevelWithLowFileLimit is the last manifest level whose nodes apply MaxEntries to a program.
+const lastManifestLevelWithLowFileLimit = 3
 
 func newProgramTree(l Limits) *fileTree {
 	l.Entries = cmp.Or(l.Entries, MaxProgramEntries)
@@ -25,7 +25,7 @@ func newProgramTree(l Limits) *fileTree {
 // checkProgram applies a node's rules to the sorted files of a program, so that a violation is found before the upload.
 func checkProgram(m *perigee.Manifest, files []sourceFile) error {
 	var limits Limits
-	if UnsupportedManifestKey(m, lastLevelWithLowFileLimit) == "" { // an earlier release may have to read this bundle
+	if UnsupportedManifestKey(m, lastManifestLevelWithLowFileLimit) == "" { // an earlier release may have to read this bundle
 		limits.Entries = MaxEntries
 	}
 	t := newProgramTree(limits)

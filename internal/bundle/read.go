@@ -18,7 +18,7 @@ type Bundle struct {
 	Size   int64          // bytes of the archive
 	Wasm   []byte         // the unvalidated module; empty for a source program
 	Source fs.FS          // the source program's files; nil for a Wasm module
-	Files  fs.FS          // read-only; empty, never nil, when the function has none
+	Files  fs.FS          // the static files, read-only; empty, never nil, when the function has none
 }
 
 // Read reads an untrusted archive into memory. It accepts only the canonical form that Pack writes, and stops at the
@@ -32,14 +32,14 @@ func Read(r io.Reader, l Limits) (*Bundle, error) {
 		return nil, fmt.Errorf("read bundle: %w", err)
 	}
 	b := content.Bytes()
-	return s.toBundle(digest.FromHash(h), b[blockSize:blockSize+s.wasmSize:blockSize+s.wasmSize], bytes.NewReader(b)), nil
+	return s.toBundle(digest.FromHash(h), b[tarBlockSize:tarBlockSize+s.wasmSize:tarBlockSize+s.wasmSize], bytes.NewReader(b)), nil
 }
 
 // archiveScanner parses an archive in one sequential pass.
 type archiveScanner struct {
 	r          io.Reader
 	wasmSize   int64     // size of the module, which follows the first block; 0 for a source program
-	sourceTree *fileTree // the program
+	sourceTree *fileTree // the source program's files
 	staticTree *fileTree // the static files
 	offset     int64     // bytes read
 }
@@ -66,7 +66,7 @@ func (s *archiveScanner) scan() error {
 	case strings.HasPrefix(name, sourcePrefix):
 		name, size, err = s.scanFiles(s.sourceTree, sourcePrefix, name, size)
 	case name != wasmEntryName:
-		return fmt.Errorf("entry %s: the first must be %q, or below %q", quote(name), wasmEntryName, sourcePrefix)
+		return fmt.Errorf("entry %s: the first entry of a bundle archive must be %q, or a file in the directory %q", quote(name), wasmEntryName, sourcePrefix)
 	case size == 0 || size > int64(s.staticTree.limits.Wasm):
 		return fmt.Errorf("entry %s: invalid size of %d bytes, expected 1 to %s", quote(name), size, s.staticTree.limits.Wasm)
 	default:
@@ -80,7 +80,7 @@ func (s *archiveScanner) scan() error {
 		name, _, err = s.scanFiles(s.staticTree, filesPrefix, name, size)
 	}
 	if err == nil {
-		return fmt.Errorf("entry %s: only names below %q may follow the module", quote(name), filesPrefix)
+		return fmt.Errorf("entry %s: after the function's code, a bundle archive may contain only static files in the directory %q", quote(name), filesPrefix)
 	}
 	if !errors.Is(err, errEndOfArchive) {
 		return err
@@ -130,12 +130,12 @@ func (s *archiveScanner) readEntryHeader() (name string, size int64, err error) 
 		return "", 0, err
 	}
 	_, long, _ := strings.Cut(strings.TrimSuffix(record.String(), "\n"), " path=")
-	if _, _, short := splitName(long); short || paxRecord(long) != record.String() {
+	if _, _, short := splitUstarName(long); short || paxRecord(long) != record.String() {
 		return "", 0, errInvalidPaxHeader
 	}
 	name, size, kind, err = s.readHeaderBlock()
 	if errors.Is(err, errEndOfArchive) || err == nil && (kind != tarTypeRegular || name != longNamePlaceholder) {
-		return "", 0, fmt.Errorf("entry %s: a file with the name %q must follow its pax header", quote(long), longNamePlaceholder)
+		return "", 0, fmt.Errorf("entry %s: a pax header for a long path must be followed by a tar entry with the placeholder name %q", quote(long), longNamePlaceholder)
 	}
 	return long, size, err
 }
@@ -144,11 +144,11 @@ var errInvalidPaxHeader = errors.New("invalid pax header: only a long path recor
 
 // readHeaderBlock reads one header.
 func (s *archiveScanner) readHeaderBlock() (name string, size int64, kind byte, err error) {
-	var h [blockSize]byte
+	var h [tarBlockSize]byte
 	if err := s.readFull(h[:]); err != nil {
 		return "", 0, 0, err
 	}
-	if h == [blockSize]byte{} {
+	if h == [tarBlockSize]byte{} {
 		return "", 0, 0, errEndOfArchive
 	}
 	name = trimAtNUL(h[0:100])
@@ -160,7 +160,7 @@ func (s *archiveScanner) readHeaderBlock() (name string, size int64, kind byte, 
 	}
 	for _, c := range h[124:135] {
 		if c < '0' || c > '7' {
-			return "", 0, 0, fmt.Errorf("entry %s: the size is not 11 octal digits", quote(name))
+			return "", 0, 0, fmt.Errorf("entry %s: the tar header's size is not 11 octal digits", quote(name))
 		}
 		size = size<<3 | int64(c-'0')
 	}
@@ -178,14 +178,14 @@ func (s *archiveScanner) readHeaderBlock() (name string, size int64, kind byte, 
 func (s *archiveScanner) copyContent(to io.Writer, size int64) error {
 	n, err := io.CopyN(to, s.r, size)
 	if s.offset += n; err != nil {
-		return truncatedError(err)
+		return explainUnexpectedEOF(err)
 	}
-	var pad [blockSize]byte
+	var pad [tarBlockSize]byte
 	rest := pad[:roundUpToBlock(size)-size]
 	if err := s.readFull(rest); err != nil {
 		return err
 	}
-	if pad != [blockSize]byte{} {
+	if pad != [tarBlockSize]byte{} {
 		return fmt.Errorf("padding before byte %d is not zero", s.offset)
 	}
 	return nil
@@ -193,11 +193,11 @@ func (s *archiveScanner) copyContent(to io.Writer, size int64) error {
 
 // checkEndMarker checks that the first zero block is followed by a second one and then EOF.
 func (s *archiveScanner) checkEndMarker() error {
-	var zeros [blockSize]byte
+	var zeros [tarBlockSize]byte
 	if err := s.readFull(zeros[:]); err != nil {
 		return err
 	}
-	if zeros != [blockSize]byte{} {
+	if zeros != [tarBlockSize]byte{} {
 		return fmt.Errorf("invalid end marker: the archive must end with two blocks of zeros")
 	}
 	var one [1]byte
@@ -213,11 +213,11 @@ func (s *archiveScanner) checkEndMarker() error {
 func (s *archiveScanner) readFull(b []byte) error {
 	n, err := io.ReadFull(s.r, b)
 	s.offset += int64(n)
-	return truncatedError(err)
+	return explainUnexpectedEOF(err)
 }
 
-// truncatedError converts an unexpected EOF into a descriptive error.
-func truncatedError(err error) error {
+// explainUnexpectedEOF converts an unexpected EOF into a descriptive error.
+func explainUnexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("the archive is truncated: %w", io.ErrUnexpectedEOF)
 	}

@@ -33,7 +33,7 @@ func archive(entries ...entry) []byte {
 		b.WriteString(e.data)
 		b.Write(make([]byte, int(roundUpToBlock(int64(len(e.data))))-len(e.data)))
 	}
-	b.Write(make([]byte, 2*blockSize))
+	b.Write(make([]byte, 2*tarBlockSize))
 	return b.Bytes()
 }
 
@@ -68,7 +68,7 @@ func TestReadRefuses(t *testing.T) {
 		copy(b[at:], to)
 		return b
 	}
-	const second = 2 * blockSize // header of files/a
+	const second = 2 * tarBlockSize // header of files/a
 	long := strings.Repeat("n", 200)
 	many := []entry{module}
 	for i := range 30 {
@@ -81,13 +81,13 @@ func TestReadRefuses(t *testing.T) {
 	}{
 		{"nothing", nil, "truncated"},
 		{"only the end", archive(), "end of archive"},
-		{"no module", archive(entry{"files/a", "a"}), `the first must be "perigee/handler.wasm"`},
-		{"module not first", archive(entry{"files/a", "a"}, module), "the first must be"},
-		{"module twice", archive(module, module), `only names below "files/"`},
+		{"no module", archive(entry{"files/a", "a"}), `the first entry of a bundle archive must be "perigee/handler.wasm"`},
+		{"module not first", archive(entry{"files/a", "a"}, module), "the first entry of a bundle archive must be"},
+		{"module twice", archive(module, module), `only static files in the directory "files/"`},
 		{"empty module", archive(entry{wasmEntryName, ""}), "0 bytes, expected 1 to"},
 		{"module too large", archive(entry{wasmEntryName, strings.Repeat("w", 2001)}), "2001 bytes, expected 1 to 2000B"},
-		{"other entry", archive(module, entry{"etc/passwd", ""}), `entry "etc/passwd": only names below`},
-		{"second entry below perigee", archive(module, entry{"perigee/x", ""}), "only names below"},
+		{"other entry", archive(module, entry{"etc/passwd", ""}), `entry "etc/passwd": after the function's code`},
+		{"second entry below perigee", archive(module, entry{"perigee/x", ""}), "only static files"},
 		{"files too large", archive(module, entry{"files/a", strings.Repeat("a", 3000)}, entry{"files/b", strings.Repeat("b", 1001)}), "exceeds the limit of 4000B"},
 		{"too many entries", archive(many...), "more than 50 files and directories"},
 
@@ -116,11 +116,11 @@ func TestReadRefuses(t *testing.T) {
 		{"pipe", foreign(t, tar.Header{Name: "files/a", Typeflag: tar.TypeFifo}), "a pipe"},
 		{"pax global", foreign(t, tar.Header{Typeflag: tar.TypeXGlobalHeader, PAXRecords: map[string]string{"path": "x"}}), "a pax header"},
 		{"pax", foreign(t, tar.Header{Name: "files/a", Format: tar.FormatPAX, PAXRecords: map[string]string{"comment": "x"}}), "invalid pax header"},
-		{"pax for a short name", paxed("files/a", archive(module, entry{longNamePlaceholder, ""})[2*blockSize:]), "only a long path"},
-		{"pax and no file", paxed("files/"+long, make([]byte, 2*blockSize)), "must follow its pax header"},
-		{"pax and a file of another name", paxed("files/"+long, archive(entry{"files/a", ""})), "must follow its pax header"},
-		{"pax and pax", paxed("files/"+long, paxed("files/"+long, nil)[2*blockSize:]), "must follow its pax header"},
-		{"pax out of files", paxed("etc/"+long, archive(entry{longNamePlaceholder, ""})), "only names below"},
+		{"pax for a short name", paxed("files/a", archive(module, entry{longNamePlaceholder, ""})[2*tarBlockSize:]), "only a long path"},
+		{"pax and no file", paxed("files/"+long, make([]byte, 2*tarBlockSize)), "must be followed by a tar entry"},
+		{"pax and a file of another name", paxed("files/"+long, archive(entry{"files/a", ""})), "must be followed by a tar entry"},
+		{"pax and pax", paxed("files/"+long, paxed("files/"+long, nil)[2*tarBlockSize:]), "must be followed by a tar entry"},
+		{"pax out of files", paxed("etc/"+long, archive(entry{longNamePlaceholder, ""})), "only static files"},
 		{"long name by GNU", foreign(t, tar.Header{Name: "files/" + strings.Repeat("n", 200), Format: tar.FormatGNU}), "a GNU extension"},
 		{"sparse by GNU", edit(second+156, "S"), "a GNU extension"},
 		{"old type of file", edit(second+156, "\x00"), `of type '\x00'`},
@@ -135,13 +135,13 @@ func TestReadRefuses(t *testing.T) {
 		{"size with spaces", edit(second+124, "          1 "), "not 11 octal digits"},
 		{"size larger than the rest", archiveClaiming(t, 1000), "truncated"},
 
-		{"padding", edit(second+blockSize+1, "x"), "padding before byte 2048 is not zero"},
+		{"padding", edit(second+tarBlockSize+1, "x"), "padding before byte 2048 is not zero"},
 		{"cut in the end", good[:len(good)-1], "truncated"},
-		{"one block of zeros", good[:len(good)-blockSize], "truncated"},
-		{"cut in a file", good[:second+blockSize+1], "truncated"},
+		{"one block of zeros", good[:len(good)-tarBlockSize], "truncated"},
+		{"cut in a file", good[:second+tarBlockSize+1], "truncated"},
 		{"byte behind the end", append(bytes.Clone(good), 0), "after the end"},
 		{"archive behind the end", append(bytes.Clone(good), good...), "after the end"},
-		{"entry behind one block of zeros", append(good[:len(good)-blockSize:len(good)-blockSize], good...), "invalid end marker"},
+		{"entry behind one block of zeros", append(good[:len(good)-tarBlockSize:len(good)-tarBlockSize], good...), "invalid end marker"},
 		{"compressed", append([]byte{0x1f, 0x8b}, good...), "entry"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -160,8 +160,8 @@ func paxed(path string, rest []byte) []byte {
 	if err != nil {
 		panic(err)
 	}
-	b := append(archive(module)[:2*blockSize], h[:]...)
-	b = append(append(b, record...), make([]byte, blockSize-len(record))...)
+	b := append(archive(module)[:2*tarBlockSize], h[:]...)
+	b = append(append(b, record...), make([]byte, tarBlockSize-len(record))...)
 	return append(b, rest...)
 }
 
@@ -173,14 +173,14 @@ func archiveClaiming(t *testing.T, size int64) []byte {
 		t.Fatal(err)
 	}
 	b := archive(module)
-	return append(append(b[:len(b)-2*blockSize], h[:]...), "short"...)
+	return append(append(b[:len(b)-2*tarBlockSize], h[:]...), "short"...)
 }
 
 // TestReadAnyFlip changes each byte of an archive's headers: the contents may change, the form not.
 func TestReadAnyFlip(t *testing.T) {
 	good := archive(module, entry{"files/a/b", "b"})
-	for _, start := range []int{0, 2 * blockSize, 4 * blockSize, 5 * blockSize} {
-		for i := range blockSize {
+	for _, start := range []int{0, 2 * tarBlockSize, 4 * tarBlockSize, 5 * tarBlockSize} {
+		for i := range tarBlockSize {
 			b := bytes.Clone(good)
 			b[start+i] ^= 1
 			if _, err := Read(bytes.NewReader(b), Limits{}); err == nil {

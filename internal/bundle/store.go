@@ -17,11 +17,11 @@ import (
 )
 
 // ErrNotFound is returned for a blob that the store does not have.
-var ErrNotFound = errors.New("not in the bundle store")
+var ErrNotFound = errors.New("the bundle is not in the bundle store")
 
 // ErrCorrupt means that a blob no longer matches its digest. It has been removed from the store and must be fetched
 // again.
-var ErrCorrupt = errors.New("corrupted on disk and removed from the bundle store")
+var ErrCorrupt = errors.New("the bundle was corrupted on disk and removed from the bundle store")
 
 // Store keeps archives in a directory, each under its digest. The layout is in the package comment.
 type Store struct {
@@ -29,7 +29,7 @@ type Store struct {
 	fs              vfs.FS
 	mu              sync.Mutex    // held while a blob is added or quarantined, so that a fresh copy is never quarantined
 	tempFileCounter atomic.Uint64 // counter for unique temporary file names
-	treeCache       treeCache
+	treeCache       merkleTreeCache
 
 	downloads map[perigee.Digest]*Partial // guarded by mu
 }
@@ -54,7 +54,7 @@ func OpenStore(fsys vfs.FS, dir string) (*Store, error) {
 		return nil, fmt.Errorf("open bundle store %s: %w", dir, err)
 	}
 	for _, e := range left {
-		_ = fsys.Remove(s.path(tmpDir, e.Name())) // retried at the next start
+		_ = fsys.Remove(s.path(tmpDir, e.Name())) // a failed removal is retried at the next start
 	}
 	return s, nil
 }
@@ -149,7 +149,7 @@ func (s *Store) load(d perigee.Digest, f vfs.File, size int64) (*Bundle, error) 
 	blocks.finishBlock()
 	content := &checksumReader{r: f, size: size, blockSums: blocks.sums, onCorrupt: corrupt}
 	wasm := make([]byte, scan.wasmSize)
-	if _, err := content.ReadAt(wasm, blockSize); err != nil {
+	if _, err := content.ReadAt(wasm, tarBlockSize); err != nil {
 		return nil, fmt.Errorf("load bundle %s: %w", d, err)
 	}
 	return scan.toBundle(d, wasm, content), nil
@@ -213,7 +213,7 @@ func (s *Store) quarantine(d perigee.Digest, f vfs.File) error {
 	bad, statErr := f.Stat()
 	now, nowErr := s.fs.Stat(s.blobPath(d))
 	if statErr != nil || nowErr != nil || !vfs.SameFile(bad, now) {
-		return err // already removed or replaced
+		return err // the corrupt file was already removed or replaced
 	}
 	move := func() error { return s.fs.Remove(s.blobPath(d)) }
 	if kept, readErr := s.fs.ReadDir(s.path(corruptDir)); readErr == nil && len(kept) < maxQuarantinedBlobs {

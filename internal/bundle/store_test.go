@@ -114,7 +114,7 @@ func TestStorePutRefuses(t *testing.T) {
 		want string
 		is   error
 	}{
-		{"other bytes", t.Context(), d, size, bytes.NewReader(small(2)), "the source has b3:", nil},
+		{"other bytes", t.Context(), d, size, bytes.NewReader(small(2)), "the received data has digest b3:", nil},
 		{"too few bytes", t.Context(), d, size, bytes.NewReader(b[:len(b)-1]), "ended after", io.ErrUnexpectedEOF},
 		{"too many bytes", t.Context(), d, size, io.MultiReader(bytes.NewReader(b), strings.NewReader("x")), "has more than", nil},
 		{"other size announced", t.Context(), d, size + 1, bytes.NewReader(b), "ended after", io.ErrUnexpectedEOF},

@@ -25,12 +25,12 @@ type fileTree struct {
 
 // treeNode is a file or a directory.
 type treeNode struct {
-	name     string // last segment
+	name     string // last segment of the path
 	dir      bool
 	offset   int64 // where the contents begin in the archive
 	size     int64
 	digest   perigee.Digest // the digest of the contents, once they were read
-	children []*treeNode    // directory entries, sorted by name in finish
+	children []*treeNode    // directory entries, sorted by name in sortEntries
 }
 
 func newFileTree(l Limits) *fileTree {
