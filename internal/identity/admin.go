@@ -17,7 +17,7 @@ import (
 // only conveys its key, which AdminClientKey returns. The caller must authorize that key. The server's chain includes the
 // root, for clients that know only its digest.
 func (n *Node) AdminServerTLS(alpn string) *tls.Config {
-	c := n.serverTLS([]string{alpn}, func(c *credential) *tls.Certificate { return c.withRoot })
+	c := n.serverTLS([]string{alpn}, func(c *credential) *tls.Certificate { return c.certWithRoot })
 	c.ClientAuth = tls.RequireAnyClientCert // the key is the identity, see AdminClientKey
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		if err := checkProtocol(cs, []string{alpn}); err != nil {
@@ -69,7 +69,7 @@ func AdminClientKey(cs tls.ConnectionState) (ed25519.PublicKey, bool) {
 // access is withdrawn by revoking the key.
 func userCertificate(key ed25519.PrivateKey) (*tls.Certificate, error) {
 	if len(key) != ed25519.PrivateKeySize {
-		return nil, fmt.Errorf("key of %d bytes: want an Ed25519 key of %d", len(key), ed25519.PrivateKeySize)
+		return nil, fmt.Errorf("invalid key of %d bytes: want an Ed25519 key of %d", len(key), ed25519.PrivateKeySize)
 	}
 	pub := key.Public().(ed25519.PublicKey)
 	tmpl := &x509.Certificate{
@@ -90,7 +90,7 @@ func userCertificate(key ed25519.PrivateKey) (*tls.Certificate, error) {
 // a user cannot impersonate a node, since PeerClaims trusts the identity URI of any accepted certificate.
 func parseUserCertificate(certs []*x509.Certificate) (ed25519.PublicKey, error) {
 	if len(certs) != 1 {
-		return nil, fmt.Errorf("%d client certificates: an admin client must present exactly one", len(certs))
+		return nil, fmt.Errorf("received %d client certificates: an admin client must present exactly one", len(certs))
 	}
 	cert := certs[0]
 	key, ok := cert.PublicKey.(ed25519.PublicKey)

@@ -46,7 +46,7 @@ func newRoot(cluster perigee.ClusterID, kind caKind, now time.Time) (*Authority,
 	} else {
 		tmpl.MaxPathLen = 1
 	}
-	return makeCA(&Authority{cluster: cluster, kind: kind}, tmpl, nil)
+	return generateCAKeyAndCert(&Authority{cluster: cluster, kind: kind}, tmpl, nil)
 }
 
 // NewIntermediate creates the intermediate CA that signer nodes hold. It can issue only node certificates.
@@ -60,7 +60,7 @@ func (a *Authority) NewIntermediate(now time.Time) (*Authority, error) {
 	if err := a.clampNotBefore(tmpl, now); err != nil {
 		return nil, fmt.Errorf("create intermediate CA: %w", err)
 	}
-	return makeCA(&Authority{cluster: a.cluster, kind: caIntermediate}, tmpl, a)
+	return generateCAKeyAndCert(&Authority{cluster: a.cluster, kind: caIntermediate}, tmpl, a)
 }
 
 func caTemplate(cluster perigee.ClusterID, kind caKind, now time.Time, life time.Duration) *x509.Certificate {
@@ -74,8 +74,9 @@ func caTemplate(cluster perigee.ClusterID, kind caKind, now time.Time, life time
 	}
 }
 
-// makeCA generates a's key and certificate. The certificate is signed by parent, or self-signed if parent is nil.
-func makeCA(a *Authority, tmpl *x509.Certificate, parent *Authority) (*Authority, error) {
+// generateCAKeyAndCert generates a's key and certificate. The certificate is signed by parent, or self-signed if parent
+// is nil.
+func generateCAKeyAndCert(a *Authority, tmpl *x509.Certificate, parent *Authority) (*Authority, error) {
 	key, err := newCAKey(a.kind)
 	if err != nil {
 		return nil, fmt.Errorf("make %s: %w", a.kind, err)

@@ -41,7 +41,7 @@ func ParseAuthority(b []byte) (*Authority, error) {
 
 func parseAuthority(b []byte) (*Authority, error) {
 	if len(b) > maxSecretFileBytes {
-		return nil, fmt.Errorf("%d bytes, the limit is %d", len(b), maxSecretFileBytes)
+		return nil, fmt.Errorf("the CA file has %d bytes, the limit is %d", len(b), maxSecretFileBytes)
 	}
 	a := &Authority{}
 	for a.key == nil {
@@ -67,7 +67,7 @@ func parseAuthority(b []byte) (*Authority, error) {
 		b = rest
 	}
 	if len(bytes.TrimSpace(b)) > 0 {
-		return nil, errors.New("unexpected data after the key")
+		return nil, errors.New("unexpected data after the CA's private key")
 	}
 	return a, a.check()
 }
@@ -75,7 +75,7 @@ func parseAuthority(b []byte) (*Authority, error) {
 // check verifies the key and chain, and sets the cluster and kind from the certificate.
 func (a *Authority) check() (err error) {
 	if len(a.chain) == 0 {
-		return fmt.Errorf("a key without a certificate: want a PEM block %q before it", pemTypeCertificate)
+		return fmt.Errorf("the CA file has a key without a certificate: want a PEM block %q before the key", pemTypeCertificate)
 	}
 	if a.cluster, a.kind, err = parseCAName(a.Cert()); err != nil {
 		return err
@@ -98,7 +98,7 @@ func (a *Authority) check() (err error) {
 		return checkRoot(root, a.cluster)
 	}
 	if len(a.chain) != 1 {
-		return fmt.Errorf("%s is a root, but another certificate follows", a)
+		return fmt.Errorf("%s is a root CA, but another certificate follows it in the file", a)
 	}
 	if a.kind == caMesh {
 		return checkRoot(root, a.cluster)

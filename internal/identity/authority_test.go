@@ -108,8 +108,8 @@ func sameClaims(a, b perigee.NodeClaims) bool {
 // TestNoCAEnds: a cluster whose CAs have the dates of release 0.1.0 goes on when these have passed.
 func TestNoCAEnds(t *testing.T) {
 	cluster, key, made := NewClusterID(), must(NewKey())(t), time.Now().AddDate(-25, 0, 0)
-	root := must(makeCA(&Authority{cluster: cluster, kind: caMesh}, caTemplate(cluster, caMesh, made, 3653*day), nil))(t)
-	signer := must(makeCA(&Authority{cluster: cluster, kind: caIntermediate}, caTemplate(cluster, caIntermediate, made, 1826*day), root))(t)
+	root := must(generateCAKeyAndCert(&Authority{cluster: cluster, kind: caMesh}, caTemplate(cluster, caMesh, made, 3653*day), nil))(t)
+	signer := must(generateCAKeyAndCert(&Authority{cluster: cluster, kind: caIntermediate}, caTemplate(cluster, caIntermediate, made, 1826*day), root))(t)
 	for _, years := range []int{0, 4, 5, 11, 25} {
 		now := made.AddDate(years, 0, 0)
 		chain := must(signer.IssueNode(cluster, claimsFor("n1"), public(key), now))(t)
@@ -262,8 +262,8 @@ func TestParseAuthorityRefuses(t *testing.T) {
 		"cut in the key":           {certOf(l.root) + keyOf(l.root)[:60], "truncated"},
 		"key only":                 {keyOf(l.root), "a key without a certificate"},
 		"other key":                {certOf(l.root) + keyOf(twin.root), "the private key does not match"},
-		"two keys":                 {certOf(l.root) + keyOf(l.root) + keyOf(l.root), "data after the key"},
-		"text after":               {certOf(l.root) + keyOf(l.root) + "x", "data after the key"},
+		"two keys":                 {certOf(l.root) + keyOf(l.root) + keyOf(l.root), "data after the CA's private key"},
+		"text after":               {certOf(l.root) + keyOf(l.root) + "x", "data after the CA's private key"},
 		"three certificates":       {certOf(l.signer) + certOf(l.root) + certOf(l.root) + keyOf(l.signer), "unexpected PEM block"},
 		"other block":              {"-----BEGIN X-----\n-----END X-----\n" + certOf(l.root) + keyOf(l.root), `unexpected PEM block "X"`},
 		"intermediate alone":       {certOf(l.signer) + keyOf(l.signer), "intermediate CA is missing"},

@@ -74,14 +74,14 @@ func checkRootFields(root *x509.Certificate, cluster perigee.ClusterID) error {
 // verifies a chain.
 func checkMeshCA(ca *x509.Certificate) error {
 	if _, ok := ca.PublicKey.(ed25519.PublicKey); !ok {
-		return fmt.Errorf("CA with an %s key: want an Ed25519 key", describeKeyType(ca.PublicKey))
+		return fmt.Errorf("the CA has an %s key: want an Ed25519 key", describeKeyType(ca.PublicKey))
 	}
 	return checkCA(ca)
 }
 
 func checkWebRoot(ca *x509.Certificate) error {
 	if k, ok := ca.PublicKey.(*ecdsa.PublicKey); !ok || k.Curve != elliptic.P256() {
-		return fmt.Errorf("CA with an %s key: want an ECDSA P-256 key", describeKeyType(ca.PublicKey))
+		return fmt.Errorf("the CA has an %s key: want an ECDSA P-256 key", describeKeyType(ca.PublicKey))
 	}
 	if err := ca.CheckSignatureFrom(ca); err != nil {
 		return fmt.Errorf("%s is not signed by itself: %w", ca.Subject.CommonName, err)

@@ -42,7 +42,7 @@ func claimsOf(cert *x509.Certificate) (perigee.ClusterID, perigee.NodeClaims, er
 	case len(cert.URIs) == 0:
 		return "", none, errors.New("no identity URI: this is not a node certificate")
 	case len(cert.URIs) > 1:
-		return "", none, fmt.Errorf("%d URIs: a node has exactly one", len(cert.URIs))
+		return "", none, fmt.Errorf("the certificate has %d URIs: a node certificate has exactly one", len(cert.URIs))
 	case len(cert.DNSNames)+len(cert.EmailAddresses)+len(cert.IPAddresses) > 0:
 		return "", none, errors.New("a node certificate must have no names other than the identity URI")
 	}
@@ -106,7 +106,7 @@ func parseClaims(s string) (perigee.ClusterID, perigee.NodeClaims, error) {
 	}
 	cluster := perigee.ClusterID(u.Host)
 	c.ID = perigee.NodeID(id)
-	if err := fillClaims(&c, q); err != nil {
+	if err := setClaimsFromQuery(&c, q); err != nil {
 		return "", perigee.NodeClaims{}, fmt.Errorf("identity URI: %w", err)
 	}
 	if err := checkClaims(cluster, c); err != nil {
@@ -118,7 +118,7 @@ func parseClaims(s string) (perigee.ClusterID, perigee.NodeClaims, error) {
 	return cluster, c, nil
 }
 
-func fillClaims(c *perigee.NodeClaims, q url.Values) error {
+func setClaimsFromQuery(c *perigee.NodeClaims, q url.Values) error {
 	for _, key := range slices.Sorted(maps.Keys(q)) {
 		values := q[key]
 		switch key {
@@ -174,14 +174,14 @@ func checkClaims(cluster perigee.ClusterID, c perigee.NodeClaims) error {
 		return err
 	}
 	if n := len(encodeClaims(cluster, c)); n > maxIdentityURIBytes {
-		return fmt.Errorf("the claims take %d bytes, the limit is %d: use fewer or shorter labels", n, maxIdentityURIBytes)
+		return fmt.Errorf("the node's certificate claims take %d bytes, the limit is %d: use fewer or shorter labels", n, maxIdentityURIBytes)
 	}
 	return nil
 }
 
 func checkRoles(roles []perigee.Role) error {
 	if len(roles) > maxRoles {
-		return fmt.Errorf("%d roles, the limit is %d", len(roles), maxRoles)
+		return fmt.Errorf("the node has %d roles, the limit is %d", len(roles), maxRoles)
 	}
 	for i, r := range roles {
 		if err := perigee.CheckLabel(string(r)); err != nil {
@@ -196,7 +196,7 @@ func checkRoles(roles []perigee.Role) error {
 
 func checkLabels(labels map[string]string) error {
 	if len(labels) > maxLabels {
-		return fmt.Errorf("%d labels, the limit is %d", len(labels), maxLabels)
+		return fmt.Errorf("the node has %d labels, the limit is %d", len(labels), maxLabels)
 	}
 	for k, v := range labels {
 		if k == "" || len(k) > maxLabelBytes || strings.Trim(k, labelKeyChars) != "" {

@@ -22,7 +22,7 @@ const (
 // JoinServerTLS returns the server configuration for nodes and users that have a token but no certificate yet. The
 // server's chain includes the root.
 func (n *Node) JoinServerTLS(alpn string) *tls.Config {
-	c := n.serverTLS([]string{alpn}, func(c *credential) *tls.Certificate { return c.withRoot })
+	c := n.serverTLS([]string{alpn}, func(c *credential) *tls.Certificate { return c.certWithRoot })
 	c.VerifyConnection = func(cs tls.ConnectionState) error { return checkProtocol(cs, []string{alpn}) }
 	return c
 }

@@ -17,19 +17,19 @@ import (
 // safe for concurrent use; the chain can be replaced on renewal, and new connections then use the
 // new one. Printing or logging one does not show the key.
 type Node struct {
-	cluster perigee.ClusterID
-	root    *x509.Certificate
-	key     ed25519.PrivateKey
-	current atomic.Pointer[credential]
+	cluster           perigee.ClusterID
+	root              *x509.Certificate
+	key               ed25519.PrivateKey
+	currentCredential atomic.Pointer[credential]
 }
 
 // credential is an immutable node certificate with its chain.
 type credential struct {
-	claims      perigee.NodeClaims
-	leaf        *x509.Certificate
-	chain       [][]byte
-	withoutRoot *tls.Certificate // without the root, for peers that already trust it
-	withRoot    *tls.Certificate // with the root, for joining nodes and admin clients
+	claims          perigee.NodeClaims
+	leaf            *x509.Certificate
+	chain           [][]byte
+	certWithoutRoot *tls.Certificate // chain without the root, for peers that already trust it
+	certWithRoot    *tls.Certificate // chain with the root, for joining nodes and admin clients
 }
 
 // NewNode checks that the root belongs to the cluster, the chain leads to the root, and the key matches the leaf. It
@@ -46,7 +46,7 @@ func NewNode(cluster perigee.ClusterID, root *x509.Certificate, key ed25519.Priv
 	if err != nil {
 		return nil, fmt.Errorf("set up node identity: %w", err)
 	}
-	n.current.Store(c)
+	n.currentCredential.Store(c)
 	return n, nil
 }
 
@@ -64,8 +64,8 @@ func (n *Node) newCredential(chain [][]byte) (*credential, error) {
 	}
 	return &credential{
 		claims: claims, leaf: leaf, chain: own,
-		withoutRoot: &tls.Certificate{Certificate: own, PrivateKey: n.key, Leaf: leaf},
-		withRoot:    &tls.Certificate{Certificate: append(slices.Clone(own), n.root.Raw), PrivateKey: n.key, Leaf: leaf},
+		certWithoutRoot: &tls.Certificate{Certificate: own, PrivateKey: n.key, Leaf: leaf},
+		certWithRoot:    &tls.Certificate{Certificate: append(slices.Clone(own), n.root.Raw), PrivateKey: n.key, Leaf: leaf},
 	}, nil
 }
 
@@ -79,7 +79,7 @@ func (n *Node) SetChain(chain [][]byte) error {
 	if old := n.Claims().ID; c.claims.ID != old {
 		return fmt.Errorf("replace node certificate: the certificate is for node %s, but this node is %s", c.claims.ID, old)
 	}
-	n.current.Store(c)
+	n.currentCredential.Store(c)
 	return nil
 }
 
@@ -93,16 +93,16 @@ func (n *Node) Root() *x509.Certificate { return n.root }
 func (n *Node) Key() ed25519.PrivateKey { return n.key }
 
 // Chain returns the certificate chain, leaf first, without the root. It must not be changed.
-func (n *Node) Chain() [][]byte { return n.current.Load().chain }
+func (n *Node) Chain() [][]byte { return n.currentCredential.Load().chain }
 
 // Claims returns the claims in the node's certificate. The caller must not modify the labels or roles.
-func (n *Node) Claims() perigee.NodeClaims { return n.current.Load().claims }
+func (n *Node) Claims() perigee.NodeClaims { return n.currentCredential.Load().claims }
 
 // Expires returns the certificate's expiry time, which may be in the past.
-func (n *Node) Expires() time.Time { return n.current.Load().leaf.NotAfter }
+func (n *Node) Expires() time.Time { return n.currentCredential.Load().leaf.NotAfter }
 
 // NotBefore returns the certificate's NotBefore time: its backdated issue time according to the signer's clock.
-func (n *Node) NotBefore() time.Time { return n.current.Load().leaf.NotBefore }
+func (n *Node) NotBefore() time.Time { return n.currentCredential.Load().leaf.NotBefore }
 
 // String names the node. It does not show the key.
 func (n *Node) String() string { return fmt.Sprintf("node %s of cluster %s", n.Claims().ID, n.cluster) }

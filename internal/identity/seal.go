@@ -46,7 +46,7 @@ const (
 )
 
 // ErrNotRecipient is returned when an envelope was not encrypted for this node.
-var ErrNotRecipient = errors.New("not encrypted for this node")
+var ErrNotRecipient = errors.New("the value was not encrypted for this node")
 
 // SealContext is the associated data that identifies an encrypted value. Decryption requires the same context.
 type SealContext struct {
@@ -65,7 +65,7 @@ func SecretContext(cluster perigee.ClusterID, function, name string, version uin
 // Recipient is a node that may open an envelope.
 type Recipient struct {
 	Node perigee.NodeID
-	Key  []byte // the node's SealingKey, from its status
+	Key  []byte // the node's public encryption key (Node.SealingKey), from its gossiped status
 }
 
 // Envelope is a value encrypted for a set of nodes. It must not be modified after Seal or ParseEnvelope.
@@ -88,9 +88,9 @@ type WrappedKey struct {
 func Seal(text []byte, to []Recipient, c SealContext) (*Envelope, error) {
 	switch {
 	case len(text) > MaxPlaintextBytes:
-		return nil, fmt.Errorf("seal %s %s: %d bytes, the limit is %d", c.Kind, c.Name, len(text), MaxPlaintextBytes)
+		return nil, fmt.Errorf("encrypt %s %s: the value has %d bytes, the limit is %d", c.Kind, c.Name, len(text), MaxPlaintextBytes)
 	case len(to) == 0 || len(to) > MaxRecipients:
-		return nil, fmt.Errorf("seal %s %s: %d recipients: want 1 to %d", c.Kind, c.Name, len(to), MaxRecipients)
+		return nil, fmt.Errorf("encrypt %s %s: %d recipients: want 1 to %d", c.Kind, c.Name, len(to), MaxRecipients)
 	}
 	key := make([]byte, contentKeySize)
 	rand.Read(key)
@@ -106,10 +106,10 @@ func Seal(text []byte, to []Recipient, c SealContext) (*Envelope, error) {
 		}
 		e.Keys = append(e.Keys, w)
 	}
-	slices.SortFunc(e.Keys, compareWraps)
+	slices.SortFunc(e.Keys, compareWrappedKeys)
 	for i := range e.Keys[1:] {
 		if e.Keys[i].Node == e.Keys[i+1].Node {
-			return nil, fmt.Errorf("seal %s %s: recipient %s is listed twice", c.Kind, c.Name, e.Keys[i].Node)
+			return nil, fmt.Errorf("encrypt %s %s: recipient %s is listed twice", c.Kind, c.Name, e.Keys[i].Node)
 		}
 	}
 	return e, nil
@@ -142,7 +142,7 @@ func keyCommitment(key []byte) perigee.Digest {
 func wrapContentKey(key []byte, to Recipient, c SealContext) (WrappedKey, error) {
 	public, err := envelopeKEM().NewPublicKey(to.Key)
 	if err != nil {
-		return WrappedKey{}, fmt.Errorf("seal %s %s to %s: its sealing key: %w", c.Kind, c.Name, to.Node, err)
+		return WrappedKey{}, fmt.Errorf("encrypt %s %s for node %s: use the node's public encryption key: %w", c.Kind, c.Name, to.Node, err)
 	}
 	info, err := c.hpkeInfo(to.Node)
 	if err != nil {
@@ -157,7 +157,7 @@ func wrapContentKey(key []byte, to Recipient, c SealContext) (WrappedKey, error)
 
 func envelopeKEM() hpke.KEM { return hpke.DHKEM(ecdh.X25519()) }
 
-func compareWraps(a, b WrappedKey) int { return cmp.Compare(a.Node, b.Node) }
+func compareWrappedKeys(a, b WrappedKey) int { return cmp.Compare(a.Node, b.Node) }
 
 // Marshal encodes the envelope.
 func (e *Envelope) Marshal() ([]byte, error) { return record.Marshal(e) }
@@ -166,26 +166,26 @@ func (e *Envelope) Marshal() ([]byte, error) { return record.Marshal(e) }
 func ParseEnvelope(b []byte) (*Envelope, error) {
 	const most = MaxPlaintextBytes + MaxRecipients*(wrappedKeySize+80) + 256
 	if len(b) > most {
-		return nil, fmt.Errorf("read envelope: %d bytes, the limit is %d", len(b), most)
+		return nil, fmt.Errorf("read encrypted envelope: %d bytes, the limit is %d", len(b), most)
 	}
 	e := new(Envelope)
 	if err := record.Unmarshal(b, e); err != nil {
-		return nil, fmt.Errorf("read envelope: %w", err)
+		return nil, fmt.Errorf("read encrypted envelope: %w", err)
 	}
 	switch {
 	case e.Version != envelopeVersion:
-		return nil, fmt.Errorf("read envelope: format version %d, this release reads %d", e.Version, envelopeVersion)
+		return nil, fmt.Errorf("read encrypted envelope: format version %d, this release reads %d", e.Version, envelopeVersion)
 	case len(e.Ciphertext) < gcmOverhead || len(e.Ciphertext) > MaxPlaintextBytes+gcmOverhead:
-		return nil, fmt.Errorf("read envelope: invalid ciphertext size of %d bytes", len(e.Ciphertext))
+		return nil, fmt.Errorf("read encrypted envelope: invalid ciphertext size of %d bytes", len(e.Ciphertext))
 	case len(e.Keys) == 0 || len(e.Keys) > MaxRecipients:
-		return nil, fmt.Errorf("read envelope: %d recipients: want 1 to %d", len(e.Keys), MaxRecipients)
+		return nil, fmt.Errorf("read encrypted envelope: %d recipients: want 1 to %d", len(e.Keys), MaxRecipients)
 	}
 	for i, w := range e.Keys {
 		if err := perigee.CheckLabel(string(w.Node)); err != nil {
-			return nil, fmt.Errorf("read envelope: recipient: %w", err)
+			return nil, fmt.Errorf("read encrypted envelope: recipient: %w", err)
 		}
 		if len(w.Key) != wrappedKeySize || i > 0 && e.Keys[i-1].Node >= w.Node {
-			return nil, fmt.Errorf("read envelope: recipient %s: invalid key size (%d bytes) or recipients out of order", w.Node, len(w.Key))
+			return nil, fmt.Errorf("read encrypted envelope: recipient %s: invalid key size (%d bytes) or recipients out of order", w.Node, len(w.Key))
 		}
 	}
 	return e, nil
@@ -193,7 +193,7 @@ func ParseEnvelope(b []byte) (*Envelope, error) {
 
 // SealedTo reports whether the node is a recipient.
 func (e *Envelope) SealedTo(id perigee.NodeID) bool {
-	_, ok := slices.BinarySearchFunc(e.Keys, WrappedKey{Node: id}, compareWraps)
+	_, ok := slices.BinarySearchFunc(e.Keys, WrappedKey{Node: id}, compareWrappedKeys)
 	return ok
 }
 
@@ -201,7 +201,7 @@ func (e *Envelope) SealedTo(id perigee.NodeID) bool {
 func (e *Envelope) WithRecipient(w WrappedKey) *Envelope {
 	more := *e
 	more.Keys = slices.DeleteFunc(slices.Clone(e.Keys), func(old WrappedKey) bool { return old.Node == w.Node })
-	at, _ := slices.BinarySearchFunc(more.Keys, w, compareWraps)
+	at, _ := slices.BinarySearchFunc(more.Keys, w, compareWrappedKeys)
 	more.Keys = slices.Insert(more.Keys, at, w)
 	return &more
 }
@@ -255,7 +255,7 @@ func (n *Node) Rewrap(e *Envelope, c SealContext, to Recipient) (WrappedKey, err
 
 func (n *Node) contentKey(e *Envelope, c SealContext) ([]byte, error) {
 	id := n.Claims().ID
-	at, ok := slices.BinarySearchFunc(e.Keys, WrappedKey{Node: id}, compareWraps)
+	at, ok := slices.BinarySearchFunc(e.Keys, WrappedKey{Node: id}, compareWrappedKeys)
 	if !ok {
 		return nil, fmt.Errorf("open %s %s: %w", c.Kind, c.Name, ErrNotRecipient)
 	}

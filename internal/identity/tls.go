@@ -16,7 +16,7 @@ import (
 // revoked node. It runs before the client has proved possession of its key, so it must only check the claims and not
 // act on them.
 func (n *Node) PeerServerTLS(alpn []string, allow func(perigee.NodeClaims) error) *tls.Config {
-	c := n.serverTLS(alpn, func(c *credential) *tls.Certificate { return c.withoutRoot })
+	c := n.serverTLS(alpn, func(c *credential) *tls.Certificate { return c.certWithoutRoot })
 	c.ClientAuth = tls.RequireAnyClientCert // verified below: identity is a URI, not a host name
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		if err := checkProtocol(cs, alpn); err != nil {
@@ -32,7 +32,7 @@ func (n *Node) PeerServerTLS(alpn []string, allow func(perigee.NodeClaims) error
 func (n *Node) PeerClientTLS(alpn string, want perigee.NodeID, allow func(perigee.NodeClaims) error) *tls.Config {
 	c := clientTLS(alpn, func(cs tls.ConnectionState) error { return n.checkPeer(cs.PeerCertificates, want, allow) })
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		return n.current.Load().withoutRoot, nil
+		return n.currentCredential.Load().certWithoutRoot, nil
 	}
 	return c
 }
@@ -68,7 +68,7 @@ func PeerClaims(cs tls.ConnectionState) (perigee.NodeClaims, bool) {
 func (n *Node) serverTLS(alpn []string, pick func(*credential) *tls.Certificate) *tls.Config {
 	c := baseTLS(alpn)
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-		return pick(n.current.Load()), nil
+		return pick(n.currentCredential.Load()), nil
 	}
 	return c
 }

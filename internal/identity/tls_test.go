@@ -261,7 +261,7 @@ func TestAdminRefuses(t *testing.T) {
 	noProtocol := must(AdminClientTLS(alpn, key, l.root.Cert(), l.cluster))(t)
 	noProtocol.NextProtos, noProtocol.VerifyConnection = nil, nil
 	withNode := clientTLS(alpn, func(tls.ConnectionState) error { return nil })
-	withNode.Certificates = []tls.Certificate{*n.current.Load().withoutRoot}
+	withNode.Certificates = []tls.Certificate{*n.currentCredential.Load().certWithoutRoot}
 	for name, tc := range map[string]struct {
 		client *tls.Config
 		want   string
@@ -359,7 +359,7 @@ func TestRenewalReachesNewConnections(t *testing.T) {
 
 func TestNothingIsKnownBeforeTheHandshake(t *testing.T) {
 	l := newLab(t)
-	leaf := l.node("a", 0).current.Load().leaf
+	leaf := l.node("a", 0).currentCredential.Load().leaf
 	cs := tls.ConnectionState{Version: tls.VersionTLS13, PeerCertificates: []*x509.Certificate{leaf, l.root.Cert()}}
 	if _, ok := PeerClaims(cs); ok {
 		t.Error("PeerClaims answers")

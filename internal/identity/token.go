@@ -38,7 +38,7 @@ type Token struct {
 	Kind    record.TokenKind
 	Genesis perigee.Digest // digest of the genesis record, which authenticates the cluster
 	Seed    [32]byte       // the secret: an Ed25519 seed, see Key
-	Signer  perigee.NodeID // the node that redeems it
+	Signer  perigee.NodeID // the signer node through which the token must be redeemed
 	Addrs   []string       // one or more host:port addresses of the cluster, in order of preference
 }
 
@@ -56,16 +56,16 @@ func NewToken(kind record.TokenKind, genesis perigee.Digest, signer perigee.Node
 // check validates the token's fields. SecretString can encode any token that passes.
 func (t Token) check() error {
 	if !slices.Contains(tokenKinds, t.Kind) {
-		return fmt.Errorf("kind %.40q: want one of %q", t.Kind, tokenKinds)
+		return fmt.Errorf("invalid token kind %.40q: want one of %q", t.Kind, tokenKinds)
 	}
 	if t.Genesis.IsZero() {
-		return errors.New("missing genesis digest")
+		return errors.New("the token lacks the digest of the cluster's genesis record")
 	}
 	if err := perigee.CheckLabel(string(t.Signer)); err != nil {
 		return fmt.Errorf("signer: %w", err)
 	}
 	if len(t.Addrs) == 0 || len(t.Addrs) > maxTokenAddrs {
-		return fmt.Errorf("%d addresses: want 1 to %d", len(t.Addrs), maxTokenAddrs)
+		return fmt.Errorf("the token has %d addresses: want 1 to %d", len(t.Addrs), maxTokenAddrs)
 	}
 	for _, a := range t.Addrs {
 		if err := checkAddr(a); err != nil {
@@ -145,7 +145,7 @@ var (
 func ParseToken(s string) (Token, error) {
 	s = strings.Join(strings.Fields(string(strict.NormalizeEncoding([]byte(s)))), "")
 	if !strings.HasPrefix(s, tokenPrefix) {
-		return Token{}, prefixError(s)
+		return Token{}, tokenPrefixError(s)
 	}
 	if len(s) > maxTokenBytes {
 		return Token{}, errCorruptToken
@@ -197,9 +197,9 @@ func cutLengthPrefixed(b []byte) (s string, rest []byte, ok bool) {
 	return string(b[1:n]), b[n:], true
 }
 
-// prefixError returns the error for input without the expected prefix, distinguishing a newer token version from other
-// text.
-func prefixError(s string) error {
+// tokenPrefixError returns the error for input without the expected prefix, distinguishing a newer token version from
+// other text.
+func tokenPrefixError(s string) error {
 	rest, ok := strings.CutPrefix(s, "pgt")
 	number, _, found := strings.Cut(rest, "_")
 	if n, err := strconv.ParseUint(number, 10, 16); ok && found && err == nil && n > tokenVersion {

@@ -77,7 +77,7 @@ func TestNewTokenRefuses(t *testing.T) {
 		want    string
 	}{
 		"kind":           {"king", perigee.Digest{1}, "a", addrs, `kind "king"`},
-		"no cluster":     {record.TokenNode, perigee.Digest{}, "a", addrs, "missing genesis digest"},
+		"no cluster":     {record.TokenNode, perigee.Digest{}, "a", addrs, "lacks the digest"},
 		"no signer":      {record.TokenNode, perigee.Digest{1}, "", addrs, "signer"},
 		"no address":     {record.TokenNode, perigee.Digest{1}, "a", nil, "0 addresses"},
 		"many addresses": {record.TokenNode, perigee.Digest{1}, "a", strings.Split(strings.Repeat("h:1 ", 17)[:67], " "), "17 addresses"},

@@ -63,7 +63,7 @@ func checkNodeChain(root *x509.Certificate, cluster perigee.ClusterID, chain []*
 		return none, err
 	}
 	if got != cluster {
-		return none, fmt.Errorf("node %s belongs to cluster %s, this is %s", claims.ID, got, cluster)
+		return none, fmt.Errorf("node %s belongs to cluster %s, but this cluster is %s", claims.ID, got, cluster)
 	}
 	if err := checkLeaf(leaf); err != nil {
 		return none, fmt.Errorf("node %s: %w", claims.ID, err)
@@ -85,13 +85,13 @@ func checkNodeChain(root *x509.Certificate, cluster perigee.ClusterID, chain []*
 // checkLeaf checks the key type and key usages of a node certificate.
 func checkLeaf(leaf *x509.Certificate) error {
 	if _, ok := leaf.PublicKey.(ed25519.PublicKey); !ok {
-		return fmt.Errorf("its certificate has an %s key: want an Ed25519 key", describeKeyType(leaf.PublicKey))
+		return fmt.Errorf("the node's certificate has an %s key: want an Ed25519 key", describeKeyType(leaf.PublicKey))
 	}
 	switch {
 	case leaf.Version != 3 || leaf.IsCA || leaf.KeyUsage != x509.KeyUsageDigitalSignature:
-		return errors.New("its certificate must be a leaf whose only key usage is digital signature")
+		return errors.New("the node's certificate must be a leaf whose only key usage is digital signature")
 	case len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) != len(nodeExtKeyUsage) || !hasNodeKeyUsage(leaf):
-		return errors.New("its certificate must allow exactly TLS client and server authentication")
+		return errors.New("the node's certificate must allow exactly TLS client and server authentication")
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func checkSignatures(root *x509.Certificate, chain []*x509.Certificate, at time.
 			return checkCAUsage(chain[1:])
 		}
 	}
-	return errors.New("its certificate chain contains unrelated certificates")
+	return errors.New("the node's certificate chain contains unrelated certificates")
 }
 
 // noExpiry is the "no well-defined expiration date" of RFC 5280, section 4.1.2.5.
@@ -160,7 +160,7 @@ func explainVerifyError(err error, chain []*x509.Certificate, at time.Time) erro
 	var unknown x509.UnknownAuthorityError
 	switch {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && expiresWithIssuer(chain) && at.After(chain[0].NotAfter):
-		return fmt.Errorf("its certificate expired at %s together with %s, whose expiry only release 0.1.0 enforces: upgrade perigee on that machine and on the signers",
+		return fmt.Errorf("the node's certificate expired at %s together with its issuer, %s, because release 0.1.0 ends certificates when their CA expires: upgrade perigee on that machine and on the signers",
 			formatTime(chain[0].NotAfter), chain[1].Subject.CommonName)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Errorf("%w: %.80q is valid from %s to %s, but the current time is %s: check the clocks of both machines; a node whose certificate ran out renews it when it starts",
@@ -179,7 +179,7 @@ func expiresWithIssuer(chain []*x509.Certificate) bool {
 
 func parseChain(chain [][]byte) ([]*x509.Certificate, error) {
 	if len(chain) == 0 || len(chain) > maxChainLength {
-		return nil, fmt.Errorf("chain of %d certificates: want 1 to %d", len(chain), maxChainLength)
+		return nil, fmt.Errorf("invalid chain of %d certificates: want 1 to %d", len(chain), maxChainLength)
 	}
 	certs := make([]*x509.Certificate, len(chain))
 	for i, der := range chain {

@@ -81,18 +81,18 @@ func (a *Authority) checkCSR(csr *x509.CertificateRequest) error {
 		return fmt.Errorf("a %s cannot issue web certificates: use the web CA", a.kind)
 	}
 	if k, ok := csr.PublicKey.(*ecdsa.PublicKey); !ok || k.Curve != elliptic.P256() {
-		return fmt.Errorf("request with an %s key: want an ECDSA P-256 key", describeKeyType(csr.PublicKey))
+		return fmt.Errorf("certificate request with an %s key: want an ECDSA P-256 key", describeKeyType(csr.PublicKey))
 	}
 	if err := csr.CheckSignature(); err != nil {
-		return fmt.Errorf("request not signed by its key: %w", err)
+		return fmt.Errorf("certificate request not signed by its key: %w", err)
 	}
 	switch {
 	case len(csr.IPAddresses)+len(csr.EmailAddresses)+len(csr.URIs) > 0:
-		return errors.New("the request has IP addresses, mail addresses or URIs: only DNS names are certified")
+		return errors.New("the certificate request has IP addresses, mail addresses or URIs: only DNS names are certified")
 	case len(csr.DNSNames) == 0:
-		return errors.New("the request has no DNS name")
+		return errors.New("the certificate request has no DNS name")
 	case len(csr.DNSNames) > maxCertDNSNames:
-		return fmt.Errorf("the request has %d DNS names, the limit is %d", len(csr.DNSNames), maxCertDNSNames)
+		return fmt.Errorf("the certificate request has %d DNS names, the limit is %d", len(csr.DNSNames), maxCertDNSNames)
 	}
 	for _, name := range csr.DNSNames {
 		if err := perigee.CheckHost(name); err != nil {

@@ -91,7 +91,7 @@ func TestIssueWebRefuses(t *testing.T) {
 func TestWebRootGoesOn(t *testing.T) {
 	now := time.Now()
 	made := now.AddDate(-11, 0, 0)
-	web := must(makeCA(&Authority{cluster: NewClusterID(), kind: caWeb}, caTemplate("0123456789abcdef", caWeb, made, 3653*day), nil))(t)
+	web := must(generateCAKeyAndCert(&Authority{cluster: NewClusterID(), kind: caWeb}, caTemplate("0123456789abcdef", caWeb, made, 3653*day), nil))(t)
 	again := must(ParseAuthority(must(web.Marshal())(t)))(t) // another signer
 	next := must(web.WebRoot(now))(t)
 	if !next.Equal(must(again.WebRoot(now.Add(day)))(t)) {
