@@ -27,8 +27,8 @@ func FindMain(dir string) (files []string) {
 	return files
 }
 
-// serveSymbol is in the function table of every Go program that can start an HTTP server, even a stripped one.
-const serveSymbol = "net/http.(*Server).Serve"
+// httpServeSymbol is in the function table of every Go program that can start an HTTP server, even a stripped one.
+const httpServeSymbol = "net/http.(*Server).Serve"
 
 // The go command puts these markers around the build information. Package debug/buildinfo cannot read WebAssembly.
 const (
@@ -41,7 +41,7 @@ const (
 func DetectMissingAdapter(wasm []byte) (config Config, ok bool) {
 	contains := func(text string) bool { return bytes.Contains(wasm, []byte(text)) }
 	if slices.ContainsFunc([]string{"handle_request", "wasi:http/", "net/http/cgi.", "GATEWAY_INTERFACE", "QUERY_STRING", "PATH_INFO"}, contains) ||
-		!contains(serveSymbol) && !contains(lambdaPath+".") {
+		!contains(httpServeSymbol) && !contains(lambdaImportPath+".") {
 		return config, false
 	}
 	_, text, _ := bytes.Cut(wasm, []byte(buildInfoStart))
@@ -54,12 +54,12 @@ func DetectMissingAdapter(wasm []byte) (config Config, ok bool) {
 		config.Package = "."
 	}
 	for _, s := range info.Settings {
-		if s.Key == "-tags" || s.Key == "-ldflags" && dataOnlyLinkerFlags.MatchString(s.Value) {
+		if s.Key == "-tags" || s.Key == "-ldflags" && safeLinkerFlagsPattern.MatchString(s.Value) {
 			config.Flags = append(config.Flags, s.Key+"="+s.Value)
 		}
 	}
 	return config, true
 }
 
-// dataOnlyLinkerFlags excludes flags such as -o and -extld, with which a module could write files or run programs.
-var dataOnlyLinkerFlags = regexp.MustCompile(`^(\s*(-s|-w|-X\s+('[^']*'|"[^"]*")|-X[\s=][^\s'"]+)(\s+|$))*$`)
+// safeLinkerFlagsPattern excludes flags such as -o and -extld, with which a module could write files or run programs.
+var safeLinkerFlagsPattern = regexp.MustCompile(`^(\s*(-s|-w|-X\s+('[^']*'|"[^"]*")|-X[\s=][^\s'"]+)(\s+|$))*$`)

@@ -45,13 +45,13 @@ type Module struct {
 
 // ManualAdapterAdvice is the advice for a program that cannot be adapted.
 const ManualAdapterAdvice = `add these two lines to the program instead, and build it with -buildmode=c-shared (see docs/go.md):
-	import "` + guestPath + `"
+	import "` + guestImportPath + `"
 	func init() { guest.Serve(yourHandler) }`
 
 const (
-	minimumGo  = "go1.26" // the guest package's language version
-	guestPath  = "github.com/perigee-edge/perigee/guest"
-	lambdaPath = "github.com/aws/aws-lambda-go/lambda"
+	minGoVersion     = "go1.26" // the guest package's language version
+	guestImportPath  = "github.com/perigee-edge/perigee/guest"
+	lambdaImportPath = "github.com/aws/aws-lambda-go/lambda"
 )
 
 type builder struct {
@@ -61,7 +61,7 @@ type builder struct {
 	goVersion string
 	env       []string
 	packages  []goPackage       // dependencies first, the main package last
-	overlay   map[string][]byte // by absolute path
+	overlay   map[string][]byte // generated and patched source files, by absolute path
 }
 
 // goPackage is part of the output of go list.
@@ -91,10 +91,10 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Module{UsesAdapter: !b.imports(guestPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaPath)}
+	m := &Module{UsesAdapter: !b.imports(guestImportPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaImportPath)}
 	if m.UsesAdapter {
-		if err := b.addHooks(); err != nil {
-			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.goVersion, err, minimumGo, ManualAdapterAdvice)
+		if err := b.addStdlibHooks(); err != nil {
+			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.goVersion, err, minGoVersion, ManualAdapterAdvice)
 		}
 		if err := b.addAdapter(source); err != nil {
 			return nil, err
@@ -103,7 +103,7 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	if m.Wasm, err = b.compile(ctx); err != nil {
 		return nil, err
 	}
-	if m.UsesAdapter && !m.Lambda && !bytes.Contains(m.Wasm, []byte(serveSymbol)) {
+	if m.UsesAdapter && !m.Lambda && !bytes.Contains(m.Wasm, []byte(httpServeSymbol)) {
 		return nil, fmt.Errorf("%s neither starts a net/http server nor calls lambda.Start: %s", b.mainPackage().ImportPath, ManualAdapterAdvice)
 	}
 	return m, nil
@@ -123,7 +123,7 @@ func (b *builder) runGo(ctx context.Context, args ...string) ([]byte, error) {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case errors.Is(err, exec.ErrNotFound):
-		return nil, fmt.Errorf("building a Go program needs the go command: install %s or later", minimumGo)
+		return nil, fmt.Errorf("building a Go program needs the go command: install %s or later", minGoVersion)
 	case err != nil:
 		return nil, fmt.Errorf("go %s for wasip1 in %s: %v\n%s", args[0], b.Dir, err, bytes.TrimSpace(stderr.Bytes()))
 	}
@@ -141,8 +141,8 @@ func (b *builder) findToolchain(ctx context.Context) error {
 		return fmt.Errorf("read the output of go env: %w", err)
 	}
 	b.goroot, b.goVersion = env.GOROOT, env.GOVERSION
-	if version.IsValid(b.goVersion) && version.Compare(b.goVersion, minimumGo) < 0 {
-		return fmt.Errorf("%s is too old to build a function: install %s or later, or set GOTOOLCHAIN=%[2]s.0", b.goVersion, minimumGo)
+	if version.IsValid(b.goVersion) && version.Compare(b.goVersion, minGoVersion) < 0 {
+		return fmt.Errorf("%s is too old to build a function: install %s or later, or set GOTOOLCHAIN=%[2]s.0", b.goVersion, minGoVersion)
 	}
 	// Overlays do not apply to paths in the module cache, which is where downloaded toolchains are.
 	if strings.HasPrefix(b.goroot, env.GOMODCACHE+string(filepath.Separator)) {
@@ -180,7 +180,7 @@ func (b *builder) imports(path string) bool {
 // mainModuleSource returns the concatenated source of the program without its dependencies.
 func (b *builder) mainModuleSource() (source []byte, err error) {
 	for _, p := range b.packages {
-		if !p.Module.Main || strings.HasPrefix(p.ImportPath, guestPath) {
+		if !p.Module.Main || strings.HasPrefix(p.ImportPath, guestImportPath) {
 			continue
 		}
 		for _, name := range p.GoFiles {
@@ -209,8 +209,8 @@ func (b *builder) compile(ctx context.Context) ([]byte, error) {
 	}
 	args := []string{"build", "-buildmode=c-shared", "-trimpath", "-buildvcs=false", "-overlay", overlay, "-o", wasm}
 	if _, err := b.runGo(ctx, slices.Concat(args, b.Flags, []string{"--", b.Package})...); err != nil {
-		if version.Lang(b.goVersion) != minimumGo {
-			err = fmt.Errorf("%w\nthe adapter for main functions is tested with %s; if the error is not in your code, use that version, or %s", err, minimumGo, ManualAdapterAdvice)
+		if version.Lang(b.goVersion) != minGoVersion {
+			err = fmt.Errorf("%w\nthe adapter for main functions is tested with %s; if the error is not in your code, use that version, or %s", err, minGoVersion, ManualAdapterAdvice)
 		}
 		return nil, err
 	}

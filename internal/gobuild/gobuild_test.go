@@ -15,14 +15,14 @@ func TestHooksMatchInstalledGo(t *testing.T) {
 	if err := b.findToolchain(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.addHooks(); err != nil {
+	if err := b.addStdlibHooks(); err != nil {
 		t.Errorf("update hooks for %s: %v", b.goVersion, err)
 	}
 }
 
 func TestMovedFunctionIsReported(t *testing.T) {
 	b := &builder{goroot: "/go", overlay: map[string][]byte{"/go/src/net/dial.go": []byte("package net")}}
-	if err := b.addHooks(); err == nil || !strings.Contains(err.Error(), "does not declare DialContext") {
+	if err := b.addStdlibHooks(); err == nil || !strings.Contains(err.Error(), "does not declare DialContext") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -32,15 +32,15 @@ func TestUnadapted(t *testing.T) {
 		return []byte(symbols + buildInfoStart + "path\texample.com/cmd/web\nbuild\t-ldflags=\"" + ldflags + "\"\nbuild\t-tags=prod\n" + buildInfoEnd)
 	}
 	for symbols, want := range map[string]bool{
-		serveSymbol: true, lambdaPath + ".Start": true, "main.main": false,
-		serveSymbol + " handle_request": false, serveSymbol + " net/http/cgi.Serve": false,
+		httpServeSymbol: true, lambdaImportPath + ".Start": true, "main.main": false,
+		httpServeSymbol + " handle_request": false, httpServeSymbol + " net/http/cgi.Serve": false,
 	} {
 		if config, got := DetectMissingAdapter(module(symbols, "-s")); got != want || got && config.Package != "example.com/cmd/web" {
 			t.Errorf("%s: got %+v, %t", symbols, config, got)
 		}
 	}
 	for ldflags, kept := range map[string]bool{"-s -w -X main.v=1": true, "-X 'main.v=a b'": true, "-s -o other": false} {
-		config, _ := DetectMissingAdapter(module(serveSymbol, ldflags))
+		config, _ := DetectMissingAdapter(module(httpServeSymbol, ldflags))
 		if slices.Contains(config.Flags, "-ldflags="+ldflags) != kept || !slices.Contains(config.Flags, "-tags=prod") {
 			t.Errorf("%s: got %q", ldflags, config.Flags)
 		}
@@ -52,7 +52,7 @@ func TestInferLambdaHTTP(t *testing.T) {
 		"r events.APIGatewayProxyRequest": "1.0", "httpadapter.New(mux)": "1.0", "httpadapter.NewV2(mux)": "2.0",
 		"r events.LambdaFunctionURLRequest": "2.0", "e events.SQSEvent": "off", "e json.RawMessage": "2.0",
 	} {
-		if got := inferLambdaHTTP([]byte(source)); got != want {
+		if got := inferLambdaHTTPFormat([]byte(source)); got != want {
 			t.Errorf("%s: got %s, want %s", source, got, want)
 		}
 	}

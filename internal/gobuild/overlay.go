@@ -38,7 +38,7 @@ var stdlibHooks = []struct{ file, receiver, function string }{
 	{"os/signal/signal.go", "", "Notify"},
 }
 
-func (b *builder) addHooks() (err error) {
+func (b *builder) addStdlibHooks() (err error) {
 	for _, h := range stdlibHooks {
 		file := filepath.Join(b.goroot, "src", h.file)
 		if b.overlay[file] == nil {
@@ -71,7 +71,7 @@ func (b *builder) addAdapter(source []byte) error {
 	files := map[string][]byte{"server.go": overlayFile("server"), "../perigee_main.go": overlayFile("main")}
 
 	// A module can contain only one copy of the guest package, because of its exports.
-	if !b.imports(guestPath) && !b.imports(guestPath+"/outbound") {
+	if !b.imports(guestImportPath) && !b.imports(guestImportPath+"/outbound") {
 		guest, err := release.GuestModuleFiles()
 		if err == nil {
 			err = addPackages(files, "guest", guest)
@@ -80,21 +80,21 @@ func (b *builder) addAdapter(source []byte) error {
 			return err
 		}
 		// Libraries expect http.DefaultTransport to be an *http.Transport while they initialize.
-		rewrites = append(rewrites, `"`+guestPath, `"`+adapter+"/guest", "http.DefaultTransport = ", "http.PerigeeTransport = ")
+		rewrites = append(rewrites, `"`+guestImportPath, `"`+adapter+"/guest", "http.DefaultTransport = ", "http.PerigeeTransport = ")
 	}
-	if b.imports(lambdaPath) {
+	if b.imports(lambdaImportPath) {
 		if err := addPackages(files, "lambda", lambda.Source); err != nil {
 			return err
 		}
 		files["lambda.go"], files["lambda/triggers.go"] = overlayFile("lambda"), overlayFile("lambda_triggers")
 	}
 	files["config.go"] = fmt.Appendf(nil, "package perigeeadapter\n\nconst functionName, lambdaHTTP, usesPgx = %q, %q, %t\n\nvar queueByPath = %#v\n",
-		b.Function, cmp.Or(b.LambdaHTTP, inferLambdaHTTP(source)), b.imports("github.com/jackc/pgx/v5/pgconn"), b.Queues)
+		b.Function, cmp.Or(b.LambdaHTTP, inferLambdaHTTPFormat(source)), b.imports("github.com/jackc/pgx/v5/pgconn"), b.Queues)
 
 	rewrite := strings.NewReplacer(rewrites...)
 	for name, text := range files {
 		// The constraint raises the file's language version above that of the project's go.mod.
-		b.overlay[filepath.Join(main.Dir, adapterDir, name)] = []byte("//go:build " + minimumGo + "\n\n" + rewrite.Replace(string(text)))
+		b.overlay[filepath.Join(main.Dir, adapterDir, name)] = []byte("//go:build " + minGoVersion + "\n\n" + rewrite.Replace(string(text)))
 	}
 	return nil
 }
@@ -115,9 +115,9 @@ var (
 	backgroundEventPattern = regexp.MustCompile(`\bevents\.\w+Event\b`)
 )
 
-// inferLambdaHTTP chooses the payload format. Go ignores unknown JSON fields, so a handler that got the wrong format
-// would see an empty request. Clients may not invoke a handler for queues or schedules.
-func inferLambdaHTTP(source []byte) string {
+// inferLambdaHTTPFormat chooses the payload format. Go ignores unknown JSON fields, so a handler that got the wrong
+// format would see an empty request. Clients may not invoke a handler for queues or schedules.
+func inferLambdaHTTPFormat(source []byte) string {
 	switch {
 	case httpAPIEventPattern.Match(source):
 	case restAPIEventPattern.Match(source):

@@ -15,23 +15,23 @@ import (
 
 // runtimeConfig is compiled into a JavaScript program. js/platform/config.ts in package source documents its fields.
 type runtimeConfig struct {
-	Name        string         `json:"name"`
-	Bindings    []binding      `json:"bindings,omitempty"`
-	Triggers    []trigger      `json:"triggers,omitempty"`
-	Globals     bool           `json:"globals,omitempty"`
-	Private     bool           `json:"private,omitempty"`
-	RoutePrefix string         `json:"routePrefix,omitempty"`
-	Lambda      lambdaConfig   `json:"lambda"`
-	Vercel      map[string]any `json:"vercel,omitzero"`
+	Name               string         `json:"name"`
+	Bindings           []binding      `json:"bindings,omitempty"`
+	Triggers           []trigger      `json:"triggers,omitempty"`
+	BindingsAreGlobals bool           `json:"globals,omitempty"`
+	Private            bool           `json:"private,omitempty"`
+	RoutePrefix        string         `json:"routePrefix,omitempty"`
+	Lambda             lambdaConfig   `json:"lambda"`
+	Vercel             map[string]any `json:"vercel,omitzero"`
 }
 
 type binding struct {
-	Name       string         `json:"name"`
-	Type       string         `json:"type"`
-	Resource   string         `json:"resource,omitempty"`
-	Delay      int            `json:"delay,omitempty"`
-	Entrypoint string         `json:"entrypoint,omitempty"`
-	Props      map[string]any `json:"props,omitempty"`
+	Name         string         `json:"name"`
+	Type         string         `json:"type"`
+	Resource     string         `json:"resource,omitempty"`
+	DelaySeconds int            `json:"delay,omitempty"`
+	Entrypoint   string         `json:"entrypoint,omitempty"`
+	Props        map[string]any `json:"props,omitempty"`
 }
 
 // The types of bindings.
@@ -64,25 +64,25 @@ const (
 )
 
 type trigger struct {
-	Kind       string     `json:"kind"`
-	ID         string     `json:"id"`
-	Name       string     `json:"name"`
-	Path       string     `json:"path"`
-	Required   bool       `json:"required,omitempty"`
-	Batch      bool       `json:"batch,omitempty"`
-	Retries    int        `json:"retries"`
-	RetryDelay *int       `json:"retryDelay,omitempty"`
-	DeadLetter string     `json:"deadLetter,omitempty"`
-	Target     handlerRef `json:"target,omitzero"`
-	Input      string     `json:"input,omitempty"`
+	Kind            string     `json:"kind"`
+	ID              string     `json:"id"`
+	Name            string     `json:"name"`
+	Path            string     `json:"path"`
+	HandlerRequired bool       `json:"required,omitempty"`
+	Batch           bool       `json:"batch,omitempty"`
+	Retries         int        `json:"retries"`
+	RetryDelay      *int       `json:"retryDelay,omitempty"`
+	DeadLetterQueue string     `json:"deadLetter,omitempty"`
+	LambdaHandler   handlerRef `json:"target,omitzero"`
+	Input           string     `json:"input,omitempty"`
 
-	manifestIndex int // in Manifest.On
+	manifestIndex int // the trigger's index in Manifest.On
 }
 
 // bindingByName returns the binding with a name, or the zero binding.
 func (p *Project) bindingByName(name string) binding {
-	if i := slices.IndexFunc(p.config.Bindings, func(b binding) bool { return b.Name == name }); i >= 0 {
-		return p.config.Bindings[i]
+	if i := slices.IndexFunc(p.jsRuntimeConfig.Bindings, func(b binding) bool { return b.Name == name }); i >= 0 {
+		return p.jsRuntimeConfig.Bindings[i]
 	}
 	return binding{}
 }
@@ -103,8 +103,8 @@ func (p *Project) setVariable(name, value string) {
 	}
 }
 
-// addTrigger adds a trigger from another platform's configuration. If perigee.toml declares the same queue or
-// schedule, that declaration is used, and details apply to it.
+// addTrigger adds a trigger from another platform's configuration. If perigee.toml declares the same queue or schedule,
+// that declaration is used instead of t. The details argument applies in both cases.
 func (p *Project) addTrigger(t perigee.Trigger, details trigger) {
 	m := p.Manifest
 	details.manifestIndex = len(m.On)
@@ -119,13 +119,13 @@ func (p *Project) addTrigger(t perigee.Trigger, details trigger) {
 	if details.manifestIndex == len(m.On) {
 		m.On = append(m.On, t)
 	}
-	p.config.Triggers = append(p.config.Triggers, details)
+	p.jsRuntimeConfig.Triggers = append(p.jsRuntimeConfig.Triggers, details)
 }
 
 // triggerAt returns the details of Manifest.On[index], or nil.
 func (p *Project) triggerAt(index int) *trigger {
-	if i := slices.IndexFunc(p.config.Triggers, func(t trigger) bool { return t.manifestIndex == index }); i >= 0 {
-		return &p.config.Triggers[i]
+	if i := slices.IndexFunc(p.jsRuntimeConfig.Triggers, func(t trigger) bool { return t.manifestIndex == index }); i >= 0 {
+		return &p.jsRuntimeConfig.Triggers[i]
 	}
 	return nil
 }
@@ -136,9 +136,9 @@ func (p *Project) addManifestBindings() {
 	bind := func(kind, name, resource string) {
 		name = strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 		switch {
-		case slices.ContainsFunc(p.config.Bindings, func(b binding) bool { return b.Type == kind && b.Resource == resource }):
+		case slices.ContainsFunc(p.jsRuntimeConfig.Bindings, func(b binding) bool { return b.Type == kind && b.Resource == resource }):
 		case !p.hasVariable(name) && p.bindingByName(name).Name == "":
-			p.config.Bindings = append(p.config.Bindings, binding{Name: name, Type: kind, Resource: resource})
+			p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: name, Type: kind, Resource: resource})
 		case !source.IsPython(m.Source):
 			p.warn("env.%s is already defined, so the %s binding of that name is not available", name, kind)
 		}
@@ -159,28 +159,28 @@ func (p *Project) addManifestBindings() {
 			continue // another kind of trigger, or an error that the manifest check reports
 		}
 		if p.triggerAt(i) == nil {
-			p.config.Triggers = append(p.config.Triggers, trigger{Name: t.Queue + t.Cron, manifestIndex: i})
+			p.jsRuntimeConfig.Triggers = append(p.jsRuntimeConfig.Triggers, trigger{Name: t.Queue + t.Cron, manifestIndex: i})
 		}
 		d := p.triggerAt(i)
 		d.Kind, d.ID, d.Path, d.Batch, d.Retries = t.Kind(), id, t.Where(), t.Batch > 0, max(0, cmp.Or(t.Retry, perigee.DefaultRetry))
 	}
 }
 
-// completeConfig returns the program's configuration with the values from the manifest.
-func (p *Project) completeConfig() runtimeConfig {
-	m, config := p.Manifest, p.config
+// finalRuntimeConfig returns the program's configuration with the values from the manifest.
+func (p *Project) finalRuntimeConfig() runtimeConfig {
+	m, config := p.Manifest, p.jsRuntimeConfig
 	config.Name = m.Name
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
 	}
-	config.Lambda.Handler, config.Lambda.HTTP = m.Lambda.Handler, m.Lambda.HTTP
-	config.Lambda.Timeout, config.Lambda.Memory = time.Duration(m.Limits.Timeout).Milliseconds(), int(m.Limits.Memory/perigee.MiB)
+	config.Lambda.Handler, config.Lambda.HTTPEventFormat = m.Lambda.Handler, m.Lambda.HTTP
+	config.Lambda.TimeoutMillis, config.Lambda.MemoryMiB = time.Duration(m.Limits.Timeout).Milliseconds(), int(m.Limits.Memory/perigee.MiB)
 	return config
 }
 
-// bundlerPlatform returns the bundler's options, with the modules and data that the configuration needs.
-func (p *Project) bundlerPlatform() source.Platform {
-	m, platform, config := p.Manifest, p.platform, p.completeConfig()
+// bundlerPlatformOptions returns the bundler's options, with the modules and data that the configuration needs.
+func (p *Project) bundlerPlatformOptions() source.Platform {
+	m, platform, config := p.Manifest, p.platform, p.finalRuntimeConfig()
 	for _, b := range config.Bindings {
 		platform.Modules = append(platform.Modules, bindingTypes[b.Type].module)
 	}

@@ -17,8 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/source"
 )
 
-// goModuleName is the manifest's wasm for a program that is built from source. No such file is written.
-const goModuleName = "main.wasm"
+// goWasmFileName is the value of the manifest's wasm key for a Go program that is built from source. No such file is
+// written.
+const goWasmFileName = "main.wasm"
 
 func isGo(file string) bool { return filepath.Ext(file) == ".go" }
 
@@ -43,7 +44,7 @@ func loadGo(file string, o Options) (*Project, error) {
 			rel, _ := filepath.Rel(dir, real) // cannot fail: dir is an ancestor
 			p, err := load(dir, rel, o)
 			if err == nil && (!isGo(p.entryFile) || filepath.Dir(p.entryFile) != filepath.Dir(rel)) {
-				return nil, fmt.Errorf("%s declares another program: deploy its directory, or write source = %q there", filepath.Join(dir, bundle.ManifestName), rel)
+				return nil, fmt.Errorf("%s declares another program: deploy the manifest's directory, or write source = %q in the manifest", filepath.Join(dir, bundle.ManifestName), rel)
 			}
 			return p, err
 		}
@@ -73,7 +74,7 @@ func (p *Project) completeGoManifest() error {
 	if m.Wasm != m.Source {
 		return fmt.Errorf("%s has both source and wasm: remove one of them", bundle.ManifestName)
 	}
-	m.Source, m.Wasm = "", goModuleName
+	m.Source, m.Wasm = "", goWasmFileName
 	if p.Unnamed = m.Name == ""; p.Unnamed {
 		m.Name = toDNSLabel(filepath.Base(p.realDir))
 	}
@@ -97,7 +98,7 @@ func (p *Project) packModule(ctx context.Context, progress io.Writer) (*bundle.A
 	if !unadapted {
 		return archive, nil
 	}
-	problem := p.Manifest.Wasm + " is a Go server or Lambda function, which cannot receive requests as it was built"
+	problem := p.Manifest.Wasm + " is a Go server or Lambda function, which cannot receive requests because it was built without Perigee's adapter"
 	if goModuleDir(p.realDir) == "" {
 		return nil, fmt.Errorf("%s: deploy the directory with its source, or %s", problem, gobuild.ManualAdapterAdvice)
 	}
@@ -128,7 +129,8 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 			}
 		}
 	}
-	// Included files take the place of the static files. They stay private, because the adapter never calls next.
+	// Included files are packed in place of the static files. They stay private, because the Go adapter never passes a
+	// request on to the static file server.
 	packed, rules := *m, ""
 	if module.UsesAdapter && m.Files == "" {
 		if rules, err = p.goIncludeRules(); err != nil {
@@ -136,7 +138,7 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 		}
 		packed.Files = "."
 	} else if len(m.Include) > 0 {
-		return nil, fmt.Errorf("include cannot be combined with files or guest.Serve in a Go program: put the files into %s", cmp.Or(m.Files, "the directory that the key files names"))
+		return nil, fmt.Errorf("in a Go program, the key include cannot be combined with the key files or with guest.Serve: put the files into %s", cmp.Or(m.Files, "the static files directory (the key files in perigee.toml)"))
 	}
 	archive, err := bundle.PackModule(p.Dir, &packed, module.Wasm, rules)
 	if err != nil {
@@ -154,7 +156,7 @@ func (p *Project) goIncludeRules() (string, error) {
 		var omitted []string
 		include, omitted = p.defaultGoFiles(".")
 		if len(omitted) > 0 {
-			p.warn("left out: %s; list all files that the program opens under include in perigee.toml", strings.Join(omitted, ", "))
+			p.warn("files left out: %s; if the program opens any of them, set include in perigee.toml to all files that it opens", strings.Join(omitted, ", "))
 		}
 	}
 	var exclude, keep string
@@ -181,15 +183,16 @@ func (p *Project) defaultGoFiles(dir string) (include, omitted []string) {
 		case entry.IsDir() && (name == "web" || name == "ui"):
 			nested, others := p.defaultGoFiles(name)
 			include, omitted = append(include, nested...), append(omitted, others...)
-		case mayBeGoInput(filepath.Join(p.Dir, dir), entry):
+		case mayBeOpenedByGoProgram(filepath.Join(p.Dir, dir), entry):
 			omitted = append(omitted, name)
 		}
 	}
 	return include, omitted
 }
 
-// mayBeGoInput reports whether an entry looks like configuration or content, or is a directory with such files.
-func mayBeGoInput(dir string, entry os.DirEntry) bool {
+// mayBeOpenedByGoProgram reports whether an entry looks like configuration or content, or is a directory with such
+// files.
+func mayBeOpenedByGoProgram(dir string, entry os.DirEntry) bool {
 	name := entry.Name()
 	if name[0] == '.' || slices.Contains([]string{bundle.ManifestName, "vendor", "node_modules", "testdata"}, name) {
 		return name == ".env"
@@ -199,5 +202,5 @@ func mayBeGoInput(dir string, entry os.DirEntry) bool {
 	}
 	dir = filepath.Join(dir, name)
 	children, _ := os.ReadDir(dir) // an unreadable directory is of no use to the program
-	return slices.ContainsFunc(children, func(child os.DirEntry) bool { return mayBeGoInput(dir, child) })
+	return slices.ContainsFunc(children, func(child os.DirEntry) bool { return mayBeOpenedByGoProgram(dir, child) })
 }

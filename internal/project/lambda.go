@@ -17,18 +17,18 @@ import (
 
 // lambdaConfig is the part of runtimeConfig for Lambda handlers.
 type lambdaConfig struct {
-	Handler string        `json:"handler,omitempty"`
-	HTTP    string        `json:"http,omitempty"`
-	Timeout int64         `json:"timeout"`
-	Memory  int           `json:"memory"`
-	Routes  []lambdaRoute `json:"routes,omitzero"`
+	Handler         string        `json:"handler,omitempty"`
+	HTTPEventFormat string        `json:"http,omitempty"`
+	TimeoutMillis   int64         `json:"timeout"`
+	MemoryMiB       int           `json:"memory"`
+	Routes          []lambdaRoute `json:"routes,omitzero"`
 }
 
 type lambdaRoute struct {
-	Method  string     `json:"method"`
-	Path    string     `json:"path"`
-	Version string     `json:"version"`
-	Target  handlerRef `json:"target"`
+	Method         string     `json:"method"`
+	Path           string     `json:"path"`
+	PayloadVersion string     `json:"version"`
+	Handler        handlerRef `json:"target"`
 }
 
 // handlerRef identifies a Lambda handler by its file and exported name.
@@ -64,12 +64,12 @@ func (p *Project) detectLambda() error {
 				continue
 			}
 		}
-		p.config.Lambda.Routes, p.platform.Modules, p.platform.Node = []lambdaRoute{}, []string{"lambda"}, true
+		p.jsRuntimeConfig.Lambda.Routes, p.platform.Modules, p.platform.Node = []lambdaRoute{}, []string{"lambda"}, true
 		root, err := parseYAML(text)
 		if err == nil {
 			err = apply(root)
 		}
-		if err == nil && len(p.config.Lambda.Routes)+len(p.config.Triggers) == 0 {
+		if err == nil && len(p.jsRuntimeConfig.Lambda.Routes)+len(p.jsRuntimeConfig.Triggers) == 0 {
 			err = errors.New("no function has an HTTP, SQS or schedule event")
 		}
 		if err != nil {
@@ -98,7 +98,7 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 	if err != nil {
 		return handlerRef{}, err
 	}
-	if s.importRoot != "" && s.platform.Functions != nil {
+	if s.pythonImportRoot != "" && s.platform.Functions != nil {
 		return handlerRef{}, errors.New("the functions use both Node.js and Python: deploy them separately")
 	}
 	if limits := s.Manifest.Limits; limits.Timeout == perigee.DefaultTimeout && time.Duration(timeoutSeconds)*time.Second > time.Duration(limits.Timeout) ||
@@ -148,10 +148,10 @@ func (s *lambdaStack) addRoute(to handlerRef, version, method, route string) err
 	} else {
 		route = path.Clean("/" + route)
 	}
-	if strings.Contains(method+route, "${") || slices.ContainsFunc(s.config.Lambda.Routes, func(r lambdaRoute) bool { return r.Method == method && r.Path == route }) {
-		return fmt.Errorf("the route %s %s is computed, or belongs to two functions", method, route)
+	if strings.Contains(method+route, "${") || slices.ContainsFunc(s.jsRuntimeConfig.Lambda.Routes, func(r lambdaRoute) bool { return r.Method == method && r.Path == route }) {
+		return fmt.Errorf("the route %s %s contains an unresolved template expression, or belongs to two functions", method, route)
 	}
-	s.config.Lambda.Routes = append(s.config.Lambda.Routes, lambdaRoute{method, route, version, to})
+	s.jsRuntimeConfig.Lambda.Routes = append(s.jsRuntimeConfig.Lambda.Routes, lambdaRoute{method, route, version, to})
 	return nil
 }
 
@@ -161,7 +161,7 @@ func (s *lambdaStack) addSchedule(to handlerRef, function, expression, zone, inp
 	if err = cmp.Or(err, checkCron(t)); err != nil {
 		return fmt.Errorf("schedule %q: %w", expression, err)
 	}
-	s.addTrigger(t, trigger{Name: expression, Target: to, Input: input})
+	s.addTrigger(t, trigger{Name: expression, LambdaHandler: to, Input: input})
 	return nil
 }
 
@@ -176,7 +176,7 @@ func (s *lambdaStack) addQueue(to handlerRef, arn yamlValue, batch int) error {
 		return errors.New("cannot determine the name of the SQS queue: use a literal ARN or GetAtt")
 	}
 	s.warn("the SQS queue %s becomes the unordered Perigee queue %q: messages that are sent to AWS do not arrive there", name, toDNSLabel(name))
-	s.addTrigger(perigee.Trigger{Queue: toDNSLabel(name), Path: "/queues/" + toDNSLabel(name), Batch: cmp.Or(batch, defaultSQSBatchSize)}, trigger{Name: name, Target: to})
+	s.addTrigger(perigee.Trigger{Queue: toDNSLabel(name), Path: "/queues/" + toDNSLabel(name), Batch: cmp.Or(batch, defaultSQSBatchSize)}, trigger{Name: name, LambdaHandler: to})
 	return nil
 }
 

@@ -33,16 +33,16 @@ type Project struct {
 
 	Omitted map[string]string // after Pack: why each file of a Python project was left out
 
-	options           Options
-	realDir           string // Dir, absolute and without symbolic links
-	entryFile         string // the program, relative to Dir; "" = none, or platform.Functions
-	pythonAttribute   string // the Python application in entry; "" = detect it
-	importRoot        string // the code directory of the Python handlers in a Lambda template
-	staticDir         string // the static files, relative to Dir; "" = none
-	staticIgnoreRules string // rules in addition to .assetsignore
-	platform          source.Platform
-	config            runtimeConfig
-	warnings          []string
+	options            Options
+	realDir            string // Dir, absolute and without symbolic links
+	entryFile          string // the program's entry point, relative to Dir; empty if there is none or platform.Functions lists several
+	pythonAppAttribute string // name of the Python application object in entryFile; empty means detect it
+	pythonImportRoot   string // the code directory of the Python handlers in a Lambda template
+	staticDir          string // the static files, relative to Dir; "" = none
+	staticIgnoreRules  string // rules in addition to .assetsignore
+	platform           source.Platform
+	jsRuntimeConfig    runtimeConfig
+	warnings           []string
 }
 
 // Options adjust how a project is loaded.
@@ -71,7 +71,7 @@ func Load(path string, o Options) (*Project, error) {
 	if exists(dir, bundle.ManifestName) {
 		p, err := load(dir, file, o)
 		if err == nil && filepath.Clean(p.entryFile) != file {
-			return nil, fmt.Errorf("%s declares the function %s, which is not in %s: write source = %q there, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
+			return nil, fmt.Errorf("%s declares the function %s, whose entry point is not %s: write source = %q in that manifest, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
 		}
 		return p, err
 	}
@@ -183,7 +183,7 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 		if file == "" || hasManifest || c.Main == "" || p.relativeToProject(c.File, c.Main) == file {
 			return p.applyWrangler(c, file)
 		}
-		p.warn("%s is not used, because its entry point is %s", c.File, c.Main)
+		p.warn("the configuration in %s is ignored, because it names a different entry point (%s) than the file you gave", c.File, c.Main)
 		if filepath.Dir(file) != "." {
 			p.entryFile = c.Main // signals to loadEnclosingProject that the file belongs to another project
 			return nil

@@ -48,9 +48,9 @@ func loadPython(path string, o Options) (p *Project, err error) {
 		return nil, err
 	}
 	if filepath.Clean(p.entryFile) != file {
-		return nil, fmt.Errorf("%s declares the function %s, which is not in %s: write source = %q there, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
+		return nil, fmt.Errorf("%s declares the function %s, whose entry point is not %s: write source = %q in that manifest, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
 	}
-	p.pythonAttribute = cmp.Or(attribute, p.pythonAttribute)
+	p.pythonAppAttribute = cmp.Or(attribute, p.pythonAppAttribute)
 	return p, nil
 }
 
@@ -60,7 +60,7 @@ func (p *Project) resolvePythonReference() (err error) {
 	if !pyproject.IsReference(m.Source) || exists(p.Dir, m.Source) {
 		return nil
 	}
-	if p.entryFile, p.pythonAttribute, err = pyproject.Resolve(p.Dir, m.Source); err != nil {
+	if p.entryFile, p.pythonAppAttribute, err = pyproject.Resolve(p.Dir, m.Source); err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
 	if m.Wasm == m.Source {
@@ -79,26 +79,26 @@ func (p *Project) detectPythonProject() error {
 }
 
 func (p *Project) detectPython() error {
-	p.entryFile, p.pythonAttribute = pyproject.Detect(p.Dir)
+	p.entryFile, p.pythonAppAttribute = pyproject.Detect(p.Dir)
 	return nil
 }
 
 func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source.Program, error) {
 	m, entry := p.Manifest, filepath.ToSlash(filepath.Clean(p.entryFile))
 	contents, err := pyproject.Collect(ctx, pyproject.Config{
-		Dir: p.realDir, Entry: entry, ImportRoot: p.importRoot, Include: m.Include, Engine: pythonEngine, Progress: progress,
+		Dir: p.realDir, Entry: entry, ImportRoot: p.pythonImportRoot, Include: m.Include, Engine: pythonEngine, Progress: progress,
 	})
 	if err != nil {
 		return nil, err
 	}
 	p.Omitted = contents.Omitted
-	config := p.completeConfig()
+	config := p.finalRuntimeConfig()
 	settings := map[string]any{
-		"name": m.Name, "warm": m.Warm, "timeout": config.Lambda.Timeout, "memory": config.Lambda.Memory,
+		"name": m.Name, "warm": m.Warm, "timeout": config.Lambda.TimeoutMillis, "memory": config.Lambda.MemoryMiB,
 		"lambda": config.Lambda,
 	}
-	if p.pythonAttribute != "" {
-		settings["attribute"] = p.pythonAttribute
+	if p.pythonAppAttribute != "" {
+		settings["attribute"] = p.pythonAppAttribute
 	}
 	if len(config.Triggers) > 0 {
 		settings["triggers"] = config.Triggers
@@ -113,12 +113,12 @@ func (p *Project) addPythonHandler(codeDir, handler string) (handlerRef, error) 
 	if export == "" || !filepath.IsLocal(codeDir) {
 		return handlerRef{}, fmt.Errorf("invalid handler %q in %s: expected module.function in a directory of the project", handler, codeDir)
 	}
-	if p.importRoot != "" && p.importRoot != codeDir {
-		return handlerRef{}, fmt.Errorf("the Python functions have different code directories, %s and %s: deploy them separately", p.importRoot, codeDir)
+	if p.pythonImportRoot != "" && p.pythonImportRoot != codeDir {
+		return handlerRef{}, fmt.Errorf("the Python functions have different code directories, %s and %s: deploy them separately", p.pythonImportRoot, codeDir)
 	}
 	module := strings.ReplaceAll(path.Clean(strings.TrimSuffix(handler, export)), "/", ".")
 	file, _, err := pyproject.Resolve(filepath.Join(p.Dir, codeDir), module)
 	file = path.Join(codeDir, file)
-	p.entryFile, p.importRoot = cmp.Or(p.entryFile, file), codeDir
+	p.entryFile, p.pythonImportRoot = cmp.Or(p.entryFile, file), codeDir
 	return handlerRef{File: file, Export: export[1:], Module: module}, err
 }

@@ -18,7 +18,7 @@ func (p *Project) Declarations() string {
 	for _, name := range slices.Concat(slices.Collect(maps.Keys(p.Manifest.Env)), p.Manifest.Secrets) {
 		types[name] = "string"
 	}
-	for _, b := range p.config.Bindings {
+	for _, b := range p.jsRuntimeConfig.Bindings {
 		types[b.Name] = bindingTypes[b.Type].declaration
 	}
 	var b strings.Builder

@@ -29,8 +29,8 @@ type vercelFile struct {
 }
 
 var (
-	vercelRoutingKeys = strings.Fields("rewrites redirects headers routes cleanUrls trailingSlash")
-	vercelOtherKeys   = strings.Fields("name buildCommand outputDirectory env builds crons $schema version framework installCommand devCommand ignoreCommand git github public fluid")
+	vercelRoutingKeys    = strings.Fields("rewrites redirects headers routes cleanUrls trailingSlash")
+	vercelNonRoutingKeys = strings.Fields("name buildCommand outputDirectory env builds crons $schema version framework installCommand devCommand ignoreCommand git github public fluid")
 )
 
 // vercelPrivateFiles are not published if the project's own directory holds the static files.
@@ -71,7 +71,7 @@ func (p *Project) detectVercel() error {
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if slices.Contains(vercelRoutingKeys, key) {
 			routing[key] = keys[key]
-		} else if !slices.Contains(vercelOtherKeys, key) {
+		} else if !slices.Contains(vercelNonRoutingKeys, key) {
 			p.warn("%s: %s is ignored: set limits and placement in perigee.toml", file, key)
 		}
 	}
@@ -85,7 +85,7 @@ func (p *Project) detectVercel() error {
 	if middleware := p.findScript("middleware.js"); middleware != "" && routing["app"] == nil && len(c.Builds) == 0 {
 		functions, routing["middleware"] = append(functions, middleware), middleware
 	}
-	p.config.Vercel = routing
+	p.jsRuntimeConfig.Vercel = routing
 	p.platform.Functions, p.platform.Modules = append([]string{}, functions...), []string{"vercel"}
 	p.platform.Node = slices.ContainsFunc(functions, func(file string) bool { return file != routing["middleware"] && !p.isEdgeFunction(file) })
 	p.findVercelStaticFiles(c, pkg)
@@ -124,7 +124,7 @@ func (p *Project) detectVercelFunction() {
 	isBundle := len(text) > maxVercelFunctionBytes // in a bundled file, the patterns could match a dependency
 	if !isBundle && (isEdge || nodeHandlerPattern.Match(text)) {
 		file := filepath.ToSlash(filepath.Clean(p.entryFile))
-		p.config.Vercel = map[string]any{"app": file}
+		p.jsRuntimeConfig.Vercel = map[string]any{"app": file}
 		p.platform = source.Platform{Functions: []string{file}, Modules: []string{"vercel"}, Node: !isEdge}
 	}
 }
@@ -194,7 +194,7 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile) {
 	}
 	// Nodes serve exact file names directly, unless a rule has to see the request first.
 	p.Manifest.Assets.HTMLHandling = "none"
-	for key := range p.config.Vercel {
+	for key := range p.jsRuntimeConfig.Vercel {
 		if key != "rewrites" && key != "app" && p.Manifest.Assets.RunWorkerFirst == nil {
 			p.Manifest.Assets.RunWorkerFirst = []string{"/*"}
 		}

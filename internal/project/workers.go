@@ -43,7 +43,7 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	case c.Route != nil || len(c.Routes) > 0:
 		p.warn("%s: routes are ignored, and the function is served under the cluster's domain: add [[route]] to perigee.toml when you move the DNS records", c.File)
 	case c.WorkersDev != nil && !*c.WorkersDev:
-		p.config.Private = true
+		p.jsRuntimeConfig.Private = true
 		p.warn("%s: workers_dev is false and there are no routes, so only triggers and service bindings reach the Worker's code: add [[route]] to perigee.toml to publish it", c.File)
 	}
 	return nil
@@ -83,7 +83,7 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 	o.Rules = append(o.Rules, source.Rule{Glob: "*.sql"}, source.Rule{Glob: "*.bin", Binary: true})
 	// In the service worker format, bindings are globals. A missing file is reported when the project is packed.
 	if text, err := os.ReadFile(filepath.Join(p.Dir, p.entryFile)); err == nil && eventListenerPattern.Match(text) && !defaultExportPattern.Match(text) {
-		p.config.Globals, o.Modules = true, append(o.Modules, "variables")
+		p.jsRuntimeConfig.BindingsAreGlobals, o.Modules = true, append(o.Modules, "variables")
 	}
 	return nil
 }
@@ -132,7 +132,7 @@ func (p *Project) applyWranglerAssets(c *wrangler.Config) error {
 	a.NotFoundHandling = cmp.Or(a.NotFoundHandling, c.Assets.NotFoundHandling)
 	a.NoNavigation = slices.Contains(c.CompatibilityFlags, "assets_navigation_has_no_effect") ||
 		c.CompatibilityDate < navigationCompatDate && !slices.Contains(c.CompatibilityFlags, "assets_navigation_prefers_asset_serving")
-	p.config.Bindings = append(p.config.Bindings, binding{Name: cmp.Or(c.Assets.Binding, assetsBinding), Type: bindAssets})
+	p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: cmp.Or(c.Assets.Binding, assetsBinding), Type: bindAssets})
 	switch patterns, isList := c.Assets.RunWorkerFirst.([]any); {
 	case a.RunWorkerFirst != nil:
 	case p.entryFile == "":
@@ -160,16 +160,16 @@ func (p *Project) applyWranglerVariables(c *wrangler.Config) error {
 				return fmt.Errorf("vars.%s: %w", name, err)
 			}
 			value = string(encoded)
-			p.config.Bindings = append(p.config.Bindings, binding{Name: name, Type: bindJSON})
+			p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: name, Type: bindJSON})
 		}
 		p.setVariable(name, value)
 	}
 	secrets := c.Secrets.Required
 	for _, b := range c.StoreSecrets {
-		secrets, p.config.Bindings = append(secrets, b.Binding), append(p.config.Bindings, binding{Name: b.Binding, Type: bindSecret})
+		secrets, p.jsRuntimeConfig.Bindings = append(secrets, b.Binding), append(p.jsRuntimeConfig.Bindings, binding{Name: b.Binding, Type: bindSecret})
 	}
 	for _, b := range c.Hyperdrive {
-		secrets, p.config.Bindings = append(secrets, b.Binding), append(p.config.Bindings, binding{Name: b.Binding, Type: bindHyperdrive})
+		secrets, p.jsRuntimeConfig.Bindings = append(secrets, b.Binding), append(p.jsRuntimeConfig.Bindings, binding{Name: b.Binding, Type: bindHyperdrive})
 	}
 	for _, name := range secrets {
 		if !p.hasVariable(name) {
@@ -201,7 +201,7 @@ func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 		if _, declared := m.State[bucket]; !declared {
 			m.State[bucket] = perigee.Bucket{}
 		}
-		p.config.Bindings = append(p.config.Bindings, binding{Name: kv.Binding, Type: bindKV, Resource: bucket})
+		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: kv.Binding, Type: bindKV, Resource: bucket})
 	}
 	for _, s := range c.Services {
 		function := toDNSLabel(s.Service)
@@ -209,24 +209,24 @@ func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 			function = cmp.Or(p.options.Name, m.Name)
 		}
 		p.allowOutboundTo(function)
-		p.config.Bindings = append(p.config.Bindings, binding{Name: s.Binding, Type: bindService, Resource: function, Entrypoint: s.Entrypoint, Props: s.Props})
+		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: s.Binding, Type: bindService, Resource: function, Entrypoint: s.Entrypoint, Props: s.Props})
 	}
 	for _, q := range c.Queues.Producers {
 		address := p.queueAddress(c, q.Queue)
 		if address == "" {
 			return fmt.Errorf("queues.producers: the binding %s sends to %q, which this Worker does not consume: name the consuming function in perigee.toml, as in wrangler.queues.%[2]s = \"FUNCTION\"", q.Binding, q.Queue)
 		}
-		b := binding{Name: q.Binding, Type: bindQueue, Resource: address, Delay: q.DeliveryDelay}
+		b := binding{Name: q.Binding, Type: bindQueue, Resource: address, DelaySeconds: q.DeliveryDelay}
 		if c.CompatibilityDate != "" && c.CompatibilityDate < jsonMessagesCompatDate && !slices.Contains(c.CompatibilityFlags, "queues_json_messages") {
 			b.Props = map[string]any{"contentType": "v8"}
 		}
-		p.config.Bindings = append(p.config.Bindings, b)
+		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, b)
 	}
 	for _, name := range c.UnsupportedBindings {
-		p.config.Bindings = append(p.config.Bindings, binding{Name: name, Type: bindUnsupported})
+		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: name, Type: bindUnsupported})
 	}
 	seen := map[string]bool{}
-	for _, b := range p.config.Bindings {
+	for _, b := range p.jsRuntimeConfig.Bindings {
 		if b.Name == "" || seen[b.Name] {
 			return fmt.Errorf("the name %q of a %s binding is empty or already in use", b.Name, b.Type)
 		}
@@ -266,7 +266,7 @@ func (p *Project) applyWranglerTriggers(c *wrangler.Config) error {
 		if err := checkCron(t); err != nil {
 			return fmt.Errorf("triggers.crons: %q: %w", expression, err)
 		}
-		p.addTrigger(t, trigger{Name: expression, Required: true})
+		p.addTrigger(t, trigger{Name: expression, HandlerRequired: true})
 	}
 	for _, q := range c.Queues.Consumers {
 		if q.Queue == "" || q.Type != "" && q.Type != "worker" {
@@ -276,8 +276,8 @@ func (p *Project) applyWranglerTriggers(c *wrangler.Config) error {
 		if q.MaxRetries != nil {
 			t.Retry = cmp.Or(*q.MaxRetries, perigee.NoRetry)
 		}
-		details := trigger{Name: q.Queue, Required: true, RetryDelay: q.RetryDelay, DeadLetter: p.queueAddress(c, q.DeadLetterQueue)}
-		if q.DeadLetterQueue != "" && details.DeadLetter == "" {
+		details := trigger{Name: q.Queue, HandlerRequired: true, RetryDelay: q.RetryDelay, DeadLetterQueue: p.queueAddress(c, q.DeadLetterQueue)}
+		if q.DeadLetterQueue != "" && details.DeadLetterQueue == "" {
 			p.warn("%s: the dead-letter queue %q has no known consumer, so failed messages stay with %q: see them with `perigee queue peek --dead`", c.File, q.DeadLetterQueue, t.Queue)
 		}
 		if q.MaxConcurrency > 0 {

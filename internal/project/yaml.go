@@ -82,6 +82,6 @@ func (d yamlValue) text() string {
 }
 
 func (d yamlValue) number() (n int) {
-	_, _ = fmt.Sscan(d.text(), &n) // 0 selects the default
+	_, _ = fmt.Sscan(d.text(), &n) // on error n stays 0, which selects the default
 	return n
 }

@@ -29,7 +29,7 @@ func (c *collector) addDependencies(ctx context.Context) error {
 		installed := installedVersions(site)
 		missing := declared.missingFrom(installed)
 		if missing == "" {
-			return c.addInstalled(site, developmentTools)
+			return c.addInstalledPackages(site, developmentTools)
 		}
 		c.warn("the virtual environment is not used, because it lacks %s from %s", missing, declared.file)
 	}
@@ -40,7 +40,7 @@ func (c *collector) addDependencies(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.addInstalled(site, []string{"__editable__*"})
+	return c.addInstalledPackages(site, []string{"__editable__*"})
 }
 
 // nearestDir returns the first matching directory from the entry point upwards, or else the project directory.
@@ -62,8 +62,8 @@ func sitePackages(dir string) string {
 	return ""
 }
 
-// addInstalled adds a directory of installed packages as LibDir.
-func (c *collector) addInstalled(site string, skip []string) error {
+// addInstalledPackages adds a directory of installed packages as LibDir.
+func (c *collector) addInstalledPackages(site string, skip []string) error {
 	if err := c.Engine.checkPydantic(installedVersions(site)); err != nil {
 		return err
 	}
@@ -74,8 +74,8 @@ func (c *collector) addInstalled(site string, skip []string) error {
 	if err := c.walk(walkState{diskPath: site, bundlePath: LibDir, perigeeignoreRules: rules.UnderDir(LibDir), skipPatterns: skip}); err != nil {
 		return err
 	}
-	for _, target := range editableTargets(site) {
-		if err := c.addEditable(target); err != nil {
+	for _, target := range editableInstallDirs(site) {
+		if err := c.addEditablePackage(target); err != nil {
 			return err
 		}
 	}
@@ -85,8 +85,8 @@ func (c *collector) addInstalled(site string, skip []string) error {
 // setuptoolsMappingPattern finds the package directories in the import hook that setuptools writes for an editable install.
 var setuptoolsMappingPattern = regexp.MustCompile(`'\w+': '(/[^']+)'`)
 
-// editableTargets returns the directories that editable installs add to the search path.
-func editableTargets(site string) (dirs []string) {
+// editableInstallDirs returns the directories that editable installs add to the search path.
+func editableInstallDirs(site string) (dirs []string) {
 	for _, name := range slices.Concat(glob(site, "*.pth"), glob(site, "__editable__*.py")) {
 		text, _ := os.ReadFile(filepath.Join(site, name)) // Python skips unreadable files too
 		for line := range strings.Lines(string(text)) {
@@ -101,8 +101,8 @@ func editableTargets(site string) (dirs []string) {
 	return dirs
 }
 
-// addEditable makes the packages in a source directory importable.
-func (c *collector) addEditable(dir string) error {
+// addEditablePackage makes the packages in a source directory importable.
+func (c *collector) addEditablePackage(dir string) error {
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		c.warn("an editable package is left out: %v", err)
@@ -158,16 +158,16 @@ func (e Engine) checkPydantic(installed packageVersions) error {
 	if !ok || e.PydanticCore == "" || strings.HasPrefix(installed["pydantic"], "1.") {
 		return nil
 	}
-	series, patch := splitPatch(core)
-	if supported, latest := splitPatch(e.PydanticCore); series == supported && patch >= 0 && patch <= latest {
+	series, patch := splitPatchVersion(core)
+	if supported, latest := splitPatchVersion(e.PydanticCore); series == supported && patch >= 0 && patch <= latest {
 		return nil
 	}
 	return fmt.Errorf("pydantic %s needs the native module pydantic-core %s, but the Python engine contains %s: use pydantic==%s, and update the lock file or the installed packages",
 		installed["pydantic"], core, e.PydanticCore, e.Pydantic)
 }
 
-// splitPatch splits "2.14.3" into "2.14" and 3. The patch number of a prerelease is -1.
-func splitPatch(version string) (series string, patch int) {
+// splitPatchVersion splits "2.14.3" into "2.14" and 3. The patch number of a prerelease is -1.
+func splitPatchVersion(version string) (series string, patch int) {
 	suffix := path.Ext(version)
 	patch, err := strconv.Atoi(strings.TrimPrefix(suffix, "."))
 	if err != nil {

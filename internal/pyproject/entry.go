@@ -69,7 +69,7 @@ func Root(dir string) string {
 // It returns an empty file if there is none.
 func Detect(dir string) (file, attribute string) {
 	for _, name := range []string{"Procfile", "Dockerfile", "app.yaml"} {
-		text, _ := os.ReadFile(filepath.Join(dir, name)) // optional
+		text, _ := os.ReadFile(filepath.Join(dir, name)) // the file is optional
 		command := serverCommandPattern.FindSubmatch(text)
 		if command == nil {
 			continue

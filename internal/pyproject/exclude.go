@@ -30,7 +30,7 @@ func forbiddenReason(file string, isDir bool) string {
 	case matchesAny(versionControlNames, name), isDir && IsEnvironment(file):
 		return reasonTooling
 	case matchesAny(secretFilePatterns, name):
-		return reasonSecret
+		return reasonCredentials
 	case isDir && isNodeDataDir(file):
 		return reasonNodeData
 	}

@@ -32,7 +32,7 @@ type Config struct {
 
 // Engine describes the interpreter that will run the project.
 type Engine struct {
-	Python                 string   // such as "3.14"
+	Python                 string   // the Python version, such as "3.14"
 	Pydantic, PydanticCore string   // the latest supported versions; "" = do not check
 	NativePackages         []string // top-level packages whose native modules the engine replaces
 }
@@ -79,20 +79,20 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 const (
 	reasonGitignore     = "listed in .gitignore"
 	reasonPerigeeignore = "listed in .perigeeignore"
-	reasonSecret        = "may contain credentials"
+	reasonCredentials   = "may contain credentials"
 	reasonNodeData      = "data of a Perigee node"
 	reasonTooling       = "used only by development tools"
 	reasonBadSymlink    = "link that is broken, circular or leaves the project"
 	reasonSpecialFile   = "not a regular file"
-	reasonNative        = "native code"
+	reasonNativeCode    = "native code"
 	reasonHomeOrTempDir = "the app is directly in a home or temporary directory"
 )
 
 // omissionAdvice lists the reasons that get a warning, because the app may behave differently without the files.
 var omissionAdvice = []struct{ reason, advice string }{
-	{reasonGitignore, "add a file to include in perigee.toml if the app needs it, or to .perigeeignore to silence this warning"},
-	{reasonSecret, "the app cannot read these files, so pass their values with secrets or [env] in perigee.toml"},
-	{reasonBadSymlink, "copy the target into the project if the app needs it"},
+	{reasonGitignore, "if the app needs one of these files, list it under include in perigee.toml; otherwise list it in .perigeeignore to silence this warning"},
+	{reasonCredentials, "the app cannot read these files, so pass their values with secrets or [env] in perigee.toml"},
+	{reasonBadSymlink, "copy the link's target into the project if the app needs it"},
 	{reasonHomeOrTempDir, "move the app to its own directory to deploy all of its files"},
 }
 

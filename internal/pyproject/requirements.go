@@ -21,7 +21,7 @@ const (
 
 // requirements are the dependencies that a project declares.
 type requirements struct {
-	dir, file      string   // file is "" if there are none
+	dir, file      string   // the file that declares the dependencies; file is "" if there are none
 	specifiers     []string // requirement specifiers
 	lockedVersions []string // name==version, from a lock file
 	needsUV        bool     // the project names package sources that pip would ignore
@@ -29,7 +29,7 @@ type requirements struct {
 }
 
 var (
-	nestedFilePattern = regexp.MustCompile(`^(-r|--requirement|-c|--constraint)[\s=]*(\S+)`)
+	nestedRequirementsPattern = regexp.MustCompile(`^(-r|--requirement|-c|--constraint)[\s=]*(\S+)`)
 
 	// unconditionalRequirementPattern matches a requirement that has a name and no environment marker.
 	unconditionalRequirementPattern = regexp.MustCompile(`^([A-Za-z0-9][\w.-]*)(?:$|[\s\[(<>=!~@][^;]*$)`)
@@ -74,7 +74,7 @@ func (r *requirements) readRequirementsFile(file string, required bool, parents 
 	}
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSpace(line)
-		if match := nestedFilePattern.FindStringSubmatch(line); match != nil && !strings.Contains(line, "://") {
+		if match := nestedRequirementsPattern.FindStringSubmatch(line); match != nil && !strings.Contains(line, "://") {
 			nested := match[2]
 			if !filepath.IsAbs(nested) {
 				nested = filepath.Join(filepath.Dir(file), nested)
@@ -113,7 +113,7 @@ func (r *requirements) readPyproject() error {
 		return err
 	}
 	r.specifiers = config.Project.Dependencies
-	if err := r.readLock(); err != nil {
+	if err := r.readLockFile(); err != nil {
 		return err
 	}
 	// Ignoring a private source would install a public package of the same name.
@@ -122,15 +122,15 @@ func (r *requirements) readPyproject() error {
 		return errUnsupportedDeclaration
 	}
 	if delete(tool.Poetry.Dependencies, "python"); len(tool.Poetry.Dependencies) > 0 {
-		return r.addPoetry(tool.Poetry.Dependencies)
+		return r.addPoetryDependencies(tool.Poetry.Dependencies)
 	}
 	r.needsUV = slices.Contains(config.Project.Dynamic, "dependencies") || exists(r.dir, "uv.toml") ||
 		slices.ContainsFunc([]string{"sources", "index", "index-url", "extra-index-url", "find-links", "pip"}, func(key string) bool { return tool.UV[key] != nil })
 	return nil
 }
 
-// addPoetry adds the dependencies from Poetry's own table. Their versions come from the lock file.
-func (r *requirements) addPoetry(dependencies map[string]any) error {
+// addPoetryDependencies adds the dependencies from Poetry's own table. Their versions come from the lock file.
+func (r *requirements) addPoetryDependencies(dependencies map[string]any) error {
 	for _, name := range slices.Sorted(maps.Keys(dependencies)) {
 		details, _ := dependencies[name].(map[string]any)
 		if _, isList := dependencies[name].([]any); isList || len(r.lockedVersions) == 0 || details != nil && details["version"] == nil {
@@ -152,8 +152,8 @@ func (r *requirements) addPoetry(dependencies map[string]any) error {
 	return nil
 }
 
-// readLock reads the versions in a lock file. If a package has several, the last one is for the newest Python.
-func (r *requirements) readLock() error {
+// readLockFile reads the versions in a lock file. If a package has several, the last one is for the newest Python.
+func (r *requirements) readLockFile() error {
 	for _, name := range []string{"uv.lock", "poetry.lock", "pdm.lock"} {
 		if !exists(r.dir, name) {
 			continue

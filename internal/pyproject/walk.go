@@ -18,8 +18,8 @@ import (
 
 // These bounds stop the walk early in a directory that could never fit into a bundle.
 const (
-	maxBytes = 256 << 20
-	maxFiles = 100_000
+	maxProjectBytes = 256 << 20
+	maxProjectFiles = 100_000
 )
 
 // generatedDirs are collected even if .gitignore lists them, because installers and asset pipelines write to them.
@@ -27,13 +27,13 @@ var generatedDirs = []string{LibDir, "static", "staticfiles", "templates"}
 
 // walkState is the state of the walk in one directory.
 type walkState struct {
-	root               string          // symbolic links may not leave it; "" = no restriction
+	root               string          // the directory that symbolic links may not leave; empty means no restriction
 	diskPath           string          // the path on disk
 	bundlePath         string          // the path in the bundle
-	gitignoreRules     gitignore.Rules // match paths on disk
-	perigeeignoreRules gitignore.Rules // match paths in the bundle, so that they also apply to installed packages
-	omitReason         string          // the reason, if the directory is only entered to reach an included file
-	parents            []string        // paths on disk, to detect cycles
+	gitignoreRules     gitignore.Rules // rules from .gitignore, matched against paths on disk
+	perigeeignoreRules gitignore.Rules // rules from .perigeeignore, matched against bundle paths so that they also apply to installed packages
+	omitReason         string          // why this directory is left out, if it is entered only to reach an included file
+	ancestorDirs       []string        // disk paths of the enclosing directories, to detect symbolic link cycles
 	skipPatterns       []string        // patterns of entries to leave out of this directory
 }
 
@@ -55,7 +55,7 @@ func (c *collector) addProject() error {
 func inheritedGitRules(dir string) (rules gitignore.Rules, apply bool) {
 	parent := filepath.Dir(dir)
 	if exists(dir, ".git") {
-		rules, _ = readIgnoreRules(filepath.Join(dir, ".git/info/exclude"), dir+"/") // optional
+		rules, _ = readIgnoreRules(filepath.Join(dir, ".git/info/exclude"), dir+"/") // the file is optional
 		return rules, true
 	}
 	if parent == dir {
@@ -91,7 +91,7 @@ func (c *collector) walk(d walkState) error {
 	if err != nil {
 		return err
 	}
-	d.gitignoreRules, d.perigeeignoreRules, d.parents = slices.Concat(d.gitignoreRules, git), slices.Concat(d.perigeeignoreRules, own), append(d.parents, d.diskPath)
+	d.gitignoreRules, d.perigeeignoreRules, d.ancestorDirs = slices.Concat(d.gitignoreRules, git), slices.Concat(d.perigeeignoreRules, own), append(d.ancestorDirs, d.diskPath)
 	for _, entry := range entries {
 		if err := c.visit(d, entry); err != nil {
 			return err
@@ -158,7 +158,7 @@ func (c *collector) ignoreReason(d walkState, file, name string, isDir bool) str
 // resolveLink returns the target of a symbolic link, or the reason why it must not be followed.
 func (d walkState) resolveLink(link string) (target, reason string) {
 	target, err := filepath.EvalSymlinks(link)
-	if err != nil || slices.Contains(d.parents, target) || d.root != "" && !isWithinDir(target, d.root) {
+	if err != nil || slices.Contains(d.ancestorDirs, target) || d.root != "" && !isWithinDir(target, d.root) {
 		return "", reasonBadSymlink
 	}
 	for at := target; d.root != "" && at != d.root && reason == ""; at = filepath.Dir(at) {
@@ -173,11 +173,11 @@ func (c *collector) addFile(name string, size int64, read func() ([]byte, error)
 		return nil
 	}
 	if matchesAny(nativeLibraryPatterns, path.Base(name)) && !strings.Contains(name, "static/") {
-		c.omitNative(name)
+		c.omitNativeModule(name)
 		return nil
 	}
-	if c.totalBytes += size; size < 0 || c.totalBytes > maxBytes || len(c.Files) >= maxFiles {
-		return fmt.Errorf("the project exceeds %d MiB or %d files at %s: list files that the app does not need in .perigeeignore", maxBytes>>20, maxFiles, name)
+	if c.totalBytes += size; size < 0 || c.totalBytes > maxProjectBytes || len(c.Files) >= maxProjectFiles {
+		return fmt.Errorf("the project exceeds %d MiB or %d files at %s: list files that the app does not need in .perigeeignore", maxProjectBytes>>20, maxProjectFiles, name)
 	}
 	content, err := read()
 	switch {
@@ -188,15 +188,15 @@ func (c *collector) addFile(name string, size int64, read func() ([]byte, error)
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	case isPrivateKey(name, content):
-		c.Omitted[name] = reasonSecret
+		c.Omitted[name] = reasonCredentials
 	default:
 		c.Files[name] = content
 	}
 	return nil
 }
 
-func (c *collector) omitNative(name string) {
-	c.Omitted[name] = reasonNative
+func (c *collector) omitNativeModule(name string) {
+	c.Omitted[name] = reasonNativeCode
 	dir, base := path.Split(strings.TrimPrefix(name, LibDir+"/"))
 	top, _, _ := strings.Cut(dir, "/")
 	// Directories such as numpy.libs hold shared libraries, which are not modules.

@@ -11,8 +11,9 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 )
 
-// promiseContextMarker starts the module that carries the context of AsyncLocalStorage through Promise.prototype.then.
-const promiseContextMarker = "// " + embeddedNamespace + ":js/web/async-promises.ts\n"
+// asyncContextModuleMarker starts the module that carries the context of AsyncLocalStorage through
+// Promise.prototype.then.
+const asyncContextModuleMarker = "// " + embeddedNamespace + ":js/web/async-promises.ts\n"
 
 // envImportPattern matches the only import statements that remain in a bundled script.
 var envImportPattern = regexp.MustCompile(`(?m)^import [\w$]+ from "\./env\.js";$`)
@@ -27,12 +28,12 @@ var (
 	emptyAsyncPlaceholderPattern = regexp.MustCompile(`perigeeEmptyAsync_([0-9a-f]+)`)
 )
 
-func hideEmptyAsync(match []byte) []byte {
+func maskEmptyAsyncFunc(match []byte) []byte {
 	m := emptyAsyncFuncPattern.FindSubmatch(match)
 	return fmt.Appendf(nil, "(perigeeEmptyAsync_%x%s ", m[1], m[2])
 }
 
-func restoreEmptyAsync(match []byte) []byte {
+func unmaskEmptyAsyncFunc(match []byte) []byte {
 	head, _ := hex.DecodeString(string(emptyAsyncPlaceholderPattern.FindSubmatch(match)[1]))
 	return fmt.Appendf(nil, "(%s {})", head)
 }
@@ -41,10 +42,10 @@ func restoreEmptyAsync(match []byte) []byte {
 // engine's await cannot be observed. It returns other scripts unchanged. esbuild cannot lower a top-level await, so the
 // whole script becomes the body of one async function.
 func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
-	if !bytes.Contains(script, []byte(promiseContextMarker)) {
+	if !bytes.Contains(script, []byte(asyncContextModuleMarker)) {
 		return script, sourceMap, nil
 	}
-	script = emptyAsyncFuncPattern.ReplaceAllFunc(script, hideEmptyAsync)
+	script = emptyAsyncFuncPattern.ReplaceAllFunc(script, maskEmptyAsyncFunc)
 	imports := bytes.Join(envImportPattern.FindAll(script, -1), nil)
 	// The prefix shares its line with a helper or a comment, so the positions of the program's code stay valid.
 	// With an assignment instead of push, the engine would put the name of the variable into every stack frame.
@@ -58,6 +59,6 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 		return nil, nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))
 	}
 	code := asyncReturnPattern.ReplaceAll(r.Code, []byte("${1}perigeeBindThenable($2)"))
-	code = emptyAsyncPlaceholderPattern.ReplaceAllFunc(code, restoreEmptyAsync)
+	code = emptyAsyncPlaceholderPattern.ReplaceAllFunc(code, unmaskEmptyAsyncFunc)
 	return append(code, "await perigeeStarted[0];\n"...), r.Map, nil
 }

@@ -16,14 +16,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/strict"
 )
 
-// denoMembers are replaced in every program. The Deno global itself only exists in Deno projects, because packages
+// denoAPINames are replaced in every program. The Deno global itself only exists in Deno projects, because packages
 // use it to choose their implementation.
-var denoMembers = strings.Fields("serve env cron openKv upgradeWebSocket errors readFile readFileSync readTextFile readTextFileSync")
+var denoAPINames = strings.Fields("serve env cron openKv upgradeWebSocket errors readFile readFileSync readTextFile readTextFileSync")
 
 // denoResolver resolves import maps and npm:, jsr: and URL imports to files that Deno or npm installed in the project.
 type denoResolver struct {
 	searchDirs        []string          // from the program's directory up to the project's root
-	isProject         bool              // there is a deno.json, or this is a Supabase function
+	isDenoProject     bool              // there is a deno.json, or this is a Supabase function
 	imports           map[string]string // the import map; targets that are files are absolute
 	jsxSource         string
 	lockedVersions    map[string]string // from deno.lock: the version of each npm: and jsr: requirement
@@ -47,13 +47,13 @@ func newDenoResolver(dir, root string) (*denoResolver, error) {
 			break
 		}
 		d.searchDirs = append(d.searchDirs, at)
-		d.isProject = d.isProject || IsSupabaseFunctions(at)
+		d.isDenoProject = d.isDenoProject || IsSupabaseFunctions(at)
 		for _, name := range []string{"deno.json", "deno.jsonc", "import_map.json"} {
 			if file := filepath.Join(at, name); isFile(file) {
 				if err := d.readConfig(file, true); err != nil {
 					return nil, err
 				}
-				d.isProject = true
+				d.isDenoProject = true
 			}
 		}
 		var lock struct{ Specifiers map[string]string }
@@ -61,7 +61,7 @@ func newDenoResolver(dir, root string) (*denoResolver, error) {
 			maps.Copy(d.lockedVersions, lock.Specifiers)
 		}
 	}
-	if !d.isProject {
+	if !d.isDenoProject {
 		return d, nil
 	}
 	for _, pattern := range workspaceMemberPatterns(root) {
@@ -116,11 +116,11 @@ type importMapApplied struct{}
 var legacyDenoServerPattern = regexp.MustCompile(`^https://deno\.land/std(@[^/]+)?/http/server\.ts$`)
 
 func (d *denoResolver) setup(b esbuild.PluginBuild) {
-	for _, member := range denoMembers {
+	for _, member := range denoAPINames {
 		b.InitialOptions.Define["Deno."+member] = "perigeeDeno." + member
 	}
 	b.InitialOptions.Define["EdgeRuntime.waitUntil"] = "perigeeDeno.waitUntil" // Supabase
-	if d.isProject {
+	if d.isDenoProject {
 		b.InitialOptions.Define["Deno"], b.InitialOptions.Define["globalThis.Deno"] = "perigeeDeno", "perigeeDeno"
 		b.InitialOptions.JSXImportSource = d.jsxSource
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	rateLimitLostWarning = "the limit is never reached"
+	rateLimitLostWarning = "the rate limit is never reached"
 	sessionsLostWarning  = "sessions are lost"
 )
 

@@ -10,8 +10,8 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 )
 
-// nodeModules are the built-in modules of Node.js that can be imported without the prefix "node:".
-var nodeModules = strings.Fields(`assert assert/strict async_hooks buffer child_process cluster console constants crypto
+// nodeBuiltinModules are the built-in modules of Node.js that can be imported without the prefix "node:".
+var nodeBuiltinModules = strings.Fields(`assert assert/strict async_hooks buffer child_process cluster console constants crypto
 	dgram diagnostics_channel dns dns/promises domain events fs fs/promises http http2 https inspector inspector/promises
 	module net os path path/posix path/win32 perf_hooks process punycode querystring readline readline/promises repl stream
 	stream/consumers stream/promises stream/web string_decoder timers timers/promises tls trace_events tty url util
@@ -25,7 +25,7 @@ var unsupportedModuleAdvice = map[string]string{
 	"domain":        "use AsyncLocalStorage from node:async_hooks",
 	"http2":         "use fetch or node:http",
 	"sqlite":        "use a bucket (docs/state.md) or a database server",
-	"vm":            "use new Function",
+	"vm":            "use new Function(code) to evaluate code",
 }
 
 func unsupportedMessage(name string) string {
@@ -45,7 +45,7 @@ module.exports = Object.create(new Proxy({}, {
 
 // setupNode resolves the built-in modules of Node.js.
 func setupNode(b esbuild.PluginBuild) {
-	b.OnResolve(esbuild.OnResolveOptions{Filter: `^(node:.*|(` + strings.Join(nodeModules, "|") + `)/?)$`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^(node:.*|(` + strings.Join(nodeBuiltinModules, "|") + `)/?)$`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
 		return resolveNode(b, a)
 	})
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: unsupportedNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
@@ -54,7 +54,7 @@ func setupNode(b esbuild.PluginBuild) {
 	})
 	generateModule(b, "perigee-builtins", func() (string, error) {
 		text := "export default new Map([\n"
-		for _, name := range nodeModules {
+		for _, name := range nodeBuiltinModules {
 			text += fmt.Sprintf("[%q, () => require(%q)],\n", name, "node:"+name)
 		}
 		return text + "]);", nil

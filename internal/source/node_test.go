@@ -60,7 +60,7 @@ func TestDeclareLocation(t *testing.T) {
 		"f('import.meta.url', import.meta.url)": meta + "f('import.meta.url', import$meta.url)",
 		"f('__dirname') // import.meta.url":     "f('__dirname') // import.meta.url",
 	} {
-		if got := declareLocation(text, "/a b/c.js", esbuild.LoaderJS); got != want {
+		if got := declareModuleLocation(text, "/a b/c.js", esbuild.LoaderJS); got != want {
 			t.Errorf("%q became %q, want %q", text, got, want)
 		}
 	}

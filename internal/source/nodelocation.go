@@ -16,7 +16,7 @@ import (
 // A module finds its own location with __dirname, __filename and import.meta. esbuild can only give those one value
 // for the whole bundle, so this file declares them in each module that uses them.
 
-var locationIdentifiers = []string{"__dirname", "__filename", "import.meta.url", "import.meta.dirname", "import.meta.filename"}
+var moduleLocationIdentifiers = []string{"__dirname", "__filename", "import.meta.url", "import.meta.dirname", "import.meta.filename"}
 
 // importMetaPattern matches the uses of import.meta to rewrite. The first alternative declares a local require function,
 // whose calls esbuild would not follow.
@@ -27,23 +27,23 @@ var scriptLoaders = map[string]esbuild.Loader{
 	".ts": esbuild.LoaderTS, ".mts": esbuild.LoaderTS, ".cts": esbuild.LoaderTS, ".tsx": esbuild.LoaderTSX,
 }
 
-// loadWithLocation loads a module that refers to its location, and leaves all other files to esbuild.
-func (p *resolver) loadWithLocation(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
+// loadWithModuleLocation loads a module that refers to its location, and leaves all other files to esbuild.
+func (p *resolver) loadWithModuleLocation(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
 	loader, ok := scriptLoaders[filepath.Ext(a.Path)]
 	if !ok || len(a.With) > 0 {
 		return r, nil
 	}
 	content, _ := os.ReadFile(a.Path) // esbuild reports the error
 	text := string(content)
-	if !slices.ContainsFunc(locationIdentifiers, func(word string) bool { return strings.Contains(text, word) }) {
+	if !slices.ContainsFunc(moduleLocationIdentifiers, func(word string) bool { return strings.Contains(text, word) }) {
 		return r, nil
 	}
-	text = declareLocation(text, p.guestPath(a.Path), loader)
+	text = declareModuleLocation(text, p.guestPath(a.Path), loader)
 	return esbuild.OnLoadResult{Contents: &text, Loader: loader}, nil
 }
 
-// declareLocation returns the text of a module with its location declared. Only columns of the first line move.
-func declareLocation(text, file string, loader esbuild.Loader) string {
+// declareModuleLocation returns the text of a module with its location declared. Only columns of the first line move.
+func declareModuleLocation(text, file string, loader esbuild.Loader) string {
 	// Let esbuild tell code from strings and comments, and free variables from declared ones: number each use, and
 	// see which of the names it substitutes.
 	define := map[string]string{"__dirname": "PERIGEE_FREE__dirname", "__filename": "PERIGEE_FREE__filename"}

@@ -38,7 +38,7 @@ const throwOnLoadNamespace = "failing"
 
 // setupNodeProject provides the parts of the Node.js module system that depend on the project.
 func (p *resolver) setupNodeProject(b esbuild.PluginBuild) {
-	if o := b.InitialOptions; p.useNodeBuilds {
+	if o := b.InitialOptions; p.preferNodePackageBuilds {
 		o.Platform, o.Conditions, o.MainFields = esbuild.PlatformNode, []string{}, []string{"main", "module"}
 		o.KeepNames = true                    // Node.js programs are not written to be bundled, and rely on the names of their classes.
 		o.Supported["dynamic-import"] = false // An import() of a computed name goes through require too.
@@ -46,7 +46,7 @@ func (p *resolver) setupNodeProject(b esbuild.PluginBuild) {
 	}
 	generateModule(b, "perigee-files", p.includedFilesModule)
 	generateModule(b, "perigee-modules", p.dynamicRequireModule)
-	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, p.loadWithLocation)
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, p.loadWithModuleLocation)
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `\.node$`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
 		return throwingModule("ERR_DLOPEN_DISABLED", filepath.Base(a.Path)+" is a native addon, which is not supported: use a package written in JavaScript"), nil
 	})

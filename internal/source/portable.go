@@ -2,8 +2,9 @@ package source
 
 import "bytes"
 
-// hostAPIs lists the embedded modules that need the host call, and how each API is limited without it.
-var hostAPIs = []struct{ module, limitation string }{
+// hostDependentAPIs lists the embedded modules that call into Perigee's host, and how each API is limited in a portable
+// component, which cannot.
+var hostDependentAPIs = []struct{ module, limitation string }{
 	{"js/crypto/install.ts", "crypto.subtle only has digest, and importKey, sign and verify for HMAC, RSASSA-PKCS1-v1_5 and ECDSA"},
 	{"js/crypto/digest-stream.ts", "crypto.DigestStream is not available"},
 	{"js/node/crypto/exports.ts", "node:crypto only has the random functions and timingSafeEqual"},
@@ -17,7 +18,7 @@ var hostAPIs = []struct{ module, limitation string }{
 
 // PortableLimitations describes the APIs that the program refers to and that a portable component lacks.
 func (p *Program) PortableLimitations() (limitations []string) {
-	for _, api := range hostAPIs {
+	for _, api := range hostDependentAPIs {
 		// The source map lists the modules that contributed code.
 		if bytes.Contains(p.Files[sourceMapName], []byte(quoteJS(embeddedNamespace+":"+api.module))) {
 			limitations = append(limitations, api.limitation)

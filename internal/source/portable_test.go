@@ -13,7 +13,7 @@ func TestPortableLimitations(t *testing.T) {
 		import { connect } from 'node:net';
 		import { gzipSync } from 'node:zlib';
 		export default () => [createHash, lookup, connect, gzipSync, crypto.DigestStream, CompressionStream, Intl.Collator, ''.normalize('NFC')];`
-	for script, want := range map[string]int{everything: len(hostAPIs), `export default () => new Response('hello');`: 0} {
+	for script, want := range map[string]int{everything: len(hostDependentAPIs), `export default () => new Response('hello');`: 0} {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte(script), 0o600); err != nil {
 			t.Fatal(err)

@@ -47,12 +47,12 @@ func bundlePython(dir, file string, o Options) (*Program, error) {
 }
 
 //go:embed python/compile.py
-var compilePy []byte
+var pythonCompilerScript []byte
 
 // PythonCompiler returns a program that receives a JSON object of source texts and responds with their bytecode.
 func PythonCompiler() map[string][]byte {
 	files := pythonRuntime()
-	files["program.json"], files[PythonSourceDir+"compile.py"] = []byte(`{"file":"compile.py"}`), compilePy
+	files["program.json"], files[PythonSourceDir+"compile.py"] = []byte(`{"file":"compile.py"}`), pythonCompilerScript
 	return files
 }
 

@@ -11,12 +11,12 @@ import (
 
 // resolver finds the built-in modules and rejects files outside the project.
 type resolver struct {
-	dir           string // paths in the bundle are relative to it
-	root          string // no file outside it is bundled
-	platform      *Platform
-	deno          *denoResolver
-	useNodeBuilds bool     // whether packages resolve to their builds for Node.js
-	includedFiles []string // the files of Options.Include
+	dir                     string // the directory that paths in the bundle are relative to
+	root                    string // no file outside this directory is bundled
+	platform                *Platform
+	deno                    *denoResolver
+	preferNodePackageBuilds bool     // whether packages resolve to their builds for Node.js
+	includedFiles           []string // the files of Options.Include
 }
 
 func (p *resolver) setup(b esbuild.PluginBuild) {

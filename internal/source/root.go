@@ -15,15 +15,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/strict"
 )
 
-// rootMarkers are the files that mark the top directory of a package.
-var rootMarkers = []string{"package.json", "deno.json", "deno.jsonc", "wrangler.json", "wrangler.jsonc", "wrangler.toml", "vercel.json"}
+// packageRootFiles are the files that mark the top directory of a package.
+var packageRootFiles = []string{"package.json", "deno.json", "deno.jsonc", "wrangler.json", "wrangler.jsonc", "wrangler.toml", "vercel.json"}
 
 // Root returns the directory that a JavaScript program in dir may take files from: the nearest package at or above
 // dir, or the workspace that lists that package as a member. Without a package it is dir, which must be absolute.
 func Root(dir string) string {
 	root, found := dir, false
 	for at := range Ancestors(dir) {
-		isPackage := slices.ContainsFunc(rootMarkers, func(name string) bool { return isFile(filepath.Join(at, name)) })
+		isPackage := slices.ContainsFunc(packageRootFiles, func(name string) bool { return isFile(filepath.Join(at, name)) })
 		if isPackage && !found || found && isWorkspaceMember(at, root) || IsSupabaseFunctions(at) {
 			root, found = at, found || isPackage
 		}

@@ -66,9 +66,9 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, useNodeBuilds: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
+	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, preferNodePackageBuilds: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
 	optional := o.Platform.modulePaths()
-	if deno.isProject {
+	if deno.isDenoProject {
 		optional = append(optional, "js/platform/deno-files.ts")
 	}
 	for {
@@ -76,8 +76,8 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !p.useNodeBuilds && isNodeScript(program.Files[scriptName]) {
-			p.useNodeBuilds = true
+		if !p.preferNodePackageBuilds && isNodeScript(program.Files[scriptName]) {
+			p.preferNodePackageBuilds = true
 			continue
 		}
 		needed := neededModules(program.Files[scriptName], optional)

@@ -14,9 +14,9 @@ import (
 var unsupportedBindings = map[string]struct{ product, alternative string }{
 	"d1_databases":              {"D1", "use KV or an external database"},
 	"durable_objects":           {"Durable Objects", "use a bucket with conditional writes"},
-	"r2_buckets":                {"R2", "use its S3 API"},
-	"ai":                        {"Workers AI", "use its REST API"},
-	"vectorize":                 {"Vectorize", "use its REST API"},
+	"r2_buckets":                {"R2", "use R2's S3 API"},
+	"ai":                        {"Workers AI", "use the Workers AI REST API"},
+	"vectorize":                 {"Vectorize", "use Vectorize's REST API"},
 	"workflows":                 {"Workflows", "use a queue"},
 	"ratelimits":                {"Rate Limiting", "use [limits.rate]"},
 	"site":                      {"Workers Sites", "use assets"},

@@ -66,7 +66,7 @@ type Rule struct {
 	Globs []string
 }
 
-// Binding names a resource on env.
+// Binding is a resource that a Worker accesses as a property of its env argument.
 type Binding struct{ Binding, ID string }
 
 // Service is a binding to another Worker.
@@ -153,7 +153,7 @@ func followRedirect(dir string) (file string, generated bool, err error) {
 		target = filepath.Join(filepath.Dir(file), target)
 	}
 	if _, err := os.Stat(target); errors.Is(err, fs.ErrNotExist) {
-		return "", false, fmt.Errorf("%s points to %s, which does not exist: build the project again, or delete the first file", file, target)
+		return "", false, fmt.Errorf("%s points to %s, which does not exist: build the project again, or delete %[1]s", file, target)
 	}
 	return target, true, nil
 }
