@@ -33,16 +33,16 @@ const (
 
 // Size limits for reading.
 const (
-	MaxRecords        = 1 << 30   // bytes of all records: four times a cluster's limit
-	MaxBundle         = 1 << 30   // bytes of one bundle; package bundle is stricter
-	maxStatePartBytes = 64 << 20  // bytes of one part
-	maxHeaderBytes    = 512 << 10 // a genesis record and a chain of certificates
+	MaxRecords           = 1 << 30   // total size limit of all records in bytes: four times a cluster's limit
+	MaxBundle            = 1 << 30   // size limit of one bundle in bytes; package bundle is stricter
+	maxKeyValuePartBytes = 64 << 20  // size limit of one part of a function's key-value data
+	maxHeaderBytes       = 512 << 10 // enough for a genesis record and a certificate chain
 )
 
 type entryKind byte
 
 const (
-	kindHead   entryKind = 1
+	kindHeader entryKind = 1
 	kindRecord entryKind = 2
 	kindBundle entryKind = 3
 	kindEnd    entryKind = 4
@@ -52,8 +52,8 @@ const (
 // Head identifies the cluster, the author and the time of a backup.
 type Head struct {
 	_         struct{}       `cbor:",toarray"`
-	Genesis   []byte         // the record that began the cluster's epoch
+	Genesis   []byte         // the genesis record written when the cluster was created or last restored
 	Node      perigee.NodeID // the node that wrote the backup
-	Chain     [][]byte       // its certificate, DER, leaf first, without the root
+	Chain     [][]byte       // the node's certificate chain, DER, leaf first, without the root
 	CreatedAt record.HLC
 }

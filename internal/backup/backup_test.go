@@ -146,7 +146,7 @@ func TestOversized(t *testing.T) {
 	whole := written(t)
 	first := len(magic) + entryHeaderSize + int(binary.BigEndian.Uint64(whole[len(magic)+1:]))
 	for name, b := range map[string][]byte{
-		"a head":   append([]byte(magic), head(kindHead, maxHeaderBytes+1)...),
+		"a head":   append([]byte(magic), head(kindHeader, maxHeaderBytes+1)...),
 		"a record": append(bytes.Clone(whole[:first]), head(kindRecord, record.MaxSize+1)...),
 		"a bundle": append(bytes.Clone(whole[:first]), head(kindBundle, 1<<62)...),
 		"an end":   append(bytes.Clone(whole[:first]), head(kindEnd, 1<<40)...),

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	fallbacksMagic       = "perigee fallbacks v1\n"
-	maxFallbackListBytes = 16 << 20
+	failedRolloutsMagic       = "perigee fallbacks v1\n"
+	maxFailedRolloutListBytes = 16 << 20
 )
 
 // Fallback records that the rollout of a function's live revision had failed, so an earlier revision was serving.
@@ -28,7 +28,7 @@ func (b *Writer) Fallbacks(list []Fallback) error {
 	if len(list) == 0 {
 		return nil
 	}
-	content := bytes.NewBufferString(fallbacksMagic)
+	content := bytes.NewBufferString(failedRolloutsMagic)
 	if err := json.NewEncoder(content).Encode(list); err != nil {
 		return err
 	}
@@ -38,11 +38,11 @@ func (b *Writer) Fallbacks(list []Fallback) error {
 // ReadFallbacks decodes a bundle entry written by Writer.Fallbacks. For any other bundle, it consumes the first
 // bytes and returns nil.
 func ReadFallbacks(r io.Reader) (list []Fallback, err error) {
-	start, err := io.ReadAll(io.LimitReader(r, int64(len(fallbacksMagic))))
-	if err != nil || string(start) != fallbacksMagic {
+	start, err := io.ReadAll(io.LimitReader(r, int64(len(failedRolloutsMagic))))
+	if err != nil || string(start) != failedRolloutsMagic {
 		return nil, err
 	}
-	if err := json.NewDecoder(io.LimitReader(r, maxFallbackListBytes)).Decode(&list); err != nil {
+	if err := json.NewDecoder(io.LimitReader(r, maxFailedRolloutListBytes)).Decode(&list); err != nil {
 		return nil, invalidBackupError("invalid list of failed rollouts: %v", err)
 	}
 	return list, nil

@@ -44,7 +44,7 @@ type reader struct {
 	r           io.Reader
 	hasher      hash.Hash
 	offset      int64 // bytes read
-	recordBytes int64 // bytes of records among them
+	recordBytes int64 // total size of the records read so far
 }
 
 func invalidBackupError(format string, args ...any) error {
@@ -57,7 +57,7 @@ func (b *reader) readAll(h Handler) error {
 		return err
 	}
 	for last := kindRecord; ; {
-		sum := signedMessage(b.hasher) // covers what comes before the next entry
+		sum := signedMessage(b.hasher) // the signature covers all bytes before its own entry
 		k, length, err := b.readEntryHeader()
 		switch {
 		case err != nil:
@@ -85,13 +85,13 @@ func (b *reader) readHeader(h Handler) (ed25519.PublicKey, error) {
 		return nil, err
 	}
 	if string(start) != magic {
-		return nil, invalidBackupError("unrecognized format, or written by a newer release")
+		return nil, invalidBackupError("the file has an unrecognized format, or was written by a newer release")
 	}
 	k, length, err := b.readEntryHeader()
 	if err != nil {
 		return nil, err
 	}
-	if k != kindHead || length > maxHeaderBytes {
+	if k != kindHeader || length > maxHeaderBytes {
 		return nil, invalidBackupError("the header is missing or too large")
 	}
 	raw, err := b.readBytes(length)
@@ -110,7 +110,7 @@ func (b *reader) readRecord(length uint64, h Handler) error {
 		return invalidBackupError("record is too large: %d bytes, the limit is %d", length, record.MaxSize)
 	}
 	if b.recordBytes += int64(length); b.recordBytes > MaxRecords {
-		return invalidBackupError("more than %d bytes of records", MaxRecords)
+		return invalidBackupError("the backup contains more than %d bytes of records", MaxRecords)
 	}
 	raw, err := b.readBytes(length)
 	if err != nil {
@@ -148,8 +148,8 @@ func (b *reader) readBundle(length uint64, h Handler) error {
 }
 
 func (b *reader) readStatePart(length uint64, h Handler) error {
-	if length > maxStatePartBytes {
-		return invalidBackupError("key-value data entry is too large: %d bytes, the limit is %d", length, maxStatePartBytes)
+	if length > maxKeyValuePartBytes {
+		return invalidBackupError("key-value data entry is too large: %d bytes, the limit is %d", length, maxKeyValuePartBytes)
 	}
 	raw, err := b.readBytes(length)
 	if err != nil {

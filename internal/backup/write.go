@@ -28,7 +28,7 @@ func NewWriter(w io.Writer, h *Head) (*Writer, error) {
 	if err := b.write([]byte(magic)); err != nil {
 		return nil, err
 	}
-	return b, b.writeEntry(kindHead, head)
+	return b, b.writeEntry(kindHeader, head)
 }
 
 // Record adds a signed record. All records must be added before the first bundle.

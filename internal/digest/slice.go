@@ -21,11 +21,12 @@ const (
 	// SliceSize is the size of all slices but the last, in bytes.
 	SliceSize = 1 << (10 + chunkGroupLog2)
 
-	// MaxSliceWithProof is the maximum size of a sealed slice: the data, the content length, and two hashes per tree level.
+	// MaxSliceWithProof is the maximum size of a slice with its Merkle proof: the data, the content length, and two
+	// hashes per tree level.
 	MaxSliceWithProof = SliceSize + 8 + 64*(64-10-chunkGroupLog2)
 )
 
-// ErrSliceMismatch is returned for a sealed slice that does not belong to the content.
+// ErrSliceMismatch is returned for a slice whose Merkle proof does not match the content's digest.
 var ErrSliceMismatch = errors.New("slice does not match the content digest")
 
 // SliceCount returns the number of slices in size bytes of content.

@@ -10,7 +10,7 @@ import (
 // right process during a handover.
 var _ quic.ConnectionIDGenerator = ConnIDPrefix{}
 
-// ConnectionIDLen returns the length of all ids.
+// ConnectionIDLen returns the length of the generated connection IDs.
 func (m ConnIDPrefix) ConnectionIDLen() int { return len(m) + 8 }
 
 // GenerateConnectionID returns a new random connection ID prefixed with m.

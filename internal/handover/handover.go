@@ -38,7 +38,7 @@ import (
 // predecessorFDEnv names the environment variable that holds the file descriptor connected to the predecessor.
 const predecessorFDEnv = "PERIGEE_PREDECESSOR_FD"
 
-// ConnIDPrefixSize is the length of a process's mark in its connection ids.
+// ConnIDPrefixSize is the length in bytes of the prefix that identifies a process in its QUIC connection IDs.
 const ConnIDPrefixSize = 4
 
 // ConnIDPrefix is the prefix of all QUIC connection IDs of one process.
@@ -52,8 +52,8 @@ func NewConnIDPrefix() (m ConnIDPrefix) {
 
 // Offer is the first message from the predecessor to the successor.
 type Offer struct {
-	PredecessorPrefix ConnIDPrefix `json:"mark"`    // the predecessor's mark
-	SuccessorPrefix   ConnIDPrefix `json:"own"`     // the mark assigned to the successor
+	PredecessorPrefix ConnIDPrefix `json:"mark"`    // the predecessor's connection ID prefix
+	SuccessorPrefix   ConnIDPrefix `json:"own"`     // the connection ID prefix assigned to the successor
 	PreviousError     string       `json:"trouble"` // error of an earlier failed successor, if any
 
 	// WaitsForProgress means that the predecessor waits as long as the successor reports progress. Older predecessors terminate
@@ -65,7 +65,7 @@ type Offer struct {
 // message is one JSON line of the handover protocol.
 type message struct {
 	Offer           *Offer   `json:"offer,omitempty"`
-	Sockets         []string `json:"sockets,omitempty"` // names, in the order of the descriptors
+	Sockets         []string `json:"sockets,omitempty"` // socket names, in the order of the file descriptors
 	Type            string   `json:"is,omitempty"`
 	ReportsProgress bool     `json:"tells,omitempty"` // in "prepared": the successor will report progress
 	LoadedFunctions int      `json:"done,omitempty"`  // in "loading": number of functions loaded
@@ -74,11 +74,11 @@ type message struct {
 }
 
 const (
-	msgPrepared = "prepared"
-	msgGo       = "go"
-	msgLoading  = "loading"
-	msgReady    = "ready"
-	msgFailed   = "failed"
+	msgPrepared          = "prepared"
+	msgResourcesReleased = "go"
+	msgLoading           = "loading"
+	msgReady             = "ready"
+	msgFailed            = "failed"
 )
 
 // maxSockets and maxMessageSize limit the offer message.

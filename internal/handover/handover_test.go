@@ -35,7 +35,7 @@ func succeed(p *Predecessor, how string) error {
 	}
 	if how == "silent" { // as the first programs were
 		p.WaitsForProgress = false
-		if err := errors.Join(p.channel.send(message{Type: msgPrepared}), second(p.channel.receive(0, msgGo))); err != nil {
+		if err := errors.Join(p.channel.send(message{Type: msgPrepared}), second(p.channel.receive(0, msgResourcesReleased))); err != nil {
 			return err
 		}
 	} else if err := p.AwaitRelease(); err != nil {

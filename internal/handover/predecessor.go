@@ -19,7 +19,7 @@ type Predecessor struct {
 	channel     *messageConn
 	listeners   map[string]net.Listener
 	packetConns map[string]net.PacketConn
-	releasedAt  time.Time // when "go" was received
+	releasedAt  time.Time // when the predecessor released its exclusive resources
 }
 
 // Inherit returns the predecessor, or nil if this process was not started by a handover.
@@ -58,7 +58,7 @@ func (p *Predecessor) readOffer(conn *net.UnixConn) error {
 		return err
 	}
 	if w.Offer == nil {
-		return fmt.Errorf("handover message %q contains no offer", b[:n])
+		return fmt.Errorf("the first handover message, of type %q, lacks the old process's offer of its sockets", b[:n])
 	}
 	p.Offer = *w.Offer
 	messages, err := unix.ParseSocketControlMessage(oob[:oobn])
@@ -74,7 +74,7 @@ func (p *Predecessor) readOffer(conn *net.UnixConn) error {
 		fds = append(fds, more...)
 	}
 	if len(fds) != len(w.Sockets) {
-		return fmt.Errorf("received %d sockets for %d names", len(fds), len(w.Sockets))
+		return fmt.Errorf("received %d sockets from the old process, but it listed %d socket names", len(fds), len(w.Sockets))
 	}
 	for i, fd := range fds {
 		unix.CloseOnExec(fd)
@@ -125,7 +125,7 @@ func (p *Predecessor) AwaitRelease() error {
 	if err := p.channel.send(message{Type: msgPrepared, ReportsProgress: true}); err != nil {
 		return err
 	}
-	if _, err := p.channel.receive(0, msgGo); err != nil {
+	if _, err := p.channel.receive(0, msgResourcesReleased); err != nil {
 		return fmt.Errorf("wait for the old process: %w", err)
 	}
 	p.releasedAt = time.Now()

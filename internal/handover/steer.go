@@ -34,7 +34,7 @@ func discardQueuedPackets(second net.PacketConn) error {
 func rawConnOf(c net.PacketConn) (syscall.RawConn, error) {
 	f, ok := c.(syscallConner)
 	if !ok {
-		return nil, fmt.Errorf("%T has no descriptor", c)
+		return nil, fmt.Errorf("a socket of type %T has no file descriptor", c)
 	}
 	return f.SyscallConn()
 }

@@ -22,7 +22,7 @@ func OpenSharedPort(first net.PacketConn, to Steering) (net.PacketConn, error) {
 		return nil, err
 	}
 	if err := setReusePort(raw, 1); err != nil {
-		return nil, fmt.Errorf("share the port: %w", err)
+		return nil, fmt.Errorf("enable SO_REUSEPORT to share the port with the new process: %w", err)
 	}
 	// Steer before binding. Otherwise the kernel would use the previous upgrade's filter or pick a socket arbitrarily.
 	_ = Steer(first, to) // fails where the port was never shared
@@ -69,7 +69,7 @@ func Steer(socket net.PacketConn, to Steering) error {
 		serr = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_REUSEPORT_CBPF, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
 	})
 	if err = errors.Join(err, serr); err != nil {
-		return fmt.Errorf("steer the packets of %s: %w", socket.LocalAddr(), err)
+		return fmt.Errorf("attach the filter that divides the packets for %s between the old and new process: %w", socket.LocalAddr(), err)
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (s Steering) bpfProgram() ([]bpf.RawInstruction, error) {
 	}
 	return bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: 0, Size: 1},
-		bpf.JumpIf{Cond: bpf.JumpGreaterOrEqual, Val: 0x40, SkipTrue: 1}, // QUIC
+		bpf.JumpIf{Cond: bpf.JumpGreaterOrEqual, Val: 0x40, SkipTrue: 1}, // 0x40 and above is a QUIC packet
 		bpf.RetConstant{Val: plain},
 		bpf.JumpIf{Cond: bpf.JumpGreaterOrEqual, Val: 0x80, SkipTrue: 2}, // long header: flags, version, length, id
 		bpf.LoadAbsolute{Off: 1, Size: 4},

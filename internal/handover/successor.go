@@ -21,7 +21,7 @@ type syscallConner interface {
 
 // Successor is the new process in a handover. Only Kill may be called concurrently with other methods.
 type Successor struct {
-	Prefix ConnIDPrefix // prefix of its connection IDs
+	Prefix ConnIDPrefix // prefix of the successor's QUIC connection IDs
 
 	cmd     *exec.Cmd
 	channel *messageConn
@@ -68,7 +68,7 @@ func sendOffer(conn *net.UnixConn, offer Offer, sockets map[string]any) error {
 	for name, s := range sockets {
 		f, ok := s.(syscallConner)
 		if !ok {
-			return fmt.Errorf("%s is a %T, which has no descriptor", name, s)
+			return fmt.Errorf("socket %s is a %T, which has no file descriptor", name, s)
 		}
 		raw, err := f.SyscallConn()
 		if err != nil {
@@ -111,7 +111,7 @@ func (s *Successor) AwaitPrepared(d time.Duration) error {
 func (s *Successor) ReportsProgress() bool { return s != nil && s.reportsProgress }
 
 // SignalRelease tells the successor that the exclusive resources have been released.
-func (s *Successor) SignalRelease() error { return s.channel.send(message{Type: msgGo}) }
+func (s *Successor) SignalRelease() error { return s.channel.send(message{Type: msgResourcesReleased}) }
 
 // AwaitReady waits until the successor can serve requests, and fails if it makes no progress for stall. For a successor
 // that does not report progress, silent is the total timeout.
@@ -147,7 +147,7 @@ func (s *Successor) receive(d time.Duration, is ...string) (message, error) {
 		}
 		return w, errors.New("the new process exited")
 	case <-time.After(100 * time.Millisecond): // allow time to collect the exit status
-		return w, fmt.Errorf("the new process: %w", err)
+		return w, fmt.Errorf("wait for the new process: %w", err)
 	}
 }
 

@@ -18,7 +18,7 @@ func ParseNetwork(s string) (Network, error) {
 			return Network{}, fmt.Errorf("CIDR range %.80q has host bits set: write %s", s, p.Masked())
 		}
 		if p.Addr().Is4In6() {
-			return Network{}, fmt.Errorf("%.80q: write IPv4 ranges as IPv4", s)
+			return Network{}, fmt.Errorf("%.80q is an IPv4-mapped IPv6 range: write IPv4 ranges as IPv4", s)
 		}
 		return Network{Prefix: p}, nil
 	}

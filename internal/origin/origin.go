@@ -29,9 +29,9 @@ const TCP = "tcp"
 // isCleartextHTTP reports whether scheme is HTTP without TLS.
 func isCleartextHTTP(scheme string) bool { return scheme == "http" || scheme == HTTP2 }
 
-// internalSuffix is the suffix of the host names that address functions. It is reserved for private use, so no public
-// origin has it.
-const internalSuffix = ".internal"
+// functionHostSuffix is the suffix of the host names that address functions. It is reserved for private use, so no
+// public origin has it.
+const functionHostSuffix = ".internal"
 
 // maxRuleBytes is the maximum length of a rule, in bytes.
 const maxRuleBytes = 1024
@@ -97,7 +97,7 @@ func (r Rule) Allows(o Origin) bool {
 // IPv6 zone or a nonstandard IP address notation.
 func FromURL(u *url.URL) (Origin, error) {
 	if u.Scheme != "https" && !isCleartextHTTP(u.Scheme) {
-		return Origin{}, fmt.Errorf("scheme %.20q: use https or http", u.Scheme)
+		return Origin{}, fmt.Errorf("unsupported scheme %.20q: use https or http", u.Scheme)
 	}
 	return fromURL(u)
 }
@@ -110,7 +110,7 @@ func FromTCPAddress(address string) (Origin, error) {
 func fromURL(u *url.URL) (Origin, error) {
 	switch {
 	case u.User != nil:
-		return Origin{}, errors.New("the URL has user information before an @: send it as a header")
+		return Origin{}, errors.New("the URL has user information before an @: send credentials in a header instead")
 	case u.Opaque != "":
 		return Origin{}, errors.New("the URL has no host")
 	}
@@ -123,7 +123,7 @@ func fromURL(u *url.URL) (Origin, error) {
 	if p := u.Port(); p != "" {
 		n, err := strconv.ParseUint(p, 10, 16)
 		if err != nil || n == 0 {
-			return Origin{}, fmt.Errorf("port %.20q: use 1 to 65535", p)
+			return Origin{}, fmt.Errorf("invalid port %.20q: use 1 to 65535", p)
 		}
 		o.Port = uint16(n)
 	} else if strings.HasSuffix(u.Host, ":") {
@@ -133,7 +133,7 @@ func fromURL(u *url.URL) (Origin, error) {
 	if o.Host, err = canonicalHost(u.Hostname()); err != nil {
 		return Origin{}, err
 	}
-	name, internal := strings.CutSuffix(o.Host, internalSuffix)
+	name, internal := strings.CutSuffix(o.Host, functionHostSuffix)
 	switch {
 	case !internal, o.Scheme == TCP: // functions only serve HTTP, so a TCP .internal name is a private host
 		return o, nil
@@ -154,7 +154,7 @@ func (o Origin) Authority() string {
 	}
 	switch {
 	case o.Scheme == Function:
-		return host + internalSuffix
+		return host + functionHostSuffix
 	case o.Scheme == "https" && o.Port == 443, isCleartextHTTP(o.Scheme) && o.Port == 80:
 		return host
 	}

@@ -96,7 +96,8 @@ func (c *cborReader) readMap(field func(key []byte)) {
 	}
 }
 
-// fastDecode decodes the envelope of a token, redemption, revision or pointer. It returns nil for anything else.
+// fastDecode decodes the envelope of a token, redemption, revision or deployment (Pointer) record. It returns nil for
+// anything else.
 func fastDecode(b []byte) *Record {
 	c := &cborReader{b: b}
 	if c.readHeader(cborArray) != 9 || c.readHeader(cborUint) != Version {

@@ -33,7 +33,7 @@ func OpenGenesis(encoded []byte) ([]Epoch, error) {
 	slices.Reverse(epochs)
 	for i, e := range epochs {
 		if int(e.Number) != i+1 || e.Genesis.Cluster != epochs[0].Genesis.Cluster {
-			return nil, fmt.Errorf("genesis record: epoch %d of cluster %s follows %d epochs of cluster %s", e.Number, e.Genesis.Cluster, i, epochs[0].Genesis.Cluster)
+			return nil, fmt.Errorf("genesis record: inconsistent restore history: epoch %d of cluster %s cannot follow %d epochs of cluster %s", e.Number, e.Genesis.Cluster, i, epochs[0].Genesis.Cluster)
 		}
 	}
 	return epochs, nil
@@ -54,9 +54,9 @@ func decodeEpoch(raw []byte, end HLC) (e Epoch, err error) {
 	case !ok:
 		return e, fmt.Errorf("expected a genesis record, got a %s record", r.Kind)
 	case r.Cluster != g.Cluster:
-		return e, errors.New("the envelope and the payload have different cluster IDs")
+		return e, errors.New("the genesis record and its payload have different cluster IDs")
 	case (g.PreviousGenesis == nil) != (g.Until == 0) || g.Until >= r.HLC || r.HLC > end:
-		return e, errors.New("its epoch overlaps the previous epoch")
+		return e, errors.New("the genesis record's timestamps overlap with those from before the cluster was restored")
 	}
 	if err := r.Verify(g.Operator); err != nil {
 		return e, err

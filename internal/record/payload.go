@@ -196,22 +196,23 @@ type Revision struct {
 // RevisionID returns the short revision ID for a revision record's ID.
 func RevisionID(id perigee.Digest) perigee.RevisionID { return perigee.RevisionID(id.Short()) }
 
-// Pointer sets a function's live revision or removes the function. The record's parents are the pointers that it
-// replaces.
+// Pointer is a deployment: it sets a function's live revision or removes the function. The record's parents are the
+// earlier deployments that it replaces.
 type Pointer struct {
 	Function string         `json:"function"`
 	Revision perigee.Digest `json:"revision"` // ID of the revision record; zero removes the function
-	// Placement, if set, overrides the manifest's placement for this pointer. It lets placement change without a new
+	// Placement, if set, overrides the manifest's placement for this deployment. It lets placement change without a new
 	// bundle, and lets a rollback keep the current hard rules so that data never returns to a forbidden location. As a
 	// separate record, it would have to be ordered against deploys in every merge.
 	Placement *perigee.Policy `json:"placement,omitempty"`
 	// Rollout is "all" to deploy to all nodes immediately, or empty for a staged rollout.
 	Rollout string `json:"rollout,omitempty"`
-	// Past lists up to MaxPast ancestors of the parents, nearest first. Records listed here can be garbage-collected.
+	// Past lists up to MaxPast deployments that precede the record's parents, nearest first. Records listed here can be
+	// garbage-collected.
 	Past []perigee.Digest `json:"past,omitempty"`
 }
 
-// MaxPast bounds Pointer.Past.
+// MaxPast is the maximum number of earlier deployments that Pointer.Past may list.
 const MaxPast = 64
 
 // SharedTLSData is TLS data shared between nodes: a certificate with its key, an ACME account, the history of certificate orders,

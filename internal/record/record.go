@@ -51,7 +51,7 @@ type Record struct {
 	Kind      Kind
 	Key       perigee.KeyID // the signing key
 	HLC       HLC
-	Parents   []perigee.Digest // pointer records that this one replaces
+	Parents   []perigee.Digest // IDs of the earlier deployments (Pointer records) that this one replaces
 	Payload   []byte
 	Signature []byte
 }
@@ -75,7 +75,7 @@ var ErrSignature = errors.New("invalid record signature")
 // payload's type determines the kind.
 func Sign(key ed25519.PrivateKey, cluster perigee.ClusterID, epoch uint32, hlc HLC, parents []perigee.Digest, payload Payload) (*Record, []byte, error) {
 	if len(parents) > maxParents {
-		return nil, nil, fmt.Errorf("encode %s record: %d parents, the limit is %d: replace some of them first", payload.kind(), len(parents), maxParents)
+		return nil, nil, fmt.Errorf("encode %s record: it replaces %d concurrent deployments (parents), the limit is %d: replace some of them first", payload.kind(), len(parents), maxParents)
 	}
 	body, err := encMode.Marshal(payload)
 	if err != nil {
@@ -138,9 +138,9 @@ func decode(b []byte) (*Record, error) {
 	case r.Version != Version:
 		return nil, fmt.Errorf("decode record: format version %d, this release reads %d: upgrade this node", r.Version, Version)
 	case r.Parents == nil || r.Payload == nil:
-		return nil, errors.New("decode record: parents and payload must not be null") // null would be a second encoding of an empty value
+		return nil, errors.New("decode record: the list of parent records and the payload must not be null") // null would be a second encoding of an empty value
 	case len(r.Parents) > maxParents:
-		return nil, fmt.Errorf("decode record: %d parents, the limit is %d", len(r.Parents), maxParents)
+		return nil, fmt.Errorf("decode record: it lists %d parent records, the limit is %d", len(r.Parents), maxParents)
 	case len(r.Signature) != ed25519.SignatureSize:
 		return nil, fmt.Errorf("decode record: signature of %d bytes, want %d", len(r.Signature), ed25519.SignatureSize)
 	}
@@ -176,7 +176,7 @@ func (r *Record) Verify(pub ed25519.PublicKey) error {
 func (r *Record) Open() (Payload, error) {
 	p := r.Kind.newPayload()
 	if p == nil {
-		return nil, fmt.Errorf("open record: unknown kind %.40q", r.Kind)
+		return nil, fmt.Errorf("decode record payload: unknown kind %.40q", r.Kind)
 	}
 	if err := payloadDecMode.Unmarshal(r.Payload, p); err != nil {
 		return nil, fmt.Errorf("open %s record: %w", r.Kind, err)

@@ -229,7 +229,7 @@ func TestForm(t *testing.T) {
 		{"null payload", with(7, nil), "null"},
 		{"short parent", with(6, []any{make([]byte, 31)}), "deterministic"},
 		{"long parent", with(6, []any{make([]byte, 33)}), "decode record"},
-		{"too many parents", with(6, parents), "65 parents"},
+		{"too many parents", with(6, parents), "65 parent records"},
 		{"short signature", with(8, make([]byte, 63)), "signature of 63 bytes"},
 		{"null signature", with(8, nil), "signature of 0 bytes"},
 	}

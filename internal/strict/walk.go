@@ -47,7 +47,7 @@ func (w *schemaChecker) resolveTableHeader(e *unstable.Node) (reflect.Type, stri
 	}
 	if e.Kind == unstable.ArrayTable {
 		if t.Kind() != reflect.Slice || !isTable(t.Elem()) {
-			w.addProblem(path, last, "is not a list of tables: want %s", describeType(t, path))
+			w.addProblem(path, last, "this key is not a list of tables: want %s", describeType(t, path))
 			return nil, ""
 		}
 		path = fmt.Sprintf("%s[%d]", path, w.arrayLengths[path])
@@ -56,7 +56,7 @@ func (w *schemaChecker) resolveTableHeader(e *unstable.Node) (reflect.Type, stri
 		return t.Elem(), path
 	}
 	if !isTable(t) && t.Kind() != reflect.Map {
-		w.addProblem(path, last, "is not a table: want %s", describeType(t, path))
+		w.addProblem(path, last, "this key is not a table: want %s", describeType(t, path))
 		return nil, ""
 	}
 	return t, path
@@ -125,7 +125,7 @@ func (w *schemaChecker) addProblem(path string, at *unstable.Node, format string
 // reportUnknownKey reports an unknown key and suggests a correction.
 func (w *schemaChecker) reportUnknownKey(t reflect.Type, path, name string, at *unstable.Node) {
 	if !isTable(t) {
-		w.addProblem(path, at, "cannot have nested keys: want %s", describeType(t, path))
+		w.addProblem(path, at, "this key cannot have nested keys: want %s", describeType(t, path))
 		return
 	}
 	place := "at the top level"

@@ -23,16 +23,16 @@ import (
 )
 
 const (
-	initialRequestWindow  = 4 // initial number of concurrent requests per source
-	maxRequestWindow      = 32
-	growWindowThreshold   = 2 // the window grows when fewer requests are queued at the source
-	shrinkWindowThreshold = 4 // the window shrinks when more are queued
+	initialRequestWindow    = 4 // initial number of concurrent requests per source
+	maxRequestWindow        = 32
+	growWindowBelowQueued   = 2 // a source's request window grows when fewer requests than this are queued at the source
+	shrinkWindowAboveQueued = 4 // a source's request window shrinks when more requests than this are queued at the source
 
 	hedgeDelay          = 150 * time.Millisecond // a request is hedged after twice the source's average latency plus this
 	initialLatency      = 500 * time.Millisecond // latency estimate for a new source, in addition to two round trips
 	busySourceBackoff   = 250 * time.Millisecond
-	stallTimeout        = time.Second            // shares are ignored after this long without a slice
-	peerGracePeriod     = 100 * time.Millisecond // time peers get to finish, plus a quarter of the time our share took
+	stallTimeout        = time.Second            // after this long without a slice, a node also fetches slices assigned to other nodes
+	peerGracePeriod     = 100 * time.Millisecond // time that peers get to fetch their slices, plus a quarter of the time that this node's slices took
 	maxRequestsPerSlice = 2                      // concurrent requests per slice
 )
 
@@ -52,15 +52,15 @@ type SliceRequest struct {
 
 // Swarm is the state of one fetch. It is not safe for concurrent use.
 type Swarm struct {
-	self           perigee.NodeID
-	region         perigee.Region
-	slices         []sliceState
-	missingSlices  int
-	sources        map[perigee.NodeID]*sourceState
-	startedAt      time.Time
-	lastProgressAt time.Time     // arrival time of the last slice; initially began
-	nodeShare      shareProgress // this node's share of all slices
-	regionShare    shareProgress // this node's share of the slices that its region must import
+	self                perigee.NodeID
+	region              perigee.Region
+	slices              []sliceState
+	missingSlices       int
+	sources             map[perigee.NodeID]*sourceState
+	startedAt           time.Time
+	lastProgressAt      time.Time     // arrival time of the last slice, or startedAt before the first
+	nodeShareProgress   shareProgress // this node's share of all slices
+	regionShareProgress shareProgress // this node's share of the slices that its region must import
 }
 
 type sliceState struct {
@@ -76,12 +76,12 @@ type pendingRequest struct {
 
 type sourceState struct {
 	Source
-	hasSlice    []bool
-	inFlight    int
-	window      int
-	minLatency  time.Duration // 0 until the first slice arrives
-	avgLatency  time.Duration // moving average per slice
-	pausedUntil time.Time
+	hasSlice      []bool
+	inFlight      int
+	requestWindow int
+	minLatency    time.Duration // 0 until the first slice arrives
+	avgLatency    time.Duration // moving average per slice
+	pausedUntil   time.Time
 }
 
 // New returns the scheduler for a node's download of a blob with count slices.
@@ -122,7 +122,7 @@ func (s *Swarm) AddSource(src Source) bool {
 		old.Complete, old.RTT = old.Complete || src.Complete, src.RTT
 		return false
 	}
-	s.sources[src.ID] = &sourceState{Source: src, hasSlice: make([]bool, len(s.slices)), window: initialRequestWindow}
+	s.sources[src.ID] = &sourceState{Source: src, hasSlice: make([]bool, len(s.slices)), requestWindow: initialRequestWindow}
 	return true
 }
 
@@ -181,12 +181,12 @@ func (src *sourceState) adjustWindow(took time.Duration) {
 	}
 	src.minLatency = min(src.minLatency, took)
 	src.avgLatency += (took - src.avgLatency) / 4
-	queued := float64(src.window) * (1 - float64(src.minLatency)/float64(took))
+	queued := float64(src.requestWindow) * (1 - float64(src.minLatency)/float64(took))
 	switch {
-	case queued < growWindowThreshold:
-		src.window = min(src.window+1, maxRequestWindow)
-	case queued > shrinkWindowThreshold:
-		src.window = max(src.window-1, 2)
+	case queued < growWindowBelowQueued:
+		src.requestWindow = min(src.requestWindow+1, maxRequestWindow)
+	case queued > shrinkWindowAboveQueued:
+		src.requestWindow = max(src.requestWindow-1, 2)
 	}
 }
 
@@ -196,7 +196,7 @@ func (s *Swarm) MarkBusy(a SliceRequest, now time.Time) {
 	for _, other := range sl.requests {
 		if other.from.ID == a.From {
 			other.from.inFlight--
-			other.from.window = max(other.from.window/2, 1)
+			other.from.requestWindow = max(other.from.requestWindow/2, 1)
 			other.from.pausedUntil = now.Add(busySourceBackoff)
 		}
 	}
@@ -206,10 +206,10 @@ func (s *Swarm) MarkBusy(a SliceRequest, now time.Time) {
 // Next returns the requests to send now. Call it after every event and periodically.
 func (s *Swarm) Next(now time.Time) (asks []SliceRequest) {
 	sh := s.assignSlices()
-	s.nodeShare.update(s, now, sh.inNodeShare)
-	s.regionShare.update(s, now, sh.inRegionShare)
+	s.nodeShareProgress.update(s, now, sh.assignedToNode)
+	s.regionShareProgress.update(s, now, sh.importedToRegionByNode)
 	stuck := now.Sub(s.lastProgressAt) > stallTimeout
-	own, ours := stuck || s.nodeShare.graceExpired(s, now), stuck || s.regionShare.graceExpired(s, now)
+	own, ours := stuck || s.nodeShareProgress.peerGracePeriodExpired(s, now), stuck || s.regionShareProgress.peerGracePeriodExpired(s, now)
 	may := func(src *sourceState, i int) bool {
 		switch {
 		case src.Region == s.region:
@@ -217,9 +217,9 @@ func (s *Swarm) Next(now time.Time) (asks []SliceRequest) {
 		case sh.regionHasBlob: // prefer the complete source in this region
 			return stuck
 		case src.Complete:
-			return sh.inNodeShare(i) || own && (ours || sh.inRegionShare(i))
+			return sh.assignedToNode(i) || own && (ours || sh.importedToRegionByNode(i))
 		}
-		return ours || sh.inRegionShare(i)
+		return ours || sh.importedToRegionByNode(i)
 	}
 	for {
 		src, i := s.pickSourceAndSlice(now, sh.firstSlice, may)
@@ -246,17 +246,18 @@ func (d *shareProgress) update(s *Swarm, now time.Time, part func(int) bool) {
 	}
 }
 
-// graceExpired reports whether this share is complete and the peers have had enough time to complete theirs.
-func (d *shareProgress) graceExpired(s *Swarm, now time.Time) bool {
+// peerGracePeriodExpired reports whether this node has all slices of its share, and its peers have had enough time to
+// fetch theirs.
+func (d *shareProgress) peerGracePeriodExpired(s *Swarm, now time.Time) bool {
 	return !d.completedAt.IsZero() && now.Sub(d.completedAt) > d.completedAt.Sub(s.startedAt)/4+peerGracePeriod
 }
 
 // sliceAssignment divides the slices among the downloading nodes, ordered by region and name.
 type sliceAssignment struct {
-	regionHasBlob bool           // a node in this region has the whole blob
-	firstSlice    int            // index of this node's first slice
-	inNodeShare   func(int) bool // slices that this node fetches from complete sources
-	inRegionShare func(int) bool // slices that this node imports into its region
+	regionHasBlob          bool           // a node in this region has the whole blob
+	firstSlice             int            // index of this node's first slice
+	assignedToNode         func(int) bool // slices that this node fetches from complete sources
+	importedToRegionByNode func(int) bool // slices that this node imports into its region
 }
 
 func (s *Swarm) assignSlices() (sh sliceAssignment) {
@@ -278,8 +279,8 @@ func (s *Swarm) assignSlices() (sh sliceAssignment) {
 		}
 	}
 	owner := func(i int) Source { return all[i*len(all)/len(s.slices)] }
-	sh.inNodeShare = func(i int) bool { return owner(i).ID == s.self }
-	sh.inRegionShare = func(i int) bool {
+	sh.assignedToNode = func(i int) bool { return owner(i).ID == s.self }
+	sh.importedToRegionByNode = func(i int) bool {
 		if o := owner(i); o.Region == s.region {
 			return o.ID == s.self
 		}
@@ -292,7 +293,7 @@ func (s *Swarm) assignSlices() (sh sliceAssignment) {
 func (s *Swarm) pickSourceAndSlice(now time.Time, start int, may func(*sourceState, int) bool) (*sourceState, int) {
 	order := make([]*sourceState, 0, len(s.sources))
 	for _, src := range s.sources {
-		if src.inFlight < src.window && !now.Before(src.pausedUntil) {
+		if src.inFlight < src.requestWindow && !now.Before(src.pausedUntil) {
 			order = append(order, src)
 		}
 	}
@@ -338,5 +339,5 @@ func (src *sourceState) expectedLatency() time.Duration {
 
 // estimatedCompletionTime estimates how long the source would take to answer one more request.
 func (src *sourceState) estimatedCompletionTime() time.Duration {
-	return src.RTT + src.expectedLatency()*time.Duration(src.inFlight+1)/time.Duration(src.window)
+	return src.RTT + src.expectedLatency()*time.Duration(src.inFlight+1)/time.Duration(src.requestWindow)
 }

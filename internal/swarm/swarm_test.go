@@ -273,8 +273,8 @@ func TestBounds(t *testing.T) {
 		}
 	}
 	for _, src := range s.sources {
-		if src.inFlight > src.window {
-			t.Errorf("%s has %d requests at once, its window is %d", src.ID, src.inFlight, src.window)
+		if src.inFlight > src.requestWindow {
+			t.Errorf("%s has %d requests at once, its window is %d", src.ID, src.inFlight, src.requestWindow)
 		}
 	}
 	s.MarkBusy(SliceRequest{"c", 7}, now)

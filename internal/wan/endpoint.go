@@ -46,10 +46,10 @@ type sendTime struct {
 // delayedPacket is a delayed packet in the queue.
 type delayedPacket struct {
 	sendTime
-	to     net.Addr
-	key    address
-	region perigee.Region // where the receiver is
-	data   *[]byte        // from Network.buffers
+	to         net.Addr
+	destKey    address
+	destRegion perigee.Region // where the receiver is
+	data       *[]byte        // from Network.buffers
 }
 
 func newDelayedSocket(c net.PacketConn, n *Network, region perigee.Region, number uint64) *delayedSocket {
@@ -105,7 +105,7 @@ func (e *delayedSocket) enqueueOrDrop(b []byte, addr net.Addr, key address, rout
 	if due.Before(last.due) {
 		due = last.due // preserve packet order when the latency decreases
 	}
-	e.push(delayedPacket{sendTime: sendTime{due: due}, to: addr, key: key, region: route.to, data: e.net.copyToPooledBuffer(b)})
+	e.push(delayedPacket{sendTime: sendTime{due: due}, to: addr, destKey: key, destRegion: route.to, data: e.net.copyToPooledBuffer(b)})
 	return false, nil
 }
 
@@ -113,7 +113,7 @@ func (e *delayedSocket) enqueueOrDrop(b []byte, addr net.Addr, key address, rout
 func (e *delayedSocket) push(p delayedPacket) {
 	e.seq++
 	p.seq = e.seq
-	e.lastSendByDest[p.key] = p.sendTime
+	e.lastSendByDest[p.destKey] = p.sendTime
 	e.queuedBytes += len(*p.data)
 	heap.Push(&e.queue, p)
 	if e.queue[0].seq == p.seq {
@@ -171,14 +171,14 @@ func (e *delayedSocket) popDue(now time.Time) (p delayedPacket, wait time.Durati
 
 // deliver writes a packet to the socket. Like a real network, it does not report errors.
 func (e *delayedSocket) deliver(p delayedPacket) {
-	if e.net.isReachable(e.region, p.region) {
+	if e.net.isReachable(e.region, p.destRegion) {
 		_, _ = e.PacketConn.WriteTo(*p.data, p.to)
 	}
 	e.net.buffers.Put(p.data)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.lastSendByDest[p.key].seq == p.seq {
-		delete(e.lastSendByDest, p.key)
+	if e.lastSendByDest[p.destKey].seq == p.seq {
+		delete(e.lastSendByDest, p.destKey)
 	}
 }
 

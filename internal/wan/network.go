@@ -14,12 +14,12 @@ import (
 type Network struct {
 	rtt func(from, to perigee.Region) time.Duration
 
-	mu          sync.RWMutex // guards the fields below
-	locations   map[address]location
-	lossRate    map[regionPair]float64
-	blocked     map[regionPair]bool
-	isolated    map[perigee.Region]bool
-	socketCount uint64 // number of sockets wrapped; seeds each socket's packet loss
+	mu                 sync.RWMutex // guards the fields below
+	locations          map[address]location
+	lossRate           map[regionPair]float64
+	blocked            map[regionPair]bool
+	partitionedRegions map[perigee.Region]bool
+	socketCount        uint64 // number of sockets wrapped; seeds each socket's packet loss
 
 	buffers sync.Pool // free buffers, as *[]byte
 }
@@ -27,7 +27,7 @@ type Network struct {
 // location is the region and socket to which an address belongs.
 type location struct {
 	region perigee.Region
-	owner  *delayedSocket
+	socket *delayedSocket
 }
 
 // address is a comparable net.Addr: the IP and port for UDP, otherwise the string form.
@@ -40,7 +40,7 @@ type address struct {
 // called concurrently for every packet. A result of zero or less means no delay.
 func New(rtt func(from, to perigee.Region) time.Duration) *Network {
 	return &Network{
-		rtt: rtt, locations: map[address]location{}, lossRate: map[regionPair]float64{}, blocked: map[regionPair]bool{}, isolated: map[perigee.Region]bool{},
+		rtt: rtt, locations: map[address]location{}, lossRate: map[regionPair]float64{}, blocked: map[regionPair]bool{}, partitionedRegions: map[perigee.Region]bool{},
 		buffers: sync.Pool{New: func() any { b := make([]byte, 0, 2048); return &b }},
 	}
 }
@@ -86,7 +86,7 @@ func (n *Network) Block(a, b perigee.Region, blocked bool) {
 func (n *Network) SetPartitioned(region perigee.Region, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.isolated[region] = cut
+	n.partitionedRegions[region] = cut
 }
 
 // linkConditions describes the simulated conditions between a sender and a destination.
@@ -102,16 +102,16 @@ func (n *Network) conditions(from perigee.Region, to address) linkConditions {
 	defer n.mu.RUnlock()
 	h, known := n.locations[to]
 	if !known {
-		return linkConditions{reachable: !n.isolated[from]}
+		return linkConditions{reachable: !n.partitionedRegions[from]}
 	}
 	p := regionPair{from, h.region}
-	return linkConditions{simulated: true, to: h.region, reachable: !n.isolated[from] && !n.isolated[h.region] && !n.blocked[p], lossRate: n.lossRate[p]}
+	return linkConditions{simulated: true, to: h.region, reachable: !n.partitionedRegions[from] && !n.partitionedRegions[h.region] && !n.blocked[p], lossRate: n.lossRate[p]}
 }
 
 func (n *Network) isReachable(from, to perigee.Region) bool {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return !n.isolated[from] && !n.isolated[to] && !n.blocked[regionPair{from, to}]
+	return !n.partitionedRegions[from] && !n.partitionedRegions[to] && !n.blocked[regionPair{from, to}]
 }
 
 // unregister unregisters a closed socket's addresses, unless a new socket has reused them.
@@ -119,7 +119,7 @@ func (n *Network) unregister(e *delayedSocket) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, a := range e.addrs {
-		if n.locations[a].owner == e {
+		if n.locations[a].socket == e {
 			delete(n.locations, a)
 		}
 	}

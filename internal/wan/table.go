@@ -29,11 +29,11 @@ type Table struct {
 type regionPair struct{ from, to perigee.Region }
 
 //go:embed wan-rtt.csv
-var publishedCSV string
+var publishedRTTsCSV string
 
 // PublishedRTTs returns the round-trip times of wan-rtt.csv; the file names its source.
 var PublishedRTTs = sync.OnceValue(func() *Table {
-	t, err := parseTable(publishedCSV)
+	t, err := parseTable(publishedRTTsCSV)
 	if err != nil {
 		panic(fmt.Sprintf("wan: wan-rtt.csv: %v", err)) // embedded at build time
 	}
@@ -56,7 +56,7 @@ func parseTable(text string) (*Table, error) {
 			from, to := perigee.Region(row[0]), perigee.Region(rows[0][i+1])
 			ms, err := strconv.ParseFloat(cell, 64)
 			if err != nil || ms <= 0 {
-				return nil, fmt.Errorf("from %s to %s: %q: want a time in ms", from, to, cell)
+				return nil, fmt.Errorf("invalid round-trip time from %s to %s: %q: want a time in ms", from, to, cell)
 			}
 			t.rtt[regionPair{from, to}] = time.Duration(ms * float64(time.Millisecond))
 		}

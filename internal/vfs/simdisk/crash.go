@@ -38,12 +38,12 @@ func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	kept := map[*inode]*inode{}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		n := names[name]
-		if p := after.inodes[filepath.Dir(name)]; p == nil || !p.dir {
+		if p := after.inodes[filepath.Dir(name)]; p == nil || !p.isDir {
 			continue // its directory never reached the disk
 		}
 		if kept[n] == nil {
 			data := n.contentAfterCrash(rng)
-			kept[n] = &inode{dir: n.dir, data: data, syncedLen: len(data)}
+			kept[n] = &inode{isDir: n.isDir, data: data, syncedLen: len(data)}
 		}
 		after.inodes[name], after.durableInodes[name] = kept[n], kept[n]
 	}

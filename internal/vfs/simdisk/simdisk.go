@@ -37,7 +37,7 @@ type Disk struct {
 // inode is a file or directory. Files can only be appended to or truncated, so the durable content is data[:syncedLen]
 // followed by truncatedSyncedData.
 type inode struct {
-	dir                 bool
+	isDir               bool
 	data                []byte
 	syncedLen           int    // length of the durable prefix of data
 	truncatedSyncedData []byte // durable bytes removed by an unsynced truncation
@@ -51,7 +51,7 @@ type dirOp struct {
 
 // New returns an empty disk.
 func New() *Disk {
-	root := &inode{dir: true}
+	root := &inode{isDir: true}
 	return &Disk{inodes: map[string]*inode{"/": root}, durableInodes: map[string]*inode{"/": root}}
 }
 
@@ -91,7 +91,7 @@ func (d *Disk) lookupFile(op, name string) (*inode, error) {
 	switch {
 	case n == nil:
 		return nil, notExistError(op, name)
-	case n.dir:
+	case n.isDir:
 		return nil, &fs.PathError{Op: op, Path: name, Err: syscall.EISDIR}
 	}
 	return n, nil
@@ -134,11 +134,11 @@ func (d *Disk) Create(name string) (vfs.File, error) {
 	if err := d.beginWriteOp("create", name); err != nil {
 		return nil, err
 	}
-	if p := d.inodes[filepath.Dir(name)]; p == nil || !p.dir {
+	if p := d.inodes[filepath.Dir(name)]; p == nil || !p.isDir {
 		return nil, notExistError("create", name)
 	}
 	if n := d.inodes[name]; n != nil {
-		if n.dir {
+		if n.isDir {
 			return nil, &fs.PathError{Op: "create", Path: name, Err: syscall.EISDIR}
 		}
 		n.truncate(0)
@@ -174,7 +174,7 @@ func (d *Disk) Rename(oldname, newname string) error {
 	if err != nil {
 		return err
 	}
-	if p := d.inodes[filepath.Dir(newname)]; p == nil || !p.dir {
+	if p := d.inodes[filepath.Dir(newname)]; p == nil || !p.isDir {
 		return notExistError("rename", newname)
 	}
 	d.applyUnsynced(dirOp{[]string{oldname, newname}, []*inode{nil, n}})
@@ -199,7 +199,7 @@ func (d *Disk) Remove(name string) error {
 func (d *Disk) MkdirAll(dir string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if n := d.inodes[dir]; n != nil && n.dir {
+	if n := d.inodes[dir]; n != nil && n.isDir {
 		return nil
 	}
 	for at, rest := "/", strings.TrimPrefix(dir, "/"); rest != ""; {
@@ -212,7 +212,7 @@ func (d *Disk) MkdirAll(dir string) error {
 		if err := d.beginWriteOp("mkdir", at); err != nil {
 			return err
 		}
-		d.applyUnsynced(dirOp{[]string{at}, []*inode{{dir: true}}})
+		d.applyUnsynced(dirOp{[]string{at}, []*inode{{isDir: true}}})
 		if err := d.beginWriteOp("syncdir", filepath.Dir(at)); err != nil {
 			return err
 		}
@@ -228,7 +228,7 @@ func (d *Disk) ReadDir(dir string) (list []fs.DirEntry, err error) {
 	if err := d.injectedError("readdir", dir); err != nil {
 		return nil, err
 	}
-	if n := d.inodes[dir]; n == nil || !n.dir {
+	if n := d.inodes[dir]; n == nil || !n.isDir {
 		return nil, notExistError("readdir", dir)
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.inodes)) {
@@ -257,7 +257,7 @@ func (d *Disk) SyncDir(dir string) error {
 	if err := d.beginWriteOp("syncdir", dir); err != nil {
 		return err
 	}
-	if n := d.inodes[dir]; n == nil || !n.dir {
+	if n := d.inodes[dir]; n == nil || !n.isDir {
 		return notExistError("syncdir", dir)
 	}
 	d.syncDir(dir)
@@ -324,7 +324,7 @@ func (d *Disk) Files() (list []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for name, n := range d.inodes {
-		if !n.dir {
+		if !n.isDir {
 			list = append(list, name)
 		}
 	}
@@ -347,7 +347,7 @@ func (d *Disk) Put(name string, content []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for dir := filepath.Dir(name); d.inodes[dir] == nil; dir = filepath.Dir(dir) {
-		n := &inode{dir: true}
+		n := &inode{isDir: true}
 		d.inodes[dir], d.durableInodes[dir] = n, n
 	}
 	n := &inode{data: slices.Clone(content), syncedLen: len(content)}
