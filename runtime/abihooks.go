@@ -26,60 +26,60 @@ type abiHooks struct {
 
 // hooksByABI is keyed by Report.ABI.
 var hooksByABI = map[string]abiHooks{
-	ABIHTTPWasm:  {start: startHandler, serve: serveHandler, saveState: saveHandlerFeatures},
-	ABICGI:       {start: startCommand, serve: serveCommand, configureWASI: configureCommandWASI},
+	ABIHTTPWasm:  {start: startHTTPWasmHandler, serve: serveHTTPWasmHandler, saveState: saveHTTPWasmFeatures},
+	ABICGI:       {start: startCGICommand, serve: serveCGICommand, configureWASI: configureCommandWASI},
 	ABIComponent: {start: startComponent, serve: serveComponent, saveState: saveComponentState},
 }
 
 // Optional exports that run after a guest's start functions. warmUpExport prepares an image that many requests will
 // use. beginExport, if the guest has it, runs instead for an instance that starts without an image.
 const (
-	warmUpExport = "perigee_warm_up"
-	beginExport  = "perigee_begin"
+	warmUpExport            = "perigee_warm_up"
+	startWithoutImageExport = "perigee_begin"
 )
 
-func startHandler(ctx context.Context, q *invocation) error {
+func startHTTPWasmHandler(ctx context.Context, q *invocation) error {
 	call := httpwasm.NewCall(q.exchange)
 	ctx = q.outbound.Context(ctx)
 	last := warmUpExport
-	if !q.preparing && q.instance.Function(beginExport) != nil {
-		last = beginExport
+	if !q.preparingImage && q.instance.Function(startWithoutImageExport) != nil {
+		last = startWithoutImageExport
 	}
 	if err := q.callExports(call.Context(ctx), wasmbin.StartExport, "_initialize", "_start", last); err != nil {
 		return err
 	}
-	q.features = call.Features()
+	q.httpWasmFeatures = call.Features()
 	return nil
 }
 
-func saveHandlerFeatures(q *invocation) error {
-	q.rev.features = q.features
+func saveHTTPWasmFeatures(q *invocation) error {
+	q.rev.httpWasmFeatures = q.httpWasmFeatures
 	return nil
 }
 
-func serveHandler(ctx context.Context, q *invocation, next http.Handler) error {
+func serveHTTPWasmHandler(ctx context.Context, q *invocation, next http.Handler) error {
 	call := httpwasm.NewCall(q.exchange)
-	call.SetFeatures(q.features)
+	call.SetFeatures(q.httpWasmFeatures)
 	return call.Serve(q.outbound.Context(call.Context(ctx)), q.instance.Function, next)
 }
 
-// startCommand runs only the module's start section, because a command's main function handles the request.
-func startCommand(ctx context.Context, q *invocation) error {
+// startCGICommand runs only the module's start section, because a command's main function handles the request.
+func startCGICommand(ctx context.Context, q *invocation) error {
 	return q.callExports(ctx, wasmbin.StartExport)
 }
 
-func serveCommand(ctx context.Context, q *invocation, _ http.Handler) error {
-	return q.command.Serve(q.outbound.Context(ctx), q.instance.Function(cgi.Start))
+func serveCGICommand(ctx context.Context, q *invocation, _ http.Handler) error {
+	return q.cgiCall.Serve(q.outbound.Context(ctx), q.instance.Function(cgi.Start))
 }
 
 // configureCommandWASI passes the request to a CGI command through its environment and standard streams.
 func configureCommandWASI(q *invocation, c *wasip1.Config) {
-	q.command = cgi.New(q.exchange)
-	q.flushResponse = q.command.Idle
-	c.Env = q.command.Env(q.rev.env)
-	c.Stdin = cpuReleasingReader{q.exchange, q.command.Stdin()}
-	c.Stdout = cpuReleasingWriter{q.exchange, q.command.Stdout()}
-	c.Stderr = q.command.Stderr()
+	q.cgiCall = cgi.New(q.exchange)
+	q.flushResponse = q.cgiCall.Idle
+	c.Env = q.cgiCall.Env(q.rev.env)
+	c.Stdin = cpuReleasingReader{q.exchange, q.cgiCall.Stdin()}
+	c.Stdout = cpuReleasingWriter{q.exchange, q.cgiCall.Stdout()}
+	c.Stderr = q.cgiCall.Stderr()
 }
 
 // cpuReleasingReader releases the guest's CPU slot during each read.

@@ -23,9 +23,9 @@ import (
 const (
 	maxModuleBytes = 64 << 20 // maximum module size in bytes
 
-	childMemoryLimit    = raceLimitMultiplier * 1152 << 20 // resident bytes, enforced by the parent
-	childDataLimit      = childMemoryLimit * 5 / 4         // bytes of private writable memory, set by the child as an rlimit
-	maxChildOutputBytes = 1 << 20                          // bytes of standard output that the parent keeps
+	compilerMaxResidentBytes = raceLimitMultiplier * 1152 << 20 // resident bytes, enforced by the parent
+	compilerDataRlimitBytes  = compilerMaxResidentBytes * 5 / 4 // bytes of private writable memory, set by the child as an rlimit
+	maxCompilerOutputBytes   = 1 << 20                          // bytes of standard output that the parent keeps
 
 	// cpuLimitMessage is printed by the child when it reaches its CPU time limit.
 	cpuLimitMessage = "SIGXCPU: processor time is spent"
@@ -39,9 +39,9 @@ const (
 // at fault, since internal/wasmbin bounds its cost, so the caller should retry.
 var ErrUnfinished = errors.New("compilation was not finished on this node")
 
-// childCPUTimeLimit returns the CPU time after which the child is considered stuck. It is many times longer than a slow
+// compilerCPUTimeLimit returns the CPU time after which the child is considered stuck. It is many times longer than a slow
 // machine needs for a module of that size.
-func childCPUTimeLimit(size int) time.Duration {
+func compilerCPUTimeLimit(size int) time.Duration {
 	return raceLimitMultiplier * (3*time.Minute + time.Duration(size>>20)*20*time.Second)
 }
 
@@ -59,36 +59,36 @@ func (r *Runtime) Admit(ctx context.Context, d perigee.Digest, wasm []byte) (Rep
 }
 
 // ensureCompiled returns a module's compilation receipt, compiling the module first if necessary.
-func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []byte) (compileReceipt, error) {
+func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []byte) (compileRecord, error) {
 	if len(wasm) > maxModuleBytes {
-		return compileReceipt{}, &ErrRefused{Rule: "max-module", Detail: fmt.Sprintf("the module has %d bytes; at most %d are accepted", len(wasm), maxModuleBytes)}
+		return compileRecord{}, &ErrRefused{Rule: "max-module", Detail: fmt.Sprintf("the module has %d bytes; at most %d are accepted", len(wasm), maxModuleBytes)}
 	}
 	module := digest.Sum(wasm)
-	if rec, err := r.readReceipt(module); err == nil {
+	if rec, err := r.readCompileRecord(module); err == nil {
 		return rec, nil
 	}
 	select {
-	case r.admitSem <- struct{}{}:
-		defer func() { <-r.admitSem }()
+	case r.compileSem <- struct{}{}:
+		defer func() { <-r.compileSem }()
 	case <-ctx.Done():
-		return compileReceipt{}, fmt.Errorf("wait for other compilations: %w", context.Cause(ctx))
+		return compileRecord{}, fmt.Errorf("wait for other compilations: %w", context.Cause(ctx))
 	}
-	unlock, err := lockAdmission(ctx, r.config.Dir)
+	unlock, err := acquireCompilationLock(ctx, r.config.Dir)
 	if err != nil {
-		return compileReceipt{}, err
+		return compileRecord{}, err
 	}
 	defer unlock()
-	rec, err := r.readReceipt(module) // another caller may have compiled it while we waited
+	rec, err := r.readCompileRecord(module) // another caller may have compiled it while we waited
 	if err == nil {
 		return rec, nil
 	}
 	if !errors.Is(err, os.ErrNotExist) {
 		r.config.Logger.Warn("cached code is unusable, recompiling", "digest", d, "err", err)
 	}
-	rep, linked, err := checkAndLink(wasm, &r.engines) // cheap, and rejects most invalid modules without starting a process
+	rep, linked, err := checkAndLink(wasm, &r.languageEngines) // cheap, and rejects most invalid modules without starting a process
 	if err != nil {
-		r.config.Metrics.recordAdmission("refused", 0)
-		return compileReceipt{}, err
+		r.config.Metrics.recordCompilation("refused", 0)
+		return compileRecord{}, err
 	}
 	if linked != nil {
 		if rec, ok := r.reuseCompiledCode(module, rep, linked); ok {
@@ -104,21 +104,21 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 	var refusal *ErrRefused
 	switch {
 	case errors.As(err, &refusal):
-		r.config.Metrics.recordAdmission("refused", time.Since(start))
+		r.config.Metrics.recordCompilation("refused", time.Since(start))
 	case err != nil:
-		r.config.Metrics.recordAdmission("failed", time.Since(start))
+		r.config.Metrics.recordCompilation("failed", time.Since(start))
 	default:
 		if linked != nil {
 			r.storeLinkedComponent(rec, linked)
 		}
-		r.config.Metrics.recordAdmission("accepted", time.Since(start))
+		r.config.Metrics.recordCompilation("accepted", time.Since(start))
 		r.config.Logger.Info("module admitted", "digest", d, "dur", time.Since(start))
 	}
 	return rec, err
 }
 
-// admissionResult is the result that the admission child prints as JSON.
-type admissionResult struct {
+// compilerResult is the result that the admission child prints as JSON.
+type compilerResult struct {
 	Engine        string         `json:"engine"`
 	Module        perigee.Digest `json:"module"` // digest of the skeleton (the module without its function bodies)
 	Report        *Report        `json:"report,omitempty"`
@@ -128,43 +128,43 @@ type admissionResult struct {
 
 // compileInChild compiles a module in a child process and moves the code into the cache. If the child fails, its output
 // is discarded.
-func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, wasm []byte) (compileReceipt, error) {
-	staging, err := os.MkdirTemp(r.config.Dir, stagingPrefix)
+func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, wasm []byte) (compileRecord, error) {
+	staging, err := os.MkdirTemp(r.config.Dir, stagingDirPrefix)
 	if err != nil {
-		return compileReceipt{}, fmt.Errorf("create staging directory: %w", err)
+		return compileRecord{}, fmt.Errorf("create staging directory: %w", err)
 	}
 	defer os.RemoveAll(staging)
-	v, err := r.runChild(ctx, staging, wasm)
+	v, err := r.runCompilerProcess(ctx, staging, wasm)
 	if err != nil {
-		return compileReceipt{}, err
+		return compileRecord{}, err
 	}
 	if v.Refused != nil {
-		return compileReceipt{}, v.Refused
+		return compileRecord{}, v.Refused
 	}
-	if v.Engine != engineID(r.codeID) || v.Report == nil {
-		return compileReceipt{}, fmt.Errorf("the compiler process has engine %s and this process has %s: restart the node after an upgrade", v.Engine, engineID(r.codeID))
+	if v.Engine != compilerFingerprint(r.wazeroVersionDir) || v.Report == nil {
+		return compileRecord{}, fmt.Errorf("the compiler process has engine %s and this process has %s: restart the node after an upgrade", v.Engine, compilerFingerprint(r.wazeroVersionDir))
 	}
-	codeFiles, err := filepath.Glob(filepath.Join(staging, r.codeID, "*"))
+	codeFiles, err := filepath.Glob(filepath.Join(staging, r.wazeroVersionDir, "*"))
 	if err != nil || len(codeFiles) != 1 {
-		return compileReceipt{}, fmt.Errorf("the compiler process produced %d files of compiled code; want 1", len(codeFiles))
+		return compileRecord{}, fmt.Errorf("the compiler process produced %d files of compiled code; want 1", len(codeFiles))
 	}
-	rec := compileReceipt{
-		Module: module, Engine: v.Engine, Linker: component.Version, CodePath: r.codeID + "/" + filepath.Base(codeFiles[0]),
+	rec := compileRecord{
+		Module: module, Engine: v.Engine, Linker: component.Version, CodePath: r.wazeroVersionDir + "/" + filepath.Base(codeFiles[0]),
 		Skeleton: v.Module, Report: *v.Report, CreatedAt: time.Now().UTC(),
 	}
 	if rec.CodeDigest, rec.Size, err = digestFile(codeFiles[0]); err != nil {
-		return compileReceipt{}, err
+		return compileRecord{}, err
 	}
 	target := r.codePath(rec)
 	if err := os.Rename(codeFiles[0], target); err != nil {
-		return compileReceipt{}, fmt.Errorf("store compiled code: %w", err)
+		return compileRecord{}, fmt.Errorf("store compiled code: %w", err)
 	}
 	if err := atomicfile.SyncDir(filepath.Dir(target)); err != nil {
-		return compileReceipt{}, fmt.Errorf("store compiled code: %w", err)
+		return compileRecord{}, fmt.Errorf("store compiled code: %w", err)
 	}
 	rec.Report.Compiled, rec.Report.Compile = rec.Size, v.CompileMillis
-	if err := r.writeReceipt(rec); err != nil {
-		return compileReceipt{}, err
+	if err := r.writeCompileRecord(rec); err != nil {
+		return compileRecord{}, err
 	}
 	r.evictCodeCache(module)
 	return rec, nil
@@ -172,35 +172,35 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 
 // Reasons for killing the child.
 var (
-	errChildMemoryLimit = errors.New("memory")
-	errChildWallTimeout = errors.New("wall time")
+	errCompilerMemoryLimit = errors.New("memory")
+	errCompilerWallTimeout = errors.New("wall time")
 )
 
-// runChild runs the child and returns its result. A module that crashes the compiler is rejected.
-func (r *Runtime) runChild(ctx context.Context, staging string, wasm []byte) (admissionResult, error) {
-	cpu := childCPUTimeLimit(len(wasm))
+// runCompilerProcess runs the child and returns its result. A module that crashes the compiler is rejected.
+func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm []byte) (compilerResult, error) {
+	cpu := compilerCPUTimeLimit(len(wasm))
 	run, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	wall := time.AfterFunc(wallToCPUTimeRatio*cpu, func() { cancel(errChildWallTimeout) })
+	wall := time.AfterFunc(wallToCPUTimeRatio*cpu, func() { cancel(errCompilerWallTimeout) })
 	defer wall.Stop()
 
 	argv := append(append([]string{}, r.config.Admit...), staging)
 	cmd := exec.CommandContext(run, argv[0], argv[1:]...)
-	cmd.Env = []string{childEnv} // do not inherit the node's environment
+	cmd.Env = []string{compilerProcessEnv} // do not inherit the node's environment
 	cmd.Stdin = bytes.NewReader(wasm)
-	out, stderr := &limitedBuffer{remaining: maxChildOutputBytes}, &limitedBuffer{remaining: 4 << 10}
+	out, stderr := &limitedBuffer{remaining: maxCompilerOutputBytes}, &limitedBuffer{remaining: 4 << 10}
 	cmd.Stdout, cmd.Stderr = out, stderr
 	cmd.WaitDelay = time.Second
 	setProcessGroup(cmd)
 	start := time.Now()
 	if err := cmd.Start(); err != nil {
-		return admissionResult{}, fmt.Errorf("start compiler process: %w", err)
+		return compilerResult{}, fmt.Errorf("start compiler process: %w", err)
 	}
-	stop := watchMemory(cmd.Process.Pid, childMemoryLimit, func() { cancel(errChildMemoryLimit) })
+	stop := watchMemory(cmd.Process.Pid, compilerMaxResidentBytes, func() { cancel(errCompilerMemoryLimit) })
 	err := cmd.Wait()
 	stop()
 
-	var v admissionResult
+	var v compilerResult
 	if err == nil {
 		if err := json.Unmarshal(out.b.Bytes(), &v); err != nil {
 			return v, fmt.Errorf("decode compiler process output: %w", err)
@@ -210,9 +210,9 @@ func (r *Runtime) runChild(ctx context.Context, staging string, wasm []byte) (ad
 	output := stderr.b.String()
 	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	switch cause := context.Cause(run); {
-	case cause == errChildMemoryLimit, strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
-		return v, fmt.Errorf("%w: it needed more than %d MiB of memory; try again", ErrUnfinished, childMemoryLimit>>20)
-	case cause == errChildWallTimeout, strings.Contains(output, cpuLimitMessage), used > cpu*9/10: // CPU accounting is coarse
+	case cause == errCompilerMemoryLimit, strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
+		return v, fmt.Errorf("%w: it needed more than %d MiB of memory; try again", ErrUnfinished, compilerMaxResidentBytes>>20)
+	case cause == errCompilerWallTimeout, strings.Contains(output, cpuLimitMessage), used > cpu*9/10: // CPU accounting is coarse
 		return v, fmt.Errorf("%w: timed out after %v of CPU time in %v; try again when the machine is less busy",
 			ErrUnfinished, used.Round(time.Millisecond), time.Since(start).Round(time.Second))
 	case ctx.Err() != nil:

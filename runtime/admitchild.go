@@ -33,11 +33,11 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 		fmt.Fprintf(stderr, "read module: %v\n", err)
 		return 1
 	}
-	if err := limitOwnResources(childDataLimit, childCPUTimeLimit(len(wasm))); err != nil {
+	if err := limitOwnResources(compilerDataRlimitBytes, compilerCPUTimeLimit(len(wasm))); err != nil {
 		fmt.Fprintf(stderr, "set compiler resource limits: %v\n", err)
 		return 1
 	}
-	debug.SetMemoryLimit(childMemoryLimit * 3 / 4) // collect garbage more often near the hard limit
+	debug.SetMemoryLimit(compilerMaxResidentBytes * 3 / 4) // collect garbage more often near the hard limit
 	v, err := validateAndCompile(wasm, args[0])
 	if err == nil {
 		err = json.NewEncoder(stdout).Encode(v)
@@ -50,30 +50,30 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 }
 
 // validateAndCompile checks a module and compiles it into a directory.
-func validateAndCompile(wasm []byte, dir string) (admissionResult, error) {
-	report, module, err := checkAndLink(wasm, &engineCache{})
+func validateAndCompile(wasm []byte, dir string) (compilerResult, error) {
+	report, module, err := checkAndLink(wasm, &languageEngineCache{})
 	var refusal *ErrRefused
 	if errors.As(err, &refusal) {
-		return admissionResult{Refused: refusal}, nil
+		return compilerResult{Refused: refusal}, nil
 	}
 	if err != nil {
-		return admissionResult{}, err
+		return compilerResult{}, err
 	}
 	if module == nil {
 		module, err = wasmbin.Rewrite(wasm)
 	}
 	if errors.As(asRefusedError(err), &refusal) {
-		return admissionResult{Refused: refusal}, nil
+		return compilerResult{Refused: refusal}, nil
 	}
 	module = &wasmbin.Rewritten{Wasm: module.Wasm, Skeleton: module.Skeleton} // Release the input and its data segments.
 	start := time.Now()
 	if err := sandbox.Compile(context.Background(), dir, module); err != nil {
-		return admissionResult{Refused: &ErrRefused{Rule: "compile", Detail: err.Error()}}, nil
+		return compilerResult{Refused: &ErrRefused{Rule: "compile", Detail: err.Error()}}, nil
 	}
 	elapsed := time.Since(start)
 	dirs, err := os.ReadDir(dir)
 	if err != nil || len(dirs) != 1 {
-		return admissionResult{}, fmt.Errorf("the compiler created %d cache directories in %s, expected 1; this CPU may not be supported", len(dirs), filepath.Base(dir))
+		return compilerResult{}, fmt.Errorf("the compiler created %d cache directories in %s, expected 1; this CPU may not be supported", len(dirs), filepath.Base(dir))
 	}
-	return admissionResult{Engine: engineID(dirs[0].Name()), Module: digest.Sum(module.Skeleton), Report: &report, CompileMillis: elapsed.Milliseconds()}, nil
+	return compilerResult{Engine: compilerFingerprint(dirs[0].Name()), Module: digest.Sum(module.Skeleton), Report: &report, CompileMillis: elapsed.Milliseconds()}, nil
 }

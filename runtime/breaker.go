@@ -20,8 +20,8 @@ import (
 var ErrQuarantined = errors.New("module is quarantined on this node")
 
 const (
-	quarantineCrashes = 2                // crashes during loading that quarantine a module
-	quarantineTime    = 30 * time.Minute // delay before the next attempt
+	crashesBeforeQuarantine = 2                // crashes during loading that quarantine a module
+	quarantineDuration      = 30 * time.Minute // delay before the next attempt
 )
 
 // crashLoopBreaker prevents crash loops by recording on disk which modules were being loaded when the process died. A
@@ -66,9 +66,9 @@ func (b *crashLoopBreaker) recordInterruptedLoads() error {
 func (b *crashLoopBreaker) beginLoad(module perigee.Digest) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	name := receiptName(module)
+	name := compileRecordFileName(module)
 	s := b.readRecord(name)
-	if wait := quarantineTime - time.Since(s.LastCrash); s.Crashes >= quarantineCrashes && wait > 0 {
+	if wait := quarantineDuration - time.Since(s.LastCrash); s.Crashes >= crashesBeforeQuarantine && wait > 0 {
 		return fmt.Errorf("%w: the node crashed %d times while loading it; wait %v or remove %s to retry",
 			ErrQuarantined, s.Crashes, wait.Round(time.Second), filepath.Join(b.dir, name))
 	}
@@ -84,7 +84,7 @@ func (b *crashLoopBreaker) beginLoad(module perigee.Digest) error {
 func (b *crashLoopBreaker) endLoad(module perigee.Digest) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	_ = os.Remove(filepath.Join(b.dir, receiptName(module)))
+	_ = os.Remove(filepath.Join(b.dir, compileRecordFileName(module)))
 }
 
 // readRecord returns a crash record, or the zero value if the file is unreadable.

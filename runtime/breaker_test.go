@@ -22,7 +22,7 @@ func TestBreaker(t *testing.T) {
 		}
 		return b
 	}
-	for death := range quarantineCrashes {
+	for death := range crashesBeforeQuarantine {
 		b := start()
 		if err := b.beginLoad(good); err != nil {
 			t.Fatal(err)
@@ -36,7 +36,7 @@ func TestBreaker(t *testing.T) {
 	b := start()
 	err := b.beginLoad(bad)
 	if !errors.Is(err, ErrQuarantined) || !strings.Contains(err.Error(), "2 times") {
-		t.Errorf("after %d deaths: %v", quarantineCrashes, err)
+		t.Errorf("after %d deaths: %v", crashesBeforeQuarantine, err)
 	}
 	if err := b.beginLoad(good); err != nil {
 		t.Errorf("the other module: %v", err)
@@ -47,9 +47,9 @@ func TestBreaker(t *testing.T) {
 	}
 
 	// Once its time is over the module is tried again, and a load that ends clears it.
-	name := receiptName(bad)
+	name := compileRecordFileName(bad)
 	s := b.readRecord(name)
-	s.LastCrash = time.Now().Add(-quarantineTime)
+	s.LastCrash = time.Now().Add(-quarantineDuration)
 	if err := b.writeRecord(name, s); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestBreaker(t *testing.T) {
 // TestBreakerSurvivesItsFiles checks that damaged files do not stop a start.
 func TestBreakerSurvivesItsFiles(t *testing.T) {
 	dir := t.TempDir()
-	for name, content := range map[string]string{receiptName(perigee.Digest{1}): "{", ".tmp-1": "half", "other": ""} {
+	for name, content := range map[string]string{compileRecordFileName(perigee.Digest{1}): "{", ".tmp-1": "half", "other": ""} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -16,12 +16,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// cacheEntry describes the cached files of one module.
-type cacheEntry struct {
-	receipt  compileReceipt
-	files    []string // paths of the receipt, code and module files
-	size     perigee.Bytes
-	lastUsed time.Time
+// codeCacheEntry describes the cached files of one module.
+type codeCacheEntry struct {
+	compileRecord compileRecord
+	files         []string // paths of the receipt, code and module files
+	size          perigee.Bytes
+	lastUsed      time.Time
 }
 
 // evictCodeCache removes files that no current receipt refers to, then the least recently used modules until the cache
@@ -41,14 +41,14 @@ func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 			uses[name]++
 		}
 	}
-	slices.SortFunc(entries, func(a, b cacheEntry) int { return a.lastUsed.Compare(b.lastUsed) })
+	slices.SortFunc(entries, func(a, b codeCacheEntry) int { return a.lastUsed.Compare(b.lastUsed) })
 	loaded := r.loadedModules()
 	loaded[justCompiled] = true
 	for _, e := range entries {
 		if total <= r.config.CodeCache {
 			break
 		}
-		if loaded[e.receipt.Module] {
+		if loaded[e.compileRecord.Module] {
 			continue
 		}
 		total -= e.size
@@ -57,7 +57,7 @@ func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 				errs = append(errs, os.Remove(name))
 			}
 		}
-		r.config.Metrics.evictions.Inc()
+		r.config.Metrics.codeCacheEvictions.Inc()
 	}
 	if err := errors.Join(errs...); err != nil {
 		r.config.Logger.Warn("failed to clean the code cache", "err", err)
@@ -66,17 +66,17 @@ func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 
 // cacheEntries lists the cached modules and the orphaned files. It skips files that are still being written, because
 // one revision may store its skeleton while another is being admitted.
-func (r *Runtime) cacheEntries() (entries []cacheEntry, orphans []string) {
+func (r *Runtime) cacheEntries() (entries []codeCacheEntry, orphans []string) {
 	named := map[string]bool{}
-	receipts, _ := filepath.Glob(filepath.Join(r.config.Dir, receiptDir, "*.json"))
+	receipts, _ := filepath.Glob(filepath.Join(r.config.Dir, compileRecordDir, "*.json"))
 	for _, name := range receipts {
-		e := cacheEntry{files: []string{name}}
+		e := codeCacheEntry{files: []string{name}}
 		b, err := os.ReadFile(name)
-		if err != nil || json.Unmarshal(b, &e.receipt) != nil || e.receipt.Engine != engineID(r.codeID) || !filepath.IsLocal(e.receipt.CodePath) {
+		if err != nil || json.Unmarshal(b, &e.compileRecord) != nil || e.compileRecord.Engine != compilerFingerprint(r.wazeroVersionDir) || !filepath.IsLocal(e.compileRecord.CodePath) {
 			orphans = append(orphans, name)
 			continue
 		}
-		e.files = append(e.files, r.codePath(e.receipt), r.skeletonPath(e.receipt), r.linkedComponentPath(e.receipt))
+		e.files = append(e.files, r.codePath(e.compileRecord), r.skeletonPath(e.compileRecord), r.linkedComponentPath(e.compileRecord))
 		e.files = slices.DeleteFunc(e.files, func(file string) bool {
 			named[file] = true
 			info, err := os.Stat(file)
@@ -91,9 +91,9 @@ func (r *Runtime) cacheEntries() (entries []cacheEntry, orphans []string) {
 		})
 		entries = append(entries, e)
 	}
-	for _, dir := range []string{filepath.Join(codeDir, r.codeID), moduleDir} {
+	for _, dir := range []string{filepath.Join(codeDir, r.wazeroVersionDir), moduleDir} {
 		_ = fs.WalkDir(os.DirFS(r.config.Dir), filepath.ToSlash(dir), func(path string, d fs.DirEntry, err error) error {
-			if name := filepath.Join(r.config.Dir, filepath.FromSlash(path)); err == nil && !d.IsDir() && !named[name] && !beingWritten(d) {
+			if name := filepath.Join(r.config.Dir, filepath.FromSlash(path)); err == nil && !d.IsDir() && !named[name] && !isRecentTempFile(d) {
 				orphans = append(orphans, name)
 			}
 			return nil
@@ -102,9 +102,9 @@ func (r *Runtime) cacheEntries() (entries []cacheEntry, orphans []string) {
 	return entries, orphans
 }
 
-// beingWritten reports whether d is a recent temporary file that a process may still rename. Writes are quick, so older
+// isRecentTempFile reports whether d is a recent temporary file that a process may still rename. Writes are quick, so older
 // temporary files were left by a crash.
-func beingWritten(d fs.DirEntry) bool {
+func isRecentTempFile(d fs.DirEntry) bool {
 	if !strings.HasPrefix(d.Name(), atomicfile.TempPrefix) {
 		return false
 	}
@@ -116,20 +116,20 @@ func (r *Runtime) loadedModules() map[perigee.Digest]bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	out := map[perigee.Digest]bool{}
-	for _, rev := range r.revs {
-		out[rev.receipt.Module] = true
+	for _, rev := range r.revisions {
+		out[rev.compileRecord.Module] = true
 	}
 	return out
 }
 
 // codePath returns the path of a receipt's compiled code.
-func (r *Runtime) codePath(rec compileReceipt) string {
+func (r *Runtime) codePath(rec compileRecord) string {
 	return filepath.Join(r.config.Dir, codeDir, filepath.FromSlash(rec.CodePath))
 }
 
 // checkCodeFile returns an error if the compiled code is missing or truncated. Call it before and after mapping the
 // code: on a cache miss, wazero silently compiles and stores the skeleton instead.
-func (r *Runtime) checkCodeFile(rec compileReceipt) error {
+func (r *Runtime) checkCodeFile(rec compileRecord) error {
 	if info, err := os.Stat(r.codePath(rec)); err != nil || info.Size() != int64(rec.Size) {
 		return fmt.Errorf("compiled code %s is missing or truncated", rec.CodePath)
 	}
@@ -137,17 +137,17 @@ func (r *Runtime) checkCodeFile(rec compileReceipt) error {
 }
 
 // skeletonPath returns the path of a module's skeleton.
-func (r *Runtime) skeletonPath(rec compileReceipt) string {
+func (r *Runtime) skeletonPath(rec compileRecord) string {
 	return filepath.Join(r.config.Dir, moduleDir, digestFileName(rec.Module)+".wasm")
 }
 
 // storeSkeleton stores a module's skeleton, which is wazero's cache key, and marks the module as recently used.
-func (r *Runtime) storeSkeleton(rec compileReceipt, wasm []byte) error {
+func (r *Runtime) storeSkeleton(rec compileRecord, wasm []byte) error {
 	if digest.Sum(wasm) != rec.Skeleton {
 		return errors.New("the rewritten module is not the one that was compiled: restart the node after an upgrade")
 	}
 	now := time.Now()
-	_ = os.Chtimes(filepath.Join(r.config.Dir, receiptDir, receiptName(rec.Module)), now, now) // only affects eviction order
+	_ = os.Chtimes(filepath.Join(r.config.Dir, compileRecordDir, compileRecordFileName(rec.Module)), now, now) // only affects eviction order
 	if info, err := os.Stat(r.skeletonPath(rec)); err == nil && info.Size() == int64(len(wasm)) {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (r *Runtime) storeSkeleton(rec compileReceipt, wasm []byte) error {
 }
 
 // readSkeleton reads and verifies a stored skeleton.
-func (r *Runtime) readSkeleton(rec compileReceipt) ([]byte, error) {
+func (r *Runtime) readSkeleton(rec compileRecord) ([]byte, error) {
 	wasm, err := os.ReadFile(r.skeletonPath(rec))
 	if err != nil {
 		return nil, err

@@ -82,7 +82,7 @@ func Check(wasm []byte) (Report, error) {
 }
 
 // checkAndLink is like Check, but also validates a component's code and returns its linked form (nil for core modules).
-func checkAndLink(wasm []byte, known *engineCache) (Report, *wasmbin.Rewritten, error) {
+func checkAndLink(wasm []byte, known *languageEngineCache) (Report, *wasmbin.Rewritten, error) {
 	if wasmbin.Sniff(wasm) != wasmbin.Component {
 		rep, err := Check(wasm)
 		return rep, nil, err
@@ -269,15 +269,15 @@ func signatureLetters(types []wasmbin.ValueType) string {
 	return string(s)
 }
 
-// randomInitPackages lists Go packages whose init functions read random bytes or the time.
-var randomInitPackages = []string{
+// goPackagesWithRandomInit lists Go packages whose init functions read random bytes or the time.
+var goPackagesWithRandomInit = []string{
 	"github.com/oklog/ulid/v2", "github.com/rs/xid", "github.com/sirupsen/logrus",
 	"go.mongodb.org/mongo-driver/bson/primitive", "go.mongodb.org/mongo-driver/v2/bson",
 }
 
 // moduleWarnings describes behavior of the module that may surprise its author.
 func moduleWarnings(m *wasmbin.Module, abi string, wasm []byte) (out []string) {
-	for _, name := range randomInitPackages {
+	for _, name := range goPackagesWithRandomInit {
 		if abi != ABICGI && bytes.Contains(wasm, []byte(name+".init")) {
 			out = append(out, name+" reads random bytes or the time during startup, so the guest restarts for each request, which takes milliseconds; isolation = \"image\" avoids this, but all requests then share the derived values, including IDs")
 		}

@@ -25,14 +25,14 @@ import (
 
 // instrumentModule returns the instrumented form of a module. Linked components are cached on disk, because linking a
 // language engine takes half a second and a node may have many such components.
-func (r *Runtime) instrumentModule(rec compileReceipt, wasm []byte) (*wasmbin.Rewritten, error) {
+func (r *Runtime) instrumentModule(rec compileRecord, wasm []byte) (*wasmbin.Rewritten, error) {
 	if rec.Report.ABI != ABIComponent {
 		return wasmbin.Rewrite(wasm)
 	}
 	if linked, err := r.readLinkedComponent(rec); err == nil {
 		return linked, nil
 	}
-	linked, err := r.engines.rewrite(wasm)
+	linked, err := r.languageEngines.rewrite(wasm)
 	if err == nil {
 		r.storeLinkedComponent(rec, linked)
 	}
@@ -40,12 +40,12 @@ func (r *Runtime) instrumentModule(rec compileReceipt, wasm []byte) (*wasmbin.Re
 }
 
 // linkedComponentPath returns the path of a cached linked component. The file holds a checksum followed by gob data.
-func (r *Runtime) linkedComponentPath(rec compileReceipt) string {
+func (r *Runtime) linkedComponentPath(rec compileRecord) string {
 	return filepath.Join(r.config.Dir, moduleDir, digestFileName(rec.Module)+".linked")
 }
 
 // storeLinkedComponent caches a linked component without its code, which is already compiled. Failures are only logged.
-func (r *Runtime) storeLinkedComponent(rec compileReceipt, linked *wasmbin.Rewritten) {
+func (r *Runtime) storeLinkedComponent(rec compileRecord, linked *wasmbin.Rewritten) {
 	content := *linked
 	content.Wasm = nil
 	var b bytes.Buffer
@@ -62,7 +62,7 @@ func (r *Runtime) storeLinkedComponent(rec compileReceipt, linked *wasmbin.Rewri
 }
 
 // readLinkedComponent reads and verifies a cached linked component.
-func (r *Runtime) readLinkedComponent(rec compileReceipt) (*wasmbin.Rewritten, error) {
+func (r *Runtime) readLinkedComponent(rec compileRecord) (*wasmbin.Rewritten, error) {
 	b, err := os.ReadFile(r.linkedComponentPath(rec))
 	if err != nil {
 		return nil, err
@@ -81,9 +81,9 @@ func (r *Runtime) readLinkedComponent(rec compileReceipt) (*wasmbin.Rewritten, e
 	return linked, nil
 }
 
-// engineCache caches rewritten components without their data segments, keyed by a digest of the remaining content.
+// languageEngineCache caches rewritten components without their data segments, keyed by a digest of the remaining content.
 // Programs built by the same toolchain differ only in their data and share an entry. The zero value is ready to use.
-type engineCache struct {
+type languageEngineCache struct {
 	mu       sync.Mutex // guards byDigest
 	byDigest map[[sha256.Size]byte]*wasmbin.Rewritten
 }
@@ -92,7 +92,7 @@ type engineCache struct {
 const maxCachedEngines = 16
 
 // rewrite links and instruments a component. If its engine is cached, the result's Wasm field is nil.
-func (e *engineCache) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
+func (e *languageEngineCache) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
 	core, code, err := linkWithoutCode(wasm)
 	if err != nil {
 		return nil, err
@@ -155,34 +155,34 @@ func linkComponent(wasm []byte) ([]byte, error) {
 
 // reuseCompiledCode admits a component by reusing the compiled code of one that differs only in its data. It returns
 // false if the cache has no such component.
-func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *wasmbin.Rewritten) (compileReceipt, bool) {
+func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *wasmbin.Rewritten) (compileRecord, bool) {
 	skeleton := digest.Sum(linked.Skeleton)
 	entries, _ := r.cacheEntries()
 	for _, e := range entries {
-		if e.receipt.Skeleton != skeleton {
+		if e.compileRecord.Skeleton != skeleton {
 			continue
 		}
-		rec, err := r.readReceipt(e.receipt.Module)
+		rec, err := r.readCompileRecord(e.compileRecord.Module)
 		if err != nil {
 			continue
 		}
 		rep.Compiled = rec.Size
 		rec.Module, rec.Report, rec.CreatedAt = module, rep, time.Now().UTC()
-		return rec, r.writeReceipt(rec) == nil
+		return rec, r.writeCompileRecord(rec) == nil
 	}
-	return compileReceipt{}, false
+	return compileRecord{}, false
 }
 
 // startComponent runs a component's initialization functions.
 func startComponent(ctx context.Context, q *invocation) error {
 	config := q.componentConfig()
-	if q.rev.source == nil {
+	if q.rev.program == nil {
 		q.component = wasip2.NewCall(q.exchange, config)
 		return q.callExports(q.component.Context(ctx), wasmbin.StartExport)
 	}
 	config.Input, config.Resolve = engineArguments, nil // There is no network during startup.
 	config.StartFiles = nil
-	if slices.Contains(q.rev.receipt.Report.Imports, wasip2.HostCallImport) {
+	if slices.Contains(q.rev.compileRecord.Report.Imports, wasip2.HostCallImport) {
 		// The JavaScript engine reads the list of its imports from the environment. Programs get theirs from a file.
 		config.Input = "-i /app/init.js " + engineArguments
 		config.Env = map[string]string{"IMPORT_CNT": "1", "IMPORT0_NAME": "call", "IMPORT0_ARGCNT": "3"}
@@ -193,10 +193,10 @@ func startComponent(ctx context.Context, q *invocation) error {
 
 func saveComponentState(q *invocation) (err error) {
 	q.rev.mayOutliveClient = q.component.Startup().Lingers
-	if q.rev.source != nil {
+	if q.rev.program != nil {
 		q.rev.startFiles = q.component.TakeStartFiles()
 	}
-	q.rev.handles, err = q.component.Handles()
+	q.rev.startupHandles, err = q.component.Handles()
 	return err
 }
 
@@ -210,11 +210,11 @@ func serveComponent(ctx context.Context, q *invocation, _ http.Handler) error {
 func (q *invocation) componentConfig() wasip2.Config {
 	files := q.rev.files
 	var modified time.Time
-	if q.rev.source != nil {
-		files, modified = sourceFS{files, q.rev.source.Files}, q.rev.source.Modified
+	if q.rev.program != nil {
+		files, modified = sourceFS{files, q.rev.program.Files}, q.rev.program.Modified
 	}
 	return wasip2.Config{
-		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.handles,
+		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.startupHandles,
 		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve,
 		Lingers: q.background != nil, SkipWarmUp: q.rev.skipWarmUp,
 		StartFiles: q.rev.startFiles, Modified: modified,

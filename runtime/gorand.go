@@ -16,14 +16,14 @@ type goRandStateAddrs []uint32
 // block of 32 numbers, the seed, the index of the next number, the count of valid numbers, and a block counter that
 // advances in steps of 4.
 const (
-	chachaSeedOffset  = 32 * 8
-	chachaNextOffset  = chachaSeedOffset + abi.SeedBytes
-	chachaCountOffset = chachaNextOffset + 4
-	chachaBlockOffset = chachaCountOffset + 4
-	chachaStateSize   = chachaBlockOffset + 8
+	chachaSeedOffset      = 32 * 8
+	chachaNextIndexOffset = chachaSeedOffset + abi.SeedBytes
+	chachaCountOffset     = chachaNextIndexOffset + 4
+	chachaBlockOffset     = chachaCountOffset + 4
+	chachaStateSize       = chachaBlockOffset + 8
 )
 
-var le = binary.LittleEndian
+var littleEndian = binary.LittleEndian
 
 // findGoRandStates locates the generators. seed is the address that received the runtime's first random bytes. One
 // generator directly follows it, and the others are at lower addresses. The result is nil if the guest is not a Go
@@ -46,17 +46,17 @@ func findGoRandStates(memory []byte, seed uint32) (found goRandStateAddrs) {
 
 // isChaCha8State reports whether b starts with a generator state, by recomputing the block from its seed.
 func isChaCha8State(b []byte) bool {
-	next, count, block := le.Uint32(b[chachaNextOffset:]), le.Uint32(b[chachaCountOffset:]), le.Uint32(b[chachaBlockOffset:])
+	next, count, block := littleEndian.Uint32(b[chachaNextIndexOffset:]), littleEndian.Uint32(b[chachaCountOffset:]), littleEndian.Uint32(b[chachaBlockOffset:])
 	if next > count || block%4 != 0 || block > 12 || count != 32 && (count != 28 || block != 12) {
 		return false
 	}
 	text := binary.BigEndian.AppendUint64([]byte("chacha8:"), uint64(block)*8)
 	var rng rand.ChaCha8
-	if rng.UnmarshalBinary(append(text, b[chachaSeedOffset:chachaNextOffset]...)) != nil {
+	if rng.UnmarshalBinary(append(text, b[chachaSeedOffset:chachaNextIndexOffset]...)) != nil {
 		return false
 	}
 	for i := range count {
-		if rng.Uint64() != le.Uint64(b[8*i:]) {
+		if rng.Uint64() != littleEndian.Uint64(b[8*i:]) {
 			return false
 		}
 	}
@@ -67,14 +67,14 @@ func isChaCha8State(b []byte) bool {
 func (s goRandStateAddrs) reseed(memory []byte) {
 	for _, at := range s {
 		b := memory[at:][:chachaStateSize]
-		seed := b[chachaSeedOffset:chachaNextOffset]
+		seed := b[chachaSeedOffset:chachaNextIndexOffset]
 		_, _ = crand.Read(seed) // never fails
 		rng := rand.NewChaCha8([abi.SeedBytes]byte(seed))
 		for i := range 32 {
-			le.PutUint64(b[8*i:], rng.Uint64())
+			littleEndian.PutUint64(b[8*i:], rng.Uint64())
 		}
-		le.PutUint32(b[chachaNextOffset:], 0)
-		le.PutUint32(b[chachaCountOffset:], 32)
-		le.PutUint32(b[chachaBlockOffset:], 0)
+		littleEndian.PutUint32(b[chachaNextIndexOffset:], 0)
+		littleEndian.PutUint32(b[chachaCountOffset:], 32)
+		littleEndian.PutUint32(b[chachaBlockOffset:], 0)
 	}
 }

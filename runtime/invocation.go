@@ -24,33 +24,33 @@ import (
 
 // invocation holds the state of one invocation.
 type invocation struct {
-	runtime         *Runtime
-	rev             *revision
-	instance        *sandbox.Instance
-	exchange        *abi.Exchange
-	system          *wasip1.System
-	outbound        *outbound.Call
-	sockets         *socket.Set  // nil until the guest opens a socket
-	command         *cgi.Call    // set for CGI commands
-	component       *wasip2.Call // set for components
-	writer          http.ResponseWriter
-	flushResponse   func()          // flushes the response written so far
-	ctx             context.Context // the guest's context, for host functions that do not receive one
-	started         time.Time
-	initDuration    time.Duration // time until the guest received the request
-	bytesIn         atomic.Int64  // request body bytes; the next handler may read from another goroutine
-	droppedLogBytes atomic.Int64
-	features        uint32          // http-wasm features enabled during startup
-	preparing       bool            // the guest is being initialized for an image, without a request
-	holdsCPU        bool            // the request holds a slot in the CPU limiter
-	guestResponded  bool            // the guest has returned with a response
-	reusable        bool            // the request finished without a guest error, so the instance is reusable
-	finalUsage      *Usage          // final usage, set when the instance is released
-	background      *backgroundWork // nil if the guest cannot outlive its client
+	runtime          *Runtime
+	rev              *revision
+	instance         *sandbox.Instance
+	exchange         *abi.Exchange
+	wasiPreview1     *wasip1.System
+	outbound         *outbound.Call
+	sockets          *socket.Set  // nil until the guest opens a socket
+	cgiCall          *cgi.Call    // set for CGI commands
+	component        *wasip2.Call // set for components
+	writer           http.ResponseWriter
+	flushResponse    func()          // flushes the response written so far
+	ctx              context.Context // the guest's context, for host functions that do not receive one
+	started          time.Time
+	initDuration     time.Duration // time until the guest received the request
+	bytesIn          atomic.Int64  // request body bytes; the next handler may read from another goroutine
+	droppedLogBytes  atomic.Int64
+	httpWasmFeatures uint32          // http-wasm features enabled during startup
+	preparingImage   bool            // the guest is being initialized for an image, without a request
+	holdsCPU         bool            // the request holds a slot in the CPU limiter
+	guestResponded   bool            // the guest has returned with a response
+	instanceReusable bool            // the request finished without a guest error, so the instance is reusable
+	finalUsage       *Usage          // final usage, set when the instance is released
+	background       *backgroundWork // nil if the guest cannot outlive its client
 }
 
 func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *invocation {
-	q := &invocation{runtime: r, rev: rev, instance: i, writer: w, features: rev.features, started: time.Now()}
+	q := &invocation{runtime: r, rev: rev, instance: i, writer: w, httpWasmFeatures: rev.httpWasmFeatures, started: time.Now()}
 	in := *req
 	if in.Body != nil && in.Body != http.NoBody {
 		in.Body = countingBody{in.Body, &q.bytesIn}
@@ -66,11 +66,11 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		Take:    i.Take,
 	}
 	q.exchange.Answer.Take = i.Take
-	if rev.source != nil {
-		q.exchange.Log.Translate = rev.source.Places
+	if rev.program != nil {
+		q.exchange.Log.Translate = rev.program.Places
 	}
 	q.exchange.Log.Tag(req.Header.Get(abi.RequestID), rev.onLogLine)
-	q.outbound = outbound.NewCall(q.exchange, rev.sender)
+	q.outbound = outbound.NewCall(q.exchange, rev.outboundTransport)
 	q.flushResponse = func() {
 		if a := q.exchange.Answer; a.Waits() {
 			q.exchange.Must(a.Flush())
@@ -86,7 +86,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 	if rev.hooks.configureWASI != nil {
 		rev.hooks.configureWASI(q, &c)
 	}
-	q.system = wasip1.New(c)
+	q.wasiPreview1 = wasip1.New(c)
 	return q
 }
 
@@ -104,13 +104,13 @@ func (c countingBody) Read(p []byte) (int, error) {
 
 // bindContext returns the context for the guest's calls.
 func (q *invocation) bindContext(ctx context.Context) context.Context {
-	q.ctx = q.system.Context(ctx)
+	q.ctx = q.wasiPreview1.Context(ctx)
 	return q.ctx
 }
 
 // run serves the request, initializing the instance first if it is new.
 func (q *invocation) run(ctx context.Context, next http.Handler) error {
-	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuel))
+	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuelLimit))
 	i := q.instance
 	if err := i.Start(ctx); err != nil {
 		return q.classifyError(ctx, err, "during startup")
@@ -136,7 +136,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	i.Yield() // Finish waits for the receiver, which may be another guest that needs the turn
 	err = q.exchange.Answer.Finish()
 	var guest *GuestError
-	q.reusable = !errors.As(err, &guest) // a client disconnect does not prevent reuse
+	q.instanceReusable = !errors.As(err, &guest) // a client disconnect does not prevent reuse
 	if err != nil {
 		q.exchange.Note(err)
 		return q.classifyError(ctx, err, "")
@@ -147,7 +147,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 // awaitIO releases the guest's CPU slot while f blocks on I/O.
 func (q *invocation) awaitIO(f func()) {
 	if q.holdsCPU {
-		q.runtime.cpuLimiter.awaitIO(&q.rev.flow, func() { q.instance.Await(q.ctx, f) })
+		q.runtime.cpuLimiter.awaitIO(&q.rev.limiterFlow, func() { q.instance.Await(q.ctx, f) })
 		return
 	}
 	q.instance.Await(q.ctx, f)
@@ -167,7 +167,7 @@ func (q *invocation) chargeFuel(bytes int) { q.instance.Charge(q.ctx, bytes) }
 func (q *invocation) releaseCPU() {
 	if q.holdsCPU {
 		q.holdsCPU = false
-		q.runtime.cpuLimiter.release(&q.rev.flow, time.Since(q.started)-q.instance.Waited(), q.instance.Delayed())
+		q.runtime.cpuLimiter.release(&q.rev.limiterFlow, time.Since(q.started)-q.instance.Waited(), q.instance.Delayed())
 	}
 }
 
@@ -202,7 +202,7 @@ func (q *invocation) close() {
 	q.outbound.Close()
 	q.closeComponent()
 	q.exchange.Log.Close()
-	q.system.Close()
+	q.wasiPreview1.Close()
 	if q.sockets != nil {
 		q.sockets.Close()
 	}
@@ -214,7 +214,7 @@ func (q *invocation) finish() Usage {
 	q.close()
 	u := q.usage()
 	q.finalUsage = &u
-	q.instance.End(q.reusable)
+	q.instance.End(q.instanceReusable)
 	return u
 }
 
@@ -235,12 +235,12 @@ func (q *invocation) sleep(d time.Duration, wake <-chan struct{}) {
 	})
 }
 
-// connectCostBytes is the fuel cost of opening a connection, expressed as bytes transferred.
-const connectCostBytes = 16 << 10
+// connectFuelInBytes is the fuel cost of opening a connection, expressed as bytes transferred.
+const connectFuelInBytes = 16 << 10
 
 // connect opens a connection for the guest.
 func (q *invocation) connect(address string) *socket.Socket {
-	q.chargeFuel(connectCostBytes)
+	q.chargeFuel(connectFuelInBytes)
 	if q.sockets == nil {
 		q.sockets = socket.NewSet(q.rev.dial, q.instance.Take)
 	}
@@ -298,7 +298,7 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 		}
 		guest.Detail = abiErr.Detail
 	case errors.Is(err, sandbox.ErrFuel):
-		return &GuestError{Kind: GuestFuel, Detail: fmt.Sprintf("exceeded limits.fuel = %d", q.rev.fuel)}
+		return &GuestError{Kind: GuestFuel, Detail: fmt.Sprintf("exceeded limits.fuel = %d", q.rev.fuelLimit)}
 	case errors.Is(err, sandbox.ErrTooDeep):
 		return &GuestError{Kind: GuestTrap, Limit: LimitDepth, Detail: "stack overflow: " + sandbox.ErrTooDeep.Error()}
 	case errors.Is(err, sandbox.ErrStack):

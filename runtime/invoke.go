@@ -137,7 +137,7 @@ func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage,
 	defer func() {
 		usage = q.finish()
 		r.config.Metrics.inFlight.Dec()
-		r.config.Metrics.logDropped.Add(float64(q.droppedLogBytes.Load()))
+		r.config.Metrics.droppedLogBytes.Add(float64(q.droppedLogBytes.Load()))
 		r.config.Metrics.invokeSeconds.Observe(usage.Wall.Seconds())
 		r.config.Metrics.invocations.WithLabelValues(outcomeLabel(usage, err)).Inc()
 	}()
@@ -153,7 +153,7 @@ func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage,
 // acquireRevision looks up a revision and reserves one of its concurrency slots.
 func (r *Runtime) acquireRevision(id perigee.RevisionID) (*revision, error) {
 	r.mu.RLock()
-	rev, ok := r.revs[id]
+	rev, ok := r.revisions[id]
 	if !ok {
 		r.mu.RUnlock()
 		return nil, fmt.Errorf("invoke %s: %w", id, ErrNotLoaded)
@@ -164,7 +164,7 @@ func (r *Runtime) acquireRevision(id perigee.RevisionID) (*revision, error) {
 		return nil, r.recordRejection(rev, &Overload{Limit: LimitConcurrency, Detail: fmt.Sprintf("%d requests are running", rev.maxConcurrent)})
 	}
 	rev.refs.Add(1)
-	r.active.Add(1)
+	r.inFlightRequests.Add(1)
 	r.mu.RUnlock()
 	rev.lastRequestNanos.Store(time.Now().UnixNano())
 	return rev, nil
@@ -173,12 +173,12 @@ func (r *Runtime) acquireRevision(id perigee.RevisionID) (*revision, error) {
 // acquireInstance waits for the CPU limiter and returns an instance, waking the revision if necessary.
 func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) (i *sandbox.Instance, err error) {
 	if r.cpuLimiter != nil {
-		if err := r.cpuLimiter.acquire(ctx, &rev.flow, w); err != nil {
+		if err := r.cpuLimiter.acquire(ctx, &rev.limiterFlow, w); err != nil {
 			return nil, r.recordRejection(rev, err)
 		}
 		defer func() {
 			if err != nil {
-				r.cpuLimiter.release(&rev.flow, 0, 0)
+				r.cpuLimiter.release(&rev.limiterFlow, 0, 0)
 			}
 		}()
 	}
@@ -204,14 +204,14 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 func (r *Runtime) releaseRevision(rev *revision) {
 	rev.inFlight.Add(-1)
 	rev.unref()
-	r.active.Done()
+	r.inFlightRequests.Done()
 }
 
 // recordRejection records the metrics for a rejected request and wraps its error.
 func (r *Runtime) recordRejection(rev *revision, err error) error {
 	if full := (*Overload)(nil); errors.As(err, &full) {
 		r.config.Metrics.invocations.WithLabelValues("overloaded").Inc()
-		r.config.Metrics.refusals.WithLabelValues(full.Limit).Inc()
+		r.config.Metrics.overloadRejections.WithLabelValues(full.Limit).Inc()
 	}
 	return fmt.Errorf("invoke %s: %w", rev.function, err)
 }

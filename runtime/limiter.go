@@ -25,13 +25,13 @@ const saturationWindow = time.Second
 type cpuLimiter struct {
 	metrics *Metrics
 
-	mu   sync.Mutex // guards core, and the flows of all revisions
-	core *overload.Limiter
+	mu      sync.Mutex // guards core, and the flows of all revisions
+	limiter *overload.Limiter
 }
 
 func newCPULimiter(m *Metrics) *cpuLimiter {
 	n := goruntime.GOMAXPROCS(0)
-	return &cpuLimiter{metrics: m, core: overload.New(n, maxGuestsPerCPU*n)}
+	return &cpuLimiter{metrics: m, limiter: overload.New(n, maxGuestsPerCPU*n)}
 }
 
 // acquire waits for a CPU slot. The wait is short if another node can serve the request. The error is an *Overload or
@@ -41,14 +41,14 @@ func (l *cpuLimiter) acquire(ctx context.Context, f *overload.Flow, to http.Resp
 	lone, ok := to.(Lone)
 	alone := ok && lone.Alone()
 	l.mu.Lock()
-	w := l.core.Enter(f, alone, began)
+	w := l.limiter.Enter(f, alone, began)
 	if w == nil {
 		l.updateGaugesAndUnlock()
 		return nil
 	}
 	decided := make(chan bool, 1)
 	w.Decide = func(admitted bool) { decided <- admitted }
-	busy, waiting := l.core.Busy(), l.core.Waiting()
+	busy, waiting := l.limiter.Busy(), l.limiter.Waiting()
 	l.updateGaugesAndUnlock()
 	defer func() { l.metrics.queueSeconds.Observe(time.Since(began).Seconds()) }()
 	if a, ok := to.(Accepter); ok && alone { // acknowledge now, or the forwarding node would time out
@@ -63,7 +63,7 @@ func (l *cpuLimiter) acquire(ctx context.Context, f *overload.Flow, to http.Resp
 	case <-ctx.Done():
 	}
 	l.mu.Lock()
-	removed := l.core.GiveUp(w)
+	removed := l.limiter.GiveUp(w)
 	l.updateGaugesAndUnlock()
 	switch {
 	case !removed: // the decision raced with the timeout
@@ -84,18 +84,18 @@ func (l *cpuLimiter) admissionError(admitted bool, busy, waiting int) error {
 // release releases the slot taken by acquire.
 func (l *cpuLimiter) release(f *overload.Flow, cpuTime, cpuWaitTime time.Duration) {
 	l.mu.Lock()
-	l.core.Exit(f, cpuTime, cpuWaitTime, time.Now())
+	l.limiter.Exit(f, cpuTime, cpuWaitTime, time.Now())
 	l.updateGaugesAndUnlock()
 }
 
 // awaitIO releases the request's CPU slot while wait blocks on I/O.
 func (l *cpuLimiter) awaitIO(f *overload.Flow, wait func()) {
 	l.mu.Lock()
-	l.core.Pause(f, time.Now())
+	l.limiter.Pause(f, time.Now())
 	l.updateGaugesAndUnlock()
 	defer func() { // wait may panic to abort the guest
 		l.mu.Lock()
-		l.core.Resume(f)
+		l.limiter.Resume(f)
 		l.updateGaugesAndUnlock()
 	}()
 	wait()
@@ -103,8 +103,8 @@ func (l *cpuLimiter) awaitIO(f *overload.Flow, wait func()) {
 
 // updateGaugesAndUnlock updates the gauges and unlocks mu.
 func (l *cpuLimiter) updateGaugesAndUnlock() {
-	l.metrics.requestsOnCPU.Set(float64(l.core.Busy()))
-	l.metrics.cpuLimit.Set(float64(l.core.Limit()))
+	l.metrics.requestsOnCPU.Set(float64(l.limiter.Busy()))
+	l.metrics.cpuLimit.Set(float64(l.limiter.Limit()))
 	l.mu.Unlock()
 }
 
@@ -136,7 +136,7 @@ func (r *Runtime) acknowledgeRequest(ctx context.Context, rev *revision, w http.
 	case !ok:
 		return nil
 	case r.cpuLimiter != nil && req.Body != nil && req.Body != http.NoBody:
-		r.cpuLimiter.awaitIO(&rev.flow, a.Accept)
+		r.cpuLimiter.awaitIO(&rev.limiterFlow, a.Accept)
 	default:
 		a.Accept()
 	}

@@ -13,4 +13,6 @@ func (dirLock) lockShared() error { return nil }
 
 func (dirLock) unlock() error { return nil }
 
-func lockAdmission(context.Context, string) (unlock func(), err error) { return func() {}, nil }
+func acquireCompilationLock(context.Context, string) (unlock func(), err error) {
+	return func() {}, nil
+}

@@ -41,8 +41,8 @@ func (l dirLock) lockShared() error {
 
 func (l dirLock) unlock() error { return l.f.Close() }
 
-// lockAdmission waits until no other Runtime on the directory admits a module.
-func lockAdmission(ctx context.Context, dir string) (unlock func(), err error) {
+// acquireCompilationLock waits until no other Runtime on the directory admits a module.
+func acquireCompilationLock(ctx context.Context, dir string) (unlock func(), err error) {
 	f, err := os.OpenFile(filepath.Join(dir, "admit.lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("acquire compilation lock: %w", err)

@@ -8,21 +8,21 @@ import (
 
 // Metrics holds a Runtime's Prometheus metrics, which docs/metrics.md lists.
 type Metrics struct {
-	invocations   *prometheus.CounterVec // outcome: ok, exception, canceled, overloaded, failed, or a kind of GuestError
-	invokeSeconds prometheus.Histogram
-	admissions    *prometheus.CounterVec // outcome: accepted, refused, failed
-	admitSeconds  prometheus.Histogram
-	loadSeconds   prometheus.Histogram
-	loaded        prometheus.Gauge
-	sleeps        prometheus.Counter
-	evictions     prometheus.Counter
-	inFlight      prometheus.Gauge
-	memoryBytes   prometheus.Gauge
-	logDropped    prometheus.Counter
-	refusals      *prometheus.CounterVec // limit: see Overload.Limit
-	queueSeconds  prometheus.Histogram
-	requestsOnCPU prometheus.Gauge
-	cpuLimit      prometheus.Gauge
+	invocations        *prometheus.CounterVec // outcome: ok, exception, canceled, overloaded, failed, or a kind of GuestError
+	invokeSeconds      prometheus.Histogram
+	compilations       *prometheus.CounterVec // outcome: accepted, refused, failed
+	compileSeconds     prometheus.Histogram
+	loadSeconds        prometheus.Histogram
+	loadedRevisions    prometheus.Gauge
+	unmappedRevisions  prometheus.Counter
+	codeCacheEvictions prometheus.Counter
+	inFlight           prometheus.Gauge
+	memoryBytes        prometheus.Gauge
+	droppedLogBytes    prometheus.Counter
+	overloadRejections *prometheus.CounterVec // limit: see Overload.Limit
+	queueSeconds       prometheus.Histogram
+	requestsOnCPU      prometheus.Gauge
+	cpuLimit           prometheus.Gauge
 }
 
 // NewMetrics registers the metrics; if reg is nil, they are recorded but not exported.
@@ -38,12 +38,12 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "perigee_runtime_invoke_seconds", Help: "Time from the start of an instance to the end of its response.",
 			Buckets: prometheus.ExponentialBuckets(50e-6, 2, 20),
 		}),
-		admissions: prometheus.NewCounterVec(prometheus.CounterOpts{
+		compilations: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "perigee_runtime_admissions_total",
 			Help: "Modules validated and compiled, excluding those that were already cached. " +
 				"Label outcome: accepted, refused, failed.",
 		}, []string{"outcome"}),
-		admitSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
+		compileSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "perigee_runtime_admit_seconds",
 			Help:    "Time to validate and compile a module, excluding time in the queue.",
 			Buckets: prometheus.ExponentialBuckets(0.05, 2, 12),
@@ -53,15 +53,15 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Help:    "Time to load compiled code from the cache.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 2, 12),
 		}),
-		loaded: prometheus.NewGauge(prometheus.GaugeOpts{
+		loadedRevisions: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_runtime_loaded_revisions",
 			Help: "Revisions that are loaded and can be invoked.",
 		}),
-		sleeps: prometheus.NewCounter(prometheus.CounterOpts{
+		unmappedRevisions: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "perigee_runtime_sleeps_total",
 			Help: "Revisions unloaded until their next request to make room for others.",
 		}),
-		evictions: prometheus.NewCounter(prometheus.CounterOpts{
+		codeCacheEvictions: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "perigee_runtime_evictions_total",
 			Help: "Modules evicted from the cache of compiled code.",
 		}),
@@ -73,11 +73,11 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "perigee_runtime_memory_bytes",
 			Help: "Function memory currently counted against the node's limit.",
 		}),
-		logDropped: prometheus.NewCounter(prometheus.CounterOpts{
+		droppedLogBytes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "perigee_runtime_log_dropped_bytes_total",
 			Help: "Function log output dropped because it exceeded a limit.",
 		}),
-		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{
+		overloadRejections: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "perigee_runtime_refusals_total",
 			Help: "Requests rejected because of overload. Label limit: node-processor (CPU), node-memory, concurrency.",
 		}, []string{"limit"}),
@@ -96,12 +96,12 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}),
 	}
 	if reg != nil {
-		reg.MustRegister(m.invocations, m.invokeSeconds, m.admissions, m.admitSeconds, m.loadSeconds, m.loaded, m.sleeps, m.evictions, m.inFlight, m.memoryBytes, m.logDropped, m.refusals, m.queueSeconds, m.requestsOnCPU, m.cpuLimit)
+		reg.MustRegister(m.invocations, m.invokeSeconds, m.compilations, m.compileSeconds, m.loadSeconds, m.loadedRevisions, m.unmappedRevisions, m.codeCacheEvictions, m.inFlight, m.memoryBytes, m.droppedLogBytes, m.overloadRejections, m.queueSeconds, m.requestsOnCPU, m.cpuLimit)
 	}
 	return m
 }
 
-func (m *Metrics) recordAdmission(outcome string, elapsed time.Duration) {
-	m.admissions.WithLabelValues(outcome).Inc()
-	m.admitSeconds.Observe(elapsed.Seconds())
+func (m *Metrics) recordCompilation(outcome string, elapsed time.Duration) {
+	m.compilations.WithLabelValues(outcome).Inc()
+	m.compileSeconds.Observe(elapsed.Seconds())
 }

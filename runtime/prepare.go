@@ -13,21 +13,21 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// prepareTimeout limits the initialization of a guest before its memory image is taken.
-const prepareTimeout = 5 * time.Second
+// guestInitTimeout limits the initialization of a guest before its memory image is taken.
+const guestInitTimeout = 5 * time.Second
 
-// programPrepareTimeout replaces prepareTimeout for an engine, which may have to parse megabytes of a framework on a
+// programInitTimeout replaces prepareTimeout for an engine, which may have to parse megabytes of a framework on a
 // busy node.
-const programPrepareTimeout = 30 * time.Second
+const programInitTimeout = 30 * time.Second
 
 // prepareImage initializes a guest without a request and takes a memory image, from which later instances start. For
 // modules this is an optimization: if initialization fails, leaves files open or changes state that an image cannot
 // capture, it is repeated for each request. Language engines require the image, because they read their program only
 // once.
 func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
-	limit := prepareTimeout
-	if rev.source != nil {
-		limit = programPrepareTimeout
+	limit := guestInitTimeout
+	if rev.program != nil {
+		limit = programInitTimeout
 	}
 	if rev.timeout > 0 {
 		limit = min(limit, rev.timeout)
@@ -37,19 +37,19 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 	err := rev.module.Prepare(ctx, func(ctx context.Context, i *sandbox.Instance) error {
 		q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}})
 		defer q.close()
-		q.preparing = true
+		q.preparingImage = true
 		var output []string
-		if rev.source != nil {
+		if rev.program != nil {
 			q.captureOutput(&output)
 		}
 		ctx = q.bindContext(ctx)
 		if err := rev.hooks.start(ctx, q); err != nil {
-			if rev.source != nil {
+			if rev.program != nil {
 				err = q.startupError(q.classifyError(ctx, err, "during startup"), output)
 			}
 			return err
 		}
-		if !q.system.Pristine() || q.exchange.Err() != nil {
+		if !q.wasiPreview1.Pristine() || q.exchange.Err() != nil {
 			return errors.New("guest left files open during startup")
 		}
 		if err := q.checkStartupRandomness(); err != nil {
@@ -75,10 +75,10 @@ var errStartupRandomness = errors.New("guest read random bytes or the time durin
 // checkStartupRandomness ensures that requests restored from the guest's current state will not share random numbers.
 // It returns errStartupRandomness if that is impossible.
 func (q *invocation) checkStartupRandomness() error {
-	if q.rev.sharesRandomness {
+	if q.rev.mayShareStartupRandomness {
 		return nil
 	}
-	if q.rev.source != nil {
+	if q.rev.program != nil {
 		return q.checkProgramRandomness()
 	}
 	d := q.exchange.Draws
@@ -112,8 +112,8 @@ func (q *invocation) checkProgramRandomness() error {
 		warnings = append(warnings, topLevelRandomnessWarning)
 	}
 	if warnings != nil {
-		q.rev.warning = strings.Join(warnings, "; ") + `, or accept shared values with isolation = "image"`
-		q.exchange.Log.Line(slog.LevelWarn, []byte(q.rev.warning))
+		q.rev.startupWarning = strings.Join(warnings, "; ") + `, or accept shared values with isolation = "image"`
+		q.exchange.Log.Line(slog.LevelWarn, []byte(q.rev.startupWarning))
 	}
 	return nil
 }
@@ -122,8 +122,8 @@ func (q *invocation) checkProgramRandomness() error {
 func (r *Runtime) StartWarning(id perigee.RevisionID) string {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if rev := r.revs[id]; rev != nil {
-		return rev.warning
+	if rev := r.revisions[id]; rev != nil {
+		return rev.startupWarning
 	}
 	return ""
 }

@@ -23,16 +23,16 @@ import (
 
 // Subdirectories of Config.Dir.
 const (
-	codeDir       = "code"
-	moduleDir     = "modules"
-	receiptDir    = "receipts"
-	loadingDir    = "loading"
-	stagingPrefix = "admit-"
+	codeDir          = "code"
+	moduleDir        = "modules"
+	compileRecordDir = "receipts"
+	crashRecordDir   = "loading"
+	stagingDirPrefix = "admit-"
 )
 
-// compileReceipt records that this machine compiled a module, with which engine and into which file. Its file name is
+// compileRecord records that this machine compiled a module, with which engine and into which file. Its file name is
 // the digest of the original module.
-type compileReceipt struct {
+type compileRecord struct {
 	Module     perigee.Digest `json:"module"`
 	Skeleton   perigee.Digest `json:"skeleton"`         // digest of the rewritten module's skeleton
 	Engine     string         `json:"engine"`           // wazero version, architecture, OS, CPU features and rewriter version
@@ -46,7 +46,7 @@ type compileReceipt struct {
 }
 
 // checksum computes the receipt's checksum.
-func (rec compileReceipt) checksum() perigee.Digest {
+func (rec compileRecord) checksum() perigee.Digest {
 	rec.Checksum = perigee.Digest{}
 	b, err := json.Marshal(rec)
 	if err != nil {
@@ -55,9 +55,9 @@ func (rec compileReceipt) checksum() perigee.Digest {
 	return digest.Sum(b)
 }
 
-// engineID identifies everything that compiled code depends on. Code compiled for a different CPU model must not be
+// compilerFingerprint identifies everything that compiled code depends on. Code compiled for a different CPU model must not be
 // used, even if it appears to run.
-func engineID(codeID string) string { return codeID + "+" + cpuFingerprint() }
+func compilerFingerprint(codeID string) string { return codeID + "+" + cpuFingerprint() }
 
 // cpuFingerprint hashes the CPU features and the rewriter version. It is cached because every load needs it.
 var cpuFingerprint = sync.OnceValue(func() string {
@@ -68,12 +68,12 @@ var cpuFingerprint = sync.OnceValue(func() string {
 
 func digestFileName(d perigee.Digest) string { return hex.EncodeToString(d[:]) }
 
-func receiptName(d perigee.Digest) string { return digestFileName(d) + ".json" }
+func compileRecordFileName(d perigee.Digest) string { return digestFileName(d) + ".json" }
 
-// readReceipt returns a module's receipt after verifying that it matches this engine and that its code is intact.
-func (r *Runtime) readReceipt(module perigee.Digest) (compileReceipt, error) {
-	var rec compileReceipt
-	b, err := os.ReadFile(filepath.Join(r.config.Dir, receiptDir, receiptName(module)))
+// readCompileRecord returns a module's receipt after verifying that it matches this engine and that its code is intact.
+func (r *Runtime) readCompileRecord(module perigee.Digest) (compileRecord, error) {
+	var rec compileRecord
+	b, err := os.ReadFile(filepath.Join(r.config.Dir, compileRecordDir, compileRecordFileName(module)))
 	if err != nil {
 		return rec, err
 	}
@@ -85,8 +85,8 @@ func (r *Runtime) readReceipt(module perigee.Digest) (compileReceipt, error) {
 		return rec, errors.New("read receipt: checksum mismatch")
 	case rec.Module != module:
 		return rec, errors.New("read receipt: module digest mismatch")
-	case rec.Engine != engineID(r.codeID):
-		return rec, fmt.Errorf("read receipt: the code was compiled by engine %s, but this process uses %s", rec.Engine, engineID(r.codeID))
+	case rec.Engine != compilerFingerprint(r.wazeroVersionDir):
+		return rec, fmt.Errorf("read receipt: the code was compiled by engine %s, but this process uses %s", rec.Engine, compilerFingerprint(r.wazeroVersionDir))
 	case rec.Report.ABI == ABIComponent && rec.Linker != component.Version:
 		return rec, errors.New("read receipt: linker version mismatch")
 	case !filepath.IsLocal(rec.CodePath):
@@ -102,12 +102,12 @@ func (r *Runtime) readReceipt(module perigee.Digest) (compileReceipt, error) {
 	return rec, nil
 }
 
-// writeReceipt stores a receipt atomically.
-func (r *Runtime) writeReceipt(rec compileReceipt) error {
+// writeCompileRecord stores a receipt atomically.
+func (r *Runtime) writeCompileRecord(rec compileRecord) error {
 	rec.Checksum = rec.checksum()
 	b, err := json.MarshalIndent(rec, "", "\t")
 	if err == nil {
-		err = atomicfile.WriteSync(filepath.Join(r.config.Dir, receiptDir, receiptName(rec.Module)), b)
+		err = atomicfile.WriteSync(filepath.Join(r.config.Dir, compileRecordDir, compileRecordFileName(rec.Module)), b)
 	}
 	if err != nil {
 		return fmt.Errorf("write receipt: %w", err)

@@ -54,44 +54,44 @@ type Line struct {
 
 // revision is a loaded revision. It is asleep while its compiled code is not mapped.
 type revision struct {
-	id               perigee.RevisionID
-	function         string
-	hooks            abiHooks
-	features         uint32         // http-wasm features enabled in the image
-	handles          wasip2.Handles // component resources open in the image
-	module           *sandbox.Module
-	mayOutliveClient bool             // the guest may outlive its client
-	sharesRandomness bool             // requests may share random values from startup
-	randStates       goRandStateAddrs // Go's random number generators in the image
-	receipt          compileReceipt
-	linked           *wasmbin.Rewritten // the linked language engine, or nil if not read yet
-	env              map[string]string
-	environ          []string // env as NAME=value strings
-	sender           http.RoundTripper
-	dial             socket.Dialer
-	resolve          socket.Resolver
-	files            fs.FS
-	source           *Program      // nil unless the module is a language engine
-	timeout          time.Duration // 0 means no timeout
-	fuel             uint64        // 0 means no limit
-	maxConcurrent    int32         // limit on concurrent requests
-	reportedSlots    int32         // capacity reported by Stats, in concurrent requests
-	logger           *slog.Logger
-	logRate          *abi.LogRate
-	onLogLine        func(abi.Line) // receives guest log lines; may be nil
+	id                        perigee.RevisionID
+	function                  string
+	hooks                     abiHooks
+	httpWasmFeatures          uint32         // http-wasm features enabled in the image
+	startupHandles            wasip2.Handles // component resources open in the image
+	module                    *sandbox.Module
+	mayOutliveClient          bool             // the guest may outlive its client
+	mayShareStartupRandomness bool             // requests may share random values from startup
+	randStates                goRandStateAddrs // Go's random number generators in the image
+	compileRecord             compileRecord
+	linkedEngine              *wasmbin.Rewritten // the linked language engine, or nil if not read yet
+	env                       map[string]string
+	environ                   []string // env as NAME=value strings
+	outboundTransport         http.RoundTripper
+	dial                      socket.Dialer
+	resolve                   socket.Resolver
+	files                     fs.FS
+	program                   *Program      // nil unless the module is a language engine
+	timeout                   time.Duration // 0 means no timeout
+	fuelLimit                 uint64        // 0 means no limit
+	maxConcurrent             int32         // limit on concurrent requests
+	reportedCapacity          int32         // capacity reported by Stats, in concurrent requests
+	logger                    *slog.Logger
+	logRate                   *abi.LogRate
+	onLogLine                 func(abi.Line) // receives guest log lines; may be nil
 
-	skipWarmUp bool   // the warm-up request is skipped because it reads random values
-	warning    string // see Runtime.StartWarning
+	skipWarmUp     bool   // the warm-up request is skipped because it reads random values
+	startupWarning string // see Runtime.StartWarning
 
 	startFiles *wasip2.StartFiles // the files in the image of a program
 
-	flow             overload.Flow // guarded by the limiter
+	limiterFlow      overload.Flow // guarded by the limiter
 	inFlight         atomic.Int32
 	refs             atomic.Int32 // one reference while loaded plus one per request; releasing the last closes the module
 	lastRequestNanos atomic.Int64 // time of the last request in Unix nanoseconds
 
-	sleepMu      sync.Mutex // serializes changes to codeUnmapped
-	codeUnmapped atomic.Bool
+	codeMappingMu sync.Mutex // serializes changes to codeUnmapped
+	codeUnmapped  atomic.Bool
 }
 
 // maxInFlight limits concurrent requests when limits.concurrency is unset. The memory budget is usually reached first;
@@ -124,14 +124,14 @@ func (r *Runtime) loadAndRegister(ctx context.Context, id perigee.RevisionID, sp
 		return fmt.Errorf("load %s %s: %w", spec.Function, id, err)
 	}
 	r.mu.Lock()
-	old, ok := r.revs[id]
+	old, ok := r.revisions[id]
 	if ok && !replace || r.closed {
 		r.mu.Unlock()
 		rev.unref()
 		return nil
 	}
-	r.revs[id] = rev
-	r.config.Metrics.loaded.Set(float64(len(r.revs)))
+	r.revisions[id] = rev
+	r.config.Metrics.loadedRevisions.Set(float64(len(r.revisions)))
 	r.mu.Unlock()
 	if ok {
 		old.unref()
@@ -155,10 +155,10 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
 	}
 	rev := &revision{
-		id: id, function: spec.Function, receipt: rec, linked: linked, hooks: hooksByABI[rec.Report.ABI],
-		env: spec.Env, environ: sortedEnviron(spec.Env), files: spec.Files, source: spec.Program, sender: spec.Outbound, dial: spec.Dial, resolve: spec.Resolve,
-		timeout: time.Duration(spec.Limits.Timeout), fuel: spec.Limits.Fuel,
-		maxConcurrent: int32(spec.Limits.Concurrency), reportedSlots: int32(spec.Limits.Concurrency),
+		id: id, function: spec.Function, compileRecord: rec, linkedEngine: linked, hooks: hooksByABI[rec.Report.ABI],
+		env: spec.Env, environ: sortedEnviron(spec.Env), files: spec.Files, program: spec.Program, outboundTransport: spec.Outbound, dial: spec.Dial, resolve: spec.Resolve,
+		timeout: time.Duration(spec.Limits.Timeout), fuelLimit: spec.Limits.Fuel,
+		maxConcurrent: int32(spec.Limits.Concurrency), reportedCapacity: int32(spec.Limits.Concurrency),
 		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),
 	}
 	if r.config.Lines != nil {
@@ -167,7 +167,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		}
 	}
 	if rev.maxConcurrent == 0 {
-		rev.maxConcurrent, rev.reportedSlots = maxInFlight, int32(r.config.Slots)
+		rev.maxConcurrent, rev.reportedCapacity = maxInFlight, int32(r.config.Slots)
 	}
 	rev.mayOutliveClient = slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil)
 	rev.refs.Store(1)
@@ -187,7 +187,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	case "shared":
 		options.Isolation = sandbox.Shared
 	case "image":
-		rev.sharesRandomness = true
+		rev.mayShareStartupRandomness = true
 	}
 	return rev, r.initRevision(ctx, rev, spec.Wasm, options)
 }
@@ -200,10 +200,10 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 		return err
 	}
 	defer done()
-	if err := r.breaker.beginLoad(rev.receipt.Module); err != nil {
+	if err := r.crashBreaker.beginLoad(rev.compileRecord.Module); err != nil {
 		return err
 	}
-	defer r.breaker.endLoad(rev.receipt.Module)
+	defer r.crashBreaker.endLoad(rev.compileRecord.Module)
 	if err := r.mapCode(ctx, rev, wasm, o); err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 		rev.skipWarmUp = true
 		err = r.prepareImage(ctx, rev)
 	}
-	if err != nil && rev.source != nil {
+	if err != nil && rev.program != nil {
 		rev.module.Close()
 		return err
 	}
@@ -222,28 +222,28 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 // mapCode creates a revision's sandbox module from cached code. wazero silently compiles on a cache miss, which must
 // not happen in this process, so ensureCompiled must have verified the cache entry.
 func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o sandbox.Options) error {
-	done, err := acquireSemaphore(ctx, r.mapSem)
+	done, err := acquireSemaphore(ctx, r.mapCodeSem)
 	if err != nil {
 		return err
 	}
 	defer done()
 	start := time.Now()
-	module := rev.linked
+	module := rev.linkedEngine
 	if module == nil {
-		if module, err = r.instrumentModule(rev.receipt, wasm); err != nil { // reproduces the child's cache key
+		if module, err = r.instrumentModule(rev.compileRecord, wasm); err != nil { // reproduces the child's cache key
 			return asRefusedError(err)
 		}
 	}
-	if rev.source != nil {
-		rev.linked = module // reused by other programs on this engine
+	if rev.program != nil {
+		rev.linkedEngine = module // reused by other programs on this engine
 	}
-	if err := r.storeSkeleton(rev.receipt, module.Skeleton); err != nil {
+	if err := r.storeSkeleton(rev.compileRecord, module.Skeleton); err != nil {
 		return err
 	}
 	if rev.module, err = r.engine.Load(ctx, module, o); err != nil {
 		return err
 	}
-	if err := r.checkCodeFile(rev.receipt); err != nil { // if the file was just removed, the mapped code only traps
+	if err := r.checkCodeFile(rev.compileRecord); err != nil { // if the file was just removed, the mapped code only traps
 		rev.module.Close()
 		return err
 	}
@@ -264,7 +264,7 @@ func acquireSemaphore(ctx context.Context, sem chan struct{}) (done func(), err 
 func (r *Runtime) isLoaded(id perigee.RevisionID) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	_, ok := r.revs[id]
+	_, ok := r.revisions[id]
 	return ok
 }
 
@@ -280,9 +280,9 @@ func sortedEnviron(env map[string]string) []string {
 // Unload removes a revision. In-flight requests are not affected.
 func (r *Runtime) Unload(id perigee.RevisionID) {
 	r.mu.Lock()
-	rev, ok := r.revs[id]
-	delete(r.revs, id)
-	r.config.Metrics.loaded.Set(float64(len(r.revs)))
+	rev, ok := r.revisions[id]
+	delete(r.revisions, id)
+	r.config.Metrics.loadedRevisions.Set(float64(len(r.revisions)))
 	r.mu.Unlock()
 	if ok {
 		rev.unref()

@@ -107,23 +107,23 @@ var (
 
 // Runtime holds the loaded revisions of a node. It is safe for concurrent use.
 type Runtime struct {
-	config     Config
-	limits     abi.Limits
-	engine     *sandbox.Engine
-	cpuLimiter *cpuLimiter // nil with Config.DisableLimit
-	codeID     string      // name of the engine's directory under code/: version, architecture, system
-	lock       dirLock
+	config           Config
+	limits           abi.Limits
+	engine           *sandbox.Engine
+	cpuLimiter       *cpuLimiter // nil with Config.DisableLimit
+	wazeroVersionDir string      // name of the engine's directory under code/: version, architecture, system
+	cacheDirLock     dirLock
 
-	breaker  crashLoopBreaker
-	engines  engineCache
-	admitSem chan struct{} // semaphore: one admission child at a time
-	loadSem  chan struct{} // semaphore: one revision is loaded and initialized at a time
-	mapSem   chan struct{} // semaphore: one module is read into memory at a time
+	crashBreaker    crashLoopBreaker
+	languageEngines languageEngineCache
+	compileSem      chan struct{} // semaphore: one admission child at a time
+	loadSem         chan struct{} // semaphore: one revision is loaded and initialized at a time
+	mapCodeSem      chan struct{} // semaphore: one module is read into memory at a time
 
-	mu     sync.RWMutex // guards revs and closed
-	revs   map[perigee.RevisionID]*revision
-	closed bool
-	active sync.WaitGroup // in-flight requests; call Add with mu held
+	mu               sync.RWMutex // guards revs and closed
+	revisions        map[perigee.RevisionID]*revision
+	closed           bool
+	inFlightRequests sync.WaitGroup // in-flight requests; call Add with mu held
 }
 
 // New opens the cache directory and starts wazero. Several Runtimes, in one or more processes, may share a directory
@@ -133,7 +133,7 @@ func New(c Config) (*Runtime, error) {
 	if err := c.setDefaults(); err != nil {
 		return nil, err
 	}
-	for _, sub := range []string{codeDir, moduleDir, receiptDir, loadingDir} {
+	for _, sub := range []string{codeDir, moduleDir, compileRecordDir, crashRecordDir} {
 		if err := os.MkdirAll(filepath.Join(c.Dir, sub), 0o700); err != nil {
 			return nil, fmt.Errorf("open the code cache: %w", err)
 		}
@@ -146,15 +146,15 @@ func New(c Config) (*Runtime, error) {
 		return nil, err
 	}
 	r := &Runtime{
-		config: c,
-		limits: abi.Limits{Response: int64(c.MaxResponse), Buffer: int64(c.MaxBuffer), Headers: maxHeaders, HeaderBytes: maxHeaderBytes},
-		lock:   lock,
+		config:       c,
+		limits:       abi.Limits{Response: int64(c.MaxResponse), Buffer: int64(c.MaxBuffer), Headers: maxHeaders, HeaderBytes: maxHeaderBytes},
+		cacheDirLock: lock,
 
-		breaker:  crashLoopBreaker{dir: filepath.Join(c.Dir, loadingDir)},
-		admitSem: make(chan struct{}, 1),
-		loadSem:  make(chan struct{}, 1),
-		mapSem:   make(chan struct{}, 1),
-		revs:     map[perigee.RevisionID]*revision{},
+		crashBreaker: crashLoopBreaker{dir: filepath.Join(c.Dir, crashRecordDir)},
+		compileSem:   make(chan struct{}, 1),
+		loadSem:      make(chan struct{}, 1),
+		mapCodeSem:   make(chan struct{}, 1),
+		revisions:    map[perigee.RevisionID]*revision{},
 	}
 	if !c.DisableLimit {
 		r.cpuLimiter = newCPULimiter(c.Metrics)
@@ -172,14 +172,14 @@ func New(c Config) (*Runtime, error) {
 // openEngine starts wazero. It first cleans the directory if no other Runtime is using it.
 func (r *Runtime) openEngine(exclusive bool) (err error) {
 	code := filepath.Join(r.config.Dir, codeDir)
-	if r.codeID, err = wazeroCacheDirName(r.config.Dir); err != nil {
+	if r.wazeroVersionDir, err = wazeroCacheDirName(r.config.Dir); err != nil {
 		return err
 	}
 	if exclusive {
-		if err := removeStaleFiles(r.config.Dir, r.codeID); err != nil {
+		if err := removeStaleFiles(r.config.Dir, r.wazeroVersionDir); err != nil {
 			return fmt.Errorf("clean the code cache: %w", err)
 		}
-		if err := r.breaker.recordInterruptedLoads(); err != nil {
+		if err := r.crashBreaker.recordInterruptedLoads(); err != nil {
 			return err
 		}
 	}
@@ -197,7 +197,7 @@ func (r *Runtime) openEngine(exclusive bool) (err error) {
 
 // removeStaleFiles removes abandoned staging directories and code from other engine versions.
 func removeStaleFiles(dir, codeID string) error {
-	stale, err := filepath.Glob(filepath.Join(dir, stagingPrefix+"*"))
+	stale, err := filepath.Glob(filepath.Join(dir, stagingDirPrefix+"*"))
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func removeStaleFiles(dir, codeID string) error {
 // wazeroCacheDirName returns the name of wazero's version-specific cache directory. wazero has no API for the name, so
 // it is read from a temporary cache.
 func wazeroCacheDirName(dir string) (name string, err error) {
-	probe, err := os.MkdirTemp(dir, stagingPrefix)
+	probe, err := os.MkdirTemp(dir, stagingDirPrefix)
 	if err != nil {
 		return "", fmt.Errorf("open the code cache: %w", err)
 	}
@@ -238,8 +238,8 @@ func wazeroCacheDirName(dir string) (name string, err error) {
 func (r *Runtime) Loaded() []perigee.RevisionID {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	ids := make([]perigee.RevisionID, 0, len(r.revs))
-	for id := range r.revs {
+	ids := make([]perigee.RevisionID, 0, len(r.revisions))
+	for id := range r.revisions {
 		ids = append(ids, id)
 	}
 	slices.Sort(ids)
@@ -251,13 +251,13 @@ func (r *Runtime) Loaded() []perigee.RevisionID {
 func (r *Runtime) Stats(id perigee.RevisionID) (perigee.Load, bool) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	rev, ok := r.revs[id]
+	rev, ok := r.revisions[id]
 	if !ok {
 		return perigee.Load{}, false
 	}
-	load := perigee.Load{InFlight: rev.inFlight.Load(), Slots: rev.reportedSlots}
+	load := perigee.Load{InFlight: rev.inFlight.Load(), Slots: rev.reportedCapacity}
 	if r.cpuLimiter != nil {
-		if busy, saturated := r.cpuLimiter.saturation(&rev.flow); saturated {
+		if busy, saturated := r.cpuLimiter.saturation(&rev.limiterFlow); saturated {
 			load.Slots = min(load.Slots, int32(max(1, busy)))
 		}
 	}
@@ -268,14 +268,14 @@ func (r *Runtime) Stats(id perigee.RevisionID) (perigee.Load, bool) {
 func (r *Runtime) Close(ctx context.Context) error {
 	r.mu.Lock()
 	r.closed = true
-	for id, rev := range r.revs {
-		delete(r.revs, id)
+	for id, rev := range r.revisions {
+		delete(r.revisions, id)
 		rev.unref()
 	}
 	r.mu.Unlock()
 	done := make(chan struct{})
 	go func() {
-		r.active.Wait()
+		r.inFlightRequests.Wait()
 		close(done)
 	}()
 	select {
@@ -291,5 +291,5 @@ func (r *Runtime) closeEngine(ctx context.Context) (err error) {
 	if r.engine != nil {
 		err = r.engine.Close(ctx)
 	}
-	return errors.Join(err, r.lock.unlock())
+	return errors.Join(err, r.cacheDirLock.unlock())
 }

@@ -18,10 +18,10 @@ func (r *Runtime) unmapIdleRevisions() {
 	r.mu.RLock()
 	var awake []*revision
 	total := perigee.Bytes(0)
-	for _, rev := range r.revs {
+	for _, rev := range r.revisions {
 		if !rev.codeUnmapped.Load() {
 			awake = append(awake, rev)
-			total += rev.receipt.Size
+			total += rev.compileRecord.Size
 		}
 	}
 	r.mu.RUnlock()
@@ -34,19 +34,19 @@ func (r *Runtime) unmapIdleRevisions() {
 			return
 		}
 		if r.unmapIfIdle(rev) {
-			total -= rev.receipt.Size
+			total -= rev.compileRecord.Size
 		}
 	}
 }
 
 // unmapIfIdle unmaps a revision's code if the revision is idle, and reports whether it did.
 func (r *Runtime) unmapIfIdle(rev *revision) bool {
-	if !rev.sleepMu.TryLock() {
+	if !rev.codeMappingMu.TryLock() {
 		return false
 	}
-	defer rev.sleepMu.Unlock()
+	defer rev.codeMappingMu.Unlock()
 	r.mu.Lock()
-	idle := rev.refs.Load() == 1 && r.revs[rev.id] == rev // acquireRevision takes mu, so later requests will see codeUnmapped
+	idle := rev.refs.Load() == 1 && r.revisions[rev.id] == rev // acquireRevision takes mu, so later requests will see codeUnmapped
 	if idle {
 		rev.codeUnmapped.Store(true)
 		rev.refs.Add(1) // Unload must not close the module while it is being unmapped
@@ -55,7 +55,7 @@ func (r *Runtime) unmapIfIdle(rev *revision) bool {
 	if idle {
 		rev.module.Sleep()
 		rev.unref()
-		r.config.Metrics.sleeps.Inc()
+		r.config.Metrics.unmappedRevisions.Inc()
 		rev.logger.Debug("code unmapped")
 	}
 	return idle
@@ -64,13 +64,13 @@ func (r *Runtime) unmapIfIdle(rev *revision) bool {
 // wakeRevision remaps a sleeping revision's code. The caller must hold a reference. If the code is no longer cached,
 // wake unloads the revision and returns ErrNotLoaded.
 func (r *Runtime) wakeRevision(ctx context.Context, rev *revision) error {
-	rev.sleepMu.Lock()
-	defer rev.sleepMu.Unlock()
+	rev.codeMappingMu.Lock()
+	defer rev.codeMappingMu.Unlock()
 	if !rev.codeUnmapped.Load() {
 		return nil
 	}
 	start := time.Now()
-	done, err := acquireSemaphore(ctx, r.mapSem)
+	done, err := acquireSemaphore(ctx, r.mapCodeSem)
 	if err != nil {
 		return err
 	}
@@ -87,19 +87,19 @@ func (r *Runtime) wakeRevision(ctx context.Context, rev *revision) error {
 
 // remapCode maps the code and verifies its digest concurrently, which is safe because mapping does not run it.
 func (r *Runtime) remapCode(ctx context.Context, rev *revision) error {
-	wasm, err := r.readSkeleton(rev.receipt)
+	wasm, err := r.readSkeleton(rev.compileRecord)
 	if err != nil {
 		return err
 	}
-	if err := r.checkCodeFile(rev.receipt); err != nil {
+	if err := r.checkCodeFile(rev.compileRecord); err != nil {
 		return err
 	}
 	var damaged error
 	var verify sync.WaitGroup
-	verify.Go(func() { _, damaged = r.readReceipt(rev.receipt.Module) })
+	verify.Go(func() { _, damaged = r.readCompileRecord(rev.compileRecord.Module) })
 	err = rev.module.Wake(ctx, wasm)
 	verify.Wait()
-	damaged = errors.Join(damaged, r.checkCodeFile(rev.receipt))
+	damaged = errors.Join(damaged, r.checkCodeFile(rev.compileRecord))
 	if err == nil && damaged != nil {
 		rev.module.Sleep()
 	}

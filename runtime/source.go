@@ -84,10 +84,10 @@ func (q *invocation) startupError(err error, output []string) error {
 
 // compiledModuleFor returns the receipt of a revision's module. If another program already runs on the same language
 // engine, it also returns the linked engine, which avoids reading and verifying it again.
-func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compileReceipt, linked *wasmbin.Rewritten, err error) {
+func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compileRecord, linked *wasmbin.Rewritten, err error) {
 	if p := spec.Program; p != nil {
-		if rev := r.awakeRevisionOnEngine(p.Engine); rev != nil {
-			return rev.receipt, rev.linked, nil
+		if rev := r.mappedRevisionUsingEngine(p.Engine); rev != nil {
+			return rev.compileRecord, rev.linkedEngine, nil
 		}
 		if spec.Wasm, err = p.Component(ctx); err != nil {
 			return rec, nil, err
@@ -97,12 +97,12 @@ func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compil
 	return rec, nil, err
 }
 
-// awakeRevisionOnEngine returns an awake revision that uses the given engine, or nil.
-func (r *Runtime) awakeRevisionOnEngine(engine perigee.Digest) *revision {
+// mappedRevisionUsingEngine returns an awake revision that uses the given engine, or nil.
+func (r *Runtime) mappedRevisionUsingEngine(engine perigee.Digest) *revision {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	for _, rev := range r.revs {
-		if rev.source != nil && rev.source.Engine == engine && !rev.codeUnmapped.Load() {
+	for _, rev := range r.revisions {
+		if rev.program != nil && rev.program.Engine == engine && !rev.codeUnmapped.Load() {
 			return rev
 		}
 	}

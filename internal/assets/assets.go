@@ -16,12 +16,12 @@ import (
 
 // Router maps requests to the static files of one revision.
 type Router struct {
-	files       fs.FS
-	config      perigee.Assets
-	workerFirst []*regexp.Regexp
-	assetsFirst []*regexp.Regexp // the negated patterns of run_worker_first
-	redirects   redirectRules
-	headers     []headerRule
+	files               fs.FS
+	config              perigee.Assets
+	workerFirstPatterns []*regexp.Regexp
+	assetsFirstPatterns []*regexp.Regexp // the negated patterns of run_worker_first
+	redirects           redirectRules
+	headerRules         []headerRule
 }
 
 // Result is the response for a request.
@@ -44,9 +44,9 @@ func New(files fs.FS, config perigee.Assets) (*Router, error) {
 			return nil, err
 		}
 		if negated {
-			rt.assetsFirst = append(rt.assetsFirst, re)
+			rt.assetsFirstPatterns = append(rt.assetsFirstPatterns, re)
 		} else {
-			rt.workerFirst = append(rt.workerFirst, re)
+			rt.workerFirstPatterns = append(rt.workerFirstPatterns, re)
 		}
 	}
 	if err := forEachRuleLine(files, redirectsFile, rt.parseRedirectsLine); err != nil {
@@ -57,10 +57,10 @@ func New(files fs.FS, config perigee.Assets) (*Router, error) {
 
 // Handles reports whether a client's request is served from the files, without running the program.
 func (rt *Router) Handles(r *http.Request) bool {
-	if matchesAny(rt.assetsFirst, r.URL.Path) {
+	if matchesAny(rt.assetsFirstPatterns, r.URL.Path) {
 		return true
 	}
-	if matchesAny(rt.workerFirst, r.URL.Path) {
+	if matchesAny(rt.workerFirstPatterns, r.URL.Path) {
 		return false
 	}
 	navigation := !rt.config.NoNavigation && r.Header.Get("Sec-Fetch-Mode") == "navigate"
@@ -90,7 +90,7 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 	if name != "/" && strings.HasSuffix(u.Path, "/") {
 		name += "/"
 	}
-	file, canonical := rt.lookup(name)
+	file, canonical := rt.lookupFile(name)
 	status := http.StatusOK
 	if file == "" && useNotFoundPage {
 		file, status = rt.notFoundPage(name)
@@ -116,8 +116,8 @@ var uriComponentReplacer = strings.NewReplacer("+", "%20", "%2F", "/", "%21", "!
 
 func escapePath(name string) string { return uriComponentReplacer.Replace(url.QueryEscape(name)) }
 
-// lookup returns the file that a path refers to, or "", and the path under which that file is served.
-func (rt *Router) lookup(name string) (file, canonical string) {
+// lookupFile returns the file that a path refers to, or "", and the path under which that file is served.
+func (rt *Router) lookupFile(name string) (file, canonical string) {
 	if rt.config.HTMLHandling != "none" {
 		if file := rt.fileForCanonicalPath(name); file != "" {
 			return file, name
@@ -152,7 +152,7 @@ func (rt *Router) candidateHTMLFiles(name string) (pages []string) {
 	if strings.HasSuffix(name, ".html") && rt.isServableFile(name) {
 		return []string{name}
 	}
-	stem, isFolder := pageStem(name)
+	stem, isFolder := trimHTMLSuffixes(name)
 	candidates := []string{stem + ".html", stem + "/index.html"}
 	if isFolder {
 		candidates[0], candidates[1] = candidates[1], candidates[0]
@@ -165,8 +165,8 @@ func (rt *Router) candidateHTMLFiles(name string) (pages []string) {
 	return pages
 }
 
-// pageStem returns "/a" for "/a", "/a.html", "/a/", "/a/index" and "/a/index.html". The last three name a folder.
-func pageStem(name string) (stem string, isFolder bool) {
+// trimHTMLSuffixes returns "/a" for "/a", "/a.html", "/a/", "/a/index" and "/a/index.html". The last three name a folder.
+func trimHTMLSuffixes(name string) (stem string, isFolder bool) {
 	if stem, ok := strings.CutSuffix(name, "/"); ok {
 		return stem, true
 	}
@@ -174,7 +174,7 @@ func pageStem(name string) (stem string, isFolder bool) {
 }
 
 func (rt *Router) canonicalPath(page string) string {
-	stem, isFolder := pageStem(page)
+	stem, isFolder := trimHTMLSuffixes(page)
 	mode := rt.config.HTMLHandling
 	if stem == "" || mode == "force-trailing-slash" || isFolder && mode != "drop-trailing-slash" {
 		return stem + "/"

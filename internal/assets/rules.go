@@ -19,9 +19,9 @@ const (
 	headersFile   = "_headers"
 	redirectsFile = "_redirects"
 
-	maxRulesSize    = 2 << 20 // bytes in each of the two files
-	maxPatternRules = 100     // rules in each file that every request is matched against
-	maxLineBytes    = 2000
+	maxRulesFileBytes = 2 << 20 // bytes in each of the two files
+	maxPatternRules   = 100     // rules in each file that every request is matched against
+	maxLineBytes      = 2000
 )
 
 // forEachRuleLine calls add for each line of a rules file that is not empty or a comment. The file is optional.
@@ -30,8 +30,8 @@ func forEachRuleLine(files fs.FS, name string, add func(line string) error) erro
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err == nil && info.Size() > maxRulesSize {
-		return fmt.Errorf("%s is larger than %d MiB", name, maxRulesSize>>20)
+	if err == nil && info.Size() > maxRulesFileBytes {
+		return fmt.Errorf("%s is larger than %d MiB", name, maxRulesFileBytes>>20)
 	}
 	text, err := fs.ReadFile(files, name)
 	if err != nil {
@@ -167,27 +167,27 @@ func (r *redirectRules) match(u *url.URL) (status int, target *url.URL) {
 
 // headerRule is one block of _headers.
 type headerRule struct {
-	pattern  *regexp.Regexp
-	withHost bool // the pattern starts with https://
-	set      [][2]string
-	unset    []string
+	pattern       *regexp.Regexp
+	matchesHost   bool // the pattern starts with https://
+	setHeaders    [][2]string
+	removeHeaders []string
 }
 
 func (rt *Router) parseHeadersLine(line string) error {
 	if withHost := strings.HasPrefix(line, "https://"); withHost || line[0] == '/' {
-		if len(rt.headers) == maxPatternRules {
+		if len(rt.headerRules) == maxPatternRules {
 			return fmt.Errorf("more than %d rules", maxPatternRules)
 		}
 		pattern, err := compilePattern(normalizePath(line))
-		rt.headers = append(rt.headers, headerRule{pattern: pattern, withHost: withHost})
+		rt.headerRules = append(rt.headerRules, headerRule{pattern: pattern, matchesHost: withHost})
 		return err
 	}
-	if len(rt.headers) == 0 {
+	if len(rt.headerRules) == 0 {
 		return errors.New("expected a path before the first header")
 	}
-	rule := &rt.headers[len(rt.headers)-1]
+	rule := &rt.headerRules[len(rt.headerRules)-1]
 	if name, ok := strings.CutPrefix(line, "! "); ok {
-		rule.unset = append(rule.unset, strings.TrimSpace(name))
+		rule.removeHeaders = append(rule.removeHeaders, strings.TrimSpace(name))
 		return nil
 	}
 	name, value, ok := strings.Cut(line, ":")
@@ -195,7 +195,7 @@ func (rt *Router) parseHeadersLine(line string) error {
 	if !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
 		return errors.New(`expected a path, "Name: value" or "! Name"`)
 	}
-	rule.set = append(rule.set, [2]string{name, strings.TrimSpace(value)})
+	rule.setHeaders = append(rule.setHeaders, [2]string{name, strings.TrimSpace(value)})
 	return nil
 }
 
@@ -203,19 +203,19 @@ func (rt *Router) parseHeadersLine(line string) error {
 // appended. A removed header stays in the map with a nil value, which tells the caller not to add a default.
 func (rt *Router) SetHeaders(h http.Header, r *http.Request) {
 	seen := map[string]bool{}
-	for _, rule := range rt.headers {
+	for _, rule := range rt.headerRules {
 		subject := r.URL.EscapedPath()
-		if rule.withHost {
+		if rule.matchesHost {
 			subject = "https://" + (&url.URL{Host: r.Host}).Hostname() + subject
 		}
 		match := rule.pattern.FindStringSubmatch(subject)
 		if match == nil {
 			continue
 		}
-		for _, name := range rule.unset {
+		for _, name := range rule.removeHeaders {
 			h[http.CanonicalHeaderKey(name)] = nil
 		}
-		for _, header := range rule.set {
+		for _, header := range rule.setHeaders {
 			name, value := header[0], expandPlaceholders(header[1], rule.pattern, match)
 			if !seen[name] {
 				h.Del(name)

@@ -10,7 +10,7 @@ const (
 )
 
 // canonOptions holds the canonical ABI options that affect linking.
-type canonOptions struct{ realloc, post *coreDef }
+type canonOptions struct{ realloc, postReturn *coreDefinition }
 
 // readCanonDef reads a canonical definition, which lifts a core function to a component function or lowers one.
 func (s *componentScope) readCanonDef(r *reader, _ int) {
@@ -21,26 +21,26 @@ func (s *componentScope) readCanonDef(r *reader, _ int) {
 		core := s.readDefinedFunc(r)
 		o := s.readCanonOptions(r)
 		r.u32() // type index
-		s.addItem(sortFunc, componentItem{lift: &liftedFunc{core: core, post: o.post}})
+		s.addItem(sortFunc, componentItem{liftedFunc: &liftedFunc{coreFunc: core, postReturn: o.postReturn}})
 	case canonLower:
 		r.byte()
-		f := readIndexed(r, s.items[sortFunc], "function")
+		f := readIndexAndLookUp(r, s.itemsBySort[sortFunc], "function")
 		h := &hostFunc{iface: f.iface, name: f.name, realloc: s.readCanonOptions(r).realloc}
 		switch {
-		case f.lift == nil:
-			h.traps = !s.linker.hostProvides(h.iface, h.name)
-			h.unimplemented = h.traps
-		case f.lift.core.hasBody(trapBody): // a stub for a missing import
-			h.traps = true
+		case f.liftedFunc == nil:
+			h.replacedByTrap = !s.linker.hostProvides(h.iface, h.name)
+			h.unimplemented = h.replacedByTrap
+		case f.liftedFunc.coreFunc.hasBody(trapBody): // a stub for a missing import
+			h.replacedByTrap = true
 		default:
 			panicInvalid(start, "composed", "calls between components with separate memories are not supported: build them as one component")
 		}
-		s.core[0] = append(s.core[0], &coreDef{host: h})
+		s.coreDefsByKind[0] = append(s.coreDefsByKind[0], &coreDefinition{host: h})
 	case canonResourceNew, canonResourceDrop, canonResourceRep:
-		t := readIndexed(r, s.items[sortType], "type")
+		t := readIndexAndLookUp(r, s.itemsBySort[sortType], "type")
 		h := &hostFunc{iface: t.iface, name: "[resource-drop]" + t.name}
-		h.traps = kind != canonResourceDrop || !s.linker.hostProvides(h.iface, h.name) // guest-defined resources are not part of the handler interface
-		s.core[0] = append(s.core[0], &coreDef{host: h})
+		h.replacedByTrap = kind != canonResourceDrop || !s.linker.hostProvides(h.iface, h.name) // guest-defined resources are not part of the handler interface
+		s.coreDefsByKind[0] = append(s.coreDefsByKind[0], &coreDefinition{host: h})
 	default:
 		panicInvalid(start, "async", "the component uses the asynchronous ABI of WASI 0.3 (built-in 0x%02x); %s", kind, rebuildForWASI2Hint)
 	}
@@ -53,11 +53,11 @@ func (s *componentScope) readCanonOptions(r *reader) (o canonOptions) {
 		case 1, 2:
 			panicInvalid(r.pos, "encoding", "the component encodes strings as UTF-16; build it with UTF-8")
 		case 3:
-			readIndexed(r, s.core[2], "memory")
+			readIndexAndLookUp(r, s.coreDefsByKind[2], "memory")
 		case 4:
 			o.realloc = s.readDefinedFunc(r)
 		case 5:
-			o.post = s.readDefinedFunc(r)
+			o.postReturn = s.readDefinedFunc(r)
 		case 6, 7:
 			panicInvalid(r.pos, "async", "the component uses the asynchronous ABI of WASI 0.3; %s", rebuildForWASI2Hint)
 		default:
@@ -68,8 +68,8 @@ func (s *componentScope) readCanonOptions(r *reader) (o canonOptions) {
 }
 
 // readDefinedFunc reads a core function index and rejects host functions.
-func (s *componentScope) readDefinedFunc(r *reader) *coreDef {
-	d := readIndexed(r, s.core[0], "core function")
+func (s *componentScope) readDefinedFunc(r *reader) *coreDefinition {
+	d := readIndexAndLookUp(r, s.coreDefsByKind[0], "core function")
 	if d.host != nil {
 		panicInvalid(r.pos, "link", "expected a function defined by the component, but found a host function")
 	}

@@ -44,10 +44,10 @@ const handlerInterface = "wasi:http/incoming-handler"
 // Limits on a component. The largest observed values are 70 core module instances, 12 shims nested at most 2 deep, and
 // 11,000 items.
 const (
-	maxItems        = 500_000   // total items defined, imported or exported by all instances
-	maxModules      = 500       // instances of core modules
-	maxCodeBytes    = 128 << 20 // total size of the instantiated core modules in bytes
-	maxNestingDepth = 16        // component nesting depth
+	maxComponentItems = 500_000   // total items defined, imported or exported by all instances
+	maxCoreInstances  = 500       // instances of core modules
+	maxCodeBytes      = 128 << 20 // total size of the instantiated core modules in bytes
+	maxNestingDepth   = 16        // component nesting depth
 )
 
 // rebuildForWASI2Hint is the remedy for WASI 0.3 components, whose async functions, streams and futures are not
@@ -67,11 +67,11 @@ func Link(b []byte, provided func(iface, name string) bool) (out *Linked, err er
 	if wasmbin.Sniff(b) != wasmbin.Component {
 		panicInvalid(0, "component", "the file is not a WebAssembly component")
 	}
-	l := &linker{hostProvides: provided, itemBudget: maxItems, codeBytesBudget: maxCodeBytes}
+	l := &linker{hostProvides: provided, remainingItems: maxComponentItems, remainingCodeBytes: maxCodeBytes}
 	root := &componentScope{linker: l}
 	exports := root.instantiate(reader{b: b, pos: preambleSize, end: len(b)}, 0)
-	if e := exports[engineInitializeExport]; e.lift != nil {
-		l.initialize, l.postInitialize = e.lift.core, e.lift.post
+	if e := exports[engineInitializeExport]; e.liftedFunc != nil {
+		l.initializeFunc, l.initializePostReturn = e.liftedFunc.coreFunc, e.liftedFunc.postReturn
 	}
 	h, post := findHandler(exports)
 	return l.buildLinkedModule(h, post), nil
@@ -81,15 +81,15 @@ func Link(b []byte, provided func(iface, name string) bool) (out *Linked, err er
 const engineInitializeExport = "perigee-initialize"
 
 // findHandler returns the core function that handles requests and its post-return function.
-func findHandler(exports map[string]componentItem) (handle, post *coreDef) {
+func findHandler(exports map[string]componentItem) (handle, post *coreDefinition) {
 	var names []string
 	for name, e := range exports {
 		iface, version, _ := strings.Cut(name, "@")
 		switch {
 		case (iface == handlerInterface || iface == "wasi:http/handler") && strings.HasPrefix(version, "0.3."):
 			panicInvalid(0, "wasi-0.3", "the component exports %s; %s", name, rebuildForWASI2Hint)
-		case iface == handlerInterface && e.exports["handle"].lift != nil:
-			return e.exports["handle"].lift.core, e.exports["handle"].lift.post
+		case iface == handlerInterface && e.exports["handle"].liftedFunc != nil:
+			return e.exports["handle"].liftedFunc.coreFunc, e.exports["handle"].liftedFunc.postReturn
 		}
 		names = append(names, name)
 	}

@@ -21,10 +21,10 @@ func (l *linker) evalConstExpr(m *moduleInstance, r *reader) encoder {
 			return stack[0]
 		case opGlobalGet:
 			d := m.lookupDef(wasmbin.Global, arg.u32())
-			if d.owner.globals[d.index].value == nil {
+			if d.owner.globals[d.index].evaluatedInit == nil {
 				panicInvalid(r.pos, "const-expr", "a constant expression refers to an uninitialized global")
 			}
-			stack = append(stack, d.owner.globals[d.index].value)
+			stack = append(stack, d.owner.globals[d.index].evaluatedInit)
 		case 0xd2: // ref.func
 			out := encoder{0xd2}
 			out.u32(l.outputIndex(wasmbin.Func, m.lookupDef(wasmbin.Func, arg.u32())))

@@ -8,36 +8,36 @@ import (
 
 // linker joins core modules.
 type linker struct {
-	hostProvides    func(iface, name string) bool
-	itemBudget      int // remaining budget of items
-	codeBytesBudget int // remaining budget of core module bytes
-	modules         []*moduleInstance
+	hostProvides       func(iface, name string) bool
+	remainingItems     int // remaining budget of items
+	remainingCodeBytes int // remaining budget of core module bytes
+	modules            []*moduleInstance
 
-	types            map[string]uint32 // output index per encoded type
-	typeList         itemVector
-	imports          itemVector
-	funcs            itemVector // type indices of the defined functions
-	bodies           itemVector
-	globals          itemVector
-	firstDefinedFunc uint32 // index of the first function that is defined
-	reallocSelector  uint32 // index of the global that selects a realloc
-	reallocs         []*coreDef
-	missingImports   []string
+	typeIndexByEncoding   map[string]uint32 // output index per encoded type
+	typeSection           itemVector
+	importSection         itemVector
+	functionSection       itemVector // type indices of the defined functions
+	codeSection           itemVector
+	globalSection         itemVector
+	firstDefinedFunc      uint32 // index of the first function that is defined
+	reallocSelectorGlobal uint32 // index of the global that selects a realloc
+	reallocs              []*coreDefinition
+	missingImports        []string
 
-	initialize     *coreDef // exported as InitializeExport; nil unless this is an engine without a program
-	postInitialize *coreDef // exported as PostInitializeExport; may be nil
+	initializeFunc       *coreDefinition // exported as InitializeExport; nil unless this is an engine without a program
+	initializePostReturn *coreDefinition // exported as PostInitializeExport; may be nil
 }
 
-// countItem counts one item against maxItems.
-func (l *linker) countItem() {
-	if l.itemBudget--; l.itemBudget < 0 {
-		panicInvalid(0, "items", "the component has more than %d items", maxItems)
+// countItemAgainstLimit counts one item against maxItems.
+func (l *linker) countItemAgainstLimit() {
+	if l.remainingItems--; l.remainingItems < 0 {
+		panicInvalid(0, "items", "the component has more than %d items", maxComponentItems)
 	}
 }
 
 // buildLinkedModule builds the linked module.
-func (l *linker) buildLinkedModule(handle, post *coreDef) *Linked {
-	l.types = map[string]uint32{}
+func (l *linker) buildLinkedModule(handle, post *coreDefinition) *Linked {
+	l.typeIndexByEncoding = map[string]uint32{}
 	l.dropUnusedModules(handle, post)
 	hosts := l.collectHostFuncs()
 	glue := l.linkHostFuncs(hosts, l.assignIndices())
@@ -48,53 +48,53 @@ func (l *linker) buildLinkedModule(handle, post *coreDef) *Linked {
 		for _, t := range m.tables {
 			tables.appendItem(t)
 		}
-		if m.memory != nil {
-			memories.appendItem(m.memory)
+		if m.memoryLimits != nil {
+			memories.appendItem(m.memoryLimits)
 		}
 		l.addElements(&elements, m)
 		l.addData(&data, m)
 	}
-	if memories.n != 1 {
-		panicInvalid(0, "memories", "the component's core modules have %d memories, but they must share exactly one", memories.n)
+	if memories.count != 1 {
+		panicInvalid(0, "memories", "the component's core modules have %d memories, but they must share exactly one", memories.count)
 	}
 	for _, f := range glue {
-		l.addFunction(f.typ, f.body)
+		l.addFunction(f.typeIndex, f.body)
 	}
 	exports := l.buildExportSection(handle, post)
 	start := l.addStartFunction()
 
-	out := append(make(encoder, 0, len(l.bodies.items)+len(data.items)+len(elements.items)+1<<20), "\x00asm\x01\x00\x00\x00"...)
-	out.appendSection(secType, l.typeList)
-	out.appendSection(secImport, l.imports)
-	out.appendSection(secFunction, l.funcs)
+	out := append(make(encoder, 0, len(l.codeSection.items)+len(data.items)+len(elements.items)+1<<20), "\x00asm\x01\x00\x00\x00"...)
+	out.appendSection(secType, l.typeSection)
+	out.appendSection(secImport, l.importSection)
+	out.appendSection(secFunction, l.functionSection)
 	out.appendSection(secTable, tables)
 	out.appendSection(secMemory, memories)
-	out.appendSection(secGlobal, l.globals)
+	out.appendSection(secGlobal, l.globalSection)
 	out.appendSection(secExport, exports)
-	out.integerSection(secStart, start)
+	out.appendIntegerSection(secStart, start)
 	out.appendSection(secElement, elements)
-	if data.n > 0 {
-		out.integerSection(secDataCount, &data.n)
+	if data.count > 0 {
+		out.appendIntegerSection(secDataCount, &data.count)
 	}
-	out.appendSection(secCode, l.bodies)
+	out.appendSection(secCode, l.codeSection)
 	out.appendSection(secData, data)
 	return &Linked{Module: out, MissingImports: l.missingImports}
 }
 
 // dropUnusedModules removes modules that are unreferenced and have no side effects, such as stubs for missing imports.
-func (l *linker) dropUnusedModules(handle, post *coreDef) {
-	use := func(d *coreDef) {
+func (l *linker) dropUnusedModules(handle, post *coreDefinition) {
+	use := func(d *coreDefinition) {
 		if d != nil && d.owner != nil {
 			d.owner.referenced = true
 		}
 	}
 	use(handle)
 	use(post)
-	use(l.initialize)
-	use(l.postInitialize)
+	use(l.initializeFunc)
+	use(l.initializePostReturn)
 	var kept []*moduleInstance
 	for _, m := range slices.Backward(l.modules) { // a module always precedes its users
-		if !m.referenced && m.start == nil && len(m.imports[wasmbin.Table])+len(m.imports[wasmbin.Memory]) == 0 {
+		if !m.referenced && m.startFunc == nil && len(m.imports[wasmbin.Table])+len(m.imports[wasmbin.Memory]) == 0 {
 			continue
 		}
 		kept = append(kept, m)
@@ -118,7 +118,7 @@ func (l *linker) collectHostFuncs() (out []*hostFunc) {
 			if h := d.host; h != nil && !seen[h] {
 				seen[h] = true
 				out = append(out, h)
-				if !h.traps {
+				if !h.replacedByTrap {
 					l.firstDefinedFunc++
 				}
 			}
@@ -132,8 +132,8 @@ func (l *linker) assignIndices() (base [4]uint32) {
 	base[wasmbin.Func] = l.firstDefinedFunc
 	data, elements := uint32(0), uint32(0)
 	for _, m := range l.modules {
-		m.base, m.dataBase, m.elementBase = base, data, elements
-		base[wasmbin.Func] += uint32(len(m.funcs))
+		m.firstOutputIndex, m.firstDataIndex, m.firstElementIndex = base, data, elements
+		base[wasmbin.Func] += uint32(len(m.funcTypeIndices))
 		base[wasmbin.Table] += uint32(len(m.tables))
 		base[wasmbin.Global] += uint32(len(m.globals))
 		data += m.sectionItemCount(secData)
@@ -146,33 +146,33 @@ func (l *linker) assignIndices() (base [4]uint32) {
 func (l *linker) addGlobals(m *moduleInstance) {
 	for i := range m.globals {
 		g := &m.globals[i]
-		g.value = l.evalConstExpr(m, &g.init)
-		l.globals.appendItem(g.typ, g.value, []byte{opEnd})
+		g.evaluatedInit = l.evalConstExpr(m, &g.initExpr)
+		l.globalSection.appendItem(g.typ, g.evaluatedInit, []byte{opEnd})
 	}
 }
 
 // sectionItemCount returns how many items a section has.
 func (m *moduleInstance) sectionItemCount(id int) uint32 {
-	if r := m.section[id]; r.pos < r.end {
+	if r := m.sections[id]; r.pos < r.end {
 		return r.u32()
 	}
 	return 0
 }
 
 // outputIndex returns a definition's index in the linked module.
-func (l *linker) outputIndex(kind wasmbin.Kind, d *coreDef) uint32 {
+func (l *linker) outputIndex(kind wasmbin.Kind, d *coreDefinition) uint32 {
 	if d.host != nil {
 		return d.host.outputIndex
 	}
-	return d.owner.base[kind] + d.index
+	return d.owner.firstOutputIndex[kind] + d.index
 }
 
 func (l *linker) internType(t []byte) uint32 {
-	i, ok := l.types[string(t)]
+	i, ok := l.typeIndexByEncoding[string(t)]
 	if !ok {
-		i = uint32(len(l.types))
-		l.types[string(t)] = i
-		l.typeList.appendItem(t)
+		i = uint32(len(l.typeIndexByEncoding))
+		l.typeIndexByEncoding[string(t)] = i
+		l.typeSection.appendItem(t)
 	}
 	return i
 }
@@ -231,20 +231,20 @@ func (l *linker) addData(out *itemVector, m *moduleInstance) {
 // addCode copies the functions of a module.
 func (l *linker) addCode(m *moduleInstance) {
 	to := wasmbin.Relocation{
-		Funcs: l.outputIndices(m, wasmbin.Func, len(m.funcs)), Tables: l.outputIndices(m, wasmbin.Table, len(m.tables)),
-		Globals: l.outputIndices(m, wasmbin.Global, len(m.globals)), Data: m.dataBase, Elements: m.elementBase,
+		Funcs: l.outputIndices(m, wasmbin.Func, len(m.funcTypeIndices)), Tables: l.outputIndices(m, wasmbin.Table, len(m.tables)),
+		Globals: l.outputIndices(m, wasmbin.Global, len(m.globals)), DataIndexOffset: m.firstDataIndex, ElementIndexOffset: m.firstElementIndex,
 	}
 	for _, t := range m.types {
 		to.Types = append(to.Types, l.internType(t))
 	}
-	for _, t := range m.funcs {
-		l.funcs.beginItem().u32(to.Types[t])
+	for _, t := range m.funcTypeIndices {
+		l.functionSection.beginItem().u32(to.Types[t])
 	}
 	if n := m.sectionItemCount(secCode); n > 0 {
-		s := m.section[secCode]
+		s := m.sections[secCode]
 		size := s.end - s.pos
-		l.bodies.items = to.Code(slices.Grow(l.bodies.items, size+size/8), s.b[s.pos:s.end]) // indices may get longer
-		l.bodies.n += n
+		l.codeSection.items = to.AppendRelocatedCode(slices.Grow(l.codeSection.items, size+size/8), s.b[s.pos:s.end]) // indices may get longer
+		l.codeSection.count += n
 	}
 }
 

@@ -27,17 +27,17 @@ const (
 
 // hostFunc is an imported function that no core module defines.
 type hostFunc struct {
-	iface, name   string
-	realloc       *coreDef
-	traps         bool // the function is replaced by a stub that traps
-	unimplemented bool // it traps because the host does not provide it
+	iface, name    string
+	realloc        *coreDefinition
+	replacedByTrap bool // the function is replaced by a stub that traps
+	unimplemented  bool // it traps because the host does not provide it
 
 	outputIndex uint32 // function index in the output; 0 until assigned
 	typ         []byte
 }
 
-// coreDef refers to a host function, or to a function, table, memory or global defined by a module.
-type coreDef struct {
+// coreDefinition refers to a host function, or to a function, table, memory or global defined by a module.
+type coreDefinition struct {
 	host  *hostFunc
 	owner *moduleInstance
 	index uint32 // index among the module's definitions of this kind
@@ -45,31 +45,31 @@ type coreDef struct {
 
 // moduleInstance is an instance of a core module.
 type moduleInstance struct {
-	section    [numSectionIDs]reader
-	types      [][]byte // encoded function types
-	imports    [4][]*coreDef
-	funcs      []uint32 // type indices of the defined functions
-	tables     [][]byte
-	memory     []byte
-	globals    []globalDef
-	start      *coreDef
-	referenced bool // referenced by another module or by the host
+	sections        [numSectionIDs]reader
+	types           [][]byte // encoded function types
+	imports         [4][]*coreDefinition
+	funcTypeIndices []uint32 // type indices of the defined functions
+	tables          [][]byte
+	memoryLimits    []byte
+	globals         []globalDef
+	startFunc       *coreDefinition
+	referenced      bool // referenced by another module or by the host
 
-	base        [4]uint32 // output index of the module's first definition of each kind
-	dataBase    uint32    // output index of its first data segment
-	elementBase uint32
+	firstOutputIndex  [4]uint32 // output index of the module's first definition of each kind
+	firstDataIndex    uint32    // output index of its first data segment
+	firstElementIndex uint32
 }
 
 type globalDef struct {
-	typ   []byte
-	init  reader
-	value encoder // evaluated initializer, without the end opcode
+	typ           []byte
+	initExpr      reader
+	evaluatedInit encoder // evaluated initializer, without the end opcode
 }
 
 // instantiate parses a core module, resolves its imports from args and returns its exports.
 func (l *linker) instantiate(r reader, args map[string]coreExports) coreExports {
-	if l.codeBytesBudget -= r.end - r.pos; l.codeBytesBudget < 0 || len(l.modules) == maxModules {
-		panicInvalid(r.pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxModules, maxCodeBytes>>20)
+	if l.remainingCodeBytes -= r.end - r.pos; l.remainingCodeBytes < 0 || len(l.modules) == maxCoreInstances {
+		panicInvalid(r.pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxCoreInstances, maxCodeBytes>>20)
 	}
 	if _, err := wasmbin.CheckForLinking(r.b[r.pos:r.end]); err != nil {
 		var e *wasmbin.Error
@@ -82,7 +82,7 @@ func (l *linker) instantiate(r reader, args map[string]coreExports) coreExports 
 	for r.pos += preambleSize; r.pos < r.end; {
 		id := r.byte()
 		if c := r.subReader(int(r.u32())); id != secCustom {
-			m.section[id] = c
+			m.sections[id] = c
 		}
 	}
 	l.modules = append(l.modules, m)
@@ -91,14 +91,14 @@ func (l *linker) instantiate(r reader, args map[string]coreExports) coreExports 
 	m.readDefinitions()
 	out := m.readExports()
 	if out["_initialize"].def != nil && out[InitializeExport].def != nil { // toolchains remove _initialize after pre-initialization
-		l.initialize = out[InitializeExport].def
+		l.initializeFunc = out[InitializeExport].def
 	}
 	return out
 }
 
 // forEachItem calls f for each item of a section.
 func (m *moduleInstance) forEachItem(id int, f func(r *reader)) {
-	r := m.section[id]
+	r := m.sections[id]
 	if r.pos == r.end {
 		return
 	}
@@ -154,28 +154,28 @@ func readLimits(r *reader) []byte {
 }
 
 func (m *moduleInstance) readDefinitions() {
-	m.forEachItem(secFunction, func(r *reader) { m.funcs = append(m.funcs, r.u32()) })
+	m.forEachItem(secFunction, func(r *reader) { m.funcTypeIndices = append(m.funcTypeIndices, r.u32()) })
 	m.forEachItem(secTable, func(r *reader) { m.tables = append(m.tables, append([]byte{r.byte()}, readLimits(r)...)) })
-	m.forEachItem(secMemory, func(r *reader) { m.memory = readLimits(r) })
+	m.forEachItem(secMemory, func(r *reader) { m.memoryLimits = readLimits(r) })
 	m.forEachItem(secGlobal, func(r *reader) {
-		g := globalDef{typ: r.bytes(2), init: *r}
+		g := globalDef{typ: r.bytes(2), initExpr: *r}
 		for r.b[r.pos] != opEnd {
 			readConstInstruction(r)
 		}
 		r.pos++
 		m.globals = append(m.globals, g)
 	})
-	if r := m.section[secStart]; r.pos < r.end {
+	if r := m.sections[secStart]; r.pos < r.end {
 		if start := m.lookupDef(wasmbin.Func, r.u32()); !start.hasBody(emptyBody) {
-			m.start = start
+			m.startFunc = start
 		}
 	}
 }
 
 // lookupDef resolves an index in the module to its definition.
-func (m *moduleInstance) lookupDef(kind wasmbin.Kind, i uint32) *coreDef {
+func (m *moduleInstance) lookupDef(kind wasmbin.Kind, i uint32) *coreDefinition {
 	if n := uint32(len(m.imports[kind])); i >= n {
-		return &coreDef{owner: m, index: i - n}
+		return &coreDefinition{owner: m, index: i - n}
 	}
 	return m.imports[kind][i]
 }
@@ -196,11 +196,11 @@ var (
 )
 
 // hasBody reports whether a function has exactly the given body.
-func (d *coreDef) hasBody(body []byte) bool {
+func (d *coreDefinition) hasBody(body []byte) bool {
 	if d.host != nil {
 		return false
 	}
-	r := d.owner.section[secCode]
+	r := d.owner.sections[secCode]
 	r.u32()
 	for range d.index {
 		r.bytes(int(r.u32()))

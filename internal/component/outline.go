@@ -18,18 +18,18 @@ func Outline(b []byte) (outline []byte, code [sha256.Size]byte, err error) {
 	defer recoverError(&err)
 	o := outliner{sha256.New()}
 	outline = o.buildOutline(reader{b: b, end: len(b)}, false, 0)
-	o.code.Sum(code[:0])
+	o.codeHash.Sum(code[:0])
 	return outline, code, nil
 }
 
-type outliner struct{ code hash.Hash }
+type outliner struct{ codeHash hash.Hash }
 
 // hashSection adds a section to the digest, prefixed by its ID and length to keep the encoding unambiguous.
 func (o outliner) hashSection(id byte, b []byte) {
 	e := encoder{id}
 	e.u32(uint32(len(b)))
-	o.code.Write(e)
-	o.code.Write(b)
+	o.codeHash.Write(e)
+	o.codeHash.Write(b)
 }
 
 // buildOutline returns the outline of a component or core module.
@@ -51,7 +51,7 @@ func (o outliner) buildOutline(r reader, core bool, depth int) encoder {
 			o.hashSection(secCustom, nil) // marks the end of the nested item
 		case core && id == secCode:
 			o.hashSection(id, content)
-			content = outlineCode(c)
+			content = replaceBodiesWithTraps(c)
 		case core && (id == secGlobal || id == secMemory): // the linked outline already covers their types
 			n := c.u32()
 			o.hashSection(id, encoder{byte(n), byte(n >> 8), byte(n >> 16), byte(n >> 24)})
@@ -72,8 +72,8 @@ const (
 	sectionComponent = 4
 )
 
-// outlineCode replaces function bodies with traps, except for the stub bodies that Link recognizes.
-func outlineCode(r reader) (out encoder) {
+// replaceBodiesWithTraps replaces function bodies with traps, except for the stub bodies that Link recognizes.
+func replaceBodiesWithTraps(r reader) (out encoder) {
 	n := r.readCount()
 	out.u32(uint32(n))
 	for range n {

@@ -71,13 +71,13 @@ func (e *encoder) name(s string) {
 
 // itemVector is a counted list of items.
 type itemVector struct {
-	n     uint32
+	count uint32
 	items encoder
 }
 
 // appendItem adds an item that is made of parts.
 func (v *itemVector) appendItem(parts ...[]byte) {
-	v.n++
+	v.count++
 	for _, p := range parts {
 		v.items = append(v.items, p...)
 	}
@@ -85,24 +85,24 @@ func (v *itemVector) appendItem(parts ...[]byte) {
 
 // beginItem starts a new item and returns the encoder to write it to.
 func (v *itemVector) beginItem() *encoder {
-	v.n++
+	v.count++
 	return &v.items
 }
 
 // appendSection appends a section, unless it has no items.
 func (e *encoder) appendSection(id byte, v itemVector) {
-	if v.n == 0 {
+	if v.count == 0 {
 		return
 	}
 	var count encoder
-	count.u32(v.n)
+	count.u32(v.count)
 	*e = append(*e, id)
 	e.u32(uint32(len(count) + len(v.items)))
 	*e = append(append(*e, count...), v.items...)
 }
 
-// integerSection appends a section that holds one integer, unless n is nil.
-func (e *encoder) integerSection(id byte, n *uint32) {
+// appendIntegerSection appends a section that holds one integer, unless n is nil.
+func (e *encoder) appendIntegerSection(id byte, n *uint32) {
 	if n != nil {
 		content := binary.AppendUvarint(nil, uint64(*n))
 		*e = append(append(*e, id, byte(len(content))), content...)

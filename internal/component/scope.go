@@ -23,22 +23,22 @@ const (
 
 // Sorts of core items that wasmbin.Kind does not cover.
 const (
-	coreType     = 0x10
-	coreModule   = 0x11
-	coreInstance = 0x12
+	coreSortType     = 0x10
+	coreSortModule   = 0x11
+	coreSortInstance = 0x12
 )
 
 // componentItem is an entry in one of a component's index spaces. Its sort determines which fields are set.
 type componentItem struct {
 	typ         *typeRef                 // a type, or the type of an imported instance
 	iface, name string                   // for host items, the interface and the function or type name
-	lift        *liftedFunc              // a function defined by the component
+	liftedFunc  *liftedFunc              // a function defined by the component
 	component   *nestedComponent         // a component
 	exports     map[string]componentItem // exports of a non-host instance
 }
 
 // liftedFunc is a core function lifted to a component function, with its optional post-return function.
-type liftedFunc struct{ core, post *coreDef }
+type liftedFunc struct{ coreFunc, postReturn *coreDefinition }
 
 // nestedComponent is a nested component's body and its enclosing scope.
 type nestedComponent struct {
@@ -51,21 +51,21 @@ type coreExports map[string]coreExport
 
 type coreExport struct {
 	kind wasmbin.Kind
-	def  *coreDef
+	def  *coreDefinition
 }
 
 // componentScope holds the index spaces of a component during instantiation.
 type componentScope struct {
-	linker *linker
-	outer  *componentScope
-	args   map[string]componentItem // nil for the root, whose imports come from the host
+	linker            *linker
+	outer             *componentScope
+	instantiationArgs map[string]componentItem // nil for the root, whose imports come from the host
 
-	items     [numSorts][]componentItem
-	core      [4][]*coreDef // by wasmbin.Kind
-	modules   []reader
-	instances []coreExports
-	lastType  *typeRef
-	exports   map[string]componentItem
+	itemsBySort    [numSorts][]componentItem
+	coreDefsByKind [4][]*coreDefinition // by wasmbin.Kind
+	coreModules    []reader
+	coreInstances  []coreExports
+	lastType       *typeRef
+	exports        map[string]componentItem
 }
 
 // instantiate reads the sections of a component and returns its exports.
@@ -80,7 +80,7 @@ func (s *componentScope) instantiate(r reader, depth int) map[string]componentIt
 		c := r.subReader(int(r.u32()))
 		switch id {
 		case sectionModule:
-			s.modules = append(s.modules, c)
+			s.coreModules = append(s.coreModules, c)
 		case sectionComponent:
 			if len(c.b[c.pos:c.end]) < preambleSize || wasmbin.Sniff(c.b[c.pos:c.end]) != wasmbin.Component {
 				panicInvalid(at, "component", "a nested component has an unknown version")
@@ -96,7 +96,7 @@ func (s *componentScope) instantiate(r reader, depth int) map[string]componentIt
 				panicInvalid(at, "section", "section %d of a component is not supported", id)
 			}
 			for n := c.readCount(); n > 0; n-- {
-				s.linker.countItem()
+				s.linker.countItemAgainstLimit()
 				read(&c, depth)
 			}
 			if id == 7 {
@@ -111,11 +111,11 @@ func (s *componentScope) instantiate(r reader, depth int) map[string]componentIt
 }
 
 func (s *componentScope) addItem(sort byte, i componentItem) {
-	s.items[sort] = append(s.items[sort], i)
+	s.itemsBySort[sort] = append(s.itemsBySort[sort], i)
 }
 
-// readIndexed reads an index and returns that element of list, failing if it is out of range.
-func readIndexed[T any](r *reader, list []T, kindName string) T {
+// readIndexAndLookUp reads an index and returns that element of list, failing if it is out of range.
+func readIndexAndLookUp[T any](r *reader, list []T, kindName string) T {
 	i := r.u32()
 	if int64(i) >= int64(len(list)) {
 		panicInvalid(r.pos, "index", "%s index %d is out of range (%d defined)", kindName, i, len(list))
@@ -127,7 +127,7 @@ func readIndexed[T any](r *reader, list []T, kindName string) T {
 func (s *componentScope) readItem(r *reader) (sort byte, i componentItem) {
 	sort = r.byte()
 	if sort == sortCore {
-		if kind := r.byte(); kind != coreModule {
+		if kind := r.byte(); kind != coreSortModule {
 			panicInvalid(r.pos, "sort", "a core item of sort 0x%02x is passed between components", kind)
 		}
 		panicInvalid(r.pos, "composed", "passing core modules between components is not supported")
@@ -135,7 +135,7 @@ func (s *componentScope) readItem(r *reader) (sort byte, i componentItem) {
 	if sort >= numSorts || sort == sortValue {
 		panicInvalid(r.pos, "sort", "an item of sort 0x%02x is not supported", sort)
 	}
-	return sort, readIndexed(r, s.items[sort], "item")
+	return sort, readIndexAndLookUp(r, s.itemsBySort[sort], "item")
 }
 
 // readExternName reads the name of an import or export.
@@ -154,34 +154,34 @@ func readExternName(r *reader) string {
 // readCoreInstance reads a core instance, which either instantiates a module or lists its exports inline.
 func (s *componentScope) readCoreInstance(r *reader, _ int) {
 	if r.byte() == 0 {
-		module := readIndexed(r, s.modules, "core module")
+		module := readIndexAndLookUp(r, s.coreModules, "core module")
 		args := map[string]coreExports{}
 		for n := r.readCount(); n > 0; n-- {
 			name := r.name()
-			if sort := r.byte(); sort != coreInstance {
+			if sort := r.byte(); sort != coreSortInstance {
 				panicInvalid(r.pos, "sort", "a core module is given an item of sort 0x%02x", sort)
 			}
-			args[name] = readIndexed(r, s.instances, "core instance")
+			args[name] = readIndexAndLookUp(r, s.coreInstances, "core instance")
 		}
-		s.instances = append(s.instances, s.linker.instantiate(module, args))
+		s.coreInstances = append(s.coreInstances, s.linker.instantiate(module, args))
 		return
 	}
 	made := coreExports{}
 	for n := r.readCount(); n > 0; n-- {
-		s.linker.countItem()
+		s.linker.countItemAgainstLimit()
 		name, kind := r.name(), r.byte()
-		if int(kind) >= len(s.core) {
+		if int(kind) >= len(s.coreDefsByKind) {
 			panicInvalid(r.pos, "sort", "a core instance exports an item of sort 0x%02x", kind)
 		}
-		made[name] = coreExport{wasmbin.Kind(kind), readIndexed(r, s.core[kind], "core item")}
+		made[name] = coreExport{wasmbin.Kind(kind), readIndexAndLookUp(r, s.coreDefsByKind[kind], "core item")}
 	}
-	s.instances = append(s.instances, made)
+	s.coreInstances = append(s.coreInstances, made)
 }
 
 // readInstance reads a component instance, which either instantiates a component or lists its exports inline.
 func (s *componentScope) readInstance(r *reader, depth int) {
 	if r.byte() == 0 {
-		c := readIndexed(r, s.items[sortComponent], "component").component
+		c := readIndexAndLookUp(r, s.itemsBySort[sortComponent], "component").component
 		args := map[string]componentItem{}
 		for n := r.readCount(); n > 0; n-- {
 			name := r.name()
@@ -190,13 +190,13 @@ func (s *componentScope) readInstance(r *reader, depth int) {
 		if c == nil {
 			panicInvalid(r.pos, "composed", "instantiating an imported component is not supported")
 		}
-		inner := &componentScope{linker: s.linker, outer: c.outer, args: args}
+		inner := &componentScope{linker: s.linker, outer: c.outer, instantiationArgs: args}
 		s.addItem(sortInstance, componentItem{exports: inner.instantiate(c.body, depth+1)})
 		return
 	}
 	exports := map[string]componentItem{}
 	for n := r.readCount(); n > 0; n-- {
-		s.linker.countItem()
+		s.linker.countItemAgainstLimit()
 		name := readExternName(r)
 		_, exports[name] = s.readItem(r)
 	}
@@ -215,7 +215,7 @@ func (s *componentScope) readAlias(r *reader, _ int) {
 	}
 	switch target := r.byte(); {
 	case target == 0:
-		from := readIndexed(r, s.items[sortInstance], "instance")
+		from := readIndexAndLookUp(r, s.itemsBySort[sortInstance], "instance")
 		name := r.name()
 		if from.exports == nil {
 			s.addItem(sort, componentItem{iface: from.iface, name: s.hostImportName(r, from, name)})
@@ -226,14 +226,14 @@ func (s *componentScope) readAlias(r *reader, _ int) {
 			panicInvalid(r.pos, "alias", "an instance has no export %q", name)
 		}
 		s.addItem(sort, i)
-	case target == 1 && int(core) < len(s.core):
-		from := readIndexed(r, s.instances, "core instance")
+	case target == 1 && int(core) < len(s.coreDefsByKind):
+		from := readIndexAndLookUp(r, s.coreInstances, "core instance")
 		name := r.name()
 		e, ok := from[name]
 		if !ok || e.kind != wasmbin.Kind(core) {
 			panicInvalid(r.pos, "alias", "a core instance has no %s %q", wasmbin.Kind(core), name)
 		}
-		s.core[core] = append(s.core[core], e.def)
+		s.coreDefsByKind[core] = append(s.coreDefsByKind[core], e.def)
 	case target == 2:
 		from := s
 		for n := r.u32(); n > 0; n-- {
@@ -242,12 +242,12 @@ func (s *componentScope) readAlias(r *reader, _ int) {
 			}
 		}
 		switch {
-		case sort == sortCore && core == coreModule:
-			s.modules = append(s.modules, readIndexed(r, from.modules, "core module"))
-		case sort == sortCore && core == coreType:
+		case sort == sortCore && core == coreSortModule:
+			s.coreModules = append(s.coreModules, readIndexAndLookUp(r, from.coreModules, "core module"))
+		case sort == sortCore && core == coreSortType:
 			r.u32()
 		default:
-			s.addItem(sort, readIndexed(r, from.items[sort], "item"))
+			s.addItem(sort, readIndexAndLookUp(r, from.itemsBySort[sort], "item"))
 		}
 	default:
 		panicInvalid(r.pos, "alias", "an alias of a core item of sort 0x%02x is not supported", core)
@@ -270,8 +270,8 @@ func (s *componentScope) readImport(r *reader, _ int) {
 	name := readExternName(r)
 	description := *r
 	sort, eq := s.readExternDesc(r)
-	if s.args != nil {
-		i, ok := s.args[name]
+	if s.instantiationArgs != nil {
+		i, ok := s.instantiationArgs[name]
 		if !ok {
 			panicInvalid(r.pos, "import", "unresolved import %q in a nested component", name)
 		}
@@ -285,7 +285,7 @@ func (s *componentScope) readImport(r *reader, _ int) {
 		i := componentItem{iface: stripVersion(r, name)}
 		if i.iface == batchInterface {
 			description.byte()
-			i.typ = readIndexed(&description, s.items[sortType], "type").typ
+			i.typ = readIndexAndLookUp(&description, s.itemsBySort[sortType], "type").typ
 		}
 		s.addItem(sort, i)
 	default:
@@ -310,7 +310,7 @@ func (s *componentScope) readExternDesc(r *reader) (sort byte, eq *componentItem
 		panicInvalid(r.pos, "composed", "importing or exporting core modules is not supported")
 	case sortType:
 		if r.byte() == 0 {
-			i := readIndexed(r, s.items[sortType], "type")
+			i := readIndexAndLookUp(r, s.itemsBySort[sortType], "type")
 			return sort, &i
 		}
 	case sortFunc, sortComponent, sortInstance:

@@ -8,9 +8,9 @@ package component
 //
 // The linked module imports Spin's variant under its own name.
 const (
-	batchInterface  = "wasi:keyvalue/batch"
-	getManyName     = "get-many"
-	spinGetManyName = "[spin]get-many"
+	batchInterface      = "wasi:keyvalue/batch"
+	getManyFuncName     = "get-many"
+	spinGetManyFuncName = "[spin]get-many"
 )
 
 // Type constructors of the component binary format.
@@ -42,35 +42,35 @@ type typeRef struct {
 // typeShape is the part of a type that distinguishes the two definitions of get-many. Types that are defined elsewhere
 // have the zero shape.
 type typeShape struct {
-	kind  byte
-	inner *typeShape           // the result of a function, the success type of a result, or the element of a list
-	funcs map[string]typeShape // the exported functions of an instance
+	kind          byte
+	innerType     *typeShape           // the result of a function, the success type of a result, or the element of a list
+	exportedFuncs map[string]typeShape // the exported functions of an instance
 }
 
 // hostImportName returns the name under which the host provides an export of an imported instance.
 func (s *componentScope) hostImportName(r *reader, from componentItem, name string) string {
-	if from.iface != batchInterface || name != getManyName || from.typ == nil {
+	if from.iface != batchInterface || name != getManyFuncName || from.typ == nil {
 		return name
 	}
 	section, t := from.typ.section, typeShape{}
 	for range from.typ.index + 1 {
 		t = (&typeReader{reader: &section, linker: s.linker}).readDefinition()
 	}
-	switch t.funcs[getManyName].unwrap(typeFunc).unwrap(typeResult).unwrap(typeList).kind {
+	switch t.exportedFuncs[getManyFuncName].unwrap(typeFunc).unwrap(typeResult).unwrap(typeList).kind {
 	case typeOption:
-		return getManyName
+		return getManyFuncName
 	case typeTuple:
-		return spinGetManyName
+		return spinGetManyFuncName
 	}
-	panicInvalid(r.pos, "type", "%s of %s has an unsupported result type: use the definition in examples/wit, or Spin's", getManyName, batchInterface)
+	panicInvalid(r.pos, "type", "%s of %s has an unsupported result type: use the definition in examples/wit, or Spin's", getManyFuncName, batchInterface)
 	return ""
 }
 
 func (t typeShape) unwrap(kind byte) typeShape {
-	if t.kind != kind || t.inner == nil {
+	if t.kind != kind || t.innerType == nil {
 		return typeShape{}
 	}
-	return *t.inner
+	return *t.innerType
 }
 
 // typeReader parses the types of one index space.
@@ -82,11 +82,11 @@ type typeReader struct {
 }
 
 func (r *typeReader) readDefinition() typeShape {
-	r.linker.countItem()
+	r.linker.countItemAgainstLimit()
 	t := typeShape{kind: r.byte()}
 	switch t.kind {
 	case typeList, typeOption:
-		t.inner = r.readValueType()
+		t.innerType = r.readValueType()
 	case typeOwn, typeBorrow:
 		r.u32()
 	case typeTuple:
@@ -98,7 +98,7 @@ func (r *typeReader) readDefinition() typeShape {
 	case typeEnum, typeFlags:
 		r.forEachItem(r.skipLabel)
 	case typeResult:
-		t.inner = r.readOptionalType()
+		t.innerType = r.readOptionalType()
 		r.readOptionalType()
 	case typeResource:
 		if r.byte(); r.byte() == 1 {
@@ -106,7 +106,7 @@ func (r *typeReader) readDefinition() typeShape {
 		}
 	case typeFunc:
 		if r.forEachItem(r.skipField); r.byte() == 0 {
-			t.inner = r.readValueType()
+			t.innerType = r.readValueType()
 		} else {
 			r.forEachItem(r.skipField)
 		}
@@ -115,8 +115,8 @@ func (r *typeReader) readDefinition() typeShape {
 			panicInvalid(r.pos, "nesting", "types are nested more than %d deep", maxNestingDepth)
 		}
 		inner := &typeReader{reader: r.reader, linker: r.linker, depth: r.depth + 1}
-		t.funcs = map[string]typeShape{}
-		r.forEachItem(func() { inner.readDeclaration(t.funcs) })
+		t.exportedFuncs = map[string]typeShape{}
+		r.forEachItem(func() { inner.readDeclaration(t.exportedFuncs) })
 	default:
 		if t.kind < typeString || t.kind > typeBool {
 			panicInvalid(r.pos, "type", "unsupported type 0x%02x", t.kind)
@@ -143,7 +143,7 @@ func (r *typeReader) readDeclaration(funcs map[string]typeShape) {
 	case 3, 4: // an import or an export
 		name, sort, t := readExternName(r.reader), r.byte(), typeShape{}
 		if sort != sortType || r.byte() == 0 {
-			t = readIndexed(r.reader, r.types, "type")
+			t = readIndexAndLookUp(r.reader, r.types, "type")
 		}
 		if sort == sortType {
 			r.types = append(r.types, t)
@@ -179,7 +179,7 @@ func (r *typeReader) skipField() { r.skipLabel(); r.readValueType() }
 
 func (r *typeReader) forEachItem(read func()) {
 	for range r.readCount() {
-		r.linker.countItem()
+		r.linker.countItemAgainstLimit()
 		read()
 	}
 }

@@ -41,7 +41,7 @@ type meteredConn struct {
 // Read implements io.Reader.
 func (c *meteredConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	c.metrics.received.Add(float64(n))
+	c.metrics.receivedBytes.Add(float64(n))
 	return n, err
 }
 
@@ -73,10 +73,10 @@ func (t *Transport) dial(ctx context.Context, network, address string) (net.Conn
 		<-t.connSlots
 		return nil, err
 	}
-	t.egress.metrics.conns.Inc()
+	t.egress.metrics.openConns.Inc()
 	return &slotReleasingConn{Conn: conn, onClose: sync.OnceFunc(func() {
 		<-t.connSlots
-		t.egress.metrics.conns.Dec()
+		t.egress.metrics.openConns.Dec()
 	})}, nil
 }
 
@@ -125,7 +125,7 @@ func (e *Egress) dialAddresses(ctx context.Context, network string, addrs []neti
 	for i, a := range addrs {
 		d := net.Dialer{
 			Control:  e.guard.dialControl,
-			Deadline: attemptDeadline(ctx, len(addrs)-i),
+			Deadline: dialAttemptDeadline(ctx, len(addrs)-i),
 		}
 		conn, err := d.DialContext(ctx, network, net.JoinHostPort(a.String(), port))
 		if err == nil {
@@ -147,8 +147,8 @@ func (e *Egress) dialAddresses(ctx context.Context, network string, addrs []neti
 	return nil, denied
 }
 
-// attemptDeadline returns the deadline for one dial attempt when left addresses remain.
-func attemptDeadline(ctx context.Context, left int) time.Time {
+// dialAttemptDeadline returns the deadline for one dial attempt when left addresses remain.
+func dialAttemptDeadline(ctx context.Context, left int) time.Time {
 	end, ok := ctx.Deadline()
 	if !ok || left < 2 {
 		return end

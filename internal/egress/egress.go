@@ -38,24 +38,24 @@ type Resolver interface {
 
 // Limits holds the concurrency, time and size limits for outbound requests. A zero field selects its default.
 type Limits struct {
-	Requests         int           // concurrent requests per function; default 1024
-	NodeRequests     int           // concurrent requests per node; default 4096
-	Conns            int           // open connections of one function; default 256
-	DialTimeout      time.Duration // timeout for DNS, waiting for a connection slot and connecting; default 10 s
-	TLSTimeout       time.Duration // TLS handshake timeout; default 10 s
-	HeaderTimeout    time.Duration // timeout for response headers after the request is sent; default 60 s
-	HeaderBytes      int64         // maximum size of the response headers; default 48 KiB
-	MaxResponseBytes int64         // maximum size of a response body; default 1 GiB
+	MaxFunctionRequests int           // concurrent requests per function; default 1024
+	MaxNodeRequests     int           // concurrent requests per node; default 4096
+	MaxFunctionConns    int           // open connections of one function; default 256
+	DialTimeout         time.Duration // timeout for DNS, waiting for a connection slot and connecting; default 10 s
+	TLSTimeout          time.Duration // TLS handshake timeout; default 10 s
+	HeaderTimeout       time.Duration // timeout for response headers after the request is sent; default 60 s
+	MaxHeaderBytes      int64         // maximum size of the response headers; default 48 KiB
+	MaxResponseBytes    int64         // maximum size of a response body; default 1 GiB
 }
 
 func (l Limits) withDefaults() Limits {
-	l.Requests = cmp.Or(l.Requests, 1024)
-	l.NodeRequests = cmp.Or(l.NodeRequests, 4096)
-	l.Conns = cmp.Or(l.Conns, 256)
+	l.MaxFunctionRequests = cmp.Or(l.MaxFunctionRequests, 1024)
+	l.MaxNodeRequests = cmp.Or(l.MaxNodeRequests, 4096)
+	l.MaxFunctionConns = cmp.Or(l.MaxFunctionConns, 256)
 	l.DialTimeout = cmp.Or(l.DialTimeout, 10*time.Second)
 	l.TLSTimeout = cmp.Or(l.TLSTimeout, 10*time.Second)
 	l.HeaderTimeout = cmp.Or(l.HeaderTimeout, 60*time.Second)
-	l.HeaderBytes = cmp.Or(l.HeaderBytes, 48<<10)
+	l.MaxHeaderBytes = cmp.Or(l.MaxHeaderBytes, 48<<10)
 	l.MaxResponseBytes = cmp.Or(l.MaxResponseBytes, 1<<30)
 	return l
 }
@@ -84,7 +84,7 @@ type Egress struct {
 // New returns an Egress. It starts nothing.
 func New(c Config) (*Egress, error) {
 	l := c.Limits
-	if l.Requests < 0 || l.NodeRequests < 0 || l.Conns < 0 || l.DialTimeout < 0 || l.TLSTimeout < 0 || l.HeaderTimeout < 0 || l.HeaderBytes < 0 || l.MaxResponseBytes < 0 {
+	if l.MaxFunctionRequests < 0 || l.MaxNodeRequests < 0 || l.MaxFunctionConns < 0 || l.DialTimeout < 0 || l.TLSTimeout < 0 || l.HeaderTimeout < 0 || l.MaxHeaderBytes < 0 || l.MaxResponseBytes < 0 {
 		return nil, errors.New("egress: a limit is negative: use 0 for its default")
 	}
 	e := &Egress{
@@ -97,7 +97,7 @@ func New(c Config) (*Egress, error) {
 	if e.metrics == nil {
 		e.metrics = NewMetrics(nil)
 	}
-	e.requestSlots = make(chan struct{}, e.limits.NodeRequests)
+	e.requestSlots = make(chan struct{}, e.limits.MaxNodeRequests)
 	return e, nil
 }
 

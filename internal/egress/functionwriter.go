@@ -5,19 +5,19 @@ import (
 	"strings"
 )
 
-// functionWriter relays the response of an upstream function. It strips the gateway's headers for the inner request,
+// upstreamResponseWriter relays the response of an upstream function. It strips the gateway's headers for the inner request,
 // and converts declared trailers to the http.TrailerPrefix form.
-type functionWriter struct {
+type upstreamResponseWriter struct {
 	http.ResponseWriter
 	declaredTrailers []string
 	wroteHeader      bool
 }
 
 // Unwrap lets http.ResponseController set deadlines on the underlying writer.
-func (w *functionWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *upstreamResponseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
-func (w *functionWriter) WriteHeader(status int) {
+func (w *upstreamResponseWriter) WriteHeader(status int) {
 	if h := w.Header(); status >= 200 && !w.wroteHeader {
 		w.wroteHeader = true
 		for name := range h {
@@ -36,7 +36,7 @@ func (w *functionWriter) WriteHeader(status int) {
 }
 
 // Write implements http.ResponseWriter.
-func (w *functionWriter) Write(p []byte) (int, error) {
+func (w *upstreamResponseWriter) Write(p []byte) (int, error) {
 	if !w.wroteHeader {
 		w.WriteHeader(http.StatusOK)
 	}
@@ -44,7 +44,7 @@ func (w *functionWriter) Write(p []byte) (int, error) {
 }
 
 // FlushError sends buffered data to the client.
-func (w *functionWriter) FlushError() error {
+func (w *upstreamResponseWriter) FlushError() error {
 	if !w.wroteHeader {
 		w.WriteHeader(http.StatusOK)
 	}
@@ -52,10 +52,10 @@ func (w *functionWriter) FlushError() error {
 }
 
 // Flush is FlushError for http.Flusher.
-func (w *functionWriter) Flush() { _ = w.FlushError() }
+func (w *upstreamResponseWriter) Flush() { _ = w.FlushError() }
 
 // finishTrailers converts the declared trailers to the http.TrailerPrefix form.
-func (w *functionWriter) finishTrailers() {
+func (w *upstreamResponseWriter) finishTrailers() {
 	if !w.wroteHeader {
 		w.WriteHeader(http.StatusOK)
 	}

@@ -64,11 +64,11 @@ func (g *Guard) denyingRule(a netip.AddrPort) string {
 	if networksContain(g.Allow, a, false) {
 		return ""
 	}
-	return g.nonPublicRule(a)
+	return g.ruleDenyingNonPublic(a)
 }
 
-// nonPublicRule returns the rule that classifies an address as non-public, or "".
-func (g *Guard) nonPublicRule(a netip.AddrPort) string {
+// ruleDenyingNonPublic returns the rule that classifies an address as non-public, or "".
+func (g *Guard) ruleDenyingNonPublic(a netip.AddrPort) string {
 	addr := a.Addr()
 	for _, f := range forbiddenRanges {
 		if f.prefix.Contains(addr) {
@@ -84,7 +84,7 @@ func (g *Guard) nonPublicRule(a netip.AddrPort) string {
 			continue
 		}
 		carried = true
-		if rule := g.embeddedRule(netip.AddrPortFrom(embeddedIPv4(addr, c.at, c.xor), a.Port())); rule != "" {
+		if rule := g.ruleDenyingEmbeddedIPv4(netip.AddrPortFrom(embeddedIPv4(addr, c.at, c.xor), a.Port())); rule != "" {
 			return rule
 		}
 	}
@@ -94,16 +94,16 @@ func (g *Guard) nonPublicRule(a netip.AddrPort) string {
 	return ""
 }
 
-// embeddedRule is like denyingRule for an IPv4 address embedded in an IPv6 address. It ignores Allow, whose entries
+// ruleDenyingEmbeddedIPv4 is like denyingRule for an IPv4 address embedded in an IPv6 address. It ignores Allow, whose entries
 // apply only to direct connections.
-func (g *Guard) embeddedRule(a netip.AddrPort) string {
+func (g *Guard) ruleDenyingEmbeddedIPv4(a netip.AddrPort) string {
 	switch {
 	case networksContain(g.Deny, a, false):
 		return "outbound_deny"
 	case g.IsClusterEndpoint != nil && g.IsClusterEndpoint(a):
 		return "own-cluster"
 	}
-	return g.nonPublicRule(a)
+	return g.ruleDenyingNonPublic(a)
 }
 
 // embeddedIPv4 extracts the IPv4 address at the given byte offset of an IPv6 address.

@@ -83,7 +83,7 @@ func callInProcess(r *http.Request, serve func(http.ResponseWriter, *http.Reques
 			cancel(errResponseAborted)
 			return nil, context.Cause(ctx)
 		}
-		resp.Body = &functionBody{pr, cancel}
+		resp.Body = &functionResponseBody{pr, cancel}
 		return resp, nil
 	case <-ctx.Done():
 		err := context.Cause(ctx)
@@ -106,14 +106,14 @@ func (t *Transport) runFunction(name string, w http.ResponseWriter, r *http.Requ
 	return nil
 }
 
-// functionBody is the response body of a called function. Closing it cancels the call.
-type functionBody struct {
+// functionResponseBody is the response body of a called function. Closing it cancels the call.
+type functionResponseBody struct {
 	*io.PipeReader
 	cancel context.CancelCauseFunc
 }
 
 // Close cancels the call.
-func (b *functionBody) Close() error {
+func (b *functionResponseBody) Close() error {
 	b.cancel(context.Canceled)
 	return b.PipeReader.Close()
 }

@@ -9,10 +9,10 @@ import (
 
 // Metrics holds the outbound traffic metrics, which docs/metrics.md describes.
 type Metrics struct {
-	requests *prometheus.CounterVec
-	inFlight prometheus.Gauge
-	conns    prometheus.Gauge
-	received prometheus.Counter
+	requests      *prometheus.CounterVec
+	inFlight      prometheus.Gauge
+	openConns     prometheus.Gauge
+	receivedBytes prometheus.Counter
 }
 
 // NewMetrics makes the metrics and registers them, unless reg is nil.
@@ -27,16 +27,16 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "perigee_egress_inflight_requests",
 			Help: "Outbound requests in progress.",
 		}),
-		conns: prometheus.NewGauge(prometheus.GaugeOpts{
+		openConns: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_egress_connections", Help: "Open connections to origins.",
 		}),
-		received: prometheus.NewCounter(prometheus.CounterOpts{
+		receivedBytes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "perigee_egress_received_bytes_total",
 			Help: "Response body bytes that functions read from outbound requests.",
 		}),
 	}
 	if reg != nil {
-		reg.MustRegister(m.requests, m.inFlight, m.conns, m.received)
+		reg.MustRegister(m.requests, m.inFlight, m.openConns, m.receivedBytes)
 	}
 	return m
 }

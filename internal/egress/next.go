@@ -40,13 +40,13 @@ func (e *Egress) Next(function, next string) (*Next, error) {
 		return nil, fmt.Errorf("next of %s: %q must name one host, without a wildcard", function, next)
 	case rule.Scheme == origin.Function:
 		return &Next{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if upgradeOf(r) != nil { // stripping the upgrade headers would silently change the request
+			if webSocketUpgradeOf(r) != nil { // stripping the upgrade headers would silently change the request
 				http.Error(w, fmt.Sprintf("Function %s cannot proxy WebSockets to %q: WebSockets can be proxied only to an origin. Set next to the origin, or give %s its own route.", function, next, rule.Host), http.StatusNotImplemented)
 				return
 			}
 			out := r.WithContext(r.Context())
 			out.Header = endToEndHeaders(r.Header)
-			fw := &functionWriter{ResponseWriter: w}
+			fw := &upstreamResponseWriter{ResponseWriter: w}
 			e.serveFunction(function, rule.Host, fw, out)
 			fw.finishTrailers()
 		})}, nil
@@ -93,16 +93,16 @@ func (e *Egress) reverseProxy(t *Transport, o origin.Origin) http.Handler {
 			http.Error(w, fmt.Sprintf("The request was not forwarded to origin %s: it has already passed through Perigee %d times, which indicates a loop.", o, perigee.MaxDepth), http.StatusLoopDetected)
 			return
 		}
-		if !mayForward(r) {
+		if !maxForwardsAllows(r) {
 			w.Header().Set("Allow", "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS")
 			http.Error(w, fmt.Sprintf("The request was not forwarded to origin %s because Max-Forwards is 0.", o), http.StatusMethodNotAllowed)
 			return
 		}
 		ctx := r.Context()
-		if up := upgradeOf(r); up != nil {
+		if up := webSocketUpgradeOf(r); up != nil {
 			w = &upgradeWriter{w, up}
 		} else {
-			ctx = context.WithValue(ctx, upgradeKey{}, (*Upgrade)(nil))
+			ctx = context.WithValue(ctx, upgradeContextKey{}, (*Upgrade)(nil))
 		}
 		// ReverseProxy aborts on a truncated body only if the context has a server. Without one, a truncated response
 		// would look complete.
@@ -119,8 +119,8 @@ func maxForwards(r *http.Request) (n uint64, ok bool) {
 	return n, err == nil
 }
 
-// mayForward reports whether Max-Forwards allows forwarding the request.
-func mayForward(r *http.Request) bool {
+// maxForwardsAllows reports whether Max-Forwards allows forwarding the request.
+func maxForwardsAllows(r *http.Request) bool {
 	n, ok := maxForwards(r)
 	return !ok || n > 0
 }

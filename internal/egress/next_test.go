@@ -339,7 +339,7 @@ func TestOriginFails(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	slow := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-release }))
-	e, slowOrigin := loopback(t, slow, Limits{HeaderTimeout: 20 * time.Millisecond, Requests: 1})
+	e, slowOrigin := loopback(t, slow, Limits{HeaderTimeout: 20 * time.Millisecond, MaxFunctionRequests: 1})
 	e.resolver.(*names).sets["gone.test"] = nil
 	for _, tt := range []struct {
 		next   string

@@ -27,7 +27,7 @@ func (t *Transport) Resolve(ctx context.Context, recordType, name string) ([]str
 	if recordType == "SRV" {
 		service = srvPrefixPattern.FindString(name)
 	}
-	host, ports := t.listedPorts(name[len(service):])
+	host, ports := t.allowedPortsForHost(name[len(service):])
 	if len(ports) == 0 {
 		return nil, t.recordFailure(t.deniedError(truncateForMessage(name), "not-listed", "only hosts that are listed under outbound in perigee.toml can be looked up"))
 	}
@@ -49,13 +49,13 @@ func (t *Transport) Resolve(ctx context.Context, recordType, name string) ([]str
 	return nil, fmt.Errorf("DNS records of type %.10q are not supported", recordType)
 }
 
-// listedPorts returns the canonical form of a host name and the ports with which the function lists it.
-func (t *Transport) listedPorts(name string) (host string, ports []uint16) {
+// allowedPortsForHost returns the canonical form of a host name and the ports with which the function lists it.
+func (t *Transport) allowedPortsForHost(name string) (host string, ports []uint16) {
 	o, err := origin.FromTCPAddress(net.JoinHostPort(name, "1"))
 	if err != nil {
 		return "", nil
 	}
-	for _, rule := range t.rules {
+	for _, rule := range t.outboundRules {
 		if o.Scheme, o.Port = rule.Scheme, rule.Port; o.Scheme != origin.Function && rule.Allows(o) {
 			ports = append(ports, o.Port)
 		}

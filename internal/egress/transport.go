@@ -28,14 +28,14 @@ func (*LimitError) Limited() bool { return true }
 
 // Transport is the http.RoundTripper and connection pool of one function.
 type Transport struct {
-	egress        *Egress
-	function      string
-	rules         []origin.Rule
-	http          *http.Transport
-	http2         *http.Transport // for cleartext HTTP/2
-	requestSlots  chan struct{}   // semaphore that limits the function's concurrent requests
-	connSlots     chan struct{}   // semaphore that limits the function's open connections
-	lastDenialLog atomic.Int64    // when a denied request was last logged, in Unix seconds
+	egress            *Egress
+	function          string
+	outboundRules     []origin.Rule
+	http              *http.Transport
+	cleartextHTTP2    *http.Transport // for cleartext HTTP/2
+	requestSlots      chan struct{}   // semaphore that limits the function's concurrent requests
+	connSlots         chan struct{}   // semaphore that limits the function's open connections
+	lastDenialLogUnix atomic.Int64    // when a denied request was last logged, in Unix seconds
 }
 
 // Transport returns a transport restricted to the origins in a function's outbound list. It fails if an entry is
@@ -50,9 +50,9 @@ func (e *Egress) Transport(function string, allowed []string) (*Transport, error
 
 func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 	t := &Transport{
-		egress: e, function: function, rules: rules,
-		requestSlots: make(chan struct{}, e.limits.Requests),
-		connSlots:    make(chan struct{}, e.limits.Conns),
+		egress: e, function: function, outboundRules: rules,
+		requestSlots: make(chan struct{}, e.limits.MaxFunctionRequests),
+		connSlots:    make(chan struct{}, e.limits.MaxFunctionConns),
 	}
 	t.http = &http.Transport{
 		Proxy:                  nil, // ignore proxy environment variables
@@ -61,23 +61,23 @@ func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
 		TLSHandshakeTimeout:    e.limits.TLSTimeout,
 		DisableCompression:     true,
-		MaxIdleConnsPerHost:    e.limits.Conns,
-		MaxConnsPerHost:        e.limits.Conns,
+		MaxIdleConnsPerHost:    e.limits.MaxFunctionConns,
+		MaxConnsPerHost:        e.limits.MaxFunctionConns,
 		IdleConnTimeout:        60 * time.Second,
 		ResponseHeaderTimeout:  e.limits.HeaderTimeout,
 		ExpectContinueTimeout:  time.Second,
-		MaxResponseHeaderBytes: e.limits.HeaderBytes,
+		MaxResponseHeaderBytes: e.limits.MaxHeaderBytes,
 	}
-	t.http2 = t.http.Clone()
-	t.http2.Protocols = new(http.Protocols)
-	t.http2.Protocols.SetUnencryptedHTTP2(true)
+	t.cleartextHTTP2 = t.http.Clone()
+	t.cleartextHTTP2.Protocols = new(http.Protocols)
+	t.cleartextHTTP2.Protocols.SetUnencryptedHTTP2(true)
 	return t
 }
 
 // Close closes idle connections. In-flight requests continue, and their connections close after one idle minute.
 func (t *Transport) Close() {
 	t.http.CloseIdleConnections()
-	t.http2.CloseIdleConnections()
+	t.cleartextHTTP2.CloseIdleConnections()
 }
 
 // RoundTrip sends a request without following redirects. The request is canceled with its context, and the caller must
@@ -86,7 +86,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) { return 
 
 // send implements RoundTrip. It requests a WebSocket upgrade if up is not nil.
 func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
-	o, err := t.checkedOrigin(r)
+	o, err := t.allowedOriginOf(r)
 	if err != nil {
 		closeBody(r)
 		return nil, t.recordFailure(err)
@@ -110,7 +110,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		resp, err = t.callFunction(o.Host, out)
 	case o.Scheme == origin.HTTP2, o.Scheme == "http" && isGRPC(out.Header):
 		out.URL.Scheme = "http"
-		resp, err = t.http2.RoundTrip(out)
+		resp, err = t.cleartextHTTP2.RoundTrip(out)
 	default:
 		resp, err = t.http.RoundTrip(out)
 	}
@@ -134,8 +134,8 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	return resp, nil
 }
 
-// checkedOrigin returns the request's origin, or an error if the function may not call it.
-func (t *Transport) checkedOrigin(r *http.Request) (origin.Origin, error) {
+// allowedOriginOf returns the request's origin, or an error if the function may not call it.
+func (t *Transport) allowedOriginOf(r *http.Request) (origin.Origin, error) {
 	if r.URL == nil {
 		return origin.Origin{}, errors.New("outbound: the request has no URL")
 	}
@@ -151,7 +151,7 @@ func (t *Transport) checkedOrigin(r *http.Request) (origin.Origin, error) {
 
 // checkAllowed returns an error unless the function's outbound list allows o.
 func (t *Transport) checkAllowed(o origin.Origin) error {
-	for _, rule := range t.rules {
+	for _, rule := range t.outboundRules {
 		if rule.Allows(o) {
 			return nil
 		}
@@ -170,8 +170,8 @@ func (t *Transport) recordFailure(err error) error {
 	if !errors.As(err, &denied) {
 		return err
 	}
-	now, last := time.Now().Unix(), t.lastDenialLog.Load()
-	if now-last >= 10 && t.lastDenialLog.CompareAndSwap(last, now) {
+	now, last := time.Now().Unix(), t.lastDenialLogUnix.Load()
+	if now-last >= 10 && t.lastDenialLogUnix.CompareAndSwap(last, now) {
 		t.egress.log.Warn("outbound request denied", "function", t.function, "rule", denied.Rule, "target", denied.Target)
 	}
 	return denied // drop the dialer's wrapping
@@ -268,7 +268,7 @@ type limitedResponseBody struct {
 // Read implements io.Reader.
 func (b *limitedResponseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	b.metrics.received.Add(float64(n))
+	b.metrics.receivedBytes.Add(float64(n))
 	if b.remainingBytes -= int64(n); b.remainingBytes < 0 {
 		n, err = 0, &LimitError{"the response body is too large"}
 	}

@@ -56,7 +56,7 @@ func TestDefaultDeny(t *testing.T) {
 	if _, err := e.Transport("f", []string{"*"}); err == nil {
 		t.Error(`"*" is accepted`)
 	}
-	if _, err := New(Config{Limits: Limits{Conns: -1}}); err == nil {
+	if _, err := New(Config{Limits: Limits{MaxFunctionConns: -1}}); err == nil {
 		t.Error("a negative limit is accepted")
 	}
 }
@@ -251,7 +251,7 @@ func TestLimits(t *testing.T) {
 		}
 	}))
 	t.Run("requests of a function", func(t *testing.T) {
-		e, o := loopback(t, addr, Limits{Requests: 2})
+		e, o := loopback(t, addr, Limits{MaxFunctionRequests: 2})
 		tr := newTransport(t, e, o)
 		first, err := get(t, tr, o)
 		if err != nil {
@@ -274,7 +274,7 @@ func TestLimits(t *testing.T) {
 		limited(t, "a third again", err)
 	})
 	t.Run("requests of the node", func(t *testing.T) {
-		e, o := loopback(t, addr, Limits{NodeRequests: 1})
+		e, o := loopback(t, addr, Limits{MaxNodeRequests: 1})
 		held, err := get(t, newTransport(t, e, o), o)
 		if err != nil {
 			t.Fatal(err)
@@ -288,7 +288,7 @@ func TestLimits(t *testing.T) {
 		held.Body.Close()
 	})
 	t.Run("connections", func(t *testing.T) {
-		e, o := loopback(t, addr, Limits{Conns: 1, DialTimeout: 500 * time.Millisecond})
+		e, o := loopback(t, addr, Limits{MaxFunctionConns: 1, DialTimeout: 500 * time.Millisecond})
 		e.resolver.(*names).sets["b.test"] = e.resolver.(*names).sets["a.test"]
 		other := strings.Replace(o, "a.test", "b.test", 1)
 		tr := newTransport(t, e, o, other)
@@ -306,7 +306,7 @@ func TestLimits(t *testing.T) {
 		})
 	})
 	t.Run("response", func(t *testing.T) {
-		e, o := loopback(t, addr, Limits{MaxResponseBytes: 1999, HeaderBytes: 4000})
+		e, o := loopback(t, addr, Limits{MaxResponseBytes: 1999, MaxHeaderBytes: 4000})
 		tr := newTransport(t, e, o)
 		resp, err := get(t, tr, o+"/large")
 		if err != nil {

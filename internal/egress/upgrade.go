@@ -22,13 +22,13 @@ type Upgrade struct {
 	conn io.ReadWriteCloser
 }
 
-type upgradeKey struct{}
+type upgradeContextKey struct{}
 
 // WithUpgrade returns a context that lets Next forward a WebSocket upgrade request. If the origin accepts, the response
 // has status 101 and the returned Upgrade holds the connection.
 func WithUpgrade(ctx context.Context) (context.Context, *Upgrade) {
 	u := &Upgrade{}
-	return context.WithValue(ctx, upgradeKey{}, u), u
+	return context.WithValue(ctx, upgradeContextKey{}, u), u
 }
 
 // TakeConn returns the connection, or nil if there is none. The caller must close it.
@@ -47,9 +47,9 @@ func (u *Upgrade) hasConn() bool {
 	return u.conn != nil
 }
 
-// upgradeOf returns the context's Upgrade if r requests a WebSocket, and nil otherwise.
-func upgradeOf(r *http.Request) *Upgrade {
-	u, _ := r.Context().Value(upgradeKey{}).(*Upgrade)
+// webSocketUpgradeOf returns the context's Upgrade if r requests a WebSocket, and nil otherwise.
+func webSocketUpgradeOf(r *http.Request) *Upgrade {
+	u, _ := r.Context().Value(upgradeContextKey{}).(*Upgrade)
 	if u == nil || !strings.EqualFold(r.Header.Get("Upgrade"), webSocketProtocol) {
 		return nil
 	}
@@ -94,7 +94,7 @@ type upgradedConn struct {
 // Read implements io.Reader.
 func (c *upgradedConn) Read(p []byte) (int, error) {
 	n, err := c.ReadWriteCloser.Read(p)
-	c.metrics.received.Add(float64(n))
+	c.metrics.receivedBytes.Add(float64(n))
 	return n, err
 }
 
@@ -126,6 +126,6 @@ type upgradeTransport struct{ *Transport }
 
 // RoundTrip sends a request, with a WebSocket handshake if its context has an Upgrade.
 func (t upgradeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	u, _ := r.Context().Value(upgradeKey{}).(*Upgrade)
+	u, _ := r.Context().Value(upgradeContextKey{}).(*Upgrade)
 	return t.send(r, u)
 }

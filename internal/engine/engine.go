@@ -19,19 +19,19 @@ import (
 
 // Engine runs the programs of a language.
 type Engine struct {
-	Language   string
-	Version    string         // version of the toolchain that built the engine
-	Digest     perigee.Digest // digest of the component
-	Size       perigee.Bytes  // size of the component
-	compressed []byte         // the zstd-compressed component
-	patches    []patch        // applied after unpacking
+	Language            string
+	Version             string         // version of the toolchain that built the engine
+	Digest              perigee.Digest // digest of the component
+	Size                perigee.Bytes  // size of the component
+	compressedComponent []byte         // the zstd-compressed component
+	patches             []bytePatch    // applied after unpacking
 }
 
 //go:embed javascript.wasm.zst
 var javaScriptZstd []byte
 
 //go:embed portable.wasm.zst
-var portableEngineDelta []byte
+var portableJavaScriptDeltaZstd []byte
 
 // Notices lists the third-party code in the engines, with its licences and source locations.
 //
@@ -40,7 +40,7 @@ var Notices string
 
 // JavaScript is the SpiderMonkey-based StarlingMonkey engine from componentize-js.
 var JavaScript = &Engine{
-	Language: "JavaScript", Version: "0.23.0", Size: 10587292, compressed: javaScriptZstd, patches: javaScriptPatches,
+	Language: "JavaScript", Version: "0.23.0", Size: 10587292, compressedComponent: javaScriptZstd, patches: javaScriptPatches,
 	Digest: mustDigest(perigee.ParseDigest("b3:b5a406810243eb7ef779948233b069658bfdd903726a8dc9d3201be92ceb832c")),
 }
 
@@ -77,7 +77,7 @@ func ForSourceFile(file string) (*Engine, error) {
 
 // Component returns the decompressed and patched WebAssembly component.
 func (e *Engine) Component() ([]byte, error) {
-	b, err := e.decompress(e.compressed)
+	b, err := e.decompress(e.compressedComponent)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func PortableJavaScript() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := JavaScript.decompress(portableEngineDelta, zstd.WithDecoderDictRaw(0, base))
+	b, err := JavaScript.decompress(portableJavaScriptDeltaZstd, zstd.WithDecoderDictRaw(0, base))
 	if err != nil {
 		return nil, err
 	}

@@ -5,16 +5,16 @@ import (
 	"fmt"
 )
 
-// A patch replaces a byte sequence in an engine's code with one of the same length. Patching a constant avoids
+// A bytePatch replaces a byte sequence in an engine's code with one of the same length. Patching a constant avoids
 // maintaining a C++ build of SpiderMonkey.
-type patch struct {
+type bytePatch struct {
 	name     string
 	old, new string
 }
 
 // javaScriptPatches are all changes to the JavaScript engine besides the import that recipe/build.mjs adds.
 // TestEnginePatches in package runtime checks the effect of each.
-var javaScriptPatches = []patch{
+var javaScriptPatches = []bytePatch{
 	// The engine runs a garbage collection at the end of startup. That empties the cache of property names, which each
 	// request would rebuild: 128 KiB, and a third of the time of a short request. Another collection runs before the
 	// program, so there is little garbage. The code is `if (state == 2)`, and -1 is not a state.
@@ -29,7 +29,7 @@ var javaScriptPatches = []patch{
 }
 
 // applyPatches changes a component in place.
-func applyPatches(component []byte, patches []patch) error {
+func applyPatches(component []byte, patches []bytePatch) error {
 	for _, p := range patches {
 		at := bytes.Index(component, []byte(p.old))
 		if at < 0 {

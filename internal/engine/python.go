@@ -31,7 +31,7 @@ var pythonZstd []byte
 // EmbeddedPython is CPython from componentize-py, with its standard library and a few native modules. The runtime around
 // a program (internal/source/python) is part of each bundle, so changing it needs no new engine and no compilation.
 var EmbeddedPython = &Engine{
-	Language: "Python", Version: "0.25.1", Size: 37196787, compressed: pythonZstd,
+	Language: "Python", Version: "0.25.1", Size: 37196787, compressedComponent: pythonZstd,
 	Digest: mustDigest(perigee.ParseDigest("b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406")),
 }
 
@@ -60,7 +60,7 @@ func readPythonEngine(path string) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Engine{Language: EmbeddedPython.Language, Version: EmbeddedPython.Version, compressed: packed}
+	e := &Engine{Language: EmbeddedPython.Language, Version: EmbeddedPython.Version, compressedComponent: packed}
 	b, err := e.Component()
 	if err != nil {
 		return nil, err

@@ -47,7 +47,7 @@ type sourceMap struct {
 }
 
 // sourceMapping maps the generated column at to a source position. All values are zero-based.
-type sourceMapping struct{ generatedColumn, source, line, column int }
+type sourceMapping struct{ generatedColumn, sourceIndex, line, column int }
 
 // parseSourceMap decodes a source map, skipping any malformed parts.
 func parseSourceMap(b []byte) *sourceMap {
@@ -70,8 +70,8 @@ func parseSourceMap(b []byte) *sourceMap {
 			}
 			now.generatedColumn += d[0]
 			if len(d) >= 4 {
-				now.source, now.line, now.column = now.source+d[1], now.line+d[2], now.column+d[3]
-				if now.source >= 0 && now.source < len(m.Sources) {
+				now.sourceIndex, now.line, now.column = now.sourceIndex+d[1], now.line+d[2], now.column+d[3]
+				if now.sourceIndex >= 0 && now.sourceIndex < len(m.Sources) {
 					list = append(list, now)
 				}
 			}
@@ -123,6 +123,6 @@ func (p *sourceMap) translate(text string) string {
 		if i < 0 {
 			return s
 		}
-		return fmt.Sprintf("%s:%d:%d", p.sources[list[i].source], list[i].line+1, list[i].column+1)
+		return fmt.Sprintf("%s:%d:%d", p.sources[list[i].sourceIndex], list[i].line+1, list[i].column+1)
 	})
 }

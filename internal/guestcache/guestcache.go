@@ -18,16 +18,16 @@ import (
 )
 
 const (
-	capacityBytes = 64 << 20 // bytes, for all functions of a node
-	maxEntryBytes = 8 << 20  // bytes; larger entries are not stored
-	entryOverhead = 256      // bytes of bookkeeping that are counted for each entry
+	capacityBytes      = 64 << 20 // bytes, for all functions of a node
+	maxEntryBytes      = 8 << 20  // bytes; larger entries are not stored
+	entryOverheadBytes = 256      // bytes of bookkeeping that are counted for each entry
 )
 
 // Cache is safe for concurrent use. The zero Cache is empty.
 type Cache struct {
-	mu      sync.Mutex
-	entries *simplelru.LRU[cacheKey, cacheEntry]
-	size    int
+	mu        sync.Mutex
+	entries   *simplelru.LRU[cacheKey, cacheEntry]
+	usedBytes int
 }
 
 type cacheKey struct{ owner, name string }
@@ -37,14 +37,14 @@ type cacheEntry struct {
 	expires time.Time
 }
 
-func entrySize(k cacheKey, e cacheEntry) int { return len(k.name) + len(e.value) + entryOverhead }
+func entrySize(k cacheKey, e cacheEntry) int { return len(k.name) + len(e.value) + entryOverheadBytes }
 
 // Handler serves the entries of one owner. Owners cannot see each other's entries.
 func (c *Cache) Handler(owner string) http.Handler {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {
-		c.entries, _ = simplelru.NewLRU(math.MaxInt, func(k cacheKey, e cacheEntry) { c.size -= entrySize(k, e) }) // the size is valid
+		c.entries, _ = simplelru.NewLRU(math.MaxInt, func(k cacheKey, e cacheEntry) { c.usedBytes -= entrySize(k, e) }) // the size is valid
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		k := cacheKey{owner, r.URL.Query().Get("key")}
@@ -88,7 +88,7 @@ func (c *Cache) put(k cacheKey, r *http.Request) (status int) {
 		return http.StatusRequestEntityTooLarge
 	}
 	c.entries.Add(k, e)
-	for c.size += entrySize(k, e); c.size > capacityBytes; {
+	for c.usedBytes += entrySize(k, e); c.usedBytes > capacityBytes; {
 		c.entries.RemoveOldest()
 	}
 	return http.StatusNoContent

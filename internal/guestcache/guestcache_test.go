@@ -29,8 +29,8 @@ func TestCache(t *testing.T) {
 		expect(404, "b", "GET", "key=k", "")
 		time.Sleep(time.Minute)
 		expect(404, "a", "GET", "key=k", "")
-		if c.size != 0 {
-			t.Errorf("the empty cache counts %d bytes", c.size)
+		if c.usedBytes != 0 {
+			t.Errorf("the empty cache counts %d bytes", c.usedBytes)
 		}
 
 		large := strings.Repeat("x", maxEntryBytes)

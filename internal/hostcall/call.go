@@ -12,7 +12,7 @@ import (
 // the wrong type, the accessor ends the operation and the guest receives an error.
 type Call struct {
 	session       *Session
-	name          string
+	opName        string
 	args          []frameValue
 	reservedBytes int64
 }
@@ -39,32 +39,32 @@ func Errorf(code, format string, args ...any) error {
 	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// rejectionPanic is the panic value with which accessors end an operation.
-type rejectionPanic struct{ error }
+// opErrorPanic is the panic value with which accessors end an operation.
+type opErrorPanic struct{ error }
 
-func (c *Call) reject(code, format string, args ...any) {
-	panic(rejectionPanic{Errorf(code, format, args...)})
+func (c *Call) abortWithError(code, format string, args ...any) {
+	panic(opErrorPanic{Errorf(code, format, args...)})
 }
 
 func (c *Call) dispatch(request []byte) (result any, err error) {
-	if c.name, c.args, err = decodeRequest(request); err != nil {
+	if c.opName, c.args, err = decodeRequest(request); err != nil {
 		return nil, err
 	}
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
-		case rejectionPanic:
+		case opErrorPanic:
 			err = p.error
 		default:
 			panic(p) // Host.Charge is unwinding the guest.
 		}
 	}()
-	for _, table := range c.session.tables {
-		if op := table[c.name]; op != nil {
+	for _, table := range c.session.opTables {
+		if op := table[c.opName]; op != nil {
 			return op(c)
 		}
 	}
-	return nil, Errorf(CodeUnsupported, "this node does not support the host operation %.64q: upgrade the node", c.name)
+	return nil, Errorf(CodeUnsupported, "this node does not support the host operation %.64q: upgrade the node", c.opName)
 }
 
 // Context returns the context of the request.
@@ -87,7 +87,7 @@ func (c *Call) Has(i int) bool { return i < len(c.args) && c.args[i].tag != tagN
 
 func (c *Call) typedArgPayload(i int, want valueTag, description string) []byte {
 	if i >= len(c.args) || c.args[i].tag != want {
-		c.reject(CodeType, "%s: argument %d must be %s", c.name, i+1, description)
+		c.abortWithError(CodeType, "%s: argument %d must be %s", c.opName, i+1, description)
 	}
 	return c.args[i].payload
 }
@@ -117,7 +117,7 @@ func (c *Call) Float(i int) float64 {
 func (c *Call) Int(i int) int {
 	f := c.Float(i)
 	if f != math.Trunc(f) || math.Abs(f) > 1<<53 {
-		c.reject(CodeRange, "%s: argument %d must be an integer, got %v", c.name, i+1, f)
+		c.abortWithError(CodeRange, "%s: argument %d must be an integer, got %v", c.opName, i+1, f)
 	}
 	return int(f)
 }
@@ -126,7 +126,7 @@ func (c *Call) Int(i int) int {
 func (c *Call) intArgInRange(i int, name string, low, high int) int {
 	n := c.Int(i)
 	if n < low || n > high {
-		c.reject(CodeRange, "%s must be between %d and %d, got %d", name, low, high, n)
+		c.abortWithError(CodeRange, "%s must be between %d and %d, got %d", name, low, high, n)
 	}
 	return n
 }
@@ -139,6 +139,6 @@ func (c *Call) JSON(i int, v any) {
 	b := c.typedArgPayload(i, tagJSON, "an object")
 	c.Charge(jsonFuelPerByte * len(b))
 	if err := json.Unmarshal(b, v); err != nil {
-		c.reject(CodeType, "%s: argument %d is invalid: %v", c.name, i+1, err)
+		c.abortWithError(CodeType, "%s: argument %d is invalid: %v", c.opName, i+1, err)
 	}
 }

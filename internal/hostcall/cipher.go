@@ -16,14 +16,14 @@ import (
 // The cipher operations begin with the same arguments: mode, key, IV and data. The modes "ecb", "cbc", "ctr" and "gcm"
 // use AES.
 const (
-	argMode = iota
-	argKey
-	argIV
-	argData
+	cipherModeArgIndex = iota
+	cipherKeyArgIndex
+	cipherIVArgIndex
+	cipherDataArgIndex
 
 	modeChaCha        = "chacha20-poly1305"
 	cipherFuelPerByte = 1
-	fullTagSize       = 16
+	fullAuthTagBytes  = 16
 	maxNonceSize      = 1024
 )
 
@@ -38,7 +38,7 @@ var (
 func (c *Call) newAES(key []byte) cipher.Block {
 	block, err := aes.NewCipher(key)
 	if err != nil {
-		c.reject("ERR_CRYPTO_INVALID_KEYLEN", "an AES key must have 16, 24 or 32 bytes, got %d", len(key))
+		c.abortWithError("ERR_CRYPTO_INVALID_KEYLEN", "an AES key must have 16, 24 or 32 bytes, got %d", len(key))
 	}
 	return block
 }
@@ -46,17 +46,17 @@ func (c *Call) newAES(key []byte) cipher.Block {
 // copyCipherData returns a copy of the data to work on in place, with room for padding or a tag. It charges in advance,
 // because even the largest frame takes well under a second.
 func (c *Call) copyCipherData() []byte {
-	data := c.Bytes(argData)
+	data := c.Bytes(cipherDataArgIndex)
 	if err := c.Reserve(len(data)); err != nil {
-		panic(rejectionPanic{err})
+		panic(opErrorPanic{err})
 	}
 	c.Charge(cipherFuelPerByte * len(data))
 	return append(make([]byte, 0, len(data)+aes.BlockSize), data...)
 }
 
-// cipherBlocks implements cipher.blocks("cbc" or "ecb", key, IV, data, encrypt, use PKCS #7 padding).
-func cipherBlocks(c *Call) (any, error) {
-	return cryptBlocks(c.String(argMode), c.newAES(c.Bytes(argKey)), c.Bytes(argIV), c.copyCipherData(), c.Bool(4), c.Bool(5))
+// cipherBlocksOp implements cipher.blocks("cbc" or "ecb", key, IV, data, encrypt, use PKCS #7 padding).
+func cipherBlocksOp(c *Call) (any, error) {
+	return cryptBlocks(c.String(cipherModeArgIndex), c.newAES(c.Bytes(cipherKeyArgIndex)), c.Bytes(cipherIVArgIndex), c.copyCipherData(), c.Bool(4), c.Bool(5))
 }
 
 // cryptBlocks encrypts or decrypts data in place.
@@ -104,15 +104,15 @@ func unpad(data []byte) ([]byte, error) {
 	return data[:len(data)-n], nil
 }
 
-// cipherXOR implements cipher.xor(mode, key, IV, data, offset, counter bits for "ctr"). It applies the key stream from a
+// cipherXORKeyStream implements cipher.xor(mode, key, IV, data, offset, counter bits for "ctr"). It applies the key stream from a
 // byte offset on, so that a guest can process a message in parts. It does not authenticate.
-func cipherXOR(c *Call) (any, error) {
+func cipherXORKeyStream(c *Call) (any, error) {
 	data := c.copyCipherData()
-	if c.String(argMode) == "ctr" {
+	if c.String(cipherModeArgIndex) == "ctr" {
 		offset, bits := c.intArgInRange(4, "the offset", 0, 1<<53), c.intArgInRange(5, "the counter length", 1, 128)
-		return data, xorCTR(c.newAES(c.Bytes(argKey)), c.Bytes(argIV), bits, offset, data)
+		return data, xorCTR(c.newAES(c.Bytes(cipherKeyArgIndex)), c.Bytes(cipherIVArgIndex), bits, offset, data)
 	}
-	return data, c.xorAEAD(c.intArgInRange(4, "the length of an authenticated message", 0, MaxFrame), data)
+	return data, c.xorAEADKeyStream(c.intArgInRange(4, "the length of an authenticated message", 0, MaxFrame), data)
 }
 
 // xorCTR applies AES-CTR with a counter in the low bits of the IV, which wraps around without a carry.
@@ -145,14 +145,14 @@ func xorSkippingKeyStream(stream cipher.Stream, skip int, data []byte) {
 	stream.XORKeyStream(data, data)
 }
 
-// xorAEAD applies the key stream of an authenticated cipher.
-func (c *Call) xorAEAD(offset int, data []byte) error {
+// xorAEADKeyStream applies the key stream of an authenticated cipher.
+func (c *Call) xorAEADKeyStream(offset int, data []byte) error {
 	aead, err := c.newAEAD()
 	if err != nil {
 		return err
 	}
-	if c.String(argMode) == modeChaCha {
-		stream, err := chacha20.NewUnauthenticatedCipher(c.Bytes(argKey), c.Bytes(argIV))
+	if c.String(cipherModeArgIndex) == modeChaCha {
+		stream, err := chacha20.NewUnauthenticatedCipher(c.Bytes(cipherKeyArgIndex), c.Bytes(cipherIVArgIndex))
 		if err != nil {
 			return err
 		}
@@ -161,20 +161,20 @@ func (c *Call) xorAEAD(offset int, data []byte) error {
 		return nil
 	}
 	// GCM derives its first counter from the IV. Decrypting the first block of the key stream recovers that counter.
-	block := c.newAES(c.Bytes(argKey))
-	counter := aead.Seal(nil, c.Bytes(argIV), make([]byte, aes.BlockSize), nil)[:aes.BlockSize]
+	block := c.newAES(c.Bytes(cipherKeyArgIndex))
+	counter := aead.Seal(nil, c.Bytes(cipherIVArgIndex), make([]byte, aes.BlockSize), nil)[:aes.BlockSize]
 	block.Decrypt(counter, counter)
 	return xorCTR(block, counter, 32, offset, data)
 }
 
 func (c *Call) newAEAD() (cipher.AEAD, error) {
-	switch mode, n := c.String(argMode), len(c.Bytes(argIV)); {
+	switch mode, n := c.String(cipherModeArgIndex), len(c.Bytes(cipherIVArgIndex)); {
 	case n == 0 || n > maxNonceSize || mode == modeChaCha && n != chacha20poly1305.NonceSize:
 		return nil, errInvalidIV
 	case mode == modeChaCha:
-		return chacha20poly1305.New(c.Bytes(argKey))
+		return chacha20poly1305.New(c.Bytes(cipherKeyArgIndex))
 	case mode == "gcm":
-		return cipher.NewGCMWithNonceSize(c.newAES(c.Bytes(argKey)), n)
+		return cipher.NewGCMWithNonceSize(c.newAES(c.Bytes(cipherKeyArgIndex)), n)
 	}
 	return nil, errUnknownCipherMode
 }
@@ -185,9 +185,9 @@ func cipherSeal(c *Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, "the tag length", 4, fullTagSize)
+	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, "the tag length", 4, fullAuthTagBytes)
 	c.Charge(cipherFuelPerByte * len(additional))
-	return aead.Seal(data[:0], c.Bytes(argIV), data, additional)[:len(data)+tagLength], nil
+	return aead.Seal(data[:0], c.Bytes(cipherIVArgIndex), data, additional)[:len(data)+tagLength], nil
 }
 
 // cipherOpen implements cipher.open, the inverse of cipher.seal.
@@ -196,18 +196,18 @@ func cipherOpen(c *Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, "the tag length", 4, fullTagSize)
+	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, "the tag length", 4, fullAuthTagBytes)
 	c.Charge(cipherFuelPerByte * len(additional))
-	if n := len(data) - tagLength; n >= 0 && tagLength < fullTagSize {
+	if n := len(data) - tagLength; n >= 0 && tagLength < fullAuthTagBytes {
 		// Go only verifies full tags here. Sealing the plaintext again supplies the bytes that were cut off.
 		c.Charge(2 * cipherFuelPerByte * n)
-		if err := c.xorAEAD(0, data[:n]); err != nil {
+		if err := c.xorAEADKeyStream(0, data[:n]); err != nil {
 			return nil, err
 		}
-		data = aead.Seal(data[:0], c.Bytes(argIV), data[:n], additional)
-		copy(data[n:], c.Bytes(argData)[n:])
+		data = aead.Seal(data[:0], c.Bytes(cipherIVArgIndex), data[:n], additional)
+		copy(data[n:], c.Bytes(cipherDataArgIndex)[n:])
 	}
-	plain, err := aead.Open(data[:0], c.Bytes(argIV), data, additional)
+	plain, err := aead.Open(data[:0], c.Bytes(cipherIVArgIndex), data, additional)
 	if err != nil {
 		return nil, errAuthentication
 	}
@@ -245,7 +245,7 @@ func cipherUnwrap(c *Call) (any, error) {
 func (c *Call) keyWrapInputArg(shortest int) []byte {
 	data := c.Bytes(1)
 	if len(data) < shortest || len(data) > processingChunkSize || len(data)%8 != 0 {
-		c.reject(CodeRange, "AES-KW needs a multiple of 8 bytes between %d and %d, got %d", shortest, processingChunkSize, len(data))
+		c.abortWithError(CodeRange, "AES-KW needs a multiple of 8 bytes between %d and %d, got %d", shortest, processingChunkSize, len(data))
 	}
 	c.Charge(40 * cipherFuelPerByte * len(data))
 	return data

@@ -12,7 +12,7 @@ type codec interface {
 }
 
 // maxCodecOutputBytes lets a reply, with its header, fit into one chunk.
-const maxCodecOutputBytes = processingChunkSize - headerSize
+const maxCodecOutputBytes = processingChunkSize - valueHeaderBytes
 
 type flushMode int
 
@@ -25,21 +25,21 @@ const (
 
 // The names of the formats are those of the Compression Streams standard.
 const (
-	formatGzip   = "gzip"
-	formatZlib   = "deflate"
-	formatRaw    = "deflate-raw"
-	formatBrotli = "brotli"
-	formatZstd   = "zstd"
-	formatDetect = "unzip" // gzip or zlib, for decompression
+	formatGzip       = "gzip"
+	formatZlib       = "deflate"
+	formatRawDeflate = "deflate-raw"
+	formatBrotli     = "brotli"
+	formatZstd       = "zstd"
+	formatGzipOrZlib = "unzip" // gzip or zlib, for decompression
 )
 
 // codecOptionsArg is the second argument of codec.compress and codec.decompress. The third is a dictionary or null.
 type codecOptions struct {
-	Level      *int `json:"level"`
-	WindowBits int  `json:"windowBits"` // maximum window size for compression; 0 selects the default
-	Checksum   bool `json:"checksum"`   // add zstd's optional checksum
-	Strict     bool `json:"strict"`     // reject input after the end of the compressed data
-	Buffered   bool `json:"buffered"`   // the guest keeps all decompressed output, so limit its size
+	Level              *int `json:"level"`
+	WindowBits         int  `json:"windowBits"` // maximum window size for compression; 0 selects the default
+	Checksum           bool `json:"checksum"`   // add zstd's optional checksum
+	RejectTrailingData bool `json:"strict"`     // reject input after the end of the compressed data
+	GuestBuffersOutput bool `json:"buffered"`   // the guest keeps all decompressed output, so limit its size
 
 	format     string
 	dictionary []byte
@@ -52,7 +52,7 @@ func (c *Call) codecOptionsArg() (o codecOptions) {
 	o.format = c.String(0)
 	if c.Has(2) {
 		if o.format == formatBrotli || o.format == formatZstd || len(c.Bytes(2)) > processingChunkSize {
-			c.reject(CodeUnsupported, "dictionaries are only supported for deflate, with up to %d bytes", processingChunkSize)
+			c.abortWithError(CodeUnsupported, "dictionaries are only supported for deflate, with up to %d bytes", processingChunkSize)
 		}
 		o.dictionary = append(o.dictionary, c.Bytes(2)...)
 	}
@@ -68,11 +68,11 @@ func codecWrite(c *Call) (any, error) {
 	if len(c.Bytes(1)) > processingChunkSize {
 		return nil, Errorf(CodeRange, "a compression stream accepts at most %d bytes per call", processingChunkSize)
 	}
-	return nil, resourceOf[codec](c).write(c, c.Bytes(1), flushMode(c.intArgInRange(2, "the flush mode", 0, int(flushFinish))))
+	return nil, resourceFromHandleArg[codec](c).write(c, c.Bytes(1), flushMode(c.intArgInRange(2, "the flush mode", 0, int(flushFinish))))
 }
 
 // codecRead implements codec.read(handle).
-func codecRead(c *Call) (any, error) { return resourceOf[codec](c).read(c) }
+func codecRead(c *Call) (any, error) { return resourceFromHandleArg[codec](c).read(c) }
 
 // codecCRC32 implements codec.crc32(data, previous value). The cost of the frame covers the work.
 func codecCRC32(c *Call) (any, error) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-var allFormats = []string{formatGzip, formatZlib, formatRaw, formatBrotli, formatZstd}
+var allFormats = []string{formatGzip, formatZlib, formatRawDeflate, formatBrotli, formatZstd}
 
 // pump writes data to a codec in parts of a size, flushes, and returns the output and the first error.
 func (g *guest) pump(handle any, data []byte, size int, flush flushMode) (output []byte, failure any) {
@@ -79,10 +79,10 @@ func TestCodecs(t *testing.T) {
 
 func TestFullFlush(t *testing.T) {
 	g, text := newGuest(t), hex.AppendEncode(nil, randomBytes(500))
-	handle := g.must("codec.compress", formatRaw, object{}, text)
+	handle := g.must("codec.compress", formatRawDeflate, object{}, text)
 	g.pump(handle, text, processingChunkSize, flushFull)
 	rest, _ := g.pump(handle, text, processingChunkSize, flushFinish)
-	got, _ := g.convert("codec.decompress", formatRaw, object{}, rest, processingChunkSize)
+	got, _ := g.convert("codec.decompress", formatRawDeflate, object{}, rest, processingChunkSize)
 	wantBytes(t, "the data after the flush", got, text)
 }
 

@@ -21,11 +21,11 @@ type flushWriter interface {
 
 // compressor is a codec that compresses.
 type compressor struct {
-	writer        flushWriter // nil once the stream is finished
-	output        bytes.Buffer
-	reservedBytes int64 // reserved for the writer
-	fuelPerByte   int   // per byte of input
-	unflushed     int
+	writer         flushWriter // nil once the stream is finished
+	output         bytes.Buffer
+	reservedBytes  int64 // reserved for the writer
+	fuelPerByte    int   // per byte of input
+	unflushedBytes int
 }
 
 // maxUnflushedBytes limits the input that a writer may accumulate, and thereby the time and memory of a single call.
@@ -55,13 +55,13 @@ func (z *compressor) configure(c *Call, o codecOptions) (open func() (flushWrite
 	level := func(low, standard, high int) int {
 		n := *cmp.Or(o.Level, &standard)
 		if n < low || n > high {
-			c.reject(CodeRange, "the compression level must be between %d and %d, got %d", low, high, n)
+			c.abortWithError(CodeRange, "the compression level must be between %d and %d, got %d", low, high, n)
 		}
 		return n
 	}
 	windowBits := func(low, high int) int { return min(max(cmp.Or(o.WindowBits, high), low), high) }
 	switch o.format {
-	case formatGzip, formatZlib, formatRaw:
+	case formatGzip, formatZlib, formatRawDeflate:
 		n := level(-1, -1, 9)
 		z.reservedBytes, z.fuelPerByte = 1500<<10, 15
 		if n > 6 {
@@ -99,10 +99,10 @@ func (z *compressor) write(c *Call, data []byte, flush flushMode) error {
 	if _, err := z.writer.Write(data); err != nil {
 		return err
 	}
-	if z.unflushed += len(data); flush == flushNone && z.unflushed < maxUnflushedBytes {
+	if z.unflushedBytes += len(data); flush == flushNone && z.unflushedBytes < maxUnflushedBytes {
 		return nil
 	}
-	z.unflushed = 0
+	z.unflushedBytes = 0
 	if w := z.writer; flush == flushFinish {
 		z.writer = nil
 		return w.Close()
@@ -122,10 +122,10 @@ func (z *compressor) close(s *Session) { s.Release(z.reservedBytes) }
 // for these containers offer neither a full flush nor, for zlib, a smaller window.
 type deflater struct {
 	*flate.Writer
-	output   *bytes.Buffer
-	format   string
-	checksum hash.Hash32
-	size     uint32
+	output     *bytes.Buffer
+	format     string
+	checksum   hash.Hash32
+	inputBytes uint32
 }
 
 func newDeflater(output *bytes.Buffer, o codecOptions, level, windowBits int) (d *deflater, err error) {
@@ -160,7 +160,7 @@ func zlibHeader(level, windowBits int, dictionary []byte) []byte {
 
 func (d *deflater) Write(p []byte) (int, error) {
 	d.checksum.Write(p)
-	d.size += uint32(len(p))
+	d.inputBytes += uint32(len(p))
 	return d.Writer.Write(p)
 }
 
@@ -170,7 +170,7 @@ func (d *deflater) Close() error {
 	}
 	switch d.format {
 	case formatGzip:
-		return binary.Write(d.output, binary.LittleEndian, []uint32{d.checksum.Sum32(), d.size})
+		return binary.Write(d.output, binary.LittleEndian, []uint32{d.checksum.Sum32(), d.inputBytes})
 	case formatZlib:
 		return binary.Write(d.output, binary.BigEndian, d.checksum.Sum32())
 	}

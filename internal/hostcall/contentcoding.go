@@ -16,14 +16,14 @@ import (
 
 // ContentCoding is a content coding that fetch decodes.
 type ContentCoding struct {
-	Memory int64 // maximum bytes that the decoder allocates
-	open   func(*bufio.Reader) (io.Reader, error)
+	Memory     int64 // maximum bytes that the decoder allocates
+	newDecoder func(*bufio.Reader) (io.Reader, error)
 }
 
 const (
 	// DecodeFuel is the cost of one decoded byte of a response.
-	DecodeFuel     = 4
-	httpZstdWindow = 8 << 20 // the limit for HTTP (RFC 9659)
+	DecodeFuel          = 4
+	httpZstdWindowBytes = 8 << 20 // the limit for HTTP (RFC 9659)
 )
 
 var contentCodings = map[string]ContentCoding{
@@ -31,8 +31,8 @@ var contentCodings = map[string]ContentCoding{
 	"x-gzip":  {96 << 10, openGzipContent},
 	"deflate": {96 << 10, openDeflateContent},
 	"br":      {18 << 20, func(r *bufio.Reader) (io.Reader, error) { return brotli.NewReader(r), nil }},
-	"zstd": {httpZstdWindow + 2<<20, func(r *bufio.Reader) (io.Reader, error) { // starts no goroutine, so it needs no Close
-		return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(httpZstdWindow), zstd.WithDecoderMaxMemory(httpZstdWindow))
+	"zstd": {httpZstdWindowBytes + 2<<20, func(r *bufio.Reader) (io.Reader, error) { // starts no goroutine, so it needs no Close
+		return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(httpZstdWindowBytes), zstd.WithDecoderMaxMemory(httpZstdWindowBytes))
 	}},
 }
 
@@ -65,27 +65,27 @@ func PreferGzip(h http.Header) {
 
 // Decode returns a reader of the decoded body. The caller reserves c.Memory and charges DecodeFuel.
 func (c ContentCoding) Decode(body io.Reader) io.Reader {
-	return &contentDecoder{in: body, open: c.open}
+	return &contentDecoder{in: body, newDecoder: c.newDecoder}
 }
 
 // contentDecoder creates its decoder on the first read, because doing so blocks on the network. An empty body stays
 // empty.
 type contentDecoder struct {
-	in   io.Reader
-	open func(*bufio.Reader) (io.Reader, error) // nil once it was called
+	in         io.Reader
+	newDecoder func(*bufio.Reader) (io.Reader, error) // nil once it was called
 }
 
 func (d *contentDecoder) Read(p []byte) (int, error) {
-	if d.open != nil {
+	if d.newDecoder != nil {
 		buffered := bufio.NewReader(d.in)
 		if _, err := buffered.Peek(1); err != nil {
 			return 0, err
 		}
-		decoded, err := d.open(buffered)
+		decoded, err := d.newDecoder(buffered)
 		if err != nil {
 			return 0, err
 		}
-		d.in, d.open = decoded, nil
+		d.in, d.newDecoder = decoded, nil
 	}
 	return d.in.Read(p)
 }

@@ -18,52 +18,52 @@ import (
 // decompressor is a codec that decompresses. Go's decoders pull their input while the guest pushes it, so the decoder
 // runs as a coroutine. It yields each piece of output, and an empty piece when it needs more input.
 type decompressor struct {
-	options        codecOptions
-	session        *Session
-	reservedBytes  int64 // reserved so far
-	maxOutputBytes int64 // limit on the total output size
-	outputBytes    int64
+	options         codecOptions
+	hostCallSession *Session
+	reservedBytes   int64 // reserved so far
+	maxOutputBytes  int64 // limit on the total output size
+	outputBytes     int64
 
 	input       []byte
 	inputClosed bool // the guest has written its last input
 	done        bool
 	err         error
 
-	next  func() ([]byte, bool)
-	stop  func()
-	yield func([]byte) bool
+	resumeDecoder func() ([]byte, bool)
+	stopDecoder   func()
+	yieldOutput   func([]byte) bool
 }
 
 const (
-	decoderMemory = 256 << 10 // buffers, and the state of a deflate decoder
-	maxZstdWindow = 8 << 20   // the limit for HTTP in RFC 9659
+	decoderMemoryBytes = 256 << 10 // buffers, and the state of a deflate decoder
+	maxZstdWindowBytes = 8 << 20   // the limit for HTTP in RFC 9659
 
-	decodeInputFuel  = 20 // per byte
-	decodeOutputFuel = 1
+	decodeFuelPerInputByte  = 20 // per byte
+	decodeFuelPerOutputByte = 1
 )
 
 // codecDecompress implements codec.decompress(format, codecOptionsArg, dictionary) and returns a handle.
 func codecDecompress(c *Call) (any, error) {
-	d := &decompressor{options: c.codecOptionsArg(), session: c.session, maxOutputBytes: math.MaxInt64}
-	if !slices.Contains([]string{formatGzip, formatZlib, formatRaw, formatBrotli, formatZstd, formatDetect}, d.options.format) {
+	d := &decompressor{options: c.codecOptionsArg(), hostCallSession: c.session, maxOutputBytes: math.MaxInt64}
+	if !slices.Contains([]string{formatGzip, formatZlib, formatRawDeflate, formatBrotli, formatZstd, formatGzipOrZlib}, d.options.format) {
 		return nil, unsupportedFormatError(d.options.format)
 	}
-	if d.options.Buffered {
+	if d.options.GuestBuffersOutput {
 		d.maxOutputBytes = c.session.host.MemoryLimit / 4 // The guest needs room for the pieces, their concatenation and itself.
 	}
-	c.Charge(decoderMemory / bytesPerFuel)
-	if err := d.reserve(decoderMemory); err != nil {
+	c.Charge(decoderMemoryBytes / bytesPerFuel)
+	if err := d.reserveMemory(decoderMemoryBytes); err != nil {
 		return nil, err
 	}
-	d.next, d.stop = iter.Pull(func(yield func([]byte) bool) {
-		d.yield = yield
+	d.resumeDecoder, d.stopDecoder = iter.Pull(func(yield func([]byte) bool) {
+		d.yieldOutput = yield
 		d.err, d.done = toZlibError(d.decode(bufio.NewReader(d))), true
 	})
 	return c.session.addResource(d)
 }
 
-func (d *decompressor) reserve(bytes int64) error {
-	err := d.session.Reserve(bytes)
+func (d *decompressor) reserveMemory(bytes int64) error {
+	err := d.hostCallSession.Reserve(bytes)
 	if err == nil {
 		d.reservedBytes += bytes
 	}
@@ -77,27 +77,27 @@ func (d *decompressor) write(c *Call, data []byte, flush flushMode) error {
 	if d.inputClosed || len(d.input) > 0 {
 		return errCodecCallOrder
 	}
-	c.Charge(decodeInputFuel * len(data))
+	c.Charge(decodeFuelPerInputByte * len(data))
 	d.input, d.inputClosed = slices.Clone(data), flush == flushFinish
 	return nil
 }
 
 func (d *decompressor) read(c *Call) ([]byte, error) {
 	before := d.reservedBytes
-	output, _ := d.next()
-	c.Charge(decodeOutputFuel*len(output) + int(d.reservedBytes-before)/bytesPerFuel)
+	output, _ := d.resumeDecoder()
+	c.Charge(decodeFuelPerOutputByte*len(output) + int(d.reservedBytes-before)/bytesPerFuel)
 	return output, d.err
 }
 
 func (d *decompressor) close(s *Session) {
-	d.stop()
+	d.stopDecoder()
 	s.Release(d.reservedBytes)
 }
 
 // Read gives the guest's input to the decoder.
 func (d *decompressor) Read(p []byte) (int, error) {
 	for len(d.input) == 0 {
-		if d.inputClosed || !d.yield(nil) {
+		if d.inputClosed || !d.yieldOutput(nil) {
 			return 0, io.EOF
 		}
 	}
@@ -112,7 +112,7 @@ func (d *decompressor) Write(p []byte) (int, error) {
 		return 0, Errorf("ERR_BUFFER_TOO_LARGE", "the decompressed data exceeds %d KiB, a quarter of limits.memory: use a stream or raise the limit", d.maxOutputBytes>>10)
 	}
 	for piece := range slices.Chunk(p, maxCodecOutputBytes) {
-		if !d.yield(piece) {
+		if !d.yieldOutput(piece) {
 			return 0, io.ErrClosedPipe
 		}
 	}
@@ -126,16 +126,16 @@ func (d *decompressor) decode(in *bufio.Reader) error {
 	}
 	var r io.Reader
 	switch format := d.options.format; {
-	case format == formatGzip || format == formatDetect && first[0] == 0x1f:
+	case format == formatGzip || format == formatGzipOrZlib && first[0] == 0x1f:
 		return d.decodeGzip(in)
-	case format == formatRaw:
+	case format == formatRawDeflate:
 		r = flate.NewReaderDict(in, d.options.dictionary)
 	case format == formatBrotli:
 		const huffmanTables = 3 << 20
-		r, err = brotli.NewReader(in), d.reserve(1<<brotliWindowBits(first[0])+huffmanTables)
+		r, err = brotli.NewReader(in), d.reserveMemory(1<<brotliWindowBits(first[0])+huffmanTables)
 	case format == formatZstd:
-		if err = d.reserve(maxZstdWindow + 2<<20); err == nil { // Without concurrency, the decoder needs no Close.
-			r, err = zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(maxZstdWindow))
+		if err = d.reserveMemory(maxZstdWindowBytes + 2<<20); err == nil { // Without concurrency, the decoder needs no Close.
+			r, err = zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(maxZstdWindowBytes))
 		}
 	default:
 		r, err = zlib.NewReaderDict(in, d.options.dictionary)
@@ -165,14 +165,14 @@ func (d *decompressor) decodeGzip(in *bufio.Reader) error {
 		if _, err := io.CopyBuffer(d, &r, buffer); err != nil {
 			return err
 		}
-		if next, _ := in.Peek(1); len(next) == 0 || next[0] == 0 || d.options.Strict {
+		if next, _ := in.Peek(1); len(next) == 0 || next[0] == 0 || d.options.RejectTrailingData {
 			return d.checkNoTrailingData(in)
 		}
 	}
 }
 
 func (d *decompressor) checkNoTrailingData(in *bufio.Reader) error {
-	if !d.options.Strict {
+	if !d.options.RejectTrailingData {
 		return nil
 	}
 	if next, _ := in.Peek(1); len(next) > 0 {

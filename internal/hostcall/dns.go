@@ -11,21 +11,21 @@ type pendingDNSQuery struct {
 }
 
 const (
-	maxDNSQueries  = 100 // per request
-	maxHostName    = 255
-	dnsQueryFuel   = 50_000
-	dnsQueryMemory = 64 << 10 // the largest DNS message
+	maxDNSQueriesPerRequest = 100 // per request
+	maxHostNameBytes        = 255
+	dnsQueryFuel            = 50_000
+	dnsQueryMemoryBytes     = 64 << 10 // the largest DNS message
 )
 
 func (q *pendingDNSQuery) close(s *Session) {
 	q.cancel()
 	<-q.done
-	s.Release(dnsQueryMemory)
+	s.Release(dnsQueryMemoryBytes)
 }
 
 func (c *Call) hostNameArg(i int) string {
-	if len(c.Bytes(i)) > maxHostName {
-		c.reject(CodeRange, "the host name is longer than %d bytes", maxHostName)
+	if len(c.Bytes(i)) > maxHostNameBytes {
+		c.abortWithError(CodeRange, "the host name is longer than %d bytes", maxHostNameBytes)
 	}
 	return c.String(i)
 }
@@ -36,11 +36,11 @@ func dnsQuery(c *Call) (any, error) {
 	if s.host.Resolve == nil {
 		return nil, Errorf("EACCES", "cannot look up %s: list it under outbound in perigee.toml", name)
 	}
-	if s.dnsQueryCount++; s.dnsQueryCount > maxDNSQueries {
-		return nil, Errorf("EMFILE", "one request may make at most %d DNS queries", maxDNSQueries)
+	if s.dnsQueryCount++; s.dnsQueryCount > maxDNSQueriesPerRequest {
+		return nil, Errorf("EMFILE", "one request may make at most %d DNS queries", maxDNSQueriesPerRequest)
 	}
 	c.Charge(dnsQueryFuel)
-	if err := s.Reserve(dnsQueryMemory); err != nil {
+	if err := s.Reserve(dnsQueryMemoryBytes); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(c.Context())
@@ -52,8 +52,8 @@ func dnsQuery(c *Call) (any, error) {
 	return s.addResource(q)
 }
 
-// pendingChannel is an Event. It returns nil once the query has finished, and otherwise a channel to wait on.
-func (q *pendingDNSQuery) pendingChannel() <-chan struct{} {
+// doneChannelIfPending is an Event. It returns nil once the query has finished, and otherwise a channel to wait on.
+func (q *pendingDNSQuery) doneChannelIfPending() <-chan struct{} {
 	select {
 	case <-q.done:
 		return nil
@@ -63,12 +63,14 @@ func (q *pendingDNSQuery) pendingChannel() <-chan struct{} {
 }
 
 // dnsWait implements dns.wait(handle) and returns an Event.
-func dnsWait(c *Call) (any, error) { return Event(resourceOf[*pendingDNSQuery](c).pendingChannel), nil }
+func dnsWait(c *Call) (any, error) {
+	return Event(resourceFromHandleArg[*pendingDNSQuery](c).doneChannelIfPending), nil
+}
 
 // dnsResult implements dns.result(handle). It returns the records, or null while the query is running.
 func dnsResult(c *Call) (any, error) {
-	q := resourceOf[*pendingDNSQuery](c)
-	if q.pendingChannel() != nil {
+	q := resourceFromHandleArg[*pendingDNSQuery](c)
+	if q.doneChannelIfPending() != nil {
 		return nil, nil
 	}
 	return append([]string{}, q.records...), NetworkError(q.err)

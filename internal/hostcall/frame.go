@@ -19,8 +19,8 @@ const (
 	tagJSON
 	tagError // an Error as JSON; only in replies
 
-	tagBits    = 3
-	headerSize = 4
+	tagBits          = 3
+	valueHeaderBytes = 4
 )
 
 // Limits of a frame.
@@ -59,15 +59,15 @@ func decodeRequest(frame []byte) (name string, args []frameValue, err error) {
 	}
 	values := make([]frameValue, 0, maxValuesPerFrame/2)
 	for len(frame) > 0 {
-		if len(frame) < headerSize || len(values) == maxValuesPerFrame {
+		if len(frame) < valueHeaderBytes || len(values) == maxValuesPerFrame {
 			return "", nil, errMalformed
 		}
 		header := binary.LittleEndian.Uint32(frame)
-		end := headerSize + int(header>>tagBits)
+		end := valueHeaderBytes + int(header>>tagBits)
 		if end > len(frame) {
 			return "", nil, errMalformed
 		}
-		v := frameValue{valueTag(header % (1 << tagBits)), frame[headerSize:end:end]}
+		v := frameValue{valueTag(header % (1 << tagBits)), frame[valueHeaderBytes:end:end]}
 		if !v.valid() {
 			return "", nil, errMalformed
 		}

@@ -33,7 +33,7 @@ const (
 func (c *Call) hashByName(name string) crypto.Hash {
 	h, ok := hashesByName[name]
 	if !ok {
-		c.reject("ERR_CRYPTO_INVALID_DIGEST", "the digest %.40q is not supported: use MD5, SHA-1, SHA-2 or SHA-3", name)
+		c.abortWithError("ERR_CRYPTO_INVALID_DIGEST", "the digest %.40q is not supported: use MD5, SHA-1, SHA-2 or SHA-3", name)
 	}
 	return h
 }
@@ -51,29 +51,29 @@ func hashNames(*Call) (any, error) { return slices.Sorted(maps.Keys(hashesByName
 
 // hashUpdate implements hash.update(name, data, HMAC key or null, state or null) and returns the next state.
 func hashUpdate(c *Call) (any, error) {
-	return c.resumeHash().(encoding.BinaryMarshaler).MarshalBinary()
+	return c.hashFromStateArg().(encoding.BinaryMarshaler).MarshalBinary()
 }
 
 // hashDigest implements hash.digest with the arguments of hash.update and returns the digest.
 func hashDigest(c *Call) (any, error) {
-	h := c.resumeHash()
+	h := c.hashFromStateArg()
 	sum := h.Sum(nil)
 	if !c.Has(2) {
 		return sum, nil
 	}
-	c.startHMAC(h, c.Bytes(2), outerPad)
+	c.startHMAC(h, c.Bytes(2), hmacOuterPad)
 	h.Write(sum)
 	return h.Sum(nil), nil
 }
 
-func (c *Call) resumeHash() hash.Hash {
+func (c *Call) hashFromStateArg() hash.Hash {
 	h := c.hashByName(c.String(0)).New()
 	if c.Has(3) {
 		if !restoreHash(h, c.Bytes(3)) {
-			c.reject(CodeType, "invalid hash state")
+			c.abortWithError(CodeType, "invalid hash state")
 		}
 	} else if c.Has(2) {
-		c.startHMAC(h, c.Bytes(2), innerPad)
+		c.startHMAC(h, c.Bytes(2), hmacInnerPad)
 	}
 	c.writeToHash(h, c.Bytes(1))
 	return h
@@ -87,7 +87,7 @@ func restoreHash(h hash.Hash, state []byte) (ok bool) {
 	return err == nil
 }
 
-const innerPad, outerPad = 0x36, 0x5c
+const hmacInnerPad, hmacOuterPad = 0x36, 0x5c
 
 // startHMAC resets h and writes the padded key (RFC 2104). Package crypto/hmac cannot export its state to the guest.
 func (c *Call) startHMAC(h hash.Hash, key []byte, pad byte) {

@@ -49,7 +49,7 @@ func (c *Call) parseJWK(k jwk) (any, error) {
 	case k.Kty == "RSA":
 		return c.parseRSAJWK(k)
 	case k.Kty == "EC" && curve != nil:
-		point = slices.Concat([]byte{4}, padToField(curve, k.X), padToField(curve, k.Y))
+		point = slices.Concat([]byte{4}, padToCurveFieldSize(curve, k.X), padToCurveFieldSize(curve, k.Y))
 	case k.Kty != "OKP" || curve != nil:
 		return nil, errUnsupportedKeyType
 	}
@@ -57,7 +57,7 @@ func (c *Call) parseJWK(k jwk) (any, error) {
 	if err != nil || k.D == nil {
 		return public, err
 	}
-	c.Charge(keyInfo{Kind: k.Crv}.operationFuel())
+	c.Charge(keyInfo{Kind: k.Crv}.fuelPerOperation())
 	private, err := parseRawPrivate(k.Crv, k.D)
 	if err == nil && !public.(interface{ Equal(crypto.PublicKey) bool }).Equal(publicKeyOf(private)) {
 		err = errors.New("the private key does not match the public key")
@@ -78,10 +78,10 @@ func (c *Call) parseRSAJWK(k jwk) (any, error) {
 	if p.Sign() == 0 || q.Sign() == 0 {
 		return nil, errors.New(`"p" or "q" is missing`)
 	}
-	if oversizedRSA(public.N, d, p, q) {
+	if isOversizedRSAKey(public.N, d, p, q) {
 		return nil, errRSASize
 	}
-	c.Charge(keyInfo{Kind: kindRSA, Private: true, Bits: public.N.BitLen()}.operationFuel())
+	c.Charge(keyInfo{Kind: kindRSA, Private: true, Bits: public.N.BitLen()}.fuelPerOperation())
 	key := &rsa.PrivateKey{PublicKey: public, D: d, Primes: []*big.Int{p, q}}
 	key.Precompute()
 	return key, key.Validate()
@@ -105,7 +105,7 @@ func formatJWK(key any) (k jwk, err error) {
 		return k, err
 	}
 	if curve := curvesByName[info.Kind]; curve != nil {
-		k.Kty, k.X, k.Y = "EC", k.X[1:1+fieldSize(curve)], k.X[1+fieldSize(curve):]
+		k.Kty, k.X, k.Y = "EC", k.X[1:1+curveFieldBytes(curve)], k.X[1+curveFieldBytes(curve):]
 	}
 	if info.Private {
 		k.D, err = rawKey(key)

@@ -22,15 +22,15 @@ const (
 )
 
 const (
-	hmacFuel  = 4  // per byte of the hash's block size, for one HMAC of a short message
-	salsaFuel = 64 // per 64-byte block of scrypt
+	hmacFuelPerBlockByte = 4  // per byte of the hash's block size, for one HMAC of a short message
+	salsaFuelPerBlock    = 64 // per 64-byte block of scrypt
 )
 
 // kdfInputArg returns a password, a salt or a label.
 func (c *Call) kdfInputArg(i int) []byte {
 	b := c.Bytes(i)
 	if len(b) > maxKDFBytes {
-		c.reject(CodeRange, "an input to key derivation has %d bytes; the limit is %d", len(b), maxKDFBytes)
+		c.abortWithError(CodeRange, "an input to key derivation has %d bytes; the limit is %d", len(b), maxKDFBytes)
 	}
 	c.Charge(hashFuelPerByte * len(b))
 	return b
@@ -46,7 +46,7 @@ func (c *Call) pbkdf2(h crypto.Hash, password, salt []byte, iterations, length i
 	const batch = 256 // iterations per charge
 	blocks := (length + h.Size() - 1) / h.Size()
 	if limit := maxPBKDF2Rounds / max(blocks, 1); iterations < 1 || iterations > limit {
-		c.reject(CodeRange, "PBKDF2 iterations must be between 1 and %d for a key of %d bytes, got %d", limit, length, iterations)
+		c.abortWithError(CodeRange, "PBKDF2 iterations must be between 1 and %d for a key of %d bytes, got %d", limit, length, iterations)
 	}
 	mac := hmac.New(h.New, password)
 	key := make([]byte, blocks*h.Size())
@@ -57,7 +57,7 @@ func (c *Call) pbkdf2(h crypto.Hash, password, salt []byte, iterations, length i
 		u = binary.BigEndian.AppendUint32(u[:0], uint32(block+1))
 		for i := range iterations {
 			if i%batch == 0 {
-				c.Charge(min(batch, iterations-i) * hmacFuel * mac.BlockSize())
+				c.Charge(min(batch, iterations-i) * hmacFuelPerBlockByte * mac.BlockSize())
 			}
 			mac.Write(u)
 			u = mac.Sum(u[:0])
@@ -75,7 +75,7 @@ func kdfHKDF(c *Call) (any, error) {
 	if len(info) > processingChunkSize {
 		return nil, Errorf(CodeRange, "the HKDF info has %d bytes; the limit is %d", len(info), processingChunkSize)
 	}
-	c.Charge((length/h.Size() + 1) * (hmacFuel*h.New().BlockSize() + hashFuelPerByte*len(info)))
+	c.Charge((length/h.Size() + 1) * (hmacFuelPerBlockByte*h.New().BlockSize() + hashFuelPerByte*len(info)))
 	return hkdf.Key(h.New, c.kdfInputArg(1), c.kdfInputArg(2), string(info), length)
 }
 
@@ -114,7 +114,7 @@ func kdfScrypt(c *Call) (any, error) {
 
 // scryptBlockMix is scryptBlockMix. It writes the even blocks to the first half of out and the odd ones to the second.
 func (c *Call) scryptBlockMix(out, in []byte) {
-	c.Charge(salsaFuel * len(in) / 64)
+	c.Charge(salsaFuelPerBlock * len(in) / 64)
 	x := [64]byte(in[len(in)-64:])
 	for i := range len(in) / 64 {
 		subtle.XORBytes(x[:], x[:], in[i*64:])

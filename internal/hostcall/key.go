@@ -33,7 +33,7 @@ const (
 	maxRSABits          = 8192
 	maxGeneratedRSABits = 4096
 
-	codeInvalidKey = "ERR_OSSL_UNSUPPORTED"
+	invalidKeyErrorCode = "ERR_OSSL_UNSUPPORTED"
 )
 
 var curvesByName = map[string]elliptic.Curve{"P-256": elliptic.P256(), "P-384": elliptic.P384(), "P-521": elliptic.P521()}
@@ -77,8 +77,8 @@ func classifyKey(key any) (info keyInfo, err error) {
 	return info, err
 }
 
-// operationFuel returns the cost of parsing the key and using it once.
-func (k keyInfo) operationFuel() int {
+// fuelPerOperation returns the cost of parsing the key and using it once.
+func (k keyInfo) fuelPerOperation() int {
 	switch {
 	case k.Kind == kindRSA && k.Private:
 		return k.Bits * k.Bits * k.Bits / 6000
@@ -101,7 +101,7 @@ func (c *Call) keyResult(key any, err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Charge(info.operationFuel())
+	c.Charge(info.fuelPerOperation())
 	if info.Private {
 		info.DER, err = x509.MarshalPKCS8PrivateKey(key)
 	} else {
@@ -127,9 +127,9 @@ func (c *Call) loadKey(info keyInfo) any {
 		info, err = classifyKey(key)
 	}
 	if err != nil {
-		panic(rejectionPanic{err})
+		panic(opErrorPanic{err})
 	}
-	c.Charge(info.operationFuel())
+	c.Charge(info.fuelPerOperation())
 	return key
 }
 
@@ -163,7 +163,7 @@ var rsaKeyGenSlots = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 // that reaches its deadline leaves the goroutine behind, and the goroutine holds its slot until it finishes.
 func (c *Call) generateRSA(bits int) (*rsa.PrivateKey, error) {
 	const signaturesPerKey = 80 // the average cost of the search
-	c.Charge(signaturesPerKey * keyInfo{Kind: kindRSA, Private: true, Bits: bits}.operationFuel())
+	c.Charge(signaturesPerKey * keyInfo{Kind: kindRSA, Private: true, Bits: bits}.fuelPerOperation())
 	ctx, generated := c.Context(), make(chan *rsa.PrivateKey, 1)
 	go func() {
 		select {

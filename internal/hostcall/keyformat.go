@@ -35,7 +35,7 @@ var pemFormats = map[string]string{
 func keyImport(c *Call) (any, error) {
 	key, err := c.importKey(c.String(0))
 	if _, coded := errors.AsType[*Error](err); err != nil && !coded {
-		err = Errorf(codeInvalidKey, "invalid key in %s format: %.200v", c.String(0), err)
+		err = Errorf(invalidKeyErrorCode, "invalid key in %s format: %.200v", c.String(0), err)
 	}
 	return c.keyResult(key, err)
 }
@@ -116,7 +116,7 @@ func (c *Call) parseDER(format string, der []byte) (any, error) {
 		if key, err := x509.ParsePKCS1PublicKey(der); err == nil {
 			return key, nil
 		}
-		if oversizedPKCS1(der) {
+		if isOversizedPKCS1Key(der) {
 			return nil, errRSASize
 		}
 		return x509.ParsePKCS1PrivateKey(der)
@@ -126,7 +126,7 @@ func (c *Call) parseDER(format string, der []byte) (any, error) {
 			Algorithm pkix.AlgorithmIdentifier
 			Key       []byte
 		}
-		if _, err := asn1.Unmarshal(der, &outer); err == nil && oversizedPKCS1(outer.Key) {
+		if _, err := asn1.Unmarshal(der, &outer); err == nil && isOversizedPKCS1Key(outer.Key) {
 			return nil, errRSASize
 		}
 		return x509.ParsePKCS8PrivateKey(der)
@@ -134,17 +134,17 @@ func (c *Call) parseDER(format string, der []byte) (any, error) {
 	return nil, Errorf(CodeUnsupported, "the key format %.40q is not supported", format)
 }
 
-// oversizedPKCS1 checks an RSA private key before package x509 validates it, which takes cubic time.
-func oversizedPKCS1(der []byte) bool {
+// isOversizedPKCS1Key checks an RSA private key before package x509 validates it, which takes cubic time.
+func isOversizedPKCS1Key(der []byte) bool {
 	var k struct {
 		Version       int
 		N, E, D, P, Q *big.Int
 	}
 	_, err := asn1.Unmarshal(der, &k)
-	return err == nil && (k.Version != 0 || len(der) > maxRSABits*5/8 || oversizedRSA(k.N, k.D, k.P, k.Q))
+	return err == nil && (k.Version != 0 || len(der) > maxRSABits*5/8 || isOversizedRSAKey(k.N, k.D, k.P, k.Q))
 }
 
-func oversizedRSA(n, d, p, q *big.Int) bool {
+func isOversizedRSAKey(n, d, p, q *big.Int) bool {
 	return max(n.BitLen(), d.BitLen()) > maxRSABits || max(p.BitLen(), q.BitLen()) > n.BitLen()/2+128
 }
 
@@ -176,23 +176,23 @@ func parseRawPrivate(kind string, data []byte) (any, error) {
 		}
 		return ed25519.NewKeyFromSeed(data), nil
 	case curve != nil:
-		return ecdsa.ParseRawPrivateKey(curve, padToField(curve, data))
+		return ecdsa.ParseRawPrivateKey(curve, padToCurveFieldSize(curve, data))
 	}
 	return nil, errUnsupportedKeyType
 }
 
-func fieldSize(curve elliptic.Curve) int { return (curve.Params().BitSize + 7) / 8 }
+func curveFieldBytes(curve elliptic.Curve) int { return (curve.Params().BitSize + 7) / 8 }
 
-// padToField restores the leading zeros that some encoders omit.
-func padToField(curve elliptic.Curve, b []byte) []byte {
-	if len(b) >= fieldSize(curve) {
+// padToCurveFieldSize restores the leading zeros that some encoders omit.
+func padToCurveFieldSize(curve elliptic.Curve, b []byte) []byte {
+	if len(b) >= curveFieldBytes(curve) {
 		return b
 	}
-	return append(make([]byte, fieldSize(curve)-len(b)), b...)
+	return append(make([]byte, curveFieldBytes(curve)-len(b)), b...)
 }
 
 func concatFieldElements(curve elliptic.Curve, a, b *big.Int) []byte {
-	return append(padToField(curve, a.Bytes()), padToField(curve, b.Bytes())...)
+	return append(padToCurveFieldSize(curve, a.Bytes()), padToCurveFieldSize(curve, b.Bytes())...)
 }
 
 // rawKey returns the point of a public key, or the scalar or seed of a private key.

@@ -15,8 +15,8 @@ var StandardOps = Ops{
 	"kdf.bcrypt": kdfBcrypt,
 	"kdf.argon2": kdfArgon2,
 
-	"cipher.blocks": cipherBlocks,
-	"cipher.xor":    cipherXOR,
+	"cipher.blocks": cipherBlocksOp,
+	"cipher.xor":    cipherXORKeyStream,
 	"cipher.seal":   cipherSeal,
 	"cipher.open":   cipherOpen,
 	"cipher.wrap":   cipherWrap,

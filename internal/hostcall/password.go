@@ -9,22 +9,22 @@ import (
 )
 
 const (
-	maxBcryptCost     = 18
-	maxBcryptPassword = 72
-	bcryptSaltSize    = 16
-	bcryptFuel        = 50_000 // per round
+	maxBcryptCost          = 18
+	maxBcryptPasswordBytes = 72
+	bcryptSaltSize         = 16
+	bcryptFuelPerRound     = 50_000 // per round
 
-	// maxArgon2Work limits memory in KiB times passes. Argon2 cannot be interrupted, and this much takes about 0.5 s.
-	maxArgon2Work = 512 << 10
-	argon2Fuel    = 1000 // per KiB and pass
+	// maxArgon2KiBTimesPasses limits memory in KiB times passes. Argon2 cannot be interrupted, and this much takes about 0.5 s.
+	maxArgon2KiBTimesPasses = 512 << 10
+	argon2FuelPerKiBPass    = 1000 // per KiB and pass
 )
 
 // kdfBcrypt implements kdf.bcrypt(password, salt, cost) and returns the 23 bytes of the hash. Package bcrypt cannot be
 // interrupted and does not accept a salt.
 func kdfBcrypt(c *Call) (any, error) {
 	password, salt, cost := c.Bytes(0), c.Bytes(1), c.intArgInRange(2, "the bcrypt cost", 4, maxBcryptCost)
-	if len(password) > maxBcryptPassword || len(salt) != bcryptSaltSize {
-		return nil, Errorf(CodeRange, "bcrypt needs a password of at most %d bytes and a salt of %d bytes", maxBcryptPassword, bcryptSaltSize)
+	if len(password) > maxBcryptPasswordBytes || len(salt) != bcryptSaltSize {
+		return nil, Errorf(CodeRange, "bcrypt needs a password of at most %d bytes and a salt of %d bytes", maxBcryptPasswordBytes, bcryptSaltSize)
 	}
 	key := slices.Concat(password, []byte{0})
 	cipher, err := blowfish.NewSaltedCipher(key, salt)
@@ -32,7 +32,7 @@ func kdfBcrypt(c *Call) (any, error) {
 		return nil, err
 	}
 	for range 1 << cost {
-		c.Charge(bcryptFuel)
+		c.Charge(bcryptFuelPerRound)
 		blowfish.ExpandKey(key, cipher)
 		blowfish.ExpandKey(salt, cipher)
 	}
@@ -54,12 +54,12 @@ func kdfArgon2(c *Call) (any, error) {
 		return nil, Errorf(CodeUnsupported, "the variant %.20q is not supported: use argon2id or argon2i", variant)
 	}
 	lanes := c.intArgInRange(5, "the Argon2 parallelism", 1, 16)
-	memory := c.intArgInRange(4, "the Argon2 memory cost", 8*lanes, maxArgon2Work)
-	passes := c.intArgInRange(3, "the Argon2 time cost", 1, min(64, maxArgon2Work/memory))
+	memory := c.intArgInRange(4, "the Argon2 memory cost", 8*lanes, maxArgon2KiBTimesPasses)
+	passes := c.intArgInRange(3, "the Argon2 time cost", 1, min(64, maxArgon2KiBTimesPasses/memory))
 	length := c.intArgInRange(6, "the hash length", 4, 1024)
 	if err := c.Reserve(memory << 10); err != nil {
 		return nil, err
 	}
-	c.Charge(argon2Fuel * memory * passes)
+	c.Charge(argon2FuelPerKiBPass * memory * passes)
 	return derive(c.kdfInputArg(1), c.kdfInputArg(2), uint32(passes), uint32(memory), uint8(lanes), uint32(length)), nil
 }

@@ -12,13 +12,13 @@ import (
 func TestBcrypt(t *testing.T) {
 	encode := base64.NewEncoding("./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789").WithPadding(base64.NoPadding).EncodeToString
 	g, salt := newGuest(t), []byte("0123456789abcdef")
-	for _, password := range []string{"", "pässword", strings.Repeat("x", maxBcryptPassword)} {
+	for _, password := range []string{"", "pässword", strings.Repeat("x", maxBcryptPasswordBytes)} {
 		hash := "$2b$05$" + encode(salt) + encode(g.bytes("kdf.bcrypt", password, salt, 5))
 		if err := bcrypt.CompareHashAndPassword([]byte(hash), []byte(password)); err != nil {
 			t.Errorf("%q: %v", password, err)
 		}
 	}
-	g.fuel = 10 * bcryptFuel
+	g.fuel = 10 * bcryptFuelPerRound
 	if got := g.try("kdf.bcrypt", "", salt, maxBcryptCost); got != errOutOfFuel {
 		t.Errorf("the highest cost with little fuel: %v", got)
 	}
@@ -31,7 +31,7 @@ func TestArgon2(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	for code, passes := range map[string]int{CodeMemory: 1, CodeRange: 2} {
-		if got := g.try("kdf.argon2", "argon2id", "", "somesalt", passes, maxArgon2Work, 1, 24); codeOf(got) != code {
+		if got := g.try("kdf.argon2", "argon2id", "", "somesalt", passes, maxArgon2KiBTimesPasses, 1, 24); codeOf(got) != code {
 			t.Errorf("%d passes over the maximum memory: %v, want %s", passes, got, code)
 		}
 	}

@@ -29,10 +29,10 @@ func (c *Call) signOptionsArg() (o signOptions, hash crypto.Hash, pss *rsa.PSSOp
 	if o.PSS && o.SaltLength != nil {
 		pss = &rsa.PSSOptions{SaltLength: *o.SaltLength}
 		if pss.SaltLength == 0 { // Package rsa would take it to mean any length.
-			c.reject(CodeUnsupported, "RSA-PSS with a salt length of 0 is not supported")
+			c.abortWithError(CodeUnsupported, "RSA-PSS with a salt length of 0 is not supported")
 		}
 		if pss.SaltLength < rsa.PSSSaltLengthEqualsHash || pss.SaltLength > maxRSABits/8 {
-			c.reject(CodeRange, "invalid RSA-PSS salt length %d", pss.SaltLength)
+			c.abortWithError(CodeRange, "invalid RSA-PSS salt length %d", pss.SaltLength)
 		}
 	}
 	return o, hash, pss
@@ -79,7 +79,7 @@ func keyVerify(c *Call) (any, error) {
 		if !o.P1363 {
 			return ecdsa.VerifyASN1(key, input, signature), nil
 		}
-		n := fieldSize(key.Curve)
+		n := curveFieldBytes(key.Curve)
 		return len(signature) == 2*n && ecdsa.Verify(key, input, new(big.Int).SetBytes(signature[:n]), new(big.Int).SetBytes(signature[n:])), nil
 	case ed25519.PublicKey:
 		if hash == 0 {

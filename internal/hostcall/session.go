@@ -53,9 +53,9 @@ type Event func() (wake <-chan struct{})
 // Session holds the state of the host services for one request.
 type Session struct {
 	host          Host
-	tables        []Ops
+	opTables      []Ops
 	resources     map[int]resource
-	event         Event
+	pendingEvent  Event
 	dnsQueryCount int   // DNS queries so far
 	reservedBytes int64 // bytes that are reserved now
 	grantedBytes  int64 // bytes that Host.ReserveMemory has granted
@@ -72,12 +72,12 @@ const (
 	// unmeteredMemoryBytes is the amount that a session may use before it counts against the guest's limit. Counted
 	// memory is returned through a forced garbage collection, which would be too expensive for every small call.
 	unmeteredMemoryBytes = 2 << 20
-	// maxResources limits the sockets and compression streams that are open at once.
-	maxResources = 256
+	// maxOpenResources limits the sockets and compression streams that are open at once.
+	maxOpenResources = 256
 )
 
 // NewSession returns a session that offers the operations of the given tables.
-func NewSession(host Host, tables ...Ops) *Session { return &Session{host: host, tables: tables} }
+func NewSession(host Host, tables ...Ops) *Session { return &Session{host: host, opTables: tables} }
 
 // Call runs the operation in a request frame and returns the reply frame. Invalid requests get an error reply.
 func (s *Session) Call(request []byte) []byte {
@@ -89,7 +89,7 @@ func (s *Session) Call(request []byte) []byte {
 		return ErrorReply(err)
 	}
 	if event, ok := result.(Event); ok {
-		s.event, result = event, nil
+		s.pendingEvent, result = event, nil
 	}
 	reply, err := appendValue(nil, result)
 	if err != nil {
@@ -102,8 +102,8 @@ func (s *Session) Call(request []byte) []byte {
 // TakeEvent returns and clears the Event that an operation returned last, or nil. The caller connects it to the
 // engine's event loop.
 func (s *Session) TakeEvent() Event {
-	event := s.event
-	s.event = nil
+	event := s.pendingEvent
+	s.pendingEvent = nil
 	return event
 }
 
@@ -137,9 +137,9 @@ var lastHandle atomic.Int64
 
 // addResource registers a resource and returns its handle. It closes the resource if too many are open.
 func (s *Session) addResource(r resource) (int, error) {
-	if len(s.resources) >= maxResources {
+	if len(s.resources) >= maxOpenResources {
 		r.close(s)
-		return 0, Errorf("EMFILE", "%d sockets and compression streams are open in this request: close some", maxResources)
+		return 0, Errorf("EMFILE", "%d sockets and compression streams are open in this request: close some", maxOpenResources)
 	}
 	if s.resources == nil {
 		s.resources = map[int]resource{}
@@ -149,11 +149,11 @@ func (s *Session) addResource(r resource) (int, error) {
 	return handle, nil
 }
 
-// resourceOf returns the resource whose handle is the first argument.
-func resourceOf[T resource](c *Call) T {
+// resourceFromHandleArg returns the resource whose handle is the first argument.
+func resourceFromHandleArg[T resource](c *Call) T {
 	r, ok := c.session.resources[c.Int(0)].(T)
 	if !ok {
-		c.reject("EBADF", "the stream is closed or belongs to another request: open sockets and compression streams in the request that uses them")
+		c.abortWithError("EBADF", "the stream is closed or belongs to another request: open sockets and compression streams in the request that uses them")
 	}
 	return r
 }

@@ -72,7 +72,7 @@ func (g *guest) send(frame []byte) (result any) {
 		}
 	}()
 	reply := g.Call(frame)
-	header, payload := binary.LittleEndian.Uint32(reply), reply[headerSize:]
+	header, payload := binary.LittleEndian.Uint32(reply), reply[valueHeaderBytes:]
 	if int(header>>tagBits) != len(payload) {
 		g.t.Fatalf("the reply announces %d bytes and has %d", header>>tagBits, len(payload))
 	}

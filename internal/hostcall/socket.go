@@ -40,7 +40,7 @@ func socketConnect(c *Call) (any, error) {
 
 // socketWait implements socket.wait(handle, "open", "read" or "write") and returns an Event.
 func socketWait(c *Call) (any, error) {
-	s, condition := resourceOf[*tcpConnection](c).socket, c.String(1)
+	s, condition := resourceFromHandleArg[*tcpConnection](c).socket, c.String(1)
 	return Event(func() <-chan struct{} {
 		var ready bool
 		switch condition {
@@ -61,7 +61,7 @@ func socketWait(c *Call) (any, error) {
 // socketInfo implements socket.info(handle). It describes an open connection, fails if the connection or its TLS
 // handshake failed, and returns null while either is in progress.
 func socketInfo(c *Call) (any, error) {
-	n := resourceOf[*tcpConnection](c)
+	n := resourceFromHandleArg[*tcpConnection](c)
 	if settled, err := n.socket.Settled(); !settled || err != nil {
 		return nil, NetworkError(err)
 	}
@@ -75,7 +75,7 @@ func socketInfo(c *Call) (any, error) {
 
 // socketRead implements socket.read(handle). It returns the bytes that have arrived, possibly none, or null at the end.
 func socketRead(c *Call) (any, error) {
-	n := resourceOf[*tcpConnection](c)
+	n := resourceFromHandleArg[*tcpConnection](c)
 	if n.buffer == nil {
 		n.buffer = make([]byte, socketReadSize)
 	}
@@ -89,14 +89,14 @@ func socketRead(c *Call) (any, error) {
 
 // socketWrite implements socket.write(handle, data) and returns the number of bytes accepted, possibly 0.
 func socketWrite(c *Call) (any, error) {
-	size, err := resourceOf[*tcpConnection](c).socket.Write(c.Bytes(1))
+	size, err := resourceFromHandleArg[*tcpConnection](c).socket.Write(c.Bytes(1))
 	c.Charge(cipherFuelPerByte * size)
 	return size, NetworkError(err)
 }
 
 // socketCloseWrite implements socket.end(handle), which closes the sending half.
 func socketCloseWrite(c *Call) (any, error) {
-	resourceOf[*tcpConnection](c).socket.CloseWrite()
+	resourceFromHandleArg[*tcpConnection](c).socket.CloseWrite()
 	return nil, nil
 }
 

@@ -13,15 +13,15 @@ import (
 
 // tlsOptions configures the client side of a TLS connection.
 type tlsOptions struct {
-	ServerName string   `json:"serverName"`
-	CA         *string  `json:"ca"`   // PEM; replaces the roots of the node's operating system
-	Cert       string   `json:"cert"` // PEM; the client's certificate chain
-	Key        *keyInfo `json:"key"`
-	ALPN       []string `json:"alpn"`
-	MinVersion string   `json:"minVersion"`
-	MaxVersion string   `json:"maxVersion"`
-	Insecure   bool     `json:"insecure"` // report a failed verification in tlsInfo instead of failing
-	AnyName    bool     `json:"anyName"`  // the guest checks the server's name itself
+	ServerName        string   `json:"serverName"`
+	CA                *string  `json:"ca"`   // PEM; replaces the roots of the node's operating system
+	Cert              string   `json:"cert"` // PEM; the client's certificate chain
+	Key               *keyInfo `json:"key"`
+	ALPN              []string `json:"alpn"`
+	MinVersion        string   `json:"minVersion"`
+	MaxVersion        string   `json:"maxVersion"`
+	Insecure          bool     `json:"insecure"` // report a failed verification in tlsInfo instead of failing
+	SkipHostnameCheck bool     `json:"anyName"`  // the guest checks the server's name itself
 
 	SystemRoots bool     `json:"systemRoots"` // trust the operating system's roots in addition to CA
 	Ciphers     []uint16 `json:"ciphers"`     // the IANA numbers of the allowed TLS 1.2 suites; by default, those of package tls
@@ -32,7 +32,7 @@ type tlsInfo struct {
 	Version      string            `json:"version"`
 	Cipher       string            `json:"cipher"`
 	ALPN         string            `json:"alpn"`
-	Unverified   *Error            `json:"unverified,omitempty"`
+	VerifyError  *Error            `json:"unverified,omitempty"`
 	Certificates []certificateInfo `json:"certificates"`
 }
 
@@ -48,8 +48,8 @@ type certificateInfo struct {
 }
 
 const (
-	handshakeFuel = 1_000_000
-	tlsMemory     = 128 << 10
+	tlsHandshakeFuel = 1_000_000
+	tlsMemoryBytes   = 128 << 10
 )
 
 // tlsVersions maps names to versions. Versions before 1.2 are never negotiated.
@@ -59,12 +59,12 @@ var tlsVersions = map[string]uint16{
 
 // socketStartTLS implements socket.startTLS(handle, tlsOptions). The guest then waits for "open" again.
 func socketStartTLS(c *Call) (any, error) {
-	n := resourceOf[*tcpConnection](c)
+	n := resourceFromHandleArg[*tcpConnection](c)
 	var o tlsOptions
 	c.JSON(1, &o)
 	size := len(c.args[1].payload)
-	c.Charge(handshakeFuel + parseFuelPerByte*size)
-	memory := int64(tlsMemory + 4*size)
+	c.Charge(tlsHandshakeFuel + parseFuelPerByte*size)
+	memory := int64(tlsMemoryBytes + 4*size)
 	if err := c.session.Reserve(memory); err != nil {
 		return nil, err
 	}
@@ -113,8 +113,8 @@ func (c *Call) tlsConfig(o tlsOptions, info *tlsInfo) (*tls.Config, error) {
 		InsecureSkipVerify: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
 			info.fillFromState(state)
-			if info.Unverified = verifyServerChain(state.PeerCertificates, roots, o); info.Unverified != nil && !o.Insecure {
-				return info.Unverified
+			if info.VerifyError = verifyServerChain(state.PeerCertificates, roots, o); info.VerifyError != nil && !o.Insecure {
+				return info.VerifyError
 			}
 			return nil
 		},
@@ -146,7 +146,7 @@ func verifyServerChain(chain []*x509.Certificate, roots *x509.CertPool, o tlsOpt
 		intermediates.AddCert(cert)
 	}
 	_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates})
-	if err == nil && !o.AnyName {
+	if err == nil && !o.SkipHostnameCheck {
 		err = chain[0].VerifyHostname(o.ServerName)
 	}
 	top := chain[len(chain)-1]

@@ -13,27 +13,27 @@ import (
 // tlsStream is a TLS client without a network connection. The guest transports the encrypted bytes itself, as Python's
 // ssl module and asyncio expect. Package tls blocks while it waits for input, so it runs in a coroutine.
 type tlsStream struct {
-	conn          *tls.Conn
-	transport     memoryConn
-	resume        func() (struct{}, bool)
-	stop          func()
-	plaintext     bytes.Buffer
-	info          tlsInfo
-	established   bool
-	err           error // why the coroutine ended; io.EOF after close_notify
-	reservedBytes int64
+	conn              *tls.Conn
+	transport         memoryConn
+	resumeReceiveLoop func() (struct{}, bool)
+	stopReceiveLoop   func()
+	plaintext         bytes.Buffer
+	info              tlsInfo
+	established       bool
+	err               error // why the coroutine ended; io.EOF after close_notify
+	reservedBytes     int64
 }
 
 // memoryConn is the transport of a tlsStream. It implements the methods that a tls.Conn calls on its own.
 type memoryConn struct {
 	net.Conn
 	incoming, outgoing bytes.Buffer
-	yield              func(struct{}) bool
+	yieldForInput      func(struct{}) bool
 }
 
 func (m *memoryConn) Read(b []byte) (int, error) {
 	for m.incoming.Len() == 0 {
-		if !m.yield(struct{}{}) {
+		if !m.yieldForInput(struct{}{}) {
 			return 0, net.ErrClosed
 		}
 	}
@@ -48,8 +48,8 @@ func tlsOpen(c *Call) (any, error) {
 	var o tlsOptions
 	c.JSON(0, &o)
 	size := len(c.args[0].payload)
-	c.Charge(handshakeFuel + parseFuelPerByte*size)
-	t := &tlsStream{reservedBytes: int64(tlsMemory + 4*processingChunkSize + 4*size)}
+	c.Charge(tlsHandshakeFuel + parseFuelPerByte*size)
+	t := &tlsStream{reservedBytes: int64(tlsMemoryBytes + 4*processingChunkSize + 4*size)}
 	config, err := c.tlsConfig(o, &t.info)
 	if err != nil {
 		return nil, err
@@ -58,14 +58,14 @@ func tlsOpen(c *Call) (any, error) {
 		return nil, err
 	}
 	t.conn = tls.Client(&t.transport, config)
-	t.resume, t.stop = iter.Pull(t.receiveLoop)
-	t.resume()
+	t.resumeReceiveLoop, t.stopReceiveLoop = iter.Pull(t.receiveLoop)
+	t.resumeReceiveLoop()
 	return c.session.addResource(t)
 }
 
 // receiveLoop runs the handshake and then decrypts the input until the stream ends.
 func (t *tlsStream) receiveLoop(yield func(struct{}) bool) {
-	t.transport.yield = yield
+	t.transport.yieldForInput = yield
 	t.err = t.conn.Handshake()
 	t.established = t.err == nil
 	for buffer := make([]byte, socketReadSize); t.err == nil; {
@@ -76,15 +76,15 @@ func (t *tlsStream) receiveLoop(yield func(struct{}) bool) {
 }
 
 func (t *tlsStream) close(s *Session) {
-	t.stop()
+	t.stopReceiveLoop()
 	s.Release(t.reservedBytes)
 }
 
 // tlsStreamArgs returns the stream and the data of a call. Its limits bound the buffers of the stream.
 func (c *Call) tlsStreamArgs() (*tlsStream, []byte) {
-	t, data := resourceOf[*tlsStream](c), c.Bytes(1)
+	t, data := resourceFromHandleArg[*tlsStream](c), c.Bytes(1)
 	if len(data) > processingChunkSize {
-		c.reject(CodeRange, "%s takes at most %d bytes at a time", c.name, processingChunkSize)
+		c.abortWithError(CodeRange, "%s takes at most %d bytes at a time", c.opName, processingChunkSize)
 	}
 	c.Charge(cipherFuelPerByte * len(data))
 	return t, data
@@ -102,7 +102,7 @@ func tlsDecrypt(c *Call) (any, error) {
 	}
 	if t.err == nil {
 		t.transport.incoming.Write(data)
-		t.resume()
+		t.resumeReceiveLoop()
 	}
 	switch {
 	case t.plaintext.Len() > 0 || t.err == nil:
@@ -131,7 +131,7 @@ func tlsEncrypt(c *Call) (_ any, err error) {
 
 // tlsStreamInfo implements tls.info(handle). It returns a tlsInfo, or null while the handshake is in progress.
 func tlsStreamInfo(c *Call) (any, error) {
-	t := resourceOf[*tlsStream](c)
+	t := resourceFromHandleArg[*tlsStream](c)
 	if !t.established {
 		return nil, t.err
 	}

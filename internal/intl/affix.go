@@ -56,7 +56,7 @@ func (f *numberFormat) affixParts(affix string) (out formatParts) {
 			text += string(r)
 		default:
 			flush()
-			value := f.symbol
+			value := f.currencySymbol
 			if kind != "currency" {
 				value = f.symbolOrPattern(kind)
 			}
@@ -96,7 +96,7 @@ func (f *numberFormat) addUnitOrCurrencyName(number formatParts, category string
 	switch {
 	case f.unit != "":
 		return substituteParts(f.unitPattern(category), "unit", number)
-	case f.currency != "" && f.symbol == "":
+	case f.currency != "" && f.currencySymbol == "":
 		path := "currency/" + f.currency
 		name := cmp.Or(f.locale.pluralForm(path, category), f.locale.Get(path), f.currency)
 		pattern := cmp.Or(f.symbolOrPattern("currency/name/"+category), f.symbolOrPattern("currency/name/other"), "{0} {1}")

@@ -21,13 +21,13 @@ import (
 // each comparison. Package collate provides the weights. It has no case ordering or script ordering, and its numeric
 // and punctuation modes differ from ICU's, so those four are implemented here.
 type collator struct {
-	keyGenerators     sync.Pool // of *weigher, which is not safe for concurrent use
-	sensitivity       string
-	numeric           bool
-	upperFirst        bool
-	ignorePunctuation bool
-	firstLatinWeight  int    // the primary weight of "a"
-	nativeWeightRange [2]int // the range of primary weights that sorts before Latin
+	keyGenerators           sync.Pool // of *weigher, which is not safe for concurrent use
+	sensitivity             string
+	numeric                 bool
+	upperFirst              bool
+	ignorePunctuation       bool
+	latinAPrimaryWeight     int    // the primary weight of "a"
+	nativeScriptWeightRange [2]int // the range of primary weights that sorts before Latin
 }
 
 type sortKeyGenerator struct {
@@ -38,13 +38,13 @@ type sortKeyGenerator struct {
 // maxPrimaryWeight is above all primary weights, which have up to 23 bits.
 const maxPrimaryWeight = 1 << 23
 
-var caseOrders = []string{"upper", "lower", "false"}
+var caseFirstValues = []string{"upper", "lower", "false"}
 
 // collations lists the supported alternative sort orders by language.
 var collations = map[string][]string{"de": {"phonebk"}, "zh": {"pinyin", "stroke"}}
 
-// missingCollations lists those that CLDR has and package collate lacks. The key "" stands for every language.
-var missingCollations = map[string][]string{
+// unsupportedCollations lists those that CLDR has and package collate lacks. The key "" stands for every language.
+var unsupportedCollations = map[string][]string{
 	"": {"emoji", "eor"}, "ar": {"compat"}, "bn": {"trad"}, "es": {"trad"}, "fi": {"trad"}, "sv": {"trad"}, "vi": {"trad"},
 	"ja": {"unihan"}, "ko": {"searchjl", "unihan"}, "zh": {"unihan", "zhuyin"},
 }
@@ -58,18 +58,18 @@ var nativeScriptBounds = map[string][2]string{
 
 func newCollator(l *locale, o *optionReader) *collator {
 	lang := l.tag.language
-	usage := o.resolveOneOf("usage", "sort", "sort", "search")
-	missing := slices.Concat(missingCollations[""], missingCollations[lang])
+	usage := o.resolveEnumOption("usage", "sort", "sort", "search")
+	missing := slices.Concat(unsupportedCollations[""], unsupportedCollations[lang])
 	order := l.resolveKeyword("co", o.patternOption("collation", keywordPattern), slices.Concat(collations[lang], missing)...)
 	if slices.Contains(missing, order) {
 		o.recordError(rangeError("Intl.Collator: the collation %q is not supported", order))
 	}
-	caseFirst := l.resolveKeyword("kf", o.enumOption("caseFirst", "", caseOrders...), caseOrders...)
+	caseFirst := l.resolveKeyword("kf", o.enumOption("caseFirst", "", caseFirstValues...), caseFirstValues...)
 	if lang == "da" || lang == "mt" {
 		caseFirst = cmp.Or(caseFirst, "upper")
 	}
 	c := &collator{
-		sensitivity:       o.resolveOneOf("sensitivity", "variant", "base", "accent", "case", "variant"),
+		sensitivity:       o.resolveEnumOption("sensitivity", "variant", "base", "accent", "case", "variant"),
 		numeric:           l.resolveKeyword("kn", o.values["numeric"], "true", "false") == "true",
 		upperFirst:        caseFirst == "upper",
 		ignorePunctuation: o.enumOption("ignorePunctuation", strconv.FormatBool(lang == "th"), "true", "false") == "true",
@@ -87,7 +87,7 @@ func newCollator(l *locale, o *optionReader) *collator {
 			primary, _ := nextPrimaryWeight(w.KeyFromString(&w.buffer, letter))
 			return primary
 		}
-		c.firstLatinWeight, c.nativeWeightRange = weight("a"), [2]int{weight(bounds[0]), cmp.Or(weight(bounds[1]), maxPrimaryWeight)}
+		c.latinAPrimaryWeight, c.nativeScriptWeightRange = weight("a"), [2]int{weight(bounds[0]), cmp.Or(weight(bounds[1]), maxPrimaryWeight)}
 	}
 	return c
 }
@@ -136,7 +136,7 @@ func (c *collator) buildSortKey(text string) (key []byte) {
 	w.buffer.Reset()
 	primary, rest := nextPrimaryWeight(w.KeyFromString(&w.buffer, text))
 	for ; primary != 0; primary, rest = nextPrimaryWeight(rest) {
-		if primary >= c.firstLatinWeight && (primary < c.nativeWeightRange[0] || primary >= c.nativeWeightRange[1]) {
+		if primary >= c.latinAPrimaryWeight && (primary < c.nativeScriptWeightRange[0] || primary >= c.nativeScriptWeightRange[1]) {
 			primary += maxPrimaryWeight
 		}
 		key = append(key, byte(primary>>16), byte(primary>>8), byte(primary))

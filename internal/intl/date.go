@@ -20,8 +20,8 @@ type dateFormat struct {
 	hourLetter byte
 }
 
-// hourLetters holds the pattern letter for each of the hourCycles.
-const hourLetters = "KhHk"
+// hourCyclePatternLetters holds the pattern letter for each of the hourCycles.
+const hourCyclePatternLetters = "KhHk"
 
 var hourCycles = []string{"h11", "h12", "h23", "h24"}
 
@@ -48,10 +48,10 @@ var dateComponents = []struct {
 func newDateFormat(l *locale, o *optionReader, method string) *dateFormat {
 	f := &dateFormat{calendar: readCalendar(l, o), zone: readTimeZone(o)}
 	cycle := readHourCycle(l, o)
-	f.hourLetter = hourLetters[slices.Index(hourCycles, cycle)]
+	f.hourLetter = hourCyclePatternLetters[slices.Index(hourCycles, cycle)]
 	dateStyle, timeStyle := o.enumOption("dateStyle", "", dateStyles...), o.enumOption("timeStyle", "", dateStyles...)
 	styled := dateStyle != "" || timeStyle != ""
-	want := readComponents(o, styled)
+	want := readDateComponentOptions(o, styled)
 	if method == "toLocaleDateString" && timeStyle != "" {
 		o.recordError(typeError("Invalid option : timeStyle"))
 	} else if method == "toLocaleTimeString" && dateStyle != "" {
@@ -72,7 +72,7 @@ func newDateFormat(l *locale, o *optionReader, method string) *dateFormat {
 		o.addResolved("hour12", shown[hour].is12Hour())
 	}
 	if !styled {
-		reportComponents(o, shown)
+		addResolvedComponents(o, shown)
 	}
 	o.addResolved("dateStyle", dateStyle)
 	o.addResolved("timeStyle", timeStyle)
@@ -96,10 +96,10 @@ func readHourCycle(l *locale, o *optionReader) string {
 func defaultHourCycle(likely languageTag) string {
 	data := cldr.Supplemental()
 	letter := cmp.Or(data.Get("hour", likely.language+"-"+likely.region), data.Get("hour", likely.region), "H")
-	return hourCycles[strings.Index(hourLetters, letter)]
+	return hourCycles[strings.Index(hourCyclePatternLetters, letter)]
 }
 
-func readComponents(o *optionReader, styled bool) skeleton {
+func readDateComponentOptions(o *optionReader, styled bool) dateSkeleton {
 	o.enumOption("formatMatcher", "", "basic", "best fit")
 	var letters string
 	for _, c := range dateComponents {
@@ -118,7 +118,7 @@ func readComponents(o *optionReader, styled bool) skeleton {
 }
 
 // withDefaultDateFields adds the fields that a method shows if the options select none.
-func withDefaultDateFields(s skeleton, method string) skeleton {
+func withDefaultDateFields(s dateSkeleton, method string) dateSkeleton {
 	hasDate := slices.ContainsFunc([]dateField{year, month, weekday, day}, s.has)
 	hasTime := slices.ContainsFunc([]dateField{dayPeriod, hour, minute, second, subsecond}, s.has)
 	if !hasDate && (method == "toLocaleDateString" || !hasTime && method != "toLocaleTimeString") {
@@ -130,7 +130,7 @@ func withDefaultDateFields(s skeleton, method string) skeleton {
 	return s
 }
 
-func reportComponents(o *optionReader, shown skeleton) {
+func addResolvedComponents(o *optionReader, shown dateSkeleton) {
 	for _, c := range dateComponents {
 		t := shown[c.field]
 		if t.letter == 0 {
@@ -150,7 +150,7 @@ func reportComponents(o *optionReader, shown skeleton) {
 	}
 }
 
-func (f *dateFormat) bestPattern(want skeleton) datePattern {
+func (f *dateFormat) bestPattern(want dateSkeleton) datePattern {
 	if want.has(hour) {
 		want[hour].letter = f.hourLetter
 	}

@@ -105,10 +105,10 @@ func (p datePattern) withHourLetter(letter byte) datePattern {
 	return p
 }
 
-// skeleton lists the fields of a pattern and their widths, without order or punctuation.
-type skeleton [fieldCount]patternToken
+// dateSkeleton lists the fields of a pattern and their widths, without order or punctuation.
+type dateSkeleton [fieldCount]patternToken
 
-func (p datePattern) skeleton() (s skeleton) {
+func (p datePattern) skeleton() (s dateSkeleton) {
 	for _, t := range p {
 		if t.letter != 0 {
 			s[t.field()] = t
@@ -117,12 +117,12 @@ func (p datePattern) skeleton() (s skeleton) {
 	return s
 }
 
-func (s skeleton) has(f dateField) bool { return s[f].letter != 0 }
+func (s dateSkeleton) has(f dateField) bool { return s[f].letter != 0 }
 
-func (s skeleton) isEmpty() bool { return s == skeleton{} }
+func (s dateSkeleton) isEmpty() bool { return s == dateSkeleton{} }
 
 // addFields adds fields in their shortest form, unless the skeleton has them already.
-func (s *skeleton) addFields(list ...dateField) {
+func (s *dateSkeleton) addFields(list ...dateField) {
 	for _, f := range list {
 		if !s.has(f) {
 			s[f] = patternToken{letter: dateFieldInfo[f].letters[0], width: 1}
@@ -131,14 +131,14 @@ func (s *skeleton) addFields(list ...dateField) {
 }
 
 // splitDateAndTime separates the date fields from the time fields.
-func (s skeleton) splitDateAndTime() (date, clock skeleton) {
+func (s dateSkeleton) splitDateAndTime() (date, clock dateSkeleton) {
 	copy(date[:dayPeriod], s[:dayPeriod])
 	copy(clock[dayPeriod:], s[dayPeriod:])
 	return date, clock
 }
 
 // normalized adds the fields that other fields imply, and drops the day period from a 24-hour clock.
-func (s skeleton) normalized() skeleton {
+func (s dateSkeleton) normalized() dateSkeleton {
 	if s.has(minute) && s.has(subsecond) {
 		s.addFields(second)
 	}

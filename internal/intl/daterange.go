@@ -46,7 +46,7 @@ func (f *dateFormat) formatRange(from, to time.Time) formatParts {
 
 // largestDifferingField returns the largest field in which two times differ, and whether the format is precise enough to
 // show that difference.
-func (f *dateFormat) largestDifferingField(shown skeleton, from, to time.Time) (dateField, bool) {
+func (f *dateFormat) largestDifferingField(shown dateSkeleton, from, to time.Time) (dateField, bool) {
 	a, b := f.fieldValues(from.In(f.zone.location)), f.fieldValues(to.In(f.zone.location))
 	if shown.has(weekday) {
 		shown.addFields(day)
@@ -60,7 +60,7 @@ func (f *dateFormat) largestDifferingField(shown skeleton, from, to time.Time) (
 }
 
 // fallbackRangePattern returns the pattern that writes both ends of a range in full.
-func (f *dateFormat) fallbackRangePattern(s skeleton) datePattern {
+func (f *dateFormat) fallbackRangePattern(s dateSkeleton) datePattern {
 	p := f.bestPattern(s)
 	var out datePattern
 	for _, piece := range substituteParts(f.cldrValue("intervalFallback"), literalPartType, singlePart("date", ""), singlePart("date", "")) {
@@ -74,7 +74,7 @@ func (f *dateFormat) fallbackRangePattern(s skeleton) datePattern {
 }
 
 // intervalPattern returns the pattern for a range of dates, or for a range of times on one day.
-func (f *dateFormat) intervalPattern(want skeleton, differing dateField) datePattern {
+func (f *dateFormat) intervalPattern(want dateSkeleton, differing dateField) datePattern {
 	extended := withoutZeroPadding(want)
 	if differing < day && f.closestIntervalKey(want) != "" { // "Jan 5" needs a year if the years differ.
 		for unit := differing; unit <= month; unit++ {
@@ -108,7 +108,7 @@ func (f *dateFormat) intervalPattern(want skeleton, differing dateField) datePat
 
 // withoutZeroPadding removes the leading zeros from a date skeleton, because the locale's interval patterns determine
 // the padding.
-func withoutZeroPadding(s skeleton) skeleton {
+func withoutZeroPadding(s dateSkeleton) dateSkeleton {
 	for _, unit := range []dateField{month, weekday, day} {
 		if width := s[unit].width; width == 2 || unit == weekday && width == 3 {
 			s[unit].width = 1
@@ -118,7 +118,7 @@ func withoutZeroPadding(s skeleton) skeleton {
 }
 
 // closestIntervalKey returns the key of the closest interval patterns with exactly the wanted fields, or "".
-func (f *dateFormat) closestIntervalKey(want skeleton) (best string) {
+func (f *dateFormat) closestIntervalKey(want dateSkeleton) (best string) {
 	const numberForName = 0x100
 	bestDistance := math.MaxInt
 candidates:

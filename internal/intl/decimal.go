@@ -103,90 +103,90 @@ func zeroDigits(n int) string { return strings.Repeat("0", max(0, n)) }
 
 // digitOptions holds the digit options that NumberFormat and PluralRules share.
 type digitOptions struct {
-	minInteger                     int
-	minFraction, maxFraction       int
-	minSignificant, maxSignificant int
-	byFraction, bySignificant      bool
-	increment                      int
-	mode, priority, trailingZeros  string
+	minIntegerDigits                                    int
+	minFractionDigits, maxFractionDigits                int
+	minSignificantDigits, maxSignificantDigits          int
+	roundToFractionDigits, roundToSignificantDigits     bool
+	roundingIncrement                                   int
+	roundingMode, roundingPriority, trailingZeroDisplay string
 }
 
 // readDigitOptions implements SetNumberFormatDigitOptions of ECMA-402. The arguments are the defaults.
 func readDigitOptions(o *optionReader, minFraction, maxFraction int, compact bool) digitOptions {
 	p := digitOptions{
-		minInteger:    o.intOption("minimumIntegerDigits", 1, 1, 21),
-		increment:     o.intOption("roundingIncrement", 1, 1, 5000),
-		mode:          o.enumOption("roundingMode", "halfExpand", "ceil", "floor", "expand", "trunc", "halfCeil", "halfFloor", "halfExpand", "halfTrunc", "halfEven"),
-		priority:      o.enumOption("roundingPriority", "auto", "auto", "morePrecision", "lessPrecision"),
-		trailingZeros: o.enumOption("trailingZeroDisplay", "auto", "auto", "stripIfInteger"),
+		minIntegerDigits:    o.intOption("minimumIntegerDigits", 1, 1, 21),
+		roundingIncrement:   o.intOption("roundingIncrement", 1, 1, 5000),
+		roundingMode:        o.enumOption("roundingMode", "halfExpand", "ceil", "floor", "expand", "trunc", "halfCeil", "halfFloor", "halfExpand", "halfTrunc", "halfEven"),
+		roundingPriority:    o.enumOption("roundingPriority", "auto", "auto", "morePrecision", "lessPrecision"),
+		trailingZeroDisplay: o.enumOption("trailingZeroDisplay", "auto", "auto", "stripIfInteger"),
 	}
-	if !slices.Contains([]int{1, 2, 5, 10, 20, 25, 50, 100, 200, 250, 500, 1000, 2000, 2500, 5000}, p.increment) {
+	if !slices.Contains([]int{1, 2, 5, 10, 20, 25, 50, 100, 200, 250, 500, 1000, 2000, 2500, 5000}, p.roundingIncrement) {
 		o.recordError(rangeError("roundingIncrement value is out of range."))
 	}
-	if p.increment != 1 {
+	if p.roundingIncrement != 1 {
 		maxFraction = minFraction
 	}
 	hasFraction := o.has("minimumFractionDigits") || o.has("maximumFractionDigits")
-	p.bySignificant = p.priority != "auto" || o.has("minimumSignificantDigits") || o.has("maximumSignificantDigits")
-	p.byFraction = p.priority != "auto" || !p.bySignificant && (hasFraction || !compact)
-	if p.bySignificant {
-		p.minSignificant = o.intOption("minimumSignificantDigits", 1, 1, 21)
-		p.maxSignificant = o.intOption("maximumSignificantDigits", 21, p.minSignificant, 21)
+	p.roundToSignificantDigits = p.roundingPriority != "auto" || o.has("minimumSignificantDigits") || o.has("maximumSignificantDigits")
+	p.roundToFractionDigits = p.roundingPriority != "auto" || !p.roundToSignificantDigits && (hasFraction || !compact)
+	if p.roundToSignificantDigits {
+		p.minSignificantDigits = o.intOption("minimumSignificantDigits", 1, 1, 21)
+		p.maxSignificantDigits = o.intOption("maximumSignificantDigits", 21, p.minSignificantDigits, 21)
 	}
-	if p.byFraction {
+	if p.roundToFractionDigits {
 		minFraction = min(minFraction, o.intOption("maximumFractionDigits", math.MaxInt, 0, 100))
-		p.minFraction = o.intOption("minimumFractionDigits", minFraction, 0, 100)
-		p.maxFraction = o.intOption("maximumFractionDigits", max(maxFraction, p.minFraction), p.minFraction, 100)
+		p.minFractionDigits = o.intOption("minimumFractionDigits", minFraction, 0, 100)
+		p.maxFractionDigits = o.intOption("maximumFractionDigits", max(maxFraction, p.minFractionDigits), p.minFractionDigits, 100)
 	}
-	if !p.byFraction && !p.bySignificant { // The default of compact notation: 1.2K, 12K, 123K.
-		p.byFraction, p.bySignificant, p.minSignificant, p.maxSignificant, p.priority = true, true, 1, 2, "morePrecision"
+	if !p.roundToFractionDigits && !p.roundToSignificantDigits { // The default of compact notation: 1.2K, 12K, 123K.
+		p.roundToFractionDigits, p.roundToSignificantDigits, p.minSignificantDigits, p.maxSignificantDigits, p.roundingPriority = true, true, 1, 2, "morePrecision"
 	}
-	if p.increment != 1 && p.bySignificant {
+	if p.roundingIncrement != 1 && p.roundToSignificantDigits {
 		o.recordError(typeError("roundingIncrement cannot be combined with rounding to significant digits"))
-	} else if p.increment != 1 && p.minFraction != p.maxFraction {
+	} else if p.roundingIncrement != 1 && p.minFractionDigits != p.maxFractionDigits {
 		o.recordError(rangeError("roundingIncrement requires minimumFractionDigits to equal maximumFractionDigits"))
 	}
 
-	o.addResolved("minimumIntegerDigits", p.minInteger)
-	if p.byFraction {
-		o.addResolved("minimumFractionDigits", p.minFraction)
-		o.addResolved("maximumFractionDigits", p.maxFraction)
+	o.addResolved("minimumIntegerDigits", p.minIntegerDigits)
+	if p.roundToFractionDigits {
+		o.addResolved("minimumFractionDigits", p.minFractionDigits)
+		o.addResolved("maximumFractionDigits", p.maxFractionDigits)
 	}
-	if p.bySignificant {
-		o.addResolved("minimumSignificantDigits", p.minSignificant)
-		o.addResolved("maximumSignificantDigits", p.maxSignificant)
+	if p.roundToSignificantDigits {
+		o.addResolved("minimumSignificantDigits", p.minSignificantDigits)
+		o.addResolved("maximumSignificantDigits", p.maxSignificantDigits)
 	}
 	return p
 }
 
-func (p digitOptions) reportRounding(o *optionReader) {
-	o.addResolved("roundingIncrement", p.increment)
-	o.addResolved("roundingMode", p.mode)
-	o.addResolved("roundingPriority", p.priority)
-	o.addResolved("trailingZeroDisplay", p.trailingZeros)
+func (p digitOptions) addResolvedRounding(o *optionReader) {
+	o.addResolved("roundingIncrement", p.roundingIncrement)
+	o.addResolved("roundingMode", p.roundingMode)
+	o.addResolved("roundingPriority", p.roundingPriority)
+	o.addResolved("trailingZeroDisplay", p.trailingZeroDisplay)
 }
 
 // roundedNumber is a number as it is displayed.
 type roundedNumber struct {
 	decimal
-	minFraction int
-	exponent    int // the power of ten that compact or scientific notation shows separately
+	minFractionDigits int
+	exponent          int // the power of ten that compact or scientific notation shows separately
 }
 
 func (p digitOptions) roundNumber(d decimal) (r roundedNumber) {
-	significant := p.bySignificant
-	if p.bySignificant && p.byFraction {
-		significantIsFiner := d.pointPosition-p.maxSignificant <= -p.maxFraction
-		significant = significantIsFiner == (p.priority == "morePrecision")
+	significant := p.roundToSignificantDigits
+	if p.roundToSignificantDigits && p.roundToFractionDigits {
+		significantIsFiner := d.pointPosition-p.maxSignificantDigits <= -p.maxFractionDigits
+		significant = significantIsFiner == (p.roundingPriority == "morePrecision")
 	}
 	if significant {
-		r.decimal = d.round(d.pointPosition-p.maxSignificant, 1, p.mode)
-		r.minFraction = p.minSignificant - r.pointPosition
+		r.decimal = d.round(d.pointPosition-p.maxSignificantDigits, 1, p.roundingMode)
+		r.minFractionDigits = p.minSignificantDigits - r.pointPosition
 	} else {
-		r.decimal, r.minFraction = d.round(-p.maxFraction, p.increment, p.mode), p.minFraction
+		r.decimal, r.minFractionDigits = d.round(-p.maxFractionDigits, p.roundingIncrement, p.roundingMode), p.minFractionDigits
 	}
-	if p.trailingZeros == "stripIfInteger" && len(r.digits) <= r.pointPosition {
-		r.minFraction = 0
+	if p.trailingZeroDisplay == "stripIfInteger" && len(r.digits) <= r.pointPosition {
+		r.minFractionDigits = 0
 	}
 	return r
 }

@@ -7,18 +7,18 @@ import (
 
 // displayNames implements Intl.DisplayNames.
 type displayNames struct {
-	locale      *locale
-	kind, style string
-	useCode     bool // return the code if it has no name
-	dialects    bool // "British English" instead of "English (United Kingdom)"
+	locale          *locale
+	kind, style     string
+	fallbackToCode  bool // return the code if it has no name
+	useDialectNames bool // "British English" instead of "English (United Kingdom)"
 }
 
 func newDisplayNames(l *locale, o *optionReader) *displayNames {
 	n := &displayNames{
-		locale:  l,
-		style:   o.resolveOneOf("style", "long", displayWidths...),
-		kind:    o.resolveOneOf("type", "", "language", "region", "script", "currency", "calendar", "dateTimeField"),
-		useCode: o.resolveOneOf("fallback", "code", "code", "none") == "code",
+		locale:         l,
+		style:          o.resolveEnumOption("style", "long", displayWidths...),
+		kind:           o.resolveEnumOption("type", "", "language", "region", "script", "currency", "calendar", "dateTimeField"),
+		fallbackToCode: o.resolveEnumOption("fallback", "code", "code", "none") == "code",
 	}
 	display := o.enumOption("languageDisplay", "dialect", "dialect", "standard")
 	switch n.kind {
@@ -26,7 +26,7 @@ func newDisplayNames(l *locale, o *optionReader) *displayNames {
 		o.recordError(typeError("Intl.DisplayNames requires the option type"))
 	case "language":
 		o.addResolved("languageDisplay", display)
-		n.dialects = display == "dialect"
+		n.useDialectNames = display == "dialect"
 	}
 	return n
 }
@@ -55,7 +55,7 @@ func (n *displayNames) nameForCode(code string) (string, error) {
 		key := map[string]string{"gregory": "gregorian", "ethioaa": "ethiopic-amete-alem"}[lower]
 		return n.nameOrCode("display/calendar", cmp.Or(key, lower)), nil
 	case n.kind == "dateTimeField" && cldrFieldKeys[code] != "":
-		return n.locale.Get("field", keyForWidth(cldrFieldKeys[code], n.style), "name"), nil
+		return n.locale.Get("field", cldrKeyForWidth(cldrFieldKeys[code], n.style), "name"), nil
 	}
 	return "", rangeError("Intl.DisplayNames: invalid %s code %.80q", n.kind, code)
 }
@@ -68,7 +68,7 @@ func (n *displayNames) name(table, code string) string {
 }
 
 func (n *displayNames) nameOrCode(table, code string) string {
-	if name := n.name(table, code); name != "" || !n.useCode {
+	if name := n.name(table, code); name != "" || !n.fallbackToCode {
 		return name
 	}
 	return code
@@ -79,7 +79,7 @@ var parenthesesToBrackets = strings.NewReplacer("(", "[", ")", "]", "（", "［"
 // languageName names a language and lists in parentheses the subtags that this name does not cover.
 func (n *displayNames) languageName(t languageTag) string {
 	name := n.nameOrCode("language", t.language)
-	if dialect := n.name("language", joinSubtags(t.language, t.script, t.region)); n.dialects && dialect != "" {
+	if dialect := n.name("language", joinSubtags(t.language, t.script, t.region)); n.useDialectNames && dialect != "" {
 		name, t.script, t.region = dialect, "", ""
 	}
 	subtags := [][2]string{{"script", t.script}, {"region", t.region}}

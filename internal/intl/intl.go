@@ -36,11 +36,11 @@ var Ops = hostcall.Ops{
 
 // The limits keep each call short, because the deadline is only checked between steps.
 const (
-	maxTagBytes  = 255
-	maxSpecBytes = 8 << 10 // locales and options
-	maxDigits    = 2000
-	maxTextBytes = 4 << 20
-	cacheEntries = 512
+	maxLanguageTagBytes   = 255
+	maxFormatterSpecBytes = 8 << 10 // locales and options
+	maxDigits             = 2000
+	maxTextBytes          = 4 << 20
+	maxCachedFormatters   = 512
 )
 
 // Fuel costs, in approximate nanoseconds. BenchmarkOperations measures them.
@@ -61,17 +61,17 @@ type formatterSpec struct {
 
 // formatterInstance is a formatter with the data that its constructor returns to the guest.
 type formatterInstance struct {
-	formatter any
-	Resolved  [][2]any `json:"resolved"`
-	Skipped   string   `json:"skipped"`
+	formatter           any
+	ResolvedOptions     [][2]any `json:"resolved"`
+	LanguageWithoutData string   `json:"skipped"`
 }
 
-var formatterCache, _ = lru.New[string, *formatterInstance](cacheEntries) // New only fails for a size below one.
+var formatterCache, _ = lru.New[string, *formatterInstance](maxCachedFormatters) // New only fails for a size below one.
 
 // formatterFromArgs returns the instance for the specification in the first argument.
 func formatterFromArgs(c *hostcall.Call) (*formatterInstance, error) {
 	c.Charge(formatFuel)
-	if len(c.Bytes(0)) <= maxSpecBytes {
+	if len(c.Bytes(0)) <= maxFormatterSpecBytes {
 		if inst, ok := formatterCache.Get(c.String(0)); ok {
 			return inst, nil
 		}
@@ -91,8 +91,8 @@ func formatterFromArgs(c *hostcall.Call) (*formatterInstance, error) {
 // readSpecification decodes the first argument and parses its locales.
 func readSpecification(c *hostcall.Call) (spec formatterSpec, tags []languageTag, err error) {
 	text := c.Bytes(0)
-	if len(text) > maxSpecBytes {
-		return spec, nil, rangeError("Intl: the locales and options exceed the limit of %d KiB", maxSpecBytes>>10)
+	if len(text) > maxFormatterSpecBytes {
+		return spec, nil, rangeError("Intl: the locales and options exceed the limit of %d KiB", maxFormatterSpecBytes>>10)
 	}
 	c.Charge(fuelPerTextByte * len(text))
 	if err := json.Unmarshal(text, &spec); err != nil {
@@ -110,14 +110,14 @@ func readSpecification(c *hostcall.Call) (spec formatterSpec, tags []languageTag
 }
 
 func (s formatterSpec) options() *optionReader {
-	o := &optionReader{service: s.Service, values: s.Options}
+	o := &optionReader{intlClass: s.Service, values: s.Options}
 	o.enumOption("localeMatcher", "", "lookup", "best fit")
 	return o
 }
 
 func buildFormatter(spec formatterSpec, tags []languageTag) (*formatterInstance, error) {
 	l, o := negotiateLocale(spec.Service, tags), spec.options()
-	inst := &formatterInstance{Skipped: l.omittedLanguage}
+	inst := &formatterInstance{LanguageWithoutData: l.languageWithoutData}
 	switch spec.Service {
 	case "Collator":
 		inst.formatter = newCollator(l, o)
@@ -134,11 +134,11 @@ func buildFormatter(spec formatterSpec, tags []languageTag) (*formatterInstance,
 	case "RelativeTimeFormat":
 		inst.formatter = newRelativeFormat(l, o)
 	case "Segmenter":
-		inst.formatter = segmenterGranularity(o.resolveOneOf("granularity", "grapheme", "grapheme", "word", "sentence"))
+		inst.formatter = segmenterGranularity(o.resolveEnumOption("granularity", "grapheme", "grapheme", "word", "sentence"))
 	default:
 		o.recordError(typeError("Intl.%.80s is not supported", spec.Service))
 	}
-	inst.Resolved = append([][2]any{{"locale", l.tag.String()}}, o.resolved...)
+	inst.ResolvedOptions = append([][2]any{{"locale", l.tag.String()}}, o.resolvedOptions...)
 	return inst, o.err
 }
 

@@ -9,14 +9,14 @@ import (
 
 // listFormat implements Intl.ListFormat.
 type listFormat struct {
-	locale *locale
-	path   string
+	locale   *locale
+	cldrPath string
 }
 
 func newListFormat(l *locale, o *optionReader) *listFormat {
-	kind := o.resolveOneOf("type", "conjunction", "conjunction", "disjunction", "unit")
+	kind := o.resolveEnumOption("type", "conjunction", "conjunction", "disjunction", "unit")
 	key := map[string]string{"conjunction": "standard", "disjunction": "or", "unit": "unit"}[kind]
-	return &listFormat{l, "list/" + keyForWidth(key, o.resolveOneOf("style", "long", displayWidths...))}
+	return &listFormat{l, "list/" + cldrKeyForWidth(key, o.resolveEnumOption("style", "long", displayWidths...))}
 }
 
 func (f *listFormat) format(items []string) (out formatParts) {
@@ -30,13 +30,13 @@ func (f *listFormat) format(items []string) (out formatParts) {
 		var pattern string
 		switch {
 		case last == 1:
-			pattern = f.finalPattern("2", items[last])
+			pattern = f.lastItemPattern("2", items[last])
 		case i == last-1:
-			pattern = f.finalPattern("end", items[last])
+			pattern = f.lastItemPattern("end", items[last])
 		case i == 0:
-			pattern = f.locale.Get(f.path, "start")
+			pattern = f.locale.Get(f.cldrPath, "start")
 		default:
-			pattern = f.locale.Get(f.path, "middle")
+			pattern = f.locale.Get(f.cldrPath, "middle")
 		}
 		head, tail, _ := strings.Cut(pattern, "{1}")
 		out = append(out, substituteParts(head, literalPartType, singlePart("element", item))...)
@@ -47,20 +47,20 @@ func (f *listFormat) format(items []string) (out formatParts) {
 }
 
 var (
-	spanishISound = lazyFullMatchRegexp(`(?s)i.*|hi|hi[^ae].*`)
-	spanishOSound = lazyFullMatchRegexp(`(?s)(o|ho|8).*|11|11 .*`)
+	spanishISoundPattern = lazyFullMatchRegexp(`(?s)i.*|hi|hi[^ae].*`)
+	spanishOSoundPattern = lazyFullMatchRegexp(`(?s)(o|ho|8).*|11|11 .*`)
 )
 
-// finalPattern returns the pattern that adds the last item. In Spanish and Hebrew, the conjunction depends on how that
+// lastItemPattern returns the pattern that adds the last item. In Spanish and Hebrew, the conjunction depends on how that
 // item begins (UTS #35, part 2, "List Patterns").
-func (f *listFormat) finalPattern(key, item string) string {
-	pattern := f.locale.Get(f.path, key)
+func (f *listFormat) lastItemPattern(key, item string) string {
+	pattern := f.locale.Get(f.cldrPath, key)
 	start := strings.ToLower(item[:min(len(item), utf8.UTFMax)])
 	first, _ := utf8.DecodeRuneInString(item)
 	switch language := f.locale.tag.language; {
-	case language == "es" && spanishISound().MatchString(start):
+	case language == "es" && spanishISoundPattern().MatchString(start):
 		return strings.Replace(pattern, " y ", " e ", 1)
-	case language == "es" && spanishOSound().MatchString(start):
+	case language == "es" && spanishOSoundPattern().MatchString(start):
 		return strings.Replace(pattern, " o ", " u ", 1)
 	case language == "he" && item != "" && !unicode.Is(unicode.Hebrew, first):
 		return strings.Replace(pattern, "\u05d5{1}", "\u05d5-{1}", 1)

@@ -14,10 +14,10 @@ const defaultLocale = "en-US"
 // locale is the result of locale negotiation.
 type locale struct {
 	*cldr.Table
-	tag             languageTag       // the resolved tag, with the keywords that took effect
-	maximizedTag    languageTag       // the resolved tag with its likely script and region
-	requested       map[string]string // the keywords of the requested tag
-	omittedLanguage string            // a preferred language that CLDR has but the embedded data omits
+	tag                 languageTag       // the resolved tag, with the keywords that took effect
+	maximizedTag        languageTag       // the resolved tag with its likely script and region
+	requestedKeywords   map[string]string // the keywords of the requested tag
+	languageWithoutData string            // a preferred language that CLDR has but the embedded data omits
 }
 
 // localeSupportFunc returns the test for whether a service supports a tag.
@@ -35,11 +35,11 @@ func negotiateLocale(service string, requested []languageTag) *locale {
 	l, name := &locale{}, defaultLocale
 	for _, t := range requested {
 		if match := t.longestAvailablePrefix(localeSupportFunc(service)); match != "" {
-			name, l.requested = match, t.keywords
+			name, l.requestedKeywords = match, t.keywords
 			break
 		}
 		if cldr.Supplemental().Get("omitted", t.language) != "" {
-			l.omittedLanguage = cmp.Or(l.omittedLanguage, t.language)
+			l.languageWithoutData = cmp.Or(l.languageWithoutData, t.language)
 		}
 	}
 	l.tag, _ = parseTag(name) // A prefix of a valid tag is valid.
@@ -51,9 +51,9 @@ func negotiateLocale(service string, requested []languageTag) *locale {
 // resolveKeyword resolves a setting that can come from an option or from the tag's -u- extension. The option has
 // priority. As ECMA-402 requires, values that are not known are skipped.
 func (l *locale) resolveKeyword(key, option string, known ...string) string {
-	for _, value := range []string{option, l.requested[key]} {
+	for _, value := range []string{option, l.requestedKeywords[key]} {
 		if slices.Contains(known, value) {
-			if value == l.requested[key] {
+			if value == l.requestedKeywords[key] {
 				l.tag.keywords[key] = value
 			}
 			return value

@@ -26,7 +26,7 @@ func applyLocaleOptions(t languageTag, o *optionReader) (languageTag, error) {
 		t.variants = strings.Split(o.patternOption("variants", variantsPattern), "-")
 	}
 	o.enumOption("hourCycle", "", hourCycles...)
-	o.enumOption("caseFirst", "", caseOrders...)
+	o.enumOption("caseFirst", "", caseFirstValues...)
 	if day, err := strconv.ParseUint(o.values["firstDayOfWeek"], 10, 3); err == nil {
 		o.values["firstDayOfWeek"] = weekdayKeys[day%7]
 	}

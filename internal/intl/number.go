@@ -18,15 +18,15 @@ type numberFormat struct {
 
 	style, notation, signDisplay string
 	currency                     string
-	symbol                       string // the currency's symbol or code; empty if its name is spelled out
+	currencySymbol               string // the currency's symbol or code; empty if its name is spelled out
 	unit, unitDisplay            string // unit is empty if the pattern itself shows a percent sign
 
 	pattern                     string // such as "¤#,##0.00;(¤#,##0.00)"
-	compactPath                 string // where the compact patterns are in the locale data
+	compactPatternsPath         string // where the compact patterns are in the locale data
 	decimalSign, groupSeparator string
 	primaryGroupSize            int // digits in the group next to the decimal point; 0 disables grouping
 	secondaryGroupSize          int
-	minGrouping                 int // digits that must precede the first group for it to be separated
+	minGroupingDigits           int // digits that must precede the first group for it to be separated
 }
 
 var notations = []string{"standard", "scientific", "engineering", "compact"}
@@ -35,10 +35,10 @@ func newNumberFormat(l *locale, o *optionReader) *numberFormat {
 	f := &numberFormat{numberingSystem: l.resolveNumberingSystem(o), plurals: loadPlurals(l.tag, "cardinal")}
 	f.pattern, f.decimalSign, f.groupSeparator = f.symbolOrPattern("decimal/standard"), f.symbolOrPattern("decimal"), f.symbolOrPattern("group")
 	o.addResolved("numberingSystem", f.name)
-	f.style = o.resolveOneOf("style", "decimal", "decimal", "percent", "currency", "unit")
+	f.style = o.resolveEnumOption("style", "decimal", "decimal", "percent", "currency", "unit")
 	f.notation = o.enumOption("notation", "standard", notations...)
 	compactDisplay := o.enumOption("compactDisplay", "short", "short", "long")
-	f.compactPath = "decimal/" + compactDisplay
+	f.compactPatternsPath = "decimal/" + compactDisplay
 	f.readCurrency(o)
 	f.readUnit(o)
 
@@ -55,8 +55,8 @@ func newNumberFormat(l *locale, o *optionReader) *numberFormat {
 	if f.notation == "compact" {
 		o.addResolved("compactDisplay", compactDisplay)
 	}
-	f.signDisplay = o.resolveOneOf("signDisplay", "auto", "auto", "never", "always", "exceptZero", "negative")
-	f.precision.reportRounding(o)
+	f.signDisplay = o.resolveEnumOption("signDisplay", "auto", "auto", "never", "always", "exceptZero", "negative")
+	f.precision.addResolvedRounding(o)
 	return f
 }
 
@@ -80,9 +80,9 @@ func (f *numberFormat) readCurrency(o *optionReader) {
 	if display == "name" {
 		return
 	}
-	f.symbol, f.pattern, f.compactPath = code, cmp.Or(own("pattern"), f.symbolOrPattern("currency/"+sign)), "currency/short"
+	f.currencySymbol, f.pattern, f.compactPatternsPath = code, cmp.Or(own("pattern"), f.symbolOrPattern("currency/"+sign)), "currency/short"
 	if display != "code" {
-		f.symbol = cmp.Or(own(display), own("symbol"), code)
+		f.currencySymbol = cmp.Or(own(display), own("symbol"), code)
 	}
 }
 
@@ -120,11 +120,11 @@ func (f *numberFormat) readGrouping(o *optionReader) {
 		o.addResolved("useGrouping", false)
 		return
 	case "always":
-		f.minGrouping = 1
+		f.minGroupingDigits = 1
 	case "min2":
-		f.minGrouping = 2
+		f.minGroupingDigits = 2
 	default:
-		f.minGrouping = parseClampedInt(f.locale.Get("number/minimumGroupingDigits"))
+		f.minGroupingDigits = parseClampedInt(f.locale.Get("number/minimumGroupingDigits"))
 	}
 	o.addResolved("useGrouping", grouping)
 	_, digits, _ := splitNumberPattern(f.pattern)
@@ -228,7 +228,7 @@ func (f *numberFormat) exponentFor(magnitude int) int {
 func (f *numberFormat) compactEntry(magnitude int) (string, int) {
 	const smallest, largest = 3, 19 // the magnitudes for which CLDR can have patterns
 	for m := min(magnitude, largest); m >= smallest; m-- {
-		path := f.compactPath + "/1" + zeroDigits(m) + "/"
+		path := f.compactPatternsPath + "/1" + zeroDigits(m) + "/"
 		if pattern := f.symbolOrPattern(path + "other"); pattern == "0" {
 			break
 		} else if pattern != "" {
@@ -270,8 +270,8 @@ func (f *numberFormat) digitParts(r roundedNumber) (out formatParts) {
 		return singlePart(r.nonFiniteKind, f.symbolOrPattern(r.nonFiniteKind))
 	}
 	add := func(kind, value string) { out = append(out, formatPart{Type: kind, Value: value}) }
-	integer, fraction := r.integerAndFraction(f.precision.minInteger, r.minFraction)
-	if f.primaryGroupSize > 0 && len(integer) >= f.primaryGroupSize+f.minGrouping {
+	integer, fraction := r.integerAndFraction(f.precision.minIntegerDigits, r.minFractionDigits)
+	if f.primaryGroupSize > 0 && len(integer) >= f.primaryGroupSize+f.minGroupingDigits {
 		for len(integer) > f.primaryGroupSize {
 			n := (len(integer)-f.primaryGroupSize-1)%f.secondaryGroupSize + 1
 			add("integer", f.localizeDigits(integer[:n]))

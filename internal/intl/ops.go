@@ -112,7 +112,7 @@ func selectPlural(p *pluralRules, c *hostcall.Call) (any, error) {
 }
 
 // formatRelativeTime(spec, toParts, number, unit) formats a time relative to now.
-func formatRelativeTime(f *relativeFormat, c *hostcall.Call) (formatParts, error) {
+func formatRelativeTime(f *relativeTimeFormat, c *hostcall.Call) (formatParts, error) {
 	d, err := decimalArgument(c, 2)
 	if err != nil {
 		return nil, err

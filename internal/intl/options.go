@@ -14,10 +14,10 @@ import (
 // result of resolvedOptions. After an invalid option, err is set and the readers return defaults, so that constructors
 // need not check each call.
 type optionReader struct {
-	service  string
-	values   map[string]string
-	resolved [][2]any // names and values, in the order that ECMA-402 specifies
-	err      error
+	intlClass       string
+	values          map[string]string
+	resolvedOptions [][2]any // names and values, in the order that ECMA-402 specifies
+	err             error
 }
 
 var displayWidths = []string{"long", "short", "narrow"}
@@ -36,7 +36,7 @@ func (o *optionReader) enumOption(name, fallback string, allowed ...string) stri
 		return value
 	}
 	if ok {
-		o.recordError(rangeError("Value %.80s out of range for Intl.%s options property %s", value, o.service, name))
+		o.recordError(rangeError("Value %.80s out of range for Intl.%s options property %s", value, o.intlClass, name))
 	}
 	return fallback
 }
@@ -65,12 +65,12 @@ func (o *optionReader) intOption(name string, fallback, lowest, highest int) int
 // addResolved adds a property to the resolved options, unless its value is the empty string.
 func (o *optionReader) addResolved(name string, value any) {
 	if value != "" {
-		o.resolved = append(o.resolved, [2]any{name, value})
+		o.resolvedOptions = append(o.resolvedOptions, [2]any{name, value})
 	}
 }
 
-// resolveOneOf combines enumOption and report.
-func (o *optionReader) resolveOneOf(name, fallback string, allowed ...string) string {
+// resolveEnumOption combines enumOption and report.
+func (o *optionReader) resolveEnumOption(name, fallback string, allowed ...string) string {
 	value := o.enumOption(name, fallback, allowed...)
 	o.addResolved(name, value)
 	return value

@@ -15,13 +15,13 @@ type pluralRules struct {
 }
 
 func newPluralRules(l *locale, o *optionReader) *pluralRules {
-	p := &pluralRules{rules: loadPlurals(l.tag, o.resolveOneOf("type", "cardinal", "cardinal", "ordinal"))}
+	p := &pluralRules{rules: loadPlurals(l.tag, o.resolveEnumOption("type", "cardinal", "cardinal", "ordinal"))}
 	if notation := o.enumOption("notation", "standard", notations...); notation != "standard" {
 		o.recordError(rangeError("Intl.PluralRules: the notation %q is not supported", notation))
 	}
 	p.precision = readDigitOptions(o, 0, 3, false)
 	o.addResolved("pluralCategories", append(p.rules.categories, "other"))
-	p.precision.reportRounding(o)
+	p.precision.addResolvedRounding(o)
 	return p
 }
 
@@ -50,7 +50,7 @@ func (s pluralRuleSet) category(r roundedNumber) string {
 		return "other"
 	}
 	n := pluralOperands{exponent: r.exponent}
-	n.integer, n.fraction = r.scaleByPowerOfTen(r.exponent).integerAndFraction(1, r.minFraction-r.exponent)
+	n.integer, n.fraction = r.scaleByPowerOfTen(r.exponent).integerAndFraction(1, r.minFractionDigits-r.exponent)
 	for i, condition := range s.conditions {
 		for alternative := range strings.SplitSeq(condition, " or ") {
 			holds := true

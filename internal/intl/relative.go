@@ -5,17 +5,17 @@ import (
 	"strings"
 )
 
-// relativeFormat implements Intl.RelativeTimeFormat.
-type relativeFormat struct {
+// relativeTimeFormat implements Intl.RelativeTimeFormat.
+type relativeTimeFormat struct {
 	number   *numberFormat
 	style    string
 	useWords bool // "yesterday" instead of "1 day ago"
 }
 
-func newRelativeFormat(l *locale, o *optionReader) *relativeFormat {
-	f := &relativeFormat{
-		style:    o.resolveOneOf("style", "long", displayWidths...),
-		useWords: o.resolveOneOf("numeric", "always", "always", "auto") == "auto",
+func newRelativeFormat(l *locale, o *optionReader) *relativeTimeFormat {
+	f := &relativeTimeFormat{
+		style:    o.resolveEnumOption("style", "long", displayWidths...),
+		useWords: o.resolveEnumOption("numeric", "always", "always", "auto") == "auto",
 	}
 	system := l.resolveNumberingSystem(o).name
 	o.addResolved("numberingSystem", system)
@@ -23,7 +23,7 @@ func newRelativeFormat(l *locale, o *optionReader) *relativeFormat {
 	return f
 }
 
-func (f *relativeFormat) format(d decimal, unit string) (formatParts, error) {
+func (f *relativeTimeFormat) format(d decimal, unit string) (formatParts, error) {
 	if d.nonFiniteKind != "" {
 		return nil, rangeError("Intl.RelativeTimeFormat requires a finite number")
 	}
@@ -31,7 +31,7 @@ func (f *relativeFormat) format(d decimal, unit string) (formatParts, error) {
 	if !slices.Contains([]string{"year", "quarter", "month", "week", "day", "hour", "minute", "second"}, singular) {
 		return nil, rangeError("Invalid unit argument for format() '%.80s'", unit)
 	}
-	l, path := f.number.locale, "field/"+keyForWidth(singular, f.style)
+	l, path := f.number.locale, "field/"+cldrKeyForWidth(singular, f.style)
 	// Like ICU, treat a value that is within half a percent of an integer as that integer.
 	if offset, fraction := d.round(-2, 1, "halfExpand").integerAndFraction(1, 0); f.useWords && fraction == "" {
 		if d.negative && offset != "0" {
@@ -52,5 +52,5 @@ func (f *relativeFormat) format(d decimal, unit string) (formatParts, error) {
 	return substituteParts(l.pluralForm(path+direction, n.pluralCategory), literalPartType, n.digits), nil
 }
 
-// keyForWidth returns CLDR's key for the long, short or narrow form of an entry.
-func keyForWidth(key, width string) string { return strings.TrimSuffix(key+"-"+width, "-long") }
+// cldrKeyForWidth returns CLDR's key for the long, short or narrow form of an entry.
+func cldrKeyForWidth(key, width string) string { return strings.TrimSuffix(key+"-"+width, "-long") }

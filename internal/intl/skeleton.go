@@ -6,24 +6,24 @@ import (
 	"slices"
 )
 
-// patternSet finds a locale's best date pattern for a skeleton (UTS #35, part 4, "Matching Skeletons"). The standard
+// datePatternMatcher finds a locale's best date pattern for a skeleton (UTS #35, part 4, "Matching Skeletons"). The standard
 // leaves the weights and tie-breaks open. They follow ICU's, because programs depend on the output of V8.
-type patternSet struct {
+type datePatternMatcher struct {
 	calendar
 	candidates []patternCandidate
 }
 
 type patternCandidate struct {
-	skeleton         skeleton
+	skeleton         dateSkeleton
 	pattern          datePattern
-	depth            int  // how far the pattern is inherited
+	inheritanceDepth int  // how far the pattern is inherited
 	skeletonFromCLDR bool // CLDR gives the skeleton; otherwise it is derived from the pattern
 }
 
 var dateStyles = []string{"full", "long", "medium", "short"}
 
-func newPatternSet(c calendar) *patternSet {
-	set := &patternSet{calendar: c}
+func newPatternSet(c calendar) *datePatternMatcher {
+	set := &datePatternMatcher{calendar: c}
 	addDerived := func(text string) {
 		p := parseDatePattern(text)
 		s := p.skeleton().normalized()
@@ -41,7 +41,7 @@ func newPatternSet(c calendar) *patternSet {
 	for _, key := range c.locale.Children(c.name, "skeleton") {
 		next := patternCandidate{
 			skeleton: parseDatePattern(key).skeleton().normalized(), pattern: parseDatePattern(c.cldrValue("skeleton/" + key)),
-			depth: c.locale.Depth(c.name, "skeleton", key), skeletonFromCLDR: true,
+			inheritanceDepth: c.locale.Depth(c.name, "skeleton", key), skeletonFromCLDR: true,
 		}
 		if next.pattern == nil {
 			continue
@@ -56,7 +56,7 @@ func newPatternSet(c calendar) *patternSet {
 }
 
 // withoutPaddingWidths removes the differences in width that only affect zero padding.
-func (s skeleton) withoutPaddingWidths() skeleton {
+func (s dateSkeleton) withoutPaddingWidths() dateSkeleton {
 	for f, t := range s {
 		if t.width < 4 && (dateField(f) != month || t.width < 3) {
 			s[f].width = 0
@@ -66,7 +66,7 @@ func (s skeleton) withoutPaddingWidths() skeleton {
 }
 
 // bestPattern returns the pattern for a skeleton. If no single pattern has all fields, it combines a date and a time.
-func (set *patternSet) bestPattern(want skeleton) datePattern {
+func (set *datePatternMatcher) bestPattern(want dateSkeleton) datePattern {
 	want = want.normalized()
 	if c, missing := set.closestCandidate(want); missing.isEmpty() {
 		return c.withRequestedWidths(want)
@@ -88,7 +88,7 @@ func (set *patternSet) bestPattern(want skeleton) datePattern {
 }
 
 // assemblePattern starts with the closest pattern and appends the fields that it lacks.
-func (set *patternSet) assemblePattern(want skeleton) datePattern {
+func (set *datePatternMatcher) assemblePattern(want dateSkeleton) datePattern {
 	c, missing := set.closestCandidate(want)
 	p := c.withRequestedWidths(want)
 	for !missing.isEmpty() {
@@ -110,7 +110,7 @@ func (set *patternSet) assemblePattern(want skeleton) datePattern {
 
 // closestCandidate returns the nearest candidate that has no unwanted field, and the wanted fields that it lacks. Every
 // field has a candidate of its own, so the result covers at least one field.
-func (set *patternSet) closestCandidate(want skeleton) (best patternCandidate, missing skeleton) {
+func (set *datePatternMatcher) closestCandidate(want dateSkeleton) (best patternCandidate, missing dateSkeleton) {
 	const unwantedField, missingField = 0x10000, 0x1000
 	bestDistance, bestLacks := math.MaxInt, 0
 	for _, c := range set.candidates {
@@ -128,7 +128,7 @@ func (set *patternSet) closestCandidate(want skeleton) (best patternCandidate, m
 			}
 		}
 		// On a tie, prefer the candidate with the larger units, and then the one from the more specific locale.
-		if cmp.Or(distance-bestDistance, bestLacks-lacks, c.depth-best.depth) < 0 {
+		if cmp.Or(distance-bestDistance, bestLacks-lacks, c.inheritanceDepth-best.inheritanceDepth) < 0 {
 			best, bestDistance, bestLacks = c, distance, lacks
 		}
 	}
@@ -158,7 +158,7 @@ func (t patternToken) matchWeight() int {
 // withRequestedWidths returns the candidate's pattern with the wanted widths. A field keeps its width if the locale
 // chose that width for exactly this skeleton, or writes a number where a name was requested, as Japanese does for
 // months.
-func (c patternCandidate) withRequestedWidths(want skeleton) datePattern {
+func (c patternCandidate) withRequestedWidths(want dateSkeleton) datePattern {
 	p := slices.Clone(c.pattern)
 	for i, t := range p {
 		f := t.field()

@@ -18,7 +18,7 @@ type languageTag struct {
 	variants                 []string
 	keywords                 map[string]string // the -u- extension; its attributes have the key ""
 	extensions               []string          // all other extensions, each with its singleton
-	private                  string
+	privateUse               string
 }
 
 const (
@@ -48,14 +48,14 @@ func lazyFullMatchRegexp(expr string) func() *regexp.Regexp {
 // parseTag validates and canonicalizes a language tag.
 func parseTag(text string) (languageTag, error) {
 	invalid := func() (languageTag, error) { return languageTag{}, rangeError("Invalid language tag: %.80s", text) }
-	if len(text) > maxTagBytes {
+	if len(text) > maxLanguageTagBytes {
 		return invalid()
 	}
 	m := tagPattern().FindStringSubmatch(strings.ToLower(text))
 	if m == nil {
 		return invalid()
 	}
-	t := languageTag{language: m[1], script: titleCase(m[2]), region: strings.ToUpper(m[3]), keywords: map[string]string{}, private: m[6]}
+	t := languageTag{language: m[1], script: titleCase(m[2]), region: strings.ToUpper(m[3]), keywords: map[string]string{}, privateUse: m[6]}
 	t.variants = strings.Split(m[4], "-")[1:]
 	slices.Sort(t.variants)
 	if len(slices.Compact(t.variants)) != len(t.variants) {
@@ -128,7 +128,7 @@ func (t languageTag) String() string {
 		extensions = append(extensions, unicode)
 	}
 	slices.Sort(extensions)
-	return joinSubtags(t.baseName(), strings.Join(extensions, "-"), t.private)
+	return joinSubtags(t.baseName(), strings.Join(extensions, "-"), t.privateUse)
 }
 
 // maximize adds the most likely script and region: zh-TW becomes zh-Hant-TW.

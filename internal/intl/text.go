@@ -50,8 +50,8 @@ type segmenterGranularity string
 
 // segmentation is the result of segmentText.
 type segmentation struct {
-	Ends     []int  `json:"ends"` // in UTF-16 code units
-	WordLike []bool `json:"wordLike,omitempty"`
+	SegmentEnds []int  `json:"ends"` // in UTF-16 code units
+	WordLike    []bool `json:"wordLike,omitempty"`
 	// NeedsDictionary is set if words were requested in a script that is written without spaces.
 	NeedsDictionary bool `json:"needsDictionary"`
 }
@@ -74,7 +74,7 @@ func segmentText(g segmenterGranularity, c *hostcall.Call) (any, error) {
 	default:
 		segments = graphemes.FromString(text)
 	}
-	out, end := segmentation{Ends: []int{}}, 0
+	out, end := segmentation{SegmentEnds: []int{}}, 0
 	for segments.Next() {
 		c.Charge(fuelPerTextByte)
 		wordLike := false
@@ -85,7 +85,7 @@ func segmentText(g segmenterGranularity, c *hostcall.Call) (any, error) {
 				out.NeedsDictionary = out.NeedsDictionary || unicode.In(r, unspacedScripts...)
 			}
 		}
-		out.Ends = append(out.Ends, end)
+		out.SegmentEnds = append(out.SegmentEnds, end)
 		if g == "word" {
 			out.WordLike = append(out.WordLike, wordLike)
 		}

@@ -60,7 +60,7 @@ func (z timeZone) name(n numberingSystem, tok patternToken, t time.Time) string 
 		name = z.genericName(n.locale, metazone, width, t)
 	}
 	if name == "" {
-		return formatGMTOffset(n, offsetAt(t), width == "long")
+		return formatGMTOffset(n, utcOffsetSecondsAt(t), width == "long")
 	}
 	return name
 }
@@ -111,13 +111,13 @@ func (z timeZone) genericName(l *locale, metazone, width string, t time.Time) st
 	}
 	// If the zone currently differs from the one that readers associate with the name, add the place.
 	reference, err := time.LoadLocation(cmp.Or(data.Get("referenceZone", metazone, l.maximizedTag.region), data.Get("referenceZone", metazone, "001")))
-	if err == nil && offsetAt(t.In(reference)) != offsetAt(t) {
+	if err == nil && utcOffsetSecondsAt(t.In(reference)) != utcOffsetSecondsAt(t) {
 		return substituteText(l.Get("zone/fallbackFormat"), place, generic)
 	}
 	return generic
 }
 
-func offsetAt(t time.Time) int {
+func utcOffsetSecondsAt(t time.Time) int {
 	_, seconds := t.Zone()
 	return seconds
 }

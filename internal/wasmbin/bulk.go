@@ -14,22 +14,22 @@ const (
 	opI32Sub     = 0x6b
 	opI64Shl     = 0x86
 
-	pageShift = 16
+	log2PageBytes = 16
 )
 
 // bulkMemoryOp identifies a bulk memory operation that can run for long, and so is replaced by a chunked helper
 // function.
 type bulkMemoryOp struct {
-	op      byte
-	segment uint32 // the segment that memory.init copies from
+	op          byte
+	dataSegment uint32 // the segment that memory.init copies from
 }
 
 // chunkedHelperIndex returns the index of the helper function for an operation, allocating one if needed.
 func (w *rewriter) chunkedHelperIndex(b bulkMemoryOp) uint32 {
 	i, ok := w.chunkedHelperByOp[b]
 	if !ok {
-		i = w.entryCheckFunc + 1 + uint32(len(w.chunkedOps))
-		w.chunkedOps = append(w.chunkedOps, b)
+		i = w.entryCheckFunc + 1 + uint32(len(w.chunkedBulkOps))
+		w.chunkedBulkOps = append(w.chunkedBulkOps, b)
 		w.chunkedHelperByOp[b] = i
 	}
 	return i
@@ -64,7 +64,7 @@ func (w *rewriter) chunkedHelperBody(b bulkMemoryOp) encoder {
 		e = append(e, opPrefixFC, b.op)
 		switch b.op {
 		case opMemoryInit:
-			e.u32(b.segment)
+			e.u32(b.dataSegment)
 			e = append(e, 0)
 		case opMemoryCopy:
 			e = append(e, 0, 0)
@@ -89,7 +89,7 @@ func (w *rewriter) chunkedHelperBody(b bulkMemoryOp) encoder {
 	}
 	memory := func() {
 		e = append(e, opMemorySize, 0, opI64ExtendU)
-		e.appendConst(opI64Const, pageShift)
+		e.appendConst(opI64Const, log2PageBytes)
 		e = append(e, opI64Shl)
 	}
 
@@ -102,7 +102,7 @@ func (w *rewriter) chunkedHelperBody(b bulkMemoryOp) encoder {
 	case opMemoryCopy:
 		exitIfOutOfBounds(from, memory)
 	case opMemoryInit:
-		exitIfOutOfBounds(from, func() { e.appendConst(opI64Const, int64(w.largeSegmentSizes[b.segment])) })
+		exitIfOutOfBounds(from, func() { e.appendConst(opI64Const, int64(w.largeSegmentSizes[b.dataSegment])) })
 	}
 	e.appendConst(opI32Const, bulkChunkBytes)
 	e.appendOp(opCall, w.chargeBulkFunc)

@@ -31,7 +31,7 @@ func TestChargesEqualCosts(t *testing.T) {
 			f := funcRewriter{rewriter: w}
 			f.parseBody()
 			for range 30 {
-				cost, charge, trapped := walk(w.points, w.b, rng)
+				cost, charge, trapped := walk(w.rewritePoints, w.b, rng)
 				walks++
 				if trapped || charge > 0 {
 					paid++
@@ -90,7 +90,7 @@ func walk(points []rewritePoint, b []byte, rng *rand.Rand) (cost, charge int64, 
 	steps := 0
 	for i := 0; i < len(points); {
 		p := points[i]
-		cost, charge = cost+p.cost, charge+p.charge
+		cost, charge = cost+p.segmentFuelCost, charge+p.fuelToCharge
 		steps++
 		next := i + 1
 		switch p.op {
@@ -103,10 +103,10 @@ func walk(points []rewritePoint, b []byte, rng *rand.Rand) (cost, charge int64, 
 		case opReturn:
 			next = len(points)
 		case opBr:
-			next = branch(i, p.index)
+			next = branch(i, p.labelOrFuncIndex)
 		case opBrIf:
 			if rng.IntN(2) == 0 {
-				next = branch(i, p.index)
+				next = branch(i, p.labelOrFuncIndex)
 			}
 		case opBrTable:
 			labels := reader{b: b, pos: p.offset + 1, end: p.nextOffset}

@@ -22,13 +22,13 @@ func (c *moduleChecker) checkCodeSection() {
 		}
 		c.checkLimit(at, maxBodyBytes, uint64(size))
 		c.end = c.pos + int(size)
-		allLocals += c.checkBody(at, c.types[c.funcs[c.importedFuncs+i]])
+		allLocals += c.checkBody(at, c.types[c.funcTypeIndices[c.importedFuncCount+i]])
 		c.checkLimit(at, most, allLocals)
 		c.end = sectionEnd
 		c.out.Code += int(size)
 		c.out.LargestBody = max(c.out.LargestBody, int(size))
 	}
-	c.bodies = int(n)
+	c.funcBodyCount = int(n)
 }
 
 // checkBody checks one function body and returns its number of locals.
@@ -51,7 +51,7 @@ func (c *moduleChecker) checkBody(at int, t FuncType) uint64 {
 		c.fail(c.pos, "section", "a function has %d bytes after its end", c.end-c.pos)
 	}
 	c.checkLimit(at, maxBlocksTimesLocals, c.blocksOpened*locals)
-	c.compileSteps += c.costEstimator.totalSteps() + stepsPerType*float64(len(c.types))
+	c.compileSteps += c.costEstimator.totalSteps() + compileStepsPerType*float64(len(c.types))
 	c.checkLimit(at, maxCompileSteps(len(c.b)), uint64(c.compileSteps))
 	return locals
 }
@@ -68,9 +68,9 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 	case immMemArg, immMemArg2, immMemArg4, immMemArg8, immMemArg16:
 		c.checkMemArg(kind - immMemArg)
 	case immGlobalIndex:
-		c.readIndex("global", len(c.globals))
+		c.readIndex("global", len(c.globalIsMutable))
 	case immCall:
-		c.readIndex("function", len(c.funcs))
+		c.readIndex("function", len(c.funcTypeIndices))
 	case immLabel:
 		c.costEstimator.recordBranch(c.readIndex("label", len(c.costEstimator.blocks)))
 		c.costEstimator.beginBlockAfterBranch()
@@ -78,7 +78,7 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 		c.checkBlockType()
 		c.costEstimator.openBlock(op)
 		c.blocksOpened++
-		c.checkLimit(at, maxNesting, uint64(len(c.costEstimator.blocks)))
+		c.checkLimit(at, maxBlockNesting, uint64(len(c.costEstimator.blocks)))
 	case immElse:
 		if c.costEstimator.blocks[len(c.costEstimator.blocks)-1].op != opIf {
 			c.fail(at, "block", "an else without its if")
@@ -111,7 +111,7 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 	case immRefNull:
 		c.readRefType()
 	case immRefFunc:
-		c.readIndex("function", len(c.funcs))
+		c.readIndex("function", len(c.funcTypeIndices))
 	case immSelectTypes:
 		if n := c.u32(); n != 1 {
 			c.fail(at, "type", "select with %d types; want 1", n)
@@ -180,10 +180,10 @@ func (c *moduleChecker) checkFCInstruction(at int) {
 	case 11: // memory.fill
 		c.checkMemoryIndex(at)
 	case 12: // table.init
-		c.readIndex("element segment", c.elements)
+		c.readIndex("element segment", c.elementSegmentCount)
 		c.readIndex("table", len(c.tables))
 	case 13: // elem.drop
-		c.readIndex("element segment", c.elements)
+		c.readIndex("element segment", c.elementSegmentCount)
 	case 14: // table.copy
 		c.readIndex("table", len(c.tables))
 		c.readIndex("table", len(c.tables))
@@ -205,10 +205,10 @@ func (c *moduleChecker) checkMemoryIndex(at int) {
 }
 
 func (c *moduleChecker) checkDataIndex() {
-	if c.dataCount < 0 {
+	if c.declaredDataCount < 0 {
 		c.fail(c.pos, "section", "an instruction names a data segment, and there is no data count section")
 	}
-	c.readIndex("data segment", c.dataCount)
+	c.readIndex("data segment", c.declaredDataCount)
 }
 
 // checkVectorInstruction reads an instruction after 0xfd.

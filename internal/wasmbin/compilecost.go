@@ -17,37 +17,37 @@ type compileCostEstimator struct {
 
 	dominatorDepth   int64 // upper bound on the current block's depth in the dominator tree
 	blocksSinceMerge int64 // basic blocks since the last merge point
-	loops            int64 // loops seen so far
-	localSets        int64 // instructions that set locals
+	loopCount        int64 // loops seen so far
+	localSetCount    int64 // instructions that set locals
 	crossBlockLocals int64 // locals that live in more than one basic block
 	maxLoopNesting   int64 // maximum loop nesting depth
-	steps            float64
+	compileSteps     float64
 }
 
 // controlFrame is an open block on the control stack.
 type controlFrame struct {
-	op               byte
-	branches         int64 // number of branches to the block's label
-	depth            int64 // dominator depth at the start of the block
-	minBranchDepth   int64 // minimum dominator depth of a branch to the label
-	loops, localSets int64 // the estimator's loops and localSets at the start of the block
-	maxLoopNesting   int64 // maximum loop nesting depth inside the block
+	op                                     byte
+	branchCount                            int64 // number of branches to the block's label
+	dominatorDepth                         int64 // dominator depth at the start of the block
+	minBranchDominatorDepth                int64 // minimum dominator depth of a branch to the label
+	loopCountAtStart, localSetCountAtStart int64 // the estimator's loops and localSets at the start of the block
+	maxLoopNesting                         int64 // maximum loop nesting depth inside the block
 }
 
 // mergePoint is a control flow merge point.
-type mergePoint struct{ predecessors, locals int64 }
+type mergePoint struct{ predecessors, differingLocals int64 }
 
 const (
-	liveAcrossBlocks = 1<<32 - 1 // marks an entry of lastSetInBlock whose local is read in another basic block
-	unboundedValue   = 1 << 40
+	liveAcrossBlocksMarker = 1<<32 - 1 // marks an entry of lastSetInBlock whose local is read in another basic block
+	infiniteCount          = 1 << 40
 
 	// Costs of following a pointer and of storing a liveness entry, relative to one step of the compiler's inner loop.
-	pointerWalkSteps   = 10
-	livenessEntrySteps = 30
+	compileStepsPerPointer       = 10
+	compileStepsPerLivenessEntry = 30
 
 	// Fixed cost per function: 25 microseconds, plus one check per type.
-	stepsPerFunction = 6_000
-	stepsPerType     = 5
+	compileStepsPerFunction = 6_000
+	compileStepsPerType     = 5
 
 	meteringBlocksPerLoop = 4 // basic blocks that fuel metering adds to a loop
 )
@@ -56,24 +56,24 @@ const (
 func (f *compileCostEstimator) beginFunction(locals uint64) {
 	set := slices.Grow(f.lastSetInBlock[:0], int(locals))[:locals]
 	clear(set)
-	*f = compileCostEstimator{blocks: append(f.blocks[:0], controlFrame{minBranchDepth: unboundedValue}), mergePoints: f.mergePoints[:0], lastSetInBlock: set}
+	*f = compileCostEstimator{blocks: append(f.blocks[:0], controlFrame{minBranchDominatorDepth: infiniteCount}), mergePoints: f.mergePoints[:0], lastSetInBlock: set}
 }
 
 // beginBasicBlock begins a basic block.
 func (f *compileCostEstimator) beginBasicBlock() { f.currentBlock++; f.blocksSinceMerge++ }
 
 func (f *compileCostEstimator) openBlock(op byte) {
-	f.blocks = append(f.blocks, controlFrame{op: op, depth: f.dominatorDepth, minBranchDepth: unboundedValue, loops: f.loops, localSets: f.localSets})
+	f.blocks = append(f.blocks, controlFrame{op: op, dominatorDepth: f.dominatorDepth, minBranchDominatorDepth: infiniteCount, loopCountAtStart: f.loopCount, localSetCountAtStart: f.localSetCount})
 	switch op {
 	case opLoop:
-		f.loops++
+		f.loopCount++
 		f.dominatorDepth += meteringBlocksPerLoop
-		f.steps += pointerWalkSteps * meteringBlocksPerLoop * float64(f.dominatorDepth)
+		f.compileSteps += compileStepsPerPointer * meteringBlocksPerLoop * float64(f.dominatorDepth)
 		f.beginBasicBlock()
 		f.blocksSinceMerge = 0
 	case opIf:
 		f.dominatorDepth++
-		f.steps += pointerWalkSteps * 2 * float64(f.dominatorDepth) // every if has an else branch, even an implicit one
+		f.compileSteps += compileStepsPerPointer * 2 * float64(f.dominatorDepth) // every if has an else branch, even an implicit one
 		f.beginBasicBlock()
 	}
 }
@@ -83,15 +83,15 @@ func (f *compileCostEstimator) beginElse() {
 	f.recordBranch(0)
 	top := &f.blocks[len(f.blocks)-1]
 	top.op = opElse
-	f.dominatorDepth = top.depth + 1
+	f.dominatorDepth = top.dominatorDepth + 1
 	f.beginBasicBlock()
 }
 
 func (f *compileCostEstimator) recordBranch(label uint32) {
 	b := &f.blocks[len(f.blocks)-1-int(label)]
-	b.branches++
-	b.minBranchDepth = min(b.minBranchDepth, f.dominatorDepth)
-	f.steps += pointerWalkSteps * 2 * float64(f.dominatorDepth)
+	b.branchCount++
+	b.minBranchDominatorDepth = min(b.minBranchDominatorDepth, f.dominatorDepth)
+	f.compileSteps += compileStepsPerPointer * 2 * float64(f.dominatorDepth)
 }
 
 // beginBlockAfterBranch starts the basic block that follows a branch.
@@ -104,21 +104,21 @@ func (f *compileCostEstimator) closeBlock() {
 	top := len(f.blocks) - 1
 	b := f.blocks[top]
 	f.blocks = f.blocks[:top]
-	f.steps += pointerWalkSteps * float64(b.branches) * float64(b.branches)
+	f.compileSteps += compileStepsPerPointer * float64(b.branchCount) * float64(b.branchCount)
 	switch {
 	case top == 0: // end of the function
 	case b.op == opLoop:
 		b.maxLoopNesting++
-		f.mergePoints = append(f.mergePoints, mergePoint{b.branches + 1, unboundedValue})
-	case b.op == opIf, b.op == opElse, b.branches > 0:
-		f.steps += pointerWalkSteps * 2 * float64(f.dominatorDepth)
-		f.dominatorDepth = min(f.dominatorDepth, b.minBranchDepth) + 1
+		f.mergePoints = append(f.mergePoints, mergePoint{b.branchCount + 1, infiniteCount})
+	case b.op == opIf, b.op == opElse, b.branchCount > 0:
+		f.compileSteps += compileStepsPerPointer * 2 * float64(f.dominatorDepth)
+		f.dominatorDepth = min(f.dominatorDepth, b.minBranchDominatorDepth) + 1
 		if b.op != opBlock {
-			f.dominatorDepth = b.depth + 1
+			f.dominatorDepth = b.dominatorDepth + 1
 		}
-		j := mergePoint{b.branches + 1, f.localSets - b.localSets}
-		if f.loops > b.loops { // the compiler assumes that a loop changes every local until it proves otherwise
-			j.locals = unboundedValue
+		j := mergePoint{b.branchCount + 1, f.localSetCount - b.localSetCountAtStart}
+		if f.loopCount > b.loopCountAtStart { // the compiler assumes that a loop changes every local until it proves otherwise
+			j.differingLocals = infiniteCount
 		}
 		f.mergePoints = append(f.mergePoints, j)
 		f.beginBasicBlock()
@@ -132,15 +132,15 @@ func (f *compileCostEstimator) closeBlock() {
 
 func (f *compileCostEstimator) recordLocalAccess(op byte, i uint32) {
 	if op == opLocalGet {
-		f.steps += pointerWalkSteps*float64(f.blocksSinceMerge) + 3*float64(f.loops)
-		if f.lastSetInBlock[i] != f.currentBlock && f.lastSetInBlock[i] != liveAcrossBlocks {
-			f.lastSetInBlock[i] = liveAcrossBlocks
+		f.compileSteps += compileStepsPerPointer*float64(f.blocksSinceMerge) + 3*float64(f.loopCount)
+		if f.lastSetInBlock[i] != f.currentBlock && f.lastSetInBlock[i] != liveAcrossBlocksMarker {
+			f.lastSetInBlock[i] = liveAcrossBlocksMarker
 			f.crossBlockLocals++
 		}
 		return
 	}
-	f.localSets++
-	if f.lastSetInBlock[i] != liveAcrossBlocks {
+	f.localSetCount++
+	if f.lastSetInBlock[i] != liveAcrossBlocksMarker {
 		f.lastSetInBlock[i] = f.currentBlock
 	}
 }
@@ -149,8 +149,8 @@ func (f *compileCostEstimator) recordLocalAccess(op byte, i uint32) {
 func (f *compileCostEstimator) totalSteps() float64 {
 	joined := 0.0
 	for _, j := range f.mergePoints {
-		locals := float64(min(j.locals, f.crossBlockLocals))
+		locals := float64(min(j.differingLocals, f.crossBlockLocals))
 		joined += float64(j.predecessors) * locals * locals
 	}
-	return stepsPerFunction + f.steps + joined*float64(f.maxLoopNesting+1) + livenessEntrySteps*float64(f.currentBlock)*float64(f.crossBlockLocals)
+	return compileStepsPerFunction + f.compileSteps + joined*float64(f.maxLoopNesting+1) + compileStepsPerLivenessEntry*float64(f.currentBlock)*float64(f.crossBlockLocals)
 }

@@ -46,7 +46,7 @@ func (w *rewriter) rewriteCodeSection() encoder {
 	for i := range int(n) {
 		size := w.u32()
 		w.end = w.pos + int(size)
-		f := funcRewriter{rewriter: w, typ: w.types[w.funcs[w.importedFuncs+i]], out: body[:0]}
+		f := funcRewriter{rewriter: w, typ: w.types[w.funcTypeIndices[w.importedFuncCount+i]], out: body[:0]}
 		f.parseBody()
 		body = f.writeBody()
 		out.u32(uint32(len(body)))
@@ -54,7 +54,7 @@ func (w *rewriter) rewriteCodeSection() encoder {
 		w.end = sectionEnd
 	}
 	helpers := []encoder{w.flushFuelHelperBody(), w.chargeBulkHelperBody(), w.entryCheckHelperBody()}
-	for _, b := range w.chunkedOps {
+	for _, b := range w.chunkedBulkOps {
 		helpers = append(helpers, w.chunkedHelperBody(b))
 	}
 	for _, helper := range helpers {
@@ -84,7 +84,7 @@ func (w *rewriter) emitBulkCharge(e *encoder, local uint32) {
 	w.emitFuelDeduction(e, func() {
 		e.appendOp(opLocalGet, local)
 		*e = append(*e, opI64ExtendU)
-		e.appendConst(opI64Const, bulkCostShift)
+		e.appendConst(opI64Const, log2BulkBytesPerFuel)
 		*e = append(*e, opI64ShrU)
 	})
 	w.emitRefillIfExhausted(e)
@@ -131,16 +131,16 @@ func (w *rewriter) emitRefillIfExhausted(e *encoder) {
 // funcRewriter adds fuel and stack metering to one function.
 type funcRewriter struct {
 	*rewriter
-	typ          FuncType
-	out          encoder
-	copiedOffset int // input offset up to which code has been copied to out
+	typ             FuncType
+	out             encoder
+	inputCopiedUpTo int // input offset up to which code has been copied to out
 
-	size             int    // body size in bytes
-	locals           uint32 // original number of parameters and locals
-	localGroups      uint32 // how many groups of locals are declared
+	bodyBytes        int    // body size in bytes
+	localCount       uint32 // original number of parameters and locals
+	localGroupCount  uint32 // how many groups of locals are declared
 	localDecls       []byte // encoded local declarations
-	cost             int64  // total fuel cost of all instructions
-	extraResults     int    // total results of all calls, excluding the first result of each
+	totalFuelCost    int64  // total fuel cost of all instructions
+	extraCallResults int    // total results of all calls, excluding the first result of each
 	hasLoops         bool   // contains a loop
 	hasCalls         bool   // may call a non-imported function
 	exitsEarly       bool   // contains a return or a branch to the function's label
@@ -148,29 +148,29 @@ type funcRewriter struct {
 	fuelSumLocal     uint32 // local that accumulates fuel in a function with loops
 	bulkLengthLocal  uint32 // scratch local for the length of a bulk operation
 
-	hasRemainders   [2]bool   // contains i32 and i64 remainders that must be expanded
-	remainderLocals [2]uint32 // first of two scratch locals for i32 and i64 remainder operands
+	hasRemainderOps        [2]bool   // contains i32 and i64 remainders that must be expanded
+	remainderScratchLocals [2]uint32 // first of two scratch locals for i32 and i64 remainder operands
 }
 
 // parseBody parses the function, starting at its local declarations, and places its fuel charges.
 func (f *funcRewriter) parseBody() {
-	f.size = f.remaining()
-	f.locals = uint32(len(f.typ.Params))
-	f.localGroups = f.u32()
+	f.bodyBytes = f.remaining()
+	f.localCount = uint32(len(f.typ.Params))
+	f.localGroupCount = f.u32()
 	at := f.pos
-	for range f.localGroups {
-		f.locals += f.u32()
+	for range f.localGroupCount {
+		f.localCount += f.u32()
 		f.pos++
 	}
 	f.localDecls = f.b[at:f.pos]
-	f.copiedOffset = f.pos
-	f.cost = f.scanRewritePoints()
-	f.placeCharges()
+	f.inputCopiedUpTo = f.pos
+	f.totalFuelCost = f.scanRewritePoints()
+	f.placeFuelCharges()
 }
 
 // writeBody appends the function to out and returns it.
 func (f *funcRewriter) writeBody() encoder {
-	added, next := encoder{}, f.locals
+	added, next := encoder{}, f.localCount
 	local := func(n byte, t ValueType) (first uint32) {
 		added = append(added, n, byte(t))
 		first, next = next, next+uint32(n)
@@ -183,14 +183,14 @@ func (f *funcRewriter) writeBody() encoder {
 		f.bulkLengthLocal = local(1, I32)
 	}
 	for i, t := range []ValueType{I32, I64} {
-		if f.hasRemainders[i] {
-			f.remainderLocals[i] = local(2, t)
+		if f.hasRemainderOps[i] {
+			f.remainderScratchLocals[i] = local(2, t)
 		}
 	}
-	f.out.u32(f.localGroups + uint32(len(added)/2))
+	f.out.u32(f.localGroupCount + uint32(len(added)/2))
 	f.out = append(append(f.out, f.localDecls...), added...)
 
-	load := frameDepthUnits(uint64(f.locals), f.size, f.extraResults)
+	load := stackFrameDepthUnits(uint64(f.localCount), f.bodyBytes, f.extraCallResults)
 	around := f.emitPrologue(load)
 	f.emitInstructions(around > 0)
 	if around == 2 {
@@ -214,7 +214,7 @@ func (f *funcRewriter) writeBody() encoder {
 // number of wrapper blocks opened around the body. Returns exit the innermost wrapper, as do branches to the function's
 // label, whose indices stay unchanged.
 func (f *funcRewriter) emitPrologue(load int64) (around int) {
-	switch first := f.points[0].charge; {
+	switch first := f.rewritePoints[0].fuelToCharge; {
 	case first == 0:
 	case f.hasLoops:
 		f.out.appendConst(opI64Const, first)
@@ -226,10 +226,10 @@ func (f *funcRewriter) emitPrologue(load int64) (around int) {
 		f.emitGlobalUpdate(&f.out, f.depthGlobal, opI64Sub, func() { f.out.appendConst(opI64Const, load) })
 	}
 	switch {
-	case !f.hasLoops && !f.hasCalls && f.cost <= maxUncheckedLeafCost:
+	case !f.hasLoops && !f.hasCalls && f.totalFuelCost <= maxUncheckedLeafFuncFuel:
 		return 0
 	case f.hasLoops:
-		f.emitBudgetCheck(opI64LtS)
+		f.emitFuelAndDepthCheck(opI64LtS)
 		f.out = append(f.out, emptyBlockType)
 		f.out.appendOp(opCall, f.entryCheckFunc)
 		f.out = append(f.out, opEnd)
@@ -244,13 +244,13 @@ func (f *funcRewriter) emitPrologue(load int64) (around int) {
 	// path.
 	f.out = append(f.out, opLoop)
 	f.emitResultBlockType()
-	f.emitBudgetCheck(opI64GeS)
+	f.emitFuelAndDepthCheck(opI64GeS)
 	f.emitResultBlockType()
 	return 2
 }
 
-// emitBudgetCheck opens an if that uses op to compare the remaining fuel and stack depth with zero.
-func (f *funcRewriter) emitBudgetCheck(op byte) {
+// emitFuelAndDepthCheck opens an if that uses op to compare the remaining fuel and stack depth with zero.
+func (f *funcRewriter) emitFuelAndDepthCheck(op byte) {
 	f.out.appendOp(opGlobalGet, f.fuelGlobal)
 	if f.hasCalls {
 		f.out.appendOp(opGlobalGet, f.depthGlobal)
@@ -282,23 +282,23 @@ func (f *funcRewriter) emitInstructions(wrapped bool) {
 		}
 		return i
 	}
-	for i := range f.points {
-		p := &f.points[i]
-		if i > 0 && p.charge != 0 {
-			f.copyTo(f.points[i-1].nextOffset)
-			f.emitFuelCharge(p.charge)
+	for i := range f.rewritePoints {
+		p := &f.rewritePoints[i]
+		if i > 0 && p.fuelToCharge != 0 {
+			f.copyInputUpTo(f.rewritePoints[i-1].nextOffset)
+			f.emitFuelCharge(p.fuelToCharge)
 		}
 		switch p.op {
 		case opBlock, opIf:
 			open++
 		case opLoop:
 			open++
-			f.copyTo(p.nextOffset)
+			f.copyInputUpTo(p.nextOffset)
 			if f.emitLoopFuelCheck(p); p.startsInnermostLoop {
 				shifted = open
 			}
 		case opEnd:
-			f.copyTo(p.offset)
+			f.copyInputUpTo(p.offset)
 			if open == 0 {
 				return // writeBody emits the function's final end
 			}
@@ -308,39 +308,39 @@ func (f *funcRewriter) emitInstructions(wrapped bool) {
 			}
 			open--
 		case opBr, opBrIf:
-			f.copyTo(p.offset)
-			f.out.appendOp(p.op, label(p.index))
-			f.copiedOffset = p.nextOffset
+			f.copyInputUpTo(p.offset)
+			f.out.appendOp(p.op, label(p.labelOrFuncIndex))
+			f.inputCopiedUpTo = p.nextOffset
 		case opBrTable:
 			if shifted != 0 {
-				f.copyTo(p.offset + 1)
-				labels := reader{b: f.b, pos: f.copiedOffset, end: p.nextOffset}
+				f.copyInputUpTo(p.offset + 1)
+				labels := reader{b: f.b, pos: f.inputCopiedUpTo, end: p.nextOffset}
 				n := labels.u32()
 				f.out.u32(n)
 				for range n + 1 {
 					f.out.u32(label(labels.u32()))
 				}
-				f.copiedOffset = p.nextOffset
+				f.inputCopiedUpTo = p.nextOffset
 			}
 		case opReturn:
 			if wrapped {
-				f.copyTo(p.offset)
+				f.copyInputUpTo(p.offset)
 				f.out.appendOp(opBr, label(open))
-				f.copiedOffset = p.nextOffset
+				f.inputCopiedUpTo = p.nextOffset
 			}
 		case opCall, opRefFunc:
-			f.copyTo(p.offset)
-			f.out.appendOp(p.op, f.remapFuncIndex(p.index))
-			f.copiedOffset = p.nextOffset
+			f.copyInputUpTo(p.offset)
+			f.out.appendOp(p.op, f.remapFuncIndex(p.labelOrFuncIndex))
+			f.inputCopiedUpTo = p.nextOffset
 		case opI32RemS, opI32RemU, opI64RemS, opI64RemU:
-			f.copyTo(p.offset)
+			f.copyInputUpTo(p.offset)
 			f.emitRemainderAsDivision(p.op)
-			f.copiedOffset = p.nextOffset
+			f.inputCopiedUpTo = p.nextOffset
 		case opPrefixFC: // the length is on top of the stack
-			f.copyTo(p.offset)
-			if p.index != 0 {
-				f.out.appendOp(opCall, p.index)
-				f.copiedOffset = p.nextOffset
+			f.copyInputUpTo(p.offset)
+			if p.labelOrFuncIndex != 0 {
+				f.out.appendOp(opCall, p.labelOrFuncIndex)
+				f.inputCopiedUpTo = p.nextOffset
 				continue
 			}
 			f.out.appendOp(opLocalTee, f.bulkLengthLocal)
@@ -355,7 +355,7 @@ func (f *funcRewriter) emitInstructions(wrapped bool) {
 // merge point.
 func (f *funcRewriter) emitLoopFuelCheck(p *rewritePoint) {
 	f.out.appendOp(opLocalGet, f.fuelSumLocal)
-	f.out.appendConst(opI64Const, loopFlushThreshold)
+	f.out.appendConst(opI64Const, maxUndeductedLoopFuel)
 	if p.startsInnermostLoop {
 		f.out = append(f.out, opI64LeS, opIf)
 		f.out = append(f.out, f.b[p.offset+1:p.nextOffset]...)
@@ -393,8 +393,8 @@ func (f *funcRewriter) emitFuelCharge(n int64) {
 	f.out.appendOp(opLocalSet, f.fuelSumLocal)
 }
 
-// copyTo copies the input to the output up to the given offset.
-func (f *funcRewriter) copyTo(at int) {
-	f.out = append(f.out, f.b[f.copiedOffset:at]...)
-	f.copiedOffset = at
+// copyInputUpTo copies the input to the output up to the given offset.
+func (f *funcRewriter) copyInputUpTo(at int) {
+	f.out = append(f.out, f.b[f.inputCopiedUpTo:at]...)
+	f.inputCopiedUpTo = at
 }

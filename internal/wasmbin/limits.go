@@ -2,10 +2,10 @@ package wasmbin
 
 // A structuralLimit caps one count or size declared by a module.
 type structuralLimit struct {
-	max     uint64
-	rule    string
-	subject string // what is counted
-	reason  string
+	max          uint64
+	rule         string
+	countedItems string // what is counted
+	reason       string
 }
 
 // Structural limits. The "real programs" in the messages are the output of these compilers: Go with net/http and much of its
@@ -29,7 +29,7 @@ var (
 	maxNameBytes         = structuralLimit{2_000, "max-name", "bytes of a name", "names are stored and displayed (largest in real programs: under 300)"}
 	maxBodyBytes         = structuralLimit{512 << 10, "max-body", "bytes in one function", "compile time is superlinear in function size (largest in real programs: 171,628)"}
 	maxLocals            = structuralLimit{20_000, "max-locals", "locals of one function", "a few bytes can declare four billion (largest in real programs: 11,456)"}
-	maxNesting           = structuralLimit{8_000, "max-nesting", "nested blocks", "compile time is quadratic in the depth (largest in real programs: 3,349; Go needs one per 80 bytes of a function)"}
+	maxBlockNesting      = structuralLimit{8_000, "max-nesting", "nested blocks", "compile time is quadratic in the depth (largest in real programs: 3,349; Go needs one per 80 bytes of a function)"}
 	maxBrTableTargets    = structuralLimit{16_000, "max-br-table", "targets of one br_table", "compile time is quadratic in them (largest in real programs: 1,144; Go needs two per block)"}
 	maxBlocksTimesLocals = structuralLimit{8_000_000, "max-work", "blocks times locals in one function", "the compiler tracks each local through each block (largest in real programs: 4,522,550)"}
 )

@@ -86,7 +86,7 @@ func (r *reader) readCount(l structuralLimit, size int) uint32 {
 	at := r.pos
 	n := r.u32()
 	if int64(n)*int64(size) > int64(r.remaining()) {
-		r.fail(at, "count", "%d %s are declared, but only %d bytes remain", n, l.subject, r.remaining())
+		r.fail(at, "count", "%d %s are declared, but only %d bytes remain", n, l.countedItems, r.remaining())
 	}
 	r.checkLimit(at, l, uint64(n))
 	return n
@@ -95,7 +95,7 @@ func (r *reader) readCount(l structuralLimit, size int) uint32 {
 // checkLimit fails if n exceeds l.
 func (r *reader) checkLimit(at int, l structuralLimit, n uint64) {
 	if n > l.max {
-		r.fail(at, l.rule, "%d %s; at most %d are accepted, since %s", n, l.subject, l.max, l.reason)
+		r.fail(at, l.rule, "%d %s; at most %d are accepted, since %s", n, l.countedItems, l.max, l.reason)
 	}
 }
 

@@ -2,12 +2,12 @@ package wasmbin
 
 // Relocation maps a module's indices to those of the module it is linked into.
 type Relocation struct {
-	Types, Funcs, Tables, Globals []uint32 // new index for each old index, imports first
-	Data, Elements                uint32   // offsets added to segment indices
+	Types, Funcs, Tables, Globals       []uint32 // new index for each old index, imports first
+	DataIndexOffset, ElementIndexOffset uint32   // offsets added to segment indices
 }
 
-// Code appends a code section's function bodies to out, relocating their indices. The module must have passed Check.
-func (l *Relocation) Code(out, section []byte) []byte {
+// AppendRelocatedCode appends a code section's function bodies to out, relocating their indices. The module must have passed Check.
+func (l *Relocation) AppendRelocatedCode(out, section []byte) []byte {
 	r := reader{b: section, end: len(section)}
 	e := encoder(out)
 	var body encoder
@@ -91,15 +91,15 @@ func (l *Relocation) relocateFCInstruction(out *encoder, r *reader) {
 	out.u32(op)
 	switch op {
 	case 8: // memory.init
-		out.u32(l.Data + r.u32())
+		out.u32(l.DataIndexOffset + r.u32())
 		*out = append(*out, r.byte())
 	case 9: // data.drop
-		out.u32(l.Data + r.u32())
+		out.u32(l.DataIndexOffset + r.u32())
 	case 12: // table.init
-		out.u32(l.Elements + r.u32())
+		out.u32(l.ElementIndexOffset + r.u32())
 		out.u32(l.Tables[r.u32()])
 	case 13: // elem.drop
-		out.u32(l.Elements + r.u32())
+		out.u32(l.ElementIndexOffset + r.u32())
 	case 14: // table.copy
 		out.u32(l.Tables[r.u32()])
 		out.u32(l.Tables[r.u32()])

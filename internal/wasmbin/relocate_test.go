@@ -28,18 +28,18 @@ func TestRelocate(t *testing.T) {
 		}
 		to := func(by int) *Relocation {
 			return &Relocation{
-				Types: shifted(len(c.types), by), Funcs: shifted(len(c.funcs), by), Tables: shifted(len(c.tables), by),
-				Globals: shifted(len(c.globals), by), Data: uint32(by), Elements: uint32(by),
+				Types: shifted(len(c.types), by), Funcs: shifted(len(c.funcTypeIndices), by), Tables: shifted(len(c.tables), by),
+				Globals: shifted(len(c.globalIsMutable), by), DataIndexOffset: uint32(by), ElementIndexOffset: uint32(by),
 			}
 		}
 		n := reader{b: code, end: len(code)}
 		n.u32() // how many functions there are
 		count := code[:n.pos]
-		if got := append(bytes.Clone(count), to(0).Code(nil, code)...); !bytes.Equal(got, code) {
+		if got := append(bytes.Clone(count), to(0).AppendRelocatedCode(nil, code)...); !bytes.Equal(got, code) {
 			t.Errorf("%s: the code changed by itself", b.Kind)
 		}
-		moved := append(bytes.Clone(count), to(300).Code(nil, code)...)
-		if back := append(bytes.Clone(count), to(-300).Code(nil, moved)...); !bytes.Equal(back, code) {
+		moved := append(bytes.Clone(count), to(300).AppendRelocatedCode(nil, code)...)
+		if back := append(bytes.Clone(count), to(-300).AppendRelocatedCode(nil, moved)...); !bytes.Equal(back, code) {
 			t.Errorf("%s: the code is not what it was", b.Kind)
 		}
 	}

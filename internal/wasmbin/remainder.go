@@ -20,9 +20,9 @@ const (
 // remainders in two steps and can lose the intermediate result when it spills registers (wazero#2508). A signed divisor
 // of -1 is replaced by 1, which also gives 0 and avoids the overflow trap for the minimum integer.
 func (f *funcRewriter) emitRemainderAsDivision(op byte) {
-	operand, wide, constant, unequal := f.remainderLocals[0], byte(0), byte(opI32Const), byte(opI32Ne)
+	operand, wide, constant, unequal := f.remainderScratchLocals[0], byte(0), byte(opI32Const), byte(opI32Ne)
 	if op >= opI64RemS {
-		operand, wide, constant, unequal = f.remainderLocals[1], i32ToI64OpcodeOffset, opI64Const, opI64Ne
+		operand, wide, constant, unequal = f.remainderScratchLocals[1], i32ToI64OpcodeOffset, opI64Const, opI64Ne
 	}
 	x, y := operand, operand+1
 	if op == opI32RemS || op == opI64RemS {

@@ -116,7 +116,7 @@ func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
 		return nil, err
 	}
 	w := newRewriter(b)
-	w.expandRemainders, w.linked = arch == arm64, linked
+	w.expandRemainders, w.isLinkedComponent = arch == arm64, linked
 	w.writeModule()
 	return &w.result, nil
 }
@@ -130,25 +130,25 @@ type rewriter struct {
 	// Indices of the added functions, globals and types.
 	refillFunc, growDepthFunc, flushFuelFunc, chargeBulkFunc, entryCheckFunc uint32 // functions
 	fuelGlobal, depthGlobal                                                  uint32 // globals
-	newTypes                                                                 []FuncType
-	extraTypes                                                               map[string]uint32       // by signature
-	chunkedOps                                                               []bulkMemoryOp          // operations with a helper function, numbered after entryCheckFunc
+	addedTypes                                                               []FuncType
+	addedTypeIndexBySig                                                      map[string]uint32       // by signature
+	chunkedBulkOps                                                           []bulkMemoryOp          // operations with a helper function, numbered after entryCheckFunc
 	chunkedHelperByOp                                                        map[bulkMemoryOp]uint32 // helper function index per operation
 	largeSegmentSizes                                                        map[uint32]uint32       // bytes of the passive segments longer than a chunk
 	expandRemainders                                                         bool                    // remainders are computed by divisions
-	linked                                                                   bool                    // omit initial data and global values; see RewriteLinked
+	isLinkedComponent                                                        bool                    // omit initial data and global values; see RewriteLinked
 
 	// Scratch buffers for the current function.
-	points      []rewritePoint
-	openBlocks  []openBlock
-	chargeStack []blockCharges
+	rewritePoints   []rewritePoint
+	openBlocks      []openBlock
+	prepaymentStack []blockPrepayments
 }
 
 // newRewriter checks a module.
 func newRewriter(b []byte) *rewriter {
 	c := moduleChecker{reader: reader{b: b, pos: 8, end: len(b)}}
 	c.checkSections()
-	w := &rewriter{moduleChecker: c, extraTypes: map[string]uint32{}, chunkedHelperByOp: map[bulkMemoryOp]uint32{}, largeSegmentSizes: map[uint32]uint32{}}
+	w := &rewriter{moduleChecker: c, addedTypeIndexBySig: map[string]uint32{}, chunkedHelperByOp: map[bulkMemoryOp]uint32{}, largeSegmentSizes: map[uint32]uint32{}}
 	w.result = Rewritten{Module: &w.out}
 	w.locateSections()
 	w.assignAddedIndices()
@@ -179,16 +179,16 @@ func (w *rewriter) seekSection(id int) uint32 {
 
 // assignAddedIndices assigns indices to the added functions and globals.
 func (w *rewriter) assignAddedIndices() {
-	imported, defined := uint32(w.importedFuncs), uint32(w.out.Functions)
+	imported, defined := uint32(w.importedFuncCount), uint32(w.out.Functions)
 	w.refillFunc, w.growDepthFunc = imported, imported+1
 	w.flushFuelFunc, w.chargeBulkFunc, w.entryCheckFunc = imported+2+defined, imported+3+defined, imported+4+defined
 	if w.out.Start {
 		at := w.sectionBounds[secStart][0]
-		if t := w.types[w.funcs[w.seekSection(secStart)]]; len(t.Params)+len(t.Results) > 0 {
+		if t := w.types[w.funcTypeIndices[w.seekSection(secStart)]]; len(t.Params)+len(t.Results) > 0 {
 			w.fail(at, "start", "the start function has type %s; want () -> ()", t)
 		}
 	}
-	w.fuelGlobal, w.depthGlobal = uint32(len(w.globals)), uint32(len(w.globals))+1
+	w.fuelGlobal, w.depthGlobal = uint32(len(w.globalIsMutable)), uint32(len(w.globalIsMutable))+1
 	for _, e := range w.out.Exports {
 		if strings.HasPrefix(e.Name, reservedExportPrefix) {
 			w.fail(w.sectionBounds[secExport][0], "export", "the name %q begins with %q, which is reserved for the gateway", e.Name, reservedExportPrefix)
@@ -207,11 +207,11 @@ func (w *rewriter) remapFuncIndex(i uint32) uint32 {
 // addedTypeIndex returns the index of a function type that the rewriter needs, adding the type on first use.
 func (w *rewriter) addedTypeIndex(t FuncType) uint32 {
 	key := t.String()
-	i, ok := w.extraTypes[key]
+	i, ok := w.addedTypeIndexBySig[key]
 	if !ok {
-		i = uint32(len(w.types) + len(w.newTypes))
-		w.newTypes = append(w.newTypes, t)
-		w.extraTypes[key] = i
+		i = uint32(len(w.types) + len(w.addedTypes))
+		w.addedTypes = append(w.addedTypes, t)
+		w.addedTypeIndexBySig[key] = i
 	}
 	return i
 }
@@ -223,7 +223,7 @@ func (w *rewriter) writeModule() {
 	none := w.addedTypeIndex(FuncType{})
 	helpers := []uint32{w.addedTypeIndex(FuncType{Params: []ValueType{I64}}), w.addedTypeIndex(FuncType{Params: []ValueType{I32}}), none} // flushFuelFunc, chargeBulkFunc, entryCheckFunc
 	code := w.rewriteCodeSection()
-	for range w.chunkedOps {
+	for range w.chunkedBulkOps {
 		helpers = append(helpers, w.addedTypeIndex(FuncType{Params: []ValueType{I32, I32, I32}}))
 	}
 	data := w.extractDataSegments()
@@ -277,7 +277,7 @@ func (w *rewriter) rawSection(id int) encoder {
 
 // rewriteMemorySection returns the memory section. A linked module's initial size is reduced to one page.
 func (w *rewriter) rewriteMemorySection() encoder {
-	if !w.linked || w.out.Memory == nil || w.out.Memory.Min == 0 {
+	if !w.isLinkedComponent || w.out.Memory == nil || w.out.Memory.Min == 0 {
 		return w.rawSection(secMemory)
 	}
 	if !w.out.Memory.HasMax {
@@ -299,8 +299,8 @@ func (w *rewriter) extendSection(id int, n uint32, add func(e *encoder)) encoder
 }
 
 func (w *rewriter) rewriteTypeSection() encoder {
-	return w.extendSection(secType, uint32(len(w.newTypes)), func(e *encoder) {
-		for _, t := range w.newTypes {
+	return w.extendSection(secType, uint32(len(w.addedTypes)), func(e *encoder) {
+		for _, t := range w.addedTypes {
 			*e = append(*e, 0x60)
 			for _, list := range [][]ValueType{t.Params, t.Results} {
 				e.u32(uint32(len(list)))
@@ -335,7 +335,7 @@ func (w *rewriter) rewriteGlobalSection() encoder {
 		mutable := w.byte()
 		e = append(e, byte(t), mutable)
 		number := t == I32 || t == I64 || t == F32 || t == F64
-		if w.linked && mutable == 1 && number {
+		if w.isLinkedComponent && mutable == 1 && number {
 			w.result.Initial = append(w.result.Initial, w.extractInitialValue(&e))
 		} else {
 			w.copyConstExpr(&e)
@@ -343,13 +343,13 @@ func (w *rewriter) rewriteGlobalSection() encoder {
 		switch {
 		case mutable == 0:
 		case number:
-			w.result.State = append(w.result.State, fmt.Sprint(reservedExportPrefix, "g", len(w.globals)-int(count)+int(i)))
+			w.result.State = append(w.result.State, fmt.Sprint(reservedExportPrefix, "g", len(w.globalIsMutable)-int(count)+int(i)))
 		default:
 			w.result.OpaqueGlobals = true
 		}
 	}
 	w.result.State = append(w.result.State, fmt.Sprint(reservedExportPrefix, "g", w.depthGlobal))
-	if w.linked {
+	if w.isLinkedComponent {
 		w.result.Initial = append(w.result.Initial, DepthIncrement)
 	}
 	for _, first := range []int64{0, DepthIncrement} {

@@ -5,26 +5,26 @@ package wasmbin
 type rewritePoint struct {
 	offset, nextOffset  int // offsets of this instruction and the next
 	op                  byte
-	index               uint32 // label or function index; for a bulk operation, its helper function or 0
-	cost                int64  // fuel cost of the segment
-	charge              int64  // fuel charged at the start of the segment
+	labelOrFuncIndex    uint32 // label or function index; for a bulk operation, its helper function or 0
+	segmentFuelCost     int64  // fuel cost of the segment
+	fuelToCharge        int64  // fuel charged at the start of the segment
 	startsInnermostLoop bool
 	endsLoop            bool
-	notPrepaid          bool // ends a block whose branches do not prepay the code after it
+	skipFuelPrepayment  bool // ends a block whose branches do not prepay the code after it
 	endsFunction        bool
 }
 
 // openBlock is an entry on the control stack during scanRewritePoints.
 type openBlock struct {
-	pointIndex    int // index of the block's opening point
-	loopDepth     int // enclosingLoop nesting depth, including this block
-	enclosingLoop int // point index of the nearest enclosing loop
-	notPrepaid    bool
+	rewritePointIndex  int // index of the block's opening point
+	loopDepth          int // enclosingLoop nesting depth, including this block
+	enclosingLoop      int // point index of the nearest enclosing loop
+	skipFuelPrepayment bool
 }
 
 // scanRewritePoints collects a function's points and returns its total fuel cost.
 func (f *funcRewriter) scanRewritePoints() (total int64) {
-	f.points, f.openBlocks = f.points[:0], f.openBlocks[:0]
+	f.rewritePoints, f.openBlocks = f.rewritePoints[:0], f.openBlocks[:0]
 	cost := int64(0)
 	for {
 		p := rewritePoint{offset: f.pos}
@@ -34,8 +34,8 @@ func (f *funcRewriter) scanRewritePoints() (total int64) {
 		if !found {
 			continue
 		}
-		p.nextOffset, p.cost = f.pos, cost
-		f.points = append(f.points, p)
+		p.nextOffset, p.segmentFuelCost = f.pos, cost
+		f.rewritePoints = append(f.rewritePoints, p)
 		total, cost = total+cost, 0
 		if p.endsFunction {
 			return total
@@ -51,7 +51,7 @@ func (f *funcRewriter) scanInstruction(p *rewritePoint) (cost int64, found bool)
 		f.readSignedLEB(33)
 		f.pushBlock(p)
 		if p.op == opIf {
-			return costInstruction, true
+			return instructionFuel, true
 		}
 		return 0, true
 	case immElse:
@@ -60,68 +60,68 @@ func (f *funcRewriter) scanInstruction(p *rewritePoint) (cost int64, found bool)
 		f.popBlock(p)
 		return 0, true
 	case immLabel:
-		p.index = f.u32()
-		f.recordBranch(p.index, false)
-		return costInstruction, true
+		p.labelOrFuncIndex = f.u32()
+		f.recordBranch(p.labelOrFuncIndex, false)
+		return instructionFuel, true
 	case immBrTable:
 		for n := f.u32() + 1; n > 0; n-- {
 			f.recordBranch(f.u32(), true)
 		}
-		return costInstruction, true
+		return instructionFuel, true
 	case immCall:
-		p.index = f.u32()
-		f.hasCalls = f.hasCalls || p.index >= f.refillFunc
-		f.countResults(f.types[f.funcs[p.index]])
-		return costInstruction + costCall, true
+		p.labelOrFuncIndex = f.u32()
+		f.hasCalls = f.hasCalls || p.labelOrFuncIndex >= f.refillFunc
+		f.countResults(f.types[f.funcTypeIndices[p.labelOrFuncIndex]])
+		return instructionFuel + callFuel, true
 	case immCallIndirect:
 		f.hasCalls = true
 		f.countResults(f.types[f.u32()])
 		f.u32()
-		return costInstruction + costCall, false
+		return instructionFuel + callFuel, false
 	case immRefFunc:
-		p.index = f.u32()
-		return costInstruction, true
+		p.labelOrFuncIndex = f.u32()
+		return instructionFuel, true
 	case immPrefixFC:
 		bulk := f.scanFCInstruction(p)
-		f.hasInlineBulkOps = f.hasInlineBulkOps || bulk && p.index == 0
-		return costInstruction, bulk
+		f.hasInlineBulkOps = f.hasInlineBulkOps || bulk && p.labelOrFuncIndex == 0
+		return instructionFuel, bulk
 	}
 	f.skipImmediates(kind)
 	switch p.op {
 	case opReturn:
 		f.exitsEarly = true
-		return costInstruction, true
+		return instructionFuel, true
 	case opUnreachable:
-		return costInstruction, true
+		return instructionFuel, true
 	case opMemoryGrow:
-		return costInstruction + costMemoryGrow, false
+		return instructionFuel + memoryGrowFuel, false
 	case opTableSet:
 		f.result.MutatesTables = true
 	case opI32RemS, opI32RemU:
-		f.hasRemainders[0] = f.expandRemainders
-		return costInstruction, f.expandRemainders
+		f.hasRemainderOps[0] = f.expandRemainders
+		return instructionFuel, f.expandRemainders
 	case opI64RemS, opI64RemU:
-		f.hasRemainders[1] = f.expandRemainders
-		return costInstruction, f.expandRemainders
+		f.hasRemainderOps[1] = f.expandRemainders
+		return instructionFuel, f.expandRemainders
 	}
-	return costInstruction, false
+	return instructionFuel, false
 }
 
 // countResults records a call's extra results for the frame size estimate.
-func (f *funcRewriter) countResults(t FuncType) { f.extraResults += max(0, len(t.Results)-1) }
+func (f *funcRewriter) countResults(t FuncType) { f.extraCallResults += max(0, len(t.Results)-1) }
 
 func (f *funcRewriter) pushBlock(p *rewritePoint) {
-	b := openBlock{pointIndex: len(f.points)}
+	b := openBlock{rewritePointIndex: len(f.rewritePoints)}
 	if n := len(f.openBlocks); n > 0 {
 		b.loopDepth, b.enclosingLoop = f.openBlocks[n-1].loopDepth, f.openBlocks[n-1].enclosingLoop
 	}
 	if p.op == opLoop {
 		if b.loopDepth > 0 {
-			f.points[b.enclosingLoop].startsInnermostLoop = false
+			f.rewritePoints[b.enclosingLoop].startsInnermostLoop = false
 		}
 		f.hasLoops, p.startsInnermostLoop = true, true
 		b.loopDepth++
-		b.enclosingLoop = b.pointIndex
+		b.enclosingLoop = b.rewritePointIndex
 	}
 	f.openBlocks = append(f.openBlocks, b)
 }
@@ -134,8 +134,8 @@ func (f *funcRewriter) popBlock(p *rewritePoint) {
 	}
 	b := f.openBlocks[top]
 	f.openBlocks = f.openBlocks[:top]
-	p.endsLoop = f.points[b.pointIndex].op == opLoop
-	p.notPrepaid = b.notPrepaid && !p.endsLoop
+	p.endsLoop = f.rewritePoints[b.rewritePointIndex].op == opLoop
+	p.skipFuelPrepayment = b.skipFuelPrepayment && !p.endsLoop
 }
 
 // recordBranch records a branch to label i. The code after the label is not prepaid if the branch is a br_table, which
@@ -147,7 +147,7 @@ func (f *funcRewriter) recordBranch(i uint32, table bool) {
 		return
 	}
 	b := &f.openBlocks[top-int(i)]
-	b.notPrepaid = b.notPrepaid || table || b.loopDepth < f.openBlocks[top].loopDepth
+	b.skipFuelPrepayment = b.skipFuelPrepayment || table || b.loopDepth < f.openBlocks[top].loopDepth
 }
 
 // scanFCInstruction reads a 0xfc instruction and reports whether it is a bulk operation with a length operand.
@@ -159,14 +159,14 @@ func (f *funcRewriter) scanFCInstruction(p *rewritePoint) bool {
 		f.result.passiveSegments = true
 		segment := f.u32()
 		if f.pos++; f.largeSegmentSizes[segment] > 0 {
-			p.index = f.chunkedHelperIndex(bulkMemoryOp{opMemoryInit, segment})
+			p.labelOrFuncIndex = f.chunkedHelperIndex(bulkMemoryOp{opMemoryInit, segment})
 		}
 		return true
 	case opMemoryCopy, opMemoryFill:
 		if f.pos++; op == opMemoryCopy {
 			f.pos++
 		}
-		p.index = f.chunkedHelperIndex(bulkMemoryOp{op: byte(op)})
+		p.labelOrFuncIndex = f.chunkedHelperIndex(bulkMemoryOp{op: byte(op)})
 		return true
 	case 9: // data.drop
 		f.result.passiveSegments, f.result.DropsSegments = true, true

@@ -30,16 +30,16 @@ type moduleChecker struct {
 	out          Module
 	willBeLinked bool // the module will be linked with others (CheckForLinking)
 
-	types         []FuncType
-	funcs         []uint32 // type index of each function, imports first
-	importedFuncs int      // number of imported functions
-	tables        []ValueType
-	globals       []bool // whether each global is mutable
-	elements      int
-	elemItems     uint64
-	dataCount     int // value of the data count section; -1 if absent
-	data          int
-	bodies        int
+	types               []FuncType
+	funcTypeIndices     []uint32 // type index of each function, imports first
+	importedFuncCount   int      // number of imported functions
+	tables              []ValueType
+	globalIsMutable     []bool // whether each global is mutable
+	elementSegmentCount int
+	elementItemCount    uint64
+	declaredDataCount   int // value of the data count section; -1 if absent
+	dataSegmentCount    int
+	funcBodyCount       int
 
 	costEstimator compileCostEstimator // compile cost estimator for the current function
 	blocksOpened  uint64               // blocks that the current function has opened so far
@@ -47,7 +47,7 @@ type moduleChecker struct {
 }
 
 func (c *moduleChecker) checkSections() {
-	c.dataCount = -1
+	c.declaredDataCount = -1
 	last := 0
 	for c.pos < len(c.b) {
 		at := c.pos
@@ -86,9 +86,9 @@ func (c *moduleChecker) checkSection(at int, id byte) {
 		c.checkImportSection()
 	case secFunction:
 		for range c.readCount(maxFunctions, 1) {
-			c.funcs = append(c.funcs, c.readTypeIndex())
+			c.funcTypeIndices = append(c.funcTypeIndices, c.readTypeIndex())
 		}
-		c.out.Functions = len(c.funcs) - c.importedFuncs
+		c.out.Functions = len(c.funcTypeIndices) - c.importedFuncCount
 	case secTable:
 		for range c.readCount(maxTables, 3) {
 			c.checkTableType()
@@ -105,14 +105,14 @@ func (c *moduleChecker) checkSection(at int, id byte) {
 		for range c.readCount(maxGlobals, 4) {
 			mutable := c.readGlobalType()
 			c.checkConstExpr()
-			c.globals = append(c.globals, mutable)
+			c.globalIsMutable = append(c.globalIsMutable, mutable)
 			c.out.Globals++
 		}
 	case secExport:
 		c.checkExportSection()
 	case secStart:
 		c.out.Start = true
-		c.readIndex("function", len(c.funcs))
+		c.readIndex("function", len(c.funcTypeIndices))
 	case secElement:
 		c.out.Elements = int(c.readCount(maxElementSegments, 3))
 		for range c.out.Elements {
@@ -122,25 +122,25 @@ func (c *moduleChecker) checkSection(at int, id byte) {
 		at := c.pos
 		n := c.u32()
 		c.checkLimit(at, maxDataSegments, uint64(n))
-		c.dataCount = int(n)
+		c.declaredDataCount = int(n)
 	case secCode:
 		c.checkCodeSection()
 	case secData:
-		c.data = int(c.readCount(maxDataSegments, 2))
-		for range c.data {
+		c.dataSegmentCount = int(c.readCount(maxDataSegments, 2))
+		for range c.dataSegmentCount {
 			c.checkDataSegment()
 		}
-		c.out.Data = c.data
+		c.out.Data = c.dataSegmentCount
 	}
 }
 
 // checkAcrossSections runs the checks that span several sections.
 func (c *moduleChecker) checkAcrossSections() {
-	if c.bodies != c.out.Functions {
-		c.fail(c.pos, "section", "%d functions are declared and %d have code", c.out.Functions, c.bodies)
+	if c.funcBodyCount != c.out.Functions {
+		c.fail(c.pos, "section", "%d functions are declared and %d have code", c.out.Functions, c.funcBodyCount)
 	}
-	if c.dataCount >= 0 && c.dataCount != c.data {
-		c.fail(c.pos, "section", "%d data segments are declared, but %d are present", c.dataCount, c.data)
+	if c.declaredDataCount >= 0 && c.declaredDataCount != c.dataSegmentCount {
+		c.fail(c.pos, "section", "%d data segments are declared, but %d are present", c.declaredDataCount, c.dataSegmentCount)
 	}
 	if !c.out.GrowsTable {
 		return
@@ -234,8 +234,8 @@ func (c *moduleChecker) checkImportSection() {
 		case 0:
 			t := c.readTypeIndex()
 			im.Type = c.types[t]
-			c.funcs = append(c.funcs, t)
-			c.importedFuncs++
+			c.funcTypeIndices = append(c.funcTypeIndices, t)
+			c.importedFuncCount++
 		case 1:
 			im.Kind = Table
 			c.checkLimit(at, maxTables, uint64(len(c.tables)+1))
@@ -245,7 +245,7 @@ func (c *moduleChecker) checkImportSection() {
 			c.checkMemoryType()
 		case 3:
 			im.Kind = Global
-			c.globals = append(c.globals, c.readGlobalType())
+			c.globalIsMutable = append(c.globalIsMutable, c.readGlobalType())
 		case 4:
 			c.rejectProposal(at, "exceptions")
 		default:
@@ -268,7 +268,7 @@ func (c *moduleChecker) checkExportSection() {
 		at = c.pos
 		switch kind := c.byte(); kind {
 		case 0:
-			e.Type = c.types[c.funcs[c.readIndex("function", len(c.funcs))]]
+			e.Type = c.types[c.funcTypeIndices[c.readIndex("function", len(c.funcTypeIndices))]]
 		case 1:
 			e.Kind = Table
 			c.readIndex("table", len(c.tables))
@@ -277,7 +277,7 @@ func (c *moduleChecker) checkExportSection() {
 			c.readIndex("memory", c.memoryCount())
 		case 3:
 			e.Kind = Global
-			c.readIndex("global", len(c.globals))
+			c.readIndex("global", len(c.globalIsMutable))
 		case 4:
 			c.rejectProposal(at, "exceptions")
 		default:

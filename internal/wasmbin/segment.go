@@ -29,16 +29,16 @@ func (c *moduleChecker) checkElementSegment() {
 	}
 	at = c.pos
 	n := c.readCount(maxElemItems, 1)
-	c.elemItems += uint64(n)
-	c.checkLimit(at, maxElemItems, c.elemItems)
+	c.elementItemCount += uint64(n)
+	c.checkLimit(at, maxElemItems, c.elementItemCount)
 	for range n {
 		if flags&4 != 0 {
 			c.checkConstExpr()
 		} else {
-			c.readIndex("function", len(c.funcs))
+			c.readIndex("function", len(c.funcTypeIndices))
 		}
 	}
-	c.elements++
+	c.elementSegmentCount++
 }
 
 func (c *moduleChecker) checkDataSegment() {
@@ -87,7 +87,7 @@ func (c *moduleChecker) checkConstInstruction() {
 	at := c.pos
 	switch op := c.byte(); op {
 	case 0x23: // global.get
-		if i := c.readIndex("global", len(c.globals)); c.globals[i] {
+		if i := c.readIndex("global", len(c.globalIsMutable)); c.globalIsMutable[i] {
 			c.fail(at, "const-expr", "constant expression refers to mutable global %d", i)
 		}
 	case 0x41:
@@ -101,7 +101,7 @@ func (c *moduleChecker) checkConstInstruction() {
 	case 0xd0:
 		c.readRefType()
 	case 0xd2:
-		c.readIndex("function", len(c.funcs))
+		c.readIndex("function", len(c.funcTypeIndices))
 	case 0xfd:
 		if sub := c.u32(); sub != 0x0c {
 			c.fail(at, "const-expr", "vector instruction 0x%x is not constant", sub)

@@ -59,7 +59,7 @@ func loadTZif(name string) []byte {
 }
 
 // The range of years for which transitions are encoded. The last offset stays in effect afterwards.
-const firstYear, lastYear = 1800, 2100
+const firstTransitionYear, lastTransitionYear = 1800, 2100
 
 // localTimeType is the offset and abbreviation in effect between two transitions.
 type localTimeType struct {
@@ -73,7 +73,7 @@ func encodeTZif(loc *time.Location) []byte {
 	var kinds []localTimeType
 	var at []int64
 	var which []byte
-	for t := time.Date(firstYear, 1, 1, 0, 0, 0, 0, time.UTC).In(loc); t.Year() <= lastYear; {
+	for t := time.Date(firstTransitionYear, 1, 1, 0, 0, 0, 0, time.UTC).In(loc); t.Year() <= lastTransitionYear; {
 		name, offset := t.Zone()
 		i := slices.Index(kinds, localTimeType{offset, t.IsDST(), name})
 		if i < 0 {

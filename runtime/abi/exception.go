@@ -24,7 +24,7 @@ const StalledEventLoop = "JS event loop terminated"
 // exceptionKeywords occur in the exception reports of JavaScript, Python, Go, Rust, Java and Ruby.
 var exceptionKeywords = []string{"Error", "error", "ERROR", "Exception", "Traceback", "panic", "thrown: ", "    at ", StalledEventLoop}
 
-const maxExceptionText = 300
+const maxExceptionBytes = 300
 
 // recordException remembers the last line that reports an exception. An indented line belongs to a stack trace, so it
 // does not replace a message.
@@ -33,6 +33,6 @@ func (l *Log) recordException(line string) {
 		return
 	}
 	if slices.ContainsFunc(exceptionKeywords, func(word string) bool { return strings.Contains(line, word) }) {
-		l.exception = strings.ToValidUTF8(strings.TrimSpace(line[:min(len(line), maxExceptionText)]), "")
+		l.exception = strings.ToValidUTF8(strings.TrimSpace(line[:min(len(line), maxExceptionBytes)]), "")
 	}
 }

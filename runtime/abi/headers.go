@@ -9,7 +9,7 @@ import (
 
 // Fields is an http.Header with size limits, for headers or trailers that a guest may modify.
 type Fields struct {
-	h      http.Header
+	header http.Header
 	limits Limits
 	count  int
 	bytes  int
@@ -17,9 +17,9 @@ type Fields struct {
 
 // NewFields returns a copy of h with limits.
 func NewFields(h http.Header, l Limits) Fields {
-	f := Fields{h: make(http.Header, len(h)), limits: l}
+	f := Fields{header: make(http.Header, len(h)), limits: l}
 	for name, values := range h {
-		f.h[name] = slices.Clone(values)
+		f.header[name] = slices.Clone(values)
 		for _, v := range values {
 			f.count++
 			f.bytes += len(name) + len(v)
@@ -29,15 +29,15 @@ func NewFields(h http.Header, l Limits) Fields {
 }
 
 // Map returns the underlying header. Modifying it bypasses the limits.
-func (f *Fields) Map() http.Header { return f.h }
+func (f *Fields) Map() http.Header { return f.header }
 
 // Len returns the number of distinct header names.
-func (f *Fields) Len() int { return len(f.h) }
+func (f *Fields) Len() int { return len(f.header) }
 
 // Names returns the names, sorted.
 func (f *Fields) Names() []string {
-	names := make([]string, 0, len(f.h))
-	for name := range f.h {
+	names := make([]string, 0, len(f.header))
+	for name := range f.header {
 		names = append(names, name)
 	}
 	slices.Sort(names)
@@ -45,7 +45,7 @@ func (f *Fields) Names() []string {
 }
 
 // Values returns the values of a name.
-func (f *Fields) Values(name string) []string { return f.h[http.CanonicalHeaderKey(name)] }
+func (f *Fields) Values(name string) []string { return f.header[http.CanonicalHeaderKey(name)] }
 
 // Add adds a value.
 func (f *Fields) Add(name, value string) error {
@@ -55,7 +55,7 @@ func (f *Fields) Add(name, value string) error {
 	if f.count > f.limits.Headers || f.bytes > f.limits.HeaderBytes {
 		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("headers exceed the limit of %d fields or %d bytes", f.limits.Headers, f.limits.HeaderBytes)}
 	}
-	f.h[name] = append(f.h[name], value)
+	f.header[name] = append(f.header[name], value)
 	return nil
 }
 
@@ -68,11 +68,11 @@ func (f *Fields) Set(name, value string) error {
 // Remove removes all values of a name.
 func (f *Fields) Remove(name string) {
 	name = http.CanonicalHeaderKey(name)
-	for _, v := range f.h[name] {
+	for _, v := range f.header[name] {
 		f.count--
 		f.bytes -= len(name) + len(v)
 	}
-	delete(f.h, name)
+	delete(f.header, name)
 }
 
 // hopByHopHeaders lists connection-specific headers: those of RFC 9110, section 7.6.1, and similar ones.

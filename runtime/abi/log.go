@@ -17,10 +17,10 @@ import (
 // Limits on guest logging. Each function has its own rate limit, so a noisy function cannot suppress the logs of
 // others.
 const (
-	maxLogLine            = 4 << 10 // bytes; longer lines are cut
+	maxLogLineBytes       = 4 << 10 // bytes; longer lines are cut
 	maxLogBytesPerRequest = 64 << 10
 	logBytesPerSecond     = rate.Limit(256 << 10)
-	logBurst              = 1 << 20
+	logBurstBytes         = 1 << 20
 )
 
 // LogRate limits the log bytes per second of all requests to a function and counts dropped lines. It is safe for
@@ -31,7 +31,9 @@ type LogRate struct {
 }
 
 // NewLogRate returns a log rate limiter for one function.
-func NewLogRate() *LogRate { return &LogRate{limiter: rate.NewLimiter(logBytesPerSecond, logBurst)} }
+func NewLogRate() *LogRate {
+	return &LogRate{limiter: rate.NewLimiter(logBytesPerSecond, logBurstBytes)}
+}
 
 // RequestID is the header that passes the request ID from the gateway to the guest.
 const RequestID = "Perigee-Request-Id"
@@ -153,7 +155,7 @@ func (s *Stream) Write(p []byte) (int, error) {
 	rest := s.log.partialLines[s.level]
 	for len(p) > 0 {
 		line, after, whole := bytes.Cut(p, []byte{'\n'})
-		if free := maxLogLine - len(rest); free > 0 {
+		if free := maxLogLineBytes - len(rest); free > 0 {
 			rest = append(rest, line[:min(len(line), free)]...)
 		}
 		if whole {
@@ -172,7 +174,7 @@ var ansiColorPattern = regexp.MustCompile(`\x1b\[[0-9;]*m`)
 // sanitizeLogLine truncates a line, removes color codes and replaces other control characters, which could corrupt a
 // terminal or forge log lines.
 func sanitizeLogLine(b []byte) string {
-	b = bytes.TrimRight(b[:min(len(b), maxLogLine)], "\r\n")
+	b = bytes.TrimRight(b[:min(len(b), maxLogLineBytes)], "\r\n")
 	clean := true
 	for _, c := range b {
 		if (c < 0x20 && c != '\t') || c >= 0x7f {

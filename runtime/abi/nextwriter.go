@@ -37,7 +37,7 @@ func (w *NextWriter) WriteHeader(status int) {
 }
 
 // Kept reports whether the body is buffered so that the guest can read or replace it.
-func (w *NextWriter) Kept() bool { return w.answer.bufferAll }
+func (w *NextWriter) Kept() bool { return w.answer.bufferWholeBody }
 
 // Write appends to the body. The response size limit does not apply, because it covers only guest output.
 func (w *NextWriter) Write(p []byte) (int, error) {

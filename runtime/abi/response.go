@@ -6,9 +6,9 @@ import (
 	"strconv"
 )
 
-// maxBufferedBeforeHeaders is how much of a body is buffered before the headers are sent. A response that fits gets a
+// maxBodyBytesBeforeHeaders is how much of a body is buffered before the headers are sent. A response that fits gets a
 // Content-Length.
-const maxBufferedBeforeHeaders = 32 << 10
+const maxBodyBytesBeforeHeaders = 32 << 10
 
 // Answer is the response of an exchange, written by the guest or the next handler. Nothing is sent to the client until
 // the headers have been validated.
@@ -17,18 +17,18 @@ type Answer struct {
 	method string
 	limits Limits
 
-	status         int
-	header         Fields
-	trailer        Fields
-	body           []byte // body data that has not been sent yet
-	bufferAll      bool   // buffer the whole body until Finish
-	bytesWritten   int64  // body bytes written so far
-	contentLength  int64  // the Content-Length that was sent, or -1 if there was none
-	headersSent    bool   // the headers were sent
-	unflushed      bool   // some body data has not been flushed
-	outlivesClient bool   // the guest may outlive the client
-	discardWrites  bool   // further writes are silently discarded
-	droppedHeaders []string
+	status           int
+	header           Fields
+	trailer          Fields
+	body             []byte // body data that has not been sent yet
+	bufferWholeBody  bool   // buffer the whole body until Finish
+	bytesWritten     int64  // body bytes written so far
+	contentLength    int64  // the Content-Length that was sent, or -1 if there was none
+	headersSent      bool   // the headers were sent
+	hasUnflushedData bool   // some body data has not been flushed
+	outlivesClient   bool   // the guest may outlive the client
+	discardWrites    bool   // further writes are silently discarded
+	droppedHeaders   []string
 
 	// Guess enables content sniffing with http.DetectContentType for responses without a Content-Type.
 	Guess bool
@@ -69,7 +69,7 @@ func (a *Answer) SetStatus(code int) error {
 // Keep buffers the whole body until Finish, so that it can be read and replaced.
 func (a *Answer) Keep() {
 	if !a.headersSent {
-		a.bufferAll = true
+		a.bufferWholeBody = true
 	}
 }
 
@@ -92,7 +92,7 @@ func (a *Answer) Write(p []byte) error {
 func (a *Answer) Alone() { a.outlivesClient = true }
 
 // Leave marks the response as complete. Further writes are discarded.
-func (a *Answer) Leave() { a.discardWrites, a.unflushed = true, false }
+func (a *Answer) Leave() { a.discardWrites, a.hasUnflushedData = true, false }
 
 // Left reports whether further writes are discarded because the response is complete or the client has disconnected.
 func (a *Answer) Left() bool { return a.discardWrites }
@@ -107,12 +107,12 @@ func (a *Answer) appendBody(p []byte) error {
 	case a.omitsBody():
 		return nil
 	case len(p) > 0:
-		a.unflushed = true
+		a.hasUnflushedData = true
 	}
 	switch {
-	case a.bufferAll && int64(len(a.body)+len(p)) > a.limits.Buffer:
+	case a.bufferWholeBody && int64(len(a.body)+len(p)) > a.limits.Buffer:
 		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("more than %d bytes of body while response buffering is on", a.limits.Buffer)}
-	case a.bufferAll, !a.headersSent && len(a.body)+len(p) <= maxBufferedBeforeHeaders:
+	case a.bufferWholeBody, !a.headersSent && len(a.body)+len(p) <= maxBodyBytesBeforeHeaders:
 		body, err := appendBuffered(a.body, p, a.Take)
 		if err == nil {
 			a.body = body
@@ -126,14 +126,14 @@ func (a *Answer) appendBody(p []byte) error {
 }
 
 // Waits reports whether Flush has body data to send.
-func (a *Answer) Waits() bool { return a.unflushed && !a.bufferAll }
+func (a *Answer) Waits() bool { return a.hasUnflushedData && !a.bufferWholeBody }
 
 // Flush sends the headers and pending body data to the client.
 func (a *Answer) Flush() error {
-	if a.bufferAll || a.discardWrites {
+	if a.bufferWholeBody || a.discardWrites {
 		return nil
 	}
-	a.unflushed = false
+	a.hasUnflushedData = false
 	if err := a.sendBuffered(nil); err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (a *Answer) Finish() error {
 	if a.discardWrites {
 		return nil
 	}
-	a.bufferAll = false
+	a.bufferWholeBody = false
 	if !a.headersSent && a.trailer.Len() == 0 {
 		if err := a.sendHeaders(a.bytesWritten, a.body); err != nil {
 			return err
@@ -162,7 +162,7 @@ func (a *Answer) Finish() error {
 		return nil
 	}
 	_ = http.NewResponseController(a.w).Flush() // forces chunked encoding, which trailers require
-	for name, values := range a.sanitizeHeaders(a.trailer.h, isForbiddenTrailer) {
+	for name, values := range a.sanitizeHeaders(a.trailer.header, isForbiddenTrailer) {
 		a.w.Header()[http.TrailerPrefix+name] = values
 	}
 	return nil
@@ -208,7 +208,7 @@ func (a *Answer) sendBody(p []byte) error {
 // sendEarlyHints sends the headers so far as Early Hints (RFC 8297).
 func (a *Answer) sendEarlyHints() {
 	out := a.w.Header()
-	for name, values := range a.sanitizeHeaders(a.header.h, isForbiddenHeader) {
+	for name, values := range a.sanitizeHeaders(a.header.header, isForbiddenHeader) {
 		out[name] = values
 	}
 	a.w.WriteHeader(http.StatusEarlyHints)
@@ -222,7 +222,7 @@ func (a *Answer) sendHeaders(total int64, start []byte) error {
 	}
 	declared := a.declaredLength()
 	out := a.w.Header()
-	for name, values := range a.sanitizeHeaders(a.header.h, isForbiddenHeader) {
+	for name, values := range a.sanitizeHeaders(a.header.header, isForbiddenHeader) {
 		out[name] = values
 	}
 	switch {

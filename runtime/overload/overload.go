@@ -34,17 +34,17 @@ const (
 
 // Parameters of the adaptive limit. Except for the window, the values come from concurrency-limits.
 const (
-	limitHeadroom       = 4   // extra admitted requests, so that a free CPU always has work
-	smoothingFactor     = 0.2 // fraction of each adjustment that is applied
-	sampleWindow        = 50 * time.Millisecond
-	minSamplesPerWindow = 10 // minimum number of requests per window
+	limitHeadroom        = 4   // extra admitted requests, so that a free CPU always has work
+	limitSmoothingFactor = 0.2 // fraction of each adjustment that is applied
+	sampleWindow         = 50 * time.Millisecond
+	minSamplesPerWindow  = 10 // minimum number of requests per window
 
-	maxTimelyWait = 500 * time.Millisecond // requests queued for longer are unlikely to finish on time
+	maxWaitForTimelyResponse = 500 * time.Millisecond // requests queued for longer are unlikely to finish on time
 	// One in this many admissions takes the oldest request. With 32 closed-loop clients, pure LIFO raised the p99
 	// latency from 0.2 s to 4 s, and the share of timely responses only from 85% to 91%.
-	admitOldestEvery = 16
+	admissionsPerOldestPick = 16
 
-	waitersPerSlot     = 64 // maximum queued requests per slot
+	maxWaitersPerSlot  = 64 // maximum queued requests per slot
 	maxOvershootFactor = 2  // factor by which flows below their fair share may exceed the limit
 )
 
@@ -52,24 +52,24 @@ const (
 type Limiter struct {
 	limit              float64
 	minLimit, maxLimit float64
-	busy               int     // admitted requests that are not blocked on I/O
-	waiting            int     // requests in queues
+	runningRequests    int     // admitted requests that are not blocked on I/O
+	queuedRequests     int     // requests in queues
 	flows              []*Flow // flows with running or queued requests
 
 	// The current sampling window.
 	windowStart          time.Time
-	completed            int
+	completedInWindow    int
 	cpuTime, cpuWaitTime time.Duration
 	limitReached         bool // busy reached the limit during this window
 }
 
 // Flow tracks the requests of one function in one Limiter. The zero value is ready to use.
 type Flow struct {
-	busy               int
-	queue              []*Waiter // the oldest first
-	lastEmpty          time.Time // when a request last found the queue empty
-	lastQueued         time.Time // when a request was last queued
-	standingAdmissions int       // requests admitted from a standing queue
+	runningRequests         int
+	queue                   []*Waiter // the oldest first
+	queueLastEmptyAt        time.Time // when a request last found the queue empty
+	lastQueuedAt            time.Time // when a request was last queued
+	standingQueueAdmissions int       // requests admitted from a standing queue
 }
 
 // Waiter is a queued request.
@@ -94,10 +94,10 @@ func New(least, most int) *Limiter {
 func (l *Limiter) Limit() int { return int(l.limit) }
 
 // Busy returns the number of running requests.
-func (l *Limiter) Busy() int { return l.busy }
+func (l *Limiter) Busy() int { return l.runningRequests }
 
 // Waiting returns the number of queued requests.
-func (l *Limiter) Waiting() int { return l.waiting }
+func (l *Limiter) Waiting() int { return l.queuedRequests }
 
 // Enter requests a slot. alone means that no other node can serve the request. If the result is nil, the request may
 // start now and must call Exit when it finishes. Otherwise it is queued, and a later call to the Limiter admits or
@@ -105,24 +105,24 @@ func (l *Limiter) Waiting() int { return l.waiting }
 func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
 	l.addFlowIfIdle(f)
 	if len(f.queue) == 0 {
-		if f.lastEmpty = now; l.canStart(f) {
+		if f.queueLastEmptyAt = now; l.canStart(f) {
 			l.takeSlot(f)
 			return nil
 		}
 	}
-	if l.waiting >= waitersPerSlot*l.Limit() {
+	if l.queuedRequests >= maxWaitersPerSlot*l.Limit() {
 		l.shedOldest()
 	}
 	w := &Waiter{flow: f, Patience: Patience, queuedAt: now, noFailover: alone}
 	switch {
-	case alone && now.Sub(f.lastEmpty) <= Burst:
+	case alone && now.Sub(f.queueLastEmptyAt) <= Burst:
 		w.Patience = Burst
 	case f.hasStandingQueue(now):
 		w.Patience = Target
 	}
 	f.queue = append(f.queue, w)
-	f.lastQueued = now
-	l.waiting++
+	f.lastQueuedAt = now
+	l.queuedRequests++
 	return w
 }
 
@@ -140,7 +140,7 @@ func (l *Limiter) GiveUp(w *Waiter) bool {
 // Exit releases an admitted request's slot. computed is its CPU time, and delayed is the time it waited for a CPU after
 // admission.
 func (l *Limiter) Exit(f *Flow, computed, delayed time.Duration, now time.Time) {
-	l.completed++
+	l.completedInWindow++
 	l.cpuTime += computed
 	l.cpuWaitTime += delayed
 	l.adjustLimit(now)
@@ -149,8 +149,8 @@ func (l *Limiter) Exit(f *Flow, computed, delayed time.Duration, now time.Time) 
 
 // Pause releases the slot of a request that blocks on I/O, until Resume.
 func (l *Limiter) Pause(f *Flow, now time.Time) {
-	l.busy--
-	f.busy--
+	l.runningRequests--
+	f.runningRequests--
 	l.removeFlowIfIdle(f)
 	l.admitWaiters(now)
 }
@@ -163,35 +163,35 @@ func (l *Limiter) Resume(f *Flow) {
 
 // Crowded returns the flow's number of running requests and whether one was queued within the given duration.
 func (f *Flow) Crowded(within time.Duration, now time.Time) (busy int, crowded bool) {
-	return f.busy, now.Sub(f.lastQueued) <= within
+	return f.runningRequests, now.Sub(f.lastQueuedAt) <= within
 }
 
 // hasStandingQueue reports whether the queue has been nonempty for longer than Patience.
-func (f *Flow) hasStandingQueue(now time.Time) bool { return now.Sub(f.lastEmpty) > Patience }
+func (f *Flow) hasStandingQueue(now time.Time) bool { return now.Sub(f.queueLastEmptyAt) > Patience }
 
 // canStart reports whether a flow may start another request.
 func (l *Limiter) canStart(f *Flow) bool {
 	limit := l.Limit()
 	switch {
-	case l.busy < limit:
+	case l.runningRequests < limit:
 		return true
-	case l.busy >= maxOvershootFactor*limit:
+	case l.runningRequests >= maxOvershootFactor*limit:
 		return false
 	}
-	return f.busy < max(1, limit/len(l.flows)) // prevents starvation by another flow's long requests
+	return f.runningRequests < max(1, limit/len(l.flows)) // prevents starvation by another flow's long requests
 }
 
 func (l *Limiter) takeSlot(f *Flow) {
-	l.busy++
-	f.busy++
-	if l.busy >= l.Limit() {
+	l.runningRequests++
+	f.runningRequests++
+	if l.runningRequests >= l.Limit() {
 		l.limitReached = true
 	}
 }
 
 // admitWaiters starts queued requests while slots are available.
 func (l *Limiter) admitWaiters(now time.Time) {
-	for l.waiting > 0 {
+	for l.queuedRequests > 0 {
 		f := l.nextFlow()
 		if !l.canStart(f) {
 			return
@@ -213,17 +213,17 @@ func (f *Flow) nextWaiterIndex(now time.Time) int {
 	case !f.queue[newest].noFailover:
 		return newest // older requests are unlikely to finish on time
 	}
-	if f.standingAdmissions++; f.standingAdmissions%admitOldestEvery == 0 {
+	if f.standingQueueAdmissions++; f.standingQueueAdmissions%admissionsPerOldestPick == 0 {
 		return 0
 	}
-	i := slices.IndexFunc(f.queue, func(w *Waiter) bool { return now.Sub(w.queuedAt) <= maxTimelyWait })
+	i := slices.IndexFunc(f.queue, func(w *Waiter) bool { return now.Sub(w.queuedAt) <= maxWaitForTimelyResponse })
 	return max(0, i) // if all are late, take the oldest
 }
 
 // nextFlow returns the flow with the fewest running requests among those with a nonempty queue.
 func (l *Limiter) nextFlow() (best *Flow) {
 	for _, f := range l.flows {
-		if len(f.queue) > 0 && (best == nil || f.busy < best.busy) {
+		if len(f.queue) > 0 && (best == nil || f.runningRequests < best.runningRequests) {
 			best = f
 		}
 	}
@@ -241,18 +241,18 @@ func (l *Limiter) shedOldest() {
 
 func (l *Limiter) removeWaiter(f *Flow, i int) {
 	f.queue = slices.Delete(f.queue, i, i+1)
-	l.waiting--
+	l.queuedRequests--
 }
 
 func (l *Limiter) addFlowIfIdle(f *Flow) {
-	if f.busy == 0 && len(f.queue) == 0 {
+	if f.runningRequests == 0 && len(f.queue) == 0 {
 		l.flows = append(l.flows, f)
 	}
 }
 
 // removeFlowIfIdle removes a flow if it has no requests.
 func (l *Limiter) removeFlowIfIdle(f *Flow) {
-	if f.busy == 0 && len(f.queue) == 0 {
+	if f.runningRequests == 0 && len(f.queue) == 0 {
 		if i := slices.Index(l.flows, f); i >= 0 {
 			l.flows = slices.Delete(l.flows, i, i+1)
 		}
@@ -261,13 +261,13 @@ func (l *Limiter) removeFlowIfIdle(f *Flow) {
 
 // adjustLimit adjusts the limit at the end of a window. A window that never reached the limit leaves it unchanged.
 func (l *Limiter) adjustLimit(now time.Time) {
-	if l.completed < minSamplesPerWindow || now.Sub(l.windowStart) < sampleWindow {
+	if l.completedInWindow < minSamplesPerWindow || now.Sub(l.windowStart) < sampleWindow {
 		return
 	}
 	if all := l.cpuTime + l.cpuWaitTime; l.limitReached && all > 0 {
 		gradient := float64(l.cpuTime) / float64(all)
-		l.limit += smoothingFactor * (l.limit*gradient + limitHeadroom - l.limit)
+		l.limit += limitSmoothingFactor * (l.limit*gradient + limitHeadroom - l.limit)
 		l.limit = min(l.maxLimit, max(l.minLimit, l.limit))
 	}
-	l.windowStart, l.completed, l.cpuTime, l.cpuWaitTime, l.limitReached = now, 0, 0, 0, false
+	l.windowStart, l.completedInWindow, l.cpuTime, l.cpuWaitTime, l.limitReached = now, 0, 0, 0, false
 }

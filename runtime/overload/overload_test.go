@@ -102,16 +102,16 @@ func TestNobodyStarves(t *testing.T) {
 		waits = append(waits, d)
 	}
 	enter(0)
-	late := maxTimelyWait + time.Second
-	for i := range admitOldestEvery {
+	late := maxWaitForTimelyResponse + time.Second
+	for i := range admissionsPerOldestPick {
 		enter(late + time.Duration(i))
 	}
-	for i := range admitOldestEvery {
+	for i := range admissionsPerOldestPick {
 		if waits[0].is(true) {
 			t.Fatalf("the very oldest came after %d others", i)
 		}
 		l.Exit(f, time.Millisecond, 0, at(late+time.Millisecond))
-		if want := (i + 1) % admitOldestEvery; !waits[want].is(true) {
+		if want := (i + 1) % admissionsPerOldestPick; !waits[want].is(true) {
 			t.Fatalf("turn %d: it was not that of request %d", i, want)
 		}
 	}
@@ -144,7 +144,7 @@ func TestNeighbours(t *testing.T) {
 	share := l.Limit() / 2
 	for range share {
 		if !enter(l, modest, at(0)).is(true) {
-			t.Fatalf("%d of a share of %d compute", modest.busy, share)
+			t.Fatalf("%d of a share of %d compute", modest.runningRequests, share)
 		}
 	}
 	next := enter(l, modest, at(0))
@@ -178,11 +178,11 @@ func TestLongestQueueIsShed(t *testing.T) {
 	first := enter(l, greedy, at(0))
 	second := enter(l, greedy, at(0))
 	mine := enter(l, modest, at(0))
-	for l.Waiting() < waitersPerSlot*l.Limit() {
+	for l.Waiting() < maxWaitersPerSlot*l.Limit() {
 		enter(l, greedy, at(0))
 	}
 	newest := enter(l, greedy, at(0))
-	if !first.is(false) || len(second.said)+len(mine.said)+len(newest.said) > 0 || l.Waiting() != waitersPerSlot*l.Limit() {
+	if !first.is(false) || len(second.said)+len(mine.said)+len(newest.said) > 0 || l.Waiting() != maxWaitersPerSlot*l.Limit() {
 		t.Errorf("shed %v, %v, %v, %v; %d wait", first.said, second.said, mine.said, newest.said, l.Waiting())
 	}
 }

@@ -22,7 +22,7 @@ const unmeteredStackBytes = 256 << 10
 func (i *Instance) growCallDepth(left int64) int64 {
 	more := int64(wasmbin.DepthIncrement)
 	more *= max(1, (more-1-left)/more)
-	if i.grantedDepth += more; i.grantedDepth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
+	if i.grantedCallDepth += more; i.grantedCallDepth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
 		panic(ErrTooDeep)
 	}
 	need := int64(0)
@@ -31,7 +31,7 @@ func (i *Instance) growCallDepth(left int64) int64 {
 	}
 	need += (more - wasmbin.DepthIncrement) << 10 // allow for a single frame larger than DepthPortion
 	if more := need - i.stackReservedBytes; more > 0 && need > unmeteredStackBytes {
-		if !i.module.budget.reserve(more) {
+		if !i.module.memoryBudget.reserve(more) {
 			panic(ErrStack)
 		}
 		i.stackReservedBytes = need
@@ -53,7 +53,7 @@ func stackBytes(f api.Function) int64 {
 // Take reserves part of the memory budget until End, for data that the host holds on the Go heap for this request. It
 // reports whether enough memory was available.
 func (i *Instance) Take(bytes int64) bool {
-	if !i.module.budget.reserve(bytes) {
+	if !i.module.memoryBudget.reserve(bytes) {
 		return false
 	}
 	i.heapReservedBytes += bytes
@@ -63,10 +63,10 @@ func (i *Instance) Take(bytes int64) bool {
 // TakeBeside is like Take, but the bytes also count against the guest's own memory limit.
 func (i *Instance) TakeBeside(bytes int64) bool {
 	m := i.memory
-	if m.size+m.hostBytes+bytes > m.limit || !i.Take(bytes) {
+	if m.size+m.hostReservedBytes+bytes > m.limit || !i.Take(bytes) {
 		return false
 	}
-	m.hostBytes += bytes
+	m.hostReservedBytes += bytes
 	return true
 }
 
@@ -76,8 +76,8 @@ func (i *Instance) releaseHeapReservations() {
 		clear(i.exportedFuncs)
 	}
 	if heap := i.stackReservedBytes + i.heapReservedBytes; heap > 0 {
-		i.module.budget.releaseAfterGC(heap)
-		i.stackReservedBytes, i.heapReservedBytes, i.memory.hostBytes = 0, 0, 0
+		i.module.memoryBudget.releaseAfterGC(heap)
+		i.stackReservedBytes, i.heapReservedBytes, i.memory.hostReservedBytes = 0, 0, 0
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 // Constants for the PAGEMAP_SCAN ioctl on /proc/self/pagemap (Linux 6.7 and later, linux/fs.h), which lists page ranges
 // by category.
 const (
-	pagemapScan = 0xc0606610
+	pagemapScanIoctl = 0xc0606610
 
 	pageIsFile    = 1 << 2 // file-backed, and therefore unmodified
 	pageIsPresent = 1 << 3
@@ -22,9 +22,9 @@ const (
 	pageIsZero    = 1 << 5 // the kernel's shared zero page
 )
 
-type scanArgs struct {
-	size, flags, start, end, walkEnd, vec, vecLen, maxPages uint64
-	inverted, mask, anyOf, result                           uint64
+type pagemapScanArgs struct {
+	size, flags, start, end, walkEnd, vec, vecLen, maxPages       uint64
+	categoryInverted, categoryMask, categoryAnyOfMask, returnMask uint64
 }
 
 type pageRange struct {
@@ -32,10 +32,10 @@ type pageRange struct {
 	_          uint64 // page categories
 }
 
-// scanBuffer holds the arguments and results of one ioctl. It must be on the heap, because Go may move a stack while the
+// pagemapScanBuffer holds the arguments and results of one ioctl. It must be on the heap, because Go may move a stack while the
 // kernel holds a pointer into it.
-type scanBuffer struct {
-	args   scanArgs
+type pagemapScanBuffer struct {
+	args   pagemapScanArgs
 	ranges [128]pageRange
 }
 
@@ -66,7 +66,7 @@ func openDirtyPageTracker() (*dirtyPageTracker, error) {
 	}
 	t := &dirtyPageTracker{
 		pageSize: int64(os.Getpagesize()), pagemap: f, fd: f.Fd(),
-		scanBuffers: sync.Pool{New: func() any { return new(scanBuffer) }},
+		scanBuffers: sync.Pool{New: func() any { return new(pagemapScanBuffer) }},
 		readBuffers: sync.Pool{New: func() any { b := make([]byte, 512*pagemapEntryBytes); return &b }},
 	}
 	t.forEachDirtyRange = t.scanDirtyPages
@@ -98,17 +98,17 @@ func (t *dirtyPageTracker) restore(b []byte, img *memoryImage) error {
 // scanDirtyPages calls found with the offsets of each range of private pages, whether resident or swapped out. The
 // kernel may stop a scan early, so the loop resumes from that position.
 func (t *dirtyPageTracker) scanDirtyPages(start uint64, size int64, found func(from, to int64)) error {
-	sc := t.scanBuffers.Get().(*scanBuffer)
+	sc := t.scanBuffers.Get().(*pagemapScanBuffer)
 	defer t.scanBuffers.Put(sc)
 	end := start + uint64(size)
 	for at := start; at < end; {
-		sc.args = scanArgs{
-			size: uint64(unsafe.Sizeof(scanArgs{})), start: at, end: end,
+		sc.args = pagemapScanArgs{
+			size: uint64(unsafe.Sizeof(pagemapScanArgs{})), start: at, end: end,
 			vec: uint64(uintptr(unsafe.Pointer(&sc.ranges))), vecLen: uint64(len(sc.ranges)),
-			inverted: pageIsFile | pageIsZero, mask: pageIsFile | pageIsZero, anyOf: pageIsPresent | pageIsSwapped,
-			result: pageIsPresent | pageIsSwapped,
+			categoryInverted: pageIsFile | pageIsZero, categoryMask: pageIsFile | pageIsZero, categoryAnyOfMask: pageIsPresent | pageIsSwapped,
+			returnMask: pageIsPresent | pageIsSwapped,
 		}
-		n, _, errno := unix.Syscall(unix.SYS_IOCTL, t.fd, pagemapScan, uintptr(unsafe.Pointer(&sc.args)))
+		n, _, errno := unix.Syscall(unix.SYS_IOCTL, t.fd, pagemapScanIoctl, uintptr(unsafe.Pointer(&sc.args)))
 		if errno != 0 {
 			return fmt.Errorf("find dirty pages: %w", errno)
 		}

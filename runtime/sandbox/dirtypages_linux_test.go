@@ -23,8 +23,8 @@ func TestTrackerFindsAll(t *testing.T) {
 }
 
 func findsAll(t *testing.T, tracker *dirtyPageTracker) {
-	want := make([]byte, 2000*frameBytes/pageBytes*pageBytes)
-	for at := 0; at < len(want); at += 3 * frameBytes {
+	want := make([]byte, 2000*zeroCheckBlockBytes/pageBytes*pageBytes)
+	for at := 0; at < len(want); at += 3 * zeroCheckBlockBytes {
 		want[at] = byte(at>>12) | 1
 	}
 	img, err := imageFromMemory(want)
@@ -41,10 +41,10 @@ func findsAll(t *testing.T, tracker *dirtyPageTracker) {
 	if err := m.space.load(img); err != nil {
 		t.Fatal(err)
 	}
-	got := m.Reallocate(uint64(len(want) + 640*frameBytes))
-	want = append(want, make([]byte, 640*frameBytes)...)
+	got := m.Reallocate(uint64(len(want) + 640*zeroCheckBlockBytes))
+	want = append(want, make([]byte, 640*zeroCheckBlockBytes)...)
 	for turn := range 3 {
-		for at := turn; at < len(got); at += 2 * frameBytes {
+		for at := turn; at < len(got); at += 2 * zeroCheckBlockBytes {
 			got[at] = 0xaa
 		}
 		if bytes.Equal(got, want) {
@@ -67,13 +67,13 @@ func TestTrackerOnGrowingStacks(t *testing.T) {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
 	}
 	defer tr.close()
-	const size = 64 * frameBytes
+	const size = 64 * zeroCheckBlockBytes
 	mem, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = unix.Munmap(mem) }()
-	for i := 0; i < size; i += 2 * frameBytes {
+	for i := 0; i < size; i += 2 * zeroCheckBlockBytes {
 		mem[i] = 1 // every second frame: as many ranges as can be
 	}
 	start := uint64(uintptr(unsafe.Pointer(unsafe.SliceData(mem))))
@@ -83,12 +83,12 @@ func TestTrackerOnGrowingStacks(t *testing.T) {
 			nest(depth, func() {
 				n := 0
 				err := tr.scanDirtyPages(start, size, func(from, to int64) {
-					if from != int64(n)*2*frameBytes || to-from != frameBytes {
+					if from != int64(n)*2*zeroCheckBlockBytes || to-from != zeroCheckBlockBytes {
 						t.Errorf("depth %d: range %d to %d", depth, from, to)
 					}
 					n++
 				})
-				if err != nil || n != size/frameBytes/2 {
+				if err != nil || n != size/zeroCheckBlockBytes/2 {
 					t.Errorf("depth %d: %d ranges, %v", depth, n, err)
 				}
 			})

@@ -46,12 +46,12 @@ type Config struct {
 
 // Engine holds loaded modules. It is safe for concurrent use.
 type Engine struct {
-	wasm      wazero.Runtime
-	cache     wazero.CompilationCache // nil if Config.Cache is empty
-	budget    *memoryBudget
-	scheduler *scheduler
+	wasm         wazero.Runtime
+	cache        wazero.CompilationCache // nil if Config.Cache is empty
+	memoryBudget *memoryBudget
+	scheduler    *scheduler
 
-	tracker *dirtyPageTracker // nil if instances cannot be reset
+	dirtyPages *dirtyPageTracker // nil if instances cannot be reset
 
 	mu      sync.Mutex // guards modules
 	modules map[*Module]struct{}
@@ -69,10 +69,10 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 		c.Logger = slog.Default()
 	}
 	e := &Engine{
-		scheduler: &scheduler{freeTurns: c.Turns},
+		scheduler: &scheduler{freeTimeSlices: c.Turns},
 		modules:   map[*Module]struct{}{},
 	}
-	e.budget = newMemoryBudget(c.Memory, c.Taken, e.evictIdleInstances)
+	e.memoryBudget = newMemoryBudget(c.Memory, c.Taken, e.evictIdleInstances)
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, e.Close(ctx))
@@ -85,7 +85,7 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 	}
 	e.wasm = wazero.NewRuntimeWithConfig(ctx, engineConfig(e.cache))
 	if !c.DisableReuse {
-		if e.tracker, err = openDirtyPageTracker(); err != nil {
+		if e.dirtyPages, err = openDirtyPageTracker(); err != nil {
 			c.Logger.Warn("instance reuse is unavailable: each request creates a new instance", "err", err)
 		}
 	}
@@ -97,8 +97,8 @@ func (e *Engine) Wasm() wazero.Runtime { return e.wasm }
 
 // Close releases the engine. No instance may be in use.
 func (e *Engine) Close(ctx context.Context) (err error) {
-	if e.tracker != nil {
-		e.tracker.close()
+	if e.dirtyPages != nil {
+		e.dirtyPages.close()
 	}
 	if e.wasm != nil {
 		err = e.wasm.Close(ctx)
@@ -122,7 +122,7 @@ func (e *Engine) evictIdleInstances(need int64) {
 			idle += n
 		}
 	}
-	if need -= e.budget.freeBytes(); idle < need {
+	if need -= e.memoryBudget.freeBytes(); idle < need {
 		return
 	}
 	slices.SortFunc(pools, func(a, b *instancePool) int { return a.lastUsed().Compare(b.lastUsed()) })

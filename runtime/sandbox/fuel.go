@@ -46,11 +46,11 @@ func (i *Instance) refillFuel(ctx context.Context, left int64) int64 {
 	start := time.Now()
 	turns := i.module.engine.scheduler
 	if i.holdsTimeSlice {
-		i.holdsTimeSlice = turns.yieldTurn(ctx, i.timeSlices)
+		i.holdsTimeSlice = turns.yieldTimeSlice(ctx, i.timeSliceCount)
 	} else {
-		i.holdsTimeSlice = turns.acquireTurn(ctx, i.timeSlices)
+		i.holdsTimeSlice = turns.acquireTimeSlice(ctx, i.timeSliceCount)
 	}
-	i.timeSlices++
+	i.timeSliceCount++
 	i.recordSchedulerDelay(time.Since(start))
 	if !i.holdsTimeSlice {
 		panic(context.Cause(ctx))
@@ -66,9 +66,9 @@ const bytesPerFuel = 8
 // Charge deducts fuel for bytes that a host function processed. Like any refill, it may wait for the scheduler or abort
 // the guest.
 func (i *Instance) Charge(ctx context.Context, bytes int) {
-	i.unchargedBytes += bytes
-	left := int64(i.fuel.Get()) - int64(i.unchargedBytes/bytesPerFuel)
-	i.unchargedBytes %= bytesPerFuel
+	i.bytesNotChargedAsFuel += bytes
+	left := int64(i.fuel.Get()) - int64(i.bytesNotChargedAsFuel/bytesPerFuel)
+	i.bytesNotChargedAsFuel %= bytesPerFuel
 	if left < 0 {
 		left = i.refillFuel(ctx, left)
 	}
@@ -81,12 +81,12 @@ func (i *Instance) Await(ctx context.Context, f func()) {
 	heldSlice := i.holdsTimeSlice
 	i.releaseTimeSlice()
 	func() {
-		defer func() { i.waited += time.Since(start) }() // f may panic to abort the guest
+		defer func() { i.blockedTime += time.Since(start) }() // f may panic to abort the guest
 		f()
 	}()
 	if heldSlice {
 		start = time.Now()
-		i.holdsTimeSlice = i.module.engine.scheduler.acquireTurn(ctx, i.timeSlices)
+		i.holdsTimeSlice = i.module.engine.scheduler.acquireTimeSlice(ctx, i.timeSliceCount)
 		if i.recordSchedulerDelay(time.Since(start)); !i.holdsTimeSlice {
 			panic(context.Cause(ctx))
 		}
@@ -98,15 +98,15 @@ func (i *Instance) Yield() { i.releaseTimeSlice() }
 
 // recordSchedulerDelay records time spent waiting for the scheduler.
 func (i *Instance) recordSchedulerDelay(d time.Duration) {
-	i.waited += d
-	i.delayed += d
+	i.blockedTime += d
+	i.schedulerWaitTime += d
 }
 
 // releaseTimeSlice returns the guest's time slice to the scheduler, if it holds one.
 func (i *Instance) releaseTimeSlice() {
 	if i.holdsTimeSlice {
 		i.holdsTimeSlice = false
-		i.module.engine.scheduler.releaseTurn()
+		i.module.engine.scheduler.releaseTimeSlice()
 	}
 }
 

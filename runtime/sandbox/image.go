@@ -6,8 +6,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
-// frameBytes is the granularity at which zeroed memory is detected. OS pages may be larger.
-const frameBytes = 4 << 10
+// zeroCheckBlockBytes is the granularity at which zeroed memory is detected. OS pages may be larger.
+const zeroCheckBlockBytes = 4 << 10
 
 // pageBytes is the WebAssembly page size. It is also used for mappings, since no supported OS has larger pages.
 const pageBytes = 64 << 10
@@ -16,10 +16,10 @@ const pageBytes = 64 << 10
 type memoryImage struct {
 	size          int64  // size of the linear memory in bytes, a multiple of the page size
 	residentBytes int64  // bytes held in imageStorage, up to the end of the last nonzero page
-	isZeroFrame   []bool // whether each stored frame is all zeros
+	isZeroBlock   []bool // whether each stored frame is all zeros
 	imageStorage
-	initialized bool     // the image was taken after initialization
-	globals     []uint64 // ordered like Module.mutableGlobalNames; nil means the module's initial values
+	takenAfterInit bool     // the image was taken after initialization
+	globals        []uint64 // ordered like Module.mutableGlobalNames; nil means the module's initial values
 }
 
 // imageFromDataSegments builds an image from a module's data segments.
@@ -31,9 +31,9 @@ func imageFromDataSegments(m *wasmbin.Rewritten) (*memoryImage, error) {
 	for _, c := range m.Image {
 		img.residentBytes = max(img.residentBytes, roundUpToPage(int64(c.Offset)+int64(len(c.Bytes))))
 	}
-	img.isZeroFrame = make([]bool, img.residentBytes/frameBytes)
-	for i := range img.isZeroFrame {
-		img.isZeroFrame[i] = true
+	img.isZeroBlock = make([]bool, img.residentBytes/zeroCheckBlockBytes)
+	for i := range img.isZeroBlock {
+		img.isZeroBlock[i] = true
 	}
 	if err := img.open(img.residentBytes); err != nil {
 		return nil, err
@@ -43,8 +43,8 @@ func imageFromDataSegments(m *wasmbin.Rewritten) (*memoryImage, error) {
 			img.close()
 			return nil, err
 		}
-		for at := int64(c.Offset) / frameBytes; at*frameBytes < int64(c.Offset)+int64(len(c.Bytes)); at++ {
-			img.isZeroFrame[at] = false
+		for at := int64(c.Offset) / zeroCheckBlockBytes; at*zeroCheckBlockBytes < int64(c.Offset)+int64(len(c.Bytes)); at++ {
+			img.isZeroBlock[at] = false
 		}
 	}
 	return img, img.seal()
@@ -52,22 +52,22 @@ func imageFromDataSegments(m *wasmbin.Rewritten) (*memoryImage, error) {
 
 // imageFromMemory builds an image from an initialized guest's memory.
 func imageFromMemory(memory []byte) (*memoryImage, error) {
-	img := &memoryImage{size: int64(len(memory)), initialized: true}
+	img := &memoryImage{size: int64(len(memory)), takenAfterInit: true}
 	for at := img.size; at > 0 && img.residentBytes == 0; at -= pageBytes {
 		if !allZero(memory[at-pageBytes : at]) {
 			img.residentBytes = at
 		}
 	}
-	img.isZeroFrame = make([]bool, img.residentBytes/frameBytes)
+	img.isZeroBlock = make([]bool, img.residentBytes/zeroCheckBlockBytes)
 	if err := img.open(img.residentBytes); err != nil {
 		return nil, err
 	}
-	for i := range img.isZeroFrame {
-		b := memory[i*frameBytes : (i+1)*frameBytes]
-		if img.isZeroFrame[i] = allZero(b); img.isZeroFrame[i] {
+	for i := range img.isZeroBlock {
+		b := memory[i*zeroCheckBlockBytes : (i+1)*zeroCheckBlockBytes]
+		if img.isZeroBlock[i] = allZero(b); img.isZeroBlock[i] {
 			continue
 		}
-		if err := img.write(int64(i)*frameBytes, b); err != nil {
+		if err := img.write(int64(i)*zeroCheckBlockBytes, b); err != nil {
 			img.close()
 			return nil, err
 		}
@@ -79,8 +79,8 @@ func roundUpToPage(n int64) int64 { return (n + pageBytes - 1) / pageBytes * pag
 
 // restore resets b to the image's content at offset at. Memory beyond the end of the image is zeroed.
 func (img *memoryImage) restore(b []byte, at int64) {
-	for n := int64(0); n < int64(len(b)); n += frameBytes {
-		if f := b[n : n+frameBytes]; at+n >= img.residentBytes || img.isZeroFrame[(at+n)/frameBytes] {
+	for n := int64(0); n < int64(len(b)); n += zeroCheckBlockBytes {
+		if f := b[n : n+zeroCheckBlockBytes]; at+n >= img.residentBytes || img.isZeroBlock[(at+n)/zeroCheckBlockBytes] {
 			if !allZero(f) { // writing to the kernel's shared zero page would allocate a copy
 				clear(f)
 			}

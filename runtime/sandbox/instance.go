@@ -21,26 +21,26 @@ type Instance struct {
 	fuel               api.MutableGlobal
 	mutableGlobals     []api.MutableGlobal
 	exportedFuncs      map[string]api.Function // cached, because each function allocates a stack
-	grantedDepth       int64                   // call depth granted so far
+	grantedCallDepth   int64                   // call depth granted so far
 	stackReservedBytes int64                   // bytes reserved for stacks
 	heapReservedBytes  int64                   // bytes reserved by Take
 	reused             bool                    // the instance is being reused
 	idleSince          time.Time               // when the instance entered the pool
 
 	// State of the current request.
-	fuelLimit      int64         // fuel limit, or 0 for unlimited
-	fuelGranted    int64         // total fuel granted
-	unchargedBytes int           // bytes passed to Charge that do not add up to a unit of fuel yet
-	holdsTimeSlice bool          // the guest holds a time slice
-	timeSlices     int           // time slices received so far
-	waited         time.Duration // time blocked in host functions or the scheduler
-	delayed        time.Duration // the part of waited spent in the scheduler
+	fuelLimit             int64         // fuel limit, or 0 for unlimited
+	fuelGranted           int64         // total fuel granted
+	bytesNotChargedAsFuel int           // bytes passed to Charge that do not add up to a unit of fuel yet
+	holdsTimeSlice        bool          // the guest holds a time slice
+	timeSliceCount        int           // time slices received so far
+	blockedTime           time.Duration // time blocked in host functions or the scheduler
+	schedulerWaitTime     time.Duration // the part of waited spent in the scheduler
 }
 
 // Begin resets the per-request state and returns the context for guest calls. fuel is the fuel limit, or 0 for
 // unlimited.
 func (i *Instance) Begin(ctx context.Context, fuel uint64) context.Context {
-	i.fuelLimit, i.fuelGranted, i.waited, i.delayed, i.timeSlices, i.unchargedBytes = int64(min(fuel, 1<<62)), 0, 0, 0, 0, 0
+	i.fuelLimit, i.fuelGranted, i.blockedTime, i.schedulerWaitTime, i.timeSliceCount, i.bytesNotChargedAsFuel = int64(min(fuel, 1<<62)), 0, 0, 0, 0, 0
 	i.memory.denialReason = ""
 	if i.mod != nil {
 		i.grantInitialFuel()
@@ -72,7 +72,7 @@ func (i *Instance) Start(ctx context.Context) error {
 	i.fuel = mod.ExportedGlobal(wasmbin.FuelGlobal).(api.MutableGlobal)
 	i.mutableGlobals = m.lookupMutableGlobals(mod)
 	i.exportedFuncs = map[string]api.Function{}
-	i.grantedDepth = wasmbin.DepthIncrement
+	i.grantedCallDepth = wasmbin.DepthIncrement
 	i.grantInitialFuel()
 	if more := (i.image.size - i.memory.size) / pageBytes; more > 0 {
 		if _, ok := mod.Memory().Grow(uint32(more)); !ok {
@@ -114,10 +114,10 @@ func (i *Instance) MemoryLimit() int64 { return i.memory.limit }
 func (i *Instance) Denied() string { return i.memory.denialReason }
 
 // Waited returns the time since Begin that the guest was blocked in host functions or waiting for a CPU.
-func (i *Instance) Waited() time.Duration { return i.waited }
+func (i *Instance) Waited() time.Duration { return i.blockedTime }
 
 // Delayed returns the part of Waited spent waiting for a CPU.
-func (i *Instance) Delayed() time.Duration { return i.delayed }
+func (i *Instance) Delayed() time.Duration { return i.schedulerWaitTime }
 
 // End returns the instance to the pool, resetting it if necessary, or discards it. clean means that the last call
 // returned normally and changed nothing but memory and globals.
@@ -141,10 +141,10 @@ func (i *Instance) prepareForReuse() bool {
 	switch m := i.module; m.options.Isolation {
 	case Shared:
 		i.mutableGlobals[len(i.mutableGlobals)-1].Set(wasmbin.DepthIncrement) // so that the next request's stack growth is counted too
-		i.grantedDepth = wasmbin.DepthIncrement
+		i.grantedCallDepth = wasmbin.DepthIncrement
 		return true
 	case Request:
-		return m.restorable && i.restoreFromImage(m.engine.tracker)
+		return m.restorable && i.restoreFromImage(m.engine.dirtyPages)
 	}
 	return false
 }
@@ -154,17 +154,17 @@ func (i *Instance) restoreGlobals() {
 	for n, g := range i.mutableGlobals {
 		g.Set(i.image.globals[n])
 	}
-	i.grantedDepth = wasmbin.DepthIncrement
+	i.grantedCallDepth = wasmbin.DepthIncrement
 }
 
-// maxReusableGrowth is the maximum memory growth, in bytes, of a reusable instance. The extra pages stay allocated.
-const maxReusableGrowth = 16 << 20
+// maxReusableGrowthBytes is the maximum memory growth, in bytes, of a reusable instance. The extra pages stay allocated.
+const maxReusableGrowthBytes = 16 << 20
 
 // restoreFromImage resets memory and globals to the image and reports whether it succeeded. If not, the caller must
 // discard the instance.
 func (i *Instance) restoreFromImage(t *dirtyPageTracker) bool {
 	grown := i.memory.size - i.image.size
-	if t == nil || !i.image.initialized || grown > maxReusableGrowth {
+	if t == nil || !i.image.takenAfterInit || grown > maxReusableGrowthBytes {
 		return false
 	}
 	b, err := i.memory.space.grow(i.memory.size)

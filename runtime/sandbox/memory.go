@@ -9,9 +9,9 @@ import (
 
 // memoryBudget tracks the guest memory available to a node, or one module's share of it.
 type memoryBudget struct {
-	size     int64
-	parent   *memoryBudget     // the parent budget, or nil for the node's budget
-	onChange func(delta int64) // called with each change
+	totalBytes int64
+	parent     *memoryBudget     // the parent budget, or nil for the node's budget
+	onChange   func(delta int64) // called with each change
 
 	evictIdle func(need int64) // evicts idle instances to make need bytes available
 
@@ -21,12 +21,12 @@ type memoryBudget struct {
 }
 
 func newMemoryBudget(size int64, taken func(delta int64), dropIdle func(need int64)) *memoryBudget {
-	return &memoryBudget{size: size, onChange: taken, evictIdle: dropIdle, free: size, awaitingGC: map[*memoryBudget]int64{}}
+	return &memoryBudget{totalBytes: size, onChange: taken, evictIdle: dropIdle, free: size, awaitingGC: map[*memoryBudget]int64{}}
 }
 
 // newModuleShare returns a budget for one module. It is three quarters of b, so that no module can starve the others.
 func (b *memoryBudget) newModuleShare(dropIdle func(need int64)) *memoryBudget {
-	s := newMemoryBudget(b.size-b.size/4, func(int64) {}, dropIdle)
+	s := newMemoryBudget(b.totalBytes-b.totalBytes/4, func(int64) {}, dropIdle)
 	s.parent = b
 	return s
 }
@@ -81,14 +81,14 @@ func (b *memoryBudget) release(n int64) {
 // accessible as the guest grows, so it never moves. The request owns it, because wazero would free it while host
 // functions are still using it.
 type linearMemory struct {
-	space         addressSpace
-	limit         int64
-	size          int64         // current size in bytes
-	reservedBytes int64         // bytes reserved from the budget; at least the peak size
-	peakSize      int64         // peak size in bytes
-	hostBytes     int64         // bytes reserved by TakeBeside, which count against limit
-	budget        *memoryBudget // the module's budget
-	denialReason  string        // the reason that memory.grow failed, or "" if it has not failed
+	space             addressSpace
+	limit             int64
+	size              int64         // current size in bytes
+	reservedBytes     int64         // bytes reserved from the budget; at least the peak size
+	peakSize          int64         // peak size in bytes
+	hostReservedBytes int64         // bytes reserved by TakeBeside, which count against limit
+	budget            *memoryBudget // the module's budget
+	denialReason      string        // the reason that memory.grow failed, or "" if it has not failed
 }
 
 // newLinearMemory reserves limit bytes of address space. The caller has already reserved taken bytes from b.
@@ -103,7 +103,7 @@ func (m *linearMemory) Allocate(uint64, uint64) experimental.LinearMemory { retu
 // Reallocate grows the memory to size bytes, or returns nil, which makes the guest's memory.grow fail.
 func (m *linearMemory) Reallocate(size uint64) []byte {
 	n := int64(size)
-	if n > m.limit-m.hostBytes {
+	if n > m.limit-m.hostReservedBytes {
 		m.denialReason = fmt.Sprintf("requested %d KiB of memory, but limits.memory is %d KiB", n>>10, m.limit>>10)
 		return nil
 	}

@@ -40,7 +40,7 @@ var (
 // Close require exclusive access with no instance in use.
 type Module struct {
 	engine             *Engine
-	budget             *memoryBudget // the module's share of the engine's budget
+	memoryBudget       *memoryBudget // the module's share of the engine's budget
 	options            Options
 	code               wazero.CompiledModule // nil between Sleep and Wake
 	initialMemoryBytes int64                 // bytes of memory that the guest starts with
@@ -62,7 +62,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		engine: e, options: o, mutableGlobalNames: w.State,
 		restorable: w.Restorable(),
 	}
-	m.budget = e.budget.newModuleShare(func(int64) { m.pool.evictAll() })
+	m.memoryBudget = e.memoryBudget.newModuleShare(func(int64) { m.pool.evictAll() })
 	m.options.Memory = o.Memory / pageBytes * pageBytes
 	if w.Memory != nil {
 		m.initialMemoryBytes = int64(w.Memory.Min) * pageBytes
@@ -72,7 +72,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 	if m.image, err = imageFromDataSegments(w); err != nil {
 		return nil, err
 	}
-	if !m.budget.reserve(m.image.residentBytes) {
+	if !m.memoryBudget.reserve(m.image.residentBytes) {
 		m.image.close()
 		return nil, ErrMemory
 	}
@@ -121,7 +121,7 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	if err != nil {
 		return err
 	}
-	if !m.budget.reserve(img.residentBytes) {
+	if !m.memoryBudget.reserve(img.residentBytes) {
 		img.close()
 		return ErrMemory
 	}
@@ -136,7 +136,7 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 }
 
 // Started reports whether Prepare has succeeded, so that new instances are already initialized.
-func (m *Module) Started() bool { return m.image.initialized }
+func (m *Module) Started() bool { return m.image.takenAfterInit }
 
 // Get returns a pooled instance or a new one that still needs Start. It fails with ErrMemory or an OS error.
 func (m *Module) Get() (*Instance, error) {
@@ -145,12 +145,12 @@ func (m *Module) Get() (*Instance, error) {
 		return i, nil
 	}
 	reserved := m.peakMemoryBytes.Load()
-	if !m.budget.reserve(reserved) {
+	if !m.memoryBudget.reserve(reserved) {
 		return nil, ErrMemory
 	}
-	memory, err := newLinearMemory(m.options.Memory, reserved, m.budget)
+	memory, err := newLinearMemory(m.options.Memory, reserved, m.memoryBudget)
 	if err != nil {
-		m.budget.release(reserved)
+		m.memoryBudget.release(reserved)
 		return nil, err
 	}
 	i := &Instance{module: m, image: m.image, memory: memory}
@@ -205,7 +205,7 @@ func (m *Module) Close() {
 
 func (m *Module) releaseImage() {
 	m.image.close()
-	m.budget.release(m.image.residentBytes)
+	m.memoryBudget.release(m.image.residentBytes)
 }
 
 // moduleConfig configures an anonymous instance whose start functions do not run automatically.

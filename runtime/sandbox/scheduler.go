@@ -12,58 +12,58 @@ import (
 // waiter with the fewest turns so far goes first (least attained service), but every fourth turn goes to the oldest
 // waiter to prevent starvation. In FIFO order, a guest competing with 16 infinite loops would wait 6.7 ms.
 type scheduler struct {
-	mu           sync.Mutex
-	freeTurns    int
-	waiting      []waiter // oldest first
-	turnsGranted int      // turns granted to waiters
+	mu                sync.Mutex
+	freeTimeSlices    int
+	waiting           []waiter // oldest first
+	timeSlicesGranted int      // turns granted to waiters
 }
 
 type waiter struct {
-	priorTurns int           // turns so far
-	granted    chan struct{} // closed when the waiter is granted a turn
+	priorTimeSlices int           // turns so far
+	granted         chan struct{} // closed when the waiter is granted a turn
 }
 
-// acquireTurn waits for a turn. priorTurns is the guest's number of turns so far. It returns false if ctx is done first.
-func (t *scheduler) acquireTurn(ctx context.Context, priorTurns int) bool {
+// acquireTimeSlice waits for a turn. priorTurns is the guest's number of turns so far. It returns false if ctx is done first.
+func (t *scheduler) acquireTimeSlice(ctx context.Context, priorTurns int) bool {
 	t.mu.Lock()
-	if t.freeTurns > 0 {
-		t.freeTurns--
+	if t.freeTimeSlices > 0 {
+		t.freeTimeSlices--
 		t.mu.Unlock()
 		return true
 	}
-	return t.waitForTurn(ctx, priorTurns)
+	return t.waitForTimeSlice(ctx, priorTurns)
 }
 
-// yieldTurn yields the turn and waits for another. If no guest is waiting, it keeps the turn and only yields to other
+// yieldTimeSlice yields the turn and waits for another. If no guest is waiting, it keeps the turn and only yields to other
 // goroutines.
-func (t *scheduler) yieldTurn(ctx context.Context, priorTurns int) bool {
+func (t *scheduler) yieldTimeSlice(ctx context.Context, priorTurns int) bool {
 	t.mu.Lock()
 	if len(t.waiting) == 0 {
 		t.mu.Unlock()
 		goruntime.Gosched()
 		return true
 	}
-	t.grantNextTurn()
-	return t.waitForTurn(ctx, priorTurns)
+	t.grantNextTimeSlice()
+	return t.waitForTimeSlice(ctx, priorTurns)
 }
 
-// releaseTurn releases a turn.
-func (t *scheduler) releaseTurn() {
+// releaseTimeSlice releases a turn.
+func (t *scheduler) releaseTimeSlice() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.waiting) == 0 {
-		t.freeTurns++
+		t.freeTimeSlices++
 		return
 	}
-	t.grantNextTurn()
+	t.grantNextTimeSlice()
 }
 
-// grantNextTurn grants a turn to a waiter. The caller holds mu.
-func (t *scheduler) grantNextTurn() {
+// grantNextTimeSlice grants a turn to a waiter. The caller holds mu.
+func (t *scheduler) grantNextTimeSlice() {
 	first := 0
-	if t.turnsGranted++; t.turnsGranted%4 != 0 {
+	if t.timeSlicesGranted++; t.timeSlicesGranted%4 != 0 {
 		for i, w := range t.waiting {
-			if w.priorTurns < t.waiting[first].priorTurns {
+			if w.priorTimeSlices < t.waiting[first].priorTimeSlices {
 				first = i
 			}
 		}
@@ -72,8 +72,8 @@ func (t *scheduler) grantNextTurn() {
 	t.waiting = slices.Delete(t.waiting, first, first+1)
 }
 
-// waitForTurn joins the queue. The caller holds mu, which is released.
-func (t *scheduler) waitForTurn(ctx context.Context, priorTurns int) bool {
+// waitForTimeSlice joins the queue. The caller holds mu, which is released.
+func (t *scheduler) waitForTimeSlice(ctx context.Context, priorTurns int) bool {
 	granted := make(chan struct{})
 	t.waiting = append(t.waiting, waiter{priorTurns, granted})
 	t.mu.Unlock()
@@ -89,6 +89,6 @@ func (t *scheduler) waitForTurn(ctx context.Context, priorTurns int) bool {
 		return false
 	}
 	t.mu.Unlock()
-	t.releaseTurn() // the turn was granted just as ctx was canceled
+	t.releaseTimeSlice() // the turn was granted just as ctx was canceled
 	return false
 }

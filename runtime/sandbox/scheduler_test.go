@@ -12,8 +12,8 @@ import (
 // lost.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns := &scheduler{freeTurns: 1}
-		if !turns.acquireTurn(t.Context(), 0) {
+		turns := &scheduler{freeTimeSlices: 1}
+		if !turns.acquireTimeSlice(t.Context(), 0) {
 			t.Fatal("the first turn is free")
 		}
 		var order []int
@@ -24,10 +24,10 @@ func TestTurns(t *testing.T) {
 				time.AfterFunc(time.Millisecond, cancel)
 			}
 			go func() {
-				if turns.acquireTurn(ctx, 0) {
+				if turns.acquireTimeSlice(ctx, 0) {
 					order = append(order, n)
 					time.Sleep(time.Millisecond)
-					turns.releaseTurn()
+					turns.releaseTimeSlice()
 				} else if n != 1 {
 					t.Errorf("%d got none", n)
 				}
@@ -35,15 +35,15 @@ func TestTurns(t *testing.T) {
 			synctest.Wait()
 		}
 		time.Sleep(2 * time.Millisecond)
-		if !turns.yieldTurn(t.Context(), 0) {
+		if !turns.yieldTimeSlice(t.Context(), 0) {
 			t.Error("it did not come back")
 		}
-		turns.releaseTurn()
+		turns.releaseTimeSlice()
 		if len(order) != 3 || order[0] != 0 || order[1] != 2 || order[2] != 3 {
 			t.Errorf("order %v", order)
 		}
-		if turns.freeTurns != 1 || len(turns.waiting) != 0 {
-			t.Errorf("%d free, %d wait", turns.freeTurns, len(turns.waiting))
+		if turns.freeTimeSlices != 1 || len(turns.waiting) != 0 {
+			t.Errorf("%d free, %d wait", turns.freeTimeSlices, len(turns.waiting))
 		}
 	})
 }
@@ -55,14 +55,14 @@ func TestTurnsOfTheShort(t *testing.T) {
 		var order []int
 		for _, had := range []int{9, 8, 0, 3, 3, 1, 7} {
 			go func() {
-				if turns.acquireTurn(t.Context(), had) {
+				if turns.acquireTimeSlice(t.Context(), had) {
 					order = append(order, had)
 				}
 			}()
 			synctest.Wait()
 		}
 		for range 7 {
-			turns.releaseTurn()
+			turns.releaseTimeSlice()
 			synctest.Wait()
 		}
 		if want := []int{0, 1, 3, 9, 3, 7, 8}; !slices.Equal(order, want) {

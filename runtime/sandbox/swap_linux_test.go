@@ -23,7 +23,7 @@ func TestSwappedFrames(t *testing.T) {
 	}
 	defer tracker.close()
 	want := make([]byte, 64*pageBytes)
-	for at := 0; at < len(want)/2; at += 2 * frameBytes {
+	for at := 0; at < len(want)/2; at += 2 * zeroCheckBlockBytes {
 		want[at] = byte(at>>12) | 1
 	}
 	img, err := imageFromMemory(want)
@@ -42,14 +42,14 @@ func TestSwappedFrames(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := m.Reallocate(uint64(len(want)))
-		for at := 0; at < len(got); at += frameBytes {
+		for at := 0; at < len(got); at += zeroCheckBlockBytes {
 			got[at+7] = 0xaa
 		}
 		if err := unix.Madvise(got, unix.MADV_PAGEOUT); err != nil {
 			t.Skipf("needs kernel support: MADV_PAGEOUT (%v)", err)
 		}
-		if n := swapped(t, got); n < len(got)/frameBytes/2 {
-			t.Skipf("needs kernel support: swapping on demand (%d of %d frames were swapped out)", n, len(got)/frameBytes)
+		if n := swapped(t, got); n < len(got)/zeroCheckBlockBytes/2 {
+			t.Skipf("needs kernel support: swapping on demand (%d of %d frames were swapped out)", n, len(got)/zeroCheckBlockBytes)
 		}
 		if err := tracker.restore(got, img); err != nil {
 			t.Fatal(err)
@@ -67,8 +67,8 @@ func swapped(t *testing.T, b []byte) (n int) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	entries := make([]byte, len(b)/frameBytes*pagemapEntryBytes)
-	if _, err := f.ReadAt(entries, int64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))/frameBytes*pagemapEntryBytes); err != nil {
+	entries := make([]byte, len(b)/zeroCheckBlockBytes*pagemapEntryBytes)
+	if _, err := f.ReadAt(entries, int64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))/zeroCheckBlockBytes*pagemapEntryBytes); err != nil {
 		t.Fatal(err)
 	}
 	for ; len(entries) > 0; entries = entries[pagemapEntryBytes:] {

@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	engineArguments = "--strip-path-prefix /app/ /app/source.js" // must match package runtime
-	wasmPageBytes   = 64 << 10
-	minSegmentGap   = 64 // shorter runs of zeros are cheaper than starting a new data segment
+	engineArguments        = "--strip-path-prefix /app/ /app/source.js" // must match package runtime
+	wasmPageBytes          = 64 << 10
+	minDataSegmentGapBytes = 64 // shorter runs of zeros are cheaper than starting a new data segment
 )
 
 // Take builds the component. program contains source.js and its imports. Startup output is written to out.
@@ -96,12 +96,12 @@ const (
 
 // coreModule is the engine's core module.
 type coreModule struct {
-	preamble        []byte
-	sections        []section
-	globals         []globalDef
-	importedFuncs   int // number of imported functions
-	importedGlobals int // number of imported globals
-	initializeIndex int // index of _initialize, which must not run again
+	preamble            []byte
+	sections            []section
+	globals             []globalDef
+	importedFuncs       int // number of imported functions
+	importedGlobals     int // number of imported globals
+	initializeFuncIndex int // index of _initialize, which must not run again
 }
 
 type globalDef struct {
@@ -111,7 +111,7 @@ type globalDef struct {
 }
 
 func readModule(b []byte) *coreModule {
-	m := &coreModule{preamble: b[:8], sections: splitSections(b), initializeIndex: -1}
+	m := &coreModule{preamble: b[:8], sections: splitSections(b), initializeFuncIndex: -1}
 	for _, s := range m.sections {
 		r := wasmReader{s.body}
 		switch s.id {
@@ -153,7 +153,7 @@ func readModule(b []byte) *coreModule {
 			for range r.readUvarint() {
 				name := string(r.bytes(r.readUvarint()))
 				if kind, i := r.byte(), r.readUvarint(); kind == 0 && name == "_initialize" {
-					m.initializeIndex = i
+					m.initializeFuncIndex = i
 				}
 			}
 		}
@@ -267,7 +267,7 @@ func (m *coreModule) encodeWithState(memory []byte, values []uint64) []byte {
 		case secGlobal:
 			s.body = m.encodeGlobals(values)
 		case secCode:
-			s.body = stubFunction(r, m.initializeIndex-m.importedFuncs)
+			s.body = stubFunction(r, m.initializeFuncIndex-m.importedFuncs)
 		case secData:
 			s.body = append(binary.AppendUvarint(nil, uint64(n)), segments...)
 		case secDataCount:
@@ -323,7 +323,7 @@ func encodeDataSegments(memory []byte) (b []byte, n int) {
 			continue
 		}
 		end := i
-		for at := i; at < len(memory) && at-end < minSegmentGap; at++ {
+		for at := i; at < len(memory) && at-end < minDataSegmentGapBytes; at++ {
 			if memory[at] != 0 {
 				end = at + 1
 			}

@@ -28,16 +28,16 @@ func Bombs() []Bomb {
 		{"claimed-bodies", "count", impossibleCounts, sectionWithFalseCount(10)},
 		{"claimed-data-segments", "count", impossibleCounts, sectionWithFalseCount(11)},
 		{"claimed-data-count", "max-data-segments", impossibleCounts[1:], sectionWithFalseCount(12)},
-		{"claimed-parameters", "count", impossibleCounts, falseParameterCount},
-		{"claimed-results", "count", impossibleCounts, falseResultCount},
-		{"claimed-body", "truncated", impossibleCounts, falseBodySize},
-		{"claimed-local-groups", "count", impossibleCounts, falseLocalGroupCount},
-		{"claimed-targets", "count", impossibleCounts, falseBrTableCount},
-		{"claimed-elements", "count", impossibleCounts, falseElementCount},
-		{"claimed-data", "truncated", impossibleCounts, falseDataSize},
-		{"claimed-name", "truncated", impossibleCounts, falseNameLength},
-		{"claimed-custom-name", "truncated", impossibleCounts, falseCustomNameLength},
-		{"claimed-section", "truncated", impossibleCounts, falseSectionSize},
+		{"claimed-parameters", "count", impossibleCounts, moduleWithFalseParamCount},
+		{"claimed-results", "count", impossibleCounts, moduleWithFalseResultCount},
+		{"claimed-body", "truncated", impossibleCounts, moduleWithFalseBodySize},
+		{"claimed-local-groups", "count", impossibleCounts, moduleWithFalseLocalGroupCount},
+		{"claimed-targets", "count", impossibleCounts, moduleWithFalseBrTableCount},
+		{"claimed-elements", "count", impossibleCounts, moduleWithFalseElementCount},
+		{"claimed-data", "truncated", impossibleCounts, moduleWithFalseDataSize},
+		{"claimed-name", "truncated", impossibleCounts, moduleWithFalseNameLength},
+		{"claimed-custom-name", "truncated", impossibleCounts, moduleWithFalseCustomNameLength},
+		{"claimed-section", "truncated", impossibleCounts, moduleWithFalseSectionSize},
 		{"endless-number", "leb128", []int{100, 1_000_000}, unterminatedLEB128},
 
 		{"locals", "max-locals", []int{20_001, 200_000_000}, moduleWithLocals},
@@ -49,7 +49,7 @@ func Bombs() []Bomb {
 		{"targets", "max-br-table", []int{16_001, 200_000}, moduleWithBrTargets},
 		{"loops-times-locals", "max-work", []int{8_001, 60_000}, manyLoopsAndLocals},
 		{"ifs-times-locals", "max-work", []int{8_001, 40_000}, manyIfsAndLocals},
-		{"long-body", "max-body", []int{512<<10 + 1, 8 << 20}, longBody},
+		{"long-body", "max-body", []int{512<<10 + 1, 8 << 20}, moduleWithLongBody},
 		{"parameters", "max-params", []int{1_001, 100_000}, moduleWithParameters},
 		{"results", "max-results", []int{17, 1_000}, moduleWithResults},
 		{"block-parameters", "max-block-params", []int{17, 1_000}, moduleWithBlockParameters},
@@ -58,7 +58,7 @@ func Bombs() []Bomb {
 		{"tables", "max-tables", []int{5, 1_000}, moduleWithTables},
 		{"table-size", "max-table-size", []int{100_001, 100_000_000, math.MaxUint32}, moduleWithTableSize},
 		{"imported-table-size", "max-table-size", []int{100_001, math.MaxUint32}, moduleWithImportedTable},
-		{"growing-table", "max-table-size", []int{1, 1 << 20}, growingTable},
+		{"growing-table", "max-table-size", []int{1, 1 << 20}, moduleWithGrowingTable},
 		{"pages", "max-memory", []int{65_537, math.MaxUint32}, moduleWithMemoryPages},
 		{"globals", "max-globals", []int{10_001, 1_000_000}, moduleWithGlobals},
 		{"imports", "max-imports", []int{2_001, 100_000}, moduleWithImports},
@@ -66,8 +66,8 @@ func Bombs() []Bomb {
 		{"elements", "max-elements", []int{200_001, 2_000_000}, moduleWithElements},
 		{"element-segments", "max-element-segments", []int{10_001, 100_000}, moduleWithElementSegments},
 		{"data-segments", "max-data-segments", []int{150_001, 1_000_000}, moduleWithDataSegments},
-		{"long-name", "max-name", []int{2_001, 1_000_000}, longName},
-		{"long-import", "max-name", []int{2_001, 1_000_000}, longImport},
+		{"long-name", "max-name", []int{2_001, 1_000_000}, moduleWithLongName},
+		{"long-import", "max-name", []int{2_001, 1_000_000}, moduleWithLongImportName},
 		{"work", "compile-cpu", []int{1_000, 7_900}, wrapInHandler(addLocalsLiveThroughLoops)},
 		{"branches-in-a-row", "compile-cpu", []int{20_000, 120_000}, wrapInHandler(addSequentialBranches)},
 		{"blocks-in-a-row", "compile-cpu", []int{20_000, 70_000}, wrapInHandler(addSequentialBlocks)},
@@ -93,7 +93,7 @@ func Bombs() []Bomb {
 		{"many-signatures", "", []int{9_000}, manySignatures},
 		{"wide-calls", "", []int{10, 200}, callsWithManyArguments},
 		{"many-segments", "", []int{140_000}, manySegments},
-		{"large-tables", "", []int{4}, largeTables},
+		{"large-tables", "", []int{4}, moduleWithLargeTables},
 		{"whole-memory", "", []int{65_536}, moduleWithFixedMemory},
 	}
 }
@@ -103,20 +103,24 @@ func sectionWithFalseCount(section int) func(n int) []byte {
 	return func(n int) []byte { return Cat(Preamble, Section(section, ULEB128(uint64(n)))) }
 }
 
-func falseParameterCount(n int) []byte { return Cat(Preamble, Section(1, 1, 0x60, ULEB128(uint64(n)))) }
+func moduleWithFalseParamCount(n int) []byte {
+	return Cat(Preamble, Section(1, 1, 0x60, ULEB128(uint64(n))))
+}
 
-func falseResultCount(n int) []byte { return Cat(Preamble, Section(1, 1, 0x60, 0, ULEB128(uint64(n)))) }
+func moduleWithFalseResultCount(n int) []byte {
+	return Cat(Preamble, Section(1, 1, 0x60, 0, ULEB128(uint64(n))))
+}
 
 // sectionsBeforeCode returns the sections before the code section for a module with n functions.
 func sectionsBeforeCode(n int) []byte {
 	return Cat(Preamble, Section(1, 1, 0x60, 0, 0), Section(3, ULEB128(uint64(n)), Repeat(n, 0)), Section(4, 1, 0x70, 0, 1), Section(5, 1, 0, 1))
 }
 
-func falseBodySize(n int) []byte {
+func moduleWithFalseBodySize(n int) []byte {
 	return Cat(sectionsBeforeCode(1), Section(10, 1, ULEB128(uint64(n)), 0x0b))
 }
 
-func falseLocalGroupCount(n int) []byte {
+func moduleWithFalseLocalGroupCount(n int) []byte {
 	code := Cat(ULEB128(uint64(n)), 0x0b)
 	return Cat(sectionsBeforeCode(1), Section(10, 1, ULEB128(uint64(len(code))), code))
 }
@@ -129,27 +133,27 @@ func ModuleWithBodies(copies int, locals []byte, code ...any) []byte {
 
 var noLocals = []byte{0}
 
-func falseBrTableCount(n int) []byte {
+func moduleWithFalseBrTableCount(n int) []byte {
 	return ModuleWithBodies(1, noLocals, Const(0), 0x0e, ULEB128(uint64(n)), 0)
 }
 
-func falseElementCount(n int) []byte {
+func moduleWithFalseElementCount(n int) []byte {
 	return Cat(sectionsBeforeCode(1), Section(9, 1, 1, 0, ULEB128(uint64(n))))
 }
 
-func falseDataSize(n int) []byte {
+func moduleWithFalseDataSize(n int) []byte {
 	return Cat(Preamble, Section(5, 1, 0, 1), Section(11, 1, 1, ULEB128(uint64(n))))
 }
 
-func falseNameLength(n int) []byte {
+func moduleWithFalseNameLength(n int) []byte {
 	return Cat(Preamble, Section(5, 1, 0, 1), Section(7, 1, ULEB128(uint64(n)), "ab"))
 }
 
-func falseCustomNameLength(n int) []byte {
+func moduleWithFalseCustomNameLength(n int) []byte {
 	return Cat(Preamble, Section(0, ULEB128(uint64(n)), "name"))
 }
 
-func falseSectionSize(n int) []byte { return Cat(Preamble, 1, ULEB128(uint64(n))) }
+func moduleWithFalseSectionSize(n int) []byte { return Cat(Preamble, 1, ULEB128(uint64(n))) }
 
 func unterminatedLEB128(n int) []byte { return Cat(Preamble, 1, Repeat(n, 0x80)) }
 
@@ -183,7 +187,7 @@ func manyIfsAndLocals(n int) []byte {
 	return ModuleWithBodies(1, Cat(1, ULEB128(1000), 0x7f), Repeat(n, 0x20, 0, 0x04, 0x40, Const(1), 0x21, 7, 0x0b))
 }
 
-func longBody(n int) []byte { return ModuleWithBodies(1, noLocals, Repeat(n, 0x01)) }
+func moduleWithLongBody(n int) []byte { return ModuleWithBodies(1, noLocals, Repeat(n, 0x01)) }
 
 func moduleWithParameters(n int) []byte {
 	return Cat(Preamble, Section(1, 1, 0x60, ULEB128(uint64(n)), Repeat(n, 0x7f), 0))
@@ -216,7 +220,7 @@ func moduleWithImportedTable(n int) []byte {
 	return Cat(Preamble, Section(2, 1, Name("a"), Name("b"), 1, 0x70, 0, ULEB128(uint64(n))))
 }
 
-func growingTable(n int) []byte {
+func moduleWithGrowingTable(n int) []byte {
 	return ModuleWithBodies(1, noLocals, 0xd0, 0x70, Const(n), 0xfc, 15, 0, 0x1a)
 }
 
@@ -246,10 +250,10 @@ func moduleWithDataSegments(n int) []byte {
 	return Cat(Preamble, Section(5, 1, 0, 1), Section(11, ULEB128(uint64(n)), Repeat(n, 1, 0)))
 }
 
-func longName(n int) []byte {
+func moduleWithLongName(n int) []byte {
 	return Cat(Preamble, Section(5, 1, 0, 1), Section(7, 1, Name(string(Repeat(n, "a"))), 2, 0))
 }
 
-func longImport(n int) []byte {
+func moduleWithLongImportName(n int) []byte {
 	return Cat(Preamble, Section(1, 1, 0x60, 0, 0), Section(2, 1, Name("a"), Name(string(Repeat(n, "a"))), 0, 0))
 }

@@ -196,7 +196,7 @@ func manySegments(n int) []byte {
 	return Handler(&m)
 }
 
-func largeTables(n int) []byte {
+func moduleWithLargeTables(n int) []byte {
 	var m Module
 	m.Memory(1, 0)
 	for range n {

@@ -39,7 +39,7 @@ type Call struct {
 
 // New returns the CGI state for one request.
 func New(x *abi.Exchange) *Call {
-	return &Call{Exchange: x, parser: headerParser{answer: x.Answer, limit: x.Limits.HeaderBytes + 4*x.Limits.Headers}, stderr: stderrWriter{log: x.Log.Stream(slog.LevelWarn)}}
+	return &Call{Exchange: x, parser: headerParser{response: x.Answer, maxBytes: x.Limits.HeaderBytes + 4*x.Limits.Headers}, stderr: stderrWriter{log: x.Log.Stream(slog.LevelWarn)}}
 }
 
 // Stdin returns the request body. Each read first flushes the response, because the client may wait for it before
@@ -133,7 +133,7 @@ func (c *Call) Serve(ctx context.Context, start api.Function) error {
 		return &abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("exited with code %d", exit.ExitCode()) + c.lastOutput()}
 	case c.parser.done:
 		return nil
-	case c.parser.size == 0:
+	case c.parser.bytesRead == 0:
 		return &abi.GuestError{Kind: abi.NoResponse, Detail: "the program exited and wrote nothing; a response begins with a header, like \"Content-Type: text/plain\", and an empty line" + c.lastOutput()}
 	}
 	return &abi.GuestError{Kind: abi.BadResponse, Detail: "the program exited before the empty line that terminates its response headers" + c.lastOutput()}

@@ -12,12 +12,12 @@ import (
 // headerParser incrementally parses CGI response headers (RFC 3875, section 6). Each header is one line ending in LF or
 // CRLF, and an empty line terminates the headers.
 type headerParser struct {
-	answer *abi.Answer
-	limit  int // maximum total size in bytes
+	response *abi.Answer
+	maxBytes int // maximum total size in bytes
 
-	line []byte // the incomplete current line
-	size int
-	done bool
+	partialLine []byte // the incomplete current line
+	bytesRead   int
+	done        bool
 
 	sawStatus, sawLocation, sawContentType bool // whether each of these headers has been seen
 }
@@ -27,20 +27,20 @@ func (h *headerParser) feed(p []byte) (n int, err error) {
 	for n < len(p) && !h.done {
 		part, _, complete := bytes.Cut(p[n:], []byte{'\n'})
 		n += len(part)
-		h.size += len(part)
+		h.bytesRead += len(part)
 		if complete {
 			n++
-			h.size++
+			h.bytesRead++
 		}
-		if h.size > h.limit {
-			return n, &abi.GuestError{Kind: abi.ResponseTooLarge, Detail: fmt.Sprintf("headers of more than %d bytes", h.limit)}
+		if h.bytesRead > h.maxBytes {
+			return n, &abi.GuestError{Kind: abi.ResponseTooLarge, Detail: fmt.Sprintf("headers of more than %d bytes", h.maxBytes)}
 		}
-		h.line = append(h.line, part...)
+		h.partialLine = append(h.partialLine, part...)
 		if !complete {
 			return n, nil
 		}
-		line := string(bytes.TrimSuffix(h.line, []byte{'\r'}))
-		h.line = h.line[:0]
+		line := string(bytes.TrimSuffix(h.partialLine, []byte{'\r'}))
+		h.partialLine = h.partialLine[:0]
 		if line == "" {
 			return n, h.finish()
 		}
@@ -78,7 +78,7 @@ func (h *headerParser) parseLine(line string) error {
 	case strings.HasPrefix(name, "X-Cgi-"): // CGI extension headers are addressed to the server
 		return nil
 	}
-	return h.answer.Header().Add(name, value)
+	return h.response.Header().Add(name, value)
 }
 
 // setStatus parses the three-digit code of a Status header and ignores the reason phrase.
@@ -94,15 +94,15 @@ func (h *headerParser) setStatus(value string) error {
 		}
 		n = 10*n + int(c-'0')
 	}
-	return h.answer.SetStatus(n)
+	return h.response.SetStatus(n)
 }
 
 // finish checks that a required header is present and sets the default status of a redirect.
 func (h *headerParser) finish() error {
-	h.done, h.line = true, nil
+	h.done, h.partialLine = true, nil
 	switch {
 	case h.sawLocation && !h.sawStatus:
-		return h.answer.SetStatus(http.StatusFound)
+		return h.response.SetStatus(http.StatusFound)
 	case !h.sawLocation && !h.sawStatus && !h.sawContentType:
 		return badResponseError("the response needs a Content-Type, Location or Status header")
 	}

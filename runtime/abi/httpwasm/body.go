@@ -14,8 +14,8 @@ import (
 
 // The kinds of bodies.
 const (
-	requestBody = iota
-	responseBody
+	bodyKindRequest = iota
+	bodyKindResponse
 )
 
 const eofFlag = 1 << 32
@@ -29,9 +29,9 @@ func (c *Call) readBody(mod api.Module, s []uint64) {
 	}
 	buf := c.Room(mod, ptr, limit)
 	switch kind {
-	case requestBody:
+	case bodyKindRequest:
 		s[0] = c.readRequestBody(buf)
-	case responseBody:
+	case bodyKindResponse:
 		if c.features&featureBufferResponse == 0 {
 			c.Trap("can't read the response body without the feature buffer-response")
 		}
@@ -85,14 +85,14 @@ func (c *Call) readRequestBody(buf []byte) uint64 {
 func (c *Call) writeBody(mod api.Module, s []uint64) {
 	kind, p := uint32(s[0]), c.Read(mod, uint32(s[1]), uint32(s[2]))
 	switch kind {
-	case requestBody:
+	case bodyKindRequest:
 		c.requireMutableRequest("write the request body")
 		c.requestBodyReplaced = true
 		if int64(len(c.replacementBody)+len(p)) > c.Limits.Buffer {
 			c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("request body exceeds %d bytes", c.Limits.Buffer)})
 		}
 		c.replacementBody = c.Keep(c.replacementBody, p)
-	case responseBody:
+	case bodyKindResponse:
 		c.requireMutableResponse("write the response body")
 		if c.Phase == abi.Responding && !c.responseBodyReplaced {
 			c.responseBodyReplaced = true

@@ -46,7 +46,7 @@ type Call struct {
 	headerCopied   bool
 	trailerCopied  bool
 
-	headBuffer           []byte // buffer reused by requestHead
+	requestHeadBuffer    []byte // buffer reused by requestHead
 	requestBytesRead     int64  // how much of the request body the guest has read
 	bufferedRequestBody  []byte // request body read so far, if buffering is enabled
 	replacementBody      []byte // replacement request body written by the guest

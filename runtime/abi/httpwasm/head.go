@@ -39,16 +39,16 @@ func (c *Call) waitUntil(_ api.Module, s []uint64) {
 func (c *Call) requestHead(mod api.Module, s []uint64) {
 	c.requireRequest("request_head")
 	c.Answer.Guess = false
-	b := c.headBuffer[:0]
+	b := c.requestHeadBuffer[:0]
 	for _, part := range [...]string{c.Request.Method, c.requestURI(), c.Request.Proto, c.Request.RemoteAddr} {
 		b = appendLengthPrefixed(b, part)
 	}
-	for _, name := range c.headerNames(requestHeader) {
+	for _, name := range c.headerNames(kindRequestHeader) {
 		for _, value := range c.requestHeaderValues(name) {
 			b = appendLengthPrefixed(appendLengthPrefixed(b, name), value)
 		}
 	}
-	c.headBuffer = b
+	c.requestHeadBuffer = b
 	if len(b) <= int(uint32(s[1])) {
 		c.Write(mod, uint32(s[0]), b)
 	}

@@ -13,32 +13,32 @@ import (
 
 // Values of the ABI's header kind parameter.
 const (
-	requestHeader = iota
-	responseHeader
-	requestTrailer
-	responseTrailer
+	kindRequestHeader = iota
+	kindResponseHeader
+	kindRequestTrailer
+	kindResponseTrailer
 )
 
 // mutableHeaders returns the headers or trailers of the given kind for modification. Those of the request are copied
 // first, because the caller owns them.
 func (c *Call) mutableHeaders(kind uint64, operation string) *abi.Fields {
 	switch uint32(kind) {
-	case requestHeader:
+	case kindRequestHeader:
 		c.requireMutableRequest(operation + " of the request")
 		if !c.headerCopied {
 			c.headerCopied, c.requestHeader = true, abi.NewFields(c.Request.Header, c.Limits)
 		}
 		return &c.requestHeader
-	case responseHeader:
+	case kindResponseHeader:
 		c.requireMutableResponse(operation)
 		return c.Answer.Header()
-	case requestTrailer:
+	case kindRequestTrailer:
 		c.requireMutableRequest(operation + " of the request")
 		if !c.trailerCopied {
 			c.trailerCopied, c.requestTrailer = true, abi.NewFields(c.Request.Trailer, c.Limits)
 		}
 		return &c.requestTrailer
-	case responseTrailer:
+	case kindResponseTrailer:
 		c.requireMutableResponse(operation)
 		return c.Answer.Trailer()
 	}
@@ -50,16 +50,16 @@ func (c *Call) mutableHeaders(kind uint64, operation string) *abi.Fields {
 // Transfer-Encoding, which net/http stores separately.
 func (c *Call) headerValues(kind uint64, name string) []string {
 	switch uint32(kind) {
-	case requestHeader:
+	case kindRequestHeader:
 		return c.requestHeaderValues(http.CanonicalHeaderKey(name))
-	case responseHeader:
+	case kindResponseHeader:
 		return c.Answer.Header().Values(name)
-	case requestTrailer:
+	case kindRequestTrailer:
 		if c.trailerCopied {
 			return c.requestTrailer.Values(name)
 		}
 		return c.Request.Trailer.Values(name)
-	case responseTrailer:
+	case kindResponseTrailer:
 		return c.Answer.Trailer().Values(name)
 	}
 	c.Trap("header kind %d is unknown; use 0 to 3", uint32(kind))
@@ -89,17 +89,17 @@ func methodExpectsBody(method string) bool {
 func (c *Call) headerNames(kind uint64) []string {
 	var h http.Header
 	switch uint32(kind) {
-	case requestHeader:
+	case kindRequestHeader:
 		if h = c.Request.Header; c.headerCopied {
 			h = c.requestHeader.Map()
 		}
-	case responseHeader:
+	case kindResponseHeader:
 		return c.Answer.Header().Names()
-	case requestTrailer:
+	case kindRequestTrailer:
 		if h = c.Request.Trailer; c.trailerCopied {
 			h = c.requestTrailer.Map()
 		}
-	case responseTrailer:
+	case kindResponseTrailer:
 		return c.Answer.Trailer().Names()
 	default:
 		c.Trap("header kind %d is unknown; use 0 to 3", uint32(kind))
@@ -108,7 +108,7 @@ func (c *Call) headerNames(kind uint64) []string {
 	for name := range h {
 		names = append(names, name)
 	}
-	if uint32(kind) == requestHeader {
+	if uint32(kind) == kindRequestHeader {
 		for _, name := range []string{"Host", "Content-Length", "Transfer-Encoding"} {
 			if !slices.Contains(names, name) && len(c.requestHeaderValues(name)) > 0 {
 				names = append(names, name)
@@ -150,7 +150,7 @@ func (c *Call) getHeaderValues(mod api.Module, s []uint64) {
 func (c *Call) setHeaderValue(mod api.Module, s []uint64) {
 	f := c.mutableHeaders(s[0], "set a header")
 	name, value := c.readHeaderName(mod, s[1], s[2]), c.ReadString(mod, uint32(s[3]), uint32(s[4]))
-	if uint32(s[0]) == requestHeader && http.CanonicalHeaderKey(name) == "Host" {
+	if uint32(s[0]) == kindRequestHeader && http.CanonicalHeaderKey(name) == "Host" {
 		c.Request.Host = value
 		return
 	}

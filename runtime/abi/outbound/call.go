@@ -183,10 +183,10 @@ type exchange struct {
 	bodyWriter     *io.PipeWriter // write end of the request body; nil if absent or finished
 	done           chan struct{}  // closed once the goroutine has set resp and err
 
-	resp   *http.Response
-	err    error
-	head   string // formatted status line and headers, set on first use
-	sawEOF bool   // the response body was read to EOF
+	resp                  *http.Response
+	err                   error
+	formattedResponseHead string // formatted status line and headers, set on first use
+	sawEOF                bool   // the response body was read to EOF
 }
 
 // startExchange sends a request in a goroutine.

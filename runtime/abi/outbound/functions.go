@@ -148,10 +148,10 @@ func (c *Call) hostResponseHead(ctx context.Context, mod api.Module, s []uint64)
 		s[0] = api.EncodeI32(c.recordError(x.err))
 		return
 	}
-	if x.head == "" {
-		x.head = formatResponseHead(x.resp)
+	if x.formattedResponseHead == "" {
+		x.formattedResponseHead = formatResponseHead(x.resp)
 	}
-	s[0] = c.writeStringIfFits(mod, s[1], s[2], x.head)
+	s[0] = c.writeStringIfFits(mod, s[1], s[2], x.formattedResponseHead)
 }
 
 func (c *Call) hostRead(ctx context.Context, mod api.Module, s []uint64) {

@@ -48,36 +48,36 @@ func (LimitError) Limited() bool { return true }
 
 // Set holds the sockets of one request. It must be used from the goroutine that runs the guest.
 type Set struct {
-	dial          Dialer
-	reserveMemory func(bytes int64) bool
-	wake          chan struct{} // signaled when a socket's state changes
-	open          map[*Socket]struct{}
-	peakOpen      int // the highest number of sockets open at once, for which memory is reserved
-	totalOpened   int
-	goroutines    sync.WaitGroup
+	dial            Dialer
+	reserveMemory   func(bytes int64) bool
+	stateChanged    chan struct{} // signaled when a socket's state changes
+	openSockets     map[*Socket]struct{}
+	peakOpenSockets int // the highest number of sockets open at once, for which memory is reserved
+	totalOpened     int
+	goroutines      sync.WaitGroup
 }
 
 // NewSet returns an empty set. take reserves memory for the rest of the request and reports whether it succeeded.
 func NewSet(dial Dialer, take func(bytes int64) bool) *Set {
-	return &Set{dial: dial, reserveMemory: take, wake: make(chan struct{}, 1), open: map[*Socket]struct{}{}}
+	return &Set{dial: dial, reserveMemory: take, stateChanged: make(chan struct{}, 1), openSockets: map[*Socket]struct{}{}}
 }
 
 // Open starts connecting in the background. Socket.Settled reports the result.
 func (t *Set) Open(ctx context.Context, address string) *Socket {
 	switch {
-	case len(t.open) == maxOpenSockets:
+	case len(t.openSockets) == maxOpenSockets:
 		return t.Failed(LimitError(fmt.Sprintf("%d connections are open in this request: close some", maxOpenSockets)))
 	case t.totalOpened == maxSocketsPerRequest:
 		return t.Failed(LimitError(fmt.Sprintf("at most %d connections are allowed per request", maxSocketsPerRequest)))
-	case len(t.open) == t.peakOpen && !t.reserveMemory(Memory):
+	case len(t.openSockets) == t.peakOpenSockets && !t.reserveMemory(Memory):
 		return t.Failed(LimitError("the node has no memory for another connection"))
 	}
 	s := &Socket{set: t}
 	s.changed.L = &s.mu
 	ctx, s.cancel = context.WithCancel(ctx)
-	t.open[s] = struct{}{}
+	t.openSockets[s] = struct{}{}
 	t.totalOpened++
-	t.peakOpen = max(t.peakOpen, len(t.open))
+	t.peakOpenSockets = max(t.peakOpenSockets, len(t.openSockets))
 	t.goroutines.Go(func() { s.run(ctx, address) })
 	return s
 }
@@ -89,7 +89,7 @@ func (t *Set) Failed(err error) *Socket {
 
 // Close closes all sockets and waits for their goroutines.
 func (t *Set) Close() {
-	for s := range t.open {
+	for s := range t.openSockets {
 		s.Close()
 	}
 	t.goroutines.Wait()
@@ -98,7 +98,7 @@ func (t *Set) Close() {
 // notifyGuest notifies the guest of a state change without blocking.
 func (t *Set) notifyGuest() {
 	select {
-	case t.wake <- struct{}{}:
+	case t.stateChanged <- struct{}{}:
 	default:
 	}
 }
@@ -118,7 +118,7 @@ type Socket struct {
 	sendErr          error  // the error from the last send
 	writeClosed      bool   // CloseWrite was called
 	closed           bool
-	sendStorage      []byte // the backing array of sendBuf
+	sendBufBacking   []byte // the backing array of sendBuf
 
 	tlsRequested     bool        // StartTLS was called
 	pendingTLSConfig *tls.Config // set from StartTLS until the handshake ends
@@ -163,7 +163,7 @@ func (s *Socket) receiveLoop(conn net.Conn) {
 		s.mu.Lock()
 		if s.pendingTLSConfig != nil {
 			if n > 0 {
-				s.err = errEarlyData
+				s.err = errPlaintextBeforeTLS
 			}
 			s.mu.Unlock()
 			return
@@ -210,7 +210,7 @@ func (s *Socket) sendLoop(conn net.Conn) {
 }
 
 // Wake returns a channel that is signaled when any socket of the request changes state.
-func (s *Socket) Wake() <-chan struct{} { return s.set.wake }
+func (s *Socket) Wake() <-chan struct{} { return s.set.stateChanged }
 
 // Settled reports whether the connection attempt has finished, and returns its error.
 func (s *Socket) Settled() (bool, error) {
@@ -282,11 +282,11 @@ func (s *Socket) Write(p []byte) (int, error) {
 	case !s.connectDone || len(s.sendBuf) > 0:
 		return 0, ErrAgain
 	}
-	if s.sendStorage == nil {
-		s.sendStorage = make([]byte, bufferSize)
+	if s.sendBufBacking == nil {
+		s.sendBufBacking = make([]byte, bufferSize)
 	}
-	n := copy(s.sendStorage, p)
-	s.sendBuf = s.sendStorage[:n]
+	n := copy(s.sendBufBacking, p)
+	s.sendBuf = s.sendBufBacking[:n]
 	s.changed.Broadcast()
 	return n, nil
 }
@@ -307,7 +307,7 @@ func (s *Socket) Close() {
 		return
 	}
 	s.closed = true
-	delete(s.set.open, s)
+	delete(s.set.openSockets, s)
 	s.cancel()
 	if s.conn != nil {
 		s.setCloseDeadlines()

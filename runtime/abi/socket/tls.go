@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// errEarlyData rejects plaintext that arrived before a handshake, which the guest could mistake for authenticated data.
-var errEarlyData = errors.New("the server sent unencrypted data before the TLS handshake")
+// errPlaintextBeforeTLS rejects plaintext that arrived before a handshake, which the guest could mistake for authenticated data.
+var errPlaintextBeforeTLS = errors.New("the server sent unencrypted data before the TLS handshake")
 
 // StartTLS switches the connection to TLS as a client, after sending the data written so far. It may be called while
 // the socket is still connecting. The socket is unsettled until the handshake ends.
@@ -22,7 +22,7 @@ func (s *Socket) StartTLS(config *tls.Config) error {
 	case s.tlsRequested:
 		return errors.New("the connection already uses TLS")
 	case len(s.recvBuf) > 0:
-		return errEarlyData
+		return errPlaintextBeforeTLS
 	case s.closed || s.writeClosed || s.recvErr != nil || s.sendErr != nil:
 		return net.ErrClosed
 	}

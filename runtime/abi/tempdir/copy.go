@@ -20,7 +20,7 @@ func (c Copies) Node(n *Node) *Node {
 		return c[n]
 	}
 	copied := *n
-	copied.entries, copied.chunks, copied.original = maps.Clone(n.entries), maps.Clone(n.chunks), n
+	copied.entries, copied.chunks, copied.copiedFrom = maps.Clone(n.entries), maps.Clone(n.chunks), n
 	for name, child := range n.entries {
 		copied.entries[name] = c.Node(child)
 	}
@@ -31,7 +31,7 @@ func (c Copies) Node(n *Node) *Node {
 // ownsChunk reports whether a chunk exists and is not shared with the original.
 func (n *Node) ownsChunk(i int64) bool {
 	chunk := n.chunks[i]
-	return chunk != nil && (n.original == nil || n.original.chunks[i] == nil || &chunk[0] != &n.original.chunks[i][0])
+	return chunk != nil && (n.copiedFrom == nil || n.copiedFrom.chunks[i] == nil || &chunk[0] != &n.copiedFrom.chunks[i][0])
 }
 
 // makeWritable allocates or copies a chunk if necessary. It returns false if there is no memory.
@@ -39,8 +39,8 @@ func (t *Dir) makeWritable(n *Node, i int64) bool {
 	if n.ownsChunk(i) {
 		return true
 	}
-	if t.spareChunks > 0 {
-		t.spareChunks--
+	if t.freeReservedChunks > 0 {
+		t.freeReservedChunks--
 	} else if !t.reserveMemory(chunkSize) {
 		return false
 	}

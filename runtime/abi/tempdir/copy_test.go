@@ -24,8 +24,8 @@ func TestCopiesAreIndependent(t *testing.T) {
 	} {
 		copies := Copies{}
 		d := copies.Dir(original, original.reserveMemory)
-		if err := change(d, copies.Node(file)); err != nil || content(copies.Node(file)) != want || content(file) != "start" || d.spareChunks != 0 {
-			t.Errorf("copy %q, original %q, %d spare chunks, %v; want the copy %q", content(copies.Node(file)), content(file), d.spareChunks, err, want)
+		if err := change(d, copies.Node(file)); err != nil || content(copies.Node(file)) != want || content(file) != "start" || d.freeReservedChunks != 0 {
+			t.Errorf("copy %q, original %q, %d spare chunks, %v; want the copy %q", content(copies.Node(file)), content(file), d.freeReservedChunks, err, want)
 		}
 	}
 	if err := original.Add("tmp/a", NewDir()); err != syscall.EEXIST {

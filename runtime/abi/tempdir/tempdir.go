@@ -25,22 +25,22 @@ const nodesPerChunk = 64
 
 // Dir is an in-memory directory tree. A nil Dir contains no paths.
 type Dir struct {
-	root          *Node
-	nodeCount     int
-	reservedNodes int                    // number of nodes for which memory is reserved
-	reserveMemory func(bytes int64) bool // reserves memory for the rest of the request, if available
-	spareChunks   int                    // reserved chunks that are free for reuse
+	root               *Node
+	nodeCount          int
+	reservedNodes      int                    // number of nodes for which memory is reserved
+	reserveMemory      func(bytes int64) bool // reserves memory for the rest of the request, if available
+	freeReservedChunks int                    // reserved chunks that are free for reuse
 }
 
 // Node is a file or a directory in memory.
 type Node struct {
-	entries   map[string]*Node // nil for a regular file
-	chunks    map[int64][]byte // keyed by chunk index; holes have no entry
-	size      int64
-	modTime   time.Time
-	openCount int
-	original  *Node // the node of which this is a copy, or nil
-	unlinked  bool  // unlinked, but kept until it is closed
+	entries    map[string]*Node // nil for a regular file
+	chunks     map[int64][]byte // keyed by chunk index; holes have no entry
+	size       int64
+	modTime    time.Time
+	openCount  int
+	copiedFrom *Node // the node of which this is a copy, or nil
+	unlinked   bool  // unlinked, but kept until it is closed
 }
 
 // Beside returns an empty /tmp to mount alongside files, or nil if files already has a tmp entry. take reserves memory
@@ -205,7 +205,7 @@ func (t *Dir) Resize(n *Node, size int64) error {
 		for i := range n.chunks {
 			if i*chunkSize >= size {
 				if n.ownsChunk(i) {
-					t.spareChunks++
+					t.freeReservedChunks++
 				}
 				delete(n.chunks, i)
 			}

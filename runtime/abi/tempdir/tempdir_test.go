@@ -51,8 +51,8 @@ func TestTempFile(t *testing.T) {
 			t.Fatalf("size %d, want %d", f.size, len(want))
 		}
 	}
-	if e := d.Remove("tmp/f"); e != nil || len(f.chunks) > 0 || int64(d.spareChunks+1)*chunkSize != taken {
-		t.Errorf("removed: %v, %d chunks, %d spare of %d bytes", e, len(f.chunks), d.spareChunks, taken)
+	if e := d.Remove("tmp/f"); e != nil || len(f.chunks) > 0 || int64(d.freeReservedChunks+1)*chunkSize != taken {
+		t.Errorf("removed: %v, %d chunks, %d spare of %d bytes", e, len(f.chunks), d.freeReservedChunks, taken)
 	}
 	if n, e := d.Write(&Node{}, make([]byte, 20*chunkSize), 0); n != 9*chunkSize || e != nil {
 		t.Errorf("more than there is: %d bytes, %v", n, e)

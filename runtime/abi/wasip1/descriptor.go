@@ -32,12 +32,12 @@ type descriptor struct {
 	rights           uint64
 	inheritingRights uint64
 
-	path     string // path in fs.FS form
-	file     fs.File
-	info     fs.FileInfo
-	tempNode *tempdir.Node // set for writable files in /tmp
-	offset   int64         // offset of the next fd_read
-	pos      int64         // position of the underlying file, if it lacks ReadAt
+	path              string // path in fs.FS form
+	file              fs.File
+	info              fs.FileInfo
+	tempNode          *tempdir.Node // set for writable files in /tmp
+	offset            int64         // offset of the next fd_read
+	underlyingFilePos int64         // position of the underlying file, if it lacks ReadAt
 
 	socket *socket.Socket // a TCP connection
 }
@@ -64,19 +64,19 @@ func (d *descriptor) readAt(b []byte, offset int64) (int, errno) {
 	case io.ReaderAt:
 		n, err = f.ReadAt(b, offset)
 	case io.ReadSeeker:
-		if d.pos != offset {
-			if d.pos, err = f.Seek(offset, io.SeekStart); err != nil {
+		if d.underlyingFilePos != offset {
+			if d.underlyingFilePos, err = f.Seek(offset, io.SeekStart); err != nil {
 				return 0, errnoOf(err)
 			}
 		}
 		n, err = f.Read(b)
-		d.pos += int64(n)
+		d.underlyingFilePos += int64(n)
 	default:
-		if d.pos != offset {
+		if d.underlyingFilePos != offset {
 			return 0, errnoSpipe
 		}
 		n, err = f.Read(b)
-		d.pos += int64(n)
+		d.underlyingFilePos += int64(n)
 	}
 	if n > 0 || err == io.EOF {
 		return n, errnoSuccess
@@ -168,16 +168,16 @@ const deviceID = 1
 // putFilestat writes a filestat record.
 func putFilestat(b []byte, path string, info fs.FileInfo) {
 	clear(b)
-	le.PutUint64(b, deviceID)
-	le.PutUint64(b[8:], inodeForPath(path))
+	littleEndian.PutUint64(b, deviceID)
+	littleEndian.PutUint64(b[8:], inodeForPath(path))
 	b[16] = fileTypeOf(info.Mode())
-	le.PutUint64(b[24:], 1) // link count
-	le.PutUint64(b[32:], uint64(info.Size()))
+	littleEndian.PutUint64(b[24:], 1) // link count
+	littleEndian.PutUint64(b[32:], uint64(info.Size()))
 	var t uint64
 	if m := info.ModTime(); m.After(time.Unix(0, 0)) {
 		t = uint64(m.UnixNano())
 	}
 	for _, at := range []int{40, 48, 56} { // atime, mtime, ctime
-		le.PutUint64(b[at:], t)
+		littleEndian.PutUint64(b[at:], t)
 	}
 }

@@ -43,9 +43,9 @@ func fdReaddir(s *System, m api.Memory, p []uint64) errno {
 	used := 0
 	for i := min(p[3], math.MaxInt32); i < uint64(len(list)) && used < len(b); i++ {
 		var head [direntSize]byte
-		le.PutUint64(head[:], i+1)
-		le.PutUint64(head[8:], list[i].ino)
-		le.PutUint32(head[16:], uint32(len(list[i].name)))
+		littleEndian.PutUint64(head[:], i+1)
+		littleEndian.PutUint64(head[8:], list[i].ino)
+		littleEndian.PutUint32(head[16:], uint32(len(list[i].name)))
 		head[20] = list[i].kind
 		used += copy(b[used:], head[:])
 		used += copy(b[used:], list[i].name)
@@ -57,12 +57,12 @@ func fdReaddir(s *System, m api.Memory, p []uint64) errno {
 
 // listDir returns a directory's entries. Read-only listings are cached, so each is allocated once per request.
 func (s *System) listDir(dir string) ([]dirEntry, errno) {
-	s.initTemp()
+	s.initTempDir()
 	if s.tempDir.Has(dir) {
 		found, err := s.tempDir.List(dir)
 		return buildDirListing(dir, found), errnoOf(err)
 	}
-	if l, ok := s.listings[dir]; ok {
+	if l, ok := s.dirListingCache[dir]; ok {
 		return l, errnoSuccess
 	}
 	if e := s.countLookup(); e != errnoSuccess {
@@ -76,10 +76,10 @@ func (s *System) listDir(dir string) ([]dirEntry, errno) {
 		found = append(found, s.tempDir.Entry())
 	}
 	l := buildDirListing(dir, found)
-	if s.listings == nil {
-		s.listings = map[string][]dirEntry{}
+	if s.dirListingCache == nil {
+		s.dirListingCache = map[string][]dirEntry{}
 	}
-	s.listings[dir] = l
+	s.dirListingCache[dir] = l
 	return l, errnoSuccess
 }
 

@@ -23,7 +23,7 @@ const (
 	flagRsync
 	flagSync
 
-	flagsAll = flagSync<<1 - 1
+	allFDFlags = flagSync<<1 - 1
 )
 
 // fdClose implements fd_close(fd).
@@ -62,25 +62,25 @@ func fdPrestatGet(s *System, m api.Memory, p []uint64) errno {
 		return errnoFault
 	}
 	clear(b)
-	le.PutUint32(b[4:], uint32(len(rootName)))
+	littleEndian.PutUint32(b[4:], uint32(len(rootDirName)))
 	return errnoSuccess
 }
 
-const rootName = "/"
+const rootDirName = "/"
 
 // fdPrestatDirName implements fd_prestat_dir_name(fd, path, len).
 func fdPrestatDirName(s *System, m api.Memory, p []uint64) errno {
 	if d := s.descriptorAt(p[0]); d == nil || !d.preopen {
 		return errnoBadf
 	}
-	if uint32(p[2]) < uint32(len(rootName)) {
+	if uint32(p[2]) < uint32(len(rootDirName)) {
 		return errnoNameTooLong
 	}
-	b, ok := m.Read(uint32(p[1]), uint32(len(rootName)))
+	b, ok := m.Read(uint32(p[1]), uint32(len(rootDirName)))
 	if !ok {
 		return errnoFault
 	}
-	copy(b, rootName)
+	copy(b, rootDirName)
 	return errnoSuccess
 }
 
@@ -103,9 +103,9 @@ func fdFdstatGet(s *System, m api.Memory, p []uint64) errno {
 	case kindTCP:
 		b[0] = typeSocket
 	}
-	le.PutUint16(b[2:], d.flags)
-	le.PutUint64(b[8:], d.rights)
-	le.PutUint64(b[16:], d.inheritingRights)
+	littleEndian.PutUint16(b[2:], d.flags)
+	littleEndian.PutUint64(b[8:], d.rights)
+	littleEndian.PutUint64(b[16:], d.inheritingRights)
 	return errnoSuccess
 }
 
@@ -117,7 +117,7 @@ func fdFdstatSetFlags(s *System, _ api.Memory, p []uint64) errno {
 	switch {
 	case e != errnoSuccess:
 		return e
-	case flags&^flagsAll != 0:
+	case flags&^allFDFlags != 0:
 		return errnoInval
 	case d.kind == kindTCP:
 		d.flags = uint16(flags & flagNonblock)
@@ -158,11 +158,11 @@ func fdFilestatGet(s *System, m api.Memory, p []uint64) errno {
 	switch {
 	case d.isStream():
 		clear(b)
-		le.PutUint64(b[8:], uint64(d.kind))
+		littleEndian.PutUint64(b[8:], uint64(d.kind))
 		if d.kind == kindTCP {
 			b[16] = typeSocket
 		}
-		le.PutUint64(b[24:], 1)
+		littleEndian.PutUint64(b[24:], 1)
 		return errnoSuccess
 	case info == nil: // the directory "/"
 		if info, e = s.stat(d.path); e != errnoSuccess {

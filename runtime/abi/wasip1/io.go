@@ -37,7 +37,7 @@ func parseIovecs(m api.Memory, ptr, count, result uint64) (iovecs, errno) {
 // next returns the next buffer that is not empty; nil at the end.
 func (v *iovecs) next() ([]byte, errno) {
 	for len(v.list) > 0 && v.remainingBytes > 0 {
-		ptr, n := le.Uint32(v.list), le.Uint32(v.list[4:])
+		ptr, n := littleEndian.Uint32(v.list), littleEndian.Uint32(v.list[4:])
 		v.list = v.list[iovecSize:]
 		b, ok := v.m.Read(ptr, n)
 		if !ok {
@@ -62,7 +62,7 @@ func fdWrite(s *System, m api.Memory, p []uint64) errno {
 		if d.flags&flagAppend != 0 {
 			d.offset = d.tempNode.Size()
 		}
-		n, e := s.writeTemp(d, m, p[1], p[2], p[3], d.offset)
+		n, e := s.writeTempFile(d, m, p[1], p[2], p[3], d.offset)
 		d.offset += n
 		return e
 	case d.kind == kindTCP:
@@ -97,8 +97,8 @@ func fdWrite(s *System, m api.Memory, p []uint64) errno {
 	return errnoSuccess
 }
 
-// writeTemp writes buffers to a file of /tmp.
-func (s *System) writeTemp(d *descriptor, m api.Memory, iovs, count, result uint64, offset int64) (written int64, e errno) {
+// writeTempFile writes buffers to a file of /tmp.
+func (s *System) writeTempFile(d *descriptor, m api.Memory, iovs, count, result uint64, offset int64) (written int64, e errno) {
 	v, e := parseIovecs(m, iovs, count, result)
 	for e == errnoSuccess {
 		var b []byte
@@ -134,7 +134,7 @@ func fdPwrite(s *System, m api.Memory, p []uint64) errno {
 	case p[3] > math.MaxInt64:
 		return errnoInval
 	}
-	_, e := s.writeTemp(d, m, p[1], p[2], p[4], int64(p[3]))
+	_, e := s.writeTempFile(d, m, p[1], p[2], p[4], int64(p[3]))
 	return e
 }
 
@@ -201,8 +201,8 @@ func (d *descriptor) readVectors(m api.Memory, iovs, count, result uint64, offse
 	return int64(read), errnoSuccess
 }
 
-// maxEmptyReads is the number of consecutive zero-byte reads after which reading standard input fails.
-const maxEmptyReads = 100
+// maxEmptyStdinReads is the number of consecutive zero-byte reads after which reading standard input fails.
+const maxEmptyStdinReads = 100
 
 // readStdin reads into the first buffer only, because filling the others could block.
 func (s *System) readStdin(m api.Memory, p []uint64) errno {
@@ -214,7 +214,7 @@ func (s *System) readStdin(m api.Memory, p []uint64) errno {
 	if e != errnoSuccess || b == nil || s.config.Stdin == nil {
 		return e
 	}
-	for range maxEmptyReads {
+	for range maxEmptyStdinReads {
 		n, err := s.config.Stdin.Read(b)
 		switch {
 		case n > 0:

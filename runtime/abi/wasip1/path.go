@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// lookupFollow is the lookup flag for following a symbolic link in the last path component.
-const lookupFollow = 1
+// lookupFlagFollowSymlink is the lookup flag for following a symbolic link in the last path component.
+const lookupFlagFollowSymlink = 1
 
 // The oflags.
 const (
@@ -18,12 +18,12 @@ const (
 	openExclusive
 	openTruncate
 
-	openAll = openTruncate<<1 - 1
+	allOpenFlags = openTruncate<<1 - 1
 )
 
 // pathOpen implements path_open(fd, lookupflags, path, len, oflags, rights, inheriting, fdflags, result).
 func pathOpen(s *System, m api.Memory, p []uint64) errno {
-	follow, oflags, flags := p[1]&lookupFollow != 0, uint32(p[4]), uint32(p[7])
+	follow, oflags, flags := p[1]&lookupFlagFollowSymlink != 0, uint32(p[4]), uint32(p[7])
 	rights, inheriting := p[5]&rightsAll, p[6]&rightsAll
 	need := rightOpen
 	if oflags&openCreate != 0 {
@@ -40,7 +40,7 @@ func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	if parent := s.descriptorAt(p[0]); (rights|inheriting)&^parent.inheritingRights != 0 {
 		return errnoNotCapable
 	}
-	if oflags&^openAll != 0 || flags&^flagsAll != 0 || oflags&(openCreate|openDirectory) == openCreate|openDirectory {
+	if oflags&^allOpenFlags != 0 || flags&^allFDFlags != 0 || oflags&(openCreate|openDirectory) == openCreate|openDirectory {
 		return errnoInval
 	}
 	writable := s.tempDir.Has(t.path)
@@ -55,7 +55,7 @@ func pathOpen(s *System, m api.Memory, p []uint64) errno {
 		return e
 	}
 	if writable && (t.info == nil || !t.info.IsDir()) {
-		return s.openTemp(m, p[8], fd, t, oflags, rights, uint16(flags))
+		return s.openTempFile(m, p[8], fd, t, oflags, rights, uint16(flags))
 	}
 	d := &descriptor{kind: kindDirectory, path: t.path, info: t.info, flags: uint16(flags), rights: rights & dirRights, inheritingRights: inheriting}
 	if !t.info.IsDir() {
@@ -70,8 +70,8 @@ func pathOpen(s *System, m api.Memory, p []uint64) errno {
 	return errnoSuccess
 }
 
-// openTemp opens or creates a file in /tmp.
-func (s *System) openTemp(m api.Memory, result uint64, fd int, t resolvedPath, oflags uint32, rights uint64, flags uint16) errno {
+// openTempFile opens or creates a file in /tmp.
+func (s *System) openTempFile(m api.Memory, result uint64, fd int, t resolvedPath, oflags uint32, rights uint64, flags uint16) errno {
 	if t.info == nil {
 		n := &tempdir.Node{}
 		if err := s.tempDir.Add(t.path, n); err != nil {
@@ -118,7 +118,7 @@ func checkOpenable(t resolvedPath, oflags uint32, rights uint64, writable bool) 
 
 // pathFilestatGet implements path_filestat_get(fd, lookupflags, path, len, result).
 func pathFilestatGet(s *System, m api.Memory, p []uint64) errno {
-	t, e := s.resolveExisting(m, p[0], rightPathStat, p[2], p[3], p[1]&lookupFollow != 0)
+	t, e := s.resolveExisting(m, p[0], rightPathStat, p[2], p[3], p[1]&lookupFlagFollowSymlink != 0)
 	if e != errnoSuccess {
 		return e
 	}
@@ -188,7 +188,7 @@ func rejectLink(string) errno { return errnoNotSup }
 
 // pathFilestatSetTimes implements path_filestat_set_times(fd, lookupflags, path, len, atime, mtime, fstflags).
 func pathFilestatSetTimes(s *System, m api.Memory, p []uint64) errno {
-	t, e := s.resolveExisting(m, p[0], rightPathSetTimes, p[2], p[3], p[1]&lookupFollow != 0)
+	t, e := s.resolveExisting(m, p[0], rightPathSetTimes, p[2], p[3], p[1]&lookupFlagFollowSymlink != 0)
 	switch {
 	case e != errnoSuccess:
 		return e
@@ -202,7 +202,7 @@ func pathFilestatSetTimes(s *System, m api.Memory, p []uint64) errno {
 
 // pathLink implements path_link(old fd, lookupflags, old path, len, new fd, new path, len).
 func pathLink(s *System, m api.Memory, p []uint64) errno {
-	if _, e := s.resolveExisting(m, p[0], rightLinkSource, p[2], p[3], p[1]&lookupFollow != 0); e != errnoSuccess {
+	if _, e := s.resolveExisting(m, p[0], rightLinkSource, p[2], p[3], p[1]&lookupFlagFollowSymlink != 0); e != errnoSuccess {
 		return e
 	}
 	return s.createInTemp(m, p[4], rightLinkTarget, p[5], p[6], rejectLink)

@@ -104,7 +104,7 @@ func (s *System) anySocketReady(in []byte) bool {
 
 // pendingSocket returns a subscription's socket if it is not ready yet, and nil otherwise.
 func (s *System) pendingSocket(sub []byte) *socket.Socket {
-	d := s.descriptorAt(uint64(le.Uint32(sub[16:])))
+	d := s.descriptorAt(uint64(littleEndian.Uint32(sub[16:])))
 	if d == nil || d.kind != kindTCP {
 		return nil
 	}
@@ -126,7 +126,7 @@ type clockReadings [clockMonotonic + 1]int64
 // nanosUntil returns the nanoseconds until a clock subscription fires, or 0 if it is invalid.
 func (t *clockReadings) nanosUntil(sub []byte) (int64, errno) {
 	const absolute = 1
-	clock, timeout, flags := le.Uint32(sub[16:]), le.Uint64(sub[24:]), le.Uint16(sub[40:])
+	clock, timeout, flags := littleEndian.Uint32(sub[16:]), littleEndian.Uint64(sub[24:]), littleEndian.Uint16(sub[40:])
 	if clock > clockMonotonic || flags&^absolute != 0 {
 		return 0, errnoInval
 	}
@@ -141,7 +141,7 @@ func (t *clockReadings) nanosUntil(sub []byte) (int64, errno) {
 func (s *System) writeEventIfReady(out, sub []byte, start *clockReadings, waited int64) bool {
 	var e errno
 	var bytes uint64
-	user, tag := le.Uint64(sub), sub[8]
+	user, tag := littleEndian.Uint64(sub), sub[8]
 	if tag != eventClock && s.pendingSocket(sub) != nil {
 		return false
 	}
@@ -152,9 +152,9 @@ func (s *System) writeEventIfReady(out, sub []byte, start *clockReadings, waited
 			return false
 		}
 	case eventRead:
-		bytes, e = s.readableBytes(uint64(le.Uint32(sub[16:])))
+		bytes, e = s.readableBytes(uint64(littleEndian.Uint32(sub[16:])))
 	case eventWrite:
-		if d, code := s.descriptorWithRights(uint64(le.Uint32(sub[16:])), rightPoll); code != errnoSuccess {
+		if d, code := s.descriptorWithRights(uint64(littleEndian.Uint32(sub[16:])), rightPoll); code != errnoSuccess {
 			e = code
 		} else if d.rights&rightWrite == 0 {
 			e = errnoBadf
@@ -168,10 +168,10 @@ func (s *System) writeEventIfReady(out, sub []byte, start *clockReadings, waited
 		return false // only possible if the guest's input and output lists overlap
 	}
 	clear(out)
-	le.PutUint64(out, user)
-	le.PutUint16(out[8:], uint16(e))
+	littleEndian.PutUint64(out, user)
+	littleEndian.PutUint16(out[8:], uint16(e))
 	out[10] = tag
-	le.PutUint64(out[16:], bytes)
+	littleEndian.PutUint64(out[16:], bytes)
 	return true
 }
 

@@ -29,7 +29,7 @@ type resolvedPath struct {
 // resolvePath resolves a path in guest memory relative to the directory fd, which must have the given right. It follows
 // a final symbolic link only if follow is true. The result never escapes the directory.
 func (s *System) resolvePath(m api.Memory, fd, right, ptr, n uint64, follow bool) (resolvedPath, errno) {
-	s.initTemp()
+	s.initTempDir()
 	d := s.descriptorAt(fd)
 	switch {
 	case d == nil:
@@ -181,10 +181,10 @@ func (s *System) countLookup() errno {
 	if s.config.Files == nil {
 		return errnoNoEnt
 	}
-	if s.lookups == maxLookups {
+	if s.fileLookupCount == maxFileLookupsPerRequest {
 		return errnoMfile
 	}
-	s.lookups++
+	s.fileLookupCount++
 	return errnoSuccess
 }
 

@@ -48,21 +48,21 @@ type Config struct {
 }
 
 const (
-	defaultMaxOpenFDs = 1024
-	maxLookups        = 10_000 // accesses to Files per request, which cost host CPU and memory
-	numStandardFDs    = 4      // the three standard streams and the directory "/"
+	defaultMaxOpenFDs        = 1024
+	maxFileLookupsPerRequest = 10_000 // accesses to Files per request, which cost host CPU and memory
+	numStandardFDs           = 4      // the three standard streams and the directory "/"
 )
 
 // System holds a guest's WASI state. It serves one request at a time and is not safe for concurrent use.
 type System struct {
-	config       Config
-	fds          []*descriptor // indexed by descriptor number; nil if closed
-	lookups      int           // counted against maxLookups
-	symlinkFS    fs.ReadLinkFS // Files, if it has symbolic links
-	listings     map[string][]dirEntry
-	tempDir      *tempdir.Dir           // nil without a writable /tmp
-	sockets      map[uint32]*descriptor // keyed by descriptor number
-	lastSocketFD uint32
+	config          Config
+	fds             []*descriptor // indexed by descriptor number; nil if closed
+	fileLookupCount int           // counted against maxLookups
+	symlinkFS       fs.ReadLinkFS // Files, if it has symbolic links
+	dirListingCache map[string][]dirEntry
+	tempDir         *tempdir.Dir           // nil without a writable /tmp
+	sockets         map[uint32]*descriptor // keyed by descriptor number
+	lastSocketFD    uint32
 
 	standardFDs   [numStandardFDs]descriptor
 	inlineFDTable [2 * numStandardFDs]*descriptor
@@ -111,8 +111,8 @@ func defaultSleep(d time.Duration, wake <-chan struct{}) {
 	}
 }
 
-// initTemp creates /tmp on the first file system access.
-func (s *System) initTemp() {
+// initTempDir creates /tmp on the first file system access.
+func (s *System) initTempDir() {
 	if s.config.Temp != nil && s.config.Files != nil {
 		s.tempDir = tempdir.Beside(s.config.Files, s.config.Temp)
 		s.config.Temp = nil

@@ -29,7 +29,7 @@ import (
 // Module is the import module of WASI preview 1.
 const Module = "wasi_snapshot_preview1"
 
-var le = binary.LittleEndian
+var littleEndian = binary.LittleEndian
 
 // hostFunction is a function that the guest can import. It receives its arguments on the stack and overwrites the first
 // with its errno.

@@ -49,19 +49,19 @@ type Call struct {
 	config        Config
 	handles       Handles
 	freeHandles   []uint32 // handles available for reuse
-	bodies        []*asyncBodyReader
-	temp          *tempdir.Dir  // the writable /tmp directory; see Call.tempDir
+	bodyReaders   []*asyncBodyReader
+	cachedTempDir *tempdir.Dir  // the writable /tmp directory; see Call.tempDir
 	responseSet   bool          // the guest has set its response
 	resolvedNames []string      // host names that the guest has resolved; see placeholderAddrBase
 	responseBody  *outgoingBody // the response body, or nil
 	handlerError  error         // the error code that the guest set instead of a response
 
-	hostCalls       *hostCallState // nil until the first host call
-	tempInitialized bool           // temp has been initialized
+	hostCalls          *hostCallState // nil until the first host call
+	tempDirInitialized bool           // temp has been initialized
 
-	engine     engineExchange
-	startup    Startup
-	usedRandom bool // the guest read random bytes in the current startup phase
+	jsClientExchange jsClientExchange
+	startup          Startup
+	usedRandom       bool // the guest read random bytes in the current startup phase
 
 	// Arguments of the current host function call.
 	ctx context.Context
@@ -90,7 +90,7 @@ func (c *Call) Context(ctx context.Context) context.Context {
 // Handles returns the resources of an initialized guest, for its image. It fails unless all are stateless, such as
 // standard streams and read-only files.
 func (c *Call) Handles() (Handles, error) {
-	if c.temp.Used() {
+	if c.cachedTempDir.Used() {
 		return nil, errors.New("guest created files in /tmp during startup")
 	}
 	for i, r := range c.handles {
@@ -132,7 +132,7 @@ func (c *Call) Serve(ctx context.Context) error {
 
 // Reading reports whether a read of the request body is waiting for the client.
 func (c *Call) Reading() bool {
-	return slices.ContainsFunc(c.bodies, func(s *asyncBodyReader) bool { return s.isClientBody && s.readInProgress() })
+	return slices.ContainsFunc(c.bodyReaders, func(s *asyncBodyReader) bool { return s.isClientBody && s.readInProgress() })
 }
 
 // Close closes files and waits for pending reads. The caller must interrupt those reads first.
@@ -145,9 +145,9 @@ func (c *Call) Close() {
 			f.drop(c)
 		}
 	}
-	for _, s := range c.bodies {
-		if s.pending != nil {
-			<-s.pending
+	for _, s := range c.bodyReaders {
+		if s.readDone != nil {
+			<-s.readDone
 		}
 	}
 }

@@ -35,7 +35,7 @@ var errBodyReleased = errors.New("the request body is no longer available: read 
 // retainRequestBody replaces the unread part of the request body with a copy in memory.
 func (c *Call) retainRequestBody() {
 	s := c.requestBody()
-	if s.pending == nil && s.err != nil {
+	if s.readDone == nil && s.err != nil {
 		return
 	}
 	deadline := time.Now().Add(retainBodyTimeout)
@@ -48,17 +48,17 @@ func (c *Call) retainRequestBody() {
 		}
 		kept.buf = c.Keep(kept.buf, b)
 	}
-	c.engine.request = kept
+	c.jsClientExchange.requestBody = kept
 }
 
 // StopReading waits for a pending read of the request body, which the caller has interrupted, and prevents new ones.
 func (c *Call) StopReading() {
-	for _, s := range c.bodies {
+	for _, s := range c.bodyReaders {
 		if !s.isClientBody {
 			continue
 		}
-		if s.pending != nil {
-			<-s.pending
+		if s.readDone != nil {
+			<-s.readDone
 		}
 		if s.err != io.EOF {
 			s.err = errBodyReleased

@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 )
 
-// engineFetch is an outgoing request of a JavaScript program.
-type engineFetch struct {
-	sent          *outbound.Sent
+// jsFetch is an outgoing request of a JavaScript program.
+type jsFetch struct {
+	request       *outbound.Sent
 	method        string
 	skipDecoding  bool // pass a compressed response to the program without decoding it
 	upload        *requestBodyPipe
@@ -23,8 +23,8 @@ type engineFetch struct {
 	reservedBytes int64            // memory for decoding the response
 }
 
-func (c *Call) fetchByHandle(call *hostcall.Call) *engineFetch {
-	return getResource[*engineFetch](c, uint64(call.Int(0)))
+func (c *Call) fetchByHandle(call *hostcall.Call) *jsFetch {
+	return getResource[*jsFetch](c, uint64(call.Int(0)))
 }
 
 var errChunkSize = errors.New("the chunk does not fit into the upload buffer")
@@ -45,7 +45,7 @@ func startFetch(c *Call, call *hostcall.Call) (any, error) {
 		return nil, err
 	}
 	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
-	f := &engineFetch{method: method, skipDecoding: call.Bool(4), upload: &requestBodyPipe{body: &outgoingBody{}, changed: make(chan struct{})}}
+	f := &jsFetch{method: method, skipDecoding: call.Bool(4), upload: &requestBodyPipe{body: &outgoingBody{}, changed: make(chan struct{})}}
 	if !f.skipDecoding {
 		hostcall.PreferGzip(r.Header)
 	}
@@ -54,7 +54,7 @@ func startFetch(c *Call, call *hostcall.Call) (any, error) {
 	} else if err := c.setBody(r, call.Bytes(3)); err != nil {
 		return nil, err
 	}
-	if f.sent, err = c.config.Outbound.Send(c.ctx, r); err != nil {
+	if f.request, err = c.config.Outbound.Send(c.ctx, r); err != nil {
 		return nil, hostcall.NetworkError(c.logOutboundError(err))
 	}
 	return int(c.addResource(f)), nil
@@ -79,7 +79,7 @@ func uploadWritable(c *Call, call *hostcall.Call) (any, error) {
 	return hostEventOf(c.fetchByHandle(call).upload.ready), nil
 }
 
-func (f *engineFetch) write(c *Call, b []byte) (more bool, err error) {
+func (f *jsFetch) write(c *Call, b []byte) (more bool, err error) {
 	if len(b) > maxChunkBytes || !f.upload.ready().isReady() {
 		return false, errChunkSize
 	}
@@ -91,7 +91,7 @@ func (f *engineFetch) write(c *Call, b []byte) (more bool, err error) {
 
 // fetchResponseReady implements the event http.answered(handle).
 func fetchResponseReady(c *Call, call *hostcall.Call) (any, error) {
-	done := c.fetchByHandle(call).sent.Done
+	done := c.fetchByHandle(call).request.Done
 	return hostEventOf(func() pollEvent { return pollEvent{done: done} }), nil
 }
 
@@ -106,10 +106,10 @@ type responseHead struct {
 // fetchResponse implements http.response(handle). A compressed body is decoded.
 func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
 	f := c.fetchByHandle(call)
-	if f.body != nil || !(pollEvent{done: f.sent.Done}).isReady() {
+	if f.body != nil || !(pollEvent{done: f.request.Done}).isReady() {
 		return nil, errors.New("the response has not arrived or was already taken")
 	}
-	resp, err := f.sent.Result()
+	resp, err := f.request.Result()
 	if err != nil {
 		return nil, hostcall.NetworkError(c.logOutboundError(err))
 	}
@@ -144,11 +144,11 @@ func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
 
 // closeFetch implements http.close(handle). It cancels the request if that is still in progress.
 func closeFetch(c *Call, call *hostcall.Call) (any, error) {
-	f := takeResource[*engineFetch](c, uint64(call.Int(0)))
+	f := takeResource[*jsFetch](c, uint64(call.Int(0)))
 	c.Await(func() {
-		f.sent.Close()
-		if f.body != nil && f.body.pending != nil {
-			<-f.body.pending
+		f.request.Close()
+		if f.body != nil && f.body.readDone != nil {
+			<-f.body.readDone
 		}
 	})
 	if f.body != nil {

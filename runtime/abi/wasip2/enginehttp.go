@@ -18,14 +18,14 @@ import (
 // engine's own use of wasi:http cannot report a failed body, cancel a request or release a response. The other side is
 // internal/source/js/runtime/host-transport.ts.
 
-// clientHandle refers to the exchange with the client. Other handles refer to an *engineFetch.
-const clientHandle = 0
+// clientExchangeHandle refers to the exchange with the client. Other handles refer to an *engineFetch.
+const clientExchangeHandle = 0
 
-// engineExchange is the state of the exchange with the client.
-type engineExchange struct {
-	request   *asyncBodyReader // the request body, once the program has asked for it
-	responded bool             // the response was set by http.respond, so the one that the engine sets is a placeholder
-	flushHead bool             // the headers are to be sent as soon as the program waits
+// jsClientExchange is the state of the exchange with the client.
+type jsClientExchange struct {
+	requestBody        *asyncBodyReader // the request body, once the program has asked for it
+	responded          bool             // the response was set by http.respond, so the one that the engine sets is a placeholder
+	flushHeadersOnWait bool             // the headers are to be sent as soon as the program waits
 }
 
 // requestHeaders implements http.headers().
@@ -35,8 +35,8 @@ func requestHeaders(c *Call, _ *hostcall.Call) (any, error) {
 	return headerList(h), nil
 }
 
-// requestLength implements http.length(). It returns null if the length of the request body is unknown.
-func requestLength(c *Call, _ *hostcall.Call) (any, error) {
+// requestBodyLength implements http.length(). It returns null if the length of the request body is unknown.
+func requestBodyLength(c *Call, _ *hostcall.Call) (any, error) {
 	if n := c.Request.ContentLength; n >= 0 {
 		return int(n), nil
 	}
@@ -125,11 +125,11 @@ func (c *Call) beginResponse(status int, headers string, body []byte, streams bo
 	c.Must(c.Answer.SetStatus(status))
 	header := c.Answer.Header()
 	c.Must(addHeaders(header, headers))
-	c.responseSet, c.engine.responded = true, true
+	c.responseSet, c.jsClientExchange.responded = true, true
 	if streams {
 		c.responseBody = &outgoingBody{wroteBytes: true}
 		// The client of an event stream waits for the headers, however late the first event is.
-		c.engine.flushHead = header.Values("Content-Length") == nil && header.Values("Content-Encoding") == nil
+		c.jsClientExchange.flushHeadersOnWait = header.Values("Content-Length") == nil && header.Values("Content-Encoding") == nil
 	} else if len(body) > 0 {
 		header.Map()["Content-Length"] = []string{strconv.Itoa(len(body))}
 		c.writeResponse(body)
@@ -151,7 +151,7 @@ func (c *Call) writeResponse(b []byte) {
 
 // writeBody implements http.write(handle, bytes). It returns false if the receiver has stopped reading.
 func writeBody(c *Call, call *hostcall.Call) (any, error) {
-	if call.Int(0) != clientHandle {
+	if call.Int(0) != clientExchangeHandle {
 		return c.fetchByHandle(call).write(c, call.Bytes(1))
 	}
 	if c.responseBody.isComplete() {
@@ -163,7 +163,7 @@ func writeBody(c *Call, call *hostcall.Call) (any, error) {
 
 // endBody implements http.end(handle), which completes an outgoing body.
 func endBody(c *Call, call *hostcall.Call) (any, error) {
-	if call.Int(0) != clientHandle {
+	if call.Int(0) != clientExchangeHandle {
 		c.fetchByHandle(call).upload.finish(c)
 	} else if c.responseBody != nil {
 		c.responseBody.finished = true
@@ -179,7 +179,7 @@ func abortResponse(c *Call, call *hostcall.Call) (any, error) {
 
 // incomingBodyReader returns the body that arrives on the exchange whose handle is the first argument.
 func (c *Call) incomingBodyReader(call *hostcall.Call) *asyncBodyReader {
-	if call.Int(0) == clientHandle {
+	if call.Int(0) == clientExchangeHandle {
 		return c.requestBody()
 	}
 	f := c.fetchByHandle(call)
@@ -190,27 +190,27 @@ func (c *Call) incomingBodyReader(call *hostcall.Call) *asyncBodyReader {
 }
 
 func (c *Call) requestBody() *asyncBodyReader {
-	if c.engine.request == nil {
-		c.engine.request = c.newBodyReader(c.Request.Body, true, func(int) error { return nil })
+	if c.jsClientExchange.requestBody == nil {
+		c.jsClientExchange.requestBody = c.newBodyReader(c.Request.Body, true, func(int) error { return nil })
 		if c.Request.Body == nil || c.Request.Body == http.NoBody {
-			c.engine.request.err = io.EOF
+			c.jsClientExchange.requestBody.err = io.EOF
 		}
 	}
-	return c.engine.request
+	return c.jsClientExchange.requestBody
 }
 
-// smallBodyTimeout is how long http.text blocks the program. A small body usually arrives together with its headers.
-const smallBodyTimeout = time.Millisecond
+// smallBodyReadTimeout is how long http.text blocks the program. A small body usually arrives together with its headers.
+const smallBodyReadTimeout = time.Millisecond
 
-// requestText implements http.text(), a shortcut for small bodies. It returns the whole request body if one read yields
+// readSmallRequestBody implements http.text(), a shortcut for small bodies. It returns the whole request body if one read yields
 // it. Otherwise it consumes nothing and returns null.
-func requestText(c *Call, _ *hostcall.Call) (any, error) {
+func readSmallRequestBody(c *Call, _ *hostcall.Call) (any, error) {
 	s, length := c.requestBody(), c.Request.ContentLength
 	if length <= 0 || length > maxChunkBytes {
 		return nil, nil
 	}
 	s.nextReadSize = int(length)
-	if !c.waitReadable(s, time.Now().Add(smallBodyTimeout)) || len(s.buf) != int(length) {
+	if !c.waitReadable(s, time.Now().Add(smallBodyReadTimeout)) || len(s.buf) != int(length) {
 		return nil, nil
 	}
 	b, err := s.read(c, maxChunkBytes)

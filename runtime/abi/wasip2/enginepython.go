@@ -11,8 +11,8 @@ import (
 // passes whole frames as lists.
 const HostExchangeImport = hostCallInterface + ".exchange"
 
-// hostExchange implements exchange(request frame) and returns the reply frame.
-func hostExchange(c *Call, p []uint64) {
+// exchangeHostCallFrames implements exchange(request frame) and returns the reply frame.
+func exchangeHostCallFrames(c *Call, p []uint64) {
 	if c.hostCalls == nil {
 		c.hostCalls = &hostCallState{session: c.newSession()}
 	}

@@ -36,7 +36,7 @@ func fileErrorOf(err error) (code byte, ok bool) {
 
 // putFileResult writes the result of a function that returns nothing but an error.
 func (c *Call) putFileResult(p uint64, err error) {
-	if c.put8(p, 0); err != nil {
+	if c.putUint8(p, 0); err != nil {
 		c.putFileError(p, 1, err)
 	}
 }
@@ -44,8 +44,8 @@ func (c *Call) putFileResult(p uint64, err error) {
 // putFileError writes an error result at p. The payload offset, at, depends on the alignment of the success type.
 func (c *Call) putFileError(p, at uint64, err error) {
 	code, _ := fileErrorOf(err)
-	c.put8(p, 1)
-	c.put8(p+at, code)
+	c.putUint8(p, 1)
+	c.putUint8(p+at, code)
 }
 
 var fileFunctions = []hostFunction{
@@ -60,19 +60,19 @@ var fileFunctions = []hostFunction{
 		c.putStat(p[4], name, err)
 	}},
 	{"[method]descriptor.get-flags", "ii:", func(c *Call, p []uint64) {
-		d, flags := getResource[*descriptor](c, p[0]), byte(descriptorRead)
+		d, flags := getResource[*descriptor](c, p[0]), byte(descriptorFlagRead)
 		switch {
 		case d.node != nil:
-			flags |= descriptorWrite
+			flags |= descriptorFlagWrite
 		case d.info.IsDir() && c.tempDir() != nil:
-			flags |= descriptorMutate
+			flags |= descriptorFlagMutateDirectory
 		}
-		c.put8(p[1], 0)
-		c.put8(p[1]+1, flags)
+		c.putUint8(p[1], 0)
+		c.putUint8(p[1]+1, flags)
 	}},
 	{"[method]descriptor.get-type", "ii:", func(c *Call, p []uint64) {
-		c.put8(p[1], 0)
-		c.put8(p[1]+1, fileTypeOf(getResource[*descriptor](c, p[0]).info.Mode()))
+		c.putUint8(p[1], 0)
+		c.putUint8(p[1]+1, fileTypeOf(getResource[*descriptor](c, p[0]).info.Mode()))
 	}},
 	{"[method]descriptor.is-same-object", "ii:i", func(c *Call, p []uint64) {
 		same := getResource[*descriptor](c, p[0]).path == getResource[*descriptor](c, p[1]).path
@@ -90,17 +90,17 @@ var fileFunctions = []hostFunction{
 	{"[method]descriptor.sync", "ii:", returnNoneOrOK},
 	{"[method]descriptor.sync-data", "ii:", returnNoneOrOK},
 	{"filesystem-error-code", "ii:", func(c *Call, p []uint64) {
-		c.put8(p[1], 0)
+		c.putUint8(p[1], 0)
 		if code, ok := fileErrorOf(getResource[error](c, p[0])); ok {
-			c.put8(p[1], 1)
-			c.put8(p[1]+1, code)
+			c.putUint8(p[1], 1)
+			c.putUint8(p[1]+1, code)
 		}
 	}},
 	{"[resource-drop]descriptor", "i:", dropResource},
 	{"[resource-drop]directory-entry-stream", "i:", dropResource},
 
 	{"[method]descriptor.write-via-stream", "iIi:", func(c *Call, p []uint64) { c.openWriteStream(p[0], p[2], int64(min(p[1], tempdir.MaxFile))) }},
-	{"[method]descriptor.append-via-stream", "ii:", func(c *Call, p []uint64) { c.openWriteStream(p[0], p[1], appendOffset) }},
+	{"[method]descriptor.append-via-stream", "ii:", func(c *Call, p []uint64) { c.openWriteStream(p[0], p[1], appendOffsetSentinel) }},
 	{"[method]descriptor.write", "iiiIi:", func(c *Call, p []uint64) {
 		d, n, err := getResource[*descriptor](c, p[0]), 0, error(syscall.EROFS)
 		if d.node != nil {
@@ -110,8 +110,8 @@ var fileFunctions = []hostFunction{
 			c.putFileError(p[4], 8, err)
 			return
 		}
-		c.put8(p[4], 0)
-		c.put64(p[4]+8, uint64(n))
+		c.putUint8(p[4], 0)
+		c.putUint64(p[4]+8, uint64(n))
 	}},
 	{"[method]descriptor.set-size", "iIi:", func(c *Call, p []uint64) {
 		d, err := getResource[*descriptor](c, p[0]), error(syscall.EROFS)
@@ -194,11 +194,11 @@ func fileTypeOf(mode fs.FileMode) byte {
 
 // tempDir returns the writable /tmp directory, or nil if it is disabled or the bundle contains its own.
 func (c *Call) tempDir() *tempdir.Dir {
-	if c.config.Temp != nil && !c.tempInitialized {
-		c.temp = tempdir.Beside(c.config.Files, c.config.Temp)
-		c.tempInitialized = true
+	if c.config.Temp != nil && !c.tempDirInitialized {
+		c.cachedTempDir = tempdir.Beside(c.config.Files, c.config.Temp)
+		c.tempDirInitialized = true
 	}
-	return c.temp
+	return c.cachedTempDir
 }
 
 // stat returns information about a file in the bundle or /tmp.
@@ -238,7 +238,7 @@ func getDirectories(c *Call, p []uint64) {
 	info, err := fs.Stat(c.config.Files, ".")
 	c.Must(err)
 	at := c.putArray(p[0], 1, 12, 4)
-	c.put32(at, c.addResource(&descriptor{path: ".", info: info}))
+	c.putUint32(at, c.addResource(&descriptor{path: ".", info: info}))
 	putList(c, at+4, "/")
 }
 
@@ -264,9 +264,9 @@ const (
 	openExclusive = 4
 	openTruncate  = 8
 
-	descriptorRead   = 1
-	descriptorWrite  = 2
-	descriptorMutate = 32
+	descriptorFlagRead            = 1
+	descriptorFlagWrite           = 2
+	descriptorFlagMutateDirectory = 32
 )
 
 // openAt implements descriptor.open-at(directory, path flags, path, open flags, descriptor flags).
@@ -286,7 +286,7 @@ func openAt(c *Call, p []uint64) {
 func (c *Call) openPath(name string, flags, access uint64) (*descriptor, error) {
 	info, err := c.stat(name)
 	inTemp := c.tempDir().Has(name)
-	writes := access&descriptorWrite != 0 || flags&openTruncate != 0
+	writes := access&descriptorFlagWrite != 0 || flags&openTruncate != 0
 	switch {
 	case inTemp && flags&openCreate != 0 && errors.Is(err, fs.ErrNotExist):
 		n := &tempdir.Node{}
@@ -327,17 +327,17 @@ func (c *Call) putStat(p uint64, name string, err error) {
 		c.putFileError(p, 8, err)
 		return
 	}
-	c.put8(p, 0)
-	c.put8(p+8, fileTypeOf(info.Mode()))
-	c.put64(p+16, 1) // link count
-	c.put64(p+24, uint64(info.Size()))
+	c.putUint8(p, 0)
+	c.putUint8(p+8, fileTypeOf(info.Mode()))
+	c.putUint64(p+16, 1) // link count
+	c.putUint64(p+24, uint64(info.Size()))
 	modified := info.ModTime()
 	if !modified.After(time.Unix(0, 0)) {
 		modified = c.config.Modified
 	}
 	for _, at := range []uint64{32, 56, 80} { // atime, mtime, ctime
-		if c.put8(p+at, 0); modified.After(time.Unix(0, 0)) {
-			c.put8(p+at, 1)
+		if c.putUint8(p+at, 0); modified.After(time.Unix(0, 0)) {
+			c.putUint8(p+at, 1)
 			c.putTime(p+at+8, modified)
 		}
 	}
@@ -355,9 +355,9 @@ func (c *Call) putMetadataHash(p uint64, name string, err error) {
 	h := fnv.New128a()
 	_, _ = io.WriteString(h, name)
 	sum := h.Sum(nil)
-	c.put8(p, 0)
-	c.put64(p+8, le.Uint64(sum))
-	c.put64(p+16, le.Uint64(sum[8:]))
+	c.putUint8(p, 0)
+	c.putUint64(p+8, littleEndian.Uint64(sum))
+	c.putUint64(p+16, littleEndian.Uint64(sum[8:]))
 }
 
 // tempFileWriter is an output-stream to a file in /tmp.
@@ -366,21 +366,21 @@ type tempFileWriter struct {
 	offset int64 // write offset, or appendOffset to append
 }
 
-const appendOffset = -1
+const appendOffsetSentinel = -1
 
 func (w *tempFileWriter) ready() pollEvent { return pollEvent{} }
 func (w *tempFileWriter) freeBytes() int   { return 1 << 20 }
 
 func (w *tempFileWriter) write(c *Call, b []byte) error {
 	at := w.offset
-	if at == appendOffset {
+	if at == appendOffsetSentinel {
 		at = w.node.Size()
 	}
 	n, err := c.tempDir().Write(w.node, b, at)
 	if err == nil && n < len(b) {
 		err = syscall.ENOSPC
 	}
-	if w.offset != appendOffset {
+	if w.offset != appendOffsetSentinel {
 		w.offset += int64(n)
 	}
 	return err
@@ -478,9 +478,9 @@ func readAt(c *Call, p []uint64) {
 	if err != nil {
 		end = 1
 	}
-	c.put8(p[3], 0)
+	c.putUint8(p[3], 0)
 	putList(c, p[3]+4, b)
-	c.put8(p[3]+12, end)
+	c.putUint8(p[3]+12, end)
 }
 
 // dirEntryStream holds the remaining entries of a directory-entry-stream.
@@ -508,13 +508,13 @@ func readDirectory(c *Call, p []uint64) {
 
 func readDirectoryEntry(c *Call, p []uint64) {
 	e := getResource[*dirEntryStream](c, p[0])
-	c.put8(p[1], 0)
-	if c.put8(p[1]+4, 0); len(e.list) == 0 {
+	c.putUint8(p[1], 0)
+	if c.putUint8(p[1]+4, 0); len(e.list) == 0 {
 		return
 	}
 	first := e.list[0]
 	e.list = e.list[1:]
-	c.put8(p[1]+4, 1)
-	c.put8(p[1]+8, fileTypeOf(first.Type()))
+	c.putUint8(p[1]+4, 1)
+	c.putUint8(p[1]+8, fileTypeOf(first.Type()))
 	putList(c, p[1]+12, first.Name())
 }

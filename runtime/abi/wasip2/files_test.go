@@ -91,7 +91,7 @@ func TestFiles(t *testing.T) {
 		if failed, code := c.answered(4); failed {
 			return -int(code)
 		}
-		return int(c.get32(result + 4))
+		return int(c.getUint32(result + 4))
 	}
 	read := func(file int) string {
 		t.Helper()
@@ -99,42 +99,42 @@ func TestFiles(t *testing.T) {
 		if failed, code := c.answered(4); failed {
 			t.Fatalf("read: error %d", code)
 		}
-		return c.readString(c.get32(result+4), c.get32(result+8))
+		return c.readString(c.getUint32(result+4), c.getUint32(result+8))
 	}
 	for _, tt := range []struct {
 		name          string
 		flags, access int
 		want          int
 	}{
-		{"nothing", 0, descriptorRead, -20},
-		{"../x", 0, descriptorRead, -31},
-		{"/d/a.txt", 0, descriptorRead, -31},
-		{"d/a.txt", openDirectory, descriptorRead, -24},
-		{"d/a.txt", 0, descriptorWrite, -33},
-		{"d/new", openCreate, descriptorWrite, -33},
-		{"tmp/x/new", openCreate, descriptorWrite, -20},
+		{"nothing", 0, descriptorFlagRead, -20},
+		{"../x", 0, descriptorFlagRead, -31},
+		{"/d/a.txt", 0, descriptorFlagRead, -31},
+		{"d/a.txt", openDirectory, descriptorFlagRead, -24},
+		{"d/a.txt", 0, descriptorFlagWrite, -33},
+		{"d/new", openCreate, descriptorFlagWrite, -33},
+		{"tmp/x/new", openCreate, descriptorFlagWrite, -20},
 	} {
 		if got := open(tt.name, tt.flags, tt.access); got != tt.want {
 			t.Errorf("open %s: %d; want %d", tt.name, got, tt.want)
 		}
 	}
-	if got := read(open("d/a.txt", 0, descriptorRead)); got != "file a" {
+	if got := read(open("d/a.txt", 0, descriptorFlagRead)); got != "file a" {
 		t.Errorf("a.txt has %q", got)
 	}
-	made := open("tmp/new", openCreate|openExclusive, descriptorWrite)
+	made := open("tmp/new", openCreate|openExclusive, descriptorFlagWrite)
 	if made < 0 {
 		t.Fatalf("create in /tmp: error %d", -made)
 	}
 	c.call(files, "[method]descriptor.append-via-stream", made)
-	stream := int(c.get32(result + 4))
+	stream := int(c.getUint32(result + 4))
 	c.call(streams, "[method]output-stream.blocking-write-and-flush", stream, "one, ")
 	c.call(streams, "[method]output-stream.blocking-write-and-flush", stream, "two")
 	c.call(files, "[method]descriptor.rename-at", root, "tmp/new", root, "tmp/old")
-	if got := read(open("tmp/old", 0, descriptorRead)); got != "one, two" {
+	if got := read(open("tmp/old", 0, descriptorFlagRead)); got != "one, two" {
 		t.Errorf("the new file has %q", got)
 	}
 	c.call(files, "[method]descriptor.unlink-file-at", root, "tmp/old")
-	if got := open("tmp/old", 0, descriptorRead); got != -20 {
+	if got := open("tmp/old", 0, descriptorFlagRead); got != -20 {
 		t.Errorf("a removed file opens: %d", got)
 	}
 	c.call(files, "[method]descriptor.unlink-file-at", root, "d/a.txt")

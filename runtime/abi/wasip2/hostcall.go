@@ -21,8 +21,8 @@ var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.Standard
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.headers":     requestHeaders,
-	"http.text":        requestText,
-	"http.length":      requestLength,
+	"http.text":        readSmallRequestBody,
+	"http.length":      requestBodyLength,
 	"http.respond":     respond,
 	"http.respondText": respondText,
 	"http.write":       writeBody,
@@ -44,12 +44,12 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 // The engine exchanges frames with the host through one fixed buffer in its memory, the window. Most calls consist of
 // frameStepCall alone. The other steps transfer frames that are larger than the window.
 const (
-	frameStepCall   = iota // The window holds the last part of the request. It receives the first part of the reply.
-	frameStepBegin         // A large request follows. The length is its total size.
-	frameStepAppend        // The window holds the next part of the request.
-	frameStepNext          // The window receives the next part of the reply.
+	frameStepExecute       = iota // The window holds the last part of the request. It receives the first part of the reply.
+	frameStepBeginRequest         // A large request follows. The length is its total size.
+	frameStepAppendRequest        // The window holds the next part of the request.
+	frameStepReadReply            // The window receives the next part of the reply.
 
-	frameWindowSize = 64 << 10
+	frameBufferBytes = 64 << 10
 )
 
 // bytesPerFuel converts fuel to the bytes that Exchange.Pay counts.
@@ -67,7 +67,7 @@ type hostCallState struct {
 // requestBuffers recycles buffers of up to maxPooledRequest bytes, because allocating one costs as much as hashing it.
 var requestBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-const maxPooledRequest = 2 << 20
+const maxPooledRequestBytes = 2 << 20
 
 // hostCall implements call(step, address of the window, length). It returns the number of bytes put into the window.
 func hostCall(c *Call, p []uint64) {
@@ -75,17 +75,17 @@ func hostCall(c *Call, p []uint64) {
 		c.hostCalls = &hostCallState{session: c.newSession()}
 	}
 	h, step, length := c.hostCalls, p[0], int(p[2])
-	window := c.Room(c.mod, uint32(p[1]), frameWindowSize)
-	if step > frameStepNext || step != frameStepBegin && length > frameWindowSize {
+	window := c.Room(c.mod, uint32(p[1]), frameBufferBytes)
+	if step > frameStepReadReply || step != frameStepBeginRequest && length > frameBufferBytes {
 		c.Trap("invalid host call: step %d with %d bytes", step, length)
 	}
 	switch step {
-	case frameStepBegin:
+	case frameStepBeginRequest:
 		c.Pay(min(length, hostcall.MaxFrame))
 		h.beginRequest(length)
-	case frameStepAppend:
+	case frameStepAppendRequest:
 		h.appendRequestPart(window[:length])
-	case frameStepCall:
+	case frameStepExecute:
 		h.reply = h.executeRequest(window[:length])
 	}
 	n := copy(window, h.reply)
@@ -158,7 +158,7 @@ func (h *hostCallState) executeRequest(last []byte) []byte {
 }
 
 func (h *hostCallState) discardRequest() {
-	if h.request != nil && cap(*h.request) <= maxPooledRequest {
+	if h.request != nil && cap(*h.request) <= maxPooledRequestBytes {
 		*h.request = (*h.request)[:0]
 		requestBuffers.Put(h.request)
 	}
@@ -176,5 +176,5 @@ func (c *Call) takeHostEvent() pollable {
 	if check == nil {
 		return nil
 	}
-	return func() pollEvent { return pollEvent{wake: check()} }
+	return func() pollEvent { return pollEvent{recheck: check()} }
 }

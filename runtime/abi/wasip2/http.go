@@ -13,14 +13,14 @@ import (
 
 // httpFunctions implements wasi:http/types. A result's payload is at offset 8 if it can be an error-code, and otherwise
 // at offset 4.
-var httpFunctions = slices.Concat(fieldsFunctions, incomingFunctions, outgoingFunctions, optionsFunctions, []hostFunction{
+var httpFunctions = slices.Concat(headerFieldsFunctions, incomingHTTPFunctions, outgoingHTTPFunctions, requestOptionsFunctions, []hostFunction{
 	{"http-error-code", "ii:", func(c *Call, p []uint64) {
-		c.put8(p[1], 1)
-		c.putError(p[1]+8, getResource[error](c, p[0]))
+		c.putUint8(p[1], 1)
+		c.putHTTPError(p[1]+8, getResource[error](c, p[0]))
 	}},
 })
 
-var incomingFunctions = []hostFunction{
+var incomingHTTPFunctions = []hostFunction{
 	{"[method]incoming-request.method", "ii:", func(c *Call, p []uint64) { c.putMethod(p[1], c.Request.Method) }},
 	{"[method]incoming-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], requestURI(c.Request)) }},
 	{"[method]incoming-request.scheme", "ii:", func(c *Call, p []uint64) {
@@ -28,9 +28,9 @@ var incomingFunctions = []hostFunction{
 		if proto := c.Request.Header.Get("X-Forwarded-Proto"); proto != "" { // set by the gateway that terminated TLS
 			secure = proto == "https"
 		}
-		c.put8(p[1], 1)
-		if c.put8(p[1]+4, 0); secure {
-			c.put8(p[1]+4, 1)
+		c.putUint8(p[1], 1)
+		if c.putUint8(p[1]+4, 0); secure {
+			c.putUint8(p[1]+4, 1)
 		}
 	}},
 	{"[method]incoming-request.authority", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], c.Request.Host) }},
@@ -41,7 +41,7 @@ var incomingFunctions = []hostFunction{
 	{"[method]incoming-request.consume", "ii:", func(c *Call, p []uint64) {
 		r := getResource[*incomingRequest](c, p[0])
 		if r.consumed {
-			c.put8(p[1], 1)
+			c.putUint8(p[1], 1)
 			return
 		}
 		r.consumed = true
@@ -63,11 +63,11 @@ var incomingFunctions = []hostFunction{
 
 	{"[method]incoming-body.stream", "ii:", func(c *Call, p []uint64) {
 		b := getResource[*incomingBody](c, p[0])
-		if b.opened {
-			c.put8(p[1], 1)
+		if b.streamOpened {
+			c.putUint8(p[1], 1)
 			return
 		}
-		b.opened = true
+		b.streamOpened = true
 		c.putHandle(p[1], b.source)
 	}},
 	{"[static]incoming-body.finish", "i:i", func(c *Call, p []uint64) {
@@ -119,23 +119,23 @@ func (c *Call) putMethod(p uint64, method string) {
 		i = len(httpMethods)
 		putList(c, p+4, method)
 	}
-	c.put8(p, byte(i))
+	c.putUint8(p, byte(i))
 }
 
 // putOptionalString writes an option<string>, using none for the empty string.
 func (c *Call) putOptionalString(p uint64, s string) {
-	if c.put8(p, 0); s != "" {
-		c.put8(p, 1)
+	if c.putUint8(p, 0); s != "" {
+		c.putUint8(p, 1)
 		putList(c, p+4, s)
 	}
 }
 
 // incomingBody is the body of the incoming request or of the response to an outbound request.
 type incomingBody struct {
-	source  *asyncBodyReader
-	trailer func() http.Header
-	close   func() // closes the outbound request; may be nil
-	opened  bool
+	source       *asyncBodyReader
+	trailer      func() http.Header
+	close        func() // closes the outbound request; may be nil
+	streamOpened bool
 }
 
 func (b *incomingBody) drop(c *Call) {
@@ -169,26 +169,26 @@ func (f *futureTrailers) drop(c *Call) { f.body.drop(c) }
 func getTrailers(c *Call, p []uint64) {
 	f, at := getResource[*futureTrailers](c, p[0]), p[1]
 	if !f.body.discardUntilEOF().isReady() {
-		c.put8(at, 0)
+		c.putUint8(at, 0)
 		return
 	}
-	c.put8(at, 1)
+	c.putUint8(at, 1)
 	if f.retrieved {
-		c.put8(at+8, 1)
+		c.putUint8(at+8, 1)
 		return
 	}
 	f.retrieved = true
-	c.put8(at+8, 0)
+	c.putUint8(at+8, 0)
 	if err := f.body.source.err; err != io.EOF {
-		c.put8(at+16, 1)
-		c.putError(at+24, err)
+		c.putUint8(at+16, 1)
+		c.putHTTPError(at+24, err)
 		return
 	}
-	c.put8(at+16, 0)
-	c.put8(at+24, 0)
+	c.putUint8(at+16, 0)
+	c.putUint8(at+24, 0)
 	if t := f.body.trailer(); len(t) > 0 {
-		c.put8(at+24, 1)
-		c.put32(at+28, c.addResource(&headerFields{Fields: abi.NewFields(t, c.Limits), immutable: true}))
+		c.putUint8(at+24, 1)
+		c.putUint32(at+28, c.addResource(&headerFields{Fields: abi.NewFields(t, c.Limits), immutable: true}))
 	}
 }
 
@@ -227,22 +227,22 @@ func (c *Call) modifyHeaders(f *headerFields, name string, values []string, resu
 		code = headerErrForbidden
 	}
 	if code >= 0 {
-		c.put8(result, 1)
-		c.put8(result+at, byte(code))
+		c.putUint8(result, 1)
+		c.putUint8(result+at, byte(code))
 		return false
 	}
 	c.Must(apply())
-	c.put8(result, 0)
+	c.putUint8(result, 0)
 	return true
 }
 
-var fieldsFunctions = []hostFunction{
+var headerFieldsFunctions = []hostFunction{
 	{"[constructor]fields", ":i", func(c *Call, p []uint64) { p[0] = c.addResource(&headerFields{Fields: abi.NewFields(nil, c.Limits)}) }},
 	{"[static]fields.from-list", "iii:", func(c *Call, p []uint64) {
 		f := &headerFields{Fields: abi.NewFields(nil, c.Limits)}
 		for i := range p[1] {
 			at := p[0] + 16*i
-			name, value := c.readString(c.get32(at), c.get32(at+4)), c.readString(c.get32(at+8), c.get32(at+12))
+			name, value := c.readString(c.getUint32(at), c.getUint32(at+4)), c.readString(c.getUint32(at+8), c.getUint32(at+12))
 			if !c.modifyHeaders(f, name, []string{value}, p[2], 4, func() error { return f.Add(name, value) }) {
 				return
 			}
@@ -266,7 +266,7 @@ var fieldsFunctions = []hostFunction{
 		f, name := getResource[*headerFields](c, p[0]), c.readString(p[1], p[2])
 		var values []string
 		for i := range min(p[4], uint64(c.Limits.Headers)+1) {
-			values = append(values, c.readString(c.get32(p[3]+8*i), c.get32(p[3]+8*i+4)))
+			values = append(values, c.readString(c.getUint32(p[3]+8*i), c.getUint32(p[3]+8*i+4)))
 		}
 		c.modifyHeaders(f, name, values, p[5], 1, func() (err error) {
 			f.Remove(name)

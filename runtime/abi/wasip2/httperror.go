@@ -17,18 +17,18 @@ type httpError byte
 
 // Error codes that the host returns.
 const (
-	codeDNS             = 1
-	codeRefused         = 6
-	codeTerminated      = 7
-	codeConnectTimeout  = 8
-	codeReadTimeout     = 9
-	codeConnectionLimit = 11
-	codeTLS             = 12
-	codeCertificate     = 13
-	codeDenied          = 15
-	codeURIInvalid      = 19
-	codeResponseTimeout = 33
-	codeInternal        = 38
+	httpErrDNS                  = 1
+	httpErrConnectionRefused    = 6
+	httpErrConnectionTerminated = 7
+	httpErrConnectTimeout       = 8
+	httpErrReadTimeout          = 9
+	httpErrConnectionLimit      = 11
+	httpErrTLS                  = 12
+	httpErrCertificate          = 13
+	httpErrRequestDenied        = 15
+	httpErrURIInvalid           = 19
+	httpErrResponseTimeout      = 33
+	httpErrInternal             = 38
 )
 
 // httpErrorNames holds the name of each error code, for logging.
@@ -63,25 +63,25 @@ func httpErrorOf(err error) httpError {
 	case errors.As(err, &code):
 		return code
 	case errors.As(err, &name):
-		return codeDNS
+		return httpErrDNS
 	case errors.As(err, &certificate):
-		return codeCertificate
+		return httpErrCertificate
 	case errors.As(err, &record):
-		return codeTLS
+		return httpErrTLS
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return codeRefused
+		return httpErrConnectionRefused
 	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
-		return codeTerminated
+		return httpErrConnectionTerminated
 	}
 	switch outbound.Code(err) {
 	case outbound.Denied:
-		return codeDenied
+		return httpErrRequestDenied
 	case outbound.Limited:
-		return codeConnectionLimit
+		return httpErrConnectionLimit
 	case outbound.TimedOut:
-		return codeResponseTimeout
+		return httpErrResponseTimeout
 	}
-	return codeInternal
+	return httpErrInternal
 }
 
 // logOutboundError logs and returns an outbound request's error, because the guest only receives a code.
@@ -90,16 +90,16 @@ func (c *Call) logOutboundError(err error) error {
 	return err
 }
 
-// putError writes an error as an error-code.
-func (c *Call) putError(p uint64, err error) {
+// putHTTPError writes an error as an error-code.
+func (c *Call) putHTTPError(p uint64, err error) {
 	code := httpErrorOf(err)
-	c.put8(p, byte(code))
-	c.put8(p+8, 0) // none, for cases with an optional payload
+	c.putUint8(p, byte(code))
+	c.putUint8(p+8, 0) // none, for cases with an optional payload
 	switch code {
-	case codeDNS:
-		c.put8(p+20, 0)
-	case codeInternal:
-		c.put8(p+8, 1)
+	case httpErrDNS:
+		c.putUint8(p+20, 0)
+	case httpErrInternal:
+		c.putUint8(p+8, 1)
 		putList(c, p+12, err.Error())
 	}
 }

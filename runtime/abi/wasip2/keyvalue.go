@@ -39,40 +39,42 @@ var keyValueStoreFunctions = []hostFunction{
 		if !c.putStoreResult(p[3], 4, err) {
 			return
 		}
-		if c.put8(p[3]+4, 0); v != nil {
-			c.put8(p[3]+4, 1)
+		if c.putUint8(p[3]+4, 0); v != nil {
+			c.putUint8(p[3]+4, 1)
 		}
 	}},
 	{"[method]bucket.list-keys", "iiiii:", listKeys},
 	{"[resource-drop]bucket", "i:", dropResource},
 }
 
-var atomicsFunctions = []hostFunction{
+var keyValueAtomicsFunctions = []hostFunction{
 	{"increment", "iiiIi:", increment},
 	{"[static]cas.new", "iiii:", func(c *Call, p []uint64) {
 		s, err := c.newCAS(getResource[bucketName](c, p[0]), c.readString(p[1], p[2]))
 		if c.putStoreResult(p[3], 4, err) {
-			c.put32(p[3]+4, c.addResource(s))
+			c.putUint32(p[3]+4, c.addResource(s))
 		}
 	}},
-	{"[method]cas.current", "ii:", func(c *Call, p []uint64) { c.putStoredValue(p[1], getResource[*compareAndSwapOp](c, p[0]).old, nil) }},
+	{"[method]cas.current", "ii:", func(c *Call, p []uint64) {
+		c.putStoredValue(p[1], getResource[*compareAndSwapOp](c, p[0]).expectedValue, nil)
+	}},
 	{"swap", "iiii:", compareAndSwap},
 	{"[resource-drop]cas", "i:", dropResource},
 }
 
-var batchFunctions = []hostFunction{
+var keyValueBatchFunctions = []hostFunction{
 	{"get-many", "iiii:", getMany(putOptionalPair)},
 	{"[spin]get-many", "iiii:", getMany(putPairWithOption)}, // the linker chooses by the imported type
 	{"set-many", "iiii:", func(c *Call, p []uint64) {
 		b := getResource[bucketName](c, p[0])
-		c.putStoreResult(p[3], 4, c.storeBatch(p[2], func(i uint64) (*http.Request, error) {
+		c.putStoreResult(p[3], 4, c.sendStoreBatch(p[2], func(i uint64) (*http.Request, error) {
 			at := p[1] + 16*i
-			return b.keyRequest(http.MethodPut, c.readStringAt(at), c.Read(c.mod, uint32(c.get32(at+8)), uint32(c.get32(at+12))))
+			return b.keyRequest(http.MethodPut, c.readStringAt(at), c.Read(c.mod, uint32(c.getUint32(at+8)), uint32(c.getUint32(at+12))))
 		}, func(uint64, *storedValue) {}))
 	}},
 	{"delete-many", "iiii:", func(c *Call, p []uint64) {
 		b := getResource[bucketName](c, p[0])
-		c.putStoreResult(p[3], 4, c.storeBatch(p[2], func(i uint64) (*http.Request, error) {
+		c.putStoreResult(p[3], 4, c.sendStoreBatch(p[2], func(i uint64) (*http.Request, error) {
 			return b.keyRequest(http.MethodDelete, c.readStringAt(p[1]+8*i), nil)
 		}, func(uint64, *storedValue) {}))
 	}},
@@ -88,11 +90,11 @@ const (
 // nil.
 func (c *Call) putStoreResult(p, at uint64, err error) bool {
 	if err == nil {
-		c.put8(p, 0)
+		c.putUint8(p, 0)
 		return true
 	}
-	c.put8(p, 1)
-	c.put8(p+at, storeErrOther)
+	c.putUint8(p, 1)
+	c.putUint8(p+at, storeErrOther)
 	putList(c, p+at+4, err.Error())
 	return false
 }
@@ -102,14 +104,14 @@ func (c *Call) putStoredValue(p uint64, v *storedValue, err error) {
 	if !c.putStoreResult(p, 4, err) {
 		return
 	}
-	if c.put8(p+4, 0); v != nil {
-		c.put8(p+4, 1)
+	if c.putUint8(p+4, 0); v != nil {
+		c.putUint8(p+4, 1)
 		putList(c, p+8, v.data)
 	}
 }
 
 // readStringAt reads the string whose pointer and length are stored at p.
-func (c *Call) readStringAt(p uint64) string { return c.readString(c.get32(p), c.get32(p+4)) }
+func (c *Call) readStringAt(p uint64) string { return c.readString(c.getUint32(p), c.getUint32(p+4)) }
 
 // storedValue is a value and its ETag.
 type storedValue struct {
@@ -201,8 +203,8 @@ func (c *Call) awaitStoreResponse(sent *outbound.Sent) (*storedValue, error) {
 // batchConcurrency is the number of concurrent requests in a batch, half of outbound.Limits.Open.
 const batchConcurrency = 8
 
-// storeBatch sends n requests and passes the responses to each in order. It stops at the first error.
-func (c *Call) storeBatch(n uint64, request func(i uint64) (*http.Request, error), each func(i uint64, v *storedValue)) error {
+// sendStoreBatch sends n requests and passes the responses to each in order. It stops at the first error.
+func (c *Call) sendStoreBatch(n uint64, request func(i uint64) (*http.Request, error), each func(i uint64, v *storedValue)) error {
 	var open []*outbound.Sent
 	defer func() {
 		if len(open) > 0 {
@@ -249,7 +251,7 @@ func openBucket(c *Call, p []uint64) {
 		return
 	}
 	if c.putStoreResult(result, 4, err) {
-		c.put32(result+4, c.addResource(b))
+		c.putUint32(result+4, c.addResource(b))
 	}
 }
 
@@ -286,15 +288,15 @@ func increment(c *Call, p []uint64) {
 		sum, err = strconv.ParseInt(string(v.data), 10, 64)
 	}
 	if c.putStoreResult(p[4], 8, err) {
-		c.put64(p[4]+8, uint64(sum))
+		c.putUint64(p[4]+8, uint64(sum))
 	}
 }
 
 // compareAndSwapOp is a pending compare-and-swap operation.
 type compareAndSwapOp struct {
-	bucket bucketName
-	key    string
-	old    *storedValue // the value that was read, or nil if the key did not exist
+	bucket        bucketName
+	key           string
+	expectedValue *storedValue // the value that was read, or nil if the key did not exist
 }
 
 func (c *Call) newCAS(b bucketName, key string) (*compareAndSwapOp, error) {
@@ -312,20 +314,20 @@ func compareAndSwap(c *Call, p []uint64) {
 	r, err := s.bucket.keyRequest(http.MethodPut, s.key, c.Read(c.mod, uint32(p[1]), uint32(p[2])))
 	switch {
 	case err != nil:
-	case s.old == nil:
+	case s.expectedValue == nil:
 		r.Header.Set("If-None-Match", "*")
 	default:
-		r.Header.Set("If-Match", s.old.etag)
+		r.Header.Set("If-Match", s.expectedValue.etag)
 	}
 	if _, err = c.storeRoundTrip(r, err); hasStatus(err, http.StatusPreconditionFailed) {
 		if s, err = c.newCAS(s.bucket, s.key); err == nil {
-			c.put8(result, 1)
-			c.put8(result+4, 1)
-			c.put32(result+8, c.addResource(s))
+			c.putUint8(result, 1)
+			c.putUint8(result+4, 1)
+			c.putUint32(result+8, c.addResource(s))
 			return
 		}
 	}
-	c.put8(result+4, 0)
+	c.putUint8(result+4, 0)
 	c.putStoreResult(result, 8, err)
 }
 
@@ -338,20 +340,20 @@ func getMany(put func(c *Call, to uint64, key string, v *storedValue)) func(*Cal
 			return
 		}
 		at := c.allocate(20*int(n), 4)
-		err := c.storeBatch(n, func(i uint64) (*http.Request, error) {
+		err := c.sendStoreBatch(n, func(i uint64) (*http.Request, error) {
 			return b.keyRequest(http.MethodGet, c.readStringAt(keys+8*i), nil)
 		}, func(i uint64, v *storedValue) { put(c, at+20*i, c.readStringAt(keys+8*i), v) })
 		if c.putStoreResult(result, 4, err) {
-			c.put32(result+4, at)
-			c.put32(result+8, n)
+			c.putUint32(result+4, at)
+			c.putUint32(result+8, n)
 		}
 	}
 }
 
 // putOptionalPair writes option<tuple<string, list<u8>>>, as the upstream interface defines it.
 func putOptionalPair(c *Call, to uint64, key string, v *storedValue) {
-	if c.put8(to, 0); v != nil {
-		c.put8(to, 1)
+	if c.putUint8(to, 0); v != nil {
+		c.putUint8(to, 1)
 		putList(c, to+4, key)
 		putList(c, to+12, v.data)
 	}
@@ -360,8 +362,8 @@ func putOptionalPair(c *Call, to uint64, key string, v *storedValue) {
 // putPairWithOption writes tuple<string, option<list<u8>>>, as Spin defines it.
 func putPairWithOption(c *Call, to uint64, key string, v *storedValue) {
 	putList(c, to, key)
-	if c.put8(to+8, 0); v != nil {
-		c.put8(to+8, 1)
+	if c.putUint8(to+8, 0); v != nil {
+		c.putUint8(to+8, 1)
 		putList(c, to+12, v.data)
 	}
 }

@@ -7,15 +7,19 @@ import (
 	"github.com/perigee-edge/perigee/internal/component"
 )
 
-var le = binary.LittleEndian
+var littleEndian = binary.LittleEndian
 
 // Values in guest memory use the canonical ABI layout. A variant, including option and result, starts with a
 // discriminant byte. The payload follows at the next multiple of its alignment.
 
-func (c *Call) put8(p uint64, v byte)    { c.Room(c.mod, uint32(p), 1)[0] = v }
-func (c *Call) put32(p uint64, v uint64) { le.PutUint32(c.Room(c.mod, uint32(p), 4), uint32(v)) }
-func (c *Call) put64(p uint64, v uint64) { le.PutUint64(c.Room(c.mod, uint32(p), 8), v) }
-func (c *Call) get32(p uint64) uint64    { return uint64(le.Uint32(c.Room(c.mod, uint32(p), 4))) }
+func (c *Call) putUint8(p uint64, v byte) { c.Room(c.mod, uint32(p), 1)[0] = v }
+func (c *Call) putUint32(p uint64, v uint64) {
+	littleEndian.PutUint32(c.Room(c.mod, uint32(p), 4), uint32(v))
+}
+func (c *Call) putUint64(p uint64, v uint64) { littleEndian.PutUint64(c.Room(c.mod, uint32(p), 8), v) }
+func (c *Call) getUint32(p uint64) uint64 {
+	return uint64(littleEndian.Uint32(c.Room(c.mod, uint32(p), 4)))
+}
 
 // readString copies a string from guest memory.
 func (c *Call) readString(p, n uint64) string { return c.ReadString(c.mod, uint32(p), uint32(n)) }
@@ -43,15 +47,15 @@ func (c *Call) allocate(n, align int) uint64 {
 func putList[T []byte | string](c *Call, p uint64, b T) {
 	at := c.allocate(len(b), 1)
 	copy(c.Read(c.mod, uint32(at), uint32(len(b))), b)
-	c.put32(p, at)
-	c.put32(p+4, uint64(len(b)))
+	c.putUint32(p, at)
+	c.putUint32(p+4, uint64(len(b)))
 }
 
 // putArray allocates n elements in guest memory and stores their pointer and count at p.
 func (c *Call) putArray(p uint64, n, size, align int) (at uint64) {
 	at = c.allocate(n*size, align)
-	c.put32(p, at)
-	c.put32(p+4, uint64(n))
+	c.putUint32(p, at)
+	c.putUint32(p+4, uint64(n))
 	return at
 }
 
@@ -66,9 +70,9 @@ func (c *Call) putPairs(p uint64, pairs [][2]string) {
 
 // putHandle registers a resource and writes its handle as a successful result.
 func (c *Call) putHandle(p uint64, r any) {
-	c.put8(p, 0)
-	c.put32(p+4, c.addResource(r))
+	c.putUint8(p, 0)
+	c.putUint32(p+4, c.addResource(r))
 }
 
 // returnNoneOrOK is a host function that returns discriminant 0, which means none for an option and ok for a result.
-func returnNoneOrOK(c *Call, p []uint64) { c.put8(p[len(p)-1], 0) }
+func returnNoneOrOK(c *Call, p []uint64) { c.putUint8(p[len(p)-1], 0) }

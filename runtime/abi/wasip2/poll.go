@@ -23,11 +23,11 @@ var pollFunctions = []hostFunction{
 type pollEvent struct {
 	done     <-chan struct{}
 	deadline time.Time
-	wake     <-chan struct{}
+	recheck  <-chan struct{}
 }
 
 func (e pollEvent) isReady() bool {
-	if e.wake != nil {
+	if e.recheck != nil {
 		return false
 	}
 	if e.done == nil {
@@ -52,12 +52,12 @@ func poll(c *Call, p []uint64) {
 	}
 	list := make([]pollable, n)
 	for i := range list {
-		list[i] = getResource[pollable](c, c.get32(p[0]+4*uint64(i)))
+		list[i] = getResource[pollable](c, c.getUint32(p[0]+4*uint64(i)))
 	}
 	ready := c.waitUntilReady(list...)
 	at := c.putArray(p[2], len(ready), 4, 4)
 	for i, r := range ready {
-		c.put32(at+4*uint64(i), uint64(r))
+		c.putUint32(at+4*uint64(i), uint64(r))
 	}
 }
 
@@ -82,8 +82,8 @@ func (c *Call) waitForEvents(events []pollEvent) {
 	var first time.Time
 	cases := []reflect.SelectCase{{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(c.ctx.Done())}}
 	for _, e := range events {
-		if e.wake != nil {
-			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(e.wake)})
+		if e.recheck != nil {
+			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(e.recheck)})
 		} else if e.done != nil {
 			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(e.done)})
 		} else if first.IsZero() || e.deadline.Before(first) {
@@ -106,7 +106,7 @@ func (c *Call) waitForEvents(events []pollEvent) {
 
 // flushResponse flushes the response written so far.
 func (c *Call) flushResponse() {
-	if c.responseSet && (c.Answer.Waits() || c.engine.flushHead && !c.Answer.Sent()) {
+	if c.responseSet && (c.Answer.Waits() || c.jsClientExchange.flushHeadersOnWait && !c.Answer.Sent()) {
 		c.Await(func() { c.Must(c.Answer.Flush()) })
 	}
 }

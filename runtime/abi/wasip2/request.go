@@ -38,14 +38,14 @@ var requestFunctions = []hostFunction{
 	}},
 	{"[method]outgoing-request.scheme", "ii:", func(c *Call, p []uint64) {
 		r := getResource[*outgoingRequest](c, p[0])
-		c.put8(p[1], 0)
+		c.putUint8(p[1], 0)
 		if i := slices.Index(urlSchemes, r.scheme); r.scheme != "" {
-			c.put8(p[1], 1)
+			c.putUint8(p[1], 1)
 			if i < 0 {
 				i = len(urlSchemes)
 				putList(c, p[1]+8, r.scheme)
 			}
-			c.put8(p[1]+4, byte(i))
+			c.putUint8(p[1]+4, byte(i))
 		}
 	}},
 	{"[method]outgoing-request.set-scheme", "iiiii:i", func(c *Call, p []uint64) {
@@ -71,7 +71,7 @@ var requestFunctions = []hostFunction{
 	{"[method]outgoing-request.body", "ii:", func(c *Call, p []uint64) {
 		r := getResource[*outgoingRequest](c, p[0])
 		if r.body != nil {
-			c.put8(p[1], 1)
+			c.putUint8(p[1], 1)
 			return
 		}
 		r.pipe = &requestBodyPipe{capacity: int(c.Limits.Buffer), changed: make(chan struct{})}
@@ -82,7 +82,7 @@ var requestFunctions = []hostFunction{
 	{"[resource-drop]outgoing-request", "i:", dropResource},
 
 	{"[method]future-incoming-response.subscribe", "i:i", func(c *Call, p []uint64) {
-		done := getResource[*futureResponse](c, p[0]).sent.Done
+		done := getResource[*futureResponse](c, p[0]).request.Done
 		p[0] = c.addResource(pollable(func() pollEvent { return pollEvent{done: done} }))
 	}},
 	{"[method]future-incoming-response.get", "ii:", getResponse},
@@ -117,25 +117,25 @@ type outgoingRequest struct {
 }
 
 // requestOptions holds the timeouts of an outbound request. Zero means no timeout.
-type requestOptions struct{ connect, firstByte, betweenBytes time.Duration }
+type requestOptions struct{ connectTimeout, firstByteTimeout, betweenBytesTimeout time.Duration }
 
-var optionsFunctions = slices.Concat(
+var requestOptionsFunctions = slices.Concat(
 	[]hostFunction{
 		{"[constructor]request-options", ":i", func(c *Call, p []uint64) { p[0] = c.addResource(&requestOptions{}) }},
 		{"[resource-drop]request-options", "i:", dropResource},
 	},
-	timeoutAccessors("connect-timeout", func(o *requestOptions) *time.Duration { return &o.connect }),
-	timeoutAccessors("first-byte-timeout", func(o *requestOptions) *time.Duration { return &o.firstByte }),
-	timeoutAccessors("between-bytes-timeout", func(o *requestOptions) *time.Duration { return &o.betweenBytes }),
+	timeoutAccessors("connect-timeout", func(o *requestOptions) *time.Duration { return &o.connectTimeout }),
+	timeoutAccessors("first-byte-timeout", func(o *requestOptions) *time.Duration { return &o.firstByteTimeout }),
+	timeoutAccessors("between-bytes-timeout", func(o *requestOptions) *time.Duration { return &o.betweenBytesTimeout }),
 )
 
 func timeoutAccessors(name string, of func(o *requestOptions) *time.Duration) []hostFunction {
 	return []hostFunction{
 		{"[method]request-options." + name, "ii:", func(c *Call, p []uint64) {
 			d := *of(getResource[*requestOptions](c, p[0]))
-			if c.put8(p[1], 0); d > 0 {
-				c.put8(p[1], 1)
-				c.put64(p[1]+8, uint64(d))
+			if c.putUint8(p[1], 0); d > 0 {
+				c.putUint8(p[1], 1)
+				c.putUint64(p[1]+8, uint64(d))
 			}
 		}},
 		{"[method]request-options.set-" + name, "iiI:i", func(c *Call, p []uint64) {
@@ -156,16 +156,16 @@ func handleOutgoingRequest(c *Call, p []uint64) {
 	}
 	f, err := c.sendOutgoingRequest(r, o)
 	if err != nil {
-		c.put8(p[3], 1)
-		c.putError(p[3]+8, err)
+		c.putUint8(p[3], 1)
+		c.putHTTPError(p[3]+8, err)
 		return
 	}
-	c.put8(p[3], 0)
-	c.put32(p[3]+8, c.addResource(f))
+	c.putUint8(p[3], 0)
+	c.putUint32(p[3]+8, c.addResource(f))
 }
 
 type futureResponse struct {
-	sent        *outbound.Sent
+	request     *outbound.Sent
 	ctx         context.Context // the outbound request's context
 	cancel      func(error)     // cancels ctx with a cause
 	idleTimeout time.Duration   // idle timeout for the response body, or 0 for none
@@ -174,7 +174,7 @@ type futureResponse struct {
 
 func (f *futureResponse) drop(c *Call) {
 	if !f.retrieved {
-		c.Await(f.sent.Close)
+		c.Await(f.request.Close)
 	}
 }
 
@@ -193,17 +193,19 @@ func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futur
 	}
 	u, err := url.Parse(r.scheme + "://" + r.authority + r.path)
 	if err != nil || r.authority == "" {
-		return nil, httpError(codeURIInvalid)
+		return nil, httpError(httpErrURIInvalid)
 	}
 	ctx, stop := context.WithCancelCause(c.ctx)
 	out := (&http.Request{Method: r.method, URL: u, Header: r.header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1})
 	if r.pipe != nil {
 		r.pipe.attachToRequest(out)
 	}
-	if o.connect > 0 { // only matters for new connections
+	if o.connectTimeout > 0 { // only matters for new connections
 		timer := (*time.Timer)(nil)
 		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-			GetConn: func(string) { timer = time.AfterFunc(o.connect, func() { stop(httpError(codeConnectTimeout)) }) },
+			GetConn: func(string) {
+				timer = time.AfterFunc(o.connectTimeout, func() { stop(httpError(httpErrConnectTimeout)) })
+			},
 			GotConn: func(httptrace.GotConnInfo) { timer.Stop() },
 		})
 	}
@@ -212,44 +214,44 @@ func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futur
 		stop(err)
 		return nil, c.logOutboundError(err)
 	}
-	if o.firstByte > 0 {
-		timer := time.AfterFunc(o.connect+o.firstByte, func() { stop(httpError(codeResponseTimeout)) })
+	if o.firstByteTimeout > 0 {
+		timer := time.AfterFunc(o.connectTimeout+o.firstByteTimeout, func() { stop(httpError(httpErrResponseTimeout)) })
 		go func() {
 			<-sent.Done
 			timer.Stop()
 		}()
 	}
-	return &futureResponse{sent: sent, ctx: ctx, cancel: stop, idleTimeout: o.betweenBytes}, nil
+	return &futureResponse{request: sent, ctx: ctx, cancel: stop, idleTimeout: o.betweenBytesTimeout}, nil
 }
 
 // getResponse returns option<result<result<incoming-response, error-code>>>. The outer result is an error if the
 // response was already retrieved.
 func getResponse(c *Call, p []uint64) {
 	f, at := getResource[*futureResponse](c, p[0]), p[1]
-	if !(pollEvent{done: f.sent.Done}).isReady() {
-		c.put8(at, 0)
+	if !(pollEvent{done: f.request.Done}).isReady() {
+		c.putUint8(at, 0)
 		return
 	}
-	c.put8(at, 1)
+	c.putUint8(at, 1)
 	if f.retrieved {
-		c.put8(at+8, 1)
+		c.putUint8(at+8, 1)
 		return
 	}
 	f.retrieved = true
-	c.put8(at+8, 0)
-	resp, err := f.sent.Result()
+	c.putUint8(at+8, 0)
+	resp, err := f.request.Result()
 	if err != nil {
-		c.put8(at+16, 1)
-		c.putError(at+24, c.logOutboundError(f.timeoutCauseOr(err)))
-		c.Await(f.sent.Close)
+		c.putUint8(at+16, 1)
+		c.putHTTPError(at+24, c.logOutboundError(f.timeoutCauseOr(err)))
+		c.Await(f.request.Close)
 		return
 	}
 	if resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotModified {
-		c.Await(f.sent.Close) // the guest has no body to read, and may never drop the response
+		c.Await(f.request.Close) // the guest has no body to read, and may never drop the response
 		resp.Body = http.NoBody
 	}
-	c.put8(at+16, 0)
-	c.put32(at+24, c.addResource(&incomingResponse{Response: resp, future: f}))
+	c.putUint8(at+16, 0)
+	c.putUint32(at+24, c.addResource(&incomingResponse{Response: resp, future: f}))
 }
 
 type incomingResponse struct {
@@ -260,14 +262,14 @@ type incomingResponse struct {
 
 func (r *incomingResponse) drop(c *Call) {
 	if !r.consumed {
-		c.Await(r.future.sent.Close)
+		c.Await(r.future.request.Close)
 	}
 }
 
 func consumeResponse(c *Call, p []uint64) {
 	r := getResource[*incomingResponse](c, p[0])
 	if r.consumed {
-		c.put8(p[1], 1)
+		c.putUint8(p[1], 1)
 		return
 	}
 	r.consumed = true
@@ -276,9 +278,9 @@ func consumeResponse(c *Call, p []uint64) {
 		in = idleTimeoutReader{in, r.future}
 	}
 	s := c.newBodyReader(in, false, c.config.Outbound.Count)
-	s.onEOF = r.future.sent.Close // a guest with a garbage collector may never drop the body
+	s.onEOF = r.future.request.Close // a guest with a garbage collector may never drop the body
 	c.putHandle(p[1], &incomingBody{
-		source: s, close: r.future.sent.Close,
+		source: s, close: r.future.request.Close,
 		trailer: func() http.Header { return r.Trailer },
 	})
 }
@@ -290,7 +292,7 @@ type idleTimeoutReader struct {
 }
 
 func (r idleTimeoutReader) Read(p []byte) (int, error) {
-	timer := time.AfterFunc(r.future.idleTimeout, func() { r.future.cancel(httpError(codeReadTimeout)) })
+	timer := time.AfterFunc(r.future.idleTimeout, func() { r.future.cancel(httpError(httpErrReadTimeout)) })
 	defer timer.Stop()
 	n, err := r.Reader.Read(p)
 	if err != nil && err != io.EOF {

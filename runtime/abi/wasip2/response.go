@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-var outgoingFunctions = slices.Concat(requestFunctions, []hostFunction{
+var outgoingHTTPFunctions = slices.Concat(requestFunctions, []hostFunction{
 	{"[constructor]outgoing-response", "i:i", func(c *Call, p []uint64) {
 		p[0] = c.addResource(&outgoingResponse{header: takeResource[*headerFields](c, p[0]), status: http.StatusOK})
 	}},
@@ -25,7 +25,7 @@ var outgoingFunctions = slices.Concat(requestFunctions, []hostFunction{
 	{"[method]outgoing-response.body", "ii:", func(c *Call, p []uint64) {
 		r := getResource[*outgoingResponse](c, p[0])
 		if r.body != nil {
-			c.put8(p[1], 1)
+			c.putUint8(p[1], 1)
 			return
 		}
 		r.body = &outgoingBody{}
@@ -38,11 +38,11 @@ var outgoingFunctions = slices.Concat(requestFunctions, []hostFunction{
 
 	{"[method]outgoing-body.write", "ii:", func(c *Call, p []uint64) {
 		b := getResource[*outgoingBody](c, p[0])
-		if b.opened {
-			c.put8(p[1], 1)
+		if b.streamOpened {
+			c.putUint8(p[1], 1)
 			return
 		}
-		b.opened = true
+		b.streamOpened = true
 		c.putHandle(p[1], b.sink)
 	}},
 	{"[static]outgoing-body.finish", "iiii:", func(c *Call, p []uint64) {
@@ -51,7 +51,7 @@ var outgoingFunctions = slices.Concat(requestFunctions, []hostFunction{
 			b.trailer = takeResource[*headerFields](c, p[2]).Map()
 		}
 		b.sink.finish(c)
-		c.put8(p[3], 0)
+		c.putUint8(p[3], 0)
 	}},
 	{"[resource-drop]outgoing-body", "i:", dropResource},
 })
@@ -69,12 +69,12 @@ type outgoingResponse struct {
 
 // outgoingBody is the body of the guest's response or of an outbound request.
 type outgoingBody struct {
-	sink       bodySink
-	opened     bool
-	wroteBytes bool // at least one byte was written
-	finished   bool // finish was called
-	dropped    bool // dropped without calling finish
-	trailer    http.Header
+	sink         bodySink
+	streamOpened bool
+	wroteBytes   bool // at least one byte was written
+	finished     bool // finish was called
+	dropped      bool // dropped without calling finish
+	trailer      http.Header
 }
 
 // bodySink is the destination of an outgoing body.
@@ -139,7 +139,7 @@ func (s *responseBodySink) abort() {}
 // setResponse implements response-outparam.set (outparam, result<outgoing-response, error-code>).
 func setResponse(c *Call, p []uint64) {
 	takeResource[responseOutparam](c, p[0])
-	if c.engine.responded {
+	if c.jsClientExchange.responded {
 		return
 	}
 	if c.responseSet = true; p[1] != 0 {

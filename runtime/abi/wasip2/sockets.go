@@ -16,22 +16,22 @@ type networkCapability struct{}
 
 // The error codes of wasi:sockets that are used here.
 const (
-	accessDenied             = 1
-	notSupported             = 2
-	invalidArgument          = 3
-	timedOut                 = 5
-	notInProgress            = 7
-	wouldBlock               = 8
-	invalidState             = 9
-	newSocketLimit           = 10
-	connectionRefused        = 14
-	permanentResolverFailure = 20
+	socketErrAccessDenied             = 1
+	socketErrNotSupported             = 2
+	socketErrInvalidArgument          = 3
+	socketErrTimeout                  = 5
+	socketErrNotInProgress            = 7
+	socketErrWouldBlock               = 8
+	socketErrInvalidState             = 9
+	socketErrNewSocketLimit           = 10
+	socketErrConnectionRefused        = 14
+	socketErrPermanentResolverFailure = 20
 )
 
-// placeholderAddrBase is the start of the placeholder addresses returned by name lookups. Guests connect by IP address,
+// firstPlaceholderIP is the start of the placeholder addresses returned by name lookups. Guests connect by IP address,
 // but the manifest allows host names. Each name therefore gets a per-request placeholder, and the real DNS lookup
 // happens only on connect. The range is reserved for benchmarking (RFC 2544).
-var placeholderAddrBase = netip.MustParseAddr("198.18.0.0")
+var firstPlaceholderIP = netip.MustParseAddr("198.18.0.0")
 
 // maxNameLookups limits the name lookups per request.
 const maxNameLookups = 250
@@ -46,11 +46,11 @@ var nameLookupFunctions = []hostFunction{
 		addr, err := netip.ParseAddr(name)
 		if err != nil {
 			if len(c.resolvedNames) == maxNameLookups {
-				c.putResourceError(p[3], permanentResolverFailure)
+				c.putResourceError(p[3], socketErrPermanentResolverFailure)
 				return
 			}
 			c.resolvedNames = append(c.resolvedNames, name)
-			b := placeholderAddrBase.As4()
+			b := firstPlaceholderIP.As4()
 			b[3] = byte(len(c.resolvedNames))
 			addr = netip.AddrFrom4(b)
 		}
@@ -58,12 +58,12 @@ var nameLookupFunctions = []hostFunction{
 	}},
 	{"[method]resolve-address-stream.resolve-next-address", "ii:", func(c *Call, p []uint64) {
 		left := getResource[*resolvedAddresses](c, p[0])
-		c.put8(p[1], 0)
+		c.putUint8(p[1], 0)
 		if len(*left) == 0 {
-			c.put8(p[1]+2, 0)
+			c.putUint8(p[1]+2, 0)
 			return
 		}
-		c.put8(p[1]+2, 1)
+		c.putUint8(p[1]+2, 1)
 		c.putAddress(p[1]+4, p[1]+6, (*left)[0])
 		*left = nil
 	}},
@@ -77,12 +77,12 @@ var nameLookupFunctions = []hostFunction{
 // putAddress writes an ip-address variant. IPv6 addresses consist of eight 16-bit integers.
 func (c *Call) putAddress(kind, at uint64, a netip.Addr) {
 	if a.Is4() {
-		c.put8(kind, 0)
+		c.putUint8(kind, 0)
 		b := a.As4()
 		copy(c.Room(c.mod, uint32(at), 4), b[:])
 		return
 	}
-	c.put8(kind, 1)
+	c.putUint8(kind, 1)
 	b, room := a.As16(), c.Room(c.mod, uint32(at), 16)
 	for i := 0; i < 16; i += 2 {
 		room[i], room[i+1] = b[i+1], b[i]
@@ -108,7 +108,7 @@ func (s *tcpSocket) ready() pollEvent {
 		return pollEvent{}
 	}
 	if settled, _ := s.socket.Settled(); !settled {
-		return pollEvent{wake: s.socket.Wake()}
+		return pollEvent{recheck: s.socket.Wake()}
 	}
 	return pollEvent{}
 }
@@ -121,18 +121,18 @@ var tcpFunctions = []hostFunction{
 		const receive = 0
 		s := getResource[*tcpSocket](c, p[0])
 		if s.socket == nil {
-			c.putSocketError(p[2], 1, invalidState)
+			c.putSocketError(p[2], 1, socketErrInvalidState)
 			return
 		}
 		if p[1] != receive {
 			s.socket.CloseWrite()
 		}
-		c.put8(p[2], 0)
+		c.putUint8(p[2], 0)
 	}},
 	{"[method]tcp-socket.remote-address", "ii:", func(c *Call, p []uint64) {
 		s := getResource[*tcpSocket](c, p[0])
 		if s.socket == nil {
-			c.putSocketError(p[1], 4, invalidState)
+			c.putSocketError(p[1], 4, socketErrInvalidState)
 			return
 		}
 		c.putSocketAddress(p[1], s.peer)
@@ -172,30 +172,30 @@ var tcpFunctions = []hostFunction{
 
 // returnNotSupported returns a host function that fails with not-supported. at is the offset of the error payload.
 func returnNotSupported(at uint64) func(*Call, []uint64) {
-	return func(c *Call, p []uint64) { c.putSocketError(p[len(p)-1], at, notSupported) }
+	return func(c *Call, p []uint64) { c.putSocketError(p[len(p)-1], at, socketErrNotSupported) }
 }
 
 func (c *Call) putSocketError(p, at uint64, code byte) {
-	c.put8(p, 1)
-	c.put8(p+at, code)
+	c.putUint8(p, 1)
+	c.putUint8(p+at, code)
 }
 
 // putSocketAddress writes an ip-socket-address as a result.
 func (c *Call) putSocketAddress(p uint64, a netip.AddrPort) {
-	c.put8(p, 0)
-	le.PutUint16(c.Room(c.mod, uint32(p+8), 2), a.Port())
+	c.putUint8(p, 0)
+	littleEndian.PutUint16(c.Room(c.mod, uint32(p+8), 2), a.Port())
 	if a.Addr().Is4() {
 		c.putAddress(p+4, p+10, a.Addr())
 		return
 	}
-	c.put32(p+12, 0)
+	c.putUint32(p+12, 0)
 	c.putAddress(p+4, p+16, a.Addr())
-	c.put32(p+32, 0)
+	c.putUint32(p+32, 0)
 }
 
 func createTCPSocket(c *Call, p []uint64) {
 	if c.config.Connect == nil {
-		c.putResourceError(p[1], accessDenied)
+		c.putResourceError(p[1], socketErrAccessDenied)
 		return
 	}
 	c.putHandle(p[1], &tcpSocket{family: p[0] & 1})
@@ -206,7 +206,7 @@ func startConnect(c *Call, p []uint64) {
 	s, result := getResource[*tcpSocket](c, p[0]), p[14]
 	getResource[networkCapability](c, p[1])
 	if s.socket != nil {
-		c.putSocketError(result, 1, invalidState)
+		c.putSocketError(result, 1, socketErrInvalidState)
 		return
 	}
 	var addr netip.Addr
@@ -221,16 +221,16 @@ func startConnect(c *Call, p []uint64) {
 	}
 	s.peer = netip.AddrPortFrom(addr, uint16(p[3]))
 	if s.peer.Port() == 0 || addr.IsUnspecified() {
-		c.putSocketError(result, 1, invalidArgument)
+		c.putSocketError(result, 1, socketErrInvalidArgument)
 		return
 	}
 	s.socket = c.config.Connect(c.dialAddress(s.peer))
-	c.put8(result, 0)
+	c.putUint8(result, 0)
 }
 
 // dialAddress returns "host:port" for a, translating a placeholder address back to its host name.
 func (c *Call) dialAddress(a netip.AddrPort) string {
-	first, b := placeholderAddrBase.As4(), a.Addr().Unmap()
+	first, b := firstPlaceholderIP.As4(), a.Addr().Unmap()
 	if b.Is4() {
 		if b := b.As4(); [3]byte(b[:3]) == [3]byte(first[:3]) && b[3] > 0 && int(b[3]) <= len(c.resolvedNames) {
 			return net.JoinHostPort(c.resolvedNames[b[3]-1], strconv.Itoa(int(a.Port())))
@@ -242,35 +242,35 @@ func (c *Call) dialAddress(a netip.AddrPort) string {
 func finishConnect(c *Call, p []uint64) {
 	s, result := getResource[*tcpSocket](c, p[0]), p[1]
 	if s.socket == nil {
-		c.putSocketError(result, 4, notInProgress)
+		c.putSocketError(result, 4, socketErrNotInProgress)
 		return
 	}
 	settled, err := s.socket.Settled()
 	switch {
 	case !settled:
-		c.putSocketError(result, 4, wouldBlock)
+		c.putSocketError(result, 4, socketErrWouldBlock)
 		return
 	case err != nil:
 		c.Log.Line(slog.LevelWarn, []byte(err.Error())) // the guest only receives a code
 		c.putSocketError(result, 4, connectErrorCode(err))
 		return
 	}
-	c.put8(result, 0)
-	c.put32(result+4, c.addResource(tcpInput{s.socket}))
-	c.put32(result+8, c.addResource(tcpOutput{s.socket}))
+	c.putUint8(result, 0)
+	c.putUint32(result+4, c.addResource(tcpInput{s.socket}))
+	c.putUint32(result+8, c.addResource(tcpOutput{s.socket}))
 }
 
 // connectErrorCode converts a dial error to a wasi:sockets error code.
 func connectErrorCode(err error) byte {
 	switch outbound.Code(err) {
 	case outbound.Denied:
-		return accessDenied
+		return socketErrAccessDenied
 	case outbound.Limited:
-		return newSocketLimit
+		return socketErrNewSocketLimit
 	case outbound.TimedOut:
-		return timedOut
+		return socketErrTimeout
 	}
-	return connectionRefused
+	return socketErrConnectionRefused
 }
 
 // tcpInput is the input-stream of a connection.
@@ -278,7 +278,7 @@ type tcpInput struct{ socket *socket.Socket }
 
 func (s tcpInput) ready() pollEvent {
 	if _, ready := s.socket.Readable(); !ready {
-		return pollEvent{wake: s.socket.Wake()}
+		return pollEvent{recheck: s.socket.Wake()}
 	}
 	return pollEvent{}
 }
@@ -297,7 +297,7 @@ type tcpOutput struct{ socket *socket.Socket }
 
 func (s tcpOutput) ready() pollEvent {
 	if _, ready := s.socket.Writable(); !ready {
-		return pollEvent{wake: s.socket.Wake()}
+		return pollEvent{recheck: s.socket.Wake()}
 	}
 	return pollEvent{}
 }

@@ -7,7 +7,7 @@ import (
 	"math"
 )
 
-var errorFunctions = []hostFunction{
+var ioErrorFunctions = []hostFunction{
 	{"[method]error.to-debug-string", "ii:", func(c *Call, p []uint64) { putList(c, p[1], getResource[error](c, p[0]).Error()) }},
 	{"[resource-drop]error", "i:", dropResource},
 }
@@ -56,13 +56,13 @@ type outputStream interface {
 
 // putStreamError writes a stream-error: closed for io.EOF, and last-operation-failed otherwise.
 func (c *Call) putStreamError(p uint64, at uint64, err error) {
-	c.put8(p, 1)
+	c.putUint8(p, 1)
 	if errors.Is(err, io.EOF) {
-		c.put8(p+at, 1)
+		c.putUint8(p+at, 1)
 		return
 	}
-	c.put8(p+at, 0)
-	c.put32(p+at+4, c.addResource(err))
+	c.putUint8(p+at, 0)
+	c.putUint32(p+at+4, c.addResource(err))
 }
 
 // readFromStream reads up to n bytes from a stream. It blocks only if wait is true.
@@ -85,7 +85,7 @@ func streamRead(c *Call, p []uint64, wait bool) {
 		c.putStreamError(p[2], 4, err)
 		return
 	}
-	c.put8(p[2], 0)
+	c.putUint8(p[2], 0)
 	putList(c, p[2]+4, b)
 }
 
@@ -95,13 +95,13 @@ func streamSkip(c *Call, p []uint64, wait bool) {
 		c.putStreamError(p[2], 8, err)
 		return
 	}
-	c.put8(p[2], 0)
-	c.put64(p[2]+8, uint64(len(b)))
+	c.putUint8(p[2], 0)
+	c.putUint64(p[2]+8, uint64(len(b)))
 }
 
 func checkWrite(c *Call, p []uint64) {
-	c.put8(p[1], 0)
-	c.put64(p[1]+8, uint64(getResource[outputStream](c, p[0]).freeBytes()))
+	c.putUint8(p[1], 0)
+	c.putUint64(p[1]+8, uint64(getResource[outputStream](c, p[0]).freeBytes()))
 }
 
 // writeToStream writes all of b to a stream.
@@ -123,7 +123,7 @@ func (c *Call) writeToStream(stream, result uint64, b []byte, wait bool) {
 		c.putStreamError(result, 4, err)
 		return
 	}
-	c.put8(result, 0)
+	c.putUint8(result, 0)
 }
 
 func streamSplice(c *Call, p []uint64, wait bool) {
@@ -139,8 +139,8 @@ func streamSplice(c *Call, p []uint64, wait bool) {
 		c.putStreamError(p[3], 8, err)
 		return
 	}
-	c.put8(p[3], 0)
-	c.put64(p[3]+8, uint64(len(b)))
+	c.putUint8(p[3], 0)
+	c.putUint64(p[3]+8, uint64(len(b)))
 }
 
 // stdio is a standard stream. Its state is in the Call, so its handle can be saved with an image.
@@ -183,29 +183,29 @@ type asyncBodyReader struct {
 	buf          []byte            // data that the guest has not consumed yet
 	err          error             // returned once buf is drained
 	nextReadSize int               // buffer size for the next read
-	pending      chan struct{}     // closed once the background read has set buf and err; nil if idle
+	readDone     chan struct{}     // closed once the background read has set buf and err; nil if idle
 }
 
 // newBodyReader wraps an HTTP body in an input-stream that reads in the background.
 func (c *Call) newBodyReader(in io.Reader, client bool, count func(int) error) *asyncBodyReader {
 	s := &asyncBodyReader{in: in, isClientBody: client, countBytes: count, nextReadSize: 4 << 10}
-	c.bodies = append(c.bodies, s)
+	c.bodyReaders = append(c.bodyReaders, s)
 	return s
 }
 
 func (s *asyncBodyReader) ready() pollEvent {
-	if s.pending != nil {
+	if s.readDone != nil {
 		if s.readInProgress() {
-			return pollEvent{done: s.pending}
+			return pollEvent{done: s.readDone}
 		}
-		s.pending = nil
+		s.readDone = nil
 	}
 	if len(s.buf) > 0 || s.err != nil {
 		return pollEvent{}
 	}
 	b, pending := make([]byte, s.nextReadSize), make(chan struct{})
 	s.nextReadSize = min(2*s.nextReadSize, maxChunkBytes)
-	s.pending = pending
+	s.readDone = pending
 	go func() {
 		defer close(pending)
 		n, err := 0, error(nil)
@@ -219,7 +219,7 @@ func (s *asyncBodyReader) ready() pollEvent {
 
 // readInProgress reports whether a background read has not finished yet.
 func (s *asyncBodyReader) readInProgress() bool {
-	return s.pending != nil && !pollEvent{done: s.pending}.isReady()
+	return s.readDone != nil && !pollEvent{done: s.readDone}.isReady()
 }
 
 func (s *asyncBodyReader) read(_ *Call, n int) ([]byte, error) {

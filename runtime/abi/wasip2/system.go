@@ -30,14 +30,14 @@ func (c *Call) sortedEnv() [][2]string {
 var configFunctions = []hostFunction{
 	{"get", "iii:", func(c *Call, p []uint64) {
 		v, ok := c.config.Env[c.readString(p[0], p[1])]
-		c.put8(p[2], 0)
-		if c.put8(p[2]+4, 0); ok {
-			c.put8(p[2]+4, 1)
+		c.putUint8(p[2], 0)
+		if c.putUint8(p[2]+4, 0); ok {
+			c.putUint8(p[2]+4, 1)
 			putList(c, p[2]+8, v)
 		}
 	}},
 	{"get-all", "i:", func(c *Call, p []uint64) {
-		c.put8(p[0], 0)
+		c.putUint8(p[0], 0)
 		c.putPairs(p[0]+4, c.sortedEnv())
 	}},
 }
@@ -94,8 +94,8 @@ var wallClockFunctions = []hostFunction{
 }
 
 func (c *Call) putTime(p uint64, t time.Time) {
-	c.put64(p, uint64(max(t.Unix(), 0)))
-	c.put32(p+8, uint64(t.Nanosecond()))
+	c.putUint64(p, uint64(max(t.Unix(), 0)))
+	c.putUint32(p+8, uint64(t.Nanosecond()))
 }
 
 // randomFunctions implements both the secure and the insecure interface with crypto/rand.
@@ -127,14 +127,14 @@ func randomUint64() uint64 {
 }
 
 func insecureSeed(c *Call, p []uint64) {
-	c.put64(p[0], randomUint64())
-	c.put64(p[0]+8, randomUint64())
+	c.putUint64(p[0], randomUint64())
+	c.putUint64(p[0]+8, randomUint64())
 }
 
-func rejectUDPSocket(c *Call, p []uint64) { c.putResourceError(p[1], notSupported) }
+func rejectUDPSocket(c *Call, p []uint64) { c.putResourceError(p[1], socketErrNotSupported) }
 
 // putResourceError writes an error for a function that would return a resource.
 func (c *Call) putResourceError(p uint64, code byte) {
-	c.put8(p, 1)
-	c.put8(p+4, code)
+	c.putUint8(p, 1)
+	c.putUint8(p+4, code)
 }

@@ -44,7 +44,7 @@ func (f hostFunction) Import() (name, signature string, call api.GoModuleFunc) {
 
 // functionsByInterface maps the name of each WIT interface to its host functions.
 var functionsByInterface = map[string][]hostFunction{
-	"wasi:io/error":   errorFunctions,
+	"wasi:io/error":   ioErrorFunctions,
 	"wasi:io/poll":    pollFunctions,
 	"wasi:io/streams": streamFunctions,
 
@@ -80,10 +80,10 @@ var functionsByInterface = map[string][]hostFunction{
 	"wasi:sockets/ip-name-lookup":    nameLookupFunctions,
 
 	"wasi:keyvalue/store":   keyValueStoreFunctions,
-	"wasi:keyvalue/atomics": atomicsFunctions,
-	"wasi:keyvalue/batch":   batchFunctions,
+	"wasi:keyvalue/atomics": keyValueAtomicsFunctions,
+	"wasi:keyvalue/batch":   keyValueBatchFunctions,
 
-	hostCallInterface: {{"call", "iii:i", hostCall}, {"exchange", "iii:", hostExchange}},
+	hostCallInterface: {{"call", "iii:i", hostCall}, {"exchange", "iii:", exchangeHostCallFrames}},
 
 	"wasi:http/types":            httpFunctions,
 	"wasi:http/outgoing-handler": {{"handle", "iiii:", handleOutgoingRequest}},

@@ -17,9 +17,9 @@ const unitNamesPattern = "acre|bit|byte|celsius|centimeter|day|degree|fahrenheit
 
 // renameRule selects the CLDR keys that match a regular expression and renames them with a template.
 type renameRule struct {
-	from    *regexp.Regexp
-	to      string
-	renamed map[string]string // results so far, because all locales have nearly the same keys
+	from        *regexp.Regexp
+	to          string
+	resultCache map[string]string // results so far, because all locales have nearly the same keys
 }
 
 func newRenameRule(from, to string) renameRule {
@@ -30,12 +30,12 @@ func newRenameRule(from, to string) renameRule {
 func (t table) addMatching(prefix string, entries table, rules ...renameRule) {
 	for _, r := range rules {
 		for key, value := range entries {
-			name, ok := r.renamed[key]
+			name, ok := r.resultCache[key]
 			if !ok {
 				if r.from.MatchString(key) {
 					name = r.from.ReplaceAllString(key, r.to)
 				}
-				r.renamed[key] = name
+				r.resultCache[key] = name
 			}
 			if name != "" {
 				t[prefix+"/"+name] = value
@@ -44,7 +44,7 @@ func (t table) addMatching(prefix string, entries table, rules ...renameRule) {
 	}
 }
 
-var calendarRules = []renameRule{
+var calendarRenameRules = []renameRule{
 	newRenameRule(`(months|days)/[\w-]+/(abbreviated|narrow|wide)/\w+|dayPeriods/format/\w+/\w+|eras/\w+/\d`, "$0"),
 	newRenameRule(`(date|time|dateTime)Formats/(\w+)(/_value)?`, "$1/$2"),
 	newRenameRule(`dateTimeFormats-atTime/standard/(\w+)`, "atTime/$1"),
@@ -54,16 +54,16 @@ var calendarRules = []renameRule{
 	newRenameRule(`dateTimeFormats/intervalFormats/intervalFormatFallback`, "intervalFallback"),
 }
 
-var nameRules = []renameRule{newRenameRule(`\w+(-[A-Z0-9]\w+)*(-alt-short)?`, "$0")}
+var displayNameRenameRules = []renameRule{newRenameRule(`\w+(-[A-Z0-9]\w+)*(-alt-short)?`, "$0")}
 
 // localeFiles lists the data that is taken from each file of a locale.
 var localeFiles = []struct {
 	file, root, prefix string
 	rules              []renameRule
 }{
-	{"ca-gregorian", "dates/calendars/gregorian", "gregory", calendarRules},
-	{"ca-buddhist", "dates/calendars/buddhist", "buddhist", calendarRules},
-	{"ca-persian", "dates/calendars/persian", "persian", calendarRules},
+	{"ca-gregorian", "dates/calendars/gregorian", "gregory", calendarRenameRules},
+	{"ca-buddhist", "dates/calendars/buddhist", "buddhist", calendarRenameRules},
+	{"ca-persian", "dates/calendars/persian", "persian", calendarRenameRules},
 	{"dateFields", "dates/fields", "field", []renameRule{
 		newRenameRule(`(.*)/displayName`, "$1/name"),
 		newRenameRule(`((?:year|quarter|month|week|day|hour|minute|second)(?:-\w+)?)/relative-type-(.*)`, "$1/$2"),
@@ -93,18 +93,18 @@ var localeFiles = []struct {
 		newRenameRule(`(\w+)/\w+-(`+unitNamesPattern+`)/perUnitPattern`, "$2/$1/per"),
 	}},
 	{"listPatterns", "listPatterns", "list", []renameRule{newRenameRule(`listPattern-type-(.*)`, "$1")}},
-	{"languages", "localeDisplayNames/languages", "language", nameRules},
-	{"territories", "localeDisplayNames/territories", "region", nameRules},
-	{"scripts", "localeDisplayNames/scripts", "script", nameRules},
-	{"variants", "localeDisplayNames/variants", "variant", nameRules},
+	{"languages", "localeDisplayNames/languages", "language", displayNameRenameRules},
+	{"territories", "localeDisplayNames/territories", "region", displayNameRenameRules},
+	{"scripts", "localeDisplayNames/scripts", "script", displayNameRenameRules},
+	{"variants", "localeDisplayNames/variants", "variant", displayNameRenameRules},
 	{"localeDisplayNames", "localeDisplayNames", "display", []renameRule{
 		newRenameRule(`localeDisplayPattern/(.*)`, "$1"),
 		newRenameRule(`types/(calendar/[\w-]+)`, "$1"),
 	}},
 }
 
-// calendarLanguages restricts each non-Gregorian calendar to the language that uses it by default.
-var calendarLanguages = map[string]string{"buddhist": "th", "persian": "fa"}
+// languageByCalendar restricts each non-Gregorian calendar to the language that uses it by default.
+var languageByCalendar = map[string]string{"buddhist": "th", "persian": "fa"}
 
 // calendarIndependentRule selects the entries that those calendars, whose packages are older, take from the Gregorian
 // one.
@@ -115,11 +115,11 @@ func buildLocaleTable(src *cldrSource, name string) table {
 	language, _, _ := strings.Cut(name, "-")
 	for _, f := range localeFiles {
 		file := path.Join("main", name, f.file)
-		if src.files[file] != nil && cmp.Or(calendarLanguages[f.prefix], language) == language {
+		if src.files[file] != nil && cmp.Or(languageByCalendar[f.prefix], language) == language {
 			t.addMatching(f.prefix, src.read(file, path.Join("main", name, f.root)), f.rules...)
 		}
 	}
-	for calendar, user := range calendarLanguages {
+	for calendar, user := range languageByCalendar {
 		if user == language {
 			t.addMatching(calendar, maps.Clone(t), calendarIndependentRule)
 		}
