@@ -28,7 +28,7 @@ const (
 	maxCompilerOutputBytes   = 1 << 20                          // bytes of standard output that the parent keeps
 
 	// cpuLimitMessage is printed by the child when it reaches its CPU time limit.
-	cpuLimitMessage = "SIGXCPU: processor time is spent"
+	cpuLimitMessage = "SIGXCPU: CPU time limit exceeded"
 
 	// wallToCPUTimeRatio is the ratio of the child's wall-clock limit to its CPU time limit. The child runs at low
 	// priority on a machine that has other work.
@@ -142,7 +142,7 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 		return compileRecord{}, v.Refused
 	}
 	if v.Engine != compilerFingerprint(r.wazeroVersionDir) || v.Report == nil {
-		return compileRecord{}, fmt.Errorf("the compiler process has engine %s and this process has %s: restart the node after an upgrade", v.Engine, compilerFingerprint(r.wazeroVersionDir))
+		return compileRecord{}, fmt.Errorf("the compiler process uses engine version %s, but this process uses %s: restart the node after an upgrade", v.Engine, compilerFingerprint(r.wazeroVersionDir))
 	}
 	codeFiles, err := filepath.Glob(filepath.Join(staging, r.wazeroVersionDir, "*"))
 	if err != nil || len(codeFiles) != 1 {
@@ -211,7 +211,7 @@ func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm [
 	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	switch cause := context.Cause(run); {
 	case cause == errCompilerMemoryLimit, strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
-		return v, fmt.Errorf("%w: it needed more than %d MiB of memory; try again", ErrUnfinished, compilerMaxResidentBytes>>20)
+		return v, fmt.Errorf("%w: the compiler needed more than %d MiB of memory; try again", ErrUnfinished, compilerMaxResidentBytes>>20)
 	case cause == errCompilerWallTimeout, strings.Contains(output, cpuLimitMessage), used > cpu*9/10: // CPU accounting is coarse
 		return v, fmt.Errorf("%w: timed out after %v of CPU time in %v; try again when the machine is less busy",
 			ErrUnfinished, used.Round(time.Millisecond), time.Since(start).Round(time.Second))

@@ -106,7 +106,7 @@ func TestMemoryLimit(t *testing.T) {
 	m.Memory(64, 0)
 	handler(&m, Const64(0))
 	err := r.Load(t.Context(), "f", runtime.Spec{Function: "f", Wasm: m.Bytes(), Limits: perigee.Limits{Memory: perigee.MiB}})
-	if err == nil || !strings.Contains(err.Error(), "the module starts with 4MiB of memory and limits.memory is 1MiB; raise it") {
+	if err == nil || !strings.Contains(err.Error(), "the module starts with 4MiB of memory, but limits.memory is 1MiB; raise the limit") {
 		t.Errorf("got %v", err)
 	}
 	if len(r.Loaded()) != 0 {
@@ -217,8 +217,8 @@ func TestChildDies(t *testing.T) {
 		"not there":    {noChild, "start compiler process", false},
 		"exits 1":      {[]string{"/bin/sh", "-c", "echo bang >&2; exit 1"}, "the compiler failed (exit status 1): bang", true},
 		"is killed":    {[]string{"/bin/sh", "-c", "kill -9 $$"}, "killed externally: signal: killed", false},
-		"has no room":  {[]string{"/bin/sh", "-c", "echo fatal error: runtime: out of memory >&2; exit 2"}, "compilation was not finished on this node: it needed more than", false},
-		"is stuck":     {[]string{"/bin/sh", "-c", "echo SIGXCPU: processor time is spent >&2; exit 1"}, "try again when the machine is less busy", false},
+		"has no room":  {[]string{"/bin/sh", "-c", "echo fatal error: runtime: out of memory >&2; exit 2"}, "compilation was not finished on this node: the compiler needed more than", false},
+		"is stuck":     {[]string{"/bin/sh", "-c", "echo SIGXCPU: CPU time limit exceeded >&2; exit 1"}, "try again when the machine is less busy", false},
 		"says nothing": {[]string{"/bin/true"}, "decode compiler process output", false},
 		"is another":   {[]string{"/bin/sh", "-c", `echo '{"engine":"wazero-9","report":{}}'`}, "restart the node after an upgrade", false},
 	} {

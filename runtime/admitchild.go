@@ -27,7 +27,7 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 	}
 	wasm, err := io.ReadAll(io.LimitReader(stdin, maxModuleBytes+1))
 	if err == nil && len(wasm) > maxModuleBytes {
-		err = fmt.Errorf("more than %d bytes", maxModuleBytes)
+		err = fmt.Errorf("the module has more than %d bytes", maxModuleBytes)
 	}
 	if err != nil {
 		fmt.Fprintf(stderr, "read module: %v\n", err)

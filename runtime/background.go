@@ -77,7 +77,7 @@ func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usag
 				res.err = fmt.Errorf("panic: %v", res.failed)
 			}
 			if res.err != nil {
-				q.rev.logger.Warn("work after the response failed", "err", res.err)
+				q.rev.logger.Warn("background work of a function failed after the response was sent", "err", res.err)
 			}
 			if w, ok := q.writer.(Lingering); ok {
 				w.Rest(res.usage, res.err)

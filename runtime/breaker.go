@@ -69,7 +69,7 @@ func (b *crashLoopBreaker) beginLoad(module perigee.Digest) error {
 	name := compileRecordFileName(module)
 	s := b.readRecord(name)
 	if wait := quarantineDuration - time.Since(s.LastCrash); s.Crashes >= crashesBeforeQuarantine && wait > 0 {
-		return fmt.Errorf("%w: the node crashed %d times while loading it; wait %v or remove %s to retry",
+		return fmt.Errorf("%w: the node crashed %d times while loading the module; wait %v or remove %s to retry",
 			ErrQuarantined, s.Crashes, wait.Round(time.Second), filepath.Join(b.dir, name))
 	}
 	s.Loading = true

@@ -144,7 +144,7 @@ func (r *Runtime) skeletonPath(rec compileRecord) string {
 // storeSkeleton stores a module's skeleton, which is wazero's cache key, and marks the module as recently used.
 func (r *Runtime) storeSkeleton(rec compileRecord, wasm []byte) error {
 	if digest.Sum(wasm) != rec.Skeleton {
-		return errors.New("the rewritten module is not the one that was compiled: restart the node after an upgrade")
+		return errors.New("the instrumented module differs from the one that was compiled: restart the node after an upgrade")
 	}
 	now := time.Now()
 	_ = os.Chtimes(filepath.Join(r.config.Dir, compileRecordDir, compileRecordFileName(rec.Module)), now, now) // only affects eviction order
@@ -152,7 +152,7 @@ func (r *Runtime) storeSkeleton(rec compileRecord, wasm []byte) error {
 		return nil
 	}
 	if err := atomicfile.WriteSync(r.skeletonPath(rec), wasm); err != nil {
-		return fmt.Errorf("store module skeleton: %w", err)
+		return fmt.Errorf("cache the module without its function bodies: %w", err)
 	}
 	return nil
 }
@@ -165,7 +165,7 @@ func (r *Runtime) readSkeleton(rec compileRecord) ([]byte, error) {
 	}
 	if digest.Sum(wasm) != rec.Skeleton {
 		_ = os.Remove(r.skeletonPath(rec))
-		return nil, fmt.Errorf("cached module skeleton %s is corrupt", filepath.Base(r.skeletonPath(rec)))
+		return nil, fmt.Errorf("the cached module file %s is corrupt", filepath.Base(r.skeletonPath(rec)))
 	}
 	return wasm, nil
 }

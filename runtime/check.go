@@ -233,9 +233,9 @@ func checkImports(m *wasmbin.Module, abi string) error {
 		sig, ok := known[im.Module][im.Name]
 		switch {
 		case !ok:
-			problems = append(problems, fmt.Sprintf("%s %s is not provided", im.Kind, name))
+			problems = append(problems, fmt.Sprintf("the imported %s %s is not provided by the host", im.Kind, name))
 		case im.Kind != wasmbin.Func:
-			problems = append(problems, fmt.Sprintf("%s is imported as a %s and is a func", name, im.Kind))
+			problems = append(problems, fmt.Sprintf("%s is imported as a %s, but the host provides it as a function", name, im.Kind))
 		case signatureLetters(im.Type.Params)+":"+signatureLetters(im.Type.Results) != sig:
 			problems = append(problems, fmt.Sprintf("%s is imported with the wrong signature %s", name, im.Type))
 		}

@@ -76,7 +76,7 @@ func (r *Runtime) readLinkedComponent(rec compileRecord) (*wasmbin.Rewritten, er
 		return nil, err
 	}
 	if digest.Sum(linked.Skeleton) != rec.Skeleton {
-		return nil, errors.New("linked component is from a different version")
+		return nil, errors.New("the cached linked component was written by a different version of Perigee")
 	}
 	return linked, nil
 }

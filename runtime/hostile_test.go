@@ -123,7 +123,7 @@ func hostile() map[string]struct {
 		"read without a limit":   {calling("http_handler", "read_body", "iii:I", false, 0, 0, 0), "trap", "limit of 0"},
 		"response body too soon": {calling("http_handler", "read_body", "iii:I", false, 1, 0, 10), "trap", "buffer-response"},
 		"header without a name":  {calling("http_handler", "set_header_value", "iiiii:", false, 1, 0, 0, 0, 1), "trap", "name is empty"},
-		"method":                 {calling("http_handler", "set_method", "ii:", false, 0, 18), "trap", "not a token"},
+		"method":                 {calling("http_handler", "set_method", "ii:", false, 0, 18), "trap", "not a valid HTTP method"},
 		"URI":                    {calling("http_handler", "set_uri", "ii:", false, 0, 18), "trap", "not an encoded path"},
 		"request in start":       {requestInStart(), "trap", "no request yet"},
 		"random gigabytes":       {calling("wasi_snapshot_preview1", "random_get", "ii:i", true, 0, 65536), "deadline", "still running"},

@@ -161,7 +161,7 @@ func (r *Runtime) acquireRevision(id perigee.RevisionID) (*revision, error) {
 	if rev.inFlight.Add(1) > rev.maxConcurrent {
 		rev.inFlight.Add(-1)
 		r.mu.RUnlock()
-		return nil, r.recordRejection(rev, &Overload{Limit: LimitConcurrency, Detail: fmt.Sprintf("%d requests are running", rev.maxConcurrent)})
+		return nil, r.recordRejection(rev, &Overload{Limit: LimitConcurrency, Detail: fmt.Sprintf("%d requests are running, which is the function's limit", rev.maxConcurrent)})
 	}
 	rev.refs.Add(1)
 	r.inFlightRequests.Add(1)

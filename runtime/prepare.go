@@ -92,7 +92,7 @@ func (q *invocation) checkStartupRandomness() error {
 }
 
 // errWarmUpRandomness means that a program has to be started again, without its warm-up request.
-var errWarmUpRandomness = errors.New("warm is ignored because its request draws random values, which all requests would share: choose a path that draws none")
+var errWarmUpRandomness = errors.New("the setting warm is ignored because the warm-up request generates random values, which all requests would share: choose a path that generates none")
 
 const topLevelRandomnessWarning = "top-level code draws random values, which all requests share: generate ids and keys inside the handler"
 

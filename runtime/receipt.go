@@ -78,19 +78,19 @@ func (r *Runtime) readCompileRecord(module perigee.Digest) (compileRecord, error
 		return rec, err
 	}
 	if err := json.Unmarshal(b, &rec); err != nil {
-		return rec, fmt.Errorf("read receipt: %w", err)
+		return rec, fmt.Errorf("decode compile record: %w", err)
 	}
 	switch {
 	case rec.Checksum != rec.checksum():
-		return rec, errors.New("read receipt: checksum mismatch")
+		return rec, errors.New("the compile record in the code cache has a wrong checksum")
 	case rec.Module != module:
-		return rec, errors.New("read receipt: module digest mismatch")
+		return rec, errors.New("the compile record in the code cache belongs to a different module")
 	case rec.Engine != compilerFingerprint(r.wazeroVersionDir):
-		return rec, fmt.Errorf("read receipt: the code was compiled by engine %s, but this process uses %s", rec.Engine, compilerFingerprint(r.wazeroVersionDir))
+		return rec, fmt.Errorf("the cached code was compiled by engine %s, but this process uses %s", rec.Engine, compilerFingerprint(r.wazeroVersionDir))
 	case rec.Report.ABI == ABIComponent && rec.Linker != component.Version:
-		return rec, errors.New("read receipt: linker version mismatch")
+		return rec, errors.New("the cached code was built by a different version of the component linker")
 	case !filepath.IsLocal(rec.CodePath):
-		return rec, errors.New("read receipt: entry path is outside the cache")
+		return rec, errors.New("the compile record points to a file outside the code cache")
 	}
 	got, size, err := digestFile(r.codePath(rec))
 	if err != nil {

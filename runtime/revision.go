@@ -149,7 +149,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	}
 	if rec.Report.MemoryMin > spec.Limits.Memory {
 		return nil, &ErrRefused{Rule: "memory",
-			Detail: fmt.Sprintf("the module starts with %s of memory and limits.memory is %s; raise it", rec.Report.MemoryMin, spec.Limits.Memory)}
+			Detail: fmt.Sprintf("the module starts with %s of memory, but limits.memory is %s; raise the limit", rec.Report.MemoryMin, spec.Limits.Memory)}
 	}
 	if rec.Report.ABI == ABIComponent && spec.Isolation == "shared" {
 		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
@@ -257,7 +257,7 @@ func acquireSemaphore(ctx context.Context, sem chan struct{}) (done func(), err 
 	case sem <- struct{}{}:
 		return func() { <-sem }, nil
 	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for other loads: %w", context.Cause(ctx))
+		return nil, fmt.Errorf("wait for other revisions to load: %w", context.Cause(ctx))
 	}
 }
 

@@ -112,7 +112,7 @@ func (rt *Router) parseRedirectsLine(line string) (err error) {
 	case !slices.Contains([]int{200, 301, 302, 303, 307, 308}, rule.status):
 		return fmt.Errorf("invalid status %q: use 200, 301, 302, 303, 307 or 308", fields[2])
 	case rule.status == http.StatusOK && absolute:
-		return errors.New("status 200 needs a path as its destination")
+		return errors.New("a rule with status 200 rewrites the request, so its destination must be a path")
 	case from == "/*" && rule.target == "/index.html" && rt.config.HTMLHandling != "none":
 		if rt.config.NotFoundHandling == "single-page-application" {
 			return nil // the fallback already has the intended effect
@@ -130,7 +130,7 @@ func (rt *Router) parseRedirectsLine(line string) (err error) {
 		return nil
 	}
 	if len(r.dynamic) == maxPatternRules {
-		return fmt.Errorf("more than %d rules with placeholders", maxPatternRules)
+		return fmt.Errorf("the file has more than %d redirect rules with placeholders", maxPatternRules)
 	}
 	rule.pattern, err = compilePattern(from)
 	r.dynamic = append(r.dynamic, rule)
@@ -176,7 +176,7 @@ type headerRule struct {
 func (rt *Router) parseHeadersLine(line string) error {
 	if withHost := strings.HasPrefix(line, "https://"); withHost || line[0] == '/' {
 		if len(rt.headerRules) == maxPatternRules {
-			return fmt.Errorf("more than %d rules", maxPatternRules)
+			return fmt.Errorf("the file has more than %d header rules", maxPatternRules)
 		}
 		pattern, err := compilePattern(normalizePath(line))
 		rt.headerRules = append(rt.headerRules, headerRule{pattern: pattern, matchesHost: withHost})

@@ -16,7 +16,7 @@ func (l *linker) evalConstExpr(m *moduleInstance, r *reader) encoder {
 		switch c[0] {
 		case opEnd:
 			if len(stack) != 1 {
-				panicInvalid(r.pos, "const-expr", "a constant expression leaves %d values", len(stack))
+				panicInvalid(r.pos, "const-expr", "a constant expression produces %d values instead of one", len(stack))
 			}
 			return stack[0]
 		case opGlobalGet:

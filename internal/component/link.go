@@ -31,7 +31,7 @@ type linker struct {
 // countItemAgainstLimit counts one item against maxItems.
 func (l *linker) countItemAgainstLimit() {
 	if l.remainingItems--; l.remainingItems < 0 {
-		panicInvalid(0, "items", "the component has more than %d items", maxComponentItems)
+		panicInvalid(0, "items", "the component has more than %d definitions, imports and exports", maxComponentItems)
 	}
 }
 

@@ -124,7 +124,7 @@ func (m *moduleInstance) resolveImports(args map[string]coreExports) {
 		kind := wasmbin.Kind(r.byte())
 		e, ok := args[from][name]
 		if !ok || e.kind != kind {
-			panicInvalid(r.pos, "link", "unresolved import in a core module: %s %q of %q", kind, name, from)
+			panicInvalid(r.pos, "link", "unresolved import in a core module: %s %q from module %q", kind, name, from)
 		}
 		switch kind {
 		case wasmbin.Func:

@@ -19,7 +19,7 @@ func panicInvalid(at int, rule, format string, args ...any) {
 
 func (r *reader) byte() byte {
 	if r.pos >= r.end {
-		panicInvalid(r.pos, "truncated", "expected one more byte")
+		panicInvalid(r.pos, "truncated", "unexpected end of input: expected one more byte")
 	}
 	r.pos++
 	return r.b[r.pos-1]

@@ -128,12 +128,12 @@ func (s *componentScope) readItem(r *reader) (sort byte, i componentItem) {
 	sort = r.byte()
 	if sort == sortCore {
 		if kind := r.byte(); kind != coreSortModule {
-			panicInvalid(r.pos, "sort", "a core item of sort 0x%02x is passed between components", kind)
+			panicInvalid(r.pos, "sort", "passing a core definition of kind 0x%02x between components is not supported", kind)
 		}
 		panicInvalid(r.pos, "composed", "passing core modules between components is not supported")
 	}
 	if sort >= numSorts || sort == sortValue {
-		panicInvalid(r.pos, "sort", "an item of sort 0x%02x is not supported", sort)
+		panicInvalid(r.pos, "sort", "definitions of kind 0x%02x are not supported in a component", sort)
 	}
 	return sort, readIndexAndLookUp(r, s.itemsBySort[sort], "item")
 }
@@ -143,7 +143,7 @@ func readExternName(r *reader) string {
 	kind := r.byte()
 	name := r.name()
 	if kind > 2 {
-		panicInvalid(r.pos, "name", "a name of kind 0x%02x is unknown", kind)
+		panicInvalid(r.pos, "name", "an import or export name has the unknown prefix byte 0x%02x", kind)
 	}
 	if kind == 2 {
 		r.name() // a suffix of the version
@@ -159,7 +159,7 @@ func (s *componentScope) readCoreInstance(r *reader, _ int) {
 		for n := r.readCount(); n > 0; n-- {
 			name := r.name()
 			if sort := r.byte(); sort != coreSortInstance {
-				panicInvalid(r.pos, "sort", "a core module is given an item of sort 0x%02x", sort)
+				panicInvalid(r.pos, "sort", "an instantiation argument of a core module has kind 0x%02x, but must be a core instance", sort)
 			}
 			args[name] = readIndexAndLookUp(r, s.coreInstances, "core instance")
 		}
@@ -171,7 +171,7 @@ func (s *componentScope) readCoreInstance(r *reader, _ int) {
 		s.linker.countItemAgainstLimit()
 		name, kind := r.name(), r.byte()
 		if int(kind) >= len(s.coreDefsByKind) {
-			panicInvalid(r.pos, "sort", "a core instance exports an item of sort 0x%02x", kind)
+			panicInvalid(r.pos, "sort", "a core instance has an export of the unsupported kind 0x%02x", kind)
 		}
 		made[name] = coreExport{wasmbin.Kind(kind), readIndexAndLookUp(r, s.coreDefsByKind[kind], "core item")}
 	}
@@ -211,7 +211,7 @@ func (s *componentScope) readAlias(r *reader, _ int) {
 		core = r.byte()
 	}
 	if sort >= numSorts {
-		panicInvalid(r.pos, "sort", "an item of sort 0x%02x is not supported", sort)
+		panicInvalid(r.pos, "sort", "definitions of kind 0x%02x are not supported in a component", sort)
 	}
 	switch target := r.byte(); {
 	case target == 0:
@@ -250,7 +250,7 @@ func (s *componentScope) readAlias(r *reader, _ int) {
 			s.addItem(sort, readIndexAndLookUp(r, from.itemsBySort[sort], "item"))
 		}
 	default:
-		panicInvalid(r.pos, "alias", "an alias of a core item of sort 0x%02x is not supported", core)
+		panicInvalid(r.pos, "alias", "aliases of core definitions of kind 0x%02x are not supported", core)
 	}
 }
 
@@ -316,7 +316,7 @@ func (s *componentScope) readExternDesc(r *reader) (sort byte, eq *componentItem
 	case sortFunc, sortComponent, sortInstance:
 		r.u32()
 	default:
-		panicInvalid(r.pos, "sort", "an import or export of sort 0x%02x is not supported", sort)
+		panicInvalid(r.pos, "sort", "imports and exports of kind 0x%02x are not supported", sort)
 	}
 	return sort, nil
 }

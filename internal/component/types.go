@@ -62,7 +62,7 @@ func (s *componentScope) hostImportName(r *reader, from componentItem, name stri
 	case typeTuple:
 		return spinGetManyFuncName
 	}
-	panicInvalid(r.pos, "type", "%s of %s has an unsupported result type: use the definition in examples/wit, or Spin's", getManyFuncName, batchInterface)
+	panicInvalid(r.pos, "type", "function %s of interface %s has an unsupported result type: use the WIT definition in examples/wit or the one from Spin", getManyFuncName, batchInterface)
 	return ""
 }
 

@@ -114,7 +114,7 @@ func (t *Transport) acquireConnSlot(ctx context.Context) error {
 	case t.connSlots <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return &LimitError{fmt.Sprintf("the function has %d connections open on this node", cap(t.connSlots))}
+		return &LimitError{fmt.Sprintf("the function has reached its limit of %d open connections on this node", cap(t.connSlots))}
 	}
 }
 

@@ -98,7 +98,7 @@ func (t *Transport) runFunction(name string, w http.ResponseWriter, r *http.Requ
 		if p := recover(); p != nil {
 			err = errResponseAborted
 			if p != http.ErrAbortHandler {
-				t.egress.log.Error("call of a function panicked", "function", name, "err", p, slog.String("stack", string(debug.Stack())))
+				t.egress.log.Error("panic while one function was calling another", "function", name, "err", p, slog.String("stack", string(debug.Stack())))
 			}
 		}
 	}()

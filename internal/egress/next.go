@@ -37,7 +37,7 @@ func (e *Egress) Next(function, next string) (*Next, error) {
 	case err != nil:
 		return nil, fmt.Errorf("next of %s: %w", function, err)
 	case rule.MatchSubdomains:
-		return nil, fmt.Errorf("next of %s: %q must name one host, without a wildcard", function, next)
+		return nil, fmt.Errorf("function %s: the setting next = %q must name one host, without a wildcard", function, next)
 	case rule.Scheme == origin.Function:
 		return &Next{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if webSocketUpgradeOf(r) != nil { // stripping the upgrade headers would silently change the request
@@ -136,7 +136,7 @@ func writeOriginError(w http.ResponseWriter, r *http.Request, o origin.Origin, e
 	var limit *LimitError
 	switch {
 	case errors.As(err, &denied):
-		why = fmt.Sprintf("the rule %q of this node forbids its address", denied.Rule)
+		why = fmt.Sprintf("the outbound rule %q of this node forbids the origin's address", denied.Rule)
 	case errors.As(err, &limit):
 		status, why = http.StatusServiceUnavailable, "too many concurrent outbound requests"
 		w.Header().Set("Retry-After", "1")

@@ -156,7 +156,7 @@ func (t *Transport) checkAllowed(o origin.Origin) error {
 			return nil
 		}
 	}
-	return t.deniedError(o.String(), "not-listed", fmt.Sprintf("list %q under outbound in perigee.toml", o))
+	return t.deniedError(o.String(), "not-listed", fmt.Sprintf("to allow the request, list %q under outbound in perigee.toml", o))
 }
 
 func (t *Transport) deniedError(target, rule, hint string) error {
@@ -186,7 +186,7 @@ func (t *Transport) acquireRequestSlot() (release func(), err error) {
 		default:
 		}
 		if i == 0 {
-			return nil, &LimitError{fmt.Sprintf("the function has %d requests open on this node", cap(slots))}
+			return nil, &LimitError{fmt.Sprintf("the function has reached its limit of %d concurrent outbound requests on this node", cap(slots))}
 		}
 		<-t.requestSlots
 		return nil, &LimitError{"too many concurrent outbound requests on this node"}

@@ -33,7 +33,7 @@ func applyPatches(component []byte, patches []bytePatch) error {
 	for _, p := range patches {
 		at := bytes.Index(component, []byte(p.old))
 		if at < 0 {
-			return fmt.Errorf("the patch %q does not match the engine", p.name)
+			return fmt.Errorf("the patch %q does not match the engine's code", p.name)
 		}
 		copy(component[at:], p.new)
 	}

@@ -122,11 +122,12 @@ func (c *Call) Int(i int) int {
 	return int(f)
 }
 
-// intArgInRange returns an integer within inclusive bounds. The name appears in the error.
-func (c *Call) intArgInRange(i int, name string, low, high int) int {
+// intArgInRange returns argument i, which must be an integer from low to high. Otherwise it ends the operation with an
+// error, whose format receives low, high and the actual value.
+func (c *Call) intArgInRange(i, low, high int, errorFormat string) int {
 	n := c.Int(i)
 	if n < low || n > high {
-		c.abortWithError(CodeRange, "%s must be between %d and %d, got %d", name, low, high, n)
+		c.abortWithError(CodeRange, errorFormat, low, high, n)
 	}
 	return n
 }

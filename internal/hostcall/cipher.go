@@ -109,10 +109,11 @@ func unpad(data []byte) ([]byte, error) {
 func cipherXORKeyStream(c *Call) (any, error) {
 	data := c.copyCipherData()
 	if c.String(cipherModeArgIndex) == "ctr" {
-		offset, bits := c.intArgInRange(4, "the offset", 0, 1<<53), c.intArgInRange(5, "the counter length", 1, 128)
+		offset := c.intArgInRange(4, 0, 1<<53, "the key stream offset must be between %d and %d bytes, got %d")
+		bits := c.intArgInRange(5, 1, 128, "the AES-CTR counter length must be between %d and %d bits, got %d")
 		return data, xorCTR(c.newAES(c.Bytes(cipherKeyArgIndex)), c.Bytes(cipherIVArgIndex), bits, offset, data)
 	}
-	return data, c.xorAEADKeyStream(c.intArgInRange(4, "the length of an authenticated message", 0, MaxFrame), data)
+	return data, c.xorAEADKeyStream(c.intArgInRange(4, 0, MaxFrame, "the offset in an authenticated message must be between %d and %d bytes, got %d"), data)
 }
 
 // xorCTR applies AES-CTR with a counter in the low bits of the IV, which wraps around without a carry.
@@ -122,7 +123,7 @@ func xorCTR(block cipher.Block, iv []byte, bits, offset int, data []byte) error 
 	}
 	period := new(big.Int).Lsh(big.NewInt(1), uint(bits))
 	if blocks := (offset + len(data) + aes.BlockSize - 1) / aes.BlockSize; period.Cmp(big.NewInt(int64(blocks))) < 0 {
-		return Errorf(CodeFailed, "a counter of %d bits would repeat within the message", bits)
+		return Errorf(CodeFailed, "the message is too long for an AES-CTR counter of %d bits, which would repeat", bits)
 	}
 	nonce := new(big.Int).SetBytes(iv)
 	counter := new(big.Int).Mod(nonce, period)
@@ -185,7 +186,7 @@ func cipherSeal(c *Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, "the tag length", 4, fullAuthTagBytes)
+	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, 4, fullAuthTagBytes, tagLengthErrorFormat)
 	c.Charge(cipherFuelPerByte * len(additional))
 	return aead.Seal(data[:0], c.Bytes(cipherIVArgIndex), data, additional)[:len(data)+tagLength], nil
 }
@@ -196,7 +197,7 @@ func cipherOpen(c *Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, "the tag length", 4, fullAuthTagBytes)
+	data, additional, tagLength := c.copyCipherData(), c.Bytes(4), c.intArgInRange(5, 4, fullAuthTagBytes, tagLengthErrorFormat)
 	c.Charge(cipherFuelPerByte * len(additional))
 	if n := len(data) - tagLength; n >= 0 && tagLength < fullAuthTagBytes {
 		// Go only verifies full tags here. Sealing the plaintext again supplies the bytes that were cut off.
@@ -213,6 +214,8 @@ func cipherOpen(c *Call) (any, error) {
 	}
 	return plain, nil
 }
+
+const tagLengthErrorFormat = "the authentication tag length must be between %d and %d bytes, got %d"
 
 // keyWrapIV is the integrity check value of AES key wrap (RFC 3394).
 const keyWrapIV = "\xa6\xa6\xa6\xa6\xa6\xa6\xa6\xa6"

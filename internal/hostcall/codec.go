@@ -68,7 +68,7 @@ func codecWrite(c *Call) (any, error) {
 	if len(c.Bytes(1)) > processingChunkSize {
 		return nil, Errorf(CodeRange, "a compression stream accepts at most %d bytes per call", processingChunkSize)
 	}
-	return nil, resourceFromHandleArg[codec](c).write(c, c.Bytes(1), flushMode(c.intArgInRange(2, "the flush mode", 0, int(flushFinish))))
+	return nil, resourceFromHandleArg[codec](c).write(c, c.Bytes(1), flushMode(c.intArgInRange(2, 0, int(flushFinish), "the flush mode must be between %d and %d, got %d")))
 }
 
 // codecRead implements codec.read(handle).
@@ -76,5 +76,5 @@ func codecRead(c *Call) (any, error) { return resourceFromHandleArg[codec](c).re
 
 // codecCRC32 implements codec.crc32(data, previous value). The cost of the frame covers the work.
 func codecCRC32(c *Call) (any, error) {
-	return int(crc32.Update(uint32(c.intArgInRange(1, "the checksum", 0, 1<<32-1)), crc32.IEEETable, c.Bytes(0))), nil
+	return int(crc32.Update(uint32(c.intArgInRange(1, 0, 1<<32-1, "the previous CRC-32 checksum must be between %d and %d, got %d")), crc32.IEEETable, c.Bytes(0))), nil
 }

@@ -26,6 +26,8 @@ const (
 	salsaFuelPerBlock    = 64 // per 64-byte block of scrypt
 )
 
+const keyLengthErrorFormat = "the derived key length must be between %d and %d bytes, got %d"
+
 // kdfInputArg returns a password, a salt or a label.
 func (c *Call) kdfInputArg(i int) []byte {
 	b := c.Bytes(i)
@@ -38,7 +40,7 @@ func (c *Call) kdfInputArg(i int) []byte {
 
 // kdfPBKDF2 implements kdf.pbkdf2(hash, password, salt, iterations, length).
 func kdfPBKDF2(c *Call) (any, error) {
-	return c.pbkdf2(c.hashByName(c.String(0)), c.kdfInputArg(1), c.kdfInputArg(2), c.Int(3), c.intArgInRange(4, "the key length", 0, maxKDFBytes)), nil
+	return c.pbkdf2(c.hashByName(c.String(0)), c.kdfInputArg(1), c.kdfInputArg(2), c.Int(3), c.intArgInRange(4, 0, maxKDFBytes, keyLengthErrorFormat)), nil
 }
 
 // pbkdf2 derives a key as in RFC 8018, section 5.2.
@@ -71,7 +73,7 @@ func (c *Call) pbkdf2(h crypto.Hash, password, salt []byte, iterations, length i
 // kdfHKDF implements kdf.hkdf(hash, secret, salt, info, length).
 func kdfHKDF(c *Call) (any, error) {
 	h, info := c.hashByName(c.String(0)), c.Bytes(3)
-	length := c.intArgInRange(4, "the key length", 0, 255*h.Size())
+	length := c.intArgInRange(4, 0, 255*h.Size(), keyLengthErrorFormat)
 	if len(info) > processingChunkSize {
 		return nil, Errorf(CodeRange, "the HKDF info has %d bytes; the limit is %d", len(info), processingChunkSize)
 	}
@@ -83,7 +85,7 @@ func kdfHKDF(c *Call) (any, error) {
 func kdfScrypt(c *Call) (any, error) {
 	const code = "ERR_CRYPTO_INVALID_SCRYPT_PARAMS"
 	password, salt := c.kdfInputArg(0), c.kdfInputArg(1)
-	n, r, p, length := c.Int(2), c.Int(3), c.Int(4), c.intArgInRange(5, "the key length", 0, maxKDFBytes)
+	n, r, p, length := c.Int(2), c.Int(3), c.Int(4), c.intArgInRange(5, 0, maxKDFBytes, keyLengthErrorFormat)
 	if n < 2 || n&(n-1) != 0 || r < 1 || p < 1 {
 		return nil, Errorf(code, "invalid scrypt parameters: N must be a power of 2 above 1, and r and p must be positive")
 	}

@@ -144,7 +144,7 @@ func keyGenerate(c *Call) (any, error) {
 		if c.Int(2) != 65537 {
 			return nil, Errorf(CodeUnsupported, "RSA keys can only be generated with the public exponent 65537")
 		}
-		return c.keyResult(c.generateRSA(c.intArgInRange(1, "the modulus length", minRSABits, maxGeneratedRSABits)))
+		return c.keyResult(c.generateRSA(c.intArgInRange(1, minRSABits, maxGeneratedRSABits, "the RSA modulus length must be between %d and %d bits, got %d")))
 	case kind == kindEd25519:
 		_, key, err := ed25519.GenerateKey(nil)
 		return c.keyResult(key, err)

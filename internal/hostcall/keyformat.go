@@ -154,7 +154,7 @@ func parseRawPublic(kind string, data []byte) (any, error) {
 		return ecdh.X25519().NewPublicKey(data)
 	case kind == kindEd25519:
 		if len(data) != ed25519.PublicKeySize {
-			return nil, errors.New("an Ed25519 key has 32 bytes")
+			return nil, errors.New("an Ed25519 key must have 32 bytes")
 		}
 		return ed25519.PublicKey(data), nil
 	case curve != nil:
@@ -172,7 +172,7 @@ func parseRawPrivate(kind string, data []byte) (any, error) {
 		return ecdh.X25519().NewPrivateKey(data)
 	case kind == kindEd25519:
 		if len(data) != ed25519.SeedSize {
-			return nil, errors.New("an Ed25519 key has 32 bytes")
+			return nil, errors.New("an Ed25519 key must have 32 bytes")
 		}
 		return ed25519.NewKeyFromSeed(data), nil
 	case curve != nil:

@@ -22,7 +22,7 @@ const (
 // kdfBcrypt implements kdf.bcrypt(password, salt, cost) and returns the 23 bytes of the hash. Package bcrypt cannot be
 // interrupted and does not accept a salt.
 func kdfBcrypt(c *Call) (any, error) {
-	password, salt, cost := c.Bytes(0), c.Bytes(1), c.intArgInRange(2, "the bcrypt cost", 4, maxBcryptCost)
+	password, salt, cost := c.Bytes(0), c.Bytes(1), c.intArgInRange(2, 4, maxBcryptCost, "the bcrypt cost must be between %d and %d, got %d")
 	if len(password) > maxBcryptPasswordBytes || len(salt) != bcryptSaltSize {
 		return nil, Errorf(CodeRange, "bcrypt needs a password of at most %d bytes and a salt of %d bytes", maxBcryptPasswordBytes, bcryptSaltSize)
 	}
@@ -53,10 +53,10 @@ func kdfArgon2(c *Call) (any, error) {
 	} else if variant != "argon2id" {
 		return nil, Errorf(CodeUnsupported, "the variant %.20q is not supported: use argon2id or argon2i", variant)
 	}
-	lanes := c.intArgInRange(5, "the Argon2 parallelism", 1, 16)
-	memory := c.intArgInRange(4, "the Argon2 memory cost", 8*lanes, maxArgon2KiBTimesPasses)
-	passes := c.intArgInRange(3, "the Argon2 time cost", 1, min(64, maxArgon2KiBTimesPasses/memory))
-	length := c.intArgInRange(6, "the hash length", 4, 1024)
+	lanes := c.intArgInRange(5, 1, 16, "the Argon2 parallelism must be between %d and %d, got %d")
+	memory := c.intArgInRange(4, 8*lanes, maxArgon2KiBTimesPasses, "the Argon2 memory cost must be between %d and %d KiB, got %d")
+	passes := c.intArgInRange(3, 1, min(64, maxArgon2KiBTimesPasses/memory), "the Argon2 time cost must be between %d and %d, got %d")
+	length := c.intArgInRange(6, 4, 1024, "the Argon2 hash length must be between %d and %d bytes, got %d")
 	if err := c.Reserve(memory << 10); err != nil {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ func (n *tcpConnection) close(s *Session) {
 
 // socketConnect implements socket.connect(host, port). It starts to connect and returns a handle.
 func socketConnect(c *Call) (any, error) {
-	host, port := c.hostNameArg(0), c.intArgInRange(1, "the port", 1, 65535)
+	host, port := c.hostNameArg(0), c.intArgInRange(1, 1, 65535, "the port must be between %d and %d, got %d")
 	if c.session.host.Connect == nil {
 		return nil, Errorf("EACCES", "outbound connections are not available")
 	}

@@ -95,7 +95,7 @@ func (c *Call) tlsStreamArgs() (*tlsStream, []byte) {
 func tlsDecrypt(c *Call) (any, error) {
 	t, data := c.tlsStreamArgs()
 	if t.transport.outgoing.Len() > processingChunkSize {
-		return nil, Errorf(CodeRange, "the TLS stream has unsent output")
+		return nil, Errorf(CodeRange, "the TLS stream has too much encrypted output that was not sent to the server")
 	}
 	if !t.established {
 		c.Charge(parseFuelPerByte * len(data))

@@ -96,7 +96,7 @@ func readSpecification(c *hostcall.Call) (spec formatterSpec, tags []languageTag
 	}
 	c.Charge(fuelPerTextByte * len(text))
 	if err := json.Unmarshal(text, &spec); err != nil {
-		return spec, nil, typeError("invalid Intl specification: %v", err)
+		return spec, nil, typeError("cannot decode the locales and options of the Intl object: %v", err)
 	}
 	for _, name := range spec.Locales {
 		c.Charge(formatFuel)

@@ -10,7 +10,7 @@ const (
 func (c *moduleChecker) checkCodeSection() {
 	n := c.readCount(maxFunctions, 3)
 	if int(n) != c.out.Functions {
-		c.fail(c.pos, "section", "%d functions are declared and %d have code", c.out.Functions, n)
+		c.fail(c.pos, "section", "the module declares %d functions but has %d function bodies", c.out.Functions, n)
 	}
 	sectionEnd := c.end
 	allLocals, most := uint64(0), maxTotalLocals(c.remaining())
@@ -48,7 +48,7 @@ func (c *moduleChecker) checkBody(at int, t FuncType) uint64 {
 		c.checkInstruction(at, op, opcodeImmediates[op], locals)
 	}
 	if c.pos != c.end {
-		c.fail(c.pos, "section", "a function has %d bytes after its end", c.end-c.pos)
+		c.fail(c.pos, "section", "a function body has %d extra bytes after its final end instruction", c.end-c.pos)
 	}
 	c.checkLimit(at, maxBlocksTimesLocals, c.blocksOpened*locals)
 	c.compileSteps += c.costEstimator.totalSteps() + compileStepsPerType*float64(len(c.types))
@@ -81,7 +81,7 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 		c.checkLimit(at, maxBlockNesting, uint64(len(c.costEstimator.blocks)))
 	case immElse:
 		if c.costEstimator.blocks[len(c.costEstimator.blocks)-1].op != opIf {
-			c.fail(at, "block", "an else without its if")
+			c.fail(at, "block", "an else instruction has no matching if")
 		}
 		c.costEstimator.beginElse()
 	case immEnd:
@@ -94,7 +94,7 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 		c.readTypeIndex()
 		at := c.pos
 		if t := c.readIndex("table", len(c.tables)); c.tables[t] != FuncRef {
-			c.fail(at, "type", "an indirect call through a table of %s", c.tables[t])
+			c.fail(at, "type", "call_indirect uses a table of type %s; want funcref", c.tables[t])
 		}
 	case immF32:
 		c.skip(4)
@@ -114,7 +114,7 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 		c.readIndex("function", len(c.funcTypeIndices))
 	case immSelectTypes:
 		if n := c.u32(); n != 1 {
-			c.fail(at, "type", "select with %d types; want 1", n)
+			c.fail(at, "type", "a select instruction declares %d result types; want 1", n)
 		}
 		c.readValueType()
 	case immPrefixFC:
@@ -147,7 +147,7 @@ func (c *moduleChecker) checkBlockType() {
 
 func (c *moduleChecker) requireMemory(at int) {
 	if c.out.Memory == nil {
-		c.fail(at, "index", "a memory instruction in a module without a memory")
+		c.fail(at, "index", "the module uses a memory instruction but has no memory")
 	}
 }
 
@@ -160,7 +160,7 @@ func (c *moduleChecker) checkMemArg(size immediateKind) {
 		c.rejectProposal(at, "multi-memory")
 	}
 	if align > uint32(size) {
-		c.fail(at, "alignment", "alignment 2^%d of an access of 2^%d bytes", align, size)
+		c.fail(at, "alignment", "a memory access declares an alignment of 2^%d bytes, which exceeds its size of 2^%d bytes", align, size)
 	}
 	c.u32()
 }
@@ -206,7 +206,7 @@ func (c *moduleChecker) checkMemoryIndex(at int) {
 
 func (c *moduleChecker) checkDataIndex() {
 	if c.declaredDataCount < 0 {
-		c.fail(c.pos, "section", "an instruction names a data segment, and there is no data count section")
+		c.fail(c.pos, "section", "an instruction refers to a data segment, but the module has no data count section")
 	}
 	c.readIndex("data segment", c.declaredDataCount)
 }

@@ -21,7 +21,7 @@ func (w *rewriter) extractDataSegments() encoder {
 		offset := w.readSegmentOffset()
 		content := w.bytes(w.u32())
 		if size := uint64(w.out.Memory.Min) << 16; uint64(offset)+uint64(len(content)) > size {
-			w.fail(at, "data", "a data segment of %d bytes at %d lies outside the memory of %d", len(content), offset, size)
+			w.fail(at, "data", "a data segment of %d bytes at offset %d lies outside the memory of %d bytes", len(content), offset, size)
 		}
 		if len(content) > 0 {
 			w.result.Image = append(w.result.Image, MemoryChunk{Offset: offset, Bytes: content})

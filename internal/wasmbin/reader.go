@@ -20,7 +20,7 @@ func (r *reader) remaining() int { return r.end - r.pos }
 
 func (r *reader) byte() byte {
 	if r.pos >= r.end {
-		r.fail(r.pos, "truncated", "expected one more byte")
+		r.fail(r.pos, "truncated", "unexpected end of input: expected one more byte")
 	}
 	c := r.b[r.pos]
 	r.pos++
@@ -95,7 +95,7 @@ func (r *reader) readCount(l structuralLimit, size int) uint32 {
 // checkLimit fails if n exceeds l.
 func (r *reader) checkLimit(at int, l structuralLimit, n uint64) {
 	if n > l.max {
-		r.fail(at, l.rule, "%d %s; at most %d are accepted, since %s", n, l.countedItems, l.max, l.reason)
+		r.fail(at, l.rule, "the module has %d %s; at most %d are accepted, since %s", n, l.countedItems, l.max, l.reason)
 	}
 }
 

@@ -379,7 +379,7 @@ func (w *rewriter) extractInitialValue(e *encoder) (v uint64) {
 		v = binary.LittleEndian.Uint64(w.bytes(8))
 		*e = append(*e, 0, 0, 0, 0, 0, 0, 0, 0)
 	default:
-		w.fail(at, "const-expr", "a linked global is initialized by instruction 0x%02x; want a numeric constant", op)
+		w.fail(at, "const-expr", "a global of the linked component is initialized by instruction 0x%02x; want a numeric constant", op)
 	}
 	*e = append(*e, w.byte()) // the end opcode
 	return v

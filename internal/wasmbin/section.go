@@ -95,7 +95,7 @@ func (c *moduleChecker) checkSection(at int, id byte) {
 		}
 	case secMemory:
 		if n := c.u32(); n > 1 {
-			c.fail(at, "no-multi-memory", "%d memories; a module has at most one", n)
+			c.fail(at, "no-multi-memory", "the module declares %d memories; at most one is supported", n)
 		} else if n == 1 {
 			c.checkMemoryType()
 		}
@@ -137,7 +137,7 @@ func (c *moduleChecker) checkSection(at int, id byte) {
 // checkAcrossSections runs the checks that span several sections.
 func (c *moduleChecker) checkAcrossSections() {
 	if c.funcBodyCount != c.out.Functions {
-		c.fail(c.pos, "section", "%d functions are declared and %d have code", c.out.Functions, c.funcBodyCount)
+		c.fail(c.pos, "section", "the module declares %d functions but has %d function bodies", c.out.Functions, c.funcBodyCount)
 	}
 	if c.declaredDataCount >= 0 && c.declaredDataCount != c.dataSegmentCount {
 		c.fail(c.pos, "section", "%d data segments are declared, but %d are present", c.declaredDataCount, c.dataSegmentCount)
@@ -309,7 +309,7 @@ func (c *moduleChecker) checkTableType() {
 func (c *moduleChecker) checkMemoryType() {
 	at := c.pos
 	if c.out.Memory != nil {
-		c.fail(at, "no-multi-memory", "a second memory; a module has at most one")
+		c.fail(at, "no-multi-memory", "the module declares a second memory; at most one is supported")
 	}
 	l := c.readLimits(maxPages)
 	if l.HasMax {
@@ -328,14 +328,14 @@ func (c *moduleChecker) readLimits(m structuralLimit) (l Limits) {
 	case 4, 5, 6, 7:
 		c.rejectProposal(at, "memory64")
 	default:
-		c.fail(at, "type", "limits flag 0x%02x is unknown", flag)
+		c.fail(at, "type", "the size limits of a memory or table have the unknown flag 0x%02x", flag)
 	}
 	at = c.pos
 	l.Min = c.u32()
 	c.checkLimit(at, m, uint64(l.Min))
 	if l.HasMax {
 		if l.Max = c.u32(); l.Max < l.Min {
-			c.fail(at, "type", "the maximum %d is below the minimum %d", l.Max, l.Min)
+			c.fail(at, "type", "the maximum size %d of a memory or table is below its minimum size %d", l.Max, l.Min)
 		}
 	}
 	return l
@@ -346,7 +346,7 @@ func (c *moduleChecker) readGlobalType() (mutable bool) {
 	at := c.pos
 	m := c.byte()
 	if m > 1 {
-		c.fail(at, "type", "mutability 0x%02x is neither 0 nor 1", m)
+		c.fail(at, "type", "a global's mutability flag is 0x%02x; want 0 or 1", m)
 	}
 	return m == 1
 }

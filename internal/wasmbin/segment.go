@@ -53,7 +53,7 @@ func (c *moduleChecker) checkDataSegment() {
 	}
 	if flags != 1 {
 		if c.out.Memory == nil {
-			c.fail(at, "index", "an active data segment without a memory")
+			c.fail(at, "index", "the module has an active data segment but no memory")
 		}
 		c.checkConstExpr()
 	}

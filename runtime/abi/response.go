@@ -60,7 +60,7 @@ func (a *Answer) Status() int { return a.status }
 // SetStatus sets the status. Only codes of final responses are valid.
 func (a *Answer) SetStatus(code int) error {
 	if code < 200 || code > 599 {
-		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("status %d; use 200 to 599", code)}
+		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("invalid response status %d; use 200 to 599", code)}
 	}
 	a.status = code
 	return nil
@@ -83,7 +83,7 @@ func (a *Answer) ResetBody() { a.body, a.bytesWritten = a.body[:0], 0 }
 // client connection failed.
 func (a *Answer) Write(p []byte) error {
 	if a.bytesWritten+int64(len(p)) > a.limits.Response {
-		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("more than %d bytes of body", a.limits.Response)}
+		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("the response body has more than %d bytes", a.limits.Response)}
 	}
 	return a.appendBody(p)
 }
@@ -111,7 +111,7 @@ func (a *Answer) appendBody(p []byte) error {
 	}
 	switch {
 	case a.bufferWholeBody && int64(len(a.body)+len(p)) > a.limits.Buffer:
-		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("more than %d bytes of body while response buffering is on", a.limits.Buffer)}
+		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("the response body exceeds the limit of %d bytes that applies while response buffering is on", a.limits.Buffer)}
 	case a.bufferWholeBody, !a.headersSent && len(a.body)+len(p) <= maxBodyBytesBeforeHeaders:
 		body, err := appendBuffered(a.body, p, a.Take)
 		if err == nil {

@@ -17,7 +17,7 @@ import (
 func CodeDir(t testing.TB) string {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("compiling an engine takes long")
+		t.Skip("skipped with -short because compiling a language engine is slow")
 	}
 	dir, err := os.UserCacheDir()
 	if err != nil {

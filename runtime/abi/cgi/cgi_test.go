@@ -166,7 +166,7 @@ func TestProgram(t *testing.T) {
 			{"/exit", "Content-Type: text/plain\n", "0", 502, "bad-response", `exited before the empty line`},
 			{"/panic", "", "", 502, "trap", `exited with code 2 (panic: as asked`},
 			{"/forever", "X-Y: z\n", "", 502, "response-too-large", "headers"},
-			{"/forever", "X", "", 502, "response-too-large", "headers of more than"},
+			{"/forever", "X", "", 502, "response-too-large", "the response headers have more than"},
 			{"/raw", "HTTP/1.1 200 OK\r\n\r\n", "", 502, "bad-response", `line "HTTP/1.1 200 OK" of the header`},
 			{"/raw", ok, "", 200, "", "hi"},
 			{"/nothing", "", "", 404, "", "404 page not found\n"},

@@ -33,7 +33,7 @@ func (h *headerParser) feed(p []byte) (n int, err error) {
 			h.bytesRead++
 		}
 		if h.bytesRead > h.maxBytes {
-			return n, &abi.GuestError{Kind: abi.ResponseTooLarge, Detail: fmt.Sprintf("headers of more than %d bytes", h.maxBytes)}
+			return n, &abi.GuestError{Kind: abi.ResponseTooLarge, Detail: fmt.Sprintf("the response headers have more than %d bytes", h.maxBytes)}
 		}
 		h.partialLine = append(h.partialLine, part...)
 		if !complete {

@@ -25,7 +25,7 @@ func (c *Call) readBody(mod api.Module, s []uint64) {
 	c.requireRequest("read_body")
 	kind, ptr, limit := uint32(s[0]), uint32(s[1]), uint32(s[2])
 	if limit == 0 {
-		c.Trap("read_body with a limit of 0")
+		c.Trap("read_body was called with a limit of 0 bytes")
 	}
 	buf := c.Room(mod, ptr, limit)
 	switch kind {
@@ -64,7 +64,7 @@ func (c *Call) readRequestBody(buf []byte) uint64 {
 		})
 		if c.features&featureBufferRequest != 0 {
 			if int64(len(c.bufferedRequestBody)+n) > c.Limits.Buffer {
-				c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("more than %d bytes of request body while request buffering is on", c.Limits.Buffer)})
+				c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("the request body exceeds the limit of %d bytes that applies while request buffering is on", c.Limits.Buffer)})
 			}
 			c.bufferedRequestBody = c.Keep(c.bufferedRequestBody, buf[:n])
 		}
@@ -86,14 +86,14 @@ func (c *Call) writeBody(mod api.Module, s []uint64) {
 	kind, p := uint32(s[0]), c.Read(mod, uint32(s[1]), uint32(s[2]))
 	switch kind {
 	case bodyKindRequest:
-		c.requireMutableRequest("write the request body")
+		c.requireMutableRequest("write_body")
 		c.requestBodyReplaced = true
 		if int64(len(c.replacementBody)+len(p)) > c.Limits.Buffer {
 			c.Fail(&abi.GuestError{Kind: abi.Trap, Detail: fmt.Sprintf("request body exceeds %d bytes", c.Limits.Buffer)})
 		}
 		c.replacementBody = c.Keep(c.replacementBody, p)
 	case bodyKindResponse:
-		c.requireMutableResponse("write the response body")
+		c.requireMutableResponse("write_body")
 		if c.Phase == abi.Responding && !c.responseBodyReplaced {
 			c.responseBodyReplaced = true
 			c.Answer.ResetBody()

@@ -24,7 +24,7 @@ const (
 func (c *Call) mutableHeaders(kind uint64, operation string) *abi.Fields {
 	switch uint32(kind) {
 	case kindRequestHeader:
-		c.requireMutableRequest(operation + " of the request")
+		c.requireMutableRequest(operation)
 		if !c.headerCopied {
 			c.headerCopied, c.requestHeader = true, abi.NewFields(c.Request.Header, c.Limits)
 		}
@@ -33,7 +33,7 @@ func (c *Call) mutableHeaders(kind uint64, operation string) *abi.Fields {
 		c.requireMutableResponse(operation)
 		return c.Answer.Header()
 	case kindRequestTrailer:
-		c.requireMutableRequest(operation + " of the request")
+		c.requireMutableRequest(operation)
 		if !c.trailerCopied {
 			c.trailerCopied, c.requestTrailer = true, abi.NewFields(c.Request.Trailer, c.Limits)
 		}
@@ -148,7 +148,7 @@ func (c *Call) getHeaderValues(mod api.Module, s []uint64) {
 }
 
 func (c *Call) setHeaderValue(mod api.Module, s []uint64) {
-	f := c.mutableHeaders(s[0], "set a header")
+	f := c.mutableHeaders(s[0], "set_header_value")
 	name, value := c.readHeaderName(mod, s[1], s[2]), c.ReadString(mod, uint32(s[3]), uint32(s[4]))
 	if uint32(s[0]) == kindRequestHeader && http.CanonicalHeaderKey(name) == "Host" {
 		c.Request.Host = value
@@ -158,13 +158,13 @@ func (c *Call) setHeaderValue(mod api.Module, s []uint64) {
 }
 
 func (c *Call) addHeaderValue(mod api.Module, s []uint64) {
-	f := c.mutableHeaders(s[0], "add a header")
+	f := c.mutableHeaders(s[0], "add_header_value")
 	name, value := c.readHeaderName(mod, s[1], s[2]), c.ReadString(mod, uint32(s[3]), uint32(s[4]))
 	c.Must(f.Add(name, value))
 }
 
 func (c *Call) removeHeader(mod api.Module, s []uint64) {
-	f := c.mutableHeaders(s[0], "remove a header")
+	f := c.mutableHeaders(s[0], "remove_header")
 	f.Remove(c.readHeaderName(mod, s[1], s[2]))
 }
 

@@ -28,7 +28,7 @@ func (c *Call) requireRequest(operation string) {
 func (c *Call) requireMutableRequest(operation string) {
 	c.requireRequest(operation)
 	if c.Phase == abi.Responding {
-		c.Trap("can't %s after the next handler has run", operation)
+		c.Trap("%s can't modify the request after the next handler has run", operation)
 	}
 }
 
@@ -70,10 +70,10 @@ func (c *Call) getMethod(mod api.Module, s []uint64) {
 }
 
 func (c *Call) setMethod(mod api.Module, s []uint64) {
-	c.requireMutableRequest("set the method")
+	c.requireMutableRequest("set_method")
 	method := c.ReadString(mod, uint32(s[0]), uint32(s[1]))
 	if !abi.Token(method) {
-		c.Trap("method %.40q is not a token", method)
+		c.Trap("%.40q is not a valid HTTP method name", method)
 	}
 	c.Request.Method = method
 }
@@ -91,7 +91,7 @@ func (c *Call) requestURI() string {
 }
 
 func (c *Call) setURI(mod api.Module, s []uint64) {
-	c.requireMutableRequest("set the URI")
+	c.requireMutableRequest("set_uri")
 	uri := c.ReadString(mod, uint32(s[0]), uint32(s[1]))
 	if uri == "" {
 		uri = "/"
@@ -119,7 +119,7 @@ func (c *Call) getStatusCode(_ api.Module, s []uint64) {
 }
 
 func (c *Call) setStatusCode(_ api.Module, s []uint64) {
-	c.requireMutableResponse("set the status")
+	c.requireMutableResponse("set_status_code")
 	c.Must(c.Answer.SetStatus(int(uint32(s[0]))))
 }
 
@@ -127,6 +127,6 @@ func (c *Call) setStatusCode(_ api.Module, s []uint64) {
 func (c *Call) requireMutableResponse(operation string) {
 	c.requireRequest(operation)
 	if c.Phase == abi.Responding && c.features&featureBufferResponse == 0 {
-		c.Trap("can't %s after the next handler has run without the feature buffer-response", operation)
+		c.Trap("%s can't modify the response after the next handler has run, unless the feature buffer-response is enabled", operation)
 	}
 }

@@ -77,7 +77,7 @@ func (c *Call) checkCanSend() error {
 	case c.sender == nil:
 		return notAllowedError{}
 	case len(c.exchanges) >= c.Limits.Open:
-		return limitError(fmt.Sprintf("%d outbound requests are open: close some", len(c.exchanges)))
+		return limitError(fmt.Sprintf("the limit of %d open outbound requests is reached: close some before sending more", len(c.exchanges)))
 	case int(c.requestCount) >= c.Limits.Total:
 		return limitError(fmt.Sprintf("at most %d outbound requests are allowed per invocation", c.Limits.Total))
 	}

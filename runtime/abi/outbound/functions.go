@@ -157,7 +157,7 @@ func (c *Call) hostResponseHead(ctx context.Context, mod api.Module, s []uint64)
 func (c *Call) hostRead(ctx context.Context, mod api.Module, s []uint64) {
 	x, limit := c.exchangeByHandle("read", s[0]), uint32(s[2])
 	if limit == 0 {
-		c.Trap("read with a limit of 0")
+		c.Trap("read was called with a limit of 0 bytes")
 	}
 	buf := c.Room(mod, uint32(s[1]), min(limit, math.MaxInt32))
 	n, err := 0, error(nil)
@@ -192,7 +192,7 @@ func (c *Call) hostRead(ctx context.Context, mod api.Module, s []uint64) {
 func (c *Call) hostTrailers(_ context.Context, mod api.Module, s []uint64) {
 	x := c.exchangeByHandle("trailers", s[0])
 	if !x.sawEOF {
-		c.Trap("trailers was called before the end of the body")
+		c.Trap("the trailers were requested before the response body was read to its end")
 	}
 	var b strings.Builder
 	formatHeaders(&b, x.resp.Trailer)

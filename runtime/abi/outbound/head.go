@@ -32,7 +32,7 @@ func parseRequestHead(text string, maxFields int) (r *http.Request, length int64
 		value = strings.Trim(value, " \t")
 		switch {
 		case n == maxFields:
-			return nil, 0, fmt.Errorf("more than %d headers", maxFields)
+			return nil, 0, fmt.Errorf("the request has more than %d headers", maxFields)
 		case !found || !abi.Token(name):
 			return nil, 0, fmt.Errorf("header %.40q: want a name, a colon and a value", line)
 		case strings.ContainsFunc(value, func(c rune) bool { return c < 0x20 && c != '\t' || c == 0x7f }):

@@ -123,7 +123,7 @@ func (c *Call) Serve(ctx context.Context) error {
 	case !c.responseSet:
 		return &abi.GuestError{Kind: abi.NoResponse, Detail: "the handler returned without calling response-outparam.set"}
 	case !c.responseBody.isComplete() && strings.Contains(c.Exception(), abi.StalledEventLoop):
-		return &abi.GuestError{Kind: abi.NoResponse, Detail: "its handler waits for a promise that can never be settled"}
+		return &abi.GuestError{Kind: abi.NoResponse, Detail: "the handler waits for a promise that can never be settled"}
 	case !c.responseBody.isComplete():
 		return &abi.GuestError{Kind: abi.BadResponse, Detail: "the handler returned without finishing the response body (outgoing-body.finish)"}
 	}

@@ -107,7 +107,7 @@ type responseHead struct {
 func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
 	f := c.fetchByHandle(call)
 	if f.body != nil || !(pollEvent{done: f.request.Done}).isReady() {
-		return nil, errors.New("the response has not arrived or was already taken")
+		return nil, errors.New("the response to the fetch request has not arrived or was already retrieved")
 	}
 	resp, err := f.request.Result()
 	if err != nil {

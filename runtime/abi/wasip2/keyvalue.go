@@ -246,7 +246,7 @@ func openBucket(c *Call, p []uint64) {
 		missing = hasStatus(err, http.StatusBadRequest) || outbound.Code(err) == outbound.Denied
 	}
 	if missing {
-		c.Log.Line(slog.LevelWarn, fmt.Appendf(nil, "wasi:keyvalue: there is no bucket %.80q: write [state.NAME] in perigee.toml, and open NAME", b))
+		c.Log.Line(slog.LevelWarn, fmt.Appendf(nil, "wasi:keyvalue: there is no bucket %.80q: declare a bucket as [state.NAME] in perigee.toml and open it by that NAME", b))
 		c.putResourceError(result, storeErrNoSuchStore)
 		return
 	}

@@ -376,7 +376,7 @@ func (b *requestBodyPipe) write(c *Call, p []byte) error {
 
 func (b *requestBodyPipe) finish(*Call) { b.closeWithError(io.EOF) }
 func (b *requestBodyPipe) abort() {
-	b.closeWithError(errors.New("the function dropped the body of its request"))
+	b.closeWithError(errors.New("the function dropped the body of its outbound request without finishing it"))
 }
 func (b *requestBodyPipe) Close() error { b.closeWithError(io.ErrClosedPipe); return nil }
 
