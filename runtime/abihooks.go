@@ -14,11 +14,11 @@ import (
 
 // abiHooks holds the hooks that run the guests of one ABI.
 type abiHooks struct {
-	// start initializes a new instance. If the result can be saved as an image, it runs only once.
+	// start initializes a new instance. If the initialized state can be saved as a memory image, it runs only once.
 	start func(ctx context.Context, q *invocation) error
 	// serve handles a request.
 	serve func(ctx context.Context, q *invocation, next http.Handler) error
-	// saveState saves the host-side state that belongs with the guest's image. It may be nil.
+	// saveState saves the host-side state that belongs with the memory image of the initialized guest. It may be nil.
 	saveState func(q *invocation) error
 	// configureWASI adjusts the guest's WASI configuration. It may be nil.
 	configureWASI func(q *invocation, c *wasip1.Config)
@@ -31,8 +31,9 @@ var hooksByABI = map[string]abiHooks{
 	ABIComponent: {start: startComponent, serve: serveComponent, saveState: saveComponentState},
 }
 
-// Optional exports that run after a guest's start functions. warmUpExport prepares an image that many requests will
-// use. beginExport, if the guest has it, runs instead for an instance that starts without an image.
+// Optional exports that run after a guest's start functions. warmUpExport runs before the memory image is taken, which
+// many requests will start from. startWithoutImageExport runs instead for an instance that starts without an
+// image.
 const (
 	warmUpExport            = "perigee_warm_up"
 	startWithoutImageExport = "perigee_begin"

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 )
 
-// Limits of the admission child, the process that compiles a module.
+// Limits of the child process that compiles a module.
 const (
 	maxModuleBytes = 64 << 20 // maximum module size in bytes
 
@@ -27,11 +27,11 @@ const (
 	compilerDataRlimitBytes  = compilerMaxResidentBytes * 5 / 4 // bytes of private writable memory, set by the child as an rlimit
 	maxCompilerOutputBytes   = 1 << 20                          // bytes of standard output that the parent keeps
 
-	// cpuLimitMessage is printed by the child when it reaches its CPU time limit.
+	// cpuLimitMessage is printed by the compiler process when it reaches its CPU time limit.
 	cpuLimitMessage = "SIGXCPU: CPU time limit exceeded"
 
-	// wallToCPUTimeRatio is the ratio of the child's wall-clock limit to its CPU time limit. The child runs at low
-	// priority on a machine that has other work.
+	// wallToCPUTimeRatio is the ratio of the compiler process's wall-clock limit to its CPU time limit. The child runs
+	// at low priority on a machine that has other work.
 	wallToCPUTimeRatio = 10
 )
 
@@ -39,8 +39,8 @@ const (
 // at fault, since internal/wasmbin bounds its cost, so the caller should retry.
 var ErrUnfinished = errors.New("compilation was not finished on this node")
 
-// compilerCPUTimeLimit returns the CPU time after which the child is considered stuck. It is many times longer than a slow
-// machine needs for a module of that size.
+// compilerCPUTimeLimit returns the CPU time after which the compiler process is considered stuck. It is many times
+// longer than a slow machine needs for a module of that size.
 func compilerCPUTimeLimit(size int) time.Duration {
 	return raceLimitMultiplier * (3*time.Minute + time.Duration(size>>20)*20*time.Second)
 }
@@ -58,7 +58,7 @@ func (r *Runtime) Admit(ctx context.Context, d perigee.Digest, wasm []byte) (Rep
 	return rec.Report, nil
 }
 
-// ensureCompiled returns a module's compilation receipt, compiling the module first if necessary.
+// ensureCompiled returns a module's compileRecord, compiling the module first if necessary.
 func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []byte) (compileRecord, error) {
 	if len(wasm) > maxModuleBytes {
 		return compileRecord{}, &ErrRefused{Rule: "max-module", Detail: fmt.Sprintf("the module has %d bytes; at most %d are accepted", len(wasm), maxModuleBytes)}
@@ -117,7 +117,7 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 	return rec, err
 }
 
-// compilerResult is the result that the admission child prints as JSON.
+// compilerResult is the result that the compiler process prints as JSON.
 type compilerResult struct {
 	Engine        string         `json:"engine"`
 	Module        perigee.Digest `json:"module"` // digest of the skeleton (the module without its function bodies)
@@ -170,13 +170,14 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	return rec, nil
 }
 
-// Reasons for killing the child.
+// Reasons for killing the compiler process.
 var (
 	errCompilerMemoryLimit = errors.New("memory")
 	errCompilerWallTimeout = errors.New("wall time")
 )
 
-// runCompilerProcess runs the child and returns its result. A module that crashes the compiler is rejected.
+// runCompilerProcess runs the compiler in a child process and returns its result. A module that crashes the compiler is
+// rejected.
 func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm []byte) (compilerResult, error) {
 	cpu := compilerCPUTimeLimit(len(wasm))
 	run, cancel := context.WithCancelCause(ctx)

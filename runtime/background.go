@@ -20,7 +20,7 @@ type Lingering interface {
 // disconnects. The guest then gets another limits.timeout. This is requested in code rather than in the manifest,
 // because only the code knows which work must not be interrupted.
 type backgroundWork struct {
-	outlivesClient atomic.Bool // the guest has asked to outlive its client
+	outlivesClient atomic.Bool // the guest has asked to keep running after its client disconnects
 	startTimeout   func()      // starts the timeout for background work
 	deadline       atomic.Pointer[time.Time]
 	responseDone   chan Usage // receives the usage when the response is complete; capacity 1
@@ -51,7 +51,7 @@ func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usag
 	type result struct {
 		usage  Usage
 		err    error
-		failed any // the panic value of next
+		failed any // the value with which the next handler panicked
 	}
 	ended := make(chan result, 1)
 	go func() {
@@ -87,7 +87,7 @@ func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usag
 	}
 }
 
-// detachedContext is the context of a guest that may outlive its client.
+// detachedContext is the context of a guest that may keep running after its client disconnects.
 type detachedContext struct {
 	context.Context
 	client     context.Context
@@ -102,8 +102,8 @@ func (o detachedContext) Deadline() (time.Time, bool) {
 	return o.client.Deadline()
 }
 
-// continueInBackground lets the guest outlive its client. If answered is true, it also finishes the response and
-// detaches the guest.
+// continueInBackground lets the guest keep running after its client disconnects. If answered is true, it also finishes
+// the response and detaches the guest.
 func (q *invocation) continueInBackground(answered bool) {
 	l, x := q.background, q.exchange
 	if l == nil { // still initializing
@@ -123,6 +123,6 @@ func (q *invocation) continueInBackground(answered bool) {
 	l.startTimeout()
 	select {
 	case l.responseDone <- q.usage():
-	default: // already reported
+	default: // the end of the response was already reported
 	}
 }

@@ -31,7 +31,7 @@ type crashLoopBreaker struct {
 	mu  sync.Mutex // serializes writes to the files
 }
 
-// crashRecord is the content of a module's breaker file.
+// crashRecord counts how often the process crashed while loading a module. It is stored as JSON.
 type crashRecord struct {
 	Loading   bool      `json:"loading"`
 	Crashes   int       `json:"deaths"`

@@ -19,14 +19,14 @@ import (
 // codeCacheEntry describes the cached files of one module.
 type codeCacheEntry struct {
 	compileRecord compileRecord
-	files         []string // paths of the receipt, code and module files
+	files         []string // paths of the compile record, code and module files
 	size          perigee.Bytes
 	lastUsed      time.Time
 }
 
-// evictCodeCache removes files that no current receipt refers to, then the least recently used modules until the cache
-// fits in Config.CodeCache. It keeps loaded modules and justCompiled, which is about to be loaded. The caller must hold
-// the admission lock, so that no entries are added concurrently.
+// evictCodeCache removes files that no valid compile record refers to, then the least recently used modules until the
+// cache fits in Config.CodeCache. It keeps loaded modules and justCompiled, which is about to be loaded. The caller
+// must hold the compilation lock, so that no entries are added concurrently.
 func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 	entries, orphans := r.cacheEntries()
 	var errs []error
@@ -52,7 +52,7 @@ func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 			continue
 		}
 		total -= e.size
-		for _, name := range e.files { // the receipt goes first, so an interruption leaves only orphans
+		for _, name := range e.files { // the compile record is removed first, so an interruption leaves only orphans
 			if uses[name]--; uses[name] == 0 {
 				errs = append(errs, os.Remove(name))
 			}
@@ -65,11 +65,11 @@ func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 }
 
 // cacheEntries lists the cached modules and the orphaned files. It skips files that are still being written, because
-// one revision may store its skeleton while another is being admitted.
+// one revision may store its files while another is being compiled.
 func (r *Runtime) cacheEntries() (entries []codeCacheEntry, orphans []string) {
 	named := map[string]bool{}
-	receipts, _ := filepath.Glob(filepath.Join(r.config.Dir, compileRecordDir, "*.json"))
-	for _, name := range receipts {
+	recordFiles, _ := filepath.Glob(filepath.Join(r.config.Dir, compileRecordDir, "*.json"))
+	for _, name := range recordFiles {
 		e := codeCacheEntry{files: []string{name}}
 		b, err := os.ReadFile(name)
 		if err != nil || json.Unmarshal(b, &e.compileRecord) != nil || e.compileRecord.Engine != compilerFingerprint(r.wazeroVersionDir) || !filepath.IsLocal(e.compileRecord.CodePath) {
@@ -122,13 +122,13 @@ func (r *Runtime) loadedModules() map[perigee.Digest]bool {
 	return out
 }
 
-// codePath returns the path of a receipt's compiled code.
+// codePath returns the path of the compiled code that rec describes.
 func (r *Runtime) codePath(rec compileRecord) string {
 	return filepath.Join(r.config.Dir, codeDir, filepath.FromSlash(rec.CodePath))
 }
 
 // checkCodeFile returns an error if the compiled code is missing or truncated. Call it before and after mapping the
-// code: on a cache miss, wazero silently compiles and stores the skeleton instead.
+// code: on a cache miss, wazero silently compiles and stores the skeleton (the module without function bodies) instead.
 func (r *Runtime) checkCodeFile(rec compileRecord) error {
 	if info, err := os.Stat(r.codePath(rec)); err != nil || info.Size() != int64(rec.Size) {
 		return fmt.Errorf("compiled code %s is missing or truncated", rec.CodePath)
@@ -136,12 +136,13 @@ func (r *Runtime) checkCodeFile(rec compileRecord) error {
 	return nil
 }
 
-// skeletonPath returns the path of a module's skeleton.
+// skeletonPath returns the path of a module's skeleton, a copy without function bodies.
 func (r *Runtime) skeletonPath(rec compileRecord) string {
 	return filepath.Join(r.config.Dir, moduleDir, digestFileName(rec.Module)+".wasm")
 }
 
-// storeSkeleton stores a module's skeleton, which is wazero's cache key, and marks the module as recently used.
+// storeSkeleton stores a copy of the module without function bodies, from which wazero derives its cache key, and marks
+// the module as recently used.
 func (r *Runtime) storeSkeleton(rec compileRecord, wasm []byte) error {
 	if digest.Sum(wasm) != rec.Skeleton {
 		return errors.New("the instrumented module differs from the one that was compiled: restart the node after an upgrade")
@@ -157,7 +158,7 @@ func (r *Runtime) storeSkeleton(rec compileRecord, wasm []byte) error {
 	return nil
 }
 
-// readSkeleton reads and verifies a stored skeleton.
+// readSkeleton reads and verifies the stored copy of a module without function bodies.
 func (r *Runtime) readSkeleton(rec compileRecord) ([]byte, error) {
 	wasm, err := os.ReadFile(r.skeletonPath(rec))
 	if err != nil {

@@ -153,8 +153,8 @@ func linkComponent(wasm []byte) ([]byte, error) {
 	return linked.Module, nil
 }
 
-// reuseCompiledCode admits a component by reusing the compiled code of one that differs only in its data. It returns
-// false if the cache has no such component.
+// reuseCompiledCode avoids compiling a component by reusing the compiled code of one that differs only in its data. It
+// returns false if the cache has no such component.
 func (r *Runtime) reuseCompiledCode(module perigee.Digest, rep Report, linked *wasmbin.Rewritten) (compileRecord, bool) {
 	skeleton := digest.Sum(linked.Skeleton)
 	entries, _ := r.cacheEntries()

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// invocation holds the state of one invocation.
+// invocation holds the state of one request while a function's instance serves it.
 type invocation struct {
 	runtime          *Runtime
 	rev              *revision
@@ -41,12 +41,12 @@ type invocation struct {
 	bytesIn          atomic.Int64  // request body bytes; the next handler may read from another goroutine
 	droppedLogBytes  atomic.Int64
 	httpWasmFeatures uint32          // http-wasm features enabled during startup
-	preparingImage   bool            // the guest is being initialized for an image, without a request
+	preparingImage   bool            // the guest is being initialized for a memory image, without a request
 	holdsCPU         bool            // the request holds a slot in the CPU limiter
 	guestResponded   bool            // the guest has returned with a response
 	instanceReusable bool            // the request finished without a guest error, so the instance is reusable
 	finalUsage       *Usage          // final usage, set when the instance is released
-	background       *backgroundWork // nil if the guest cannot outlive its client
+	background       *backgroundWork // nil if the guest must stop when its client disconnects
 }
 
 func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *invocation {
@@ -133,7 +133,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	}
 	q.guestResponded = true
 	q.releaseCPU()
-	i.Yield() // Finish waits for the receiver, which may be another guest that needs the turn
+	i.Yield() // Finish waits for the receiver, which may be another guest that needs the CPU time slice
 	err = q.exchange.Answer.Finish()
 	var guest *GuestError
 	q.instanceReusable = !errors.As(err, &guest) // a client disconnect does not prevent reuse

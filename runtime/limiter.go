@@ -16,8 +16,8 @@ import (
 // count.
 const maxGuestsPerCPU = 32
 
-// saturationWindow is how long Stats reports a revision as saturated after one of its requests was queued. Entry nodes
-// trust a load report for the same duration.
+// saturationWindow is how long Stats reports a revision as saturated after one of its requests was queued. The nodes
+// that forward requests trust a load report for the same duration.
 const saturationWindow = time.Second
 
 // cpuLimiter limits how many guests use the CPU concurrently; see package overload. Guests blocked on I/O do not count.
@@ -25,7 +25,7 @@ const saturationWindow = time.Second
 type cpuLimiter struct {
 	metrics *Metrics
 
-	mu      sync.Mutex // guards core, and the flows of all revisions
+	mu      sync.Mutex // guards limiter, and the flows of all revisions
 	limiter *overload.Limiter
 }
 

@@ -2,8 +2,8 @@
 
 package runtime
 
-// raceLimitMultiplier scales the admission child's time and memory limits. It is larger in race builds.
+// raceLimitMultiplier scales the compiler process's time and memory limits. It is larger in race builds.
 const raceLimitMultiplier = 1
 
-// compilerProcessEnv is the admission child's entire environment. More CPUs would not speed up compilation.
+// compilerProcessEnv is the compiler process's entire environment. More CPUs would not speed up compilation.
 const compilerProcessEnv = "GOMAXPROCS=2"

@@ -41,7 +41,7 @@ func (l dirLock) lockShared() error {
 
 func (l dirLock) unlock() error { return l.f.Close() }
 
-// acquireCompilationLock waits until no other Runtime on the directory admits a module.
+// acquireCompilationLock waits until no other Runtime on the directory is compiling a module.
 func acquireCompilationLock(ctx context.Context, dir string) (unlock func(), err error) {
 	f, err := os.OpenFile(filepath.Join(dir, "admit.lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 // guestInitTimeout limits the initialization of a guest before its memory image is taken.
 const guestInitTimeout = 5 * time.Second
 
-// programInitTimeout replaces prepareTimeout for an engine, which may have to parse megabytes of a framework on a
+// programInitTimeout replaces guestInitTimeout for an engine, which may have to parse megabytes of a framework on a
 // busy node.
 const programInitTimeout = 30 * time.Second
 
@@ -96,9 +96,9 @@ var errWarmUpRandomness = errors.New("the setting warm is ignored because the wa
 
 const topLevelRandomnessWarning = "top-level code draws random values, which all requests share: generate ids and keys inside the handler"
 
-// checkProgramRandomness looks for random values in the image of a program. Libraries seed their id generators on first
-// use, so the image must not contain a warm-up request that drew any. Top-level code cannot be left out, and starting
-// an engine for each request would take too long, so values drawn there only cause a warning.
+// checkProgramRandomness looks for random values in the memory image of a program. Libraries seed their id generators
+// on first use, so the image must not contain a warm-up request that drew any. Top-level code cannot be left out, and
+// starting an engine for each request would take too long, so values drawn there only cause a warning.
 func (q *invocation) checkProgramRandomness() error {
 	startup := q.component.Startup()
 	if startup.RandomWarmUp {

@@ -34,7 +34,7 @@ const (
 // the digest of the original module.
 type compileRecord struct {
 	Module     perigee.Digest `json:"module"`
-	Skeleton   perigee.Digest `json:"skeleton"`         // digest of the rewritten module's skeleton
+	Skeleton   perigee.Digest `json:"skeleton"`         // digest of the instrumented module without its function bodies
 	Engine     string         `json:"engine"`           // wazero version, architecture, OS, CPU features and rewriter version
 	Linker     int            `json:"linker,omitempty"` // version of the component linker
 	CodePath   string         `json:"entry"`            // slash-separated path under code/
@@ -42,10 +42,9 @@ type compileRecord struct {
 	Size       perigee.Bytes  `json:"size"`             // size of the file at CodePath
 	Report     Report         `json:"report"`
 	CreatedAt  time.Time      `json:"made"`
-	Checksum   perigee.Digest `json:"sum"` // checksum of the receipt's JSON with Checksum zeroed
+	Checksum   perigee.Digest `json:"sum"` // checksum of the record's JSON with Checksum zeroed
 }
 
-// checksum computes the receipt's checksum.
 func (rec compileRecord) checksum() perigee.Digest {
 	rec.Checksum = perigee.Digest{}
 	b, err := json.Marshal(rec)
@@ -70,7 +69,8 @@ func digestFileName(d perigee.Digest) string { return hex.EncodeToString(d[:]) }
 
 func compileRecordFileName(d perigee.Digest) string { return digestFileName(d) + ".json" }
 
-// readCompileRecord returns a module's receipt after verifying that it matches this engine and that its code is intact.
+// readCompileRecord returns a module's compileRecord after verifying that it matches this engine and that its code is
+// intact.
 func (r *Runtime) readCompileRecord(module perigee.Digest) (compileRecord, error) {
 	var rec compileRecord
 	b, err := os.ReadFile(filepath.Join(r.config.Dir, compileRecordDir, compileRecordFileName(module)))
@@ -102,7 +102,7 @@ func (r *Runtime) readCompileRecord(module perigee.Digest) (compileRecord, error
 	return rec, nil
 }
 
-// writeCompileRecord stores a receipt atomically.
+// writeCompileRecord stores a module's compileRecord atomically.
 func (r *Runtime) writeCompileRecord(rec compileRecord) error {
 	rec.Checksum = rec.checksum()
 	b, err := json.MarshalIndent(rec, "", "\t")
@@ -110,7 +110,7 @@ func (r *Runtime) writeCompileRecord(rec compileRecord) error {
 		err = atomicfile.WriteSync(filepath.Join(r.config.Dir, compileRecordDir, compileRecordFileName(rec.Module)), b)
 	}
 	if err != nil {
-		return fmt.Errorf("write receipt: %w", err)
+		return fmt.Errorf("write compile record: %w", err)
 	}
 	return nil
 }

@@ -57,12 +57,12 @@ type revision struct {
 	id                        perigee.RevisionID
 	function                  string
 	hooks                     abiHooks
-	httpWasmFeatures          uint32         // http-wasm features enabled in the image
-	startupHandles            wasip2.Handles // component resources open in the image
+	httpWasmFeatures          uint32         // http-wasm features that the guest enabled during startup
+	startupHandles            wasip2.Handles // component resources that the guest opened during startup
 	module                    *sandbox.Module
-	mayOutliveClient          bool             // the guest may outlive its client
+	mayOutliveClient          bool             // the guest may keep running after its client disconnects
 	mayShareStartupRandomness bool             // requests may share random values from startup
-	randStates                goRandStateAddrs // Go's random number generators in the image
+	randStates                goRandStateAddrs // addresses of Go's random number generators in the memory image
 	compileRecord             compileRecord
 	linkedEngine              *wasmbin.Rewritten // the linked language engine, or nil if not read yet
 	env                       map[string]string
@@ -81,9 +81,9 @@ type revision struct {
 	onLogLine                 func(abi.Line) // receives guest log lines; may be nil
 
 	skipWarmUp     bool   // the warm-up request is skipped because it reads random values
-	startupWarning string // see Runtime.StartWarning
+	startupWarning string // a warning for the function's author, or ""
 
-	startFiles *wasip2.StartFiles // the files in the image of a program
+	startFiles *wasip2.StartFiles // the files that a program created or opened during startup
 
 	limiterFlow      overload.Flow // guarded by the limiter
 	inFlight         atomic.Int32
@@ -207,7 +207,7 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 	if err := r.mapCode(ctx, rev, wasm, o); err != nil {
 		return err
 	}
-	err = r.prepareImage(ctx, rev) // does not block other revisions from waking
+	err = r.prepareImage(ctx, rev) // other revisions can map their code meanwhile
 	if errors.Is(err, errWarmUpRandomness) {
 		rev.skipWarmUp = true
 		err = r.prepareImage(ctx, rev)
@@ -230,7 +230,7 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 	start := time.Now()
 	module := rev.linkedEngine
 	if module == nil {
-		if module, err = r.instrumentModule(rev.compileRecord, wasm); err != nil { // reproduces the child's cache key
+		if module, err = r.instrumentModule(rev.compileRecord, wasm); err != nil { // yields the same cache key as in the compiler process
 			return asRefusedError(err)
 		}
 	}
@@ -243,7 +243,7 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 	if rev.module, err = r.engine.Load(ctx, module, o); err != nil {
 		return err
 	}
-	if err := r.checkCodeFile(rev.compileRecord); err != nil { // if the file was just removed, the mapped code only traps
+	if err := r.checkCodeFile(rev.compileRecord); err != nil { // if the cached file was just removed, wazero has compiled stubs that only trap
 		rev.module.Close()
 		return err
 	}

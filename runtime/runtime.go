@@ -2,8 +2,8 @@
 // nothing about peers or routes. Only this package and its subpackages import wazero.
 //
 // Check validates a module offline. Admit validates it fully (see internal/wasmbin) and compiles it in a child process
-// with memory and time limits, because the compiler is the easiest part to crash. The result is recorded in a receipt.
-// Load verifies the compiled code against the receipt and maps it. Invoke serves one request.
+// with memory and time limits, because the compiler is the easiest part to crash. The result is described by a
+// compileRecord. Load verifies the compiled code against that record and maps it. Invoke serves one request.
 //
 // Modules are instrumented for fuel metering (wasmbin.Rewrite). Package sandbox takes a memory image of each guest
 // after initialization and restores it for every request, in microseconds. Values read during initialization, such as
@@ -21,7 +21,7 @@
 //	code/wazero-<version>-<arch>-<os>/<key>   compiled code, written by wazero in the child
 //	modules/<digest of the module>.wasm       the module without function bodies (skeleton), used as cache key
 //	modules/<digest of the module>.linked     a linked component's data and metadata
-//	receipts/<digest of the module>           JSON, see compileReceipt
+//	receipts/<digest of the module>           JSON, see compileRecord
 //	loading/<digest of the module>            JSON, see crashLoopBreaker
 //	admit-*                                   staging directories of running children; removed by New and Admit
 //	lock, admit.lock                          held by the Runtimes that use the directory
@@ -54,8 +54,8 @@ import (
 
 // Config configures a Runtime. Only Dir is required.
 type Config struct {
-	Dir          string        // directory for compiled code and receipts; created if missing
-	Admit        []string      // argv of the admission child; default: this program with the argument "admit"
+	Dir          string        // directory for compiled code and its metadata; created if missing
+	Admit        []string      // command line of the compiler process; default: this program with the argument "admit"
 	MemoryBudget perigee.Bytes // total memory for instances and images; default 1 GiB
 	CodeMemory   perigee.Bytes // limit on mapped code, above which idle revisions are unmapped; default 1 GiB
 	CodeCache    perigee.Bytes // limit on cached code in Dir, with LRU eviction; default 8 GiB
@@ -116,11 +116,11 @@ type Runtime struct {
 
 	crashBreaker    crashLoopBreaker
 	languageEngines languageEngineCache
-	compileSem      chan struct{} // semaphore: one admission child at a time
+	compileSem      chan struct{} // semaphore: one compiler process at a time
 	loadSem         chan struct{} // semaphore: one revision is loaded and initialized at a time
 	mapCodeSem      chan struct{} // semaphore: one module is read into memory at a time
 
-	mu               sync.RWMutex // guards revs and closed
+	mu               sync.RWMutex // guards revisions and closed
 	revisions        map[perigee.RevisionID]*revision
 	closed           bool
 	inFlightRequests sync.WaitGroup // in-flight requests; call Add with mu held

@@ -61,8 +61,8 @@ func (r *Runtime) unmapIfIdle(rev *revision) bool {
 	return idle
 }
 
-// wakeRevision remaps a sleeping revision's code. The caller must hold a reference. If the code is no longer cached,
-// wake unloads the revision and returns ErrNotLoaded.
+// wakeRevision maps a revision's code again after it was unmapped for being idle. The caller must hold a reference. If
+// the code is no longer cached, it unloads the revision and returns ErrNotLoaded.
 func (r *Runtime) wakeRevision(ctx context.Context, rev *revision) error {
 	rev.codeMappingMu.Lock()
 	defer rev.codeMappingMu.Unlock()

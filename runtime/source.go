@@ -15,7 +15,7 @@ import (
 )
 
 // Program is source code that a language engine runs. The engine is a component that reads the program during
-// initialization. Its memory is then saved as an image, like that of any other guest.
+// initialization. Its memory is then saved as a memory image, like that of any other guest.
 type Program struct {
 	Files     fs.FS                                 // source.js and its supporting files
 	Engine    perigee.Digest                        // digest of the engine component
@@ -82,8 +82,8 @@ func (q *invocation) startupError(err error, output []string) error {
 	return &ErrRefused{Rule: "start", Detail: detail}
 }
 
-// compiledModuleFor returns the receipt of a revision's module. If another program already runs on the same language
-// engine, it also returns the linked engine, which avoids reading and verifying it again.
+// compiledModuleFor returns the compileRecord of a revision's module. If another program already runs on the same
+// language engine, it also returns the linked engine, which avoids reading and verifying it again.
 func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compileRecord, linked *wasmbin.Rewritten, err error) {
 	if p := spec.Program; p != nil {
 		if rev := r.mappedRevisionUsingEngine(p.Engine); rev != nil {
@@ -97,7 +97,7 @@ func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compil
 	return rec, nil, err
 }
 
-// mappedRevisionUsingEngine returns an awake revision that uses the given engine, or nil.
+// mappedRevisionUsingEngine returns a revision that uses the given language engine and whose code is mapped, or nil.
 func (r *Runtime) mappedRevisionUsingEngine(engine perigee.Digest) *revision {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -19,7 +19,7 @@ type Router struct {
 	files               fs.FS
 	config              perigee.Assets
 	workerFirstPatterns []*regexp.Regexp
-	assetsFirstPatterns []*regexp.Regexp // the negated patterns of run_worker_first
+	assetsFirstPatterns []*regexp.Regexp // the run_worker_first patterns that start with "!"
 	redirects           redirectRules
 	headerRules         []headerRule
 }

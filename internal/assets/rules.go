@@ -20,7 +20,7 @@ const (
 	redirectsFile = "_redirects"
 
 	maxRulesFileBytes = 2 << 20 // bytes in each of the two files
-	maxPatternRules   = 100     // rules in each file that every request is matched against
+	maxPatternRules   = 100     // per file; limited because every request is matched against all of them
 	maxLineBytes      = 2000
 )
 
@@ -84,7 +84,7 @@ func normalizePath(pattern string) string {
 
 // redirectRules holds the rules of _redirects. The first matching rule applies.
 type redirectRules struct {
-	static  map[string]redirectRule // by path; excludes rules that an earlier pattern shadows
+	static  map[string]redirectRule // rules without placeholders, by path, except those that an earlier pattern also matches
 	dynamic []redirectRule
 }
 
@@ -115,7 +115,7 @@ func (rt *Router) parseRedirectsLine(line string) (err error) {
 		return errors.New("a rule with status 200 rewrites the request, so its destination must be a path")
 	case from == "/*" && rule.target == "/index.html" && rt.config.HTMLHandling != "none":
 		if rt.config.NotFoundHandling == "single-page-application" {
-			return nil // the fallback already has the intended effect
+			return nil // ignore the rule: single-page-application mode already does what it intends
 		}
 		return errors.New(`this rule redirects forever: remove it and set not_found_handling to "single-page-application"`)
 	}
@@ -145,7 +145,7 @@ func (r *redirectRules) find(escapedPath string) redirectRule {
 	for _, rule := range r.dynamic {
 		if match := rule.pattern.FindStringSubmatch(escapedPath); match != nil {
 			rule.target = expandPlaceholders(rule.target, rule.pattern, match)
-			if rule.target[0] == '/' { // a splat must not turn a path into //host
+			if rule.target[0] == '/' { // the text matched by * must not turn a path into //host
 				rule.target = "/" + strings.TrimLeft(rule.target, "/")
 			}
 			return rule

@@ -30,7 +30,7 @@ func (s *componentScope) readCanonDef(r *reader, _ int) {
 		case f.liftedFunc == nil:
 			h.replacedByTrap = !s.linker.hostProvides(h.iface, h.name)
 			h.unimplemented = h.replacedByTrap
-		case f.liftedFunc.coreFunc.hasBody(trapBody): // a stub for a missing import
+		case f.liftedFunc.coreFunc.hasBody(trapBody): // the lifted function is only a stub for a missing import
 			h.replacedByTrap = true
 		default:
 			panicInvalid(start, "composed", "calls between components with separate memories are not supported: build them as one component")

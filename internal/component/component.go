@@ -45,7 +45,7 @@ const handlerInterface = "wasi:http/incoming-handler"
 // 11,000 items.
 const (
 	maxComponentItems = 500_000   // total items defined, imported or exported by all instances
-	maxCoreInstances  = 500       // instances of core modules
+	maxCoreInstances  = 500       // instances of core modules in one component
 	maxCodeBytes      = 128 << 20 // total size of the instantiated core modules in bytes
 	maxNestingDepth   = 16        // component nesting depth
 )

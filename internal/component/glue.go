@@ -95,7 +95,8 @@ func (l *linker) linkHostFuncs(hosts []*hostFunc, base [4]uint32) (added []glueF
 	return added
 }
 
-// maxReallocs keeps a realloc's number encodable in one byte. The largest observed count is 2.
+// maxReallocs limits a component's realloc functions, so that the number that selects one fits in a byte. Real
+// components have at most 2.
 const maxReallocs = 60
 
 // equal reports whether d and other refer to the same definition.
@@ -130,7 +131,7 @@ func (l *linker) buildExportSection(handle, post *coreDefinition) (out itemVecto
 	return out
 }
 
-// addReallocDispatcher generates a function that calls the realloc chosen by the reallocSelector global.
+// addReallocDispatcher generates a function that calls the realloc chosen by reallocSelectorGlobal.
 func (l *linker) addReallocDispatcher() uint32 {
 	l.globalSection.appendItem([]byte{byte(wasmbin.I32), 1, opI32Const, 0, opEnd})
 	var body encoder

@@ -9,8 +9,8 @@ import (
 // linker joins core modules.
 type linker struct {
 	hostProvides       func(iface, name string) bool
-	remainingItems     int // remaining budget of items
-	remainingCodeBytes int // remaining budget of core module bytes
+	remainingItems     int // how many more definitions, imports and exports are allowed
+	remainingCodeBytes int // how many more bytes of core modules are allowed
 	modules            []*moduleInstance
 
 	typeIndexByEncoding   map[string]uint32 // output index per encoded type
@@ -19,7 +19,7 @@ type linker struct {
 	functionSection       itemVector // type indices of the defined functions
 	codeSection           itemVector
 	globalSection         itemVector
-	firstDefinedFunc      uint32 // index of the first function that is defined
+	firstDefinedFunc      uint32 // index of the first function that is not an import
 	reallocSelectorGlobal uint32 // index of the global that selects a realloc
 	reallocs              []*coreDefinition
 	missingImports        []string
@@ -28,14 +28,13 @@ type linker struct {
 	initializePostReturn *coreDefinition // exported as PostInitializeExport; may be nil
 }
 
-// countItemAgainstLimit counts one item against maxItems.
+// countItemAgainstLimit counts one definition, import or export against maxComponentItems.
 func (l *linker) countItemAgainstLimit() {
 	if l.remainingItems--; l.remainingItems < 0 {
 		panicInvalid(0, "items", "the component has more than %d definitions, imports and exports", maxComponentItems)
 	}
 }
 
-// buildLinkedModule builds the linked module.
 func (l *linker) buildLinkedModule(handle, post *coreDefinition) *Linked {
 	l.typeIndexByEncoding = map[string]uint32{}
 	l.dropUnusedModules(handle, post)
@@ -93,7 +92,7 @@ func (l *linker) dropUnusedModules(handle, post *coreDefinition) {
 	use(l.initializeFunc)
 	use(l.initializePostReturn)
 	var kept []*moduleInstance
-	for _, m := range slices.Backward(l.modules) { // a module always precedes its users
+	for _, m := range slices.Backward(l.modules) { // a module always precedes the modules that import from it
 		if !m.referenced && m.startFunc == nil && len(m.imports[wasmbin.Table])+len(m.imports[wasmbin.Memory]) == 0 {
 			continue
 		}
@@ -194,7 +193,7 @@ func (l *linker) addElements(out *itemVector, m *moduleInstance) {
 		} else {
 			e.u32(flags)
 		}
-		kind := byte(0) // functions
+		kind := byte(0) // the default element kind, funcref
 		if flags&3 != 0 {
 			kind = r.byte()
 		} else if expressions {
@@ -243,7 +242,7 @@ func (l *linker) addCode(m *moduleInstance) {
 	if n := m.sectionItemCount(secCode); n > 0 {
 		s := m.sections[secCode]
 		size := s.end - s.pos
-		l.codeSection.items = to.AppendRelocatedCode(slices.Grow(l.codeSection.items, size+size/8), s.b[s.pos:s.end]) // indices may get longer
+		l.codeSection.items = to.AppendRelocatedCode(slices.Grow(l.codeSection.items, size+size/8), s.b[s.pos:s.end]) // the extra eighth allows for indices with longer encodings
 		l.codeSection.count += n
 	}
 }

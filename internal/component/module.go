@@ -30,7 +30,7 @@ type hostFunc struct {
 	iface, name    string
 	realloc        *coreDefinition
 	replacedByTrap bool // the function is replaced by a stub that traps
-	unimplemented  bool // it traps because the host does not provide it
+	unimplemented  bool // the stub is needed because the host does not provide it
 
 	outputIndex uint32 // function index in the output; 0 until assigned
 	typ         []byte
@@ -56,7 +56,7 @@ type moduleInstance struct {
 	referenced      bool // referenced by another module or by the host
 
 	firstOutputIndex  [4]uint32 // output index of the module's first definition of each kind
-	firstDataIndex    uint32    // output index of its first data segment
+	firstDataIndex    uint32    // output index of the module's first data segment
 	firstElementIndex uint32
 }
 
@@ -117,7 +117,6 @@ func (m *moduleInstance) readTypes() {
 	})
 }
 
-// resolveImports resolves the module's imports.
 func (m *moduleInstance) resolveImports(args map[string]coreExports) {
 	m.forEachItem(secImport, func(r *reader) {
 		from, name := r.name(), r.name()

@@ -52,7 +52,7 @@ func (o outliner) buildOutline(r reader, core bool, depth int) encoder {
 		case core && id == secCode:
 			o.hashSection(id, content)
 			content = replaceBodiesWithTraps(c)
-		case core && (id == secGlobal || id == secMemory): // the linked outline already covers their types
+		case core && (id == secGlobal || id == secMemory): // their types need no hashing, because they also appear in the linked outline
 			n := c.u32()
 			o.hashSection(id, encoder{byte(n), byte(n >> 8), byte(n >> 16), byte(n >> 24)})
 		case core && (id == secData || id == secDataCount):

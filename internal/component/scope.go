@@ -123,7 +123,7 @@ func readIndexAndLookUp[T any](r *reader, list []T, kindName string) T {
 	return list[i]
 }
 
-// readItem reads the sort and index of an item.
+// readItem reads a reference to a definition: its sort (function, type, instance and so on) and its index.
 func (s *componentScope) readItem(r *reader) (sort byte, i componentItem) {
 	sort = r.byte()
 	if sort == sortCore {
@@ -146,7 +146,7 @@ func readExternName(r *reader) string {
 		panicInvalid(r.pos, "name", "an import or export name has the unknown prefix byte 0x%02x", kind)
 	}
 	if kind == 2 {
-		r.name() // a suffix of the version
+		r.name() // skip the version suffix
 	}
 	return name
 }
@@ -265,7 +265,6 @@ func (s *componentScope) recordTypeLocation(r *reader, _ int) {
 	s.addItem(sortType, componentItem{typ: ref})
 }
 
-// readImport reads an import.
 func (s *componentScope) readImport(r *reader, _ int) {
 	name := readExternName(r)
 	description := *r

@@ -102,7 +102,7 @@ func (r *typeReader) readDefinition() typeShape {
 		r.readOptionalType()
 	case typeResource:
 		if r.byte(); r.byte() == 1 {
-			r.u32() // the destructor
+			r.u32() // skip the index of the resource's destructor
 		}
 	case typeFunc:
 		if r.forEachItem(r.skipField); r.byte() == 0 {

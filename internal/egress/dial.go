@@ -162,7 +162,6 @@ type slotReleasingConn struct {
 	onClose func()
 }
 
-// Close closes the connection.
 func (c *slotReleasingConn) Close() error {
 	c.onClose()
 	return c.Conn.Close()

@@ -19,7 +19,7 @@ var forbiddenRanges = [...]struct {
 	{netip.MustParsePrefix("192.168.0.0/16"), "private"},
 	{netip.MustParsePrefix("100.100.100.200/32"), "cloud-metadata"}, // Alibaba
 	{netip.MustParsePrefix("100.64.0.0/10"), "carrier-grade-nat"},
-	{netip.MustParsePrefix("168.63.129.16/32"), "cloud-metadata"}, // Azure, in the middle of public addresses
+	{netip.MustParsePrefix("168.63.129.16/32"), "cloud-metadata"}, // Azure; this address lies in an otherwise public range
 	{netip.MustParsePrefix("192.0.0.192/32"), "cloud-metadata"},   // Oracle
 	{netip.MustParsePrefix("192.0.0.0/24"), "protocol-assignments"},
 	{netip.MustParsePrefix("192.0.2.0/24"), "documentation"},

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// upstreamResponseWriter relays the response of an upstream function. It strips the gateway's headers for the inner request,
-// and converts declared trailers to the http.TrailerPrefix form.
+// upstreamResponseWriter relays the response of an upstream function. It strips the headers that the gateway added to
+// that response, and converts declared trailers to the http.TrailerPrefix form.
 type upstreamResponseWriter struct {
 	http.ResponseWriter
 	declaredTrailers []string

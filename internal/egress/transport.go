@@ -174,7 +174,7 @@ func (t *Transport) recordFailure(err error) error {
 	if now-last >= 10 && t.lastDenialLogUnix.CompareAndSwap(last, now) {
 		t.egress.log.Warn("outbound request denied", "function", t.function, "rule", denied.Rule, "target", denied.Target)
 	}
-	return denied // drop the dialer's wrapping
+	return denied // omit the net.OpError that the dialer wrapped around it
 }
 
 // acquireRequestSlot reserves a slot under the function and node limits. The returned release function is idempotent.
@@ -284,7 +284,6 @@ func (b *limitedResponseBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// isTimeout reports whether err is a timeout.
 func isTimeout(err error) bool {
 	var t interface{ Timeout() bool }
 	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &t) && t.Timeout()

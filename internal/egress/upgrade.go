@@ -40,7 +40,6 @@ func (u *Upgrade) TakeConn() io.ReadWriteCloser {
 	return c
 }
 
-// hasConn reports whether there is a connection.
 func (u *Upgrade) hasConn() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

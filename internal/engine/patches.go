@@ -17,7 +17,8 @@ type bytePatch struct {
 var javaScriptPatches = []bytePatch{
 	// The engine runs a garbage collection at the end of startup. That empties the cache of property names, which each
 	// request would rebuild: 128 KiB, and a third of the time of a short request. Another collection runs before the
-	// program, so there is little garbage. The code is `if (state == 2)`, and -1 is not a state.
+	// program, so there is little garbage. The patch changes the condition of the final collection from `state == 2` to
+	// `state == -1`, which is never true.
 	{"keep caches", "\x20\x00\x2d\x00\x04\x41\x02\x46\x04\x40\x41", "\x20\x00\x2d\x00\x04\x41\x7f\x46\x04\x40\x41"},
 
 	// JS_NewContext limits the object heap to 32 MiB. With 4094 MiB, only limits.memory applies.

@@ -17,7 +17,8 @@ const (
 )
 
 // The JavaScript engine runs initScript before the program, in a separate global that has its low-level bindings. The
-// script allocates the window for host calls, which internal/source/js/host.ts takes from the global object.
+// script allocates the buffer through which host calls exchange data, which internal/source/js/host.ts takes from the
+// global object.
 const (
 	initScriptName = "init.js"
 	initScript     = `const [memory, realloc, , call] = $bindings;

@@ -13,14 +13,14 @@ import (
 // PythonEnvVar is the environment variable that selects a Python engine file instead of the embedded one.
 const PythonEnvVar = "PERIGEE_PYTHON"
 
-// The Python engine contains the native module of one version of pydantic-core. It also serves the earlier patch
-// releases of that version.
+// The Python engine contains the native module of one version of pydantic-core. The module also works for the earlier
+// patch releases of that version.
 const (
 	PydanticCore = "2.50.5"
 	Pydantic     = "2.14.4" // the release of pydantic that requires PydanticCore
 )
 
-// PythonNotices is Notices for the Python engine.
+// PythonNotices lists the third-party code in the Python engine, with its licences.
 //
 //go:embed python/NOTICES
 var PythonNotices string

@@ -46,7 +46,7 @@ type sourceMap struct {
 	lines   [][]sourceMapping
 }
 
-// sourceMapping maps the generated column at to a source position. All values are zero-based.
+// sourceMapping maps a column of the bundled script to a position in a source file. All values are zero-based.
 type sourceMapping struct{ generatedColumn, sourceIndex, line, column int }
 
 // parseSourceMap decodes a source map, skipping any malformed parts.

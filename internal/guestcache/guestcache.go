@@ -23,7 +23,7 @@ const (
 	entryOverheadBytes = 256      // bytes of bookkeeping that are counted for each entry
 )
 
-// Cache is safe for concurrent use. The zero Cache is empty.
+// Cache is a node's LRU cache of entries stored by functions. It is safe for concurrent use. The zero Cache is empty.
 type Cache struct {
 	mu        sync.Mutex
 	entries   *simplelru.LRU[cacheKey, cacheEntry]
@@ -44,7 +44,7 @@ func (c *Cache) Handler(owner string) http.Handler {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {
-		c.entries, _ = simplelru.NewLRU(math.MaxInt, func(k cacheKey, e cacheEntry) { c.usedBytes -= entrySize(k, e) }) // the size is valid
+		c.entries, _ = simplelru.NewLRU(math.MaxInt, func(k cacheKey, e cacheEntry) { c.usedBytes -= entrySize(k, e) }) // NewLRU fails only for a size below one
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		k := cacheKey{owner, r.URL.Query().Get("key")}
@@ -80,7 +80,7 @@ func (c *Cache) put(k cacheKey, r *http.Request) (status int) {
 	if err != nil {
 		return http.StatusBadRequest
 	}
-	e := cacheEntry{bytes.Clone(value), time.Now().Add(time.Duration(ttl) * time.Second)} // the copy has no spare capacity
+	e := cacheEntry{bytes.Clone(value), time.Now().Add(time.Duration(ttl) * time.Second)} // clone, so that the buffer's spare capacity is not kept
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.entries.Remove(k)

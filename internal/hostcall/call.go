@@ -92,7 +92,8 @@ func (c *Call) typedArgPayload(i int, want valueTag, description string) []byte 
 	return c.args[i].payload
 }
 
-// Bytes returns a byte string, or a string as UTF-8. The result is only valid during the call.
+// Bytes returns argument i, which must be a byte string or a string. A string is returned as UTF-8. The result is only
+// valid during the call.
 func (c *Call) Bytes(i int) []byte {
 	if c.Has(i) && c.args[i].tag == tagString {
 		return c.args[i].payload
@@ -100,20 +101,20 @@ func (c *Call) Bytes(i int) []byte {
 	return c.typedArgPayload(i, tagBytes, "a byte string")
 }
 
-// String returns a string.
+// String returns argument i, which must be a string.
 func (c *Call) String(i int) string { return string(c.typedArgPayload(i, tagString, "a string")) }
 
-// Bool returns a boolean. A missing argument is false.
+// Bool returns argument i, which must be a boolean. A missing argument is false.
 func (c *Call) Bool(i int) bool {
 	return c.Has(i) && c.typedArgPayload(i, tagBool, "a boolean")[0] != 0
 }
 
-// Float returns a number.
+// Float returns argument i, which must be a number.
 func (c *Call) Float(i int) float64 {
 	return math.Float64frombits(binary.LittleEndian.Uint64(c.typedArgPayload(i, tagNumber, "a number")))
 }
 
-// Int returns a number that is an integer of at most 53 bits.
+// Int returns argument i, which must be an integer of at most 53 bits.
 func (c *Call) Int(i int) int {
 	f := c.Float(i)
 	if f != math.Trunc(f) || math.Abs(f) > 1<<53 {
@@ -135,7 +136,7 @@ func (c *Call) intArgInRange(i, low, high int, errorFormat string) int {
 // jsonFuelPerByte is the cost of decoding one byte of JSON.
 const jsonFuelPerByte = 10
 
-// JSON decodes an object or an array into v.
+// JSON decodes argument i, an object or an array, into v.
 func (c *Call) JSON(i int, v any) {
 	b := c.typedArgPayload(i, tagJSON, "an object")
 	c.Charge(jsonFuelPerByte * len(b))

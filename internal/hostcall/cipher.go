@@ -43,8 +43,8 @@ func (c *Call) newAES(key []byte) cipher.Block {
 	return block
 }
 
-// copyCipherData returns a copy of the data to work on in place, with room for padding or a tag. It charges in advance,
-// because even the largest frame takes well under a second.
+// copyCipherData returns a copy of the data to work on in place, with room for padding or a tag. It charges the fuel
+// for all data at once, because even the largest input is processed in well under a second.
 func (c *Call) copyCipherData() []byte {
 	data := c.Bytes(cipherDataArgIndex)
 	if err := c.Reserve(len(data)); err != nil {
@@ -254,7 +254,8 @@ func (c *Call) keyWrapInputArg(shortest int) []byte {
 	return data
 }
 
-// keyWrapStep transforms the block that consists of the 8-byte words 0 and i.
+// keyWrapStep performs one step of AES key wrap: it applies crypt to the block formed by the 8-byte words 0 and i of
+// data.
 func keyWrapStep(crypt func(dst, src []byte), data []byte, i int) {
 	b := slices.Concat(data[:8], data[8*i:][:8])
 	crypt(b, b)

@@ -11,7 +11,7 @@ type codec interface {
 	read(c *Call) ([]byte, error)
 }
 
-// maxCodecOutputBytes lets a reply, with its header, fit into one chunk.
+// maxCodecOutputBytes limits the output of one read, so that the reply and its header fit in processingChunkSize.
 const maxCodecOutputBytes = processingChunkSize - valueHeaderBytes
 
 type flushMode int
@@ -33,7 +33,7 @@ const (
 	formatGzipOrZlib = "unzip" // gzip or zlib, for decompression
 )
 
-// codecOptionsArg is the second argument of codec.compress and codec.decompress. The third is a dictionary or null.
+// codecOptions is the second argument of codec.compress and codec.decompress. The third is a dictionary or null.
 type codecOptions struct {
 	Level              *int `json:"level"`
 	WindowBits         int  `json:"windowBits"` // maximum window size for compression; 0 selects the default
@@ -74,7 +74,8 @@ func codecWrite(c *Call) (any, error) {
 // codecRead implements codec.read(handle).
 func codecRead(c *Call) (any, error) { return resourceFromHandleArg[codec](c).read(c) }
 
-// codecCRC32 implements codec.crc32(data, previous value). The cost of the frame covers the work.
+// codecCRC32 implements codec.crc32(data, previous value). It charges no extra fuel, because the charge for copying the
+// request already covers the work.
 func codecCRC32(c *Call) (any, error) {
 	return int(crc32.Update(uint32(c.intArgInRange(1, 0, 1<<32-1, "the previous CRC-32 checksum must be between %d and %d, got %d")), crc32.IEEETable, c.Bytes(0))), nil
 }

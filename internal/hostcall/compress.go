@@ -19,19 +19,18 @@ type flushWriter interface {
 	Flush() error
 }
 
-// compressor is a codec that compresses.
 type compressor struct {
 	writer         flushWriter // nil once the stream is finished
 	output         bytes.Buffer
-	reservedBytes  int64 // reserved for the writer
-	fuelPerByte    int   // per byte of input
+	reservedBytes  int64 // memory reserved for the writer
+	fuelPerByte    int   // fuel charged per byte of input
 	unflushedBytes int
 }
 
 // maxUnflushedBytes limits the input that a writer may accumulate, and thereby the time and memory of a single call.
 const maxUnflushedBytes = 256 << 10
 
-// codecCompress implements codec.compress(format, codecOptionsArg, dictionary) and returns a handle.
+// codecCompress implements codec.compress(format, codecOptions, dictionary) and returns a handle.
 func codecCompress(c *Call) (any, error) {
 	z := &compressor{}
 	open, err := z.configure(c, c.codecOptionsArg())
@@ -49,8 +48,9 @@ func codecCompress(c *Call) (any, error) {
 	return c.session.addResource(z)
 }
 
-// configure sets the costs of a format and level, and returns the function that allocates the writer. Windows are
-// smaller than the formats allow, which saves memory and is invisible to decoders. TestCodecMemory checks the amounts.
+// configure sets the memory and fuel costs for a compression format and level, and returns the function that allocates
+// the writer. Windows are smaller than the formats allow, which saves memory and is invisible to decoders.
+// TestCodecMemory checks the amounts.
 func (z *compressor) configure(c *Call, o codecOptions) (open func() (flushWriter, error), err error) {
 	level := func(low, standard, high int) int {
 		n := *cmp.Or(o.Level, &standard)
@@ -132,7 +132,7 @@ func newDeflater(output *bytes.Buffer, o codecOptions, level, windowBits int) (d
 	d = &deflater{output: output, format: o.format, checksum: crc32.NewIEEE()}
 	switch o.format {
 	case formatGzip:
-		o.dictionary = nil // The format cannot refer to one.
+		o.dictionary = nil // The gzip format does not support dictionaries.
 		output.WriteString("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03")
 	case formatZlib:
 		d.checksum = adler32.New()

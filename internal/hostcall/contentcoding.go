@@ -23,7 +23,7 @@ type ContentCoding struct {
 const (
 	// DecodeFuel is the cost of one decoded byte of a response.
 	DecodeFuel          = 4
-	httpZstdWindowBytes = 8 << 20 // the limit for HTTP (RFC 9659)
+	httpZstdWindowBytes = 8 << 20 // the largest zstd window allowed in HTTP (RFC 9659)
 )
 
 var contentCodings = map[string]ContentCoding{
@@ -72,7 +72,7 @@ func (c ContentCoding) Decode(body io.Reader) io.Reader {
 // empty.
 type contentDecoder struct {
 	in         io.Reader
-	newDecoder func(*bufio.Reader) (io.Reader, error) // nil once it was called
+	newDecoder func(*bufio.Reader) (io.Reader, error) // nil once the decoder has been created
 }
 
 func (d *contentDecoder) Read(p []byte) (int, error) {

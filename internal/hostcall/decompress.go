@@ -20,7 +20,7 @@ import (
 type decompressor struct {
 	options         codecOptions
 	hostCallSession *Session
-	reservedBytes   int64 // reserved so far
+	reservedBytes   int64 // memory reserved so far
 	maxOutputBytes  int64 // limit on the total output size
 	outputBytes     int64
 
@@ -36,20 +36,20 @@ type decompressor struct {
 
 const (
 	decoderMemoryBytes = 256 << 10 // buffers, and the state of a deflate decoder
-	maxZstdWindowBytes = 8 << 20   // the limit for HTTP in RFC 9659
+	maxZstdWindowBytes = 8 << 20   // the largest zstd window allowed in HTTP (RFC 9659)
 
-	decodeFuelPerInputByte  = 20 // per byte
+	decodeFuelPerInputByte  = 20
 	decodeFuelPerOutputByte = 1
 )
 
-// codecDecompress implements codec.decompress(format, codecOptionsArg, dictionary) and returns a handle.
+// codecDecompress implements codec.decompress(format, codecOptions, dictionary) and returns a handle.
 func codecDecompress(c *Call) (any, error) {
 	d := &decompressor{options: c.codecOptionsArg(), hostCallSession: c.session, maxOutputBytes: math.MaxInt64}
 	if !slices.Contains([]string{formatGzip, formatZlib, formatRawDeflate, formatBrotli, formatZstd, formatGzipOrZlib}, d.options.format) {
 		return nil, unsupportedFormatError(d.options.format)
 	}
 	if d.options.GuestBuffersOutput {
-		d.maxOutputBytes = c.session.host.MemoryLimit / 4 // The guest needs room for the pieces, their concatenation and itself.
+		d.maxOutputBytes = c.session.host.MemoryLimit / 4 // The guest's memory must hold the output twice (in chunks and joined), besides its own data.
 	}
 	c.Charge(decoderMemoryBytes / bytesPerFuel)
 	if err := d.reserveMemory(decoderMemoryBytes); err != nil {

@@ -11,7 +11,7 @@ type pendingDNSQuery struct {
 }
 
 const (
-	maxDNSQueriesPerRequest = 100 // per request
+	maxDNSQueriesPerRequest = 100
 	maxHostNameBytes        = 255
 	dnsQueryFuel            = 50_000
 	dnsQueryMemoryBytes     = 64 << 10 // the largest DNS message

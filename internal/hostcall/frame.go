@@ -7,7 +7,7 @@ import (
 	"math"
 )
 
-// valueTag is the type of a value in a frame.
+// valueTag identifies the type of a value in an encoded request or reply.
 type valueTag uint8
 
 const (
@@ -23,7 +23,7 @@ const (
 	valueHeaderBytes = 4
 )
 
-// Limits of a frame.
+// Limits of a frame, which is one encoded request or reply.
 const (
 	MaxFrame          = 64 << 20 // bytes
 	maxJSONBytes      = 1 << 20  // bytes of one JSON argument

@@ -68,7 +68,7 @@ func (c *Call) parseJWK(k jwk) (any, error) {
 func (c *Call) parseRSAJWK(k jwk) (any, error) {
 	e := k.E.bigInt()
 	if len(k.N) == 0 || e.BitLen() < 2 || e.BitLen() > 31 {
-		return nil, errors.New(`"n" or "e" is missing or out of range`)
+		return nil, errors.New(`the RSA parameter "n" or "e" is missing or out of range`)
 	}
 	public := rsa.PublicKey{N: k.N.bigInt(), E: int(e.Int64())}
 	if k.D == nil {
@@ -76,7 +76,7 @@ func (c *Call) parseRSAJWK(k jwk) (any, error) {
 	}
 	d, p, q := k.D.bigInt(), k.P.bigInt(), k.Q.bigInt()
 	if p.Sign() == 0 || q.Sign() == 0 {
-		return nil, errors.New(`"p" or "q" is missing`)
+		return nil, errors.New(`the RSA parameter "p" or "q" is missing`)
 	}
 	if isOversizedRSAKey(public.N, d, p, q) {
 		return nil, errRSASize

@@ -45,7 +45,7 @@ func kdfPBKDF2(c *Call) (any, error) {
 
 // pbkdf2 derives a key as in RFC 8018, section 5.2.
 func (c *Call) pbkdf2(h crypto.Hash, password, salt []byte, iterations, length int) []byte {
-	const batch = 256 // iterations per charge
+	const batch = 256 // iterations between two fuel charges
 	blocks := (length + h.Size() - 1) / h.Size()
 	if limit := maxPBKDF2Rounds / max(blocks, 1); iterations < 1 || iterations > limit {
 		c.abortWithError(CodeRange, "PBKDF2 iterations must be between 1 and %d for a key of %d bytes, got %d", limit, length, iterations)
@@ -114,7 +114,8 @@ func kdfScrypt(c *Call) (any, error) {
 	return c.pbkdf2(crypto.SHA256, password, blocks, 1, length), nil
 }
 
-// scryptBlockMix is scryptBlockMix. It writes the even blocks to the first half of out and the odd ones to the second.
+// scryptBlockMix implements the BlockMix function of RFC 7914, section 4. It writes the even blocks to the first half
+// of out and the odd ones to the second.
 func (c *Call) scryptBlockMix(out, in []byte) {
 	c.Charge(salsaFuelPerBlock * len(in) / 64)
 	x := [64]byte(in[len(in)-64:])

@@ -162,7 +162,7 @@ var rsaKeyGenSlots = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 // generateRSA runs the search for primes, which can take seconds and cannot be interrupted, in a goroutine. A request
 // that reaches its deadline leaves the goroutine behind, and the goroutine holds its slot until it finishes.
 func (c *Call) generateRSA(bits int) (*rsa.PrivateKey, error) {
-	const signaturesPerKey = 80 // the average cost of the search
+	const signaturesPerKey = 80 // finding the primes costs about as much as this many signatures
 	c.Charge(signaturesPerKey * keyInfo{Kind: kindRSA, Private: true, Bits: bits}.fuelPerOperation())
 	ctx, generated := c.Context(), make(chan *rsa.PrivateKey, 1)
 	go func() {

@@ -12,11 +12,11 @@ const (
 	maxBcryptCost          = 18
 	maxBcryptPasswordBytes = 72
 	bcryptSaltSize         = 16
-	bcryptFuelPerRound     = 50_000 // per round
+	bcryptFuelPerRound     = 50_000
 
 	// maxArgon2KiBTimesPasses limits memory in KiB times passes. Argon2 cannot be interrupted, and this much takes about 0.5 s.
 	maxArgon2KiBTimesPasses = 512 << 10
-	argon2FuelPerKiBPass    = 1000 // per KiB and pass
+	argon2FuelPerKiBPass    = 1000
 )
 
 // kdfBcrypt implements kdf.bcrypt(password, salt, cost) and returns the 23 bytes of the hash. Package bcrypt cannot be

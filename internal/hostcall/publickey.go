@@ -15,7 +15,7 @@ import (
 type signOptions struct {
 	Hash       string `json:"hash"`       // the hash that produced the input; empty if the input is the message
 	PSS        bool   `json:"pss"`        // RSA: use PSS instead of PKCS #1 v1.5
-	SaltLength *int   `json:"saltLength"` // PSS: bytes, or -1 for the hash's size; by default, the maximum or any
+	SaltLength *int   `json:"saltLength"` // PSS salt bytes, or -1 for the hash's size; nil means the maximum when signing and any length when verifying
 	P1363      bool   `json:"p1363"`      // ECDSA: concatenate r and s instead of encoding them in DER
 }
 
@@ -28,7 +28,7 @@ func (c *Call) signOptionsArg() (o signOptions, hash crypto.Hash, pss *rsa.PSSOp
 	}
 	if o.PSS && o.SaltLength != nil {
 		pss = &rsa.PSSOptions{SaltLength: *o.SaltLength}
-		if pss.SaltLength == 0 { // Package rsa would take it to mean any length.
+		if pss.SaltLength == 0 { // Package rsa would interpret 0 as "any length".
 			c.abortWithError(CodeUnsupported, "RSA-PSS with a salt length of 0 is not supported")
 		}
 		if pss.SaltLength < rsa.PSSSaltLengthEqualsHash || pss.SaltLength > maxRSABits/8 {

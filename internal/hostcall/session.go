@@ -67,10 +67,12 @@ type resource interface{ close(s *Session) }
 const (
 	// baseCallFuel is the base cost of a call. One unit of fuel corresponds to about a nanosecond.
 	baseCallFuel = 500
-	// bytesPerFuel is the cost of copying a frame. It matches the cost of memory.copy in the guest.
+	// bytesPerFuel is how many bytes of a request or reply are copied for one unit of fuel. It matches the cost of
+	// memory.copy in the guest.
 	bytesPerFuel = 8
-	// unmeteredMemoryBytes is the amount that a session may use before it counts against the guest's limit. Counted
-	// memory is returned through a forced garbage collection, which would be too expensive for every small call.
+	// unmeteredMemoryBytes is the amount of memory that a session may use before it counts against the guest's limit.
+	// Counted memory is returned through a forced garbage collection, which would be too expensive for every small
+	// call.
 	unmeteredMemoryBytes = 2 << 20
 	// maxOpenResources limits the sockets and compression streams that are open at once.
 	maxOpenResources = 256

@@ -16,7 +16,7 @@ type tcpConnection struct {
 	socket        *socket.Socket
 	reservedBytes int64
 	buffer        []byte
-	tls           *tlsInfo // nil without TLS; the handshake fills it in before the socket settles
+	tls           *tlsInfo // nil without TLS; the handshake fills it in before the socket reports that it is connected
 }
 
 const socketReadSize = 32 << 10

@@ -176,7 +176,7 @@ func (info *tlsInfo) fillFromState(state tls.ConnectionState) {
 	for _, cert := range state.PeerCertificates {
 		var names []string
 		for _, name := range cert.DNSNames {
-			if !strings.Contains(name, ",") { // A comma would let one name pass for several.
+			if !strings.Contains(name, ",") { // In the comma-separated list, a name with a comma would look like several names.
 				names = append(names, "DNS:"+name)
 			}
 		}

@@ -80,7 +80,8 @@ func (t *tlsStream) close(s *Session) {
 	s.Release(t.reservedBytes)
 }
 
-// tlsStreamArgs returns the stream and the data of a call. Its limits bound the buffers of the stream.
+// tlsStreamArgs returns the stream and the data of a call. It limits the size of the data, which bounds the stream's
+// buffers.
 func (c *Call) tlsStreamArgs() (*tlsStream, []byte) {
 	t, data := resourceFromHandleArg[*tlsStream](c), c.Bytes(1)
 	if len(data) > processingChunkSize {

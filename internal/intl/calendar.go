@@ -35,7 +35,8 @@ func (c calendar) joinDateTime(style string, date, clock datePattern) datePatter
 	return parseDatePattern(cmp.Or(c.cldrValue("atTime/"+style), c.cldrValue("dateTime/"+style)), clock, date)
 }
 
-// fieldValues returns the number of each field at a local time. Hours run from 0 to 23.
+// fieldValues returns the numeric value of each date field (year, month and so on) at a local time. Hours run from 0 to
+// 23.
 func (c calendar) fieldValues(t time.Time) [fieldCount]int {
 	v := [fieldCount]int{
 		year: t.Year(), month: int(t.Month()), weekday: int(t.Weekday()), day: t.Day(),

@@ -21,7 +21,7 @@ import (
 // each comparison. Package collate provides the weights. It has no case ordering or script ordering, and its numeric
 // and punctuation modes differ from ICU's, so those four are implemented here.
 type collator struct {
-	keyGenerators           sync.Pool // of *weigher, which is not safe for concurrent use
+	keyGenerators           sync.Pool // of *sortKeyGenerator, which is not safe for concurrent use
 	sensitivity             string
 	numeric                 bool
 	upperFirst              bool
@@ -43,7 +43,8 @@ var caseFirstValues = []string{"upper", "lower", "false"}
 // collations lists the supported alternative sort orders by language.
 var collations = map[string][]string{"de": {"phonebk"}, "zh": {"pinyin", "stroke"}}
 
-// unsupportedCollations lists those that CLDR has and package collate lacks. The key "" stands for every language.
+// unsupportedCollations lists, by language, the sort orders that CLDR has and package collate lacks. The key "" stands
+// for every language.
 var unsupportedCollations = map[string][]string{
 	"": {"emoji", "eor"}, "ar": {"compat"}, "bn": {"trad"}, "es": {"trad"}, "fi": {"trad"}, "sv": {"trad"}, "vi": {"trad"},
 	"ja": {"unihan"}, "ko": {"searchjl", "unihan"}, "zh": {"unihan", "zhuyin"},

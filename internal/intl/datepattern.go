@@ -24,9 +24,9 @@ const (
 )
 
 var dateFieldInfo = [fieldCount]struct {
-	name       string // the type of its part
-	letters    string // its pattern letters, the usual one first
-	appendItem string // the key of the pattern that adds it to another pattern
+	name       string // the field's part type in the result of formatToParts
+	letters    string // the field's pattern letters, the usual one first
+	appendItem string // the CLDR key of the pattern that appends the field to another pattern
 }{
 	{"era", "G", "Era"}, {"year", "yY", "Year"}, {"month", "ML", "Month"}, {"weekday", "Eec", "Day-Of-Week"}, {"day", "d", "Day"},
 	{"dayPeriod", "abB", ""}, {"hour", "HkhK", "Hour"}, {"minute", "m", "Minute"}, {"second", "s", "Second"},
@@ -35,7 +35,7 @@ var dateFieldInfo = [fieldCount]struct {
 
 // patternToken is either a run of one pattern letter, such as MMM, or literal text (UTS #35, part 4, section 8).
 type patternToken struct {
-	letter byte // 0 for text
+	letter byte // the pattern letter, or 0 for literal text
 	width  int
 	text   string
 }

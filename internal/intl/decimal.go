@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// decimal is the exact number 0.digits × 10^point. Formats round decimal digits rather than binary fractions, so 1.005
-// rounds to 1.01, and BigInt values and numeric strings keep all their digits.
+// decimal is the exact number 0.digits × 10^pointPosition. Formats round decimal digits rather than binary fractions,
+// so 1.005 rounds to 1.01, and BigInt values and numeric strings keep all their digits.
 type decimal struct {
 	digits        string // has no leading or trailing zeros; empty for zero
 	pointPosition int

@@ -46,12 +46,12 @@ const (
 // Fuel costs, in approximate nanoseconds. BenchmarkOperations measures them.
 const (
 	buildFormatterFuel = 300_000 // building a formatter, or choosing a pattern for a range of dates
-	localeLookupFuel   = 50_000  // describing a locale
+	localeLookupFuel   = 50_000  // looking up the properties of a locale
 	formatFuel         = 5_000
 	fuelPerTextByte    = 100
 )
 
-// formatterSpec describes an Intl object.
+// formatterSpec holds the class, locales and options with which an Intl object was constructed.
 type formatterSpec struct {
 	Service string
 	Locales []string
@@ -68,7 +68,7 @@ type formatterInstance struct {
 
 var formatterCache, _ = lru.New[string, *formatterInstance](maxCachedFormatters) // New only fails for a size below one.
 
-// formatterFromArgs returns the instance for the specification in the first argument.
+// formatterFromArgs returns the formatter for the formatterSpec in the call's first argument.
 func formatterFromArgs(c *hostcall.Call) (*formatterInstance, error) {
 	c.Charge(formatFuel)
 	if len(c.Bytes(0)) <= maxFormatterSpecBytes {

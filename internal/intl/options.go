@@ -69,7 +69,7 @@ func (o *optionReader) addResolved(name string, value any) {
 	}
 }
 
-// resolveEnumOption combines enumOption and report.
+// resolveEnumOption reads an option like enumOption and adds its value to the resolved options.
 func (o *optionReader) resolveEnumOption(name, fallback string, allowed ...string) string {
 	value := o.enumOption(name, fallback, allowed...)
 	o.addResolved(name, value)

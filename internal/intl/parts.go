@@ -11,7 +11,7 @@ type formatPart struct {
 	Type   string `json:"type"`
 	Value  string `json:"value"`
 	Unit   string `json:"unit,omitempty"`   // set on the number in a relative time
-	Source string `json:"source,omitempty"` // set in ranges
+	Source string `json:"source,omitempty"` // in a formatted range, the end that the part belongs to
 }
 
 type formatParts []formatPart
@@ -43,7 +43,7 @@ func substituteParts(pattern, kind string, args ...formatParts) (out formatParts
 	}
 }
 
-// substituteText is substitute for plain strings.
+// substituteText replaces the placeholders {0} to {9} in a CLDR pattern with plain strings.
 func substituteText(pattern string, args ...string) string {
 	list := make([]formatParts, len(args))
 	for i, arg := range args {
@@ -52,7 +52,7 @@ func substituteText(pattern string, args ...string) string {
 	return substituteParts(pattern, literalPartType, list...).String()
 }
 
-// withSource sets the source of the parts that have none yet.
+// withSource records which end of a range the parts belong to, unless their Source is already set.
 func (ps formatParts) withSource(source string) formatParts {
 	for i := range ps {
 		if ps[i].Source == "" {

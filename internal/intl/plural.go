@@ -30,8 +30,8 @@ func (p *pluralRules) category(d decimal) string { return p.rules.category(p.pre
 // pluralRuleSet holds the plural rules of a language, in the syntax of UTS #35, part 3, section 5.1.
 type pluralRuleSet struct {
 	language   string
-	categories []string // all except "other"
-	conditions []string // one for each category
+	categories []string // the plural categories, except "other"
+	conditions []string // the rule for each entry of categories
 }
 
 func loadPlurals(t languageTag, kind string) pluralRuleSet {

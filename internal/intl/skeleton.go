@@ -16,7 +16,7 @@ type datePatternMatcher struct {
 type patternCandidate struct {
 	skeleton         dateSkeleton
 	pattern          datePattern
-	inheritanceDepth int  // how far the pattern is inherited
+	inheritanceDepth int  // number of parent locales through which the pattern is inherited
 	skeletonFromCLDR bool // CLDR gives the skeleton; otherwise it is derived from the pattern
 }
 

@@ -48,7 +48,7 @@ func changeCase(c *hostcall.Call) (any, error) {
 // segmenterGranularity implements Intl.Segmenter with the default rules of UAX #29.
 type segmenterGranularity string
 
-// segmentation is the result of segmentText.
+// segmentation lists the boundaries of a text's graphemes, words or sentences.
 type segmentation struct {
 	SegmentEnds []int  `json:"ends"` // in UTF-16 code units
 	WordLike    []bool `json:"wordLike,omitempty"`

@@ -68,7 +68,7 @@ func formatARN(r *http.Request, service, resource string) string {
 }
 
 func scheduledEvent(r *http.Request, o Options) jsonObject {
-	at, _ := time.Parse(time.RFC3339Nano, r.Header.Get("Ce-Time")) // the scheduler wrote it
+	at, _ := time.Parse(time.RFC3339Nano, r.Header.Get("Ce-Time")) // the header is valid, because the scheduler set it
 	return jsonObject{
 		"version": "0", "id": r.Header.Get("Ce-Id"), "detail-type": "Scheduled Event", "source": "aws.events",
 		"account": placeholderAccountID, "time": at.UTC().Format(time.RFC3339), "region": r.Header.Get(headerRegion),

@@ -29,7 +29,7 @@ func sqsEvent(r *http.Request, body []byte, o Options, now time.Time) (event []b
 		}
 		sent, err := time.Parse(time.RFC3339Nano, unescapeOrKeep(m.Header.Get("Ce-Time")))
 		if err != nil {
-			sent = now // the sender chose the value
+			sent = now // the timestamp is set by the sender and may be invalid
 		}
 		timestamp := strconv.FormatInt(sent.UnixMilli(), 10)
 		records = append(records, jsonObject{

@@ -7,18 +7,19 @@ type fuelPrepayment struct {
 	alwaysTraps bool
 }
 
-// blockPrepayments is the state of an enclosing block during the backward pass.
+// blockPrepayments holds the fuel that must be prepaid at the branch targets of one block, while placeFuelCharges walks
+// backwards through it.
 type blockPrepayments struct {
-	atLabel        fuelPrepayment // required at the block's label
-	atElseBranch   fuelPrepayment // required at the start of the else branch
-	elsePointIndex int            // index of the point that ends the else branch's first segment; 0 without an else
+	atLabel        fuelPrepayment // fuel that must be prepaid at the block's label
+	atElseBranch   fuelPrepayment // fuel that must be prepaid at the start of the else branch
+	elsePointIndex int            // index of the first rewritePoint in the else branch; 0 without an else
 }
 
-// placeFuelCharges decides where fuel is charged, in one backward pass. The prepayment at the start of a segment is its own
-// cost plus the prepayment of its successor.
+// placeFuelCharges decides where fuel is charged, in one backward pass. Fuel is charged in advance: the amount due at
+// the start of a straight-line code segment is its own cost plus the amount due at its successor.
 func (f *funcRewriter) placeFuelCharges() {
 	f.prepaymentStack = f.prepaymentStack[:0]
-	var next fuelPrepayment // required at the start of the following segment
+	var next fuelPrepayment // fuel that must be prepaid at the start of the following segment
 	for i := len(f.rewritePoints) - 1; i >= 0; i-- {
 		p := &f.rewritePoints[i]
 		top := len(f.prepaymentStack) - 1
@@ -68,7 +69,8 @@ func (f *funcRewriter) placeFuelCharges() {
 	f.rewritePoints[0].fuelToCharge = next.fuelUnits
 }
 
-// prepaymentAtLabel returns the prepayment required at a label. It is zero for loop labels and the function's label.
+// prepaymentAtLabel returns the fuel that must already have been charged when a branch reaches label i. It is zero for
+// loop labels and the function's label.
 func (f *funcRewriter) prepaymentAtLabel(i uint32) fuelPrepayment {
 	if at := len(f.prepaymentStack) - 1 - int(i); at >= 0 {
 		return f.prepaymentStack[at].atLabel

@@ -12,7 +12,7 @@ import "slices"
 type compileCostEstimator struct {
 	blocks         []controlFrame
 	mergePoints    []mergePoint
-	lastSetInBlock []uint32 // per local, the basic block that last set it, or liveAcrossBlocks
+	lastSetInBlock []uint32 // per local, the basic block that last set it, or liveAcrossBlocksMarker
 	currentBlock   uint32   // current basic block
 
 	dominatorDepth   int64 // upper bound on the current block's depth in the dominator tree
@@ -30,11 +30,12 @@ type controlFrame struct {
 	branchCount                            int64 // number of branches to the block's label
 	dominatorDepth                         int64 // dominator depth at the start of the block
 	minBranchDominatorDepth                int64 // minimum dominator depth of a branch to the label
-	loopCountAtStart, localSetCountAtStart int64 // the estimator's loops and localSets at the start of the block
+	loopCountAtStart, localSetCountAtStart int64 // the estimator's counts at the start of the block
 	maxLoopNesting                         int64 // maximum loop nesting depth inside the block
 }
 
-// mergePoint is a control flow merge point.
+// mergePoint is a place where control flow paths join, with the number of paths and of locals that may differ between
+// them.
 type mergePoint struct{ predecessors, differingLocals int64 }
 
 const (
@@ -59,7 +60,6 @@ func (f *compileCostEstimator) beginFunction(locals uint64) {
 	*f = compileCostEstimator{blocks: append(f.blocks[:0], controlFrame{minBranchDominatorDepth: infiniteCount}), mergePoints: f.mergePoints[:0], lastSetInBlock: set}
 }
 
-// beginBasicBlock begins a basic block.
 func (f *compileCostEstimator) beginBasicBlock() { f.currentBlock++; f.blocksSinceMerge++ }
 
 func (f *compileCostEstimator) openBlock(op byte) {

@@ -5,16 +5,16 @@ const (
 	instructionFuel      = 1
 	callFuel             = 4    // setting up a stack frame
 	memoryGrowFuel       = 1024 // memory.grow calls the host
-	log2BulkBytesPerFuel = 3    // bulk operations cost one unit for 1<<bulkCostShift bytes or entries
+	log2BulkBytesPerFuel = 3    // bulk operations cost one unit for 1<<log2BulkBytesPerFuel bytes or entries
 
 	bulkChunkBytes = 1 << 20 // bytes per chunk of a bulk memory operation, which takes a few hundred microseconds
 
-	maxUndeductedLoopFuel    = 1000 // units that a loop accumulates before deducting them from the fuel global
+	maxUndeductedLoopFuel    = 1000 // fuel that a loop accumulates in a local before deducting them from the fuel global
 	maxUncheckedLeafFuncFuel = 64   // maximum cost of a function without loops or calls that skips the fuel check
 )
 
-// Limits for the call stack, in units of at most 1 KiB of engine stack. A guest starts with DepthIncrement and requests
-// each further portion from the host, so the host can track stack growth up to MaxDepth.
+// Limits for the call stack, in units of at most 1 KiB of engine stack. A guest starts with DepthIncrement units and
+// asks the host for more when they run out, so the host can track stack growth up to MaxDepth.
 const (
 	DepthIncrement = 512
 	MaxDepth       = 128 << 10

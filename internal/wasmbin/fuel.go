@@ -141,14 +141,14 @@ type funcRewriter struct {
 	localDecls       []byte // encoded local declarations
 	totalFuelCost    int64  // total fuel cost of all instructions
 	extraCallResults int    // total results of all calls, excluding the first result of each
-	hasLoops         bool   // contains a loop
-	hasCalls         bool   // may call a non-imported function
-	exitsEarly       bool   // contains a return or a branch to the function's label
-	hasInlineBulkOps bool   // contains bulk operations that are metered inline
+	hasLoops         bool   // the function contains a loop
+	hasCalls         bool   // the function may call a non-imported function
+	exitsEarly       bool   // the function contains a return or a branch to its outermost label
+	hasInlineBulkOps bool   // the function contains bulk operations that are metered inline
 	fuelSumLocal     uint32 // local that accumulates fuel in a function with loops
 	bulkLengthLocal  uint32 // scratch local for the length of a bulk operation
 
-	hasRemainderOps        [2]bool   // contains i32 and i64 remainders that must be expanded
+	hasRemainderOps        [2]bool   // whether i32 and i64 remainder instructions must be replaced by divisions
 	remainderScratchLocals [2]uint32 // first of two scratch locals for i32 and i64 remainder operands
 }
 

@@ -24,7 +24,7 @@ const (
 	immRefNull
 	immRefFunc
 	immSelectTypes
-	immMemoryIndex // memory.size, memory.grow: one byte 0
+	immMemoryIndex // a memory index, which must be a zero byte (memory.size, memory.grow)
 	immMemArg      // a memory argument; add the log2 of the access size: immMemArg+0 accesses 1 byte, immMemArg+4 accesses 16
 	immMemArg2
 	immMemArg4

@@ -45,13 +45,13 @@ type MemoryChunk struct {
 type Rewritten struct {
 	*Module                       // describes the original module
 	Wasm            []byte        // the module with metering added
-	Skeleton        []byte        // Wasm with trapping bodies, plus its digest; enough to load already compiled code
+	Skeleton        []byte        // Wasm with each function body replaced by a trap, plus Wasm's digest; enough to load already compiled code
 	Image           []MemoryChunk // active data segments in order; they may overlap, and they alias the input
 	State           []string      // export names of the mutable numeric globals, with the depth counter but not FuelGlobal
 	Initial         []uint64      // initial values of State, if omitted from Wasm (see RewriteLinked)
-	OpaqueGlobals   bool          // has mutable non-numeric globals, which the host cannot restore
-	MutatesTables   bool          // it contains instructions that change tables
-	DropsSegments   bool          // it contains data.drop or elem.drop
+	OpaqueGlobals   bool          // the module has mutable non-numeric globals, which the host cannot restore
+	MutatesTables   bool          // the module contains instructions that change tables
+	DropsSegments   bool          // the module contains data.drop or elem.drop
 	passiveSegments bool          // the code refers to data segments, so the data section must stay
 }
 
@@ -112,7 +112,7 @@ func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
 		}
 	}()
 	if Sniff(b) != Core {
-		_, err := Check(b) // reports the actual format
+		_, err := Check(b) // Check's error says which format the file has instead
 		return nil, err
 	}
 	w := newRewriter(b)
@@ -128,10 +128,10 @@ type rewriter struct {
 	sectionBounds [secTag + 1][2]int // start and end offsets of each section's content, or 0, 0 if it is absent
 
 	// Indices of the added functions, globals and types.
-	refillFunc, growDepthFunc, flushFuelFunc, chargeBulkFunc, entryCheckFunc uint32 // functions
-	fuelGlobal, depthGlobal                                                  uint32 // globals
+	refillFunc, growDepthFunc, flushFuelFunc, chargeBulkFunc, entryCheckFunc uint32
+	fuelGlobal, depthGlobal                                                  uint32
 	addedTypes                                                               []FuncType
-	addedTypeIndexBySig                                                      map[string]uint32       // by signature
+	addedTypeIndexBySig                                                      map[string]uint32       // indices of the added types, by signature
 	chunkedBulkOps                                                           []bulkMemoryOp          // operations with a helper function, numbered after entryCheckFunc
 	chunkedHelperByOp                                                        map[bulkMemoryOp]uint32 // helper function index per operation
 	largeSegmentSizes                                                        map[uint32]uint32       // bytes of the passive segments longer than a chunk
@@ -144,7 +144,7 @@ type rewriter struct {
 	prepaymentStack []blockPrepayments
 }
 
-// newRewriter checks a module.
+// newRewriter checks a module and returns a rewriter for it.
 func newRewriter(b []byte) *rewriter {
 	c := moduleChecker{reader: reader{b: b, pos: 8, end: len(b)}}
 	c.checkSections()

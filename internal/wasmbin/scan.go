@@ -6,23 +6,23 @@ type rewritePoint struct {
 	offset, nextOffset  int // offsets of this instruction and the next
 	op                  byte
 	labelOrFuncIndex    uint32 // label or function index; for a bulk operation, its helper function or 0
-	segmentFuelCost     int64  // fuel cost of the segment
-	fuelToCharge        int64  // fuel charged at the start of the segment
+	segmentFuelCost     int64  // fuel cost of the code since the previous point
+	fuelToCharge        int64  // fuel charged right after the previous point
 	startsInnermostLoop bool
 	endsLoop            bool
-	skipFuelPrepayment  bool // ends a block whose branches do not prepay the code after it
+	skipFuelPrepayment  bool // this ends a block whose branches do not charge fuel in advance for the code after it
 	endsFunction        bool
 }
 
 // openBlock is an entry on the control stack during scanRewritePoints.
 type openBlock struct {
 	rewritePointIndex  int // index of the block's opening point
-	loopDepth          int // enclosingLoop nesting depth, including this block
+	loopDepth          int // loop nesting depth, including this block
 	enclosingLoop      int // point index of the nearest enclosing loop
 	skipFuelPrepayment bool
 }
 
-// scanRewritePoints collects a function's points and returns its total fuel cost.
+// scanRewritePoints collects a function's rewritePoints and returns its total fuel cost.
 func (f *funcRewriter) scanRewritePoints() (total int64) {
 	f.rewritePoints, f.openBlocks = f.rewritePoints[:0], f.openBlocks[:0]
 	cost := int64(0)
@@ -138,8 +138,8 @@ func (f *funcRewriter) popBlock(p *rewritePoint) {
 	p.skipFuelPrepayment = b.skipFuelPrepayment && !p.endsLoop
 }
 
-// recordBranch records a branch to label i. The code after the label is not prepaid if the branch is a br_table, which
-// has too many targets, or exits a loop, where it would be charged on every iteration.
+// recordBranch records a branch to label i. Fuel for the code after the label is not charged in advance if the branch
+// is a br_table, which has too many targets, or exits a loop, where it would be charged on every iteration.
 func (f *funcRewriter) recordBranch(i uint32, table bool) {
 	top := len(f.openBlocks) - 1
 	if int(i) > top {

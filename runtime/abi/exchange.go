@@ -18,9 +18,9 @@ import (
 
 // Limits holds the size limits of an exchange. All fields are required.
 type Limits struct {
-	Response    int64 // bytes of a response body
-	Buffer      int64 // bytes of a fully buffered body
-	Headers     int   // number of headers per message
+	Response    int64 // maximum bytes of a response body
+	Buffer      int64 // maximum bytes of a fully buffered body
+	Headers     int   // maximum number of headers per message
 	HeaderBytes int   // total bytes of header names and values
 }
 
@@ -44,8 +44,9 @@ type Exchange struct {
 	Draws   Draws
 	Await   func(f func()) // releases the guest's CPU slot while f blocks on I/O
 
-	// Linger lets the guest outlive its client. answered means that the response is complete. Only guests that import
-	// the corresponding host function call it. If nil, the guest stops when its client disconnects.
+	// Linger lets the guest keep running after its client disconnects. answered means that the response is complete.
+	// Only guests that import the corresponding host function call it. If nil, the guest stops when its client
+	// disconnects.
 	Linger func(answered bool)
 
 	// Charge deducts fuel for bytes that a host function processed. It must be called outside Await, and may be nil.
@@ -94,7 +95,7 @@ func (x *Exchange) Read(mod api.Module, ptr, n uint32) []byte {
 	return b
 }
 
-// Pay calls Charge if it is set.
+// Pay deducts fuel for bytes that a host function processed. It does nothing if Charge is nil.
 func (x *Exchange) Pay(bytes int) {
 	if x.Charge != nil {
 		x.Charge(bytes)
@@ -108,7 +109,8 @@ func (x *Exchange) Keep(body, p []byte) []byte {
 	return body
 }
 
-// Room is like Read, but charges no fuel. The caller uses Pay for the part of the buffer that it fills.
+// Room returns n bytes of guest memory for a host function to fill. Unlike Read, it charges no fuel: the caller calls
+// Pay for the bytes that it writes.
 func (x *Exchange) Room(mod api.Module, ptr, n uint32) []byte {
 	if n == 0 {
 		return nil

@@ -60,7 +60,7 @@ type Log struct {
 	partialLines map[slog.Level][]byte // unterminated lines of standard output and standard error
 	crashMessage string                // the last line that looks like a crash message
 
-	exception string // see recordException
+	exception string // the last line that reports an exception
 }
 
 // NewLog returns the log of one request. rate is shared by all requests to the function.

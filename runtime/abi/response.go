@@ -26,7 +26,7 @@ type Answer struct {
 	contentLength    int64  // the Content-Length that was sent, or -1 if there was none
 	headersSent      bool   // the headers were sent
 	hasUnflushedData bool   // some body data has not been flushed
-	outlivesClient   bool   // the guest may outlive the client
+	outlivesClient   bool   // the guest may keep running after the client disconnects
 	discardWrites    bool   // further writes are silently discarded
 	droppedHeaders   []string
 

@@ -27,9 +27,9 @@ import (
 
 // Queue timeouts.
 const (
-	Patience = 150 * time.Millisecond // the default; the forwarding node expects a reply within 300 ms, including network latency
-	Target   = 5 * time.Millisecond   // applies in a standing queue
-	Burst    = 10 * time.Second       // applies to requests that no other node can serve
+	Patience = 150 * time.Millisecond // the default queue timeout; the forwarding node expects a reply within 300 ms, including network latency
+	Target   = 5 * time.Millisecond   // the timeout in a queue that has not been empty for Patience
+	Burst    = 10 * time.Second       // the timeout for requests that no other node can serve
 )
 
 // Parameters of the adaptive limit. Except for the window, the values come from concurrency-limits.
@@ -60,7 +60,7 @@ type Limiter struct {
 	windowStart          time.Time
 	completedInWindow    int
 	cpuTime, cpuWaitTime time.Duration
-	limitReached         bool // busy reached the limit during this window
+	limitReached         bool // runningRequests reached the limit during this window
 }
 
 // Flow tracks the requests of one function in one Limiter. The zero value is ready to use.
@@ -69,7 +69,7 @@ type Flow struct {
 	queue                   []*Waiter // the oldest first
 	queueLastEmptyAt        time.Time // when a request last found the queue empty
 	lastQueuedAt            time.Time // when a request was last queued
-	standingQueueAdmissions int       // requests admitted from a standing queue
+	standingQueueAdmissions int       // requests admitted while the queue had not been empty for Patience
 }
 
 // Waiter is a queued request.

@@ -29,7 +29,7 @@ func (i *Instance) growCallDepth(left int64) int64 {
 	for _, f := range i.exportedFuncs {
 		need += 2 * stackBytes(f)
 	}
-	need += (more - wasmbin.DepthIncrement) << 10 // allow for a single frame larger than DepthPortion
+	need += (more - wasmbin.DepthIncrement) << 10 // allow for a single frame larger than DepthIncrement
 	if more := need - i.stackReservedBytes; more > 0 && need > unmeteredStackBytes {
 		if !i.module.memoryBudget.reserve(more) {
 			panic(ErrStack)
@@ -60,7 +60,7 @@ func (i *Instance) Take(bytes int64) bool {
 	return true
 }
 
-// TakeBeside is like Take, but the bytes also count against the guest's own memory limit.
+// TakeBeside reserves host memory like Take, but the bytes also count against the guest's own memory limit.
 func (i *Instance) TakeBeside(bytes int64) bool {
 	m := i.memory
 	if m.size+m.hostReservedBytes+bytes > m.limit || !i.Take(bytes) {

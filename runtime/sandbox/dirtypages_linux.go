@@ -54,8 +54,8 @@ type dirtyPageTracker struct {
 	pagemap           *os.File
 	fd                uintptr
 	forEachDirtyRange func(start uint64, size int64, found func(from, to int64)) error
-	scanBuffers       sync.Pool // of *scan
-	readBuffers       sync.Pool // of *[]byte, for entries
+	scanBuffers       sync.Pool // of *pagemapScanBuffer
+	readBuffers       sync.Pool // of *[]byte, for reading pagemap entries
 }
 
 // openDirtyPageTracker returns an error if the system does not support dirty page tracking.

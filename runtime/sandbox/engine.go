@@ -146,8 +146,9 @@ func engineConfig(cache wazero.CompilationCache) wazero.RuntimeConfig {
 	return c
 }
 
-// Compile compiles a module into an empty or new cache directory, keyed by its skeleton so that Load finds it. A
-// malicious module can make this very expensive, so call it only in a process with resource limits.
+// Compile compiles a module into an empty or new cache directory, keyed by its skeleton (the module without function
+// bodies) so that Load finds it. A malicious module can make this very expensive, so call it only in a process with
+// resource limits.
 func Compile(ctx context.Context, dir string, w *wasmbin.Rewritten) error {
 	codeFile, err := compile(ctx, dir, w.Wasm)
 	if err != nil {

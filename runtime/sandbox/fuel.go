@@ -16,7 +16,7 @@ import (
 // delay garbage collection, network I/O and its own timeout.
 const fuelPerRefill = 250_000
 
-// initialFuel is the initial fuel, which a guest may use without waiting for the scheduler.
+// initialFuel is how much fuel a guest may use before it first has to wait for the scheduler.
 const initialFuel = 150_000
 
 // Errors that abort a guest call. A canceled call fails with its context's cause instead.

@@ -16,7 +16,7 @@ const pageBytes = 64 << 10
 type memoryImage struct {
 	size          int64  // size of the linear memory in bytes, a multiple of the page size
 	residentBytes int64  // bytes held in imageStorage, up to the end of the last nonzero page
-	isZeroBlock   []bool // whether each stored frame is all zeros
+	isZeroBlock   []bool // whether each stored block of zeroCheckBlockBytes is all zeros
 	imageStorage
 	takenAfterInit bool     // the image was taken after initialization
 	globals        []uint64 // ordered like Module.mutableGlobalNames; nil means the module's initial values

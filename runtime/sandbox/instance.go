@@ -15,7 +15,7 @@ import (
 // Module.Get, Begin, Start, guest calls, End.
 type Instance struct {
 	module             *Module
-	image              *memoryImage // the image from which it was created
+	image              *memoryImage // the memory image from which the instance was created
 	memory             *linearMemory
 	mod                api.Module // nil until Start
 	fuel               api.MutableGlobal
@@ -34,7 +34,7 @@ type Instance struct {
 	holdsTimeSlice        bool          // the guest holds a time slice
 	timeSliceCount        int           // time slices received so far
 	blockedTime           time.Duration // time blocked in host functions or the scheduler
-	schedulerWaitTime     time.Duration // the part of waited spent in the scheduler
+	schedulerWaitTime     time.Duration // the part of blockedTime spent in the scheduler
 }
 
 // Begin resets the per-request state and returns the context for guest calls. fuel is the fuel limit, or 0 for
@@ -48,7 +48,6 @@ func (i *Instance) Begin(ctx context.Context, fuel uint64) context.Context {
 	return context.WithValue(ctx, instanceContextKey{}, i)
 }
 
-// grantInitialFuel grants the initial fuel.
 func (i *Instance) grantInitialFuel() {
 	i.fuelGranted = initialFuel
 	if i.fuelLimit > 0 {

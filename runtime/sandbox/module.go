@@ -165,8 +165,8 @@ func (m *Module) Get() (*Instance, error) {
 	return i, nil
 }
 
-// updatePeak updates the reservation for new instances. It rises immediately and decays by a sixteenth of the
-// difference, so that one large request does not permanently reduce the module's concurrency.
+// updatePeak updates how much memory is reserved for each new instance. The amount rises immediately and decays by a
+// sixteenth of the difference, so that one large request does not permanently reduce the module's concurrency.
 func (m *Module) updatePeak(size int64) {
 	for {
 		old := m.peakMemoryBytes.Load()
@@ -185,7 +185,7 @@ func (m *Module) Sleep() {
 	}
 }
 
-// Wake maps the code again; wasm is the skeleton of the module that Load was given.
+// Wake maps the code again; wasm is the Skeleton field of the module that Load was given.
 func (m *Module) Wake(ctx context.Context, wasm []byte) (err error) {
 	if m.code, err = m.engine.wasm.CompileModule(ctx, wasm); err != nil {
 		return fmt.Errorf("map compiled code: %w", err)

@@ -8,35 +8,36 @@ import (
 )
 
 // scheduler limits how many guests run concurrently, leaving CPU capacity for the garbage collector and network I/O. A
-// turn is a time slice that lasts for one grant of fuel. The first grant needs no turn, so short calls never wait. The
-// waiter with the fewest turns so far goes first (least attained service), but every fourth turn goes to the oldest
-// waiter to prevent starvation. In FIFO order, a guest competing with 16 infinite loops would wait 6.7 ms.
+// time slice lasts for one grant of fuel. The first grant needs no slice, so short calls never wait. The waiter with
+// the fewest slices so far goes first (least attained service), but every fourth slice goes to the oldest waiter to
+// prevent starvation. In FIFO order, a guest competing with 16 infinite loops would wait 6.7 ms.
 type scheduler struct {
 	mu                sync.Mutex
 	freeTimeSlices    int
 	waiting           []waiter // oldest first
-	timeSlicesGranted int      // turns granted to waiters
+	timeSlicesGranted int      // time slices granted to waiters
 }
 
 type waiter struct {
-	priorTimeSlices int           // turns so far
-	granted         chan struct{} // closed when the waiter is granted a turn
+	priorTimeSlices int           // time slices that the guest has had so far
+	granted         chan struct{} // closed when the waiter is granted a time slice
 }
 
-// acquireTimeSlice waits for a turn. priorTurns is the guest's number of turns so far. It returns false if ctx is done first.
-func (t *scheduler) acquireTimeSlice(ctx context.Context, priorTurns int) bool {
+// acquireTimeSlice waits for a time slice. priorTimeSlices is the number of slices that the guest has had so far. It
+// returns false if ctx is done first.
+func (t *scheduler) acquireTimeSlice(ctx context.Context, priorTimeSlices int) bool {
 	t.mu.Lock()
 	if t.freeTimeSlices > 0 {
 		t.freeTimeSlices--
 		t.mu.Unlock()
 		return true
 	}
-	return t.waitForTimeSlice(ctx, priorTurns)
+	return t.waitForTimeSlice(ctx, priorTimeSlices)
 }
 
-// yieldTimeSlice yields the turn and waits for another. If no guest is waiting, it keeps the turn and only yields to other
-// goroutines.
-func (t *scheduler) yieldTimeSlice(ctx context.Context, priorTurns int) bool {
+// yieldTimeSlice gives up the time slice and waits for another. If no guest is waiting, it keeps the slice and only
+// yields to other goroutines.
+func (t *scheduler) yieldTimeSlice(ctx context.Context, priorTimeSlices int) bool {
 	t.mu.Lock()
 	if len(t.waiting) == 0 {
 		t.mu.Unlock()
@@ -44,10 +45,9 @@ func (t *scheduler) yieldTimeSlice(ctx context.Context, priorTurns int) bool {
 		return true
 	}
 	t.grantNextTimeSlice()
-	return t.waitForTimeSlice(ctx, priorTurns)
+	return t.waitForTimeSlice(ctx, priorTimeSlices)
 }
 
-// releaseTimeSlice releases a turn.
 func (t *scheduler) releaseTimeSlice() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,7 +58,7 @@ func (t *scheduler) releaseTimeSlice() {
 	t.grantNextTimeSlice()
 }
 
-// grantNextTimeSlice grants a turn to a waiter. The caller holds mu.
+// grantNextTimeSlice grants a time slice to a waiter. The caller holds mu.
 func (t *scheduler) grantNextTimeSlice() {
 	first := 0
 	if t.timeSlicesGranted++; t.timeSlicesGranted%4 != 0 {
@@ -73,9 +73,9 @@ func (t *scheduler) grantNextTimeSlice() {
 }
 
 // waitForTimeSlice joins the queue. The caller holds mu, which is released.
-func (t *scheduler) waitForTimeSlice(ctx context.Context, priorTurns int) bool {
+func (t *scheduler) waitForTimeSlice(ctx context.Context, priorTimeSlices int) bool {
 	granted := make(chan struct{})
-	t.waiting = append(t.waiting, waiter{priorTurns, granted})
+	t.waiting = append(t.waiting, waiter{priorTimeSlices, granted})
 	t.mu.Unlock()
 	select {
 	case <-granted:
@@ -89,6 +89,6 @@ func (t *scheduler) waitForTimeSlice(ctx context.Context, priorTurns int) bool {
 		return false
 	}
 	t.mu.Unlock()
-	t.releaseTimeSlice() // the turn was granted just as ctx was canceled
+	t.releaseTimeSlice() // the time slice was granted just as ctx was canceled
 	return false
 }

@@ -13,7 +13,6 @@ type Bomb struct {
 // impossibleCounts lists counts far larger than the test files can contain.
 var impossibleCounts = []int{1 << 14, 1 << 24, math.MaxUint32}
 
-// Bombs returns every Bomb.
 func Bombs() []Bomb {
 	return []Bomb{
 		{"claimed-types", "count", impossibleCounts, sectionWithFalseCount(1)},

@@ -14,7 +14,7 @@ type Module struct {
 	types, imports, funcs, tables, memory, globals, exports, bodies, data [][]byte
 
 	start         []byte
-	nextFuncIndex int // next function index
+	nextFuncIndex int
 }
 
 // Preamble is the beginning of every core module.

@@ -1,6 +1,7 @@
 package wasmtest
 
-// The bombs in this file are within the structural limits. Each is a valid handler, so it can be loaded if it compiles.
+// The modules in this file are expensive to compile but stay within the limits of wasmbin.Check. Each is a valid
+// handler, so it can be loaded if it compiles.
 
 // wrapInHandler builds a handler with an extra function that is never called.
 func wrapInHandler(build func(m *Module, n int)) func(n int) []byte {

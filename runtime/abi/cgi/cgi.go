@@ -33,7 +33,7 @@ const Start = "_start"
 type Call struct {
 	*abi.Exchange
 	parser     headerParser
-	needsFlush bool // Idle has output to flush
+	needsFlush bool // output has been written that Idle must flush
 	stderr     stderrWriter
 }
 

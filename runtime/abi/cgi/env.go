@@ -150,7 +150,7 @@ func requestURI(r *http.Request) string {
 	return u.RequestURI()
 }
 
-// protocolOrDefault and method supply defaults for requests that were constructed in code.
+// protocolOrDefault and methodOrDefault supply defaults for requests that were constructed in code.
 func protocolOrDefault(p string) string {
 	if p == "" {
 		return "HTTP/1.1"

@@ -69,7 +69,7 @@ func (c *Call) Context(ctx context.Context) context.Context {
 // Features returns the features that the guest has enabled.
 func (c *Call) Features() uint32 { return c.features }
 
-// SetFeatures restores the features that were enabled when the guest's image was taken.
+// SetFeatures restores the features that were enabled when the guest's memory was snapshotted after startup.
 func (c *Call) SetFeatures(f uint32) { c.features = f }
 
 // Serve calls handle_request and, if the guest asks for it, next and handle_response. export looks up the instance's
@@ -77,7 +77,7 @@ func (c *Call) SetFeatures(f uint32) { c.features = f }
 // recorded in the exchange.
 func (c *Call) Serve(ctx context.Context, export func(name string) api.Function, next http.Handler) error {
 	c.Phase = abi.Requesting
-	c.Answer.Guess = true // request_head turns this off, because package guest does its own sniffing
+	c.Answer.Guess = true // sniff the Content-Type, unless the guest calls request_head: package guest does its own sniffing
 	results, err := export(HandleRequest).Call(ctx)
 	if err != nil {
 		return err

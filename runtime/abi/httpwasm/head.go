@@ -21,7 +21,7 @@ var extensionFunctions = []hostFunction{
 	{WaitUntil, "i:", (*Call).waitUntil},
 }
 
-// WaitUntil names the Extension function that lets a guest outlive its client.
+// WaitUntil names the Extension function that lets a guest keep running after its client disconnects.
 const WaitUntil = "wait_until"
 
 // waitUntil implements wait_until. See Extension.

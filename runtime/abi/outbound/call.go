@@ -16,8 +16,8 @@ type Sender = http.RoundTripper
 
 // Limits restricts the outbound requests of one invocation. NewCall sets them to 16, 1,000 and 1 GiB.
 type Limits struct {
-	Open  int   // concurrent requests
-	Total int   // total requests
+	Open  int   // maximum concurrent requests
+	Total int   // maximum requests in total
 	Bytes int64 // total body bytes in both directions
 }
 

@@ -12,7 +12,7 @@ import (
 var errPlaintextBeforeTLS = errors.New("the server sent unencrypted data before the TLS handshake")
 
 // StartTLS switches the connection to TLS as a client, after sending the data written so far. It may be called while
-// the socket is still connecting. The socket is unsettled until the handshake ends.
+// the socket is still connecting. Settled reports false until the handshake ends.
 func (s *Socket) StartTLS(config *tls.Config) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,7 +10,6 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
-// descriptorKind is the type of a descriptor.
 type descriptorKind uint8
 
 const (
@@ -118,7 +117,6 @@ func (s *System) lowestFreeFD() (int, errno) {
 	return len(s.fds) - 1, errnoSuccess
 }
 
-// closeFD closes fd.
 func (s *System) closeFD(fd uint32) {
 	if d := s.sockets[fd]; d != nil {
 		d.socket.Close()

@@ -10,7 +10,6 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// dirEntry is a directory entry.
 type dirEntry struct {
 	name string
 	ino  uint64

@@ -15,7 +15,7 @@ const (
 	prestatSize  = 8
 )
 
-// The fdflags.
+// WASI file descriptor flags (fdflags).
 const (
 	flagAppend = 1 << iota
 	flagDsync
@@ -181,7 +181,7 @@ func fdSeek(s *System, m api.Memory, p []uint64) errno {
 	switch {
 	case d == nil:
 		return errnoBadf
-	case d.kind == kindDirectory && delta == 0 && (whence == set || whence == current): // a rewind
+	case d.kind == kindDirectory && delta == 0 && (whence == set || whence == current): // allow rewinding a directory
 		return putOffset(m, p[3], 0)
 	case d.kind == kindDirectory:
 		return errnoInval
@@ -235,7 +235,7 @@ func putOffset(m api.Memory, ptr uint64, offset int64) errno {
 
 // fdAdvise (fd, offset, len, advice) validates its arguments and ignores the advice.
 func fdAdvise(s *System, _ api.Memory, p []uint64) errno {
-	const last = 5 // noreuse
+	const last = 5 // the highest valid advice value, noreuse
 	d := s.descriptorAt(p[0])
 	switch {
 	case d == nil, d.kind == kindDirectory:
@@ -316,7 +316,7 @@ func fdFilestatSetTimes(s *System, _ api.Memory, p []uint64) errno {
 	case d.rights&rightSetTimes == 0:
 		return errnoNotCapable
 	case d.tempNode != nil:
-		return errnoSuccess // ignored: timestamps follow content changes
+		return errnoSuccess // the new times are ignored: timestamps change only when the content does
 	}
 	return errnoRofs
 }

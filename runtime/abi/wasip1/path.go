@@ -11,7 +11,7 @@ import (
 // lookupFlagFollowSymlink is the lookup flag for following a symbolic link in the last path component.
 const lookupFlagFollowSymlink = 1
 
-// The oflags.
+// WASI flags for opening a file (oflags).
 const (
 	openCreate = 1 << iota
 	openDirectory
@@ -195,7 +195,7 @@ func pathFilestatSetTimes(s *System, m api.Memory, p []uint64) errno {
 	case !validTimestampFlags(p[6]):
 		return errnoInval
 	case s.tempDir.Has(t.path):
-		return errnoSuccess // ignored: timestamps follow content changes
+		return errnoSuccess // the new times are ignored: timestamps change only when the content does
 	}
 	return errnoRofs
 }

@@ -59,7 +59,7 @@ const (
 )
 
 // monotonicEpoch is the origin of the monotonic clock. It is process-wide, so that time never goes backwards for a guest
-// restored from an image.
+// restored from a memory snapshot.
 var monotonicEpoch = time.Now().Add(-time.Second)
 
 func readClock(clock uint32) (ns int64, ok bool) {

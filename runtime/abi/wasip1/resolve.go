@@ -19,7 +19,7 @@ const (
 	maxSymlinks   = 40
 )
 
-// resolvedPath is a resolved path.
+// resolvedPath is a guest's path after "..", "." and symbolic links have been resolved.
 type resolvedPath struct {
 	path      string      // path in fs.FS form
 	info      fs.FileInfo // nil if only the parent directory exists
@@ -176,7 +176,7 @@ func (s *System) requireDir(name string) errno {
 	return e
 }
 
-// countLookup counts a file system access against maxLookups.
+// countLookup counts a file system access against maxFileLookupsPerRequest.
 func (s *System) countLookup() errno {
 	if s.config.Files == nil {
 		return errnoNoEnt

@@ -57,7 +57,7 @@ const (
 type System struct {
 	config          Config
 	fds             []*descriptor // indexed by descriptor number; nil if closed
-	fileLookupCount int           // counted against maxLookups
+	fileLookupCount int           // file system accesses so far in this request
 	symlinkFS       fs.ReadLinkFS // Files, if it has symbolic links
 	dirListingCache map[string][]dirEntry
 	tempDir         *tempdir.Dir           // nil without a writable /tmp
@@ -146,8 +146,8 @@ func (s *System) Close() {
 	}
 }
 
-// Pristine reports whether the descriptors and /tmp are in their initial state, so that an image of the guest can run
-// with another System.
+// Pristine reports whether the descriptors and /tmp are in their initial state, so that a memory snapshot of the guest
+// can run with another System.
 func (s *System) Pristine() bool {
 	if s.tempDir.Used() || len(s.sockets) > 0 {
 		return false

@@ -29,11 +29,11 @@ type Config struct {
 	Outbound *outbound.Call                      // sends outbound HTTP requests
 	Connect  func(address string) *socket.Socket // starts connecting to "host:port"; nil disables sockets
 	Function func(name string) api.Function      // looks up a guest export
-	Handles  Handles                             // resources that were open when the image was taken
+	Handles  Handles                             // resources that were open when the guest's memory was snapshotted
 
 	Resolve     socket.Resolver // answers the DNS queries of an engine; nil refuses them
 	MemoryLimit int64           // the guest's memory limit in bytes
-	Lingers     bool            // the guest may outlive its client
+	Lingers     bool            // the guest may keep running after its client disconnects
 	SkipWarmUp  bool            // tells a JavaScript program not to serve its warm-up request
 
 	StartFiles *StartFiles // the files that a program created or opened while it started; nil means none
@@ -52,12 +52,12 @@ type Call struct {
 	bodyReaders   []*asyncBodyReader
 	cachedTempDir *tempdir.Dir  // the writable /tmp directory; see Call.tempDir
 	responseSet   bool          // the guest has set its response
-	resolvedNames []string      // host names that the guest has resolved; see placeholderAddrBase
+	resolvedNames []string      // host names that the guest has resolved; see firstPlaceholderIP
 	responseBody  *outgoingBody // the response body, or nil
 	handlerError  error         // the error code that the guest set instead of a response
 
 	hostCalls          *hostCallState // nil until the first host call
-	tempDirInitialized bool           // temp has been initialized
+	tempDirInitialized bool           // cachedTempDir has been set
 
 	jsClientExchange jsClientExchange
 	startup          Startup
@@ -87,8 +87,8 @@ func (c *Call) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callContextKey{}, c)
 }
 
-// Handles returns the resources of an initialized guest, for its image. It fails unless all are stateless, such as
-// standard streams and read-only files.
+// Handles returns the resources of an initialized guest, to be saved with its memory snapshot. It fails unless all are
+// stateless, such as standard streams and read-only files.
 func (c *Call) Handles() (Handles, error) {
 	if c.cachedTempDir.Used() {
 		return nil, errors.New("guest created files in /tmp during startup")

@@ -18,10 +18,10 @@ import (
 // engine's own use of wasi:http cannot report a failed body, cancel a request or release a response. The other side is
 // internal/source/js/runtime/host-transport.ts.
 
-// clientExchangeHandle refers to the exchange with the client. Other handles refer to an *engineFetch.
+// clientExchangeHandle is the handle of the client's request and its response. Other handles refer to a *jsFetch.
 const clientExchangeHandle = 0
 
-// jsClientExchange is the state of the exchange with the client.
+// jsClientExchange tracks a JavaScript program's reading of the client's request and its response to it.
 type jsClientExchange struct {
 	requestBody        *asyncBodyReader // the request body, once the program has asked for it
 	responded          bool             // the response was set by http.respond, so the one that the engine sets is a placeholder
@@ -139,7 +139,8 @@ func (c *Call) beginResponse(status int, headers string, body []byte, streams bo
 var gzipMagic = []byte{0x1f, 0x8b}
 
 func (c *Call) writeResponse(b []byte) {
-	// A Worker sets Content-Encoding on an uncompressed body to have it compressed. Here the gateway compresses it.
+	// On Cloudflare Workers, a program sets Content-Encoding on an uncompressed body to have it compressed. Here the
+	// gateway compresses responses itself.
 	if header := c.Answer.Header().Map(); c.Answer.Bytes() == 0 && c.Answer.Status() != http.StatusPartialContent &&
 		header.Get("Content-Encoding") == "gzip" && !bytes.HasPrefix(gzipMagic, b[:min(len(b), len(gzipMagic))]) {
 		header.Del("Content-Encoding")

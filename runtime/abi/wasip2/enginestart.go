@@ -5,14 +5,15 @@ import "github.com/perigee-edge/perigee/internal/hostcall"
 // Startup holds the properties that a JavaScript program reported during initialization.
 type Startup struct {
 	Lingers        bool // the program may have background work after a response
-	RandomTopLevel bool // its top-level code drew random values
-	RandomWarmUp   bool // its warm-up request drew random values
+	RandomTopLevel bool // the program's top-level code generated random values
+	RandomWarmUp   bool // the program's warm-up request generated random values
 }
 
 // Startup returns the startup properties that the program has reported so far.
 func (c *Call) Startup() Startup { return c.startup }
 
-// declareBackgroundWork implements start.lingers(). Only programs that call it pay for a goroutine per request.
+// declareBackgroundWork implements start.lingers(). It declares that the program may keep working after a response.
+// Only such programs need an extra goroutine per request.
 func declareBackgroundWork(c *Call, _ *hostcall.Call) (any, error) {
 	c.startup.Lingers = true
 	return nil, nil

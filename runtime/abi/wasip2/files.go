@@ -31,7 +31,7 @@ func fileErrorOf(err error) (code byte, ok bool) {
 			return e.code, true
 		}
 	}
-	return 13, false // io
+	return 13, false // the generic error code "io"
 }
 
 // putFileResult writes the result of a function that returns nothing but an error.
@@ -162,7 +162,7 @@ func tempDirOperation(apply func(t *tempdir.Dir, name string) error) func(c *Cal
 }
 
 // descriptor is an open file or directory. Outside /tmp it is stateless, because the file is reopened for each read or
-// stream, so it can be saved with an image.
+// stream, so it can be saved with a memory snapshot.
 type descriptor struct {
 	path string // path in fs.FS form
 	info fs.FileInfo
@@ -363,7 +363,7 @@ func (c *Call) putMetadataHash(p uint64, name string, err error) {
 // tempFileWriter is an output-stream to a file in /tmp.
 type tempFileWriter struct {
 	node   *tempdir.Node
-	offset int64 // write offset, or appendOffset to append
+	offset int64 // write offset, or appendOffsetSentinel to append
 }
 
 const appendOffsetSentinel = -1
@@ -428,7 +428,6 @@ func (f *fileInputStream) drop(*Call) {
 	}
 }
 
-// openAtOffset opens a file at an offset.
 func (c *Call) openAtOffset(d *descriptor, offset uint64) (*fileInputStream, error) {
 	at := int64(min(offset, math.MaxInt64))
 	switch {

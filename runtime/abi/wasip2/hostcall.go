@@ -41,13 +41,13 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"sockets.changed":  socketsChanged,
 }
 
-// The engine exchanges frames with the host through one fixed buffer in its memory, the window. Most calls consist of
-// frameStepCall alone. The other steps transfer frames that are larger than the window.
+// The engine exchanges frames with the host through one fixed buffer in its memory. Most calls consist of
+// frameStepExecute alone. The other steps transfer frames that are larger than the buffer.
 const (
-	frameStepExecute       = iota // The window holds the last part of the request. It receives the first part of the reply.
+	frameStepExecute       = iota // The buffer holds the last part of the request. It receives the first part of the reply.
 	frameStepBeginRequest         // A large request follows. The length is its total size.
-	frameStepAppendRequest        // The window holds the next part of the request.
-	frameStepReadReply            // The window receives the next part of the reply.
+	frameStepAppendRequest        // The buffer holds the next part of the request.
+	frameStepReadReply            // The buffer receives the next part of the reply.
 
 	frameBufferBytes = 64 << 10
 )
@@ -64,12 +64,13 @@ type hostCallState struct {
 	reply       []byte  // the part of the reply that the guest has not read yet
 }
 
-// requestBuffers recycles buffers of up to maxPooledRequest bytes, because allocating one costs as much as hashing it.
+// requestBuffers recycles buffers of up to maxPooledRequestBytes, because allocating one costs as much as hashing it.
 var requestBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 const maxPooledRequestBytes = 2 << 20
 
-// hostCall implements call(step, address of the window, length). It returns the number of bytes put into the window.
+// hostCall implements call(step, address of the frame buffer, length). It returns the number of bytes put into the
+// buffer.
 func hostCall(c *Call, p []uint64) {
 	if c.hostCalls == nil {
 		c.hostCalls = &hostCallState{session: c.newSession()}

@@ -18,8 +18,8 @@ var pollFunctions = []hostFunction{
 	{"[resource-drop]pollable", "i:", dropResource},
 }
 
-// pollEvent becomes ready when done is closed or the time at is reached. The zero value is ready. An event with wake is
-// never ready itself: the channel signals when to query the pollable again.
+// pollEvent becomes ready when done is closed or the deadline is reached. The zero value is ready. An event with a
+// recheck channel is never ready itself: the channel signals when to query the pollable again.
 type pollEvent struct {
 	done     <-chan struct{}
 	deadline time.Time

@@ -113,7 +113,7 @@ type outgoingRequest struct {
 	header                          *headerFields
 	method, scheme, authority, path string
 	body                            *outgoingBody    // nil until the guest requests the body
-	pipe                            *requestBodyPipe // the sink of body
+	pipe                            *requestBodyPipe // receives the bytes that the guest writes to body
 }
 
 // requestOptions holds the timeouts of an outbound request. Zero means no timeout.

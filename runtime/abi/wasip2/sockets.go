@@ -89,7 +89,7 @@ func (c *Call) putAddress(kind, at uint64, a netip.Addr) {
 	}
 }
 
-// tcpSocket is a tcp-socket.
+// tcpSocket is the tcp-socket resource of wasi:sockets.
 type tcpSocket struct {
 	family uint64
 	peer   netip.AddrPort
@@ -201,7 +201,7 @@ func createTCPSocket(c *Call, p []uint64) {
 	c.putHandle(p[1], &tcpSocket{family: p[0] & 1})
 }
 
-// startConnect (socket, network, address family, port, address fields, result).
+// startConnect implements tcp-socket.start-connect(socket, network, address family, port, address fields, result).
 func startConnect(c *Call, p []uint64) {
 	s, result := getResource[*tcpSocket](c, p[0]), p[14]
 	getResource[networkCapability](c, p[1])

@@ -40,14 +40,14 @@ var streamFunctions = []hostFunction{
 // maxChunkBytes is the maximum number of bytes in one transfer.
 const maxChunkBytes = 64 << 10
 
-// inputStream is an input-stream.
+// inputStream is the input-stream resource of wasi:io.
 type inputStream interface {
 	ready() pollEvent // ready when data or EOF is available
 	// read returns up to n available bytes, or io.EOF at the end.
 	read(c *Call, n int) ([]byte, error)
 }
 
-// outputStream is an output-stream.
+// outputStream is the output-stream resource of wasi:io.
 type outputStream interface {
 	ready() pollEvent // ready when buffer space is available
 	freeBytes() int   // number of bytes that can be written without blocking
@@ -143,7 +143,7 @@ func streamSplice(c *Call, p []uint64, wait bool) {
 	c.putUint64(p[3]+8, uint64(len(b)))
 }
 
-// stdio is a standard stream. Its state is in the Call, so its handle can be saved with an image.
+// stdio is a standard stream. Its state is in the Call, so its handle can be saved with a memory snapshot.
 type stdio int
 
 const (

@@ -62,7 +62,7 @@ func logLine(c *Call, p []uint64) {
 }
 
 // monotonicEpoch is the origin of the monotonic clock. It is process-wide, so that time never goes backwards for a guest
-// restored from an image.
+// restored from a memory snapshot.
 var monotonicEpoch = time.Now().Add(-time.Second)
 
 var monotonicClockFunctions = []hostFunction{

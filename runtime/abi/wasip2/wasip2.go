@@ -69,7 +69,7 @@ var functionsByInterface = map[string][]hostFunction{
 	"wasi:filesystem/types":    fileFunctions,
 
 	"wasi:config/store":    configFunctions,
-	"wasi:config/runtime":  configFunctions, // its name in drafts
+	"wasi:config/runtime":  configFunctions, // the name of wasi:config/store in earlier drafts
 	"wasi:logging/logging": {{"log", "iiiii:", logLine}},
 
 	"wasi:sockets/instance-network":  {{"instance-network", ":i", func(c *Call, p []uint64) { p[0] = c.addResource(networkCapability{}) }}},

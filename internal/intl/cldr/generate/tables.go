@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// unitNamesPattern are the units of measurement that ECMA-402 allows.
+// unitNamesPattern matches the units of measurement that ECMA-402 allows.
 const unitNamesPattern = "acre|bit|byte|celsius|centimeter|day|degree|fahrenheit|fluid-ounce|foot|gallon|gigabit|gigabyte|gram|" +
 	"hectare|hour|inch|kilobit|kilobyte|kilogram|kilometer|liter|megabit|megabyte|meter|microsecond|mile|" +
 	"mile-scandinavian|milliliter|millimeter|millisecond|minute|month|nanosecond|ounce|percent|petabyte|pound|second|" +
@@ -106,8 +106,8 @@ var localeFiles = []struct {
 // languageByCalendar restricts each non-Gregorian calendar to the language that uses it by default.
 var languageByCalendar = map[string]string{"buddhist": "th", "persian": "fa"}
 
-// calendarIndependentRule selects the entries that those calendars, whose packages are older, take from the Gregorian
-// one.
+// calendarIndependentRule selects the entries that non-Gregorian calendars copy from the Gregorian one, because their
+// CLDR packages are older.
 var calendarIndependentRule = newRenameRule(`gregory/((days|dayPeriods|time|atTime|append)/.*|skeleton/GyMd)`, "$1")
 
 func buildLocaleTable(src *cldrSource, name string) table {
