@@ -58,7 +58,7 @@ func TestDial(t *testing.T) {
 			t.Fatal(err)
 		}
 		lines := strings.Split(w.Body.String(), "\n")
-		for i, want := range []string{"cannot connect while it starts", "true <nil> false", "true", "connection limit: 32 are open"} {
+		for i, want := range []string{"cannot connect while it starts", "true <nil> false", "true", "connection limit: 32 connections are open"} {
 			if !strings.Contains(lines[min(i, len(lines)-1)], want) {
 				t.Errorf("line %d of %q: want %q", i, lines, want)
 			}
