@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	addressCheckInterval = 3 * time.Second // interval between checks of the local addresses
-	addressRetryDelay    = time.Minute     // delay before retrying to announce a new address
+	addressCheckInterval      = 3 * time.Second // interval between checks of the local addresses
+	addressAnnounceRetryDelay = time.Minute     // delay before retrying to announce a new address
 )
 
 // watchAddress detects that the machine has lost its advertised address, for example after a new DHCP lease. It then
@@ -43,7 +43,7 @@ func (n *Node) watchAddress(ctx context.Context) error {
 			n.log.Error("failed to announce the new address: restart the node", "err", err)
 			refused = errors.Is(err, errUpgradeInContainer) // retrying would not help
 		}
-		control.Pause(ctx, addressRetryDelay)
+		control.Pause(ctx, addressAnnounceRetryDelay)
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	maxManifestBytes     = 256 << 10 // bytes of JSON, four times the limit for TOML
+	maxManifestBytes     = 256 << 10 // a manifest as JSON may be four times as large as the limit for TOML
 	maxRecordsPerRequest = 64
 )
 
@@ -157,7 +157,7 @@ func (n *Node) serveSubmitRecords(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if len(frames) == 0 {
-		return nil, errors.New("no record in the request")
+		return nil, errors.New("the request contains no signed record")
 	}
 	if err := n.deployer.CheckAccounts(frames...); err != nil {
 		return nil, err
@@ -178,7 +178,7 @@ func (n *Node) serveDeploy(w http.ResponseWriter, r *http.Request) {
 	}
 	pointer, err := admin.ReadFrame(body)
 	if err != nil {
-		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("read the live-revision pointer record: %w", err))
+		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("read the record that makes the revision live: %w", err))
 		return
 	}
 	// Progress events are streamed while the bundle is still being uploaded.

@@ -126,7 +126,7 @@ func TestAdminAPI(t *testing.T) {
 	}
 	var st admin.Status
 	if read("/v1/status", &st); st.Node != "fra-1" || st.Nodes != 1 || st.Alive != 1 || st.Agree != 1 || st.Signers != 1 || st.Functions != 1 ||
-		st.Ready || st.Why == "" || len(st.Addrs) != 1 || st.Genesis != s.member.GenesisDigest || st.Domain != "localhost" {
+		st.Ready || st.Why == "" || len(st.Addrs) != 1 || st.Genesis != s.membership.GenesisDigest || st.Domain != "localhost" {
 		t.Errorf("%+v", st)
 	}
 	var nodes []admin.NodeStatus
@@ -171,7 +171,7 @@ func TestAdminAPI(t *testing.T) {
 		}
 		return out.Bytes()
 	}
-	_, stranger, err := record.Sign(mustKey(t), s.member.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Revoke{Node: "fra-1"})
+	_, stranger, err := record.Sign(mustKey(t), s.membership.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Revoke{Node: "fra-1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func TestAdminAPI(t *testing.T) {
 		{"POST", "/v1/records", bytes.Repeat(frame(nil), maxRecordsPerRequest+1), 409, "more than 64"},
 		{"POST", "/v1/records", frame(stranger), 403, "not known"},
 		{"POST", "/v1/deploy", []byte{0, 0, 0, 9}, 400, "read the revision"},
-		{"POST", "/v1/deploy", frame(stranger), 400, "read the live-revision pointer"},
+		{"POST", "/v1/deploy", frame(stranger), 400, "read the record that makes the revision live"},
 		{"GET", "/v1/none", nil, 404, ""},
 		{"DELETE", "/v1/status", nil, 405, ""},
 	} {
@@ -220,7 +220,7 @@ func TestAdminKeys(t *testing.T) {
 	addrs := []string{s.cfg.Socket.LocalAddr().String()}
 	dial := func(key []byte) *admin.Person {
 		t.Helper()
-		p, done, err := admin.Dial(ctx, addrs, key, s.member.GenesisRecord)
+		p, done, err := admin.Dial(ctx, addrs, key, s.membership.GenesisRecord)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -276,7 +276,7 @@ func TestAdminKeys(t *testing.T) {
 	}
 	_, _, err = admin.Dial(ctx, addrs, s.operator, []byte("junk"))
 	member.WantErr(t, "without a genesis", err, "decode record")
-	_, _, err = admin.Dial(ctx, []string{"no-port"}, s.operator, s.member.GenesisRecord)
+	_, _, err = admin.Dial(ctx, []string{"no-port"}, s.operator, s.membership.GenesisRecord)
 	member.WantErr(t, "no node", err, "no node of cluster", "no-port")
 	for _, ttl := range []time.Duration{-time.Second, time.Millisecond, 30*24*time.Hour + 1} {
 		_, err := op.CreateToken(ctx, admin.TokenSpec{Kind: record.TokenNode, Region: "wdc", TTL: ttl})

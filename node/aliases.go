@@ -86,7 +86,7 @@ func Follow(ctx context.Context, addrs []string, genesis []byte) ([]byte, error)
 	return join.Follow(ctx, addrs, genesis)
 }
 
-// Found creates a cluster and writes the data directory of its first node. It does not start the node.
+// Found creates (founds) a new cluster and writes the data directory of its first node. It does not start the node.
 func Found(cfg FoundConfig) (*Founded, error) { return join.Create(cfg, time.Now()) }
 
 // Join calls [join.Join].

@@ -38,13 +38,13 @@ func unknownKeyError(key perigee.KeyID) error {
 }
 
 // requireMember restricts h to nodes that have a signed membership record. A certificate is not enough, because a
-// removed signer can still issue certificates. Paths under the prefix open are exempt so that the membership record
+// removed signer can still issue certificates. Paths under exemptPrefix are exempt so that the membership record
 // itself can be delivered.
-func (n *Node) requireMember(open string, h http.Handler) http.Handler {
+func (n *Node) requireMember(exemptPrefix string, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, _ := control.PeerOf(r)
 		member := func() bool { return n.gossip.Member(c.ID) }
-		if !member() && (open == "" || !strings.HasPrefix(r.URL.Path, open)) && !control.Await(r.Context(), n.gossip, deploy.AuthorWait, member) {
+		if !member() && (exemptPrefix == "" || !strings.HasPrefix(r.URL.Path, exemptPrefix)) && !control.Await(r.Context(), n.gossip, deploy.AuthorWait, member) {
 			http.Error(w, fmt.Sprintf("node %s has no membership record in this cluster: join with a token", c.ID), http.StatusForbidden)
 			return
 		}
@@ -94,7 +94,8 @@ func (n *Node) mayReadAccount(r *http.Request, account string) bool {
 	return known && !p.Scope.PlacementOnly && p.Scope.AllowsAccount(account, n.View().Desired)
 }
 
-// newBudgetScopeCheck returns the function for billing.Budgets.Covers. The result is not safe for concurrent use.
+// newBudgetScopeCheck returns a function that reports whether an account budget deployed with the key author may stop a
+// given function. The result is not safe for concurrent use.
 func (n *Node) newBudgetScopeCheck() func(author perigee.KeyID, account, function string) bool {
 	revoked := map[perigee.KeyID]record.Scope{} // cached, because finding a scope scans all tokens
 	return func(author perigee.KeyID, account, function string) bool {

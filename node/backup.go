@@ -26,7 +26,7 @@ func (n *Node) serveBackup(w http.ResponseWriter, r *http.Request) {
 // writeBackup writes all records, then the bundles and the state that this node is allowed to hold.
 func (n *Node) writeBackup(ctx context.Context, to io.Writer) error {
 	records := n.gossip.Records()
-	b, err := backup.NewWriter(to, &backup.Head{Genesis: n.member.GenesisRecord, Node: n.ID(), Chain: n.member.Identity.Chain(), CreatedAt: n.gossip.Now()})
+	b, err := backup.NewWriter(to, &backup.Head{Genesis: n.membership.GenesisRecord, Node: n.ID(), Chain: n.membership.Identity.Chain(), CreatedAt: n.gossip.Now()})
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (n *Node) writeBackup(ctx context.Context, to io.Writer) error {
 			n.log.Warn("state omitted from the backup", "function", fn.Name, "err", err)
 		}
 	}
-	return b.Close(n.member.Identity.Key())
+	return b.Close(n.membership.Identity.Key())
 }
 
 // backupRevision adds a revision's bundle and engine, fetching them from other nodes if residency allows it.

@@ -16,7 +16,7 @@ import (
 
 // initBilling sets up the hourly usage history and budgets.
 func (n *Node) initBilling(mux *http.ServeMux) {
-	kept, err := usage.OpenHistory(n.fileLease, n.cfg.Dir.Path("hours"), n.ID(), n.usage, time.Now())
+	kept, err := usage.OpenHistory(n.dataDirLease, n.cfg.Dir.Path("hours"), n.ID(), n.usage, time.Now())
 	if err != nil {
 		n.log.Warn("usage for the current hour is lost, or may be lost if this process is killed soon", "err", err)
 	}

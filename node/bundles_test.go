@@ -77,16 +77,16 @@ func TestBundlePeers(t *testing.T) {
 	_, elsewhere, toElsewhere := s.sign(s.pack("elsewhere", guest("3"), perigee.Policy{Pin: []string{"wdc"}}))
 	good := s.pack("good", guest("4"), perigee.Policy{})
 	goodRev, goodRecord, pointer := s.sign(good)
-	_, forged, err := record.Sign(mustKey(t), s.member.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Revision{Manifest: *good.Manifest, Bundle: good.Archive.Digest, Size: perigee.Bytes(good.Archive.Size)})
+	_, forged, err := record.Sign(mustKey(t), s.membership.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Revision{Manifest: *good.Manifest, Bundle: good.Archive.Digest, Size: perigee.Bytes(good.Archive.Size)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	huge := *good.Manifest
-	_, hugeRecord, err := record.Sign(s.operator, s.member.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Revision{Manifest: huge, Bundle: good.Archive.Digest, Size: deploy.MaxArchive + 1})
+	_, hugeRecord, err := record.Sign(s.operator, s.membership.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Revision{Manifest: huge, Bundle: good.Archive.Digest, Size: deploy.MaxArchive + 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, toHuge, err := record.Sign(s.operator, s.member.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Pointer{Function: huge.Name, Revision: record.ID(hugeRecord)})
+	_, toHuge, err := record.Sign(s.operator, s.membership.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Pointer{Function: huge.Name, Revision: record.ID(hugeRecord)})
 	if err != nil {
 		t.Fatal(err)
 	}

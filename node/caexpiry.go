@@ -27,7 +27,7 @@ func newCAExpiryMetrics(reg prometheus.Registerer, end time.Time) {
 
 // caExpiryWarnings returns warnings about CA expiry dates that require action.
 func (n *Node) caExpiryWarnings(v *perigee.View, now time.Time) (out []string) {
-	if end := n.member.MeshEnd(); end.Sub(now) < caExpiryWarningPeriod {
+	if end := n.membership.MeshEnd(); end.Sub(now) < caExpiryWarningPeriod {
 		var old []string
 		for _, p := range v.Observed.ByID() {
 			if p.ID != n.ID() && p.Collects == 0 { // version 0.1.0, which enforces the expiry date
@@ -39,7 +39,7 @@ func (n *Node) caExpiryWarnings(v *perigee.View, now time.Time) (out []string) {
 				"their connections: upgrade %s", end.Format(time.DateOnly), strings.Join(old, ", ")))
 		}
 	}
-	web, err := n.member.WebRoot()
+	web, err := n.membership.WebRoot()
 	if err != nil || web.NotAfter.Sub(now).Abs() > caExpiryWarningPeriod {
 		return out // the warning also stops one year after expiry
 	}

@@ -109,7 +109,7 @@ func TestOldClustersGoOn(t *testing.T) {
 		if err := s.certRenewer.Renew(t.Context()); err != nil {
 			t.Errorf("after %d years: %v", years, err)
 		}
-		if left := time.Until(s.member.Identity.Expires()); left < identity.NodeLifetime-time.Hour {
+		if left := time.Until(s.membership.Identity.Expires()); left < identity.NodeLifetime-time.Hour {
 			t.Errorf("after %d years a certificate lives %v", years, left)
 		}
 		if years < 25 {

@@ -22,10 +22,10 @@ func (n *Node) registerCertRoutes(mux *http.ServeMux) {
 }
 
 // requireOperator returns an error unless the request uses an operator key or the admin socket.
-func (n *Node) requireOperator(r *http.Request, what string) error {
+func (n *Node) requireOperator(r *http.Request, action string) error {
 	if pub, ok := peerlink.AdminKeyFrom(r.Context()); ok {
 		if p, known := n.gossip.Person(record.KeyIDOf(pub)); !known || p.Role != record.TokenOperator {
-			return &gossip.RefusedError{Rule: gossip.RuleRight, Text: what + ": an operator key is required"}
+			return &gossip.RefusedError{Rule: gossip.RuleRight, Text: action + ": an operator key is required"}
 		}
 	}
 	return nil
@@ -51,7 +51,7 @@ func (n *Node) serveCertImport(r *http.Request) (any, error) {
 
 // serveWebCA handles GET /v1/certs/ca.
 func (n *Node) serveWebCA(r *http.Request) (any, error) {
-	der, err := n.webSigner.ClientRoot(r.Context())
+	der, err := n.webCertSigner.ClientRoot(r.Context())
 	if err != nil {
 		return nil, fmt.Errorf("the cluster's web CA: %w", err)
 	}

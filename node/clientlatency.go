@@ -30,9 +30,9 @@ type clientLatencies struct {
 }
 
 const (
-	latencyPollInterval       = 15 * time.Second // polling interval; network latencies change slowly
+	latencyPollInterval       = 15 * time.Second // network latencies change slowly
 	latencyPollTimeout        = 5 * time.Second  // timeout per node
-	maxConcurrentLatencyPolls = 16               // concurrent requests
+	maxConcurrentLatencyPolls = 16
 )
 
 func newClientLatencies(n *Node) *clientLatencies {
@@ -106,7 +106,7 @@ func (d *clientLatencies) refresh(ctx context.Context) {
 }
 
 // fetchGatewayRTTs returns one gateway's measurements, or nil if it does not respond.
-func (d *clientLatencies) fetchGatewayRTTs(ctx context.Context, id perigee.NodeID) (figures map[netip.Prefix]uint32) {
+func (d *clientLatencies) fetchGatewayRTTs(ctx context.Context, id perigee.NodeID) (rttMicros map[netip.Prefix]uint32) {
 	if id == d.self {
 		return d.localRTTs.Figures(time.Now())
 	}
@@ -114,11 +114,11 @@ func (d *clientLatencies) fetchGatewayRTTs(ctx context.Context, id perigee.NodeI
 	defer cancel()
 	b, err := d.fetch(ctx, id, "/distances")
 	if err == nil {
-		err = json.Unmarshal(b, &figures)
+		err = json.Unmarshal(b, &rttMicros)
 	}
 	if err != nil {
 		d.log.Debug("failed to fetch client latencies from a gateway", "peer", id, "err", err)
 		return nil
 	}
-	return figures
+	return rttMicros
 }

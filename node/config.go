@@ -23,7 +23,7 @@ type Config struct {
 	Dir       join.Dir // data directory, created by Found or Join; required
 	Listen    string   // UDP address of the mesh; default "0.0.0.0:7443"
 	Peers     []string // additional peers to contact, each "HOST:PORT"
-	Advertise string   // public mesh address, "IP:PORT" or ":PORT"; default: from the join, or detected
+	Advertise string   // public address for other nodes, "IP:PORT" or ":PORT"; default: as observed when joining, or detected
 
 	HTTPS        string // TCP address for clients; "" = off
 	DisableHTTP3 bool   // default: HTTP/3 on the UDP port of HTTPS
@@ -64,12 +64,12 @@ type Config struct {
 	Trusted       []netip.Prefix // proxies whose X-Forwarded-For and X-Forwarded-Proto headers are trusted
 
 	RedirectHTTP bool   // redirects plain HTTP requests to HTTPS
-	DefaultHost  string // certificate for clients without SNI; "" = the alphabetically first host
+	DefaultHost  string // host whose certificate is sent to clients without SNI; "" = the alphabetically first host
 
 	Trial        time.Duration // duration of a new revision's canary run; default 2 s
 	DrainTimeout time.Duration // time for in-flight requests to finish at shutdown; default 30 s
-	Receipt      string        // default receipt level for functions: "full", "region" (default) or "off"
-	Steer        string        // highest steering level that functions may allow: "off", "prefer" or "force" (default)
+	Receipt      string        // default detail level of the Perigee-Receipt response header: "full", "region" (default) or "off"
+	Steer        string        // how far functions may let clients choose a region: "off", "prefer" or "force" (default)
 
 	// Command is the argv that starts this node. In-place upgrades are disabled if it is empty. With "--check"
 	// appended, the command must report whether the node would start.

@@ -14,9 +14,9 @@ var errUpgradeInContainer = errors.New("cannot upgrade in place, because the con
 // containerInitPrograms lists the container init programs that exit when their child exits.
 var containerInitPrograms = []string{"tini", "docker-init", "dumb-init", "catatonit"}
 
-// isContainerMainProcess reports whether the container stops when the given process exits. first is the name of PID 1.
-func isContainerMainProcess(pid, parent int, first string) bool {
-	return pid == 1 || parent == 1 && slices.Contains(containerInitPrograms, first)
+// isContainerMainProcess reports whether the container stops when the given process exits. initName names PID 1.
+func isContainerMainProcess(pid, parent int, initName string) bool {
+	return pid == 1 || parent == 1 && slices.Contains(containerInitPrograms, initName)
 }
 
 // initProcessName returns the name of PID 1, or "" if it is unknown.

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-const primaryQueryTimeout = 10 * time.Second // timeout for the primary to list schedules or queues
+const statePrimaryQueryTimeout = 10 * time.Second // timeout for the primary to list schedules or queues
 
 // initCron creates the schedule runner and its control route.
 func (n *Node) initCron(mux *http.ServeMux) {
@@ -50,7 +50,7 @@ func (n *Node) listSchedules(ctx context.Context, fn *perigee.Function) []cron.S
 		return nil
 	}
 	if h, err := state.Home(n.View(), fn.Name); err == nil && h.Node != n.ID() {
-		ctx, cancel := context.WithTimeout(ctx, primaryQueryTimeout)
+		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
 		var list []cron.Status
 		if b, err := control.Fetch(ctx, n.meshLink.Control(h.Node), "/cron/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {

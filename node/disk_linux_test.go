@@ -162,7 +162,7 @@ func TestDiskFull(t *testing.T) {
 
 func (s *single) addRegion(code perigee.Region) error {
 	s.t.Helper()
-	_, raw, err := record.Sign(s.operator, s.member.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Region{Info: perigee.RegionInfo{Code: code}})
+	_, raw, err := record.Sign(s.operator, s.membership.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Region{Info: perigee.RegionInfo{Code: code}})
 	if err != nil {
 		s.t.Fatal(err)
 	}

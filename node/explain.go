@@ -28,7 +28,7 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	entry, away := from.node, perigee.Duration(0)
+	entry, away := from.entryNode, perigee.Duration(0)
 	switch id := perigee.NodeID(q.Get("at")); {
 	case id != "":
 		at, err := n.lookupPeer(v, id)
@@ -83,8 +83,9 @@ func (n *Node) serveNodeExplain(w http.ResponseWriter, r *http.Request) {
 	control.WriteJSON(w, http.StatusOK, out)
 }
 
-// forwardedQueryParam is the query parameter that marks an already forwarded request, which must not be forwarded again.
-const forwardedQueryParam = "passed"
+// alreadyForwardedQueryParam is the query parameter that marks an already forwarded request, which must not be
+// forwarded again.
+const alreadyForwardedQueryParam = "passed"
 
 // explainLocalRoute explains how this node would route a URL. If this node may not terminate TLS for the host, it queries
 // the gateway that it would pass the connection to.
@@ -108,16 +109,16 @@ func (n *Node) explainLocalRoute(ctx context.Context, q url.Values) (out admin.R
 	v, host := n.View(), strings.ToLower(u.Hostname())
 	if rule, ok := placement.Terminates(v.Desired, host, n.Claims()); !ok {
 		to := placement.Terminators(v, n.Claims(), host, n.meshLink.RTT)
-		if len(to) == 0 || q.Has(forwardedQueryParam) {
+		if len(to) == 0 || q.Has(alreadyForwardedQueryParam) {
 			return out, fmt.Errorf("%s may not terminate TLS for %s (%s), and no permitted gateway is in service: "+
 				"start one in a permitted region", n.ID(), host, rule)
 		}
-		q.Set(forwardedQueryParam, "")
+		q.Set(alreadyForwardedQueryParam, "")
 		out, err = n.explainRemoteRoute(ctx, to[0], q)
 		out.Passed = &admin.Passing{Node: n.ID(), Region: n.Claims().Region, Rule: rule}
 		return out, err
 	}
-	if client, err := netip.ParseAddr(q.Get("client")); err == nil && !q.Has(forwardedQueryParam) {
+	if client, err := netip.ParseAddr(q.Get("client")); err == nil && !q.Has(alreadyForwardedQueryParam) {
 		nearer := n.proxy.ExplainNearer(fn, u, client)
 		out.Nearer = &nearer
 	}
@@ -127,9 +128,9 @@ func (n *Node) explainLocalRoute(ctx context.Context, q url.Values) (out admin.R
 
 // clientLocation is the location of a client.
 type clientLocation struct {
-	region   perigee.Region
-	node     perigee.NodeID // "" = the nearest gateway
-	clientIP string         // IP address; "" = unknown
+	region    perigee.Region
+	entryNode perigee.NodeID // "" = the nearest gateway
+	clientIP  string         // IP address; "" = unknown
 }
 
 // parseClientLocation parses a client location: a region, an IP address, or node:<id> for a client connected to that
@@ -140,12 +141,12 @@ func (n *Node) parseClientLocation(v *perigee.View, text string) (clientLocation
 		if err != nil {
 			return clientLocation{}, fmt.Errorf("invalid client location (--from): %w", err)
 		}
-		return clientLocation{region: p.Region, node: p.ID}, nil
+		return clientLocation{region: p.Region, entryNode: p.ID}, nil
 	}
 	if addr, err := netip.ParseAddr(text); err == nil {
 		region, ok := n.geoLocator.Locate(addr).Region(v.Desired.Regions)
 		if !ok {
-			return clientLocation{}, fmt.Errorf("from: the location of %s is unknown: specify a region", text)
+			return clientLocation{}, fmt.Errorf("--from: the location of %s is unknown: specify a region", text)
 		}
 		return clientLocation{region: region, clientIP: addr.String()}, nil
 	}
@@ -160,10 +161,10 @@ func (n *Node) parseClientLocation(v *perigee.View, text string) (clientLocation
 			return clientLocation{region: info.Code}, nil
 		}
 		if slices.Contains(info.Groups, text) {
-			return clientLocation{}, fmt.Errorf("from: %s is a group of regions: name one of them, %s for example", text, info.Code)
+			return clientLocation{}, fmt.Errorf("--from: %s is a group of regions: name one of them, %s for example", text, info.Code)
 		}
 	}
-	return clientLocation{}, fmt.Errorf("from: %q is not a region, a region's city, an IP address or node:<id>: `perigee "+
+	return clientLocation{}, fmt.Errorf("--from: %q is not a region, a region's city, an IP address or node:<id>: `perigee "+
 		"region ls` lists the regions", text)
 }
 

@@ -48,7 +48,7 @@ func files(t *testing.T, dir join.Dir) map[string]string {
 func TestFrozen(t *testing.T) {
 	s := newSingle(t)
 	blob := make([]byte, 4096)
-	half, err := s.fileLease.Create(filepath.Join(string(s.dir), "bundles", "half"))
+	half, err := s.dataDirLease.Create(filepath.Join(string(s.dir), "bundles", "half"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +69,7 @@ func TestFrozen(t *testing.T) {
 	}
 	was := files(t, s.dir)
 
-	_, region, err := record.Sign(s.operator, s.member.Genesis.Cluster, s.member.Epoch, s.gossip.Now(), nil, &record.Region{Info: perigee.RegionInfo{Code: "zzz"}})
+	_, region, err := record.Sign(s.operator, s.membership.Genesis.Cluster, s.membership.Epoch, s.gossip.Now(), nil, &record.Region{Info: perigee.RegionInfo{Code: "zzz"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func TestDeployAmidRestart(t *testing.T) {
 	if err == nil || errors.Is(err, admin.ErrRestarting) {
 		t.Errorf("deploy of an invalid bundle: got %v, want an error other than ErrRestarting", err)
 	}
-	s.fileLease.Revoke(control.ErrRestarts)
+	s.dataDirLease.Revoke(control.ErrRestarts)
 	last, err := s.Client().Deploy(t.Context(), revision, pointer, p.Archive.Open(), nil)
 	if last.Code != admin.CodeRestarting || !errors.Is(err, admin.ErrRestarting) || err.Error() != last.Error {
 		t.Errorf("deploy during a restart: got code %q and error %v, want ErrRestarting with the node's message", last.Code, err)

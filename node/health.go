@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	scrapeTimeout        = 10 * time.Second // the default scrape timeout of Prometheus
+	metricsScrapeTimeout = 10 * time.Second // the default scrape timeout of Prometheus
 	maxConcurrentScrapes = 4
 
 	// startupSyncTimeout is how long a restarted node waits to compare its cluster metadata with a peer. After that it serves
@@ -41,8 +41,8 @@ func (n *Node) healthHandler() http.Handler {
 			fmt.Fprintln(w, "disk", trouble)
 		}
 	})
-	mux.Handle("GET /metrics", promhttp.HandlerFor(n.registry, promhttp.HandlerOpts{
-		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelWarn), Timeout: scrapeTimeout, MaxRequestsInFlight: maxConcurrentScrapes,
+	mux.Handle("GET /metrics", promhttp.HandlerFor(n.metricsRegistry, promhttp.HandlerOpts{
+		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelWarn), Timeout: metricsScrapeTimeout, MaxRequestsInFlight: maxConcurrentScrapes,
 	}))
 	return mux
 }
@@ -83,7 +83,7 @@ func (n *Node) checkReady() error {
 		return errors.New("draining")
 	case v.Desired.Revoked[n.ID()]:
 		return ErrRemoved
-	case time.Now().After(n.member.Identity.Expires()):
+	case time.Now().After(n.membership.Identity.Expires()):
 		return errors.New("this node's certificate has expired and no signer has renewed it yet")
 	case r.startupComplete:
 		return nil
@@ -112,7 +112,7 @@ func (n *Node) checkStartup(v *perigee.View) error {
 		case n.cfg.Predecessor == nil && !metadataInSync(v):
 			return errors.New("cluster metadata is not in sync with any other node yet")
 		case n.cfg.Predecessor != nil && !n.gossip.Found(): // metadata is current, but forwarding needs the peers
-			return errors.New("some nodes have not been discovered yet")
+			return errors.New("this node has not discovered all other nodes yet")
 		}
 	}
 	if done, of, missing := n.countLoadedFunctions(v); missing != nil {
@@ -122,7 +122,7 @@ func (n *Node) checkStartup(v *perigee.View) error {
 }
 
 // countLoadedFunctions counts the planned functions that are ready on this node. The error names one that is not.
-func (n *Node) countLoadedFunctions(v *perigee.View) (done, of int, missing error) {
+func (n *Node) countLoadedFunctions(v *perigee.View) (loaded, total int, missing error) {
 	plans := n.plans.At(v)
 	var shown map[perigee.RevisionID]perigee.Warmth // taken from the View, which routing uses
 	if self := v.Observed.Nodes[n.ID()]; self != nil {
@@ -136,14 +136,14 @@ func (n *Node) countLoadedFunctions(v *perigee.View) (done, of int, missing erro
 		if want == perigee.Absent {
 			continue
 		}
-		of++
+		total++
 		if shown[id] < want && n.replicator.LastError(id) == nil && !n.bundleAwaitsRestore(v, fn.Live) {
 			missing = fmt.Errorf("function %s is not %s here yet", name, want)
 		} else {
-			done++
+			loaded++
 		}
 	}
-	return done, of, missing
+	return loaded, total, missing
 }
 
 // hasMembershipRecord reports whether this node has received its own membership record.

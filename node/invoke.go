@@ -52,7 +52,7 @@ func (n *Node) serveWithFunction(w http.ResponseWriter, r *http.Request, name, p
 func (n *Node) serveTrigger(w http.ResponseWriter, r *http.Request, name, path string) {
 	d := triggerset.DeliveryFrom(r.Context())
 	r.URL.RawQuery = d.Query
-	d.Overloaded = n.serveTarget(w, r, edgeproxy.Target{Function: name, Caller: d.Caller, Accepts: d.Trigger.HandledBy}, path)
+	d.Overloaded = n.serveTarget(w, r, edgeproxy.Target{Function: name, Caller: d.CallerRegion, Accepts: d.Trigger.HandledBy}, path)
 }
 
 func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgeproxy.Target, path string) (overloaded bool) {
@@ -64,7 +64,7 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 	}
 	serving := *n.rollouts.Of(v, fn).Function(fn)
 	if target.Accepts != nil && !target.Accepts(&serving.Live.Manifest) { // the rollout is stalled
-		serving.Live = n.functionTriggers(v, fn).Serving
+		serving.Live = n.functionTriggers(v, fn).ServingRevision
 	}
 	routes := serving.Routes(v.Desired.Domain)
 	if len(routes) == 0 && perigee.TriggerFrom(r.Context()) != "" { // a trigger does not need to own its URL
@@ -87,6 +87,6 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 }
 
 // functionTriggers returns the triggers that are in effect for a function.
-func (n *Node) functionTriggers(v *perigee.View, fn *perigee.Function) triggerset.Set {
+func (n *Node) functionTriggers(v *perigee.View, fn *perigee.Function) triggerset.FunctionTriggers {
 	return triggerset.ForFunction(v, fn, n.rollouts.Of)
 }

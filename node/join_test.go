@@ -46,12 +46,12 @@ func TestJoinElsewhere(t *testing.T) {
 		t.Errorf("its own name: %v", err)
 	}
 	key := ed25519.PrivateKey(mustKey(t))
-	chain, err := s.member.Signer.IssueNode(s.member.Genesis.Cluster, wdc.Claims(), key.Public().(ed25519.PublicKey), time.Now())
+	chain, err := s.membership.Signer.IssueNode(s.membership.Genesis.Cluster, wdc.Claims(), key.Public().(ed25519.PublicKey), time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	twin := &Node{gossip: wdc.gossip, member: &join.Membership{}}
-	if twin.member.Identity, err = identity.NewNode(s.member.Genesis.Cluster, s.member.Identity.Root(), key, chain); err != nil {
+	twin := &Node{gossip: wdc.gossip, membership: &join.Membership{}}
+	if twin.membership.Identity, err = identity.NewNode(s.membership.Genesis.Cluster, s.membership.Identity.Root(), key, chain); err != nil {
 		t.Fatal(err)
 	}
 	member.WantErr(t, "its twin", twin.checkNodeIDConflict(), "another machine joined as wdc-1", "join again")

@@ -6,16 +6,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// newMetrics registers the node's gauges. expires returns the expiry time of the node certificate, webLeft the seconds
-// until the first shared web certificate expires, and disk the free disk space.
-func newMetrics(reg prometheus.Registerer, expires func() time.Time, webLeft func() float64, disk func() (free float64, full bool)) {
+// newMetrics registers the node's gauges. nodeCertExpiry returns when the node certificate expires,
+// webCertSecondsLeft the time until the first shared web certificate expires, and disk the free disk space.
+func newMetrics(reg prometheus.Registerer, nodeCertExpiry func() time.Time, webCertSecondsLeft func() float64, disk func() (free float64, full bool)) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "perigee_node_certificate_left_seconds",
 		Help: "Time until this node's certificate expires; negative if it has expired.",
-	}, func() float64 { return time.Until(expires()).Seconds() }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	}, func() float64 { return time.Until(nodeCertExpiry()).Seconds() }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "perigee_node_web_certificate_left_seconds",
 		Help: "Time until the first public or imported certificate on this node expires; +Inf if there is none.",
-	}, webLeft), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	}, webCertSecondsLeft), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "perigee_node_disk_free_bytes",
 		Help: "Free space on the disk that holds the data directory.",
 	}, func() float64 { free, _ := disk(); return free }), prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -97,7 +97,7 @@ func TestMetricsDoc(t *testing.T) {
 	}
 	gendoc.Check(t, "../docs/metrics.md", metricTables(t, made))
 
-	exported, _ := described(t, newSingle(t).registry)
+	exported, _ := described(t, newSingle(t).metricsRegistry)
 	names := map[string]bool{}
 	for _, m := range exported {
 		names[m.name] = true

@@ -66,14 +66,14 @@ var ErrRemoved = errors.New("this node was removed from the cluster: delete its 
 
 // Node is one member of a cluster. Create it with New, then call either Run (once) or Close.
 type Node struct {
-	cfg         Config
-	log         *slog.Logger
-	member      *join.Membership
-	registry    *prometheus.Registry
-	seedFile    join.SeedFile
-	disk        *worker.Disk
-	bundleStore *bundle.Store
-	fileLease   *vfs.Lease // revocable access to the metadata and bundle files
+	cfg             Config
+	log             *slog.Logger
+	membership      *join.Membership
+	metricsRegistry *prometheus.Registry
+	seedFile        join.SeedFile
+	disk            *worker.Disk
+	bundleStore     *bundle.Store
+	dataDirLease    *vfs.Lease // revocable access to the metadata and bundle files
 
 	meshLink        *peerlink.Link
 	meshTCP         net.Listener // the mesh port over TCP; nil = none
@@ -86,12 +86,12 @@ type Node struct {
 	geoLocator      *geo.Locator
 
 	clientLatencies *clientLatencies
-	gateways        *gateways.Chooser
-	dns             *dns.Server // nil = off
+	gatewayChooser  *gateways.Chooser
+	dns             *dns.Server // nil if the DNS server is disabled
 	plans           *worker.Plans
 	canaries        *worker.Trials
 	rollouts        *worker.Rollouts
-	restorer        *restore.Loader
+	backupLoader    *restore.Loader
 	secrets         *worker.Secrets
 	state           *state.Service
 	cron            *cron.Runner
@@ -101,10 +101,10 @@ type Node struct {
 	deployer        *deploy.Deployer
 	certRenewer     *join.Renewer
 	certIssuer      *webcert.Issuer
-	webSigner       *webcert.Signer
+	webCertSigner   *webcert.Signer
 	webCerts        *webcert.Certs
 	sessionTickets  *webcert.Tickets
-	traces          *otlp.Exporter // nil = tracing is off
+	traceExporter   *otlp.Exporter // nil = tracing is off
 
 	usage        *usage.Table
 	hourlyUsage  *billing.Hours
@@ -113,13 +113,13 @@ type Node struct {
 	logs         *logs.Logs
 	corruptFiles atomic.Int32 // number of corrupt files found since startup
 
-	adminSocket    *admin.Socket // unix socket
-	healthListener net.Listener  // nil = off
+	adminSocket    *admin.Socket
+	healthListener net.Listener // serves /livez, /readyz and /metrics; nil if disabled
 	readiness      readiness
 
 	advertisedAddr netip.AddrPort // where peers reach the mesh port
 
-	connectionMark  handover.ConnIDPrefix // marks this process's QUIC connections
+	connIDPrefix    handover.ConnIDPrefix // marks this process's QUIC connections
 	upgradeRequests chan string           // paths of programs to upgrade to; read by Run
 	upgrade         upgradeState
 	pendingWrites   *control.Errands // in-flight write requests; an upgrade cancels them
@@ -132,7 +132,7 @@ type Node struct {
 
 // New opens the data directory and the sockets and creates the components. It does not start them.
 func New(cfg Config) (_ *Node, err error) {
-	n := &Node{cfg: cfg, registry: prometheus.NewRegistry(), connectionMark: handover.NewConnIDPrefix(), upgradeRequests: make(chan string), pendingWrites: control.NewErrands()}
+	n := &Node{cfg: cfg, metricsRegistry: prometheus.NewRegistry(), connIDPrefix: handover.NewConnIDPrefix(), upgradeRequests: make(chan string), pendingWrites: control.NewErrands()}
 	defer func() {
 		if err != nil {
 			n.Close()
@@ -141,7 +141,7 @@ func New(cfg Config) (_ *Node, err error) {
 	if n.cfg, err = cfg.withDefaults(); err != nil {
 		return nil, err
 	}
-	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	n.metricsRegistry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n.log = n.cfg.Logger
 	if n.cfg.Predecessor != nil {
 		if err := n.prepareTakeover(n.cfg.Predecessor); err != nil {
@@ -151,11 +151,11 @@ func New(cfg Config) (_ *Node, err error) {
 	if n.unlockDataDir, err = n.cfg.Dir.Lock(); err != nil {
 		return nil, err
 	}
-	if n.member, n.seedFile, err = n.cfg.Dir.Load(); err != nil {
+	if n.membership, n.seedFile, err = n.cfg.Dir.Load(); err != nil {
 		return nil, err
 	}
 	n.log = n.cfg.Logger.With("node", n.ID())
-	for name, done := range n.member.Rotten {
+	for name, done := range n.membership.Rotten {
 		n.corruptFiles.Add(1)
 		n.log.Warn("found a corrupt file on disk", "file", name, "done", done)
 	}
@@ -181,9 +181,9 @@ func New(cfg Config) (_ *Node, err error) {
 // initComponents creates and connects the components. Components that depend on each other use n to break the cycle, which is
 // safe because none runs until all exist.
 func (n *Node) initComponents() error {
-	n.fileLease = vfs.NewLease(vfs.WatchDiskFull(vfs.OS{}, n.disk.Note))
+	n.dataDirLease = vfs.NewLease(vfs.WatchDiskFull(vfs.OS{}, n.disk.Note))
 	var err error
-	if n.bundleStore, err = bundle.OpenStore(n.fileLease, n.cfg.Dir.Path("bundles")); err != nil {
+	if n.bundleStore, err = bundle.OpenStore(n.dataDirLease, n.cfg.Dir.Path("bundles")); err != nil {
 		return err
 	}
 	if err := n.openUsage(); err != nil {
@@ -192,19 +192,19 @@ func (n *Node) initComponents() error {
 	n.logBuffer = logs.NewLines()
 	n.runtime, err = runtime.New(runtime.Config{
 		Dir: n.cfg.CodeDir, Admit: n.cfg.Admit, MemoryBudget: n.cfg.MemoryBudget, MaxResponse: n.cfg.MaxResponse,
-		Lines: n.logBuffer.Keep, Logger: n.log, Metrics: runtime.NewMetrics(n.registry),
+		Lines: n.logBuffer.Keep, Logger: n.log, Metrics: runtime.NewMetrics(n.metricsRegistry),
 	})
 	if err != nil {
 		return err
 	}
-	newUsageMetrics(n.registry, n.usage)
-	newCAExpiryMetrics(n.registry, n.member.CAEnd())
+	newUsageMetrics(n.metricsRegistry, n.usage)
+	newCAExpiryMetrics(n.metricsRegistry, n.membership.CAEnd())
 	if err := n.initEgress(); err != nil {
 		return err
 	}
-	newMetrics(n.registry, n.member.Identity.Expires, func() float64 { return n.webCerts.Left(time.Now()) }, n.disk.State)
+	newMetrics(n.metricsRegistry, n.membership.Identity.Expires, func() float64 { return n.webCerts.Left(time.Now()) }, n.disk.State)
 	mux := http.NewServeMux()
-	server := join.NewServer(n.member, join.NewMetrics(n.registry), n.log)
+	server := join.NewServer(n.membership, join.NewMetrics(n.metricsRegistry), n.log)
 	trials := make(chan error, 1)
 	go func() { // reads one file per revision, in parallel with loading the records
 		var err error
@@ -219,7 +219,7 @@ func (n *Node) initComponents() error {
 	n.disk.Notify(func(full bool) { n.gossip.SetRow(func(r *perigee.Row) { r.Full = full }) })
 	n.plans = &worker.Plans{}
 	n.rollouts = worker.NewRollouts(n.plans)
-	n.secrets = worker.NewSecrets(n.member.Identity, n.gossip, n.meshLink.Control, n.cfg.Dir.Path("secrets"), n.log)
+	n.secrets = worker.NewSecrets(n.membership.Identity, n.gossip, n.meshLink.Control, n.cfg.Dir.Path("secrets"), n.log)
 	n.initState(mux)
 	n.initCron(mux)
 	n.initQueue(mux)
@@ -228,23 +228,23 @@ func (n *Node) initComponents() error {
 	n.replicator = worker.NewReplicator(worker.Config{
 		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, Messages: n.queue.Transport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
-		Metrics: worker.NewMetrics(n.registry), Logger: n.log,
+		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log,
 	})
 	n.deployer = deploy.New(deploy.Config{
 		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, Control: n.meshLink.Control,
-		Metrics: deploy.NewMetrics(n.registry), Logger: n.log,
+		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log,
 	})
-	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.member, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
-	web := webcert.Config{Identity: n.member.Identity, Epoch: n.member.Epoch, CA: n.member.Web, Gossip: n.gossip, Control: n.meshLink.Control, Logger: n.log}
-	n.webSigner = webcert.NewSigner(web, n.replicator.Nearest)
+	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
+	web := webcert.Config{Identity: n.membership.Identity, Epoch: n.membership.Epoch, CA: n.membership.Web, Gossip: n.gossip, Control: n.meshLink.Control, Logger: n.log}
+	n.webCertSigner = webcert.NewSigner(web, n.replicator.Nearest)
 	mux.Handle("/gossip/", n.gossip.Handler())
 	mux.Handle("/bundles", n.deployer.BundleHandler(n.trackPendingWrite))
 	mux.Handle("/bundles/", n.deployer.BundleHandler(n.trackPendingWrite))
 	mux.Handle("POST /placement", n.trackPendingWrite(control.MembersOnly(n.deployer.ServeNodePlacement)))
 	mux.HandleFunc("POST /secrets/{function}/{name}/{version}", n.secrets.Serve)
 	mux.Handle("POST /reach", server.ReachHandler())
-	mux.Handle("POST /web/sign", n.webSigner.Handler())
-	mux.Handle("POST /web/ca", control.MembersOnly(n.webSigner.ServeRoot))
+	mux.Handle("POST /web/sign", n.webCertSigner.Handler())
+	mux.Handle("POST /web/ca", control.MembersOnly(n.webCertSigner.ServeRoot))
 	if err := n.initCerts(web); err != nil {
 		return err
 	}
@@ -270,23 +270,23 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		return err
 	}
 	n.meshLink, err = peerlink.New(peerlink.Config{
-		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.member.Identity, Allow: n.checkPeerNotRemoved, AllowKey: n.checkPeerKey, Addr: n.peerAddr,
+		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.membership.Identity, Allow: n.checkPeerNotRemoved, AllowKey: n.checkPeerKey, Addr: n.peerAddr,
 		Hops:    n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
-		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.rejectAfterHandover(n.meshAdminHandler()), ConnIDPrefix: n.connectionMark,
-		DialTimeout: dialTimeout, StatelessResetKey: n.statelessResetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.registry),
+		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.rejectAfterHandover(n.meshAdminHandler()), ConnIDPrefix: n.connIDPrefix,
+		DialTimeout: dialTimeout, StatelessResetKey: n.statelessResetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.metricsRegistry),
 	})
 	if err != nil {
 		return err
 	}
-	n.revocationCheck = join.NewRevocationCheck(n.member, n.peerAddrsFunc(""), n.log)
+	n.revocationCheck = join.NewRevocationCheck(n.membership, n.peerAddrsFunc(""), n.log)
 	n.gossip, err = gossip.New(gossip.Config{
-		Identity: n.member.Identity, Genesis: n.member.GenesisRecord, Dir: n.cfg.Dir.Path("state"), FS: n.fileLease,
-		Mesh: control.Mesh{Link: n.meshLink, Ended: n.revocationCheck.NoteCall}, GossipKey: n.member.GossipKey,
+		Identity: n.membership.Identity, Genesis: n.membership.GenesisRecord, Dir: n.cfg.Dir.Path("state"), FS: n.dataDirLease,
+		Mesh: control.Mesh{Link: n.meshLink, Ended: n.revocationCheck.NoteCall}, GossipKey: n.membership.GossipKey,
 		Advertise: n.advertisedAddr, Seeds: join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
 		Hushed:        n.cfg.Predecessor != nil,
 		Row:           perigee.Row{Version: perigee.Version, Manifests: bundle.ManifestLevel(), HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget},
-		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) }, Read: n.dryRunRecords,
-		Boot: bootID(), Peer: control.PeerOf, Logger: n.log, Metrics: gossip.NewMetrics(n.registry),
+		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) }, Read: n.dryRunChangedFunctions,
+		Boot: bootID(), Peer: control.PeerOf, Logger: n.log, Metrics: gossip.NewMetrics(n.metricsRegistry),
 	})
 	if errors.Is(err, gossip.ErrForeign) {
 		return fmt.Errorf("data directory %s: %w: its state/ directory does not match its certificate; restore both "+
@@ -295,41 +295,41 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	return err
 }
 
-// statelessResetKey derives a QUIC stateless reset key from the node key, with a separate key for each use. Because the key
-// survives a crash, peers and clients notice a restart immediately.
-func (n *Node) statelessResetKey(use string) *[32]byte {
-	key := [32]byte(digest.Sum(append([]byte("perigee stateless reset v1"+use+"\x00"), n.member.Identity.Key().Seed()...)))
+// statelessResetKey derives a QUIC stateless reset key from the node key, with a separate key per purpose. Because the
+// key survives a crash, peers and clients notice a restart immediately.
+func (n *Node) statelessResetKey(purpose string) *[32]byte {
+	key := [32]byte(digest.Sum(append([]byte("perigee stateless reset v1"+purpose+"\x00"), n.membership.Identity.Key().Seed()...)))
 	return &key
 }
 
 func (n *Node) initGateway() error {
-	webRoot, err := n.member.WebRoot()
+	webRoot, err := n.membership.WebRoot()
 	if err != nil {
 		return err
 	}
 	me := n.Claims()
 	var spans edgeproxy.Spans
 	if n.cfg.TraceEndpoint != "" {
-		n.traces, err = otlp.New(otlp.Config{Endpoint: n.cfg.TraceEndpoint, Node: me.ID, Region: me.Region, Logger: n.log})
+		n.traceExporter, err = otlp.New(otlp.Config{Endpoint: n.cfg.TraceEndpoint, Node: me.ID, Region: me.Region, Logger: n.log})
 		if err != nil {
 			return err
 		}
-		spans = n.traces
+		spans = n.traceExporter
 	}
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
 		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, WithAccepted: peerlink.WithAcceptCallback,
 		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
-		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gateways,
+		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gatewayChooser,
 		GatewayDomains: n.cfg.GatewayDomains, OnHTTPS: n.cfg.OnHTTPS, OnHTTP: n.cfg.OnHTTP, OnHTTP3: n.cfg.OnHTTP3,
-		Mark: n.connectionMark, ResetKey: n.statelessResetKey(" http3"), SignWeb: n.webSigner.Sign, WebRoot: identity.WithoutExpiry(webRoot),
+		Mark: n.connIDPrefix, ResetKey: n.statelessResetKey(" http3"), SignWeb: n.webCertSigner.Sign, WebRoot: identity.WithoutExpiry(webRoot),
 		CertDir: n.cfg.Dir.Path("web"), Shared: n.webCerts.ForHost, TicketKeys: n.sessionTickets.ForHost,
 		Challenges: n.certIssuer.Challenges, Messages: n.queue.AcceptKey, MaxConns: n.cfg.MaxConns, MaxConnsPerIP: n.cfg.MaxConnsPerIP,
 		MinBodyRate: n.cfg.MinBodyRate, CacheSize: n.cfg.CacheSize, DisableCompression: n.cfg.NoCompression,
 		Spans: spans, TraceSample: n.cfg.TraceSample, AccessLog: n.cfg.AccessLog, ProxyProtocol: n.cfg.ProxyProtocol,
 		Trusted: n.cfg.Trusted, RedirectHTTP: n.cfg.RedirectHTTP, DefaultHost: n.cfg.DefaultHost,
-		Receipt: n.cfg.Receipt, Steer: n.cfg.Steer, Logger: n.log, Metrics: edgeproxy.NewMetrics(n.registry),
+		Receipt: n.cfg.Receipt, Steer: n.cfg.Steer, Logger: n.log, Metrics: edgeproxy.NewMetrics(n.metricsRegistry),
 	})
 	return err
 }
@@ -359,9 +359,9 @@ func (n *Node) checkPeerNotRemoved(c perigee.NodeClaims) error {
 	return nil
 }
 
-// dryRunRecords runs the planner and the router on changed functions before their records are gossiped. A record that
-// crashes either one then affects at most one node.
-func (n *Node) dryRunRecords(d *perigee.Desired, functions []string) {
+// dryRunChangedFunctions runs the planner and the router on changed functions before their records are gossiped. A
+// record that crashes either one then affects at most one node.
+func (n *Node) dryRunChangedFunctions(d *perigee.Desired, functions []string) {
 	o := &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{n.ID(): {NodeClaims: n.Claims(), State: perigee.NodeAlive}}}
 	v := &perigee.View{Desired: d, Observed: o}
 	planner, rollouts := placement.NewPlanner(v), placement.NewRollouts(v)
@@ -395,10 +395,10 @@ func (n *Node) peerAddr(id perigee.NodeID) (netip.AddrPort, bool) {
 func (n *Node) View() *perigee.View { return n.gossip.View() }
 
 // ID returns the node's name.
-func (n *Node) ID() perigee.NodeID { return n.member.Identity.Claims().ID }
+func (n *Node) ID() perigee.NodeID { return n.membership.Identity.Claims().ID }
 
 // Claims returns the claims in the node's certificate.
-func (n *Node) Claims() perigee.NodeClaims { return n.member.Identity.Claims() }
+func (n *Node) Claims() perigee.NodeClaims { return n.membership.Identity.Claims() }
 
 // Handler returns the gateway handler that the HTTPS listener serves.
 func (n *Node) Handler() http.Handler { return n.proxy }
@@ -407,7 +407,9 @@ func (n *Node) Handler() http.Handler { return n.proxy }
 func (n *Node) Client() *admin.Client { return admin.NewSocketClient(n.cfg.AdminSocket) }
 
 // Genesis returns the cluster's first record in decoded and in signed form.
-func (n *Node) Genesis() (*record.Genesis, []byte) { return n.member.Genesis, n.member.GenesisRecord }
+func (n *Node) Genesis() (*record.Genesis, []byte) {
+	return n.membership.Genesis, n.membership.GenesisRecord
+}
 
 // HTTPSAddr returns the address of the HTTPS listener, or "" if it is disabled.
 func (n *Node) HTTPSAddr() string {

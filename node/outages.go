@@ -14,7 +14,7 @@ import (
 
 // outageWarnings names every function that cannot serve its live revision or awaits a restore.
 func (n *Node) outageWarnings(v *perigee.View) (out []string) {
-	if err := n.restorer.Err(); err != nil {
+	if err := n.backupLoader.Err(); err != nil {
 		out = append(out, fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume FILE`", err))
 	}
 	pending := map[string]admin.RestoreNeed{}

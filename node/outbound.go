@@ -20,7 +20,7 @@ func (n *Node) initEgress() (err error) {
 		return fmt.Errorf("outbound_deny: %w", err)
 	}
 	n.egress, err = egress.New(egress.Config{
-		Guard: guard, Functions: functionInvoker{n}, Logger: n.log, Metrics: egress.NewMetrics(n.registry),
+		Guard: guard, Functions: functionInvoker{n}, Logger: n.log, Metrics: egress.NewMetrics(n.metricsRegistry),
 	})
 	return err
 }

@@ -55,7 +55,7 @@ func TestLongAway(t *testing.T) {
 			if !removed {
 				old = old.AddDate(0, 0, -40)
 			}
-			chain, err := a.member.Signer.IssueNode(a.member.Genesis.Cluster, b.Claims(), b.member.Key(), old)
+			chain, err := a.membership.Signer.IssueNode(a.membership.Genesis.Cluster, b.Claims(), b.membership.Key(), old)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -95,7 +95,7 @@ func TestLongAway(t *testing.T) {
 			}
 			member.Wait(t, time.Minute, "it is back", func() bool {
 				p := a.View().Observed.Nodes[b.ID()]
-				return time.Until(again.member.Identity.Expires()) > 0 && p != nil && p.State == perigee.NodeAlive
+				return time.Until(again.membership.Identity.Expires()) > 0 && p != nil && p.State == perigee.NodeAlive
 			})
 			end()
 			if err := <-ended; err != nil {

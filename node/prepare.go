@@ -14,18 +14,18 @@ import (
 // prepareTakeover inherits the previous process's sockets and validates the settings while that process is still fully
 // running. If a port is in use or a file is unreadable, this process exits and the old one continues. It returns once
 // the old process has released the data directory.
-func (n *Node) prepareTakeover(before *handover.Predecessor) error {
-	n.inheritSockets(before)
+func (n *Node) prepareTakeover(predecessor *handover.Predecessor) error {
+	n.inheritSockets(predecessor)
 	if err := n.cfg.CheckFiles(); err != nil {
 		return err
 	}
 	if err := n.listen(); err != nil {
 		return err
 	}
-	if err := n.checkDNSPortFree(before); err != nil {
+	if err := n.checkDNSPortFree(predecessor); err != nil {
 		return err
 	}
-	return before.AwaitRelease()
+	return predecessor.AwaitRelease()
 }
 
 // CheckFiles checks that the files named in the settings are readable. Errors name the key in node.toml. A node can
@@ -48,8 +48,8 @@ func (c Config) CheckFiles() error {
 
 // checkDNSPortFree checks that the DNS port is free, unless the previous process holds it until the handover. An older version
 // that does not report its ports is assumed to hold it.
-func (n *Node) checkDNSPortFree(before *handover.Predecessor) error {
-	if n.cfg.DNS == "" || !before.WaitsForProgress || slices.Contains(before.HeldPorts, n.socketName(socketDNS, n.cfg.DNS)) {
+func (n *Node) checkDNSPortFree(predecessor *handover.Predecessor) error {
+	if n.cfg.DNS == "" || !predecessor.WaitsForProgress || slices.Contains(predecessor.HeldPorts, n.socketName(socketNameDNS, n.cfg.DNS)) {
 		return nil
 	}
 	c, err := net.ListenPacket("udp", n.cfg.DNS)

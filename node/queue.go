@@ -55,7 +55,7 @@ func (n *Node) listQueues(ctx context.Context, fn *perigee.Function) (list []que
 		return nil
 	}
 	if h, err := state.Home(n.View(), fn.Name); err == nil && h.Node != n.ID() {
-		ctx, cancel := context.WithTimeout(ctx, primaryQueryTimeout)
+		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
 		if b, err := control.Fetch(ctx, n.meshLink.Control(h.Node), "/queue/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
 			return list

@@ -25,11 +25,11 @@ func TestRenewExpired(t *testing.T) {
 	}
 	s := &single{t: t, dir: dir, operator: founded.Operator}
 	s.open()
-	if time.Until(s.member.Identity.Expires()) > 0 {
+	if time.Until(s.membership.Identity.Expires()) > 0 {
 		t.Fatal("the certificate has not expired")
 	}
 	stop := s.run()
-	fresh := func(n *Node) bool { return time.Until(n.member.Identity.Expires()) > month-time.Hour }
+	fresh := func(n *Node) bool { return time.Until(n.membership.Identity.Expires()) > month-time.Hour }
 	member.Wait(t, time.Minute, "the signer has renewed its own", func() bool { return fresh(s.Node) && s.checkReady() == nil })
 
 	cfg := joiner(t, s.token(node("wdc")))
@@ -40,7 +40,7 @@ func TestRenewExpired(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	old, err := s.member.Signer.IssueNode(s.member.Genesis.Cluster, m.Identity.Claims(), m.Key(), time.Now().Add(-month-time.Hour))
+	old, err := s.membership.Signer.IssueNode(s.membership.Genesis.Cluster, m.Identity.Claims(), m.Key(), time.Now().Add(-month-time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func TestRenewExpired(t *testing.T) {
 	if err := stopWDC(); err != nil {
 		t.Fatal(err)
 	}
-	if m, _, err = cfg.Dir.Load(); err != nil || !m.Identity.Expires().Equal(wdc.member.Identity.Expires()) {
+	if m, _, err = cfg.Dir.Load(); err != nil || !m.Identity.Expires().Equal(wdc.membership.Identity.Expires()) {
 		t.Errorf("on the disk: %v, %v", m.Identity.Expires(), err)
 	}
 
@@ -81,11 +81,11 @@ func TestRenewExpired(t *testing.T) {
 		t.Fatal(err)
 	}
 	claims := s.Claims()
-	stolen, err := s.member.Signer.IssueNode(s.member.Genesis.Cluster, claims, thief.Public().(ed25519.PublicKey), time.Now())
+	stolen, err := s.membership.Signer.IssueNode(s.membership.Genesis.Cluster, claims, thief.Public().(ed25519.PublicKey), time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.Identity, err = identity.NewNode(s.member.Genesis.Cluster, s.member.Identity.Root(), thief, stolen); err != nil {
+	if m.Identity, err = identity.NewNode(s.membership.Genesis.Cluster, s.membership.Identity.Root(), thief, stolen); err != nil {
 		t.Fatal(err)
 	}
 	member.WantErr(t, "a name that is another's", r.Renew(t.Context()), "the name fra-1 belongs to another machine's key")

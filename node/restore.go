@@ -29,7 +29,7 @@ func (n *Node) initRestore(peers *http.ServeMux) {
 		}
 		n.receiveRestore(w, r)
 	})))
-	n.restorer = &restore.Loader{
+	n.backupLoader = &restore.Loader{
 		Dir: n.cfg.Dir, Logger: n.log, Needs: func() []admin.RestoreNeed { return n.pendingRestores(n.View()) },
 		Dial: func(_ context.Context, id perigee.NodeID) (*admin.Client, func(), error) {
 			if id == n.ID() {
@@ -41,7 +41,7 @@ func (n *Node) initRestore(peers *http.ServeMux) {
 }
 
 func (n *Node) runRestore(ctx context.Context) error {
-	n.restorer.Run(ctx)
+	n.backupLoader.Run(ctx)
 	<-ctx.Done()
 	return nil
 }
@@ -99,7 +99,7 @@ func (n *Node) bundleAvailable(v *perigee.View, rev *perigee.Revision) bool {
 
 // bundleAwaitsRestore reports whether a revision's bundle may still have to come from a backup, which can take days.
 func (n *Node) bundleAwaitsRestore(v *perigee.View, rev *perigee.Revision) bool {
-	return n.member.Epoch > 1 && !n.bundleAvailable(v, rev)
+	return n.membership.Epoch > 1 && !n.bundleAvailable(v, rev)
 }
 
 func (n *Node) servePendingRestores(r *http.Request) (any, error) {

@@ -24,11 +24,11 @@ func TestRestore(t *testing.T) {
 	if err := s.bundleStore.Put(t.Context(), here.Archive.Digest, here.Archive.Size, here.Archive.Open()); err != nil {
 		t.Fatal(err)
 	}
-	unused, err := identity.NewToken(record.TokenNode, s.member.GenesisDigest, "fra-1", []string{"127.0.0.1:1"})
+	unused, err := identity.NewToken(record.TokenNode, s.membership.GenesisDigest, "fra-1", []string{"127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, token, err := record.Sign(s.operator, s.member.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Token{
+	_, token, err := record.Sign(s.operator, s.membership.Genesis.Cluster, 1, s.gossip.Now(), nil, &record.Token{
 		Kind: record.TokenNode, Public: unused.Key().Public().(ed25519.PublicKey), Signer: "fra-1", Expires: time.Now().Add(time.Hour).Unix(), Region: "fra",
 	})
 	if err == nil {
@@ -59,7 +59,7 @@ func TestRestore(t *testing.T) {
 
 	cfg.Operator, cfg.Backup = s.operator, bytes.NewReader(file.Bytes())
 	r, err := join.Restore(t.Context(), cfg)
-	if err != nil || r.Epoch != 2 || r.Cluster != s.member.Genesis.Cluster || !slices.Equal(r.Missing, []string{"away"}) {
+	if err != nil || r.Epoch != 2 || r.Cluster != s.membership.Genesis.Cluster || !slices.Equal(r.Missing, []string{"away"}) {
 		t.Fatalf("restored %+v, %v", r, err)
 	}
 	cfg.Backup = bytes.NewReader(file.Bytes())
@@ -73,10 +73,10 @@ func TestRestore(t *testing.T) {
 		t.Errorf("the node starts with %v", functions)
 	}
 	again.run()
-	unused.Genesis, unused.Addrs = again.member.GenesisDigest, []string{again.advertisedAddr.String()}
+	unused.Genesis, unused.Addrs = again.membership.GenesisDigest, []string{again.advertisedAddr.String()}
 	_, err = join.Join(t.Context(), joiner(t, unused))
 	member.WantErr(t, "a token of the epoch before", err, "does not know this token")
-	if raw, err := join.Follow(t.Context(), unused.Addrs, s.member.GenesisRecord); err != nil || !bytes.Equal(raw, again.member.GenesisRecord) {
+	if raw, err := join.Follow(t.Context(), unused.Addrs, s.membership.GenesisRecord); err != nil || !bytes.Equal(raw, again.membership.GenesisRecord) {
 		t.Errorf("the cluster's present epoch: %v", err)
 	}
 }

@@ -27,7 +27,7 @@ func (s *single) loggedIn(spec admin.TokenSpec) *admin.Person {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	p, done, err := admin.Dial(s.t.Context(), []string{s.cfg.Socket.LocalAddr().String()}, in.Key, s.member.GenesisRecord)
+	p, done, err := admin.Dial(s.t.Context(), []string{s.cfg.Socket.LocalAddr().String()}, in.Key, s.membership.GenesisRecord)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -112,12 +112,12 @@ func TestRevokedWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	operator, deployer, good := a.loggedIn(admin.TokenSpec{Kind: record.TokenOperator}), a.loggedIn(admin.TokenSpec{Kind: record.TokenDeploy}), a.loggedIn(admin.TokenSpec{Kind: record.TokenDeploy})
-	unused, err := identity.NewToken(record.TokenOperator, a.member.GenesisDigest, "syd-1", []string{"127.0.0.1:1"})
+	unused, err := identity.NewToken(record.TokenOperator, a.membership.GenesisDigest, "syd-1", []string{"127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	public := unused.Key().Public().(ed25519.PublicKey)
-	_, late, err := record.Sign(a.operator, a.member.Genesis.Cluster, 1, a.gossip.Now(), nil, &record.Token{Kind: record.TokenOperator, Public: public, Signer: "syd-1", Expires: 1 << 33})
+	_, late, err := record.Sign(a.operator, a.membership.Genesis.Cluster, 1, a.gossip.Now(), nil, &record.Token{Kind: record.TokenOperator, Public: public, Signer: "syd-1", Expires: 1 << 33})
 	if err == nil {
 		_, err = a.person().Submit(ctx, late)
 	}
@@ -136,7 +136,7 @@ func TestRevokedWrites(t *testing.T) {
 	member.Wait(t, time.Minute, "the other node hears of it", func() bool { return b.View().Desired.Digest == a.View().Desired.Digest })
 
 	chain := gone.Identity.Chain()
-	env, err := identity.Seal([]byte("key"), []identity.Recipient{{Node: "syd-1", Key: gone.Identity.SealingKey()}}, identity.SealContext{Cluster: a.member.Genesis.Cluster, Kind: "tls", Name: "a.example.com", Version: 1})
+	env, err := identity.Seal([]byte("key"), []identity.Recipient{{Node: "syd-1", Key: gone.Identity.SealingKey()}}, identity.SealContext{Cluster: a.membership.Genesis.Cluster, Kind: "tls", Name: "a.example.com", Version: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func TestRevokedWrites(t *testing.T) {
 		}, deploys...)},
 		"deploy key": {deployer.Key, deploys},
 		"signer": {gone.Identity.Key(), []record.Payload{&record.Redeem{
-			Token: record.KeyIDOf(public), Public: public, Chain: chain, Proof: ed25519.Sign(unused.Key(), record.RedeemMessage(a.member.Genesis.Cluster, public, "")),
+			Token: record.KeyIDOf(public), Public: public, Chain: chain, Proof: ed25519.Sign(unused.Key(), record.RedeemMessage(a.membership.Genesis.Cluster, public, "")),
 		}}},
 		"issuer": {gone.Identity.Key(), []record.Payload{&record.SharedTLSData{Item: perigee.WebCertificate, Name: "a.example.com", Version: 1, Expires: 1 << 33, Sealed: sealed, Chain: chain}}},
 	}
@@ -170,7 +170,7 @@ func TestRevokedWrites(t *testing.T) {
 				"before the end": before, "at the end": end, "after it": a.gossip.Now(), "soon": record.HLCAt(time.Now().Add(300 * time.Millisecond)), "tomorrow": record.HLCAt(time.Now().Add(24 * time.Hour)),
 			} {
 				for way, submit := range submit {
-					_, raw, err := record.Sign(w.key, a.member.Genesis.Cluster, 1, at, nil, what)
+					_, raw, err := record.Sign(w.key, a.membership.Genesis.Cluster, 1, at, nil, what)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -230,11 +230,11 @@ func TestCertificateAlone(t *testing.T) {
 	}
 	as := func(id perigee.NodeID) *peerlink.Client {
 		t.Helper()
-		chain, err := s.member.Signer.IssueNode(s.member.Genesis.Cluster, perigee.NodeClaims{ID: id, Region: "fra", Roles: []perigee.Role{perigee.RoleSigner}}, key.Public().(ed25519.PublicKey), time.Now())
+		chain, err := s.membership.Signer.IssueNode(s.membership.Genesis.Cluster, perigee.NodeClaims{ID: id, Region: "fra", Roles: []perigee.Role{perigee.RoleSigner}}, key.Public().(ed25519.PublicKey), time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
-		self, err := identity.NewNode(s.member.Genesis.Cluster, s.member.Identity.Root(), key, chain)
+		self, err := identity.NewNode(s.membership.Genesis.Cluster, s.membership.Identity.Root(), key, chain)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -95,14 +95,14 @@ func (n *Node) Run(ctx context.Context) error {
 		return context.Cause(failed)
 	}
 	outer := []runningComponent{start("cron", n.cron.Run), start("queue", n.queue.Run), start("events", n.events.Run), start("edgeproxy", n.proxy.Run), places}
-	if n.traces != nil {
-		outer = append(outer, start("traces", n.traces.Run)) // stopped after the last request
+	if n.traceExporter != nil {
+		outer = append(outer, start("traces", n.traceExporter.Run)) // stopped after the last request
 	}
 	var health []runningComponent
 	if n.healthListener != nil {
 		health = append(health, start("health", func(ctx context.Context) error { return serveUntilCanceled(ctx, n.healthListener, n.healthHandler()) }))
 	}
-	n.log.Info("node running", "region", n.Claims().Region, "cluster", n.member.Genesis.Cluster, "https", n.HTTPSAddr(), "mesh", n.cfg.Socket.LocalAddr().String())
+	n.log.Info("node running", "region", n.Claims().Region, "cluster", n.membership.Genesis.Cluster, "https", n.HTTPSAddr(), "mesh", n.cfg.Socket.LocalAddr().String())
 	parts := slices.Concat(outer, []runningComponent{admin}, inner, []runningComponent{link}, dns, n.notifyPredecessor(start), health)
 
 	for running := true; running; {
@@ -240,7 +240,7 @@ func (n *Node) watchView(ctx context.Context) error {
 // checkNodeIDConflict returns an error if this node's ID belongs to another machine. That happens when two machines join with the
 // same ID on different sides of a partition. The earlier join wins on all nodes.
 func (n *Node) checkNodeIDConflict() error {
-	if key := n.gossip.NameKey(n.ID()); key != nil && !key.Equal(n.member.Key()) {
+	if key := n.gossip.NameKey(n.ID()); key != nil && !key.Equal(n.membership.Key()) {
 		return fmt.Errorf("another machine joined as %s at the same time and owns the name: delete this data "+
 			"directory and join again with a new token and another id", n.ID())
 	}

@@ -83,7 +83,7 @@ func runNode(t *testing.T, n *Node) (stop func() error) {
 // person is the operator, acting through the node.
 func (s *single) person() *admin.Person {
 	s.t.Helper()
-	p, err := admin.NewPerson(s.Client(), s.operator, s.member.GenesisRecord)
+	p, err := admin.NewPerson(s.Client(), s.operator, s.membership.GenesisRecord)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func (s *single) pack(name string, wasm []byte, policy perigee.Policy) member.Pa
 
 func (s *single) sign(p member.PackedFunction) (rev *perigee.Revision, revision, pointer []byte) {
 	s.t.Helper()
-	return p.Sign(s.t, s.operator, s.member.Genesis.Cluster, s.gossip)
+	return p.Sign(s.t, s.operator, s.membership.Genesis.Cluster, s.gossip)
 }
 
 // deploy deploys a function the whole way.
@@ -149,7 +149,7 @@ func (s *single) declare(p member.PackedFunction) *perigee.Revision {
 
 func (s *single) remove(name string) {
 	s.t.Helper()
-	_, pointer, err := record.Sign(s.operator, s.member.Genesis.Cluster, 1, s.gossip.Now(), s.gossip.Heads(name), &record.Pointer{Function: name})
+	_, pointer, err := record.Sign(s.operator, s.membership.Genesis.Cluster, 1, s.gossip.Now(), s.gossip.Heads(name), &record.Pointer{Function: name})
 	if err == nil {
 		_, err = s.gossip.Submit(s.t.Context(), pointer)
 	}

@@ -72,7 +72,7 @@ func aged(t *testing.T) *single {
 	var records [][]byte
 	for term := range terms {
 		at := birth.AddDate(0, 0, days*term).Add(time.Hour)
-		chain, err := s.member.Signer.IssueNode(founded.Cluster, s.Claims(), s.member.Key(), at)
+		chain, err := s.membership.Signer.IssueNode(founded.Cluster, s.Claims(), s.membership.Key(), at)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +80,7 @@ func aged(t *testing.T) *single {
 			token, person := newKey(t), newKey(t)
 			records = append(records, s.signAt(s.operator, at, nil, &record.Token{
 				Kind: record.TokenDeploy, Public: token.Public().(ed25519.PublicKey), Signer: s.ID(), Expires: at.Add(time.Hour).Unix(),
-			}), s.signAt(s.member.Identity.Key(), at.Add(time.Minute), nil, &record.Redeem{
+			}), s.signAt(s.membership.Identity.Key(), at.Add(time.Minute), nil, &record.Redeem{
 				Token: record.KeyIDOf(token.Public().(ed25519.PublicKey)), Public: person.Public().(ed25519.PublicKey), Chain: chain,
 				Proof: ed25519.Sign(token, record.RedeemMessage(founded.Cluster, person.Public().(ed25519.PublicKey), "")),
 			}))
@@ -124,7 +124,7 @@ func (s *single) submit(records [][]byte) {
 // signAt signs a record that was written at some time.
 func (s *single) signAt(key ed25519.PrivateKey, at time.Time, parents []perigee.Digest, p record.Payload) []byte {
 	s.t.Helper()
-	_, raw, err := record.Sign(key, s.member.Genesis.Cluster, 1, record.HLCAt(at), parents, p)
+	_, raw, err := record.Sign(key, s.membership.Genesis.Cluster, 1, record.HLCAt(at), parents, p)
 	if err != nil {
 		s.t.Fatal(err)
 	}

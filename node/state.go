@@ -31,8 +31,8 @@ func (n *Node) replaceProcess() {
 
 // claimState writes the record that makes this node the primary for a function's buckets.
 func (n *Node) claimState(ctx context.Context, function string, number uint64, standby perigee.NodeID) error {
-	_, b, err := record.Sign(n.member.Identity.Key(), n.member.Genesis.Cluster, n.member.Epoch, n.gossip.Now(), nil,
-		&record.Home{Function: function, Number: number, Standby: standby, Chain: n.member.Identity.Chain()})
+	_, b, err := record.Sign(n.membership.Identity.Key(), n.membership.Genesis.Cluster, n.membership.Epoch, n.gossip.Now(), nil,
+		&record.Home{Function: function, Number: number, Standby: standby, Chain: n.membership.Identity.Chain()})
 	if err != nil {
 		return err
 	}

@@ -31,10 +31,10 @@ func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	v := n.View()
 	me := n.Claims()
 	s := admin.Status{
-		Node: me.ID, Region: me.Region, Cluster: v.Desired.Cluster, Epoch: n.member.Epoch, Domain: v.Desired.Domain,
+		Node: me.ID, Region: me.Region, Cluster: v.Desired.Cluster, Epoch: n.membership.Epoch, Domain: v.Desired.Domain,
 		Version: perigee.Version, Manifests: bundle.ManifestLevel(), Functions: len(v.Desired.Functions),
-		State: v.Desired.Digest, Disk: n.disk.Trouble(), Rotten: int(n.corruptFiles.Load()), Genesis: n.member.GenesisDigest,
-		Record: n.member.GenesisRecord, Now: n.gossip.Now(),
+		State: v.Desired.Digest, Disk: n.disk.Trouble(), Rotten: int(n.corruptFiles.Load()), Genesis: n.membership.GenesisDigest,
+		Record: n.membership.GenesisRecord, Now: n.gossip.Now(),
 	}
 	if err := cmp.Or(n.checkReady(), n.upgrade.checkPredecessorNotified()); err != nil {
 		s.Why = err.Error()

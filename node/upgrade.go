@@ -25,32 +25,32 @@ import (
 // would be another process to upgrade, and SO_REUSEPORT resets queued TCP connections.
 
 const (
-	programCheckTimeout     = 30 * time.Second // timeout for running the new program with --check
-	successorPrepareTimeout = 30 * time.Second // timeout for the new process to open its ports and files
+	upgradeProgramCheckTimeout = 30 * time.Second // timeout for running the new program with --check
+	successorPrepareTimeout    = 30 * time.Second // timeout for the new process to open its ports and files
 	// The new process has functionLoadTimeout to load each function, because a new engine must recompile it and the
-	// machine may be busy. An older version that does not report progress has legacyReadyTimeout in total.
-	functionLoadTimeout = 5 * time.Minute
-	legacyReadyTimeout  = 15 * time.Minute
-	// legacyTakeoverDeadline is when this process takes over, even with functions still unloaded, if the previous process
-	// is an older version that kills its successor after one minute.
-	legacyTakeoverDeadline = 45 * time.Second
-	successorExitTimeout   = 5 * time.Second  // time for a failed successor to exit gracefully
-	predecessorExitTimeout = 10 * time.Second // time for the previous process to finish its last requests
-	rollbackRetryDelay     = time.Second      // delay between attempts to restart the old program
-	pendingWriteTimeout    = 5 * time.Second  // time for pending writes to respond that the node is restarting
-	maxErrorOutputBytes    = 2 << 10          // bytes of a failed program's output to report
+	// machine may be busy. An older version that does not report progress has oldReleaseSuccessorTimeout in total.
+	functionLoadTimeout        = 5 * time.Minute
+	oldReleaseSuccessorTimeout = 15 * time.Minute
+	// oldReleaseTakeoverDeadline is when this process takes over, even with functions still unloaded, if the previous
+	// process is an older version that kills its successor after one minute.
+	oldReleaseTakeoverDeadline = 45 * time.Second
+	successorExitTimeout       = 5 * time.Second  // time for a failed successor to exit gracefully
+	predecessorExitTimeout     = 10 * time.Second // time for the previous process to finish its last requests
+	rollbackRetryDelay         = time.Second      // delay between attempts to restart the old program
+	pendingWriteTimeout        = 5 * time.Second  // time for pending writes to respond that the node is restarting
+	maxErrorOutputBytes        = 2 << 10          // bytes of a failed program's output to report
 )
 
 // Names of the sockets that are passed to the new process.
 const (
-	socketMesh   = "listen"
-	socketTCP    = "listen tcp"
-	socketHTTP3  = "http3"
-	socketHTTPS  = "https"
-	socketHTTP   = "http"
-	socketHealth = "admin_http"
-	socketAdmin  = "admin_socket"
-	socketDNS    = "dns" // not inherited: the new process opens the DNS port itself
+	socketNameMeshUDP = "listen"
+	socketNameMeshTCP = "listen tcp"
+	socketNameHTTP3   = "http3"
+	socketNameHTTPS   = "https"
+	socketNameHTTP    = "http"
+	socketNameHealth  = "admin_http"
+	socketNameAdmin   = "admin_socket"
+	socketNameDNS     = "dns" // not inherited: the new process opens the DNS port itself
 )
 
 // upgradeState is the upgrade progress that the status API reports.
@@ -151,14 +151,14 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("upgrade: another upgrade is in progress, or the node is stopping: %w", context.Cause(ctx))
-	case <-time.After(programCheckTimeout):
+	case <-time.After(upgradeProgramCheckTimeout):
 		return errors.New("upgrade: another upgrade is in progress, or the node is stopping")
 	}
 }
 
 // checkUpgradeProgram runs a program with --check to verify that it would start with this node's settings and data.
 func (n *Node) checkUpgradeProgram(ctx context.Context, program string) error {
-	ctx, cancel := context.WithTimeout(ctx, programCheckTimeout)
+	ctx, cancel := context.WithTimeout(ctx, upgradeProgramCheckTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, append(n.cfg.Command[1:len(n.cfg.Command):len(n.cfg.Command)], "--check")...)
 	cmd.Args[0] = os.Args[0]
@@ -205,7 +205,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		}
 		s.Terminate(successorExitTimeout)
 		n.closeSharedSockets(siblings)
-		n.log.Error("the new process failed; requests are still served", "pid", s.PID(), "err", err)
+		n.log.Error("the new process failed during an upgrade; the old process keeps serving requests", "pid", s.PID(), "err", err)
 		if ctx.Err() != nil {
 			return n.exitWithoutSuccessor(ctx)
 		}
@@ -215,7 +215,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 			control.Pause(ctx, rollbackRetryDelay)
 		}
 		for s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble); err != nil; s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble) {
-			n.log.Error("the old program failed to restart; requests are still served", "err", err)
+			n.log.Error("failed to start a process of the previous version after a failed upgrade; this process keeps serving and retries", "err", err)
 			if control.Pause(ctx, rollbackRetryDelay); ctx.Err() != nil {
 				return n.exitWithoutSuccessor(ctx)
 			}
@@ -225,7 +225,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		if c == nil {
 			continue
 		}
-		if err := handover.Steer(c, handover.Steering{Prefix: n.connectionMark, MatchingToFirstSocket: true}); err != nil {
+		if err := handover.Steer(c, handover.Steering{Prefix: n.connIDPrefix, MatchingToFirstSocket: true}); err != nil {
 			n.log.Error("failed to steer packets to the new process", "err", err)
 		}
 	}
@@ -248,8 +248,8 @@ func runningExecutablePath(path string) string {
 }
 
 // startSuccessor starts a program, with copies of the sockets, and waits until it has read its settings.
-func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *handover.Successor, siblings []net.PacketConn, err error) {
-	offer := handover.Offer{PredecessorPrefix: n.connectionMark, SuccessorPrefix: handover.NewConnIDPrefix(), PreviousError: trouble, WaitsForProgress: true, HeldPorts: []string{n.socketName(socketDNS, n.cfg.DNS)}}
+func (n *Node) startSuccessor(ctx context.Context, program, failureReason string) (_ *handover.Successor, siblings []net.PacketConn, err error) {
+	offer := handover.Offer{PredecessorPrefix: n.connIDPrefix, SuccessorPrefix: handover.NewConnIDPrefix(), PreviousError: failureReason, WaitsForProgress: true, HeldPorts: []string{n.socketName(socketNameDNS, n.cfg.DNS)}}
 	sockets := map[string]any{}
 	defer func() {
 		if err != nil {
@@ -262,9 +262,9 @@ func (n *Node) startSuccessor(ctx context.Context, program, trouble string) (_ *
 		}
 	}
 	if !n.adminSocket.Closed() {
-		sockets[n.socketName(socketAdmin, n.cfg.AdminSocket)] = n.adminSocket
+		sockets[n.socketName(socketNameAdmin, n.cfg.AdminSocket)] = n.adminSocket
 	}
-	for name, c := range map[string]net.PacketConn{n.socketName(socketMesh, n.cfg.Listen): n.cfg.Socket, n.socketName(socketHTTP3, n.cfg.HTTPS): n.cfg.OnHTTP3} {
+	for name, c := range map[string]net.PacketConn{n.socketName(socketNameMeshUDP, n.cfg.Listen): n.cfg.Socket, n.socketName(socketNameHTTP3, n.cfg.HTTPS): n.cfg.OnHTTP3} {
 		if c == nil {
 			continue
 		}
@@ -313,7 +313,7 @@ func (n *Node) releaseDataDir(inner []runningComponent, successor *handover.Succ
 	stopComponents(inner)
 	n.gossip.Freeze()
 	n.canaries.Rest()
-	n.fileLease.Revoke(control.ErrRestarts)
+	n.dataDirLease.Revoke(control.ErrRestarts)
 	n.budgets.Settle()
 	n.usage.Settle()
 	n.unlockDataDir()
@@ -328,12 +328,13 @@ func (n *Node) activateSuccessor(ctx context.Context, s *handover.Successor) err
 	if err := s.SignalRelease(); err != nil {
 		return err
 	}
-	return s.AwaitReady(functionLoadTimeout, legacyReadyTimeout)
+	return s.AwaitReady(functionLoadTimeout, oldReleaseSuccessorTimeout)
 }
 
-// exitWithoutSuccessor logs that a frozen process is exiting without a successor.
+// exitWithoutSuccessor logs that this process is stopping in the middle of an upgrade, before a new process has taken
+// over.
 func (n *Node) exitWithoutSuccessor(ctx context.Context) bool {
-	n.log.Warn("stopped during an upgrade", "err", context.Cause(ctx))
+	n.log.Warn("the node was stopped during an upgrade", "err", context.Cause(ctx))
 	return true
 }
 
@@ -352,43 +353,43 @@ func (n *Node) drainAfterUpgrade(ctx context.Context, health []runningComponent)
 // inheritableListener is a TCP listener that is passed to the successor. Its name includes the configured address, so a
 // successor with a different address opens its own listener.
 type inheritableListener struct {
-	name        string
-	listener    net.Listener
-	destination *net.Listener
+	name      string
+	listener  net.Listener
+	nodeField *net.Listener
 }
 
 func (n *Node) socketName(key, addr string) string { return key + " " + addr }
 
 func (n *Node) inheritableListeners() []inheritableListener {
 	return []inheritableListener{
-		{n.socketName(socketTCP, n.cfg.Listen), n.meshTCP, &n.meshTCP},
-		{n.socketName(socketHTTPS, n.cfg.HTTPS), n.cfg.OnHTTPS, &n.cfg.OnHTTPS},
-		{n.socketName(socketHTTP, n.cfg.HTTP), n.cfg.OnHTTP, &n.cfg.OnHTTP},
-		{n.socketName(socketHealth, n.cfg.Admin), n.healthListener, &n.healthListener},
+		{n.socketName(socketNameMeshTCP, n.cfg.Listen), n.meshTCP, &n.meshTCP},
+		{n.socketName(socketNameHTTPS, n.cfg.HTTPS), n.cfg.OnHTTPS, &n.cfg.OnHTTPS},
+		{n.socketName(socketNameHTTP, n.cfg.HTTP), n.cfg.OnHTTP, &n.cfg.OnHTTP},
+		{n.socketName(socketNameHealth, n.cfg.Admin), n.healthListener, &n.healthListener},
 	}
 }
 
 // inheritSockets adopts the sockets of the previous process.
 func (n *Node) inheritSockets(p *handover.Predecessor) {
-	n.connectionMark = p.SuccessorPrefix
+	n.connIDPrefix = p.SuccessorPrefix
 	n.upgrade.lastFailure, n.upgrade.predecessorRunning = p.PreviousError, true
 	for _, l := range n.inheritableListeners() {
 		if on := p.Listener(l.name); on != nil {
-			*l.destination = on
+			*l.nodeField = on
 		}
 	}
 	if _, err := os.Lstat(n.cfg.AdminSocket); err == nil { // otherwise the socket file was deleted
-		if on, ok := p.Listener(n.socketName(socketAdmin, n.cfg.AdminSocket)).(*net.UnixListener); ok {
+		if on, ok := p.Listener(n.socketName(socketNameAdmin, n.cfg.AdminSocket)).(*net.UnixListener); ok {
 			n.adminSocket = admin.NewSocket(on)
 		}
 	}
-	if c := p.PacketConn(n.socketName(socketMesh, n.cfg.Listen)); c != nil {
+	if c := p.PacketConn(n.socketName(socketNameMeshUDP, n.cfg.Listen)); c != nil {
 		n.cfg.Socket = c
 	}
 	if n.cfg.DisableHTTP3 {
 		return
 	}
-	if c := p.PacketConn(n.socketName(socketHTTP3, n.cfg.HTTPS)); c != nil {
+	if c := p.PacketConn(n.socketName(socketNameHTTP3, n.cfg.HTTPS)); c != nil {
 		n.cfg.OnHTTP3 = c
 	}
 }
@@ -410,14 +411,14 @@ func (n *Node) awaitTakeover(ctx, failed context.Context) bool {
 		}
 		if s := err.Error(); s != why {
 			why = s
-			n.log.Debug("not ready to take over", "err", err)
+			n.log.Debug("the new process is not ready to take over yet", "err", err)
 		}
 		if time.Since(lastReport) > time.Second {
 			lastReport = time.Now()
 			done, of, _ := n.countLoadedFunctions(n.View())
 			_ = p.ReportProgress(done, of) // the previous process may have exited
 		}
-		if !p.WaitsForProgress && p.SinceRelease() > legacyTakeoverDeadline {
+		if !p.WaitsForProgress && p.SinceRelease() > oldReleaseTakeoverDeadline {
 			n.log.Warn("taking over before all functions are loaded, because the previous process waits only one minute", "err", err)
 			n.readiness.finishStartup()
 			return true
@@ -452,7 +453,7 @@ func (n *Node) notifyPredecessor(start func(string, func(context.Context) error)
 				continue
 			}
 			if err := handover.StopSharingPort(c); err != nil {
-				n.log.Warn("failed to disable port sharing", "addr", c.LocalAddr().String(), "err", err)
+				n.log.Warn("failed to disable SO_REUSEPORT after an upgrade", "addr", c.LocalAddr().String(), "err", err)
 			}
 		}
 		return nil

@@ -23,7 +23,7 @@ func newAdmitCommand() *cobra.Command {
 	}
 }
 
-// moduleCompilerCommand returns the command line that starts the admission child process.
+// moduleCompilerCommand returns the command line of the child process that validates and compiles modules.
 func moduleCompilerCommand() ([]string, error) {
 	exe, err := os.Executable()
 	if err != nil {

@@ -68,7 +68,7 @@ func saveBackup(path string, r io.Reader) (b *node.Backup, err error) {
 }
 
 // reportBackup summarizes a backup. It warns about omitted functions unless one of the other files has them.
-func reportBackup(t *clusterTarget, cmd *cobra.Command, b *node.Backup, before string, others []*restore.File) error {
+func reportBackup(t *clusterTarget, cmd *cobra.Command, b *node.Backup, prefix string, others []*restore.File) error {
 	missing, stateless := slices.Clone(b.Missing), slices.Clone(b.Stateless)
 	for _, f := range others {
 		missing = slices.DeleteFunc(missing, func(name string) bool { return f.Backup.HasBundle(b.LiveBundle(name)) })
@@ -80,6 +80,6 @@ func reportBackup(t *clusterTarget, cmd *cobra.Command, b *node.Backup, before s
 	if len(stateless) > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the state of %s, which %s may not store or could not reach: take another backup on an allowed node (--node)\n", strings.Join(stateless, ", "), b.Node)
 	}
-	return t.printResult(cmd, b, "%s%s of cluster %s, epoch %d, with %s and %s (%s), written by %s at %s\n", before,
+	return t.printResult(cmd, b, "%s%s of cluster %s, epoch %d, with %s and %s (%s), written by %s at %s\n", prefix,
 		pluralize(b.Functions, "function"), b.Cluster, b.Epoch, pluralize(b.Records, "record"), pluralize(b.Bundles, "bundle"), formatSize(perigee.Bytes(b.Bytes)), b.Node, b.Made.Format(time.RFC3339))
 }

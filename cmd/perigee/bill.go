@@ -116,7 +116,7 @@ func printBill(b *bill.Bill, w io.Writer) error {
 // printMissingUsageNodes lists the nodes that did not report their usage.
 func printMissingUsageNodes(w io.Writer, r *billing.Report) error {
 	for _, node := range slices.Sorted(maps.Keys(r.Missing)) {
-		if _, err := fmt.Fprintf(w, "missing: %s: %s; only the hours that it replicated to other nodes are included\n", node, r.Missing[node]); err != nil {
+		if _, err := fmt.Fprintf(w, "missing: %s: %s; only the usage that this node had already copied to other nodes is included\n", node, r.Missing[node]); err != nil {
 			return err
 		}
 	}

@@ -84,7 +84,7 @@ func newCertRenew(t *clusterTarget) *cobra.Command {
 			if err := p.RenewCert(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: ordering; `perigee cert ls` shows the progress\n", args[0])
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: ordering a new certificate; `perigee cert ls` shows the progress\n", args[0])
 			return err
 		},
 	}
@@ -128,7 +128,7 @@ func newCertImport(t *clusterTarget) *cobra.Command {
 			if err := p.ImportCert(cmd.Context(), in); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: shared with the nodes that serve it\n", args[0])
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: the certificate is now shared with the nodes that serve this host\n", args[0])
 			return err
 		},
 	}

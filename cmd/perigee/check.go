@@ -197,7 +197,8 @@ func (c *checkResult) checkModule(wasm []byte) {
 	c.Warnings = append(c.Warnings, report.Warnings...)
 }
 
-// formatModuleError describes why a module failed inspection. The report already labels each problem as refused.
+// formatModuleError describes why a module failed inspection. It omits the word "refused", which the output already
+// puts before each problem.
 func formatModuleError(err error) string {
 	var refused *runtime.ErrRefused
 	switch {

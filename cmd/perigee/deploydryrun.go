@@ -20,7 +20,7 @@ type bundleListing struct {
 	Function string            `json:"function"`
 	Size     perigee.Bytes     `json:"size"`
 	Files    []listedFile      `json:"files"`
-	Omitted  map[string]string `json:"omitted,omitempty"` // the reason for each path
+	Omitted  map[string]string `json:"omitted,omitempty"` // maps each path that is left out of the bundle to the reason
 }
 
 type listedFile struct {

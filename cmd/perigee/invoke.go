@@ -22,8 +22,8 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS", Args: exactArgs("FUNCTION"),
 		Long: "Invoke sends a request through a node, as if a client had sent it to the function's first route. It\n" +
-			"prints the response body to standard output, and the status and receipt to standard error. The exit\n" +
-			"status is 1 if the HTTP status is 400 or higher.",
+			"prints the response body to standard output. The status and the Perigee-Receipt header go to\n" +
+			"standard error. The exit status is 1 if the HTTP status is 400 or higher.",
 		Example: "  perigee invoke hello\n  perigee invoke hello -p '/orders?id=7' -H 'Perigee-Prefer-Region: fra' -d @order.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.clientInsideResidency(cmd.Context(), args[0])
@@ -104,7 +104,7 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *node.Person, function stri
 	if t.jsonOutput {
 		b, err := io.ReadAll(resp.Body)
 		if err != nil {
-			return truncatedError(perigee.Bytes(len(b)), err)
+			return truncatedResponseError(perigee.Bytes(len(b)), err)
 		}
 		if last := resp.Trailer.Get(edgeproxy.ReceiptHeader); last != "" {
 			receipt = last
@@ -122,7 +122,7 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *node.Person, function stri
 			fmt.Fprintf(cmd.ErrOrStderr(), "receipt: %s\n", receipt)
 		}
 		if n, err := io.Copy(cmd.OutOrStdout(), resp.Body); err != nil {
-			return truncatedError(perigee.Bytes(n), err)
+			return truncatedResponseError(perigee.Bytes(n), err)
 		}
 		if last := resp.Trailer.Get(edgeproxy.ReceiptHeader); last != "" {
 			fmt.Fprintf(cmd.ErrOrStderr(), "final receipt: %s\n", last)
@@ -134,7 +134,7 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *node.Person, function stri
 	return nil
 }
 
-func truncatedError(after perigee.Bytes, err error) error {
+func truncatedResponseError(after perigee.Bytes, err error) error {
 	return fmt.Errorf("the response was cut off after %s: %w: the function failed while responding or exceeded "+
 		"max_response in node.toml; the log of the node that ran it says which", formatSize(after), err)
 }

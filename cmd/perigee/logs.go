@@ -20,7 +20,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 		Use: "logs FUNCTION", Short: "Show a function's logs from all nodes", Args: exactArgs("FUNCTION"),
 		Long: "Logs prints the recent lines that the nodes keep in memory, oldest first. They include log calls,\n" +
 			"standard output, standard error and the causes of failed requests. The third column is the request\n" +
-			"ID, which also appears in the receipt.",
+			"ID, which also appears in the Perigee-Receipt response header.",
 		Example: "  perigee logs hello --since 10m\n  perigee logs hello -f --node fra-1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if since < 0 {

@@ -23,15 +23,15 @@ import (
 //go:embed templates
 var templates embed.FS
 
-// languages lists the templates of `perigee new` and their build requirements.
-var languages = map[string]string{
-	"go":     "needs Go 1.26",
-	"c":      "needs clang with wasi-libc: apt install clang lld wasi-libc libclang-rt-dev-wasm32",
-	"rust":   "needs cargo and `rustup target add wasm32-wasip2`",
-	"js":     "JavaScript, needs nothing",
-	"ts":     "TypeScript, needs nothing",
-	"python": "needs the Python engine, which ships with each release",
-	"site":   "static files, needs nothing",
+// templateRequirements lists the templates of `perigee new` and their build requirements.
+var templateRequirements = map[string]string{
+	"go":     "Go functions need Go 1.26",
+	"c":      "C functions need clang with wasi-libc: apt install clang lld wasi-libc libclang-rt-dev-wasm32",
+	"rust":   "Rust functions need cargo and `rustup target add wasm32-wasip2`",
+	"js":     "JavaScript needs no build tools",
+	"ts":     "TypeScript needs no build tools",
+	"python": "Python functions need the Python engine, which ships with each release",
+	"site":   "static files need no build tools",
 }
 
 // staticSiteModule is the module of a static site. It exports a memory and two functions. handle_request returns 1,
@@ -60,8 +60,8 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			"offline.",
 		Example: "  perigee new shop\n  perigee new docs --lang site",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if languages[lang] == "" {
-				return usageErrorf("--lang %s: use %s", lang, strings.Join(slices.Sorted(maps.Keys(languages)), ", "))
+			if templateRequirements[lang] == "" {
+				return usageErrorf("--lang %s: use %s", lang, strings.Join(slices.Sorted(maps.Keys(templateRequirements)), ", "))
 			}
 			dir := filepath.Clean(args[0])
 			name := filepath.Base(dir)
@@ -173,8 +173,8 @@ func writeProjectFile(path, text string) error {
 func nextSteps(dir, name string) [][2]string {
 	program := os.Args[0]
 	return [][2]string{
-		{program + " dev " + dir, "runs it in three regions and reloads on changes"},
-		{program + " --context dev invoke " + name, "in another terminal"},
-		{program + " deploy " + dir, "deploys it to your cluster"},
+		{program + " dev " + dir, "runs the function in three regions and reloads on changes"},
+		{program + " --context dev invoke " + name, "sends the function a request; run this in another terminal"},
+		{program + " deploy " + dir, "deploys the function to your cluster"},
 	}
 }

@@ -73,12 +73,12 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 				}
 			}()
 			if err := r.openConfiguredFiles(); err != nil {
-				return r.wrapWithUnusedTokenNote(join, err)
+				return r.noteTokenStillValid(join, err)
 			}
 			defer r.accessLog.Close()
 			if fresh {
 				if err := set.write(path); err != nil {
-					return r.wrapWithUnusedTokenNote(join, err)
+					return r.noteTokenStillValid(join, err)
 				}
 			}
 			if err := r.listenAndJoin(cmd.Context(), join); err != nil {
@@ -151,8 +151,8 @@ func (r *nodeRunner) openConfiguredFiles() (err error) {
 	return err
 }
 
-// wrapWithUnusedTokenNote adds a note to err if a join token was given and is still unused.
-func (r *nodeRunner) wrapWithUnusedTokenNote(join string, err error) error {
+// noteTokenStillValid adds a note to err if a join token was given and is still unused.
+func (r *nodeRunner) noteTokenStillValid(join string, err error) error {
 	if join == "" || r.dataDir().Member() {
 		return err
 	}
@@ -198,7 +198,7 @@ func (r *nodeRunner) listenAndJoin(ctx context.Context, join string) (err error)
 	}
 	tcp, terr := node.ListenMeshTCP(r.socket)
 	if terr != nil {
-		r.log.Info("joining over UDP only", "err", terr)
+		r.log.Info("cannot open the TCP fallback port; joining the cluster over UDP only", "err", terr)
 	} else if tcp != nil {
 		defer tcp.Close() // the node reopens it according to its configuration
 	}

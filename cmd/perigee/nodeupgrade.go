@@ -117,7 +117,7 @@ func (r *nodeRunner) checkConfig(t *clusterTarget, cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	return t.printResult(cmd, claims, "%s in %s would start\n", claims.ID, claims.Region)
+	return t.printResult(cmd, claims, "the configuration is valid: node %s in %s would start\n", claims.ID, claims.Region)
 }
 
 // upgradeOnSignal upgrades the node on each SIGUSR2 until stop is called.

@@ -77,7 +77,7 @@ func TestUsage(t *testing.T) {
 		{"region add hel --at 91,0", 2, "want latitude and longitude"},
 		{"region add hel --at 1,2 --group EU", 2, "--group"},
 		{"cluster init", 2, "--region is missing"},
-		{"cluster init --region fra --listen here", 2, "settings from the flags"},
+		{"cluster init --region fra --listen here", 2, "invalid node settings in the flags"},
 		{"dev --tour", 2, "directory is missing"},
 		{"dev --once", 2, "--once requires --tour"},
 		{"dev --regions=", 2, "--regions is empty"},

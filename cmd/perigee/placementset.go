@@ -23,12 +23,12 @@ import (
 
 // placementChange holds the flags of `placement set`.
 type placementChange struct {
-	file         string // replace all rules with those in this file
-	useManifest  bool   // restore the rules of the live manifest
-	rules        perigee.Policy
-	callers      []string
-	warm         []string
-	changedFlags []string // placement keys set by flags
+	file             string // replace all rules with those in this file
+	useManifest      bool   // restore the rules of the live manifest
+	rules            perigee.Policy
+	callerRuleFlags  []string
+	warmReplicaFlags []string
+	changedFlags     []string // placement keys set by flags
 
 	dryRun           bool
 	expectedRevision string
@@ -62,7 +62,7 @@ func newPlacementSet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := ch.check(); err != nil {
+			if err := ch.validateFlags(); err != nil {
 				return err
 			}
 			act := t.signingClient
@@ -82,10 +82,10 @@ func newPlacementSet(t *clusterTarget) *cobra.Command {
 	f.StringSliceVar(&ch.rules.Residency, "residency", nil, "keep the code, secrets and TLS keys within these `PLACES`")
 	f.StringSliceVar(&ch.rules.Pin, "pin", nil, "run only in these `PLACES`, with a replica in each")
 	f.StringSliceVar(&ch.rules.Forbid, "forbid", nil, "never run in these `PLACES`")
-	f.StringArrayVar(&ch.callers, "callers", nil, "`FROM=RUN` rule: requests from FROM run only in RUN; both are comma-separated places (repeatable)")
+	f.StringArrayVar(&ch.callerRuleFlags, "callers", nil, "`FROM=RUN` rule: requests from FROM run only in RUN; both are comma-separated places (repeatable)")
 	f.StringSliceVar(&ch.rules.Prefer, "prefer", nil, "prefer these `PLACES`, in order")
 	f.StringVar(&ch.rules.Near, "near", "", "minimize latency to this `TARGET`: client, host:NAME:PORT or fn:NAME")
-	f.StringSliceVar(&ch.warm, "warm", nil, "number of replicas to keep loaded, given as `PLACE=NUMBER`")
+	f.StringSliceVar(&ch.warmReplicaFlags, "warm", nil, "number of replicas to keep loaded, given as `PLACE=NUMBER`")
 	f.StringVar(&ch.rules.Survive, "survive", "", "failure `DOMAIN` whose loss the function must survive: node, zone or region")
 	f.IntVar(&ch.rules.Max, "max", 0, "maximum `NUMBER` of replicas; 0 means no limit")
 	f.StringVar(&ch.rules.OnUnsatisfiable, "on-unsatisfiable", "", "`ACTION` if the cluster cannot satisfy every rule: reject or degrade")
@@ -96,8 +96,8 @@ func newPlacementSet(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-// check rejects conflicting flags and parses --callers and --warm.
-func (ch *placementChange) check() error {
+// validateFlags rejects conflicting flags and parses --callers and --warm.
+func (ch *placementChange) validateFlags() error {
 	ways := 0
 	for _, way := range []bool{ch.file != "", ch.useManifest, len(ch.changedFlags) > 0} {
 		if way {
@@ -110,7 +110,7 @@ func (ch *placementChange) check() error {
 	case ways > 1:
 		return usageErrorf("use only one of: flags like --residency eu, --file, or --manifest")
 	}
-	for _, rule := range ch.callers {
+	for _, rule := range ch.callerRuleFlags {
 		from, run, ok := strings.Cut(rule, "=")
 		if rule == "" {
 			continue
@@ -120,7 +120,7 @@ func (ch *placementChange) check() error {
 		}
 		ch.rules.Callers = append(ch.rules.Callers, perigee.CallerRule{From: strings.Split(from, ","), Run: strings.Split(run, ",")})
 	}
-	for _, item := range ch.warm {
+	for _, item := range ch.warmReplicaFlags {
 		place, number, ok := strings.Cut(item, "=")
 		n, err := strconv.Atoi(number)
 		if !ok || err != nil {
@@ -265,8 +265,8 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *node.Per
 	return reportPlacement(t, cmd, d, s, planTable(&plan, live), wait)
 }
 
-// awaitPlacement waits until the function's head differs from before, its replicas are ready and excluded nodes
-// have dropped it. On timeout it returns the current status.
+// awaitPlacement waits until a placement change has taken effect: the function's latest record differs from before, its
+// replicas are ready, and excluded nodes have dropped it. On timeout it returns the current status.
 func awaitPlacement(ctx context.Context, p *node.Person, name string, before perigee.Digest, wait replicaWaitCondition, show *progressPrinter) (*node.FunctionStatus, error) {
 	defer show.clearPending()
 	for start := time.Now(); ; {
@@ -320,7 +320,7 @@ func reportPlacement(t *clusterTarget, cmd *cobra.Command, d node.Placed, s *nod
 			return nil
 		}
 		if d.Brought != "" {
-			fmt.Fprintf(w, "copied to %s first, since no node of the new plan had it\n", d.Brought)
+			fmt.Fprintf(w, "the bundle was copied to %s first, since no node of the new plan had it\n", d.Brought)
 		}
 		if err := changes.write(w); err != nil {
 			return err

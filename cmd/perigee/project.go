@@ -20,7 +20,7 @@ func loadProject(path string, regions *perigee.Regions) (*perigee.Manifest, erro
 	return loadProjectWithName(path, "", regions)
 }
 
-// loadProjectWithName is loadProject with another name for the function; "" = its own.
+// loadProjectWithName is like loadProject, but renames the function unless name is empty.
 func loadProjectWithName(path, name string, regions *perigee.Regions) (*perigee.Manifest, error) {
 	p, err := project.Load(path, project.Options{Name: name, Regions: regions})
 	if err != nil {

@@ -91,7 +91,7 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 	return nil
 }
 
-const pythonCompilerName = "compiler" // function name and revision ID
+const pythonCompilerName = "compiler" // name and revision ID under which the bytecode compiler is loaded
 
 // startPythonCompiler loads the bytecode compiler into the Python engine.
 func startPythonCompiler(ctx context.Context, cache string, e *engine.Engine) (*runtime.Runtime, error) {

@@ -187,7 +187,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	}
 	for _, s := range m.SecretsToSet {
 		function, name, _ := strings.Cut(s, "/")
-		fmt.Fprintf(w, "set again, once an allowed node runs: perigee secret set %s %s\n", function, name)
+		fmt.Fprintf(w, "set this secret again once a node that may run the function is up: perigee secret set %s %s\n", function, name)
 	}
 	_, err := fmt.Fprintf(w, "back up %s now, then remove it from this machine; never start a node of the old epoch "+
 		"again: delete its data directory\nnext: %s\n", filepath.Base(m.Root), m.NextCommand)

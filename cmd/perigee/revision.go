@@ -116,7 +116,7 @@ func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 		if c.Revision == "" {
 			what = "removed it"
 		}
-		fmt.Fprintf(w, "conflict: key %s %s %s ago, at the same time as the live one\n", c.Author, what, formatAge(c.Created))
+		fmt.Fprintf(w, "conflict: key %s %s %s ago, at the same time as the deploy of the live revision\n", c.Author, what, formatAge(c.Created))
 	}
 	if len(f.Conflicts) > 0 {
 		fmt.Fprintf(w, "resolve the conflict with `perigee promote %s REVISION`, or deploy again\n", f.Name)

@@ -87,7 +87,7 @@ func (s *nodeConfigFlags) load(path string, warn io.Writer) (cfg configs.Node, f
 func (s *nodeConfigFlags) parse(path string) (configs.Node, error) {
 	cfg, err := configs.Parse("", s.renderTOML(path))
 	if err != nil {
-		return cfg, usageErrorf("settings from the flags: %w", err)
+		return cfg, usageErrorf("invalid node settings in the flags: %w", err)
 	}
 	return cfg, nil
 }

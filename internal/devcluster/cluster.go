@@ -37,13 +37,13 @@ type Config struct {
 	Regions []perigee.Region // the region of each node, in order; regions may repeat
 	Domain  string           // default "localhost", so that clients need no DNS
 	Admit   []string         // argv of the compiler process
-	Receipt string           // default "full"
+	Receipt string           // default detail level of the Perigee-Receipt header; "" = "full"
 
 	Port      int  // HTTPS port of the first node, incremented for each further node; 0 = any free port
 	PlainHTTP bool // also open plain HTTP listeners, on any free port
 	NoLatency bool // disables the simulated latency
 
-	OutboundAllow  []string // this and the following fields are passed to node.Config
+	OutboundAllow  []string // OutboundAllow and the fields below it are passed to node.Config
 	TraceEndpoint  string
 	TrustedProxies []netip.Prefix
 
@@ -71,8 +71,8 @@ type Cluster struct {
 }
 
 const (
-	readyTimeout = 60 * time.Second
-	drainTimeout = 5 * time.Second
+	nodeReadyTimeout = 60 * time.Second
+	drainTimeout     = 5 * time.Second
 )
 
 // Start creates a cluster in cfg.Dir and starts its nodes. It returns when all have joined and are in sync.
@@ -113,8 +113,8 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	return f, f.WaitInSync(ctx)
 }
 
-func simulatedLatencyFunc(near bool) func(from, to perigee.Region) time.Duration {
-	if near {
+func simulatedLatencyFunc(noLatency bool) func(from, to perigee.Region) time.Duration {
+	if noLatency {
 		return func(_, _ perigee.Region) time.Duration { return 0 }
 	}
 	return wan.PublishedRTTs().RTTFunc(perigee.BuiltinRegions())
@@ -231,7 +231,7 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &nodeRun{node: n, socket: socket, https: n.HTTPSAddr(), cancel: cancel, done: make(chan struct{})}
+	l := &nodeRun{node: n, socket: socket, httpsAddr: n.HTTPSAddr(), cancel: cancel, done: make(chan struct{})}
 	m.currentRun.Store(l)
 	go func() {
 		defer close(l.done)
@@ -278,12 +278,12 @@ func (f *Cluster) Roots() *x509.CertPool { return f.roots }
 // WaitInSync waits until all running nodes see each other as alive, know each other's revisions and
 // have the same cluster metadata.
 func (f *Cluster) WaitInSync(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, nodeReadyTimeout)
 	defer cancel()
 	for !f.inSync() {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the nodes are not in sync after %v", readyTimeout)
+			return fmt.Errorf("the nodes are not in sync after %v", nodeReadyTimeout)
 		case <-time.After(20 * time.Millisecond):
 		}
 	}

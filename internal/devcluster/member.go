@@ -22,13 +22,13 @@ type Member struct {
 
 // nodeRun is one run of a node, from start to stop.
 type nodeRun struct {
-	node   *node.Node
-	socket net.PacketConn
-	https  string
-	cancel context.CancelFunc
-	done   chan struct{} // closed when Run has returned
-	err    error         // result of Run; read after done
-	killed atomic.Bool   // the failure is expected and is not reported
+	node      *node.Node
+	socket    net.PacketConn
+	httpsAddr string
+	cancel    context.CancelFunc
+	done      chan struct{} // closed when Run has returned
+	err       error         // result of Run; read after done
+	killed    atomic.Bool   // set if the node was stopped on purpose, so that its error is not reported
 }
 
 // wait blocks until the node has stopped and returns its error, unless it was killed.
@@ -47,7 +47,7 @@ func (m *Member) ID() perigee.NodeID { return m.currentRun.Load().node.ID() }
 func (m *Member) Region() perigee.Region { return m.region }
 
 // HTTPS returns the address of the node's HTTPS listener.
-func (m *Member) HTTPS() string { return m.currentRun.Load().https }
+func (m *Member) HTTPS() string { return m.currentRun.Load().httpsAddr }
 
 // Node returns the running node, or the one that ran last.
 func (m *Member) Node() *node.Node { return m.currentRun.Load().node }
@@ -103,7 +103,7 @@ func (m *Member) Wait(ctx context.Context) error {
 
 // waitUntilResponding waits until the admin socket responds.
 func (m *Member) waitUntilResponding(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, nodeReadyTimeout)
 	defer cancel()
 	for {
 		if _, err := m.Client().Status(ctx); err == nil {
@@ -113,7 +113,7 @@ func (m *Member) waitUntilResponding(ctx context.Context) error {
 		case <-m.currentRun.Load().done:
 			return fmt.Errorf("%s stopped: %w", m.ID(), m.currentRun.Load().err)
 		case <-ctx.Done():
-			return fmt.Errorf("%s is not responding after %v", m.ID(), readyTimeout)
+			return fmt.Errorf("%s is not responding after %v", m.ID(), nodeReadyTimeout)
 		case <-time.After(10 * time.Millisecond):
 		}
 	}

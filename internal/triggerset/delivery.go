@@ -11,16 +11,17 @@ import (
 // These headers of a stored message describe the request that submitted it. Senders cannot set them, and
 // gateways of every release strip them before the function runs.
 const (
-	HeaderCaller  = "Perigee-Client-Region" // the sender's region, for placement.callers
-	HeaderQuery   = "Perigee-Query"         // the query string of a webhook
-	HeaderWebhook = "Perigee-Webhook"       // see WebhookOrigin
+	HeaderCallerRegion    = "Perigee-Client-Region" // the sender's region, for placement.callers
+	HeaderWebhookQuery    = "Perigee-Query"         // the query string of a webhook
+	HeaderWebhookIdentity = "Perigee-Webhook"       // identifies the trigger that accepted a webhook; see EncodeWebhookIdentity
 )
 
-// Delivery passes the details of one trigger request to the gateway and back.
+// Delivery describes one request that a trigger sends to its function. It travels in the request's context, and the
+// gateway reports overload in it.
 type Delivery struct {
-	Trigger Trigger
-	Caller  perigee.Region // the region to which placement.callers applies; "" means this node's
-	Query   string
+	Trigger      Trigger
+	CallerRegion perigee.Region // the region to which placement.callers applies; "" means this node's
+	Query        string
 
 	Overloaded bool // set by the gateway if the function did not run for lack of capacity
 }
@@ -38,9 +39,9 @@ func DeliveryFrom(ctx context.Context) *Delivery {
 	return d
 }
 
-// WebhookOrigin encodes the data that RenamedWebhook needs: the scheme and the secret name of the trigger
+// EncodeWebhookIdentity encodes the data that FindRenamedWebhook needs: the scheme and the secret name of the trigger
 // that accepts an event, and the paths of the manifest's other triggers that share both.
-func WebhookOrigin(m *perigee.Manifest, t *perigee.Trigger) string {
+func EncodeWebhookIdentity(m *perigee.Manifest, t *perigee.Trigger) string {
 	origin := url.Values{"scheme": {t.Webhook}, "secret": {t.Secret}}
 	for _, o := range m.On {
 		if o.Webhook == t.Webhook && o.Secret == t.Secret && o.Where() != t.Where() {
@@ -50,9 +51,10 @@ func WebhookOrigin(m *perigee.Manifest, t *perigee.Trigger) string {
 	return origin.Encode()
 }
 
-// RenamedWebhook returns the trigger that replaced the one which accepted an event. That is the only
-// trigger with the same scheme and secret name whose path was not in use at the time.
-func RenamedWebhook(triggers []Trigger, origin string) (Trigger, bool) {
+// FindRenamedWebhook finds the trigger for a queued webhook whose path has since been changed by a deploy. origin comes
+// from EncodeWebhookIdentity. The result is the only trigger with the same scheme and secret name whose path did not
+// exist when the webhook arrived.
+func FindRenamedWebhook(triggers []Trigger, origin string) (Trigger, bool) {
 	was, _ := url.ParseQuery(origin) // an invalid origin matches nothing
 	matches := slices.DeleteFunc(slices.Clone(triggers), func(t Trigger) bool {
 		return t.Webhook == "" || t.Webhook != was.Get("scheme") || t.Secret != was.Get("secret") || slices.Contains(was["sibling"], t.Where())

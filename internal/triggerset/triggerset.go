@@ -32,9 +32,9 @@ func FromManifest(m *perigee.Manifest) []Trigger {
 	return out
 }
 
-// SameSource reports whether both triggers fire on the same occasions. The path is part of the identity
-// of schedules and webhooks only.
-func (t Trigger) SameSource(o Trigger) bool {
+// SameEventSource reports whether two triggers fire on the same schedule, queue or event. Schedules and webhooks must
+// also have the same path.
+func (t Trigger) SameEventSource(o Trigger) bool {
 	if t.Cron != "" {
 		return slices.Equal(strings.Fields(t.Cron), strings.Fields(o.Cron)) && t.Zone == o.Zone && t.Where() == o.Where()
 	}
@@ -45,27 +45,27 @@ func (t Trigger) SameSource(o Trigger) bool {
 // HandledBy reports whether a revision expects the trigger's requests at the same path and in the same format.
 func (t Trigger) HandledBy(m *perigee.Manifest) bool {
 	return slices.ContainsFunc(FromManifest(m), func(o Trigger) bool {
-		return t.SameSource(o) && t.Where() == o.Where() && t.routePrefix == o.routePrefix && (t.Batch > 0) == (o.Batch > 0)
+		return t.SameEventSource(o) && t.Where() == o.Where() && t.routePrefix == o.routePrefix && (t.Batch > 0) == (o.Batch > 0)
 	})
 }
 
-// Set describes the triggers of one function in one View. The zero Set has no triggers.
-type Set struct {
-	// Serving is the revision whose triggers apply: the live one once it has passed its canary, and the
+// FunctionTriggers describes the triggers of one function in one View. The zero Set has no triggers.
+type FunctionTriggers struct {
+	// ServingRevision is the revision whose triggers apply: the live one once it has passed its canary, and the
 	// previous one until then or after the rollout has failed.
-	Serving *perigee.Revision
+	ServingRevision *perigee.Revision
 
-	canary *perigee.Revision // the live revision while it is being tried; otherwise nil
-	view   *perigee.View
-	fn     *perigee.Function
+	canaryRevision *perigee.Revision // the newly deployed revision during its canary run; otherwise nil
+	view           *perigee.View
+	fn             *perigee.Function
 }
 
 // ForFunction returns the triggers of a function, which may be nil. If rollout is nil, the live revision serves.
-func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.View, *perigee.Function) *placement.Rollout) Set {
+func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.View, *perigee.Function) *placement.Rollout) FunctionTriggers {
 	if fn == nil {
-		return Set{}
+		return FunctionTriggers{}
 	}
-	s := Set{Serving: fn.Live, view: v, fn: fn}
+	s := FunctionTriggers{ServingRevision: fn.Live, view: v, fn: fn}
 	if rollout == nil {
 		return s
 	}
@@ -77,34 +77,35 @@ func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.Vi
 	if i < 0 {
 		return s
 	}
-	s.Serving = fn.Kept[i]
+	s.ServingRevision = fn.Kept[i]
 	// A rollout waits indefinitely for a canary node that died during its trial, but triggers must not stay paused.
 	p := v.Observed.Nodes[r.Canary]
 	if stalled := p != nil && p.State == perigee.NodeDead && p.Trials[r.Live] == perigee.Trying; r.Stage == placement.StageOne && !stalled {
-		s.canary = fn.Live
+		s.canaryRevision = fn.Live
 	}
 	return s
 }
 
 // Active returns the triggers that fire now. A trigger that the canary adds, changes or removes is paused
 // until the trial is decided, because the canary may be the only running instance.
-func (s Set) Active() []Trigger {
-	if s.Serving == nil {
+func (s FunctionTriggers) Active() []Trigger {
+	if s.ServingRevision == nil {
 		return nil
 	}
-	return slices.DeleteFunc(FromManifest(&s.Serving.Manifest), func(t Trigger) bool {
-		return s.canary != nil && !t.HandledBy(&s.canary.Manifest)
+	return slices.DeleteFunc(FromManifest(&s.ServingRevision.Manifest), func(t Trigger) bool {
+		return s.canaryRevision != nil && !t.HandledBy(&s.canaryRevision.Manifest)
 	})
 }
 
-// Declared returns the active and the paused triggers, all of which accept messages.
-func (s Set) Declared() []Trigger {
-	if s.Serving == nil {
+// Declared returns the function's triggers, including those that are paused during a canary run. Messages may be queued
+// for all of them.
+func (s FunctionTriggers) Declared() []Trigger {
+	if s.ServingRevision == nil {
 		return nil
 	}
-	list := FromManifest(&s.Serving.Manifest)
-	if s.canary != nil {
-		for _, t := range FromManifest(&s.canary.Manifest) {
+	list := FromManifest(&s.ServingRevision.Manifest)
+	if s.canaryRevision != nil {
+		for _, t := range FromManifest(&s.canaryRevision.Manifest) {
 			if !slices.Contains(list, t) {
 				list = append(list, t)
 			}
@@ -116,15 +117,15 @@ func (s Set) Declared() []Trigger {
 // DeployedSince returns the time from which the trigger has been deployed without interruption. If added is true,
 // the deployment before that time did not have the trigger, so nothing earlier may fire. Otherwise the
 // trigger may be older than the known history.
-func (s Set) DeployedSince(t Trigger) (since time.Time, added bool) {
-	if s.Serving == nil {
+func (s FunctionTriggers) DeployedSince(t Trigger) (since time.Time, added bool) {
+	if s.ServingRevision == nil {
 		return time.Now(), false
 	}
-	since, found := s.Serving.Created, false
+	since, found := s.ServingRevision.Created, false
 	for _, d := range s.fn.Timeline {
 		switch {
-		case d.Revision != nil && d.Revision.ID != s.Serving.ID && s.failedCanary(d.Revision.ID): // its triggers never applied
-		case d.Revision != nil && slices.ContainsFunc(FromManifest(&d.Revision.Manifest), t.SameSource):
+		case d.Revision != nil && d.Revision.ID != s.ServingRevision.ID && s.failedCanary(d.Revision.ID): // its triggers never applied
+		case d.Revision != nil && slices.ContainsFunc(FromManifest(&d.Revision.Manifest), t.SameEventSource):
 			since, found = d.At, true
 		case found:
 			return since, true
@@ -133,8 +134,8 @@ func (s Set) DeployedSince(t Trigger) (since time.Time, added bool) {
 	return since, false
 }
 
-// failedCanary reports whether a revision failed its trial on some node.
-func (s Set) failedCanary(id perigee.RevisionID) bool {
+// failedCanary reports whether a revision failed its canary run on some node.
+func (s FunctionTriggers) failedCanary(id perigee.RevisionID) bool {
 	for _, p := range s.view.Observed.Nodes {
 		if p.Trials[id] == perigee.TrialFailed {
 			return true
@@ -143,9 +144,9 @@ func (s Set) failedCanary(id perigee.RevisionID) bool {
 	return false
 }
 
-// LastQueueOwner returns the most recent trigger that used a queue name, and its manifest. The manifest is nil if
+// LastTriggerForQueue returns the most recent trigger that used a queue name, and its manifest. The manifest is nil if
 // the known history has no such trigger.
-func LastQueueOwner(fn *perigee.Function, queue string) (*perigee.Manifest, Trigger) {
+func LastTriggerForQueue(fn *perigee.Function, queue string) (*perigee.Manifest, Trigger) {
 	var revisions []*perigee.Revision
 	for _, d := range fn.Timeline {
 		if d.Revision != nil {

@@ -91,7 +91,7 @@ func TestRenamedWebhook(t *testing.T) {
 		{[]perigee.Trigger{hook("OTHER", "/new")}, ""},
 		{[]perigee.Trigger{hook("S", "/a"), hook("S", "/b")}, ""},
 	} {
-		if got, _ := RenamedWebhook(FromManifest(&perigee.Manifest{On: c.on}), WebhookOrigin(old, &old.On[0])); got.Path != c.want {
+		if got, _ := FindRenamedWebhook(FromManifest(&perigee.Manifest{On: c.on}), EncodeWebhookIdentity(old, &old.On[0])); got.Path != c.want {
 			t.Errorf("%v: got %q, want %q", c.on, got.Path, c.want)
 		}
 	}

@@ -95,8 +95,8 @@ type NodeStatus struct {
 // FunctionStatus describes a function with its planned and actual replicas.
 type FunctionStatus struct {
 	*perigee.Function
-	Heads   []perigee.Digest `json:"heads"`          // latest pointer records, which the next deploy lists as its parents
-	Past    []perigee.Digest `json:"past,omitempty"` // older pointer records that the next deploy supersedes (record.Pointer.Past)
+	Heads   []perigee.Digest `json:"heads"`          // latest signed records that select the live revision; the next deploy lists them as parents
+	Past    []perigee.Digest `json:"past,omitempty"` // earlier records that selected a live revision, which the next deploy also replaces
 	Plan    placement.Plan   `json:"plan"`
 	Holders []Holder         `json:"holders"`
 	URLs    []string         `json:"urls"`
@@ -113,7 +113,7 @@ type FunctionStatus struct {
 // RevisionStatus is one revision of a function.
 type RevisionStatus struct {
 	ID        perigee.RevisionID `json:"id"`
-	Record    perigee.Digest     `json:"record"` // the revision record, which pointer records refer to
+	Record    perigee.Digest     `json:"record"` // digest of the signed record that defines the revision
 	Author    perigee.KeyID      `json:"author"`
 	Created   time.Time          `json:"created"`
 	Placement perigee.Policy     `json:"placement"`
@@ -135,14 +135,14 @@ const (
 type SecretStatus struct {
 	perigee.Secret
 	Sealed []perigee.NodeID `json:"sealed_to"` // nodes that the value was originally encrypted for
-	Used   bool             `json:"used"`      // the live manifest names it
+	Used   bool             `json:"used"`      // the manifest of the live revision lists this secret
 }
 
 // Holder is a replica: a node that has the live revision or is planned to have it.
 type Holder struct {
 	Node    perigee.NodeID    `json:"node"`
 	Region  perigee.Region    `json:"region"`
-	Groups  []string          `json:"groups,omitempty"` // region groups that contain Region
+	Groups  []string          `json:"groups,omitempty"` // groups of regions, such as "eu", that contain Region
 	State   perigee.NodeState `json:"state"`
 	Planned bool              `json:"planned"`
 	Wanted  perigee.Warmth    `json:"wanted"` // planned state: Warm (loaded), Held (stored) or Absent
@@ -184,7 +184,7 @@ type Passing struct {
 
 // WhatIf describes a hypothetical change to the cluster.
 type WhatIf struct {
-	Lose     []string          `json:"lose,omitempty"`     // places whose nodes fail
+	Lose     []string          `json:"lose,omitempty"`     // regions, region groups or nodes that are assumed to fail
 	Add      []placement.Added `json:"add,omitempty"`      // nodes that join
 	Rate     float64           `json:"rate,omitempty"`     // multiplier for the current request rate; 0 = unchanged
 	Manifest *perigee.Manifest `json:"manifest,omitempty"` // manifest of a function to deploy
@@ -215,8 +215,8 @@ type DeployEvent struct {
 	Stored   []perigee.NodeID   `json:"stored,omitempty"` // nodes with the records on disk
 	Done     bool               `json:"done,omitempty"`
 	Error    string             `json:"error,omitempty"`
-	Code     string             `json:"code,omitempty"`   // with Error: CodeRestarting, or "" for any other cause
-	Output   string             `json:"output,omitempty"` // with Error: the output of a program that failed to start
+	Code     string             `json:"code,omitempty"`   // set with Error: CodeRestarting, or "" for any other cause
+	Output   string             `json:"output,omitempty"` // set with Error: the output of a program that failed to start
 }
 
 // CodeRestarting is the error code of a deploy that was aborted because a new process took over the node. The deploy
@@ -272,7 +272,7 @@ type LogLine struct {
 	Region   perigee.Region     `json:"region"`
 	Function string             `json:"function"`
 	Revision perigee.RevisionID `json:"revision"`
-	Request  string             `json:"request,omitempty"` // request ID, as in the receipt; "" during guest startup
+	Request  string             `json:"request,omitempty"` // request ID, as in the Perigee-Receipt header; "" during guest startup
 	Level    string             `json:"level"`             // DEBUG, INFO, WARN or ERROR
 	Text     string             `json:"text"`
 }
@@ -284,6 +284,6 @@ type Ack struct {
 
 type APIError struct {
 	Error string           `json:"error"`
-	Heads []perigee.Digest `json:"heads,omitempty"` // parents for the next pointer record of an unused name
-	Past  []perigee.Digest `json:"past,omitempty"`  // older pointer records that the next deploy supersedes (record.Pointer.Past)
+	Heads []perigee.Digest `json:"heads,omitempty"` // latest signed records for the function's name, which a new deploy lists as parents
+	Past  []perigee.Digest `json:"past,omitempty"`  // earlier records that selected a live revision, which a new deploy also replaces
 }

@@ -15,8 +15,8 @@ type CertStatus struct {
 	Host    string         `json:"host"`              // host name or wildcard
 	From    string         `json:"from"`              // "public" (a shared certificate) or "cluster" (the cluster's own CA)
 	Expires time.Time      `json:"expires,omitzero"`  // expiry of a shared certificate
-	Created time.Time      `json:"created,omitzero"`  // when it was shared
-	By      perigee.NodeID `json:"by,omitempty"`      // the issuer that shared it
+	Created time.Time      `json:"created,omitzero"`  // when the certificate was distributed to the cluster
+	By      perigee.NodeID `json:"by,omitempty"`      // the node that obtained and distributed the certificate
 	Issuer  perigee.NodeID `json:"issuer,omitempty"`  // the responsible issuer; empty if there is none or it has no CA configured
 	Here    bool           `json:"here"`              // the queried node has the private key
 	Running bool           `json:"running,omitempty"` // an order is in progress

@@ -82,13 +82,14 @@ func (c *Client) Tokens(ctx context.Context) (s []TokenStatus, err error) {
 	return s, c.get(ctx, "/v1/tokens", &s)
 }
 
-// Replaced lists the records that a function's next pointer record supersedes: its parents and their ancestors.
+// Replaced lists the signed records that selected a function's live revisions so far. The next deploy names them in its
+// own record in order to replace them.
 type Replaced struct {
 	Heads, Past []perigee.Digest
 }
 
-// Function returns a function and the records that its next pointer must supersede. If the function does not exist, the
-// error is ErrNotFound, and old lists any earlier removal that a new deploy must supersede.
+// Function returns a function's status and the signed records that its next deploy must replace. If the function does
+// not exist, the error is ErrNotFound, and old lists the record of any earlier removal.
 func (c *Client) Function(ctx context.Context, name string) (s *FunctionStatus, old Replaced, err error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/functions/"+url.PathEscape(name), nil)
 	if err != nil {
@@ -156,9 +157,9 @@ func (e restartingError) Unwrap() error { return ErrRestarting }
 // maxDeployEventBytes is the maximum length of a line in a deploy response.
 const maxDeployEventBytes = 1 << 20
 
-// Deploy sends a revision, the pointer that makes it live, and its bundle. Each step is reported to
-// progress, which may be nil; the last event is returned. If the node aborted the deploy because it is restarting, the
-// error matches ErrRestarting.
+// Deploy uploads a revision's signed record, a second signed record (pointer) that makes the revision live, and the
+// bundle. Each step is reported to progress, which may be nil; the last event is returned. If the node aborted the
+// deploy because it is restarting, the error matches ErrRestarting.
 func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io.Reader, progress func(DeployEvent)) (DeployEvent, error) {
 	var head bytes.Buffer
 	if err := WriteFrames(&head, revision, pointer); err != nil {
@@ -220,7 +221,8 @@ func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func
 	return nil
 }
 
-// Place submits a pointer record that changes a function's placement.
+// Place changes where a function runs. pointer is a signed record that names the live revision and the new placement
+// rules.
 func (c *Client) Place(ctx context.Context, pointer []byte) (p Placed, err error) {
 	return p, c.post(ctx, "/v1/placement", bytes.NewReader(pointer), &p)
 }
@@ -301,7 +303,7 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 	in.Buffer(nil, MaxLogEvent)
 	for in.Scan() {
 		if len(in.Bytes()) == 0 {
-			continue // heartbeat
+			continue // an empty line is a heartbeat
 		}
 		var e LogEvent
 		if err := json.Unmarshal(in.Bytes(), &e); err != nil {

@@ -31,7 +31,7 @@ type Person struct {
 	*Client
 	Key     ed25519.PrivateKey
 	Cluster perigee.ClusterID
-	Epoch   uint32 // the epoch that Genesis started; records are signed for it
+	Epoch   uint32 // number of the cluster's current epoch, which each restore increments and each signature covers
 	Genesis perigee.Digest
 	Root    *x509.Certificate // certificate of the CA that certifies nodes
 }
@@ -125,10 +125,12 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	return t, err
 }
 
-// minManifestLevelForAccounts is the first manifest level (bundle.ManifestLevel) whose nodes enforce Scope.Accounts.
-const minManifestLevelForAccounts = 4
+// minManifestVersionForAccountScopes is the first manifest format version (bundle.ManifestLevel) whose nodes enforce the
+// billing account restrictions of a deploy key (Scope.Accounts).
+const minManifestVersionForAccountScopes = 4
 
-// checkAccountScope rejects invalid account patterns, and any pattern while a member would ignore it.
+// checkAccountScope validates the billing account patterns of a new token. It rejects all patterns while any node runs
+// a release that would ignore them.
 func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error {
 	if len(patterns) == 0 {
 		return nil
@@ -140,7 +142,7 @@ func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error
 	}
 	nodes, err := p.Nodes(ctx)
 	for _, n := range nodes {
-		if n.Manifests < minManifestLevelForAccounts && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
+		if n.Manifests < minManifestVersionForAccountScopes && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
 			return fmt.Errorf("node %s runs an older release that ignores --accounts: upgrade it first", n.ID)
 		}
 	}
@@ -254,9 +256,9 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	return Deployed{Revision: last.Revision, Stored: last.Stored, Changed: true}, err
 }
 
-// Apart checks the If condition and returns the placement override that remains in effect after deploying m, or nil if
-// the manifest's placement applies. live is nil for a new function. The node detects any change made after this check,
-// because the new pointer record does not list it as a parent.
+// Apart returns the placement override that remains in effect after deploying m, or nil if the manifest's placement
+// applies. It fails if DeployOptions.If is not met. live is nil for a new function. If the function changes after this
+// check, the node rejects the deploy as a conflict.
 func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perigee.Policy, error) {
 	id := NoRevision
 	if live != nil {

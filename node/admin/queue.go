@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/node/queue"
 )
 
-func queuePath(function, line string, q url.Values) string {
-	return "/v1/queue/" + url.PathEscape(function) + "/" + url.PathEscape(line) + "?" + q.Encode()
+func queuePath(function, queueName string, q url.Values) string {
+	return "/v1/queue/" + url.PathEscape(function) + "/" + url.PathEscape(queueName) + "?" + q.Encode()
 }
 
 // Queues lists the queues of a function, or of all functions if function is "".
@@ -23,10 +23,10 @@ func (c *Client) Queues(ctx context.Context, function string) (list []queue.Stat
 	return list, c.decode(resp, &list)
 }
 
-// PeekQueue returns the oldest messages in a queue. line is the queue name from perigee.Trigger.Line, or its
+// PeekQueue returns the oldest messages in a queue. queueName comes from perigee.Trigger.Line, or is its
 // dead-letter queue from queue.Dead.
-func (c *Client) PeekQueue(ctx context.Context, function, line string, limit int) (list []queue.Waiting, err error) {
-	resp, err := c.do(ctx, http.MethodGet, queuePath(function, line, url.Values{"limit": {strconv.Itoa(limit)}}), nil)
+func (c *Client) PeekQueue(ctx context.Context, function, queueName string, limit int) (list []queue.Waiting, err error) {
+	resp, err := c.do(ctx, http.MethodGet, queuePath(function, queueName, url.Values{"limit": {strconv.Itoa(limit)}}), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -34,10 +34,10 @@ func (c *Client) PeekQueue(ctx context.Context, function, line string, limit int
 	return list, c.decode(resp, &list)
 }
 
-// ChangeQueue requeues dead-lettered messages (do = "retry") or deletes messages (do = "purge") and returns their
-// number. If ids is empty, it applies to all messages.
-func (c *Client) ChangeQueue(ctx context.Context, do, function, line string, ids []string) (int, error) {
+// ChangeQueue requeues dead-lettered messages (action = "retry") or deletes messages (action = "purge") and returns
+// their number. If ids is empty, it applies to all messages.
+func (c *Client) ChangeQueue(ctx context.Context, action, function, queueName string, ids []string) (int, error) {
 	var out queue.Changed
-	err := c.post(ctx, queuePath(function, line, url.Values{"do": {do}, "id": ids}), nil, &out)
+	err := c.post(ctx, queuePath(function, queueName, url.Values{"do": {action}, "id": ids}), nil, &out)
 	return out.Messages, err
 }

@@ -52,7 +52,7 @@ func ListenSocket(path string) (*Socket, error) {
 // connections.
 type Socket struct {
 	*net.UnixListener
-	handedOver, closed atomic.Bool // closed means that the next process creates its own socket
+	handedOver, closed atomic.Bool // closed is set if the listener was not inherited, so the next process creates its own
 	closeOnce          sync.Once
 	done               chan struct{} // closed by Close
 }
@@ -106,14 +106,14 @@ func errNotSocket(path string) error {
 		"in node.toml", path)
 }
 
-// maxSocketPathLength is the longest Unix socket path that all supported systems accept.
-const maxSocketPathLength = 100
+// maxSocketPathBytes is the longest Unix socket path that all supported systems accept.
+const maxSocketPathBytes = 100
 
 // SocketPath returns path if it is short enough for a Unix socket. Otherwise it derives a short path in the temporary
 // directory from it.
 func SocketPath(path string) string {
 	abs, err := filepath.Abs(path)
-	if err != nil || len(abs) <= maxSocketPathLength {
+	if err != nil || len(abs) <= maxSocketPathBytes {
 		return path
 	}
 	name := digest.Sum([]byte(abs))

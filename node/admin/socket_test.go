@@ -47,7 +47,7 @@ func TestSocket(t *testing.T) {
 	}
 	long := filepath.Join(dir, strings.Repeat("long", 30), "admin.sock")
 	got := SocketPath(long)
-	if len(got) > maxSocketPathLength || got != SocketPath(long) || got == SocketPath(long+"x") || filepath.Dir(got) != filepath.Clean(os.TempDir()) {
+	if len(got) > maxSocketPathBytes || got != SocketPath(long) || got == SocketPath(long+"x") || filepath.Dir(got) != filepath.Clean(os.TempDir()) {
 		t.Errorf("long path: %s", got)
 	}
 }

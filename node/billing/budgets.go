@@ -24,7 +24,7 @@ type Budgets struct {
 	Kept    *usage.History // supplies the spending from before this process started
 	Members func() []gossip.Member
 	View    func() *perigee.View
-	To      func(perigee.NodeID) http.RoundTripper // the control connection to a member
+	To      func(perigee.NodeID) http.RoundTripper // returns the transport for requests to another node
 	Log     *slog.Logger
 
 	// Serving returns the revision whose budget applies, which is not the live one after a failed rollout. If it is nil,
@@ -35,15 +35,15 @@ type Budgets struct {
 
 	callerNodeID func(*http.Request) perigee.NodeID // identifies the calling node
 
-	meters atomic.Pointer[map[string]*Meter] // by function; those without a budget have none
+	meters atomic.Pointer[map[string]*Meter] // keyed by function name; functions without a budget have no entry
 
 	// The inputs of the last Refresh.
-	month     string
-	revisions map[string]*perigee.Revision
+	month                     string
+	billedRevisionsByFunction map[string]*perigee.Revision
 
-	mu           sync.Mutex                // guards all below
-	localBudgets map[budgetID]*localBudget // only Refresh modifies it
-	ledgers      map[budgetID]*coordinatorLedger
+	mu                 sync.Mutex                // guards all below
+	localBudgets       map[budgetID]*localBudget // only Refresh modifies it
+	coordinatedLedgers map[budgetID]*coordinatorLedger
 }
 
 // budgetID names a budget in a month.
@@ -55,8 +55,8 @@ type budgetID struct {
 // budgetNameSeparator precedes the digest that distinguishes several budgets of one account in budgetID.Name.
 const budgetNameSeparator = " #"
 
-// subject returns the function or account that the budget limits, such as "account shop".
-func (id budgetID) subject() string {
+// functionOrAccount returns the function or account that the budget limits, such as "account shop".
+func (id budgetID) functionOrAccount() string {
 	subject, _, _ := strings.Cut(id.Name, budgetNameSeparator)
 	return subject
 }
@@ -70,13 +70,13 @@ func (b *Budgets) Control(mux *http.ServeMux) {
 	b.registerRoutes(mux, control.MembersOnly)
 }
 
-func (b *Budgets) registerRoutes(mux *http.ServeMux, members func(http.HandlerFunc) http.Handler) {
-	mux.Handle("POST /budget/ask", members(b.serveAllowance))
-	mux.Handle("POST /budget/known", members(b.serveLedger))
-	mux.Handle("GET /budget", members(func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, http.StatusOK, b.ledgerCopies()) }))
+func (b *Budgets) registerRoutes(mux *http.ServeMux, membersOnly func(http.HandlerFunc) http.Handler) {
+	mux.Handle("POST /budget/ask", membersOnly(b.serveAllowance))
+	mux.Handle("POST /budget/known", membersOnly(b.serveLedger))
+	mux.Handle("GET /budget", membersOnly(func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, http.StatusOK, b.ledgerCopies()) }))
 }
 
-// Run maintains this node's allowances until ctx is canceled.
+// Run keeps this node supplied with allowances, its shares of each budget, until ctx is canceled.
 func (b *Budgets) Run(ctx context.Context) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -92,7 +92,7 @@ func (b *Budgets) Run(ctx context.Context) error {
 		b.mu.Lock()
 		pools := maps.Clone(b.localBudgets)
 		if !slices.Equal(nodes, before) { // drop the ledgers that another node now coordinates
-			maps.DeleteFunc(b.ledgers, func(id budgetID, _ *coordinatorLedger) bool { return budgetCoordinator(id, nodes) != b.Self })
+			maps.DeleteFunc(b.coordinatedLedgers, func(id budgetID, _ *coordinatorLedger) bool { return budgetCoordinator(id, nodes) != b.Self })
 		}
 		b.mu.Unlock()
 		for _, p := range pools {
@@ -101,7 +101,7 @@ func (b *Budgets) Run(ctx context.Context) error {
 				running[p] = cancel
 				all.Go(func() { b.maintainAllowance(ctx, p) })
 				if p.allowance.Entry().Spent > 0 {
-					p.requestRefill() // refill now, so that the next request does not have to wait
+					p.requestRefill() // request more allowance now, so that the next request does not have to wait
 				}
 			}
 			if p.allowance.Look() {
@@ -133,7 +133,8 @@ func (b *Budgets) serveLedger(w http.ResponseWriter, r *http.Request) {
 	control.WriteJSON(w, http.StatusOK, b.mergeLedger(q))
 }
 
-// mergeLedger applies a ledgerRequest and returns this node's entries.
+// mergeLedger merges the spending entries that a peer sent into this node's copy of a budget's ledger, and returns the
+// entries of that copy.
 func (b *Budgets) mergeLedger(q ledgerRequest) budget.Book {
 	b.mu.Lock()
 	p := b.localBudgets[q.BudgetID]
@@ -156,7 +157,7 @@ type ledgerRequest struct {
 	ReleaseAllowance bool        `json:"release,omitempty"` // give up unused allowance first; older releases ignore it
 }
 
-// localLedger returns this node's copy of a ledger, with its own entry up to date.
+// localLedger returns this node's copy of a budget's per-node spending entries, after updating the entry for this node.
 func (b *Budgets) localLedger(id budgetID) budget.Book {
 	b.mu.Lock()
 	p := b.localBudgets[id]

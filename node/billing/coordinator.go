@@ -16,13 +16,14 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// coordinatorLedger is the state that a budget's coordinator (its home, in package budget) keeps.
+// coordinatorLedger tracks a budget's spending on the coordinator, the one node that divides the budget among all
+// nodes. Package budget calls that node the budget's home.
 type coordinatorLedger struct {
-	lock          chan struct{}    // lock for the fields below; held during requests to peers
-	members       []perigee.NodeID // live members when the entries were last gathered
-	entries       budget.Book
-	monthlyLimit  float64
-	warnedPercent int // highest percentage that has been logged
+	lock                   chan struct{}    // lock for the fields below; held during requests to peers
+	membersAtLastSync      []perigee.NodeID // live members when the entries were last gathered
+	spendingByNode         budget.Book
+	monthlyLimit           float64
+	lastWarnedSpentPercent int // highest percentage that has been logged
 }
 
 // replicateLedger copies the ledger to the node that would become the coordinator after a failover.
@@ -35,7 +36,7 @@ func (b *Budgets) replicateLedger(ctx context.Context, id budgetID, entries budg
 	defer cancel()
 	var has budget.Book
 	if err := postJSON(ctx, b.To(next), "/budget/known", ledgerRequest{BudgetID: id, KnownEntries: entries}, &has); err != nil {
-		b.Log.Debug("failed to replicate a budget ledger", "peer", next, "err", err)
+		b.Log.Debug("failed to replicate a budget's spending records", "peer", next, "err", err)
 	}
 }
 
@@ -59,7 +60,8 @@ func (b *Budgets) serveAllowance(w http.ResponseWriter, r *http.Request) {
 	control.WriteJSON(w, http.StatusOK, b.grantAllowance(r.Context(), b.callerNodeID(r), &q))
 }
 
-// grantAllowance handles an allowance request as the coordinator. It replicates a grant before returning it.
+// grantAllowance gives a node a share of a budget to spend. It runs on the budget's coordinator, and replicates the
+// grant before returning it.
 func (b *Budgets) grantAllowance(ctx context.Context, node perigee.NodeID, q *allowanceRequest) budget.Book {
 	nodes := aliveNodeIDs(b.Members())
 	entries := b.recordGrant(ctx, node, q, nodes)
@@ -69,48 +71,49 @@ func (b *Budgets) grantAllowance(ctx context.Context, node perigee.NodeID, q *al
 	return entries
 }
 
-// recordGrant records a grant and returns a copy of the ledger.
+// recordGrant adds a node's new share of a budget to the budget's ledger, and returns a copy of the ledger.
 func (b *Budgets) recordGrant(ctx context.Context, node perigee.NodeID, q *allowanceRequest, alive []perigee.NodeID) budget.Book {
 	k := b.ledgerFor(q.BudgetID)
 	k.lock <- struct{}{}
 	defer func() { <-k.lock }()
-	if !slices.Equal(alive, k.members) {
-		k.entries.Merge(b.localLedger(q.BudgetID))
-		b.collectLedgers(ctx, ledgerRequest{BudgetID: q.BudgetID}, k.entries, alive, control.AskTime)
-		k.members = alive
+	if !slices.Equal(alive, k.membersAtLastSync) {
+		k.spendingByNode.Merge(b.localLedger(q.BudgetID))
+		b.collectLedgers(ctx, ledgerRequest{BudgetID: q.BudgetID}, k.spendingByNode, alive, control.AskTime)
+		k.membersAtLastSync = alive
 	}
 	limit := q.Limit
 	if q.Soft {
 		limit = 1e300
 	}
-	if e := k.entries.Grant(node, &q.Question, limit); q.Question.Want > 0 && e.Allowed <= e.Spent {
+	if e := k.spendingByNode.Grant(node, &q.Question, limit); q.Question.Want > 0 && e.Allowed <= e.Spent {
 		// The node is about to reject requests. First reclaim the allowances that other nodes have not used.
-		holders := slices.DeleteFunc(slices.Clone(alive), func(id perigee.NodeID) bool { return k.entries[id].Allowed <= k.entries[id].Spent })
-		b.collectLedgers(ctx, ledgerRequest{BudgetID: q.BudgetID, ReleaseAllowance: true}, k.entries, holders, coordinatorTimeout/2)
-		k.entries.Grant(node, &q.Question, limit)
+		holders := slices.DeleteFunc(slices.Clone(alive), func(id perigee.NodeID) bool { return k.spendingByNode[id].Allowed <= k.spendingByNode[id].Spent })
+		b.collectLedgers(ctx, ledgerRequest{BudgetID: q.BudgetID, ReleaseAllowance: true}, k.spendingByNode, holders, coordinatorTimeout/2)
+		k.spendingByNode.Grant(node, &q.Question, limit)
 	}
 	b.logThresholdWarnings(k, q)
-	return k.entries.Clone()
+	return k.spendingByNode.Clone()
 }
 
 func (b *Budgets) ledgerFor(id budgetID) *coordinatorLedger {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	k := b.ledgers[id]
+	k := b.coordinatedLedgers[id]
 	if k == nil {
-		if b.ledgers == nil {
-			b.ledgers = map[budgetID]*coordinatorLedger{}
+		if b.coordinatedLedgers == nil {
+			b.coordinatedLedgers = map[budgetID]*coordinatorLedger{}
 		}
-		maps.DeleteFunc(b.ledgers, func(has budgetID, _ *coordinatorLedger) bool {
-			return has.subject() == id.subject() && has.Month < id.Month
+		maps.DeleteFunc(b.coordinatedLedgers, func(has budgetID, _ *coordinatorLedger) bool {
+			return has.functionOrAccount() == id.functionOrAccount() && has.Month < id.Month
 		})
-		k = &coordinatorLedger{lock: make(chan struct{}, 1), entries: budget.Book{}}
-		b.ledgers[id] = k
+		k = &coordinatorLedger{lock: make(chan struct{}, 1), spendingByNode: budget.Book{}}
+		b.coordinatedLedgers[id] = k
 	}
 	return k
 }
 
-// collectLedgers sends q to the given nodes and merges their entries into the ledger into.
+// collectLedgers asks the given nodes for their copies of a budget's ledger and merges the entries into the argument
+// into.
 func (b *Budgets) collectLedgers(ctx context.Context, q ledgerRequest, into budget.Book, nodes []perigee.NodeID, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -122,7 +125,7 @@ func (b *Budgets) collectLedgers(ctx context.Context, q ledgerRequest, into budg
 			if node == b.Self {
 				entries = b.mergeLedger(q)
 			} else if err := postJSON(ctx, b.To(node), "/budget/known", q, &entries); err != nil {
-				b.Log.Debug("failed to fetch a budget ledger", "peer", node, "err", err)
+				b.Log.Debug("failed to fetch a budget's spending records from a peer", "peer", node, "err", err)
 				return
 			}
 			mu.Lock()
@@ -136,16 +139,16 @@ func (b *Budgets) collectLedgers(ctx context.Context, q ledgerRequest, into budg
 // logThresholdWarnings logs once when 80% of a budget is spent, and once at 100%.
 func (b *Budgets) logThresholdWarnings(k *coordinatorLedger, q *allowanceRequest) {
 	if k.monthlyLimit != q.Amount {
-		k.monthlyLimit, k.warnedPercent = q.Amount, 0
+		k.monthlyLimit, k.lastWarnedSpentPercent = q.Amount, 0
 	}
 	spent := 0.0
-	for _, e := range k.entries {
+	for _, e := range k.spendingByNode {
 		spent += e.Spent
 	}
 	for _, percent := range []int{100, 80} {
-		if spent*100 >= q.Amount*float64(percent)*0.99 && k.warnedPercent < percent {
-			k.warnedPercent = percent
-			b.Log.Warn("budget spending has reached a warning threshold", "budget", q.BudgetID.subject(), "amount", q.Amount, "month", q.BudgetID.Month, "percent", percent)
+		if spent*100 >= q.Amount*float64(percent)*0.99 && k.lastWarnedSpentPercent < percent {
+			k.lastWarnedSpentPercent = percent
+			b.Log.Warn("budget spending has reached a warning threshold", "budget", q.BudgetID.functionOrAccount(), "amount", q.Amount, "month", q.BudgetID.Month, "percent", percent)
 			return
 		}
 	}

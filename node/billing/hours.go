@@ -26,7 +26,7 @@ type Hours struct {
 	Self    perigee.NodeID
 	Kept    *usage.History
 	Members func() []gossip.Member
-	To      func(perigee.NodeID) http.RoundTripper // the control connection to a member
+	To      func(perigee.NodeID) http.RoundTripper // returns the transport for requests to another node
 	Log     *slog.Logger
 
 	replicatedUntil replicationProgress
@@ -37,21 +37,21 @@ func (h *Hours) Control(mux *http.ServeMux, trackWrite func(http.Handler) http.H
 	h.registerRoutes(mux, control.MembersOnly, trackWrite)
 }
 
-func (h *Hours) registerRoutes(mux *http.ServeMux, members func(http.HandlerFunc) http.Handler, trackWrite func(http.Handler) http.Handler) {
-	mux.Handle("GET /usage/hours", members(h.serveLocalUsage))
-	mux.Handle("POST /usage/hours/sum", members(h.serveReplicaTotals))
-	mux.Handle("POST /usage/hours/missing", members(h.serveMissingHours))
-	mux.Handle("POST /usage/hours/{node}/{name}", trackWrite(members(h.serveHourUpload)))
+func (h *Hours) registerRoutes(mux *http.ServeMux, membersOnly func(http.HandlerFunc) http.Handler, trackWrite func(http.Handler) http.Handler) {
+	mux.Handle("GET /usage/hours", membersOnly(h.serveLocalUsage))
+	mux.Handle("POST /usage/hours/sum", membersOnly(h.serveReplicatedUsageTotals))
+	mux.Handle("POST /usage/hours/missing", membersOnly(h.serveMissingHourFileList))
+	mux.Handle("POST /usage/hours/{node}/{name}", trackWrite(membersOnly(h.serveHourUpload)))
 }
 
-// hourFilesByNode lists the file names of closed hours, by the node that recorded them.
+// hourFilesByNode lists the names of the usage files of completed hours, keyed by the node that recorded them.
 type hourFilesByNode map[perigee.NodeID][]string
 
 // nodeUsage is one node's usage for a period.
 type nodeUsage struct {
 	Rows        []usage.Span    `json:"rows"`
 	CurrentHour time.Time       `json:"open"` // start of the hour that the node is recording
-	StoredHours hourFilesByNode `json:"kept"` // closed hours that it stores, including replicas
+	StoredHours hourFilesByNode `json:"kept"` // usage files of completed hours on the node, including copies from other nodes
 }
 
 // Report is the usage of all nodes for a period.
@@ -101,7 +101,7 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 		if asked[p.ID] == nil {
 			return nil
 		}
-		rows, err := h.fetchReplicaTotals(ctx, p.ID, asked[p.ID], byHour)
+		rows, err := h.fetchReplicatedUsageTotals(ctx, p.ID, asked[p.ID], byHour)
 		if err != nil {
 			return err
 		}
@@ -116,19 +116,19 @@ func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*R
 	return report, err
 }
 
-// unreportedHours finds the hours that their source node did not report, because it is down or lost its disk. It assigns each
-// to one node that has a copy.
-func unreportedHours(answered map[perigee.NodeID]nodeUsage) map[perigee.NodeID]hourFilesByNode {
+// unreportedHours finds the hours of usage that are missing from a report because the node that recorded them is down
+// or lost its disk. It assigns each hour to one node that has a copy.
+func unreportedHours(responses map[perigee.NodeID]nodeUsage) map[perigee.NodeID]hourFilesByNode {
 	out := map[perigee.NodeID]hourFilesByNode{}
 	seen := map[string]bool{}
-	for id, a := range answered {
+	for id, a := range responses {
 		for _, name := range a.StoredHours[id] {
 			seen[name] = true
 		}
 	}
-	for keeper, a := range answered {
+	for keeper, a := range responses {
 		for node, list := range a.StoredHours {
-			counter, there := answered[node]
+			counter, there := responses[node]
 			for _, name := range list {
 				if seen[name] || there && !usage.Before(name, counter.CurrentHour) { // the hour was still open, so the node's own response includes it
 					continue
@@ -209,21 +209,22 @@ func (h *Hours) writeResult(w http.ResponseWriter, v any, err error) {
 	control.WriteJSON(w, http.StatusOK, v)
 }
 
-// fetchReplicaTotals requests the total of some hours from a node that stores copies of them.
-func (h *Hours) fetchReplicaTotals(ctx context.Context, id perigee.NodeID, of hourFilesByNode, byHour bool) (rows []usage.Span, err error) {
-	question := sumRequest{of, byHour}
+// fetchReplicatedUsageTotals asks a node that stores copies of other nodes' hourly usage for the total over the given
+// hours.
+func (h *Hours) fetchReplicatedUsageTotals(ctx context.Context, id perigee.NodeID, of hourFilesByNode, byHour bool) (rows []usage.Span, err error) {
+	question := usageTotalsRequest{of, byHour}
 	if id == h.Self {
 		return h.sumStoredHours(&question)
 	}
 	return rows, postJSON(ctx, h.To(id), "/usage/hours/sum", question, &rows)
 }
 
-type sumRequest struct {
+type usageTotalsRequest struct {
 	Hours  hourFilesByNode `json:"of"`
 	ByHour bool            `json:"by_hour"`
 }
 
-func (h *Hours) sumStoredHours(q *sumRequest) ([]usage.Span, error) {
+func (h *Hours) sumStoredHours(q *usageTotalsRequest) ([]usage.Span, error) {
 	sums := usage.Sums{ByHour: q.ByHour}
 	for node, list := range q.Hours {
 		if err := h.Kept.Add(&sums, node, list); err != nil {
@@ -233,8 +234,8 @@ func (h *Hours) sumStoredHours(q *sumRequest) ([]usage.Span, error) {
 	return sums.Rows(), nil
 }
 
-func (h *Hours) serveReplicaTotals(w http.ResponseWriter, r *http.Request) {
-	var q sumRequest
+func (h *Hours) serveReplicatedUsageTotals(w http.ResponseWriter, r *http.Request) {
+	var q usageTotalsRequest
 	if !readJSON(w, r, &q) {
 		return
 	}
@@ -243,10 +244,10 @@ func (h *Hours) serveReplicaTotals(w http.ResponseWriter, r *http.Request) {
 }
 
 // postJSON sends a JSON request and decodes the response into v.
-func postJSON(ctx context.Context, to http.RoundTripper, path string, question, v any) error {
+func postJSON(ctx context.Context, to http.RoundTripper, path string, request, v any) error {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	body, err := json.Marshal(question)
+	body, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}

@@ -12,8 +12,8 @@ import (
 
 // Meter applies a function's own budget and its account's budgets to its requests.
 type Meter struct {
-	enforcedBudgets []*localBudget
-	trackedOnly     []*localBudget // account budgets whose authors may not stop this function
+	enforcedBudgets   []*localBudget
+	unenforcedBudgets []*localBudget // account budgets that count this function's costs but may not block its requests
 }
 
 // For returns a function's meter, or nil if no budget applies.
@@ -36,28 +36,29 @@ func (e *SpentError) Error() string {
 
 // Spending tracks the cost of one request. A nil Spending ignores all calls.
 type Spending struct {
-	meter    *Meter
-	reserved []float64
-	spent    []float64
+	meter             *Meter
+	reservedPerBudget []float64
+	spentPerBudget    []float64
 }
 
-// Begin admits a request or returns a SpentError. If it has to wait, it first calls waits, which may be nil.
-func (m *Meter) Begin(ctx context.Context, waits func()) (*Spending, error) {
+// Begin reserves budget for a request, or returns a SpentError if a budget is used up. If it has to wait for the
+// budget's coordinator, it first calls onWait, which may be nil.
+func (m *Meter) Begin(ctx context.Context, onWait func()) (*Spending, error) {
 	if m == nil {
 		return nil, nil
 	}
-	s := &Spending{meter: m, spent: make([]float64, len(m.enforcedBudgets))}
+	s := &Spending{meter: m, spentPerBudget: make([]float64, len(m.enforcedBudgets))}
 	for _, p := range m.enforcedBudgets {
-		r, err := p.allowance.Take(ctx, waits)
+		r, err := p.allowance.Take(ctx, onWait)
 		if err != nil {
-			copy(s.spent, s.reserved) // a request that never ran must not lower the cost estimates
+			copy(s.spentPerBudget, s.reservedPerBudget) // a request that never ran must not lower the cost estimates
 			s.End()
 			if errors.Is(err, budget.ErrSpent) {
-				err = &SpentError{p.id.subject(), p.config.Amount}
+				err = &SpentError{p.id.functionOrAccount(), p.config.Amount}
 			}
 			return nil, err
 		}
-		s.reserved = append(s.reserved, r)
+		s.reservedPerBudget = append(s.reservedPerBudget, r)
 	}
 	return s, nil
 }
@@ -69,10 +70,10 @@ func (s *Spending) Add(c *usage.Counts) {
 	}
 	for i, p := range s.meter.enforcedBudgets {
 		cost := p.prices.cost(c)
-		s.spent[i] += cost
+		s.spentPerBudget[i] += cost
 		p.allowance.Spend(cost)
 	}
-	for _, p := range s.meter.trackedOnly {
+	for _, p := range s.meter.unenforcedBudgets {
 		p.allowance.Spend(p.prices.cost(c))
 	}
 }
@@ -82,19 +83,19 @@ func (s *Spending) End() {
 	if s == nil {
 		return
 	}
-	for i, r := range s.reserved {
-		s.meter.enforcedBudgets[i].allowance.Give(r, s.spent[i])
+	for i, r := range s.reservedPerBudget {
+		s.meter.enforcedBudgets[i].allowance.Give(r, s.spentPerBudget[i])
 	}
 }
 
 // unitPrices holds prices as floating-point numbers. Unlike a bill, a budget can tolerate rounding errors.
-type unitPrices struct{ request, fuel, pageMicro, byteIn, byteOut float64 }
+type unitPrices struct{ perRequest, perFuelUnit, perMemoryPageMicrosecond, perRequestByte, perResponseByte float64 }
 
 func newUnitPrices(p *perigee.Prices) unitPrices {
 	return unitPrices{p.Requests.Float(), p.Fuel.Float(), p.GiBSeconds.Float() / (16384 * 1e6), p.GBIn.Float() / 1e9, p.GBOut.Float() / 1e9}
 }
 
 func (r *unitPrices) cost(c *usage.Counts) float64 {
-	return r.request*float64(c.Requests) + r.fuel*float64(c.Fuel) + r.pageMicro*float64(c.PageMicros) +
-		r.byteIn*float64(c.BytesIn) + r.byteOut*float64(c.BytesOut)
+	return r.perRequest*float64(c.Requests) + r.perFuelUnit*float64(c.Fuel) + r.perMemoryPageMicrosecond*float64(c.PageMicros) +
+		r.perRequestByte*float64(c.BytesIn) + r.perResponseByte*float64(c.BytesOut)
 }

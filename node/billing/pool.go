@@ -13,24 +13,24 @@ import (
 
 // localBudget is this node's state for one budget.
 type localBudget struct {
-	id        budgetID
-	config    *perigee.Budget
-	prices    unitPrices
-	allowance *budget.Purse
-	wake      chan struct{} // signals that the coordinator should be contacted
+	id              budgetID
+	config          *perigee.Budget
+	prices          unitPrices
+	allowance       *budget.Purse
+	refillRequested chan struct{} // signals that the coordinator should be contacted
 
-	fallbackAllowance float64 // allowance while the coordinator is unreachable: an equal share of the balance
+	fallbackAllowance float64 // amount to spend while the coordinator is unreachable: an equal share of the remaining budget
 
 	mu     sync.Mutex // guards ledger
 	ledger budget.Book
 }
 
 func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, rows map[perigee.NodeID][]usage.Span) *localBudget {
-	p := &localBudget{id: id, config: terms, prices: newUnitPrices(&terms.Price), wake: make(chan struct{}, 1), ledger: budget.Book{}}
+	p := &localBudget{id: id, config: terms, prices: newUnitPrices(&terms.Price), refillRequested: make(chan struct{}, 1), ledger: budget.Book{}}
 	for node, rows := range rows {
 		spent := 0.0
 		for i := range rows {
-			if r := &rows[i]; id.subject() == "function "+r.Function || id.subject() == "account "+r.Account {
+			if r := &rows[i]; id.functionOrAccount() == "function "+r.Function || id.functionOrAccount() == "account "+r.Account {
 				spent += p.prices.cost(&r.Counts)
 			}
 		}
@@ -38,13 +38,13 @@ func newLocalBudget(id budgetID, terms *perigee.Budget, self perigee.NodeID, row
 	}
 	p.allowance = budget.NewPurse(p.ledger[self].Spent, terms.Then == perigee.BudgetWarn, p.requestRefill)
 	p.allowance.Set(terms.Amount.Float(), 1)
-	p.allowance.SetMinCost(p.prices.request)
+	p.allowance.SetMinCost(p.prices.perRequest)
 	return p
 }
 
 func (p *localBudget) requestRefill() {
 	select {
-	case p.wake <- struct{}{}:
+	case p.refillRequested <- struct{}{}:
 	default:
 	}
 }
@@ -55,10 +55,10 @@ func (b *Budgets) maintainAllowance(ctx context.Context, p *localBudget) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-p.wake:
+		case <-p.refillRequested:
 		}
 		if err := b.requestAllowance(ctx, p); err != nil && ctx.Err() == nil {
-			b.Log.Debug("failed to request a budget allowance from the coordinator", "budget", p.id.Name, "err", err)
+			b.Log.Debug("failed to request this node's share of a budget from the node that coordinates it", "budget", p.id.Name, "err", err)
 			p.allowance.Allow(p.fallbackAllowance)
 			control.Pause(ctx, 200*time.Millisecond)
 			p.requestRefill()
@@ -104,7 +104,8 @@ func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
 	return nil
 }
 
-// coordinatorTimeout is the timeout for the coordinator. It is shorter than the time that requests wait for an allowance.
+// coordinatorTimeout limits a call to the node that coordinates a budget. It is shorter than the time that client
+// requests wait for the result.
 const coordinatorTimeout = 1500 * time.Millisecond
 
 // updateFallbackAllowance recomputes the allowance to use while the coordinator is unreachable.

@@ -18,10 +18,10 @@ import (
 func (b *Budgets) Refresh(now time.Time) {
 	from, to := monthBounds(now)
 	month, revisions := from.Format("2006-01"), b.billedRevisions()
-	if month == b.month && maps.Equal(revisions, b.revisions) {
+	if month == b.month && maps.Equal(revisions, b.billedRevisionsByFunction) {
 		return
 	}
-	b.month, b.revisions = month, revisions
+	b.month, b.billedRevisionsByFunction = month, revisions
 
 	pools := map[budgetID]*localBudget{}
 	var rows map[perigee.NodeID][]usage.Span // read at most once
@@ -45,13 +45,13 @@ func (b *Budgets) Refresh(now time.Time) {
 		}
 		covers := func(author perigee.KeyID) bool { return b.Covers == nil || b.Covers(author, m.Account, name) }
 		for _, a := range accounts[m.Account] {
-			if p := poolFor(a.name, a.terms); slices.ContainsFunc(a.authors, covers) {
+			if p := poolFor(a.name, a.terms); slices.ContainsFunc(a.deployerKeys, covers) {
 				meter.enforcedBudgets = append(meter.enforcedBudgets, p)
 			} else {
-				meter.trackedOnly = append(meter.trackedOnly, p)
+				meter.unenforcedBudgets = append(meter.unenforcedBudgets, p)
 			}
 		}
-		if len(meter.enforcedBudgets)+len(meter.trackedOnly) > 0 {
+		if len(meter.enforcedBudgets)+len(meter.unenforcedBudgets) > 0 {
 			meters[name] = meter
 		}
 	}
@@ -79,9 +79,9 @@ func (b *Budgets) billedRevisions() map[string]*perigee.Revision {
 
 // accountBudget is a budget that one or more functions declare for their account.
 type accountBudget struct {
-	name    string // used as budgetID.Name
-	terms   *perigee.Budget
-	authors []perigee.KeyID
+	name         string // used as budgetID.Name
+	terms        *perigee.Budget
+	deployerKeys []perigee.KeyID
 }
 
 // accountBudgets returns the distinct budgets of each account, lowest amount first.
@@ -112,7 +112,7 @@ func accountBudgets(revisions map[string]*perigee.Revision) map[string][]*accoun
 			}
 			byTerms[key], out[account] = a, append(out[account], a)
 		}
-		a.authors = append(a.authors, rev.Author)
+		a.deployerKeys = append(a.deployerKeys, rev.Author)
 	}
 	return out
 }

@@ -16,17 +16,18 @@ import (
 )
 
 const (
-	usageReplicaCount   = 2                // number of other nodes that store a node's hourly usage
-	hourSaveInterval    = 10 * time.Second // maximum delay before a finished hour is saved
-	replicationInterval = 5 * time.Minute  // interval between replication rounds
-	peerTimeout         = 10 * time.Second // timeout of one request to a peer
-	replicationLookback = 48 * time.Hour   // hours this recent are offered again, because downtime or clock changes can delay one
+	usageReplicaCount       = 2                // number of other nodes that store a node's hourly usage
+	hourlyUsageSaveInterval = 10 * time.Second // maximum delay before a finished hour is saved
+	replicationInterval     = 5 * time.Minute  // interval between replication rounds
+	peerTimeout             = 10 * time.Second // timeout of one request to a peer
+	replicationLookback     = 48 * time.Hour   // usage this recent is offered to replicas again, because downtime or clock changes can delay it
 )
 
-// replicationProgress records, by source and destination node, up to which time this process has offered hours.
+// replicationProgress records how far this process has replicated hourly usage. It is keyed by the node that recorded
+// the usage and the node that receives the copy.
 type replicationProgress map[[2]perigee.NodeID]time.Time
 
-// Run saves and replicates finished hours until ctx is canceled.
+// Run saves and replicates the usage of each completed hour until ctx is canceled.
 func (h *Hours) Run(ctx context.Context) error {
 	var handing sync.WaitGroup
 	defer handing.Wait()
@@ -36,7 +37,7 @@ func (h *Hours) Run(ctx context.Context) error {
 		}
 	})
 	failed := false // log a persistent error, such as a full disk, only once
-	for control.Pause(ctx, hourSaveInterval); ctx.Err() == nil; control.Pause(ctx, hourSaveInterval) {
+	for control.Pause(ctx, hourlyUsageSaveInterval); ctx.Err() == nil; control.Pause(ctx, hourlyUsageSaveInterval) {
 		err := h.Kept.Save(time.Now())
 		if err != nil && !failed {
 			h.Log.Warn("failed to save hourly usage; it stays in memory until it can be saved", "err", err)
@@ -46,8 +47,9 @@ func (h *Hours) Run(ctx context.Context) error {
 	return nil
 }
 
-// HandOver offers every locally stored hour to its replicas and sends the ones they lack. Because every replica
-// does this, a lost copy is replaced within minutes, and a node that lost its disk gets its own usage back.
+// HandOver offers every locally stored hourly usage file to the nodes that should have a copy, and sends the files that
+// they lack. Because every node does this, a lost copy is replaced within minutes, and a node that lost its disk gets
+// its own usage back.
 func (h *Hours) HandOver(ctx context.Context, now time.Time) {
 	if h.replicatedUntil == nil {
 		h.replicatedUntil = replicationProgress{}
@@ -124,7 +126,8 @@ func aliveNodeIDs(members []gossip.Member) (out []perigee.NodeID) {
 	return out
 }
 
-// replicateMissingHours sends a peer any of node's hours since from that the peer lacks.
+// replicateMissingHours sends a peer the hourly usage files that it lacks, among those that node has recorded since
+// from.
 func (h *Hours) replicateMissingHours(ctx context.Context, node, to perigee.NodeID, from time.Time) error {
 	list, err := h.Kept.Names(node, from, time.Time{})
 	if err != nil || len(list) == 0 {
@@ -153,8 +156,9 @@ func (h *Hours) sendHourFile(ctx context.Context, to, node perigee.NodeID, name 
 	return err
 }
 
-// serveMissingHours responds with the offered hours that this node does not have.
-func (h *Hours) serveMissingHours(w http.ResponseWriter, r *http.Request) {
+// serveMissingHourFileList receives a list of hourly usage files from a peer and responds with those that this node
+// lacks.
+func (h *Hours) serveMissingHourFileList(w http.ResponseWriter, r *http.Request) {
 	var offered hourFilesByNode
 	if !readJSON(w, r, &offered) {
 		return

@@ -78,7 +78,7 @@ func (b *Budgets) States(ctx context.Context) ([]State, error) {
 	})
 	out := []State{}
 	for id, book := range books {
-		s := State{Budget: id.subject(), Month: id.Month, Terms: terms[id]}
+		s := State{Budget: id.functionOrAccount(), Month: id.Month, Terms: terms[id]}
 		for _, e := range book {
 			s.Spent += e.Spent
 		}

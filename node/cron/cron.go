@@ -51,13 +51,13 @@ func New(c Config) *Runner {
 }
 
 const (
-	retryInterval = 5 * time.Second // delay before retrying after an error
-	saveTimeout   = 5 * time.Second
-	maxSleep      = time.Minute // limits each sleep, because the clock may be adjusted or the machine suspended
+	retryInterval        = 5 * time.Second // delay before retrying after an error
+	runRecordSaveTimeout = 5 * time.Second
+	maxSchedulerSleep    = time.Minute // limits each sleep, because the clock may be adjusted or the machine suspended
 
-	// A slot is claimed this long before it is due, because many slots can coincide and each write waits for the
-	// disk.
-	claimLeadTime = time.Second
+	// The record that claims a scheduled run is written this long before the run is due, because many runs can coincide
+	// and each write waits for the disk.
+	runClaimLeadTime = time.Second
 )
 
 // scheduledJob is a schedule that this node runs.
@@ -92,8 +92,8 @@ func (r *Runner) assignedJobs() map[scheduledJob]bool {
 	return out
 }
 
-// nextStep decides what a schedule does next. A run from before the schedule was removed and added again is
-// not a starting point for catching up.
+// nextStep decides when a schedule runs next. If the schedule was removed and added again, the runs missed in between
+// are not caught up.
 func (r *Runner) nextStep(j scheduledJob, s *schedule.Schedule, last *schedule.Run, now time.Time) schedule.Step {
 	since, added := r.triggers(j.function).DeployedSince(j.trigger)
 	if added && last != nil && last.Slot.Before(since) {
@@ -104,15 +104,15 @@ func (r *Runner) nextStep(j scheduledJob, s *schedule.Schedule, last *schedule.R
 	return s.Step(last, since, now)
 }
 
-// runSchedule runs one schedule until ctx is canceled. A run in progress continues until life is canceled.
-func (r *Runner) runSchedule(ctx, life context.Context, j scheduledJob) {
+// runSchedule runs one schedule until ctx is canceled. A run in progress continues until runnerCtx is canceled.
+func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 	s, err := schedule.Parse(&j.trigger.Trigger)
 	if err != nil { // the node that accepted the deploy may have other time zone data
 		r.log.Error("cannot parse schedule; it will not run on this node", "function", j.function, "cron", j.trigger.Cron, "err", err)
 		<-ctx.Done() // returning now would restart the job immediately
 		return
 	}
-	life = triggerset.WithDelivery(life, &triggerset.Delivery{Trigger: j.trigger})
+	runnerCtx = triggerset.WithDelivery(runnerCtx, &triggerset.Delivery{Trigger: j.trigger})
 	var last *storedRun
 	for lastErr, known := "", false; ctx.Err() == nil; {
 		if !known {
@@ -122,15 +122,15 @@ func (r *Runner) runSchedule(ctx, life context.Context, j scheduledJob) {
 		now := time.Now()
 		wait := now.Add(retryInterval)
 		if err == nil {
-			step := r.nextStep(j, s, last.runOrNil(), now.Add(claimLeadTime))
+			step := r.nextStep(j, s, last.runOrNil(), now.Add(runClaimLeadTime))
 			if !step.Slot.IsZero() {
-				if err = r.claimAndRun(life, j.function, s, step.Slot, last); err == nil {
+				if err = r.claimAndRun(runnerCtx, j.function, s, step.Slot, last); err == nil {
 					continue
 				}
 			} else if wait = step.Wait; wait.IsZero() {
-				wait = now.Add(maxSleep)
+				wait = now.Add(maxSchedulerSleep)
 			} else { // another read would wake the function's replicas, and the conditional write detects a conflict anyway
-				wait, known = wait.Add(-claimLeadTime), true
+				wait, known = wait.Add(-runClaimLeadTime), true
 			}
 		}
 		if err == nil {
@@ -139,26 +139,27 @@ func (r *Runner) runSchedule(ctx, life context.Context, j scheduledJob) {
 			lastErr = text
 			r.log.Warn("cannot start scheduled run; retrying", "function", j.function, "cron", j.trigger.Cron, "err", err)
 		}
-		trigger.Wait(ctx, nil, min(time.Until(wait), maxSleep))
+		trigger.Wait(ctx, nil, min(time.Until(wait), maxSchedulerSleep))
 	}
 }
 
-// claimAndRun claims a slot, waits until it is due and runs it. It does nothing if another node has claimed the slot.
-func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.Schedule, slot time.Time, last *storedRun) error {
+// claimAndRun claims the run that is due at scheduledAt, waits until then and performs it. It does nothing if
+// another node has claimed the run.
+func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.Schedule, scheduledAt time.Time, last *storedRun) error {
 	now := time.Now()
-	e := &storedRun{Run: schedule.Run{Slot: slot, Node: r.cfg.Self, Began: now, Seen: now, Tries: 1}}
-	if last != nil && last.Slot.Equal(slot) {
+	e := &storedRun{Run: schedule.Run{Slot: scheduledAt, Node: r.cfg.Self, Began: now, Seen: now, Tries: 1}}
+	if last != nil && last.Slot.Equal(scheduledAt) {
 		e.Tries, e.etag = last.Tries+1, last.etag
 	}
-	if err := r.runStore.write(ctx, function, s.ID, e); errors.Is(err, errConflict) {
+	if err := r.runStore.write(ctx, function, s.ID, e); errors.Is(err, errRunRecordConflict) {
 		return nil
 	} else if err != nil {
 		return err
 	}
 	done := make(chan int, 1)
-	trigger.Wait(ctx, nil, time.Until(slot))
+	trigger.Wait(ctx, nil, time.Until(scheduledAt))
 	e.Began = time.Now()
-	go func() { done <- r.sendTriggerRequest(ctx, function, s, slot) }() // the loop below waits for the result
+	go func() { done <- r.sendTriggerRequest(ctx, function, s, scheduledAt) }() // the loop below waits for the result
 	heartbeat := time.NewTicker(schedule.Lease / 4)
 	defer heartbeat.Stop()
 	stopping := context.WithoutCancel(ctx)
@@ -178,14 +179,14 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 			e.Seen = time.Now()
 		}
 		err := r.saveRun(stopping, function, s.ID, e)
-		for over && err != nil && !errors.Is(err, errConflict) && ctx.Err() == nil { // an unrecorded run would be repeated
+		for over && err != nil && !errors.Is(err, errRunRecordConflict) && ctx.Err() == nil { // an unrecorded run would be repeated
 			trigger.Wait(ctx, nil, retryInterval)
 			err = r.saveRun(stopping, function, s.ID, e)
 		}
-		if errors.Is(err, errConflict) {
-			r.log.Warn("scheduled run lost its lease and was repeated", "function", function, "slot", slot)
+		if errors.Is(err, errRunRecordConflict) {
+			r.log.Warn("scheduled run lost its lease and was repeated", "function", function, "slot", scheduledAt)
 		} else if err != nil {
-			r.log.Warn("cannot record scheduled run", "function", function, "slot", slot, "err", err)
+			r.log.Warn("cannot record scheduled run", "function", function, "slot", scheduledAt, "err", err)
 		}
 	}
 	return r.runStore.prune(ctx, function, s.ID)
@@ -193,31 +194,32 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 
 // saveRun stores the progress of a run, with a timeout so that it cannot block shutdown.
 func (r *Runner) saveRun(ctx context.Context, function, id string, e *storedRun) error {
-	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, runRecordSaveTimeout)
 	defer cancel()
 	return r.runStore.write(ctx, function, id, e)
 }
 
-// sendTriggerRequest sends the request of a slot and returns the response status, or 0 if ctx was canceled.
-func (r *Runner) sendTriggerRequest(ctx context.Context, function string, s *schedule.Schedule, slot time.Time) (status int) {
-	a, err := trigger.Post(ctx, r.cfg.Serve, function, s.Path, perigee.TriggerCron, schedule.Event(function, s.ID, slot), nil)
+// sendTriggerRequest calls the function for one scheduled run and returns the response status, or 0 if ctx was
+// canceled.
+func (r *Runner) sendTriggerRequest(ctx context.Context, function string, s *schedule.Schedule, scheduledAt time.Time) (status int) {
+	a, err := trigger.Post(ctx, r.cfg.Serve, function, s.Path, perigee.TriggerCron, schedule.Event(function, s.ID, scheduledAt), nil)
 	if err != nil && ctx.Err() == nil {
-		r.log.Warn("scheduled run got no response", "function", function, "slot", slot, "err", err)
+		r.log.Warn("scheduled run got no response", "function", function, "slot", scheduledAt, "err", err)
 	}
 	return a.Status
 }
 
 // Trigger returns a copy of r with the headers and context of a scheduled run.
-func Trigger(r *http.Request, function, id string, slot time.Time) *http.Request {
+func Trigger(r *http.Request, function, scheduleID string, scheduledAt time.Time) *http.Request {
 	r = r.Clone(perigee.WithTrigger(r.Context(), perigee.TriggerCron))
-	for name, values := range schedule.Event(function, id, slot) {
+	for name, values := range schedule.Event(function, scheduleID, scheduledAt) {
 		r.Header[name] = values
 	}
 	return r
 }
 
 // triggers returns the current triggers of a function.
-func (r *Runner) triggers(function string) triggerset.Set {
+func (r *Runner) triggers(function string) triggerset.FunctionTriggers {
 	v := r.cfg.View()
 	return triggerset.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

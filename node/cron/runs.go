@@ -23,7 +23,7 @@ import (
 // maxStoredRuns is the number of runs that are kept for each schedule.
 const maxStoredRuns = 20
 
-// runStore records runs in the function's state, with one key "<schedule>/<local time>" per slot.
+// runStore records scheduled runs in the function's key-value storage, with one key "<schedule>/<local time>" per run.
 type runStore struct {
 	doBucketRequest func(function, bucket string, r *http.Request) (*http.Response, error)
 }
@@ -41,7 +41,7 @@ func (e *storedRun) runOrNil() *schedule.Run {
 	return &e.Run
 }
 
-var errConflict = errors.New("another node has updated this run")
+var errRunRecordConflict = errors.New("another node has updated the record of this scheduled run")
 
 func (b runStore) roundTrip(ctx context.Context, function string, r *http.Request) (*http.Response, []byte, error) {
 	resp, err := b.doBucketRequest(function, state.Schedules, r.WithContext(ctx))
@@ -104,7 +104,7 @@ func (b runStore) latestRun(ctx context.Context, function, id string) (*storedRu
 	return b.read(ctx, function, keys[0])
 }
 
-// write stores a run. It returns errConflict if another node has created or changed the record.
+// write stores a run. It returns errRunRecordConflict if another node has created or changed the record.
 func (b runStore) write(ctx context.Context, function, id string, e *storedRun) error {
 	body, err := json.Marshal(e.Run)
 	if err != nil {
@@ -123,14 +123,14 @@ func (b runStore) write(ctx context.Context, function, id string, e *storedRun) 
 	}
 	if resp.StatusCode == http.StatusPreconditionFailed {
 		if e.etag == "" {
-			return errConflict
+			return errRunRecordConflict
 		}
 		current, err := b.read(ctx, function, id+"/"+e.Slot.Format(time.RFC3339))
 		if err != nil {
 			return err
 		}
 		if current.Node != e.Node || current.Tries != e.Tries || current.etag == e.etag {
-			return errConflict
+			return errRunRecordConflict
 		}
 		e.etag = current.etag // an earlier write of this node succeeded, but its response was lost
 		return b.write(ctx, function, id, e)
@@ -160,7 +160,7 @@ type Status struct {
 	ID      string         `json:"id"`
 	Next    time.Time      `json:"next"`
 	Runs    []schedule.Run `json:"runs"`              // the latest first
-	Trouble string         `json:"trouble,omitempty"` // the reason why Runs is incomplete, if it is
+	Trouble string         `json:"trouble,omitempty"` // why Runs is incomplete; empty if it is complete
 }
 
 // maxListedRuns is the maximum number of runs in a Status.
@@ -170,7 +170,7 @@ const maxListedRuns = 5
 func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) {
 	declared := triggerset.ForFunction(r.cfg.View(), fn, r.cfg.Rollout).Declared()
 	for i, t := range declared {
-		if t.Cron == "" || slices.ContainsFunc(declared[:i], t.SameSource) {
+		if t.Cron == "" || slices.ContainsFunc(declared[:i], t.SameEventSource) {
 			continue
 		}
 		one := Status{Function: fn.Name, Trigger: t.Trigger, Runs: []schedule.Run{}}

@@ -42,21 +42,21 @@ func (d *Deployer) CheckAccounts(records ...[]byte) error {
 			}
 			m = &rev.Manifest
 		}
-		if reason := accountScopeViolation(author.Scope, m, desired); reason != "" {
-			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s %s", rec.Key, reason)}
+		if reason := accountScopeViolation(rec.Key, author.Scope, m, desired); reason != "" {
+			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: reason}
 		}
 	}
 	return nil
 }
 
-// accountScopeViolation explains why scope does not allow the account or budget of m. It returns "" if both are allowed.
-func accountScopeViolation(scope record.Scope, m *perigee.Manifest, d *perigee.Desired) string {
+// accountScopeViolation explains why a key's scope does not allow the account or budget of m, or returns "".
+func accountScopeViolation(key perigee.KeyID, scope record.Scope, m *perigee.Manifest, d *perigee.Desired) string {
 	if scope.AllowsAccount(m.Account, d) {
 		return ""
 	}
 	if len(scope.Accounts) > 0 {
-		return fmt.Sprintf("may use only accounts matching %s, not %q: set `account` in the manifest, or ask an operator for a wider token",
-			strings.Join(scope.Accounts, ", "), m.Account)
+		return fmt.Sprintf("key %s may use only accounts matching %s, not %q: set `account` in the manifest, or ask an operator for a wider token",
+			key, strings.Join(scope.Accounts, ", "), m.Account)
 	}
 	action := "declare a budget for"
 	if fn := d.Functions[m.Name]; fn == nil || fn.Live.Manifest.Account != m.Account {
@@ -64,6 +64,6 @@ func accountScopeViolation(scope record.Scope, m *perigee.Manifest, d *perigee.D
 	} else if m.Budget.For != perigee.BudgetAccount {
 		return "" // the function stays in its account
 	}
-	return fmt.Sprintf("may not %s account %q, which has functions outside the key's scope: ask an operator for a token created with --accounts %s",
-		action, m.Account, m.Account)
+	return fmt.Sprintf("key %s may not %s account %q, which has functions outside the key's scope: ask an operator for a token created with --accounts %s",
+		key, action, m.Account, m.Account)
 }

@@ -34,10 +34,10 @@ func (d *Deployer) BundleHandler(trackWrite func(http.Handler) http.Handler) htt
 	return mux
 }
 
-// Responses to an offer.
+// A replica that is offered a bundle responds with one of these bodies.
 const (
-	offerResponseSend          = "send"
-	offerResponseAlreadyStored = "have"
+	bundleOfferReplySend          = "send"
+	bundleOfferReplyAlreadyStored = "have"
 )
 
 func (d *Deployer) serveBundleOffer(w http.ResponseWriter, r *http.Request) {
@@ -45,9 +45,9 @@ func (d *Deployer) serveBundleOffer(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	answer := offerResponseSend
+	answer := bundleOfferReplySend
 	if d.store.Has(fn.Live.Bundle) {
-		answer = offerResponseAlreadyStored
+		answer = bundleOfferReplyAlreadyStored
 	}
 	io.WriteString(w, answer)
 }

@@ -36,7 +36,7 @@ import (
 // reuse it.
 type Deployer struct {
 	self             perigee.NodeID
-	claims           perigee.NodeClaims
+	selfClaims       perigee.NodeClaims
 	gossip           *gossip.Gossip
 	store            *bundle.Store
 	replicator       *worker.Replicator
@@ -50,11 +50,11 @@ type Deployer struct {
 }
 
 const (
-	Timeout              = worker.DeployTime
-	AuthorWait           = 2 * time.Second // time for the key of a user who just logged in to propagate
-	maxConcurrentDeploys = 16
-	bundleOfferTimeout   = 5 * time.Second // short, because a replica that has just crashed never responds
-	gossipTimeout        = 5 * time.Second // time for gossip to report that a replica is warm
+	Timeout                   = worker.DeployTime
+	AuthorWait                = 2 * time.Second // time for the key of a user who just logged in to propagate
+	maxConcurrentDeploys      = 16
+	bundleOfferTimeout        = 5 * time.Second // short, because a replica that has just crashed never responds
+	replicaStateGossipTimeout = 5 * time.Second // time for gossip to report that a replica is warm
 
 	// MaxArchive is the maximum archive size: the limits of package bundle plus room for headers.
 	MaxArchive = bundle.MaxWasm + bundle.MaxFiles + 32*perigee.MiB
@@ -75,7 +75,7 @@ type Config struct {
 // New returns a Deployer. It starts no goroutines.
 func New(cfg Config) *Deployer {
 	return &Deployer{
-		self: cfg.Self.ID, claims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State,
+		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State,
 		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
 	}
 }
@@ -134,7 +134,7 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	}
 	plan = placement.NewPlanner(view).Plan(fn)
 	if len(plan.Holders) == 0 || len(plan.Unsatisfied) > 0 && !samePlacement(view.Desired.Functions[fn.Name], fn) {
-		return fn, plan, fmt.Errorf("its placement can't be satisfied now: %s", strings.Join(plan.Unsatisfied, "; "))
+		return fn, plan, fmt.Errorf("the function's placement can't be satisfied now: %s", strings.Join(plan.Unsatisfied, "; "))
 	}
 	return fn, plan, nil
 }
@@ -158,9 +158,9 @@ func samePlacement(live, fn *perigee.Function) bool {
 	return errWas == nil && errIs == nil && bytes.Equal(was, is)
 }
 
-// proposedFunction returns the function as it would be after applying the pointer, which must refer to the given
-// revision. It checks the signatures, the author's permissions, the manifest and the placement, as every other node
-// will.
+// proposedFunction returns the function as it would be after a deploy. The arguments are the deploy's two signed
+// records: revision defines the revision, and pointer makes it live. It checks the signatures, the author's
+// permissions, the manifest and the placement, as every other node will.
 func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
 	if err := d.verifyRecords(ctx, revision, pointer); err != nil {
 		return nil, err
@@ -171,10 +171,10 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 	}
 	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
-		return nil, fmt.Errorf("decode the live-revision pointer record: %w", err)
+		return nil, fmt.Errorf("decode the record that makes the revision live: %w", err)
 	}
 	if ptr.Function != p.Manifest.Name || ptr.Revision != record.ID(revision) {
-		return nil, errors.New("the pointer record does not refer to the submitted revision")
+		return nil, errors.New("the deploy's records do not match: the revision to make live is not the submitted revision")
 	}
 	fn := &perigee.Function{
 		Name: p.Manifest.Name, Head: record.ID(pointer), Placement: ptr.Placement, Rollout: ptr.Rollout,
@@ -220,7 +220,8 @@ func decodeRecord[P record.Payload](b []byte) (*record.Record, P, error) {
 	return r, want, nil
 }
 
-// checkNoConcurrentChange returns an error unless the pointer supersedes all current pointers of the function.
+// checkNoConcurrentChange returns an error if the function was changed after the client signed its deploy. In that case
+// the signed record, pointer, does not list all of the function's latest records as parents.
 func (d *Deployer) checkNoConcurrentChange(fn *perigee.Function, pointer []byte) error {
 	r, _, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
@@ -240,7 +241,7 @@ func (d *Deployer) checkNoConcurrentChange(fn *perigee.Function, pointer []byte)
 func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
 	admitted := admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID}
 	var errs []error
-	plan.Holders = d.firstReplicaCandidates(fn, plan.Holders)
+	plan.Holders = d.nodesForFirstUpload(fn, plan.Holders)
 	if slices.Contains(plan.Holders, d.self) {
 		err := d.replicator.Room(fn.Live)
 		if err == nil {
@@ -298,7 +299,7 @@ func (d *Deployer) offerBundle(ctx context.Context, to perigee.NodeID, records .
 		return false, err
 	}
 	answer, err := control.Post(ctx, d.controlTransport(to), "/bundles/offer", head.Bytes())
-	return string(answer) == offerResponseSend, err
+	return string(answer) == bundleOfferReplySend, err
 }
 
 // copyToSecondReplica copies the bundle to a second replica so that it survives the loss of the first. Failure is not
@@ -327,7 +328,7 @@ func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function
 // awaitReplicaState waits until gossip shows that a replica has reached the given state, then gives other nodes time to
 // learn it too.
 func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, holder perigee.NodeID, to perigee.Warmth) {
-	control.Await(ctx, d.gossip, gossipTimeout, func() bool {
+	control.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool {
 		p := d.gossip.View().Observed.Nodes[holder]
 		return p != nil && p.Revisions[fn.Live.ID] >= to
 	})

@@ -18,14 +18,14 @@ func (d *Deployer) TakeEngine(ctx context.Context, size int64, in io.Reader) err
 	}
 	pointer, err := admin.ReadFrame(in)
 	if err != nil {
-		return fmt.Errorf("read the live-revision pointer record: %w", err)
+		return fmt.Errorf("read the record that makes the revision live: %w", err)
 	}
 	fn, err := d.proposedFunction(ctx, revision, pointer)
 	if err != nil {
 		return err
 	}
 	if fn.Live.Manifest.Engine.IsZero() {
-		return errors.New("the revision does not specify an engine")
+		return errors.New("the revision does not specify a language engine")
 	}
 	return d.replicator.TakeEngine(ctx, fn.Live.Manifest.Engine, size, in)
 }

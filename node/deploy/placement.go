@@ -15,18 +15,19 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// This file implements placement changes. A change is a signed pointer to the live revision with new rules, and is
-// verified and planned like a deploy. If no replica in the new plan has the bundle, it is copied to one first.
-// Otherwise the function would be unavailable until a node had compiled it. Once the record is written, nodes that the
-// new hard rules exclude stop serving the function immediately and delete its data.
+// This file implements placement changes. A change is a signed record that selects the live revision again, with new
+// rules. It is verified and planned like a deploy. If no replica in the new plan has the bundle, it is copied to one
+// first. Otherwise the function would be unavailable until a node had compiled it. Once the record is written, nodes
+// that the new hard rules exclude stop serving the function immediately and delete its data.
 
-// changePlacement applies a pointer record that changes a function's placement.
+// changePlacement changes where a function runs. pointer is a signed record that names the live revision and the new
+// placement rules.
 func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out admin.Placed, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
 	defer cancel()
 	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err != nil {
-		return out, fmt.Errorf("change placement: decode the live-revision pointer record: %w", err)
+		return out, fmt.Errorf("change placement: decode the signed record with the new rules: %w", err)
 	}
 	defer func() {
 		if err != nil {
@@ -95,7 +96,7 @@ func (d *Deployer) sendStoredBundle(ctx context.Context, fn *perigee.Function, p
 func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, pointer []byte) (out admin.Placed, err error) {
 	holders := d.replicator.Holders(fn.Live.ID)
 	if len(holders) == 0 {
-		return out, errors.New("no running node has its bundle: deploy it again from its sources")
+		return out, errors.New("no running node has the function's bundle: deploy it again from its sources")
 	}
 	ctx, done := control.Outlasting(ctx)
 	defer done()
@@ -106,11 +107,12 @@ func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, p
 	return out, json.Unmarshal(answer, &out)
 }
 
-// ServePlacement handles POST /v1/placement. The body is the pointer record.
+// ServePlacement handles POST /v1/placement. The body is a signed record that names the live revision and the new
+// placement rules.
 func (d *Deployer) ServePlacement(r *http.Request) (any, error) {
 	pointer, err := io.ReadAll(io.LimitReader(r.Body, record.MaxSize+1))
 	if err != nil {
-		return nil, fmt.Errorf("read the live-revision pointer record: %w", err)
+		return nil, fmt.Errorf("read the signed record with the new placement rules: %w", err)
 	}
 	return d.changePlacement(r.Context(), pointer)
 }

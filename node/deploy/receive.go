@@ -15,9 +15,9 @@ import (
 
 // This file implements the replica's side of a deploy.
 
-// firstProbeTimeout is how long a deploy waits for the probe of a function's first revision. After that, the revision
-// goes live anyway.
-const firstProbeTimeout = 5 * time.Second
+// firstRevisionProbeTimeout is how long a deploy waits for the probe of a function's first revision. After that, the
+// revision goes live anyway.
+const firstRevisionProbeTimeout = 5 * time.Second
 
 // checkCanStoreRevision verifies a revision sent by a peer and checks that this node may store it and has enough disk space.
 func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
@@ -25,9 +25,9 @@ func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer 
 	if err != nil {
 		return nil, err
 	}
-	self := d.claims
+	self := d.selfClaims
 	if rule, ok := placement.Allowed(fn.Policy(), self, d.gossip.View().Desired.Regions); !ok {
-		return nil, fmt.Errorf("%s in %s may not hold %s: %s", self.ID, self.Region, fn.Name, rule)
+		return nil, fmt.Errorf("node %s in %s may not hold %s: %s", self.ID, self.Region, fn.Name, rule)
 	}
 	if p := d.gossip.View().Observed.Nodes[self.ID]; p != nil && !p.Routable() {
 		return nil, fmt.Errorf("%s is stopping", self.ID)
@@ -72,7 +72,7 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin.DeployEvent, error) {
 	timeout := Timeout // the function's own timeout applies first
 	if d.gossip.View().Desired.Functions[fn.Name] == nil {
-		timeout = firstProbeTimeout
+		timeout = firstRevisionProbeTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -105,7 +105,7 @@ func (d *Deployer) withPendingDeploy(fn *perigee.Function, load func() error) er
 		d.replicator.Abandon(fn.Live.ID)
 		return err
 	}
-	return d.replicator.Expect(fn) // restart the expiry timer
+	return d.replicator.Expect(fn) // registering the deploy again restarts its expiry timer
 }
 
 // wrapUploadTimeout turns a read timeout into a clearer error.

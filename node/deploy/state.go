@@ -12,17 +12,17 @@ import (
 
 // assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a
 // backup gets no primary, because empty buckets would take its place.
-func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function, home perigee.NodeID) error {
+func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function, primary perigee.NodeID) error {
 	if v := d.gossip.View(); !d.state.NeedsHome(&fn.Live.Manifest) || len(v.Desired.Homes[fn.Name]) > 0 || state.AwaitsRestore(v, fn.Name) {
 		return nil
 	}
-	if home == d.self {
+	if primary == d.self {
 		return d.state.Found(ctx, fn.Name)
 	}
-	if _, err := control.Post(ctx, d.controlTransport(home), "/state/found/"+fn.Name, nil); err != nil {
+	if _, err := control.Post(ctx, d.controlTransport(primary), "/state/found/"+fn.Name, nil); err != nil {
 		return err
 	}
-	control.Await(ctx, d.gossip, gossipTimeout, func() bool { return len(d.gossip.View().Desired.Homes[fn.Name]) > 0 })
+	control.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool { return len(d.gossip.View().Desired.Homes[fn.Name]) > 0 })
 	return nil
 }
 
@@ -32,16 +32,16 @@ func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Functio
 	if v.Desired.Functions[fn.Name] == nil && fn.Live.Manifest.Health == "" {
 		return nil // this probe cannot fail the deploy, and a new function should start with empty buckets
 	}
-	if state.Allows(v, fn.Name, d.claims) != nil {
+	if state.Allows(v, fn.Name, d.selfClaims) != nil {
 		return nil // the current placement rules hold until the deploy is recorded
 	}
 	return d.assignStatePrimary(ctx, fn, d.self)
 }
 
-// firstReplicaCandidates returns the nodes that may receive a new revision first and run its health check. If the function has
-// state, it prefers nodes that can already reach the state: a change of placement takes effect only after the check, and
-// the state of a function that is not deployed is accessible only on its primary and standby.
-func (d *Deployer) firstReplicaCandidates(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
+// nodesForFirstUpload returns the nodes that may receive a new revision first and run its health check. If the function
+// has state, it prefers nodes that can already reach the state: a change of placement takes effect only after the
+// check, and the state of a function that is not deployed is accessible only on its primary and standby.
+func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
 	v := d.gossip.View()
 	if live := v.Desired.Functions[fn.Name]; len(fn.Live.Manifest.State) == 0 || live != nil && live.Live.ID == fn.Live.ID {
 		return planned

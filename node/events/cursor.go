@@ -12,16 +12,16 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// cursor records which events of a trigger have been enqueued.
-type cursor struct {
+// eventCursor records which events of a trigger have been enqueued.
+type eventCursor struct {
 	position string
 	etag     string // the ETag; empty if no cursor is stored
 }
 
-// errConflict means that another node wrote the cursor, which can happen while the primary changes.
-var errConflict = errors.New("another node has updated the event cursor")
+// errCursorConflict means that another node wrote the cursor, which can happen while the primary changes.
+var errCursorConflict = errors.New("another node has updated the event cursor")
 
-func (r *Runner) readCursor(ctx context.Context, j eventSubscription) (n cursor, err error) {
+func (r *Runner) readCursor(ctx context.Context, j eventSubscription) (n eventCursor, err error) {
 	resp, body, err := r.doBucketRequest(ctx, j.function, state.Events, http.MethodGet, j.trigger.QueueName, "", nil, nil)
 	if resp != nil && resp.StatusCode == http.StatusNotFound {
 		return n, nil
@@ -29,24 +29,25 @@ func (r *Runner) readCursor(ctx context.Context, j eventSubscription) (n cursor,
 	if err != nil {
 		return n, err
 	}
-	return cursor{string(body), resp.Header.Get("Etag")}, nil
+	return eventCursor{string(body), resp.Header.Get("Etag")}, nil
 }
 
-func (r *Runner) writeCursor(ctx context.Context, j eventSubscription, was cursor, text string) error {
-	h := http.Header{"If-Match": {was.etag}}
-	if was.etag == "" {
+func (r *Runner) writeCursor(ctx context.Context, j eventSubscription, previous eventCursor, position string) error {
+	h := http.Header{"If-Match": {previous.etag}}
+	if previous.etag == "" {
 		h = http.Header{"If-None-Match": {"*"}}
 	}
-	resp, _, err := r.doBucketRequest(ctx, j.function, state.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(text))
+	resp, _, err := r.doBucketRequest(ctx, j.function, state.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(position))
 	if resp != nil && resp.StatusCode == http.StatusPreconditionFailed {
-		return errConflict
+		return errCursorConflict
 	}
 	return err
 }
 
-// migrateCursor carries the cursor of a state trigger over when its queue name has changed, which happens
-// when a trigger with the same short queue name (Trigger.Line) is added or removed. A cursor under the unique name is always the
-// newer one, because it is deleted when the trigger returns to its short name.
+// migrateCursor keeps a bucket trigger's position in the change log when the name of its queue changes. A trigger uses
+// a short queue name (Trigger.Line) unless another trigger has the same one, so adding or removing a trigger can rename
+// the queue. A cursor under the longer, unique name is always the newer one, because it is deleted when the trigger
+// returns to its short name.
 func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 	short, unique := j, j
 	short.trigger.QueueName, unique.trigger.QueueName = j.trigger.Line(), j.trigger.UniqueQueueName()
@@ -58,7 +59,7 @@ func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 	switch {
 	case err != nil:
 	case j == unique && atUnique.etag == "" && atShort.etag != "":
-		if _, added := r.triggers(j.function).DeployedSince(j.trigger); added && !r.lastOwnedShortQueueName(j) {
+		if _, added := r.triggers(j.function).DeployedSince(j.trigger); added && !r.wasLastUserOfQueueName(j) {
 			break // the cursor belongs to the other trigger, and may be past this one's first events
 		}
 		err = r.writeCursor(ctx, unique, atUnique, atShort.position)
@@ -70,11 +71,12 @@ func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 	return err
 }
 
-// lastOwnedShortQueueName reports whether the job's trigger was the last one to use its short queue name.
-func (r *Runner) lastOwnedShortQueueName(j eventSubscription) bool {
+// wasLastUserOfQueueName reports whether j's trigger was the last to use its short queue name (Trigger.Line), which
+// several triggers can have in common.
+func (r *Runner) wasLastUserOfQueueName(j eventSubscription) bool {
 	if fn := r.cfg.View().Desired.Functions[j.function]; fn != nil {
-		_, t := triggerset.LastQueueOwner(fn, j.trigger.Line())
-		return j.trigger.SameSource(t)
+		_, t := triggerset.LastTriggerForQueue(fn, j.trigger.Line())
+		return j.trigger.SameEventSource(t)
 	}
 	return false
 }

@@ -51,9 +51,9 @@ type Runner struct {
 func New(c Config) *Runner { return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default())} }
 
 const (
-	retryInterval = time.Second // delay before retrying after an error
-	pollInterval  = time.Second // for sources that do not signal changes
-	maxSleep      = time.Minute // longest wait for a write to an idle bucket
+	retryInterval     = time.Second // delay before retrying after an error
+	pollInterval      = time.Second // for sources that do not signal changes
+	maxIdleBucketWait = time.Minute // longest wait for a write to an idle bucket
 )
 
 // eventSubscription is a trigger whose events this node polls for.
@@ -108,7 +108,7 @@ func (r *Runner) assignedSubscriptions() map[eventSubscription]eventSource {
 // watchTrigger enqueues the events of one trigger until ctx is canceled.
 func (r *Runner) watchTrigger(ctx context.Context, j eventSubscription, find eventSource) {
 	var written <-chan struct{}
-	var idle *idlePoll
+	var idle *lastEmptyPoll
 	migrated := j.trigger.State == ""
 	for lastErr := ""; ctx.Err() == nil; {
 		if j.trigger.State != "" {
@@ -120,11 +120,11 @@ func (r *Runner) watchTrigger(ctx context.Context, j eventSubscription, find eve
 			err = r.migrateCursor(ctx, j)
 			migrated = err == nil
 		}
-		if err == nil && !idle.stillIdle(ctx, j, find, written) {
+		if err == nil && !idle.noNewEvents(ctx, j, find, written) {
 			var position string
 			position, more, err = r.enqueueNewEvents(ctx, j, find)
 			if idle = nil; err == nil && !more {
-				idle = &idlePoll{position, written}
+				idle = &lastEmptyPoll{position, written}
 			}
 		}
 		switch {
@@ -136,7 +136,7 @@ func (r *Runner) watchTrigger(ctx context.Context, j eventSubscription, find eve
 			trigger.Wait(ctx, nil, retryInterval)
 		case more:
 		case written != nil:
-			trigger.Wait(ctx, written, maxSleep)
+			trigger.Wait(ctx, written, maxIdleBucketWait)
 		default:
 			trigger.Wait(ctx, nil, pollInterval)
 		}
@@ -146,16 +146,17 @@ func (r *Runner) watchTrigger(ctx context.Context, j eventSubscription, find eve
 	}
 }
 
-// idlePoll records a poll after which no events were left.
-type idlePoll struct {
-	position string
-	written  <-chan struct{}
+// lastEmptyPoll remembers the cursor position at which the last poll found no more events.
+type lastEmptyPoll struct {
+	position      string
+	bucketWritten <-chan struct{}
 }
 
-// stillIdle reports that there are no new events. It does not read the function's state, which would wake its replicas.
-func (p *idlePoll) stillIdle(ctx context.Context, j eventSubscription, find eventSource, written <-chan struct{}) bool {
+// noNewEvents reports that there are no new events. It does not read the function's state, which would wake its
+// replicas.
+func (p *lastEmptyPoll) noNewEvents(ctx context.Context, j eventSubscription, find eventSource, written <-chan struct{}) bool {
 	if p == nil || j.trigger.State != "" {
-		return p != nil && written != nil && written == p.written
+		return p != nil && written != nil && written == p.bucketWritten
 	}
 	list, next, _, err := find(ctx, j, p.position)
 	return err == nil && len(list) == 0 && next == p.position
@@ -178,7 +179,7 @@ func (r *Runner) enqueueNewEvents(ctx context.Context, j eventSubscription, find
 }
 
 // triggers returns the current triggers of a function.
-func (r *Runner) triggers(function string) triggerset.Set {
+func (r *Runner) triggers(function string) triggerset.FunctionTriggers {
 	v := r.cfg.View()
 	return triggerset.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

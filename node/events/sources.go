@@ -39,8 +39,8 @@ func cloudEventHeaders(t *perigee.Trigger, function, subject string, at time.Tim
 	return h
 }
 
-// stateEvent is the data of a dev.perigee.state event.
-type stateEvent struct {
+// bucketChangeEvent is the data of a dev.perigee.state event.
+type bucketChangeEvent struct {
 	Bucket string `json:"bucket"`
 	state.Change
 }
@@ -65,7 +65,7 @@ func (r *Runner) pollBucketChanges(ctx context.Context, j eventSubscription, pos
 		if added && c.Modified.UnixMilli() < since.UnixMilli() { // written while the trigger was not deployed
 			continue
 		}
-		m, err := newEventMessage(t, j.function, c.Key+" "+c.ETag, c.Key, c.Modified, stateEvent{t.State, c})
+		m, err := newEventMessage(t, j.function, c.Key+" "+c.ETag, c.Key, c.Modified, bucketChangeEvent{t.State, c})
 		if err != nil {
 			return nil, position, false, err
 		}
@@ -99,7 +99,7 @@ func (r *Runner) pollDeploys(_ context.Context, j eventSubscription, position st
 		m, err = newEventMessage(&j.trigger.Trigger, j.function, fn.Name+" "+now[fn.Name], fn.Name, time.Now(), deployEvent{fn.Name, fn.Live.ID})
 		list = append(list, m)
 	}
-	return encodeSourceResult(list, now, err)
+	return withEncodedPosition(list, now, err)
 }
 
 // nodeDiedEvent is the data of a dev.perigee.node-died event.
@@ -108,9 +108,9 @@ type nodeDiedEvent struct {
 	Region perigee.Region `json:"region"`
 }
 
-// triggerAddedAtKey is the entry of the node-died cursor that records when the trigger was added. It is not a valid
-// node ID.
-const triggerAddedAtKey = "/added"
+// cursorKeyTriggerAddedAt is the entry of the node-died cursor that records when the trigger was added. It is not a
+// valid node ID.
+const cursorKeyTriggerAddedAt = "/added"
 
 // pollDeadNodes returns the nodes that have died. The position maps each dead node to its last incarnation. An entry
 // stays until the node is seen again, because a primary that has just started may not know about every node.
@@ -124,8 +124,8 @@ func (r *Runner) pollDeadNodes(_ context.Context, j eventSubscription, position 
 	}
 	first := position == ""
 	if since, added := r.triggers(j.function).DeployedSince(j.trigger); added {
-		now[triggerAddedAtKey] = strconv.FormatInt(since.UnixMilli(), 10)
-		first = reported[triggerAddedAtKey] != now[triggerAddedAtKey]
+		now[cursorKeyTriggerAddedAt] = strconv.FormatInt(since.UnixMilli(), 10)
+		first = reported[cursorKeyTriggerAddedAt] != now[cursorKeyTriggerAddedAt]
 	}
 	for _, p := range v.Observed.ByID() {
 		id, last := string(p.ID), fmt.Sprintf("%d.%d", p.Incarnation, p.Seq)
@@ -139,10 +139,10 @@ func (r *Runner) pollDeadNodes(_ context.Context, j eventSubscription, position 
 			list = append(list, m)
 		}
 	}
-	return encodeSourceResult(list, now, err)
+	return withEncodedPosition(list, now, err)
 }
 
-// decodePosition parses a position written by encodeSourceResult.
+// decodePosition parses a position written by withEncodedPosition.
 func decodePosition(position string) (reported map[string]string, err error) {
 	if position == "" {
 		return nil, nil
@@ -153,9 +153,9 @@ func decodePosition(position string) (reported map[string]string, err error) {
 	return reported, nil
 }
 
-// encodeSourceResult builds the result of a source. Equal maps have the same encoding, so an unchanged cursor is not
-// rewritten.
-func encodeSourceResult(list []queue.Message, now map[string]string, err error) ([]queue.Message, string, bool, error) {
+// withEncodedPosition returns the results of an eventSource, with the map now encoded as the next cursor position. Equal
+// maps have the same encoding, so an unchanged cursor is not rewritten.
+func withEncodedPosition(list []queue.Message, now map[string]string, err error) ([]queue.Message, string, bool, error) {
 	text, failed := json.Marshal(now)
 	return list, string(text), false, errors.Join(err, failed)
 }

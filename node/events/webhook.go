@@ -160,11 +160,12 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 			m.Header[name] = values
 		}
 	}
-	m.Header.Set(triggerset.HeaderWebhook, triggerset.WebhookOrigin(manifest, t))
-	// The gateway omits the region if it cannot locate the sender. Every callers rule applies to such a sender.
-	m.Header.Set(triggerset.HeaderCaller, cmp.Or(in.Header.Get(triggerset.HeaderCaller), "unknown"))
+	m.Header.Set(triggerset.HeaderWebhookIdentity, triggerset.EncodeWebhookIdentity(manifest, t))
+	// The gateway omits the region if it cannot locate the sender. All of the function's placement.callers rules then
+	// apply.
+	m.Header.Set(triggerset.HeaderCallerRegion, cmp.Or(in.Header.Get(triggerset.HeaderCallerRegion), "unknown"))
 	if in.URL.RawQuery != "" {
-		m.Header.Set(triggerset.HeaderQuery, in.URL.RawQuery)
+		m.Header.Set(triggerset.HeaderWebhookQuery, in.URL.RawQuery)
 	}
 	if err := r.cfg.Send(ctx, function, name, m); err != nil {
 		return false, err

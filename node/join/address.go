@@ -40,14 +40,14 @@ func parseAdvertise(s string, host netip.Addr) (netip.AddrPort, error) {
 	}
 	h, port, err := net.SplitHostPort(s)
 	if err != nil {
-		return bad("not an address")
+		return bad("the value is not an address")
 	}
 	if h == "" {
 		h = host.String()
 	}
 	a, err := netip.ParseAddrPort(net.JoinHostPort(h, port))
 	if err != nil {
-		return bad("not an IP address and a port")
+		return bad("the value is not an IP address and a port")
 	}
 	a = netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
 	switch ip := a.Addr(); {

@@ -30,15 +30,16 @@ type Backup struct {
 	// Missing lists the live functions whose bundle is not in the backup, because the node may not store it or could
 	// not get it.
 	Missing []string `json:"missing"`
-	// Stateless lists the functions whose buckets are not in the backup, for the same reasons.
+	// Stateless lists the functions whose buckets are not in the backup, because the node may not store them or could
+	// not get them.
 	Stateless []string `json:"stateless,omitempty"`
 	// Fallbacks lists the failed rollouts. A restore rolls each function back to the revision that was serving.
 	Fallbacks []backup.Fallback `json:"fallbacks,omitempty"`
 
 	genesis            []byte
-	history            *gossip.Past
+	metadataHistory    *gossip.Past
 	bundles            map[perigee.Digest]bool
-	functionsWithState map[string]bool // by function
+	functionsWithState map[string]bool // keyed by function name
 }
 
 // HasBundle reports whether the backup contains a bundle or an engine.
@@ -46,7 +47,7 @@ func (b *Backup) HasBundle(d perigee.Digest) bool { return b.bundles[d] }
 
 // LiveBundle returns the digest of a function's live bundle, or zero if the backup has no such function.
 func (b *Backup) LiveBundle(function string) (d perigee.Digest) {
-	if fn := b.history.Desired().Functions[function]; fn != nil {
+	if fn := b.metadataHistory.Desired().Functions[function]; fn != nil {
 		d = fn.Live.Bundle
 	}
 	return d
@@ -87,10 +88,10 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.history, err = gossip.OpenPast(b.genesis, records, func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) }); err != nil {
+	if b.metadataHistory, err = gossip.OpenPast(b.genesis, records, func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) }); err != nil {
 		return nil, err
 	}
-	past := b.history.Desired()
+	past := b.metadataHistory.Desired()
 	b.Fallbacks = slices.DeleteFunc(b.Fallbacks, func(f backup.Fallback) bool {
 		fn := past.Functions[f.Function]
 		return fn == nil || fn.Live.ID != f.Failed // it was deployed while the backup was being written

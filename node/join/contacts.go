@@ -20,8 +20,8 @@ const (
 // concurrent use.
 type peerAddressList struct {
 	configuredPeers []string // "HOST:PORT"
-	joinSeeds       []seed
-	isObsoleteSeed  func(seed) bool // reports whether a seed is obsolete because its node is known or removed
+	joinSeeds       []seedPeer
+	isObsoleteSeed  func(seedPeer) bool // reports whether an address from the join is no longer needed, because its node is known or removed
 	resolved        []netip.AddrPort
 	lastLookup      time.Time // time of the last DNS lookup
 }
@@ -51,7 +51,7 @@ func resolveHostPorts(names []string) (found []netip.AddrPort) {
 		host, text, err := net.SplitHostPort(name)
 		port, perr := strconv.ParseUint(text, 10, 16)
 		if err != nil || perr != nil {
-			continue // already validated by package configs
+			continue // unreachable: package configs has validated the address
 		}
 		ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		if err != nil {
@@ -66,8 +66,8 @@ func resolveHostPorts(names []string) (found []netip.AddrPort) {
 
 // Contacts returns a function that lists candidate peer addresses from the peers setting and the join seeds. The
 // function is not safe for concurrent use.
-func Contacts(peers []string, join []seed, view func() *perigee.View) func() []netip.AddrPort {
-	c := &peerAddressList{configuredPeers: peers, joinSeeds: join, isObsoleteSeed: func(s seed) bool {
+func Contacts(peers []string, join []seedPeer, view func() *perigee.View) func() []netip.AddrPort {
+	c := &peerAddressList{configuredPeers: peers, joinSeeds: join, isObsoleteSeed: func(s seedPeer) bool {
 		v := view()
 		return v.Desired.Revoked[s.ID] || v.Observed.Nodes[s.ID] != nil
 	}}

@@ -15,8 +15,8 @@ import (
 func TestContacts(t *testing.T) {
 	c := &peerAddressList{
 		configuredPeers: []string{"127.0.0.2:7443", "no port"},
-		joinSeeds:       []seed{{ID: "fra-1", Addr: "127.0.0.3:7443"}, {ID: "moved-1", Addr: "127.0.0.4:7443"}},
-		isObsoleteSeed:  func(s seed) bool { return s.ID == "moved-1" },
+		joinSeeds:       []seedPeer{{ID: "fra-1", Addr: "127.0.0.3:7443"}, {ID: "moved-1", Addr: "127.0.0.4:7443"}},
+		isObsoleteSeed:  func(s seedPeer) bool { return s.ID == "moved-1" },
 	}
 	want := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.2:7443"), netip.MustParseAddrPort("127.0.0.3:7443")}
 	if got := c.addrs(); !slices.Equal(got, want) {

@@ -18,7 +18,7 @@ import (
 const (
 	backupCopiesDir    = "copies"
 	corruptFileSuffix  = ".bad"  // appended to the name of a corrupt file
-	maxBackupCopyBytes = 1 << 20 // bytes; real files have a few KiB
+	maxBackupCopyBytes = 1 << 20 // real identity files have a few KiB
 )
 
 // readOrRestore calls read for a group of related files. If that fails, it restores them from their backups and tries

@@ -47,7 +47,7 @@ func Create(cfg FoundConfig, now time.Time) (*Founded, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create cluster: %w", err)
 	}
-	c := clusterBootstrap{id: identity.NewClusterID(), epoch: 1, operator: operator}
+	c := clusterBootstrap{id: identity.NewClusterID(), epoch: 1, operatorKey: operator}
 	return cfg.createCluster(&c, perigee.BuiltinRegions(), now, func(*clusterBootstrap) error { return nil })
 }
 
@@ -66,7 +66,7 @@ func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regio
 	if err := c.generateKeysAndGenesis(cfg, now); err != nil {
 		return nil, fmt.Errorf("create cluster: %w", err)
 	}
-	rootPEM, err := c.root.Marshal()
+	rootPEM, err := c.rootCA.Marshal()
 	if err != nil {
 		return nil, fmt.Errorf("create cluster: %w", err)
 	}
@@ -87,7 +87,7 @@ func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regio
 	if err := cfg.Dir.Fill(c.firstNode); err != nil {
 		return nil, err
 	}
-	return &Founded{Cluster: c.id, Epoch: c.epoch, Node: cfg.ID, Genesis: c.firstNode.GenesisRecord, Operator: c.operator, Root: rootPEM}, nil
+	return &Founded{Cluster: c.id, Epoch: c.epoch, Node: cfg.ID, Genesis: c.firstNode.GenesisRecord, Operator: c.operatorKey, Root: rootPEM}, nil
 }
 
 // clusterBootstrap holds a new cluster or epoch before it is written to disk.
@@ -96,22 +96,22 @@ type clusterBootstrap struct {
 	epoch            uint32
 	previousGenesis  []byte     // genesis record of the previous epoch, if any
 	previousEpochEnd record.HLC // last timestamp of the previous epoch
-	operator         ed25519.PrivateKey
-	root             *identity.Authority
+	operatorKey      ed25519.PrivateKey
+	rootCA           *identity.Authority
 	firstNode        *Membership // identity of the first node
 }
 
 // generateKeysAndGenesis generates the CAs, the first node's keys and the genesis record.
 func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time) (err error) {
-	if c.root, err = identity.NewRoot(c.id, now); err != nil {
+	if c.rootCA, err = identity.NewRoot(c.id, now); err != nil {
 		return err
 	}
-	c.firstNode = &Membership{GossipKey: make([]byte, gossipKeySize)}
+	c.firstNode = &Membership{GossipKey: make([]byte, gossipKeyBytes)}
 	rand.Read(c.firstNode.GossipKey)
 	if c.firstNode.Web, err = identity.NewWebRoot(c.id, now); err != nil {
 		return err
 	}
-	if c.firstNode.Signer, err = c.root.NewIntermediate(now); err != nil {
+	if c.firstNode.Signer, err = c.rootCA.NewIntermediate(now); err != nil {
 		return err
 	}
 	key, err := identity.NewKey()
@@ -126,12 +126,12 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 	if err != nil {
 		return err
 	}
-	if c.firstNode.Identity, err = identity.NewNode(c.id, c.root.Cert(), key, chain); err != nil {
+	if c.firstNode.Identity, err = identity.NewNode(c.id, c.rootCA.Cert(), key, chain); err != nil {
 		return err
 	}
-	_, c.firstNode.GenesisRecord, err = record.Sign(c.operator, c.id, c.epoch, c.previousEpochEnd.Next(now), nil, &record.Genesis{
-		Cluster: c.id, Domain: cfg.Domain, Operator: c.operator.Public().(ed25519.PublicKey),
-		Root: c.root.Cert().Raw, WebRoot: c.firstNode.Web.Cert().Raw, PreviousGenesis: c.previousGenesis, Until: c.previousEpochEnd,
+	_, c.firstNode.GenesisRecord, err = record.Sign(c.operatorKey, c.id, c.epoch, c.previousEpochEnd.Next(now), nil, &record.Genesis{
+		Cluster: c.id, Domain: cfg.Domain, Operator: c.operatorKey.Public().(ed25519.PublicKey),
+		Root: c.rootCA.Cert().Raw, WebRoot: c.firstNode.Web.Cert().Raw, PreviousGenesis: c.previousGenesis, Until: c.previousEpochEnd,
 	})
 	return err
 }

@@ -52,7 +52,7 @@ import (
 // restarts.
 type Dir string
 
-const gossipKeySize = 32
+const gossipKeyBytes = 32
 
 // File names in a Dir.
 const (
@@ -244,7 +244,7 @@ func (d Dir) Load() (*Membership, SeedFile, error) {
 		path := d.Path(f.names[0])
 		restored, err := d.readOrRestore(f.names, func() error { return f.read(path) })
 		for _, name := range restored {
-			m.Rotten[name] = "restored from its copy"
+			m.Rotten[name] = "the corrupt file was restored from its backup copy"
 		}
 		if err != nil && f.names[0] == seedsFile { // the file is optional
 			m.Rotten[seedsFile], err = "quarantined: "+adviceMissingSeeds, os.Rename(path, path+corruptFileSuffix)
@@ -274,7 +274,7 @@ func (m *Membership) readGenesis(path string) (err error) {
 	return nil
 }
 
-// setEpoch sets the node's current epoch.
+// setEpoch sets the node's epoch: the generation of the cluster, which changes with each restore from a backup.
 func (m *Membership) setEpoch(e record.Epoch) {
 	m.GenesisRecord, m.Genesis, m.GenesisDigest, m.Epoch = e.Raw, e.Genesis, e.ID, e.Number
 }
@@ -304,8 +304,8 @@ func (m *Membership) readGossipKey(path string) error {
 		return err
 	}
 	text, checksumOK := digest.CutChecksumLine(text)
-	if m.GossipKey, err = hex.DecodeString(strings.TrimSpace(string(text))); err != nil || !checksumOK || len(m.GossipKey) != gossipKeySize {
-		return fmt.Errorf("read %s: want %d bytes in hexadecimal, and on the next line their digest", path, gossipKeySize)
+	if m.GossipKey, err = hex.DecodeString(strings.TrimSpace(string(text))); err != nil || !checksumOK || len(m.GossipKey) != gossipKeyBytes {
+		return fmt.Errorf("read %s: want %d bytes in hexadecimal, followed by a line with their digest", path, gossipKeyBytes)
 	}
 	return nil
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/record"
 )
 
-// fetchLaterEpoch fetches the current epoch from the node at addr. The epoch must follow the one with the known genesis
-// record and must have been started by a trusted operator. The node's certificate must belong to that epoch.
+// fetchLaterEpoch asks the node at addr for the cluster's current epoch, which changes with each restore from a backup.
+// The epoch must follow the one with the known genesis record and must have been started by a trusted operator. The
+// node's certificate must belong to that epoch.
 func fetchLaterEpoch(ctx context.Context, addr string, known perigee.Digest, trusted func(ed25519.PublicKey) bool) (e record.Epoch, err error) {
 	var shown *x509.Certificate
 	c, err := peerlink.Dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, func(root *x509.Certificate) error {
@@ -40,11 +41,11 @@ func fetchLaterEpoch(ctx context.Context, addr string, known perigee.Digest, tru
 	before := slices.IndexFunc(epochs, func(e record.Epoch) bool { return e.ID == known })
 	switch {
 	case before < 0 || before == len(epochs)-1:
-		return e, fmt.Errorf("the node belongs to cluster %s, and its epoch does not follow the known epoch", now.Genesis.Cluster)
+		return e, fmt.Errorf("the node belongs to cluster %s, and was not restored from a backup of the cluster that this machine knows", now.Genesis.Cluster)
 	case !trusted(now.Genesis.Operator):
-		return e, fmt.Errorf("the node's epoch was started by key %s, which is not a known operator key", record.KeyIDOf(now.Genesis.Operator))
+		return e, fmt.Errorf("the node's cluster was restored by key %s, which is not a known operator key", record.KeyIDOf(now.Genesis.Operator))
 	case shown == nil || !slices.Equal(shown.Raw, now.Genesis.Root):
-		return e, errors.New("the node's certificate does not belong to the epoch that it claims")
+		return e, errors.New("the node's certificate was not issued by the restored cluster that the node claims to belong to")
 	}
 	return now, nil
 }

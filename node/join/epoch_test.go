@@ -15,7 +15,7 @@ import (
 func TestLaterEpoch(t *testing.T) {
 	s := first(t)
 	cfg := FoundConfig{Dir: Dir(filepath.Join(t.TempDir(), "data")), Region: "fra", Domain: "localhost"}
-	next := clusterBootstrap{id: s.m.Genesis.Cluster, epoch: 2, previousGenesis: s.m.GenesisRecord, previousEpochEnd: s.Now(), operator: s.operator}
+	next := clusterBootstrap{id: s.m.Genesis.Cluster, epoch: 2, previousGenesis: s.m.GenesisRecord, previousEpochEnd: s.Now(), operatorKey: s.operator}
 	if _, err := cfg.createCluster(&next, perigee.BuiltinRegions(), time.Now(), func(*clusterBootstrap) error { return nil }); err != nil {
 		t.Fatal(err)
 	}

@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	joinTimeout     = time.Minute
-	maxJoinAttempts = 4
-	busyRetryDelay  = time.Second // retry delay while the seed is busy; up to 1.5 times as long with jitter
+	joinTimeout          = time.Minute
+	maxJoinAttempts      = 4
+	serverBusyRetryDelay = time.Second // delay before retrying while the cluster is busy; jitter adds up to 50%
 )
 
 // JoinConfig configures Join.
@@ -62,7 +62,7 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 		if !errors.Is(err, peerlink.ErrBusy) && !errors.Is(err, errNodeTooSlow) && !shouldRetry(err) {
 			break
 		}
-		if control.Pause(ctx, busyRetryDelay/2+rand.N(busyRetryDelay)); ctx.Err() != nil {
+		if control.Pause(ctx, serverBusyRetryDelay/2+rand.N(serverBusyRetryDelay)); ctx.Err() != nil {
 			break
 		}
 	}
@@ -137,14 +137,14 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 
 // parseJoinReply validates a join response and returns the new identity.
 func (s *joinSession) parseJoinReply(key ed25519.PrivateKey, reply joinReply) (*Membership, error) {
-	me, err := identity.NewNode(s.genesis.Cluster, s.root, key, reply.Chain)
+	me, err := identity.NewNode(s.genesis.Cluster, s.rootCert, key, reply.Chain)
 	if err != nil {
 		return nil, fmt.Errorf("invalid certificate in the join response: %w", err)
 	}
 	m := &Membership{Identity: me, GossipKey: reply.GossipKey}
 	m.setEpoch(s.epoch)
-	if len(reply.GossipKey) != gossipKeySize {
-		return nil, fmt.Errorf("the gossip key in the join response has %d bytes, want %d", len(reply.GossipKey), gossipKeySize)
+	if len(reply.GossipKey) != gossipKeyBytes {
+		return nil, fmt.Errorf("the gossip key in the join response has %d bytes, want %d", len(reply.GossipKey), gossipKeyBytes)
 	}
 	if len(reply.IntermediateCA) == 0 {
 		return m, nil

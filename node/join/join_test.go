@@ -282,7 +282,7 @@ func TestStrangersCostLittle(t *testing.T) {
 	if _, err := Login(t.Context(), used); err != nil {
 		t.Fatal(err)
 	}
-	for range 3 * joinBurst {
+	for range 3 * joinRequestBurstLimit {
 		var reply joinReply
 		err := session.postSigned(t.Context(), "/join", junk.Key(), junk.Key(), joinRequest{Token: record.KeyIDOf(used.Key().Public().(ed25519.PublicKey)), ID: "x"}, &reply)
 		var said *serverError
@@ -293,7 +293,7 @@ func TestStrangersCostLittle(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for range 3 * joinBurst { // the node checks only so many signatures that are wrong
+	for range 3 * joinRequestBurstLimit { // the node checks only so many signatures that are wrong
 		err := session.postSigned(t.Context(), "/renew", junk.Key(), nil, renewRequest{Chain: s.m.Identity.Chain()}, &renewReply{})
 		if err == nil {
 			t.Fatal("a certificate was renewed without its key")
@@ -332,15 +332,15 @@ func TestReachOthers(t *testing.T) {
 		r := reachabilityChecker{
 			self: view.Observed.Nodes["fra-1"].NodeClaims, view: func() *perigee.View { return view },
 			probe: func(context.Context, netip.AddrPort) error { return c.here },
-			control: func(id perigee.NodeID) http.RoundTripper {
+			controlTransport: func(id perigee.NodeID) http.RoundTripper {
 				return map[perigee.NodeID]member.Peer{"syd-1": c.syd, "wdc-1": c.wdc}[id]
 			},
 		}
 		if err := r.check(t.Context(), addr); c.words != "" {
 			member.WantErr(t, c.words, err, c.words, addr.String(), "the token is still valid")
 			var e *requestError
-			if errors.As(err, &e); e.unreachable != (c.here != nil) {
-				t.Errorf("%s: deaf is %v, though this node heard from it, %v", c.words, e.unreachable, c.here == nil)
+			if errors.As(err, &e); e.joinerUnreachable != (c.here != nil) {
+				t.Errorf("%s: deaf is %v, though this node heard from it, %v", c.words, e.joinerUnreachable, c.here == nil)
 			}
 		} else if err != nil {
 			t.Errorf("%v", err)

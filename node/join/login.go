@@ -37,7 +37,7 @@ func Login(ctx context.Context, token identity.Token) (*LoggedIn, error) {
 	}
 	in, err := loginWith(ctx, token, key)
 	for shouldRetry(err) && ctx.Err() == nil {
-		control.Pause(ctx, busyRetryDelay)
+		control.Pause(ctx, serverBusyRetryDelay)
 		in, err = loginWith(ctx, token, key)
 	}
 	if err != nil {

@@ -24,22 +24,22 @@ import (
 //
 //	POST /reach    "IP:PORT" -> 204, or 409 and the reason
 type reachabilityChecker struct {
-	self    perigee.NodeClaims
-	view    func() *perigee.View
-	probe   func(context.Context, netip.AddrPort) error // probes an address from this node
-	control func(perigee.NodeID) http.RoundTripper
-	limiter *rate.Limiter // rate limit for requests from peers
+	self             perigee.NodeClaims
+	view             func() *perigee.View
+	probe            func(context.Context, netip.AddrPort) error // probes an address from this node
+	controlTransport func(perigee.NodeID) http.RoundTripper
+	limiter          *rate.Limiter // rate limit for requests from peers
 }
 
 const (
-	reachabilityProbePeers   = 2               // number of peers that also probe the address
-	reachabilityProbeTimeout = 5 * time.Second // timeout per probe
-	reachabilityRateLimit    = 5               // requests per second
-	reachabilityBurstLimit   = 20
+	reachabilityProbePeerCount  = 2               // number of peers that also probe the address
+	reachabilityProbeTimeout    = 5 * time.Second // timeout per probe
+	reachabilityChecksPerSecond = 5               // requests per second
+	reachabilityBurstLimit      = 20
 )
 
 func newReachabilityChecker(self perigee.NodeClaims, view func() *perigee.View, link *peerlink.Link) *reachabilityChecker {
-	return &reachabilityChecker{self: self, view: view, probe: link.CheckReachable, control: link.Control, limiter: rate.NewLimiter(reachabilityRateLimit, reachabilityBurstLimit)}
+	return &reachabilityChecker{self: self, view: view, probe: link.CheckReachable, controlTransport: link.Control, limiter: rate.NewLimiter(reachabilityChecksPerSecond, reachabilityBurstLimit)}
 }
 
 // check returns an error unless this node and at least one of the queried peers can reach the address. Peers that do
@@ -71,7 +71,7 @@ func (c *reachabilityChecker) check(ctx context.Context, addr netip.AddrPort) er
 		return nil
 	}
 	return &requestError{
-		status: http.StatusConflict, unreachable: err != nil,
+		status: http.StatusConflict, joinerUnreachable: err != nil,
 		text: fmt.Sprintf(
 			"udp %s is not reachable from %s: open that port for UDP in the new node's firewall (or for TCP if "+
 				"the network drops UDP), or specify a reachable address with --advertise IP:PORT; the token is "+
@@ -93,7 +93,7 @@ func (c *reachabilityChecker) choosePeers() []*perigee.Peer {
 		}
 	}
 	all := append(far, near...)
-	return all[:min(len(all), reachabilityProbePeers)]
+	return all[:min(len(all), reachabilityProbePeerCount)]
 }
 
 // errAddressUnreachable means that a peer probed the address and could not reach it.
@@ -104,7 +104,7 @@ func (c *reachabilityChecker) probeFromPeer(ctx context.Context, id perigee.Node
 	if err != nil {
 		return err
 	}
-	resp, err := c.control(id).RoundTrip(r)
+	resp, err := c.controlTransport(id).RoundTrip(r)
 	if err != nil {
 		return err
 	}

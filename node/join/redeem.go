@@ -76,7 +76,7 @@ func (s *Server) newJoinReply(claims perigee.NodeClaims, public []byte, advertis
 		return reply, err
 	}
 	for _, p := range s.seedPeers() {
-		reply.Seeds = append(reply.Seeds, seed{ID: p.ID, Addr: p.Addr.String()})
+		reply.Seeds = append(reply.Seeds, seedPeer{ID: p.ID, Addr: p.Addr.String()})
 	}
 	if claims.HasRole(perigee.RoleSigner) {
 		if reply.IntermediateCA, err = s.membership.Signer.Marshal(); err != nil {
@@ -134,11 +134,11 @@ func (s *Server) verifyTokenProofs(t gossip.TokenState, p signedRequestProofs, p
 	if len(public) != ed25519.PublicKeySize {
 		return newRequestError(http.StatusBadRequest, "invalid public key")
 	}
-	if !s.tokenLimiter.Allow() {
+	if !s.tokenCheckRateLimiter.Allow() {
 		return newRequestError(http.StatusTooManyRequests, "too many machines are joining at once: try again in a few seconds")
 	}
-	if err := identity.CheckJoinProof(t.Token.Public, p.conn, p.body, p.proof); err != nil {
-		return newRequestError(http.StatusForbidden, "the proof does not match the token: the token may be truncated or "+
+	if err := identity.CheckJoinProof(t.Token.Public, p.conn, p.body, p.credentialProof); err != nil {
+		return newRequestError(http.StatusForbidden, "the request's proof does not match the token: the token may be truncated or "+
 			"altered; copy the whole line")
 	}
 	if err := identity.CheckJoinProof(public, p.conn, p.body, p.newKeyProof); err != nil {

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	renewalCheckInterval  = time.Minute     // interval between expiry checks
-	renewalRetryDelay     = time.Minute     // retry delay after a failure
-	expiredCertRetryDelay = 5 * time.Second // retry delay once the certificate has expired and peers reject this node
-	renewTimeout          = 8 * time.Second // timeout per signer
-	maxRenewSigners       = 16              // signers tried per round
+	renewalCheckInterval        = time.Minute     // interval between expiry checks
+	renewalRetryDelay           = time.Minute     // retry delay after a failure
+	expiredCertRetryDelay       = 5 * time.Second // retry delay once the certificate has expired and peers reject this node
+	renewTimeout                = 8 * time.Second // timeout per signer
+	maxSignersPerRenewalAttempt = 16              // signers tried per round
 )
 
 // Renewer renews this node's certificate. A signer renews its own. Other nodes ask a signer over the join protocol,
@@ -27,7 +27,7 @@ type Renewer struct {
 	membership       *Membership
 	joinServer       *Server
 	latestRecordTime func() time.Time // returns the timestamp of the latest record
-	addrs            func() []string  // lists nodes, signers first
+	peerAddrs        func() []string  // lists the addresses of nodes, signers first
 	log              *slog.Logger
 }
 
@@ -38,16 +38,16 @@ func (r *Renewer) Run(ctx context.Context) error {
 	return nil
 }
 
-// NewRenewer returns a Renewer. Only a signer needs the join server. wrote returns the timestamp of the latest record,
+// NewRenewer returns a Renewer. Only a signer needs the join server. latestRecordTime reads the cluster metadata,
 // and addrs lists node addresses with signers first.
-func NewRenewer(dir Dir, m *Membership, join *Server, wrote func() time.Time, addrs func() []string, log *slog.Logger) *Renewer {
-	return &Renewer{dir: dir, membership: m, joinServer: join, latestRecordTime: wrote, addrs: addrs, log: log}
+func NewRenewer(dir Dir, m *Membership, join *Server, latestRecordTime func() time.Time, addrs func() []string, log *slog.Logger) *Renewer {
+	return &Renewer{dir: dir, membership: m, joinServer: join, latestRecordTime: latestRecordTime, peerAddrs: addrs, log: log}
 }
 
 // renewIfDue renews the certificate if it is due and returns the delay until the next check.
 func (r *Renewer) renewIfDue(ctx context.Context) time.Duration {
 	left := time.Until(r.membership.Identity.Expires())
-	if left >= identity.NodeLifetime/2 && !r.issuedInFuture(time.Now()) {
+	if left >= identity.NodeLifetime/2 && !r.certIssuedInFuture(time.Now()) {
 		return renewalCheckInterval
 	}
 	if err := r.Renew(ctx); err != nil {
@@ -62,10 +62,10 @@ func (r *Renewer) renewIfDue(ctx context.Context) time.Duration {
 	return renewalCheckInterval
 }
 
-// issuedInFuture reports whether the certificate was issued by a clock that was ahead. Peers accept such a certificate
-// but reject records that are signed before it becomes valid. If the latest record is also in the future, no renewal is
-// needed: either the local clock is behind, or new records get later timestamps anyway.
-func (r *Renewer) issuedInFuture(now time.Time) bool {
+// certIssuedInFuture reports whether the certificate was issued by a clock that was ahead. Peers accept such a
+// certificate but reject records that are signed before it becomes valid. If the latest record is also in the future,
+// no renewal is needed: either the local clock is behind, or new records get later timestamps anyway.
+func (r *Renewer) certIssuedInFuture(now time.Time) bool {
 	begins := r.membership.Identity.NotBefore()
 	return begins.After(now) && r.latestRecordTime().Before(begins)
 }
@@ -116,8 +116,8 @@ func (r *Renewer) obtainCertificate(ctx context.Context) error {
 		return r.installCertificate(chain)
 	}
 	errs := []error{errors.New("no signer renewed the certificate")}
-	for i, addr := range r.addrs() {
-		if i == maxRenewSigners {
+	for i, addr := range r.peerAddrs() {
+		if i == maxSignersPerRenewalAttempt {
 			break
 		}
 		chain, err := r.requestRenewal(ctx, addr, old)

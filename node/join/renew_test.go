@@ -46,13 +46,13 @@ func TestRenewRefusesLies(t *testing.T) {
 	if err := s.renewer.installCertificate(issue(s.m.Identity.Claims(), s.m.Key(), time.Now().Add(time.Minute))); err != nil || !s.m.Identity.Expires().After(before) {
 		t.Errorf("the right one: %v", err)
 	}
-	if s.renewer.joinServer.renewalLimiter.Tokens() < joinBurst {
+	if s.renewer.joinServer.renewalRateLimiter.Tokens() < joinRequestBurstLimit {
 		t.Error("a node's own renewals are limited")
 	}
 	s.m.Signer = nil
-	s.renewer.addrs = func() []string { return []string{"no-port"} }
+	s.renewer.peerAddrs = func() []string { return []string{"no-port"} }
 	member.WantErr(t, "no signer", s.renewer.Renew(t.Context()), "no signer renewed the certificate", "no-port")
-	s.renewer.addrs = func() []string { return nil }
+	s.renewer.peerAddrs = func() []string { return nil }
 	member.WantErr(t, "no signer is known", s.renewer.Renew(t.Context()), "no signer is known")
 }
 

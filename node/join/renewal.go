@@ -18,10 +18,12 @@ func (s *Server) handleRenew(r *http.Request, raw []byte) (any, error) {
 	if s.membership.Signer == nil {
 		return nil, newRequestError(http.StatusForbidden, "%s is not a signer", s.self)
 	}
-	if !s.renewalLimiter.Allow() {
+	if !s.renewalRateLimiter.Allow() {
 		return nil, newRequestError(http.StatusTooManyRequests, "too many certificates are being renewed at once: try again in a few seconds")
 	}
-	chain, err := s.reissueCertificate(req.Chain, func(pub ed25519.PublicKey) error { return identity.CheckJoinProof(pub, p.conn, p.body, p.proof) })
+	chain, err := s.reissueCertificate(req.Chain, func(pub ed25519.PublicKey) error {
+		return identity.CheckJoinProof(pub, p.conn, p.body, p.credentialProof)
+	})
 	return renewReply{Chain: chain}, err
 }
 

@@ -25,7 +25,7 @@ type RestoreConfig struct {
 	Backup      io.ReadSeeker      // read twice: once to verify it and once to restore it
 }
 
-// Restored is a cluster in a new epoch.
+// Restored describes a cluster that was recreated from a backup.
 type Restored struct {
 	*Founded
 	Backup *Backup
@@ -56,16 +56,16 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 		return nil, err
 	}
 	id := record.KeyIDOf(cfg.Operator.Public().(ed25519.PublicKey))
-	if p, ok := b.history.Person(id); !ok || p.Role != record.TokenOperator {
+	if p, ok := b.metadataHistory.Person(id); !ok || p.Role != record.TokenOperator {
 		return nil, fmt.Errorf("key %s is not an operator key of cluster %s, or was revoked before the backup: give the operator.key of that cluster with --key", id, b.Cluster)
 	}
 	if b.Epoch == math.MaxUint32 {
-		return nil, errors.New("cannot restore: the cluster's epoch counter has reached its maximum")
+		return nil, errors.New("cannot restore: the cluster's epoch, which counts its restores, has reached its maximum")
 	}
-	past := b.history.Desired()
+	past := b.metadataHistory.Desired()
 	cfg.Domain = past.Domain
 	out := &Restored{Backup: b, Missing: []string{}, Unset: []string{}}
-	c := clusterBootstrap{id: b.Cluster, epoch: b.Epoch + 1, previousGenesis: b.genesis, previousEpochEnd: b.history.Until(), operator: cfg.Operator}
+	c := clusterBootstrap{id: b.Cluster, epoch: b.Epoch + 1, previousGenesis: b.genesis, previousEpochEnd: b.metadataHistory.Until(), operatorKey: cfg.Operator}
 	out.Founded, err = cfg.createCluster(&c, past.Regions, time.Now(), func(c *clusterBootstrap) error { return cfg.writeRestoredData(ctx, c, out) })
 	return out, err
 }
@@ -73,11 +73,11 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 // writeRestoredData writes the cluster metadata and the bundles that the node may store.
 func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootstrap, out *Restored) error {
 	for _, f := range out.Backup.Fallbacks {
-		if err := out.Backup.history.RollBack(c.firstNode.GenesisRecord, c.operator, f.Function, f.Serving); err != nil {
+		if err := out.Backup.metadataHistory.RollBack(c.firstNode.GenesisRecord, c.operatorKey, f.Function, f.Serving); err != nil {
 			return err
 		}
 	}
-	now, err := out.Backup.history.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())
+	now, err := out.Backup.metadataHistory.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())
 	if err != nil {
 		return err
 	}

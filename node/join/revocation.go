@@ -22,9 +22,9 @@ import (
 var ErrSuperseded = errors.New("the cluster was restored from a backup: delete this node's data directory, and join again")
 
 const (
-	revocationCheckInterval = 5 * time.Second  // minimum interval between checks
-	maxRevocationPeers      = 8                // peers queried per round
-	rejectionWarningDelay   = 20 * time.Second // delay before warning, since a peer may not know yet that this node joined
+	removalCheckInterval      = 5 * time.Second  // minimum interval between checks
+	maxPeersPerRemovalCheck   = 8                // peers that are asked per round whether this node was removed
+	peerRejectionWarningDelay = 20 * time.Second // delay before warning, since a peer may not know yet that this node joined
 )
 
 // RevocationCheck finds out why peers reject this node. A node that was removed during a partition cannot learn of it
@@ -34,20 +34,20 @@ const (
 type RevocationCheck struct {
 	membership *Membership
 	gossip     *gossip.Gossip
-	addrs      func() []string // lists the peers to query
+	peerAddrs  func() []string // lists the peers to query
 	log        *slog.Logger
 
-	rejected chan struct{} // capacity 1; signals that a peer rejected this node
+	rejectedByPeer chan struct{} // capacity 1; signals that a peer rejected this node
 
-	mu            sync.Mutex // guards the fields below
-	rejectedSince time.Time  // first rejection since the last successful call; zero if there is none
-	lastCheckErr  error      // result of the last check
-	peersExpired  bool       // by this node's clock, the peers' certificates have expired
+	mu                   sync.Mutex // guards the fields below
+	rejectedByPeersSince time.Time  // first rejection since the last successful call; zero if there is none
+	lastCheckErr         error      // result of the last check
+	peerCertsExpired     bool       // by this node's clock, the peers' certificates have expired
 }
 
 // NewRevocationCheck returns a RevocationCheck that queries the peers listed by addrs.
 func NewRevocationCheck(m *Membership, addrs func() []string, log *slog.Logger) *RevocationCheck {
-	return &RevocationCheck{membership: m, addrs: addrs, log: log, rejected: make(chan struct{}, 1)}
+	return &RevocationCheck{membership: m, peerAddrs: addrs, log: log, rejectedByPeer: make(chan struct{}, 1)}
 }
 
 // NoteCall records the result of a call to a peer. It does not block.
@@ -58,19 +58,19 @@ func (s *RevocationCheck) NoteCall(err error) {
 		return
 	}
 	s.mu.Lock()
-	s.peersExpired = over
+	s.peerCertsExpired = over
 	switch {
 	case err == nil:
-		s.rejectedSince, s.lastCheckErr = time.Time{}, nil
-	case s.rejectedSince.IsZero():
-		s.rejectedSince = time.Now()
+		s.rejectedByPeersSince, s.lastCheckErr = time.Time{}, nil
+	case s.rejectedByPeersSince.IsZero():
+		s.rejectedByPeersSince = time.Now()
 	}
 	s.mu.Unlock()
 	if !refused {
 		return
 	}
 	select {
-	case s.rejected <- struct{}{}:
+	case s.rejectedByPeer <- struct{}{}:
 	default:
 	}
 }
@@ -82,7 +82,7 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-s.rejected:
+		case <-s.rejectedByPeer:
 		}
 		err := s.fetchRevocation(ctx)
 		if errors.Is(err, ErrSuperseded) {
@@ -94,7 +94,7 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 			s.lastCheckErr = err
 			s.mu.Unlock()
 		}
-		control.Pause(ctx, revocationCheckInterval)
+		control.Pause(ctx, removalCheckInterval)
 	}
 }
 
@@ -103,10 +103,10 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 func (s *RevocationCheck) Worries(now time.Time) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.rejectedSince.IsZero() || now.Sub(s.rejectedSince) < rejectionWarningDelay {
+	if s.rejectedByPeersSince.IsZero() || now.Sub(s.rejectedByPeersSince) < peerRejectionWarningDelay {
 		return nil
 	}
-	if s.peersExpired {
+	if s.peerCertsExpired {
 		return []string{fmt.Sprintf("this node's clock shows %s, at which time all peer certificates have expired, so "+
 			"it cannot connect to any peer: correct the clock (NTP); if it is right, start a signer so that the "+
 			"peers can renew their certificates", now.UTC().Format(time.RFC3339))}
@@ -117,15 +117,15 @@ func (s *RevocationCheck) Worries(now time.Time) []string {
 	return []string{fmt.Sprintf("all peers have rejected this node since %s, but none has proof that it was removed: "+
 		"look for it in `perigee node ls` on another node; if it is not there, or the cluster was restored from a "+
 		"backup, delete this node's data directory and join again (%v)",
-		s.rejectedSince.UTC().Format(time.RFC3339), s.lastCheckErr)}
+		s.rejectedByPeersSince.UTC().Format(time.RFC3339), s.lastCheckErr)}
 }
 
 // fetchRevocation queries peers until one responds and stores the records that it returns. A nil error means that they
 // prove this node's removal.
 func (s *RevocationCheck) fetchRevocation(ctx context.Context) error {
 	errs := []error{errors.New("no peer responded")}
-	for i, addr := range s.addrs() {
-		if i == maxRevocationPeers {
+	for i, addr := range s.peerAddrs() {
+		if i == maxPeersPerRemovalCheck {
 			break
 		}
 		reply, err := s.queryPeer(ctx, addr)
@@ -151,7 +151,7 @@ func (s *RevocationCheck) queryPeer(ctx context.Context, addr string) (reply mem
 	defer cancel()
 	session, err := openRenewalSession(ctx, s.membership.Identity.Root(), addr)
 	if errors.Is(err, identity.ErrUnknownCA) {
-		err = s.checkSuperseded(ctx, addr, err)
+		err = s.checkClusterRestored(ctx, addr, err)
 	}
 	if err != nil {
 		return reply, err
@@ -160,9 +160,9 @@ func (s *RevocationCheck) queryPeer(ctx context.Context, addr string) (reply mem
 	return reply, session.postSigned(ctx, "/standing", s.membership.Identity.Key(), nil, membershipRequest{Chain: s.membership.Identity.Chain()}, &reply)
 }
 
-// checkSuperseded returns ErrSuperseded if the node at addr belongs to a later epoch of this cluster that a known
+// checkClusterRestored returns ErrSuperseded if the node at addr belongs to a later epoch of this cluster that a known
 // operator started. Otherwise it wraps the error other.
-func (s *RevocationCheck) checkSuperseded(ctx context.Context, addr string, other error) error {
+func (s *RevocationCheck) checkClusterRestored(ctx context.Context, addr string, other error) error {
 	now, err := fetchLaterEpoch(ctx, addr, s.membership.GenesisDigest, func(key ed25519.PublicKey) bool {
 		p, ok := s.gossip.Person(record.KeyIDOf(key))
 		return ok && p.Role == record.TokenOperator
@@ -180,7 +180,7 @@ func (s *Server) handleMembershipCheck(r *http.Request, raw []byte) (any, error)
 	if err != nil {
 		return nil, err
 	}
-	if !s.renewalLimiter.Allow() {
+	if !s.renewalRateLimiter.Allow() {
 		return nil, newRequestError(http.StatusTooManyRequests, "too many membership checks: try again in a few seconds")
 	}
 	claims, leaf, err := identity.VerifyNode(s.membership.Identity.Root(), s.membership.Genesis.Cluster, req.Chain, time.Time{})
@@ -188,7 +188,7 @@ func (s *Server) handleMembershipCheck(r *http.Request, raw []byte) (any, error)
 		return nil, newRequestError(http.StatusForbidden, "membership check: %v", err)
 	}
 	key, ok := leaf.PublicKey.(ed25519.PublicKey)
-	if !ok || identity.CheckJoinProof(key, p.conn, p.body, p.proof) != nil {
+	if !ok || identity.CheckJoinProof(key, p.conn, p.body, p.credentialProof) != nil {
 		return nil, newRequestError(http.StatusForbidden, "membership check: the proof does not match the certificate's key")
 	}
 	return membershipReply{Records: s.gossip.Revocations(claims.ID, key)}, nil

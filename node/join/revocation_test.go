@@ -13,10 +13,10 @@ import (
 
 // TestRefusedByAll: a node that all peers refuse, and that nobody tells why, says so until one takes it again.
 func TestRefusedByAll(t *testing.T) {
-	s := &RevocationCheck{rejected: make(chan struct{}, 1)}
+	s := &RevocationCheck{rejectedByPeer: make(chan struct{}, 1)}
 	s.NoteCall(peerlink.ErrIdentityRefused)
 	s.lastCheckErr = errors.New("nobody answered")
-	later := time.Now().Add(rejectionWarningDelay + time.Second)
+	later := time.Now().Add(peerRejectionWarningDelay + time.Second)
 	if w := s.Worries(later); len(w) != 1 || !strings.Contains(w[0], "nobody answered") || s.Worries(time.Now()) != nil {
 		t.Errorf("after a while: %q", w)
 	}

@@ -33,21 +33,21 @@ type Server struct {
 
 	// These limit signature checks, which bounds the cost of unauthenticated requests. Cheaper checks run first. The
 	// limiters are separate so that clients without a token cannot delay those that have one.
-	tokenLimiter, renewalLimiter *rate.Limiter
+	tokenCheckRateLimiter, renewalRateLimiter *rate.Limiter
 }
 
 const (
-	joinRequestsPerSecond   = 50
-	joinBurst               = 100
-	tokenPropagationTimeout = 2 * time.Second // time for a new token's record to propagate
-	maxNodeIDCandidates     = 10_000          // candidates tried when choosing a node ID
+	joinRequestsPerSecond    = 50
+	joinRequestBurstLimit    = 100
+	tokenPropagationTimeout  = 2 * time.Second // time for a new token's record to propagate
+	maxGeneratedNodeIDSuffix = 10_000          // candidates tried when choosing a node ID
 )
 
 // NewServer returns a Server. Call Connect before using it.
 func NewServer(m *Membership, metrics *Metrics, log *slog.Logger) *Server {
 	return &Server{
 		self: m.Identity.Claims().ID, membership: m, metrics: metrics, log: log,
-		tokenLimiter: rate.NewLimiter(joinRequestsPerSecond, joinBurst), renewalLimiter: rate.NewLimiter(joinRequestsPerSecond, joinBurst),
+		tokenCheckRateLimiter: rate.NewLimiter(joinRequestsPerSecond, joinRequestBurstLimit), renewalRateLimiter: rate.NewLimiter(joinRequestsPerSecond, joinRequestBurstLimit),
 	}
 }
 
@@ -76,12 +76,12 @@ func (s *Server) Handler(e *control.Errands) http.Handler {
 
 // requestError is an error response with a status code and retry hints for the client.
 type requestError struct {
-	status       int
-	text         string
-	redirectAddr string // retry at this address
-	nodeIDTaken  bool   // the node ID is taken; choose another
-	unreachable  bool   // the queried node could not reach the joining machine
-	retryable    bool   // retry shortly with the same token
+	status            int
+	text              string
+	redirectAddr      string // retry at this address
+	nodeIDTaken       bool   // the node ID is taken; choose another
+	joinerUnreachable bool   // the queried node could not reach the joining machine
+	retryable         bool   // retry shortly with the same token
 }
 
 func (e *requestError) Error() string { return e.text }
@@ -106,7 +106,7 @@ func (s *Server) cborHandler(kind string, f func(r *http.Request, body []byte) (
 		if err != nil {
 			e := s.toRequestError(err)
 			s.log.Log(r.Context(), e.logLevel(), "join refused", "path", r.URL.Path, "from", r.RemoteAddr, "err", err)
-			status, reply = e.status, joinError{Error: e.text, RetryAddr: e.redirectAddr, IDTaken: e.nodeIDTaken, JoinerUnreachable: e.unreachable, Retryable: e.retryable}
+			status, reply = e.status, joinError{Error: e.text, RetryAddr: e.redirectAddr, IDTaken: e.nodeIDTaken, JoinerUnreachable: e.joinerUnreachable, Retryable: e.retryable}
 		}
 		b, err := record.Marshal(reply)
 		if err != nil {
@@ -208,13 +208,13 @@ func (s *Server) assignNodeID(r *http.Request, body []byte) (any, error) {
 	case req.RequestedID != "":
 		return reply, s.checkNodeIDAvailable(req.RequestedID)
 	}
-	for i := range maxNodeIDCandidates {
+	for i := range maxGeneratedNodeIDSuffix {
 		reply.ID = perigee.NodeID(fmt.Sprintf("%s-%d", t.Token.Region, i+1))
 		if !s.isNodeIDTaken(reply.ID) {
 			return reply, nil
 		}
 	}
-	return nil, newRequestError(http.StatusConflict, "%s-1 to %s-%d are taken: set an id in node.toml", t.Token.Region, t.Token.Region, maxNodeIDCandidates)
+	return nil, newRequestError(http.StatusConflict, "%s-1 to %s-%d are taken: set an id in node.toml", t.Token.Region, t.Token.Region, maxGeneratedNodeIDSuffix)
 }
 
 func isNodeToken(k record.TokenKind) bool { return k == record.TokenNode }
@@ -243,8 +243,8 @@ func (s *Server) checkNodeIDAvailable(id perigee.NodeID) error {
 
 // signedRequestProofs holds a request's signatures and the TLS connection that they are bound to.
 type signedRequestProofs struct {
-	body, proof, newKeyProof []byte
-	conn                     tls.ConnectionState
+	body, credentialProof, newKeyProof []byte
+	conn                               tls.ConnectionState
 }
 
 // decodeSigned decodes a signed request into req and returns its unverified proofs.

@@ -25,13 +25,13 @@ const (
 
 // joinSession is a join protocol connection to a cluster that is identified by a token or by its root certificate.
 type joinSession struct {
-	token   identity.Token
-	dial    dialFunc
-	addr    string // address of the node that is connected
-	client  *peerlink.Client
-	epoch   record.Epoch // the cluster's current epoch
-	genesis *record.Genesis
-	root    *x509.Certificate
+	token    identity.Token
+	dial     dialFunc
+	addr     string // address of the node that is connected
+	client   *peerlink.Client
+	epoch    record.Epoch // the cluster's current epoch
+	genesis  *record.Genesis
+	rootCert *x509.Certificate
 }
 
 type dialFunc func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error)
@@ -75,7 +75,7 @@ func openRenewalSession(ctx context.Context, root *x509.Certificate, addr string
 	if err != nil {
 		return nil, err
 	}
-	return &joinSession{client: c, addr: addr, root: root}, nil
+	return &joinSession{client: c, addr: addr, rootCert: root}, nil
 }
 
 // connect dials addr and verifies that the genesis record matches the token's digest and that the server's certificate
@@ -126,7 +126,7 @@ func (s *joinSession) verifyGenesis(b []byte, presented *x509.Certificate) error
 	if presented == nil || !bytes.Equal(presented.Raw, g.Root) {
 		return errors.New("this node's certificate does not belong to the token's cluster: the connection may be intercepted")
 	}
-	s.epoch, s.genesis, s.root = now, g, presented
+	s.epoch, s.genesis, s.rootCert = now, g, presented
 	return nil
 }
 

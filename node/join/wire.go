@@ -8,7 +8,7 @@ import (
 // authenticates with proofs in the body, which are bound to the connection (identity.JoinProof).
 //
 //	GET  /genesis  the genesis record, whose digest is in the token
-//	POST /name     nameRequest -> nameReply: choose an unused node ID
+//	POST /name     nodeIDRequest -> nodeIDReply: choose an unused node ID
 //	POST /join     signed joinRequest -> joinReply: redeem a node token
 //	POST /login    signed loginRequest -> loginReply: redeem a user token
 //	POST /renew    signed renewRequest -> renewReply: renew a node certificate, even if it has expired
@@ -35,18 +35,18 @@ type joinRequest struct {
 	Advertise       string         `json:"advertise"` // the node's mesh address; an empty host means the observed IP
 }
 
-type seed struct {
+type seedPeer struct {
 	ID   perigee.NodeID `json:"id"`
 	Addr string         `json:"addr"`
 }
 
 type joinReply struct {
-	Chain          [][]byte `json:"chain"`
-	GossipKey      []byte   `json:"gossip_key"`
-	Advertise      string   `json:"advertise"` // the address that the cluster reached
-	Seeds          []seed   `json:"seeds"`
-	IntermediateCA []byte   `json:"signer,omitempty"` // the intermediate CA, for signers only
-	WebCA          []byte   `json:"web,omitempty"`
+	Chain          [][]byte   `json:"chain"`
+	GossipKey      []byte     `json:"gossip_key"`
+	Advertise      string     `json:"advertise"` // the address that the cluster reached
+	Seeds          []seedPeer `json:"seeds"`
+	IntermediateCA []byte     `json:"signer,omitempty"` // the intermediate CA, for signers only
+	WebCA          []byte     `json:"web,omitempty"`
 }
 
 type loginRequest struct {
@@ -95,10 +95,10 @@ type joinError struct {
 
 // SeedFile is the content of seeds.rec, which a join writes for the node's first start.
 type SeedFile struct {
-	Advertise string `json:"advertise"`
-	Local     uint16 `json:"local"` // local mesh port during the join; Advertise is valid only for this port
-	Own       bool   `json:"own"`   // Advertise was a local address, without NAT
-	Seeds     []seed `json:"seeds"`
+	Advertise string     `json:"advertise"`
+	Local     uint16     `json:"local"` // UDP port that the node listened on when it joined; Advertise is valid only for this port
+	Own       bool       `json:"own"`   // Advertise was a local address, without NAT
+	Seeds     []seedPeer `json:"seeds"`
 }
 
 // Joined reports whether the node joined with a token rather than creating the cluster.

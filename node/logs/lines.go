@@ -15,8 +15,8 @@ import (
 const (
 	maxLinesPerFunction = 1000
 	maxBytesPerFunction = 256 << 10
-	maxTotalBytes       = 16 << 20 // bytes for all functions
-	lineOverheadBytes   = 160      // overhead per line in bytes
+	maxBufferedLogBytes = 16 << 20 // total for the logs of all functions
+	lineOverheadBytes   = 160      // estimated memory per line in addition to its text
 )
 
 // Lines buffers the latest log lines of each function in memory. When the total limit is exceeded, the lines of the
@@ -31,15 +31,17 @@ type Lines struct {
 
 // lineBuffer holds one function's latest lines. firstSeq is the sequence number of the oldest one.
 type lineBuffer struct {
-	lines     []runtime.Line
-	firstSeq  uint64
-	bytes     int
-	lastWrite uint64        // value of Lines.writeCounter when the last line was added
-	wake      chan struct{} // closed when a line is added; nil if no reader is waiting
-	readers   int           // a buffer with readers is not deleted
+	lines        []runtime.Line
+	firstSeq     uint64
+	bytes        int
+	lastWriteSeq uint64        // value of Lines.writeCounter when the last line was added
+	lineAdded    chan struct{} // closed when a line is added; nil if no reader is waiting
+	readers      int           // a buffer with readers is not deleted
 }
 
-func NewLines() *Lines { return &Lines{buffers: map[string]*lineBuffer{}, maxBytes: maxTotalBytes} }
+func NewLines() *Lines {
+	return &Lines{buffers: map[string]*lineBuffer{}, maxBytes: maxBufferedLogBytes}
+}
 
 // Keep adds a line to its function's buffer.
 func (l *Lines) Keep(line runtime.Line) {
@@ -47,7 +49,7 @@ func (l *Lines) Keep(line runtime.Line) {
 	defer l.mu.Unlock()
 	r := l.bufferForLocked(line.Function)
 	l.writeCounter++
-	r.lastWrite = l.writeCounter
+	r.lastWriteSeq = l.writeCounter
 	n := lineSize(&line)
 	for len(r.lines) > 0 && (len(r.lines) == maxLinesPerFunction || r.bytes+n > maxBytesPerFunction) {
 		l.dropOldestLocked(r, 1)
@@ -58,9 +60,9 @@ func (l *Lines) Keep(line runtime.Line) {
 	for l.bytes > l.maxBytes {
 		l.evictLocked()
 	}
-	if r.wake != nil {
-		close(r.wake)
-		r.wake = nil
+	if r.lineAdded != nil {
+		close(r.lineAdded)
+		r.lineAdded = nil
 	}
 }
 
@@ -110,7 +112,7 @@ func (l *Lines) dropOldestLocked(r *lineBuffer, n int) {
 func (l *Lines) evictLocked() {
 	name, oldest := "", (*lineBuffer)(nil)
 	for n, r := range l.buffers {
-		if len(r.lines) > 0 && (oldest == nil || r.lastWrite < oldest.lastWrite) {
+		if len(r.lines) > 0 && (oldest == nil || r.lastWriteSeq < oldest.lastWriteSeq) {
 			name, oldest = n, r
 		}
 	}
@@ -163,10 +165,10 @@ func (r *lineReader) read(limit int) (list []runtime.Line, missed uint64, wake <
 		r.nextSeq += uint64(len(list))
 		return list, missed, nil
 	}
-	if r.buffer.wake == nil {
-		r.buffer.wake = make(chan struct{})
+	if r.buffer.lineAdded == nil {
+		r.buffer.lineAdded = make(chan struct{})
 	}
-	return nil, missed, r.buffer.wake
+	return nil, missed, r.buffer.lineAdded
 }
 
 func (r *lineReader) close() {

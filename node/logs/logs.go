@@ -33,13 +33,13 @@ import (
 // serve as heartbeats so that both sides detect a lost connection.
 
 const (
-	maxLinesPerBatch  = 200
-	heartbeatInterval = time.Second      // interval between empty lines on an idle stream
-	peerIdleTimeout   = 5 * time.Second  // idle timeout after which a node is considered down
-	batchWriteTimeout = 10 * time.Second // write timeout per batch; lines dropped in the meantime are counted
-	reconnectInterval = time.Second      // interval between reconnection attempts
-	maxFollowers      = 100              // per node
-	maxMergedLines    = 20_000           // lines per response; older ones are dropped
+	maxLinesPerBatch    = 200
+	heartbeatInterval   = time.Second      // interval between empty lines on an idle stream
+	peerIdleTimeout     = 5 * time.Second  // idle timeout after which a node is considered down
+	batchWriteTimeout   = 10 * time.Second // write timeout per batch; lines dropped in the meantime are counted
+	reconnectInterval   = time.Second      // interval between reconnection attempts
+	maxFollowingClients = 100              // clients that may follow logs on one node at the same time
+	maxMergedLines      = 20_000           // lines per response; older ones are dropped
 )
 
 // Query selects log lines.
@@ -75,27 +75,27 @@ func ParseQuery(r *http.Request) (q Query, err error) {
 
 // Logs reads function logs from this node and its peers.
 type Logs struct {
-	lines     *Lines
-	followers atomic.Int32
-	self      perigee.NodeClaims
-	gossip    *gossip.Gossip
-	control   func(perigee.NodeID) http.RoundTripper
+	lines            *Lines
+	followingClients atomic.Int32
+	self             perigee.NodeClaims
+	gossip           *gossip.Gossip
+	controlTransport func(perigee.NodeID) http.RoundTripper
 }
 
-// New returns a Logs that uses kept as the local buffer.
-func New(kept *Lines, self perigee.NodeClaims, g *gossip.Gossip, control func(perigee.NodeID) http.RoundTripper) *Logs {
-	return &Logs{lines: kept, self: self, gossip: g, control: control}
+// New returns a Logs that reads this node's lines from buffer.
+func New(buffer *Lines, self perigee.NodeClaims, g *gossip.Gossip, control func(perigee.NodeID) http.RoundTripper) *Logs {
+	return &Logs{lines: buffer, self: self, gossip: g, controlTransport: control}
 }
 
 // localLogs sends this node's lines to emit until they are exhausted, ctx is canceled or emit fails. An empty batch is
 // a heartbeat.
 func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEvent) error) error {
 	if q.follow {
-		if l.followers.Add(1) > maxFollowers {
-			l.followers.Add(-1)
-			return fmt.Errorf("%d clients are already following logs on this node: try again later", maxFollowers)
+		if l.followingClients.Add(1) > maxFollowingClients {
+			l.followingClients.Add(-1)
+			return fmt.Errorf("%d clients are already following logs on this node: try again later", maxFollowingClients)
 		}
-		defer l.followers.Add(-1)
+		defer l.followingClients.Add(-1)
 	}
 	r := l.lines.newReader(q.Function, q.since)
 	defer r.close()
@@ -198,7 +198,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	defer cancel(nil)
 	idleTimer := time.AfterFunc(peerIdleTimeout, func() { cancel(fmt.Errorf("no data received for %v", peerIdleTimeout)) })
 	defer idleTimer.Stop()
-	resp, err := control.Get(ctx, l.control(p.ID), q.path())
+	resp, err := control.Get(ctx, l.controlTransport(p.ID), q.path())
 	if err != nil {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
@@ -272,9 +272,9 @@ func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []a
 
 // logMerger merges the events of several nodes in time order.
 type logMerger struct {
-	lines        []admin.LogEvent
-	gapNotices   []admin.LogEvent
-	droppedLines uint64 // lines dropped because of maxMergedLines
+	lines              []admin.LogEvent
+	missingLineNotices []admin.LogEvent
+	droppedLines       uint64 // lines dropped because of maxMergedLines
 }
 
 func (m *logMerger) add(events []admin.LogEvent) {
@@ -283,7 +283,7 @@ func (m *logMerger) add(events []admin.LogEvent) {
 		case e.Line != nil:
 			m.lines = append(m.lines, e)
 		case e.Missed > 0:
-			m.gapNotices = append(m.gapNotices, e)
+			m.missingLineNotices = append(m.missingLineNotices, e)
 		}
 	}
 	if len(m.lines) > 2*maxMergedLines {
@@ -303,9 +303,9 @@ func (m *logMerger) trim() {
 func (m *logMerger) sorted() []admin.LogEvent {
 	m.trim()
 	if m.droppedLines > 0 {
-		m.gapNotices = append(m.gapNotices, admin.LogEvent{Missed: m.droppedLines})
+		m.missingLineNotices = append(m.missingLineNotices, admin.LogEvent{Missed: m.droppedLines})
 	}
-	return append(m.gapNotices, m.lines...)
+	return append(m.missingLineNotices, m.lines...)
 }
 
 // Serve writes the logs that q selects to the response.

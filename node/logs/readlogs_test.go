@@ -42,17 +42,17 @@ func TestSlowReader(t *testing.T) {
 	if !errors.Is(err, errEnough) || missed != 100 {
 		t.Errorf("%v: got %d lines and missed %d", err, got, missed)
 	}
-	if s.followers.Load() != 0 || s.lines.buffers["f"].readers != 0 {
+	if s.followingClients.Load() != 0 || s.lines.buffers["f"].readers != 0 {
 		t.Error("the reader is not forgotten")
 	}
 }
 
 func TestFollowersAreBounded(t *testing.T) {
 	s := alone()
-	s.followers.Store(maxFollowers)
+	s.followingClients.Store(maxFollowingClients)
 	err := s.localLogs(t.Context(), Query{Function: "f", follow: true}, func([]admin.LogEvent) error { return nil })
-	if err == nil || !strings.Contains(err.Error(), "try again later") || s.followers.Load() != maxFollowers {
-		t.Errorf("%v, %d followers", err, s.followers.Load())
+	if err == nil || !strings.Contains(err.Error(), "try again later") || s.followingClients.Load() != maxFollowingClients {
+		t.Errorf("%v, %d followers", err, s.followingClients.Load())
 	}
 	if err := s.localLogs(t.Context(), Query{Function: "f"}, func([]admin.LogEvent) error { return nil }); err != nil {
 		t.Errorf("one that does not follow: %v", err)

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	maxInFlight                = 16                     // concurrent requests per queue, so that a slow message does not block others
-	maxSleep                   = time.Minute            // limits each sleep, because the clock may be adjusted or the machine suspended
-	pollInterval               = 200 * time.Millisecond // used while another process owns the storage and cannot signal writes
-	parkedMessageCheckInterval = time.Second            // interval between checks for a trigger that accepts parked messages
+	maxInFlightDeliveries         = 16                     // concurrent requests per queue, so that a slow message does not block others
+	maxConsumerSleep              = time.Minute            // limits each sleep, because the clock may be adjusted or the machine suspended
+	pollInterval                  = 200 * time.Millisecond // used while another process owns the storage and cannot signal writes
+	missingTriggerRecheckInterval = time.Second            // how often undeliverable messages are checked against the current triggers
 )
 
 // consumer delivers the messages of one queue. Only the goroutine of run changes its fields.
@@ -27,12 +27,12 @@ type consumer struct {
 	queueID
 	functionQueues *functionQueues
 
-	delayed          queue.Later
-	heldForUpgrade   map[string]time.Time // due times of messages that the previous process may still be delivering
-	awaitingTrigger  map[string]time.Time // due times of messages that no active trigger receives
-	activeTriggers   []triggerset.Trigger
-	declaredTriggers []triggerset.Trigger // the active and the paused triggers
-	batch            deliveryRequest      // the request being filled
+	delayedMessages         queue.Later
+	messagesAwaitingUpgrade map[string]time.Time // due times of messages that the previous process may still be delivering
+	messagesAwaitingTrigger map[string]time.Time // due times of messages that no active trigger receives
+	activeTriggers          []triggerset.Trigger
+	declaredTriggers        []triggerset.Trigger // the active and the paused triggers
+	batch                   deliveryRequest      // the request being filled
 
 	inFlightSemaphore chan struct{}                        // holds a token for each request in flight
 	deliveryOutcomes  chan *engine.Entry                   // closed by run once no request is in flight
@@ -42,8 +42,8 @@ type consumer struct {
 // deliveryRequest is the content of one delivery.
 type deliveryRequest struct {
 	triggerset.Delivery
-	messages []storedMessage
-	size     int // total bytes of the bodies
+	messages  []storedMessage
+	bodyBytes int // total bytes of the bodies
 }
 
 // storedMessage is a message with its storage key.
@@ -54,14 +54,14 @@ type storedMessage struct {
 
 func newConsumer(r *Runner, j queueID, f *functionQueues) *consumer {
 	return &consumer{
-		Runner: r, queueID: j, functionQueues: f, heldForUpgrade: map[string]time.Time{}, awaitingTrigger: map[string]time.Time{},
-		inFlightSemaphore: make(chan struct{}, maxInFlight), deliveryOutcomes: make(chan *engine.Entry, maxInFlight),
+		Runner: r, queueID: j, functionQueues: f, messagesAwaitingUpgrade: map[string]time.Time{}, messagesAwaitingTrigger: map[string]time.Time{},
+		inFlightSemaphore: make(chan struct{}, maxInFlightDeliveries), deliveryOutcomes: make(chan *engine.Entry, maxInFlightDeliveries),
 	}
 }
 
-// run delivers messages until ctx is canceled. Requests in flight continue until life is canceled.
+// run delivers messages until ctx is canceled. Requests in flight continue until runnerCtx is canceled.
 // The next consumer of the queue, in any process, reads all remaining messages again.
-func (c *consumer) run(ctx, life context.Context) {
+func (c *consumer) run(ctx, runnerCtx context.Context) {
 	ctx, stop := context.WithCancel(ctx)
 	var sending, writing sync.WaitGroup
 	defer writing.Wait()
@@ -69,16 +69,16 @@ func (c *consumer) run(ctx, life context.Context) {
 	defer sending.Wait()
 	defer stop()
 	defer c.clearWarnings(c.queueID)
-	writing.Go(func() { c.writeOutcomes(ctx, life) })
+	writing.Go(func() { c.runDeliveryResultWriter(ctx, runnerCtx) })
 	c.sendAsync = func(r deliveryRequest, done func()) {
 		sending.Go(func() {
 			defer done()
-			c.deliver(ctx, life, r)
+			c.deliver(ctx, runnerCtx, r)
 		})
 	}
 	live, dead := queue.Prefix(c.queueName), queue.Prefix(queue.Dead(c.queueName))
 	from, lastErr, firstScan := uint64(1), "", true
-	var readUpTo <-chan struct{} // the signal for the first write that has not been read
+	var readUpTo <-chan struct{} // the write notification channel from when the log was last read to its end
 	for ctx.Err() == nil && !c.cfg.Resting() {
 		written := c.cfg.State.News(c.function)
 		var list []*engine.Entry
@@ -102,12 +102,12 @@ func (c *consumer) run(ctx, life context.Context) {
 			case strings.HasPrefix(e.Key, live):
 				c.scheduleMessage(ctx, e, firstScan && upgrading)
 			case strings.HasPrefix(e.Key, dead):
-				c.trackMessageKey(c.deadLetterKeys, c.queueID, e.Key)
+				c.trackUndeliveredMessage(c.deadLetterKeys, c.queueID, e.Key)
 			}
 			c.sendDueMessages(ctx)
 		}
 		if written != nil && !more { // every write of the previous process has been read
-			c.rescheduleMessages(c.heldForUpgrade)
+			c.rescheduleMessages(c.messagesAwaitingUpgrade)
 		}
 		c.sendDueMessages(ctx)
 		c.flushBatch(ctx)
@@ -118,22 +118,23 @@ func (c *consumer) run(ctx, life context.Context) {
 	}
 }
 
-// refreshTriggers reloads the function's triggers, and reconsiders parked messages if they have changed.
+// refreshTriggers reloads the function's triggers. If they have changed, it reschedules the messages that were waiting
+// for a trigger.
 func (c *consumer) refreshTriggers() {
 	set := c.triggers(c.function)
 	if active, known := set.Active(), set.Declared(); !slices.Equal(active, c.activeTriggers) || !slices.Equal(known, c.declaredTriggers) {
 		c.activeTriggers, c.declaredTriggers = active, known
-		c.rescheduleMessages(c.awaitingTrigger)
+		c.rescheduleMessages(c.messagesAwaitingTrigger)
 		c.mu.Lock()
-		delete(c.orphanedKeys, c.queueID)
+		delete(c.messageKeysWithoutTrigger, c.queueID)
 		c.mu.Unlock()
 	}
 }
 
-// rescheduleMessages schedules held or parked messages for their due times.
+// rescheduleMessages puts messages that were waiting for an upgrade or a trigger back on the delivery schedule.
 func (c *consumer) rescheduleMessages(messages map[string]time.Time) {
 	for key, due := range messages {
-		c.delayed.Add(key, maxTime(due, time.Now()))
+		c.delayedMessages.Add(key, maxTime(due, time.Now()))
 	}
 	clear(messages)
 }
@@ -147,30 +148,30 @@ func maxTime(a, b time.Time) time.Time {
 
 // waitForWork blocks until there may be work.
 func (c *consumer) waitForWork(ctx context.Context, written <-chan struct{}) {
-	d := maxSleep
+	d := maxConsumerSleep
 	if written == nil {
 		d = pollInterval
-	} else if len(c.awaitingTrigger) > 0 {
-		d = parkedMessageCheckInterval
+	} else if len(c.messagesAwaitingTrigger) > 0 {
+		d = missingTriggerRecheckInterval
 	}
-	if next := c.delayed.Next(); !next.IsZero() {
+	if next := c.delayedMessages.Next(); !next.IsZero() {
 		d = min(d, time.Until(next))
 	}
 	trigger.Wait(ctx, written, d)
 }
 
-// scheduleMessage handles a message from the log. If hold is set, a message that is due waits for the previous
-// process to exit.
+// scheduleMessage delivers a stored message, or schedules it if it is not due yet. If hold is set, an upgrade is in
+// progress, and a message that is due waits for the previous process to exit.
 func (c *consumer) scheduleMessage(ctx context.Context, e *engine.Entry, hold bool) {
-	delete(c.heldForUpgrade, e.Key)
-	delete(c.awaitingTrigger, e.Key)
+	delete(c.messagesAwaitingUpgrade, e.Key)
+	delete(c.messagesAwaitingTrigger, e.Key)
 	switch m, err := queue.Decode(e.Value); {
 	case err != nil:
 		c.log.Error("cannot decode message; leaving it in the queue", "function", c.function, "queue", c.queueName, "key", e.Key, "err", err)
 	case m.Due.After(time.Now()):
-		c.delayed.Add(e.Key, m.Due)
+		c.delayedMessages.Add(e.Key, m.Due)
 	case hold:
-		c.heldForUpgrade[e.Key] = m.Due
+		c.messagesAwaitingUpgrade[e.Key] = m.Due
 	default:
 		c.addToBatch(ctx, storedMessage{e.Key, m})
 	}
@@ -180,17 +181,17 @@ func (c *consumer) scheduleMessage(ctx context.Context, e *engine.Entry, hold bo
 func (c *consumer) sendDueMessages(ctx context.Context) {
 	for ctx.Err() == nil && !c.cfg.Resting() {
 		now := time.Now()
-		key, ok := c.delayed.Take(now)
+		key, ok := c.delayedMessages.Take(now)
 		if !ok {
 			return
 		}
 		e, err := c.cfg.State.Message(ctx, c.function, key)
 		if err != nil {
 			c.log.Warn("cannot read message; retrying", "function", c.function, "queue", c.queueName, "err", err)
-			c.delayed.Add(key, now.Add(retryInterval))
+			c.delayedMessages.Add(key, now.Add(retryInterval))
 			return
 		}
-		if e == nil { // purged or delivered
+		if e == nil { // the message has been purged or delivered in the meantime
 			continue
 		}
 		// A message that is not due was rewritten, and its new log entry schedules it.
@@ -205,24 +206,24 @@ func (c *consumer) sendDueMessages(ctx context.Context) {
 func (c *consumer) addToBatch(ctx context.Context, m storedMessage) {
 	t, ok := c.triggerForMessage(c.queueID, c.declaredTriggers, m.Message)
 	if !ok {
-		c.trackMessageKey(c.orphanedKeys, c.queueID, m.key)
+		c.trackUndeliveredMessage(c.messageKeysWithoutTrigger, c.queueID, m.key)
 	}
 	if !ok || !slices.Contains(c.activeTriggers, t) {
-		c.awaitingTrigger[m.key] = m.Due
+		c.messagesAwaitingTrigger[m.key] = m.Due
 		return
 	}
-	d := triggerset.Delivery{Trigger: t, Query: m.Header.Get(triggerset.HeaderQuery)}
+	d := triggerset.Delivery{Trigger: t, Query: m.Header.Get(triggerset.HeaderWebhookQuery)}
 	if fn := c.cfg.View().Desired.Functions[c.function]; fn != nil && len(fn.Policy().Callers) > 0 {
-		d.Caller = perigee.Region(m.Header.Get(triggerset.HeaderCaller))
+		d.CallerRegion = perigee.Region(m.Header.Get(triggerset.HeaderCallerRegion))
 	}
 	if t.Batch <= 1 || m.Tries > 0 {
 		c.startDelivery(ctx, deliveryRequest{Delivery: d, messages: []storedMessage{m}})
 		return
 	}
-	if c.batch.Delivery != d || c.batch.size+len(m.Body) > queue.MaxMessage {
+	if c.batch.Delivery != d || c.batch.bodyBytes+len(m.Body) > queue.MaxMessage {
 		c.flushBatch(ctx)
 	}
-	c.batch = deliveryRequest{d, append(c.batch.messages, m), c.batch.size + len(m.Body)}
+	c.batch = deliveryRequest{d, append(c.batch.messages, m), c.batch.bodyBytes + len(m.Body)}
 	if len(c.batch.messages) >= t.Batch {
 		c.flushBatch(ctx)
 	}
@@ -249,7 +250,7 @@ func (c *consumer) startDelivery(ctx context.Context, r deliveryRequest) {
 	}
 	done()
 	for _, m := range r.messages { // a deploy changed the trigger while the request waited
-		c.delayed.Add(m.key, maxTime(m.Due, time.Now()))
+		c.delayedMessages.Add(m.key, maxTime(m.Due, time.Now()))
 	}
 }
 
@@ -261,7 +262,7 @@ func (c *consumer) acquireDeliverySlot(ctx context.Context) (release func(), ok 
 	case <-ctx.Done():
 		return nil, false
 	}
-	serving := c.triggers(c.function).Serving
+	serving := c.triggers(c.function).ServingRevision
 	if serving == nil || serving.Manifest.Limits.Concurrency <= 0 {
 		return func() { <-c.inFlightSemaphore }, true
 	}

@@ -27,15 +27,15 @@ const (
 	maxOverloadBackoff = 500 * time.Millisecond
 	maxOverloadWait    = time.Minute
 
-	// Outcomes are written in groups, because each write waits for the disk.
-	outcomeBatchWindow  = 20 * time.Millisecond
-	maxOutcomeBatchSize = 1000
-	writeTimeout        = 5 * time.Second
+	// The results of delivery attempts are stored in batches, because each write waits for the disk.
+	deliveryResultFlushDelay   = 20 * time.Millisecond
+	maxDeliveryResultsPerWrite = 1000
+	writeTimeout               = 5 * time.Second
 )
 
 // deliver sends one request to the function and records the outcome of each message.
-func (c *consumer) deliver(ctx, life context.Context, r deliveryRequest) {
-	a := c.postWithOverloadRetry(ctx, life, r)
+func (c *consumer) deliver(ctx, runnerCtx context.Context, r deliveryRequest) {
+	a := c.postWithOverloadRetry(ctx, runnerCtx, r)
 	if a == nil {
 		return // the next consumer delivers the messages
 	}
@@ -54,29 +54,29 @@ func (c *consumer) deliver(ctx, life context.Context, r deliveryRequest) {
 	}
 	for _, m := range r.messages {
 		if delay, ok := retries[m.EventID()]; ok {
-			c.recordOutcome(m, http.StatusInternalServerError, cmp.Or(delay, after), limit)
+			c.recordDeliveryResult(m, http.StatusInternalServerError, cmp.Or(delay, after), limit)
 		} else {
-			c.recordOutcome(m, status, after, limit)
+			c.recordDeliveryResult(m, status, after, limit)
 		}
 	}
 }
 
 // postWithOverloadRetry returns the response to a request, or nil if the consumer stopped first.
-func (c *consumer) postWithOverloadRetry(ctx, life context.Context, r deliveryRequest) *trigger.Answer {
+func (c *consumer) postWithOverloadRetry(ctx, runnerCtx context.Context, r deliveryRequest) *trigger.Answer {
 	header, body, err := c.encodeRequest(r)
 	if err != nil { // unexpected: the messages were encoded when they were stored
 		c.log.Error("cannot encode messages", "function", c.function, "queue", c.queueName, "err", err)
 		return nil
 	}
-	life = triggerset.WithDelivery(life, &r.Delivery)
+	runnerCtx = triggerset.WithDelivery(runnerCtx, &r.Delivery)
 	for began, pause := time.Now(), minOverloadBackoff; ; pause = min(2*pause, maxOverloadBackoff) {
 		r.Overloaded = false
-		a, err := trigger.Post(life, c.cfg.Serve, c.function, r.Trigger.Where(), r.Trigger.Kind(), header, body)
+		a, err := trigger.Post(runnerCtx, c.cfg.Serve, c.function, r.Trigger.Where(), r.Trigger.Kind(), header, body)
 		if a.Status == 0 {
 			return nil
 		}
 		if err != nil {
-			c.log.Debug("delivery got no response", "function", c.function, "queue", c.queueName, "err", err)
+			c.log.Debug("message delivery got no response from the function", "function", c.function, "queue", c.queueName, "err", err)
 		}
 		if !r.Overloaded || time.Since(began) > maxOverloadWait {
 			return a
@@ -114,12 +114,12 @@ func parseBatchRetries(body []byte, batch []storedMessage) (map[string]time.Dura
 	}
 	var ids []string
 	if err := json.Unmarshal(response.Retry, &ids); err != nil {
-		return nil, fmt.Errorf("retry must be a list of message IDs: %w", err)
+		return nil, fmt.Errorf("the response's retry field must be a list of message IDs: %w", err)
 	}
 	var seconds map[string]float64
 	if response.Delay != nil && len(ids) > 0 {
 		if err := json.Unmarshal(response.Delay, &seconds); err != nil {
-			return nil, fmt.Errorf("delay must map message IDs to seconds: %w", err)
+			return nil, fmt.Errorf("the response's delay field must map message IDs to seconds: %w", err)
 		}
 	}
 	inBatch, retries := map[string]bool{}, map[string]time.Duration{}
@@ -128,7 +128,7 @@ func parseBatchRetries(body []byte, batch []storedMessage) (map[string]time.Dura
 	}
 	for _, id := range ids {
 		if !inBatch[id] {
-			return nil, fmt.Errorf("retry lists %.80q, which is not in the batch", id)
+			return nil, fmt.Errorf("the response's retry field lists %.80q, which is not in the batch", id)
 		}
 		retries[id] = time.Duration(min(max(seconds[id], 0), queue.MaxDelay.Seconds()) * float64(time.Second))
 	}
@@ -147,8 +147,8 @@ func retryAfter(h http.Header) time.Duration {
 	return 0
 }
 
-// recordOutcome deletes, reschedules or dead-letters a message after an attempt.
-func (c *consumer) recordOutcome(m storedMessage, status int, after time.Duration, retryLimit int) {
+// recordDeliveryResult deletes, reschedules or dead-letters a message after an attempt.
+func (c *consumer) recordDeliveryResult(m storedMessage, status int, after time.Duration, retryLimit int) {
 	fate := m.After(status, after, retryLimit, time.Now().UTC())
 	if fate == queue.Done {
 		c.deliveryOutcomes <- &engine.Entry{Key: m.key, Removed: true}
@@ -169,11 +169,12 @@ func (c *consumer) recordOutcome(m storedMessage, status int, after time.Duratio
 	c.deliveryOutcomes <- &engine.Entry{Key: m.key, Removed: true, Type: state.Undelivered}
 }
 
-// writeOutcomes stores outcomes until the channel is closed. It retries failed writes until ctx is canceled.
-func (c *consumer) writeOutcomes(ctx, life context.Context) {
+// runDeliveryResultWriter stores the results of delivery attempts until their channel is closed. It retries failed
+// writes until ctx is canceled.
+func (c *consumer) runDeliveryResultWriter(ctx, runnerCtx context.Context) {
 	for e := range c.deliveryOutcomes {
-		list, full := []*engine.Entry{e}, time.After(outcomeBatchWindow)
-		for more := true; more && len(list) < maxOutcomeBatchSize; {
+		list, full := []*engine.Entry{e}, time.After(deliveryResultFlushDelay)
+		for more := true; more && len(list) < maxDeliveryResultsPerWrite; {
 			select {
 			case e, ok := <-c.deliveryOutcomes:
 				if more = ok; ok {
@@ -185,11 +186,11 @@ func (c *consumer) writeOutcomes(ctx, life context.Context) {
 		}
 		for {
 			last := ctx.Err() != nil
-			err := c.storeOutcomes(life, list)
+			err := c.storeDeliveryResults(runnerCtx, list)
 			if err == nil {
 				break
 			}
-			c.log.Warn("cannot store delivery outcomes", "function", c.function, "queue", c.queueName, "messages", len(list), "again", !last, "err", err)
+			c.log.Warn("cannot store the results of message deliveries", "function", c.function, "queue", c.queueName, "messages", len(list), "again", !last, "err", err)
 			if last {
 				break // the messages will be delivered again
 			}
@@ -198,8 +199,8 @@ func (c *consumer) writeOutcomes(ctx, life context.Context) {
 	}
 }
 
-func (c *consumer) storeOutcomes(life context.Context, list []*engine.Entry) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(life), writeTimeout)
+func (c *consumer) storeDeliveryResults(runnerCtx context.Context, list []*engine.Entry) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(runnerCtx), writeTimeout)
 	defer cancel()
 	err := c.cfg.State.Settle(ctx, c.function, list)
 	if err != nil && ctx.Err() != nil {

@@ -270,7 +270,7 @@ func TestCountsAreExactBeyondSample(t *testing.T) {
 			}
 		}
 	}
-	const backlog = sampledMessages + 500
+	const backlog = maxMessagesScannedForOldest + 500
 	for range backlog / 500 {
 		w.mustSend(r, "mail", make([]Message, 500)...)
 	}

@@ -40,8 +40,9 @@ type Waiting struct {
 }
 
 const (
-	// sampledMessages is how many messages List reads to find the oldest one. The counts come from the storage.
-	sampledMessages = 2000
+	// maxMessagesScannedForOldest is how many messages List reads to find the oldest one. The counts come from the
+	// storage.
+	maxMessagesScannedForOldest = 2000
 	// messageCountTimeout limits counting by a scan, for a primary that runs an earlier release.
 	messageCountTimeout = 2 * time.Second
 )
@@ -75,12 +76,12 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 			s.Oldest = &m.Sent
 		}
 	}
-	counts := r.exactCounts(ctx, fn.Name)
+	counts := r.messageCountsByQueue(ctx, fn.Name)
 	end, read, more := time.Now().Add(messageCountTimeout), 0, false
 	err := r.scanMessages(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
 		observe(e, m)
 		read++
-		more = counts != nil && read == sampledMessages || time.Now().After(end)
+		more = counts != nil && read == maxMessagesScannedForOldest || time.Now().After(end)
 		return !more
 	})
 	for name := range counts { // a large backlog in one queue must not hide the others
@@ -103,8 +104,8 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 	return out
 }
 
-// exactCounts returns the number of messages in each queue, or nil if the storage cannot tell.
-func (r *Runner) exactCounts(ctx context.Context, function string) map[string]int {
+// messageCountsByQueue returns the number of messages in each queue, or nil if the storage cannot tell.
+func (r *Runner) messageCountsByQueue(ctx context.Context, function string) map[string]int {
 	counter, ok := r.cfg.State.(interface {
 		CountMessages(ctx context.Context, function string) (map[string]int, error)
 	})
@@ -212,7 +213,7 @@ func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string
 			return false
 		}
 		n++
-		if list = append(list, some...); len(list) >= maxOutcomeBatchSize {
+		if list = append(list, some...); len(list) >= maxDeliveryResultsPerWrite {
 			err = r.cfg.State.Settle(ctx, function, list)
 			list = nil
 		}
@@ -252,7 +253,7 @@ func (r *Runner) Manage(w http.ResponseWriter, in *http.Request) {
 		n, err = r.Purge(ctx, function, queueName, q["id"])
 		out = Changed{n}
 	default:
-		copyResponse(w, r.acceptMessages(in, function, queueName, in.Header.Get(triggerset.HeaderCaller), nil))
+		copyResponse(w, r.acceptMessages(in, function, queueName, in.Header.Get(triggerset.HeaderCallerRegion), nil))
 		return
 	}
 	if err != nil {

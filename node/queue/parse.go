@@ -22,8 +22,8 @@ const (
 	maxRequestBytes = 4 << 20 // bytes in the body of a request that sends messages
 
 	// Attributes are delivered as headers, so they have the limits of a client's request headers.
-	maxAttributes     = 128
-	maxAttributeBytes = 48 << 10
+	maxCloudEventAttributes = 128
+	maxAttributeBytes       = 48 << 10
 )
 
 func httpErrorf(status int, format string, args ...any) error {
@@ -77,8 +77,8 @@ func parseMessages(h http.Header, body []byte) ([]Message, error) {
 				return nil, httpErrorf(http.StatusBadRequest, "header %.40s is not valid UTF-8: percent-encode its UTF-8 bytes", name)
 			}
 		}
-		if len(m.Header) > maxAttributes || size > maxAttributeBytes {
-			return nil, httpErrorf(http.StatusRequestEntityTooLarge, "message %.80q exceeds the limit of %d attributes or %d KiB of attributes: move them into its data", m.ID, maxAttributes, maxAttributeBytes>>10)
+		if len(m.Header) > maxCloudEventAttributes || size > maxAttributeBytes {
+			return nil, httpErrorf(http.StatusRequestEntityTooLarge, "message %.80q exceeds the limit of %d attributes or %d KiB of attributes: move them into its data", m.ID, maxCloudEventAttributes, maxAttributeBytes>>10)
 		}
 		list[i] = Message{ID: cmp.Or(m.ID, queue.NewID()), Header: m.Header, Body: m.Body}
 	}

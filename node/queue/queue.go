@@ -54,15 +54,15 @@ type Runner struct {
 	cfg Config
 	log *slog.Logger
 
-	mu             sync.Mutex // guards the maps, and the fields of functionQueues
-	functions      map[string]*functionQueues
-	deadLetterKeys map[queueID][]string // keys of recent dead letters; the slices are append-only
-	orphanedKeys   map[queueID][]string // keys of recent messages that no trigger receives; also append-only
+	mu                        sync.Mutex // guards the maps, and the fields of functionQueues
+	functions                 map[string]*functionQueues
+	deadLetterKeys            map[queueID][]string // keys of recent dead letters; the slices are append-only
+	messageKeysWithoutTrigger map[queueID][]string // keys of recent messages that no trigger receives; also append-only
 }
 
 // New returns a Runner. It starts nothing.
 func New(c Config) *Runner {
-	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), deadLetterKeys: map[queueID][]string{}, orphanedKeys: map[queueID][]string{}}
+	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), deadLetterKeys: map[queueID][]string{}, messageKeysWithoutTrigger: map[queueID][]string{}}
 }
 
 // Message is a message to enqueue.
@@ -115,7 +115,7 @@ func (r *Runner) Run(ctx context.Context) error {
 }
 
 // triggers returns the current triggers of a function.
-func (r *Runner) triggers(function string) triggerset.Set {
+func (r *Runner) triggers(function string) triggerset.FunctionTriggers {
 	v := r.cfg.View()
 	return triggerset.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

@@ -315,7 +315,7 @@ func TestUpgrade(t *testing.T) {
 	if err := r.Send(t.Context(), "digest", "mail", list...); err != nil {
 		t.Fatal(err)
 	}
-	for range maxInFlight {
+	for range maxInFlightDeliveries {
 		<-begun
 	}
 	old.resting.Store(true)
@@ -334,7 +334,7 @@ func TestUpgrade(t *testing.T) {
 	until(t, "what was under way is done", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
-		return len(took) == maxInFlight+1 && r.List(t.Context(), fn)[0].Waiting == 100-maxInFlight
+		return len(took) == maxInFlightDeliveries+1 && r.List(t.Context(), fn)[0].Waiting == 100-maxInFlightDeliveries
 	})
 	stop()
 	old.state.Close()
@@ -374,20 +374,20 @@ func TestDeploy(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	send(0, maxInFlight)
-	for range maxInFlight {
+	send(0, maxInFlightDeliveries)
+	for range maxInFlightDeliveries {
 		<-sent
 	}
 	w.deploy(perigee.Trigger{Queue: "mail", Path: "/new", Retry: 3})
 	w.deploy(perigee.Trigger{Queue: "other"})
 	w.deploy(perigee.Trigger{Queue: "other"}) // so the one before was seen
-	send(maxInFlight, 2*maxInFlight)
+	send(maxInFlightDeliveries, 2*maxInFlightDeliveries)
 	w.deploy(perigee.Trigger{Queue: "mail", Path: "/new"})
 	close(slow)
 	until(t, "all is done", func() bool { return r.List(t.Context(), w.View().Desired.Functions["digest"])[0].Waiting == 0 })
 	mu.Lock()
 	defer mu.Unlock()
-	if len(took["/old"]) != maxInFlight || len(took["/new"]) != maxInFlight || len(took) != 2 {
+	if len(took["/old"]) != maxInFlightDeliveries || len(took["/new"]) != maxInFlightDeliveries || len(took) != 2 {
 		t.Errorf("took %v", took)
 	}
 }

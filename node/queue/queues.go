@@ -13,13 +13,14 @@ import (
 
 // functionQueues is shared by the consumers of one function. Runner.mu guards its fields.
 type functionQueues struct {
-	// names includes the queues of removed triggers, whose messages may belong to a renamed trigger.
+	// names lists the function's queues. It includes those of removed triggers, whose messages may belong to a renamed
+	// trigger.
 	names map[string]bool
 	// concurrencySemaphore is a semaphore of the size of limits.concurrency.
 	concurrencySemaphore chan struct{}
 }
 
-// queuesToConsume returns the jobs of the functions whose primary is this node.
+// queuesToConsume returns the queues of the functions whose state has this node as its primary.
 func (r *Runner) queuesToConsume() map[queueID]*functionQueues {
 	jobs, functions := map[queueID]*functionQueues{}, map[string]*functionQueues{}
 	if r.cfg.Resting() {
@@ -57,7 +58,7 @@ func (r *Runner) queuesToConsume() map[queueID]*functionQueues {
 func (r *Runner) discoverStoredQueues(ctx context.Context, function string, f *functionQueues) {
 	for from := uint64(1); ctx.Err() == nil; {
 		list, next, more, err := r.cfg.State.Since(ctx, function, "", from)
-		if err != nil { // the consumers log it
+		if err != nil { // the queues' consumers log the same error
 			trigger.Wait(ctx, nil, retryInterval)
 			continue
 		}
@@ -86,17 +87,17 @@ func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *
 	if fn == nil || !strings.Contains(j.queueName, ":") {
 		return triggerset.Trigger{}, false
 	}
-	manifest, owner := triggerset.LastQueueOwner(fn, j.queueName)
+	manifest, owner := triggerset.LastTriggerForQueue(fn, j.queueName)
 	key := queue.DecodeAttribute(m.Header.Get("Ce-Subject"))
 	for _, t := range triggers {
-		if t.UniqueQueueName() == j.queueName || manifest != nil && t.SameSource(owner) ||
+		if t.UniqueQueueName() == j.queueName || manifest != nil && t.SameEventSource(owner) ||
 			manifest == nil && t.State != "" && t.Line() == j.queueName && strings.HasPrefix(key, t.Prefix) {
 			return t, true
 		}
 	}
-	origin := m.Header.Get(triggerset.HeaderWebhook)
+	origin := m.Header.Get(triggerset.HeaderWebhookIdentity)
 	if origin == "" && manifest != nil { // an earlier release accepted the message
-		origin = triggerset.WebhookOrigin(manifest, &owner.Trigger)
+		origin = triggerset.EncodeWebhookIdentity(manifest, &owner.Trigger)
 	}
-	return triggerset.RenamedWebhook(triggers, origin)
+	return triggerset.FindRenamedWebhook(triggers, origin)
 }

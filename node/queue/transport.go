@@ -94,7 +94,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	for i := range list {
 		list[i].Delay = delay
 		if caller != "" {
-			list[i].Header.Set(triggerset.HeaderCaller, caller)
+			list[i].Header.Set(triggerset.HeaderCallerRegion, caller)
 		}
 	}
 	if err == nil {
@@ -136,7 +136,7 @@ func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Respon
 	digest := queue.DigestOf(key)
 	for _, want := range digests {
 		if subtle.ConstantTimeCompare([]byte(digest), []byte(want)) == 1 {
-			return r.acceptMessages(in, function, name, in.Header.Get(triggerset.HeaderCaller), nil)
+			return r.acceptMessages(in, function, name, in.Header.Get(triggerset.HeaderCallerRegion), nil)
 		}
 	}
 	resp := textResponse(in, http.StatusUnauthorized, "missing or invalid queue key: send the header Authorization: Bearer KEY")
@@ -152,7 +152,7 @@ func (r *Runner) forwardToNode(in *http.Request, to perigee.NodeID, function, na
 	}
 	out.Header = eventHeaders(in.Header)
 	if caller != "" {
-		out.Header.Set(triggerset.HeaderCaller, caller)
+		out.Header.Set(triggerset.HeaderCallerRegion, caller)
 	}
 	return r.cfg.Control(to).RoundTrip(out)
 }

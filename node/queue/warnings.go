@@ -10,24 +10,24 @@ import (
 )
 
 const (
-	maxTrackedKeysPerQueue = 100 // keys per queue
-	maxWarnings            = 8
-	warningCheckTimeout    = time.Second
+	maxUndeliveredKeysPerQueue = 100
+	maxWarnings                = 8
+	warningCheckTimeout        = time.Second
 )
 
-// trackMessageKey adds a message key to r.deadLetterKeys or r.orphanedKeys.
-func (r *Runner) trackMessageKey(keys map[queueID][]string, j queueID, key string) {
+// trackUndeliveredMessage adds a message key to r.deadLetterKeys or r.messageKeysWithoutTrigger.
+func (r *Runner) trackUndeliveredMessage(keys map[queueID][]string, j queueID, key string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	last := keys[j]
-	keys[j] = append(last[max(0, len(last)+1-maxTrackedKeysPerQueue):], key)
+	keys[j] = append(last[max(0, len(last)+1-maxUndeliveredKeysPerQueue):], key)
 }
 
 func (r *Runner) clearWarnings(j queueID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.deadLetterKeys, j)
-	delete(r.orphanedKeys, j)
+	delete(r.messageKeysWithoutTrigger, j)
 }
 
 // Worries returns a warning for each queue on this node that has dead letters, or messages that no trigger
@@ -35,10 +35,10 @@ func (r *Runner) clearWarnings(j queueID) {
 func (r *Runner) Worries() (out []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), warningCheckTimeout)
 	defer cancel()
-	for _, j := range r.queuesWithTrackedMessages(ctx, r.deadLetterKeys) {
+	for _, j := range r.queuesWithUndeliveredMessages(ctx, r.deadLetterKeys) {
 		out = append(out, fmt.Sprintf("queue %[2]s of %[1]s has dead letters: inspect them with `perigee queue peek %[1]s %[2]s --dead`, and redeliver them with `perigee queue retry %[1]s %[2]s`", j.function, j.queueName))
 	}
-	for _, j := range r.queuesWithTrackedMessages(ctx, r.orphanedKeys) {
+	for _, j := range r.queuesWithUndeliveredMessages(ctx, r.messageKeysWithoutTrigger) {
 		out = append(out, fmt.Sprintf("queue %[2]s of %[1]s has messages but no trigger: deploy the trigger again, or delete them with `perigee queue purge %[1]s %[2]s`", j.function, j.queueName))
 	}
 	if more := len(out) - maxWarnings; more > 0 {
@@ -47,8 +47,8 @@ func (r *Runner) Worries() (out []string) {
 	return out
 }
 
-// queuesWithTrackedMessages returns the queues in which a remembered message has been neither retried nor purged.
-func (r *Runner) queuesWithTrackedMessages(ctx context.Context, keys map[queueID][]string) []queueID {
+// queuesWithUndeliveredMessages returns the queues that still contain at least one of the given message keys.
+func (r *Runner) queuesWithUndeliveredMessages(ctx context.Context, keys map[queueID][]string) []queueID {
 	r.mu.Lock()
 	keys = maps.Clone(keys)
 	r.mu.Unlock()

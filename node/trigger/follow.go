@@ -6,24 +6,24 @@ import (
 	"time"
 )
 
-const reconcileInterval = 5 * time.Second // in addition to each change of the View
+const reconcileInterval = 5 * time.Second // how often Follow checks for new work if it is not signaled
 
-// rolloutLag is the delay of a second check after the View changes. Rollout progress is computed from the
+// rolloutRecheckDelay is the delay of a second check after the View changes. Rollout progress is computed from the
 // View asynchronously, so the first check may not see it yet.
-const rolloutLag = 250 * time.Millisecond
+const rolloutRecheckDelay = 250 * time.Millisecond
 
-// Follow runs one goroutine of follow for each key that mine returns, and cancels it when mine no longer returns
-// the key. A key is restarted only after its previous goroutine has exited, so that two never do the same work.
-// changed signals that the result of mine may have changed. Follow returns once ctx is canceled and all
-// goroutines have exited.
-func Follow[K comparable, V any](ctx context.Context, changed <-chan struct{}, mine func() map[K]V, follow func(context.Context, K, V)) {
+// Follow keeps one goroutine running for each key that assignedKeys returns. The goroutine calls work, and is
+// canceled when its key is no longer returned. A key is restarted only after its previous goroutine has exited, so that
+// two never do the same work. changed signals that the set of keys may have changed. Follow returns once ctx is
+// canceled and all goroutines have exited.
+func Follow[K comparable, V any](ctx context.Context, changed <-chan struct{}, assignedKeys func() map[K]V, work func(context.Context, K, V)) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	stops, ended := map[K]context.CancelFunc{}, make(chan K)
 	tick := time.NewTicker(reconcileInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		now := mine()
+		now := assignedKeys()
 		for k, stop := range stops {
 			if _, ok := now[k]; !ok {
 				stop()
@@ -36,7 +36,7 @@ func Follow[K comparable, V any](ctx context.Context, changed <-chan struct{}, m
 			following, stop := context.WithCancel(ctx)
 			stops[k] = stop
 			all.Go(func() {
-				follow(following, k, v)
+				work(following, k, v)
 				select {
 				case ended <- k:
 				case <-ctx.Done():
@@ -48,7 +48,7 @@ func Follow[K comparable, V any](ctx context.Context, changed <-chan struct{}, m
 			stops[k]()
 			delete(stops, k)
 		case <-changed:
-			tick.Reset(rolloutLag)
+			tick.Reset(rolloutRecheckDelay)
 		case <-tick.C:
 			tick.Reset(reconcileInterval)
 		case <-ctx.Done():

@@ -16,8 +16,8 @@ import (
 // Serve runs a request in a function. escaped is the escaped path, relative to the function's first route.
 type Serve func(w http.ResponseWriter, r *http.Request, function, escaped string)
 
-// maxResponseBody is the number of response bytes that an Answer keeps.
-const maxResponseBody = 1 << 20
+// maxResponseBodyBytes is the number of response bytes that an Answer keeps.
+const maxResponseBodyBytes = 1 << 20
 
 // Answer is an http.ResponseWriter that records a function's response and the start of its body.
 type Answer struct {
@@ -71,6 +71,6 @@ func (a *Answer) WriteHeader(status int) {
 // Write implements http.ResponseWriter.
 func (a *Answer) Write(p []byte) (int, error) {
 	a.WriteHeader(http.StatusOK)
-	a.Body = append(a.Body, p[:min(len(p), maxResponseBody-len(a.Body))]...)
+	a.Body = append(a.Body, p[:min(len(p), maxResponseBodyBytes-len(a.Body))]...)
 	return len(p), nil
 }

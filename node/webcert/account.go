@@ -18,7 +18,7 @@ func (s *Issuer) accountEntryName() perigee.WebName {
 // hasAccount reports whether the cluster has an ACME account that the CA has not rejected.
 func (s *Issuer) hasAccount(view *perigee.View) bool {
 	e := view.Desired.Web[s.accountEntryName()]
-	return e != nil && e.Version != s.lostAccountVersion.Load()
+	return e != nil && e.Version != s.rejectedACMEAccountVersion.Load()
 }
 
 // account returns the latest shared version of the ACME account.
@@ -37,13 +37,13 @@ func (s *Issuer) account() (*acme.Account, *perigee.WebEntry, error) {
 
 // registerAccount creates the ACME account unless another issuer already has.
 func (s *Issuer) registerAccount(ctx context.Context) error {
-	if s.orderedElsewhere(ctx, s.acmeDirectoryURL()) {
+	if s.otherIssuerIsOrdering(ctx, s.acmeDirectoryURL()) {
 		return errWaitingForIssuer
 	}
 	if s.hasAccount(s.gossip.View()) {
 		return nil
 	}
-	a, err := s.client.Load().Register(ctx)
+	a, err := s.acmeClient.Load().Register(ctx)
 	if err != nil {
 		return err
 	}
@@ -61,19 +61,19 @@ func (s *Issuer) accountKeyRotationDue(view *perigee.View) bool {
 	if s.lastDecryptedAccount == nil || s.lastDecryptedAccount.Version != e.Version || s.lastDecryptedAccount.By != e.By {
 		var a acme.Account
 		ok, err := decryptEntry(s.identity, e, &a)
-		s.lastDecryptedAccount, s.keyRotationPending = e, ok && err == nil && a.Next != nil
+		s.lastDecryptedAccount, s.accountKeyRotationPending = e, ok && err == nil && a.Next != nil
 	}
-	if !s.keyRotationPending && !keyKnownToExcludedNode(view, e) {
+	if !s.accountKeyRotationPending && !keyKnownToExcludedNode(view, e) {
 		return false
 	}
 	env, err := identity.ParseEnvelope(e.Sealed)
-	return err == nil && resharingIssuer(view, e.Name, env) == s.self()
+	return err == nil && chooseReencryptingIssuer(view, e.Name, env) == s.self()
 }
 
 // rotateAccountKey rotates the account key. The new key is shared with the cluster before it is sent to the CA, so that it
 // survives the loss of this node.
 func (s *Issuer) rotateAccountKey(ctx context.Context) error {
-	if s.orderedElsewhere(ctx, s.acmeDirectoryURL()) {
+	if s.otherIssuerIsOrdering(ctx, s.acmeDirectoryURL()) {
 		return errWaitingForIssuer
 	}
 	a, e, err := s.account()
@@ -89,7 +89,7 @@ func (s *Issuer) rotateAccountKey(ctx context.Context) error {
 			return err
 		}
 	}
-	if known { // any pending key is compromised too
+	if known { // a removed node knows the current key, so it also knows any pending one
 		if a, err = a.WithNext(); err != nil {
 			return err
 		}
@@ -109,17 +109,17 @@ func (s *Issuer) rotateAccountKey(ctx context.Context) error {
 
 // changeAccountKey switches the account to its pending key at the CA. If the account is lost, it registers a new one.
 func (s *Issuer) changeAccountKey(ctx context.Context, a *acme.Account) (*acme.Account, error) {
-	changed, err := s.client.Load().ChangeKey(ctx, a)
+	changed, err := s.acmeClient.Load().ChangeKey(ctx, a)
 	if errors.Is(err, acme.ErrAccountLost) {
 		s.log.Warn("ACME account lost; creating a new one", "err", err)
-		return s.client.Load().Register(ctx)
+		return s.acmeClient.Load().Register(ctx)
 	}
 	return changed, err
 }
 
-// adoptSharedCA uses the ACME settings of a shared account if this node has none, so that only one node needs to be
-// configured.
-func (s *Issuer) adoptSharedCA(view *perigee.View) {
+// adoptSharedACMESettings uses the ACME settings of a shared account if this node has none, so that only one node needs
+// to be configured.
+func (s *Issuer) adoptSharedACMESettings(view *perigee.View) {
 	if s.caConfiguredLocally {
 		return
 	}
@@ -129,7 +129,7 @@ func (s *Issuer) adoptSharedCA(view *perigee.View) {
 			latest = e
 		}
 	}
-	if has := s.client.Load(); latest == nil || has != nil && has.Config().Directory == latest.Name {
+	if has := s.acmeClient.Load(); latest == nil || has != nil && has.Config().Directory == latest.Name {
 		return
 	}
 	var a acme.Account
@@ -138,7 +138,7 @@ func (s *Issuer) adoptSharedCA(view *perigee.View) {
 		a.CA.Logger, a.CA.Agent = s.log, "perigee/"+perigee.Version
 		var client *acme.Client
 		if client, err = acme.New(a.CA); err == nil {
-			s.client.Store(client)
+			s.acmeClient.Store(client)
 		}
 	}
 	if err != nil {
@@ -148,14 +148,14 @@ func (s *Issuer) adoptSharedCA(view *perigee.View) {
 
 // acmeDirectoryURL returns the ACME directory URL, or "" if no CA is configured.
 func (s *Issuer) acmeDirectoryURL() string {
-	if c := s.client.Load(); c != nil {
+	if c := s.acmeClient.Load(); c != nil {
 		return c.Config().Directory
 	}
 	return ""
 }
 
-// issuerRank returns this node's position among the issuers. They take turns creating the account, because some may have no
-// CA configured.
-func (s *Issuer) issuerRank(view *perigee.View) int {
+// indexAmongIssuers returns this node's position among the issuers. They take turns creating the account, because some
+// may have no CA configured.
+func (s *Issuer) indexAmongIssuers(view *perigee.View) int {
 	return max(0, slices.Index(availableIssuers(view), s.self()))
 }

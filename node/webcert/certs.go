@@ -141,7 +141,7 @@ func (w *Certs) Worries(now time.Time) (out []string) {
 		if len(w.view().Desired.FunctionsAt(name.Name)) == 0 {
 			continue
 		}
-		if ids := excludedRecipients(w.view(), o.entry); len(ids) > 0 {
+		if ids := noLongerAllowedRecipients(w.view(), o.entry); len(ids) > 0 {
 			out = append(out, fmt.Sprintf("the private key for %s is known to %v, which may no longer hold it: import "+
 				"a new certificate unless `perigee cert ls` shows that one is being ordered", name.Name, ids))
 		}

@@ -33,21 +33,21 @@ import (
 //	GET  /web/orders             the state of this node's orders, by name
 //	POST /web/renew?name=N       renew N now, if this node is responsible for it
 type Issuer struct {
-	identity            *identity.Node
-	epoch               uint32 // the cluster's current epoch
-	gossip              *gossip.Gossip
-	control             func(perigee.NodeID) http.RoundTripper
-	fetch               func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
-	log                 *slog.Logger
-	client              atomic.Pointer[acme.Client] // nil if no CA is known; existing certificates are still shared
-	caConfiguredLocally bool                        // the CA is configured in this node's own settings
-	lostAccountVersion  atomic.Uint64               // account version that the CA no longer recognizes; 0 = none
+	identity                   *identity.Node
+	epoch                      uint32 // the cluster's current epoch
+	gossip                     *gossip.Gossip
+	controlTransport           func(perigee.NodeID) http.RoundTripper
+	fetchFromPeer              func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
+	log                        *slog.Logger
+	acmeClient                 atomic.Pointer[acme.Client] // nil if no CA is known; existing certificates are still shared
+	caConfiguredLocally        bool                        // the CA is configured in this node's own settings
+	rejectedACMEAccountVersion atomic.Uint64               // account version that the CA no longer recognizes; 0 = none
 
 	// Used only by the goroutine that calls Run:
-	lastDecryptedAccount *perigee.WebEntry    // the most recently decrypted account
-	keyRotationPending   bool                 // that account has an unfinished key rotation
-	accountMissingSince  time.Time            // since when a required account has been missing
-	lastRotation         map[string]time.Time // last ticket key rotation, by scope
+	lastDecryptedAccount      *perigee.WebEntry    // the most recently decrypted account
+	accountKeyRotationPending bool                 // lastDecryptedAccount has an unfinished key rotation
+	accountMissingSince       time.Time            // since when a required account has been missing
+	lastTicketKeyRotation     map[string]time.Time // time of the last session ticket key rotation, keyed by ticketKeySetName
 
 	orderSemaphore chan struct{} // semaphore for concurrent orders
 	wg             sync.WaitGroup
@@ -58,30 +58,30 @@ type Issuer struct {
 }
 
 const (
-	issuerCheckInterval    = 10 * time.Second // interval between checks for due work
-	issuerStartupDelay     = 2 * time.Second  // gives gossip time to discover the other nodes
-	clockCheckTimeout      = time.Minute      // maximum wait for clock offset measurements
-	orderTimeout           = 4 * time.Minute  // timeout per order, including challenges
-	maxConcurrentOrders    = 4
-	maxOrdersPerDay        = 10 // certificates per name in orderLimitWindow, close to typical CA rate limits
-	orderLimitWindow       = 24 * time.Hour
-	busyRetryDelay         = time.Second
-	accountCreationStagger = 3 * time.Second // delay before the next issuer in line tries to create the account
-	initialOrderBackoff    = 30 * time.Second
-	maxOrderBackoff        = 2 * time.Hour
-	issuerQueryTimeout     = time.Second // timeout for querying another issuer
+	issuerCheckInterval           = 10 * time.Second // interval between checks for due work
+	issuerStartupDelay            = 2 * time.Second  // gives gossip time to discover the other nodes
+	clockCheckTimeout             = time.Minute      // maximum wait for clock offset measurements
+	orderTimeout                  = 4 * time.Minute  // timeout per order, including challenges
+	maxConcurrentOrders           = 4
+	maxOrdersPerDay               = 10 // certificates per name in orderLimitWindow, close to typical CA rate limits
+	orderLimitWindow              = 24 * time.Hour
+	busyRetryDelay                = time.Second
+	accountCreationDelayPerIssuer = 3 * time.Second // delay before the next issuer in line tries to create the account
+	initialOrderBackoff           = 30 * time.Second
+	maxOrderBackoff               = 2 * time.Hour
+	issuerQueryTimeout            = time.Second // timeout for querying another issuer
 )
 
 // NewIssuer returns an Issuer. client is nil if this node has no CA configured.
 func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 	s := &Issuer{
-		identity: cfg.Identity, epoch: cfg.Epoch, gossip: cfg.Gossip, control: cfg.Control, caConfiguredLocally: client != nil, log: cfg.Logger,
-		fetch: func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error) {
+		identity: cfg.Identity, epoch: cfg.Epoch, gossip: cfg.Gossip, controlTransport: cfg.Control, caConfiguredLocally: client != nil, log: cfg.Logger,
+		fetchFromPeer: func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error) {
 			return control.Fetch(ctx, cfg.Control(from), path)
 		},
-		orders: map[string]*certOrder{}, lastRotation: map[string]time.Time{}, orderSemaphore: make(chan struct{}, maxConcurrentOrders), wake: make(chan struct{}, 1),
+		orders: map[string]*certOrder{}, lastTicketKeyRotation: map[string]time.Time{}, orderSemaphore: make(chan struct{}, maxConcurrentOrders), wake: make(chan struct{}, 1),
 	}
-	s.client.Store(client)
+	s.acmeClient.Store(client)
 	return s
 }
 
@@ -100,7 +100,7 @@ func (s *Issuer) Run(ctx context.Context) error {
 	tick := time.NewTicker(issuerCheckInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		again := s.startDueWork(ctx, time.Now())
+		again := s.startDueOrdersAndRotations(ctx, time.Now())
 		timer := time.NewTimer(again)
 		select {
 		case <-ctx.Done():
@@ -124,11 +124,11 @@ func (s *Issuer) awaitClockCheck(ctx context.Context) {
 	}
 }
 
-// startDueWork starts all work that is due and returns the maximum delay until the next check.
-func (s *Issuer) startDueWork(ctx context.Context, now time.Time) time.Duration {
+// startDueOrdersAndRotations starts all work that is due and returns the maximum delay until the next check.
+func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) time.Duration {
 	again := issuerCheckInterval
 	view := s.gossip.View()
-	s.adoptSharedCA(view)
+	s.adoptSharedACMESettings(view)
 	begin := func(name string, e *perigee.WebEntry, f func(ctx context.Context, o *certOrder) error) {
 		s.mu.Lock()
 		o := s.orders[name]
@@ -137,7 +137,7 @@ func (s *Issuer) startDueWork(ctx context.Context, now time.Time) time.Duration 
 			s.orders[name] = o
 		}
 		if e != nil && keyKnownToExcludedNode(view, e) {
-			o.version = 0 // discard the cached renewal time
+			o.certVersion = 0 // discard the cached renewal time
 		}
 		wait := s.timeUntilDueLocked(o, e, now)
 		s.mu.Unlock()
@@ -155,10 +155,10 @@ func (s *Issuer) startDueWork(ctx context.Context, now time.Time) time.Duration 
 		s.accountMissingSince = time.Time{}
 	case s.accountMissingSince.IsZero():
 		s.accountMissingSince, again = now, 0
-	case now.Sub(s.accountMissingSince) >= time.Duration(s.issuerRank(view))*accountCreationStagger:
+	case now.Sub(s.accountMissingSince) >= time.Duration(s.indexAmongIssuers(view))*accountCreationDelayPerIssuer:
 		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.registerAccount(ctx) })
 	default:
-		again = accountCreationStagger
+		again = accountCreationDelayPerIssuer
 	}
 	for _, name := range names {
 		if s.responsibleIssuer(view, name) != s.self() {
@@ -174,7 +174,7 @@ func (s *Issuer) startDueWork(ctx context.Context, now time.Time) time.Duration 
 
 // namesNeedingCerts returns the names that need a certificate from the public CA.
 func (s *Issuer) namesNeedingCerts(view *perigee.View) (names []string) {
-	client := s.client.Load()
+	client := s.acmeClient.Load()
 	if client == nil {
 		return nil
 	}
@@ -252,7 +252,7 @@ func (s *Issuer) queryIssuers(ctx context.Context, path string) (answers [][]byt
 			continue
 		}
 		wg.Go(func() {
-			b, err := s.fetch(ctx, id, path)
+			b, err := s.fetchFromPeer(ctx, id, path)
 			if err != nil {
 				return // best effort
 			}

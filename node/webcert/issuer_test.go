@@ -87,7 +87,7 @@ func TestOrderDue(t *testing.T) {
 	s, now := &Issuer{}, time.Unix(1e9, 0)
 	e := &perigee.WebEntry{Version: 7}
 	known := func() *certOrder {
-		return &certOrder{version: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now.Add(2 * time.Hour)}
+		return &certOrder{certVersion: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now.Add(2 * time.Hour)}
 	}
 	for name, c := range map[string]struct {
 		e    *perigee.WebEntry
@@ -97,12 +97,12 @@ func TestOrderDue(t *testing.T) {
 		"none yet":               {nil, &certOrder{}, 0},
 		"not looked at yet":      {e, &certOrder{}, 0},
 		"good":                   {e, known(), time.Hour},
-		"to be asked about":      {e, &certOrder{version: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now}, 0},
-		"to be renewed":          {e, &certOrder{version: 7, renewAt: now, recheckRenewalAt: now.Add(time.Hour)}, 0},
+		"to be asked about":      {e, &certOrder{certVersion: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now}, 0},
+		"to be renewed":          {e, &certOrder{certVersion: 7, renewAt: now, recheckRenewalAt: now.Add(time.Hour)}, 0},
 		"another one":            {&perigee.WebEntry{Version: 8}, known(), 0},
 		"failed a moment ago":    {nil, &certOrder{NextAttempt: now.Add(time.Minute)}, time.Minute},
-		"asked for, and failed":  {e, &certOrder{version: 7, NextAttempt: now.Add(time.Minute), renewalRequested: true}, time.Minute},
-		"good, and asked for":    {e, &certOrder{version: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now.Add(time.Hour), renewalRequested: true}, 0},
+		"asked for, and failed":  {e, &certOrder{certVersion: 7, NextAttempt: now.Add(time.Minute), renewalRequested: true}, time.Minute},
+		"good, and asked for":    {e, &certOrder{certVersion: 7, renewAt: now.Add(time.Hour), recheckRenewalAt: now.Add(time.Hour), renewalRequested: true}, 0},
 		"running, and asked for": {e, &certOrder{Running: true, renewalRequested: true}, issuerCheckInterval},
 	} {
 		if got := s.timeUntilDueLocked(c.o, c.e, now); got != c.want {

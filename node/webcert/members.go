@@ -105,7 +105,7 @@ func (s *Issuer) forwardToIssuer(ctx context.Context, to perigee.NodeID, path st
 	}
 	ctx, done := control.Outlasting(ctx)
 	defer done()
-	_, err := control.Post(ctx, s.control(to), path, body)
+	_, err := control.Post(ctx, s.controlTransport(to), path, body)
 	return err
 }
 
@@ -124,7 +124,7 @@ func (s *Issuer) Challenges(ctx context.Context, host string) []acme.Challenge {
 }
 
 func (s *Issuer) localChallenges(host string) []acme.Challenge {
-	if c := s.client.Load(); c != nil {
+	if c := s.acmeClient.Load(); c != nil {
 		return c.Challenges(host)
 	}
 	return nil
@@ -143,7 +143,7 @@ func (s *Issuer) orderSnapshot() map[string]certOrder {
 
 // renewNow schedules an immediate renewal on this node.
 func (s *Issuer) renewNow(name string) error {
-	if s.client.Load() == nil {
+	if s.acmeClient.Load() == nil {
 		return fmt.Errorf("renew %s: no public CA is configured on %s, which is responsible for it: see acme_email in node.toml", name, s.self())
 	}
 	s.mu.Lock()

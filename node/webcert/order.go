@@ -22,7 +22,7 @@ type certOrder struct {
 	failures         int
 	recentOrders     []time.Time // times of the orders in the last day, excluding failures
 	renewalRequested bool        // an operator requested a renewal that has not succeeded yet
-	version          uint64      // certificate version that renewAt applies to
+	certVersion      uint64      // certificate version that renewAt applies to
 	renewAt          time.Time   // when to renew the certificate
 	recheckRenewalAt time.Time   // when to refresh the CA's renewal information
 }
@@ -34,11 +34,11 @@ func (s *Issuer) timeUntilDueLocked(o *certOrder, e *perigee.WebEntry, now time.
 		return issuerCheckInterval
 	case now.Before(o.NextAttempt):
 		return o.NextAttempt.Sub(now)
-	case e != nil && !o.renewalRequested && o.version == e.Version && now.Before(o.renewAt) && now.Before(o.recheckRenewalAt):
+	case e != nil && !o.renewalRequested && o.certVersion == e.Version && now.Before(o.renewAt) && now.Before(o.recheckRenewalAt):
 		return min(o.renewAt.Sub(now), o.recheckRenewalAt.Sub(now))
 	}
 	if o.recentOrders = timesWithinLastDay(o.recentOrders, now); len(o.recentOrders) >= maxOrdersPerDay {
-		o.Error = fmt.Sprintf("reached the limit of %d orders in a day: waiting", len(o.recentOrders))
+		o.Error = fmt.Sprintf("reached the limit of %d certificate orders in a day: waiting", len(o.recentOrders))
 		o.NextAttempt, o.renewalRequested = o.recentOrders[0].Add(orderLimitWindow), false
 		return o.NextAttempt.Sub(now)
 	}
@@ -59,7 +59,7 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 	case errors.Is(err, errWaitingForIssuer):
 		o.NextAttempt = time.Now().Add(busyRetryDelay)
 		if account := s.orders[s.acmeDirectoryURL()]; account != nil && account.Error != "" {
-			o.Error = account.Error // the order is blocked by the account
+			o.Error = account.Error // the order cannot proceed without an ACME account
 		}
 	case ctx.Err() == nil || errors.Is(ctx.Err(), context.DeadlineExceeded):
 		o.failures++
@@ -77,7 +77,7 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 }
 
 // errWaitingForIssuer means that another issuer is ordering the certificate or that the account is not ready.
-var errWaitingForIssuer = errors.New("waiting for another issuer")
+var errWaitingForIssuer = errors.New("waiting for another issuer node to order the certificate or share the ACME account")
 
 // orderIfDue orders a certificate if there is none or the current one is due for renewal.
 func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *perigee.WebEntry) error {
@@ -98,10 +98,10 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	forced := asked || e != nil && keyKnownToExcludedNode(s.gossip.View(), e)
 	s.mu.Unlock()
 	if old != nil && !forced {
-		renew, again := s.client.Load().RenewAt(ctx, old)
+		renew, again := s.acmeClient.Load().RenewAt(ctx, old)
 		renew = maxTime(renew, earliestRenewal(e.Created, old))
 		s.mu.Lock()
-		o.version, o.renewAt, o.recheckRenewalAt = e.Version, renew, again
+		o.certVersion, o.renewAt, o.recheckRenewalAt = e.Version, renew, again
 		s.mu.Unlock()
 		if time.Now().Before(renew) {
 			return nil
@@ -113,7 +113,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if s.orderedElsewhere(ctx, name, s.acmeDirectoryURL()) || s.responsibleIssuer(s.gossip.View(), name) != s.self() {
+	if s.otherIssuerIsOrdering(ctx, name, s.acmeDirectoryURL()) || s.responsibleIssuer(s.gossip.View(), name) != s.self() {
 		return errWaitingForIssuer
 	}
 	if now := s.gossip.View().Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]; now != nil && (e == nil || now.Version != e.Version) {
@@ -137,7 +137,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	if c.From != s.acmeDirectoryURL() {
 		replaces = nil
 	}
-	cert, err := s.client.Load().Order(ctx, account, name, replaces)
+	cert, err := s.acmeClient.Load().Order(ctx, account, name, replaces)
 	if err != nil {
 		s.uncountFailedOrder(ctx, name, o, counted, asked)
 		now := s.gossip.View().Desired.Web[s.accountEntryName()]
@@ -146,7 +146,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 		}
 		if errors.Is(err, acme.ErrAccountLost) {
 			s.log.Warn("ACME account lost; creating a new one", "err", err)
-			s.lostAccountVersion.Store(shared.Version)
+			s.rejectedACMEAccountVersion.Store(shared.Version)
 			return fmt.Errorf("%w: the account is being replaced: %w", errWaitingForIssuer, err)
 		}
 		return err
@@ -192,23 +192,23 @@ func (s *Issuer) recordOrder(ctx context.Context, name string, o *certOrder) (at
 
 // uncountFailedOrder removes a failed order from the daily count, because no certificate was issued and backoff already limits
 // retries. A requested renewal stays pending.
-func (s *Issuer) uncountFailedOrder(ctx context.Context, name string, o *certOrder, at time.Time, asked bool) {
+func (s *Issuer) uncountFailedOrder(ctx context.Context, name string, o *certOrder, at time.Time, renewalRequested bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), issuerQueryTimeout)
 	defer cancel()
 	s.mu.Lock()
-	o.recentOrders, o.renewalRequested = slices.DeleteFunc(o.recentOrders, at.Equal), o.renewalRequested || asked
+	o.recentOrders, o.renewalRequested = slices.DeleteFunc(o.recentOrders, at.Equal), o.renewalRequested || renewalRequested
 	made := slices.Clone(o.recentOrders)
 	s.mu.Unlock()
 	if err := s.publishEncrypted(ctx, perigee.WebName{Item: perigee.WebOrders, Name: name}, time.Now().Add(orderLimitWindow), &orderHistory{made}); err != nil {
-		s.log.Debug("a failed order still counts toward the daily limit", "host", name, "err", err)
+		s.log.Debug("failed to remove a failed certificate order from the count for the daily limit", "host", name, "err", err)
 	}
 }
 
 // timesWithinLastDay returns the times within the last day, sorted and deduplicated.
-func timesWithinLastDay(made []time.Time, now time.Time) []time.Time {
-	made = slices.DeleteFunc(made, func(at time.Time) bool { return now.Sub(at) > orderLimitWindow })
-	slices.SortFunc(made, time.Time.Compare)
-	return slices.CompactFunc(made, time.Time.Equal)
+func timesWithinLastDay(times []time.Time, now time.Time) []time.Time {
+	times = slices.DeleteFunc(times, func(at time.Time) bool { return now.Sub(at) > orderLimitWindow })
+	slices.SortFunc(times, time.Time.Compare)
+	return slices.CompactFunc(times, time.Time.Equal)
 }
 
 // earliestRenewal returns the earliest time at which a newly shared certificate may be renewed. This prevents a renewal
@@ -217,8 +217,8 @@ func earliestRenewal(shared time.Time, leaf *x509.Certificate) time.Time {
 	return shared.Add(min(leaf.NotAfter.Sub(leaf.NotBefore)/6, 24*time.Hour))
 }
 
-// orderedElsewhere reports whether another issuer is ordering any of the names.
-func (s *Issuer) orderedElsewhere(ctx context.Context, names ...string) bool {
+// otherIssuerIsOrdering reports whether another issuer is ordering any of the names.
+func (s *Issuer) otherIssuerIsOrdering(ctx context.Context, names ...string) bool {
 	for _, o := range s.queryIssuers(ctx, "/web/orders") {
 		var all map[string]certOrder
 		if json.Unmarshal(o, &all) == nil && slices.ContainsFunc(names, func(name string) bool { return all[name].Running }) {

@@ -88,7 +88,7 @@ func TestOneOrderForAll(t *testing.T) {
 		if ch := n.issuer.Challenges(t.Context(), host); len(ch) != 1 || ch[0].Token != token {
 			t.Errorf("%s answers %+v, want token %s", n.ID(), ch, token)
 		}
-		if n.ID() != s.issuer.responsibleIssuer(s.View(), host) && !n.issuer.orderedElsewhere(t.Context(), host) {
+		if n.ID() != s.issuer.responsibleIssuer(s.View(), host) && !n.issuer.otherIssuerIsOrdering(t.Context(), host) {
 			t.Errorf("%s does not see the order", n.ID())
 		}
 	}
@@ -127,8 +127,8 @@ func TestNotWhileAnotherDoes(t *testing.T) {
 	s.declare("a", perigee.Policy{})
 	s.shared("a.shop.example", 0, "fra-1", "wdc-1") // so there is an account
 	mine, other := s.hostOf(s.ID())+".shop.example", s.hostOf(rest[0].ID())+".shop.example"
-	i := NewIssuer(s.config, s.issuer.client.Load())
-	i.fetch = func(context.Context, perigee.NodeID, string) ([]byte, error) {
+	i := NewIssuer(s.config, s.issuer.acmeClient.Load())
+	i.fetchFromPeer = func(context.Context, perigee.NodeID, string) ([]byte, error) {
 		return fmt.Appendf(nil, `{%q: {"running": true}}`, mine), nil
 	}
 	for _, name := range []string{mine, other} {
@@ -164,7 +164,7 @@ func TestNames(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := &Issuer{}
-		s.client.Store(client)
+		s.acmeClient.Store(client)
 		if got := fmt.Sprint(s.namesNeedingCerts(v)); got != c.want {
 			t.Errorf("names %v, want %s", got, c.want)
 		}
@@ -198,7 +198,7 @@ func TestSealedTo(t *testing.T) {
 		{Item: perigee.WebCertificate, Name: "nothing.fn.example"}: "[i-fra-1 i-wdc-1 n-fra-1]",
 	} {
 		var got []string
-		for _, r := range s.issuer.recipients(v, name) {
+		for _, r := range s.issuer.encryptionRecipients(v, name) {
 			got = append(got, string(r.Node))
 		}
 		if slices.Sort(got); fmt.Sprint(got) != want {
@@ -218,7 +218,7 @@ func TestRemovedNodeHasNoKey(t *testing.T) {
 	before, old := s.shared(host, 0, "fra-1", "wdc-1")
 	member.Wait(t, time.Minute, "the issuer knows when to renew it", func() bool {
 		o := s.issuer.orderSnapshot()[host]
-		return !o.Running && o.version == before.Version
+		return !o.Running && o.certVersion == before.Version
 	})
 	if got := s.webCerts.Worries(time.Now()); got != nil {
 		t.Errorf("worries: %v", got)
@@ -259,7 +259,7 @@ func TestRemovedIssuerHasNoAccount(t *testing.T) {
 		return a, e
 	}
 	second, e := rekeyed(first, e.Version)
-	if _, err := s.issuer.client.Load().Order(t.Context(), first, "b.shop.example", nil); !acme.Refused(err) {
+	if _, err := s.issuer.acmeClient.Load().Order(t.Context(), first, "b.shop.example", nil); !acme.Refused(err) {
 		t.Errorf("an order with the key that the removed node knows: %v", err)
 	}
 
@@ -269,7 +269,7 @@ func TestRemovedIssuerHasNoAccount(t *testing.T) {
 			t.Fatal(err)
 		}
 		if told {
-			if _, err := s.issuer.client.Load().ChangeKey(t.Context(), next); err != nil {
+			if _, err := s.issuer.acmeClient.Load().ChangeKey(t.Context(), next); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -282,7 +282,7 @@ func TestRemovedIssuerHasNoAccount(t *testing.T) {
 		}
 		second, e = third, now
 	}
-	if _, err := s.issuer.client.Load().Order(t.Context(), second, "b.shop.example", nil); err != nil {
+	if _, err := s.issuer.acmeClient.Load().Order(t.Context(), second, "b.shop.example", nil); err != nil {
 		t.Error(err)
 	}
 	if n := ca.Accounts(); n != 1 {
@@ -303,7 +303,7 @@ func TestAccountIsLost(t *testing.T) {
 	}
 	stolen, err := a.WithNext()
 	if err == nil {
-		_, err = s.issuer.client.Load().ChangeKey(t.Context(), stolen)
+		_, err = s.issuer.acmeClient.Load().ChangeKey(t.Context(), stolen)
 	}
 	if err != nil {
 		t.Fatal(err)

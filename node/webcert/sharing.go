@@ -47,7 +47,7 @@ func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, 
 	if !expires.IsZero() {
 		p.Expires = expires.Unix()
 	}
-	env, err := identity.Seal(text, s.recipients(s.gossip.View(), name), encryptionContext(s.identity, name, p.Version))
+	env, err := identity.Seal(text, s.encryptionRecipients(s.gossip.View(), name), encryptionContext(s.identity, name, p.Version))
 	if err != nil {
 		return 0, err
 	}
@@ -62,9 +62,9 @@ func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, 
 	return p.Version, err
 }
 
-// recipients returns the nodes that may decrypt an entry. Accounts and order histories go to issuers. Certificates and
-// ticket keys go to the nodes inside the residency of the functions served at the name.
-func (s *Issuer) recipients(view *perigee.View, name perigee.WebName) (out []identity.Recipient) {
+// encryptionRecipients returns the nodes that may decrypt an entry. Accounts and order histories go to issuers.
+// Certificates and ticket keys go to the nodes inside the residency of the functions served at the name.
+func (s *Issuer) encryptionRecipients(view *perigee.View, name perigee.WebName) (out []identity.Recipient) {
 	for id, p := range view.Observed.Nodes {
 		if len(p.Sealing) == 0 || view.Desired.Revoked[id] {
 			continue
@@ -85,14 +85,15 @@ func (s *Issuer) recipients(view *perigee.View, name perigee.WebName) (out []ide
 	return out
 }
 
-// isIssuerOnlyItem reports whether an item is shared only with issuers, regardless of their region.
+// isIssuerOnlyItem reports whether a kind of TLS data is shared only with the nodes that order certificates, regardless
+// of their region.
 func isIssuerOnlyItem(item perigee.WebItem) bool {
 	return item == perigee.WebAccount || item == perigee.WebOrders
 }
 
-// excludedRecipients returns the recipients of an entry that may no longer have it, because they were removed or a
-// residency rule now excludes them. They already know the key, so it must be replaced.
-func excludedRecipients(view *perigee.View, e *perigee.WebEntry) (ids []perigee.NodeID) {
+// noLongerAllowedRecipients returns the recipients of an entry that may no longer have it, because they were removed or
+// a residency rule now excludes them. They already know the key, so it must be replaced.
+func noLongerAllowedRecipients(view *perigee.View, e *perigee.WebEntry) (ids []perigee.NodeID) {
 	env, err := identity.ParseEnvelope(e.Sealed)
 	if err != nil || e.Item == perigee.WebOrders {
 		return nil // gossip rejects invalid envelopes, and order histories are not secret
@@ -110,38 +111,40 @@ func excludedRecipients(view *perigee.View, e *perigee.WebEntry) (ids []perigee.
 	return ids
 }
 
-// keyKnownToExcludedNode reports whether an entry is known to a node that may no longer have it.
+// keyKnownToExcludedNode reports whether a shared private key was encrypted for a node that has since been removed or
+// excluded by a residency rule.
 func keyKnownToExcludedNode(view *perigee.View, e *perigee.WebEntry) bool {
-	return len(excludedRecipients(view, e)) > 0
+	return len(noLongerAllowedRecipients(view, e)) > 0
 }
 
-// resharingIssuer chooses the issuer that re-encrypts an entry from among those that can decrypt it. The issuer
+// chooseReencryptingIssuer chooses the issuer that re-encrypts an entry from among those that can decrypt it. The issuer
 // responsible for the name may have joined or returned after the entry was encrypted.
-func resharingIssuer(view *perigee.View, name string, env *identity.Envelope) perigee.NodeID {
+func chooseReencryptingIssuer(view *perigee.View, name string, env *identity.Envelope) perigee.NodeID {
 	return chooseIssuer(view, name, slices.DeleteFunc(availableIssuers(view), func(id perigee.NodeID) bool { return !env.SealedTo(id) }))
 }
 
-// entriesToReshare returns the entries that this issuer must re-encrypt for new nodes. If a CA is configured, leaked
+// entriesToReencrypt returns the entries that this issuer must re-encrypt for new nodes. If a CA is configured, leaked
 // entries are skipped until their key is replaced, because re-encrypting them would erase the evidence of the leak.
-func (s *Issuer) entriesToReshare(view *perigee.View) (list []*perigee.WebEntry) {
+func (s *Issuer) entriesToReencrypt(view *perigee.View) (list []*perigee.WebEntry) {
 	for name, e := range view.Desired.Web {
-		if !e.Expires.IsZero() && time.Now().After(e.Expires) || s.client.Load() != nil && keyKnownToExcludedNode(view, e) {
+		if !e.Expires.IsZero() && time.Now().After(e.Expires) || s.acmeClient.Load() != nil && keyKnownToExcludedNode(view, e) {
 			continue
 		}
 		env, err := identity.ParseEnvelope(e.Sealed)
-		if err != nil || resharingIssuer(view, name.Name, env) != s.self() {
+		if err != nil || chooseReencryptingIssuer(view, name.Name, env) != s.self() {
 			continue
 		}
-		if slices.ContainsFunc(s.recipients(view, name), func(r identity.Recipient) bool { return !env.SealedTo(r.Node) }) {
+		if slices.ContainsFunc(s.encryptionRecipients(view, name), func(r identity.Recipient) bool { return !env.SealedTo(r.Node) }) {
 			list = append(list, e)
 		}
 	}
 	return list
 }
 
-// reencryptForNewNodes re-encrypts existing entries for new nodes.
+// reencryptForNewNodes encrypts the shared certificates and keys again so that nodes that joined later can decrypt
+// them.
 func (s *Issuer) reencryptForNewNodes(ctx context.Context, view *perigee.View) {
-	for _, e := range s.entriesToReshare(view) {
+	for _, e := range s.entriesToReencrypt(view) {
 		name := e.WebName
 		var v any = &acme.Certificate{}
 		switch name.Item {

@@ -24,12 +24,12 @@ import (
 //	POST /web/sign    a certificate request (DER) -> the chain (PEM)
 //	POST /web/ca      -> the certificate of the cluster's web CA, for clients (DER)
 type Signer struct {
-	identity       *identity.Node
-	ca             *identity.Authority // nil unless this node is a signer
-	gossip         *gossip.Gossip
-	control        func(perigee.NodeID) http.RoundTripper
-	sortByDistance func([]perigee.NodeID) []perigee.NodeID
-	limiter        *rate.Limiter // rate limit for requests from peers
+	identity         *identity.Node
+	ca               *identity.Authority // nil unless this node is a signer
+	gossip           *gossip.Gossip
+	controlTransport func(perigee.NodeID) http.RoundTripper
+	sortByDistance   func([]perigee.NodeID) []perigee.NodeID
+	limiter          *rate.Limiter // rate limit for requests from peers
 }
 
 const (
@@ -42,7 +42,7 @@ const (
 // NewSigner returns a signer; nearest sorts nodes by their distance.
 func NewSigner(cfg Config, nearest func([]perigee.NodeID) []perigee.NodeID) *Signer {
 	return &Signer{
-		identity: cfg.Identity, ca: cfg.CA, gossip: cfg.Gossip, control: cfg.Control, sortByDistance: nearest,
+		identity: cfg.Identity, ca: cfg.CA, gossip: cfg.Gossip, controlTransport: cfg.Control, sortByDistance: nearest,
 		limiter: rate.NewLimiter(signRequestsPerSecond, 5*signRequestsPerSecond),
 	}
 }
@@ -80,7 +80,7 @@ func (s *Signer) requestFromSigners(ctx context.Context, path string, body []byt
 func (s *Signer) postToSigner(ctx context.Context, id perigee.NodeID, path string, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, signRequestTimeout)
 	defer cancel()
-	return control.Post(ctx, s.control(id), path, body)
+	return control.Post(ctx, s.controlTransport(id), path, body)
 }
 
 // signCSR signs a certificate request if all its hosts belong to functions and the node may terminate TLS for them. The
@@ -96,7 +96,7 @@ func (s *Signer) signCSR(der []byte, node perigee.NodeClaims) ([]byte, error) {
 			return nil, fmt.Errorf("no function serves %q", name)
 		}
 		if rule, ok := placement.Terminates(desired, name, node); !ok {
-			return nil, fmt.Errorf("%s excludes %s: it may not hold a key for %q", rule, node.ID, name)
+			return nil, fmt.Errorf("%s excludes %s: that node may not hold a key for %q", rule, node.ID, name)
 		}
 	}
 	return s.ca.IssueWeb(csr, s.gossip.IssueTime(s.ca))

@@ -73,7 +73,7 @@ func TestWebSign(t *testing.T) {
 	asks.sortByDistance = func([]perigee.NodeID) []perigee.NodeID {
 		return []perigee.NodeID{"silent", "liar", "fra-1", "spare", "more"}
 	}
-	asks.control = func(id perigee.NodeID) http.RoundTripper {
+	asks.controlTransport = func(id perigee.NodeID) http.RoundTripper {
 		asked = append(asked, id)
 		switch id {
 		case "silent":
@@ -92,7 +92,7 @@ func TestWebSign(t *testing.T) {
 	if w.Code != http.StatusForbidden || !strings.Contains(w.Body.String(), "not a signer") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
-	asks.control = func(perigee.NodeID) http.RoundTripper {
+	asks.controlTransport = func(perigee.NodeID) http.RoundTripper {
 		return member.Peer(func(*http.Request) (*http.Response, error) { return nil, errors.New("unreachable") })
 	}
 	_, err = asks.Sign(t.Context(), good)

@@ -28,9 +28,9 @@ type ticketKeys struct {
 	Keys [][]byte `json:"keys"` // each has 32 bytes
 }
 
-// ticketKeyScope returns the name of a host's key set. A host with a residency rule has its own keys, and all other hosts
-// share one set.
-func ticketKeyScope(d *perigee.Desired, host string) string {
+// ticketKeySetName returns the name of a host's key set. A host with a residency rule has its own keys, and all other
+// hosts share one set.
+func ticketKeySetName(d *perigee.Desired, host string) string {
 	for fn := range d.At(host) {
 		if len(fn.Policy().Residency) > 0 {
 			return host
@@ -45,17 +45,17 @@ func (s *Issuer) rotateTicketKeys(ctx context.Context, view *perigee.View, now t
 	again := issuerCheckInterval
 	seen := map[string]bool{}
 	for host := range view.Desired.Hosts() {
-		scope := ticketKeyScope(view.Desired, host)
+		scope := ticketKeySetName(view.Desired, host)
 		if seen[scope] || s.responsibleIssuer(view, scope) != s.self() {
 			continue
 		}
 		seen[scope] = true
 		name := perigee.WebName{Item: perigee.WebTickets, Name: scope}
 		old := view.Desired.Web[name]
-		if old != nil && !keyKnownToExcludedNode(view, old) && now.Before(old.Created.Add(ticketKeyRotationInterval)) || now.Before(s.lastRotation[scope].Add(ticketRotationRetryDelay)) {
+		if old != nil && !keyKnownToExcludedNode(view, old) && now.Before(old.Created.Add(ticketKeyRotationInterval)) || now.Before(s.lastTicketKeyRotation[scope].Add(ticketRotationRetryDelay)) {
 			continue
 		}
-		s.lastRotation[scope] = now // lets the View catch up, and delays the retry after a failure
+		s.lastTicketKeyRotation[scope] = now // lets the View catch up, and delays the retry after a failure
 		if err := s.publishEncrypted(ctx, name, now.Add(ticketKeyLifetime), s.nextTicketKeys(view, old)); err != nil {
 			s.log.Warn("failed to share session ticket keys", "host", scope, "err", err)
 			again = ticketRotationRetryDelay
@@ -89,7 +89,7 @@ type Tickets struct {
 	identity  *identity.Node
 	view      func() *perigee.View
 	log       *slog.Logger
-	decrypted atomic.Pointer[map[string]decryptedTickets] // by scope
+	decrypted atomic.Pointer[map[string]decryptedTickets] // keyed by ticketKeySetName
 }
 
 type decryptedTickets struct {
@@ -141,7 +141,7 @@ func (t *Tickets) ForHost(host string) [][32]byte {
 	if !d.HasHost(host) {
 		return nil
 	}
-	o, ok := (*t.decrypted.Load())[ticketKeyScope(d, host)]
+	o, ok := (*t.decrypted.Load())[ticketKeySetName(d, host)]
 	if !ok || !time.Now().Before(o.entry.Expires) {
 		return nil
 	}

@@ -20,7 +20,7 @@ func TestTicketScope(t *testing.T) {
 	}
 	v := issuerView(nil, fn("a", "a.fn.example", "/"), fn("b", "b.fn.example", "/", "eu"), fn("c", "c.example.com", "/"), fn("d", "c.example.com", "/d", "eu"))
 	for host, want := range map[string]string{"a.fn.example": perigee.AllHosts, "b.fn.example": "b.fn.example", "c.example.com": "c.example.com"} {
-		if got := ticketKeyScope(v.Desired, host); got != want {
+		if got := ticketKeySetName(v.Desired, host); got != want {
 			t.Errorf("keys of %s: %q, want %q", host, got, want)
 		}
 	}
@@ -119,8 +119,8 @@ func TestOwed(t *testing.T) {
 		d := *v.Desired
 		d.Web, d.Revoked = map[perigee.WebName]*perigee.WebEntry{known.WebName: known}, map[perigee.NodeID]bool{c.removed: true}
 		v.Desired = perigee.NewDesired(d)
-		s.issuer.client.Store(c.client)
-		if got := len(s.issuer.entriesToReshare(v)); got != c.want {
+		s.issuer.acmeClient.Store(c.client)
+		if got := len(s.issuer.entriesToReencrypt(v)); got != c.want {
 			t.Errorf("%s was removed: %d things to hand on, want %d", c.removed, got, c.want)
 		}
 	}
@@ -138,7 +138,7 @@ func TestGiver(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := resharingIssuer(v, name, env); got != "i-fra-1" {
+		if got := chooseReencryptingIssuer(v, name, env); got != "i-fra-1" {
 			t.Errorf("%s is sealed to an issuer that is up, and %q hands it on", name, got)
 		}
 	}

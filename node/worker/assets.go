@@ -30,13 +30,14 @@ func (l inProcessHostTransport) RoundTrip(r *http.Request) (*http.Response, erro
 	return l.next.RoundTrip(r)
 }
 
-// hasAsset is staticSite.hasFile for a manifest with [assets]. Triggers and RPC calls always reach the program.
+// hasAsset reports whether a request matches a static file, for a manifest with [assets]. Triggers and RPC calls always
+// reach the program.
 func (s *staticSite) hasAsset(r *http.Request) bool {
 	isCall := r.Method == http.MethodPost && r.Header.Get(edgeproxy.HeaderService) != ""
 	return !isCall && r.Header.Get(edgeproxy.HeaderTrigger) == "" && s.router.Handles(r)
 }
 
-// serveAsset is staticSite.serve for a manifest with [assets].
+// serveAsset serves a static file according to the routing rules in the manifest's [assets] table.
 func (s *staticSite) serveAsset(w http.ResponseWriter, r *http.Request) {
 	result, h := s.router.Route(r), w.Header()
 	if result.File != "" {

@@ -17,13 +17,13 @@ import (
 // requestUsage records one request in the usage table exactly once. Resources used after that point are added as
 // increments.
 type requestUsage struct {
-	mu        sync.Mutex // guards the fields that charge updates; a guest may outlive its response
-	table     *usage.Table
-	key       usage.Key
-	coldStart bool
-	counted   bool
-	failed    bool          // the request was counted as an error
-	charged   runtime.Usage // usage recorded so far
+	mu             sync.Mutex // guards the fields that charge updates; a guest may outlive its response
+	table          *usage.Table
+	key            usage.Key
+	coldStart      bool
+	requestCounted bool
+	failed         bool          // the request was counted as an error
+	recordedUsage  runtime.Usage // usage recorded so far
 
 	spending *billing.Spending // nil = the function has no budget
 }
@@ -38,7 +38,7 @@ func (b *requestUsage) add(c *usage.Counts, now time.Time) {
 func (b *requestUsage) recordUsage(u runtime.Usage, outcome usage.Counts) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.counted && u.Wall < b.charged.Wall {
+	if b.requestCounted && u.Wall < b.recordedUsage.Wall {
 		return // a later reading has already been recorded
 	}
 	c := outcome
@@ -47,15 +47,15 @@ func (b *requestUsage) recordUsage(u runtime.Usage, outcome usage.Counts) {
 	if failed && !b.failed {
 		b.failed, c.Errors = true, 1
 	}
-	c.Fuel = u.Fuel - b.charged.Fuel
-	c.Wall = uint64(u.Wall - b.charged.Wall)
-	c.Guest = uint64(u.Guest - b.charged.Guest)
-	c.PageMicros = memoryPageMicroseconds(u) - memoryPageMicroseconds(b.charged)
+	c.Fuel = u.Fuel - b.recordedUsage.Fuel
+	c.Wall = uint64(u.Wall - b.recordedUsage.Wall)
+	c.Guest = uint64(u.Guest - b.recordedUsage.Guest)
+	c.PageMicros = memoryPageMicroseconds(u) - memoryPageMicroseconds(b.recordedUsage)
 	c.PeakPages = uint64(u.MemoryPages)
-	c.BytesIn = uint64(u.BytesIn - b.charged.BytesIn)
-	c.BytesOut = uint64(u.BytesOut - b.charged.BytesOut)
-	if !b.counted {
-		b.counted = true
+	c.BytesIn = uint64(u.BytesIn - b.recordedUsage.BytesIn)
+	c.BytesOut = uint64(u.BytesOut - b.recordedUsage.BytesOut)
+	if !b.requestCounted {
+		b.requestCounted = true
 		c.Requests = 1
 		switch u.Start {
 		case runtime.StartFresh:
@@ -69,7 +69,7 @@ func (b *requestUsage) recordUsage(u runtime.Usage, outcome usage.Counts) {
 			c.Cold = 1
 		}
 	}
-	b.charged = u
+	b.recordedUsage = u
 	b.add(&c, time.Now())
 }
 
@@ -78,8 +78,8 @@ func memoryPageMicroseconds(u runtime.Usage) uint64 {
 }
 
 // meteredWriter is the ResponseWriter that meters a guest's response. It records the request before writing the last
-// byte, so a client that has the whole response also sees it in the usage. It reports the fuel for the receipt when the
-// headers are written.
+// byte, so a client that has the whole response also sees it in the usage. When the headers are written, it reports the
+// fuel used so far for the Perigee-Receipt header.
 type meteredWriter struct {
 	http.ResponseWriter
 	requestUsage
@@ -144,7 +144,7 @@ func (m *meteredWriter) beginResponse(status int) {
 // Write implements http.ResponseWriter.
 func (m *meteredWriter) Write(p []byte) (int, error) {
 	if m.remainingBytes >= 0 {
-		if m.remainingBytes -= int64(len(p)); m.remainingBytes <= 0 && !m.counted {
+		if m.remainingBytes -= int64(len(p)); m.remainingBytes <= 0 && !m.requestCounted {
 			m.recordUsage(m.readUsage(), usage.Counts{})
 		}
 	}

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	diskCheckInterval           = time.Second      // interval between disk checks
-	diskTestWriteBytes          = 64 << 10         // size of the test write that must succeed after an out-of-space error
-	DefaultReserve              = 64 * perigee.MiB // default for node.Config.DiskReserve
-	diskFullAfterRejectedBundle = 10 * time.Minute // how long the disk counts as full after a bundle did not fit
-	diskTestFileName            = ".room"          // temporary file for the test write
-	diskFullAdvice              = "free some space (remove unused functions with `perigee rm`, delete old files or enlarge the " +
+	diskCheckInterval                   = time.Second      // interval between disk checks
+	diskTestWriteBytes                  = 64 << 10         // size of the test write that must succeed after an out-of-space error
+	DefaultReserve                      = 64 * perigee.MiB // default for node.Config.DiskReserve
+	diskFullDurationAfterRejectedBundle = 10 * time.Minute // how long the disk counts as full after a bundle did not fit
+	diskTestFileName                    = ".room"          // temporary file for the test write
+	diskFullAdvice                      = "free some space (remove unused functions with `perigee rm`, delete old files or enlarge the " +
 		"disk); the node then recovers automatically"
 )
 
@@ -58,10 +58,10 @@ func NewDisk(fsys vfs.FS, dir string, reserve perigee.Bytes, log *slog.Logger) *
 func (d *Disk) Notify(onChange func(full bool)) { d.onChange = onChange }
 
 // Through wraps the monitored file system. It is intended for tests.
-func (d *Disk) Through(over func(vfs.FS) vfs.FS) {
+func (d *Disk) Through(wrapFS func(vfs.FS) vfs.FS) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.fs = over(d.fs)
+	d.fs = wrapFS(d.fs)
 }
 
 // Note records that a write ran out of space.
@@ -114,15 +114,15 @@ func (d *Disk) Look() {
 
 // fullReason returns why the disk is full, or "". To avoid flapping, a full disk needs an eighth more than the reserve
 // to recover. The caller holds mu.
-func (d *Disk) fullReason(was bool) string {
+func (d *Disk) fullReason(wasFull bool) string {
 	least := d.reservedBytes
-	if was {
+	if wasFull {
 		least += d.reservedBytes / 8
 	}
 	if d.checkErr == nil && d.freeBytes < least {
 		return fmt.Sprintf("%s free in data_dir, and %s is reserved for cluster metadata (disk_reserve)", roundSize(d.freeBytes), d.reservedBytes)
 	}
-	if d.checkErr == nil && d.rejectedBundleSize > 0 && time.Since(d.rejectedAt) < diskFullAfterRejectedBundle && d.freeBytes < d.reservedBytes+d.rejectedBundleSize {
+	if d.checkErr == nil && d.rejectedBundleSize > 0 && time.Since(d.rejectedAt) < diskFullDurationAfterRejectedBundle && d.freeBytes < d.reservedBytes+d.rejectedBundleSize {
 		return fmt.Sprintf("%s free in data_dir: a bundle of %s does not fit, because %s is reserved for cluster "+
 			"metadata (disk_reserve)", roundSize(d.freeBytes), roundSize(d.rejectedBundleSize), d.reservedBytes)
 	}

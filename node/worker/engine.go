@@ -31,17 +31,17 @@ func (r *Replicator) sourceProgram(rev *perigee.Revision, b *bundle.Bundle) *run
 	}
 }
 
-// readEngine returns the engine of a digest.
+// readEngine returns the WebAssembly module of the language engine with the given digest.
 func (r *Replicator) readEngine(ctx context.Context, d perigee.Digest) ([]byte, error) {
 	defer r.Use(d)()
 	if e := engine.Find(d); e != nil {
 		b, err := e.Component()
-		if err == nil && !r.store.Has(d) && r.beginWork() {
+		if err == nil && !r.store.Has(d) && r.tryAddBackgroundTask() {
 			go func() {
 				defer r.goroutines.Done()
 				defer r.Use(d)()
 				if err := r.store.Put(r.lifetimeCtx, d, int64(len(b)), bytes.NewReader(b)); err != nil {
-					r.log.Warn("failed to store an engine for use after an upgrade", "language", e.Language, "digest", d, "err", err)
+					r.log.Warn("failed to store a language engine for use after an upgrade", "language", e.Language, "digest", d, "err", err)
 				}
 			}()
 		}
@@ -135,7 +135,7 @@ func (r *Replicator) requestEngine(ctx context.Context, method string, d perigee
 	if err != nil {
 		return nil, err
 	}
-	resp, err := r.control(id).RoundTrip(req)
+	resp, err := r.controlTransport(id).RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}

@@ -48,12 +48,12 @@ func (r *Replicator) Ensure(ctx context.Context, rev *perigee.Revision, to perig
 		return nil
 	}
 	done := r.loadGroup.DoChan(string(rev.ID)+" "+to.String(), func() (any, error) {
-		if !r.beginWork() {
+		if !r.tryAddBackgroundTask() {
 			return nil, errStopping
 		}
 		defer r.goroutines.Done()
 		defer r.publishStatus() // callers may route requests here immediately
-		return nil, r.replicate(rev, to, from, r.foregroundSlots)
+		return nil, r.replicate(rev, to, from, r.foregroundLoadSemaphore)
 	})
 	select {
 	case res := <-done:
@@ -90,15 +90,15 @@ func (r *Replicator) loadOnDemand(ctx context.Context, rev *perigee.Revision) er
 // allowed on this node.
 func (r *Replicator) warmUp(rev *perigee.Revision) {
 	r.mu.Lock()
-	busy := r.stopped || r.inProgress[rev.ID] || time.Now().Before(r.backoffs[rev.ID].retryAt)
+	busy := r.stopped || r.replicationInProgress[rev.ID] || time.Now().Before(r.backoffs[rev.ID].retryAt)
 	if !busy {
-		r.inProgress[rev.ID] = true
+		r.replicationInProgress[rev.ID] = true
 		r.goroutines.Go(func() {
 			ctx, cancel := context.WithTimeout(r.lifetimeCtx, baseDownloadTimeout)
 			defer cancel()
 			err := r.loadOnDemand(ctx, rev)
 			r.mu.Lock()
-			delete(r.inProgress, rev.ID)
+			delete(r.replicationInProgress, rev.ID)
 			r.mu.Unlock()
 			if err != nil && !errors.Is(err, errStopping) {
 				r.log.Debug("background warm-up failed", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
@@ -115,14 +115,14 @@ func (r *Replicator) markUnloaded(h *localRevision) {
 	defer r.mu.Unlock()
 	if r.lookup(h.rev.ID) == h && h.replicaState == perigee.Warm {
 		held := &localRevision{rev: h.rev, replicaState: perigee.Held, keepUntil: h.keepUntil, unneededSince: h.unneededSince}
-		held.lastRequestNanos.Store(h.lastRequestNanos.Load())
+		held.lastRequestUnixNanos.Store(h.lastRequestUnixNanos.Load())
 		r.revisions.set(h.rev.ID, held)
 		h.transports.close()
 	}
 }
 
-// beginWork registers a background task. It returns false if the replicator has stopped.
-func (r *Replicator) beginWork() bool {
+// tryAddBackgroundTask registers a background task. It returns false if the replicator has stopped.
+func (r *Replicator) tryAddBackgroundTask() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.stopped {
@@ -151,9 +151,9 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	view := r.gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
 	proven := func() bool {
-		return fn != nil && fn.Live.ID == rev.ID && r.rollouts.passedElsewhere(view, fn, r.self().ID)
+		return fn != nil && fn.Live.ID == rev.ID && r.rollouts.canaryPassedOnOtherNodes(view, fn, r.self().ID)
 	}
-	if err := r.trials.register(rev.ID, proven); err != nil {
+	if err := r.canaries.register(rev.ID, proven); err != nil {
 		return err
 	}
 	select {
@@ -214,7 +214,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	name := rev.Manifest.Name
 	values := secretVersions(r.gossip.View().Desired, &rev.Manifest)
 	old := r.lookup(rev.ID)
-	again := old != nil && old.replicaState == perigee.Warm && to == perigee.Warm && old.secretVersions != values // its secrets have changed
+	again := old != nil && old.replicaState == perigee.Warm && to == perigee.Warm && old.secretVersions != values // reload a loaded revision if its secrets have changed
 	if r.replicaState(rev.ID) >= to && !again {
 		return nil // only its bundle was missing
 	}
@@ -227,15 +227,15 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		Function: name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.sourceProgram(rev, b), Files: zoneinfo.Files(b.Files),
 		Limits: rev.Manifest.Limits, Isolation: rev.Manifest.Isolation,
 	}
-	if state, _ := r.trials.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it
+	if state, _ := r.canaries.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it
 		if err := r.compile(ctx, &spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 	}
 	h := &localRevision{rev: rev, replicaState: to, secretVersions: values}
-	h.lastRequestNanos.Store(start.UnixNano())
-	if old != nil && old.replicaState == perigee.Held && to == perigee.Warm && old.lastRequestNanos.Load() > 0 {
-		h.lastRequestNanos.Store(old.lastRequestNanos.Load()) // this may be a predictive load with no request yet
+	h.lastRequestUnixNanos.Store(start.UnixNano())
+	if old != nil && old.replicaState == perigee.Held && to == perigee.Warm && old.lastRequestUnixNanos.Load() > 0 {
+		h.lastRequestUnixNanos.Store(old.lastRequestUnixNanos.Load()) // a revision that is loaded ahead of expected traffic keeps its last request time
 	}
 	if to == perigee.Warm {
 		if h.transports, err = r.newGuestTransports(rev, b); err != nil {
@@ -247,7 +247,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		if err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
-		if spec.Env, spec.Outbound, spec.Dial = env, h.transports.guest, h.transports.dialer(); b.Source != nil {
+		if spec.Env, spec.Outbound, spec.Dial = env, h.transports.guestRoundTripper, h.transports.dialer(); b.Source != nil {
 			spec.Program.Files = engine.WithGeneratedFiles(b.Source, env)
 			if spec.Dial != nil {
 				spec.Resolve = h.transports.outbound.Resolve
@@ -269,7 +269,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		r.revisions.set(rev.ID, h)
 		r.log.Info("revision available", "function", name, "revision", rev.ID, "warmth", to.String(), "dur", time.Since(start))
 	}
-	if to == perigee.Warm && r.trials.probePending(rev.ID) && !r.stopped {
+	if to == perigee.Warm && r.canaries.probePending(rev.ID) && !r.stopped {
 		r.goroutines.Go(func() { r.probe(rev, h) })
 	}
 	return nil
@@ -291,18 +291,18 @@ func (r *Replicator) loadAsCanary(ctx context.Context, rev *perigee.Revision, sp
 	first := fn == nil || fn.Live.ID == rev.ID && len(fn.Kept) == 0
 	forced := fn != nil && fn.Live.ID == rev.ID && fn.Rollout == placement.RolloutAll
 	ask := rev.Manifest.Health != "" || fn == nil || fn.Live.ID != rev.ID // a live revision was probed during its deploy
-	if err := r.trials.begin(rev.ID, first, ask, forced); err != nil {
+	if err := r.canaries.begin(rev.ID, first, ask, forced); err != nil {
 		return err
 	}
-	if state, _ := r.trials.state(rev.ID); state == perigee.Trying && len(r.gossip.View().Observed.Nodes) > 1 {
+	if state, _ := r.canaries.state(rev.ID); state == perigee.Trying && len(r.gossip.View().Observed.Nodes) > 1 {
 		r.publishStatus()
 		control.Pause(ctx, HeadStart)
 	}
 	err := r.runtime.Load(ctx, rev.ID, spec)
 	if errors.Is(err, runtime.ErrQuarantined) {
-		r.trials.fail(rev.ID, err.Error())
+		r.canaries.fail(rev.ID, err.Error())
 	}
-	r.trials.markLoaded(rev.ID, err)
+	r.canaries.markLoaded(rev.ID, err)
 	return err
 }
 

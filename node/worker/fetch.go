@@ -27,31 +27,31 @@ import (
 // from which peer.
 
 const (
-	maxCompleteSources       = 8                      // sources that have the complete bundle
-	maxPartialSources        = 32                     // sources that are still downloading it
-	sourceSearchInterval     = 300 * time.Millisecond // interval between searches for sources
-	downloadScheduleInterval = 50 * time.Millisecond  // scheduling interval while no data arrives
-	sliceIdleTimeout         = 10 * time.Second       // idle timeout for one slice
-	downloadIdleTimeout      = 30 * time.Second       // idle timeout for the whole download
-	peerBanDuration          = 10 * time.Minute       // ban duration for a peer that sent a corrupt slice
+	maxSourcesWithCompleteBundle = 8                      // sources that have the complete bundle
+	maxSourcesWithPartialBundle  = 32                     // sources that are still downloading it
+	sourceSearchInterval         = 300 * time.Millisecond // interval between searches for sources
+	downloadScheduleInterval     = 50 * time.Millisecond  // scheduling interval while no data arrives
+	sliceIdleTimeout             = 10 * time.Second       // idle timeout for one slice
+	downloadIdleTimeout          = 30 * time.Second       // idle timeout for the whole download
+	peerBanDuration              = 10 * time.Minute       // ban duration for a peer that sent a corrupt slice
 )
 
 // The outcomes of a request for a slice.
 const (
-	sliceOK             = "ok"
-	sliceCorrupt        = "wrong"   // the data failed verification
-	sliceNotFound       = "absent"  // the peer advertised the slice but does not have it
-	slicePeerBusy       = "busy"    // the peer has reached its transfer limit
-	sliceRefused        = "refused" // denied by a placement rule
-	sliceStalled        = "stalled" // idle timeout
-	sliceTransportError = "failed"
-	sliceWriteFailed    = "lost"    // the local write failed
-	sliceRedundant      = "useless" // another peer delivered the slice first
+	sliceOutcomeOK             = "ok"
+	sliceOutcomeCorrupt        = "wrong"   // the data failed verification
+	sliceOutcomeNotFound       = "absent"  // the peer advertised the slice but does not have it
+	sliceOutcomePeerBusy       = "busy"    // the peer has reached its transfer limit
+	sliceOutcomeRefused        = "refused" // denied by a placement rule
+	sliceOutcomeStalled        = "stalled" // no data arrived within sliceIdleTimeout
+	sliceOutcomeTransportError = "failed"
+	sliceOutcomeWriteFailed    = "lost"    // the local write failed
+	sliceOutcomeRedundant      = "useless" // another peer delivered the slice first
 )
 
 var (
 	errSliceStalled   = fmt.Errorf("no data received for %v", sliceIdleTimeout)
-	errSliceRedundant = errors.New("another node was faster")
+	errSliceRedundant = errors.New("another node delivered this slice of the bundle first")
 )
 
 // bundleDownload is the state of one bundle download. Only the goroutine in run accesses its fields. Other goroutines send it
@@ -60,17 +60,17 @@ type bundleDownload struct {
 	replicator      *Replicator
 	rev             *perigee.Revision
 	preferredSource perigee.NodeID // optional source that may not advertise the bundle yet
-	partial         *bundle.Partial
-	swarm           *swarm.Swarm
+	partialBundle   *bundle.Partial
+	sliceScheduler  *swarm.Swarm
 
-	ctx            context.Context
-	events         chan func()
-	goroutines     sync.WaitGroup
-	cancels        map[swarm.SliceRequest]context.CancelCauseFunc
-	retryAfter     map[perigee.NodeID]time.Time // when each dropped source may be retried
-	lastErrors     map[perigee.NodeID]error     // last error of each source
-	slicesBySource map[perigee.NodeID]int       // slices received from each source
-	fatalErr       error
+	ctx                  context.Context
+	pendingCallbacks     chan func()
+	goroutines           sync.WaitGroup
+	cancelBySliceRequest map[swarm.SliceRequest]context.CancelCauseFunc
+	retryAfter           map[perigee.NodeID]time.Time // when each dropped source may be retried
+	lastErrors           map[perigee.NodeID]error     // last error of each source
+	slicesBySource       map[perigee.NodeID]int       // slices received from each source
+	fatalErr             error
 }
 
 // Fetch downloads a bundle unless it is already stored. Concurrent calls for the same bundle share the download.
@@ -80,7 +80,7 @@ func (r *Replicator) Fetch(ctx context.Context, rev *perigee.Revision, from peri
 	}
 	view := r.gossip.View()
 	if rule, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.self(), view.Desired.Regions); !ok {
-		return fmt.Errorf("fetch the bundle of %s %s: %s may not hold it: %s", rev.Manifest.Name, rev.ID, r.self().ID, rule)
+		return fmt.Errorf("fetch the bundle of %s %s: node %s may not hold it: %s", rev.Manifest.Name, rev.ID, r.self().ID, rule)
 	}
 	if err := r.Room(rev); err != nil {
 		return fmt.Errorf("fetch the bundle of %s %s: %w", rev.Manifest.Name, rev.ID, err)
@@ -107,13 +107,13 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, fro
 	defer into.Close()
 	self := r.self()
 	f := &bundleDownload{
-		replicator: r, rev: rev, preferredSource: from, partial: into, swarm: swarm.New(self.ID, self.Region, into.SliceCount(), time.Now()),
-		events: make(chan func(), 64), cancels: map[swarm.SliceRequest]context.CancelCauseFunc{},
+		replicator: r, rev: rev, preferredSource: from, partialBundle: into, sliceScheduler: swarm.New(self.ID, self.Region, into.SliceCount(), time.Now()),
+		pendingCallbacks: make(chan func(), 64), cancelBySliceRequest: map[swarm.SliceRequest]context.CancelCauseFunc{},
 		retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
 	here, _, _ := into.SlicesAfter(0)
 	for _, i := range here {
-		f.swarm.MarkDownloaded(i)
+		f.sliceScheduler.MarkDownloaded(i)
 	}
 	began := time.Now()
 	if err := f.run(ctx); err != nil {
@@ -135,7 +135,7 @@ func (f *bundleDownload) run(ctx context.Context) error {
 	tick := time.NewTicker(downloadScheduleInterval)
 	defer tick.Stop()
 	var looked time.Time
-	for f.swarm.MissingSlices() > 0 {
+	for f.sliceScheduler.MissingSlices() > 0 {
 		now := time.Now()
 		if now.Sub(looked) > sourceSearchInterval {
 			looked = now
@@ -144,13 +144,13 @@ func (f *bundleDownload) run(ctx context.Context) error {
 		if err := f.checkProgress(now); err != nil {
 			return err
 		}
-		for _, a := range f.swarm.Next(now) {
+		for _, a := range f.sliceScheduler.Next(now) {
 			f.startRequest(a)
 		}
 		select {
 		case <-ctx.Done():
 			return errors.Join(context.Cause(ctx), f.sourceErrors())
-		case event := <-f.events:
+		case event := <-f.pendingCallbacks:
 			event()
 		case <-tick.C:
 		}
@@ -160,8 +160,8 @@ func (f *bundleDownload) run(ctx context.Context) error {
 
 // checkProgress returns an error if the download can no longer make progress.
 func (f *bundleDownload) checkProgress(now time.Time) error {
-	all, complete := f.swarm.Sources()
-	switch idle := now.Sub(f.swarm.LastProgressAt()); {
+	all, complete := f.sliceScheduler.Sources()
+	switch idle := now.Sub(f.sliceScheduler.LastProgressAt()); {
 	case f.fatalErr != nil:
 		return f.fatalErr
 	case complete == 0 && len(f.lastErrors) > 0 && (all == 0 || idle > sliceIdleTimeout):
@@ -169,7 +169,7 @@ func (f *bundleDownload) checkProgress(now time.Time) error {
 	case all == 0:
 		return errors.New("no running node advertises the bundle")
 	case idle > downloadIdleTimeout:
-		return errors.Join(fmt.Errorf("no slice received for %v", downloadIdleTimeout), f.sourceErrors())
+		return errors.Join(fmt.Errorf("no part of the bundle was received for %v", downloadIdleTimeout), f.sourceErrors())
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (f *bundleDownload) findSources(now time.Time) {
 	if f.preferredSource != "" && !slices.Contains(holders, f.preferredSource) {
 		holders = append([]perigee.NodeID{f.preferredSource}, holders...)
 	}
-	for _, id := range holders[:min(len(holders), maxCompleteSources)] {
+	for _, id := range holders[:min(len(holders), maxSourcesWithCompleteBundle)] {
 		f.addSource(id, true, now)
 	}
 	fn := view.Desired.Functions[f.rev.Manifest.Name]
@@ -203,7 +203,7 @@ func (f *bundleDownload) findSources(now time.Time) {
 		return id == f.replicator.self().ID || slices.Contains(holders, id) || p == nil || p.State != perigee.NodeAlive
 	})
 	others = f.replicator.Nearest(others)
-	for _, id := range others[:min(len(others), maxPartialSources)] {
+	for _, id := range others[:min(len(others), maxSourcesWithPartialBundle)] {
 		f.addSource(id, false, now)
 	}
 }
@@ -217,22 +217,22 @@ func (f *bundleDownload) addSource(id perigee.NodeID, complete bool, now time.Ti
 	if p := f.replicator.gossip.View().Observed.Nodes[id]; p != nil {
 		src.Region = p.Region
 	}
-	if f.swarm.AddSource(src) && !complete {
+	if f.sliceScheduler.AddSource(src) && !complete {
 		f.goroutines.Go(func() { f.watchSource(id) })
 	}
 }
 
 // dropSource stops using a source for the given duration.
 func (f *bundleDownload) dropSource(id perigee.NodeID, err error, pause time.Duration) {
-	f.swarm.Drop(id)
+	f.sliceScheduler.Drop(id)
 	f.retryAfter[id] = time.Now().Add(pause)
 	f.lastErrors[id] = err
 }
 
-// sendEvent sends an event to the goroutine in run.
-func (f *bundleDownload) sendEvent(event func()) {
+// queueCallback sends an event to the goroutine in run.
+func (f *bundleDownload) queueCallback(event func()) {
 	select {
-	case f.events <- event:
+	case f.pendingCallbacks <- event:
 	case <-f.ctx.Done():
 	}
 }
@@ -242,18 +242,18 @@ func (f *bundleDownload) get(ctx context.Context, from perigee.NodeID, path stri
 	if err != nil {
 		return nil, err
 	}
-	return f.replicator.control(from).RoundTrip(req)
+	return f.replicator.controlTransport(from).RoundTrip(req)
 }
 
 // watchSource tracks the slices of a peer that is still downloading the bundle.
 func (f *bundleDownload) watchSource(id perigee.NodeID) {
 	err := f.readSliceList(id)
 	if err != nil && f.ctx.Err() == nil {
-		f.sendEvent(func() {
-			if _, complete := f.swarm.Sources(); complete > 0 || !errors.Is(err, errNotDownloading) {
+		f.queueCallback(func() {
+			if _, complete := f.sliceScheduler.Sources(); complete > 0 || !errors.Is(err, errNotDownloading) {
 				f.lastErrors[id] = err
 			}
-			f.swarm.Drop(id)
+			f.sliceScheduler.Drop(id)
 			f.retryAfter[id] = time.Now().Add(sourceSearchInterval)
 		})
 	}
@@ -278,13 +278,13 @@ func (f *bundleDownload) readSliceList(id perigee.NodeID) error {
 		return errors.New(control.ErrorText(resp.Body))
 	}
 	in := bufio.NewReader(resp.Body)
-	for n := 0; n < f.partial.SliceCount(); n++ {
+	for n := 0; n < f.partialBundle.SliceCount(); n++ {
 		var b [4]byte
 		if _, err := io.ReadFull(in, b[:]); err != nil {
 			return err
 		}
-		f.sendEvent(func() {
-			if !f.swarm.Announce(id, int(binary.BigEndian.Uint32(b[:]))) {
+		f.queueCallback(func() {
+			if !f.sliceScheduler.Announce(id, int(binary.BigEndian.Uint32(b[:]))) {
 				f.dropSource(id, errInvalidSliceList, peerBanDuration)
 			}
 		})
@@ -295,36 +295,36 @@ func (f *bundleDownload) readSliceList(id perigee.NodeID) error {
 // startRequest starts downloading a slice in the background.
 func (f *bundleDownload) startRequest(a swarm.SliceRequest) {
 	ctx, cancel := context.WithCancelCause(f.ctx)
-	f.cancels[a] = cancel
+	f.cancelBySliceRequest[a] = cancel
 	f.goroutines.Go(func() {
 		outcome, err := f.fetchSlice(ctx, cancel, a)
 		cancel(nil)
-		if f.ctx.Err() != nil && outcome != sliceOK {
+		if f.ctx.Err() != nil && outcome != sliceOutcomeOK {
 			return
 		}
 		f.replicator.metrics.slices.WithLabelValues(outcome).Inc()
-		f.sendEvent(func() { f.handleOutcome(a, outcome, err) })
+		f.queueCallback(func() { f.handleSliceOutcome(a, outcome, err) })
 	})
 }
 
-// handleOutcome updates the download state with the outcome of a slice request.
-func (f *bundleDownload) handleOutcome(a swarm.SliceRequest, outcome string, err error) {
-	delete(f.cancels, a)
+// handleSliceOutcome updates the download state with the outcome of a slice request.
+func (f *bundleDownload) handleSliceOutcome(a swarm.SliceRequest, outcome string, err error) {
+	delete(f.cancelBySliceRequest, a)
 	now := time.Now()
 	switch outcome {
-	case sliceOK:
+	case sliceOutcomeOK:
 		f.slicesBySource[a.From]++
-		for _, other := range f.swarm.MarkReceived(a, now) {
-			if cancel := f.cancels[other]; cancel != nil {
+		for _, other := range f.sliceScheduler.MarkReceived(a, now) {
+			if cancel := f.cancelBySliceRequest[other]; cancel != nil {
 				cancel(errSliceRedundant)
 			}
 		}
-	case sliceRedundant:
-	case slicePeerBusy:
-		f.swarm.MarkBusy(a, now)
-	case sliceWriteFailed:
+	case sliceOutcomeRedundant:
+	case sliceOutcomePeerBusy:
+		f.sliceScheduler.MarkBusy(a, now)
+	case sliceOutcomeWriteFailed:
 		f.fatalErr = err
-	case sliceCorrupt:
+	case sliceOutcomeCorrupt:
 		f.replicator.banPeer(a.From, now)
 		f.replicator.log.Warn("peer sent a corrupt bundle slice and is temporarily banned", "function", f.rev.Manifest.Name, "peer", a.From, "err", err)
 		f.dropSource(a.From, err, peerBanDuration)
@@ -339,39 +339,39 @@ func (f *bundleDownload) fetchSlice(ctx context.Context, cancel context.CancelCa
 	defer alarm.Stop()
 	defer func() {
 		switch cause := context.Cause(ctx); {
-		case outcome == sliceOK:
+		case outcome == sliceOutcomeOK:
 		case errors.Is(cause, errSliceStalled):
-			outcome, err = sliceStalled, cause
+			outcome, err = sliceOutcomeStalled, cause
 		case errors.Is(cause, errSliceRedundant):
-			outcome, err = sliceRedundant, cause
+			outcome, err = sliceOutcomeRedundant, cause
 		}
 	}()
 	resp, err := f.get(ctx, a.From, "/slices/"+strconv.Itoa(a.Slice))
 	if err != nil {
-		return sliceTransportError, err
+		return sliceOutcomeTransportError, err
 	}
 	defer resp.Body.Close()
 	switch resp.StatusCode {
 	case http.StatusOK:
 	case http.StatusNotFound:
-		return sliceNotFound, errors.New(control.ErrorText(resp.Body))
+		return sliceOutcomeNotFound, errors.New(control.ErrorText(resp.Body))
 	case http.StatusServiceUnavailable:
-		return slicePeerBusy, errors.New(control.ErrorText(resp.Body))
+		return sliceOutcomePeerBusy, errors.New(control.ErrorText(resp.Body))
 	default:
-		return sliceRefused, errors.New(control.ErrorText(resp.Body))
+		return sliceOutcomeRefused, errors.New(control.ErrorText(resp.Body))
 	}
 	var sealed bytes.Buffer
 	sealed.Grow(digest.MaxSliceWithProof + bytes.MinRead)
 	if _, err := sealed.ReadFrom(io.LimitReader(idleTimerReader{resp.Body, alarm}, digest.MaxSliceWithProof+1)); err != nil {
-		return sliceTransportError, err
+		return sliceOutcomeTransportError, err
 	}
-	switch err := f.partial.Add(a.Slice, sealed.Bytes()); {
+	switch err := f.partialBundle.Add(a.Slice, sealed.Bytes()); {
 	case errors.Is(err, digest.ErrSliceMismatch):
-		return sliceCorrupt, err
+		return sliceOutcomeCorrupt, err
 	case err != nil:
-		return sliceWriteFailed, err
+		return sliceOutcomeWriteFailed, err
 	}
-	return sliceOK, nil
+	return sliceOutcomeOK, nil
 }
 
 // idleTimerReader resets an idle timer after each read.
@@ -390,16 +390,16 @@ func (n idleTimerReader) Read(b []byte) (int, error) {
 func (r *Replicator) banPeer(id perigee.NodeID, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.bannedUntil[id] = now.Add(peerBanDuration)
+	r.peerBannedUntil[id] = now.Add(peerBanDuration)
 }
 
 // isBanned reports whether a peer is currently banned as a source.
 func (r *Replicator) isBanned(id perigee.NodeID, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if until, ok := r.bannedUntil[id]; ok && now.After(until) {
-		delete(r.bannedUntil, id)
+	if until, ok := r.peerBannedUntil[id]; ok && now.After(until) {
+		delete(r.peerBannedUntil, id)
 	}
-	_, bad := r.bannedUntil[id]
+	_, bad := r.peerBannedUntil[id]
 	return bad
 }

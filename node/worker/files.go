@@ -61,19 +61,19 @@ func (s *staticSite) hasFile(r *http.Request) bool {
 // ServeHTTP serves the file that the path names.
 func (s *staticSite) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.serve(w, r, r.URL.Path) }
 
-// handlerFor returns the file handler for one request. asked is the client's path, and given is the path that the guest
+// handlerFor returns the file handler for one request. clientPath is what the client sent, and guestPath what the guest
 // receives. If the guest rewrites the path, redirects are disabled, because they would be wrong for the client's URL.
-func (s *staticSite) handlerFor(asked, given string) http.Handler {
+func (s *staticSite) handlerFor(clientPath, guestPath string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != given {
-			asked = ""
+		if r.URL.Path != guestPath {
+			clientPath = ""
 		}
-		s.serve(w, r, asked)
+		s.serve(w, r, clientPath)
 	})
 }
 
-// serve serves a file. asked is the client's original path, or "" to disable redirects.
-func (s *staticSite) serve(w http.ResponseWriter, r *http.Request, asked string) {
+// serve serves a file. clientPath is the client's original path, or "" to disable redirects.
+func (s *staticSite) serve(w http.ResponseWriter, r *http.Request, clientPath string) {
 	if s.router != nil {
 		s.serveAsset(w, r)
 		return
@@ -90,7 +90,7 @@ func (s *staticSite) serve(w http.ResponseWriter, r *http.Request, asked string)
 	}
 	found := err == nil && !info.IsDir()
 	if !found && s.spaFallbackFile != "" && isHTMLPagePath(r.URL.Path) {
-		name, asked = s.spaFallbackFile, ""
+		name, clientPath = s.spaFallbackFile, ""
 		info, err = fs.Stat(s.files, name)
 		found = err == nil
 	}
@@ -100,8 +100,8 @@ func (s *staticSite) serve(w http.ResponseWriter, r *http.Request, asked string)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		w.Header().Set("Allow", "GET, HEAD")
 		http.Error(w, "405 method not allowed", http.StatusMethodNotAllowed)
-	case asked != "" && folder != strings.HasSuffix(asked, "/"):
-		redirectTrailingSlash(w, r, asked, folder)
+	case clientPath != "" && folder != strings.HasSuffix(clientPath, "/"):
+		redirectTrailingSlash(w, r, clientPath, folder)
 	default:
 		s.serveFile(w, r, name, info)
 	}
@@ -116,10 +116,10 @@ func isHTMLPagePath(p string) bool {
 }
 
 // redirectTrailingSlash adds a trailing slash for a directory or removes it for a file, so that relative links resolve correctly.
-func redirectTrailingSlash(w http.ResponseWriter, r *http.Request, asked string, folder bool) {
-	to := url.URL{Path: "../" + path.Base(asked), RawQuery: r.URL.RawQuery}
-	if folder {
-		to.Path = "./" + path.Base(asked) + "/"
+func redirectTrailingSlash(w http.ResponseWriter, r *http.Request, clientPath string, isDir bool) {
+	to := url.URL{Path: "../" + path.Base(clientPath), RawQuery: r.URL.RawQuery}
+	if isDir {
+		to.Path = "./" + path.Base(clientPath) + "/"
 	}
 	w.Header().Set("Location", to.String())
 	w.WriteHeader(http.StatusMovedPermanently)

@@ -22,9 +22,9 @@ const shortIdleThreshold = time.Minute
 
 // recordRequest records a request for a revision.
 func (t *idleTimeStats) recordRequest(h *localRevision, now time.Time) {
-	idle := now.Sub(time.Unix(0, h.lastRequestNanos.Swap(now.UnixNano())))
+	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Swap(now.UnixNano())))
 	if idle < shortIdleThreshold {
-		h.shortIdleCount.Add(1)
+		h.shortIdlePeriodCount.Add(1)
 		return
 	}
 	t.mu.Lock()
@@ -43,7 +43,7 @@ func (t *idleTimeStats) statsLocked(h *localRevision) *placement.Idle {
 		i = &placement.Idle{}
 		t.byFunction[name] = i
 	}
-	if n := h.shortIdleCount.Swap(0); n > 0 {
+	if n := h.shortIdlePeriodCount.Swap(0); n > 0 {
 		i.Add(0, n)
 	}
 	return i
@@ -59,7 +59,7 @@ func (t *idleTimeStats) shouldStayLoaded(h *localRevision, idle time.Duration) b
 // expectsRequest reports whether an unloaded revision is likely to receive a request soon. It returns false once the
 // revision has been idle for longer than usual.
 func (t *idleTimeStats) expectsRequest(h *localRevision, now time.Time) bool {
-	used := h.lastRequestNanos.Load()
+	used := h.lastRequestUnixNanos.Load()
 	if used == 0 {
 		return false
 	}

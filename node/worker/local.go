@@ -80,7 +80,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
 	}
 	if err == nil || guest != nil {
-		l.replicator.trials.recordRequest(rev, guest != nil || used.Exception != "")
+		l.replicator.canaries.recordRequest(rev, guest != nil || used.Exception != "")
 	}
 	res.Fuel = used.Fuel
 	if err == nil {
@@ -94,7 +94,7 @@ func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev peri
 	res.Start = edgeproxy.StartWarm
 	began := time.Now()
 	h = l.replicator.lookup(rev)
-	if state, why := l.replicator.trials.state(rev); state == perigee.TrialFailed && fn.Rollout != placement.RolloutAll {
+	if state, why := l.replicator.canaries.state(rev); state == perigee.TrialFailed && fn.Rollout != placement.RolloutAll {
 		return res, nil, l.notLoadedError(fmt.Errorf("%w: %s", errCanaryFailed, why))
 	}
 	if h == nil || h.replicaState < perigee.Warm {

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	latencyProbeInterval = 15 * time.Second // measurement interval
-	latencyProbeTimeout  = 3 * time.Second  // a host that takes longer is not considered near
-	latencyProbeAttempts = 3                // connections per measurement; the fastest is used
-	maxLatencyProbeHosts = 64               // maximum number of hosts per node
+	latencyProbeInterval = 15 * time.Second
+	latencyProbeTimeout  = 3 * time.Second // a host that takes longer is not considered near
+	latencyProbeAttempts = 3               // connections per measurement; the fastest is used
+	maxLatencyProbeHosts = 64
 )
 
 // Near measures the latency to the hosts named in placement.near rules.
@@ -61,7 +61,7 @@ func (n *Near) Run(ctx context.Context) error {
 func (n *Near) measureAll(ctx context.Context) {
 	old := n.gossip.View().Observed.Nodes[n.self().ID].Near
 	found := map[string]uint32{}
-	for _, host := range n.nearHosts() {
+	for _, host := range n.hostsToMeasure() {
 		if us, ok := n.measure(ctx, host); ok {
 			found[host] = ignoreJitter(old[host], us)
 		}
@@ -71,8 +71,8 @@ func (n *Near) measureAll(ctx context.Context) {
 	}
 }
 
-// nearHosts lists the placement.near hosts of the functions that may run on this node.
-func (n *Near) nearHosts() (hosts []string) {
+// hostsToMeasure lists the placement.near hosts of the functions that may run on this node.
+func (n *Near) hostsToMeasure() (hosts []string) {
 	v := n.gossip.View()
 	for _, fn := range v.Desired.Functions {
 		p := fn.Policy()
@@ -107,10 +107,10 @@ func (n *Near) measure(ctx context.Context, host string) (us uint32, ok bool) {
 
 // ignoreJitter keeps the old latency unless the new one differs by at least 25% and 1 ms, so that jitter causes no
 // gossip or placement changes.
-func ignoreJitter(old, now uint32) uint32 {
-	d := max(old, now) - min(old, now)
-	if old > 0 && (d < 1000 || d < old/4) {
-		return old
+func ignoreJitter(oldMicros, newMicros uint32) uint32 {
+	d := max(oldMicros, newMicros) - min(oldMicros, newMicros)
+	if oldMicros > 0 && (d < 1000 || d < oldMicros/4) {
+		return oldMicros
 	}
-	return now
+	return newMicros
 }

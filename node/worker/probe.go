@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	maxProbeAttempts       = 3 // failures may be transient
+	maxProbeAttempts       = 3 // a probe is retried because its failure may be transient
 	probeRetryDelay        = 200 * time.Millisecond
 	healthProbeTimeout     = 10 * time.Second // timeout for the health path
 	routeProbeTimeout      = 40 * time.Second // timeout for the first route; the default limits.timeout should expire first
@@ -31,8 +31,9 @@ type probeResult struct {
 	retryable      bool // a retry may succeed
 }
 
-// probe sends a request to a revision under trial. The health path must respond with a status below 500. Without a
-// health path, the first route is requested before the revision goes live, and only a crash or an exception fails it.
+// probe sends a test request to a revision during its canary run. The health path must respond with a status below 500.
+// Without a health path, the first route is requested before the revision goes live, and only a crash or an exception
+// fails it.
 func (r *Replicator) probe(rev *perigee.Revision, h *localRevision) {
 	ask := r.probeRoute
 	if rev.Manifest.Health != "" {
@@ -49,21 +50,21 @@ func (r *Replicator) probe(rev *perigee.Revision, h *localRevision) {
 		got.summary += "; warning: " + warning
 	}
 	if r.lifetimeCtx.Err() == nil {
-		r.trials.recordProbe(rev.ID, got)
+		r.canaries.recordProbe(rev.ID, got)
 	}
 }
 
-// Answered waits for a revision's probe result. It returns an error if the canary run failed. answer is empty if ctx
-// was canceled first, and asked is false if there was no probe.
-func (r *Replicator) Answered(ctx context.Context, id perigee.RevisionID) (answer string, bad, asked bool, err error) {
+// Answered waits for a revision's probe result. It returns an error if the canary run failed. probeSummary is empty if
+// ctx was canceled first, and probed is false if there was no probe.
+func (r *Replicator) Answered(ctx context.Context, id perigee.RevisionID) (probeSummary string, probeFailed, probed bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.lifetimeCtx, cancel)()
-	got, asked := r.trials.awaitProbe(ctx, id)
-	if state, why := r.trials.state(id); state == perigee.TrialFailed {
-		return "", true, asked, errors.New(why)
+	got, probed := r.canaries.awaitProbe(ctx, id)
+	if state, why := r.canaries.state(id); state == perigee.TrialFailed {
+		return "", true, probed, errors.New(why)
 	}
-	return got.summary, got.failed, asked, nil
+	return got.summary, got.failed, probed, nil
 }
 
 func (r *Replicator) probeHealth(rev *perigee.Revision, h *localRevision) probeResult {
@@ -139,9 +140,9 @@ func (r *Replicator) servingRevisionThrows(rev *perigee.Revision, route perigee.
 	return errors.Is(err, thrown)
 }
 
-// sendProbe sends a request to a revision as a gateway would. It calls begun when the response starts and returns the
-// status, or 0 if there was no response.
-func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *localRevision, host, path string, begun func()) (code int, err error) {
+// sendProbe sends a request to a revision as a gateway would. It calls onResponseStart when the response starts and
+// returns the status, or 0 if there was no response.
+func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *localRevision, host, path string, onResponseStart func()) (code int, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, (&url.URL{Scheme: "http", Host: host, Path: cmp.Or(path, "/")}).String(), nil)
 	if err != nil {
 		return 0, err
@@ -152,7 +153,7 @@ func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *lo
 		"X-Forwarded-For": {"127.0.0.1"},
 	}
 	asked := stripRoutePrefix(&rev.Manifest, r.gossip.View().Desired.Domain, req)
-	w := &statusRecorder{header: http.Header{}, onHeader: begun}
+	w := &statusRecorder{header: http.Header{}, onHeader: onResponseStart}
 	used, err := r.runtime.Invoke(ctx, rev.ID, w, asked, h.transports.nextHandlerFor(req.URL.Path, asked.URL.Path))
 	if err == nil && used.Exception != "" {
 		return w.code, uncaughtException(used.Exception)

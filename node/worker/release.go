@@ -19,7 +19,7 @@ const (
 	// pendingBundleRetention is how long the bundle of an unfinished deploy is kept.
 	pendingBundleRetention = DeployTime
 
-	maxPendingDeploys = 64 // concurrent deploys
+	maxPendingDeploys = 64 // deploys in progress whose bundles one node accepts
 
 	fullBundleGCInterval = 10 * time.Minute // interval between unconditional garbage collections of bundles
 
@@ -30,9 +30,9 @@ const (
 
 // pendingDeploy is a deploy whose bundle has arrived before its records.
 type pendingDeploy struct {
-	fn           *perigee.Function
-	previousHead perigee.Digest // the function's pointer when the bundle arrived; zero = none
-	expiresAt    time.Time
+	fn                   *perigee.Function
+	previousDeployRecord perigee.Digest // the signed record that selected the live revision when the bundle arrived; zero = none
+	expiresAt            time.Time
 }
 
 // Expect registers a pending deploy, whose bundle arrives before its records.
@@ -40,9 +40,9 @@ func (r *Replicator) Expect(fn *perigee.Function) error {
 	id := fn.Live.ID
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	before := functionHeadDigest(r.gossip.View(), fn.Name)
+	before := liveDeployRecordDigest(r.gossip.View(), fn.Name)
 	if first, again := r.pendingDeploys[id]; again {
-		before = first.previousHead
+		before = first.previousDeployRecord
 	} else if len(r.pendingDeploys) >= maxPendingDeploys {
 		return fmt.Errorf("%d deploys are in progress on %s, the limit is %d: try again in a few minutes", len(r.pendingDeploys), r.self().ID, maxPendingDeploys)
 	}
@@ -58,27 +58,28 @@ func (r *Replicator) Abandon(id perigee.RevisionID) {
 	r.needsBundleGC = true
 }
 
-// pendingFunction returns the function of a pending deploy, or nil.
-func (r *Replicator) pendingFunction(id perigee.RevisionID) *perigee.Function {
+// functionOfPendingDeploy returns the function of a pending deploy, or nil.
+func (r *Replicator) functionOfPendingDeploy(id perigee.RevisionID) *perigee.Function {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.pendingDeploys[id].fn
 }
 
-// functionHeadDigest returns a function's current pointer, or zero if the function does not exist.
-func functionHeadDigest(view *perigee.View, name string) (head perigee.Digest) {
+// liveDeployRecordDigest returns the digest of the signed record that selects a function's live revision, or zero if the
+// function does not exist.
+func liveDeployRecordDigest(view *perigee.View, name string) (head perigee.Digest) {
 	if fn := view.Desired.Functions[name]; fn != nil {
 		head = fn.Head
 	}
 	return head
 }
 
-// releaseUnneeded unloads the revisions that need not stay warm and drops those that are no longer needed.
-func (r *Replicator) releaseUnneeded(view *perigee.View, targets map[perigee.RevisionID]desiredState, now time.Time) {
+// releaseUnneededRevisions unloads the revisions that need not stay warm and drops those that are no longer needed.
+func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, c := range r.pendingDeploys {
-		if _, known := targets[id]; known && functionHeadDigest(view, c.fn.Name) != c.previousHead || now.After(c.expiresAt) {
+		if _, known := targets[id]; known && liveDeployRecordDigest(view, c.fn.Name) != c.previousDeployRecord || now.After(c.expiresAt) {
 			delete(r.pendingDeploys, id) // the deploy was recorded or has expired
 			r.needsBundleGC = true
 		}
@@ -107,13 +108,13 @@ func (r *Replicator) releaseUnneeded(view *perigee.View, targets map[perigee.Rev
 }
 
 // collectGarbage discards the state of removed revisions and deletes unused bundles.
-func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.RevisionID]desiredState, now time.Time) {
+func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.secrets.dropStaleValues(view.Desired)
 	known := knownRevisions(view)
 	r.idleStats.dropRemovedFunctions(view.Desired.Functions)
-	r.trials.dropUnknownRevisions(func(id perigee.RevisionID) bool {
+	r.canaries.dropUnknownRevisions(func(id perigee.RevisionID) bool {
 		return known[id] || r.pendingDeploys[id].fn != nil || r.lookup(id) != nil
 	})
 	if r.needsBundleGC || now.Sub(r.lastBundleGC) > fullBundleGCInterval {
@@ -123,13 +124,13 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 
 // unloadIfIdleLocked unloads a revision that was loaded on demand once further requests are unlikely. A revision kept
 // for rollbacks is unloaded after unloadGracePeriod. The caller holds mu.
-func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, spare bool) {
-	idle := now.Sub(time.Unix(0, h.lastRequestNanos.Load()))
-	if load, _ := r.runtime.Stats(id); load.InFlight > 0 || spare && idle < unloadGracePeriod || !spare && r.idleStats.shouldStayLoaded(h, idle) {
+func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, rollbackOnly bool) {
+	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
+	if load, _ := r.runtime.Stats(id); load.InFlight > 0 || rollbackOnly && idle < unloadGracePeriod || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
 		return
 	}
 	held := &localRevision{rev: h.rev, replicaState: perigee.Held}
-	held.lastRequestNanos.Store(h.lastRequestNanos.Load())
+	held.lastRequestUnixNanos.Store(h.lastRequestUnixNanos.Load())
 	r.revisions.set(id, held)
 	r.runtime.Unload(id)
 	h.transports.close()
@@ -172,7 +173,7 @@ func currentPlacementPolicy(view *perigee.View, rev *perigee.Revision) *perigee.
 }
 
 // deleteUnusedBundlesLocked deletes unused bundles. The caller holds mu so that no bundle can become needed in the meantime.
-func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[perigee.RevisionID]desiredState, now time.Time) {
+func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	settling := now.Sub(r.startedAt) < bundleGCStartupDelay
 	needed := map[perigee.Digest]bool{}
 	for _, fn := range view.Desired.Functions {

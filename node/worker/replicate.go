@@ -35,61 +35,61 @@ import (
 type Replicator struct {
 	guestCache guestcache.Cache // for the Cache API of source programs
 
-	self           func() perigee.NodeClaims
-	gossip         *gossip.Gossip
-	plans          *Plans
-	rollouts       *Rollouts
-	trials         *Trials
-	secrets        *Secrets
-	state          *state.Service
-	queueTransport func(*perigee.Manifest, http.RoundTripper) http.RoundTripper
-	store          *bundle.Store
-	disk           *Disk
-	runtime        *runtime.Runtime
-	egress         *egress.Egress
-	control        func(perigee.NodeID) http.RoundTripper
-	rtt            func(perigee.NodeID) (time.Duration, bool)
-	metrics        *Metrics
-	log            *slog.Logger
+	self             func() perigee.NodeClaims
+	gossip           *gossip.Gossip
+	plans            *Plans
+	rollouts         *Rollouts
+	canaries         *Trials
+	secrets          *Secrets
+	state            *state.Service
+	queueTransport   func(*perigee.Manifest, http.RoundTripper) http.RoundTripper
+	store            *bundle.Store
+	disk             *Disk
+	runtime          *runtime.Runtime
+	egress           *egress.Egress
+	controlTransport func(perigee.NodeID) http.RoundTripper
+	rtt              func(perigee.NodeID) (time.Duration, bool)
+	metrics          *Metrics
+	log              *slog.Logger
 
-	loadGroup       singleflight.Group // deduplicates loads by revision and target state
-	downloadGroup   singleflight.Group // deduplicates downloads by bundle
-	foregroundSlots chan struct{}      // semaphore for work that a request or deploy is waiting for
-	backgroundSlots chan struct{}      // semaphore for background work
-	lifetimeCtx     context.Context    // canceled by Stop
-	cancelLifetime  context.CancelFunc
+	loadGroup               singleflight.Group // deduplicates loads by revision and target state
+	downloadGroup           singleflight.Group // deduplicates downloads by bundle
+	foregroundLoadSemaphore chan struct{}      // semaphore for work that a request or deploy is waiting for
+	backgroundLoadSemaphore chan struct{}      // semaphore for background work
+	lifetimeCtx             context.Context    // canceled by Stop
+	cancelLifetime          context.CancelFunc
 
-	idleStats    idleTimeStats   // time between requests, by function
-	trafficMeter trafficMeter    // used only by the caller of Traffic
-	transfers    transferLimiter // slice transfers to peers
+	idleStats       idleTimeStats   // time between requests, by function
+	trafficMeter    trafficMeter    // used only by the caller of Traffic
+	transferLimiter transferLimiter // slice transfers to peers
 
 	revisions     localRevisions // modified only while mu is held
 	statusChanged chan struct{}  // capacity 1; signals a change that has not been advertised yet
 
-	initialLoadsDone bool // live revisions had their first attempt, so rollback revisions may follow; used only by reconcile
+	initialLoadsDone bool // every live revision has been attempted once, so those kept for rollbacks may be fetched; used only by reconcile
 
-	mu              sync.Mutex // guards the fields below and the marked fields of localRevision
-	goroutines      sync.WaitGroup
-	stopped         bool // set by Stop; no new work may start
-	startedAt       time.Time
-	inProgress      map[perigee.RevisionID]bool // background work in progress
-	backoffs        map[perigee.RevisionID]retryBackoff
-	bannedUntil     map[perigee.NodeID]time.Time         // ban expiry for peers that sent corrupt slices
-	unadvertised    int                                  // revisions that do not fit in the node's gossip status
-	pendingDeploys  map[perigee.RevisionID]pendingDeploy // deploys whose records are not written yet
-	bundleRefCounts map[perigee.Digest]int               // bundles that are being stored or loaded
-	lastBundleGC    time.Time
-	needsBundleGC   bool // there may be unused bundles
+	mu                        sync.Mutex // guards the fields below and the marked fields of localRevision
+	goroutines                sync.WaitGroup
+	stopped                   bool // set by Stop; no new work may start
+	startedAt                 time.Time
+	replicationInProgress     map[perigee.RevisionID]bool // background work in progress
+	backoffs                  map[perigee.RevisionID]retryBackoff
+	peerBannedUntil           map[perigee.NodeID]time.Time         // ban expiry for peers that sent corrupt slices
+	unadvertisedRevisionCount int                                  // revisions that do not fit in the node's gossip status
+	pendingDeploys            map[perigee.RevisionID]pendingDeploy // deploys whose records are not written yet
+	bundleRefCounts           map[perigee.Digest]int               // bundles that are being stored or loaded
+	lastBundleGC              time.Time
+	needsBundleGC             bool // there may be unused bundles
 }
 
 // localRevision is a revision that is stored or loaded on this node.
 type localRevision struct {
-	rev              *perigee.Revision
-	replicaState     perigee.Warmth  // Held or Warm
-	transports       guestTransports // set only while the revision is loaded
-	secretVersions   string          // versions of the secrets that the guest was loaded with
-	lastRequestNanos atomic.Int64    // time of the last request, in Unix nanoseconds
-	shortIdleCount   atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
+	rev                  *perigee.Revision
+	replicaState         perigee.Warmth  // Held or Warm
+	transports           guestTransports // set only while the revision is loaded
+	secretVersions       string          // versions of the secrets that the guest was loaded with
+	lastRequestUnixNanos atomic.Int64    // time of the last request, in Unix nanoseconds
+	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
 
 	requestDuration   medianDuration // median request duration
 	totalRequestNanos atomic.Int64   // total request duration in nanoseconds
@@ -145,7 +145,7 @@ type retryBackoff struct {
 
 const (
 	minReconcileInterval      = 50 * time.Millisecond // minimum interval between reconciliation rounds
-	reconcileDutyCycleDivisor = 4                     // rounds use at most a quarter of the time, regardless of the number of functions
+	reconcileDutyCycleDivisor = 4                     // reconciliation runs for at most a quarter of the time, however many functions there are
 	maxReconcileDelay         = time.Second           // maximum delay, since a round may be slow only because the machine is busy
 	periodicReconcileInterval = 2 * time.Second       // interval for retries and cleanup while the View is unchanged
 
@@ -180,16 +180,16 @@ type Config struct {
 // NewReplicator returns a Replicator. Background reconciliation starts with Run.
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
-		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, trials: cfg.Trials, secrets: cfg.Secrets,
+		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
 		state: cfg.State, queueTransport: cfg.Messages, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
-		control: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger,
-		foregroundSlots: make(chan struct{}, maxForegroundLoads), backgroundSlots: make(chan struct{}, maxBackgroundLoads),
-		inProgress: map[perigee.RevisionID]bool{}, backoffs: map[perigee.RevisionID]retryBackoff{}, bannedUntil: map[perigee.NodeID]time.Time{},
+		controlTransport: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger,
+		foregroundLoadSemaphore: make(chan struct{}, maxForegroundLoads), backgroundLoadSemaphore: make(chan struct{}, maxBackgroundLoads),
+		replicationInProgress: map[perigee.RevisionID]bool{}, backoffs: map[perigee.RevisionID]retryBackoff{}, peerBannedUntil: map[perigee.NodeID]time.Time{},
 		pendingDeploys: map[perigee.RevisionID]pendingDeploy{}, bundleRefCounts: map[perigee.Digest]int{},
-		statusChanged: make(chan struct{}, 1), needsBundleGC: true, transfers: transferLimiter{byPeer: map[perigee.NodeID]int{}},
+		statusChanged: make(chan struct{}, 1), needsBundleGC: true, transferLimiter: transferLimiter{byPeer: map[perigee.NodeID]int{}},
 	}
 	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
-	r.trials.onChange = r.publishStatus
+	r.canaries.onChange = r.publishStatus
 	r.publishStatus()
 	return r
 }
@@ -229,21 +229,21 @@ func (r *Replicator) Stop() {
 	r.goroutines.Wait()
 }
 
-// desiredState is the target state of one revision in a reconciliation round.
-type desiredState struct {
+// desiredRevisionState is the target state of one revision in a reconciliation round.
+type desiredRevisionState struct {
 	replicaState perigee.Warmth // Absent means that nothing needs to be downloaded or loaded
 	keepBundle   bool
 	rollbackOnly bool // kept only for rollbacks, so it need not stay loaded
 }
 
 // reconcile runs one reconciliation round: it starts loading missing revisions, releases unneeded ones and advertises
-// the result. If thorough is set, it also checks the disk.
-func (r *Replicator) reconcile(now time.Time, thorough bool) {
-	r.trials.finishDue(now)
+// the result. If checkDisk is set, it also checks the disk.
+func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
+	r.canaries.finishDueCanaryRuns(now)
 	view := r.gossip.View()
 	r.rollouts.refresh(view)
 	plans := r.plans.At(view)
-	targets := map[perigee.RevisionID]desiredState{}
+	targets := map[perigee.RevisionID]desiredRevisionState{}
 	here := map[*perigee.Function]placement.Plan{}
 	warm := r.loadedRevisionsByFunction()
 	missing := 0
@@ -252,22 +252,22 @@ func (r *Replicator) reconcile(now time.Time, thorough bool) {
 		plan := plans.Plan(fn)
 		mine := r.rollouts.On(view, fn, r.self().ID)
 		if mine != fn {
-			r.prefetchLive(fn, plan, targets, now)
+			r.prefetchLiveBundle(fn, plan, targets, now)
 		}
 		if full && Wanted(plan, r.self().ID) == perigee.Absent {
-			r.advertiseStored(view, fn, targets, now)
+			r.advertiseStoredBundle(view, fn, targets, now)
 		}
 		if mine == nil {
 			continue
 		}
-		a := r.desiredLiveState(view, mine, plan)
+		a := r.desiredStateOfLiveRevision(view, mine, plan)
 		targets[mine.Live.ID] = a
 		have := r.replicaState(mine.Live.ID)
 		if have < a.replicaState {
 			missing++
 			for _, id := range warm[mine.Name] { // gateways with a stale View still request older revisions
 				if id != mine.Live.ID {
-					targets[id] = desiredState{keepBundle: true}
+					targets[id] = desiredRevisionState{keepBundle: true}
 				}
 			}
 		}
@@ -277,68 +277,68 @@ func (r *Replicator) reconcile(now time.Time, thorough bool) {
 		if h := r.lookup(mine.Live.ID); a.replicaState == perigee.Held && have == perigee.Held && r.idleStats.expectsRequest(h, now) {
 			r.replicateInBackground(mine.Live, perigee.Warm, now)
 		}
-		if have < a.replicaState || thorough && a.replicaState > perigee.Absent && !r.store.Has(mine.Live.Bundle) {
+		if have < a.replicaState || checkDisk && a.replicaState > perigee.Absent && !r.store.Has(mine.Live.Bundle) {
 			r.replicateInBackground(mine.Live, a.replicaState, now)
 		}
 		here[mine] = plan
 	}
 	r.mu.Lock()
-	idle := len(r.inProgress) == 0
+	idle := len(r.replicationInProgress) == 0
 	r.mu.Unlock()
 	for fn, plan := range here {
 		r.keepForRollback(fn, plan, targets, now)
 	}
-	r.releaseUnneeded(view, targets, now)
+	r.releaseUnneededRevisions(view, targets, now)
 	r.publishStatus()
 	r.initialLoadsDone = r.initialLoadsDone || idle
-	if thorough {
+	if checkDisk {
 		r.collectGarbage(view, targets, now)
 	}
 	r.metrics.setRevisionGauges(r.revisions.all(), missing)
 }
 
-// desiredLiveState returns the target state of a function's live revision on this node.
-func (r *Replicator) desiredLiveState(view *perigee.View, fn *perigee.Function, plan placement.Plan) desiredState {
+// desiredStateOfLiveRevision returns the target state of a function's live revision on this node.
+func (r *Replicator) desiredStateOfLiveRevision(view *perigee.View, fn *perigee.Function, plan placement.Plan) desiredRevisionState {
 	self := r.self()
 	if want := Wanted(plan, self.ID); want > perigee.Absent {
-		return desiredState{replicaState: want, keepBundle: true}
+		return desiredRevisionState{replicaState: want, keepBundle: true}
 	}
 	if _, ok := placement.Allowed(fn.Policy(), self, view.Desired.Regions); !ok || fullyReplicated(view, fn, plan) {
-		return desiredState{}
+		return desiredRevisionState{}
 	}
 	// Make before break: keep the revision until every planned replica has it. This includes a bundle found on disk
 	// after a restart, which may be the only copy.
 	if r.replicaState(fn.Live.ID) == perigee.Absent && r.store.Has(fn.Live.Bundle) {
-		return desiredState{replicaState: perigee.Held, keepBundle: true}
+		return desiredRevisionState{replicaState: perigee.Held, keepBundle: true}
 	}
-	return desiredState{keepBundle: true}
+	return desiredRevisionState{keepBundle: true}
 }
 
-// prefetchLive makes a replica store the bundle of a live revision whose rollout has not reached this node.
-func (r *Replicator) prefetchLive(fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredState, now time.Time) {
+// prefetchLiveBundle makes a replica store the bundle of a live revision whose rollout has not reached this node.
+func (r *Replicator) prefetchLiveBundle(fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	if Wanted(plan, r.self().ID) == perigee.Absent {
 		return
 	}
-	targets[fn.Live.ID] = desiredState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
-	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
+	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
+	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }
 
-// advertiseStored announces a bundle that is already on this node's disk. The planner assigns a node with a full disk
-// only the bundles it already has, and after a restart its peers do not know which those are.
-func (r *Replicator) advertiseStored(view *perigee.View, fn *perigee.Function, targets map[perigee.RevisionID]desiredState, now time.Time) {
+// advertiseStoredBundle announces a bundle that is already on this node's disk. The planner assigns a node with a full
+// disk only the bundles it already has, and after a restart its peers do not know which those are.
+func (r *Replicator) advertiseStoredBundle(view *perigee.View, fn *perigee.Function, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	if !r.placementAllows(view, &localRevision{rev: fn.Live}) || !r.store.Has(fn.Live.Bundle) {
 		return
 	}
-	targets[fn.Live.ID] = desiredState{replicaState: perigee.Held, keepBundle: true}
-	if state, _ := r.trials.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
+	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true}
+	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }
 
 // keepForRollback makes a replica store the bundles that are kept for rollbacks.
-func (r *Replicator) keepForRollback(fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredState, now time.Time) {
+func (r *Replicator) keepForRollback(fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	if Wanted(plan, r.self().ID) == perigee.Absent {
 		return
 	}
@@ -346,7 +346,7 @@ func (r *Replicator) keepForRollback(fn *perigee.Function, plan placement.Plan, 
 		if _, targeted := targets[rev.ID]; targeted { // the previous revision stays warm for a while
 			continue
 		}
-		targets[rev.ID] = desiredState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
+		targets[rev.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
 		if r.initialLoadsDone && r.replicaState(rev.ID) == perigee.Absent {
 			r.replicateInBackground(rev, perigee.Held, now)
 		}
@@ -405,14 +405,14 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.stopped || r.inProgress[rev.ID] || now.Before(r.backoffs[rev.ID].retryAt) || !onDisk && now.Sub(r.startedAt) < downloadStartupDelay {
+	if r.stopped || r.replicationInProgress[rev.ID] || now.Before(r.backoffs[rev.ID].retryAt) || !onDisk && now.Sub(r.startedAt) < downloadStartupDelay {
 		return
 	}
-	r.inProgress[rev.ID] = true
+	r.replicationInProgress[rev.ID] = true
 	r.goroutines.Go(func() {
-		err := r.replicate(rev, to, "", r.backgroundSlots)
+		err := r.replicate(rev, to, "", r.backgroundLoadSemaphore)
 		r.mu.Lock()
-		delete(r.inProgress, rev.ID)
+		delete(r.replicationInProgress, rev.ID)
 		r.mu.Unlock()
 		select {
 		case r.statusChanged <- struct{}{}:
@@ -443,11 +443,11 @@ func (r *Replicator) publishStatus() {
 	for id, h := range r.revisions.all() {
 		warmth[id] = h.replicaState
 	}
-	r.unadvertised = len(warmth) - gossip.MaxRevisions
-	for _, id := range r.rollbackRevisionsLocked(r.unadvertised) {
+	r.unadvertisedRevisionCount = len(warmth) - gossip.MaxRevisions
+	for _, id := range r.rollbackRevisionsLocked(r.unadvertisedRevisionCount) {
 		delete(warmth, id)
 	}
-	trials := r.trials.publishedStates()
+	trials := r.canaries.publishedStates()
 	r.gossip.SetRow(func(row *perigee.Row) { row.Revisions, row.Trials = warmth, trials })
 }
 
@@ -477,12 +477,12 @@ func (r *Replicator) rollbackRevisionsLocked(limit int) []perigee.RevisionID {
 func (r *Replicator) RowWorry() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.unadvertised <= 0 {
+	if r.unadvertisedRevisionCount <= 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf("%s has %d revisions more than the %d that it can advertise, so other nodes cannot "+
 		"find the oldest ones here for a rollback: remove unused functions (perigee rm), or add nodes",
-		r.self().ID, r.unadvertised, gossip.MaxRevisions)}
+		r.self().ID, r.unadvertisedRevisionCount, gossip.MaxRevisions)}
 }
 
 // CloseOutlets closes the guests' outbound connections. Call it after all work has stopped.

@@ -257,7 +257,7 @@ func TestRestart(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.rep.replicate(rev, perigee.Warm, "x", s.rep.backgroundSlots); err != nil || !s.store.Has(rev.Bundle) {
+	if err := s.rep.replicate(rev, perigee.Warm, "x", s.rep.backgroundLoadSemaphore); err != nil || !s.store.Has(rev.Bundle) {
 		t.Errorf("lost file: %v", err)
 	}
 }
@@ -273,7 +273,7 @@ func whole(t *testing.T, p member.PackedFunction) []byte {
 
 // serveFrom replaces the other nodes.
 func (s *single) serveFrom(peers map[perigee.NodeID]member.Peer) {
-	s.rep.control = func(id perigee.NodeID) http.RoundTripper {
+	s.rep.controlTransport = func(id perigee.NodeID) http.RoundTripper {
 		if p := peers[id]; p != nil {
 			return p
 		}
@@ -293,17 +293,17 @@ func TestFetchLies(t *testing.T) {
 		words   string
 		outcome string
 	}{
-		"another bundle": {sender(t, whole(t, other), func(b []byte) []byte { return b }), "slice does not match", sliceCorrupt},
-		"a bit flipped":  {sender(t, whole(t, p), func(b []byte) []byte { b[len(b)/2] ^= 1; return b }), "slice does not match", sliceCorrupt},
-		"cut":            {sender(t, whole(t, p), func(b []byte) []byte { return b[:len(b)-100] }), "slice does not match", sliceCorrupt},
-		"longer":         {sender(t, whole(t, p), func(b []byte) []byte { return append(b, make([]byte, 1<<20)...) }), "slice does not match", sliceCorrupt},
-		"nothing":        {member.FixedResponsePeer(http.StatusOK, nil), "slice does not match", sliceCorrupt},
-		"absent":         {member.FixedResponsePeer(http.StatusNotFound, []byte("none")), "none", sliceNotFound},
-		"refused":        {member.FixedResponsePeer(http.StatusForbidden, []byte("fra-1 may not hold it\n")), "fra-1 may not hold it", sliceRefused},
-		"a long refusal": {member.FixedResponsePeer(http.StatusForbidden, bytes.Repeat([]byte("no"), 1<<20)), "nono", sliceRefused},
+		"another bundle": {sender(t, whole(t, other), func(b []byte) []byte { return b }), "slice does not match", sliceOutcomeCorrupt},
+		"a bit flipped":  {sender(t, whole(t, p), func(b []byte) []byte { b[len(b)/2] ^= 1; return b }), "slice does not match", sliceOutcomeCorrupt},
+		"cut":            {sender(t, whole(t, p), func(b []byte) []byte { return b[:len(b)-100] }), "slice does not match", sliceOutcomeCorrupt},
+		"longer":         {sender(t, whole(t, p), func(b []byte) []byte { return append(b, make([]byte, 1<<20)...) }), "slice does not match", sliceOutcomeCorrupt},
+		"nothing":        {member.FixedResponsePeer(http.StatusOK, nil), "slice does not match", sliceOutcomeCorrupt},
+		"absent":         {member.FixedResponsePeer(http.StatusNotFound, []byte("none")), "none", sliceOutcomeNotFound},
+		"refused":        {member.FixedResponsePeer(http.StatusForbidden, []byte("fra-1 may not hold it\n")), "fra-1 may not hold it", sliceOutcomeRefused},
+		"a long refusal": {member.FixedResponsePeer(http.StatusForbidden, bytes.Repeat([]byte("no"), 1<<20)), "nono", sliceOutcomeRefused},
 	} {
 		t.Run(name, func(t *testing.T) {
-			clear(s.rep.bannedUntil)
+			clear(s.rep.peerBannedUntil)
 			s.serveFrom(map[perigee.NodeID]member.Peer{"liar": lie.peer})
 			before := slicesThat(t, s, lie.outcome)
 			err := s.rep.Ensure(t.Context(), rev, perigee.Warm, "liar")
@@ -313,14 +313,14 @@ func TestFetchLies(t *testing.T) {
 			if got := slicesThat(t, s, lie.outcome); got <= before {
 				t.Errorf("it is not counted as %s", lie.outcome)
 			}
-			if lied := lie.outcome == sliceCorrupt; s.rep.isBanned("liar", time.Now()) != lied || s.rep.isBanned("liar", time.Now().Add(2*peerBanDuration)) {
+			if lied := lie.outcome == sliceOutcomeCorrupt; s.rep.isBanned("liar", time.Now()) != lied || s.rep.isBanned("liar", time.Now().Add(2*peerBanDuration)) {
 				t.Errorf("a node that lied, %v, is asked again at once, or never", lied)
 			}
 			s.want(name, rev.ID, perigee.Absent)
 			s.wantStored(name)
 		})
 	}
-	clear(s.rep.bannedUntil)
+	clear(s.rep.peerBannedUntil)
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errStopping)
 	s.serveFrom(map[perigee.NodeID]member.Peer{"silent": func(r *http.Request) (*http.Response, error) {
@@ -574,7 +574,7 @@ func TestPlansKept(t *testing.T) {
 func TestFiles(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{}))
-	files := s.rep.lookup(rev.ID).transports.next
+	files := s.rep.lookup(rev.ID).transports.nextHandler
 	for path, want := range map[string]int{"/sub/a.txt": 200, "/": 404, "/sub/": 404, "/sub": 404, "/none": 404, "/../sub/a.txt": 200} {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequest("GET", "/", nil)

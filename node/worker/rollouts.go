@@ -61,9 +61,9 @@ func (r *Rollouts) On(v *perigee.View, fn *perigee.Function, id perigee.NodeID) 
 	return r.Of(v, fn).On(fn, p)
 }
 
-// passedElsewhere reports whether the live revision has passed on other nodes, so that this node can skip the canary
-// run.
-func (r *Rollouts) passedElsewhere(v *perigee.View, fn *perigee.Function, self perigee.NodeID) bool {
+// canaryPassedOnOtherNodes reports whether the live revision has passed on other nodes, so that this node can skip the
+// canary run.
+func (r *Rollouts) canaryPassedOnOtherNodes(v *perigee.View, fn *perigee.Function, self perigee.NodeID) bool {
 	ro := r.reportedRollouts(v).Of(fn, r.plans.At(v).Plan(fn), self)
 	return ro == nil || ro.Stage == placement.StageAll
 }

@@ -58,10 +58,10 @@ func TestSecretsLeave(t *testing.T) {
 	}}
 	for _, name := range []string{"stays", "goes"} {
 		s.secrets.decrypted[secretVersionID{name, "DB", 1}] = "hunter2"
-		s.secrets.saveKey(filepath.Join(s.secrets.dir, name+".DB"), 1, []byte("key"))
+		s.secrets.saveKey(filepath.Join(s.secrets.keyDir, name+".DB"), 1, []byte("key"))
 	}
 	s.secrets.Leave(d)
-	left, err := os.ReadDir(s.secrets.dir)
+	left, err := os.ReadDir(s.secrets.keyDir)
 	if err != nil || len(left) != 1 || left[0].Name() != "stays.DB" {
 		t.Errorf("keys left: %v, %v", left, err)
 	}
@@ -75,12 +75,12 @@ func TestSecretsLeave(t *testing.T) {
 func TestSecretsOfManyFunctions(t *testing.T) {
 	s := newSingle(t)
 	d := &perigee.Desired{Regions: perigee.BuiltinRegions(), Secrets: map[string]map[string]*perigee.Secret{"shop": {"DB": {Name: "DB"}}}}
-	for i := range secretFileCleanupThreshold {
-		s.secrets.saveKey(filepath.Join(s.secrets.dir, "pr-"+strconv.Itoa(i)+".KEY"), 1, []byte("key"))
+	for i := range maxKeyFilesBeforeCleanup {
+		s.secrets.saveKey(filepath.Join(s.secrets.keyDir, "pr-"+strconv.Itoa(i)+".KEY"), 1, []byte("key"))
 	}
-	s.secrets.saveKey(filepath.Join(s.secrets.dir, "shop.DB"), 1, []byte("key"))
+	s.secrets.saveKey(filepath.Join(s.secrets.keyDir, "shop.DB"), 1, []byte("key"))
 	s.secrets.Leave(d)
-	left, err := os.ReadDir(s.secrets.dir)
+	left, err := os.ReadDir(s.secrets.keyDir)
 	if err != nil || len(left) != 1 || left[0].Name() != "shop.DB" {
 		t.Errorf("%d keys left, %v", len(left), err)
 	}

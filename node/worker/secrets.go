@@ -32,11 +32,11 @@ import (
 //
 //	POST /secrets/{function}/{name}/{version} -> the envelope key, encrypted for the requesting node
 type Secrets struct {
-	self    *identity.Node
-	gossip  *gossip.Gossip
-	control func(perigee.NodeID) http.RoundTripper
-	dir     string // stores the keys received from peers
-	log     *slog.Logger
+	self             *identity.Node
+	gossip           *gossip.Gossip
+	controlTransport func(perigee.NodeID) http.RoundTripper
+	keyDir           string // stores the keys received from peers
+	log              *slog.Logger
 
 	mu        sync.Mutex // guards decrypted
 	decrypted map[secretVersionID]string
@@ -48,16 +48,16 @@ type secretVersionID struct {
 }
 
 const (
-	secretKeyFetchTimeout      = 3 * time.Second // timeout per peer
-	secretPropagationTimeout   = 2 * time.Second // time for a new version to propagate
-	maxWrappedKeyBytes         = 1 << 10         // size limit for an encrypted key, which has 80 bytes
-	secretFileCleanupThreshold = 1024            // above this count, the key files of removed secrets are deleted
+	secretKeyFetchTimeout    = 3 * time.Second // timeout per peer
+	secretPropagationTimeout = 2 * time.Second // time for a new version to propagate
+	maxWrappedKeyBytes       = 1 << 10         // size limit for an encrypted key, which has 80 bytes
+	maxKeyFilesBeforeCleanup = 1024            // above this count, the key files of removed secrets are deleted
 )
 
 // NewSecrets returns a Secrets that stores the keys received from peers in dir.
 func NewSecrets(self *identity.Node, g *gossip.Gossip, control func(perigee.NodeID) http.RoundTripper, dir string, log *slog.Logger) *Secrets {
 	s := &Secrets{
-		self: self, gossip: g, control: control, dir: dir, log: log,
+		self: self, gossip: g, controlTransport: control, keyDir: dir, log: log,
 		decrypted: map[secretVersionID]string{},
 	}
 	s.Leave(g.View().Desired)
@@ -78,11 +78,11 @@ func (s *Secrets) Leave(d *perigee.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.decrypted, func(k secretVersionID, _ string) bool { return outside(k.function) })
-	files, err := os.ReadDir(s.dir)
+	files, err := os.ReadDir(s.keyDir)
 	for _, f := range files {
 		function, name, _ := strings.Cut(strings.TrimPrefix(f.Name(), atomicfile.TempPrefix), ".")
-		if outside(function) || len(files) >= secretFileCleanupThreshold && d.Secrets[function][name] == nil {
-			err = errors.Join(err, os.Remove(filepath.Join(s.dir, f.Name())))
+		if outside(function) || len(files) >= maxKeyFilesBeforeCleanup && d.Secrets[function][name] == nil {
+			err = errors.Join(err, os.Remove(filepath.Join(s.keyDir, f.Name())))
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -171,7 +171,7 @@ func (s *Secrets) envelope(ctx context.Context, function string, e *perigee.Secr
 	if err != nil || env.SealedTo(s.self.Claims().ID) {
 		return env, err
 	}
-	file := filepath.Join(s.dir, function+"."+e.Name)
+	file := filepath.Join(s.keyDir, function+"."+e.Name)
 	if b, err := os.ReadFile(file); err == nil {
 		if version, wrap, ok := strings.Cut(string(b), "\n"); ok && version == strconv.FormatUint(e.Version, 10) {
 			return env.WithRecipient(identity.WrappedKey{Node: s.self.Claims().ID, Key: []byte(wrap)}), nil
@@ -192,7 +192,7 @@ func (s *Secrets) envelope(ctx context.Context, function string, e *perigee.Secr
 // saveKey saves a key received from a peer, which may be down when this node restarts. A write error does not prevent
 // the function from running.
 func (s *Secrets) saveKey(file string, version uint64, wrap []byte) {
-	err := os.MkdirAll(s.dir, 0o700)
+	err := os.MkdirAll(s.keyDir, 0o700)
 	if err == nil {
 		err = atomicfile.Write(file, append([]byte(strconv.FormatUint(version, 10)+"\n"), wrap...))
 	}
@@ -240,7 +240,7 @@ func (s *Secrets) fetchKeyFrom(ctx context.Context, id perigee.NodeID, function 
 	if err != nil {
 		return nil, err
 	}
-	resp, err := s.control(id).RoundTrip(req)
+	resp, err := s.controlTransport(id).RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
@@ -288,7 +288,7 @@ func (s *Secrets) wrapKeyFor(peer perigee.NodeClaims, function, name, version st
 		return none, err
 	}
 	if id := s.self.Claims().ID; !env.SealedTo(id) {
-		b, err := os.ReadFile(filepath.Join(s.dir, function+"."+name))
+		b, err := os.ReadFile(filepath.Join(s.keyDir, function+"."+name))
 		kept, wrap, ok := strings.Cut(string(b), "\n")
 		if errors.Is(err, fs.ErrNotExist) || !ok || kept != version {
 			return none, identity.ErrNotRecipient

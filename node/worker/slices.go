@@ -55,7 +55,7 @@ func (s *transferLimiter) release(to perigee.NodeID) {
 
 // lookupRevisionAndPolicy returns a recorded or pending revision and its placement policy.
 func (r *Replicator) lookupRevisionAndPolicy(function string, id perigee.RevisionID) (*perigee.Revision, *perigee.Policy) {
-	if fn := r.pendingFunction(id); fn != nil && fn.Name == function {
+	if fn := r.functionOfPendingDeploy(id); fn != nil && fn.Name == function {
 		return fn.Live, fn.Policy()
 	}
 	if rev, _, ok := r.gossip.RevisionByID(function, id); ok {
@@ -78,14 +78,14 @@ func (r *Replicator) beginTransfer(w http.ResponseWriter, req *http.Request) (re
 		return nil, nil, false
 	}
 	if rule, ok := placement.Allowed(policy, peer, r.gossip.View().Desired.Regions); !ok {
-		http.Error(w, fmt.Sprintf("%s in %s may not hold it: %s", peer.ID, peer.Region, rule), http.StatusForbidden)
+		http.Error(w, fmt.Sprintf("node %s in %s may not hold this bundle: %s", peer.ID, peer.Region, rule), http.StatusForbidden)
 		return nil, nil, false
 	}
-	if !r.transfers.tryAcquire(peer.ID) {
+	if !r.transferLimiter.tryAcquire(peer.ID) {
 		http.Error(w, "too many slice transfers in progress: try again in a moment", http.StatusServiceUnavailable)
 		return nil, nil, false
 	}
-	return rev, func() { r.transfers.release(peer.ID) }, true
+	return rev, func() { r.transferLimiter.release(peer.ID) }, true
 }
 
 // ServeSlice sends one slice with its proof.
@@ -97,7 +97,7 @@ func (r *Replicator) ServeSlice(w http.ResponseWriter, req *http.Request) {
 	defer done()
 	i, err := strconv.Atoi(req.PathValue("slice"))
 	if err != nil {
-		http.Error(w, "invalid slice number", http.StatusBadRequest)
+		http.Error(w, "invalid bundle slice number", http.StatusBadRequest)
 		return
 	}
 	sealed, err := r.store.Slice(rev.Bundle, i)

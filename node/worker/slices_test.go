@@ -61,32 +61,32 @@ func TestSliceList(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	f := &bundleDownload{
-		replicator: wdc.rep, rev: rev, partial: into, swarm: swarm.New("wdc-1", "wdc", into.SliceCount(), time.Now()), ctx: ctx, events: make(chan func(), 64),
-		cancels: map[swarm.SliceRequest]context.CancelCauseFunc{}, retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
+		replicator: wdc.rep, rev: rev, partialBundle: into, sliceScheduler: swarm.New("wdc-1", "wdc", into.SliceCount(), time.Now()), ctx: ctx, pendingCallbacks: make(chan func(), 64),
+		cancelBySliceRequest: map[swarm.SliceRequest]context.CancelCauseFunc{}, retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
-	f.swarm.AddSource(swarm.Source{ID: "fra-1", Region: "fra"})
+	f.sliceScheduler.AddSource(swarm.Source{ID: "fra-1", Region: "fra"})
 	ended := make(chan error, 1)
 	go func() { ended <- f.readSliceList("fra-1") }()
 	next := func(what string, want int) {
 		t.Helper()
 		for { // shares hold others' slices back for a moment
 			select {
-			case event := <-f.events:
+			case event := <-f.pendingCallbacks:
 				event()
 			case <-time.After(50 * time.Millisecond):
 			case <-ctx.Done():
 				t.Fatal(what)
 			}
-			for _, a := range f.swarm.Next(time.Now()) {
+			for _, a := range f.sliceScheduler.Next(time.Now()) {
 				if a.Slice != want {
 					t.Fatalf("%s: slice %d is asked for, want %d", what, a.Slice, want)
 				}
-				f.cancels[a] = func(error) {}
+				f.cancelBySliceRequest[a] = func(error) {}
 				outcome, err := f.fetchSlice(ctx, func(error) {}, a)
-				if outcome != sliceOK {
+				if outcome != sliceOutcomeOK {
 					t.Fatalf("%s: %s, %v", what, outcome, err)
 				}
-				f.handleOutcome(a, outcome, err)
+				f.handleSliceOutcome(a, outcome, err)
 				return
 			}
 		}
@@ -97,7 +97,7 @@ func TestSliceList(t *testing.T) {
 	if got, _, _ := into.SlicesAfter(0); len(got) != 2 {
 		t.Errorf("%v are here, want two slices", got)
 	}
-	if outcome, err := f.fetchSlice(ctx, func(error) {}, swarm.SliceRequest{From: "fra-1", Slice: 2}); outcome != sliceNotFound {
+	if outcome, err := f.fetchSlice(ctx, func(error) {}, swarm.SliceRequest{From: "fra-1", Slice: 2}); outcome != sliceOutcomeNotFound {
 		t.Errorf("a slice that has not come there: %s, %v", outcome, err)
 	}
 	if err := coming.Close(); err != nil {

@@ -19,9 +19,9 @@ const (
 
 // trafficMeter averages each function's request rate and concurrency on this node. It is not safe for concurrent use.
 type trafficMeter struct {
-	lastReading   time.Time
-	lastDurations map[*localRevision]int64 // total request duration at the last reading, in nanoseconds
-	byFunction    map[string]*functionTraffic
+	lastUpdate            time.Time
+	lastTotalRequestNanos map[*localRevision]int64 // total request duration at the last reading, in nanoseconds
+	byFunction            map[string]*functionTraffic
 }
 
 // functionTraffic holds one function's averages.
@@ -38,11 +38,12 @@ func (l *movingAverages) add(x float64, elapsed time.Duration) {
 	l.fast += (x - l.fast) * (1 - math.Exp(-float64(elapsed)/float64(fastAverageWindow)))
 }
 
-// spiking reports a spike. The constant term keeps a single request to an idle function from counting as one.
+// spiking reports whether the short-term average is far above the long-term one. The constant term keeps a single
+// request to an idle function from counting as a spike.
 func (l *movingAverages) spiking() bool { return l.fast > 2*l.slow+1 }
 
-// value returns the slow average, or the fast one during a spike, in hundredths.
-func (l *movingAverages) value() uint32 {
+// hundredths returns the slow average, or the fast one during a spike, in hundredths.
+func (l *movingAverages) hundredths() uint32 {
 	x := l.slow
 	if l.spiking() {
 		x = l.fast
@@ -50,16 +51,16 @@ func (l *movingAverages) value() uint32 {
 	return uint32(math.Round(min(100*x, math.MaxUint32)))
 }
 
-// update updates the averages. asked yields each function's total request count, and slots returns a revision's
-// concurrency limit. sudden reports a spike in any function's traffic.
-func (m *trafficMeter) update(here iter.Seq2[perigee.RevisionID, *localRevision], asked iter.Seq2[string, uint64], slots func(perigee.RevisionID) uint32, now time.Time) (out map[string]perigee.Traffic, sudden bool) {
-	elapsed := now.Sub(m.lastReading)
-	first := m.lastReading.IsZero()
-	seen, busy, capacity := make(map[*localRevision]int64, len(m.lastDurations)), map[string]float64{}, map[string]uint32{}
-	for id, h := range here {
+// update updates the averages. requestCounts yields each function's total, and slots returns a revision's
+// concurrency limit. spike is true if any function's traffic has risen sharply.
+func (m *trafficMeter) update(revisions iter.Seq2[perigee.RevisionID, *localRevision], requestCounts iter.Seq2[string, uint64], slots func(perigee.RevisionID) uint32, now time.Time) (out map[string]perigee.Traffic, spike bool) {
+	elapsed := now.Sub(m.lastUpdate)
+	first := m.lastUpdate.IsZero()
+	seen, busy, capacity := make(map[*localRevision]int64, len(m.lastTotalRequestNanos)), map[string]float64{}, map[string]uint32{}
+	for id, h := range revisions {
 		seen[h] = h.totalRequestNanos.Load()
 		name := h.rev.Manifest.Name
-		if before, ok := m.lastDurations[h]; ok && elapsed > 0 {
+		if before, ok := m.lastTotalRequestNanos[h]; ok && elapsed > 0 {
 			busy[name] += float64(seen[h]-before) / float64(elapsed)
 		}
 		if h.replicaState == perigee.Warm {
@@ -70,7 +71,7 @@ func (m *trafficMeter) update(here iter.Seq2[perigee.RevisionID, *localRevision]
 		m.byFunction = map[string]*functionTraffic{}
 	}
 	rate := map[string]float64{} // functions with current or past requests
-	for name, total := range asked {
+	for name, total := range requestCounts {
 		l := m.forFunction(name)
 		rate[name] = 0
 		if total >= l.lastRequestCount && elapsed > 0 && !first {
@@ -81,18 +82,18 @@ func (m *trafficMeter) update(here iter.Seq2[perigee.RevisionID, *localRevision]
 	for name := range busy {
 		m.forFunction(name)
 	}
-	m.lastReading, m.lastDurations = now, seen
+	m.lastUpdate, m.lastTotalRequestNanos = now, seen
 	out = map[string]perigee.Traffic{}
 	for name, l := range m.byFunction {
 		if !first {
 			l.requestRate.add(rate[name], elapsed)
 			l.concurrency.add(busy[name], elapsed)
 		}
-		t := perigee.Traffic{Asked: l.requestRate.value(), Busy: l.concurrency.value(), Slots: capacity[name]}
+		t := perigee.Traffic{Asked: l.requestRate.hundredths(), Busy: l.concurrency.hundredths(), Slots: capacity[name]}
 		switch {
 		case t.Asked > 0 || t.Busy > 0:
 			out[name] = t
-			sudden = sudden || l.requestRate.spiking() || l.concurrency.spiking()
+			spike = spike || l.requestRate.spiking() || l.concurrency.spiking()
 		default:
 			if _, known := rate[name]; !known {
 				delete(m.byFunction, name)
@@ -100,13 +101,13 @@ func (m *trafficMeter) update(here iter.Seq2[perigee.RevisionID, *localRevision]
 		}
 	}
 	keepBusiest(out, maxReportedFunctions)
-	return out, sudden
+	return out, spike
 }
 
-// Traffic returns each function's traffic on this node, given its total request count in asked. sudden reports a spike.
+// Traffic returns each function's traffic on this node, given its total request count, and whether any has spiked.
 // It is not safe for concurrent use.
-func (r *Replicator) Traffic(asked iter.Seq2[string, uint64], now time.Time) (out map[string]perigee.Traffic, sudden bool) {
-	return r.trafficMeter.update(r.revisions.all(), asked, func(id perigee.RevisionID) uint32 {
+func (r *Replicator) Traffic(requestCounts iter.Seq2[string, uint64], now time.Time) (out map[string]perigee.Traffic, spike bool) {
+	return r.trafficMeter.update(r.revisions.all(), requestCounts, func(id perigee.RevisionID) uint32 {
 		l, _ := r.runtime.Stats(id)
 		return uint32(max(0, l.Slots))
 	}, now)

@@ -13,11 +13,11 @@ import (
 
 // guestTransports holds a loaded revision's outbound transports and next handler.
 type guestTransports struct {
-	outbound    *egress.Transport // for outbound requests; nil if none are allowed
-	guest       http.RoundTripper // for all guest requests: outbound, buckets and queues
-	next        http.Handler      // the handler that the guest wraps
-	staticFiles *staticSite       // set if next serves static files
-	origin      *egress.Next      // set if next proxies to an origin
+	outbound          *egress.Transport // for outbound requests; nil if none are allowed
+	guestRoundTripper http.RoundTripper // for all guest requests: outbound, buckets and queues
+	nextHandler       http.Handler      // the handler that the guest wraps
+	staticFiles       *staticSite       // set if next serves static files
+	originProxy       *egress.Next      // set if next proxies to an origin
 }
 
 // newGuestTransports creates the transports and the next handler that a revision's manifest requires.
@@ -27,35 +27,35 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 		if o.outbound, err = e.Transport(m.Name, m.Outbound); err != nil {
 			return o, err
 		}
-		o.guest = r.queueTransport(m, r.state.TransportFor(m, o.outbound))
+		o.guestRoundTripper = r.queueTransport(m, r.state.TransportFor(m, o.outbound))
 	}
 	local := map[string]http.Handler{}
 	if m.Source != "" {
 		local[cacheHost] = r.guestCache.Handler(m.Name + "/" + string(rev.ID))
-		o.guest = inProcessHostTransport{local, o.guest}
+		o.guestRoundTripper = inProcessHostTransport{local, o.guestRoundTripper}
 	}
 	if m.Next == "" || m.Next == "files" {
 		o.staticFiles = newStaticSite(rev, b)
-		o.next, local[assetsHost] = o.staticFiles, o.staticFiles
+		o.nextHandler, local[assetsHost] = o.staticFiles, o.staticFiles
 		if !m.Assets.IsZero() {
 			o.staticFiles.router, err = assets.New(b.Files, m.Assets)
 		}
 		return o, err
 	}
-	if o.origin, err = e.Next(m.Name, m.Next); err != nil {
+	if o.originProxy, err = e.Next(m.Name, m.Next); err != nil {
 		return o, err
 	}
-	o.next = o.origin
+	o.nextHandler = o.originProxy
 	return o, nil
 }
 
-// nextHandlerFor returns the next handler for a request. asked is the client's path, and given is the path that the guest
-// receives.
-func (o *guestTransports) nextHandlerFor(asked, given string) http.Handler {
+// nextHandlerFor returns the next handler for a request. clientPath is what the client sent, and guestPath what the
+// guest receives.
+func (o *guestTransports) nextHandlerFor(clientPath, guestPath string) http.Handler {
 	if o.staticFiles != nil {
-		return o.staticFiles.handlerFor(asked, given)
+		return o.staticFiles.handlerFor(clientPath, guestPath)
 	}
-	return o.next
+	return o.nextHandler
 }
 
 // dialer returns the dial function for the guest's sockets, or nil if outbound connections are not allowed.
@@ -71,7 +71,7 @@ func (o *guestTransports) close() {
 	if o.outbound != nil {
 		o.outbound.Close()
 	}
-	if o.origin != nil {
-		o.origin.Close()
+	if o.originProxy != nil {
+		o.originProxy.Close()
 	}
 }

@@ -56,7 +56,7 @@ type canaryRun struct {
 	isFirstRevision    bool // there is no earlier revision, so failed requests do not fail the trial
 	startedAt          time.Time
 	requests, failures int
-	result             probeResult
+	probeResult        probeResult
 	probeDone          chan struct{} // closed when result is set; nil if there is no probe
 }
 
@@ -127,7 +127,7 @@ func (t *Trials) register(id perigee.RevisionID, passed func() bool) error {
 
 // begin records that a trial is starting. It returns an error if the revision has already failed, unless forced is set.
 // It also fails if the state cannot be saved, because a crash would then go uncounted.
-func (t *Trials) begin(id perigee.RevisionID, lenient, probe, forced bool) error {
+func (t *Trials) begin(id perigee.RevisionID, isFirstRevision, probe, forced bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
@@ -143,14 +143,15 @@ func (t *Trials) begin(id perigee.RevisionID, lenient, probe, forced bool) error
 	case tr.State == perigee.TrialFailed:
 		return fmt.Errorf("%w: %s", errCanaryFailed, tr.Reason)
 	}
-	tr.State, tr.isFirstRevision, tr.probeDone, tr.startedAt, tr.requests, tr.failures = perigee.Trying, lenient, nil, time.Time{}, 0, 0
+	tr.State, tr.isFirstRevision, tr.probeDone, tr.startedAt, tr.requests, tr.failures = perigee.Trying, isFirstRevision, nil, time.Time{}, 0, 0
 	if probe {
 		tr.probeDone = make(chan struct{})
 	}
 	return t.put(id, tr)
 }
 
-// markLoaded starts a trial's timer. A non-nil err is a load failure unrelated to the revision, and postpones the trial.
+// markLoaded starts the timer of a revision's canary run. A non-nil err is a load failure that is not the revision's
+// fault, and postpones the run.
 func (t *Trials) markLoaded(id perigee.RevisionID, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -170,8 +171,8 @@ func (t *Trials) markLoaded(id perigee.RevisionID, err error) {
 // errCanaryFailed is returned for a revision that failed on this node.
 var errCanaryFailed = errors.New("the revision failed on this node")
 
-// recordRequest counts a successful or failed request in a running trial.
-func (t *Trials) recordRequest(id perigee.RevisionID, bad bool) {
+// recordRequest counts a successful or failed request in a revision's canary run.
+func (t *Trials) recordRequest(id perigee.RevisionID, failed bool) {
 	t.mu.Lock()
 	tr := t.byRev[id]
 	if tr == nil || tr.State != perigee.Trying {
@@ -179,7 +180,7 @@ func (t *Trials) recordRequest(id perigee.RevisionID, bad bool) {
 		return
 	}
 	tr.requests++
-	if bad {
+	if failed {
 		tr.failures++
 	}
 	faults, why := tr.failures >= maxCanaryFailures && !tr.isFirstRevision, tr.failureSummary()
@@ -209,17 +210,17 @@ func (t *Trials) recordProbe(id perigee.RevisionID, got probeResult) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if got.failed && !fails {
-		got.summary += "; it goes live anyway, because there is no earlier revision"
+		got.summary += "; the revision goes live anyway, because there is no earlier revision"
 	}
 	if tr != nil && tr.isProbePending() {
-		tr.result = got
+		tr.probeResult = got
 		close(tr.probeDone)
 	}
 }
 
 // awaitProbe waits for a revision's probe result and reports whether there is a probe. The result has no text if ctx
 // was canceled first.
-func (t *Trials) awaitProbe(ctx context.Context, id perigee.RevisionID) (got probeResult, asked bool) {
+func (t *Trials) awaitProbe(ctx context.Context, id perigee.RevisionID) (got probeResult, probed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
@@ -233,11 +234,11 @@ func (t *Trials) awaitProbe(ctx context.Context, id perigee.RevisionID) (got pro
 	case <-ctx.Done():
 	}
 	t.mu.Lock()
-	return tr.result, true
+	return tr.probeResult, true
 }
 
-// finishDue completes the trials that have reached their time limit or request count.
-func (t *Trials) finishDue(now time.Time) {
+// finishDueCanaryRuns decides the canary runs that have reached their time limit or request count.
+func (t *Trials) finishDueCanaryRuns(now time.Time) {
 	var changed bool
 	failed := map[perigee.RevisionID]string{}
 	t.mu.Lock()
@@ -266,7 +267,7 @@ func (t *Trials) finishDue(now time.Time) {
 	}
 }
 
-// fail marks a trial as failed.
+// fail marks a revision's canary run as failed.
 func (t *Trials) fail(id perigee.RevisionID, why string) {
 	t.mu.Lock()
 	tr := t.byRev[id]
@@ -313,7 +314,7 @@ func (t *Trials) dropUnknownRevisions(known func(perigee.RevisionID) bool) {
 	}
 }
 
-// state returns a revision's trial state and the reason for any failure.
+// state returns the state of a revision's canary run and the reason for any failure.
 func (t *Trials) state(id perigee.RevisionID) (perigee.Trial, string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -323,7 +324,8 @@ func (t *Trials) state(id perigee.RevisionID) (perigee.Trial, string) {
 	return perigee.TrialNone, ""
 }
 
-// publishedStates returns the trial states to publish in the node's gossip status. Passed trials are omitted.
+// publishedStates returns the states of canary runs to publish in the node's gossip status. Runs that have passed are
+// omitted.
 func (t *Trials) publishedStates() map[perigee.RevisionID]perigee.Trial {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -339,7 +341,7 @@ func (t *Trials) publishedStates() map[perigee.RevisionID]perigee.Trial {
 	return out
 }
 
-// put stores a trial in memory and on disk. The caller holds mu.
+// put stores the state of a canary run in memory and on disk. The caller holds mu.
 func (t *Trials) put(id perigee.RevisionID, tr *canaryRun) error {
 	if t.closed {
 		return control.ErrRestarts
@@ -348,7 +350,8 @@ func (t *Trials) put(id perigee.RevisionID, tr *canaryRun) error {
 	return t.save(id, tr)
 }
 
-// save writes a trial's file atomically. It does not fsync, because the file only has to survive a process crash.
+// save writes the state file of a canary run atomically. It does not fsync, because the file only has to survive a
+// process crash.
 func (t *Trials) save(id perigee.RevisionID, tr *canaryRun) error {
 	b, err := json.Marshal(tr)
 	if err != nil {

@@ -63,7 +63,7 @@ func TestTrialEnds(t *testing.T) {
 			for range tt.bad {
 				tr.recordRequest("r", true)
 			}
-			tr.finishDue(time.Now().Add(tt.after))
+			tr.finishDueCanaryRuns(time.Now().Add(tt.after))
 			wantState(t, tr, "r", tt.want)
 		})
 	}
@@ -76,7 +76,7 @@ func TestTrialEnds(t *testing.T) {
 		for range maxCanaryFailures {
 			tr.recordRequest("r", true)
 		}
-		tr.finishDue(time.Now().Add(time.Hour))
+		tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
 		wantState(t, tr, "r", perigee.TrialNone)
 	})
 	t.Run("first route", func(t *testing.T) {
@@ -91,7 +91,7 @@ func TestTrialEnds(t *testing.T) {
 				t.Errorf("%s: %+v, %v", id, got, ok)
 			}
 		}
-		tr.finishDue(time.Now().Add(time.Hour))
+		tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
 		wantState(t, tr, "first", perigee.TrialNone)
 		wantState(t, tr, "second", perigee.TrialFailed)
 	})
@@ -102,11 +102,11 @@ func TestTrialEnds(t *testing.T) {
 				t.Fatal(err)
 			}
 			tr.markLoaded(id, nil)
-			tr.finishDue(time.Now().Add(time.Hour))
+			tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
 			wantState(t, tr, id, perigee.Trying)
 			tr.recordProbe(id, probeResult{failed: bad, usedHealthPath: true})
 		}
-		tr.finishDue(time.Now().Add(time.Hour))
+		tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
 		wantState(t, tr, "good", perigee.TrialNone)
 		wantState(t, tr, "bad", perigee.TrialFailed)
 		if row := tr.publishedStates(); len(row) != 1 || row["bad"] != perigee.TrialFailed {
@@ -121,7 +121,7 @@ func TestTrialDeaths(t *testing.T) {
 	tr := trialsIn(t, dir)
 	tr.mustBegin(t, "bad")
 	tr.mustBegin(t, "good")
-	tr.finishDue(time.Now().Add(time.Hour))
+	tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
 	wantState(t, tr, "good", perigee.TrialNone)
 	tr = trialsIn(t, dir)
 	wantState(t, tr, "bad", perigee.TrialNone) // it had passed, too
