@@ -63,10 +63,10 @@ func getStatusCode() uint32
 
 // Values of the kind argument, which selects the request, the response or their trailers.
 const (
-	kindRequest         = 0
-	kindResponse        = 1
-	kindRequestTrailer  = 2
-	kindResponseTrailer = 3
+	messageKindRequest         = 0
+	messageKindResponse        = 1
+	messageKindRequestTrailer  = 2
+	messageKindResponseTrailer = 3
 )
 
 // Host features that a module can enable.
@@ -75,18 +75,18 @@ const (
 	featureTrailers       = 4
 )
 
-// scratch receives strings from the host. Sharing it is safe because a module is single-threaded and every caller
-// copies the data out immediately.
-var scratch = make([]byte, 4<<10)
+// hostStringBuffer receives strings from the host. Sharing it is safe because a module is single-threaded and every
+// caller copies the data out immediately.
+var hostStringBuffer = make([]byte, 4<<10)
 
 // readHostString calls get with the scratch buffer, growing it if necessary, and returns the bytes written.
 func readHostString(get func(buf unsafe.Pointer, limit uint32) uint32) []byte {
-	n := get(unsafe.Pointer(unsafe.SliceData(scratch)), uint32(len(scratch)))
-	if int(n) > len(scratch) {
-		scratch = make([]byte, n)
-		n = get(unsafe.Pointer(unsafe.SliceData(scratch)), n)
+	n := get(unsafe.Pointer(unsafe.SliceData(hostStringBuffer)), uint32(len(hostStringBuffer)))
+	if int(n) > len(hostStringBuffer) {
+		hostStringBuffer = make([]byte, n)
+		n = get(unsafe.Pointer(unsafe.SliceData(hostStringBuffer)), n)
 	}
-	return scratch[:n]
+	return hostStringBuffer[:n]
 }
 
 // readHostHeaders returns the headers or trailers of the given kind. Request headers are read by exchange.parseRequest instead.
@@ -125,43 +125,43 @@ func writeHostHeader(kind uint32, name string, values []string) {
 
 func stringPointer(s string) unsafe.Pointer { return unsafe.Pointer(unsafe.StringData(s)) }
 
-// hostExchange returns an exchange that reads from and writes to the host.
-func hostExchange() *exchange {
+// newHostExchange returns an exchange that reads from and writes to the host.
+func newHostExchange() *exchange {
 	trailer := http.Header{}
-	return newExchange(&hostSink{}, &requestBody{trailer: trailer}, trailer)
+	return newExchange(&hostResponseSink{}, &requestBody{trailer: trailer}, trailer)
 }
 
-// hostSink sends a response to the host.
-type hostSink struct {
-	replaceBuffered bool // overwrite the buffered response of the next handler
+// hostResponseSink sends a response to the host.
+type hostResponseSink struct {
+	replaceBufferedResponse bool // overwrite the buffered response of the next handler
 }
 
-func (s *hostSink) writeStatus(status int) {
-	if s.replaceBuffered {
-		for _, kind := range []uint32{kindResponse, kindResponseTrailer} {
+func (s *hostResponseSink) writeStatus(status int) {
+	if s.replaceBufferedResponse {
+		for _, kind := range []uint32{messageKindResponse, messageKindResponseTrailer} {
 			for name := range readHostHeaders(kind) {
 				removeHeader(kind, stringPointer(name), uint32(len(name)))
 			}
 		}
-		writeBody(kindResponse, nil, 0)
+		writeBody(messageKindResponse, nil, 0)
 	}
-	if s.replaceBuffered || status != http.StatusOK { // the host's default is 200
+	if s.replaceBufferedResponse || status != http.StatusOK { // the host's default is 200
 		setStatusCode(uint32(status))
 	}
 }
 
-func (*hostSink) writeHeader(name string, values []string) {
-	writeHostHeader(kindResponse, name, values)
+func (*hostResponseSink) writeHeader(name string, values []string) {
+	writeHostHeader(messageKindResponse, name, values)
 }
 
-func (*hostSink) writeBody(p []byte) {
-	writeBody(kindResponse, unsafe.Pointer(unsafe.SliceData(p)), uint32(len(p)))
+func (*hostResponseSink) writeBody(p []byte) {
+	writeBody(messageKindResponse, unsafe.Pointer(unsafe.SliceData(p)), uint32(len(p)))
 }
 
-func (*hostSink) writeTrailers(h http.Header) {
+func (*hostResponseSink) writeTrailers(h http.Header) {
 	enableFeatures(featureTrailers)
 	for name, values := range h {
-		writeHostHeader(kindResponseTrailer, name, values)
+		writeHostHeader(messageKindResponseTrailer, name, values)
 	}
 }
 
@@ -180,10 +180,10 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	case len(p) == 0:
 		return 0, nil
 	}
-	got := readBody(kindRequest, unsafe.Pointer(unsafe.SliceData(p)), uint32(min(len(p), 1<<30)))
+	got := readBody(messageKindRequest, unsafe.Pointer(unsafe.SliceData(p)), uint32(min(len(p), 1<<30)))
 	n := int(uint32(got))
 	if b.eof = got>>32 != 0; b.eof {
-		maps.Copy(b.trailer, readHostHeaders(kindRequestTrailer))
+		maps.Copy(b.trailer, readHostHeaders(messageKindRequestTrailer))
 		if n == 0 {
 			return 0, io.EOF
 		}

@@ -17,8 +17,8 @@ type requestContext struct {
 	finished bool
 }
 
-// resolve returns the underlying context, creating it on first use.
-func (c *requestContext) resolve() context.Context {
+// getOrCreate returns the underlying context, creating it on first use.
+func (c *requestContext) getOrCreate() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.inner != nil {
@@ -45,13 +45,13 @@ func (c *requestContext) finish() {
 }
 
 // Deadline returns the time at which the request times out.
-func (c *requestContext) Deadline() (time.Time, bool) { return c.resolve().Deadline() }
+func (c *requestContext) Deadline() (time.Time, bool) { return c.getOrCreate().Deadline() }
 
 // Done is closed when the handler returns or the deadline passes.
-func (c *requestContext) Done() <-chan struct{} { return c.resolve().Done() }
+func (c *requestContext) Done() <-chan struct{} { return c.getOrCreate().Done() }
 
 // Err reports why Done was closed.
-func (c *requestContext) Err() error { return c.resolve().Err() }
+func (c *requestContext) Err() error { return c.getOrCreate().Err() }
 
 // Value implements context.Context. A request has no values of its own.
-func (c *requestContext) Value(key any) any { return c.resolve().Value(key) }
+func (c *requestContext) Value(key any) any { return c.getOrCreate().Value(key) }

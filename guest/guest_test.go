@@ -38,7 +38,7 @@ func serve(h http.HandlerFunc) *record {
 }
 
 func TestResponse(t *testing.T) {
-	large := strings.Repeat("x", bufferSize)
+	large := strings.Repeat("x", responseBufferBytes)
 	for name, tc := range map[string]struct {
 		handler http.HandlerFunc
 		status  int

@@ -21,7 +21,7 @@ type middlewareCall struct {
 	body           io.ReadCloser
 
 	calledNext    bool
-	yield         chan bool // true when the middleware calls next, false when it returns
+	yieldedToNext chan bool // true when the middleware calls next, false when it returns
 	nextFailed    chan bool // receives whether the next handler failed
 	cancelContext func()    // cancels the request's context
 }
@@ -31,7 +31,7 @@ func startMiddleware(x *exchange) uint64 {
 	w, r := &x.response, x.request
 	p := &middlewareCall{
 		response: w, originalHeader: r.Header.Clone(), method: r.Method, uri: r.RequestURI, host: r.Host, body: r.Body,
-		yield: make(chan bool), nextFailed: make(chan bool), cancelContext: x.ctx.finish,
+		yieldedToNext: make(chan bool), nextFailed: make(chan bool), cancelContext: x.ctx.finish,
 	}
 	currentCall = p
 	go func() {
@@ -40,15 +40,15 @@ func startMiddleware(x *exchange) uint64 {
 				if v != http.ErrAbortHandler || !p.calledNext {
 					panic(v)
 				}
-				p.yield <- false // the next handler aborted, which also aborts this response
+				p.yieldedToNext <- false // the next handler aborted, which also aborts this response
 			}
 		}()
 		registeredHandler.ServeHTTP(w, r)
 		w.finish()
 		runDeferred()
-		p.yield <- false
+		p.yieldedToNext <- false
 	}()
-	if <-p.yield {
+	if <-p.yieldedToNext {
 		return 1
 	}
 	p.finish()
@@ -58,7 +58,7 @@ func startMiddleware(x *exchange) uint64 {
 // resume continues the middleware after the next handler has run.
 func (p *middlewareCall) resume(failed bool) {
 	p.nextFailed <- failed
-	<-p.yield
+	<-p.yieldedToNext
 	p.finish()
 }
 
@@ -86,19 +86,19 @@ func (nextHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	direct := w == http.ResponseWriter(p.response)
 	if direct {
 		for name, values := range w.Header() {
-			writeHostHeader(kindResponse, name, values)
+			writeHostHeader(messageKindResponse, name, values)
 		}
-		p.response.sentByNext = true
+		p.response.sentByNextHandler = true
 	} else {
 		enableFeatures(featureBufferResponse)
 	}
 	p.applyRequestChanges(r)
-	p.yield <- true
+	p.yieldedToNext <- true
 	if <-p.nextFailed {
 		panic(http.ErrAbortHandler)
 	}
 	if !direct {
-		p.response.out = &hostSink{replaceBuffered: true}
+		p.response.sink = &hostResponseSink{replaceBufferedResponse: true}
 		copyBufferedResponse(w)
 	}
 }
@@ -112,22 +112,22 @@ func (p *middlewareCall) applyRequestChanges(r *http.Request) {
 		setURI(stringPointer(uri), uint32(len(uri)))
 	}
 	if r.Host != p.host {
-		writeHostHeader(kindRequest, "Host", []string{r.Host})
+		writeHostHeader(messageKindRequest, "Host", []string{r.Host})
 	}
 	for name := range p.originalHeader {
 		if _, kept := r.Header[name]; !kept {
-			removeHeader(kindRequest, stringPointer(name), uint32(len(name)))
+			removeHeader(messageKindRequest, stringPointer(name), uint32(len(name)))
 		}
 	}
 	for name, values := range r.Header {
 		if !slices.Equal(values, p.originalHeader[name]) {
-			writeHostHeader(kindRequest, name, values)
+			writeHostHeader(messageKindRequest, name, values)
 		}
 	}
 	if r.Body == p.body {
 		return
 	}
-	writeBody(kindRequest, nil, 0)
+	writeBody(messageKindRequest, nil, 0)
 	if r.Body == nil {
 		return
 	}
@@ -135,7 +135,7 @@ func (p *middlewareCall) applyRequestChanges(r *http.Request) {
 	for {
 		n, err := r.Body.Read(buf)
 		if n > 0 {
-			writeBody(kindRequest, unsafe.Pointer(unsafe.SliceData(buf)), uint32(n))
+			writeBody(messageKindRequest, unsafe.Pointer(unsafe.SliceData(buf)), uint32(n))
 		}
 		if err == io.EOF {
 			return
@@ -153,17 +153,17 @@ func copyBufferedResponse(w http.ResponseWriter) {
 	for {
 		body = slices.Grow(body, 16<<10)
 		part := body[len(body):cap(body)]
-		got := readBody(kindResponse, unsafe.Pointer(unsafe.SliceData(part)), uint32(len(part)))
+		got := readBody(messageKindResponse, unsafe.Pointer(unsafe.SliceData(part)), uint32(len(part)))
 		body = body[:len(body)+int(uint32(got))]
 		if got>>32 != 0 {
 			break
 		}
 	}
 	h := w.Header()
-	for name, values := range readHostHeaders(kindResponse) {
+	for name, values := range readHostHeaders(messageKindResponse) {
 		h[name] = values
 	}
-	for name, values := range readHostHeaders(kindResponseTrailer) {
+	for name, values := range readHostHeaders(messageKindResponseTrailer) {
 		h[http.TrailerPrefix+name] = values
 	}
 	w.WriteHeader(int(getStatusCode()))

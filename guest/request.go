@@ -13,7 +13,7 @@ import (
 // exchange holds a request and its response. One is allocated before the module's snapshot is taken, with enough space
 // for a typical request, so that the request needs few allocations.
 type exchange struct {
-	head                []byte // buffer for request_head
+	rawRequestHead      []byte // buffer for request_head
 	ctx                 requestContext
 	request             *http.Request // uses ctx as its context
 	url                 url.URL
@@ -30,7 +30,7 @@ type exchange struct {
 var gatewayHeaders = [...]string{"Perigee-Client-Country", "Perigee-Client-Region", "Perigee-Entry-Region", "Perigee-Region", "Perigee-Request-Id", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"}
 
 func newExchange(out responseSink, body io.ReadCloser, trailer http.Header) *exchange {
-	x := &exchange{head: make([]byte, 2<<10), header: make(http.Header, 24), body: body, trailer: trailer}
+	x := &exchange{rawRequestHead: make([]byte, 2<<10), header: make(http.Header, 24), body: body, trailer: trailer}
 	x.request = (&http.Request{}).WithContext(&x.ctx)
 	for i, name := range gatewayHeaders {
 		x.header[name] = x.gatewayHeaderValues[i : i+1 : i+1]

@@ -20,14 +20,14 @@ type responseSink interface {
 	writeTrailers(h http.Header)
 }
 
-// bufferSize is the number of response bytes buffered before calling the host. Host calls are cheap, but templates make
-// many small writes.
-const bufferSize = 4 << 10
+// responseBufferBytes is the number of response bytes buffered before calling the host. Host calls are cheap, but
+// templates make many small writes.
+const responseBufferBytes = 4 << 10
 
 // response is the handler's http.ResponseWriter. It behaves like net/http's, but leaves Content-Length and Date to the
 // host.
 type response struct {
-	out            responseSink
+	sink           responseSink
 	header         http.Header
 	status         int  // 0 = not written yet
 	hasContentType bool // Content-Type or Content-Encoding is set, so the type is not sniffed
@@ -35,18 +35,18 @@ type response struct {
 
 	trailers []string // names announced in the Trailer header
 
-	bodyStarted bool // body data or a flush has been sent to out
-	sentByNext  bool // the next handler sent the response
+	bodyStarted       bool // body data or a flush has been sent to out
+	sentByNextHandler bool // the next handler sent the response
 }
 
 func (w *response) init(out responseSink) {
-	w.out, w.header = out, make(http.Header, 8)
+	w.sink, w.header = out, make(http.Header, 8)
 	w.header["Made"] = nil // the first insertion makes the map allocate its storage
 	delete(w.header, "Made")
 }
 
-// spareBuffer is a free response buffer. One is enough, because a module handles one request at a time.
-var spareBuffer []byte
+// reusableResponseBuffer is a free response buffer. One is enough, because a module handles one request at a time.
+var reusableResponseBuffer []byte
 
 // Header returns the headers that the first WriteHeader or Write sends. Trailers are set in it as
 // net/http documents: announced in the header Trailer, or with http.TrailerPrefix.
@@ -61,7 +61,7 @@ func (w *response) WriteHeader(status int) {
 		return
 	}
 	w.status = status
-	w.out.writeStatus(status)
+	w.sink.writeStatus(status)
 	for name, values := range w.header {
 		switch {
 		case name == "Trailer" || strings.HasPrefix(name, http.TrailerPrefix):
@@ -69,7 +69,7 @@ func (w *response) WriteHeader(status int) {
 		case name == "Content-Type" || name == "Content-Encoding" && firstValue(values) != "":
 			w.hasContentType = true
 		}
-		w.out.writeHeader(name, values)
+		w.sink.writeHeader(name, values)
 	}
 	for _, line := range w.header["Trailer"] {
 		for name := range strings.SplitSeq(line, ",") {
@@ -80,20 +80,20 @@ func (w *response) WriteHeader(status int) {
 
 // Write appends p to the body. The data may be buffered until Flush.
 func (w *response) Write(p []byte) (int, error) {
-	if w.sentByNext {
-		return 0, errSentByNext
+	if w.sentByNextHandler {
+		return 0, errSentByNextHandler
 	}
 	w.WriteHeader(http.StatusOK)
 	if w.status == http.StatusNoContent || w.status == http.StatusNotModified {
 		return 0, http.ErrBodyNotAllowed
 	}
-	if len(w.buf)+len(p) > bufferSize {
+	if len(w.buf)+len(p) > responseBufferBytes {
 		w.flushBuffer()
 	}
-	if len(p) < bufferSize {
+	if len(p) < responseBufferBytes {
 		if w.buf == nil {
-			if w.buf, spareBuffer = spareBuffer, nil; w.buf == nil {
-				w.buf = make([]byte, 0, bufferSize)
+			if w.buf, reusableResponseBuffer = reusableResponseBuffer, nil; w.buf == nil {
+				w.buf = make([]byte, 0, responseBufferBytes)
 			}
 		}
 		w.buf = append(w.buf, p...)
@@ -108,13 +108,13 @@ func (w *response) WriteString(s string) (int, error) { return w.Write([]byte(s)
 
 // Flush sends buffered data to the client.
 func (w *response) Flush() {
-	if w.sentByNext {
+	if w.sentByNextHandler {
 		return
 	}
 	w.WriteHeader(http.StatusOK)
 	w.flushBuffer()
 	w.bodyStarted = true
-	w.out.writeBody(nil)
+	w.sink.writeBody(nil)
 }
 
 // FlushError is Flush for http.ResponseController.
@@ -125,13 +125,13 @@ func (w *response) FlushError() error {
 
 // finish sends buffered data and trailers after the handler has returned.
 func (w *response) finish() {
-	if w.sentByNext {
+	if w.sentByNextHandler {
 		return
 	}
 	w.WriteHeader(http.StatusOK)
 	w.flushBuffer()
 	if w.buf != nil {
-		spareBuffer, w.buf = w.buf, nil
+		reusableResponseBuffer, w.buf = w.buf, nil
 	}
 	if len(w.header) == 0 {
 		return
@@ -151,12 +151,12 @@ func (w *response) finish() {
 		}
 	}
 	if trailer != nil {
-		w.out.writeTrailers(trailer)
+		w.sink.writeTrailers(trailer)
 	}
 }
 
-// errSentByNext is returned by Write after the next handler has sent the response.
-var errSentByNext = errors.New("guest: the next handler has already sent the response")
+// errSentByNextHandler is returned by Write after the next handler has sent the response.
+var errSentByNextHandler = errors.New("guest: the next handler has already sent the response")
 
 func (w *response) flushBuffer() {
 	if len(w.buf) == 0 {
@@ -169,8 +169,8 @@ func (w *response) flushBuffer() {
 // send passes a body chunk to the sink. A missing Content-Type is sniffed from the first chunk.
 func (w *response) send(piece []byte) {
 	if !w.bodyStarted && !w.hasContentType && len(piece) > 0 {
-		w.out.writeHeader("Content-Type", []string{detectContentType(piece)})
+		w.sink.writeHeader("Content-Type", []string{detectContentType(piece)})
 	}
 	w.bodyStarted = true
-	w.out.writeBody(piece)
+	w.sink.writeBody(piece)
 }

@@ -65,14 +65,14 @@ func handleRequest() uint64 {
 	requestRand = nil
 	x := preallocatedExchange
 	if preallocatedExchange = nil; x == nil {
-		x = hostExchange()
+		x = newHostExchange()
 	}
-	n := requestHead(unsafe.Pointer(unsafe.SliceData(x.head)), uint32(len(x.head)))
-	if int(n) > len(x.head) {
-		x.head = make([]byte, n)
-		n = requestHead(unsafe.Pointer(unsafe.SliceData(x.head)), n)
+	n := requestHead(unsafe.Pointer(unsafe.SliceData(x.rawRequestHead)), uint32(len(x.rawRequestHead)))
+	if int(n) > len(x.rawRequestHead) {
+		x.rawRequestHead = make([]byte, n)
+		n = requestHead(unsafe.Pointer(unsafe.SliceData(x.rawRequestHead)), n)
 	}
-	if err := x.parseRequest(unsafe.String(unsafe.SliceData(x.head), n)); err != nil { // x.head is never modified again
+	if err := x.parseRequest(unsafe.String(unsafe.SliceData(x.rawRequestHead), n)); err != nil { // x.head is never modified again
 		panic(err)
 	}
 	if isMiddleware {
@@ -99,12 +99,12 @@ func handleResponse(reqCtx, isError uint32) {
 //go:wasmexport perigee_warm_up
 func warmUp() {
 	runWarmUpHooks()
-	warmRequestPath()
-	preallocatedExchange = hostExchange()
+	runWarmUpRequests()
+	preallocatedExchange = newHostExchange()
 }
 
 // beginWithoutSnapshot is called instead of warmUp when the instance serves a single request without a snapshot. It
-// skips warmRequestPath, which would cost more than it saves.
+// skips runWarmUpRequests, which would cost more than it saves.
 //
 //go:wasmexport perigee_begin
 func beginWithoutSnapshot() { runWarmUpHooks() }

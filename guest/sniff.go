@@ -16,14 +16,14 @@ func detectContentType(b []byte) string {
 // isPlainText reports whether b is printable ASCII and cannot start with the signature of another format, such as HTML,
 // XML, PDF or PostScript (https://mimesniff.spec.whatwg.org).
 func isPlainText(b []byte) bool {
-	for len(b) > 0 && byteClasses[b[0]] == classSpace {
+	for len(b) > 0 && byteClasses[b[0]] == byteClassSpace {
 		b = b[1:]
 	}
-	if len(b) == 0 || byteClasses[b[0]] == classSignatureStart {
+	if len(b) == 0 || byteClasses[b[0]] == byteClassSignatureStart {
 		return false
 	}
 	for _, c := range b {
-		if byteClasses[c] == classBinary {
+		if byteClasses[c] == byteClassBinary {
 			return false
 		}
 	}
@@ -32,21 +32,21 @@ func isPlainText(b []byte) bool {
 
 // Byte classes in byteClasses.
 const (
-	classBinary = iota
-	classSpace
-	classPrintable
-	classSignatureStart // printable, but also the first byte of a file signature
+	byteClassBinary = iota
+	byteClassSpace
+	byteClassPrintable
+	byteClassSignatureStart // printable, but also the first byte of a file signature
 )
 
 var byteClasses = func() (kinds [256]byte) {
 	for c := ' '; c <= '~'; c++ {
-		kinds[c] = classPrintable
+		kinds[c] = byteClassPrintable
 	}
 	for _, c := range " \t\n\r" {
-		kinds[c] = classSpace
+		kinds[c] = byteClassSpace
 	}
 	for _, c := range "<%BFGIMOPRtw" {
-		kinds[c] = classSignatureStart
+		kinds[c] = byteClassSignatureStart
 	}
 	return kinds
 }()

@@ -27,15 +27,15 @@ func runWarmUpHooks() {
 	warmUpHooks = nil
 }
 
-// warmUpRequests is the number of synthetic warm-up requests. The first makes the Go heap allocate spans for a request's
-// objects, and more than a few have no further benefit.
-const warmUpRequests = 4
+// warmUpRequestCount is the number of synthetic warm-up requests. The first makes the Go heap allocate spans for a
+// request's objects, and more than a few have no further benefit.
+const warmUpRequestCount = 4
 
-// warmRequestPath runs synthetic requests through this package. It does not call the user's handler, which could have
+// runWarmUpRequests runs synthetic requests through this package. It does not call the user's handler, which could have
 // side effects. Together with request_head, this reduces the cost of a request from 84,000 units of fuel to 25,000.
-func warmRequestPath() {
+func runWarmUpRequests() {
 	os.Getenv("PATH") // the first use copies the environment
-	for range warmUpRequests {
+	for range warmUpRequestCount {
 		x := newExchange(discardSink{}, http.NoBody, nil)
 		if err := x.parseRequest(syntheticRequest()); err != nil {
 			panic(err)
@@ -45,37 +45,38 @@ func warmRequestPath() {
 		x.response.finish()
 		x.ctx.finish()
 	}
-	primeHeap()
+	preallocateHeapSpans()
 }
 
-// primeHeap gives each small size class of the Go heap a fresh span, with and without pointers. Allocating from a span
-// takes a few instructions, but obtaining a span takes thousands, and every request would pay that for each span that
-// was full in the snapshot. Larger size classes are skipped because each span with pointers enlarges the snapshot.
-func primeHeap() {
+// preallocateHeapSpans gives each small size class of the Go heap a fresh span, with and without pointers. Allocating
+// from a span takes a few instructions, but obtaining a span takes thousands, and every request would pay that for each
+// span that was full in the snapshot. Larger size classes are skipped because each span with pointers enlarges the
+// snapshot.
+func preallocateHeapSpans() {
 	for size := 8; size <= 512; size += 16 - size%16 {
-		for range spanBytes / size { // enough to fill the current span
-			escapedBytes = make([]byte, size)
-			if uintptr(unsafe.Pointer(unsafe.SliceData(escapedBytes)))%spanBytes == 0 {
+		for range heapSpanBytes / size { // enough to fill the current span
+			heapEscapeSinkBytes = make([]byte, size)
+			if uintptr(unsafe.Pointer(unsafe.SliceData(heapEscapeSinkBytes)))%heapSpanBytes == 0 {
 				break // this object starts a new span
 			}
 		}
-		for range spanBytes / size {
-			escapedPointers = make([]*byte, size/8)
-			if uintptr(unsafe.Pointer(unsafe.SliceData(escapedPointers)))%spanBytes == 0 {
+		for range heapSpanBytes / size {
+			heapEscapeSinkPointers = make([]*byte, size/8)
+			if uintptr(unsafe.Pointer(unsafe.SliceData(heapEscapeSinkPointers)))%heapSpanBytes == 0 {
 				break
 			}
 		}
 	}
-	escapedBytes, escapedPointers = nil, nil
+	heapEscapeSinkBytes, heapEscapeSinkPointers = nil, nil
 }
 
-// spanBytes is the size and alignment of a heap span for small objects.
-const spanBytes = 8 << 10
+// heapSpanBytes is the size and alignment of a heap span for small objects.
+const heapSpanBytes = 8 << 10
 
-// primeHeap assigns to these variables to force heap allocation.
+// preallocateHeapSpans assigns to these variables to force heap allocation.
 var (
-	escapedBytes    []byte
-	escapedPointers []*byte
+	heapEscapeSinkBytes    []byte
+	heapEscapeSinkPointers []*byte
 )
 
 // syntheticRequest returns an encoded request for warming up.

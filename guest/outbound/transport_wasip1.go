@@ -251,18 +251,18 @@ func (timeoutError) Temporary() bool { return true }
 // Unwrap makes errors.Is find context.DeadlineExceeded.
 func (timeoutError) Unwrap() error { return context.DeadlineExceeded }
 
-// scratch receives strings from the host. Sharing it is safe because a module is single-threaded and every caller
-// copies the data out immediately.
-var scratch = make([]byte, 4<<10)
+// hostStringBuffer receives strings from the host. Sharing it is safe because a module is single-threaded and every
+// caller copies the data out immediately.
+var hostStringBuffer = make([]byte, 4<<10)
 
 // readHostString reads a string from the host with get, growing the scratch buffer if necessary.
 func readHostString(get func(buf unsafe.Pointer, limit uint32) uint32) string {
-	n := get(unsafe.Pointer(unsafe.SliceData(scratch)), uint32(len(scratch)))
-	if int(n) > len(scratch) {
-		scratch = make([]byte, n)
-		n = get(unsafe.Pointer(unsafe.SliceData(scratch)), n)
+	n := get(unsafe.Pointer(unsafe.SliceData(hostStringBuffer)), uint32(len(hostStringBuffer)))
+	if int(n) > len(hostStringBuffer) {
+		hostStringBuffer = make([]byte, n)
+		n = get(unsafe.Pointer(unsafe.SliceData(hostStringBuffer)), n)
 	}
-	return string(scratch[:n])
+	return string(hostStringBuffer[:n])
 }
 
 func stringPointer(s string) unsafe.Pointer { return unsafe.Pointer(unsafe.StringData(s)) }

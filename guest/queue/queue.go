@@ -77,8 +77,8 @@ func (q Queue) Send(ctx context.Context, m Message) error {
 	return nil
 }
 
-// batchType is the media type of requests from triggers that set batch.
-const batchType = "application/cloudevents-batch+json"
+// batchMediaType is the media type of requests from triggers that set batch.
+const batchMediaType = "application/cloudevents-batch+json"
 
 // Handler calls handle for each message. If handle returns an error, the error is logged and the message is
 // retried later. Requests from clients get 403.
@@ -93,7 +93,7 @@ func Handler(handle func(context.Context, Message) error) http.Handler {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		if r.Header.Get("Content-Type") == batchType {
+		if r.Header.Get("Content-Type") == batchMediaType {
 			handleBatch(w, r, body, handle)
 			return
 		}
@@ -111,8 +111,8 @@ func Handler(handle func(context.Context, Message) error) http.Handler {
 	})
 }
 
-// event is a message in a batch.
-type event struct {
+// batchedCloudEvent is a message in a batch.
+type batchedCloudEvent struct {
 	ID       string          `json:"id"`
 	Time     string          `json:"time"` // a string, so that one invalid time does not fail the batch
 	Encoding string          `json:"contentencoding"`
@@ -123,7 +123,7 @@ type event struct {
 }
 
 // message converts the event to a Message with the original data.
-func (e *event) message() (m Message, err error) {
+func (e *batchedCloudEvent) message() (m Message, err error) {
 	m = Message{ID: e.ID, Data: e.Data, Type: e.Type, Encoding: e.Encoding, Try: e.Try}
 	m.Sent, _ = time.Parse(time.RFC3339Nano, e.Time)
 	kind, _, _ := strings.Cut(strings.ToLower(e.Type), ";")
@@ -139,7 +139,7 @@ func (e *event) message() (m Message, err error) {
 }
 
 func handleBatch(w http.ResponseWriter, r *http.Request, body []byte, handle func(context.Context, Message) error) {
-	var events []event
+	var events []batchedCloudEvent
 	if err := json.Unmarshal(body, &events); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return

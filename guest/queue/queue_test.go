@@ -40,7 +40,7 @@ func TestHandler(t *testing.T) {
 		t.Errorf("failed message: status %d", status)
 	}
 	batch := `[{"id":"3","datacontenttype":"text/plain","data":"bad"},{"id":"4","data":{"a":1},"datacontenttype":"application/json"},{"id":"5","data_base64":"eA=="}]`
-	if status, text := post(batch, "Perigee-Trigger", "queue", "Content-Type", batchType); status != http.StatusOK || text != `{"retry":["3"]}` {
+	if status, text := post(batch, "Perigee-Trigger", "queue", "Content-Type", batchMediaType); status != http.StatusOK || text != `{"retry":["3"]}` {
 		t.Errorf("batch: %d %s", status, text)
 	}
 	if all := strings.Join(got, ", "); all != `1% good, 2 bad, 3 bad, 4 {"a":1}, 5 x` {

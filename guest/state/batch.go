@@ -25,13 +25,13 @@ import (
 type Batch struct {
 	operations []operation
 	bucket     Bucket // the first bucket that an operation names, which receives the request
-	err        error  // the first invalid operation
+	err        error  // the error of the first invalid operation
 }
 
 // Result is the result of one operation in a Batch.
 type Result struct {
 	ETag string `json:"etag"`         // for Put and Add: the key's new ETag
-	Sum  int64  `json:"value,string"` // for Add
+	Sum  int64  `json:"value,string"` // for Add: the key's new value
 	ID   string `json:"id"`           // for Send: the message's ID
 }
 
@@ -62,7 +62,7 @@ func (b *Batch) Check(bucket Bucket, key, etag string) {
 
 // Put adds a [Bucket.Put] to the batch.
 func (b *Batch) Put(bucket Bucket, key string, value []byte) {
-	b.append(operation{Op: "put", Bucket: bucket, Key: key, Base64: encode(value), Type: valueType})
+	b.append(operation{Op: "put", Bucket: bucket, Key: key, Base64: encodeBase64(value), Type: valueMediaType})
 }
 
 // PutTTL adds a [Bucket.PutTTL] to the batch.
@@ -89,7 +89,7 @@ func (b *Batch) Delete(bucket Bucket, key string) {
 
 // Send adds a [queue.Queue.Send] to the batch. The queue must belong to this function, and m.Encoding must be empty.
 func (b *Batch) Send(q queue.Queue, m queue.Message) {
-	op := operation{Op: "send", Queue: q, ID: m.ID, Base64: encode(m.Data), Type: m.Type}
+	op := operation{Op: "send", Queue: q, ID: m.ID, Base64: encodeBase64(m.Data), Type: m.Type}
 	if m.Delay > 0 {
 		op.Delay = m.Delay.String()
 	}
@@ -156,4 +156,4 @@ func (b *Batch) fail(err error) {
 	}
 }
 
-func encode(data []byte) *string { return new(base64.StdEncoding.EncodeToString(data)) }
+func encodeBase64(data []byte) *string { return new(base64.StdEncoding.EncodeToString(data)) }

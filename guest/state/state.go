@@ -28,8 +28,8 @@ import (
 	_ "github.com/perigee-edge/perigee/guest/outbound" // sets host.Exchange
 )
 
-// valueType is the media type of the values that this package writes.
-const valueType = "application/octet-stream"
+// valueMediaType is the media type of the values that this package writes.
+const valueMediaType = "application/octet-stream"
 
 // Bucket is the name of a bucket.
 type Bucket string
@@ -114,7 +114,7 @@ func (b Bucket) Replace(ctx context.Context, key string, value []byte, etag stri
 }
 
 func (b Bucket) put(ctx context.Context, key string, value []byte, query, fields string) (string, error) {
-	head, _, err := b.send(ctx, http.MethodPut, key, query, fields+"content-type: "+valueType+"\n", value)
+	head, _, err := b.send(ctx, http.MethodPut, key, query, fields+"content-type: "+valueMediaType+"\n", value)
 	if err != nil {
 		return "", err
 	}

@@ -16,7 +16,7 @@ var Deadline func() int64
 // builds.
 var Exchange func(ctx context.Context, head string, body []byte) (string, []byte, error)
 
-// Field returns the value of a header in a head returned by Exchange, or "".
+// Field returns the value of a header in the response head (status line and headers) returned by Exchange, or "".
 func Field(head, name string) string {
 	_, rest, _ := strings.Cut(head, "\n"+name+": ")
 	value, _, _ := strings.Cut(rest, "\n")
