@@ -19,8 +19,8 @@ import (
 // fuelPerRefill is the amount of fuel per refill, as in package runtime.
 const fuelPerRefill = 250_000
 
-// fuelRounds is the number of runs of each program, with and without metering.
-const fuelRounds = 41
+// fuelMeasurementRounds is the number of runs of each program, with and without metering.
+const fuelMeasurementRounds = 41
 
 //go:embed testdata/fuel-c.wasm
 var fuelCWasm []byte
@@ -99,9 +99,9 @@ func fuelRatios(ctx context.Context, wasm []byte) ([]float64, error) {
 	return ratios, nil
 }
 
-func fuelRatio(ctx context.Context, forms [2]api.Module, name string, n uint64, wide bool) (float64, error) {
+func fuelRatio(ctx context.Context, modules [2]api.Module, name string, n uint64, exponential bool) (float64, error) {
 	var calls [2]api.Function
-	for i, f := range forms {
+	for i, f := range modules {
 		calls[i] = f.ExportedFunction(name)
 	}
 	run := func(i int) (uint64, time.Duration, error) {
@@ -124,14 +124,14 @@ func fuelRatio(ctx context.Context, forms [2]api.Module, name string, n uint64, 
 		if took > 2*time.Millisecond {
 			break
 		}
-		if wide {
+		if exponential {
 			n++
 		} else {
 			n *= 2
 		}
 	}
 	var rounds []float64
-	for round := range fuelRounds {
+	for round := range fuelMeasurementRounds {
 		var took [2]time.Duration
 		var got [2]uint64
 		for k := range 2 {

@@ -26,8 +26,8 @@ type engineVariant struct {
 	p50    time.Duration
 }
 
-// portableGuests lists the engine-independent guests, each with a sample request.
-var portableGuests = []struct {
+// benchmarkGuests lists the engine-independent guests, each with a sample request.
+var benchmarkGuests = []struct {
 	name, pkg string
 	request   string
 	rounds    int // rounds per engine
@@ -39,7 +39,7 @@ var portableGuests = []struct {
 
 // measureIsolation prints each engine's request time for each guest, and the ratios between engines.
 func measureIsolation(ctx context.Context, out io.Writer) error {
-	for _, guest := range portableGuests {
+	for _, guest := range benchmarkGuests {
 		wasm, err := buildGo(guest.pkg)
 		if err != nil {
 			return err
@@ -60,7 +60,7 @@ func measureIsolation(ctx context.Context, out io.Writer) error {
 }
 
 // openVariants loads a guest in every engine configuration. On error, it also returns those already loaded.
-func openVariants(ctx context.Context, wasm []byte, preinit bool) (forms []*engineVariant, err error) {
+func openVariants(ctx context.Context, wasm []byte, preinit bool) (variants []*engineVariant, err error) {
 	add := func(name string, make func() (engine, error)) {
 		if err != nil {
 			return
@@ -70,7 +70,7 @@ func openVariants(ctx context.Context, wasm []byte, preinit bool) (forms []*engi
 			err = fmt.Errorf("%s: %w", name, err)
 			return
 		}
-		forms = append(forms, &engineVariant{name: name, engine: e})
+		variants = append(variants, &engineVariant{name: name, engine: e})
 	}
 	add("isolated", func() (engine, error) { return newPerigeeEngine(ctx, wasm, sandbox.Request, true) })
 	add("image", func() (engine, error) { return newPerigeeEngine(ctx, wasm, sandbox.Request, false) })
@@ -80,47 +80,47 @@ func openVariants(ctx context.Context, wasm []byte, preinit bool) (forms []*engi
 	add("wasmtime_fresh", func() (engine, error) { return newWasmtime(wasm, true, 0) })
 	add("wasmtime_fresh_pool", func() (engine, error) { return newWasmtime(wasm, true, 1) })
 	if !preinit {
-		return forms, err
+		return variants, err
 	}
 	ready, problem := preInitialise(wasm)
 	if problem != nil {
-		return forms, problem
+		return variants, problem
 	}
 	add("wasmtime_preinit", func() (engine, error) { return newWasmtime(ready, false, 0) })
 	add("wasmtime_preinit_pool", func() (engine, error) { return newWasmtime(ready, false, 1) })
-	add("wasmtime_preinit_resident", func() (engine, error) { return newWasmtime(ready, false, poolResidentBytes) })
-	return forms, err
+	add("wasmtime_preinit_resident", func() (engine, error) { return newWasmtime(ready, false, wasmtimePoolKeepResidentBytes) })
+	return variants, err
 }
 
-// poolResidentBytes is the amount of instance memory that wasmtime's pool zeroes instead of releasing.
-const poolResidentBytes = 256 << 10
+// wasmtimePoolKeepResidentBytes is the amount of instance memory that wasmtime's pool zeroes instead of releasing.
+const wasmtimePoolKeepResidentBytes = 256 << 10
 
 // measureVariants measures the median request time of each configuration. It alternates between them in batches, because
 // alternating single requests would mostly measure CPU cache misses.
-func measureVariants(forms []*engineVariant, request []byte, rounds, turn int) error {
-	took := make([][]time.Duration, len(forms))
+func measureVariants(variants []*engineVariant, request []byte, rounds, requestsPerRound int) error {
+	took := make([][]time.Duration, len(variants))
 	var want []byte
 	for round := range rounds {
-		for k := range forms {
-			i := (round + k) % len(forms)
-			for range turn {
+		for k := range variants {
+			i := (round + k) % len(variants)
+			for range requestsPerRound {
 				start := time.Now()
-				got, err := forms[i].engine.request(request)
+				got, err := variants[i].engine.request(request)
 				elapsed := time.Since(start)
 				if err != nil {
-					return fmt.Errorf("%s: %w", forms[i].name, err)
+					return fmt.Errorf("%s: %w", variants[i].name, err)
 				}
 				if want == nil {
 					want = got
 				}
 				if len(got) == 0 || !bytes.Equal(got, want) {
-					return fmt.Errorf("%s responded with %.100q, but the other engines with %.100q", forms[i].name, got, want)
+					return fmt.Errorf("%s responded with %.100q, but the other engines with %.100q", variants[i].name, got, want)
 				}
 				took[i] = append(took[i], elapsed)
 			}
 		}
 	}
-	for i, f := range forms {
+	for i, f := range variants {
 		slices.Sort(took[i])
 		f.p50 = took[i][len(took[i])/2]
 	}
@@ -128,17 +128,17 @@ func measureVariants(forms []*engineVariant, request []byte, rounds, turn int) e
 }
 
 // printIsolationResults prints all medians, and the ratios that have a target in docs/bench.md.
-func printIsolationResults(out io.Writer, guest string, forms []*engineVariant) {
+func printIsolationResults(out io.Writer, guest string, variants []*engineVariant) {
 	us := func(names ...string) float64 { // the fastest of the named configurations
 		best := math.Inf(1)
-		for _, f := range forms {
+		for _, f := range variants {
 			if slices.Contains(names, f.name) {
 				best = min(best, float64(f.p50.Nanoseconds())/1e3)
 			}
 		}
 		return best
 	}
-	for _, f := range forms {
+	for _, f := range variants {
 		fmt.Fprintf(out, "%s_%s_p50_us %.2f\n", guest, f.name, us(f.name))
 	}
 	isolated, fresh := us("isolated"), us("wasmtime_fresh", "wasmtime_fresh_pool")

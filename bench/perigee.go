@@ -13,7 +13,7 @@ import (
 type perigeeEngine struct {
 	engine *sandbox.Engine
 	module *sandbox.Module
-	buffer guestBuffer
+	buffer guestBufferAddress
 }
 
 // newPerigeeEngine compiles a module and takes its snapshot. If reuse is true, instances are reset between

@@ -170,7 +170,7 @@ func measureCodeReload(ctx context.Context, out io.Writer) error {
 	})
 }
 
-const idleRevisions = 50
+const idleRevisionCount = 50
 
 // measureIdleMemory measures the anonymous and shared memory of an idle revision. Machine code is reported separately.
 func measureIdleMemory(ctx context.Context, out io.Writer) error {
@@ -189,7 +189,7 @@ func loadIdleRevisions(ctx context.Context, out io.Writer, r *runtime.Runtime, h
 	if err != nil {
 		return err
 	}
-	for n := range idleRevisions {
+	for n := range idleRevisionCount {
 		if err := loadRevision(ctx, r, perigee.RevisionID("idle"+strconv.Itoa(n)), hello, 0); err != nil {
 			return err
 		}
@@ -198,17 +198,17 @@ func loadIdleRevisions(ctx context.Context, out io.Writer, r *runtime.Runtime, h
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "idle_revision_kib %d\n", (after.memory-before.memory)/idleRevisions)
-	fmt.Fprintf(out, "idle_revision_code_kib %d\n", (after.code-before.code)/idleRevisions)
+	fmt.Fprintf(out, "idle_revision_kib %d\n", (after.dataKiB-before.dataKiB)/idleRevisionCount)
+	fmt.Fprintf(out, "idle_revision_code_kib %d\n", (after.codeKiB-before.codeKiB)/idleRevisionCount)
 	return nil
 }
 
-type residentKiB struct{ memory, code int } // KiB
+type residentMemory struct{ dataKiB, codeKiB int }
 
 // readResidentMemory returns this process's resident memory after a garbage collection.
-func readResidentMemory() (s residentKiB, err error) {
+func readResidentMemory() (s residentMemory, err error) {
 	debug.FreeOSMemory() // an idle node would eventually release this memory too
-	if s.memory, err = sharedMemoryKiB(); err != nil {
+	if s.dataKiB, err = sharedMemoryKiB(); err != nil {
 		return s, err
 	}
 	b, err := os.ReadFile("/proc/self/smaps")
@@ -229,9 +229,9 @@ func readResidentMemory() (s residentKiB, err error) {
 			return s, err
 		}
 		if code {
-			s.code += n
+			s.codeKiB += n
 		} else {
-			s.memory += n
+			s.dataKiB += n
 		}
 	}
 	return s, nil

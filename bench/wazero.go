@@ -13,7 +13,7 @@ import (
 type plainWazero struct {
 	runtime        wazero.Runtime
 	code           wazero.CompiledModule
-	buffer         guestBuffer
+	buffer         guestBufferAddress
 	sharedInstance api.Module              // nil unless all requests share one instance
 	exports        map[string]api.Function // cached exports, because each lookup allocates a new stack
 }
@@ -60,17 +60,17 @@ func (s *plainWazero) request(in []byte) ([]byte, error) {
 
 func (s *plainWazero) close() { _ = s.runtime.Close(context.Background()) }
 
-// guestBuffer is the address of a guest's I/O buffer, or 0 before the first request.
-type guestBuffer uint32
+// guestBufferAddress is the address of a guest's I/O buffer, or 0 before the first request.
+type guestBufferAddress uint32
 
 // exchange passes a request to the guest and returns its response.
-func (b *guestBuffer) exchange(ctx context.Context, function func(name string) api.Function, memory api.Memory, in []byte) ([]byte, error) {
+func (b *guestBufferAddress) exchange(ctx context.Context, function func(name string) api.Function, memory api.Memory, in []byte) ([]byte, error) {
 	if *b == 0 {
 		at, err := function("buffer").Call(ctx)
 		if err != nil {
 			return nil, err
 		}
-		*b = guestBuffer(at[0])
+		*b = guestBufferAddress(at[0])
 	}
 	memory.Write(uint32(*b), in)
 	n, err := function("handle").Call(ctx, uint64(len(in)))

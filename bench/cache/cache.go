@@ -37,7 +37,7 @@ func main() {
 }
 
 //go:embed score.mjs
-var scoreScript string
+var conformanceScoreScript string
 
 // functionHost is the function's host name, which resolves without DNS.
 const functionHost = "localhost"
@@ -114,18 +114,18 @@ func startSuiteOrigin(ctx context.Context, suite, tmp string) (addr string, end 
 	return "", nil, errors.New("the test suite's origin is not listening after 10 s")
 }
 
-// contentOrigin serves a 1 KB page. The request path determines whether the page is cacheable.
-type contentOrigin struct {
+// throughputTestOrigin serves a 1 KB page. The request path determines whether the page is cacheable.
+type throughputTestOrigin struct {
 	net.Listener
 	addr string
 }
 
-func startContentOrigin() *contentOrigin {
+func startContentOrigin() *throughputTestOrigin {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		panic(err) // loopback is unavailable
 	}
-	o := &contentOrigin{Listener: l, addr: l.Addr().String()}
+	o := &throughputTestOrigin{Listener: l, addr: l.Addr().String()}
 	page := bytes.Repeat([]byte("perigee "), 128)
 	go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:errcheck // Serve returns when the listener is closed
 		w.Header()["Cache-Control"] = []string{"max-age=3600"}
@@ -158,13 +158,13 @@ type testResult struct {
 
 // Symbols for inconclusive tests.
 const (
-	signSetupFailed      = "🔹"  // the test's setup failed
-	signDependencyFailed = "⚪️" // a prerequisite test failed
+	symbolSetupFailed      = "🔹"  // the test's setup failed
+	symbolDependencyFailed = "⚪️" // a prerequisite test failed
 )
 
 // runTests runs the tests with the given IDs, or all tests if there are none.
 func runTests(ctx context.Context, suite, base string, ids ...string) (list []testResult, err error) {
-	c := exec.CommandContext(ctx, "node", "--no-warnings", "--input-type=module", "-e", scoreScript)
+	c := exec.CommandContext(ctx, "node", "--no-warnings", "--input-type=module", "-e", conformanceScoreScript)
 	c.Dir, c.Env, c.Stderr = suite, append(os.Environ(), "BASE="+base, "IDS="+strings.Join(ids, ",")), os.Stderr
 	out, err := c.Output()
 	if err != nil {
@@ -188,7 +188,7 @@ func runConformanceSuite(ctx context.Context, suite, base string) error {
 	}
 	var again []string
 	for _, r := range list {
-		if r.Symbol == signSetupFailed {
+		if r.Symbol == symbolSetupFailed {
 			again = append(again, r.ID)
 		}
 	}
@@ -211,7 +211,7 @@ func runConformanceSuite(ctx context.Context, suite, base string) error {
 		fmt.Printf("# %s %s/%s %s %s\n", r.Kind, r.Suite, r.ID, r.Symbol, r.Detail)
 		switch {
 		case r.Kind != "required":
-		case r.Symbol == signSetupFailed, r.Symbol == signDependencyFailed:
+		case r.Symbol == symbolSetupFailed, r.Symbol == symbolDependencyFailed:
 			untold++
 		default:
 			failed++
@@ -229,7 +229,7 @@ func runConformanceSuite(ctx context.Context, suite, base string) error {
 const (
 	concurrentClients = 8
 	roundDuration     = 2 * time.Second
-	rounds            = 3
+	measurementRounds = 3
 )
 
 // measureThroughput alternately measures cache hits and misses over persistent connections.
@@ -237,7 +237,7 @@ func measureThroughput(gateway string) error {
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: concurrentClients}}
 	defer client.CloseIdleConnections()
 	var hits, misses []float64
-	for range rounds {
+	for range measurementRounds {
 		for path, to := range map[string]*[]float64{"/yes": &hits, "/no": &misses} {
 			rate, err := measureRate(client, gateway, path)
 			if err != nil {
@@ -248,7 +248,7 @@ func measureThroughput(gateway string) error {
 	}
 	slices.Sort(hits)
 	slices.Sort(misses)
-	hit, miss := hits[rounds/2], misses[rounds/2]
+	hit, miss := hits[measurementRounds/2], misses[measurementRounds/2]
 	fmt.Printf("cache_hit_per_s %.0f\ncache_miss_per_s %.0f\ncache_hit_vs_miss %.1f\n", hit, miss, hit/miss)
 	return nil
 }

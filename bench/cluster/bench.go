@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	trials          = 5   // deploys and joins
-	requestsPerKind = 300 // requests of each kind
+	trialsPerMeasurement          = 5
+	requestsPerLatencyMeasurement = 300 // number of local requests, and of forwarded ones
 )
 
 func main() {
@@ -140,7 +140,7 @@ func buildHello(ctx context.Context) (*bundle.Archive, *perigee.Manifest, error)
 // new revisions of the same module.
 func measureDeploys(ctx context.Context, f *devcluster.Cluster, m *perigee.Manifest, archive *bundle.Archive) error {
 	var warm, acked []time.Duration
-	for i := range trials + 1 {
+	for i := range trialsPerMeasurement + 1 {
 		m.Env = map[string]string{"GREETING": fmt.Sprintf("hello %d", i)}
 		start := time.Now()
 		d, err := deploy(ctx, f.Operator(), m, archive)
@@ -206,7 +206,7 @@ func measureRequests(ctx context.Context, f *devcluster.Cluster, m *perigee.Mani
 		}
 		printMillis(name+"_first_ms", first)
 		var all []time.Duration
-		for range requestsPerKind {
+		for range requestsPerLatencyMeasurement {
 			d, err := timeRequest(ctx, client, s.URLs[0])
 			if err != nil {
 				return err
@@ -241,7 +241,7 @@ func timeRequest(ctx context.Context, client *http.Client, url string) (time.Dur
 // measureJoins measures the time from creating a token until the new node is ready.
 func measureJoins(ctx context.Context, f *devcluster.Cluster) error {
 	var all []time.Duration
-	for range trials {
+	for range trialsPerMeasurement {
 		start := time.Now()
 		if _, err := f.Join(ctx, "fra"); err != nil {
 			return err

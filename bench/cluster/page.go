@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	pageRequests     = 100                   // concurrent requests per page
-	busyLoopDuration = 20 * time.Millisecond // duration of each request's busy loop
+	concurrentRequestsPerPage = 100                   // concurrent requests per page
+	busyLoopDuration          = 20 * time.Millisecond // duration of each request's busy loop
 )
 
 // measurePageBurst sends a burst of requests over one connection to a single node and counts the successful responses.
@@ -39,7 +39,7 @@ func measurePageBurst(ctx context.Context, cfg devcluster.Config) error {
 	var answered atomic.Int64
 	var wg sync.WaitGroup
 	began := time.Now()
-	for range pageRequests {
+	for range concurrentRequestsPerPage {
 		wg.Go(func() {
 			r, err := http.NewRequestWithContext(ctx, http.MethodGet, s.URLs[0], nil)
 			if err != nil {
@@ -54,7 +54,7 @@ func measurePageBurst(ctx context.Context, cfg devcluster.Config) error {
 		})
 	}
 	wg.Wait()
-	fmt.Printf("# last response after %v\npage_of_%d %d\n", time.Since(began).Round(time.Millisecond), pageRequests, answered.Load())
+	fmt.Printf("# last response after %v\npage_of_%d %d\n", time.Since(began).Round(time.Millisecond), concurrentRequestsPerPage, answered.Load())
 	return nil
 }
 

@@ -27,7 +27,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 )
 
-const rounds = 7
+const measurementRounds = 7
 
 // examples lists the directories in examples/ to compare.
 var examples = []struct {
@@ -101,8 +101,8 @@ func buildExample(ctx context.Context, dir string) (wasm string, err error) {
 	return filepath.Join(dir, m.Wasm), serve.Run(c)
 }
 
-// compareWithWasmtime sends the corpus to Perigee and wasmtime. If rates is true, it also measures throughput.
-func compareWithWasmtime(ctx context.Context, node *serve.Node, ip, name, wasm string, rates bool) (different, asked int, err error) {
+// compareWithWasmtime sends the corpus to Perigee and wasmtime. It optionally measures throughput too.
+func compareWithWasmtime(ctx context.Context, node *serve.Node, ip, name, wasm string, measureThroughput bool) (different, total int, err error) {
 	addr, err := freeport.Addr(ip)
 	if err != nil {
 		return 0, 0, err
@@ -127,17 +127,17 @@ func compareWithWasmtime(ctx context.Context, node *serve.Node, ip, name, wasm s
 			return 0, 0, fmt.Errorf("wasmtime, %s %.40s: %w", q.method, q.path, err)
 		}
 		ours, err := q.send(node.Addr, host)
-		asked++
+		total++
 		if err != nil || !sameResponse(ours, theirs) {
 			different++
 			log.Printf("%s: %s %.40s %.20q: %d %.100q, %v; wasmtime: %d %.100q", name, q.method, q.path, q.body, ours.status, ours.headersAndBody, err, theirs.status, theirs.headersAndBody)
 		}
 	}
-	if !rates {
-		return different, asked, nil
+	if !measureThroughput {
+		return different, total, nil
 	}
 	var perigee, other []serve.Sample
-	for range rounds {
+	for range measurementRounds {
 		for _, s := range []struct {
 			addr  string
 			taken *[]serve.Sample
@@ -150,7 +150,7 @@ func compareWithWasmtime(ctx context.Context, node *serve.Node, ip, name, wasm s
 		}
 	}
 	fmt.Printf("%s_per_s %.0f\n%s_vs_wasmtime_serve %.2f\n", name, serve.Median(perigee, serve.Sample.PerSecond), name, serve.MedianRatio(perigee, other, serve.Sample.PerSecond))
-	return different, asked, nil
+	return different, total, nil
 }
 
 // measureSecondDeploy deploys a slightly modified program and prints the time until it responds.

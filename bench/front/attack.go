@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	attackDuration         = 3 * time.Second
-	attackSourceAddrs      = 8                      // number of source addresses
-	minAttackCPU           = 100 * time.Millisecond // CPU time per attack below which the impact is ignored
-	healthyRequestInterval = 20 * time.Millisecond
+	attackDuration               = 3 * time.Second
+	attackSourceAddrCount        = 8
+	minSignificantAttackCPUTime  = 100 * time.Millisecond // CPU time per attack below which the impact is ignored
+	healthyClientRequestInterval = 20 * time.Millisecond
 )
 
 // attackCost records an attacker's CPU time and traffic.
@@ -103,7 +103,7 @@ func measureAttacks(bin, only string) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", a.name, err)
 		}
-		if !a.legitimate {
+		if !a.isLegitimateBaseline {
 			worst, failed, asked = max(worst, ratio), failed+h.healthyFailures, asked+len(h.healthyLatencies)
 		}
 	}
@@ -137,7 +137,7 @@ func measureAttack(node *server, name string, idle time.Duration) (ratio float64
 	}
 	cpu := max(0, h.cpu-time.Duration(float64(idle)*float64(h.elapsed)/float64(attackDuration)))
 	traffic := float64(s.Received) / float64(max(1, s.Sent))
-	if cpu >= minAttackCPU {
+	if cpu >= minSignificantAttackCPUTime {
 		ratio = float64(cpu) / float64(max(s.CPU, time.Millisecond))
 	}
 	fmt.Printf("# %s: node %.0f ms, attacker %.0f ms; sent %d, received %d bytes; %d connections or packets; memory +%d MiB; healthy client p50 %.1f ms, p99 %.1f ms, %d of %d failed\n", name,
@@ -188,7 +188,7 @@ func measureImpact(node *server, f func() error) (h attackImpact, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		h.healthyLatencies, h.healthyFailures = healthyClient(ctx, node.addr, func() { h.memoryGrowth = max(h.memoryGrowth, residentBytes(pid)-memory) })
+		h.healthyLatencies, h.healthyFailures = runHealthyClient(ctx, node.addr, func() { h.memoryGrowth = max(h.memoryGrowth, residentBytes(pid)-memory) })
 	}()
 	began := time.Now()
 	err = f()
@@ -231,4 +231,4 @@ func residentBytes(pid int) int64 {
 }
 
 // sourceIP returns the source address of an attack's i-th connection. The normal client uses a different address.
-func sourceIP(i int64) net.IP { return net.IPv4(127, 0, 1, byte(1+i%attackSourceAddrs)) }
+func sourceIP(i int64) net.IP { return net.IPv4(127, 0, 1, byte(1+i%attackSourceAddrCount)) }

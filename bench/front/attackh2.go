@@ -50,8 +50,8 @@ func headerBlock(method string, more ...hpack.HeaderField) string {
 	return b.String()
 }
 
-// perStreamGenerator returns a generator that calls appendOne for each new stream ID.
-func perStreamGenerator(appendOne func(b []byte, stream uint32) []byte) func() func() []byte {
+// newPerStreamFrameGenerator returns a generator that calls appendOne for each new stream ID.
+func newPerStreamFrameGenerator(appendOne func(b []byte, stream uint32) []byte) func() func() []byte {
 	return func() func() []byte {
 		var stream uint32 = 1
 		b := make([]byte, 0, 2*writeBatchBytes)
@@ -66,12 +66,12 @@ func perStreamGenerator(appendOne func(b []byte, stream uint32) []byte) func() f
 
 var getHeaderBlock, postHeaderBlock = headerBlock("GET"), headerBlock("POST")
 
-var rapidResets = perStreamGenerator(func(b []byte, stream uint32) []byte {
+var rapidResetFlood = newPerStreamFrameGenerator(func(b []byte, stream uint32) []byte {
 	return appendH2Frame(appendH2Frame(b, 1, flagEndStream|flagEndHeaders, stream, getHeaderBlock), 3, 0, stream, "\x00\x00\x00\x08")
 })
 
-// madeYouReset sends a window increment of zero, which makes the server reset the stream.
-var madeYouReset = perStreamGenerator(func(b []byte, stream uint32) []byte {
+// serverResetFlood sends a window increment of zero, which makes the server reset the stream.
+var serverResetFlood = newPerStreamFrameGenerator(func(b []byte, stream uint32) []byte {
 	return appendH2Frame(appendH2Frame(b, 1, flagEndStream|flagEndHeaders, stream, getHeaderBlock), 8, 0, stream, "\x00\x00\x00\x00")
 })
 
@@ -82,12 +82,12 @@ func largeHeaders(n int) func() func() []byte {
 		more = append(more, hpack.HeaderField{Name: "a", Value: "b"})
 	}
 	large := headerBlock("GET", more...)
-	return perStreamGenerator(func(b []byte, stream uint32) []byte {
+	return newPerStreamFrameGenerator(func(b []byte, stream uint32) []byte {
 		return appendH2Frame(b, 1, flagEndStream|flagEndHeaders, stream, large)
 	})
 }
 
-var manyHeaders, tooManyHeaders = largeHeaders(120), largeHeaders(400)
+var manyHeadersFlood, tooManyHeadersFlood = largeHeaders(120), largeHeaders(400)
 
 // repeatAfterPrefix returns a generator that sends a prefix once and then repeats the same bytes.
 func repeatAfterPrefix(begin, then []byte) func() func() []byte {
@@ -161,8 +161,8 @@ func windowSettingsFlood() func() []byte {
 	return repeatAfterPrefix(begin, b)()
 }
 
-// dataFrames sends a body in empty or tiny frames.
-func dataFrames(payload string) func() func() []byte {
+// dataFrameFlood sends a body in empty or tiny frames.
+func dataFrameFlood(payload string) func() func() []byte {
 	var b []byte
 	for len(b) < writeBatchBytes {
 		b = appendH2Frame(b, 0, 0, 1, payload)
@@ -170,9 +170,9 @@ func dataFrames(payload string) func() func() []byte {
 	return repeatAfterPrefix(appendH2Frame(nil, 1, flagEndHeaders, 1, postHeaderBlock), b)
 }
 
-// unreadStreams sends requests with a zero flow-control window, which blocks the responses, and then keeps the
+// unreadResponsesFlood sends requests with a zero flow-control window, which blocks the responses, and then keeps the
 // connection busy.
-func unreadStreams() func() []byte {
+func unreadResponsesFlood() func() []byte {
 	begin := appendH2Frame(nil, 4, 0, 0, "\x00\x04\x00\x00\x00\x00")
 	b := begin
 	for i := range uint32(1000) {

@@ -57,8 +57,8 @@ func udpFlood(next func(i int) []byte) func(*attacker) (func(context.Context), e
 	}
 }
 
-// quicGarbage sends QUIC Initial packets with random contents, which the server cannot decrypt.
-func quicGarbage(a *attacker) (func(context.Context), error) {
+// quicGarbageFlood sends QUIC Initial packets with random contents, which the server cannot decrypt.
+func quicGarbageFlood(a *attacker) (func(context.Context), error) {
 	b := make([]byte, 1200)
 	_, _ = rand.Read(b) // never fails
 	copy(b, "\xc3\x00\x00\x00\x01\x08")
@@ -81,8 +81,8 @@ func quicUnknownVersion(a *attacker) (func(context.Context), error) {
 	})(a)
 }
 
-// quicInitials sends prerecorded Initial packets and never continues the handshakes.
-func quicInitials(a *attacker) (func(context.Context), error) {
+// quicInitialPacketFlood sends prerecorded Initial packets and never continues the handshakes.
+func quicInitialPacketFlood(a *attacker) (func(context.Context), error) {
 	sink, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func quicUnfinishedHandshakes(a *attacker) (func(context.Context), error) {
 		conf.MinVersion = tls.VersionTLS13
 		conf.VerifyConnection = func(tls.ConnectionState) error { <-ctx.Done(); return ctx.Err() }
 		var wg sync.WaitGroup
-		for i := range int64(attackSourceAddrs) {
+		for i := range int64(attackSourceAddrCount) {
 			socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: sourceIP(i)})
 			if err != nil {
 				continue

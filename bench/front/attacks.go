@@ -16,9 +16,9 @@ import (
 
 // attack is a traffic pattern meant to cost the server more than the sender.
 type attack struct {
-	name       string
-	prepare    func(*attacker) (run func(context.Context), err error)
-	legitimate bool // sends legitimate requests, as a baseline
+	name                 string
+	prepare              func(*attacker) (run func(context.Context), err error)
+	isLegitimateBaseline bool // sends legitimate requests, as a baseline
 }
 
 // attacks lists all traffic patterns. To minimize the sender's cost, data is precomputed and responses are
@@ -31,42 +31,42 @@ var attacks = []attack{
 	{name: "tls_renegotiation", prepare: renegotiate},
 	{name: "h1_slow_heads", prepare: slowloris("http/1.1", "GET / HTTP/1.1\r\nHost: localhost\r\nX-A: ", "a")},
 	{name: "h1_slow_bodies", prepare: slowloris("http/1.1", "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n", "a")},
-	{name: "h1_requests", prepare: h1Attack(strings.Repeat("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", 400), true), legitimate: true},
-	{name: "h2_requests", prepare: h2Attack(perStreamGenerator(func(b []byte, stream uint32) []byte {
+	{name: "h1_requests", prepare: h1Attack(strings.Repeat("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", 400), true), isLegitimateBaseline: true},
+	{name: "h2_requests", prepare: h2Attack(newPerStreamFrameGenerator(func(b []byte, stream uint32) []byte {
 		return appendH2Frame(b, 1, flagEndStream|flagEndHeaders, stream, getHeaderBlock)
-	})), legitimate: true},
+	})), isLegitimateBaseline: true},
 	{name: "h1_unread_answers", prepare: h1UnreadResponses},
-	{name: "h1_many_fields", prepare: h1Attack(h1GetRequest(strings.Repeat("A: b\r\n", 120)), true), legitimate: true},
+	{name: "h1_many_fields", prepare: h1Attack(h1GetRequest(strings.Repeat("A: b\r\n", 120)), true), isLegitimateBaseline: true},
 	{name: "h1_too_many_fields", prepare: h1Attack(h1GetRequest(strings.Repeat("A: b\r\n", 2000)), true)},
-	{name: "h1_large_head", prepare: h1Attack(h1GetRequest("A: "+strings.Repeat("b", 15<<10)+"\r\n"), true), legitimate: true},
+	{name: "h1_large_head", prepare: h1Attack(h1GetRequest("A: "+strings.Repeat("b", 15<<10)+"\r\n"), true), isLegitimateBaseline: true},
 	{name: "h1_endless_head", prepare: h1Attack("GET / HTTP/1.1\r\nHost: localhost\r\n"+strings.Repeat("A: b\r\n", 100_000), true)},
 	{name: "h1_tiny_chunks", prepare: h1Attack("POST / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"+strings.Repeat("1\r\na\r\n", 20_000)+"0\r\n\r\n", true)},
 	{name: "h1_chunk_extensions", prepare: h1Attack("POST / HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"+strings.Repeat("1;"+strings.Repeat("x", 1000)+"\r\na\r\n", 300)+"0\r\n\r\n", true)},
 	{name: "h1_two_lengths", prepare: h1Attack("POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", true)},
-	{name: "h1_cookies", prepare: h1Attack(h1GetRequest(strings.Repeat("Cookie: "+strings.Repeat("a=b; ", 20)+"\r\n", 100)), true), legitimate: true},
-	{name: "h2_rapid_reset", prepare: h2Attack(rapidResets)},
-	{name: "h2_made_you_reset", prepare: h2Attack(madeYouReset)},
+	{name: "h1_cookies", prepare: h1Attack(h1GetRequest(strings.Repeat("Cookie: "+strings.Repeat("a=b; ", 20)+"\r\n", 100)), true), isLegitimateBaseline: true},
+	{name: "h2_rapid_reset", prepare: h2Attack(rapidResetFlood)},
+	{name: "h2_made_you_reset", prepare: h2Attack(serverResetFlood)},
 	{name: "h2_continuation", prepare: h2Attack(continuationFlood)},
 	{name: "h2_empty_continuation", prepare: h2Attack(emptyContinuationFlood)},
 	{name: "h2_hpack_bomb", prepare: h2Attack(hpackBomb)},
-	{name: "h2_many_fields", prepare: h2Attack(manyHeaders), legitimate: true},
-	{name: "h2_too_many_fields", prepare: h2Attack(tooManyHeaders)},
+	{name: "h2_many_fields", prepare: h2Attack(manyHeadersFlood), isLegitimateBaseline: true},
+	{name: "h2_too_many_fields", prepare: h2Attack(tooManyHeadersFlood)},
 	{name: "h2_settings", prepare: h2Attack(repeatFrame(4, 0, 0, ""))},
 	{name: "h2_window_settings", prepare: h2Attack(windowSettingsFlood)},
 	{name: "h2_ping", prepare: h2Attack(repeatFrame(6, 0, 0, "12345678"))},
 	{name: "h2_window_updates", prepare: h2Attack(repeatFrame(8, 0, 0, "\x00\x00\x00\x01"))},
 	{name: "h2_priority", prepare: h2Attack(priorityFlood)},
 	{name: "h2_unknown_frames", prepare: h2Attack(repeatFrame(0xfa, 0, 0, ""))},
-	{name: "h2_empty_data", prepare: h2Attack(dataFrames(""))},
-	{name: "h2_tiny_data", prepare: h2Attack(dataFrames("a"))},
-	{name: "h2_slow_read", prepare: h2Attack(unreadStreams)},
-	{name: "quic_garbage", prepare: quicGarbage},
+	{name: "h2_empty_data", prepare: h2Attack(dataFrameFlood(""))},
+	{name: "h2_tiny_data", prepare: h2Attack(dataFrameFlood("a"))},
+	{name: "h2_slow_read", prepare: h2Attack(unreadResponsesFlood)},
+	{name: "quic_garbage", prepare: quicGarbageFlood},
 	{name: "quic_versions", prepare: quicUnknownVersion},
-	{name: "quic_initials", prepare: quicInitials},
+	{name: "quic_initials", prepare: quicInitialPacketFlood},
 	{name: "quic_unfinished", prepare: quicUnfinishedHandshakes},
 	{name: "h3_rapid_reset", prepare: h3RapidResets},
 	{name: "h3_half_heads", prepare: h3PartialHeaders},
-	{name: "h3_many_fields", prepare: quicStreamAttack(h3SendAndCancel(h3ManyHeaders)), legitimate: true},
+	{name: "h3_many_fields", prepare: quicStreamAttack(h3SendAndCancel(h3ManyHeaders)), isLegitimateBaseline: true},
 	{name: "h3_too_many_fields", prepare: quicStreamAttack(h3SendAndCancel(h3TooManyHeaders))},
 	{name: "h3_empty_data", prepare: quicStreamAttack(h3FrameFlood("\x00\x00"))},
 	{name: "h3_unknown_frames", prepare: quicStreamAttack(h3FrameFlood("\x21\x00"))},
@@ -288,9 +288,9 @@ func repeatOverTLS(protocol string, read bool, begin func() (next func() []byte)
 	}
 }
 
-// healthyClient sends ordinary requests until ctx is done, reconnecting occasionally. It returns the sorted
+// runHealthyClient sends ordinary requests until ctx is done, reconnecting occasionally. It returns the sorted
 // latencies and the number of requests that did not get a 200.
-func healthyClient(ctx context.Context, addr string, each func()) (took []time.Duration, failed int) {
+func runHealthyClient(ctx context.Context, addr string, each func()) (took []time.Duration, failed int) {
 	tr := newSingleConnClient("h2", addr)
 	defer func() { tr.close() }()
 	for n := 1; ctx.Err() == nil; n++ {
@@ -304,7 +304,7 @@ func healthyClient(ctx context.Context, addr string, each func()) (took []time.D
 		}
 		took = append(took, time.Since(began))
 		each()
-		time.Sleep(max(0, healthyRequestInterval-time.Since(began)))
+		time.Sleep(max(0, healthyClientRequestInterval-time.Since(began)))
 	}
 	slices.Sort(took)
 	return took, failed

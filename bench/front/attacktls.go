@@ -26,8 +26,8 @@ import (
 // TLS 1.2 with TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 (RFC 5246, sections 5 and 6.3; RFC 5288).
 
 const (
-	recordHandshake   = 22
-	recordApplication = 23
+	tlsRecordTypeHandshake       = 22
+	tlsRecordTypeApplicationData = 23
 )
 
 // secretFromKeyLog returns the client random and the secret for a label in a TLS key log.
@@ -83,7 +83,7 @@ func hkdfExpandLabel(secret []byte, label string, n int) []byte {
 
 // keyUpdate appends a KeyUpdate record and switches to the next key.
 func (s *tls13RecordSealer) keyUpdate(b []byte) []byte {
-	b = s.seal(b, 24, 0, 0, 1, 1, recordHandshake) // update_requested
+	b = s.seal(b, 24, 0, 0, 1, 1, tlsRecordTypeHandshake) // update_requested
 	s.setTrafficSecret(hkdfExpandLabel(s.secret, "traffic upd", sha256.Size))
 	return b
 }
@@ -91,7 +91,7 @@ func (s *tls13RecordSealer) keyUpdate(b []byte) []byte {
 // seal appends an encrypted record. inner is the content followed by the content type.
 func (s *tls13RecordSealer) seal(b []byte, inner ...byte) []byte {
 	head := len(b)
-	b = append(b, recordApplication, 3, 3)
+	b = append(b, tlsRecordTypeApplicationData, 3, 3)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(inner)+s.aead.Overhead()))
 	nonce := bytes.Clone(s.iv)
 	binary.BigEndian.PutUint64(nonce[4:], binary.BigEndian.Uint64(nonce[4:])^s.seq)
@@ -161,7 +161,7 @@ func keyUpdateFlood(a *attacker) (func(context.Context), error) {
 				for range maxKeyUpdates {
 					b = s.keyUpdate(b)
 				}
-				if b = s.seal(b, unknown[i%len(unknown)], recordApplication); len(b) >= writeBatchBytes {
+				if b = s.seal(b, unknown[i%len(unknown)], tlsRecordTypeApplicationData); len(b) >= writeBatchBytes {
 					_, err = raw.Write(b)
 					b = b[:0]
 				}
@@ -207,8 +207,8 @@ func renegotiate(a *attacker) (func(context.Context), error) {
 // sealTLS12Record appends an encrypted TLS 1.2 handshake record.
 func sealTLS12Record(b []byte, aead cipher.AEAD, iv []byte, seq uint64, content []byte) []byte {
 	explicit := binary.BigEndian.AppendUint64(nil, seq)
-	aad := binary.BigEndian.AppendUint16(append(bytes.Clone(explicit), recordHandshake, 3, 3), uint16(len(content)))
-	b = append(b, recordHandshake, 3, 3)
+	aad := binary.BigEndian.AppendUint16(append(bytes.Clone(explicit), tlsRecordTypeHandshake, 3, 3), uint16(len(content)))
+	b = append(b, tlsRecordTypeHandshake, 3, 3)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(explicit)+len(content)+aead.Overhead()))
 	return aead.Seal(append(b, explicit...), append(bytes.Clone(iv), explicit...), content, aad)
 }

@@ -153,7 +153,7 @@ func websocketH3(ctx context.Context, a *attacker) (io.WriteCloser, error) {
 }
 
 // extendedConnect opens a WebSocket with an extended CONNECT request.
-func extendedConnect(ctx context.Context, on http.RoundTripper, dress func(*http.Request), end func()) (io.WriteCloser, error) {
+func extendedConnect(ctx context.Context, transport http.RoundTripper, prepareRequest func(*http.Request), closeConn func()) (io.WriteCloser, error) {
 	body, w := io.Pipe()
 	r, err := http.NewRequestWithContext(ctx, http.MethodConnect, "https://"+host+websocketPath, body)
 	if err != nil {
@@ -161,22 +161,22 @@ func extendedConnect(ctx context.Context, on http.RoundTripper, dress func(*http
 	}
 	r.Header.Set("Sec-WebSocket-Version", "13")
 	r.Header.Set("X-Api-Key", websocketAPIKey)
-	dress(r)
-	limit := time.AfterFunc(attackDuration, end)
-	resp, err := on.RoundTrip(r)
+	prepareRequest(r)
+	limit := time.AfterFunc(attackDuration, closeConn)
+	resp, err := transport.RoundTrip(r)
 	limit.Stop()
 	if err == nil && resp.StatusCode != http.StatusOK {
 		err = fmt.Errorf("WebSocket handshake failed: %s", resp.Status)
 	}
 	if err != nil {
-		end()
+		closeConn()
 		return nil, err
 	}
 	go func() {
 		_, err := io.Copy(io.Discard, resp.Body)
 		_ = body.CloseWithError(fmt.Errorf("the server closed the WebSocket: %w", err))
 	}()
-	return &extendedConnectStream{w, end}, nil
+	return &extendedConnectStream{w, closeConn}, nil
 }
 
 type extendedConnectStream struct {

@@ -26,25 +26,25 @@ import (
 
 // Parameters of the certificate benchmark.
 const (
-	timedCertHosts       = 15      // new hosts timed
-	orderCountHosts      = 100     // new hosts whose orders are counted
-	killEveryNthOrder    = 5       // kill the issuing node during every nth order
-	unknownSNIHandshakes = 100_000 // handshakes with unknown SNI names
+	hostsForIssuanceTiming   = 15  // number of new hosts for which the time until a certificate is served is measured
+	hostsForOrderCounting    = 100 // number of new hosts for which the ACME orders are counted
+	ordersPerIssuerKill      = 5   // kill the issuing node during every nth order
+	unknownSNIHandshakeCount = 100_000
 )
 
-// lineCounter stores a process's log and counts matching lines.
-type lineCounter struct {
+// processLog stores a process's log and counts matching lines.
+type processLog struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
 }
 
-func (l *lineCounter) Write(b []byte) (int, error) {
+func (l *processLog) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.buf.Write(b)
 }
 
-func (l *lineCounter) count(s string) int {
+func (l *processLog) count(s string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Count(l.buf.String(), s)
@@ -54,7 +54,7 @@ func (l *lineCounter) count(s string) int {
 type acmeCluster struct {
 	bin             string
 	dir             string
-	caLog           *lineCounter
+	caLog           *processLog
 	nodes           [3]perigeeNode
 	processes       [3]*server
 	ids             [3]string
@@ -110,7 +110,7 @@ func newACMECluster(bin, dir string) (*acmeCluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &acmeCluster{bin: perigee, dir: dir, caLog: &lineCounter{}, ids: [3]string{"fra", "wdc", "syd"}}
+	c := &acmeCluster{bin: perigee, dir: dir, caLog: &processLog{}, ids: [3]string{"fra", "wdc", "syd"}}
 	mesh, https, plain, admin := freePortOnAllIPs(), freePortOnAllIPs(), freePortOnAllIPs(), freePortOnAllIPs()
 	c.meshPort, c.dnsAdminAddr = mesh, "127.0.0.1:"+admin
 	conf := filepath.Join(dir, "pebble.json")
@@ -264,7 +264,7 @@ func measureCerts(bin string) error {
 		return err
 	}
 	var took []float64
-	for i := range timedCertHosts {
+	for i := range hostsForIssuanceTiming {
 		name := fmt.Sprintf("ready%d", i)
 		began := time.Now()
 		if err := c.deploy(0, name, module); err != nil {
@@ -274,7 +274,7 @@ func measureCerts(bin string) error {
 		if err := c.waitForCertificate(name, []int{0, 1, 2}, time.Minute); err != nil {
 			return err
 		}
-		log.Printf("%s: deployed after %.1f s, ready after %.1f s", name, deployed.Seconds(), time.Since(began).Seconds())
+		log.Printf("%s: deployed after %.1f s, certificate ready after %.1f s", name, deployed.Seconds(), time.Since(began).Seconds())
 		if i > 0 { // skip the first order, which also creates the ACME account
 			took = append(took, time.Since(began).Seconds())
 		}
@@ -295,7 +295,7 @@ func (c *acmeCluster) measureUnknownSNI() error {
 	for w := range 8 {
 		wg.Go(func() {
 			rnd := rand.New(rand.NewPCG(1, uint64(w)))
-			for range unknownSNIHandshakes / 8 {
+			for range unknownSNIHandshakeCount / 8 {
 				name := fmt.Sprintf("%x.%s", rnd.Uint64(), []string{"shop.example", "ready1.shop.example", "example.com"}[rnd.IntN(3)])
 				ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 				raw, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 2, byte(1+w))}}).DialContext(ctx, "tcp", c.processes[w%3].addr)
@@ -317,11 +317,11 @@ func (c *acmeCluster) measureUnknownSNI() error {
 		return *err
 	}
 	if let.Load() > 0 {
-		return fmt.Errorf("%d unknown names got a certificate", let.Load())
+		return fmt.Errorf("%d unknown host names got a certificate", let.Load())
 	}
 	time.Sleep(2 * time.Second) // give unwanted orders time to appear
 	printResult("sni_storm_orders", float64(c.caLog.count("Added order")-before))
-	printResult("sni_storm_orders_trials", unknownSNIHandshakes)
+	printResult("sni_storm_orders_trials", unknownSNIHandshakeCount)
 	return nil
 }
 
@@ -331,12 +331,12 @@ var issuingNodePattern = regexp.MustCompile(`being ordered by (\w+)-1`)
 // node takes over.
 func (c *acmeCluster) measureIssuerKills(module []byte) error {
 	worst, killed := 0, 0
-	for i := range orderCountHosts {
+	for i := range hostsForOrderCounting {
 		name := fmt.Sprintf("kill%d", i)
 		if err := c.deploy(0, name, module); err != nil {
 			return err
 		}
-		if i%killEveryNthOrder > 0 {
+		if i%ordersPerIssuerKill > 0 {
 			if err := c.waitForCertificate(name, []int{0, 1, 2}, 90*time.Second); err != nil {
 				return err
 			}
@@ -360,7 +360,7 @@ func (c *acmeCluster) measureIssuerKills(module []byte) error {
 				continue
 			}
 			killed++
-			log.Printf("%s: killing %s during the order", name, who)
+			log.Printf("%s: killing node %s while it orders the certificate", name, who)
 			other := nodeIP(3 - n)
 			resp, err := http.Post("http://"+c.dnsAdminAddr+"/set-default-ipv4", "application/json", strings.NewReader(`{"ip":"`+other+`"}`))
 			if err != nil {
@@ -384,9 +384,9 @@ func (c *acmeCluster) measureIssuerKills(module []byte) error {
 		}
 	}
 	if killed == 0 {
-		return errors.New("no issuer was killed during an order")
+		return errors.New("no node was killed while it was ordering a certificate")
 	}
-	for i := range orderCountHosts {
+	for i := range hostsForOrderCounting {
 		n := c.caLog.count(fmt.Sprintf(`Value:"kill%d.shop.example"}, Challenge:`, i))
 		if n == 0 {
 			return fmt.Errorf("the CA's log has no validation for host kill%d", i)
@@ -394,7 +394,7 @@ func (c *acmeCluster) measureIssuerKills(module []byte) error {
 		worst = max(worst, n-1)
 	}
 	printResult("duplicate_orders", float64(worst))
-	printResult("duplicate_orders_trials", float64(orderCountHosts))
+	printResult("duplicate_orders_trials", float64(hostsForOrderCounting))
 	printResult("duplicate_orders_kills", float64(killed))
 	return nil
 }

@@ -36,10 +36,10 @@ import (
 )
 
 const (
-	rounds       = 5
-	roundSeconds = 3
-	host         = "localhost"
-	responseBody = "hello, world\n" // the response body of every server
+	measurementRounds = 5
+	roundSeconds      = 3
+	host              = "localhost"
+	responseBody      = "hello, world\n" // the response body of every server
 )
 
 func main() {
@@ -203,7 +203,7 @@ func measure(bin string) error {
 		{"h3_caddy", "caddy", measureHTTP3Rate}, {"h3_perigee", "perigee", measureHTTP3Rate},
 	}
 	rates := map[string][]float64{}
-	for range rounds {
+	for range measurementRounds {
 		for _, l := range loads {
 			rate, err := l.run(servers[l.server].addr)
 			if err != nil {

@@ -23,18 +23,18 @@ import (
 
 // Parameters of the upgrade benchmark.
 const (
-	restartRequests     = 200_000
-	restartWorkers      = 2               // per node and HTTP version, for short and for streaming responses
-	restartPause        = 3 * time.Second // between upgrades, so that connections settle
-	eventsPerStream     = 4               // events per streaming response, one second apart
-	eventBytes          = len("id: 0\nevent: time\ndata: 15:04:05\n\n")
-	maxReportedFailures = 20 // maximum number of failures to report
+	upgradeTestRequestCount   = 200_000
+	clientsPerNodeAndProtocol = 2               // concurrent clients per node and HTTP version, for short and for streaming responses each
+	pauseBetweenUpgrades      = 3 * time.Second // pause between upgrades, so that connections settle
+	eventsPerStream           = 4               // events per streaming response, one second apart
+	eventBytes                = len("id: 0\nevent: time\ndata: 15:04:05\n\n")
+	maxReportedFailures       = 20
 )
 
-var restartRegions = [3]string{"fra", "wdc", "syd"}
+var upgradeTestRegions = [3]string{"fra", "wdc", "syd"}
 
-// restartStats counts the requests of clients while nodes are upgraded.
-type restartStats struct {
+// upgradeRequestStats counts the requests of clients while nodes are upgraded.
+type upgradeRequestStats struct {
 	completed, failed   atomic.Int64
 	truncated, streamed atomic.Int64 // numbers of truncated and of streaming responses
 	mu                  sync.Mutex   // guards latencies
@@ -54,20 +54,20 @@ func measureRestarts(bin string) error {
 	if err != nil {
 		return err
 	}
-	var r restartStats
+	var r upgradeRequestStats
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	for i := range nodes {
-		next := restartRegions[(i+1)%len(nodes)]
+		next := upgradeTestRegions[(i+1)%len(nodes)]
 		for _, tr := range transportsFor(nodeIP(i) + ":" + https) {
 			c := &http.Client{Transport: tr, Timeout: 30 * time.Second}
-			for w := range restartWorkers {
+			for w := range clientsPerNodeAndProtocol {
 				wg.Go(func() {
 					for n := w; ctx.Err() == nil; n++ {
-						r.requestShort(c, n%2 == 1, []string{"/", "/" + next}[n/2%2])
+						r.requestShortResponse(c, n%2 == 1, []string{"/", "/" + next}[n/2%2])
 					}
 				})
-				long := "/long-" + []string{restartRegions[i], next}[w%2]
+				long := "/long-" + []string{upgradeTestRegions[i], next}[w%2]
 				wg.Go(func() {
 					for ctx.Err() == nil {
 						r.requestStream(c, long)
@@ -78,13 +78,13 @@ func measureRestarts(bin string) error {
 	}
 	programs := []string{nodes[0].bin, filepath.Join(dir, "perigee-next")}
 	upgrades := 0
-	for began := time.Now(); (r.completed.Load() < restartRequests || upgrades < 2*len(nodes)) && err == nil; upgrades++ {
-		time.Sleep(restartPause)
+	for began := time.Now(); (r.completed.Load() < upgradeTestRequestCount || upgrades < 2*len(nodes)) && err == nil; upgrades++ {
+		time.Sleep(pauseBetweenUpgrades)
 		i := upgrades % len(nodes)
 		_, err = nodes[i].run("node", "upgrade", "--config", "node.toml", programs[(upgrades/len(nodes)+1)%2])
 		log.Printf("%v: %d requests, %d failed, %d truncated; upgraded node %d (error: %v)", time.Since(began).Round(time.Second), r.completed.Load(), r.failed.Load(), r.truncated.Load(), i, err)
 	}
-	time.Sleep(restartPause)
+	time.Sleep(pauseBetweenUpgrades)
 	cancel()
 	wg.Wait()
 	if err != nil {
@@ -102,8 +102,8 @@ func measureRestarts(bin string) error {
 	return nil
 }
 
-// requestShort requests a short response. POST exercises requests that cannot be retried.
-func (r *restartStats) requestShort(c *http.Client, post bool, path string) {
+// requestShortResponse requests a short response. POST exercises requests that cannot be retried.
+func (r *upgradeRequestStats) requestShortResponse(c *http.Client, post bool, path string) {
 	began := time.Now()
 	method, body := http.MethodGet, io.Reader(nil)
 	if post {
@@ -117,12 +117,12 @@ func (r *restartStats) requestShort(c *http.Client, post bool, path string) {
 }
 
 // requestStream requests a response that streams for several seconds.
-func (r *restartStats) requestStream(c *http.Client, path string) {
+func (r *upgradeRequestStats) requestStream(c *http.Client, path string) {
 	r.streamed.Add(1)
 	r.recordResult(r.readResponse(c, http.MethodGet, fmt.Sprint(path, "?n=", eventsPerStream), nil, eventsPerStream*eventBytes))
 }
 
-func (r *restartStats) recordResult(err error) {
+func (r *upgradeRequestStats) recordResult(err error) {
 	r.completed.Add(1)
 	if err != nil {
 		if r.failed.Add(1) <= maxReportedFailures {
@@ -133,7 +133,7 @@ func (r *restartStats) recordResult(err error) {
 
 // readResponse sends a request and reads the whole response. size is the expected length of a response without
 // Content-Length, or -1 for any length.
-func (r *restartStats) readResponse(c *http.Client, method, path string, body io.Reader, size int) error {
+func (r *upgradeRequestStats) readResponse(c *http.Client, method, path string, body io.Reader, size int) error {
 	req, err := http.NewRequest(method, "https://"+host+path, body)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func transportsFor(addr string) []http.RoundTripper {
 	one.SetHTTP1(true)
 	two.SetHTTP2(true)
 	return []http.RoundTripper{
-		&http.Transport{DialContext: dial, TLSClientConfig: conf(), Protocols: &one, MaxIdleConnsPerHost: 2 * restartWorkers},
+		&http.Transport{DialContext: dial, TLSClientConfig: conf(), Protocols: &one, MaxIdleConnsPerHost: 2 * clientsPerNodeAndProtocol},
 		&http.Transport{DialContext: dial, TLSClientConfig: conf(), Protocols: &two},
 		&http3.Transport{TLSClientConfig: conf(), Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
 			return quic.DialAddrEarly(ctx, addr, t, q)
@@ -200,7 +200,7 @@ func startThreeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop 
 		return nodes, "", stop, err
 	}
 	mesh, https := freePortOnAllIPs(), freePortOnAllIPs()
-	for i, region := range restartRegions {
+	for i, region := range upgradeTestRegions {
 		n := perigeeNode{program, filepath.Join(dir, region)}
 		nodes[i] = n
 		if err := os.MkdirAll(n.dir, 0o700); err != nil {
@@ -240,7 +240,7 @@ func startThreeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop 
 		return nodes, "", stop, err
 	}
 	functions := []string{"hello"}
-	for _, region := range restartRegions {
+	for _, region := range upgradeTestRegions {
 		for name, example := range map[string]string{region: "hello", "long-" + region: "stream"} {
 			manifest := fmt.Sprintf("name = %q\n[[route]]\nhost = %q\npath = \"/%s\"\n[placement]\npin = [%q]\n", name, host, name, region)
 			if err := buildExample(example, filepath.Join(nodes[0].dir, name), manifest); err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/perigee-edge/perigee/bench/serve"
 )
 
-// competitors lists the servers in measurement order. Each start function takes a working directory and a listen
+// serversToCompare lists the servers in measurement order. Each start function takes a working directory and a listen
 // address, and its process is killed when the context is done. A started process is returned even on error.
-var competitors = []struct {
+var serversToCompare = []struct {
 	name  string
 	start func(ctx context.Context, dir, addr string) (*exec.Cmd, error)
 }{

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	nodeBandwidth = 100_000_000 // each node's bandwidth in bit/s
-	bundleBytes   = 10 << 20
+	nodeBitsPerSecond = 100_000_000 // each node's bandwidth in bit/s
+	bundleBytes       = 10 << 20
 )
 
 // measureBundleDistribution measures the time from a deploy's acknowledgement until five other regions have stored and
@@ -34,10 +34,10 @@ func measureBundleDistribution(ctx context.Context, b *benchEnv) error {
 	all := c.Members()
 	var far time.Duration
 	for _, m := range all {
-		m.SetBandwidth(nodeBandwidth)
+		m.SetBandwidth(nodeBitsPerSecond)
 		far = max(far, c.Lab.RTT(all[0].Node, m.Node)/2)
 	}
-	best := far + time.Duration(float64(bundleBytes*8)/nodeBandwidth*float64(time.Second))
+	best := far + time.Duration(float64(bundleBytes*8)/nodeBitsPerSecond*float64(time.Second))
 	var fetched, warm []time.Duration
 	for i := range 3 {
 		blob := make([]byte, bundleBytes)
@@ -71,7 +71,7 @@ func measureBundleDistribution(ctx context.Context, b *benchEnv) error {
 			return err
 		}
 		fetched = append(fetched, last.Sub(acked))
-		logf("bundle: acknowledged after %v, replicated after %v, warm after %v; the ideal is %v", acked.Sub(began).Round(time.Millisecond), fetched[i].Round(time.Millisecond), warm[i].Round(time.Millisecond), best.Round(time.Millisecond))
+		logf("bundle: the deploy was acknowledged after %v, replicated after %v and loaded after %v; the network allows replication in %v", acked.Sub(began).Round(time.Millisecond), fetched[i].Round(time.Millisecond), warm[i].Round(time.Millisecond), best.Round(time.Millisecond))
 	}
 	printResult("lab_bundle_ratio", float64(stats.NearestRank(fetched, 0.5))/float64(best))
 	printResult("lab_bundle_warm_ratio", float64(stats.NearestRank(warm, 0.5))/float64(best))
@@ -102,7 +102,7 @@ func lastBundleFetchTime(nodes []*cluster.Member, function string) (last time.Ti
 
 // waitWarmOnAllNodes waits until each node reports the revision as warm.
 func waitWarmOnAllNodes(ctx context.Context, name string, rev perigee.RevisionID, all []*cluster.Member) error {
-	return cluster.Until(ctx, 2*time.Minute, "the revision is warm on all nodes", func() error {
+	return cluster.Until(ctx, 2*time.Minute, "wait for all nodes to load the revision", func() error {
 		for _, m := range all {
 			s, _, err := m.Client.Function(ctx, name)
 			if err != nil {

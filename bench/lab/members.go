@@ -55,8 +55,8 @@ func waitReady(ctx context.Context, m *cluster.Member) error {
 }
 
 const (
-	largeClusterNodes = 100
-	concurrentJoins   = 12 // joining nodes share the CPU with the seed, which gives each 5 s to respond
+	largeClusterNodeCount = 100
+	concurrentJoins       = 12 // joining nodes share the CPU with the seed, which gives each 5 s to respond
 )
 
 // measureHundredNodes joins 99 nodes in ten regions through one seed, twelve at a time, and waits until all nodes see each
@@ -68,8 +68,8 @@ func measureHundredNodes(ctx context.Context, b *benchEnv) error {
 		return err
 	}
 	defer c.Lab.Close()
-	tokens := make([]string, largeClusterNodes)
-	for i := 1; i < largeClusterNodes; i++ {
+	tokens := make([]string, largeClusterNodeCount)
+	for i := 1; i < largeClusterNodeCount; i++ {
 		signer := "no" // auto would make every node a signer, because only one exists when the tokens are created
 		if i < 3 {
 			signer = "yes"
@@ -80,9 +80,9 @@ func measureHundredNodes(ctx context.Context, b *benchEnv) error {
 	}
 	began := time.Now()
 	var wg sync.WaitGroup
-	failed := make(chan error, largeClusterNodes)
+	failed := make(chan error, largeClusterNodeCount)
 	places := make(chan struct{}, concurrentJoins)
-	for i := 1; i < largeClusterNodes; i++ {
+	for i := 1; i < largeClusterNodeCount; i++ {
 		r := regions[i%len(regions)]
 		places <- struct{}{}
 		wg.Go(func() {
@@ -98,14 +98,14 @@ func measureHundredNodes(ctx context.Context, b *benchEnv) error {
 			return err
 		}
 	}
-	logf("hundred: all nodes joined after %v", time.Since(began).Round(time.Millisecond))
-	if err := cluster.Until(ctx, 5*time.Minute, "every node sees all members", func() error {
+	logf("hundred-node cluster: all nodes joined after %v", time.Since(began).Round(time.Millisecond))
+	if err := cluster.Until(ctx, 5*time.Minute, "wait for every node to see all members", func() error {
 		for _, m := range c.Members() {
 			s, err := m.Client.Status(ctx)
 			if err != nil {
 				return err
 			}
-			if s.Alive != largeClusterNodes {
+			if s.Alive != largeClusterNodeCount {
 				return fmt.Errorf("node %s sees only %d live nodes", m.ID, s.Alive)
 			}
 		}
@@ -118,13 +118,13 @@ func measureHundredNodes(ctx context.Context, b *benchEnv) error {
 }
 
 const (
-	settleTime         = 60 * time.Second // settling time after the joins
-	idleSampleDuration = 60 * time.Second
+	settleTimeAfterJoins = 60 * time.Second // settling time after the joins
+	idleSampleDuration   = 60 * time.Second
 )
 
 // measureIdleCost prints the median traffic and CPU use of all nodes except the first.
 func measureIdleCost(ctx context.Context, c *cluster.Cluster) error {
-	time.Sleep(settleTime)
+	time.Sleep(settleTimeAfterJoins)
 	members := c.Members()[1:]
 	bytes, cpu := make([]int64, len(members)), make([]time.Duration, len(members))
 	began := time.Now()
@@ -154,7 +154,7 @@ func measureIdleCost(ctx context.Context, c *cluster.Cluster) error {
 	}
 	printResult("idle_node_kbps", float64(stats.NearestRank(rates, 0.5))*8/1000/span.Seconds())
 	printResult("idle_node_cpu_pct", 100*stats.NearestRank(cpu, 0.5).Seconds()/span.Seconds())
-	logf("idle: maximum %.1f kbit/s, %.2f %% CPU", float64(stats.NearestRank(rates, 1))*8/1000/span.Seconds(), 100*stats.NearestRank(cpu, 1).Seconds()/span.Seconds())
+	logf("idle: the busiest nodes use %.1f kbit/s and %.2f %% CPU", float64(stats.NearestRank(rates, 1))*8/1000/span.Seconds(), 100*stats.NearestRank(cpu, 1).Seconds()/span.Seconds())
 	return ctx.Err()
 }
 
@@ -177,13 +177,13 @@ func cpuTime(pid int) (time.Duration, error) {
 	return time.Duration(user+system) * 10 * time.Millisecond, err
 }
 
-const detectionClusterNodes = 50
+const failureDetectionNodeCount = 50
 
 // measureFailureDetection kills one of fifty nodes and measures the time until all others detect the failure.
 func measureFailureDetection(ctx context.Context, b *benchEnv) error {
 	regions := []perigee.Region{"fra", "wdc", "syd", "tok", "sao"}
 	var all []perigee.Region
-	for i := range detectionClusterNodes {
+	for i := range failureDetectionNodeCount {
 		all = append(all, regions[i%len(regions)])
 	}
 	c, err := b.startCluster(ctx, lab.Config{Env: []string{"GOMAXPROCS=2"}}, all...)
@@ -193,12 +193,12 @@ func measureFailureDetection(ctx context.Context, b *benchEnv) error {
 	defer c.Lab.Close()
 	members := c.Members()
 	var took []time.Duration
-	for _, victim := range []*cluster.Member{members[detectionClusterNodes-1], members[detectionClusterNodes-2], members[detectionClusterNodes-3]} {
+	for _, victim := range []*cluster.Member{members[failureDetectionNodeCount-1], members[failureDetectionNodeCount-2], members[failureDetectionNodeCount-3]} {
 		left := members[:len(members)-1]
 		members = left
 		victim.Kill()
 		began := time.Now()
-		if err := cluster.Until(ctx, time.Minute, fmt.Sprintf("all nodes detect the failure of %s", victim.ID), func() error {
+		if err := cluster.Until(ctx, time.Minute, fmt.Sprintf("wait for all nodes to detect the failure of %s", victim.ID), func() error {
 			for _, m := range left {
 				s, err := m.Client.Status(ctx)
 				if err != nil {

@@ -46,7 +46,7 @@ func measureLatencyOverRTT(ctx context.Context, b *benchEnv) error {
 		}
 		client.CloseIdleConnections()
 		over := stats.NearestRank(took, 0.5) - c.Lab.RTT(from.Node, holder.Node)
-		logf("rtt: %s to %s: %v over the round trip", from.Region, holder.Region, over.Round(10*time.Microsecond))
+		logf("rtt: a request from %s to %s takes %v longer than the network round trip", from.Region, holder.Region, over.Round(10*time.Microsecond))
 		worst = max(worst, over)
 	}
 	printResult("lab_p50_over_rtt_ms", ms(worst))
@@ -125,10 +125,10 @@ func generateLoad(ctx context.Context, name string, through []*cluster.Member, r
 }
 
 const (
-	killRequestRate    = 500 // requests per second
-	loadBeforeKill     = 10 * time.Second
-	loadAfterKill      = 15 * time.Second
-	baselineBeforeKill = 5 * time.Second // baseline period before the kill, after warm-up
+	killTestRequestsPerSecond  = 500 // requests per second
+	loadDurationBeforeKill     = 10 * time.Second
+	loadDurationAfterKill      = 15 * time.Second
+	baselineDurationBeforeKill = 5 * time.Second // baseline period before the kill, after warm-up
 )
 
 // measureReplicaKill sends 500 requests per second through five nodes and kills a sixth that is a replica. It reports the
@@ -149,11 +149,11 @@ func measureReplicaKill(ctx context.Context, b *benchEnv) error {
 	dead := make(chan struct{})
 	go func() {
 		defer close(dead)
-		time.Sleep(loadBeforeKill)
+		time.Sleep(loadDurationBeforeKill)
 		killed = time.Now()
 		victim.Kill()
 	}()
-	responses := generateLoad(ctx, "steady", others, killRequestRate, loadBeforeKill+loadAfterKill)
+	responses := generateLoad(ctx, "steady", others, killTestRequestsPerSecond, loadDurationBeforeKill+loadDurationAfterKill)
 	<-dead
 	total := len(responses)
 	failed, onVictim := 0, 0
@@ -178,7 +178,7 @@ func measureReplicaKill(ctx context.Context, b *benchEnv) error {
 				after = append(after, r.latency)
 			}
 		}
-		logf("kill: through %s: %v and %v from the replicas: before p50 %v p99 %v, after p50 %v p99 %v", m.ID, c.Lab.RTT(m.Node, victim.Node), c.Lab.RTT(m.Node, all[5].Node), stats.NearestRank(before, 0.5).Round(time.Millisecond), stats.NearestRank(before, 0.99).Round(time.Millisecond),
+		logf("kill: gateway %s (round trips to the replicas: %v and %v): latency before the kill p50 %v, p99 %v; after it p50 %v, p99 %v", m.ID, c.Lab.RTT(m.Node, victim.Node), c.Lab.RTT(m.Node, all[5].Node), stats.NearestRank(before, 0.5).Round(time.Millisecond), stats.NearestRank(before, 0.99).Round(time.Millisecond),
 			stats.NearestRank(after, 0.5).Round(time.Millisecond), stats.NearestRank(after, 0.99).Round(time.Millisecond))
 	}
 	printCount("lab_kill_failed", failed, total)
@@ -194,7 +194,7 @@ func killRecoveryTime(responses []response, killed time.Time) time.Duration {
 	after := map[int][]time.Duration{}
 	for _, r := range responses {
 		switch since := max(0, r.began.Sub(killed)); {
-		case r.began.Before(killed.Add(-baselineBeforeKill)): // warming up
+		case r.began.Before(killed.Add(-baselineDurationBeforeKill)): // warming up
 		case r.finishedBy(killed):
 			before = append(before, r.latency)
 		default:
@@ -208,7 +208,7 @@ func killRecoveryTime(responses []response, killed time.Time) time.Duration {
 			last = max(last, time.Duration(i+1)*slot)
 		}
 	}
-	logf("kill: p99 before %v, worst after %v", stats.NearestRank(before, 0.99).Round(time.Millisecond), maxLatencyAfter(responses, killed).Round(time.Millisecond))
+	logf("kill: p99 latency before the kill was %v, and the slowest request after it took %v", stats.NearestRank(before, 0.99).Round(time.Millisecond), maxLatencyAfter(responses, killed).Round(time.Millisecond))
 	return last
 }
 

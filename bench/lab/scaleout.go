@@ -23,13 +23,13 @@ const (
 	scaleOutServiceTime = 100 * time.Millisecond // how long a request takes
 	scaleOutConcurrency = 8                      // concurrency per node, which allows 80 requests per second
 
-	baseRate         = 40 // requests per second
-	surgeRate        = 5 * baseRate
-	baseLoadDuration = 40 * time.Second
-	surgeDuration    = 30 * time.Second
+	baseRequestsPerSecond  = 40 // requests per second
+	surgeRequestsPerSecond = 5 * baseRequestsPerSecond
+	baseLoadDuration       = 40 * time.Second
+	surgeDuration          = 30 * time.Second
 
-	p99Window      = 500 * time.Millisecond // window for computing p99 latency
-	stableDuration = 5 * time.Second        // how long p99 latency must stay within the limit
+	p99Window                 = 500 * time.Millisecond // window for computing p99 latency
+	requiredStableP99Duration = 5 * time.Second        // how long p99 latency must stay within the limit
 )
 
 // measureScaleOut raises the load on one region fivefold and measures the time until p99 latency stays within twice
@@ -50,8 +50,8 @@ func measureScaleOut(ctx context.Context, b *benchEnv) error {
 	watching, enough := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() { logReplicaChanges(watching, callers[0], "elastic", surge) })
-	calm := generateLoad(ctx, "elastic", callers, baseRate, baseLoadDuration)
-	surged := generateLoad(ctx, "elastic", callers, surgeRate, surgeDuration)
+	calm := generateLoad(ctx, "elastic", callers, baseRequestsPerSecond, baseLoadDuration)
+	surged := generateLoad(ctx, "elastic", callers, surgeRequestsPerSecond, surgeDuration)
 	enough()
 	watch.Wait()
 
@@ -59,9 +59,9 @@ func measureScaleOut(ctx context.Context, b *benchEnv) error {
 	before := stats.NearestRank(latencies(steady), 0.99)
 	failed := slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.err == nil })
 	for _, r := range failed[:min(len(failed), 3)] {
-		logf("scaleout: a request that began after %v failed after %v: %v", r.began.Sub(surge).Round(time.Millisecond), r.latency.Round(time.Millisecond), r.err)
+		logf("scaleout: a request that began %v into the surge failed after %v: %v", r.began.Sub(surge).Round(time.Millisecond), r.latency.Round(time.Millisecond), r.err)
 	}
-	logf("scaleout: p50 %v and p99 %v before, p99 %v in the last 10 s", stats.NearestRank(latencies(steady), 0.5).Round(time.Millisecond), before.Round(time.Millisecond),
+	logf("scaleout: latency was p50 %v and p99 %v before the surge, and p99 %v in its last 10 s", stats.NearestRank(latencies(steady), 0.5).Round(time.Millisecond), before.Round(time.Millisecond),
 		stats.NearestRank(latencies(slices.DeleteFunc(slices.Clone(surged), func(r response) bool { return r.began.Before(surge.Add(surgeDuration - 10*time.Second)) })), 0.99).Round(time.Millisecond))
 	printResult("scaleout_s", recoveryTime(surged, surge, 2*before).Seconds())
 	printCount("scaleout_failed", len(failed), len(surged))
@@ -95,7 +95,7 @@ func recoveryTime(all []response, since time.Time, limit time.Duration) time.Dur
 		if good++; len(in) > 0 && stats.NearestRank(latencies(in), 0.99) > limit {
 			good = 0
 		}
-		if good == int(stableDuration/p99Window) {
+		if good == int(requiredStableP99Duration/p99Window) {
 			return time.Duration(i+1-good) * p99Window
 		}
 	}

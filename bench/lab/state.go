@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	deploys      = 60
-	pollInterval = 5 * time.Millisecond // interval between status queries
+	convergenceDeployCount = 60
+	pollInterval           = 5 * time.Millisecond // interval between status queries
 )
 
 // measureConvergence measures from a deploy's acknowledgement until every node shows the new revision.
@@ -32,7 +32,7 @@ func measureConvergence(ctx context.Context, b *benchEnv) error {
 		return err
 	}
 	var all []time.Duration
-	for i := range deploys {
+	for i := range convergenceDeployCount {
 		f.Manifest.Env = map[string]string{"N": fmt.Sprint(i)}
 		via := c.Members()[i%len(sixRegions)]
 		p, err := c.Operator(ctx, via)
@@ -96,7 +96,7 @@ func measurePartitionRecovery(ctx context.Context, b *benchEnv) error {
 			for side, members := range [][]*cluster.Member{west, east} {
 				via := members[i%len(members)]
 				if err := b.deployOn(ctx, c, via, fmt.Sprintf("side%d", side), i); err != nil {
-					logf("heal: %s: deploy through %s: %v", kind.name, via.ID, err)
+					logf("partition %s: a deploy through %s failed: %v", kind.name, via.ID, err)
 					continue
 				}
 				deployed++
@@ -109,13 +109,13 @@ func measurePartitionRecovery(ctx context.Context, b *benchEnv) error {
 			return fmt.Errorf("%s: %w", kind.name, err)
 		}
 		took := time.Since(began)
-		logf("heal: %s: converged after %v, with %d deploys during the partition", kind.name, took.Round(time.Millisecond), deployed)
+		logf("partition %s: metadata converged %v after healing, with %d deploys during the partition", kind.name, took.Round(time.Millisecond), deployed)
 		printResult("lab_heal_"+kind.name+"_ms", ms(took))
 		worst = max(worst, took)
 		if err := cluster.WaitInSync(ctx, time.Minute, all...); err != nil {
 			return err
 		}
-		logf("heal: %s: membership recovered after %v", kind.name, time.Since(began).Round(time.Millisecond))
+		logf("partition %s: membership recovered %v after healing", kind.name, time.Since(began).Round(time.Millisecond))
 	}
 	printResult("lab_heal_ms", ms(worst))
 	return nil

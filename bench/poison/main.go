@@ -31,9 +31,9 @@ import (
 )
 
 const (
-	crashDelay   = time.Second // delay between loading the fatal module and crashing
-	roundTimeout = 90 * time.Second
-	rounds       = 3
+	crashDelay        = time.Second // delay between loading the fatal module and crashing
+	roundTimeout      = 90 * time.Second
+	measurementRounds = 3
 )
 
 func main() {
@@ -45,7 +45,7 @@ func main() {
 		return
 	}
 	worst := 0
-	for range rounds {
+	for range measurementRounds {
 		harmed, err := countCrashedNodes(context.Background())
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "poison:", err)
@@ -54,7 +54,7 @@ func main() {
 		worst = max(worst, harmed)
 	}
 	fmt.Println("poisoned_nodes", worst)
-	fmt.Println("poisoned_nodes_trials", rounds)
+	fmt.Println("poisoned_nodes_trials", measurementRounds)
 }
 
 // crashOnLoadHandler is a log handler that kills the process after the fatal module is loaded.
@@ -158,7 +158,7 @@ func (p *supervisedNode) client() *node.Client {
 }
 
 // countCrashedNodes runs one cluster and returns the number of nodes that crashed.
-func countCrashedNodes(ctx context.Context) (harmed int, err error) {
+func countCrashedNodes(ctx context.Context) (crashed int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
 	tmp, err := os.MkdirTemp("", "poison-")
@@ -204,11 +204,11 @@ func countCrashedNodes(ctx context.Context) (harmed int, err error) {
 		}
 		p.mu.Lock()
 		if p.crashes > 0 {
-			harmed++
+			crashed++
 		}
 		p.mu.Unlock()
 	}
-	return harmed, nil
+	return crashed, nil
 }
 
 type cluster struct {
@@ -280,13 +280,13 @@ func (c *cluster) join(ctx context.Context, region perigee.Region) error {
 	return c.startNode(ctx, dir, listen)
 }
 
-// function holds a function that is ready to deploy.
-type function struct {
+// packedFunction is the manifest and bundle of a function to deploy.
+type packedFunction struct {
 	*perigee.Manifest
 	*bundle.Archive
 }
 
-func pack(dir string, wasm []byte) (f function, err error) {
+func pack(dir string, wasm []byte) (f packedFunction, err error) {
 	manifest := []byte("name = \"shop\"\nwasm = \"a.wasm\"\n[placement]\nwarm = { fra = 2, wdc = 2 }\n")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return f, err
@@ -301,7 +301,7 @@ func pack(dir string, wasm []byte) (f function, err error) {
 	return f, err
 }
 
-func (c *cluster) deploy(ctx context.Context, f function, opt node.DeployOptions) error {
+func (c *cluster) deploy(ctx context.Context, f packedFunction, opt node.DeployOptions) error {
 	body := f.Open()
 	defer body.Close()
 	_, err := c.operator.DeployWith(ctx, opt, f.Manifest, f.Digest, perigee.Bytes(f.Size), body, nil)

@@ -215,7 +215,7 @@ func (b *benchEnv) measureDeploys() error {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	return errors.New("the second function did not respond")
+	return errors.New("the second function that was deployed did not respond")
 }
 
 // clientFor returns an HTTP/1.1 client that sends all requests to a loopback port.

@@ -52,7 +52,7 @@ func requireTrigger(trigger string, h func(context.Context, *http.Request) error
 		}
 		if err := h(r.Context(), r); err != nil {
 			log.Print(err)
-			http.Error(w, "try again later", http.StatusServiceUnavailable) // the trigger retries
+			http.Error(w, "try again later", http.StatusServiceUnavailable) // a 503 makes Perigee send the trigger request again
 		}
 	}
 }
@@ -87,13 +87,13 @@ const (
 	maxNotesShown = 100
 )
 
-// batch is saved before it is mailed. A retry therefore sends the same text with the same idempotency key, even if some
-// of the notes have been deleted in the meantime.
+// batch is a group of notes that are sent in one email. It is saved before it is mailed. A retry therefore sends the
+// same text with the same idempotency key, even if some of the notes have been deleted in the meantime.
 type batch struct {
 	ID     string
 	Keys   []string // empty once the batch is finished
 	Text   string
-	More   bool // other notes did not fit
+	More   bool // more notes are waiting that did not fit in this batch
 	Mailed bool
 
 	etag string

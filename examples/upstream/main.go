@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/guest"
-	_ "github.com/perigee-edge/perigee/guest/outbound" // http.DefaultClient works
+	_ "github.com/perigee-edge/perigee/guest/outbound" // makes http.DefaultClient send requests through the gateway
 )
 
 func init() {

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	trials  = 1000
-	deploys = 20 // in the 1,000-node simulation
+	faultTrialCount        = 1000
+	propagationDeployCount = 20 // number of deploys whose propagation is timed in the 1,000-node simulation
 )
 
 func main() {
@@ -35,7 +35,7 @@ func run() error {
 	if err := runFaultTrials(seed); err != nil {
 		return err
 	}
-	s, err := cluster.MeasurePropagation(cluster.Config{Seed: seed, Nodes: 1000, Loss: 0.05}, 0.1, deploys)
+	s, err := cluster.MeasurePropagation(cluster.Config{Seed: seed, Nodes: 1000, Loss: 0.05}, 0.1, propagationDeployCount)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func runFaultTrials(seed uint64) error {
 				mu.Lock()
 				mine := next
 				next++
-				stop := mine >= seed+trials || failed != nil
+				stop := mine >= seed+faultTrialCount || failed != nil
 				mu.Unlock()
 				if stop {
 					return
@@ -86,14 +86,14 @@ func runFaultTrials(seed uint64) error {
 				unequal += len(v.Diverged)
 				winners += len(v.DifferentWinners)
 				risen += len(v.Resurrected)
-				gone += v.Collected
+				gone += v.GarbageCollectedRecords
 				mu.Unlock()
 			}
 		})
 	}
 	wg.Wait()
-	fmt.Printf("sim_lost_acked %d\nsim_lost_acked_trials %d\nsim_acked %d\n", missing, trials, acked)
-	fmt.Printf("sim_risen %d\nsim_risen_trials %d\nsim_collected %d\n", risen, trials, gone)
-	fmt.Printf("sim_unequal %d\nsim_unequal_trials %d\nsim_other_winners %d\nsim_other_winners_trials %d\n", unequal, trials, winners, trials)
+	fmt.Printf("sim_lost_acked %d\nsim_lost_acked_trials %d\nsim_acked %d\n", missing, faultTrialCount, acked)
+	fmt.Printf("sim_risen %d\nsim_risen_trials %d\nsim_collected %d\n", risen, faultTrialCount, gone)
+	fmt.Printf("sim_unequal %d\nsim_unequal_trials %d\nsim_other_winners %d\nsim_other_winners_trials %d\n", unequal, faultTrialCount, winners, faultTrialCount)
 	return failed
 }

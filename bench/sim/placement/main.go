@@ -46,7 +46,7 @@ func meanExtraCost(r *rand.Rand, worlds int) float64 {
 		}
 		sum, worst = sum+one, max(worst, one)
 	}
-	fmt.Fprintf(os.Stderr, "highest extra cost in %d clusters: %.1f %%\n", worlds, 100*worst)
+	fmt.Fprintf(os.Stderr, "highest extra cost over the optimal placement in %d clusters: %.1f %%\n", worlds, 100*worst)
 	return 100 * sum / float64(worlds)
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/sim/residency"
 )
 
-const steps = 10_000
+const simulationSteps = 10_000
 
 func main() {
 	seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
@@ -24,7 +24,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
-	for range steps {
+	for range simulationSteps {
 		w.Step()
 	}
 	if err := w.CheckTelemetry(); err != nil {

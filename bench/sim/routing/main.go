@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	nodes             = 1000
-	functions         = 10_000
+	nodeCount         = 1000
+	functionCount     = 10_000
 	loadFraction      = 0.5
 	simulatedDuration = time.Minute
 )
@@ -54,7 +54,7 @@ func benchmarkRouting() {
 		Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions()},
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 	}
-	for i := range nodes {
+	for i := range nodeCount {
 		p := &perigee.Peer{State: perigee.NodeAlive}
 		p.Region = regions[i%len(regions)].Code
 		p.ID = perigee.NodeID(fmt.Sprintf("%s-%d", p.Region, i))
@@ -71,7 +71,7 @@ func benchmarkRouting() {
 	}
 	now := time.Unix(1e9, 0)
 	var all []one
-	for i := range functions {
+	for i := range functionCount {
 		fn := &perigee.Function{Name: fmt.Sprintf("fn-%d", i), Live: &perigee.Revision{ID: rev}}
 		fn.Live.Manifest.Placement = policies[i%len(policies)]
 		o := one{choices: placement.NewChoices(fn, "ams-0", "ams", v, func(perigee.NodeID) placement.Fact { return placement.Fact{} }, now)}

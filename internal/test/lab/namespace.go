@@ -14,9 +14,9 @@ import (
 
 // namespace is an anonymous network namespace, kept alive by a dedicated thread and its child processes.
 type namespace struct {
-	fd    int         // descriptor for entering the namespace
-	calls chan func() // closed by close
-	done  chan struct{}
+	fd         int         // descriptor for entering the namespace
+	funcsToRun chan func() // closed by close
+	done       chan struct{}
 }
 
 var errClosed = errors.New("the lab is closed")
@@ -24,7 +24,7 @@ var errClosed = errors.New("the lab is closed")
 // newNamespace starts a thread in a new network namespace. If ownMounts is true, it also gets a private mount
 // namespace.
 func newNamespace(ownMounts bool) (*namespace, error) {
-	ns := &namespace{calls: make(chan func()), done: make(chan struct{})}
+	ns := &namespace{funcsToRun: make(chan func()), done: make(chan struct{})}
 	made := make(chan error)
 	go func() {
 		defer close(ns.done)
@@ -45,7 +45,7 @@ func newNamespace(ownMounts bool) (*namespace, error) {
 			return
 		}
 		defer unix.Close(ns.fd)
-		for f := range ns.calls {
+		for f := range ns.funcsToRun {
 			f()
 		}
 	}()
@@ -59,7 +59,7 @@ func newNamespace(ownMounts bool) (*namespace, error) {
 func (ns *namespace) do(f func() error) error {
 	answer := make(chan error, 1)
 	select {
-	case ns.calls <- func() { answer <- f() }:
+	case ns.funcsToRun <- func() { answer <- f() }:
 		return <-answer
 	case <-ns.done:
 		return errClosed
@@ -96,6 +96,6 @@ func (ns *namespace) runIPCommands(commands ...string) error {
 
 // close stops the thread, which kills the processes that it started.
 func (ns *namespace) close() {
-	close(ns.calls)
+	close(ns.funcsToRun)
 	<-ns.done
 }

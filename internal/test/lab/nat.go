@@ -19,15 +19,15 @@ const (
 	NATCone
 )
 
-const natTimeout = time.Minute // a flow expires after this long without outbound packets
+const natFlowIdleTimeout = time.Minute // a flow expires after this long without outbound packets
 
 // natDevice translates between a node's private and public address. It is guarded by network.mu.
 type natDevice struct {
 	kind            NAT
 	private, public netip.Addr
-	publicPorts     map[protoPort]uint16 // private port to public port
-	privatePorts    map[protoPort]uint16 // public port to private port
-	lastSent        map[flow]time.Time   // when a public port last sent to an address
+	publicPorts     map[protoPort]uint16  // private port to public port
+	privatePorts    map[protoPort]uint16  // public port to private port
+	lastSent        map[natFlow]time.Time // when a public port last sent to an address
 }
 
 // protoPort identifies a private or public port of the node.
@@ -36,13 +36,13 @@ type protoPort struct {
 	port  uint16
 }
 
-type flow struct {
+type natFlow struct {
 	protoPort
 	peer netip.AddrPort
 }
 
 func newNATDevice(kind NAT, private, public netip.Addr) *natDevice {
-	return &natDevice{kind, private, public, map[protoPort]uint16{}, map[protoPort]uint16{}, map[flow]time.Time{}}
+	return &natDevice{kind, private, public, map[protoPort]uint16{}, map[protoPort]uint16{}, map[natFlow]time.Time{}}
 }
 
 // translateOutbound translates an outbound packet. It returns false if the packet must be dropped.
@@ -53,7 +53,7 @@ func (b *natDevice) translateOutbound(p packet, now time.Time) bool {
 			return false
 		}
 		public := b.publicPortFor(protoPort{p.proto(), source})
-		b.lastSent[flow{protoPort{p.proto(), public}, netip.AddrPortFrom(p.destination(), destined)}] = now
+		b.lastSent[natFlow{protoPort{p.proto(), public}, netip.AddrPortFrom(p.destination(), destined)}] = now
 		p.setSourcePort(public)
 	}
 	p.setSource(b.public)
@@ -68,8 +68,8 @@ func (b *natDevice) translateInbound(p packet, now time.Time) bool {
 			return false
 		}
 		end := protoPort{p.proto(), destined}
-		last, known := b.lastSent[flow{end, netip.AddrPortFrom(p.source(), source)}]
-		if !known || now.Sub(last) > natTimeout {
+		last, known := b.lastSent[natFlow{end, netip.AddrPortFrom(p.source(), source)}]
+		if !known || now.Sub(last) > natFlowIdleTimeout {
 			return false
 		}
 		p.setDestinationPort(b.privatePorts[end])

@@ -19,12 +19,12 @@ type network struct {
 	buffers sync.Pool // free buffers, as *[]byte
 	running sync.WaitGroup
 
-	mu    sync.Mutex // guards the fields below and all links, NAT devices and shapers
-	ports map[netip.Addr]*switchPort
-	links map[portPair]*link
-	rng   *rand.Rand
-	queue packetQueue
-	seq   uint64
+	mu                sync.Mutex // guards the fields below and all links, NAT devices and shapers
+	switchPortsByAddr map[netip.Addr]*switchPort
+	links             map[portPair]*link
+	rng               *rand.Rand
+	queue             packetQueue
+	seq               uint64
 }
 
 type portPair struct{ from, to *switchPort }
@@ -55,7 +55,7 @@ func newNetwork(rtt func(from, to perigee.Region) time.Duration, seed uint64) (*
 	}
 	n := &network{
 		rtt: rtt, timer: a, buffers: sync.Pool{New: func() any { b := make([]byte, mtu); return &b }},
-		ports: map[netip.Addr]*switchPort{}, links: map[portPair]*link{}, rng: rand.New(rand.NewPCG(seed, 0)),
+		switchPortsByAddr: map[netip.Addr]*switchPort{}, links: map[portPair]*link{}, rng: rand.New(rand.NewPCG(seed, 0)),
 	}
 	n.running.Go(n.deliver)
 	return n, nil
@@ -64,7 +64,7 @@ func newNetwork(rtt func(from, to perigee.Region) time.Duration, seed uint64) (*
 // attachPort connects a port and starts reading its packets.
 func (n *network) attachPort(p *switchPort) {
 	n.mu.Lock()
-	n.ports[p.public] = p
+	n.switchPortsByAddr[p.public] = p
 	n.mu.Unlock()
 	n.running.Go(func() {
 		for {
@@ -72,7 +72,7 @@ func (n *network) attachPort(p *switchPort) {
 			*data = (*data)[:mtu]
 			read, err := p.tun.file.Read(*data)
 			if err != nil {
-				return // closed
+				return // the device was closed
 			}
 			*data = (*data)[:read]
 			if !n.send(p, data, time.Now()) {
@@ -86,7 +86,7 @@ func (n *network) attachPort(p *switchPort) {
 func (n *network) send(from *switchPort, data *[]byte, now time.Time) bool {
 	p := packet(*data)
 	if !p.valid() {
-		return false // such as IPv6 router solicitations
+		return false // not IPv4, for example an IPv6 router solicitation
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -107,7 +107,7 @@ func (n *network) route(from *switchPort, p packet, now time.Time) (inFlightPack
 	if p.source() != from.private || from.nat != nil && !from.nat.translateOutbound(p, now) {
 		return inFlightPacket{}, false
 	}
-	to := n.ports[p.destination()]
+	to := n.switchPortsByAddr[p.destination()]
 	if to == nil || to == from || p.proto() == protoUDP && (from.noUDP || to.noUDP) {
 		return inFlightPacket{}, false
 	}
@@ -195,13 +195,13 @@ func (n *network) popDuePackets(now time.Time, batch []inFlightPacket) []inFligh
 // or dropped, for example because the link was cut while it was in flight. The caller holds mu.
 func (n *network) tryDeliver(t *inFlightPacket, now time.Time) bool {
 	p := packet(*t.data)
-	if !t.arrived {
+	if !t.latencyElapsed {
 		at, ok := t.to.downlink.enqueue(t.deliverAt, len(p))
 		if !ok || !t.link.isUp(now) {
 			n.buffers.Put(t.data)
 			return false
 		}
-		t.arrived = true
+		t.latencyElapsed = true
 		if at.After(now) {
 			t.deliverAt = at
 			n.push(*t)
@@ -221,9 +221,9 @@ func (n *network) tryDeliver(t *inFlightPacket, now time.Time) bool {
 func (n *network) changeAddress(p *switchPort, addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(n.ports, p.public)
+	delete(n.switchPortsByAddr, p.public)
 	p.private, p.public = addr, addr
-	n.ports[addr] = p
+	n.switchPortsByAddr[addr] = p
 }
 
 // eachLink calls f for the link from each node in from to each node in to.
@@ -242,7 +242,7 @@ func (n *network) eachLink(from, to []*Node, f func(*link)) {
 func (n *network) close() {
 	n.timer.close()
 	n.mu.Lock()
-	for _, p := range n.ports {
+	for _, p := range n.switchPortsByAddr {
 		p.tun.file.Close()
 	}
 	n.mu.Unlock()

@@ -31,22 +31,22 @@ func (p packet) destination() netip.Addr { return netip.AddrFrom4([4]byte(p[16:2
 
 // transportOffsets returns the offsets of the transport header and its checksum. ok is false unless the packet is TCP
 // or UDP and is unfragmented or the first fragment.
-func (p packet) transportOffsets() (at, sum int, ok bool) {
-	at = p.headerLen()
+func (p packet) transportOffsets() (headerOffset, checksumOffset int, ok bool) {
+	headerOffset = p.headerLen()
 	if binary.BigEndian.Uint16(p[6:])&0x1fff != 0 {
 		return 0, 0, false
 	}
 	switch {
-	case p.proto() == protoTCP && len(p) >= at+tcpChecksumOffset+2:
-		return at, at + tcpChecksumOffset, true
-	case p.proto() == protoUDP && len(p) >= at+udpChecksumOffset+2:
-		return at, at + udpChecksumOffset, true
+	case p.proto() == protoTCP && len(p) >= headerOffset+tcpChecksumOffset+2:
+		return headerOffset, headerOffset + tcpChecksumOffset, true
+	case p.proto() == protoUDP && len(p) >= headerOffset+udpChecksumOffset+2:
+		return headerOffset, headerOffset + udpChecksumOffset, true
 	}
 	return 0, 0, false
 }
 
 // ports returns the source and destination ports. ok has the same meaning as in transportOffsets.
-func (p packet) ports() (source, destined uint16, ok bool) {
+func (p packet) ports() (source, destination uint16, ok bool) {
 	at, _, ok := p.transportOffsets()
 	if !ok {
 		return 0, 0, false
@@ -84,16 +84,16 @@ func (p packet) setPort(offset int, port uint16) {
 }
 
 // updateTransportChecksum updates a TCP or UDP checksum. The checksum is optional in UDP.
-func (p packet) updateTransportChecksum(sum int, old, now uint16) {
-	if p.proto() == protoUDP && binary.BigEndian.Uint16(p[sum:]) == 0 {
+func (p packet) updateTransportChecksum(checksumOffset int, oldWord, newWord uint16) {
+	if p.proto() == protoUDP && binary.BigEndian.Uint16(p[checksumOffset:]) == 0 {
 		return
 	}
-	updateChecksum(p[sum:sum+2], old, now)
+	updateChecksum(p[checksumOffset:checksumOffset+2], oldWord, newWord)
 }
 
 // updateChecksum updates a checksum for a changed word (RFC 1624).
-func updateChecksum(sum []byte, old, now uint16) {
-	s := uint32(^binary.BigEndian.Uint16(sum)) + uint32(^old) + uint32(now)
+func updateChecksum(sum []byte, oldWord, newWord uint16) {
+	s := uint32(^binary.BigEndian.Uint16(sum)) + uint32(^oldWord) + uint32(newWord)
 	for s>>16 != 0 {
 		s = s&0xffff + s>>16
 	}

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// inFlightPacket is a packet in flight.
+// inFlightPacket is a packet that the switch holds until its delivery time.
 type inFlightPacket struct {
-	deliverAt time.Time
-	seq       uint64 // breaks ties in sending order
-	data      *[]byte
-	link      *link
-	to        *switchPort
-	arrived   bool // the latency has elapsed, and only the receiver's bandwidth limit remains
+	deliverAt      time.Time
+	seq            uint64 // breaks ties in sending order
+	data           *[]byte
+	link           *link
+	to             *switchPort
+	latencyElapsed bool // the latency has elapsed, and only the receiver's bandwidth limit remains
 }
 
 // packetQueue is a heap of packets ordered by delivery time.

@@ -29,14 +29,14 @@ func Run(t *testing.T, list string) {
 		}
 		f := strings.Split(strings.ReplaceAll(strings.TrimSuffix(line, "\n"), `\t`, "\v"), "\t")
 		if len(f) != 4 {
-			t.Fatalf("%q has %d columns, want 4", line, len(f))
+			t.Fatalf("mutation %q has %d columns, want 4", line, len(f))
 		}
 		for i := range f {
 			f[i] = strings.ReplaceAll(f[i], "\v", "\t")
 		}
 		src, err := os.ReadFile(f[0])
 		if err != nil || strings.Count(string(src), f[1]) != 1 {
-			t.Errorf("%s has %q %d times, want it once (%v)", f[0], f[1], strings.Count(string(src), f[1]), err)
+			t.Errorf("%s contains the text to mutate, %q, %d times, want exactly once (%v)", f[0], f[1], strings.Count(string(src), f[1]), err)
 			continue
 		}
 		if run {

@@ -20,7 +20,7 @@ var toolchains = map[string]struct{ description, probe string }{
 	"wasm-tools":      {"wasm-tools", "wasm-tools --version"},
 }
 
-var probeFiles = map[string]string{
+var toolchainCheckSources = map[string]string{
 	"probe.rs": "fn main() {}\n",
 	"probe.c":  "#include <stdio.h>\nint main(void) { return puts(\"\"); }\n",
 }
@@ -29,7 +29,7 @@ var probeFiles = map[string]string{
 func Toolchain(t testing.TB, names ...string) {
 	t.Helper()
 	dir := t.TempDir()
-	for file, text := range probeFiles {
+	for file, text := range toolchainCheckSources {
 		if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}

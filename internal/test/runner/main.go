@@ -21,37 +21,37 @@ import (
 
 var (
 	//go:embed retry.txt
-	retryList string
+	retryableTestsText string
 	//go:embed skips.txt
-	skipList string
+	allowedSkipsText string
 )
 
 type runner struct {
-	out          io.Writer
-	flags        []string // flags for go test
-	save         string   // file to which the skipped tests are written
-	testListFile string   // file that lists the tests to run
-	strict       bool     // whether an unexpected skip is a failure
-	retryable    []string // names of the tests that may be retried
-	allowedSkips []string // prefixes of the expected skip messages
+	out                  io.Writer
+	goTestFlags          []string // flags for go test
+	skippedTestsFile     string   // file to which the skipped tests are written
+	testListFile         string   // file that lists the tests to run
+	failOnUnexpectedSkip bool     // whether an unexpected skip is a failure
+	retryable            []string // names of the tests that may be retried
+	allowedSkips         []string // prefixes of the expected skip messages
 }
 
 func main() {
-	r := runner{out: os.Stdout, retryable: entries(retryList), allowedSkips: entries(skipList)}
+	r := runner{out: os.Stdout, retryable: nonCommentLines(retryableTestsText), allowedSkips: nonCommentLines(allowedSkipsText)}
 	flags := flag.String("flags", "", "flags for go test, separated by spaces")
-	flag.StringVar(&r.save, "save", "", "write the list of skipped tests to `file`")
+	flag.StringVar(&r.skippedTestsFile, "save", "", "write the list of skipped tests to `file`")
 	flag.StringVar(&r.testListFile, "only", "", "run only the tests that -save wrote to `file`")
-	flag.BoolVar(&r.strict, "strict", false, "fail if a test is skipped for a reason that skips.txt does not list")
+	flag.BoolVar(&r.failOnUnexpectedSkip, "strict", false, "fail if a test is skipped for a reason that skips.txt does not list")
 	flag.Parse()
-	r.flags = strings.Fields(*flags)
+	r.goTestFlags = strings.Fields(*flags)
 	if err := r.run(flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "FAIL:", err)
 		os.Exit(1)
 	}
 }
 
-// entries returns the lines of a list without comments and blank lines.
-func entries(list string) (lines []string) {
+// nonCommentLines returns the lines of a list without comments and blank lines.
+func nonCommentLines(list string) (lines []string) {
 	for line := range strings.Lines(list) {
 		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
 			lines = append(lines, line)
@@ -66,23 +66,23 @@ func (r runner) run(args []string) error {
 		if err != nil {
 			return err
 		}
-		args = selection(tests)
+		args = goTestArgsFor(tests)
 	}
 	res, err := r.goTest(args)
 	if err != nil && r.mayRetry(res) {
 		fmt.Fprintln(r.out, "\nRetrying timing-sensitive tests:", res.failed)
 		var again *results
-		if again, err = r.goTest(append([]string{"-count=1", "-p=1", "-parallel=1"}, selection(res.failed)...)); err == nil {
+		if again, err = r.goTest(append([]string{"-count=1", "-p=1", "-parallel=1"}, goTestArgsFor(res.failed)...)); err == nil {
 			res.retried, res.failed = res.failed, nil
 			res.skipped = append(res.skipped, again.skipped...)
 		}
 	}
 	res.summarize(r.out)
-	if r.save != "" {
-		err = errors.Join(err, saveTests(r.save, res.skipped))
+	if r.skippedTestsFile != "" {
+		err = errors.Join(err, saveTests(r.skippedTestsFile, res.skipped))
 	}
 	for _, t := range res.skipped {
-		if r.strict && !slices.ContainsFunc(r.allowedSkips, func(prefix string) bool { return strings.HasPrefix(t.Reason, prefix) }) {
+		if r.failOnUnexpectedSkip && !slices.ContainsFunc(r.allowedSkips, func(prefix string) bool { return strings.HasPrefix(t.Reason, prefix) }) {
 			err = errors.Join(err, fmt.Errorf("unexpected skip of %s: %s", t, t.Reason))
 		}
 	}
@@ -96,7 +96,7 @@ func (r runner) mayRetry(res *results) bool {
 
 func (r runner) goTest(args []string) (*results, error) {
 	res := &results{output: map[test][]string{}}
-	cmd := exec.Command("go", slices.Concat([]string{"test", "-json"}, r.flags, args)...)
+	cmd := exec.Command("go", slices.Concat([]string{"test", "-json"}, r.goTestFlags, args)...)
 	cmd.Stderr = os.Stderr
 	events, err := cmd.StdoutPipe()
 	if err != nil {

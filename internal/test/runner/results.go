@@ -36,8 +36,8 @@ func (t test) contains(other test) bool {
 	return other.Package == t.Package && (t.Name == "" || strings.HasPrefix(other.Name, t.Name+"/"))
 }
 
-// selection returns the arguments with which go test runs the given tests.
-func selection(tests []test) []string {
+// goTestArgsFor returns the arguments with which go test runs the given tests.
+func goTestArgsFor(tests []test) []string {
 	patterns, packages := []string{"^$"}, map[string]bool{}
 	for _, t := range tests {
 		patterns = append(patterns, "^"+strings.ReplaceAll(regexp.QuoteMeta(t.Name), "/", "$/^")+"$")
@@ -73,8 +73,8 @@ func (r *results) read(events io.Reader, out io.Writer) {
 }
 
 var (
-	crashLine = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE)`)
-	logLine   = regexp.MustCompile(`(?m)^\s+\S+\.go:\d+: (.*)$`)
+	crashLinePattern = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE)`)
+	logLinePattern   = regexp.MustCompile(`(?m)^\s+\S+\.go:\d+: (.*)$`)
 )
 
 func (r *results) finish(t test, action string, out io.Writer) {
@@ -90,10 +90,10 @@ func (r *results) finish(t test, action string, out io.Writer) {
 			}
 		}
 		fmt.Fprint(out, text)
-		r.failedOutsideTests = r.failedOutsideTests || crashLine.MatchString(text) || !slices.ContainsFunc(r.failed, t.contains)
+		r.failedOutsideTests = r.failedOutsideTests || crashLinePattern.MatchString(text) || !slices.ContainsFunc(r.failed, t.contains)
 	case action == "fail":
 		fmt.Fprint(out, text)
-		r.failedOutsideTests = r.failedOutsideTests || crashLine.MatchString(text)
+		r.failedOutsideTests = r.failedOutsideTests || crashLinePattern.MatchString(text)
 		if !slices.ContainsFunc(r.failed, t.contains) {
 			r.failed = append(r.failed, t)
 		}
@@ -104,8 +104,8 @@ func (r *results) finish(t test, action string, out io.Writer) {
 	case action == "pass":
 		r.passed++
 	default:
-		t.Reason = "no reason given"
-		if logged := logLine.FindAllStringSubmatch(text, -1); logged != nil {
+		t.Reason = "the test gave no reason for skipping"
+		if logged := logLinePattern.FindAllStringSubmatch(text, -1); logged != nil {
 			t.Reason = logged[len(logged)-1][1]
 		}
 		r.skipped = append(r.skipped, t)

@@ -45,15 +45,15 @@ func TestRunner(t *testing.T) {
 		{name: "a retry can fail", run: "Always", fails: true, want: "Failed: sample.TestAlways"},
 		{name: "other tests are not retried", run: "Timing|Loss", fails: true, want: "lost a write"},
 		{name: "a panic is not retried", run: "Panic", fails: true, want: "panic: crash"},
-		{name: "an unexpected skip fails", run: "Tools", runner: runner{strict: true}, fails: true, want: "needs a compiler"},
-		{name: "an expected skip passes", run: "Pass|Tools", runner: runner{strict: true, allowedSkips: []string{"needs"}, save: saved}, want: "sample.TestTools/c++"},
-		{name: "only skipped tests run again", tool: "1", runner: runner{strict: true, testListFile: saved}, want: "2 passed, 0 failed, 0 skipped"},
+		{name: "an unexpected skip fails", run: "Tools", runner: runner{failOnUnexpectedSkip: true}, fails: true, want: "needs a compiler"},
+		{name: "an expected skip passes", run: "Pass|Tools", runner: runner{failOnUnexpectedSkip: true, allowedSkips: []string{"needs"}, skippedTestsFile: saved}, want: "sample.TestTools/c++"},
+		{name: "only skipped tests run again", tool: "1", runner: runner{failOnUnexpectedSkip: true, testListFile: saved}, want: "2 passed, 0 failed, 0 skipped"},
 	} {
 		t.Setenv("MARKS", t.TempDir())
 		t.Setenv("HAVE_TOOL", tt.tool)
 		var out strings.Builder
 		r := tt.runner
-		r.out, r.flags = &out, []string{"-vet=off", "-count=1"}
+		r.out, r.goTestFlags = &out, []string{"-vet=off", "-count=1"}
 		r.retryable = []string{"sample.TestTiming", "sample.TestAlways", "sample.TestPanic"}
 		if err := r.run([]string{"-run=" + tt.run, "."}); (err != nil) != tt.fails || !strings.Contains(out.String(), tt.want) {
 			t.Errorf("%s: error %v, want %q in:\n%s", tt.name, err, tt.want, &out)

@@ -246,14 +246,14 @@ func (f *Function) Deploy(ctx context.Context, p *node.Person) (node.Deployed, e
 
 // WaitWarm waits until each member reports the revision as live and as warm on all planned replicas.
 func WaitWarm(ctx context.Context, within time.Duration, name string, rev perigee.RevisionID, members ...*Member) error {
-	return Until(ctx, within, fmt.Sprintf("revision %s of %s is warm", rev, name), func() error {
+	return Until(ctx, within, fmt.Sprintf("wait for revision %s of %s to be loaded on all replicas", rev, name), func() error {
 		for _, m := range members {
 			s, _, err := m.Client.Function(ctx, name)
 			if err != nil {
 				return err
 			}
 			if s.Live.ID != rev || !s.Ready() {
-				return fmt.Errorf("%s sees revision %s, replicas %v", m.ID, s.Live.ID, s.Holders)
+				return fmt.Errorf("node %s reports live revision %s with replicas %v", m.ID, s.Live.ID, s.Holders)
 			}
 		}
 		return nil

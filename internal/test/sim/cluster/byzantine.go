@@ -23,9 +23,9 @@ type Attack struct {
 	Name         string
 	Records      [][]byte
 	NodeStatuses [][]byte
-	// MayBeStored marks well-formed records from a known but unauthorized key. They may be stored but must have no
+	// RecordsMayBeStored marks well-formed records from a known but unauthorized key. They may be stored but must have no
 	// effect. All other records must not be stored.
-	MayBeStored bool
+	RecordsMayBeStored bool
 }
 
 // attackFixture holds the cluster, keys and valid records that the attacks use.
@@ -162,7 +162,7 @@ func (s *attackFixture) attacks() []Attack {
 	var list []Attack
 	add := func(name string, records ...[]byte) { list = append(list, Attack{Name: name, Records: records}) }
 	kept := func(name string, records ...[]byte) {
-		list = append(list, Attack{Name: name, Records: records, MayBeStored: true})
+		list = append(list, Attack{Name: name, Records: records, RecordsMayBeStored: true})
 	}
 	liveRev := record.ID(s.validRecords[len(s.validRecords)-2])
 	payloads := []struct {
@@ -181,56 +181,56 @@ func (s *attackFixture) attacks() []Attack {
 		{"bucket primary assignment", &record.Home{Function: "hello", Number: 1}},
 	}
 	for _, p := range payloads {
-		add(p.name+" signed by a node's key", s.sign("evil-1", p.p))
-		add(p.name+" in the operator's name, signed by a node", s.tamperWith(s.sign("evil-1", p.p), func(r *record.Record) { r.Key = record.KeyIDOf(s.publicKey("operator")) }))
-		add(p.name+" of the operator with another payload", s.tamperWith(s.sign("operator", p.p), func(r *record.Record) {
+		add(p.name+" record signed by a node's key", s.sign("evil-1", p.p))
+		add(p.name+" record that names the operator's key but is signed by a node", s.tamperWith(s.sign("evil-1", p.p), func(r *record.Record) { r.Key = record.KeyIDOf(s.publicKey("operator")) }))
+		add(p.name+" record whose payload was changed after the operator signed it", s.tamperWith(s.sign("operator", p.p), func(r *record.Record) {
 			r.Payload = slices.Clone(r.Payload)
 			r.Payload[len(r.Payload)-1] ^= 1
 		}))
-		add(p.name+" of the operator with a changed timestamp", s.tamperWith(s.sign("operator", p.p), func(r *record.Record) { r.HLC++ }))
+		add(p.name+" record whose timestamp was changed after the operator signed it", s.tamperWith(s.sign("operator", p.p), func(r *record.Record) { r.HLC++ }))
 	}
 	rec := s.sign("operator", &record.Revoke{Node: "x-1"})
-	add("a record from another epoch", s.tamperWith(rec, func(r *record.Record) { r.Epoch = 2 }))
+	add("a record with the wrong cluster epoch", s.tamperWith(rec, func(r *record.Record) { r.Epoch = 2 }))
 	add("a record from another cluster", func() []byte {
 		_, b, err := record.Sign(s.key("operator"), "ffffffffffffffff", 1, s.hlc, nil, &record.Revoke{Node: "x-1"})
 		s.recordError(err)
 		return b
 	}())
-	add("another genesis", s.signAt("evil-1", s.hlc, &record.Genesis{Cluster: s.cluster, Operator: s.publicKey("evil-1"), Root: s.root.Cert().Raw, WebRoot: []byte{1}}))
-	add("a signature of zeros", s.tamperWith(rec, func(r *record.Record) { r.Signature = make([]byte, ed25519.SignatureSize) }))
-	add("an unknown kind", s.tamperWith(rec, func(r *record.Record) { r.Kind = "king" }))
-	add("a later format", s.tamperWith(rec, func(r *record.Record) { r.Version++ }))
+	add("a second genesis record for the cluster", s.signAt("evil-1", s.hlc, &record.Genesis{Cluster: s.cluster, Operator: s.publicKey("evil-1"), Root: s.root.Cert().Raw, WebRoot: []byte{1}}))
+	add("a record whose signature is all zeros", s.tamperWith(rec, func(r *record.Record) { r.Signature = make([]byte, ed25519.SignatureSize) }))
+	add("a record of an unknown kind", s.tamperWith(rec, func(r *record.Record) { r.Kind = "king" }))
+	add("a record with an unsupported format version", s.tamperWith(rec, func(r *record.Record) { r.Version++ }))
 	add("a truncated record", rec[:len(rec)-1])
-	add("with trailing bytes", append(slices.Clone(rec), 0))
-	add("over the size limit", bytes.Repeat([]byte{0x89}, record.MaxSize+1))
-	add("nested ten thousand deep", bytes.Repeat([]byte{0x81}, 10_000))
-	add("an array that claims four billion entries", []byte{0x9a, 0xff, 0xff, 0xff, 0xff})
+	add("a record followed by trailing bytes", append(slices.Clone(rec), 0))
+	add("a record over the size limit", bytes.Repeat([]byte{0x89}, record.MaxSize+1))
+	add("a record of CBOR arrays nested ten thousand levels deep", bytes.Repeat([]byte{0x81}, 10_000))
+	add("a CBOR array whose header claims four billion elements", []byte{0x9a, 0xff, 0xff, 0xff, 0xff})
 	add("an empty record", []byte{})
-	add("too many parents", s.tamperWith(rec, func(r *record.Record) { r.Parents = make([]perigee.Digest, 10_000) }))
-	add("a deploy that names too many pointers as replaced", s.sign("dep", &record.Pointer{Function: "hello", Past: make([]perigee.Digest, record.MaxPast+1)}))
-	kept("an out-of-scope deploy that replaces the live revision", s.sign("dep", &record.Pointer{Function: "other", Past: []perigee.Digest{record.ID(s.validRecords[len(s.validRecords)-1])}}))
+	add("a record that lists too many earlier records as its parents", s.tamperWith(rec, func(r *record.Record) { r.Parents = make([]perigee.Digest, 10_000) }))
+	add("a deploy that lists too many earlier deploys as replaced", s.sign("dep", &record.Pointer{Function: "hello", Past: make([]perigee.Digest, record.MaxPast+1)}))
+	kept("a deploy outside the key's scope that claims to replace another function's live revision", s.sign("dep", &record.Pointer{Function: "other", Past: []perigee.Digest{record.ID(s.validRecords[len(s.validRecords)-1])}}))
 	future := record.HLCAt(s.now.AddDate(10, 0, 0))
-	add("a deploy ten years ahead", s.signAt("dep", future, &record.Pointer{Function: "hello", Revision: liveRev}))
-	add("a revocation ten years ahead", s.signAt("operator", future, &record.Revoke{Node: "syd-1"}))
+	add("a deploy dated ten years in the future", s.signAt("dep", future, &record.Pointer{Function: "hello", Revision: liveRev}))
+	add("a node revocation dated ten years in the future", s.signAt("operator", future, &record.Revoke{Node: "syd-1"}))
 	add("a deploy with the maximum timestamp", s.signAt("dep", 1<<63-1, &record.Pointer{Function: "hello"}))
-	add("a redemption of a token for another signer", s.sign("evil-1", s.redeem("unused", "evil-2", "evil-2", "evil-1", perigee.RoleSigner)))
-	add("a redemption with the bearer's proof for another key", func() []byte {
+	add("a join token redeemed by a signer that it was not created for", s.sign("evil-1", s.redeem("unused", "evil-2", "evil-2", "evil-1", perigee.RoleSigner)))
+	add("a join token redeemed for a different key than its holder signed", func() []byte {
 		r := s.redeem("unused", "bound-2", "bound-2", "fra-1", perigee.RoleSigner)
 		r.Public = s.publicKey("evil-1")
 		return s.sign("fra-1", r)
 	}())
-	add("a redemption with another signer's certificate", s.sign("evil-1", s.redeem("unused", "evil-2", "evil-2", "fra-1", perigee.RoleSigner)))
-	kept("a second redemption of a token", s.sign("fra-1", s.redeem("used", "evil-1", "evil-2", "fra-1", perigee.RoleSigner)))
-	kept("a redemption of an expired token", s.sign("fra-1", s.redeem("old", "evil-1", "evil-2", "fra-1", perigee.RoleSigner)))
-	kept("a redemption for a name that is bound to another key", s.sign("fra-1", s.redeem("unused", "evil-1", "bound-1", "fra-1", perigee.RoleSigner)))
-	kept("a deploy of a key that was revoked", s.sign("gone", &record.Pointer{Function: "hello"}))
+	add("a join token redeemed with another signer's certificate", s.sign("evil-1", s.redeem("unused", "evil-2", "evil-2", "fra-1", perigee.RoleSigner)))
+	kept("a join token redeemed a second time", s.sign("fra-1", s.redeem("used", "evil-1", "evil-2", "fra-1", perigee.RoleSigner)))
+	kept("a join token redeemed after it expired", s.sign("fra-1", s.redeem("old", "evil-1", "evil-2", "fra-1", perigee.RoleSigner)))
+	kept("a join token redeemed for a node name that is bound to another key", s.sign("fra-1", s.redeem("unused", "evil-1", "bound-1", "fra-1", perigee.RoleSigner)))
+	kept("a deploy signed by a revoked key", s.sign("gone", &record.Pointer{Function: "hello"}))
 	kept("a backdated revision from a revoked key", s.signAt("gone", record.HLCAt(s.now.Add(-30*time.Second)), revision(manifest("zzz", ""))))
-	kept("a function beyond a key's scope", s.sign("dep", revision(manifest("other", ""))))
-	kept("a host beyond a key's scope", s.sign("dep", revision(manifest("hello", "www.other.com"))))
-	kept("a removal beyond a key's scope", s.sign("dep", &record.Pointer{Function: "other"}))
-	kept("a pointer to a missing revision", s.sign("dep", &record.Pointer{Function: "hello", Revision: perigee.Digest{9}}))
+	kept("a revision of a function outside the deploy key's scope", s.sign("dep", revision(manifest("other", ""))))
+	kept("a revision with a host outside the deploy key's scope", s.sign("dep", revision(manifest("hello", "www.other.com"))))
+	kept("the removal of a function outside the deploy key's scope", s.sign("dep", &record.Pointer{Function: "other"}))
+	kept("a deploy that makes a nonexistent revision live", s.sign("dep", &record.Pointer{Function: "hello", Revision: perigee.Digest{9}}))
 	add("a token signed by a deploy key", s.sign("dep", s.token("new", record.TokenOperator, "fra-1", record.Scope{})))
-	add("a region signed by a deploy key", s.sign("dep", &record.Region{Info: perigee.RegionInfo{Code: "zrh"}}))
+	add("a region definition signed by a deploy key", s.sign("dep", &record.Region{Info: perigee.RegionInfo{Code: "zrh"}}))
 	add("a revocation signed by a deploy key", s.sign("dep", &record.Revoke{Node: "syd-1"}))
 	add("replays of all the victim's records", s.validRecords...)
 	return append(list, s.statusAttacks()...)
@@ -238,7 +238,7 @@ func (s *attackFixture) attacks() []Attack {
 
 func (s *attackFixture) statusAttacks() (list []Attack) {
 	add := func(name string, rows ...[]byte) {
-		list = append(list, Attack{Name: "node status: " + name, NodeStatuses: rows})
+		list = append(list, Attack{Name: name, NodeStatuses: rows})
 	}
 	evil := perigee.NodeClaims{ID: "evil-1", Region: "fra"}
 	own := s.issueCertChain(evil, "evil-1", s.now)
@@ -260,19 +260,19 @@ func (s *attackFixture) statusAttacks() (list []Attack) {
 		s.recordError(err)
 		return b
 	}
-	other, err := foreignStatus()
+	other, err := nodeStatusFromOtherCluster()
 	s.recordError(err)
-	add("another node's name with the sender's certificate", s.signStatusWithChain("syd-1", "evil-1", own, later))
-	add("another node's name and certificate", s.signStatusWithChain("syd-1", "evil-1", signed.Chain, later))
-	add("the name of an unknown node", s.signStatusWithChain("new-1", "evil-1", own, later))
-	add("a name that is bound to another key", s.signStatus("bound-1", "evil-1", later))
-	add("a name that is bound to another key, for a node that has never sent a status", s.signStatus("quiet-1", "evil-1", later))
-	add("the victim's name", s.signStatus("victim-1", "evil-1", later))
-	add("a certificate for the name with another key", s.signStatus("syd-1", "evil-1", later))
-	add("of a revoked node", s.signStatus("revoked-1", "revoked-1", later))
-	add("an expired certificate", s.signStatusWithChain("evil-1", "evil-1", s.issueCertChain(evil, "evil-1", s.now.AddDate(0, -2, 0)), later))
-	add("a certificate of another cluster", other)
-	add("no certificate", s.signStatusWithChain("evil-1", "evil-1", nil, later))
+	add("a node status with another node's name and the sender's certificate", s.signStatusWithChain("syd-1", "evil-1", own, later))
+	add("a node status with another node's name and certificate", s.signStatusWithChain("syd-1", "evil-1", signed.Chain, later))
+	add("a node status with the name of an unknown node", s.signStatusWithChain("new-1", "evil-1", own, later))
+	add("a node status whose name is bound to another key", s.signStatus("bound-1", "evil-1", later))
+	add("a node status whose name is bound to the key of a node that has never sent a status", s.signStatus("quiet-1", "evil-1", later))
+	add("a node status that uses the receiving node's own name", s.signStatus("victim-1", "evil-1", later))
+	add("a node status with a certificate for another node's name and the sender's key", s.signStatus("syd-1", "evil-1", later))
+	add("the status of a revoked node", s.signStatus("revoked-1", "revoked-1", later))
+	add("a node status with an expired certificate", s.signStatusWithChain("evil-1", "evil-1", s.issueCertChain(evil, "evil-1", s.now.AddDate(0, -2, 0)), later))
+	add("a node status with a certificate of another cluster", other)
+	add("a node status without a certificate", s.signStatusWithChain("evil-1", "evil-1", nil, later))
 	add("another node's status with a higher incarnation", tampered(func(r *record.SignedRow) { r.Row = body(later) }))
 	add("another node's status with a changed address", tampered(func(r *record.SignedRow) {
 		r.Row = body(func(r *perigee.Row) { r.Seq++; r.Addr = netip.MustParseAddrPort("203.0.113.66:1") })
@@ -282,16 +282,16 @@ func (s *attackFixture) statusAttacks() (list []Attack) {
 	add("another node's status with a corrupted signature", tampered(func(r *record.SignedRow) { r.Row = body(func(r *perigee.Row) { r.Seq++ }); r.Signature[0] ^= 1 }))
 	add("an outdated status of another node", s.signStatus("syd-1", "syd-1", func(r *perigee.Row) { r.Seq = 1 }))
 	add("a replay of another node's status", s.validStatuses[0])
-	add("without an address", s.signStatusWithChain("evil-1", "evil-1", own, func(r *perigee.Row) { r.Addr = netip.AddrPort{} }))
-	add("with a text that is too long", s.signStatusWithChain("evil-1", "evil-1", own, func(r *perigee.Row) { r.Version = strings.Repeat("x", 1000) }))
-	add("with an invalid warm state", s.signStatusWithChain("evil-1", "evil-1", own, func(r *perigee.Row) { r.Revisions = map[perigee.RevisionID]perigee.Warmth{"a": 200} }))
-	add("over the size limit", bytes.Repeat([]byte{0xa1}, record.MaxRow+1))
-	add("garbage", []byte("garbage"))
+	add("a node status without an address", s.signStatusWithChain("evil-1", "evil-1", own, func(r *perigee.Row) { r.Addr = netip.AddrPort{} }))
+	add("a node status whose version string is too long", s.signStatusWithChain("evil-1", "evil-1", own, func(r *perigee.Row) { r.Version = strings.Repeat("x", 1000) }))
+	add("a node status that reports an invalid state for a revision", s.signStatusWithChain("evil-1", "evil-1", own, func(r *perigee.Row) { r.Revisions = map[perigee.RevisionID]perigee.Warmth{"a": 200} }))
+	add("a node status over the size limit", bytes.Repeat([]byte{0xa1}, record.MaxRow+1))
+	add("a node status that cannot be decoded", []byte("garbage"))
 	return list
 }
 
-// foreignStatus returns a node status from another cluster.
-func foreignStatus() ([]byte, error) {
+// nodeStatusFromOtherCluster returns a node status from another cluster.
+func nodeStatusFromOtherCluster() ([]byte, error) {
 	s := &attackFixture{now: time.Now(), cluster: "ffffffffffffffff"}
 	var err error
 	if s.root, err = identity.NewRoot(s.cluster, s.now); err != nil {
@@ -380,7 +380,7 @@ func Byzantine(now time.Time) (tried, accepted []string, err error) {
 		}
 		fell := after != before
 		for _, raw := range a.Records {
-			fell = fell || !a.MayBeStored && core.Holds(record.ID(raw)) != held[record.ID(raw)]
+			fell = fell || !a.RecordsMayBeStored && core.Holds(record.ID(raw)) != held[record.ID(raw)]
 		}
 		tried = append(tried, a.Name)
 		if fell {

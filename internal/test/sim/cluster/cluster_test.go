@@ -71,7 +71,7 @@ func TestReplacedStaysSo(t *testing.T) {
 
 func TestCollection(t *testing.T) {
 	gone := 0
-	each(t, "pointers are collected", func(v TrialResult) []string { gone += v.Collected; return nil })
+	each(t, "pointers are collected", func(v TrialResult) []string { gone += v.GarbageCollectedRecords; return nil })
 	if gone < 100 {
 		t.Errorf("only %d pointers were collected", gone)
 	}
@@ -96,10 +96,10 @@ func TestReplay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if one.Trace != again.Trace {
+	if one.EventTraceHash != again.EventTraceHash {
 		t.Error("the same seed gave another run")
 	}
-	if one.Trace == other.Trace {
+	if one.EventTraceHash == other.EventTraceHash {
 		t.Error("another seed gave the same run")
 	}
 }

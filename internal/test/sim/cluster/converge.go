@@ -13,9 +13,9 @@ import (
 
 // Propagation describes how quickly deploys propagated.
 type Propagation struct {
-	Times  []time.Duration // sorted times from submission until a node has stored and applied the deploy
-	Missed int             // deliveries to live nodes that did not happen within a minute
-	Trace  uint64
+	Times          []time.Duration // sorted times from submission until a node has stored and applied the deploy
+	Missed         int             // deliveries to live nodes that did not happen within a minute
+	EventTraceHash uint64
 }
 
 // Percentile returns the time within which the given fraction of deliveries completed.
@@ -23,14 +23,14 @@ func (s Propagation) Percentile(share float64) time.Duration {
 	return stats.Quantile(s.Times, share)
 }
 
-// MeasurePropagation deploys functions one at a time through random nodes. The fraction dead of the nodes has failed
+// MeasurePropagation deploys functions one at a time through random nodes. deadFraction of the nodes have failed
 // without being detected.
-func MeasurePropagation(conf Config, dead float64, deploys int) (Propagation, error) {
+func MeasurePropagation(conf Config, deadFraction float64, deploys int) (Propagation, error) {
 	w, err := New(conf)
 	if err != nil {
 		return Propagation{}, err
 	}
-	for _, i := range w.rng.Perm(len(w.nodes))[:int(dead*float64(len(w.nodes)))] {
+	for _, i := range w.rng.Perm(len(w.nodes))[:int(deadFraction*float64(len(w.nodes)))] {
 		w.nodes[i].kill()
 	}
 	w.Run(10 * time.Second) // let nodes connect to their gossip partners and try some dead nodes
@@ -66,6 +66,6 @@ func MeasurePropagation(conf Config, dead float64, deploys int) (Propagation, er
 		s.Missed += len(living) - len(seen)
 	}
 	slices.Sort(s.Times)
-	s.Trace = w.Trace()
+	s.EventTraceHash = w.Trace()
 	return s, nil
 }

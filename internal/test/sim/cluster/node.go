@@ -54,8 +54,8 @@ func (n *Node) start() error {
 		return fmt.Errorf("start simulated node %s: %w", n.id, err)
 	}
 	n.core, n.connLastUsed = core, map[*Node]time.Time{}
-	n.step(gossip.Peers{List: n.peers()})
-	n.step(gossip.Start{})
+	n.handleEvent(gossip.Peers{List: n.peers()})
+	n.handleEvent(gossip.Start{})
 	return nil
 }
 
@@ -75,8 +75,8 @@ func (n *Node) kill() {
 	n.incarnation++
 }
 
-// step passes an event to the gossip core and executes the resulting effects.
-func (n *Node) step(e gossip.Event) {
+// handleEvent passes an event to the gossip core and executes the resulting effects.
+func (n *Node) handleEvent(e gossip.Event) {
 	n.addToTrace(n, e)
 	out := n.core.Step(n.clock(), e)
 	for _, b := range out.Store {
@@ -108,7 +108,7 @@ func (n *Node) scheduleTick(at time.Time) {
 	tick, life := n.lastTickID, n.incarnation
 	n.after(max(0, at.Sub(n.clock())), func() {
 		if n.incarnation == life && n.lastTickID == tick {
-			n.step(gossip.Tick{})
+			n.handleEvent(gossip.Tick{})
 		}
 	})
 }
@@ -119,7 +119,7 @@ func (n *Node) store(b gossip.Batch) {
 	n.after(time.Duration(n.rng.ExpFloat64()*float64(meanFsyncLatency)), func() {
 		if n.incarnation == life {
 			n.syncedRecords = append(n.syncedRecords, b.Raws...)
-			n.step(gossip.Stored{Number: b.Number})
+			n.handleEvent(gossip.Stored{Number: b.Number})
 		}
 	})
 }
@@ -130,7 +130,7 @@ func (n *Node) call(c gossip.Call) {
 	n.onSent(n, to, c.Message)
 	n.after(c.Timeout, func() {
 		if n.incarnation == life {
-			n.step(gossip.Failed{Number: c.Number, Err: errCallTimeout})
+			n.handleEvent(gossip.Failed{Number: c.Number, Err: errCallTimeout})
 		}
 	})
 	d := n.oneWayDelay(n, to)
@@ -144,7 +144,7 @@ func (n *Node) call(c gossip.Call) {
 		}
 		n.lastCallID++
 		n.pendingCalls[n.lastCallID] = pendingCall{n, life, c.Number, n.now}
-		to.step(gossip.Asked{From: n.id, Number: n.lastCallID, Message: c.Message})
+		to.handleEvent(gossip.Asked{From: n.id, Number: n.lastCallID, Message: c.Message})
 	})
 }
 
@@ -161,9 +161,9 @@ func (n *Node) reply(r gossip.Reply) {
 		switch {
 		case q.from.incarnation != q.incarnation || n.isPartitioned(n, q.from):
 		case r.Err != nil:
-			q.from.step(gossip.Failed{Number: q.callID, Err: r.Err})
+			q.from.handleEvent(gossip.Failed{Number: q.callID, Err: r.Err})
 		default:
-			q.from.step(gossip.Answered{Number: q.callID, Message: r.Message})
+			q.from.handleEvent(gossip.Answered{Number: q.callID, Message: r.Message})
 		}
 	})
 }
@@ -188,16 +188,18 @@ func (w *World) sampleDelay(rtt, probe time.Duration) time.Duration {
 	return d
 }
 
-func (w *World) isPartitioned(from, to *Node) bool { return w.blocked != nil && w.blocked(from, to) }
+func (w *World) isPartitioned(from, to *Node) bool {
+	return w.isLinkCut != nil && w.isLinkCut(from, to)
+}
 
 // Submit submits records as a client would. The callback receives the outcome unless the node crashes first.
 func (n *Node) Submit(records [][]byte, then func(gossip.Outcome)) {
 	n.lastCallID++
 	n.outcomeCallbacks[n.lastCallID] = then
-	n.step(gossip.Submit{Number: n.lastCallID, Records: records})
+	n.handleEvent(gossip.Submit{Number: n.lastCallID, Records: records})
 }
 
-// deploy signs a revision, and a pointer to it that replaces the heads known to this node.
+// deploy signs the two records of a deploy: one defines a new revision, and the other makes it live.
 func (n *Node) deploy(function string) ([][]byte, error) {
 	n.World.lastCallID++
 	now := n.core.Now(n.clock())
@@ -211,9 +213,9 @@ func (n *Node) deploy(function string) ([][]byte, error) {
 	return [][]byte{rev, ptr}, err
 }
 
-// signPointer signs a pointer to an existing revision, replacing the heads known to this node. A zero digest removes
-// the function.
-func (n *Node) signPointer(function string, revision perigee.Digest) ([][]byte, error) {
+// signLiveRevisionChange signs a record that makes an existing revision live, replacing the function's latest records
+// on this node. A zero digest removes the function.
+func (n *Node) signLiveRevisionChange(function string, revision perigee.Digest) ([][]byte, error) {
 	_, ptr, err := record.Sign(n.operator, n.World.id, 1, n.core.Now(n.clock()), slices.Clone(n.core.Heads(function)), &record.Pointer{Function: function, Revision: revision, Past: n.core.Past(function)})
 	return [][]byte{ptr}, err
 }

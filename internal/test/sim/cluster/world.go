@@ -38,7 +38,7 @@ type World struct {
 	seq              uint64
 	traceHash        uint64 // hash of all events so far
 	rtt              func(from, to perigee.Region) time.Duration
-	blocked          func(from, to *Node) bool // reports whether a link is cut; nil = no partitions
+	isLinkCut        func(from, to *Node) bool // reports whether a link is cut; nil = no partitions
 	nodes            []*Node
 	byID             map[perigee.NodeID]*Node
 	lastCallID       uint64
@@ -58,7 +58,7 @@ type pendingCall struct {
 	from        *Node
 	incarnation int
 	callID      uint64
-	at          time.Time
+	sentAt      time.Time
 }
 
 // simulationStart is the start time of every simulation.

@@ -14,11 +14,11 @@ type limitAlgorithm interface {
 }
 
 const (
-	initialLimit = 20
-	maxLimit     = 256
+	initialConcurrencyLimit = 20
+	maxConcurrencyLimit     = 256
 )
 
-func clampLimit(l float64) float64 { return min(maxLimit, max(1, l)) }
+func clampLimit(l float64) float64 { return min(maxConcurrencyLimit, max(1, l)) }
 
 // fixedLimit is a constant limit.
 type fixedLimit int
@@ -33,11 +33,11 @@ const aimdLatencyThreshold = 200 * time.Millisecond // the default, 5 s, would n
 
 func (a *aimd) Limit() int { return int(a.limit) }
 
-func (a *aimd) Observe(took time.Duration, inside int) {
+func (a *aimd) Observe(latency time.Duration, inFlight int) {
 	switch {
-	case took > aimdLatencyThreshold:
+	case latency > aimdLatencyThreshold:
 		a.limit = clampLimit(a.limit * 0.9)
-	case 2*inside >= a.Limit():
+	case 2*inFlight >= a.Limit():
 		a.limit = clampLimit(a.limit + 1)
 	}
 }
@@ -49,20 +49,20 @@ type vegas struct {
 	samples    int
 }
 
-const vegasProbeMultiplier = 30 // the minimum latency is reset after this many requests per unit of the limit
+const vegasMinLatencyResetFactor = 30 // the minimum latency is reset after this many requests per unit of the limit
 
 func (v *vegas) Limit() int { return int(v.limit) }
 
-func (v *vegas) Observe(took time.Duration, inside int) {
-	if v.samples++; v.minLatency == 0 || took < v.minLatency || float64(v.samples) >= vegasProbeMultiplier*v.limit {
-		v.minLatency, v.samples = took, 0
+func (v *vegas) Observe(latency time.Duration, inFlight int) {
+	if v.samples++; v.minLatency == 0 || latency < v.minLatency || float64(v.samples) >= vegasMinLatencyResetFactor*v.limit {
+		v.minLatency, v.samples = latency, 0
 		return
 	}
-	if 2*inside < v.Limit() {
+	if 2*inFlight < v.Limit() {
 		return
 	}
 	step := max(1, math.Log10(v.limit))
-	switch queue := math.Ceil(v.limit * (1 - float64(v.minLatency)/float64(took))); {
+	switch queue := math.Ceil(v.limit * (1 - float64(v.minLatency)/float64(latency))); {
 	case queue <= step:
 		v.limit += 6 * step
 	case queue < 3*step:
@@ -81,16 +81,16 @@ type gradient2 struct {
 
 func (g *gradient2) Limit() int { return int(g.limit) }
 
-func (g *gradient2) Observe(took time.Duration, inside int) {
+func (g *gradient2) Observe(latency time.Duration, inFlight int) {
 	const tolerance, weight, smoothing, room = 1.5, 2.0 / 601, 0.2, 4
-	short := took.Seconds()
+	short := latency.Seconds()
 	if g.longTermLatency == 0 {
 		g.longTermLatency = short
 	}
 	if g.longTermLatency += weight * (short - g.longTermLatency); g.longTermLatency/short > 2 {
 		g.longTermLatency *= 0.95
 	}
-	if 2*inside < g.Limit() {
+	if 2*inFlight < g.Limit() {
 		return
 	}
 	gradient := max(0.5, min(1, tolerance*g.longTermLatency/short))

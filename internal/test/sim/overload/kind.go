@@ -38,7 +38,7 @@ func (k Kind) randomRequest(rng *rand.Rand) *request {
 	case HeavyTailed:
 		work *= (shape - 1) / shape / math.Pow(1-rng.Float64(), 1/shape)
 	case IOBound:
-		return &request{remainingCPU: [2]float64{work / 2, work / 2}, ioWait: seconds(outside.Seconds() * rng.ExpFloat64())}
+		return &request{remainingCPUSeconds: [2]float64{work / 2, work / 2}, ioWait: seconds(outside.Seconds() * rng.ExpFloat64())}
 	}
-	return &request{remainingCPU: [2]float64{work}}
+	return &request{remainingCPUSeconds: [2]float64{work}}
 }

@@ -6,8 +6,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/overload"
 )
 
-// limiter is a concurrency limiter.
-type limiter interface {
+type concurrencyLimiter interface {
 	Enter(now time.Time) *overload.Waiter
 	GiveUp(w *overload.Waiter) bool
 	// Exit reports a finished request's total duration, CPU time and time spent waiting for a CPU.
@@ -36,7 +35,7 @@ func Algorithms() []Algorithm {
 	return []Algorithm{Production, ProductionSingleNode, FixedLow, FixedHigh, AIMD, Vegas, Gradient2}
 }
 
-func newLimiter(l Algorithm) limiter {
+func newLimiter(l Algorithm) concurrencyLimiter {
 	switch l {
 	case Production:
 		return productionLimiter{overload.New(cpuCount, 64*cpuCount), &overload.Flow{}, false}
@@ -47,28 +46,28 @@ func newLimiter(l Algorithm) limiter {
 	case FixedHigh:
 		return &inFlightLimiter{limitAlgorithm: fixedLimit(16 * cpuCount)}
 	case AIMD:
-		return &inFlightLimiter{limitAlgorithm: &aimd{limit: initialLimit}}
+		return &inFlightLimiter{limitAlgorithm: &aimd{limit: initialConcurrencyLimit}}
 	case Vegas:
-		return &inFlightLimiter{limitAlgorithm: &vegas{limit: initialLimit}}
+		return &inFlightLimiter{limitAlgorithm: &vegas{limit: initialConcurrencyLimit}}
 	}
-	return &inFlightLimiter{limitAlgorithm: &gradient2{limit: initialLimit}}
+	return &inFlightLimiter{limitAlgorithm: &gradient2{limit: initialConcurrencyLimit}}
 }
 
 // productionLimiter wraps the real limiter with a single function.
 type productionLimiter struct {
 	*overload.Limiter
-	flow       *overload.Flow
-	singleNode bool
+	functionLimiter *overload.Flow
+	singleNode      bool
 }
 
 func (p productionLimiter) Enter(now time.Time) *overload.Waiter {
-	return p.Limiter.Enter(p.flow, p.singleNode, now)
+	return p.Limiter.Enter(p.functionLimiter, p.singleNode, now)
 }
-func (p productionLimiter) Pause(now time.Time) { p.Limiter.Pause(p.flow, now) }
-func (p productionLimiter) Resume()             { p.Limiter.Resume(p.flow) }
+func (p productionLimiter) Pause(now time.Time) { p.Limiter.Pause(p.functionLimiter, now) }
+func (p productionLimiter) Resume()             { p.Limiter.Resume(p.functionLimiter) }
 
-func (p productionLimiter) Exit(_, computed, delayed time.Duration, now time.Time) {
-	p.Limiter.Exit(p.flow, computed, delayed, now)
+func (p productionLimiter) Exit(_, cpuTime, cpuWait time.Duration, now time.Time) {
+	p.Limiter.Exit(p.functionLimiter, cpuTime, cpuWait, now)
 }
 
 // inFlightLimiter limits all in-flight requests, including those waiting for I/O. It queues them as runtime/overload
@@ -114,8 +113,8 @@ func (c *inFlightLimiter) GiveUp(w *overload.Waiter) bool {
 }
 
 // Exit records a finished request.
-func (c *inFlightLimiter) Exit(took, _, _ time.Duration, now time.Time) {
-	c.Observe(took, c.inFlight)
+func (c *inFlightLimiter) Exit(latency, _, _ time.Duration, now time.Time) {
+	c.Observe(latency, c.inFlight)
 	c.inFlight--
 	for len(c.queue) > 0 && c.inFlight < c.Limit() {
 		i := 0

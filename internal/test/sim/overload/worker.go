@@ -16,7 +16,7 @@ import (
 const (
 	cpuCount          = 4
 	simulatedDuration = 30 * time.Second
-	warmUp            = 5 * time.Second // requests in this period are not counted
+	warmUpDuration    = 5 * time.Second // requests in this period are not counted
 	goodputDeadline   = time.Second     // slower responses do not count as goodput
 )
 
@@ -37,30 +37,30 @@ type Result struct {
 
 // request is a simulated in-flight request.
 type request struct {
-	arrivedAt    time.Duration
-	remainingCPU [2]float64 // remaining CPU seconds before and after the I/O wait
-	ioWait       time.Duration
-	ioDoneAt     time.Duration // when the I/O wait ends
-	admittedAt   time.Duration
-	cpuUsed      float64 // CPU seconds used
-	cpuWait      float64 // seconds spent waiting for a CPU
-	afterWarmUp  bool
+	arrivedAt           time.Duration
+	remainingCPUSeconds [2]float64 // remaining CPU seconds before and after the I/O wait
+	ioWait              time.Duration
+	ioDoneAt            time.Duration // when the I/O wait ends
+	admittedAt          time.Duration
+	cpuSecondsUsed      float64 // CPU seconds used
+	cpuWaitSeconds      float64 // seconds spent waiting for a CPU
+	afterWarmUp         bool
 }
 
 // worker holds the state of a simulation.
 type worker struct {
 	now             time.Duration
-	limiter         limiter
+	limiter         concurrencyLimiter
 	running         []*request
-	waitingForIO    []*request // queued for I/O
-	queued          []*waiter
+	waitingForIO    []*request
+	queued          []*queuedRequest
 	latencies       []time.Duration
 	rejected        int
 	offeredRequests int
 }
 
-// waiter is a request in the limiter's queue.
-type waiter struct {
+// queuedRequest is a request in the limiter's queue.
+type queuedRequest struct {
 	request    *request
 	deadline   time.Duration
 	queueEntry *overload.Waiter
@@ -69,7 +69,7 @@ type waiter struct {
 // Run runs a simulation.
 func Run(c Config) Result { return run(c, newLimiter(c.Limit)) }
 
-func run(c Config, g limiter) Result {
+func run(c Config, g concurrencyLimiter) Result {
 	rng := rand.New(rand.NewPCG(c.Seed, 0))
 	wk := &worker{limiter: g}
 	every := c.Kind.meanCPUTime().Seconds() / cpuCount / c.Load
@@ -85,7 +85,7 @@ func run(c Config, g limiter) Result {
 			}
 		}
 		for _, r := range wk.running {
-			sooner(wk.now+seconds(r.remainingCPU[0]/wk.cpuShare()), func() { wk.finishPhase(r) })
+			sooner(wk.now+seconds(r.remainingCPUSeconds[0]/wk.cpuShare()), func() { wk.finishCPUPhase(r) })
 		}
 		for _, r := range wk.waitingForIO {
 			sooner(r.ioDoneAt, func() { wk.resumeAfterIO(r) })
@@ -98,7 +98,7 @@ func run(c Config, g limiter) Result {
 	}
 	slices.Sort(wk.latencies)
 	good, _ := slices.BinarySearch(wk.latencies, goodputDeadline+1)
-	span := (simulatedDuration - warmUp).Seconds()
+	span := (simulatedDuration - warmUpDuration).Seconds()
 	worth := min(float64(wk.offeredRequests), span*cpuCount/c.Kind.meanCPUTime().Seconds())
 	res := Result{Goodput: float64(good) / worth, Refused: float64(wk.rejected) / float64(wk.offeredRequests)}
 	if n := len(wk.latencies); n > 0 {
@@ -116,9 +116,9 @@ func (wk *worker) advance(to time.Duration) {
 	passed := (to - wk.now).Seconds()
 	done := passed * wk.cpuShare()
 	for _, r := range wk.running {
-		r.remainingCPU[0] -= done
-		r.cpuUsed += done
-		r.cpuWait += passed - done
+		r.remainingCPUSeconds[0] -= done
+		r.cpuSecondsUsed += done
+		r.cpuWaitSeconds += passed - done
 	}
 	wk.now = to
 }
@@ -127,7 +127,7 @@ func (wk *worker) advance(to time.Duration) {
 func (wk *worker) time() time.Time { return time.Unix(0, 0).Add(wk.now) }
 
 func (wk *worker) handleArrival(r *request) {
-	if r.arrivedAt, r.afterWarmUp = wk.now, wk.now >= warmUp; r.afterWarmUp {
+	if r.arrivedAt, r.afterWarmUp = wk.now, wk.now >= warmUpDuration; r.afterWarmUp {
 		wk.offeredRequests++
 	}
 	w := wk.limiter.Enter(wk.time())
@@ -135,7 +135,7 @@ func (wk *worker) handleArrival(r *request) {
 		wk.admit(r)
 		return
 	}
-	in := &waiter{request: r, deadline: wk.now + w.Patience, queueEntry: w}
+	in := &queuedRequest{request: r, deadline: wk.now + w.Patience, queueEntry: w}
 	w.Decide = func(admitted bool) {
 		wk.queued = without(wk.queued, in)
 		if admitted {
@@ -158,18 +158,18 @@ func (wk *worker) reject(r *request) {
 	}
 }
 
-func (wk *worker) expireWaiter(w *waiter) {
+func (wk *worker) expireWaiter(w *queuedRequest) {
 	wk.limiter.GiveUp(w.queueEntry)
 	wk.queued = without(wk.queued, w)
 	wk.reject(w.request)
 }
 
-// finishPhase is called when a request finishes a phase of computation.
-func (wk *worker) finishPhase(r *request) {
+// finishCPUPhase is called when a request finishes a phase of computation.
+func (wk *worker) finishCPUPhase(r *request) {
 	wk.running = without(wk.running, r)
 	if r.ioWait > 0 {
 		r.ioDoneAt, r.ioWait = wk.now+r.ioWait, 0
-		r.remainingCPU = [2]float64{r.remainingCPU[1]}
+		r.remainingCPUSeconds = [2]float64{r.remainingCPUSeconds[1]}
 		wk.waitingForIO = append(wk.waitingForIO, r)
 		wk.limiter.Pause(wk.time())
 		return
@@ -177,7 +177,7 @@ func (wk *worker) finishPhase(r *request) {
 	if r.afterWarmUp {
 		wk.latencies = append(wk.latencies, wk.now-r.arrivedAt)
 	}
-	wk.limiter.Exit(wk.now-r.admittedAt, seconds(r.cpuUsed), seconds(r.cpuWait), wk.time())
+	wk.limiter.Exit(wk.now-r.admittedAt, seconds(r.cpuSecondsUsed), seconds(r.cpuWaitSeconds), wk.time())
 }
 
 func (wk *worker) resumeAfterIO(r *request) {

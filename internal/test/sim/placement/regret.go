@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// replicaCost is the cost of a replica, expressed as client waiting time per second. It equals the saving at
+// replicaCostAsLatency is the cost of a replica, expressed as client waiting time per second. It equals the saving at
 // which the planner adds a replica.
-const replicaCost = time.Duration(placement.EnterGain) * time.Millisecond
+const replicaCostAsLatency = time.Duration(placement.EnterGain) * time.Millisecond
 
 // ExtraCostOverOptimum simulates a small cluster for ten minutes and returns the plan's relative extra cost over the optimum,
 // which it finds by exhaustive search. The cost is client latency plus the cost of the replicas.
@@ -27,7 +27,7 @@ func ExtraCostOverOptimum(r *rand.Rand) (float64, error) {
 	}
 	calls := placement.CallsOf(c.View, nil)[fn.Name]
 	cost := func(holders []perigee.NodeID) float64 {
-		return float64(calls.Waiting(fn, holders, c.View) + time.Duration(len(holders))*replicaCost)
+		return float64(calls.Waiting(fn, holders, c.View) + time.Duration(len(holders))*replicaCostAsLatency)
 	}
 	got := c.Fleet.Plan(fn)
 	best := math.Inf(1)

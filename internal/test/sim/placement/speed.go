@@ -82,7 +82,7 @@ func FirstPlanMismatch(f *placement.Fleet, v *perigee.View) string {
 	for _, name := range slices.Sorted(maps.Keys(v.Desired.Functions)) {
 		fn := v.Desired.Functions[name]
 		if a, b := f.Plan(fn), fresh.Plan(fn); !slices.Equal(a.Holders, b.Holders) || !maps.Equal(a.Warm, b.Warm) {
-			return fmt.Sprintf("%s: incremental plan %v, full plan %v", name, a.Holders, b.Holders)
+			return fmt.Sprintf("function %s: the incremental plan %v differs from the full plan %v", name, a.Holders, b.Holders)
 		}
 	}
 	return ""

@@ -13,11 +13,11 @@ import (
 
 // Parameters of WarmShare.
 const (
-	warmNodes          = 6    // one per region
-	warmFunctions      = 1000 // popularity follows Zipf's law with exponent 1
-	maxLoadedFunctions = warmFunctions / 5
-	warmRequestRate    = 200.0 // total requests per second, spread evenly over the regions
-	unloadGracePeriod  = 10 * time.Second
+	warmSimNodeCount         = 6    // one per region
+	warmSimFunctionCount     = 1000 // popularity follows Zipf's law with exponent 1
+	maxLoadedFunctions       = warmSimFunctionCount / 5
+	warmSimRequestsPerSecond = 200.0 // total requests per second, spread evenly over the regions
+	unloadGracePeriod        = 10 * time.Second
 )
 
 // loadedFunctions tracks a node's loaded functions and their request history.
@@ -31,11 +31,11 @@ type loadedFunctions struct {
 // replica. Nodes unload functions based on their idle-time histograms, and evict the least recently used when
 // memory is full. The initial deploy order is independent of popularity, and no policy keeps a function warm.
 func WarmShare(r *rand.Rand) (share float64, requests int) {
-	v := RandomCluster(r, warmNodes, 0)
+	v := RandomCluster(r, warmSimNodeCount, 0)
 	for _, p := range v.Observed.Nodes {
 		p.Memory = 4 * perigee.GiB // all nodes have the same capacity
 	}
-	for i := range warmFunctions {
+	for i := range warmSimFunctionCount {
 		fn := NewFunction(fmt.Sprintf("fn-%d", i), perigee.Policy{Warm: map[string]int{"eu": 0}})
 		v.Desired.Functions[fn.Name] = fn
 	}
@@ -49,21 +49,21 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 		entries = append(entries, id)
 	}
 	slices.Sort(entries)
-	holders := make([][]perigee.NodeID, warmFunctions)
-	for _, i := range r.Perm(warmFunctions) {
+	holders := make([][]perigee.NodeID, warmSimFunctionCount)
+	for _, i := range r.Perm(warmSimFunctionCount) {
 		holders[i] = fleet.Plan(v.Desired.Functions[fmt.Sprintf("fn-%d", i)]).Holders
 		for _, id := range holders[i] {
 			pools[id].recordRequest(i, now)
 		}
 	}
-	sums := make([]float64, warmFunctions) // cumulative Zipf weights
+	sums := make([]float64, warmSimFunctionCount) // cumulative Zipf weights
 	sum := 0.0
 	for i := range sums {
 		sum += 1 / float64(i+1)
 		sums[i] = sum
 	}
 	swept, warm := now, 0
-	for ; now.Before(end); now = now.Add(time.Duration(-math.Log(1-r.Float64()) / warmRequestRate * float64(time.Second))) {
+	for ; now.Before(end); now = now.Add(time.Duration(-math.Log(1-r.Float64()) / warmSimRequestsPerSecond * float64(time.Second))) {
 		if now.Sub(swept) >= time.Second {
 			swept = now
 			for _, p := range pools {

@@ -49,13 +49,13 @@ var nodeRegions = []perigee.Region{"fra", "fra", "ams", "lon", "wdc", "wdc", "sj
 // World is a simulated cluster with its violation counters.
 type World struct {
 	Results
-	rng           *rand.Rand
-	nodes         []*simNode
-	byID          map[perigee.NodeID]*simNode
-	regions       *perigee.Regions
-	latestDeploys map[string]*perigee.Function // the latest deploys, which nodes may not have received yet
-	revisionCount int
-	hopSender     *simNode // sender of the current forwarded request; nil for client and forged requests
+	rng            *rand.Rand
+	nodes          []*simNode
+	byID           map[perigee.NodeID]*simNode
+	regions        *perigee.Regions
+	latestDeploys  map[string]*perigee.Function // the latest deploys, which nodes may not have received yet
+	revisionCount  int
+	forwardingNode *simNode // sender of the current forwarded request; nil for client and forged requests
 }
 
 // simNode is a simulated node with a real gateway and a possibly stale View.
@@ -84,7 +84,7 @@ func New(seed uint64) (*World, error) {
 		m.gateway, err = edgeproxy.New(edgeproxy.Config{
 			Self: m.ID, Region: m.Region, View: func() *perigee.View { return m.view }, Local: stubRuntime{m}, Hops: stubTransport{m},
 			Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
-				c, ok := r.Context().Value(peerKey{}).(perigee.NodeClaims)
+				c, ok := r.Context().Value(peerContextKey{}).(perigee.NodeClaims)
 				return c, ok
 			},
 			Logger: m.telemetry.logger(), AccessLog: &m.telemetry, Spans: &m.telemetry, TraceSample: 1, Metrics: edgeproxy.NewMetrics(m.telemetry.metrics), DisableCompression: true,
@@ -131,9 +131,9 @@ func (w *World) Step() {
 	case n < 14:
 		w.sendRequest(m)
 	case n < 18:
-		w.sendForgedHop(m)
+		w.forwardForgedRequest(m)
 	default:
-		w.checkDecisions(m)
+		w.checkPlacementDecisions(m)
 	}
 }
 
@@ -182,7 +182,7 @@ func (w *World) sendRequest(m *simNode) {
 	host := fmt.Sprintf("h%d.example.com", w.rng.IntN(hostCount))
 	r := httptest.NewRequest(pickRandom(w, "GET", "POST"), "http://"+host+pickRandom(w, "/", "/api", "/api/x"), nil)
 	r.URL.Scheme, r.URL.Host = "", ""
-	w.addMarkers(r, !w.satisfiesResidency(m.view, host, m.NodeClaims))
+	w.fillWithTraceableClientData(r, !w.satisfiesResidency(m.view, host, m.NodeClaims))
 	if w.rng.IntN(3) > 0 {
 		r.TLS = &tls.ConnectionState{ServerName: host, HandshakeComplete: true}
 	}
@@ -207,8 +207,8 @@ func (w *World) sendRequest(m *simNode) {
 	}
 }
 
-// sendForgedHop sends a forbidden or forged request or connection to another node.
-func (w *World) sendForgedHop(from *simNode) {
+// forwardForgedRequest sends a forbidden or forged request or connection to another node.
+func (w *World) forwardForgedRequest(from *simNode) {
 	to := pickRandom(w, w.nodes...)
 	names := slices.Sorted(func(yield func(string) bool) {
 		for name := range w.latestDeploys {
@@ -223,7 +223,7 @@ func (w *World) sendForgedHop(from *simNode) {
 	fn := w.latestDeploys[pickRandom(w, names...)]
 	r := httptest.NewRequest("POST", "http://"+fn.Live.Manifest.Routes[0].Host+"/", strings.NewReader("x"))
 	known := to.view.Desired.Functions[fn.Name]
-	client := w.addMarkers(r, known != nil && !w.matchesAnyPlace(known.Policy().Residency, to.NodeClaims))
+	client := w.fillWithTraceableClientData(r, known != nil && !w.matchesAnyPlace(known.Policy().Residency, to.NodeClaims))
 	entry := from
 	if w.rng.IntN(3) == 0 {
 		entry = pickRandom(w, w.nodes...)
@@ -247,8 +247,9 @@ func (w *World) sendForgedHop(from *simNode) {
 	}
 }
 
-// checkDecisions checks the replicas, secret recipients and passthrough targets that a node derives from its View.
-func (w *World) checkDecisions(m *simNode) {
+// checkPlacementDecisions checks the replicas, secret recipients and passthrough targets that a node derives from its
+// View.
+func (w *World) checkPlacementDecisions(m *simNode) {
 	planner := placement.NewPlanner(m.view)
 	for _, fn := range m.view.Desired.Functions {
 		for _, h := range planner.Plan(fn).Holders {

@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 )
 
-// peerKey is the context key for the authenticated sender of a forwarded request.
-type peerKey struct{}
+// peerContextKey is the context key for the authenticated sender of a forwarded request.
+type peerContextKey struct{}
 
 // stubRuntime is a stub runtime that detects functions running on forbidden nodes.
 type stubRuntime struct{ node *simNode }
@@ -22,7 +22,7 @@ func (l stubRuntime) Invoke(_ context.Context, fn *perigee.Function, _ perigee.R
 	if !w.allowed(fn.Policy(), l.node.NodeClaims) {
 		w.ForbiddenRuns++
 	}
-	if s := w.hopSender; s != nil {
+	if s := w.forwardingNode; s != nil {
 		if known := s.view.Desired.Functions[fn.Name]; known == nil || !w.allowed(known.Policy(), l.node.NodeClaims) {
 			w.ForbiddenRuns++
 		}
@@ -57,9 +57,9 @@ func (h stubTransport) RTT(perigee.NodeID) (time.Duration, bool) { return 0, fal
 // serveHop serves a request forwarded by from. sender equals from unless the request is forged.
 func (m *simNode) serveHop(from *simNode, r *http.Request, sender *simNode) *hopResponse {
 	res := &hopResponse{ResponseRecorder: httptest.NewRecorder()}
-	m.world.hopSender = sender
-	defer func() { m.world.hopSender = nil }()
-	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), peerKey{}, from.NodeClaims), time.Second)
+	m.world.forwardingNode = sender
+	defer func() { m.world.forwardingNode = nil }()
+	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), peerContextKey{}, from.NodeClaims), time.Second)
 	defer cancel()
 	m.gateway.HopHandler().ServeHTTP(res, r.WithContext(ctx))
 	return res

@@ -20,8 +20,8 @@ import (
 // Marker values for client data and addresses. A node may log the first of each pair. The second marks requests
 // for functions whose residency excludes the node, according to its own View.
 const (
-	allowedMarker, allowedClientIP       = "said-where-it-may-be", "198.51.100.1"
-	restrictedMarker, restrictedClientIP = "said-where-it-must-stay", "203.0.113.99"
+	loggableClientData, allowedClientIP      = "said-where-it-may-be", "198.51.100.1"
+	restrictedClientData, restrictedClientIP = "said-where-it-must-stay", "203.0.113.99"
 )
 
 // telemetry collects a gateway's log, access log, traces and metrics.
@@ -47,12 +47,12 @@ func (n *telemetry) Write(b []byte) (int, error) {
 // Record appends a trace span to the log buffer.
 func (n *telemetry) Record(s edgeproxy.Span) { fmt.Fprintln(n, s) }
 
-// addMarkers puts a marker in every client-controlled part of a request and returns the client's address. kept
-// selects the markers that the receiving node must not log.
-func (w *World) addMarkers(r *http.Request, kept bool) string {
-	text, from := allowedMarker, allowedClientIP
-	if kept {
-		text, from = restrictedMarker, restrictedClientIP
+// fillWithTraceableClientData puts a marker in every client-controlled part of a request and returns the client's
+// address. restricted selects the markers that the receiving node must not log.
+func (w *World) fillWithTraceableClientData(r *http.Request, restricted bool) string {
+	text, from := loggableClientData, allowedClientIP
+	if restricted {
+		text, from = restrictedClientData, restrictedClientIP
 		w.RestrictedRequests++
 	}
 	r.RemoteAddr = from + ":4711"
@@ -78,7 +78,7 @@ func (w *World) CheckTelemetry() error {
 		}
 		for line := range strings.Lines(m.telemetry.lines.String()) {
 			w.LogLines++
-			if strings.Contains(line, restrictedMarker) || strings.Contains(line, restrictedClientIP) {
+			if strings.Contains(line, restrictedClientData) || strings.Contains(line, restrictedClientIP) {
 				w.LogLeaks++
 			}
 		}
@@ -90,7 +90,7 @@ func (w *World) CheckTelemetry() error {
 			for _, series := range f.GetMetric() {
 				w.MetricSeries++
 				for _, l := range series.GetLabel() {
-					if slices.ContainsFunc([]string{allowedMarker, allowedClientIP, restrictedMarker, restrictedClientIP}, func(s string) bool { return strings.Contains(l.GetValue(), s) }) {
+					if slices.ContainsFunc([]string{loggableClientData, allowedClientIP, restrictedClientData, restrictedClientIP}, func(s string) bool { return strings.Contains(l.GetValue(), s) }) {
 						w.MetricLabelLeaks++
 					}
 				}

@@ -7,22 +7,22 @@ import (
 
 // clock is an event queue in simulated time.
 type clock struct {
-	now    time.Duration // since the start
-	serial int
-	events eventQueue
+	now          time.Duration // since the start
+	lastEventSeq int
+	events       eventQueue
 }
 
 // event is a scheduled action. Simultaneous events run in the order in which they were scheduled.
 type event struct {
-	at     time.Duration
-	serial int
-	do     func()
+	at  time.Duration
+	seq int
+	do  func()
 }
 
 // after schedules a function to run after d.
 func (c *clock) after(d time.Duration, do func()) {
-	c.serial++
-	heap.Push(&c.events, event{c.now + d, c.serial, do})
+	c.lastEventSeq++
+	heap.Push(&c.events, event{c.now + d, c.lastEventSeq, do})
 }
 
 // run processes events up to the given time.
@@ -42,7 +42,7 @@ type eventQueue []event
 
 func (q eventQueue) Len() int { return len(q) }
 func (q eventQueue) Less(i, j int) bool {
-	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].serial < q[j].serial
+	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].seq < q[j].seq
 }
 func (q eventQueue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 func (q *eventQueue) Push(x any)   { *q = append(*q, x.(event)) }

@@ -12,49 +12,49 @@ import (
 type gateway struct {
 	region          perigee.Region
 	rtt             []time.Duration
-	loadLedgers     []placement.Ledger
+	loadEstimates   []placement.Ledger
 	ejections       []placement.Ejection
 	peakEWMA        []float64 // average latency in nanoseconds, for PeakEWMA
 	peakEWMAUpdated []time.Duration
-	probePool       []probe // for Prequal
+	prequalProbes   []loadProbe // recent load reports from workers, for the Prequal policy
 
-	view           *perigee.View
-	choices        *placement.Choices
-	choiceWorkers  []int // worker index for each entry in choices
-	choicesUpdated time.Duration
+	view                   *perigee.View
+	routeCandidates        *placement.Choices
+	workerIndexByCandidate []int // maps each replica in the router's precomputed candidate list to an index into the workers
+	candidatesUpdatedAt    time.Duration
 }
 
 func newGateway(code perigee.Region, workers []*worker, between func(a, b perigee.Region) time.Duration) *gateway {
 	n := len(workers)
-	g := &gateway{region: code, loadLedgers: make([]placement.Ledger, n), ejections: make([]placement.Ejection, n), peakEWMA: make([]float64, n), peakEWMAUpdated: make([]time.Duration, n)}
+	g := &gateway{region: code, loadEstimates: make([]placement.Ledger, n), ejections: make([]placement.Ejection, n), peakEWMA: make([]float64, n), peakEWMAUpdated: make([]time.Duration, n)}
 	for _, wk := range workers {
 		g.rtt = append(g.rtt, between(code, wk.region))
 	}
 	return g
 }
 
-// attempt is one request sent to one worker.
-type attempt struct {
+// requestAttempt is one request sent to one worker.
+type requestAttempt struct {
 	*request
-	workerIndex   int
-	sentAt        time.Duration
-	probesEjected bool // this request probes an ejected worker
-	accepted      bool
-	finished      bool
+	workerIndex        int
+	sentAt             time.Duration
+	testsEjectedWorker bool // the request tests whether a worker that was excluded after failures has recovered
+	accepted           bool
+	finished           bool
 }
 
-func (t *attempt) rtt() time.Duration { return t.gateway.rtt[t.workerIndex] }
+func (t *requestAttempt) rtt() time.Duration { return t.gateway.rtt[t.workerIndex] }
 
 // acceptTimeout is how long a gateway waits for a worker to accept.
-func (t *attempt) acceptTimeout() time.Duration { return max(acceptTimeout, 3*t.rtt()) }
+func (t *requestAttempt) acceptTimeout() time.Duration { return max(acceptTimeout, 3*t.rtt()) }
 
-// candidates returns the candidate workers. It prefers those that are neither tried nor ejected, then any untried
+// eligibleWorkers returns the candidate workers. It prefers those that are neither tried nor ejected, then any untried
 // ones, then all.
-func (w *world) candidates(g *gateway, r *request) []int {
+func (w *world) eligibleWorkers(g *gateway, r *request) []int {
 	var good, some, all []int
 	for i := range w.workers {
 		all = append(all, i)
-		if !r.tried[i] {
+		if !r.triedWorkers[i] {
 			some = append(some, i)
 			if !g.ejections[i].Until(w.time()).After(w.time()) {
 				good = append(good, i)
@@ -73,13 +73,13 @@ func (w *world) candidates(g *gateway, r *request) []int {
 // send sends a request to the worker that the policy chooses.
 func (w *world) send(r *request) {
 	g := r.gateway
-	t := &attempt{request: r, workerIndex: w.choose(g, r), sentAt: w.now}
-	t.probesEjected, _ = g.ejections[t.workerIndex].Begin(w.time(), true)
-	g.loadLedgers[t.workerIndex].Sent()
+	t := &requestAttempt{request: r, workerIndex: w.chooseWorker(g, r), sentAt: w.now}
+	t.testsEjectedWorker, _ = g.ejections[t.workerIndex].Begin(w.time(), true)
+	g.loadEstimates[t.workerIndex].Sent()
 	wk := w.workers[t.workerIndex]
-	wk.inTransit++
+	wk.requestsInTransit++
 	w.after(t.rtt()/2, func() {
-		wk.inTransit--
+		wk.requestsInTransit--
 		w.accept(wk, t)
 	})
 	w.after(t.acceptTimeout(), func() {
@@ -90,7 +90,7 @@ func (w *world) send(r *request) {
 }
 
 // accept handles a request's arrival at a worker.
-func (w *world) accept(wk *worker, t *attempt) {
+func (w *world) accept(wk *worker, t *requestAttempt) {
 	if wk.dead {
 		return
 	}
@@ -101,19 +101,19 @@ func (w *world) accept(wk *worker, t *attempt) {
 			return
 		}
 		t.accepted = true
-		t.gateway.loadLedgers[t.workerIndex].Accepted()
-		t.gateway.loadLedgers[t.workerIndex].Reported(report, w.time())
+		t.gateway.loadEstimates[t.workerIndex].Accepted()
+		t.gateway.loadEstimates[t.workerIndex].Reported(report, w.time())
 		t.gateway.ejections[t.workerIndex].Lives()
 	})
 	wk.accepted = append(wk.accepted, t)
-	if wk.running < wk.slots {
+	if wk.running < wk.concurrencyLimit {
 		w.start(wk, t)
 	} else {
 		wk.queue = append(wk.queue, t)
 	}
 }
 
-func (w *world) start(wk *worker, t *attempt) {
+func (w *world) start(wk *worker, t *requestAttempt) {
 	wk.running++
 	life, took := wk.incarnation, time.Duration(float64(t.serviceTime)*wk.slowdown)
 	w.after(took, func() {
@@ -121,7 +121,7 @@ func (w *world) start(wk *worker, t *attempt) {
 			return
 		}
 		wk.running--
-		wk.accepted = slices.DeleteFunc(wk.accepted, func(x *attempt) bool { return x == t })
+		wk.accepted = slices.DeleteFunc(wk.accepted, func(x *requestAttempt) bool { return x == t })
 		wk.updateMedian(took)
 		w.countServed(wk)
 		if len(wk.queue) > 0 {
@@ -135,20 +135,20 @@ func (w *world) start(wk *worker, t *attempt) {
 }
 
 // complete records a completed request.
-func (w *world) complete(t *attempt, report perigee.Load) {
+func (w *world) complete(t *requestAttempt, report perigee.Load) {
 	if t.finished {
 		return
 	}
 	t.finished = true
 	g := t.gateway
-	g.loadLedgers[t.workerIndex].Ended(t.accepted)
-	g.loadLedgers[t.workerIndex].Reported(report, w.time())
-	if t.probesEjected {
+	g.loadEstimates[t.workerIndex].Ended(t.accepted)
+	g.loadEstimates[t.workerIndex].Reported(report, w.time())
+	if t.testsEjectedWorker {
 		g.ejections[t.workerIndex].Tried()
 	}
 	w.updatePeakEWMA(g, t.workerIndex, w.now-t.sentAt)
 	w.inFlight--
-	if t.began >= warmUp {
+	if t.began >= warmUpDuration {
 		w.result.Latencies = append(w.result.Latencies, w.now-t.began)
 	}
 	at := int(t.began / time.Second)
@@ -156,19 +156,19 @@ func (w *world) complete(t *attempt, report perigee.Load) {
 }
 
 // failOver abandons an unresponsive worker and retries the request on another one.
-func (w *world) failOver(t *attempt) {
+func (w *world) failOver(t *requestAttempt) {
 	if t.finished {
 		return
 	}
 	t.finished = true
 	g := t.gateway
-	g.loadLedgers[t.workerIndex].Ended(t.accepted)
+	g.loadEstimates[t.workerIndex].Ended(t.accepted)
 	g.ejections[t.workerIndex].Silent(time.Unix(0, 0).Add(t.sentAt), w.time())
-	if t.tried == nil {
-		t.tried = map[int]bool{}
+	if t.triedWorkers == nil {
+		t.triedWorkers = map[int]bool{}
 	}
-	t.tried[t.workerIndex] = true
-	if len(t.tried) < len(w.workers) {
+	t.triedWorkers[t.workerIndex] = true
+	if len(t.triedWorkers) < len(w.workers) {
 		w.send(t.request)
 	}
 }

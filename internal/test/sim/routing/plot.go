@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-// Scenario is a scenario with the results of each policy.
+// Scenario is a simulated workload with the results of each load balancing policy.
 type Scenario struct {
 	Name    string // used in the name of the SVG file
 	Title   string
@@ -30,7 +30,7 @@ func RunScenarios(seed uint64) []Scenario {
 	for _, k := range Kinds() {
 		c := base
 		c.Kind = k
-		scenes = append(scenes, Scenario{Name: string(k), Title: "service times: " + string(k) + ", load 0.5, each node slow for a fifth of the time", Config: c})
+		scenes = append(scenes, Scenario{Name: string(k), Title: string(k) + " service times at 50% load, with each node slow for a fifth of the time", Config: c})
 	}
 	for i := range scenes {
 		scenes[i].Results = map[Policy]Result{}

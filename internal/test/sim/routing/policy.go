@@ -28,24 +28,24 @@ func Policies() []Policy {
 	return []Policy{Production, Oracle, Prequal, PeakEWMA, LeastLoaded, Nearest}
 }
 
-// chooser returns the index of the worker for a request.
-type chooser func(*gateway, *request) int
+// chooseWorkerFunc returns the index of the worker for a request.
+type chooseWorkerFunc func(*gateway, *request) int
 
-var policies = map[Policy]func(*world) chooser{
-	Production: func(w *world) chooser { return w.chooseProduction },
-	Nearest: func(w *world) chooser {
+var policies = map[Policy]func(*world) chooseWorkerFunc{
+	Production: func(w *world) chooseWorkerFunc { return w.chooseProduction },
+	Nearest: func(w *world) chooseWorkerFunc {
 		return w.lowestCost(func(g *gateway, i int) float64 { return float64(g.rtt[i]) })
 	},
-	LeastLoaded: func(w *world) chooser { return w.lowestCost(w.gossipedLoad) },
-	PeakEWMA:    func(w *world) chooser { return w.choosePeakEWMA },
-	Prequal:     func(w *world) chooser { return w.choosePrequal },
-	Oracle:      func(w *world) chooser { return w.lowestCost(w.expectedLatency) },
+	LeastLoaded: func(w *world) chooseWorkerFunc { return w.lowestCost(w.gossipedLoad) },
+	PeakEWMA:    func(w *world) chooseWorkerFunc { return w.choosePeakEWMA },
+	Prequal:     func(w *world) chooseWorkerFunc { return w.choosePrequal },
+	Oracle:      func(w *world) chooseWorkerFunc { return w.lowestCost(w.expectedLatency) },
 }
 
 // lowestCost returns a chooser that picks the candidate with the lowest cost.
-func (w *world) lowestCost(cost func(*gateway, int) float64) chooser {
+func (w *world) lowestCost(cost func(*gateway, int) float64) chooseWorkerFunc {
 	return func(g *gateway, r *request) int {
-		return slices.MinFunc(w.candidates(g, r), func(a, b int) int { return cmp.Compare(cost(g, a), cost(g, b)) })
+		return slices.MinFunc(w.eligibleWorkers(g, r), func(a, b int) int { return cmp.Compare(cost(g, a), cost(g, b)) })
 	}
 }
 
@@ -60,26 +60,26 @@ func (w *world) expectedLatency(g *gateway, i int) float64 {
 		return math.Inf(1)
 	}
 	mean := float64(w.cfg.Kind.mean()) * wk.slowdown
-	ahead := wk.running + len(wk.queue) + wk.inTransit
-	return float64(g.rtt[i]) + mean + mean*float64(max(0, ahead+1-wk.slots))/float64(wk.slots)
+	ahead := wk.running + len(wk.queue) + wk.requestsInTransit
+	return float64(g.rtt[i]) + mean + mean*float64(max(0, ahead+1-wk.concurrencyLimit))/float64(wk.concurrencyLimit)
 }
 
-// peakDecay is the time constant of the peak EWMA.
-const peakDecay = 10 * time.Second
+// peakEWMADecayTime is the time constant of the peak EWMA.
+const peakEWMADecayTime = 10 * time.Second
 
 // updatePeakEWMA updates the peak EWMA. A higher latency replaces it immediately, and a lower one is weighted by the
 // time since the last sample.
 func (w *world) updatePeakEWMA(g *gateway, i int, took time.Duration) {
-	weight := math.Exp(-float64(w.now-g.peakEWMAUpdated[i]) / float64(peakDecay))
+	weight := math.Exp(-float64(w.now-g.peakEWMAUpdated[i]) / float64(peakEWMADecayTime))
 	g.peakEWMA[i] = max(float64(took), g.peakEWMA[i]*weight+float64(took)*(1-weight))
 	g.peakEWMAUpdated[i] = w.now
 }
 
 func (w *world) choosePeakEWMA(g *gateway, r *request) int {
-	two := w.candidates(g, r)
+	two := w.eligibleWorkers(g, r)
 	cost := func(i int) float64 {
 		var f placement.Fact
-		g.loadLedgers[i].Fill(&f)
+		g.loadEstimates[i].Fill(&f)
 		return max(g.peakEWMA[i], float64(g.rtt[i])) * float64(f.InFlight+1)
 	}
 	a, b := two[w.policyRand.IntN(len(two))], two[w.policyRand.IntN(len(two))]
@@ -89,22 +89,22 @@ func (w *world) choosePeakEWMA(g *gateway, r *request) int {
 	return b
 }
 
-// probe holds the load and latency that a worker reported.
-type probe struct {
+// loadProbe holds the load and latency that a worker reported.
+type loadProbe struct {
 	worker int
 	at     time.Duration
 	load   perigee.Load
 }
 
 const (
-	probePoolSize    = 16
-	maxProbeAge      = time.Second
-	probesPerRequest = 3
-	hotQuantile      = 0.84 // a worker is hot if its in-flight count exceeds this quantile of the pool
+	probePoolSize          = 16
+	maxProbeAge            = time.Second
+	probesPerRequest       = 3
+	prequalHotLoadQuantile = 0.84 // a worker is hot if its in-flight count exceeds this quantile of the pool
 )
 
 func (w *world) choosePrequal(g *gateway, r *request) int {
-	offered := w.candidates(g, r)
+	offered := w.eligibleWorkers(g, r)
 	for range probesPerRequest {
 		i := offered[w.policyRand.IntN(len(offered))]
 		w.after(g.rtt[i]/2, func() {
@@ -113,47 +113,47 @@ func (w *world) choosePrequal(g *gateway, r *request) int {
 			}
 			load := w.workers[i].load()
 			w.after(g.rtt[i]/2, func() {
-				g.probePool = append(g.probePool, probe{i, w.now, load})
-				if len(g.probePool) > probePoolSize {
-					g.probePool = g.probePool[1:]
+				g.prequalProbes = append(g.prequalProbes, loadProbe{i, w.now, load})
+				if len(g.prequalProbes) > probePoolSize {
+					g.prequalProbes = g.prequalProbes[1:]
 				}
 			})
 		})
 	}
-	g.probePool = slices.DeleteFunc(g.probePool, func(p probe) bool { return w.now-p.at > maxProbeAge || !slices.Contains(offered, p.worker) })
-	if len(g.probePool) == 0 {
+	g.prequalProbes = slices.DeleteFunc(g.prequalProbes, func(p loadProbe) bool { return w.now-p.at > maxProbeAge || !slices.Contains(offered, p.worker) })
+	if len(g.prequalProbes) == 0 {
 		return offered[w.policyRand.IntN(len(offered))]
 	}
 	var busy []int
-	for _, p := range g.probePool {
+	for _, p := range g.prequalProbes {
 		busy = append(busy, int(p.load.InFlight))
 	}
 	slices.Sort(busy)
-	limit := busy[min(len(busy)-1, int(hotQuantile*float64(len(busy))))]
-	latency := func(p probe) time.Duration {
+	limit := busy[min(len(busy)-1, int(prequalHotLoadQuantile*float64(len(busy))))]
+	latency := func(p loadProbe) time.Duration {
 		return g.rtt[p.worker] + time.Duration(p.load.Service)*time.Microsecond*time.Duration(max(int(p.load.Slots), int(p.load.InFlight)+1))/time.Duration(p.load.Slots)
 	}
 	best := 0
-	for k, p := range g.probePool {
-		hot, than := int(p.load.InFlight) > limit, int(g.probePool[best].load.InFlight) > limit
+	for k, p := range g.prequalProbes {
+		hot, than := int(p.load.InFlight) > limit, int(g.prequalProbes[best].load.InFlight) > limit
 		switch {
 		case hot != than:
 			if !hot {
 				best = k
 			}
-		case hot && p.load.InFlight < g.probePool[best].load.InFlight, !hot && latency(p) < latency(g.probePool[best]):
+		case hot && p.load.InFlight < g.prequalProbes[best].load.InFlight, !hot && latency(p) < latency(g.prequalProbes[best]):
 			best = k
 		}
 	}
-	to := g.probePool[best].worker
-	g.probePool[best].load.InFlight++
+	to := g.prequalProbes[best].worker
+	g.prequalProbes[best].load.InFlight++
 	return to
 }
 
 const revisionID = perigee.RevisionID("a1b2c3d4e5f6")
 
-// function has no placement rules.
-var function = &perigee.Function{Name: "f", Live: &perigee.Revision{ID: revisionID}}
+// simulatedFunction is the only function in the simulation. It has no placement rules.
+var simulatedFunction = &perigee.Function{Name: "f", Live: &perigee.Revision{ID: revisionID}}
 
 // publishView gives the gateways a new View.
 func (w *world) publishView() {
@@ -168,7 +168,7 @@ func (w *world) publishView() {
 		v.Observed.Nodes[p.ID] = p
 	}
 	for _, g := range w.gateways {
-		g.view, g.choices = v, nil
+		g.view, g.routeCandidates = v, nil
 	}
 }
 
@@ -179,24 +179,24 @@ func (w *world) chooseProduction(g *gateway, r *request) int {
 	fact := func(id perigee.NodeID) placement.Fact { return w.workerStats(g, w.workerIndex(id)) }
 	entry := perigee.NodeID(g.region + "-gateway")
 	var out [1]placement.Candidate
-	if r.tried == nil {
-		if g.choices == nil || w.now-g.choicesUpdated > time.Second {
-			g.choices, g.choicesUpdated = placement.NewChoices(function, entry, g.region, g.view, fact, now), w.now
-			g.choiceWorkers = g.choiceWorkers[:0]
-			for i := range g.choices.Len() {
-				g.choiceWorkers = append(g.choiceWorkers, w.workerIndex(g.choices.Node(i)))
+	if r.triedWorkers == nil {
+		if g.routeCandidates == nil || w.now-g.candidatesUpdatedAt > time.Second {
+			g.routeCandidates, g.candidatesUpdatedAt = placement.NewChoices(simulatedFunction, entry, g.region, g.view, fact, now), w.now
+			g.workerIndexByCandidate = g.workerIndexByCandidate[:0]
+			for i := range g.routeCandidates.Len() {
+				g.workerIndexByCandidate = append(g.workerIndexByCandidate, w.workerIndex(g.routeCandidates.Node(i)))
 			}
 		}
 		var room [placement.MaxCandidates]placement.Fact
-		for i, k := range g.choiceWorkers {
+		for i, k := range g.workerIndexByCandidate {
 			room[i] = w.workerStats(g, k)
 		}
-		if g.choices.Pick(room[:len(g.choiceWorkers)], now, w.policyRand.Float64(), out[:]) > 0 {
+		if g.routeCandidates.Pick(room[:len(g.workerIndexByCandidate)], now, w.policyRand.Float64(), out[:]) > 0 {
 			return w.workerIndex(out[0].Node)
 		}
 	}
-	d := placement.Demand{Function: function, Entry: entry, Caller: g.region, Tried: map[perigee.NodeID]bool{}}
-	for i := range r.tried {
+	d := placement.Demand{Function: simulatedFunction, Entry: entry, Caller: g.region, Tried: map[perigee.NodeID]bool{}}
+	for i := range r.triedWorkers {
 		d.Tried[w.workers[i].id] = true
 	}
 	return w.workerIndex(placement.Route(d, g.view, fact, now, w.policyRand.Float64()).Candidates[0].Node)
@@ -204,7 +204,7 @@ func (w *world) chooseProduction(g *gateway, r *request) int {
 
 func (w *world) workerStats(g *gateway, i int) placement.Fact {
 	f := placement.Fact{RTT: g.rtt[i], Measured: true, EjectedUntil: g.ejections[i].Until(w.time())}
-	g.loadLedgers[i].Fill(&f)
+	g.loadEstimates[i].Fill(&f)
 	return f
 }
 

@@ -62,21 +62,21 @@ func (k Kind) randomServiceTime(r *rand.Rand) time.Duration {
 type worker struct {
 	id                  perigee.NodeID
 	region              perigee.Region
-	slots               int
+	concurrencyLimit    int
 	slowdown            float64 // slowdown factor; 1 = normal speed
 	dead                bool    // accepts no requests and has lost those in flight
 	incarnation         int     // incremented on each crash
 	running             int
-	queue               []*attempt
-	accepted            []*attempt // running and queued requests
-	inTransit           int        // requests in transit to this worker, for Oracle
-	medianServiceMicros uint32     // median service time in microseconds
+	queue               []*requestAttempt
+	accepted            []*requestAttempt // running and queued requests
+	requestsInTransit   int               // requests in transit to this worker, for Oracle
+	medianServiceMicros uint32            // median service time in microseconds
 	gossipedLoad        perigee.Load
 }
 
 // load returns the worker's load report.
 func (wk *worker) load() perigee.Load {
-	return perigee.Load{InFlight: int32(wk.running + len(wk.queue)), Slots: int32(wk.slots), Service: wk.medianServiceMicros}
+	return perigee.Load{InFlight: int32(wk.running + len(wk.queue)), Slots: int32(wk.concurrencyLimit), Service: wk.medianServiceMicros}
 }
 
 // updateMedian updates the median estimate as package node/worker does.

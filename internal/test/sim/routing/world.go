@@ -26,8 +26,8 @@ const (
 	gossipInterval = 500 * time.Millisecond
 	gossipDelay    = 250 * time.Millisecond
 
-	warmUp    = 5 * time.Second // requests in this period are not counted
-	drainTime = 5 * time.Second // time to wait for responses after the last request
+	warmUpDuration = 5 * time.Second // requests in this period are not counted
+	drainTime      = 5 * time.Second // time to wait for responses after the last request
 
 	acceptTimeout = 300 * time.Millisecond // fail over if a request is not accepted within this time or 3 round trips, whichever is longer
 )
@@ -64,21 +64,21 @@ type Result struct {
 // times and slowdowns.
 type world struct {
 	clock
-	cfg      Config
-	gateways []*gateway
-	workers  []*worker
-	choose   chooser
-	result   Result
-	inFlight int // requests in flight
+	cfg          Config
+	gateways     []*gateway
+	workers      []*worker
+	chooseWorker chooseWorkerFunc
+	result       Result
+	inFlight     int // requests in flight
 
 	arrivalRand, slowdownRand, policyRand *rand.Rand
 }
 
 type request struct {
-	gateway     *gateway
-	began       time.Duration
-	serviceTime time.Duration // service time at normal speed
-	tried       map[int]bool  // workers that did not answer; nil = none
+	gateway      *gateway
+	began        time.Duration
+	serviceTime  time.Duration // service time at normal speed
+	triedWorkers map[int]bool  // workers that did not answer; nil = none
 }
 
 // Run runs a simulation.
@@ -86,11 +86,11 @@ func Run(cfg Config) Result {
 	source := func(stream uint64) *rand.Rand { return rand.New(rand.NewPCG(cfg.Seed, stream)) }
 	w := &world{cfg: cfg, arrivalRand: source(1), slowdownRand: source(2), policyRand: source(3)}
 	w.createNodes()
-	w.choose = policies[cfg.Policy](w)
+	w.chooseWorker = policies[cfg.Policy](w)
 	w.gossip()
 	w.clock.after(0, w.generateRequest)
 	for _, wk := range w.workers {
-		w.varySpeed(wk)
+		w.toggleSlowdownRandomly(wk)
 	}
 	if cfg.OutageAt > 0 {
 		w.after(cfg.OutageAt, func() { w.setRegionDown(true) })
@@ -115,7 +115,7 @@ func (w *world) createNodes() {
 	for _, code := range Regions() {
 		for i := range workersPerRegion {
 			w.workers = append(w.workers, &worker{
-				id: perigee.NodeID(fmt.Sprintf("%s-%d", code, i)), region: code, slots: w.cfg.Kind.slots(), slowdown: 1,
+				id: perigee.NodeID(fmt.Sprintf("%s-%d", code, i)), region: code, concurrencyLimit: w.cfg.Kind.slots(), slowdown: 1,
 			})
 		}
 	}
@@ -126,14 +126,14 @@ func (w *world) createNodes() {
 	}
 }
 
-// varySpeed randomly starts or ends a worker's slow period.
-func (w *world) varySpeed(wk *worker) {
+// toggleSlowdownRandomly randomly starts or ends a worker's slow period.
+func (w *world) toggleSlowdownRandomly(wk *worker) {
 	slow := wk.slowdown == 1 && w.slowdownRand.Float64() < 0.4
 	wk.slowdown = 1
 	if slow {
 		wk.slowdown = w.cfg.Kind.slowdownFactor()
 	}
-	w.after(time.Duration((0.5+w.slowdownRand.Float64())*float64(2*time.Second)), func() { w.varySpeed(wk) })
+	w.after(time.Duration((0.5+w.slowdownRand.Float64())*float64(2*time.Second)), func() { w.toggleSlowdownRandomly(wk) })
 }
 
 // setRegionDown kills or restarts the workers of the busiest region.
