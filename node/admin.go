@@ -157,7 +157,7 @@ func (n *Node) serveSubmitRecords(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if len(frames) == 0 {
-		return nil, errors.New("the request contains no signed record")
+		return nil, errors.New("the request contains no record")
 	}
 	if err := n.deployer.CheckAccounts(frames...); err != nil {
 		return nil, err

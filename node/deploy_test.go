@@ -134,7 +134,7 @@ func TestDeployRefused(t *testing.T) {
 	}{
 		"a pointer to another revision": {rev, otherPtr, "revision"},
 		"pointer and revision swapped":  {ptr, rev, "pointer"},
-		"two revisions":                 {rev, otherRev, "pointer record"},
+		"two revisions":                 {rev, otherRev, "makes the revision live"},
 		"a signature that does not fit": {flipped, ptr, "sign"},
 		"no records":                    {nil, nil, "decode record"},
 	} {

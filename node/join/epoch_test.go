@@ -28,8 +28,8 @@ func TestLaterEpoch(t *testing.T) {
 	}{
 		"an operator's word": {s.m.GenesisDigest, true, ""},
 		"a stranger's word":  {s.m.GenesisDigest, false, "is not a known operator key"},
-		"of another cluster": {perigee.Digest{1}, true, "does not follow"},
-		"for a node of it":   {again.m.GenesisDigest, true, "does not follow"},
+		"of another cluster": {perigee.Digest{1}, true, "was not restored from a backup"},
+		"for a node of it":   {again.m.GenesisDigest, true, "was not restored from a backup"},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		e, err := fetchLaterEpoch(ctx, again.Addr.String(), c.known, func(key ed25519.PublicKey) bool { return c.trusted && key.Equal(s.operator.Public()) })
