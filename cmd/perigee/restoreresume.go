@@ -78,7 +78,8 @@ func newStateReset(t *clusterTarget) *cobra.Command {
 		Use: "reset FUNCTION", Short: "Give up on lost state and start with empty buckets", Args: exactArgs("FUNCTION"),
 		Long: "Use reset when a function's state is lost and is not in any backup: after a restore, after all nodes with a\n" +
 			"replica were removed, or when the only copy is missing or damaged. Afterwards, `perigee restore --resume` no\n" +
-			"longer loads state for the function. Reset is refused while an intact copy remains. It requires an operator key.",
+			"longer loads state for the function. Reset is refused while an intact copy remains. It requires an\n" +
+			"operator key.",
 		Example: "  perigee state reset shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])
