@@ -399,6 +399,36 @@ class Keeper:
         if self.standby:
             becomes(f"{self.name}: the copy on {self.standby.id}", exported, self.exported)
 
+    def check_outdated_copy(self, upgraded):
+        """A standby does not follow a primary of another release. Check that status says so, and that reads are not misled."""
+        if not self.standby:
+            return
+        old = self.standby if self.home is upgraded else self.home
+
+        def warned():
+            return any(f"state of {self.name} " in w and w.endswith(f"upgrade {old.id}") for w in upgraded.json("status").get("worries", []))
+        becomes(f"{self.name}: whether `perigee status` warns about the copy on {self.standby.id}", warned, True)
+        time.sleep(2)  # the last change is now older than max-stale=1 allows
+        self.via = self.standby
+        self.check_values()
+        self.check_values({"cache-control": "max-stale=1"})
+        a, = self.ask(request("GET", "plain", "swapped", headers={"cache-control": "max-stale"}))
+        if a["etag"] != self.values["plain", "swapped"]["etag"]:
+            same(f"{self.name}: whether an outdated value has an Age of 2 s or more", int(a["age"] or 0) >= 2, True)
+
+    def check_without_primary(self):
+        """Check that an outdated copy does not replace a primary that is down."""
+        self.via = self.standby
+        asked = [request("GET", "plain", "swapped", headers=h) for h in ({}, {"cache-control": "max-stale=1"})]
+        answers = json.loads(patiently(lambda: self.via.https(self.name, "/ask", json.dumps(asked).encode()))[1])
+        same(f"{self.name}: reads while only an outdated copy is up", answers, [{"status": 503}] * 2)
+        try:
+            run(NEW, "--config", self.via.dir / "node.toml", "--key", WORK / "fra/operator.key", "state", "promote", self.name)
+        except TransientFailure as e:
+            same(f"{self.name}: whether the refusal to promote mentions --force ({e})", "--force" in str(e), True)
+        else:
+            raise CheckFailed(f"{self.name}: `state promote` accepted an outdated copy without --force")
+
     def start_clocks(self):
         self.brief_from = time.time()
         self.ask(request("PUT", "brief", "code", body=b"123456"))
@@ -500,7 +530,9 @@ class Story:
     def check_runs(self, node, function):
         def kept():
             now = runs(node, function)
-            return now if len(now) < 19 else {**self.runs[function], **now}  # only the last twenty stay
+            if len(now) < 4:  # `cron ls` lists the last five runs, and one of them may be unfinished
+                return now
+            return {**{slot: r for slot, r in self.runs[function].items() if slot < min(now)}, **now}
         becomes(f"the runs of {function}", kept, self.runs[function])
 
     def check(self, keepers, via):
@@ -561,19 +593,27 @@ class Story:
         with self.step("versions are mixed: all data is readable through the new node, and can be changed"):
             self.check(keepers, fra)
             each(keepers, lambda k: k.change("mixed-new"))
-        with self.step("versions are mixed: the same through the old node, and replication works in both directions"):
+        with self.step("versions are mixed: the same through the old node"):
             self.check(keepers, wdc)
             each(keepers, lambda k: k.change("mixed-old"))
-            each(keepers, Keeper.check_copy)
+        with self.step("versions are mixed: status reports the outdated copies, and they are not served as current"):
+            each(keepers, lambda k: k.check_outdated_copy(fra))
         with self.step("wdc-1 is killed during writes, and starts with the new binary"):
             with writing(keepers):
                 wdc.kill()
+            keepers[3].check_without_primary()
             if os.environ.get("DAMAGE"):
                 subprocess.run(os.environ["DAMAGE"], shell=True, cwd=wdc.dir, check=True)
             wdc.start(NEW)
         with self.step("both are upgraded: all data is readable, and can be changed"):
             self.check(keepers, wdc)
             each(keepers, lambda k: k.change("new"))
+        with self.step("both are upgraded: the copies are current again, and replication is still asynchronous"):
+            each(keepers, Keeper.check_copy)
+            for k in keepers:
+                want = {"guarantee": "async" if k.standby else "single", "primary": k.home.id}
+                becomes(f"the replication of {k.name}", lambda k=k: fra.json("state", "ls", k.name)["homes"][k.name].get("replication"), want)
+            becomes("the warnings about state", lambda: [w for w in fra.json("status").get("worries", []) if "state of" in w], [])
         with self.step("a delayed message arrives after `node upgrade`, without another start"):
             each(keepers, lambda k: k.sent_again("prompt", "soon"))
         with self.step("both start a second time, and the standbys become primaries: all data is readable"):
