@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/node/worker"
 )
 
 // TestDiskFull fills the small disk of one node: it goes on, says what is wrong, takes no new bundle, and takes it
@@ -22,7 +23,7 @@ import (
 func TestDiskFull(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra := s.member("fra")
-	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{Disk: 24 * perigee.MiB})
+	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{Disk: worker.DefaultReserve + 24*perigee.MiB})
 	s.must(err)
 	s.settle(time.Minute, s.Members()...)
 	s.deploy(fra, "hello", "hi", `placement.pin = ["mad"]`)
@@ -36,7 +37,7 @@ func TestDiskFull(t *testing.T) {
 	s.must(err)
 	p, err := s.Operator(t.Context(), fra)
 	s.must(err)
-	if _, err := f.Deploy(t.Context(), p); err == nil || !strings.Contains(err.Error(), "no space left") {
+	if _, err := f.Deploy(t.Context(), p); err == nil || !strings.Contains(err.Error(), "disk_reserve") {
 		t.Errorf("a bundle larger than the holder's disk: %v", err)
 	}
 	s.answers(time.Minute, fra, "hello", "hi")
