@@ -369,3 +369,14 @@ func TestFoundedTwice(t *testing.T) {
 		t.Errorf("set aside: %q", aside)
 	}
 }
+
+// The new process of an upgrade knows the primary from the records before it has heard from any peer.
+func TestNewProcessWaitsForUnknownPrimary(t *testing.T) {
+	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
+	w.claim(function, &perigee.Home{Node: "ams-1", Standby: "fra-1", Number: homeNumber(nil, newGroupID(1), 2)})
+	s := New(Config{Self: claims("fra-1"), View: w.View, Upgrading: func() bool { return true }})
+	defer s.Close()
+	if limit := s.retryTimeLimit(function, &retryError{unreachable: true}); limit != failoverWait {
+		t.Errorf("a request is retried for %v, want %v", limit, failoverWait)
+	}
+}

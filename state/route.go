@@ -129,7 +129,7 @@ func (s *Service) retryTimeLimit(function string, failure *retryError) time.Dura
 	switch p := v.Observed.Nodes[h.Node]; {
 	case status.Voters() > 1 && status.Leader == "" && time.Since(status.Leaderless) > failoverWait:
 		return primaryDownWait // no majority is reachable
-	case !failure.unreachable || status.Voters() > 1:
+	case !failure.unreachable || status.Voters() > 1 || s.upgrading(): // a new process has not heard from its peers yet
 		return failoverWait
 	case status.HasData || h.Standby == "" || p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft:
 		return primaryDownWait
