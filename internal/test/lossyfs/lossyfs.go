@@ -39,20 +39,44 @@ type inode struct {
 }
 
 // dirOp is an atomic directory change. It links a name to an inode, or unlinks it if the inode is nil. A rename
-// also removes the old name.
+// also removes the old name from oldDir.
 type dirOp struct {
-	dir           *inode
+	dir, oldDir   *inode
 	name, oldName string
 	node          *inode
 }
 
-func (o dirOp) apply(names map[string]*inode) {
-	delete(names, o.oldName)
+// apply changes the current entries, or the synced ones.
+func (o dirOp) apply(synced bool) {
+	names, oldNames := o.dir.entries, o.oldDir.entries
+	if synced {
+		names, oldNames = o.dir.syncedEntries, o.oldDir.syncedEntries
+	}
+	delete(oldNames, o.oldName)
 	if o.node == nil {
 		delete(names, o.name)
 	} else {
 		names[o.name] = o.node
 	}
+}
+
+// syncDir makes a directory's changes durable. A rename between directories is atomic, so it also makes the earlier
+// changes of the other directory durable. The caller holds mu.
+func (d *Disk) syncDir(dir *inode) {
+	needed := map[*inode]bool{dir: true}
+	var synced, unsynced []dirOp // newest first
+	for _, o := range slices.Backward(d.unsyncedOps) {
+		if needed[o.dir] || needed[o.oldDir] {
+			needed[o.dir], needed[o.oldDir], synced = true, true, append(synced, o)
+		} else {
+			unsynced = append(unsynced, o)
+		}
+	}
+	for _, o := range slices.Backward(synced) {
+		o.apply(true)
+	}
+	slices.Reverse(unsynced)
+	d.unsyncedOps = unsynced
 }
 
 // New returns an empty disk.
@@ -75,7 +99,9 @@ func (d *Disk) newInode(dir bool) *inode {
 // Mount mounts the disk at dir. Call unmount after all processes that use it have exited. An error means that
 // FUSE is unavailable or that the user may not mount.
 func (d *Disk) Mount(dir string) (unmount func() error, err error) {
-	s, err := fuse.NewServer(d, dir, &fuse.MountOptions{DirectMount: true, FsName: "lossyfs", Name: "lossyfs", DisableXAttrs: true, DisableReadDirPlus: true})
+	s, err := fuse.NewServer(d, dir, &fuse.MountOptions{
+		DirectMount: true, FsName: "lossyfs", Name: "lossyfs", DisableXAttrs: true, DisableReadDirPlus: true, ExplicitDataCacheControl: true,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -104,8 +130,10 @@ func (d *Disk) Crash(rng *rand.Rand) *Disk {
 	defer d.mu.Unlock()
 	stopped := map[*inode]bool{}
 	for _, o := range d.unsyncedOps {
-		if stopped[o.dir] = stopped[o.dir] || rng.IntN(3) == 0; !stopped[o.dir] {
-			o.apply(o.dir.syncedEntries)
+		if stopped[o.dir] || stopped[o.oldDir] || rng.IntN(3) == 0 {
+			stopped[o.dir], stopped[o.oldDir] = true, true
+		} else {
+			o.apply(true)
 		}
 	}
 	after := New()

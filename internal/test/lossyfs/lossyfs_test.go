@@ -91,3 +91,39 @@ func TestCut(t *testing.T) {
 		t.Errorf("a write to a file with O_SYNC was lost: %v", seen)
 	}
 }
+
+// TestRenameBetweenDirectories checks that a file is in exactly one directory after a cut, and in the new one after a sync.
+func TestRenameBetweenDirectories(t *testing.T) {
+	seen := map[string]bool{}
+	for seed := range uint64(30) {
+		dir, disk, synced := t.TempDir(), lossyfs.New(), seed%3 == 0
+		unmount, err := disk.Mount(dir)
+		if err != nil {
+			t.Skip("needs kernel support: FUSE (/dev/fuse, and root or fusermount3):", err)
+		}
+		must(t, os.Mkdir(dir+"/old", 0o700))
+		must(t, os.Mkdir(dir+"/new", 0o700))
+		must(t, os.WriteFile(dir+"/old/file", nil, 0o600))
+		sync(t, dir)
+		sync(t, dir+"/old")
+		must(t, os.Rename(dir+"/old/file", dir+"/new/file"))
+		if synced {
+			sync(t, dir+"/new")
+		}
+		must(t, unmount())
+
+		unmount, err = disk.Crash(rand.New(rand.NewPCG(seed, 0))).Mount(dir)
+		must(t, err)
+		found, _ := filepath.Glob(dir + "/*/file") // the pattern is valid
+		must(t, unmount())
+		if len(found) != 1 || synced && found[0] != dir+"/new/file" {
+			t.Fatalf("seed %d, synced %t: found %q", seed, synced, found)
+		}
+		if !synced {
+			seen[strings.TrimPrefix(found[0], dir)] = true
+		}
+	}
+	if len(seen) != 2 {
+		t.Errorf("unsynced renames ended only as %v", seen)
+	}
+}

@@ -3,6 +3,7 @@
 package lossyfs
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"syscall"
@@ -12,6 +13,9 @@ import (
 )
 
 // This file implements fuse.RawFileSystem. The kernel has already validated names and file types.
+
+// cacheTimeout lets the kernel cache names and attributes. That is safe because all changes pass through it.
+const cacheTimeout = time.Hour
 
 // withInode calls do with the given inode, unless the power is off.
 func (d *Disk) withInode(id uint64, do func(*inode) fuse.Status) fuse.Status {
@@ -25,7 +29,8 @@ func (d *Disk) withInode(id uint64, do func(*inode) fuse.Status) fuse.Status {
 
 // applyDirOp applies a directory change. The caller holds mu.
 func (d *Disk) applyDirOp(o dirOp) fuse.Status {
-	o.apply(o.dir.entries)
+	o.oldDir = cmp.Or(o.oldDir, o.dir)
+	o.apply(false)
 	o.dir.modTime = time.Now()
 	d.unsyncedOps = append(d.unsyncedOps, o)
 	return fuse.OK
@@ -33,6 +38,8 @@ func (d *Disk) applyDirOp(o dirOp) fuse.Status {
 
 func (n *inode) fillEntry(out *fuse.EntryOut) fuse.Status {
 	out.NodeId, out.Attr = n.id, n.attr()
+	out.SetEntryTimeout(cacheTimeout)
+	out.SetAttrTimeout(cacheTimeout)
 	return fuse.OK
 }
 
@@ -48,6 +55,7 @@ func (d *Disk) Lookup(_ <-chan struct{}, in *fuse.InHeader, name string, out *fu
 func (d *Disk) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	return d.withInode(in.NodeId, func(n *inode) fuse.Status {
 		out.Attr = n.attr()
+		out.SetTimeout(cacheTimeout)
 		return fuse.OK
 	})
 }
@@ -58,6 +66,7 @@ func (d *Disk) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut)
 			n.truncate(int(size))
 		}
 		out.Attr = n.attr()
+		out.SetTimeout(cacheTimeout)
 		return fuse.OK
 	})
 }
@@ -91,13 +100,12 @@ func (d *Disk) Rmdir(_ <-chan struct{}, in *fuse.InHeader, name string) fuse.Sta
 	})
 }
 
-// Rename does not support moves between directories, which would have to change both atomically.
 func (d *Disk) Rename(_ <-chan struct{}, in *fuse.RenameIn, name, to string) fuse.Status {
 	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
-		if in.Newdir != in.NodeId || in.Flags != 0 {
-			return fuse.EXDEV
+		if in.Flags != 0 {
+			return fuse.EINVAL
 		}
-		return d.applyDirOp(dirOp{dir: dir, name: to, oldName: name, node: dir.entries[name]})
+		return d.applyDirOp(dirOp{dir: d.inodes[in.Newdir], name: to, oldDir: dir, oldName: name, node: dir.entries[name]})
 	})
 }
 
@@ -151,12 +159,7 @@ func (d *Disk) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryLis
 
 func (d *Disk) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return d.withInode(in.NodeId, func(dir *inode) fuse.Status {
-		d.unsyncedOps = slices.DeleteFunc(d.unsyncedOps, func(o dirOp) bool {
-			if o.dir == dir {
-				o.apply(dir.syncedEntries)
-			}
-			return o.dir == dir
-		})
+		d.syncDir(dir)
 		return fuse.OK
 	})
 }
