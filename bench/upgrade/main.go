@@ -43,7 +43,7 @@ func run(ctx context.Context) error {
 	var sum survive.UpgradeResult
 	for _, nodes := range []int{1, 3} {
 		u, err := runUpgrades(ctx, survive.UpgradeConfig{Programs: []string{program}, Seed: seed, Nodes: nodes, Upgrades: (n + 1) / 2})
-		for _, why := range u.Failures {
+		for _, why := range append(u.Failures, u.State.Failures...) {
 			fmt.Fprintln(os.Stderr, why)
 		}
 		if err != nil {
@@ -51,7 +51,8 @@ func run(ctx context.Context) error {
 		}
 		sum.Add(u)
 	}
-	fmt.Printf("upgrade_lost %d\nupgrade_lost_trials %d\nupgrade_kills %d\nupgrade_acked %d\nupgrade_refused %d\n", sum.Lost, sum.Upgrades, sum.Kills, sum.Acked, sum.Refused)
+	fmt.Printf("upgrade_lost %d\nupgrade_lost_trials %d\nupgrade_kills %d\nupgrade_acked %d\nupgrade_refused %d\n",
+		sum.Lost+sum.State.Lost.Total(), sum.Upgrades, sum.Kills, sum.Acked+sum.State.Acked.Total(), sum.Refused+sum.State.Refused)
 	fmt.Printf("upgrade_cut %d\nupgrade_cut_trials %d\nupgrade_503 %d\n", sum.Truncated, sum.Completed, sum.Unavailable)
 	return nil
 }
@@ -69,7 +70,7 @@ func runUpgrades(ctx context.Context, c survive.UpgradeConfig) (u survive.Upgrad
 	if u, err = c.Upgrade(ctx); err != nil {
 		return u, fmt.Errorf("%w; node data and logs are kept in %s", err, c.Dir)
 	}
-	if u.Lost+u.Truncated > 0 {
+	if u.Lost+u.State.Lost.Total()+u.Truncated > 0 {
 		fmt.Fprintln(os.Stderr, "node data and logs are kept in", c.Dir)
 		return u, nil
 	}

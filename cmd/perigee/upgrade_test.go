@@ -41,7 +41,7 @@ func upgraded(t *testing.T, c survive.UpgradeConfig) {
 	t.Helper()
 	c.Dir, c.Seed, c.Log = t.TempDir(), rand.Uint64(), t.Output()
 	u, err := c.Upgrade(t.Context())
-	if err != nil || u.Lost+u.Truncated > 0 || u.Acked == 0 || u.Kills == 0 || u.Completed == 0 {
+	if err != nil || u.Lost+u.State.Lost.Total()+u.Truncated > 0 || u.Acked == 0 || u.Kills == 0 || u.Completed == 0 {
 		t.Errorf("%v: %+v", err, u)
 	}
 }

@@ -1,6 +1,7 @@
 package survive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,9 +25,11 @@ import (
 type nodeProcess struct {
 	program, dir        string
 	region              perigee.Region
+	host                string // loopback address of all listeners; default 127.0.0.1
 	httpAddr, httpsAddr string // listen addresses; empty if disabled
 	log                 io.Writer
 	operator            *node.Person
+	id                  perigee.NodeID
 	pid                 int // ID of the process that currently serves requests
 
 	downtime faultWindow // active while the node is down after a kill
@@ -76,32 +79,40 @@ func (m *nodeProcess) join(ctx context.Context, other *nodeProcess) error {
 	return m.start(ctx, append([]string{"--join", token.SecretString()}, flags...)...)
 }
 
+func (m *nodeProcess) dataDir() node.Dir { return node.Dir(filepath.Join(m.dir, "data")) }
+
+// stateDir returns the directory of the functions' state.
+func (m *nodeProcess) stateDir() string { return m.dataDir().Path("buckets") }
+
 func (m *nodeProcess) client() *node.Client {
-	socket := node.SocketPath(node.Dir(filepath.Join(m.dir, "data")).Socket())
-	return node.NewClient(statusRecorder{&http.Transport{
+	return node.NewClient(statusRecorder{m.adminTransport()}, m.dataDir().Socket())
+}
+
+func (m *nodeProcess) adminTransport() *http.Transport {
+	socket := node.SocketPath(m.dataDir().Socket())
+	return &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},
 		DisableKeepAlives: true, // an upgrade or a kill replaces the process behind the socket
-	}}, socket)
+	}
 }
 
 // listenerFlags chooses free ports and returns the listener flags.
 func (m *nodeProcess) listenerFlags() ([]string, error) {
-	port, err := freeport.Port("127.0.0.1")
+	host := cmp.Or(m.host, "127.0.0.1")
+	listen, err := freeport.Addr(host)
 	if err != nil {
 		return nil, err
 	}
 	if m.httpAddr != "" {
 		for _, addr := range []*string{&m.httpAddr, &m.httpsAddr} {
-			other, err := freeport.Port("127.0.0.1")
-			if err != nil {
+			if *addr, err = freeport.Addr(host); err != nil {
 				return nil, err
 			}
-			*addr = "127.0.0.1:" + other
 		}
 	}
-	return []string{"--listen", "127.0.0.1:" + port, "--https", m.httpsAddr, "--http", m.httpAddr, "--admin-http", ""}, nil
+	return []string{"--listen", listen, "--https", m.httpsAddr, "--http", m.httpAddr, "--admin-http", ""}, nil
 }
 
 // maxStartAttempts limits the restarts of a node that exits immediately. After a kill during an upgrade, the orphaned
@@ -122,7 +133,8 @@ func (m *nodeProcess) start(ctx context.Context, flags ...string) error {
 			died()
 		}()
 		m.pid = c.Process.Pid
-		_, err := m.waitForStatus(alive, func(s node.Status) bool { return s.PID == m.pid && s.Ready })
+		s, err := m.waitForStatus(alive, func(s node.Status) bool { return s.PID == m.pid && s.Ready })
+		m.id = s.Node
 		if err == nil || alive.Err() == nil || ctx.Err() != nil || tries == maxStartAttempts {
 			return err
 		}
@@ -145,12 +157,12 @@ func (m *nodeProcess) waitForStatus(ctx context.Context, done func(node.Status) 
 func retry(ctx context.Context, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	for {
+	for began := time.Now(); ; {
 		err := try()
 		if err == nil {
 			return nil
 		}
-		if pause(ctx, 20*time.Millisecond); ctx.Err() != nil {
+		if pause(ctx, min(20*time.Millisecond+time.Since(began)/5, time.Second/4)); ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 	}
@@ -188,8 +200,13 @@ func (m *nodeProcess) upgrade(ctx context.Context, program string) error {
 	return err
 }
 
-// kill sends SIGKILL to the node.
-func (m *nodeProcess) kill() { killProcess(m.pid) }
+// kill sends SIGKILL to the node, if it is running.
+func (m *nodeProcess) kill() {
+	if m.pid != 0 {
+		killProcess(m.pid)
+		m.pid = 0
+	}
+}
 
 // killProcess kills a process and polls until it exits. Processes started by an upgrade are not our children,
 // so Wait would not work.

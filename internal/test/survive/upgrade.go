@@ -2,16 +2,11 @@ package survive
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"sync"
 	"time"
-
-	"github.com/perigee-edge/perigee"
 )
 
 // UpgradeConfig configures an upgrade test.
@@ -21,10 +16,14 @@ type UpgradeConfig struct {
 	// through it then and tolerates those aborts.
 	Programs []string
 	Dir      string // parent of the node directories
+	Host     string // see ClusterConfig
 	Seed     uint64
 	Nodes    int // 1 to 3
 	Upgrades int
 	Log      io.Writer // receives node logs and unexpected client errors
+
+	// StateOnly limits the clients to puts, queue messages and webhooks. It requires a single program.
+	StateOnly bool
 }
 
 // UpgradeResult is the result of an upgrade test.
@@ -38,12 +37,15 @@ type UpgradeResult struct {
 	Truncated   int // requests without a complete response
 	Unavailable int // requests rejected with 503
 	Failures    []string
+
+	State StateCounts // puts, queue messages and webhooks, which the other fields do not count
 }
 
 // Add adds the results of another run.
 func (u *UpgradeResult) Add(o UpgradeResult) {
 	u.Upgrades, u.Kills, u.Acked, u.Refused, u.Lost = u.Upgrades+o.Upgrades, u.Kills+o.Kills, u.Acked+o.Acked, u.Refused+o.Refused, u.Lost+o.Lost
 	u.Completed, u.Truncated, u.Unavailable, u.Failures = u.Completed+o.Completed, u.Truncated+o.Truncated, u.Unavailable+o.Unavailable, append(u.Failures, o.Failures...)
+	u.State.Add(o.State)
 }
 
 // maxWriteDuration is the maximum time that clients write before and after an upgrade.
@@ -62,7 +64,10 @@ func (c UpgradeConfig) Upgrade(ctx context.Context) (UpgradeResult, error) {
 	if err := u.startCluster(ctx); err != nil {
 		return u.result, err
 	}
-	stop := u.run(ctx)
+	stop := func() {}
+	if !c.StateOnly {
+		stop = u.run(ctx)
+	}
 	var err error
 	for i := 0; i < c.Upgrades && err == nil; i++ {
 		turn := i / c.Nodes
@@ -71,6 +76,10 @@ func (c UpgradeConfig) Upgrade(ctx context.Context) (UpgradeResult, error) {
 		}
 	}
 	stop()
+	if err == nil && u.usesBucket() {
+		err = u.stateLedger.verifyAll(ctx, u.writeNode)
+	}
+	u.result.State = u.stateLedger.counts
 	u.result.Acked, u.result.Refused = u.count()
 	u.result.Completed, u.result.Truncated, u.result.Unavailable, u.result.Failures = int(u.completed.Load()), int(u.truncated.Load()), int(u.unavailable.Load()), append(u.result.Failures, u.failures...)
 	return u.result, err
@@ -80,6 +89,8 @@ type upgradeTest struct {
 	UpgradeConfig
 	clients
 	*writeLedger
+	cluster        *Cluster
+	stateLedger    stateLedger
 	result         UpgradeResult
 	rng            *rand.Rand
 	writeNode      *nodeProcess // the node that receives all writes
@@ -90,48 +101,21 @@ type upgradeTest struct {
 
 // startCluster starts the nodes and deploys the functions.
 func (u *upgradeTest) startCluster(ctx context.Context) error {
-	for _, region := range []perigee.Region{"fra", "wdc", "syd"}[:u.Nodes] {
-		m := &nodeProcess{program: u.Programs[0], dir: filepath.Join(u.Dir, string(region)), region: region, httpAddr: "any", log: u.Log}
-		if err := os.MkdirAll(m.dir, 0o700); err != nil {
-			return err
-		}
-		if len(u.machines) > 0 {
-			if err := m.join(ctx, u.machines[0]); err != nil {
-				return err
-			}
-		} else if err := errors.Join(m.initCluster(ctx), m.start(ctx)); err != nil {
-			return err
-		}
-		u.machines = append(u.machines, m)
-	}
-	u.writeNode = u.machines[0]
-	if err := u.waitConverged(ctx); err != nil {
+	var err error
+	u.cluster, err = ClusterConfig{Program: u.Programs[0], Dir: u.Dir, Host: u.Host, Nodes: u.Nodes, Log: u.Log}.Start(ctx)
+	if err != nil {
 		return err
+	}
+	u.machines, u.writeNode = u.cluster.machines, u.cluster.machines[0]
+	if u.usesBucket() {
+		if err := u.cluster.deployLedgerFunction(ctx); err != nil || u.StateOnly {
+			return err
+		}
 	}
 	if err := u.deployFunctions(ctx); err != nil {
 		return err
 	}
 	return u.waitAllServing(ctx)
-}
-
-// waitConverged waits until all nodes have the same state.
-func (u *upgradeTest) waitConverged(ctx context.Context) error {
-	return retry(ctx, func() error {
-		var first perigee.Digest
-		for i, m := range u.machines {
-			s, err := m.operator.Status(ctx)
-			if i == 0 {
-				first = s.State
-			}
-			if err == nil && (s.State != first || s.Alive < len(u.machines)) {
-				err = fmt.Errorf("%s has not converged with %s; it sees %d live nodes", m.region, u.machines[0].region, s.Alive)
-			}
-			if err != nil {
-				return err
-			}
-		}
-		return nil
-	})
 }
 
 // round upgrades a node during writes and requests, and then verifies the data.
@@ -176,7 +160,17 @@ func (u *upgradeTest) round(ctx context.Context, turn int, program string, kill 
 		if err := m.start(ctx); err != nil {
 			return err
 		}
+	}
+	if kill && !u.StateOnly {
 		if err := u.waitAllServing(ctx); err != nil {
+			return err
+		}
+	}
+	if u.usesBucket() {
+		if _, err := u.cluster.WaitReplicated(ctx, ledgerFunction); err != nil {
+			return err
+		}
+		if err := u.stateLedger.verify(ctx, m); err != nil {
 			return err
 		}
 	}
@@ -190,6 +184,10 @@ func (u *upgradeTest) writeAll(ctx context.Context) (stop func()) {
 	for _, w := range u.writers() {
 		wg.Go(func() { u.write(ctx, w) })
 	}
+	if u.usesBucket() {
+		nodes := []*nodeProcess{u.writeNode}
+		wg.Go(func() { u.stateLedger.writeUntil(ctx, nodes, 1, 10*time.Millisecond) })
+	}
 	return func() {
 		cancel()
 		wg.Wait()
@@ -200,7 +198,7 @@ func (u *upgradeTest) randomPause() { time.Sleep(time.Duration(u.rng.Int64N(int6
 
 // check verifies the last acknowledged write of each kind, allowing time for replication.
 func (u *upgradeTest) check(ctx context.Context, m *nodeProcess) error {
-	if err := u.waitConverged(ctx); err != nil {
+	if err := u.cluster.waitConverged(ctx); err != nil || u.StateOnly {
 		return err
 	}
 	var there map[string]uint64

@@ -23,7 +23,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/backup"
-	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
@@ -35,6 +34,9 @@ type writer func(ctx context.Context, number uint64) (names []string, err error)
 
 // writers returns a writer for each kind of persistent data.
 func (u *upgradeTest) writers() []writer {
+	if u.StateOnly {
+		return nil
+	}
 	all := []writer{
 		u.writeRegion, u.writeFunction, u.writePlacement, u.writeSecret, u.writePurge, u.writeLogin, u.writeJoin,
 		u.writeCertificate, u.writeFailedCanary, u.writeUsage,
@@ -121,25 +123,7 @@ func (u *upgradeTest) deployFunctions(ctx context.Context) error {
 
 // deploy deploys a revision with the sequence number in its environment.
 func (u *upgradeTest) deploy(ctx context.Context, name string, number uint64, wasm []byte, more string) error {
-	dir := filepath.Join(u.Dir, "functions", name)
-	err := errors.Join(os.MkdirAll(dir, 0o700),
-		os.WriteFile(filepath.Join(dir, "perigee.toml"), fmt.Appendf(nil, "name = %q\nwasm = \"a.wasm\"\n[env]\nNUMBER = \"%d\"\n%s", name, number, more), 0o600),
-		os.WriteFile(filepath.Join(dir, "a.wasm"), wasm, 0o600))
-	if err != nil {
-		return err
-	}
-	m, err := bundle.LoadManifest(dir)
-	if err != nil {
-		return err
-	}
-	archive, err := bundle.Pack(dir, m)
-	if err != nil {
-		return err
-	}
-	body := archive.Open()
-	defer body.Close()
-	_, err = u.writeNode.operator.Deploy(ctx, m, archive.Digest, perigee.Bytes(archive.Size), body, nil)
-	return err
+	return u.cluster.deploy(ctx, u.writeNode, name, wasm, fmt.Sprintf("[env]\nNUMBER = \"%d\"\n%s", number, more))
 }
 
 func (u *upgradeTest) writeRegion(ctx context.Context, number uint64) ([]string, error) {
@@ -349,6 +333,9 @@ func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *node.Pe
 		return nil, err
 	}
 	for _, f := range functions {
+		if f.Name == ledgerFunction {
+			continue
+		}
 		number, err := strconv.ParseUint(f.Live.Manifest.Env["NUMBER"], 10, 64)
 		if err != nil {
 			return nil, err

@@ -1,0 +1,296 @@
+package survive
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/queue"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// WriteKind is a way to write to a function's state.
+type WriteKind int
+
+// The kinds of write.
+const (
+	Put WriteKind = iota
+	Message
+	Webhook
+	writeKinds
+)
+
+func (k WriteKind) String() string { return [...]string{"put", "message", "webhook"}[k] }
+
+// ByKind holds a count for each WriteKind.
+type ByKind [writeKinds]int
+
+// Total returns the sum of the counts.
+func (b ByKind) Total() int { return b[Put] + b[Message] + b[Webhook] }
+
+// StateCounts counts writes to a function's state.
+type StateCounts struct {
+	Acked    ByKind
+	Lost     ByKind   // acknowledged, but missing or changed later
+	Refused  int      // failed although the node that received the write was running
+	Failures []string // describes the first lost and refused writes
+}
+
+// Add adds the counts of another run.
+func (c *StateCounts) Add(o StateCounts) {
+	for k := range writeKinds {
+		c.Acked[k] += o.Acked[k]
+		c.Lost[k] += o.Lost[k]
+	}
+	c.Refused, c.Failures = c.Refused+o.Refused, append(c.Failures, o.Failures...)
+}
+
+const (
+	ledgerFunction = "ledger"
+	webhookSecret  = "test-secret"
+	queueKey       = "test-key"
+	ledgerManifest = `
+[state.kv]
+[[on]]
+queue = "jobs"
+key = %q
+path = "/job"
+[[on]]
+webhook = "github"
+secret = "HOOK"
+path = "/hook"
+[placement.warm]
+`
+)
+
+// deployLedgerFunction deploys the function that a stateLedger writes to, and waits until all nodes accept its webhooks.
+// It also waits for their canary runs, because a node disables a revision if it is killed twice during one.
+func (c *Cluster) deployLedgerFunction(ctx context.Context) error {
+	if _, _, err := c.machines[0].operator.SetSecret(ctx, ledgerFunction, "HOOK", []byte(webhookSecret), &perigee.Policy{}); err != nil {
+		return err
+	}
+	manifest := fmt.Sprintf(ledgerManifest, queue.DigestOf(queueKey))
+	for _, m := range c.machines {
+		manifest += string(m.region) + " = 1\n"
+	}
+	if err := retry(ctx, func() error { return c.Deploy(ctx, ledgerFunction, manifest) }); err != nil { // fails until all nodes are in service
+		return err
+	}
+	for _, m := range c.machines {
+		if err := retry(ctx, func() error { return errors.Join(stateWrite{kind: Webhook}.send(ctx, m), checkCanariesPassed(ctx, m)) }); err != nil {
+			return err
+		}
+	}
+	_, err := c.WaitReplicated(ctx, ledgerFunction)
+	return err
+}
+
+func checkCanariesPassed(ctx context.Context, m *nodeProcess) error {
+	f, _, err := m.operator.Function(ctx, ledgerFunction)
+	if err != nil {
+		return err
+	}
+	nodes, err := m.operator.Nodes(ctx)
+	if f.Rollout != nil || slices.ContainsFunc(nodes, func(n node.NodeStatus) bool {
+		return n.Revisions[f.Live.ID] != perigee.Warm || n.Trials[f.Live.ID] != perigee.TrialNone
+	}) {
+		return fmt.Errorf("%s has not passed its canary run on all nodes", ledgerFunction)
+	}
+	return err
+}
+
+// stateLedger writes to a function's state, and verifies that the acknowledged writes still exist. Every write has its
+// own key, so a later write cannot hide a loss. The zero value is ready for use.
+type stateLedger struct {
+	lastNumber atomic.Uint64
+
+	mu       sync.Mutex // guards the fields below
+	acked    []stateWrite
+	verified int // length of the prefix of acked that has been verified once
+	counts   StateCounts
+}
+
+// writeUntil runs some writers of each kind for each node until ctx is canceled. It then waits for the writes in flight,
+// because those are the most likely to be lost.
+func (l *stateLedger) writeUntil(ctx context.Context, nodes []*nodeProcess, writers int, interval time.Duration) {
+	var wg sync.WaitGroup
+	for _, m := range nodes {
+		for i := range writers * int(writeKinds) {
+			wg.Go(func() {
+				for ctx.Err() == nil {
+					if l.write(context.WithoutCancel(ctx), m, WriteKind(i)%writeKinds) != nil {
+						pause(ctx, 10*time.Millisecond)
+					}
+					pause(ctx, interval)
+				}
+			})
+		}
+	}
+	wg.Wait()
+}
+
+// write sends a new write through a node and records the outcome.
+func (l *stateLedger) write(ctx context.Context, m *nodeProcess, kind WriteKind) error {
+	w, epoch := stateWrite{kind, l.lastNumber.Add(1)}, m.downtime.transitions.Load()
+	err := w.send(ctx, m)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err == nil {
+		l.acked = append(l.acked, w)
+		l.counts.Acked[kind]++
+	} else if !m.downtime.active() && m.downtime.transitions.Load() == epoch {
+		l.counts.Refused++
+		l.report("%s %d was refused by %s: %v", kind, w.number, m.region, err)
+	}
+	return err
+}
+
+// report describes a failure. The caller holds mu.
+func (l *stateLedger) report(format string, args ...any) {
+	if len(l.counts.Failures) < maxReportedFailures {
+		l.counts.Failures = append(l.counts.Failures, time.Now().UTC().Format("15:04:05.000 ")+fmt.Sprintf(format, args...))
+	}
+}
+
+const verifiers = 16 // concurrent requests of verify
+
+// verify counts the lost writes among those that were acknowledged since the last call.
+func (l *stateLedger) verify(ctx context.Context, m *nodeProcess) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	pending := l.acked[l.verified:]
+	exists, errs := make([]bool, len(pending)), make([]error, verifiers)
+	var wg sync.WaitGroup
+	for v := range verifiers {
+		wg.Go(func() {
+			for i := v; i < len(pending) && errs[v] == nil; i += verifiers {
+				errs[v] = retry(ctx, func() (err error) { exists[i], err = pending[i].exists(ctx, m); return err })
+			}
+		})
+	}
+	if wg.Wait(); cmp.Or(errs...) != nil {
+		return fmt.Errorf("verify the acknowledged writes: %w", cmp.Or(errs...))
+	}
+	kept := l.acked[:l.verified]
+	for i, w := range pending {
+		if exists[i] {
+			kept = append(kept, w)
+		} else {
+			l.counts.Lost[w.kind]++
+			l.report("%s %d was acknowledged, but is lost", w.kind, w.number)
+		}
+	}
+	l.acked, l.verified = kept, len(kept)
+	return nil
+}
+
+// verifyAll also finds writes that survived one fault but not a later one.
+func (l *stateLedger) verifyAll(ctx context.Context, m *nodeProcess) error {
+	l.verified = 0
+	return l.verify(ctx, m)
+}
+
+// stateWrite is one write to ledgerFunction.
+type stateWrite struct {
+	kind   WriteKind
+	number uint64
+}
+
+func (w stateWrite) id() string { return strconv.FormatUint(w.number, 10) }
+
+// body returns the value or message. Some are large, so that the database also runs checkpoints during a test.
+func (w stateWrite) body() []byte {
+	if w.number%16 == 1 {
+		return bytes.Repeat([]byte(w.id()+" "), 10_000)
+	}
+	return []byte(w.id())
+}
+
+// send returns nil if the node acknowledges the write.
+func (w stateWrite) send(ctx context.Context, m *nodeProcess) error {
+	var err error
+	switch w.kind {
+	case Put:
+		_, _, err = exchange(ctx, m.adminTransport(), http.MethodPut, bucketURL("kv", w.id()), nil, w.body())
+	case Message: // the delay keeps it in the queue
+		_, err = w.postToGateway(ctx, m, "/.well-known/perigee/queue/jobs?delay=1d", http.Header{"Ce-Id": {w.id()}, "Authorization": {"Bearer " + queueKey}})
+	case Webhook:
+		_, err = w.sendWebhook(ctx, m)
+	}
+	return err
+}
+
+// exists reports whether the write is stored. A webhook is stored if the node recognizes it as a duplicate.
+func (w stateWrite) exists(ctx context.Context, m *nodeProcess) (bool, error) {
+	if w.kind == Webhook {
+		status, err := w.sendWebhook(ctx, m)
+		return status == http.StatusOK, err
+	}
+	url := bucketURL("kv", w.id())
+	if w.kind == Message {
+		url = bucketURL(state.Messages, (&queue.Message{ID: w.id()}).Key("jobs"))
+	}
+	status, value, err := exchange(ctx, m.adminTransport(), http.MethodGet, url, nil, nil)
+	if status == http.StatusNotFound {
+		return false, nil
+	}
+	if err == nil && w.kind == Message {
+		message, err := queue.Decode(value)
+		return err == nil && bytes.Equal(message.Body, w.body()), nil
+	}
+	return bytes.Equal(value, w.body()), err
+}
+
+func (w stateWrite) sendWebhook(ctx context.Context, m *nodeProcess) (status int, err error) {
+	signature := hmac.New(sha256.New, []byte(webhookSecret))
+	signature.Write(w.body())
+	header := http.Header{"X-Github-Delivery": {w.id()}, "X-Github-Event": {"push"}, "X-Hub-Signature-256": {"sha256=" + hex.EncodeToString(signature.Sum(nil))}}
+	return w.postToGateway(ctx, m, "/hook", header)
+}
+
+func (w stateWrite) postToGateway(ctx context.Context, m *nodeProcess, path string, header http.Header) (status int, err error) {
+	transport := transports(ctx, m)[0].(*http.Transport)
+	transport.DisableKeepAlives = true
+	status, _, err = exchange(ctx, transport, http.MethodPost, "http://"+ledgerFunction+"."+domain+path, header, w.body())
+	return status, err
+}
+
+func bucketURL(bucket, key string) string {
+	return "http://perigee/v1/state/" + ledgerFunction + "/" + bucket + "?uri=/" + key
+}
+
+// exchange sends a request and reads the response. A status other than 2xx is also returned as an error.
+func exchange(ctx context.Context, rt http.RoundTripper, method, url string, header http.Header, body []byte) (status int, response []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return 0, nil, err
+	}
+	if header != nil {
+		r.Header = header
+	}
+	resp, err := rt.RoundTrip(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer resp.Body.Close()
+	if response, err = io.ReadAll(resp.Body); err == nil && resp.StatusCode >= http.StatusMultipleChoices {
+		err = fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(response))
+	}
+	return resp.StatusCode, response, err
+}
