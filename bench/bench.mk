@@ -38,14 +38,26 @@ bench-restart: bin/front ## failed requests during a rolling upgrade, over HTTP/
 bench-upgrade: bin/perigee ## lost writes and truncated responses in 300 upgrades (Linux)
 	$(call benchmark,upgrade)
 
-.PHONY: bench-state
-bench-state: bin/perigee ## bucket durability, consistency and speed (Linux, root, valkey-server)
-	@PERIGEE_FIGURES=1 PERIGEE_LONG=1 PERIGEE_LAB=$(CURDIR)/bin/perigee go test -p 1 -count=1 -timeout 30m -v -run '^Test(Kills|PowerCuts|Linearizable|Promotions|Idle|StateFigures|StateStaysInside|StateMove)$$' \
-		./state ./internal/devcluster ./internal/test/lab/cluster | $(FIGURES)
+# `make bench-state ONLY=kills,keys` runs only some parts. A part is either in the program bench/state or a Go test.
+comma         := ,
+STATE_PROGRAM := kills power upgrades latency throughput keys idle drain
+STATE_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(STATE_PROGRAM) linearizable forbidden)
+state_test     = PERIGEE_FIGURES=1 PERIGEE_LONG=1 PERIGEE_LAB=$(CURDIR)/bin/perigee go test -trimpath -vet=off -count=1 -timeout 1h -v -run '^$(1)$$' $(2) | $(FIGURES)
 
-.PHONY: bench-state-size
-bench-state-size: ## buckets of ten million keys and of 50 GB (needs 60 GB of disk)
-	@PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 2h -v -run '^TestSize$$' ./state/engine | $(FIGURES)
+.PHONY: bench-state
+bench-state: bin/perigee ## durability, failover and speed of state (Linux, root, etcd); ONLY=part,part selects parts
+	@$(MAKE) -s -k -j1 $(addprefix state-part-,$(STATE_PARTS))
+
+$(addprefix state-part-,$(STATE_PROGRAM)): state-part-%:
+	$(call benchmark,state) $*
+state-part-linearizable:
+	$(call state_test,TestLinearizableFigures,./internal/replica)
+state-part-forbidden:
+	$(call state_test,TestStateStaysInside,./internal/test/lab/cluster)
+state-part-move:
+	$(call state_test,TestStateMove,./internal/test/lab/cluster)
+state-part-guest:
+	$(call state_test,TestStateFigures,./internal/devcluster)
 
 .PHONY: bench-cache
 bench-cache: bin/perigee ## HTTP cache conformance and speed (needs npm)

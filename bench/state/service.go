@@ -1,0 +1,63 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"sync"
+	"sync/atomic"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// service runs package state in this process, as the only node of a cluster with one function.
+type service struct {
+	*state.Service
+	view atomic.Pointer[perigee.View]
+	stop func()
+}
+
+// startService opens the state in dir, or creates it.
+func startService(ctx context.Context, dir string, self perigee.NodeID, m perigee.Manifest) (*service, error) {
+	s := &service{}
+	setHomes := func(homes ...*perigee.Home) {
+		s.view.Store(&perigee.View{Observed: &perigee.Observed{}, Desired: &perigee.Desired{
+			Functions: map[string]*perigee.Function{m.Name: {Name: m.Name, Live: &perigee.Revision{Manifest: m}}},
+			Regions:   perigee.BuiltinRegions(), Homes: map[string][]*perigee.Home{m.Name: homes},
+		}})
+	}
+	setHomes()
+	s.Service = state.New(state.Config{
+		Dir: dir, Self: perigee.NodeClaims{ID: self}, View: s.view.Load, Watch: neverChanges, Full: func() error { return nil },
+		Logger: warningLogger(),
+		Claim: func(_ context.Context, _ string, number uint64, _ perigee.NodeID) error {
+			setHomes(&perigee.Home{Node: self, Number: number})
+			return nil
+		},
+	})
+	if err := s.Found(ctx, m.Name); err != nil {
+		s.Close()
+		return nil, err
+	}
+	stopRun := runInBackground(ctx, s.Run)
+	s.stop = func() { stopRun(); s.Close() }
+	return s, nil
+}
+
+// neverChanges implements the Watch field of a Config.
+func neverChanges(ctx context.Context) <-chan struct{} { return ctx.Done() }
+
+func warningLogger() *slog.Logger {
+	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+}
+
+// runInBackground calls a Run method until stop is called.
+func runInBackground(ctx context.Context, run func(context.Context) error) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { _ = run(ctx) }) // it only ends when it is canceled
+	return func() { cancel(); running.Wait() }
+}
