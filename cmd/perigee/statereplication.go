@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -85,7 +86,7 @@ func replicationTable(homes map[string]admin.StateHome) (out *table) {
 		case state.GuaranteeSingle:
 			failover = "none"
 		}
-		out.addRow(name, string(r.Primary), joinWithCommas(others), guarantee, latency, failover)
+		out.addRow(name, cmp.Or(string(r.Primary), "-"), cmp.Or(joinWithCommas(others), "-"), guarantee, latency, failover)
 	}
 	return out
 }

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+func TestRemovalObstacle(t *testing.T) {
+	voter := func(id perigee.NodeID, current bool) state.Replica {
+		return state.Replica{Node: id, Voter: true, Current: current}
+	}
+	group := func(primary perigee.NodeID, replicas ...state.Replica) *state.Replication {
+		return &state.Replication{Primary: primary, Replicas: replicas}
+	}
+	standby := state.Replica{Node: "b", Current: true}
+	for name, c := range map[string]struct {
+		replication *state.Replication
+		needed      string // the nodes that cannot be removed
+	}{
+		"healthy":             {group("a", voter("a", true), voter("b", true), voter("c", true)), ""},
+		"election":            {group("", voter("a", false), voter("b", true), voter("c", true)), "bc"},
+		"one replica down":    {group("a", voter("a", true), voter("b", true), voter("c", false)), "ab"},
+		"lost majority":       {group("", voter("a", false), voter("b", false), voter("c", true)), "abc"},
+		"standby":             {group("a", voter("a", true), standby), "a"},
+		"standby, no primary": {group("", voter("a", false), standby), "ab"},
+		"only copy":           {group("a", voter("a", true)), "a"},
+		"earlier release":     {nil, "a"},
+	} {
+		h := admin.StateHome{Home: perigee.Home{Node: "a", Standby: "b"}, Replication: c.replication}
+		for _, id := range []perigee.NodeID{"a", "b", "c", "d"} {
+			if why := removalObstacle("shop", h, id); (why != "") != strings.Contains(c.needed, string(id)) {
+				t.Errorf("%s: remove %s: %q", name, id, why)
+			}
+		}
+	}
+}
+
+// A deposed primary reports its bucket as the primary's until it notices the failover.
+func TestSelectBucketAfterFailover(t *testing.T) {
+	buckets := []state.Kept{{Bucket: "carts", ID: "x", Node: "a", Role: state.KeptHome}, {Bucket: "carts", ID: "x", Node: "b", Role: state.KeptHome}}
+	for _, id := range []string{"", "x"} {
+		if k, _ := selectBucket(buckets, "b", "carts", id); k.Node != "b" {
+			t.Errorf("id %q: exported from %q", id, k.Node)
+		}
+	}
+}
