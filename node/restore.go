@@ -143,10 +143,8 @@ func (n *Node) receiveRestore(w http.ResponseWriter, r *http.Request) {
 func (n *Node) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.Function) error {
 	body := control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 	if r.PathValue("item") == "state" {
-		if state.Lost(n.View(), fn.Name) || n.state.LostHere(fn.Name) { // the records name only two of three replicas
-			if id := n.surveyState(r.Context(), fn.Name).intactCopy(fn.Name); id != "" {
-				return fmt.Errorf("the state of %s was not replaced, because %s still has a copy: continue from it with `perigee state promote %[1]s`", fn.Name, id)
-			}
+		if err := n.checkNoCopySurvives(r.Context(), fn.Name); err != nil {
+			return err
 		}
 		return n.state.Restore(r.Context(), fn.Name, func() ([]byte, error) { return restore.ReadDumpPart(body) })
 	}
@@ -163,4 +161,21 @@ func (n *Node) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.F
 		return fmt.Errorf("no current revision of %s uses bundle %s", fn.Name, d.Short())
 	}
 	return n.replicator.TakeEngine(r.Context(), d, size, body) // bundles and engines share one store
+}
+
+// checkNoCopySurvives protects a third replica. The records name only two, so state can seem lost while a node still has it.
+func (n *Node) checkNoCopySurvives(ctx context.Context, function string) error {
+	if !state.Lost(n.View(), function) && !n.state.LostHere(function) {
+		return nil // Service.Restore decides
+	}
+	survey := n.surveyState(ctx, function)
+	if id := survey.intactCopy(function); id != "" {
+		return fmt.Errorf("the state of %s was not replaced, because %s still has a copy: continue from it with `perigee state promote %[1]s`", function, id)
+	}
+	for id := range survey.silent {
+		if survey.isSlow(id) {
+			return fmt.Errorf("the state of %s was not replaced, because %s did not respond and may have a copy: try again", function, id)
+		}
+	}
+	return nil
 }

@@ -76,6 +76,9 @@ func (s *stateSurvey) choosePromotion(function string, h admin.StateHome, at per
 	if h.Replication != nil && !s.replicaOn(h.Replication.Primary, function).Damaged {
 		primary = h.Replication.Primary
 	}
+	if slow := s.slowVoter(&h.Home, h.Replication); primary == "" && slow != "" && !force && s.view.Observed.Nodes[slow].State == perigee.NodeAlive && !s.canElect(h.Replication, function) {
+		return "", false, fmt.Errorf("%s did not respond, but may still be running: try again in a few seconds, or use --force to fail over anyway", slow)
+	}
 	_, homeErr := state.Home(s.view, function) // set if the placement forbids the primary
 	switch {
 	case primary == "" || force && at != primary:
@@ -97,4 +100,13 @@ func (s *stateSurvey) choosePromotion(function string, h admin.StateHome, at per
 		return "", false, fmt.Errorf("its primary %s has the only copy on a running node", primary)
 	}
 	return "", false, fmt.Errorf("no running node has a copy: see `perigee state ls %s` for the next step", function)
+}
+
+// canElect reports whether a majority of the voters is working. r may be nil.
+func (s *stateSurvey) canElect(r *state.Replication, function string) bool {
+	if r == nil {
+		return false
+	}
+	up, voters := s.countVoters(r, function)
+	return up > voters/2
 }

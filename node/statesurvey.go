@@ -83,6 +83,25 @@ func (n *Node) stateReport(ctx context.Context, id perigee.NodeID, function stri
 
 func (s *stateSurvey) isUp(id perigee.NodeID) bool { return isNodeUp(s.view, id) && !s.silent[id] }
 
+// isSlow reports whether a node did not respond although gossip has not declared it dead. It may only be overloaded, so
+// its silence is no reason to give up its writes.
+func (s *stateSurvey) isSlow(id perigee.NodeID) bool { return s.silent[id] && isNodeUp(s.view, id) }
+
+// slowVoter returns a slow node that might be the primary or complete a majority, or "". r may be nil.
+func (s *stateSurvey) slowVoter(h *perigee.Home, r *state.Replication) perigee.NodeID {
+	if s.isSlow(h.Node) {
+		return h.Node
+	}
+	if r != nil {
+		for _, c := range r.Replicas {
+			if c.Voter && s.isSlow(c.Node) {
+				return c.Node
+			}
+		}
+	}
+	return ""
+}
+
 func (s *stateSurvey) replicaOn(id perigee.NodeID, function string) state.LocalReplica {
 	return s.reports[id].Functions[function]
 }
@@ -245,12 +264,15 @@ func (s *stateSurvey) outage(function string, h *perigee.Home, r *state.Replicat
 			}
 		}
 	}
+	slices.Sort(down)
 	survivor, unavailable := s.intactCopy(function), "the state of "+function+" is unavailable because "
 	switch {
 	case up > voters/2 && s.replicaOn(survivor, function).Leaderless:
 		return unavailable + "its replicas have not elected a primary, although a majority of them is up: check the network between their nodes"
 	case up > voters/2:
 		return fmt.Sprintf("the state of %s is changing its primary, which needs no action and takes a few seconds", function)
+	case s.slowVoter(h, r) != "":
+		return fmt.Sprintf("the state of %s may be unavailable, because %s did not respond in time and is overloaded or has just failed: check again in a few seconds", function, s.slowVoter(h, r))
 	case voters > 1 && survivor != "":
 		text := fmt.Sprintf("%sonly %d of its %d replicas is working: ", unavailable, up, voters)
 		if len(down) > 0 {

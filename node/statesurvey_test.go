@@ -38,7 +38,7 @@ func threeReplicas(functions ...string) *stateSurvey {
 func (s *stateSurvey) kill(ids ...perigee.NodeID) {
 	for _, id := range ids {
 		delete(s.reports, id)
-		s.silent[id] = true
+		s.silent[id], s.view.Observed.Nodes[id].State = true, perigee.NodeDead
 	}
 }
 
@@ -64,6 +64,10 @@ func TestStateSurvey(t *testing.T) {
 			s.kill("a", "b")
 			s.view.Desired.Revoked = map[perigee.NodeID]bool{"a": true, "b": true}
 		}, "working: continue from the copy on c", "c"},
+		"overloaded": {func(s *stateSurvey) {
+			s.kill("a", "b")
+			s.view.Observed.Nodes["b"].State = perigee.NodeAlive
+		}, "b did not respond in time", ""},
 		"all down": {func(s *stateSurvey) { s.kill("a", "b", "c") }, "its primary a is down: start a; no other replica is up", ""},
 		"damaged replica": {func(s *stateSurvey) {
 			s.alter("b", func(r *state.LocalReplica) { r.Damaged, r.Faulty, r.Warning = true, true, "run promote" })
