@@ -177,7 +177,7 @@ func newTokenLs(t *clusterTarget) *cobra.Command {
 				case k.Revoked:
 					state = "revoked"
 				case k.KeyRevoked:
-					state = "used by " + k.Redeemed + ", since revoked"
+					state = "used by " + k.Redeemed + ", whose key is revoked"
 				case k.Redeemed != "":
 					state = "used by " + k.Redeemed
 				case time.Now().After(k.Expires):
