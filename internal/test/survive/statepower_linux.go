@@ -63,7 +63,7 @@ func (t *powerTest) powerOn(ctx context.Context) error {
 func (t *powerTest) powerOff() (err error) {
 	t.Kill()
 	for _, unmount := range t.unmounts {
-		err = errors.Join(err, unmount())
+		err = errors.Join(err, retry(context.Background(), unmount)) // the kernel may release a killed node's files late
 	}
 	t.unmounts = nil
 	return err
