@@ -21,7 +21,7 @@ type faultRun func(cfg survive.ClusterConfig, ctx context.Context, seed uint64, 
 
 // measureKills runs many clusters side by side, because a failover is mostly waiting.
 func (b *bench) measureKills(ctx context.Context, dir string) error {
-	r, err := b.injectFaults(ctx, dir, survive.ClusterConfig.KillPrimaries, faultPlan{faults: 300, perCluster: 50, parallel: 6, nodes: 3})
+	r, err := b.injectFaults(ctx, dir, survive.ClusterConfig.KillPrimaries, faultPlan{faults: 300, perCluster: 30, parallel: 10, nodes: 3})
 	printFigure("state_failover_p50_s", stats.NearestRank(r.Failovers, 0.5).Seconds())
 	printFigure("state_failover_p99_s", stats.NearestRank(r.Failovers, 0.99).Seconds())
 	printFigure("state_failover_max_s", stats.NearestRank(r.Failovers, 1).Seconds())

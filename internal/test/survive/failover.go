@@ -1,6 +1,7 @@
 package survive
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -40,6 +41,8 @@ type stateTest struct {
 	rng    *rand.Rand
 	ledger stateLedger
 	result StateResult
+
+	founder *nodeProcess // the primary before the first kill
 }
 
 // KillPrimaries starts a cluster of three nodes. It then kills the primary of a function's state n times during puts,
@@ -88,7 +91,7 @@ func (t *stateTest) startBurst(ctx context.Context) (stop func(), done <-chan st
 }
 
 func (t *stateTest) killPrimary(ctx context.Context) error {
-	i, err := t.WaitReplicated(ctx, ledgerFunction)
+	i, err := t.waitForFounder(ctx)
 	if err != nil {
 		return err
 	}
@@ -120,4 +123,19 @@ func (t *stateTest) killPrimary(ctx context.Context) error {
 		return err
 	}
 	return primary.start(ctx)
+}
+
+// waitForFounder waits until the first primary leads three voters again. Any other node would hand the leadership back
+// before the kill, and killing a follower by mistake could lead to the loss of two replicas at once.
+func (t *stateTest) waitForFounder(ctx context.Context) (i int, err error) {
+	err = retry(ctx, func() error {
+		if i, err = t.WaitReplicated(ctx, ledgerFunction); err != nil {
+			return err
+		}
+		if t.founder = cmp.Or(t.founder, t.machines[i]); t.founder != t.machines[i] {
+			return fmt.Errorf("%s has not taken the leadership back", t.founder.id)
+		}
+		return nil
+	})
+	return i, err
 }
