@@ -103,7 +103,9 @@ func (n *Node) serveQueue(w http.ResponseWriter, r *http.Request) {
 		writeJSONError(w, http.StatusServiceUnavailable, err)
 		return
 	}
-	if h.Node == n.ID() {
+	// A send from this node waits for a failover, which a request that is proxied to the primary would not.
+	sends := r.Method == http.MethodPost && !r.URL.Query().Has("do") && state.Allows(n.View(), function, n.Claims()) == nil
+	if h.Node == n.ID() || sends {
 		n.queue.Manage(w, r)
 		return
 	}

@@ -85,6 +85,25 @@ func TestFailover(t *testing.T) {
 	w.want("fra-1", "GET", key, "", 200, "two")
 }
 
+// A request that gets no response is repeated after the next election.
+func TestRequestOutlivesElection(t *testing.T) {
+	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	var swallowed atomic.Bool
+	swallow := func(r *http.Request) bool {
+		if r.Header.Get(headerRequestID) == "" || swallowed.Swap(true) {
+			return false
+		}
+		w.service("fra-1").replicaOf(w.View(), function).Resign(t.Context())
+		<-r.Context().Done()
+		return true
+	}
+	w.loseResponse.Store(&swallow)
+	w.want("ams-1", "POST", cartURL+"n?add=1", "", 200, "1")
+	if w.want("ams-1", "GET", cartURL+"n", "", 200, "1"); !swallowed.Load() {
+		t.Error("the request was not forwarded")
+	}
+}
+
 func TestRetriedWriteAppliesOnce(t *testing.T) {
 	w := newCluster(t, GuaranteeSingle, "fra-1")
 	w.change(func(_ *perigee.Desired, o *perigee.Observed) {

@@ -211,10 +211,11 @@ func receiveForwarded(r *http.Request) (*http.Request, error) {
 	return r, bufferBody(r)
 }
 
-// forward sends a request to another node. It stops waiting as soon as a different node becomes the primary.
+// forward sends a request to another node. It stops waiting after an election, even one that the same node has won:
+// that node may have restarted without the request.
 func (s *Service) forward(node perigee.NodeID, function, bucket string, r *http.Request, hasAlternative bool) (*http.Response, error) {
 	v := s.cfg.View()
-	timeout, primary := forwardTimeout, s.primaryOf(v, function)
+	timeout, primary, election := forwardTimeout, s.primaryOf(v, function), s.latestElection(v, function)
 	if p := v.Observed.Nodes[node]; hasAlternative || p == nil || p.State != perigee.NodeAlive {
 		timeout = primaryDownWait
 	}
@@ -223,7 +224,7 @@ func (s *Service) forward(node perigee.NodeID, function, bucket string, r *http.
 	watch := time.AfterFunc(maxRetryPause, func() {
 		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
 			v := s.cfg.View()
-			if now := s.primaryOf(v, function); now != primary && now != node && !isLegacyHome(cmp.Or(latestHome(v, function), &perigee.Home{})) {
+			if now := s.primaryOf(v, function); election != 0 && (now != primary && now != node || s.latestElection(v, function) > election) {
 				break
 			}
 			select {
@@ -250,6 +251,20 @@ func (s *Service) forward(node perigee.NodeID, function, bucket string, r *http.
 	}
 	resp.Request, resp.Body = r, &cancelingBody{resp.Body, cancel}
 	return checkRedirect(resp)
+}
+
+// latestElection returns a number that rises whenever a function's state gets a new primary. It is 0 for the state of an
+// earlier release, which cannot tell a repeated write from a new one.
+func (s *Service) latestElection(v *perigee.View, function string) uint64 {
+	h := latestHome(v, function)
+	if h == nil || isLegacyHome(h) {
+		return 0
+	}
+	if g := s.replicaOf(v, function); g != nil {
+		status := g.Status()
+		return max(h.Number, homeNumber(nil, status.Group, status.Term))
+	}
+	return h.Number
 }
 
 // checkRedirect turns a 421 response into a retryError.

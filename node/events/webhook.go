@@ -143,7 +143,7 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 	function, name := manifest.Name, manifest.QueueNames()[slices.Index(manifest.On, *t)]
 	sum := sha256.Sum256([]byte(e.ID))
 	key := name + "/" + hex.EncodeToString(sum[:])
-	resp, _, err := r.doBucketRequest(ctx, function, state.Webhooks, http.MethodHead, key, "", nil, nil)
+	resp, _, err := r.doBucketRequest(ctx, function, state.Webhooks, http.MethodGet, key, "", nil, nil)
 	if err == nil {
 		return true, nil
 	}
