@@ -199,7 +199,7 @@ func TestTariffErrors(t *testing.T) {
 		price + "price = \"0,2\"":          "tariff.toml:4:1: price[0].price: \"0,2\" is not a valid price: use a decimal like \"0.20\"",
 		price + "prise = \"1\"":            "prise",
 		price + "price = \"1\"\nper = 12":  "tariff.toml:5:1: price[0].per: 12 is not a power of ten",
-		price + "price = \"1\"\nfree = 5\n[[price.step]]\nabove = 5\nprice = \"1\"":               "tariff.toml:7:1: price[0].step[0].above: 5 is not above 5",
+		price + "price = \"1\"\nfree = 5\n[[price.step]]\nabove = 5\nprice = \"1\"":               "tariff.toml:7:1: price[0].step[0].above: threshold 5 is not above 5",
 		price + "price = \"1\"\n[[price]]\nof = \"fuel\"\nprice = \"2\"":                          "tariff.toml:6:1: price[1].of: fuel has two prices without regions",
 		price + "price = \"1\"\n[[price]]\nof = \"time\"\nprice = \"2\"":                          "price[1].of: \"time\" is not a known unit: use one of requests, fuel",
 		price + "price = \"1\"\nregions = [\"fra\",\"fra\"]\n[[price]]\nof=\"fuel\"\nprice=\"2\"": "fuel has two prices in fra",

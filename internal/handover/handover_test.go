@@ -162,7 +162,7 @@ func TestFailures(t *testing.T) {
 	if _, err := Start("/does/not/exist", nil, Offer{}, nil); err == nil {
 		t.Error("started nothing")
 	}
-	if _, err := Start(os.Args[0], []string{"well"}, Offer{}, map[string]any{"odd": 1}); err == nil || !strings.Contains(err.Error(), "no descriptor") {
+	if _, err := Start(os.Args[0], []string{"well"}, Offer{}, map[string]any{"odd": 1}); err == nil || !strings.Contains(err.Error(), "no file descriptor") {
 		t.Errorf("odd socket: %v", err)
 	}
 }
