@@ -24,7 +24,7 @@ func TestNewKeysWait(t *testing.T) {
 		"route[].strip_prefix": {Routes: []perigee.Route{{Path: "/docs", StripPrefix: true}}},
 	} {
 		err := checkManifestKeysSupported(m, v)
-		if (err != nil) != (key != "") || err != nil && !(strings.Contains(err.Error(), "the key "+key+" ") && strings.Contains(err.Error(), "on old-1, old-2:")) {
+		if (err != nil) != (key != "") || err != nil && !(strings.Contains(err.Error(), "the manifest key "+key+" ") && strings.Contains(err.Error(), "on old-1, old-2:")) {
 			t.Errorf("%q: %v", key, err)
 		}
 	}
