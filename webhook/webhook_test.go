@@ -61,7 +61,7 @@ func TestVerify(t *testing.T) {
 		"second signature":   {Standard, standardSecret, with(standardHead, "Webhook-Signature", "v1a,x v1,AAAA "+standardHead.Get("Webhook-Signature")), standardBody, standardTime, "msg_p5jXN8AQM9LWM0D4loKWxJek", ""},
 		"another id":         {Standard, standardSecret, with(standardHead, "Webhook-Id", "msg_2"), standardBody, standardTime, "", "signature does not match"},
 		"another time":       {Standard, standardSecret, with(standardHead, "Webhook-Timestamp", "1614265331"), standardBody, standardTime, "", "signature does not match"},
-		"no id":              {Standard, standardSecret, with(standardHead, "Webhook-Id", ""), standardBody, standardTime, "", "lacks webhook-id"},
+		"no id":              {Standard, standardSecret, with(standardHead, "Webhook-Id", ""), standardBody, standardTime, "", "lacks the headers webhook-id"},
 		"late":               {Standard, standardSecret, standardHead, standardBody, standardTime.Add(5 * time.Minute), "msg_p5jXN8AQM9LWM0D4loKWxJek", ""},
 		"too late":           {Standard, standardSecret, standardHead, standardBody, standardTime.Add(time.Hour), "", "1h0m0s old"},
 		"from the future":    {Standard, standardSecret, standardHead, standardBody, standardTime.Add(-6 * time.Minute), "", "6m0s ahead"},
@@ -76,7 +76,7 @@ func TestVerify(t *testing.T) {
 		"stripe, too late":   {Stripe, stripeSecret, stripeHead, stripeBody, stripeTime.Add(time.Hour), "", "1h0m0s old"},
 		"stripe, only v0":    {Stripe, stripeSecret, with(stripeHead, "Stripe-Signature", "t=1492774577,v0=00"), stripeBody, stripeTime, "", "t= and v1="},
 		"stripe, other body": {Stripe, stripeSecret, stripeHead, "{}", stripeTime, "", "signature does not match"},
-		"no secret":          {Stripe, " \n", stripeHead, stripeBody, stripeTime, "", "no secret"},
+		"no secret":          {Stripe, " \n", stripeHead, stripeBody, stripeTime, "", "no webhook secret"},
 		"no scheme":          {"paypal", old, stripeHead, stripeBody, stripeTime, "", "use one of standard"},
 	} {
 		t.Run(name, func(t *testing.T) {

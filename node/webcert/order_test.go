@@ -447,7 +447,7 @@ func TestDailyOrders(t *testing.T) {
 		t.Errorf("%d orders here, want 1", n)
 	}
 	left := s.issuer.timeUntilDueLocked(o, nil, time.Now())
-	if first := 24*time.Hour - (maxOrdersPerDay-1)*time.Hour; left < first-time.Hour || left > first || !strings.Contains(o.Error, "10 orders in a day") {
+	if first := 24*time.Hour - (maxOrdersPerDay-1)*time.Hour; left < first-time.Hour || left > first || !strings.Contains(o.Error, "10 certificate orders in a day") {
 		t.Errorf("the next may begin in %v (%s), want some less than %v", left, o.Error, first)
 	}
 }
