@@ -140,6 +140,8 @@ func TestPromoteStandby(t *testing.T) {
 	w.want("fra-1", "GET", key, "", 200, "three")
 	w.until("the old data to be set aside", func() bool { return strings.Contains(w.export("fra-1", KeptAside), "only on the old primary") })
 	w.copied("fra-1", "three")
+	w.changeFunction(func(fn *perigee.Function) { fn.Placement = &perigee.Policy{Pin: []string{"ams"}} })
+	w.warns("fra-1", "has set-aside state of shop")
 }
 
 func TestPromoteAfterLostMajority(t *testing.T) {

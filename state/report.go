@@ -13,7 +13,7 @@ import (
 // Report describes the replicas on one node. It contains no keys or values, so any node may request it.
 type Report struct {
 	Functions map[string]LocalReplica `json:"functions,omitempty"`
-	Warnings  []string                `json:"warnings,omitempty"` // problems that affect all functions on the node
+	Warnings  []string                `json:"warnings,omitempty"` // problems that concern no current replica, or all of them
 }
 
 // LocalReplica describes the replica of one function's state that a node has, or should have.
@@ -43,13 +43,16 @@ func (r LocalReplica) HasCopy() bool { return r.Group != 0 }
 func (s *Service) Report(function string) Report {
 	v, self := s.cfg.View(), s.cfg.Self.ID
 	r := Report{Functions: map[string]LocalReplica{}}
-	_, err := s.openExisting()
+	st, err := s.openExisting()
 	if err != nil && !s.upgrading() {
 		r.Warnings = []string{fmt.Sprintf("%s cannot open its state directory: %v", self, err)}
 		return r
 	}
 	if _, failure := s.legacy.conversionStatus(""); failure != nil {
 		r.Warnings = []string{fmt.Sprintf("%s cannot read the state of an earlier release: %v", self, failure)}
+	}
+	if st != nil {
+		r.Warnings = append(r.Warnings, s.forbiddenAsideWarnings(v, st, function)...)
 	}
 	for name := range v.Desired.Homes {
 		if function != "" && name != function {
@@ -60,6 +63,19 @@ func (s *Service) Report(function string) Report {
 		}
 	}
 	return r
+}
+
+// forbiddenAsideWarnings reports set-aside data that the placement no longer allows on this node. It is not deleted
+// automatically, because it may hold the only copy of acknowledged writes.
+func (s *Service) forbiddenAsideWarnings(v *perigee.View, st *storage, function string) (warnings []string) {
+	unused, _ := st.replicaHost.Unused() // Run logs this error
+	for _, stored := range unused {
+		if rule, allowed := mayStore(v, stored.Name, s.cfg.Self); !allowed && !stored.Damaged && (function == "" || function == stored.Name) {
+			warnings = append(warnings, fmt.Sprintf("%s has set-aside state of %s, which its placement no longer allows there (%s): save any writes that you need with `perigee state export --id`, then delete %s on that node",
+				s.cfg.Self.ID, stored.Name, rule, stored.Dir))
+		}
+	}
+	return warnings
 }
 
 // describeReplica describes one function. opened is false while another process has the state directory.
