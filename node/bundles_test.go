@@ -98,8 +98,8 @@ func TestBundlePeers(t *testing.T) {
 		words                    string
 	}{
 		{"a slice that it may have", "GET", "/bundles/both/" + string(bothRev.ID) + "/slices/0", "", 200, string(whole(t, both))},
-		{"one that it may not", "GET", "/bundles/own/" + string(ownRev.ID) + "/slices/0", "", 403, "wdc-1 in wdc may not hold it"},
-		{"what there is of that", "GET", "/bundles/own/" + string(ownRev.ID) + "/slices", "", 403, "wdc-1 in wdc may not hold it"},
+		{"one that it may not", "GET", "/bundles/own/" + string(ownRev.ID) + "/slices/0", "", 403, "wdc-1 in wdc may not hold this bundle"},
+		{"what there is of that", "GET", "/bundles/own/" + string(ownRev.ID) + "/slices", "", 403, "wdc-1 in wdc may not hold this bundle"},
 		{"under another name", "GET", "/bundles/both/" + string(ownRev.ID) + "/slices/0", "", 404, "revision not found"},
 		{"one that is not there", "GET", "/bundles/both/none/slices/0", "", 404, "revision not found"},
 		{"a slice beyond the end", "GET", "/bundles/both/" + string(bothRev.ID) + "/slices/99", "", 404, "not in the bundle store"},
