@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -54,6 +57,9 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		out.Missing[p.ID] = err.Error()
+		if p.State == perigee.NodeLeft {
+			out.Missing[p.ID] = "the node has stopped"
+		}
 	})
 	survey := <-surveyed
 	for name, claims := range survey.view.Desired.Homes {
@@ -153,13 +159,41 @@ func (n *Node) serveStateMove(r *http.Request) (any, error) {
 	if err := n.functionAccessCheck(r)(function); err != nil {
 		return nil, err
 	}
-	h, err := state.Home(n.View(), function)
+	h, err := n.stateHome(function)
 	if h == nil {
 		return nil, err
 	}
 	if h.Node == n.ID() {
 		return struct{}{}, n.state.Move(r.Context(), function, to)
 	}
-	_, err = control.Post(r.Context(), n.meshLink.Control(h.Node), "/state/move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)), nil)
-	return struct{}{}, err
+	return struct{}{}, n.relayStateCommand(r.Context(), "the primary", h.Node, "/state/move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)))
+}
+
+// stateHome is like state.Home, but its error distinguishes an unknown function from a function without state.
+func (n *Node) stateHome(function string) (*perigee.Home, error) {
+	v := n.View()
+	h, err := state.Home(v, function)
+	if h == nil && v.Desired.Functions[function] == nil && !state.AwaitsRestore(v, function) {
+		return nil, fmt.Errorf("no such function: %s: `perigee ls` lists all functions", function)
+	}
+	return h, err
+}
+
+// relayStateCommand runs a move or a promotion on another node. If that node refuses, the error is its message alone.
+// role describes the node in the error if it is unreachable.
+func (n *Node) relayStateCommand(ctx context.Context, role string, id perigee.NodeID, path string) error {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, http.NoBody)
+	if err != nil {
+		return err
+	}
+	resp, err := n.meshLink.Control(id).RoundTrip(r)
+	if err != nil {
+		return fmt.Errorf("%s %s is unreachable: see `perigee status` for the next step: %w", role, id, err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode/100 == 2 {
+		return nil
+	}
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // the status is the fallback
+	return errors.New(cmp.Or(strings.TrimSpace(string(text)), resp.Status))
 }

@@ -23,7 +23,7 @@ func (n *Node) serveStatePromote(r *http.Request) (any, error) {
 	if err := n.functionAccessCheck(r)(function); err != nil {
 		return nil, err
 	}
-	if h, err := state.Home(n.View(), function); h == nil {
+	if h, err := n.stateHome(function); h == nil {
 		return nil, err
 	}
 	return n.promoteState(r.Context(), function, perigee.NodeID(r.URL.Query().Get("at")), r.URL.Query().Get("force") != "")
@@ -46,7 +46,7 @@ func (n *Node) promoteState(ctx context.Context, function string, at perigee.Nod
 		if force {
 			q.Set("force", "1")
 		}
-		_, err = control.Post(ctx, n.meshLink.Control(at), "/state/promote/"+url.PathEscape(function)+"?"+q.Encode(), nil)
+		err = n.relayStateCommand(ctx, "node", at, "/state/promote/"+url.PathEscape(function)+"?"+q.Encode())
 	}
 	if err != nil {
 		return admin.Promotion{}, err

@@ -248,6 +248,12 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *node.Per
 		if err := t.printTable(cmd, &plan, planTable(&plan, live)); err != nil {
 			return err
 		}
+		if m.KeepsState() {
+			r, _ := p.StateReplication(ctx, name) // the plan is useful even if the primary is unreachable
+			if ids := excludedStateReplicas(r, plan.Verdicts); len(ids) > 0 {
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: the state of %s would move to the allowed nodes, and its replicas on %s would be deleted\n", name, joinWithCommas(ids))
+			}
+		}
 		return checkSatisfiable(&plan)
 	}
 	d, err := p.SetPlacement(ctx, name, policy, perigee.RevisionID(ch.expectedRevision))
@@ -262,7 +268,11 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *node.Per
 	if err != nil {
 		return err
 	}
-	return reportPlacement(t, cmd, d, s, planTable(&plan, live), wait)
+	err = reportPlacement(t, cmd, d, s, planTable(&plan, live), wait)
+	if d.Changed {
+		t.reportReplication(cmd, p, name, "", min(wait.timeout, settleTimeout))
+	}
+	return err
 }
 
 // awaitPlacement waits until a placement change has taken effect: the function's latest record differs from before, its

@@ -19,7 +19,8 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls [FUNCTION]", Short: "List queues and their backlogs", Args: maxArgs(1),
 		Long: "List the queues of one function or of all functions. DEAD counts dead letters, which are messages that\n" +
-			"failed every attempt. A count with + is a lower bound. See docs/triggers.md for how to declare a queue.",
+			"failed every attempt. A count with + is a lower bound. If a queue cannot be read, its counts are ? and the\n" +
+			"exit code is 1. See docs/triggers.md for how to declare a queue.",
 		Example: "  perigee queue ls digest",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -32,6 +33,7 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 			}
 			out := newTable("FUNCTION", "QUEUE", "PATH", "WAITING", "OLDEST", "DEAD")
 			out.emptyMessage = "no function has a queue"
+			unreadable := 0
 			for _, s := range list {
 				oldest, more := "-", ""
 				if s.Oldest != nil {
@@ -40,12 +42,18 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 				if s.More {
 					more = "+"
 				}
-				out.addRow(s.Function, s.Queue, cmp.Or(s.Path, "(no trigger)"), strconv.Itoa(s.Waiting)+more, oldest, strconv.Itoa(s.Dead)+more)
+				waiting, dead := strconv.Itoa(s.Waiting)+more, strconv.Itoa(s.Dead)+more
 				if s.Trouble != "" {
 					fmt.Fprintf(cmd.ErrOrStderr(), "%s %s: %s\n", s.Function, s.Queue, s.Trouble)
+					waiting, oldest, dead = "?", "?", "?"
+					unreadable++
 				}
+				out.addRow(s.Function, s.Queue, cmp.Or(s.Path, "(no trigger)"), waiting, oldest, dead)
 			}
-			return t.printTable(cmd, list, out)
+			if err := t.printTable(cmd, list, out); err != nil || unreadable == 0 {
+				return err
+			}
+			return fmt.Errorf("cannot read %s: see `perigee status`", pluralize(unreadable, "queue"))
 		},
 	}
 }

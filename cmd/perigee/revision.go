@@ -95,7 +95,11 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *node
 	if !d.Changed {
 		return t.printResult(cmd, d, "%s: revision %s is live already, and there are no conflicts\n", name, d.Revision)
 	}
-	return t.printResult(cmd, d, "%s: revision %s is live; change recorded on %s\n", name, d.Revision, joinWithCommas(d.Stored))
+	if err := t.printResult(cmd, d, "%s: revision %s is live; change recorded on %s\n", name, d.Revision, joinWithCommas(d.Stored)); err != nil {
+		return err
+	}
+	t.reportReplication(cmd, p, name, d.Revision, settleTimeout)
+	return nil
 }
 
 // printRevisions lists a function's revisions, newest first, and any conflicts.

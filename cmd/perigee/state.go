@@ -54,6 +54,12 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), s)
 			}
+			if len(args) == 1 && len(s.Buckets) == 0 && len(s.Homes) == 0 {
+				if _, _, err := p.Function(cmd.Context(), args[0]); errors.Is(err, admin.ErrNotFound) {
+					fmt.Fprintln(cmd.ErrOrStderr(), err)
+					return nil
+				}
+			}
 			return printState(cmd.OutOrStdout(), cmd.ErrOrStderr(), s)
 		},
 	}
@@ -164,6 +170,15 @@ func checkBucketAccess(ctx context.Context, p *node.Person, function, bucket str
 	return resp.Body.Close()
 }
 
+// checkNotInternal returns an error for the buckets that the gateway maintains. The admin API cannot reject writes to
+// them, because `perigee dev --keep` and `perigee state import` restore queued messages through it.
+func checkNotInternal(bucket string) error {
+	if strings.HasPrefix(bucket, "_") {
+		return fmt.Errorf("cannot change %s: buckets whose names start with _ hold the gateway's queues and trigger progress; manage messages with `perigee queue`", bucket)
+	}
+	return nil
+}
+
 func newStateGet(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "get FUNCTION BUCKET KEY", Short: "Print the value of a key", Args: exactArgs("FUNCTION", "BUCKET", "KEY"),
@@ -190,6 +205,9 @@ func newStatePut(t *clusterTarget) *cobra.Command {
 		Use: "put FUNCTION BUCKET KEY [VALUE]", Short: "Set a key to a value, or to standard input", Args: cobra.RangeArgs(3, 4),
 		Example: "  perigee state put shop carts anna tea\n  perigee state put shop images logo --type image/png < logo.png",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkNotInternal(args[1]); err != nil {
+				return err
+			}
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -222,6 +240,9 @@ func newStateRm(t *clusterTarget) *cobra.Command {
 		Use: "rm FUNCTION BUCKET KEY", Short: "Delete a key", Args: exactArgs("FUNCTION", "BUCKET", "KEY"),
 		Example: "  perigee state rm shop carts anna",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkNotInternal(args[1]); err != nil {
+				return err
+			}
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -241,7 +262,8 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "export FUNCTION BUCKET", Short: "Export a bucket as JSON Lines", Args: exactArgs("FUNCTION", "BUCKET"),
 		Long: "Export reads the bucket on the primary. Use --id to export another entry of `perigee state ls`, such as a\n" +
-			"replica while there is no primary, or a bucket that was set aside by a promotion.",
+			"replica while there is no primary, or a bucket that was set aside by a promotion. If several nodes have\n" +
+			"an entry with that ID, choose one with --id NODE/ID.",
 		Example: "  perigee state export shop carts > carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -261,7 +283,7 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 			return err
 		},
 	}
-	c.Flags().StringVar(&id, "id", "", "export the bucket with this `ID` in the output of state ls")
+	c.Flags().StringVar(&id, "id", "", "export the bucket with this `ID` in the output of state ls; NODE/ID selects one node's copy")
 	return c
 }
 
@@ -273,7 +295,11 @@ func findBucket(ctx context.Context, p *node.Person, function, bucket, id string
 			return state.Kept{}, err
 		}
 		h := s.Homes[function]
-		if k, ok := selectBucket(s.Buckets, primaryOf(h), bucket, id); ok {
+		candidates, plainID, err := narrowToNode(s.Buckets, bucket, id)
+		if err != nil {
+			return state.Kept{}, err
+		}
+		if k, ok := selectBucket(candidates, primaryOf(h), bucket, plainID); ok {
 			return k, nil
 		}
 		i := slices.IndexFunc(s.Buckets, func(k state.Kept) bool { return k.Bucket == bucket && k.Role == state.KeptCopy })
@@ -284,6 +310,24 @@ func findBucket(ctx context.Context, p *node.Person, function, bucket, id string
 			return state.Kept{}, fmt.Errorf("the primary of the state of %s is unavailable: --id %s exports a replica, which may lack the last writes", function, s.Buckets[i].ID)
 		}
 	}
+}
+
+// narrowToNode resolves an ID of the form NODE/ID to that node's entries and the plain ID. It rejects a plain ID that
+// matches set-aside copies on several nodes, because their contents may differ.
+func narrowToNode(buckets []state.Kept, bucket, id string) (_ []state.Kept, plainID string, _ error) {
+	if at, plainID, ok := strings.Cut(id, "/"); ok {
+		return slices.DeleteFunc(slices.Clone(buckets), func(k state.Kept) bool { return string(k.Node) != at || k.ID != plainID }), plainID, nil
+	}
+	var nodes []perigee.NodeID
+	for _, k := range buckets {
+		if k.Bucket == bucket && k.ID == id && k.Role == state.KeptAside {
+			nodes = append(nodes, k.Node)
+		}
+	}
+	if len(nodes) > 1 {
+		return nil, "", fmt.Errorf("the set-aside copies on %s share this ID and may differ: choose one with --id NODE/ID, such as --id %s/%s", joinWithCommas(nodes), nodes[0], id)
+	}
+	return buckets, id, nil
 }
 
 // selectBucket returns the entry with an ID, or the one that the function uses if id is "".

@@ -36,16 +36,22 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			return t.printResult(cmd, struct {
+			err = t.printResult(cmd, struct {
 				admin.Promotion
 				Home admin.StateHome `json:"home"`
 			}{result, s.Homes[args[0]]}, "%s\n", formatPromotion(args[0], result))
+			if err == nil && result.Outcome != admin.PromotionUnnecessary {
+				t.reportReplication(cmd, p, args[0], "", settleTimeout)
+			}
+			return err
 		},
 	}
 	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy to promote (default: the most recent copy on a running node)")
 	c.Flags().BoolVar(&force, "force", false, "promote even if the primary is up, or the copy is incomplete or damaged")
 	return c
 }
+
+const missingWritesNote = "writes that only the lost nodes had are missing, and are set aside if those nodes return"
 
 func formatPromotion(function string, p admin.Promotion) string {
 	switch p.Outcome {
@@ -54,7 +60,7 @@ func formatPromotion(function string, p admin.Promotion) string {
 	case admin.PromotionSalvaged:
 		return fmt.Sprintf("salvaged the damaged state of %s on %s: unreadable keys were dropped, and that node's log has their number", function, p.Primary)
 	case admin.PromotionDone:
-		return fmt.Sprintf("the state of %s has failed over to %s", function, p.Primary)
+		return fmt.Sprintf("the state of %s has failed over to %s\n%s", function, p.Primary, missingWritesNote)
 	}
-	return fmt.Sprintf("the state of %s has failed over", function)
+	return fmt.Sprintf("the state of %s has failed over\n%s", function, missingWritesNote)
 }

@@ -9,9 +9,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -41,6 +44,42 @@ func awaitReplication(ctx context.Context, p *node.Person, live *perigee.Revisio
 		case <-time.After(settlePoll):
 		}
 	}
+}
+
+// reportReplication prints the guarantee of a function's state after a command that may have changed it. revision is the
+// revision that the command made live, if any. The command has already succeeded, so a failure is only a warning.
+func (t *clusterTarget) reportReplication(cmd *cobra.Command, p *node.Person, function string, revision perigee.RevisionID, wait time.Duration) {
+	if t.jsonOutput {
+		return
+	}
+	s, _, err := p.Function(cmd.Context(), function)
+	if err != nil || !s.Live.Manifest.KeepsState() {
+		return
+	}
+	live := *s.Live
+	live.ID = cmp.Or(revision, live.ID)
+	r, err := awaitReplication(cmd.Context(), p, &live, wait, newProgress(cmd.ErrOrStderr()))
+	if err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the replication of its state is unknown: %v\n", err)
+	}
+	if r == nil {
+		return
+	}
+	r.Changing = r.Changing || len(excludedStateReplicas(r, s.Plan.Verdicts)) > 0 // the primary may not know the new placement yet
+	printReplication(cmd.OutOrStdout(), function, r)
+	if r.Warning != "" {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", r.Warning)
+	}
+}
+
+// excludedStateReplicas lists the replicas on nodes that a plan's hard rules exclude. r may be nil.
+func excludedStateReplicas(r *state.Replication, verdicts []placement.Verdict) (ids []perigee.NodeID) {
+	for _, v := range verdicts {
+		if r != nil && v.Reason == placement.ReasonNotAllowed && slices.ContainsFunc(r.Replicas, func(c state.Replica) bool { return c.Node == v.Node }) {
+			ids = append(ids, v.Node)
+		}
+	}
+	return ids
 }
 
 // printReplication explains the guarantee that holds for a function's state.

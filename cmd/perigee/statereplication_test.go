@@ -48,3 +48,20 @@ func TestSelectBucketAfterFailover(t *testing.T) {
 		}
 	}
 }
+
+func TestExportIDWithNode(t *testing.T) {
+	buckets := []state.Kept{
+		{Bucket: "carts", Node: "a", ID: "old", Role: state.KeptAside},
+		{Bucket: "carts", Node: "b", ID: "old", Role: state.KeptAside},
+		{Bucket: "carts", Node: "c", ID: "new", Role: state.KeptHome},
+	}
+	if _, _, err := narrowToNode(buckets, "carts", "old"); err == nil || !strings.Contains(err.Error(), "--id a/old") {
+		t.Errorf("an ambiguous ID returned %v, want a hint to name the node", err)
+	}
+	for id, want := range map[string]string{"a/old": "a", "b/old": "b", "c/old": "", "c/": "", "new": "c", "": "c"} {
+		candidates, plainID, err := narrowToNode(buckets, "carts", id)
+		if k, _ := selectBucket(candidates, "c", "carts", plainID); err != nil || string(k.Node) != want {
+			t.Errorf("--id %q selected node %q (%v), want %q", id, k.Node, err, want)
+		}
+	}
+}
