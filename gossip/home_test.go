@@ -34,7 +34,7 @@ func TestHomes(t *testing.T) {
 	}
 	s, f := w.fold(old, tie, again)
 	if len(f.obsoleteRecords) != 1 || f.obsoleteRecords[0].id != record.ID(old) {
-		t.Errorf("outlived: %d of %d", len(f.obsoleteRecords), len(s.storagePrimaryClaims["cart"]))
+		t.Errorf("%d of %d records are obsolete", len(f.obsoleteRecords), len(s.storagePrimaryClaims["cart"]))
 	}
 	if f.desired.Homes["cart"][0].Node != "ams-1" {
 		t.Errorf("home: %v", f.desired.Homes["cart"][0])

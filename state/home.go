@@ -76,7 +76,7 @@ func mayStoreOn(v *perigee.View, function string, id perigee.NodeID) (rule strin
 
 // The highest Home.Number wins, on nodes of every release. A primary composes it of three parts:
 //
-//	generation (20 bits)  rises when a group is founded anew: by conversion, promotion or restore
+//	generation (20 bits)  rises when a conversion, promotion or restore creates a new group
 //	random     (20 bits)  separates groups that were founded on both sides of a network partition
 //	term       (24 bits)  the Raft term
 //

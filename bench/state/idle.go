@@ -37,7 +37,7 @@ func (b *bench) measureIdle(ctx context.Context, dir string) error {
 			if err := errors.Join(errBefore, errSleep, errAfter); err != nil {
 				return err
 			}
-			cpu, memory := math.Inf(-1), math.Inf(-1) // of the worst node
+			cpu, memory := math.Inf(-1), math.Inf(-1) // the highest values among the nodes
 			for i := range after {
 				cpu, memory = max(cpu, (after[i].cpu-before[i].cpu).Seconds()), max(memory, after[i].residentMiB)
 			}

@@ -255,7 +255,7 @@ func TestTunnelMoved(t *testing.T) {
 		c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, "new") })
 	})
 	m.setAddr("b", at)
-	poll.Until(t, "a hears of it", func() bool { tun, tcp := a.tcpFallbacks.tunnel(at); return tcp && tun == nil })
+	poll.Until(t, "node a to notice the closed tunnel", func() bool { tun, tcp := a.tcpFallbacks.tunnel(at); return tcp && tun == nil })
 	if _, got := hopOK(t, a, "b", request(t, "GET", "http://f/", "")); got != "new" {
 		t.Errorf("a new request is answered by %q", got)
 	}
