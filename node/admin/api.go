@@ -6,6 +6,7 @@
 // a signed record, so the API grants no authority of its own.
 //
 //	GET  /v1/status               Status; ?cluster=1 adds the state problems of other nodes
+//	GET  /v1/history              History; ?function=&key=&limit=, and ?since=&until= in RFC 3339 format
 //	GET  /v1/nodes                []NodeStatus
 //	GET  /v1/functions            []FunctionStatus
 //	GET  /v1/functions/{name}     FunctionStatus; 404 with the name's heads if it does not exist
@@ -81,6 +82,7 @@ type Status struct {
 	Operators []perigee.KeyID   `json:"operators"`         // keys with the operator role
 	PID       int               `json:"pid"`
 	Upgrade   string            `json:"upgrade,omitempty"` // why the last upgrade failed
+	Health
 }
 
 // NodeStatus is one member as this node sees it.
@@ -112,13 +114,14 @@ type FunctionStatus struct {
 
 // RevisionStatus is one revision of a function.
 type RevisionStatus struct {
-	ID        perigee.RevisionID `json:"id"`
-	Record    perigee.Digest     `json:"record"` // digest of the signed record that defines the revision
-	Author    perigee.KeyID      `json:"author"`
-	Created   time.Time          `json:"created"`
-	Placement perigee.Policy     `json:"placement"`
-	State     string             `json:"state"` // one of the constants below
-	Nodes     []perigee.NodeID   `json:"nodes"` // nodes that have the bundle
+	ID         perigee.RevisionID `json:"id"`
+	Record     perigee.Digest     `json:"record"` // digest of the signed record that defines the revision
+	Author     perigee.KeyID      `json:"author"`
+	AuthorName string             `json:"author_name,omitempty"` // name of the author's key, if it has one
+	Created    time.Time          `json:"created"`
+	Placement  perigee.Policy     `json:"placement"`
+	State      string             `json:"state"` // one of the constants below
+	Nodes      []perigee.NodeID   `json:"nodes"` // nodes that have the bundle
 	// Failed lists the nodes on which the revision failed its canary trial, if that would stop its rollout.
 	Failed []perigee.NodeID `json:"failed,omitempty"`
 }

@@ -49,7 +49,10 @@ func (c *Client) Status(ctx context.Context) (s Status, err error) {
 // ClusterStatus is like Status, but its warnings also cover the state on other nodes. It can take a few seconds if a node
 // is unresponsive.
 func (c *Client) ClusterStatus(ctx context.Context) (s Status, err error) {
-	return s, c.get(ctx, "/v1/status?cluster=1", &s)
+	if err = c.get(ctx, "/v1/status?cluster=1", &s); err == nil && s.Verdict == "" {
+		s.Health = healthFromWarnings(s)
+	}
+	return s, err
 }
 
 // Nodes lists the members.

@@ -1,0 +1,141 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Change is an entry in the cluster's history: one signed change and its author.
+type Change struct {
+	ID     perigee.Digest `json:"id"` // digest of the signed record
+	Time   time.Time      `json:"time"`
+	Action Action         `json:"action"`
+	// Key is the key that signed the change. For a login or a join, it is the key that created the token.
+	Key perigee.KeyID `json:"key"`
+	// KeyName is the current name of Key, or "" if it has none.
+	KeyName  string `json:"key_name,omitempty"`
+	Function string `json:"function,omitempty"` // "" for a change to the cluster
+	// Revision is the function's live revision after the change, and Previous is the one before it, if that differs.
+	Revision perigee.RevisionID `json:"revision,omitempty"`
+	Previous perigee.RevisionID `json:"previous,omitempty"`
+	// Target is the name of the secret, node or region, or the ID of the key or token, that was changed.
+	Target string `json:"target,omitempty"`
+	// TargetName is the current name of the key or token in Target, or "" if it has none.
+	TargetName string `json:"target_name,omitempty"`
+	// Detail has further facts in plain text, such as the new placement rules. It never contains a secret's value.
+	Detail string `json:"detail,omitempty"`
+}
+
+// Author returns the name of the key that signed the change, or its ID if it has no name.
+func (c Change) Author() string { return cmp.Or(c.KeyName, string(c.Key)) }
+
+// Description describes the change without its author and time, such as "deployed shop 3f9a1b2c".
+func (c Change) Description() string {
+	target, revision := c.Target, c.Function+" "+string(c.Revision)
+	if c.TargetName != "" {
+		target = c.TargetName + " (" + c.Target + ")"
+	}
+	text, known := map[Action]string{
+		ActionDeploy:         "deployed " + revision,
+		ActionRollback:       "rolled back " + c.Function + " to " + string(c.Revision),
+		ActionPromote:        "promoted " + revision,
+		ActionSplit:          "split the traffic of " + c.Function,
+		ActionPlacement:      "changed the placement of " + c.Function,
+		ActionRemove:         "removed " + c.Function,
+		ActionSecretSet:      "set secret " + target + " of " + c.Function,
+		ActionSecretRemove:   "removed secret " + target + " of " + c.Function,
+		ActionCachePurge:     "purged the cache of " + cmp.Or(c.Function, "all functions"),
+		ActionTokenCreate:    "created token " + target,
+		ActionTokenRevoke:    "revoked token " + target,
+		ActionKeyAdd:         "added key " + target,
+		ActionKeyRename:      "renamed key " + c.Target,
+		ActionKeyRevoke:      "revoked key " + target,
+		ActionNodeJoin:       "added node " + target,
+		ActionNodeRemove:     "removed node " + target,
+		ActionRegionSet:      "defined region " + target,
+		ActionClusterInit:    "created the cluster",
+		ActionClusterRestore: "restored the cluster from a backup",
+	}[c.Action]
+	if !known {
+		text = string(c.Action) + " " + cmp.Or(c.Function, target)
+	}
+	if c.Detail != "" {
+		text += ": " + c.Detail
+	}
+	return text
+}
+
+// Action is the type of a change. The values are stable, and later releases may add more.
+type Action string
+
+// The actions that concern a function.
+const (
+	ActionDeploy       Action = "deploy"   // a new revision became live
+	ActionRollback     Action = "rollback" // an older revision became live again
+	ActionPromote      Action = "promote"  // an existing revision that is not older became live, or got all traffic
+	ActionSplit        Action = "split"    // a traffic split began or changed
+	ActionPlacement    Action = "placement"
+	ActionRemove       Action = "remove"
+	ActionSecretSet    Action = "secret_set"
+	ActionSecretRemove Action = "secret_remove"
+	ActionCachePurge   Action = "cache_purge"
+)
+
+// The actions that concern the cluster.
+const (
+	ActionTokenCreate    Action = "token_create"
+	ActionTokenRevoke    Action = "token_revoke"
+	ActionKeyAdd         Action = "key_add" // a token was redeemed for a key
+	ActionKeyRename      Action = "key_rename"
+	ActionKeyRevoke      Action = "key_revoke"
+	ActionNodeJoin       Action = "node_join"
+	ActionNodeRemove     Action = "node_remove"
+	ActionRegionSet      Action = "region_set"
+	ActionClusterInit    Action = "cluster_init"
+	ActionClusterRestore Action = "cluster_restore"
+)
+
+// HistoryQuery selects changes. The zero value selects all that the caller's key may see.
+type HistoryQuery struct {
+	Function string    // "" = all functions and the cluster; the function may have been removed
+	Key      string    // the author's key ID or name; "" = all authors
+	Since    time.Time // inclusive; zero = no lower bound
+	Until    time.Time // exclusive; zero = no upper bound
+	Limit    int       // maximum number of changes, counted from the newest; 0 = no limit
+}
+
+// History is the result of a HistoryQuery.
+type History struct {
+	Changes []Change `json:"changes"`        // newest first
+	More    bool     `json:"more,omitempty"` // older changes were omitted because of the limit
+}
+
+// ErrNoHistory is returned by History if the queried node runs a release that records no history.
+var ErrNoHistory = errors.New("this node runs an earlier release, which records no history: upgrade it, or connect to another node")
+
+// History lists who changed what. An operator key sees all changes. A deploy key sees the changes to the functions in
+// its scope. The queried node answers from its own disk, so the call is cheap enough to poll.
+func (c *Client) History(ctx context.Context, q HistoryQuery) (h History, err error) {
+	v := url.Values{"function": {q.Function}, "key": {q.Key}, "limit": {strconv.Itoa(q.Limit)}}
+	for name, t := range map[string]time.Time{"since": q.Since, "until": q.Until} {
+		if !t.IsZero() {
+			v.Set(name, t.Format(time.RFC3339Nano))
+		}
+	}
+	resp, err := c.do(ctx, http.MethodGet, "/v1/history?"+v.Encode(), nil)
+	if err != nil {
+		return h, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return h, ErrNoHistory
+	}
+	return h, c.decode(resp, &h)
+}

@@ -1,0 +1,219 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Health is the verdict of `perigee status` with the problems that led to it.
+type Health struct {
+	Verdict Verdict `json:"verdict"`
+	// Summary states the verdict in one line, such as "region fra is down; 2 functions are unavailable".
+	Summary string `json:"summary"`
+	// Problems is sorted by severity, worst first. A healthy cluster may have entries with SeverityInfo.
+	Problems []Problem `json:"problems"`
+}
+
+// Verdict is the overall condition of a cluster. It follows from the severity of the worst problem.
+type Verdict string
+
+// The verdicts. `perigee status --check` succeeds only for VerdictHealthy.
+const (
+	VerdictHealthy  Verdict = "healthy"  // no problem is worse than SeverityInfo
+	VerdictDegraded Verdict = "degraded" // the worst problem has SeverityWarning
+	VerdictCritical Verdict = "critical" // a problem has SeverityCritical
+)
+
+// Severity says how urgent a problem is.
+type Severity string
+
+// The severities.
+const (
+	SeverityCritical Severity = "critical" // requests or changes are failing now
+	SeverityWarning  Severity = "warning"  // the cluster works, but needs attention
+	SeverityInfo     Severity = "info"     // worth knowing, and possibly intended
+)
+
+// Problem is one finding of `perigee status`.
+type Problem struct {
+	Kind     ProblemKind `json:"kind"`
+	Severity Severity    `json:"severity"`
+	Subject  Subject     `json:"subject"`
+	// Message describes the problem and its remedy in plain text. Commands appear in backquotes. The wording may change
+	// between releases, so programs should use Kind and Subject.
+	Message string `json:"message"`
+	// Functions lists the affected functions, sorted by name.
+	Functions []string `json:"functions,omitempty"`
+	// Command is the command to run next. It only reads, so it is always safe to run. Remedies that change the cluster
+	// are in Message, together with their conditions.
+	Command string `json:"command,omitempty"`
+	// Since is when the problem began, or zero if that is unknown.
+	Since time.Time `json:"since,omitzero"`
+}
+
+// Subject identifies the node, region or function that has a problem. At most one field is set, except that a node
+// comes with its region. All fields are empty if the problem concerns the whole cluster, or several functions, which
+// Problem.Functions then lists.
+type Subject struct {
+	Node     perigee.NodeID `json:"node,omitempty"`
+	Region   perigee.Region `json:"region,omitempty"`
+	Function string         `json:"function,omitempty"`
+}
+
+// String returns a label such as "node fra-1", "region fra", "function shop" or "cluster".
+func (s Subject) String() string {
+	switch {
+	case s.Function != "":
+		return "function " + s.Function
+	case s.Node != "":
+		return "node " + string(s.Node)
+	case s.Region != "":
+		return "region " + string(s.Region)
+	}
+	return "cluster"
+}
+
+// ProblemKind identifies a type of problem. The values are stable, and later releases may add more.
+type ProblemKind string
+
+// The kinds of problem. docs/operations.md describes each one.
+const (
+	ProblemRegionDown    ProblemKind = "region_down"    // every node of a region is dead
+	ProblemNodeDown      ProblemKind = "node_down"      // a node is dead
+	ProblemNodeNotReady  ProblemKind = "node_not_ready" // the queried node does not serve requests
+	ProblemNodeIsolated  ProblemKind = "node_isolated"  // the queried node reaches no other node
+	ProblemNodeDuplicate ProblemKind = "node_duplicate" // a node runs on two machines
+	ProblemNodeOverfull  ProblemKind = "node_overfull"  // a node has more revisions than it can advertise
+	ProblemDisk          ProblemKind = "disk"           // a disk is full, failing or corrupting files
+	ProblemClock         ProblemKind = "clock"          // a clock is wrong
+	ProblemTransport     ProblemKind = "transport"      // UDP or the TCP fallback is unavailable
+	ProblemNoSigner      ProblemKind = "no_signer"      // no signer node is up
+	ProblemNoOperator    ProblemKind = "no_operator"    // all operator keys are revoked
+	ProblemCertificate   ProblemKind = "certificate"    // a certificate expires soon or must be replaced
+	ProblemQuarantine    ProblemKind = "quarantine"     // a record cannot be read
+
+	ProblemFunctionUnavailable ProblemKind = "function_unavailable" // no node can run a function
+	ProblemRolloutFailed       ProblemKind = "rollout_failed"       // an earlier revision serves in place of the live one
+	ProblemRestore             ProblemKind = "restore"              // a restore is incomplete or has failed
+	ProblemEngineOutdated      ProblemKind = "engine_outdated"      // functions use another release's language engine
+	ProblemQueue               ProblemKind = "queue"                // a queue has undelivered messages
+
+	ProblemStateUnavailable ProblemKind = "state_unavailable" // a function's buckets and queues have no primary
+	ProblemStateDegraded    ProblemKind = "state_degraded"    // a replica of a function's state needs attention
+	ProblemStateFewNodes    ProblemKind = "state_few_nodes"   // fewer than three nodes may store a function's state
+
+	ProblemOther ProblemKind = "other" // a warning from a node of an earlier release, which reports only text
+)
+
+// Health returns the cluster's verdict and problems as the queried node sees them. It queries all running nodes, so it
+// can take a few seconds if one is unresponsive. ClusterStatus returns the same value in Status.Health.
+func (c *Client) Health(ctx context.Context) (Health, error) {
+	s, err := c.ClusterStatus(ctx)
+	return s.Health, err
+}
+
+// NewHealth sorts the problems and derives the verdict and summary from them.
+func NewHealth(problems []Problem) Health {
+	h := Health{Verdict: VerdictHealthy, Summary: "no problems", Problems: append([]Problem{}, problems...)}
+	order := []Severity{SeverityCritical, SeverityWarning, SeverityInfo}
+	slices.SortStableFunc(h.Problems, func(a, b Problem) int {
+		return cmp.Compare(slices.Index(order, a.Severity), slices.Index(order, b.Severity))
+	})
+	if len(h.Problems) == 0 || h.Problems[0].Severity == SeverityInfo {
+		return h
+	}
+	if h.Verdict = VerdictDegraded; h.Problems[0].Severity == SeverityCritical {
+		h.Verdict = VerdictCritical
+	}
+	h.Summary = summarize(h.Problems)
+	return h
+}
+
+// headlines lists the kinds that the summary names, in order, with the wording for one subject and for several.
+var headlines = []struct {
+	kind      ProblemKind
+	one, many string
+}{
+	{ProblemNodeIsolated, "node %s is cut off from the cluster", "%d nodes are cut off from the cluster"},
+	{ProblemRegionDown, "region %s is down", "%d regions are down"},
+	{ProblemNodeDown, "node %s is down", "%d nodes are down"},
+	{ProblemNodeNotReady, "node %s is not ready", "%d nodes are not ready"},
+	{ProblemFunctionUnavailable, "function %s is unavailable", "%d functions are unavailable"},
+	{ProblemStateUnavailable, "the state of %s is unavailable", "the state of %d functions is unavailable"},
+	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
+}
+
+// summarize names the outages and counts the other problems. It omits informational entries.
+func summarize(problems []Problem) (summary string) {
+	problems = slices.DeleteFunc(slices.Clone(problems), func(p Problem) bool { return p.Severity == SeverityInfo })
+	regionDown := map[perigee.Region]bool{}
+	for _, p := range problems {
+		regionDown[p.Subject.Region] = regionDown[p.Subject.Region] || p.Kind == ProblemRegionDown
+	}
+	others := len(problems)
+	for _, headline := range headlines {
+		var names []string
+		for _, p := range problems {
+			if p.Kind != headline.kind {
+				continue
+			}
+			others--
+			switch name := cmp.Or(p.Subject.Function, string(p.Subject.Node), string(p.Subject.Region)); {
+			case p.Kind == ProblemNodeDown && regionDown[p.Subject.Region]: // the region stands for its nodes
+			case name != "":
+				names = append(names, name)
+			default:
+				names = append(names, p.Functions...)
+			}
+		}
+		if len(names) == 1 {
+			summary += "; " + fmt.Sprintf(headline.one, names[0])
+		} else if len(names) > 1 {
+			summary += "; " + fmt.Sprintf(headline.many, len(names))
+		}
+	}
+	count := fmt.Sprintf("; %d ", others)
+	if summary != "" {
+		count += "other "
+	}
+	if others == 1 {
+		summary += count + "problem"
+	} else if others > 1 || summary == "" {
+		summary += count + "problems"
+	}
+	return summary[len("; "):]
+}
+
+// healthFromWarnings derives a verdict from the status of a node that reports only text.
+func healthFromWarnings(s Status) Health {
+	problems := s.OwnProblems()
+	for _, w := range s.Worries {
+		problems = append(problems, Problem{Kind: ProblemOther, Severity: SeverityWarning, Message: w})
+	}
+	return NewHealth(problems)
+}
+
+// OwnProblems returns the problems that follow from the fields Ready, Disk and Rotten. Worries does not repeat them.
+func (s *Status) OwnProblems() (problems []Problem) {
+	add := func(kind ProblemKind, severity Severity, format string, args ...any) {
+		problems = append(problems, Problem{
+			Kind: kind, Severity: severity, Subject: Subject{Node: s.Node, Region: s.Region},
+			Message: fmt.Sprintf(format, args...), Command: "perigee node ls",
+		})
+	}
+	if !s.Ready {
+		add(ProblemNodeNotReady, SeverityWarning, "%s is not ready: %s", s.Node, s.Why)
+	}
+	if s.Disk != "" {
+		add(ProblemDisk, SeverityWarning, "%s has a disk problem: %s", s.Node, s.Disk)
+	}
+	if s.Rotten > 0 {
+		add(ProblemDisk, SeverityWarning, "%s has found corrupt files since it started (%d), and has repaired or downloaded them again: replace the disk", s.Node, s.Rotten)
+	}
+	return problems
+}
