@@ -17,6 +17,8 @@
 //	GET  /v1/usage                Usage; ?function= for one
 //	GET  /v1/usage/hours          billing.Report; ?from=&to= in RFC 3339 format, ?by_hour=true, ?function= for one
 //	GET  /v1/budgets              []billing.State
+//	GET  /v1/traffic              Traffic; ?from=&to= in RFC 3339 format, ?step=&function=&node=, and ?group= for each table
+//	GET  /v1/requests             lines of TailEvent; see TailQuery.Values. With ?id=, a RequestLookup
 //	GET  /v1/functions/{name}/logs  lines of LogEvent; ?since=<Unix ns>&follow=1&node=
 //	POST /v1/plan                 a manifest (JSON) -> placement.Plan against the live cluster
 //	GET  /v1/explain/route        RouteExplanation; ?url=&from=&at=&prefer=&force=

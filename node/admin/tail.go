@@ -1,0 +1,164 @@
+package admin
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Request describes a finished request. It has no query string, headers or client address. All of its text is safe to
+// print to a terminal.
+type Request struct {
+	ID       string    `json:"id"`                 // as in the Perigee-Receipt header and in LogLine.Request
+	Time     time.Time `json:"time"`               // when the request arrived
+	Function string    `json:"function,omitempty"` // "" = the request was refused before it matched a route
+	Method   string    `json:"method"`
+	Host     string    `json:"host,omitempty"`
+	Path     string    `json:"path,omitempty"` // escaped and truncated; "" if a residency rule excludes the gateway
+	Status   int       `json:"status"`         // 499 = the client left before the response
+	Millis   float64   `json:"ms"`             // until the end of the response, including forwarding to another node
+	Bytes    int64     `json:"sent_bytes"`
+
+	Trigger   string             `json:"trigger,omitempty"` // such as "cron" or "queue"; "" for other requests
+	Caller    string             `json:"caller,omitempty"`  // the function that made the request, if any
+	Entry     perigee.Region     `json:"entry"`             // region of the gateway that received the request
+	EntryNode perigee.NodeID     `json:"entry_node"`
+	Region    perigee.Region     `json:"region,omitempty"` // where the function ran; the entry region for cache hits
+	Node      perigee.NodeID     `json:"node,omitempty"`
+	Revision  perigee.RevisionID `json:"revision,omitempty"`
+	Placement string             `json:"placement,omitempty"` // why it ran there: the reason in the Perigee-Receipt header
+	ColdStart bool               `json:"cold_start,omitempty"`
+	CacheHit  bool               `json:"cache_hit,omitempty"`
+
+	Refused   bool   `json:"refused,omitempty"`   // the gateway responded with an error without running the function
+	Exception bool   `json:"exception,omitempty"` // the function threw an exception, crashed or exceeded a limit
+	Cause     string `json:"cause,omitempty"`     // short label of a refusal or failure, such as "rate" or "exception"
+	Reason    string `json:"reason,omitempty"`    // the refusal or failure in plain words
+	Rule      string `json:"rule,omitempty"`      // the responsible setting, as written in the manifest
+	Hint      string `json:"hint,omitempty"`      // what to do about it
+}
+
+// TailQuery selects requests. A request must match every field that is set.
+type TailQuery struct {
+	Function string // "" = all functions that the key may see
+	// Status lists alternatives: a code such as "404", a class such as "5xx", "refused", "exception", or "error", which
+	// matches all 5xx responses, refusals and exceptions.
+	Status      []string
+	Method      []string       // alternatives, in any letter case
+	Path        string         // a path prefix, or a pattern for the whole path in which * matches any text
+	Region      perigee.Region // the entry or the execution region
+	MinDuration time.Duration
+
+	Last   int  // begin with up to this many of the most recent buffered requests; at most 1,000
+	Follow bool // stream new requests until the context is canceled
+}
+
+// Values encodes the query as URL parameters.
+func (q *TailQuery) Values() url.Values {
+	v := url.Values{
+		"function": {q.Function}, "status": q.Status, "method": q.Method, "path": {q.Path}, "region": {string(q.Region)},
+		"min_duration": {q.MinDuration.String()}, "last": {strconv.Itoa(q.Last)},
+	}
+	if q.Follow {
+		v.Set("follow", "1")
+	}
+	return v
+}
+
+// TailEvent is one line of a request stream. Apart from Node, exactly one field is set.
+type TailEvent struct {
+	Node    perigee.NodeID `json:"node,omitempty"`
+	Request *Request       `json:"request,omitempty"`
+	Missed  uint64         `json:"missed,omitempty"`  // matching requests that Node skipped because there were too many
+	Error   string         `json:"error,omitempty"`   // why the requests of Node are unavailable
+	Resumed bool           `json:"resumed,omitempty"` // Node is available again after an Error
+	// Withheld lists the functions whose requests are omitted because their residency excludes the queried node.
+	Withheld []string `json:"withheld,omitempty"`
+	// CaughtUp follows the buffered requests. With Follow, every later request is either sent or counted in Missed.
+	CaughtUp bool `json:"caught_up,omitempty"`
+}
+
+// MaxTailEvent is the maximum size of an encoded TailEvent.
+const MaxTailEvent = 1 << 20
+
+// Tail calls event for the buffered requests of all nodes, oldest first, and then, with q.Follow, for each request
+// shortly after it finishes. If event returns an error, Tail stops and returns it.
+func (c *Client) Tail(ctx context.Context, q TailQuery, event func(TailEvent) error) error {
+	resp, err := c.do(ctx, http.MethodGet, "/v1/requests?"+q.Values().Encode(), nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return c.recentRouteError(resp)
+	}
+	caughtUp := false
+	in := bufio.NewScanner(resp.Body)
+	in.Buffer(nil, MaxTailEvent)
+	for in.Scan() {
+		if len(in.Bytes()) == 0 {
+			continue // an empty line is a heartbeat
+		}
+		var e TailEvent
+		if err := json.Unmarshal(in.Bytes(), &e); err != nil {
+			return fmt.Errorf("tail through %s: read response: %w", c.name, cmp.Or(ctx.Err(), in.Err(), err))
+		}
+		caughtUp = caughtUp || e.CaughtUp
+		if err := event(e); err != nil {
+			return err
+		}
+	}
+	if err := in.Err(); err != nil || q.Follow || !caughtUp {
+		return fmt.Errorf("tail through %s: the stream ended: %w", c.name, cmp.Or(ctx.Err(), err, io.ErrUnexpectedEOF))
+	}
+	return nil
+}
+
+// RequestLookup is the result of looking up a request by its ID.
+type RequestLookup struct {
+	// Request is nil if no node that responded still has the request, or if the key may not see its function.
+	Request *Request `json:"request,omitempty"`
+	// Withheld is set instead of Request if a residency rule excludes the queried node. It says where to ask instead.
+	Withheld string        `json:"withheld,omitempty"`
+	Missing  []TrafficNode `json:"missing,omitempty"` // nodes that did not respond
+}
+
+// LookupRequest finds a recent request by its ID. Each gateway keeps a bounded number of requests in memory, and keeps
+// failed and refused ones longer. The function's output for the request is available from Logs.
+func (c *Client) LookupRequest(ctx context.Context, id string) (l RequestLookup, err error) {
+	return l, c.getRecent(ctx, "/v1/requests?"+url.Values{"id": {id}}.Encode(), &l)
+}
+
+// ErrNodeTooOld is returned by Traffic, Tail and LookupRequest if the queried node runs a release without them.
+var ErrNodeTooOld = errors.New("the node's version does not record requests: upgrade it with `perigee node upgrade`")
+
+// getRecent is like get, for a route that earlier releases do not have.
+func (c *Client) getRecent(ctx context.Context, path string, out any) error {
+	resp, err := c.do(ctx, http.MethodGet, path, nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return c.recentRouteError(resp)
+	}
+	return c.decode(resp, out)
+}
+
+// recentRouteError is like responseError, but recognizes the plain 404 of a node that lacks the route.
+func (c *Client) recentRouteError(resp *http.Response) error {
+	if resp.StatusCode == http.StatusNotFound && resp.Header.Get("Content-Type") != "application/json" {
+		return fmt.Errorf("request to %s: %w", c.name, ErrNodeTooOld)
+	}
+	return c.responseError(resp)
+}
