@@ -10,7 +10,8 @@ type Manifest struct {
 	Build     string            `toml:"build" json:"build,omitempty"`         // shell command that builds Wasm; run only on the author's machine
 	Wasm      string            `toml:"wasm" json:"wasm"`                     // module path, relative to the manifest; equals Source if that is set
 	Source    string            `toml:"source" json:"source,omitempty"`       // path of a source program to run instead of a module; "" = none
-	Warm      string            `toml:"warm" json:"warm,omitempty"`           // path of a warm-up request sent while Source initializes; "" = none
+	Warm      string            `toml:"warm" json:"warm,omitempty"`           // path of the first warm-up request sent while Source initializes; "" = none
+	WarmMore  []string          `toml:"-" json:"warm_more,omitempty"`         // paths of further warm-up requests, if the key warm is a list
 	Engine    Digest            `toml:"-" json:"engine,omitzero"`             // digest of the language engine; zero = none
 	Files     string            `toml:"files" json:"files,omitempty"`         // path of the directory of static files; "" = none
 	Fallback  string            `toml:"fallback" json:"fallback,omitempty"`   // file served for page paths that match no file; "" = respond with 404
@@ -37,6 +38,14 @@ type Manifest struct {
 	Include  []string `toml:"include" json:"-"` // files and directories that Source reads with node:fs; bundled with it
 	Lambda   Lambda   `toml:"lambda" json:"-"`
 	Wrangler Wrangler `toml:"wrangler" json:"-"`
+}
+
+// WarmPaths returns the paths of all warm-up requests, in order.
+func (m *Manifest) WarmPaths() []string {
+	if m.Warm == "" && len(m.WarmMore) == 0 {
+		return nil
+	}
+	return append([]string{m.Warm}, m.WarmMore...)
 }
 
 // Bucket configures a function's key-value bucket, which is stored where the function's placement allows. The zero

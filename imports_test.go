@@ -131,7 +131,7 @@ var homes = map[string][]string{
 	"google.golang.org/protobuf":           {"internal/replica"},
 	"github.com/zeebo/blake3":              {"internal/digest"},
 	"lukechampine.com/blake3":              {"internal/digest"},
-	"github.com/pelletier/go-toml/v2":      {"internal/pyproject", "internal/strict", "internal/wrangler"},
+	"github.com/pelletier/go-toml/v2":      {"internal/bundle", "internal/pyproject", "internal/strict", "internal/wrangler"},
 	"github.com/Masterminds/semver/v3":     {"internal/source"},
 	"github.com/bmatcuk/doublestar/v4":     {"internal/gitignore", "internal/project", "internal/source"},
 	"github.com/tailscale/hujson":          {"internal/strict"},

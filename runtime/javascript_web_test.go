@@ -187,7 +187,7 @@ func TestJavaScriptRandomAtStartup(t *testing.T) {
 		{"top-level", `const id = Math.random(); export default () => new Response(id)`, "", "top-level code draws", true},
 		{"none", `let first; export default (r) => new Response(first ??= new Map([[r, r.url]]).get(r))`, "", "", true},
 	} {
-		spec := javaScriptSpec(t, tt.script, source.Options{Warm: "/"})
+		spec := javaScriptSpec(t, tt.script, source.Options{Warm: []string{"/"}})
 		spec.Isolation = tt.isolation
 		if err := r.Load(t.Context(), tt.id, spec); err != nil {
 			t.Fatal(err)

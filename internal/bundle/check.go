@@ -81,6 +81,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
 	old.Account, old.Budget = "", perigee.Budget{}
 	old.Assets, old.Include = perigee.Assets{}, nil
+	old.WarmMore = nil
 	return CheckManifest(&old, nil)
 }
 
@@ -122,7 +123,7 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 		c.addProblem("account", "%v", err)
 	}
 	c.checkBudget(m)
-	c.checkWarmUpPath(m)
+	c.checkWarmUpPaths(m)
 	c.checkStaticPage("fallback", m.Fallback, m)
 	c.checkStaticPage("not_found", m.NotFound, m)
 	c.checkOneOf("receipt", m.Receipt, "full", "region", "off")
@@ -132,18 +133,6 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkUpstream(m.Next)
 	c.checkOutbound(m.Outbound)
 	c.checkSecrets(m)
-}
-
-// checkWarmUpPath checks the path of the warm-up request.
-func (c *manifestChecker) checkWarmUpPath(m *perigee.Manifest) {
-	if m.Warm == "" {
-		return
-	}
-	if m.Source == "" {
-		c.addProblem("warm", "warm requires source, because only source programs can be warmed up: remove the key warm")
-	} else if err := checkRoutePath(m.Warm); err != nil {
-		c.addProblem("warm", "%v", err)
-	}
 }
 
 // checkSource checks the keys of a function that is deployed as source code.

@@ -61,7 +61,7 @@ func ParseManifestFor(file string, b []byte, regions *perigee.Regions) (*perigee
 // DecodeManifest decodes a manifest without checking it, for a caller that completes it from other files.
 func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, error) {
 	m := DefaultManifest()
-	doc, err := strict.Decode(file, b, &m)
+	doc, err := decodeInto(&m, file, b)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -80,7 +80,7 @@ func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, erro
 // function name, or "" if the file has none.
 func ParsePlacement(file string, b []byte, regions *perigee.Regions) (name string, p *perigee.Policy, err error) {
 	m := DefaultManifest()
-	doc, err := strict.Decode(file, b, &m)
+	doc, err := decodeInto(&m, file, b)
 	if err != nil {
 		return "", nil, err
 	}

@@ -42,7 +42,7 @@ func IsJavaScript(file string) bool {
 
 // Options configure Bundle.
 type Options struct {
-	Warm     string   // path of a request that the program answers while it starts; "" = none
+	Warm     []string // paths of the requests that the program answers while it starts
 	Include  []string // files and directories that the program can read with node:fs
 	Platform Platform
 }
@@ -102,7 +102,7 @@ func entryModule(file string, optional []string, o Options) string {
 	for _, module := range optional {
 		fmt.Fprintf(&b, "import %s;\n", quoteJS("perigee:"+module))
 	}
-	fmt.Fprintf(&b, "%sawait run(program, %s, %s);\n", o.Platform.importProgram(file), quoteJS(file), quoteJS(o.Warm))
+	fmt.Fprintf(&b, "%sawait run(program, %s, %s);\n", o.Platform.importProgram(file), quoteJS(file), quoteJS(append([]string{}, o.Warm...)))
 	return b.String()
 }
 
@@ -170,7 +170,7 @@ func realDir(dir string) (string, error) {
 	return filepath.EvalSymlinks(dir)
 }
 
-func quoteJS(s string) string {
+func quoteJS[T string | []string](s T) string {
 	b, _ := json.Marshal(s) // strings always encode
 	return string(b)
 }

@@ -7,8 +7,8 @@ import { settleTimers } from '../web/timers.ts';
 import { setHandler } from './dispatch.ts';
 import { finishStartup } from './startup.ts';
 
-/** Connects the program's handler to the engine. If warm is a path, the handler serves it once during startup. */
-export async function run(program: Program, file: string, warm: string): Promise<void> {
+/** Connects the program's handler to the engine. The handler serves the paths in warm during startup. */
+export async function run(program: Program, file: string, warm: string[]): Promise<void> {
   await settleTimers(); // a server may start to listen in one
   const handler = await findHandler(program, file);
   setHandler(handler);

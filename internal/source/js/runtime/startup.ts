@@ -13,18 +13,20 @@ const endPhase = (name: string): boolean => !hasHost || host<boolean>('start.pha
 new Set([{}, Symbol()]).clear();
 endPhase('runtime');
 
-/** Completes startup. If warm is a path, the handler serves it once, so that the snapshot contains filled caches. */
-export async function finishStartup(handler: Handler, warm: string): Promise<void> {
+/** Completes startup. The handler serves the paths in warm, so that the snapshot contains filled caches. */
+export async function finishStartup(handler: Handler, warm: string[]): Promise<void> {
   if (instance.event) return; // the snapshot was taken while the program waited for a connection
   await settleTimers();
-  if (warm && instance.deferred) console.warn('"warm" is skipped because the program opens a connection while it starts');
-  if (endPhase('top-level') && warm && !instance.deferred) {
+  if (warm.length > 0 && instance.deferred) console.warn('"warm" is skipped because the program opens a connection while it starts');
+  if (endPhase('top-level') && warm.length > 0 && !instance.deferred) {
     instance.warming = true;
     const firstTimer = lastTimerId();
-    const url = new URL(warm, 'http://localhost');
-    const response = await handler(new Request(url, { headers: { host: url.host } }), env, context);
-    await response.arrayBuffer();
-    await settleTimers();
+    for (const path of warm) {
+      const url = new URL(path, 'http://localhost');
+      const response = await handler(new Request(url, { headers: { host: url.host } }), env, context);
+      await response.arrayBuffer();
+      await settleTimers();
+    }
     discardTimersSince(firstTimer); // they would fire again in every request
     endPhase('warm-up');
   }

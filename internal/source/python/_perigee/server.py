@@ -43,8 +43,8 @@ def load() -> Handler:
     handler = entry.load()
     scheduler.finish_startup()
     warm_up(simple.adapt(lambda request: ''), '/')
-    if settings.get('warm'):
-        warm_up(handler, settings['warm'])
+    for path in settings.get('warm') or ():
+        warm_up(handler, path)
         scheduler.finish_startup()
     if host.available:
         host.call('start.lingers')
