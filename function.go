@@ -34,6 +34,9 @@ type Manifest struct {
 
 	Replication string `toml:"replication" json:"replication,omitempty"` // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
 
+	Private        bool     `toml:"private" json:"private,omitempty"`                 // no public URL: reachable only by triggers, AllowedCallers and authorized users
+	AllowedCallers []string `toml:"allowed_callers" json:"allowed_callers,omitempty"` // names of the functions that may call a private function; * is a wildcard
+
 	Assets   Assets   `toml:"assets" json:"assets,omitzero"`
 	Include  []string `toml:"include" json:"-"` // files and directories that Source reads with node:fs; bundled with it
 	Lambda   Lambda   `toml:"lambda" json:"-"`
@@ -160,6 +163,7 @@ type Function struct {
 	History   []RevisionID     `json:"history"`             // IDs of the function's revisions, newest first, including Live
 	Kept      []*Revision      `json:"kept,omitempty"`      // inactive revisions that replicas retain: previous ones, newest first, then conflicts
 	Contested []ContestedRoute `json:"contested,omitempty"` // routes that another function claimed first
+	Split     *Split           `json:"split,omitempty"`     // traffic split between Live and a candidate revision; nil = none
 
 	// Timeline lists recent deployments, newest first. Its length varies between nodes, because they
 	// garbage-collect records independently.
@@ -170,6 +174,7 @@ type Function struct {
 type Deployment struct {
 	Revision *Revision // the live revision from then on; nil for a removal
 	At       time.Time
+	Split    *Split // the traffic split from then on; nil = none
 }
 
 // Policy returns the function's effective placement policy.

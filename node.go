@@ -64,6 +64,8 @@ type Row struct {
 	Twin        string                `json:"twin,omitempty"`      // address of another machine using this node's key, from a copied data directory
 	Digest      Digest                `json:"digest"`              // digest of its desired-state records; equal digests mean equal state
 	Collects    uint8                 `json:"collects,omitempty"`  // version of its record garbage collection rules; 0 = the first release
+
+	Splits map[RevisionID]SplitReport `json:"splits,omitempty"` // traffic splits, by candidate revision
 }
 
 // Traffic is a function's recent load on one node. The values rise within seconds and decay over about a minute.

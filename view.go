@@ -89,8 +89,11 @@ func insertByPathLength(list []routeEntry, e routeEntry) []routeEntry {
 }
 
 // Routes returns the routes that fn serves under the cluster domain: its live manifest's routes with defaults applied,
-// minus the contested ones.
+// minus the contested ones. A private function has none.
 func (fn *Function) Routes(domain string) []Route {
+	if fn.Live.Manifest.Private {
+		return nil
+	}
 	var out []Route
 next:
 	for _, r := range fn.Live.Manifest.FullRoutes(domain) {

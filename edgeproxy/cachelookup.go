@@ -229,8 +229,8 @@ func (v *requestState) setCacheStatus(result string, s cache.Status) {
 // invalidateCache drops the cached responses for the URL of an unsafe request, and for same-origin URLs in the Location
 // and Content-Location headers of its response.
 func (v *requestState) invalidateCache(q *cacheLookup) {
-	c, now := v.proxy.responseCache, time.Now()
-	c.store.Changed(q.key, now)
+	now := time.Now()
+	v.invalidateCacheKey(q.key, now)
 	for _, name := range [...]string{"Location", "Content-Location"} {
 		value := v.response.Header().Get(name)
 		if value == "" {
@@ -239,7 +239,7 @@ func (v *requestState) invalidateCache(q *cacheLookup) {
 		if u, err := v.outRequest.URL.Parse(value); err == nil && (u.Host == "" || canonicalHost(u.Host) == q.key.Host && portOf(u.Host) == q.key.Port && u.Scheme == q.key.Scheme) {
 			k := q.key
 			k.Target = u.RequestURI()
-			c.store.Changed(k, now)
+			v.invalidateCacheKey(k, now)
 		}
 	}
 }

@@ -48,6 +48,14 @@ type Config struct {
 	// is nil, all rollouts count as complete.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 
+	// Split returns the state of a function's traffic split, or nil. If the field is nil, the live revision serves all
+	// clients.
+	Split func(*perigee.View, *perigee.Function) *placement.Split
+
+	// CountSplit is called with the outcome of each request that ran one of the revisions of a traffic split. It must
+	// not block, and may be nil.
+	CountSplit func(s *placement.Split, toCandidate, failed bool)
+
 	// LoadOf returns the load that a peer reported at the end of a response, after the body has been read. If it is
 	// nil, only the load returned by RoundTrip is used.
 	LoadOf func(*http.Response) (perigee.Load, bool)

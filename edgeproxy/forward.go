@@ -16,9 +16,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// forward tries candidate nodes until one responds. Otherwise it returns the error of the last attempt, or the
+// tryCandidates tries candidate nodes until one responds. Otherwise it returns the error of the last attempt, or the
 // placement refusal if there was no candidate.
-func (v *requestState) forward(ctx context.Context) error {
+func (v *requestState) tryCandidates(ctx context.Context) error {
 	v.functionRouting = v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions)
 	v.functionRouting.countRequest()
 	demand := v.placementInput()

@@ -98,7 +98,13 @@ func (p *Proxy) validateHop(r *http.Request, m *hopMeta, load perigee.Load) (*pe
 	if _, ok := placement.AllowedFrom(fn.Policy(), m.clientRegion, self.NodeClaims, v.Desired.Regions); !ok {
 		return nil, perigee.RefusedNotAllowed
 	}
+	if !m.mayCallFunction(fn) {
+		return nil, perigee.RefusedNotAllowed
+	}
 	mine := p.rollout(v, fn).On(fn, self) // nil if this node currently runs no revision
+	if s := p.splitOf(v, fn); s.Running() && s.Candidate == m.revision {
+		fn, mine = s.CandidateFunction(), s.CandidateFunction()
+	}
 	loaded := load.Slots > 0 || self.Revisions[m.revision] == perigee.Warm
 	switch {
 	case !slices.Contains(fn.History, m.revision) && fn.Live.ID != m.revision:

@@ -32,6 +32,7 @@ const (
 	headerHopPassthrough     = "Perigee-Hop-Pass"
 	headerHopUpgrade         = "Perigee-Hop-Upgrade"
 	headerHopTrigger         = "Perigee-Hop-Trigger"
+	headerHopAuthorized      = "Perigee-Hop-Authorized"
 
 	headerHopStartKind = "Perigee-Hop-Start"
 	headerHopFuel      = "Perigee-Hop-Fuel"
@@ -61,6 +62,7 @@ type requestMeta struct {
 	scheme       string         // "https" or "http"
 	httpVersion  string         // "HTTP/1.1" and the like, as http.Request.Proto
 	triggerKind  string         // kind of trigger that sent the request, such as "cron"; "" for other requests
+	authorized   bool           // sent by a user whose key covers the function
 }
 
 // hopMeta is the metadata that the entry node sends to the worker with a request.
@@ -134,6 +136,10 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.triggerKind != "" {
 		set(headerHopTrigger, m.triggerKind)
 	}
+	delete(h, headerHopAuthorized)
+	if m.authorized {
+		set(headerHopAuthorized, "1")
+	}
 	path := make([]string, len(m.visitedNodes))
 	for i, id := range m.visitedNodes {
 		path[i] = string(id)
@@ -188,6 +194,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 		p.fail(headerHopUpgrade, `the upgrade protocol is not "websocket"`)
 	}
 	m.triggerKind = p.dnsLabelValue(headerHopTrigger, false)
+	m.authorized = p.boolValue(headerHopAuthorized)
 	m.visitedNodes = p.nodeList(headerHopPath)
 	return m, p.err
 }

@@ -30,8 +30,9 @@ type routingTable struct {
 
 // routingState is this node's routing state for one function.
 type routingState struct {
-	candidates   atomic.Pointer[cachedCandidates]
-	requestCount atomic.Uint64 // requests routed by this node
+	candidates      atomic.Pointer[cachedCandidates]
+	splitCandidates atomic.Pointer[cachedCandidates] // the nodes for the new revision in a traffic split
+	requestCount    atomic.Uint64                    // requests routed by this node
 
 	mu           sync.Mutex // guards the fields below
 	retryBudget  float64    // remaining retry budget
@@ -142,14 +143,18 @@ func (v *requestState) pickCachedCandidates(now time.Time, random float64, out [
 	if v.regionSteering.Mode != placement.SteerNone || v.rollout != nil || elsewhere && len(v.fn.Policy().Callers) > 0 {
 		return 0
 	}
-	p := v.functionRouting.candidates.Load()
+	cached := &v.functionRouting.candidates
+	if v.onCandidate() {
+		cached = &v.functionRouting.splitCandidates
+	}
+	p := cached.Load()
 	if p == nil || !p.isFresh(v.fn, v.view, now) {
 		fact := func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }
 		p = &cachedCandidates{
 			fn: v.fn, desired: v.view.Desired, observed: v.view.Observed, computedAt: now,
 			choices: placement.NewChoices(v.fn, v.proxy.cfg.Self, "", v.view, fact, now),
 		}
-		v.functionRouting.candidates.Store(p)
+		cached.Store(p)
 	}
 	var buf [placement.MaxCandidates]placement.Fact
 	facts := buf[:p.choices.Len()]

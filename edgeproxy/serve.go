@@ -41,6 +41,7 @@ type requestState struct {
 	view            *perigee.View
 	fn              *perigee.Function  // nil until a function is found
 	rollout         *placement.Rollout // nil unless a rollout of fn is in progress
+	split           *placement.Split   // nil unless the request takes part in a traffic split
 	functionRouting *routingState      // routing state of fn; set by forward
 	regionSteering  placement.Steer
 	body            *replayableBody   // nil if the request has no body
@@ -93,6 +94,7 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, 
 		near = by.Region
 	}
 	v.meta.country, v.meta.clientRegion = p.locateClient(client.IP, near, v.view.Desired.Regions)
+	v.meta.authorized = target != nil && target.Authorized
 	if target != nil && target.Caller != "" {
 		v.meta.clientRegion = target.Caller
 	}
@@ -180,6 +182,9 @@ func (v *requestState) validateAndRoute() *errorResponse {
 			remedy:  "Open a separate connection for each host.",
 		}
 	}
+	if pr := v.checkPrivateTarget(); pr != nil {
+		return pr
+	}
 	if v.excludingResidencyRule != "" {
 		return v.proxy.residencyError(r, v.host, v.excludingResidencyRule)
 	}
@@ -226,6 +231,9 @@ func (v *requestState) validateAndRoute() *errorResponse {
 		}
 	}
 	v.bindFunction(v.fn)
+	if !v.mayCall(&v.fn.Live.Manifest) { // the rollout of a public revision failed, so a private one still serves
+		return v.privateError(v.fn.Name)
+	}
 	return v.applyRateLimit()
 }
 
@@ -237,8 +245,15 @@ func (v *requestState) bindFunction(fn *perigee.Function) {
 	}
 }
 
-// setFunction sets the View and the function that serve the request, taking any rollout into account.
+// setFunction sets the View and the function that serve the request, taking any rollout and traffic split into
+// account.
 func (v *requestState) setFunction(view *perigee.View, fn *perigee.Function) {
+	v.setLiveFunction(view, fn)
+	v.applySplit(fn)
+}
+
+// setLiveFunction is like setFunction, but ignores any traffic split.
+func (v *requestState) setLiveFunction(view *perigee.View, fn *perigee.Function) {
 	v.view, v.fn, v.rollout = view, fn, v.proxy.rollout(view, fn)
 	if serving := v.rollout.Function(fn); serving != fn {
 		v.fn, v.rollout = serving, nil
@@ -351,10 +366,12 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 			v.response.w, v.body.beforeFirstRead = e, e.sendContinue
 		}
 	}
-	if v.proxy.responseCache != nil && v.fn.Live.Manifest.Cache.Enabled {
-		v.err = v.serveWithCache(ctx)
-	} else {
-		v.err = v.forward(ctx)
+	for again := true; again; again = v.split != nil && v.fallBackToLive() {
+		if v.proxy.responseCache != nil && v.fn.Live.Manifest.Cache.Enabled {
+			v.err = v.serveWithCache(ctx)
+		} else {
+			v.err = v.forward(ctx)
+		}
 	}
 	if v.err == nil {
 		v.finishResponse()

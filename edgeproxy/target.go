@@ -19,6 +19,9 @@ type Target struct {
 	// Accepts reports whether a revision can handle the request. During a rollout, nodes that run any
 	// other revision are skipped. If it is nil, every revision can.
 	Accepts func(*perigee.Manifest) bool
+
+	// Authorized is set if a user whose key covers the function sent the request. It gives access to a private function.
+	Authorized bool
 }
 
 // ServeFunction is like ServeHTTP, but runs the target function even if another function owns the request's
@@ -45,7 +48,7 @@ func (v *requestState) lookupFunction(path string) *perigee.Function {
 
 // findExcludingResidencyRule returns the residency rule that forbids this node to see the request, or "".
 func (v *requestState) findExcludingResidencyRule(view *perigee.View) (rule string) {
-	if !v.isTrigger() {
+	if !v.isTrigger() && v.privateTarget(view) == nil {
 		rule, _ = v.proxy.mayTerminateTLS(view, v.host)
 	} else if fn := view.Desired.Functions[v.targetFunction.Function]; fn != nil {
 		rule, _ = placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, v.proxy.ownCertificateClaims(view), view.Desired.Regions)
@@ -75,14 +78,21 @@ func (v *requestState) serveTrigger(w http.ResponseWriter) {
 	}
 }
 
-// nodesWithRejectedRevision returns the nodes that run a revision which the target does not accept, or nil.
-func (v *requestState) nodesWithRejectedRevision() map[perigee.NodeID]bool {
-	if v.targetFunction == nil || v.targetFunction.Accepts == nil || v.rollout == nil && v.targetFunction.Accepts(&v.fn.Live.Manifest) {
+// acceptsRevision reports whether a revision with manifest m may and can handle the request.
+func (v *requestState) acceptsRevision(m *perigee.Manifest) bool {
+	return v.mayCall(m) && (v.targetFunction == nil || v.targetFunction.Accepts == nil || v.targetFunction.Accepts(m))
+}
+
+// nodesWithRejectedRevision returns the nodes that run a revision which the request does not accept, or nil.
+func (v *requestState) nodesWithRejectedRevision() (nodes map[perigee.NodeID]bool) {
+	if v.rollout == nil && v.acceptsRevision(&v.fn.Live.Manifest) {
 		return nil
 	}
-	nodes := map[perigee.NodeID]bool{}
 	for id, p := range v.view.Observed.Nodes {
-		if fn := v.rollout.On(v.fn, p); fn != nil && !v.targetFunction.Accepts(&fn.Live.Manifest) {
+		if fn := v.rollout.On(v.fn, p); fn != nil && !v.acceptsRevision(&fn.Live.Manifest) {
+			if nodes == nil {
+				nodes = map[perigee.NodeID]bool{}
+			}
 			nodes[id] = true
 		}
 	}

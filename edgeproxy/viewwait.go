@@ -24,7 +24,7 @@ func (v *requestState) awaitViewUpdate(ctx context.Context) bool {
 	for was := v.view.Desired.Functions[name]; ; {
 		view := v.proxy.cfg.View()
 		fn := view.Desired.Functions[name]
-		if fn == nil {
+		if fn == nil || !v.mayCall(&fn.Live.Manifest) {
 			return false
 		}
 		if fn != was {

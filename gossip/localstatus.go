@@ -64,7 +64,8 @@ func (o *localStatus) update(change func(*perigee.Row)) (changed bool) {
 	loud := row.Addr != o.status.Addr || row.HTTPS != o.status.HTTPS || row.Version != o.status.Version ||
 		row.Draining != o.status.Draining || row.Full != o.status.Full || !maps.Equal(row.Revisions, o.status.Revisions) || !maps.Equal(row.Trials, o.status.Trials) ||
 		!maps.EqualFunc(row.Optional, o.status.Optional, sameReplicas)
-	quiet := row.Load != o.status.Load || row.Memory != o.status.Memory || !maps.Equal(row.Near, o.status.Near) || !maps.Equal(row.Traffic, o.status.Traffic) || !maps.EqualFunc(row.Optional, o.status.Optional, slices.Equal)
+	quiet := row.Load != o.status.Load || row.Memory != o.status.Memory || !maps.Equal(row.Near, o.status.Near) || !maps.Equal(row.Traffic, o.status.Traffic) || !maps.EqualFunc(row.Optional, o.status.Optional, slices.Equal) ||
+		!maps.Equal(row.Splits, o.status.Splits)
 	if !loud && !quiet {
 		return false
 	}

@@ -176,6 +176,11 @@ func validateStatus(r *perigee.Row) error {
 			return fmt.Errorf("node status has an invalid revision ID (%.40q) or canary state (%d)", id, trial)
 		}
 	}
+	for id, report := range r.Splits {
+		if len(id) > maxTextFieldBytes || len(report.Failure) > 4*maxTextFieldBytes {
+			return fmt.Errorf("node status has an invalid report on the traffic split of revision %.40q", id)
+		}
+	}
 	return validateTrafficStats(r)
 }
 

@@ -126,6 +126,7 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, au
 	l.liveFunction = &perigee.Function{
 		Name: name, Live: live.revision, Head: win.id, Placement: win.body.(*record.Pointer).Placement, Rollout: win.body.(*record.Pointer).Rollout,
 		History: l.recentRevisions(revisions, live.revision.ID), Kept: l.retainedRevisions(live), Timeline: l.recentDeployments(),
+		Split: l.splitOf(win),
 	}
 	heads := l.history.latestDeploys
 	for _, e := range heads[:len(heads)-1] {

@@ -22,7 +22,7 @@ func (l *functionState) recentDeployments() (out []perigee.Deployment) {
 		if l.revisions[id] == nil {
 			break
 		}
-		d.Revision = l.revisions[id].revision
+		d.Revision, d.Split = l.revisions[id].revision, l.splitOf(e)
 		out = append(out, d)
 		var parents []*recordEntry
 		for _, id := range e.rec.Parents {

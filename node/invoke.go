@@ -39,7 +39,7 @@ func (n *Node) serveInvoke(w http.ResponseWriter, r *http.Request, rest string) 
 			return
 		}
 	}
-	n.serveWithFunction(w, r, name, "/"+path)
+	n.serveTarget(w, r, edgeproxy.Target{Function: name, Authorized: n.functionAccessCheck(r)(name) == nil}, "/"+path)
 }
 
 // serveWithFunction runs a request in the named function through this node's gateway. The request's URL becomes the
@@ -67,7 +67,7 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 		serving.Live = n.functionTriggers(v, fn).ServingRevision
 	}
 	routes := serving.Routes(v.Desired.Domain)
-	if len(routes) == 0 && perigee.TriggerFrom(r.Context()) != "" { // a trigger does not need to own its URL
+	if len(routes) == 0 && (perigee.TriggerFrom(r.Context()) != "" || serving.Live.Manifest.Private) { // these requests need no public URL
 		routes = serving.Live.Manifest.FullRoutes(v.Desired.Domain)
 	}
 	if len(routes) == 0 {

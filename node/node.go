@@ -319,6 +319,7 @@ func (n *Node) initGateway() error {
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
+		Split: n.rollouts.SplitOf, CountSplit: n.replicator.CountSplitRequest,
 		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, WithAccepted: peerlink.WithAcceptCallback,
 		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
 		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gatewayChooser,
@@ -370,7 +371,9 @@ func (n *Node) dryRunChangedFunctions(d *perigee.Desired, functions []string) {
 		if fn == nil {
 			continue
 		}
-		rollouts.Of(fn, planner.Plan(fn), "")
+		plan := planner.Plan(fn)
+		rollouts.Of(fn, plan, "")
+		rollouts.SplitOf(fn, plan)
 		for _, r := range fn.Routes(d.Domain) {
 			d.Lookup(r.Host, r.Path)
 		}

@@ -139,6 +139,8 @@ func revisionState(fn *perigee.Function, rev *perigee.Revision) string {
 	switch {
 	case rev.ID == fn.Live.ID:
 		return admin.RevisionLive
+	case fn.Split != nil && rev.ID == fn.Split.Candidate.ID:
+		return admin.RevisionCandidate
 	case slices.ContainsFunc(fn.Conflicts, func(c perigee.Conflict) bool { return c.Revision == rev.ID }):
 		return admin.RevisionConflict
 	case slices.Contains(fn.Kept, rev):
@@ -150,7 +152,7 @@ func revisionState(fn *perigee.Function, rev *perigee.Revision) string {
 func (n *Node) functionStatus(v *perigee.View, fn *perigee.Function, plan placement.Plan) admin.FunctionStatus {
 	s := admin.FunctionStatus{
 		Function: fn, Heads: n.gossip.Heads(fn.Name), Past: n.gossip.Past(fn.Name), Holders: []admin.Holder{},
-		Plan: plan, Rollout: n.rollouts.Of(v, fn),
+		Plan: plan, Rollout: n.rollouts.Of(v, fn), SplitStatus: n.rollouts.SplitOf(v, fn),
 	}
 	for _, p := range v.Observed.ByID() {
 		h := admin.Holder{
@@ -197,6 +199,7 @@ func (n *Node) secretStatus(function string) []admin.SecretStatus {
 	fn := d.Functions[function]
 	for _, e := range d.Secrets[function] {
 		s := admin.SecretStatus{Secret: *e, Sealed: []perigee.NodeID{}, Used: fn != nil && slices.Contains(fn.Live.Manifest.SecretNames(), e.Name)}
+		s.Used = s.Used || fn != nil && fn.Split != nil && slices.Contains(fn.Split.Candidate.Manifest.SecretNames(), e.Name)
 		if env, err := identity.ParseEnvelope(e.Sealed); err == nil {
 			for _, w := range env.Keys {
 				s.Sealed = append(s.Sealed, w.Node)

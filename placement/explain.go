@@ -21,6 +21,7 @@ type RouteReport struct {
 	Refusal    *Refusal       `json:"refusal,omitempty"` // set if no node can serve the request
 	Hedge      *Hedge         `json:"hedge,omitempty"`   // target of a hedged request, if any
 	Changes    []string       `json:"changes"`           // suggested changes that would alter the result
+	Split      *Split         `json:"split,omitempty"`   // the function's traffic split, if any; the entry node fills it in
 }
 
 // Ranked is a candidate node in a RouteReport.

@@ -30,6 +30,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	var until string
 	var timeout time.Duration
 	var opt node.DeployOptions
+	var split *splitFlags
 	var noBuild, dry bool
 	var name string
 	c := &cobra.Command{
@@ -50,6 +51,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			"  perigee deploy --dry-run\n" +
 			"  perigee deploy hello/ --no-build --wait 5m\n" +
 			"  perigee deploy --name shop-staging\n" +
+			"  perigee deploy --split 10                    # send 10% of clients to the new revision\n" +
 			"  perigee deploy --wait fra                    # wait only for Frankfurt\n" +
 			"  perigee deploy --if-revision 3f9a1b2c4d5e    # fail if another revision is live",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -59,6 +61,9 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			if err := checkDeployOptions(&opt); err != nil {
+				return err
+			}
+			if err := split.setDeployOptions(cmd, &opt); err != nil {
 				return err
 			}
 			if dry {
@@ -80,6 +85,9 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 				if err := checkDeploySource(p.Cluster, m.Name, dir); err != nil {
 					return err
 				}
+			}
+			if err := checkSplitDeploy(ctx, p, opt, m.Name, live); err != nil {
+				return err
 			}
 			if err := checkSatisfiable(plan); err != nil {
 				return err
@@ -125,6 +133,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	f.StringVar(&until, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
 	f.DurationVar(&timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas")
 	addDeployOptionFlags(c, &opt)
+	split = addSplitFlags(c)
 	f.StringVar(&name, "name", "", "deploy under this `NAME` instead of the manifest's")
 	f.BoolVar(&noBuild, "no-build", false, "skip the manifest's build command")
 	f.BoolVar(&dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
@@ -211,8 +220,14 @@ func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, 
 	}
 	if d.Changed {
 		show.printStep("recorded on %s", joinWithCommas(d.Stored))
-	} else {
+	} else if opt.Split == nil {
 		show.printStep("revision %s is live already: nothing to do", d.Revision)
+	} else {
+		show.printStep("revision %s is deployed already: nothing to do", d.Revision)
+	}
+	if opt.Split != nil {
+		s, err := awaitSplit(ctx, p, m.Name, d.Revision, wait, show)
+		return d, s, err
 	}
 	for start := time.Now(); ; {
 		s, _, err := p.Function(ctx, m.Name)
@@ -270,6 +285,9 @@ func formatReplicaReadiness(s *node.FunctionStatus) string {
 
 // reportDeploy prints the result. It returns an error if the revision is not live, not warm or not reachable.
 func reportDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, s *node.FunctionStatus, replication *state.Replication, wait replicaWaitCondition) error {
+	if s.SplitStatus != nil && s.SplitStatus.Candidate == d.Revision {
+		return reportSplitDeploy(t, cmd, d, s, wait)
+	}
 	if t.jsonOutput {
 		if err := printJSON(cmd.OutOrStdout(), struct {
 			node.Deployed
@@ -289,6 +307,8 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, s *node
 		for _, u := range s.URLs {
 			fmt.Fprintf(w, "  %s\n", u)
 		}
+		printPrivateAccess(w, &s.Live.Manifest)
+		printPrivateHint(cmd.ErrOrStderr(), &s.Live.Manifest)
 		if replication != nil {
 			printReplication(w, s.Name, replication)
 			if replication.Warning != "" {

@@ -291,6 +291,7 @@ func (d *devSession) deploy(ctx context.Context) {
 				fmt.Fprintln(d.stderr, "compiling the language engine, which happens once on each machine and takes 10 to 25 seconds, or a minute for Python")
 			}).Stop()
 		}
+		servePrivateLocally(d.stderr, m, !d.examplePrinted)
 		var s *node.FunctionStatus
 		if _, s, err = deployAndWait(ctx, d.cluster.Operator(), node.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, newProgress(d.stderr)); err == nil {
 			fmt.Fprintf(d.stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, formatReplicaReadiness(s), time.Since(start).Seconds())

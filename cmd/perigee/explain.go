@@ -209,6 +209,9 @@ func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
 	if e.Nearer != nil {
 		fmt.Fprint(w, formatNearerGateway(e.Nearer))
 	}
+	if s := e.Split; s != nil {
+		fmt.Fprintf(w, "Traffic split: %s.\n", s.Text())
+	}
 	if r := e.Refusal; r != nil {
 		fmt.Fprintf(w, "%s responds with %d: %s\n", e.Function, r.Status, r.Detail)
 	} else {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -31,7 +30,10 @@ func newLsCommand(t *clusterTarget) *cobra.Command {
 				if f.Rollout != nil && f.Rollout.Stage == placement.StageStopped {
 					warm = "rollout " + f.Rollout.Text()
 				}
-				out.addRow(f.Name, string(f.Live.ID), warm, formatAge(f.Live.Created), strings.Join(f.URLs, " "))
+				if s := f.SplitStatus; s != nil {
+					warm += fmt.Sprintf("; %v%% split %s", s.Percent, s.State)
+				}
+				out.addRow(f.Name, string(f.Live.ID), warm, formatAge(f.Live.Created), formatURLs(&f))
 			}
 			return t.printTable(cmd, list, out)
 		},
@@ -59,6 +61,7 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 			for _, u := range f.URLs {
 				fmt.Fprintf(w, "  %s\n", u)
 			}
+			printPrivateAccess(w, &f.Live.Manifest)
 			if f.Placement != nil {
 				fmt.Fprintln(w, "a placement override is in effect")
 			}

@@ -23,7 +23,8 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS", Args: exactArgs("FUNCTION"),
 		Long: "Invoke sends a request through a node, as if a client had sent it to the function's first route. It\n" +
 			"prints the response body to standard output. The status and the Perigee-Receipt header go to\n" +
-			"standard error. The exit status is 1 if the HTTP status is 400 or higher.",
+			"standard error. The exit status is 1 if the HTTP status is 400 or higher.\n\n" +
+			"Invoke also reaches a private function, if your key may deploy that function.",
 		Example: "  perigee invoke hello\n  perigee invoke hello -p '/orders?id=7' -H 'Perigee-Prefer-Region: fra' -d @order.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.clientInsideResidency(cmd.Context(), args[0])
@@ -38,7 +39,7 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if len(s.URLs) == 0 {
+			if len(s.URLs) == 0 && !s.Live.Manifest.Private {
 				return fmt.Errorf("%s has no route of its own: other functions claimed them first: `perigee show %s` names them", s.Name, s.Name)
 			}
 			return t.invoke(cmd, p, args[0], r)

@@ -132,6 +132,7 @@ type restoredCluster struct {
 	MissingBundles []string         `json:"missing"` // functions whose bundle is not on the first node
 	SecretsToSet   []string         `json:"unset"`   // secrets to set again
 	Pending        []pendingRestore `json:"pending"`
+	EndedSplits    []string         `json:"ended_splits,omitempty"` // functions whose traffic split the restore ended
 
 	files []*restore.File
 }
@@ -157,6 +158,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, t *clusterTarget, set *nodeC
 		return err
 	}
 	m.Epoch, m.Backup, m.MissingBundles, m.SecretsToSet = done.Epoch, done.Backup, done.Missing, done.Unset
+	m.EndedSplits = done.EndedSplits
 	for _, p := range done.Pending {
 		pending := pendingRestore{Function: p.Function, Kind: p.Kind, Rule: p.Rule}
 		for _, f := range slices.Backward(m.files) {
@@ -181,6 +183,9 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 		m.Cluster, m.Epoch, m.Backup.Node, m.Backup.Made.Format("2006-01-02 15:04:05 MST"), m.Node, m.Region)
 	for _, f := range m.Backup.Fallbacks {
 		fmt.Fprintf(w, "%s: rolled back to revision %s, which was serving because the rollout of %s had failed\n", f.Function, f.Serving, f.Failed)
+	}
+	for _, name := range m.EndedSplits {
+		fmt.Fprintf(w, "%s: its traffic split has ended, and the live revision serves all clients\n", name)
 	}
 	for _, p := range m.Pending {
 		fmt.Fprintf(w, "pending: %s of %s: %s\n", p.Kind, p.Function, p.nextStep())

@@ -13,13 +13,23 @@ import (
 func newPromote(t *clusterTarget) *cobra.Command {
 	var opt node.DeployOptions
 	c := &cobra.Command{
-		Use: "promote FUNCTION REVISION", Short: "Make an existing revision live", Args: exactArgs("FUNCTION", "REVISION"),
+		Use: "promote FUNCTION [REVISION]", Short: "Make an existing revision live, or finish a traffic split",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return usageErrorf("FUNCTION is missing")
+			}
+			return rejectExtraArgs(2, args)
+		},
 		Long: "Promote makes a revision listed by `perigee show` live, and resolves conflicts between concurrent\n" +
 			"deploys. The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
-			"--placement manifest to restore the rules that the revision was deployed with.",
-		Example: "  perigee promote shop 3f9a1b2c4d5e",
+			"--placement manifest to restore the rules that the revision was deployed with.\n\n" +
+			"Without REVISION, promote finishes a traffic split by making its candidate live.",
+		Example: "  perigee promote shop 3f9a1b2c4d5e\n  perigee promote shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return switchRevision(t, cmd, args[0], &opt, func(p *node.Person) (node.Deployed, error) {
+				if len(args) == 1 {
+					return p.FinishSplit(cmd.Context(), args[0], opt)
+				}
 				return p.Promote(cmd.Context(), args[0], perigee.RevisionID(args[1]), opt)
 			})
 		},
@@ -31,9 +41,10 @@ func newPromote(t *clusterTarget) *cobra.Command {
 func newRollback(t *clusterTarget) *cobra.Command {
 	var opt node.DeployOptions
 	c := &cobra.Command{
-		Use: "rollback FUNCTION", Short: "Roll back to the previous revision", Args: exactArgs("FUNCTION"),
+		Use: "rollback FUNCTION", Short: "Roll back to the previous revision, or abort a traffic split", Args: exactArgs("FUNCTION"),
 		Long: "Rollback makes the previously serving revision live. Replicas keep the last two revisions for this\n" +
 			"purpose. Use `perigee promote` to choose a specific revision.\n\n" +
+			"If the function has a traffic split, rollback only ends the split, and the live revision stays live.\n\n" +
 			"The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
 			"--placement manifest to restore the rules that the revision was deployed with.",
 		Example: "  perigee rollback shop",
@@ -114,6 +125,9 @@ func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 	}
 	if f.Rollout != nil {
 		fmt.Fprintf(w, "rollout of %s: %s\n", f.Rollout.Live, f.Rollout.Text())
+	}
+	if s := f.SplitStatus; s != nil {
+		fmt.Fprintf(w, "traffic split: %s\n", s.Text())
 	}
 	for _, c := range f.Conflicts {
 		what := "deployed revision " + string(c.Revision)

@@ -70,6 +70,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkEnv(m.Env)
 	c.checkBuckets(m.State)
 	c.checkTriggers(m)
+	c.checkPrivate(m)
 	c.checkPlatformCompatKeys(m)
 	return c.problems.Err()
 }
@@ -80,6 +81,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old := *m
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
 	old.Account, old.Budget = "", perigee.Budget{}
+	old.Private, old.AllowedCallers = false, nil
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore = nil
 	return CheckManifest(&old, nil)

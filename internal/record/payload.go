@@ -210,6 +210,8 @@ type Pointer struct {
 	// Past lists up to MaxPast deployments that precede the record's parents, nearest first. Records listed here can be
 	// garbage-collected.
 	Past []perigee.Digest `json:"past,omitempty"`
+	// Split, if set, sends a share of the clients to another revision.
+	Split *Split `json:"split,omitempty"`
 }
 
 // MaxPast is the maximum number of earlier deployments that Pointer.Past may list.

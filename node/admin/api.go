@@ -106,6 +106,9 @@ type FunctionStatus struct {
 	URLs    []string         `json:"urls"`
 	// Rollout is the progress of the live revision's rollout, or nil if it is complete.
 	Rollout *placement.Rollout `json:"rollout,omitempty"`
+	// SplitStatus is the state of the function's traffic split, or nil if it has none. After an automatic rollback it
+	// stays set, with the reason, until the next deploy, promotion or rollback.
+	SplitStatus *placement.Split `json:"split_status,omitempty"`
 	// Calls is the function's traffic, and Offers estimates the latency that an additional replica would save. Both are
 	// nil without traffic, and are only set when a single function is requested.
 	Calls  *placement.Calls  `json:"calls,omitempty"`
@@ -130,10 +133,11 @@ type RevisionStatus struct {
 
 // The states of a revision.
 const (
-	RevisionLive     = "live"
-	RevisionConflict = "conflict" // lost to a concurrent deploy
-	RevisionKept     = "kept"     // previously live; replicas keep its bundle for rollbacks
-	RevisionOld      = "old"      // only the record is retained, not the bundle
+	RevisionLive      = "live"
+	RevisionConflict  = "conflict"  // lost to a concurrent deploy
+	RevisionKept      = "kept"      // previously live; replicas keep its bundle for rollbacks
+	RevisionCandidate = "candidate" // the new revision in a traffic split
+	RevisionOld       = "old"       // only the record is retained, not the bundle
 )
 
 // SecretStatus describes a secret. Only the nodes that may run its function can decrypt the value.

@@ -198,6 +198,9 @@ type DeployOptions struct {
 	// Engine returns the manifest's language engine, which is uploaded if no node has it. If Engine is nil, a node must
 	// already have it.
 	Engine func() ([]byte, error)
+	// Split, if set, makes the new revision the candidate of a traffic split instead of making it live. Placement and
+	// Rollout are then ignored.
+	Split *perigee.SplitSettings
 }
 
 // NoRevision is the value of DeployOptions.If that requires the function not to exist.
@@ -225,9 +228,20 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	if err != nil {
 		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
 	}
+	if opt.Split != nil {
+		if err := p.CheckSplit(ctx, live, opt.Split); err != nil {
+			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
+		}
+		if live.isCandidate(m, digest) {
+			return p.ChangeSplit(ctx, m.Name, func(s *perigee.SplitSettings) { *s = *opt.Split })
+		}
+	}
 	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && sameJSON(&live.Live.Manifest, m) && sameJSON(live.Placement, policy)
 	same = same && slices.ContainsFunc(live.Revisions, func(r RevisionStatus) bool { return r.ID == live.Live.ID && len(r.Nodes) > 0 }) // a lost bundle is sent again
 	if same && (live.Rollout == nil || live.Rollout.Stage != placement.StageStopped && opt.Rollout != placement.RolloutAll) {
+		if live.Split != nil {
+			return p.abortSplit(ctx, live, opt)
+		}
 		return Deployed{Revision: live.Live.ID}, nil
 	}
 	status, err := p.Status(ctx)
@@ -241,9 +255,13 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	if err != nil {
 		return Deployed{}, err
 	}
-	_, ptrBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, rev.HLC+1, old.Heads, &record.Pointer{
-		Function: m.Name, Revision: record.ID(revBytes), Placement: policy, Rollout: opt.Rollout, Past: old.Past,
-	})
+	ptr := &record.Pointer{Function: m.Name, Revision: record.ID(revBytes), Placement: policy, Rollout: opt.Rollout, Past: old.Past}
+	if opt.Split != nil {
+		if ptr, err = splitPointer(live, record.ID(revBytes), *opt.Split); err != nil {
+			return Deployed{}, err
+		}
+	}
+	_, ptrBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, rev.HLC+1, old.Heads, ptr)
 	if err != nil {
 		return Deployed{}, err
 	}
@@ -294,7 +312,8 @@ func placementOverrideToKeep(fn *perigee.Function, next *perigee.Policy) *perige
 	return &kept
 }
 
-// Promote makes an existing revision live, replacing the live revision and resolving any conflicts.
+// Promote makes an existing revision live, replacing the live revision, resolving any conflicts and ending any traffic
+// split.
 func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID, opt DeployOptions) (Deployed, error) {
 	fn, old, err := p.Function(ctx, name)
 	if err != nil {
@@ -306,14 +325,20 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 	}
 	rev := &fn.Revisions[at]
 	ptr := &record.Pointer{Function: name, Revision: rev.Record, Rollout: opt.Rollout, Past: old.Past}
+	split := fn.SplitStatus
+	if split.Running() && split.Candidate == id {
+		ptr.Rollout = placement.RolloutAll // stages would send the candidate's clients back to the old revision
+	}
 	if opt.Placement != PlacementManifest {
 		ptr.Placement = placementOverrideToKeep(fn.Function, &rev.Placement)
 	}
 	switch {
 	case opt.If != "" && opt.If != fn.Live.ID:
 		return Deployed{}, fmt.Errorf("nothing was changed: revision %s is live, not %s: see `perigee show %s`", fn.Live.ID, opt.If, name)
-	case id == fn.Live.ID && len(old.Heads) == 1 && sameJSON(fn.Placement, ptr.Placement) && fn.Function.Rollout == ptr.Rollout:
+	case id == fn.Live.ID && len(old.Heads) == 1 && sameJSON(fn.Placement, ptr.Placement) && fn.Function.Rollout == ptr.Rollout && fn.Split == nil:
 		return Deployed{Revision: id}, nil
+	case split != nil && split.Candidate == id && split.State == placement.SplitRolledBack && opt.Rollout == "":
+		return Deployed{}, fmt.Errorf("nothing was changed: %s: deploy a fix, or force it with --rollout all", split.Text())
 	case len(rev.Failed) > 0 && opt.Rollout == "" && id != fn.Live.ID:
 		return Deployed{}, fmt.Errorf("nothing was changed: revision %s failed its canary trial on %s: choose another from `perigee show %s`, or force it with --rollout all", id, rev.Failed[0], name)
 	case len(rev.Nodes) == 0:
@@ -324,11 +349,15 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 	return Deployed{Revision: id, Stored: ack.Stored, Changed: true}, err
 }
 
-// Rollback promotes the revision that served before the live one.
+// Rollback promotes the revision that served before the live one. During a traffic split, it ends the split instead
+// and leaves the live revision in place.
 func (p *Person) Rollback(ctx context.Context, name string, opt DeployOptions) (Deployed, error) {
 	fn, _, err := p.Function(ctx, name)
 	if err != nil {
 		return Deployed{}, err
+	}
+	if fn.Split != nil {
+		return p.abortSplit(ctx, fn, opt)
 	}
 	// Revisions that failed come last, so that Promote rejects one only if there is no alternative.
 	var passed, failed []*perigee.Revision
@@ -341,6 +370,9 @@ func (p *Person) Rollback(ctx context.Context, name string, opt DeployOptions) (
 	}
 	for _, r := range append(passed, failed...) {
 		if !slices.ContainsFunc(fn.Conflicts, func(c perigee.Conflict) bool { return c.Revision == r.ID }) {
+			if fn.Live.Manifest.Private && !r.Manifest.Private {
+				return Deployed{}, fmt.Errorf("nothing was changed: %s is private, but the previous revision is public: to make it public again, run `perigee promote %s %s`", name, name, r.ID)
+			}
 			return p.Promote(ctx, name, r.ID, opt)
 		}
 	}

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/record"
@@ -26,17 +25,16 @@ func (p *Person) SetPlacement(ctx context.Context, name string, policy *perigee.
 	if sameJSON(fn.Placement, policy) || fn.Placement == nil && sameJSON(fn.Policy(), policy) {
 		return Placed{}, nil
 	}
-	at := slices.IndexFunc(fn.Revisions, func(r RevisionStatus) bool { return r.ID == fn.Live.ID })
-	if at < 0 {
-		return Placed{}, fmt.Errorf("change the placement of %s: the node does not list its live revision %s", name, fn.Live.ID)
+	ptr, err := currentPointer(fn)
+	if err != nil {
+		return Placed{}, fmt.Errorf("change the placement of %s: %w", name, err)
 	}
+	ptr.Placement = policy
 	s, err := p.Status(ctx)
 	if err != nil {
 		return Placed{}, err
 	}
-	_, b, err := record.Sign(p.Key, p.Cluster, p.Epoch, s.Now, old.Heads, &record.Pointer{
-		Function: name, Revision: fn.Revisions[at].Record, Placement: policy, Rollout: fn.Function.Rollout, Past: old.Past,
-	})
+	_, b, err := record.Sign(p.Key, p.Cluster, p.Epoch, s.Now, old.Heads, ptr)
 	if err != nil {
 		return Placed{}, err
 	}

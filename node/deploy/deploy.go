@@ -129,6 +129,9 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := checkManifestKeysSupported(&fn.Live.Manifest, view); err != nil {
 		return fn, plan, err
 	}
+	if err := checkSplit(view, fn, revision, pointer); err != nil {
+		return fn, plan, err
+	}
 	if names := view.Desired.Unset(&fn.Live.Manifest); len(names) > 0 {
 		return fn, plan, fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", strings.Join(names, ", "), fn.Name, names[0])
 	}
@@ -159,7 +162,7 @@ func samePlacement(live, fn *perigee.Function) bool {
 }
 
 // proposedFunction returns the function as it would be after a deploy. The arguments are the deploy's two signed
-// records: revision defines the revision, and pointer makes it live. It checks the signatures, the author's
+// records: revision defines the revision, and pointer makes it live or starts a split with it. It checks the signatures, the author's
 // permissions, the manifest and the placement, as every other node will.
 func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byte) (*perigee.Function, error) {
 	if err := d.verifyRecords(ctx, revision, pointer); err != nil {
@@ -173,7 +176,7 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 	if err != nil {
 		return nil, fmt.Errorf("decode the record that makes the revision live: %w", err)
 	}
-	if ptr.Function != p.Manifest.Name || ptr.Revision != record.ID(revision) {
+	if ptr.Function != p.Manifest.Name || ptr.Revision != record.ID(revision) && !startsSplit(ptr, revision) {
 		return nil, errors.New("the deploy's records do not match: the revision to make live is not the submitted revision")
 	}
 	fn := &perigee.Function{
@@ -181,6 +184,9 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 		Live: &perigee.Revision{
 			ID: record.RevisionID(record.ID(revision)), Manifest: p.Manifest, Bundle: p.Bundle, Size: p.Size, Author: r.Key, Created: r.HLC.Time(),
 		},
+	}
+	if startsSplit(ptr, revision) {
+		fn.Rollout = "" // the record's mode applies to the live revision; a candidate is always probed
 	}
 	m := p.Manifest
 	m.Placement = *fn.Policy()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -34,6 +35,8 @@ type Restored struct {
 	Missing []string
 	Unset   []string // secrets of live functions that must be set again, as <function>/<name>
 	Pending []Pending
+	// EndedSplits lists the functions that had a traffic split. Their live revision now serves all clients.
+	EndedSplits []string
 }
 
 // Pending is a part of a function that Restore could not put on the first node.
@@ -76,6 +79,16 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 		if err := out.Backup.metadataHistory.RollBack(c.firstNode.GenesisRecord, c.operatorKey, f.Function, f.Serving); err != nil {
 			return err
 		}
+	}
+	// A backup has neither the code of a split's candidate nor the nodes' verdict on it.
+	for _, fn := range out.Backup.metadataHistory.Desired().ByName() {
+		if fn.Split == nil || slices.ContainsFunc(out.Backup.Fallbacks, func(f backup.Fallback) bool { return f.Function == fn.Name }) {
+			continue
+		}
+		if err := out.Backup.metadataHistory.RollBack(c.firstNode.GenesisRecord, c.operatorKey, fn.Name, fn.Live.ID); err != nil {
+			return err
+		}
+		out.EndedSplits = append(out.EndedSplits, fn.Name)
 	}
 	now, err := out.Backup.metadataHistory.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())
 	if err != nil {

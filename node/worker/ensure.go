@@ -290,7 +290,7 @@ func (r *Replicator) loadAsCanary(ctx context.Context, rev *perigee.Revision, sp
 	fn := r.gossip.View().Desired.Functions[rev.Manifest.Name]
 	first := fn == nil || fn.Live.ID == rev.ID && len(fn.Kept) == 0
 	forced := fn != nil && fn.Live.ID == rev.ID && fn.Rollout == placement.RolloutAll
-	ask := rev.Manifest.Health != "" || fn == nil || fn.Live.ID != rev.ID // a live revision was probed during its deploy
+	ask := rev.Manifest.Health != "" || fn == nil || fn.Live.ID != rev.ID && !r.isSplitCandidate(rev) // a recorded revision was probed during its deploy
 	if err := r.canaries.begin(rev.ID, first, ask, forced); err != nil {
 		return err
 	}

@@ -80,7 +80,8 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
 	}
 	if err == nil || guest != nil {
-		l.replicator.canaries.recordRequest(rev, guest != nil || used.Exception != "")
+		// The errors of a split's candidate are judged by comparison with the live revision's instead.
+		l.replicator.canaries.recordRequest(rev, (guest != nil || used.Exception != "") && !l.replicator.isSplitCandidate(h.rev))
 	}
 	res.Fuel = used.Fuel
 	if err == nil {
@@ -98,7 +99,11 @@ func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev peri
 		return res, nil, l.notLoadedError(fmt.Errorf("%w: %s", errCanaryFailed, why))
 	}
 	if h == nil || h.replicaState < perigee.Warm {
-		mine := l.replicator.rollouts.On(l.replicator.gossip.View(), fn, l.replicator.self().ID)
+		view := l.replicator.gossip.View()
+		mine := l.replicator.rollouts.On(view, fn, l.replicator.self().ID)
+		if s := l.replicator.rollouts.SplitOf(view, view.Desired.Functions[fn.Name]); s.Running() && s.Candidate == rev {
+			mine = s.CandidateFunction()
+		}
 		if mine == nil || mine.Live.ID != rev {
 			return res, nil, l.notLoadedError(nil)
 		}

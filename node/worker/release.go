@@ -2,6 +2,7 @@ package worker
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -146,13 +147,16 @@ func (r *Replicator) dropLocked(id perigee.RevisionID, h *localRevision) {
 	r.log.Info("revision unloaded", "function", h.rev.Manifest.Name, "revision", id, "warmth", perigee.Absent.String())
 }
 
-// knownRevisions lists all live revisions and those kept for rollbacks.
+// knownRevisions lists all live revisions, those kept for rollbacks and the candidates of traffic splits.
 func knownRevisions(view *perigee.View) map[perigee.RevisionID]bool {
 	known := make(map[perigee.RevisionID]bool, 2*len(view.Desired.Functions))
 	for _, fn := range view.Desired.Functions {
 		known[fn.Live.ID] = true
 		for _, rev := range fn.Kept {
 			known[rev.ID] = true
+		}
+		if fn.Split != nil {
+			known[fn.Split.Candidate.ID] = true
 		}
 	}
 	return known
@@ -180,7 +184,11 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 		if targets[fn.Live.ID].keepBundle || settling && r.placementAllows(view, &localRevision{rev: fn.Live}) {
 			needed[fn.Live.Bundle], needed[fn.Live.Manifest.Engine] = true, true
 		}
-		for _, rev := range fn.Kept {
+		others := fn.Kept
+		if fn.Split != nil {
+			others = append(slices.Clip(others), fn.Split.Candidate)
+		}
+		for _, rev := range others {
 			if targets[rev.ID].keepBundle || settling && r.placementAllows(view, &localRevision{rev: rev}) {
 				needed[rev.Bundle], needed[rev.Manifest.Engine] = true, true
 			}

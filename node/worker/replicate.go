@@ -61,6 +61,7 @@ type Replicator struct {
 
 	idleStats       idleTimeStats   // time between requests, by function
 	trafficMeter    trafficMeter    // used only by the caller of Traffic
+	splitMeter      splitMeter      // requests of traffic splits
 	transferLimiter transferLimiter // slice transfers to peers
 
 	revisions     localRevisions // modified only while mu is held
@@ -246,10 +247,14 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
 	targets := map[perigee.RevisionID]desiredRevisionState{}
 	here := map[*perigee.Function]placement.Plan{}
 	warm := r.loadedRevisionsByFunction()
+	splitReports := map[perigee.RevisionID]perigee.SplitReport{}
 	missing := 0
 	_, full := r.disk.State()
 	for _, fn := range view.Desired.Functions {
 		plan := plans.Plan(fn)
+		if fn.Rollout == placement.RolloutAll {
+			r.canaries.clearSplitFailure(fn.Live.ID)
+		}
 		mine := r.rollouts.On(view, fn, r.self().ID)
 		if mine != fn {
 			r.prefetchLiveBundle(fn, plan, targets, now)
@@ -271,9 +276,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
 				}
 			}
 		}
-		if h := r.lookup(mine.Live.ID); h != nil && h.replicaState == perigee.Warm && h.secretVersions != secretVersions(view.Desired, &mine.Live.Manifest) && len(view.Desired.Unset(&mine.Live.Manifest)) == 0 {
-			r.replicateInBackground(mine.Live, perigee.Warm, now)
-		}
+		r.reloadIfSecretsChanged(view, mine.Live, now)
 		if h := r.lookup(mine.Live.ID); a.replicaState == perigee.Held && have == perigee.Held && r.idleStats.expectsRequest(h, now) {
 			r.replicateInBackground(mine.Live, perigee.Warm, now)
 		}
@@ -282,6 +285,12 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
 		}
 		here[mine] = plan
 	}
+	for _, fn := range view.Desired.Functions {
+		if s := r.rollouts.SplitOf(view, fn); s != nil {
+			splitReports[s.Candidate] = r.reconcileSplit(view, s, plans.Plan(fn), targets, now)
+		}
+	}
+	r.splitMeter.setReports(splitReports)
 	r.mu.Lock()
 	idle := len(r.replicationInProgress) == 0
 	r.mu.Unlock()
@@ -295,6 +304,13 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
 		r.collectGarbage(view, targets, now)
 	}
 	r.metrics.setRevisionGauges(r.revisions.all(), missing)
+}
+
+// reloadIfSecretsChanged reloads a loaded revision whose secrets have new values.
+func (r *Replicator) reloadIfSecretsChanged(view *perigee.View, rev *perigee.Revision, now time.Time) {
+	if h := r.lookup(rev.ID); h != nil && h.replicaState == perigee.Warm && h.secretVersions != secretVersions(view.Desired, &rev.Manifest) && len(view.Desired.Unset(&rev.Manifest)) == 0 {
+		r.replicateInBackground(rev, perigee.Warm, now)
+	}
 }
 
 // desiredStateOfLiveRevision returns the target state of a function's live revision on this node.
@@ -447,8 +463,8 @@ func (r *Replicator) publishStatus() {
 	for _, id := range r.rollbackRevisionsLocked(r.unadvertisedRevisionCount) {
 		delete(warmth, id)
 	}
-	trials := r.canaries.publishedStates()
-	r.gossip.SetRow(func(row *perigee.Row) { row.Revisions, row.Trials = warmth, trials })
+	trials, splits := r.canaries.publishedStates(), r.splitMeter.reports()
+	r.gossip.SetRow(func(row *perigee.Row) { row.Revisions, row.Trials, row.Splits = warmth, trials, splits })
 }
 
 // rollbackRevisionsLocked returns a limited number of the revisions kept for rollbacks, oldest first. The caller holds

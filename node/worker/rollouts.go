@@ -19,6 +19,7 @@ type rolloutSet struct {
 	view   *perigee.View
 	all    *placement.Rollouts
 	byName map[string]*placement.Rollout
+	splits map[string]*placement.Split // by function
 }
 
 // NewRollouts returns an empty rollout cache.
@@ -26,11 +27,14 @@ func NewRollouts(p *Plans) *Rollouts { return &Rollouts{plans: p} }
 
 // refresh recomputes the rollouts for a View.
 func (r *Rollouts) refresh(v *perigee.View) {
-	set := &rolloutSet{view: v, all: placement.NewRollouts(v), byName: map[string]*placement.Rollout{}}
+	set := &rolloutSet{view: v, all: placement.NewRollouts(v), byName: map[string]*placement.Rollout{}, splits: map[string]*placement.Split{}}
 	plans := r.plans.At(v)
 	for name, fn := range v.Desired.Functions {
 		if ro := set.all.Of(fn, plans.Plan(fn), ""); ro != nil {
 			set.byName[name] = ro
+		}
+		if fn.Split != nil {
+			set.splits[name] = set.all.SplitOf(fn, plans.Plan(fn))
 		}
 	}
 	r.snapshot.Store(set)
@@ -42,6 +46,17 @@ func (r *Rollouts) Of(v *perigee.View, fn *perigee.Function) *placement.Rollout 
 		return set.byName[fn.Name]
 	}
 	return r.reportedRollouts(v).Of(fn, r.plans.At(v).Plan(fn), "") // the cache predates the latest deploy
+}
+
+// SplitOf returns the state of a function's traffic split, or nil if it has none.
+func (r *Rollouts) SplitOf(v *perigee.View, fn *perigee.Function) *placement.Split {
+	if fn == nil || fn.Split == nil {
+		return nil
+	}
+	if set := r.snapshot.Load(); set != nil && set.view.Desired == v.Desired {
+		return set.splits[fn.Name]
+	}
+	return r.reportedRollouts(v).SplitOf(fn, r.plans.At(v).Plan(fn))
 }
 
 // reportedRollouts returns the rollout state that the nodes in a View report, from the cache if possible.

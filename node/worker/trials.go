@@ -53,6 +53,8 @@ type canaryRun struct {
 	Crashes int           `json:"deaths,omitempty"` // node crashes while State was Trying
 	Reason  string        `json:"reason,omitempty"` // why it failed
 
+	SplitFailedAt int64 `json:"split_failed_at,omitempty"` // when its traffic split was rolled back, in Unix seconds
+
 	isFirstRevision    bool // there is no earlier revision, so failed requests do not fail the trial
 	startedAt          time.Time
 	requests, failures int

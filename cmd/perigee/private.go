@@ -1,0 +1,51 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node"
+)
+
+// printPrivateAccess says who can reach a private function. It prints nothing for a public one.
+func printPrivateAccess(w io.Writer, m *perigee.Manifest) {
+	if !m.Private {
+		return
+	}
+	var ways []string
+	if len(m.On) > 0 {
+		ways = append(ways, "its triggers")
+	}
+	if len(m.AllowedCallers) > 0 {
+		ways = append(ways, "calls from "+strings.Join(m.AllowedCallers, ", "))
+	}
+	fmt.Fprintf(w, "  private: reachable only by %s\n", strings.Join(append(ways, "`perigee invoke "+m.Name+"`"), " and "))
+}
+
+// printPrivateHint suggests making a function private if it has triggers and nothing shows that it needs a URL.
+func printPrivateHint(w io.Writer, m *perigee.Manifest) {
+	needsURL := func(t perigee.Trigger) bool { return t.Webhook != "" || t.Key != "" }
+	if !m.Private && len(m.On) > 0 && len(m.Routes) == 0 && m.Files == "" && !slices.ContainsFunc(m.On, needsURL) {
+		fmt.Fprintf(w, "hint: anyone can call %s at its URL; if only its triggers should run it, add `private = true` at the top of perigee.toml\n", m.Name)
+	}
+}
+
+// formatURLs lists a function's URLs for a table.
+func formatURLs(f *node.FunctionStatus) string {
+	if f.Live.Manifest.Private {
+		return "(private)"
+	}
+	return strings.Join(f.URLs, " ")
+}
+
+// servePrivateLocally makes a private function public for `perigee dev`, whose local address could not reach it
+// otherwise. It prints a note if announce is set.
+func servePrivateLocally(w io.Writer, m *perigee.Manifest, announce bool) {
+	if m.Private && announce {
+		fmt.Fprintf(w, "note: %s is private; `perigee dev` serves it anyway, but a deployed copy has no URL\n", m.Name)
+	}
+	m.Private, m.AllowedCallers = false, nil
+}

@@ -1,0 +1,33 @@
+package gossip
+
+import (
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/record"
+)
+
+// splitOf returns the traffic split that a valid deployment record sets up, or nil if there is none.
+//
+// An invalid split is ignored and does not invalidate its record, because earlier releases do not see the split and
+// must reach the same verdict on the record.
+func (l *functionState) splitOf(e *recordEntry) *perigee.Split {
+	// A key that may only change the placement can neither start, change nor end a split.
+	for l.history.placementOnlyDeploys[e.id] {
+		parents := slices.DeleteFunc(l.history.predecessors(e), func(p *recordEntry) bool { return !l.history.validDeployIDs[p.id] })
+		if len(parents) == 0 {
+			return nil
+		}
+		e = slices.MaxFunc(parents, compareEntries)
+	}
+	ptr := e.body.(*record.Pointer)
+	if ptr.Split == nil || ptr.Split.Settings.Check() != nil {
+		return nil
+	}
+	live, candidate := l.revisions[ptr.Revision], l.revisions[ptr.Split.Revision]
+	// The author's scope was checked against the live manifest. It covers the candidate if the shared keys are equal.
+	if live == nil || candidate == nil || live == candidate || record.SplitConflict(&live.revision.Manifest, &candidate.revision.Manifest) != "" {
+		return nil
+	}
+	return &perigee.Split{SplitSettings: ptr.Split.Settings, Candidate: candidate.revision, Record: candidate.id}
+}

@@ -1,0 +1,44 @@
+package record
+
+import (
+	"bytes"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Split is the part of a deployment that sends a share of the clients to a second revision. Earlier releases ignore it
+// and serve the deployment's own revision.
+type Split struct {
+	Revision perigee.Digest        `json:"revision"` // ID of the candidate's revision record
+	Settings perigee.SplitSettings `json:"settings"`
+}
+
+// sharedManifestKeys lists the manifest keys that apply to a function as a whole, and not to the requests of one
+// revision. Each function copies its key to an empty manifest.
+var sharedManifestKeys = []struct {
+	key  string
+	only func(m *perigee.Manifest) perigee.Manifest
+}{
+	{"private", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Private: m.Private} }},
+	{"allowed_callers", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{AllowedCallers: m.AllowedCallers} }},
+	{"route", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Routes: m.Routes} }},
+	{"placement", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Placement: m.Placement} }},
+	{"on", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{On: m.On} }},
+	{"state", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{State: m.State} }},
+	{"replication", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Replication: m.Replication} }},
+	{"account", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Account: m.Account} }},
+	{"budget", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Budget: m.Budget} }},
+}
+
+// SplitConflict returns a manifest key that must be equal in both revisions of a traffic split but differs, or "" if
+// there is none.
+func SplitConflict(live, candidate *perigee.Manifest) string {
+	for _, k := range sharedManifestKeys {
+		a, errA := Marshal(k.only(live)) // the encoding treats absent and empty values as equal
+		b, errB := Marshal(k.only(candidate))
+		if errA != nil || errB != nil || !bytes.Equal(a, b) {
+			return k.key
+		}
+	}
+	return ""
+}

@@ -1,0 +1,53 @@
+package deploy
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// startsSplit reports whether a deploy's revision record is the candidate of a traffic split.
+func startsSplit(ptr *record.Pointer, revision []byte) bool {
+	return ptr.Split != nil && ptr.Split.Revision == record.ID(revision)
+}
+
+// checkSplit returns an error if a deploy starts a traffic split that cannot work. candidate is the result of
+// proposedFunction.
+func checkSplit(v *perigee.View, candidate *perigee.Function, revision, pointer []byte) error {
+	_, ptr, err := decodeRecord[*record.Pointer](pointer)
+	if err != nil || !startsSplit(ptr, revision) {
+		return err
+	}
+	if old := placement.NodesWithoutSplits(v); len(old) > 0 {
+		return fmt.Errorf("the earlier release that runs on %s does not support traffic splits: upgrade there first, or deploy without --split", strings.Join(old, ", "))
+	}
+	fn := v.Desired.Functions[candidate.Name]
+	if fn == nil || fn.Live.ID != record.RevisionID(ptr.Revision) {
+		return fmt.Errorf("revision %s is not the live one: see `perigee show %s`", record.RevisionID(ptr.Revision), candidate.Name)
+	}
+	if err := admin.CheckSplitSettings(&ptr.Split.Settings, v.Desired.Regions); err != nil {
+		return err
+	}
+	return admin.CheckSplitManifest(&fn.Live.Manifest, &candidate.Live.Manifest)
+}
+
+// CheckSplitScope rejects a batch of records if a key that may only change placement tries to change or end a traffic
+// split. Gossip would accept such a record and keep the split as it is.
+func (d *Deployer) CheckSplitScope(records ...[]byte) error {
+	for _, raw := range records {
+		rec, ptr, err := decodeRecord[*record.Pointer](raw)
+		if err != nil {
+			continue
+		}
+		fn := d.gossip.View().Desired.Functions[ptr.Function]
+		if author, _ := d.gossip.Person(rec.Key); author.Scope.PlacementOnly && (ptr.Split != nil || fn != nil && fn.Split != nil) {
+			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may change where %s runs, and not its traffic split: ask an operator for a wider token", rec.Key, ptr.Function)}
+		}
+	}
+	return nil
+}
