@@ -64,7 +64,8 @@ type permissionGrant struct {
 	publicKey ed25519.PublicKey
 	role      keyRole
 	scope     record.Scope
-	inEffect  bool // false if the token redemption was invalid, for example because the token was already used
+	name      string // the name in the token
+	inEffect  bool   // false if the token redemption was invalid, for example because the token was already used
 }
 
 // authState holds the permissions of all keys. It is built by replaying the authorization records in timestamp order,
@@ -79,6 +80,7 @@ type authState struct {
 	epoch             uint32                              // incremented each time the cluster is restored from a backup
 	grants            map[perigee.KeyID][]permissionGrant // in redemption order, including ineffective grants
 	tokens            map[perigee.KeyID]*tokenEntry
+	assignedNames     map[perigee.KeyID]string // names from genesis records and renames, which override those in tokens
 	nodeKeys          map[perigee.NodeID]ed25519.PublicKey
 	keyRevokedAt      map[perigee.KeyID]recordOrder
 	nodeRevokedAt     map[perigee.NodeID]recordOrder
@@ -96,7 +98,7 @@ type tokenEntry struct {
 func newAuthState(genesis *record.Genesis, governing []*recordEntry, logins *loginArchive) *authState {
 	n := len(governing)
 	a := &authState{
-		genesis: genesis, archivedLogins: logins,
+		genesis: genesis, archivedLogins: logins, assignedNames: map[perigee.KeyID]string{},
 		grants: make(map[perigee.KeyID][]permissionGrant, n/2), tokens: make(map[perigee.KeyID]*tokenEntry, n/2), // two records per login
 		nodeKeys: map[perigee.NodeID]ed25519.PublicKey{}, rejectionByRecord: make(map[perigee.Digest]*RefusedError, n),
 		keyRevokedAt: map[perigee.KeyID]recordOrder{}, nodeRevokedAt: map[perigee.NodeID]recordOrder{},
@@ -144,6 +146,9 @@ func (a *authState) tokenOf(key perigee.KeyID) *tokenEntry {
 func (a *authState) beginEpoch(e *recordEntry, g *record.Genesis) {
 	a.epoch = e.rec.Epoch
 	a.addGrant(record.KeyIDOf(g.Operator), permissionGrant{publicKey: g.Operator, role: roleOperator, inEffect: true})
+	if g.OperatorName != "" {
+		a.assignedNames[record.KeyIDOf(g.Operator)] = g.OperatorName
+	}
 	clear(a.nodeKeys)
 	clear(a.nodeRevokedAt)
 }
@@ -162,6 +167,9 @@ func (a *authState) replayToken(e *recordEntry, t *record.Token) *RefusedError {
 		return newRefusedError(RuleUsed, "token %s already exists", e.subjectKeyID)
 	}
 	st.effectiveRecord, st.token = e, t
+	if t.Renames != "" {
+		a.assignedNames[t.Renames] = t.Name
+	}
 	return nil
 }
 
@@ -185,7 +193,7 @@ func (a *authState) replayRedemption(e *recordEntry, r *record.Redeem) *RefusedE
 			continue
 		}
 		t := other.body.(*record.Token)
-		g := permissionGrant{publicKey: r.Public, inEffect: verdict == nil && t == st.token}
+		g := permissionGrant{publicKey: r.Public, name: t.Name, inEffect: verdict == nil && t == st.token}
 		switch t.Kind {
 		case record.TokenOperator:
 			g.role = roleOperator

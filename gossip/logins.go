@@ -215,9 +215,10 @@ func (t *loginArchive) grants(key perigee.KeyID) []permissionGrant {
 	if known, ok := t.grantCache.Load(key); ok {
 		return known.([]permissionGrant)
 	}
+	redeemed := t.decodeEntry(token).body.(*record.Token)
 	list := []permissionGrant{{
 		publicKey: slices.Clone(t.decodeEntry(row).body.(*record.Redeem).Public), role: roleDeployer,
-		scope: t.decodeEntry(token).body.(*record.Token).Scope, inEffect: true,
+		scope: redeemed.Scope, name: redeemed.Name, inEffect: true,
 	}}
 	if t.grantCacheSize.Add(1) > maxCachedGrants {
 		t.grantCacheSize.Store(0)

@@ -58,7 +58,7 @@ func (g *Gossip) Token(id perigee.KeyID) (TokenState, bool) {
 }
 
 func (auth *authState) tokenState(st *tokenEntry) (TokenState, bool) {
-	if st == nil || st.effectiveRecord == nil {
+	if st == nil || st.effectiveRecord == nil || st.token.Renames != "" {
 		return TokenState{}, false
 	}
 	state := TokenState{Token: *st.token, Record: st.effectiveRecord.id}

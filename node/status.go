@@ -42,6 +42,7 @@ func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	s.Ready, s.Records = s.Why == "", n.gossip.Usage()
 	s.PID, s.Upgrade = os.Getpid(), n.upgrade.failureReason()
 	s.Worries, s.Operators = n.warnings(v, survey, time.Now()), n.gossip.Operators()
+	s.FounderNames = n.founderNames()
 	for _, p := range n.gossip.Members() {
 		s.Nodes++
 		if p.HasRole(perigee.RoleSigner) && control.Askable(p.Peer) == nil {
@@ -61,6 +62,19 @@ func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 		}
 	}
 	return s
+}
+
+// founderNames returns the names of the keys that created or restored the cluster.
+func (n *Node) founderNames() map[perigee.KeyID]string {
+	names := map[perigee.KeyID]string{}
+	epochs, _ := record.OpenGenesis(n.membership.GenesisRecord) // it was verified at startup
+	for _, e := range epochs {
+		key := record.KeyIDOf(e.Genesis.Operator)
+		if name := n.gossip.KeyName(key); name != "" {
+			names[key] = name
+		}
+	}
+	return names
 }
 
 func (n *Node) nodeStatuses() []admin.NodeStatus {
@@ -118,7 +132,7 @@ func (n *Node) revisionStatus(v *perigee.View, fn *perigee.Function) []admin.Rev
 			continue
 		}
 		s := admin.RevisionStatus{
-			ID: id, Record: record, Author: rev.Author, Created: rev.Created, Placement: rev.Manifest.Placement,
+			ID: id, Record: record, Author: rev.Author, AuthorName: n.gossip.KeyName(rev.Author), Created: rev.Created, Placement: rev.Manifest.Placement,
 			State: revisionState(fn, rev), Nodes: []perigee.NodeID{},
 		}
 		promoted := &perigee.Function{Name: fn.Name, Live: rev, Placement: fn.Policy()}
@@ -178,12 +192,14 @@ func (n *Node) tokenStatuses() []admin.TokenStatus {
 			Roles: t.Token.Roles, Expires: t.Token.ExpiresAt(), Revoked: t.Revoked || t.Former && t.Redeemed == nil,
 			Scope: t.Token.Scope,
 		}
-		if t.Redeemed != nil {
+		if t.Redeemed == nil {
+			s.Name = n.gossip.KeyName(s.ID)
+		} else {
 			s.Redeemed = string(t.Redeemed.Node)
 			if s.Redeemed == "" {
 				key := record.KeyIDOf(t.Redeemed.Public)
 				_, good := n.gossip.Person(key)
-				s.Redeemed, s.KeyRevoked = string(key), !good
+				s.Redeemed, s.KeyRevoked, s.Name = string(key), !good, n.gossip.KeyName(key)
 			}
 		}
 		out = append(out, s)

@@ -19,7 +19,7 @@ func newCluster(t *clusterTarget) *cobra.Command {
 }
 
 func newClusterInit(t *clusterTarget) *cobra.Command {
-	var dir, zone, domain, region, id string
+	var dir, zone, domain, region, id, keyName string
 	var labels map[string]string
 	var set nodeConfigFlags
 	c := &cobra.Command{
@@ -43,6 +43,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 			}
 			if err := m.write(&set, node.FoundConfig{
 				Dir: node.Dir(m.Data), ID: perigee.NodeID(id), Region: perigee.Region(region), Zone: zone, Labels: labels, Domain: domain,
+				OperatorName: keyName,
 			}); err != nil {
 				return err
 			}
@@ -56,6 +57,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 	f.StringVar(&zone, "zone", "", "availability `ZONE` of this machine within its region")
 	addLabelFlag(f, &labels)
 	f.StringVar(&domain, "domain", node.DefaultDomain, "`DOMAIN` for the default host names of functions, NAME.DOMAIN")
+	f.StringVar(&keyName, "key-name", "operator", "`NAME` of the operator key, as shown in the history")
 	set.register(f)
 	return c
 }

@@ -230,6 +230,8 @@ func newContextUse(t *clusterTarget) *cobra.Command {
 // contextOverrideNote returns a note if the environment or a node.toml takes precedence over the current context.
 func contextOverrideNote() string {
 	switch {
+	case usesCredential():
+		return fmt.Sprintf(" (but %s takes precedence)", credentialEnvVar)
 	case os.Getenv(contextEnvVar) != "":
 		return fmt.Sprintf(" (but %s=%s takes precedence)", contextEnvVar, os.Getenv(contextEnvVar))
 	case exists(localConfigFile):

@@ -51,6 +51,9 @@ func deploySourceKey(cluster perigee.ClusterID, name string) string {
 
 // checkDeploySource returns an error unless this machine deployed the function from path.
 func checkDeploySource(cluster perigee.ClusterID, name, path string) error {
+	if usesCredential() { // a CI job starts on a new machine each time
+		return nil
+	}
 	known, err := loadDeploySources()
 	if err != nil {
 		return err
@@ -65,6 +68,9 @@ func checkDeploySource(cluster perigee.ClusterID, name, path string) error {
 
 // recordDeploySource records the path that a function was deployed from.
 func recordDeploySource(cluster perigee.ClusterID, name, path string) error {
+	if usesCredential() {
+		return nil
+	}
 	known, err := loadDeploySources()
 	if err != nil {
 		return err

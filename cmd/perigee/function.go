@@ -57,7 +57,7 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 				return printJSON(cmd.OutOrStdout(), f)
 			}
 			w := cmd.OutOrStdout()
-			fmt.Fprintf(w, "%s: revision %s by key %s, %s ago, bundle %s (%s)\n", f.Name, f.Live.ID, f.Live.Author, formatAge(f.Live.Created), f.Live.Bundle, formatSize(f.Live.Size))
+			fmt.Fprintf(w, "%s: revision %s by key %s, %s ago, bundle %s (%s)\n", f.Name, f.Live.ID, formatAuthor(f, f.Live.Author), formatAge(f.Live.Created), f.Live.Bundle, formatSize(f.Live.Size))
 			for _, u := range f.URLs {
 				fmt.Fprintf(w, "  %s\n", u)
 			}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -22,17 +23,18 @@ func newLogin(t *clusterTarget) *cobra.Command {
 		Long: "Login redeems a token from `perigee key create` or `perigee token create` and saves a context. It\n" +
 			"generates a key on this machine and sends only the public key to the cluster. Use \"-\" as TOKEN to\n" +
 			"read the token from standard input.\n\n" +
-			"A token works only once, so a CI job cannot log in on every run. Instead, log in once with\n" +
-			"PERIGEE_HOME set to an empty directory and store that directory as a CI secret. In each job, restore\n" +
-			"it to a writable location and set PERIGEE_HOME to that location.",
+			"A token works only once, so CI jobs do not log in. Create a reusable credential with\n" +
+			"`perigee key create --ci` instead, and set PERIGEE_CREDENTIAL to it.",
 		Example: "  perigee login pgt1_…\n" +
-			"  perigee login - --name production < token.txt\n" +
-			"  PERIGEE_HOME=./ci-credentials perigee login pgt1_…    # once, to create credentials for CI",
+			"  perigee login - --name production < token.txt",
 		Args: exactArgs("TOKEN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			token, err := identity.ParseToken(args[0])
 			if args[0] == "-" {
 				token, err = readToken(cmd.InOrStdin())
+			}
+			if strings.HasPrefix(args[0], "pgc") {
+				return fmt.Errorf("this is a CI credential, which needs no login: set %s to it", credentialEnvVar)
 			}
 			if err != nil {
 				return err

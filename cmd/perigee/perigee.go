@@ -26,14 +26,14 @@ loaded and has capacity.
 A command selects its cluster from the first of these that is present:
 
   1. The --config or --context flag.
-  2. The context named by the PERIGEE_CONTEXT environment variable.
+  2. The CI credential in PERIGEE_CREDENTIAL, or the context named by PERIGEE_CONTEXT.
   3. A node.toml in the working directory.
   4. The context selected by "perigee login" or "perigee context use".
   5. ` + systemConfigFile + `.
 
 A context is a saved login: a cluster's addresses and your key. Contexts are stored in PERIGEE_HOME,
 which defaults to "perigee" in your user configuration directory. Changes to a cluster are signed
-with the key given by --key, the context's key, or the operator.key next to node.toml.
+with the key given by --key, the key of the credential or context, or the operator.key next to node.toml.
 
 Exit status: 0 on success, 1 on failure, 2 for invalid usage.`
 

@@ -118,7 +118,7 @@ func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 	w := cmd.OutOrStdout()
 	out := newTable("REVISION", "STATE", "AGE", "DEPLOYED BY", "STORED ON")
 	for _, r := range f.Revisions {
-		out.addRow(string(r.ID), r.State, formatAge(r.Created), string(r.Author), joinWithCommas(r.Nodes))
+		out.addRow(string(r.ID), r.State, formatAge(r.Created), formatAuthor(f, r.Author), joinWithCommas(r.Nodes))
 	}
 	if err := out.write(w); err != nil {
 		return err
@@ -134,7 +134,7 @@ func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
 		if c.Revision == "" {
 			what = "removed it"
 		}
-		fmt.Fprintf(w, "conflict: key %s %s %s ago, at the same time as the deploy of the live revision\n", c.Author, what, formatAge(c.Created))
+		fmt.Fprintf(w, "conflict: key %s %s %s ago, at the same time as the deploy of the live revision\n", formatAuthor(f, c.Author), what, formatAge(c.Created))
 	}
 	if len(f.Conflicts) > 0 {
 		fmt.Fprintf(w, "resolve the conflict with `perigee promote %s REVISION`, or deploy again\n", f.Name)

@@ -88,6 +88,8 @@ func (t *clusterTarget) connect(ctx context.Context) (*node.Person, func(), erro
 		return t.connectViaSocket(ctx, t.configFile)
 	case t.contextName != "":
 		return t.connectViaContext(ctx, t.contextName)
+	case usesCredential():
+		return t.connectViaCredential(ctx)
 	case env != "":
 		return t.connectViaContext(ctx, env)
 	case exists(localConfigFile):
@@ -98,6 +100,9 @@ func (t *clusterTarget) connect(ctx context.Context) (*node.Person, func(), erro
 	}
 	if exists(systemConfigFile) {
 		return t.connectViaSocket(ctx, systemConfigFile)
+	}
+	if _, set := os.LookupEnv(credentialEnvVar); set {
+		return nil, nil, fmt.Errorf("no cluster is selected: %s is empty: check that this job has access to the CI secret", credentialEnvVar)
 	}
 	if _, err := loadContext(devContext); err == nil {
 		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", devContext, contextEnvVar)

@@ -66,11 +66,12 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&region, "region", "", "`REGION` of the node that will join")
-	f.StringVar(&role, "role", "node", "`ROLE` to grant: node, deploy (for users and CI) or operator")
+	f.StringVar(&role, "role", "node", "`ROLE` to grant: node, deploy or operator")
 	f.DurationVar(&ttl, "ttl", time.Hour, "`DURATION` until the token expires")
 	f.StringVar(&spec.Zone, "zone", "", "availability `ZONE` of the node within its region")
 	addLabelFlag(f, &spec.Labels)
 	f.StringVar(&signer, "signer", "auto", "whether the node may issue certificates: `yes|no|auto`; auto aims for three signers, counting unused tokens")
+	f.StringVar(&spec.Name, "name", "", "`NAME` of the user's key, as shown in the history")
 	addScopeFlags(f, &spec.Scope)
 	return c
 }
@@ -91,6 +92,8 @@ func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) e
 		return usageErrorf("--role %q: use node, deploy or operator", role)
 	case role == string(record.TokenNode) && !f.Changed("region"):
 		return usageErrorf("--region is missing: a node token needs the new node's region; for a user, specify --role deploy")
+	case role == string(record.TokenNode) && f.Changed("name"):
+		return usageErrorf("--name names a user's key and requires --role deploy or --role operator; a node gets its name from `perigee node run --id`")
 	case ttl <= 0:
 		return usageErrorf("--ttl %v: use a positive duration like 30m", ttl)
 	case signer != "auto" && signer != "yes" && signer != "no":
@@ -201,22 +204,22 @@ func newTokenRevoke(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			tokens, err := p.Tokens(cmd.Context())
+			tokens, err := listTokensAndKeys(cmd.Context(), p)
 			if err != nil {
 				return err
 			}
-			status, err := p.Status(cmd.Context())
+			id, err := resolveKeyName(args[0], tokens)
 			if err != nil {
 				return err
 			}
-			if err := checkRevocable(args[0], append(tokens, foundingOperatorKeys(status, tokens)...)); err != nil {
+			if err := checkRevocable(id, tokens); err != nil {
 				return err
 			}
-			ack, err := p.Revoke(cmd.Context(), record.Revoke{Key: perigee.KeyID(args[0])})
+			ack, err := p.Revoke(cmd.Context(), record.Revoke{Key: perigee.KeyID(id)})
 			if err != nil {
 				return err
 			}
-			return t.printResult(cmd, ack, "%s revoked; recorded on %s\n", args[0], joinWithCommas(ack.Stored))
+			return t.printResult(cmd, ack, "%s revoked; recorded on %s\n", id, joinWithCommas(ack.Stored))
 		},
 	}
 }

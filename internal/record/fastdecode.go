@@ -160,6 +160,8 @@ func (c *cborReader) readToken() *Token {
 		case "expires":
 			t.Expires = int64(c.readHeader(cborUint))
 			c.failed = c.failed || t.Expires < 0
+		case "name":
+			t.Name = c.readText()
 		case "scope":
 			c.readScope(&t.Scope)
 		default:

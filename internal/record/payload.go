@@ -66,6 +66,8 @@ type Genesis struct {
 	Root     []byte            `json:"root"`     // DER of the CA certificate that node certificates chain to
 	WebRoot  []byte            `json:"web_root"` // DER of the CA certificate for hosts without a public name
 
+	OperatorName string `json:"operator_name,omitempty"` // name of the Operator key
+
 	// PreviousGenesis and Until are set after a restore. PreviousGenesis is the previous epoch's genesis record, and
 	// Until is the latest timestamp in the backup. Later records of the previous epoch are invalid.
 	PreviousGenesis []byte `json:"before,omitempty"`
@@ -94,6 +96,10 @@ type Token struct {
 	Labels  map[string]string `json:"labels,omitempty"`
 	Roles   []perigee.Role    `json:"roles,omitempty"`
 	Scope   Scope             `json:"scope"`
+	Name    string            `json:"name,omitempty"` // name of the key that redeems the token
+	// Renames makes the record assign Name to an existing key. Such a token is created expired, and its secret is
+	// discarded. The latest one for a key wins.
+	Renames perigee.KeyID `json:"renames,omitempty"`
 }
 
 // ExpiresAt returns the token's expiry time.

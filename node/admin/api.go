@@ -84,6 +84,8 @@ type Status struct {
 	Operators []perigee.KeyID   `json:"operators"`         // keys with the operator role
 	PID       int               `json:"pid"`
 	Upgrade   string            `json:"upgrade,omitempty"` // why the last upgrade failed
+	// FounderNames has the names of the keys that created or restored the cluster. TokenStatus names all other keys.
+	FounderNames map[perigee.KeyID]string `json:"founder_names,omitempty"`
 	Health
 }
 
@@ -210,6 +212,8 @@ type TokenStatus struct {
 	Redeemed string           `json:"redeemed,omitempty"` // the node or key that redeemed the token
 	Revoked  bool             `json:"revoked,omitempty"`
 	Scope    record.Scope     `json:"scope"` // restrictions of a deploy key
+	// Name is the current name of the key that redeemed the token, or the name that it will get.
+	Name string `json:"name,omitempty"`
 	// KeyRevoked reports that the key registered with this token was revoked.
 	KeyRevoked bool `json:"key_revoked,omitempty"`
 }

@@ -85,6 +85,7 @@ type TokenSpec struct {
 	Labels map[string]string
 	Roles  []perigee.Role
 	Scope  record.Scope
+	Name   string // name of the user's key; optional
 }
 
 const (
@@ -99,6 +100,9 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	}
 	if spec.TTL < time.Second || spec.TTL > maxTokenTTL {
 		return t, fmt.Errorf("create token: invalid lifetime %v: use between 1s and %v", spec.TTL, maxTokenTTL)
+	}
+	if err := record.CheckKeyName(spec.Name); err != nil && spec.Name != "" {
+		return t, fmt.Errorf("create token: %w", err)
 	}
 	if err := p.checkAccountScope(ctx, spec.Scope.Accounts); err != nil {
 		return t, fmt.Errorf("create token: %w", err)
@@ -116,7 +120,7 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	}
 	_, b, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Token{
 		Kind: spec.Kind, Public: t.Key().Public().(ed25519.PublicKey), Signer: signer, Expires: status.Now.Time().Add(spec.TTL).Unix(),
-		Region: spec.Region, Zone: spec.Zone, Labels: spec.Labels, Roles: spec.Roles, Scope: spec.Scope,
+		Region: spec.Region, Zone: spec.Zone, Labels: spec.Labels, Roles: spec.Roles, Scope: spec.Scope, Name: spec.Name,
 	})
 	if err != nil {
 		return t, err

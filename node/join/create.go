@@ -20,6 +20,8 @@ type FoundConfig struct {
 	Zone   string
 	Labels map[string]string
 	Domain string // functions are served at <name>.<Domain>; "" = "perigee.internal"
+	// OperatorName is the name of the new operator key; "" = "operator". A restore ignores it.
+	OperatorName string
 }
 
 // Founded describes a new cluster, including the keys that the operator must store.
@@ -43,11 +45,17 @@ func Create(cfg FoundConfig, now time.Time) (*Founded, error) {
 	if err := perigee.CheckHost(cfg.Domain); err != nil {
 		return nil, fmt.Errorf("cluster domain: %w", err)
 	}
+	if cfg.OperatorName == "" {
+		cfg.OperatorName = "operator"
+	}
+	if err := record.CheckKeyName(cfg.OperatorName); err != nil {
+		return nil, err
+	}
 	operator, err := identity.NewKey()
 	if err != nil {
 		return nil, fmt.Errorf("create cluster: %w", err)
 	}
-	c := clusterBootstrap{id: identity.NewClusterID(), epoch: 1, operatorKey: operator}
+	c := clusterBootstrap{id: identity.NewClusterID(), epoch: 1, operatorKey: operator, operatorName: cfg.OperatorName}
 	return cfg.createCluster(&c, perigee.BuiltinRegions(), now, func(*clusterBootstrap) error { return nil })
 }
 
@@ -97,6 +105,7 @@ type clusterBootstrap struct {
 	previousGenesis  []byte     // genesis record of the previous epoch, if any
 	previousEpochEnd record.HLC // last timestamp of the previous epoch
 	operatorKey      ed25519.PrivateKey
+	operatorName     string // "" keeps the name that the key had before a restore
 	rootCA           *identity.Authority
 	firstNode        *Membership // identity of the first node
 }
@@ -130,7 +139,8 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 		return err
 	}
 	_, c.firstNode.GenesisRecord, err = record.Sign(c.operatorKey, c.id, c.epoch, c.previousEpochEnd.Next(now), nil, &record.Genesis{
-		Cluster: c.id, Domain: cfg.Domain, Operator: c.operatorKey.Public().(ed25519.PublicKey),
+		OperatorName: c.operatorName,
+		Cluster:      c.id, Domain: cfg.Domain, Operator: c.operatorKey.Public().(ed25519.PublicKey),
 		Root: c.rootCA.Cert().Raw, WebRoot: c.firstNode.Web.Cert().Raw, PreviousGenesis: c.previousGenesis, Until: c.previousEpochEnd,
 	})
 	return err

@@ -1,0 +1,165 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/identity"
+	"github.com/perigee-edge/perigee/node"
+)
+
+const (
+	credentialEnvVar = "PERIGEE_CREDENTIAL"
+	addrsEnvVar      = "PERIGEE_ADDRS" // replaces the addresses in the credential
+
+	// nextAddrDelay is how long a connection attempt runs alone before the next address is tried as well. A credential
+	// cannot forget the addresses of former nodes, so each of them must cost much less than a timeout.
+	nextAddrDelay = 500 * time.Millisecond
+)
+
+// usesCredential reports whether the environment has a CI credential. Commands then keep no files in PERIGEE_HOME.
+func usesCredential() bool { return os.Getenv(credentialEnvVar) != "" }
+
+// createCredential registers a new key and prints it as a CI credential. addrs may be empty.
+func createCredential(t *clusterTarget, cmd *cobra.Command, p *node.Person, spec node.TokenSpec, addrs []string) error {
+	nodes, err := p.Nodes(cmd.Context())
+	if err != nil {
+		return err
+	}
+	token, err := p.CreateToken(cmd.Context(), spec)
+	if err != nil {
+		return err
+	}
+	in, err := node.Login(cmd.Context(), token)
+	if err != nil {
+		return fmt.Errorf("register the key with signer %s: %w", token.Signer, err)
+	}
+	addrs = credentialAddrs(addrs, nodes)
+	secret, err := identity.Credential{Key: in.Key, Addrs: addrs, Genesis: in.Genesis}.SecretString()
+	if err != nil {
+		return err
+	}
+	if t.jsonOutput {
+		return printJSON(cmd.OutOrStdout(), map[string]any{"credential": secret, "key": in.ID, "name": spec.Name, "scope": spec.Scope, "addrs": addrs})
+	}
+	fmt.Fprintln(cmd.OutOrStdout(), secret)
+	fmt.Fprintf(cmd.ErrOrStderr(), "created key %s (%s), which connects to %s\nstore this value as the CI secret %s; it is not shown again, and works until `perigee key revoke %[2]s`\n",
+		spec.Name, in.ID, strings.Join(addrs, ", "), credentialEnvVar)
+	return nil
+}
+
+// credentialAddrs returns the given addresses followed by those of running nodes. It takes one node from each region
+// before it takes a second, so that the credential outlives the loss of a region.
+func credentialAddrs(given []string, nodes []node.NodeStatus) []string {
+	nodes = slices.Clone(nodes)
+	if self := slices.IndexFunc(nodes, func(n node.NodeStatus) bool { return n.Self }); self > 0 {
+		nodes[0], nodes[self] = nodes[self], nodes[0]
+	}
+	rank, inRegion := map[perigee.NodeID]int{}, map[perigee.Region]int{}
+	nodes = slices.DeleteFunc(nodes, func(n node.NodeStatus) bool { return n.State != perigee.NodeAlive && !n.Self })
+	for _, n := range nodes {
+		rank[n.ID] = inRegion[n.Region]
+		inRegion[n.Region]++
+	}
+	slices.SortStableFunc(nodes, func(a, b node.NodeStatus) int { return cmp.Compare(rank[a.ID], rank[b.ID]) })
+	addrs := slices.Clone(given)
+	for _, n := range nodes {
+		if a := n.Addr.String(); len(addrs) < identity.MaxCredentialAddrs && !slices.Contains(addrs, a) {
+			addrs = append(addrs, a)
+		}
+	}
+	return addrs
+}
+
+// connectViaCredential connects to a cluster's mesh port with the credential in the environment. It writes no files.
+func (t *clusterTarget) connectViaCredential(ctx context.Context) (*node.Person, func(), error) {
+	if os.Getenv(contextEnvVar) != "" {
+		return nil, nil, fmt.Errorf("%s and %s both name a cluster: unset one of them", credentialEnvVar, contextEnvVar)
+	}
+	c, err := identity.ParseCredential(os.Getenv(credentialEnvVar))
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", credentialEnvVar, err)
+	}
+	if list := os.Getenv(addrsEnvVar); list != "" {
+		c.Addrs = strings.Fields(strings.ReplaceAll(list, ",", " "))
+		if err := identity.CheckCredentialAddrs(c.Addrs); err != nil {
+			return nil, nil, fmt.Errorf("%s: %w", addrsEnvVar, err)
+		}
+	}
+	if t.keyFile != "" {
+		if c.Key, err = loadKey(t.keyFile); err != nil {
+			return nil, nil, err
+		}
+	}
+	p, done, err := dialFirst(ctx, c.Addrs, func(ctx context.Context, addr string) (*node.Person, func(), error) {
+		p, done, err := node.Dial(ctx, []string{addr}, c.Key, c.Genesis)
+		if !errors.Is(err, identity.ErrUnknownCA) {
+			return p, done, err
+		}
+		genesis, err := node.Follow(ctx, []string{addr}, c.Genesis) // the cluster may have been restored from a backup
+		if err != nil {
+			return nil, nil, err
+		}
+		return node.Dial(ctx, []string{addr}, c.Key, genesis)
+	})
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w\nif the nodes have moved, set %s=HOST:PORT, or create a new credential with `perigee key create --ci`", credentialEnvVar, err, addrsEnvVar)
+	}
+	return p, done, nil
+}
+
+// dialFirst returns the first connection that succeeds. It starts the next attempt when one fails or after
+// nextAddrDelay.
+func dialFirst(ctx context.Context, addrs []string, dial func(context.Context, string) (*node.Person, func(), error)) (*node.Person, func(), error) {
+	type attempt struct {
+		person *node.Person
+		close  func()
+		err    error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results := make(chan attempt)
+	var lines []string // each attempt's error repeats the same first line
+	for started, failed := 0, 0; failed < len(addrs); {
+		var next <-chan time.Time
+		if started < len(addrs) {
+			go func(addr string) {
+				p, done, err := dial(ctx, addr)
+				select {
+				case results <- attempt{p, done, err}:
+				case <-ctx.Done():
+					if err == nil {
+						done()
+					}
+				}
+			}(addrs[started])
+			started++
+			next = time.After(nextAddrDelay)
+		}
+		select {
+		case a := <-results:
+			if a.err == nil {
+				return a.person, a.close, nil
+			}
+			failed++
+			for line := range strings.SplitSeq(a.err.Error(), "\n") {
+				if !slices.Contains(lines, line) {
+					lines = append(lines, line)
+				}
+			}
+		case <-next:
+		case <-ctx.Done():
+			return nil, nil, ctx.Err()
+		}
+	}
+	return nil, nil, errors.New(strings.Join(lines, "\n"))
+}
