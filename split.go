@@ -67,8 +67,13 @@ func (s *SplitSettings) Covers(entry Region, regions *Regions) bool {
 // SplitReport is one node's account of a traffic split. It counts the requests that entered the cluster at that node
 // since the node started.
 type SplitReport struct {
-	Total  SplitCounts `json:"total,omitzero"`
-	Recent SplitCounts `json:"recent,omitzero"` // the last few minutes
+	Total SplitCounts `json:"total,omitzero"`
+
+	// Phase identifies the split's latest change. SinceChange counts the requests since then, and Recent counts those
+	// among them that are at most five minutes old.
+	Phase       string      `json:"phase,omitempty"`
+	SinceChange SplitCounts `json:"since_change,omitzero"`
+	Recent      SplitCounts `json:"recent,omitzero"`
 
 	// Failure is why the candidate was rolled back, and FailedAt is when, in Unix seconds. Both are zero until then.
 	Failure  string `json:"failure,omitempty"`

@@ -177,7 +177,7 @@ func validateStatus(r *perigee.Row) error {
 		}
 	}
 	for id, report := range r.Splits {
-		if len(id) > maxTextFieldBytes || len(report.Failure) > 4*maxTextFieldBytes {
+		if len(id) > maxTextFieldBytes || len(report.Phase) > maxTextFieldBytes || len(report.Failure) > 4*maxTextFieldBytes {
 			return fmt.Errorf("node status has an invalid report on the traffic split of revision %.40q", id)
 		}
 	}

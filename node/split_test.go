@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
@@ -139,8 +140,8 @@ func TestSplit(t *testing.T) {
 	f.expect(f.split())
 
 	// Both revisions fail on this path, so it is no reason to roll back.
-	f.bodies(wdc, "/both", 100)
-	f.await("all errors are counted", func(s *placement.Split) bool { return s.Total.Live.Errors+s.Total.Candidate.Errors == 100 })
+	f.bodies(wdc, "/both", 60)
+	f.await("all errors are counted", func(s *placement.Split) bool { return s.Total.Live.Errors+s.Total.Candidate.Errors == 60 })
 	if s := f.split(); !s.Running() || s.ExcessErrors() != "" || s.Total.Candidate.Errors == 0 {
 		t.Fatalf("after errors of both revisions, the split is %+v", s)
 	}
@@ -184,7 +185,10 @@ func TestSplit(t *testing.T) {
 	good, err := f.deploySplit(pack(t, "shop", trapOnLongPath("new", 100), policy), 50)
 	f.must(good, err)
 	f.await("the second split runs", func(s *placement.Split) bool { return s.Candidate == good.Revision && s.Running() })
-	if _, err := op.SetPlacement(ctx, "shop", &perigee.Policy{Pin: []string{"fra"}}, ""); err != nil {
+	oncall := login(t, f.Cluster, f.Members()[0], record.TokenDeploy, record.Scope{Functions: []string{"shop"}, PlacementOnly: true})
+	_, err = oncall.Rollback(ctx, "shop", node.DeployOptions{})
+	wantError(t, "aborting with a placement-only key", err, "not its traffic split")
+	if _, err := oncall.SetPlacement(ctx, "shop", &perigee.Policy{Pin: []string{"fra"}}, ""); err != nil {
 		t.Fatal(err)
 	}
 	if s := f.split(); !s.Running() {

@@ -28,14 +28,16 @@ type Split struct {
 	Reason       string    `json:"reason,omitempty"` // why the split is paused or was rolled back
 	RolledBackAt time.Time `json:"rolled_back_at,omitzero"`
 
-	// Total and Recent are the sums of the nodes' counts. A node's counts start again from zero when it restarts.
+	// Total and Recent are the sums of the nodes' counts; see perigee.SplitReport. A node's counts start again from
+	// zero when it restarts.
 	Total  perigee.SplitCounts `json:"total"`
 	Recent perigee.SplitCounts `json:"recent"`
 
 	Canary perigee.NodeID `json:"canary,omitempty"` // the node that tests the candidate; set only in SplitStarting
 
 	candidateFunction *perigee.Function
-	comparisons       [2]perigee.SplitCounts // the total and the recent counts on which the candidate is judged
+	phase             string
+	comparisons       [2]perigee.SplitCounts // the counts on which the candidate is judged: since the last change, and recent
 }
 
 // SplitState says whether the candidate of a split gets traffic. It does only in SplitRunning.
@@ -59,7 +61,7 @@ func (all *Rollouts) SplitOf(fn *perigee.Function, plan Plan) *Split {
 	candidate.Live, candidate.Placement, candidate.Rollout, candidate.Kept, candidate.Split = rev, fn.Policy(), "", nil, nil
 	s := &Split{
 		SplitSettings: fn.Split.SplitSettings, State: SplitRunning, Live: fn.Live.ID, Candidate: rev.ID,
-		Author: rev.Author, Started: rev.Created, candidateFunction: &candidate,
+		Author: rev.Author, Started: rev.Created, candidateFunction: &candidate, phase: fn.Head.Short(),
 	}
 	s.sumReports(all.view)
 	if s.findFailure(all) {
@@ -77,30 +79,36 @@ func (all *Rollouts) SplitOf(fn *perigee.Function, plan Plan) *Split {
 const minRegionalBaseline = 20
 
 // sumReports adds up the counts that the nodes report.
+//
+// Requests from before the last change are not compared. After the share has risen, the live revision has the larger
+// part of those requests. They would dilute its error rate more than the candidate's, so an outage that hit both
+// revisions equally would look like the candidate's fault.
 func (s *Split) sumReports(v *perigee.View) {
-	var total, recent perigee.SplitCounts // in the split's regions
+	var regional [2]perigee.SplitCounts // like s.comparisons, but only for the split's regions
 	for _, p := range v.Observed.Nodes {
-		report, ok := p.Splits[s.Candidate]
-		if !ok {
+		report := p.Splits[s.Candidate]
+		if s.Total.Add(report.Total); report.Phase != s.phase {
 			continue
 		}
 		if !isUp(p) {
 			report.Recent = perigee.SplitCounts{}
 		}
-		s.Total.Add(report.Total)
 		s.Recent.Add(report.Recent)
-		if s.Covers(p.Region, v.Desired.Regions) {
-			total.Add(report.Total)
-			recent.Add(report.Recent)
+		for i, counts := range [...]perigee.SplitCounts{report.SinceChange, report.Recent} {
+			if s.comparisons[i].Add(counts); s.Covers(p.Region, v.Desired.Regions) {
+				regional[i].Add(counts)
+			}
 		}
 	}
-	s.comparisons = [2]perigee.SplitCounts{s.Total, s.Recent}
-	for i, regional := range []perigee.SplitCounts{total, recent} {
-		if regional.Live.Requests >= minRegionalBaseline {
-			s.comparisons[i] = regional
+	for i, counts := range regional {
+		if counts.Live.Requests >= minRegionalBaseline {
+			s.comparisons[i] = counts
 		}
 	}
 }
+
+// Phase returns the value of perigee.SplitReport.Phase for requests that are routed by this Split.
+func (s *Split) Phase() string { return s.phase }
 
 func isUp(p *perigee.Peer) bool {
 	return p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
@@ -182,8 +190,8 @@ const (
 
 // ExcessErrors returns why the candidate must be rolled back, or "" if it may continue. Its error rate must exceed the
 // live revision's by more than MaxErrors percentage points, and by more than chance explains. The rule is applied to
-// the whole split, which suits a function with little traffic, and to the last minutes, so that a long healthy period
-// cannot hide a new failure.
+// all requests since the split last changed, which suits a function with little traffic, and to the last minutes, so
+// that a long healthy period cannot hide a new failure.
 func (s *Split) ExcessErrors() string {
 	for _, c := range s.comparisons {
 		if c.Candidate.Errors < minErrorsToRollBack || c.Candidate.ErrorPercent()-c.Live.ErrorPercent() <= s.MaxErrors {

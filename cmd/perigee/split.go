@@ -158,7 +158,7 @@ func errSplitRolledBack(name string, s *placement.Split) error {
 // printSplit prints the state of a split and the counts of its two revisions.
 func printSplit(w io.Writer, name string, s *placement.Split) error {
 	fmt.Fprintf(w, "%s: %s\n", name, s.Text())
-	out := newTable("REVISION", "ROLE", "REQUESTS", "ERRORS", "ERROR RATE", "LAST 5 MINUTES")
+	out := newTable("REVISION", "ROLE", "REQUESTS", "ERRORS", "ERROR RATE", "RECENT RATE")
 	row := func(id perigee.RevisionID, role string, total, recent perigee.RequestCounts) {
 		out.addRow(string(id), role, strconv.FormatUint(total.Requests, 10), strconv.FormatUint(total.Errors, 10), formatErrorRate(total), formatErrorRate(recent))
 	}

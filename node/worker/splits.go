@@ -15,7 +15,7 @@ import (
 func (r *Replicator) reconcileSplit(view *perigee.View, s *placement.Split, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) perigee.SplitReport {
 	candidate := s.CandidateFunction()
 	r.rollBackIfFailed(s, now)
-	report := r.splitMeter.report(s.Candidate, now)
+	report := r.splitMeter.report(s.Candidate, s.Phase(), now)
 	report.Failure, report.FailedAt = r.canaries.splitFailure(s.Candidate)
 
 	want := r.desiredStateOfLiveRevision(view, candidate, plan)
@@ -123,8 +123,10 @@ type splitMeter struct {
 }
 
 type splitCounter struct {
-	total   perigee.SplitCounts
-	buckets [splitBuckets]struct {
+	total       perigee.SplitCounts
+	phase       string // the counts below belong to this phase of the split
+	sinceChange perigee.SplitCounts
+	buckets     [splitBuckets]struct {
 		period int64 // number of the period that the counts belong to
 		counts perigee.SplitCounts
 	}
@@ -136,10 +138,10 @@ func splitPeriod(now time.Time) int64 { return now.UnixNano() / int64(splitBucke
 
 // CountSplitRequest counts a finished request of one of the two revisions in a traffic split.
 func (r *Replicator) CountSplitRequest(s *placement.Split, toCandidate, failed bool) {
-	r.splitMeter.count(s.Candidate, toCandidate, failed, time.Now())
+	r.splitMeter.count(s.Candidate, s.Phase(), toCandidate, failed, time.Now())
 }
 
-func (m *splitMeter) count(candidate perigee.RevisionID, toCandidate, failed bool, now time.Time) {
+func (m *splitMeter) count(candidate perigee.RevisionID, phase string, toCandidate, failed bool, now time.Time) {
 	var one perigee.SplitCounts
 	side := &one.Live
 	if toCandidate {
@@ -155,8 +157,11 @@ func (m *splitMeter) count(candidate perigee.RevisionID, toCandidate, failed boo
 		if m.byCandidate == nil {
 			m.byCandidate = map[perigee.RevisionID]*splitCounter{}
 		}
-		c = &splitCounter{}
+		c = &splitCounter{phase: phase}
 		m.byCandidate[candidate] = c
+	}
+	if c.total.Add(one); phase != c.phase {
+		return
 	}
 	period := splitPeriod(now)
 	b := &c.buckets[period%splitBuckets]
@@ -164,19 +169,22 @@ func (m *splitMeter) count(candidate perigee.RevisionID, toCandidate, failed boo
 		b.period, b.counts = period, perigee.SplitCounts{}
 	}
 	b.counts.Add(one)
-	c.total.Add(one)
+	c.sinceChange.Add(one)
 }
 
-// report returns a split's counts, which are at most splitReportInterval old.
-func (m *splitMeter) report(candidate perigee.RevisionID, now time.Time) perigee.SplitReport {
+// report returns a split's counts, which are at most splitReportInterval old. It starts a new phase if needed.
+func (m *splitMeter) report(candidate perigee.RevisionID, phase string, now time.Time) perigee.SplitReport {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := m.byCandidate[candidate]
 	if c == nil {
 		return perigee.SplitReport{}
 	}
+	if phase != c.phase {
+		*c = splitCounter{total: c.total, phase: phase}
+	}
 	if now.Sub(c.reportedAt) >= splitReportInterval {
-		c.lastReport, c.reportedAt = perigee.SplitReport{Total: c.total}, now
+		c.lastReport, c.reportedAt = perigee.SplitReport{Total: c.total, Phase: phase, SinceChange: c.sinceChange}, now
 		for _, b := range c.buckets {
 			if splitPeriod(now)-b.period < splitBuckets {
 				c.lastReport.Recent.Add(b.counts)
