@@ -41,6 +41,10 @@ type Manifest struct {
 	Include  []string `toml:"include" json:"-"` // files and directories that Source reads with node:fs; bundled with it
 	Lambda   Lambda   `toml:"lambda" json:"-"`
 	Wrangler Wrangler `toml:"wrangler" json:"-"`
+
+	Environment  Environment         `toml:"-" json:"environment,omitzero"` // zero = production
+	Environments map[string]Manifest `toml:"environments" json:"-"`         // keys that differ in each environment; applied before a deploy
+	Inherit      []string            `toml:"inherit" json:"-"`              // in an entry of Environments: parts of production's configuration to keep
 }
 
 // WarmPaths returns the paths of all warm-up requests, in order.
@@ -164,6 +168,7 @@ type Function struct {
 	Kept      []*Revision      `json:"kept,omitempty"`      // inactive revisions that replicas retain: previous ones, newest first, then conflicts
 	Contested []ContestedRoute `json:"contested,omitempty"` // routes that another function claimed first
 	Split     *Split           `json:"split,omitempty"`     // traffic split between Live and a candidate revision; nil = none
+	Expires   time.Time        `json:"expires,omitzero"`    // when a preview expires; zero for other functions
 
 	// Timeline lists recent deployments, newest first. Its length varies between nodes, because they
 	// garbage-collect records independently.

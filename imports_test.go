@@ -55,7 +55,8 @@ var ours = []struct {
 	{"internal/bundle", []string{"", "internal/gitignore", "webhook", "schedule", "internal/digest", "internal/strict", "internal/origin", "internal/vfs"}, "archives and manifests on one machine"},
 	{"internal/engine", []string{"", "internal/test/need", "internal/digest"}, "engines as files; runs nothing"},
 	{"internal/gobuild", []string{"internal/lambda", "internal/release"}, "compiles Go programs on the author's machine"},
-	{"internal/project", []string{"", "internal/gobuild", "internal/pyproject", "schedule", "edgeproxy/geo", "internal/assets", "internal/bundle", "internal/engine", "internal/source", "internal/strict", "internal/wrangler"}, "loads and packs projects on the author's machine"},
+	{"internal/project", []string{"", "internal/dotenv", "internal/gobuild", "internal/pyproject", "schedule", "edgeproxy/geo", "internal/assets", "internal/bundle", "internal/engine", "internal/source", "internal/strict", "internal/wrangler"}, "loads and packs projects on the author's machine"},
+	{"internal/dotenv", []string{"internal/strict"}, "parses .env files"},
 	{"internal/wrangler", []string{"internal/strict"}, "reads Wrangler's configuration and knows no manifest"},
 	{"internal/assets", []string{""}, "pure routing rules for static files"},
 	{"internal/guestcache", nil, "stores opaque entries in memory"},
@@ -95,7 +96,7 @@ var ours = []struct {
 	{"bill", []string{"", "internal/strict", "usage"}, "pure: rows and a tariff in, lines out"},
 	{"internal/devcluster", []string{"", "node", "internal/wan", "internal/record", "internal/bundle", "internal/wasmbin/wasmtest"}, "several nodes in one process, for `perigee dev` and tests"},
 	{"internal/test/sim", []string{"", "edgeproxy", "gossip", "placement", "runtime/overload", "internal/wan", "internal/record", "internal/identity", "internal/test/stats"}, "the pure cores in simulated worlds; for tests and figures only"},
-	{"cmd/perigee", []string{"", "node/admin", "internal/pyproject", "internal/release", "internal/intl/cldr", "internal/restore", "schedule", "queue", "node/queue", "state", "bill", "node/billing", "usage", "edgeproxy/acme", "node", "runtime", "runtime/snapshot", "placement", "configs", "internal/atomicfile", "internal/bundle", "internal/digest", "internal/engine", "internal/handover", "internal/heap", "internal/identity", "internal/record", "internal/devcluster", "internal/origin", "internal/project", "internal/source", "internal/strict", "edgeproxy"}, "the CLI: asks nodes, signs records"},
+	{"cmd/perigee", []string{"", "node/admin", "internal/pyproject", "internal/release", "internal/intl/cldr", "internal/restore", "schedule", "queue", "node/queue", "state", "bill", "node/billing", "usage", "edgeproxy/acme", "node", "runtime", "runtime/snapshot", "placement", "configs", "internal/atomicfile", "internal/bundle", "internal/digest", "internal/engine", "internal/handover", "internal/heap", "internal/identity", "internal/record", "internal/devcluster", "internal/dotenv", "internal/origin", "internal/project", "internal/source", "internal/strict", "edgeproxy"}, "the CLI: asks nodes, signs records"},
 	{"internal/test/member", []string{"", "gossip", "node/control", "internal/bundle", "internal/identity", "internal/peerlink", "internal/record", "internal/test/poll"}, "members without a node, for tests of what is below package node"},
 	{"internal/test/survive", []string{"", "gossip", "node", "node/admin", "queue", "state", "usage", "internal/test/lossyfs", "internal/wasmbin/wasmtest", "internal/backup", "internal/bundle", "internal/digest", "internal/identity", "internal/record", "internal/vfs", "internal/vfs/simdisk", "internal/test/freeport"}, "breaks what keeps things; for tests and measurements"},
 }

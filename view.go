@@ -30,6 +30,10 @@ type Desired struct {
 	Homes     map[string][]*Home            // primary claims by function, winner first; the function need not exist
 	Digest    Digest                        // digest of the record set; equal on nodes that are in sync
 
+	// EndedPreviews holds the time at which each preview expired or was removed, by function name. State that was
+	// created before that time is deleted.
+	EndedPreviews map[string]time.Time
+
 	routes map[string][]routeEntry // by host, longest path first
 }
 

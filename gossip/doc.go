@@ -18,6 +18,7 @@
 // A pointer record selects a function's live revision. Its parents are the pointers that its author saw and replaced.
 // Pointers that have not been replaced are called heads. The latest head wins, and the others are reported as conflicts
 // until a new pointer replaces them all. If two functions claim the same route, the older uninterrupted claim wins.
+// Only previews depend on the clock: each node drops them when they expire (previews.go).
 //
 // # Garbage collection
 //

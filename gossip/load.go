@@ -36,6 +36,7 @@ func (g *Gossip) load(fsys vfs.FS, dir string, logger *slog.Logger) error {
 		return fmt.Errorf("open state in %s: %w", dir, err)
 	}
 	g.loadCrashSuspects(append(held, more...))
+	g.core.expirePreviews(time.Now())
 	for _, a := range g.core.effects.Aside {
 		g.saveQuarantined(a)
 	}

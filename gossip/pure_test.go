@@ -10,7 +10,7 @@ import (
 
 // coreFiles are what Core.Step runs. parallel.go is left out: it computes one result on several processors.
 var coreFiles = []string{
-	"authority.go", "check.go", "clock.go", "core.go", "merge.go", "parse.go", "pending.go", "pointer.go", "push.go", "records.go",
+	"authority.go", "check.go", "clock.go", "core.go", "merge.go", "parse.go", "pending.go", "pointer.go", "previews.go", "push.go", "records.go",
 	"reduce.go", "replicate.go", "nodestatus.go", "sync.go", "merkle.go", "wire.go",
 }
 

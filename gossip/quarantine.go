@@ -109,7 +109,7 @@ func (s *recordSet) without(bad []*recordEntry) *recordSet {
 	}
 	slices.SortFunc(rest, compareEntries)
 	out := newRecordSet()
-	out.maxRevisions, out.maxCachePurges, out.collectOrphans = s.maxRevisions, s.maxCachePurges, s.collectOrphans
+	out.maxRevisions, out.maxCachePurges, out.collectOrphans, out.now = s.maxRevisions, s.maxCachePurges, s.collectOrphans, s.now
 	out.attachArchive(s.archivedLogins)
 	out.add(rest...)
 	return out

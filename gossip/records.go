@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/record"
@@ -71,6 +72,7 @@ func (e *recordEntry) functionName() string {
 // recordSet indexes all records that this node has stored and not garbage-collected (see gc.go). It is not safe for
 // concurrent use; coreDriver.mu guards it.
 type recordSet struct {
+	now                  time.Time     // the clock by which previews expire; see previews.go
 	maxRevisions         int           // number of past revisions to keep per function
 	archivedLogins       *loginArchive // archived logins, which appear in none of the indexes below
 	byID                 map[perigee.Digest]*recordEntry

@@ -20,6 +20,8 @@ type reducedState struct {
 	auth            *authState
 	functions       map[string]*functionState // by function, removed ones included
 	obsoleteRecords []*recordEntry            // entries to garbage-collect, excluding those of functions whose state was reused
+
+	lastPreviewEnd, nextPreviewExpiry time.Time // the state is valid between these times; zero = no limit
 }
 
 // functionState is the state computed from one function's records.
@@ -30,6 +32,7 @@ type functionState struct {
 	secrets            map[string]*perigee.Secret
 	liveFunction       *perigee.Function // nil if removed or never deployed; Contested is not filled in
 	obsoleteRecords    []*recordEntry    // entries to garbage-collect, excluded from the fields above
+	previewEndedAt     time.Time         // when the function expired or was removed as a preview; otherwise zero
 }
 
 // reduceRecords computes the desired state from a record set. The result does not depend on the order in which records
@@ -67,7 +70,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 	f.desired = perigee.NewDesired(perigee.Desired{
 		Cluster: auth.genesis.Cluster, Domain: auth.genesis.Domain, Functions: functions,
 		Regions: reduceRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: reduceTLSRecords(web, auth), Purges: reduceCachePurges(purges, s.maxCachePurges, auth), Secrets: secretsByFunction(f.functions),
-		Homes: reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth), Digest: s.merkle.root,
+		Homes: reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth), Digest: s.merkle.root, EndedPreviews: f.summarizePreviews(s.now),
 	})
 	return f
 }
@@ -77,12 +80,18 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 	revisions, pointers, secrets := s.revisions[name], s.deployPointers[name], s.secrets[name]
 	if len(pointers) == 1 && len(revisions)+len(secrets) == 0 { // fast path: in an old cluster, most functions have been removed and have only their removal record
 		if e := pointers[0]; e.body.(*record.Pointer).Revision.IsZero() && (recordValidator{auth: auth}).validate(e) == nil {
-			return &functionState{history: &deployHistory{latestDeploys: []*recordEntry{e}}}
+			l := &functionState{history: &deployHistory{latestDeploys: []*recordEntry{e}}}
+			l.previewEndedAt = l.previewEnd(s.now)
+			return l
 		}
 	}
 	outlived := obsoleteSecrets(secrets, auth)
 	l := reduceFunction(name, revisions, pointers, secrets, auth)
-	if gone := l.history.obsoleteRecords(s.maxRevisions, revisions, l.revisions); len(gone) > 0 {
+	keep := s.maxRevisions
+	if l.liveFunction != nil && isExpired(l.liveFunction, s.now) {
+		keep = expiredPreviewRevisions
+	}
+	if gone := l.history.obsoleteRecords(keep, revisions, l.revisions); len(gone) > 0 {
 		outlived = append(outlived, gone...)
 		l = reduceFunction(name, excludeEntries(revisions, gone), excludeEntries(pointers, gone), secrets, auth)
 	}
@@ -92,7 +101,7 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 			l.secrets = reduceSecrets(excludeEntries(secrets, ended), auth)
 		}
 	}
-	l.obsoleteRecords = outlived
+	l.obsoleteRecords = append(outlived, l.endPreview(s.now, excludeEntries(secrets, outlived), auth)...)
 	return l
 }
 
@@ -126,7 +135,7 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, au
 	l.liveFunction = &perigee.Function{
 		Name: name, Live: live.revision, Head: win.id, Placement: win.body.(*record.Pointer).Placement, Rollout: win.body.(*record.Pointer).Rollout,
 		History: l.recentRevisions(revisions, live.revision.ID), Kept: l.retainedRevisions(live), Timeline: l.recentDeployments(),
-		Split: l.splitOf(win),
+		Split: l.splitOf(win), Expires: l.previewDeadline(win),
 	}
 	heads := l.history.latestDeploys
 	for _, e := range heads[:len(heads)-1] {
@@ -181,11 +190,13 @@ func (l *functionState) retainedRevisions(live *recordEntry) (out []*perigee.Rev
 			out = append(out, rev.revision)
 		}
 	}
-	for _, e := range l.history.effectiveAncestors(l.history.winningDeploy()) {
-		if len(out) == maxRetainedRevisions || e.body.(*record.Pointer).Revision.IsZero() {
+	next := l.history.winningDeploy()
+	for _, e := range l.history.effectiveAncestors(next) {
+		if len(out) == maxRetainedRevisions || e.body.(*record.Pointer).Revision.IsZero() || l.expiredBefore(e, next) {
 			break
 		}
 		add(e)
+		next = e
 	}
 	for _, e := range slices.Backward(l.history.latestDeploys) {
 		add(e)

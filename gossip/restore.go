@@ -47,6 +47,7 @@ func OpenPast(genesis []byte, records [][]byte, check func(*perigee.Manifest) er
 			p.latestTimestamp = max(p.latestTimestamp, e.rec.HLC)
 		}
 	}
+	core.expirePreviews(time.Now())
 	return p, nil
 }
 
@@ -112,6 +113,7 @@ func (p *Past) Continue(genesis []byte, fsys vfs.FS, dir string, key ed25519.Pri
 	if last := core.parser.currentEpoch().Genesis; last.PreviousGenesis == nil || last.Until != p.latestTimestamp {
 		return nil, errors.New("the new genesis record does not continue from the end of this backup")
 	}
+	core.expirePreviews(time.Now())
 	l, _, err := openLog(fsys, dir, snapshotMACKey(key), func() (verified, others [][]byte) { return core.verifiedRecords(), nil })
 	if err != nil {
 		return nil, err

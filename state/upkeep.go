@@ -83,6 +83,8 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 		case declared && (limits != b.Limits || !b.Removed.IsZero()):
 			ops = append(ops, store.Op{Kind: store.OpConfigure, Bucket: b.Name, Limits: limits})
 		case declared:
+		case b.Created.Before(v.Desired.EndedPreviews[function]):
+			ops = append(ops, store.Op{Kind: store.OpDrop, Bucket: b.Name})
 		case b.Removed.IsZero():
 			ops = append(ops, store.Op{Kind: store.OpRetire, Bucket: b.Name})
 		case now.Sub(b.Removed) > removedBucketRetention:

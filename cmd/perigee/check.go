@@ -51,7 +51,7 @@ func newCheck(t *clusterTarget) *cobra.Command {
 			out := newTable("PATH", "RESULT")
 			ok := true
 			for _, path := range args {
-				c := checkPath(cmd.Context(), admit, path)
+				c := checkPath(cmd.Context(), admit, path, t.projectOptions(""))
 				all = append(all, c)
 				ok = ok && c.OK
 				c.addRows(out)
@@ -108,18 +108,20 @@ func summarizeImports(imports []string) string {
 	return strings.Join(out, ", ")
 }
 
-func checkPath(ctx context.Context, admit []string, path string) checkResult {
+func checkPath(ctx context.Context, admit []string, path string, o project.Options) checkResult {
 	c := checkResult{Path: path, inspectModule: func(wasm []byte) (runtime.Report, error) { return runtime.Inspect(ctx, admit, wasm) }}
 	info, err := os.Stat(path)
 	switch {
 	case err != nil && pyproject.IsReference(path):
-		c.checkProject(path)
+		c.checkProject(path, o)
 	case err != nil:
 		c.addProblem(err)
 	case info.IsDir() || project.IsSourceFile(path):
-		c.checkProject(path)
-	case project.IsSharedConfig(path):
-		c.checkProject(filepath.Dir(path))
+		c.checkProject(path, o)
+	case project.IsSharedConfig(path) || o.Environment.Name != "" && filepath.Base(path) == bundle.ManifestName:
+		c.checkProject(filepath.Dir(path), o)
+	case o.Environment.Name != "":
+		c.addProblem(errors.New("--env and --preview need a project: name its directory"))
 	case !info.Mode().IsRegular():
 		c.addProblem(fmt.Errorf("%s is not a regular file", path))
 	case strings.EqualFold(filepath.Ext(path), ".toml"):
@@ -137,14 +139,17 @@ func checkPath(ctx context.Context, admit []string, path string) checkResult {
 	return c
 }
 
-func (c *checkResult) checkProject(path string) {
-	p, err := project.Load(path, project.Options{})
+func (c *checkResult) checkProject(path string, o project.Options) {
+	p, err := project.Load(path, o)
 	if err != nil {
 		c.addProblem(err)
 		return
 	}
 	m := p.Manifest
 	c.checkManifest(m)
+	if o.Environment.Name == "" {
+		c.checkEnvironments(path, p.Environments)
+	}
 	archive, err := p.Pack(nil)
 	if err != nil {
 		if m.Build != "" && !exists(filepath.Join(p.Dir, m.Wasm)) {

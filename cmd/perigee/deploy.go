@@ -33,6 +33,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	var split *splitFlags
 	var noBuild, dry bool
 	var name string
+	var ttl previewTTLFlag
 	c := &cobra.Command{
 		Use: "deploy [DIR|FILE]", Short: "Deploy a directory or source file", Args: maxArgs(1),
 		Long: "Deploy runs the manifest's build command, validates the function and uploads a revision signed with\n" +
@@ -42,16 +43,19 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			"the guarantee that holds for writes and their latency.\n\n" +
 			"The exit status is 1 if the revision does not go live, is not warm in time, or claims a route that\n" +
 			"belongs to another function.\n\n" +
-			"Use --name to deploy a copy, for example for staging. The copy has its own secrets and state. If\n" +
-			"another function already serves one of the manifest's routes, the copy uses its default host\n" +
-			"instead.",
+			"With --env, deploy creates or updates an environment such as staging: the function NAME-ENV, with its own\n" +
+			"routes, variables, secrets and state. With --preview, it deploys an environment for a branch, which the\n" +
+			"cluster removes when it expires. Put DIR before --preview.\n\n" +
+			"With --name, the function gets another name but keeps all of the manifest's settings. If another function\n" +
+			"already serves one of the manifest's routes, it uses its default host instead.",
 		Example: "  perigee deploy\n" +
 			"  perigee deploy app.ts\n" +
 			"  perigee deploy main:app                      # a Python module and its application\n" +
 			"  perigee deploy --dry-run\n" +
 			"  perigee deploy hello/ --no-build --wait 5m\n" +
-			"  perigee deploy --name shop-staging\n" +
 			"  perigee deploy --split 10                    # send 10% of clients to the new revision\n" +
+			"  perigee deploy --env staging\n" +
+			"  perigee deploy --preview --ttl 3d            # a preview of the current branch\n" +
 			"  perigee deploy --wait fra                    # wait only for Frankfurt\n" +
 			"  perigee deploy --if-revision 3f9a1b2c4d5e    # fail if another revision is live",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -66,10 +70,14 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			if err := split.setDeployOptions(cmd, &opt); err != nil {
 				return err
 			}
-			if dry {
-				return runDeployDryRun(t, cmd, dir, name, !noBuild)
+			if err := t.applyPreviewOptions(ttl, &opt); err != nil {
+				return err
 			}
-			if _, err := loadProject(dir, nil); err != nil && name == "" { // fail early, before connecting to the cluster
+			options := t.projectOptions(name)
+			if dry {
+				return runDeployDryRun(t, cmd, dir, options, !noBuild)
+			}
+			if _, err := loadProject(dir, options); err != nil { // fail early, before connecting to the cluster
 				return err
 			}
 			p, err := t.signingClient(ctx)
@@ -77,11 +85,15 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			// Report problems before the build, which can take minutes.
-			m, live, plan, err := planDeploy(ctx, p, opt, dir, name, cmd.ErrOrStderr())
+			m, live, plan, err := planDeploy(ctx, p, opt, dir, options, cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			if isNamedAfterFile(dir) && name == "" && live != nil {
+			if err := checkSameEnvironment(m, live, opt); err != nil {
+				return err
+			}
+			printNotInherited(cmd.ErrOrStderr(), dir, name, m)
+			if isNamedAfterFile(dir) && name == "" && live != nil && m.Environment.Name == "" {
 				if err := checkDeploySource(p.Cluster, m.Name, dir); err != nil {
 					return err
 				}
@@ -95,14 +107,20 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			if err := checkSecrets(ctx, p, m, dir); err != nil {
 				return err
 			}
-			built, archive, err := buildBundle(ctx, dir, project.Options{Name: m.Name}, !noBuild, cmd.ErrOrStderr())
+			if options.Environment.Name == "" {
+				options.Name = m.Name // a build may generate a configuration with another name
+			}
+			built, archive, err := buildBundle(ctx, dir, options, !noBuild, cmd.ErrOrStderr())
 			if errors.As(err, new(*exec.ExitError)) {
 				return fmt.Errorf("%w: fix the build, or skip it with --no-build", err)
 			}
 			if err != nil {
 				return err
 			}
-			if name != "" {
+			if built.Manifest.Name != m.Name {
+				return fmt.Errorf("the build changed the function's name from %s to %s: set name in perigee.toml", m.Name, built.Manifest.Name)
+			}
+			if name != "" && m.Environment.Name == "" {
 				if err := moveRoutesToDefaultHost(ctx, p, built.Manifest, dir, cmd.ErrOrStderr()); err != nil {
 					return err
 				}
@@ -135,6 +153,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	addDeployOptionFlags(c, &opt)
 	split = addSplitFlags(c)
 	f.StringVar(&name, "name", "", "deploy under this `NAME` instead of the manifest's")
+	f.Var(&ttl, "ttl", "with --preview, the `DURATION` after this deploy at which the preview expires (default 7d)")
 	f.BoolVar(&noBuild, "no-build", false, "skip the manifest's build command")
 	f.BoolVar(&dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
 	return c
@@ -309,6 +328,9 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, s *node
 		}
 		printPrivateAccess(w, &s.Live.Manifest)
 		printPrivateHint(cmd.ErrOrStderr(), &s.Live.Manifest)
+		if !s.Expires.IsZero() {
+			fmt.Fprintf(w, "the preview expires at %s unless you deploy it again\n", formatExpiry(s.Expires))
+		}
 		if replication != nil {
 			printReplication(w, s.Name, replication)
 			if replication.Warning != "" {

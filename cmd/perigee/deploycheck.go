@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -24,9 +26,10 @@ func checkSecrets(ctx context.Context, p *node.Person, m *perigee.Manifest, path
 		return err
 	}
 	var missing []string
+	function, flags := environmentArgs(m)
 	for _, name := range names {
 		if !slices.ContainsFunc(set, func(s node.SecretStatus) bool { return s.Name == name }) {
-			missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s`", name, m.Name, name, shellQuote(path)))
+			missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`", name, function, name, shellQuote(path), flags))
 		}
 	}
 	if len(missing) > 0 {
@@ -47,7 +50,7 @@ func shellQuote(s string) string {
 // moveRoutesToDefaultHost prepares a copy that is deployed with --name. If another function already serves one of the copy's routes,
 // all routes move to the copy's default host, so that a staging copy receives no production traffic.
 func moveRoutesToDefaultHost(ctx context.Context, p *node.Person, m *perigee.Manifest, path string, stderr io.Writer) error {
-	if original, err := loadProject(path, nil); len(m.Routes) == 0 || err == nil && original.Name == m.Name {
+	if original, err := loadProject(path, project.Options{}); len(m.Routes) == 0 || err == nil && original.Name == m.Name {
 		return nil
 	}
 	status, err := p.Status(ctx)
@@ -65,15 +68,7 @@ func moveRoutesToDefaultHost(ctx context.Context, p *node.Person, m *perigee.Man
 	if owner < 0 {
 		return nil
 	}
-	var routes []perigee.Route
-	for _, r := range m.Routes {
-		samePath := func(o perigee.Route) bool { return strings.TrimSuffix(o.Path, "/") == strings.TrimSuffix(r.Path, "/") }
-		if !slices.ContainsFunc(routes, samePath) {
-			r.Host = ""
-			routes = append(routes, r)
-		}
-	}
-	m.Routes = routes
+	m.Routes = bundle.RoutesOnDefaultHost(m.Routes)
 	fmt.Fprintf(stderr, "note: function %s serves the manifest's routes, so %s uses the host %s.%s\n", functions[owner].Name, m.Name, m.Name, status.Domain)
 	return nil
 }

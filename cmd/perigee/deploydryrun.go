@@ -30,12 +30,13 @@ type listedFile struct {
 }
 
 // runDeployDryRun builds and packs a function and lists the bundle. It skips Python's bytecode, which needs the engine.
-func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path, name string, build bool) error {
+func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path string, o project.Options, build bool) error {
 	ctx, stderr := cmd.Context(), cmd.ErrOrStderr()
-	p, archive, err := buildBundleWith(ctx, path, project.Options{Name: name}, build, stderr, nil)
+	p, archive, err := buildBundleWith(ctx, path, o, build, stderr, nil)
 	if err != nil {
 		return err
 	}
+	printNotInherited(stderr, path, o.Name, p.Manifest)
 	listing := bundleListing{Function: p.Manifest.Name, Size: perigee.Bytes(archive.Size), Omitted: p.Omitted}
 	if err := listing.addArchive(p.Manifest, archive); err != nil {
 		return err

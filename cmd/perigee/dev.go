@@ -50,6 +50,7 @@ type devSession struct {
 	project         *project.Project     // as it was last loaded
 	inputModTimes   map[string]time.Time // modification times of the files in the last bundle
 	awaitingSecrets *perigee.Manifest    // the function, while it waits for its secrets to be set
+	variables       devVariables
 }
 
 const devContext = "dev"
@@ -63,6 +64,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 			"DIR contains a perigee.toml or a Workers, Vercel, Lambda, Deno or Node.js project, and defaults to the current\n" +
 			"directory. FILE is a JavaScript, TypeScript or Python file. A file, or a project without a perigee.toml, runs\n" +
 			"on one node unless you pass --regions.\n\n" +
+			"The values in .env and .dev.vars in the project's directory become the function's secrets and variables.\n\n" +
 			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster and deletes its data. Use --keep\n" +
 			"to preserve buckets and queues between runs.",
 		Example: "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
@@ -118,7 +120,7 @@ func (d *devSession) checkFlags() error {
 		}
 	}
 	if d.dir != "" {
-		p, err := project.Load(d.dir, project.Options{Dev: true})
+		p, err := project.Load(d.dir, project.Options{Dev: true, Environment: d.target.environment})
 		if err != nil {
 			return err
 		}
@@ -278,12 +280,15 @@ func (d *devSession) deploy(ctx context.Context) {
 	start := time.Now()
 	d.awaitingSecrets = nil
 	var m *perigee.Manifest
-	p, archive, err := buildBundle(ctx, d.dir, project.Options{Dev: true}, true, d.stderr)
+	p, archive, err := buildBundle(ctx, d.dir, project.Options{Dev: true, Environment: d.target.environment}, true, d.stderr)
 	if p != nil {
 		m = p.Manifest
 		d.trackInputs(p)
 		d.functionName = m.Name
 		d.proxy.setFunction(m.Name)
+	}
+	if err == nil {
+		err = d.variables.apply(ctx, d.cluster.Operator(), p, d.stderr)
 	}
 	if err == nil {
 		if m.Source != "" && !d.examplePrinted {

@@ -153,5 +153,5 @@ func watchTree(w *fsnotify.Watcher, path string) error {
 // are ignored too, because installing one also changes the package list.
 func ignoredByWatcher(path string) bool {
 	name := filepath.Base(path)
-	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore")
+	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore" && !isLocalVariablesFile(path))
 }

@@ -305,7 +305,7 @@ func newWhatIf(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			if spec != "" {
-				if ask.Manifest, err = loadCheckedManifest(cmd.Context(), p, spec, "", cmd.ErrOrStderr()); err != nil {
+				if ask.Manifest, err = loadCheckedManifest(cmd.Context(), p, spec, t.projectOptions(""), cmd.ErrOrStderr()); err != nil {
 					return err
 				}
 			}

@@ -62,6 +62,11 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 				fmt.Fprintf(w, "  %s\n", u)
 			}
 			printPrivateAccess(w, &f.Live.Manifest)
+			if e := f.Live.Manifest.Environment; e.IsPreview() {
+				fmt.Fprintf(w, "this is %s, which expires at %s\n", e, formatExpiry(f.Expires))
+			} else if e.Name != "" {
+				fmt.Fprintf(w, "this is %s\n", e)
+			}
 			if f.Placement != nil {
 				fmt.Fprintln(w, "a placement override is in effect")
 			}
@@ -103,7 +108,7 @@ func formatReplicaState(w perigee.Warmth) string {
 func newRmCommand(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "rm FUNCTION", Short: "Remove a function from the cluster", Args: exactArgs("FUNCTION"),
-		Example: "  perigee rm shop-staging",
+		Example: "  perigee rm shop --env staging",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {

@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"testing"
 
+	"github.com/perigee-edge/perigee/internal/project"
+
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
@@ -28,7 +30,7 @@ func TestNew(t *testing.T) {
 			if err := json.Unmarshal([]byte(out), &made); code != 0 || err != nil || len(made.NextCommands) != 3 {
 				t.Fatalf("new: %s%s, %v", out, errOut, err)
 			}
-			m, err := loadProject("shop", nil)
+			m, err := loadProject("shop", project.Options{})
 			if err != nil {
 				t.Fatal(err)
 			}

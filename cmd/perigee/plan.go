@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -31,7 +32,7 @@ func newPlan(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			_, live, plan, err := planDeploy(cmd.Context(), p, opt, pathArgOrDot(args), "", cmd.ErrOrStderr())
+			_, live, plan, err := planDeploy(cmd.Context(), p, opt, pathArgOrDot(args), t.projectOptions(""), cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
@@ -86,13 +87,14 @@ func pathArgOrDot(args []string) string {
 
 // loadCheckedManifest validates the manifest in dir against the cluster's regions, so that errors include line numbers. It
 // writes placement warnings to stderr.
-func loadCheckedManifest(ctx context.Context, p *node.Person, dir, name string, stderr io.Writer) (*perigee.Manifest, error) {
+func loadCheckedManifest(ctx context.Context, p *node.Person, dir string, o project.Options, stderr io.Writer) (*perigee.Manifest, error) {
 	infos, err := p.Regions(ctx)
 	if err != nil {
 		return nil, err
 	}
 	regions := perigee.NewRegions(infos)
-	m, err := loadProjectWithName(dir, name, regions)
+	o.Regions = regions
+	m, err := loadProject(dir, o)
 	if err != nil {
 		return nil, err
 	}
@@ -105,8 +107,8 @@ func loadCheckedManifest(ctx context.Context, p *node.Person, dir, name string, 
 
 // planDeploy returns the manifest in dir, the deployed function (nil if there is none) and the plan that a deploy with
 // these options would produce.
-func planDeploy(ctx context.Context, p *node.Person, opt node.DeployOptions, dir, name string, stderr io.Writer) (m *perigee.Manifest, live *node.FunctionStatus, plan *placement.Plan, err error) {
-	if m, err = loadCheckedManifest(ctx, p, dir, name, stderr); err != nil {
+func planDeploy(ctx context.Context, p *node.Person, opt node.DeployOptions, dir string, o project.Options, stderr io.Writer) (m *perigee.Manifest, live *node.FunctionStatus, plan *placement.Plan, err error) {
+	if m, err = loadCheckedManifest(ctx, p, dir, o, stderr); err != nil {
 		return nil, nil, nil, err
 	}
 	if live, _, err = p.Function(ctx, m.Name); err != nil && !errors.Is(err, node.ErrNotFound) {

@@ -15,14 +15,9 @@ func projectDir(path string) string {
 	return path
 }
 
-// loadProject returns the manifest of the function at path. If regions is nil, any region name is accepted.
-func loadProject(path string, regions *perigee.Regions) (*perigee.Manifest, error) {
-	return loadProjectWithName(path, "", regions)
-}
-
-// loadProjectWithName is like loadProject, but renames the function unless name is empty.
-func loadProjectWithName(path, name string, regions *perigee.Regions) (*perigee.Manifest, error) {
-	p, err := project.Load(path, project.Options{Name: name, Regions: regions})
+// loadProject returns the manifest of the function at path.
+func loadProject(path string, o project.Options) (*perigee.Manifest, error) {
+	p, err := project.Load(path, o)
 	if err != nil {
 		return nil, err
 	}

@@ -8,18 +8,20 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/identity"
+	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/internal/strict"
 	"github.com/perigee-edge/perigee/node"
 )
 
 func newSecret(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("secret", "Manage encrypted secrets", newSecretSet(t), newSecretLs(t), newSecretRm(t))
+	return newCommandGroup("secret", "Manage encrypted secrets", newSecretSet(t), newSecretImport(t), newSecretLs(t), newSecretRm(t))
 }
 
 func newSecretSet(t *clusterTarget) *cobra.Command {
@@ -43,7 +45,7 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			policy, err := placementPolicyForSecret(cmd, p, args[0], name, dir)
+			policy, _, err := t.placementPolicyForSecrets(cmd, p, args[0], []string{name}, dir)
 			if err != nil {
 				return err
 			}
@@ -65,29 +67,35 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-// placementPolicyForSecret returns the placement rules that decide which nodes may decrypt a secret.
-func placementPolicyForSecret(cmd *cobra.Command, p *node.Person, function, secret, dir string) (*perigee.Policy, error) {
+// placementPolicyForSecrets returns the placement rules that decide which nodes may decrypt a function's secrets, and
+// the manifest that they come from.
+func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *node.Person, function string, secrets []string, dir string) (*perigee.Policy, *perigee.Manifest, error) {
 	live, _, err := p.Function(cmd.Context(), function)
 	if err != nil && !errors.Is(err, node.ErrNotFound) {
-		return nil, err
+		return nil, nil, err
 	}
 	if dir == "" && live != nil {
-		return live.Policy(), nil
+		return live.Policy(), &live.Live.Manifest, nil
 	}
-	m, err := loadProject(cmp.Or(dir, "."), nil)
+	m, err := loadProject(cmp.Or(dir, "."), t.projectOptions(""))
+	if err != nil && dir == "" && t.environment.Name != "" {
+		if production, errProduction := loadProject(".", project.Options{}); errProduction == nil && strings.HasPrefix(function, production.Name+"-") {
+			return nil, nil, err // the project is here, but not the environment
+		}
+	}
 	switch {
 	case dir == "" && (err != nil || m.Name != function):
-		return nil, fmt.Errorf("function %s is not deployed yet, so its placement is unknown: name the directory of its manifest with --dir", function)
+		return nil, nil, fmt.Errorf("function %s is not deployed yet, so its placement is unknown: name the directory of its manifest with --dir", function)
 	case err != nil:
-		return nil, err
-	case m.Name != function && !slices.Contains(m.SecretNames(), secret): // a copy made with --name has another name
-		return nil, fmt.Errorf("the manifest in %s is for %s, not %s, and does not use the secret %s: check --dir", dir, m.Name, function, secret)
+		return nil, nil, err
+	case m.Name != function && !slices.ContainsFunc(secrets, func(s string) bool { return slices.Contains(m.SecretNames(), s) }): // a copy made with --name has another name
+		return nil, nil, fmt.Errorf("the manifest in %s is for %s, not %s, and does not use the secret %s: check --dir", dir, m.Name, function, secrets[0])
 	case m.Name != function && live != nil: // the wrong directory must not widen a function's residency
-		return live.Policy(), nil
+		return live.Policy(), &live.Live.Manifest, nil
 	}
 	// Rules from `perigee placement set` outlast a deploy, so they take precedence here too.
 	override, err := node.DeployOptions{Placement: node.PlacementKeep}.Apart(m, live)
-	return cmp.Or(override, &m.Placement), err
+	return cmp.Or(override, &m.Placement), m, err
 }
 
 // readSecret reads a value from standard input. Arguments are not accepted because other processes can see them.

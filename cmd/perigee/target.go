@@ -29,6 +29,8 @@ type clusterTarget struct {
 	configFile, contextName, keyFile string
 	jsonOutput                       bool
 
+	environment perigee.Environment // from --env or --preview; see addEnvironmentFlags
+
 	closeConn func() // closes the connection; nil if there is none
 }
 

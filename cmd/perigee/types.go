@@ -24,7 +24,7 @@ func newTypes(t *clusterTarget) *cobra.Command {
 			"perigee.toml or the Wrangler configuration.",
 		Example: "  perigee types\n  perigee types shop/ -o shop/src/env.d.ts",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := project.Load(pathArgOrDot(args), project.Options{})
+			p, err := project.Load(pathArgOrDot(args), t.projectOptions(""))
 			if err != nil {
 				return err
 			}

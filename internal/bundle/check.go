@@ -72,6 +72,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkTriggers(m)
 	c.checkPrivate(m)
 	c.checkPlatformCompatKeys(m)
+	c.checkEnvironment(m)
 	return c.problems.Err()
 }
 
@@ -82,6 +83,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
 	old.Account, old.Budget = "", perigee.Budget{}
 	old.Private, old.AllowedCallers = false, nil
+	old.Environment = perigee.Environment{}
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore = nil
 	return CheckManifest(&old, nil)

@@ -63,6 +63,9 @@ func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, erro
 	m := DefaultManifest()
 	doc, err := decodeInto(&m, file, b)
 	if err != nil {
+		return nil, nil, explainWranglerEnvironments(err)
+	}
+	if err := checkEnvironmentTables(&m, doc); err != nil {
 		return nil, nil, err
 	}
 	if m.Source != "" && m.Wasm == "" {

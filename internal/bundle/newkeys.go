@@ -52,6 +52,7 @@ var manifestKeyLevels = []struct {
 	{4, "assets", func(m *perigee.Manifest) bool { return !m.Assets.IsZero() }},
 	{5, "replication", func(m *perigee.Manifest) bool { return m.Replication != "" }}, // package state also relies on this level
 	{6, "private", func(m *perigee.Manifest) bool { return m.Private }},
+	{6, "environments (--env and --preview)", func(m *perigee.Manifest) bool { return m.Environment != perigee.Environment{} }},
 	{6, "warm with several paths", func(m *perigee.Manifest) bool { return len(m.WarmMore) > 0 }},
 	{6, `isolation = "shared" with source`, func(m *perigee.Manifest) bool { return m.Source != "" && m.Isolation == "shared" }},
 }

@@ -106,6 +106,9 @@ func (p *Project) setVariable(name, value string) {
 // addTrigger adds a trigger from another platform's configuration. If perigee.toml declares the same queue or schedule,
 // that declaration is used instead of t. The details argument applies in both cases.
 func (p *Project) addTrigger(t perigee.Trigger, details trigger) {
+	if p.skipsTrigger(t) {
+		return
+	}
 	m := p.Manifest
 	details.manifestIndex = len(m.On)
 	for i, declared := range m.On {

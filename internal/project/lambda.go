@@ -76,7 +76,7 @@ func (p *Project) detectLambda() error {
 			return fmt.Errorf("%s: %w (to deploy one handler without this file, set source in perigee.toml)", file, err)
 		}
 		for name, value := range stack.variables {
-			p.setVariable(name, value)
+			p.setPlatformVariable(name, value)
 		}
 		return nil
 	}

@@ -32,6 +32,9 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 		return p.packModule(ctx, progress)
 	}
 	program, err := p.bundle(ctx, progress)
+	if err == nil {
+		err = checkNoLocalVariables(program.Inputs)
+	}
 	if err == nil && finish != nil {
 		err = finish(program)
 	}

@@ -11,8 +11,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
@@ -30,6 +32,10 @@ type Project struct {
 	Manifest *perigee.Manifest
 	Unnamed  bool     // no configuration names the function, so the name comes from its file or directory
 	Inputs   []string // after Pack: the files that were bundled into the program
+
+	ProductionName string         // the function's name without an environment
+	Environments   []string       // the environments that perigee.toml defines, including "preview"
+	Local          LocalVariables // set only with Options.Dev
 
 	Omitted map[string]string // after Pack: why each file of a Python project was left out
 
@@ -49,7 +55,9 @@ type Project struct {
 type Options struct {
 	Name    string           // replaces the configured name
 	Regions *perigee.Regions // the regions that placement may name; nil = any
-	Dev     bool             // the function is for a local cluster, where a private Worker is reachable too
+	Dev     bool             // the function is for a local cluster, where a private Worker is reachable too and .env files apply
+
+	Environment perigee.Environment // the environment or preview to load, without Of; zero = production
 }
 
 // Load reads the project at a path, which is a directory or a source file. The project need not have been built.
@@ -57,6 +65,9 @@ type Options struct {
 func Load(path string, o Options) (*Project, error) {
 	if err := perigee.CheckLabel(o.Name); o.Name != "" && err != nil {
 		return nil, fmt.Errorf("--name: %w", err)
+	}
+	if err := checkEnvironmentOption(o.Environment); err != nil {
+		return nil, err
 	}
 	if found := exists(path); found && source.IsPython(path) && !isDir(path) || !found && pyproject.IsReference(path) {
 		return loadPython(path, o)
@@ -131,7 +142,11 @@ func load(dir, file string, o Options) (*Project, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Project{Dir: dir, Manifest: m, options: o, entryFile: m.Source, staticDir: m.Files}
+	environments := slices.Sorted(maps.Keys(m.Environments))
+	if m, err = selectEnvironment(dir, m, doc, o); err != nil {
+		return nil, err
+	}
+	p := &Project{Dir: dir, Manifest: m, Environments: environments, options: o, entryFile: m.Source, staticDir: m.Files}
 	isModule, named := m.Wasm != "" && m.Source == "", m.Source != ""
 	if p.realDir, err = realPath(dir); err == nil && !isModule {
 		if err := p.detectPlatform(file, readErr == nil); err != nil {
@@ -148,10 +163,15 @@ func load(dir, file string, o Options) (*Project, error) {
 	} else if err := p.completeManifest(file, named); err != nil {
 		return nil, err
 	}
-	m.Name = cmp.Or(o.Name, m.Name)
+	if err = p.nameFunction(""); err == nil && o.Dev {
+		err = p.applyLocalVariables()
+	}
+	if err != nil {
+		return nil, err
+	}
 	if err := bundle.CheckManifest(m, o.Regions); err != nil {
 		if readErr == nil {
-			err = doc.AddPositions(err)
+			err = doc.AddPositions(bundle.LocateInEnvironment(err, doc, o.Environment.Name))
 		}
 		return nil, err
 	}

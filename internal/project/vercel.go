@@ -96,7 +96,7 @@ func (p *Project) detectVercel() error {
 		if strings.HasPrefix(value, "@") && !p.hasVariable(name) {
 			return fmt.Errorf("%s: env.%s refers to a Vercel secret: add it to secrets in perigee.toml", file, name)
 		}
-		p.setVariable(name, value)
+		p.setPlatformVariable(name, value)
 	}
 	p.setVariable("VERCEL", "1")
 	p.includeByDefault("views", "templates")

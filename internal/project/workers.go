@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/dotenv"
 	"github.com/perigee-edge/perigee/internal/source"
 	"github.com/perigee-edge/perigee/internal/strict"
 	"github.com/perigee-edge/perigee/internal/wrangler"
@@ -31,9 +32,8 @@ const (
 func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	m := p.Manifest
 	p.warnings = append(p.warnings, c.Warnings...)
-	m.Name = cmp.Or(m.Name, toDNSLabel(c.Name))
 	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file)
-	for _, apply := range []func(*wrangler.Config) error{p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerBindings, p.applyWranglerTriggers} {
+	for _, apply := range []func(*wrangler.Config) error{p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerBindings, p.applyWranglerTriggers} {
 		if err := apply(c); err != nil {
 			return fmt.Errorf("%s: %w", c.File, err)
 		}
@@ -149,8 +149,6 @@ func (p *Project) applyWranglerAssets(c *wrangler.Config) error {
 	return nil
 }
 
-var dotenvNamePattern = regexp.MustCompile(`(?m)^\s*(?:export\s+)?([A-Z_][A-Z0-9_]*)\s*=[^=\r\n]`)
-
 func (p *Project) applyWranglerVariables(c *wrangler.Config) error {
 	for _, name := range slices.Sorted(maps.Keys(c.Vars)) {
 		value, isText := c.Vars[name].(string)
@@ -178,9 +176,10 @@ func (p *Project) applyWranglerVariables(c *wrangler.Config) error {
 	}
 	// Wrangler's configuration rarely lists secrets, but the file with their local values shows which ones exist.
 	local, _ := strict.ReadThirdPartyConfig(filepath.Join(p.Dir, ".dev.vars")) // the file is optional
-	for _, match := range dotenvNamePattern.FindAllSubmatch(local, -1) {
-		if !p.hasVariable(string(match[1])) {
-			p.warn(".dev.vars sets %s, which will be undefined: add it to secrets in perigee.toml and run `perigee secret set`", match[1])
+	entries, _ := dotenv.Parse(".dev.vars", local)                             // `perigee dev` reports invalid entries
+	for _, e := range entries {
+		if !p.hasVariable(e.Name) && e.Value != "" && !p.options.Dev {
+			p.warn(".dev.vars sets %s, which will be undefined: add it to secrets in perigee.toml and run `perigee secret set`", e.Name)
 		}
 	}
 	return nil

@@ -218,6 +218,8 @@ type Pointer struct {
 	Past []perigee.Digest `json:"past,omitempty"`
 	// Split, if set, sends a share of the clients to another revision.
 	Split *Split `json:"split,omitempty"`
+	// EndsPreview marks the removal of a preview, whose state is deleted at once instead of being retained.
+	EndsPreview bool `json:"ends_preview,omitempty"`
 }
 
 // MaxPast is the maximum number of earlier deployments that Pointer.Past may list.

@@ -27,7 +27,7 @@ func (p *resolver) guestPath(file string) string {
 	return path.Join("/", filepath.ToSlash(rel))
 }
 
-// listIncluded expands Options.Include to files. Hidden files such as .env are left out unless they are listed themselves.
+// listIncluded expands Options.Include to files. Hidden files are left out unless they are listed themselves.
 func listIncluded(dir string, names []string) (files []string, err error) {
 	for _, name := range names {
 		top := filepath.Join(dir, name)

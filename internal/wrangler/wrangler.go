@@ -24,6 +24,7 @@ type Config struct {
 	File                string   `json:"-"`
 	Warnings            []string `json:"-"`
 	UnsupportedBindings []string `json:"-"` // unsupported bindings that a build has added, whether or not the app uses them
+	InheritsTriggers    bool     `json:"-"` // the selected environment has the triggers of the top level
 
 	Name               string   `json:"name"`
 	Main               string   `json:"main"`
@@ -125,10 +126,10 @@ func Load(dir, environment string, ignore []string) (*Config, error) {
 			environment = ""
 		}
 	}
+	c := &Config{File: file, InheritsTriggers: inheritsTriggers(keys, environment)}
 	if err := selectEnvironment(keys, environment); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
-	c := &Config{File: file}
 	if err := c.checkKeys(keys, ignore, generated); err != nil {
 		return nil, err
 	}

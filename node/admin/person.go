@@ -242,6 +242,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	}
 	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && sameJSON(&live.Live.Manifest, m) && sameJSON(live.Placement, policy)
 	same = same && slices.ContainsFunc(live.Revisions, func(r RevisionStatus) bool { return r.ID == live.Live.ID && len(r.Nodes) > 0 }) // a lost bundle is sent again
+	same = same && !m.Environment.IsPreview()                                                                                           // every deploy extends a preview's lifetime
 	if same && (live.Rollout == nil || live.Rollout.Stage != placement.StageStopped && opt.Rollout != placement.RolloutAll) {
 		if live.Split != nil {
 			return p.abortSplit(ctx, live, opt)
@@ -392,11 +393,11 @@ func sameJSON(a, b any) bool {
 
 // Remove removes a function. All nodes then delete its bundles.
 func (p *Person) Remove(ctx context.Context, name string) (Ack, error) {
-	_, old, err := p.Function(ctx, name)
+	fn, old, err := p.Function(ctx, name)
 	if err != nil {
 		return Ack{}, err
 	}
-	return p.signAndSubmit(ctx, old.Heads, &record.Pointer{Function: name, Past: old.Past})
+	return p.signAndSubmit(ctx, old.Heads, &record.Pointer{Function: name, Past: old.Past, EndsPreview: fn.Live.Manifest.Environment.IsPreview()})
 }
 
 // Revoke permanently removes a node or revokes a key.

@@ -16,6 +16,11 @@ import (
 // SetSecret encrypts a secret for the nodes that the policy allows and stores it. Node locations and keys come from
 // each node's signed status, which is verified against the cluster's CA.
 func (p *Person) SetSecret(ctx context.Context, function, name string, value []byte, policy *perigee.Policy) (Ack, []perigee.NodeID, error) {
+	return p.SetSecrets(ctx, function, map[string][]byte{name: value}, policy)
+}
+
+// SetSecrets is like SetSecret for several secrets. It submits them together, so a node accepts all of them or none.
+func (p *Person) SetSecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy) (Ack, []perigee.NodeID, error) {
 	regions, err := p.Regions(ctx)
 	if err != nil {
 		return Ack{}, nil, err
@@ -32,25 +37,33 @@ func (p *Person) SetSecret(ctx context.Context, function, name string, value []b
 	if err != nil {
 		return Ack{}, nil, err
 	}
-	hlc := status.Now
-	env, err := identity.Seal(value, to, identity.SecretContext(p.Cluster, function, name, uint64(hlc)))
-	if err != nil {
-		return Ack{}, nil, err
+	var records [][]byte
+	for name, value := range values {
+		b, err := p.signSecret(function, name, value, to, status.Now)
+		if err != nil {
+			return Ack{}, nil, err
+		}
+		records = append(records, b)
 	}
-	sealed, err := env.Marshal()
-	if err != nil {
-		return Ack{}, nil, err
-	}
-	_, b, err := record.Sign(p.Key, p.Cluster, p.Epoch, hlc, nil, &record.Secret{Function: function, Name: name, Sealed: sealed})
-	if err != nil {
-		return Ack{}, nil, err
-	}
-	ack, err := p.Submit(ctx, b)
+	ack, err := p.Submit(ctx, records...)
 	ids := make([]perigee.NodeID, len(to))
 	for i := range to {
 		ids[i] = to[i].Node
 	}
 	return ack, ids, err
+}
+
+func (p *Person) signSecret(function, name string, value []byte, to []identity.Recipient, hlc record.HLC) ([]byte, error) {
+	env, err := identity.Seal(value, to, identity.SecretContext(p.Cluster, function, name, uint64(hlc)))
+	if err != nil {
+		return nil, err
+	}
+	sealed, err := env.Marshal()
+	if err != nil {
+		return nil, err
+	}
+	_, b, err := record.Sign(p.Key, p.Cluster, p.Epoch, hlc, nil, &record.Secret{Function: function, Name: name, Sealed: sealed})
+	return b, err
 }
 
 // secretRecipients verifies the signed node statuses and returns the nodes that the policy allows.

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/dotenv"
+	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/node"
+)
+
+// devVariables keeps the secrets of a dev cluster in line with the project's .env and .dev.vars files.
+type devVariables struct {
+	function string
+	secrets  map[string]string // the values that were set from the files
+	report   string            // the messages that were printed last
+}
+
+// apply sets the secrets that have changed in the files, and removes those that the files no longer have.
+func (v *devVariables) apply(ctx context.Context, operator *node.Person, p *project.Project, stderr io.Writer) error {
+	if report := describeLocalVariables(p.Local); report != v.report {
+		v.report = report
+		fmt.Fprint(stderr, report)
+	}
+	m := p.Manifest
+	if m.Name != v.function {
+		v.function, v.secrets = m.Name, nil
+	}
+	changed := map[string][]byte{}
+	for name, value := range p.Local.Secrets {
+		if v.secrets[name] != value {
+			changed[name] = []byte(value)
+		}
+	}
+	if len(changed) > 0 {
+		if _, _, err := operator.SetSecrets(ctx, m.Name, changed, &m.Placement); err != nil {
+			return err
+		}
+	}
+	for name := range v.secrets {
+		if _, kept := p.Local.Secrets[name]; !kept {
+			if _, err := operator.RemoveSecret(ctx, m.Name, name); err != nil {
+				return err
+			}
+		}
+	}
+	v.secrets = p.Local.Secrets
+	// A deploy without other changes would succeed, and the running instances would keep the removed value.
+	for _, name := range m.SecretNames() {
+		if _, ok := v.secrets[name]; !ok {
+			return checkSecrets(ctx, operator, m, p.Dir)
+		}
+	}
+	return nil
+}
+
+func describeLocalVariables(local project.LocalVariables) string {
+	var b strings.Builder
+	if len(local.Files) > 0 {
+		fmt.Fprintf(&b, "using the variables in %s\n", joinWithCommas(local.Files))
+	}
+	if len(local.Problems) > 0 {
+		for line := range strings.SplitSeq(local.Problems.Error(), "\n") {
+			fmt.Fprintf(&b, "warning: skipped %s\n", line)
+		}
+	}
+	if len(local.Undeclared) > 0 {
+		fmt.Fprintf(&b, "note: a deployed function will not have %s unless perigee.toml lists them under secrets or [env]\n", joinWithCommas(local.Undeclared))
+	}
+	return b.String()
+}
+
+// isLocalVariablesFile reports whether a path is a file such as .env, or was one before it was deleted. Editors' swap
+// files and a Python virtual environment called .env do not count.
+func isLocalVariablesFile(path string) bool {
+	info, err := os.Stat(path)
+	return dotenv.IsFile(path) && !strings.HasPrefix(filepath.Ext(path), ".sw") && (err != nil || !info.IsDir())
+}

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+)
+
+func newPreview(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("preview", "List and remove the previews of branches", newPreviewLs(t), newPreviewRm(t))
+}
+
+// previewListing is one entry in the output of `perigee preview ls --json`.
+type previewListing struct {
+	Function string             `json:"function"` // the production function
+	Branch   string             `json:"branch"`
+	Name     string             `json:"name"` // the preview's own function name
+	Revision perigee.RevisionID `json:"revision"`
+	Expires  time.Time          `json:"expires"`
+	URLs     []string           `json:"urls"`
+}
+
+func newPreviewLs(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use: "ls [FUNCTION]", Short: "List previews with their URLs and expiry times", Args: maxArgs(1),
+		Example: "  perigee preview ls\n  perigee preview ls shop --json",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p, err := t.adminClient(cmd.Context())
+			if err != nil {
+				return err
+			}
+			functions, err := p.Functions(cmd.Context())
+			if err != nil {
+				return err
+			}
+			list, out := []previewListing{}, newTable("FUNCTION", "BRANCH", "REVISION", "EXPIRES", "URL")
+			out.emptyMessage = "no previews: `perigee deploy --preview` creates one"
+			for _, f := range functions {
+				if e := f.Live.Manifest.Environment; e.IsPreview() && (len(args) == 0 || slices.Contains(args, e.Of)) {
+					list = append(list, previewListing{e.Of, e.Branch, f.Name, f.Live.ID, f.Expires, f.URLs})
+					out.addRow(e.Of, e.Branch, string(f.Live.ID), formatExpiry(f.Expires), strings.Join(f.URLs, " "))
+				}
+			}
+			return t.printTable(cmd, list, out)
+		},
+	}
+}
+
+func formatExpiry(at time.Time) string { return at.UTC().Format("2006-01-02 15:04 UTC") }
+
+func newPreviewRm(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use: "rm FUNCTION [BRANCH]", Short: "Remove a preview with its state and secrets",
+		Long:    "Rm removes a preview before it expires. BRANCH defaults to the current Git or CI branch.",
+		Example: "  perigee preview rm shop feature/cart",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return exactArgs("FUNCTION")(cmd, args)
+			}
+			return rejectExtraArgs(2, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			branch := currentBranchArg
+			if len(args) == 2 {
+				branch = args[1]
+			}
+			e, err := previewOfBranch(cmd.Context(), branch, ".")
+			if err != nil {
+				return err
+			}
+			e.Of = args[0]
+			name, err := e.FunctionName()
+			if err != nil {
+				return err
+			}
+			p, err := t.signingClient(cmd.Context())
+			if err != nil {
+				return err
+			}
+			ack, err := p.Remove(cmd.Context(), name)
+			if err != nil {
+				return err
+			}
+			return t.printResult(cmd, ack, "removed %s, with its state and secrets; recorded on %s\n", e, joinWithCommas(ack.Stored))
+		},
+	}
+}
