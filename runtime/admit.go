@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/atomicfile"
 	"github.com/perigee-edge/perigee/internal/component"
 	"github.com/perigee-edge/perigee/internal/digest"
+	"github.com/perigee-edge/perigee/internal/wasmbin"
 )
 
 // Limits of the child process that compiles a module.
@@ -26,6 +27,8 @@ const (
 	compilerMaxResidentBytes = raceLimitMultiplier * 1152 << 20 // resident bytes, enforced by the parent
 	compilerDataRlimitBytes  = compilerMaxResidentBytes * 5 / 4 // bytes of private writable memory, set by the child as an rlimit
 	maxCompilerOutputBytes   = 1 << 20                          // bytes of standard output that the parent keeps
+
+	compilerThreads = 2 // threads that compile a core module
 
 	// cpuLimitMessage is printed by the compiler process when it reaches its CPU time limit.
 	cpuLimitMessage = "SIGXCPU: CPU time limit exceeded"
@@ -135,6 +138,10 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	}
 	defer os.RemoveAll(staging)
 	v, err := r.runCompilerProcess(ctx, staging, wasm)
+	if errors.Is(err, errCompilerOutOfMemory) && wasmbin.Sniff(wasm) != wasmbin.Component {
+		// The limits on modules bound the memory that one thread needs.
+		v, err = r.runCompilerProcess(ctx, staging, wasm, "GOMAXPROCS=1")
+	}
 	if err != nil {
 		return compileRecord{}, err
 	}
@@ -176,9 +183,11 @@ var (
 	errCompilerWallTimeout = errors.New("wall time")
 )
 
+var errCompilerOutOfMemory = fmt.Errorf("%w: the compiler needed more than %d MiB of memory; try again", ErrUnfinished, compilerMaxResidentBytes>>20)
+
 // runCompilerProcess runs the compiler in a child process and returns its result. A module that crashes the compiler is
 // rejected.
-func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm []byte) (compilerResult, error) {
+func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm []byte, env ...string) (compilerResult, error) {
 	cpu := compilerCPUTimeLimit(len(wasm))
 	run, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -187,7 +196,7 @@ func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm [
 
 	argv := append(append([]string{}, r.config.Admit...), staging)
 	cmd := exec.CommandContext(run, argv[0], argv[1:]...)
-	cmd.Env = []string{compilerProcessEnv} // do not inherit the node's environment
+	cmd.Env = append([]string{compilerProcessEnv}, env...) // do not inherit the node's environment
 	cmd.Stdin = bytes.NewReader(wasm)
 	out, stderr := &limitedBuffer{remaining: maxCompilerOutputBytes}, &limitedBuffer{remaining: 4 << 10}
 	cmd.Stdout, cmd.Stderr = out, stderr
@@ -212,7 +221,7 @@ func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm [
 	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	switch cause := context.Cause(run); {
 	case cause == errCompilerMemoryLimit, strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
-		return v, fmt.Errorf("%w: the compiler needed more than %d MiB of memory; try again", ErrUnfinished, compilerMaxResidentBytes>>20)
+		return v, errCompilerOutOfMemory
 	case cause == errCompilerWallTimeout, strings.Contains(output, cpuLimitMessage), used > cpu*9/10: // CPU accounting is coarse
 		return v, fmt.Errorf("%w: timed out after %v of CPU time in %v; try again when the machine is less busy",
 			ErrUnfinished, used.Round(time.Millisecond), time.Since(start).Round(time.Second))

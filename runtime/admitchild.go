@@ -8,8 +8,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	goruntime "runtime"
 	"runtime/debug"
 	"time"
+
+	"github.com/tetratelabs/wazero/experimental"
 
 	"github.com/perigee-edge/perigee/internal/digest"
 	"github.com/perigee-edge/perigee/internal/wasmbin"
@@ -25,6 +28,7 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 		fmt.Fprintln(stderr, "usage: perigee admit DIR < MODULE  (run by the node; use perigee check)")
 		return 2
 	}
+	defer exitWithParent()()
 	wasm, err := io.ReadAll(io.LimitReader(stdin, maxModuleBytes+1))
 	if err == nil && len(wasm) > maxModuleBytes {
 		err = fmt.Errorf("the module has more than %d bytes", maxModuleBytes)
@@ -49,6 +53,24 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 	return 0
 }
 
+// exitWithParent ends this process soon after its parent has died, until stop is called. Otherwise the compiler of a
+// killed node would use the CPU for minutes. Linux's parent death signal does not serve here, because it also fires when
+// only the parent's thread ends.
+func exitWithParent() (stop func()) {
+	parent, done := os.Getppid(), make(chan struct{})
+	go func() {
+		for os.Getppid() == parent {
+			select {
+			case <-done:
+				return
+			case <-time.After(100 * time.Millisecond):
+			}
+		}
+		os.Exit(1)
+	}()
+	return func() { close(done) }
+}
+
 // validateAndCompile checks a module and compiles it into a directory.
 func validateAndCompile(wasm []byte, dir string) (compilerResult, error) {
 	report, module, err := checkAndLink(wasm, &languageEngineCache{})
@@ -59,15 +81,18 @@ func validateAndCompile(wasm []byte, dir string) (compilerResult, error) {
 	if err != nil {
 		return compilerResult{}, err
 	}
+	ctx := context.Background()
 	if module == nil {
 		module, err = wasmbin.Rewrite(wasm)
+		// Components stay on one thread, because language engines have large functions that need much memory.
+		ctx = experimental.WithCompilationWorkers(ctx, min(goruntime.GOMAXPROCS(0), compilerThreads))
 	}
 	if errors.As(asRefusedError(err), &refusal) {
 		return compilerResult{Refused: refusal}, nil
 	}
 	module = &wasmbin.Rewritten{Wasm: module.Wasm, Skeleton: module.Skeleton} // Release the input and its data segments.
 	start := time.Now()
-	if err := sandbox.Compile(context.Background(), dir, module); err != nil {
+	if err := sandbox.Compile(ctx, dir, module); err != nil {
 		return compilerResult{Refused: &ErrRefused{Rule: "compile", Detail: err.Error()}}, nil
 	}
 	elapsed := time.Since(start)
