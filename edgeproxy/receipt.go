@@ -70,7 +70,9 @@ func (r *Receipt) Format(level string) string {
 	item("region", string(r.Region))
 	if full {
 		item("node", string(r.Node))
-		item("rev", string(r.Revision))
+		if r.Revision != "" { // always quoted, because a token cannot start with a digit
+			b = sfv.AppendString(sfv.AppendKey(b, "rev"), string(r.Revision))
+		}
 	}
 	item("start", r.Start)
 	item("reason", r.Reason)

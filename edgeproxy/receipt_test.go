@@ -20,7 +20,7 @@ func TestReceiptFormat(t *testing.T) {
 		r           Receipt
 		want        string
 	}{
-		{"full", ReceiptFull, fullReceipt, `entry=wdc, region=fra, node=fra-1, rev=a1b2c3d4e5f6, start=warm, reason=nearest-warm, hop-ms=91.2, fuel=18231, id="0123456789abcdef"`},
+		{"full", ReceiptFull, fullReceipt, `entry=wdc, region=fra, node=fra-1, rev="a1b2c3d4e5f6", start=warm, reason=nearest-warm, hop-ms=91.2, fuel=18231, id="0123456789abcdef"`},
 		{"region", ReceiptRegion, fullReceipt, `entry=wdc, region=fra, start=warm, reason=nearest-warm, id="0123456789abcdef"`},
 		{"off", ReceiptOff, fullReceipt, ""},
 		{"a token does not start with a digit", ReceiptFull, digits, `entry="4ra", region=fra, node="-", rev="9f00", start=warm, reason=nearest-warm, hop-ms=0.0, fuel=18231, id="0123456789abcdef"`},

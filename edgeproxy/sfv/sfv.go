@@ -24,6 +24,11 @@ func AppendItem(b []byte, s string) []byte {
 	if isToken(s) {
 		return append(b, s...)
 	}
+	return AppendString(b, s)
+}
+
+// AppendString writes s as a quoted string. Characters that a string cannot contain become question marks.
+func AppendString(b []byte, s string) []byte {
 	b = append(b, '"')
 	for i := range len(s) {
 		switch c := s[i]; {
