@@ -1,10 +1,12 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
+	"reflect"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -62,10 +64,17 @@ func (t *clusterTarget) printResult(cmd *cobra.Command, v any, format string, ar
 }
 
 func printJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
-	enc.SetIndent("", "  ")
+	var compact, out bytes.Buffer
+	enc := json.NewEncoder(&compact)
 	enc.SetEscapeHTML(false)
-	return enc.Encode(v)
+	if err := enc.Encode(v); err != nil {
+		return err
+	}
+	if err := json.Indent(&out, addNumbers(bytes.TrimSpace(compact.Bytes()), reflect.ValueOf(v)), "", "  "); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(w, &out)
+	return err
 }
 
 // progressPrinter prints one line per step. On a terminal, it updates a pending step in place.
