@@ -2,6 +2,8 @@ package main
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -167,16 +169,21 @@ func formatRequestRates(c *placement.Calls) string {
 func newExplainRoute(t *clusterTarget) *cobra.Command {
 	var from, at, prefer, force string
 	c := &cobra.Command{
-		Use: "route URL", Short: "Explain which node would serve a request", Args: exactArgs("URL"),
+		Use: "route URL|FUNCTION", Short: "Explain which node would serve a request", Args: exactArgs("URL"),
 		Long: "Route asks the client's gateway how it would route a request now. The gateway uses the same rules\n" +
-			"and latency measurements as for a real request, but does not invoke the function.",
-		Example: "  perigee explain route https://hello.example.com/ --from syd\n  perigee explain route hello.example.com --from 203.0.113.7",
+			"and latency measurements as for a real request, but does not invoke the function.\n\n" +
+			"A function's name stands for its first route.",
+		Example: "  perigee explain route https://hello.example.com/ --from syd\n  perigee explain route hello.example.com --from 203.0.113.7\n  perigee explain route hello",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err
 			}
-			e, err := p.ExplainRoute(cmd.Context(), args[0], from, at, prefer, force)
+			url, err := routeURL(cmd.Context(), p, args[0])
+			if err != nil {
+				return err
+			}
+			e, err := p.ExplainRoute(cmd.Context(), url, from, at, prefer, force)
 			if err != nil {
 				return err
 			}
@@ -192,6 +199,23 @@ func newExplainRoute(t *clusterTarget) *cobra.Command {
 	f.StringVar(&prefer, "prefer", "", "simulate a client that prefers this `REGION`")
 	f.StringVar(&force, "force", "", "simulate a client that forces this `REGION`")
 	return c
+}
+
+// routeURL returns the first route of the function with this name. Any other argument is returned as it is.
+func routeURL(ctx context.Context, p *node.Person, arg string) (string, error) {
+	if perigee.CheckLabel(arg) != nil {
+		return arg, nil
+	}
+	s, _, err := p.Function(ctx, arg)
+	switch {
+	case errors.Is(err, node.ErrNotFound):
+		return arg, nil // it may be a host name without dots
+	case err != nil:
+		return "", err
+	case len(s.URLs) == 0:
+		return "", fmt.Errorf("%s has no route: see `perigee show %[1]s`", arg)
+	}
+	return s.URLs[0], nil
 }
 
 func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
