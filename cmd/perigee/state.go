@@ -171,7 +171,7 @@ func checkBucketAccess(ctx context.Context, p *node.Person, function, bucket str
 }
 
 // checkNotInternal returns an error for the buckets that the gateway maintains. The admin API cannot reject writes to
-// them, because `perigee dev --keep` and `perigee state import` restore queued messages through it.
+// them, because `perigee dev --keep` and `perigee state import --internal` restore queued messages through it.
 func checkNotInternal(bucket string) error {
 	if strings.HasPrefix(bucket, "_") {
 		return fmt.Errorf("cannot change %s: buckets whose names start with _ hold the gateway's queues and trigger progress; manage messages with `perigee queue`", bucket)

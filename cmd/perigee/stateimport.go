@@ -22,7 +22,7 @@ const (
 )
 
 func newStateImport(t *clusterTarget) *cobra.Command {
-	var keepExpired bool
+	var keepExpired, internal bool
 	c := &cobra.Command{
 		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input", Args: exactArgs("FUNCTION", "BUCKET"),
 		Long: "Import reads the JSON Lines format of `perigee state export`. Each record needs \"key\" and either\n" +
@@ -32,6 +32,9 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			"already expired according to their \"modified\" field and the bucket's TTL are skipped.",
 		Example: "  perigee state import shop carts < carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkNotInternal(args[1]); err != nil && !internal {
+				return fmt.Errorf("%w, or add --internal to restore an export of this bucket", err)
+			}
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -76,6 +79,7 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&keepExpired, "keep-expired", false, "also import records that have already expired")
+	c.Flags().BoolVar(&internal, "internal", false, "allow a bucket whose name starts with _, for example to recover queued messages that a promotion set aside")
 	return c
 }
 
