@@ -10,11 +10,13 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/listen"
 )
 
 // ListenMesh opens the mesh's UDP socket.
 func ListenMesh(addr string) (net.PacketConn, error) {
-	c, err := net.ListenPacket("udp", addr)
+	c, err := listen.UDP(addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen on udp %s (listen in node.toml): %w", addr, withListenErrorHint(err))
 	}
@@ -27,7 +29,7 @@ func ListenMeshTCP(socket net.PacketConn) (net.Listener, error) {
 	if _, ok := socket.(*net.UDPConn); !ok {
 		return nil, nil
 	}
-	l, err := net.Listen("tcp", socket.LocalAddr().String())
+	l, err := listen.TCP(socket.LocalAddr().String())
 	if err != nil {
 		return nil, fmt.Errorf("listen on tcp %s (the mesh's fallback port): %w", socket.LocalAddr(), withListenErrorHint(err))
 	}
@@ -49,7 +51,7 @@ func (n *Node) listen() (err error) {
 		if l.addr == "" || *l.on != nil {
 			continue
 		}
-		if *l.on, err = net.Listen("tcp", l.addr); err != nil {
+		if *l.on, err = listen.TCP(l.addr); err != nil {
 			return fmt.Errorf("listen on %s (%s in node.toml): %w", l.addr, l.key, withListenErrorHint(err))
 		}
 	}
@@ -70,14 +72,14 @@ func (n *Node) listen() (err error) {
 func (n *Node) listenHTTP3() (err error) {
 	_, port, _ := net.SplitHostPort(n.cfg.HTTPS)
 	for range 10 {
-		if n.cfg.OnHTTP3, err = net.ListenPacket("udp", n.cfg.OnHTTPS.Addr().String()); err == nil {
+		if n.cfg.OnHTTP3, err = listen.UDP(n.cfg.OnHTTPS.Addr().String()); err == nil {
 			return nil
 		}
 		if port != "0" || !errors.Is(err, syscall.EADDRINUSE) {
 			break
 		}
 		n.cfg.OnHTTPS.Close()
-		if n.cfg.OnHTTPS, err = net.Listen("tcp", n.cfg.HTTPS); err != nil {
+		if n.cfg.OnHTTPS, err = listen.TCP(n.cfg.HTTPS); err != nil {
 			break
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/handover"
+	"github.com/perigee-edge/perigee/internal/listen"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -52,11 +53,11 @@ func (n *Node) checkDNSPortFree(predecessor *handover.Predecessor) error {
 	if n.cfg.DNS == "" || !predecessor.WaitsForProgress || slices.Contains(predecessor.HeldPorts, n.socketName(socketNameDNS, n.cfg.DNS)) {
 		return nil
 	}
-	c, err := net.ListenPacket("udp", n.cfg.DNS)
+	c, err := listen.UDP(n.cfg.DNS)
 	if err == nil {
 		c.Close()
 		var l net.Listener
-		if l, err = net.Listen("tcp", n.cfg.DNS); err == nil {
+		if l, err = listen.TCP(n.cfg.DNS); err == nil {
 			return l.Close()
 		}
 	}

@@ -12,10 +12,10 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/fsnotify/fsnotify"
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
@@ -35,6 +35,8 @@ type devSession struct {
 	functionName        string // function name from the last valid manifest
 	regions             []string
 	port                int
+	listen              string // the flag, which checkFlags parses into address
+	address             devAddress
 	outboundAllow       []string // outbound_allow of the nodes
 	stateFile           string   // file that preserves state between runs; "" = none
 	verbose             bool
@@ -92,6 +94,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 	f := c.Flags()
 	f.StringSliceVar(&d.regions, "regions", []string{"fra", "wdc", "syd"}, "comma-separated `REGIONS`; one node is started in each")
 	f.IntVar(&d.port, "port", 8443, "HTTPS `PORT` of the first node; further nodes use the following ports, and 0 picks free ports")
+	f.StringVar(&d.listen, "listen", "", "`ADDRESS` for clients, as IP, IP:PORT or :PORT; the port is for plain HTTP (default: localhost:8080, or a free port)")
 	f.StringSliceVar(&d.outboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
 	f.StringVar(&d.stateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
 	f.BoolVarP(&d.verbose, "verbose", "v", false, "print the nodes' logs")
@@ -101,7 +104,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 }
 
 // checkFlags validates the flags and the project before any node starts.
-func (d *devSession) checkFlags() error {
+func (d *devSession) checkFlags() (err error) {
 	if d.tour && d.dir == "" {
 		return usageErrorf("--tour: the function's directory is missing: perigee dev --tour examples/hello")
 	}
@@ -110,6 +113,9 @@ func (d *devSession) checkFlags() error {
 	}
 	if len(d.regions) == 0 {
 		return usageErrorf("--regions is empty: name at least one, like fra")
+	}
+	if d.address, err = parseDevAddress(d.listen); err != nil {
+		return err
 	}
 	if _, err := origin.ParseNetworks(d.outboundAllow); err != nil {
 		return fmt.Errorf("--outbound-allow: %w", err)
@@ -126,18 +132,7 @@ func (d *devSession) checkFlags() error {
 		}
 		d.functionName, d.project = p.Manifest.Name, p
 	}
-	if d.port == 0 {
-		return nil
-	}
-	for i := range d.regions {
-		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(d.port+i)))
-		if err != nil {
-			return fmt.Errorf("%w: %s need the ports %d to %d: stop the process that uses them (another `perigee dev`?), or use --port N, or --port 0 for any",
-				err, pluralize(len(d.regions), "node"), d.port, d.port+len(d.regions)-1)
-		}
-		l.Close()
-	}
-	return nil
+	return d.address.checkHTTPSPorts(d.port, len(d.regions))
 }
 
 func (d *devSession) run(ctx context.Context) (err error) {
@@ -165,7 +160,7 @@ func (d *devSession) run(ctx context.Context) (err error) {
 		return err
 	}
 	fmt.Fprintf(d.stderr, "starting %s: %s\n", pluralize(len(regions), "node"), strings.Join(d.regions, ", "))
-	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, Port: d.port, OutboundAllow: d.outboundAllow, Logger: logger})
+	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, IP: d.address.ip, Port: d.port, OutboundAllow: d.outboundAllow, Logger: logger})
 	if ctx.Err() != nil && err != nil {
 		return ctx.Err()
 	}
@@ -188,9 +183,16 @@ func (d *devSession) run(ctx context.Context) (err error) {
 	}
 	defer withdraw()
 	if d.dir != "" && !d.tour {
-		if d.proxy, err = startDevProxy(ctx, d.cluster, d.port == 0, d.functionName, d.stderr); err != nil {
+		if d.proxy, err = startDevProxy(ctx, d.cluster, d.address, d.port == 0, d.functionName, d.stderr); err != nil {
 			return err
 		}
+	}
+	var watcher *fsnotify.Watcher
+	if d.dir != "" { // watch before the first deploy, so that a save during it is not missed
+		if watcher, err = d.watchProject(); err != nil {
+			return err
+		}
+		defer watcher.Close()
 	}
 	if d.tour {
 		err := runPlacementTour(ctx, d.cluster, d.dir, d.stdout, d.stderr)
@@ -220,7 +222,7 @@ func (d *devSession) run(ctx context.Context) (err error) {
 		<-ctx.Done()
 		return nil
 	}
-	return d.redeployOnChange(ctx)
+	return d.redeployOnChange(ctx, watcher)
 }
 
 // codeCacheDir returns the directory that keeps compiled code between runs.
@@ -385,7 +387,7 @@ func (d *devSession) exampleCurlCommand() string {
 			continue
 		}
 		for _, r := range fn.Routes(m.View().Desired.Domain) {
-			return fmt.Sprintf("curl -i --cacert %s --resolve %s:%s:127.0.0.1 https://%s:%s%s", d.caFile, r.Host, port, r.Host, port, r.Path)
+			return fmt.Sprintf("curl -i --cacert %s --resolve %s:%s:%s https://%s:%s%s", d.caFile, r.Host, port, d.address.localIP(), r.Host, port, r.Path)
 		}
 	}
 	return ""

@@ -6,7 +6,6 @@ import (
 	"html"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httputil"
 	"regexp"
@@ -35,22 +34,14 @@ type devProxy struct {
 	logUpdated      chan struct{}
 }
 
-// devProxyAddr is tried first; if it is in use, a free port is chosen.
-const devProxyAddr = "127.0.0.1:8080"
-
 // startDevProxy starts the local HTTP proxy, which runs until ctx is canceled.
-func startDevProxy(ctx context.Context, f *devcluster.Cluster, any bool, name string, stderr io.Writer) (*devProxy, error) {
+func startDevProxy(ctx context.Context, f *devcluster.Cluster, address devAddress, anyPort bool, name string, stderr io.Writer) (*devProxy, error) {
 	fr := &devProxy{cluster: f, functionName: name, cancelLogStream: func() {}, stderr: stderr, transport: f.Client(f.Members()[0]).Transport, logLines: map[string][]string{}, logUpdated: make(chan struct{})}
-	l, err := net.Listen("tcp", devProxyAddr)
-	if err != nil || any {
-		if err == nil {
-			l.Close()
-		}
-		if l, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
-			return nil, err
-		}
+	l, err := address.listenHTTP(anyPort)
+	if err != nil {
+		return nil, err
 	}
-	fr.address = fmt.Sprintf("http://localhost:%d", l.Addr().(*net.TCPAddr).Port)
+	fr.address = address.url(l)
 	server := &http.Server{Handler: fr, ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)}
 	context.AfterFunc(ctx, func() { server.Close() })
 	go func() { _ = server.Serve(l) }() // returns when ctx is canceled

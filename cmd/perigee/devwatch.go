@@ -24,19 +24,24 @@ import (
 // several in a row.
 const debounceDelay = 200 * time.Millisecond
 
-// sourceFileDebounceDelay is debounceDelay for a source file. Bundling is fast, so an early attempt costs little.
+// sourceFileDebounceDelay is debounceDelay for a source file, or when only one file has changed, as after a save.
 const sourceFileDebounceDelay = 30 * time.Millisecond
 
-// redeployOnChange redeploys the function whenever one of its files changes, until ctx is canceled.
-func (d *devSession) redeployOnChange(ctx context.Context) error {
+// watchProject starts watching the function's files.
+func (d *devSession) watchProject() (*fsnotify.Watcher, error) {
 	w, err := fsnotify.NewWatcher()
 	if err != nil {
-		return fmt.Errorf("watch %s: %w", d.dir, err)
+		return nil, fmt.Errorf("watch %s: %w", d.dir, err)
 	}
-	defer w.Close()
 	if err := watchTree(w, d.project.Dir); err != nil {
-		return fmt.Errorf("watch %s: %w", d.dir, err)
+		w.Close()
+		return nil, fmt.Errorf("watch %s: %w", d.dir, err)
 	}
+	return w, nil
+}
+
+// redeployOnChange redeploys the function whenever one of its files changes, until ctx is canceled.
+func (d *devSession) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) error {
 	seen, changed := fileDigests{}, map[string]bool{}
 	quiet := time.NewTimer(time.Hour) // debounces file events
 	quiet.Stop()
@@ -55,7 +60,7 @@ func (d *devSession) redeployOnChange(ctx context.Context) error {
 				d.deploy(ctx)
 			}
 		case e := <-w.Events:
-			if ignoredByWatcher(e.Name) || d.isBuildOutput(e.Name) || e.Op == fsnotify.Chmod {
+			if ignoredByWatcher(e.Name) || isCacheDir(e.Name) || d.isBuildOutput(e.Name) || e.Op == fsnotify.Chmod {
 				continue
 			}
 			if e.Has(fsnotify.Create) {
@@ -64,7 +69,9 @@ func (d *devSession) redeployOnChange(ctx context.Context) error {
 				}
 			}
 			changed[e.Name] = true
-			quiet.Reset(pause)
+			if quiet.Reset(pause); len(changed) == 1 {
+				quiet.Reset(sourceFileDebounceDelay)
+			}
 		case err := <-w.Errors:
 			fmt.Fprintf(d.stderr, "watch %s: %v\n", d.dir, err)
 		case <-quiet.C:
@@ -142,16 +149,25 @@ func watchTree(w *fsnotify.Watcher, path string) error {
 		switch {
 		case err != nil || !e.IsDir():
 			return nil // deleted in the meantime, or watched through its directory
-		case ignoredByWatcher(path) || pyproject.IsEnvironment(path):
+		case ignoredByWatcher(path) || pyproject.IsEnvironment(path) || isCacheDir(path):
 			return filepath.SkipDir
 		}
 		return w.Add(path)
 	})
 }
 
+// isCacheDir reports whether a directory is marked as a cache, like Cargo's target directory.
+func isCacheDir(path string) bool {
+	_, err := os.Stat(filepath.Join(path, "CACHEDIR.TAG"))
+	return err == nil
+}
+
+// goTempSuffix ends the name of a file that `go build` briefly creates next to its output.
+const goTempSuffix = "-go-tmp-umask"
+
 // ignoredByWatcher reports whether a path is build output, an editor's file or part of version control. Installed packages
 // are ignored too, because installing one also changes the package list.
 func ignoredByWatcher(path string) bool {
 	name := filepath.Base(path)
-	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore" && !isLocalVariablesFile(path))
+	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, goTempSuffix) || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore" && !isLocalVariablesFile(path))
 }

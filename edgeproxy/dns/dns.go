@@ -28,6 +28,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/listen"
 )
 
 // Config configures a Server. It must not be modified after New.
@@ -93,10 +94,10 @@ func New(conf Config) (*Server, error) {
 }
 
 func (s *Server) listen() (err error) {
-	if s.udp, err = net.ListenPacket("udp", s.conf.Listen); err != nil {
+	if s.udp, err = listen.UDP(s.conf.Listen); err != nil {
 		return err
 	}
-	if s.tcp, err = net.Listen("tcp", s.udp.LocalAddr().String()); err != nil {
+	if s.tcp, err = listen.TCP(s.udp.LocalAddr().String()); err != nil {
 		s.udp.Close()
 	}
 	return err

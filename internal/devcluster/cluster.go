@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/listen"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/wan"
 	"github.com/perigee-edge/perigee/node"
@@ -39,9 +40,10 @@ type Config struct {
 	Admit   []string         // argv of the compiler process
 	Receipt string           // default detail level of the Perigee-Receipt header; "" = "full"
 
-	Port      int  // HTTPS port of the first node, incremented for each further node; 0 = any free port
-	PlainHTTP bool // also open plain HTTP listeners, on any free port
-	NoLatency bool // disables the simulated latency
+	IP        netip.Addr // address of the HTTPS listeners; default loopback
+	Port      int        // HTTPS port of the first node, incremented for each further node; 0 = any free port
+	PlainHTTP bool       // also open plain HTTP listeners, on any free port
+	NoLatency bool       // disables the simulated latency
 
 	OutboundAllow  []string // OutboundAllow and the fields below it are passed to node.Config
 	TraceEndpoint  string
@@ -82,6 +84,9 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	}
 	if cfg.CodeDir == "" {
 		cfg.CodeDir = filepath.Join(cfg.Dir, "code")
+	}
+	if !cfg.IP.IsValid() {
+		cfg.IP = listen.Loopback()
 	}
 	if cfg.Domain == "" {
 		cfg.Domain = "localhost"
@@ -129,7 +134,7 @@ func (f *Cluster) startFirstNode(ctx context.Context) error {
 		return err
 	}
 	f.genesis = founded.Genesis
-	socket, err := f.listenMesh(region, anyLoopbackPort)
+	socket, err := f.listenMesh(region, anyLoopbackPort())
 	if err != nil {
 		return err
 	}
@@ -164,7 +169,7 @@ func (f *Cluster) Join(ctx context.Context, region perigee.Region) (*Member, err
 	if err != nil {
 		return nil, err
 	}
-	socket, err := f.listenMesh(region, anyLoopbackPort)
+	socket, err := f.listenMesh(region, anyLoopbackPort())
 	if err != nil {
 		return nil, err
 	}
@@ -185,12 +190,12 @@ func (f *Cluster) nodeDataDir(i int) node.Dir {
 
 func (f *Cluster) httpsAddr(i int) string {
 	if f.cfg.Port == 0 {
-		return anyLoopbackPort
+		return net.JoinHostPort(f.cfg.IP.String(), "0")
 	}
-	return net.JoinHostPort("127.0.0.1", strconv.Itoa(f.cfg.Port+i))
+	return net.JoinHostPort(f.cfg.IP.String(), strconv.Itoa(f.cfg.Port+i))
 }
 
-const anyLoopbackPort = "127.0.0.1:0"
+func anyLoopbackPort() string { return netip.AddrPortFrom(listen.Loopback(), 0).String() }
 
 func (f *Cluster) listenMesh(region perigee.Region, addr string) (net.PacketConn, error) {
 	c, err := node.ListenMesh(addr)
@@ -221,7 +226,7 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 	}
 	cfg.NATS.Local = true // no external NATS server is needed
 	if f.cfg.PlainHTTP {
-		cfg.HTTP = "127.0.0.1:0"
+		cfg.HTTP = anyLoopbackPort()
 	}
 	if f.cfg.AccessLog != nil {
 		cfg.AccessLog = f.cfg.AccessLog(m.Dir)

@@ -127,7 +127,7 @@ func (f *Cluster) Restart(ctx context.Context, m *Member) error {
 	}
 	socket, err := f.listenMesh(m.region, m.currentRun.Load().socket.LocalAddr().String())
 	if err != nil {
-		socket, err = f.listenMesh(m.region, anyLoopbackPort)
+		socket, err = f.listenMesh(m.region, anyLoopbackPort())
 	}
 	if err != nil {
 		return err

@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+
+	"github.com/perigee-edge/perigee/internal/listen"
 )
 
 // Address returns the mesh address to advertise. In order of preference, this is the advertise setting, the address
@@ -83,7 +85,7 @@ func localIP(local netip.AddrPort) netip.Addr {
 	if six.IsValid() {
 		return six
 	}
-	return netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	return listen.Loopback()
 }
 
 // IsOwn reports whether an address is one of this machine's.

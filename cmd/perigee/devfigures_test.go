@@ -1,0 +1,89 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/test/stats"
+)
+
+// TestSaveToAnswerFigures measures the time from saving one changed line of a new Go project until `perigee dev` gives
+// the new answer, on the default three nodes and on one. Each figure is the median of five saves.
+func TestSaveToAnswerFigures(t *testing.T) {
+	need.Benchmark(t)
+	t.Setenv("PERIGEE_HOME", t.TempDir())
+	fmt.Printf("FIGURE save_to_answer_s %.2f\n", saveToAnswer(t).Seconds())
+	fmt.Printf("FIGURE save_to_answer_one_node_s %.2f\n", saveToAnswer(t, "--regions", "fra").Seconds())
+}
+
+func saveToAnswer(t *testing.T, flags ...string) time.Duration {
+	dir := filepath.Join(t.TempDir(), "shop")
+	if code, _, stderr := perigeeRun("new", dir); code != 0 {
+		t.Fatal(stderr)
+	}
+	source, err := os.ReadFile(filepath.Join(dir, "main.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	log, err := os.Create(filepath.Join(t.TempDir(), "dev.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	output := func() string {
+		b, _ := os.ReadFile(log.Name())
+		return string(b)
+	}
+	await := func(done func() bool) {
+		for start := time.Now(); !done(); time.Sleep(20 * time.Millisecond) {
+			if time.Since(start) > 5*time.Minute {
+				t.Fatalf("timed out:\n%s", output())
+			}
+		}
+	}
+	dev := exec.Command("perigee", append([]string{"dev", dir, "--port", "0"}, flags...)...)
+	dev.Stdout, dev.Stderr = log, log
+	if err := dev.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer dev.Wait()
+	defer dev.Process.Signal(os.Interrupt)
+	await(func() bool { return strings.Contains(output(), "Ctrl-C") })
+	url := regexp.MustCompile(`open: +(\S+)`).FindStringSubmatch(output())[1]
+	defer http.DefaultClient.CloseIdleConnections()
+
+	var times []time.Duration
+	for i := range 5 {
+		// The text is new in each run and has a new length, so that no cache has the result.
+		text := fmt.Sprint("answer ", time.Now().UnixNano(), strings.Repeat("!", i))
+		start := time.Now()
+		write(t, filepath.Join(dir, "main.go"), strings.Replace(string(source), "hello from", text, 1))
+		await(func() bool {
+			resp, err := http.Get(url)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer resp.Body.Close()
+			body, _ := io.ReadAll(resp.Body)
+			return bytes.HasPrefix(body, []byte(text))
+		})
+		times = append(times, time.Since(start))
+		await(func() bool { return strings.Count(output(), "is live,") >= i+2 })
+	}
+	t.Log(times, output())
+	if builds := strings.Count(output(), " changed\n"); builds != len(times) {
+		t.Errorf("%d saves caused %d builds", len(times), builds)
+	}
+
+	return stats.Median(times)
+}

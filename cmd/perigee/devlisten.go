@@ -1,0 +1,112 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/perigee-edge/perigee/internal/listen"
+)
+
+// devHTTPPort is the default port for plain HTTP. If it is in use, a free port is chosen.
+const devHTTPPort = 8080
+
+// devAddress is the value of `perigee dev --listen`.
+type devAddress struct {
+	ip       netip.Addr // for plain HTTP and for the nodes' HTTPS ports
+	httpPort string     // "" = devHTTPPort or a free port
+}
+
+// parseDevAddress accepts "", "IP", "IP:PORT" and ":PORT". The host may also be "localhost". As in node.toml, ":PORT"
+// means all addresses.
+func parseDevAddress(s string) (a devAddress, err error) {
+	host, port, err := net.SplitHostPort(s)
+	if err != nil {
+		host = strings.Trim(cmp.Or(s, "localhost"), "[]")
+	} else if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+		return a, usageErrorf("--listen %s: the port is not a number from 0 to 65535", s)
+	}
+	a.httpPort = port
+	switch strings.ToLower(host) {
+	case "localhost":
+		a.ip = listen.Loopback()
+	case "":
+		a.ip = netip.IPv4Unspecified()
+	default:
+		if a.ip, err = netip.ParseAddr(host); err != nil {
+			return a, usageErrorf("--listen %s: expected IP, IP:PORT or :PORT, such as 0.0.0.0:3000", s)
+		}
+	}
+	return a, nil
+}
+
+func (a devAddress) listen(port string) (net.Listener, error) {
+	l, err := listen.TCP(net.JoinHostPort(a.ip.String(), port))
+	if errors.Is(err, syscall.EADDRNOTAVAIL) {
+		return nil, fmt.Errorf("%s is not an address of this machine: choose another with --listen", a.ip)
+	}
+	return l, err
+}
+
+// checkHTTPSPorts checks that each node can listen on its port.
+func (a devAddress) checkHTTPSPorts(first, nodes int) error {
+	for i := range nodes {
+		port := 0
+		if first != 0 {
+			port = first + i
+		}
+		l, err := a.listen(strconv.Itoa(port))
+		if errors.Is(err, syscall.EADDRINUSE) {
+			return fmt.Errorf("%w: %s need the ports %d to %d: stop the process that uses them (another `perigee dev`?), or use --port N, or --port 0 for any",
+				err, pluralize(nodes, "node"), first, first+nodes-1)
+		}
+		if err != nil {
+			return err
+		}
+		l.Close()
+	}
+	return nil
+}
+
+// listenHTTP opens the port for plain HTTP. Unless --listen names a port, anyPort selects a free one.
+func (a devAddress) listenHTTP(anyPort bool) (net.Listener, error) {
+	if a.httpPort != "" {
+		l, err := a.listen(a.httpPort)
+		if err != nil {
+			return nil, fmt.Errorf("--listen: %w", err)
+		}
+		return l, nil
+	}
+	if !anyPort {
+		if l, err := a.listen(strconv.Itoa(devHTTPPort)); err == nil {
+			return l, nil
+		}
+	}
+	return a.listen("0")
+}
+
+// localIP returns the address at which clients on this machine connect, with brackets if it is an IPv6 address.
+func (a devAddress) localIP() string {
+	ip := a.ip
+	if ip.IsUnspecified() {
+		ip = listen.Loopback()
+	}
+	if ip.Is6() {
+		return "[" + ip.String() + "]"
+	}
+	return ip.String()
+}
+
+// url returns the address of the plain HTTP listener for a browser on this machine.
+func (a devAddress) url(l net.Listener) string {
+	host := a.localIP()
+	if host == "127.0.0.1" {
+		host = "localhost"
+	}
+	return fmt.Sprintf("http://%s:%d", host, l.Addr().(*net.TCPAddr).Port)
+}
