@@ -1,8 +1,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
-	"os"
+	"io"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -15,7 +16,7 @@ import (
 const rootCAFile = "root.pem"
 
 func newCluster(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("cluster", "Create a cluster", newClusterInit(t))
+	return newCommandGroup("cluster", "Create or join a cluster", newClusterInit(t), newClusterJoin(t))
 }
 
 func newClusterInit(t *clusterTarget) *cobra.Command {
@@ -26,6 +27,8 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 		Use: "init --region REGION", Short: "Create a cluster with this machine as its first node",
 		Long: "Init writes node.toml, the operator key, the root CA and the first node's data directory, then\n" +
 			"exits. Run `perigee region ls --builtin` to list the available regions.\n\n" +
+			"It also creates the context \"local\", so that commands reach this cluster from any directory. The context\n" +
+			"is selected unless you already use another one.\n\n" +
 			nodeConfigFlagsHelp,
 		Example: "  perigee cluster init --region fra\n  perigee cluster init --region fra --domain fn.example.com --advertise 203.0.113.7:7443",
 		Args:    exactArgs(),
@@ -37,6 +40,9 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 				return fmt.Errorf("there is no region %q: `perigee region ls --builtin` lists the regions available "+
 					"to a new cluster; you can add others later", region)
 			}
+			if err := rejectConfigFlag(t); err != nil {
+				return err
+			}
 			m := newClusterFiles(dir, region)
 			if _, err := set.parse(m.Config); err != nil {
 				return err
@@ -47,12 +53,13 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 			}); err != nil {
 				return err
 			}
+			m.createContext(cmd.ErrOrStderr())
 			return m.printSummary(t, cmd)
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&region, "region", "", "`REGION` code of this machine (required)")
-	f.StringVar(&dir, "dir", ".", "`DIR` in which to create the files")
+	f.StringVar(&dir, "dir", ".", "`DIR` in which to create the files; with /etc/perigee, the data goes to /var/lib/perigee")
 	f.StringVar(&id, "id", "", "node `ID` (default: the region and a number)")
 	f.StringVar(&zone, "zone", "", "availability `ZONE` of this machine within its region")
 	addLabelFlag(f, &labels)
@@ -72,10 +79,14 @@ type clusterFiles struct {
 	Root        string            `json:"root"`
 	Data        string            `json:"data"`
 	NextCommand string            `json:"next"` // the command to run next
+
+	Context         string `json:"context,omitempty"` // the context that was created
+	ContextSelected bool   `json:"context_selected,omitempty"`
 }
 
 func newClusterFiles(dir, region string) clusterFiles {
-	return clusterFiles{Region: region, Config: filepath.Join(dir, localConfigFile), OperatorKey: filepath.Join(dir, operatorKeyFile), Root: filepath.Join(dir, rootCAFile), Data: filepath.Join(dir, "data")}
+	config := filepath.Join(dir, localConfigFile)
+	return clusterFiles{Region: region, Config: config, OperatorKey: filepath.Join(dir, operatorKeyFile), Root: filepath.Join(dir, rootCAFile), Data: resolvePath(config, newDataDir(config))}
 }
 
 // write creates the cluster and its files. It never overwrites a file.
@@ -95,7 +106,7 @@ func (m *clusterFiles) write(set *nodeConfigFlags, found node.FoundConfig) error
 
 // prepareDir creates the directory and checks that none of the files exists.
 func (m *clusterFiles) prepareDir(files ...string) error {
-	if err := os.MkdirAll(filepath.Dir(m.Config), 0o700); err != nil {
+	if err := makeConfigDir(m.Config); err != nil {
 		return err
 	}
 	for _, path := range files {
@@ -111,11 +122,21 @@ func (m *clusterFiles) saveCAAndConfig(set *nodeConfigFlags, founded *node.Found
 	if err := identity.SaveSecret(m.Root, founded.Root); err != nil {
 		return err
 	}
-	m.Cluster, m.Node, m.NextCommand = founded.Cluster, founded.Node, "perigee node run"
-	if m.Config != localConfigFile {
-		m.NextCommand += " --config " + m.Config
+	m.Cluster, m.Node, m.NextCommand = founded.Cluster, founded.Node, startCommand(m.Config)
+	return errors.Join(set.write(m.Config), giveToDirOwner(m.Data))
+}
+
+// createContext creates a context for the new cluster. The cluster works without one, so a failure is only a warning.
+func (m *clusterFiles) createContext(warn io.Writer) {
+	if isSystemConfig(m.Config) {
+		return // commands find this file by themselves
 	}
-	return set.write(m.Config)
+	name, selected, err := saveLocalContext(m.Config, m.Cluster)
+	if err != nil {
+		fmt.Fprintf(warn, "warning: no context was created, so commands in other directories need --config: %v\n", err)
+		return
+	}
+	m.Context, m.ContextSelected = name, selected
 }
 
 func (m *clusterFiles) printSummary(t *clusterTarget, cmd *cobra.Command) error {
@@ -131,6 +152,12 @@ func (m *clusterFiles) printSummary(t *clusterTarget, cmd *cobra.Command) error 
 	out.addRow("  "+m.Data, "the node's own key, certificate and state")
 	if err := out.write(w); err != nil {
 		return err
+	}
+	switch {
+	case m.ContextSelected:
+		fmt.Fprintf(w, "\ncommands in any directory now go to this cluster, through the context %s\n", m.Context)
+	case m.Context != "":
+		fmt.Fprintf(w, "\nto reach this cluster from other directories: perigee context use %s\n", m.Context)
 	}
 	_, err := fmt.Fprintf(w, `
 back up %s and %s now, then take %s off this machine

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,6 +26,10 @@ type clusterContext struct {
 	Role    string            `json:"role"`
 	Addrs   []string          `json:"addrs"` // node addresses as of the last use
 	Genesis []byte            `json:"genesis"`
+
+	// Config is the absolute path of a node.toml, in a context from `perigee cluster init`. Such a context uses the
+	// node's admin socket, and has no addresses or key of its own.
+	Config string `json:"config,omitempty"`
 }
 
 const (
@@ -154,7 +159,8 @@ type listedContext struct {
 	Cluster perigee.ClusterID `json:"cluster,omitempty"`
 	Role    string            `json:"role,omitempty"`
 	Addrs   []string          `json:"addrs"`
-	Error   string            `json:"error,omitempty"` // why the context is unusable
+	Config  string            `json:"config,omitempty"` // the node.toml of a local context
+	Error   string            `json:"error,omitempty"`  // why the context is unusable
 }
 
 func newContextLs(t *clusterTarget) *cobra.Command {
@@ -169,7 +175,7 @@ func newContextLs(t *clusterTarget) *cobra.Command {
 			out := newTable("CURRENT", "NAME", "CLUSTER", "ROLE", "NODES")
 			out.emptyMessage = "no contexts: `perigee login TOKEN` creates one"
 			for _, c := range list {
-				mark, nodes := "", strings.Join(c.Addrs, " ")
+				mark, nodes := "", cmp.Or(c.Config, strings.Join(c.Addrs, " "))
 				if c.Current {
 					mark = "*"
 				}
@@ -202,7 +208,7 @@ func listContexts() ([]listedContext, error) {
 		if c, err := loadContext(e.Name()); err != nil {
 			l.Error = err.Error()
 		} else {
-			l.Cluster, l.Role, l.Addrs = c.Cluster, c.Role, c.Addrs
+			l.Cluster, l.Role, l.Addrs, l.Config = c.Cluster, c.Role, c.Addrs, c.Config
 		}
 		list = append(list, l)
 	}

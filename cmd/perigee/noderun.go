@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/handover"
 	"github.com/perigee-edge/perigee/internal/heap"
 	"github.com/perigee-edge/perigee/internal/identity"
+	"github.com/perigee-edge/perigee/internal/listen"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/strict"
 	"github.com/perigee-edge/perigee/node"
@@ -87,6 +88,9 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 				}
 				return err
 			}
+			if r.joined.ID != "" {
+				fmt.Fprintf(r.stdout, "joined as %s in %s\n", r.joined.ID, r.joined.Region)
+			}
 			return r.run(cmd.Context())
 		},
 	}
@@ -118,6 +122,7 @@ type nodeRunner struct {
 	acmeConfig      acme.Config
 	accessLog       accessLogWriter
 	socket          net.PacketConn
+	joined          perigee.NodeClaims    // set if listenAndJoin has joined a cluster
 	predecessor     *handover.Predecessor // the process to take over from; nil = none
 }
 
@@ -202,11 +207,7 @@ func (r *nodeRunner) listenAndJoin(ctx context.Context, join string) (err error)
 	} else if tcp != nil {
 		defer tcp.Close() // the node reopens it according to its configuration
 	}
-	claims, err := node.Join(ctx, node.JoinConfig{Dir: r.dataDir(), Token: token, ID: perigee.NodeID(r.cfg.ID), Socket: r.socket, TCP: tcp, Advertise: r.cfg.Advertise})
-	if err != nil {
-		return err
-	}
-	_, err = fmt.Fprintf(r.stdout, "joined as %s in %s\n", claims.ID, claims.Region)
+	r.joined, err = node.Join(ctx, node.JoinConfig{Dir: r.dataDir(), Token: token, ID: perigee.NodeID(r.cfg.ID), Socket: r.socket, TCP: tcp, Advertise: r.cfg.Advertise})
 	return err
 }
 
@@ -244,7 +245,7 @@ func (r *nodeRunner) checkPorts() error {
 		if k.key == "listen" || k.key == "advertise" || strings.HasPrefix(k.key, "acme_") || addr == "" {
 			continue
 		}
-		l, err := net.Listen("tcp", addr)
+		l, err := listen.TCP(addr)
 		if err != nil {
 			return fmt.Errorf("did not join, the token is still valid: %s = %q (--%s): %w%s", k.key, addr, k.flag, err, listenErrorHint(err))
 		}

@@ -3,13 +3,14 @@ package main
 import (
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee/configs"
+	"github.com/perigee-edge/perigee/internal/listen"
 )
 
 // nodeConfigFlags holds the keys of a new node.toml that flags may set. An existing file is never changed.
@@ -49,14 +50,18 @@ func (s *nodeConfigFlags) register(f *pflag.FlagSet) {
 	}
 }
 
+// newDataDir returns the data_dir of a new node.toml, which is next to the file unless it is the system-wide one.
+func newDataDir(config string) string {
+	if isSystemConfig(config) {
+		return configs.Default().DataDir
+	}
+	return "data"
+}
+
 // renderTOML returns a node.toml that contains only the keys set by flags.
 func (s *nodeConfigFlags) renderTOML(path string) []byte {
-	data := "data" // next to node.toml, except for the system-wide file
-	if filepath.Dir(path) == filepath.Dir(systemConfigFile) {
-		data = configs.Default().DataDir
-	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "# Settings of this node. See docs/config.md for all settings and their defaults.\ndata_dir = %q\n", data)
+	fmt.Fprintf(&b, "# Settings of this node. See docs/config.md for all settings and their defaults.\ndata_dir = %q\n", newDataDir(path))
 	for i, k := range nodeConfigFlagDefs {
 		if s.flags.Changed(k.flag) {
 			fmt.Fprintf(&b, "%s = %q\n", k.key, s.values[i])
@@ -70,7 +75,7 @@ func (s *nodeConfigFlags) renderTOML(path string) []byte {
 func (s *nodeConfigFlags) load(path string, warn io.Writer) (cfg configs.Node, fresh bool, err error) {
 	if !exists(path) {
 		cfg, err = s.parse(path)
-		return cfg, true, err
+		return adaptListenAddresses(cfg), true, err
 	}
 	if cfg, err = configs.Load(path); err != nil {
 		return cfg, false, err
@@ -80,7 +85,18 @@ func (s *nodeConfigFlags) load(path string, warn io.Writer) (cfg configs.Node, f
 			fmt.Fprintf(warn, "--%s %s is ignored: %s already exists and sets %s = %q: change it there\n", k.flag, s.values[i], path, k.key, has)
 		}
 	}
-	return cfg, false, nil
+	return adaptListenAddresses(cfg), false, nil
+}
+
+// adaptListenAddresses moves the default loopback addresses to ::1 on a machine without IPv4.
+func adaptListenAddresses(cfg configs.Node) configs.Node {
+	d := configs.Default()
+	for addr, standard := range map[*string]string{&cfg.HTTP: d.HTTP, &cfg.AdminHTTP: d.AdminHTTP} {
+		if *addr == standard {
+			*addr = netip.AddrPortFrom(listen.Loopback(), netip.MustParseAddrPort(standard).Port()).String()
+		}
+	}
+	return cfg
 }
 
 // parse validates the flags as a configuration without writing it.

@@ -157,6 +157,12 @@ func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*no
 	if err != nil {
 		return nil, nil, err
 	}
+	if c.Config != "" {
+		if !exists(c.Config) {
+			return nil, nil, fmt.Errorf("context %s: %s no longer exists: select another cluster with `perigee context use`, --context or --config", name, c.Config)
+		}
+		return t.connectViaSocket(ctx, c.Config)
+	}
 	keyPath := t.keyFile
 	if keyPath == "" {
 		keyPath = c.keyPath()

@@ -79,6 +79,7 @@ func (s *suite) startNode(t *testing.T) {
 	s.gateway, s.reference, s.mock, s.service = addrs[0], addrs[1], addrs[2], addrs[3]
 	https, admin, mesh := addrs[4], addrs[5], addrs[6]
 	s.nodeDir = t.TempDir()
+	t.Setenv("PERIGEE_HOME", t.TempDir())
 	run(t, s.nodeDir, s.binary, "cluster", "init", "--region", "fra", "--http", s.gateway, "--https", https, "--admin-http", admin, "--listen", mesh, "--advertise", mesh)
 	config, data := filepath.Join(s.nodeDir, "node.toml"), filepath.Join(s.nodeDir, "data")
 	settings := fmt.Sprintf("data_dir = %q\noutbound_allow = [%q, %q]", data, s.mock, s.service)

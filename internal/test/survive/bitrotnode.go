@@ -100,6 +100,7 @@ func (r *bitRotTest) initCluster(ctx context.Context) error {
 		return err
 	}
 	init := exec.CommandContext(ctx, r.program, "cluster", "init", "--region", "fra", "--listen", mesh, "--https", r.httpsAddr, "--http", "", "--admin-http", "")
+	init.Env = append(init.Environ(), "PERIGEE_HOME="+filepath.Join(r.tempDir, "home"))
 	init.Dir, init.Stdout, init.Stderr = good, r.log, r.log
 	if err := init.Run(); err != nil {
 		return fmt.Errorf("initialize the cluster: %w", err)

@@ -47,6 +47,7 @@ func (m *nodeProcess) initCluster(ctx context.Context) error {
 		return err
 	}
 	init := exec.CommandContext(ctx, m.program, append([]string{"cluster", "init", "--region", string(m.region)}, flags...)...)
+	init.Env = append(init.Environ(), "PERIGEE_HOME="+filepath.Join(m.dir, "home"))
 	init.Dir, init.Stdout, init.Stderr = m.dir, m.log, m.log
 	if err := init.Run(); err != nil {
 		return fmt.Errorf("initialize the cluster: %w", err)
