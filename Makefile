@@ -13,6 +13,7 @@ PYTHONLINT  := ruff==0.17.8 mypy==2.5.0
 PORT      ?= 8443
 FUZZTIME  ?= 10s
 PACKAGES  ?= ./...
+SYSTEMS   ?= linux/amd64 linux/arm64 darwin/arm64
 VULNDB    ?= https://vuln.go.dev
 # Most slow tests wait for timers or other processes, so more of them run in parallel than there are cores.
 TESTFLAGS ?= -timeout 30m -p 4 -parallel 4
@@ -23,6 +24,7 @@ export CGO_ENABLED ?= 0
 # Test binaries record no module versions. Given wazero's version, they share compiled engines with bin/perigee too.
 wazero = github.com/tetratelabs/wazero
 wazeroflag = -ldflags=-X=$(wazero)/internal/version.version=$(shell awk '$$1 == "$(wazero)" { print $$2 }' go.mod)
+commit = $(shell [ ! -e .git ] || git describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
 runner = go run -trimpath ./internal/test/runner $(RUNNERFLAGS)
 gotest = PERIGEE_SHARED_CODE=1 $(runner) -flags '-trimpath -vet=off $(wazeroflag) $(TESTFLAGS) $(1)'
 benchmark = go build -C bench -trimpath -o ../bin/benchmarks/$(1) ./$(1) && bin/benchmarks/$(1)
@@ -37,7 +39,7 @@ build: bin/perigee ## build bin/perigee
 
 .PHONY: bin/perigee
 bin/perigee:
-	go build -trimpath -ldflags="-s -w" -o $@ ./cmd/perigee
+	go build -trimpath -ldflags="-s -w -X main.commit=$(commit)" -o $@ ./cmd/perigee
 
 .PHONY: demo
 demo: bin/perigee ## show placement and failover on three local nodes; ONCE=1 exits afterwards
@@ -97,7 +99,7 @@ bombs: ## give the runtime hostile modules of every kind and size (Linux)
 .PHONY: lint
 lint: ## run gofmt, go vet and staticcheck
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "gofmt -w $$out"; exit 1; fi
-	for module in . guest bench/front; do go vet -C $$module -trimpath ./... || exit 1; done
+	for module in . guest bench/front packaging; do go vet -C $$module -trimpath ./... || exit 1; done
 	cd bench && go vet -trimpath $$(go list ./... | grep /bench/) # the root package needs wasmtime's C library
 	for module in guest/go.mod examples/*/go.mod; do GOOS=wasip1 GOARCH=wasm go vet -C $$(dirname $$module) ./... || exit 1; done
 	GOFLAGS="$$(go env GOFLAGS) -trimpath" go run $(STATICCHECK) ./...
@@ -118,9 +120,18 @@ vuln: ## check dependencies for known vulnerabilities; VULNDB=file://… works o
 
 .PHONY: cross
 cross: ## build for every supported system
-	for system in linux/amd64 linux/arm64 darwin/arm64; do \
+	for system in $(SYSTEMS); do \
 		GOOS=$${system%/*} GOARCH=$${system#*/} go build -trimpath -ldflags="-s -w" -o /dev/null ./cmd/perigee || exit 1; \
 	done
+
+.PHONY: release
+release: ## build the archives, Debian packages, images, SBOMs and checksums for SYSTEMS in dist/ (needs git)
+	go run -C packaging -trimpath . $(SYSTEMS)
+
+.PHONY: test-release
+test-release: release ## install and run this machine's release files in a private namespace (Debian, root; needs curl and jq)
+	go test -C packaging -trimpath -vet=off .
+	packaging/test.sh
 
 .PHONY: bench bench-help
 bench: bin/perigee ## measure a whole cluster; docs/bench.md explains the results
@@ -165,6 +176,6 @@ new-python-engine: ## build a Python engine from source in bin/engine/python (ne
 
 .PHONY: clean
 clean: ## remove build outputs
-	rm -rf bin examples/*/*.wasm
+	rm -rf bin dist examples/*/*.wasm
 
 -include bench/bench.mk internal/source/js.mk

@@ -13,8 +13,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-
-	"github.com/perigee-edge/perigee"
 )
 
 //go:generate go test -vet=off -run ^TestReference$ . -update-reference
@@ -28,12 +26,15 @@ A command selects its cluster from the first of these that is present:
   1. The --config or --context flag.
   2. The CI credential in PERIGEE_CREDENTIAL, or the context named by PERIGEE_CONTEXT.
   3. A node.toml in the working directory.
-  4. The context selected by "perigee login" or "perigee context use".
+  4. The context selected by "perigee login", "perigee cluster init" or "perigee context use".
   5. ` + systemConfigFile + `.
 
 A context is a saved login: a cluster's addresses and your key. Contexts are stored in PERIGEE_HOME,
 which defaults to "perigee" in your user configuration directory. Changes to a cluster are signed
 with the key given by --key, the key of the credential or context, or the operator.key next to node.toml.
+
+In --json output, sizes and durations are text, such as "64MiB". A key with the suffix _bytes, _count
+or _ms follows each and has the same value as a number.
 
 Exit status: 0 on success, 1 on failure, 2 for invalid usage.`
 
@@ -93,7 +94,7 @@ func formatError(cmd *cobra.Command, err error) string {
 
 func newRoot(t *clusterTarget) *cobra.Command {
 	root := newCommandGroup("perigee", "An edge-distributed function gateway")
-	root.Long, root.Version = rootHelpText, perigee.Version
+	root.Long, root.Version = rootHelpText, versionText()
 	root.Example = "  perigee new shop --lang ts\n  perigee dev shop\n  perigee deploy shop"
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })

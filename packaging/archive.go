@@ -1,0 +1,65 @@
+package main
+
+import (
+	"archive/tar"
+	"errors"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/klauspost/compress/gzip"
+)
+
+// entry is a file in a tar archive, or a directory if its name ends with a slash.
+type entry struct {
+	name   string
+	mode   int64
+	owner  int    // user and group ID
+	source string // path of the file with the content; "" = data
+	data   []byte
+}
+
+// writeArchive writes the tar.gz file, which unpacks into a directory of the same name.
+func (b build) writeArchive(w io.Writer) error {
+	dir := b.name() + "/"
+	entries := []entry{
+		{name: dir, mode: 0o755},
+		{name: dir + "perigee", mode: 0o755, source: b.binary()},
+		{name: dir + "LICENSE", mode: 0o644, source: "LICENSE"},
+		{name: dir + "README.md", mode: 0o644, source: "README.md"},
+		{name: dir + "CHANGELOG.md", mode: 0o644, source: "CHANGELOG.md"},
+	}
+	if b.os == "linux" {
+		entries = append(entries,
+			entry{name: dir + "perigee.service", mode: 0o644, source: "configs/perigee.service"},
+			entry{name: dir + "node.example.toml", mode: 0o644, source: "configs/node.toml"})
+	}
+	return b.writeTarGz(w, entries)
+}
+
+func (b build) writeTarGz(w io.Writer, entries []entry) error {
+	z := gzip.NewWriter(w)
+	return errors.Join(b.writeTar(z, entries), z.Close())
+}
+
+func (b build) writeTar(w io.Writer, entries []entry) (err error) {
+	t := tar.NewWriter(w)
+	for _, e := range entries {
+		if e.source != "" {
+			if e.data, err = os.ReadFile(e.source); err != nil {
+				return err
+			}
+		}
+		h := &tar.Header{Typeflag: tar.TypeReg, Name: e.name, Mode: e.mode, Uid: e.owner, Gid: e.owner, Size: int64(len(e.data)), ModTime: b.time}
+		if strings.HasSuffix(e.name, "/") {
+			h.Typeflag = tar.TypeDir
+		}
+		if err := t.WriteHeader(h); err != nil {
+			return err
+		}
+		if _, err := t.Write(e.data); err != nil {
+			return err
+		}
+	}
+	return t.Close()
+}
