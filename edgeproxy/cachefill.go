@@ -83,6 +83,7 @@ type executionInfo struct {
 	timing      serverTiming
 	runLocation int
 	attempts    int
+	exception   string
 }
 
 const (

@@ -11,7 +11,7 @@ import (
 
 // executionInfo returns where the function ran, its timing and the number of attempts so far.
 func (v *requestState) executionInfo() executionInfo {
-	return executionInfo{v.receipt, v.timing, v.runLocation, v.attempts}
+	return executionInfo{v.receipt, v.timing, v.runLocation, v.attempts, v.exception}
 }
 
 // copyExecutionInfo adopts the node, timing and attempt count of a shared cache fill, so that this request reports them
@@ -20,7 +20,7 @@ func (v *requestState) copyExecutionInfo(r executionInfo) {
 	mine := v.receipt
 	v.receipt = r.receipt
 	v.receipt.Via, v.receipt.Entry, v.receipt.ID = mine.Via, mine.Entry, mine.ID
-	v.timing, v.runLocation, v.attempts = r.timing, r.runLocation, r.attempts
+	v.timing, v.runLocation, v.attempts, v.exception = r.timing, r.runLocation, r.attempts, r.exception
 }
 
 // waitForCacheFill waits while another client's identical request fetches the response. It returns the resulting cache

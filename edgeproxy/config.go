@@ -141,6 +141,9 @@ type Config struct {
 
 	AccessLog io.Writer // receives one JSON line per request, in a single Write; may be nil
 
+	// Observe is called after each request that this gateway received. It must not block, and may be nil.
+	Observe func(RequestSummary)
+
 	Logger  *slog.Logger // nil = slog.Default()
 	Metrics *Metrics     // if nil, metrics are collected but not registered
 }
@@ -195,6 +198,8 @@ type Result struct {
 	Partial bool
 	// StartTook is the duration of the cold start, or 0 if there was none or it is unknown.
 	StartTook time.Duration
+	// Exception is the uncaught exception behind a response with status 500, or "".
+	Exception string
 }
 
 // The values of Result.Start.

@@ -62,6 +62,7 @@
 //	Perigee-Hop-Refused    a perigee.RefuseCode, if rejected after acceptance but before the guest started
 //	Perigee-Hop-Fault      a Fault if the guest failed before responding, or "internal" if the node failed
 //	Perigee-Hop-Detail     human-readable description; sent with Fault
+//	Perigee-Hop-Exception  the uncaught exception behind a 500 response, percent-encoded
 //	Perigee-Hop-Upgrade    "websocket" if accepted (status 200); the body then carries the origin's frames
 //	Perigee-Hop-Limit      the exceeded limit, unless Fault implies it; sent with Refused or Fault
 //

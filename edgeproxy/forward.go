@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -435,6 +436,10 @@ func (v *requestState) readHopHeader(node perigee.NodeID, h http.Header) error {
 		v.receipt.Start = start
 	}
 	v.readFuelHeader(h)
+	if text := h[headerHopException]; len(text) > 0 {
+		decoded, _ := url.PathUnescape(text[0]) // empty if invalid
+		v.exception = strings.Clone(truncateBytes(decoded, maxFaultDetailBytes))
+	}
 	switch fault := h.Get(headerHopFault); fault {
 	case "":
 	case faultInternal:

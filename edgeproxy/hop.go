@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -303,6 +304,9 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 		h[headerHopFuel] = []string{fuel}
 	}
 	h[headerHopRunTime] = []string{strconv.FormatInt(time.Since(a.startedAt).Microseconds(), 10)}
+	if a.result.Exception != "" {
+		h[headerHopException] = []string{url.PathEscape(a.result.Exception)}
+	}
 	if a.faultDetail != "" {
 		h[headerHopDetail] = []string{a.faultDetail}
 	}

@@ -40,6 +40,7 @@ const (
 	headerHopRefused   = "Perigee-Hop-Refused"
 	headerHopFault     = "Perigee-Hop-Fault"
 	headerHopDetail    = "Perigee-Hop-Detail"
+	headerHopException = "Perigee-Hop-Exception"
 	headerHopLimit     = "Perigee-Hop-Limit"
 )
 

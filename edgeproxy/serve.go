@@ -63,6 +63,8 @@ type requestState struct {
 	lastOverload        *perigee.HopError                          // the last rejection by an overloaded node
 	receiptNeedsTrailer bool                                       // the Perigee-Receipt header has preliminary values, which a trailer must update
 	err                 error                                      // why the request failed, or nil
+	sentError           *errorResponse                             // the response that the gateway generated, if any
+	exception           string                                     // the uncaught exception behind the function's 500 response, if any
 }
 
 // ServeHTTP handles a client request. It panics with http.ErrAbortHandler to abort a response that cannot be completed,
@@ -424,6 +426,7 @@ func (v *requestState) writeError(pr *errorResponse) {
 	if v.err == nil {
 		v.err = rejectionCauseError(pr.causeLabel)
 	}
+	v.sentError = pr
 	v.proxy.metrics.gatewayErrorResponses.WithLabelValues(pr.causeLabel).Inc()
 	if pr.status == statusClientClosedRequest {
 		v.response.status = statusClientClosedRequest
@@ -445,6 +448,9 @@ func (e rejectionCauseError) Error() string { return string(e) }
 func (v *requestState) recordResult(r Result) {
 	if r.Start != "" {
 		v.receipt.Start = r.Start
+	}
+	if r.Exception != "" {
+		v.exception = r.Exception
 	}
 	v.receipt.Fuel, v.receipt.Partial = max(v.receipt.Fuel, r.Fuel), r.Partial
 }
@@ -506,6 +512,9 @@ func (v *requestState) cleanUpAndLog() {
 		p.metrics.cacheResults.WithLabelValues(v.cacheResult).Inc()
 	}
 	v.recordSpan(elapsed)
+	if p.cfg.Observe != nil {
+		p.cfg.Observe(v.summary(elapsed))
+	}
 	if p.accessLog != nil {
 		p.accessLog.logRequest(v, elapsed)
 	}

@@ -43,6 +43,8 @@ func (n *Node) adminHandler() http.Handler {
 	mux.HandleFunc("GET /v1/usage/hours", jsonHandler(n.serveHourlyUsage))
 	mux.HandleFunc("GET /v1/budgets", jsonHandler(n.serveBudgets))
 	mux.HandleFunc("GET /v1/functions/{function}/logs", n.serveLogs)
+	mux.HandleFunc("GET /v1/traffic", func(w http.ResponseWriter, r *http.Request) { n.traffic.ServeTraffic(w, r) })
+	mux.HandleFunc("GET /v1/requests", func(w http.ResponseWriter, r *http.Request) { n.traffic.ServeRequests(w, r) })
 	mux.HandleFunc("POST /v1/plan", jsonHandler(n.servePlan))
 	mux.HandleFunc("GET /v1/explain/route", jsonHandler(n.serveExplain))
 	mux.HandleFunc("POST /v1/what-if", jsonHandler(n.serveWhatIf))

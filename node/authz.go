@@ -59,7 +59,12 @@ func (n *Node) functionAccessCheck(r *http.Request) func(function string) error 
 	if !ok {
 		return func(string) error { return nil }
 	}
-	p, known := n.gossip.Person(record.KeyIDOf(pub))
+	return n.keyAccessCheck(record.KeyIDOf(pub))
+}
+
+// keyAccessCheck is functionAccessCheck for a user's key.
+func (n *Node) keyAccessCheck(key perigee.KeyID) func(function string) error {
+	p, known := n.gossip.Person(key)
 	return func(function string) error {
 		switch {
 		case known && p.Role == record.TokenOperator:

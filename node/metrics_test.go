@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/egress"
 	"github.com/perigee-edge/perigee/internal/peerlink"
 	"github.com/perigee-edge/perigee/internal/test/gendoc"
+	"github.com/perigee-edge/perigee/internal/traffic"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -53,7 +54,7 @@ func described(t *testing.T, c prometheus.Collector) (out []metric, help []strin
 	return out, help
 }
 
-func kindOf(c prometheus.Collector) string {
+func kindOf(c prometheus.Collector, name string) string {
 	switch c.(type) {
 	case *prometheus.CounterVec, *usageMetrics:
 		return "counter"
@@ -68,7 +69,14 @@ func kindOf(c prometheus.Collector) string {
 	case prometheus.GaugeFunc:
 		return "gauge"
 	}
-	return fmt.Sprintf("%T", c)
+	// The collector has metrics of several kinds.
+	switch {
+	case strings.HasSuffix(name, "_total"):
+		return "counter"
+	case name == "perigee_function_request_seconds":
+		return "histogram"
+	}
+	return "gauge"
 }
 
 // TestMetricsDoc generates the tables of docs/metrics.md, and checks that a real node exports exactly those metrics.
@@ -86,11 +94,12 @@ func TestMetricsDoc(t *testing.T) {
 	worker.NewMetrics(&reg)
 	deploy.NewMetrics(&reg)
 	newUsageMetrics(&reg, testTable(t))
+	reg.MustRegister(traffic.NewRecorder().Collector("fra"))
 	var made []metric
 	for _, c := range reg.all {
 		list, help := described(t, c)
 		for i, m := range list {
-			m.kind, m.help = kindOf(c), help[i]
+			m.kind, m.help = kindOf(c, m.name), help[i]
 			made = append(made, m)
 			checkName(t, m, help[i])
 		}
@@ -120,6 +129,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 	slices.SortFunc(metrics, func(a, b metric) int { return cmp.Compare(a.name, b.name) })
 	var doc strings.Builder
 	for _, group := range []struct{ pkg, title string }{
+		{"function", "Functions"},
 		{"edgeproxy", "Gateway"}, {"runtime", "Function runtime"}, {"usage", "Usage"}, {"egress", "Outbound requests"},
 		{"node", "Node"}, {"gossip", "Membership and cluster metadata"}, {"peerlink", "Cluster network"},
 	} {
@@ -137,13 +147,13 @@ func metricTables(t *testing.T, metrics []metric) string {
 			fmt.Fprintf(&doc, "| `%s` | %s | %s |\n", m.name, m.kind, m.help)
 		}
 	}
-	return doc.String()
+	return strings.ReplaceAll(doc.String(), " Label entry_region:", " Label `entry_region`:")
 }
 
 // checkName holds a metric against perigee_<package>_<noun>_<unit>.
 func checkName(t *testing.T, m metric, help string) {
 	t.Helper()
-	if !regexp.MustCompile(`^perigee_(runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
+	if !regexp.MustCompile(`^perigee_(function|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
 		t.Errorf("%s: want perigee_<package>_<noun>_<unit>", m.name)
 	}
 	if total := strings.HasSuffix(m.name, "_total"); total != (m.kind == "counter") {

@@ -43,6 +43,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/peerlink"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/restore"
+	"github.com/perigee-edge/perigee/internal/traffic"
 	"github.com/perigee-edge/perigee/internal/vfs"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -111,7 +112,10 @@ type Node struct {
 	budgets      *billing.Budgets
 	logBuffer    *logs.Lines
 	logs         *logs.Logs
+	traffic      *traffic.Service
 	corruptFiles atomic.Int32 // number of corrupt files found since startup
+
+	observeRequest func(edgeproxy.RequestSummary) // records a request in traffic
 
 	adminSocket    *admin.Socket
 	healthListener net.Listener // serves /livez, /readyz and /metrics; nil if disabled
@@ -225,6 +229,7 @@ func (n *Node) initComponents() error {
 	n.initQueue(mux)
 	n.initEvents()
 	n.initBilling(mux)
+	n.initTraffic(mux)
 	n.replicator = worker.NewReplicator(worker.Config{
 		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, Messages: n.queue.Transport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
@@ -328,7 +333,7 @@ func (n *Node) initGateway() error {
 		CertDir: n.cfg.Dir.Path("web"), Shared: n.webCerts.ForHost, TicketKeys: n.sessionTickets.ForHost,
 		Challenges: n.certIssuer.Challenges, Messages: n.queue.AcceptKey, MaxConns: n.cfg.MaxConns, MaxConnsPerIP: n.cfg.MaxConnsPerIP,
 		MinBodyRate: n.cfg.MinBodyRate, CacheSize: n.cfg.CacheSize, DisableCompression: n.cfg.NoCompression,
-		Spans: spans, TraceSample: n.cfg.TraceSample, AccessLog: n.cfg.AccessLog, ProxyProtocol: n.cfg.ProxyProtocol,
+		Spans: spans, TraceSample: n.cfg.TraceSample, AccessLog: n.cfg.AccessLog, Observe: n.observeRequest, ProxyProtocol: n.cfg.ProxyProtocol,
 		Trusted: n.cfg.Trusted, RedirectHTTP: n.cfg.RedirectHTTP, DefaultHost: n.cfg.DefaultHost,
 		Receipt: n.cfg.Receipt, Steer: n.cfg.Steer, Logger: n.log, Metrics: edgeproxy.NewMetrics(n.metricsRegistry),
 	})

@@ -73,6 +73,7 @@ func (n *Node) Run(ctx context.Context) error {
 	near := start("near", worker.NewNear(n.Claims, n.gossip, n.egress, n.log).Run)
 	scale := start("scale", func(ctx context.Context) error { return worker.Scale(ctx, n.ID(), n.gossip, n.plans) })
 	places := start("geo", n.geoLocator.Run)
+	traffic := start("traffic", n.traffic.Run)
 	issue := start("issuer", n.certIssuer.Run)
 	state := start("state", n.state.Run)
 	// Components stop in reverse order. The health endpoint stops last so that it can report why the node is not ready.
@@ -91,10 +92,10 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	n.readiness.markStarted(time.Now())
 	if !n.awaitTakeover(ctx, failed) { // the previous process keeps serving
-		stopComponents(slices.Concat([]runningComponent{places, admin}, inner, []runningComponent{link}, dns))
+		stopComponents(slices.Concat([]runningComponent{traffic, places, admin}, inner, []runningComponent{link}, dns))
 		return context.Cause(failed)
 	}
-	outer := []runningComponent{start("cron", n.cron.Run), start("queue", n.queue.Run), start("events", n.events.Run), start("edgeproxy", n.proxy.Run), places}
+	outer := []runningComponent{start("cron", n.cron.Run), start("queue", n.queue.Run), start("events", n.events.Run), start("edgeproxy", n.proxy.Run), traffic, places}
 	if n.traceExporter != nil {
 		outer = append(outer, start("traces", n.traceExporter.Run)) // stopped after the last request
 	}

@@ -194,6 +194,9 @@ func (d *devSession) run(ctx context.Context) (err error) {
 		}
 		defer watcher.Close()
 	}
+	if !d.tour {
+		defer d.printRequests(ctx)()
+	}
 	if d.tour {
 		err := runPlacementTour(ctx, d.cluster, d.dir, d.stdout, d.stderr)
 		if err == nil {

@@ -57,6 +57,7 @@ type TailQuery struct {
 	Method      []string       // alternatives, in any letter case
 	Path        string         // a path prefix, or a pattern for the whole path in which * matches any text
 	Region      perigee.Region // the entry or the execution region
+	Node        perigee.NodeID // the gateway that received the request
 	MinDuration time.Duration
 
 	Last   int  // begin with up to this many of the most recent buffered requests; at most 1,000
@@ -67,7 +68,7 @@ type TailQuery struct {
 func (q *TailQuery) Values() url.Values {
 	v := url.Values{
 		"function": {q.Function}, "status": q.Status, "method": q.Method, "path": {q.Path}, "region": {string(q.Region)},
-		"min_duration": {q.MinDuration.String()}, "last": {strconv.Itoa(q.Last)},
+		"node": {string(q.Node)}, "min_duration": {q.MinDuration.String()}, "last": {strconv.Itoa(q.Last)},
 	}
 	if q.Follow {
 		v.Set("follow", "1")
@@ -129,8 +130,9 @@ type RequestLookup struct {
 	// Request is nil if no node that responded still has the request, or if the key may not see its function.
 	Request *Request `json:"request,omitempty"`
 	// Withheld is set instead of Request if a residency rule excludes the queried node. It says where to ask instead.
-	Withheld string        `json:"withheld,omitempty"`
-	Missing  []TrafficNode `json:"missing,omitempty"` // nodes that did not respond
+	Withheld string         `json:"withheld,omitempty"`
+	Node     perigee.NodeID `json:"node,omitempty"`    // with Withheld: the node that has the request
+	Missing  []TrafficNode  `json:"missing,omitempty"` // nodes that did not respond
 }
 
 // LookupRequest finds a recent request by its ID. Each gateway keeps a bounded number of requests in memory, and keeps

@@ -136,7 +136,7 @@ func (m *meteredWriter) beginResponse(status int) {
 	}
 	if rep, ok := m.ResponseWriter.(edgeproxy.Reporter); ok {
 		r := m.result
-		r.Fuel, r.Partial = u.Fuel, !u.Final
+		r.Fuel, r.Partial, r.Exception = u.Fuel, !u.Final, u.Exception
 		rep.Report(r)
 	}
 }

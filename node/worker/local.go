@@ -83,7 +83,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		// The errors of a split's candidate are judged by comparison with the live revision's instead.
 		l.replicator.canaries.recordRequest(rev, (guest != nil || used.Exception != "") && !l.replicator.isSplitCandidate(h.rev))
 	}
-	res.Fuel = used.Fuel
+	res.Fuel, res.Exception = used.Fuel, used.Exception
 	if err == nil {
 		err = m.tunnelWebSocket(ctx, r.Body)
 	}

@@ -1,0 +1,112 @@
+package edgeproxy
+
+import (
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// RequestSummary describes a finished request to Config.Observe. Like the access log, it has no query string, and no
+// path if a residency rule excludes this node. Its text comes from clients and guests and may contain any bytes.
+type RequestSummary struct {
+	ID       string
+	Started  time.Time
+	Duration time.Duration // until the end of the response, or of the handshake of a WebSocket
+	Function string        // "" if the request matched no function
+	Method   string
+	Host     string
+	Path     string // escaped
+	Status   int    // 499 if the client left before the response
+	Bytes    int64  // size of the response body as sent
+
+	Trigger string // kind of trigger that sent the request, if any
+	Caller  string // function that sent the request, if any
+
+	Region    perigee.Region // "" if the function did not run; this node's region for cache hits
+	Node      perigee.NodeID
+	Revision  perigee.RevisionID
+	Placement string // why that node was chosen
+	ColdStart bool
+	CacheHit  bool
+
+	Failure *RequestFailure // nil unless the request was refused or failed
+}
+
+// RequestFailure explains why a request was refused or failed.
+type RequestFailure struct {
+	Refused   bool   // the gateway responded with an error without running the function
+	Exception bool   // the function threw an exception, crashed or exceeded a limit
+	Cause     string // label of the refusals metric, or "exception"
+	Message   string
+	Rule      string // the responsible setting, if any
+	Remedy    string
+}
+
+// maxSummaryTextBytes limits each client-supplied value in a RequestSummary.
+const maxSummaryTextBytes = 256
+
+// summary describes the finished request. It does not allocate for an ordinary successful request.
+func (v *requestState) summary(elapsed time.Duration) RequestSummary {
+	r := v.clientRequest
+	s := RequestSummary{
+		ID: v.meta.id, Started: v.startedAt, Duration: elapsed, Method: r.Method, Host: v.host, Status: v.response.status,
+		Bytes: v.response.wireBytes, Trigger: v.meta.triggerKind,
+	}
+	if v.excludingResidencyRule == "" {
+		s.Path = r.URL.EscapedPath()
+	}
+	// These strings share memory with the whole request line, which an observer would otherwise keep alive.
+	if len(r.Method)+len(r.Host)+len(r.RequestURI)+len(s.Path) > maxSummaryTextBytes {
+		for _, text := range [...]*string{&s.Method, &s.Host, &s.Path} {
+			*text = strings.Clone(truncateBytes(*text, maxSummaryTextBytes))
+		}
+	}
+	if v.fn != nil {
+		s.Function, s.Caller = v.fn.Name, perigee.CallerFrom(r.Context())
+	}
+	if v.err != nil || v.exception != "" {
+		s.Failure = v.failure()
+	}
+	switch {
+	case s.Failure != nil && s.Failure.Refused:
+	case v.runLocation == servedFromCache, v.cacheResult == cacheCollapsed:
+		s.Region, s.Node, s.Revision = v.proxy.cfg.Region, v.proxy.cfg.Self, v.fn.Live.ID
+		s.Placement, s.CacheHit = ReasonCached, true
+	case v.runLocation != ranNowhere:
+		s.Region, s.Node, s.Revision = v.receipt.Region, v.receipt.Node, v.receipt.Revision
+		s.Placement, s.ColdStart = v.receipt.Reason, v.receipt.Start == StartCold
+	}
+	return s
+}
+
+// failure explains the request's error or exception. It returns nil for redirects and for clients that disconnected.
+func (v *requestState) failure() *RequestFailure {
+	if v.exception != "" {
+		return &RequestFailure{
+			Exception: true, Cause: "exception", Message: "Uncaught exception: " + v.exception,
+			Remedy: "`perigee logs " + v.fn.Name + "` shows the function's output.",
+		}
+	}
+	pr := v.sentError
+	if pr == nil { // the response was aborted after its header
+		problem := errorResponseFor(v.err, v.fn)
+		pr = &problem
+	}
+	if pr.status < http.StatusBadRequest || pr.status == statusClientClosedRequest {
+		return nil
+	}
+	f := &RequestFailure{Cause: pr.causeLabel, Message: pr.message, Rule: pr.responsibleRule, Remedy: pr.remedy}
+	if v.sentError != nil && v.runLocation == ranNowhere {
+		f.Refused = true
+		return f
+	}
+	switch Fault(pr.causeLabel) {
+	case FaultBudget:
+		f.Refused = true
+	case FaultTrap, FaultDeadline, FaultMemory, FaultFuel, FaultNoResponse, FaultTooLarge, FaultBad:
+		f.Exception = true
+	}
+	return f
+}

@@ -1,0 +1,110 @@
+package traffic
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+)
+
+const requestIDDigits = 16
+
+// ParseID returns a request ID in its canonical form.
+func ParseID(s string) (string, error) {
+	id := strings.ToLower(strings.TrimSpace(s))
+	if len(id) != requestIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
+		return "", fmt.Errorf("invalid request ID %.40q: expected the %d hexadecimal digits after id= in the Perigee-Receipt header", s, requestIDDigits)
+	}
+	return id, nil
+}
+
+// serveLookup handles GET /v1/requests?id=.
+func (s *Service) serveLookup(w http.ResponseWriter, r *http.Request) {
+	id, err := ParseID(r.URL.Query().Get("id"))
+	if err != nil {
+		writeError(w, http.StatusBadRequest, err)
+		return
+	}
+	key := s.cfg.KeyOf(r)
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	var mu sync.Mutex // guards found and missing
+	var found *admin.RequestLookup
+	var missing []admin.TrafficNode
+	err = control.AskAll(ctx, s.cfg.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+		l, err := s.lookupOnNode(ctx, p.ID, id, key)
+		if err == nil && (l.Request != nil || l.Withheld != "") {
+			mu.Lock()
+			defer mu.Unlock()
+			found = &l
+			cancel() // only one node has the request
+		}
+		return err
+	}, func(p *perigee.Peer, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		missing = append(missing, admin.TrafficNode{Node: p.ID, Region: p.Region, Missing: printable(err.Error())})
+	})
+	if err != nil {
+		writeError(w, http.StatusServiceUnavailable, err)
+		return
+	}
+	if sortNodes(missing); found == nil {
+		found = &admin.RequestLookup{Missing: missing}
+	}
+	control.WriteJSON(w, http.StatusOK, found)
+}
+
+func (s *Service) lookupOnNode(ctx context.Context, node perigee.NodeID, id string, key perigee.KeyID) (l admin.RequestLookup, err error) {
+	if node == s.cfg.Self.ID {
+		return s.localLookup(ctx, id, key, s.cfg.Self)
+	}
+	b, err := control.Fetch(ctx, s.cfg.Control(node), "/requests/"+id+"?"+url.Values{"key": {string(key)}}.Encode())
+	if err == nil {
+		err = json.Unmarshal(b, &l)
+	}
+	return l, err
+}
+
+// localLookup finds a request on this node, for a client that is connected to the node relay.
+func (s *Service) localLookup(ctx context.Context, id string, key perigee.KeyID, relay perigee.NodeClaims) (l admin.RequestLookup, err error) {
+	visible, err := s.scope(ctx, key)
+	if err != nil {
+		return l, err
+	}
+	list, err := s.cfg.Recorder.search(func(r *request) bool { return r.ID == id && visible(r.Function) }, 1, nil)
+	if len(list) == 0 {
+		return l, err
+	}
+	r := &list[0]
+	allowedOn := func(n perigee.NodeClaims) bool {
+		return (&residencyCheck{view: s.cfg.View, nodes: []perigee.NodeClaims{n}}).allows(r)
+	}
+	switch {
+	case !allowedOn(s.cfg.Self): // about to be forgotten
+	case !allowedOn(relay):
+		l.Node = s.cfg.Self.ID
+		l.Withheld = fmt.Sprintf("node %s is outside the residency of this request: run this command on a node inside it, such as %s", relay.ID, s.cfg.Self.ID)
+	default:
+		l.Request = s.describe(r)
+	}
+	return l, nil
+}
+
+// serveNodeLookup handles GET /requests/{id} on the control connection.
+func (s *Service) serveNodeLookup(w http.ResponseWriter, r *http.Request) {
+	peer, _ := control.PeerOf(r)
+	l, err := s.localLookup(r.Context(), r.PathValue("id"), perigee.KeyID(r.URL.Query().Get("key")), peer)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusConflict)
+		return
+	}
+	control.WriteJSON(w, http.StatusOK, l)
+}

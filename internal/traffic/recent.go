@@ -1,0 +1,158 @@
+package traffic
+
+import (
+	"fmt"
+	"slices"
+)
+
+const (
+	maxRecentRequests = 5000 // requests that did not fail, of all functions together
+
+	// Failed requests are kept in two lists for each function, so that neither successful requests, nor a flood of
+	// refusals, nor another function's errors displace them. The lists share maxFailedRequests equally.
+	maxFailedRequests = 8000
+	minFailedPerList  = 8
+	maxFailedPerList  = 1000
+
+	maxFollowers         = 32  // concurrent streams on one node
+	maxQueuedPerFollower = 250 // requests between two reads; further ones are only counted
+)
+
+// recentRequests holds the most recent requests.
+type recentRequests struct {
+	ring   []request
+	next   int // index in ring of the next request, once ring is full
+	failed map[failureList][]request
+}
+
+type failureList struct {
+	function string
+	refused  bool
+}
+
+func isError(r *request) bool { return r.Failure != nil || r.Status >= 500 }
+
+func (b *recentRequests) add(r *request) {
+	switch {
+	case isError(r):
+		if b.failed == nil {
+			b.failed = map[failureList][]request{}
+		}
+		name := failureList{r.Function, r.Failure != nil && r.Failure.Refused}
+		_, known := b.failed[name]
+		b.failed[name] = append(b.failed[name], *r)
+		b.trim(name)
+		if !known { // the share of every list has shrunk
+			for other, list := range b.failed {
+				if len(list) > b.listLimit() {
+					b.trim(other)
+					b.failed[other] = slices.Clone(b.failed[other])
+				}
+			}
+		}
+	case len(b.ring) < maxRecentRequests:
+		b.ring = append(b.ring, *r)
+	default:
+		b.ring[b.next] = *r
+		b.next = (b.next + 1) % len(b.ring)
+	}
+}
+
+func (b *recentRequests) listLimit() int {
+	return min(max(maxFailedRequests/len(b.failed), minFailedPerList), maxFailedPerList)
+}
+
+func (b *recentRequests) trim(name failureList) {
+	list := b.failed[name]
+	if excess := len(list) - b.listLimit(); excess > 0 {
+		clear(list[:excess])
+		b.failed[name] = list[excess:]
+	}
+}
+
+// find returns the requests that match, in no particular order.
+func (b *recentRequests) find(match func(*request) bool) (found []request) {
+	search := func(list []request) {
+		for i := range list {
+			if match(&list[i]) {
+				found = append(found, list[i])
+			}
+		}
+	}
+	search(b.ring)
+	for _, list := range b.failed {
+		search(list)
+	}
+	return found
+}
+
+// retain drops the requests for which keep returns false.
+func (b *recentRequests) retain(keep func(*request) bool) {
+	drop := func(r request) bool { return !keep(&r) }
+	if slices.ContainsFunc(b.ring, drop) {
+		b.ring, b.next = slices.DeleteFunc(slices.Concat(b.ring[b.next:], b.ring[:b.next]), drop), 0
+	}
+	for name, list := range b.failed {
+		if b.failed[name] = slices.DeleteFunc(list, drop); len(b.failed[name]) == 0 {
+			delete(b.failed, name)
+		}
+	}
+}
+
+// follower collects new requests for one stream. Recorder.mu guards its fields and the calls to match.
+type follower struct {
+	match  func(*request) bool
+	queued []request
+	missed uint64
+}
+
+func (f *follower) offer(r *request) {
+	switch {
+	case !f.match(r):
+	case len(f.queued) < maxQueuedPerFollower:
+		f.queued = append(f.queued, *r)
+	default:
+		f.missed++
+	}
+}
+
+// search returns the last n buffered requests that match, oldest first. If f is not nil, it receives all later requests
+// until unfollow is called.
+func (r *Recorder) search(match func(*request) bool, n int, f *follower) ([]request, error) {
+	r.flush()
+	r.mu.Lock()
+	if f != nil {
+		if len(r.followers) >= maxFollowers {
+			r.mu.Unlock()
+			return nil, fmt.Errorf("%d clients are already following requests on this node: try again later", maxFollowers)
+		}
+		r.followers = append(r.followers, f)
+	}
+	var found []request
+	if n > 0 {
+		found = r.recent.find(match)
+	}
+	r.mu.Unlock()
+	sortRequests(found)
+	return found[max(len(found)-n, 0):], nil
+}
+
+// next returns the requests that a follower has collected since the last call, and how many it missed.
+func (r *Recorder) next(f *follower) (list []request, missed uint64) {
+	r.flush()
+	r.mu.Lock()
+	list, missed, f.queued, f.missed = f.queued, f.missed, nil, 0
+	r.mu.Unlock()
+	sortRequests(list)
+	return list, missed
+}
+
+func (r *Recorder) unfollow(f *follower) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.followers = slices.DeleteFunc(r.followers, func(other *follower) bool { return other == f })
+}
+
+func sortRequests(list []request) {
+	slices.SortFunc(list, func(a, b request) int { return a.Started.Compare(b.Started) })
+}

@@ -1,0 +1,222 @@
+package traffic
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Config holds the dependencies of a Service. All fields are required.
+type Config struct {
+	Self     perigee.NodeClaims
+	Recorder *Recorder
+	Dir      string // directory for the per-minute statistics; created when it is first needed
+
+	View    func() *perigee.View
+	Members func() []gossip.Member
+	Control func(perigee.NodeID) http.RoundTripper
+
+	// KeyOf returns the key of the user who made an admin request, or "" for the admin socket.
+	KeyOf func(*http.Request) perigee.KeyID
+	// Access returns a check of whether a key may see a function. The function "" stands for requests without a route.
+	// It fails if this node does not know the key.
+	Access func(context.Context, perigee.KeyID) (func(function string) error, error)
+
+	// Upgrading reports whether the previous process is still serving requests.
+	Upgrading func() bool
+
+	Logger *slog.Logger
+}
+
+// Service maintains a node's Recorder and answers queries about the whole cluster.
+type Service struct {
+	cfg   Config
+	cache resultCache
+
+	loaded chan struct{} // closed once Run has read the saved statistics
+}
+
+// New returns a Service. It starts nothing.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, loaded: make(chan struct{})}
+}
+
+// Handle registers the routes that other nodes use.
+func (s *Service) Handle(mux *http.ServeMux) {
+	mux.Handle("GET /traffic", control.MembersOnly(s.serveNodeTraffic))
+	mux.Handle("GET /requests", control.MembersOnly(s.serveNodeTail))
+	mux.Handle("GET /requests/{id}", control.MembersOnly(s.serveNodeLookup))
+}
+
+const maintenanceInterval = time.Second
+
+// Run loads the saved statistics, and then saves each minute as it ends. When ctx is canceled, it also saves the minute
+// in progress, so it should be stopped after the gateway.
+func (s *Service) Run(ctx context.Context) error {
+	r, disk := s.cfg.Recorder, newFiles(s.cfg.Dir)
+	upgrading := s.cfg.Upgrading()
+	s.load(disk)
+	close(s.loaded)
+	failing := false
+	save := func(blocks []block) {
+		for _, b := range blocks {
+			err := disk.save(b)
+			if err != nil && !failing {
+				s.cfg.Logger.Warn("failed to save traffic statistics; they are kept in memory", "err", err)
+			}
+			failing = err != nil
+		}
+	}
+	tick := time.NewTicker(maintenanceInterval)
+	defer tick.Stop()
+	var desired *perigee.Desired
+	for lastMinute := int64(0); ; {
+		if d := s.cfg.View().Desired; d != desired {
+			desired = d
+			s.applyConfiguration(d)
+		}
+		if upgrading && !s.cfg.Upgrading() {
+			upgrading = false
+			s.load(disk) // the previous process saved its last minute as it exited
+			s.cache.clear()
+		}
+		minute := minuteOf(time.Now())
+		save(r.closeMinutes(minute))
+		if minute != lastMinute {
+			lastMinute = minute
+			s.cache.clear()
+			if err := disk.removeBefore(r.history.expire(minute)); err != nil {
+				s.cfg.Logger.Warn("failed to remove old traffic statistics", "err", err)
+			}
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			save(r.closeMinutes(-1))
+			return nil
+		}
+	}
+}
+
+func (s *Service) load(disk *files) {
+	h := &s.cfg.Recorder.history
+	err := disk.load(func(blocks []block) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.addLocked(blocks...)
+	})
+	h.expire(minuteOf(time.Now()))
+	if err != nil {
+		s.cfg.Logger.Warn("failed to load traffic statistics", "err", err)
+	}
+}
+
+// applyConfiguration forgets the requests of functions that were removed or whose residency now excludes this node.
+func (s *Service) applyConfiguration(d *perigee.Desired) {
+	r := s.cfg.Recorder
+	r.flush()
+	here := residencyCheck{view: s.cfg.View, nodes: []perigee.NodeClaims{s.cfg.Self}}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.totals.update(d.Functions)
+	r.recent.retain(here.allows)
+}
+
+// residencyCheck decides whether the details of a request may be on all of some nodes. It is not safe for concurrent
+// use.
+type residencyCheck struct {
+	view    func() *perigee.View
+	nodes   []perigee.NodeClaims
+	desired *perigee.Desired // the configuration for which results is valid
+	results map[string]bool  // by function
+}
+
+func (c *residencyCheck) allows(r *request) bool {
+	d := c.view().Desired
+	if r.Function == "" {
+		for _, n := range c.nodes {
+			// A request without a path was refused by a gateway outside the residency, which recorded no details.
+			if _, ok := placement.Terminates(d, r.Host, n); !ok && r.Path != "" {
+				return false
+			}
+		}
+		return true
+	}
+	if d != c.desired {
+		c.desired, c.results = d, map[string]bool{}
+	}
+	allowed, known := c.results[r.Function]
+	if !known {
+		fn := d.Functions[r.Function]
+		allowed = fn != nil // the residency of a removed function is unknown
+		for _, n := range c.nodes {
+			allowed = allowed && excludingRule(d, fn, n) == ""
+		}
+		c.results[r.Function] = allowed
+	}
+	return allowed
+}
+
+// excludingRule returns the residency rule that keeps a function's requests away from a node, or "".
+func excludingRule(d *perigee.Desired, fn *perigee.Function, n perigee.NodeClaims) string {
+	if len(fn.Policy().Residency) == 0 {
+		return ""
+	}
+	if rule, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, n, d.Regions); !ok {
+		return rule
+	}
+	return ""
+}
+
+// scope returns a check of whether a key may see a function. The check is not safe for concurrent use.
+func (s *Service) scope(ctx context.Context, key perigee.KeyID) (func(function string) bool, error) {
+	if key == "" {
+		return func(string) bool { return true }, nil
+	}
+	check, err := s.cfg.Access(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	results := map[string]bool{}
+	return func(function string) bool {
+		allowed, known := results[function]
+		if !known {
+			allowed = check(function) == nil
+			results[function] = allowed
+		}
+		return allowed
+	}, nil
+}
+
+// checkAccess responds with an error and returns false unless the caller may see a function. Every caller may ask about
+// all functions, and gets those in its scope.
+func (s *Service) checkAccess(w http.ResponseWriter, r *http.Request, function string) bool {
+	key := s.cfg.KeyOf(r)
+	if function == "" || key == "" {
+		return true
+	}
+	check, err := s.cfg.Access(r.Context(), key)
+	if err == nil {
+		err = check(function)
+	}
+	if err != nil {
+		writeError(w, http.StatusForbidden, err)
+	}
+	return err == nil
+}
+
+func unknownFunctionError(name string) error {
+	return fmt.Errorf("no function %.80q: `perigee ls` lists all functions", name)
+}
+
+func writeError(w http.ResponseWriter, status int, err error) {
+	control.WriteJSON(w, status, admin.APIError{Error: err.Error()})
+}
