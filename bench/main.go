@@ -23,7 +23,7 @@ var benchmarks = []struct {
 	name    string
 	measure func(context.Context, io.Writer) error
 }{
-	{"isolation", measureIsolation}, {"slots", measureInstantiation}, {"fuel", measureFuelOverhead}, {"spin", measureInfiniteLoops}, {"reload", measureCodeReload}, {"idle", measureIdleMemory}, {"burst", measureBurst}, {"http", measureHTTPThroughput},
+	{"isolation", measureIsolation}, {"slots", measureInstantiation}, {"spin", measureInfiniteLoops}, {"reload", measureCodeReload}, {"idle", measureIdleMemory}, {"burst", measureBurst}, {"http", measureHTTPThroughput},
 }
 
 func main() {

@@ -10,7 +10,7 @@ import (
 // TestChargesEqualCosts walks through functions at random: whatever way is taken, what is paid must be what
 // the instructions cost, unless it ends in a trap.
 func TestChargesEqualCosts(t *testing.T) {
-	files := []string{"../../bench/testdata/fuel-c.wasm"}
+	files := []string{"../../bench/fuel/testdata/fuel-c.wasm"}
 	if dir := os.Getenv("PERIGEE_CONFORMANCE"); dir != "" {
 		more, _ := filepath.Glob(filepath.Join(dir, "wasip1", "*", "*.wasm"))
 		files = append(files, more[:min(len(more), 12)]...)

@@ -1,7 +1,7 @@
 // C workloads for measuring fuel overhead, with the same exports as main.go.
-// testdata/fuel-c.wasm is this file, built with clang 19, lld 19 and wasi-libc:
+// bench/fuel/testdata/fuel-c.wasm is this file, built with clang 19, lld 19 and wasi-libc:
 //
-//   clang-19 --target=wasm32-wasi -O2 -mexec-model=reactor -Wl,--strip-all -o ../../testdata/fuel-c.wasm fuel.c
+//   clang-19 --target=wasm32-wasi -O2 -mexec-model=reactor -Wl,--strip-all -o ../../fuel/testdata/fuel-c.wasm fuel.c
 #include <stdint.h>
 #include <stdlib.h>
 #include <stdio.h>
