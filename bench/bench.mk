@@ -3,6 +3,8 @@
 WASMTIME    := github.com/bytecodealliance/wasmtime-go/v39
 WIZER       := @bytecodealliance/wizer@11.0.3
 WORKERD     := workerd@1.20261211.1
+HTTPAPPS    := hono@4.13.28 zod@4.6.7 react@19.3.1 react-dom@19.3.1
+QUICKJS     := quickjs-wasi@3.7.1
 CADDY       := github.com/caddyserver/caddy/v2/cmd/caddy@v2.11.9
 H2SPEC      := github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible
 CACHETESTS  := http-cache-tests@0.4.5
@@ -103,15 +105,12 @@ bench-components: bin/perigee bin/wasmtime ## components compared with wasmtime 
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestOutsideComponents|TestComponentFigures)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
 
 .PHONY: bench-source
-bench-source: bin/perigee ## JavaScript and Python compared with workerd and gunicorn (needs npm and pip)
-	mkdir -p bin/source && echo '{"type":"module"}' >bin/source/package.json
-	npm install --prefix bin/source --no-audit --no-fund $(WORKERD) hono
-	-[ -e bin/source/lib ] || python3 -m pip install -q --target bin/source/lib flask==3.1.3 gunicorn==23.0.0
-	$(call benchmark,source) bin/perigee bin/source
+bench-source: bin/perigee ## startup, reload and deploy times of JavaScript and Python (needs uv or pip)
+	$(call benchmark,source) bin/perigee
 
 .PHONY: bench-python-dev
 bench-python-dev: bin/perigee ## time from saving a FastAPI app to its new response (needs uv or pip)
-	@$(call benchmark,source) bin/perigee bin/source fastapi
+	@$(call benchmark,source) bin/perigee fastapi
 
 .PHONY: bench-routing
 bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, root)
@@ -140,10 +139,17 @@ bench-runtime: ## the runtime compared with other engines (Linux; needs a C comp
 		CGO_LDFLAGS="-L$$lib/linux-$$(uname -m) -lwasmtime -lm -ldl -pthread" go build -o ../bin/bench . && ../bin/bench $(BENCH)
 
 .PHONY: bench-http
-bench-http: bin/perigee ## whole requests compared with workerd and wasmtime serve (needs wrk, npm, pip and cargo)
+bench-http: bin/perigee ## real programs compared with workerd, gunicorn and wasmtime serve (needs wrk, npm, pip and cargo)
 	-$(MAKE) bin/wasmtime
-	-npm install --prefix bench --no-save --no-audit --no-fund $(WORKERD)
-	cd bench && go build -o ../bin/http ./http && ../bin/http $(BENCH)
+	mkdir -p bin/http && echo '{}' >bin/http/package.json
+	npm install --prefix bin/http --no-audit --no-fund $(WORKERD) $(HTTPAPPS)
+	[ -e bin/http/lib ] || python3 -m pip install -q --target bin/http/lib flask==3.1.3 gunicorn==23.0.0
+	cd bench && go build -trimpath -o ../bin/benchmarks/http ./http && ../bin/benchmarks/http $(BENCH)
+
+.PHONY: bench-fuel
+bench-fuel: ## slowdown from fuel metering in compiled programs and interpreters (needs npm)
+	npm install --prefix bin/fuel --no-audit --no-fund --ignore-scripts $(QUICKJS)
+	$(call benchmark,fuel) $(BENCH)
 
 .PHONY: bench-crypto
 bench-crypto: ## time of PBKDF2 and SHA-256 in JavaScript, divided by the time in Node.js (needs node)

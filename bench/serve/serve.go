@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -25,6 +26,11 @@ type Node struct {
 // StartNode starts a node that listens on addr and stores its files in dir. The node is killed when ctx is
 // done. A started process is returned even on error.
 func StartNode(ctx context.Context, dir, addr string) (*Node, error) {
+	return StartNodeWithCode(ctx, dir, addr, "")
+}
+
+// StartNodeWithCode is like StartNode, but starts with the compiled code that SaveCode wrote to codeDir, if any.
+func StartNodeWithCode(ctx context.Context, dir, addr, codeDir string) (*Node, error) {
 	n := &Node{Addr: addr, dir: dir}
 	ip, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -41,6 +47,11 @@ func StartNode(ctx context.Context, dir, addr string) (*Node, error) {
 	if err := Run(init); err != nil {
 		return nil, err
 	}
+	if _, err := os.Stat(codeDir); err == nil {
+		if err := os.CopyFS(filepath.Join(dir, "data", "code"), os.DirFS(codeDir)); err != nil {
+			return nil, err
+		}
+	}
 	if n.Process, err = n.command(ctx, "node", "run", "--config", "node.toml"); err != nil {
 		return nil, err
 	}
@@ -48,6 +59,11 @@ func StartNode(ctx context.Context, dir, addr string) (*Node, error) {
 		return nil, err
 	}
 	return n, awaitListener(addr)
+}
+
+// SaveCode replaces codeDir with a copy of the node's compiled code.
+func (n *Node) SaveCode(codeDir string) error {
+	return errors.Join(os.RemoveAll(codeDir), os.CopyFS(codeDir, os.DirFS(filepath.Join(n.dir, "data", "code"))))
 }
 
 // Deploy deploys a module at http://NAME.test and waits until it is warm.
@@ -63,8 +79,14 @@ func (n *Node) Deploy(ctx context.Context, name, wasm string) error {
 	if err := os.Link(wasm, filepath.Join(dir, "f.wasm")); err != nil { // bundles cannot contain symbolic links
 		return err
 	}
-	manifest := fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\n[[route]]\nhost = %q\n", name, name+".test")
-	if err := os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte(manifest), 0o600); err != nil {
+	return n.DeployDir(ctx, name, `wasm = "f.wasm"`)
+}
+
+// DeployDir deploys the files in the node's subdirectory NAME at http://NAME.test and waits until they are warm.
+// settings holds the top-level keys of the manifest.
+func (n *Node) DeployDir(ctx context.Context, name, settings string) error {
+	manifest := fmt.Sprintf("name = %q\n%s\n[[route]]\nhost = %q\n", name, settings, name+".test")
+	if err := os.WriteFile(filepath.Join(n.dir, name, "perigee.toml"), []byte(manifest), 0o600); err != nil {
 		return err
 	}
 	c, err := n.command(ctx, "deploy", name, "--wait", "5m", "--timeout", "5m")
@@ -114,22 +136,29 @@ func awaitListener(addr string) error {
 
 // Await waits until a server responds with 200.
 func Await(ctx context.Context, addr, host, path string) error {
+	_, err := AwaitBody(ctx, addr, host, path)
+	return err
+}
+
+// AwaitBody is like Await, and returns the response body.
+func AwaitBody(ctx context.Context, addr, host, path string) (string, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
 	if err != nil {
-		return err
+		return "", err
 	}
 	r.Host = host
 	for deadline := time.Now().Add(10 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		resp, err := http.DefaultClient.Do(r)
 		if err == nil {
+			body, readErr := io.ReadAll(resp.Body)
 			resp.Body.Close()
 			if resp.StatusCode == http.StatusOK {
-				return nil
+				return string(body), readErr
 			}
 			err = errors.New(resp.Status)
 		}
 		if time.Now().After(deadline) {
-			return err
+			return "", err
 		}
 	}
 }

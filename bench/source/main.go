@@ -17,20 +17,16 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
-
-	esbuild "github.com/evanw/esbuild/pkg/api"
 )
 
 func main() {
-	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "usage: source PERIGEE PACKAGES [start] [deploy] [hono] [python] [fastapi]  (PACKAGES is the directory that contains node_modules)")
+	if len(os.Args) < 2 {
+		fmt.Fprintln(os.Stderr, "usage: source PERIGEE [start] [deploy] [python] [fastapi]")
 		os.Exit(2)
 	}
-	if err := run(os.Args[1], os.Args[2], os.Args[3:]); err != nil {
+	if err := run(os.Args[1], os.Args[2:]); err != nil {
 		fmt.Fprintln(os.Stderr, "bench-source:", err)
 		os.Exit(1)
 	}
@@ -38,18 +34,15 @@ func main() {
 
 // benchEnv holds the paths shared by all benchmarks.
 type benchEnv struct {
-	perigeeBinary, packagesDir, dir string
-	codeCacheDir                    string // XDG_CACHE_HOME of the child processes
+	perigeeBinary, dir string
+	codeCacheDir       string // XDG_CACHE_HOME of the child processes
 }
 
-func run(perigee, packages string, only []string) (err error) {
+func run(perigee string, only []string) (err error) {
 	b := &benchEnv{codeCacheDir: os.Getenv("XDG_CACHE_HOME")}
-	for _, p := range []*string{&perigee, &packages} {
-		if *p, err = filepath.Abs(*p); err != nil {
-			return err
-		}
+	if b.perigeeBinary, err = filepath.Abs(perigee); err != nil {
+		return err
 	}
-	b.perigeeBinary, b.packagesDir = perigee, packages
 	if b.dir, err = os.MkdirTemp("", "perigee-bench-source-"); err != nil {
 		return err
 	}
@@ -57,7 +50,7 @@ func run(perigee, packages string, only []string) (err error) {
 	for _, f := range []struct {
 		name string
 		take func() error
-	}{{"start", b.measureStarts}, {"deploy", b.measureDeploys}, {"hono", b.measureHono}, {"python", b.measurePython}, {"fastapi", b.measureFastAPIReload}} {
+	}{{"start", b.measureStarts}, {"deploy", b.measureDeploys}, {"python", b.measurePython}, {"fastapi", b.measureFastAPIReload}} {
 		if len(only) > 0 && !slices.Contains(only, f.name) {
 			continue
 		}
@@ -227,100 +220,4 @@ func clientFor(port string, conns int) *http.Client {
 			return new(net.Dialer).DialContext(ctx, network, "127.0.0.1:"+port)
 		},
 	}}
-}
-
-const honoApp = `import { Hono } from 'hono'
-const app = new Hono()
-app.get('/', (c) => c.text('home'))
-app.get('/items/:id', (c) => c.json({ id: c.req.param('id'), tags: ['a', 'b'] }))
-export default app
-`
-
-const workerdConfig = `using Workerd = import "/workerd/workerd.capnp";
-const config :Workerd.Config = (
-  services = [(name = "main", worker = (modules = [(name = "worker", esModule = embed "worker.js")], compatibilityDate = "2026-01-01"))],
-  sockets = [(name = "http", address = "127.0.64.9:18787", http = (), service = "main")]
-);
-`
-
-// measureHono compares a Hono app's request rate on Perigee and workerd in alternating runs.
-func (b *benchEnv) measureHono() error {
-	workerd := filepath.Join(b.packagesDir, "node_modules", ".bin", "workerd")
-	if _, err := os.Stat(workerd); err != nil {
-		fmt.Fprintln(os.Stderr, "hono_vs_workerd: workerd is not installed")
-		return nil
-	}
-	app := filepath.Join(b.packagesDir, "app.js")
-	manifest := filepath.Join(b.packagesDir, "perigee.toml")
-	defer os.Remove(app)
-	defer os.Remove(manifest)
-	if err := errors.Join(os.WriteFile(app, []byte(honoApp), 0o644), os.WriteFile(manifest, []byte("name = \"hono\"\nsource = \"app.js\"\nwarm = \"/items/1\"\n"), 0o644)); err != nil {
-		return err
-	}
-	r := esbuild.Build(esbuild.BuildOptions{EntryPoints: []string{app}, Bundle: true, Format: esbuild.FormatESModule, Outfile: filepath.Join(b.dir, "worker.js"), Write: true})
-	if len(r.Errors) > 0 {
-		return errors.New(r.Errors[0].Text)
-	}
-	config := b.writeFile("config.capnp", workerdConfig)
-	other := exec.Command(workerd, "serve", config)
-	other.Stderr = os.Stderr
-	if err := other.Start(); err != nil {
-		return err
-	}
-	defer func() { _ = other.Process.Kill(); _ = other.Wait() }()
-	s, err := b.startDev(app)
-	if err != nil {
-		return err
-	}
-	defer s.stop()
-	var ours, theirs int64
-	for range 3 {
-		n, err := countResponses(clientFor(s.httpsPort, 8), "https://hono.localhost:"+s.httpsPort+"/items/7")
-		if err != nil {
-			return err
-		}
-		ours += n
-		if n, err = countResponses(&http.Client{Transport: &http.Transport{MaxConnsPerHost: 8, MaxIdleConnsPerHost: 8}}, "http://127.0.64.9:18787/items/7"); err != nil {
-			return err
-		}
-		theirs += n
-	}
-	printResult("hono_requests_s", float64(ours)/9, 0)
-	printResult("workerd_requests_s", float64(theirs)/9, 0)
-	printResult("hono_vs_workerd", float64(ours)/float64(theirs), 2)
-	return nil
-}
-
-// countResponses sends requests over 8 connections for three seconds and returns the number of responses.
-func countResponses(c *http.Client, url string) (int64, error) {
-	var n atomic.Int64
-	var wg sync.WaitGroup
-	errs := make(chan error, 8)
-	end := time.Now().Add(3 * time.Second)
-	for range 8 {
-		wg.Go(func() {
-			for time.Now().Before(end) {
-				resp, err := c.Get(url)
-				if err == nil {
-					_, err = io.Copy(io.Discard, resp.Body)
-					resp.Body.Close()
-					if resp.StatusCode != http.StatusOK {
-						err = fmt.Errorf("%s: %s", url, resp.Status)
-					}
-				}
-				if err != nil {
-					errs <- err
-					return
-				}
-				n.Add(1)
-			}
-		})
-	}
-	wg.Wait()
-	select {
-	case err := <-errs:
-		return 0, err
-	default:
-		return n.Load(), nil
-	}
 }
