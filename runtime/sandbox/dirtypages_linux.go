@@ -95,6 +95,9 @@ func (t *dirtyPageTracker) restore(b []byte, img *memoryImage) error {
 	})
 }
 
+// release drops all pages of b. Later accesses see the mapped image again, or zeroes beyond its end.
+func (*dirtyPageTracker) release(b []byte) error { return unix.Madvise(b, unix.MADV_DONTNEED) }
+
 // scanDirtyPages calls found with the offsets of each range of private pages, whether resident or swapped out. The
 // kernel may stop a scan early, so the loop resumes from that position.
 func (t *dirtyPageTracker) scanDirtyPages(start uint64, size int64, found func(from, to int64)) error {

@@ -14,3 +14,5 @@ func openDirtyPageTracker() (*dirtyPageTracker, error) {
 func (*dirtyPageTracker) close() {}
 
 func (*dirtyPageTracker) restore([]byte, *memoryImage) error { return nil }
+
+func (*dirtyPageTracker) release([]byte) error { return nil }

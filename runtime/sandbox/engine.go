@@ -13,7 +13,8 @@
 // All guest memory, including images, comes from one budget, of which a module may use three quarters. Idle instances
 // are evicted when memory is needed.
 //
-// The package starts no goroutines apart from timers that release idle memory.
+// The package starts no goroutines apart from timers that release idle memory, and a short one that moves a busy
+// module's code to huge pages.
 package sandbox
 
 import (
@@ -37,7 +38,7 @@ import (
 type Config struct {
 	Cache  string            // directory written by Compile; if empty, Load compiles in this process
 	Memory int64             // bytes of all instances and images together
-	Turns  int               // long-running guests that may run concurrently; default GOMAXPROCS-1, at least 1
+	Turns  int               // long-running guests that may run concurrently; default GOMAXPROCS
 	Taken  func(delta int64) // optional callback for each change in reserved memory
 	Logger *slog.Logger      // default slog.Default()
 
@@ -60,7 +61,7 @@ type Engine struct {
 // New creates an engine with the metering host module. Instantiate other host modules in Engine.Wasm.
 func New(ctx context.Context, c Config) (_ *Engine, err error) {
 	if c.Turns == 0 {
-		c.Turns = max(1, goruntime.GOMAXPROCS(0)-1)
+		c.Turns = goruntime.GOMAXPROCS(0)
 	}
 	if c.Taken == nil {
 		c.Taken = func(int64) {}
@@ -78,6 +79,9 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 			err = errors.Join(err, e.Close(ctx))
 		}
 	}()
+	if e.scheduler.network, err = newNetworkPoller(); err != nil {
+		return nil, fmt.Errorf("create the scheduler's pipe: %w", err)
+	}
 	if c.Cache != "" {
 		if e.cache, err = wazero.NewCompilationCacheWithDir(c.Cache); err != nil {
 			return nil, fmt.Errorf("open the code cache: %w", err)
@@ -100,8 +104,11 @@ func (e *Engine) Close(ctx context.Context) (err error) {
 	if e.dirtyPages != nil {
 		e.dirtyPages.close()
 	}
+	if e.scheduler.network != nil {
+		err = e.scheduler.network.close()
+	}
 	if e.wasm != nil {
-		err = e.wasm.Close(ctx)
+		err = errors.Join(err, e.wasm.Close(ctx))
 	}
 	if e.cache != nil {
 		err = errors.Join(err, e.cache.Close(ctx))

@@ -13,7 +13,7 @@ import (
 )
 
 // fuelPerRefill is the fuel added by each refill, enough for a few hundred microseconds. It bounds how long a guest can
-// delay garbage collection, network I/O and its own timeout.
+// delay garbage collection and its own timeout, and by how much it can overrun its time slice.
 const fuelPerRefill = 250_000
 
 // initialFuel is how much fuel a guest may use before it first has to wait for the scheduler.
@@ -43,20 +43,29 @@ func (i *Instance) refillFuel(ctx context.Context, left int64) int64 {
 			panic(ErrFuel)
 		}
 	}
-	start := time.Now()
-	turns := i.module.engine.scheduler
-	if i.holdsTimeSlice {
-		i.holdsTimeSlice = turns.yieldTimeSlice(ctx, i.timeSliceCount)
-	} else {
-		i.holdsTimeSlice = turns.acquireTimeSlice(ctx, i.timeSliceCount)
-	}
-	i.timeSliceCount++
-	i.recordSchedulerDelay(time.Since(start))
-	if !i.holdsTimeSlice {
-		panic(context.Cause(ctx))
+	if !i.holdsTimeSlice || time.Since(i.timeSliceStart) >= timeSlice {
+		i.awaitTimeSlice(ctx)
+		i.timeSliceStart = time.Now()
+		i.timeSliceCount++
 	}
 	i.fuelGranted += more - left
 	return more
+}
+
+// awaitTimeSlice ends the guest's time slice, if it holds one, and waits for the next. It aborts a canceled guest.
+func (i *Instance) awaitTimeSlice(ctx context.Context) {
+	start := time.Now()
+	if s := i.module.engine.scheduler; i.holdsTimeSlice {
+		i.holdsTimeSlice = s.yieldTimeSlice(ctx, i.timeSliceCount)
+	} else {
+		i.holdsTimeSlice = s.acquireTimeSlice(ctx, i.timeSliceCount)
+	}
+	waited := time.Since(start)
+	i.blockedTime += waited
+	i.schedulerWaitTime += waited
+	if !i.holdsTimeSlice {
+		panic(context.Cause(ctx))
+	}
 }
 
 // bytesPerFuel is the number of bytes that a host function processes per unit of fuel, the same rate as for bulk memory
@@ -85,22 +94,12 @@ func (i *Instance) Await(ctx context.Context, f func()) {
 		f()
 	}()
 	if heldSlice {
-		start = time.Now()
-		i.holdsTimeSlice = i.module.engine.scheduler.acquireTimeSlice(ctx, i.timeSliceCount)
-		if i.recordSchedulerDelay(time.Since(start)); !i.holdsTimeSlice {
-			panic(context.Cause(ctx))
-		}
+		i.awaitTimeSlice(ctx)
 	}
 }
 
 // Yield releases the guest's time slice. Call it after the guest has returned, before waiting for anything.
 func (i *Instance) Yield() { i.releaseTimeSlice() }
-
-// recordSchedulerDelay records time spent waiting for the scheduler.
-func (i *Instance) recordSchedulerDelay(d time.Duration) {
-	i.blockedTime += d
-	i.schedulerWaitTime += d
-}
 
 // releaseTimeSlice returns the guest's time slice to the scheduler, if it holds one.
 func (i *Instance) releaseTimeSlice() {

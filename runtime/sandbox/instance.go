@@ -25,6 +25,7 @@ type Instance struct {
 	stackReservedBytes int64                   // bytes reserved for stacks
 	heapReservedBytes  int64                   // bytes reserved by Take
 	reused             bool                    // the instance is being reused
+	resets             int                     // times that the memory was reset to the image
 	idleSince          time.Time               // when the instance entered the pool
 
 	// State of the current request.
@@ -32,6 +33,7 @@ type Instance struct {
 	fuelGranted           int64         // total fuel granted
 	bytesNotChargedAsFuel int           // bytes passed to Charge that do not add up to a unit of fuel yet
 	holdsTimeSlice        bool          // the guest holds a time slice
+	timeSliceStart        time.Time     // when the current time slice began
 	timeSliceCount        int           // time slices received so far
 	blockedTime           time.Duration // time blocked in host functions or the scheduler
 	schedulerWaitTime     time.Duration // the part of blockedTime spent in the scheduler
@@ -126,6 +128,7 @@ func (i *Instance) End(clean bool) {
 	m := i.module
 	if i.mod != nil {
 		m.updatePeak(i.memory.size)
+		i.countUse()
 	}
 	if clean && i.mod != nil && !i.mod.IsClosed() && i.prepareForReuse() {
 		i.memory.trimReservation(m.peakMemoryBytes.Load())
@@ -133,6 +136,23 @@ func (i *Instance) End(clean bool) {
 		return
 	}
 	i.destroy()
+}
+
+// busyModuleUses is the number of uses after which a module's code is worth moving to huge pages, which takes about
+// 20 ms for a language engine.
+const busyModuleUses = 200
+
+// countUse counts a use of the module's code.
+func (i *Instance) countUse() {
+	if i.module.uses.Add(1) != busyModuleUses {
+		return
+	}
+	for _, f := range i.exportedFuncs {
+		if f != nil {
+			go useHugePages(f)
+			return
+		}
+	}
 }
 
 // prepareForReuse prepares the instance for reuse and reports whether that was possible.
@@ -167,7 +187,7 @@ func (i *Instance) restoreFromImage(t *dirtyPageTracker) bool {
 		return false
 	}
 	b, err := i.memory.space.grow(i.memory.size)
-	if err != nil || t.restore(b, i.image) != nil {
+	if err != nil || i.restoreMemory(t, b) != nil {
 		return false
 	}
 	if grown > 0 && !i.shrinkMemoryToImage() {
@@ -175,6 +195,19 @@ func (i *Instance) restoreFromImage(t *dirtyPageTracker) bool {
 	}
 	i.restoreGlobals()
 	return true
+}
+
+// resetsPerRelease is how often a reset releases the instance's private pages instead of restoring them. A restored
+// page stays private, so every later reset copies it again, even if only one large request ever wrote to it. After a
+// release, the next request pays a page fault for each page that it uses.
+const resetsPerRelease = 256
+
+// restoreMemory resets the instance's memory, b, to the image.
+func (i *Instance) restoreMemory(t *dirtyPageTracker, b []byte) error {
+	if i.resets++; i.resets%resetsPerRelease == 0 {
+		return t.release(b)
+	}
+	return t.restore(b, i.image)
 }
 
 // shrinkMemoryToImage reduces the guest's memory to the size of the image, for which wazero has no API. Compiled code

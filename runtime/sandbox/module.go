@@ -50,6 +50,7 @@ type Module struct {
 	image           *memoryImage // initial state of new instances
 	pool            instancePool
 	peakMemoryBytes atomic.Int64 // recent peak memory use, reserved for each new instance
+	uses            atomic.Int64 // uses of instances since the code was mapped
 }
 
 // Load maps the code of a rewritten module. The code must be in the cache: wazero looks it up by the skeleton, and on a
@@ -187,6 +188,7 @@ func (m *Module) Sleep() {
 
 // Wake maps the code again; wasm is the Skeleton field of the module that Load was given.
 func (m *Module) Wake(ctx context.Context, wasm []byte) (err error) {
+	m.uses.Store(0)
 	if m.code, err = m.engine.wasm.CompileModule(ctx, wasm); err != nil {
 		return fmt.Errorf("map compiled code: %w", err)
 	}

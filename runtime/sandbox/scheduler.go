@@ -5,13 +5,20 @@ import (
 	goruntime "runtime"
 	"slices"
 	"sync"
+	"time"
 )
 
-// scheduler limits how many guests run concurrently, leaving CPU capacity for the garbage collector and network I/O. A
-// time slice lasts for one grant of fuel. The first grant needs no slice, so short calls never wait. The waiter with
-// the fewest slices so far goes first (least attained service), but every fourth slice goes to the oldest waiter to
-// prevent starvation. In FIFO order, a guest competing with 16 infinite loops would wait 6.7 ms.
+// timeSlice is how long a guest runs before other guests and goroutines get a turn. Longer slices do not raise the
+// throughput, and they add to the latency of other requests.
+const timeSlice = 500 * time.Microsecond
+
+// scheduler limits how many guests run concurrently to the number of CPUs, so that other goroutines never queue behind
+// more than one guest. The first grant of fuel needs no time slice, so short calls never wait. The waiter with the
+// fewest slices so far goes first (least attained service), but every fourth slice goes to the oldest waiter to prevent
+// starvation. In FIFO order, a guest would wait for every infinite loop that it competes with.
 type scheduler struct {
+	network *networkPoller // may be nil
+
 	mu                sync.Mutex
 	freeTimeSlices    int
 	waiting           []waiter // oldest first
@@ -35,13 +42,22 @@ func (t *scheduler) acquireTimeSlice(ctx context.Context, priorTimeSlices int) b
 	return t.waitForTimeSlice(ctx, priorTimeSlices)
 }
 
-// yieldTimeSlice gives up the time slice and waits for another. If no guest is waiting, it keeps the slice and only
-// yields to other goroutines.
+// yieldTimeSlice gives up the time slice and waits for another. If guests occupy all CPUs, it first lets network I/O
+// and other goroutines run. If no guest is waiting, it keeps the slice.
 func (t *scheduler) yieldTimeSlice(ctx context.Context, priorTimeSlices int) bool {
+	t.mu.Lock()
+	idleCPU := t.freeTimeSlices > 0
+	t.mu.Unlock()
+	if idleCPU { // yielding would only move the guest to a CPU with cold caches
+		return true
+	}
+	if t.network != nil {
+		t.network.poll()
+	}
+	goruntime.Gosched()
 	t.mu.Lock()
 	if len(t.waiting) == 0 {
 		t.mu.Unlock()
-		goruntime.Gosched()
 		return true
 	}
 	t.grantNextTimeSlice()
