@@ -162,3 +162,7 @@ bench-python-engine: bin/perigee ## memory while the Python engine compiles, and
 .PHONY: bench-hello
 bench-hello: bin/perigee ## rate and memory of a JavaScript hello function, relative to the last release (Linux; needs curl and jq)
 	@bench/hello.sh $$(internal/test/compat/build-release.sh 259d872) bin/perigee
+
+.PHONY: bench-workflow
+bench-workflow: ## cost of the metrics per function, accuracy of traffic splits, and reload time of perigee dev
+	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMetricsFigures$$' -v ./node | $(FIGURES)
