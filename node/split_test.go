@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -234,4 +236,67 @@ func TestSplitRollbackSurvivesRestart(t *testing.T) {
 		return err
 	})
 	served(t, f.Cluster, "shop", "new")
+}
+
+// TestSplitOnColdReplica runs a candidate on a replica that only stores it, and checks what may change a split.
+func TestSplitOnColdReplica(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	f := splitFixture{cluster(t, "fra", "wdc"), t}
+	op, ctx := f.Operator(), t.Context()
+	policy := perigee.Policy{Warm: map[string]int{"fra": 1}}
+	moved := pack(t, "shop", wasmtest.Answer("moved"), policy)
+	moved.Routes = []perigee.Route{{Host: "other.localhost"}}
+	otherRoutes, _, err := deployAs(ctx, op, moved)
+	f.must(otherRoutes, err)
+	_, _, err = deployAs(ctx, op, pack(t, "shop", wasmtest.Answer("old"), policy))
+	noError(t, err)
+	candidate := pack(t, "shop", wasmtest.Environ(), policy)
+	candidate.Steer, candidate.Secrets = "force", []string{"TOKEN"}
+	setSecret := func(value string) {
+		_, _, err := op.SetSecret(ctx, "shop", "TOKEN", []byte(value), &policy)
+		noError(t, err)
+	}
+	setSecret("one")
+	f.must(f.deploySplit(candidate, 100))
+	f.await("the split runs", (*placement.Split).Running)
+	before := status(t, op, "shop")
+	if !slices.ContainsFunc(before.Holders, func(h node.Holder) bool { return h.Node == "wdc-1" && h.Wanted == perigee.Held }) {
+		t.Fatalf("wdc-1 is not a cold replica: %+v", before.Holders)
+	}
+	for _, value := range []string{"one", "two"} {
+		setSecret(value)
+		eventually(t, time.Minute, "the candidate runs in wdc with the secret", func() error {
+			if body := f.bodies(f.Members()[0], "/?perigee-force=wdc", 1)[0]; !strings.Contains(body, "TOKEN="+value) {
+				return fmt.Errorf("got %q", body)
+			}
+			return nil
+		})
+	}
+	eventually(t, time.Minute, "wdc-1 has loaded the candidate", func() error {
+		if w := f.Members()[1].View().Observed.Nodes["wdc-1"].Revisions[before.Split.Candidate.ID]; w != perigee.Warm {
+			return fmt.Errorf("it is %v", w)
+		}
+		return nil
+	})
+
+	// Records that bypass the checks of the commands must not change the split in forbidden ways.
+	recordOf := func(id perigee.RevisionID) perigee.Digest {
+		return before.Revisions[slices.IndexFunc(before.Revisions, func(r node.RevisionStatus) bool { return r.ID == id })].Record
+	}
+	oncall := login(t, f.Cluster, f.Members()[0], record.TokenDeploy, record.Scope{Functions: []string{"shop"}, PlacementOnly: true})
+	ptr := &record.Pointer{Function: "shop", Revision: recordOf(before.Live.ID), Placement: &perigee.Policy{}}
+	_, err = oncall.Place(ctx, signAs(t, oncall, before.Heads, ptr))
+	noError(t, err)
+	after := status(t, op, "shop")
+	if after.Placement == nil || after.Split == nil {
+		t.Fatalf("a placement-only key left the placement %+v and the split %+v", after.Placement, after.Split)
+	}
+	ptr.Split = &record.Split{Revision: recordOf(otherRoutes.Revision), Settings: before.Split.SplitSettings}
+	_, err = op.Submit(ctx, signAs(t, op, after.Heads, ptr))
+	noError(t, err)
+	if s := f.split(); s != nil {
+		t.Errorf("a revision with other routes became the candidate: %+v", s)
+	}
 }

@@ -29,7 +29,7 @@ func printPrivateAccess(w io.Writer, m *perigee.Manifest) {
 func printPrivateHint(w io.Writer, m *perigee.Manifest) {
 	needsURL := func(t perigee.Trigger) bool { return t.Webhook != "" || t.Key != "" }
 	if !m.Private && len(m.On) > 0 && len(m.Routes) == 0 && m.Files == "" && !slices.ContainsFunc(m.On, needsURL) {
-		fmt.Fprintf(w, "hint: anyone can call %s at its URL; if only its triggers should run it, add `private = true` at the top of perigee.toml\n", m.Name)
+		fmt.Fprintf(w, "hint: %s has a public URL; if only its triggers should run it, add `private = true` at the top of perigee.toml\n", m.Name)
 	}
 }
 

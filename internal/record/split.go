@@ -19,6 +19,7 @@ var sharedManifestKeys = []struct {
 	key  string
 	only func(m *perigee.Manifest) perigee.Manifest
 }{
+	{"environment", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Environment: m.Environment} }},
 	{"private", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Private: m.Private} }},
 	{"allowed_callers", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{AllowedCallers: m.AllowedCallers} }},
 	{"route", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Routes: m.Routes} }},
