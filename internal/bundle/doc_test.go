@@ -85,7 +85,7 @@ func fieldIndex(t reflect.Type, tag string) []int {
 // TestDocExamples validates the manifests in the reference and the guides.
 func TestDocExamples(t *testing.T) {
 	var doc []byte
-	for _, page := range []string{"manifest", "deploying", "outbound", "static-sites"} {
+	for _, page := range []string{"manifest", "deploying", "environments", "outbound", "static-sites"} {
 		text, err := os.ReadFile("../../docs/" + page + ".md")
 		if err != nil {
 			t.Fatal(err)

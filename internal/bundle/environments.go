@@ -56,6 +56,9 @@ func SelectEnvironment(top *perigee.Manifest, doc *strict.Doc, name string) (*pe
 	if name == perigee.PreviewEnvironment {
 		m.Placement.Warm = nil
 	}
+	if table.Private {
+		m.Routes = nil
+	}
 	overlay(reflect.ValueOf(m).Elem(), reflect.ValueOf(table), doc, prefix)
 	if doc.Has(prefix + "on") {
 		m.On = slices.Clone(m.On)

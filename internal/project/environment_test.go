@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/bundle"
 )
 
 const productionManifest = `name = "shop"
@@ -46,6 +47,7 @@ func TestEnvironments(t *testing.T) {
 		"overrides": {toml("[environments.staging]\ninherit = ['env', 'outbound']\nenv.MODE = 'test'\nsecrets = []\nlimits.timeout = '5s'\nplacement.warm.ams = 1\n[[environments.staging.on]]\nqueue = 'q'\nretry = 0"), staging, []string{
 			`"env":{"COLOR":"red","MODE":"test"}`, "tcp://db", `!"secrets"`, `"memory":"64MiB","timeout":"5s"`, `"warm":{"ams":1}`, `"residency":["eu"]`, `"on":[{"queue":"q","retry":-1}]`, "!variables"}},
 		"preview":              {toml("[environments.staging]"), preview, []string{`"name":"shop-preview-feature-cart-`, `"branch":"feature/cart","ttl":"168h0m0s"`, `!"cron"`, `!"warm"`}},
+		"private preview":      {toml("[environments.preview]\nprivate = true"), preview, []string{`"private":true`, `!"routes"`}},
 		"preview with cron":    {toml("[environments.preview]\non = [{ cron = '@daily' }]"), preview, []string{"perigee.toml:12:1: environments.preview.on[0]: a preview runs no schedules"}},
 		"preview with host":    {toml("[environments.preview]\nroute = [{ host = 'p.example.com' }]"), preview, []string{"each preview has its own host"}},
 		"preview with store":   {toml("[environments.preview]\nstate.carts.store = 'nats'"), preview, []string{"cannot use an external store"}},
@@ -80,6 +82,9 @@ func TestEnvironments(t *testing.T) {
 				production, err := Load(dir, Options{})
 				if err != nil {
 					t.Fatal(err)
+				}
+				if tt.env.Name != "" && bundle.UnsupportedManifestKey(p.Manifest, 5) == "" {
+					t.Error("nodes of the previous release would accept the environment")
 				}
 				manifest, _ := json.Marshal(p.Manifest)
 				got = fmt.Sprintln(string(manifest), NotInherited(production.Manifest, p.Manifest), p.warnings)
@@ -129,6 +134,7 @@ func TestLocalVariablesAreNeverPacked(t *testing.T) {
 		"static files":       {files{"perigee.toml": manifest + "files = 'public'", "app.js": worker, "public/.env.local": "A=hunter2", "public/.dev.vars": "A=hunter2"}, false},
 		"included directory": {files{"perigee.toml": manifest + "include = ['data']", "app.js": reader, "data/.env": "A=hunter2"}, false},
 		"included file":      {files{"perigee.toml": manifest + "include = ['.env']", "app.js": reader}, true},
+		"embedded":           {files{"perigee.toml": "name = 'a'\nwasm = 'a.wasm'", "a.wasm": "\x00asm DATABASE_PASSWORD=hunter2\n", ".dev.vars": "DATABASE_PASSWORD=hunter2\n"}, true},
 		"symbolic link":      {files{"perigee.toml": manifest + "include = ['vars']", "app.js": reader, "vars": "-> .env"}, true},
 		"imported as text":   {files{"wrangler.toml": "name = 'a'\nmain = 'app.js'\nrules = [{ type = 'Text', globs = ['**/.env'] }]", "app.js": "import text from './.env'; export default { fetch: () => new Response(text) }"}, true},
 	} {

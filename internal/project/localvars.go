@@ -1,10 +1,12 @@
 package project
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -76,8 +78,29 @@ func (p *Project) applyLocalVariables() error {
 func checkNoLocalVariables(inputs []string) error {
 	for _, file := range inputs {
 		if real, _ := filepath.EvalSymlinks(file); dotenv.IsFile(file) || dotenv.IsFile(real) { // real is empty for a generated module
-			return fmt.Errorf("%s may contain passwords and is never deployed: do not include or import it, and upload its values with `perigee secret import`", file)
+			return errLocalVariablesPacked(file)
 		}
 	}
 	return nil
+}
+
+// minEmbeddedFileBytes keeps a short file such as "PORT=8080" from matching unrelated text in a module.
+const minEmbeddedFileBytes = 16
+
+// checkNoEmbeddedVariables returns an error if a module contains a file such as .env from the project's directory, as it
+// does after //go:embed or include_str!.
+func (p *Project) checkNoEmbeddedVariables(wasm []byte) error {
+	entries, _ := os.ReadDir(p.Dir) // the compiler cannot have read an unreadable file either
+	for _, entry := range entries {
+		if file := filepath.Join(p.Dir, entry.Name()); dotenv.IsFile(file) && entry.Type().IsRegular() {
+			if text, _ := os.ReadFile(file); len(text) >= minEmbeddedFileBytes && bytes.Contains(wasm, text) {
+				return errLocalVariablesPacked(file)
+			}
+		}
+	}
+	return nil
+}
+
+func errLocalVariablesPacked(file string) error {
+	return fmt.Errorf("%s may contain passwords and is never deployed: do not include, import or embed it, and upload its values with `perigee secret import`", file)
 }

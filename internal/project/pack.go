@@ -29,7 +29,14 @@ func (p *Project) Pack(finish func(*source.Program) error) (*bundle.Archive, err
 func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish func(*source.Program) error) (*bundle.Archive, error) {
 	m := p.Manifest
 	if m.Source == "" {
-		return p.packModule(ctx, progress)
+		archive, err := p.packModule(ctx, progress)
+		if err == nil {
+			err = p.checkNoEmbeddedVariables(archive.Wasm)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return archive, nil
 	}
 	program, err := p.bundle(ctx, progress)
 	if err == nil {
