@@ -178,4 +178,4 @@ new-python-engine: ## build a Python engine from source in bin/engine/python (ne
 clean: ## remove build outputs
 	rm -rf bin dist examples/*/*.wasm
 
--include bench/bench.mk internal/source/js.mk
+-include bench/bench.mk internal/source/js.mk internal/dashboard/dashboard.mk

@@ -33,7 +33,7 @@ func (n *Node) adminHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", jsonHandler(n.serveStatus))
 	mux.HandleFunc("GET /v1/nodes", jsonHandler(func(*http.Request) (any, error) { return n.nodeStatuses(), nil }))
-	mux.HandleFunc("GET /v1/functions", jsonHandler(func(*http.Request) (any, error) { return n.functionStatuses(), nil }))
+	mux.HandleFunc("GET /v1/functions", jsonHandler(func(r *http.Request) (any, error) { return n.functionStatuses(r.URL.Query().Has("brief")), nil }))
 	mux.HandleFunc("GET /v1/functions/{name}", n.serveFunction)
 	mux.HandleFunc("GET /v1/regions", jsonHandler(func(*http.Request) (any, error) { return n.View().Desired.Regions.All(), nil }))
 	mux.HandleFunc("GET /v1/rows", jsonHandler(func(*http.Request) (any, error) { return n.gossip.Rows(), nil }))

@@ -95,12 +95,17 @@ func (n *Node) nodeStatuses() []admin.NodeStatus {
 	return out
 }
 
-func (n *Node) functionStatuses() []admin.FunctionStatus {
+// functionStatuses lists the functions. A brief list has no placement verdicts.
+func (n *Node) functionStatuses(brief bool) []admin.FunctionStatus {
 	v := n.View()
 	plans := n.plans.At(v)
+	plan := plans.Explain
+	if brief {
+		plan = plans.Plan
+	}
 	out := []admin.FunctionStatus{}
 	for _, fn := range v.Desired.Functions {
-		out = append(out, n.functionStatus(v, fn, plans.Explain(fn)))
+		out = append(out, n.functionStatus(v, fn, plan(fn)))
 	}
 	slices.SortFunc(out, func(a, b admin.FunctionStatus) int { return cmp.Compare(a.Name, b.Name) })
 	return out

@@ -46,6 +46,7 @@ type devSession struct {
 	cluster          *devcluster.Cluster
 	caFile           string    // path of the certificate that clients must trust
 	proxy            *devProxy // local HTTP proxy for the function; nil if there is no function
+	dashboardURL     string    // sign-in link of the dashboard
 	addressesPrinted bool      // the addresses have been printed
 	examplePrinted   bool      // the example request has been printed
 
@@ -218,6 +219,11 @@ func (d *devSession) run(ctx context.Context) (err error) {
 			kept = true
 		}
 	}
+	stopDashboard, err := d.startDashboard(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, stopDashboard()) }()
 	if err := d.printAddresses(); err != nil {
 		return err
 	}
@@ -340,6 +346,7 @@ type devSessionInfo struct {
 	CA          string        `json:"ca"`             // certificate that clients must trust
 	CurlCommand string        `json:"try,omitempty"`  // example curl command
 	FunctionURL string        `json:"page,omitempty"` // plain HTTP URL of the function
+	Dashboard   string        `json:"dashboard"`      // link that signs in one browser
 }
 
 type devNodeInfo struct {
@@ -350,7 +357,7 @@ type devNodeInfo struct {
 
 // printAddresses prints the addresses and, once a function is live, an example request.
 func (d *devSession) printAddresses() error {
-	a := devSessionInfo{Context: devContext, CA: d.caFile, CurlCommand: d.exampleCurlCommand()}
+	a := devSessionInfo{Context: devContext, CA: d.caFile, CurlCommand: d.exampleCurlCommand(), Dashboard: d.dashboardURL}
 	d.addressesPrinted, d.examplePrinted = true, a.CurlCommand != ""
 	if d.proxy != nil {
 		a.FunctionURL = d.proxy.address
@@ -374,7 +381,7 @@ func (d *devSession) printAddresses() error {
 	if a.CurlCommand != "" {
 		fmt.Fprintf(d.stdout, "try it:  %s\n", a.CurlCommand)
 	}
-	_, err := fmt.Fprintf(d.stdout, "inspect: perigee --context %s node ls\nstop:    Ctrl-C\n", devContext)
+	_, err := fmt.Fprintf(d.stdout, "inspect: perigee --context %s node ls\nstop:    Ctrl-C\n\ndashboard: %s\n", devContext, a.Dashboard)
 	return err
 }
 

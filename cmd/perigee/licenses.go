@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/perigee-edge/perigee/internal/dashboard"
 	"github.com/perigee-edge/perigee/internal/engine"
 	"github.com/perigee-edge/perigee/internal/intl/cldr"
 	"github.com/perigee-edge/perigee/internal/release"
@@ -16,8 +17,8 @@ func newLicenses() *cobra.Command {
 		Use: "licenses", Short: "Print the licenses of the third-party software in this binary", Args: exactArgs(),
 		Example: "  perigee licenses > THIRD_PARTY_NOTICES.txt",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s\n%s\nThe locale data comes from the Unicode CLDR:\n\n%s\nThe Node.js compatibility modules include these npm packages:\n\n%s",
-				release.Licenses, engine.Notices, engine.PythonNotices, cldr.License, source.Notices())
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s\n%s\nThe locale data comes from the Unicode CLDR:\n\n%s\nThe Node.js compatibility modules include these npm packages:\n\n%s\nThe dashboard includes these npm packages:\n\n%s",
+				release.Licenses, engine.Notices, engine.PythonNotices, cldr.License, source.Notices(), dashboard.Notices)
 			return err
 		},
 	}

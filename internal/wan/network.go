@@ -81,6 +81,13 @@ func (n *Network) Block(a, b perigee.Region, blocked bool) {
 	n.blocked[regionPair{a, b}], n.blocked[regionPair{b, a}] = blocked, blocked
 }
 
+// Blocked reports whether Block has stopped the packets between two regions.
+func (n *Network) Blocked(a, b perigee.Region) bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.blocked[regionPair{a, b}]
+}
+
 // SetPartitioned isolates a region or reconnects it. All packets that wrapped sockets send to or from an isolated region are
 // dropped. Packets from sockets outside the network still arrive, but get no reply.
 func (n *Network) SetPartitioned(region perigee.Region, cut bool) {

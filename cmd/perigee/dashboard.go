@@ -1,0 +1,134 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/dashboard"
+	"github.com/perigee-edge/perigee/internal/devcluster"
+)
+
+func newDashboard(t *clusterTarget) *cobra.Command {
+	var listen string
+	var noOpen bool
+	c := &cobra.Command{
+		Use: "dashboard", Short: "Open a read-only web dashboard of the cluster", Args: exactArgs(),
+		Long: "Serve the dashboard on this machine's loopback interface until you press Ctrl-C. It queries the cluster with your\n" +
+			"key, so it shows what the other commands may show you. Nothing new listens on the nodes.\n\n" +
+			"The printed link signs in one browser. When another browser visits the dashboard, a new link is printed.\n" +
+			"See docs/dashboard.md.",
+		Example: "  perigee dashboard\n  perigee --context prod dashboard --no-open --listen 127.0.0.1:9000",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			l, err := dashboard.Listen(listen)
+			if err != nil {
+				return fmt.Errorf("--listen: %w", err)
+			}
+			defer l.Close()
+			_, hangUp, err := t.connect(cmd.Context()) // report a wrong context here, not in the browser
+			if err != nil {
+				return err
+			}
+			hangUp()
+			printLink := func(link string) {
+				if t.jsonOutput {
+					_ = printJSON(cmd.OutOrStdout(), map[string]string{"url": link}) // the dashboard works without its output
+				} else {
+					fmt.Fprintf(cmd.OutOrStdout(), "open: %s\n", link)
+				}
+			}
+			server, err := dashboard.New(l, dashboard.Config{Connect: t.connectDashboard, Command: t.commandPrefix(), OnNewLink: printLink})
+			if err != nil {
+				return err
+			}
+			printLink(server.Link())
+			fmt.Fprintln(cmd.ErrOrStderr(), "stop: Ctrl-C")
+			if !noOpen && !t.jsonOutput && newProgress(cmd.OutOrStdout()).isTerminal {
+				openBrowser(server.Link())
+			}
+			return server.Serve(cmd.Context())
+		},
+	}
+	c.Flags().StringVar(&listen, "listen", "", fmt.Sprintf("loopback `ADDRESS` as IP:PORT (default: 127.0.0.1:%d, or a free port)", dashboard.DefaultPort))
+	c.Flags().BoolVar(&noOpen, "no-open", false, "only print the link, without opening a browser")
+	return c
+}
+
+// connectDashboard implements dashboard.Config.Connect.
+func (t *clusterTarget) connectDashboard(ctx context.Context, id perigee.NodeID) (dashboard.Cluster, func(), error) {
+	p, hangUp, err := t.connect(ctx)
+	if err != nil || id == "" {
+		return p, hangUp, err
+	}
+	via, hangUpVia, err := p.Via(ctx, id)
+	if err != nil {
+		hangUp()
+		return nil, nil, err
+	}
+	return via, func() { hangUpVia(); hangUp() }, nil
+}
+
+// commandPrefix returns "perigee" with the global flags that selected the cluster and the key.
+func (t *clusterTarget) commandPrefix() string {
+	command := "perigee"
+	for _, flag := range [][2]string{{"config", t.configFile}, {"context", t.contextName}, {"key", t.keyFile}} {
+		if flag[1] != "" {
+			command += " --" + flag[0] + " " + dashboard.ShellQuote(flag[1])
+		}
+	}
+	return command
+}
+
+// openBrowser tries to open a URL on the desktop. Failures are ignored, because the URL has been printed.
+func openBrowser(url string) {
+	program := "open"
+	if runtime.GOOS != "darwin" {
+		if os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "" {
+			return // xdg-open would start a text browser in this terminal
+		}
+		program = "xdg-open"
+	}
+	if cmd := exec.Command(program, url); cmd.Start() == nil {
+		go cmd.Wait()
+	}
+}
+
+// startDashboard serves the dashboard of `perigee dev`, with switches for faults, until stop is called.
+func (d *devSession) startDashboard(ctx context.Context) (stop func() error, err error) {
+	l, err := dashboard.Listen("")
+	if err != nil {
+		return nil, fmt.Errorf("start the dashboard: %w", err)
+	}
+	faults := devcluster.NewFaults(d.cluster)
+	server, err := dashboard.New(l, dashboard.Config{
+		Command: "perigee --context " + devContext, Faults: faults,
+		OnNewLink: func(link string) { fmt.Fprintf(d.stderr, "dashboard: %s\n", link) },
+		Connect: func(_ context.Context, id perigee.NodeID) (dashboard.Cluster, func(), error) {
+			if m := d.cluster.Member(id); m != nil {
+				return m.Client(), func() {}, nil
+			}
+			return d.cluster.Operator(), func() {}, nil
+		},
+	})
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	d.dashboardURL = server.Link()
+	serving, cancel := context.WithCancel(ctx)
+	done := make(chan error, 1)
+	go func() { done <- server.Serve(serving) }()
+	return func() error {
+		cancel()
+		err := <-done
+		if d.stateFile != "" { // --keep can only save state whose nodes are reachable
+			err = errors.Join(err, faults.Repair(context.WithoutCancel(ctx)))
+		}
+		return err
+	}, nil
+}

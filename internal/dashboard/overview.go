@@ -1,0 +1,121 @@
+package dashboard
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+const (
+	overviewFunctions = 10
+	overviewChanges   = 5
+	maxChanges        = 200 // changes that a page lists or marks
+)
+
+type overview struct {
+	Status    result[admin.Status]
+	Traffic   result[*traffic]
+	Geography geography
+	Functions functionList
+	History   result[admin.History]
+	Faults    *faultSwitches
+}
+
+func overviewPage(v *visit) page {
+	livePeriod := v.Ranges()[0]
+	status, functions, history := v.statusQuery().start(v), v.functionsQuery().start(v), v.historyQuery("", "").start(v)
+	live := v.trafficQuery(livePeriod, admin.TrafficQuery{Groups: []admin.Grouping{admin.ByEntry, byRoute}}).start(v)
+	total := v.trafficQuery(v.Range, admin.TrafficQuery{Groups: []admin.Grouping{admin.ByTime, admin.ByFunction, byRoute}}).load(v)
+
+	o := overview{Status: status(), Traffic: total, History: history(), Geography: v.geography(live(), livePeriod, total.Value)}
+	o.Functions = newFunctionList(functions(), total, admin.ByFunction, "")
+	o.Functions.sort("")
+	o.Functions.Rows = o.Functions.Rows[:min(len(o.Functions.Rows), overviewFunctions)]
+	o.Faults = v.faultSwitches(&o.Geography.Map)
+	return page{Template: "overview", Title: "Overview", Section: "overview", Commands: []string{"status", "ls", "history"}, Data: o}
+}
+
+// RecentChanges returns the changes that the overview lists.
+func (o overview) RecentChanges() []admin.Change {
+	return o.History.Value.Changes[:min(len(o.History.Value.Changes), overviewChanges)]
+}
+
+// VerdictHealth classifies the verdict. An old verdict says nothing about the present.
+func (o overview) VerdictHealth() health {
+	if o.Status.Err != nil {
+		return neutral
+	}
+	return map[admin.Verdict]health{admin.VerdictHealthy: good, admin.VerdictDegraded: warning, admin.VerdictCritical: bad}[o.Status.Value.Health.Verdict]
+}
+
+func (v *visit) statusQuery() query[admin.Status] {
+	return query[admin.Status]{"status", "", v.refreshInterval(), func(ctx context.Context, c Cluster) (admin.Status, error) {
+		return c.ClusterStatus(ctx)
+	}}
+}
+
+// problemsOf returns the problems that match.
+func problemsOf(status result[admin.Status], match func(admin.Problem) bool) []admin.Problem {
+	return slices.DeleteFunc(slices.Clone(status.Value.Health.Problems), func(p admin.Problem) bool { return !match(p) })
+}
+
+// ProblemCommand returns a problem's command with the flags that select this cluster.
+func (v *visit) ProblemCommand(p admin.Problem) string {
+	if args, ok := strings.CutPrefix(p.Command, "perigee "); ok {
+		return v.Command() + " " + args
+	}
+	return p.Command
+}
+
+// historyQuery has a long lifetime, because every change also changes the cluster's version.
+func (v *visit) historyQuery(function, author string) query[admin.History] {
+	q := admin.HistoryQuery{Function: function, Key: author, Limit: maxChanges}
+	return query[admin.History]{"changes", fmt.Sprintf("%q %q", function, author), 30 * time.Second, func(ctx context.Context, c Cluster) (admin.History, error) {
+		return c.History(ctx, q)
+	}}
+}
+
+func changesPage(v *visit) page {
+	function, author := strings.TrimSpace(v.Query.Get("function")), strings.TrimSpace(v.Query.Get("by"))
+	command := "history"
+	if function != "" {
+		command += " " + ShellQuote(function)
+	}
+	return page{
+		Template: "changes", Title: "Changes", Section: "changes", Commands: []string{command + flag("by", author)},
+		Data: v.historyQuery(function, author).load(v),
+	}
+}
+
+// requestIDPattern matches a request ID, by itself or in a pasted Perigee-Receipt header.
+var requestIDPattern = regexp.MustCompile(`(?:^|\bid=)([0-9a-f]{12,64})(?:$|[;,\s])`)
+
+// serveSearch redirects to the function, node, region or request that the text names, or else to the matching functions.
+func (s *Server) serveSearch(w http.ResponseWriter, r *http.Request) {
+	v := s.newVisit(r, navigationPatience)
+	text := strings.ToLower(strings.TrimSpace(v.Query.Get("q")))
+	target := localURL("/functions", url.Values{"q": {text}})
+	if id := requestIDPattern.FindStringSubmatch(text); id != nil {
+		target = "/requests/" + id[1]
+	}
+	if v.loadNodes() {
+		for _, n := range v.Nodes {
+			if string(n.ID) == text {
+				target = "/nodes/" + url.PathEscape(text)
+			} else if string(n.Region) == text || strings.EqualFold(n.City, text) {
+				target = localURL("/nodes", url.Values{"region": {string(n.Region)}})
+			}
+		}
+		if slices.ContainsFunc(v.functionsQuery().load(v).Value, func(f admin.FunctionStatus) bool { return f.Name == text }) {
+			target = "/functions/" + url.PathEscape(text)
+		}
+	}
+	http.Redirect(w, r, target, http.StatusSeeOther)
+}

@@ -1,0 +1,146 @@
+package dashboard
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// requestList is a live list of requests.
+type requestList struct {
+	Feed     feedView[*admin.Request]
+	Function string // "" = all
+	Regions  []*region
+}
+
+func requestsPage(v *visit) page {
+	list, command := v.followRequests("", "")
+	return page{Template: "requests", Title: "Requests", Section: "requests", Commands: []string{command}, Data: list}
+}
+
+func requestsTab(v *visit, f *admin.FunctionStatus) page {
+	list, command := v.followRequests(f.Name, v.nodeInsideResidency(f.Function))
+	return page{Template: "function-requests", Title: "Requests", Commands: []string{command}, Data: list}
+}
+
+// followRequests returns the requests that match the URL's filters, and the command that streams them.
+func (v *visit) followRequests(function string, node perigee.NodeID) (requestList, string) {
+	status := v.Query.Get("status")
+	q := admin.TailQuery{Function: function, Path: strings.TrimSpace(v.Query.Get("path")), Region: perigee.Region(v.Query.Get("region")), Last: feedSize, Follow: true}
+	if status != "" {
+		q.Status = []string{status}
+	}
+	command := strings.TrimSpace("tail "+function) + flag("status", status) + flag("region", string(q.Region)) + flag("path", q.Path)
+	list := follow(v, command, node, func(ctx context.Context, c Cluster, f *feed[*admin.Request]) error {
+		return c.Tail(ctx, q, func(e admin.TailEvent) error {
+			switch {
+			case e.Request != nil:
+				f.add(e.Request)
+			case e.Resumed:
+				f.resume(e.Node)
+			case e.Withheld != nil:
+				f.withhold(e.Withheld)
+			default:
+				f.report(e.Node, e.Error, e.Missed, e.CaughtUp)
+			}
+			return nil
+		})
+	})
+	slices.SortStableFunc(list.Items, func(a, b *admin.Request) int { return b.Time.Compare(a.Time) })
+	return requestList{list, function, v.regions()}, command
+}
+
+func logsTab(v *visit, f *admin.FunctionStatus) page {
+	text := strings.ToLower(strings.TrimSpace(v.Query.Get("q")))
+	return page{Template: "function-logs", Title: "Logs", Commands: []string{logsCommand(f.Name, text)}, Data: v.followLogs(f, text)}
+}
+
+func logsCommand(function, text string) string {
+	if text == "" {
+		return "logs " + function + " --follow"
+	}
+	return "logs " + function + " --json | grep -iF -e " + ShellQuote(text)
+}
+
+// followLogs returns the log lines whose request ID or text contains a lower-case text. The search covers all lines that
+// the nodes have buffered.
+func (v *visit) followLogs(fn *admin.FunctionStatus, text string) feedView[*admin.LogLine] {
+	key := logsCommand(fn.Name, text) + " " + v.version // a log stream does not resume a node that has returned
+	return follow(v, key, v.nodeInsideResidency(fn.Function), func(ctx context.Context, c Cluster, f *feed[*admin.LogLine]) error {
+		return c.Logs(ctx, fn.Name, admin.LogsQuery{Follow: true}, func(e admin.LogEvent) error {
+			if e.Line == nil {
+				f.report(e.Node, e.Error, e.Missed, e.CaughtUp)
+			} else if strings.Contains(e.Line.Request, text) || strings.Contains(strings.ToLower(e.Line.Text), text) {
+				f.add(e.Line)
+			}
+			return nil
+		})
+	})
+}
+
+// requestView is the data of a request's page.
+type requestView struct {
+	*admin.Request
+	Logs *feedView[*admin.LogLine] // nil if the function did not run or no longer exists
+}
+
+func requestPage(v *visit) page {
+	id := strings.ToLower(v.request.PathValue("id"))
+	nodes := v.Nodes
+	found := query[*admin.Request]{"request", id, time.Hour, func(ctx context.Context, c Cluster) (*admin.Request, error) {
+		return v.server.lookUpRequest(ctx, c, id, nodes)
+	}}.load(v)
+	p := page{Template: "request", Title: "Request " + id, Section: "requests", Commands: []string{"tail" + flag("id", id)}}
+	if !found.OK {
+		p.Template, p.Data, p.Status = "message", sentence(found.Err.Error())+".", http.StatusNotFound
+		return p
+	}
+	if found.Err != nil { // a finished request does not change, so it cannot be stale
+		v.Stale = v.Stale[:len(v.Stale)-1]
+	}
+	r := requestView{Request: found.Value}
+	if r.Function != "" && !r.Refused {
+		if f := v.functionQuery(r.Function).load(v); f.Value != nil {
+			r.Logs = new(v.followLogs(f.Value, id))
+			slices.Reverse(r.Logs.Items)
+		}
+	}
+	p.Data = r
+	return p
+}
+
+// lookUpRequest finds a request. If a residency rule keeps it from the connected node, it asks a node in each other region.
+func (s *Server) lookUpRequest(ctx context.Context, c Cluster, id string, nodes []nodeRow) (*admin.Request, error) {
+	l, err := c.LookupRequest(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	asked := map[perigee.Region]bool{}
+	for _, n := range nodes {
+		if l.Request != nil || l.Withheld == "" || n.Self || n.State != perigee.NodeAlive || asked[n.Region] {
+			continue
+		}
+		asked[n.Region] = nil == s.callNode(ctx, n.ID, func(c Cluster) error {
+			other, err := c.LookupRequest(ctx, id)
+			l.Request = other.Request
+			return err
+		})
+	}
+	switch {
+	case l.Request != nil:
+		return l.Request, nil
+	case l.Withheld != "":
+		return nil, errors.New(l.Withheld)
+	}
+	message := "no request with this ID was found. Gateways keep only recent requests, and a deploy key sees only those of its functions"
+	for _, n := range l.Missing {
+		message += ". Node " + string(n.Node) + " did not respond and may have it"
+	}
+	return nil, errors.New(message)
+}
