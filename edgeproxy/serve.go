@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/heap"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -70,7 +71,7 @@ type requestState struct {
 // ServeHTTP handles a client request. It panics with http.ErrAbortHandler to abort a response that cannot be completed,
 // as net/http expects.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	growStack(false) // must precede calls with large stack frames
+	heap.GrowStack() // must precede calls with large stack frames
 	p.serveClient(w, r, false, nil)
 }
 
@@ -79,7 +80,7 @@ type plainHTTPHandler struct{ *Proxy }
 
 // ServeHTTP is like Proxy.ServeHTTP, but redirects to HTTPS if so configured.
 func (p plainHTTPHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	growStack(false)
+	heap.GrowStack()
 	p.serveClient(w, r, p.cfg.RedirectHTTP, nil)
 }
 

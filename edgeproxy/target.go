@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/heap"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -30,7 +31,7 @@ type Target struct {
 //
 // It reports whether the request was rejected for lack of capacity, in which case the function did not run.
 func (p *Proxy) ServeFunction(w http.ResponseWriter, r *http.Request, t Target) (overloaded bool) {
-	growStack(false)
+	heap.GrowStack()
 	v := p.serveClient(w, r, false, &t)
 	return v.err != nil && v.lastOverload != nil && v.response.status == http.StatusServiceUnavailable
 }

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/heap"
 )
 
 // Lingering is implemented by response writers that account for background work done after Invoke returns.
@@ -55,6 +57,7 @@ func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usag
 	}
 	ended := make(chan result, 1)
 	go func() {
+		heap.GrowStack()
 		var res result
 		defer func() {
 			res.failed = recover()

@@ -69,7 +69,8 @@ func (s goRandStateAddrs) reseed(memory []byte) {
 		b := memory[at:][:chachaStateSize]
 		seed := b[chachaSeedOffset:chachaNextIndexOffset]
 		_, _ = crand.Read(seed) // never fails
-		rng := rand.NewChaCha8([abi.SeedBytes]byte(seed))
+		var rng rand.ChaCha8    // NewChaCha8 would allocate
+		rng.Seed([abi.SeedBytes]byte(seed))
 		for i := range 32 {
 			littleEndian.PutUint64(b[8*i:], rng.Uint64())
 		}

@@ -1,4 +1,4 @@
-// Package heap tunes the garbage collection frequency of a node.
+// Package heap tunes how Go manages a node's memory: the frequency of garbage collection and the growth of stacks.
 package heap
 
 import (

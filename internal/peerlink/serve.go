@@ -12,10 +12,15 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/perigee-edge/perigee/internal/heap"
 )
 
 // serveStream dispatches an inbound stream according to its first frame.
 func (l *Link) serveStream(in *inboundConn, st *quic.Stream) {
+	if in.proto == protoPeer {
+		heap.GrowStack()
+	}
 	if l.draining.Load() {
 		resetStream(st, ResetDraining)
 		return

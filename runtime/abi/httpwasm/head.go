@@ -2,6 +2,7 @@ package httpwasm
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/tetratelabs/wazero/api"
 )
@@ -39,7 +40,7 @@ func (c *Call) waitUntil(_ api.Module, s []uint64) {
 func (c *Call) requestHead(mod api.Module, s []uint64) {
 	c.requireRequest("request_head")
 	c.Answer.Guess = false
-	b := c.requestHeadBuffer[:0]
+	b := slices.Grow(c.requestHeadBuffer[:0], 512) // enough for the headers that the gateway adds
 	for _, part := range [...]string{c.Request.Method, c.requestURI(), c.Request.Proto, c.Request.RemoteAddr} {
 		b = appendLengthPrefixed(b, part)
 	}

@@ -1,0 +1,22 @@
+package heap
+
+// requestStackBytes is the stack space that a request needs, with some margin.
+const requestStackBytes = 12 << 10
+
+// GrowStack grows the stack of a goroutine that was started for one request. The runtime doubles a full stack by
+// copying it and adjusting every frame, which takes a fifth of the CPU time of a cheap request. Calling a function
+// with one large frame grows the stack once, while there is little to copy.
+func GrowStack() { largeFrame(false) }
+
+// largeFrame is always called with false, so its frame is never zeroed.
+//
+//go:noinline
+func largeFrame(use bool) (sum byte) {
+	if use {
+		var buf [requestStackBytes]byte
+		for i := range buf {
+			sum += buf[i] + byte(i)
+		}
+	}
+	return sum
+}
