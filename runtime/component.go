@@ -188,11 +188,23 @@ func startComponent(ctx context.Context, q *invocation) error {
 		config.Env = map[string]string{"IMPORT_CNT": "1", "IMPORT0_NAME": "call", "IMPORT0_ARGCNT": "3"}
 	}
 	q.component = wasip2.NewCall(q.exchange, config)
-	return q.callExports(q.component.Context(ctx), wasmbin.StartExport, component.InitializeExport, component.PostInitializeExport)
+	ctx = q.component.Context(ctx)
+	err := q.callExports(ctx, wasmbin.StartExport, component.InitializeExport, component.PostInitializeExport)
+	switch startup := q.component.Startup(); {
+	case err != nil:
+		return err
+	case config.Shared && !startup.Resumable:
+		return &ErrRefused{Rule: "isolation", Detail: `the program cannot serve several requests: deploy it with this release's perigee command and engine, or remove isolation = "shared"`}
+	case startup.NeedsPriming:
+		q.exchange.Request.Host = "localhost"
+		return q.component.Prime(ctx)
+	}
+	return nil
 }
 
 func saveComponentState(q *invocation) (err error) {
 	q.rev.mayOutliveClient = q.component.Startup().Lingers
+	q.rev.primed = q.component.Startup().NeedsPriming
 	if q.rev.program != nil {
 		q.rev.startFiles = q.component.TakeStartFiles()
 	}
@@ -201,6 +213,10 @@ func saveComponentState(q *invocation) (err error) {
 }
 
 func serveComponent(ctx context.Context, q *invocation, _ http.Handler) error {
+	if q.instance.Shared() {
+		ctx = q.resumeProgram(ctx)
+		return q.component.Serve(ctx)
+	}
 	if q.component == nil {
 		q.component = wasip2.NewCall(q.exchange, q.componentConfig())
 	}
@@ -216,7 +232,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.startupHandles,
 		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve,
-		Lingers: q.background != nil, SkipWarmUp: q.rev.skipWarmUp,
+		Lingers: q.background != nil, SkipWarmUp: q.rev.skipWarmUp, Shared: q.instance.Shared(), Primed: q.rev.primed,
 		StartFiles: q.rev.startFiles, Modified: modified,
 	}
 }
@@ -227,6 +243,10 @@ func (q *invocation) closeComponent() {
 		return
 	}
 	q.interruptBodyRead()
+	if q.shared != nil {
+		q.suspendProgram()
+		return
+	}
 	q.component.Close()
 }
 

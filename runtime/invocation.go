@@ -30,9 +30,10 @@ type invocation struct {
 	exchange         *abi.Exchange
 	wasiPreview1     *wasip1.System
 	outbound         *outbound.Call
-	sockets          *socket.Set  // nil until the guest opens a socket
-	cgiCall          *cgi.Call    // set for CGI commands
-	component        *wasip2.Call // set for components
+	sockets          *socket.Set    // nil until the guest opens a socket
+	cgiCall          *cgi.Call      // set for CGI commands
+	component        *wasip2.Call   // set for components
+	shared           *sharedProgram // set for programs with isolation = "shared"
 	writer           http.ResponseWriter
 	flushResponse    func()          // flushes the response written so far
 	ctx              context.Context // the guest's context, for host functions that do not receive one
@@ -241,6 +242,9 @@ const connectFuelInBytes = 16 << 10
 // connect opens a connection for the guest.
 func (q *invocation) connect(address string) *socket.Socket {
 	q.chargeFuel(connectFuelInBytes)
+	if q.shared != nil && q.rev.dial != nil {
+		return q.shared.sockets.Open(context.WithoutCancel(q.ctx), address) // A pool may connect for a later request.
+	}
 	if q.sockets == nil {
 		q.sockets = socket.NewSet(q.rev.dial, q.instance.Take)
 	}

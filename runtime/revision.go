@@ -81,6 +81,7 @@ type revision struct {
 	onLogLine                 func(abi.Line) // receives guest log lines; may be nil
 
 	skipWarmUp     bool   // the warm-up request is skipped because it reads random values
+	primed         bool   // see wasip2.Call.Prime
 	startupWarning string // a warning for the function's author, or ""
 
 	startFiles *wasip2.StartFiles // the files that a program created or opened during startup
@@ -151,7 +152,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		return nil, &ErrRefused{Rule: "memory",
 			Detail: fmt.Sprintf("the module starts with %s of memory, but limits.memory is %s; raise the limit", rec.Report.MemoryMin, spec.Limits.Memory)}
 	}
-	if rec.Report.ABI == ABIComponent && spec.Isolation == "shared" {
+	if rec.Report.ABI == ABIComponent && spec.Program == nil && spec.Isolation == "shared" {
 		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
 	}
 	rev := &revision{

@@ -45,9 +45,10 @@ func dnsQuery(c *Call) (any, error) {
 	}
 	ctx, cancel := context.WithCancel(c.Context())
 	q := &pendingDNSQuery{cancel: cancel, done: make(chan struct{})}
+	resolve := s.host.Resolve // Resume may replace s.host while the query runs.
 	go func() {
 		defer close(q.done)
-		q.records, q.err = s.host.Resolve(ctx, recordType, name)
+		q.records, q.err = resolve(ctx, recordType, name)
 	}()
 	return s.addResource(q)
 }

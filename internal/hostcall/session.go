@@ -81,6 +81,13 @@ const (
 // NewSession returns a session that offers the operations of the given tables.
 func NewSession(host Host, tables ...Ops) *Session { return &Session{host: host, opTables: tables} }
 
+// Resume connects a session to the next request of an instance that is not reset. Open resources and reserved memory
+// carry over, so Host.ReserveMemory must reserve for the life of the instance.
+func (s *Session) Resume(host Host) { s.host, s.pendingEvent, s.dnsQueryCount = host, nil, 0 }
+
+// Crowded reports whether so many resources are open that another request might reach the limit.
+func (s *Session) Crowded() bool { return len(s.resources) > maxOpenResources/2 }
+
 // Call runs the operation in a request frame and returns the reply frame. Invalid requests get an error reply.
 func (s *Session) Call(request []byte) []byte {
 	s.host.Charge(baseCallFuel + len(request)/bytesPerFuel)

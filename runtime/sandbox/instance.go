@@ -28,6 +28,9 @@ type Instance struct {
 	resets             int                     // times that the memory was reset to the image
 	idleSince          time.Time               // when the instance entered the pool
 
+	attached  interface{ Close() } // see Attach
+	keptBytes int64                // bytes reserved by Keep
+
 	// State of the current request.
 	fuelLimit             int64         // fuel limit, or 0 for unlimited
 	fuelGranted           int64         // total fuel granted
@@ -234,5 +237,6 @@ func (i *Instance) destroy() {
 		_ = i.mod.Close(context.Background())
 	}
 	i.releaseHeapReservations()
+	i.releaseAttached()
 	i.memory.release()
 }

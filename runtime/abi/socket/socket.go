@@ -1,8 +1,8 @@
 // Package socket provides TCP connections, with optional TLS, to guests. A guest has one thread, so no method blocks:
 // Read returns the data that has arrived, Write accepts as much as fits, and a channel signals changes.
 //
-// All sockets of a request belong to a Set and end with it. The Dialer enforces the outbound policy. Each socket owns
-// two goroutines, which have ended when Set.Close returns.
+// All sockets of a request, or of an instance that serves several requests, belong to a Set and end with it. The Dialer
+// enforces the outbound policy. Each socket owns two goroutines, which have ended when Set.Close returns.
 package socket
 
 import (
@@ -80,6 +80,18 @@ func (t *Set) Open(ctx context.Context, address string) *Socket {
 	t.peakOpenSockets = max(t.peakOpenSockets, len(t.openSockets))
 	t.goroutines.Go(func() { s.run(ctx, address) })
 	return s
+}
+
+// NextRequest resets the count of opened sockets, for a set that is kept for another request. It reports whether any
+// socket has data or an end of stream that the guest has not read.
+func (t *Set) NextRequest() (unread bool) {
+	t.totalOpened = 0
+	for s := range t.openSockets {
+		if _, ready := s.Readable(); ready {
+			return true
+		}
+	}
+	return false
 }
 
 // Failed returns a socket that could not connect.

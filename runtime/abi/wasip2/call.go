@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
 	"reflect"
 	"slices"
 	"strings"
@@ -35,6 +36,8 @@ type Config struct {
 	MemoryLimit int64           // the guest's memory limit in bytes
 	Lingers     bool            // the guest may keep running after its client disconnects
 	SkipWarmUp  bool            // tells a JavaScript program not to serve its warm-up request
+	Shared      bool            // the instance of a program serves further requests without a reset; see Call.Resume
+	Primed      bool            // Call.Prime has run in the guest's memory snapshot
 
 	StartFiles *StartFiles // the files that a program created or opened while it started; nil means none
 	Modified   time.Time   // the modification time of files that have none
@@ -62,6 +65,8 @@ type Call struct {
 	jsClientExchange jsClientExchange
 	startup          Startup
 	usedRandom       bool // the guest read random bytes in the current startup phase
+	clockReads       int  // reads of the monotonic clock
+	reuse            reuseState
 
 	// Arguments of the current host function call.
 	ctx context.Context
@@ -106,10 +111,10 @@ func (c *Call) Handles() (Handles, error) {
 // Serve calls the guest's handler. If it returns nil, the caller completes the response with Answer.Finish.
 func (c *Call) Serve(ctx context.Context) error {
 	c.Phase = abi.Requesting
-	request, out := c.addResource(&incomingRequest{}), c.addResource(responseOutparam{})
-	_, err := c.config.Function(component.HandleExport).Call(ctx, request, out)
-	if post := c.config.Function(component.PostHandleExport); err == nil && post != nil {
-		_, err = post.Call(ctx)
+	err := c.callHandler(ctx)
+	if err == nil && c.config.Primed && !c.responseSet { // Only an engine that is not primed sends this response itself.
+		c.responseSet, c.responseBody = true, &outgoingBody{wroteBytes: true}
+		err = c.Answer.SetStatus(http.StatusInternalServerError)
 	}
 	var exit *sys.ExitError
 	if errors.As(err, &exit) && exit.ExitCode() == 0 && c.responseSet && c.responseBody.isComplete() {
@@ -128,6 +133,16 @@ func (c *Call) Serve(ctx context.Context) error {
 		return &abi.GuestError{Kind: abi.BadResponse, Detail: "the handler returned without finishing the response body (outgoing-body.finish)"}
 	}
 	return nil
+}
+
+// callHandler passes the request to the guest.
+func (c *Call) callHandler(ctx context.Context) error {
+	request, out := c.addResource(&incomingRequest{}), c.addResource(responseOutparam{})
+	_, err := c.config.Function(component.HandleExport).Call(ctx, request, out)
+	if post := c.config.Function(component.PostHandleExport); err == nil && post != nil {
+		_, err = post.Call(ctx)
+	}
+	return err
 }
 
 // Reading reports whether a read of the request body is waiting for the client.

@@ -11,16 +11,19 @@ import (
 // continueInBackground implements http.linger(answered): the program has background work, which continues if the client
 // disconnects. If the response is complete, the client's connection is released now.
 func continueInBackground(c *Call, call *hostcall.Call) (any, error) {
-	answered := call.Bool(0) && c.responseSet && c.responseBody.isComplete()
+	c.releaseClient(call.Bool(0) && c.responseSet && c.responseBody.isComplete())
+	return nil, nil
+}
+
+func (c *Call) releaseClient(answered bool) {
 	if !c.config.Lingers {
-		return nil, nil
+		return
 	}
 	c.Linger(false)
 	if answered {
 		c.retainRequestBody()
 		c.Linger(true)
 	}
-	return nil, nil
 }
 
 // Background work often reads the request body, which is gone once the client's connection is released. These limit

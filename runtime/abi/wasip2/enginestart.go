@@ -1,12 +1,18 @@
 package wasip2
 
-import "github.com/perigee-edge/perigee/internal/hostcall"
+import (
+	"context"
 
-// Startup holds the properties that a JavaScript program reported during initialization.
+	"github.com/perigee-edge/perigee/internal/hostcall"
+)
+
+// Startup holds the properties that a program reported during initialization.
 type Startup struct {
 	Lingers        bool // the program may have background work after a response
 	RandomTopLevel bool // the program's top-level code generated random values
 	RandomWarmUp   bool // the program's warm-up request generated random values
+	Resumable      bool // the program can serve several requests without a reset
+	NeedsPriming   bool // the program expects Call.Prime before the snapshot
 }
 
 // Startup returns the startup properties that the program has reported so far.
@@ -36,3 +42,37 @@ func (c *Call) recordRandomUse() {
 	c.Draws.Others++
 	c.usedRandom = true
 }
+
+// startSettings implements start.settings(). Earlier releases lack this operation, so a program that gets a result
+// also knows that the node has start.prime, start.clockReads, start.immortalize, http.head and http.send.
+func startSettings(c *Call, _ *hostcall.Call) (any, error) {
+	c.startup.Resumable = true
+	return struct {
+		Shared bool `json:"shared"`
+	}{c.config.Shared}, nil
+}
+
+// requestPriming implements start.prime(), after which the first fetch event that the program gets is that of Prime.
+func requestPriming(c *Call, _ *hostcall.Call) (any, error) {
+	c.startup.NeedsPriming = true
+	return nil, nil
+}
+
+// Prime passes one request without a client to the JavaScript engine, which the program's handler does not see. The
+// engine demands a response for its first request only. Real requests are therefore spared building one, and an instance
+// can serve any number of them.
+func (c *Call) Prime(ctx context.Context) error {
+	c.jsClientExchange.responded = true
+	err := c.callHandler(ctx)
+	for i, r := range c.handles {
+		switch r.(type) {
+		case *incomingRequest, *outgoingResponse: // The engine never drops them.
+			c.handles[i] = nil
+		}
+	}
+	return err
+}
+
+// countClockReads implements start.clockReads(). The JavaScript engine times each garbage collection, so a burst of
+// reads tells a program that one has just run.
+func countClockReads(c *Call, _ *hostcall.Call) (any, error) { return c.clockReads, nil }

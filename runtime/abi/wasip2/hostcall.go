@@ -20,25 +20,32 @@ var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.Standard
 
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
-	"http.headers":     requestHeaders,
-	"http.text":        readSmallRequestBody,
-	"http.length":      requestBodyLength,
-	"http.respond":     respond,
-	"http.respondText": respondText,
-	"http.write":       writeBody,
-	"http.end":         endBody,
-	"http.abort":       abortResponse,
-	"http.readable":    bodyReadable,
-	"http.read":        readBody,
-	"http.linger":      continueInBackground,
-	"http.fetch":       startFetch,
-	"http.writable":    uploadWritable,
-	"http.answered":    fetchResponseReady,
-	"http.response":    fetchResponse,
-	"http.close":       closeFetch,
-	"start.lingers":    declareBackgroundWork,
-	"start.phase":      endStartPhase,
-	"sockets.changed":  socketsChanged,
+	"http.headers":      requestHeaders,
+	"http.text":         readSmallRequestBody,
+	"http.length":       requestBodyLength,
+	"http.respond":      respond,
+	"http.respondText":  respondText,
+	"http.write":        writeBody,
+	"http.end":          endBody,
+	"http.abort":        abortResponse,
+	"http.readable":     bodyReadable,
+	"http.read":         readBody,
+	"http.linger":       continueInBackground,
+	"http.fetch":        startFetch,
+	"http.writable":     uploadWritable,
+	"http.answered":     fetchResponseReady,
+	"http.response":     fetchResponse,
+	"http.close":        closeFetch,
+	"start.lingers":     declareBackgroundWork,
+	"start.phase":       endStartPhase,
+	"start.settings":    startSettings,
+	"start.prime":       requestPriming,
+	"start.clockReads":  countClockReads,
+	"start.immortalize": immortalizeObjects,
+	"instance.resume":   describeResumedRequest,
+	"http.head":         requestHead,
+	"http.send":         sendResponsePart,
+	"sockets.changed":   socketsChanged,
 }
 
 // The engine exchanges frames with the host through one fixed buffer in its memory. Most calls consist of
@@ -108,7 +115,11 @@ func adaptRequestOps(ops map[string]func(*Call, *hostcall.Call) (any, error)) ho
 }
 
 func (c *Call) newSession() *hostcall.Session {
-	return hostcall.NewSession(hostcall.Host{
+	return hostcall.NewSession(c.sessionHost(), hostOpTables...)
+}
+
+func (c *Call) sessionHost() hostcall.Host {
+	return hostcall.Host{
 		Context: c.ctx, MemoryLimit: c.config.MemoryLimit, Await: c.Await, Connect: c.config.Connect, Resolve: c.config.Resolve,
 		Charge: func(fuel int) {
 			if c.ctx.Err() != nil {
@@ -118,7 +129,7 @@ func (c *Call) newSession() *hostcall.Session {
 		},
 		ReserveMemory: func(bytes int64) bool { return c.config.Temp != nil && c.config.Temp(bytes) },
 		Random:        c.recordRandomUse,
-	}, hostOpTables...)
+	}
 }
 
 func (h *hostCallState) beginRequest(size int) {

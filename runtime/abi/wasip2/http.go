@@ -24,12 +24,8 @@ var incomingHTTPFunctions = []hostFunction{
 	{"[method]incoming-request.method", "ii:", func(c *Call, p []uint64) { c.putMethod(p[1], c.Request.Method) }},
 	{"[method]incoming-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], requestURI(c.Request)) }},
 	{"[method]incoming-request.scheme", "ii:", func(c *Call, p []uint64) {
-		secure := c.Request.TLS != nil
-		if proto := c.Request.Header.Get("X-Forwarded-Proto"); proto != "" { // set by the gateway that terminated TLS
-			secure = proto == "https"
-		}
 		c.putUint8(p[1], 1)
-		if c.putUint8(p[1]+4, 0); secure {
+		if c.putUint8(p[1]+4, 0); isSecure(c.Request) {
 			c.putUint8(p[1]+4, 1)
 		}
 	}},
@@ -100,6 +96,14 @@ func requestHeader(r *http.Request) http.Header {
 		h["Content-Length"] = []string{strconv.FormatInt(r.ContentLength, 10)}
 	}
 	return h
+}
+
+// isSecure reports whether the client used TLS.
+func isSecure(r *http.Request) bool {
+	if proto := r.Header.Get("X-Forwarded-Proto"); proto != "" { // set by the gateway that terminated TLS
+		return proto == "https"
+	}
+	return r.TLS != nil
 }
 
 // requestURI is the path and query of a request.

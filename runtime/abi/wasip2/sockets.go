@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
@@ -33,7 +34,7 @@ const (
 // happens only on connect. The range is reserved for benchmarking (RFC 2544).
 var firstPlaceholderIP = netip.MustParseAddr("198.18.0.0")
 
-// maxNameLookups limits the name lookups per request.
+// maxNameLookups limits the distinct names that a request looks up.
 const maxNameLookups = 250
 
 // resolvedAddresses holds the unread results of a name lookup.
@@ -45,13 +46,15 @@ var nameLookupFunctions = []hostFunction{
 		name := c.readString(p[1], p[2])
 		addr, err := netip.ParseAddr(name)
 		if err != nil {
-			if len(c.resolvedNames) == maxNameLookups {
-				c.putResourceError(p[3], socketErrPermanentResolverFailure)
-				return
+			if !slices.Contains(c.resolvedNames, name) {
+				if len(c.resolvedNames) == maxNameLookups {
+					c.putResourceError(p[3], socketErrPermanentResolverFailure)
+					return
+				}
+				c.resolvedNames = append(c.resolvedNames, name)
 			}
-			c.resolvedNames = append(c.resolvedNames, name)
 			b := firstPlaceholderIP.As4()
-			b[3] = byte(len(c.resolvedNames))
+			b[3] = byte(slices.Index(c.resolvedNames, name) + 1)
 			addr = netip.AddrFrom4(b)
 		}
 		c.putHandle(p[3], &resolvedAddresses{addr})

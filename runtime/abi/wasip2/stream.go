@@ -169,6 +169,7 @@ func (s stdio) write(c *Call, b []byte) error {
 	level := slog.LevelInfo
 	if s == stderr {
 		level = slog.LevelWarn
+		c.noteEngineWarning(b)
 	}
 	_, err := c.Log.Stream(level).Write(b)
 	return err

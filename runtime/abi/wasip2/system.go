@@ -66,7 +66,10 @@ func logLine(c *Call, p []uint64) {
 var monotonicEpoch = time.Now().Add(-time.Second)
 
 var monotonicClockFunctions = []hostFunction{
-	{"now", ":I", func(_ *Call, p []uint64) { p[0] = uint64(time.Since(monotonicEpoch)) }},
+	{"now", ":I", func(c *Call, p []uint64) {
+		c.clockReads++
+		p[0] = uint64(time.Since(monotonicEpoch))
+	}},
 	{"resolution", ":I", func(_ *Call, p []uint64) { p[0] = 1 }},
 	{"subscribe-instant", "I:i", func(c *Call, p []uint64) {
 		p[0] = c.newTimerPollable(time.Until(monotonicEpoch.Add(durationFromNanos(p[0]))))
