@@ -147,7 +147,7 @@ func (c *manifestChecker) checkSource(m *perigee.Manifest) {
 	if m.Wasm != m.Source {
 		c.addProblem("wasm", "source and wasm are mutually exclusive: remove one of them")
 	}
-	if m.Isolation == "fresh" || m.Isolation == "shared" {
+	if m.Isolation == "fresh" {
 		c.addProblem("isolation", "this isolation mode is not available with source, where each request gets its own copy of the initialized program's memory: remove the key")
 	}
 }

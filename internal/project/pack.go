@@ -71,7 +71,7 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 	if p.entryFile != "" && !exists(p.Dir, p.entryFile) {
 		return nil, fmt.Errorf("the entry point %s does not exist: %s", filepath.Join(p.Dir, p.entryFile), buildFirstAdvice)
 	}
-	o := source.Options{Warm: m.WarmPaths(), Include: m.Include, Platform: p.bundlerPlatformOptions()}
+	o := source.Options{Warm: m.WarmPaths(), Shared: m.Isolation == "shared", Include: m.Include, Platform: p.bundlerPlatformOptions()}
 	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
 	if mode, ok := m.Env["NODE_ENV"]; ok {
 		define := map[string]string{"process.env.NODE_ENV": fmt.Sprintf("%q", mode)}

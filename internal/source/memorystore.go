@@ -22,10 +22,14 @@ var inMemoryMiddleware = []struct{ name, option, effect string }{
 
 // memoryStoreWarnings names the bundled middleware for which the project's own code appears to set no store. Such
 // middleware runs without errors but has no effect, because each request starts with fresh memory.
-func memoryStoreWarnings(script []byte) (warnings []string) {
+func memoryStoreWarnings(script []byte, shared bool) (warnings []string) {
 	for _, m := range inMemoryMiddleware {
 		if bytes.Contains(script, []byte("node_modules/"+m.name+"/")) && !setsOption(script, m.option) {
-			warnings = append(warnings, fmt.Sprintf("%s keeps its data in memory by default, and memory is reset after each request, so %s: set its %q option to use an external database", m.name, m.effect, m.option))
+			problem := "memory is reset after each request, so " + m.effect
+			if shared {
+				problem = "each instance has its own memory, which is lost when the instance is discarded"
+			}
+			warnings = append(warnings, fmt.Sprintf("%s keeps its data in memory by default, and %s: set its %q option to use an external database", m.name, problem, m.option))
 		}
 	}
 	return warnings

@@ -31,6 +31,7 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 	if !p.platform.HasWranglerConfig {
 		preferNodePostgres(b)
 	}
+	setupLibraryHooks(b)
 	p.setupNodeProject(b)
 }
 

@@ -43,6 +43,7 @@ func IsJavaScript(file string) bool {
 // Options configure Bundle.
 type Options struct {
 	Warm     []string // paths of the requests that the program answers while it starts
+	Shared   bool     // instances serve several requests without a reset
 	Include  []string // files and directories that the program can read with node:fs
 	Platform Platform
 }
@@ -85,7 +86,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 			program.Inputs = append(program.Inputs, p.includedFiles...)
 			rewriteMainModuleChecks(program.Files[scriptName], name)
 			warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
-			program.Notes = slices.Concat(program.Notes, warnings, memoryStoreWarnings(program.Files[scriptName]))
+			program.Notes = slices.Concat(program.Notes, warnings, memoryStoreWarnings(program.Files[scriptName], o.Shared))
 			if err != nil {
 				return nil, err
 			}
@@ -156,7 +157,7 @@ func (p *Program) adaptToEngine() error {
 		return err
 	}
 	head := unicodePropertyPrelude(script)
-	p.Files[scriptName] = append([]byte(head), script...)
+	p.Files[scriptName] = slices.Concat([]byte(head), script, patternList(script))
 	p.Files[sourceMapName], err = shiftSourceMap(places, strings.Count(head, "\n"))
 	return err
 }

@@ -79,7 +79,7 @@ export function host(...values: HostValue[]): unknown {
 }
 
 /** Prepares an operation that takes one string. The returned function costs a fraction of a call to host(). */
-export function prepare<T = void>(op: string): (text: string) => T {
+export function prepare<T = void>(op: string, hasResult = true): (text: string) => T {
   const name = encoder.encode(op);
   const prefix = Uint8Array.of(0, 0, 0, 0, ...name);
   new DataView(prefix.buffer).setUint32(0, (name.length << 3) | Tag.String, true);
@@ -91,8 +91,8 @@ export function prepare<T = void>(op: string): (text: string) => T {
     const { written } = encoder.encodeInto(text, room);
     windowBytes.set(prefix);
     windowView.setUint32(headerAt, (written << 3) | Tag.String, true);
-    call(Step.Call, address, (headerAt + Size.Header + written) | 0);
-    return receive() as T;
+    const replySize = call(Step.Call, address, (headerAt + Size.Header + written) | 0);
+    return (hasResult || replySize > Size.Header ? receive() : null) as T;
   };
 }
 

@@ -20,3 +20,7 @@ export function responseSent(): void {
   sent = true;
   if (hasWork) host('http.linger', true);
 }
+
+export function forgetBackgroundWork(): void {
+  hasWork = sent = false;
+}

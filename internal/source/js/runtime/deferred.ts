@@ -1,7 +1,7 @@
 // A connection cannot be part of the snapshot. Node.js programs nevertheless connect to their database while they
 // start, and often wait for it before they listen. Such a connection is deferred: each request opens its own, runs the
 // rest of the startup, and is then served.
-import { instance } from './engine.ts';
+import { instance, nodeSettings } from './engine.ts';
 
 /** Starts a network operation at once during a request, or else when the request arrives. */
 export async function inRequest<T>(operation: () => Promise<T>): Promise<T> {
@@ -17,6 +17,6 @@ export async function inRequest<T>(operation: () => Promise<T>): Promise<T> {
 
 function untilRequest(): Promise<void> {
   if (instance.warming) throw new Error('the warm-up request cannot open connections: choose a path for "warm" that needs no database');
-  if (!instance.deferred) console.warn('top-level code opens a connection: each request will open it and run the code that waits for it (docs/databases.md)');
+  if (!instance.deferred && !nodeSettings?.shared) console.warn('top-level code opens a connection: each request will open it and run the code that waits for it (docs/databases.md)');
   return (instance.deferred ??= Promise.withResolvers()).promise;
 }

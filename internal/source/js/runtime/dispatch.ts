@@ -1,4 +1,5 @@
 // Passes the engine's fetch event to the program's handler, and sends the response.
+import { host } from '../host.ts';
 import { state } from '../web/define.ts';
 import { HeaderList, receivedHeaders, type Headers } from '../web/headers.ts';
 import { incomingRequest } from '../web/request.ts';
@@ -6,8 +7,10 @@ import { Response as WebResponse } from '../web/response.ts';
 import { resumeTimers } from '../web/timers.ts';
 import { waitUntil } from './background.ts';
 import { logException } from './console.ts';
-import { instance } from './engine.ts';
+import { instance, nodeSettings } from './engine.ts';
 import { env, type Env } from './env.ts';
+import { placeholder } from './host-transport.ts';
+import { catchUp, resume } from './shared.ts';
 import { transport } from './transport.ts';
 
 /** The third argument of a handler. */
@@ -38,20 +41,46 @@ export function setHandler(h: Handler): void {
   started.resolve(h);
 }
 
-addEventListener('fetch', (e) => {
-  const event = (instance.event = e as FetchEvent);
+/** Receives the event that primes the engine. Afterwards the engine needs no response (Call.Prime in wasip2). */
+function prime(event: FetchEvent): void {
+  event.respondWith(placeholder);
+  listener = nodeSettings?.shared ? serveShared : serveEvent;
+}
+
+function serveEvent(event: FetchEvent): void {
   const { url, method } = event.request;
+  begin(event, method);
+  const response = dispatch(handler, url, method);
+  if (!nodeSettings) event.respondWith(response);
+  else if (response !== placeholder || instance.lingers) event.waitUntil(response as Promise<unknown>); // allows waitUntil in a microtask
+}
+
+function serveShared(event: FetchEvent): void {
+  const { method, unread } = resume();
+  const { url } = event.request;
+  begin(event, method);
+  const headers = requestHeaders(); // The program may keep the request, and later the host only knows another.
+  const serve = (): Response | Promise<Response> => dispatch(handler, url, method, () => headers);
+  event.waitUntil((catchUp(unread)?.then(serve) ?? serve()) as Promise<unknown>);
+}
+
+function begin(event: FetchEvent, method: string): void {
+  instance.event = event;
+  instance.method = method;
   resumeTimers();
   instance.deferred?.resolve();
-  event.respondWith(dispatch(handler, url, method));
-});
+}
+
+let listener: (event: FetchEvent) => void = nodeSettings ? prime : serveEvent;
+if (nodeSettings) host('start.prime');
+addEventListener('fetch', (event) => listener(event as FetchEvent));
 
 const requestHeaders = (): Headers => receivedHeaders(transport.requestHeaders());
 
-/** Serves a request. A synchronous handler needs no promise, each of which costs a twentieth of a short request. */
-export function dispatch(serve: Handler, url: string, method: string): Response | Promise<Response> {
+/** Serves a request. A synchronous handler needs no promise, each of which costs a tenth of a short request. */
+export function dispatch(serve: Handler, url: string, method: string, headers = requestHeaders): Response | Promise<Response> {
   try {
-    const request = incomingRequest(url, method, requestHeaders, method === 'GET' || method === 'HEAD' ? null : transport.requestBody());
+    const request = incomingRequest(url, method, headers, method === 'GET' || method === 'HEAD' ? null : transport.requestBody());
     const result: unknown = serve(request as unknown as Request, env, context);
     return result instanceof WebResponse ? send(result) : sendLater(result);
   } catch (error) {

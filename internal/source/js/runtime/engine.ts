@@ -1,5 +1,5 @@
 // The engine's own implementations of the globals that the runtime replaces.
-import '../host.ts'; // captures the engine's timers too
+import { host } from '../host.ts'; // captures the engine's timers too
 
 export const {
   Response: EngineResponse,
@@ -10,14 +10,31 @@ export const {
   queueMicrotask: engineQueueMicrotask,
 } = globalThis;
 
-/** An instance starts, is snapshotted, and then serves exactly one request. */
+/** An instance starts, is snapshotted, and then serves one request. A shared instance serves several, one at a time. */
 export const instance: {
-  /** The event of that request. It is undefined during startup. */
+  /** The event of the request. It is undefined during startup. */
   event: FetchEvent | undefined;
+  /** The method of the request. */
+  method: string;
+  /** The number of requests that a shared instance has begun. */
+  requests: number;
   /** Set if a part of the startup waits for the request (deferred.ts). */
   deferred?: PromiseWithResolvers<void>;
   /** Set once the warm-up request has begun. */
   warming?: boolean;
+  /** Set if the program may call waitUntil (linger.ts). */
+  lingers?: boolean;
   /** Set once the program has a handler. */
-  started?: boolean;
-} = { event: undefined };
+  started: boolean;
+} = { event: undefined, method: '', requests: 0, started: false };
+
+function readSettings(): { shared: boolean } | undefined {
+  try {
+    return host('start.settings');
+  } catch {
+    return undefined;
+  }
+}
+
+/** Undefined on other hosts and on nodes of earlier releases (runtime/abi/wasip2/enginestart.go). */
+export const nodeSettings = readSettings();

@@ -48,6 +48,13 @@ export class Exchange implements Source {
     return [...open].some((exchange) => exchange.waits.size > 0);
   }
 
+  /** Fails the exchanges of an earlier request, which the host has canceled. */
+  static failAll(): void {
+    if (open.size === 0) return;
+    const reason = new TypeError('fetch failed: the request that started it has ended; await it, or pass it to ctx.waitUntil');
+    for (const exchange of [...queue.keys(), ...open]) exchange.fail(reason);
+  }
+
   async send({ method, url, headers, payload, raw }: Outgoing): Promise<Incoming> {
     if (this.signal?.aborted) throw this.signal.reason;
     this.signal?.addEventListener('abort', this.abort);

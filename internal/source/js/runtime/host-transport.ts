@@ -2,7 +2,7 @@
 import { host, prepare, whenReady } from '../host.ts';
 import { textType } from '../web/content.ts';
 import { HeaderList, receivedLengths, type Entry } from '../web/headers.ts';
-import { ignore, toSource, type Bytes, type Source } from '../web/source.ts';
+import { toSource, type Bytes, type Source } from '../web/source.ts';
 import { responseSent } from './background.ts';
 import { logException } from './console.ts';
 import { EngineResponse, instance } from './engine.ts';
@@ -12,42 +12,58 @@ import type { Transport } from './transport.ts';
 /** The handle of the exchange with the client. */
 const client = 0;
 
-/** The engine must be given a response too. The host ignores it. */
-const placeholder = new EngineResponse(null);
+/** An engine that is not primed must be given a response too. The host ignores it. */
+export const placeholder = new EngineResponse(null);
 
 const requestHeaders = prepare<Entry[]>('http.headers');
 const requestText = prepare<string | null>('http.text');
-const respondText = prepare('http.respondText');
+const respondText = prepare('http.respondText', false);
 const textHeaders = `content-type:${textType}\n`;
 
-const requestBody: Source = {
-  get length() {
-    return host<number | null>('http.length') ?? undefined;
-  },
-  async read() {
+/** The body of the client's request. In a shared instance, the program may keep it beyond that request. */
+class RequestBody implements Source {
+  declare private readonly request: number;
+
+  constructor() {
+    this.request = instance.requests;
+  }
+
+  get length(): number | undefined {
+    return this.request === instance.requests ? (host<number | null>('http.length') ?? undefined) : undefined;
+  }
+
+  async read(): Promise<Bytes | null> {
     try {
-      for (;;) {
+      while (this.request === instance.requests) {
         const chunk = host<Bytes | null | false>('http.read', client);
         if (chunk !== false) return chunk;
         await new Promise<void>((resolve) => whenReady(resolve, 'http.readable', client));
       }
+      throw new Error('its request has ended');
     } catch (cause) {
       throw networkError('reading the request body', cause);
     }
-  },
-  text: () => requestText(''),
-  cancel: ignore,
-};
+  }
+
+  text(): string | null {
+    return this.request === instance.requests ? requestText('') : null;
+  }
+
+  cancel(): void {}
+}
 
 export const hostTransport: Transport = {
   requestHeaders: () => requestHeaders(''),
-  requestBody: () => requestBody,
+  requestBody: () => new RequestBody(),
 
   respond(status, headers, payload) {
-    if (!fitsOneChunk(payload)) return respondInChunks(status, headers, toSource(payload));
-    const lines = headers ? headers.serialize() : textHeaders;
-    if (typeof payload === 'string') respondText(status + '\n' + lines + '\n' + payload);
-    else host('http.respond', status, lines, payload);
+    if (typeof payload === 'string' && payload.length * 3 <= chunkSize) {
+      respondText(status + '\n' + (headers ? headers.serialize() : textHeaders) + '\n' + payload);
+    } else if (fitsOneChunk(payload)) {
+      host('http.respond', status, headers ? headers.serialize() : textHeaders, payload);
+    } else {
+      return respondInChunks(status, headers, toSource(payload));
+    }
     responseSent();
     return placeholder;
   },
@@ -63,7 +79,7 @@ async function respondInChunks(status: number, given: HeaderList | undefined, so
   if (source.length !== undefined) headers.values.set('content-length', `${source.length}`);
   host('http.respond', status, headers.serialize(), null);
   try {
-    if (instance.event?.request.method === 'HEAD') source.cancel();
+    if (instance.method === 'HEAD') source.cancel();
     else await copyToClient(source);
   } catch (error) {
     logException(error);

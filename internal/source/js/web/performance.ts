@@ -7,10 +7,16 @@ const requestTime = performance.now.bind(performance);
 const wallTime = Date.now;
 const began = wallTime();
 let startupTime = 0;
+let requestStart = 0;
 let origin: number | undefined;
 
 export function now(): number {
-  return instance.event ? startupTime + requestTime() : (startupTime = Math.max(startupTime, wallTime() - began));
+  return instance.event ? startupTime + requestStart + requestTime() : (startupTime = Math.max(startupTime, wallTime() - began));
+}
+
+/** The engine's clock restarts with each request of a shared instance. age is the time since the first one. */
+export function resumeClock(age: number): void {
+  requestStart = age;
 }
 
 define(performance, { now });

@@ -114,7 +114,8 @@ for (const name of optionNames) {
 }
 
 export function incomingRequest(url: string, method: string, headers: () => Headers, body: Source | null): Request {
-  return fromState({ url, method, headers, content: body && new Content(body), signal: undefined, options: incomingOptions });
+  const fields: RequestState = { url, method, headers, content: body && new Content(body), signal: undefined, options: incomingOptions };
+  return { __proto__: Request.prototype, [state]: fields } as unknown as Request; // cheaper than fromState
 }
 
 function fromState(fields: RequestState): Request {

@@ -63,8 +63,19 @@ export function clearTimer(id: unknown): void {
   if (at === 0) arm();
 }
 
+/** The last timer of the earlier requests of a shared instance. The current request does not wait for those. */
+let lastEarlierId = 0;
+
+export function markEarlierTimers(): void {
+  lastEarlierId = lastId;
+}
+
 export function hasTimeoutBefore(time: number): boolean {
-  return queue.some((timer) => timer.referenced && !timer.repeats && timer.due <= time);
+  return queue.some((timer) => timer.referenced && !timer.repeats && timer.due <= time && timer.id > lastEarlierId);
+}
+
+export function hasOverdueTimer(): boolean {
+  return queue.length > 0 && queue[0].due <= now();
 }
 
 function arm(): void {

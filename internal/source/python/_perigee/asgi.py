@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 from urllib.parse import unquote
 
-from . import background, eventloop, outbound, wasi
+from . import background, eventloop, host, outbound, wasi
 from .exchange import Exchange
 
 Message = dict[str, Any]
@@ -17,7 +17,7 @@ class Server:
     """Runs the lifespan once, before the snapshot.
 
     There is no network at that time, and a snapshot cannot hold connections. A lifespan that tries to use the network
-    therefore runs around each request instead.
+    therefore runs around each request instead, or before the first request of a shared instance.
     """
 
     def __init__(self, app: App) -> None:
@@ -34,12 +34,16 @@ class Server:
         self.shared = None if attempts else lifespan
         if attempts:
             self.runner.cancel_tasks()
-            print('The ASGI lifespan uses the network, so it runs for each request.')
+            print(f'The ASGI lifespan uses the network, so it runs for each {"instance" if host.shared else "request"}.')
 
     def serve(self, exchange: Exchange) -> None:
+        if host.shared and not self.shared and exchange.has_client:
+            lifespan = Lifespan(self.app)
+            self.runner.run(lifespan.startup())
+            self.shared = lifespan
         if self.shared:
             self.runner.serve(exchange, Connection(exchange).run(self.app, self.shared.state))
-        elif exchange.outparam:  # A warm-up request has no network either.
+        elif exchange.has_client:  # A warm-up request has no network either.
             lifespan = Lifespan(self.app)
             self.runner.run(lifespan.startup())
             try:

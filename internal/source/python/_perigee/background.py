@@ -4,12 +4,13 @@ import contextlib
 from collections.abc import Coroutine
 from typing import Any
 
-from . import scheduler
+from . import host, scheduler
 from .exchange import Exchange
 
 
 class Runner:
     """An event loop that is part of the snapshot."""
+    resumed = False  # whether it has served a client
 
     def __init__(self) -> None:
         self.loop: Any = asyncio.new_event_loop()
@@ -18,7 +19,8 @@ class Runner:
 
     def run(self, coroutine: Coroutine[Any, Any, object]) -> None:
         # Timers stand still in the snapshot. Otherwise a periodic task would be overdue in every request.
-        pause = self.loop.time() - self.paused_at
+        # Between the requests of a shared instance, time passes.
+        pause = 0 if self.resumed else self.loop.time() - self.paused_at
         for timer in self.loop._scheduled:
             timer._when += pause
         try:
@@ -28,7 +30,12 @@ class Runner:
 
     def serve(self, exchange: Exchange, coroutine: Coroutine[Any, Any, None]) -> None:
         earlier = asyncio.all_tasks(self.loop)
-        self.run(coroutine)
+        if self.resumed:
+            self.run(catch_up())
+        try:
+            self.run(coroutine)
+        finally:
+            self.resumed = host.shared and exchange.has_client
         with contextlib.suppress(scheduler.Deadlock):  # The remaining tasks are idle workers.
             while (tasks := asyncio.all_tasks(self.loop) - earlier) or self.loop._ready or scheduler.next_job():
                 exchange.release_client()
@@ -39,3 +46,9 @@ class Runner:
             for task in tasks:
                 task.cancel()
             self.run(asyncio.wait(tasks, timeout=1))
+
+
+async def catch_up() -> None:
+    """Runs overdue timers and socket events, so that a pool notices the connections that were closed meanwhile."""
+    for _ in range(3):
+        await asyncio.sleep(0)

@@ -4,12 +4,8 @@ import traceback
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from componentize_py_types import Ok
-from wit_world.imports import types
-
 from . import host, scheduler, wasi
-
-MAX_BLOCKING_WRITE = 4096  # The limit of blocking-write-and-flush in wasi:io.
+from .transport import FINISH, RELEASE, Transport
 
 
 class Exchange:
@@ -19,17 +15,16 @@ class Exchange:
     released = False
 
     def __init__(self, request: Any = None, outparam: Any = None, target: str = '/') -> None:
-        self.outparam = outparam
+        self.has_client = request is not None
+        self.transport = Transport(request, outparam)
         self.body = wasi.Body(request)
-        self.method, self.scheme, self.host = 'GET', 'https', 'localhost'
-        self.headers = [('accept', '*/*'), ('x-forwarded-for', '127.0.0.1')]
-        if request:
-            method = request.method()
-            self.method = method.value if isinstance(method, types.Method_Other) else type(method).__name__.removeprefix('Method_').upper()
-            self.scheme = 'http' if isinstance(request.scheme(), types.Scheme_Http) else 'https'
-            self.host = request.authority() or 'localhost'
-            self.headers = [(name.lower(), value.decode('latin-1')) for name, value in request.headers().entries()]
-            target = request.path_with_query() or '/'
+        if self.has_client:
+            self.method, self.scheme, authority, target, self.headers = self.transport.read_head()
+            self.host = authority or 'localhost'
+        else:
+            self.method, self.scheme, self.host = 'GET', 'https', 'localhost'
+            self.headers = [('accept', '*/*'), ('x-forwarded-for', '127.0.0.1')]
+        self.last_values = dict(self.headers)
         self.target = target
         self.path, _, self.query = target.partition('?')
 
@@ -55,49 +50,50 @@ class Exchange:
         return self.header('x-forwarded-prefix').rstrip('/')
 
     def header(self, name: str) -> str:
-        return dict(self.headers).get(name, '')
+        return self.last_values.get(name, '')
 
     def headers_with_host(self) -> wasi.Headers:
         return [('host', self.host), *(header for header in self.headers if header[0] != 'host')]
 
-    def begin(self, status: int, headers: Iterable[tuple[str, str]]) -> None:
+    def begin(self, status: int, headers: Iterable[tuple[str, str]], data: bytes = b'', finish: bool = False) -> None:
+        """Sends the status and the headers, and optionally the first or the only part of the body."""
         if not 200 <= status <= 999:
             raise ValueError(f'invalid response status {status}')
-        response = types.OutgoingResponse(wasi.to_fields(headers))
-        if status != 200:
-            response.set_status_code(int(status))
-        self.response_body = response.body()
-        self.stream = self.response_body.write()
-        self.status = status
-        if self.outparam:
-            types.ResponseOutparam.set(self.outparam, Ok(response))
+        data = checked_bytes(data)
+        self.transport.begin(status, headers)
+        self.transport.send(data, FINISH if finish else 0)
+        self.status, self.finished = status, finish
 
     def write(self, data: bytes) -> None:
-        if not isinstance(data, (bytes, bytearray, memoryview)):
-            raise TypeError(f'a response body must consist of bytes, not {type(data).__name__}')
-        if not data or not self.outparam:
-            return
-        if len(data) <= MAX_BLOCKING_WRITE:
-            self.stream.blocking_write_and_flush(bytes(data))
-        else:
-            wasi.block(wasi.write(self.stream, data))
+        if data := checked_bytes(data):
+            self.transport.send(data, 0)
 
-    def finish(self) -> None:
-        self.stream, self.finished = None, True
-        types.OutgoingBody.finish(self.response_body, None)
+    def finish(self, release: bool = False) -> None:
+        """Completes the response. With release, it also does the work of release_client."""
+        self.finished = True
+        self.transport.send(b'', FINISH | RELEASE if release and self.prepare_release() else FINISH)
 
     def respond(self, status: int, headers: Iterable[tuple[str, str]] = (), body: bytes = b'') -> None:
         """Sends a complete response."""
-        self.begin(status, [*(h for h in headers if h[0].lower() != 'content-length'), ('content-length', str(len(body)))])
-        self.write(body)
-        self.finish()
+        self.begin(status, [*(h for h in headers if h[0].lower() != 'content-length'), ('content-length', str(len(body)))], body, True)
 
     def release_client(self) -> None:
         """Delivers a finished response now, so that the client does not wait for background work."""
-        if self.finished and self.outparam and host.available and not self.released:
-            self.released = scheduler.responded = True
-            flush_logs()
+        if self.prepare_release():
             host.call('http.linger', True)
+
+    def prepare_release(self) -> bool:
+        if not self.finished or not self.has_client or not host.available or self.released:
+            return False
+        self.released = scheduler.responded = True
+        flush_logs()
+        return True
+
+
+def checked_bytes(data: bytes) -> bytes:
+    if not isinstance(data, (bytes, bytearray, memoryview)):
+        raise TypeError(f'a response body must consist of bytes, not {type(data).__name__}')
+    return bytes(data)
 
 
 Handler = Callable[[Exchange], None]

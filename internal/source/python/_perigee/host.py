@@ -73,3 +73,15 @@ def decode(tag: int, payload: bytes) -> Any:
     if tag == ERROR:
         raise HostError(**json.loads(payload))
     return json.loads(payload)
+
+
+def read_settings() -> dict[str, Any] | None:
+    try:
+        return dict(call('start.settings'))
+    except (HostError, NotImplementedError):
+        return None
+
+
+# None with the engine or on a node of an earlier release (runtime/abi/wasip2/enginestart.go).
+node_settings = read_settings()
+shared = bool(node_settings and node_settings['shared'])

@@ -34,6 +34,8 @@ class Stopped(BaseException):
 
 
 class Job:
+    restartable = False  # whether it runs a thread, as opposed to one task of a pool
+
     def __init__(self, thread: threading.Thread, run: Callable[[], object], due: Callable[[], float] = lambda: -math.inf) -> None:
         self.thread, self.run = thread, run
         self.due = due  # returns the monotonic time from which the job may run
@@ -54,6 +56,8 @@ class Wait:
 pending: list[Job] = []
 waits: list[Wait] = []
 responded = False  # whether the client has its response
+keeps_workers = False  # whether idle workers start again in the next request, as they do in a shared instance
+idle_workers: list[Job] = []
 
 
 @contextlib.contextmanager
@@ -86,12 +90,16 @@ def run(job: Job, wait: Wait, quiet: bool = False) -> bool:
     """Runs a job and reports whether it was stopped while idle."""
     pending.remove(job)
     waits.append(wait)
+    attributes = vars(job.thread).copy() if keeps_workers else {}  # Thread.run deletes its target.
     try:
         with switch_to(job.thread):
             contextvars.Context().run(job.run)
     except Stopped as stop:
         if not (stop.idle and quiet):
             print(f'Thread {job.thread.name!r} was stopped while it waited: {LIMITATION}', file=sys.stderr)
+        if stop.idle and keeps_workers and job.restartable:
+            vars(job.thread).update(attributes)
+            idle_workers.append(job)
         return stop.idle
     finally:
         waits.pop()
@@ -162,3 +170,11 @@ def finish_startup() -> None:
     for job in pending:
         print(f'Timer {job.thread.name!r} was started by top-level code and will not fire: use a cron trigger', file=sys.stderr)
     pending[:] = workers
+
+
+def next_request() -> None:
+    """Begins a request of a shared instance."""
+    global responded, keeps_workers
+    responded, keeps_workers = False, True
+    pending.extend(idle_workers)
+    idle_workers.clear()

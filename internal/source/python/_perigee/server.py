@@ -1,5 +1,4 @@
 """Starts the program and serves its requests."""
-import gc
 import json
 import os
 import sys
@@ -7,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from . import clients, entry, hooks, host, scheduler, simple, stdlib, threads
+from . import clients, entry, heap, hooks, host, rehearsal, scheduler, stdlib, threads
 from .exchange import Exchange, Handler, flush_logs, log_exception
 from .program import ROOT, settings
 
@@ -24,10 +23,15 @@ def start() -> Callable[[Any, Any], None]:
         log_exception()
         flush_logs()
         os._exit(1)
-    kept = []  # Discarding the instance is faster than dropping the request's resources one by one.
+    kept: list[Exchange] = []  # Discarding the instance is faster than dropping the request's resources one by one.
 
     def handle(request: Any, outparam: Any) -> None:
-        stdlib.before_request()
+        if kept:
+            kept.pop().body.close()  # The instance is shared.
+        else:
+            stdlib.before_request()
+        if host.shared:
+            scheduler.next_request()
         kept.append(exchange := Exchange(request, outparam))
         serve(handler, exchange)
     return handle
@@ -42,7 +46,8 @@ def load() -> Handler:
     install_patches()
     handler = entry.load()
     scheduler.finish_startup()
-    warm_up(simple.adapt(lambda request: ''), '/')
+    for synthetic in rehearsal.handlers():
+        warm_up(synthetic, '/')
     for path in settings.get('warm') or ():
         warm_up(handler, path)
         scheduler.finish_startup()
@@ -50,8 +55,7 @@ def load() -> Handler:
         host.call('start.lingers')
     flush_logs()  # Buffered output would be repeated by every request.
     stdlib.before_snapshot()
-    gc.collect()
-    gc.freeze()  # Collections during a request skip the objects in the snapshot.
+    heap.prepare_snapshot()
     return handler
 
 

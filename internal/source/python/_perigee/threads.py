@@ -80,6 +80,7 @@ def start(thread: Any) -> None:
         handle.done = True
 
     job = scheduler.Job(thread, run)
+    job.restartable = True
     if type(thread).run is threading.Timer.run:
         due, thread.interval = time.monotonic() + thread.interval, 0
         job.due = lambda: -math.inf if thread.finished.is_set() else due

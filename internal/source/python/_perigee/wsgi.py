@@ -21,11 +21,11 @@ def adapt(app: Callable[..., Any]) -> Handler:
             for part in result:
                 if part:
                     response.write(part)
-            response.write(b'')
-            exchange.finish()
+            if not exchange.status:
+                response.write(b'')
+            exchange.finish(release=hasattr(result, 'close'))  # Frameworks run their call_on_close callbacks there.
         finally:
             if hasattr(result, 'close'):
-                exchange.release_client()  # Frameworks run their call_on_close callbacks here.
                 result.close()
     return serve
 
@@ -73,6 +73,7 @@ class Response:
     def write(self, data: bytes) -> None:
         if not self.head:
             raise RuntimeError('the WSGI application did not call start_response')
-        if not self.exchange.status:
-            self.exchange.begin(*self.head)
-        self.exchange.write(data)
+        if self.exchange.status:
+            self.exchange.write(data)
+        else:
+            self.exchange.begin(*self.head, data)

@@ -1,8 +1,11 @@
 """Reseeds random number generators for each request, which would otherwise continue from the same snapshot."""
+import os
 import random
 import time
 import weakref
 from typing import Any
+
+SEED_BYTES = 32  # Without an argument, seed reads 2,496 bytes in ten host calls.
 
 original_seed = random.Random.seed
 unpredictable: weakref.WeakValueDictionary[int, random.Random] = weakref.WeakValueDictionary()
@@ -34,4 +37,4 @@ def before_snapshot() -> None:
 
 def before_request() -> None:
     for generator in generators:
-        original_seed(generator)
+        original_seed(generator, int.from_bytes(os.urandom(SEED_BYTES)))

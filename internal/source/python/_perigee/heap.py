@@ -1,0 +1,62 @@
+"""Arranges the heap so that a request writes to few pages. The host has to restore each page that a request changes."""
+import array
+import gc
+import itertools
+import re
+import sys
+import types
+from collections.abc import Iterable
+
+from . import host
+
+# Objects of these types have no finalizers, and few programs free those that they created during startup.
+IMMORTAL_TYPES = [
+    str, bytes, int, float, tuple, frozenset, property, staticmethod, classmethod, re.Pattern,
+    types.CodeType, types.FunctionType, types.ModuleType, types.BuiltinFunctionType, types.MethodDescriptorType,
+    types.ClassMethodDescriptorType, types.WrapperDescriptorType, types.GetSetDescriptorType, types.MemberDescriptorType,
+]
+
+FILLER_SIZES = [2048, 512, 256, *range(192, 23, -8)]  # bytes, including the header of a bytes object
+HEADROOM = 2 << 20  # Free memory in the snapshot, in bytes. Growing the memory in each request is slow.
+
+fillers: list[object] = []
+
+
+def prepare_snapshot() -> None:
+    gc.collect()
+    if host.node_settings and not host.shared and sys.version_info[:2] == (3, 14):
+        immortalize()
+    gc.freeze()  # Collections during a request skip the objects in the snapshot.
+    if not host.shared:
+        fill_holes()
+        gc.freeze()
+
+
+def addresses(objects: Iterable[object]) -> bytes:
+    return array.array('I', map(id, objects)).tobytes()
+
+
+def immortalize() -> None:
+    """Stops the reference counting of code, constants, classes and namespaces, which would write to all their pages."""
+    objects = gc.get_objects()
+    classes = list(filter(type.__instancecheck__.__get__(type), objects))
+    allowed = addresses([*IMMORTAL_TYPES, *set(map(type, classes))])
+    constants = (f.__code__.co_consts for f in filter(types.FunctionType.__instancecheck__, objects))
+    for batch in itertools.batched(itertools.chain(objects, constants), 4096):
+        host.call('start.immortalize', addresses(batch) + addresses(gc.get_referents(*batch)), allowed)
+    namespaces = [vars(module) for module in sys.modules.values() if type(module) is types.ModuleType]
+    host.call('start.immortalize', addresses(namespaces), addresses([dict]))
+
+
+def fill_holes() -> None:
+    """Occupies the small free blocks that are scattered over the heap, so that new objects are next to each other."""
+    header = sys.getsizeof(b'')
+    chain: object = None
+    for size in FILLER_SIZES:
+        previous = run = 0
+        while run < 64:  # A long run of adjacent blocks comes from a large free area.
+            block = bytes(size - header)
+            run = run + 1 if 0 < id(block) - previous <= size + 64 else 0
+            previous, chain = id(block), (block, chain)
+    fillers.append(chain)
+    bytes(HEADROOM)
