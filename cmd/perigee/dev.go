@@ -187,6 +187,7 @@ func (d *devSession) run(ctx context.Context) (err error) {
 		if d.proxy, err = startDevProxy(ctx, d.cluster, d.address, d.port == 0, d.functionName, d.stderr); err != nil {
 			return err
 		}
+		go d.proxy.warmAdvisor.run(ctx, d.dir, project.Options{Dev: true, Environment: d.target.environment}, d.stderr)
 	}
 	var watcher *fsnotify.Watcher
 	if d.dir != "" { // watch before the first deploy, so that a save during it is not missed

@@ -25,6 +25,8 @@ type devProxy struct {
 	address   string
 	transport http.RoundTripper // transport to the first node
 
+	warmAdvisor warmAdvisor
+
 	mu              sync.Mutex // guards the fields below
 	functionName    string
 	cancelLogStream func() // stops following the log of the previous name
@@ -109,6 +111,7 @@ func (f *devProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		},
 		ModifyResponse: func(resp *http.Response) error {
 			replaceOrigin(resp.Header, "Location", public, local)
+			f.warmAdvisor.observe(r, resp.StatusCode)
 			if id := receiptIDPattern.FindStringSubmatch(resp.Header.Get("Perigee-Receipt")); resp.StatusCode == http.StatusInternalServerError && (resp.ContentLength == 0 || pages) && id != nil {
 				if text := strings.Join(f.awaitLogLines(r.Context(), id[1]), "\n"); resp.ContentLength == 0 && text != "" || strings.Contains(text, "Traceback") {
 					return functionLogError(text)

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"log/slog"
 	"maps"
 	"net/http"
 	"os"
@@ -64,7 +63,7 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 		return nil
 	}
 	fmt.Fprintf(progress, "compiling Python modules to bytecode: %d of %d\n", len(missing), len(modules))
-	c, err := startPythonCompiler(ctx, cache, e)
+	c, err := startPythonCompiler(ctx, e)
 	if err != nil {
 		return fmt.Errorf("compile Python modules: %w", err)
 	}
@@ -94,12 +93,8 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 const pythonCompilerName = "compiler" // name and revision ID under which the bytecode compiler is loaded
 
 // startPythonCompiler loads the bytecode compiler into the Python engine.
-func startPythonCompiler(ctx context.Context, cache string, e *engine.Engine) (*runtime.Runtime, error) {
-	admit, err := moduleCompilerCommand()
-	if err != nil {
-		return nil, err
-	}
-	r, err := runtime.New(runtime.Config{Dir: cache, Admit: admit, Logger: slog.New(slog.DiscardHandler)})
+func startPythonCompiler(ctx context.Context, e *engine.Engine) (*runtime.Runtime, error) {
+	r, err := newPrivateRuntime()
 	if err != nil {
 		return nil, err
 	}

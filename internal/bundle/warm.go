@@ -14,6 +14,9 @@ import (
 // MaxWarmPaths limits the paths in the key warm. All of their requests run within the time limit of the startup.
 const MaxWarmPaths = 16
 
+// IsWarmPath reports whether the key warm accepts a path.
+func IsWarmPath(path string) bool { return checkRoutePath(path) == nil }
+
 // decodeInto decodes a manifest over the defaults in m. The key warm may be a string or a list of strings.
 func decodeInto(m *perigee.Manifest, file string, b []byte) (*strict.Doc, error) {
 	if !hasWarmList(b) {
