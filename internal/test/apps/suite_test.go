@@ -26,7 +26,7 @@ type suite struct {
 	gateway, reference, mock, service string // addresses
 }
 
-func TestApps(t *testing.T) {
+func newSuite(t *testing.T) *suite {
 	binary := os.Getenv("PERIGEE_APPS")
 	if binary == "" {
 		t.Skip("differential test: run `make test-apps`")
@@ -35,6 +35,11 @@ func TestApps(t *testing.T) {
 	install(t, "tools", s.tool(""), "")
 	s.createCertificates(t)
 	s.startNode(t)
+	return s
+}
+
+func TestApps(t *testing.T) {
+	s := newSuite(t)
 	for _, a := range loadApps(t) {
 		if a.Quick || !quickOnly() {
 			t.Run(a.name, func(t *testing.T) { s.compare(t, a) })

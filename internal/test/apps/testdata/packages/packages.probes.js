@@ -19,6 +19,10 @@ import { z } from 'zod';
 
 const markdown = '# Grüße\n\n**a**, _«b»_ and [c](http://bücher.example/ü) &copy;\n\n| x |\n|---|\n| `<y>` |';
 
+// Perigee analyzes schemas during startup, which must not call their functions.
+const calls = [];
+const counted = z.object({ a: z.number().default(() => calls.push('default')) }).refine(() => calls.push('refine'));
+
 export default {
   ajv() {
     const validate = new Ajv().compile({ type: 'object', properties: { a: { type: 'string', pattern: '^\\d+$' } } });
@@ -42,5 +46,6 @@ export default {
   },
   uuid: () => v5('example.com', v5.DNS),
   'whatwg-url': () => new whatwg.URL('mongodb://user@host/a/../b?c=é').href,
+  'zod at startup': () => [[...calls], counted.parse({}), calls],
   zod: () => z.object({ a: z.email(), b: z.url(), c: z.emoji() }).safeParse({ a: 'a', b: 'http://b', c: '🌍' }).error.issues,
 };
