@@ -63,6 +63,9 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 	})
 	survey := <-surveyed
 	for name, claims := range survey.view.Desired.Homes {
+		if _, ended := survey.view.Desired.EndedPreviews[name]; ended && function == "" {
+			continue // its database is empty, and must not prevent the removal of a node
+		}
 		if len(claims) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
 			out.Homes[name] = survey.home(name)
 		}

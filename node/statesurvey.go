@@ -314,7 +314,7 @@ func (s *stateSurvey) warnings() (out []string) {
 	const subject, argument = "\x00", "\x01" // placeholders for the function's name
 	functions := map[string][]string{}       // by text with placeholders
 	for _, name := range slices.Sorted(maps.Keys(s.view.Desired.Homes)) {
-		if len(s.view.Desired.Homes[name]) == 0 {
+		if _, ended := s.view.Desired.EndedPreviews[name]; ended || len(s.view.Desired.Homes[name]) == 0 {
 			continue
 		}
 		h := s.home(name)

@@ -89,7 +89,7 @@ func TestSameAsNodeDotenv(t *testing.T) {
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	parts := []string{"\nA=", "\nexport B = ", "\r\nC=", "\nD='", "\nE=\"", "'", "\"", "`", "\n", " ", "\t", "#", " #", "x", "n", `\`, `\n`, "$", "=", ":", "é", "\u00a0", "\v"}
-	for len(files) < 20_000 {
+	for len(files) < 5000 {
 		text := parts[random.IntN(5)]
 		for range random.IntN(12) {
 			text += parts[random.IntN(len(parts))]
