@@ -13,9 +13,11 @@ import (
 )
 
 // outageWarnings names every function that cannot serve its live revision or awaits a restore.
-func (n *Node) outageWarnings(v *perigee.View) (out []string) {
+func (n *Node) outageWarnings(v *perigee.View) (out []admin.Problem) {
 	if err := n.backupLoader.Err(); err != nil {
-		out = append(out, fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume FILE`", err))
+		out = n.ownProblems(admin.ProblemRestore, admin.SeverityCritical, "perigee ls", []string{
+			fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume FILE`", err),
+		})
 	}
 	pending := map[string]admin.RestoreNeed{}
 	for _, need := range n.pendingRestores(v) {
@@ -24,12 +26,12 @@ func (n *Node) outageWarnings(v *perigee.View) (out []string) {
 	for _, fn := range v.Desired.ByName() {
 		need := pending[fn.Name]
 		if state.AwaitsRestore(v, fn.Name) {
-			out = append(out, pendingRestoreWarning(need))
+			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, fn.Name, "perigee show", pendingRestoreWarning(need)))
 		} else {
-			out = append(out, n.functionUnavailableWarning(v, fn, slices.Contains(need.Pending, "code")))
+			out = append(out, n.functionUnavailableWarning(v, fn, slices.Contains(need.Pending, "code"))...)
 		}
 	}
-	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
+	return out
 }
 
 func pendingRestoreWarning(need admin.RestoreNeed) string {
@@ -40,20 +42,24 @@ func pendingRestoreWarning(need admin.RestoreNeed) string {
 	return text + fmt.Sprintf("if this persists, load a backup that contains it with `perigee restore --resume FILE`, or start with empty buckets with `perigee state reset %s`", need.Function)
 }
 
-func (n *Node) functionUnavailableWarning(v *perigee.View, fn *perigee.Function, bundleMissing bool) string {
+func (n *Node) functionUnavailableWarning(v *perigee.View, fn *perigee.Function, bundleMissing bool) []admin.Problem {
+	unavailable := func(command, message string) []admin.Problem {
+		return []admin.Problem{functionProblem(admin.ProblemFunctionUnavailable, admin.SeverityCritical, fn.Name, command, message)}
+	}
 	rollout := n.rollouts.Of(v, fn)
 	stopped := rollout != nil && rollout.Stage == placement.StageStopped
 	switch {
 	case !anyAllowedNodeUp(v, fn):
-		return fmt.Sprintf("function %s is unavailable because no node that its placement allows is up: start or join one, or change the rules (see `perigee placement show %s`)", fn.Name, fn.Name)
+		return unavailable("perigee explain placement", fmt.Sprintf("function %s is unavailable because no node that its placement allows is up: start or join one, or change the rules (see `perigee placement show %s`)", fn.Name, fn.Name))
 	case stopped && rollout.Before == "":
-		return fmt.Sprintf("function %s is unavailable because its rollout failed and there is no revision to fall back to: see `perigee logs %s`, then deploy a fix", fn.Name, fn.Name)
+		return unavailable("perigee logs", fmt.Sprintf("function %s is unavailable because its rollout failed and there is no revision to fall back to: see `perigee logs %s`, then deploy a fix", fn.Name, fn.Name))
 	case stopped:
-		return fmt.Sprintf("the rollout of revision %s of %s failed, so revision %s is serving: see `perigee logs %s`, then deploy a fix or run `perigee rollback %s`", rollout.Live, fn.Name, rollout.Before, fn.Name, fn.Name)
+		return []admin.Problem{functionProblem(admin.ProblemRolloutFailed, admin.SeverityWarning, fn.Name, "perigee logs",
+			fmt.Sprintf("the rollout of revision %s of %s failed, so revision %s is serving: see `perigee logs %s`, then deploy a fix or run `perigee rollback %s`", rollout.Live, fn.Name, rollout.Before, fn.Name, fn.Name))}
 	case bundleMissing:
-		return fmt.Sprintf("no running node has the code of function %s: start a node that has it, deploy it again, or run `perigee restore --resume FILE`", fn.Name)
+		return unavailable("perigee show", fmt.Sprintf("no running node has the code of function %s: start a node that has it, deploy it again, or run `perigee restore --resume FILE`", fn.Name))
 	}
-	return ""
+	return nil
 }
 
 func anyAllowedNodeUp(v *perigee.View, fn *perigee.Function) bool {

@@ -270,11 +270,11 @@ func (s *stateSurvey) outage(function string, h *perigee.Home, r *state.Replicat
 	case up > voters/2 && s.replicaOn(survivor, function).Leaderless:
 		return unavailable + "its replicas have not elected a primary, although a majority of them is up: check the network between their nodes"
 	case up > voters/2:
-		return fmt.Sprintf("the state of %s is changing its primary, which needs no action and takes a few seconds", function)
+		return fmt.Sprintf("the state of %s %s, which needs no action and takes a few seconds", function, electionPhrase)
 	case s.slowVoter(h, r) != "":
-		return fmt.Sprintf("the state of %s may be unavailable, because %s did not respond in time and is overloaded or has just failed: check again in a few seconds", function, s.slowVoter(h, r))
+		return fmt.Sprintf("the state of %s %s, because %s did not respond in time and is overloaded or has just failed: check again in a few seconds", function, uncertainPhrase, s.slowVoter(h, r))
 	case voters > 1 && survivor != "":
-		text := fmt.Sprintf("%sonly %d of its %d replicas is working: ", unavailable, up, voters)
+		text := fmt.Sprintf("%sit has lost its majority: %s, so only %d of its %d replicas is working: ", unavailable, s.lostVoters(r, function), up, voters)
 		if len(down) > 0 {
 			text += fmt.Sprintf("start %s; if that is impossible, ", strings.Join(down, " or "))
 		}
@@ -301,44 +301,4 @@ func (s *stateSurvey) outage(function string, h *perigee.Home, r *state.Replicat
 		return fmt.Sprintf("%s%sno running node has a copy, so load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", unavailable, cause, function)
 	}
 	return unavailable + cause + start + "; no other replica is up, so if the data is lost, remove the dead nodes with --lose-state and run `perigee restore --resume FILE`"
-}
-
-// maxRepeatedWarnings is the number of functions up to which the same problem is reported for each of them.
-const maxRepeatedWarnings = 3
-
-// warnings returns the state problems of all functions. A problem that many functions share becomes one warning.
-func (s *stateSurvey) warnings() (out []string) {
-	for _, report := range s.reports {
-		out = append(out, report.Warnings...)
-	}
-	const subject, argument = "\x00", "\x01" // placeholders for the function's name
-	functions := map[string][]string{}       // by text with placeholders
-	for _, name := range slices.Sorted(maps.Keys(s.view.Desired.Homes)) {
-		if _, ended := s.view.Desired.EndedPreviews[name]; ended || len(s.view.Desired.Homes[name]) == 0 {
-			continue
-		}
-		h := s.home(name)
-		if s.view.Desired.Functions[name] == nil { // nothing uses the state of a removed function
-			h.Trouble = ""
-		}
-		generalize := strings.NewReplacer("state of "+name, "state of "+subject,
-			"state promote "+name, "state promote "+argument, "state reset "+name, "state reset "+argument, "state ls "+name, "state ls "+argument)
-		for _, w := range append(h.Warnings, h.Trouble) {
-			if text := generalize.Replace(w); text != "" {
-				functions[text] = append(functions[text], name)
-			}
-		}
-	}
-	for text, names := range functions {
-		if more := len(names) - maxRepeatedWarnings; more > 0 && strings.Contains(text, subject) {
-			list := fmt.Sprintf("%s and %d more", strings.Join(names[:maxRepeatedWarnings], ", "), more)
-			out = append(out, strings.NewReplacer(subject, list, argument, "FUNCTION").Replace(text))
-			continue
-		}
-		for _, name := range names {
-			out = append(out, strings.NewReplacer(subject, name, argument, name).Replace(text))
-		}
-	}
-	slices.Sort(out)
-	return slices.Compact(out)
 }

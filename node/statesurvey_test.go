@@ -58,12 +58,12 @@ func TestStateSurvey(t *testing.T) {
 		"healthy":         {fault: func(*stateSurvey) {}},
 		"election":        {func(s *stateSurvey) { s.kill("a"); s.alter("c", func(r *state.LocalReplica) { r.Applied++ }) }, "needs no action", "c"},
 		"replica cut off": {func(s *stateSurvey) { s.alter("c", leaderless) }, "on c does not reach the primary a", ""},
-		"lost majority":   {func(s *stateSurvey) { s.kill("a", "b"); s.alter("c", leaderless) }, "start a or b; if that is impossible, continue from the copy on c", "c"},
+		"lost majority":   {func(s *stateSurvey) { s.kill("a", "b"); s.alter("c", leaderless) }, "it has lost its majority: a is down and b is down, so only 1 of its 3 replicas is working: start a or b; if that is impossible, continue from the copy on c", "c"},
 		"primary that has not noticed its lost majority": {func(s *stateSurvey) { s.kill("b", "c") }, "continue from the copy on a", "a"},
 		"primary and standby removed": {func(s *stateSurvey) {
 			s.kill("a", "b")
 			s.view.Desired.Revoked = map[perigee.NodeID]bool{"a": true, "b": true}
-		}, "working: continue from the copy on c", "c"},
+		}, "a was removed and b was removed, so only 1 of its 3 replicas is working: continue from the copy on c", "c"},
 		"overloaded": {func(s *stateSurvey) {
 			s.kill("a", "b")
 			s.view.Observed.Nodes["b"].State = perigee.NodeAlive
@@ -75,7 +75,7 @@ func TestStateSurvey(t *testing.T) {
 	} {
 		s := threeReplicas("shop")
 		c.fault(s)
-		if got := s.warnings(); len(got) != min(len(c.warning), 1) || !strings.Contains(strings.Join(got, ""), c.warning) {
+		if got := messages(s.warnings()); len(got) != min(len(c.warning), 1) || !strings.Contains(strings.Join(got, ""), c.warning) {
 			t.Errorf("%s: warnings %q, want %q", name, got, c.warning)
 		}
 		if at, needed, err := s.choosePromotion("shop", s.home("shop"), "", false); needed != (c.promote != "") || needed && at != c.promote {
@@ -94,7 +94,7 @@ func TestSharedStateProblemIsOneWarning(t *testing.T) {
 	}
 	s := threeReplicas(functions...)
 	s.kill("a", "b")
-	if got := s.warnings(); len(got) != 1 || !strings.Contains(got[0], "state of f000, f001, f002 and 297 more is") || !strings.Contains(got[0], "promote FUNCTION") {
+	if got := messages(s.warnings()); len(got) != 1 || !strings.Contains(got[0], "state of f000, f001, f002 and 297 more is") || !strings.Contains(got[0], "promote FUNCTION") {
 		t.Errorf("%q", got)
 	}
 }

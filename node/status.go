@@ -20,7 +20,7 @@ import (
 // serveStatus contacts other nodes only on request, because most commands begin by fetching the status.
 func (n *Node) serveStatus(r *http.Request) (any, error) {
 	if r.URL.Query().Get("cluster") != "" {
-		return n.statusWith(n.surveyState(r.Context(), "")), nil
+		return n.clusterStatus(r.Context()), nil
 	}
 	return n.status(), nil
 }
@@ -41,9 +41,14 @@ func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	}
 	s.Ready, s.Records = s.Why == "", n.gossip.Usage()
 	s.PID, s.Upgrade = os.Getpid(), n.upgrade.failureReason()
-	s.Worries, s.Operators = n.warnings(v, survey, time.Now()), n.gossip.Operators()
+	s.Operators = n.gossip.Operators()
+	members, warnings := n.gossip.Members(), n.warnings(v, survey, time.Now())
+	s.Worries = messages(warnings)
+	s.Health = admin.NewHealth(slices.Concat(
+		regionProblems(v, members), warnings, stoppedNodeProblems(v, members), s.OwnProblems(), n.functionProblems(v), fewStateNodesProblems(v),
+	))
 	s.FounderNames = n.founderNames()
-	for _, p := range n.gossip.Members() {
+	for _, p := range members {
 		s.Nodes++
 		if p.HasRole(perigee.RoleSigner) && control.Askable(p.Peer) == nil {
 			s.Signers++

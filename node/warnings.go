@@ -9,26 +9,69 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/engine"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// warnings returns the problems that `perigee status` shows. Each message names its subject and the next step.
-func (n *Node) warnings(v *perigee.View, survey *stateSurvey, now time.Time) []string {
+// warnings returns the problems whose messages also appear in Status.Worries. Each message names its subject and the
+// next step. The file problems.go finds the other problems.
+func (n *Node) warnings(v *perigee.View, survey *stateSurvey, now time.Time) []admin.Problem {
+	clocks, clockSeverity := n.gossip.Clocks(), admin.SeverityWarning
+	if clocks.Off.Abs() > gossip.MaxClockOff { // the node rejects changes
+		clockSeverity = admin.SeverityCritical
+	}
 	return slices.Concat(
-		noOperatorKeyWarning(n.gossip.Operators()),
-		n.memberWarnings(now),
+		clusterProblems(admin.ProblemNoOperator, admin.SeverityCritical, "perigee key ls", noOperatorKeyWarning(n.gossip.Operators())),
+		n.memberWarnings(v),
 		n.outageWarnings(v),
 		survey.warnings(),
-		clockWarnings(n.gossip.Clocks(), now),
-		n.revocationCheck.Worries(now),
-		n.webCerts.Worries(now),
-		n.caExpiryWarnings(v, now),
-		n.tcpFallbackWarning(v),
-		n.queue.Worries(),
-		n.quarantineWarnings(),
-		n.replicator.RowWorry(),
+		n.ownProblems(admin.ProblemClock, clockSeverity, "perigee node ls", clockWarnings(clocks, now)),
+		n.ownProblems(admin.ProblemNodeIsolated, admin.SeverityCritical, "perigee node ls", n.revocationCheck.Worries(now)),
+		clusterProblems(admin.ProblemCertificate, admin.SeverityWarning, "perigee cert ls", append(n.webCerts.Worries(now), n.caExpiryWarnings(v, now)...)),
+		n.ownProblems(admin.ProblemTransport, admin.SeverityWarning, "perigee node ls", n.tcpFallbackWarning(v)),
+		n.localWarnings(),
 		outdatedEngineWarnings(v),
 	)
+}
+
+// localWarnings returns the warnings that only this node can find, and that make sense when another node shows them.
+func (n *Node) localWarnings() (out []admin.Problem) {
+	for _, w := range n.queue.Warnings() {
+		if w.Function == "" {
+			out = append(out, n.ownProblems(admin.ProblemQueue, admin.SeverityWarning, "perigee queue ls", []string{w.Text})...)
+		} else {
+			out = append(out, functionProblem(admin.ProblemQueue, admin.SeverityWarning, w.Function, "perigee queue ls", w.Text))
+		}
+	}
+	return slices.Concat(out,
+		n.ownProblems(admin.ProblemQuarantine, admin.SeverityWarning, "perigee node ls", n.quarantineWarnings()),
+		n.ownProblems(admin.ProblemNodeOverfull, admin.SeverityWarning, "perigee ls", n.replicator.RowWorry()),
+	)
+}
+
+// clusterProblems returns a problem of the whole cluster for each message.
+func clusterProblems(kind admin.ProblemKind, severity admin.Severity, command string, messages []string) (out []admin.Problem) {
+	for _, m := range messages {
+		out = append(out, admin.Problem{Kind: kind, Severity: severity, Message: m, Command: command})
+	}
+	return out
+}
+
+// ownProblems returns a problem of this node for each message.
+func (n *Node) ownProblems(kind admin.ProblemKind, severity admin.Severity, command string, messages []string) []admin.Problem {
+	out := clusterProblems(kind, severity, command, messages)
+	for i := range out {
+		out[i].Subject = admin.Subject{Node: n.ID(), Region: n.Claims().Region}
+	}
+	return out
+}
+
+// messages returns the message of each problem.
+func messages(problems []admin.Problem) (out []string) {
+	for _, p := range problems {
+		out = append(out, p.Message)
+	}
+	return out
 }
 
 // noOperatorKeyWarning reports that all operator keys have been revoked.
@@ -39,12 +82,10 @@ func noOperatorKeyWarning(operators []perigee.KeyID) []string {
 	return []string{"no operator key is left, so nodes and users cannot be added or removed: run `perigee restore` with an earlier backup and an operator key that was valid then"}
 }
 
-// maxDeadNodesListed limits how many dead nodes are listed individually.
-const maxDeadNodesListed = 8
-
 // memberWarnings names dead nodes and nodes that run on two machines.
-func (n *Node) memberWarnings(now time.Time) (out []string) {
-	var dead, signers []string
+func (n *Node) memberWarnings(v *perigee.View) (out []admin.Problem) {
+	var dead []admin.Problem
+	var signers []string
 	up, signersUp := 0, 0
 	members := n.gossip.Members()
 	for _, m := range members {
@@ -59,27 +100,32 @@ func (n *Node) memberWarnings(now time.Time) (out []string) {
 			}
 		}
 		if m.State == perigee.NodeDead {
-			dead = append(dead, fmt.Sprintf("%s is dead%s: start it, or remove it with `perigee node rm %s`", m.ID, formatLastSeen(m, now), m.ID))
+			dead = append(dead, nodeDownProblem(v, m, "is dead"))
 		}
 		if m.Twin != "" {
-			out = append(out, fmt.Sprintf("%s runs on two machines, at %s, with copies of one data directory: stop one of them, delete its data directory, and join it with a token of its own",
-				m.ID, strings.Join(slices.Compact([]string{m.Addr.String(), m.Twin}), " and ")))
+			out = append(out, admin.Problem{
+				Kind: admin.ProblemNodeDuplicate, Severity: admin.SeverityCritical, Subject: nodeSubject(m.Peer), Command: "perigee node ls",
+				Message: fmt.Sprintf("%s runs on two machines, at %s, with copies of one data directory: stop one of them, delete its data directory, and join it with a token of its own",
+					m.ID, strings.Join(slices.Compact([]string{m.Addr.String(), m.Twin}), " and ")),
+			})
 		}
 	}
 	if len(members) > 1 && up == 0 {
-		out = append(out, "no other node responds at its last known address: start the other nodes; if their addresses changed, add peers = [\"IP:PORT\"] to node.toml and restart this node")
+		out = append(out, n.ownProblems(admin.ProblemNodeIsolated, admin.SeverityCritical, "perigee node ls", []string{
+			"no other node responds at its last known address: start the other nodes; if their addresses changed, add peers = [\"IP:PORT\"] to node.toml and restart this node",
+		})...)
 	}
 	if len(signers) > 0 && signersUp == 0 {
-		out = append(out, fmt.Sprintf("no signer is up: nodes cannot join, and node certificates expire within 30 days: start one of %s; if all are lost, recreate the cluster with `perigee backup` and `perigee restore`", strings.Join(signers, ", ")))
-	}
-	if more := len(dead) - maxDeadNodesListed; more > 0 {
-		dead = append(dead[:maxDeadNodesListed], fmt.Sprintf("%d more nodes are dead: `perigee node ls` lists them", more))
+		out = append(out, admin.Problem{
+			Kind: admin.ProblemNoSigner, Severity: admin.SeverityWarning, Command: "perigee node ls",
+			Message: fmt.Sprintf("no signer is up: nodes cannot join, and node certificates expire within 30 days: start one of %s; if all are lost, recreate the cluster with `perigee backup` and `perigee restore`", strings.Join(signers, ", ")),
+		})
 	}
 	return append(out, dead...)
 }
 
 // formatLastSeen describes when and at which address a member was last seen, if that is known.
-func formatLastSeen(m gossip.Member, now time.Time) string {
+func formatLastSeen(m gossip.Member) string {
 	if m.Seen.IsZero() {
 		return ""
 	}
@@ -106,13 +152,13 @@ func (n *Node) tcpFallbackWarning(v *perigee.View) []string {
 // quarantineWarnings names the records that this release can't read.
 func (n *Node) quarantineWarnings() (out []string) {
 	for _, a := range n.gossip.Asides() {
-		out = append(out, "record "+a.Record.Short()+" is quarantined because this release fails to read it ("+a.Why+"): report a bug and attach the file from state/aside")
+		out = append(out, "record "+a.Record.Short()+" is quarantined on "+string(n.ID())+" because this release fails to read it ("+a.Why+"): report a bug and attach the file from state/aside")
 	}
 	return out
 }
 
 // outdatedEngineWarnings names the functions that run on an engine of another release.
-func outdatedEngineWarnings(v *perigee.View) []string {
+func outdatedEngineWarnings(v *perigee.View) []admin.Problem {
 	var old []string
 	for _, fn := range v.Desired.Functions {
 		m := &fn.Live.Manifest
@@ -127,5 +173,8 @@ func outdatedEngineWarnings(v *perigee.View) []string {
 		return nil
 	}
 	slices.Sort(old)
-	return []string{fmt.Sprintf("these functions run on the engine of another release: %s: redeploy them from their source to get this release's engine and security fixes (see CHANGELOG.md)", strings.Join(old, ", "))}
+	return []admin.Problem{{
+		Kind: admin.ProblemEngineOutdated, Severity: admin.SeverityWarning, Functions: old, Command: "perigee ls",
+		Message: fmt.Sprintf("these functions run on the engine of another release: %s: redeploy them from their source to get this release's engine and security fixes (see CHANGELOG.md)", strings.Join(old, ", ")),
+	}}
 }

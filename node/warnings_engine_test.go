@@ -22,7 +22,7 @@ func TestStatusNamesFunctionsToRedeploy(t *testing.T) {
 	} {
 		functions[name] = &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: m}}
 	}
-	got := outdatedEngineWarnings(&perigee.View{Desired: &perigee.Desired{Functions: functions}})
+	got := messages(outdatedEngineWarnings(&perigee.View{Desired: &perigee.Desired{Functions: functions}}))
 	if len(got) != 1 || !strings.Contains(got[0], ": stale: redeploy") || !strings.Contains(got[0], "security fixes") {
 		t.Errorf("warnings %q, want one that names only the function stale", got)
 	}

@@ -2,19 +2,33 @@ package main
 
 import (
 	"fmt"
+	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// The text output is abbreviated, so that a large outage fits on a screen. The JSON output is complete.
+const (
+	maxProblemsPerKind     = 8
+	maxFunctionsPerProblem = 10
 )
 
 func newStatus(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
+	var check bool
+	c := &cobra.Command{
 		Use: "status", Short: "Show the cluster's health", Args: exactArgs(),
-		Long: "Status shows the cluster as the connected node sees it, followed by any warnings. The \"metadata\" line\n" +
-			"is a digest of the cluster's configuration, with the number of nodes that agree on it. All nodes\n" +
-			"normally agree within a second of a change. Warnings about the state of functions cover all running nodes.",
-		Example: "  perigee status",
+		Long: "Status starts with a verdict: healthy, degraded or critical. It then lists each problem with its\n" +
+			"severity, the affected functions and a command to run next. Entries marked \"info\" do not affect the\n" +
+			"verdict. The connected node asks all running nodes for their problems.\n\n" +
+			"The \"metadata\" line is a digest of the cluster's configuration, with the number of nodes that agree on\n" +
+			"it. All nodes normally agree within a second of a change.",
+		Example: "  perigee status\n" +
+			"  perigee status --check    # for monitors and scripts\n" +
+			"  perigee status --json | jq '.problems[] | {kind, subject}'",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())
 			if err != nil {
@@ -24,34 +38,69 @@ func newStatus(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ready := "ready"
-			if !s.Ready {
-				ready = "not ready: " + s.Why
+			if !t.jsonOutput {
+				printHealth(cmd.OutOrStdout(), s.Health)
 			}
-			out := newTable("node", fmt.Sprintf("%s in %s, %s", s.Node, s.Region, ready))
-			cluster := string(s.Cluster)
-			if s.Epoch > 1 {
-				cluster += fmt.Sprintf(", epoch %d: restored from a backup", s.Epoch)
+			if err := t.printTable(cmd, s, statusTable(s)); err != nil {
+				return err
 			}
-			out.addRow("cluster", cluster)
-			out.addRow("domain", s.Domain)
-			out.addRow("nodes", fmt.Sprintf("%d alive of %d, %s", s.Alive, s.Nodes, pluralize(s.Signers, "signer")))
-			out.addRow("functions", fmt.Sprint(s.Functions))
-			out.addRow("metadata", fmt.Sprintf("digest %s, in sync on %d of %d running nodes", s.State.Short(), s.Agree, s.Alive))
-			out.addRow("metadata size", fmt.Sprintf("%s, %.1f of %.0f MiB", pluralize(s.Records.Records, "record"), toMiB(s.Records.Bytes), toMiB(s.Records.Max)))
-			out.addRow("version", s.Version)
-			if s.Disk != "" {
-				out.addRow("disk", s.Disk)
+			if check && s.Verdict != admin.VerdictHealthy {
+				return errAlreadyPrinted
 			}
-			if s.Rotten > 0 {
-				out.addRow("corruption", pluralize(s.Rotten, "file")+" found corrupt since startup and repaired or downloaded again: replace the disk")
-			}
-			for _, w := range s.Worries {
-				out.addRow("warning", w)
-			}
-			return t.printTable(cmd, s, out)
+			return nil
 		},
 	}
+	c.Flags().BoolVar(&check, "check", false, "exit with status 1 unless the verdict is healthy")
+	return c
+}
+
+// printHealth prints the verdict and the problems, each followed by an empty line.
+func printHealth(w io.Writer, h admin.Health) {
+	fmt.Fprintf(w, "%s: %s\n\n", h.Verdict, h.Summary)
+	count := map[admin.ProblemKind]int{}
+	for _, p := range h.Problems {
+		count[p.Kind]++
+	}
+	printed := map[admin.ProblemKind]int{}
+	for _, p := range h.Problems {
+		if printed[p.Kind]++; printed[p.Kind] > maxProblemsPerKind {
+			continue
+		}
+		fmt.Fprintf(w, "%-9s %s\n", p.Severity, p.Message)
+		if more := len(p.Functions) - maxFunctionsPerProblem; more > 0 {
+			fmt.Fprintf(w, "%9s affects: %s and %d more\n", "", strings.Join(p.Functions[:maxFunctionsPerProblem], ", "), more)
+		} else if len(p.Functions) > 0 {
+			fmt.Fprintf(w, "%9s affects: %s\n", "", strings.Join(p.Functions, ", "))
+		}
+		if p.Command != "" {
+			fmt.Fprintf(w, "%9s next: %s\n", "", p.Command)
+		}
+		if more := count[p.Kind] - maxProblemsPerKind; more > 0 && printed[p.Kind] == maxProblemsPerKind {
+			fmt.Fprintf(w, "\n%-9s and %d more of the kind %s: `perigee status --json` lists them\n", p.Severity, more, p.Kind)
+		}
+		fmt.Fprintln(w)
+	}
+}
+
+// statusTable describes the connected node and the size of its cluster.
+func statusTable(s admin.Status) *table {
+	ready := "ready"
+	if !s.Ready {
+		ready = "not ready: " + s.Why
+	}
+	out := newTable("node", fmt.Sprintf("%s in %s, %s", s.Node, s.Region, ready))
+	cluster := string(s.Cluster)
+	if s.Epoch > 1 {
+		cluster += fmt.Sprintf(", epoch %d: restored from a backup", s.Epoch)
+	}
+	out.addRow("cluster", cluster)
+	out.addRow("domain", s.Domain)
+	out.addRow("nodes", fmt.Sprintf("%d alive of %d, %s", s.Alive, s.Nodes, pluralize(s.Signers, "signer")))
+	out.addRow("functions", fmt.Sprint(s.Functions))
+	out.addRow("metadata", fmt.Sprintf("digest %s, in sync on %d of %d running nodes", s.State.Short(), s.Agree, s.Alive))
+	out.addRow("metadata size", fmt.Sprintf("%s, %.1f of %.0f MiB", pluralize(s.Records.Records, "record"), toMiB(s.Records.Bytes), toMiB(s.Records.Max)))
+	out.addRow("version", s.Version)
+	return out
 }
 
 func toMiB(b perigee.Bytes) float64 { return float64(b) / float64(perigee.MiB) }

@@ -5,7 +5,7 @@
 // that the cluster knows. Usage and logs require an operator key or a key that may deploy the function. Every change is
 // a signed record, so the API grants no authority of its own.
 //
-//	GET  /v1/status               Status; ?cluster=1 adds the state problems of other nodes
+//	GET  /v1/status               Status; ?cluster=1 adds the problems that only other nodes can see
 //	GET  /v1/history              History; ?function=&key=&limit=, and ?since=&until= in RFC 3339 format
 //	GET  /v1/nodes                []NodeStatus
 //	GET  /v1/functions            []FunctionStatus; ?brief=1 omits the placement verdicts
@@ -80,7 +80,7 @@ type Status struct {
 	Record    []byte            `json:"genesis_record"`
 	Now       record.HLC        `json:"now"` // timestamp to use for a new record
 	Addrs     []string          `json:"addrs"`
-	Worries   []string          `json:"worries,omitempty"` // warnings for the operator
+	Worries   []string          `json:"worries,omitempty"` // the messages of the kinds of problem that earlier releases reported
 	Operators []perigee.KeyID   `json:"operators"`         // keys with the operator role
 	PID       int               `json:"pid"`
 	Upgrade   string            `json:"upgrade,omitempty"` // why the last upgrade failed

@@ -46,7 +46,7 @@ func (c *Client) Status(ctx context.Context) (s Status, err error) {
 	return s, c.get(ctx, "/v1/status", &s)
 }
 
-// ClusterStatus is like Status, but its warnings also cover the state on other nodes. It can take a few seconds if a node
+// ClusterStatus is like Status, but also lists the problems that only other nodes can see. It can take a few seconds if a node
 // is unresponsive.
 func (c *Client) ClusterStatus(ctx context.Context) (s Status, err error) {
 	if err = c.get(ctx, "/v1/status?cluster=1", &s); err == nil && s.Verdict == "" {

@@ -34,7 +34,7 @@ type Severity string
 
 // The severities.
 const (
-	SeverityCritical Severity = "critical" // requests or changes are failing now
+	SeverityCritical Severity = "critical" // a region is lost, or requests or changes are failing
 	SeverityWarning  Severity = "warning"  // the cluster works, but needs attention
 	SeverityInfo     Severity = "info"     // worth knowing, and possibly intended
 )
@@ -83,22 +83,26 @@ type ProblemKind string
 
 // The kinds of problem. docs/operations.md describes each one.
 const (
-	ProblemRegionDown    ProblemKind = "region_down"    // every node of a region is dead
-	ProblemNodeDown      ProblemKind = "node_down"      // a node is dead
-	ProblemNodeNotReady  ProblemKind = "node_not_ready" // the queried node does not serve requests
-	ProblemNodeIsolated  ProblemKind = "node_isolated"  // the queried node reaches no other node
-	ProblemNodeDuplicate ProblemKind = "node_duplicate" // a node runs on two machines
-	ProblemNodeOverfull  ProblemKind = "node_overfull"  // a node has more revisions than it can advertise
-	ProblemDisk          ProblemKind = "disk"           // a disk is full, failing or corrupting files
-	ProblemClock         ProblemKind = "clock"          // a clock is wrong
-	ProblemTransport     ProblemKind = "transport"      // UDP or the TCP fallback is unavailable
-	ProblemNoSigner      ProblemKind = "no_signer"      // no signer node is up
-	ProblemNoOperator    ProblemKind = "no_operator"    // all operator keys are revoked
-	ProblemCertificate   ProblemKind = "certificate"    // a certificate expires soon or must be replaced
-	ProblemQuarantine    ProblemKind = "quarantine"     // a record cannot be read
+	ProblemRegionDown       ProblemKind = "region_down"       // no node of a region is running
+	ProblemNodeDown         ProblemKind = "node_down"         // a node is dead or stopped
+	ProblemNodeUnresponsive ProblemKind = "node_unresponsive" // a node did not answer, but is not yet known to be down
+	ProblemNodeNotReady     ProblemKind = "node_not_ready"    // a running node does not serve requests
+	ProblemNodeIsolated     ProblemKind = "node_isolated"     // the queried node reaches no other node
+	ProblemNodeDuplicate    ProblemKind = "node_duplicate"    // a node runs on two machines
+	ProblemNodeOverfull     ProblemKind = "node_overfull"     // a node has more revisions than it can advertise
+	ProblemDisk             ProblemKind = "disk"              // a disk is full, failing or corrupting files
+	ProblemClock            ProblemKind = "clock"             // a clock is wrong
+	ProblemTransport        ProblemKind = "transport"         // UDP or the TCP fallback is unavailable
+	ProblemNoSigner         ProblemKind = "no_signer"         // no signer node is up
+	ProblemNoOperator       ProblemKind = "no_operator"       // all operator keys are revoked
+	ProblemCertificate      ProblemKind = "certificate"       // a certificate expires soon or must be replaced
+	ProblemQuarantine       ProblemKind = "quarantine"        // a record cannot be read
 
 	ProblemFunctionUnavailable ProblemKind = "function_unavailable" // no node can run a function
 	ProblemRolloutFailed       ProblemKind = "rollout_failed"       // an earlier revision serves in place of the live one
+	ProblemSecretMissing       ProblemKind = "secret_missing"       // a function cannot start because a secret is not set
+	ProblemSplitRolledBack     ProblemKind = "split_rolled_back"    // the candidate of a traffic split has failed
+	ProblemSplitPaused         ProblemKind = "split_paused"         // the candidate of a traffic split cannot get traffic
 	ProblemRestore             ProblemKind = "restore"              // a restore is incomplete or has failed
 	ProblemEngineOutdated      ProblemKind = "engine_outdated"      // functions use another release's language engine
 	ProblemQueue               ProblemKind = "queue"                // a queue has undelivered messages
@@ -142,10 +146,13 @@ var headlines = []struct {
 	{ProblemNodeIsolated, "node %s is cut off from the cluster", "%d nodes are cut off from the cluster"},
 	{ProblemRegionDown, "region %s is down", "%d regions are down"},
 	{ProblemNodeDown, "node %s is down", "%d nodes are down"},
+	{ProblemNodeUnresponsive, "node %s does not respond", "%d nodes do not respond"},
 	{ProblemNodeNotReady, "node %s is not ready", "%d nodes are not ready"},
 	{ProblemFunctionUnavailable, "function %s is unavailable", "%d functions are unavailable"},
 	{ProblemStateUnavailable, "the state of %s is unavailable", "the state of %d functions is unavailable"},
 	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
+	{ProblemSecretMissing, "function %s lacks a secret", "%d functions lack secrets"},
+	{ProblemSplitRolledBack, "the traffic split of %s was rolled back", "%d traffic splits were rolled back"},
 }
 
 // summarize names the outages and counts the other problems. It omits informational entries.
@@ -171,6 +178,7 @@ func summarize(problems []Problem) (summary string) {
 				names = append(names, p.Functions...)
 			}
 		}
+		names = slices.Compact(names)
 		if len(names) == 1 {
 			summary += "; " + fmt.Sprintf(headline.one, names[0])
 		} else if len(names) > 1 {

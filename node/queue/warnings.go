@@ -30,19 +30,33 @@ func (r *Runner) clearWarnings(j queueID) {
 	delete(r.messageKeysWithoutTrigger, j)
 }
 
-// Worries returns a warning for each queue on this node that has dead letters, or messages that no trigger
-// receives.
+// Warning describes a queue that needs attention.
+type Warning struct {
+	Function string // "" if the warning stands for several queues
+	Text     string
+}
+
+// Worries returns the text of each warning.
 func (r *Runner) Worries() (out []string) {
+	for _, w := range r.Warnings() {
+		out = append(out, w.Text)
+	}
+	return out
+}
+
+// Warnings returns a warning for each queue on this node that has dead letters, or messages that no trigger
+// receives.
+func (r *Runner) Warnings() (out []Warning) {
 	ctx, cancel := context.WithTimeout(context.Background(), warningCheckTimeout)
 	defer cancel()
 	for _, j := range r.queuesWithUndeliveredMessages(ctx, r.deadLetterKeys) {
-		out = append(out, fmt.Sprintf("queue %[2]s of %[1]s has dead letters: inspect them with `perigee queue peek %[1]s %[2]s --dead`, and redeliver them with `perigee queue retry %[1]s %[2]s`", j.function, j.queueName))
+		out = append(out, Warning{j.function, fmt.Sprintf("queue %[2]s of %[1]s has dead letters: inspect them with `perigee queue peek %[1]s %[2]s --dead`, and redeliver them with `perigee queue retry %[1]s %[2]s`", j.function, j.queueName)})
 	}
 	for _, j := range r.queuesWithUndeliveredMessages(ctx, r.messageKeysWithoutTrigger) {
-		out = append(out, fmt.Sprintf("queue %[2]s of %[1]s has messages but no trigger: deploy the trigger again, or delete them with `perigee queue purge %[1]s %[2]s`", j.function, j.queueName))
+		out = append(out, Warning{j.function, fmt.Sprintf("queue %[2]s of %[1]s has messages but no trigger: deploy the trigger again, or delete them with `perigee queue purge %[1]s %[2]s`", j.function, j.queueName)})
 	}
 	if more := len(out) - maxWarnings; more > 0 {
-		out = append(out[:maxWarnings], fmt.Sprintf("%d more queues have undelivered messages: see `perigee queue ls`", more))
+		out = append(out[:maxWarnings], Warning{Text: fmt.Sprintf("%d more queues have undelivered messages: see `perigee queue ls`", more)})
 	}
 	return out
 }

@@ -1,0 +1,225 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// This file finds the problems that appear in Status.Problems but not in Status.Worries. Existing monitors alert on any
+// entry of Worries, so that list does not grow by findings such as a node that was stopped on purpose.
+
+const (
+	// peerProblemsLevel is the lowest value of Row.Manifests of a node that reports its problems to other nodes.
+	peerProblemsLevel = 6
+	// peerProblemsTimeout is shorter than control.AskTime, so that the command stays fast right after a crash.
+	peerProblemsTimeout = 2 * time.Second
+	// nodesForFailover is the number of replicas that a Raft group needs to elect a new primary.
+	nodesForFailover = 3
+)
+
+// clusterStatus returns the status with the problems of all running nodes.
+func (n *Node) clusterStatus(ctx context.Context) admin.Status {
+	fromPeers := make(chan []admin.Problem, 1)
+	go func() { fromPeers <- n.peerProblems(ctx) }()
+	survey := n.surveyState(ctx, "")
+	more := <-fromPeers
+	s := n.statusWith(survey)
+	s.Health = admin.NewHealth(append(s.Problems, more...))
+	return s
+}
+
+// peerProblems asks the other running nodes for the problems that only they can see.
+func (n *Node) peerProblems(ctx context.Context) []admin.Problem {
+	var mu sync.Mutex // guards byNode
+	byNode := map[perigee.NodeID][]admin.Problem{}
+	members := slices.DeleteFunc(slices.Clone(n.gossip.Members()), func(m gossip.Member) bool {
+		return m.ID == n.ID() || control.Askable(m.Peer) != nil || m.Manifests < peerProblemsLevel
+	})
+	// AskAll fails only if there are no members to ask.
+	_ = control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
+		ctx, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
+		defer cancel()
+		ctx, cancel = limitIfSuspect(ctx, p)
+		defer cancel()
+		b, err := control.Fetch(ctx, n.meshLink.Control(p.ID), "/problems")
+		if err != nil {
+			return err
+		}
+		var problems []admin.Problem
+		if err := json.Unmarshal(b, &problems); err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		byNode[p.ID] = problems
+		return nil
+	}, func(p *perigee.Peer, _ error) {
+		if !isNodeUp(n.View(), p.ID) {
+			return // it was declared dead in the meantime
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		byNode[p.ID] = []admin.Problem{{
+			Kind: admin.ProblemNodeUnresponsive, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Command: "perigee node ls",
+			Message: fmt.Sprintf("%s did not answer %s: it is overloaded, restarting or has just failed, or the network between them is broken", p.ID, n.ID()),
+		}}
+	})
+	var out []admin.Problem
+	for _, id := range slices.Sorted(maps.Keys(byNode)) {
+		out = append(out, byNode[id]...)
+	}
+	return out
+}
+
+// serveProblems handles GET /problems from another node.
+func (n *Node) serveProblems(w http.ResponseWriter, _ *http.Request) {
+	s := admin.Status{Node: n.ID(), Region: n.Claims().Region, Ready: true, Disk: n.disk.Trouble(), Rotten: int(n.corruptFiles.Load())}
+	if err := n.checkReady(); err != nil {
+		s.Ready, s.Why = false, err.Error()
+	}
+	problems := append(s.OwnProblems(), n.localWarnings()...)
+	if off := n.gossip.Clocks().Off.Abs(); off > gossip.MaxClockOff {
+		problems = append(problems, n.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
+			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", n.ID(), off.Round(100*time.Millisecond)),
+		})...)
+	}
+	control.WriteJSON(w, http.StatusOK, problems)
+}
+
+func nodeSubject(p *perigee.Peer) admin.Subject { return admin.Subject{Node: p.ID, Region: p.Region} }
+
+// regionProblems reports each region in which no member is running.
+func regionProblems(v *perigee.View, members []gossip.Member) (out []admin.Problem) {
+	byRegion := map[perigee.Region][]gossip.Member{}
+	for _, m := range members {
+		byRegion[m.Region] = append(byRegion[m.Region], m)
+	}
+	for _, region := range slices.Sorted(maps.Keys(byRegion)) {
+		nodes := byRegion[region]
+		if slices.ContainsFunc(nodes, func(m gossip.Member) bool { return control.Askable(m.Peer) == nil }) {
+			continue
+		}
+		p := admin.Problem{
+			Kind: admin.ProblemRegionDown, Severity: admin.SeverityCritical, Subject: admin.Subject{Region: region},
+			Functions: functionsOn(v, nodes...), Command: "perigee node ls",
+		}
+		var names []string
+		for _, m := range nodes {
+			if names = append(names, string(m.ID)); m.Seen.After(p.Since) {
+				p.Since = m.Seen
+			}
+		}
+		slices.Sort(names)
+		p.Message = fmt.Sprintf("region %s is down because none of its nodes is reachable (%s): start them, or check the region's network", region, strings.Join(names, ", "))
+		out = append(out, p)
+	}
+	return out
+}
+
+// stoppedNodeProblems reports the members that shut down cleanly and have not come back.
+func stoppedNodeProblems(v *perigee.View, members []gossip.Member) (out []admin.Problem) {
+	for _, m := range members {
+		if m.State == perigee.NodeLeft {
+			out = append(out, nodeDownProblem(v, m, "is stopped"))
+		}
+	}
+	return out
+}
+
+func nodeDownProblem(v *perigee.View, m gossip.Member, condition string) admin.Problem {
+	return admin.Problem{
+		Kind: admin.ProblemNodeDown, Severity: admin.SeverityWarning, Subject: nodeSubject(m.Peer), Since: m.Seen,
+		Functions: functionsOn(v, m), Command: "perigee node ls",
+		Message: fmt.Sprintf("%s %s%s: start it, or remove it with `perigee node rm %[1]s`", m.ID, condition, formatLastSeen(m)),
+	}
+}
+
+// functionsOn returns the functions that had a replica or their state's primary on one of the nodes.
+func functionsOn(v *perigee.View, nodes ...gossip.Member) (names []string) {
+	for _, fn := range v.Desired.ByName() {
+		homes := v.Desired.Homes[fn.Name]
+		if slices.ContainsFunc(nodes, func(m gossip.Member) bool {
+			return m.Revisions[fn.Live.ID] > perigee.Absent || len(homes) > 0 && homes[0].Node == m.ID
+		}) {
+			names = append(names, fn.Name)
+		}
+	}
+	return names
+}
+
+// functionProblems reports missing secrets, and traffic splits that no longer send traffic to their candidate.
+func (n *Node) functionProblems(v *perigee.View) (out []admin.Problem) {
+	for _, fn := range v.Desired.ByName() {
+		if unset := v.Desired.Unset(&fn.Live.Manifest); len(unset) > 0 {
+			out = append(out, functionProblem(admin.ProblemSecretMissing, admin.SeverityCritical, fn.Name, "perigee secret ls",
+				fmt.Sprintf("function %s cannot start without the secrets %s: set them with `perigee secret set %[1]s NAME`", fn.Name, strings.Join(unset, ", "))))
+		}
+		switch split := n.rollouts.SplitOf(v, fn); {
+		case split == nil:
+		case split.State == placement.SplitRolledBack:
+			p := functionProblem(admin.ProblemSplitRolledBack, admin.SeverityWarning, fn.Name, "perigee logs",
+				fmt.Sprintf("the traffic split of %s was rolled back, so revision %s serves all clients (%s: %s): deploy a fix, or end the split with `perigee rollback %[1]s`", fn.Name, split.Live, split.Candidate, split.Reason))
+			p.Since = split.RolledBackAt
+			out = append(out, p)
+		case split.State == placement.SplitPaused:
+			out = append(out, functionProblem(admin.ProblemSplitPaused, admin.SeverityWarning, fn.Name, "perigee show",
+				fmt.Sprintf("the traffic split of %s is paused because %s", fn.Name, split.Reason)))
+		}
+	}
+	return out
+}
+
+// functionProblem returns a problem of one function. The function's name is appended to command.
+func functionProblem(kind admin.ProblemKind, severity admin.Severity, function, command, message string) admin.Problem {
+	return admin.Problem{
+		Kind: kind, Severity: severity, Subject: admin.Subject{Function: function}, Functions: []string{function},
+		Message: message, Command: command + " " + function,
+	}
+}
+
+// fewStateNodesProblems reports state that cannot fail over automatically because too few members may store it. That is
+// normal in a small cluster, so it is only informational.
+func fewStateNodesProblems(v *perigee.View) (out []admin.Problem) {
+	var byNodeCount [nodesForFailover][]string
+	for _, fn := range v.Desired.ByName() {
+		if !fn.Live.Manifest.KeepsState() {
+			continue
+		}
+		allowed := 0
+		for _, p := range v.Observed.Nodes {
+			if _, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && !v.Desired.Revoked[p.ID] {
+				if allowed++; allowed == nodesForFailover {
+					break
+				}
+			}
+		}
+		if allowed < nodesForFailover {
+			byNodeCount[allowed] = append(byNodeCount[allowed], fn.Name)
+		}
+	}
+	for count, consequence := range []string{
+		1: "only one node, so losing that node loses the writes since the last backup",
+		2: "only two nodes, so a failover needs `perigee state promote`",
+	} {
+		names := byNodeCount[count]
+		if count == 0 || len(names) == 0 { // a function without any allowed node is reported as unavailable
+			continue
+		}
+		out = append(out, stateProblem(admin.ProblemStateFewNodes, admin.SeverityInfo, names,
+			fmt.Sprintf("the state of %s may be stored on %s: automatic failover needs three nodes that the placement allows", abbreviate(names), consequence)))
+	}
+	return out
+}

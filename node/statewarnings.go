@@ -1,0 +1,110 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// maxRepeatedWarnings is the number of functions up to which the same problem is reported for each of them.
+const maxRepeatedWarnings = 3
+
+// These phrases mark an outage that is expected to end by itself.
+const (
+	electionPhrase  = "is changing its primary"
+	uncertainPhrase = "may be unavailable"
+)
+
+// warnings returns the state problems of all functions. A problem that many functions share becomes one warning.
+func (s *stateSurvey) warnings() (out []admin.Problem) {
+	for id, report := range s.reports {
+		for _, text := range report.Warnings {
+			p := stateProblem(admin.ProblemStateDegraded, admin.SeverityWarning, nil, text)
+			if p.Subject.Node = id; s.view.Observed.Nodes[id] != nil {
+				p.Subject = nodeSubject(s.view.Observed.Nodes[id])
+			}
+			out = append(out, p)
+		}
+	}
+	const subject, argument = "\x00", "\x01" // placeholders for the function's name
+	type finding struct {
+		text   string // with placeholders
+		outage bool
+	}
+	functions := map[finding][]string{}
+	for _, name := range slices.Sorted(maps.Keys(s.view.Desired.Homes)) {
+		if _, ended := s.view.Desired.EndedPreviews[name]; ended || len(s.view.Desired.Homes[name]) == 0 {
+			continue
+		}
+		h := s.home(name)
+		if s.view.Desired.Functions[name] == nil { // nothing uses the state of a removed function
+			h.Trouble = ""
+		}
+		generalize := strings.NewReplacer("state of "+name, "state of "+subject,
+			"state promote "+name, "state promote "+argument, "state reset "+name, "state reset "+argument, "state ls "+name, "state ls "+argument)
+		for _, w := range append(h.Warnings, h.Trouble) {
+			if w != "" {
+				f := finding{generalize.Replace(w), w == h.Trouble && !strings.Contains(w, electionPhrase) && !strings.Contains(w, uncertainPhrase)}
+				functions[f] = append(functions[f], name)
+			}
+		}
+	}
+	for f, names := range functions {
+		kind, severity := admin.ProblemStateDegraded, admin.SeverityWarning
+		if f.outage {
+			kind, severity = admin.ProblemStateUnavailable, admin.SeverityCritical
+		}
+		if len(names) > maxRepeatedWarnings && strings.Contains(f.text, subject) || !strings.ContainsAny(f.text, subject+argument) {
+			out = append(out, stateProblem(kind, severity, names, strings.NewReplacer(subject, abbreviate(names), argument, "FUNCTION").Replace(f.text)))
+			continue
+		}
+		for _, name := range names {
+			out = append(out, stateProblem(kind, severity, []string{name}, strings.NewReplacer(subject, name, argument, name).Replace(f.text)))
+		}
+	}
+	slices.SortFunc(out, func(a, b admin.Problem) int { return cmp.Compare(a.Message, b.Message) })
+	return out
+}
+
+// stateProblem returns a problem with the state of any number of functions.
+func stateProblem(kind admin.ProblemKind, severity admin.Severity, functions []string, message string) admin.Problem {
+	if len(functions) == 1 {
+		return functionProblem(kind, severity, functions[0], "perigee state ls", message)
+	}
+	return admin.Problem{Kind: kind, Severity: severity, Functions: functions, Message: message, Command: "perigee state ls"}
+}
+
+// abbreviate lists the first few names and counts the rest.
+func abbreviate(names []string) string {
+	if more := len(names) - maxRepeatedWarnings; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxRepeatedWarnings], ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
+
+// lostVoters says what has happened to each replica that cannot vote, such as "a is down and b was removed".
+func (s *stateSurvey) lostVoters(r *state.Replication, function string) string {
+	var causes []string
+	for _, c := range r.Replicas {
+		switch local := s.replicaOn(c.Node, function); {
+		case !c.Voter || s.canVote(c.Node, function):
+		case s.view.Desired.Revoked[c.Node]:
+			causes = append(causes, fmt.Sprintf("%s was removed", c.Node))
+		case !s.isUp(c.Node):
+			causes = append(causes, fmt.Sprintf("%s is down", c.Node))
+		case local.Damaged:
+			causes = append(causes, fmt.Sprintf("%s has a damaged copy", c.Node))
+		case local.Faulty:
+			causes = append(causes, fmt.Sprintf("%s cannot write to its disk", c.Node))
+		default:
+			causes = append(causes, fmt.Sprintf("%s has lost its copy", c.Node))
+		}
+	}
+	slices.Sort(causes)
+	return strings.Join(causes, " and ")
+}
