@@ -40,6 +40,8 @@ type Core struct {
 	quarantined     map[perigee.Digest]Aside
 	obsoleteIDs     map[perigee.Digest]bool          // cache of garbage-collected record IDs; see gc.go
 	gcTotals        Collected                        // records garbage-collected since startup
+	onApplied       func([]Applied)                  // see Config.Applied; nil in the simulator
+	appliedSince    record.HLC                       // see Config.AppliedSince
 	dryRunConsumer  func(*perigee.Desired, []string) // processes a new state before its records are replicated, to catch panics; see Config.Read
 	clock           *hybridClock
 	statuses        statusTable

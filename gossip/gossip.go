@@ -44,6 +44,11 @@ type Config struct {
 	// Read, if set, is a trial run of the node's processing of the changed functions. It is called before a record is
 	// replicated, and a record that makes it panic is quarantined.
 	Read func(d *perigee.Desired, functions []string)
+	// Applied, if set, receives the users' records as they take effect, including the stored ones during New. It may
+	// receive a record more than once. It is called under a lock, so it must neither block nor call Gossip.
+	Applied func([]Applied)
+	// AppliedSince is the time of the oldest record that Applied needs. It must be set together with Applied.
+	AppliedSince time.Time
 
 	// Boot is an ID that changes whenever the machine boots. If it is set, a record that crashes the process twice is
 	// quarantined.
@@ -120,6 +125,7 @@ func New(conf Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
+	core.onApplied, core.appliedSince = conf.Applied, record.HLCAt(conf.AppliedSince)
 	g := &Gossip{
 		core: core, self: claims.ID, diskWriter: diskWriter{metrics: conf.Metrics}, conf: conf, logger: conf.Logger.With("node", claims.ID), wakeObserveLoop: make(chan struct{}, 1),
 		coreDriver: coreDriver{nextTickChanged: make(chan struct{}, 1), replyChans: map[uint64]chan<- Reply{}, outcomeChans: map[uint64]chan<- Outcome{}},

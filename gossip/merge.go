@@ -180,6 +180,7 @@ func (c *Core) updateDesiredState(fresh []*recordEntry) {
 		}
 		c.dryRunConsumer(f.desired, slices.Sorted(maps.Keys(touched)))
 	}
+	c.reportApplied(old, f, fresh)
 	c.collectGarbage(f)
 	c.state = f
 	c.effects.Desired = true

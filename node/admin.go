@@ -32,6 +32,7 @@ const (
 func (n *Node) adminHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", jsonHandler(n.serveStatus))
+	mux.HandleFunc("GET /v1/history", jsonHandler(n.serveHistory))
 	mux.HandleFunc("GET /v1/nodes", jsonHandler(func(*http.Request) (any, error) { return n.nodeStatuses(), nil }))
 	mux.HandleFunc("GET /v1/functions", jsonHandler(func(r *http.Request) (any, error) { return n.functionStatuses(r.URL.Query().Has("brief")), nil }))
 	mux.HandleFunc("GET /v1/functions/{name}", n.serveFunction)

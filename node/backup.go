@@ -25,6 +25,7 @@ func (n *Node) serveBackup(w http.ResponseWriter, r *http.Request) {
 
 // writeBackup writes all records, then the bundles and the state that this node is allowed to hold.
 func (n *Node) writeBackup(ctx context.Context, to io.Writer) error {
+	journal := n.history.Export() // before the records, so that it lists no change that the backup lacks
 	records := n.gossip.Records()
 	b, err := backup.NewWriter(to, &backup.Head{Genesis: n.membership.GenesisRecord, Node: n.ID(), Chain: n.membership.Identity.Chain(), CreatedAt: n.gossip.Now()})
 	if err != nil {
@@ -36,6 +37,9 @@ func (n *Node) writeBackup(ctx context.Context, to io.Writer) error {
 		}
 	}
 	if err := b.Fallbacks(n.failedRolloutFallbacks()); err != nil {
+		return err
+	}
+	if err := b.History(journal); err != nil {
 		return err
 	}
 	written := map[perigee.Digest]bool{}

@@ -39,6 +39,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 	"github.com/perigee-edge/perigee/internal/egress"
 	"github.com/perigee-edge/perigee/internal/handover"
+	"github.com/perigee-edge/perigee/internal/history"
 	"github.com/perigee-edge/perigee/internal/identity"
 	"github.com/perigee-edge/perigee/internal/peerlink"
 	"github.com/perigee-edge/perigee/internal/record"
@@ -95,6 +96,7 @@ type Node struct {
 	backupLoader    *restore.Loader
 	secrets         *worker.Secrets
 	state           *state.Service
+	history         *history.Journal
 	cron            *cron.Runner
 	queue           *queue.Runner
 	events          *events.Runner
@@ -209,6 +211,7 @@ func (n *Node) initComponents() error {
 	newMetrics(n.metricsRegistry, n.membership.Identity.Expires, func() float64 { return n.webCerts.Left(time.Now()) }, n.disk.State)
 	mux := http.NewServeMux()
 	server := join.NewServer(n.membership, join.NewMetrics(n.metricsRegistry), n.log)
+	n.initHistory(mux)
 	trials := make(chan error, 1)
 	go func() { // reads one file per revision, in parallel with loading the records
 		var err error
@@ -292,6 +295,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Hushed:        n.cfg.Predecessor != nil,
 		Row:           perigee.Row{Version: perigee.Version, Manifests: bundle.ManifestLevel(), HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget},
 		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) }, Read: n.dryRunChangedFunctions,
+		Applied: n.history.Record, AppliedSince: time.Now().Add(-history.Retention),
 		Boot: bootID(), Peer: control.PeerOf, Logger: n.log, Metrics: gossip.NewMetrics(n.metricsRegistry),
 	})
 	if errors.Is(err, gossip.ErrForeign) {

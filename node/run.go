@@ -79,6 +79,7 @@ func (n *Node) Run(ctx context.Context) error {
 	// Components stop in reverse order. The health endpoint stops last so that it can report why the node is not ready.
 	inner := []runningComponent{
 		start("restore", n.runRestore),
+		start("history", n.runHistory),
 		start("address", n.watchAddress),
 		start("membership", func(ctx context.Context) error { return n.revocationCheck.Run(ctx, n.gossip) }),
 		scale, near, disk, scrub, bill, keep, state, issue, replicate, renew, follow, gossip,
@@ -203,6 +204,7 @@ func (n *Node) watchView(ctx context.Context) error {
 			n.meshLink.CloseUnauthorized()
 			continue
 		case <-changed:
+			n.recordSplitRollbacks(n.View())
 		case <-tick.C:
 			load, now := n.totalLoad(), time.Now()
 			traffic, sudden := n.replicator.Traffic(n.proxy.Asked(), now)

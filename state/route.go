@@ -83,7 +83,7 @@ func (s *Service) route(function, bucket string, r *http.Request) (*http.Respons
 			}
 		}
 		if time.Since(began) >= s.retryTimeLimit(function, retry) {
-			return nil, unavailableError(r, retry)
+			return nil, unavailableError(r, s.explainLostMajority(function, retry))
 		}
 		if hint = retry.primary; !sleepContext(r.Context(), delay) {
 			return nil, context.Cause(r.Context())
@@ -144,6 +144,19 @@ func anyAllowedNodeUp(v *perigee.View, function string) bool {
 		}
 	}
 	return false
+}
+
+// explainLostMajority adds to the error about an unreachable primary why no other replica has taken over, if this node
+// has a replica and can tell.
+func (s *Service) explainLostMajority(function string, failure *retryError) error {
+	g := s.replicaOf(s.cfg.View(), function)
+	if g == nil || !failure.unreachable {
+		return failure
+	}
+	if status := g.Status(); status.Voters() > 1 && status.Leader == "" {
+		return fmt.Errorf("the state of %s has no primary, because %s reaches no majority of its replicas: see `perigee status` (%w)", function, s.cfg.Self.ID, failure)
+	}
+	return failure
 }
 
 func unavailableError(r *http.Request, cause error) error {

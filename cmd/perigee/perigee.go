@@ -111,7 +111,7 @@ func newRoot(t *clusterTarget) *cobra.Command {
 		}
 	}
 	add("functions", "Functions:", newNewCommand(t), newDev(t), newCheck(t), newPlan(t), newExplain(t), newWhatIf(t), newPlacement(t), newDeploy(t), newPreview(t), newBuild(t), newTypes(t), newLsCommand(t), newShowCommand(t), newSplit(t), newPromote(t), newRollback(t), newSecret(t), newState(t), newCron(t), newQueue(t), newTrigger(t), newCache(t), newInvoke(t), newLogs(t), newTail(t), newUsage(t), newBill(t), newBudget(t), newRmCommand(t))
-	add("cluster", "Clusters and their nodes:", newStatus(t), newDashboard(t), newCert(t), newCluster(t), newBackup(t), newRestore(t), newNode(t), newToken(t), newKey(t), newRegion(t))
+	add("cluster", "Clusters and their nodes:", newStatus(t), newHistory(t), newDashboard(t), newCert(t), newCluster(t), newBackup(t), newRestore(t), newNode(t), newToken(t), newKey(t), newRegion(t))
 	root.AddCommand(newLogin(t), newContext(t), newAdmitCommand(), newLicenses())
 	addEnvironmentFlags(t, root)
 	root.SetHelpCommand(newHelp())

@@ -17,7 +17,8 @@ type Change struct {
 	ID     perigee.Digest `json:"id"` // digest of the signed record
 	Time   time.Time      `json:"time"`
 	Action Action         `json:"action"`
-	// Key is the key that signed the change. For a login or a join, it is the key that created the token.
+	// Key is the key that signed the change. For a login or a join, it is the key that created the token. It is ""
+	// for the automatic rollback of a traffic split.
 	Key perigee.KeyID `json:"key"`
 	// KeyName is the current name of Key, or "" if it has none.
 	KeyName  string `json:"key_name,omitempty"`
@@ -33,8 +34,9 @@ type Change struct {
 	Detail string `json:"detail,omitempty"`
 }
 
-// Author returns the name of the key that signed the change, or its ID if it has no name.
-func (c Change) Author() string { return cmp.Or(c.KeyName, string(c.Key)) }
+// Author returns the name of the key that signed the change, or its ID if it has no name. It returns
+// "(automatic)" if no key signed it.
+func (c Change) Author() string { return cmp.Or(c.KeyName, string(c.Key), "(automatic)") }
 
 // Description describes the change without its author and time, such as "deployed shop 3f9a1b2c".
 func (c Change) Description() string {
@@ -78,7 +80,7 @@ type Action string
 // The actions that concern a function.
 const (
 	ActionDeploy       Action = "deploy"   // a new revision became live
-	ActionRollback     Action = "rollback" // an older revision became live again
+	ActionRollback     Action = "rollback" // an older revision became live again, or a split ended without a promotion
 	ActionPromote      Action = "promote"  // an existing revision that is not older became live, or got all traffic
 	ActionSplit        Action = "split"    // a traffic split began or changed
 	ActionPlacement    Action = "placement"

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"bufio"
 	"crypto/ed25519"
 	"crypto/x509"
 	"errors"
@@ -38,6 +39,7 @@ type Backup struct {
 
 	genesis            []byte
 	metadataHistory    *gossip.Past
+	journal            []byte // the history of changes; nil in a backup from an earlier release
 	bundles            map[perigee.Digest]bool
 	functionsWithState map[string]bool // keyed by function name
 }
@@ -75,7 +77,12 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	err := backup.Read(r, backup.Handler{
 		Head:   b.verifyHeader,
 		Record: func(raw []byte) error { records = append(records, raw); return nil },
-		Bundle: func(d perigee.Digest, size int64, r io.Reader) error {
+		Bundle: func(d perigee.Digest, size int64, content io.Reader) error {
+			r := bufio.NewReader(content)
+			if journal, err := backup.ReadHistory(r); err != nil || journal != nil {
+				b.journal = journal
+				return err
+			}
 			if list, err := backup.ReadFallbacks(r); err != nil || list != nil {
 				b.Fallbacks = list
 				return err

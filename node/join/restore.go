@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/backup"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/history"
 	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/internal/vfs"
 	"github.com/perigee-edge/perigee/placement"
@@ -92,6 +93,9 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 	}
 	now, err := out.Backup.metadataHistory.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())
 	if err != nil {
+		return err
+	}
+	if err := vfs.Replace(vfs.OS{}, cfg.Dir.Path(history.FileName), out.Backup.journal); err != nil {
 		return err
 	}
 	wanted := map[perigee.Digest]bool{}

@@ -1,0 +1,31 @@
+package admin
+
+import "testing"
+
+func TestNewHealth(t *testing.T) {
+	info := Problem{Kind: ProblemStateFewNodes, Severity: SeverityInfo}
+	disk := Problem{Kind: ProblemDisk, Severity: SeverityWarning}
+	node := Problem{Kind: ProblemNodeDown, Severity: SeverityWarning, Subject: Subject{Node: "fra-1", Region: "fra"}}
+	region := Problem{Kind: ProblemRegionDown, Severity: SeverityCritical, Subject: Subject{Region: "fra"}}
+	state := Problem{Kind: ProblemStateUnavailable, Severity: SeverityCritical, Functions: []string{"a", "b"}}
+	for want, problems := range map[string][]Problem{
+		"healthy: no problems":                          {info},
+		"degraded: 2 problems":                          {info, disk, disk},
+		"degraded: node fra-1 is down; 1 other problem": {disk, node},
+		"critical: region fra is down; the state of 2 functions is unavailable": {info, node, state, region},
+	} {
+		if h := NewHealth(problems); string(h.Verdict)+": "+h.Summary != want {
+			t.Errorf("got %s: %s, want %s", h.Verdict, h.Summary, want)
+		}
+	}
+}
+
+func TestHealthOfEarlierRelease(t *testing.T) {
+	if h := healthFromWarnings(Status{Ready: true}); h.Verdict != VerdictHealthy || h.Problems == nil {
+		t.Errorf("without warnings: %+v", h)
+	}
+	h := healthFromWarnings(Status{Node: "fra-1", Why: "draining", Worries: []string{"ams-1 is dead"}})
+	if h.Verdict != VerdictDegraded || h.Summary != "node fra-1 is not ready; 1 other problem" || h.Problems[1].Kind != ProblemOther {
+		t.Errorf("with warnings: %+v", h)
+	}
+}

@@ -1,0 +1,63 @@
+package node
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+func TestRegionIsDownWhenNoNodeRuns(t *testing.T) {
+	v := threeReplicas("shop").view
+	v.Desired = perigee.NewDesired(*v.Desired)
+	var members []gossip.Member
+	for _, p := range v.Observed.Nodes {
+		members = append(members, gossip.Member{Peer: p})
+	}
+	v.Observed.Nodes["a"].State, v.Observed.Nodes["b"].State, v.Observed.Nodes["c"].State = perigee.NodeDead, perigee.NodeLeft, perigee.NodeSuspect
+	if got := regionProblems(v, members); got != nil {
+		t.Errorf("with a suspect node: %+v", got)
+	}
+	v.Observed.Nodes["c"].State = perigee.NodeDead
+	if got := regionProblems(v, members); len(got) != 1 || got[0].Subject.Region != "fra" || !slices.Equal(got[0].Functions, []string{"shop"}) {
+		t.Errorf("without a running node: %+v", got)
+	}
+}
+
+func TestFewStateNodes(t *testing.T) {
+	s := threeReplicas("shop", "stateless")
+	v := s.view
+	v.Desired.Functions["shop"].Live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
+	v.Desired = perigee.NewDesired(*v.Desired)
+	s.kill("c") // a node that is down still counts
+	if got := fewStateNodesProblems(v); got != nil {
+		t.Errorf("with three nodes: %+v", got)
+	}
+	for _, c := range []struct {
+		removed perigee.NodeID
+		want    string
+	}{{"c", "only two nodes"}, {"b", "only one node"}} {
+		v.Desired.Revoked[c.removed] = true
+		got := fewStateNodesProblems(v)
+		if len(got) != 1 || got[0].Subject.Function != "shop" || !strings.Contains(got[0].Message, c.want) || admin.NewHealth(got).Verdict != admin.VerdictHealthy {
+			t.Errorf("got %+v, want an informational entry with %q", got, c.want)
+		}
+	}
+}
+
+func TestStateProblemSeverity(t *testing.T) {
+	s := threeReplicas("a", "b", "c", "d")
+	for _, c := range []struct {
+		kill    perigee.NodeID
+		kind    admin.ProblemKind
+		verdict admin.Verdict
+	}{{"a", admin.ProblemStateDegraded, admin.VerdictDegraded}, {"b", admin.ProblemStateUnavailable, admin.VerdictCritical}} {
+		s.kill(c.kill)
+		if h := admin.NewHealth(s.warnings()); len(h.Problems) != 1 || h.Problems[0].Kind != c.kind || h.Verdict != c.verdict || len(h.Problems[0].Functions) != 4 {
+			t.Errorf("after losing %s: %+v", c.kill, h)
+		}
+	}
+}
