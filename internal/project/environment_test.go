@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
 const productionManifest = `name = "shop"
@@ -134,7 +135,6 @@ func TestLocalVariablesAreNeverPacked(t *testing.T) {
 		"static files":       {files{"perigee.toml": manifest + "files = 'public'", "app.js": worker, "public/.env.local": "A=hunter2", "public/.dev.vars": "A=hunter2"}, false},
 		"included directory": {files{"perigee.toml": manifest + "include = ['data']", "app.js": reader, "data/.env": "A=hunter2"}, false},
 		"included file":      {files{"perigee.toml": manifest + "include = ['.env']", "app.js": reader}, true},
-		"embedded":           {files{"perigee.toml": "name = 'a'\nwasm = 'a.wasm'", "a.wasm": "\x00asm DATABASE_PASSWORD=hunter2\n", ".dev.vars": "DATABASE_PASSWORD=hunter2\n"}, true},
 		"symbolic link":      {files{"perigee.toml": manifest + "include = ['vars']", "app.js": reader, "vars": "-> .env"}, true},
 		"imported as text":   {files{"wrangler.toml": "name = 'a'\nmain = 'app.js'\nrules = [{ type = 'Text', globs = ['**/.env'] }]", "app.js": "import text from './.env'; export default { fetch: () => new Response(text) }"}, true},
 	} {
@@ -154,5 +154,23 @@ func TestLocalVariablesAreNeverPacked(t *testing.T) {
 		if _, err := archive.WriteTo(&content); err != nil || tt.refused || strings.Contains(content.String(), "hunter2") || strings.Contains(content.String(), "QT1odW50ZXIy") {
 			t.Errorf("%s: the file was packed (%v)", name, err)
 		}
+	}
+}
+
+func TestEmbeddedVariablesCauseAWarning(t *testing.T) {
+	const variables = "DATABASE_PASSWORD=hunter2\n"
+	var m wasmtest.Module
+	m.Memory(1, 0)
+	m.Data(0, variables)
+	p, err := Load(files{"perigee.toml": "name = 'a'\nwasm = 'a.wasm'", "a.wasm": string(m.Bytes()), ".dev.vars": variables}.write(t), Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	archive, err := p.Pack(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if notes := strings.Join(archive.Notes, "\n"); !strings.Contains(notes, "embeds .dev.vars") {
+		t.Errorf("warnings: %q", notes)
 	}
 }

@@ -78,7 +78,7 @@ func (p *Project) applyLocalVariables() error {
 func checkNoLocalVariables(inputs []string) error {
 	for _, file := range inputs {
 		if real, _ := filepath.EvalSymlinks(file); dotenv.IsFile(file) || dotenv.IsFile(real) { // real is empty for a generated module
-			return errLocalVariablesPacked(file)
+			return fmt.Errorf("%s may contain passwords and is never deployed: do not include or import it, and upload its values with `perigee secret import`", file)
 		}
 	}
 	return nil
@@ -87,20 +87,16 @@ func checkNoLocalVariables(inputs []string) error {
 // minEmbeddedFileBytes keeps a short file such as "PORT=8080" from matching unrelated text in a module.
 const minEmbeddedFileBytes = 16
 
-// checkNoEmbeddedVariables returns an error if a module contains a file such as .env from the project's directory, as it
-// does after //go:embed or include_str!.
-func (p *Project) checkNoEmbeddedVariables(wasm []byte) error {
+// embeddedVariableWarnings warns if a module contains a file such as .env from the project's directory, as it does
+// after //go:embed or include_str!. This is not an error, because earlier releases deployed such modules.
+func (p *Project) embeddedVariableWarnings(wasm []byte) (warnings []string) {
 	entries, _ := os.ReadDir(p.Dir) // the compiler cannot have read an unreadable file either
 	for _, entry := range entries {
 		if file := filepath.Join(p.Dir, entry.Name()); dotenv.IsFile(file) && entry.Type().IsRegular() {
 			if text, _ := os.ReadFile(file); len(text) >= minEmbeddedFileBytes && bytes.Contains(wasm, text) {
-				return errLocalVariablesPacked(file)
+				warnings = append(warnings, fmt.Sprintf("the module embeds %s, so its values are stored unencrypted on the nodes: upload passwords with `perigee secret import` instead", entry.Name()))
 			}
 		}
 	}
-	return nil
-}
-
-func errLocalVariablesPacked(file string) error {
-	return fmt.Errorf("%s may contain passwords and is never deployed: do not include, import or embed it, and upload its values with `perigee secret import`", file)
+	return warnings
 }

@@ -30,12 +30,10 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 	m := p.Manifest
 	if m.Source == "" {
 		archive, err := p.packModule(ctx, progress)
-		if err == nil {
-			err = p.checkNoEmbeddedVariables(archive.Wasm)
-		}
 		if err != nil {
 			return nil, err
 		}
+		archive.Notes = append(archive.Notes, p.embeddedVariableWarnings(archive.Wasm)...)
 		return archive, nil
 	}
 	program, err := p.bundle(ctx, progress)
