@@ -71,6 +71,10 @@ type Config struct {
 	Receipt      string        // default detail level of the Perigee-Receipt response header: "full", "region" (default) or "off"
 	Steer        string        // how far functions may let clients choose a region: "off", "prefer" or "force" (default)
 
+	// Disposable speeds up deploys in a cluster whose nodes share one process and are deleted with it. A deploy then
+	// does not wait for a second copy of the bundle, or for peers to learn about its canary run.
+	Disposable bool
+
 	// Command is the argv that starts this node. In-place upgrades are disabled if it is empty. With "--check"
 	// appended, the command must report whether the node would start.
 	Command     []string

@@ -236,11 +236,11 @@ func (n *Node) initComponents() error {
 	n.replicator = worker.NewReplicator(worker.Config{
 		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, Messages: n.queue.Transport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
-		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log,
+		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable,
 	})
 	n.deployer = deploy.New(deploy.Config{
 		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, Control: n.meshLink.Control,
-		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log,
+		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable,
 	})
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
 	web := webcert.Config{Identity: n.membership.Identity, Epoch: n.membership.Epoch, CA: n.membership.Web, Gossip: n.gossip, Control: n.meshLink.Control, Logger: n.log}

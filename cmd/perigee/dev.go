@@ -161,7 +161,7 @@ func (d *devSession) run(ctx context.Context) (err error) {
 		return err
 	}
 	fmt.Fprintf(d.stderr, "starting %s: %s\n", pluralize(len(regions), "node"), strings.Join(d.regions, ", "))
-	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, IP: d.address.ip, Port: d.port, OutboundAllow: d.outboundAllow, Logger: logger})
+	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, IP: d.address.ip, Port: d.port, Disposable: !d.tour, OutboundAllow: d.outboundAllow, Logger: logger})
 	if ctx.Err() != nil && err != nil {
 		return ctx.Err()
 	}

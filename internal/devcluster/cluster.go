@@ -40,10 +40,11 @@ type Config struct {
 	Admit   []string         // argv of the compiler process
 	Receipt string           // default detail level of the Perigee-Receipt header; "" = "full"
 
-	IP        netip.Addr // address of the HTTPS listeners; default loopback
-	Port      int        // HTTPS port of the first node, incremented for each further node; 0 = any free port
-	PlainHTTP bool       // also open plain HTTP listeners, on any free port
-	NoLatency bool       // disables the simulated latency
+	IP         netip.Addr // address of the HTTPS listeners; default loopback
+	Port       int        // HTTPS port of the first node, incremented for each further node; 0 = any free port
+	PlainHTTP  bool       // also open plain HTTP listeners, on any free port
+	Disposable bool       // see node.Config
+	NoLatency  bool       // disables the simulated latency
 
 	OutboundAllow  []string // OutboundAllow and the fields below it are passed to node.Config
 	TraceEndpoint  string
@@ -220,7 +221,7 @@ func (f *Cluster) startMember(dir node.Dir, region perigee.Region, socket net.Pa
 // runNode starts a member's node; it closes the socket when that fails.
 func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error {
 	cfg := node.Config{
-		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit,
+		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit, Disposable: f.cfg.Disposable,
 		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.TrustedProxies,
 		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
 	}

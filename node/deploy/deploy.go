@@ -44,6 +44,7 @@ type Deployer struct {
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	metrics          *Metrics
 	log              *slog.Logger
+	disposable       bool
 
 	deploySemaphore chan struct{} // semaphore for concurrent deploys
 	commitMu        sync.Mutex    // serializes commits so that the second of two concurrent deploys detects the conflict
@@ -70,13 +71,15 @@ type Config struct {
 	Control func(perigee.NodeID) http.RoundTripper
 	Metrics *Metrics
 	Logger  *slog.Logger
+
+	Disposable bool // see node.Config
 }
 
 // New returns a Deployer. It starts no goroutines.
 func New(cfg Config) *Deployer {
 	return &Deployer{
 		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State,
-		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
+		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
 	}
 }
 
@@ -99,7 +102,9 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
-	d.copyToSecondReplica(ctx, fn, plan, first, progress, revision, pointer)
+	if !d.disposable {
+		d.copyToSecondReplica(ctx, fn, plan, first, progress, revision, pointer)
+	}
 	d.awaitReplicaState(ctx, fn, first, perigee.Warm)
 	if err := d.assignStatePrimary(ctx, fn, first); err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: choose a primary for its buckets: %w", fn.Name, control.OrRestarts(ctx, err))
@@ -338,7 +343,9 @@ func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, 
 		p := d.gossip.View().Observed.Nodes[holder]
 		return p != nil && p.Revisions[fn.Live.ID] >= to
 	})
-	control.Pause(ctx, worker.HeadStart)
+	if !d.disposable || holder != d.self {
+		control.Pause(ctx, worker.HeadStart)
+	}
 }
 
 // commitRecords commits the deploy by writing its records. It repeats the initial checks, because an upload can take

@@ -294,7 +294,7 @@ func (r *Replicator) loadAsCanary(ctx context.Context, rev *perigee.Revision, sp
 	if err := r.canaries.begin(rev.ID, first, ask, forced); err != nil {
 		return err
 	}
-	if state, _ := r.canaries.state(rev.ID); state == perigee.Trying && len(r.gossip.View().Observed.Nodes) > 1 {
+	if state, _ := r.canaries.state(rev.ID); state == perigee.Trying && !r.disposable && len(r.gossip.View().Observed.Nodes) > 1 {
 		r.publishStatus()
 		control.Pause(ctx, HeadStart)
 	}

@@ -51,6 +51,7 @@ type Replicator struct {
 	rtt              func(perigee.NodeID) (time.Duration, bool)
 	metrics          *Metrics
 	log              *slog.Logger
+	disposable       bool
 
 	loadGroup               singleflight.Group // deduplicates loads by revision and target state
 	downloadGroup           singleflight.Group // deduplicates downloads by bundle
@@ -176,6 +177,8 @@ type Config struct {
 	RTT      func(perigee.NodeID) (time.Duration, bool)
 	Metrics  *Metrics
 	Logger   *slog.Logger
+
+	Disposable bool // see node.Config
 }
 
 // NewReplicator returns a Replicator. Background reconciliation starts with Run.
@@ -183,7 +186,7 @@ func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
 		state: cfg.State, queueTransport: cfg.Messages, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
-		controlTransport: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger,
+		controlTransport: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable,
 		foregroundLoadSemaphore: make(chan struct{}, maxForegroundLoads), backgroundLoadSemaphore: make(chan struct{}, maxBackgroundLoads),
 		replicationInProgress: map[perigee.RevisionID]bool{}, backoffs: map[perigee.RevisionID]retryBackoff{}, peerBannedUntil: map[perigee.NodeID]time.Time{},
 		pendingDeploys: map[perigee.RevisionID]pendingDeploy{}, bundleRefCounts: map[perigee.Digest]int{},
