@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
@@ -37,7 +38,7 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 		}
 		entry, away = at.ID, perigee.Duration(placement.Away(v, from.region, at))
 	case entry == "":
-		id, d := placement.Gateway(v, from.region)
+		id, d := respondingGateway(v, from.region)
 		if id == "" {
 			return nil, fmt.Errorf("no node is in service")
 		}
@@ -57,6 +58,22 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 	}
 	out.Passed, out.Nearer, out.RouteReport = at.Passed, at.Nearer, at.RouteReport
 	return out, err
+}
+
+// respondingGateway is like placement.Gateway, but avoids suspect nodes, because asking one would only time out.
+func respondingGateway(v *perigee.View, region perigee.Region) (id perigee.NodeID, away time.Duration) {
+	for _, p := range v.Observed.ByID() {
+		if !p.Routable() || p.State == perigee.NodeSuspect || v.Desired.Revoked[p.ID] {
+			continue
+		}
+		if d := placement.Away(v, region, p); id == "" || d < away {
+			id, away = p.ID, d
+		}
+	}
+	if id == "" {
+		return placement.Gateway(v, region)
+	}
+	return id, away
 }
 
 // explainRemoteRoute requests a route explanation from the entry node.
