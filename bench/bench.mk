@@ -172,6 +172,7 @@ bench-hello: bin/perigee ## rate and memory of a JavaScript hello function, rela
 bench-workflow: ## cost of the metrics per function, accuracy of traffic splits, and reload time of perigee dev
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMetricsFigures$$' -v ./node | $(FIGURES)
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -run '^TestSplitFigures$$' -v ./edgeproxy | $(FIGURES)
+	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestSaveToAnswerFigures$$' -v ./cmd/perigee | $(FIGURES)
 
 .PHONY: bench-dashboard
 bench-dashboard: ## load time, size and accessibility of the dashboard, and its cost to nodes (Linux; needs chromium and npm)
