@@ -143,7 +143,7 @@ var headlines = []struct {
 	kind      ProblemKind
 	one, many string
 }{
-	{ProblemNodeIsolated, "node %s is cut off from the cluster", "%d nodes are cut off from the cluster"},
+	{ProblemNodeIsolated, "node %s reaches no other node", "%d nodes reach no other node"},
 	{ProblemRegionDown, "region %s is down", "%d regions are down"},
 	{ProblemNodeDown, "node %s is down", "%d nodes are down"},
 	{ProblemNodeUnresponsive, "node %s does not respond", "%d nodes do not respond"},
