@@ -104,23 +104,32 @@ func (c *Call) setResponseHead(lines []string) error {
 // immortalRefCount is _Py_IMMORTAL_INITIAL_REFCNT of a 32-bit CPython 3.14.
 const immortalRefCount = 5 << 28
 
-// immortalizeObjects implements start.immortalize(objects, types), whose arguments are arrays of addresses. It marks
-// the objects that have one of the types as immortal (PEP 683), which Python code cannot do. The interpreter does not
-// update the reference count of such an object, so using it does not dirty its page.
+// immortalizeObjects implements start.immortalize(objects, types), whose arguments are the addresses of two lists. It
+// marks the objects that have one of the types as immortal (PEP 683), which Python code cannot do. The interpreter does
+// not update the reference count of such an object, so using it does not dirty its page.
 func immortalizeObjects(c *Call, call *hostcall.Call) (any, error) {
-	objects, list := call.Bytes(0), call.Bytes(1)
-	call.Charge(8 * (len(objects) + len(list)))
+	const maxTypes = 4096
+	objects, list := c.pythonListItems(call, 0), c.pythonListItems(call, 1)
 	types := map[uint32]bool{}
-	for ; len(list) >= 4 && len(types) < 1024; list = list[4:] {
+	for ; len(list) > 0 && len(types) < maxTypes; list = list[4:] {
 		types[littleEndian.Uint32(list)] = true
 	}
-	for ; len(objects) >= 4; objects = objects[4:] {
+	for ; len(objects) > 0; objects = objects[4:] {
 		header := c.Room(c.mod, littleEndian.Uint32(objects), 8) // ob_refcnt and ob_type
 		if littleEndian.Uint32(header) < immortalRefCount && types[littleEndian.Uint32(header[4:])] {
 			littleEndian.PutUint32(header, immortalRefCount)
 		}
 	}
 	return nil, nil
+}
+
+// pythonListItems returns the array of addresses in the PyListObject whose address is argument i.
+func (c *Call) pythonListItems(call *hostcall.Call, i int) []byte {
+	const sizeOffset, itemsOffset, fuelPerItem = 8, 12, 32
+	list := uint64(call.Int(i))
+	items := c.Room(c.mod, uint32(c.getUint32(list+itemsOffset)), 4*uint32(c.getUint32(list+sizeOffset)))
+	call.Charge(len(items) / 4 * fuelPerItem)
+	return items
 }
 
 // socketsChanged implements sockets.changed(). Its event occurs when any wasi:sockets connection of the request has

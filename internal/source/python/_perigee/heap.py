@@ -1,11 +1,10 @@
 """Arranges the heap so that a request writes to few pages. The host has to restore each page that a request changes."""
-import array
 import gc
-import itertools
+import operator
 import re
 import sys
 import types
-from collections.abc import Iterable
+from typing import Any
 
 from . import host
 
@@ -16,6 +15,7 @@ IMMORTAL_TYPES = [
     types.ClassMethodDescriptorType, types.WrapperDescriptorType, types.GetSetDescriptorType, types.MemberDescriptorType,
 ]
 
+BATCH = 4096  # objects per host call
 FILLER_SIZES = [2048, 512, 256, *range(192, 23, -8)]  # bytes, including the header of a bytes object
 HEADROOM = 2 << 20  # Free memory in the snapshot, in bytes. Growing the memory in each request is slow.
 
@@ -32,20 +32,25 @@ def prepare_snapshot() -> None:
         gc.freeze()
 
 
-def addresses(objects: Iterable[object]) -> bytes:
-    return array.array('I', map(id, objects)).tobytes()
-
-
 def immortalize() -> None:
     """Stops the reference counting of code, constants, classes and namespaces, which would write to all their pages."""
+    allowed = [*IMMORTAL_TYPES, *family(type)]
     objects = gc.get_objects()
-    classes = list(filter(type.__instancecheck__.__get__(type), objects))
-    allowed = addresses([*IMMORTAL_TYPES, *set(map(type, classes))])
-    constants = (f.__code__.co_consts for f in filter(types.FunctionType.__instancecheck__, objects))
-    for batch in itertools.batched(itertools.chain(objects, constants), 4096):
-        host.call('start.immortalize', addresses(batch) + addresses(gc.get_referents(*batch)), allowed)
-    namespaces = [vars(module) for module in sys.modules.values() if type(module) is types.ModuleType]
-    host.call('start.immortalize', addresses(namespaces), addresses([dict]))
+    objects += list(map(operator.attrgetter('__code__.co_consts'), filter(types.FunctionType.__instancecheck__, objects)))
+    for at in range(0, len(objects), BATCH):
+        batch = objects[at:at + BATCH]
+        mark(batch + gc.get_referents(*batch), allowed)
+    mark([vars(module) for module in sys.modules.values() if type(module) is types.ModuleType], [dict])
+
+
+def mark(objects: list[Any], allowed: list[Any]) -> None:
+    host.call('start.immortalize', id(objects), id(allowed))
+
+
+def family(cls: type) -> list[type]:
+    """Returns a class and all its subclasses."""
+    subclasses: list[type] = type.__subclasses__(cls)
+    return [cls, *(member for subclass in subclasses for member in family(subclass))]
 
 
 def fill_holes() -> None:

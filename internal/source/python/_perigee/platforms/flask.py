@@ -8,7 +8,7 @@ from importlib import import_module
 from types import FunctionType
 from typing import Any
 
-from .. import wsgi
+from .. import heap, wsgi
 from ..exchange import Exchange, Handler
 
 TEMPLATE_SECONDS = 1  # The remaining templates are compiled on first use.
@@ -19,19 +19,13 @@ def prepare() -> Iterator[Handler]:
     """Prepares the program's apps, and yields a handler that exercises Flask with an app of our own."""
     cls = sys.modules['flask.app'].Flask
     deadline = time.monotonic() + TEMPLATE_SECONDS
-    for app in filter(lambda o: issubclass(type(o), cls), gc.get_referrers(*family(cls))):
+    for app in filter(lambda o: issubclass(type(o), cls), gc.get_referrers(*heap.family(cls))):
         with contextlib.suppress(Exception):  # A step that fails here runs again in the request that needs it.
             app.url_map.update()
             compile_templates(app, deadline)
     with contextlib.suppress(Exception):
         if not is_instrumented(cls):
             yield synthetic_handler(cls)
-
-
-def family(cls: type) -> Iterator[type]:
-    yield cls
-    for subclass in cls.__subclasses__():
-        yield from family(subclass)
 
 
 def compile_templates(app: Any, deadline: float) -> None:
