@@ -5,8 +5,6 @@ import (
 	"errors"
 	"sync"
 	"time"
-
-	"github.com/perigee-edge/perigee/node/admin"
 )
 
 const (
@@ -100,11 +98,11 @@ func (q query[T]) load(v *visit) result[T] { return q.start(v)() }
 
 // refresh runs the query and stores its result. An error keeps the previous value.
 func (q query[T]) refresh(s *Server, e *entry) {
-	ctx, cancel := context.WithTimeout(s.ctx, queryTimeout)
-	defer cancel()
 	var value T
-	cluster, err := s.conn.get(ctx, s.cfg)
+	cluster, err := s.connect()
 	if err == nil {
+		ctx, cancel := context.WithTimeout(s.ctx, queryTimeout)
+		defer cancel()
 		value, err = q.call(ctx, cluster)
 	}
 	s.cache.mu.Lock()
@@ -132,48 +130,4 @@ func (c *cache) evict(now time.Time) {
 			delete(c.feeds, key)
 		}
 	}
-}
-
-// connection is the connection that queries share.
-type connection struct {
-	mu      sync.Mutex // guards the fields below, and is held while connecting
-	cluster Cluster    // nil = not connected
-	close   func()
-}
-
-func (c *connection) get(ctx context.Context, cfg Config) (Cluster, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.cluster == nil {
-		cluster, close, err := cfg.Connect(ctx, "")
-		if err != nil {
-			return nil, err
-		}
-		c.cluster, c.close = cluster, close
-	}
-	return c.cluster, nil
-}
-
-func (c *connection) drop() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.cluster != nil {
-		c.close()
-		c.cluster = nil
-	}
-}
-
-// queryNodes lists the nodes. Every page does so first, so this is where a lost connection is replaced.
-func (s *Server) queryNodes(ctx context.Context, c Cluster) ([]admin.NodeStatus, error) {
-	first, cancel := context.WithTimeout(ctx, queryTimeout/3)
-	defer cancel()
-	if nodes, err := c.Nodes(first); err == nil {
-		return nodes, nil
-	}
-	s.conn.drop()
-	c, err := s.conn.get(ctx, s.cfg)
-	if err != nil {
-		return nil, err
-	}
-	return c.Nodes(ctx)
 }

@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -158,7 +159,7 @@ func TestInvalidAddresses(t *testing.T) {
 
 func TestOutagesAreNotZeros(t *testing.T) {
 	s := serve(t, newFakeCluster(3, 2), Config{})
-	s.expect("/", "Region syd is down", "2 of 3", "Sydney syd Region is down", "exclude requests that entered at syd-1")
+	s.expect("/", "Region syd is down", "2 of 3", "Sydney syd Region is down", "Incomplete: no data from syd-1")
 	s.expect("/nodes", "Down Last seen 7 min ago")
 	s.expect("/nodes/syd-1", "its load and traffic are unknown")
 	s.expect("/functions/checkout/state", "Unknown: the primary did not respond")
@@ -191,6 +192,26 @@ func TestUnreachableCluster(t *testing.T) {
 	await("Last known state")
 	await("This page shows data from")
 	s.expect("/", "Nodes up unknown", "checkout")
+}
+
+// TestFailover checks that the dashboard moves to another node when its node stops responding.
+func TestFailover(t *testing.T) {
+	first, second := newFakeCluster(3, 1), newFakeCluster(3, 1)
+	second.nodes[0].Self, second.nodes[1].Self = false, true
+	var closed atomic.Bool
+	s := serve(t, nil, Config{Connect: func(context.Context, perigee.NodeID) (Cluster, func(), error) {
+		if first.unreachable.Load() {
+			return second, func() {}, nil
+		}
+		return first, func() { closed.Store(true) }, nil
+	}})
+	s.expect("/nodes", "As seen from fra-1")
+	first.unreachable.Store(true)
+	s.expire()
+	poll.Until(t, "the second node", func() bool { return strings.Contains(s.text("/nodes"), "As seen from wdc-1") })
+	if !closed.Load() {
+		t.Error("the first connection was not closed")
+	}
 }
 
 func TestFunctionOrder(t *testing.T) {

@@ -79,23 +79,6 @@ func follow[T any](v *visit, key string, node perigee.NodeID, stream func(contex
 	return f.view()
 }
 
-// callNode calls f with a connection to a node, or with the shared connection if node is "".
-func (s *Server) callNode(ctx context.Context, node perigee.NodeID, f func(Cluster) error) error {
-	if node == "" {
-		c, err := s.conn.get(ctx, s.cfg)
-		if err != nil {
-			return err
-		}
-		return f(c)
-	}
-	c, close, err := s.cfg.Connect(ctx, node)
-	if err != nil {
-		return err
-	}
-	defer close()
-	return f(c)
-}
-
 func (f *feed[T]) add(item T) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

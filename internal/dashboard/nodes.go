@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -111,6 +112,9 @@ func nodePage(v *visit) page {
 	certs := query[[]admin.CertStatus]{"certificates", "", 30 * time.Second, queryCertificates}.start(v)
 	if n.Up() {
 		n.Gateway = v.trafficQuery(v.Range, admin.TrafficQuery{Node: id, Groups: []admin.Grouping{admin.ByTime}}).load(v)
+	}
+	if n.Gateway.OK && n.Gateway.Value.Missing() != nil { // the only node that was asked has not responded
+		n.Gateway = result[*traffic]{Err: errors.New(n.Gateway.Value.Missing()[0].Missing)}
 	}
 	n.Problems = problemsOf(status(), func(p admin.Problem) bool {
 		return p.Subject.Node == id || p.Subject == admin.Subject{Region: n.Region}

@@ -146,8 +146,8 @@ func (v *visit) geography(t result[*traffic], period timeRange, usual *traffic) 
 		position := func(code perigee.Region) uint { // -1 becomes the last position
 			return uint(slices.IndexFunc(regions, func(r *region) bool { return r.Code == code }))
 		}
-		slices.SortStableFunc(g.Columns, func(a, b perigee.Region) int { return cmp.Compare(position(a), position(b)) })
-		if len(g.Columns) > maxColumns {
+		slices.SortFunc(g.Columns, func(a, b perigee.Region) int { return cmp.Or(cmp.Compare(position(a), position(b)), cmp.Compare(b, a)) })
+		if len(g.Columns) > maxColumns && g.Columns[maxColumns] != "" { // the last column, for requests that did not run, is extra
 			g.Columns = nil
 		}
 		for _, r := range regions {

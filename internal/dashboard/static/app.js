@@ -19,7 +19,9 @@ function showConnection(state) {
 
 /** Shows the latest content, but keeps the focus, the scroll positions and whatever the user has typed or opened. */
 function update() {
-  if (pending === undefined || pointerDown || getSelection()?.isCollapsed === false) return; // do not disturb a click or a selection
+  if (pending === undefined || pointerDown) return; // do not disturb a click
+  if (getSelection()?.isCollapsed === false) return showConnection("paused");
+  showConnection("live");
   Idiomorph.morph(/** @type {HTMLElement} */ (document.querySelector("main")), pending, {
     morphStyle: "innerHTML",
     callbacks: {
@@ -34,15 +36,18 @@ function update() {
 /** Follows the page's event stream. Hidden tabs do not, so they cost the cluster nothing. */
 function connect() {
   events?.close();
+  pending = undefined;
   if (pause.ariaPressed === "true") return showConnection("paused");
   if (document.hidden) return;
   events = new EventSource(location.pathname + location.search);
   events.addEventListener("message", ({ data }) => {
-    showConnection("live");
     pending = JSON.parse(data);
     update();
   });
-  events.addEventListener("error", () => showConnection("offline"));
+  events.addEventListener("error", () => {
+    pending = undefined;
+    showConnection("offline");
+  });
 }
 
 function toggleTheme() {
