@@ -14,7 +14,10 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-const splitPollInterval = 500 * time.Millisecond
+const (
+	splitPollInterval = 500 * time.Millisecond
+	splitLogInterval  = 30 * time.Second // between progress lines if standard error is not a terminal
+)
 
 func newSplit(t *clusterTarget) *cobra.Command {
 	var flags splitFlags
@@ -110,13 +113,15 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 		return err
 	}
 	var watched perigee.RevisionID // the candidate when the command started
+	var shownAt time.Time
 	progress := newProgress(cmd.ErrOrStderr())
 	f, err := pollFunction(cmd.Context(), p, name, wait, splitPollInterval, func(f *node.FunctionStatus) bool {
 		s := f.SplitStatus
 		if s == nil || watched != "" && s.Candidate != watched {
 			return true
 		}
-		if watched = s.Candidate; wait > 0 {
+		if watched = s.Candidate; wait > 0 && (progress.isTerminal || time.Since(shownAt) >= splitLogInterval) {
+			shownAt = time.Now()
 			progress.showPending("watching revision %s: %d requests, %d errors", watched, s.Total.Candidate.Requests, s.Total.Candidate.Errors)
 		}
 		return s.State == placement.SplitRolledBack
