@@ -179,7 +179,7 @@ func (n *Node) functionProblems(v *perigee.View) (out []admin.Problem) {
 				fmt.Sprintf("the traffic split of %s is paused because %s", fn.Name, split.Reason)))
 		}
 	}
-	return out
+	return append(out, privateFunctionProblems(v)...)
 }
 
 // functionProblem returns a problem of one function. The function's name is appended to command.

@@ -103,6 +103,7 @@ const (
 	ProblemSecretMissing       ProblemKind = "secret_missing"       // a function cannot start because a secret is not set
 	ProblemSplitRolledBack     ProblemKind = "split_rolled_back"    // the candidate of a traffic split has failed
 	ProblemSplitPaused         ProblemKind = "split_paused"         // the candidate of a traffic split cannot get traffic
+	ProblemPrivateUnsupported  ProblemKind = "private_unsupported"  // a node's release does not support private functions
 	ProblemRestore             ProblemKind = "restore"              // a restore is incomplete or has failed
 	ProblemEngineOutdated      ProblemKind = "engine_outdated"      // functions use another release's language engine
 	ProblemQueue               ProblemKind = "queue"                // a queue has undelivered messages

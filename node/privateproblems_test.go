@@ -1,0 +1,27 @@
+package node
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+)
+
+func TestPrivateFunctionOnOldNode(t *testing.T) {
+	peer := &perigee.Peer{State: perigee.NodeAlive, Row: perigee.Row{Manifests: perigee.SplitLevel}}
+	v := &perigee.View{
+		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"ams-1": peer}},
+		Desired: &perigee.Desired{Functions: map[string]*perigee.Function{
+			"shop": {Name: "shop", Live: &perigee.Revision{}},
+			"job":  {Name: "job", Live: &perigee.Revision{Manifest: perigee.Manifest{Private: true}}},
+		}},
+	}
+	if got := privateFunctionProblems(v); got != nil {
+		t.Errorf("with a current node: got %+v", got)
+	}
+	peer.Manifests--
+	if got := privateFunctionProblems(v); len(got) != 1 || !slices.Equal(got[0].Functions, []string{"job"}) || !strings.Contains(got[0].Message, "ams-1") {
+		t.Errorf("with an old node: got %+v, want one problem for job and ams-1", got)
+	}
+}
