@@ -1,6 +1,8 @@
 package node
 
 import (
+	"net/http"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/vfs"
 	"github.com/perigee-edge/perigee/state"
@@ -30,3 +32,6 @@ var SingleConfig = singleConfig
 
 // StateOf returns a node's state service.
 func StateOf(n *Node) *state.Service { return n.state }
+
+// MonitoringHandler returns the handler of a node's admin_http address.
+func MonitoringHandler(n *Node) http.Handler { return n.healthHandler() }

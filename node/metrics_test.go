@@ -94,7 +94,8 @@ func TestMetricsDoc(t *testing.T) {
 	worker.NewMetrics(&reg)
 	deploy.NewMetrics(&reg)
 	newUsageMetrics(&reg, testTable(t))
-	reg.MustRegister(traffic.NewRecorder().Collector("fra"))
+	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil))
+	newBucketRequestMetrics(&reg)
 	var made []metric
 	for _, c := range reg.all {
 		list, help := described(t, c)
@@ -129,7 +130,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 	slices.SortFunc(metrics, func(a, b metric) int { return cmp.Compare(a.name, b.name) })
 	var doc strings.Builder
 	for _, group := range []struct{ pkg, title string }{
-		{"function", "Functions"},
+		{"function", "Functions"}, {"bucket", "Buckets"}, {"queue", "Queues"}, {"cron", "Schedules"}, {"budget", "Budgets"},
 		{"edgeproxy", "Gateway"}, {"runtime", "Function runtime"}, {"usage", "Usage"}, {"egress", "Outbound requests"},
 		{"node", "Node"}, {"gossip", "Membership and cluster metadata"}, {"peerlink", "Cluster network"},
 	} {
@@ -153,7 +154,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 // checkName holds a metric against perigee_<package>_<noun>_<unit>.
 func checkName(t *testing.T, m metric, help string) {
 	t.Helper()
-	if !regexp.MustCompile(`^perigee_(function|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
+	if !regexp.MustCompile(`^perigee_(function|bucket|queue|cron|budget|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
 		t.Errorf("%s: want perigee_<package>_<noun>_<unit>", m.name)
 	}
 	if total := strings.HasSuffix(m.name, "_total"); total != (m.kind == "counter") {

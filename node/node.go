@@ -233,6 +233,7 @@ func (n *Node) initComponents() error {
 	n.initEvents()
 	n.initBilling(mux)
 	n.initTraffic(mux)
+	n.metricsRegistry.MustRegister(newStateMetrics(n))
 	n.replicator = worker.NewReplicator(worker.Config{
 		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, Messages: n.queue.Transport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.meshLink.Control, RTT: n.meshLink.RTT,

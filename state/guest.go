@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"net/http"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -51,9 +52,13 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		h[HeaderQuiet] = []string{"1"}
 	}
 	r.Header = h
+	began := time.Now()
 	resp, err := g.service.Do(g.manifest.Name, bucket, r)
 	if err != nil && r.Context().Err() != nil {
 		return nil, err
+	}
+	if observe := g.service.cfg.Observe; observe != nil {
+		observe(!isRead(r), resp.StatusCode, time.Since(began))
 	}
 	return resp, nil
 }

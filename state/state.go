@@ -48,6 +48,9 @@ type Config struct {
 
 	NATS   NATS
 	Logger *slog.Logger // default slog.Default()
+
+	// Observe is called after each bucket request of a guest. It may be nil.
+	Observe func(write bool, status int, elapsed time.Duration)
 }
 
 // Service is one node's part in the state of all functions. Its methods are safe for concurrent use.

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -43,6 +44,9 @@ type Runner struct {
 	cfg      Config
 	log      *slog.Logger
 	runStore runStore
+
+	statsMu sync.Mutex // guards stats and its elements
+	stats   map[*Stats]bool
 }
 
 // New returns a Runner. It starts nothing.
@@ -113,6 +117,9 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 		return
 	}
 	runnerCtx = triggerset.WithDelivery(runnerCtx, &triggerset.Delivery{Trigger: j.trigger})
+	stats, stopTracking := r.trackStats(j)
+	defer stopTracking()
+	started := time.Now()
 	var last *storedRun
 	for lastErr, known := "", false; ctx.Err() == nil; {
 		if !known {
@@ -122,6 +129,7 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 		now := time.Now()
 		wait := now.Add(retryInterval)
 		if err == nil {
+			r.updateStats(stats, last.runOrNil(), started)
 			step := r.nextStep(j, s, last.runOrNil(), now.Add(runClaimLeadTime))
 			if !step.Slot.IsZero() {
 				if err = r.claimAndRun(runnerCtx, j.function, s, step.Slot, last); err == nil {

@@ -36,6 +36,8 @@ type world struct {
 	takes  func() time.Duration
 	answer int
 	away   bool // the home can't be reached
+
+	runner *Runner // the one that was started last
 }
 
 type kept struct {
@@ -150,6 +152,9 @@ func (w *world) start(t testing.TB, id perigee.NodeID) (stop func(kill bool)) {
 		},
 		Watch: func(context.Context) <-chan struct{} { return nil },
 	})
+	w.mu.Lock()
+	w.runner = r
+	w.mu.Unlock()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

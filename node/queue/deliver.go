@@ -150,6 +150,7 @@ func retryAfter(h http.Header) time.Duration {
 // recordDeliveryResult deletes, reschedules or dead-letters a message after an attempt.
 func (c *consumer) recordDeliveryResult(m storedMessage, status int, after time.Duration, retryLimit int) {
 	fate := m.After(status, after, retryLimit, time.Now().UTC())
+	c.countAttempt(fate)
 	if fate == queue.Done {
 		c.deliveryOutcomes <- &engine.Entry{Key: m.key, Removed: true}
 		return

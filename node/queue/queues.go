@@ -18,6 +18,9 @@ type functionQueues struct {
 	names map[string]bool
 	// concurrencySemaphore is a semaphore of the size of limits.concurrency.
 	concurrencySemaphore chan struct{}
+
+	counts   messageCounts // as last read by Stats
+	attempts map[attemptOutcome]uint64
 }
 
 // queuesToConsume returns the queues of the functions whose state has this node as its primary.

@@ -1,0 +1,187 @@
+# Alert rules for a Perigee cluster. docs/monitoring.md explains how to load them.
+#
+# They expect one scrape job per cluster, with a name that starts with "perigee".
+# Rates are over five minutes. Rules about a share of requests also need a minimum
+# rate, so that one failed request to an idle function does not page anyone.
+
+groups:
+  - name: perigee-functions
+    rules:
+      - alert: PerigeeFunctionErrors
+        expr: |
+          sum by (job, function) (rate(perigee_function_requests_total{status="5xx"}[5m]))
+            / sum by (job, function) (rate(perigee_function_requests_total[5m])) > 0.05
+          and sum by (job, function) (rate(perigee_function_requests_total{status="5xx"}[5m])) > 0.02
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.function }} get a 5xx response."
+          description: "Run `perigee tail {{ $labels.function }} --status error --last 20` to see why."
+
+      - alert: PerigeeFunctionExceptions
+        expr: sum by (job, function) (rate(perigee_function_exceptions_total[5m])) > 0.02
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.function }} keeps throwing exceptions, crashing or exceeding a limit."
+          description: "Run `perigee tail {{ $labels.function }} --status exception --last 20`."
+
+      - alert: PerigeeFunctionRefused
+        expr: |
+          sum by (job, function) (rate(perigee_function_refused_total{function!="_unrouted"}[5m]))
+            / sum by (job, function) (rate(perigee_function_requests_total[5m])) > 0.25
+          and sum by (job, function) (rate(perigee_function_refused_total[5m])) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Gateways refuse {{ $value | humanizePercentage }} of the requests to {{ $labels.function }}."
+          description: "Run `perigee tail {{ $labels.function }} --status refused --last 20` to see the rule."
+
+      - alert: PerigeeFunctionSlow
+        expr: |
+          histogram_quantile(0.95, sum by (job, function, entry_region, le) (rate(perigee_function_request_seconds_bucket[5m]))) > 1
+          and sum by (job, function, entry_region) (rate(perigee_function_request_seconds_count[5m])) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 5 % of the requests to {{ $labels.function }} from {{ $labels.entry_region }} take over a second."
+          description: "Run `perigee tail {{ $labels.function }} --region {{ $labels.entry_region }} --min-duration 1s`."
+
+  - name: perigee-state
+    rules:
+      - alert: PerigeeQueueDeadLetters
+        expr: max by (job, function, queue) (perigee_queue_dead_messages) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} of {{ $labels.function }} has dead letters."
+          description: "Run `perigee queue peek {{ $labels.function }} {{ $labels.queue }} --dead`, and then retry or purge them."
+
+      - alert: PerigeeQueueBacklog
+        expr: |
+          max by (job, function, queue) (perigee_queue_waiting_messages) > 1000
+          and max by (job, function, queue) (deriv(perigee_queue_waiting_messages[15m])) >= 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} of {{ $labels.function }} has {{ $value | humanize }} messages and is not shrinking."
+          description: "Run `perigee queue ls {{ $labels.function }}` and `perigee tail {{ $labels.function }}`."
+
+      - alert: PerigeeScheduleFailed
+        expr: max by (job, function, schedule) (perigee_cron_last_run_failed) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last run of {{ $labels.function }} on the schedule {{ $labels.schedule }} failed."
+          description: "Run `perigee cron ls {{ $labels.function }}` and `perigee logs {{ $labels.function }}`."
+
+      - alert: PerigeeBucketAlmostFull
+        expr: max by (job, function, bucket) (perigee_bucket_bytes / perigee_bucket_limit_bytes) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Bucket {{ $labels.bucket }} of {{ $labels.function }} is {{ $value | humanizePercentage }} full."
+          description: "Delete keys, or raise the bucket's size in the manifest."
+
+      - alert: PerigeeBucketRequestsFail
+        expr: sum by (job, instance) (rate(perigee_bucket_requests_total{outcome=~"failed|full"}[5m])) > 0.02
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "Bucket requests on {{ $labels.instance }} fail because storage is unavailable or full."
+          description: "Run `perigee status` to see the affected functions."
+
+      - alert: PerigeeBudgetAlmostSpent
+        expr: max by (job, budget) (perigee_budget_spent / perigee_budget_amount) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the monthly budget of {{ $labels.budget }} is spent."
+          description: "Run `perigee budget`."
+
+      - alert: PerigeeBudgetSpent
+        expr: max by (job, budget) (perigee_budget_spent{then="stop"} / perigee_budget_amount) > 0.99
+        labels: {severity: critical}
+        annotations:
+          summary: "The monthly budget of {{ $labels.budget }} is spent, so its requests are refused."
+          description: "Raise budget.amount in the manifest and deploy."
+
+  - name: perigee-nodes
+    rules:
+      - alert: PerigeeNodeDown
+        expr: up{job=~"perigee.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+          description: "Run `perigee status` to see whether the other nodes can reach it."
+
+      - alert: PerigeePeerUnreachable
+        expr: max by (job) (perigee_gossip_peers{state="dead"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node is down, or some nodes cannot reach each other."
+          description: "Run `perigee status`."
+
+      - alert: PerigeeNodeOverloaded
+        expr: sum by (job, instance) (rate(perigee_runtime_invocations_total{outcome="overloaded"}[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rejects requests because it has no capacity."
+          description: "perigee_runtime_refusals_total names the limit. Raise it, or add a node."
+
+      - alert: PerigeeRevisionMissing
+        expr: perigee_node_revisions{state="missing"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot download, compile or load a revision."
+          description: "Run `perigee status`, and check the node's log."
+
+      - alert: PerigeeDiskFull
+        expr: perigee_node_disk_full == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, so it accepts no new bundles or writes."
+          description: "Free some space on the disk that holds the data directory."
+
+      - alert: PerigeeDiskErrors
+        expr: increase(perigee_gossip_log_append_failures_total[15m]) > 0 or perigee_gossip_log_damage_bytes_total > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its cluster metadata, or found it damaged."
+          description: "The disk is full or failing. Check the node's log."
+
+      - alert: PerigeeClockOffset
+        expr: abs(perigee_gossip_clock_offset_seconds) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}, so it rejects deploys."
+          description: "Check the machine's time synchronization."
+
+      - alert: PerigeeNodeCertificateExpires
+        expr: perigee_node_certificate_left_seconds < 10 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The node certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          description: "Renewal has been failing for five days. Check that a signer is up, and read the node's log."
+
+      - alert: PerigeeWebCertificateExpires
+        expr: min by (job) (perigee_node_web_certificate_left_seconds) < 7 * 86400
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "A public certificate expires in {{ $value | humanizeDuration }}."
+          description: "Run `perigee cert ls` to see the host and the CA's response."
+
+      - alert: PerigeeHandlerPanics
+        expr: increase(perigee_peerlink_handler_panics_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A request handler on {{ $labels.instance }} panicked."
+          description: "This is a bug in Perigee. Please report it with the stack trace from the node's log."

@@ -1,0 +1,184 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/cron"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// stateMetricsTimeout limits how long a scrape waits for the storage. Values that take longer are omitted.
+const stateMetricsTimeout = 3 * time.Second
+
+// stateMetrics exports buckets, queues, schedules and budgets. Only the node that is responsible for one of them
+// exports it, so a sum over the cluster counts it once.
+type stateMetrics struct {
+	node  *Node
+	descs []*prometheus.Desc
+
+	bucketKeys, bucketBytes, bucketLimit     *prometheus.Desc
+	queueWaiting, queueDead, queueDeliveries *prometheus.Desc
+	cronRuns, cronLastRun, cronLastFailed    *prometheus.Desc
+	budgetSpent, budgetAmount                *prometheus.Desc
+}
+
+func newStateMetrics(n *Node) *stateMetrics {
+	m := &stateMetrics{node: n}
+	labelHelp := map[string]string{
+		"function": "its name", "bucket": "its name", "queue": "its name", "schedule": "the cron expression and the path",
+		"budget": "function NAME or account NAME", "then": "stop, throttle or warn",
+	}
+	desc := func(name, help string, labels ...string) *prometheus.Desc {
+		for _, label := range labels {
+			if text := labelHelp[label]; text != "" {
+				help += " Label " + label + ": " + text + "."
+			}
+		}
+		d := prometheus.NewDesc("perigee_"+name, help, labels, nil)
+		m.descs = append(m.descs, d)
+		return d
+	}
+	m.bucketKeys = desc("bucket_keys", "Keys in a bucket whose primary is this node.", "function", "bucket")
+	m.bucketBytes = desc("bucket_bytes", "Size of a bucket whose primary is this node.", "function", "bucket")
+	m.bucketLimit = desc("bucket_limit_bytes", "Size at which the bucket rejects writes.", "function", "bucket")
+	m.queueWaiting = desc("queue_waiting_messages", "Messages that have not been delivered yet, including delayed ones.", "function", "queue")
+	m.queueDead = desc("queue_dead_messages", "Dead-lettered messages.", "function", "queue")
+	m.queueDeliveries = desc("queue_deliveries_total", "Attempts to deliver a message. Label outcome: ok, retry, dead.", "function", "queue", "outcome")
+	m.cronRuns = desc("cron_runs_total", "Attempts of scheduled runs. Label outcome: ok (status 2xx), failed.", "function", "schedule", "outcome")
+	m.cronLastRun = desc("cron_last_run_timestamp_seconds", "Unix time at which the last finished attempt began; absent before the first.", "function", "schedule")
+	m.cronLastFailed = desc("cron_last_run_failed", "1 if the last finished attempt failed, otherwise 0.", "function", "schedule")
+	m.budgetSpent = desc("budget_spent", "Spending of all nodes in this month, in the unit of the budget's prices.", "budget", "then")
+	m.budgetAmount = desc("budget_amount", "Amount that may be spent in a month.", "budget", "then")
+	return m
+}
+
+// Describe implements prometheus.Collector.
+func (m *stateMetrics) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range m.descs {
+		to <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
+	n := m.node
+	if n.handedOver.Load() { // the storage belongs to the new process
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), stateMetricsTimeout)
+	defer cancel()
+	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
+		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	counter := func(d *prometheus.Desc, value uint64, labels ...string) {
+		to <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(value), labels...)
+	}
+
+	for _, b := range n.budgets.Coordinated(ctx) {
+		then := cmp.Or(b.Terms.Then, perigee.BudgetStop)
+		gauge(m.budgetSpent, b.Spent, b.Budget, then)
+		gauge(m.budgetAmount, b.Terms.Amount.Float(), b.Budget, then)
+	}
+
+	buckets, err := n.state.Kept("")
+	if err != nil {
+		n.log.Debug("failed to list buckets for the metrics", "err", err)
+	}
+	exported := map[[2]string]bool{} // a bucket is listed twice while it is converted from an earlier format
+	for _, b := range buckets {
+		id := [2]string{b.Function, b.Bucket}
+		if b.Role != state.KeptHome || strings.HasPrefix(b.Bucket, "_") || exported[id] {
+			continue
+		}
+		exported[id] = true
+		gauge(m.bucketKeys, float64(b.Keys), id[:]...)
+		gauge(m.bucketBytes, float64(b.Bytes), id[:]...)
+		if b.Limits.Size > 0 {
+			gauge(m.bucketLimit, float64(b.Limits.Size), id[:]...)
+		}
+	}
+
+	for _, q := range n.queue.Stats(ctx) {
+		if q.Counted {
+			gauge(m.queueWaiting, float64(q.Waiting), q.Function, q.Queue)
+			gauge(m.queueDead, float64(q.Dead), q.Function, q.Queue)
+		}
+		counter(m.queueDeliveries, q.Delivered, q.Function, q.Queue, "ok")
+		counter(m.queueDeliveries, q.Retried, q.Function, q.Queue, "retry")
+		counter(m.queueDeliveries, q.DeadLettered, q.Function, q.Queue, "dead")
+	}
+
+	for labels, s := range schedulesByLabels(n.cron.Stats()) {
+		counter(m.cronRuns, s.Succeeded, labels[0], labels[1], "ok")
+		counter(m.cronRuns, s.Failed, labels[0], labels[1], "failed")
+		failed := 0.0
+		if s.LastFailed {
+			failed = 1
+		}
+		gauge(m.cronLastFailed, failed, labels[:]...)
+		if !s.LastRun.IsZero() {
+			gauge(m.cronLastRun, float64(s.LastRun.Unix()), labels[:]...)
+		}
+	}
+}
+
+// schedulesByLabels merges the schedules that have the same labels, such as those that differ only in their time zone.
+func schedulesByLabels(list []cron.Stats) map[[2]string]cron.Stats {
+	merged := map[[2]string]cron.Stats{}
+	for _, s := range list {
+		labels := [2]string{s.Function, s.Cron + " " + s.Path}
+		other := merged[labels]
+		s.Succeeded, s.Failed = s.Succeeded+other.Succeeded, s.Failed+other.Failed
+		s.LastRun, s.LastFailed = maxTime(s.LastRun, other.LastRun), s.LastFailed || other.LastFailed
+		merged[labels] = s
+	}
+	return merged
+}
+
+// newBucketRequestMetrics registers the metrics of guests' bucket requests, and returns the function that records one.
+func newBucketRequestMetrics(reg prometheus.Registerer) func(write bool, status int, elapsed time.Duration) {
+	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "perigee_bucket_requests_total",
+		Help: "Bucket requests of the functions on this node. Label operation: read, write (including batches). " +
+			"Label outcome: ok (including a missing key or a failed condition), invalid, full, failed.",
+	}, []string{"operation", "outcome"})
+	latency := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name:    "perigee_bucket_request_seconds",
+		Help:    "Latency of bucket requests, including the network and replication. Label operation: read, write.",
+		Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10},
+	}, []string{"operation"})
+	reg.MustRegister(requests, latency)
+	type operation struct {
+		ok, invalid, full, failed prometheus.Counter
+		latency                   prometheus.Observer
+	}
+	named := func(name string) *operation {
+		outcome := func(o string) prometheus.Counter { return requests.WithLabelValues(name, o) }
+		return &operation{outcome("ok"), outcome("invalid"), outcome("full"), outcome("failed"), latency.WithLabelValues(name)}
+	}
+	reads, writes := named("read"), named("write")
+	return func(write bool, status int, elapsed time.Duration) {
+		op := reads
+		if write {
+			op = writes
+		}
+		op.latency.Observe(elapsed.Seconds())
+		switch {
+		case status == http.StatusInsufficientStorage:
+			op.full.Inc()
+		case status >= 500:
+			op.failed.Inc()
+		case status >= 400 && status != http.StatusNotFound && status != http.StatusPreconditionFailed:
+			op.invalid.Inc()
+		default:
+			op.ok.Inc()
+		}
+	}
+}
