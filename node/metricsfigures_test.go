@@ -58,7 +58,7 @@ func measureMetricsSeries(t *testing.T) {
 // measureMetricsOverhead compares the request rates of two gateways of one node, of which only one records requests.
 // The guest does nothing but respond, so slower functions lose less.
 func measureMetricsOverhead(t *testing.T) {
-	const rounds = 2
+	const rounds = 30
 	wrk := need.Tool(t, "wrk")
 	s := newSingle(t)
 	recording := s.proxy
@@ -90,6 +90,7 @@ func measureMetricsOverhead(t *testing.T) {
 	for range rounds { // the order within a round cancels a drift in the machine's speed
 		a, b, c, d := rate(with), rate(without), rate(without), rate(with)
 		ratios = append(ratios, (a+d)/(b+c))
+		t.Logf("requests per second: %.0f and %.0f with recording, %.0f and %.0f without", a, d, b, c)
 	}
 	fmt.Printf("FIGURE metrics_overhead_pct %.1f\n", 100*(1-stats.Median(ratios)))
 }

@@ -86,7 +86,7 @@ budget = { amount = "1", price = { requests = "1" } }
 	// A rate needs an increase between two scrapes, so requests continue until each query has a result.
 	await := func(query string) (series []map[string]string) {
 		t.Helper()
-		eventually(t, 2*time.Minute, query, func() (err error) {
+		eventually(t, time.Minute, query, func() (err error) {
 			if series, err = p.query(query); len(series) > 0 {
 				return nil
 			}
@@ -125,7 +125,7 @@ budget = { amount = "1", price = { requests = "1" } }
 	for _, group := range rules.Groups {
 		for _, rule := range group.Rules {
 			for _, s := range selector.FindAllString(rule.Query, -1) { // a misspelled name would silence the alert forever
-				await(s)
+				await(strings.TrimSuffix(s, `{outcome="overloaded"}`)) // this series appears only under overload
 			}
 			if expected[rule.Name] {
 				await(rule.Query)

@@ -289,3 +289,18 @@ func BenchmarkOverview(b *testing.B) {
 		}
 	})
 }
+
+func TestDamagedRecord(t *testing.T) {
+	disk := newFiles(t.TempDir())
+	if err := errors.Join(disk.save(block{1, []byte("first")}), disk.save(block{2, []byte("second")})); err != nil {
+		t.Fatal(err)
+	}
+	content, err := os.ReadFile(filepath.Join(disk.dir, "0-"+disk.writer+fileSuffix))
+	if err != nil {
+		t.Fatal(err)
+	}
+	content[len(content)-5] ^= 1
+	if blocks, _ := decodeRecords(content); len(blocks) != 1 || string(blocks[0].data) != "first" {
+		t.Errorf("got %v, want only the first block", blocks)
+	}
+}

@@ -1,0 +1,9 @@
+package traffic
+
+import (
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/mutant"
+)
+
+func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
