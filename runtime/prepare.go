@@ -112,7 +112,10 @@ func (q *invocation) checkProgramRandomness() error {
 		warnings = append(warnings, topLevelRandomnessWarning)
 	}
 	if warnings != nil {
-		q.rev.startupWarning = strings.Join(warnings, "; ") + `, or accept shared values with isolation = "image"`
+		q.rev.startupWarning = strings.Join(warnings, "; ")
+		if !q.instance.Shared() {
+			q.rev.startupWarning += `, or accept shared values with isolation = "image"`
+		}
 		q.exchange.Log.Line(slog.LevelWarn, []byte(q.rev.startupWarning))
 	}
 	return nil

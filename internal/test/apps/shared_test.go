@@ -34,6 +34,7 @@ func TestSharedFigures(t *testing.T) {
 		transport.DisableKeepAlives, transport.MaxIdleConnsPerHost = false, benchmarkConnections
 		clients[isolation] = c
 	}
+	clients["shared"].queryRate(t) // creates the instances and their connections
 	var isolated, shared []float64
 	for range 3 {
 		isolated, shared = append(isolated, clients["request"].queryRate(t)), append(shared, clients["shared"].queryRate(t))
