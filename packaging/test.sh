@@ -177,6 +177,7 @@ test_archive() {
 test_package_join() {
 	step "Debian package joins a cluster"
 	local token
+	expect hello-go "$archived" rm hello-go # the new node would compile it again
 	token=$("$archived" token create --region wdc --json | jq -r .token)
 	dpkg -i "$files".deb >>/tmp/dpkg.log 2>&1 || fail "install"
 	expect 'joined as wdc-1' perigee cluster join --dir /etc/perigee "$token"
