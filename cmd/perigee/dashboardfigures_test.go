@@ -97,8 +97,9 @@ func TestDashboardScreenshot(t *testing.T) {
 	var clients sync.WaitGroup
 	for i, n := range d.Nodes {
 		for function, share := range shares {
+			interval := 4 * time.Second / time.Duration(share*(len(d.Nodes)+2-i)) // later regions are less busy
 			clients.Go(func() {
-				for tick := time.Tick(time.Second / time.Duration(share*(len(d.Nodes)+2-i)) * 4); ctx.Err() == nil; <-tick {
+				for tick := time.Tick(interval); ctx.Err() == nil; <-tick {
 					clients.Go(func() { d.call(string(n.Region), function) })
 				}
 			})

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	minChartSpan   = 10 * time.Minute // a chart omits the time before the cluster started, down to this length
-	minRateSeconds = 5                // the rate of a shorter interval would be noise
+	minChartSpan   = 5 * time.Minute // a chart omits the time before the cluster started, down to this length
+	minRateSeconds = 5               // the rate of a shorter interval would be noise
 	maxRegionLines = 6
 )
 
@@ -81,7 +81,8 @@ func (t *traffic) newChart(id, title, unit string, changes []admin.Change) chart
 		}
 	}
 	for _, change := range changes {
-		if !change.Time.Before(t.From) {
+		affectsTraffic := change.Function != "" || slices.Contains([]admin.Action{admin.ActionNodeJoin, admin.ActionNodeRemove, admin.ActionCachePurge, admin.ActionClusterRestore}, change.Action)
+		if affectsTraffic && !change.Time.Before(t.From) {
 			c.Marks = append(c.Marks, mark{change.Time.Unix(), change.Author() + " " + change.Description()})
 		}
 	}

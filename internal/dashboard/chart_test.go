@@ -19,7 +19,7 @@ func TestChartOfYoungCluster(t *testing.T) {
 			{Time: at(60), TrafficStats: stats}, {Time: at(180), TrafficStats: stats}, {Time: at(240), TrafficStats: stats},
 		}},
 	}
-	latency := tr.LatencyChart([]admin.Change{{Time: at(100), KeyName: "ci", Action: admin.ActionRemove, Function: "shop"}, {Time: at(-1)}})
+	latency := tr.LatencyChart([]admin.Change{{Time: at(100), KeyName: "ci", Action: admin.ActionRemove, Function: "shop"}, {Time: at(-1), Function: "shop"}, {Time: at(100), Action: admin.ActionKeyRename}})
 	for want, value := range map[string]any{
 		"[null,2,0,1,4]":                          tr.RequestsChart().Series[0].Values,
 		"[null,7,null,7,7]":                       latency.Series[1].Values,

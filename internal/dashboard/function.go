@@ -48,9 +48,12 @@ func functionPage(tab tabLoader) pageLoader {
 			stats = t.Value.Total
 		}
 		p.Title, p.Section = strings.TrimSuffix(name+" · "+p.Title, " · "), "functions"
-		p.Data = functionView{newFunctionRow(f.Value, stats), problemsOf(status(), func(p admin.Problem) bool {
-			return p.Subject.Function == name || slices.Contains(p.Functions, name)
-		}), p.Data}
+		health := status()
+		problems := problemsOf(health, func(p admin.Problem) bool { return p.Subject.Function == name })
+		if len(problems) == 0 { // the function's own problems already name the nodes that cause them
+			problems = problemsOf(health, func(p admin.Problem) bool { return slices.Contains(p.Functions, name) })
+		}
+		p.Data = functionView{newFunctionRow(f.Value, stats), problems, p.Data}
 		return p
 	}
 }

@@ -94,7 +94,7 @@ func (v *visit) Loses(code perigee.Region) bool {
 	return slices.Contains(v.Query["lose"], string(code))
 }
 
-// rulesOf lists the rules that a policy sets, by their keys in the manifest.
+// rulesOf lists the rules that differ from their defaults, by their keys in the manifest.
 func rulesOf(p *perigee.Policy) []rule {
 	rules := []rule{{"residency", join(p.Residency)}, {"pin", join(p.Pin)}, {"forbid", join(p.Forbid)}}
 	for _, c := range p.Callers {
@@ -107,5 +107,6 @@ func rulesOf(p *perigee.Policy) []rule {
 		rules = append(rules, rule{"max", strconv.Itoa(p.Max)})
 	}
 	rules = append(rules, rule{"prefer", join(p.Prefer)}, rule{"near", p.Near}, rule{"survive", p.Survive}, rule{"on_unsatisfiable", p.OnUnsatisfiable})
-	return slices.DeleteFunc(rules, func(r rule) bool { return r.Value == "" })
+	defaults := []rule{{"near", perigee.NearClient}, {"survive", perigee.SurviveNode}, {"on_unsatisfiable", perigee.OnReject}}
+	return slices.DeleteFunc(rules, func(r rule) bool { return r.Value == "" || slices.Contains(defaults, r) })
 }

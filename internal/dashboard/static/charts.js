@@ -11,6 +11,7 @@
 /** @type {Map<HTMLElement, {plot: uPlot, key: string}>} */
 const plots = new Map();
 
+const tickSeconds = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60);
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 3, notation: "compact" });
 const clock = new Intl.DateTimeFormat("en", { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 
@@ -30,8 +31,8 @@ function showTooltip(plot, data, tip) {
   const i = plot.cursor.idx;
   tip.hidden = i == null;
   if (i == null) return;
-  const reach = Math.max((data.times[1] - data.times[0]) / 2, plot.posToVal(6, "x") - plot.posToVal(0, "x"));
-  const marks = (data.marks ?? []).filter((m) => Math.abs(m.time - data.times[i]) <= reach);
+  const step = data.times[1] - data.times[0];
+  const marks = (data.marks ?? []).filter((m) => m.time >= data.times[i] - step / 2 && m.time < data.times[i] + step);
   tip.replaceChildren(
     line(clock.format(data.times[i] * 1000), "muted"),
     ...data.series.map(({ label, values }) => line(`${label}: ${values[i] == null ? "no data" : format(values[i], data.unit)}`, "")),
@@ -71,9 +72,12 @@ function create(figure, host, colors) {
       padding: [10, 14, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false, y: false } },
-      scales: { y: { range: (_, __, max) => [0, Math.max(max > 0 ? max * 1.1 : 1, data.unit === "percent" ? 1 : 0)] } },
+      scales: {
+        x: { range: (_, first, last) => [first, last + data.times[1] - data.times[0]] }, // a time is the start of its interval
+        y: { range: (_, __, max) => [0, Math.max(max > 0 ? max * 1.1 : 1, data.unit === "percent" ? 1 : 0)] },
+      },
       axes: [
-        { ...axis, size: 26, space: 70, grid: { show: false }, values: (_, ticks) => ticks.map((t) => clock.format(t * 1000)) },
+        { ...axis, size: 26, space: 70, incrs: tickSeconds, grid: { show: false }, values: (_, ticks) => ticks.map((t) => clock.format(t * 1000)) },
         { ...axis, size: 56, space: 34, grid: { stroke: style.borderTopColor, width: 1 }, values: (_, ticks) => ticks.map((v) => format(v, data.unit)) },
       ],
       series: [
