@@ -44,7 +44,7 @@ export async function postgres(certificate) {
   serve(program('postgres'), args, { ...user, stdio: 'pipe' }).stderr.on('data', (text) => {
     process.stderr.write(text);
     if (text.includes('ready to accept connections')) {
-      createServer((client) => pipeline(client, connect(port, HOST), client, () => {})).listen(PORT, HOST);
+      createServer({ noDelay: true }, (client) => pipeline(client, connect({ port, host: HOST, noDelay: true }), client, () => {})).listen(PORT, HOST);
     }
   });
 }
