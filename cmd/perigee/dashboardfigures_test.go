@@ -84,7 +84,7 @@ func processorTime(t *testing.T, pid int) time.Duration {
 func TestDashboardScreenshot(t *testing.T) {
 	path := os.Getenv("PERIGEE_SCREENSHOT")
 	if path == "" {
-		t.Skip("writes a file: run `make dashboard-image`")
+		t.Skip("benchmark: run `make dashboard-image`")
 	}
 	browser.Need(t)
 	d := startDevProcess(t, "fra,wdc,gru,sin,syd")

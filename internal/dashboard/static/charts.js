@@ -13,7 +13,9 @@ const plots = new Map();
 
 const tickSeconds = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60);
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 3, notation: "compact" });
-const clock = new Intl.DateTimeFormat("en", { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+
+/** @param {number} seconds since the Unix epoch */
+const clock = (seconds) => new Date(seconds * 1000).toTimeString().slice(0, 5);
 
 /** @param {number} value @param {ChartData["unit"]} unit */
 function format(value, unit) {
@@ -34,7 +36,7 @@ function showTooltip(plot, data, tip) {
   const step = data.times[1] - data.times[0];
   const marks = (data.marks ?? []).filter((m) => m.time >= data.times[i] - step / 2 && m.time < data.times[i] + step);
   tip.replaceChildren(
-    line(clock.format(data.times[i] * 1000), "muted"),
+    line(clock(data.times[i]), "muted"),
     ...data.series.map(({ label, values }) => line(`${label}: ${values[i] == null ? "no data" : format(values[i], data.unit)}`, "")),
     ...marks.slice(0, 4).map((m) => line(m.text, "mark")),
   );
@@ -77,7 +79,7 @@ function create(figure, host, colors) {
         y: { range: (_, __, max) => [0, Math.max(max > 0 ? max * 1.1 : 1, data.unit === "percent" ? 1 : 0)] },
       },
       axes: [
-        { ...axis, size: 26, space: 70, incrs: tickSeconds, grid: { show: false }, values: (_, ticks) => ticks.map((t) => clock.format(t * 1000)) },
+        { ...axis, size: 26, space: 70, incrs: tickSeconds, grid: { show: false }, values: (_, ticks) => ticks.map(clock) },
         { ...axis, size: 56, space: 34, grid: { stroke: style.borderTopColor, width: 1 }, values: (_, ticks) => ticks.map((v) => format(v, data.unit)) },
       ],
       series: [
