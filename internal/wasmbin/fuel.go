@@ -23,7 +23,6 @@ const (
 	opF32Const     = 0x43
 	opF64Const     = 0x44
 	opI64LtS       = 0x53
-	opI64GtS       = 0x55
 	opI64LeS       = 0x57
 	opI64GeS       = 0x59
 	opI64Add       = 0x7c
@@ -192,7 +191,9 @@ func (f *funcRewriter) writeBody() encoder {
 
 	load := stackFrameDepthUnits(uint64(f.localCount), f.bodyBytes, f.extraCallResults)
 	around := f.emitPrologue(load)
+	start := len(f.out)
 	f.emitInstructions(around > 0)
+	f.out = f.boundsChecks.merge(f.out, start, next)
 	if around == 2 {
 		f.out = append(f.out, opElse)
 		f.out.appendOp(opCall, f.entryCheckFunc)
@@ -274,13 +275,11 @@ func (f *funcRewriter) emitResultBlockType() {
 
 // emitInstructions copies the function's instructions, inserting fuel charges.
 func (f *funcRewriter) emitInstructions(wrapped bool) {
-	open, shifted := uint32(0), uint32(0) // current block depth; depth of the open innermost loop, or 0
-	// label adjusts a label index for the if that now wraps the body of an innermost loop.
+	// Each loop's body is wrapped in an if, which shifts the labels that are outside it. loopsOutside has an entry for
+	// the function and for each open block: the number of loops that enclose that block.
+	loopsOutside, openLoops := []uint32{0}, uint32(0)
 	label := func(i uint32) uint32 {
-		if shifted != 0 && open-i <= shifted && i <= open {
-			return i + 1
-		}
-		return i
+		return i + openLoops - loopsOutside[len(loopsOutside)-1-int(i)]
 	}
 	for i := range f.rewritePoints {
 		p := &f.rewritePoints[i]
@@ -290,29 +289,28 @@ func (f *funcRewriter) emitInstructions(wrapped bool) {
 		}
 		switch p.op {
 		case opBlock, opIf:
-			open++
+			loopsOutside = append(loopsOutside, openLoops)
 		case opLoop:
-			open++
+			loopsOutside = append(loopsOutside, openLoops)
+			openLoops++
 			f.copyInputUpTo(p.nextOffset)
-			if f.emitLoopFuelCheck(p); p.startsInnermostLoop {
-				shifted = open
-			}
+			f.emitLoopFuelCheck(p)
 		case opEnd:
 			f.copyInputUpTo(p.offset)
-			if open == 0 {
+			if p.endsFunction {
 				return // writeBody emits the function's final end
 			}
-			if open == shifted {
-				f.emitInnerLoopEnd()
-				shifted = 0
+			if p.endsLoop {
+				f.emitLoopEnd()
+				openLoops--
 			}
-			open--
+			loopsOutside = loopsOutside[:len(loopsOutside)-1]
 		case opBr, opBrIf:
 			f.copyInputUpTo(p.offset)
 			f.out.appendOp(p.op, label(p.labelOrFuncIndex))
 			f.inputCopiedUpTo = p.nextOffset
 		case opBrTable:
-			if shifted != 0 {
+			if openLoops > 0 {
 				f.copyInputUpTo(p.offset + 1)
 				labels := reader{b: f.b, pos: f.inputCopiedUpTo, end: p.nextOffset}
 				n := labels.u32()
@@ -325,7 +323,7 @@ func (f *funcRewriter) emitInstructions(wrapped bool) {
 		case opReturn:
 			if wrapped {
 				f.copyInputUpTo(p.offset)
-				f.out.appendOp(opBr, label(open))
+				f.out.appendOp(opBr, label(uint32(len(loopsOutside)-1)))
 				f.inputCopiedUpTo = p.nextOffset
 			}
 		case opCall, opRefFunc:
@@ -350,35 +348,25 @@ func (f *funcRewriter) emitInstructions(wrapped bool) {
 	}
 }
 
-// emitLoopFuelCheck emits the fuel check at the top of a loop. An innermost loop's body goes in the then branch of an
-// if, and the flush in the else branch, which restarts the iteration. The engine then lays out the hot path without a
-// merge point.
+// emitLoopFuelCheck emits the fuel check at the top of a loop. The loop's body goes in the then branch of an if, and
+// the deduction in the else branch, which restarts the iteration. If the deduction rejoined the body instead, wazero
+// would save and reload the registers around its call in every iteration, which slows an interpreter's dispatch loop.
 func (f *funcRewriter) emitLoopFuelCheck(p *rewritePoint) {
 	f.out.appendOp(opLocalGet, f.fuelSumLocal)
 	f.out.appendConst(opI64Const, maxUndeductedLoopFuel)
-	if p.startsInnermostLoop {
-		f.out = append(f.out, opI64LeS, opIf)
-		f.out = append(f.out, f.b[p.offset+1:p.nextOffset]...)
-		return
-	}
-	f.out = append(f.out, opI64GtS, opIf, emptyBlockType)
-	f.emitFlushFuelSum()
-	f.out = append(f.out, opEnd)
+	f.out = append(f.out, opI64LeS, opIf)
+	f.out = append(f.out, f.b[p.offset+1:p.nextOffset]...) // the loop's block type
 }
 
-// emitInnerLoopEnd emits the else branch that flushes the accumulated fuel and restarts the iteration.
-func (f *funcRewriter) emitInnerLoopEnd() {
+// emitLoopEnd emits the else branch that deducts the accumulated fuel and restarts the iteration.
+func (f *funcRewriter) emitLoopEnd() {
 	f.out = append(f.out, opElse)
-	f.emitFlushFuelSum()
-	f.out.appendOp(opBr, 1)
-	f.out = append(f.out, opEnd)
-}
-
-func (f *funcRewriter) emitFlushFuelSum() {
 	f.out.appendOp(opLocalGet, f.fuelSumLocal)
 	f.out.appendOp(opCall, f.flushFuelFunc)
 	f.out.appendConst(opI64Const, 0)
 	f.out.appendOp(opLocalSet, f.fuelSumLocal)
+	f.out.appendOp(opBr, 1)
+	f.out = append(f.out, opEnd)
 }
 
 // emitFuelCharge emits code that charges n units of fuel.

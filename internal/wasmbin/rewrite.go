@@ -13,9 +13,9 @@ import (
 // previously compiled code.
 func RewriterVersion(arch string) int {
 	if arch == arm64 {
-		return 6
+		return 8
 	}
-	return 5
+	return 7
 }
 
 const arm64 = "arm64"
@@ -86,6 +86,7 @@ func (r *Rewritten) WithDataFrom(other *Rewritten) *Rewritten {
 //     the counter is exhausted. A trap leaves the counter unbalanced, so it is the last entry of State.
 //   - Image. Active data segments move to Image. They are replaced by empty passive segments, which is how memory.init
 //     sees them after instantiation, or removed if no instruction refers to a segment.
+//   - Bounds checks. Accesses to several fields of one object share a check (bounds.go).
 //   - State. Mutable globals are exported under private names.
 //
 // The start function is exported as StartExport, and custom sections are removed. Results and traps are unchanged,
@@ -142,6 +143,7 @@ type rewriter struct {
 	rewritePoints   []rewritePoint
 	openBlocks      []openBlock
 	prepaymentStack []blockPrepayments
+	boundsChecks    boundsCheckMerger
 }
 
 // newRewriter checks a module and returns a rewriter for it.

@@ -3,22 +3,20 @@ package wasmbin
 // rewritePoint is a branch, a branch target or an instruction that must be rewritten. Its segment is the straight-line
 // code after the previous point, up to and including this one.
 type rewritePoint struct {
-	offset, nextOffset  int // offsets of this instruction and the next
-	op                  byte
-	labelOrFuncIndex    uint32 // label or function index; for a bulk operation, its helper function or 0
-	segmentFuelCost     int64  // fuel cost of the code since the previous point
-	fuelToCharge        int64  // fuel charged right after the previous point
-	startsInnermostLoop bool
-	endsLoop            bool
-	skipFuelPrepayment  bool // this ends a block whose branches do not charge fuel in advance for the code after it
-	endsFunction        bool
+	offset, nextOffset int // offsets of this instruction and the next
+	op                 byte
+	labelOrFuncIndex   uint32 // label or function index; for a bulk operation, its helper function or 0
+	segmentFuelCost    int64  // fuel cost of the code since the previous point
+	fuelToCharge       int64  // fuel charged right after the previous point
+	endsLoop           bool
+	skipFuelPrepayment bool // this ends a block whose branches do not charge fuel in advance for the code after it
+	endsFunction       bool
 }
 
 // openBlock is an entry on the control stack during scanRewritePoints.
 type openBlock struct {
 	rewritePointIndex  int // index of the block's opening point
 	loopDepth          int // loop nesting depth, including this block
-	enclosingLoop      int // point index of the nearest enclosing loop
 	skipFuelPrepayment bool
 }
 
@@ -113,15 +111,11 @@ func (f *funcRewriter) countResults(t FuncType) { f.extraCallResults += max(0, l
 func (f *funcRewriter) pushBlock(p *rewritePoint) {
 	b := openBlock{rewritePointIndex: len(f.rewritePoints)}
 	if n := len(f.openBlocks); n > 0 {
-		b.loopDepth, b.enclosingLoop = f.openBlocks[n-1].loopDepth, f.openBlocks[n-1].enclosingLoop
+		b.loopDepth = f.openBlocks[n-1].loopDepth
 	}
 	if p.op == opLoop {
-		if b.loopDepth > 0 {
-			f.rewritePoints[b.enclosingLoop].startsInnermostLoop = false
-		}
-		f.hasLoops, p.startsInnermostLoop = true, true
+		f.hasLoops = true
 		b.loopDepth++
-		b.enclosingLoop = b.rewritePointIndex
 	}
 	f.openBlocks = append(f.openBlocks, b)
 }
@@ -189,6 +183,32 @@ func (f *funcRewriter) scanFCInstruction(p *rewritePoint) bool {
 		f.u32()
 	}
 	return true
+}
+
+// skipAnyImmediates skips the immediate operands of any instruction.
+func (r *reader) skipAnyImmediates(kind immediateKind) {
+	indices := 0
+	switch kind {
+	case immBlockType:
+		r.readSignedLEB(33)
+	case immLabel, immCall, immRefFunc:
+		indices = 1
+	case immCallIndirect:
+		indices = 2
+	case immBrTable:
+		indices = int(r.u32()) + 1
+	case immPrefixFC:
+		if op := r.u32(); op == opMemoryInit || op == opMemoryCopy || op == 12 || op == 14 { // table.init, table.copy
+			indices = 2
+		} else if op > opMemoryInit {
+			indices = 1
+		}
+	default:
+		r.skipImmediates(kind)
+	}
+	for range indices {
+		r.u32()
+	}
 }
 
 // skipImmediates skips the immediate operands of instructions that need no special handling.
