@@ -23,6 +23,8 @@ contents:
   - {dst: /usr/share/doc/perigee/copyright, src: packaging/deb/copyright, file_info: {mode: 0644}}
   - {dst: /usr/share/doc/perigee/CHANGELOG.md, src: CHANGELOG.md, file_info: {mode: 0644}}
   - {dst: /usr/share/doc/perigee/examples/node.toml, src: configs/node.toml, file_info: {mode: 0644}}
+  - {dst: /usr/share/perigee/prometheus-alerts.yml, src: configs/prometheus-alerts.yml, file_info: {mode: 0644}}
+  - {dst: /usr/share/perigee/grafana-dashboard.json, src: configs/grafana-dashboard.json, file_info: {mode: 0644}}
 
 scripts:
   postinstall: packaging/deb/postinst
