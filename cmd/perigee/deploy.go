@@ -89,6 +89,9 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := checkKeyScope(ctx, p, m.Name); err != nil {
+				return err
+			}
 			if err := checkSameEnvironment(m, live, opt); err != nil {
 				return err
 			}

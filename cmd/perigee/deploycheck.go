@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/ed25519"
 	"fmt"
 	"io"
 	"regexp"
@@ -11,8 +12,30 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/internal/record"
 	"github.com/perigee-edge/perigee/node"
 )
+
+// checkKeyScope fails if the signing key may not deploy a function. The nodes enforce the scope, but only when they
+// receive a revision. That happens after the build, and not at all if the function is unchanged.
+func checkKeyScope(ctx context.Context, p *node.Person, function string) error {
+	keys, err := p.Tokens(ctx)
+	if err != nil {
+		return err
+	}
+	id := record.KeyIDOf(p.Key.Public().(ed25519.PublicKey))
+	for _, k := range keys {
+		switch {
+		case k.Redeemed != string(id) || k.Kind != record.TokenDeploy:
+		case k.Scope.PlacementOnly:
+			return fmt.Errorf("nothing was changed: key %s may change where functions run (`perigee placement set`), and nothing else: ask an operator for a wider token", id)
+		case !k.Scope.AllowsFunction(function):
+			return fmt.Errorf("nothing was changed: key %s may deploy only functions matching %s, not %q; ask an operator for a wider token",
+				id, strings.Join(k.Scope.Functions, ", "), function)
+		}
+	}
+	return nil
+}
 
 // checkSecrets reports the secrets of the project at path that have no value, with the commands that set them. The node
 // checks this too, but only after the build, and it does not know the project's path.
