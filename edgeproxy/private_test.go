@@ -58,6 +58,21 @@ func TestPrivateCallers(t *testing.T) {
 	}
 }
 
+// TestRefusedCallIsRecordedForPrivateFunction checks that `perigee tail FUNCTION` can show who was refused.
+func TestRefusedCallIsRecordedForPrivateFunction(t *testing.T) {
+	w := newWorld("fra-1")
+	w.change(makePrivate)
+	var got RequestSummary
+	p := newProxy(t, w, "fra-1", newLocal(greet), newHops(), func(cfg *Config) {
+		cfg.Observe = func(s RequestSummary) { got = s }
+	})
+	r := request("GET", "/", nil)
+	sendTo(p, r.WithContext(perigee.WithCall(r.Context(), 1, "blog")), Target{Function: "hello"})
+	equal(t, "status", got.Status, http.StatusForbidden)
+	equal(t, "function", got.Function, "hello")
+	equal(t, "caller", got.Caller, "blog")
+}
+
 func TestPrivateHasNoURL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")

@@ -65,6 +65,8 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 	}
 	if v.fn != nil {
 		s.Function, s.Caller = v.fn.Name, perigee.CallerFrom(r.Context())
+	} else if fn := v.privateTarget(v.view); fn != nil && v.excludingResidencyRule == "" {
+		s.Function, s.Caller = fn.Name, perigee.CallerFrom(r.Context()) // the call was refused before it was routed
 	}
 	if v.err != nil || v.exception != "" {
 		s.Failure = v.failure()
