@@ -204,6 +204,7 @@ func printNotInherited(stderr io.Writer, path, name string, m *perigee.Manifest)
 	for _, note := range project.NotInherited(production, m) {
 		fmt.Fprintf(stderr, "note: not inherited from production: %s\n", note)
 	}
+	printInheritedCallers(stderr, production, m)
 }
 
 // applyPreviewOptions completes the options for a preview. A preview skips the canary, because its purpose is to show

@@ -25,6 +25,22 @@ func printPrivateAccess(w io.Writer, m *perigee.Manifest) {
 	fmt.Fprintf(w, "  private: reachable only by %s\n", strings.Join(append(ways, "`perigee invoke "+m.Name+"`"), " and "))
 }
 
+// printInheritedCallers warns if a private environment has production's allowed_callers, and these admit a production
+// function but not that function's own environment.
+func printInheritedCallers(w io.Writer, production, m *perigee.Manifest) {
+	if !slices.Equal(m.AllowedCallers, production.AllowedCallers) {
+		return
+	}
+	suffix := strings.TrimPrefix(m.Name, production.Name)
+	for _, caller := range m.AllowedCallers {
+		if !strings.Contains(caller, "*") && !m.AllowsCaller(caller+suffix) {
+			fmt.Fprintf(w, "warning: %s has the same allowed_callers as production, so %s may call it but %s may not: set allowed_callers in [environments.%s]\n",
+				m.Name, caller, caller+suffix, m.Environment.Name)
+			return
+		}
+	}
+}
+
 // printPrivateHint suggests making a function private if it has triggers and nothing shows that it needs a URL.
 func printPrivateHint(w io.Writer, m *perigee.Manifest) {
 	needsURL := func(t perigee.Trigger) bool { return t.Webhook != "" || t.Key != "" }
