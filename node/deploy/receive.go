@@ -85,6 +85,8 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 		return nil, nil
 	case answer == "":
 		answer, bad = fmt.Sprintf("no response within %v", timeout), true
+	case bad && probeLackedState(d.gossip.View(), fn, answer):
+		answer, bad = "skipped, because a new function gets its buckets and queues only when it goes live; set `health` to check it earlier", false
 	}
 	return &admin.DeployEvent{Step: admin.StepAnswered, Node: d.self, Revision: fn.Live.ID, Detail: answer, Failed: bad}, nil
 }

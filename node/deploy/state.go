@@ -3,6 +3,7 @@ package deploy
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/control"
@@ -36,6 +37,16 @@ func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Functio
 		return nil // the current placement rules hold until the deploy is recorded
 	}
 	return d.assignStatePrimary(ctx, fn, d.self)
+}
+
+// probeLackedState reports whether the probe of a new function failed because prepareStateForProbe did not create its
+// state. The guest's exception then quotes the error of state.Home.
+func probeLackedState(v *perigee.View, fn *perigee.Function, probeSummary string) bool {
+	if v.Desired.Functions[fn.Name] != nil || fn.Live.Manifest.Health != "" {
+		return false
+	}
+	h, err := state.Home(v, fn.Name)
+	return h == nil && err != nil && strings.Contains(probeSummary, err.Error())
 }
 
 // nodesForFirstUpload returns the nodes that may receive a new revision first and run its health check. If the function
