@@ -24,6 +24,8 @@ type Applied struct {
 	After, Before *Deployed
 	// NewRevision reports that a deployment record was signed together with its revision, or with its split's candidate.
 	NewRevision bool
+	// ByRestore reports that a restore wrote the deployment record, to end a traffic split or a failed rollout.
+	ByRestore bool
 }
 
 // Deployed is the state of a function after a deployment record.
@@ -124,9 +126,19 @@ func (c *Core) appliedDeployments(name string, before, l *functionState, auth *a
 			rev = l.revisions[a.After.Split.Record]
 		}
 		a.NewRevision = rev != nil && rev.rec.Key == e.rec.Key && rev.rec.HLC+1 == e.rec.HLC
+		a.ByRestore = c.writtenByRestore(e.rec)
 		list = append(list, a)
 	}
 	return list
+}
+
+// writtenByRestore recognizes the records of Past.RollBack, whose timestamp directly follows that of their epoch's genesis.
+func (c *Core) writtenByRestore(rec *record.Record) bool {
+	if rec.Epoch < 2 || int(rec.Epoch) > len(c.parser.epochs) {
+		return false
+	}
+	genesis, err := record.Decode(c.parser.epochs[rec.Epoch-1].Raw)
+	return err == nil && rec.HLC == genesis.HLC+1
 }
 
 // deployedBy returns the result of a valid deployment record.

@@ -190,9 +190,13 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	for _, p := range m.Pending {
 		fmt.Fprintf(w, "pending: %s of %s: %s\n", p.Kind, p.Function, p.nextStep())
 	}
+	keyFlag := ""
+	if key, err := filepath.Abs(t.keyFile); err == nil && t.keyFile != "" && !exists(m.OperatorKey) {
+		keyFlag = " --key " + key // later commands look for a key only next to node.toml
+	}
 	for _, s := range m.SecretsToSet {
 		function, name, _ := strings.Cut(s, "/")
-		fmt.Fprintf(w, "set this secret again once a node that may run the function is up: perigee secret set %s %s\n", function, name)
+		fmt.Fprintf(w, "set this secret again once a node that may run the function is up: perigee secret set %s %s%s\n", function, name, keyFlag)
 	}
 	_, err := fmt.Fprintf(w, "back up %s now, then remove it from this machine; never start a node of the old epoch "+
 		"again: delete its data directory\nnext: %s\n", filepath.Base(m.Root), m.NextCommand)

@@ -77,6 +77,8 @@ func (e *entry) describeDeployment(a gossip.Applied) {
 	case after.Revision == nil:
 		e.Action = admin.ActionRemove
 		return
+	case a.ByRestore:
+		e.Action, e.Detail = admin.ActionRollback, "the restore ended a traffic split or a failed rollout"
 	case split != "" && split != describeSplit(before.Split):
 		e.Action, e.Detail = admin.ActionSplit, split
 	case before.Revision == nil && (a.NewRevision || !e.Partial), e.Previous != "" && a.NewRevision:
