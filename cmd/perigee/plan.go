@@ -66,11 +66,11 @@ func planTable(plan *placement.Plan, live *node.FunctionStatus) *table {
 		}
 		switch {
 		case v.Chosen && !now[v.Node] && live != nil:
-			change = "+ " + size.String()
+			change = "+ " + formatSize(size)
 		case v.Chosen && !now[v.Node]:
 			change = "+"
 		case !v.Chosen && now[v.Node]:
-			change = "- " + size.String()
+			change = "- " + formatSize(size)
 		}
 		out.addRow(string(v.Node), string(v.Region), holds, change, v.Text())
 	}

@@ -138,6 +138,10 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			keys, err := listTokensAndKeys(cmd.Context(), p)
+			if err != nil {
+				return err
+			}
 			out := newTable("SECRET", "AGE", "KEY", "USED", "SEALED TO")
 			out.emptyMessage = fmt.Sprintf("no secrets: `perigee secret set %s NAME` creates one", args[0])
 			for _, s := range list {
@@ -145,7 +149,13 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 				if s.Used {
 					used = "yes"
 				}
-				out.addRow(s.Name, formatAge(s.Created), string(s.Author), used, joinWithCommas(s.Sealed))
+				author := string(s.Author)
+				for _, k := range keys {
+					if k.Redeemed == string(s.Author) && k.Name != "" {
+						author = fmt.Sprintf("%s (%s)", k.Name, s.Author)
+					}
+				}
+				out.addRow(s.Name, formatAge(s.Created), author, used, joinWithCommas(s.Sealed))
 			}
 			return t.printTable(cmd, list, out)
 		},

@@ -27,7 +27,7 @@ func (s *Service) ServeRequests(w http.ResponseWriter, r *http.Request) {
 	}
 	q, d := &filter.query, s.cfg.View().Desired
 	if _, known := d.Regions.Lookup(q.Region); q.Region != "" && !known {
-		writeError(w, http.StatusNotFound, fmt.Errorf("no region %.80q: `perigee region ls` lists all regions", q.Region))
+		writeError(w, http.StatusNotFound, fmt.Errorf("no region %.80q: expected the code of one region, not a group; `perigee region ls` lists the codes", q.Region))
 		return
 	}
 	if q.Node != "" && !slices.ContainsFunc(s.cfg.Members(), func(m gossip.Member) bool { return m.Peer.ID == q.Node }) {
