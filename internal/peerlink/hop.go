@@ -146,7 +146,9 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 			return nil, &perigee.HopError{Node: id, Code: perigee.RefusedOverloaded, Err: err}
 		case isHandoverReset(toStreamError(err)):
 			c.retire()
-		case !isConnErr(err):
+		case isConnErr(err): // quic-go fails streams before it marks the connection as closed
+			c.retired.Store(true)
+		default:
 			return nil, unreachableError(ctx, id, toStreamError(err))
 		}
 		last = toStreamError(err)
