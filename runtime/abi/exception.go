@@ -26,10 +26,10 @@ var exceptionKeywords = []string{"Error", "error", "ERROR", "Exception", "Traceb
 
 const maxExceptionBytes = 300
 
-// recordException remembers the last line that reports an exception. An indented line belongs to a stack trace, so it
-// does not replace a message.
+// recordException remembers the last line that reports an exception. An indented line belongs to a stack trace, and
+// "caused by" introduces an inner error, so neither replaces a message.
 func (l *Log) recordException(line string) {
-	if l.exception != "" && strings.TrimLeft(line, " \t") != line {
+	if l.exception != "" && (strings.TrimLeft(line, " \t") != line || strings.HasPrefix(line, "caused by ")) {
 		return
 	}
 	if slices.ContainsFunc(exceptionKeywords, func(word string) bool { return strings.Contains(line, word) }) {

@@ -18,6 +18,7 @@ func TestException(t *testing.T) {
 		log, want string
 	}{
 		{"JavaScript", 500, abi.Requesting, "TypeError: x is null\n    at onError app.ts:1:2\n", "TypeError: x is null"},
+		{"error with a cause", 500, abi.Requesting, "Error: checkout failed\n    at pay app.ts:1:2\ncaused by Error: timeout\n", "Error: checkout failed"},
 		{"Flask", 500, abi.Requesting, "ERROR in app: Exception on / [GET]\nTraceback (most recent call last):\n    raise KeyError(1)\nKeyError: 1\n", "KeyError: 1"},
 		{"recovered Go panic", 500, abi.Requesting, "panic recovered: nil map\n\t/src/runtime/panic.go:7\n", "panic recovered: nil map"},
 		{"componentize-js", 500, abi.Requesting, "Error while running request handler: broken\nStack:\n", "Error while running request handler: broken"},
