@@ -13,12 +13,38 @@ interface Config {
   postProcessor?: (schema: Schema) => void;
 }
 
+/** The properties in which optional(), pipe(), union() and similar schemas hold other schemas. */
+const wrapperKeys = ['innerType', 'in', 'out', 'options', 'left', 'right'];
+
 function stop(): never {
   throw undefined;
 }
 
 /** Ends a parse at its first look at the input, so no refinement, transform or default of the program runs. */
 const unreadable = new Proxy({}, { get: stop, has: stop, ownKeys: stop });
+
+function isSchema(value: unknown): value is Schema {
+  return typeof value === 'object' && value !== null && '_zod' in value;
+}
+
+/** Reports whether a schema is z.lazy() or wraps one. Zod resolves it to learn whether a field is optional. */
+function isLazy(value: unknown): boolean {
+  if (Array.isArray(value)) return value.some(isLazy);
+  if (!isSchema(value)) return false;
+  const { def = {} } = value._zod;
+  if (def.type === 'object' || def.type === 'array') return false; // never optional, whatever they contain
+  return def.type === 'lazy' || wrapperKeys.some((key) => isLazy(Reflect.get(def, key)));
+}
+
+/** Reports whether the analysis of an object schema would call a function of the program, whose result Zod keeps. */
+function hasDeferredFields(schema: Schema): boolean {
+  const property = Object.getOwnPropertyDescriptor(schema._zod.def, 'shape');
+  const shape: object | undefined = property?.get ? Reflect.get(property.get, 'raw') : property?.value;
+  return !shape || Reflect.ownKeys(shape).some((key) => {
+    const field = Object.getOwnPropertyDescriptor(shape, key)!;
+    return field.get !== undefined || isLazy(field.value);
+  });
+}
 
 export function prepare(config: Config): void {
   if (nodeSettings?.shared) return; // The instance keeps what its first request builds.
@@ -32,7 +58,7 @@ export function prepare(config: Config): void {
     const hasTime = timeBudget(500);
     for (const schema of schemas.splice(0).reverse()) {
       try {
-        if (hasTime()) schema._zod.parse?.({ value: unreadable, issues: [] }, { async: false });
+        if (hasTime() && !hasDeferredFields(schema)) schema._zod.parse?.({ value: unreadable, issues: [] }, { async: false });
       } catch {
         // The analysis is complete.
       }

@@ -22,6 +22,12 @@ const markdown = '# Grüße\n\n**a**, _«b»_ and [c](http://bücher.example/ü)
 // Perigee analyzes schemas during startup, which must not call their functions.
 const calls = [];
 const counted = z.object({ a: z.number().default(() => calls.push('default')) }).refine(() => calls.push('refine'));
+let late;
+const deferred = [
+  z.object({ a: z.lazy(() => late.schema) }),
+  z.object({ a: z.lazy(() => late ? late.schema : z.string()).nullable().or(z.boolean()) }),
+  z.object({ get a() { return late ? late.schema : z.string(); } }).extend({ b: z.string().optional() }),
+];
 
 export default {
   ajv() {
@@ -47,5 +53,9 @@ export default {
   uuid: () => v5('example.com', v5.DNS),
   'whatwg-url': () => new whatwg.URL('mongodb://user@host/a/../b?c=é').href,
   'zod at startup': () => [[...calls], counted.parse({}), calls],
+  'zod with deferred fields'() {
+    late = { schema: z.number() };
+    return deferred.map((schema) => schema.safeParse({ a: 1 }).success);
+  },
   zod: () => z.object({ a: z.email(), b: z.url(), c: z.emoji() }).safeParse({ a: 'a', b: 'http://b', c: '🌍' }).error.issues,
 };
