@@ -55,6 +55,9 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		if err := q.checkStartupRandomness(); err != nil {
 			return err
 		}
+		if rev.program != nil {
+			q.reportStartupWarnings()
+		}
 		if rev.hooks.saveState != nil {
 			return rev.hooks.saveState(q)
 		}
@@ -119,6 +122,16 @@ func (q *invocation) checkProgramRandomness() error {
 		q.exchange.Log.Line(slog.LevelWarn, []byte(q.rev.startupWarning))
 	}
 	return nil
+}
+
+// reportStartupWarnings logs the warnings of a program, and adds them to the result of StartWarning.
+func (q *invocation) reportStartupWarnings() {
+	for _, warning := range q.component.Startup().Warnings {
+		q.exchange.Log.Line(slog.LevelWarn, []byte(warning))
+		if !strings.Contains(q.rev.startupWarning, warning) { // A revision may be prepared more than once.
+			q.rev.startupWarning = strings.TrimPrefix(q.rev.startupWarning+"; "+warning, "; ")
+		}
+	}
 }
 
 // StartWarning returns a warning about the startup of a loaded revision for its author, or "".

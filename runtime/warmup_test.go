@@ -33,6 +33,34 @@ func TestWarmUpPaths(t *testing.T) {
 	}
 }
 
+// TestWarmUpFailures checks that the author learns which warm-up path does not work.
+func TestWarmUpFailures(t *testing.T) {
+	for file, script := range map[string]string{
+		"app.js": `let n = 0; export default (r) => new Response(String(++n), { status: JSON.parse(new URL(r.url).pathname.slice(1)) })`,
+		"app.py": "from perigee import Response\nn = []\ndef handler(request):\n    n.append(1)\n    return Response(str(len(n)), status=int(request.path[1:]))\n",
+	} {
+		t.Run(file, func(t *testing.T) {
+			if source.IsPython(file) {
+				enginetest.Python(t)
+			}
+			r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+			if err := r.Load(t.Context(), "f", programSpec(t, file, script, source.Options{Warm: []string{"/500"}}, nil)); err != nil {
+				t.Fatal(err)
+			}
+			if got, want := r.StartWarning("f"), `the warm-up request GET /500 got status 500: check the path in "warm"`; got != want {
+				t.Errorf("got warning %q, want %q", got, want)
+			}
+			if w, _, err := invoke(t, r, "f", get("/200")); err != nil || w.Body.String() != "2" {
+				t.Errorf("got request number %q, %v; want 2, because a failed warm-up request is not repeated", w.Body, err)
+			}
+			err := r.Load(t.Context(), "g", programSpec(t, file, script, source.Options{Warm: []string{"/200", "/throws"}}, nil))
+			if want := "the warm-up request GET /throws failed"; err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want an error with %q", err, want)
+			}
+		})
+	}
+}
+
 // TestPythonMessages checks the encoding of requests and responses in http.head and http.send.
 func TestPythonMessages(t *testing.T) {
 	enginetest.Python(t)

@@ -2,6 +2,7 @@ package wasip2
 
 import (
 	"context"
+	"strings"
 
 	"github.com/perigee-edge/perigee/internal/hostcall"
 )
@@ -13,6 +14,8 @@ type Startup struct {
 	RandomWarmUp   bool // the program's warm-up request generated random values
 	Resumable      bool // the program can serve several requests without a reset
 	NeedsPriming   bool // the program expects Call.Prime before the snapshot
+
+	Warnings []string // problems to show to the person who deploys
 }
 
 // Startup returns the startup properties that the program has reported so far.
@@ -36,6 +39,20 @@ func endStartPhase(c *Call, call *hostcall.Call) (any, error) {
 	}
 	c.usedRandom = false
 	return !c.config.SkipWarmUp, nil
+}
+
+// Limits for start.warn. A program has at most 16 warm-up paths.
+const (
+	maxStartWarnings     = 16
+	maxStartWarningBytes = 300
+)
+
+// addStartWarning implements start.warn(message).
+func addStartWarning(c *Call, call *hostcall.Call) (any, error) {
+	if message := call.String(0); len(c.startup.Warnings) < maxStartWarnings {
+		c.startup.Warnings = append(c.startup.Warnings, strings.ToValidUTF8(message[:min(len(message), maxStartWarningBytes)], ""))
+	}
+	return nil, nil
 }
 
 func (c *Call) recordRandomUse() {

@@ -38,6 +38,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.close":        closeFetch,
 	"start.lingers":     declareBackgroundWork,
 	"start.phase":       endStartPhase,
+	"start.warn":        addStartWarning,
 	"start.settings":    startSettings,
 	"start.prime":       requestPriming,
 	"start.clockReads":  countClockReads,

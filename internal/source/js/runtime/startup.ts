@@ -13,18 +13,37 @@ const endPhase = (name: string): boolean => !hasHost || host<boolean>('start.pha
 new Set([{}, Symbol()]).clear();
 endPhase('runtime');
 
+/** Reports a problem of the startup to the person who deploys. Other hosts and earlier releases only log it. */
+function warn(message: string): void {
+  try {
+    host('start.warn', message);
+  } catch {
+    console.warn(message);
+  }
+}
+
+async function warmUp(handler: Handler, path: string): Promise<void> {
+  const url = new URL(path, 'http://localhost');
+  try {
+    const response = await handler(new Request(url, { headers: { host: url.host } }), env, context);
+    await response.arrayBuffer();
+    if (response.status >= 400) warn(`the warm-up request GET ${path} got status ${response.status}: check the path in "warm"`);
+  } catch (error) {
+    console.error(`the warm-up request GET ${path} failed: fix the error or remove the path from "warm"`);
+    throw error;
+  }
+}
+
 /** Completes startup. The handler serves the paths in warm, so that the snapshot contains filled caches. */
 export async function finishStartup(handler: Handler, warm: string[]): Promise<void> {
   if (instance.event) return; // the snapshot was taken while the program waited for a connection
   await settleTimers();
-  if (warm.length > 0 && instance.deferred) console.warn('"warm" is skipped because the program opens a connection while it starts');
+  if (warm.length > 0 && instance.deferred) warn('"warm" is skipped because the program opens a connection while it starts');
   if (endPhase('top-level') && warm.length > 0 && !instance.deferred) {
     instance.warming = true;
     const firstTimer = lastTimerId();
     for (const path of warm) {
-      const url = new URL(path, 'http://localhost');
-      const response = await handler(new Request(url, { headers: { host: url.host } }), env, context);
-      await response.arrayBuffer();
+      await warmUp(handler, path);
       await settleTimers();
     }
     discardTimersSince(firstTimer); // they would fire again in every request

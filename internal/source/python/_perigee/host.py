@@ -4,6 +4,7 @@ Package internal/hostcall describes the operations and the frame format.
 """
 import json
 import struct
+import sys
 from typing import Any
 
 from wit_world import imports
@@ -73,6 +74,14 @@ def decode(tag: int, payload: bytes) -> Any:
     if tag == ERROR:
         raise HostError(**json.loads(payload))
     return json.loads(payload)
+
+
+def warn(message: str) -> None:
+    """Reports a problem of the startup to the person who deploys. Nodes of earlier releases only log it."""
+    try:
+        call('start.warn', message)
+    except (HostError, NotImplementedError):
+        print(message, file=sys.stderr)
 
 
 def read_settings() -> dict[str, Any] | None:

@@ -49,7 +49,7 @@ def load() -> Handler:
     for synthetic in rehearsal.handlers():
         warm_up(synthetic, '/')
     for path in settings.get('warm') or ():
-        warm_up(handler, path)
+        warm_up_program(handler, path)
         scheduler.finish_startup()
     if host.available:
         host.call('start.lingers')
@@ -68,12 +68,24 @@ def install_patches() -> None:
     hooks.on_import('django.core.signals', lambda m: m.got_request_exception.connect(lambda **_: log_exception(), weak=False))
 
 
-def warm_up(handler: Handler, target: str) -> None:
+def warm_up_program(handler: Handler, path: str) -> None:
+    try:
+        status = warm_up(handler, path)
+    except BaseException:
+        print(f'the warm-up request GET {path} failed: fix the error or remove the path from "warm"', file=sys.stderr)
+        raise
+    if status >= 400:
+        host.warn(f'the warm-up request GET {path} got status {status}: check the path in "warm"')
+
+
+def warm_up(handler: Handler, target: str) -> int:
+    """Returns the last status. A request that fails is not repeated, because it would log the same error again."""
     deadline = time.monotonic() + WARM_UP_SECONDS
     for _ in range(WARM_UP_ROUNDS):
-        handler(Exchange(target=target))
-        if time.monotonic() > deadline:
+        handler(exchange := Exchange(target=target))
+        if exchange.status >= 500 or time.monotonic() > deadline:
             break
+    return exchange.status
 
 
 def serve(handler: Handler, exchange: Exchange) -> None:
