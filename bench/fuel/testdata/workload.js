@@ -33,5 +33,6 @@ function handle(url) {
   return hash;
 }
 
+// oxlint-disable-next-line no-unused-vars -- The benchmark appends code that reads it.
 let checksum = 0;
 for (let i = 0; i < 20; i++) checksum += handle(`/items?n=${20 + i}&q=a%20b`);
