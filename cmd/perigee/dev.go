@@ -279,9 +279,6 @@ func (d *devSession) writeDevContext() (withdraw func(), err error) {
 	return withdraw, nil
 }
 
-// engineCompileNoticeDelay is how long a deploy of a source program may take before the user is told why.
-const engineCompileNoticeDelay = 3 * time.Second
-
 // unsetSecrets returns the secrets of a function that have no value.
 func (d *devSession) unsetSecrets(m *perigee.Manifest) []string {
 	return d.cluster.Members()[0].View().Desired.Unset(m)
@@ -304,9 +301,7 @@ func (d *devSession) deploy(ctx context.Context) {
 	}
 	if err == nil {
 		if m.Source != "" && !d.examplePrinted {
-			defer time.AfterFunc(engineCompileNoticeDelay, func() {
-				fmt.Fprintln(d.stderr, "compiling the language engine, which happens once on each machine and takes 10 to 25 seconds, or a minute for Python")
-			}).Stop()
+			defer announceEngineCompile(d.stderr)()
 		}
 		servePrivateLocally(d.stderr, m, !d.examplePrinted)
 		var s *node.FunctionStatus

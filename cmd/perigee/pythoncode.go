@@ -63,7 +63,9 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 		return nil
 	}
 	fmt.Fprintf(progress, "compiling Python modules to bytecode: %d of %d\n", len(missing), len(modules))
+	stop := announceEngineCompile(progress)
 	c, err := startPythonCompiler(ctx, e)
+	stop()
 	if err != nil {
 		return fmt.Errorf("compile Python modules: %w", err)
 	}

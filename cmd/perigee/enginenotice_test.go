@@ -1,0 +1,26 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestEngineCompileNotice(t *testing.T) {
+	engineCompileAnnounced.Store(false)
+	synctest.Test(t, func(t *testing.T) {
+		for _, tt := range []struct {
+			wait   time.Duration
+			notice bool
+		}{{time.Second, false}, {time.Minute, true}, {time.Minute, false}} {
+			var out strings.Builder
+			stop := announceEngineCompile(&out)
+			time.Sleep(tt.wait)
+			stop()
+			if (out.Len() > 0) != tt.notice {
+				t.Errorf("after %v: got %q, want a notice: %v", tt.wait, out.String(), tt.notice)
+			}
+		}
+	})
+}
