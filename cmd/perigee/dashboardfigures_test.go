@@ -29,7 +29,7 @@ import (
 // The dashboard runs in its own process. Periods with and without the open page alternate.
 func TestDashboardFigures(t *testing.T) {
 	need.Benchmark(t)
-	const rounds, period = 3, 20 * time.Second
+	const rounds, period = 7, 10 * time.Second
 	d := startDevProcess(t, "fra,wdc,syd,gru,nrt")
 	var calls sync.WaitGroup
 	for i := range 20 {
@@ -41,28 +41,38 @@ func TestDashboardFigures(t *testing.T) {
 	}
 	calls.Wait()
 	url, client := d.openDashboard()
-	time.Sleep(period) // lets the nodes finish the work that follows deploys
+	time.Sleep(time.Minute) // the nodes gossip about the traffic until its rate has decayed
 
-	var extra time.Duration
-	for range rounds {
-		start := processorTime(t, d.pid)
-		time.Sleep(period)
-		opened := processorTime(t, d.pid)
-		ctx, cancel := context.WithTimeout(t.Context(), period)
-		r, _ := http.NewRequestWithContext(ctx, "GET", url, nil)
-		r.Header.Set("Accept", "text/event-stream")
-		resp, err := client.Do(r)
-		if err != nil {
-			t.Fatal(err)
+	used := map[bool][]time.Duration{} // by whether the page was open
+	for i := range 2 * rounds {
+		open, start := i%4 == 1 || i%4 == 2, processorTime(t, d.pid) // this order cancels a drift
+		if open {
+			watchOverview(t, client, url, period)
+		} else {
+			time.Sleep(period)
 		}
-		events, _ := io.ReadAll(resp.Body) // until the timeout
-		cancel()
-		if !bytes.Contains(events, []byte(`class=\"arc`)) {
-			t.Fatalf("the overview shows no traffic:\n%s", events)
-		}
-		extra += processorTime(t, d.pid) - opened - (opened - start)
+		used[open] = append(used[open], processorTime(t, d.pid)-start)
 	}
-	t.Logf("FIGURE dashboard_node_cpu_pct %.2f", 100*extra.Seconds()/(rounds*period).Seconds()/float64(len(d.Nodes)))
+	t.Logf("processor time with the page closed: %v; open: %v", used[false], used[true])
+	median := func(times []time.Duration) time.Duration { return slices.Sorted(slices.Values(times))[rounds/2] }
+	extra := median(used[true]) - median(used[false]) // the median ignores the nodes' periodic work
+	t.Logf("FIGURE dashboard_node_cpu_pct %.2f", 100*extra.Seconds()/period.Seconds()/float64(len(d.Nodes)))
+}
+
+// watchOverview follows the overview's event stream, as a visible tab does.
+func watchOverview(t *testing.T, client *http.Client, url string, period time.Duration) {
+	ctx, cancel := context.WithTimeout(t.Context(), period)
+	defer cancel()
+	r, _ := http.NewRequestWithContext(ctx, "GET", url, nil)
+	r.Header.Set("Accept", "text/event-stream")
+	resp, err := client.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if events, _ := io.ReadAll(resp.Body); !bytes.Contains(events, []byte("ms<meter")) {
+		t.Fatalf("the overview shows no traffic:\n%s", events)
+	}
 }
 
 // processorTime returns the user and system time of a process on Linux.
