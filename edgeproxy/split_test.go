@@ -93,7 +93,7 @@ func clientAddress(i int) string { return fmt.Sprintf("10.%d.%d.%d:4000", i>>16,
 // TestSplitFigures prints the largest deviation from the requested share, in percentage points.
 func TestSplitFigures(t *testing.T) {
 	if os.Getenv("PERIGEE_FIGURES") == "" {
-		t.Skip("set PERIGEE_FIGURES=1 to measure")
+		t.Skip("benchmark: see `make bench-help`")
 	}
 	const clients = 100_000
 	w, worst := newWorld("fra-1"), 0.0
