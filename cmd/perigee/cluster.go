@@ -40,10 +40,10 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 				return fmt.Errorf("there is no region %q: `perigee region ls --builtin` lists the regions available "+
 					"to a new cluster; you can add others later", region)
 			}
-			if err := rejectConfigFlag(t); err != nil {
-				return err
-			}
 			m := newClusterFiles(dir, region)
+			if t.configFile != "" && filepath.Clean(t.configFile) != m.Config { // not an error, because earlier releases accepted it
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --config is ignored, and the settings go to %s: choose their directory with --dir\n", m.Config)
+			}
 			if _, err := set.parse(m.Config); err != nil {
 				return err
 			}

@@ -33,8 +33,8 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 		Example: "  perigee cluster join pgt1_…\n  perigee cluster join pgt1_… --dir /etc/perigee --advertise 203.0.113.7:7443",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := filepath.Join(dir, localConfigFile)
-			if err := rejectConfigFlag(t); err != nil {
-				return err
+			if t.configFile != "" {
+				return usageErrorf("--config does not apply here: use --dir %s", filepath.Dir(t.configFile))
 			}
 			cfg, fresh, err := set.load(path, cmd.ErrOrStderr())
 			if err != nil {
@@ -71,14 +71,6 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 	c.Flags().StringVar(&id, "id", "", "node `ID` to request (default: the region and a number)")
 	set.register(c.Flags())
 	return c
-}
-
-// rejectConfigFlag returns an error if --config was given to a command that places node.toml with --dir.
-func rejectConfigFlag(t *clusterTarget) error {
-	if t.configFile != "" {
-		return usageErrorf("--config does not apply here: use --dir %s", filepath.Dir(t.configFile))
-	}
-	return nil
 }
 
 // isSystemConfig reports whether path is in the directory from which the systemd unit reads its settings.
