@@ -24,6 +24,7 @@ def terminate():
 
 
 def app(environ, start_response):
-    result = terminate() if environ['PATH_INFO'] == '/terminate' else session()
+    # The deploy's probe requests "/", which must not open the pool's first connection.
+    result = {'/session': session, '/terminate': terminate}.get(environ['PATH_INFO'], str)()
     start_response('200 OK', [('Content-Type', 'text/plain')])
     return [result.encode()]
