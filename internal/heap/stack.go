@@ -4,7 +4,7 @@ package heap
 const requestStackBytes = 12 << 10
 
 // GrowStack grows the stack of a goroutine that was started for one request. The runtime doubles a full stack by
-// copying it and adjusting every frame, which takes a fifth of the CPU time of a cheap request. Calling a function
+// copying it and adjusting every frame, which can take a fifth of the CPU time of a cheap request. Calling a function
 // with one large frame grows the stack once, while there is little to copy.
 func GrowStack() { largeFrame(false) }
 

@@ -15,7 +15,7 @@ import (
 const hugePageBytes = 2 << 20
 
 // useHugePages asks the kernel to move the machine code of f's module to huge pages. A short request touches a
-// language engine's 50 MiB of code in hundreds of places, and a tenth of its time goes to TLB misses. The code is
+// language engine's 50 MiB of code in hundreds of places, and each of them can cause a TLB miss. The code is
 // resident anyway, so this takes no memory. It has no effect before Linux 6.1, or if huge pages are disabled.
 func useHugePages(f api.Function) {
 	mode, err := os.ReadFile("/sys/kernel/mm/transparent_hugepage/enabled")

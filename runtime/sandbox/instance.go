@@ -141,8 +141,8 @@ func (i *Instance) End(clean bool) {
 	i.destroy()
 }
 
-// busyModuleUses is the number of uses after which a module's code is worth moving to huge pages, which takes about
-// 20 ms for a language engine.
+// busyModuleUses is the number of uses after which a module's code is worth moving to huge pages, which copies
+// all of it.
 const busyModuleUses = 200
 
 // countUse counts a use of the module's code.
