@@ -204,7 +204,7 @@ func TestSplitSeparatesCache(t *testing.T) {
 func TestSplitOutcomes(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		err     error // of the candidate
+		err     error // the candidate's error
 		trigger bool
 		status  int
 		counts  perigee.SplitCounts

@@ -34,7 +34,7 @@ func TestPreviewExpires(t *testing.T) {
 	}
 	d := desiredAt(n, deadline)
 	if d.Functions["pr"] != nil || d.Secrets["pr"] != nil || !d.EndedPreviews["pr"].Equal(deadline) || len(n.core.records.secrets["pr"]) > 0 {
-		t.Errorf("the preview outlived its deadline: %+v", d)
+		t.Errorf("the preview still exists after its deadline: %+v", d)
 	}
 	if d.Functions["shop"] == nil || d.Secrets["shop"] == nil {
 		t.Error("production expired too")

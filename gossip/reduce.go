@@ -85,23 +85,23 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 			return l
 		}
 	}
-	outlived := obsoleteSecrets(secrets, auth)
+	obsolete := obsoleteSecrets(secrets, auth)
 	l := reduceFunction(name, revisions, pointers, secrets, auth)
 	keep := s.maxRevisions
 	if l.liveFunction != nil && isExpired(l.liveFunction, s.now) {
 		keep = expiredPreviewRevisions
 	}
 	if gone := l.history.obsoleteRecords(keep, revisions, l.revisions); len(gone) > 0 {
-		outlived = append(outlived, gone...)
+		obsolete = append(obsolete, gone...)
 		l = reduceFunction(name, excludeEntries(revisions, gone), excludeEntries(pointers, gone), secrets, auth)
 	}
 	if s.collectOrphans {
 		if ended := l.recordsBeforeRemoval(secrets); len(ended) > 0 {
-			outlived = append(outlived, ended...)
+			obsolete = append(obsolete, ended...)
 			l.secrets = reduceSecrets(excludeEntries(secrets, ended), auth)
 		}
 	}
-	l.obsoleteRecords = append(outlived, l.endPreview(s.now, excludeEntries(secrets, outlived), auth)...)
+	l.obsoleteRecords = append(obsolete, l.endPreview(s.now, excludeEntries(secrets, obsolete), auth)...)
 	return l
 }
 

@@ -15,7 +15,7 @@ import (
 type version struct {
 	number string    // perigee.Version
 	commit string    // abbreviated hash, followed by "-dirty" if tracked files have changed
-	time   time.Time // of the commit
+	time   time.Time // the time of the commit
 	tagged string    // abbreviated hash of the commit with the tag of number; "" = not released yet
 }
 

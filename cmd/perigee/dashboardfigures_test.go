@@ -25,7 +25,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestDashboardFigures measures the processor time that an open overview costs each of five nodes with 20 functions.
+// TestDashboardFigures measures the CPU time that an open overview costs each of five nodes with 20 functions.
 // The dashboard runs in its own process. Periods with and without the open page alternate.
 func TestDashboardFigures(t *testing.T) {
 	need.Benchmark(t)
@@ -53,7 +53,7 @@ func TestDashboardFigures(t *testing.T) {
 		}
 		used[open] = append(used[open], processorTime(t, d.pid)-start)
 	}
-	t.Logf("processor time with the page closed: %v; open: %v", used[false], used[true])
+	t.Logf("CPU time with the page closed: %v; open: %v", used[false], used[true])
 	median := func(times []time.Duration) time.Duration { return slices.Sorted(slices.Values(times))[rounds/2] }
 	extra := median(used[true]) - median(used[false]) // the median ignores the nodes' periodic work
 	t.Logf("FIGURE dashboard_node_cpu_pct %.2f", 100*extra.Seconds()/period.Seconds()/float64(len(d.Nodes)))

@@ -86,7 +86,7 @@ type revisionRow struct {
 	admin.RevisionStatus
 	By    string // the name of the author's key, or its ID
 	Stats admin.TrafficStats
-	Share float64 // of the requests that ran
+	Share float64 // this revision's share of the requests that ran
 }
 
 func revisionsTab(v *visit, f *admin.FunctionStatus) page {

@@ -92,7 +92,7 @@ func (v *visit) regions() []*region {
 type route struct {
 	admin.TrafficStats
 	From, To perigee.Region // To is "" for requests that did not run
-	Share    float64        // of the requests that entered in From
+	Share    float64        // this route's share of the requests that entered in From
 	Usual    float64        // p95 over the page's period; 0 = unknown
 }
 

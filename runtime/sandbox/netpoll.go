@@ -12,7 +12,7 @@ import (
 // that waits for a pipe can only be resumed by such a poll, which also wakes all goroutines whose sockets are ready.
 type networkPoller struct {
 	reader, writer *os.File
-	pipe           syscall.RawConn // of reader
+	pipe           syscall.RawConn // the raw connection of reader
 	busy           atomic.Bool
 }
 
