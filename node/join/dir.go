@@ -131,7 +131,10 @@ func (d Dir) Lock() (unlock func(), err error) {
 		f.Close()
 		return nil, fmt.Errorf("lock %s: another node is using this data directory: stop it first", path)
 	}
-	return func() { f.Close() }, nil
+	return func() {
+		_ = unix.Flock(int(f.Fd()), unix.LOCK_UN) // a child process that is just starting holds a copy of the descriptor
+		f.Close()
+	}, nil
 }
 
 // Check validates the identity files and returns the node's claims.
