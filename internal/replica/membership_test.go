@@ -59,18 +59,22 @@ func TestLeaderRemovesItsOwnLostReplica(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.setLinks(allNodes, allNodes, link{delay: 100 * time.Millisecond})
-		c.wipe("b")
-		c.start("b")
-		c.await("b has a new replica that votes", func() bool {
-			return c.group("b") != nil && c.persistentState("b").Config.isVoter(c.group("b").id)
-		})
-		g, id := c.group("a"), c.group("b").id
-		inGroup(g, func() { g.node.TransferLeader(id) })
-		c.await("b leads", func() bool { return c.status("b").IsLeader })
-		if len(c.status("b").Members) != 4 {
-			c.t.Fatal("the lost replica is already removed, so the test proves nothing")
+		// Raft ignores a transfer while b has a configuration change to apply, and a then removes the lost replica.
+		for range 5 {
+			c.wipe("b")
+			c.start("b")
+			c.await("b has a new replica that votes", func() bool {
+				return c.group("b") != nil && c.persistentState("b").Config.isVoter(c.group("b").id)
+			})
+			g, id := c.group("a"), c.group("b").id
+			inGroup(g, func() { g.node.TransferLeader(id) })
+			c.await("b leads or the lost replica is removed", func() bool { return c.status("b").IsLeader || c.status("a").Settled })
+			ledWithLostReplica := c.status("b").IsLeader && len(c.status("b").Members) == 4
+			if c.awaitSettled(); ledWithLostReplica {
+				return
+			}
 		}
-		c.awaitSettled()
+		c.t.Fatal("b never led while its lost replica was a member, so the test proves nothing")
 	})
 }
 
