@@ -27,8 +27,6 @@ wazeroflag = -ldflags=-X=$(wazero)/internal/version.version=$(shell awk '$$1 == 
 commit = $(shell [ ! -e .git ] || git describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
 runner = go run -trimpath ./internal/test/runner $(RUNNERFLAGS)
 gotest = PERIGEE_SHARED_CODE=1 $(runner) -flags '-trimpath -vet=off $(wazeroflag) $(TESTFLAGS) $(1)'
-# wazero's compiler shares no memory with Perigee, and the race detector would make it much slower.
-norace = $(foreach p,engine/wazevo/ssa engine/wazevo/backend/... engine/wazevo/frontend engine/wazevo/wazevoapi wasm/binary leb128,-gcflags=$(wazero)/internal/$(p)=-race=false)
 benchmark = go build -C bench -trimpath -o ../bin/benchmarks/$(1) ./$(1) && bin/benchmarks/$(1)
 targets = awk -F ':.*\#\# ' '/^[a-z-]+:.*\#\# / { printf "  %-17s %s\n", $$1, $$2 }'
 
@@ -80,7 +78,7 @@ lab: bin/perigee ## test real clusters in network namespaces (Linux, root); SHOR
 
 .PHONY: race
 race: ## run the short tests under the race detector (needs a C compiler)
-	CGO_ENABLED=1 $(call gotest,-race -short $(norace)) $$(go list $(PACKAGES) | grep -v /internal/test/sim/)
+	CGO_ENABLED=1 $(call gotest,-race -short) $$(go list $(PACKAGES) | grep -v /internal/test/sim/)
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME
