@@ -245,10 +245,10 @@ func (f *cacheFill) WriteHeader(status int) {
 		f.cancelWithoutClientsLocked()
 	}
 	f.mu.Unlock()
-	close(f.headerReady)
-	if settled {
+	if settled { // the leader checks entryReady without waiting, as soon as headerReady is closed
 		f.releaseFollowers()
 	}
+	close(f.headerReady)
 }
 
 // canServeStale reports whether the stale entry may replace an error. Status 0 means that there was no response.

@@ -41,6 +41,23 @@ func TestCacheUsesStale(t *testing.T) {
 	})
 }
 
+// The client that starts a fill gets the cached body even if the fill is delayed between the function's header and the
+// release of its followers. The test holds a lock to cause that delay, so it cannot use fake time.
+func TestCacheDelayedFill(t *testing.T) {
+	for _, status := range []int{http.StatusNotModified, http.StatusServiceUnavailable} {
+		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Etag", `"a"`, "Cache-Control", "max-age=0, stale-if-error=100")
+		send(p, request("GET", "/", nil))
+		guest.handler = func(w http.ResponseWriter, _ *http.Request) {
+			p.responseCache.mu.Lock()
+			time.AfterFunc(20*time.Millisecond, p.responseCache.mu.Unlock)
+			w.WriteHeader(status)
+		}
+		rec, _ := send(p, request("GET", "/", nil))
+		equal(t, fmt.Sprint("response after ", status), fmt.Sprint(rec.Code, rec.Body), "200 answer 1")
+		equal(t, "runs", guest.runs(), 2)
+	}
+}
+
 func TestCacheStrictness(t *testing.T) {
 	for _, directive := range []string{"must-revalidate", "proxy-revalidate", "no-cache", "s-maxage=10"} {
 		synctest.Test(t, func(t *testing.T) {
