@@ -46,6 +46,15 @@ type report struct {
 	damaged bool // it must not be given more responsibility
 }
 
+// noteReport records a member's report, and updates the status if the member has just applied the present membership.
+func (g *Group) noteReport(id uint64, r report) {
+	previous := g.reports[id]
+	g.reports[id] = r
+	if previous.applied < g.configuredAt && r.applied >= g.configuredAt {
+		g.publish()
+	}
+}
+
 func (g *Group) isLeader() bool { return g.leaderTerm != 0 }
 
 // lead starts or continues a leadership.

@@ -88,6 +88,15 @@ func (g *Group) isSettled() bool {
 		!slices.ContainsFunc(t.Learners, func(node perigee.NodeID) bool { return !slices.Contains(config.Learners, g.memberOn(node)) })
 }
 
+// votersKnowMembership reports whether every voter that receives entries has applied the present membership. A voter that
+// is still in the joint configuration needs a majority of the previous voters for an election, which may be this leader
+// alone.
+func (g *Group) votersKnowMembership() bool {
+	return !slices.ContainsFunc(g.state.Config.Voters, func(id uint64) bool {
+		return id != g.id && g.reports[id].applied < g.configuredAt && g.receivesEntries(id)
+	})
+}
+
 // memberOn returns the ID of a node's replica, or raft.None.
 func (g *Group) memberOn(node perigee.NodeID) uint64 {
 	for id, n := range g.state.Config.Nodes {

@@ -279,3 +279,16 @@ func TestFailedTransferLetsWritesThrough(t *testing.T) {
 		}
 	})
 }
+
+// A follower leaves the joint configuration only when it learns that the change was committed. Until then, it needs the
+// vote of the founder, so the leader must not report the group as settled.
+func TestSettledGroupSurvivesItsLeader(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("a"))
+		c.setLinks(allNodes, allNodes, link{delay: 80 * time.Millisecond})
+		c.setTarget(voters("abc"))
+		c.await("the leader reports a settled group", func() bool { s := c.status("a"); return s.Settled && s.Voters() == 3 })
+		c.isolate("a", link{broken: true})
+		c.await("another voter leads", func() bool { return c.leaderAmong("bc") != "" })
+	})
+}

@@ -59,7 +59,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 		return
 	}
 	if g.isLeader() && member {
-		g.reports[e.from] = report{e.applied, e.flags&flagDamaged != 0}
+		g.noteReport(e.from, report{e.applied, e.flags&flagDamaged != 0})
 	}
 	switch e.kind {
 	case kindRaft:

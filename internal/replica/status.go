@@ -27,7 +27,7 @@ type Status struct {
 
 	// Only the leader sets the remaining fields.
 	Target         Target
-	Settled        bool // the membership is the target's
+	Settled        bool // the membership is the target's, and the reachable voters have applied it
 	LearnerDropped bool // writes should wait for the learner, but it does not keep up
 }
 
@@ -129,7 +129,7 @@ func (g *Group) currentStatus() Status {
 		s.Members = append(s.Members, m)
 	}
 	if s.IsLeader {
-		s.Target, s.Settled, s.LearnerDropped = g.target, g.isSettled(), g.learnerDropped
+		s.Target, s.Settled, s.LearnerDropped = g.target, g.isSettled() && g.votersKnowMembership(), g.learnerDropped
 	}
 	return s
 }
