@@ -104,6 +104,22 @@ func TestRequestOutlivesElection(t *testing.T) {
 	}
 }
 
+// A response that arrives just as the request is canceled may be incomplete, or report the cancellation itself.
+func TestCanceledResponseIsNotUsed(t *testing.T) {
+	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	var attempts atomic.Int64
+	delay := func(r *http.Request) bool {
+		if r.Header.Get(headerRequestID) != "" && attempts.Add(1) == 1 {
+			w.service("fra-1").replicaOf(w.View(), function).Resign(t.Context())
+			<-r.Context().Done()
+		}
+		return false
+	}
+	w.loseResponse.Store(&delay)
+	w.want("ams-1", "POST", cartURL+"n?add=1", "", 200, "1")
+	w.want("ams-1", "GET", cartURL+"n", "", 200, "1")
+}
+
 func TestRetriedWriteAppliesOnce(t *testing.T) {
 	w := newCluster(t, GuaranteeSingle, "fra-1")
 	w.change(func(_ *perigee.Desired, o *perigee.Observed) {

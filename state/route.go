@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -234,6 +235,7 @@ func (s *Service) forward(node perigee.NodeID, function, bucket string, r *http.
 	}
 	ctx, cancel := context.WithCancelCause(r.Context())
 	answered := make(chan struct{})
+	var decided sync.Once // either the response or the cancellation comes first
 	watch := time.AfterFunc(maxRetryPause, func() {
 		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
 			v := s.cfg.View()
@@ -246,17 +248,16 @@ func (s *Service) forward(node perigee.NodeID, function, bucket string, r *http.
 			case <-time.After(maxRetryPause / 2):
 			}
 		}
-		select {
-		case <-answered:
-		default:
-			cancel(errors.New("the node did not respond in time"))
-		}
+		decided.Do(func() { cancel(errors.New("the node did not respond in time")) })
 	})
 	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, "/buckets/"+function+"/"+bucket, r))
-	close(answered)
+	decided.Do(func() { close(answered) })
 	watch.Stop()
-	if err != nil {
-		err = cmp.Or(context.Cause(ctx), err)
+	if cause := context.Cause(ctx); cause != nil || err != nil {
+		if err == nil { // the body of a canceled request cannot be read
+			resp.Body.Close()
+		}
+		err = cmp.Or(cause, err)
 		if cancel(nil); r.Context().Err() != nil {
 			return nil, context.Cause(r.Context())
 		}

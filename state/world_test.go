@@ -313,7 +313,9 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	if lose := l.w.loseResponse.Load(); lose != nil && (*lose)(r) {
 		return nil, errors.New("the response was lost")
 	}
-	return out.Result(), connected()
+	resp := out.Result()
+	resp.Body = io.NopCloser(checkedReader{resp.Body, r.Context().Err}) // like a real transport, whose body fails after a cancellation
+	return resp, connected()
 }
 
 // ask sends a guest's request from a node and returns its status and body.
