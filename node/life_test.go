@@ -217,6 +217,12 @@ func TestKilled(t *testing.T) {
 	if err := wdc.Kill(); err != nil {
 		t.Fatal(err)
 	}
+	eventually(t, time.Minute, "fra-1 has the function", func() error { // syd-1 may be the only other node with the record
+		if f.Member("fra-1").View().Desired.Functions["kept"] == nil {
+			return errors.New("the record has not arrived")
+		}
+		return nil
+	})
 	began := time.Now()
 	if a, err := get(ctx, f, f.Member("fra-1"), "kept"); err != nil || a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, `pin = ["wdc"]`) || time.Since(began) > 20*time.Second {
 		t.Errorf("%+v, %v after %v", a, err, time.Since(began))
