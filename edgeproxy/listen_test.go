@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -328,8 +329,14 @@ func TestCertificateRenewal(t *testing.T) {
 }
 
 func TestSignerFailures(t *testing.T) {
-	ca := newCA(t)
-	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca))
+	ca, otherCA, otherName := newCA(t), newCA(t), newCA(t)
+	otherName.cert, otherName.key = ca.cert, ca.key
+	otherName.edit = func(c *x509.Certificate) { c.DNSNames = []string{"other.example.com"} }
+	var signer atomic.Pointer[testCA]
+	signer.Store(ca)
+	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca), func(cfg *Config) {
+		cfg.SignWeb = func(ctx context.Context, csr []byte) ([]byte, error) { return signer.Load().sign(ctx, csr) }
+	})
 	run(t, p)
 	addr, _ := p.Addrs()
 	fails := func(what string) {
@@ -349,13 +356,12 @@ func TestSignerFailures(t *testing.T) {
 	ca.err.Store(&down)
 	fails("signer down")
 	ca.err.Store(nil)
-	ca.edit = func(c *x509.Certificate) { c.DNSNames = []string{"other.example.com"} }
+	signer.Store(otherName)
 	fails("other name")
-	p.cfg.WebRoot = newCA(t).cert
-	ca.edit = nil
+	signer.Store(otherCA)
 	fails("other CA")
-	p.cfg.WebRoot = ca.cert
-	if _, err := tls.Dial("tcp", addr.String(), &tls.Config{ServerName: testHost, RootCAs: ca.pool()}); err == nil || ca.signed.Load() != 2 {
+	signer.Store(ca)
+	if _, err := tls.Dial("tcp", addr.String(), &tls.Config{ServerName: testHost, RootCAs: ca.pool()}); err == nil || ca.signed.Load() != 0 {
 		t.Errorf("the signer is asked again at once: %d, %v", ca.signed.Load(), err)
 	}
 	poll.Until(t, "the host rests no more", func() bool { return !p.certs.inIssueBackoff(testHost, time.Now()) })

@@ -310,8 +310,14 @@ func TestFlood(t *testing.T) {
 	if count[actionRespond] < 590 || count[actionRespond] > 610 || count[actionTruncate] < 4600 {
 		t.Errorf("of 10,000 in 5 s at 100 a second: %d answered, %d sent to TCP, %d dropped", count[actionRespond], count[actionTruncate], count[actionDrop])
 	}
-	if v := l.decide(netip.MustParseAddr("203.0.113.1"), now); v != actionRespond {
-		t.Errorf("another network: %d", v)
+	limited := 0
+	for i := range 20 {
+		if l.decide(netip.AddrFrom4([4]byte{203, 0, byte(i), 1}), now) != actionRespond {
+			limited++
+		}
+	}
+	if limited > 2 { // one network in rateLimitBuckets shares the flooded bucket by chance
+		t.Errorf("%d of 20 other networks are limited", limited)
 	}
 	s := start(t, world(nil), func(c *Config) { c.Rate = 1 })
 	c := &dns.Client{Net: "udp", Timeout: 200 * time.Millisecond}
