@@ -95,7 +95,7 @@ func TestLogsFollow(t *testing.T) {
 			case err := <-ended:
 				t.Fatalf("%s: it ended: %v", what, err)
 			case <-limit:
-				t.Fatalf("%s: not within 30 s", what)
+				t.Fatalf("%s: not within a minute", what)
 			}
 		}
 	}
@@ -120,6 +120,34 @@ func TestLogsFollow(t *testing.T) {
 	cancel()
 	if err := <-ended; err == nil || ctx.Err() == nil {
 		t.Errorf("it ended with %v", err)
+	}
+}
+
+// TestLogsFollowWaitsForEveryBacklog checks that a stopped node whose name sorts first does not end the backlog.
+func TestLogsFollowWaitsForEveryBacklog(t *testing.T) {
+	t.Parallel()
+	f := cluster(t, "wdc", "fra")
+	deploy(t, f, pack(t, "talks", talker("hi"), perigee.Policy{Pin: []string{"wdc"}}))
+	wdc := f.Member("wdc-1")
+	id := askIn(t, f, wdc, "talks", "wdc")
+	if err := f.Member("fra-1").Kill(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, time.Minute, "fra-1 counts as dead", func() error {
+		if state := wdc.View().Observed.Nodes["fra-1"].State; state != perigee.NodeDead {
+			return fmt.Errorf("it is %s", state)
+		}
+		return nil
+	})
+	found, caughtUp := false, errors.New("caught up")
+	err := wdc.Client().Logs(t.Context(), "talks", node.LogsQuery{Follow: true}, func(e node.LogEvent) error {
+		if found = found || e.Line != nil && e.Line.Request == id; e.CaughtUp {
+			return caughtUp
+		}
+		return nil
+	})
+	if !errors.Is(err, caughtUp) || !found {
+		t.Errorf("the stream ended with %v; line in the backlog: %v", err, found)
 	}
 }
 

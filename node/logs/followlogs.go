@@ -33,6 +33,12 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 		emit: emit, stop: cancel, backlog: &logMerger{},
 		awaitingBacklog: map[perigee.NodeID]bool{}, lastLineTime: map[perigee.NodeID]time.Time{}, reportedUnavailable: map[perigee.NodeID]bool{},
 	}
+	nodes := l.gossip.View().Observed.ByID()
+	for _, p := range nodes { // before any stream starts, or the first node to finish would end the backlog
+		if only == "" || p.ID == only {
+			f.awaitingBacklog[p.ID] = true
+		}
+	}
 	ended := make(chan perigee.NodeID)
 	followed := map[perigee.NodeID]bool{} // nodes with an active stream
 	var all sync.WaitGroup
@@ -45,8 +51,8 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 		for range ended {
 		}
 	}()
-	connectNodes := func() {
-		for _, p := range l.gossip.View().Observed.ByID() {
+	connectNodes := func(nodes []*perigee.Peer) {
+		for _, p := range nodes {
 			err := control.Askable(p)
 			switch {
 			case only != "" && p.ID != only, followed[p.ID]:
@@ -64,7 +70,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 			}
 		}
 	}
-	connectNodes()
+	connectNodes(nodes)
 	backlogTimer := time.NewTimer(control.AskTime) // limits the wait for the slowest node's backlog
 	defer backlogTimer.Stop()
 	tick := time.NewTicker(reconnectInterval)
@@ -78,7 +84,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 		case <-backlogTimer.C:
 			f.flushBacklog()
 		case <-tick.C:
-			connectNodes()
+			connectNodes(l.gossip.View().Observed.ByID())
 			f.heartbeat()
 		}
 	}
