@@ -61,6 +61,7 @@ func TestRollout(t *testing.T) {
 func TestRestoreIntoRunningNode(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "wdc-1")
+	w.cutOff("ams-1", true) // it would otherwise become the standby and get a copy
 	w.must(w.node["fra-1"].Found(t.Context(), function))
 	w.ask("fra-1", "PUT", key, "saved")
 	var dump [][]byte
