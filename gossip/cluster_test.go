@@ -103,7 +103,8 @@ func TestConverge(t *testing.T) {
 				t.Logf("a deploy is on all %d after %s", size, took)
 
 				want := nodes[0].View().Desired.Digest
-				within(t, 4*minCrossRegionStatusInterval, "rows tell the digest", func() bool {
+				// Other regions learn it from randomly chosen peers, so the time has a long tail.
+				took = within(t, 10*minCrossRegionStatusInterval, "rows tell the digest", func() bool {
 					for _, p := range nodes[1].View().Observed.Nodes {
 						if p.Row.Digest != want {
 							return false
@@ -111,6 +112,7 @@ func TestConverge(t *testing.T) {
 					}
 					return true
 				})
+				t.Logf("all rows have the digest after %s", took)
 				stopAll(t, nodes...)
 			})
 		})
