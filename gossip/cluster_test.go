@@ -103,8 +103,8 @@ func TestConverge(t *testing.T) {
 				t.Logf("a deploy is on all %d after %s", size, took)
 
 				want := nodes[0].View().Desired.Digest
-				// Other regions learn it from randomly chosen peers, so the time has a long tail.
-				took = within(t, 10*minCrossRegionStatusInterval, "rows tell the digest", func() bool {
+				// Other regions learn the digest from randomly chosen peers, which occasionally takes many rounds.
+				took = within(t, 10*minCrossRegionStatusInterval, "every node status has the digest", func() bool {
 					for _, p := range nodes[1].View().Observed.Nodes {
 						if p.Row.Digest != want {
 							return false
@@ -112,7 +112,7 @@ func TestConverge(t *testing.T) {
 					}
 					return true
 				})
-				t.Logf("all rows have the digest after %s", took)
+				t.Logf("every node status has the digest after %s", took)
 				stopAll(t, nodes...)
 			})
 		})

@@ -117,7 +117,9 @@ func TestCanceledResponseIsNotUsed(t *testing.T) {
 	}
 	w.loseResponse.Store(&delay)
 	w.want("ams-1", "POST", cartURL+"n?add=1", "", 200, "1")
-	w.want("ams-1", "GET", cartURL+"n", "", 200, "1")
+	if w.want("ams-1", "GET", cartURL+"n", "", 200, "1"); attempts.Load() == 0 {
+		t.Error("the request was not forwarded")
+	}
 }
 
 func TestRetriedWriteAppliesOnce(t *testing.T) {

@@ -25,6 +25,7 @@ def terminate():
 
 def app(environ, start_response):
     # The deploy's probe requests "/", which must not open the pool's first connection.
-    result = {'/session': session, '/terminate': terminate}.get(environ['PATH_INFO'], str)()
+    route = {'/session': session, '/terminate': terminate}.get(environ['PATH_INFO'])
+    result = route() if route else ''
     start_response('200 OK', [('Content-Type', 'text/plain')])
     return [result.encode()]
