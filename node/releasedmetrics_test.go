@@ -10,7 +10,7 @@ import (
 // TestReleasedMetrics checks that a node still registers every metric of the earlier releases.
 func TestReleasedMetrics(t *testing.T) {
 	registered, _ := described(t, newSingle(t).metricsRegistry)
-	for _, file := range []string{"metrics.txt", "259d872/metrics.txt"} {
+	for _, file := range []string{"metrics.txt", "259d872/metrics.txt", "380a7d85/metrics.txt"} {
 		recorded, err := os.ReadFile("../internal/test/compat/testdata/surface/" + file)
 		if err != nil {
 			t.Fatal(err)

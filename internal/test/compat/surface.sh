@@ -44,6 +44,18 @@ with_state() { # features added in 259d872
 	for format in csv focus; do q bill --tariff "$HERE/testdata/fn/$SECOND/tariff.toml" --format $format | sed -n 1p | tr -d '\r"' | tr , '\n' | sed "s/^/bill --format $format: /" || true; done
 	j "cert ca" cert ca; j "token ls" token ls; j new new "$WORK/made" --lang ts; j backup backup "$WORK/b2"
 }
+with_environments() { # features added in 380a7d85
+	mkdir "$WORK/w"; cp "$HERE/testdata/fn/env.wasm" "$WORK/w/f.wasm"; cp "$HERE/testdata/fn/$THIRD/private.toml" "$WORK/w/perigee.toml"
+	echo API_KEY=x | j "secret import" secret import w - --dir "$WORK/w"
+	j check check "$WORK/w"; j "deploy --dry-run" deploy "$WORK/w" --dry-run; j deploy deploy "$WORK/w" --rollout all --timeout 2m; j show show w
+	j "deploy --env" deploy "$WORK/w" --env staging --rollout all --timeout 2m; j show show w --env staging
+	j "deploy --preview" deploy "$WORK/w" --timeout 2m --preview topic; j "preview ls" preview ls
+	sed -i 's/A = "1"/A = "2"/' "$WORK/w/perigee.toml"
+	j "deploy --split" deploy "$WORK/w" --split 10 --split-key header:X-User --split-regions fra --max-errors 50 --timeout 2m
+	j split split w 20; j split split w; j ls ls; j promote promote w --rollout all; j "preview rm" preview rm w topic
+	j "key create --ci" key create --ci --name ci --functions 'w*' --hosts '*.example.org' --placements eu --accounts shop; j "key ls" key ls
+	j history history; j tail tail s --no-follow
+}
 j "cluster init" cluster init --region fra --dir "$N" --http $NET.5:8080 --https $NET.5:8443 --admin-http $NET.5:9443 --listen $NET.5:7443 --advertise $NET.5:7443 > "$WORK/init"
 SOCKET=$(mktemp -u /tmp/compat.XXXXXX.sock) # the scratch directory's path may be too long for a socket
 trap 'end_all; rm -rf "$WORK" "$SOCKET"*' EXIT
@@ -59,7 +71,8 @@ start "$P" "$N" # not in the pipe below: its process id would be lost
 	j "token create" token create --region wdc; j "key create" key create; j "context ls" context ls; j "cache purge" cache purge --function f
 	j "placement set" placement set f --forbid wdc; j rollback rollback f; j backup backup "$WORK/b"; j "restore --check" restore --check "$WORK/b"; j rm rm f
 	with_state
-} | sed -E 's/\.[0-9a-f]{12}(\.|$)/.REVISION\1/g' | grep -vE ': (.*\.)?(calls|rates|trials?)(\.|$)' | sort -u > "$T/json.txt" # these keys appear only intermittently
+	with_environments
+} | sed -E 's/\.[0-9a-f]{12}(\.|$)/.REVISION\1/g; s/\.k[0-9a-f]{16}(\.|$)/.KEY\1/g' | grep -vE ': (.*\.)?(calls|rates|trials?)(\.|$)' | sort -u > "$T/json.txt" # these keys appear only intermittently
 for r in /livez /readyz /metrics; do echo "$r $(curl -s -m 5 -o /dev/null -w '%{http_code} %{content_type}' "http://$NET.5:9443$r" | cut -d';' -f1)"; done > "$T/http.txt"
 curl -s "http://$NET.5:9443/metrics" | grep -oE '^# TYPE perigee_[a-z_]+ [a-z]+' | cut -c8- | sort -u > "$T/metrics.txt"
 curl -s "http://$NET.5:9443/metrics" | awk -F'[{,]' '/^perigee_.*[{]/ && !/_bucket[{]/ { for (i = 2; i <= NF; i++) if (sub(/=.*/, "", $i)) print $1, "label", $i }' | sort -u >> "$T/metrics.txt"
@@ -69,5 +82,5 @@ bucket=$(timeout 120 "$P" --config "$N/node.toml" --json state ls s | jq -r '.bu
 while read -r method path; do
 	says=$(admin "$method" "${path/BUCKET-ID/$bucket}")
 	[[ $says = *405 || $says = *000 || $says = "$(admin "$method" /v1/never-was)" ]] || echo "$method $path"
-done < "$HERE/testdata/surface/$SECOND/routes.txt" > "$T/routes.txt"
+done < "$HERE/testdata/surface/$THIRD/routes.txt" > "$T/routes.txt"
 wc -l "$T"/*.txt >&2

@@ -1,0 +1,1 @@
+export const main = async () => ({ statusCode: 204 });
