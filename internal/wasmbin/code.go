@@ -220,6 +220,11 @@ func (c *moduleChecker) checkVectorInstruction(at int) {
 	if op > 0xff {
 		c.fail(at, "opcode", "instruction 0xfd 0x%02x is unknown", op)
 	}
+	// wazero takes the first byte for the opcode and the rest for further instructions. With padding, it would run the
+	// immediates as code, which Rewrite has neither metered nor protected.
+	if c.b[c.pos-1] == 0 && c.pos-at > 2 {
+		c.fail(at, "leb128", "the opcode of instruction 0xfd 0x%02x is padded, which the compiler does not support; use its shortest encoding", op)
+	}
 	switch kind := vectorOpcodeImmediates[op]; kind {
 	case immNone:
 	case immMemArg, immMemArg2, immMemArg4, immMemArg8, immMemArg16:

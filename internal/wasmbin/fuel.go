@@ -41,15 +41,22 @@ func (w *rewriter) rewriteCodeSection() encoder {
 	n := w.seekSection(secCode)
 	sectionEnd := w.end
 	out := make(encoder, 0, (w.end-w.pos)*3/2)
-	var body encoder
+	var body, hidden encoder
+	appendBody := func(b encoder) {
+		if w.hideConstants {
+			hidden = hideHighConstants(hidden[:0], b)
+			b = hidden
+		}
+		out.u32(uint32(len(b)))
+		out = append(out, b...)
+	}
 	for i := range int(n) {
 		size := w.u32()
 		w.end = w.pos + int(size)
 		f := funcRewriter{rewriter: w, typ: w.types[w.funcTypeIndices[w.importedFuncCount+i]], out: body[:0]}
 		f.parseBody()
 		body = f.writeBody()
-		out.u32(uint32(len(body)))
-		out = append(out, body...)
+		appendBody(body)
 		w.end = sectionEnd
 	}
 	helpers := []encoder{w.flushFuelHelperBody(), w.chargeBulkHelperBody(), w.entryCheckHelperBody()}
@@ -57,8 +64,7 @@ func (w *rewriter) rewriteCodeSection() encoder {
 		helpers = append(helpers, w.chunkedHelperBody(b))
 	}
 	for _, helper := range helpers {
-		out.u32(uint32(len(helper)))
-		out = append(out, helper...)
+		appendBody(helper)
 	}
 	return out
 }

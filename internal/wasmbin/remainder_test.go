@@ -14,11 +14,10 @@ import (
 	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
 )
 
-// TestRemainders computes remainders as they are computed for arm64, whatever this machine is, with the results
-// that Go has: in a function with loops and without, where the numbers of locals differ.
-func TestRemainders(t *testing.T) {
-	r := wazero.NewRuntime(t.Context())
-	defer func() { _ = r.Close(context.Background()) }()
+// meteredRuntime returns a runtime whose guests get as much fuel and depth as they ask for.
+func meteredRuntime(t *testing.T, config wazero.RuntimeConfig) wazero.Runtime {
+	r := wazero.NewRuntimeWithConfig(t.Context(), config)
+	t.Cleanup(func() { _ = r.Close(context.Background()) })
 	more := api.GoFunc(func(_ context.Context, s []uint64) { s[0] += wasmbin.MaxDepth })
 	i64 := []api.ValueType{api.ValueTypeI64}
 	if _, err := r.NewHostModuleBuilder(wasmbin.HostModule).
@@ -27,7 +26,13 @@ func TestRemainders(t *testing.T) {
 		Instantiate(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	return r
+}
 
+// TestRemainders computes remainders as they are computed for arm64, whatever this machine is, with the results
+// that Go has: in a function with loops and without, where the numbers of locals differ.
+func TestRemainders(t *testing.T) {
+	r := meteredRuntime(t, wazero.NewRuntimeConfig())
 	operations := []struct {
 		name, sig string
 		op        int

@@ -9,13 +9,13 @@ import (
 	"strings"
 )
 
-// RewriterVersion identifies Rewrite's output for a GOARCH. It changes whenever that output does, to invalidate
-// previously compiled code.
+// RewriterVersion identifies Rewrite's output for a GOARCH. It changes whenever that output does or an unsafe module is
+// newly rejected, to invalidate previously compiled code.
 func RewriterVersion(arch string) int {
 	if arch == arm64 {
-		return 8
+		return 10
 	}
-	return 7
+	return 9
 }
 
 const arm64 = "arm64"
@@ -87,6 +87,7 @@ func (r *Rewritten) WithDataFrom(other *Rewritten) *Rewritten {
 //   - Image. Active data segments move to Image. They are replaced by empty passive segments, which is how memory.init
 //     sees them after instantiation, or removed if no instruction refers to a segment.
 //   - Bounds checks. Accesses to several fields of one object share a check (bounds.go).
+//   - Addresses. Constants of 2 GiB and more are hidden from the compiler, which would sign-extend them (address.go).
 //   - State. Mutable globals are exported under private names.
 //
 // The start function is exported as StartExport, and custom sections are removed. Results and traps are unchanged,
@@ -99,7 +100,8 @@ func Rewrite(b []byte) (*Rewritten, error) { return RewriteForArch(runtime.GOARC
 // same module, which is compiled once.
 func RewriteLinked(b []byte) (*Rewritten, error) { return rewrite(runtime.GOARCH, b, true) }
 
-// RewriteForArch is like Rewrite for the given GOARCH. On arm64 it expands remainders to work around an engine bug.
+// RewriteForArch is like Rewrite for the given GOARCH. It works around engine bugs: on arm64 it expands remainders, and
+// elsewhere it hides high constants.
 func RewriteForArch(arch string, b []byte) (*Rewritten, error) { return rewrite(arch, b, false) }
 
 func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
@@ -117,7 +119,7 @@ func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
 		return nil, err
 	}
 	w := newRewriter(b)
-	w.expandRemainders, w.isLinkedComponent = arch == arm64, linked
+	w.expandRemainders, w.hideConstants, w.isLinkedComponent = arch == arm64, arch != arm64, linked
 	w.writeModule()
 	return &w.result, nil
 }
@@ -137,6 +139,7 @@ type rewriter struct {
 	chunkedHelperByOp                                                        map[bulkMemoryOp]uint32 // helper function index per operation
 	largeSegmentSizes                                                        map[uint32]uint32       // bytes of the passive segments longer than a chunk
 	expandRemainders                                                         bool                    // remainders are computed by divisions
+	hideConstants                                                            bool                    // see hideHighConstants
 	isLinkedComponent                                                        bool                    // omit initial data and global values; see RewriteLinked
 
 	// Scratch buffers for the current function.

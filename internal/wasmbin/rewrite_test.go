@@ -47,6 +47,20 @@ func TestRewriteRefuses(t *testing.T) {
 	}
 }
 
+// TestPaddedVectorOpcodeIsRefused uses a v128.const whose 16 bytes wazero would compile as an endless, unmetered loop.
+func TestPaddedVectorOpcodeIsRefused(t *testing.T) {
+	smuggled := Cat(0x05, Loop(Br(0)), 0x00, Repeat(9, 0x01)) // else, the loop, unreachable, nops
+	for opcode, accepted := range map[string]bool{"\x0c": true, "\x8c\x00": false, "\x8c\x80\x00": false} {
+		var m Module
+		m.Func(":", 0, Const(0), 0x04, 0x40, 0x00, 0xfd, opcode, smuggled, 0x1a, 0x0b)
+		_, err := wasmbin.Rewrite(m.Bytes())
+		var e *wasmbin.Error
+		if accepted && err != nil || !accepted && (!errors.As(err, &e) || e.Rule != "leb128") {
+			t.Errorf("opcode %x: %v", opcode, err)
+		}
+	}
+}
+
 func TestRewriteShape(t *testing.T) {
 	r, err := wasmbin.Rewrite(rewritable())
 	if err != nil {

@@ -25,7 +25,7 @@ const (
 
 // Options configures how a module's instances run.
 type Options struct {
-	Memory     int64 // limit on linear memory in bytes; default 4 GiB
+	Memory     int64 // limit on linear memory in bytes; default 4 GiB, of which the last page is never available
 	Isolation  Isolation
 	ExtraDepth int64 // allowance for nested calls beyond wasmbin.MaxDepth, in the same units
 }
@@ -64,7 +64,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		restorable: w.Restorable(),
 	}
 	m.memoryBudget = e.memoryBudget.newModuleShare(func(int64) { m.pool.evictAll() })
-	m.options.Memory = o.Memory / pageBytes * pageBytes
+	m.options.Memory = min(o.Memory, wasmbin.MaxMemoryBytes) / pageBytes * pageBytes
 	if w.Memory != nil {
 		m.initialMemoryBytes = int64(w.Memory.Min) * pageBytes
 	}

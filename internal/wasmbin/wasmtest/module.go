@@ -13,8 +13,9 @@ import (
 type Module struct {
 	types, imports, funcs, tables, memory, globals, exports, bodies, data [][]byte
 
-	start         []byte
-	nextFuncIndex int
+	start          []byte
+	nextFuncIndex  int
+	hasPassiveData bool
 }
 
 // Preamble is the beginning of every core module.
@@ -140,6 +141,11 @@ func (m *Module) Data(offset int, content string) {
 	m.data = append(m.data, Cat(0, 0x41, SLEB128(int64(offset)), 0x0b, Name(content)))
 }
 
+// PassiveData adds a data segment for memory.init.
+func (m *Module) PassiveData(content string) {
+	m.data, m.hasPassiveData = append(m.data, Cat(1, Name(content))), true
+}
+
 // Start makes a function the start function.
 func (m *Module) Start(f int) { m.start = ULEB128(uint64(f)) }
 
@@ -160,6 +166,9 @@ func (m *Module) Bytes() []byte {
 	add(7, m.exports)
 	if m.start != nil {
 		out = append(out, Section(8, m.start)...)
+	}
+	if m.hasPassiveData {
+		out = append(out, Section(12, ULEB128(uint64(len(m.data))))...)
 	}
 	add(10, m.bodies)
 	add(11, m.data)
