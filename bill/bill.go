@@ -90,12 +90,16 @@ func (t *Tariff) billableQuantity(u *billingUnit, c *usage.Counts) *big.Int {
 		return n
 	}
 	// Rows contain only totals, so the minimums apply to a row's average request.
-	wall := new(big.Int).SetUint64(max(c.Wall, c.Requests*uint64(t.Least.Time)))
-	if c.Wall > 0 {
-		n.Mul(n, wall).Quo(n, new(big.Int).SetUint64(c.Wall))
+	measured, wall := new(big.Int).SetUint64(c.Wall), new(big.Int).SetUint64(c.Requests)
+	if wall.Mul(wall, big.NewInt(int64(t.Least.Time))).Cmp(measured) < 0 {
+		wall = measured
 	}
-	pages := new(big.Int).SetUint64(uint64(t.Least.Memory) / (64 << 10))
-	least := pages.Mul(pages, wall).Quo(pages, big.NewInt(1000))
+	if c.Wall > 0 {
+		n.Mul(n, wall).Quo(n, measured)
+	}
+	const byteNanosPerPageMicro = (64 << 10) * 1000
+	least := big.NewInt(int64(t.Least.Memory))
+	least.Mul(least, wall).Quo(least, big.NewInt(byteNanosPerPageMicro))
 	if n.Cmp(least) < 0 {
 		return least
 	}
