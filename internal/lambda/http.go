@@ -19,6 +19,10 @@ import (
 const (
 	defaultRoute = "$default"
 	timeLayout   = "02/Jan/2006:15:04:05 -0700"
+
+	// maxMultiValueHeaderBytes is more than the gateway accepts in a response. A result has each name once, but the
+	// response repeats it for every value, so its size could otherwise be quadratic in the result's.
+	maxMultiValueHeaderBytes = 128 << 10
 )
 
 // httpEvent returns an event in payload format 2.0, which function URLs and HTTP APIs use.
@@ -170,8 +174,12 @@ func httpResponse(result []byte, o Options) (Response, error) {
 		return Response{}, fmt.Errorf("malformed Lambda proxy response: statusCode %.20q is not between 200 and 599", proxy.StatusCode)
 	}
 	resp := Response{status, http.Header{"Set-Cookie": proxy.Cookies}, []byte(proxy.Body)}
+	headerBytes := 0
 	for name, values := range proxy.MultiValueHeaders {
 		for _, value := range values {
+			if headerBytes += len(name) + len(value) + len(": \r\n"); headerBytes > maxMultiValueHeaderBytes {
+				return Response{}, fmt.Errorf("malformed Lambda proxy response: multiValueHeaders exceed %d bytes", maxMultiValueHeaderBytes)
+			}
 			resp.Header.Add(name, string(value))
 		}
 	}

@@ -40,6 +40,15 @@ func TestEvent(t *testing.T) {
 	}
 }
 
+func TestLargestBatchIsConverted(t *testing.T) {
+	for n, accepted := range map[int]bool{1000: true, 1001: false} {
+		body := "[" + strings.Repeat(`{"id":"a"},`, n-1) + `{"id":"a"}]`
+		if _, err := EventFromRequest(request(headerTrigger, "queue"), []byte(body), Options{}, time.Now()); (err == nil) != accepted {
+			t.Errorf("%d messages: %v", n, err)
+		}
+	}
+}
+
 func TestRespond(t *testing.T) {
 	batch, failure := request(headerTrigger, "queue"), `{"batchItemFailures":[{"itemIdentifier":"a"}]}`
 	for _, tt := range []struct {

@@ -1,6 +1,7 @@
 package lambda
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/md5"
 	"encoding/json"
@@ -12,6 +13,9 @@ import (
 	"unicode/utf8"
 )
 
+// maxSourceNameBytes limits the names that every record of an event repeats. Valid names are much shorter.
+const maxSourceNameBytes = 512
+
 // isBatch reports whether a queue's request has a list of messages in its body, instead of being one message.
 func isBatch(r *http.Request) bool { return r.Header.Get("Ce-Id") == "" }
 
@@ -21,6 +25,9 @@ func sqsEvent(r *http.Request, body []byte, o Options, now time.Time) (event []b
 		if messages, err = parseBatch(body); err != nil {
 			return nil, err
 		}
+	}
+	if n := len(o.Queue) + len(r.Header.Get(headerRegion)); n > maxSourceNameBytes {
+		return nil, fmt.Errorf("the names of the queue and the region have %d bytes, but the limit is %d", n, maxSourceNameBytes)
 	}
 	var records []jsonObject
 	for _, m := range messages {
@@ -50,7 +57,7 @@ func sqsResponse(r *http.Request, result []byte) (Response, error) {
 	var report struct {
 		BatchItemFailures []struct{ ItemIdentifier string }
 	}
-	if err := json.Unmarshal(result, &report); err != nil && len(result) > 0 && result[0] == '{' {
+	if err := json.Unmarshal(result, &report); err != nil && bytes.HasPrefix(bytes.TrimSpace(result), []byte("{")) {
 		return Response{}, fmt.Errorf("invalid batchItemFailures: %w", err)
 	}
 	var retry []string

@@ -2,6 +2,8 @@ package lambda
 
 import (
 	"embed"
+	"encoding/json"
+	"fmt"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/queue"
@@ -17,4 +19,17 @@ const triggerCron, triggerQueue = perigee.TriggerCron, perigee.TriggerQueue
 
 type message = queue.Message
 
-func parseBatch(body []byte) ([]*message, error) { return queue.ParseBatch(body) }
+// maxBatchMessages is the largest batch that a trigger can ask for. A guest can pass any body to lambda.event, and an
+// empty message of three bytes takes kilobytes of the node's memory.
+const maxBatchMessages = 1000
+
+func parseBatch(body []byte) ([]*message, error) {
+	var messages []struct{} // counts them without using memory
+	if err := json.Unmarshal(body, &messages); err != nil {
+		return nil, fmt.Errorf("invalid batch, expected a JSON array of CloudEvents: %w", err)
+	}
+	if len(messages) > maxBatchMessages {
+		return nil, fmt.Errorf("the batch has %d messages, but the limit is %d", len(messages), maxBatchMessages)
+	}
+	return queue.ParseBatch(body)
+}
