@@ -37,6 +37,9 @@ type Manifest struct {
 	Private        bool     `toml:"private" json:"private,omitempty"`                 // no public URL: reachable only by triggers, AllowedCallers and authorized users
 	AllowedCallers []string `toml:"allowed_callers" json:"allowed_callers,omitempty"` // names of the functions that may call a private function; * is a wildcard
 
+	AllowedSenders  map[string][]string `toml:"allowed_senders" json:"allowed_senders,omitempty"` // by queue: functions that may send although their key's scope does not cover this function; * is a wildcard
+	QueueExemptions *QueueExemptions    `toml:"-" json:"queue_exemptions,omitempty"`              // set by the deploy; nil in revisions of earlier releases
+
 	Assets   Assets   `toml:"assets" json:"assets,omitzero"`
 	Include  []string `toml:"include" json:"-"` // files and directories that Source reads with node:fs; bundled with it
 	Lambda   Lambda   `toml:"lambda" json:"-"`
@@ -53,6 +56,13 @@ func (m *Manifest) WarmPaths() []string {
 		return nil
 	}
 	return append([]string{m.Warm}, m.WarmMore...)
+}
+
+// QueueExemptions is a function's side of the pairs of sender and queue that existed before queues needed consent. A
+// pair is exempt if both sides list it. Each revision takes the lists over from its predecessor.
+type QueueExemptions struct {
+	Receivers []string `json:"receivers,omitempty"` // functions to whose queues this function could send
+	Queues    []string `json:"queues,omitempty"`    // this function's queues from that time that AllowedSenders has not listed since
 }
 
 // Bucket configures a function's key-value bucket, which is stored where the function's placement allows. The zero

@@ -42,6 +42,14 @@ func (auth *authState) userPermissions(id perigee.KeyID) (Person, bool) {
 	return p, p.Key != ""
 }
 
+// InScope reports whether a user key was granted the permission to deploy a function. It ignores revocations, because
+// the revisions that a revoked key deployed keep running.
+func (g *Gossip) InScope(id perigee.KeyID, function string) bool {
+	return slices.ContainsFunc(g.currentState.Load().auth.grantsOf(id), func(gr permissionGrant) bool {
+		return gr.inEffect && (gr.role == roleOperator || !gr.scope.PlacementOnly && gr.scope.AllowsFunction(function))
+	})
+}
+
 // TokenState describes a token and whether it was redeemed or revoked.
 type TokenState struct {
 	Token    record.Token   `json:"token"`

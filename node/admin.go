@@ -165,6 +165,9 @@ func (n *Node) serveSubmitRecords(r *http.Request) (any, error) {
 	if err := n.deployer.CheckAccounts(frames...); err != nil {
 		return nil, err
 	}
+	if err := n.deployer.CheckQueueExemptions(frames...); err != nil {
+		return nil, err
+	}
 	if err := n.deployer.CheckSplitScope(frames...); err != nil {
 		return nil, err
 	}

@@ -35,3 +35,8 @@ func StateOf(n *Node) *state.Service { return n.state }
 
 // MonitoringHandler returns the handler of a node's admin_http address.
 func MonitoringHandler(n *Node) http.Handler { return n.healthHandler() }
+
+// QueueTransport returns the transport that handles the queue requests of a function's live revision.
+func (n *Node) QueueTransport(function string) http.RoundTripper {
+	return n.queue.RevisionTransport(n.View().Desired.Functions[function].Live, nil)
+}

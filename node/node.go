@@ -235,7 +235,7 @@ func (n *Node) initComponents() error {
 	n.initTraffic(mux)
 	n.metricsRegistry.MustRegister(newStateMetrics(n))
 	n.replicator = worker.NewReplicator(worker.Config{
-		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, Messages: n.queue.Transport,
+		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, RevisionMessages: n.queue.RevisionTransport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable,
 	})

@@ -179,7 +179,7 @@ func (n *Node) functionProblems(v *perigee.View) (out []admin.Problem) {
 				fmt.Sprintf("the traffic split of %s is paused because %s", fn.Name, split.Reason)))
 		}
 	}
-	return append(out, privateFunctionProblems(v)...)
+	return slices.Concat(out, privateFunctionProblems(v), n.queueExemptionProblems(v))
 }
 
 // functionProblem returns a problem of one function. The function's name is appended to command.

@@ -10,7 +10,9 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/queueaccess"
 	"github.com/perigee-edge/perigee/internal/triggerset"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/state"
@@ -20,7 +22,7 @@ import (
 func (n *Node) initQueue(mux *http.ServeMux) {
 	n.queue = queue.New(queue.Config{
 		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.handedOver.Load, Control: n.meshLink.Control, State: n.state,
-		Rollout: n.rollouts.Of, Serve: n.serveTrigger, Logger: n.log,
+		Rollout: n.rollouts.Of, InScope: n.gossip.InScope, Serve: n.serveTrigger, Logger: n.log,
 	})
 	mux.Handle("/queue/{function}/{line}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		if peer, _ := control.PeerOf(r); n.checkQueuePeekAllowed(w, r, peer) {
@@ -34,6 +36,16 @@ func (n *Node) initQueue(mux *http.ServeMux) {
 		}
 		control.WriteJSON(w, http.StatusOK, out)
 	}))
+}
+
+// queueExemptionProblems reports the senders that predate a queue's consent. They keep working, so this is only
+// informational.
+func (n *Node) queueExemptionProblems(v *perigee.View) (out []admin.Problem) {
+	for _, e := range queueaccess.ListExempt(v.Desired, n.gossip.InScope) {
+		out = append(out, functionProblem(admin.ProblemQueueExemption, admin.SeverityInfo, e.Function, "perigee queue ls",
+			fmt.Sprintf("functions that could send to the queues of %s before these needed consent still can (%s): list the intended senders under allowed_senders in its manifest", e.Function, e)))
+	}
+	return out
 }
 
 // serveQueues lists the queues that the caller may see.

@@ -71,6 +71,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkBuckets(m.State)
 	c.checkTriggers(m)
 	c.checkPrivate(m)
+	c.checkAllowedSenders(m)
 	c.checkPlatformCompatKeys(m)
 	c.checkEnvironment(m)
 	return c.problems.Err()
@@ -82,7 +83,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old := *m
 	old.Fallback, old.NotFound, old.Source, old.Warm, old.State, old.On = "", "", "", "", nil, nil
 	old.Account, old.Budget = "", perigee.Budget{}
-	old.Private, old.AllowedCallers = false, nil
+	old.Private, old.AllowedCallers, old.AllowedSenders = false, nil, nil
 	old.Environment = perigee.Environment{}
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore = nil

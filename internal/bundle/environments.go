@@ -97,6 +97,7 @@ func isolate(top *perigee.Manifest, inherit []string) *perigee.Manifest {
 		for i := range m.On {
 			m.On[i].Key = ""
 		}
+		m.AllowedSenders = nil
 	}
 	for name, b := range m.State {
 		b.Store = ""

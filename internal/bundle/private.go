@@ -2,12 +2,14 @@ package bundle
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
 )
 
-const maxAllowedCallers = 100
+const maxFunctionPatterns = 100
 
 // checkPrivate checks the keys private and allowed_callers, and rejects keys that need a public URL.
 func (c *manifestChecker) checkPrivate(m *perigee.Manifest) {
@@ -29,13 +31,28 @@ func (c *manifestChecker) checkPrivate(m *perigee.Manifest) {
 			c.addProblem(fmt.Sprintf("on[%d].key", i), "a private function has no public URL for external senders: %s", remedy)
 		}
 	}
-	if len(m.AllowedCallers) > maxAllowedCallers {
-		c.addProblem("allowed_callers", "there are %d entries: use at most %d, or a pattern like shop-*", len(m.AllowedCallers), maxAllowedCallers)
+	c.checkFunctionPatterns("allowed_callers", m.AllowedCallers)
+}
+
+// checkAllowedSenders checks the key allowed_senders.
+func (c *manifestChecker) checkAllowedSenders(m *perigee.Manifest) {
+	for _, queue := range slices.Sorted(maps.Keys(m.AllowedSenders)) {
+		key := "allowed_senders." + queue
+		if queue == "" || !slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Queue == queue }) {
+			c.addProblem(key, "there is no queue %s: name a queue that this function consumes, or remove the entry", quote(queue))
+		}
+		c.checkFunctionPatterns(key, m.AllowedSenders[queue])
+	}
+}
+
+func (c *manifestChecker) checkFunctionPatterns(key string, patterns []string) {
+	if len(patterns) > maxFunctionPatterns {
+		c.addProblem(key, "there are %d entries: use at most %d, or a pattern like shop-*", len(patterns), maxFunctionPatterns)
 		return
 	}
-	for i, pattern := range m.AllowedCallers {
+	for i, pattern := range patterns {
 		if perigee.CheckLabel(strings.ReplaceAll(pattern, "*", "x")) != nil {
-			c.addProblem(fmt.Sprintf("allowed_callers[%d]", i), "%.80q is not a function name: use a name like shop, or a pattern like shop-*", pattern)
+			c.addProblem(fmt.Sprintf("%s[%d]", key, i), "%.80q is not a function name: use a name like shop, or a pattern like shop-*", pattern)
 		}
 	}
 }

@@ -24,3 +24,20 @@ func TestPrivateManifest(t *testing.T) {
 		}
 	}
 }
+
+func TestAllowedSendersManifest(t *testing.T) {
+	for text, want := range map[string]string{
+		"q = ['shop', 'shop-*']": "",
+		"q = []":                 "",
+		"other = ['shop']":       `there is no queue "other"`,
+		"q = ['fn:shop']":        "not a function name",
+	} {
+		m, err := ParseManifest("f.toml", []byte("name = 'a'\nwasm = 'a.wasm'\non = [{ queue = 'q' }]\n[allowed_senders]\n"+text))
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got the error %v, want %q", text, err, want)
+		}
+		if err == nil && UnsupportedManifestKey(m, 6) != "allowed_senders" {
+			t.Errorf("%q is accepted for a node of the previous release", text)
+		}
+	}
+}

@@ -160,6 +160,10 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 	note("schedules", schedules)
 	note("events", events)
 	note("the sender keys of the queues", senders)
+	note("allowed_senders of the queues", slices.DeleteFunc(slices.Sorted(maps.Keys(production.AllowedSenders)), func(queue string) bool {
+		_, listed := m.AllowedSenders[queue]
+		return listed || len(production.AllowedSenders[queue]) == 0
+	}))
 	note("the external store of the buckets", stores)
 	if production.Budget != m.Budget && m.Budget == (perigee.Budget{}) {
 		notes = append(notes, "the account's budget")

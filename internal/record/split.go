@@ -22,6 +22,7 @@ var sharedManifestKeys = []struct {
 	{"environment", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Environment: m.Environment} }},
 	{"private", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Private: m.Private} }},
 	{"allowed_callers", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{AllowedCallers: m.AllowedCallers} }},
+	{"allowed_senders", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{AllowedSenders: m.AllowedSenders} }},
 	{"route", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Routes: m.Routes} }},
 	{"placement", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Placement: m.Placement} }},
 	{"on", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{On: m.On} }},

@@ -240,7 +240,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 			return p.ChangeSplit(ctx, m.Name, func(s *perigee.SplitSettings) { *s = *opt.Split })
 		}
 	}
-	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && sameJSON(&live.Live.Manifest, m) && sameJSON(live.Placement, policy)
+	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && sameManifest(live.Live.Manifest, *m) && sameJSON(live.Placement, policy)
 	same = same && slices.ContainsFunc(live.Revisions, func(r RevisionStatus) bool { return r.ID == live.Live.ID && len(r.Nodes) > 0 }) // a lost bundle is sent again
 	same = same && !m.Environment.IsPreview()                                                                                           // every deploy extends a preview's lifetime
 	if same && (live.Rollout == nil || live.Rollout.Stage != placement.StageStopped && opt.Rollout != placement.RolloutAll) {
@@ -255,6 +255,9 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	}
 	if key := bundle.UnsupportedManifestKey(m, status.Manifests); key != "" { // an older node would skip this check
 		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, bundle.ErrUnknownKey(key, string(status.Node)))
+	}
+	if m, err = p.withQueueExemptions(ctx, m, live); err != nil {
+		return Deployed{}, err
 	}
 	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{Manifest: *m, Bundle: digest, Size: size})
 	if err != nil {

@@ -107,6 +107,7 @@ const (
 	ProblemRestore             ProblemKind = "restore"              // a restore is incomplete or has failed
 	ProblemEngineOutdated      ProblemKind = "engine_outdated"      // functions use another release's language engine
 	ProblemQueue               ProblemKind = "queue"                // a queue has undelivered messages
+	ProblemQueueExemption      ProblemKind = "queue_exemption"      // functions may send to a queue without its consent
 
 	ProblemStateUnavailable ProblemKind = "state_unavailable" // a function's buckets and queues have no primary
 	ProblemStateDegraded    ProblemKind = "state_degraded"    // a replica of a function's state needs attention

@@ -130,6 +130,9 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := d.CheckAccounts(revision, pointer); err != nil {
 		return fn, plan, err
 	}
+	if err := d.CheckQueueExemptions(revision); err != nil {
+		return fn, plan, err
+	}
 	view := d.gossip.View()
 	if err := checkManifestKeysSupported(&fn.Live.Manifest, view); err != nil {
 		return fn, plan, err

@@ -47,6 +47,10 @@ type Config struct {
 	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
 	// nil, those of the live revision do.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
+
+	// InScope reports whether a key's scope covers a function. Revisions that the key deployed may then send to the
+	// function's queues without consent. If it is nil, no key covers any function.
+	InScope func(key perigee.KeyID, function string) bool
 }
 
 // Runner accepts, delivers and manages queue messages on one node. Its methods are safe for concurrent use.
@@ -62,6 +66,9 @@ type Runner struct {
 
 // New returns a Runner. It starts nothing.
 func New(c Config) *Runner {
+	if c.InScope == nil {
+		c.InScope = func(perigee.KeyID, string) bool { return false }
+	}
 	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), deadLetterKeys: map[queueID][]string{}, messageKeysWithoutTrigger: map[queueID][]string{}}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/origin"
+	"github.com/perigee-edge/perigee/internal/queueaccess"
 	"github.com/perigee-edge/perigee/internal/triggerset"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
@@ -26,14 +27,19 @@ const queueHostSuffix = ".queue.internal"
 // guestTransport intercepts the queue requests of one revision.
 type guestTransport struct {
 	runner   *Runner
-	manifest *perigee.Manifest
+	revision *perigee.Revision
 	next     http.RoundTripper
 }
 
-// Transport returns a RoundTripper for a function's outbound requests. It handles requests to queues and passes
+// RevisionTransport returns a RoundTripper for a revision's outbound requests. It handles requests to queues and passes
 // all others to next.
+func (r *Runner) RevisionTransport(rev *perigee.Revision, next http.RoundTripper) http.RoundTripper {
+	return &guestTransport{r, rev, next}
+}
+
+// Transport is RevisionTransport for a revision whose author is unknown.
 func (r *Runner) Transport(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper {
-	return &guestTransport{r, m, next}
+	return r.RevisionTransport(&perigee.Revision{Manifest: *m}, next)
 }
 
 // RoundTrip implements http.RoundTripper. An invalid queue request gets an error response, not an error.
@@ -50,22 +56,44 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	defer r.Body.Close()
 	name, function, other := strings.Cut(name, ".")
-	if other && !g.mayCallFunction(function) {
-		return textResponse(r, http.StatusForbidden, fmt.Sprintf(`%s may not send to %s: list "fn:%[2]s" under outbound in its perigee.toml`, g.manifest.Name, function)), nil
+	if other {
+		if reason := g.refusal(function, name); reason != "" {
+			return textResponse(r, http.StatusForbidden, reason), nil
+		}
 	}
-	resp := g.runner.acceptMessages(r, cmp.Or(function, g.manifest.Name), name, "", g.manifest)
+	m := &g.revision.Manifest
+	resp := g.runner.acceptMessages(r, cmp.Or(function, m.Name), name, "", m)
 	if r.Context().Err() != nil {
 		return nil, context.Cause(r.Context())
 	}
 	return resp, nil
 }
 
-// mayCallFunction reports whether the function may send requests to another one.
-func (g *guestTransport) mayCallFunction(function string) bool {
-	return slices.ContainsFunc(g.manifest.Outbound, func(s string) bool {
+// refusal explains why the revision may not send to a function's queue, or returns "".
+func (g *guestTransport) refusal(function, queueName string) string {
+	sender := g.revision.Manifest.Name
+	if !slices.ContainsFunc(g.revision.Manifest.Outbound, func(s string) bool {
 		rule, err := origin.ParseRule(s)
 		return err == nil && rule.Scheme == origin.Function && rule.Host == function
-	})
+	}) {
+		return fmt.Sprintf(`%s may not send to %s: list "fn:%[2]s" under outbound in its perigee.toml`, sender, function)
+	}
+	cfg := &g.runner.cfg
+	v := cfg.View()
+	fn := v.Desired.Functions[function]
+	if fn == nil || function == sender {
+		return ""
+	}
+	// Both revisions must agree, so a restriction applies as soon as it is deployed, and until its removal is rolled out.
+	for _, rev := range slices.Compact([]*perigee.Revision{fn.Live, triggerset.ForFunction(v, fn, cfg.Rollout).ServingRevision}) {
+		switch queueaccess.Decide(g.revision, &rev.Manifest, queueName, cfg.InScope) {
+		case queueaccess.Private:
+			return fmt.Sprintf("%s may not send to the private function %s: add %[1]q to allowed_callers in the manifest of %[2]s, and deploy it", sender, function)
+		case queueaccess.NoConsent:
+			return fmt.Sprintf("%s may not send to the queue %s of %s, which is outside the scope of the key that deployed %[1]s: add %[1]q to allowed_senders.%[2]s in the manifest of %[3]s, and deploy it", sender, queueName, function)
+		}
+	}
+	return ""
 }
 
 // Accept handles a request that posts messages to a function's queue.

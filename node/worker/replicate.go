@@ -42,7 +42,7 @@ type Replicator struct {
 	canaries         *Trials
 	secrets          *Secrets
 	state            *state.Service
-	queueTransport   func(*perigee.Manifest, http.RoundTripper) http.RoundTripper
+	queueTransport   func(*perigee.Revision, http.RoundTripper) http.RoundTripper
 	store            *bundle.Store
 	disk             *Disk
 	runtime          *runtime.Runtime
@@ -168,15 +168,18 @@ type Config struct {
 	Trials   *Trials
 	Secrets  *Secrets
 	State    *state.Service
-	Messages func(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper // intercepts queue requests
-	Store    *bundle.Store
-	Disk     *Disk
-	Runtime  *runtime.Runtime
-	Egress   *egress.Egress
-	Control  func(perigee.NodeID) http.RoundTripper
-	RTT      func(perigee.NodeID) (time.Duration, bool)
-	Metrics  *Metrics
-	Logger   *slog.Logger
+	Messages func(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper // intercepts queue requests, unless RevisionMessages is set
+
+	RevisionMessages func(rev *perigee.Revision, next http.RoundTripper) http.RoundTripper // like Messages, but can take the revision's author into account
+
+	Store   *bundle.Store
+	Disk    *Disk
+	Runtime *runtime.Runtime
+	Egress  *egress.Egress
+	Control func(perigee.NodeID) http.RoundTripper
+	RTT     func(perigee.NodeID) (time.Duration, bool)
+	Metrics *Metrics
+	Logger  *slog.Logger
 
 	Disposable bool // see node.Config
 }
@@ -185,7 +188,7 @@ type Config struct {
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
-		state: cfg.State, queueTransport: cfg.Messages, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
+		state: cfg.State, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
 		controlTransport: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable,
 		foregroundLoadSemaphore: make(chan struct{}, maxForegroundLoads), backgroundLoadSemaphore: make(chan struct{}, maxBackgroundLoads),
 		replicationInProgress: map[perigee.RevisionID]bool{}, backoffs: map[perigee.RevisionID]retryBackoff{}, peerBannedUntil: map[perigee.NodeID]time.Time{},

@@ -27,7 +27,7 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 		if o.outbound, err = e.Transport(m.Name, m.Outbound); err != nil {
 			return o, err
 		}
-		o.guestRoundTripper = r.queueTransport(m, r.state.TransportFor(m, o.outbound))
+		o.guestRoundTripper = r.queueTransport(rev, r.state.TransportFor(m, o.outbound))
 	}
 	local := map[string]http.Handler{}
 	if m.Source != "" {
@@ -47,6 +47,14 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 	}
 	o.nextHandler = o.originProxy
 	return o, nil
+}
+
+// queueTransport returns the transport that intercepts a revision's queue requests.
+func (cfg Config) queueTransport(rev *perigee.Revision, next http.RoundTripper) http.RoundTripper {
+	if cfg.RevisionMessages != nil {
+		return cfg.RevisionMessages(rev, next)
+	}
+	return cfg.Messages(&rev.Manifest, next)
 }
 
 // nextHandlerFor returns the next handler for a request. clientPath is what the client sent, and guestPath what the

@@ -1,0 +1,33 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/queueaccess"
+)
+
+// withQueueExemptions returns a copy of m with the queue exemptions that it takes over from the live revision. live is
+// nil for a new function.
+func (p *Person) withQueueExemptions(ctx context.Context, m *perigee.Manifest, live *FunctionStatus) (*perigee.Manifest, error) {
+	var was *perigee.Manifest
+	if live != nil {
+		was = &live.Live.Manifest
+	}
+	out := *m
+	if out.QueueExemptions = queueaccess.Carry(was, m); out.QueueExemptions == nil || was != nil && was.QueueExemptions != nil {
+		return &out, nil
+	}
+	nodes, err := p.Nodes(ctx)
+	if slices.ContainsFunc(nodes, func(n NodeStatus) bool { return queueaccess.IsTooOld(&n.Peer) }) {
+		out.QueueExemptions = nil // consent starts when all nodes are upgraded
+	}
+	return &out, err
+}
+
+// sameManifest reports whether two manifests are equal in all that their authors wrote.
+func sameManifest(a, b perigee.Manifest) bool {
+	a.QueueExemptions, b.QueueExemptions = nil, nil
+	return sameJSON(&a, &b)
+}
