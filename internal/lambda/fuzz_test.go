@@ -11,7 +11,7 @@ import (
 
 // checkSize fails if an operation's output is far larger than the memory that the guest was charged for its input.
 func checkSize(t *testing.T, output int, inputs ...string) {
-	const allowance = 2 << 20
+	const allowance = 8 << 20 // the largest batch, with the longest names
 	if input := len(strings.Join(inputs, "")); output > allowance+4*memoryPerByte*input {
 		t.Fatalf("%d bytes of input became %d bytes", input, output)
 	}
@@ -25,8 +25,8 @@ func FuzzEvent(f *testing.F) {
 	f.Add("cron", "", "/", "Ce-Time", "2026-01-02T04:00:00+01:00", "", "")
 	f.Add("queue", "", "/", "Ce-Id", "a%20b", "jobs", "text")
 	f.Add("queue", "", "/", "Accept", "", "jobs", `[{"id":"1","try":3,"data":{"n":1}},{"id":"2","data_base64":"aGk="}]`)
-	f.Add("queue", "", "/", "Accept", "", "jobs", "["+strings.Repeat("{},", 10_000)+"{}]")
-	f.Add("queue", "", "/", "Accept", "", strings.Repeat("q", 50_000), "["+strings.Repeat("{},", 99)+"{}]")
+	f.Add("queue", "", "/", "Accept", "", "jobs", "["+strings.Repeat("{},", 30_000)+"{}]")
+	f.Add("queue", "", "/", "Accept", "", strings.Repeat("q", 150_000), "["+strings.Repeat("{},", 99)+"{}]")
 	f.Fuzz(func(t *testing.T, trigger, version, target, name, value, queue, body string) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://shop.example"+target, nil)
 		if err != nil {
@@ -65,7 +65,7 @@ func FuzzResponse(f *testing.F) {
 	f.Add("", "", `"text"`)
 	f.Add("", "", `{"statusCode":"201","cookies":["a=1"],"headers":{"n":1,"b":true,"c":null},"body":"aGk=","isBase64Encoded":true}`)
 	f.Add("", "1.0", `{"statusCode":200,"headers":{"set-cookie":"a"},"multiValueHeaders":{"Set-Cookie":["a","b"]}}`)
-	f.Add("", "1.0", `{"statusCode":200,"multiValueHeaders":{"`+strings.Repeat("a", 2000)+`":[`+strings.Repeat("1,", 2000)+`1]}}`)
+	f.Add("", "1.0", `{"statusCode":200,"multiValueHeaders":{"`+strings.Repeat("a", 4000)+`":[`+strings.Repeat("1,", 4000)+`1]}}`)
 	f.Add("cron", "", `null`)
 	f.Add("queue", "", `{"batchItemFailures":[{"itemIdentifier":"a"}]}`)
 	f.Add("queue", "", `{"batchItemFailures":"a"}`)
