@@ -5,6 +5,8 @@
 // keeps its default while an empty one overrides it. It then validates the struct and calls Doc.AddPositions to add positions
 // to any problems.
 //
+// The files of other tools, such as Wrangler, may have unknown keys. CheckKeys names them in warnings.
+//
 // The package is stateless and starts no goroutines. Only the Read functions perform I/O. Input size limits bound its
 // time and memory use.
 package strict
