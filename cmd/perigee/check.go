@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/internal/pyproject"
+	"github.com/perigee-edge/perigee/internal/strict"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -165,7 +166,7 @@ func (c *checkResult) checkProject(path string, o project.Options) {
 }
 
 func (c *checkResult) checkManifestFile(path string) {
-	b, err := os.ReadFile(path)
+	b, err := strict.ReadFile(path)
 	if err != nil {
 		c.addProblem(err)
 		return

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -123,13 +124,24 @@ func (d *devSession) isBuildOutput(path string) bool {
 // trigger the next build.
 type fileDigests map[string]perigee.Digest
 
+// digestOfFile hashes a file of any size in constant memory. The digest of a deleted file or a directory is zero.
+func digestOfFile(file string) perigee.Digest {
+	f, err := os.Open(file)
+	if err != nil {
+		return perigee.Digest{}
+	}
+	defer f.Close()
+	h := digest.New()
+	if _, err := io.Copy(h, f); err != nil {
+		return perigee.Digest{}
+	}
+	return digest.FromHash(h)
+}
+
 // changedFiles returns the names of the files whose content has changed, abbreviated after three.
 func (c fileDigests) changedFiles(files map[string]bool) (names []string) {
 	for _, file := range slices.Sorted(maps.Keys(files)) {
-		var sum perigee.Digest // zero for a deleted file or a directory
-		if b, err := os.ReadFile(file); err == nil {
-			sum = digest.Sum(b)
-		}
+		sum := digestOfFile(file)
 		if before, known := c[file]; known && before == sum {
 			continue
 		}

@@ -29,11 +29,11 @@ type ignoreList struct{ rules gitignore.Rules }
 
 // readIgnoreList reads the ignore file of a directory, if it has one, and appends extra rules.
 func readIgnoreList(dir fs.FS, extra string) (ignoreList, error) {
-	text, err := fs.ReadFile(dir, ignoreFile)
+	text, err := strict.ReadThirdPartyConfigFS(dir, ignoreFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return ignoreList{}, err
 	}
-	rules, err := gitignore.Parse(ignoreFile, "", strings.ToLower(string(strict.NormalizeEncoding(text))+extra))
+	rules, err := gitignore.Parse(ignoreFile, "", strings.ToLower(string(text)+extra))
 	return ignoreList{rules}, err
 }
 
