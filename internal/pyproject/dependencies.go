@@ -3,13 +3,14 @@ package pyproject
 import (
 	"context"
 	"fmt"
-	"os"
 	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/strict"
 )
 
 // developmentTools are large packages of a virtual environment that apps do not import.
@@ -88,7 +89,7 @@ var setuptoolsMappingPattern = regexp.MustCompile(`'\w+': '(/[^']+)'`)
 // editableInstallDirs returns the directories that editable installs add to the search path.
 func editableInstallDirs(site string) (dirs []string) {
 	for _, name := range slices.Concat(glob(site, "*.pth"), glob(site, "__editable__*.py")) {
-		text, _ := os.ReadFile(filepath.Join(site, name)) // Python skips unreadable files too
+		text, _ := strict.ReadSource(filepath.Join(site, name)) // Python skips unreadable files too
 		for line := range strings.Lines(string(text)) {
 			if filepath.IsAbs(line) {
 				dirs = append(dirs, strings.TrimSpace(line))

@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/strict"
 )
 
 var (
@@ -69,7 +71,7 @@ func Root(dir string) string {
 // It returns an empty file if there is none.
 func Detect(dir string) (file, attribute string) {
 	for _, name := range []string{"Procfile", "Dockerfile", "app.yaml"} {
-		text, _ := os.ReadFile(filepath.Join(dir, name)) // the file is optional
+		text, _ := strict.ReadSource(filepath.Join(dir, name)) // the file is optional
 		command := serverCommandPattern.FindSubmatch(text)
 		if command == nil {
 			continue
@@ -127,7 +129,7 @@ func findAppDefinition(dir string) string {
 }
 
 func fileMatches(pattern *regexp.Regexp, dir, file string) bool {
-	text, _ := os.ReadFile(filepath.Join(dir, file)) // Collect reports unreadable files
+	text, _ := strict.ReadSource(filepath.Join(dir, file)) // Collect reports unreadable files
 	return pattern.Match(text)
 }
 

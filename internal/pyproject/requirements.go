@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pelletier/go-toml/v2"
-
 	"github.com/perigee-edge/perigee/internal/strict"
 )
 
@@ -26,6 +24,13 @@ type requirements struct {
 	lockedVersions []string // name==version, from a lock file
 	needsUV        bool     // the project names package sources that pip would ignore
 	cacheKeyInput  []byte   // the text of all files that were read, for the cache key
+
+	included map[includedFile]bool // the requirements and constraints files that have been read
+}
+
+type includedFile struct {
+	path     string
+	required bool
 }
 
 var (
@@ -34,22 +39,24 @@ var (
 	// unconditionalRequirementPattern matches a requirement that has a name and no environment marker.
 	unconditionalRequirementPattern = regexp.MustCompile(`^([A-Za-z0-9][\w.-]*)(?:$|[\s\[(<>=!~@][^;]*$)`)
 
-	errUnsupportedDeclaration = errors.New("cannot install the dependencies from this file: install them into .venv, or export them to requirements.txt")
+	errUnsupportedDeclaration = errors.New(pyprojectFile + ": cannot install the dependencies from this file: install them into .venv, or export them to requirements.txt")
 )
 
 // readRequirements reads the declarations in a directory. After an error, the result holds those read so far.
 func readRequirements(dir string) (r *requirements, err error) {
-	r = &requirements{dir: dir}
+	r = &requirements{dir: dir, included: map[includedFile]bool{}}
 	switch {
 	case exists(dir, requirementsFile):
 		r.file = requirementsFile
-		err = r.readRequirementsFile(filepath.Join(dir, r.file), true, nil)
+		if err = r.readRequirementsFile(filepath.Join(dir, r.file), true, nil); err != nil {
+			err = fmt.Errorf("%s: %w", r.file, err)
+		}
 	case exists(dir, pyprojectFile):
 		r.file = pyprojectFile
 		err = r.readPyproject()
 	}
 	if err != nil {
-		return r, fmt.Errorf("%s: %w", r.file, err)
+		return r, err
 	}
 	if len(r.specifiers) == 0 && !r.needsUV {
 		r.file = ""
@@ -68,11 +75,15 @@ func (r *requirements) readRequirementsFile(file string, required bool, parents 
 	if slices.Contains(parents, file) {
 		return fmt.Errorf("%s includes itself", file)
 	}
+	if r.included[includedFile{file, required}] { // files that each include the next one twice would take exponential time
+		return nil
+	}
+	r.included[includedFile{file, required}] = true
 	text, err := r.read(file)
 	if err != nil {
 		return err
 	}
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.FieldsFuncSeq(string(text), isLineBreak) {
 		line = strings.TrimSpace(line)
 		if match := nestedRequirementsPattern.FindStringSubmatch(line); match != nil && !strings.Contains(line, "://") {
 			nested := match[2]
@@ -89,12 +100,17 @@ func (r *requirements) readRequirementsFile(file string, required bool, parents 
 	return nil
 }
 
+// isLineBreak matches the characters at which pip splits a requirements file, those of str.splitlines.
+func isLineBreak(r rune) bool {
+	return strings.ContainsRune("\n\r\v\f\x1c\x1d\x1e\u0085\u2028\u2029", r)
+}
+
 func (r *requirements) readTOML(name string, v any) error {
 	text, err := r.read(filepath.Join(r.dir, name))
 	if err != nil {
 		return err
 	}
-	return toml.Unmarshal(text, v)
+	return strict.DecodeThirdPartyTOML(name, text, v)
 }
 
 func (r *requirements) readPyproject() error {
@@ -162,7 +178,7 @@ func (r *requirements) readLockFile() error {
 			Package []struct{ Name, Version string }
 		}
 		if err := r.readTOML(name, &lock); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
+			return err
 		}
 		for i, p := range lock.Package {
 			if isLast := i+1 == len(lock.Package) || lock.Package[i+1].Name != p.Name; isLast && p.Version != "" {

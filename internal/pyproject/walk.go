@@ -18,7 +18,7 @@ import (
 
 // These bounds stop the walk early in a directory that could never fit into a bundle.
 const (
-	maxProjectBytes = 256 << 20
+	maxProjectBytes = strict.MaxSourceBytes
 	maxProjectFiles = 100_000
 )
 
@@ -71,7 +71,7 @@ func inheritedGitRules(dir string) (rules gitignore.Rules, apply bool) {
 }
 
 func readIgnoreRules(file, prefix string) (gitignore.Rules, error) {
-	text, err := os.ReadFile(file)
+	text, err := strict.ReadSource(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
