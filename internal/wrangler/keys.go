@@ -5,9 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/strict"
 )
 
 // unsupportedBindings maps the keys of bindings that Perigee lacks to their product names and, where one exists, an alternative.
@@ -34,37 +35,66 @@ var unsupportedBindings = map[string]struct{ product, alternative string }{
 	"unsafe":                    {product: "unsafe bindings"},
 }
 
-// silentlyIgnoredKeys lists keys that only concern Cloudflare's tools or dashboard. They are accepted without a warning.
-var silentlyIgnoredKeys = strings.Fields(`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env logpush
-	migrations minify no_bundle node_compat observability preserve_file_names preview_urls previews send_metrics
-	upload_source_maps usage_model`)
+// knownKeys lists the keys other than unsupportedBindings, after an environment has been selected.
+var knownKeys = strict.Table{
+	`name main compatibility_date compatibility_flags workers_dev route routes pages_build_output_dir define alias
+	tsconfig keep_names vars`: strict.Accepted,
 
-// ignoredKeyAdvice maps keys that are ignored with a warning to their counterparts in Perigee.
-var ignoredKeyAdvice = map[string]string{
-	"placement":                "use [placement] in perigee.toml",
-	"compliance_region":        "use placement.residency in perigee.toml",
-	"limits":                   "use [limits] in perigee.toml",
-	"tail_consumers":           "use `perigee logs`",
-	"streaming_tail_consumers": "use `perigee logs`",
+	// These only concern Cloudflare's tools or dashboard.
+	`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env logpush migrations minify no_bundle
+	node_compat observability preserve_file_names preview_urls previews send_metrics upload_source_maps usage_model`: strict.Accepted,
+
+	"assets": strict.Table{
+		"directory binding html_handling not_found_handling run_worker_first": strict.Accepted,
+		"serve_directly experimental_serve_directly": strict.Choice(func(value any) strict.Rule {
+			if value == true {
+				return strict.Accepted
+			}
+			return strict.Rejected("is not supported, and the assets would bypass the Worker without it: use run_worker_first")
+		}),
+	},
+	"build":                 strict.Table{"command cwd watch_dir": strict.Accepted},
+	"rules":                 strict.Table{"type globs fallthrough": strict.Accepted},
+	"secrets":               strict.Table{"required": strict.Accepted},
+	"secrets_store_secrets": strict.Table{"binding store_id secret_name": strict.Accepted},
+	"kv_namespaces":         strict.Table{"binding id preview_id remote": strict.Accepted},
+	"hyperdrive":            strict.Table{"binding id localConnectionString": strict.Accepted},
+	"services":              strict.Table{"binding service environment entrypoint props remote": strict.Accepted},
+	"triggers":              strict.Table{"crons": strict.Accepted},
+	"queues": strict.Table{
+		"producers": strict.Table{"binding queue delivery_delay remote": strict.Accepted},
+		"consumers": strict.Table{"queue type max_batch_size max_batch_timeout max_retries max_concurrency retry_delay dead_letter_queue": strict.Accepted},
+	},
+
+	"placement":         strict.Ignored("use [placement] in perigee.toml"),
+	"compliance_region": strict.Ignored("use placement.residency in perigee.toml"),
+	"limits":            strict.Ignored("use [limits] in perigee.toml"),
+	"tail_consumers streaming_tail_consumers": strict.Ignored("use `perigee logs`"),
+}
+
+// generatedKeys are the internal keys and defaults that a build writes into its copy of the configuration.
+var generatedKeys = strict.Table{
+	"configPath userConfigPath topLevelName definedEnvironments targetEnvironment jsx_factory jsx_fragment python_modules": strict.Accepted,
 }
 
 // isInheritedKey reports whether an environment inherits a top-level key.
 func isInheritedKey(key string) bool {
 	return slices.Contains(strings.Fields(`name main compatibility_date compatibility_flags workers_dev route routes
-		assets pages_build_output_dir build alias rules tsconfig keep_names triggers limits placement site
+		assets pages_build_output_dir build alias rules tsconfig keep_names triggers limits placement compliance_region site
 		text_blobs data_blobs wasm_modules`), key)
 }
 
-func isSupportedKey(key string) bool {
-	return slices.ContainsFunc(reflect.VisibleFields(reflect.TypeFor[Config]()), func(f reflect.StructField) bool { return f.Tag.Get("json") == key })
-}
-
 // checkKeys rejects unsupported bindings, including kinds that are newer than this package, and warns about other
-// unknown keys. A generated file contains internal keys of Wrangler, which need no warning.
+// unknown keys at any depth.
 func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool) error {
+	rules := knownKeys
+	if generated {
+		rules = rules.With(generatedKeys)
+	}
 	var errs []error
+	settings := maps.Clone(keys) // without the unsupported bindings
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		if isSupportedKey(key) || slices.Contains(silentlyIgnoredKeys, key) || isEmpty(keys[key]) {
+		if _, listed := rules.Lookup(key); listed || strict.IsEmpty(keys[key]) {
 			continue
 		}
 		kind, known := unsupportedBindings[key]
@@ -75,6 +105,7 @@ func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool)
 			}
 		}
 		for _, name := range names {
+			delete(settings, key)
 			switch {
 			case slices.Contains(ignore, name):
 			case generated && key == "images":
@@ -85,22 +116,10 @@ func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool)
 					c.File, key, name, cmp.Or(kind.product, key), cmp.Or(kind.alternative, "remove it")))
 			}
 		}
-		if len(names) == 0 && (ignoredKeyAdvice[key] != "" || !generated) {
-			c.Warnings = append(c.Warnings, fmt.Sprintf("%s: %s is ignored: %s", c.File, key, cmp.Or(ignoredKeyAdvice[key], "docs/migrate.md lists the supported keys")))
-		}
 	}
-	return errors.Join(errs...)
-}
-
-// isEmpty reports whether a value contains nothing but empty lists and objects.
-func isEmpty(value any) bool {
-	switch v := value.(type) {
-	case map[string]any:
-		return isEmpty(slices.Collect(maps.Values(v)))
-	case []any:
-		return !slices.ContainsFunc(v, func(item any) bool { return !isEmpty(item) })
-	}
-	return value == nil
+	warnings, err := strict.CheckKeys(c.File, settings, rules)
+	c.Warnings = append(c.Warnings, warnings...)
+	return errors.Join(append(errs, err)...)
 }
 
 // collectFieldValues recursively collects the string values of all fields with the given name.

@@ -14,8 +14,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pelletier/go-toml/v2"
-
 	"github.com/perigee-edge/perigee/internal/strict"
 )
 
@@ -73,6 +71,7 @@ type Binding struct{ Binding, ID string }
 // Service is a binding to another Worker.
 type Service struct {
 	Binding, Service, Entrypoint string
+	Environment                  string // Load has already added it to Service
 	Props                        map[string]any
 }
 
@@ -94,6 +93,9 @@ type Consumer struct {
 	RetryDelay      *int   `json:"retry_delay"` // seconds
 	DeadLetterQueue string `json:"dead_letter_queue"`
 }
+
+// defaultServiceEnvironment is the name by which a service binding selects the top level of another Worker.
+const defaultServiceEnvironment = "production"
 
 // redirectFile points to a configuration that a framework's build has generated. That configuration takes precedence.
 const redirectFile = ".wrangler/deploy/config.json"
@@ -137,7 +139,15 @@ func Load(dir, environment string, ignore []string) (*Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
-	return c, strict.DecodeJSONC(file, text, c)
+	if err := strict.DecodeJSONC(file, text, c); err != nil {
+		return nil, err
+	}
+	for i, s := range c.Services {
+		if s.Environment != "" && s.Environment != defaultServiceEnvironment {
+			c.Services[i].Service += "-" + s.Environment
+		}
+	}
+	return c, nil
 }
 
 // followRedirect returns the configuration file to use, and whether a build generated it.
@@ -161,20 +171,15 @@ func followRedirect(dir string) (file string, generated bool, err error) {
 
 func readConfigFile(file string) (keys map[string]any, err error) {
 	if filepath.Ext(file) != ".toml" {
-		return keys, strict.ReadJSONC(file, &keys)
+		err = strict.ReadJSONC(file, &keys)
+		return keys, err
 	}
 	text, err := strict.ReadThirdPartyConfig(file)
 	if err != nil {
 		return nil, err
 	}
-	if err := toml.Unmarshal(text, &keys); err != nil {
-		if syntax, ok := errors.AsType[*toml.DecodeError](err); ok {
-			line, column := syntax.Position()
-			file = fmt.Sprintf("%s:%d:%d", file, line, column)
-		}
-		return nil, fmt.Errorf("%s: %w", file, err)
-	}
-	return keys, nil
+	err = strict.DecodeThirdPartyTOML(file, text, &keys)
+	return keys, err
 }
 
 // selectEnvironment applies an environment's keys. As in Wrangler, variables and bindings are not inherited, and the
