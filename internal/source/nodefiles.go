@@ -1,7 +1,6 @@
 package source
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"io/fs"
@@ -10,6 +9,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/strict"
 )
 
 // maxIncludedBytes bounds the files that node:fs can read, because they are held in the function's memory.
@@ -100,8 +101,7 @@ func (p *resolver) dynamicRequireModule() (string, error) {
 		}
 	}
 	var project struct{ Dependencies map[string]any }
-	content, _ := os.ReadFile(filepath.Join(p.dir, "package.json"))           // package.json is optional
-	_ = json.Unmarshal(bytes.TrimPrefix(content, []byte("\ufeff")), &project) // esbuild reports syntax errors
+	_ = strict.ReadJSONC(filepath.Join(p.dir, "package.json"), &project) // the file is optional, and esbuild reports syntax errors
 	for _, name := range viewEngines {
 		if project.Dependencies[name] != nil {
 			add(name, name)

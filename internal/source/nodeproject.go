@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
+
+	"github.com/perigee-edge/perigee/internal/strict"
 )
 
 // Many packages have separate builds for Node.js and for browsers or Workers, and they differ in features: only the
@@ -24,7 +25,7 @@ var (
 
 // isNodeEntry reports whether an entry file starts a server or exports a Lambda handler, and has no fetch handler.
 func isNodeEntry(file string) bool {
-	text, _ := os.ReadFile(file) // esbuild reports the error
+	text, _ := strict.ReadSource(file) // esbuild reports the error
 	return nodeEntryPattern.Match(text) && !fetchHandlerPattern.Match(text)
 }
 

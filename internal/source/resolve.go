@@ -4,9 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
+
+	"github.com/perigee-edge/perigee/internal/strict"
 )
 
 // resolver finds the built-in modules and rejects files outside the project.
@@ -20,8 +24,13 @@ type resolver struct {
 }
 
 func (p *resolver) setup(b esbuild.PluginBuild) {
-	// Register this check first, so that it also covers the files that later callbacks load.
+	var totalBytes atomic.Int64
+	// Register these checks first, so that they also cover the files that later callbacks load.
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
+		if info, err := os.Stat(a.Path); err == nil && totalBytes.Add(info.Size()) > strict.MaxSourceBytes {
+			totalBytes.Add(-info.Size()) // the smaller files that follow are not at fault
+			return r, fmt.Errorf("the program exceeds %d MiB at %s, which has %d MiB: keep large data in a bucket", strict.MaxSourceBytes>>20, a.Path, info.Size()>>20)
+		}
 		return r, p.checkInsideProject(a.Path)
 	})
 	p.platform.setup(b, p.dir)
@@ -33,6 +42,22 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 	}
 	setupLibraryHooks(b)
 	p.setupNodeProject(b)
+}
+
+// checkBundlerConfigs applies the limits on size and nesting to the files that esbuild reads by itself, from the entry
+// point's directory up to the root. Other errors are left to esbuild.
+func checkBundlerConfigs(dir, root string) error {
+	for dir := range Ancestors(dir) {
+		if !Contains(root, dir) {
+			break
+		}
+		for _, name := range []string{"package.json", "tsconfig.json", "jsconfig.json"} {
+			if err := strict.ReadJSONC(filepath.Join(dir, name), new(any)); errors.Is(err, strict.ErrTooLarge) || errors.Is(err, strict.ErrTooDeep) {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // checkInsideProject rejects a file that is outside the project.

@@ -23,6 +23,8 @@ type Program struct {
 	Inputs []string          // absolute paths of the bundled source files
 	Notes  []string          // warnings for the author
 
+	ServiceWorker bool // the program expects its variables and bindings as globals
+
 	unadaptedScript []byte // the script before adaptToEngine
 }
 
@@ -59,6 +61,9 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		return bundlePython(dir, name, o)
 	}
 	root := Root(dir)
+	if err := checkBundlerConfigs(filepath.Dir(filepath.Join(dir, name)), root); err != nil {
+		return nil, err
+	}
 	deno, err := newDenoResolver(filepath.Dir(filepath.Join(dir, name)), root)
 	if err != nil {
 		return nil, err
@@ -83,6 +88,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		}
 		needed := neededModules(program.Files[scriptName], optional)
 		if len(needed) == len(optional) {
+			program.ServiceWorker = p.isServiceWorker(filepath.Join(dir, name), program.Inputs)
 			program.Inputs = append(program.Inputs, p.includedFiles...)
 			rewriteMainModuleChecks(program.Files[scriptName], name)
 			warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
