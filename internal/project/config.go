@@ -187,6 +187,9 @@ func (p *Project) bundlerPlatformOptions() source.Platform {
 	for _, b := range config.Bindings {
 		platform.Modules = append(platform.Modules, bindingTypes[b.Type].module)
 	}
+	if config.BindingsAreGlobals {
+		platform.Modules = append(platform.Modules, "variables")
+	}
 	if len(config.Triggers) > 0 {
 		platform.Modules = append(platform.Modules, "triggers")
 	}

@@ -58,15 +58,18 @@ func (p *Project) detectLambda() error {
 			return err
 		}
 		stack := &lambdaStack{p, map[string]string{}}
-		apply := stack.applyServerless
+		apply, keys := stack.applyServerless, serverlessKeys
 		if strings.HasPrefix(name, "template") {
-			if apply = stack.applySAM; !strings.Contains(string(text), samFunctionType) {
+			if apply, keys = stack.applySAM, samKeys; !strings.Contains(string(text), samFunctionType) {
 				continue
 			}
 		}
 		p.jsRuntimeConfig.Lambda.Routes, p.platform.Modules, p.platform.Node = []lambdaRoute{}, []string{"lambda"}, true
 		root, err := parseYAML(text)
 		if err == nil {
+			if err := p.checkKeys(file, root.value, keys); err != nil {
+				return err
+			}
 			err = apply(root)
 		}
 		if err == nil && len(p.jsRuntimeConfig.Lambda.Routes)+len(p.jsRuntimeConfig.Triggers) == 0 {
@@ -177,25 +180,5 @@ func (s *lambdaStack) addQueue(to handlerRef, arn yamlValue, batch int) error {
 	}
 	s.warn("the SQS queue %s becomes the unordered Perigee queue %q: messages that are sent to AWS do not arrive there", name, toDNSLabel(name))
 	s.addTrigger(perigee.Trigger{Queue: toDNSLabel(name), Path: "/queues/" + toDNSLabel(name), Batch: cmp.Or(batch, defaultSQSBatchSize)}, trigger{Name: name, LambdaHandler: to})
-	return nil
-}
-
-// checkAPIGatewaySettings rejects settings with which AWS restricts or changes the events of a handler, and warns about CORS.
-func (s *lambdaStack) checkAPIGatewaySettings(settings yamlValue) error {
-	for _, key := range settings.keys() {
-		if value := settings.get(key).text(); value == "false" || value == "NONE" || value == "lambda-proxy" {
-			continue
-		}
-		switch strings.ToLower(key) {
-		case "auth", "authtype", "authorizer", "private", "resourcepolicy":
-			return fmt.Errorf("%s is not supported, and the handler would be public without it: check credentials in the handler and remove the key", key)
-		case "filtercriteria", "filterpatterns", "integration", "definitionbody", "definitionuri", "inputpath", "inputtransformer":
-			return fmt.Errorf("%s is not supported: move its logic into the handler", key)
-		case "cors", "corsconfiguration":
-			if warning := key + " is ignored: answer OPTIONS requests and set CORS headers in the handler"; !slices.Contains(s.warnings, warning) {
-				s.warn("%s", warning)
-			}
-		}
-	}
 	return nil
 }

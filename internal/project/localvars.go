@@ -93,7 +93,7 @@ func (p *Project) embeddedVariableWarnings(wasm []byte) (warnings []string) {
 	entries, _ := os.ReadDir(p.Dir) // the compiler cannot have read an unreadable file either
 	for _, entry := range entries {
 		if file := filepath.Join(p.Dir, entry.Name()); dotenv.IsFile(file) && entry.Type().IsRegular() {
-			if text, _ := os.ReadFile(file); len(text) >= minEmbeddedFileBytes && bytes.Contains(wasm, text) {
+			if text, _ := strict.ReadSource(file); len(text) >= minEmbeddedFileBytes && bytes.Contains(wasm, text) {
 				warnings = append(warnings, fmt.Sprintf("the module embeds %s, so its values are stored unencrypted on the nodes: upload passwords with `perigee secret import` instead", entry.Name()))
 			}
 		}

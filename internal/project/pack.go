@@ -69,14 +69,12 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 	if p.entryFile != "" && !exists(p.Dir, p.entryFile) {
 		return nil, fmt.Errorf("the entry point %s does not exist: %s", filepath.Join(p.Dir, p.entryFile), buildFirstAdvice)
 	}
-	o := source.Options{Warm: m.WarmPaths(), Shared: m.Isolation == "shared", Include: m.Include, Platform: p.bundlerPlatformOptions()}
-	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
-	if mode, ok := m.Env["NODE_ENV"]; ok {
-		define := map[string]string{"process.env.NODE_ENV": fmt.Sprintf("%q", mode)}
-		maps.Copy(define, o.Platform.Define)
-		o.Platform.Define = define
+	program, err := p.bundleJavaScript()
+	// The format is only known once the program has been built and its imports have been resolved.
+	if err == nil && program.ServiceWorker != p.jsRuntimeConfig.BindingsAreGlobals {
+		p.jsRuntimeConfig.BindingsAreGlobals = program.ServiceWorker
+		program, err = p.bundleJavaScript()
 	}
-	program, err := source.Bundle(p.Dir, cmp.Or(p.entryFile, m.Source), o)
 	if err != nil {
 		return nil, err
 	}
@@ -88,6 +86,18 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 		m.Assets.HTMLHandling = defaultHTMLHandling
 	}
 	return program, nil
+}
+
+func (p *Project) bundleJavaScript() (*source.Program, error) {
+	m := p.Manifest
+	o := source.Options{Warm: m.WarmPaths(), Shared: m.Isolation == "shared", Include: m.Include, Platform: p.bundlerPlatformOptions()}
+	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
+	if mode, ok := m.Env["NODE_ENV"]; ok {
+		define := map[string]string{"process.env.NODE_ENV": fmt.Sprintf("%q", mode)}
+		maps.Copy(define, o.Platform.Define)
+		o.Platform.Define = define
+	}
+	return source.Bundle(p.Dir, cmp.Or(p.entryFile, m.Source), o)
 }
 
 // locateStaticFiles returns a directory and the path of the static files below it, and checks their routing rules.

@@ -14,6 +14,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -210,6 +211,9 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 		}
 	}
 	p.entryFile = cmp.Or(p.entryFile, file)
+	if slices.Contains(strings.Split(filepath.ToSlash(p.entryFile), "/"), "_worker.js") { // a Pages project needs no configuration
+		p.staticIgnoreRules = pagesPrivateFiles
+	}
 	for _, detect := range []func() error{p.detectLambda, p.detectGo, p.detectPythonProject, p.detectVercel, p.detectEntry, p.detectPython} {
 		if p.entryFile != "" || p.platform.Functions != nil {
 			break
@@ -281,6 +285,26 @@ func (p *Project) relativeToProject(configFile, path string) string {
 
 func (p *Project) warn(format string, args ...any) {
 	p.warnings = append(p.warnings, fmt.Sprintf(format, args...))
+}
+
+// checkKeys warns about the ignored keys of another platform's configuration, and returns an error for rejected ones.
+func (p *Project) checkKeys(file string, document any, rule strict.Rule) error {
+	warnings, err := strict.CheckKeys(file, document, rule)
+	p.warnings = append(p.warnings, warnings...)
+	return err
+}
+
+// foreignNamePattern matches the names of which toDNSLabel drops no letter.
+var foreignNamePattern = regexp.MustCompile(`^[_-]*[A-Za-z0-9][\w-]*$`)
+
+const foreignNameAdvice = "use ASCII letters, digits, hyphens and underscores"
+
+// checkFunctionName rejects an invalid name in another platform's configuration, unless the function has another name.
+func (p *Project) checkFunctionName(key, name string) error {
+	if name == "" || p.Manifest.Name != "" || p.options.Name != "" || foreignNamePattern.MatchString(name) {
+		return nil
+	}
+	return fmt.Errorf("%s: invalid name %q: %s, or set name in %s", key, name, foreignNameAdvice, bundle.ManifestName)
 }
 
 // toDNSLabel converts a name from another platform to the form of Perigee's function, bucket and queue names.

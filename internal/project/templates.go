@@ -11,19 +11,11 @@ const samFunctionType = "AWS::Serverless::Function"
 
 // applySAM reads an AWS SAM template.
 func (s *lambdaStack) applySAM(root yamlValue) error {
-	if err := cmp.Or(s.checkAPIGatewaySettings(root.get("Globals", "Api")), s.checkAPIGatewaySettings(root.get("Globals", "HttpApi"))); err != nil {
-		return fmt.Errorf("section Globals: %w", err)
-	}
 	for _, name := range root.get("Resources").keys() {
-		var err error
-		switch resource := root.get("Resources", name); resource.get("Type").text() {
-		case samFunctionType:
-			err = s.addSAMFunction(name, resource.get("Properties"), root.get("Globals", "Function"))
-		case "AWS::Serverless::Api", "AWS::Serverless::HttpApi":
-			err = s.checkAPIGatewaySettings(resource.get("Properties"))
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
+		if resource := root.get("Resources", name); resource.get("Type").text() == samFunctionType {
+			if err := s.addSAMFunction(name, resource.get("Properties"), root.get("Globals", "Function")); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
 		}
 	}
 	return nil
@@ -36,14 +28,14 @@ func (s *lambdaStack) addSAMFunction(name string, function, globals yamlValue) e
 	if err != nil {
 		return err
 	}
-	if url := get("FunctionUrlConfig"); url.value != nil {
-		if err := cmp.Or(s.checkAPIGatewaySettings(url), s.addRoute(to, "2.0", "", "")); err != nil {
+	if get("FunctionUrlConfig").value != nil {
+		if err := s.addRoute(to, "2.0", "", ""); err != nil {
 			return err
 		}
 	}
 	for _, id := range function.get("Events").keys() {
 		event := function.get("Events", id, "Properties")
-		if event.get("Enabled").text() == "false" || event.get("State").text() == "DISABLED" {
+		if event.isDisabled() {
 			continue
 		}
 		switch kind := function.get("Events", id, "Type").text(); kind {
@@ -58,7 +50,7 @@ func (s *lambdaStack) addSAMFunction(name string, function, globals yamlValue) e
 		default:
 			err = fmt.Errorf("%s events are not supported: only Api, HttpApi, Schedule and SQS are", kind)
 		}
-		if err = cmp.Or(err, s.checkAPIGatewaySettings(event)); err != nil {
+		if err != nil {
 			return fmt.Errorf("event %s: %w", id, err)
 		}
 	}
@@ -69,22 +61,22 @@ func (s *lambdaStack) addSAMFunction(name string, function, globals yamlValue) e
 func (s *lambdaStack) applyServerless(root yamlValue) error {
 	provider := root.get("provider")
 	if service := root.get("service").text(); !strings.Contains(service, "${") {
+		if err := s.checkFunctionName("service", service); err != nil {
+			return err
+		}
 		s.Manifest.Name = cmp.Or(s.Manifest.Name, toDNSLabel(service))
-	}
-	if err := cmp.Or(s.checkAPIGatewaySettings(provider.get("httpApi")), s.checkAPIGatewaySettings(provider.get("apiGateway"))); err != nil {
-		return fmt.Errorf("provider: %w", err)
 	}
 	for _, name := range root.get("functions").keys() {
 		function := root.get("functions", name)
 		get := func(key string) yamlValue { return function.get(key).orElse(provider.get(key)) }
 		to, err := s.addFunction(get("runtime").text(), "", get("handler").text(), get("timeout").number(), get("memorySize").number(), provider.get("environment"), function.get("environment"))
-		if url := function.get("url"); url.value != nil && url.text() != "false" {
-			err = cmp.Or(err, s.checkAPIGatewaySettings(url), s.addRoute(to, "2.0", "", ""))
+		if url := function.get("url"); url.value != nil && !strings.EqualFold(url.text(), "false") {
+			err = cmp.Or(err, s.addRoute(to, "2.0", "", ""))
 		}
 		version := cmp.Or(get("httpApi").get("payload").text(), "2.0")
 		for _, event := range function.get("events").list() {
 			for _, kind := range event.keys() {
-				err = cmp.Or(err, s.checkAPIGatewaySettings(event.get(kind)), s.addServerlessEvent(to, name, kind, version, event.get(kind)))
+				err = cmp.Or(err, s.addServerlessEvent(to, name, kind, version, event.get(kind)))
 			}
 		}
 		if err != nil {
@@ -96,7 +88,7 @@ func (s *lambdaStack) applyServerless(root yamlValue) error {
 
 // addServerlessEvent adds an event, which is written as a table or in a short form such as "GET /users".
 func (s *lambdaStack) addServerlessEvent(to handlerRef, function, kind, version string, event yamlValue) error {
-	if event.get("enabled").text() == "false" {
+	if event.isDisabled() {
 		return nil
 	}
 	switch kind {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -28,10 +27,31 @@ type vercelFile struct {
 	Crons                               []struct{ Path, Schedule string }
 }
 
-var (
-	vercelRoutingKeys    = strings.Fields("rewrites redirects headers routes cleanUrls trailingSlash")
-	vercelNonRoutingKeys = strings.Fields("name buildCommand outputDirectory env builds crons $schema version framework installCommand devCommand ignoreCommand git github public fluid")
-)
+var vercelRoutingKeys = strings.Fields("rewrites redirects headers routes cleanUrls trailingSlash")
+
+var vercelKeys = strict.Table{
+	"name buildCommand outputDirectory env cleanUrls trailingSlash":                             strict.Accepted,
+	"$schema version framework installCommand devCommand ignoreCommand git github public fluid": strict.Accepted,
+
+	"builds":    strict.Table{"src use": strict.Accepted},
+	"crons":     strict.Table{"path schedule": strict.Accepted},
+	"rewrites":  vercelRuleKeys.With(strict.Table{"source destination": strict.Accepted}),
+	"redirects": vercelRuleKeys.With(strict.Table{"source destination permanent statusCode": strict.Accepted}),
+	"headers":   vercelRuleKeys.With(strict.Table{"source": strict.Accepted, "headers": strict.Table{"key value": strict.Accepted}}),
+	"routes": vercelRuleKeys.With(strict.Table{
+		"src dest methods status headers continue": strict.Accepted,
+		"handle": unless(strict.Rejected(`is supported only with the value "filesystem"`), "filesystem"),
+		"*":      strict.Rejected("is not supported: move its logic into middleware"),
+	}),
+
+	"functions regions functionFailoverRegions": strict.Ignored("set limits and placement in perigee.toml"),
+}
+
+// vercelRuleKeys are common to all routing rules.
+var vercelRuleKeys = strict.Table{
+	"has missing": strict.Table{"type key value": strict.Accepted},
+	"mitigate":    strict.Rejected("is not supported, and the requests that it blocks would be served: block them in middleware and remove the key"),
+}
 
 // vercelPrivateFiles are not published if the project's own directory holds the static files.
 const vercelPrivateFiles = "/api\n/middleware.*\nnode_modules\n/.*\n!/.well-known\n/package.json\n/*lock.*\n/*.lock\n/vercel.json\n/README.md\n"
@@ -60,19 +80,24 @@ func (p *Project) detectVercel() error {
 	if err = cmp.Or(err, pkg.checkFramework()); err != nil {
 		return err
 	}
-	functions, err := p.vercelFunctions(c)
+	ignored, err := p.readVercelIgnore()
+	if err != nil {
+		return err
+	}
+	functions, err := p.vercelFunctions(c, ignored)
 	if len(functions) == 0 && !exists(file) {
 		return nil // an api directory is common in other languages too
 	}
 	if err != nil {
 		return err
 	}
+	if err := cmp.Or(p.checkKeys(file, keys, vercelKeys), p.checkFunctionName(file+": name", strings.ReplaceAll(c.Name, ".", "-"))); err != nil {
+		return err
+	}
 	routing := map[string]any{}
-	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		if slices.Contains(vercelRoutingKeys, key) {
-			routing[key] = keys[key]
-		} else if !slices.Contains(vercelNonRoutingKeys, key) {
-			p.warn("%s: %s is ignored: set limits and placement in perigee.toml", file, key)
+	for _, key := range vercelRoutingKeys {
+		if value, ok := keys[key]; ok {
+			routing[key] = value
 		}
 	}
 	if len(functions) == 0 && slices.ContainsFunc([]string{"express", "hono", "fastify", "koa", "h3"}, pkg.dependsOn) {
@@ -88,7 +113,7 @@ func (p *Project) detectVercel() error {
 	p.jsRuntimeConfig.Vercel = routing
 	p.platform.Functions, p.platform.Modules = append([]string{}, functions...), []string{"vercel"}
 	p.platform.Node = slices.ContainsFunc(functions, func(file string) bool { return file != routing["middleware"] && !p.isEdgeFunction(file) })
-	p.findVercelStaticFiles(c, pkg)
+	p.findVercelStaticFiles(c, pkg, ignored)
 
 	m := p.Manifest
 	m.Name, m.Build = cmp.Or(m.Name, toDNSLabel(c.Name)), cmp.Or(m.Build, c.BuildCommand)
@@ -119,7 +144,7 @@ var nodeHandlerPattern = regexp.MustCompile(`\bVercelResponse\b|(export\s+defaul
 // detectVercelFunction configures an entry point that is a single Vercel function. Its second parameter is a response
 // or a context, where other programs expect env.
 func (p *Project) detectVercelFunction() {
-	text, _ := os.ReadFile(filepath.Join(p.Dir, p.entryFile)) // the bundler reports the error
+	text, _ := strict.ReadSource(filepath.Join(p.Dir, p.entryFile)) // the bundler reports the error
 	isEdge := edgeRuntimePattern.Match(text)
 	isBundle := len(text) > maxVercelFunctionBytes // in a bundled file, the patterns could match a dependency
 	if !isBundle && (isEdge || nodeHandlerPattern.Match(text)) {
@@ -132,12 +157,12 @@ func (p *Project) detectVercelFunction() {
 var edgeRuntimePattern = regexp.MustCompile(`export\s+const\s+(config\b[^}]*\bruntime\s*:|runtime\s*=)\s*['"](experimental-)?edge`)
 
 func (p *Project) isEdgeFunction(file string) bool {
-	text, _ := os.ReadFile(filepath.Join(p.Dir, file)) // the bundler reports the error
+	text, _ := strict.ReadSource(filepath.Join(p.Dir, file)) // the bundler reports the error
 	return edgeRuntimePattern.Match(text)
 }
 
 // vercelFunctions lists the files that Vercel deploys as functions. The list is also returned with an error.
-func (p *Project) vercelFunctions(c vercelFile) (functions []string, err error) {
+func (p *Project) vercelFunctions(c vercelFile, ignored vercelIgnore) (functions []string, err error) {
 	patterns := []string{"api/**"}
 	if len(c.Builds) > 0 {
 		patterns = nil
@@ -153,7 +178,7 @@ func (p *Project) vercelFunctions(c vercelFile) (functions []string, err error) 
 	for _, pattern := range patterns {
 		err := doublestar.GlobWalk(os.DirFS(p.Dir), pattern, func(file string, _ fs.DirEntry) error {
 			hidden := slices.ContainsFunc([]string{"/_", "/.", "/node_modules/", ".d.ts", ".test.", ".spec."}, func(part string) bool { return strings.Contains("/"+file, part) })
-			if !hidden && source.IsJavaScript(file) {
+			if hidden = hidden || ignored.excludes(file, false); !hidden && source.IsJavaScript(file) {
 				functions = append(functions, file)
 			} else if !hidden && slices.Contains([]string{".py", ".go", ".rb"}, path.Ext(file)) {
 				errs = append(errs, fmt.Errorf("%s: only the JavaScript functions of a Vercel project are supported: move this file and deploy it separately", file))
@@ -167,7 +192,7 @@ func (p *Project) vercelFunctions(c vercelFile) (functions []string, err error) 
 }
 
 // findVercelStaticFiles finds the static files.
-func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile) {
+func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored vercelIgnore) {
 	switch p.staticDir = cmp.Or(p.staticDir, c.OutputDirectory); {
 	case p.staticDir != "":
 	case len(c.Builds) > 0: // only the listed files are published, under their own paths
@@ -188,9 +213,11 @@ func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile) {
 	if p.staticDir == "" {
 		return
 	}
-	if filepath.Clean(p.staticDir) == "." {
-		ignored, _ := strict.ReadThirdPartyConfig(filepath.Join(p.Dir, ".vercelignore")) // the file is optional
-		p.staticIgnoreRules += string(ignored) + "\n" + vercelPrivateFiles
+	// A build's output is not uploaded to Vercel, so .vercelignore does not apply to it.
+	if dir := filepath.Clean(p.staticDir); dir == "." {
+		p.staticIgnoreRules += ignored.text + "\n" + vercelPrivateFiles
+	} else if dir == "public" && !ignored.excludes(dir, true) {
+		p.staticIgnoreRules += ignored.rulesBelow(p.Dir, dir)
 	}
 	// Nodes serve exact file names directly, unless a rule has to see the request first.
 	p.Manifest.Assets.HTMLHandling = "none"

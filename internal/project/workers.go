@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -33,7 +32,7 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	m := p.Manifest
 	p.warnings = append(p.warnings, c.Warnings...)
 	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file)
-	for _, apply := range []func(*wrangler.Config) error{p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerBindings, p.applyWranglerTriggers} {
+	for _, apply := range []func(*wrangler.Config) error{p.checkWranglerNames, p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerBindings, p.applyWranglerTriggers} {
 		if err := apply(c); err != nil {
 			return fmt.Errorf("%s: %w", c.File, err)
 		}
@@ -45,14 +44,22 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	case c.WorkersDev != nil && !*c.WorkersDev:
 		p.jsRuntimeConfig.Private = true
 		p.warn("%s: workers_dev is false and there are no routes, so only triggers and service bindings reach the Worker's code: add [[route]] to perigee.toml to publish it", c.File)
+		if p.staticDir != "" && !m.Private {
+			m.Assets.RunWorkerFirst = []string{"/*"} // otherwise nodes would serve the files without asking the program
+			p.warn("%s: workers_dev is false, so the static assets are only available through their binding", c.File)
+		}
 	}
 	return nil
 }
 
-var (
-	eventListenerPattern = regexp.MustCompile(`\baddEventListener\(|\bfire\(`)
-	defaultExportPattern = regexp.MustCompile(`\b(export|as)\s+default\b`)
-)
+// checkWranglerNames checks the names that the function's name is derived from.
+func (p *Project) checkWranglerNames(c *wrangler.Config) error {
+	topName, _, err := wrangler.Environments(p.Dir)
+	if p.options.Environment.Name == "" {
+		topName = "" // an environment that perigee.toml selects may have a name of its own
+	}
+	return cmp.Or(err, p.checkFunctionName("name", topName), p.checkFunctionName("name", c.Name))
+}
 
 func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 	m, o := p.Manifest, &p.platform
@@ -81,18 +88,19 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 		}
 	}
 	o.Rules = append(o.Rules, source.Rule{Glob: "*.sql"}, source.Rule{Glob: "*.bin", Binary: true})
-	// In the service worker format, bindings are globals. A missing file is reported when the project is packed.
-	if text, err := os.ReadFile(filepath.Join(p.Dir, p.entryFile)); err == nil && eventListenerPattern.Match(text) && !defaultExportPattern.Match(text) {
-		p.jsRuntimeConfig.BindingsAreGlobals, o.Modules = true, append(o.Modules, "variables")
-	}
 	return nil
 }
+
+// pagesPrivateFiles are not published from the output directory of a Pages project, which may be the project itself. They
+// are the files that `wrangler pages deploy` leaves out, apart from those that no bundle contains, and the configuration.
+const pagesPrivateFiles = "/_worker.js\n/_routes.json\n/functions\nnode_modules\n/.wrangler\n/wrangler.toml\n/wrangler.json\n/wrangler.jsonc\n/perigee.toml\n"
 
 // applyWranglerPages converts a Pages configuration to the equivalent configuration of a Worker with static assets.
 func (p *Project) applyWranglerPages(c *wrangler.Config) error {
 	if c.PagesOutput == "" {
 		return nil
 	}
+	p.staticIgnoreRules = pagesPrivateFiles
 	out := p.relativeToProject(c.File, c.PagesOutput)
 	c.Assets = wrangler.Assets{Directory: c.PagesOutput, NotFoundHandling: "single-page-application"}
 	if exists(p.Dir, out, "404.html") {
@@ -206,6 +214,8 @@ func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 		function := toDNSLabel(s.Service)
 		if s.Service == c.Name {
 			function = cmp.Or(p.options.Name, m.Name)
+		} else if !foreignNamePattern.MatchString(s.Service) {
+			return fmt.Errorf("services: the binding %s names the invalid service %q: %s", s.Binding, s.Service, foreignNameAdvice)
 		}
 		p.allowOutboundTo(function)
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: s.Binding, Type: bindService, Resource: function, Entrypoint: s.Entrypoint, Props: s.Props})

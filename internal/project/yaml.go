@@ -29,6 +29,9 @@ func parseYAML(text []byte) (d yamlValue, err error) {
 			n.Tag = "!!str"
 		}
 		for i, child := range n.Content {
+			if n.Kind == yaml.MappingNode && i%2 == 0 && child.Tag == "!!null" {
+				child.Tag = "!!str" // a table with a key of another type would not be a map[string]any
+			}
 			if isInput := n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Value == "input"; !isInput { // a schedule's event keeps its types
 				normalize(child)
 			}
@@ -79,6 +82,17 @@ func (d yamlValue) text() string {
 		return "${…}"
 	}
 	return text
+}
+
+// isComputed reports whether a value is an intrinsic function of CloudFormation or a variable of the Serverless Framework.
+func (d yamlValue) isComputed() bool {
+	text, _ := d.value.(string)
+	return strings.HasPrefix(text, "${") || slices.ContainsFunc(d.keys(), func(key string) bool { return key == "Ref" || strings.HasPrefix(key, "Fn::") })
+}
+
+// isDisabled reports whether the settings of an event turn it off.
+func (d yamlValue) isDisabled() bool {
+	return strings.EqualFold(d.get("Enabled").orElse(d.get("enabled")).text(), "false") || d.get("State").text() == "DISABLED"
 }
 
 func (d yamlValue) number() (n int) {
