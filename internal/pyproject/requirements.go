@@ -67,7 +67,7 @@ func readRequirements(dir string) (r *requirements, err error) {
 func (r *requirements) read(file string) ([]byte, error) {
 	text, err := strict.ReadThirdPartyConfig(file)
 	r.cacheKeyInput = append(r.cacheKeyInput, text...)
-	return strict.NormalizeEncoding(text), err
+	return text, err
 }
 
 // readRequirementsFile reads a requirements file, or a constraints file if required is false, and the files that it refers to.
