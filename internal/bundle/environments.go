@@ -56,6 +56,27 @@ func SelectEnvironment(top *perigee.Manifest, doc *strict.Doc, name string) (*pe
 	if name == perigee.PreviewEnvironment {
 		m.Placement.Warm = nil
 	}
+	if table.Budget.For == perigee.BudgetAccount { // the table asks for the account's budget
+		m.Account = top.Account
+	}
+	applyTable(m, table, doc, prefix)
+	if m.Next != upstreamStaticFiles && m.Next != "" && !doc.Has(prefix+"next") {
+		return nil, doc.AddPositions(strict.Problems{{Key: "next", Text: fmt.Sprintf("an environment does not inherit production's upstream: set next in [environments.%s]", name)}})
+	}
+	return m, nil
+}
+
+// SelectProduction returns the manifest of an environment that is production under another name: the whole top level,
+// with the environment's table applied if it has one.
+func SelectProduction(top *perigee.Manifest, doc *strict.Doc, name string) *perigee.Manifest {
+	m := *top
+	m.Environments = nil
+	applyTable(&m, top.Environments[name], doc, "environments."+name+".")
+	return &m
+}
+
+// applyTable applies the keys of an environment's table, which the file defines below prefix.
+func applyTable(m *perigee.Manifest, table perigee.Manifest, doc *strict.Doc, prefix string) {
 	if table.Private {
 		m.Routes = nil
 	}
@@ -68,10 +89,6 @@ func SelectEnvironment(top *perigee.Manifest, doc *strict.Doc, name string) (*pe
 			}
 		}
 	}
-	if m.Next != upstreamStaticFiles && m.Next != "" && !doc.Has(prefix+"next") {
-		return nil, doc.AddPositions(strict.Problems{{Key: "next", Text: fmt.Sprintf("an environment does not inherit production's upstream: set next in [environments.%s]", name)}})
-	}
-	return m, nil
 }
 
 // isolate returns a copy of a manifest without the settings that would connect the copy to production's traffic or
@@ -88,7 +105,7 @@ func isolate(top *perigee.Manifest, inherit []string) *perigee.Manifest {
 		m.Wrangler.Queues = nil
 		m.Outbound = slices.DeleteFunc(m.Outbound, func(s string) bool {
 			r, _ := origin.ParseRule(s) // CheckManifest reports an invalid entry
-			return r.Scheme == origin.Function || r.Scheme == origin.TCP
+			return r.Scheme == origin.Function || r.Scheme == origin.TCP || IsOwnOrigin(top, s)
 		})
 	}
 	if !slices.Contains(inherit, InheritTriggers) {
@@ -103,10 +120,18 @@ func isolate(top *perigee.Manifest, inherit []string) *perigee.Manifest {
 		b.Store = ""
 		m.State[name] = b
 	}
-	if m.Budget.For == perigee.BudgetAccount { // a forgotten copy must not hold the account to an outdated budget
+	m.Account = "" // any function of the account may declare a budget, which requests to the copy would spend
+	if m.Budget.For == perigee.BudgetAccount {
 		m.Budget = perigee.Budget{}
 	}
 	return &m
+}
+
+// IsOwnOrigin reports whether an entry of outbound is an HTTP origin on the host of one of the manifest's routes.
+func IsOwnOrigin(m *perigee.Manifest, entry string) bool {
+	r, err := origin.ParseRule(entry)
+	return err == nil && r.Scheme != origin.Function && r.Scheme != origin.TCP && !r.MatchSubdomains &&
+		slices.ContainsFunc(m.Routes, func(route perigee.Route) bool { return route.Host == r.Host })
 }
 
 // RoutesOnDefaultHost returns the paths of routes on the function's default host, without duplicates.

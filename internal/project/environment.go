@@ -69,6 +69,10 @@ func (p *Project) setPlatformVariable(name, value string) {
 	}
 }
 
+// errIsProduction means that the selected section of a Wrangler configuration has the name of the top level. As in
+// Wrangler, it then is production, and must not be isolated from it.
+var errIsProduction = errors.New("the environment has production's name")
+
 // applyWranglerEnvironment names the function and removes the parts of a Wrangler configuration that the selected
 // environment does not inherit. A section under Wrangler's env keeps the meaning that it has in Wrangler.
 func (p *Project) applyWranglerEnvironment(c *wrangler.Config) error {
@@ -76,6 +80,23 @@ func (p *Project) applyWranglerEnvironment(c *wrangler.Config) error {
 	if p.options.Environment.Name == "" {
 		m.Name = cmp.Or(m.Name, toDNSLabel(c.Name))
 		return nil
+	}
+	topName, _, err := wrangler.Environments(p.Dir)
+	if err != nil {
+		return err
+	}
+	ownName := ""
+	if e := p.options.Environment; p.options.Name == "" && m.Wrangler.Environment == e.Name && !e.IsPreview() {
+		switch ownName = toDNSLabel(c.Name); {
+		case ownName == "":
+		case m.Name == "" && ownName == toDNSLabel(topName):
+			return errIsProduction
+		case ownName == m.Name || ownName == toDNSLabel(topName):
+			return fmt.Errorf("env.%s has production's name, but %s names the function itself: to deploy production with this section, "+
+				"set wrangler.environment = %[1]q in %[2]s and omit --env; to deploy a copy, remove name from the section", e.Name, bundle.ManifestName)
+		case m.Name != "":
+			ownName = ""
+		}
 	}
 	if !p.inherits(bundle.InheritVariables) {
 		c.Vars = nil
@@ -87,14 +108,6 @@ func (p *Project) applyWranglerEnvironment(c *wrangler.Config) error {
 	}
 	if c.InheritsTriggers && len(c.Triggers.Crons) > 0 && !p.options.Environment.IsPreview() {
 		p.warn("%s: as in Wrangler, the environment %s runs the schedules of the top level: to turn them off, set triggers.crons to [] in its section", c.File, m.Wrangler.Environment)
-	}
-	topName, _, err := wrangler.Environments(p.Dir)
-	if err != nil {
-		return err
-	}
-	ownName := ""
-	if m.Name == "" && p.options.Name == "" && m.Wrangler.Environment == p.options.Environment.Name && !p.options.Environment.IsPreview() {
-		ownName = toDNSLabel(c.Name)
 	}
 	if m.Name = cmp.Or(m.Name, toDNSLabel(topName), ownName); m.Name == "" {
 		return nil // completeManifest names the function after its directory
@@ -109,7 +122,7 @@ func (p *Project) nameFunction(ownName string) (err error) {
 	}
 	m, e := p.Manifest, p.options.Environment
 	m.Name = cmp.Or(p.options.Name, m.Name)
-	if p.ProductionName = m.Name; e.Name == "" || m.Name == "" || ownName == m.Name {
+	if p.ProductionName = m.Name; e.Name == "" || m.Name == "" {
 		return nil
 	}
 	if e.Of, m.Name = m.Name, ownName; ownName == "" {
@@ -140,6 +153,9 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 			note("outbound", slices.DeleteFunc(slices.Clone(production.Outbound), isOtherScheme))
 		}
 	}
+	note("outbound", slices.DeleteFunc(slices.Clone(production.Outbound), func(s string) bool {
+		return slices.Contains(m.Outbound, s) || !bundle.IsOwnOrigin(production, s)
+	}))
 	var schedules, events, senders, stores []string
 	for _, t := range production.On {
 		has := func(match func(perigee.Trigger) bool) bool { return slices.ContainsFunc(m.On, match) }
@@ -165,8 +181,8 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 		return listed || len(production.AllowedSenders[queue]) == 0
 	}))
 	note("the external store of the buckets", stores)
-	if production.Budget != m.Budget && m.Budget == (perigee.Budget{}) {
-		notes = append(notes, "the account's budget")
+	if production.Account != "" && m.Account == "" {
+		notes = append(notes, fmt.Sprintf("the account %s and its budgets", production.Account))
 	}
 	return notes
 }

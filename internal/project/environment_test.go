@@ -30,6 +30,19 @@ services = [{ binding = "STOCK", service = "stock" }, { binding = "SELF", servic
 triggers.crons = ["0 3 * * *"]
 `
 
+const (
+	accountBudget = "budget = { amount = '30', for = 'account', price.requests = '1' }\n"
+
+	productionSettings = accountBudget + `account = "sales"
+route = [{ host = "shop.example.com" }]
+outbound = ["https://api.example.com", "https://shop.example.com", "tcp://db.example.com:5432"]
+on = [{ event = "deploy", path = "/e" }]
+env.COLOR = "red"
+state.carts.store = "nats"
+`
+	billed = "name = 'shop'\nsource = 'app.js'\n" + productionSettings
+)
+
 func TestEnvironments(t *testing.T) {
 	staging := perigee.Environment{Name: "staging"}
 	preview := perigee.Environment{Name: perigee.PreviewEnvironment, Branch: "feature/cart"}
@@ -65,6 +78,16 @@ func TestEnvironments(t *testing.T) {
 		"Wrangler's section": {files{"wrangler.toml": wranglerEnvironments + "[env.staging]\nvars.MODE = 'test'\nservices = [{ binding = 'STOCK', service = 'stock-staging' }]"}, staging,
 			[]string{`"name":"shop-staging"`, `"MODE":"test"`, `"outbound":["fn:stock-staging"]`, `"cron"`, "runs the schedules of the top level"}},
 		"Wrangler's own name": {files{"wrangler.toml": wranglerEnvironments + "[env.staging]\nname = 'beta'"}, staging, []string{`"name":"beta"`, `"of":"shop"`}},
+		"Wrangler's production": {files{"perigee.toml": productionSettings, "wrangler.toml": wranglerEnvironments + "[env.production]\nname = 'shop'\nvars.MODE = 'section'"}, perigee.Environment{Name: "production"},
+			[]string{`"name":"shop"`, `"host":"shop.example.com"`, `"account":"sales"`, `"for":"account"`, "tcp://db", `"COLOR":"red"`, `"MODE":"section"`, `"store":"nats"`, `"event"`, `!"environment"`, "it is the production function shop"}},
+		"Wrangler's production, named twice": {files{"perigee.toml": "name = 'shop'", "wrangler.toml": wranglerEnvironments + "[env.production]\nname = 'shop'"}, perigee.Environment{Name: "production"},
+			[]string{`set wrangler.environment = "production"`}},
+		"no account":          {files{"perigee.toml": billed}, preview, []string{`!"account"`, `!"budget"`, "the account sales and its budgets"}},
+		"repeated account":    {files{"perigee.toml": billed + "[environments.staging]\naccount = 'sales'"}, staging, []string{`"account":"sales"`, "!its budgets"}},
+		"repeated budget":     {files{"perigee.toml": billed + "[environments.staging]\n" + accountBudget}, staging, []string{`"account":"sales"`, `"amount":"30"`}},
+		"production's origin": {files{"perigee.toml": billed}, staging, []string{`"outbound":["https://api.example.com"]`, "outbound https://shop.example.com"}},
+		"senders":             {toml("allowed_senders.jobs = ['blog']"), staging, []string{`!"allowed_senders"`, "allowed_senders of the queues jobs"}},
+		"broken link":         {files{"perigee.toml": "-> gone.toml", "package.json": `{"main": "app.js"}`}, staging, []string{"symbolic link to a missing file"}},
 		"Wrangler's preview":  {files{"wrangler.toml": wranglerEnvironments + "[env.preview]\nname = 'shop'\nvars.MODE = 'test'"}, preview, []string{`"name":"shop-preview-feature-cart-`, `"MODE":"test"`, `!"cron"`}},
 		"pinned Wrangler section": {files{"perigee.toml": "wrangler.environment = 'live'", "wrangler.toml": wranglerEnvironments + "[env.live]\nvars.DB = 'live'"}, preview,
 			[]string{`"name":"shop-preview-feature-cart-`, `!"env"`}},
@@ -84,7 +107,7 @@ func TestEnvironments(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if tt.env.Name != "" && bundle.UnsupportedManifestKey(p.Manifest, 5) == "" {
+				if p.Manifest.Name != "shop" && bundle.UnsupportedManifestKey(p.Manifest, 5) == "" {
 					t.Error("nodes of the previous release would accept the environment")
 				}
 				manifest, _ := json.Marshal(p.Manifest)

@@ -34,7 +34,7 @@ func localVariableFiles(environment string) []string {
 // the files are often shared with other tools.
 func (p *Project) applyLocalVariables() error {
 	local, values := &p.Local, map[string]string{}
-	for _, name := range localVariableFiles(p.options.Environment.Name) {
+	for _, name := range localVariableFiles(p.selectedEnvironment) {
 		file := filepath.Join(p.Dir, name)
 		if isDir(file) { // .env is also a common name for a Python virtual environment
 			continue

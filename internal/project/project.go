@@ -40,16 +40,17 @@ type Project struct {
 
 	Omitted map[string]string // after Pack: why each file of a Python project was left out
 
-	options            Options
-	realDir            string // Dir, absolute and without symbolic links
-	entryFile          string // the program's entry point, relative to Dir; empty if there is none or platform.Functions lists several
-	pythonAppAttribute string // name of the Python application object in entryFile; empty means detect it
-	pythonImportRoot   string // the code directory of the Python handlers in a Lambda template
-	staticDir          string // the static files, relative to Dir; "" = none
-	staticIgnoreRules  string // rules in addition to .assetsignore
-	platform           source.Platform
-	jsRuntimeConfig    runtimeConfig
-	warnings           []string
+	options             Options
+	selectedEnvironment string // the name given to Load, which options lacks if that environment is production
+	realDir             string // Dir, absolute and without symbolic links
+	entryFile           string // the program's entry point, relative to Dir; empty if there is none or platform.Functions lists several
+	pythonAppAttribute  string // name of the Python application object in entryFile; empty means detect it
+	pythonImportRoot    string // the code directory of the Python handlers in a Lambda template
+	staticDir           string // the static files, relative to Dir; "" = none
+	staticIgnoreRules   string // rules in addition to .assetsignore
+	platform            source.Platform
+	jsRuntimeConfig     runtimeConfig
+	warnings            []string
 }
 
 // Options adjust how a project is loaded.
@@ -103,6 +104,12 @@ func IsSourceFile(path string) bool {
 	return (source.IsSupportedFile(path) || isGo(path)) && !isDir(path)
 }
 
+// IsConfigured reports whether a directory has a file that can define environments, even if the file is unusable.
+func IsConfigured(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, bundle.ManifestName))
+	return err == nil || wrangler.Find(dir) != ""
+}
+
 // IsSharedConfig reports whether a path names a Wrangler configuration or the manifest beside one. Such a file is
 // only meaningful together with its directory.
 func IsSharedConfig(path string) bool {
@@ -139,20 +146,37 @@ func load(dir, file string, o Options) (*Project, error) {
 	if readErr != nil && !errors.Is(readErr, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read manifest: %w", readErr)
 	}
-	m, doc, err := bundle.DecodeManifest(manifestFile, text)
+	if _, err := os.Lstat(manifestFile); err == nil && readErr != nil {
+		return nil, fmt.Errorf("%s is a symbolic link to a missing file: repair or remove it", manifestFile)
+	}
+	top, doc, err := bundle.DecodeManifest(manifestFile, text)
 	if err != nil {
 		return nil, err
 	}
-	environments := slices.Sorted(maps.Keys(m.Environments))
-	if m, err = selectEnvironment(dir, m, doc, o); err != nil {
+	environments := slices.Sorted(maps.Keys(top.Environments))
+	m, err := selectEnvironment(dir, top, doc, o)
+	if err != nil {
 		return nil, err
 	}
-	p := &Project{Dir: dir, Manifest: m, Environments: environments, options: o, entryFile: m.Source, staticDir: m.Files}
-	isModule, named := m.Wasm != "" && m.Source == "", m.Source != ""
-	if p.realDir, err = realPath(dir); err == nil && !isModule {
-		if err := p.detectPlatform(file, readErr == nil); err != nil {
-			return nil, err
+	named := m.Source != ""
+	detect := func(m *perigee.Manifest, effective Options) (p *Project, err error) {
+		p = &Project{Dir: dir, Manifest: m, Environments: environments, options: effective, selectedEnvironment: o.Environment.Name, entryFile: m.Source, staticDir: m.Files}
+		if p.realDir, err = realPath(dir); err != nil || m.Wasm != "" && m.Source == "" {
+			return p, nil // a module needs no detection, and a missing directory is reported below
 		}
+		return p, p.detectPlatform(file, readErr == nil)
+	}
+	p, err := detect(m, o)
+	if errors.Is(err, errIsProduction) {
+		production := o
+		production.Environment = perigee.Environment{}
+		m = bundle.SelectProduction(top, doc, o.Environment.Name)
+		m.Wrangler.Environment = o.Environment.Name
+		p, err = detect(m, production)
+		p.warn("env.%s of the Wrangler configuration has production's name, so it is the production function %s", o.Environment.Name, m.Name)
+	}
+	if err != nil {
+		return nil, err
 	}
 	if p.entryFile == "" && p.platform.Functions == nil {
 		if readErr != nil && pyproject.IsProject(dir) {
