@@ -18,6 +18,9 @@ const (
 	headerForceRegion  = "Perigee-Force-Region"
 )
 
+// headerRobotsTag is the response header that keeps previews out of search engines.
+const headerRobotsTag = "X-Robots-Tag"
+
 // Request headers that the gateway adds for the guest.
 const (
 	headerRegion         = "Perigee-Region"         // region in which the function runs

@@ -93,6 +93,9 @@ func (a *responseWriter) WriteHeader(status int) {
 	if s := a.request.formatServerTiming(); s != "" {
 		h[headerServerTiming] = append(slices.Clip(h[headerServerTiming]), s)
 	}
+	if a.request.servesPreview() && !slices.Contains(h[headerRobotsTag], "noindex") { // a cached response has it already
+		h[headerRobotsTag] = append(slices.Clip(h[headerRobotsTag]), "noindex")
+	}
 	if a.altSvc != "" {
 		h["Alt-Svc"] = []string{a.altSvc}
 	}
@@ -106,6 +109,11 @@ func (a *responseWriter) WriteHeader(status int) {
 	a.status = status
 	a.w.WriteHeader(status)
 	a.request.body.stopBuffering()
+}
+
+// servesPreview reports whether a client requested the URL of a preview, which search engines should not index.
+func (v *requestState) servesPreview() bool {
+	return v.fn != nil && v.targetFunction == nil && v.fn.Live.Manifest.Environment.IsPreview()
 }
 
 // isUpgrade reports whether status accepts the protocol upgrade that the client requested.
