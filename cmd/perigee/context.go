@@ -39,7 +39,10 @@ const (
 
 // configHomeDir returns the directory for contexts: PERIGEE_HOME, or "perigee" in the user's configuration directory.
 func configHomeDir() (string, error) {
-	if h := os.Getenv("PERIGEE_HOME"); h != "" {
+	if isEmptyVariable(homeEnvVar) {
+		return "", fmt.Errorf("%s is empty: set it to the directory of your contexts, or unset it", homeEnvVar)
+	}
+	if h := os.Getenv(homeEnvVar); h != "" {
 		return h, nil
 	}
 	dir, err := os.UserConfigDir()
@@ -139,13 +142,31 @@ func useContext(name string) error {
 	return atomicfile.Write(filepath.Join(h, "current"), []byte(name+"\n"))
 }
 
+var errNoCurrentContext = errors.New("no context is selected")
+
+// currentContext returns the name of the selected context. The error is errNoCurrentContext only if none was selected.
+// That includes a service account, whose default configuration directory may be undefined or inaccessible.
 func currentContext() (string, error) {
+	_, explicit := os.LookupEnv(homeEnvVar)
 	h, err := configHomeDir()
-	if err != nil {
+	if err != nil && explicit {
 		return "", err
+	} else if err != nil {
+		return "", errNoCurrentContext
 	}
-	b, err := os.ReadFile(filepath.Join(h, "current"))
-	return strings.TrimSpace(string(strict.NormalizeEncoding(b))), err
+	file := filepath.Join(h, "current")
+	if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) || err != nil && !explicit {
+		return "", errNoCurrentContext
+	}
+	b, err := os.ReadFile(file)
+	name := strings.TrimSpace(string(strict.NormalizeEncoding(b)))
+	if err == nil {
+		err = perigee.CheckLabel(name)
+	}
+	if err != nil {
+		return "", fmt.Errorf("cannot read the current context from %s: %w: select one with `perigee context use`", file, err)
+	}
+	return name, nil
 }
 
 func newContext(t *clusterTarget) *cobra.Command {
@@ -240,7 +261,7 @@ func contextOverrideNote() string {
 		return fmt.Sprintf(" (but %s takes precedence)", credentialEnvVar)
 	case os.Getenv(contextEnvVar) != "":
 		return fmt.Sprintf(" (but %s=%s takes precedence)", contextEnvVar, os.Getenv(contextEnvVar))
-	case exists(localConfigFile):
+	case isPresent(localConfigFile):
 		return fmt.Sprintf(" (but in this directory %s takes precedence)", localConfigFile)
 	}
 	return ""

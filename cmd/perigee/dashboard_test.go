@@ -84,7 +84,7 @@ func (d *devProcess) deploy(name, manifest, credential string) {
 	manifest = fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\n%s", name, manifest)
 	cmd := d.command("deploy", dir)
 	if cmd.Stderr = nil; credential != "" {
-		cmd.Env = append(cmd.Env, credentialEnvVar+"="+credential, contextEnvVar+"=")
+		cmd.Env = append(cmd.Env, credentialEnvVar+"="+credential, contextEnvVar+"="+unsetValue)
 	}
 	if err := cmp.Or(os.WriteFile(filepath.Join(dir, "f.wasm"), module(guests["talks"]), 0o644), os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte(manifest), 0o644)); err != nil {
 		d.t.Fatal(err)

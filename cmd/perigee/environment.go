@@ -148,15 +148,50 @@ func currentBranch(ctx context.Context, dir string) (string, error) {
 	return strings.TrimSuffix(string(out), "\n"), nil
 }
 
-// environmentFunction returns the name of a function in the selected environment. It consults the project in dir,
-// because a Wrangler configuration can give an environment any name.
+// environmentFunction returns the name of a function in the selected environment, and sets t.selected. It consults the
+// project in dir, which may define the environments, and whose Wrangler configuration can give them any name.
 func (t *clusterTarget) environmentFunction(function, dir string) (string, error) {
-	if p, err := project.Load(dir, t.projectOptions("")); err == nil && p.ProductionName == function {
+	p, err := project.Load(dir, t.projectOptions(""))
+	if err == nil && p.ProductionName == function {
+		t.selected = p.Manifest
 		return p.Manifest.Name, nil
+	}
+	if err != nil && project.IsConfigured(projectDir(dir)) {
+		if production, errProduction := loadProject(dir, project.Options{}); errProduction != nil || production.Name == function {
+			return "", err
+		}
 	}
 	e := t.environment
 	e.Of = function
-	return e.FunctionName()
+	name, err := e.FunctionName()
+	t.selected = &perigee.Manifest{Name: name, Environment: e}
+	return name, err
+}
+
+// checkSelectedFunction fails if --env or --preview led to a function that only happens to have the environment's name.
+// The function need not be deployed, because its secrets are set first and its buckets outlast it.
+func (t *clusterTarget) checkSelectedFunction(ctx context.Context, p *node.Person) error {
+	if t.selected == nil {
+		return nil
+	}
+	live, _, err := p.Function(ctx, t.selected.Name)
+	switch {
+	case errors.Is(err, node.ErrNotFound):
+		return nil
+	case err != nil || isSameEnvironment(live.Live.Manifest.Environment, t.selected.Environment):
+		return err
+	}
+	want := "production"
+	if t.selected.Environment.Name != "" {
+		want = t.selected.Environment.String()
+	}
+	return fmt.Errorf("function %s was not deployed as %s: if you mean that function, give its full name without --env or --preview", live.Name, want)
+}
+
+// isSameEnvironment compares two environments without the lifetime of a preview, which each deploy may change.
+func isSameEnvironment(a, b perigee.Environment) bool {
+	a.TTL = b.TTL
+	return a == b
 }
 
 // projectOptions returns the options that load a project for the selected environment. name may be empty.
@@ -182,7 +217,7 @@ func checkSameEnvironment(m *perigee.Manifest, live *node.FunctionStatus, opt no
 		return nil
 	}
 	was, is := live.Live.Manifest.Environment, m.Environment
-	if was.TTL = is.TTL; was == is {
+	if isSameEnvironment(was, is) {
 		return nil
 	}
 	if was.Name == "" {

@@ -45,7 +45,10 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 		Example: "  perigee node run\n  perigee node run --join pgt1_… --advertise 203.0.113.7:7443",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			path := t.configPath()
+			path, err := t.configPath()
+			if err != nil {
+				return err
+			}
 			if !exists(path) && join == "" {
 				return fmt.Errorf("there is no %s: create a cluster with `perigee cluster init`, or join one with "+
 					"`perigee node run --join TOKEN`", path)
@@ -101,14 +104,17 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-func (t *clusterTarget) configPath() string {
+// configPath returns the node.toml for a command that always acts on this machine's node.
+func (t *clusterTarget) configPath() (string, error) {
 	switch {
+	case t.contextName != "":
+		return "", usageErrorf("--context does not apply here, because this command acts on the node of this machine: select its node.toml with --config")
 	case t.configFile != "":
-		return t.configFile
-	case !exists(localConfigFile) && exists(systemConfigFile):
-		return systemConfigFile
+		return t.configFile, nil
+	case !isPresent(localConfigFile) && isPresent(systemConfigFile):
+		return systemConfigFile, nil
 	}
-	return localConfigFile
+	return localConfigFile, nil
 }
 
 // nodeRunner runs this machine's node.

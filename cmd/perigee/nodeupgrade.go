@@ -36,7 +36,10 @@ func newNodeUpgrade(t *clusterTarget) *cobra.Command {
 		Example: "  perigee node upgrade\n  perigee node upgrade /usr/local/bin/perigee-0.2",
 		Args:    maxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path := t.configPath()
+			path, err := t.configPath()
+			if err != nil {
+				return err
+			}
 			cfg, err := configs.Load(path)
 			if err != nil {
 				return err

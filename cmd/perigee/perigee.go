@@ -29,6 +29,8 @@ A command selects its cluster from the first of these that is present:
   4. The context selected by "perigee login", "perigee cluster init" or "perigee context use".
   5. ` + systemConfigFile + `.
 
+If it is present but empty or unusable, the command fails and does not try the next one.
+
 A context is a saved login: a cluster's addresses and your key. Contexts are stored in PERIGEE_HOME,
 which defaults to "perigee" in your user configuration directory. Changes to a cluster are signed
 with the key given by --key, the key of the credential or context, or the operator.key next to node.toml.
@@ -98,6 +100,7 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	root.Example = "  perigee new shop --lang ts\n  perigee dev shop\n  perigee deploy shop"
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
+	root.PersistentPreRunE = checkSelectors
 	f := root.PersistentFlags()
 	f.StringVar(&t.configFile, "config", "", "connect to the local node configured by this node.toml `FILE`")
 	f.StringVar(&t.contextName, "context", "", "connect to the cluster of the context with this `NAME`")

@@ -17,7 +17,7 @@ import (
 // command it is about.
 func TestUsage(t *testing.T) {
 	t.Setenv("PERIGEE_HOME", t.TempDir())
-	t.Setenv(contextEnvVar, "")
+	unsetenv(t, contextEnvVar)
 	t.Chdir(t.TempDir())
 	for _, c := range []struct {
 		line string
@@ -109,7 +109,7 @@ func TestUsage(t *testing.T) {
 func TestDevContextHint(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("PERIGEE_HOME", "home")
-	t.Setenv(contextEnvVar, "")
+	unsetenv(t, contextEnvVar)
 	write(t, filepath.Join("home", "contexts", devContext, contextFile), "{}")
 	if code, _, stderr := perigeeRun("ls"); code != 1 || !strings.Contains(stderr, "--context dev") {
 		t.Errorf("exit %d: %s", code, stderr)

@@ -8,14 +8,12 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/identity"
-	"github.com/perigee-edge/perigee/internal/project"
 	"github.com/perigee-edge/perigee/internal/strict"
 	"github.com/perigee-edge/perigee/node"
 )
@@ -78,11 +76,6 @@ func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *node.Pe
 		return live.Policy(), &live.Live.Manifest, nil
 	}
 	m, err := loadProject(cmp.Or(dir, "."), t.projectOptions(""))
-	if err != nil && dir == "" && t.environment.Name != "" {
-		if production, errProduction := loadProject(".", project.Options{}); errProduction == nil && strings.HasPrefix(function, production.Name+"-") {
-			return nil, nil, err // the project is here, but not the environment
-		}
-	}
 	switch {
 	case dir == "" && (err != nil || m.Name != function):
 		return nil, nil, fmt.Errorf("function %s is not deployed yet, so its placement is unknown: name the directory of its manifest with --dir", function)

@@ -25,7 +25,25 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "admit" { // this program as the admission child of a test's own process
 		main()
 	}
-	testscript.Main(withoutLeaks{m}, map[string]func(){"perigee": main})
+	testscript.Main(withoutLeaks{m}, map[string]func(){"perigee": mainWithUnset})
+}
+
+// unsetValue marks a variable as removed, because testscript can only add variables.
+const unsetValue = "(unset)"
+
+func mainWithUnset() {
+	for _, entry := range os.Environ() {
+		if name, ok := strings.CutSuffix(entry, "="+unsetValue); ok {
+			os.Unsetenv(name)
+		}
+	}
+	main()
+}
+
+func unset(ts *testscript.TestScript, _ bool, names []string) {
+	for _, name := range names {
+		ts.Setenv(name, unsetValue)
+	}
 }
 
 // withoutLeaks fails a run that leaves goroutines behind.
@@ -51,6 +69,7 @@ func (w withoutLeaks) Run() int {
 //	wasm FILE HEX…                   writes bytes
 //	edit FILE OLD NEW                replaces a text in a file; \n in the new one is a line end
 //	sigterm DIR                      sends SIGTERM to the last background command that was started in DIR
+//	unset NAME…                      removes variables from the environment of perigee
 //
 // and a home of its own, and the ports $MESH, $HTTPS, $HTTP and $ADMIN, free on 127.0.0.1 to 127.0.0.4.
 func TestStory(t *testing.T) {
@@ -72,6 +91,7 @@ func TestStory(t *testing.T) {
 			"wasm":    writeWasm,
 			"edit":    edit,
 			"sigterm": sigterm,
+			"unset":   unset,
 		},
 	})
 }

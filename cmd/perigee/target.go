@@ -22,6 +22,7 @@ const (
 	systemConfigFile = "/etc/perigee/node.toml"
 	operatorKeyFile  = "operator.key"
 	contextEnvVar    = "PERIGEE_CONTEXT"
+	homeEnvVar       = "PERIGEE_HOME"
 )
 
 // clusterTarget holds the global flags, which select the cluster and the key.
@@ -30,14 +31,17 @@ type clusterTarget struct {
 	jsonOutput                       bool
 
 	environment perigee.Environment // from --env or --preview; see addEnvironmentFlags
+	selected    *perigee.Manifest   // name and environment of the function that these flags selected; nil if they selected none
 
 	closeConn func() // closes the connection; nil if there is none
 }
 
 // adminClient connects to the cluster for the duration of the command. The client's key is nil if it can only read.
 func (t *clusterTarget) adminClient(ctx context.Context) (p *node.Person, err error) {
-	p, t.closeConn, err = t.connect(ctx)
-	return p, err
+	if p, t.closeConn, err = t.connect(ctx); err != nil {
+		return nil, err
+	}
+	return p, t.checkSelectedFunction(ctx, p)
 }
 
 // signingClient is like adminClient, but requires a key for signing changes.
@@ -83,28 +87,29 @@ func (t *clusterTarget) close() {
 }
 
 func (t *clusterTarget) connect(ctx context.Context) (*node.Person, func(), error) {
-	switch env := os.Getenv(contextEnvVar); {
+	switch env, errVariables := os.Getenv(contextEnvVar), checkClusterVariables(); {
 	case t.configFile != "" && t.contextName != "":
 		return nil, nil, usageErrorf("--config and --context both name a cluster: give one of them")
 	case t.configFile != "":
 		return t.connectViaSocket(ctx, t.configFile)
 	case t.contextName != "":
 		return t.connectViaContext(ctx, t.contextName)
+	case errVariables != nil:
+		return nil, nil, errVariables
 	case usesCredential():
 		return t.connectViaCredential(ctx)
 	case env != "":
 		return t.connectViaContext(ctx, env)
-	case exists(localConfigFile):
+	case isPresent(localConfigFile):
 		return t.connectViaSocket(ctx, localConfigFile)
 	}
-	if name, err := currentContext(); err == nil {
+	switch name, err := currentContext(); {
+	case err == nil:
 		return t.connectViaContext(ctx, name)
-	}
-	if exists(systemConfigFile) {
+	case !errors.Is(err, errNoCurrentContext):
+		return nil, nil, err
+	case isPresent(systemConfigFile):
 		return t.connectViaSocket(ctx, systemConfigFile)
-	}
-	if _, set := os.LookupEnv(credentialEnvVar); set {
-		return nil, nil, fmt.Errorf("no cluster is selected: %s is empty: check that this job has access to the CI secret", credentialEnvVar)
 	}
 	if _, err := loadContext(devContext); err == nil {
 		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", devContext, contextEnvVar)
@@ -127,7 +132,7 @@ func (t *clusterTarget) connectViaSocket(ctx context.Context, path string) (*nod
 	keyPath := t.keyFile
 	if keyPath == "" {
 		keyPath = filepath.Join(filepath.Dir(path), operatorKeyFile)
-		if !exists(keyPath) {
+		if !isPresent(keyPath) {
 			keyPath = ""
 		}
 	}
