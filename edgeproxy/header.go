@@ -58,7 +58,7 @@ func isHopByHopHeader(name string) bool {
 // proxy setting. It also catches spellings such as "X_Y" and "X.Y", which some programs treat as "X-Y".
 func isStrippedClientHeader(name string) bool {
 	if strings.ContainsAny(name, "_.") {
-		name = http.CanonicalHeaderKey(strings.NewReplacer("_", "-", ".", "-").Replace(name))
+		name = dashedHeaderName(name)
 		return name == "Content-Length" || name == "Host" || isStrippedClientHeader(name)
 	}
 	switch name[0] {
@@ -81,6 +81,36 @@ func isStrippedClientHeader(name string) bool {
 		}
 	}
 	return isHopByHopHeader(name)
+}
+
+// stripFunctionOnlyHeaders deletes the headers that functions may send to each other, but that clients must not send.
+func stripFunctionOnlyHeaders(h http.Header) {
+	for name := range h {
+		if isFunctionOnlyHeader(name) {
+			delete(h, name)
+		}
+	}
+}
+
+// isFunctionOnlyHeader reports whether a header is HeaderService, or one in which Cloudflare or Vercel describe the
+// client. Programs that were written for those platforms trust them.
+func isFunctionOnlyHeader(name string) bool {
+	if name[0] != 'C' && name[0] != 'X' {
+		return false
+	}
+	if strings.Contains(name, "_") || strings.Contains(name, ".") {
+		name = dashedHeaderName(name)
+	}
+	switch name {
+	case HeaderService, "Cf-Connecting-Ip", "Cf-Connecting-Ipv6", "Cf-Ipcountry", "Cf-Ray", "X-Vercel-Forwarded-For":
+		return true
+	}
+	return strings.HasPrefix(name, "X-Vercel-Ip-")
+}
+
+// dashedHeaderName returns the canonical name that "X_Y" and "X.Y" are mistaken for.
+func dashedHeaderName(name string) string {
+	return http.CanonicalHeaderKey(strings.NewReplacer("_", "-", ".", "-").Replace(name))
 }
 
 // Limits on the number of request headers and on their total size, including the path. nginx allows 32 KiB and Envoy 60

@@ -347,8 +347,8 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 	}
 	v.outRequest = &v.outRequestStorage
 	v.outRequest.Header = forwardableHeaders(r.Header)
-	if v.outRequest.Header[HeaderService] != nil && perigee.DepthFrom(r.Context()) == 0 {
-		delete(v.outRequest.Header, HeaderService)
+	if perigee.DepthFrom(r.Context()) == 0 {
+		stripFunctionOnlyHeaders(v.outRequest.Header)
 	}
 	if v.trace != (traceContext{}) {
 		v.trace.inject(v.outRequest.Header)
