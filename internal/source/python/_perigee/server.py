@@ -46,6 +46,7 @@ def load() -> Handler:
     install_patches()
     handler = entry.load()
     scheduler.finish_startup()
+    stdlib.after_import()
     for synthetic in rehearsal.handlers():
         warm_up(synthetic, '/')
     for path in settings.get('warm') or ():
@@ -53,8 +54,8 @@ def load() -> Handler:
         scheduler.finish_startup()
     if host.available:
         host.call('start.lingers')
-    flush_logs()  # Buffered output would be repeated by every request.
     stdlib.before_snapshot()
+    flush_logs()  # Buffered output would be repeated by every request.
     heap.prepare_snapshot()
     return handler
 

@@ -26,11 +26,11 @@ config = {**settings, **settings.get('lambda', {})}
 class LambdaContext:
     function_version = '$LATEST'
     client_context = tenant_id = None
-    identity = SimpleNamespace(cognito_identity_id=None, cognito_identity_pool_id=None)
 
     def __init__(self, exchange: Exchange) -> None:
         name, region = config.get('name', ''), exchange.header('perigee-region')
         self.function_name = name
+        self.identity = SimpleNamespace(cognito_identity_id=None, cognito_identity_pool_id=None)
         self.aws_request_id = exchange.header('perigee-request-id')
         self.invoked_function_arn = f'arn:aws:lambda:{region}:000000000000:function:{name}'
         self.memory_limit_in_mb = str(config.get('memory', 0))

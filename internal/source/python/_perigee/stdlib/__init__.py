@@ -7,10 +7,7 @@ from types import ModuleType
 from typing import Any
 
 from .. import hooks, host
-from . import kdf, posix, seeds, strftime
-from .seeds import before_request, before_snapshot
-
-__all__ = ['before_request', 'before_snapshot', 'install']
+from . import fork, kdf, posix, seeds, strftime
 
 # Native modules and the modules of this package that replace them. They are loaded on first use.
 REPLACEMENTS = {
@@ -46,6 +43,7 @@ def match_pydantic_core(package: ModuleType) -> None:
 
 def install() -> None:
     """Runs before the program is imported."""
+    fork.install()
     seeds.install()
     strftime.install()
     posix.install()
@@ -56,3 +54,19 @@ def install() -> None:
         hooks.on_import('pydantic_core', match_pydantic_core)
         # argon2-cffi restricts its parameters under WebAssembly, but here the host computes the hash.
         hooks.on_import('argon2._utils', lambda module: setattr(module, '_is_wasm', lambda: False))
+
+
+def after_import() -> None:
+    """Runs when the program's top-level code has ended."""
+    seeds.report_shared_values()
+
+
+def before_snapshot() -> None:
+    fork.before_snapshot()
+    seeds.before_snapshot()
+
+
+def before_request() -> None:
+    """Runs before the first request of an instance. The generators come first, because fork hooks draw from them."""
+    seeds.before_request()
+    fork.before_request()
