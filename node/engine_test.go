@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -14,8 +16,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/digest"
 	"github.com/perigee-edge/perigee/internal/engine"
 	"github.com/perigee-edge/perigee/internal/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/source"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // TestSource deploys a program to two nodes: both run it on the engine that the revision names, in the environment of
@@ -110,4 +114,41 @@ func TestOtherEngine(t *testing.T) {
 		}
 		return err
 	})
+}
+
+// TestStartupWarningReachesEveryDeploy covers deploys with and without a probe, whose first replica is the receiving node
+// or another one.
+func TestStartupWarningReachesEveryDeploy(t *testing.T) {
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "syd"}, CodeDir: enginetest.CodeDir(t)})
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte("const id = Math.random(); export default () => new Response(id)"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	program, err := source.Bundle(dir, "app.js", source.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct{ name, region, rollout string }{
+		{"probed", "fra", ""},
+		{"local", "fra", placement.RolloutAll},
+		{"remote", "syd", placement.RolloutAll},
+	} {
+		m := bundle.DefaultManifest()
+		m.Name, m.Source, m.Wasm, m.Engine = tt.name, "app.js", "app.js", engine.JavaScript.Digest
+		m.Placement = perigee.Policy{Pin: []string{tt.region}}
+		archive, err := bundle.PackSource(dir, &m, program.Files)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, details := archive.Open(), ""
+		_, err = f.Operator().DeployWith(t.Context(), node.DeployOptions{Rollout: tt.rollout}, &m, archive.Digest, perigee.Bytes(archive.Size), body, func(e node.DeployEvent) {
+			if e.Step == node.StepAnswered {
+				details += e.Detail
+			}
+		})
+		body.Close()
+		if err != nil || strings.Count(details, "warning: top-level code draws random values") != 1 {
+			t.Errorf("%s: got %q, %v; want one warning", tt.name, details, err)
+		}
+	}
 }

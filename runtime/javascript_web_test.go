@@ -176,6 +176,7 @@ func TestJavaScriptHTTP(t *testing.T) {
 
 func TestJavaScriptRandomAtStartup(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	const connect = `import net from 'node:net'; const connected = new Promise((resolve) => net.connect(7, 'db.test').on('error', resolve));`
 	const lazy = `let id; export default () => new Response(id ??= crypto.randomUUID())`
 	for _, tt := range []struct {
 		id                         perigee.RevisionID
@@ -185,6 +186,8 @@ func TestJavaScriptRandomAtStartup(t *testing.T) {
 		{"warm-up", lazy, "", "warm is ignored", false},
 		{"accepted", lazy, "image", "", true},
 		{"top-level", `const id = Math.random(); export default () => new Response(id)`, "", "top-level code draws", true},
+		{"connection", connect + `const id = Math.random(); await connected; export default () => new Response(id)`, "", "top-level code draws", true},
+		{"only a connection", connect + `await connected; export default () => new Response('')`, "", "", true},
 		{"none", `let first; export default (r) => new Response(first ??= new Map([[r, r.url]]).get(r))`, "", "", true},
 	} {
 		spec := javaScriptSpec(t, tt.script, source.Options{Warm: []string{"/"}})

@@ -38,8 +38,8 @@ func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer 
 	return fn, nil
 }
 
-// receiveBundle stores, compiles and loads an uploaded bundle. It returns the probe result, or nil if there was no
-// probe. The revision is registered as pending so that a second replica can download it before the records are written.
+// receiveBundle stores, compiles and loads an uploaded bundle. It returns the probe result, or nil if there is nothing
+// to report. The revision is registered as pending so that a second replica can download it before the records are written.
 //
 // If the revision is already live, this is a placement change. It is then not loaded until the new rules are recorded,
 // because peers do not share its secrets with a node that the old rules exclude.
@@ -64,7 +64,24 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		}
 		return err
 	})
-	return probeResult, err
+	if err != nil {
+		return nil, err
+	}
+	return d.withStartWarning(probeResult, fn.Live.ID), nil
+}
+
+// withStartWarning adds the warnings of a revision's startup to the probe result, and creates a result for them if there
+// was no probe. Nodes and clients of every release pass that event on.
+func (d *Deployer) withStartWarning(probeResult *admin.DeployEvent, id perigee.RevisionID) *admin.DeployEvent {
+	warning := d.replicator.StartWarning(id)
+	if warning == "" {
+		return probeResult
+	}
+	if probeResult == nil {
+		probeResult = &admin.DeployEvent{Step: admin.StepAnswered, Node: d.self, Revision: id, Detail: "skipped"}
+	}
+	probeResult.Detail += "; warning: " + warning
+	return probeResult
 }
 
 // awaitProbe waits for the probe of a newly loaded revision, before it receives any traffic. A revision that fails must

@@ -46,9 +46,6 @@ func (r *Replicator) probe(rev *perigee.Revision, h *localRevision) {
 		}
 		control.Pause(r.lifetimeCtx, probeRetryDelay)
 	}
-	if warning := r.runtime.StartWarning(rev.ID); warning != "" && !got.failed {
-		got.summary += "; warning: " + warning
-	}
 	if r.lifetimeCtx.Err() == nil {
 		r.canaries.recordProbe(rev.ID, got)
 	}
@@ -66,6 +63,9 @@ func (r *Replicator) Answered(ctx context.Context, id perigee.RevisionID) (probe
 	}
 	return got.summary, got.failed, probed, nil
 }
+
+// StartWarning returns a warning about the startup of a loaded revision for its author, or "".
+func (r *Replicator) StartWarning(id perigee.RevisionID) string { return r.runtime.StartWarning(id) }
 
 func (r *Replicator) probeHealth(rev *perigee.Revision, h *localRevision) probeResult {
 	ctx, cancel := context.WithTimeout(r.lifetimeCtx, healthProbeTimeout)

@@ -65,6 +65,7 @@ type Call struct {
 	jsClientExchange jsClientExchange
 	startup          Startup
 	usedRandom       bool // the guest read random bytes in the current startup phase
+	inTopLevel       bool // the current startup phase is the program's top-level code
 	clockReads       int  // reads of the monotonic clock
 	reuse            reuseState
 

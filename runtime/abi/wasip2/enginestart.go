@@ -19,7 +19,12 @@ type Startup struct {
 }
 
 // Startup returns the startup properties that the program has reported so far.
-func (c *Call) Startup() Startup { return c.startup }
+func (c *Call) Startup() Startup {
+	s := c.startup
+	// Top-level code that waits for a connection is still running when the snapshot is taken.
+	s.RandomTopLevel = s.RandomTopLevel || c.inTopLevel && c.usedRandom
+	return s
+}
 
 // declareBackgroundWork implements start.lingers(). It declares that the program may keep working after a response.
 // Only such programs need an extra goroutine per request.
@@ -37,7 +42,7 @@ func endStartPhase(c *Call, call *hostcall.Call) (any, error) {
 	case "warm-up":
 		c.startup.RandomWarmUp = c.usedRandom
 	}
-	c.usedRandom = false
+	c.usedRandom, c.inTopLevel = false, call.String(0) == "runtime"
 	return !c.config.SkipWarmUp, nil
 }
 
@@ -79,6 +84,7 @@ func requestPriming(c *Call, _ *hostcall.Call) (any, error) {
 // engine demands a response for its first request only. Real requests are therefore spared building one, and an instance
 // can serve any number of them.
 func (c *Call) Prime(ctx context.Context) error {
+	c.startup, c.inTopLevel = c.Startup(), false // Random values that the engine draws here are not the program's.
 	c.jsClientExchange.responded = true
 	err := c.callHandler(ctx)
 	for i, r := range c.handles {
