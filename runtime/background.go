@@ -109,7 +109,11 @@ func (o detachedContext) Deadline() (time.Time, bool) {
 // the response and detaches the guest.
 func (q *invocation) continueInBackground(answered bool) {
 	l, x := q.background, q.exchange
-	if l == nil { // still initializing
+	if l == nil {
+		// A program did not declare its background work. This client has to wait for it, but later ones do not.
+		if !q.preparingImage {
+			q.rev.mayOutliveClient.Store(true)
+		}
 		return
 	}
 	l.outlivesClient.Store(true)

@@ -203,7 +203,7 @@ func startComponent(ctx context.Context, q *invocation) error {
 }
 
 func saveComponentState(q *invocation) (err error) {
-	q.rev.mayOutliveClient = q.component.Startup().Lingers
+	q.rev.mayOutliveClient.Store(q.component.Startup().Lingers)
 	q.rev.primed = q.component.Startup().NeedsPriming
 	if q.rev.program != nil {
 		q.rev.startFiles = q.component.TakeStartFiles()

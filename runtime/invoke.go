@@ -124,7 +124,7 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	r.config.Metrics.inFlight.Inc()
 	end := interruptIOOnCancel(ctx, w, q.exchange.Answer)
 	defer func() { end(err == nil) }()
-	if rev.mayOutliveClient {
+	if rev.mayOutliveClient.Load() {
 		return q.serveDetached(ctx, next)
 	}
 	return q.serve(ctx, next)

@@ -60,7 +60,7 @@ type revision struct {
 	httpWasmFeatures          uint32         // http-wasm features that the guest enabled during startup
 	startupHandles            wasip2.Handles // component resources that the guest opened during startup
 	module                    *sandbox.Module
-	mayOutliveClient          bool             // the guest may keep running after its client disconnects
+	mayOutliveClient          atomic.Bool      // the guest may keep running after its client disconnects
 	mayShareStartupRandomness bool             // requests may share random values from startup
 	randStates                goRandStateAddrs // addresses of Go's random number generators in the memory image
 	compileRecord             compileRecord
@@ -170,7 +170,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	if rev.maxConcurrent == 0 {
 		rev.maxConcurrent, rev.reportedCapacity = maxInFlight, int32(r.config.Slots)
 	}
-	rev.mayOutliveClient = slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil)
+	rev.mayOutliveClient.Store(slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil))
 	rev.refs.Store(1)
 	rev.lastRequestNanos.Store(time.Now().UnixNano())
 	options := sandbox.Options{Memory: int64(spec.Limits.Memory)}

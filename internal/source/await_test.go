@@ -17,7 +17,7 @@ func TestLoweringAddsNoOptionalModules(t *testing.T) {
 	if !strings.Contains(string(p.Files[scriptName]), "perigeeBindThenable(x.value)") {
 		t.Error("await was not lowered, or asyncReturn no longer matches esbuild's helper")
 	}
-	if modules := string(p.Files[sourceMapName]); !strings.Contains(modules, `"app.js"`) || strings.Contains(modules, "js/web/streams.ts") {
-		t.Error("the source map should list app.js, and no streams")
+	if modules := string(p.Files[sourceMapName]); !strings.Contains(modules, `"app.js"`) || strings.Contains(modules, "js/web/timeout.ts") {
+		t.Error("the source map should list app.js, and no optional module")
 	}
 }

@@ -10,11 +10,17 @@ import (
 
 // providesDirective marks an embedded module as optional. A module with the line
 //
-//	//perigee:provides Intl toLocaleString
+//	//perigee:provides unref hasRef
 //
 // is evaluated after the runtime and before the program, but only if the program contains one of those words.
-// Programs that do not use an API therefore pay neither memory nor start time for it.
+//
+// The search cannot see templates, configuration or computed names. It is therefore only for a module that would harm
+// other programs, and whose absence causes an exception instead of a wrong result. All other APIs belong in
+// globalsModule.
 const providesDirective = "//perigee:provides "
+
+// globalsModule installs the APIs that every program gets.
+const globalsModule = "js/globals.ts"
 
 // optionalModules maps the path of each optional module to its words.
 var optionalModules = sync.OnceValue(func() map[string][]string {
@@ -34,20 +40,14 @@ var optionalModules = sync.OnceValue(func() map[string][]string {
 // neededModules adds the optional modules that a bundled script refers to, and returns the sorted list.
 func neededModules(script []byte, included []string) []string {
 	text := programText(script)
-	lowerCase := bytes.ToLower(text)
-	mentioned := func(word string) bool {
-		if strings.Contains(word, "-") { // a header name, in any case
-			return containsWord(lowerCase, word)
-		}
-		return containsWord(text, word)
-	}
+	mentioned := func(word string) bool { return containsWord(text, word) }
 	needed := slices.Clone(included)
 	for file, words := range optionalModules() {
 		if !slices.Contains(needed, file) && slices.ContainsFunc(words, mentioned) {
 			needed = append(needed, file)
 		}
 	}
-	// The Web APIs come first, because other modules capture timers and extend streams while they are evaluated.
+	// The Web APIs come first, because other modules capture timers and promise methods while they are evaluated.
 	key := func(file string) string { return strings.TrimPrefix(file, "js/web") }
 	slices.SortFunc(needed, func(a, b string) int { return strings.Compare(key(a), key(b)) })
 	return needed

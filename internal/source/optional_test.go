@@ -1,6 +1,8 @@
 package source
 
 import (
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -10,13 +12,12 @@ func TestOptionalModules(t *testing.T) {
 		program, module string
 		included        bool
 	}{
-		{"console.log(1)", "node/buffer", false},
-		{"import 'node:buffer'", "node/buffer", false},
-		{"import 'node:buffer'; console.log(globalThis.Buffer)", "node/buffer", true},
-		{"console.log(globalThis.caches)", "platform/caches", true},
-		{"console.log(myCaches, caches2) // caches", "platform/caches", false},
-		{"function unused() { return caches }", "platform/caches", false},
-		{"console.log('CF-Connecting-IP')", "platform/client-headers", true},
+		{"console.log(1)", "intl/install", true},
+		{"console.log(1)", "web/timeout", false},
+		{"import 'node:timers'", "web/timeout", false},
+		{"setTimeout(Object).unref()", "web/timeout", true},
+		{"console.log(myUnref, unref2) // unref", "web/timeout", false},
+		{"function unused(timer) { timer.unref() }", "web/timeout", false},
 	} {
 		p, err := Bundle(write(t, map[string]string{"app.js": tt.program + "\nexport default 1"}), "app.js", Options{})
 		if err != nil {
@@ -25,5 +26,34 @@ func TestOptionalModules(t *testing.T) {
 		if got := strings.Contains(string(p.Files[scriptName]), "// perigee:js/"+tt.module+".ts"); got != tt.included || len(p.Notes) > 0 {
 			t.Errorf("%s: %s included: %t, warnings: %q", tt.program, tt.module, got, p.Notes)
 		}
+	}
+}
+
+// TestOnlyReviewedModulesAreOptional fails for a new optional module, which must meet the conditions at providesDirective.
+func TestOnlyReviewedModulesAreOptional(t *testing.T) {
+	want := []string{
+		"js/node/internal/domparser.ts",           // packages take it for a sign of a browser
+		"js/node/internal/shared-array-buffer.ts", // packages would try to use it
+		"js/node/module.ts",                       // contains every built-in module
+		"js/platform/deno-files.ts",               // the bundler generates its words
+		"js/platform/deno.ts",                     // likewise
+		"js/platform/lambda-stream.ts",            // packages take it for a sign of Lambda
+		"js/platform/lambda.ts",                   // its words are the names of exports
+		"js/runtime/linger.ts",                    // makes short requests more expensive
+		"js/web/async-promises.ts",                // slows down every await
+		"js/web/timeout.ts",                       // changes the result of setTimeout
+	}
+	if got := slices.Sorted(maps.Keys(optionalModules())); !slices.Equal(got, want) {
+		t.Errorf("optional modules: %q, want %q", got, want)
+	}
+}
+
+func TestNodeProgramsAlwaysGetTimeoutObjects(t *testing.T) {
+	p, err := Bundle(write(t, map[string]string{"app.js": "export default 1"}), "app.js", Options{Platform: Platform{Node: true}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(p.Files[scriptName]), "// perigee:js/web/timeout.ts") {
+		t.Error("the bundle lacks web/timeout.ts")
 	}
 }

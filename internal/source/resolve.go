@@ -41,6 +41,7 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 		preferNodePostgres(b)
 	}
 	setupLibraryHooks(b)
+	setupSeedRenewal(b)
 	p.setupNodeProject(b)
 }
 

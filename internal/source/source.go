@@ -73,11 +73,14 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		return nil, err
 	}
 	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, preferNodePackageBuilds: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
-	optional := o.Platform.modulePaths()
+	optional := append([]string{globalsModule}, o.Platform.modulePaths()...)
 	if deno.isDenoProject {
 		optional = append(optional, "js/platform/deno-files.ts")
 	}
 	for {
+		if p.preferNodePackageBuilds && !slices.Contains(optional, nodeTimersModule) {
+			optional = slices.Insert(optional, 1, nodeTimersModule)
+		}
 		program, err := bundleScript(p, entryModule(name, optional, o))
 		if err != nil {
 			return nil, err
@@ -101,6 +104,9 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		optional = needed
 	}
 }
+
+// nodeTimersModule makes the global timer functions return objects, as every Node.js program may expect.
+const nodeTimersModule = "js/node/timers.ts"
 
 // entryModule returns the module that loads the runtime, the optional modules and the program, in that order.
 func entryModule(file string, optional []string, o Options) string {

@@ -16,11 +16,11 @@ func continueInBackground(c *Call, call *hostcall.Call) (any, error) {
 }
 
 func (c *Call) releaseClient(answered bool) {
-	if !c.config.Lingers {
+	if c.Linger == nil {
 		return
 	}
 	c.Linger(false)
-	if answered {
+	if answered && c.config.Lingers {
 		c.retainRequestBody()
 		c.Linger(true)
 	}

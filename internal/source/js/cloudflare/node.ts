@@ -1,18 +1,18 @@
 // cloudflare:node connects a node:http server to a Worker's fetch handler.
 import { serveRequest } from '../node/http/bridge.ts';
 import { listening, Server } from '../node/http/server.ts';
-import { context } from '../runtime/dispatch.ts';
+import { currentContext } from '../runtime/dispatch.ts';
 
 type Port = number | { port: number };
 
 export async function handleAsNodeRequest(target: Port, request: Request): Promise<Response> {
   const port = typeof target === 'number' ? target : target.port;
   for (const [server, serverPort] of listening) {
-    if (serverPort === port) return serveRequest(server, request, context);
+    if (serverPort === port) return serveRequest(server, request, currentContext());
   }
   throw new Error(`no HTTP server listens on port ${port}: call server.listen(${port}) first`);
 }
 
 export function httpServerHandler(target: Port | Server): { fetch(request: Request): Promise<Response> } {
-  return { fetch: (request) => (target instanceof Server ? serveRequest(target, request, context) : handleAsNodeRequest(target, request)) };
+  return { fetch: (request) => (target instanceof Server ? serveRequest(target, request, currentContext()) : handleAsNodeRequest(target, request)) };
 }

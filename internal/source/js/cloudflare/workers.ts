@@ -1,13 +1,11 @@
 // cloudflare:workers
+import '../platform/callee.ts';
 import { entrypointClass } from '../platform/entry.ts';
-import { context, type Context } from '../runtime/dispatch.ts';
+import { waitUntil } from '../runtime/background.ts';
+import type { Context } from '../runtime/dispatch.ts';
 import { env, type Env } from '../runtime/env.ts';
 
-export { env };
-
-export function waitUntil(promise: unknown): void {
-  context.waitUntil(promise);
-}
+export { env, waitUntil };
 
 export class WorkerEntrypoint {
   static readonly [entrypointClass] = true;

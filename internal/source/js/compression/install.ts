@@ -1,4 +1,3 @@
-//perigee:provides CompressionStream DecompressionStream
 // The Compression standard (https://compression.spec.whatwg.org/).
 import '../web/streams.ts';
 import { hasHost, isBytes, viewOf } from '../host.ts';

@@ -1,4 +1,3 @@
-//perigee:provides DigestStream
 // crypto.DigestStream, an extension of Workers that hashes a stream without keeping it.
 import '../web/streams.ts';
 import { define } from '../web/define.ts';

@@ -1,4 +1,3 @@
-//perigee:provides subtle SubtleCrypto CryptoKey
 // Replaces the engine's partial Web Crypto. A portable component has no host services and keeps the engine's.
 import { hasHost } from '../host.ts';
 import { defineInterfaces } from '../web/define.ts';

@@ -1,5 +1,4 @@
 // Installs Intl and replaces the engine's locale-sensitive methods, which ignore their arguments.
-//perigee:provides Intl localeCompare toLocaleString toLocaleDateString toLocaleTimeString toLocaleLowerCase toLocaleUpperCase
 
 import { hasHost, host } from '../host.ts';
 import { define } from './builtin.ts';

@@ -1,5 +1,4 @@
 // The engine's toLowerCase always maps the Greek Σ to σ, although it must become ς at the end of a word.
-//perigee:provides toLowerCase toLocaleLowerCase
 
 import { hasHost, host } from '../host.ts';
 import { define, mapWellFormed, thisString } from './builtin.ts';

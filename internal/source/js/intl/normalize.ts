@@ -1,5 +1,4 @@
-// String.prototype.normalize. It is separate from Intl because many programs that need no Intl contain this word.
-//perigee:provides normalize
+// String.prototype.normalize.
 
 import { hasHost, host } from '../host.ts';
 import { define, mapWellFormed, thisString } from './builtin.ts';

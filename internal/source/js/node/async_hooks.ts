@@ -9,6 +9,8 @@ export class AsyncLocalStorage<T> {
   #key = {};
 
   constructor(options: { name?: string; defaultValue?: T } = {}) {
+    // Without web/async-promises.ts, a store would be lost at the first await.
+    if (!('perigeeBindThenable' in globalThis)) throw new TypeError("this class must be imported by its name: write import { AsyncLocalStorage } from 'node:async_hooks'");
     this.name = options.name ?? '';
     this.#defaultValue = options.defaultValue;
   }

@@ -1,6 +1,5 @@
 // node:buffer is the buffer package, plus base64url and the methods that Node.js has added since. The package converts
 // text one byte at a time, which is slow in an interpreter, so the common encodings use the engine's own codecs.
-//perigee:provides Buffer
 import base from '../../modules/npm/buffer.js';
 import { unsupported } from './internal/errors.ts';
 

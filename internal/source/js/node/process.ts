@@ -1,6 +1,5 @@
 // node:process completes the global from js/runtime/process.ts. Like workerd, it describes itself as Node.js on Linux,
 // because packages such as hono/adapter use that to decide whether to read process.env.
-//perigee:provides process
 import EventEmitter from 'node:events';
 import { codedError, unsupported } from './internal/errors.ts';
 

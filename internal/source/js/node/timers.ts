@@ -1,19 +1,13 @@
-// node:timers, and the globals setImmediate and clearImmediate.
-//perigee:provides setImmediate clearImmediate
+// node:timers.
 import '../web/timeout.ts';
+import { defineImmediates } from './internal/immediate.ts';
 import promises from './timers/promises.ts';
 
 const { setTimeout, clearTimeout, setInterval, clearInterval } = globalThis;
-
-function setImmediate(callback: (...args: unknown[]) => void, ...args: unknown[]) {
-  return setTimeout(callback, 0, ...args);
-}
-
-const immediates = { setImmediate, clearImmediate: clearTimeout };
-Object.assign(globalThis, immediates);
+const immediates = defineImmediates();
 
 const custom = Symbol.for('nodejs.util.promisify.custom');
 Object.assign(setTimeout, { [custom]: promises.setTimeout });
-Object.assign(setImmediate, { [custom]: promises.setImmediate });
+Object.assign(immediates.setImmediate, { [custom]: promises.setImmediate });
 
 export = { setTimeout, clearTimeout, setInterval, clearInterval, ...immediates, promises };

@@ -1,5 +1,4 @@
 // The Cache API, with the rules of Cloudflare Workers. Each node stores responses in memory (internal/guestcache).
-//perigee:provides caches
 import { splitHead } from './bytes.ts';
 
 /** Precedes the body in a stored entry. */

@@ -1,5 +1,4 @@
 // Receives calls from the service bindings of other functions.
-//perigee:provides WorkerEntrypoint
 import type { Context, Handler } from '../runtime/dispatch.ts';
 import { env } from '../runtime/env.ts';
 import { deserialize, serialize } from './clone.ts';
@@ -24,7 +23,7 @@ adapters.callee = (next, program) => (request, env, ctx) => {
   const header = request.headers.get(serviceHeader);
   if (!header) return config.private && !request.headers.has('perigee-trigger') ? notFound() : next(request, env, ctx);
   const { entrypoint = 'default', props = {}, origin, member }: ServiceCall = JSON.parse(decodeURIComponent(header));
-  ctx = { ...ctx, props };
+  ctx.props = props;
   if (member !== undefined) return answerCall(program[entrypoint], member, request, ctx);
   const handler = entrypoint === 'default' ? next : (methodOf(program[entrypoint], 'fetch') as Handler | undefined);
   if (!handler) throw new TypeError(`the entrypoint ${entrypoint} is not exported or has no fetch() handler`);

@@ -1,25 +1,49 @@
 // The headers in which Cloudflare and Vercel describe the client. Apps trust them, so a client's own values are replaced.
-//perigee:provides cf-connecting-ip cf-ipcountry cf-ray x-real-ip x-vercel-ip x-vercel-forwarded-for
-import { adapters } from './entry.ts';
+import { state } from '../web/define.ts';
+import { HeaderList, Headers, receivedLengths, type Entry } from '../web/headers.ts';
 import { locate } from './location.ts';
 
-adapters.clientHeaders = (next) => (request, env, ctx) => {
-  const address = request.headers.get('x-forwarded-for');
-  if (!address) return next(request, env, ctx); // the caller is a trigger or another function
-  const { country, continent, city, latitude, longitude, colo } = locate(request.headers);
-  const headers = new Headers([...request.headers].filter(([name]) => !name.startsWith('x-vercel-ip-')));
-  const values = {
-    'x-real-ip': address,
-    'x-vercel-forwarded-for': address,
-    'x-vercel-ip-country': country,
-    'x-vercel-ip-continent': continent,
-    'x-vercel-ip-city': city && encodeURIComponent(city),
-    'x-vercel-ip-latitude': latitude,
-    'x-vercel-ip-longitude': longitude,
-    'cf-connecting-ip': address,
-    'cf-ipcountry': country ?? 'XX',
-    'cf-ray': `${headers.get('perigee-request-id')}-${colo}`,
-  };
-  for (const [name, value] of Object.entries(values)) if (value) headers.set(name, value);
-  return next(new Request(request, { headers }), env, ctx);
+interface IncomingList extends HeaderList {
+  received: Map<string, string>;
+  replaced: boolean;
+}
+
+/** Replaces the headers only when the program can see them, because that costs as much as a short request. */
+const incomingList: ThisType<IncomingList> = {
+  __proto__: HeaderList.prototype,
+
+  get values(): Map<string, string> {
+    if (!this.replaced) this.addedAddress = replaceClientHeaders(this.received);
+    this.replaced = true;
+    return this.received;
+  },
+
+  valuesFor(name: string): Map<string, string> {
+    return name === 'x-real-ip' || name.startsWith('cf-') || name.startsWith('x-vercel-') ? this.values : this.received;
+  },
 };
+
+/** Returns the headers of the incoming request. */
+export function clientHeaders(fields: Iterable<Entry>): Headers {
+  const received = new Map(fields);
+  receivedLengths.add(received.get('content-length'));
+  const list = { __proto__: incomingList, received, replaced: false, immutable: false, sorted: undefined, addedAddress: undefined };
+  return { __proto__: Headers.prototype, [state]: list } as unknown as Headers;
+}
+
+/** Returns the client's address. There is none if the caller is a trigger or a function, or if the cache hides it. */
+function replaceClientHeaders(values: Map<string, string>): string | undefined {
+  const address = values.get('x-forwarded-for');
+  if (!address) return undefined;
+  // Gateways of earlier releases pass these on.
+  values.forEach((_, name) => {
+    if (name.startsWith('x-vercel-ip-')) values.delete(name);
+  });
+  const { country, continent, city, latitude, longitude, colo } = locate(values);
+  values.set('cf-connecting-ip', address).set('x-real-ip', address).set('x-vercel-forwarded-for', address);
+  values.set('cf-ipcountry', country ?? 'XX').set('cf-ray', `${values.get('perigee-request-id')}-${colo}`);
+  if (country) values.set('x-vercel-ip-country', country);
+  if (continent) values.set('x-vercel-ip-continent', continent);
+  if (city) values.set('x-vercel-ip-city', encodeURIComponent(city)).set('x-vercel-ip-latitude', latitude!).set('x-vercel-ip-longitude', longitude!);
+  return address;
+}

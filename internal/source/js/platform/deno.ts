@@ -1,6 +1,6 @@
 // The parts of the Deno namespace that HTTP servers use. The bundler replaces references to it with perigeeDeno (deno.go).
 //perigee:provides perigeeDeno
-import { context } from '../runtime/dispatch.ts';
+import { waitUntil } from '../runtime/background.ts';
 import process from '../node/process.ts';
 import { config } from './config.ts';
 import { serve as register } from './entry.ts';
@@ -21,7 +21,7 @@ export function serve(...args: (ServeHandler | ServeOptions)[]): object {
   const handler = args.find((arg) => typeof arg === 'function') ?? options.handler;
   if (!handler) throw new TypeError('Deno.serve needs a handler function');
   const addr = { transport: 'tcp', hostname: options.hostname ?? '0.0.0.0', port: options.port ?? 8000 };
-  register((request, env) => {
+  register((request, env, ctx) => {
     // The second argument also has the members of env.
     const info = {
       ...env,
@@ -29,7 +29,7 @@ export function serve(...args: (ServeHandler | ServeOptions)[]): object {
         return { transport: 'tcp', hostname: request.headers.get('x-forwarded-for') ?? '', port: 0 };
       },
     };
-    const call = () => Reflect.apply(handler, options, [request, info, context]) as Response | Promise<Response>;
+    const call = () => Reflect.apply(handler, options, [request, info, ctx]) as Response | Promise<Response>;
     return options.onError ? Promise.resolve().then(call).catch(options.onError) : call();
   });
   options.onListen?.(addr);
@@ -76,7 +76,7 @@ export const deno = {
   cwd: () => process.cwd(),
   errors: Object.fromEntries(errorNames.map((name) => [name, class extends Error { override name = name; }])),
   /** Supabase's EdgeRuntime.waitUntil. */
-  waitUntil: (promise: unknown) => context.waitUntil(promise),
+  waitUntil,
   ...unsupported('openKv', 'use a bucket'),
   ...unsupported('upgradeWebSocket', 'functions cannot be WebSocket servers, so use server-sent events'),
   ...unsupported('listen listenTls serveHttp', 'use Deno.serve'),

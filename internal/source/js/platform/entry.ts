@@ -17,8 +17,6 @@ export const adapters: {
   /** Serves a program that consists of several files, or of none. */
   router?: (program: Program) => Handler;
   lambda?: (program: Program) => Handler | undefined;
-  location?: Middleware;
-  clientHeaders?: Middleware;
   triggers?: Middleware;
   callee?: Middleware;
 } = {};
@@ -46,7 +44,7 @@ export async function findHandler(program: Program, file: string): Promise<Handl
   let handler = adapters.router?.(program) ?? exportedHandler(program) ?? (await serverHandler());
   if (!handler && program.default === undefined) throw new TypeError(`${file} exports nothing that answers requests: ${advice}`);
   if (!handler) throw new TypeError(`the default export of ${file} is not a function and has no fetch method: ${advice}`);
-  for (const wrap of [adapters.location, adapters.clientHeaders, adapters.triggers, adapters.callee]) handler = wrap?.(handler, program) ?? handler;
+  for (const wrap of [adapters.triggers, adapters.callee]) handler = wrap?.(handler, program) ?? handler;
   return handler;
 }
 

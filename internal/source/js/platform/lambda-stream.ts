@@ -1,9 +1,8 @@
 // Response streaming for Lambda handlers.
 //perigee:provides streamifyResponse
 import '../runtime/linger.ts';
-import '../web/streams.ts';
 import { Writable } from 'node:stream';
-import { context } from '../runtime/dispatch.ts';
+import { waitUntil } from '../runtime/background.ts';
 import { createResponse } from './bytes.ts';
 
 interface Prelude {
@@ -57,7 +56,7 @@ const awslambda = {
   streamifyResponse: (handler: (event: unknown, stream: ResponseStream, context: object) => unknown) => (event: unknown, lambdaContext: object) =>
     new Promise<Response>((resolve, reject) => {
       const stream = new ResponseStream(resolve).on('error', reject);
-      context.waitUntil(Promise.resolve(handler(event, stream, lambdaContext)).catch((error) => {
+      waitUntil(Promise.resolve(handler(event, stream, lambdaContext)).catch((error) => {
         stream.destroy(error);
         throw error;
       }));

@@ -1,7 +1,5 @@
 // request.cf, from the location headers that the gateway adds.
-//perigee:provides cf
 import data from 'perigee:data/locations';
-import { adapters } from './entry.ts';
 
 interface Locations {
   regions?: { code: string; city: string; country: string; point: { lat: number; lon: number } }[];
@@ -9,15 +7,17 @@ interface Locations {
   countries?: Record<string, string[] | undefined>;
 }
 
-const { regions, countries } = data as Locations;
+const { regions = [], countries } = data as Locations;
+const regionsByCode = new Map(regions.map((region) => [region.code, region]));
 const continents = ['af', 'an', 'as', 'eu', 'na', 'oc', 'sa'];
 
-export function locate(headers: Headers): Perigee.Location {
-  const country = headers.get('perigee-client-country') ?? undefined;
+/** Returns a new object. Its argument holds the values of a HeaderList. */
+export function locate(headers: Map<string, string>): Perigee.Location {
+  const country = headers.get('perigee-client-country');
   const groups = countries?.[country ?? ''];
-  const nearest = headers.get('perigee-client-region');
+  const nearest = regionsByCode.get(headers.get('perigee-client-region') ?? '');
   // The city of a region in another country would contradict the country.
-  const region = country ? regions?.find((r) => r.code === nearest && r.country === country) : undefined;
+  const region = country && nearest?.country === country ? nearest : undefined;
   return {
     colo: headers.get('perigee-entry-region')?.toUpperCase(),
     country,
@@ -28,9 +28,3 @@ export function locate(headers: Headers): Perigee.Location {
     longitude: region?.point.lon.toFixed(5),
   };
 }
-
-adapters.location = (next) => (request, env, ctx) => {
-  let cf: Perigee.Location | undefined;
-  Object.defineProperty(request, 'cf', { get: () => (cf ??= locate(request.headers)), set(value) { cf = value; }, configurable: true });
-  return next(request, env, ctx);
-};

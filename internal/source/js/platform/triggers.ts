@@ -1,6 +1,6 @@
 // Calls a Worker's scheduled() and queue() handlers for the requests that triggers send.
 import { logException } from '../runtime/console.ts';
-import { context } from '../runtime/dispatch.ts';
+import { currentContext } from '../runtime/dispatch.ts';
 import { env } from '../runtime/env.ts';
 import { config, triggerOf, type Trigger } from './config.ts';
 import { adapters, eventHandler, type EventHandler } from './entry.ts';
@@ -25,7 +25,7 @@ async function runToCompletion(handler: EventHandler, event: object): Promise<vo
   const pending: Promise<unknown>[] = [];
   const failures: unknown[] = [];
   const waitUntil = (work: unknown) => void pending.push(Promise.resolve(work).catch((e) => failures.push(e)));
-  waitUntil((async () => handler(event, env, { ...context, waitUntil }))());
+  waitUntil((async () => handler(event, env, { ...currentContext(), waitUntil }))());
   for (const work of pending) await work; // also visits work that is added meanwhile
   if (failures.length) throw failures[0];
 }

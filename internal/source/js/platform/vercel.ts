@@ -1,6 +1,6 @@
 // Routes the requests of a Vercel project: redirects, headers, middleware, files and functions, and then rewrites.
 import '../web/streams.ts';
-import { context, type Handler } from '../runtime/dispatch.ts';
+import { currentContext, type Handler } from '../runtime/dispatch.ts';
 import { env } from '../runtime/env.ts';
 import { assets } from './assets.ts';
 import { createResponse } from './bytes.ts';
@@ -124,7 +124,7 @@ function middlewareStep(module: Program): Step {
   const matchers = [matcher].flat().map((m) => compile(typeof m === 'string' ? { source: m } : m, true));
   return async (exchange) => {
     if (!matchers.some((match) => match(exchange.request, exchange.url))) return undefined;
-    const response = await middleware(new Request(exchange.url, exchange.request.clone()), context);
+    const response = await middleware(new Request(exchange.url, exchange.request.clone()), currentContext());
     const destination = response?.headers.get('x-middleware-rewrite');
     if (!response || (!destination && !response.headers.has('x-middleware-next'))) return response;
     if (destination) exchange.url = rewrite(exchange.url, destination);
@@ -162,7 +162,7 @@ function filesystemStep(program: Program): Step {
 /** A function sees the path that the client asked for, with the parameters of rewrites and of its file name in the query. */
 function callFunction(handler: Handler, { request, url }: Exchange): Response | Promise<Response> {
   const seen = Object.assign(new URL(request.url), { search: url.search }).href;
-  return handler(seen === request.url ? request : new Request(seen, request), env, context);
+  return handler(seen === request.url ? request : new Request(seen, request), env, currentContext());
 }
 
 async function staticFile({ method, headers }: RequestInit, paths: string[]): Promise<Response | undefined> {

@@ -1,7 +1,8 @@
 // Passes the engine's fetch event to the program's handler, and sends the response.
 import { host } from '../host.ts';
+import { clientHeaders } from '../platform/client-headers.ts';
 import { state } from '../web/define.ts';
-import { HeaderList, receivedHeaders, type Headers } from '../web/headers.ts';
+import { HeaderList, type Headers } from '../web/headers.ts';
 import { incomingRequest } from '../web/request.ts';
 import { Response as WebResponse } from '../web/response.ts';
 import { resumeTimers } from '../web/timers.ts';
@@ -10,6 +11,7 @@ import { logException } from './console.ts';
 import { instance, nodeSettings } from './engine.ts';
 import { env, type Env } from './env.ts';
 import { placeholder } from './host-transport.ts';
+import { renewSeeds } from './seeds.ts';
 import { catchUp, resume } from './shared.ts';
 import { transport } from './transport.ts';
 
@@ -22,11 +24,20 @@ export interface Context {
 
 export type Handler = (request: Request, env: Env, ctx: Context) => Response | Promise<Response>;
 
-export const context: Context = {
-  waitUntil,
-  passThroughOnException() {}, // there is no origin behind a function
-  props: {},
-};
+/** There is no origin behind a function. */
+function passThroughOnException(): void {}
+
+let context: Context | undefined;
+
+/** Creates the context of a request. Programs store the client's identity in it, so no two requests may share one. */
+export function newContext(): Context {
+  return (context = { waitUntil, passThroughOnException, props: {} });
+}
+
+/** Returns the context of the running request, for APIs that are not given it as an argument. */
+export function currentContext(): Context {
+  return context ?? newContext();
+}
 
 const started = Promise.withResolvers<Handler>();
 
@@ -59,14 +70,15 @@ function serveShared(event: FetchEvent): void {
   const { method, unread } = resume();
   const { url } = event.request;
   begin(event, method);
-  const headers = requestHeaders(); // The program may keep the request, and later the host only knows another.
-  const serve = (): Response | Promise<Response> => dispatch(handler, url, method, () => headers);
+  const fields = transport.requestHeaders(); // The program may keep the request, and later the host only knows another.
+  const serve = (): Response | Promise<Response> => dispatch(handler, url, method, () => clientHeaders(fields));
   event.waitUntil((catchUp(unread)?.then(serve) ?? serve()) as Promise<unknown>);
 }
 
 function begin(event: FetchEvent, method: string): void {
   instance.event = event;
   instance.method = method;
+  if (instance.seeded) renewSeeds();
   resumeTimers();
   instance.deferred?.resolve();
 }
@@ -75,13 +87,13 @@ let listener: (event: FetchEvent) => void = nodeSettings ? prime : serveEvent;
 if (nodeSettings) host('start.prime');
 addEventListener('fetch', (event) => listener(event as FetchEvent));
 
-const requestHeaders = (): Headers => receivedHeaders(transport.requestHeaders());
+const requestHeaders = (): Headers => clientHeaders(transport.requestHeaders());
 
 /** Serves a request. A synchronous handler needs no promise, each of which costs a tenth of a short request. */
 export function dispatch(serve: Handler, url: string, method: string, headers = requestHeaders): Response | Promise<Response> {
   try {
     const request = incomingRequest(url, method, headers, method === 'GET' || method === 'HEAD' ? null : transport.requestBody());
-    const result: unknown = serve(request as unknown as Request, env, context);
+    const result: unknown = serve(request as unknown as Request, env, newContext());
     return result instanceof WebResponse ? send(result) : sendLater(result);
   } catch (error) {
     return sendError(error);

@@ -22,8 +22,10 @@ export const instance: {
   deferred?: PromiseWithResolvers<void>;
   /** Set once the warm-up request has begun. */
   warming?: boolean;
-  /** Set if the program may call waitUntil (linger.ts). */
+  /** Set if the program is expected to call waitUntil (linger.ts). */
   lingers?: boolean;
+  /** Set while the seeds of a library are those of the snapshot (seeds.ts). */
+  seeded?: boolean;
   /** Set once the program has a handler. */
   started: boolean;
 } = { event: undefined, method: '', requests: 0, started: false };

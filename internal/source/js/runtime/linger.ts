@@ -1,5 +1,6 @@
 //perigee:provides waitUntil
-// Tells the host that requests may outlive their clients. In other programs, the client waits for background work.
+// Prepares for background work, which makes short requests a quarter more expensive. Without this module, the host
+// prepares once a request has called waitUntil, and a call in a microtask after a synchronous handler throws.
 import { hasHost, host } from '../host.ts';
 import { instance } from './engine.ts';
 

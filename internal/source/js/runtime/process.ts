@@ -1,4 +1,4 @@
-// The part of `process` that every program gets. js/node/process.ts adds the rest if the program refers to it.
+// The part of `process` that the runtime itself needs. js/node/process.ts adds the rest.
 import variables from 'perigee:env';
 
 Object.assign(globalThis, {

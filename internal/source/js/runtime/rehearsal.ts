@@ -2,8 +2,9 @@
 // built-in functions and regular expressions on first use, which would otherwise happen in every request and often
 // costs more than the code itself.
 import { host } from '../host.ts';
+import { clientHeaders } from '../platform/client-headers.ts';
 import { dispatch, type Handler } from './dispatch.ts';
-import { EngineStream, nodeSettings } from './engine.ts';
+import { nodeSettings } from './engine.ts';
 
 /** The source and the flags of the regular expressions in the bundle (internal/source/patterns.go). */
 declare function perigeePatterns(): [source: string, flags: string][];
@@ -24,9 +25,6 @@ const handlers: Handler[] = [
   (request) => new WebResponse(request.method + new URL(request.url).searchParams.get('a')),
   async (request) => new WebResponse(await request.text(), { headers: { 'content-type': `${request.headers.get('host')}` } }),
   async () => WebResponse.json(await WebResponse.json({}, { status: 200 }).json()),
-];
-
-const streamHandlers: Handler[] = [
   () => {
     let chunks = 1;
     return new WebResponse(new ReadableStream({ pull: (controller) => (chunks-- ? controller.enqueue(new Uint8Array(1)) : controller.close()) }));
@@ -56,9 +54,15 @@ function callBuiltins(): unknown[] {
     [Array.from(set), Object.fromEntries(map), list.flat(), list.at(0), list.fill(0), new Uint8Array(list).slice()],
     [text.match(/(a)/), text.match(/a/g), text.search(/a/), text.split(/ /), text.split(' '), text.replaceAll('a', '')],
     [text.replace(/a/, ''), text.replace(/(a)/g, '$1'), text.replace(/(a)/g, same), text.replace('a', ''), text.replace('a', same)],
-    [text.padStart(4), text.padEnd(4), text.repeat(2), text.slice(1), text.substring(1), text.concat(text), text.at(0)],
+    [text.padStart(4), text.padEnd(4), text.repeat(2), text.slice(1), text.substring(1), text.concat(text), text.at(0), 'A'.toLowerCase()],
     Promise.all([Promise.resolve().finally(Object).catch(same)]),
   ];
+}
+
+/** The rehearsed requests have no client, so they skip this work. */
+function describeClient(): void {
+  const fields = { 'x-forwarded-for': '192.0.2.1', 'perigee-client-country': 'DE', 'perigee-client-region': 'fra', 'perigee-entry-region': 'fra' };
+  clientHeaders(Object.entries(fields)).get('cf-ray');
 }
 
 /** The engine shares compiled code among equal regular expressions for as long as one of them is alive. */
@@ -93,13 +97,13 @@ function emptyNursery(): void {
 }
 
 export async function rehearse(): Promise<void> {
-  for (const step of [compilePatterns, ...preparations, callBuiltins]) {
+  for (const step of [compilePatterns, ...preparations, callBuiltins, describeClient]) {
     try {
       await step();
     } catch {
       // An unknown version of a library is left to initialize itself in each request.
     }
   }
-  for (const handler of ReadableStream === EngineStream ? handlers : [...handlers, ...streamHandlers]) await rehearseHandler(handler);
+  for (const handler of handlers) await rehearseHandler(handler);
   if (nodeSettings) emptyNursery();
 }

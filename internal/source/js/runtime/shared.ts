@@ -4,17 +4,24 @@ import { prepare } from '../host.ts';
 import { receivedLengths } from '../web/headers.ts';
 import { resumeClock } from '../web/performance.ts';
 import { createTimer, hasOverdueTimer, markEarlierTimers } from '../web/timers.ts';
+import { asyncContext, type Frame } from './async-context.ts';
 import { forgetBackgroundWork } from './background.ts';
 import { instance } from './engine.ts';
 import { Exchange } from './exchange.ts';
 
 const describeRequest = prepare<[method: string, age: number, unread: boolean]>('instance.resume');
 
+/** The stores that top-level code has entered. Every request begins with them. */
+let startupFrame: Frame;
+
 /** Clears what the previous request left. The result says whether a socket has received something meanwhile. */
 export function resume(): { method: string; unread: boolean } {
   const { 0: method, 1: age, 2: unread } = describeRequest('');
   resumeClock(age);
-  if (instance.requests++ > 0) {
+  if (instance.requests++ === 0) {
+    startupFrame = asyncContext.frame;
+  } else {
+    asyncContext.frame = startupFrame; // enterWith in a handler would otherwise last into the next request
     forgetBackgroundWork();
     markEarlierTimers();
     receivedLengths.clear();

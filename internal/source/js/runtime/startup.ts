@@ -1,8 +1,10 @@
 // Startup: everything that runs before the snapshot from which each request begins.
 import { hasHost, host } from '../host.ts';
+import { Headers } from '../web/headers.ts';
+import { incomingRequest } from '../web/request.ts';
 import { discardTimersSince, lastTimerId, settleTimers, suspendTimers } from '../web/timers.ts';
 import { instance } from './engine.ts';
-import { context, type Handler } from './dispatch.ts';
+import { newContext, type Handler } from './dispatch.ts';
 import { env } from './env.ts';
 import { rehearse } from './rehearsal.ts';
 
@@ -25,7 +27,8 @@ function warn(message: string): void {
 async function warmUp(handler: Handler, path: string): Promise<void> {
   const url = new URL(path, 'http://localhost');
   try {
-    const response = await handler(new Request(url, { headers: { host: url.host } }), env, context);
+    const request = incomingRequest(url.href, 'GET', () => new Headers({ host: url.host }), null);
+    const response = await handler(request as unknown as Request, env, newContext());
     await response.arrayBuffer();
     if (response.status >= 400) warn(`the warm-up request GET ${path} got status ${response.status}: check the path in "warm"`);
   } catch (error) {

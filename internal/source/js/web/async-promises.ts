@@ -1,7 +1,7 @@
 //perigee:provides AsyncLocalStorage
 // Carries the async context through promises. The engine has no hook for await, so the bundler turns await into calls
 // of then in programs that include this module (internal/source/await.go). It must be evaluated before streams.ts,
-// which captures then. Optional modules are evaluated in alphabetical order.
+// which captures then.
 import { asyncContext, bindFrame, type Frame } from '../runtime/async-context.ts';
 import { define } from './define.ts';
 

@@ -1,7 +1,6 @@
 // The body of a request or a response (https://fetch.spec.whatwg.org/#concept-body).
 import { isBytes, viewOf } from '../host.ts';
 import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
-import { EngineStream } from '../runtime/engine.ts';
 import { encodeMultipart } from './multipart.ts';
 import { isSource, iterableSource, streamSource, tee, toSource, toStream, type Payload } from './source.ts';
 
@@ -36,7 +35,7 @@ export class Content {
   /** Middleware reads `body` only to pass it to a new Response, so the stream is created when it is first used. */
   get stream(): ReadableStream {
     if (this.facade) return this.facade;
-    this.facade = this.exposed ?? (ReadableStream === EngineStream ? this.open() : lazyStream(this));
+    this.facade = this.exposed ?? lazyStream(this);
     owners.set(this.facade, this);
     return this.facade;
   }

@@ -1,4 +1,3 @@
-//perigee:provides CompressionStream DecompressionStream
 // Connects the engine's compression streams to the standard streams. They serve components made by `perigee build`,
 // which have no host services.
 import './streams.ts';

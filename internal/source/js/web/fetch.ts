@@ -22,10 +22,11 @@ export async function fetch(input: unknown, init: Init | null = null): Promise<R
   if (url.startsWith('data:')) return dataResponse(url);
   if (!/^(https?|h2c|blob):/.test(url)) throw new TypeError(`fetch does not support the scheme of ${url}`);
   if (!instance.event) throw new TypeError('fetch cannot be used while the function starts: call it in a request handler');
-  checkCloudflareOptions(Reflect.get(request, 'cf'));
+  checkCloudflareOptions(request.cf);
 
   const outgoing: Outgoing = { method, url, headers: request.headers[state], payload: content && content.take(), signal, raw: options.encodeResponseBody === 'manual' };
   applyCacheMode(options.cache, outgoing.headers.values);
+  dropAddedAddress(outgoing);
   for (let redirects = 0; ; redirects++) {
     const { status, statusText, headers: fields, body } = await (url.startsWith('blob:') ? engineTransport : transport).send(outgoing);
     const headers = receivedHeaders(fields);
@@ -65,6 +66,11 @@ function redirect(request: Outgoing, status: number, location: string): void {
     throw new TypeError('fetch failed: a redirect needs the request body again, but the body is a stream');
   }
   request.url = target.href.split('#', 1)[0];
+}
+
+/** Sites behind Cloudflare reject requests with CF-Connecting-IP, so only other functions get the one that the runtime added. */
+function dropAddedAddress({ url, headers: { addedAddress, values } }: Outgoing): void {
+  if (addedAddress && values.get('cf-connecting-ip') === addedAddress && !new URL(url).hostname.endsWith('.internal')) values.delete('cf-connecting-ip');
 }
 
 /** Rejects the options with which Cloudflare picks another server or transforms the response. Cache hints are harmless. */

@@ -9,11 +9,18 @@ export class HeaderList {
   declare values: Map<string, string>;
   declare immutable: boolean;
   declare sorted: Entry[] | undefined;
+  /** The value of CF-Connecting-IP, if the runtime and not the program has set it. */
+  declare addedAddress: string | undefined;
 
   constructor(values?: Iterable<Entry>) {
     this.values = new Map(values);
     this.immutable = false;
-    this.sorted = undefined;
+    this.sorted = this.addedAddress = undefined;
+  }
+
+  /** Returns a map in which to look up one name. platform/client-headers.ts overrides this. */
+  valuesFor(_name: string): Map<string, string> {
+    return this.values;
   }
 
   append(name: string, value: string): void {
@@ -49,6 +56,7 @@ export class Headers {
     // A subclass may override the iterator, as the read-only headers of Next.js do.
     if (init instanceof Headers && init[state] && init[Symbol.iterator] === Headers.prototype.entries) {
       this[state] = new HeaderList(init[state].values);
+      this[state].addedAddress = init[state].addedAddress;
       return;
     }
     const list = (this[state] = new HeaderList());
@@ -69,7 +77,7 @@ export class Headers {
 
   get(name: string): string | null {
     const key = validName(name);
-    const value = this[state].values.get(key);
+    const value = this[state].valuesFor(key).get(key);
     return (key === 'set-cookie' ? value?.replaceAll('\n', ', ') : value) ?? null;
   }
 
@@ -84,11 +92,15 @@ export class Headers {
   }
 
   has(name: string): boolean {
-    return this[state].values.has(validName(name));
+    const key = validName(name);
+    return this[state].valuesFor(key).has(key);
   }
 
   set(name: string, value: string): void {
-    mutable(this).values.set(validName(name), validValue(value));
+    const list = mutable(this);
+    const key = validName(name);
+    list.values.set(key, validValue(value));
+    if (key === 'cf-connecting-ip') list.addedAddress = undefined;
   }
 
   append(name: string, value: string): void {

@@ -1,4 +1,4 @@
-// Installs the Web APIs that every program gets. The other modules in this folder are optional (see optional.go).
+// Installs the Web APIs that the runtime itself needs. globals.ts adds the others.
 import '../runtime/engine.ts'; // captures the engine's globals before they are replaced
 import './abort.ts';
 import './corrections.ts';

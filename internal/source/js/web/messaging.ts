@@ -1,4 +1,3 @@
-//perigee:provides MessageChannel MessagePort MessageEvent ErrorEvent CloseEvent PromiseRejectionEvent
 // MessageChannel, which schedulers such as React's use to queue a task, and the event classes that the engine lacks.
 import { defineInterfaces } from './define.ts';
 import { createTimer } from './timers.ts';

@@ -1,4 +1,5 @@
 // Request (https://fetch.spec.whatwg.org/#request-class).
+import { locate } from '../platform/location.ts';
 import { instance } from '../runtime/engine.ts';
 import { Body, cloneContent, includeBody } from './body.ts';
 import { Content, extractContent } from './content.ts';
@@ -47,7 +48,11 @@ interface RequestState {
   content: Content | null;
   signal: AbortSignal | undefined;
   options: Options;
+  /** The platform properties of Workers. Those of the incoming request are created when they are first used. */
+  cf: unknown;
 }
+
+const unlocated = Symbol('cf');
 
 export class Request extends Body {
   declare [state]: RequestState;
@@ -68,8 +73,7 @@ export class Request extends Body {
     const bodyless = method === 'GET' || method === 'HEAD';
     const inherited = supplied || !base || (bodyless && init.body === null) ? null : contentOf(base, headers);
     if (bodyless && (supplied || inherited)) throw new TypeError('Request with a GET or HEAD method cannot have a body');
-    this[state] = { url, method, headers, content: inherited ? new Content(inherited.take()) : supplied, signal, options };
-    copyProperties(Object.hasOwn(init, 'cf') ? init : base, this);
+    this[state] = { url, method, headers, content: inherited ? new Content(inherited.take()) : supplied, signal, options, cf: init.cf ?? base?.cf };
   }
 
   get url(): string {
@@ -88,6 +92,15 @@ export class Request extends Body {
     return (this[state].signal ??= new AbortController().signal);
   }
 
+  get cf(): unknown {
+    const fields = this[state];
+    return fields?.cf === unlocated ? (fields.cf = locate(headersOf(fields)[state].values)) : fields?.cf;
+  }
+
+  set cf(value: unknown) {
+    Object.defineProperty(this, 'cf', { value, writable: true, configurable: true });
+  }
+
   get destination(): string {
     return '';
   }
@@ -97,9 +110,7 @@ export class Request extends Body {
   }
 
   clone(): Request {
-    const copy = fromState({ ...this[state], headers: new Headers(headersOf(this[state])), content: cloneContent(this) });
-    copyProperties(this, copy);
-    return copy;
+    return fromState({ ...this[state], headers: new Headers(headersOf(this[state])), content: cloneContent(this), cf: this.cf });
   }
 }
 
@@ -114,7 +125,7 @@ for (const name of optionNames) {
 }
 
 export function incomingRequest(url: string, method: string, headers: () => Headers, body: Source | null): Request {
-  const fields: RequestState = { url, method, headers, content: body && new Content(body), signal: undefined, options: incomingOptions };
+  const fields: RequestState = { url, method, headers, content: body && new Content(body), signal: undefined, options: incomingOptions, cf: unlocated };
   return { __proto__: Request.prototype, [state]: fields } as unknown as Request; // cheaper than fromState
 }
 
@@ -136,12 +147,6 @@ function contentOf(from: Init, headers: Headers): Content | null {
   }
   const { body } = from;
   return body === undefined || body === null ? null : extractContent(body, headers[state].values);
-}
-
-/** Copies request.cf, the platform properties of Workers. */
-function copyProperties(from: object | undefined, to: Request): void {
-  const descriptor = from && Object.getOwnPropertyDescriptor(from, 'cf');
-  if (descriptor) Object.defineProperty(to, 'cf', descriptor);
 }
 
 function mergeOptions(options: Options, init: Init): Options {

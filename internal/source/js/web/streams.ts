@@ -1,7 +1,4 @@
-//perigee:provides body stream getReader pipeTo pipeThrough ReadableStream WritableStream TransformStream
-//perigee:provides TextEncoderStream TextDecoderStream IdentityTransformStream FixedLengthStream
-// The Streams standard. The engine implements an early draft of it, so programs that can reach a stream get
-// web-streams-polyfill instead. An embedded module that uses streams must import this one.
+// The Streams standard. The engine implements an early draft of it, so programs get web-streams-polyfill instead.
 import polyfill from '../../modules/npm/webstreams.js';
 import { isBytes, viewOf } from '../host.ts';
 import { streamLengths } from './content.ts';

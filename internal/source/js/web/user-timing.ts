@@ -1,4 +1,3 @@
-//perigee:provides performance PerformanceMark PerformanceMeasure PerformanceEntry
 // performance.mark and performance.measure (https://www.w3.org/TR/user-timing/).
 import { define, defineInterfaces } from './define.ts';
 import { now } from './performance.ts';
