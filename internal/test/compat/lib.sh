@@ -7,7 +7,7 @@ NET=${NET:-127.0.33} OLD=${OLD:-5b61081}
 SECOND=259d872 # the second release: the first with state, triggers and bills
 THIRD=380a7d85 # the third release: the first with Raft, environments, splits and private functions
 CACHE=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/perigee-compat}
-unset PERIGEE_CONTEXT
+unset PERIGEE_CONTEXT PERIGEE_CREDENTIAL
 export REAL_HOME=${REAL_HOME:-$HOME} # for Go's build cache; HOME becomes a scratch directory
 export CGO_ENABLED=0 CACHE NET OLD
 PIDS=()

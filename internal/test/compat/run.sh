@@ -5,6 +5,7 @@
 cd "$HERE/../../.."
 old_program "$PWD" > /dev/null
 release_program "$SECOND" "$PWD" > /dev/null
+release_program "$THIRD" "$PWD" > /dev/null
 
 # check NETWORK NAME… runs the named checks one after another.
 check() {
@@ -16,6 +17,9 @@ check() {
 }
 check 127.0.33 state-kept &
 state=$!
+check 127.0.35 cluster-kept &
+cluster=$!
 check 127.0.34 usage-upgrade mixed api-kept old-data-opens || FAILED=1
 wait $state || FAILED=1
+wait $cluster || FAILED=1
 exit $FAILED
