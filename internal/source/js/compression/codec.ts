@@ -17,7 +17,7 @@ export interface CodecOptions {
 /** The input for one call. With the other arguments, it fits into the window of the host call. */
 const partSize = 63 * 1024;
 
-export class Codec {
+export class HostCodec {
   /** It is opened on first use, so that a stream that was created at startup works in a request. */
   #handle: number | undefined;
 

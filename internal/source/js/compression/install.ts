@@ -2,7 +2,7 @@
 import '../web/streams.ts';
 import { hasHost, isBytes, viewOf } from '../host.ts';
 import { defineInterfaces } from '../web/define.ts';
-import { Codec, Flush } from './codec.ts';
+import { HostCodec, Flush } from './codec.ts';
 
 const formats = ['gzip', 'deflate', 'deflate-raw', 'brotli'];
 
@@ -15,14 +15,14 @@ const highWaterMark = 4 << 20;
 class CodecStream {
   readonly readable: ReadableStream<Uint8Array>;
   readonly writable: WritableStream<unknown>;
-  readonly #codec: Codec;
+  readonly #codec: HostCodec;
   #output!: ReadableStreamDefaultController<Uint8Array>;
   #input!: WritableStreamDefaultController;
   #demand: PromiseWithResolvers<void> | undefined;
 
   constructor(format: string, compress: boolean) {
     if (!formats.includes(String(format))) throw new TypeError(`the compression format must be one of ${formats.join(', ')}; got ${format}`);
-    this.#codec = new Codec({ compress, format: String(format), strict: true, level: format === 'brotli' ? 5 : undefined });
+    this.#codec = new HostCodec({ compress, format: String(format), strict: true, level: format === 'brotli' ? 5 : undefined });
     this.readable = new ReadableStream<Uint8Array>(
       {
         start: (controller) => void (this.#output = controller),

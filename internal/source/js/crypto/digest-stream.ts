@@ -2,14 +2,14 @@
 import '../web/streams.ts';
 import { define } from '../web/define.ts';
 import { bytes, hashId } from './algorithms.ts';
-import { Digest, webcrypto } from './primitives.ts';
+import { HostDigest, webcrypto } from './primitives.ts';
 
 class DigestStream extends WritableStream<unknown> {
   readonly digest: Promise<ArrayBufferLike>;
   bytesWritten = 0n;
 
   constructor(algorithm: unknown) {
-    const hash = new Digest(hashId(algorithm));
+    const hash = new HostDigest(hashId(algorithm));
     const { promise, resolve, reject } = Promise.withResolvers<ArrayBufferLike>();
     super({
       write: (chunk) => {

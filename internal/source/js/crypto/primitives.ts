@@ -35,7 +35,7 @@ const partSize = 1536 * 1024;
 const batchSize = 16 * 1024;
 
 /** An incremental hash, or an HMAC if it has a key. */
-export class Digest {
+export class HostDigest {
   #state: Uint8Array | null = null;
   #pending: Uint8Array[] = [];
   #pendingSize = 0;
@@ -68,15 +68,15 @@ export class Digest {
     return host('hash.digest', this.hash, rest, this.#key, this.#state);
   }
 
-  copy(): Digest {
-    const copy = new Digest(this.hash, this.#key);
+  copy(): HostDigest {
+    const copy = new HostDigest(this.hash, this.#key);
     copy.#state = this.#state;
     return copy.update(concatBytes(this.#pending));
   }
 }
 
 export function digest(hash: string, data: Uint8Array, key: Uint8Array | null = null): Uint8Array {
-  return data.length <= partSize ? host('hash.digest', hash, data, key) : new Digest(hash, key).update(data).sum();
+  return data.length <= partSize ? host('hash.digest', hash, data, key) : new HostDigest(hash, key).update(data).sum();
 }
 
 /** Compares in a time that depends only on the lengths. */

@@ -4,7 +4,7 @@ import { hasHost, host } from '../host.ts';
 import { define } from './builtin.ts';
 import { Collator, stringMethods } from './collator.ts';
 import { DateTimeFormat, dateMethods } from './date.ts';
-import { Locale } from './locale.ts';
+import { IntlLocale } from './locale.ts';
 import { NumberFormat, PluralRules, RelativeTimeFormat, bigIntMethods, numberMethods } from './number.ts';
 import { specify, textOptions, toText } from './service.ts';
 import { DisplayNames, ListFormat, Segmenter } from './text.ts';
@@ -26,12 +26,12 @@ function createIntl(): object {
     Collator: callable(Collator),
     DateTimeFormat: callable(DateTimeFormat),
     NumberFormat: callable(NumberFormat),
-    DisplayNames, ListFormat, Locale, PluralRules, RelativeTimeFormat, Segmenter,
+    DisplayNames, ListFormat, Locale: IntlLocale, PluralRules, RelativeTimeFormat, Segmenter,
   };
   for (const [name, Class] of Object.entries(classes)) {
     Object.defineProperty(Class, 'name', { value: name });
     Object.defineProperty(Class.prototype, Symbol.toStringTag, { value: `Intl.${name}`, configurable: true });
-    if (Class === Locale) continue;
+    if (Class === IntlLocale) continue;
     define(Class, {
       supportedLocalesOf: (locales: unknown, options?: unknown): string[] =>
         host('intl.supportedLocales', specify(name, textOptions('localeMatcher'), locales, options)),

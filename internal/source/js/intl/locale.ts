@@ -12,7 +12,7 @@ const schema = {
 /** These are available both as a property, such as weekInfo, and through a method, such as getWeekInfo. */
 const infoNames = ['calendars', 'collations', 'hourCycles', 'numberingSystems', 'textInfo', 'timeZones', 'weekInfo'];
 
-export class Locale {
+export class IntlLocale {
   readonly #info: Record<string, unknown> & { tag: string };
 
   constructor(tag: unknown, options?: unknown) {
@@ -20,12 +20,12 @@ export class Locale {
     localeTags.set(this, this.#info.tag);
   }
 
-  maximize(): Locale {
-    return new Locale(this.#info.maximal);
+  maximize(): IntlLocale {
+    return new IntlLocale(this.#info.maximal);
   }
 
-  minimize(): Locale {
-    return new Locale(this.#info.minimal);
+  minimize(): IntlLocale {
+    return new IntlLocale(this.#info.minimal);
   }
 
   toString(): string {
@@ -34,7 +34,7 @@ export class Locale {
 
   static {
     for (const name of ['baseName', ...Object.keys(schema), ...infoNames]) {
-      const get = function (this: Locale): unknown {
+      const get = function (this: IntlLocale): unknown {
         const value = this.#info[name];
         if (typeof value === 'object') return structuredClone(value);
         return value === '' ? undefined : value;

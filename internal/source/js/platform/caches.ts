@@ -12,7 +12,7 @@ interface Head {
 
 const maxLifetime = 365 * 24 * 60 * 60;
 
-class Cache {
+class NamedCache {
   readonly #name: string | null;
 
   constructor(name: string | null) {
@@ -97,4 +97,5 @@ function conditionalResponse(request: Headers, headers: Headers, body: Uint8Arra
   return new Response(body.subarray(start, end), { status: 206, headers });
 }
 
-Object.assign(globalThis, { Cache, caches: { default: new Cache(null), open: async (name: string) => new Cache(String(name)) } });
+Object.defineProperty(NamedCache, 'name', { value: 'Cache' });
+Object.assign(globalThis, { Cache: NamedCache, caches: { default: new NamedCache(null), open: async (name: string) => new NamedCache(String(name)) } });

@@ -1,5 +1,5 @@
 // Hashes, HMAC and key derivation.
-import { Digest, digest } from '../../crypto/primitives.ts';
+import { HostDigest, digest } from '../../crypto/primitives.ts';
 import { codedError, hasHost, host } from '../../host.ts';
 import { encode, integer, toBuffer, toBytes, type Callback } from '../internal/bytes.ts';
 import { invalidType, notSupported } from '../internal/errors.ts';
@@ -21,15 +21,15 @@ export function hashId(algorithm: unknown): string {
 
 /** The base of the classes that hash their input. */
 export class Hashing extends LazyTransform {
-  #digest: Digest;
+  #digest: HostDigest;
   #finished = false;
 
-  constructor(state: Digest, options?: TransformOptions) {
+  constructor(state: HostDigest, options?: TransformOptions) {
     super(options);
     this.#digest = state;
   }
 
-  protected get unfinished(): Digest {
+  protected get unfinished(): HostDigest {
     if (this.#finished) throw codedError('ERR_CRYPTO_HASH_FINALIZED', 'Digest already called');
     return this.#digest;
   }
@@ -56,8 +56,8 @@ export class Hashing extends LazyTransform {
 }
 
 export class Hash extends Hashing {
-  constructor(algorithm: string | Digest, options?: TransformOptions & { outputLength?: number }) {
-    super(algorithm instanceof Digest ? algorithm : new Digest(hashId(algorithm)), options);
+  constructor(algorithm: string | HostDigest, options?: TransformOptions & { outputLength?: number }) {
+    super(algorithm instanceof HostDigest ? algorithm : new HostDigest(hashId(algorithm)), options);
     if (options?.outputLength !== undefined && options.outputLength !== this.unfinished.sum().length) throw notSupported('the option outputLength');
   }
 
@@ -68,7 +68,7 @@ export class Hash extends Hashing {
 
 export class Hmac extends Hashing {
   constructor(algorithm: string, key: unknown, options?: TransformOptions) {
-    super(new Digest(hashId(algorithm), secretBytes(key, options?.encoding)), options);
+    super(new HostDigest(hashId(algorithm), secretBytes(key, options?.encoding)), options);
   }
 }
 

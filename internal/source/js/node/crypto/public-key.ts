@@ -1,5 +1,5 @@
 // Signatures, RSA encryption and key agreement.
-import { Digest, digest, publicKeyOf, type HostKey, type SignOptions } from '../../crypto/primitives.ts';
+import { HostDigest, digest, publicKeyOf, type HostKey, type SignOptions } from '../../crypto/primitives.ts';
 import { codedError, host } from '../../host.ts';
 import { encode, toBuffer, toBytes, withOptionalCallback } from '../internal/bytes.ts';
 import { notSupported } from '../internal/errors.ts';
@@ -51,8 +51,8 @@ export class Verify extends Hashing {
   }
 }
 
-export const createSign = (algorithm: string, options?: TransformOptions) => new Sign(new Digest(hashId(algorithm)), options);
-export const createVerify = (algorithm: string, options?: TransformOptions) => new Verify(new Digest(hashId(algorithm)), options);
+export const createSign = (algorithm: string, options?: TransformOptions) => new Sign(new HostDigest(hashId(algorithm)), options);
+export const createVerify = (algorithm: string, options?: TransformOptions) => new Verify(new HostDigest(hashId(algorithm)), options);
 
 function signatureArguments(key: HostKey, algorithm: unknown, data: unknown, options: unknown): [HostKey, Uint8Array, SignOptions] {
   if (key.kind === 'Ed25519' && algorithm == null) return [key, toBytes(data, 'data'), {}];

@@ -4,17 +4,17 @@ import { invalidType } from './errors.ts';
 
 const errorMonitor = Symbol('events.errorMonitor');
 const captureRejectionSymbol = Symbol.for('nodejs.rejection');
-const capturing = Symbol('capturing');
+const capturesRejections = Symbol('capturing');
 const { emit } = Base.prototype;
 
-type Emitter = Base & { [capturing]?: boolean };
+type Emitter = Base & { [capturesRejections]?: boolean };
 
 /** The package's constructor takes no options. This is not a class, because programs inherit with EventEmitter.call(this). */
 function EventEmitter(this: Emitter, options?: { captureRejections?: boolean }) {
   Reflect.apply(Base, this, []);
   const capture = options?.captureRejections || EventEmitter.captureRejections;
   if (typeof capture !== 'boolean') throw invalidType('options.captureRejections', 'of type boolean');
-  if (capture) this[capturing] = true;
+  if (capture) this[capturesRejections] = true;
 }
 EventEmitter.captureRejections = false;
 EventEmitter.prototype = Base.prototype;
@@ -25,7 +25,7 @@ Object.assign(EventEmitter, { EventEmitter, errorMonitor, captureRejectionSymbol
 
 Base.prototype.emit = function (this: Emitter, name: string | symbol, ...args: unknown[]) {
   if (name === 'error') emit.call(this, errorMonitor, ...args);
-  if (!this[capturing] || !this.listenerCount(name)) return emit.call(this, name, ...args);
+  if (!this[capturesRejections] || !this.listenerCount(name)) return emit.call(this, name, ...args);
   for (const listener of this.rawListeners(name)) {
     const result = Reflect.apply(listener, this, args) as PromiseLike<unknown> | undefined;
     if (typeof result?.then === 'function') result.then(undefined, (error) => process.nextTick(reportRejection, this, error, name, args));
@@ -36,11 +36,11 @@ Base.prototype.emit = function (this: Emitter, name: string | symbol, ...args: u
 function reportRejection(emitter: Emitter, error: unknown, name: string | symbol, args: unknown[]): void {
   const method: unknown = Reflect.get(emitter, captureRejectionSymbol);
   if (typeof method === 'function') return void method.call(emitter, error, name, ...args);
-  emitter[capturing] = false; // An error listener that rejects would otherwise cause an endless loop.
+  emitter[capturesRejections] = false; // An error listener that rejects would otherwise cause an endless loop.
   try {
     emitter.emit('error', error);
   } finally {
-    emitter[capturing] = true;
+    emitter[capturesRejections] = true;
   }
 }
 

@@ -1,7 +1,7 @@
 // The streams and one-shot functions of node:zlib.
 import { Buffer } from 'node:buffer';
 import { Transform, type TransformOptions } from 'node:stream';
-import { Codec, Flush, type CodecOptions } from '../../compression/codec.ts';
+import { HostCodec, Flush, type CodecOptions } from '../../compression/codec.ts';
 import { codedError, concatBytes, type HostError } from '../../host.ts';
 import { integer, toBuffer, toBytes, type Callback } from '../internal/bytes.ts';
 import { notSupported } from '../internal/errors.ts';
@@ -41,7 +41,7 @@ function flushMode({ format }: Kind, value: number | undefined, standard: Flush)
 }
 
 /** Processes the last input. A decompressor accepts truncated data if the caller chose another mode than Finish. */
-function* finish(codec: Codec, input: Uint8Array, mode: Flush): Generator<Uint8Array, void> {
+function* finish(codec: HostCodec, input: Uint8Array, mode: Flush): Generator<Uint8Array, void> {
   try {
     yield* codec.process(input, codec.options.compress ? mode : Flush.Finish);
   } catch (error) {
@@ -58,7 +58,7 @@ function withErrno(error: unknown): Error {
 
 export function processAll(kind: Kind, data: unknown, options: Options): Buffer {
   if (options.info) throw notSupported('the zlib option info');
-  const codec = new Codec({ ...codecOptions(kind, options), buffered: true });
+  const codec = new HostCodec({ ...codecOptions(kind, options), buffered: true });
   const { maxOutputLength = Infinity } = options;
   const parts = [];
   let size = 0;
@@ -74,7 +74,7 @@ const flushRequests = new WeakMap<Uint8Array, Flush>();
 
 export class ZlibStream extends Transform {
   bytesWritten = 0;
-  #codec: Codec;
+  #codec: HostCodec;
   #finished = false;
   readonly #writeMode: Flush;
   readonly #endMode: Flush;
@@ -83,7 +83,7 @@ export class ZlibStream extends Transform {
 
   constructor(kind: Kind, options: Options) {
     super({ ...options, flush: undefined, encoding: undefined, objectMode: false, decodeStrings: true });
-    this.#codec = new Codec(codecOptions(kind, options));
+    this.#codec = new HostCodec(codecOptions(kind, options));
     this.#writeMode = flushMode(kind, options.flush, Flush.None);
     this.#endMode = flushMode(kind, options.finishFlush, Flush.Finish);
   }
@@ -141,7 +141,7 @@ export class ZlibStream extends Transform {
 
   reset(): void {
     this.#codec.close();
-    this.#codec = new Codec(this.#codec.options);
+    this.#codec = new HostCodec(this.#codec.options);
     this.#finished = false;
   }
 
