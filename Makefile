@@ -94,7 +94,7 @@ mutants: ## remove each safeguard listed in a mutants.txt and check that its tes
 
 .PHONY: bombs
 bombs: ## give the runtime hostile modules of every kind and size (Linux)
-	PERIGEE_BOMBS=1 PERIGEE_LONG=1 go test -count=1 -run '^TestBombs$$' -v ./internal/wasmbin ./runtime
+	PERIGEE_BOMBS=1 PERIGEE_LONG=1 go test -count=1 -run '^TestBombs$$' -v ./internal/wasm/wasmbin ./runtime
 
 .PHONY: lint
 lint: ## run gofmt, go vet and staticcheck
@@ -108,7 +108,7 @@ lint: ## run gofmt, go vet and staticcheck
 lint-python: bin/lint/bin/mypy ## lint Python files and type-check those that are not tests (needs python3)
 	bin/lint/bin/ruff check
 	bin/lint/bin/ruff check --show-files | awk '/\.py$$/ && !/\/(internal\/test|internal\/source\/python|testdata)\//' | xargs -r -n 1 bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy
-	bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy internal/source/python
+	bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy internal/lang/python
 
 bin/lint/bin/mypy:
 	python3 -m venv bin/lint
@@ -161,21 +161,21 @@ bin/pebble: # an ACME server for tests
 		install -m 600 $$certs/pebble.minica.pem bin/pebble/minica.pem && install -m 600 $$certs/localhost/*.pem bin/pebble/
 
 .PHONY: engine
-engine: ## rebuild the JavaScript engine in internal/engine from its locked packages (needs npm and zstd)
-	mkdir -p bin/engine && cp internal/engine/recipe/* bin/engine
-	cd bin/engine && npm ci --ignore-scripts --no-audit --no-fund && node build.mjs ../../examples/wit/http.wit ../../internal/engine
-	go test -count=1 ./internal/engine
+engine: ## rebuild the JavaScript engine in internal/lang/engine from its locked packages (needs npm and zstd)
+	mkdir -p bin/engine && cp internal/lang/engine/recipe/* bin/engine
+	cd bin/engine && npm ci --ignore-scripts --no-audit --no-fund && node build.mjs ../../examples/wit/http.wit ../../internal/lang/engine
+	go test -count=1 ./internal/lang/engine
 
 .PHONY: python-engine
 python-engine: ## copy the embedded Python engine to bin/perigee-python.wasm.zst, for use with PERIGEE_PYTHON
-	mkdir -p bin && cp internal/engine/python.wasm.zst bin/perigee-python.wasm.zst
+	mkdir -p bin && cp internal/lang/engine/python.wasm.zst bin/perigee-python.wasm.zst
 
 .PHONY: new-python-engine
 new-python-engine: ## build a Python engine from source in bin/engine/python (needs make toolchains, rust-src, curl and zstd)
-	mkdir -p bin/engine/python && cd bin/engine/python && ../../../internal/engine/python/build.sh
+	mkdir -p bin/engine/python && cd bin/engine/python && ../../../internal/lang/engine/python/build.sh
 
 .PHONY: clean
 clean: ## remove build outputs
 	rm -rf bin dist examples/*/*.wasm
 
--include bench/bench.mk internal/source/js.mk internal/dashboard/dashboard.mk
+-include bench/bench.mk internal/lang/js.mk internal/cli/dashboard/dashboard.mk

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Digest is a BLAKE3 digest of 32 bytes. Package internal/digest computes it.
+// Digest is a BLAKE3 digest of 32 bytes. Package internal/cluster/digest computes it.
 type Digest [32]byte
 
 const digestPrefix = "b3:"

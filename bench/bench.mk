@@ -53,13 +53,13 @@ bench-state: bin/perigee ## durability, failover and speed of state (Linux, root
 $(addprefix state-part-,$(STATE_PROGRAM)): state-part-%:
 	$(call benchmark,state) $*
 state-part-linearizable:
-	$(call state_test,TestLinearizableFigures,./internal/replica)
+	$(call state_test,TestLinearizableFigures,./internal/storage/replica)
 state-part-forbidden:
 	$(call state_test,TestStateStaysInside,./internal/test/lab/cluster)
 state-part-move:
 	$(call state_test,TestStateMove,./internal/test/lab/cluster)
 state-part-guest:
-	$(call state_test,TestStateFigures,./internal/devcluster)
+	$(call state_test,TestStateFigures,./internal/cli/devcluster)
 
 .PHONY: bench-cache
 bench-cache: bin/perigee ## HTTP cache conformance and speed (needs npm)
@@ -74,7 +74,7 @@ bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
 .PHONY: bench-triggers
 bench-triggers: ## cron, queues, bills and budgets with killed nodes
 	PERIGEE_LONG=1 go test -count=1 -run '^TestUsageMismatch$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestFigures|TestBudget|TestCron|TestKills|TestQueue)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/devcluster | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestFigures|TestBudget|TestCron|TestKills|TestQueue)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
 
 .PHONY: bench-cases
 bench-cases: bin/perigee ## run the fault reproduction scripts in the directory CASES (Linux, root)
@@ -126,7 +126,7 @@ bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, 
 
 .PHONY: bench-mesh
 bench-mesh: bin/perigee ## peer links over TCP compared with UDP (Linux, root)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestFigures$$' -v ./internal/peerlink | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestFigures$$' -v ./internal/cluster/peerlink | $(FIGURES)
 	$(call benchmark,lab) -only blocked
 
 .PHONY: bench-placement
@@ -176,4 +176,4 @@ bench-workflow: ## cost of the metrics per function, accuracy of traffic splits,
 
 .PHONY: bench-dashboard
 bench-dashboard: ## load time, size and accessibility of the dashboard, and its cost to nodes (Linux; needs chromium and npm)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -vet=off -p 1 -count=1 -timeout 20m -v -run '^TestDashboardFigures$$' ./internal/dashboard ./cmd/perigee | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -vet=off -p 1 -count=1 -timeout 20m -v -run '^TestDashboardFigures$$' ./internal/cli/dashboard ./cmd/perigee | $(FIGURES)

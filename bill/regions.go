@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/strict"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // resolveRegions replaces the groups in each price with their regions. A price that names a region takes precedence over

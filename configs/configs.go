@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/origin"
-	"github.com/perigee-edge/perigee/internal/strict"
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // Node holds the settings of one node. Keys that the file omits get their values from Default, so a zero

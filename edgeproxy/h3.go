@@ -15,7 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
-	"github.com/perigee-edge/perigee/internal/handover"
+	"github.com/perigee-edge/perigee/internal/sys/handover"
 )
 
 // HTTP/3 limits, in addition to those in listen.go.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // validateSubmission parses submitted records and returns the first reason to reject one. It validates them together

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // Core is the gossip protocol of one node as a pure state machine: Step takes an event and returns effects. It merges,

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // withoutObsolete returns the entries that would not be garbage-collected immediately if they were added to the set.

@@ -17,9 +17,9 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/identity"
-	"github.com/perigee-edge/perigee/internal/record"
-	"github.com/perigee-edge/perigee/internal/vfs"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/vfs"
 )
 
 // DefaultMaxState limits the total size of a cluster's records when Config.MaxState is zero.

@@ -2,7 +2,7 @@ package gossip
 
 import (
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // KeyName returns the current name of a user key or a token, or "" if it has none. Revoked keys keep their names.

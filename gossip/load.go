@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
-	"github.com/perigee-edge/perigee/internal/vfs"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/vfs"
 )
 
 // load opens the log and restores the Core's state. A bad record never prevents startup: it is logged, kept on disk,

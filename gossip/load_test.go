@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/record"
-	"github.com/perigee-edge/perigee/internal/vfs/simdisk"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
 // TestRestart opens the same directory again and again.

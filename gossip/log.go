@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/perigee-edge/perigee/internal/record"
-	"github.com/perigee-edge/perigee/internal/vfs"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/vfs"
 )
 
 const (

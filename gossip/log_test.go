@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/record"
-	"github.com/perigee-edge/perigee/internal/vfs"
-	"github.com/perigee-edge/perigee/internal/vfs/simdisk"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/vfs"
+	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
 // sampleRecords returns things that look like records to the log: they begin as records do.

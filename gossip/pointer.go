@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // deployHistory is the causal graph of one function's pointers, the signed records that deploy a revision or remove the

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // mayExceedQuota reports whether an entry may be stored even though the state is full. This applies to records that

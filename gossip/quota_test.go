@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // TestFullState: a full state refuses what is new and says what takes the room. It takes what stands in the place of

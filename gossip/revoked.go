@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // This file handles the revocation of keys and nodes. Records written before a revocation stay valid. Timestamps decide

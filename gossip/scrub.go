@@ -3,7 +3,7 @@ package gossip
 import (
 	"fmt"
 
-	"github.com/perigee-edge/perigee/internal/vfs"
+	"github.com/perigee-edge/perigee/internal/sys/vfs"
 )
 
 // Scrub checks the state files for corruption and rewrites them from memory if necessary. It reports whether it found

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/identity"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // issued makes a web record for a host, signed by a node with these roles.

@@ -21,9 +21,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/identity"
-	"github.com/perigee-edge/perigee/internal/record"
-	"github.com/perigee-edge/perigee/internal/vfs/simdisk"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

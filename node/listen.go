@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/listen"
+	"github.com/perigee-edge/perigee/internal/sys/listen"
 )
 
 // ListenMesh opens the mesh's UDP socket.

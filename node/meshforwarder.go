@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/peerlink"
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
 // meshForwarder adapts the mesh link for edgeproxy, which uses it to forward requests.

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
 func TestMetricsFigures(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"net/netip"
 
-	"github.com/perigee-edge/perigee/internal/egress"
-	"github.com/perigee-edge/perigee/internal/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/host/egress"
 )
 
 // initEgress sets up outbound networking for functions, subject to the operator's allow and deny lists.

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
-	"github.com/perigee-edge/perigee/internal/handover"
-	"github.com/perigee-edge/perigee/internal/listen"
+	"github.com/perigee-edge/perigee/internal/sys/handover"
+	"github.com/perigee-edge/perigee/internal/sys/listen"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
 // said is what the guest answers that has one value in its environment.

@@ -11,8 +11,8 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/devcluster"
-	"github.com/perigee-edge/perigee/internal/identity"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
 )
 
 // TestTicketsAreShared goes on with a TLS session of one node at another, over TCP and QUIC, and sees that the keys of

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 )
 
 // webSocketOrigin sends back every byte after its handshake, until the client has sent "bye".

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/handover"
-	"github.com/perigee-edge/perigee/internal/peerlink"
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
+	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )

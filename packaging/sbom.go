@@ -14,7 +14,7 @@ import (
 )
 
 // embeddedEngines lists the WebAssembly files in the binary, which Go's build information does not mention.
-const embeddedEngines = "internal/engine/*.wasm.zst"
+const embeddedEngines = "internal/lang/engine/*.wasm.zst"
 
 // writeSBOM writes a CycloneDX bill of materials with the Go modules in the binary and its language engines.
 func (b build) writeSBOM(w io.Writer) error {

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/atomicfile"
-	"github.com/perigee-edge/perigee/internal/component"
-	"github.com/perigee-edge/perigee/internal/digest"
-	"github.com/perigee-edge/perigee/internal/wasmbin"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/wasm/component"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
 // Limits of the child process that compiles a module.
@@ -39,7 +39,7 @@ const (
 )
 
 // ErrUnfinished means that this node aborted a compilation because it took too much time or memory. The module is not
-// at fault, since internal/wasmbin bounds its cost, so the caller should retry.
+// at fault, since internal/wasm/wasmbin bounds its cost, so the caller should retry.
 var ErrUnfinished = errors.New("compilation was not finished on this node")
 
 // compilerCPUTimeLimit returns the CPU time after which the compiler process is considered stuck. It is many times

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/heap"
+	"github.com/perigee-edge/perigee/internal/sys/heap"
 )
 
 // Lingering is implemented by response writers that account for background work done after Invoke returns.

@@ -14,8 +14,8 @@ import (
 	"testing/fstest"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/engine"
-	"github.com/perigee-edge/perigee/internal/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/snapshot"

@@ -12,7 +12,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
-	"github.com/perigee-edge/perigee/internal/wasmbin"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
 // engineMain compiles each file of a directory that the structural checker lets pass, and says what

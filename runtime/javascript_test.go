@@ -7,10 +7,10 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/digest"
-	"github.com/perigee-edge/perigee/internal/engine"
-	"github.com/perigee-edge/perigee/internal/engine/enginetest"
-	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -63,7 +63,7 @@ func loadRoutes(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, script 
 		};`, limits)
 }
 
-// TestEnginePatches checks the effect of each patch in internal/engine/patches.go, and the allowance for deep calls.
+// TestEnginePatches checks the effect of each patch in internal/lang/engine/patches.go, and the allowance for deep calls.
 func TestEnginePatches(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `

@@ -3,7 +3,7 @@ package runtime_test
 import (
 	"testing"
 
-	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
 

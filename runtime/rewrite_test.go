@@ -17,8 +17,8 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 	"github.com/tetratelabs/wazero/sys"
 
-	"github.com/perigee-edge/perigee/internal/wasmbin"
-	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
 // metering returns an engine whose guests get as much fuel as they ask for.

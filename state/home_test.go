@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
 // Each new leader must be able to announce itself, even if its term does not fit into a Home number.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
 // A NATS stream lists entries in the order of their writes. To list them by key, a node builds a sorted index of the keys

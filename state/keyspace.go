@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 

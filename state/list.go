@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
 // A listing walks the bucket's log, in which an update moves a key to the end. Stopping where the log ended when the

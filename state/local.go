@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/replica"
-	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/replica"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
 // unreachableMemberTimeout is how long a member may be unreachable before another node takes its place. It covers a

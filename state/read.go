@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/store"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
 // bucketReader serves GET and HEAD requests.

@@ -1,7 +1,7 @@
 // Package state stores the buckets, queues and trigger records of functions. A guest reaches a bucket at
 // http://BUCKET.state.internal/KEY from any node.
 //
-// Each function has one database (package internal/store), replicated by one Raft group (package internal/replica) among
+// Each function has one database (package internal/storage/store), replicated by one Raft group (package internal/storage/replica) among
 // the nodes that its placement allows. This package gives requests their meaning, routes them to the group's leader,
 // chooses the members, and converts the data of earlier releases. The leader is called the primary or the home. It
 // announces itself in a Home record, which is only a routing hint: a request that reaches another node is redirected.

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
 
 // Fold compacts the table if it is more than half full. Rows that have been unused for FoldAfter are merged into one

@@ -19,7 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/heap"
+	"github.com/perigee-edge/perigee/internal/sys/heap"
 )
 
 // runServer serves a constant response, either from Perigee's gateway with a stub function or from a net/http

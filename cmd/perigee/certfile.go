@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/strict"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // certFiles collects certificates and keys from PEM or DER files, in any order and ignoring surrounding text.

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // localContext is the name of the first context that `perigee cluster init` creates.

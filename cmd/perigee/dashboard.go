@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/dashboard"
-	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/cli/dashboard"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 )
 
 func newDashboard(t *clusterTarget) *cobra.Command {

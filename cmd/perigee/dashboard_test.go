@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/dashboard/browser"
+	"github.com/perigee-edge/perigee/internal/cli/dashboard/browser"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 

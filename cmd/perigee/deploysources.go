@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/atomicfile"
-	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
 
 // A source file without a manifest gets its function name from its file name, which may collide with another function.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/internal/builder/project"
 )
 
 // TestHasManifest covers the choice between one node and three in `perigee dev`.

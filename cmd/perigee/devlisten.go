@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/perigee-edge/perigee/internal/listen"
+	"github.com/perigee-edge/perigee/internal/sys/listen"
 )
 
 // devHTTPPort is the default port for plain HTTP. If it is in use, a free port is chosen.

@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/devcluster"
-	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/node"
 )
 

@@ -11,7 +11,7 @@ import (
 	"net/http"
 	"os"
 
-	"github.com/perigee-edge/perigee/internal/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/state"
 )

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/dotenv"
-	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/internal/builder/dotenv"
+	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/node"
 )
 

@@ -14,10 +14,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/engine"
-	"github.com/perigee-edge/perigee/internal/project"
-	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/runtime"
 )
 

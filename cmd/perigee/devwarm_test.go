@@ -9,8 +9,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/engine/enginetest"
-	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 )
 
 func TestWarmAdvisorRepeatsOnlyPlainGETs(t *testing.T) {

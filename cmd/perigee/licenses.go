@@ -5,11 +5,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/internal/dashboard"
-	"github.com/perigee-edge/perigee/internal/engine"
-	"github.com/perigee-edge/perigee/internal/intl/cldr"
-	"github.com/perigee-edge/perigee/internal/release"
-	"github.com/perigee-edge/perigee/internal/source"
+	"github.com/perigee-edge/perigee/internal/builder/release"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cli/dashboard"
+	"github.com/perigee-edge/perigee/internal/host/intl/cldr"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
 )
 
 func newLicenses() *cobra.Command {

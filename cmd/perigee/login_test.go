@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/identity"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // TestReadToken reads a token that a mail broke, and no more than it needs.

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/release"
+	"github.com/perigee-edge/perigee/internal/builder/release"
 )
 
 // templates has a folder for each language. The suffix .txt keeps Go's tools from reading the files here.

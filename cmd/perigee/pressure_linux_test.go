@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/internal/wasmbin"
-	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
 // handle makes a handler of what it does with a request.

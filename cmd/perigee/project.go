@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/project"
+	"github.com/perigee-edge/perigee/internal/builder/project"
 )
 
 // projectDir returns the directory that a command's DIR or FILE argument is in.

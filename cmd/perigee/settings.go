@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee/configs"
-	"github.com/perigee-edge/perigee/internal/listen"
+	"github.com/perigee-edge/perigee/internal/sys/listen"
 )
 
 // nodeConfigFlags holds the keys of a new node.toml that flags may set. An existing file is never changed.

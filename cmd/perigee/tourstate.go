@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/state"
 )
 

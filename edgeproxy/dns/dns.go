@@ -28,7 +28,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/listen"
+	"github.com/perigee-edge/perigee/internal/sys/listen"
 )
 
 // Config configures a Server. It must not be modified after New.

@@ -36,7 +36,7 @@
 //	GET  /v1/certs                []CertStatus
 //	POST /v1/certs/renew          renew the certificate of ?name= (socket and operators)
 //	POST /v1/certs/import         a CertImport (socket and operators)
-//	GET  /v1/backup               a backup (package internal/backup; socket and operators)
+//	GET  /v1/backup               a backup (package internal/cluster/backup; socket and operators)
 //	GET  /v1/restore              []RestoreNeed (socket and operators)
 //	PUT  /v1/restore/{function}/{item}  "state", or a bundle's digest with ?size= (socket and operators)
 //	POST /v1/drain                stop taking traffic (socket and operators)
@@ -51,7 +51,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/usage"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // writeFrame writes b prefixed with its length as a big-endian uint32.

@@ -5,8 +5,8 @@ import (
 	"crypto/ed25519"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/identity"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // RenameKey gives a key a new name, which then also appears in its earlier changes. It requires an operator key.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // SetPlacement sets a placement override, which also applies to later deploys. A nil policy restores the live

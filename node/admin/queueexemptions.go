@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/queueaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
 )
 
 // withQueueExemptions returns a copy of m with the queue exemptions that it takes over from the live revision. live is

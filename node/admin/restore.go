@@ -9,7 +9,7 @@ import (
 	"net/url"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/peerlink"
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
 // RestoreNeed describes the data of one function that a backup could supply.

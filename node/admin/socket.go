@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
 // ListenSocket creates the admin socket, accessible only to the current user. It replaces a stale socket left by a

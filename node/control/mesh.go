@@ -7,7 +7,7 @@ import (
 	"net/netip"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/peerlink"
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
 // Mesh adapts a peerlink.Link to gossip.Mesh.

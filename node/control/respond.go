@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/peerlink"
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
 // PeerOf returns the node that sent a request, or false if the sender is not a node.

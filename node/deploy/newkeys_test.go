@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
 // TestNewKeysWait: a manifest with keys that some nodes would ignore waits until these are upgraded.

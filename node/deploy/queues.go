@@ -5,8 +5,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/queueaccess"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // CheckQueueExemptions rejects a batch of records if one of its revisions would gain access to a queue without that

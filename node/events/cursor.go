@@ -8,7 +8,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/perigee-edge/perigee/internal/triggerset"
+	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/state"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/perigee-edge/perigee/internal/listen"
+	"github.com/perigee-edge/perigee/internal/sys/listen"
 )
 
 // Address returns the mesh address to advertise. In order of preference, this is the advertise setting, the address

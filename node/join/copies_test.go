@@ -5,9 +5,9 @@ import (
 	"os"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/atomicfile"
-	"github.com/perigee-edge/perigee/internal/digest"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
 
 // TestCopies flips a bit here and there in each small file, one at a time, and cuts it short: the directory

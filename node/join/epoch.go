@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/identity"
-	"github.com/perigee-edge/perigee/internal/peerlink"
-	"github.com/perigee-edge/perigee/internal/record"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
 // fetchLaterEpoch asks the node at addr for the cluster's current epoch, which changes with each restore from a backup.

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/node/control"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/identity"
-	"github.com/perigee-edge/perigee/internal/peerlink"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
 // TestRefusedByAll: a node that all peers refuse, and that nobody tells why, says so until one takes it again.

@@ -13,9 +13,9 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/origin"
-	"github.com/perigee-edge/perigee/internal/queueaccess"
-	"github.com/perigee-edge/perigee/internal/triggerset"
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
+	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/egress"
+	"github.com/perigee-edge/perigee/internal/host/egress"
 )
 
 // The hosts behind env.ASSETS and the Cache API of source programs. Requests to them never leave the node.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/assets"
-	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/host/assets"
 )
 
 // staticSite serves a revision's static files. It is the default next handler of an http-wasm guest. Cache validators are the

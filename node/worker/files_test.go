@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
 var siteMade = time.Date(2026, 3, 4, 5, 6, 7, 89, time.UTC)

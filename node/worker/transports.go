@@ -6,9 +6,9 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/assets"
-	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/egress"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/host/assets"
+	"github.com/perigee-edge/perigee/internal/host/egress"
 )
 
 // guestTransports holds a loaded revision's outbound transports and next handler.

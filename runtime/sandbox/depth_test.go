@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/wasmbin"
-	wt "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	wt "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
 // sixteens are the 16 results of a call, as often as a function has room for them among its parameters.

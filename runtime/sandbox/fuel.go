@@ -9,7 +9,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
-	"github.com/perigee-edge/perigee/internal/wasmbin"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
 // fuelPerRefill is the fuel added by each refill, enough for a few hundred microseconds. It bounds how long a guest can

@@ -3,7 +3,7 @@ package sandbox
 import (
 	"encoding/binary"
 
-	"github.com/perigee-edge/perigee/internal/wasmbin"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
 // zeroCheckBlockBytes is the granularity at which zeroed memory is detected. OS pages may be larger.

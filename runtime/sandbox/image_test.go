@@ -3,7 +3,7 @@ package sandbox
 import (
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/wasmbin"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
 // TestImagesEndWithPages: systems have pages of 4, 16 and 64 KiB, and map nothing less.

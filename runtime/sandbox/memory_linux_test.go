@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	. "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 

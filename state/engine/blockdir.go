@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
 
 // blockDir is the directory of a bucket's block files. The server creates a new file every few megabytes and syncs the

@@ -14,7 +14,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/perigee-edge/perigee/internal/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
 
 // The server must never read a corrupt record. Depending on which bit is flipped, it discards all later records,

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/strict"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // app is the content of an app.toml. Entry and Files are relative to Project.

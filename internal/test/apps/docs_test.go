@@ -40,7 +40,7 @@ func TestCompatibilityTable(t *testing.T) {
 			t.Errorf("no row of docs/javascript.md names the app %s", name)
 		}
 	}
-	modules, err := filepath.Glob("../../source/js/node/*.ts")
+	modules, err := filepath.Glob("../../lang/js/node/*.ts")
 	check(t, err)
 	for _, file := range modules {
 		if name := "node:" + strings.TrimSuffix(filepath.Base(file), ".ts"); !listed[name] {

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/internal/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 )
 
 // suite is the node and the tools that all apps share. Apps run one at a time, so they also share the ports.

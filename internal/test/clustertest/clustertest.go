@@ -13,8 +13,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/internal/devcluster"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/runtime"
 )
 

@@ -19,7 +19,7 @@ import (
 	"github.com/tetratelabs/wazero/api"
 	"go.uber.org/goleak"
 
-	wt "github.com/perigee-edge/perigee/internal/wasmbin/wasmtest"
+	wt "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 

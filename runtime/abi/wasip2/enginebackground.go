@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/hostcall"
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
 )
 
 // continueInBackground implements http.linger(answered): the program has background work, which continues if the client

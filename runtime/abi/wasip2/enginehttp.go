@@ -10,13 +10,13 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/perigee-edge/perigee/internal/hostcall"
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
 // JavaScript programs exchange HTTP messages through the host operations in this file and in enginefetch.go. The
 // engine's own use of wasi:http cannot report a failed body, cancel a request or release a response. The other side is
-// internal/source/js/runtime/host-transport.ts.
+// internal/lang/js/runtime/host-transport.ts.
 
 // clientExchangeHandle is the handle of the client's request and its response. Other handles refer to a *jsFetch.
 const clientExchangeHandle = 0

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/hostcall"
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/perigee-edge/perigee/internal/hostcall"
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
 )
 
 // Startup holds the properties that a program reported during initialization.

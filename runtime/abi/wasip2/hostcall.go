@@ -4,9 +4,9 @@ import (
 	"context"
 	"sync"
 
-	"github.com/perigee-edge/perigee/internal/hostcall"
-	"github.com/perigee-edge/perigee/internal/intl"
-	"github.com/perigee-edge/perigee/internal/lambda"
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/internal/host/intl"
+	"github.com/perigee-edge/perigee/internal/host/lambda"
 )
 
 const hostCallInterface = "perigee:engine/host"

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"github.com/perigee-edge/perigee/internal/component"
+	"github.com/perigee-edge/perigee/internal/wasm/component"
 )
 
 var littleEndian = binary.LittleEndian

@@ -1,0 +1,129 @@
+package gobuild
+
+import (
+	"cmp"
+	"embed"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/builder/release"
+	"github.com/perigee-edge/perigee/internal/host/lambda"
+)
+
+// overlayFiles end in .txt because they only compile against the standard library with hooks.
+//
+//go:embed overlay
+var overlayFiles embed.FS
+
+func overlayFile(name string) []byte {
+	text, _ := overlayFiles.ReadFile("overlay/" + name + ".go.txt") // reading an embedded file cannot fail
+	return text
+}
+
+// stdlibHooks lists the functions of the standard library that are renamed from X to originalX. The files overlay/std_*
+// define their replacements. All are exported, so Go's compatibility promise covers their signatures, and only their
+// location can change between releases.
+var stdlibHooks = []struct{ file, receiver, function string }{
+	{"net/dial.go", "Dialer", "DialContext"},
+	{"net/dial.go", "ListenConfig", "Listen"},
+	{"net/lookup.go", "Resolver", "LookupHost"},
+	{"net/http/server.go", "Server", "Serve"},
+	{"net/http/server.go", "Server", "ServeTLS"},
+	{"net/http/roundtrip.go", "Transport", "RoundTrip"},
+	{"os/signal/signal.go", "", "Notify"},
+}
+
+func (b *builder) addStdlibHooks() (err error) {
+	for _, h := range stdlibHooks {
+		file := filepath.Join(b.goroot, "src", h.file)
+		if b.overlay[file] == nil {
+			if b.overlay[file], err = os.ReadFile(file); err != nil {
+				return err
+			}
+		}
+		prefix := "func "
+		if h.receiver != "" {
+			prefix += `\(\w+ \*` + h.receiver + `\) `
+		}
+		declaration := regexp.MustCompile(`(?m)^(` + prefix + `)(` + h.function + `\()`)
+		if !declaration.Match(b.overlay[file]) {
+			return fmt.Errorf("%s does not declare %s", h.file, h.function)
+		}
+		b.overlay[file] = declaration.ReplaceAll(b.overlay[file], []byte("${1}original${2}"))
+		b.overlay[filepath.Join(filepath.Dir(file), "perigee.go")] = overlayFile("std_" + path.Base(path.Dir(h.file)))
+	}
+	return nil
+}
+
+// adapterDir is the adapter's package, below the main package. As part of the program's own module, it needs no entry
+// in go.mod or vendor.
+const adapterDir = "perigeeadapter"
+
+func (b *builder) addAdapter(source []byte) error {
+	main := b.mainPackage()
+	adapter := main.ImportPath + "/" + adapterDir
+	rewrites := []string{`"ADAPTER`, `"` + adapter}
+	files := map[string][]byte{"server.go": overlayFile("server"), "../perigee_main.go": overlayFile("main")}
+
+	// A module can contain only one copy of the guest package, because of its exports.
+	if !b.imports(guestImportPath) && !b.imports(guestImportPath+"/outbound") {
+		guest, err := release.GuestModuleFiles()
+		if err == nil {
+			err = addPackages(files, "guest", guest)
+		}
+		if err != nil {
+			return err
+		}
+		// Libraries expect http.DefaultTransport to be an *http.Transport while they initialize.
+		rewrites = append(rewrites, `"`+guestImportPath, `"`+adapter+"/guest", "http.DefaultTransport = ", "http.PerigeeTransport = ")
+	}
+	if b.imports(lambdaImportPath) {
+		if err := addPackages(files, "lambda", lambda.Source); err != nil {
+			return err
+		}
+		files["lambda.go"], files["lambda/triggers.go"] = overlayFile("lambda"), overlayFile("lambda_triggers")
+	}
+	files["config.go"] = fmt.Appendf(nil, "package perigeeadapter\n\nconst functionName, lambdaHTTP, usesPgx = %q, %q, %t\n\nvar queueByPath = %#v\n",
+		b.Function, cmp.Or(b.LambdaHTTP, inferLambdaHTTPFormat(source)), b.imports("github.com/jackc/pgx/v5/pgconn"), b.Queues)
+
+	rewrite := strings.NewReplacer(rewrites...)
+	for name, text := range files {
+		// The constraint raises the file's language version above that of the project's go.mod.
+		b.overlay[filepath.Join(main.Dir, adapterDir, name)] = []byte("//go:build " + minGoVersion + "\n\n" + rewrite.Replace(string(text)))
+	}
+	return nil
+}
+
+// addPackages copies the Go files of a tree to dir, except for those of native builds.
+func addPackages(files map[string][]byte, dir string, tree fs.FS) error {
+	return fs.WalkDir(tree, ".", func(name string, _ fs.DirEntry, err error) error {
+		if err == nil && path.Ext(name) == ".go" && !strings.HasSuffix(name, "_other.go") {
+			files[dir+"/"+name], err = fs.ReadFile(tree, name)
+		}
+		return err
+	})
+}
+
+var (
+	httpAPIEventPattern    = regexp.MustCompile(`\.(APIGatewayV2HTTPRequest|LambdaFunctionURLRequest)\b|\blambdaurl\.|adapter\.NewV2\(`)
+	restAPIEventPattern    = regexp.MustCompile(`\.(APIGatewayProxyRequest|ALBTargetGroupRequest)\b|adapter\.New(ALB)?\(`)
+	backgroundEventPattern = regexp.MustCompile(`\bevents\.\w+Event\b`)
+)
+
+// inferLambdaHTTPFormat chooses the payload format. Go ignores unknown JSON fields, so a handler that got the wrong
+// format would see an empty request. Clients may not invoke a handler for queues or schedules.
+func inferLambdaHTTPFormat(source []byte) string {
+	switch {
+	case httpAPIEventPattern.Match(source):
+	case restAPIEventPattern.Match(source):
+		return "1.0"
+	case backgroundEventPattern.Match(source):
+		return "off"
+	}
+	return "2.0"
+}

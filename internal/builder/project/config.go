@@ -1,0 +1,205 @@
+package project
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/geo"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/schedule"
+)
+
+// runtimeConfig is compiled into a JavaScript program. js/platform/config.ts in package source documents its fields.
+type runtimeConfig struct {
+	Name               string         `json:"name"`
+	Bindings           []binding      `json:"bindings,omitempty"`
+	Triggers           []trigger      `json:"triggers,omitempty"`
+	BindingsAreGlobals bool           `json:"globals,omitempty"`
+	Private            bool           `json:"private,omitempty"`
+	RoutePrefix        string         `json:"routePrefix,omitempty"`
+	Lambda             lambdaConfig   `json:"lambda"`
+	Vercel             map[string]any `json:"vercel,omitzero"`
+}
+
+type binding struct {
+	Name         string         `json:"name"`
+	Type         string         `json:"type"`
+	Resource     string         `json:"resource,omitempty"`
+	DelaySeconds int            `json:"delay,omitempty"`
+	Entrypoint   string         `json:"entrypoint,omitempty"`
+	Props        map[string]any `json:"props,omitempty"`
+}
+
+// The types of bindings.
+const (
+	bindAssets      = "assets"
+	bindKV          = "kv"
+	bindQueue       = "queue"
+	bindService     = "service"
+	bindJSON        = "json"
+	bindSecret      = "secret"
+	bindUnsupported = "unsupported"
+	bindHyperdrive  = "hyperdrive"
+)
+
+// bindingTypes has, for each type, the module in js/platform that implements it and its TypeScript type.
+var bindingTypes = map[string]struct{ module, declaration string }{
+	bindAssets:      {"assets", "Perigee.Fetcher"},
+	bindKV:          {"kv", "Perigee.KVNamespace"},
+	bindQueue:       {"producer", "Perigee.Queue"},
+	bindService:     {"service", "Perigee.Service"},
+	bindJSON:        {"variables", "unknown"},
+	bindSecret:      {"variables", "Perigee.Secret"},
+	bindUnsupported: {"variables", "never"},
+	bindHyperdrive:  {"variables", "Perigee.Hyperdrive"},
+}
+
+const (
+	assetsBinding       = "ASSETS"
+	defaultHTMLHandling = "auto-trailing-slash"
+)
+
+type trigger struct {
+	Kind            string     `json:"kind"`
+	ID              string     `json:"id"`
+	Name            string     `json:"name"`
+	Path            string     `json:"path"`
+	HandlerRequired bool       `json:"required,omitempty"`
+	Batch           bool       `json:"batch,omitempty"`
+	Retries         int        `json:"retries"`
+	RetryDelay      *int       `json:"retryDelay,omitempty"`
+	DeadLetterQueue string     `json:"deadLetter,omitempty"`
+	LambdaHandler   handlerRef `json:"target,omitzero"`
+	Input           string     `json:"input,omitempty"`
+
+	manifestIndex int // the trigger's index in Manifest.On
+}
+
+// bindingByName returns the binding with a name, or the zero binding.
+func (p *Project) bindingByName(name string) binding {
+	if i := slices.IndexFunc(p.jsRuntimeConfig.Bindings, func(b binding) bool { return b.Name == name }); i >= 0 {
+		return p.jsRuntimeConfig.Bindings[i]
+	}
+	return binding{}
+}
+
+// hasVariable reports whether a variable or a secret has the name.
+func (p *Project) hasVariable(name string) bool {
+	_, ok := p.Manifest.Env[name]
+	return ok || slices.Contains(p.Manifest.Secrets, name)
+}
+
+// setVariable sets a variable unless perigee.toml defines it.
+func (p *Project) setVariable(name, value string) {
+	if p.Manifest.Env == nil {
+		p.Manifest.Env = map[string]string{}
+	}
+	if !p.hasVariable(name) {
+		p.Manifest.Env[name] = value
+	}
+}
+
+// addTrigger adds a trigger from another platform's configuration. If perigee.toml declares the same queue or schedule,
+// that declaration is used instead of t. The details argument applies in both cases.
+func (p *Project) addTrigger(t perigee.Trigger, details trigger) {
+	if p.skipsTrigger(t) {
+		return
+	}
+	m := p.Manifest
+	details.manifestIndex = len(m.On)
+	for i, declared := range m.On {
+		if declared.Queue == t.Queue && declared.Cron == t.Cron && p.triggerAt(i) == nil {
+			details.manifestIndex = i
+			m.On[i].Retry, m.On[i].Batch = cmp.Or(declared.Retry, t.Retry), cmp.Or(declared.Batch, t.Batch)
+			m.On[i].Path = cmp.Or(declared.Path, t.Path)
+			break
+		}
+	}
+	if details.manifestIndex == len(m.On) {
+		m.On = append(m.On, t)
+	}
+	p.jsRuntimeConfig.Triggers = append(p.jsRuntimeConfig.Triggers, details)
+}
+
+// triggerAt returns the details of Manifest.On[index], or nil.
+func (p *Project) triggerAt(index int) *trigger {
+	if i := slices.IndexFunc(p.jsRuntimeConfig.Triggers, func(t trigger) bool { return t.manifestIndex == index }); i >= 0 {
+		return &p.jsRuntimeConfig.Triggers[i]
+	}
+	return nil
+}
+
+// addManifestBindings puts the manifest's files, buckets and queues on env and describes its triggers to the program.
+func (p *Project) addManifestBindings() {
+	m := p.Manifest
+	bind := func(kind, name, resource string) {
+		name = strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+		switch {
+		case slices.ContainsFunc(p.jsRuntimeConfig.Bindings, func(b binding) bool { return b.Type == kind && b.Resource == resource }):
+		case !p.hasVariable(name) && p.bindingByName(name).Name == "":
+			p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: name, Type: kind, Resource: resource})
+		case !source.IsPython(m.Source):
+			p.warn("env.%s is already defined, so the %s binding of that name is not available", name, kind)
+		}
+	}
+	if m.Files != "" && (m.Next == "" || m.Next == "files") {
+		bind(bindAssets, assetsBinding, "")
+	}
+	for _, bucket := range slices.Sorted(maps.Keys(m.State)) {
+		bind(bindKV, bucket, bucket)
+	}
+	for i, t := range m.On {
+		id := t.Queue
+		if t.Queue != "" {
+			bind(bindQueue, t.Queue, t.Queue)
+		} else if s, err := schedule.Parse(&t); err == nil {
+			id = s.ID
+		} else {
+			continue // another kind of trigger, or an error that the manifest check reports
+		}
+		if p.triggerAt(i) == nil {
+			p.jsRuntimeConfig.Triggers = append(p.jsRuntimeConfig.Triggers, trigger{Name: t.Queue + t.Cron, manifestIndex: i})
+		}
+		d := p.triggerAt(i)
+		d.Kind, d.ID, d.Path, d.Batch, d.Retries = t.Kind(), id, t.Where(), t.Batch > 0, max(0, cmp.Or(t.Retry, perigee.DefaultRetry))
+	}
+}
+
+// finalRuntimeConfig returns the program's configuration with the values from the manifest.
+func (p *Project) finalRuntimeConfig() runtimeConfig {
+	m, config := p.Manifest, p.jsRuntimeConfig
+	config.Name = m.Name
+	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
+		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
+	}
+	config.Lambda.Handler, config.Lambda.HTTPEventFormat = m.Lambda.Handler, m.Lambda.HTTP
+	config.Lambda.TimeoutMillis, config.Lambda.MemoryMiB = time.Duration(m.Limits.Timeout).Milliseconds(), int(m.Limits.Memory/perigee.MiB)
+	return config
+}
+
+// bundlerPlatformOptions returns the bundler's options, with the modules and data that the configuration needs.
+func (p *Project) bundlerPlatformOptions() source.Platform {
+	m, platform, config := p.Manifest, p.platform, p.finalRuntimeConfig()
+	for _, b := range config.Bindings {
+		platform.Modules = append(platform.Modules, bindingTypes[b.Type].module)
+	}
+	if config.BindingsAreGlobals {
+		platform.Modules = append(platform.Modules, "variables")
+	}
+	if len(config.Triggers) > 0 {
+		platform.Modules = append(platform.Modules, "triggers")
+	}
+	if m.Lambda.Handler != "" {
+		platform.Modules, platform.Node = append(platform.Modules, "lambda"), true
+	}
+	platform.Ignore = m.Wrangler.Ignore
+	platform.Data = map[string]any{
+		"config":    config,
+		"locations": map[string]any{"regions": cmp.Or(p.options.Regions, perigee.BuiltinRegions()).All(), "countries": geo.CountryGroups()},
+	}
+	return platform
+}

@@ -1,0 +1,123 @@
+package project
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+// packageFile is package.json or deno.json.
+type packageFile struct {
+	Main            any
+	Scripts, Tasks  map[string]any
+	Dependencies    map[string]any
+	DevDependencies map[string]any
+}
+
+func (p *Project) readPackage() (pkg packageFile, err error) {
+	for _, name := range []string{"package.json", "deno.json", "deno.jsonc"} {
+		if err := strict.ReadJSONC(filepath.Join(p.Dir, name), &pkg); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return pkg, err
+		}
+	}
+	return pkg, nil
+}
+
+func (f packageFile) dependsOn(name string) bool {
+	return f.Dependencies[name] != nil || f.DevDependencies[name] != nil
+}
+
+// frameworksNeedingAdapter have no entry point until they are built for a platform.
+var frameworksNeedingAdapter = []string{"next", "nuxt", "astro", "@sveltejs/kit"}
+
+func (f packageFile) checkFramework() error {
+	if i := slices.IndexFunc(frameworksNeedingAdapter, f.dependsOn); i >= 0 {
+		return fmt.Errorf("this project uses %s: build it with its Cloudflare adapter and a Wrangler configuration, or set source and files in perigee.toml (see docs/migrate.md)", frameworksNeedingAdapter[i])
+	}
+	return nil
+}
+
+// detectEntry finds the entry point of a Node.js, Deno or Lambda project: the file that its start script runs, its
+// main file, or a file with a conventional name.
+func (p *Project) detectEntry() error {
+	pkg, err := p.readPackage()
+	if err != nil {
+		return err
+	}
+	var candidates []string
+	for _, script := range []string{"start:prod", "start", "serve", "dev"} {
+		candidates = slices.Concat(candidates, scriptArguments(pkg.Scripts[script]), scriptArguments(pkg.Tasks[script]))
+	}
+	if main, ok := pkg.Main.(string); ok && main != "" {
+		candidates = append(candidates, main)
+	}
+	for _, dir := range []string{"", "src/"} {
+		for _, name := range []string{"server", "index", "main", "app", "handler", "lambda", "worker"} {
+			candidates = append(candidates, dir+name+".js")
+		}
+	}
+	for _, candidate := range candidates {
+		if p.entryFile = p.findScript(candidate); p.entryFile != "" {
+			break
+		}
+	}
+	if p.entryFile == "" {
+		return pkg.checkFramework()
+	}
+	if pkg.dependsOn("@nestjs/core") && filepath.Ext(p.entryFile) == ".ts" && p.Manifest.Build == "" {
+		return fmt.Errorf("NestJS needs decorator metadata, which only its own compiler emits: %s", buildFirstAdvice)
+	}
+	p.includeByDefault("views", "templates", "public", "static", "index.html")
+	return nil
+}
+
+// includeByDefault lets the program read those of the paths that exist, unless the manifest has its own include list.
+func (p *Project) includeByDefault(paths ...string) {
+	if p.Manifest.Include == nil {
+		p.Manifest.Include = slices.DeleteFunc(paths, func(path string) bool { return !exists(p.Dir, path) })
+	}
+}
+
+// scriptArguments returns the arguments of a script's last command that may name its entry point.
+func scriptArguments(script any) (arguments []string) {
+	if task, ok := script.(map[string]any); ok {
+		script = task["command"]
+	}
+	command, _ := script.(string)
+	words := strings.Fields(command[strings.LastIndexAny(command, "&;")+1:])
+	runner := slices.IndexFunc(words, func(word string) bool {
+		return slices.Contains([]string{"node", "nodemon", "tsx", "ts-node", "ts-node-dev", "deno", "bun"}, word)
+	})
+	for i := runner + 1; runner >= 0 && i < len(words); i++ {
+		switch word := strings.Trim(words[i], `"'`); {
+		case slices.Contains([]string{"-r", "--require", "--import", "--loader"}, word):
+			i++ // the next word is the flag's value
+		case !strings.HasPrefix(word, "-") && !slices.Contains([]string{".", "run", "serve", "watch"}, word):
+			arguments = append(arguments, word)
+		}
+	}
+	return arguments
+}
+
+// findScript returns the JavaScript or TypeScript file that a path refers to, or "". The path may lack its extension,
+// have .js in place of another extension, or be a directory with an index file.
+func (p *Project) findScript(path string) string {
+	candidates := []string{path}
+	for _, stem := range []string{strings.TrimSuffix(path, ".js"), filepath.Join(path, "index")} {
+		for _, extension := range []string{".js", ".mjs", ".cjs", ".ts", ".mts", ".tsx", ".jsx"} {
+			candidates = append(candidates, stem+extension)
+		}
+	}
+	for _, file := range candidates {
+		if exists(p.Dir, file) && !isDir(p.Dir, file) && (source.IsJavaScript(file) || filepath.Ext(file) == "") {
+			return filepath.Clean(file)
+		}
+	}
+	return ""
+}

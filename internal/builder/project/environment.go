@@ -1,0 +1,201 @@
+package project
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/wrangler"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+// selectEnvironment returns the manifest of the environment that the options name, before another platform's
+// configuration completes it. A project that defines environments accepts only those, so that a typo deploys nothing.
+func selectEnvironment(dir string, top *perigee.Manifest, doc *strict.Doc, o Options) (*perigee.Manifest, error) {
+	name := o.Environment.Name
+	if name == "" {
+		top.Environments = nil
+		return top, nil
+	}
+	defined := slices.Collect(maps.Keys(top.Environments))
+	var inWrangler []string
+	if wrangler.Find(dir) != "" {
+		var err error
+		if _, inWrangler, err = wrangler.Environments(dir); err != nil {
+			return nil, err
+		}
+	}
+	defined = slices.DeleteFunc(append(defined, inWrangler...), func(s string) bool { return s == perigee.PreviewEnvironment })
+	switch {
+	case o.Environment.IsPreview() || slices.Contains(defined, name):
+	case name == bundle.Production || name == "prod":
+		return nil, fmt.Errorf("the environment %s is not defined: the top level of the configuration is production, so omit --env", name)
+	case len(defined) > 0:
+		slices.Sort(defined)
+		return nil, fmt.Errorf("the environment %s is not defined (found: %s): add [environments.%[1]s] to %[3]s", name, strings.Join(slices.Compact(defined), ", "), bundle.ManifestName)
+	}
+	m, err := bundle.SelectEnvironment(top, doc, name)
+	if err == nil && m.Wrangler.Environment == "" && slices.Contains(inWrangler, name) {
+		m.Wrangler.Environment = name
+	}
+	return m, err
+}
+
+// inherits reports whether a part of another platform's top-level configuration applies to the selected environment.
+func (p *Project) inherits(part string) bool {
+	return p.options.Environment.Name == "" || p.Manifest.Wrangler.Environment != "" || slices.Contains(p.Manifest.Inherit, part)
+}
+
+// skipsTrigger reports whether the selected environment leaves out a trigger from another platform's configuration.
+func (p *Project) skipsTrigger(t perigee.Trigger) bool {
+	switch {
+	case t.Cron == "" || slices.ContainsFunc(p.Manifest.On, func(own perigee.Trigger) bool { return own.Cron == t.Cron }):
+		return false
+	case p.options.Environment.IsPreview():
+		return true
+	}
+	return !p.inherits(bundle.InheritTriggers)
+}
+
+// setPlatformVariable is setVariable for a variable from another platform's configuration.
+func (p *Project) setPlatformVariable(name, value string) {
+	if p.inherits(bundle.InheritVariables) {
+		p.setVariable(name, value)
+	}
+}
+
+// errIsProduction means that the selected section of a Wrangler configuration has the name of the top level. As in
+// Wrangler, it then is production, and must not be isolated from it.
+var errIsProduction = errors.New("the environment has production's name")
+
+// applyWranglerEnvironment names the function and removes the parts of a Wrangler configuration that the selected
+// environment does not inherit. A section under Wrangler's env keeps the meaning that it has in Wrangler.
+func (p *Project) applyWranglerEnvironment(c *wrangler.Config) error {
+	m := p.Manifest
+	if p.options.Environment.Name == "" {
+		m.Name = cmp.Or(m.Name, toDNSLabel(c.Name))
+		return nil
+	}
+	topName, _, err := wrangler.Environments(p.Dir)
+	if err != nil {
+		return err
+	}
+	ownName := ""
+	if e := p.options.Environment; p.options.Name == "" && m.Wrangler.Environment == e.Name && !e.IsPreview() {
+		switch ownName = toDNSLabel(c.Name); {
+		case ownName == "":
+		case m.Name == "" && ownName == toDNSLabel(topName):
+			return errIsProduction
+		case ownName == m.Name || ownName == toDNSLabel(topName):
+			return fmt.Errorf("env.%s has production's name, but %s names the function itself: to deploy production with this section, "+
+				"set wrangler.environment = %[1]q in %[2]s and omit --env; to deploy a copy, remove name from the section", e.Name, bundle.ManifestName)
+		case m.Name != "":
+			ownName = ""
+		}
+	}
+	if !p.inherits(bundle.InheritVariables) {
+		c.Vars = nil
+	}
+	if !p.inherits(bundle.InheritOutbound) {
+		c.Services = slices.DeleteFunc(c.Services, func(s wrangler.Service) bool {
+			return s.Service != c.Name && !slices.Contains(m.Outbound, "fn:"+toDNSLabel(s.Service))
+		})
+	}
+	if c.InheritsTriggers && len(c.Triggers.Crons) > 0 && !p.options.Environment.IsPreview() {
+		p.warn("%s: as in Wrangler, the environment %s runs the schedules of the top level: to turn them off, set triggers.crons to [] in its section", c.File, m.Wrangler.Environment)
+	}
+	if m.Name = cmp.Or(m.Name, toDNSLabel(topName), ownName); m.Name == "" {
+		return nil // completeManifest names the function after its directory
+	}
+	return p.nameFunction(ownName)
+}
+
+// nameFunction gives the function its final name. ownName replaces the usual name of an environment, unless it is empty.
+func (p *Project) nameFunction(ownName string) (err error) {
+	if p.ProductionName != "" {
+		return nil
+	}
+	m, e := p.Manifest, p.options.Environment
+	m.Name = cmp.Or(p.options.Name, m.Name)
+	if p.ProductionName = m.Name; e.Name == "" || m.Name == "" {
+		return nil
+	}
+	if e.Of, m.Name = m.Name, ownName; ownName == "" {
+		m.Name, err = e.FunctionName()
+	}
+	if e.IsPreview() {
+		e.TTL = cmp.Or(e.TTL, perigee.DefaultPreviewTTL)
+	}
+	m.Environment, p.options.Name = e, m.Name
+	return err
+}
+
+// NotInherited describes the settings of production that an environment's manifest lacks. It leaves out the kinds of
+// settings for which the environment has values of its own, except variables.
+func NotInherited(production, m *perigee.Manifest) (notes []string) {
+	note := func(what string, names []string) {
+		if len(names) > 0 {
+			notes = append(notes, what+" "+strings.Join(names, ", "))
+		}
+	}
+	note("variables", slices.DeleteFunc(slices.Sorted(maps.Keys(production.Env)), func(name string) bool {
+		_, ok := m.Env[name]
+		return ok || slices.Contains(m.Secrets, name)
+	}))
+	for _, scheme := range []string{"fn:", "tcp://"} {
+		isOtherScheme := func(s string) bool { return !strings.HasPrefix(s, scheme) || s == "fn:"+production.Name }
+		if len(slices.DeleteFunc(slices.Clone(m.Outbound), func(s string) bool { return isOtherScheme(s) || s == "fn:"+m.Name })) == 0 {
+			note("outbound", slices.DeleteFunc(slices.Clone(production.Outbound), isOtherScheme))
+		}
+	}
+	note("outbound", slices.DeleteFunc(slices.Clone(production.Outbound), func(s string) bool {
+		return slices.Contains(m.Outbound, s) || !bundle.IsOwnOrigin(production, s)
+	}))
+	var schedules, events, senders, stores []string
+	for _, t := range production.On {
+		has := func(match func(perigee.Trigger) bool) bool { return slices.ContainsFunc(m.On, match) }
+		switch {
+		case t.Cron != "" && !has(func(o perigee.Trigger) bool { return o.Cron != "" }):
+			schedules = append(schedules, fmt.Sprintf("%q", t.Cron))
+		case t.Event != "" && !has(func(o perigee.Trigger) bool { return o.Event == t.Event }):
+			events = append(events, t.Event)
+		case t.Key != "" && !has(func(o perigee.Trigger) bool { return o.Queue == t.Queue && o.Key != "" }):
+			senders = append(senders, t.Queue)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(production.State)) {
+		if production.State[name].Store != "" && m.State[name].Store == "" {
+			stores = append(stores, name)
+		}
+	}
+	note("schedules", schedules)
+	note("events", events)
+	note("the sender keys of the queues", senders)
+	note("allowed_senders of the queues", slices.DeleteFunc(slices.Sorted(maps.Keys(production.AllowedSenders)), func(queue string) bool {
+		_, listed := m.AllowedSenders[queue]
+		return listed || len(production.AllowedSenders[queue]) == 0
+	}))
+	note("the external store of the buckets", stores)
+	if production.Account != "" && m.Account == "" {
+		notes = append(notes, fmt.Sprintf("the account %s and its budgets", production.Account))
+	}
+	return notes
+}
+
+// checkEnvironmentOption validates Options.Environment.
+func checkEnvironmentOption(e perigee.Environment) error {
+	switch {
+	case e == perigee.Environment{}:
+		return nil
+	case !e.IsPreview():
+		return bundle.CheckEnvironmentName(e.Name)
+	case e.Name != perigee.PreviewEnvironment:
+		return errors.New("only a preview has a branch")
+	}
+	return bundle.CheckBranch(e.Branch)
+}

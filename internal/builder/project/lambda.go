@@ -1,0 +1,184 @@
+package project
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+// lambdaConfig is the part of runtimeConfig for Lambda handlers.
+type lambdaConfig struct {
+	Handler         string        `json:"handler,omitempty"`
+	HTTPEventFormat string        `json:"http,omitempty"`
+	TimeoutMillis   int64         `json:"timeout"`
+	MemoryMiB       int           `json:"memory"`
+	Routes          []lambdaRoute `json:"routes,omitzero"`
+}
+
+type lambdaRoute struct {
+	Method         string     `json:"method"`
+	Path           string     `json:"path"`
+	PayloadVersion string     `json:"version"`
+	Handler        handlerRef `json:"target"`
+}
+
+// handlerRef identifies a Lambda handler by its file and exported name.
+type handlerRef struct {
+	File   string `json:"file"`
+	Export string `json:"export"`
+	Module string `json:"module,omitempty"` // the name by which Python imports File
+}
+
+const defaultSQSBatchSize = 10 // as in AWS Lambda
+
+// lambdaStack collects the functions of a SAM template or a serverless.yml into one Perigee function.
+type lambdaStack struct {
+	*Project
+	variables map[string]string
+}
+
+// detectLambda configures a project that has a SAM template or a serverless.yml.
+func (p *Project) detectLambda() error {
+	for _, name := range []string{"template.yaml", "template.yml", "serverless.yml", "serverless.yaml"} {
+		file := filepath.Join(p.Dir, name)
+		if !exists(file) {
+			continue
+		}
+		text, err := strict.ReadThirdPartyConfig(file)
+		if err != nil {
+			return err
+		}
+		stack := &lambdaStack{p, map[string]string{}}
+		apply, keys := stack.applyServerless, serverlessKeys
+		if strings.HasPrefix(name, "template") {
+			if apply, keys = stack.applySAM, samKeys; !strings.Contains(string(text), samFunctionType) {
+				continue
+			}
+		}
+		p.jsRuntimeConfig.Lambda.Routes, p.platform.Modules, p.platform.Node = []lambdaRoute{}, []string{"lambda"}, true
+		root, err := parseYAML(text)
+		if err == nil {
+			if err := p.checkKeys(file, root.value, keys); err != nil {
+				return err
+			}
+			err = apply(root)
+		}
+		if err == nil && len(p.jsRuntimeConfig.Lambda.Routes)+len(p.jsRuntimeConfig.Triggers) == 0 {
+			err = errors.New("no function has an HTTP, SQS or schedule event")
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w (to deploy one handler without this file, set source in perigee.toml)", file, err)
+		}
+		for name, value := range stack.variables {
+			p.setPlatformVariable(name, value)
+		}
+		return nil
+	}
+	return nil
+}
+
+// addFunction adds the code of a handler such as "src/app.handler" and applies its settings.
+func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSeconds, memoryMB int, variables ...yamlValue) (handlerRef, error) {
+	var to handlerRef
+	var err error
+	switch {
+	case runtime == "" || strings.HasPrefix(runtime, "nodejs"):
+		to, err = s.addNodeHandler(path.Join(codeDir, handler))
+	case strings.HasPrefix(runtime, "python"):
+		to, err = s.addPythonHandler(codeDir, handler)
+	default:
+		err = fmt.Errorf("the runtime %s is not supported: expected Node.js or Python", runtime)
+	}
+	if err != nil {
+		return handlerRef{}, err
+	}
+	if s.pythonImportRoot != "" && s.platform.Functions != nil {
+		return handlerRef{}, errors.New("the functions use both Node.js and Python: deploy them separately")
+	}
+	if limits := s.Manifest.Limits; limits.Timeout == perigee.DefaultTimeout && time.Duration(timeoutSeconds)*time.Second > time.Duration(limits.Timeout) ||
+		limits.Memory == perigee.DefaultMemory && perigee.Bytes(memoryMB)*perigee.MiB > limits.Memory {
+		s.warn("%s has a higher timeout or memory size than Perigee's default: set [limits] in perigee.toml if it needs them", handler)
+	}
+	merged := map[string]yamlValue{}
+	for _, table := range variables {
+		for _, name := range table.keys() {
+			merged[name] = table.get(name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(merged)) {
+		value, isLiteral := merged[name].value.(string)
+		switch other, seen := s.variables[name]; {
+		case s.hasVariable(name):
+		case !isLiteral || strings.Contains(value, "${"):
+			return handlerRef{}, fmt.Errorf("the variable %s is computed during a deploy to AWS: define it under [env] or secrets in perigee.toml", name)
+		case seen && other != value:
+			return handlerRef{}, fmt.Errorf("the variable %s differs between functions, which share one environment here: deploy them separately", name)
+		default:
+			s.variables[name] = value
+		}
+	}
+	return to, nil
+}
+
+func (s *lambdaStack) addNodeHandler(handler string) (handlerRef, error) {
+	export := path.Ext(handler)
+	file := filepath.ToSlash(s.findScript(strings.TrimSuffix(handler, export)))
+	if file == "" || export == "" {
+		return handlerRef{}, fmt.Errorf("the file of the handler %q does not exist: %s", handler, buildFirstAdvice)
+	}
+	if !slices.Contains(s.platform.Functions, file) {
+		s.platform.Functions = append(s.platform.Functions, file)
+	}
+	return handlerRef{File: file, Export: export[1:]}, nil
+}
+
+// addRoute adds an HTTP route. An empty path is the default route.
+func (s *lambdaStack) addRoute(to handlerRef, version, method, route string) error {
+	if method = strings.ToUpper(method); method == "" || method == "*" {
+		method = "ANY"
+	}
+	if route == "" || route == "*" || route == "$default" {
+		route = "$default"
+	} else {
+		route = path.Clean("/" + route)
+	}
+	if strings.Contains(method+route, "${") || slices.ContainsFunc(s.jsRuntimeConfig.Lambda.Routes, func(r lambdaRoute) bool { return r.Method == method && r.Path == route }) {
+		return fmt.Errorf("the route %s %s contains an unresolved template expression, or belongs to two functions", method, route)
+	}
+	s.jsRuntimeConfig.Lambda.Routes = append(s.jsRuntimeConfig.Lambda.Routes, lambdaRoute{method, route, version, to})
+	return nil
+}
+
+func (s *lambdaStack) addSchedule(to handlerRef, function, expression, zone, input string) error {
+	cron, err := crontabFromEventBridge(expression)
+	t := perigee.Trigger{Cron: cron, Zone: zone, Path: "/scheduled/" + toDNSLabel(function)}
+	if err = cmp.Or(err, checkCron(t)); err != nil {
+		return fmt.Errorf("schedule %q: %w", expression, err)
+	}
+	s.addTrigger(t, trigger{Name: expression, LambdaHandler: to, Input: input})
+	return nil
+}
+
+// addQueue adds a queue, which is named after the last part of a literal ARN or after the referenced resource.
+func (s *lambdaStack) addQueue(to handlerRef, arn yamlValue, batch int) error {
+	name := arn.text()
+	if reference := arn.get("Fn::GetAtt").list(); len(reference) > 0 {
+		name = strings.TrimSuffix(reference[0].text(), ".Arn")
+	}
+	name = name[strings.LastIndexByte(name, ':')+1:]
+	if name == "" || strings.ContainsAny(name, "${}") {
+		return errors.New("cannot determine the name of the SQS queue: use a literal ARN or GetAtt")
+	}
+	s.warn("the SQS queue %s becomes the unordered Perigee queue %q: messages that are sent to AWS do not arrive there", name, toDNSLabel(name))
+	s.addTrigger(perigee.Trigger{Queue: toDNSLabel(name), Path: "/queues/" + toDNSLabel(name), Batch: cmp.Or(batch, defaultSQSBatchSize)}, trigger{Name: name, LambdaHandler: to})
+	return nil
+}

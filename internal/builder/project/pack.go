@@ -1,0 +1,124 @@
+package project
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/host/assets"
+)
+
+const buildFirstAdvice = "build the project first, for example with `npm run build`, or set build in perigee.toml"
+
+// Pack creates the bundle archive of a project that has been built. It may complete the manifest. finish, if it is not nil,
+// can add files to a source program.
+func (p *Project) Pack(finish func(*source.Program) error) (*bundle.Archive, error) {
+	return p.PackContext(context.Background(), io.Discard, finish)
+}
+
+// PackContext is like Pack, but it can be canceled and reports slow steps to progress.
+func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish func(*source.Program) error) (*bundle.Archive, error) {
+	m := p.Manifest
+	if m.Source == "" {
+		archive, err := p.packModule(ctx, progress)
+		if err != nil {
+			return nil, err
+		}
+		archive.Notes = append(archive.Notes, p.embeddedVariableWarnings(archive.Wasm)...)
+		return archive, nil
+	}
+	program, err := p.bundle(ctx, progress)
+	if err == nil {
+		err = checkNoLocalVariables(program.Inputs)
+	}
+	if err == nil && finish != nil {
+		err = finish(program)
+	}
+	if err != nil {
+		return nil, err
+	}
+	p.Inputs = program.Inputs
+	dir, located, err := p.locateStaticFiles()
+	if err != nil {
+		return nil, err
+	}
+	packed := *m
+	packed.Files = located
+	archive, err := bundle.PackSource(dir, &packed, program.Files, p.staticIgnoreRules)
+	if err != nil {
+		return nil, err
+	}
+	archive.Notes = slices.Concat(p.warnings, archive.Notes, program.Notes)
+	return archive, nil
+}
+
+func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Program, error) {
+	if source.IsPython(p.entryFile) {
+		return p.bundlePython(ctx, progress)
+	}
+	m := p.Manifest
+	if p.entryFile != "" && !exists(p.Dir, p.entryFile) {
+		return nil, fmt.Errorf("the entry point %s does not exist: %s", filepath.Join(p.Dir, p.entryFile), buildFirstAdvice)
+	}
+	program, err := p.bundleJavaScript()
+	// The format is only known once the program has been built and its imports have been resolved.
+	if err == nil && program.ServiceWorker != p.jsRuntimeConfig.BindingsAreGlobals {
+		p.jsRuntimeConfig.BindingsAreGlobals = program.ServiceWorker
+		program, err = p.bundleJavaScript()
+	}
+	if err != nil {
+		return nil, err
+	}
+	if zone := m.Env["TZ"]; !slices.Contains([]string{"", "UTC", ":UTC", "Etc/UTC", "UTC0", "GMT"}, zone) {
+		program.Notes = append(program.Notes, fmt.Sprintf("the variable TZ has no effect, because local time is always UTC: pass timeZone: %q to Intl and the toLocaleString methods", zone))
+	}
+	// A program that uses env.ASSETS was written for Workers, so it expects their rules for paths.
+	if m.Assets.IsZero() && m.Fallback == "" && m.NotFound == "" && p.bindingByName(assetsBinding).Type == bindAssets && program.ContainsWord(assetsBinding) {
+		m.Assets.HTMLHandling = defaultHTMLHandling
+	}
+	return program, nil
+}
+
+func (p *Project) bundleJavaScript() (*source.Program, error) {
+	m := p.Manifest
+	o := source.Options{Warm: m.WarmPaths(), Shared: m.Isolation == "shared", Include: m.Include, Platform: p.bundlerPlatformOptions()}
+	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
+	if mode, ok := m.Env["NODE_ENV"]; ok {
+		define := map[string]string{"process.env.NODE_ENV": fmt.Sprintf("%q", mode)}
+		maps.Copy(define, o.Platform.Define)
+		o.Platform.Define = define
+	}
+	return source.Bundle(p.Dir, cmp.Or(p.entryFile, m.Source), o)
+}
+
+// locateStaticFiles returns a directory and the path of the static files below it, and checks their routing rules.
+func (p *Project) locateStaticFiles() (dir, files string, err error) {
+	if p.Manifest.Assets.IsZero() {
+		return p.Dir, p.Manifest.Files, nil
+	}
+	real, err := realPath(filepath.Join(p.realDir, p.staticDir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", "", fmt.Errorf("the assets directory %s does not exist: %s", filepath.Join(p.Dir, p.staticDir), buildFirstAdvice)
+	}
+	if err != nil {
+		return "", "", err
+	}
+	root := source.Root(p.realDir)
+	if !source.Contains(root, real) {
+		return "", "", fmt.Errorf("the assets directory %s is outside the project %s: copy it into the project, or put both into one workspace", real, root)
+	}
+	if _, err := assets.New(os.DirFS(real), p.Manifest.Assets); err != nil {
+		return "", "", fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.staticDir), err)
+	}
+	files, err = filepath.Rel(root, real)
+	return root, filepath.ToSlash(files), err
+}

@@ -1,0 +1,360 @@
+// Package project loads a function from the author's machine and packs it. Besides perigee.toml it understands
+// projects that were written for Cloudflare Workers and Pages, Vercel, AWS Lambda, Deno and Node.js. Their
+// configuration completes the manifest, and keys in perigee.toml take precedence.
+//
+// Bindings and routing tables are compiled into the program (see js/platform in package source), so nodes need no
+// knowledge of other platforms' files. Loading runs no other program, but packing may run uv, pip or go.
+package project
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/pyproject"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/wrangler"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+// Project is a function on the author's machine.
+type Project struct {
+	Dir      string // contains the configuration; the build command runs here
+	Manifest *perigee.Manifest
+	Unnamed  bool     // no configuration names the function, so the name comes from its file or directory
+	Inputs   []string // after Pack: the files that were bundled into the program
+
+	ProductionName string         // the function's name without an environment
+	Environments   []string       // the environments that perigee.toml defines, including "preview"
+	Local          LocalVariables // set only with Options.Dev
+
+	Omitted map[string]string // after Pack: why each file of a Python project was left out
+
+	options             Options
+	selectedEnvironment string // the name given to Load, which options lacks if that environment is production
+	realDir             string // Dir, absolute and without symbolic links
+	entryFile           string // the program's entry point, relative to Dir; empty if there is none or platform.Functions lists several
+	pythonAppAttribute  string // name of the Python application object in entryFile; empty means detect it
+	pythonImportRoot    string // the code directory of the Python handlers in a Lambda template
+	staticDir           string // the static files, relative to Dir; "" = none
+	staticIgnoreRules   string // rules in addition to .assetsignore
+	platform            source.Platform
+	jsRuntimeConfig     runtimeConfig
+	warnings            []string
+}
+
+// Options adjust how a project is loaded.
+type Options struct {
+	Name    string           // replaces the configured name
+	Regions *perigee.Regions // the regions that placement may name; nil = any
+	Dev     bool             // the function is for a local cluster, where a private Worker is reachable too and .env files apply
+
+	Environment perigee.Environment // the environment or preview to load, without Of; zero = production
+}
+
+// Load reads the project at a path, which is a directory or a source file. The project need not have been built.
+// If a directory contains no project, the error wraps fs.ErrNotExist.
+func Load(path string, o Options) (*Project, error) {
+	if err := perigee.CheckLabel(o.Name); o.Name != "" && err != nil {
+		return nil, fmt.Errorf("--name: %w", err)
+	}
+	if err := checkEnvironmentOption(o.Environment); err != nil {
+		return nil, err
+	}
+	if found := exists(path); found && source.IsPython(path) && !isDir(path) || !found && pyproject.IsReference(path) {
+		return loadPython(path, o)
+	}
+	if !IsSourceFile(path) {
+		return load(path, "", o)
+	}
+	if isGo(path) {
+		return loadGo(path, o)
+	}
+	dir, file := filepath.Dir(path), filepath.Base(path)
+	if exists(dir, bundle.ManifestName) {
+		p, err := load(dir, file, o)
+		if err == nil && filepath.Clean(p.entryFile) != file {
+			return nil, fmt.Errorf("%s declares the function %s, whose entry point is not %s: write source = %q in that manifest, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
+		}
+		return p, err
+	}
+	if info, err := os.Stat(path); err != nil {
+		return nil, err
+	} else if !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s is not a regular file", path)
+	}
+	if p, err := loadEnclosingProject(path, o); p != nil || err != nil {
+		return p, err
+	}
+	return load(dir, file, o)
+}
+
+// IsSourceFile reports whether a path names a source file. A directory may also have a name such as next.js.
+func IsSourceFile(path string) bool {
+	return (source.IsSupportedFile(path) || isGo(path)) && !isDir(path)
+}
+
+// IsConfigured reports whether a directory has a file that can define environments, even if the file is unusable.
+func IsConfigured(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, bundle.ManifestName))
+	return err == nil || wrangler.Find(dir) != ""
+}
+
+// IsSharedConfig reports whether a path names a Wrangler configuration or the manifest beside one. Such a file is
+// only meaningful together with its directory.
+func IsSharedConfig(path string) bool {
+	name := filepath.Base(path)
+	return (name == bundle.ManifestName || strings.HasPrefix(name, "wrangler.")) && wrangler.Find(filepath.Dir(path)) != ""
+}
+
+// loadEnclosingProject returns the configured project that a JavaScript file belongs to, or nil. As with `wrangler deploy FILE`,
+// a Wrangler configuration applies to any file below it, unless it names another entry point.
+func loadEnclosingProject(file string, o Options) (*Project, error) {
+	real, err := realPath(file)
+	if err != nil || !source.IsJavaScript(file) {
+		return nil, err
+	}
+	for dir := range source.Ancestors(filepath.Dir(real)) {
+		if exists(dir, bundle.ManifestName) || wrangler.Find(dir) != "" {
+			rel, _ := filepath.Rel(dir, real) // cannot fail: dir is an ancestor
+			if p, err := load(dir, rel, o); err != nil || filepath.Clean(p.entryFile) == rel {
+				return p, err
+			}
+			break
+		}
+		if exists(dir, "package.json") {
+			break
+		}
+	}
+	return nil, nil
+}
+
+// load reads the project in dir. file is the entry point if no configuration names one; "" = detect it.
+func load(dir, file string, o Options) (*Project, error) {
+	manifestFile := filepath.Join(dir, bundle.ManifestName)
+	text, readErr := strict.ReadFile(manifestFile)
+	if readErr != nil && !errors.Is(readErr, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read manifest: %w", readErr)
+	}
+	if _, err := os.Lstat(manifestFile); err == nil && readErr != nil {
+		return nil, fmt.Errorf("%s is a symbolic link to a missing file: repair or remove it", manifestFile)
+	}
+	top, doc, err := bundle.DecodeManifest(manifestFile, text)
+	if err != nil {
+		return nil, err
+	}
+	environments := slices.Sorted(maps.Keys(top.Environments))
+	m, err := selectEnvironment(dir, top, doc, o)
+	if err != nil {
+		return nil, err
+	}
+	named := m.Source != ""
+	detect := func(m *perigee.Manifest, effective Options) (p *Project, err error) {
+		p = &Project{Dir: dir, Manifest: m, Environments: environments, options: effective, selectedEnvironment: o.Environment.Name, entryFile: m.Source, staticDir: m.Files}
+		if p.realDir, err = realPath(dir); err != nil || m.Wasm != "" && m.Source == "" {
+			return p, nil // a module needs no detection, and a missing directory is reported below
+		}
+		return p, p.detectPlatform(file, readErr == nil)
+	}
+	p, err := detect(m, o)
+	if errors.Is(err, errIsProduction) {
+		production := o
+		production.Environment = perigee.Environment{}
+		m = bundle.SelectProduction(top, doc, o.Environment.Name)
+		m.Wrangler.Environment = o.Environment.Name
+		p, err = detect(m, production)
+		p.warn("env.%s of the Wrangler configuration has production's name, so it is the production function %s", o.Environment.Name, m.Name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if p.entryFile == "" && p.platform.Functions == nil {
+		if readErr != nil && pyproject.IsProject(dir) {
+			return nil, fmt.Errorf("cannot detect the entry point of the Python project in %s: name its file or module:attribute on the command line, or as source in %s", dir, bundle.ManifestName)
+		}
+		if readErr != nil {
+			return nil, fmt.Errorf("no %s in %s: write one (name and wasm are enough), or name a source file or the directory of a Workers, Vercel, Lambda, Deno, Node.js, Python or Go project: %w", bundle.ManifestName, dir, readErr)
+		}
+	} else if err := p.completeManifest(file, named); err != nil {
+		return nil, err
+	}
+	if err = p.nameFunction(""); err == nil && o.Dev {
+		err = p.applyLocalVariables()
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := bundle.CheckManifest(m, o.Regions); err != nil {
+		if readErr == nil {
+			err = doc.AddPositions(bundle.LocateInEnvironment(err, doc, o.Environment.Name))
+		}
+		return nil, err
+	}
+	if m.Source == "" {
+		return p, nil
+	}
+	e, err := engine.ForSourceFile(m.Source)
+	if err != nil {
+		return nil, err
+	}
+	m.Engine = e.Digest
+	return p, nil
+}
+
+// detectPlatform applies the configuration of the platform that the project was written for.
+func (p *Project) detectPlatform(file string, hasManifest bool) error {
+	if err := p.resolvePythonReference(); err != nil {
+		return err
+	}
+	if entry := cmp.Or(p.entryFile, file); source.IsPython(entry) || isGo(entry) {
+		p.entryFile = entry
+		return nil
+	}
+	if wrangler.Find(p.Dir) != "" {
+		c, err := wrangler.Load(p.Dir, p.Manifest.Wrangler.Environment, p.Manifest.Wrangler.Ignore)
+		if err != nil {
+			return err
+		}
+		if file == "" || hasManifest || c.Main == "" || p.relativeToProject(c.File, c.Main) == file {
+			return p.applyWrangler(c, file)
+		}
+		p.warn("the configuration in %s is ignored, because it names a different entry point (%s) than the file you gave", c.File, c.Main)
+		if filepath.Dir(file) != "." {
+			p.entryFile = c.Main // signals to loadEnclosingProject that the file belongs to another project
+			return nil
+		}
+	}
+	p.entryFile = cmp.Or(p.entryFile, file)
+	if slices.Contains(strings.Split(filepath.ToSlash(p.entryFile), "/"), "_worker.js") { // a Pages project needs no configuration
+		p.staticIgnoreRules = pagesPrivateFiles
+	}
+	for _, detect := range []func() error{p.detectLambda, p.detectGo, p.detectPythonProject, p.detectVercel, p.detectEntry, p.detectPython} {
+		if p.entryFile != "" || p.platform.Functions != nil {
+			break
+		}
+		if err := detect(); err != nil {
+			return err
+		}
+	}
+	if source.IsJavaScript(p.entryFile) {
+		p.detectVercelFunction()
+	}
+	if source.IsSupabaseFunctions(filepath.Dir(p.realDir)) {
+		p.warn("Supabase verifies a JWT before it runs a function, and Perigee does not: check the Authorization header in your code")
+	}
+	return nil
+}
+
+// completeManifest fills in the manifest of a source program. sourceNamed says that perigee.toml names the entry point.
+func (p *Project) completeManifest(file string, sourceNamed bool) error {
+	m := p.Manifest
+	if isGo(p.entryFile) {
+		return p.completeGoManifest()
+	}
+	if p.entryFile != "" && !source.IsSupportedFile(p.entryFile) && filepath.Ext(p.entryFile) != "" {
+		return fmt.Errorf("source: %s is not JavaScript, TypeScript, Python or Go: for a WebAssembly module, use the key wasm", p.entryFile)
+	}
+	if !sourceNamed {
+		m.Source = manifestPath(p.entryFile, "index.js")
+		m.Wasm = m.Source
+	}
+	if m.Files == "" && p.staticDir != "" {
+		m.Files = manifestPath(p.staticDir, "assets")
+	}
+	if p.Unnamed = m.Name == ""; p.Unnamed && p.options.Name == "" {
+		name := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
+		if file == "" || name == "app" || name == "index" || name == "main" || source.IsPython(file) && filepath.Dir(file) != "." {
+			name = filepath.Base(p.realDir)
+		}
+		if m.Name = toDNSLabel(name); perigee.CheckLabel(m.Name) != nil {
+			return fmt.Errorf("cannot name a function after %q: %w: choose a name with --name", name, perigee.CheckLabel(m.Name))
+		}
+	}
+	p.addManifestBindings()
+	return nil
+}
+
+// manifestPath returns the path that the manifest records for a file. Nodes only display it, but require it to be
+// below the manifest's directory, which a path in a workspace need not be.
+func manifestPath(path, otherwise string) string {
+	if path = filepath.Clean(path); !filepath.IsLocal(path) || path == "." {
+		return otherwise
+	}
+	return filepath.ToSlash(path)
+}
+
+// relativeToProject converts a path in a configuration file to one that is relative to Dir.
+func (p *Project) relativeToProject(configFile, path string) string {
+	if path == "" {
+		return ""
+	}
+	if dir, err := realPath(filepath.Dir(configFile)); err == nil && !filepath.IsAbs(path) {
+		path = filepath.Join(dir, path)
+	}
+	if rel, err := filepath.Rel(p.realDir, path); err == nil {
+		return rel
+	}
+	return path
+}
+
+func (p *Project) warn(format string, args ...any) {
+	p.warnings = append(p.warnings, fmt.Sprintf(format, args...))
+}
+
+// checkKeys warns about the ignored keys of another platform's configuration, and returns an error for rejected ones.
+func (p *Project) checkKeys(file string, document any, rule strict.Rule) error {
+	warnings, err := strict.CheckKeys(file, document, rule)
+	p.warnings = append(p.warnings, warnings...)
+	return err
+}
+
+// foreignNamePattern matches the names of which toDNSLabel drops no letter.
+var foreignNamePattern = regexp.MustCompile(`^[_-]*[A-Za-z0-9][\w-]*$`)
+
+const foreignNameAdvice = "use ASCII letters, digits, hyphens and underscores"
+
+// checkFunctionName rejects an invalid name in another platform's configuration, unless the function has another name.
+func (p *Project) checkFunctionName(key, name string) error {
+	if name == "" || p.Manifest.Name != "" || p.options.Name != "" || foreignNamePattern.MatchString(name) {
+		return nil
+	}
+	return fmt.Errorf("%s: invalid name %q: %s, or set name in %s", key, name, foreignNameAdvice, bundle.ManifestName)
+}
+
+// toDNSLabel converts a name from another platform to the form of Perigee's function, bucket and queue names.
+func toDNSLabel(name string) string {
+	return strings.Trim(strings.Map(func(r rune) rune {
+		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
+			return r
+		}
+		return '-'
+	}, strings.ToLower(name)), "-")
+}
+
+func realPath(path string) (string, error) {
+	abs, err := filepath.Abs(path)
+	if err != nil {
+		return "", err
+	}
+	return filepath.EvalSymlinks(abs)
+}
+
+func exists(elem ...string) bool {
+	_, err := os.Stat(filepath.Join(elem...))
+	return err == nil
+}
+
+func isDir(elem ...string) bool {
+	info, err := os.Stat(filepath.Join(elem...))
+	return err == nil && info.IsDir()
+}

@@ -1,0 +1,124 @@
+package project
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/builder/pyproject"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+)
+
+// pythonEngine describes the embedded Python engine to the installer.
+var pythonEngine = pyproject.Engine{
+	Python:         "3.14",
+	Pydantic:       engine.Pydantic,
+	PydanticCore:   engine.PydanticCore,
+	NativePackages: []string{"pydantic_core", "bcrypt", "cryptography", "_argon2_cffi_bindings"},
+}
+
+// loadPython loads the project of a Python file, or of a module:attribute reference in the working directory.
+func loadPython(path string, o Options) (p *Project, err error) {
+	dir, file, attribute := filepath.Dir(path), filepath.Base(path), ""
+	if !exists(path) {
+		dir = "."
+		if file, attribute, err = pyproject.Resolve(dir, path); err != nil {
+			return nil, err
+		}
+		path = file
+	}
+	// A dotted name is relative to the working directory. For a file, the project is found from its location.
+	if attribute == "" || !filepath.IsLocal(file) {
+		real, err := realPath(filepath.Dir(path))
+		if err != nil {
+			return nil, err
+		}
+		if root := pyproject.Root(real); root != real || attribute != "" {
+			dir = root
+			file, _ = filepath.Rel(root, filepath.Join(real, filepath.Base(path))) // cannot fail: the file is inside root
+		}
+	}
+	if p, err = load(dir, file, o); err != nil {
+		return nil, err
+	}
+	if filepath.Clean(p.entryFile) != file {
+		return nil, fmt.Errorf("%s declares the function %s, whose entry point is not %s: write source = %q in that manifest, or move the file to a folder of its own", filepath.Join(dir, bundle.ManifestName), p.Manifest.Name, file, file)
+	}
+	p.pythonAppAttribute = cmp.Or(attribute, p.pythonAppAttribute)
+	return p, nil
+}
+
+// resolvePythonReference replaces a source of the form module:attribute with its file, which nodes use to select the engine.
+func (p *Project) resolvePythonReference() (err error) {
+	m := p.Manifest
+	if !pyproject.IsReference(m.Source) || exists(p.Dir, m.Source) {
+		return nil
+	}
+	if p.entryFile, p.pythonAppAttribute, err = pyproject.Resolve(p.Dir, m.Source); err != nil {
+		return fmt.Errorf("source: %w", err)
+	}
+	if m.Wasm == m.Source {
+		m.Wasm = p.entryFile
+	}
+	m.Source = p.entryFile
+	return nil
+}
+
+// detectPythonProject runs before JavaScript is detected, because a Python project may have scripts for its front end.
+func (p *Project) detectPythonProject() error {
+	if !pyproject.IsProject(p.Dir) {
+		return nil
+	}
+	return p.detectPython()
+}
+
+func (p *Project) detectPython() error {
+	p.entryFile, p.pythonAppAttribute = pyproject.Detect(p.Dir)
+	return nil
+}
+
+func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source.Program, error) {
+	m, entry := p.Manifest, filepath.ToSlash(filepath.Clean(p.entryFile))
+	contents, err := pyproject.Collect(ctx, pyproject.Config{
+		Dir: p.realDir, Entry: entry, ImportRoot: p.pythonImportRoot, Include: m.Include, Engine: pythonEngine, Progress: progress,
+	})
+	if err != nil {
+		return nil, err
+	}
+	p.Omitted = contents.Omitted
+	config := p.finalRuntimeConfig()
+	settings := map[string]any{
+		"name": m.Name, "warm": m.WarmPaths(), "timeout": config.Lambda.TimeoutMillis, "memory": config.Lambda.MemoryMiB,
+		"lambda": config.Lambda,
+	}
+	if p.pythonAppAttribute != "" {
+		settings["attribute"] = p.pythonAppAttribute
+	}
+	if len(config.Triggers) > 0 {
+		settings["triggers"] = config.Triggers
+	}
+	return source.PythonProgram(entry, contents, settings)
+}
+
+// addPythonHandler adds a handler such as "orders/api.create", which is relative to codeDir. All handlers must have the
+// same codeDir, because they share one interpreter, in which modules with equal names would replace each other.
+func (p *Project) addPythonHandler(codeDir, handler string) (handlerRef, error) {
+	codeDir, export := path.Clean(codeDir), path.Ext(handler)
+	if export == "" || !filepath.IsLocal(codeDir) {
+		return handlerRef{}, fmt.Errorf("invalid handler %q in %s: expected module.function in a directory of the project", handler, codeDir)
+	}
+	if p.pythonImportRoot != "" && p.pythonImportRoot != codeDir {
+		return handlerRef{}, fmt.Errorf("the Python functions have different code directories, %s and %s: deploy them separately", p.pythonImportRoot, codeDir)
+	}
+	module := strings.ReplaceAll(path.Clean(strings.TrimSuffix(handler, export)), "/", ".")
+	file, _, err := pyproject.Resolve(filepath.Join(p.Dir, codeDir), module)
+	file = path.Join(codeDir, file)
+	p.entryFile, p.pythonImportRoot = cmp.Or(p.entryFile, file), codeDir
+	return handlerRef{File: file, Export: export[1:], Module: module}, err
+}

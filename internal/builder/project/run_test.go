@@ -1,0 +1,171 @@
+package project
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rogpeppe/go-internal/txtar"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+func TestMain(m *testing.M) {
+	if len(os.Args) > 1 && os.Args[1] == "admit" {
+		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, os.Args[2:]))
+	}
+	m.Run()
+}
+
+// TestRun deploys the projects in testdata to a cluster of two nodes. Each archive starts with steps of these forms:
+//
+//	deploy DIR [=> START ERROR]
+//	METHOD PATH [Header:value…] [body:TEXT] => TEXT [| TEXT…]
+//
+// Requests go to the last function deployed. "STATUS BODY", followed by the headers, must contain each TEXT. The method
+// CRON runs a schedule, and POLL repeats a GET until it matches. internal/test/apps compares with reference runtimes.
+// In the files, $GUEST stands for the directory of the guest module.
+func TestRun(t *testing.T) {
+	need.Long(t)
+	cluster, err := devcluster.Start(t.Context(), devcluster.Config{
+		Dir: t.TempDir(), CodeDir: enginetest.CodeDir(t), Admit: []string{os.Args[0], "admit"},
+		Regions: []perigee.Region{"fra", "ams"}, Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cluster.Close()
+	guest, err := filepath.Abs("../../../guest")
+	if err != nil {
+		t.Fatal(err)
+	}
+	archives, _ := filepath.Glob("testdata/*.txtar") // the pattern is valid
+	for _, file := range archives {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			archive, err := txtar.ParseFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			tree := files{}
+			for _, f := range archive.Files {
+				tree[f.Name] = strings.ReplaceAll(string(f.Data), "$GUEST", filepath.ToSlash(guest))
+			}
+			s := session{t: t, cluster: cluster, dir: tree.write(t)}
+			for line := range strings.Lines(string(archive.Comment)) {
+				step, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
+				if dir, ok := strings.CutPrefix(step, "deploy "); ok {
+					s.deploy(dir, want)
+				} else if step != "" && step[0] != '#' {
+					s.expect(strings.Fields(step), want)
+				}
+			}
+			if t.Failed() {
+				s.printLog()
+			}
+		})
+	}
+}
+
+type session struct {
+	t             *testing.T
+	cluster       *devcluster.Cluster
+	dir, function string
+}
+
+func (s *session) check(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *session) deploy(dir, wantOutput string) {
+	p, err := Load(filepath.Join(s.dir, dir), Options{})
+	s.check(err)
+	archive, err := p.Pack(nil)
+	s.check(err)
+	s.function = p.Manifest.Name
+	ctx, operator := s.t.Context(), s.cluster.Operator()
+	_, err = operator.DeployWith(ctx, node.DeployOptions{Rollout: placement.RolloutAll}, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), archive.Open(), func(node.DeployEvent) {})
+	if wantOutput != "" {
+		if start, ok := errors.AsType[*node.StartError](err); !ok || !strings.Contains(start.Output, wantOutput) {
+			s.t.Errorf("deploy %s: got %v, want a start error with %q", dir, err, wantOutput)
+		}
+		return
+	}
+	s.check(err)
+	for deadline := time.Now().Add(5 * time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+		if status, _, err := operator.Function(ctx, s.function); err == nil && status.Ready() {
+			return
+		}
+	}
+	s.t.Fatalf("%s did not become ready", s.function)
+}
+
+func (s *session) expect(step []string, want string) {
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		got, matches := s.request(step[0], step[1], step[2:]), true
+		for text := range strings.SplitSeq(want, " | ") {
+			matches = matches && strings.Contains(got, text)
+		}
+		if matches {
+			return
+		}
+		if step[0] != "POLL" || time.Now().After(deadline) {
+			s.t.Errorf("%s: want %s, got %s", step, want, got)
+			return
+		}
+	}
+}
+
+func (s *session) request(method, path string, fields []string) string {
+	header := http.Header{}
+	for _, field := range fields {
+		name, value, _ := strings.Cut(field, ":")
+		header.Add(name, value)
+	}
+	r, err := http.NewRequestWithContext(s.t.Context(), method, "https://"+s.function+".localhost"+path, strings.NewReader(header.Get("body")))
+	s.check(err)
+	r.Header = header
+	client := s.cluster.Client(s.cluster.Members()[0])
+	defer client.CloseIdleConnections()
+	send := client.Transport.RoundTrip
+	switch method {
+	case "POLL":
+		r.Method = http.MethodGet
+	case "CRON":
+		r.Method = http.MethodPost
+		header.Set("Perigee-Trigger", perigee.TriggerCron)
+		send = func(r *http.Request) (*http.Response, error) {
+			return s.cluster.Operator().Invoke(r.Context(), s.function, r)
+		}
+	}
+	resp, err := send(r)
+	s.check(err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	s.check(err)
+	return fmt.Sprintf("%d %s %v", resp.StatusCode, body, resp.Header)
+}
+
+func (s *session) printLog() {
+	s.check(s.cluster.Operator().Logs(s.t.Context(), s.function, node.LogsQuery{}, func(e node.LogEvent) error {
+		if e.Line != nil {
+			s.t.Log(e.Line.Text)
+		}
+		return nil
+	}))
+}

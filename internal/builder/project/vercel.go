@@ -1,0 +1,229 @@
+package project
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+// vercelFile holds the keys of vercel.json that are applied here. js/platform/vercel.ts applies vercelRoutingKeys.
+type vercelFile struct {
+	Name, BuildCommand, OutputDirectory string
+	Env                                 map[string]string
+	Builds                              []struct{ Src, Use string }
+	Crons                               []struct{ Path, Schedule string }
+}
+
+var vercelRoutingKeys = strings.Fields("rewrites redirects headers routes cleanUrls trailingSlash")
+
+var vercelKeys = strict.Table{
+	"name buildCommand outputDirectory env cleanUrls trailingSlash":                             strict.Accepted,
+	"$schema version framework installCommand devCommand ignoreCommand git github public fluid": strict.Accepted,
+
+	"builds":    strict.Table{"src use": strict.Accepted},
+	"crons":     strict.Table{"path schedule": strict.Accepted},
+	"rewrites":  vercelRuleKeys.With(strict.Table{"source destination": strict.Accepted}),
+	"redirects": vercelRuleKeys.With(strict.Table{"source destination permanent statusCode": strict.Accepted}),
+	"headers":   vercelRuleKeys.With(strict.Table{"source": strict.Accepted, "headers": strict.Table{"key value": strict.Accepted}}),
+	"routes": vercelRuleKeys.With(strict.Table{
+		"src dest methods status headers continue": strict.Accepted,
+		"handle": unless(strict.Rejected(`is supported only with the value "filesystem"`), "filesystem"),
+		"*":      strict.Rejected("is not supported: move its logic into middleware"),
+	}),
+
+	"functions regions functionFailoverRegions": strict.Ignored("set limits and placement in perigee.toml"),
+}
+
+// vercelRuleKeys are common to all routing rules.
+var vercelRuleKeys = strict.Table{
+	"has missing": strict.Table{"type key value": strict.Accepted},
+	"mitigate":    strict.Rejected("is not supported, and the requests that it blocks would be served: block them in middleware and remove the key"),
+}
+
+// vercelPrivateFiles are not published if the project's own directory holds the static files.
+const vercelPrivateFiles = "/api\n/middleware.*\nnode_modules\n/.*\n!/.well-known\n/package.json\n/*lock.*\n/*.lock\n/vercel.json\n/README.md\n"
+
+// detectVercel configures a project with vercel.json, or with an api directory and no other entry point.
+func (p *Project) detectVercel() error {
+	file := filepath.Join(p.Dir, "vercel.json")
+	if exists(p.Dir, "vercel.ts") {
+		return errors.New("vercel.ts is not supported: write its configuration as vercel.json")
+	}
+	var c vercelFile
+	keys := map[string]any{}
+	if exists(file) {
+		if err := cmp.Or(strict.ReadJSONC(file, &keys), strict.ReadJSONC(file, &c)); err != nil {
+			return err
+		}
+	} else if !isDir(p.Dir, "api") {
+		return nil
+	} else if !exists(p.Dir, ".vercel") && !exists(p.Dir, "index.html") {
+		if err := p.detectEntry(); err != nil || p.entryFile != "" && !strings.HasPrefix(p.entryFile, "api/") {
+			return err
+		}
+		p.entryFile, p.Manifest.Include = "", slices.DeleteFunc(p.Manifest.Include, func(name string) bool { return name == "public" })
+	}
+	pkg, err := p.readPackage()
+	if err = cmp.Or(err, pkg.checkFramework()); err != nil {
+		return err
+	}
+	ignored, err := p.readVercelIgnore()
+	if err != nil {
+		return err
+	}
+	functions, err := p.vercelFunctions(c, ignored)
+	if len(functions) == 0 && !exists(file) {
+		return nil // an api directory is common in other languages too
+	}
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(p.checkKeys(file, keys, vercelKeys), p.checkFunctionName(file+": name", strings.ReplaceAll(c.Name, ".", "-"))); err != nil {
+		return err
+	}
+	routing := map[string]any{}
+	for _, key := range vercelRoutingKeys {
+		if value, ok := keys[key]; ok {
+			routing[key] = value
+		}
+	}
+	if len(functions) == 0 && slices.ContainsFunc([]string{"express", "hono", "fastify", "koa", "h3"}, pkg.dependsOn) {
+		if err := p.detectEntry(); err != nil || p.entryFile == "" {
+			return err
+		}
+		functions, routing["app"], p.entryFile = []string{p.entryFile}, p.entryFile, ""
+	}
+	// Beside an app's own entry point, a file of this name is more likely to be part of that app.
+	if middleware := p.findScript("middleware.js"); middleware != "" && routing["app"] == nil && len(c.Builds) == 0 {
+		functions, routing["middleware"] = append(functions, middleware), middleware
+	}
+	p.jsRuntimeConfig.Vercel = routing
+	p.platform.Functions, p.platform.Modules = append([]string{}, functions...), []string{"vercel"}
+	p.platform.Node = slices.ContainsFunc(functions, func(file string) bool { return file != routing["middleware"] && !p.isEdgeFunction(file) })
+	p.findVercelStaticFiles(c, pkg, ignored)
+
+	m := p.Manifest
+	m.Name, m.Build = cmp.Or(m.Name, toDNSLabel(c.Name)), cmp.Or(m.Build, c.BuildCommand)
+	for name, value := range c.Env {
+		if strings.HasPrefix(value, "@") && !p.hasVariable(name) {
+			return fmt.Errorf("%s: env.%s refers to a Vercel secret: add it to secrets in perigee.toml", file, name)
+		}
+		p.setPlatformVariable(name, value)
+	}
+	p.setVariable("VERCEL", "1")
+	p.includeByDefault("views", "templates")
+	for _, cron := range c.Crons {
+		t := perigee.Trigger{Cron: cron.Schedule}
+		t.Path, _, _ = strings.Cut(cron.Path, "?")
+		if err := checkCron(t); err != nil {
+			return fmt.Errorf("%s: crons: %w", file, err)
+		}
+		p.addTrigger(t, trigger{Name: cron.Schedule, Input: cron.Path})
+	}
+	return nil
+}
+
+const maxVercelFunctionBytes = 64 << 10
+
+// nodeHandlerPattern matches a default export whose second parameter is a Node.js response.
+var nodeHandlerPattern = regexp.MustCompile(`\bVercelResponse\b|(export\s+default|module\.exports\s*=)\s*(async\s*)?(function\s*\w*\s*)?\([^,()]+,\s*res(ponse)?\b`)
+
+// detectVercelFunction configures an entry point that is a single Vercel function. Its second parameter is a response
+// or a context, where other programs expect env.
+func (p *Project) detectVercelFunction() {
+	text, _ := strict.ReadSource(filepath.Join(p.Dir, p.entryFile)) // the bundler reports the error
+	isEdge := edgeRuntimePattern.Match(text)
+	isBundle := len(text) > maxVercelFunctionBytes // in a bundled file, the patterns could match a dependency
+	if !isBundle && (isEdge || nodeHandlerPattern.Match(text)) {
+		file := filepath.ToSlash(filepath.Clean(p.entryFile))
+		p.jsRuntimeConfig.Vercel = map[string]any{"app": file}
+		p.platform = source.Platform{Functions: []string{file}, Modules: []string{"vercel"}, Node: !isEdge}
+	}
+}
+
+var edgeRuntimePattern = regexp.MustCompile(`export\s+const\s+(config\b[^}]*\bruntime\s*:|runtime\s*=)\s*['"](experimental-)?edge`)
+
+func (p *Project) isEdgeFunction(file string) bool {
+	text, _ := strict.ReadSource(filepath.Join(p.Dir, file)) // the bundler reports the error
+	return edgeRuntimePattern.Match(text)
+}
+
+// vercelFunctions lists the files that Vercel deploys as functions. The list is also returned with an error.
+func (p *Project) vercelFunctions(c vercelFile, ignored vercelIgnore) (functions []string, err error) {
+	patterns := []string{"api/**"}
+	if len(c.Builds) > 0 {
+		patterns = nil
+	}
+	for _, build := range c.Builds {
+		if strings.HasPrefix(build.Use, "@vercel/node") || build.Use == "@now/node" {
+			patterns = append(patterns, path.Clean("./"+build.Src))
+		} else if build.Use != "@vercel/static" {
+			return nil, fmt.Errorf("vercel.json: the builder %s is not supported: use @vercel/node or @vercel/static", build.Use)
+		}
+	}
+	var errs []error
+	for _, pattern := range patterns {
+		err := doublestar.GlobWalk(os.DirFS(p.Dir), pattern, func(file string, _ fs.DirEntry) error {
+			hidden := slices.ContainsFunc([]string{"/_", "/.", "/node_modules/", ".d.ts", ".test.", ".spec."}, func(part string) bool { return strings.Contains("/"+file, part) })
+			if hidden = hidden || ignored.excludes(file, false); !hidden && source.IsJavaScript(file) {
+				functions = append(functions, file)
+			} else if !hidden && slices.Contains([]string{".py", ".go", ".rb"}, path.Ext(file)) {
+				errs = append(errs, fmt.Errorf("%s: only the JavaScript functions of a Vercel project are supported: move this file and deploy it separately", file))
+			}
+			return nil
+		}, doublestar.WithFilesOnly(), doublestar.WithNoFollow())
+		errs = append(errs, err)
+	}
+	slices.Sort(functions)
+	return slices.Compact(functions), errors.Join(errs...)
+}
+
+// findVercelStaticFiles finds the static files.
+func (p *Project) findVercelStaticFiles(c vercelFile, pkg packageFile, ignored vercelIgnore) {
+	switch p.staticDir = cmp.Or(p.staticDir, c.OutputDirectory); {
+	case p.staticDir != "":
+	case len(c.Builds) > 0: // only the listed files are published, under their own paths
+		for _, build := range c.Builds {
+			if build.Use == "@vercel/static" {
+				p.staticDir, p.staticIgnoreRules = ".", cmp.Or(p.staticIgnoreRules, "*\n!*/\n")+"!"+path.Clean("/"+build.Src)+"\n"
+			}
+		}
+	case pkg.dependsOn("vite") && exists(p.Dir, "index.html"):
+		p.staticDir = "dist"
+	case pkg.dependsOn("react-scripts"):
+		p.staticDir = "build"
+	case isDir(p.Dir, "public"):
+		p.staticDir = "public"
+	case exists(p.Dir, "index.html"):
+		p.staticDir = "."
+	}
+	if p.staticDir == "" {
+		return
+	}
+	// A build's output is not uploaded to Vercel, so .vercelignore does not apply to it.
+	if dir := filepath.Clean(p.staticDir); dir == "." {
+		p.staticIgnoreRules += ignored.text + "\n" + vercelPrivateFiles
+	} else if dir == "public" && !ignored.excludes(dir, true) {
+		p.staticIgnoreRules += ignored.rulesBelow(p.Dir, dir)
+	}
+	// Nodes serve exact file names directly, unless a rule has to see the request first.
+	p.Manifest.Assets.HTMLHandling = "none"
+	for key := range p.jsRuntimeConfig.Vercel {
+		if key != "rewrites" && key != "app" && p.Manifest.Assets.RunWorkerFirst == nil {
+			p.Manifest.Assets.RunWorkerFirst = []string{"/*"}
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package source
+
+import (
+	"bytes"
+	"io/fs"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/perigee-edge/perigee/internal/lang"
+)
+
+// providesDirective marks an embedded module as optional. A module with the line
+//
+//	//perigee:provides unref hasRef
+//
+// is evaluated after the runtime and before the program, but only if the program contains one of those words.
+//
+// The search cannot see templates, configuration or computed names. It is therefore only for a module that would harm
+// other programs, and whose absence causes an exception instead of a wrong result. All other APIs belong in
+// globalsModule.
+const providesDirective = "//perigee:provides "
+
+// globalsModule installs the APIs that every program gets.
+const globalsModule = "js/globals.ts"
+
+// optionalModules maps the path of each optional module to its words.
+var optionalModules = sync.OnceValue(func() map[string][]string {
+	modules := map[string][]string{}
+	_ = fs.WalkDir(lang.JavaScript, "js", func(file string, _ fs.DirEntry, _ error) error { // embedded files are always readable
+		text, _ := lang.JavaScript.ReadFile(file)
+		for line := range strings.Lines(string(text)) {
+			if words, ok := strings.CutPrefix(line, providesDirective); ok {
+				modules[file] = append(modules[file], strings.Fields(words)...)
+			}
+		}
+		return nil
+	})
+	return modules
+})
+
+// neededModules adds the optional modules that a bundled script refers to, and returns the sorted list.
+func neededModules(script []byte, included []string) []string {
+	text := programText(script)
+	mentioned := func(word string) bool { return containsWord(text, word) }
+	needed := slices.Clone(included)
+	for file, words := range optionalModules() {
+		if !slices.Contains(needed, file) && slices.ContainsFunc(words, mentioned) {
+			needed = append(needed, file)
+		}
+	}
+	// The Web APIs come first, because other modules capture timers and promise methods while they are evaluated.
+	key := func(file string) string { return strings.TrimPrefix(file, "js/web") }
+	slices.SortFunc(needed, func(a, b string) int { return strings.Compare(key(a), key(b)) })
+	return needed
+}
+
+// programText returns a bundled script without the embedded modules, which import their dependencies explicitly.
+// esbuild starts the code of each module with an unindented comment that holds its path.
+func programText(script []byte) []byte {
+	var text []byte
+	for section := range bytes.SplitSeq(append([]byte("\n"), script...), []byte("\n// ")) {
+		if !bytes.HasPrefix(section, []byte(embeddedNamespace+":")) && !bytes.HasPrefix(section, []byte(importNamespace+":")) {
+			text = append(append(text, section...), '\n')
+		}
+	}
+	return text
+}
+
+// containsWord reports whether word occurs in text other than as a part of a longer identifier.
+func containsWord(text []byte, word string) bool {
+	inIdentifier := func(i int) bool {
+		if i < 0 || i >= len(text) {
+			return false
+		}
+		c := text[i]
+		return c == '_' || c == '$' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+	}
+	for at := 0; ; at += len(word) {
+		i := bytes.Index(text[at:], []byte(word))
+		if i < 0 {
+			return false
+		}
+		at += i
+		if !inIdentifier(at-1) && !inIdentifier(at+len(word)) {
+			return true
+		}
+	}
+}

@@ -1,0 +1,151 @@
+package source
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+	esbuild "github.com/evanw/esbuild/pkg/api"
+
+	"github.com/perigee-edge/perigee/internal/lang"
+)
+
+// Platform adapts the bundler to a JavaScript project that was written for another platform.
+type Platform struct {
+	Modules []string       // names of modules in js/platform to evaluate before the program
+	Data    map[string]any // values that those modules import as perigee:data/NAME; a missing one is {}
+
+	// Functions replaces the single entry file unless it is nil. The program then maps each path to its exports, and
+	// one of Modules routes requests to them.
+	Functions []string
+
+	Define, Alias     map[string]string // as in esbuild
+	TSConfig          string
+	Node              bool // resolve packages as Node.js does, without waiting for the program to show that it needs this
+	KeepNames         bool
+	HasWranglerConfig bool     // the project has a wrangler configuration
+	Rules             []Rule   // the first match applies
+	Ignore            []string // unsupported globals that the program may mention
+}
+
+// Rule makes matching files importable as text or as an ArrayBuffer.
+type Rule struct {
+	Glob   string
+	Binary bool
+}
+
+const dataNamespace = "perigee:data"
+
+// importProgram returns the statements that bind the variable "program".
+func (p *Platform) importProgram(file string) string {
+	if p.Functions == nil {
+		return fmt.Sprintf("import * as program from %s;\n", quoteJS("./"+file))
+	}
+	text := "const program = {};\n"
+	for i, file := range p.Functions {
+		text += fmt.Sprintf("import * as m%d from %s;\nprogram[%s] = m%[1]d;\n", i, quoteJS("./"+file), quoteJS(file))
+	}
+	return text
+}
+
+// modulePaths returns the embedded files of Modules.
+func (p *Platform) modulePaths() (paths []string) {
+	for _, name := range p.Modules {
+		paths = append(paths, "js/platform/"+name+".ts")
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
+// setup applies the options to a build in dir.
+func (p *Platform) setup(b esbuild.PluginBuild, dir string) {
+	o := b.InitialOptions
+	maps.Copy(o.Define, p.Define)
+	o.Alias, o.Tsconfig, o.KeepNames = p.Alias, p.TSConfig, o.KeepNames || p.KeepNames
+
+	b.OnResolve(esbuild.OnResolveOptions{Filter: `^perigee:data/`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
+		return esbuild.OnResolveResult{Path: strings.TrimPrefix(a.Path, dataNamespace+"/"), Namespace: dataNamespace}, nil
+	})
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: dataNamespace}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+		value, ok := p.Data[a.Path]
+		if !ok {
+			value = struct{}{}
+		}
+		text, err := json.Marshal(value)
+		return esbuild.OnLoadResult{Contents: new(string(text)), Loader: esbuild.LoaderJSON}, err
+	})
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
+		name := filepath.ToSlash(strings.TrimPrefix(a.Path, dir+string(filepath.Separator)))
+		i := slices.IndexFunc(p.Rules, func(rule Rule) bool {
+			ok, _ := doublestar.Match("**/"+strings.TrimPrefix(rule.Glob, "./"), name) // an invalid pattern matches nothing
+			return ok
+		})
+		if i < 0 {
+			return r, nil
+		}
+		content, err := os.ReadFile(a.Path)
+		if !p.Rules[i].Binary {
+			return esbuild.OnLoadResult{Contents: new(string(content)), Loader: esbuild.LoaderText}, err
+		}
+		text := fmt.Sprintf("import { fromBase64 } from 'perigee:js/platform/bytes.ts';\nexport default fromBase64(%q).buffer;\n", base64.StdEncoding.EncodeToString(content))
+		return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, err
+	})
+}
+
+// unsupportedGlobals are platform APIs that Perigee does not provide, with the advice for each.
+var unsupportedGlobals = []struct{ name, use, advice string }{
+	{"HTMLRewriter", "new HTMLRewriter(", "use an HTML parser from npm, such as htmlparser2"},
+	{"WebSocketPair", "new WebSocketPair(", "functions cannot be WebSocket servers, so use server-sent events"},
+}
+
+// checkGlobals rejects a script in which the project's own code uses an unsupported global without testing for it.
+// A use inside a package is only a warning, because packages contain much code that never runs.
+func (p *Platform) checkGlobals(script []byte) (warnings []string, err error) {
+	for section := range bytes.SplitSeq(script, []byte("\n\n// ")) {
+		file, _, _ := bytes.Cut(section, []byte("\n"))
+		for _, g := range unsupportedGlobals {
+			if !bytes.Contains(section, []byte(g.use)) || slices.Contains(p.Ignore, g.name) || regexp.MustCompile(`(typeof|globalThis\.|class|var) ?`+g.name+`\b`).Match(script) {
+				continue
+			}
+			message := fmt.Sprintf("%s uses %s, which Perigee does not support: %s", file, g.name, g.advice)
+			if !bytes.Contains(file, []byte("node_modules/")) {
+				return nil, fmt.Errorf("%s, or add %q to wrangler.ignore in perigee.toml if that code never runs", message, g.name)
+			}
+			warnings = append(warnings, message)
+		}
+	}
+	return warnings, nil
+}
+
+// ContainsWord reports whether the JavaScript of the project or of its packages contains a word.
+func (p *Program) ContainsWord(word string) bool {
+	return containsWord(programText(p.unadaptedScript), word)
+}
+
+// BindingDeclarations returns the TypeScript declarations of the bindings and handlers, in the namespace Perigee.
+func BindingDeclarations() string {
+	text, _ := lang.JavaScript.ReadFile("js/platform/api.d.ts") // reading an embedded file cannot fail
+	return string(text)
+}
+
+var mainModuleCheckPattern = regexp.MustCompile(`\bimport\.meta\.main\b|\b__require\.main ===? module\d*\b`)
+
+// rewriteMainModuleChecks makes the tests for "this is the main module" true in the entry file's part of a bundled script. The
+// replacement keeps all positions, so the source map stays valid.
+func rewriteMainModuleChecks(script []byte, entry string) {
+	for section := range bytes.SplitSeq(script, []byte("\n\n// ")) {
+		if bytes.HasPrefix(section, []byte(entry+"\n")) {
+			for _, match := range mainModuleCheckPattern.FindAll(section, -1) {
+				copy(match, fmt.Sprintf("%-*s", len(match), "true"))
+			}
+		}
+	}
+}

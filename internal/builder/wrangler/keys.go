@@ -1,0 +1,141 @@
+package wrangler
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+// unsupportedBindings maps the keys of bindings that Perigee lacks to their product names and, where one exists, an alternative.
+var unsupportedBindings = map[string]struct{ product, alternative string }{
+	"d1_databases":              {"D1", "use KV or an external database"},
+	"durable_objects":           {"Durable Objects", "use a bucket with conditional writes"},
+	"r2_buckets":                {"R2", "use R2's S3 API"},
+	"ai":                        {"Workers AI", "use the Workers AI REST API"},
+	"vectorize":                 {"Vectorize", "use Vectorize's REST API"},
+	"workflows":                 {"Workflows", "use a queue"},
+	"ratelimits":                {"Rate Limiting", "use [limits.rate]"},
+	"site":                      {"Workers Sites", "use assets"},
+	"text_blobs":                {"text blobs", "import the file"},
+	"data_blobs":                {"data blobs", "import the file"},
+	"wasm_modules":              {product: "WebAssembly modules"},
+	"analytics_engine_datasets": {product: "Analytics Engine"},
+	"browser":                   {product: "Browser Rendering"},
+	"containers":                {product: "Containers"},
+	"dispatch_namespaces":       {product: "Workers for Platforms"},
+	"images":                    {product: "Images"},
+	"logfwdr":                   {product: "log forwarding"},
+	"mtls_certificates":         {product: "mTLS certificates"},
+	"send_email":                {product: "Email Routing"},
+	"unsafe":                    {product: "unsafe bindings"},
+}
+
+// knownKeys lists the keys other than unsupportedBindings, after an environment has been selected.
+var knownKeys = strict.Table{
+	`name main compatibility_date compatibility_flags workers_dev route routes pages_build_output_dir define alias
+	tsconfig keep_names vars`: strict.Accepted,
+
+	// These only concern Cloudflare's tools or dashboard.
+	`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env logpush migrations minify no_bundle
+	node_compat observability preserve_file_names preview_urls previews send_metrics upload_source_maps usage_model`: strict.Accepted,
+
+	"assets": strict.Table{
+		"directory binding html_handling not_found_handling run_worker_first": strict.Accepted,
+		"serve_directly experimental_serve_directly": strict.Choice(func(value any) strict.Rule {
+			if value == true {
+				return strict.Accepted
+			}
+			return strict.Rejected("is not supported, and the assets would bypass the Worker without it: use run_worker_first")
+		}),
+	},
+	"build":                 strict.Table{"command cwd watch_dir": strict.Accepted},
+	"rules":                 strict.Table{"type globs fallthrough": strict.Accepted},
+	"secrets":               strict.Table{"required": strict.Accepted},
+	"secrets_store_secrets": strict.Table{"binding store_id secret_name": strict.Accepted},
+	"kv_namespaces":         strict.Table{"binding id preview_id remote": strict.Accepted},
+	"hyperdrive":            strict.Table{"binding id localConnectionString": strict.Accepted},
+	"services":              strict.Table{"binding service environment entrypoint props remote": strict.Accepted},
+	"triggers":              strict.Table{"crons": strict.Accepted},
+	"queues": strict.Table{
+		"producers": strict.Table{"binding queue delivery_delay remote": strict.Accepted},
+		"consumers": strict.Table{"queue type max_batch_size max_batch_timeout max_retries max_concurrency retry_delay dead_letter_queue": strict.Accepted},
+	},
+
+	"placement":         strict.Ignored("use [placement] in perigee.toml"),
+	"compliance_region": strict.Ignored("use placement.residency in perigee.toml"),
+	"limits":            strict.Ignored("use [limits] in perigee.toml"),
+	"tail_consumers streaming_tail_consumers": strict.Ignored("use `perigee logs`"),
+}
+
+// generatedKeys are the internal keys and defaults that a build writes into its copy of the configuration.
+var generatedKeys = strict.Table{
+	"configPath userConfigPath topLevelName definedEnvironments targetEnvironment jsx_factory jsx_fragment python_modules": strict.Accepted,
+}
+
+// isInheritedKey reports whether an environment inherits a top-level key.
+func isInheritedKey(key string) bool {
+	return slices.Contains(strings.Fields(`name main compatibility_date compatibility_flags workers_dev route routes
+		assets pages_build_output_dir build alias rules tsconfig keep_names triggers limits placement compliance_region site
+		text_blobs data_blobs wasm_modules`), key)
+}
+
+// checkKeys rejects unsupported bindings, including kinds that are newer than this package, and warns about other
+// unknown keys at any depth.
+func (c *Config) checkKeys(keys map[string]any, ignore []string, generated bool) error {
+	rules := knownKeys
+	if generated {
+		rules = rules.With(generatedKeys)
+	}
+	var errs []error
+	settings := maps.Clone(keys) // without the unsupported bindings
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		if _, listed := rules.Lookup(key); listed || strict.IsEmpty(keys[key]) {
+			continue
+		}
+		kind, known := unsupportedBindings[key]
+		names := collectFieldValues(keys[key], "binding")
+		if known && len(names) == 0 {
+			if names = collectFieldValues(keys[key], "name"); len(names) == 0 {
+				names = []string{key}
+			}
+		}
+		for _, name := range names {
+			delete(settings, key)
+			switch {
+			case slices.Contains(ignore, name):
+			case generated && key == "images":
+				c.UnsupportedBindings = append(c.UnsupportedBindings, name)
+				c.Warnings = append(c.Warnings, fmt.Sprintf("%s: the build added the binding %s, but Perigee does not support Images: transforming an image at run time will throw", c.File, name))
+			default:
+				errs = append(errs, fmt.Errorf("%s: %s: the binding %s needs %s, which Perigee does not support: %s, or add %[3]q to wrangler.ignore in perigee.toml if the app can run without it",
+					c.File, key, name, cmp.Or(kind.product, key), cmp.Or(kind.alternative, "remove it")))
+			}
+		}
+	}
+	warnings, err := strict.CheckKeys(c.File, settings, rules)
+	c.Warnings = append(c.Warnings, warnings...)
+	return errors.Join(append(errs, err)...)
+}
+
+// collectFieldValues recursively collects the string values of all fields with the given name.
+func collectFieldValues(value any, field string) (found []string) {
+	switch v := value.(type) {
+	case map[string]any:
+		if name, ok := v[field].(string); ok {
+			return []string{name}
+		}
+		for _, key := range slices.Sorted(maps.Keys(v)) {
+			found = append(found, collectFieldValues(v[key], field)...)
+		}
+	case []any:
+		for _, item := range v {
+			found = append(found, collectFieldValues(item, field)...)
+		}
+	}
+	return found
+}

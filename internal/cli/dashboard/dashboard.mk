@@ -1,0 +1,19 @@
+# Targets for the dashboard, included by the Makefile. They need Node.js 20 or later and npm.
+
+DASHBOARDTOOLS := internal/cli/dashboard/node_modules/.package-lock.json
+
+$(DASHBOARDTOOLS): internal/cli/dashboard/package-lock.json
+	npm ci --prefix internal/cli/dashboard --ignore-scripts --no-audit --no-fund
+
+.PHONY: typecheck-dashboard
+lint-js: typecheck-dashboard
+typecheck-dashboard: $(DASHBOARDTOOLS) $(JSTOOLS)/.package-lock.json
+	$(JSTOOLS)/.bin/tsc --project internal/cli/dashboard
+
+.PHONY: dashboard-libs
+dashboard-libs: $(DASHBOARDTOOLS) ## regenerate the dashboard's libraries and map from the lock file (needs npm)
+	node internal/cli/dashboard/vendor.mjs
+
+.PHONY: dashboard-image
+dashboard-image: ## take a screenshot of a local cluster's dashboard for docs/img/dashboard.png (needs chromium and npm)
+	PERIGEE_LONG=1 PERIGEE_SCREENSHOT=$(CURDIR)/docs/img/dashboard.png go test -trimpath -vet=off -count=1 -run '^TestDashboardScreenshot$$' -v ./cmd/perigee

@@ -1,0 +1,113 @@
+package devcluster_test
+
+import (
+	"bytes"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// TestState: what is written through one node is read through another, copied to a second place, and found on no disk
+// where the function may not run. It outlives a stop of its home, which has it again when it is back.
+func TestState(t *testing.T) {
+	t.Parallel()
+	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
+	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})
+	m.State = map[string]perigee.Bucket{"cart": {}}
+	deploy(t, f, m, archive)
+	const secret = "what-nobody-in-Washington-may-have"
+	home, other, far := f.Members()[0], f.Members()[1], f.Members()[2]
+	ask := func(through *devcluster.Member, method, value string) (string, error) {
+		r, err := http.NewRequest(method, "http://bucket/anna", strings.NewReader(value))
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := through.Client().Bucket(t.Context(), "hello", "cart", r)
+		if err != nil {
+			return "", err
+		}
+		defer resp.Body.Close()
+		b, err := io.ReadAll(resp.Body)
+		return string(b), err
+	}
+	if _, err := ask(other, "PUT", secret); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := ask(home, "GET", ""); got != secret {
+		t.Fatalf("read %q, %v", got, err)
+	}
+	if _, err := ask(far, "GET", ""); err == nil || !strings.Contains(err.Error(), "may not handle the state") {
+		t.Errorf("through Washington: %v", err)
+	}
+	kept := func(role string, at *devcluster.Member) func() bool {
+		return func() bool {
+			s, err := f.Operator().State(t.Context(), "hello")
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, k := range s.Buckets {
+				if k.Role == role && k.Node == at.ID() && k.Keys == 1 {
+					return true
+				}
+			}
+			return false
+		}
+	}
+	backup, err := f.Operator().Backup(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if b, err := node.ReadBackup(backup); err != nil || len(b.Stateless) > 0 {
+		t.Errorf("backup: %+v, %v", b, err)
+	}
+	backup.Close()
+	await(t, "a copy in Amsterdam", kept(state.KeptCopy, other))
+	if err := home.Stop(); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "the other one is home", kept(state.KeptHome, other))
+	if got, err := ask(other, "GET", ""); got != secret {
+		t.Errorf("after the home stopped: %q, %v", got, err)
+	}
+	if err := f.Restart(t.Context(), home); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "home again", kept(state.KeptHome, home))
+	if got, err := ask(other, "GET", ""); got != secret {
+		t.Errorf("home again: %q, %v", got, err)
+	}
+	for dir, want := range map[node.Dir]bool{home.Dir: true, other.Dir: true, far.Dir: false} {
+		if has := onDisk(t, dir, secret); has != want {
+			t.Errorf("%s has the value: %v", dir, has)
+		}
+	}
+}
+
+var await = poll.Until
+
+// onDisk reports whether any file below a directory has a text.
+func onDisk(t *testing.T, dir node.Dir, text string) (found bool) {
+	t.Helper()
+	err := filepath.WalkDir(string(dir), func(path string, d fs.DirEntry, err error) error {
+		if err != nil || !d.Type().IsRegular() {
+			return nil // it went away meanwhile
+		}
+		b, err := os.ReadFile(path)
+		found = found || err == nil && bytes.Contains(b, []byte(text))
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return found
+}

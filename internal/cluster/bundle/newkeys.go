@@ -1,0 +1,88 @@
+package bundle
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/schedule"
+)
+
+// manifestKeyLevels lists the manifest keys added since the first release, in level order. A node at a lower level
+// would ignore them and behave differently from its peers.
+var manifestKeyLevels = []struct {
+	level uint32 // rises with each release that adds keys
+	key   string
+	used  func(*perigee.Manifest) bool
+}{
+	{1, "fallback", func(m *perigee.Manifest) bool { return m.Fallback != "" }},
+	{1, "not_found", func(m *perigee.Manifest) bool { return m.NotFound != "" }},
+	{1, "route[].strip_prefix", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return r.StripPrefix })
+	}},
+	{1, `next or outbound with "h2c://"`, func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(append([]string{m.Next}, m.Outbound...), func(s string) bool { return strings.HasPrefix(s, origin.HTTP2+"://") })
+	}},
+	{2, "account", func(m *perigee.Manifest) bool { return m.Account != "" }},
+	{2, "budget", func(m *perigee.Manifest) bool { return m.Budget != perigee.Budget{} }},
+	{2, "state", func(m *perigee.Manifest) bool { return len(m.State) > 0 }},
+	{2, `outbound with "tcp://"`, func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(m.Outbound, func(s string) bool { return strings.HasPrefix(s, origin.TCP+"://") })
+	}},
+	{2, "on", func(m *perigee.Manifest) bool { return len(m.On) > 0 }},
+	{2, "source", func(m *perigee.Manifest) bool { return m.Source != "" }},
+	{3, "state.*.store", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Values(m.State)), func(b perigee.Bucket) bool { return b.Store != "" })
+	}},
+	{4, engineManifestKey, func(m *perigee.Manifest) bool {
+		if strings.HasSuffix(m.Source, ".py") {
+			return m.Engine.String() == embeddedPythonEngineDigest
+		}
+		return !m.Engine.IsZero() && m.Engine.String() != firstJavaScriptEngineDigest
+	}},
+	{4, "on[].cron with a shorthand such as @daily or */24", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return schedule.Expand(t.Cron) != t.Cron })
+	}},
+	{4, "on[] with prefixes or paths that differ only in punctuation or non-ASCII letters", func(m *perigee.Manifest) bool {
+		return !slices.EqualFunc(m.On, m.QueueNames(), func(t perigee.Trigger, name string) bool { return t.Line() == name })
+	}},
+	{4, "assets", func(m *perigee.Manifest) bool { return !m.Assets.IsZero() }},
+	{5, "replication", func(m *perigee.Manifest) bool { return m.Replication != "" }}, // package state also relies on this level
+	{6, "private", func(m *perigee.Manifest) bool { return m.Private }},
+	{6, "environments (--env and --preview)", func(m *perigee.Manifest) bool { return m.Environment != perigee.Environment{} }},
+	{6, "warm with several paths", func(m *perigee.Manifest) bool { return len(m.WarmMore) > 0 }},
+	{6, `isolation = "shared" with source`, func(m *perigee.Manifest) bool { return m.Source != "" && m.Isolation == "shared" }},
+	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
+}
+
+// Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does
+// the embedded Python engine. Earlier Python engines were built by their users and have no common digest.
+const (
+	engineManifestKey           = "engine"
+	firstJavaScriptEngineDigest = "b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e"
+	embeddedPythonEngineDigest  = "b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406"
+)
+
+// ManifestLevel returns this release's manifest level, which nodes advertise in their gossiped status.
+func ManifestLevel() uint32 { return manifestKeyLevels[len(manifestKeyLevels)-1].level }
+
+// UnsupportedManifestKey returns a key in m that a node at the given level does not support, or "" if there is none.
+func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {
+	for _, k := range manifestKeyLevels {
+		if k.level > level && k.used(m) {
+			return k.key
+		}
+	}
+	return ""
+}
+
+// ErrUnknownKey returns the error for a manifest key that the listed nodes do not support.
+func ErrUnknownKey(key string, nodes ...string) error {
+	if key == engineManifestKey {
+		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
+	}
+	return fmt.Errorf("the manifest key %s is not known to the earlier release that runs on %s: upgrade there first, or leave the key out", key, strings.Join(nodes, ", "))
+}

@@ -1,0 +1,293 @@
+package bundle
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
+)
+
+// Archive is a packed bundle, in memory.
+type Archive struct {
+	Digest perigee.Digest
+	Size   int64    // size of the archive in bytes
+	Wasm   []byte   // the Wasm module; it aliases the archive and must not be modified
+	Notes  []string // user-facing notes about excluded files
+
+	content []byte
+}
+
+// Open returns a new reader of the archive's bytes.
+func (a *Archive) Open() io.ReadCloser { return io.NopCloser(bytes.NewReader(a.content)) }
+
+// WriteTo writes the archive's bytes.
+func (a *Archive) WriteTo(w io.Writer) (int64, error) {
+	n, err := w.Write(a.content)
+	return int64(n), err
+}
+
+// Pack builds a function's archive from the files in dir that its manifest names. The output is reproducible across
+// machines. Symbolic links, devices, sockets and pipes are rejected without being followed or read.
+func Pack(dir string, m *perigee.Manifest) (*Archive, error) { return PackSource(dir, m, nil) }
+
+// PackSource is like Pack for a function deployed as source code. program maps paths to the files that the engine
+// reads. ignore adds rules to those in .assetsignore.
+func PackSource(dir string, m *perigee.Manifest, program map[string][]byte, ignore ...string) (*Archive, error) {
+	p := packer{programFiles: program, extraIgnoreRules: strings.Join(ignore, "\n")}
+	return p.buildArchive(dir, m)
+}
+
+// PackModule is like Pack for a module that is in memory. ignore adds rules to those in .assetsignore.
+func PackModule(dir string, m *perigee.Manifest, wasm []byte, ignore string) (*Archive, error) {
+	if len(wasm) > int(MaxWasm) {
+		return nil, fmt.Errorf("pack %s: the module has %d bytes, and the limit is %s: remove dependencies or embedded files", m.Name, len(wasm), MaxWasm)
+	}
+	p := packer{wasmModule: wasm, extraIgnoreRules: ignore}
+	return p.buildArchive(dir, m)
+}
+
+func (p *packer) buildArchive(dir string, m *perigee.Manifest) (*Archive, error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, fmt.Errorf("pack %s: %w", m.Name, err)
+	}
+	defer root.Close()
+	p.root = root
+	if err := p.pack(m); err != nil {
+		return nil, fmt.Errorf("pack %s: %w", m.Name, err)
+	}
+	content := p.out.Bytes()
+	var notes []string
+	for _, l := range p.exclusions {
+		notes = append(notes, l.String())
+	}
+	return &Archive{
+		Notes:   notes,
+		Digest:  digest.Sum(content),
+		Size:    int64(len(content)),
+		Wasm:    content[tarBlockSize : tarBlockSize+p.wasmSize : tarBlockSize+p.wasmSize],
+		content: content,
+	}, nil
+}
+
+type packer struct {
+	root             *os.Root
+	programFiles     map[string][]byte // source files, used instead of a Wasm module
+	wasmModule       []byte            // the module, used instead of its file
+	extraIgnoreRules string
+	out              bytes.Buffer
+	wasmSize         int64 // size of the module
+	exclusions       []exclusion
+}
+
+// sourceFile is a file to be packed.
+type sourceFile struct {
+	path string // relative to the root; "" for packer.wasmModule or an entry of packer.program
+	name string // entry name in the archive
+	size int64
+}
+
+func (p *packer) pack(m *perigee.Manifest) error {
+	var sources []sourceFile
+	var err error
+	for _, name := range slices.Sorted(maps.Keys(p.programFiles)) {
+		sources = append(sources, sourceFile{name: sourcePrefix + name, size: int64(len(p.programFiles[name]))})
+	}
+	if err := checkProgram(m, sources); err != nil {
+		return err
+	}
+	if len(sources) == 0 {
+		if sources, err = p.findModule(m); err != nil {
+			return err
+		}
+	}
+	if m.Files != "" {
+		list, err := p.listStaticFiles(cleanPath(m.Files), !m.Assets.IsZero())
+		if err != nil {
+			return fmt.Errorf("files: %w", err)
+		}
+		if err := checkFallbackPagesExist(m, list); err != nil {
+			return err
+		}
+		sources = append(sources, list...)
+	}
+	total := int64(2 * tarBlockSize)
+	for _, s := range sources {
+		total += maxEntryHeaderBytes + roundUpToBlock(s.size)
+	}
+	p.out.Grow(int(total) + bytes.MinRead) // io.Copy needs spare capacity to detect EOF
+	for _, s := range sources {
+		if err := p.writeEntry(s); err != nil {
+			return err
+		}
+	}
+	p.writeZeros(2 * tarBlockSize)
+	if size := int64(p.out.Len()); size > maxArchiveBytes {
+		return fmt.Errorf("the program and the static files have %d MiB together, and the limit is %d MiB: remove files, or list the static files in .perigeeignore so that they are sent only once", size>>20, maxArchiveBytes>>20)
+	}
+	return nil
+}
+
+func (p *packer) findModule(m *perigee.Manifest) ([]sourceFile, error) {
+	if p.wasmModule != nil {
+		p.wasmSize = int64(len(p.wasmModule))
+		return []sourceFile{{name: wasmEntryName, size: p.wasmSize}}, nil
+	}
+	at := cleanPath(m.Wasm)
+	info, err := p.root.Lstat(at)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && m.Build != "":
+		return nil, fmt.Errorf("wasm: there is no %s: run the build command of the manifest first (%s)", at, m.Build)
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("wasm: there is no %s: build it first, or correct the path", at)
+	case err != nil:
+		return nil, fmt.Errorf("wasm: %w", err)
+	case !info.Mode().IsRegular():
+		return nil, fmt.Errorf("wasm: %s is %s: name a regular file", at, describeFileType(info.Mode()))
+	case info.Size() == 0:
+		return nil, fmt.Errorf("wasm: %s is empty: build it again", at)
+	case info.Size() > int64(MaxWasm):
+		return nil, fmt.Errorf("wasm: %s has %d bytes: the limit is %s; build without debug information (for Go: -ldflags='-s -w')", at, info.Size(), MaxWasm)
+	}
+	p.wasmSize = info.Size()
+	return []sourceFile{{at, wasmEntryName, info.Size()}}, nil
+}
+
+// listStaticFiles lists the static files under dir in archive order.
+func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) {
+	info, err := p.root.Lstat(dir)
+	if err != nil {
+		return nil, err
+	}
+	if !info.IsDir() {
+		return nil, fmt.Errorf("%s is %s: name a directory", dir, describeFileType(info.Mode()))
+	}
+	sub, err := fs.Sub(p.root.FS(), dir)
+	if err != nil {
+		return nil, err
+	}
+	extraRules := "\n" + p.extraIgnoreRules
+	if assets {
+		extraRules += assetsIgnoreRules
+	}
+	ignore, err := readIgnoreList(sub, extraRules)
+	if err != nil {
+		return nil, err
+	}
+	var list []sourceFile
+	err = fs.WalkDir(p.root.FS(), dir, func(at string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		ignored := ignore.ignores(strings.TrimPrefix(at, dir+"/"), d.IsDir())
+		if why := exclusionReason(d.Name()); (ignored || why != "") && at != dir {
+			if !ignored {
+				p.recordExclusion(at, why)
+			}
+			if d.IsDir() {
+				return fs.SkipDir
+			}
+			return nil
+		}
+		if d.IsDir() {
+			return nil
+		}
+		if !d.Type().IsRegular() {
+			return fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", at, describeFileType(d.Type()))
+		}
+		info, err := d.Info()
+		if err != nil {
+			return err
+		}
+		list = append(list, sourceFile{at, filesPrefix + norm.NFC.String(strings.TrimPrefix(at, dir+"/")), info.Size()})
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(list, func(a, b sourceFile) int { return strings.Compare(a.name, b.name) })
+	t := newFileTree(Limits{})
+	for i, s := range list {
+		if i > 0 && s.name == list[i-1].name {
+			return nil, fmt.Errorf("%s and %s are the same name after Unicode normalization: remove one", quote(list[i-1].path), quote(s.path))
+		}
+		if err := t.add(s.name[len(filesPrefix):], 0, s.size); err != nil {
+			return nil, fmt.Errorf("%s: %w", quote(s.path), err)
+		}
+	}
+	return list, nil
+}
+
+// checkFallbackPagesExist checks that the fallback and not_found pages are among the static files.
+func checkFallbackPagesExist(m *perigee.Manifest, list []sourceFile) error {
+	for _, page := range []struct{ key, name string }{{"fallback", m.Fallback}, {"not_found", m.NotFound}} {
+		name := filesPrefix + norm.NFC.String(cleanPath(page.name))
+		if page.name != "" && !slices.ContainsFunc(list, func(s sourceFile) bool { return s.name == name }) {
+			return fmt.Errorf("%s: there is no %s in %s: create it, or correct the path", page.key, cleanPath(page.name), cleanPath(m.Files))
+		}
+	}
+	return nil
+}
+
+func (p *packer) writeEntry(s sourceFile) error {
+	h, err := encodeEntryHeaders(s.name, s.size)
+	if err != nil {
+		return err
+	}
+	p.out.Write(h)
+	if s.path == "" {
+		content := p.wasmModule
+		if s.name != wasmEntryName {
+			content = p.programFiles[strings.TrimPrefix(s.name, sourcePrefix)]
+		}
+		p.out.Write(content)
+		p.writeZeros(int(roundUpToBlock(s.size) - s.size))
+		return nil
+	}
+	f, err := p.root.Open(s.path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	// Read one extra byte to detect a file that has grown.
+	n, err := io.Copy(&p.out, io.LimitReader(f, s.size+1))
+	if err != nil {
+		return fmt.Errorf("read %s: %w", s.path, err)
+	}
+	if n != s.size {
+		return fmt.Errorf("%s changed while it was packed: try again", s.path)
+	}
+	p.writeZeros(int(roundUpToBlock(n) - n))
+	return nil
+}
+
+func (p *packer) writeZeros(n int) { p.out.Write(make([]byte, n)) }
+
+// describeFileType describes a file type for error messages.
+func describeFileType(m fs.FileMode) string {
+	switch {
+	case m&fs.ModeSymlink != 0:
+		return "a symbolic link"
+	case m&fs.ModeDir != 0:
+		return "a directory"
+	case m&fs.ModeSocket != 0:
+		return "a socket"
+	case m&fs.ModeNamedPipe != 0:
+		return "a pipe"
+	case m&fs.ModeDevice != 0:
+		return "a device"
+	case m.IsRegular():
+		return "a file"
+	}
+	return "a special file"
+}

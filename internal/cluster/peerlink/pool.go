@@ -1,0 +1,255 @@
+package peerlink
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+)
+
+const (
+	// streamsPerConnTarget is how many streams each connection to a peer carries before another is opened.
+	streamsPerConnTarget = 16
+
+	initialDialBackoff = 100 * time.Millisecond
+	maxDialBackoff     = 2 * time.Second
+
+	// bulkConnsPerPeer is the number of connections per peer for bulk transfers. On high-latency links the congestion
+	// window limits each one, to about 15 MB/s at 30 ms.
+	bulkConnsPerPeer = 6
+)
+
+// poolKey identifies a pool by protocol and by either node ID or address.
+type poolKey struct {
+	proto            protocol
+	node             perigee.NodeID
+	addr             netip.AddrPort // zero if node is set
+	forBulkTransfers bool           // separates large transfers so that they do not delay other calls
+}
+
+func (k poolKey) String() string {
+	if k.node != "" {
+		return string(k.node)
+	}
+	return k.addr.String()
+}
+
+// connPool has the outbound connections of one protocol to one peer. Its fields are guarded by mu.
+type connPool struct {
+	key            poolKey
+	maxConns       int   // maximum number of connections
+	streamsPerConn int64 // streams per connection before another is opened
+
+	mu          sync.Mutex // guards the rest
+	conns       []*conn
+	dialDone    chan struct{} // closed when the current dial finishes; nil if not dialing
+	lastDialErr error         // why the last dial failed; nil after a success
+	backoff     time.Duration
+	retryAt     time.Time     // earliest time of the next dial
+	rtt         time.Duration // last known round-trip time; 0 if unknown
+}
+
+// getConn returns a connection to the peer, dialing if needed. The dial runs in the background, so one canceled request
+// does not fail the others. After a failed dial, getConn returns the same error until the backoff expires.
+func (l *Link) getConn(ctx context.Context, p *connPool) (*conn, error) {
+	for range 3 { // a new connection may close before it is used
+		p.mu.Lock()
+		c, alive := p.leastLoadedConn()
+		more := c == nil || alive < p.maxConns && c.streams.Load() >= p.streamsPerConn
+		if more && p.dialDone == nil && !time.Now().Before(p.retryAt) {
+			p.dialDone = make(chan struct{})
+			if !l.spawn(func() { l.dialForPool(p) }) {
+				close(p.dialDone)
+				p.dialDone, p.lastDialErr = nil, ErrClosed
+			}
+		}
+		dialing, err := p.dialDone, p.lastDialErr
+		p.mu.Unlock()
+		switch {
+		case c != nil:
+			return c, nil
+		case dialing == nil:
+			return nil, err
+		}
+		select {
+		case <-dialing:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	return nil, fmt.Errorf("connect to %s: connections keep closing immediately after opening", p.key)
+}
+
+// leastLoadedConn returns the live connection with the fewest streams, nil if there is none, and the number of
+// live connections. The caller must hold mu.
+func (p *connPool) leastLoadedConn() (best *conn, alive int) {
+	for _, c := range p.conns {
+		if !c.alive() {
+			continue
+		}
+		alive++
+		if best == nil || c.streams.Load() < best.streams.Load() {
+			best = c
+		}
+	}
+	return best, alive
+}
+
+// dialForPool dials a connection and keeps it in the pool until it closes. A control connection is pooled under both
+// the peer's node ID and its address.
+func (l *Link) dialForPool(p *connPool) {
+	p.mu.Lock()
+	rtt := p.rtt
+	for _, c := range p.conns {
+		rtt = c.rtt()
+	}
+	p.mu.Unlock()
+	c, err := l.dial(p.key, rtt)
+	var pools []*connPool
+	if err == nil {
+		pools = l.addToPools(p, c)
+	}
+	p.mu.Lock()
+	p.recordDialResult(err)
+	close(p.dialDone)
+	p.dialDone = nil
+	p.mu.Unlock()
+	if err == nil {
+		l.removeWhenClosed(c, pools)
+	}
+}
+
+// addToPools adds a new connection to its pools and returns them for removeWhenClosed.
+func (l *Link) addToPools(p *connPool, c *conn) []*connPool {
+	pools := []*connPool{p}
+	if c.proto == protoControl && !p.key.forBulkTransfers {
+		pools = append(pools, l.poolFor(p.alternatePoolKey(c)))
+	}
+	for _, p := range pools {
+		p.mu.Lock()
+		p.conns = append(p.conns, c)
+		p.mu.Unlock()
+	}
+	return pools
+}
+
+func (p *connPool) alternatePoolKey(c *conn) poolKey {
+	if p.key.node != "" {
+		return poolKey{proto: c.proto, addr: c.remote}
+	}
+	return poolKey{proto: c.proto, node: c.claims.ID}
+}
+
+// removeWhenClosed waits for a connection to close and removes it from its pools.
+func (l *Link) removeWhenClosed(c *conn, pools []*connPool) {
+	<-c.quicConn.Context().Done()
+	l.unregister(c)
+	for _, p := range pools {
+		p.removeConn(c, context.Cause(c.quicConn.Context()), time.Since(c.openedAt))
+	}
+}
+
+// recordDialResult records the result of a dial and updates the backoff. The caller must hold mu.
+func (p *connPool) recordDialResult(err error) {
+	p.lastDialErr = err
+	if err == nil {
+		p.backoff, p.retryAt = 0, time.Time{}
+		return
+	}
+	p.backoff = min(max(initialDialBackoff, 2*p.backoff), maxDialBackoff)
+	p.retryAt = time.Now().Add(p.backoff)
+}
+
+// removeConn removes a closed connection. An authentication failure shortly after the handshake counts as a failed
+// dial, because that is when a TLS 1.3 client learns of it.
+func (p *connPool) removeConn(c *conn, cause error, lived time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.conns = slices.DeleteFunc(p.conns, func(o *conn) bool { return o == c })
+	p.rtt = c.rtt()
+	if err := explainConnError(cause); errors.Is(err, ErrIdentityRefused) && lived < maxDialBackoff {
+		p.recordDialResult(fmt.Errorf("connect to %s: %w", p.key, err))
+	}
+}
+
+// canEvict reports whether the pool can be deleted without losing connections, backoff state or an RTT estimate.
+func (p *connPool) canEvict() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.conns) == 0 && p.dialDone == nil && p.rtt == 0 && time.Since(p.retryAt) > maxDialBackoff
+}
+
+// poolFor returns the connection pool for key, creating it if necessary.
+func (l *Link) poolFor(key poolKey) *connPool {
+	l.poolsMu.RLock()
+	p := l.pools[key]
+	l.poolsMu.RUnlock()
+	if p != nil {
+		return p
+	}
+	l.poolsMu.Lock()
+	defer l.poolsMu.Unlock()
+	if p = l.pools[key]; p == nil {
+		p = &connPool{key: key, maxConns: 1, streamsPerConn: streamsPerConnTarget}
+		switch {
+		case key.proto == protoPeer:
+			p.maxConns = l.cfg.DataConns
+		case key.forBulkTransfers:
+			p.maxConns, p.streamsPerConn = bulkConnsPerPeer, 1
+		}
+		l.pools[key] = p
+	}
+	return p
+}
+
+// dial opens and registers a connection over UDP or TCP. rtt is 0 if unknown.
+func (l *Link) dial(key poolKey, rtt time.Duration) (*conn, error) {
+	return l.dialWith(key, rtt, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
+		return l.connect(ctx, addr, conf, rtt)
+	})
+}
+
+// dialWith is like dial but uses the given connect function.
+func (l *Link) dialWith(key poolKey, rtt time.Duration, connect func(context.Context, netip.AddrPort, *tls.Config) (*quic.Conn, error)) (*conn, error) {
+	addr := key.addr
+	if key.node != "" {
+		var ok bool
+		if addr, ok = l.cfg.Addr(key.node); !ok {
+			return nil, fmt.Errorf("connect to %s: this node does not know its address", key.node)
+		}
+	}
+	limit := l.cfg.DialTimeout
+	if rtt > 0 {
+		limit = min(limit, 3*rtt+time.Second)
+	}
+	ctx, cancel := context.WithTimeout(l.runCtx, limit)
+	defer cancel()
+	began := time.Now()
+	q, err := connect(ctx, addr, l.cfg.Identity.PeerClientTLS(key.proto.alpn(), key.node, l.cfg.Allow))
+	if err != nil {
+		l.metrics.dialsFailed.Inc()
+		return nil, fmt.Errorf("connect to %s at %s: %w", key, addr, explainConnError(err))
+	}
+	c := newConn(q, key.proto, true)
+	c.remote, c.handshakeDuration = addr, time.Since(began)
+	claims, ok := identity.PeerClaims(q.ConnectionState().TLS)
+	if !ok {
+		c.close(closeCodeRefused, "no node certificate")
+		return nil, fmt.Errorf("connect to %s at %s: peer presented no node certificate", key, addr)
+	}
+	c.claims = claims
+	if err := l.register(c); err != nil {
+		return nil, fmt.Errorf("connect to %s at %s: %w", key, addr, err)
+	}
+	l.metrics.dialsOK.Inc()
+	return c, nil
+}

@@ -1,0 +1,187 @@
+package egress
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+)
+
+// Dial opens a TCP connection to "host:port" if the manifest lists "tcp://host:port" and the Guard allows the resolved
+// address. The caller must close the connection.
+func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) {
+	o, err := origin.FromTCPAddress(address)
+	if err != nil {
+		err = t.deniedError(truncateForMessage(address), "address", err.Error())
+	} else {
+		err = t.checkAllowed(o)
+	}
+	var conn net.Conn
+	if err == nil {
+		conn, err = t.dial(ctx, "tcp", o.Addr())
+	}
+	if err != nil {
+		return nil, t.recordFailure(err)
+	}
+	t.egress.metrics.requests.WithLabelValues("ok").Inc()
+	return &meteredConn{conn, t.egress.metrics}, nil
+}
+
+// meteredConn records received bytes in the metrics.
+type meteredConn struct {
+	net.Conn
+	metrics *Metrics
+}
+
+// Read implements io.Reader.
+func (c *meteredConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.metrics.receivedBytes.Add(float64(n))
+	return n, err
+}
+
+// CloseWrite shuts down the sending side of the connection.
+func (c *meteredConn) CloseWrite() error {
+	return c.Conn.(*slotReleasingConn).Conn.(*net.TCPConn).CloseWrite()
+}
+
+// maxDialAddrs limits how many of a host's addresses are tried.
+const maxDialAddrs = 8
+
+// dial connects to a host. The Guard checks each resolved address immediately before the socket connects.
+func (t *Transport) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.limits.DialTimeout, errDialTimeout)
+	defer cancel()
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+	addrs, err := t.egress.resolveHost(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.acquireConnSlot(ctx); err != nil {
+		return nil, err
+	}
+	conn, err := t.egress.dialAddresses(ctx, network, addrs, port)
+	if err != nil {
+		<-t.connSlots
+		return nil, err
+	}
+	t.egress.metrics.openConns.Inc()
+	return &slotReleasingConn{Conn: conn, onClose: sync.OnceFunc(func() {
+		<-t.connSlots
+		t.egress.metrics.openConns.Dec()
+	})}, nil
+}
+
+var errDialTimeout = timeoutError("connection timed out")
+
+type timeoutError string
+
+func (e timeoutError) Error() string { return string(e) }
+func (timeoutError) Timeout() bool   { return true }
+
+// resolveHost resolves a host name or IP literal.
+func (e *Egress) resolveHost(ctx context.Context, host string) ([]netip.Addr, error) {
+	if a, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{a}, nil
+	}
+	addrs, err := e.resolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		return nil, fmt.Errorf("look up %s: %w", truncateForMessage(host), err)
+	}
+	if len(addrs) == 0 {
+		return nil, fmt.Errorf("look up %s: no addresses found", truncateForMessage(host))
+	}
+	return addrs[:min(len(addrs), maxDialAddrs)], nil
+}
+
+// acquireConnSlot waits for a slot under the function's connection limit, closing idle connections if none is free.
+func (t *Transport) acquireConnSlot(ctx context.Context) error {
+	select {
+	case t.connSlots <- struct{}{}:
+		return nil
+	default:
+	}
+	t.Close()
+	select {
+	case t.connSlots <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return &LimitError{fmt.Sprintf("the function has reached its limit of %d open connections on this node", cap(t.connSlots))}
+	}
+}
+
+// dialAddresses tries each address in turn, dividing the remaining time among them. It returns the last network error,
+// or the Guard's error if every address was denied.
+func (e *Egress) dialAddresses(ctx context.Context, network string, addrs []netip.Addr, port string) (net.Conn, error) {
+	var failed, denied error
+	for i, a := range addrs {
+		d := net.Dialer{
+			Control:  e.guard.dialControl,
+			Deadline: dialAttemptDeadline(ctx, len(addrs)-i),
+		}
+		conn, err := d.DialContext(ctx, network, net.JoinHostPort(a.String(), port))
+		if err == nil {
+			return conn, nil
+		}
+		var deniedErr *DeniedError
+		if errors.As(err, &deniedErr) {
+			denied = err
+		} else {
+			failed = err
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	if failed != nil {
+		return nil, failed
+	}
+	return nil, denied
+}
+
+// dialAttemptDeadline returns the deadline for one dial attempt when left addresses remain.
+func dialAttemptDeadline(ctx context.Context, left int) time.Time {
+	end, ok := ctx.Deadline()
+	if !ok || left < 2 {
+		return end
+	}
+	return time.Now().Add(max(time.Until(end)/time.Duration(left), time.Second))
+}
+
+// slotReleasingConn releases its connection slot when closed.
+type slotReleasingConn struct {
+	net.Conn
+	onClose func()
+}
+
+func (c *slotReleasingConn) Close() error {
+	c.onClose()
+	return c.Conn.Close()
+}
+
+// ConnectLatency measures the TCP connect latency to "name:port", excluding the DNS lookup. The Guard applies as usual.
+func (e *Egress) ConnectLatency(ctx context.Context, host string) (time.Duration, error) {
+	name, port, err := net.SplitHostPort(host)
+	if err != nil {
+		return 0, err
+	}
+	addrs, err := e.resolveHost(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	began := time.Now()
+	conn, err := e.dialAddresses(ctx, "tcp", addrs[:1], port)
+	if err != nil {
+		return 0, err
+	}
+	latency := time.Since(began)
+	return latency, conn.Close()
+}

@@ -1,0 +1,115 @@
+// Package egress handles a function's outbound traffic: the guest's own requests (Transport) and requests proxied to
+// its upstream origin or function (Next).
+//
+// Two checks prevent server-side request forgery (SSRF). The URL's origin must be listed in the function's manifest,
+// which allows nothing by default. The resolved address must then pass the Guard, which allows only public addresses
+// unless the operator adds others. Redirects are returned like any other response, so following one is a new request
+// that is checked again. No HTTP proxy is used, and functions do not share connections.
+//
+// Routing to other functions is delegated to the Functions interface, and parsing of rules to package origin. Apart
+// from those of http.Transport, the only goroutines serve calls to other functions and exit with the request.
+package egress
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+)
+
+// Functions runs other functions of the cluster.
+type Functions interface {
+	// ServeFunction handles a request for the named function as the gateway would, on any node that placement allows.
+	// The URL has only a path and query. An unknown function yields 404. It may panic with http.ErrAbortHandler to
+	// abort the response.
+	ServeFunction(name string, w http.ResponseWriter, r *http.Request)
+}
+
+// Resolver resolves host names. *net.Resolver implements it.
+type Resolver interface {
+	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
+}
+
+// Limits holds the concurrency, time and size limits for outbound requests. A zero field selects its default.
+type Limits struct {
+	MaxFunctionRequests int           // concurrent requests per function; default 1024
+	MaxNodeRequests     int           // concurrent requests per node; default 4096
+	MaxFunctionConns    int           // open connections of one function; default 256
+	DialTimeout         time.Duration // timeout for DNS, waiting for a connection slot and connecting; default 10 s
+	TLSTimeout          time.Duration // TLS handshake timeout; default 10 s
+	HeaderTimeout       time.Duration // timeout for response headers after the request is sent; default 60 s
+	MaxHeaderBytes      int64         // maximum size of the response headers; default 48 KiB
+	MaxResponseBytes    int64         // maximum size of a response body; default 1 GiB
+}
+
+func (l Limits) withDefaults() Limits {
+	l.MaxFunctionRequests = cmp.Or(l.MaxFunctionRequests, 1024)
+	l.MaxNodeRequests = cmp.Or(l.MaxNodeRequests, 4096)
+	l.MaxFunctionConns = cmp.Or(l.MaxFunctionConns, 256)
+	l.DialTimeout = cmp.Or(l.DialTimeout, 10*time.Second)
+	l.TLSTimeout = cmp.Or(l.TLSTimeout, 10*time.Second)
+	l.HeaderTimeout = cmp.Or(l.HeaderTimeout, 60*time.Second)
+	l.MaxHeaderBytes = cmp.Or(l.MaxHeaderBytes, 48<<10)
+	l.MaxResponseBytes = cmp.Or(l.MaxResponseBytes, 1<<30)
+	return l
+}
+
+// Config configures an Egress. It must not be modified after New.
+type Config struct {
+	Guard     Guard
+	Functions Functions // if nil, calls to other functions get status 404
+	Resolver  Resolver  // default net.DefaultResolver
+	Limits    Limits
+	Logger    *slog.Logger // default slog.Default()
+	Metrics   *Metrics     // default: unregistered metrics
+}
+
+// Egress creates the outbound transports for a node's functions. It is safe for concurrent use.
+type Egress struct {
+	guard        Guard
+	functions    Functions
+	resolver     Resolver
+	limits       Limits
+	log          *slog.Logger
+	metrics      *Metrics
+	requestSlots chan struct{} // semaphore that limits the node's concurrent requests
+}
+
+// New returns an Egress. It starts nothing.
+func New(c Config) (*Egress, error) {
+	l := c.Limits
+	if l.MaxFunctionRequests < 0 || l.MaxNodeRequests < 0 || l.MaxFunctionConns < 0 || l.DialTimeout < 0 || l.TLSTimeout < 0 || l.HeaderTimeout < 0 || l.MaxHeaderBytes < 0 || l.MaxResponseBytes < 0 {
+		return nil, errors.New("egress: a limit is negative: use 0 for its default")
+	}
+	e := &Egress{
+		guard: c.Guard, functions: c.Functions, resolver: c.Resolver, limits: l.withDefaults(),
+		log: cmp.Or(c.Logger, slog.Default()), metrics: c.Metrics,
+	}
+	if e.resolver == nil {
+		e.resolver = net.DefaultResolver
+	}
+	if e.metrics == nil {
+		e.metrics = NewMetrics(nil)
+	}
+	e.requestSlots = make(chan struct{}, e.limits.MaxNodeRequests)
+	return e, nil
+}
+
+// parseRules parses a manifest's outbound list, which was already validated at signing time.
+func parseRules(list []string) ([]origin.Rule, error) {
+	rules := make([]origin.Rule, 0, len(list))
+	for _, s := range list {
+		r, err := origin.ParseRule(s)
+		if err != nil {
+			return nil, err
+		}
+		rules = append(rules, r)
+	}
+	return rules, nil
+}

@@ -1,0 +1,290 @@
+package egress
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+)
+
+// LimitError reports that an outbound concurrency limit or the response size limit was exceeded.
+type LimitError struct{ What string }
+
+// Error names the limit.
+func (e *LimitError) Error() string { return "outbound limit: " + e.What }
+
+// Limited distinguishes this error from network failures.
+func (*LimitError) Limited() bool { return true }
+
+// Transport is the http.RoundTripper and connection pool of one function.
+type Transport struct {
+	egress            *Egress
+	function          string
+	outboundRules     []origin.Rule
+	http              *http.Transport
+	cleartextHTTP2    *http.Transport // for cleartext HTTP/2
+	requestSlots      chan struct{}   // semaphore that limits the function's concurrent requests
+	connSlots         chan struct{}   // semaphore that limits the function's open connections
+	lastDenialLogUnix atomic.Int64    // when a denied request was last logged, in Unix seconds
+}
+
+// Transport returns a transport restricted to the origins in a function's outbound list. It fails if an entry is
+// invalid. Call Close to release idle connections.
+func (e *Egress) Transport(function string, allowed []string) (*Transport, error) {
+	rules, err := parseRules(allowed)
+	if err != nil {
+		return nil, fmt.Errorf("outbound of %s: %w", function, err)
+	}
+	return e.newTransport(function, rules), nil
+}
+
+func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
+	t := &Transport{
+		egress: e, function: function, outboundRules: rules,
+		requestSlots: make(chan struct{}, e.limits.MaxFunctionRequests),
+		connSlots:    make(chan struct{}, e.limits.MaxFunctionConns),
+	}
+	t.http = &http.Transport{
+		Proxy:                  nil, // ignore proxy environment variables
+		DialContext:            t.dial,
+		ForceAttemptHTTP2:      true,
+		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
+		TLSHandshakeTimeout:    e.limits.TLSTimeout,
+		DisableCompression:     true,
+		MaxIdleConnsPerHost:    e.limits.MaxFunctionConns,
+		MaxConnsPerHost:        e.limits.MaxFunctionConns,
+		IdleConnTimeout:        60 * time.Second,
+		ResponseHeaderTimeout:  e.limits.HeaderTimeout,
+		ExpectContinueTimeout:  time.Second,
+		MaxResponseHeaderBytes: e.limits.MaxHeaderBytes,
+	}
+	t.cleartextHTTP2 = t.http.Clone()
+	t.cleartextHTTP2.Protocols = new(http.Protocols)
+	t.cleartextHTTP2.Protocols.SetUnencryptedHTTP2(true)
+	return t
+}
+
+// Close closes idle connections. In-flight requests continue, and their connections close after one idle minute.
+func (t *Transport) Close() {
+	t.http.CloseIdleConnections()
+	t.cleartextHTTP2.CloseIdleConnections()
+}
+
+// RoundTrip sends a request without following redirects. The request is canceled with its context, and the caller must
+// close the response body. An error is a *DeniedError, a *LimitError or a network error.
+func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) { return t.send(r, nil) }
+
+// send implements RoundTrip. It requests a WebSocket upgrade if up is not nil.
+func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
+	o, err := t.allowedOriginOf(r)
+	if err != nil {
+		closeBody(r)
+		return nil, t.recordFailure(err)
+	}
+	release, err := t.acquireRequestSlot()
+	if err != nil {
+		closeBody(r)
+		return nil, t.recordFailure(err)
+	}
+	var resp *http.Response
+	var key string
+	out := outgoingRequest(r, o)
+	if up != nil {
+		key = up.addHandshake(out.Header)
+	}
+	if o.Scheme != origin.Function {
+		origin.KeepRawPath(out.URL)
+	}
+	switch {
+	case o.Scheme == origin.Function:
+		resp, err = t.callFunction(o.Host, out)
+	case o.Scheme == origin.HTTP2, o.Scheme == "http" && isGRPC(out.Header):
+		out.URL.Scheme = "http"
+		resp, err = t.cleartextHTTP2.RoundTrip(out)
+	default:
+		resp, err = t.http.RoundTrip(out)
+	}
+	if err == nil && resp.StatusCode == http.StatusSwitchingProtocols {
+		if up != nil {
+			if err = up.acceptHandshake(resp, key, release, t.egress.metrics); err == nil {
+				release = func() {} // the upgraded connection now owns the slot
+			}
+		} else {
+			resp.Body.Close()
+			err = errors.New("the origin switched protocols without an upgrade request")
+		}
+	}
+	if err != nil {
+		release()
+		return nil, t.recordFailure(err)
+	}
+	t.egress.metrics.requests.WithLabelValues("ok").Inc()
+	resp.Request = r
+	resp.Body = &limitedResponseBody{ReadCloser: resp.Body, remainingBytes: t.egress.limits.MaxResponseBytes, metrics: t.egress.metrics, release: release}
+	return resp, nil
+}
+
+// allowedOriginOf returns the request's origin, or an error if the function may not call it.
+func (t *Transport) allowedOriginOf(r *http.Request) (origin.Origin, error) {
+	if r.URL == nil {
+		return origin.Origin{}, errors.New("outbound: the request has no URL")
+	}
+	if r.Method == http.MethodConnect {
+		return origin.Origin{}, t.deniedError("CONNECT", "method", "functions cannot open CONNECT tunnels")
+	}
+	o, err := origin.FromURL(r.URL)
+	if err != nil {
+		return o, t.deniedError(truncateForMessage(r.URL.Host), "url", err.Error())
+	}
+	return o, t.checkAllowed(o)
+}
+
+// checkAllowed returns an error unless the function's outbound list allows o.
+func (t *Transport) checkAllowed(o origin.Origin) error {
+	for _, rule := range t.outboundRules {
+		if rule.Allows(o) {
+			return nil
+		}
+	}
+	return t.deniedError(o.String(), "not-listed", fmt.Sprintf("to allow the request, list %q under outbound in perigee.toml", o))
+}
+
+func (t *Transport) deniedError(target, rule, hint string) error {
+	return &DeniedError{Target: target, Rule: rule, remedy: hint}
+}
+
+// recordFailure counts a failed request. It logs denied requests at most once every ten seconds.
+func (t *Transport) recordFailure(err error) error {
+	t.egress.metrics.requests.WithLabelValues(outcomeLabel(err)).Inc()
+	var denied *DeniedError
+	if !errors.As(err, &denied) {
+		return err
+	}
+	now, last := time.Now().Unix(), t.lastDenialLogUnix.Load()
+	if now-last >= 10 && t.lastDenialLogUnix.CompareAndSwap(last, now) {
+		t.egress.log.Warn("outbound request denied", "function", t.function, "rule", denied.Rule, "target", denied.Target)
+	}
+	return denied // omit the net.OpError that the dialer wrapped around it
+}
+
+// acquireRequestSlot reserves a slot under the function and node limits. The returned release function is idempotent.
+func (t *Transport) acquireRequestSlot() (release func(), err error) {
+	for i, slots := range []chan struct{}{t.requestSlots, t.egress.requestSlots} {
+		select {
+		case slots <- struct{}{}:
+			continue
+		default:
+		}
+		if i == 0 {
+			return nil, &LimitError{fmt.Sprintf("the function has reached its limit of %d concurrent outbound requests on this node", cap(slots))}
+		}
+		<-t.requestSlots
+		return nil, &LimitError{"too many concurrent outbound requests on this node"}
+	}
+	t.egress.metrics.inFlight.Inc()
+	return sync.OnceFunc(func() {
+		<-t.requestSlots
+		<-t.egress.requestSlots
+		t.egress.metrics.inFlight.Dec()
+	}), nil
+}
+
+// outgoingRequest returns a copy of r addressed to the canonical host that was checked, without hop-by-hop or gateway
+// headers.
+func outgoingRequest(r *http.Request, o origin.Origin) *http.Request {
+	out := r.WithContext(r.Context()) // a shallow copy
+	u := *r.URL
+	u.Host, u.Fragment = o.Authority(), ""
+	out.URL, out.Host, out.Close, out.RequestURI = &u, "", false, ""
+	out.Header = endToEndHeaders(r.Header)
+	return out
+}
+
+// isHopByHopHeader reports whether a header applies to a single connection, by RFC 9110, section 7.6.1, or common
+// practice.
+func isHopByHopHeader(name string) bool {
+	switch name {
+	case "Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Transfer-Encoding", "Upgrade", "Http2-Settings":
+		return true
+	}
+	return false
+}
+
+// isGRPC reports whether a request is gRPC, which requires HTTP/2 and so uses prior knowledge without TLS. It excludes
+// gRPC-Web, which works over HTTP/1.
+func isGRPC(h http.Header) bool {
+	rest, ok := strings.CutPrefix(h.Get("Content-Type"), "application/grpc")
+	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
+}
+
+// gatewayHeaderPrefix is the prefix of headers that only the gateway may set.
+const gatewayHeaderPrefix = "Perigee-"
+
+// endToEndHeaders returns the headers to forward. The value slices are shared with h.
+func endToEndHeaders(h http.Header) http.Header {
+	out := make(http.Header, len(h))
+	for name, values := range h {
+		if !isHopByHopHeader(name) && !strings.HasPrefix(http.CanonicalHeaderKey(name), gatewayHeaderPrefix) {
+			out[name] = values
+		}
+	}
+	for _, line := range h["Connection"] {
+		for name := range strings.SplitSeq(line, ",") {
+			delete(out, http.CanonicalHeaderKey(strings.TrimSpace(name)))
+		}
+	}
+	if httpguts.HeaderValuesContainsToken(h["Te"], "trailers") { // trailers are relayed, so this hop can accept them too
+		out["Te"] = []string{"trailers"}
+	}
+	return out
+}
+
+func closeBody(r *http.Request) {
+	if r.Body != nil {
+		r.Body.Close()
+	}
+}
+
+func truncateForMessage(s string) string { return s[:min(len(s), 80)] }
+
+// limitedResponseBody is a metered, size-limited response body that releases the request's slot when it is finished.
+type limitedResponseBody struct {
+	io.ReadCloser
+	remainingBytes int64
+	metrics        *Metrics
+	release        func()
+}
+
+// Read implements io.Reader.
+func (b *limitedResponseBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	b.metrics.receivedBytes.Add(float64(n))
+	if b.remainingBytes -= int64(n); b.remainingBytes < 0 {
+		n, err = 0, &LimitError{"the response body is too large"}
+	}
+	if err != nil {
+		b.release()
+	}
+	return n, err
+}
+
+// Close closes the body and releases the request's slot.
+func (b *limitedResponseBody) Close() error {
+	b.release()
+	return b.ReadCloser.Close()
+}
+
+func isTimeout(err error) bool {
+	var t interface{ Timeout() bool }
+	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &t) && t.Timeout()
+}

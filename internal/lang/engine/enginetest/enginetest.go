@@ -1,0 +1,46 @@
+// Package enginetest is for tests that run an engine.
+package enginetest
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/test/need"
+)
+
+// CodeDir returns a compilation cache that is shared by all tests and kept between runs, because compiling an engine
+// takes between 20 s and several minutes. The Makefile links tests with wazero's version and sets PERIGEE_SHARED_CODE,
+// which selects the cache of `perigee dev`. Other test binaries would replace its entries, so they get their own.
+// The test is skipped with -short, since compiling takes minutes under the race detector.
+func CodeDir(t testing.TB) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("skipped with -short because compiling a language engine is slow")
+	}
+	dir, err := os.UserCacheDir()
+	if err != nil {
+		dir = os.TempDir()
+	}
+	name := "test-code"
+	if os.Getenv("PERIGEE_SHARED_CODE") != "" {
+		name = "code"
+	}
+	dir = filepath.Join(dir, "perigee", name)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// Python returns the Python engine. Compiling it takes minutes, so the test counts as long.
+func Python(t testing.TB) *engine.Engine {
+	t.Helper()
+	need.Long(t)
+	e, err := engine.Python()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}

@@ -1,0 +1,78 @@
+package engine
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"io/fs"
+	"testing/fstest"
+	"time"
+)
+
+// envModuleName is the module that exports a JavaScript program's environment: `import env from "./env.js"`. It is
+// generated on the node instead of being bundled, because it may contain secrets.
+const (
+	envModuleName = "env.js"
+	envJSONName   = "env.json" // the environment for other languages
+)
+
+// The JavaScript engine runs initScript before the program, in a separate global that has its low-level bindings. The
+// script allocates the buffer through which host calls exchange data, which internal/lang/js/host.ts takes from the
+// global object.
+const (
+	initScriptName = "init.js"
+	initScript     = `const [memory, realloc, , call] = $bindings;
+contentGlobal.perigeeHost = { memory, address: realloc(0, 0, 8, 65536), call };`
+)
+
+// WithGeneratedFiles adds the generated environment and initialization files to a program's files.
+func WithGeneratedFiles(source fs.FS, env map[string]string) fs.FS {
+	b, err := json.Marshal(env)
+	if err != nil || env == nil {
+		b = []byte("{}") // env is nil; a string map always encodes
+	}
+	return programFS{source, b}
+}
+
+// InMemoryFS returns a read-only file system with the given files.
+func InMemoryFS(files map[string][]byte) fs.FS {
+	all := fstest.MapFS{}
+	for name, b := range files {
+		all[name] = &fstest.MapFile{Data: b, Mode: 0o444}
+	}
+	return all
+}
+
+type programFS struct {
+	fs.FS
+	env []byte
+}
+
+// Open implements fs.FS.
+func (p programFS) Open(name string) (fs.File, error) {
+	switch name {
+	case envModuleName:
+		return generatedFile{bytes.NewReader(append([]byte("export default "), p.env...)), name}, nil
+	case initScriptName:
+		return generatedFile{bytes.NewReader([]byte(initScript)), name}, nil
+	case envJSONName:
+		return generatedFile{bytes.NewReader(p.env), name}, nil
+	}
+	return p.FS.Open(name)
+}
+
+// generatedFile is a generated file. It implements both fs.File and fs.FileInfo.
+type generatedFile struct {
+	*bytes.Reader
+	name string
+}
+
+var _ io.Seeker = generatedFile{}
+
+func (f generatedFile) Stat() (fs.FileInfo, error) { return f, nil }
+func (generatedFile) Close() error                 { return nil }
+func (f generatedFile) Name() string               { return f.name }
+func (generatedFile) Mode() fs.FileMode            { return 0o444 }
+func (generatedFile) ModTime() time.Time           { return time.Time{} }
+func (generatedFile) IsDir() bool                  { return false }
+func (generatedFile) Sys() any                     { return nil }

@@ -1,0 +1,30 @@
+# Targets for the JavaScript layer, included by the Makefile. They need Node.js 20.19 or later and npm.
+
+JSTOOLS := internal/lang/node_modules
+
+$(JSTOOLS)/.package-lock.json: internal/lang/package-lock.json
+	npm ci --prefix internal/lang --ignore-scripts --no-audit --no-fund
+
+.PHONY: lint-js
+lint-js: $(JSTOOLS)/.package-lock.json ## lint JavaScript and TypeScript, and type-check internal/lang/js (needs npm)
+	$(JSTOOLS)/.bin/oxlint --deny-warnings
+	$(JSTOOLS)/.bin/tsc --project internal/lang
+
+# The differential suite compares with Node.js 24, because older versions lack APIs that it tests.
+NODE24_PATH := $(CURDIR)/bin/node24/bin:$(PATH)
+
+.PHONY: node24
+node24:
+	@PATH="$(NODE24_PATH)" node --version 2>/dev/null | grep -q '^v24\.' || \
+		micromamba create -y -q -p $(CURDIR)/bin/node24 -c conda-forge nodejs=24.16.0 || \
+		{ echo "make test-apps needs Node.js 24 on PATH, or micromamba to install it"; exit 1; }
+
+.PHONY: test-apps
+test-apps: bin/perigee node24 ## compare apps with workerd, Node.js, Deno and CPython (needs Node.js 24 and python3); QUICK=1 for a subset, APP=NAME for one
+	PATH="$(NODE24_PATH)" PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) go test -count=1 -timeout 2h -run '^TestApps$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
+
+.PHONY: js-modules
+js-modules: ## regenerate internal/lang/modules/npm and the Unicode tables from the lock file (needs npm)
+	npm ci --prefix internal/lang/modules --ignore-scripts --no-audit --no-fund
+	go run ./internal/lang/modules internal/lang/modules internal/lang/modules/npm
+	node internal/lang/modules/unicode.mjs

@@ -1,0 +1,197 @@
+// The host call: synchronous access to the services that Perigee implements in Go. The frame format is described in
+// internal/host/hostcall, and the transfer through the window in runtime/abi/wasip2/hostcall.go.
+
+/** Byte strings are passed as they are, and other objects as JSON. */
+export type HostValue = string | number | boolean | null | undefined | object;
+
+/** An error from a host operation. */
+export interface HostError extends Error {
+  code: string;
+}
+
+/** The engine's initializer script provides this (internal/lang/engine/program.go). */
+interface Bindings {
+  memory: { buffer: ArrayBuffer };
+  address: number;
+  call(this: void, step: number, address: number, length: number): number;
+}
+
+const enum Step { Call, Begin, Append, Next }
+const enum Tag { Null, Bool, Number, String, Bytes, JSON, Error }
+const enum Size { Header = 4, Number = 8, Window = 65536 }
+
+const globals = globalThis as { perigeeHost?: Bindings };
+const bindings = globals.perigeeHost;
+delete globals.perigeeHost;
+
+/** False in a component made by `perigee build`, which has no host services. */
+export const hasHost = bindings !== undefined;
+
+const { address, call } = bindings ?? { address: 0, call: () => 0 };
+const memory = bindings?.memory.buffer ?? new ArrayBuffer(Size.Window); // Linear memory grows but never moves.
+const windowBytes = new Uint8Array(memory, address, Size.Window);
+const windowView = new DataView(memory, address, Size.Window);
+const encoder = new TextEncoder();
+const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
+const setTimer = globalThis.setTimeout;
+const clearTimer = globalThis.clearTimeout;
+const noBytes = new Uint8Array(0);
+const falseBytes = Uint8Array.of(0);
+const trueBytes = Uint8Array.of(1);
+
+/** Runs a host operation and returns its result. Byte strings are returned as a Uint8Array with its own buffer. */
+export function host<T = void>(op: string, ...args: HostValue[]): T;
+export function host(...values: HostValue[]): unknown {
+  if (!hasHost) {
+    throw new TypeError(`${values[0]} needs Perigee's host services, which a component made by "perigee build" does not have`);
+  }
+  // Encode everything before touching the window, because a toJSON method may make a host call of its own.
+  const tags: Tag[] = [];
+  let size = 0;
+  for (let i = 0; i < values.length; i++) {
+    const value = values[i];
+    let payload: Uint8Array;
+    if (typeof value === 'number') {
+      tags[i] = Tag.Number;
+      size += Size.Header + Size.Number;
+      continue;
+    } else if (typeof value === 'string') {
+      tags[i] = Tag.String;
+      payload = encoder.encode(value);
+    } else if (typeof value === 'boolean') {
+      tags[i] = Tag.Bool;
+      payload = value ? trueBytes : falseBytes;
+    } else if (value === null || value === undefined) {
+      tags[i] = Tag.Null;
+      payload = noBytes;
+    } else if (isBytes(value)) {
+      tags[i] = Tag.Bytes;
+      payload = viewOf(value);
+    } else {
+      tags[i] = Tag.JSON;
+      payload = encoder.encode(JSON.stringify(value));
+    }
+    values[i] = payload;
+    size += Size.Header + payload.length;
+  }
+  send(tags, values as (Uint8Array | number)[], size);
+  return receive();
+}
+
+/** Prepares an operation that takes one string. The returned function costs a fraction of a call to host(). */
+export function prepare<T = void>(op: string, hasResult = true): (text: string) => T {
+  const name = encoder.encode(op);
+  const prefix = Uint8Array.of(0, 0, 0, 0, ...name);
+  new DataView(prefix.buffer).setUint32(0, (name.length << 3) | Tag.String, true);
+  const headerAt = prefix.length;
+  const room = windowBytes.subarray(headerAt + Size.Header);
+  const longest = hasHost ? room.length / 3 : -1; // A UTF-16 unit takes at most three bytes.
+  return (text) => {
+    if (text.length > longest) return host<T>(op, text);
+    const { written } = encoder.encodeInto(text, room);
+    windowBytes.set(prefix);
+    windowView.setUint32(headerAt, (written << 3) | Tag.String, true);
+    const replySize = call(Step.Call, address, (headerAt + Size.Header + written) | 0);
+    return (hasResult || replySize > Size.Header ? receive() : null) as T;
+  };
+}
+
+/** Calls back once when the event that an operation returns has occurred. The returned function cancels the wait. */
+export function whenReady(callback: () => void, op: string, ...args: HostValue[]): () => void {
+  host(op, ...args);
+  const timer = setTimer(callback, 0); // The host substitutes the event for this timer.
+  return () => clearTimer(timer);
+}
+
+export function isBytes(value: unknown): value is ArrayBufferView | ArrayBuffer {
+  return ArrayBuffer.isView(value) || value instanceof ArrayBuffer;
+}
+
+/** Returns the bytes of a buffer or a view without copying them. */
+export function viewOf(value: ArrayBufferView | ArrayBuffer): Uint8Array {
+  if (value instanceof Uint8Array) return value;
+  return ArrayBuffer.isView(value) ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : new Uint8Array(value);
+}
+
+/** Copies byte strings into a new one. */
+export function concatBytes(parts: Uint8Array[]): Uint8Array {
+  const result = new Uint8Array(parts.reduce((size, part) => size + part.length, 0));
+  let at = 0;
+  for (const part of parts) {
+    result.set(part, at);
+    at += part.length;
+  }
+  return result;
+}
+
+function send(tags: Tag[], payloads: (Uint8Array | number)[], size: number): void {
+  // A header and a number are never split, so a frame that nearly fills the window also counts as large.
+  const lastStart = Size.Window - Size.Header - Size.Number;
+  if (size > lastStart) call(Step.Begin, address, Math.min(size, 0x7fffffff) | 0);
+  let used = 0;
+  for (let i = 0; i < tags.length; i++) {
+    if (used > lastStart) {
+      call(Step.Append, address, used | 0);
+      used = 0;
+    }
+    let payload = payloads[i];
+    windowView.setUint32(used, ((typeof payload === 'number' ? Size.Number : payload.length) << 3) | tags[i], true);
+    used += Size.Header;
+    if (typeof payload === 'number') {
+      windowView.setFloat64(used, payload, true);
+      used += Size.Number;
+      continue;
+    }
+    if (payload.length > Size.Window - used) {
+      const { buffer, byteOffset, length } = payload;
+      let sent = 0;
+      for (let room = Size.Window - used; length - sent > room; room = Size.Window) {
+        windowBytes.set(new Uint8Array(buffer, byteOffset + sent, room), used);
+        call(Step.Append, address, Size.Window);
+        sent += room;
+        used = 0;
+      }
+      payload = new Uint8Array(buffer, byteOffset + sent, length - sent);
+    }
+    windowBytes.set(payload, used);
+    used += payload.length;
+  }
+  call(Step.Call, address, used | 0); // The import reads its arguments as int32 without converting them.
+}
+
+function receive(): unknown {
+  const header = windowView.getUint32(0, true);
+  const tag: Tag = header & 7;
+  if (tag === Tag.Null) return null;
+  if (tag === Tag.Bool) return windowBytes[Size.Header] !== 0;
+  if (tag === Tag.Number) return windowView.getFloat64(Size.Header, true);
+
+  const length = header >>> 3;
+  const fits = length <= Size.Window - Size.Header;
+  const payload = fits ? new Uint8Array(memory, address + Size.Header, length) : receiveParts(length);
+  if (tag === Tag.Bytes) return fits ? new Uint8Array(payload) : payload;
+  const text = decoder.decode(payload);
+  if (tag === Tag.String) return text;
+  if (tag === Tag.JSON) return JSON.parse(text);
+  const { code, message } = JSON.parse(text) as HostError;
+  throw codedError(code, message);
+}
+
+function receiveParts(length: number): Uint8Array {
+  const payload = new Uint8Array(length);
+  payload.set(windowBytes.subarray(Size.Header));
+  for (let received = Size.Window - Size.Header; received < length; ) {
+    const part = call(Step.Next, address, 0);
+    payload.set(new Uint8Array(memory, address, part), received);
+    received += part;
+  }
+  return payload;
+}
+
+/** Returns an error with a `code` property, of the class that Node.js uses for that code. */
+export function codedError(code: string, message: string): HostError {
+  let kind = Error;
+  if (/RANGE|MEMORY|TOO_LARGE|KEYLEN|SCRYPT|EQUAL_LENGTH|BAD_PORT/.test(code)) kind = RangeError;
+  else if (/^ERR_(INVALID_ARG|CRYPTO_INVALID_(?!STATE))/.test(code)) kind = TypeError;
+  return Object.assign(new kind(message), { code });
+}

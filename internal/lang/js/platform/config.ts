@@ -1,0 +1,92 @@
+// The project's configuration, as internal/builder/project compiles it into the program.
+import data from 'perigee:data/config';
+import { env } from '../runtime/env.ts';
+
+export interface Config {
+  name?: string;
+  bindings?: Binding[];
+  triggers?: Trigger[];
+  /** Bindings are also globals, as in the service worker format. */
+  globals?: boolean;
+  /** Only triggers and service bindings may call the program. */
+  private?: boolean;
+  /** The path of the first route, unless the gateway strips it. */
+  routePrefix?: string;
+  lambda?: {
+    handler?: string;
+    http?: '1.0' | '2.0' | 'off';
+    /** Milliseconds; 0 = none. */
+    timeout: number;
+    /** MiB. */
+    memory: number;
+    /** Present if the project has a SAM template or a serverless.yml. */
+    routes?: LambdaRoute[];
+  };
+  vercel?: unknown;
+}
+
+export interface Binding {
+  name: string;
+  type: 'assets' | 'kv' | 'queue' | 'service' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
+  /** A bucket, a function, or a queue as QUEUE or QUEUE.FUNCTION. */
+  resource: string;
+  /** The default delay of a queue's messages, in seconds. */
+  delay?: number;
+  entrypoint?: string;
+  props?: Record<string, unknown>;
+}
+
+export interface Trigger {
+  kind: 'cron' | 'queue';
+  /** The last segment of the CloudEvent's source. */
+  id: string;
+  /** The cron expression or queue name, as the original configuration writes it. */
+  name: string;
+  path: string;
+  /** The program must export a handler for it. Otherwise the request may go to fetch(). */
+  required?: boolean;
+  batch?: boolean;
+  retries: number;
+  /** Seconds. */
+  retryDelay?: number;
+  /** The queue that receives a message after its last retry. */
+  deadLetter?: string;
+  target?: Target;
+  /** For a schedule: Lambda's constant event, or Vercel's path with its query. */
+  input?: string;
+}
+
+export interface LambdaRoute {
+  method: string;
+  path: string;
+  version: string;
+  target: Target;
+}
+
+/** A handler in a program that consists of several files. */
+export interface Target {
+  file: string;
+  export: string;
+}
+
+export const config = data as Config;
+
+/** Puts the bindings of one type on env. */
+export function bind(type: Binding['type'], create: (binding: Binding) => unknown): void {
+  for (const binding of config.bindings ?? []) {
+    if (binding.type !== type) continue;
+    env[binding.name] = create(binding);
+    if (config.globals) Reflect.set(globalThis, binding.name, env[binding.name]);
+  }
+}
+
+/** Returns the schedule or queue that sent a request. Gateways strip Perigee-Trigger from client requests. */
+export function triggerOf(request: Request): Trigger | undefined {
+  const kind = config.triggers && request.headers.get('perigee-trigger');
+  if (!kind) return undefined;
+  // The path may have a route's prefix. The source tells apart triggers with the same path, except in a manual run.
+  const path = decodeURIComponent(new URL(request.url).pathname);
+  const candidates = config.triggers!.filter((t) => t.kind === kind && (t.path === '/' || path.endsWith(t.path)));
+  const id = request.headers.get('ce-source')?.split('/').pop();
+  return candidates.find((t) => t.id === id) ?? candidates.sort((a, b) => b.path.length - a.path.length)[0];
+}

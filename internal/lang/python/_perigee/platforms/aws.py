@@ -1,0 +1,110 @@
+"""AWS Lambda handlers. The host converts between HTTP and Lambda's events (internal/host/lambda)."""
+import decimal
+import inspect
+import io
+import json
+import logging
+import os
+import sys
+import time
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+from urllib.parse import unquote
+
+from .. import host
+from ..exchange import Exchange, Handler
+from ..program import settings
+
+# Lambda's own limits.
+MAX_PAYLOAD = 6 << 20
+MAX_TIMEOUT_MS = 900_000
+
+config = {**settings, **settings.get('lambda', {})}
+
+
+class LambdaContext:
+    function_version = '$LATEST'
+    client_context = tenant_id = None
+
+    def __init__(self, exchange: Exchange) -> None:
+        name, region = config.get('name', ''), exchange.header('perigee-region')
+        self.function_name = name
+        self.identity = SimpleNamespace(cognito_identity_id=None, cognito_identity_pool_id=None)
+        self.aws_request_id = exchange.header('perigee-request-id')
+        self.invoked_function_arn = f'arn:aws:lambda:{region}:000000000000:function:{name}'
+        self.memory_limit_in_mb = str(config.get('memory', 0))
+        self.log_group_name, self.log_stream_name = f'/aws/lambda/{name}', region
+        self._deadline = time.monotonic() + (config.get('timeout') or MAX_TIMEOUT_MS) / 1000
+
+    def get_remaining_time_in_millis(self) -> int:
+        return max(0, int((self._deadline - time.monotonic()) * 1000))
+
+    def log(self, message: object) -> None:
+        sys.stdout.write(str(message))
+
+
+def define_environment() -> None:
+    """Provides Lambda's variables and log output. Other programs must not get the variables, because packages detect Lambda by them."""
+    os.environ.setdefault('AWS_LAMBDA_FUNCTION_NAME', config.get('name', ''))
+    os.environ.setdefault('AWS_LAMBDA_FUNCTION_VERSION', LambdaContext.function_version)
+    os.environ.setdefault('AWS_LAMBDA_FUNCTION_MEMORY_SIZE', str(config.get('memory', 0)))
+    # This prints the records of top-level code. A handler on the root logger would disable the program's own basicConfig call.
+    if logging.lastResort:
+        logging.lastResort.setLevel(logging.NOTSET)
+
+
+def prepare(handler: Callable[..., Any]) -> None:
+    if inspect.iscoroutinefunction(handler):
+        raise TypeError('a Lambda handler cannot be async: call asyncio.run from an ordinary function')
+    define_environment()
+    # Handlers rely on Lambda having configured the root logger.
+    logging.basicConfig(stream=sys.stdout, format='[%(levelname)s] %(message)s')
+
+
+def adapt(handler: Callable[..., Any]) -> Handler:
+    prepare(handler)
+
+    def serve(exchange: Exchange) -> None:
+        if config.get('http') == 'off' and not exchange.header('perigee-trigger'):
+            reject(exchange, 404, 'Not Found')
+        else:
+            invoke(handler, exchange)
+    return serve
+
+
+def reject(exchange: Exchange, status: int, message: str) -> None:
+    exchange.respond(status, [('content-type', 'application/json')], json.dumps({'message': message}).encode())
+
+
+def find_trigger(exchange: Exchange) -> dict[str, Any]:
+    """Finds a trigger by the request's path, which may have a route's prefix, or by its source if triggers share a path."""
+    kind, source = exchange.header('perigee-trigger'), exchange.header('ce-source').rpartition('/')[2]
+    found = [t for t in settings.get('triggers', ()) if t['kind'] == kind and unquote(exchange.path).rstrip('/').endswith(t['path'].rstrip('/'))]
+    return max(found, key=lambda t: (t['id'] == source, len(t['path']))) if found else {}
+
+
+def invoke(handler: Callable[..., Any], exchange: Exchange, **route: object) -> None:
+    triggered, stream = exchange.header('perigee-trigger'), io.BytesIO()
+    while chunk := exchange.body.read(65536):
+        stream.write(chunk)
+        if stream.tell() > MAX_PAYLOAD and not triggered:
+            return reject(exchange, 413, 'Request Entity Too Large')
+    trigger = find_trigger(exchange)
+    call = {
+        'function': config.get('name'), 'version': config.get('http'), 'queue': trigger.get('name'),
+        'method': exchange.method, 'url': exchange.url, 'headers': exchange.headers_with_host(), **route,
+    }
+    result = handler(json.loads(trigger.get('input') or host.call('lambda.event', call, stream.getvalue())), LambdaContext(exchange))
+    line, _, body = host.call('lambda.response', call, json.dumps(result, default=to_json).encode()).partition(b'\n')
+    head = json.loads(line)
+    exchange.respond(head['status'], [(name, value.encode().decode('latin-1')) for name, value in head['headers']], body)
+
+
+def to_json(value: object) -> object:
+    """Lambda also serializes bytes, and the decimals that DynamoDB returns."""
+    if isinstance(value, decimal.Decimal):
+        return int(value) if value == value.to_integral_value() else float(value)
+    if isinstance(value, bytes):
+        return value.decode()
+    raise TypeError(f'Object of type {type(value).__name__} is not JSON serializable')

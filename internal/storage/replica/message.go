@@ -1,0 +1,149 @@
+package replica
+
+import (
+	"errors"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// send completes an envelope with this replica's identity and position, and queues it.
+func (g *Group) send(node perigee.NodeID, e envelope) {
+	e.name, e.group, e.from = g.name, g.group, g.id
+	e.term, e.applied, e.appliedTerm = g.state.Term, g.state.Applied, g.state.AppliedTerm
+	if errors.Is(g.fault, store.ErrDamaged) {
+		e.flags |= flagDamaged
+	}
+	g.host.peer(node).send(e)
+}
+
+func (g *Group) sendRaft(m *pb.Message) {
+	node := g.nodeOf(m.GetTo())
+	withheld := node == "" || g.lost[m.GetTo()] || (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgSnap) && g.isPaused(m.GetTo())
+	if m.GetType() == pb.MsgSnap {
+		g.sendSnapshot(m, node, withheld || g.isForbidden(m.GetTo()))
+		return
+	}
+	if payload, err := proto.Marshal(m); err == nil && !withheld {
+		g.send(node, envelope{kind: kindRaft, to: m.GetTo(), payload: payload, bulk: m.GetType() == pb.MsgApp})
+	}
+}
+
+func (g *Group) nodeOf(id uint64) perigee.NodeID {
+	if node, ok := g.state.Config.Nodes[id]; ok {
+		return node
+	}
+	return g.routes[id]
+}
+
+// deliver passes an envelope to its replica, or tells the sender that there is none.
+func (h *Host) deliver(from perigee.NodeID, e envelope) {
+	if g := h.Group(e.name); g != nil && g.group == e.group && (e.to == g.id || e.kind == kindHello) {
+		g.enqueue(func() { g.receive(from, e) })
+	} else if e.kind == kindRaft && (g == nil || g.group <= e.group) && h.ctx.Err() == nil {
+		h.peer(from).send(envelope{kind: kindLost, name: e.name, group: e.group, from: e.to, to: e.from})
+	}
+}
+
+func (g *Group) receive(from perigee.NodeID, e envelope) {
+	if g.node == nil || g.disposition != running {
+		return
+	}
+	node, member := g.state.Config.Nodes[e.from]
+	if member && node != from {
+		return
+	}
+	if g.isLeader() && member {
+		g.noteReport(e.from, report{e.applied, e.flags&flagDamaged != 0})
+	}
+	switch e.kind {
+	case kindRaft:
+		if allows := g.host.cfg.Allows; !member && g.state.Applied > 0 && allows != nil && !allows(g.name, from) {
+			return
+		}
+		if !member {
+			g.routes[e.from] = from
+		}
+		g.receiveRaft(e)
+	case kindSleep:
+		g.followIntoSleep(e)
+	case kindHello:
+		if !member && g.state.Applied > 0 {
+			g.send(from, envelope{kind: kindRemoved, to: e.from})
+		} else if g.isLeader() || g.ticker == nil && g.node.BasicStatus().Lead == e.from {
+			g.wake()
+		}
+	case kindRemoved: // member IDs are never reused, so a later configuration without this one is final
+		if e.applied >= g.state.Applied {
+			g.endWith(deleteFiles)
+		}
+	case kindLost:
+		if g.isLeader() && member && !g.lost[e.from] {
+			g.log.Warn("a member has lost its copy of the state; replacing it", "peer", from)
+			g.lost[e.from] = true
+			g.replan()
+		}
+	}
+}
+
+func (g *Group) receiveRaft(e envelope) {
+	m := &pb.Message{}
+	if err := proto.Unmarshal(e.payload, m); err != nil || m.GetFrom() != e.from || m.GetType() == pb.MsgSnap {
+		return
+	}
+	if g.detectRollback(e, m) {
+		return
+	}
+	if g.isLeader() {
+		g.unverified.Store(false)
+	}
+	if !isRoutine(m) || !g.isLeader() {
+		g.wake()
+	}
+	_ = g.node.Step(m) // fails only for a response from a removed member
+	s := g.node.BasicStatus()
+	if g.isLeader() && s.RaftState != raft.StateLeader { // more messages may be handled before the next Ready
+		g.stepDown()
+	}
+	if s.Lead == e.from {
+		g.leaderHeardAt = g.ticks
+	}
+	switch {
+	case m.GetTerm() != s.GetTerm():
+	case s.Lead == e.from && g.state.Applied >= e.applied, g.isLeader() && g.state.Config.isVoter(e.from):
+		g.confirmed.Store(time.Now().UnixNano())
+	}
+}
+
+// isRoutine reports whether a message is an ordinary response, which must not keep a leader awake.
+func isRoutine(m *pb.Message) bool {
+	return m.GetType() == pb.MsgHeartbeatResp || m.GetType() == pb.MsgAppResp && !m.GetReject()
+}
+
+// detectRollback ends a replica whose files have lost entries that it once acknowledged. That happens when a data
+// directory is restored from an old copy. The replica rejoins as a new member.
+func (g *Group) detectRollback(e envelope, m *pb.Message) bool {
+	s := g.node.BasicStatus()
+	if m.GetType() == pb.MsgHeartbeat && m.GetTerm() >= s.GetTerm() && m.GetCommit() > g.raftLog.last {
+		g.log.Error("this replica has lost acknowledged entries and will be copied again; was its data directory restored?")
+		g.endWith(moveToDamaged)
+		return true
+	}
+	// A leader has every entry that anybody has applied up to its term. Nobody gets ahead of a sole voter.
+	sole := g.state.Config.isSoleVoter(g.id) && g.soleVoter.Load()
+	if !g.isLeader() || e.term > s.GetTerm() && !sole {
+		return false
+	}
+	term, err := g.raftLog.Term(e.applied)
+	if errors.Is(err, raft.ErrCompacted) || err == nil && term == e.appliedTerm {
+		return false
+	}
+	g.log.Error("another member has entries that this leader lacks; was its data directory restored?")
+	g.endWith(moveAside)
+	return true
+}

@@ -1,0 +1,187 @@
+package replica
+
+import (
+	"errors"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// The log is measured in bytes plus entryCost per entry, which also bounds the number of entries.
+const (
+	entryCost    = 2 << 10
+	compactEvery = 8 << 20
+	retainedLog  = 32 << 20 // lets a member catch up after a short absence without a snapshot
+	maxLog       = 1 << 30  // retained for a member that is receiving a snapshot or catching up
+)
+
+// advance carries out everything that the Raft node has to do.
+func (g *Group) advance() error {
+	defer g.discardIncoming()
+	g.submitRequests()
+	for g.disposition == running && g.node != nil && g.node.HasReady() {
+		if err := g.handleReady(g.node.Ready()); err != nil {
+			return err
+		}
+	}
+	g.releaseRequests()
+	return nil
+}
+
+// outcome is the effect of one Ready's committed entries.
+type outcome struct {
+	results      []appliedCommand
+	written      []string // buckets
+	reconfigured bool
+}
+
+type appliedCommand struct {
+	id     store.RequestID
+	index  uint64
+	result store.Result
+}
+
+func (g *Group) handleReady(rd raft.Ready) error {
+	next := g.state
+	if !raft.IsEmptyHardState(rd.HardState) {
+		next.Term, next.Vote, next.Commit = rd.GetTerm(), rd.GetVote(), rd.GetCommit()
+	}
+	// A leader sends entries while it writes them. Every other message promises that something is on the disk.
+	early := func(m *pb.Message) bool {
+		return (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgHeartbeat) && m.GetTerm() == g.state.Term
+	}
+	var late []*pb.Message
+	for _, m := range rd.Messages {
+		if early(m) {
+			g.sendRaft(m)
+		} else {
+			late = append(late, m)
+		}
+	}
+	var out outcome
+	if out.reconfigured = !raft.IsEmptySnap(rd.Snapshot); out.reconfigured {
+		if err := g.installSnapshot(&next); err != nil {
+			return err
+		}
+	}
+	settings := g.settings
+	if len(rd.Entries) > 0 || len(rd.CommittedEntries) > 0 || rd.MustSync {
+		// An applied change of membership must not be forgotten, or the replica could count votes with an old one.
+		durable := rd.MustSync || slices.ContainsFunc(rd.CommittedEntries, func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal })
+		if err := g.db.Load().Update(durable, func(tx *store.Tx) error {
+			g.raftLog.write(tx, rd.Entries)
+			err := g.apply(tx, rd.CommittedEntries, &next, &out)
+			if g.appended > compactEvery {
+				g.compact(tx, &next)
+			}
+			tx.SetMeta(stateRecord, next)
+			settings = tx.Settings()
+			return err
+		}); err != nil {
+			return err
+		}
+		if g.fault != nil && !errors.Is(g.fault, store.ErrDamaged) {
+			g.log.Info("replica recovered")
+			g.fault, out.reconfigured = nil, true
+		}
+	}
+	changed := rd.SoftState != nil || out.reconfigured || settings != g.settings || next.AppliedTerm != g.state.AppliedTerm
+	previous := g.state.Config
+	g.state, g.settings = next, settings
+	g.applied.Store(next.Applied)
+	g.raftLog.written(rd.Entries)
+	for _, e := range rd.Entries {
+		g.appended += len(e.Data) + entryCost
+	}
+	for _, m := range late {
+		g.sendRaft(m)
+	}
+	g.node.Advance(rd)
+	g.recordOutcome(out.results, rd.ReadStates)
+	if len(out.written) > 0 {
+		g.notifyWatches(out.written)
+	}
+	if out.reconfigured && g.isLeader() {
+		g.dismissRemoved(previous)
+	}
+	if changed {
+		g.afterChange(out.reconfigured)
+	}
+	return nil
+}
+
+func (g *Group) apply(tx *store.Tx, entries []*pb.Entry, next *persistentState, out *outcome) error {
+	for _, e := range entries {
+		switch {
+		case isCommand(int(e.GetType()), e.Data):
+			c, err := store.DecodeCommand(e.Data)
+			if err != nil {
+				return err
+			}
+			out.results = append(out.results, appliedCommand{c.ID, e.GetIndex(), tx.Apply(e.GetIndex(), c)})
+			for _, op := range c.Ops {
+				if !slices.Contains(out.written, op.Bucket) {
+					out.written = append(out.written, op.Bucket)
+				}
+			}
+		case e.GetType() == pb.EntryConfChangeV2:
+			change := &pb.ConfChangeV2{}
+			if err := proto.Unmarshal(e.Data, change); err != nil {
+				return err
+			}
+			next.Config, out.reconfigured = next.Config.after(change, g.node.ApplyConfChange(change)), true
+		}
+		next.Applied, next.AppliedTerm = e.GetIndex(), e.GetTerm()
+	}
+	return nil
+}
+
+// afterChange reacts to a new leader, membership or settings.
+func (g *Group) afterChange(reconfigured bool) {
+	s, config := g.node.BasicStatus(), g.state.Config
+	if _, member := config.Nodes[g.id]; !member && g.state.Applied > 0 {
+		g.endWith(deleteFiles)
+	} else if errors.Is(g.fault, store.ErrDamaged) && g.isDispensable() {
+		g.endWith(moveToDamaged)
+	}
+	if s.RaftState != raft.StateLeader || s.GetTerm() != g.leaderTerm {
+		g.stepDown()
+	}
+	if !config.isSoleVoter(g.id) {
+		g.soleVoter.Store(false)
+	} else if reconfigured && s.RaftState == raft.StateFollower {
+		_ = g.node.Campaign() // never fails for a voter
+	}
+	if s.RaftState == raft.StateLeader && g.state.AppliedTerm == s.GetTerm() { // all earlier entries are applied
+		g.lead(s.GetTerm(), reconfigured)
+	}
+	g.publish()
+}
+
+// compact removes old entries from the log.
+func (g *Group) compact(tx *store.Tx, next *persistentState) {
+	g.appended = 0
+	needed := next.Applied
+	if g.isLeader() {
+		g.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+			if g.receivesEntries(id) {
+				needed = min(needed, max(p.Match, p.PendingSnapshot, p.Next-1))
+			}
+		})
+	}
+	cost := 0
+	tx.ScanLogBackward(func(index, term uint64, size int) bool {
+		if cost += size + entryCost; index > next.Applied || cost <= retainedLog || index > needed && cost <= maxLog {
+			return true
+		}
+		next.Compacted, next.CompactedTerm = index, term
+		return false
+	})
+	tx.DeleteLog(0, next.Compacted)
+	tx.Shrink(4 * retainedLog)
+}

@@ -1,0 +1,256 @@
+package replica
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// ErrNotLeader means that this replica cannot complete a request now. A write may still be applied later, so it must be
+// repeated with the same ID.
+var ErrNotLeader = errors.New("this node is not the leader")
+
+// ErrInvalidCommand means that a command was not proposed, and that trying again does not help.
+var ErrInvalidCommand = errors.New("invalid command")
+
+// requests holds the reads and writes that wait for the group.
+type requests struct {
+	proposals []*pb.Entry // not yet given to Raft
+	writers   map[store.RequestID][]chan<- reply
+	held      []heldReply // applied, but not yet on the learner's disk
+
+	newReaders []chan<- reply
+	readRounds []readRound // oldest first
+	lastRound  uint64
+}
+
+type reply struct {
+	result store.Result
+	err    error
+}
+
+type heldReply struct {
+	appliedCommand
+	writers []chan<- reply
+	since   time.Time
+}
+
+// readRound is a set of reads that share one confirmation of leadership.
+type readRound struct {
+	number  uint64
+	index   uint64 // the reads may start once this entry is applied; 0 until the round is confirmed
+	readers []chan<- reply
+}
+
+// Propose returns once a command is committed and applied here. It sets the command's time. After an error, the command
+// may or may not be applied.
+func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, error) {
+	c.Time = time.Now().UnixMilli()
+	id, data, answer := c.ID, c.Encode(), make(chan reply, 1)
+	// An entry that cannot be sent or applied would stop the group for good.
+	if err := c.Validate(); err != nil {
+		return store.Result{}, fmt.Errorf("%w: %w", ErrInvalidCommand, err)
+	}
+	if len(data) > store.MaxCommandBytes {
+		return store.Result{}, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrInvalidCommand, len(data), store.MaxCommandBytes)
+	}
+	g.enqueue(func() {
+		if !g.isLeader() || g.holdsWrites || g.unverified.Load() {
+			answer <- reply{err: ErrNotLeader}
+			return
+		}
+		if g.writers == nil {
+			g.writers = map[store.RequestID][]chan<- reply{}
+		}
+		g.wake()
+		g.proposals, g.writers[id] = append(g.proposals, &pb.Entry{Data: data}), append(g.writers[id], answer)
+	})
+	return g.await(ctx, answer)
+}
+
+// Barrier returns once View reflects every write that was acknowledged before the call. It works only on the leader, and
+// takes a round trip to a majority of the voters.
+func (g *Group) Barrier(ctx context.Context) error {
+	if g.unverified.Load() {
+		return ErrNotLeader
+	}
+	if g.soleVoter.Load() {
+		return nil
+	}
+	answer := make(chan reply, 1)
+	g.enqueue(func() {
+		if !g.isLeader() {
+			answer <- reply{err: ErrNotLeader}
+			return
+		}
+		g.wake()
+		g.newReaders = append(g.newReaders, answer)
+	})
+	_, err := g.await(ctx, answer)
+	return err
+}
+
+// View reads this node's copy, which may be stale without a Barrier.
+func (g *Group) View(f func(*store.Tx) error) error {
+	db := g.db.Load()
+	err := db.View(f)
+	if errors.Is(err, store.ErrClosed) && g.db.Load() != db { // a snapshot has just replaced the database
+		return g.View(f)
+	}
+	if errors.Is(err, store.ErrDamaged) {
+		g.reportDamage(db, err)
+	}
+	return err
+}
+
+// Verify checks the whole database for corruption. A damaged replica is replaced if the group has another member.
+func (g *Group) Verify() error {
+	db := g.db.Load()
+	err := db.Verify()
+	if errors.Is(err, store.ErrDamaged) {
+		g.reportDamage(db, err)
+	}
+	return err
+}
+
+func (g *Group) reportDamage(db *store.DB, err error) {
+	g.enqueue(func() {
+		switch {
+		case g.db.Load() != db:
+		case g.isDispensable():
+			g.fail(err)
+		case !errors.Is(g.fault, store.ErrDamaged): // the undamaged part stays in service until a member can take over
+			g.log.Error("this copy of the state is damaged, and the group cannot continue without it", "err", err)
+			g.fault = err
+			g.publish()
+			g.replan()
+		}
+	})
+}
+
+func (g *Group) await(ctx context.Context, answer <-chan reply) (store.Result, error) {
+	select {
+	case r := <-answer:
+		return r.result, r.err
+	case <-g.done:
+		return store.Result{}, ErrNotLeader
+	case <-ctx.Done():
+		return store.Result{}, context.Cause(ctx)
+	}
+}
+
+// submitRequests hands all new requests to Raft at once, so that they share a disk sync and a round trip.
+func (g *Group) submitRequests() {
+	if proposals := g.proposals; len(proposals) > 0 {
+		g.proposals = nil
+		if g.node.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: &g.id, Entries: proposals}) != nil {
+			for _, e := range proposals { // dropped during a transfer of leadership, or because too much is pending
+				if c, err := store.DecodeCommand(e.Data); err == nil {
+					answerAll(g.writers[c.ID], reply{err: ErrNotLeader})
+					delete(g.writers, c.ID)
+				}
+			}
+		}
+	}
+	if len(g.newReaders) > 0 {
+		g.lastRound++
+		g.readRounds, g.newReaders = append(g.readRounds, readRound{number: g.lastRound, readers: g.newReaders}), nil
+		g.node.ReadIndex(binary.BigEndian.AppendUint64(nil, g.lastRound))
+	}
+}
+
+func (g *Group) recordOutcome(results []appliedCommand, reads []raft.ReadState) {
+	for _, r := range results {
+		if writers := g.writers[r.id]; writers != nil {
+			g.held = append(g.held, heldReply{r, writers, time.Now()})
+			delete(g.writers, r.id)
+		}
+	}
+	for _, read := range reads {
+		for i := range g.readRounds {
+			if g.readRounds[i].number == binary.BigEndian.Uint64(read.RequestCtx) {
+				g.readRounds[i].index = read.Index
+			}
+		}
+	}
+	g.releaseRequests()
+}
+
+// releaseRequests answers the requests that have nothing left to wait for.
+func (g *Group) releaseRequests() {
+	if len(g.held) > 0 {
+		safe := g.acknowledgeUpTo()
+		g.held = slices.DeleteFunc(g.held, func(h heldReply) bool {
+			if h.index <= safe {
+				answerAll(h.writers, reply{result: h.result})
+			}
+			return h.index <= safe
+		})
+	}
+	g.readRounds = slices.DeleteFunc(g.readRounds, func(r readRound) bool {
+		// Raft confirms a round when a member responds, which may never happen after the other voters were removed.
+		ready := r.index != 0 && r.index <= g.state.Applied || g.soleVoter.Load()
+		if ready {
+			answerAll(r.readers, reply{})
+		}
+		return ready
+	})
+}
+
+func (g *Group) failRequests() {
+	failure := reply{err: ErrNotLeader}
+	for _, writers := range g.writers {
+		answerAll(writers, failure)
+	}
+	for _, h := range g.held {
+		answerAll(h.writers, failure)
+	}
+	for _, r := range g.readRounds {
+		answerAll(r.readers, failure)
+	}
+	answerAll(g.newReaders, failure)
+	g.requests = requests{lastRound: g.lastRound}
+}
+
+func (r *requests) pending() bool {
+	return len(r.writers)+len(r.held)+len(r.newReaders)+len(r.readRounds) > 0
+}
+
+func answerAll(waiters []chan<- reply, r reply) {
+	for _, w := range waiters {
+		w <- r // buffered
+	}
+}
+
+// Written returns a channel that is closed after the next command for a bucket is applied here.
+func (g *Group) Written(bucket string) <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.watches == nil {
+		g.watches = map[string]chan struct{}{}
+	}
+	if g.watches[bucket] == nil {
+		g.watches[bucket] = make(chan struct{})
+	}
+	return g.watches[bucket]
+}
+
+// notifyWatches wakes the watchers of some buckets, or of all if buckets is nil.
+func (g *Group) notifyWatches(buckets []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for bucket, watch := range g.watches {
+		if buckets == nil || slices.Contains(buckets, bucket) {
+			close(watch)
+			delete(g.watches, bucket)
+		}
+	}
+}

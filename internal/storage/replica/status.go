@@ -1,0 +1,196 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// Status is a replica's knowledge of its group.
+type Status struct {
+	Group      uint64
+	Term       uint64
+	Applied    uint64
+	HasData    bool           // the replica has received its first snapshot
+	Leader     perigee.NodeID // "" if unknown
+	IsLeader   bool           // this replica leads and serves requests
+	Leaderless time.Time      // since when Leader has been unknown
+	Members    []Member       // ordered by member ID; do not modify
+	Settings   store.Settings
+	Fault      error // why the replica cannot write, or that it is damaged
+	Asleep     bool
+	behind     bool // the replica sleeps without having all entries
+
+	// Only the leader sets the remaining fields.
+	Target         Target
+	Settled        bool // the membership is the target's, and the reachable voters have applied it
+	LearnerDropped bool // writes should wait for the learner, but it does not keep up
+}
+
+// Member is a replica in a group.
+type Member struct {
+	Node  perigee.NodeID
+	Voter bool
+
+	// Only the leader sets the remaining fields.
+	Current     bool      // it is reachable and follows the log closely
+	Lost        bool      // its node no longer has the replica
+	Leaving     bool      // its node should not become the leader
+	SilentSince time.Time // zero if its node is responsive
+}
+
+// Member returns the member on a node, or nil. It prefers one that is not lost.
+func (s Status) Member(node perigee.NodeID) (found *Member) {
+	for i := range s.Members {
+		if m := &s.Members[i]; m.Node == node && (found == nil || found.Lost) {
+			found = m
+		}
+	}
+	return found
+}
+
+// Voters returns the number of voting members.
+func (s Status) Voters() (n int) {
+	for _, m := range s.Members {
+		if m.Voter {
+			n++
+		}
+	}
+	return n
+}
+
+// Status returns the replica's present status.
+func (g *Group) Status() Status {
+	s := *g.status.Load()
+	s.Applied = g.applied.Load()
+	return s
+}
+
+// Reads reports whether Barrier may succeed here.
+func (g *Group) Reads() bool { return g.soleVoter.Load() || g.status.Load().IsLeader }
+
+// LeaderChanged returns a channel that is closed when Status.Leader or Status.IsLeader changes.
+func (g *Group) LeaderChanged() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.changed
+}
+
+// Confirmed returns the last time at which this copy was known to have all acknowledged writes, give or take the latency
+// of one message. It is zero if that has not been known since the process started.
+func (g *Group) Confirmed() time.Time {
+	s := g.status.Load()
+	if g.unverified.Load() {
+		return time.Time{}
+	}
+	if g.soleVoter.Load() {
+		return time.Now()
+	}
+	nanos := g.confirmed.Load()
+	if nanos == 0 {
+		return time.Time{}
+	}
+	at := time.Unix(0, nanos)
+	for _, m := range s.Members { // a write would have woken this replica
+		if s.Asleep && !s.behind && m.Node != g.host.cfg.Self && (m.Node == s.Leader || s.IsLeader && m.Voter) {
+			if heard, _ := g.host.peer(m.Node).state(); heard.After(at) {
+				at = heard
+			}
+		}
+	}
+	return at
+}
+
+func (g *Group) currentStatus() Status {
+	s := Status{
+		Group: g.group, Term: g.state.Term, Applied: g.state.Applied, HasData: g.state.Applied > 0, IsLeader: g.isLeader(),
+		Settings: g.settings, Fault: g.fault, Asleep: g.ticker == nil && g.node != nil, behind: g.sleepsBehind,
+	}
+	if g.node != nil {
+		if leader := g.node.BasicStatus().Lead; leader != raft.None {
+			s.Leader = g.nodeOf(leader)
+		}
+	}
+	for _, id := range g.state.Config.members() {
+		m := Member{Node: g.state.Config.Nodes[id], Voter: g.state.Config.isVoter(id)}
+		if s.IsLeader && id == g.id {
+			m.Current = true
+		} else if s.IsLeader {
+			p := g.host.peer(m.Node)
+			m.Current, m.Lost = g.isCurrent(id), g.lost[id]
+			if m.SilentSince, m.Leaving = p.state(); p.responsive() {
+				m.SilentSince = time.Time{}
+			}
+		}
+		s.Members = append(s.Members, m)
+	}
+	if s.IsLeader {
+		s.Target, s.Settled, s.LearnerDropped = g.target, g.isSettled() && g.votersKnowMembership(), g.learnerDropped
+	}
+	return s
+}
+
+// publish makes the present status visible to other goroutines.
+func (g *Group) publish() {
+	s, old := g.currentStatus(), g.status.Load()
+	if s.Leader != "" {
+		g.leaderless = time.Time{}
+	} else if g.leaderless.IsZero() {
+		g.leaderless = time.Now()
+	}
+	s.Leaderless = g.leaderless
+	if old != nil && old.Asleep && !s.Asleep {
+		if at := g.Confirmed(); !at.IsZero() {
+			g.confirmed.Store(at.UnixNano())
+		}
+	}
+	g.applied.Store(s.Applied)
+	g.status.Store(&s)
+	if old == nil {
+		return
+	}
+	newLeader := s.Leader != old.Leader || s.IsLeader != old.IsLeader
+	if newLeader {
+		g.mu.Lock()
+		close(g.changed)
+		g.changed = make(chan struct{})
+		g.mu.Unlock()
+	}
+	if s.IsLeader && !old.IsLeader && len(s.Members) > 1 {
+		g.log.Info("this node is now the primary of the function's state", "term", s.Term)
+	}
+	if newLeader || s.Term != old.Term || s.Settings != old.Settings || !slices.Equal(s.Members, old.Members) {
+		g.host.cfg.Changed(g.name)
+	}
+}
+
+// Summary describes the contents of a database.
+type Summary struct {
+	Buckets   []*store.Bucket // do not modify
+	NextSweep time.Time       // see store.Tx.NextSweep
+
+	applied uint64
+}
+
+// Summary describes this node's copy. It reads the database only if that has changed, so it does not disturb an idle
+// group.
+func (g *Group) Summary() (*Summary, error) {
+	next := &Summary{applied: g.applied.Load()}
+	g.mu.Lock()
+	last := g.summary
+	g.mu.Unlock()
+	if last != nil && last.applied == next.applied {
+		return last, nil
+	}
+	if err := g.View(func(tx *store.Tx) error { next.Buckets, next.NextSweep = tx.Buckets(), tx.NextSweep(); return nil }); err != nil {
+		return nil, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.summary = next
+	return next, nil
+}

@@ -1,0 +1,69 @@
+package vfs
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+)
+
+// OS is the real file system.
+type OS struct{}
+
+// Open implements FS.
+func (OS) Open(name string) (File, error) { return asFile(os.Open(name)) }
+
+// Create implements FS.
+func (OS) Create(name string) (File, error) {
+	return asFile(os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600))
+}
+
+// Append implements FS.
+func (OS) Append(name string) (File, error) {
+	return asFile(os.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0o600))
+}
+
+// asFile converts an *os.File to a File. On error it returns a nil interface, not a typed nil pointer.
+func asFile(f *os.File, err error) (File, error) {
+	if err != nil {
+		return nil, err
+	}
+	return f, nil
+}
+
+// Rename implements FS.
+func (OS) Rename(oldname, newname string) error { return os.Rename(oldname, newname) }
+
+// Remove implements FS.
+func (OS) Remove(name string) error { return os.Remove(name) }
+
+// MkdirAll implements FS.
+func (o OS) MkdirAll(dir string) error {
+	if info, err := os.Stat(dir); err == nil && info.IsDir() {
+		return nil
+	}
+	parent := filepath.Dir(dir)
+	if parent != dir {
+		if err := o.MkdirAll(parent); err != nil {
+			return err
+		}
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return o.SyncDir(parent)
+}
+
+// ReadDir implements FS.
+func (OS) ReadDir(dir string) ([]fs.DirEntry, error) { return os.ReadDir(dir) }
+
+// Stat implements FS.
+func (OS) Stat(name string) (fs.FileInfo, error) { return os.Lstat(name) }
+
+// SyncDir implements FS.
+func (OS) SyncDir(dir string) error { return atomicfile.SyncDir(dir) }
+
+// Free implements FS.
+func (OS) Free(dir string) (int64, error) { return freeBytes(dir) }

@@ -1,0 +1,134 @@
+package component
+
+import (
+	"errors"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+)
+
+func everything(string, string) bool { return true }
+
+// TestLink checks what comes of a component: the imports without versions, the exports, and what is not provided.
+func TestLink(t *testing.T) {
+	b := wasmtest.AnswerComponent("hello")
+	l, err := Link(b, func(iface, name string) bool { return !strings.Contains(name, "finish") })
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := wasmbin.Check(l.Module)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var imports, exports []string
+	for _, im := range m.Imports {
+		imports = append(imports, im.Module+"#"+im.Name)
+	}
+	for _, e := range m.Exports {
+		exports = append(exports, e.Name)
+	}
+	slices.Sort(exports)
+	if len(imports) != 7 || !slices.Contains(imports, "wasi:http/types#[constructor]fields") {
+		t.Errorf("imports %q", imports)
+	}
+	if !slices.Equal(exports, []string{ReallocExport, HandleExport, MemoryExport}) {
+		t.Errorf("exports %q", exports)
+	}
+	if !slices.Equal(l.MissingImports, []string{"wasi:http/types#[static]outgoing-body.finish"}) {
+		t.Errorf("missing %q", l.MissingImports)
+	}
+}
+
+// TestRefusals checks that components which can't be linked are refused by the name of what is wrong.
+func TestRefusals(t *testing.T) {
+	good := string(wasmtest.AnswerComponent("hello"))
+	replace := func(old, new string) []byte {
+		if !strings.Contains(good, old) {
+			t.Fatalf("there is no %q", old)
+		}
+		return []byte(strings.ReplaceAll(good, old, new))
+	}
+	for name, tt := range map[string]struct {
+		b     []byte
+		rule  string
+		words string
+	}{
+		"no component":   {[]byte(wasmtest.Preamble), "component", ""},
+		"another export": {replace("http/incoming-handler@0.2.0", "http/incoming-hurdler@0.2.0"), "handler", "wasi:http/incoming-hurdler@0.2.0"},
+		"WASI 0.3":       {replace("wasi:http/types@0.2.4", "wasi:http/types@0.3.0"), "wasi-0.3", "wasi:http/types@0.3.0"},
+		"handler of 0.3": {replace("handler@0.2.0", "handler@0.3.0"), "wasi-0.3", "wasm32-wasip2"},
+		"UTF-16":         {replace("\x03\x00\x03\x00\x04\x00", "\x03\x01\x03\x00\x04\x00"), "encoding", "UTF-8"},
+		"async":          {replace("\x03\x00\x03\x00\x04\x00", "\x03\x06\x03\x00\x04\x00"), "async", "WASI 0.3"},
+		"cut":            {[]byte(good[:len(good)-9]), "", ""},
+	} {
+		_, err := Link(tt.b, everything)
+		var e *wasmbin.Error
+		if !errors.As(err, &e) || tt.rule != "" && e.Rule != tt.rule || !strings.Contains(e.Detail, tt.words) {
+			t.Errorf("%s: %v; want %s with %q", name, err, tt.rule, tt.words)
+		}
+	}
+}
+
+// TestOutsideComponents links what real toolchains make.
+func TestOutsideComponents(t *testing.T) {
+	dir := need.Conformance(t)
+	files, err := filepath.Glob(filepath.Join(dir, "components", "*.wasm"))
+	if err != nil || len(files) < 7 {
+		t.Fatalf("%d components, %v", len(files), err)
+	}
+	for _, name := range files {
+		b, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l, err := Link(b, everything)
+		if err != nil {
+			t.Errorf("%s: %v", filepath.Base(name), err)
+			continue
+		}
+		if w, err := wasmbin.RewriteLinked(l.Module); err != nil || !w.Restorable() {
+			t.Errorf("%s: restorable %v, %v", filepath.Base(name), w != nil && w.Restorable(), err)
+		}
+	}
+}
+
+// TestMutations links files of which a few bytes are wrong.
+func TestMutations(t *testing.T) {
+	good := wasmtest.AnswerComponent("hello")
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 5000 {
+		b := slices.Clone(good)
+		for range 1 + random.IntN(3) {
+			b[8+random.IntN(len(b)-8)] = byte(random.IntN(256))
+		}
+		linkAny(t, b)
+	}
+}
+
+// FuzzLink links any files.
+func FuzzLink(f *testing.F) {
+	f.Add(wasmtest.AnswerComponent("hello"))
+	f.Fuzz(linkAny)
+}
+
+// linkAny checks that a file does not bring the linker down, and that what it makes is a module.
+func linkAny(t *testing.T, b []byte) {
+	if outline, _, err := Outline(b); err == nil {
+		_, _ = Link(outline, everything)
+	}
+	l, err := Link(b, func(_, name string) bool { return len(name)%5 > 0 })
+	if err != nil {
+		return
+	}
+	var e *wasmbin.Error
+	if _, err := wasmbin.Check(l.Module); errors.As(err, &e) && slices.Contains([]string{"truncated", "section", "leb128", "index"}, e.Rule) {
+		t.Errorf("the result is no module: %v", err)
+	}
+}

@@ -1,0 +1,340 @@
+package component
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+)
+
+// preambleSize is the size in bytes of the magic number and version that start a component or module.
+const preambleSize = 8
+
+// Sorts, the component model's term for the kinds of items.
+const (
+	sortCore = iota
+	sortFunc
+	sortValue
+	sortType
+	sortComponent
+	sortInstance
+	numSorts
+)
+
+// Sorts of core items that wasmbin.Kind does not cover.
+const (
+	coreSortType     = 0x10
+	coreSortModule   = 0x11
+	coreSortInstance = 0x12
+)
+
+// componentItem is an entry in one of a component's index spaces. Its sort determines which fields are set.
+type componentItem struct {
+	typ         *typeRef                 // a type, or the type of an imported instance
+	iface, name string                   // for host items, the interface and the function or type name
+	liftedFunc  *liftedFunc              // a function defined by the component
+	component   *nestedComponent         // a component
+	exports     map[string]componentItem // exports of a non-host instance
+}
+
+// liftedFunc is a core function lifted to a component function, with its optional post-return function.
+type liftedFunc struct{ coreFunc, postReturn *coreDefinition }
+
+// nestedComponent is a nested component's body and its enclosing scope.
+type nestedComponent struct {
+	body  reader
+	outer *componentScope
+}
+
+// coreExports holds the exports of a core module instance.
+type coreExports map[string]coreExport
+
+type coreExport struct {
+	kind wasmbin.Kind
+	def  *coreDefinition
+}
+
+// componentScope holds the index spaces of a component during instantiation.
+type componentScope struct {
+	linker            *linker
+	outer             *componentScope
+	instantiationArgs map[string]componentItem // nil for the root, whose imports come from the host
+
+	itemsBySort    [numSorts][]componentItem
+	coreDefsByKind [4][]*coreDefinition // by wasmbin.Kind
+	coreModules    []reader
+	coreInstances  []coreExports
+	lastType       *typeRef
+	exports        map[string]componentItem
+}
+
+// instantiate reads the sections of a component and returns its exports.
+func (s *componentScope) instantiate(r reader, depth int) map[string]componentItem {
+	if depth > maxNestingDepth {
+		panicInvalid(r.pos, "nesting", "components are nested more than %d deep", maxNestingDepth)
+	}
+	s.exports = map[string]componentItem{}
+	for r.pos < r.end {
+		at := r.pos
+		id := r.byte()
+		c := r.subReader(int(r.u32()))
+		switch id {
+		case sectionModule:
+			s.coreModules = append(s.coreModules, c)
+		case sectionComponent:
+			if len(c.b[c.pos:c.end]) < preambleSize || wasmbin.Sniff(c.b[c.pos:c.end]) != wasmbin.Component {
+				panicInvalid(at, "component", "a nested component has an unknown version")
+			}
+			c.pos += preambleSize
+			s.addItem(sortComponent, componentItem{component: &nestedComponent{c, s}})
+		case 0, 3: // custom and core type sections are not needed for linking
+		default:
+			read := map[byte]func(*reader, int){
+				2: s.readCoreInstance, 5: s.readInstance, 6: s.readAlias, 7: s.recordTypeLocation, 8: s.readCanonDef, 10: s.readImport, 11: s.readExport,
+			}[id]
+			if read == nil {
+				panicInvalid(at, "section", "section %d of a component is not supported", id)
+			}
+			for n := c.readCount(); n > 0; n-- {
+				s.linker.countItemAgainstLimit()
+				read(&c, depth)
+			}
+			if id == 7 {
+				c.pos = c.end
+			}
+			if c.pos != c.end {
+				panicInvalid(c.pos, "section", "section %d has %d unexpected bytes after its content", id, c.end-c.pos)
+			}
+		}
+	}
+	return s.exports
+}
+
+func (s *componentScope) addItem(sort byte, i componentItem) {
+	s.itemsBySort[sort] = append(s.itemsBySort[sort], i)
+}
+
+// readIndexAndLookUp reads an index and returns that element of list, failing if it is out of range.
+func readIndexAndLookUp[T any](r *reader, list []T, kindName string) T {
+	i := r.u32()
+	if int64(i) >= int64(len(list)) {
+		panicInvalid(r.pos, "index", "%s index %d is out of range (%d defined)", kindName, i, len(list))
+	}
+	return list[i]
+}
+
+// readItem reads a reference to a definition: its sort (function, type, instance and so on) and its index.
+func (s *componentScope) readItem(r *reader) (sort byte, i componentItem) {
+	sort = r.byte()
+	if sort == sortCore {
+		if kind := r.byte(); kind != coreSortModule {
+			panicInvalid(r.pos, "sort", "passing a core definition of kind 0x%02x between components is not supported", kind)
+		}
+		panicInvalid(r.pos, "composed", "passing core modules between components is not supported")
+	}
+	if sort >= numSorts || sort == sortValue {
+		panicInvalid(r.pos, "sort", "definitions of kind 0x%02x are not supported in a component", sort)
+	}
+	return sort, readIndexAndLookUp(r, s.itemsBySort[sort], "item")
+}
+
+// readExternName reads the name of an import or export.
+func readExternName(r *reader) string {
+	kind := r.byte()
+	name := r.name()
+	if kind > 2 {
+		panicInvalid(r.pos, "name", "an import or export name has the unknown prefix byte 0x%02x", kind)
+	}
+	if kind == 2 {
+		r.name() // skip the version suffix
+	}
+	return name
+}
+
+// readCoreInstance reads a core instance, which either instantiates a module or lists its exports inline.
+func (s *componentScope) readCoreInstance(r *reader, _ int) {
+	if r.byte() == 0 {
+		module := readIndexAndLookUp(r, s.coreModules, "core module")
+		args := map[string]coreExports{}
+		for n := r.readCount(); n > 0; n-- {
+			name := r.name()
+			if sort := r.byte(); sort != coreSortInstance {
+				panicInvalid(r.pos, "sort", "an instantiation argument of a core module has kind 0x%02x, but must be a core instance", sort)
+			}
+			args[name] = readIndexAndLookUp(r, s.coreInstances, "core instance")
+		}
+		s.coreInstances = append(s.coreInstances, s.linker.instantiate(module, args))
+		return
+	}
+	made := coreExports{}
+	for n := r.readCount(); n > 0; n-- {
+		s.linker.countItemAgainstLimit()
+		name, kind := r.name(), r.byte()
+		if int(kind) >= len(s.coreDefsByKind) {
+			panicInvalid(r.pos, "sort", "a core instance has an export of the unsupported kind 0x%02x", kind)
+		}
+		made[name] = coreExport{wasmbin.Kind(kind), readIndexAndLookUp(r, s.coreDefsByKind[kind], "core item")}
+	}
+	s.coreInstances = append(s.coreInstances, made)
+}
+
+// readInstance reads a component instance, which either instantiates a component or lists its exports inline.
+func (s *componentScope) readInstance(r *reader, depth int) {
+	if r.byte() == 0 {
+		c := readIndexAndLookUp(r, s.itemsBySort[sortComponent], "component").component
+		args := map[string]componentItem{}
+		for n := r.readCount(); n > 0; n-- {
+			name := r.name()
+			_, args[name] = s.readItem(r)
+		}
+		if c == nil {
+			panicInvalid(r.pos, "composed", "instantiating an imported component is not supported")
+		}
+		inner := &componentScope{linker: s.linker, outer: c.outer, instantiationArgs: args}
+		s.addItem(sortInstance, componentItem{exports: inner.instantiate(c.body, depth+1)})
+		return
+	}
+	exports := map[string]componentItem{}
+	for n := r.readCount(); n > 0; n-- {
+		s.linker.countItemAgainstLimit()
+		name := readExternName(r)
+		_, exports[name] = s.readItem(r)
+	}
+	s.addItem(sortInstance, componentItem{exports: exports})
+}
+
+// readAlias reads an alias of an instance export or of an item in an enclosing component.
+func (s *componentScope) readAlias(r *reader, _ int) {
+	sort := r.byte()
+	core := byte(0)
+	if sort == sortCore {
+		core = r.byte()
+	}
+	if sort >= numSorts {
+		panicInvalid(r.pos, "sort", "definitions of kind 0x%02x are not supported in a component", sort)
+	}
+	switch target := r.byte(); {
+	case target == 0:
+		from := readIndexAndLookUp(r, s.itemsBySort[sortInstance], "instance")
+		name := r.name()
+		if from.exports == nil {
+			s.addItem(sort, componentItem{iface: from.iface, name: s.hostImportName(r, from, name)})
+			return
+		}
+		i, ok := from.exports[name]
+		if !ok {
+			panicInvalid(r.pos, "alias", "an instance has no export %q", name)
+		}
+		s.addItem(sort, i)
+	case target == 1 && int(core) < len(s.coreDefsByKind):
+		from := readIndexAndLookUp(r, s.coreInstances, "core instance")
+		name := r.name()
+		e, ok := from[name]
+		if !ok || e.kind != wasmbin.Kind(core) {
+			panicInvalid(r.pos, "alias", "a core instance has no %s %q", wasmbin.Kind(core), name)
+		}
+		s.coreDefsByKind[core] = append(s.coreDefsByKind[core], e.def)
+	case target == 2:
+		from := s
+		for n := r.u32(); n > 0; n-- {
+			if from = from.outer; from == nil {
+				panicInvalid(r.pos, "alias", "an outer alias refers beyond the root component")
+			}
+		}
+		switch {
+		case sort == sortCore && core == coreSortModule:
+			s.coreModules = append(s.coreModules, readIndexAndLookUp(r, from.coreModules, "core module"))
+		case sort == sortCore && core == coreSortType:
+			r.u32()
+		default:
+			s.addItem(sort, readIndexAndLookUp(r, from.itemsBySort[sort], "item"))
+		}
+	default:
+		panicInvalid(r.pos, "alias", "aliases of core definitions of kind 0x%02x are not supported", core)
+	}
+}
+
+// recordTypeLocation records the location of a type. The reader stays at the start of the section, which the caller
+// skips.
+func (s *componentScope) recordTypeLocation(r *reader, _ int) {
+	ref := &typeRef{section: *r}
+	if s.lastType != nil && s.lastType.section.pos == r.pos {
+		ref.index = s.lastType.index + 1
+	}
+	s.lastType = ref
+	s.addItem(sortType, componentItem{typ: ref})
+}
+
+func (s *componentScope) readImport(r *reader, _ int) {
+	name := readExternName(r)
+	description := *r
+	sort, eq := s.readExternDesc(r)
+	if s.instantiationArgs != nil {
+		i, ok := s.instantiationArgs[name]
+		if !ok {
+			panicInvalid(r.pos, "import", "unresolved import %q in a nested component", name)
+		}
+		s.addItem(sort, i)
+		return
+	}
+	switch {
+	case eq != nil:
+		s.addItem(sort, *eq)
+	case sort == sortInstance:
+		i := componentItem{iface: stripVersion(r, name)}
+		if i.iface == batchInterface {
+			description.byte()
+			i.typ = readIndexAndLookUp(&description, s.itemsBySort[sortType], "type").typ
+		}
+		s.addItem(sort, i)
+	default:
+		s.addItem(sort, componentItem{name: name})
+	}
+}
+
+// stripVersion strips the version from an interface name. WASI 0.2.x versions are backward compatible.
+func stripVersion(r *reader, name string) string {
+	iface, version, _ := strings.Cut(name, "@")
+	if strings.HasPrefix(iface, "wasi:") && strings.HasPrefix(version, "0.3.") {
+		panicInvalid(r.pos, "wasi-0.3", "the component imports %s; %s", name, rebuildForWASI2Hint)
+	}
+	return iface
+}
+
+// readExternDesc reads the descriptor of an import or export. eq is set for a type with an equality bound.
+func (s *componentScope) readExternDesc(r *reader) (sort byte, eq *componentItem) {
+	sort = r.byte()
+	switch sort {
+	case sortCore:
+		panicInvalid(r.pos, "composed", "importing or exporting core modules is not supported")
+	case sortType:
+		if r.byte() == 0 {
+			i := readIndexAndLookUp(r, s.itemsBySort[sortType], "type")
+			return sort, &i
+		}
+	case sortFunc, sortComponent, sortInstance:
+		r.u32()
+	default:
+		panicInvalid(r.pos, "sort", "imports and exports of kind 0x%02x are not supported", sort)
+	}
+	return sort, nil
+}
+
+// readExport reads an export, which also adds an entry to the index space.
+func (s *componentScope) readExport(r *reader, _ int) {
+	name := readExternName(r)
+	sort, i := s.readItem(r)
+	if r.byte() == 1 {
+		s.readExternDesc(r)
+	}
+	s.exports[name] = i
+	s.addItem(sort, i)
+}
+
+func formatNameList(names []string) string {
+	slices.Sort(names)
+	if more := len(names) - 10; more > 0 {
+		names = append(names[:10], "others")
+	}
+	return strings.Join(names, ", ")
+}

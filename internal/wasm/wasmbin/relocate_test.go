@@ -1,0 +1,46 @@
+package wasmbin
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+)
+
+// TestRelocate gives the code of modules of all kinds the indices that it has, which changes nothing, and others, from
+// which the way back leads.
+func TestRelocate(t *testing.T) {
+	for _, b := range wasmtest.Bombs() {
+		if b.Rule != "" {
+			continue
+		}
+		wasm := b.Wasm(b.Sizes[0])
+		c := moduleChecker{reader: reader{b: wasm, pos: 8, end: len(wasm)}}
+		c.checkSections()
+		w := rewriter{moduleChecker: c}
+		w.locateSections()
+		code := wasm[w.sectionBounds[secCode][0]:w.sectionBounds[secCode][1]]
+		shifted := func(n, by int) (out []uint32) {
+			for i := range n + 1000 {
+				out = append(out, uint32(max(0, i+by)))
+			}
+			return out
+		}
+		to := func(by int) *Relocation {
+			return &Relocation{
+				Types: shifted(len(c.types), by), Funcs: shifted(len(c.funcTypeIndices), by), Tables: shifted(len(c.tables), by),
+				Globals: shifted(len(c.globalIsMutable), by), DataIndexOffset: uint32(by), ElementIndexOffset: uint32(by),
+			}
+		}
+		n := reader{b: code, end: len(code)}
+		n.u32() // how many functions there are
+		count := code[:n.pos]
+		if got := append(bytes.Clone(count), to(0).AppendRelocatedCode(nil, code)...); !bytes.Equal(got, code) {
+			t.Errorf("%s: the code changed by itself", b.Kind)
+		}
+		moved := append(bytes.Clone(count), to(300).AppendRelocatedCode(nil, code)...)
+		if back := append(bytes.Clone(count), to(-300).AppendRelocatedCode(nil, moved)...); !bytes.Equal(back, code) {
+			t.Errorf("%s: the code is not what it was", b.Kind)
+		}
+	}
+}
