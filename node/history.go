@@ -13,15 +13,13 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
-
-// historyLevel is the lowest value of Row.Manifests of a node that keeps a history.
-const historyLevel = 6
 
 // initHistory must run before gossip loads its records.
 func (n *Node) initHistory(mux *http.ServeMux) {
@@ -36,7 +34,7 @@ func (n *Node) runHistory(ctx context.Context) error { return n.history.Run(ctx,
 // every entry reaches every node, and each node needs only one connection.
 func (n *Node) historyPeer() http.RoundTripper {
 	peers := slices.DeleteFunc(n.gossip.Members(), func(m gossip.Member) bool {
-		return m.ID == n.ID() || m.State != perigee.NodeAlive || m.Manifests < historyLevel
+		return m.ID == n.ID() || m.State != perigee.NodeAlive || !feature.Supports(m.Peer, feature.History)
 	})
 	if len(peers) == 0 {
 		return nil

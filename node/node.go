@@ -37,6 +37,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -294,7 +295,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Mesh: control.Mesh{Link: n.meshLink, Ended: n.revocationCheck.NoteCall}, GossipKey: n.membership.GossipKey,
 		Advertise: n.advertisedAddr, Seeds: join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
 		Hushed:        n.cfg.Predecessor != nil,
-		Row:           perigee.Row{Version: perigee.Version, Manifests: bundle.ManifestLevel(), HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget},
+		Row:           perigee.Row{Version: perigee.Version, Manifests: feature.Level, HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget},
 		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) }, Read: n.dryRunChangedFunctions,
 		Applied: n.history.Record, AppliedSince: time.Now().Add(-history.Retention),
 		Boot: bootID(), Peer: control.PeerOf, Logger: n.log, Metrics: gossip.NewMetrics(n.metricsRegistry),

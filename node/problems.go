@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
@@ -22,8 +23,6 @@ import (
 // entry of Worries, so that list does not grow by findings such as a node that was stopped on purpose.
 
 const (
-	// peerProblemsLevel is the lowest value of Row.Manifests of a node that reports its problems to other nodes.
-	peerProblemsLevel = 6
 	// peerProblemsTimeout is shorter than control.AskTime, so that the command stays fast right after a crash.
 	peerProblemsTimeout = 2 * time.Second
 	// nodesForFailover is the number of replicas that a Raft group needs to elect a new primary.
@@ -46,7 +45,7 @@ func (n *Node) peerProblems(ctx context.Context) []admin.Problem {
 	var mu sync.Mutex // guards byNode
 	byNode := map[perigee.NodeID][]admin.Problem{}
 	members := slices.DeleteFunc(slices.Clone(n.gossip.Members()), func(m gossip.Member) bool {
-		return m.ID == n.ID() || control.Askable(m.Peer) != nil || m.Manifests < peerProblemsLevel
+		return m.ID == n.ID() || control.Askable(m.Peer) != nil || !feature.Supports(m.Peer, feature.PeerProblems)
 	})
 	// AskAll fails only if there are no members to ask.
 	_ = control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -32,7 +32,7 @@ func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	me := n.Claims()
 	s := admin.Status{
 		Node: me.ID, Region: me.Region, Cluster: v.Desired.Cluster, Epoch: n.membership.Epoch, Domain: v.Desired.Domain,
-		Version: perigee.Version, Manifests: bundle.ManifestLevel(), Functions: len(v.Desired.Functions),
+		Version: perigee.Version, Manifests: feature.Level, Functions: len(v.Desired.Functions),
 		State: v.Desired.Digest, Disk: n.disk.Trouble(), Rotten: int(n.corruptFiles.Load()), Genesis: n.membership.GenesisDigest,
 		Record: n.membership.GenesisRecord, Now: n.gossip.Now(),
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // Split is the state of a traffic split. Like a Rollout, it is computed from the nodes' status, so nodes with the same
@@ -146,7 +147,7 @@ func (s *Split) pauseReason(all *Rollouts) string {
 // private functions.
 func NodesWithoutSplits(v *perigee.View) (names []string) {
 	for id, p := range v.Observed.Nodes {
-		if isUp(p) && p.Manifests < perigee.SplitLevel {
+		if isUp(p) && !feature.Supports(p, feature.Splits) {
 			names = append(names, string(id))
 		}
 	}

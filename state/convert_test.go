@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -180,7 +181,7 @@ func TestLegacyCopy(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 1, Role: "copy"}, "a=outdated")
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 1, Standby: "ams-1"})
-	w.changePeer("fra-1", func(p *perigee.Peer) { p.Version, p.Manifests = "0.2.0", minManifestLevelForRaft-2 })
+	w.changePeer("fra-1", func(p *perigee.Peer) { p.Version, p.Manifests = "0.2.0", uint32(feature.RaftGroups)-2 })
 	w.cutOff("fra-1", true)
 	w.runNode(w.node["ams-1"])
 	w.warns("ams-1", "upgrade fra-1")

@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -120,13 +121,10 @@ func nextGeneration(h *perigee.Home) uint64 {
 	return raftGroupIDOf(h)>>groupIDRandomBits + 1
 }
 
-// minManifestLevelForRaft is the first manifest level (perigee.Row.Manifests) whose nodes can be members of a group.
-const minManifestLevelForRaft = 5
-
 // runsEarlierRelease reports whether a node is known to predate Raft groups.
 func runsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 	p := v.Observed.Nodes[id]
-	return p != nil && p.Version != "" && p.Manifests < minManifestLevelForRaft
+	return p != nil && p.Version != "" && !feature.Supports(p, feature.RaftGroups)
 }
 
 // isGroupSuperseded reports whether a newer Raft group has replaced the given one. A promotion on a node of an earlier

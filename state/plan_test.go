@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
@@ -43,7 +44,7 @@ func TestPlan(t *testing.T) {
 		for i, node := range strings.Fields(tt.nodes) {
 			flags := strings.Split(node, ":")
 			has := func(flag string) bool { return slices.Contains(flags, flag) }
-			peer := &perigee.Peer{NodeClaims: claims(perigee.NodeID(flags[0])), State: perigee.NodeAlive, Row: perigee.Row{Full: has("full"), Version: "x", Manifests: minManifestLevelForRaft}}
+			peer := &perigee.Peer{NodeClaims: claims(perigee.NodeID(flags[0])), State: perigee.NodeAlive, Row: perigee.Row{Full: has("full"), Version: "x", Manifests: uint32(feature.RaftGroups)}}
 			m := replica.Member{Node: peer.ID}
 			switch {
 			case has("b"):

@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -129,10 +130,6 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 	return t, err
 }
 
-// minManifestVersionForAccountScopes is the first manifest format version (bundle.ManifestLevel) whose nodes enforce the
-// billing account restrictions of a deploy key (Scope.Accounts).
-const minManifestVersionForAccountScopes = 4
-
 // checkAccountScope validates the billing account patterns of a new token. It rejects all patterns while any node runs
 // a release that would ignore them.
 func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error {
@@ -146,7 +143,7 @@ func (p *Person) checkAccountScope(ctx context.Context, patterns []string) error
 	}
 	nodes, err := p.Nodes(ctx)
 	for _, n := range nodes {
-		if n.Manifests < minManifestVersionForAccountScopes && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
+		if !feature.AccountScopes.InLevel(n.Manifests) && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
 			return fmt.Errorf("node %s runs an older release that ignores --accounts: upgrade it first", n.ID)
 		}
 	}

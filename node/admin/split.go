@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -50,7 +51,7 @@ func (p *Person) CheckSplit(ctx context.Context, fn *FunctionStatus, s *perigee.
 	}
 	var old []string
 	for _, n := range nodes {
-		if n.Manifests < perigee.SplitLevel && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
+		if !feature.Splits.InLevel(n.Manifests) && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
 			old = append(old, string(n.ID))
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // TestNewKeysWait: a manifest with keys that some nodes would ignore waits until these are upgraded.
@@ -14,7 +14,7 @@ func TestNewKeysWait(t *testing.T) {
 		return &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id}, State: state, Row: perigee.Row{Manifests: level}}
 	}
 	v := &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{
-		"new": peer("new", perigee.NodeAlive, bundle.ManifestLevel()), "old-1": peer("old-1", perigee.NodeAlive, 0), "old-2": peer("old-2", perigee.NodeSuspect, 0),
+		"new": peer("new", perigee.NodeAlive, feature.Level), "old-1": peer("old-1", perigee.NodeAlive, 0), "old-2": peer("old-2", perigee.NodeSuspect, 0),
 		"gone": peer("gone", perigee.NodeDead, 0),
 	}}}
 	for key, m := range map[string]*perigee.Manifest{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -81,7 +82,7 @@ func (r *Replicator) beginTransfer(w http.ResponseWriter, req *http.Request) (re
 		http.Error(w, fmt.Sprintf("node %s in %s may not hold this bundle: %s", peer.ID, peer.Region, rule), http.StatusForbidden)
 		return nil, nil, false
 	}
-	if p := r.gossip.View().Observed.Nodes[peer.ID]; rev.Manifest.Private && (p == nil || p.Manifests < perigee.SplitLevel) {
+	if rev.Manifest.Private && !feature.Supports(r.gossip.View().Observed.Nodes[peer.ID], feature.PrivateFunctions) {
 		http.Error(w, fmt.Sprintf("the release on node %s would serve this private function publicly: upgrade the node", peer.ID), http.StatusForbidden)
 		return nil, nil, false
 	}

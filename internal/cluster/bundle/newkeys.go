@@ -14,7 +14,7 @@ import (
 // manifestKeyLevels lists the manifest keys added since the first release, in level order. A node at a lower level
 // would ignore them and behave differently from its peers.
 var manifestKeyLevels = []struct {
-	level uint32 // rises with each release that adds keys
+	level uint32 // see package feature
 	key   string
 	used  func(*perigee.Manifest) bool
 }{
@@ -50,7 +50,7 @@ var manifestKeyLevels = []struct {
 		return !slices.EqualFunc(m.On, m.QueueNames(), func(t perigee.Trigger, name string) bool { return t.Line() == name })
 	}},
 	{4, "assets", func(m *perigee.Manifest) bool { return !m.Assets.IsZero() }},
-	{5, "replication", func(m *perigee.Manifest) bool { return m.Replication != "" }}, // package state also relies on this level
+	{5, "replication", func(m *perigee.Manifest) bool { return m.Replication != "" }},
 	{6, "private", func(m *perigee.Manifest) bool { return m.Private }},
 	{6, "environments (--env and --preview)", func(m *perigee.Manifest) bool { return m.Environment != perigee.Environment{} }},
 	{6, "warm with several paths", func(m *perigee.Manifest) bool { return len(m.WarmMore) > 0 }},
@@ -65,9 +65,6 @@ const (
 	firstJavaScriptEngineDigest = "b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e"
 	embeddedPythonEngineDigest  = "b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406"
 )
-
-// ManifestLevel returns this release's manifest level, which nodes advertise in their gossiped status.
-func ManifestLevel() uint32 { return manifestKeyLevels[len(manifestKeyLevels)-1].level }
 
 // UnsupportedManifestKey returns a key in m that a node at the given level does not support, or "" if there is none.
 func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {

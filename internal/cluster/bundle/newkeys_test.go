@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // TestUnknownKey: an entry of outbound that an earlier release can't read is a key that it does not know.
@@ -12,7 +13,7 @@ func TestUnknownKey(t *testing.T) {
 	if got := UnsupportedManifestKey(m, 1); got != `outbound with "tcp://"` {
 		t.Errorf("got %q", got)
 	}
-	if got := UnsupportedManifestKey(m, ManifestLevel()); got != "" {
+	if got := UnsupportedManifestKey(m, feature.Level); got != "" {
 		t.Errorf("this release does not know %s", got)
 	}
 }

@@ -8,14 +8,12 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // MaxProgramEntries is the default limit on the files and directories of a source program. It is higher than the limit
 // for static files, because Django alone has 6,000.
 const MaxProgramEntries = 50_000
-
-// lastManifestLevelWithLowFileLimit is the last manifest level whose nodes apply MaxEntries to a program.
-const lastManifestLevelWithLowFileLimit = 3
 
 func newProgramTree(l Limits) *fileTree {
 	l.Entries = cmp.Or(l.Entries, MaxProgramEntries)
@@ -25,7 +23,7 @@ func newProgramTree(l Limits) *fileTree {
 // checkProgram applies a node's rules to the sorted files of a program, so that a violation is found before the upload.
 func checkProgram(m *perigee.Manifest, files []sourceFile) error {
 	var limits Limits
-	if UnsupportedManifestKey(m, lastManifestLevelWithLowFileLimit) == "" { // an earlier release may have to read this bundle
+	if UnsupportedManifestKey(m, uint32(feature.LargePrograms)-1) == "" { // an earlier release may have to read this bundle
 		limits.Entries = MaxEntries
 	}
 	t := newProgramTree(limits)

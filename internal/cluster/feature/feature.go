@@ -1,0 +1,41 @@
+// Package feature lists the protocol features that older releases lack, so that old and new nodes work in one cluster.
+//
+// Each node advertises one number, its level, in perigee.Row.Manifests. It supports every feature up to that level.
+// Before a node uses a feature with a peer, it calls Supports. To add a feature, add a constant with the level of the
+// unreleased version. Manifest keys use the same levels, and are listed in package bundle.
+package feature
+
+import "github.com/perigee-edge/perigee"
+
+// Level is the level of this release. Raise it once per release that adds a feature or a manifest key.
+const Level = 6
+
+// Feature is an ability that nodes must agree on. Its value is the lowest level that has it.
+type Feature uint32
+
+const (
+	// LargePrograms raises the limit on the number of files in a source program.
+	LargePrograms Feature = 4
+	// AccountScopes restricts a deploy key to certain billing accounts.
+	AccountScopes Feature = 4
+
+	// RaftGroups lets a node be a member of a function's replica group.
+	RaftGroups Feature = 5
+
+	// Splits divides a function's traffic between two revisions.
+	Splits Feature = perigee.SplitLevel
+	// PrivateFunctions refuses client requests to functions that only other functions may call.
+	PrivateFunctions Feature = 6
+	// History keeps and exchanges the journal of changes.
+	History Feature = 6
+	// PeerProblems reports a node's own problems to the node that answers `perigee status`.
+	PeerProblems Feature = 6
+)
+
+// Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.
+func Supports(peer *perigee.Peer, f Feature) bool {
+	return peer != nil && f.InLevel(peer.Manifests)
+}
+
+// InLevel reports whether a node that advertises the given level supports f. It is for callers that have no View.
+func (f Feature) InLevel(level uint32) bool { return level >= uint32(f) }
