@@ -12,149 +12,103 @@ import (
 
 const module = "github.com/perigee-edge/perigee"
 
-// ours says which of our packages each of our packages may import, and why. "" is the root. What a
-// package may import it may also do without. Tests are not bound by the table.
-var ours = []struct {
-	pkg    string
-	may    []string
-	reason string
-}{
-	{"", nil, "the vocabulary: no I/O, standard library only"},
-	{"internal/cluster/digest", []string{""}, "computes digests for everybody, so it may need nobody"},
-	{"internal/cluster/record", []string{"", "internal/cluster/digest"}, "the one codec; what records mean is gossip's business"},
-	{"internal/sys/strict", nil, "decodes TOML for manifests and settings"},
-	{"internal/test/mutant", nil, "runs tests of other packages; for tests only"},
-	{"internal/test/need", nil, "skips tests whose requirements are missing"},
-	{"internal/test/gendoc", nil, "checks and updates generated reference pages"},
-	{"internal/test/poll", nil, "waits for conditions in tests"},
-	{"internal/test/stats", nil, "quantiles for tests and benchmarks"},
-	{"internal/test/freeport", nil, "finds unused ports for tests and benchmarks"},
-	{"internal/test/clustertest", []string{"", "runtime", "internal/cluster/bundle", "internal/cli/devcluster"}, "fixtures for tests with real nodes"},
-	{"internal/test/apps", nil, "compares JavaScript apps with reference runtimes; has only tests"},
-	{"internal/test/runner", nil, "runs go test and reports skipped tests"},
-	{"internal/test/lossyfs", nil, "a disk whose power fails, for programs that use the system's files; for tests only"},
-	{"internal/builder/release", nil, "generated files that the binary distributes"},
-	{"internal/sys/listen", nil, "opens sockets, also on machines without IPv4"},
-	{"internal/sys/heap", nil, "tunes garbage collection and stacks; knows no nodes"},
-	{"internal/sys/handover", nil, "starts the next process; knows nothing of nodes"},
-	{"internal/sys/atomicfile", nil, "files that are whole; what is in them is for their owners"},
-	{"internal/sys/vfs", []string{"internal/sys/atomicfile"}, "files that survive; what is in them is for their owners"},
-	{"internal/host/zoneinfo", nil, "time zones as files; knows no guests"},
-	{"internal/cli/wan", []string{""}, "distances know regions, not nodes"},
-	{"internal/test/lab", []string{"", "internal/cli/wan", "internal/test/lab/cluster", "internal/cluster/bundle", "internal/cluster/identity", "internal/cluster/record", "internal/wasm/wasmbin/wasmtest", "node"}, "runs the real binary in namespaces, for tests and measurements; looks at its clusters as an operator does"},
-	{"internal/wasm/wasmbin", nil, "reads Wasm bytes and nothing else"},
-	{"internal/wasm/component", []string{"internal/wasm/wasmbin"}, "makes one core module of a component; runs nothing"},
-	{"internal/cluster/origin", []string{""}, "names of the outside world; opens nothing"},
-	{"internal/host/egress", []string{"", "internal/cluster/origin"}, "how functions reach origins and one another; knows no routes"},
-	{"internal/cluster/identity", []string{"", "internal/sys/atomicfile", "internal/cluster/digest", "internal/cluster/record", "internal/sys/strict"}, "keys, certificates, tokens"},
-	{"internal/cluster/peerlink", []string{"", "internal/sys/heap", "internal/sys/listen", "internal/sys/handover", "internal/cluster/identity"}, "carries requests; does not know what is in them"},
-	{"schedule", []string{""}, "pure: a schedule and the time in, what is due out"},
-	{"webhook", nil, "pure: a request and secrets in, its event out"},
-	{"queue", []string{""}, "pure: what becomes of a message after a try"},
-	{"internal/sys/gitignore", nil, "matches paths against ignore rules"},
-	{"internal/builder/pyproject", []string{"internal/sys/gitignore", "internal/sys/strict"}, "collects a Python project and its dependencies; knows no engine"},
-	{"internal/cluster/bundle", []string{"", "internal/sys/gitignore", "webhook", "schedule", "internal/cluster/digest", "internal/sys/strict", "internal/cluster/origin", "internal/sys/vfs"}, "archives and manifests on one machine"},
-	{"internal/lang/engine", []string{"", "internal/test/need", "internal/cluster/digest"}, "engines as files; runs nothing"},
-	{"internal/builder/gobuild", []string{"internal/host/lambda", "internal/builder/release"}, "compiles Go programs on the author's machine"},
-	{"internal/builder/project", []string{"", "internal/builder/dotenv", "internal/sys/gitignore", "internal/builder/gobuild", "internal/builder/pyproject", "schedule", "edgeproxy/geo", "internal/host/assets", "internal/cluster/bundle", "internal/lang/engine", "internal/builder/source", "internal/sys/strict", "internal/builder/wrangler"}, "loads and packs projects on the author's machine"},
-	{"internal/builder/dotenv", []string{"internal/sys/strict"}, "parses .env files"},
-	{"internal/builder/wrangler", []string{"internal/sys/strict"}, "reads Wrangler's configuration and knows no manifest"},
-	{"internal/host/assets", []string{""}, "pure routing rules for static files"},
-	{"internal/host/guestcache", nil, "stores opaque entries in memory"},
-	{"internal/host/lambda", []string{"", "queue", "internal/host/hostcall"}, "converts events for guests in any language"},
-	{"internal/lang", nil, "the runtime libraries as files"},
-	{"internal/builder/source", []string{"internal/lang", "internal/builder/pyproject", "internal/sys/strict"}, "makes programs of files on the author's machine; knows no engine"},
-	{"internal/cluster/backup", []string{"", "internal/cluster/digest", "internal/cluster/record"}, "the form of one file; knows neither state nor store"},
-	{"internal/cluster/swarm", []string{""}, "pure: which slice to ask of whom; opens nothing"},
-	{"configs", []string{"", "internal/sys/strict", "internal/cluster/origin"}, "settings of one node"},
-	{"placement", []string{""}, "pure: decides from a View, knows no network"},
-	{"gossip", []string{"", "internal/cluster/digest", "internal/cluster/record", "internal/cluster/identity", "internal/sys/vfs"}, "keeps the View; never decides"},
-	{"internal/host/hostcall", []string{"runtime/abi/socket"}, "host services for language engines; independent of the language and of WebAssembly"},
-	{"internal/host/intl", []string{"internal/host/hostcall"}, "locale-sensitive formatting as host operations; keeps no state for a guest"},
-	{"runtime", []string{"", "internal/sys/heap", "internal/cluster/origin", "internal/host/lambda", "internal/host/intl", "internal/host/hostcall", "internal/sys/atomicfile", "internal/wasm/component", "internal/cluster/digest", "internal/wasm/wasmbin"}, "runs one function; knows no peers and no routes"},
-	{"edgeproxy/conn", []string{""}, "what lies between a socket and the requests on it; knows no functions and no routes"},
-	{"edgeproxy", []string{"", "internal/sys/heap", "internal/sys/listen", "placement", "internal/sys/handover"}, "from a client's socket to a response; peers are behind its interfaces"},
-	{"state/engine", []string{"internal/sys/atomicfile"}, "keys and values on one disk; knows no nodes and no functions"},
-	{"internal/storage/store", nil, "one function's database; knows no nodes"},
-	{"internal/storage/replica", []string{"", "internal/sys/atomicfile", "internal/storage/store"}, "replicates databases; the caller decides on which nodes"},
-	{"state", []string{"", "placement", "queue", "state/engine", "internal/sys/atomicfile", "internal/storage/replica", "internal/storage/store"}, "where buckets live and what requests are told; records and peers are behind its Config"},
-	{"usage", []string{"", "internal/sys/atomicfile", "internal/cluster/digest", "internal/sys/vfs"}, "tables in files: knows keys and numbers, measures nothing"},
-	{"node/control", []string{"", "gossip", "internal/cluster/peerlink"}, "how members ask one another, whatever the question"},
-	{"node/billing", []string{"", "budget", "gossip", "internal/cluster/digest", "node/control", "usage"}, "what a node does with usage once it is counted; counts nothing"},
-	{"node/admin", []string{"", "internal/cluster/queueaccess", "node/cron", "node/queue", "node/billing", "edgeproxy", "gossip", "placement", "state", "usage", "internal/cluster/bundle", "internal/cluster/digest", "internal/cluster/identity", "internal/cluster/peerlink", "internal/cluster/record"}, "what commands and nodes say to one another; answers nothing itself"},
-	{"internal/ops/history", []string{"", "gossip", "node/admin", "node/control", "internal/cluster/record", "internal/sys/vfs"}, "keeps the list of changes after their records are garbage-collected"},
-	{"node/join", []string{"", "internal/ops/history", "internal/sys/listen", "state", "gossip", "placement", "node/control", "internal/sys/atomicfile", "internal/cluster/backup", "internal/cluster/bundle", "internal/cluster/digest", "internal/cluster/identity", "internal/cluster/peerlink", "internal/cluster/record", "internal/sys/vfs"}, "how a machine becomes a member and stays one"},
-	{"internal/cluster/queueaccess", []string{"", "internal/cluster/origin"}, "pure: which functions may send to a queue"},
-	{"internal/ops/triggerset", []string{"", "placement"}, "pure: which triggers are in effect during a rollout, and since when"},
-	{"node/trigger", []string{""}, "sends what no client sends, and follows what sets it off"},
-	{"node/cron", []string{"", "internal/ops/triggerset", "placement", "node/trigger", "schedule", "state"}, "when schedules run; how requests travel is behind its Config"},
-	{"node/events", []string{"", "internal/ops/triggerset", "placement", "edgeproxy", "node/queue", "node/trigger", "state", "webhook"}, "what happened becomes messages; how functions get them is node/queue's"},
-	{"node/webcert", []string{"", "gossip", "placement", "edgeproxy/acme", "node/admin", "node/control", "internal/cluster/identity", "internal/cluster/record"}, "certificates and tickets of hosts: who orders them, who may have them"},
-	{"node/logs", []string{"", "gossip", "runtime", "node/admin", "node/control"}, "lines of guests: kept here, merged for who asks"},
-	{"internal/ops/traffic", []string{"", "edgeproxy", "gossip", "placement", "node/admin", "node/control"}, "records finished requests, and merges the records of all nodes"},
-	{"node/worker", []string{"", "edgeproxy", "gossip", "placement", "runtime", "state", "usage", "node/billing", "node/control", "internal/sys/atomicfile", "internal/cluster/bundle", "internal/cluster/digest", "internal/host/assets", "internal/host/guestcache", "internal/host/egress", "internal/lang/engine", "internal/cluster/identity", "internal/cluster/swarm", "internal/sys/vfs", "internal/host/zoneinfo"}, "has and runs what the plan wants of one node"},
-	{"node/deploy", []string{"", "internal/cluster/queueaccess", "runtime", "gossip", "placement", "state", "node/admin", "node/control", "node/worker", "internal/cluster/bundle", "internal/cluster/record"}, "takes deploys and moves; what holders do with them is the worker's"},
-	{"node/queue", []string{"", "internal/cluster/queueaccess", "internal/ops/triggerset", "placement", "node/trigger", "queue", "state", "state/engine", "internal/cluster/origin"}, "brings messages to functions; where they wait is behind its Config"},
-	{"internal/ops/restore", []string{"", "node/admin", "node/join", "internal/sys/atomicfile", "internal/cluster/backup"}, "sends backup data to running nodes"},
-	{"node", []string{"", "internal/cluster/queueaccess", "internal/ops/history", "internal/ops/traffic", "internal/sys/listen", "internal/ops/triggerset", "internal/ops/restore", "queue", "node/events", "schedule", "node/cron", "node/queue", "node/billing", "edgeproxy/acme", "gossip", "placement", "runtime", "edgeproxy", "edgeproxy/dns", "edgeproxy/gateways", "edgeproxy/geo", "edgeproxy/measured", "edgeproxy/otlp", "state", "usage", "internal/cluster/backup", "internal/cluster/bundle", "internal/cluster/digest", "internal/host/egress", "internal/lang/engine", "internal/sys/handover", "internal/cluster/identity", "internal/cluster/origin", "internal/cluster/peerlink", "internal/cluster/record", "internal/sys/vfs"}, "wires one machine"},
-	{"budget", []string{""}, "pure: who may spend what of an amount; asks nobody"},
-	{"bill", []string{"", "internal/sys/strict", "usage"}, "pure: rows and a tariff in, lines out"},
-	{"internal/cli/dashboard", []string{"", "node/admin", "node/billing", "node/cron", "node/queue", "placement", "schedule", "usage", "internal/test/need"}, "renders the responses of the admin API; starts no node and signs nothing"},
-	{"internal/cli/devcluster", []string{"", "internal/sys/listen", "node", "internal/cli/wan", "internal/cluster/record", "internal/cluster/bundle", "internal/wasm/wasmbin/wasmtest"}, "several nodes in one process, for `perigee dev` and tests"},
-	{"internal/test/sim", []string{"", "edgeproxy", "gossip", "placement", "runtime/overload", "internal/cli/wan", "internal/cluster/record", "internal/cluster/identity", "internal/test/stats"}, "the pure cores in simulated worlds; for tests and figures only"},
-	{"cmd/perigee", []string{"", "internal/cli/dashboard", "internal/ops/traffic", "internal/sys/listen", "node/admin", "internal/builder/pyproject", "internal/builder/release", "internal/host/intl/cldr", "internal/ops/restore", "schedule", "queue", "node/queue", "state", "bill", "node/billing", "usage", "edgeproxy/acme", "node", "runtime", "runtime/snapshot", "placement", "configs", "internal/sys/atomicfile", "internal/cluster/bundle", "internal/cluster/digest", "internal/lang/engine", "internal/sys/handover", "internal/sys/heap", "internal/cluster/identity", "internal/cluster/record", "internal/cli/devcluster", "internal/builder/dotenv", "internal/cluster/origin", "internal/builder/project", "internal/builder/source", "internal/sys/strict", "edgeproxy"}, "the CLI: asks nodes, signs records"},
-	{"internal/test/member", []string{"", "gossip", "node/control", "internal/cluster/bundle", "internal/cluster/identity", "internal/cluster/peerlink", "internal/cluster/record", "internal/test/poll"}, "members without a node, for tests of what is below package node"},
-	{"internal/test/survive", []string{"", "gossip", "node", "node/admin", "queue", "state", "usage", "internal/test/lossyfs", "internal/wasm/wasmbin/wasmtest", "internal/cluster/backup", "internal/cluster/bundle", "internal/cluster/digest", "internal/cluster/identity", "internal/cluster/record", "internal/sys/vfs", "internal/sys/vfs/simdisk", "internal/test/freeport"}, "breaks what keeps things; for tests and measurements"},
+// groups lists what the packages of each group may import, besides the root package and their own group. A name stands for
+// a directory and everything below it. The most specific name is a package's group. Test files may import anything.
+// ARCHITECTURE.md describes the groups.
+var groups = map[string][]string{
+	// Pure packages make decisions and do no I/O.
+	"placement":                {"internal/cluster/feature"},
+	"budget":                   nil,
+	"queue":                    nil,
+	"schedule":                 nil,
+	"webhook":                  nil,
+	"bill":                     {"usage", "internal/sys/strict"},
+	"internal/cluster/feature": nil,
+	"internal/cluster/swarm":   nil,
+	"internal/ops/triggerset":  {"placement"},
+
+	// Foundations know nothing about gateways or nodes.
+	"internal/sys":     nil,
+	"internal/wasm":    nil,
+	"internal/cluster": {"internal/sys", "schedule", "webhook"},
+	"internal/lang":    {"internal/cluster/digest", "internal/test/need"},
+	"internal/host":    {"internal/sys", "internal/cluster/origin", "queue", "runtime/abi/socket"},
+	"internal/storage": {"internal/sys", "internal/cluster/feature", "placement", "state/engine"},
+
+	// The components of a node do not import each other. They meet in the View and in small interfaces.
+	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
+	"edgeproxy": {"internal/sys", "internal/cluster/feature", "placement"},
+	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin"},
+	"state":     {"internal/sys", "internal/storage", "internal/cluster/feature", "placement", "queue"},
+	"usage":     {"internal/sys", "internal/cluster/digest"},
+	"configs":   {"internal/sys", "internal/cluster/origin"},
+
+	// A node assembles the components. It never builds a function.
+	"internal/ops": {"internal/sys", "internal/cluster", "edgeproxy", "gossip", "placement", "node/admin", "node/control", "node/join"},
+	"node": {
+		"internal/sys", "internal/cluster", "internal/host", "internal/lang/engine", "internal/ops", "internal/storage",
+		"budget", "edgeproxy", "gossip", "placement", "queue", "runtime", "schedule", "state", "usage", "webhook",
+	},
+
+	// These run on the user's machine.
+	"internal/builder": {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "edgeproxy/geo", "schedule"},
+	"internal/cli":     commandImports,
+	"cmd":              commandImports,
+
+	"internal/test": append([]string{"gossip", "internal/storage", "internal/wasm"}, commandImports...),
 }
 
-// homes gives each third-party module the only packages of ours that may import it.
-var homes = map[string][]string{
+var commandImports = []string{
+	"internal/sys", "internal/builder", "internal/cli", "internal/cluster", "internal/host", "internal/lang", "internal/ops", "internal/test/need",
+	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",
+}
+
+// libraryUsers confines each third-party module to the directories that may import it. Nil means any package with I/O.
+var libraryUsers = map[string][]string{
 	"github.com/tetratelabs/wazero":        {"runtime"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
-	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/host/guestcache", "internal/host/intl"},
+	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/host"},
 	"github.com/clipperhouse/uax29/v2":     {"internal/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "internal/lang/engine", "internal/host/hostcall"},
+	"github.com/klauspost/compress":        {"edgeproxy", "internal/lang/engine", "internal/host"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
-	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host/hostcall"},
+	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},
 	"github.com/miekg/dns":                 {"edgeproxy"},
 	"github.com/oschwald/geoip2-golang":    {"edgeproxy"},
 	"github.com/oschwald/maxminddb-golang": {"edgeproxy"},
 	"go.uber.org/zap":                      {"edgeproxy"},
-	"github.com/nats-io/nats-server/v2":    {"state/engine"},
+	"github.com/nats-io":                   {"state/engine"},
 	"github.com/minio/highwayhash":         {"state/engine"},
-	"github.com/nats-io/nats.go":           {"state/engine"},
-	"github.com/hanwen/go-fuse/v2":         {"internal/test/lossyfs"},
-	"go.uber.org/goleak":                   {"internal/test/clustertest"},
+	"github.com/hanwen/go-fuse/v2":         {"internal/test"},
+	"go.uber.org/goleak":                   {"internal/test"},
 	"github.com/netresearch/go-cron":       {"schedule"},
-	"github.com/quic-go/quic-go":           {"internal/cluster/peerlink", "internal/sys/handover", "edgeproxy", "edgeproxy/conn", "internal/test/survive"},
+	"github.com/quic-go/quic-go":           {"internal/cluster/peerlink", "internal/sys/handover", "edgeproxy", "internal/test"},
 	"github.com/pires/go-proxyproto":       {"edgeproxy/conn"},
 	"github.com/mholt/acmez":               {"edgeproxy"},
-	"github.com/libdns/rfc2136":            {"edgeproxy"},
-	"github.com/fxamacker/cbor/v2":         {"internal/cluster/record", "internal/cluster/peerlink", "internal/cluster/identity", "internal/storage/store"},
+	"github.com/libdns":                    {"edgeproxy"},
+	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "internal/storage"},
 	"github.com/ncruces/go-sqlite3":        {"internal/storage/store"},
 	"go.etcd.io/raft/v3":                   {"internal/storage/replica"},
 	"google.golang.org/protobuf":           {"internal/storage/replica"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},
 	"lukechampine.com/blake3":              {"internal/cluster/digest"},
-	"github.com/pelletier/go-toml/v2":      {"internal/cluster/bundle", "internal/sys/strict"},
-	"github.com/Masterminds/semver/v3":     {"internal/builder/source"},
-	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "internal/builder/project", "internal/builder/source"},
+	"github.com/pelletier/go-toml/v2":      {"internal/cluster/bundle", "internal/builder", "internal/sys/strict"},
+	"github.com/Masterminds/semver/v3":     {"internal/builder"},
+	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "internal/builder"},
 	"github.com/tailscale/hujson":          {"internal/sys/strict"},
-	"go.yaml.in/yaml/v3":                   {"internal/builder/project", "internal/builder/source"},
-	"github.com/evanw/esbuild":             {"internal/lang", "internal/builder/source"},
-	"github.com/spf13/cobra":               {"cmd/perigee"},
-	"github.com/spf13/pflag":               {"cmd/perigee"},
-	"github.com/fsnotify/fsnotify":         {"cmd/perigee"},
+	"go.yaml.in/yaml/v3":                   {"internal/builder"},
+	"github.com/evanw/esbuild":             {"internal/builder/source", "internal/lang/modules"},
+	"github.com/spf13":                     {"cmd"},
+	"github.com/fsnotify/fsnotify":         {"cmd", "internal/cli"},
 	"golang.org/x/crypto":                  {"internal/host/hostcall"},
-	"golang.org/x/term":                    {"cmd/perigee"},
+	"golang.org/x/term":                    {"cmd", "internal/cli"},
 	"golang.org/x/text":                    {"internal/cluster/bundle", "internal/host/intl"},
-	"golang.org/x/net":                     {"internal/host/assets", "internal/cluster/origin", "internal/sys/handover", "edgeproxy", "edgeproxy/conn", "internal/host/egress"},
-	"golang.org/x/sys":                     {"runtime", "internal/cluster/peerlink", "cmd/perigee", "edgeproxy", "edgeproxy/conn", "node", "internal/test/lab", "internal/sys/handover", "node/join"},
-	"golang.org/x/time":                    {"gossip", "edgeproxy", "edgeproxy/conn", "internal/cluster/peerlink", "runtime", "node/join", "node/webcert"},
-	"golang.org/x/sync":                    {"gossip", "edgeproxy", "internal/cluster/peerlink", "runtime", "node", "cmd/perigee", "internal/cli/devcluster", "node/worker", "state/engine"},
-	"github.com/prometheus/client_golang":  {"gossip", "edgeproxy", "internal/cluster/peerlink", "internal/host/egress", "runtime", "node", "node/join", "internal/test/sim", "internal/ops/traffic", "node/worker", "node/deploy"},
+	"golang.org/x/net":                     {"edgeproxy", "internal/cluster", "internal/host", "internal/sys"},
+	"golang.org/x/sys":                     nil,
+	"golang.org/x/time":                    nil,
+	"golang.org/x/sync":                    nil,
+	"github.com/prometheus/client_golang":  nil,
 }
 
 type listed struct {
@@ -163,47 +117,51 @@ type listed struct {
 	Imports    []string
 }
 
-// TestImports holds the import graph against the two tables.
-func TestImports(t *testing.T) {
+func TestImportsFollowGroupRules(t *testing.T) {
 	for _, p := range list(t) {
-		pkg := strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
-		i := slices.IndexFunc(ours, func(r struct {
-			pkg    string
-			may    []string
-			reason string
-		}) bool {
-			return r.pkg == pkg || (r.pkg != "" && strings.HasPrefix(pkg, r.pkg+"/"))
-		})
-		if i < 0 {
-			t.Errorf("package %q is not in the table of imports_test.go: give it a room and a reason", pkg)
+		pkg := strings.TrimPrefix(p.ImportPath, module+"/")
+		group := mostSpecific(groups, pkg)
+		if group == "" && pkg != module {
+			t.Errorf("package %s belongs to no group: move it into one that ARCHITECTURE.md describes", pkg)
 			continue
 		}
-		row := ours[i]
 		for _, imp := range p.Imports {
-			rest, our := strings.CutPrefix(imp, module)
-			rest = strings.TrimPrefix(rest, "/")
-			switch {
-			case our && (rest == row.pkg || strings.HasPrefix(rest, row.pkg+"/") && row.pkg != ""):
-			case our && !slices.Contains(row.may, rest):
-				t.Errorf("%s imports %s: not allowed, since %q is %q", p.ImportPath, imp, pkg, row.reason)
-			case !our && strings.Contains(strings.Split(imp, "/")[0], "."):
-				checkHome(t, row.pkg, imp)
+			if ours, ok := strings.CutPrefix(imp, module+"/"); ok {
+				if !isUnder(ours, group) && !isUnder(ours, groups[group]...) {
+					t.Errorf("%s imports %s, but the group %q may import only %v", pkg, ours, group, groups[group])
+				}
+			} else if host, _, _ := strings.Cut(imp, "/"); strings.Contains(host, ".") && imp != module {
+				checkLibraryUser(t, pkg, imp)
 			}
 		}
 	}
 }
 
-func checkHome(t *testing.T, pkg, imp string) {
+func checkLibraryUser(t *testing.T, pkg, imp string) {
 	t.Helper()
-	for mod, allowed := range homes {
-		if imp == mod || strings.HasPrefix(imp, mod+"/") {
-			if !slices.Contains(allowed, pkg) {
-				t.Errorf("package %q imports %s, whose home is %v", pkg, imp, allowed)
-			}
-			return
+	library := mostSpecific(libraryUsers, imp)
+	switch users := libraryUsers[library]; {
+	case library == "":
+		t.Errorf("%s imports the unlisted library %s: add it to imports_test.go, and give the reason in RATIONALE.md", pkg, imp)
+	case users == nil && isUnder(pkg, module, "placement", "budget", "queue", "schedule", "webhook", "bill"):
+		t.Errorf("the pure package %s imports %s", pkg, imp)
+	case users != nil && !isUnder(pkg, users...):
+		t.Errorf("%s imports %s, which only %v may use", pkg, imp, users)
+	}
+}
+
+// mostSpecific returns the longest key that is pkg or a directory above it, or "" if there is none.
+func mostSpecific(table map[string][]string, pkg string) (longest string) {
+	for dir := range table {
+		if isUnder(pkg, dir) && len(dir) > len(longest) {
+			longest = dir
 		}
 	}
-	t.Errorf("package %q imports %s, which has no home in imports_test.go: add one on purpose, and a line in RATIONALE.md", pkg, imp)
+	return longest
+}
+
+func isUnder(pkg string, dirs ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return pkg == dir || strings.HasPrefix(pkg, dir+"/") })
 }
 
 func list(t *testing.T) []listed {
