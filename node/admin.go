@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -26,54 +25,6 @@ const (
 	maxManifestBytes     = 256 << 10 // a manifest as JSON may be four times as large as the limit for TOML
 	maxRecordsPerRequest = 64
 )
-
-// adminHandler serves the admin API. Callers on the mesh need a key that the cluster knows. On the Unix socket, file
-// permissions control access. The handler is created before the node's components, so it accesses them through n.
-func (n *Node) adminHandler() http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/status", jsonHandler(n.serveStatus))
-	mux.HandleFunc("GET /v1/history", jsonHandler(n.serveHistory))
-	mux.HandleFunc("GET /v1/nodes", jsonHandler(func(*http.Request) (any, error) { return n.nodeStatuses(), nil }))
-	mux.HandleFunc("GET /v1/functions", jsonHandler(func(r *http.Request) (any, error) { return n.functionStatuses(r.URL.Query().Has("brief")), nil }))
-	mux.HandleFunc("GET /v1/functions/{name}", n.serveFunction)
-	mux.HandleFunc("GET /v1/regions", jsonHandler(func(*http.Request) (any, error) { return n.View().Desired.Regions.All(), nil }))
-	mux.HandleFunc("GET /v1/rows", jsonHandler(func(*http.Request) (any, error) { return n.gossip.Rows(), nil }))
-	mux.HandleFunc("GET /v1/functions/{name}/secrets", jsonHandler(func(r *http.Request) (any, error) { return n.secretStatus(r.PathValue("name")), nil }))
-	mux.HandleFunc("GET /v1/tokens", jsonHandler(func(*http.Request) (any, error) { return n.tokenStatuses(), nil }))
-	mux.HandleFunc("GET /v1/usage", jsonHandler(n.serveUsage))
-	mux.HandleFunc("GET /v1/usage/hours", jsonHandler(n.serveHourlyUsage))
-	mux.HandleFunc("GET /v1/budgets", jsonHandler(n.serveBudgets))
-	mux.HandleFunc("GET /v1/functions/{function}/logs", n.serveLogs)
-	mux.HandleFunc("GET /v1/traffic", func(w http.ResponseWriter, r *http.Request) { n.traffic.ServeTraffic(w, r) })
-	mux.HandleFunc("GET /v1/requests", func(w http.ResponseWriter, r *http.Request) { n.traffic.ServeRequests(w, r) })
-	mux.HandleFunc("POST /v1/plan", jsonHandler(n.servePlan))
-	mux.HandleFunc("GET /v1/explain/route", jsonHandler(n.serveExplain))
-	mux.HandleFunc("POST /v1/what-if", jsonHandler(n.serveWhatIf))
-	mux.Handle("POST /v1/records", n.trackPendingWrite(jsonHandler(n.serveSubmitRecords)))
-	mux.Handle("POST /v1/deploy", n.trackPendingWrite(http.HandlerFunc(n.serveDeploy)))
-	mux.HandleFunc("GET /v1/engines/{digest}", jsonHandler(func(r *http.Request) (any, error) {
-		d, err := perigee.ParseDigest(r.PathValue("digest"))
-		return err == nil && n.replicator.HasEngine(r.Context(), d), err
-	}))
-	mux.Handle("POST /v1/engines", n.trackPendingWrite(http.HandlerFunc(n.serveEngine)))
-	mux.Handle("POST /v1/placement", n.trackPendingWrite(jsonHandler(func(r *http.Request) (any, error) { return n.deployer.ServePlacement(r) })))
-	mux.HandleFunc("GET /v1/backup", n.serveBackup)
-	mux.HandleFunc("POST /v1/drain", jsonHandler(n.serveDrain))
-	mux.HandleFunc("POST /v1/upgrade", jsonHandler(n.serveUpgrade))
-	n.registerCertRoutes(mux)
-	n.stateRoutes(mux)
-	mux.HandleFunc("GET /v1/cron", jsonHandler(n.serveCron))
-	mux.HandleFunc("GET /v1/queue", jsonHandler(n.serveQueues))
-	mux.HandleFunc("/v1/queue/{function}/{line}", n.serveQueue)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Bypass the mux, which would normalize the function's path.
-		if rest, ok := strings.CutPrefix(r.URL.EscapedPath(), admin.InvokePath); ok {
-			n.serveInvoke(w, r, rest)
-			return
-		}
-		mux.ServeHTTP(w, r)
-	})
-}
 
 // meshAdminHandler wraps adminHandler with authentication for callers on the mesh port.
 func (n *Node) meshAdminHandler() http.Handler {
@@ -214,6 +165,11 @@ func (n *Node) serveDeploy(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+func (n *Node) serveHasEngine(r *http.Request) (any, error) {
+	d, err := perigee.ParseDigest(r.PathValue("digest"))
+	return err == nil && n.replicator.HasEngine(r.Context(), d), err
+}
+
 // serveEngine handles POST /v1/engines?size=BYTES. The body contains a deploy's records followed by its language
 // engine.
 func (n *Node) serveEngine(w http.ResponseWriter, r *http.Request) {
@@ -228,10 +184,7 @@ func (n *Node) serveEngine(w http.ResponseWriter, r *http.Request) {
 	control.WriteJSON(w, http.StatusOK, struct{}{})
 }
 
-func (n *Node) serveDrain(r *http.Request) (any, error) {
-	if err := n.requireOperator(r, "drain"); err != nil {
-		return nil, err
-	}
+func (n *Node) serveDrain(*http.Request) (any, error) {
 	n.setDraining()
 	return struct{}{}, nil
 }

@@ -12,10 +12,6 @@ import (
 
 // serveBackup streams a backup. On failure it aborts the response, and the client detects the truncation.
 func (n *Node) serveBackup(w http.ResponseWriter, r *http.Request) {
-	if err := n.requireOperator(r, "back up"); err != nil {
-		writeJSONError(w, httpStatusForError(err), err)
-		return
-	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if err := n.writeBackup(r.Context(), control.PacedWriter(w)); err != nil {
 		n.log.Warn("backup failed", "err", err)

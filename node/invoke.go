@@ -14,10 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/node/cron"
 )
 
-// serveInvoke sends a request through this node's gateway as if a client had requested the function's first route. rest
-// is the escaped path after InvokePath.
-func (n *Node) serveInvoke(w http.ResponseWriter, r *http.Request, rest string) {
-	escaped, path, found := strings.Cut(rest, "/")
+// serveInvoke sends a request through this node's gateway as if a client had requested the function's first route.
+func (n *Node) serveInvoke(w http.ResponseWriter, r *http.Request) {
+	escaped, path, found := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), admin.InvokePath), "/")
 	name, err := url.PathUnescape(escaped)
 	if err != nil || !found {
 		writeJSONError(w, http.StatusBadRequest, fmt.Errorf("invoke: invalid request path: expected %s<function>/<path>", admin.InvokePath))

@@ -97,10 +97,6 @@ func (n *Node) checkQueuePeekAllowed(w http.ResponseWriter, r *http.Request, thr
 // serveQueue forwards a peek, retry or purge request to the primary of the function's state.
 func (n *Node) serveQueue(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
-	if err := n.functionAccessCheck(r)(function); err != nil {
-		writeJSONError(w, httpStatusForError(err), err)
-		return
-	}
 	if !n.checkQueuePeekAllowed(w, r, n.Claims()) {
 		return
 	}

@@ -103,18 +103,7 @@ func (n *Node) bundleAwaitsRestore(v *perigee.View, rev *perigee.Revision) bool 
 }
 
 func (n *Node) servePendingRestores(r *http.Request) (any, error) {
-	if err := n.requireOperator(r, "restore"); err != nil {
-		return nil, err
-	}
 	return n.pendingRestoresWith(n.surveyState(r.Context(), "")), nil
-}
-
-func (n *Node) serveRestore(w http.ResponseWriter, r *http.Request) {
-	if err := n.requireOperator(r, "restore"); err != nil {
-		writeJSONError(w, httpStatusForError(err), err)
-		return
-	}
-	n.receiveRestore(w, r)
 }
 
 // receiveRestore stores a function's state or one of its bundles. It checks residency before it reads the body.

@@ -23,17 +23,6 @@ import (
 // valueUploadTimeout limits the upload of one value.
 const valueUploadTimeout = 5 * time.Minute
 
-func (n *Node) stateRoutes(mux *http.ServeMux) {
-	mux.HandleFunc("GET /v1/state", jsonHandler(n.serveState))
-	mux.HandleFunc("/v1/state/{function}/{bucket}", n.serveBucket)
-	mux.HandleFunc("GET /v1/state-export/{function}/{node}/{id}", n.serveStateExport)
-	mux.HandleFunc("GET /v1/state-replication/{function}", jsonHandler(n.serveStateReplication))
-	mux.HandleFunc("POST /v1/state-move/{function}", jsonHandler(n.serveStateMove))
-	mux.HandleFunc("POST /v1/state-promote/{function}", jsonHandler(n.serveStatePromote))
-	mux.HandleFunc("GET /v1/restore", jsonHandler(n.servePendingRestores))
-	mux.Handle("PUT /v1/restore/{function}/{item}", n.trackPendingWrite(http.HandlerFunc(n.serveRestore)))
-}
-
 // serveState lists the buckets on all nodes, and describes how each function's state is replicated.
 func (n *Node) serveState(r *http.Request) (any, error) {
 	function, checkAccess := r.URL.Query().Get("function"), n.functionAccessCheck(r)
@@ -98,9 +87,6 @@ func (n *Node) listNodeBuckets(ctx context.Context, id perigee.NodeID, function 
 // serveStateReplication asks only the primary, so that a deploy can poll it cheaply.
 func (n *Node) serveStateReplication(r *http.Request) (any, error) {
 	function := r.PathValue("function")
-	if err := n.functionAccessCheck(r)(function); err != nil {
-		return nil, err
-	}
 	ctx, cancel := context.WithTimeout(r.Context(), control.AskTime)
 	defer cancel()
 	return n.state.Replication(ctx, function)
@@ -109,10 +95,6 @@ func (n *Node) serveStateReplication(r *http.Request) (any, error) {
 // serveBucket performs a bucket request as if the function had made it. The request URI is in the query string.
 func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
-	if err := n.functionAccessCheck(r)(function); err != nil {
-		writeJSONError(w, httpStatusForError(err), err)
-		return
-	}
 	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
 	if err != nil {
 		writeJSONError(w, http.StatusBadRequest, err)
@@ -131,10 +113,6 @@ func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
 
 func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
 	function, node, id := r.PathValue("function"), perigee.NodeID(r.PathValue("node")), r.PathValue("id")
-	if err := n.functionAccessCheck(r)(function); err != nil {
-		writeJSONError(w, httpStatusForError(err), err)
-		return
-	}
 	if err := state.Allows(n.View(), function, n.Claims()); err != nil && node != n.ID() {
 		writeJSONError(w, http.StatusForbidden, err)
 		return
@@ -159,9 +137,6 @@ func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
 // serveStateMove asks the primary of a function's state to move it to another node.
 func (n *Node) serveStateMove(r *http.Request) (any, error) {
 	function, to := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))
-	if err := n.functionAccessCheck(r)(function); err != nil {
-		return nil, err
-	}
 	h, err := n.stateHome(function)
 	if h == nil {
 		return nil, err
