@@ -120,7 +120,7 @@ var adminRoutes = []struct {
 // TestAdminRoutesAreListed fails when a route has no row in adminRoutes. It reads the source, because a ServeMux cannot
 // list its patterns.
 func TestAdminRoutesAreListed(t *testing.T) {
-	registration := regexp.MustCompile(`\.Handle(?:Func)?\(\s*"((?:[A-Z]+ )?/v\d+/[^"]*)"`)
+	registration := regexp.MustCompile(`(?:\.Handle(?:Func)?\(\s*|\t\{)"((?:[A-Z]+ )?/v\d+/[^"]*)"`)
 	files, _ := filepath.Glob("*.go")
 	nested, _ := filepath.Glob("*/*.go")
 	listed := map[string]bool{admin.InvokePath: false}
