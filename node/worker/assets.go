@@ -7,28 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/host/egress"
 )
-
-// The hosts behind env.ASSETS and the Cache API of source programs. Requests to them never leave the node.
-const (
-	assetsHost = "files.assets.internal"
-	cacheHost  = "local.cache.internal"
-)
-
-// inProcessHostTransport serves requests to some host names in this process and passes all others on.
-type inProcessHostTransport struct {
-	handlers map[string]http.Handler
-	next     http.RoundTripper
-}
-
-// RoundTrip implements http.RoundTripper.
-func (l inProcessHostTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.URL != nil && l.handlers[r.URL.Host] != nil {
-		return egress.CallHandler(l.handlers[r.URL.Host], r)
-	}
-	return l.next.RoundTrip(r)
-}
 
 // hasAsset reports whether a request matches a static file, for a manifest with [assets]. Triggers and RPC calls always
 // reach the program.

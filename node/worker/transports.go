@@ -14,7 +14,7 @@ import (
 // guestTransports holds a loaded revision's outbound transports and next handler.
 type guestTransports struct {
 	outbound          *egress.Transport // for outbound requests; nil if none are allowed
-	guestRoundTripper http.RoundTripper // for all guest requests: outbound, buckets and queues
+	guestRoundTripper http.RoundTripper // for all guest requests: services and outbound
 	nextHandler       http.Handler      // the handler that the guest wraps
 	staticFiles       *staticSite       // set if next serves static files
 	originProxy       *egress.Next      // set if next proxies to an origin
@@ -23,30 +23,22 @@ type guestTransports struct {
 // newGuestTransports creates the transports and the next handler that a revision's manifest requires.
 func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) (o guestTransports, err error) {
 	e, m := r.egress, &rev.Manifest
-	if len(m.Outbound)+len(m.State)+len(m.On) > 0 || m.Source != "" {
-		if o.outbound, err = e.Transport(m.Name, m.Outbound); err != nil {
-			return o, err
-		}
-		o.guestRoundTripper = r.queueTransport(rev, r.state.TransportFor(m, o.outbound))
-	}
-	local := map[string]http.Handler{}
-	if m.Source != "" {
-		local[cacheHost] = r.guestCache.Handler(m.Name + "/" + string(rev.ID))
-		o.guestRoundTripper = inProcessHostTransport{local, o.guestRoundTripper}
-	}
 	if m.Next == "" || m.Next == "files" {
 		o.staticFiles = newStaticSite(rev, b)
-		o.nextHandler, local[assetsHost] = o.staticFiles, o.staticFiles
+		o.nextHandler = o.staticFiles
 		if !m.Assets.IsZero() {
 			o.staticFiles.router, err = assets.New(b.Files, m.Assets)
 		}
+	} else if o.originProxy, err = e.Next(m.Name, m.Next); err == nil {
+		o.nextHandler = o.originProxy
+	}
+	if err != nil || len(m.Outbound)+len(m.State)+len(m.On) == 0 && m.Source == "" {
 		return o, err
 	}
-	if o.originProxy, err = e.Next(m.Name, m.Next); err != nil {
-		return o, err
+	if o.outbound, err = e.Transport(m.Name, m.Outbound); err == nil {
+		o.guestRoundTripper = r.newServiceRouter(rev, &o)
 	}
-	o.nextHandler = o.originProxy
-	return o, nil
+	return o, err
 }
 
 // queueTransport returns the transport that intercepts a revision's queue requests.

@@ -1,0 +1,78 @@
+package worker
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/egress"
+)
+
+// guestService is a service that guests reach with HTTP requests to a host under .internal. The bindings of every
+// language are clients of these services. Other functions, at NAME.internal, are reached through package egress.
+type guestService struct {
+	host string // a host name, or a suffix that starts with a dot
+	// open returns the service for a revision, or nil if the revision does not have it.
+	open func(*Replicator, *perigee.Revision, *guestTransports) http.RoundTripper
+}
+
+// guestServices lists all services. docs/bindings.md explains how to add one.
+var guestServices = []guestService{
+	{".state.internal", func(r *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
+		return r.state.TransportFor(&rev.Manifest, t.outbound)
+	}},
+	{".queue.internal", func(r *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
+		return r.queueTransport(rev, t.outbound)
+	}},
+	{"local.cache.internal", func(r *Replicator, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+		if rev.Manifest.Source == "" {
+			return nil
+		}
+		return inProcess{r.guestCache.Handler(rev.Manifest.Name + "/" + string(rev.ID))}
+	}},
+	{"files.assets.internal", func(_ *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
+		if rev.Manifest.Source == "" || t.staticFiles == nil {
+			return nil
+		}
+		return inProcess{t.staticFiles}
+	}},
+}
+
+// serviceRouter passes each request of a guest to a service, or else to the outbound transport.
+type serviceRouter struct {
+	services []http.RoundTripper // in the order of guestServices
+	outbound http.RoundTripper
+}
+
+func (r *Replicator) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
+	router := &serviceRouter{outbound: t.outbound}
+	for _, s := range guestServices {
+		router.services = append(router.services, s.open(r, rev, t))
+	}
+	return router
+}
+
+// RoundTrip implements http.RoundTripper.
+func (s *serviceRouter) RoundTrip(r *http.Request) (*http.Response, error) {
+	for i, service := range s.services {
+		if service != nil && r.URL != nil && guestServices[i].serves(r.URL.Host) {
+			return service.RoundTrip(r)
+		}
+	}
+	return s.outbound.RoundTrip(r)
+}
+
+func (s guestService) serves(host string) bool {
+	if s.host[0] == '.' {
+		return strings.HasSuffix(strings.ToLower(host), s.host)
+	}
+	return host == s.host
+}
+
+// inProcess is a service whose requests never leave the node.
+type inProcess struct{ handler http.Handler }
+
+// RoundTrip implements http.RoundTripper.
+func (p inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
+	return egress.CallHandler(p.handler, r)
+}
