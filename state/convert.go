@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -143,7 +144,7 @@ const maxLowDiskConversionBytes = 16 << 20
 // copyBucket copies all entries with their versions, times and positions, so that ETags and cursors stay valid.
 func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store.DB) (*entryDigest, error) {
 	info, digest, position, total := from.Info(), newEntryDigest(), uint64(1), 0
-	limits := fromEngineLimits(info.Name, info.Limits)
+	limits := wire.DecodeLimits(info.Name, info.Limits)
 	return digest, to.Load(func(tx *store.Tx) (size int, err error) {
 		b := tx.Bucket(info.Name)
 		if b == nil {
@@ -168,7 +169,7 @@ func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store
 		if page, position, err = from.Log("", position, maxKeysPerPage); err != nil {
 			return 0, err
 		}
-		for _, e := range fromEngineEntries(page) {
+		for _, e := range wire.DecodeEntries(page) {
 			tx.Import(b, *e)
 			digest.add(e)
 			size += len(e.Key) + e.Size + 64
@@ -210,6 +211,6 @@ func newEntryDigest() *entryDigest { return &entryDigest{hash: sha256.New()} }
 
 func (d *entryDigest) add(e *store.Entry) {
 	fmt.Fprintln(d.hash, e.Position)
-	_ = toEngineEntry(e).Write(d.hash) // a hash never fails
+	_ = wire.EncodeEntry(e).Write(d.hash) // a hash never fails
 	d.entries, d.maxGeneration = d.entries+1, max(d.maxGeneration, e.Version.Number)
 }

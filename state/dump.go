@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -175,11 +176,11 @@ func (s *Service) legacyDumpPart(function string, next map[string]uint64) ([]byt
 func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (dumpHeader, error) {
 	header := dumpHeader{Number: tx.Settings().Number, Sync: !tx.Settings().Async, Whole: true}
 	for _, b := range tx.Buckets() {
-		one := dumpBucket{Name: b.Name, Limits: toEngineLimits(b.Limits), Next: max(next[b.Name], 1)}
+		one := dumpBucket{Name: b.Name, Limits: wire.EncodeLimits(b.Limits), Next: max(next[b.Name], 1)}
 		for one.Next < b.Next && entries.Len() < engine.MaxValue {
 			list, more := tx.Scan(b, store.Range{From: one.Next, Limit: maxKeysPerPage, Values: true, Tombstones: true, History: true})
 			for _, e := range list {
-				if err := toEngineEntry(e).Write(entries); err != nil {
+				if err := wire.EncodeEntry(e).Write(entries); err != nil {
 					return header, err
 				}
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -110,7 +111,7 @@ func (s *Service) listDatabaseBuckets(st *storage, function string) (list []Kept
 func (s *Service) describeBucket(function string, b *store.Bucket, settings store.Settings) Kept {
 	return Kept{
 		Function: function, Bucket: b.Name, Node: s.cfg.Self.ID, ID: b.Label, Role: KeptHome, Keys: b.Keys, Bytes: b.Bytes,
-		Since: b.Created, Number: settings.Number, Limits: toEngineLimits(b.Limits),
+		Since: b.Created, Number: settings.Number, Limits: wire.EncodeLimits(b.Limits),
 	}
 }
 

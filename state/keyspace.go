@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -102,7 +103,7 @@ type natsKeyspace struct {
 
 func (k natsKeyspace) label() string { return k.stream.ID() }
 
-func (k natsKeyspace) limits() store.Limits { return fromEngineLimits("", k.stream.Info().Limits) }
+func (k natsKeyspace) limits() store.Limits { return wire.DecodeLimits("", k.stream.Info().Limits) }
 
 func (k natsKeyspace) get(key string) (*store.Entry, error) {
 	e, err := k.stream.Get(key)
@@ -111,7 +112,7 @@ func (k natsKeyspace) get(key string) (*store.Entry, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	return fromEngineEntry(e), nil
+	return wire.DecodeEntry(e), nil
 }
 
 func (k natsKeyspace) getVersion(key, etag string) (*store.Entry, error) {
@@ -120,41 +121,10 @@ func (k natsKeyspace) getVersion(key, etag string) (*store.Entry, error) {
 
 func (k natsKeyspace) history(key string) ([]*store.Entry, error) {
 	list, err := k.stream.History(key)
-	return fromEngineEntries(list), err
+	return wire.DecodeEntries(list), err
 }
 
 func (k natsKeyspace) scan(r store.Range) ([]*store.Entry, uint64, error) {
 	list, next, err := k.stream.List(r.Prefix, r.From, r.Limit)
-	return fromEngineEntries(list), next, err
-}
-
-// Package engine's types remain in this package's API and in the formats that nodes exchange.
-
-func fromEngineEntry(e *engine.Entry) *store.Entry {
-	return &store.Entry{
-		Key: e.Key, Version: store.Version{Number: e.Version.Number, Seq: e.Version.Seq}, Time: e.Time, Type: e.Type,
-		Removed: e.Removed, Quiet: e.Quiet, Value: e.Value, Size: len(e.Value), Position: e.Seq,
-	}
-}
-
-func fromEngineEntries(list []*engine.Entry) (out []*store.Entry) {
-	for _, e := range list {
-		out = append(out, fromEngineEntry(e))
-	}
-	return out
-}
-
-func toEngineEntry(e *store.Entry) *engine.Entry {
-	return &engine.Entry{
-		Key: e.Key, Version: engine.Version{Number: e.Version.Number, Seq: e.Version.Seq}, Time: e.Time, Type: e.Type,
-		Removed: e.Removed, Quiet: e.Quiet, Value: e.Value, Seq: e.Position,
-	}
-}
-
-func fromEngineLimits(bucket string, l engine.Limits) store.Limits {
-	return store.Limits{Age: l.Age, Size: l.Size, History: l.History, TombstoneAge: l.Forget, Counted: bucket == Messages}
-}
-
-func toEngineLimits(l store.Limits) engine.Limits {
-	return engine.Limits{Age: l.Age, Size: l.Size, History: l.History, Forget: l.TombstoneAge}
+	return wire.DecodeEntries(list), next, err
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -26,7 +27,7 @@ import (
 //	DELETE /                   records the outcome of deliveries, even if the disk is full
 //	GET /?prefix=P&from=N      returns up to 1,000 messages from a position on
 //	GET /?counts               returns the number of messages in each queue
-const Messages = "_queue"
+const Messages = wire.MessageBucket
 
 // ForgetMessages is how long the key of a delivered message is remembered, to detect duplicates.
 const ForgetMessages = time.Hour
@@ -92,7 +93,7 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 	list, next, err := k.scan(store.Range{Prefix: q.Get("prefix"), From: from, Limit: maxKeysPerPage, Values: true})
 	var body bytes.Buffer
 	for _, e := range list {
-		err = errors.Join(err, toEngineEntry(e).Write(&body))
+		err = errors.Join(err, wire.EncodeEntry(e).Write(&body))
 	}
 	if from = max(from, next); next == 0 && k.bucket != nil {
 		from = k.bucket.Next

@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -56,7 +57,7 @@ func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*e
 			open = s.nats.Bucket
 		}
 	}
-	return open(engine.Info{Function: function, Name: name, Number: 1, Limits: toEngineLimits(limitsOf(declared))})
+	return open(engine.Info{Function: function, Name: name, Number: 1, Limits: wire.EncodeLimits(limitsOf(declared))})
 }
 
 // serveRemote serves a request to a bucket in the operator's external NATS cluster.
@@ -99,7 +100,7 @@ func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 		}
 		list = append(list, Kept{
 			Function: m.Name, Bucket: name, Node: s.cfg.Self.ID, ID: engine.RemoteID(m.Name, name), Role: KeptNATS,
-			Keys: size.Keys, Bytes: size.Bytes, Limits: toEngineLimits(limitsOf(declared)),
+			Keys: size.Keys, Bytes: size.Bytes, Limits: wire.EncodeLimits(limitsOf(declared)),
 		})
 	}
 	return list, err
@@ -148,7 +149,7 @@ func writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (sto
 		}
 		var err error
 		e.Version.Number = b.Info().Number
-		if e.Version.Seq, err = b.Put(toEngineEntry(e), expected); !errors.Is(err, engine.ErrChanged) {
+		if e.Version.Seq, err = b.Put(wire.EncodeEntry(e), expected); !errors.Is(err, engine.ErrChanged) {
 			result.Version = e.Version
 			return result, failure, err
 		}

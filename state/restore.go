@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/state/engine"
 )
@@ -131,14 +132,14 @@ func loadDumpPart(db *store.DB, part []byte, durable bool) error {
 		for _, one := range header.Buckets {
 			b := tx.Bucket(one.Name)
 			if b == nil {
-				b = tx.CreateBucket(store.Bucket{Name: one.Name, Limits: fromEngineLimits(one.Name, one.Limits), Created: time.Now()})
+				b = tx.CreateBucket(store.Bucket{Name: one.Name, Limits: wire.DecodeLimits(one.Name, one.Limits), Created: time.Now()})
 			}
 			for range one.Entries {
 				e, err := engine.Read(in)
 				if err != nil {
 					return err
 				}
-				tx.Import(b, *fromEngineEntry(e))
+				tx.Import(b, *wire.DecodeEntry(e))
 			}
 		}
 		return nil
