@@ -16,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -77,8 +78,8 @@ func (s *Service) doBatch(function, bucket string, r *http.Request) (*http.Respo
 	c, results := &store.Command{}, make([]batchResult, len(operations))
 	for i := range operations {
 		op, err := s.batchOpToStoreOp(r, function, bucket, &operations[i])
-		if p, ok := errors.AsType[*httpError](err); ok {
-			return nil, newHTTPError(p.status, "operation %d: %s", i+1, p.text)
+		if p, ok := errors.AsType[*group.StatusError](err); ok {
+			return nil, newHTTPError(p.Status, "operation %d: %s", i+1, p.Text)
 		} else if err != nil {
 			return nil, err
 		}
@@ -93,7 +94,7 @@ func (s *Service) doBatch(function, bucket string, r *http.Request) (*http.Respo
 	defer resp.Body.Close()
 	var result store.Result
 	if err := json.NewDecoder(resp.Body).Decode(&result); err != nil || len(result.Ops) > len(results) {
-		return nil, unavailableError(r, fmt.Errorf("the primary's response to the batch is incomplete: %w", err))
+		return nil, group.UnavailableError(s.newCall(function, bucket, r), fmt.Errorf("the primary's response to the batch is incomplete: %w", err))
 	}
 	for i, one := range result.Ops {
 		switch c.Ops[i].Kind {
@@ -104,14 +105,14 @@ func (s *Service) doBatch(function, bucket string, r *http.Request) (*http.Respo
 			results[i].ETag = one.Version.ETag()
 		}
 	}
-	return respondJSON(r, map[string]any{"results": results})
+	return group.RespondJSON(r, map[string]any{"results": results})
 }
 
 func encodeBatchResult(r *http.Request, c *store.Command, result store.Result) (*http.Response, error) {
 	if err := failureError(c.Ops, result); err != nil {
 		return nil, err
 	}
-	return respondJSON(r, result)
+	return group.RespondJSON(r, result)
 }
 
 func parseBatch(body []byte) ([]batchOperation, error) {

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
@@ -86,5 +87,5 @@ func (b bucketReader) serveChanges(r *http.Request) (*http.Response, error) {
 		}
 	}
 	out.Mark = at.String()
-	return respondJSON(r, out)
+	return group.RespondJSON(r, out)
 }

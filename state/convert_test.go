@@ -6,13 +6,19 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/legacy"
 	"github.com/perigee-edge/perigee/state/engine"
+)
+
+// The directories of old data, before and after this release has moved it.
+const (
+	legacyStreamsDirName = "jetstream"
+	legacyDir            = "legacy"
 )
 
 // writeLegacy stores a bucket as release 259d872 does. Entries are written as "key=value", or "key" for a deletion.
@@ -38,7 +44,7 @@ func TestConvert(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 1}}, "fra-1", "ams-1", "par-1")
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 7, Standby: "ams-1", Since: time.Now()})
 	label := w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 7, Limits: engine.Limits{History: 1}}, "a=0", "a=1", "gone=x", "b=2", "a=3", "gone")
-	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 3, Role: legacyRoleSetAside}, "a=lost a promotion")
+	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 3, Role: legacy.RoleSetAside}, "a=lost a promotion")
 	w.writeLegacy("fra-1", engine.Info{Name: "dropped", Number: 7, Removed: time.Now().Unix()}, "a=undeclared")
 	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 7, Role: "copy"}, "a=an outdated copy")
 	w.run()
@@ -101,17 +107,6 @@ func TestConvertAfterCrash(t *testing.T) {
 	}
 }
 
-// The embedded server renames a deleted bucket's directory and removes it later. That is not an unreadable bucket.
-func TestRemoveLegacyDuringDeletion(t *testing.T) {
-	t.Parallel()
-	dir := filepath.Join(t.TempDir(), legacyDir)
-	l := &legacyData{dir: dir, engine: must(engine.Open(engine.Config{Dir: dir}))}
-	err := os.MkdirAll(filepath.Join(dir, legacyStreamsDirName, "$G", "streams", ".shop_cart_1"), 0o700)
-	if err = errors.Join(err, l.removeIfEmpty()); err != nil || pathExists(dir) {
-		t.Errorf("the old directory was not deleted: %v", err)
-	}
-}
-
 // While the disk is too full to convert, the old buckets stay intact and readable, and can be backed up.
 func TestConvertWithFullDisk(t *testing.T) {
 	t.Parallel()
@@ -119,23 +114,17 @@ func TestConvertWithFullDisk(t *testing.T) {
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 1})
 	entries := []string{"a=one"}
 	for i := range 3 {
-		entries = append(entries, fmt.Sprint("large", i, "=", strings.Repeat("x", maxLowDiskConversionBytes/3+1)))
+		entries = append(entries, fmt.Sprint("large", i, "=", strings.Repeat("x", legacy.MaxLowDiskBytes/3+1)))
 	}
 	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, entries...)
-	var room atomic.Bool
-	w.service("fra-1").cfg.Full = func() error {
-		if room.Load() {
-			return nil
-		}
-		return errors.New("no room")
-	}
+	w.setFull("fra-1", true)
 	w.run()
 	w.warns("fra-1", "read-only until fra-1 has converted it")
 	w.want("fra-1", "GET", key, "", 200, "one")
 	w.want("fra-1", "PUT", key, "refused", 507, "read-only until fra-1 has converted it")
 
 	// One backup ends before the conversion. The other one begins before it and ends after it.
-	for _, afterPart := range []func(){func() {}, func() { room.Store(true); w.legacyGone("fra-1") }} {
+	for _, afterPart := range []func(){func() {}, func() { w.setFull("fra-1", false); w.legacyGone("fra-1") }} {
 		restored := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "mad-1")
 		restorer, parts := must(OpenRestorer(restored.node["mad-1"].cfg.Dir)), 0
 		w.must(w.node["fra-1"].Dump(t.Context(), function, func(part []byte) error {
@@ -166,7 +155,7 @@ func TestConvertAfterMissedPromotion(t *testing.T) {
 	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, "a=outdated")
 	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 2}, "a=current")
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 1, Standby: "ams-1"})
-	if err := w.node["fra-1"].convertLegacyBuckets(t.Context(), function); !errors.Is(err, errStandbyMayBePromoted) {
+	if err := w.node["fra-1"].unconverted.(*legacy.Reader).ConvertNow(t.Context(), function); !errors.Is(err, legacy.ErrStandbyMayBePromoted) {
 		t.Fatalf("conversion: %v", err)
 	}
 	w.claim(function, &perigee.Home{Node: "ams-1", Number: 2})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
@@ -45,7 +46,7 @@ const dumpPartTimeout = time.Minute
 
 // Dump passes all state of a function to part, in pieces that Restore and Restorer accept.
 func (s *Service) Dump(ctx context.Context, function string, part func([]byte) error) error {
-	if rule, ok := mayStore(s.cfg.View(), function, s.cfg.Self); !ok {
+	if rule, ok := group.MayStore(s.cfg.View(), function, s.cfg.Self); !ok {
 		return fmt.Errorf("node %s may not store the state of %s: %s", s.cfg.Self.ID, function, rule)
 	}
 	var number uint64
@@ -73,30 +74,11 @@ func (s *Service) Dump(ctx context.Context, function string, part func([]byte) e
 }
 
 // fetchDumpPart asks the primary for the next part. Positions are the same on all replicas, so a dump survives a failover.
-func (s *Service) fetchDumpPart(ctx context.Context, function string, next map[string]uint64) (body []byte, err error) {
+func (s *Service) fetchDumpPart(ctx context.Context, function string, next map[string]uint64) ([]byte, error) {
 	text, _ := json.Marshal(dumpRequest{Next: next, Once: true}) // cannot fail, because the request holds only strings and numbers
 	ctx, cancel := context.WithTimeout(ctx, dumpPartTimeout)
 	defer cancel()
-	for began := time.Now(); ; {
-		v := s.cfg.View()
-		h, homeErr := Home(v, function)
-		primary := s.primaryOf(v, function)
-		switch {
-		case h == nil || homeErr != nil && primary == h.Node:
-			return nil, homeErr
-		case primary == s.cfg.Self.ID:
-			body, err = s.dumpPart(ctx, function, next)
-		default:
-			body, err = requestFromPeer(ctx, s.cfg.Bulk(primary), http.MethodPost, "/state/log/"+function, bytes.NewReader(text))
-		}
-		p, answered := errors.AsType[*httpError](err)
-		if err == nil || answered && p.status != http.StatusMisdirectedRequest {
-			return body, err
-		}
-		if time.Since(began) > s.retryTimeLimit(function, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !sleepContext(ctx, maxRetryPause) {
-			return nil, err
-		}
-	}
+	return s.groups.Fetch(ctx, function, "/state/log/"+function, text, func() ([]byte, error) { return s.dumpPart(ctx, function, next) })
 }
 
 func (s *Service) serveDumpPart(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
@@ -112,13 +94,12 @@ func (s *Service) serveDumpPart(r *http.Request, _ perigee.NodeClaims) (*http.Re
 }
 
 func (s *Service) dumpPart(ctx context.Context, function string, next map[string]uint64) ([]byte, error) {
-	if _, err := s.awaitStorage(ctx); err != nil {
+	if _, err := s.groups.AwaitStorage(ctx); err != nil {
 		return nil, err
 	}
-	g := s.replicaOf(s.cfg.View(), function)
+	g := s.groups.ReplicaOf(s.cfg.View(), function)
 	if g == nil {
-		s.startConversion(function)
-		return s.legacyDumpPart(function, next)
+		return s.dumpUnconverted(function, next)
 	}
 	var header dumpHeader
 	var entries bytes.Buffer
@@ -127,7 +108,7 @@ func (s *Service) dumpPart(ctx context.Context, function string, next map[string
 		err = g.View(func(tx *store.Tx) (err error) { header, err = readDumpPart(tx, next, &entries); return err })
 	}
 	if errors.Is(err, replica.ErrNotLeader) || errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrClosed) {
-		return nil, s.storageError(function, g, err)
+		return nil, s.groups.StorageError(function, g, err)
 	} else if err != nil {
 		return nil, err
 	}
@@ -137,40 +118,6 @@ func (s *Service) dumpPart(ctx context.Context, function string, next map[string
 func encodeDumpPart(header dumpHeader, entries *bytes.Buffer) ([]byte, error) {
 	line, err := json.Marshal(header)
 	return append(append(line, '\n'), entries.Bytes()...), err
-}
-
-// legacyDumpPart reads a part from the old buckets, so that a slow or failing conversion does not prevent backups. The
-// conversion keeps the positions, so the dump can continue from the converted state.
-func (s *Service) legacyDumpPart(function string, next map[string]uint64) ([]byte, error) {
-	notYet := retryLater("%s has no current copy of the state of %s yet", s.cfg.Self.ID, function)
-	h, buckets := latestHome(s.cfg.View(), function), s.readableLegacyBuckets(function)
-	if h == nil || h.Node != s.cfg.Self.ID || len(buckets) == 0 {
-		return nil, notYet
-	}
-	header := dumpHeader{Number: nextGeneration(h), Whole: true}
-	var entries bytes.Buffer
-	var err error
-	for _, b := range buckets {
-		header.Number = max(header.Number, b.Info().Number+1)
-		one, more := dumpBucket{Name: b.Info().Name, Limits: b.Info().Limits, Next: max(next[b.Info().Name], 1)}, true
-		for more && err == nil && entries.Len() < engine.MaxValue {
-			var list []*engine.Entry
-			var rest uint64
-			list, rest, err = b.Log("", one.Next, maxKeysPerPage)
-			for _, e := range list {
-				err, one.Next = errors.Join(err, e.Write(&entries)), e.Seq+1
-			}
-			one.Entries, more = one.Entries+len(list), rest > 0
-		}
-		header.Whole = header.Whole && !more
-		header.Buckets = append(header.Buckets, one)
-	}
-	if s.replicaOf(s.cfg.View(), function) != nil { // the old buckets may have been deleted meanwhile
-		return nil, notYet
-	} else if err != nil {
-		return nil, err
-	}
-	return encodeDumpPart(header, &entries)
 }
 
 func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (dumpHeader, error) {

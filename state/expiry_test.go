@@ -53,7 +53,7 @@ func TestExpiry(t *testing.T) {
 	if keys := w.keysInOrder(""); !slices.Equal(keys, []string{"later", "renewed"}) {
 		t.Errorf("listed %q", keys)
 	}
-	w.must(w.node["fra-1"].applyUpkeep(t.Context(), w.node["fra-1"].replicaOf(w.View(), function), time.Now()))
+	w.must(w.node["fra-1"].applyUpkeep(t.Context(), w.node["fra-1"].groups.ReplicaOf(w.View(), function), time.Now()))
 	if kept := must(w.node["fra-1"].Kept(function)); kept[0].Keys != 2 {
 		t.Errorf("after the sweep: %+v", kept)
 	}

@@ -33,6 +33,9 @@ func (e *Exported) Data() []byte {
 	return e.Base64
 }
 
+// exportBarrierWait is how long an export waits for its replica to confirm that it is current.
+const exportBarrierWait = time.Second
+
 // Export writes a bucket on this node or in NATS as JSON Lines of Exported, oldest write first. id is a Kept.ID, and the
 // bucket may have any role.
 func (s *Service) Export(function, id string, w io.Writer) error {
@@ -44,7 +47,7 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		}
 		return export(natsKeyspace{stream: b}, w, map[string]bool{})
 	}
-	st, err := s.openExisting()
+	st, err := s.groups.OpenExisting()
 	if err != nil {
 		return err
 	}
@@ -58,15 +61,15 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		return export(localKeyspace{tx, buckets[i]}, w, nil)
 	}
 	if st != nil {
-		if g := st.replicaHost.Group(function); g != nil {
-			ctx, cancel := context.WithTimeout(context.Background(), primaryDownWait)
+		if g := st.Replicas.Group(function); g != nil {
+			ctx, cancel := context.WithTimeout(context.Background(), exportBarrierWait)
 			_ = g.Barrier(ctx) // ignore errors, because an export must also work on a follower and without a majority
 			cancel()
 			if err := g.View(exportIfFound); err != nil || found {
 				return err
 			}
 		}
-		unused, err := st.replicaHost.Unused()
+		unused, err := st.Replicas.Unused()
 		for _, stored := range unused {
 			if stored.Name == function && !stored.Damaged && err == nil && !found {
 				db := store.Open(stored.Dir)
@@ -77,12 +80,8 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		if err != nil || found {
 			return err
 		}
-		old, err := s.legacyBuckets(function)
-		if err != nil {
+		if found, err := s.exportUnconverted(function, id, w); err != nil || found {
 			return err
-		}
-		if i := slices.IndexFunc(old, func(b *engine.Bucket) bool { return b.ID() == id }); i >= 0 {
-			return export(natsKeyspace{stream: old[i]}, w, nil)
 		}
 	}
 	return newHTTPError(http.StatusNotFound, "%s has no bucket %q of %s: `perigee state ls` lists them", s.cfg.Self.ID, id, function)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
 // count adds to a counter from several nodes until the returned function is called. That function checks that every
@@ -90,10 +91,10 @@ func TestRequestOutlivesElection(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	var swallowed atomic.Bool
 	swallow := func(r *http.Request) bool {
-		if r.Header.Get(headerRequestID) == "" || swallowed.Swap(true) {
+		if r.Header.Get(group.HeaderRequestID) == "" || swallowed.Swap(true) {
 			return false
 		}
-		w.service("fra-1").replicaOf(w.View(), function).Resign(t.Context())
+		w.service("fra-1").groups.ReplicaOf(w.View(), function).Resign(t.Context())
 		<-r.Context().Done()
 		return true
 	}
@@ -109,8 +110,8 @@ func TestCanceledResponseIsNotUsed(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	var attempts atomic.Int64
 	delay := func(r *http.Request) bool {
-		if r.Header.Get(headerRequestID) != "" && attempts.Add(1) == 1 {
-			w.service("fra-1").replicaOf(w.View(), function).Resign(t.Context())
+		if r.Header.Get(group.HeaderRequestID) != "" && attempts.Add(1) == 1 {
+			w.service("fra-1").groups.ReplicaOf(w.View(), function).Resign(t.Context())
 			<-r.Context().Done()
 		}
 		return false
@@ -129,7 +130,9 @@ func TestRetriedWriteAppliesOnce(t *testing.T) {
 	})
 	w.start("ams-1")
 	var responses atomic.Int64
-	lose := func(r *http.Request) bool { return r.Header.Get(headerRequestID) != "" && responses.Add(1)%2 == 1 }
+	lose := func(r *http.Request) bool {
+		return r.Header.Get(group.HeaderRequestID) != "" && responses.Add(1)%2 == 1
+	}
 	w.loseResponse.Store(&lose)
 	w.want("ams-1", "POST", cartURL+"n?add=5", "", 200, "5")
 	w.want("ams-1", "PUT", cartURL+"new", "x", 204, "", "If-None-Match", "*")
@@ -165,8 +168,8 @@ func TestPromoteStandby(t *testing.T) {
 func TestPromoteAfterLostMajority(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.copied("par-1", "one")
-	group := raftGroupIDOf(w.home())
-	if w.must(w.node["par-1"].Promote(t.Context(), function, false)); raftGroupIDOf(w.home()) != group {
+	id := group.IDOf(w.home())
+	if w.must(w.node["par-1"].Promote(t.Context(), function, false)); group.IDOf(w.home()) != id {
 		t.Fatal("a working group was replaced without force")
 	}
 	w.cutOff("fra-1", true)
@@ -282,7 +285,7 @@ func TestUpgrade(t *testing.T) {
 			w.runNode(next)
 			w.want("fra-1", "PUT", key, "through the old process", 204, "")
 			w.until("the new process to lead", func() bool {
-				g := next.replicaOf(w.View(), function)
+				g := next.groups.ReplicaOf(w.View(), function)
 				return g != nil && g.Status().IsLeader
 			})
 			w.mu.Lock()
@@ -347,7 +350,7 @@ func TestPrimaryLosesData(t *testing.T) {
 func TestOnlyCopyDamaged(t *testing.T) {
 	w := newCluster(t, GuaranteeSingle, "fra-1")
 	w.want("fra-1", "PUT", cartURL+"large", strings.Repeat("x", 20_000)+"the damaged part", 204, "")
-	g := w.service("fra-1").replicaOf(w.View(), function)
+	g := w.service("fra-1").groups.ReplicaOf(w.View(), function)
 	w.until("the log to be compacted", func() bool { return g.Status().Asleep })
 	w.restart("fra-1", func(string) { w.flipBit("fra-1", "the damaged part") })
 	w.want("fra-1", "GET", cartURL+"large", "", 503, "--force")
@@ -379,7 +382,7 @@ func TestRemovedStaysInside(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
 	for id, allowed := range map[perigee.NodeID]bool{"ams-1": true, "wdc-1": false} {
-		_, err := requestFromPeer(t.Context(), link{w, id, "fra-1"}, "POST", "/state/log/"+function, strings.NewReader(`{"once":true}`))
+		_, err := group.RequestFromPeer(t.Context(), link{w, id, "fra-1"}, "POST", "/state/log/"+function, strings.NewReader(`{"once":true}`))
 		if (err == nil) != allowed {
 			t.Errorf("%s: %v", id, err)
 		}
@@ -406,16 +409,5 @@ func TestFoundedTwice(t *testing.T) {
 	w.copied(loser, "from "+string(winner))
 	if aside := w.export(loser, KeptAside); !strings.Contains(aside, "from "+string(loser)) {
 		t.Errorf("set aside: %q", aside)
-	}
-}
-
-// The new process of an upgrade knows the primary from the records before it has heard from any peer.
-func TestNewProcessWaitsForUnknownPrimary(t *testing.T) {
-	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
-	w.claim(function, &perigee.Home{Node: "ams-1", Standby: "fra-1", Number: homeNumber(nil, newGroupID(1), 2)})
-	s := New(Config{Self: claims("fra-1"), View: w.View, Upgrading: func() bool { return true }})
-	defer s.Close()
-	if limit := s.retryTimeLimit(function, &retryError{unreachable: true}); limit != failoverWait {
-		t.Errorf("a request is retried for %v, want %v", limit, failoverWait)
 	}
 }

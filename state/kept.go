@@ -3,10 +3,10 @@ package state
 import (
 	"errors"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
@@ -41,44 +41,15 @@ const (
 
 // Kept lists this node's buckets of a function, or of all functions if function is "".
 func (s *Service) Kept(function string) (list []Kept, err error) {
-	st, err := s.openExisting()
+	st, err := s.groups.OpenExisting()
 	if st == nil {
 		return nil, err
 	}
-	old, err := s.legacyBuckets(function)
-	if err != nil {
-		return nil, err
-	}
-	if list, err = s.listDatabaseBuckets(st, function); err != nil {
-		return nil, err
-	}
-	for _, b := range old {
-		size, err := b.Size()
-		if err != nil || slices.ContainsFunc(list, func(k Kept) bool { return k.ID == b.ID() }) {
-			continue // the bucket has just been converted to the new format
-		}
-		info := b.Info()
-		k := Kept{
-			Function: info.Function, Bucket: info.Name, Node: s.cfg.Self.ID, ID: b.ID(), Role: KeptCopy, Keys: size.Keys, Bytes: size.Bytes,
-			Since: time.Unix(info.Since, 0).UTC(), Number: info.Number, Limits: info.Limits,
-		}
-		switch {
-		case info.Role == legacyRoleSetAside:
-			k.Role = KeptAside
-		case info.Role == legacyRolePrimary:
-			k.Role = KeptHome
-		case info.Partial:
-			k.Role = KeptPartial
-		case info.Noted > 0:
-			k.Whole = time.Unix(info.Noted, 0).UTC()
-		}
-		list = append(list, k)
-	}
-	return list, nil
+	return s.withUnconverted(function, func() ([]Kept, error) { return s.listDatabaseBuckets(st, function) })
 }
 
-func (s *Service) listDatabaseBuckets(st *storage, function string) (list []Kept, err error) {
-	for _, g := range st.replicaHost.Groups() {
+func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list []Kept, err error) {
+	for _, g := range st.Replicas.Groups() {
 		if function != "" && g.Name() != function {
 			continue
 		}
@@ -99,7 +70,7 @@ func (s *Service) listDatabaseBuckets(st *storage, function string) (list []Kept
 			list = append(list, k)
 		}
 	}
-	unused, err := st.replicaHost.Unused()
+	unused, err := st.Replicas.Unused()
 	for _, stored := range unused {
 		if !stored.Damaged && (function == "" || stored.Name == function) {
 			list = append(list, s.setAsideBuckets(stored)...)
@@ -149,5 +120,5 @@ func (s *Service) serveBucketList(r *http.Request, _ perigee.NodeClaims) (*http.
 	if err != nil {
 		return nil, err
 	}
-	return respondJSON(r, list)
+	return group.RespondJSON(r, list)
 }

@@ -26,7 +26,7 @@ func TestRemoved(t *testing.T) {
 	w.ask("fra-1", "PUT", key, "one")
 	now := time.Now()
 	kept := func() Kept {
-		if err := s.applyUpkeep(t.Context(), s.replicaOf(w.View(), function), now); err != nil {
+		if err := s.applyUpkeep(t.Context(), s.groups.ReplicaOf(w.View(), function), now); err != nil {
 			t.Fatal(err)
 		}
 		list, err := s.Kept(function)
@@ -127,7 +127,7 @@ func TestRestore(t *testing.T) {
 	again.run()
 	again.until("a home", func() bool { return len(again.View().Desired.Homes[function]) > 0 })
 	old, next := again.want("mad-1", "GET", key, "", 200, "one").Get("Etag"), again.want("mad-1", "PUT", key, "two", 204, "").Get("Etag")
-	if settings := again.service("mad-1").replicaOf(again.View(), function).Status().Settings; old != `"1-1"` || next != `"2-2"` || settings.Async {
+	if settings := again.service("mad-1").groups.ReplicaOf(again.View(), function).Status().Settings; old != `"1-1"` || next != `"2-2"` || settings.Async {
 		t.Errorf("restored ETag %s, next ETag %s, %+v", old, next, settings)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
@@ -64,7 +65,7 @@ func (b bucketReader) serveListByKey(r *http.Request) (*http.Response, error) {
 	for _, e := range list {
 		out.Keys = append(out.Keys, keyWithMediaType{toListedKey(e), e.Type})
 	}
-	return respondJSON(r, out)
+	return group.RespondJSON(r, out)
 }
 
 func (k natsKeyspace) scanKeys(prefix, from string, limit int) (list []*store.Entry, next string, err error) {
@@ -125,7 +126,7 @@ func (x *keyIndex) update(k keyspace, directory string, deadline time.Time) erro
 		}
 		x.nextLogPosition = next
 	}
-	return &httpError{http.StatusServiceUnavailable, "the bucket's keys are still being indexed: repeat the request"}
+	return newHTTPError(http.StatusServiceUnavailable, "the bucket's keys are still being indexed: repeat the request")
 }
 
 // apply merges changes into the sorted keys.

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
@@ -80,7 +81,7 @@ func (b bucketReader) serveList(r *http.Request) (*http.Response, error) {
 	if at.logPosition > 0 {
 		out.Next = at.String()
 	}
-	return respondJSON(r, out)
+	return group.RespondJSON(r, out)
 }
 
 // listCursor is the position of a listing.

@@ -6,50 +6,25 @@ import (
 	"errors"
 	"net/http"
 	"slices"
-	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
-	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// serveLocal makes one attempt to serve a request as the primary.
-func (s *Service) serveLocal(function, bucket string, r *http.Request) (*http.Response, error) {
-	if _, err := s.open(); errors.Is(err, engine.ErrLocked) {
-		return s.forwardToOtherProcess(function, bucket, r)
-	} else if err != nil {
+// servePrimary makes one attempt to serve a request as the primary. It implements group.Kind.Serve.
+func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.Call) (*http.Response, error) {
+	if !c.ReadOnly {
+		return s.serveWrite(ctx, g, c.Function, c.Name, c.Request)
+	}
+	if err := g.Barrier(ctx); err != nil {
 		return nil, err
 	}
-	v := s.cfg.View()
-	if rule, ok := mayStore(v, function, s.cfg.Self); !ok {
-		return nil, retryLater("the state of %s is leaving %s, which its placement no longer allows (%s)", function, s.cfg.Self.ID, rule)
-	}
-	if p := v.Observed.Nodes[s.cfg.Self.ID]; p != nil && p.Twin != "" {
-		return nil, retryLater("%s serves no state, because the machine at %s runs a copy of its data directory: stop one of them", s.cfg.Self.ID, p.Twin)
-	}
-	g := s.replicaOf(v, function)
-	if g == nil {
-		return s.serveWithoutReplica(v, function, bucket, r)
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
-	defer cancel()
-	var resp *http.Response
-	var err error
-	if !isRead(r) {
-		resp, err = s.serveWrite(ctx, g, function, bucket, r)
-	} else if err = g.Barrier(ctx); err == nil {
-		resp, err = s.serveRead(g, function, bucket, r)
-	}
-	if _, final := errors.AsType[*httpError](err); err == nil || final {
-		return resp, err
-	}
-	if r.Context().Err() != nil {
-		return nil, context.Cause(r.Context())
-	}
-	return nil, s.storageError(function, g, err)
+	return s.serveRead(g, c)
 }
 
-func (s *Service) serveRead(g *replica.Group, function, bucket string, r *http.Request) (resp *http.Response, err error) {
+func (s *Service) serveRead(g *replica.Group, c *group.Call) (resp *http.Response, err error) {
+	function, bucket, r := c.Function, c.Name, c.Request
 	err = g.View(func(tx *store.Tx) error {
 		keys := localKeyspace{tx, tx.Bucket(bucket)}
 		if keys.bucket == nil { // a bucket does not exist in the database until its first write
@@ -72,20 +47,10 @@ func (s *Service) serveWrite(ctx context.Context, g *replica.Group, function, bu
 	if err != nil {
 		return nil, err
 	}
-	if n, err := hex.Decode(c.ID[:], []byte(r.Header.Get(headerRequestID))); err != nil || n != len(c.ID) {
-		return nil, badRequest("invalid %s header", headerRequestID)
+	if n, err := hex.Decode(c.ID[:], []byte(r.Header.Get(group.HeaderRequestID))); err != nil || n != len(c.ID) {
+		return nil, badRequest("invalid %s header", group.HeaderRequestID)
 	}
-	if r.Method != http.MethodDelete && c.Grows() && g.Status().IsLeader {
-		if err := s.checkSpace(g.Status()); err != nil {
-			return nil, err
-		}
-	}
-	for _, m := range g.Status().Members { // the group may not have seen a change of placement yet
-		if _, ok := mayStoreOn(s.cfg.View(), function, m.Node); !ok {
-			return nil, replica.ErrNotLeader
-		}
-	}
-	result, err := g.Propose(ctx, c)
+	result, err := s.groups.Write(ctx, g, c, r.Method != http.MethodDelete && c.Grows())
 	switch {
 	case err != nil:
 		return nil, err
@@ -115,26 +80,4 @@ func (s *Service) commandFor(g *replica.Group, function, bucket string, r *http.
 	op, err := parseWrite(r)
 	op.Bucket, op.Limits = bucket, limits
 	return &store.Command{Ops: []store.Op{op}}, err
-}
-
-// checkSpace returns an error unless this node and a majority of the voters have room for new data.
-func (s *Service) checkSpace(status replica.Status) error {
-	if err := s.cfg.Full(); err != nil {
-		return newHTTPError(http.StatusInsufficientStorage, "%s, the primary of this bucket, takes no writes: %v", s.cfg.Self.ID, err)
-	}
-	full := slices.DeleteFunc(slices.Clone(status.Members), func(m replica.Member) bool {
-		return !m.Voter || m.Node == s.cfg.Self.ID || !slices.Contains(status.Target.Full, m.Node)
-	})
-	if len(full) > 0 && len(full) >= (status.Voters()+1)/2 {
-		return newHTTPError(http.StatusInsufficientStorage, "most replicas of this bucket have a full disk, such as %s: free space there", full[0].Node)
-	}
-	return nil
-}
-
-// propose applies operations that this node issues as the primary.
-func propose(ctx context.Context, g *replica.Group, ops ...store.Op) error {
-	ctx, cancel := context.WithTimeout(ctx, failoverWait)
-	defer cancel()
-	_, err := g.Propose(ctx, &store.Command{ID: store.NewRequestID(time.Now()), Ops: ops})
-	return err
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -84,7 +85,7 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 		if k.bucket != nil {
 			counts = k.tx.Counts(k.bucket)
 		}
-		return respondJSON(r, counts)
+		return group.RespondJSON(r, counts)
 	}
 	from, err := strconv.ParseUint(q.Get("from"), 10, 64)
 	if err != nil {
@@ -201,7 +202,7 @@ func (s *Service) News(function string) <-chan struct{} { return s.Written(funct
 // Written returns a channel that is closed after the next write to a bucket. It returns nil if this node has no replica,
 // and during an upgrade, while the previous process may still be delivering messages.
 func (s *Service) Written(function, name string) <-chan struct{} {
-	if g := s.replicaOf(s.cfg.View(), function); g != nil && !s.upgrading() {
+	if g := s.groups.ReplicaOf(s.cfg.View(), function); g != nil && !s.groups.Upgrading() {
 		return g.Written(name)
 	}
 	return nil

@@ -13,12 +13,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
-
-// headerRequestID carries the store.RequestID of a write between nodes, in hexadecimal.
-const headerRequestID = "Perigee-Request-Id"
 
 // Do serves a request to a bucket, at the primary or from a copy if the request allows that. It returns a response even
 // if it returns an error.
@@ -27,7 +25,7 @@ func (s *Service) Do(function, bucket string, r *http.Request) (*http.Response, 
 	if err == nil {
 		return resp, nil
 	}
-	if _, expected := errors.AsType[*httpError](err); !expected && r.Context().Err() == nil {
+	if _, expected := errors.AsType[*group.StatusError](err); !expected && r.Context().Err() == nil {
 		s.log.Error("bucket request failed", "function", function, "bucket", bucket, "err", err)
 	}
 	return errorResponse(r, err), err
@@ -48,7 +46,7 @@ func (s *Service) do(function, bucket string, r *http.Request) (*http.Response, 
 			r.Header = http.Header{}
 		}
 		id := store.NewRequestID(time.Now())
-		r.Header.Set(headerRequestID, hex.EncodeToString(id[:]))
+		r.Header.Set(group.HeaderRequestID, hex.EncodeToString(id[:]))
 		if err := moveTTLToMediaType(r); err != nil {
 			return nil, err
 		}

@@ -2,12 +2,12 @@ package state
 
 import (
 	"cmp"
-	"encoding/json"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
@@ -78,13 +78,5 @@ func (b bucketReader) serveHistory(r *http.Request, key string) (*http.Response,
 			out.Keys = append(out.Keys, toListedKey(e))
 		}
 	}
-	return respondJSON(r, out)
-}
-
-func respondJSON(r *http.Request, v any) (*http.Response, error) {
-	body, err := json.Marshal(v)
-	if err != nil {
-		return nil, err
-	}
-	return respond(r, http.StatusOK, http.Header{"Content-Type": {"application/json"}}, append(body, '\n')), nil
+	return group.RespondJSON(r, out)
 }

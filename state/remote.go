@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -45,7 +46,7 @@ func (s *Service) declaredInNATS(ctx context.Context, function, name string) *pe
 
 // openRemote returns a bucket in the operator's cluster.
 func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*engine.RemoteBucket, error) {
-	if rule, ok := mayStore(s.cfg.View(), function, s.cfg.Self); !ok {
+	if rule, ok := group.MayStore(s.cfg.View(), function, s.cfg.Self); !ok {
 		return nil, newHTTPError(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through an allowed node", s.cfg.Self.ID, function, rule)
 	}
 	if len(s.cfg.NATS.Servers) == 0 {
@@ -74,7 +75,7 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 	} else if err == nil {
 		resp, err = serveRemoteWrite(b, r)
 	}
-	if _, expected := errors.AsType[*httpError](err); err == nil || expected {
+	if _, expected := errors.AsType[*group.StatusError](err); err == nil || expected {
 		return resp, err
 	}
 	if errors.Is(err, engine.ErrTooLarge) {
@@ -153,7 +154,7 @@ func writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (sto
 			result.Version = e.Version
 			return result, failure, err
 		}
-		if !sleepContext(ctx, rand.N(delay)) {
+		if !group.Sleep(ctx, rand.N(delay)) {
 			return result, failure, context.Cause(ctx)
 		}
 	}

@@ -127,7 +127,7 @@ func TestRemote(t *testing.T) {
 	fra := w.node["fra-1"]
 	var export strings.Builder
 	w.must(fra.Export(function, "perigee_shop_cart", &export))
-	if kept := must(fra.KeptInNATS(&w.View().Desired.Functions[function].Live.Manifest)); len(kept) != 3 || strings.Count(export.String(), `"key":"sum"`) != 1 || fra.storage.Load() != nil {
+	if kept := must(fra.KeptInNATS(&w.View().Desired.Functions[function].Live.Manifest)); len(kept) != 3 || strings.Count(export.String(), `"key":"sum"`) != 1 || pathExists(fra.cfg.Dir) {
 		t.Errorf("listed %v, exported %.200s", kept, &export)
 	}
 

@@ -1,10 +1,6 @@
 package state
 
 import (
-	"bytes"
-	"errors"
-	"fmt"
-	"io"
 	"math"
 	"net/http"
 	"net/url"
@@ -12,6 +8,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
 // MaxKey is the maximum length of a key in bytes.
@@ -43,21 +41,13 @@ func checkKey(key string) error {
 	return nil
 }
 
-// httpError is an error with an HTTP status.
-type httpError struct {
-	status int
-	text   string
-}
-
 func newHTTPError(status int, format string, args ...any) error {
-	return &httpError{status, fmt.Sprintf(format, args...)}
+	return group.Errorf(status, format, args...)
 }
 
 func badRequest(format string, args ...any) error {
 	return newHTTPError(http.StatusBadRequest, format, args...)
 }
-
-func (p *httpError) Error() string { return p.text }
 
 // entityTags returns the tags in an If-Match or If-None-Match header.
 func entityTags(h http.Header, name string) (tags []string) {
@@ -91,29 +81,8 @@ func maxStale(r *http.Request) (time.Duration, bool) {
 	return 0, false
 }
 
-// respond builds a response. Its Content-Length is that of body, also for a HEAD request.
 func respond(r *http.Request, status int, h http.Header, body []byte) *http.Response {
-	resp := &http.Response{
-		Status: strconv.Itoa(status) + " " + http.StatusText(status), StatusCode: status, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: h, Trailer: http.Header{}, ContentLength: int64(len(body)), Body: http.NoBody, Request: r,
-	}
-	if status != http.StatusNoContent && status != http.StatusNotModified {
-		h.Set("Content-Length", strconv.Itoa(len(body)))
-		if r.Method != http.MethodHead && len(body) > 0 {
-			resp.Body = io.NopCloser(bytes.NewReader(body))
-		}
-	}
-	return resp
+	return group.Respond(r, status, h, body)
 }
 
-func errorResponse(r *http.Request, err error) *http.Response {
-	status, h := http.StatusInternalServerError, http.Header{"Content-Type": {"text/plain; charset=utf-8"}}
-	if p, ok := errors.AsType[*httpError](err); ok {
-		status = p.status
-	} else if retry, ok := errors.AsType[*retryError](err); ok {
-		if status = http.StatusMisdirectedRequest; retry.primary != "" {
-			h.Set(headerPrimary, string(retry.primary))
-		}
-	}
-	return respond(r, status, h, []byte(err.Error()+"\n"))
-}
+func errorResponse(r *http.Request, err error) *http.Response { return group.ErrorResponse(r, err) }

@@ -11,65 +11,32 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// AwaitsRestore reports whether a function has had state, but no node is its primary. A deploy chooses the primary
-// before it records the revision, so this only happens in a cluster that was restored from a backup.
-func AwaitsRestore(v *perigee.View, function string) bool {
-	fn := v.Desired.Functions[function]
-	keeps := func(r *perigee.Revision) bool { return r.Manifest.KeepsState() }
-	return fn != nil && len(v.Desired.Homes[function]) == 0 && (keeps(fn.Live) || slices.ContainsFunc(fn.Kept, keeps))
-}
-
-// Lost reports whether both the primary and the standby of a function's state were removed from the cluster.
-func Lost(v *perigee.View, function string) bool {
-	h := latestHome(v, function)
-	return h != nil && primaryAndStandbyRemoved(v, h)
-}
-
-func primaryAndStandbyRemoved(v *perigee.View, h *perigee.Home) bool {
-	return v.Desired.Revoked[h.Node] && (h.Standby == "" || v.Desired.Revoked[h.Standby])
-}
-
-// LostHere reports whether this node should have the only copy of a function's state, and that copy is missing or
-// damaged. Restore accepts such a function too.
-func (s *Service) LostHere(function string) bool {
-	v := s.cfg.View()
-	h := latestHome(v, function)
-	if h == nil || h.Node != s.cfg.Self.ID || isLegacyHome(h) || h.Standby != "" && !v.Desired.Revoked[h.Standby] {
-		return false
-	}
-	if _, err := s.openExisting(); err != nil {
-		return false
-	}
-	g := s.replicaOf(v, function)
-	return g == nil && !s.legacy.hasUnconvertedData.Load() || g != nil && errors.Is(g.Status().Fault, store.ErrDamaged)
-}
-
 // Restore loads a function's dump into the running node and makes the node its primary. next returns the parts that Dump
 // produced, then io.EOF. Without any parts, the function starts with empty buckets. Restore never replaces state that
 // is in use, and nothing is visible until the whole dump is on disk.
 func (s *Service) Restore(ctx context.Context, function string, next func() ([]byte, error)) error {
-	st, err := s.awaitStorage(ctx)
+	st, err := s.groups.AwaitStorage(ctx)
 	if err != nil {
 		return err
 	}
 	if err := s.checkRestorable(function); err != nil {
 		return err
 	}
-	db, err := st.replicaHost.Stage()
+	db, err := st.Replicas.Stage()
 	if err != nil {
 		return err
 	}
-	defer st.replicaHost.Discard(db)
+	defer st.Replicas.Discard(db)
 	for {
 		part, err := next()
 		if err == io.EOF {
@@ -90,11 +57,11 @@ func (s *Service) Restore(ctx context.Context, function string, next func() ([]b
 
 func (s *Service) checkRestorable(function string) error {
 	v := s.cfg.View()
-	if rule, ok := mayStore(v, function, s.cfg.Self); !ok {
+	if rule, ok := group.MayStore(v, function, s.cfg.Self); !ok {
 		return fmt.Errorf("%s may not store the state of %s (%s)", s.cfg.Self.ID, function, rule)
 	}
-	h := latestHome(v, function)
-	if h != nil && !primaryAndStandbyRemoved(v, h) && !s.LostHere(function) || h == nil && (s.replicaOf(v, function) != nil || pathExists(restoredPath(s.cfg.Dir, function))) {
+	h := group.LatestHome(v, function)
+	if h != nil && !Lost(v, function) && !s.LostHere(function) || h == nil && (s.groups.ReplicaOf(v, function) != nil || pathExists(restoredPath(s.cfg.Dir, function))) {
 		return fmt.Errorf("the state of %s still has a primary or a standby and was not replaced: see `perigee state ls %s`", function, function)
 	}
 	return nil
@@ -105,18 +72,18 @@ func pathExists(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-func (s *Service) createGroupFromDump(ctx context.Context, st *storage, function string, db *store.DB) error {
-	generation := nextGeneration(latestHome(s.cfg.View(), function))
+func (s *Service) createGroupFromDump(ctx context.Context, st *group.Storage, function string, db *store.DB) error {
+	generation := group.NextGeneration(group.LatestHome(s.cfg.View(), function))
 	if err := db.View(func(tx *store.Tx) error {
-		generation = max(generation, tx.Settings().Number%(1<<groupIDRandomBits))
+		generation = max(generation, tx.Settings().Number%group.GenerationLimit)
 		return nil
 	}); err != nil {
 		return err
 	}
-	if err := s.createGroup(st, function, generation, db); err != nil {
+	if err := s.groups.CreateGroup(st, function, generation, db); err != nil {
 		return err
 	}
-	return s.announceNewGroup(ctx, function)
+	return s.groups.AnnounceNewGroup(ctx, function)
 }
 
 // loadDumpPart adds a part of a dump to a database that is not in service yet.
@@ -163,7 +130,7 @@ type Restorer struct {
 func OpenRestorer(dir string) (*Restorer, error) {
 	r := &Restorer{dir: dir, databases: map[string]*store.DB{}}
 	var err error
-	if r.lock, err = lockDir(dir); err == nil {
+	if r.lock, err = group.LockDir(dir); err == nil {
 		err = os.MkdirAll(filepath.Join(dir, restoredDir), 0o700)
 	}
 	return r, err
@@ -209,15 +176,15 @@ func (r *Restorer) add(function string, part []byte) error {
 }
 
 // startRestoredGroups starts the databases that a Restorer has written.
-func (s *Service) startRestoredGroups(ctx context.Context, st *storage) error {
+func (s *Service) startRestoredGroups(ctx context.Context, st *group.Storage) error {
 	entries, _ := os.ReadDir(filepath.Join(s.cfg.Dir, restoredDir)) // usually there is no such directory
 	var errs []error
 	for _, e := range entries {
 		v, function := s.cfg.View(), e.Name()
 		db := store.Open(restoredPath(s.cfg.Dir, function))
 		switch {
-		case latestHome(v, function) != nil:
-			errs = append(errs, st.replicaHost.KeepAside(function, db))
+		case group.LatestHome(v, function) != nil:
+			errs = append(errs, st.Replicas.KeepAside(function, db))
 		case v.Desired.Functions[function] != nil:
 			errs = append(errs, s.createGroupFromDump(ctx, st, function, db))
 		}

@@ -1,10 +1,9 @@
 // Package state stores the buckets, queues and trigger records of functions. A guest reaches a bucket at
 // http://BUCKET.state.internal/KEY from any node.
 //
-// Each function has one database (package internal/storage/store), replicated by one Raft group (package internal/storage/replica) among
-// the nodes that its placement allows. This package gives requests their meaning, routes them to the group's leader,
-// chooses the members, and converts the data of earlier releases. The leader is called the primary or the home. It
-// announces itself in a Home record, which is only a routing hint: a request that reaches another node is redirected.
+// This package gives bucket requests their meaning, and dumps and restores buckets. It stores them in the function's
+// replica group (package internal/storage/group), which routes each request to the primary and handles failover. The
+// primary is also called the home.
 //
 // New starts nothing. The replicas start with the first request or with Run, and Close ends them.
 package state
@@ -15,10 +14,10 @@ import (
 	"log/slog"
 	"net/http"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state/engine"
 )
@@ -55,21 +54,13 @@ type Config struct {
 
 // Service is one node's part in the state of all functions. Its methods are safe for concurrent use.
 type Service struct {
-	cfg              Config
-	log              *slog.Logger
-	nats             *engine.Remote
-	listings         keyListingCache
-	jobs             backgroundJobs
-	legacy           legacyData
-	changedFunctions changedFunctionSet
-
-	storage              atomic.Pointer[storage] // nil until the directory is open
-	shuttingDown         atomic.Bool             // the node is shutting down and is transferring its leaderships (HandOn)
-	handingToNextProcess atomic.Bool             // an upgrade is handing the state directory to the next process (Release)
-	dirReleased          atomic.Bool             // the directory belongs to the next process
-
-	openMu sync.Mutex // held while the directory is opened or closed; guards closed
-	closed bool
+	cfg         Config
+	log         *slog.Logger
+	nats        *engine.Remote
+	listings    keyListingCache
+	groups      *group.Service
+	kind        *group.Kind
+	unconverted unconvertedData
 
 	setAsideMu    sync.Mutex        // guards asides
 	setAsideCache map[string][]Kept // buckets of the databases that were set aside, by directory
@@ -78,37 +69,19 @@ type Service struct {
 // New returns a Service. It starts nothing.
 func New(c Config) *Service {
 	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default()), nats: engine.NewRemote(c.NATS.RemoteConfig)}
-	s.jobs.ctx, s.jobs.cancel = context.WithCancel(context.Background())
-	s.changedFunctions.signal = make(chan struct{}, 1)
+	s.kind = s.newKind()
+	s.groups = group.New(group.Config{
+		Dir: c.Dir, Socket: c.Socket, Self: c.Self, View: c.View, Watch: c.Watch, Control: c.Control, Bulk: c.Bulk, Peer: c.Peer,
+		Claim: c.Claim, Full: c.Full, RTT: c.RTT, Upgrading: c.Upgrading, Logger: s.log,
+		Fallback: s.fallbackManifest, Legacy: s.newLegacyReader,
+	})
+	s.kind.Routes = s.peerRoutes()
+	s.groups.Register(s.kind)
 	return s
 }
 
 // Close stops the replicas and closes their files. Later requests are refused.
 func (s *Service) Close() {
-	s.closeStorage()
+	s.groups.Close()
 	s.nats.Close()
-}
-
-func (s *Service) upgrading() bool { return s.cfg.Upgrading != nil && s.cfg.Upgrading() }
-
-// Found creates the state of a function on this node, unless it has a primary already.
-func (s *Service) Found(ctx context.Context, function string) error {
-	if len(s.cfg.View().Desired.Homes[function]) > 0 {
-		return nil
-	}
-	st, err := s.awaitStorage(ctx)
-	if err != nil {
-		return err
-	}
-	if st.replicaHost.Group(function) == nil {
-		db, err := st.replicaHost.Stage()
-		if err != nil {
-			return err
-		}
-		defer st.replicaHost.Discard(db)
-		if err := s.createGroup(st, function, 1, db); err != nil && st.replicaHost.Group(function) == nil { // if a group exists, a concurrent deploy created it first
-			return err
-		}
-	}
-	return s.announceNewGroup(ctx, function)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
@@ -18,37 +19,28 @@ const (
 	// expirySweepDelay batches the deletion of expired entries, so that a steady trickle of them does not cause
 	// constant Raft writes.
 	expirySweepDelay = 10 * time.Second
-	// damagedCopyRetention is how long a damaged database is kept on a node that does not receive a replacement.
-	damagedCopyRetention = 7 * 24 * time.Hour
 )
 
 // startUpkeep starts a job that updates a function's bucket settings and deletes expired entries, if either is due. It
-// runs on the primary.
-func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Time, last upkeepState) upkeepState {
+// implements group.Kind.Upkeep.
+func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) (next time.Time) {
 	function := g.Name()
-	next := upkeepState{appliedLogIndex: g.Status().Applied, rollingOut: r.fallbackManifest(v, v.Desired.Functions[function]) != nil}
-	if last.rollingOut && !next.rollingOut { // no record marks the end of a rollout, which may change the replication mode
-		if st := r.storage.Load(); st != nil {
-			st.replicaHost.Replan()
-		}
-	}
 	summary, err := g.Summary()
 	if err != nil {
 		return next // the replica reports its own faults
 	}
 	if !summary.NextSweep.IsZero() {
-		next.nextCheckAt = summary.NextSweep.Add(expirySweepDelay)
+		next = summary.NextSweep.Add(expirySweepDelay)
 	}
-	if len(r.bucketChanges(v, function, summary.Buckets, now)) == 0 && (next.nextCheckAt.IsZero() || now.Before(next.nextCheckAt)) {
+	if len(s.bucketChanges(v, function, summary.Buckets, now)) == 0 && (next.IsZero() || now.Before(next)) {
 		return next
 	}
-	r.jobs.start("upkeep", function, func(ctx context.Context) {
-		if err := r.applyUpkeep(ctx, g, now); err != nil && ctx.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
-			r.log.Warn("cannot update buckets or delete expired keys; retrying", "function", function, "err", err)
+	s.groups.StartJob("upkeep", function, func(ctx context.Context) {
+		if err := s.applyUpkeep(ctx, g, now); err != nil && ctx.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
+			s.log.Warn("cannot update buckets or delete expired keys; retrying", "function", function, "err", err)
 		}
 	})
-	next.nextCheckAt = now // check again on the next pass whether the job succeeded
-	return next
+	return now // check again on the next pass whether the job succeeded
 }
 
 func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Time) error {
@@ -64,7 +56,7 @@ func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Ti
 		if len(ops) == 0 {
 			return nil
 		}
-		if err := propose(ctx, g, ops...); err != nil {
+		if err := group.Propose(ctx, g, ops...); err != nil {
 			return err
 		}
 	}
@@ -100,20 +92,4 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 		}
 	}
 	return ops
-}
-
-// cleanUp deletes damaged copies that are no longer needed, and starts the databases of an offline restore.
-func (s *Service) cleanUp(ctx context.Context, st *storage) {
-	unused, err := st.replicaHost.Unused()
-	v := s.cfg.View()
-	for _, stored := range unused {
-		h := latestHome(v, stored.Name)
-		_, allowed := mayStore(v, stored.Name, s.cfg.Self)
-		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || time.Since(stored.Since) > damagedCopyRetention) {
-			err = errors.Join(err, st.replicaHost.Delete(stored.Dir))
-		}
-	}
-	if err := errors.Join(err, s.startRestoredGroups(ctx, st)); err != nil && ctx.Err() == nil {
-		s.log.Warn("maintenance of the state directory failed; retrying", "err", err)
-	}
 }

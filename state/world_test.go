@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -63,11 +64,6 @@ func newWorld(t testing.TB, buckets map[string]perigee.Bucket, nodes ...perigee.
 		w.start(id)
 	}
 	return w
-}
-
-func claims(id perigee.NodeID) perigee.NodeClaims {
-	region, _, _ := strings.Cut(string(id), "-")
-	return perigee.NodeClaims{ID: id, Region: perigee.Region(region)}
 }
 
 type peerKey struct{}
@@ -168,12 +164,18 @@ func (w *world) must(err error) {
 	}
 }
 
-func (w *world) home() *perigee.Home { return latestHome(w.View(), function) }
+func (w *world) home() *perigee.Home { return group.LatestHome(w.View(), function) }
 
 func (w *world) cutOff(id perigee.NodeID, cut bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.cut[id] = cut
+}
+
+func (w *world) setFull(id perigee.NodeID, full bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.full[id] = full
 }
 
 // changeFunction replaces the function's live revision and placement by changed copies.
@@ -336,4 +338,23 @@ func (w *world) ask(from perigee.NodeID, method, url, body string, header ...str
 		w.t.Fatal(err)
 	}
 	return resp.StatusCode, text.String(), resp.Header
+}
+
+func claims(id perigee.NodeID) perigee.NodeClaims {
+	region, _, _ := strings.Cut(string(id), "-")
+	return perigee.NodeClaims{ID: id, Region: perigee.Region(region)}
+}
+
+// checkedReader fails as soon as check does.
+type checkedReader struct {
+	io.Reader
+	check func() error
+}
+
+func (r checkedReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if err := r.check(); err != nil {
+		return 0, err
+	}
+	return n, err
 }

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"os"
 	"syscall"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
 // ErrLocked is returned if another process is using the directory.
-var ErrLocked = errors.New("the directory is locked by another process")
+var ErrLocked = group.ErrLocked
 
 // lockFile takes an exclusive lock on a file. Two servers that share a directory would lose writes.
 func lockFile(path string) (*os.File, error) {

@@ -1,4 +1,4 @@
-package state
+package group
 
 import (
 	"context"
@@ -33,13 +33,13 @@ func (s *Service) Release() {
 		ctx, cancel := context.WithTimeout(context.Background(), leadershipTransferTimeout)
 		defer cancel()
 		var all sync.WaitGroup
-		for _, g := range st.replicaHost.Groups() {
+		for _, g := range st.Replicas.Groups() {
 			all.Go(func() { g.Resign(ctx) })
 		}
 		all.Wait()
 	}
 	s.dirReleased.Store(true)
-	s.closeStorage()
+	s.Close()
 }
 
 func (s *Service) listenForOtherProcess() *http.Server {
@@ -61,9 +61,11 @@ func (s *Service) listenForOtherProcess() *http.Server {
 		return peer, json.Unmarshal([]byte(r.Header.Get(headerPeer)), &peer) == nil
 	})
 	guests := http.NewServeMux()
-	guests.HandleFunc("/{number}/{function}/{bucket}", func(w http.ResponseWriter, r *http.Request) {
-		writeResponseOf(w, r, func() (*http.Response, error) { return s.serveOtherProcess(r) })
-	})
+	for _, k := range s.kinds {
+		guests.HandleFunc(k.ProcessPath+"/{number}/{function}/{name}", func(w http.ResponseWriter, r *http.Request) {
+			writeResponseOf(w, r, func() (*http.Response, error) { return receive(r, k.FromProcess) })
+		})
+	}
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(headerPeer) == "" {
 			guests.ServeHTTP(w, r)
@@ -83,38 +85,27 @@ func (s *Service) stopListening(server *http.Server) {
 	}
 }
 
-func (s *Service) serveOtherProcess(r *http.Request) (*http.Response, error) {
-	function, bucket := r.PathValue("function"), r.PathValue("bucket")
-	r, err := receiveForwarded(r)
-	if err != nil {
-		return nil, err
-	}
-	if r.Header.Get(headerRequestID) == "" {
-		return s.do(function, bucket, r)
-	}
-	return s.route(function, bucket, r)
-}
-
 func (s *Service) otherProcess() http.RoundTripper {
 	return &http.Transport{DisableKeepAlives: true, DisableCompression: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", s.cfg.Socket)
 	}}
 }
 
-// forwardToOtherProcess sends a bucket request to the process that owns the directory.
-func (s *Service) forwardToOtherProcess(function, bucket string, r *http.Request) (*http.Response, error) {
-	h, toPredecessor := latestHome(s.cfg.View(), function), !s.dirReleased.Load()
-	if h == nil || toPredecessor && (needsCurrentRelease(r) || !isLegacyHome(h)) {
-		return nil, retryLater("%s is being upgraded", s.cfg.Self.ID)
+// forwardToOtherProcess sends a call to the process that owns the directory.
+func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
+	r := c.Request
+	h, toPredecessor := LatestHome(s.cfg.View(), c.Function), !s.dirReleased.Load()
+	if h == nil || toPredecessor && (c.Kind.NewFeatures(r) != "" || !IsLegacyHome(h)) {
+		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
 	}
-	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("/%d/%s/%s", h.Number, function, bucket), r))
+	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("%s/%d/%s/%s", c.Kind.ProcessPath, h.Number, c.Function, c.Name), c))
 	if err == nil {
 		resp.Request = r
 		return checkRedirect(resp)
 	}
-	failure := retryLater("%s is being upgraded, and the process that has the state did not answer: %v", s.cfg.Self.ID, err)
-	if dial, ok := errors.AsType[*net.OpError](err); toPredecessor && !isRead(r) && !(ok && dial.Op == "dial") {
-		return nil, unavailableError(r, errors.New(failure.text)) // the write cannot be retried, because an earlier release does not deduplicate by request ID
+	failure := RetryLater("%s is being upgraded, and the process that has the state did not answer: %v", s.cfg.Self.ID, err)
+	if dial, ok := errors.AsType[*net.OpError](err); toPredecessor && !c.ReadOnly && !(ok && dial.Op == "dial") {
+		return nil, UnavailableError(c, failure) // the write cannot be retried, because an earlier release does not deduplicate by request ID
 	}
 	return nil, failure
 }
@@ -129,10 +120,10 @@ func (s *Service) relayToSuccessor(r *http.Request, peer perigee.NodeClaims) (*h
 	out.RequestURI, out.URL.Scheme, out.URL.Host, out.Host = "", "http", "perigee", "perigee"
 	out.Header.Set(headerPeer, string(claims))
 	resp, err := s.otherProcess().RoundTrip(out)
-	if dial, ok := errors.AsType[*net.OpError](err); err != nil && (ok && dial.Op == "dial" || isRead(r) || r.Header.Get(headerRequestID) != "") {
-		return nil, retryLater("%s is being upgraded", s.cfg.Self.ID)
+	if dial, ok := errors.AsType[*net.OpError](err); err != nil && (ok && dial.Op == "dial" || r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get(HeaderRequestID) != "") {
+		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
 	} else if err != nil {
-		return nil, newHTTPError(http.StatusServiceUnavailable, "%s is being upgraded, and its new process did not answer: %v", s.cfg.Self.ID, err)
+		return nil, Errorf(http.StatusServiceUnavailable, "%s is being upgraded, and its new process did not answer: %v", s.cfg.Self.ID, err)
 	}
 	return resp, nil
 }

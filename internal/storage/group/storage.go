@@ -1,4 +1,4 @@
-package state
+package group
 
 import (
 	"context"
@@ -14,15 +14,17 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
-	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// storage is the state directory while this process owns it.
-type storage struct {
+// Storage is the state directory while this process owns it.
+type Storage struct {
 	lock                *os.File
-	replicaHost         *replica.Host
+	Replicas            *replica.Host
 	upgradeSocketServer *http.Server // serves requests that the other process forwards during an upgrade; may be nil
 }
+
+// ErrLocked is returned if another process is using the state directory.
+var ErrLocked = errors.New("the directory is locked by another process")
 
 const (
 	lockFile         = "lock" // earlier releases lock the same file
@@ -30,20 +32,20 @@ const (
 	lockWaitTime     = time.Minute
 )
 
-// openExisting is like open, but returns nil if this node has never stored any state.
-func (s *Service) openExisting() (*storage, error) {
+// OpenExisting is like Open, but returns nil if this node has never stored any state.
+func (s *Service) OpenExisting() (*Storage, error) {
 	if st := s.storage.Load(); st != nil {
 		return st, nil
 	}
 	if _, err := os.Stat(s.cfg.Dir); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	return s.open()
+	return s.Open()
 }
 
-// open takes the state directory and starts its replicas. It returns engine.ErrLocked if the directory belongs to the
+// Open takes the state directory and starts its replicas. It returns ErrLocked if the directory belongs to the
 // other process of an upgrade.
-func (s *Service) open() (*storage, error) {
+func (s *Service) Open() (*Storage, error) {
 	if st := s.storage.Load(); st != nil {
 		return st, nil
 	}
@@ -53,23 +55,23 @@ func (s *Service) open() (*storage, error) {
 	case st != nil:
 		return st, nil
 	case s.dirReleased.Load():
-		return nil, fmt.Errorf("the node is restarting: try again: %w", engine.ErrLocked)
+		return nil, fmt.Errorf("the node is restarting: try again: %w", ErrLocked)
 	case s.closed:
-		return nil, newHTTPError(http.StatusServiceUnavailable, "%s is stopping", s.cfg.Self.ID)
+		return nil, Errorf(http.StatusServiceUnavailable, "%s is stopping", s.cfg.Self.ID)
 	}
-	lock, err := lockDir(s.cfg.Dir)
+	lock, err := LockDir(s.cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
-	st := &storage{lock: lock}
-	if err = s.legacy.moveToLegacyDir(s.cfg.Dir); err == nil {
-		st.replicaHost, err = replica.Open(replica.Config{
+	st := &Storage{lock: lock}
+	if err = s.legacy.Open(); err == nil {
+		st.Replicas, err = replica.Open(replica.Config{
 			Dir: s.cfg.Dir, Self: s.cfg.Self.ID, Call: s.callReplica, Plan: s.planMembers, Changed: s.changedFunctions.add, Logger: s.log,
 			Allows: func(function string, node perigee.NodeID) bool {
 				_, ok := mayStoreOn(s.cfg.View(), function, node)
 				return ok
 			},
-			Leaving: func() bool { return s.shuttingDown.Load() || s.handingToNextProcess.Load() || s.upgrading() },
+			Leaving: func() bool { return s.shuttingDown.Load() || s.handingToNextProcess.Load() || s.Upgrading() },
 		})
 	}
 	if err != nil {
@@ -80,7 +82,8 @@ func (s *Service) open() (*storage, error) {
 	return st, nil
 }
 
-func lockDir(dir string) (*os.File, error) {
+// LockDir creates a state directory if necessary, and locks it until the file is closed.
+func LockDir(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -89,7 +92,7 @@ func lockDir(dir string) (*os.File, error) {
 		return nil, err
 	}
 	if err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
-		err = fmt.Errorf("the node is restarting: try again: %w", engine.ErrLocked)
+		err = fmt.Errorf("the node is restarting: try again: %w", ErrLocked)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -97,18 +100,18 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// awaitStorage is like open, but waits for the previous process to exit.
-func (s *Service) awaitStorage(ctx context.Context) (*storage, error) {
+// AwaitStorage is like Open, but waits for the previous process to exit.
+func (s *Service) AwaitStorage(ctx context.Context) (*Storage, error) {
 	for began := time.Now(); ; {
-		st, err := s.open()
-		if !errors.Is(err, engine.ErrLocked) || s.dirReleased.Load() || time.Since(began) > lockWaitTime || !sleepContext(ctx, lockPollInterval) {
+		st, err := s.Open()
+		if !errors.Is(err, ErrLocked) || s.dirReleased.Load() || time.Since(began) > lockWaitTime || !Sleep(ctx, lockPollInterval) {
 			return st, err
 		}
 	}
 }
 
-// sleepContext waits for d, and returns false if ctx is canceled first.
-func sleepContext(ctx context.Context, d time.Duration) bool {
+// Sleep waits for d, and returns false if ctx is canceled first.
+func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -119,7 +122,8 @@ func sleepContext(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-func (s *Service) closeStorage() {
+// Close stops the replicas and the background jobs, and releases the state directory. Later calls are refused.
+func (s *Service) Close() {
 	s.openMu.Lock()
 	s.closed = true
 	st := s.storage.Swap(nil)
@@ -129,23 +133,23 @@ func (s *Service) closeStorage() {
 		return
 	}
 	s.stopListening(st.upgradeSocketServer)
-	st.replicaHost.Close()
-	s.legacy.close()
+	st.Replicas.Close()
+	s.legacy.Close()
 	st.lock.Close()
 }
 
-// replicaOf returns this node's replica of a function's state, or nil if there is none or it is superseded.
-func (s *Service) replicaOf(v *perigee.View, function string) *replica.Group {
+// ReplicaOf returns this node's replica of a function's state, or nil if there is none or it is superseded.
+func (s *Service) ReplicaOf(v *perigee.View, function string) *replica.Group {
 	if st := s.storage.Load(); st != nil {
-		if g := st.replicaHost.Group(function); g != nil && !isGroupSuperseded(v, function, g.Status().Group) {
+		if g := st.Replicas.Group(function); g != nil && !isGroupSuperseded(v, function, g.Status().Group) {
 			return g
 		}
 	}
 	return nil
 }
 
-// createGroup starts a new group from a staged database, with this node as its primary.
-func (s *Service) createGroup(st *storage, function string, generation uint64, db *store.DB) error {
+// CreateGroup starts a new group from a staged database, with this node as its primary.
+func (s *Service) CreateGroup(st *Storage, function string, generation uint64, db *store.DB) error {
 	if err := db.Update(false, func(tx *store.Tx) error {
 		settings := tx.Settings()
 		settings.Number, settings.Primary = max(settings.Number, generation), string(s.cfg.Self.ID)
@@ -154,5 +158,5 @@ func (s *Service) createGroup(st *storage, function string, generation uint64, d
 	}); err != nil {
 		return err
 	}
-	return st.replicaHost.Found(function, newGroupID(generation), db)
+	return st.Replicas.Found(function, newGroupID(generation), db)
 }

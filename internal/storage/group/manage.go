@@ -1,18 +1,16 @@
-package state
+package group
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
-	"github.com/perigee-edge/perigee/state/engine"
 )
 
 const (
@@ -31,7 +29,7 @@ func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) 
 }
 
 func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) error {
-	if h := latestHome(s.cfg.View(), function); h == nil || h.Node != s.cfg.Self.ID {
+	if h := LatestHome(s.cfg.View(), function); h == nil || h.Node != s.cfg.Self.ID {
 		return fmt.Errorf("node %s is not the primary of this state", s.cfg.Self.ID)
 	}
 	if err := checkDestination(s.cfg.View(), function, to); err != nil && to != s.cfg.Self.ID {
@@ -42,17 +40,17 @@ func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) 
 		return err
 	}
 	for began := time.Now(); ; {
-		err := propose(ctx, g, store.Op{Kind: store.OpSetPrimary, Key: string(to)})
+		err := Propose(ctx, g, store.Op{Kind: store.OpSetPrimary, Key: string(to)})
 		if err == nil {
 			break
 		}
-		if !errors.Is(err, replica.ErrNotLeader) || time.Since(began) > failoverWait || !sleepContext(ctx, leaderPollInterval) {
+		if !errors.Is(err, replica.ErrNotLeader) || time.Since(began) > failoverWait || !Sleep(ctx, leaderPollInterval) {
 			return err
 		}
 	}
 	for unavailableSince := time.Now(); ; {
 		v := s.cfg.View()
-		if h := latestHome(v, function); h != nil && h.Node == to {
+		if h := LatestHome(v, function); h != nil && h.Node == to {
 			return nil
 		}
 		if err := checkDestination(v, function, to); err == nil {
@@ -60,7 +58,7 @@ func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) 
 		} else if time.Since(unavailableSince) > failoverWait {
 			return fmt.Errorf("%w; the state will move once that is resolved", err)
 		}
-		if !sleepContext(ctx, leaderPollInterval) {
+		if !Sleep(ctx, leaderPollInterval) {
 			return fmt.Errorf("%s has not taken over yet, but the move continues: %w", to, context.Cause(ctx))
 		}
 	}
@@ -71,12 +69,12 @@ func checkDestination(v *perigee.View, function string, to perigee.NodeID) error
 	if p == nil {
 		return fmt.Errorf("there is no node %s", to)
 	}
-	switch rule, allowed := mayStore(v, function, p.NodeClaims); {
+	switch rule, allowed := MayStore(v, function, p.NodeClaims); {
 	case !allowed:
 		return fmt.Errorf("node %s may not store this state: %s", to, rule)
 	case v.Desired.Functions[function] == nil:
 		return errors.New("the function was removed, so its placement rules are unknown: deploy it again, or export its buckets")
-	case runsEarlierRelease(v, to):
+	case RunsEarlierRelease(v, to):
 		return fmt.Errorf("%s runs an earlier release: upgrade it first", to)
 	case !isAvailable(v, p):
 		return fmt.Errorf("%s is down, stopping or out of disk space: see `perigee node ls`", to)
@@ -92,10 +90,10 @@ func (s *Service) HandOn(ctx context.Context) {
 	if st == nil {
 		return
 	}
-	st.replicaHost.Replan()
-	for _, g := range st.replicaHost.Groups() {
+	st.Replicas.Replan()
+	for _, g := range st.Replicas.Groups() {
 		for !s.mayStop(g) {
-			if !sleepContext(ctx, leaderPollInterval) {
+			if !Sleep(ctx, leaderPollInterval) {
 				s.log.Warn("stopping while still the primary of a function's state", "function", g.Name())
 				break
 			}
@@ -111,9 +109,9 @@ func (s *Service) mayStop(g *replica.Group) bool {
 		leader := s.planMembers(g.Name(), status).Leader
 		return leader == "" || leader == self
 	}
-	h, me := latestHome(v, g.Name()), status.Member(self)
+	h, me := LatestHome(v, g.Name()), status.Member(self)
 	switch {
-	case h == nil || me == nil || status.Fault != nil || s.replicaOf(v, g.Name()) != g:
+	case h == nil || me == nil || status.Fault != nil || s.ReplicaOf(v, g.Name()) != g:
 		return true
 	case status.Leader == "":
 		return h.Node != self || time.Since(status.Leaderless) > primaryDownWait
@@ -134,20 +132,20 @@ func (s *Service) Promote(ctx context.Context, function string, force bool) erro
 }
 
 func (s *Service) promote(ctx context.Context, function string, force bool) error {
-	self, h := s.cfg.Self.ID, latestHome(s.cfg.View(), function)
+	self, h := s.cfg.Self.ID, LatestHome(s.cfg.View(), function)
 	if h == nil {
 		return errors.New("the function has no state")
 	}
-	if rule, ok := mayStore(s.cfg.View(), function, s.cfg.Self); !ok && h.Node != self && s.replicaOf(s.cfg.View(), function) == nil {
+	if rule, ok := MayStore(s.cfg.View(), function, s.cfg.Self); !ok && h.Node != self && s.ReplicaOf(s.cfg.View(), function) == nil {
 		return fmt.Errorf("node %s may not store this state: %s", self, rule)
 	}
-	st, err := s.awaitStorage(ctx)
+	st, err := s.AwaitStorage(ctx)
 	if err != nil {
 		return err
 	}
-	g := s.replicaOf(s.cfg.View(), function)
+	g := s.ReplicaOf(s.cfg.View(), function)
 	if g == nil || !g.Status().HasData {
-		return s.promoteLegacyCopy(ctx, st, function, h, force)
+		return s.legacy.Promote(ctx, st, function, h, force)
 	}
 	if !errors.Is(g.Status().Fault, store.ErrDamaged) {
 		if s.hasWorkingPrimary(ctx, g, force) {
@@ -156,13 +154,13 @@ func (s *Service) promote(ctx context.Context, function string, force bool) erro
 	} else if !force {
 		return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
 	}
-	generation := max(nextGeneration(latestHome(s.cfg.View(), function)), g.Status().Group>>groupIDRandomBits+1)
-	lostKeys, err := st.replicaHost.Promote(function, newGroupID(generation), generation)
+	generation := max(NextGeneration(LatestHome(s.cfg.View(), function)), g.Status().Group>>groupIDRandomBits+1)
+	lostKeys, err := st.Replicas.Promote(function, newGroupID(generation), generation)
 	if err != nil {
 		return err
 	}
 	s.log.Warn("this node was promoted to the primary of a function's state", "function", function, "before", h.Node, "unreadable_keys", lostKeys)
-	return s.announceNewGroup(ctx, function)
+	return s.AnnounceNewGroup(ctx, function)
 }
 
 // hasWorkingPrimary reports whether a promotion is unnecessary. With force, only this node counts as a primary.
@@ -180,30 +178,10 @@ func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force
 		} else if status.Leader != "" && g.Confirmed().After(began) {
 			return true
 		}
-		if time.Since(began) > electionWait || !sleepContext(ctx, leaderPollInterval) {
+		if time.Since(began) > electionWait || !Sleep(ctx, leaderPollInterval) {
 			return ctx.Err() != nil
 		}
 	}
-}
-
-// promoteLegacyCopy promotes a copy that this node made under an earlier release, or else empty buckets.
-func (s *Service) promoteLegacyCopy(ctx context.Context, st *storage, function string, h *perigee.Home, force bool) error {
-	self := s.cfg.Self.ID
-	if h.Node == self && isLegacyHome(h) {
-		return nil // the copy is already being converted
-	}
-	buckets, err := s.legacyBuckets(function)
-	if err != nil {
-		return err
-	}
-	buckets = slices.DeleteFunc(buckets, func(b *engine.Bucket) bool { return b.Info().Role == legacyRoleSetAside })
-	switch {
-	case len(buckets) == 0 && (!force || h.Standby != self):
-		return fmt.Errorf("%s has no copy of this state: if that node is the standby, --force starts with empty buckets", self)
-	case !force:
-		return fmt.Errorf("the copy on %s was made by an earlier release and lacks all writes since that node's upgrade: --force promotes it anyway", self)
-	}
-	return s.convertToGroup(ctx, st, function, nextGeneration(h)+1, buckets) // + 1 supersedes a conversion by the old primary
 }
 
 // serveStandbyTakeover promotes a standby at the request of its primary, whose own copy is lost or damaged. That cannot
@@ -211,7 +189,7 @@ func (s *Service) promoteLegacyCopy(ctx context.Context, st *storage, function s
 func (s *Service) serveStandbyTakeover(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
 	function := r.PathValue("function")
 	v := s.cfg.View()
-	h, g := latestHome(v, function), s.replicaOf(v, function)
+	h, g := LatestHome(v, function), s.ReplicaOf(v, function)
 	if h == nil || g == nil || h.Node != peer.ID {
 		return respondWithOutcome(r, errors.New("this node is not the standby"))
 	}
@@ -234,7 +212,7 @@ func (s *Service) servePromote(r *http.Request, _ perigee.NodeClaims) (*http.Res
 
 func respondWithOutcome(r *http.Request, err error) (*http.Response, error) {
 	if err != nil {
-		return nil, newHTTPError(http.StatusConflict, "%v", err)
+		return nil, Errorf(http.StatusConflict, "%v", err)
 	}
-	return respond(r, http.StatusNoContent, http.Header{}, nil), nil
+	return Respond(r, http.StatusNoContent, http.Header{}, nil), nil
 }

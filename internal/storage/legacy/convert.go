@@ -1,4 +1,4 @@
-package state
+package legacy
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -19,31 +21,31 @@ import (
 // service. The old buckets are deleted last, and recognized after a crash by their IDs, which the new buckets keep as
 // their labels. Until the rename, a crash or a full disk leaves the old buckets as they were.
 
-// convertLegacyBuckets converts or retires a function's buckets from an earlier release, depending on whether the
+// ConvertNow converts or retires a function's buckets from an earlier release, depending on whether the
 // cluster's records name this node as the primary.
-func (s *Service) convertLegacyBuckets(ctx context.Context, function string) error {
-	st, err := s.open()
+func (s *Reader) ConvertNow(ctx context.Context, function string) error {
+	st, err := s.groups.Open()
 	if err != nil {
 		return err
 	}
-	buckets, err := s.legacyBuckets(function)
+	buckets, err := s.Buckets(function)
 	if err != nil {
 		return err
 	}
-	current := slices.DeleteFunc(slices.Clone(buckets), func(b *engine.Bucket) bool { return b.Info().Role == legacyRoleSetAside })
+	current := slices.DeleteFunc(slices.Clone(buckets), func(b *engine.Bucket) bool { return b.Info().Role == RoleSetAside })
 	v := s.cfg.View()
-	h := latestHome(v, function)
-	generation := nextGeneration(h)
+	h := group.LatestHome(v, function)
+	generation := group.NextGeneration(h)
 	wasPrimary := slices.ContainsFunc(current, func(b *engine.Bucket) bool {
-		return b.Info().Role == legacyRolePrimary && (h == nil || b.Info().Number == h.Number)
+		return b.Info().Role == RolePrimary && (h == nil || b.Info().Number == h.Number)
 	})
 	switch {
-	case s.replicaOf(v, function) != nil:
+	case s.groups.ReplicaOf(v, function) != nil:
 	case h == nil && wasPrimary && v.Desired.Functions[function] != nil: // an earlier release restored a backup
 		generation = current[0].Info().Number + 1
 		fallthrough
-	case h != nil && h.Node == s.cfg.Self.ID && (isLegacyHome(h) || wasPrimary):
-		if s.legacy.recordConversion(function, false, nil); h != nil {
+	case h != nil && h.Node == s.cfg.Self.ID && (group.IsLegacyHome(h) || wasPrimary):
+		if s.recordConversion(function, false, nil); h != nil {
 			if err := s.confirmPrimary(ctx, v, function, h); err != nil {
 				return err
 			}
@@ -52,54 +54,54 @@ func (s *Service) convertLegacyBuckets(ctx context.Context, function string) err
 			return err
 		}
 	}
-	return s.retireLegacyBuckets(ctx, st, function)
+	return s.retireBuckets(ctx, st, function)
 }
 
 // convertToGroup converts buckets of an earlier release and starts a new Raft group with them. The function keeps
 // asynchronous replication by default.
-func (s *Service) convertToGroup(ctx context.Context, st *storage, function string, generation uint64, buckets []*engine.Bucket) error {
-	s.legacy.convertMu.Lock()
+func (s *Reader) convertToGroup(ctx context.Context, st *group.Storage, function string, generation uint64, buckets []*engine.Bucket) error {
+	s.convertMu.Lock()
 	began := time.Now()
 	db, err := s.convertBuckets(ctx, st, buckets)
 	if err == nil {
-		defer st.replicaHost.Discard(db)
-		err = s.createGroup(st, function, generation, db)
+		defer st.Replicas.Discard(db)
+		err = s.groups.CreateGroup(st, function, generation, db)
 	}
-	if s.legacy.convertMu.Unlock(); err != nil {
+	if s.convertMu.Unlock(); err != nil {
 		return err
 	}
-	s.log.Info("converted state to the format of this release", "function", function, "buckets", len(buckets), "dur", time.Since(began))
-	return s.announceNewGroup(ctx, function)
+	s.cfg.Logger.Info("converted state to the format of this release", "function", function, "buckets", len(buckets), "dur", time.Since(began))
+	return s.groups.AnnounceNewGroup(ctx, function)
 }
 
-// retireLegacyBuckets deletes the buckets of an earlier release that are converted or outdated. It keeps those with
+// retireBuckets deletes the buckets of an earlier release that are converted or outdated. It keeps those with
 // writes that exist nowhere else, and marks them as set aside.
-func (s *Service) retireLegacyBuckets(ctx context.Context, st *storage, function string) error {
-	s.legacy.convertMu.Lock()
-	defer s.legacy.convertMu.Unlock()
-	buckets, err := s.legacyBuckets(function)
+func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function string) error {
+	s.convertMu.Lock()
+	defer s.convertMu.Unlock()
+	buckets, err := s.Buckets(function)
 	v := s.cfg.View()
-	h, g := latestHome(v, function), s.replicaOf(v, function)
-	if err != nil || len(buckets) == 0 || h == nil || g != nil && g.Status().Group > raftGroupIDOf(h) { // the new group is not announced yet
+	h, g := group.LatestHome(v, function), s.groups.ReplicaOf(v, function)
+	if err != nil || len(buckets) == 0 || h == nil || g != nil && g.Status().Group > group.IDOf(h) { // the new group is not announced yet
 		return err
 	}
-	converted, err := s.listDatabaseBuckets(st, function)
+	converted, err := s.cfg.Converted(st, function)
 	if err != nil {
 		return err
 	}
-	_, allowed := mayStore(v, function, s.cfg.Self)
-	waiting := g == nil && h.Node == s.cfg.Self.ID || isLegacyHome(h) && h.Standby == s.cfg.Self.ID
-	copyOutdated := !waiting && (g != nil && g.Status().HasData || !allowed || time.Since(h.Since) > legacyCopyRetention)
+	_, allowed := group.MayStore(v, function, s.cfg.Self)
+	waiting := g == nil && h.Node == s.cfg.Self.ID || group.IsLegacyHome(h) && h.Standby == s.cfg.Self.ID
+	copyOutdated := !waiting && (g != nil && g.Status().HasData || !allowed || time.Since(h.Since) > copyRetention)
 	for _, b := range buckets {
 		switch role := b.Info().Role; {
-		case slices.ContainsFunc(converted, func(k Kept) bool { return k.ID == b.ID() }):
-		case role == legacyRoleSetAside || role == legacyRolePrimary && (g != nil || h.Node != s.cfg.Self.ID):
+		case slices.Contains(converted, b.ID()):
+		case role == RoleSetAside || role == RolePrimary && (g != nil || h.Node != s.cfg.Self.ID):
 			db, err := s.convertBuckets(ctx, st, []*engine.Bucket{b})
 			if err != nil {
 				return err
 			}
-			err = st.replicaHost.KeepAside(function, db)
-			if st.replicaHost.Discard(db); err != nil {
+			err = st.Replicas.KeepAside(function, db)
+			if st.Replicas.Discard(db); err != nil {
 				return err
 			}
 		case !copyOutdated:
@@ -113,8 +115,8 @@ func (s *Service) retireLegacyBuckets(ctx context.Context, st *storage, function
 }
 
 // convertBuckets returns a staged database with verified copies of old buckets.
-func (s *Service) convertBuckets(ctx context.Context, st *storage, buckets []*engine.Bucket) (*store.DB, error) {
-	db, err := st.replicaHost.Stage()
+func (s *Reader) convertBuckets(ctx context.Context, st *group.Storage, buckets []*engine.Bucket) (*store.DB, error) {
+	db, err := st.Replicas.Stage()
 	if err != nil {
 		return nil, err
 	}
@@ -126,23 +128,23 @@ func (s *Service) convertBuckets(ctx context.Context, st *storage, buckets []*en
 			err = verifyBucket(db, b, written)
 		}
 		if err != nil {
-			st.replicaHost.Discard(db)
+			st.Replicas.Discard(db)
 			return nil, fmt.Errorf("bucket %s: %w", b.Info().Name, err)
 		}
 	}
 	if err := db.Update(false, func(tx *store.Tx) error { tx.SetSettings(settings); return nil }); err != nil {
-		st.replicaHost.Discard(db)
+		st.Replicas.Discard(db)
 		return nil, err
 	}
 	return db, nil
 }
 
-// maxLowDiskConversionBytes is the amount of a bucket's data that is converted even while free disk space is below the
+// MaxLowDiskBytes is the amount of a bucket's data that is converted even while free disk space is below the
 // reserve.
-const maxLowDiskConversionBytes = 16 << 20
+const MaxLowDiskBytes = 16 << 20
 
 // copyBucket copies all entries with their versions, times and positions, so that ETags and cursors stay valid.
-func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store.DB) (*entryDigest, error) {
+func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.DB) (*entryDigest, error) {
 	info, digest, position, total := from.Info(), newEntryDigest(), uint64(1), 0
 	limits := wire.DecodeLimits(info.Name, info.Limits)
 	return digest, to.Load(func(tx *store.Tx) (size int, err error) {
@@ -166,7 +168,7 @@ func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store
 			return 0, io.EOF
 		}
 		var page []*engine.Entry
-		if page, position, err = from.Log("", position, maxKeysPerPage); err != nil {
+		if page, position, err = from.Log("", position, entriesPerPage); err != nil {
 			return 0, err
 		}
 		for _, e := range wire.DecodeEntries(page) {
@@ -174,7 +176,7 @@ func (s *Service) copyBucket(ctx context.Context, from *engine.Bucket, to *store
 			digest.add(e)
 			size += len(e.Key) + e.Size + 64
 		}
-		if total += size; total > maxLowDiskConversionBytes {
+		if total += size; total > MaxLowDiskBytes {
 			err = s.cfg.Full()
 		}
 		return size, errors.Join(err, context.Cause(ctx))
@@ -187,7 +189,7 @@ func verifyBucket(db *store.DB, original *engine.Bucket, written *entryDigest) e
 		b := tx.Bucket(original.Info().Name)
 		for position := uint64(1); position > 0 && b != nil; {
 			var page []*store.Entry
-			page, position = tx.Scan(b, store.Range{From: position, Limit: maxKeysPerPage, Values: true, Tombstones: true, History: true})
+			page, position = tx.Scan(b, store.Range{From: position, Limit: entriesPerPage, Values: true, Tombstones: true, History: true})
 			for _, e := range page {
 				read.add(e)
 			}
@@ -213,4 +215,24 @@ func (d *entryDigest) add(e *store.Entry) {
 	fmt.Fprintln(d.hash, e.Position)
 	_ = wire.EncodeEntry(e).Write(d.hash) // a hash never fails
 	d.entries, d.maxGeneration = d.entries+1, max(d.maxGeneration, e.Version.Number)
+}
+
+// Promote promotes a copy that this node made under an earlier release, or else empty buckets.
+func (s *Reader) Promote(ctx context.Context, st *group.Storage, function string, h *perigee.Home, force bool) error {
+	self := s.cfg.Self.ID
+	if h.Node == self && group.IsLegacyHome(h) {
+		return nil // the copy is already being converted
+	}
+	buckets, err := s.Buckets(function)
+	if err != nil {
+		return err
+	}
+	buckets = slices.DeleteFunc(buckets, func(b *engine.Bucket) bool { return b.Info().Role == RoleSetAside })
+	switch {
+	case len(buckets) == 0 && (!force || h.Standby != self):
+		return fmt.Errorf("%s has no copy of this state: if that node is the standby, --force starts with empty buckets", self)
+	case !force:
+		return fmt.Errorf("the copy on %s was made by an earlier release and lacks all writes since that node's upgrade: --force promotes it anyway", self)
+	}
+	return s.convertToGroup(ctx, st, function, group.NextGeneration(h)+1, buckets) // + 1 supersedes a conversion by the old primary
 }

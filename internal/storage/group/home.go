@@ -1,9 +1,10 @@
-package state
+package group
 
 import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
@@ -37,28 +38,29 @@ func Home(v *perigee.View, function string) (*perigee.Home, error) {
 // longer known, so only its primary and its standby are allowed.
 func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
 	alternative := "an allowed node"
-	h := latestHome(v, function)
+	h := LatestHome(v, function)
 	if h != nil {
 		alternative = string(h.Node)
 	}
-	if rule, ok := mayStore(v, function, node); !ok {
-		return newHTTPError(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through %s", node.ID, function, rule, alternative)
+	if rule, ok := MayStore(v, function, node); !ok {
+		return Errorf(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through %s", node.ID, function, rule, alternative)
 	}
 	if h != nil && v.Desired.Functions[function] == nil && node.ID != h.Node && node.ID != h.Standby { // the function was removed, or this node has not received its deploy yet
-		return newHTTPError(http.StatusMisdirectedRequest, "there is no function %s: to reach its remaining state, send the request through %s", function, alternative)
+		return Errorf(http.StatusMisdirectedRequest, "there is no function %s: to reach its remaining state, send the request through %s", function, alternative)
 	}
 	return nil
 }
 
-func latestHome(v *perigee.View, function string) *perigee.Home {
+// LatestHome returns the Home record with the highest number, or nil if the function has no state.
+func LatestHome(v *perigee.View, function string) *perigee.Home {
 	if claims := v.Desired.Homes[function]; len(claims) > 0 {
 		return claims[0]
 	}
 	return nil
 }
 
-// mayStore reports whether a function's hard placement rules allow its state on a node, and if not, which rule forbids it.
-func mayStore(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
+// MayStore reports whether a function's hard placement rules allow its state on a node, and if not, which rule forbids it.
+func MayStore(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
 	fn := v.Desired.Functions[function]
 	if fn == nil {
 		return "", true // the state of a removed function stays where it is
@@ -66,11 +68,11 @@ func mayStore(v *perigee.View, function string, node perigee.NodeClaims) (rule s
 	return placement.Allowed(fn.Policy(), node, v.Desired.Regions)
 }
 
-// mayStoreOn is like mayStore, but takes a node ID. A node that is missing from the View is allowed, because no rule
+// mayStoreOn is like MayStore, but takes a node ID. A node that is missing from the View is allowed, because no rule
 // can be evaluated for it.
 func mayStoreOn(v *perigee.View, function string, id perigee.NodeID) (rule string, ok bool) {
 	if p := v.Observed.Nodes[id]; p != nil {
-		return mayStore(v, function, p.NodeClaims)
+		return MayStore(v, function, p.NodeClaims)
 	}
 	return "", true
 }
@@ -87,6 +89,9 @@ const (
 	groupIDRandomBits = 20
 )
 
+// GenerationLimit is the first generation that does not fit into a Home number.
+const GenerationLimit = 1 << (64 - groupIDRandomBits - raftTermBits)
+
 func newGroupID(generation uint64) uint64 {
 	return generation<<groupIDRandomBits | rand.Uint64N(1<<groupIDRandomBits)
 }
@@ -98,31 +103,32 @@ const maxHomeTerm = 1 << (raftTermBits - 1)
 // homeNumber returns the number with which the leader of a term announces itself. latest may be nil.
 func homeNumber(latest *perigee.Home, group, term uint64) uint64 {
 	number := group<<raftTermBits | min(term, maxHomeTerm)
-	if term >= maxHomeTerm && latest != nil && raftGroupIDOf(latest) == group {
+	if term >= maxHomeTerm && latest != nil && IDOf(latest) == group {
 		return max(number, min(latest.Number+1, (group+1)<<raftTermBits-1))
 	}
 	return number
 }
 
-func raftGroupIDOf(h *perigee.Home) uint64 { return h.Number >> raftTermBits }
+// IDOf returns the ID of the Raft group that a Home record names.
+func IDOf(h *perigee.Home) uint64 { return h.Number >> raftTermBits }
 
-// isLegacyHome reports whether a Home record was written by a release that stored state in embedded NATS.
-func isLegacyHome(h *perigee.Home) bool { return raftGroupIDOf(h)>>groupIDRandomBits == 0 }
+// IsLegacyHome reports whether a Home record was written by a release that stored state in embedded NATS.
+func IsLegacyHome(h *perigee.Home) bool { return IDOf(h)>>groupIDRandomBits == 0 }
 
-// nextGeneration returns a Raft group generation higher than that of h, which may be nil. The result also exceeds the
+// NextGeneration returns a Raft group generation higher than that of h, which may be nil. The result also exceeds the
 // version numbers in ETags that an earlier release issued.
-func nextGeneration(h *perigee.Home) uint64 {
+func NextGeneration(h *perigee.Home) uint64 {
 	switch {
 	case h == nil:
 		return 1
-	case isLegacyHome(h):
+	case IsLegacyHome(h):
 		return h.Number + 1
 	}
-	return raftGroupIDOf(h)>>groupIDRandomBits + 1
+	return IDOf(h)>>groupIDRandomBits + 1
 }
 
-// runsEarlierRelease reports whether a node is known to predate Raft groups.
-func runsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
+// RunsEarlierRelease reports whether a node is known to predate Raft groups.
+func RunsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 	p := v.Observed.Nodes[id]
 	return p != nil && p.Version != "" && !feature.Supports(p, feature.RaftGroups)
 }
@@ -130,10 +136,28 @@ func runsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 // isGroupSuperseded reports whether a newer Raft group has replaced the given one. A promotion on a node of an earlier
 // release only adds 1 to Home.Number.
 func isGroupSuperseded(v *perigee.View, function string, group uint64) bool {
-	h := latestHome(v, function)
-	if h == nil || raftGroupIDOf(h) != group {
-		return h != nil && raftGroupIDOf(h) > group
+	h := LatestHome(v, function)
+	if h == nil || IDOf(h) != group {
+		return h != nil && IDOf(h) > group
 	}
 	claims := v.Desired.Homes[function]
-	return len(claims) > 1 && h.Number == claims[1].Number+1 && runsEarlierRelease(v, h.Node)
+	return len(claims) > 1 && h.Number == claims[1].Number+1 && RunsEarlierRelease(v, h.Node)
+}
+
+// AwaitsRestore reports whether a function has had state, but no node is its primary. A deploy chooses the primary
+// before it records the revision, so this only happens in a cluster that was restored from a backup.
+func AwaitsRestore(v *perigee.View, function string) bool {
+	fn := v.Desired.Functions[function]
+	keeps := func(r *perigee.Revision) bool { return r.Manifest.KeepsState() }
+	return fn != nil && len(v.Desired.Homes[function]) == 0 && (keeps(fn.Live) || slices.ContainsFunc(fn.Kept, keeps))
+}
+
+// Lost reports whether both the primary and the standby of a function's state were removed from the cluster.
+func Lost(v *perigee.View, function string) bool {
+	h := LatestHome(v, function)
+	return h != nil && primaryAndStandbyRemoved(v, h)
+}
+
+func primaryAndStandbyRemoved(v *perigee.View, h *perigee.Home) bool {
+	return v.Desired.Revoked[h.Node] && (h.Standby == "" || v.Desired.Revoked[h.Standby])
 }

@@ -1,11 +1,19 @@
-package state
+package group
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
+
+const function = "shop"
+
+func claims(id perigee.NodeID) perigee.NodeClaims {
+	region, _, _ := strings.Cut(string(id), "-")
+	return perigee.NodeClaims{ID: id, Region: perigee.Region(region)}
+}
 
 // Each new leader must be able to announce itself, even if its term does not fit into a Home number.
 func TestAnnounceWithLargeTerms(t *testing.T) {
@@ -14,7 +22,7 @@ func TestAnnounceWithLargeTerms(t *testing.T) {
 	for i, term := range []uint64{2, maxHomeTerm - 1, maxHomeTerm, maxHomeTerm + 1, 1 << raftTermBits, 1<<raftTermBits + 1, 1 << 40} {
 		leader, status := nodes[i%2], replica.Status{Group: group, Term: term}
 		next := &perigee.Home{Node: leader, Number: homeNumber(h, group, term)}
-		if !homeRecordIsOutdated(h, status, leader) || h != nil && next.Number <= h.Number || raftGroupIDOf(next) != group {
+		if !homeRecordIsOutdated(h, status, leader) || h != nil && next.Number <= h.Number || IDOf(next) != group {
 			t.Fatalf("term %d: %+v does not supersede %+v", term, next, h)
 		}
 		if h = next; homeRecordIsOutdated(h, status, leader) {

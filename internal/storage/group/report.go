@@ -1,4 +1,4 @@
-package state
+package group
 
 import (
 	"errors"
@@ -43,13 +43,13 @@ func (r LocalReplica) HasCopy() bool { return r.Group != 0 }
 func (s *Service) Report(function string) Report {
 	v, self := s.cfg.View(), s.cfg.Self.ID
 	r := Report{Functions: map[string]LocalReplica{}}
-	st, err := s.openExisting()
-	if err != nil && !s.upgrading() {
+	st, err := s.OpenExisting()
+	if err != nil && !s.Upgrading() {
 		r.Warnings = []string{fmt.Sprintf("%s cannot open its state directory: %v", self, err)}
 		return r
 	}
-	if _, failure := s.legacy.conversionStatus(""); failure != nil {
-		r.Warnings = []string{fmt.Sprintf("%s cannot read the state of an earlier release: %v", self, failure)}
+	if warning := s.legacy.Warning(""); warning != "" {
+		r.Warnings = []string{warning}
 	}
 	if st != nil {
 		r.Warnings = append(r.Warnings, s.forbiddenAsideWarnings(v, st, function)...)
@@ -67,10 +67,10 @@ func (s *Service) Report(function string) Report {
 
 // forbiddenAsideWarnings reports set-aside data that the placement no longer allows on this node. It is not deleted
 // automatically, because it may hold the only copy of acknowledged writes.
-func (s *Service) forbiddenAsideWarnings(v *perigee.View, st *storage, function string) (warnings []string) {
-	unused, _ := st.replicaHost.Unused() // Run logs this error
+func (s *Service) forbiddenAsideWarnings(v *perigee.View, st *Storage, function string) (warnings []string) {
+	unused, _ := st.Replicas.Unused() // Run logs this error
 	for _, stored := range unused {
-		if rule, allowed := mayStore(v, stored.Name, s.cfg.Self); !allowed && !stored.Damaged && (function == "" || function == stored.Name) {
+		if rule, allowed := MayStore(v, stored.Name, s.cfg.Self); !allowed && !stored.Damaged && (function == "" || function == stored.Name) {
 			warnings = append(warnings, fmt.Sprintf("%s has set-aside state of %s, which its placement no longer allows there (%s): save any writes that you need with `perigee state export --id`, then delete %s on that node",
 				s.cfg.Self.ID, stored.Name, rule, stored.Dir))
 		}
@@ -80,19 +80,19 @@ func (s *Service) forbiddenAsideWarnings(v *perigee.View, st *storage, function 
 
 // describeReplica describes one function. opened is false while another process has the state directory.
 func (s *Service) describeReplica(v *perigee.View, function string, opened bool) (r LocalReplica) {
-	self, h, g := s.cfg.Self.ID, latestHome(v, function), s.replicaOf(v, function)
-	_, failure := s.legacy.conversionStatus(function)
+	self, h, g := s.cfg.Self.ID, LatestHome(v, function), s.ReplicaOf(v, function)
+	conversionWarning := s.legacy.Warning(function)
 	r.Lost = s.LostHere(function)
 	switch {
 	case h == nil:
 		return r
 	case g != nil:
 		r.Warning = s.replicaWarning(v, function, g.Status())
-	case h.Node == self && failure != nil:
-		r.Warning = conversionFailureText(function, self, failure)
-	case h.Node == self && !isLegacyHome(h) && opened:
+	case h.Node == self && conversionWarning != "":
+		r.Warning = conversionWarning
+	case h.Node == self && !IsLegacyHome(h) && opened:
 		r.Warning = lostPrimaryCopyText(function, h)
-	case h.Standby == self && isLegacyHome(h):
+	case h.Standby == self && IsLegacyHome(h):
 		r.Warning = legacyReplication(v, function, h).Warning
 	}
 	if g == nil {
@@ -119,16 +119,36 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 }
 
 func (s *Service) serveReport(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return respondJSON(r, s.Report(r.URL.Query().Get("function")))
+	return RespondJSON(r, s.Report(r.URL.Query().Get("function")))
 }
 
 // LegacyReplication describes state that is still in the format of an earlier release. It returns nil for other state.
 func LegacyReplication(v *perigee.View, function string) *Replication {
-	if h := latestHome(v, function); h != nil && isLegacyHome(h) {
+	if h := LatestHome(v, function); h != nil && IsLegacyHome(h) {
 		return new(legacyReplication(v, function, h))
 	}
 	return nil
 }
 
-// RunsEarlierRelease reports whether a node is known to predate Raft groups, and therefore serves no Report.
-func RunsEarlierRelease(v *perigee.View, id perigee.NodeID) bool { return runsEarlierRelease(v, id) }
+// LostHere reports whether this node should have the only copy of a function's state, and that copy is missing or
+// damaged.
+func (s *Service) LostHere(function string) bool {
+	v := s.cfg.View()
+	h := LatestHome(v, function)
+	if h == nil || h.Node != s.cfg.Self.ID || IsLegacyHome(h) || h.Standby != "" && !v.Desired.Revoked[h.Standby] {
+		return false
+	}
+	if _, err := s.OpenExisting(); err != nil {
+		return false
+	}
+	g := s.ReplicaOf(v, function)
+	return g == nil && !s.legacy.Pending() || g != nil && errors.Is(g.Status().Fault, store.ErrDamaged)
+}
+
+func lostPrimaryCopyText(function string, h *perigee.Home) string {
+	text := fmt.Sprintf("%s, the primary of the state of %s, has lost its copy: ", h.Node, function)
+	if h.Standby != "" {
+		return text + fmt.Sprintf("the standby %s takes over as primary when it is up", h.Standby)
+	}
+	return text + fmt.Sprintf("load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", function)
+}

@@ -1,4 +1,4 @@
-package state
+package group
 
 import (
 	"cmp"
@@ -27,7 +27,7 @@ func (s *Service) planMembers(function string, status replica.Status) replica.Ta
 // buckets, a revision's choice applies once its rollout has succeeded.
 func (s *Service) replicatesAsync(v *perigee.View, function string, status replica.Status) bool {
 	if fn := v.Desired.Functions[function]; fn != nil {
-		if mode := cmp.Or(s.fallbackManifest(v, fn), &fn.Live.Manifest).Replication; mode != "" {
+		if mode := cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication; mode != "" {
 			return mode == perigee.ReplicationAsync
 		}
 	}
@@ -83,7 +83,7 @@ func (p memberPlanner) targetMembership() replica.Target {
 
 // isAvailable reports whether a node can take on a replica or a leadership now.
 func isAvailable(v *perigee.View, p *perigee.Peer) bool {
-	return p != nil && p.State == perigee.NodeAlive && !p.Draining && !p.Full && p.Twin == "" && !v.Desired.Revoked[p.ID] && !runsEarlierRelease(v, p.ID)
+	return p != nil && p.State == perigee.NodeAlive && !p.Draining && !p.Full && p.Twin == "" && !v.Desired.Revoked[p.ID] && !RunsEarlierRelease(v, p.ID)
 }
 
 // candidates returns the allowed members and the other available nodes. It notes forbidden and full members in t.
@@ -115,7 +115,7 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 		if p.status.Member(peer.ID) != nil || !isAvailable(p.view, peer) {
 			continue
 		}
-		if _, ok := mayStore(p.view, p.function, peer.NodeClaims); ok {
+		if _, ok := MayStore(p.view, p.function, peer.NodeClaims); ok {
 			list = append(list, replicaCandidate{NodeClaims: peer.NodeClaims, canLead: true})
 		}
 	}

@@ -1,4 +1,4 @@
-package state
+package group
 
 import (
 	"cmp"
@@ -76,7 +76,7 @@ func (s *Service) Replication(ctx context.Context, function string) (Replication
 	if h == nil {
 		return Replication{}, err
 	}
-	if isLegacyHome(h) {
+	if IsLegacyHome(h) {
 		return legacyReplication(v, function, h), nil
 	}
 	primary := s.primaryOf(v, function)
@@ -84,7 +84,7 @@ func (s *Service) Replication(ctx context.Context, function string) (Replication
 		return s.localReplication(v, function)
 	}
 	var r Replication
-	body, err := requestFromPeer(ctx, s.cfg.Control(primary), http.MethodGet, "/state/replication/"+function, nil)
+	body, err := RequestFromPeer(ctx, s.cfg.Control(primary), http.MethodGet, "/state/replication/"+function, nil)
 	if err != nil {
 		return r, fmt.Errorf("ask %s about the state of %s: %w", primary, function, err)
 	}
@@ -96,7 +96,7 @@ func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http
 	if err != nil {
 		return nil, err
 	}
-	return respondJSON(r, replication)
+	return RespondJSON(r, replication)
 }
 
 func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replication {
@@ -106,24 +106,24 @@ func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replic
 	}
 	switch {
 	case h.Standby == "":
-	case runsEarlierRelease(v, h.Standby) || v.Observed.Nodes[h.Standby] == nil:
+	case RunsEarlierRelease(v, h.Standby) || v.Observed.Nodes[h.Standby] == nil:
 		r.Guarantee, r.Replicas = GuaranteeAsync, append(r.Replicas, Replica{Node: h.Standby, Current: true})
-	case runsEarlierRelease(v, h.Node):
+	case RunsEarlierRelease(v, h.Node):
 		r.Warning = fmt.Sprintf("the state of %s has no current copy, because its primary %s runs an earlier release than its standby %s: upgrade %[2]s", function, h.Node, h.Standby)
 	}
 	return r
 }
 
 func (s *Service) localReplication(v *perigee.View, function string) (Replication, error) {
-	g := s.replicaOf(v, function)
+	g := s.ReplicaOf(v, function)
 	if g == nil || !g.Status().IsLeader {
-		return Replication{}, retryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
+		return Replication{}, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
 	}
 	status, self := g.Status(), s.cfg.Self
 	target := s.planMembers(function, status)
 	r := Replication{Guarantee: GuaranteeSingle, Primary: self.ID, Replicas: []Replica{{self.ID, true, true}}}
 	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
-	if fn := v.Desired.Functions[function]; fn != nil && cmp.Or(s.fallbackManifest(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
+	if fn := v.Desired.Functions[function]; fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
 		r.Revision = fn.Live.ID
 	}
 	for _, m := range status.Members {
@@ -179,7 +179,7 @@ func replicationWarning(v *perigee.View, function string, status replica.Status,
 	}
 	if size := len(status.Members); size == 1 || size == 2 && target.WaitForLearner {
 		for _, p := range v.Observed.ByID() {
-			if _, ok := mayStore(v, function, p.NodeClaims); ok && runsEarlierRelease(v, p.ID) && !v.Desired.Revoked[p.ID] {
+			if _, ok := MayStore(v, function, p.NodeClaims); ok && RunsEarlierRelease(v, p.ID) && !v.Desired.Revoked[p.ID] {
 				return fmt.Sprintf("the state of %s is not replicated to %s, which runs an earlier release; any copy there is outdated: upgrade %[2]s", function, p.ID)
 			}
 		}

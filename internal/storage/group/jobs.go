@@ -1,4 +1,4 @@
-package state
+package group
 
 import (
 	"context"
@@ -16,6 +16,12 @@ type backgroundJobs struct {
 }
 
 type jobKey struct{ kind, function string }
+
+// StartJob runs a job in the background, unless one of the same kind is already running for the function. Close cancels
+// the job's context and waits for it.
+func (s *Service) StartJob(kind, function string, job func(context.Context)) {
+	s.jobs.start(kind, function, job)
+}
 
 // start runs a job unless it is running already or the Service has stopped, and reports whether it did.
 func (j *backgroundJobs) start(kind, function string, job func(context.Context)) bool {

@@ -1,4 +1,4 @@
-package state
+package group
 
 import (
 	"context"
@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
-	"github.com/perigee-edge/perigee/state/engine"
 )
 
 const (
@@ -26,8 +25,8 @@ const (
 	missingReplicaDelay = 3 * time.Second
 )
 
-// Run keeps the replicas in line with the cluster until ctx is canceled. It announces new primaries, applies the
-// manifests' bucket settings, frees the space of expired values, and converts the data of earlier releases.
+// Run keeps the replicas in line with the cluster until ctx is canceled. It announces new primaries, calls the
+// maintenance functions of each Kind, and converts the data of earlier releases.
 func (s *Service) Run(ctx context.Context) error {
 	var scrubbing sync.WaitGroup
 	defer scrubbing.Wait()
@@ -66,23 +65,16 @@ type reconciler struct {
 	nextOpenAttemptAt     time.Time // when to try again to open the directory
 	dirLockedByOldProcess bool      // the previous process still has the directory
 
-	upkeep              map[string]upkeepState // when each function's buckets next need maintenance
+	upkeep              map[string]upkeepState // when each function's data next needs maintenance
 	replicaMissingSince map[string]time.Time   // by function: since when this node has been its primary without a replica
-}
-
-// upkeepState says when a function's buckets need attention again.
-type upkeepState struct {
-	appliedLogIndex uint64 // log index at the last check
-	nextCheckAt     time.Time
-	rollingOut      bool
 }
 
 func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	if now.Before(r.nextOpenAttemptAt) {
 		return
 	}
-	st, err := r.openExisting()
-	if r.dirLockedByOldProcess = errors.Is(err, engine.ErrLocked); r.dirLockedByOldProcess || r.jobs.ctx.Err() != nil {
+	st, err := r.OpenExisting()
+	if r.dirLockedByOldProcess = errors.Is(err, ErrLocked); r.dirLockedByOldProcess || r.jobs.ctx.Err() != nil {
 		return
 	} else if err != nil {
 		r.nextOpenAttemptAt = now.Add(reopenDelay)
@@ -94,22 +86,26 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	all := v.Desired != r.desired || nodes != r.nodesFingerprint || now.After(r.fullCheckAt)
 	if all {
 		r.desired, r.nodesFingerprint, r.fullCheckAt = v.Desired, nodes, now.Add(fullCheckInterval)
-		r.listings.expire(now)
+		for _, k := range r.kinds {
+			if k.Expire != nil {
+				k.Expire(now)
+			}
+		}
 	}
-	if all || ticked && r.legacy.hasUnconvertedData.Load() || len(changed) > 0 || len(r.replicaMissingSince) > 0 && ticked {
+	if all || ticked && r.legacy.Pending() || len(changed) > 0 || len(r.replicaMissingSince) > 0 && ticked {
 		r.findMissingReplicas(v, st, now)
 	}
 	if st == nil {
 		return
 	}
 	if all {
-		st.replicaHost.Replan()
+		st.Replicas.Replan()
 		r.jobs.start("cleanup", "", func(ctx context.Context) { r.cleanUp(ctx, st) })
 	}
-	if r.legacy.hasUnconvertedData.Load() && (all || ticked) {
-		r.jobs.start("legacy", "", r.convertAll)
+	if r.legacy.Pending() && (all || ticked) {
+		r.legacy.Convert("")
 	}
-	for _, g := range st.replicaHost.Groups() {
+	for _, g := range st.Replicas.Groups() {
 		if all || changed[g.Name()] || ticked {
 			r.checkGroup(v, g, now, all || changed[g.Name()])
 		}
@@ -132,7 +128,7 @@ func (r *reconciler) fingerprintNodes(v *perigee.View) (sum uint64) {
 
 func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time, changed bool) {
 	function, status := g.Name(), g.Status()
-	h := latestHome(v, function)
+	h := LatestHome(v, function)
 	switch {
 	case isGroupSuperseded(v, function, status.Group):
 		r.jobs.start("set aside", function, func(context.Context) { g.SetAside() })
@@ -161,7 +157,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (standby perigee.NodeID) {
 	best := 0
 	for _, m := range status.Members {
-		named, score := h != nil && h.Standby == m.Node && raftGroupIDOf(h) == status.Group, 0
+		named, score := h != nil && h.Standby == m.Node && IDOf(h) == status.Group, 0
 		switch {
 		case m.Node == self || m.Lost:
 		case named && m.SilentSince.IsZero():
@@ -181,7 +177,7 @@ func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (sta
 }
 
 func homeRecordIsOutdated(h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
-	if h == nil || h.Node != self || raftGroupIDOf(h) != status.Group {
+	if h == nil || h.Node != self || IDOf(h) != status.Group {
 		return h == nil || h.Number < homeNumber(h, status.Group, status.Term)
 	}
 	return h.Standby != standbyOf(h, status, self)
@@ -190,7 +186,7 @@ func homeRecordIsOutdated(h *perigee.Home, status replica.Status, self perigee.N
 // announcePrimary publishes a Home record that names this node as the primary, if it leads the Raft group and the View
 // does not show that yet.
 func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) error {
-	status, h := g.Status(), latestHome(s.cfg.View(), g.Name())
+	status, h := g.Status(), LatestHome(s.cfg.View(), g.Name())
 	if s.cfg.Claim == nil || !status.IsLeader || !homeRecordIsOutdated(h, status, s.cfg.Self.ID) {
 		return nil
 	}
@@ -204,11 +200,11 @@ func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) error {
 	return s.cfg.Claim(ctx, g.Name(), homeNumber(h, status.Group, status.Term), standbyOf(h, status, s.cfg.Self.ID))
 }
 
-// announceNewGroup waits until this node leads a group that it has just founded, and announces that.
-func (s *Service) announceNewGroup(ctx context.Context, function string) error {
+// AnnounceNewGroup waits until this node leads a group that it has just founded, and announces that.
+func (s *Service) AnnounceNewGroup(ctx context.Context, function string) error {
 	g, err := s.awaitLeadership(ctx, function)
 	if err != nil {
-		if latestHome(s.cfg.View(), function) != nil && s.primaryOf(s.cfg.View(), function) != s.cfg.Self.ID {
+		if LatestHome(s.cfg.View(), function) != nil && s.primaryOf(s.cfg.View(), function) != s.cfg.Self.ID {
 			return nil // another node has already become the primary
 		}
 		return err
@@ -219,34 +215,34 @@ func (s *Service) announceNewGroup(ctx context.Context, function string) error {
 // awaitLeadership returns a function's replica once this node leads it.
 func (s *Service) awaitLeadership(ctx context.Context, function string) (*replica.Group, error) {
 	for began := time.Now(); ; {
-		g := s.replicaOf(s.cfg.View(), function)
+		g := s.ReplicaOf(s.cfg.View(), function)
 		if g != nil && g.Status().IsLeader {
 			return g, nil
 		}
 		if g != nil && g.Status().Fault != nil {
 			return nil, g.Status().Fault
 		}
-		if time.Since(began) > failoverWait || !sleepContext(ctx, minRetryPause) {
+		if time.Since(began) > failoverWait || !Sleep(ctx, minRetryPause) {
 			return nil, fmt.Errorf("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
 		}
 	}
 }
 
 // findMissingReplicas looks for functions that name this node as their primary although it has no replica.
-func (r *reconciler) findMissingReplicas(v *perigee.View, st *storage, now time.Time) {
+func (r *reconciler) findMissingReplicas(v *perigee.View, st *Storage, now time.Time) {
 	missing := map[string]time.Time{}
 	for function := range v.Desired.Homes {
-		h := latestHome(v, function)
-		if h == nil || h.Node != r.cfg.Self.ID || st != nil && st.replicaHost.Group(function) != nil {
+		h := LatestHome(v, function)
+		if h == nil || h.Node != r.cfg.Self.ID || st != nil && st.Replicas.Group(function) != nil {
 			continue
 		}
 		if missing[function] = r.replicaMissingSince[function]; missing[function].IsZero() {
 			missing[function] = now
 		}
 		switch {
-		case isLegacyHome(h) && !r.upgrading(): // the previous process may still create buckets
-			r.startConversion(function)
-		case !isLegacyHome(h) && h.Standby != "" && now.Sub(missing[function]) > missingReplicaDelay:
+		case IsLegacyHome(h) && !r.Upgrading(): // the previous process may still create buckets
+			r.legacy.Convert(function)
+		case !IsLegacyHome(h) && h.Standby != "" && now.Sub(missing[function]) > missingReplicaDelay:
 			r.askStandbyToTakeOver(function, h.Standby, 0)
 		}
 	}
@@ -258,28 +254,6 @@ func (r *reconciler) askStandbyToTakeOver(function string, standby perigee.NodeI
 	r.jobs.start("replace", function, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 		defer cancel()
-		_, _ = requestFromPeer(ctx, r.cfg.Control(standby), http.MethodPost, fmt.Sprintf("/state/replace/%s?applied=%d", function, applied), nil) // Warnings reports the outage
+		_, _ = RequestFromPeer(ctx, r.cfg.Control(standby), http.MethodPost, fmt.Sprintf("/state/replace/%s?applied=%d", function, applied), nil) // Warnings reports the outage
 	})
-}
-
-// scrubPeriodically finds damage in pages that no request reads, while other replicas can still repair it.
-func (s *Service) scrubPeriodically(ctx context.Context) {
-	for delay := scrubInterval / 24; sleepContext(ctx, delay); delay = scrubInterval { // nodes that restart daily are scrubbed too
-		st := s.storage.Load()
-		if st == nil {
-			continue
-		}
-		for _, g := range st.replicaHost.Groups() {
-			verified := make(chan error, 1)
-			go func() { verified <- g.Verify() }() // it only reads, so shutdown need not wait for it
-			select {
-			case err := <-verified:
-				if err != nil {
-					s.log.Warn("verification of state failed", "function", g.Name(), "err", err)
-				}
-			case <-ctx.Done():
-				return
-			}
-		}
-	}
 }

@@ -1,0 +1,119 @@
+package group
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// forward sends a request to another node. It stops waiting after an election, even one that the same node has won:
+// that node may have restarted without the request.
+func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*http.Response, error) {
+	v, function, r := s.cfg.View(), c.Function, c.Request
+	timeout, primary, election := forwardTimeout, s.primaryOf(v, function), s.latestElection(v, function)
+	if p := v.Observed.Nodes[node]; hasAlternative || p == nil || p.State != perigee.NodeAlive {
+		timeout = primaryDownWait
+	}
+	ctx, cancel := context.WithCancelCause(r.Context())
+	answered := make(chan struct{})
+	var decided sync.Once // either the response or the cancellation comes first
+	watch := time.AfterFunc(maxRetryPause, func() {
+		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
+			v := s.cfg.View()
+			if now := s.primaryOf(v, function); election != 0 && (now != primary && now != node || s.latestElection(v, function) > election) {
+				break
+			}
+			select {
+			case <-answered:
+				return
+			case <-time.After(maxRetryPause / 2):
+			}
+		}
+		decided.Do(func() { cancel(errors.New("the node did not respond in time")) })
+	})
+	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, c.Kind.PeerPath+"/"+function+"/"+c.Name, c))
+	decided.Do(func() { close(answered) })
+	watch.Stop()
+	if cause := context.Cause(ctx); cause != nil || err != nil {
+		if err == nil { // the body of a canceled request cannot be read
+			resp.Body.Close()
+		}
+		err = cmp.Or(cause, err)
+		if cancel(nil); r.Context().Err() != nil {
+			return nil, context.Cause(r.Context())
+		}
+		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", function, node, s.cfg.Self.ID, err), unreachable: true}
+	}
+	resp.Request, resp.Body = r, &cancelingBody{resp.Body, cancel}
+	return checkRedirect(resp)
+}
+
+// forwardedRequest returns a call in the form for another process, with the original URL in the query.
+func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
+	r := c.Request
+	out := (&http.Request{
+		Method: r.Method, Host: "perigee", Header: http.Header{}, Body: http.NoBody, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+		URL: &url.URL{Scheme: "http", Host: "perigee", Path: path, RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode()},
+	}).WithContext(ctx)
+	c.Kind.Forward(out, r)
+	if r.GetBody != nil && r.ContentLength > 0 {
+		out.ContentLength = r.ContentLength
+		out.Body, _ = r.GetBody() // never fails
+	}
+	return out
+}
+
+// latestElection returns a number that rises whenever a function's state gets a new primary. It is 0 for the state of an
+// earlier release, which cannot tell a repeated write from a new one.
+func (s *Service) latestElection(v *perigee.View, function string) uint64 {
+	h := LatestHome(v, function)
+	if h == nil || IsLegacyHome(h) {
+		return 0
+	}
+	if g := s.ReplicaOf(v, function); g != nil {
+		status := g.Status()
+		return max(h.Number, homeNumber(nil, status.Group, status.Term))
+	}
+	return h.Number
+}
+
+// checkRedirect turns a 421 response into a retryError.
+func checkRedirect(resp *http.Response) (*http.Response, error) {
+	if resp.StatusCode != http.StatusMisdirectedRequest {
+		return resp, nil
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // only used in a message
+	return nil, &retryError{text: string(bytes.TrimSpace(text)), primary: perigee.NodeID(resp.Header.Get(headerPrimary))}
+}
+
+// cancelingBody ends a request's context when the response body is closed.
+type cancelingBody struct {
+	io.ReadCloser
+	cancel context.CancelCauseFunc
+}
+
+func (b *cancelingBody) Close() error {
+	defer b.cancel(nil)
+	return b.ReadCloser.Close()
+}
+
+// receive restores the original URL of a forwarded call, and passes the call to one of its Kind's decoders.
+func receive(r *http.Request, decode func(function, name string, r *http.Request) (*http.Response, error)) (*http.Response, error) {
+	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
+	if err != nil {
+		return nil, Errorf(http.StatusBadRequest, "invalid uri parameter: %v", err)
+	}
+	r = r.WithContext(r.Context())
+	r.URL = u
+	return decode(r.PathValue("function"), r.PathValue("name"), r)
+}

@@ -1,0 +1,109 @@
+// Package group runs the replica group of each function. It chooses the members, routes calls to the primary, and
+// handles failover. It does not know what the calls mean: each kind of storage, such as the buckets of package state,
+// registers a Kind whose handlers run on the primary.
+//
+// A function has one database (package store), which one Raft group (package replica) replicates among the nodes that
+// the function's placement allows. The leader is called the primary or the home. It announces itself in a Home record,
+// which is only a routing hint: a node that is not the primary answers 421 and names the primary in Perigee-Primary.
+//
+// Nodes talk HTTP to each other (peers.go), and so do the two processes of an upgrade, over a Unix socket (upgrade.go).
+// The paths, the headers and the layout of Home.Number (home.go) are shared with released versions. Data in the format
+// of an earlier release is reached only through the Legacy interface.
+//
+// New starts nothing. The replicas start with the first call or with Run. Close ends them and all background jobs.
+package group
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	Dir     string // directory for function state; created on first use
+	Socket  string // Unix socket over which the two processes of an upgrade share the state; "" = none
+	Self    perigee.NodeClaims
+	View    func() *perigee.View
+	Watch   func(context.Context) <-chan struct{}          // signals changes of the View, and is closed when the context is canceled
+	Control func(perigee.NodeID) http.RoundTripper         // reaches Handle on another node, and streams request bodies
+	Bulk    func(perigee.NodeID) http.RoundTripper         // like Control, for large transfers
+	Peer    func(*http.Request) (perigee.NodeClaims, bool) // returns the node that sent a request
+
+	// Claim publishes a Home record for this node, and returns once the record is on disk and in the View.
+	Claim func(ctx context.Context, function string, number uint64, standby perigee.NodeID) error
+	Full  func() error // returns an error while the disk is too full for new data
+
+	// Fallback returns the manifest of the previous revision while that revision still serves, or else nil. The function
+	// may be nil.
+	Fallback func(*perigee.View, *perigee.Function) *perigee.Manifest
+	// Legacy returns the reader of earlier releases' data. New calls it once.
+	Legacy func(*Service) Legacy
+	// RTT returns the measured round-trip time to a node. It is optional.
+	RTT func(perigee.NodeID) (time.Duration, bool)
+	// Upgrading reports that the process that this one replaces is still running. It is optional.
+	Upgrading func() bool
+
+	Logger *slog.Logger // default slog.Default()
+}
+
+// Service is one node's part in the groups of all functions. Its methods are safe for concurrent use, except Register.
+type Service struct {
+	cfg              Config
+	log              *slog.Logger
+	kinds            []*Kind
+	legacy           Legacy
+	jobs             backgroundJobs
+	changedFunctions changedFunctionSet
+
+	storage              atomic.Pointer[Storage] // nil until the directory is open
+	shuttingDown         atomic.Bool             // the node is shutting down and is transferring its leaderships (HandOn)
+	handingToNextProcess atomic.Bool             // an upgrade is handing the state directory to the next process (Release)
+	dirReleased          atomic.Bool             // the directory belongs to the next process
+
+	openMu sync.Mutex // held while the directory is opened or closed; guards closed
+	closed bool
+}
+
+// New returns a Service. It starts nothing.
+func New(c Config) *Service {
+	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default())}
+	s.jobs.ctx, s.jobs.cancel = context.WithCancel(context.Background())
+	s.changedFunctions.signal = make(chan struct{}, 1)
+	s.legacy = c.Legacy(s)
+	return s
+}
+
+// Register adds a kind of storage. It must be called before any other method.
+func (s *Service) Register(k *Kind) { s.kinds = append(s.kinds, k) }
+
+// Upgrading reports whether the process that this one replaces is still running.
+func (s *Service) Upgrading() bool { return s.cfg.Upgrading != nil && s.cfg.Upgrading() }
+
+// Found creates the state of a function on this node, unless it has a primary already.
+func (s *Service) Found(ctx context.Context, function string) error {
+	if len(s.cfg.View().Desired.Homes[function]) > 0 {
+		return nil
+	}
+	st, err := s.AwaitStorage(ctx)
+	if err != nil {
+		return err
+	}
+	if st.Replicas.Group(function) == nil {
+		db, err := st.Replicas.Stage()
+		if err != nil {
+			return err
+		}
+		defer st.Replicas.Discard(db)
+		if err := s.CreateGroup(st, function, 1, db); err != nil && st.Replicas.Group(function) == nil { // if a group exists, a concurrent deploy created it first
+			return err
+		}
+	}
+	return s.AnnounceNewGroup(ctx, function)
+}

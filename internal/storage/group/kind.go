@@ -1,0 +1,76 @@
+package group
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+// Kind is a kind of storage that lives in the functions' groups. Its fields are required unless stated otherwise.
+type Kind struct {
+	// A call travels to another node as PeerPath/FUNCTION/NAME, and to the other process of an upgrade as
+	// ProcessPath/NUMBER/FUNCTION/NAME. The URL of the original request is in the parameter uri.
+	PeerPath, ProcessPath string
+	// Forward copies the headers that a call needs from the original request to the forwarded one.
+	Forward func(to, from *http.Request)
+	// FromPeer decodes a call that another node has forwarded, and passes it to Service.ServeForwarded. FromProcess
+	// decodes one from the other process of an upgrade, and passes it to Service.Route. r has the original URL.
+	FromPeer, FromProcess func(function, name string, r *http.Request) (*http.Response, error)
+	// NewFeatures names the features of a request that a release without Raft groups lacks, or returns "".
+	NewFeatures func(*http.Request) string
+
+	// Serve makes one attempt at a call on the primary. It uses g.Barrier before a read, and Service.Write for a write.
+	// ctx bounds those waits and ends when Serve returns, so a streamed body must use the request's context instead. A
+	// StatusError is final. An error of the replica leads to another attempt if the call is repeatable.
+	Serve func(ctx context.Context, g *replica.Group, c *Call) (*http.Response, error)
+	// ServeStale answers a call with AllowStale from any replica. It is needed only if such calls exist.
+	ServeStale func(g *replica.Group, c *Call) (*http.Response, error)
+
+	// Routes are further routes for other nodes, by http.ServeMux pattern. They are optional.
+	Routes map[string]PeerHandler
+
+	// Upkeep is called on the primary after the group, its data or the View has changed, and at the time that it last
+	// returned, unless that is zero. It must not block; see Service.StartJob. It is optional.
+	Upkeep func(v *perigee.View, g *replica.Group, now time.Time) (next time.Time)
+	// Expire is called periodically on every node, to drop cached data. It must not block. It is optional.
+	Expire func(now time.Time)
+	// CleanUp is called periodically in the background while the state directory is open. It is optional.
+	CleanUp func(context.Context, *Storage) error
+}
+
+// Call is a request to a function's primary.
+type Call struct {
+	Kind     *Kind
+	Function string
+	Name     string // the target within the function, such as a bucket
+	Request  *http.Request
+
+	ReadOnly   bool          // the call changes nothing
+	AllowStale bool          // any replica may answer
+	MaxAge     time.Duration // with AllowStale: how long ago that replica must have been up to date
+}
+
+// HeaderRequestID carries the store.RequestID of a write between nodes, in hexadecimal.
+const HeaderRequestID = "Perigee-Request-Id"
+
+// Legacy is the data that a release without Raft groups left in the state directory. It turns that data into groups.
+type Legacy interface {
+	// Open finds the data and makes it inaccessible to the earlier release. The Service calls it once it has locked the
+	// state directory, and calls Close before it unlocks the directory.
+	Open() error
+	Close()
+	// Pending reports whether any data has not been converted yet.
+	Pending() bool
+	// Convert starts the conversion of a function's data in the background, or of all data if function is "".
+	Convert(function string)
+	// Serve handles a call to a primary that has no group yet. It answers the call or says why the caller must wait.
+	Serve(c *Call) (*http.Response, error)
+	// Promote is Service.Promote for a node that has no replica. h is the latest Home record.
+	Promote(ctx context.Context, st *Storage, function string, h *perigee.Home, force bool) error
+	// Warning explains why a function's data cannot be converted, or why no data can be read if function is "". It
+	// returns "" if there is no such problem.
+	Warning(function string) string
+}

@@ -1,0 +1,133 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// ServeForwarded makes one attempt at a call from another node. If this node is not the primary, the error redirects the
+// sender.
+func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
+	v := s.cfg.View()
+	if c.AllowStale {
+		if resp := s.serveStale(v, c); resp != nil {
+			return resp, nil
+		}
+	}
+	if primary := s.primaryOf(v, c.Function); primary != s.cfg.Self.ID {
+		return nil, &retryError{text: fmt.Sprintf("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Function), primary: primary}
+	}
+	return s.serveLocal(c)
+}
+
+// serveLocal makes one attempt to serve a call as the primary.
+func (s *Service) serveLocal(c *Call) (*http.Response, error) {
+	function, r := c.Function, c.Request
+	if _, err := s.Open(); errors.Is(err, ErrLocked) {
+		return s.forwardToOtherProcess(c)
+	} else if err != nil {
+		return nil, err
+	}
+	v := s.cfg.View()
+	if rule, ok := MayStore(v, function, s.cfg.Self); !ok {
+		return nil, RetryLater("the state of %s is leaving %s, which its placement no longer allows (%s)", function, s.cfg.Self.ID, rule)
+	}
+	if p := v.Observed.Nodes[s.cfg.Self.ID]; p != nil && p.Twin != "" {
+		return nil, RetryLater("%s serves no state, because the machine at %s runs a copy of its data directory: stop one of them", s.cfg.Self.ID, p.Twin)
+	}
+	g := s.ReplicaOf(v, function)
+	if g == nil {
+		return s.serveWithoutReplica(v, c)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
+	defer cancel()
+	resp, err := c.Kind.Serve(ctx, g, c)
+	if _, final := errors.AsType[*StatusError](err); err == nil || final {
+		return resp, err
+	}
+	if r.Context().Err() != nil {
+		return nil, context.Cause(r.Context())
+	}
+	return nil, s.StorageError(function, g, err)
+}
+
+// serveWithoutReplica handles a call to the supposed primary when it has no replica.
+func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response, error) {
+	h := LatestHome(v, c.Function)
+	if h == nil || h.Node != s.cfg.Self.ID {
+		return nil, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Function)
+	}
+	if !IsLegacyHome(h) && !s.legacy.Pending() {
+		return nil, RetryLater("%s", lostPrimaryCopyText(c.Function, h))
+	}
+	return s.legacy.Serve(c)
+}
+
+// Write commits a client's command on the primary, provided that all members may store it. If needsSpace is set, it
+// refuses the command while the group is short of disk space.
+func (s *Service) Write(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error) {
+	if needsSpace && g.Status().IsLeader {
+		if err := s.checkSpace(g.Status()); err != nil {
+			return store.Result{}, err
+		}
+	}
+	for _, m := range g.Status().Members { // the group may not have seen a change of placement yet
+		if _, ok := mayStoreOn(s.cfg.View(), g.Name(), m.Node); !ok {
+			return store.Result{}, replica.ErrNotLeader
+		}
+	}
+	return g.Propose(ctx, c)
+}
+
+// checkSpace returns an error unless this node and a majority of the voters have room for new data.
+func (s *Service) checkSpace(status replica.Status) error {
+	if err := s.cfg.Full(); err != nil {
+		return Errorf(http.StatusInsufficientStorage, "%s, the primary of this bucket, takes no writes: %v", s.cfg.Self.ID, err)
+	}
+	full := slices.DeleteFunc(slices.Clone(status.Members), func(m replica.Member) bool {
+		return !m.Voter || m.Node == s.cfg.Self.ID || !slices.Contains(status.Target.Full, m.Node)
+	})
+	if len(full) > 0 && len(full) >= (status.Voters()+1)/2 {
+		return Errorf(http.StatusInsufficientStorage, "most replicas of this bucket have a full disk, such as %s: free space there", full[0].Node)
+	}
+	return nil
+}
+
+// Propose applies operations that this node issues as the primary.
+func Propose(ctx context.Context, g *replica.Group, ops ...store.Op) error {
+	ctx, cancel := context.WithTimeout(ctx, failoverWait)
+	defer cancel()
+	_, err := g.Propose(ctx, &store.Command{ID: store.NewRequestID(time.Now()), Ops: ops})
+	return err
+}
+
+// StorageError converts an error of this node's replica into one for a client.
+func (s *Service) StorageError(function string, g *replica.Group, err error) error {
+	status := g.Status()
+	sole := len(status.Members) == 1 || status.Voters() == 1 && errors.Is(status.Fault, store.ErrDiskFull)
+	switch {
+	case errors.Is(err, store.ErrDamaged) && sole, errors.Is(status.Fault, store.ErrDamaged) && sole && !status.IsLeader:
+		return Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(function, s.cfg.Self.ID))
+	case status.Fault != nil && sole && !status.IsLeader:
+		return Errorf(http.StatusServiceUnavailable, "%s cannot write the state of %s: %v; the write may or may not have been applied", s.cfg.Self.ID, function, status.Fault)
+	case errors.Is(err, context.DeadlineExceeded):
+		return RetryLater("%s did not reach a majority of the replicas of %s in time", s.cfg.Self.ID, function)
+	case !errors.Is(err, replica.ErrNotLeader) && !errors.Is(err, store.ErrClosed) && !errors.Is(err, store.ErrDamaged):
+		return err
+	case status.Leader == "":
+		return RetryLater("the state of %s has no primary, because %s reaches no majority of its replicas: see `perigee state ls %[1]s`", function, s.cfg.Self.ID)
+	}
+	return &retryError{text: fmt.Sprintf("the primary of the state of %s is changing", function), primary: status.Leader}
+}
+
+func damagedCopyText(function string, node perigee.NodeID) string {
+	return fmt.Sprintf("the only current copy of the state of %s, on %s, is damaged: keep its readable keys with `perigee state promote %[1]s --at %[2]s --force`, or restore a backup", function, node)
+}

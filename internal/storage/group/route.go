@@ -1,0 +1,197 @@
+package group
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+const (
+	failoverWait   = 8 * time.Second  // how long a request waits for a new primary
+	forwardTimeout = 10 * time.Second // how long the primary may take to start its response
+	// primaryDownWait replaces failoverWait and forwardTimeout if the primary is known to be down and no other node is
+	// about to take over.
+	primaryDownWait = time.Second
+
+	minRetryPause = 2 * time.Millisecond
+	maxRetryPause = 100 * time.Millisecond
+
+	// headerPrimary in a 421 response names the node that is the primary instead.
+	headerPrimary = "Perigee-Primary"
+)
+
+// Route sends a call to the primary. It repeats the call during a failover.
+func (s *Service) Route(c *Call) (*http.Response, error) {
+	function, r := c.Function, c.Request
+	var hint perigee.NodeID
+	for began, delay := time.Now(), minRetryPause; ; delay = min(2*delay, maxRetryPause) {
+		v := s.cfg.View()
+		h, homeErr := Home(v, function)
+		if h == nil {
+			return nil, Errorf(http.StatusServiceUnavailable, "%v", homeErr)
+		}
+		if c.AllowStale {
+			if resp := s.serveStale(v, c); resp != nil {
+				return resp, nil
+			}
+		}
+		primary := cmp.Or(hint, s.primaryOf(v, function))
+		var resp *http.Response
+		var err error
+		switch {
+		case homeErr != nil && primary == h.Node:
+			err = &retryError{text: homeErr.Error(), unreachable: v.Desired.Revoked[h.Node]}
+		case primary == s.cfg.Self.ID:
+			resp, err = s.serveLocal(c)
+		case RunsEarlierRelease(v, primary) && c.Kind.NewFeatures(r) != "":
+			err = Errorf(http.StatusBadRequest, "%s need a newer release on %s, the primary of this state: upgrade that node", c.Kind.NewFeatures(r), primary)
+		default:
+			resp, err = s.forward(primary, c, c.AllowStale)
+		}
+		retry, ok := errors.AsType[*retryError](err)
+		if !ok {
+			return resp, err
+		}
+		if c.AllowStale && h.Standby != "" && h.Standby != s.cfg.Self.ID {
+			if resp, err := s.forward(h.Standby, c, true); err == nil {
+				return resp, nil
+			}
+		}
+		if time.Since(began) >= s.retryTimeLimit(function, retry) {
+			return nil, UnavailableError(c, s.explainLostMajority(function, retry))
+		}
+		if hint = retry.primary; !Sleep(r.Context(), delay) {
+			return nil, context.Cause(r.Context())
+		}
+	}
+}
+
+// primaryOf returns the node that most likely leads a function's group. A member learns of an election before gossip
+// reports it.
+func (s *Service) primaryOf(v *perigee.View, function string) perigee.NodeID {
+	if g := s.ReplicaOf(v, function); g != nil {
+		if g.Reads() {
+			return s.cfg.Self.ID
+		}
+		if leader := g.Status().Leader; leader != "" {
+			return leader
+		}
+	}
+	if h := LatestHome(v, function); h != nil {
+		return h.Node
+	}
+	return ""
+}
+
+// retryTimeLimit returns how long a request is worth repeating after a failure.
+func (s *Service) retryTimeLimit(function string, failure *retryError) time.Duration {
+	v := s.cfg.View()
+	h := LatestHome(v, function)
+	if h == nil || primaryAndStandbyRemoved(v, h) || IsLegacyHome(h) && failure.unreachable { // an earlier release would apply a repeated write twice
+		return 0
+	}
+	if _, ok := mayStoreOn(v, function, h.Node); !ok && !anyAllowedNodeUp(v, function) {
+		return 0
+	}
+	var status replica.Status
+	if g := s.ReplicaOf(v, function); g != nil {
+		status = g.Status()
+	}
+	switch p := v.Observed.Nodes[h.Node]; {
+	case status.Voters() > 1 && status.Leader == "" && time.Since(status.Leaderless) > failoverWait:
+		return primaryDownWait // no majority is reachable
+	case !failure.unreachable || status.Voters() > 1 || s.Upgrading(): // a new process has not heard from its peers yet
+		return failoverWait
+	case status.HasData || h.Standby == "" || p == nil || p.State == perigee.NodeDead || p.State == perigee.NodeLeft:
+		return primaryDownWait
+	}
+	return failoverWait
+}
+
+func anyAllowedNodeUp(v *perigee.View, function string) bool {
+	for _, p := range v.Observed.Nodes {
+		if _, ok := MayStore(v, function, p.NodeClaims); ok && isAvailable(v, p) {
+			return true
+		}
+	}
+	return false
+}
+
+// explainLostMajority adds to the error about an unreachable primary why no other replica has taken over, if this node
+// has a replica and can tell.
+func (s *Service) explainLostMajority(function string, failure *retryError) error {
+	g := s.ReplicaOf(s.cfg.View(), function)
+	if g == nil || !failure.unreachable {
+		return failure
+	}
+	if status := g.Status(); status.Voters() > 1 && status.Leader == "" {
+		return fmt.Errorf("the state of %s has no primary, because %s reaches no majority of its replicas: see `perigee status` (%w)", function, s.cfg.Self.ID, failure)
+	}
+	return failure
+}
+
+// UnavailableError returns the final error for a call that got no usable answer. It says if the outcome is unknown.
+func UnavailableError(c *Call, cause error) error {
+	if !c.ReadOnly {
+		return Errorf(http.StatusServiceUnavailable, "%v; the write may or may not have been applied", cause)
+	}
+	if c.AllowStale || c.Kind.ServeStale == nil {
+		return Errorf(http.StatusServiceUnavailable, "%v", cause)
+	}
+	return Errorf(http.StatusServiceUnavailable, "%v; a request with Cache-Control: max-stale can read a copy on another node, if there is one", cause)
+}
+
+// serveStale answers a read from this node's replica without asking the primary. It returns nil if there is no copy that
+// is recent enough.
+func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
+	g := s.ReplicaOf(v, c.Function)
+	if _, allowed := MayStore(v, c.Function, s.cfg.Self); g == nil || !allowed {
+		return nil
+	}
+	status, confirmed := g.Status(), g.Confirmed()
+	age := time.Since(confirmed)
+	if !status.HasData || confirmed.IsZero() || age > c.MaxAge || status.Voters() == 1 && g.Reads() { // a sole voter can serve a current read without a round trip anyway
+		return nil
+	}
+	resp, err := c.Kind.ServeStale(g, c)
+	if p, ok := errors.AsType[*StatusError](err); ok {
+		resp = ErrorResponse(c.Request, p)
+	} else if err != nil {
+		return nil
+	}
+	resp.Header.Set("Age", strconv.Itoa(int(age/time.Second)))
+	return resp
+}
+
+// Fetch posts a repeatable request to one of the primary's routes over the bulk link, and returns the response body. If
+// this node is the primary, it calls local instead. It repeats the request during a failover.
+func (s *Service) Fetch(ctx context.Context, function, path string, request []byte, local func() ([]byte, error)) (body []byte, err error) {
+	for began := time.Now(); ; {
+		v := s.cfg.View()
+		h, homeErr := Home(v, function)
+		primary := s.primaryOf(v, function)
+		switch {
+		case h == nil || homeErr != nil && primary == h.Node:
+			return nil, homeErr
+		case primary == s.cfg.Self.ID:
+			body, err = local()
+		default:
+			body, err = RequestFromPeer(ctx, s.cfg.Bulk(primary), http.MethodPost, path, bytes.NewReader(request))
+		}
+		p, answered := errors.AsType[*StatusError](err)
+		if err == nil || answered && p.Status != http.StatusMisdirectedRequest {
+			return body, err
+		}
+		if time.Since(began) > s.retryTimeLimit(function, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !Sleep(ctx, maxRetryPause) {
+			return nil, err
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+// damagedCopyRetention is how long a damaged database is kept on a node that does not receive a replacement.
+const damagedCopyRetention = 7 * 24 * time.Hour
+
+// upkeepState says when a function's data needs attention again.
+type upkeepState struct {
+	appliedLogIndex uint64 // log index at the last check
+	nextCheckAt     time.Time
+	rollingOut      bool
+}
+
+// startUpkeep lets each Kind maintain its part of a function's data. It runs on the primary.
+func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Time, last upkeepState) upkeepState {
+	next := upkeepState{appliedLogIndex: g.Status().Applied, rollingOut: r.cfg.Fallback(v, v.Desired.Functions[g.Name()]) != nil}
+	if last.rollingOut && !next.rollingOut { // no record marks the end of a rollout, which may change the replication mode
+		if st := r.storage.Load(); st != nil {
+			st.Replicas.Replan()
+		}
+	}
+	for _, k := range r.kinds {
+		if k.Upkeep == nil {
+			continue
+		}
+		if at := k.Upkeep(v, g, now); !at.IsZero() && (next.nextCheckAt.IsZero() || at.Before(next.nextCheckAt)) {
+			next.nextCheckAt = at
+		}
+	}
+	return next
+}
+
+// cleanUp deletes damaged copies that are no longer needed, and lets each Kind clean up.
+func (s *Service) cleanUp(ctx context.Context, st *Storage) {
+	unused, err := st.Replicas.Unused()
+	v := s.cfg.View()
+	for _, stored := range unused {
+		h := LatestHome(v, stored.Name)
+		_, allowed := MayStore(v, stored.Name, s.cfg.Self)
+		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || time.Since(stored.Since) > damagedCopyRetention) {
+			err = errors.Join(err, st.Replicas.Delete(stored.Dir))
+		}
+	}
+	for _, k := range s.kinds {
+		if k.CleanUp != nil {
+			err = errors.Join(err, k.CleanUp(ctx, st))
+		}
+	}
+	if err != nil && ctx.Err() == nil {
+		s.log.Warn("maintenance of the state directory failed; retrying", "err", err)
+	}
+}
+
+// scrubPeriodically finds damage in pages that no request reads, while other replicas can still repair it.
+func (s *Service) scrubPeriodically(ctx context.Context) {
+	for delay := scrubInterval / 24; Sleep(ctx, delay); delay = scrubInterval { // nodes that restart daily are scrubbed too
+		st := s.storage.Load()
+		if st == nil {
+			continue
+		}
+		for _, g := range st.Replicas.Groups() {
+			verified := make(chan error, 1)
+			go func() { verified <- g.Verify() }() // it only reads, so shutdown need not wait for it
+			select {
+			case err := <-verified:
+				if err != nil {
+					s.log.Warn("verification of state failed", "function", g.Name(), "err", err)
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}

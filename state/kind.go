@@ -1,0 +1,81 @@
+package state
+
+import (
+	"net/http"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+)
+
+// newKind describes buckets to package group.
+func (s *Service) newKind() *group.Kind {
+	return &group.Kind{
+		PeerPath: "/buckets", ProcessPath: "", // both are fixed by released versions
+		Forward: forwardHeaders, FromPeer: s.serveFromPeer, FromProcess: s.serveFromProcess, NewFeatures: newFeatures,
+		Serve: s.servePrimary, ServeStale: s.serveRead,
+		Upkeep: s.startUpkeep, Expire: s.listings.expire, CleanUp: s.startRestoredGroups,
+	}
+}
+
+// peerRoutes returns the routes that other nodes use besides bucket requests.
+func (s *Service) peerRoutes() map[string]group.PeerHandler {
+	return map[string]group.PeerHandler{
+		"POST /state/log/{function}":        s.groups.FromAllowedNode(s.serveDumpPart),
+		"GET /state/export/{function}/{id}": s.groups.FromAllowedNode(s.serveExport),
+		"GET /state/kept":                   s.serveBucketList,
+	}
+}
+
+// route sends a prepared request to the primary.
+func (s *Service) route(function, bucket string, r *http.Request) (*http.Response, error) {
+	return s.groups.Route(s.newCall(function, bucket, r))
+}
+
+// newCall wraps a prepared request. The request ID makes it safe to repeat a write.
+func (s *Service) newCall(function, bucket string, r *http.Request) *group.Call {
+	c := &group.Call{Kind: s.kind, Function: function, Name: bucket, Request: r, ReadOnly: isRead(r)}
+	c.MaxAge, c.AllowStale = maxStale(r)
+	return c
+}
+
+func newFeatures(r *http.Request) string {
+	if isBatch(r) || r.URL.Query().Has("order") || mentionsExpiry(r.Header.Get("Content-Type")) {
+		return "batches, expiry times and order=key"
+	}
+	return ""
+}
+
+// forwardedHeaders are the request headers that have a meaning for a bucket.
+var forwardedHeaders = []string{"Content-Type", "If-Match", "If-None-Match", "Cache-Control", HeaderQuiet, group.HeaderRequestID}
+
+func forwardHeaders(to, from *http.Request) {
+	setBucketSettingsHeader(to)
+	for _, name := range forwardedHeaders {
+		if values := from.Header.Values(name); len(values) > 0 {
+			to.Header[name] = values
+		}
+	}
+}
+
+// serveFromPeer serves a request from a guest on another node.
+func (s *Service) serveFromPeer(function, bucket string, r *http.Request) (*http.Response, error) {
+	r = r.WithContext(contextWithBucketSettingsHeader(r))
+	if err := bufferBody(r); err != nil {
+		return nil, err
+	}
+	if !isRead(r) && r.Header.Get(group.HeaderRequestID) == "" { // a write without a request ID comes from an earlier release, and cannot be retried safely
+		return s.do(function, bucket, r)
+	}
+	return s.groups.ServeForwarded(s.newCall(function, bucket, r))
+}
+
+// serveFromProcess serves a request from a guest in the other process of an upgrade.
+func (s *Service) serveFromProcess(function, bucket string, r *http.Request) (*http.Response, error) {
+	r = r.WithContext(contextWithBucketSettingsHeader(r))
+	if err := bufferBody(r); err != nil {
+		return nil, err
+	}
+	if r.Header.Get(group.HeaderRequestID) == "" {
+		return s.do(function, bucket, r)
+	}
+	return s.route(function, bucket, r)
+}
