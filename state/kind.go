@@ -32,7 +32,7 @@ func (s *Service) route(function, bucket string, r *http.Request) (*http.Respons
 
 // newCall wraps a prepared request. The request ID makes it safe to repeat a write.
 func (s *Service) newCall(function, bucket string, r *http.Request) *group.Call {
-	c := &group.Call{Kind: s.kind, Function: function, Name: bucket, Request: r, ReadOnly: isRead(r)}
+	c := &group.Call{Kind: s.kind, Function: function, Name: bucket, Request: r, Repeatable: true, ReadOnly: isRead(r)}
 	c.MaxAge, c.AllowStale = maxStale(r)
 	return c
 }

@@ -40,6 +40,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		}
 		decided.Do(func() { cancel(errors.New("the node did not respond in time")) })
 	})
+	c.started = true
 	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, c.Kind.PeerPath+"/"+function+"/"+c.Name, c))
 	decided.Do(func() { close(answered) })
 	watch.Stop()
@@ -68,6 +69,8 @@ func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 	if r.GetBody != nil && r.ContentLength > 0 {
 		out.ContentLength = r.ContentLength
 		out.Body, _ = r.GetBody() // never fails
+	} else if !c.Repeatable && r.Body != nil {
+		out.ContentLength, out.Body = r.ContentLength, r.Body
 	}
 	return out
 }

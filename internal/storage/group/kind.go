@@ -41,16 +41,22 @@ type Kind struct {
 	CleanUp func(context.Context, *Storage) error
 }
 
-// Call is a request to a function's primary.
+// Call is a request to a function's primary. It is used for one Route or ServeForwarded.
 type Call struct {
 	Kind     *Kind
 	Function string
 	Name     string // the target within the function, such as a bucket
 	Request  *http.Request
 
+	// Repeatable says that a second attempt is harmless, for example because a write has a HeaderRequestID. A body must
+	// then be available from Request.GetBody. Any other call is delivered at most once, and its body may be a stream.
+	Repeatable bool
+
 	ReadOnly   bool          // the call changes nothing
 	AllowStale bool          // any replica may answer
 	MaxAge     time.Duration // with AllowStale: how long ago that replica must have been up to date
+
+	started bool // the call may have reached a handler
 }
 
 // HeaderRequestID carries the store.RequestID of a write between nodes, in hexadecimal.

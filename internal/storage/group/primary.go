@@ -49,6 +49,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
 	defer cancel()
+	c.started = true
 	resp, err := c.Kind.Serve(ctx, g, c)
 	if _, final := errors.AsType[*StatusError](err); err == nil || final {
 		return resp, err

@@ -28,7 +28,8 @@ const (
 	headerPrimary = "Perigee-Primary"
 )
 
-// Route sends a call to the primary. It repeats the call during a failover.
+// Route sends a call to the primary. During a failover, it repeats a call that is repeatable or has not started.
+// The response must begin within forwardTimeout, and its body may be a stream.
 func (s *Service) Route(c *Call) (*http.Response, error) {
 	function, r := c.Function, c.Request
 	var hint perigee.NodeID
@@ -59,6 +60,9 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 		retry, ok := errors.AsType[*retryError](err)
 		if !ok {
 			return resp, err
+		}
+		if c.started && !c.Repeatable {
+			return nil, UnavailableError(c, s.explainLostMajority(function, retry))
 		}
 		if c.AllowStale && h.Standby != "" && h.Standby != s.cfg.Self.ID {
 			if resp, err := s.forward(h.Standby, c, true); err == nil {

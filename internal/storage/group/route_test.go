@@ -1,6 +1,11 @@
 package group
 
 import (
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
@@ -19,5 +24,48 @@ func TestNewProcessWaitsForUnknownPrimary(t *testing.T) {
 	defer s.Close()
 	if limit := s.retryTimeLimit(function, &retryError{unreachable: true}); limit != failoverWait {
 		t.Errorf("a request is retried for %v, want %v", limit, failoverWait)
+	}
+}
+
+type roundTripFunc func(*http.Request) (*http.Response, error)
+
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// The primary receives the whole body, but its first response is lost.
+func TestOnlyRepeatableCallIsSentAgain(t *testing.T) {
+	for repeatable, want := range map[bool][]string{true: {"data", "data"}, false: {"data"}} {
+		var received []string
+		primary := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			body, err := io.ReadAll(r.Body)
+			if received = append(received, string(body)); err != nil || len(received) == 1 {
+				return nil, errors.New("the response was lost")
+			}
+			return Respond(r, http.StatusNoContent, http.Header{}, nil), nil
+		})
+		s := New(Config{
+			Self: claims("fra-1"), View: viewWithHome(&perigee.Home{Node: "ams-1", Number: homeNumber(nil, newGroupID(1), 2)}),
+			Control: func(perigee.NodeID) http.RoundTripper { return primary }, Legacy: func(*Service) Legacy { return nil },
+			Upgrading: func() bool { return true }, // for the longest retry limit
+		})
+		t.Cleanup(s.Close)
+		var body io.Reader = strings.NewReader("data")
+		if !repeatable {
+			body = io.MultiReader(body) // a stream: it has no length and cannot be read again
+		}
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://target/", body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		kind := &Kind{PeerPath: "/test", Forward: func(_, _ *http.Request) {}}
+		resp, err := s.Route(&Call{Kind: kind, Function: function, Name: "target", Request: r, Repeatable: repeatable})
+		if err == nil {
+			resp.Body.Close()
+		}
+		if !slices.Equal(received, want) {
+			t.Errorf("repeatable=%v: the primary received %q, want %q", repeatable, received, want)
+		}
+		if repeatable && err != nil || !repeatable && (err == nil || !strings.Contains(err.Error(), "may or may not have been applied")) {
+			t.Errorf("repeatable=%v: %v", repeatable, err)
+		}
 	}
 }

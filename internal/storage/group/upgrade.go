@@ -98,6 +98,7 @@ func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 	if h == nil || toPredecessor && (c.Kind.NewFeatures(r) != "" || !IsLegacyHome(h)) {
 		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
 	}
+	c.started = true
 	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("%s/%d/%s/%s", c.Kind.ProcessPath, h.Number, c.Function, c.Name), c))
 	if err == nil {
 		resp.Request = r
