@@ -8,7 +8,7 @@ package feature
 import "github.com/perigee-edge/perigee"
 
 // Level is the level of this release. Raise it once per release that adds a feature or a manifest key.
-const Level = 6
+const Level = 7
 
 // Feature is an ability that nodes must agree on. Its value is the lowest level that has it.
 type Feature uint32
@@ -30,6 +30,9 @@ const (
 	History Feature = 6
 	// PeerProblems reports a node's own problems to the node that answers `perigee status`.
 	PeerProblems Feature = 6
+
+	// QueueConsent refuses messages from functions that a queue does not allow.
+	QueueConsent Feature = 7
 )
 
 // Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.

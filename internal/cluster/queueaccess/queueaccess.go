@@ -15,15 +15,13 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 )
 
-// Level is the lowest value of perigee.Row.Manifests of a node that enforces consent.
-const Level = 7
-
 // IsTooOld reports whether a node is running and known not to enforce consent.
 func IsTooOld(p *perigee.Peer) bool {
-	return (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) && p.Version != "" && p.Manifests < Level
+	return (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) && p.Version != "" && !feature.Supports(p, feature.QueueConsent)
 }
 
 // Verdict says why a function may send to a queue, or why it may not.
