@@ -14,8 +14,8 @@ var (
 	notInID   = regexp.MustCompile("[^a-z0-9 _-]")
 )
 
-// TestDocLinks follows the links between pages, to headings too.
-func TestDocLinks(t *testing.T) {
+// TestDocLinksResolve follows the links between pages, to headings too.
+func TestDocLinksResolve(t *testing.T) {
 	pages, _ := filepath.Glob("*.md")
 	more, _ := filepath.Glob("docs/*.md")
 	text := map[string]string{}

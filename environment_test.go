@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPreviewNames(t *testing.T) {
+func TestPreviewNamesAreValidUniqueAndStable(t *testing.T) {
 	long := strings.Repeat("long-", 40)
 	seen := map[string]string{}
 	for _, of := range []string{"shop", strings.Repeat("s", 45), strings.Repeat("s", 46)} {

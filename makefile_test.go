@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestMakePipeFailure checks that a recipe fails when go fails at the start of a pipe.
-func TestMakePipeFailure(t *testing.T) {
+// TestMakeFailsWhenPipedCommandFails checks that a recipe fails when go fails at the start of a pipe.
+func TestMakeFailsWhenPipedCommandFails(t *testing.T) {
 	cmd := exec.Command(need.Tool(t, "make"), "-s", "bench-scale")
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "go"), []byte("#!/bin/sh\necho FIGURE partial_result 1\nexit 1\n"), 0o755); err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestClockAheadIsReadable: one node whose clock is ahead must not keep people from reading the list of all.
-func TestClockAheadIsReadable(t *testing.T) {
+// TestClockOffsetRoundTripsThroughJSON: one node whose clock is ahead must not keep people from reading the list of all.
+func TestClockOffsetRoundTripsThroughJSON(t *testing.T) {
 	for _, off := range []time.Duration{0, 1500 * time.Millisecond, -20 * time.Hour} {
 		b, err := json.Marshal(perigee.Row{Node: "fra-1", ClockOff: perigee.Offset(off)})
 		if err != nil {

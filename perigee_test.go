@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestCheckLabel(t *testing.T) {
+func TestCheckLabelAcceptsOnlyDNSLabels(t *testing.T) {
 	for _, s := range []string{"a", "fra-1", "0", strings.Repeat("x", 63)} {
 		if err := perigee.CheckLabel(s); err != nil {
 			t.Errorf("CheckLabel(%q) = %v", s, err)
@@ -22,7 +22,7 @@ func TestCheckLabel(t *testing.T) {
 	}
 }
 
-func TestBytes(t *testing.T) {
+func TestBytesParsesBinaryUnits(t *testing.T) {
 	for in, want := range map[string]perigee.Bytes{"128MiB": 128 << 20, "4GiB": 4 << 30, "0B": 0, "1536 KiB": 1536 << 10} {
 		var b perigee.Bytes
 		if err := b.UnmarshalText([]byte(in)); err != nil || b != want {
@@ -42,7 +42,7 @@ func TestBytes(t *testing.T) {
 	}
 }
 
-func TestDigestText(t *testing.T) {
+func TestDigestRoundTripsThroughText(t *testing.T) {
 	d := perigee.Digest{1, 2, 3}
 	b, err := json.Marshal(d)
 	if err != nil {
@@ -61,7 +61,7 @@ func TestDigestText(t *testing.T) {
 
 // The estimate stands in for a measurement, so it must be of the right size: published round trips
 // of these pairs are 13, 91, 250 and 115 ms.
-func TestEstimateRTT(t *testing.T) {
+func TestEstimateRTTIsCloseToPublishedValues(t *testing.T) {
 	r := perigee.BuiltinRegions()
 	for _, c := range []struct {
 		a, b     perigee.Region
@@ -84,7 +84,7 @@ func TestEstimateRTT(t *testing.T) {
 	}
 }
 
-func TestRegions(t *testing.T) {
+func TestBuiltinRegionsAreCompleteAndExtensible(t *testing.T) {
 	r := perigee.BuiltinRegions()
 	for _, info := range r.All() {
 		if err := perigee.CheckLabel(string(info.Code)); err != nil || info.City == "" || len(info.Country) != 2 || len(info.Groups) == 0 {
@@ -100,7 +100,7 @@ func TestRegions(t *testing.T) {
 	}
 }
 
-func TestTermMatches(t *testing.T) {
+func TestTermMatchesRegionGroupNodeOrLabel(t *testing.T) {
 	r := perigee.BuiltinRegions()
 	n := perigee.NodeClaims{ID: "fra-1", Region: "fra", Labels: map[string]string{"gpu": "yes"}}
 	for term, want := range map[string]bool{
@@ -122,7 +122,7 @@ func TestTermMatches(t *testing.T) {
 	}
 }
 
-func TestLookup(t *testing.T) {
+func TestLookupFindsFunctionByHostAndPath(t *testing.T) {
 	fn := func(name string, routes ...perigee.Route) *perigee.Function {
 		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{Name: name, Routes: routes}}}
 	}

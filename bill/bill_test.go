@@ -38,8 +38,8 @@ func used(function, region, account string, requests, pages uint64, each time.Du
 	}
 }
 
-// TestLambda computes the examples of the pricing page of AWS Lambda, and one of many short requests.
-func TestLambda(t *testing.T) {
+// TestBillMatchesLambdaPricingExamples computes the examples of the pricing page of AWS Lambda, and one of many short requests.
+func TestBillMatchesLambdaPricingExamples(t *testing.T) {
 	text, err := os.ReadFile("../examples/tariffs/aws-lambda.toml")
 	if err != nil {
 		t.Fatal(err)
@@ -84,7 +84,7 @@ price   = "0.000000000001"
 regions = ["fra"]
 `
 
-func TestBill(t *testing.T) {
+func TestBillPricesUsagePerAccountAndRegion(t *testing.T) {
 	rows := []usage.Used{
 		used("a", "fra", "shop", 1500, 1, time.Millisecond),
 		used("b", "fra", "shop", 400, 1, time.Millisecond),
@@ -125,8 +125,8 @@ func TestBill(t *testing.T) {
 	}
 }
 
-// TestNothingIsLost parts random usage into tiers: the quantities add up to it, and the cost is that of the whole.
-func TestNothingIsLost(t *testing.T) {
+// TestTieredQuantitiesAddUpToUsage parts random usage into tiers: the quantities add up to it, and the cost is that of the whole.
+func TestTieredQuantitiesAddUpToUsage(t *testing.T) {
 	tariff := parse(t, steps)
 	for range 200 {
 		var rows []usage.Used
@@ -157,9 +157,9 @@ func TestNothingIsLost(t *testing.T) {
 	}
 }
 
-// TestFOCUS holds the columns against rules of the specification: cost is price times quantity, and no cell is empty that
+// TestFOCUSExportFollowsColumnRules holds the columns against rules of the specification: cost is price times quantity, and no cell is empty that
 // may not be.
-func TestFOCUS(t *testing.T) {
+func TestFOCUSExportFollowsColumnRules(t *testing.T) {
 	b := Make(parse(t, steps), december, []usage.Used{used("a", "fra", "shop", 1500, 1, time.Millisecond)})
 	var out strings.Builder
 	if err := b.WriteFOCUS(&out); err != nil {
@@ -189,7 +189,7 @@ func TestFOCUS(t *testing.T) {
 	}
 }
 
-func TestTariffErrors(t *testing.T) {
+func TestParseTariffReportsInvalidInput(t *testing.T) {
 	price := "currency = \"EUR\"\n[[price]]\nof = \"fuel\"\n"
 	for text, want := range map[string]string{
 		"":                                 "currency:",
@@ -210,8 +210,8 @@ func TestTariffErrors(t *testing.T) {
 	}
 }
 
-// TestFOCUSAcrossRows checks the rules that require one column to determine another.
-func TestFOCUSAcrossRows(t *testing.T) {
+// TestFOCUSColumnsAreConsistentAcrossRows checks the rules that require one column to determine another.
+func TestFOCUSColumnsAreConsistentAcrossRows(t *testing.T) {
 	tariff := parse(t, `currency = "EUR"
 price = [{of = "requests", price = "1", free = 1}, {of = "requests", price = "5", regions = ["fra"]},
   {of = "gb_out", price = "1"}, {of = "stored_gib_months", price = "1"}]`)
@@ -248,7 +248,7 @@ func readTable(t *testing.T, write func(io.Writer) error) [][]string {
 	return table
 }
 
-func TestFormulasAreEscaped(t *testing.T) {
+func TestCSVEscapesSpreadsheetFormulas(t *testing.T) {
 	for _, text := range []string{"=1+1", "+1", "-1", "@A1", "\t=1", "\r=1", " =1"} {
 		b := Make(parse(t, steps), december, []usage.Used{used(text, text, text, 1, 0, 0)})
 		b.Name = text
@@ -260,7 +260,7 @@ func TestFormulasAreEscaped(t *testing.T) {
 	}
 }
 
-func TestTariffRegions(t *testing.T) {
+func TestTariffResolvesRegionsAndGroups(t *testing.T) {
 	catalogue := perigee.BuiltinRegions().With(perigee.RegionInfo{Code: "moon", Groups: []string{"space"}})
 	rows := []usage.Used{used("a", "fra", "", 1, 0, 0), used("a", "ams", "", 1, 0, 0), used("a", "moon", "", 1, 0, 0)}
 	for _, c := range []struct{ at10, at100, total, err string }{

@@ -23,8 +23,8 @@ var sample []byte
 //go:embed perigee.service
 var unit string
 
-// TestSample holds node.toml against Default: it shows every key, with its default.
-func TestSample(t *testing.T) {
+// TestSampleConfigShowsEveryDefault holds node.toml against Default: it shows every key, with its default.
+func TestSampleConfigShowsEveryDefault(t *testing.T) {
 	var shown Node // without defaults, so that a key that is not shown is zero
 	if _, err := strict.Decode("node.toml", sample, &shown); err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func TestSample(t *testing.T) {
 	}
 }
 
-func TestParse(t *testing.T) {
+func TestParseReadsAllSettings(t *testing.T) {
 	if n, err := Parse("f.toml", nil); err != nil || !reflect.DeepEqual(n, Default()) {
 		t.Errorf("an empty file: %+v, %v", n, err)
 	}
@@ -67,7 +67,7 @@ log_level = "debug"
 	}
 }
 
-func TestParseErrors(t *testing.T) {
+func TestParseErrorsNamePositionAndCause(t *testing.T) {
 	for _, tt := range []struct{ text, want string }{
 		{"lsiten = ':1'", `f.toml:1:1: unknown key "lsiten" at the top level; did you mean "listen"?`},
 		{"region = 'fra'", `f.toml:1:1: unknown key "region" at the top level; known: access_log, `},
@@ -121,7 +121,7 @@ func TestParseErrors(t *testing.T) {
 	}
 }
 
-func TestLoad(t *testing.T) {
+func TestLoadReadsFileAndReportsErrors(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.toml")
 	if _, err := Load(path); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("missing file: got %v", err)
@@ -140,8 +140,8 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestUnit holds perigee.service against the settings and the command line.
-func TestUnit(t *testing.T) {
+// TestSystemdUnitMatchesSettings holds perigee.service against the settings and the command line.
+func TestSystemdUnitMatchesSettings(t *testing.T) {
 	setting := func(key string) string {
 		found := regexp.MustCompile(`(?m)^`+key+`=(.*)$`).FindAllStringSubmatch(unit, -1)
 		if len(found) != 1 {

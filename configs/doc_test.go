@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/gendoc"
 )
 
-// TestDoc generates the tables of docs/config.md from node.toml. TestSample checks that node.toml has every setting with
+// TestDocListsAllSettings generates the tables of docs/config.md from node.toml. TestSampleConfigShowsEveryDefault checks that node.toml has every setting with
 // its default and a comment.
-func TestDoc(t *testing.T) {
+func TestDocListsAllSettings(t *testing.T) {
 	typeNames := map[string]string{
 		"string": "string", "[]string": "list of strings", "bool": "boolean", "int": "integer", "perigee.Bytes": "size", "perigee.Duration": "duration",
 	}

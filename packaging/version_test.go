@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestVersionNames(t *testing.T) {
+func TestDebianAndFileVersionsFollowGitTag(t *testing.T) {
 	for _, c := range []struct{ number, commit, tagged, debian, file string }{
 		{"0.2.0", "abc", "abc", "0.2.0", "0.2.0"},
 		{"1.0.0-rc1", "abc", "abc", "1.0.0~rc1", "1.0.0-rc1"},

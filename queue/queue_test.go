@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestAfter: a message is tried again later and later, and set aside when it was refused too often. That nobody was there
+// TestRetriesBackOffUntilDeadLettered: a message is tried again later and later, and set aside when it was refused too often. That nobody was there
 // to take it does not count.
-func TestAfter(t *testing.T) {
+func TestRetriesBackOffUntilDeadLettered(t *testing.T) {
 	now := time.Date(2026, 12, 22, 12, 0, 0, 0, time.UTC)
 	m := &Message{ID: "1", Sent: now}
 	var pauses []time.Duration
@@ -48,7 +48,7 @@ func TestAfter(t *testing.T) {
 	}
 }
 
-func TestLater(t *testing.T) {
+func TestDelayedKeysAreTakenInDueOrder(t *testing.T) {
 	var l Later
 	at := time.Unix(1000, 0)
 	for _, s := range []int{3, 1, 2} {
@@ -122,7 +122,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-func TestBusyPauseIsBounded(t *testing.T) {
+func TestRetryDelayAfter503IsCapped(t *testing.T) {
 	now := time.Now()
 	m := &Message{Sent: now, Tries: 6}
 	if m.After(http.StatusServiceUnavailable, time.Second, 10, now); m.Due.Sub(now) != 5*time.Minute {
@@ -130,7 +130,7 @@ func TestBusyPauseIsBounded(t *testing.T) {
 	}
 }
 
-func TestAttributeEncoding(t *testing.T) {
+func TestCloudEventAttributesArePercentEncoded(t *testing.T) {
 	// The first pair is the example in section 3.1.3.2 of the HTTP binding.
 	for id, header := range map[string]string{"Euro € 😀": "Euro%20%E2%82%AC%20%F0%9F%98%80", "a\n\"%20": "a%0A%22%2520"} {
 		if got := (&Message{ID: id}).Event("f", "q").Get("Ce-Id"); got != header || DecodeAttribute(header) != id {

@@ -27,9 +27,9 @@ func at(t *testing.T, s string) time.Time {
 	return v
 }
 
-// TestClockChanges: what is skipped in spring comes at the change, what comes twice in autumn counts once, and schedules
+// TestNextHandlesDaylightSavingChanges: what is skipped in spring comes at the change, what comes twice in autumn counts once, and schedules
 // for every hour follow the hours that pass.
-func TestClockChanges(t *testing.T) {
+func TestNextHandlesDaylightSavingChanges(t *testing.T) {
 	for _, c := range []struct{ spec, zone, from, want string }{
 		{"30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00+01:00", "2026-03-29T03:00:00+02:00 2026-03-30T02:30:00+02:00"},
 		{"*/30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00+01:00", "2026-03-29T03:00:00+02:00 2026-03-30T02:00:00+02:00"},
@@ -53,8 +53,8 @@ func TestClockChanges(t *testing.T) {
 	}
 }
 
-// TestEverySlotOnce goes through two years in steps of uneven length: each night has one run, whatever the clocks do.
-func TestEverySlotOnce(t *testing.T) {
+// TestNightlyScheduleRunsOncePerDay goes through two years in steps of uneven length: each night has one run, whatever the clocks do.
+func TestNightlyScheduleRunsOncePerDay(t *testing.T) {
 	for _, zone := range []string{"Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Asia/Kolkata"} {
 		s := parse(t, "30 2 * * *", zone)
 		now, end := at(t, "2020-01-01T00:00:00Z"), at(t, "2022-01-01T00:00:00Z")
@@ -76,9 +76,9 @@ func TestEverySlotOnce(t *testing.T) {
 	}
 }
 
-// TestStep: the last of several missed slots runs, none that is too old, none while another goes on, and again what
+// TestStepRunsLatestMissedSlotWithoutOverlap: the last of several missed slots runs, none that is too old, none while another goes on, and again what
 // nobody ended.
-func TestStep(t *testing.T) {
+func TestStepRunsLatestMissedSlotWithoutOverlap(t *testing.T) {
 	s, noon := parse(t, "*/10 * * * *", ""), at(t, "2026-05-01T12:00:00Z")
 	after := func(m int) time.Time { return noon.Add(time.Duration(m) * time.Minute) }
 	for _, c := range []struct {
@@ -105,7 +105,7 @@ func TestStep(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidSchedulesAreRejected(t *testing.T) {
 	for _, c := range []struct{ spec, zone, key, text string }{
 		{"30 2 31 2 *", "", "cron", "never occurs"},
 		{"0 0 31 4,6 *", "", "cron", "never occurs"},
@@ -126,7 +126,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-func TestShorthands(t *testing.T) {
+func TestCronShorthandsAndNamesParse(t *testing.T) {
 	for expr, want := range map[string]string{
 		"@hourly": "2026-05-01T13", "*/60 * * * *": "2026-05-01T13", "@Daily": "2026-05-02T00", "0 */24 * * *": "2026-05-02T00",
 		"@weekly": "2026-05-03T00", "@monthly": "2026-06-01T00", "@yearly": "2027-01-01T00", "0 0 1 */12 *": "2027-01-01T00",

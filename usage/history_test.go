@@ -61,9 +61,9 @@ func add(to map[time.Time]map[Key]Counts, at time.Time, k Key, c Counts) {
 	to[at][k] = sum
 }
 
-// TestMonth counts requests at random times of a random month, with restarts, kills, upgrades and folds in between.
+// TestHourlyUsageSurvivesRestartsAndUpgrades counts requests at random times of a random month, with restarts, kills, upgrades and folds in between.
 // Each is in its hour, and nothing is lost or there twice.
-func TestMonth(t *testing.T) {
+func TestHourlyUsageSurvivesRestartsAndUpgrades(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	rng := rand.New(rand.NewPCG(seed, 0))
 	now := time.Date(2026, time.Month(1+rng.IntN(12)), 1, 0, 0, 0, 0, time.UTC)
@@ -116,8 +116,8 @@ func TestMonth(t *testing.T) {
 	}
 }
 
-// TestHistoryOfOthers hands hours over, twice and damaged.
-func TestHistoryOfOthers(t *testing.T) {
+// TestHistoryStoresValidHoursOfOtherNodes hands hours over, twice and damaged.
+func TestHistoryStoresValidHoursOfOtherNodes(t *testing.T) {
 	l := openLedger(t, t.TempDir(), simdisk.New(), day, Config{})
 	l.table.Add(keyA, &one, day)
 	next := day.Add(time.Hour)
@@ -163,8 +163,8 @@ func TestHistoryOfOthers(t *testing.T) {
 	}
 }
 
-// TestHistoryDamaged opens a history whose open hour can't be read: what was closed is there, and counting goes on.
-func TestHistoryDamaged(t *testing.T) {
+// TestCorruptOpenHourKeepsClosedHours opens a history whose open hour can't be read: what was closed is there, and counting goes on.
+func TestCorruptOpenHourKeepsClosedHours(t *testing.T) {
 	l := openLedger(t, t.TempDir(), simdisk.New(), day, Config{})
 	l.table.Add(keyA, &one, day)
 	if err := l.hours.Save(day.Add(time.Hour)); err != nil {

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestRot flips a bit at every 8th byte of a closed table, one at a time: no row says something else than was
+// TestBitFlipsAreReportedAndNeverMiscount flips a bit at every 8th byte of a closed table, one at a time: no row says something else than was
 // counted, and what is missing is reported.
-func TestRot(t *testing.T) {
+func TestBitFlipsAreReportedAndNeverMiscount(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 4})
 	u.Add(keyA, &one, day)

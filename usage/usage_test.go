@@ -17,7 +17,7 @@ import (
 
 const childEnv = "PERIGEE_USAGE_CHILD"
 
-// TestMain lets this program be the one that is killed in TestKilled.
+// TestMain lets this program be the one that is killed in TestCountsSurviveKill.
 func TestMain(m *testing.M) {
 	if path := os.Getenv(childEnv); path != "" {
 		addForEver(path)
@@ -62,7 +62,7 @@ func total(u *Table) (c Counts) {
 	return c
 }
 
-func TestAddIsKept(t *testing.T) {
+func TestCountsSurviveReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Now: day})
 	if rows := u.Rows(); len(rows) != 0 {
@@ -97,8 +97,8 @@ func TestAddIsKept(t *testing.T) {
 	}
 }
 
-// TestAddersLoseNothing is meant for -race, too.
-func TestAddersLoseNothing(t *testing.T) {
+// TestConcurrentAddsLoseNothing is meant for -race, too.
+func TestConcurrentAddsLoseNothing(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 20})
 	const workers, each = 8, 2000
 	var all sync.WaitGroup
@@ -120,7 +120,7 @@ func TestAddersLoseNothing(t *testing.T) {
 	}
 }
 
-func TestRowsAreBounded(t *testing.T) {
+func TestExcessKeysShareOverflowRow(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 3})
 	for i := range 10 {
@@ -137,7 +137,7 @@ func TestRowsAreBounded(t *testing.T) {
 	}
 }
 
-func TestOldRowsAreFolded(t *testing.T) {
+func TestOldRowsAreMergedWithoutLoss(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 12, Now: day})
 	for i := range 4 {
@@ -182,9 +182,9 @@ func endAsFirstRelease(t *testing.T, u *Table) {
 	}
 }
 
-// TestUpgradedAndKilled has three processes take the file over from one another, and kills the last. Each counts on until
+// TestCountsSurviveUpgradesAndKill has three processes take the file over from one another, and kills the last. Each counts on until
 // it has answered its last requests, which is after the next began.
-func TestUpgradedAndKilled(t *testing.T) {
+func TestCountsSurviveUpgradesAndKill(t *testing.T) {
 	for name, end := range map[string]func(*testing.T, *Table){
 		"this release":  func(t *testing.T, u *Table) { u.Close() },
 		"first release": endAsFirstRelease,
@@ -232,9 +232,9 @@ func TestUpgradedAndKilled(t *testing.T) {
 	}
 }
 
-// TestFoldedWhenAlone is a process that takes over a table without a free row. It folds once the process before it has
+// TestFoldWaitsForPreviousProcess is a process that takes over a table without a free row. It folds once the process before it has
 // ended, and from then on what is new has a row.
-func TestFoldedWhenAlone(t *testing.T) {
+func TestFoldWaitsForPreviousProcess(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 10, Now: day})
 	for i := range 10 {
@@ -262,8 +262,8 @@ func TestFoldedWhenAlone(t *testing.T) {
 	}
 }
 
-// TestFoldLosesNothing folds while requests end. It is meant for -race, too.
-func TestFoldLosesNothing(t *testing.T) {
+// TestFoldLosesNoConcurrentCounts folds while requests end. It is meant for -race, too.
+func TestFoldLosesNoConcurrentCounts(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 10, Now: day})
 	const workers, each = 4, 2000
 	var all sync.WaitGroup
@@ -288,8 +288,8 @@ func TestFoldLosesNothing(t *testing.T) {
 	}
 }
 
-// TestBadFiles changes a file in each way that its head and its rows can tell.
-func TestBadFiles(t *testing.T) {
+// TestDamagedFilesAreReportedAndSalvaged changes a file in each way that its head and its rows can tell.
+func TestDamagedFilesAreReportedAndSalvaged(t *testing.T) {
 	good := func(t *testing.T) string {
 		path := filepath.Join(t.TempDir(), "usage")
 		u, _ := open(t, path, Config{Rows: 20, Now: day})
@@ -349,7 +349,7 @@ func TestBadFiles(t *testing.T) {
 	}
 }
 
-func TestConfig(t *testing.T) {
+func TestOpenRejectsInvalidRowCount(t *testing.T) {
 	for _, rows := range []int{-1, maxRows + 1} {
 		if _, _, err := Open(filepath.Join(t.TempDir(), "usage"), Config{Rows: rows}); err == nil {
 			t.Errorf("%d rows are accepted", rows)
@@ -357,9 +357,9 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// TestWithoutFile opens a table where no file can be made: it counts, makes the file when it can, and never in
+// TestTableCountsInMemoryUntilFileCanBeCreated opens a table where no file can be made: it counts, makes the file when it can, and never in
 // the place of another.
-func TestWithoutFile(t *testing.T) {
+func TestTableCountsInMemoryUntilFileCanBeCreated(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "later")
 	path := filepath.Join(dir, "usage")
 	u, report := open(t, path, Config{Rows: 4, Now: day})
@@ -410,7 +410,7 @@ func addForEver(path string) {
 	}
 }
 
-func TestKilled(t *testing.T) {
+func TestCountsSurviveKill(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	counted := 0
 	for range 5 {
@@ -530,8 +530,8 @@ func BenchmarkOpenNew(b *testing.B) {
 	}
 }
 
-// TestFoldAmidNewRows is for the race detector, too: functions are called for the first time while rows are folded.
-func TestFoldAmidNewRows(t *testing.T) {
+// TestFoldIsSafeWhileRowsAreAdded is for the race detector, too: functions are called for the first time while rows are folded.
+func TestFoldIsSafeWhileRowsAreAdded(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 500, Now: day})
 	var wg sync.WaitGroup
 	wg.Go(func() {

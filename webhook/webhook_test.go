@@ -41,7 +41,7 @@ func with(h http.Header, name, value string) http.Header {
 	return h
 }
 
-func TestVerify(t *testing.T) {
+func TestVerifyAcceptsOnlyValidSignatures(t *testing.T) {
 	old := "old_secret"
 	svix := http.Header{}
 	for name, values := range standardHead {
@@ -109,7 +109,7 @@ func FuzzVerify(f *testing.F) {
 	})
 }
 
-func TestSecretWithoutPadding(t *testing.T) {
+func TestVerifyAcceptsUnpaddedSecret(t *testing.T) {
 	mac := hmac.New(sha256.New, []byte("test"))
 	mac.Write([]byte("1.0.{}"))
 	h := http.Header{"Webhook-Id": {"1"}, "Webhook-Timestamp": {"0"}, "Webhook-Signature": {"v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))}}

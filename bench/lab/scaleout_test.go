@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestBackAfter(t *testing.T) {
+func TestRecoveryTimeAfterSurge(t *testing.T) {
 	surge := time.Unix(1000, 0)
 	// each answers as that moment's digit says, in hundreds of milliseconds; x fails
 	series := func(digits string) (all []response) {
