@@ -65,11 +65,11 @@ test-compat: bin/perigee ## check that the APIs and data of earlier releases sti
 
 .PHONY: test-acme
 test-acme: bin/pebble ## test automatic certificates against Pebble (needs curl)
-	PERIGEE_PEBBLE=$(CURDIR)/bin/pebble go test -trimpath -count=1 -timeout 20m -parallel 1 -run '^TestACME$$' ./cmd/perigee
+	PERIGEE_PEBBLE=$(CURDIR)/bin/pebble go test -trimpath -count=1 -timeout 20m -parallel 1 -run '^TestACMEIssuanceAgainstPebble$$' ./cmd/perigee
 
 .PHONY: test-clients
 test-clients: bin/pebble ## test HTTPS with curl, Chromium, gtlsclient and bun, where installed
-	@PERIGEE_PEBBLE=$(CURDIR)/bin/pebble go test -trimpath -count=1 -v -run '^TestClients$$' ./cmd/perigee >bin/clients.log; status=$$?; \
+	@PERIGEE_PEBBLE=$(CURDIR)/bin/pebble go test -trimpath -count=1 -v -run '^TestThirdPartyClientsInteroperate$$' ./cmd/perigee >bin/clients.log; status=$$?; \
 		grep -E 'is not installed|FAIL|^ok' bin/clients.log; exit $$status
 
 .PHONY: lab

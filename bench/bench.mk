@@ -73,7 +73,7 @@ bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
 
 .PHONY: bench-triggers
 bench-triggers: ## cron, queues, bills and budgets with killed nodes
-	PERIGEE_LONG=1 go test -count=1 -run '^TestUsageMismatch$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
+	PERIGEE_LONG=1 go test -count=1 -run '^TestUsageMatchesReceiptsDespiteKills$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestFigures|TestBudget|TestCron|TestKills|TestQueue)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
 
 .PHONY: bench-cases
@@ -172,7 +172,7 @@ bench-hello: bin/perigee ## rate and memory of a JavaScript hello function, rela
 bench-workflow: ## cost of the metrics per function, accuracy of traffic splits, and reload time of perigee dev
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMetricsFigures$$' -v ./node | $(FIGURES)
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -run '^TestSplitFigures$$' -v ./edgeproxy | $(FIGURES)
-	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestSaveToAnswerFigures$$' -v ./cmd/perigee | $(FIGURES)
+	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestSaveToResponseLatencyFigures$$' -v ./cmd/perigee | $(FIGURES)
 
 .PHONY: bench-dashboard
 bench-dashboard: ## load time, size and accessibility of the dashboard, and its cost to nodes (Linux; needs chromium and npm)

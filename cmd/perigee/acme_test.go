@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
 )
 
-// TestACME runs testdata/acme against Pebble, an ACME server for tests. PERIGEE_PEBBLE is the folder
+// TestACMEIssuanceAgainstPebble runs testdata/acme against Pebble, an ACME server for tests. PERIGEE_PEBBLE is the folder
 // that `make bin/pebble` fills: pebble, pebble-challtestsrv and the certificate of Pebble's own. Beside the commands of
 // TestStory these stories have:
 //
@@ -35,10 +35,10 @@ import (
 //	since N REGEXP          requires N matches more than at its note
 //	missing PROGRAM         says that a part is left out
 //	skewed FILE             builds the program with a clock that $SKEW seconds put wrong
-func TestACME(t *testing.T) { runWithPebble(t, "testdata/acme") }
+func TestACMEIssuanceAgainstPebble(t *testing.T) { runWithPebble(t, "testdata/acme") }
 
-// TestClients runs testdata/clients the same way: clients that others wrote, as far as they are installed.
-func TestClients(t *testing.T) { runWithPebble(t, "testdata/clients") }
+// TestThirdPartyClientsInteroperate runs testdata/clients the same way: clients that others wrote, as far as they are installed.
+func TestThirdPartyClientsInteroperate(t *testing.T) { runWithPebble(t, "testdata/clients") }
 
 func runWithPebble(t *testing.T, scripts string) {
 	dir := os.Getenv("PERIGEE_PEBBLE")

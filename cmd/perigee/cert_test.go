@@ -55,8 +55,8 @@ func block(kind string, der []byte, headers ...string) string {
 	return "Bag Attributes\n    friendlyName: www\n" + string(pem.EncodeToMemory(b))
 }
 
-// TestCertFiles reads what people have of a certificate, in the forms in which others hand it out.
-func TestCertFiles(t *testing.T) {
+// TestReadCertificateFilesInCommonFormats reads what people have of a certificate, in the forms in which others hand it out.
+func TestReadCertificateFilesInCommonFormats(t *testing.T) {
 	root := issue(t, "root", true, nil)
 	middle := issue(t, "middle", true, root)
 	leaf, other := issue(t, "leaf", false, middle), issue(t, "other", false, root)
@@ -115,7 +115,7 @@ func TestCertFiles(t *testing.T) {
 	}
 }
 
-func TestMissingIssuer(t *testing.T) {
+func TestMissingIssuerDetectsIncompleteChain(t *testing.T) {
 	root := issue(t, "root", true, nil)
 	middle := issue(t, "middle", true, root)
 	leaf, own, other := issue(t, "leaf", false, middle), issue(t, "own", false, nil), issue(t, "other", true, root)

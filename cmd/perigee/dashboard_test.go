@@ -141,8 +141,8 @@ func (d *devProcess) openDashboard() (string, *http.Client) {
 	return strings.TrimSuffix(resp.Request.URL.String(), "/"), client
 }
 
-// TestDashboardCommand reads a real cluster over the mesh port, including logs that the first node may not see.
-func TestDashboardCommand(t *testing.T) {
+// TestDashboardCommandReadsRealCluster reads a real cluster over the mesh port, including logs that the first node may not see.
+func TestDashboardCommandReadsRealCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a real cluster; not in -short")
 	}

@@ -7,9 +7,9 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestWarmth checks what is said of the holders of a function, and that those which are to stay cold are
+// TestFormatReplicaReadiness checks what is said of the holders of a function, and that those which are to stay cold are
 // not waited for.
-func TestWarmth(t *testing.T) {
+func TestFormatReplicaReadiness(t *testing.T) {
 	holder := func(id perigee.NodeID, has, wanted perigee.Warmth) node.Holder {
 		return node.Holder{Node: id, Warmth: has, Wanted: wanted, Planned: wanted > perigee.Absent}
 	}

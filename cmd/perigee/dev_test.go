@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 )
 
-// TestHasManifest covers the choice between one node and three in `perigee dev`.
-func TestHasManifest(t *testing.T) {
+// TestHasManifestDetectsProjectDirectory covers the choice between one node and three in `perigee dev`.
+func TestHasManifestDetectsProjectDirectory(t *testing.T) {
 	for path, want := range map[string]bool{"../../examples/hello": true, "../../examples/flask/app.py": false, t.TempDir(): false} {
 		if got := hasManifest(path); got != want {
 			t.Errorf("hasManifest(%q) = %v, want %v", path, got, want)

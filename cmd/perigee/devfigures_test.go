@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-// TestSaveToAnswerFigures measures the time from saving one changed line of a new Go project until `perigee dev` gives
+// TestSaveToResponseLatencyFigures measures the time from saving one changed line of a new Go project until `perigee dev` gives
 // the new answer, on the default three nodes and on one. Each figure is the median of five saves.
-func TestSaveToAnswerFigures(t *testing.T) {
+func TestSaveToResponseLatencyFigures(t *testing.T) {
 	need.Benchmark(t)
 	t.Setenv("PERIGEE_HOME", t.TempDir())
 	fmt.Printf("FIGURE save_to_answer_s %.2f\n", saveToAnswer(t).Seconds())

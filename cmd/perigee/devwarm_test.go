@@ -28,7 +28,7 @@ func TestWarmAdvisorRepeatsOnlyPlainGETs(t *testing.T) {
 	}
 }
 
-func TestAdviseWarm(t *testing.T) {
+func TestWarmAdvisorSuggestsPathsToWarm(t *testing.T) {
 	enginetest.CodeDir(t) // skips with -short
 	file := filepath.Join(t.TempDir(), "app.js")
 	err := os.WriteFile(file, []byte(`

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-func TestMissingRecords(t *testing.T) {
+func TestFormatMissingDNSRecords(t *testing.T) {
 	addrs := func(list ...string) (out []netip.Addr) {
 		for _, s := range list {
 			out = append(out, netip.MustParseAddr(s))

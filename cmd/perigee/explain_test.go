@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestDocsExplain: the explanation that docs/placement.md shows is what the program prints
+// TestExplainOutputMatchesDocs: the explanation that docs/placement.md shows is what the program prints
 // in that cluster: three nodes, of which two have the function, and a client beside the third.
-func TestDocsExplain(t *testing.T) {
+func TestExplainOutputMatchesDocs(t *testing.T) {
 	nodes := map[perigee.NodeID]*perigee.Peer{}
 	for id, warmth := range map[perigee.NodeID]perigee.Warmth{"fra-1": perigee.Warm, "wdc-1": perigee.Warm, "syd-1": perigee.Absent} {
 		nodes[id] = &perigee.Peer{

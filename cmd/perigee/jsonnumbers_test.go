@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestJSONNumbers(t *testing.T) {
+func TestJSONOutputPrintsUnitsAsNumbers(t *testing.T) {
 	type load struct {
 		Memory perigee.Bytes    `json:"memory"`
 		RTT    perigee.Duration `json:"rtt,omitempty"`

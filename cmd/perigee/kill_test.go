@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestKilled kills a node a few times while clients write; `make bench-cluster` does it a thousand times.
-func TestKilled(t *testing.T) {
+// TestAcknowledgedWritesSurviveKills kills a node a few times while clients write; `make bench-cluster` does it a thousand times.
+func TestAcknowledgedWritesSurviveKills(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts real nodes; not in -short")
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestReadToken reads a token that a mail broke, and no more than it needs.
-func TestReadToken(t *testing.T) {
+// TestReadTokenAcceptsWrappedLines reads a token that a mail broke, and no more than it needs.
+func TestReadTokenAcceptsWrappedLines(t *testing.T) {
 	token, err := identity.NewToken(record.TokenDeploy, perigee.Digest{1}, "fra-1", []string{"127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)

@@ -187,10 +187,10 @@ func (b *bookkeeper) billed() (fuel int64) {
 	return fuel
 }
 
-// TestUsageMismatch compares the receipts of 10,000 requests with what the nodes have counted, the one that
+// TestUsageMatchesReceiptsDespiteKills compares the receipts of 10,000 requests with what the nodes have counted, the one that
 // was asked and one behind it, while they are killed with SIGKILL several times: between requests, when
 // nothing may differ, and in the midst of them, when only requests that were not answered whole may.
-func TestUsageMismatch(t *testing.T) {
+func TestUsageMatchesReceiptsDespiteKills(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a real node; not in -short")
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestNew makes a folder for each language whose toolchain is here and quick: it must build, pass its own test and be
+// TestNewProjectBuildsAndPassesItsTest makes a folder for each language whose toolchain is here and quick: it must build, pass its own test and be
 // taken by check. TestLanguages of package runtime builds JavaScript and Python.
-func TestNew(t *testing.T) {
+func TestNewProjectBuildsAndPassesItsTest(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds with the toolchains of three languages")
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestJoinKeepsToken: what stops a node after its join is found before.
-func TestJoinKeepsToken(t *testing.T) {
+// TestFailedPreflightKeepsJoinTokenValid: what stops a node after its join is found before.
+func TestFailedPreflightKeepsJoinTokenValid(t *testing.T) {
 	token, err := identity.NewToken(record.TokenNode, perigee.Digest{1}, "fra-1", []string{"127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)

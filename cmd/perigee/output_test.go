@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestTable: a row without its last cells stands in the columns of the others.
-func TestTable(t *testing.T) {
+// TestTableAlignsRowsWithEmptyCells: a row without its last cells stands in the columns of the others.
+func TestTableAlignsRowsWithEmptyCells(t *testing.T) {
 	out := newTable("NODE", "ROLES", "AGE")
 	out.addRow("a", "", "")
 	out.addRow("fra-1", "signer", "3d")

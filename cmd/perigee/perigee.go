@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-//go:generate go test -vet=off -run ^TestReference$ . -update-reference
+//go:generate go test -vet=off -run ^TestReferenceDocMatchesCommands$ . -update-reference
 
 const rootHelpText = `Perigee is an edge-distributed function gateway. Its nodes form a cluster, replicate your functions
 and serve each HTTPS request from the nearest node that is allowed to run the function, has it

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestUsage checks exit statuses (0 fine, 1 failed, 2 wrong usage) and that the text says which
+// TestExitStatusAndUsageMessages checks exit statuses (0 fine, 1 failed, 2 wrong usage) and that the text says which
 // command it is about.
-func TestUsage(t *testing.T) {
+func TestExitStatusAndUsageMessages(t *testing.T) {
 	t.Setenv("PERIGEE_HOME", t.TempDir())
 	unsetenv(t, contextEnvVar)
 	t.Chdir(t.TempDir())
@@ -106,7 +106,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-func TestDevContextHint(t *testing.T) {
+func TestMissingContextErrorSuggestsDevContext(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("PERIGEE_HOME", "home")
 	unsetenv(t, contextEnvVar)
@@ -122,8 +122,8 @@ func perigeeRun(args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), errOut.String()
 }
 
-// TestHelp holds every command to what a reader of its help expects.
-func TestHelp(t *testing.T) {
+// TestHelpTextOfEveryCommandFollowsConventions holds every command to what a reader of its help expects.
+func TestHelpTextOfEveryCommandFollowsConventions(t *testing.T) {
 	var walk func(c *cobra.Command)
 	walk = func(c *cobra.Command) {
 		for _, sub := range c.Commands() {
@@ -147,8 +147,8 @@ func TestHelp(t *testing.T) {
 	walk(newRoot(&clusterTarget{}))
 }
 
-// TestJSON checks the shapes of what needs no cluster.
-func TestJSON(t *testing.T) {
+// TestJSONOutputOfOfflineCommands checks the shapes of what needs no cluster.
+func TestJSONOutputOfOfflineCommands(t *testing.T) {
 	t.Setenv("PERIGEE_HOME", t.TempDir())
 	t.Chdir(t.TempDir())
 	write(t, "bad.wasm", "no module")
@@ -218,8 +218,8 @@ func write(t *testing.T, path, text string) {
 	}
 }
 
-// TestInterrupted checks that a command that a signal ended says so.
-func TestInterrupted(t *testing.T) {
+// TestInterruptedCommandReportsInterruption checks that a command that a signal ended says so.
+func TestInterruptedCommandReportsInterruption(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Setenv("XDG_CACHE_HOME", home)
@@ -234,8 +234,8 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// TestNews checks that a file which is written again as it was starts no build.
-func TestNews(t *testing.T) {
+// TestUnchangedFileDoesNotTriggerBuild checks that a file which is written again as it was starts no build.
+func TestUnchangedFileDoesNotTriggerBuild(t *testing.T) {
 	t.Chdir(t.TempDir())
 	seen := fileDigests{}
 	look := func(want string, files ...string) {
@@ -263,8 +263,8 @@ func TestNews(t *testing.T) {
 	look("c d e …", "c", "d", "e", "f", "g")
 }
 
-// TestSettingsOfTheSystem checks that a machine whose settings are in /etc keeps its data in /var.
-func TestSettingsOfTheSystem(t *testing.T) {
+// TestConfigInEtcKeepsDataInVar checks that a machine whose settings are in /etc keeps its data in /var.
+func TestConfigInEtcKeepsDataInVar(t *testing.T) {
 	var s nodeConfigFlags
 	s.register(newStatus(nil).Flags())
 	if err := s.flags.Parse([]string{"--http", "", "--listen", ":7000"}); err != nil {

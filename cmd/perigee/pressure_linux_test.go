@@ -148,9 +148,9 @@ func groupFigure(dir string, files map[string]string) (n int64) {
 	return n
 }
 
-// TestMemoryPressure runs a node in a control group that has the node's memory budget and 5 % more, and has all
+// TestNodeSurvivesMemoryPressure runs a node in a control group that has the node's memory budget and 5 % more, and has all
 // kinds of guests take what they can, many at once: nothing is killed, and a neighbour answers.
-func TestMemoryPressure(t *testing.T) {
+func TestNodeSurvivesMemoryPressure(t *testing.T) {
 	need.Long(t)
 	const budget = 1 << 30
 	group := memoryGroup(t, budget/100*105)

@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestReadme runs the commands of the README in a directory that resembles a checkout, and saves its manifest for
+// TestReadmeCommandsWork runs the commands of the README in a directory that resembles a checkout, and saves its manifest for
 // `perigee dev` to deploy. The comment after an `invoke` command is the expected response.
-func TestReadme(t *testing.T) {
+func TestReadmeCommandsWork(t *testing.T) {
 	need.Long(t)
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {

@@ -55,8 +55,8 @@ func exampleArguments(example string) (commands [][]string) {
 	return commands
 }
 
-// TestExamples requires an example of every command, and checks the flags and arguments of all examples.
-func TestExamples(t *testing.T) {
+// TestExamplesExistAndParseForEveryCommand requires an example of every command, and checks the flags and arguments of all examples.
+func TestExamplesExistAndParseForEveryCommand(t *testing.T) {
 	for _, c := range visibleCommands() {
 		shown := false
 		for _, args := range exampleArguments(c.Example) {
@@ -78,8 +78,8 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-// TestReference compares docs/cli.md with the command tree.
-func TestReference(t *testing.T) {
+// TestReferenceDocMatchesCommands compares docs/cli.md with the command tree.
+func TestReferenceDocMatchesCommands(t *testing.T) {
 	const path = "../../docs/cli.md"
 	all := visibleCommands()
 	var page strings.Builder

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestRotten flips a bit here and there in all files of a node, one at a time; `make bench-cluster` does it at
+// TestBitFlipsNeverServeCorruptData flips a bit here and there in all files of a node, one at a time; `make bench-cluster` does it at
 // many more places.
-func TestRotten(t *testing.T) {
+func TestBitFlipsNeverServeCorruptData(t *testing.T) {
 	need.Long(t)
 	program, err := exec.LookPath("perigee") // testscript's copy of this test
 	if err != nil {

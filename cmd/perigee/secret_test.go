@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestSecretOfWindows reads values as editors of Windows save them.
-func TestSecretOfWindows(t *testing.T) {
+// TestReadSecretAcceptsWindowsEncodings reads values as editors of Windows save them.
+func TestReadSecretAcceptsWindowsEncodings(t *testing.T) {
 	for in, want := range map[string]string{
 		"\xff\xfe" + strings.Repeat("a\x00", 50_000): strings.Repeat("a", 50_000),
 		"hunter2": "hunter2", "hunter2\n": "hunter2", "hunter2\r\n": "hunter2", "\ufeffhunter2\r\n": "hunter2", "a\r\nb\n\n": "a\r\nb\n", "a\r": "a\r",

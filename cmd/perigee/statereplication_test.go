@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-func TestRemovalObstacle(t *testing.T) {
+func TestRemovalObstacleNamesRequiredReplicas(t *testing.T) {
 	voter := func(id perigee.NodeID, current bool) state.Replica {
 		return state.Replica{Node: id, Voter: true, Current: current}
 	}
@@ -49,7 +49,7 @@ func TestSelectBucketAfterFailover(t *testing.T) {
 	}
 }
 
-func TestExportIDWithNode(t *testing.T) {
+func TestExportAmbiguousBucketIDNeedsNode(t *testing.T) {
 	buckets := []state.Kept{
 		{Bucket: "carts", Node: "a", ID: "old", Role: state.KeptAside},
 		{Bucket: "carts", Node: "b", ID: "old", Role: state.KeptAside},

@@ -10,14 +10,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestUpgraded upgrades a node twice while clients write all that a cluster keeps and ask for functions, and kills it;
+// TestUpgradeUnderLoadLosesNothing upgrades a node twice while clients write all that a cluster keeps and ask for functions, and kills it;
 // `make bench-upgrade` does it hundreds of times.
-func TestUpgraded(t *testing.T) {
+func TestUpgradeUnderLoadLosesNothing(t *testing.T) {
 	upgraded(t, survive.UpgradeConfig{Programs: []string{upgradable(t)}, Nodes: 1, Upgrades: 2})
 }
 
-// TestUpgradedFromOld does so, node by node, with a cluster of an earlier release, whose program PERIGEE_OLD names.
-func TestUpgradedFromOld(t *testing.T) {
+// TestRollingUpgradeFromEarlierRelease does so, node by node, with a cluster of an earlier release, whose program PERIGEE_OLD names.
+func TestRollingUpgradeFromEarlierRelease(t *testing.T) {
 	program, old := upgradable(t), os.Getenv("PERIGEE_OLD")
 	if old == "" {
 		t.Skip("needs the first release: run `make test-all` in a clone with the full history")
