@@ -135,7 +135,7 @@ bench-placement: bin/perigee ## placement and routing quality, and scale-out tim
 	$(call benchmark,sim/routing)
 	$(call benchmark,sim/residency)
 	$(call benchmark,lab) -only scaleout
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestRealPrefixes$$' -v ./edgeproxy/dns | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestRealPrefixesResolveToNearestRegion$$' -v ./edgeproxy/dns | $(FIGURES)
 
 .PHONY: bench-runtime
 bench-runtime: ## the runtime compared with other engines (Linux; needs a C compiler, npm and wrk)
@@ -171,7 +171,7 @@ bench-hello: bin/perigee ## rate and memory of a JavaScript hello function, rela
 .PHONY: bench-workflow
 bench-workflow: ## cost of the metrics per function, accuracy of traffic splits, and reload time of perigee dev
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMetricsFigures$$' -v ./node | $(FIGURES)
-	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -run '^TestSplitFigures$$' -v ./edgeproxy | $(FIGURES)
+	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -run '^TestSplitAccuracyFigures$$' -v ./edgeproxy | $(FIGURES)
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestSaveToResponseLatencyFigures$$' -v ./cmd/perigee | $(FIGURES)
 
 .PHONY: bench-dashboard

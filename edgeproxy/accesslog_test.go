@@ -30,8 +30,8 @@ func (l *lines) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestAccessLog asks with secrets everywhere, and reads what was written when the proxy has ended.
-func TestAccessLog(t *testing.T) {
+// TestAccessLogOmitsSecrets asks with secrets everywhere, and reads what was written when the proxy has ended.
+func TestAccessLogOmitsSecrets(t *testing.T) {
 	ca, out := newCA(t), &lines{}
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -76,8 +76,8 @@ func TestAccessLog(t *testing.T) {
 	}
 }
 
-// TestAccessLogDocs holds the fields that docs/accesslog.md explains against those that are written.
-func TestAccessLogDocs(t *testing.T) {
+// TestAccessLogFieldsAreDocumented holds the fields that docs/accesslog.md explains against those that are written.
+func TestAccessLogFieldsAreDocumented(t *testing.T) {
 	doc, err := os.ReadFile("../docs/accesslog.md")
 	if err != nil {
 		t.Fatal(err)
@@ -106,8 +106,8 @@ func TestAccessLogDocs(t *testing.T) {
 	}
 }
 
-// TestAccessLogOfASlowDisk drops lines, and no request waits.
-func TestAccessLogOfASlowDisk(t *testing.T) {
+// TestAccessLogDropsLinesWhenDiskIsSlow drops lines, and no request waits.
+func TestAccessLogDropsLinesWhenDiskIsSlow(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), quiet, func(c *Config) { c.AccessLog = &lines{} })
 	for range accessLogQueueSize + 10 { // nobody runs the log
 		send(p, request("GET", "/", nil))
@@ -118,7 +118,7 @@ func TestAccessLogOfASlowDisk(t *testing.T) {
 	equal(t, "lost", counter(t, p, "perigee_edgeproxy_access_log_dropped_total", ""), 1)
 }
 
-func TestTraceContext(t *testing.T) {
+func TestTraceContextContinuesOnlyValidTraceparent(t *testing.T) {
 	const id, parent = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 	for in, follows := range map[string]bool{
 		"00-" + id + "-" + parent + "-01":      true,

@@ -17,7 +17,7 @@ func bodyOf(src io.Reader) *replayableBody {
 	return newReplayableBody(&http.Request{Body: io.NopCloser(src)}, &stallGuard{}, -1)
 }
 
-func TestBodyReplay(t *testing.T) {
+func TestBodyCanBeReplayedAfterPartialRead(t *testing.T) {
 	text := strings.Repeat("0123456789", 4000) // 40 KB
 	b := bodyOf(iotest.OneByteReader(strings.NewReader(text)))
 	equal(t, "before", b.state(), bodyUnread)
@@ -42,7 +42,7 @@ func TestBodyReplay(t *testing.T) {
 	equal(t, "read to the end", b.atEOF(), true)
 }
 
-func TestBodyTooLargeToKeep(t *testing.T) {
+func TestLargeBodyIsNotBufferedForReplay(t *testing.T) {
 	b := bodyOf(bytes.NewReader(make([]byte, maxReplayBufferBytes+1)))
 	v := b.newReader()
 	n, err := io.Copy(io.Discard, v)
@@ -58,7 +58,7 @@ func TestBodyTooLargeToKeep(t *testing.T) {
 	}
 }
 
-func TestBodySettledKeepsNoMore(t *testing.T) {
+func TestBodyStopBufferingReleasesBuffer(t *testing.T) {
 	b := bodyOf(strings.NewReader("hello"))
 	v := b.newReader()
 	_, _ = io.CopyN(io.Discard, v, 2)
@@ -69,7 +69,7 @@ func TestBodySettledKeepsNoMore(t *testing.T) {
 	}
 }
 
-func TestBodyFailures(t *testing.T) {
+func TestBodyReadErrorsAreClassifiedAndSticky(t *testing.T) {
 	for _, c := range []struct{ src, want error }{
 		{os.ErrDeadlineExceeded, errBodyStalled},
 		{io.ErrUnexpectedEOF, errBodyTruncated},
@@ -84,9 +84,9 @@ func TestBodyFailures(t *testing.T) {
 	}
 }
 
-// TestBodyOldReader has a view whose read is under way when the next try begins: what that read
+// TestBodyReplayKeepsBytesOfInFlightRead has a view whose read is under way when the next try begins: what that read
 // gets must not be lost.
-func TestBodyOldReader(t *testing.T) {
+func TestBodyReplayKeepsBytesOfInFlightRead(t *testing.T) {
 	pr, pw := io.Pipe()
 	b := bodyOf(pr)
 	old := b.newReader()
@@ -119,7 +119,7 @@ func TestBodyOldReader(t *testing.T) {
 	<-done
 }
 
-func TestNoBody(t *testing.T) {
+func TestNilBodyBehavesAsEmpty(t *testing.T) {
 	var b *replayableBody
 	equal(t, "state", b.state(), bodyUnread)
 	equal(t, "at the end", b.atEOF(), true)
@@ -130,7 +130,7 @@ func TestNoBody(t *testing.T) {
 	}
 }
 
-func TestBodyTrailer(t *testing.T) {
+func TestBodyTrailerDropsForbiddenHeaders(t *testing.T) {
 	trailer := http.Header{"X-Sum": nil, "Perigee-Region": nil, "Authorization": nil}
 	src := &trailing{r: strings.NewReader("x"), h: trailer}
 	r := &http.Request{Body: io.NopCloser(src), Trailer: trailer}

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestCacheUsesStale(t *testing.T) {
+func TestCacheServesStaleWhileRevalidatingOrOnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=10, stale-while-revalidate=20, stale-if-error=100")
 		fetched(p, "GET", "/")
@@ -43,7 +43,7 @@ func TestCacheUsesStale(t *testing.T) {
 
 // The client that starts a fill gets the cached body even if the fill is delayed between the function's header and the
 // release of its followers. The test holds a lock to cause that delay, so it cannot use fake time.
-func TestCacheDelayedFill(t *testing.T) {
+func TestCacheServesLeaderWhenFillIsDelayed(t *testing.T) {
 	for _, status := range []int{http.StatusNotModified, http.StatusServiceUnavailable} {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Etag", `"a"`, "Cache-Control", "max-age=0, stale-if-error=100")
 		send(p, request("GET", "/", nil))
@@ -58,7 +58,7 @@ func TestCacheDelayedFill(t *testing.T) {
 	}
 }
 
-func TestCacheStrictness(t *testing.T) {
+func TestCacheNeverServesStaleIfRevalidationRequired(t *testing.T) {
 	for _, directive := range []string{"must-revalidate", "proxy-revalidate", "no-cache", "s-maxage=10"} {
 		synctest.Test(t, func(t *testing.T) {
 			p, guest, _ := cachedProxy(t, perigee.Cache{}, "Etag", `"a"`, "Cache-Control", "max-age=10, stale-while-revalidate=100, stale-if-error=100, "+directive)
@@ -71,7 +71,7 @@ func TestCacheStrictness(t *testing.T) {
 	}
 }
 
-func TestCacheRequestDirectives(t *testing.T) {
+func TestCacheHonoursRequestDirectives(t *testing.T) {
 	for _, c := range []struct {
 		asks   string
 		status int
@@ -91,7 +91,7 @@ func TestCacheRequestDirectives(t *testing.T) {
 	}
 }
 
-func TestCacheVary(t *testing.T) {
+func TestCacheKeepsVariantsByVaryHeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{Headers: []string{"*"}}, "Cache-Control", "max-age=60", "Vary", "accept-language")
 		for _, c := range []struct{ language, body string }{{"de", "answer 1"}, {"fr", "answer 2"}, {"DE", "answer 1"}, {"fr", "answer 2"}} {
@@ -102,7 +102,7 @@ func TestCacheVary(t *testing.T) {
 	})
 }
 
-func TestCacheChanged(t *testing.T) {
+func TestCacheInvalidatesLocationAfterUnsafeRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Location", "/list?all=1", "Content-Location", "http://other.example.com/else")
 		for _, target := range []string{"/a", "/list?all=1", "/else"} {
@@ -165,8 +165,8 @@ func slow(head, rest <-chan struct{}, fields ...string) func(http.ResponseWriter
 	}
 }
 
-// TestCacheSharesRuns: of those who ask for the same at once one has the function run, and may leave.
-func TestCacheSharesRuns(t *testing.T) {
+// TestCacheCoalescesConcurrentMisses: of those who ask for the same at once one has the function run, and may leave.
+func TestCacheCoalescesConcurrentMisses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
 		head, rest := make(chan struct{}), make(chan struct{})
@@ -191,8 +191,8 @@ func TestCacheSharesRuns(t *testing.T) {
 	})
 }
 
-// TestCacheDoesNotSerialise: what can't be shared is not waited for, and what is late not for long.
-func TestCacheDoesNotSerialise(t *testing.T) {
+// TestCacheDoesNotSerialiseUncacheableRequests: what can't be shared is not waited for, and what is late not for long.
+func TestCacheDoesNotSerialiseUncacheableRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "private")
 		head, rest := make(chan struct{}), make(chan struct{})
@@ -234,8 +234,8 @@ func TestCacheDoesNotSerialise(t *testing.T) {
 	})
 }
 
-// TestCacheStreams: the client that leads gets what there is at once, and what is not stored at its own pace.
-func TestCacheStreams(t *testing.T) {
+// TestCacheStreamsResponseWhileFilling: the client that leads gets what there is at once, and what is not stored at its own pace.
+func TestCacheStreamsResponseWhileFilling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
 		head, rest := make(chan struct{}), make(chan struct{})
@@ -256,8 +256,8 @@ func TestCacheStreams(t *testing.T) {
 	})
 }
 
-// TestCacheEndsWhatNobodyWants: without clients, a response that is not stored ends.
-func TestCacheEndsWhatNobodyWants(t *testing.T) {
+// TestCacheCancelsUnstorableFillWithoutClients: without clients, a response that is not stored ends.
+func TestCacheCancelsUnstorableFillWithoutClients(t *testing.T) {
 	for _, c := range []struct {
 		name, control string
 		after         time.Duration
@@ -292,8 +292,8 @@ func TestCacheEndsWhatNobodyWants(t *testing.T) {
 	}
 }
 
-// TestCacheEndsRenewal: what was asked for in the background and can't be stored ends at once, however long it is.
-func TestCacheEndsRenewal(t *testing.T) {
+// TestCacheCancelsUnstorableRevalidation: what was asked for in the background and can't be stored ends at once, however long it is.
+func TestCacheCancelsUnstorableRevalidation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=1, stale-while-revalidate=100")
 		w.change(func(m *perigee.Manifest) { m.Limits.Timeout = 0 })
@@ -319,8 +319,8 @@ func TestCacheEndsRenewal(t *testing.T) {
 	})
 }
 
-// TestCacheBounds: what is too long streams, and is not stored.
-func TestCacheBounds(t *testing.T) {
+// TestCacheStreamsOversizedResponseWithoutStoring: what is too long streams, and is not stored.
+func TestCacheStreamsOversizedResponseWithoutStoring(t *testing.T) {
 	for name, sized := range map[string]bool{"of known length": true, "of unknown length": false} {
 		synctest.Test(t, func(t *testing.T) {
 			w, guest := newWorld("fra-1"), &script{}
@@ -351,9 +351,9 @@ func TestCacheBounds(t *testing.T) {
 	}
 }
 
-// TestLongResponsesLeaveRoom fetches long responses at the same time, more than are recorded at once: afterwards the
+// TestCacheReleasesMemoryOfLongResponses fetches long responses at the same time, more than are recorded at once: afterwards the
 // store takes what it took before.
-func TestLongResponsesLeaveRoom(t *testing.T) {
+func TestCacheReleasesMemoryOfLongResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
 		p.responseCache = newResponseCache(4 << 20)

@@ -92,7 +92,7 @@ func fetched(p *Proxy, method, target string, fields ...string) *httptest.Respon
 	return rec
 }
 
-func TestCacheServesWhatIsFresh(t *testing.T) {
+func TestCacheServesFreshResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Etag", `"v1"`, "Cache-Tag", "a")
 		rec := fetched(p, "GET", "/x?b=2&a=1")
@@ -134,8 +134,8 @@ func TestCacheServesWhatIsFresh(t *testing.T) {
 	})
 }
 
-// TestCacheIsOff: a function that did not ask for it is asked each time.
-func TestCacheIsOff(t *testing.T) {
+// TestCacheIsOffUnlessEnabled: a function that did not ask for it is asked each time.
+func TestCacheIsOffUnlessEnabled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Cache-Tag", "a")
 		w.change(func(m *perigee.Manifest) { m.Cache = perigee.Cache{} })
@@ -147,7 +147,7 @@ func TestCacheIsOff(t *testing.T) {
 	})
 }
 
-func TestCacheStoresNothing(t *testing.T) {
+func TestCacheSkipsUncacheableResponses(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		rules          perigee.Cache
@@ -186,8 +186,8 @@ func TestCacheStoresNothing(t *testing.T) {
 	}
 }
 
-// TestCachePoisoning: what a client sends does not change what others get.
-func TestCachePoisoning(t *testing.T) {
+// TestCacheCannotBePoisonedByRequestHeaders: what a client sends does not change what others get.
+func TestCacheCannotBePoisonedByRequestHeaders(t *testing.T) {
 	echo := func(w http.ResponseWriter, r *http.Request) {
 		names := []string{"X-Evil", "X-Forwarded-Host", "X-Forwarded-For", "X-Original-Url", "Perigee-Client-Region", "Perigee-Client-Country", "Tracestate", "User-Agent", "Cookie", "Accept-Language"}
 		for _, name := range names {
@@ -226,8 +226,8 @@ func TestCachePoisoning(t *testing.T) {
 	}
 }
 
-// TestCachePlacement: where a function may not run for a client, nothing of it is stored or used.
-func TestCachePlacement(t *testing.T) {
+// TestCacheObeysPlacementRules: where a function may not run for a client, nothing of it is stored or used.
+func TestCacheObeysPlacementRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newWorld("fra-1:absent", "wdc-1"), &script{}
 		s.set(0, "Cache-Control", "max-age=60")
@@ -252,8 +252,8 @@ func TestCachePlacement(t *testing.T) {
 	})
 }
 
-// TestCacheOverHop: the targeted field crosses the mesh, and goes no further.
-func TestCacheOverHop(t *testing.T) {
+// TestCacheControlForGatewayCrossesHopOnly: the targeted field crosses the mesh, and goes no further.
+func TestCacheControlForGatewayCrossesHopOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newWorld("fra-1:absent", "wdc-1"), &script{}
 		w.change(func(m *perigee.Manifest) { m.Cache.Enabled = true })
@@ -271,9 +271,9 @@ func TestCacheOverHop(t *testing.T) {
 	})
 }
 
-// TestCacheForgetsWhatChanged: whatever keeps a request from the cache, one that succeeds and may change something
+// TestCacheIsInvalidatedByBypassingUnsafeRequest: whatever keeps a request from the cache, one that succeeds and may change something
 // ends what is stored.
-func TestCacheForgetsWhatChanged(t *testing.T) {
+func TestCacheIsInvalidatedByBypassingUnsafeRequest(t *testing.T) {
 	for what, fields := range map[string][]string{
 		"nothing": nil, "a cookie": {"Cookie", "a=b"}, "credentials": {"Authorization", "Basic YTpi"}, "no-store": {"Cache-Control", "no-store"},
 	} {

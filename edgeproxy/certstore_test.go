@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// TestCleanupDuringIssuance checks that the cleanup deletes empty host directories, but not one that is receiving its
+// TestCertCleanupKeepsDirectoryDuringIssuance checks that the cleanup deletes empty host directories, but not one that is receiving its
 // first file.
-func TestCleanupDuringIssuance(t *testing.T) {
+func TestCertCleanupKeepsDirectoryDuringIssuance(t *testing.T) {
 	s := newCertStorage(t.TempDir())
 	clean := func() {
 		opts := certmagic.CleanStorageOptions{ExpiredCerts: true, Logger: zap.NewNop()}

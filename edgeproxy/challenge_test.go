@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 )
 
-// TestChallenges answers a public CA by handshake and by file, for hosts of functions only, and asks the cluster at a
+// TestACMEChallengesServedOnlyForKnownHosts answers a public CA by handshake and by file, for hosts of functions only, and asks the cluster at a
 // bounded rate: strangers can claim to be a CA.
-func TestChallenges(t *testing.T) {
+func TestACMEChallengesServedOnlyForKnownHosts(t *testing.T) {
 	ca := newCA(t)
 	var asked atomic.Int64
 	other := 0 // hosts that no function answers at

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestAccepted(t *testing.T) {
+func TestNegotiateCodingFromAcceptEncoding(t *testing.T) {
 	for in, want := range map[string]contentCoding{
 		"":                             codingIdentity,
 		"gzip":                         codingGzip,
@@ -48,7 +48,7 @@ func TestAccepted(t *testing.T) {
 	equal(t, "no field", negotiateCoding(nil), codingIdentity)
 }
 
-func TestCompressible(t *testing.T) {
+func TestCompressibleContentTypes(t *testing.T) {
 	for kind, want := range map[string]bool{
 		"text/html; charset=utf-8": true, "TEXT/PLAIN": true, "text/event-stream": true, "application/json": true, "application/problem+json": true,
 		"application/atom+xml": true, "image/svg+xml": true, "application/wasm": true, "font/ttf": true,
@@ -108,8 +108,8 @@ func asking(method, codings string) *http.Request {
 	return r
 }
 
-// TestCompression answers with each coding, from here and from a peer, with encoders that are used again.
-func TestCompression(t *testing.T) {
+// TestCompressionRoundTripsWithEveryCoding answers with each coding, from here and from a peer, with encoders that are used again.
+func TestCompressionRoundTripsWithEveryCoding(t *testing.T) {
 	guest, text := page(100_000, "Etag", `"v1"`, "Accept-Ranges", "bytes")
 	there := newHops().on("wdc-1", func(*http.Request) (*http.Response, perigee.Load, error) {
 		resp := response(200, int64(len(text)), strings.NewReader(text))
@@ -142,8 +142,8 @@ func TestCompression(t *testing.T) {
 	}
 }
 
-// TestNotCompressed lists what goes as it is, and whether it is said that it could have been otherwise.
-func TestNotCompressed(t *testing.T) {
+// TestIneligibleResponsesAreNotCompressed lists what goes as it is, and whether it is said that it could have been otherwise.
+func TestIneligibleResponsesAreNotCompressed(t *testing.T) {
 	for name, c := range map[string]struct {
 		size   int
 		fields []string
@@ -183,8 +183,8 @@ func TestNotCompressed(t *testing.T) {
 	}
 }
 
-// TestCompressionOfHead gives HEAD the head that GET has, and 304 the entity tag that the client has.
-func TestCompressionOfHead(t *testing.T) {
+// TestCompressionHeadersOnHEADAnd304 gives HEAD the head that GET has, and 304 the entity tag that the client has.
+func TestCompressionHeadersOnHEADAnd304(t *testing.T) {
 	guest, _ := page(4000, "Etag", `"v1"`)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
 	rec, _ := send(p, asking("HEAD", "br"))
@@ -204,8 +204,8 @@ func TestCompressionOfHead(t *testing.T) {
 	}
 }
 
-// TestCompressionCutOff loses a response amid its body: it is cut off, not ended, and its encoder is free.
-func TestCompressionCutOff(t *testing.T) {
+// TestCompressionAbortsTruncatedResponse loses a response amid its body: it is cut off, not ended, and its encoder is free.
+func TestCompressionAbortsTruncatedResponse(t *testing.T) {
 	guest, _ := page(4000, "Content-Length", "5000")
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
 	if _, aborted := send(p, asking("GET", "gzip")); !aborted {
@@ -214,8 +214,8 @@ func TestCompressionCutOff(t *testing.T) {
 	equal(t, "memory that is not given back", p.encoders.bytesInUse.Load(), 0)
 }
 
-// TestCompressionMemory goes on without when the memory for encoders is taken.
-func TestCompressionMemory(t *testing.T) {
+// TestCompressionIsSkippedWithoutEncoderMemory goes on without when the memory for encoders is taken.
+func TestCompressionIsSkippedWithoutEncoderMemory(t *testing.T) {
 	guest, text := page(4000)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
 	p.encoders.maxBytes = encoderMemoryBytes[codingZstd]
@@ -231,8 +231,8 @@ func TestCompressionMemory(t *testing.T) {
 	equal(t, "given back", p.encoders.bytesInUse.Load(), 0)
 }
 
-// TestCompressedStream reads each event before the guest sends the next, through each coding.
-func TestCompressedStream(t *testing.T) {
+// TestCompressedStreamFlushesEachEvent reads each event before the guest sends the next, through each coding.
+func TestCompressedStreamFlushesEachEvent(t *testing.T) {
 	ca := newCA(t)
 	next := make(chan bool)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, _ *http.Request) {
@@ -284,8 +284,8 @@ func TestCompressedStream(t *testing.T) {
 	}
 }
 
-// TestCompressionAtOnce encodes many responses at the same time.
-func TestCompressionAtOnce(t *testing.T) {
+// TestCompressionOfConcurrentResponses encodes many responses at the same time.
+func TestCompressionOfConcurrentResponses(t *testing.T) {
 	guest, text := page(50_000)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
 	p.encoders.maxBytes = 4 << 20 // some go without

@@ -26,7 +26,7 @@ import (
 func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
 
 // A connection whose next request is always there lets others run that are ready.
-func TestGiveWay(t *testing.T) {
+func TestBusyConnectionYieldsToOtherGoroutines(t *testing.T) {
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops(), quiet)
 	ctx, _ := conn.WithSession(t.Context(), func() {})
@@ -73,8 +73,8 @@ func whoAsks(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "%s %s", r.Header.Get(headerForwardedFor), r.Header.Get(headerForwardedProto))
 }
 
-// TestConnectionBounds opens more connections than one client may, and than all may, over TCP and QUIC.
-func TestConnectionBounds(t *testing.T) {
+// TestConnectionLimitsPerClientAndTotal opens more connections than one client may, and than all may, over TCP and QUIC.
+func TestConnectionLimitsPerClientAndTotal(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(whoAsks), newHops(), withH3(t, ca), func(c *Config) { c.MaxConnsPerIP, c.MaxConns = 3, 5 })
 	run(t, p)
@@ -108,8 +108,8 @@ func TestConnectionBounds(t *testing.T) {
 	get(t, client3(t, p, ca), "https://"+testHost+"/")
 }
 
-// TestProxyProtocol has a load balancer on 127.0.0.9.
-func TestProxyProtocol(t *testing.T) {
+// TestProxyProtocolSetsClientAddress has a load balancer on 127.0.0.9.
+func TestProxyProtocolSetsClientAddress(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(whoAsks), newHops(), withTLS(t, newCA(t)), func(c *Config) {
 		c.ProxyProtocol, c.MaxConnsPerIP = []netip.Prefix{netip.MustParsePrefix("127.0.0.9/32")}, 2
 	})
@@ -142,7 +142,7 @@ func TestProxyProtocol(t *testing.T) {
 	equal(t, "another client", ask(conn, ""), "198.51.100.3 http")
 }
 
-func TestForwarded(t *testing.T) {
+func TestForwardedHeadersSkipTrustedProxies(t *testing.T) {
 	trusted := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}
 	for _, c := range []struct{ peer, lines, want string }{
 		{"10.0.0.1", "198.51.100.1", "198.51.100.1"},
@@ -166,8 +166,8 @@ func TestForwarded(t *testing.T) {
 	}
 }
 
-// TestTrustedProxies asks through a trusted proxy and from elsewhere.
-func TestTrustedProxies(t *testing.T) {
+// TestOnlyTrustedProxiesSetClientAddress asks through a trusted proxy and from elsewhere.
+func TestOnlyTrustedProxiesSetClientAddress(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(whoAsks), newHops(), withTLS(t, newCA(t)), func(c *Config) {
 		c.Trusted = []netip.Prefix{netip.MustParsePrefix("127.0.0.9/32")}
 	})
@@ -178,9 +178,9 @@ func TestTrustedProxies(t *testing.T) {
 	equal(t, "not trusted", ask(dialFrom(t, "127.0.0.1", addr), said), "127.0.0.1 http")
 }
 
-// TestHiddenRequest has a proxy pass on a request with two lengths. It went by the other one than we do, so that what it takes for the rest
+// TestSmuggledRequestIsNotServed has a proxy pass on a request with two lengths. It went by the other one than we do, so that what it takes for the rest
 // of the body is a request here, which is not answered.
-func TestHiddenRequest(t *testing.T) {
+func TestSmuggledRequestIsNotServed(t *testing.T) {
 	local := newLocal(whoAsks)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops(), withTLS(t, newCA(t)), func(c *Config) {
 		c.Trusted = []netip.Prefix{netip.MustParsePrefix("127.0.0.9/32")}
@@ -215,8 +215,8 @@ func TestHiddenRequest(t *testing.T) {
 	}
 }
 
-// TestSlowBody sends a byte now and then: never long enough apart to count as stalled.
-func TestSlowBody(t *testing.T) {
+// TestBodyBelowMinimumRateIsCutOff sends a byte now and then: never long enough apart to count as stalled.
+func TestBodyBelowMinimumRateIsCutOff(t *testing.T) {
 	for _, begun := range []bool{false, true} {
 		began := make(chan struct{})
 		p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
@@ -289,8 +289,8 @@ func dialH2(t *testing.T, p *Proxy, ca *testCA, read bool) *h2 {
 	return c
 }
 
-// TestH2Floods sends what RFC 9113 allows and no client does, until the server ends the connection.
-func TestH2Floods(t *testing.T) {
+// TestHTTP2FrameFloodsCloseConnection sends what RFC 9113 allows and no client does, until the server ends the connection.
+func TestHTTP2FrameFloodsCloseConnection(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), newHops(), withTLS(t, ca), quiet)
 	run(t, p)

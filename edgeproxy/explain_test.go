@@ -80,8 +80,8 @@ func TestReceiptsAgreeWithExplain(t *testing.T) {
 	}
 }
 
-// TestExplainHedge: the explanation says when and where a second copy goes, and it goes there.
-func TestExplainHedge(t *testing.T) {
+// TestExplainPredictsHedgeTargetAndDelay: the explanation says when and where a second copy goes, and it goes there.
+func TestExplainPredictsHedgeTargetAndDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fresh := newProxy(t, near(), "wdc-1", failing(nil), newHops())
 		w := near()

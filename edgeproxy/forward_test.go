@@ -29,7 +29,7 @@ func near(how ...string) *world {
 	return newWorld(nodes...)
 }
 
-func TestForward(t *testing.T) {
+func TestRequestIsForwardedToNearestPeer(t *testing.T) {
 	h := newHops().on("lhr-1", answers("from lhr "))
 	p := newProxy(t, near(), "wdc-1", failing(errors.New("never here")), h)
 	rec, _ := send(p, request("POST", "/x", strings.NewReader("body")))
@@ -45,8 +45,8 @@ func TestForward(t *testing.T) {
 	equal(t, "in flight", f.InFlight, 0)
 }
 
-// TestLastCandidate has a request go to two nodes: only the second has as much time as the request.
-func TestLastCandidate(t *testing.T) {
+// TestOnlyLastCandidateGetsFullTimeout has a request go to two nodes: only the second has as much time as the request.
+func TestOnlyLastCandidateGetsFullTimeout(t *testing.T) {
 	type patient struct{}
 	var waits []bool
 	seen := func(next func(*http.Request) (*http.Response, perigee.Load, error)) func(*http.Request) (*http.Response, perigee.Load, error) {
@@ -65,8 +65,8 @@ func TestLastCandidate(t *testing.T) {
 	equal(t, "answer", fmt.Sprint(rec.Code, rec.Body, waits), "200 from fra [false true]")
 }
 
-// TestNextCandidate has the nearest node fail in each way, for each kind of request.
-func TestNextCandidate(t *testing.T) {
+// TestFailoverToNextCandidateOnlyWhenSafe has the nearest node fail in each way, for each kind of request.
+func TestFailoverToNextCandidateOnlyWhenSafe(t *testing.T) {
 	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxReplayBufferBytes+1000)
 	for _, c := range []struct {
 		name   string
@@ -151,7 +151,7 @@ func failure(kind string) func(*http.Request) (*http.Response, perigee.Load, err
 	}
 }
 
-func TestFaultOfAPeer(t *testing.T) {
+func TestGuestCrashOnPeerIsReportedToClient(t *testing.T) {
 	h := newHops().on("lhr-1", failure("trap"))
 	rec, _ := send(newProxy(t, near(), "wdc-1", failing(nil), h), request("GET", "/", nil))
 	r := receiptOf(t, rec.Header())
@@ -165,7 +165,7 @@ func TestFaultOfAPeer(t *testing.T) {
 	}
 }
 
-func TestAllRefuse(t *testing.T) {
+func TestReturns503WhenAllCandidatesRefuse(t *testing.T) {
 	w := newWorld("wdc-1:absent", "a-1", "b-1", "c-1", "d-1", "e-1", "f-1")
 	h := newHops()
 	p := newProxy(t, w, "wdc-1", failing(nil), h)
@@ -182,8 +182,8 @@ func TestAllRefuse(t *testing.T) {
 	}
 }
 
-// TestAlone: only the node that is asked last hears that nobody else can take the request.
-func TestAlone(t *testing.T) {
+// TestOnlyLastCandidateIsToldItIsAlone: only the node that is asked last hears that nobody else can take the request.
+func TestOnlyLastCandidateIsToldItIsAlone(t *testing.T) {
 	var said []string
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
 		said = append(said, fmt.Sprint("wdc-1 ", w.(Lone).Alone()))
@@ -208,9 +208,9 @@ func TestAlone(t *testing.T) {
 	equal(t, "three holders", fmt.Sprint(said), "[wdc-1 false lhr-1 false fra-1 true]")
 }
 
-// TestRefusalsAreNotBudgeted has every node refuse, more often than retries are saved up for: a request that
+// TestRefusalsDoNotSpendRetryBudget has every node refuse, more often than retries are saved up for: a request that
 // was not started may always be sent to the next.
-func TestRefusalsAreNotBudgeted(t *testing.T) {
+func TestRefusalsDoNotSpendRetryBudget(t *testing.T) {
 	h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedOverloaded)).on("fra-1", refuses("fra-1", perigee.RefusedOverloaded))
 	p := newProxy(t, newWorld("wdc-1", "lhr-1", "fra-1"), "wdc-1", failing(&perigee.HopError{Code: perigee.RefusedOverloaded}), h)
 	const n = initialRetryBudget
@@ -225,9 +225,9 @@ func TestRefusalsAreNotBudgeted(t *testing.T) {
 	}
 }
 
-// TestRetryBudget loses every request on the node that it is sent to first: when what was saved up is used, one of
+// TestRetryBudgetLimitsRetriesToOneInTen loses every request on the node that it is sent to first: when what was saved up is used, one of
 // ten goes to the next node, so that a fleet in trouble is not asked twice for everything.
-func TestRetryBudget(t *testing.T) {
+func TestRetryBudgetLimitsRetriesToOneInTen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProxy(t, newWorld("wdc-1:absent", "lhr-1", "fra-1"), "wdc-1", failing(nil), newHops().on("lhr-1", fails(0)).on("fra-1", answers("fra")))
 		const n = 2 * initialRetryBudget
@@ -241,8 +241,8 @@ func TestRetryBudget(t *testing.T) {
 	})
 }
 
-// TestLostAndNobodyElse has the only node lost after it took a request: that is no refusal.
-func TestLostAndNobodyElse(t *testing.T) {
+// TestReturns502WhenOnlyCandidateIsLost has the only node lost after it took a request: that is no refusal.
+func TestReturns502WhenOnlyCandidateIsLost(t *testing.T) {
 	notHere := failing(&perigee.HopError{Code: perigee.RefusedNotHere})
 	rec, _ := send(newProxy(t, newWorld("wdc-1:absent", "lhr-1"), "wdc-1", notHere, newHops().on("lhr-1", fails(0))), request("GET", "/", nil))
 	if rec.Code != 502 || !strings.Contains(rec.Body.String(), "may have run") {
@@ -250,7 +250,7 @@ func TestLostAndNobodyElse(t *testing.T) {
 	}
 }
 
-func TestRuleIsNamed(t *testing.T) {
+func TestPlacementErrorNamesTheRule(t *testing.T) {
 	w := near()
 	w.change(func(m *perigee.Manifest) { m.Placement.Pin = []string{"nrt"}; m.Receipt = ReceiptRegion })
 	h := newHops()
@@ -295,7 +295,7 @@ func TestSteeringEndToEnd(t *testing.T) {
 	}
 }
 
-func TestBusyHereGoesThere(t *testing.T) {
+func TestLocalOverloadFailsOverToPeer(t *testing.T) {
 	local := failing(&perigee.HopError{Code: perigee.RefusedOverloaded})
 	h := newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
 		if r.Header.Get(headerRegion) != "" || r.Header.Get(headerHopEntry) != "wdc-1" {
@@ -309,7 +309,7 @@ func TestBusyHereGoesThere(t *testing.T) {
 	equal(t, "runs here", local.runs.Load(), 1)
 }
 
-func TestAwayFailsGoesHere(t *testing.T) {
+func TestFailedHopFallsBackToLocalNode(t *testing.T) {
 	var seen http.Header
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) { seen = r.Header; _, _ = io.Copy(w, r.Body) })
 	w := newWorld("wdc-1:cold", "lhr-1")
@@ -326,7 +326,7 @@ func TestAwayFailsGoesHere(t *testing.T) {
 	equal(t, "hop-ms", r.Hop, 0)
 }
 
-func TestEjection(t *testing.T) {
+func TestUnresponsivePeerIsEjected(t *testing.T) {
 	h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedSilent)).on("fra-1", answers(""))
 	p := newProxy(t, near(), "wdc-1", failing(nil), h)
 	for range 5 {
@@ -337,8 +337,8 @@ func TestEjection(t *testing.T) {
 	equal(t, "hops", counter(t, p, "perigee_edgeproxy_hops_total", "silent"), 1)
 }
 
-// TestHalfOpen has two requests at the end of an ejection: one tries the node, the other goes on.
-func TestHalfOpen(t *testing.T) {
+// TestEjectedPeerIsProbedByOneRequest has two requests at the end of an ejection: one tries the node, the other goes on.
+func TestEjectedPeerIsProbedByOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		probing, release := make(chan struct{}), make(chan struct{})
 		h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedSilent)).on("fra-1", answers("fra"))
@@ -375,8 +375,8 @@ func TestHalfOpen(t *testing.T) {
 	})
 }
 
-// TestBadHeadOfAPeer has a peer answer with what is no HTTP.
-func TestBadHeadOfAPeer(t *testing.T) {
+// TestInvalidPeerResponseReturns502 has a peer answer with what is no HTTP.
+func TestInvalidPeerResponseReturns502(t *testing.T) {
 	h := newHops().on("lhr-1", func(*http.Request) (*http.Response, perigee.Load, error) {
 		return response(700, 2, strings.NewReader("ok")), perigee.Load{}, nil
 	})
@@ -386,8 +386,8 @@ func TestBadHeadOfAPeer(t *testing.T) {
 	}
 }
 
-// TestClientsBodyIsNotThePeersFault breaks off a body on its way to a peer.
-func TestClientsBodyIsNotThePeersFault(t *testing.T) {
+// TestTruncatedClientBodyDoesNotPenalizePeer breaks off a body on its way to a peer.
+func TestTruncatedClientBodyDoesNotPenalizePeer(t *testing.T) {
 	h := newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
 		_, err := io.Copy(io.Discard, r.Body)
 		return nil, perigee.Load{}, err
@@ -399,7 +399,7 @@ func TestClientsBodyIsNotThePeersFault(t *testing.T) {
 	equal(t, "penalty", factOf(p.peers, "lhr-1", time.Now()).Penalty, 0)
 }
 
-func TestColdIsMarked(t *testing.T) {
+func TestHopSaysWhetherColdStartIsAllowed(t *testing.T) {
 	cold := map[string]string{}
 	see := func(id perigee.NodeID) func(*http.Request) (*http.Response, perigee.Load, error) {
 		return func(r *http.Request) (*http.Response, perigee.Load, error) {
@@ -422,7 +422,7 @@ func TestColdIsMarked(t *testing.T) {
 	equal(t, "a cold candidate may start cold", cold["fra-1"], "1")
 }
 
-func TestCutOffByAPeer(t *testing.T) {
+func TestBrokenPeerBodyAbortsResponse(t *testing.T) {
 	for name, resp := range map[string]func() *http.Response{
 		"breaks, no length": func() *http.Response { return response(200, -1, &brokenReader{"half"}) },
 		"breaks, length":    func() *http.Response { return response(200, 10, &brokenReader{"half"}) },
@@ -451,7 +451,7 @@ func (r *brokenReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func TestPeersHeaderIsCleaned(t *testing.T) {
+func TestHopByHopHeadersOfPeerAreStripped(t *testing.T) {
 	h := newHops().on("lhr-1", func(*http.Request) (*http.Response, perigee.Load, error) {
 		resp := response(200, 2, strings.NewReader("ok"))
 		for _, name := range []string{"Connection", "Keep-Alive", "Transfer-Encoding", "Upgrade", "Perigee-Receipt", "Perigee-Hop-Start", "Perigee-Other"} {
@@ -473,7 +473,7 @@ func TestPeersHeaderIsCleaned(t *testing.T) {
 	equal(t, "header", fmt.Sprintf("%v %v", res.Header, aborted), "map[Content-Length:[2] Content-Type:[] X-Mine:[1]] false")
 }
 
-func TestHeadAndEmptyResponses(t *testing.T) {
+func TestBodilessResponsesAreForwarded(t *testing.T) {
 	for _, c := range []struct {
 		method string
 		status int
@@ -490,7 +490,7 @@ func TestHeadAndEmptyResponses(t *testing.T) {
 	}
 }
 
-func TestDeadlineTravels(t *testing.T) {
+func TestDeadlineIsForwardedToPeer(t *testing.T) {
 	w := near()
 	w.change(func(m *perigee.Manifest) { m.Limits.Timeout = perigee.Duration(50 * time.Millisecond) })
 	h := newHops()
@@ -512,7 +512,7 @@ func TestDeadlineTravels(t *testing.T) {
 	}
 }
 
-func TestClientGoneDuringHop(t *testing.T) {
+func TestClientDisconnectCancelsHop(t *testing.T) {
 	ctx, leave := context.WithCancel(context.Background())
 	h := newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
 		leave()

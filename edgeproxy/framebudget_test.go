@@ -9,9 +9,9 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// TestTollOfHonestClients sends a body a byte at a time, to a guest that reads it, and asks for a long answer in
+// TestFrameBudgetAllowsLegitimateSmallFrames sends a body a byte at a time, to a guest that reads it, and asks for a long answer in
 // parts, whose windows it moves for each: both are far more frames than a client may send for nothing.
-func TestTollOfHonestClients(t *testing.T) {
+func TestFrameBudgetAllowsLegitimateSmallFrames(t *testing.T) {
 	const parts, answers = 4800, 600 // a client may send 300 frames for nothing
 	ca, got := newCA(t), make(chan struct{})
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {

@@ -62,7 +62,7 @@ func dial3(t testing.TB, p *Proxy, ca *testCA) *quic.Conn {
 	return conn
 }
 
-func TestHTTP3(t *testing.T) {
+func TestHTTP3IsAdvertisedAndServed(t *testing.T) {
 	ca, w := newCA(t), newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) { m.Routes = append(m.Routes, perigee.Route{Host: "second.example.com"}) })
 	p := newProxy(t, w, "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
@@ -123,9 +123,9 @@ func (m *mortal) WriteTo(b []byte, to net.Addr) (int, error) {
 	return m.PacketConn.WriteTo(b, to)
 }
 
-// TestHTTP3AfterCrash: a client that goes on where the node has died and is back hears at once that its connection
+// TestHTTP3ResetsOldConnectionsAfterRestart: a client that goes on where the node has died and is back hears at once that its connection
 // is gone.
-func TestHTTP3AfterCrash(t *testing.T) {
+func TestHTTP3ResetsOldConnectionsAfterRestart(t *testing.T) {
 	ca, key := newCA(t), [32]byte{1}
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -164,8 +164,8 @@ func TestHTTP3AfterCrash(t *testing.T) {
 	}
 }
 
-// TestHTTP3Strangers asks for names that no function has, and for the protocol of later years.
-func TestHTTP3Strangers(t *testing.T) {
+// TestHTTP3RejectsUnknownHostsAndProtocols asks for names that no function has, and for the protocol of later years.
+func TestHTTP3RejectsUnknownHostsAndProtocols(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
 	run(t, p)
@@ -181,8 +181,8 @@ func TestHTTP3Strangers(t *testing.T) {
 	equal(t, "issued", ca.signed.Load() <= 1, true)
 }
 
-// TestNo0RTT resumes a session with data in its first flight.
-func TestNo0RTT(t *testing.T) {
+// TestHTTP3Rejects0RTT resumes a session with data in its first flight.
+func TestHTTP3Rejects0RTT(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
 	run(t, p)
@@ -203,8 +203,8 @@ func TestNo0RTT(t *testing.T) {
 	}
 }
 
-// TestHTTP3HeadTimeout sends half a head and waits, while the connection is alive.
-func TestHTTP3HeadTimeout(t *testing.T) {
+// TestHTTP3HeaderTimeoutEndsOnlyTheStream sends half a head and waits, while the connection is alive.
+func TestHTTP3HeaderTimeoutEndsOnlyTheStream(t *testing.T) {
 	ca := newCA(t)
 	local := newLocal(greet)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops(), withH3(t, ca))
@@ -230,9 +230,9 @@ func TestHTTP3HeadTimeout(t *testing.T) {
 	equal(t, "runs", local.runs.Load(), 0)
 }
 
-// TestHTTP3Drain drains while a request runs: it ends well, others are refused such that clients may
+// TestHTTP3DrainFinishesInFlightRequests drains while a request runs: it ends well, others are refused such that clients may
 // repeat them, and the connection ends with it.
-func TestHTTP3Drain(t *testing.T) {
+func TestHTTP3DrainFinishesInFlightRequests(t *testing.T) {
 	ca := newCA(t)
 	running, release := make(chan struct{}, 1), make(chan struct{})
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
@@ -286,8 +286,8 @@ func TestHTTP3Drain(t *testing.T) {
 	}
 }
 
-// TestHTTP3Slots opens more requests than may run on one connection, by resetting those before.
-func TestHTTP3Slots(t *testing.T) {
+// TestHTTP3ResetStreamsCountTowardRequestLimit opens more requests than may run on one connection, by resetting those before.
+func TestHTTP3ResetStreamsCountTowardRequestLimit(t *testing.T) {
 	ca := newCA(t)
 	var most, now atomic.Int64
 	release := make(chan struct{})
@@ -344,8 +344,8 @@ func TestHTTP3Slots(t *testing.T) {
 	}
 }
 
-// TestRetryAboveARate makes handshakes beyond the rate.
-func TestRetryAboveARate(t *testing.T) {
+// TestQUICValidatesAddressesAboveHandshakeRate makes handshakes beyond the rate.
+func TestQUICValidatesAddressesAboveHandshakeRate(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
 	asked := 0

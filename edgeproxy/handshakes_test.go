@@ -62,9 +62,9 @@ func halfShake(t *testing.T, p *Proxy, ca *testCA, from string) byte {
 	return <-came
 }
 
-// TestUnprovenHandshakes begins handshakes and goes on with none. Beyond the bound their senders have to prove their addresses, and
+// TestQUICLimitsUnvalidatedHandshakes begins handshakes and goes on with none. Beyond the bound their senders have to prove their addresses, and
 // who does is served.
-func TestUnprovenHandshakes(t *testing.T) {
+func TestQUICLimitsUnvalidatedHandshakes(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
 	p.h3.handshakes.Unproven, p.h3.handshakeTimeout = conn.NewLimiter(3, 2), time.Minute
@@ -80,9 +80,9 @@ func TestUnprovenHandshakes(t *testing.T) {
 	}
 }
 
-// TestProvenHandshakes has clients prove their addresses and then say no more: each has a bound of handshakes that are under way, and
+// TestQUICLimitsPendingValidatedHandshakes has clients prove their addresses and then say no more: each has a bound of handshakes that are under way, and
 // all together. Those that are done count no more.
-func TestProvenHandshakes(t *testing.T) {
+func TestQUICLimitsPendingValidatedHandshakes(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
 	p.h3.handshakes, p.h3.handshakeTimeout = &conn.Handshakes{Unproven: conn.NewLimiter(0, 0), Proven: conn.NewLimiter(2, 1)}, time.Minute // all have to prove theirs

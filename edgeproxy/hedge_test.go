@@ -42,7 +42,7 @@ func hedged(t *testing.T, w *world) (p *Proxy, h *fakeHops, gaveUp *int) {
 	return p, h, gaveUp
 }
 
-func TestHedge(t *testing.T) {
+func TestSlowRequestIsHedgedToSecondPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _, gaveUp := hedged(t, near())
 		began := time.Now()
@@ -66,7 +66,7 @@ func TestHedge(t *testing.T) {
 }
 
 // Only what may run twice at once is sent twice.
-func TestHedgeIdempotentOnly(t *testing.T) {
+func TestOnlyIdempotentRequestsAreHedged(t *testing.T) {
 	for _, tt := range []struct {
 		method, key, body string
 		hedged            bool
@@ -102,7 +102,7 @@ func TestHedgeIdempotentOnly(t *testing.T) {
 }
 
 // When all requests take unusually long, hedges stay few.
-func TestHedgeBudget(t *testing.T) {
+func TestHedgeBudgetLimitsHedges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, near())
 		const n = 200
@@ -117,7 +117,7 @@ func TestHedgeBudget(t *testing.T) {
 }
 
 // A node that failed lately is not hedged with.
-func TestHedgeWithNobody(t *testing.T) {
+func TestHedgeSkipsEjectedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, newWorld("wdc-1:absent", "lhr-1", "fra-1"))
 		h.on("lhr-1", after(500*time.Millisecond, gaveUp, "lhr")).on("fra-1", refuses("fra-1", perigee.RefusedSilent))
@@ -132,7 +132,7 @@ func TestHedgeWithNobody(t *testing.T) {
 }
 
 // When the first fails, who was asked next may still answer; and when both do, the request goes on.
-func TestHedgeAndFailure(t *testing.T) {
+func TestHedgeRespondsWhenFirstAttemptFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, near())
 		h.on("lhr-1", func(*http.Request) (*http.Response, perigee.Load, error) {

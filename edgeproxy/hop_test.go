@@ -58,7 +58,7 @@ func sendHop(p *Proxy, r *http.Request) (rec *hopRecorder, aborted bool) {
 	return rec, false
 }
 
-func TestHopIsServed(t *testing.T) {
+func TestWorkerServesForwardedRequest(t *testing.T) {
 	var seen *http.Request
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) {
 		seen = r
@@ -98,7 +98,7 @@ func TestHopIsServed(t *testing.T) {
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_served_hops_total", "ok"), 1)
 }
 
-func TestHopIsRefused(t *testing.T) {
+func TestWorkerRefusesHopsItCannotRun(t *testing.T) {
 	full := perigee.Load{InFlight: 160, Slots: 8}
 	old := perigee.RevisionID("0dd")
 	for _, c := range []struct {
@@ -186,7 +186,7 @@ func TestHopIsRefused(t *testing.T) {
 	}
 }
 
-func TestHopFails(t *testing.T) {
+func TestWorkerReportsGuestFailuresOverHop(t *testing.T) {
 	for _, c := range []struct {
 		err     error
 		header  string
@@ -245,7 +245,7 @@ func TestHopFails(t *testing.T) {
 	equal(t, "long detail", len(rec.Header().Get(headerHopDetail)), maxFaultDetailBytes)
 }
 
-func TestHopNeedsTheMesh(t *testing.T) {
+func TestHopHandlerRejectsRequestsOutsideMesh(t *testing.T) {
 	rec := httptest.NewRecorder()
 	local := newLocal(greet)
 	newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", local, newHops()).HopHandler().ServeHTTP(rec, hopRequest())
@@ -254,8 +254,8 @@ func TestHopNeedsTheMesh(t *testing.T) {
 	}
 }
 
-// TestTwoNodes sends requests through two proxies.
-func TestTwoNodes(t *testing.T) {
+// TestBodyAndTrailersCrossTwoProxies sends requests through two proxies.
+func TestBodyAndTrailersCrossTwoProxies(t *testing.T) {
 	w, mesh := newWorld("wdc-1:absent", "fra-1"), newMesh()
 	defer mesh.wg.Wait()
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) {
@@ -291,8 +291,8 @@ func TestTwoNodes(t *testing.T) {
 	equal(t, "reason", receiptOf(t, rec.Header()).Reason, ReasonRefused)
 }
 
-// TestHopFieldsAreDocumented looks for each field of hopmeta.go in the package comment.
-func TestHopFieldsAreDocumented(t *testing.T) {
+// TestHopHeadersAreDocumented looks for each field of hopmeta.go in the package comment.
+func TestHopHeadersAreDocumented(t *testing.T) {
 	source, err := os.ReadFile("hopmeta.go")
 	if err != nil {
 		t.Fatal(err)

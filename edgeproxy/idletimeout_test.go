@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestSilence(t *testing.T) {
+func TestIdleTimeoutIsExtendedByActivity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		s, cancel := withIdleTimeout(t.Context(), time.Second, 2*time.Second)
@@ -39,9 +39,9 @@ func TestSilence(t *testing.T) {
 	})
 }
 
-// TestTransfersMayLast has a client send, and a guest answer, for longer than limits.timeout, which ends a guest that does
+// TestActiveTransfersOutlastTimeout has a client send, and a guest answer, for longer than limits.timeout, which ends a guest that does
 // neither.
-func TestTransfersMayLast(t *testing.T) {
+func TestActiveTransfersOutlastTimeout(t *testing.T) {
 	t.Parallel() // it waits
 	const limit, lasts = time.Second, 1200 * time.Millisecond
 	trickle := func(w io.Writer) (n int) {
@@ -98,8 +98,8 @@ func TestTransfersMayLast(t *testing.T) {
 	}
 }
 
-// TestPausedUpload has a client stop in the middle of a body, for longer than limits.timeout.
-func TestPausedUpload(t *testing.T) {
+// TestPausedUploadReturns408 has a client stop in the middle of a body, for longer than limits.timeout.
+func TestPausedUploadReturns408(t *testing.T) {
 	t.Parallel() // it waits
 	for _, how := range []way{here, quicHop} {
 		t.Run(string(how), func(t *testing.T) {

@@ -16,9 +16,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestExpect has a client wait until its body is wanted, and a function that wants it late, or never: nobody
+// TestExpect100ContinueWaitsForGuestRead has a client wait until its body is wanted, and a function that wants it late, or never: nobody
 // asks for the body before, on whatever node the function runs.
-func TestExpect(t *testing.T) {
+func TestExpect100ContinueWaitsForGuestRead(t *testing.T) {
 	ca := newCA(t)
 	everyWay(t, func(t *testing.T, version int, how way) {
 		if how == fakeHop || how == quicHop && version == 2 { // reads bodies at once; net/http keeps the field to itself
@@ -79,8 +79,8 @@ func (h *hinted) WriteHeader(status int) {
 	}
 }
 
-// TestEarlyHintsOfTwo asks two nodes, both of which send Early Hints: the client gets those of one.
-func TestEarlyHintsOfTwo(t *testing.T) {
+// TestHedgedRequestRelaysEarlyHintsOfOnePeer asks two nodes, both of which send Early Hints: the client gets those of one.
+func TestHedgedRequestRelaysEarlyHintsOfOnePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, near())
 		hinting := func(name string, then func(*http.Request) (*http.Response, perigee.Load, error)) func(*http.Request) (*http.Response, perigee.Load, error) {

@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestLimitsDoc compares the table of docs/limits.md with the values that receipts can have.
-func TestLimitsDoc(t *testing.T) {
+// TestLimitReasonsAreDocumented compares the table of docs/limits.md with the values that receipts can have.
+func TestLimitReasonsAreDocumented(t *testing.T) {
 	b, err := os.ReadFile("../docs/limits.md")
 	if err != nil {
 		t.Fatal(err)
@@ -33,8 +33,8 @@ func TestLimitsDoc(t *testing.T) {
 	}
 }
 
-// TestLimitsOfClientsDoc compares the client limits in docs/limits.md with the code.
-func TestLimitsOfClientsDoc(t *testing.T) {
+// TestClientLimitsMatchDocs compares the client limits in docs/limits.md with the code.
+func TestClientLimitsMatchDocs(t *testing.T) {
 	b, err := os.ReadFile("../docs/limits.md")
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestLimitsOfClientsDoc(t *testing.T) {
 	}
 }
 
-func TestLimitOf(t *testing.T) {
+func TestErrorsMapToLimitReasons(t *testing.T) {
 	tried := &placementRefusalError{&placement.Refusal{Status: 503, Cause: placement.CauseAllTried}}
 	down := &placementRefusalError{&placement.Refusal{Status: 503, Cause: placement.CauseAllowedDown}}
 	full := &perigee.HopError{Code: perigee.RefusedOverloaded}
@@ -88,8 +88,8 @@ func TestLimitOf(t *testing.T) {
 	}
 }
 
-// TestLimitIsTold checks the receipt and the page, here and over a hop.
-func TestLimitIsTold(t *testing.T) {
+// TestExceededLimitAppearsInReceiptAndErrorPage checks the receipt and the page, here and over a hop.
+func TestExceededLimitAppearsInReceiptAndErrorPage(t *testing.T) {
 	for _, c := range []struct {
 		err    error
 		status int
@@ -121,8 +121,8 @@ func TestLimitIsTold(t *testing.T) {
 	}
 }
 
-// TestUnknownLimitOfAPeer checks that a worker can't put any text into a receipt.
-func TestUnknownLimitOfAPeer(t *testing.T) {
+// TestUnknownLimitFromPeerIsDropped checks that a worker can't put any text into a receipt.
+func TestUnknownLimitFromPeerIsDropped(t *testing.T) {
 	hops := newHops().on("fra-1", func(*http.Request) (*http.Response, perigee.Load, error) {
 		r := response(502, 0, http.NoBody)
 		r.Header.Set(headerHopFault, "trap")
@@ -151,8 +151,8 @@ func streamer(length string, err error) *fakeLocal {
 	return l
 }
 
-// TestStreamsHaveTheLastWordInATrailer covers each protocol and way.
-func TestStreamsHaveTheLastWordInATrailer(t *testing.T) {
+// TestStreamSendsFinalReceiptInTrailer covers each protocol and way.
+func TestStreamSendsFinalReceiptInTrailer(t *testing.T) {
 	ca := newCA(t)
 	everyWay(t, func(t *testing.T, version int, how way) {
 		for _, length := range []string{"", "5"} {
@@ -178,8 +178,8 @@ func TestReceiptsWithoutFuelHaveNoTrailer(t *testing.T) {
 	}
 }
 
-// TestFailedGuestsHaveUsedFuel checks that the receipt of an error page has it, too.
-func TestFailedGuestsHaveUsedFuel(t *testing.T) {
+// TestErrorReceiptIncludesFuel checks that the receipt of an error page has it, too.
+func TestErrorReceiptIncludesFuel(t *testing.T) {
 	local := newLocal(nil)
 	local.handler = func(context.Context, http.ResponseWriter, *http.Request) (Result, error) {
 		return Result{Fuel: 42}, &GuestError{Kind: FaultTrap}

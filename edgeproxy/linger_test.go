@@ -26,8 +26,8 @@ func dialPlain(t *testing.T, p *Proxy) *net.TCPConn {
 	return conn.(*net.TCPConn)
 }
 
-// TestEarlyAnswer has clients that send a large body before they read: the answer, which came without a look at it, is there.
-func TestEarlyAnswer(t *testing.T) {
+// TestEarlyResponseSurvivesUnreadLargeUpload has clients that send a large body before they read: the answer, which came without a look at it, is there.
+func TestEarlyResponseSurvivesUnreadLargeUpload(t *testing.T) {
 	t.Parallel() // it waits
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "log in first", http.StatusUnauthorized) }))
@@ -51,9 +51,9 @@ func TestEarlyAnswer(t *testing.T) {
 	}
 }
 
-// TestHalfClosed has clients that close their half of the connection after the request: those who wait get the answer,
+// TestHalfClosedClientStillGetsResponse has clients that close their half of the connection after the request: those who wait get the answer,
 // whatever it needs, and those who are gone stop the guest.
-func TestHalfClosed(t *testing.T) {
+func TestHalfClosedClientStillGetsResponse(t *testing.T) {
 	started, ended := make(chan struct{}), make(chan struct{})
 	local := newLocal(nil)
 	local.handler = func(ctx context.Context, w http.ResponseWriter, r *http.Request) (Result, error) {

@@ -27,7 +27,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestHTTPS(t *testing.T) {
+func TestServesHTTPSWithIssuedCertificate(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "%s %s %s", r.Proto, r.Header.Get(headerForwardedProto), r.Header.Get(headerForwardedFor))
@@ -69,8 +69,8 @@ func TestHTTPS(t *testing.T) {
 	}
 }
 
-// TestMisdirected opens a connection for one host and asks for another, which has a function too.
-func TestMisdirected(t *testing.T) {
+// TestMisdirectedRequestReturns421 opens a connection for one host and asks for another, which has a function too.
+func TestMisdirectedRequestReturns421(t *testing.T) {
 	ca, w := newCA(t), newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) { m.Routes = append(m.Routes, perigee.Route{Host: "second.example.com"}) })
 	p := newProxy(t, w, "fra-1", newLocal(greet), newHops(), withTLS(t, ca))
@@ -86,9 +86,9 @@ func TestMisdirected(t *testing.T) {
 	}
 }
 
-// TestSharedConnection: with a certificate that is good for both hosts, browsers ask for the second on the connection of
+// TestConnectionIsSharedByHostsOfOneCertificate: with a certificate that is good for both hosts, browsers ask for the second on the connection of
 // the first.
-func TestSharedConnection(t *testing.T) {
+func TestConnectionIsSharedByHostsOfOneCertificate(t *testing.T) {
 	ca, w := newCA(t), newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) {
 		m.Routes = append(m.Routes, perigee.Route{Host: "second.example.com"}, perigee.Route{Host: "third.example.org"})
@@ -104,8 +104,8 @@ func TestSharedConnection(t *testing.T) {
 	}
 }
 
-// TestNoServerName: who names no host gets the certificate of the settings, or the first one.
-func TestNoServerName(t *testing.T) {
+// TestHandshakeWithoutSNIGetsDefaultCertificate: who names no host gets the certificate of the settings, or the first one.
+func TestHandshakeWithoutSNIGetsDefaultCertificate(t *testing.T) {
 	ca, w := newCA(t), newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) { m.Routes = append(m.Routes, perigee.Route{Host: "second.example.com"}) })
 	for said, want := range map[string]string{"": testHost, "gone.example.com": testHost, "second.example.com": "second.example.com"} {
@@ -128,8 +128,8 @@ func TestNoServerName(t *testing.T) {
 	}
 }
 
-// TestRedirectHTTP sends what came without TLS to https, but for what a trusted proxy got by it and calls inside.
-func TestRedirectHTTP(t *testing.T) {
+// TestPlainHTTPRedirectsToHTTPS sends what came without TLS to https, but for what a trusted proxy got by it and calls inside.
+func TestPlainHTTPRedirectsToHTTPS(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca), func(c *Config) {
 		c.RedirectHTTP, c.Trusted = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
@@ -163,7 +163,7 @@ func TestRedirectHTTP(t *testing.T) {
 	equal(t, "a call inside", rec.Code, 200)
 }
 
-func TestNoCertificatesForStrangers(t *testing.T) {
+func TestNoCertificatesForUnknownHosts(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca))
 	run(t, p)
@@ -191,7 +191,7 @@ func TestNoCertificatesForStrangers(t *testing.T) {
 	}
 }
 
-func TestCertificateIsKeptAndForgotten(t *testing.T) {
+func TestCertificatePersistsUntilHostIsRemoved(t *testing.T) {
 	ca, w, dir := newCA(t), newWorld("fra-1"), t.TempDir()
 	edit := func(cfg *Config) { withTLS(t, ca)(cfg); cfg.CertDir = dir }
 	for range 2 { // the second start finds the first's certificate
@@ -234,9 +234,9 @@ func TestCertificateIsKeptAndForgotten(t *testing.T) {
 	equal(t, "issued by the new CA", other.signed.Load(), 1)
 }
 
-// TestRottenCertificate flips a bit of a kept certificate's signature, which would serve all the same: it is
+// TestCertificateWithCorruptSignatureIsReissued flips a bit of a kept certificate's signature, which would serve all the same: it is
 // made anew.
-func TestRottenCertificate(t *testing.T) {
+func TestCertificateWithCorruptSignatureIsReissued(t *testing.T) {
 	ca, w, dir := newCA(t), newWorld("fra-1"), t.TempDir()
 	edit := func(cfg *Config) { withTLS(t, ca)(cfg); cfg.CertDir = dir }
 	for range 2 {
@@ -262,8 +262,8 @@ func TestRottenCertificate(t *testing.T) {
 	equal(t, "issued", ca.signed.Load(), 2)
 }
 
-// TestBrokenCertificateHeals damages what is on disk between two starts.
-func TestBrokenCertificateHeals(t *testing.T) {
+// TestTruncatedCertificateFilesAreReplaced damages what is on disk between two starts.
+func TestTruncatedCertificateFilesAreReplaced(t *testing.T) {
 	for _, ext := range []string{"crt", "key", "json"} {
 		ca, dir := newCA(t), t.TempDir()
 		edit := func(cfg *Config) { withTLS(t, ca)(cfg); cfg.CertDir = dir }
@@ -285,8 +285,8 @@ func TestBrokenCertificateHeals(t *testing.T) {
 	}
 }
 
-// TestClustersInOneProcess has two nodes of different clusters serve the same host, at the same time.
-func TestClustersInOneProcess(t *testing.T) {
+// TestClustersInOneProcessKeepOwnCertificates has two nodes of different clusters serve the same host, at the same time.
+func TestClustersInOneProcessKeepOwnCertificates(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 20 {
 		ca := newCA(t)
@@ -307,7 +307,7 @@ func TestClustersInOneProcess(t *testing.T) {
 	wg.Wait()
 }
 
-func TestCertificateRenewal(t *testing.T) {
+func TestCertificateIsRenewedBeforeExpiry(t *testing.T) {
 	ca := newCA(t)
 	ca.life = time.Hour
 	ca.edit = func(c *x509.Certificate) {
@@ -328,7 +328,7 @@ func TestCertificateRenewal(t *testing.T) {
 	equal(t, "signed", ca.signed.Load(), 2)
 }
 
-func TestSignerFailures(t *testing.T) {
+func TestFailedCertificateSigningBacksOff(t *testing.T) {
 	ca, otherCA, otherName := newCA(t), newCA(t), newCA(t)
 	otherName.cert, otherName.key = ca.cert, ca.key
 	otherName.edit = func(c *x509.Certificate) { c.DNSNames = []string{"other.example.com"} }
@@ -369,7 +369,7 @@ func TestSignerFailures(t *testing.T) {
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_certificates_total", "failed"), 3)
 }
 
-func TestRestingHostsAreBounded(t *testing.T) {
+func TestIssuanceBackoffTableIsBounded(t *testing.T) {
 	c, now := newCertManager(&Config{}, func(string) bool { return true }), time.Unix(1000, 0)
 	for i := range 3 * maxHostsInIssueBackoff {
 		c.startIssueBackoff(fmt.Sprint(i), now)
@@ -379,7 +379,7 @@ func TestRestingHostsAreBounded(t *testing.T) {
 	equal(t, "hosts, later", len(c.backoffUntil), 1)
 }
 
-func TestCertStorageLocks(t *testing.T) {
+func TestCertStorageLocksAreExclusive(t *testing.T) {
 	s := newCertStorage(t.TempDir())
 	ctx, cancel := context.WithCancel(t.Context())
 	if err := s.Lock(ctx, "a"); err != nil {
@@ -409,7 +409,7 @@ func TestCertStorageLocks(t *testing.T) {
 	}
 }
 
-func TestCheckChain(t *testing.T) {
+func TestCheckChainRejectsMalformedInput(t *testing.T) {
 	c := newCertManager(&Config{}, func(string) bool { return true })
 	for name, chain := range map[string]string{
 		"empty": "", "no PEM": "hello", "too long": strings.Repeat("x", maxCertChainBytes+1),
@@ -421,8 +421,8 @@ func TestCheckChain(t *testing.T) {
 	}
 }
 
-// TestHeaderLimits sends heads that are too large, and some that net/http refuses before this package sees them.
-func TestHeaderLimits(t *testing.T) {
+// TestOversizedOrInvalidHeadersAreRejected sends heads that are too large, and some that net/http refuses before this package sees them.
+func TestOversizedOrInvalidHeadersAreRejected(t *testing.T) {
 	ca := newCA(t)
 	local := newLocal(greet)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops(), withTLS(t, ca))
@@ -461,8 +461,8 @@ func TestHeaderLimits(t *testing.T) {
 	equal(t, "runs", local.runs.Load(), 0)
 }
 
-// TestCleartextHTTP2 asks as load balancers do that speak HTTP/2 without TLS: they know that the server does, too.
-func TestCleartextHTTP2(t *testing.T) {
+// TestServesCleartextHTTP2 asks as load balancers do that speak HTTP/2 without TLS: they know that the server does, too.
+func TestServesCleartextHTTP2(t *testing.T) {
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(func(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Content-Type"] = nil
@@ -487,7 +487,7 @@ func TestCleartextHTTP2(t *testing.T) {
 	}
 }
 
-func TestServerLimits(t *testing.T) {
+func TestServerHasLimitsButNoAbsoluteTimeouts(t *testing.T) {
 	s := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(nil), newHops()).newServer(false)
 	if s.MaxHeaderBytes != maxHeaderReadBytes || s.ReadHeaderTimeout != 10*time.Second || s.IdleTimeout == 0 || s.HTTP2.MaxConcurrentStreams != 100 {
 		t.Errorf("%+v", s)
@@ -497,7 +497,7 @@ func TestServerLimits(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	w := newWorld("fra-1")
 	good := func() Config {
 		return Config{Self: "fra-1", Region: "fra", View: w.view.Load, Local: newLocal(nil), Hops: newHops()}
@@ -540,7 +540,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-func TestRunReportsAListener(t *testing.T) {
+func TestRunReturnsListenerError(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -557,7 +557,7 @@ type failingListener struct{ net.Listener }
 
 func (l *failingListener) Accept() (net.Conn, error) { return nil, errors.New("out of files") }
 
-func TestDrain(t *testing.T) {
+func TestDrainFinishesInFlightRequests(t *testing.T) {
 	ca := newCA(t)
 	running, release := make(chan struct{}, 10), make(chan struct{})
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) {
@@ -624,8 +624,8 @@ func TestDrain(t *testing.T) {
 	equal(t, "afterwards, its receipt", receiptOf(t, answer.Header()).Reason, ReasonRefused)
 }
 
-// TestDrainHello drains a node that has taken a connection whose client has not begun TLS yet: it gets its answer.
-func TestDrainHello(t *testing.T) {
+// TestDrainServesConnectionAwaitingClientHello drains a node that has taken a connection whose client has not begun TLS yet: it gets its answer.
+func TestDrainServesConnectionAwaitingClientHello(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca))
 	run(t, p)
@@ -702,8 +702,8 @@ func TestDrainAwaitsHops(t *testing.T) {
 	}
 }
 
-// TestStopCutsOff ends Run while a guest runs.
-func TestStopCutsOff(t *testing.T) {
+// TestStopAbortsInFlightRequests ends Run while a guest runs.
+func TestStopAbortsInFlightRequests(t *testing.T) {
 	ca, running := newCA(t), make(chan struct{})
 	local := newLocal(nil)
 	local.handler = func(ctx context.Context, w http.ResponseWriter, _ *http.Request) (Result, error) {

@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestTenProxies runs ten nodes in one process: every one is an entry, the function is pinned to one
+// TestEveryGatewayReachesPinnedFunction runs ten nodes in one process: every one is an entry, the function is pinned to one
 // of them.
-func TestTenProxies(t *testing.T) {
+func TestEveryGatewayReachesPinnedFunction(t *testing.T) {
 	regions := []string{"fra", "ams", "lhr", "cdg", "wdc", "sjc", "gru", "nrt", "sin", "syd"}
 	var nodes []string
 	for _, r := range regions {
@@ -68,8 +68,8 @@ func TestTenProxies(t *testing.T) {
 	}
 }
 
-// TestMetricsAreListed compares the metrics with those that docs/metrics.md must explain.
-func TestMetricsAreListed(t *testing.T) {
+// TestExpectedMetricsAreExported compares the metrics with those that docs/metrics.md must explain.
+func TestExpectedMetricsAreExported(t *testing.T) {
 	h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedSilent)).on("fra-1", answers(""))
 	p := newProxy(t, near(), "wdc-1", failing(nil), h)
 	send(p, request("GET", "/", nil))

@@ -53,7 +53,7 @@ func over(host, method, target, client string, body io.Reader) *http.Request {
 	return r
 }
 
-func TestSentToANearerGateway(t *testing.T) {
+func TestClientIsRedirectedToNearerGateway(t *testing.T) {
 	w, client := afar()
 	p := sends(t, w, "wdc-1", nearerGatewayRedirect)
 	with := func(r *http.Request, key, value string) *http.Request { r.Header.Set(key, value); return r }
@@ -87,9 +87,9 @@ func TestSentToANearerGateway(t *testing.T) {
 	}
 }
 
-// TestNeverSentInLoops follows a client from gateway to gateway, each of which believes that another is nearer: it
+// TestNearerGatewayRedirectNeverLoops follows a client from gateway to gateway, each of which believes that another is nearer: it
 // is sent at most once.
-func TestNeverSentInLoops(t *testing.T) {
+func TestNearerGatewayRedirectNeverLoops(t *testing.T) {
 	w, client := afar()
 	at := map[string]*Proxy{"hello.syd.example.com": sends(t, w, "fra-1", nearerGatewayRedirect), testHost: sends(t, w, "wdc-1", nearerGatewayRedirect)} // the name of Sydney leads to Frankfurt
 	host, sent := testHost, 0
@@ -107,9 +107,9 @@ func TestNeverSentInLoops(t *testing.T) {
 	equal(t, "redirects", sent, 1)
 }
 
-// TestOnlySentWhereItMayBe: not to a gateway that is going or gone, has no host of its own, lies outside the
+// TestRedirectSkipsIneligibleGateways: not to a gateway that is going or gone, has no host of its own, lies outside the
 // residency, or whose host is another function's.
-func TestOnlySentWhereItMayBe(t *testing.T) {
+func TestRedirectSkipsIneligibleGateways(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		change func(*world)
@@ -141,8 +141,8 @@ func TestOnlySentWhereItMayBe(t *testing.T) {
 	}
 }
 
-// TestToldOfANearerGateway: browsers hear of it over HTTP/1 and 2, once for each connection, and nothing else changes.
-func TestToldOfANearerGateway(t *testing.T) {
+// TestAltSvcAdvertisesNearerGateway: browsers hear of it over HTTP/1 and 2, once for each connection, and nothing else changes.
+func TestAltSvcAdvertisesNearerGateway(t *testing.T) {
 	w, client := afar()
 	for _, c := range []struct{ level, client, want string }{
 		{nearerGatewayOff, client, `h3=":443"; ma=86400`},
@@ -162,8 +162,8 @@ func TestToldOfANearerGateway(t *testing.T) {
 	}
 }
 
-// TestExplainNearer: what is explained is what clients are told.
-func TestExplainNearer(t *testing.T) {
+// TestExplainMatchesNearerGatewayRedirect: what is explained is what clients are told.
+func TestExplainMatchesNearerGatewayRedirect(t *testing.T) {
 	w, client := afar()
 	fn := w.view.Load().Desired.Functions["hello"]
 	for _, c := range []struct{ level, client, host string }{

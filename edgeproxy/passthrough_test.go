@@ -107,9 +107,9 @@ func newPassWorld(t *testing.T, local *fakeLocal, edits ...func(*Config)) *passW
 	return w
 }
 
-// TestPassedOn: a gateway outside the residency answers its clients by passing their connections on. It has
+// TestGatewayOutsideResidencyPassesTLSThrough: a gateway outside the residency answers its clients by passing their connections on. It has
 // no key for the host, and sees nothing of what they say.
-func TestPassedOn(t *testing.T) {
+func TestGatewayOutsideResidencyPassesTLSThrough(t *testing.T) {
 	const secret = "the-plaintext-of-a-client"
 	big := make([]byte, 1<<20)
 	_, _ = rand.Read(big)
@@ -212,8 +212,8 @@ func (c *splitter) Write(b []byte) (n int, err error) {
 	return len(b), nil
 }
 
-// TestSplitHello: a ClientHello is found however it is cut, also a large one with post-quantum keys.
-func TestSplitHello(t *testing.T) {
+// TestPassthroughReadsFragmentedClientHello: a ClientHello is found however it is cut, also a large one with post-quantum keys.
+func TestPassthroughReadsFragmentedClientHello(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	addr, _ := w.outside.Addrs()
 	for _, size := range []int{1, 7, 300, 16 << 10} {
@@ -234,8 +234,8 @@ func TestSplitHello(t *testing.T) {
 	}
 }
 
-// TestHelloLimits: what never becomes a ClientHello is neither waited for nor kept.
-func TestHelloLimits(t *testing.T) {
+// TestClientHelloHasSizeAndTimeLimits: what never becomes a ClientHello is neither waited for nor kept.
+func TestClientHelloHasSizeAndTimeLimits(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, newCA(t)))
 	p.sniRouter.clientHelloTimeout = 50 * time.Millisecond
 	run(t, p)
@@ -275,9 +275,9 @@ func TestHelloLimits(t *testing.T) {
 	})
 }
 
-// TestNextGateway: a gateway that does not take a connection costs nothing but time; with none left, TLS
+// TestPassthroughFailsOverToNextGateway: a gateway that does not take a connection costs nothing but time; with none left, TLS
 // itself says that it failed.
-func TestNextGateway(t *testing.T) {
+func TestPassthroughFailsOverToNextGateway(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	get := func() (string, error) {
 		c := client(t, w.outside, w.ca, false)
@@ -306,8 +306,8 @@ func TestNextGateway(t *testing.T) {
 	equal(t, "runs", w.local.runs.Load(), 2)
 }
 
-// TestTakes: a gateway takes what members pass on for hosts that are its own, and passes nothing on twice.
-func TestTakes(t *testing.T) {
+// TestPassthroughIsAcceptedOnlyForOwnHosts: a gateway takes what members pass on for hosts that are its own, and passes nothing on twice.
+func TestPassthroughIsAcceptedOnlyForOwnHosts(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	pass := func(p *Proxy, host, client string) perigee.RefuseCode {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -338,8 +338,8 @@ func TestTakes(t *testing.T) {
 	equal(t, "no connection is counted", ams.connLimiter.Empty(), true)
 }
 
-// TestKeysLeave: a residency that comes later takes the key with it.
-func TestKeysLeave(t *testing.T) {
+// TestNewResidencyDeletesHostKeyOutsideIt: a residency that comes later takes the key with it.
+func TestNewResidencyDeletesHostKeyOutsideIt(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	w.change(func(m *perigee.Manifest) { m.Placement.Residency = nil })
 	resp, _ := do(t, client(t, w.outside, w.ca, false), newRequest(t, "GET", "https://"+testHost+"/", nil))
@@ -363,8 +363,8 @@ func TestKeysLeave(t *testing.T) {
 	equal(t, "via", receiptOf(t, resp.Header).Via, "wdc")
 }
 
-// TestPassedDrain: a drain of the gateway outside waits for what it passes on.
-func TestPassedDrain(t *testing.T) {
+// TestDrainWaitsForPassthroughConnections: a drain of the gateway outside waits for what it passes on.
+func TestDrainWaitsForPassthroughConnections(t *testing.T) {
 	running, release := make(chan struct{}), make(chan struct{})
 	w := newPassWorld(t, newLocal(func(rw http.ResponseWriter, r *http.Request) {
 		close(running)

@@ -32,7 +32,7 @@ func try(t *testing.T, p *peerStatsTable, now time.Time, code perigee.RefuseCode
 	tr.done()
 }
 
-func TestPeersEjection(t *testing.T) {
+func TestPeerEjectionBacksOffExponentially(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	if f := factOf(p, "fra-1", now); f != (placement.Fact{}) {
 		t.Fatalf("a stranger has facts: %+v", f)
@@ -52,7 +52,7 @@ func TestPeersEjection(t *testing.T) {
 	equal(t, "the first ejection after an answer", factOf(p, "fra-1", now).EjectedUntil.Sub(now), time.Second)
 }
 
-func TestPeersFailuresAtOnceAreOne(t *testing.T) {
+func TestConcurrentPeerFailuresCountOnce(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	var trips []peerRequest
 	for range 20 {
@@ -67,7 +67,7 @@ func TestPeersFailuresAtOnceAreOne(t *testing.T) {
 	equal(t, "ejection", factOf(p, "fra-1", later).EjectedUntil.Sub(later), time.Second)
 }
 
-func TestPeersHalfOpen(t *testing.T) {
+func TestPeerStatsAllowOneProbeAfterEjection(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	try(t, p, now, perigee.RefusedSilent)
 	now = now.Add(time.Second)
@@ -98,7 +98,7 @@ func TestPeersHalfOpen(t *testing.T) {
 	}
 }
 
-func TestPeersRefusals(t *testing.T) {
+func TestPeerPenaltyDependsOnRefusalCode(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for _, c := range []struct {
 		code    perigee.RefuseCode
@@ -128,7 +128,7 @@ func TestPeersRefusals(t *testing.T) {
 	}
 }
 
-func TestPeersLoadAndInFlight(t *testing.T) {
+func TestPeerStatsTrackLoadAndInFlight(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	a, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
 	b, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
@@ -146,7 +146,7 @@ func TestPeersLoadAndInFlight(t *testing.T) {
 	equal(t, "in flight at the end", factOf(p, "fra-1", now).InFlight, 0)
 }
 
-func TestPeersPenaltyDecays(t *testing.T) {
+func TestPeerPenaltyDecays(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	tr, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
 	tr.recordFailure(now)
@@ -164,7 +164,7 @@ func TestPeersPenaltyDecays(t *testing.T) {
 	tr.done()
 }
 
-func TestPeersIsBounded(t *testing.T) {
+func TestPeerStatsTableIsBounded(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	for i := range 500 {
 		id := perigee.NodeID(fmt.Sprintf("n%d", i))
@@ -188,7 +188,7 @@ func TestPeersIsBounded(t *testing.T) {
 	held.done()
 }
 
-func TestPeersConcurrently(t *testing.T) {
+func TestPeerStatsAreSafeForConcurrentUse(t *testing.T) {
 	p := newPeerStatsTable()
 	var wg sync.WaitGroup
 	for i := range 8 {

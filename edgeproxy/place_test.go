@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestCallersByPlace: where a client is decides where its request may run, whichever node took it.
-func TestCallersByPlace(t *testing.T) {
+// TestCallerRulesUseClientLocation: where a client is decides where its request may run, whichever node took it.
+func TestCallerRulesUseClientLocation(t *testing.T) {
 	w := newWorld("wdc-1", "fra-1")
 	w.change(func(m *perigee.Manifest) {
 		m.Placement.Callers = []perigee.CallerRule{{From: []string{"eu"}, Run: []string{"eu"}}}
@@ -54,8 +54,8 @@ func TestCallersByPlace(t *testing.T) {
 	}
 }
 
-// TestHopObeysCallers: the worker holds a hop against the rules for where the client is, not for where its entry is.
-func TestHopObeysCallers(t *testing.T) {
+// TestWorkerEnforcesCallerRules: the worker holds a hop against the rules for where the client is, not for where its entry is.
+func TestWorkerEnforcesCallerRules(t *testing.T) {
 	w := newWorld("wdc-1", "fra-1")
 	w.change(func(m *perigee.Manifest) {
 		m.Placement.Callers = []perigee.CallerRule{{From: []string{"na"}, Run: []string{"na"}}}
@@ -72,8 +72,8 @@ func TestHopObeysCallers(t *testing.T) {
 	}
 }
 
-// TestTrigger: a function is told that no client sends a request, here and on another node; a client can't say so.
-func TestTrigger(t *testing.T) {
+// TestTriggerHeaderReachesGuestButCannotBeForged: a function is told that no client sends a request, here and on another node; a client can't say so.
+func TestTriggerHeaderReachesGuestButCannotBeForged(t *testing.T) {
 	for _, home := range []string{"wdc-1", "wdc-1:absent"} {
 		var seen string
 		local := newLocal(func(w http.ResponseWriter, r *http.Request) { seen = r.Header.Get(HeaderTrigger); greet(w, r) })

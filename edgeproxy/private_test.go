@@ -21,9 +21,9 @@ func makePrivate(m *perigee.Manifest) {
 	m.Private, m.AllowedCallers = true, []string{"shop", "admin-*"}
 }
 
-// TestPrivateCallers checks each kind of caller at the gateway, and again at a worker that does not trust the gateway's
+// TestPrivateFunctionAdmitsOnlyAllowedCallers checks each kind of caller at the gateway, and again at a worker that does not trust the gateway's
 // View.
-func TestPrivateCallers(t *testing.T) {
+func TestPrivateFunctionAdmitsOnlyAllowedCallers(t *testing.T) {
 	w := newWorld("fra-1", "wdc-1")
 	w.change(makePrivate)
 	p := newProxy(t, w, "fra-1", newLocal(greet), newHops())
@@ -73,7 +73,7 @@ func TestRefusedCallIsRecordedForPrivateFunction(t *testing.T) {
 	equal(t, "caller", got.Caller, "blog")
 }
 
-func TestPrivateHasNoURL(t *testing.T) {
+func TestPrivateFunctionIsUnreachableByURL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
 		equal(t, "status while public", fetched(p, "GET", "/").Code, http.StatusOK)
@@ -92,16 +92,16 @@ func TestPrivateHasNoURL(t *testing.T) {
 	})
 }
 
-func TestPrivateKeepsResidency(t *testing.T) {
+func TestPrivateFunctionKeepsResidency(t *testing.T) {
 	w := newWorld("fra-1", "wdc-1")
 	w.change(func(m *perigee.Manifest) { m.Private, m.Placement.Residency = true, []string{"eu"} })
 	p := newProxy(t, w, "wdc-1", newLocal(greet), newHops().on("fra-1", answers("secret")))
 	equal(t, "status outside the residency", sendTo(p, request("GET", "/", nil), Target{Function: "hello", Authorized: true}).Code, http.StatusForbidden)
 }
 
-// TestPrivateRevisionDuringRollout makes a private function public. Clients must not reach the earlier revision, which
+// TestPrivateRevisionStaysPrivateDuringRollout makes a private function public. Clients must not reach the earlier revision, which
 // still runs on fra-1.
-func TestPrivateRevisionDuringRollout(t *testing.T) {
+func TestPrivateRevisionStaysPrivateDuringRollout(t *testing.T) {
 	w := newWorld("fra-1", "wdc-1")
 	fn := *w.view.Load().Desired.Functions["hello"]
 	private := *fn.Live

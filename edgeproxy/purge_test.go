@@ -22,7 +22,7 @@ func (w *world) purge(n byte, m perigee.PurgeMatch) {
 	w.view.Store(&perigee.View{Desired: perigee.NewDesired(d), Observed: v.Observed})
 }
 
-func TestCachePurge(t *testing.T) {
+func TestCachePurgesByTagHostOrFunction(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		match perigee.PurgeMatch
@@ -50,8 +50,8 @@ func TestCachePurge(t *testing.T) {
 	}
 }
 
-// TestCachePurgeMissed: who was away while more was purged than stays known drops all.
-func TestCachePurgeMissed(t *testing.T) {
+// TestCacheIsClearedAfterMissedPurges: who was away while more was purged than stays known drops all.
+func TestCacheIsClearedAfterMissedPurges(t *testing.T) {
 	for n, runs := range map[int]int{perigee.MaxPurges - 1: 1, perigee.MaxPurges: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Cache-Tag", "one")
@@ -66,8 +66,8 @@ func TestCachePurgeMissed(t *testing.T) {
 	}
 }
 
-// TestCachePurgeMeanwhile: what was asked for before a purge is neither stored nor given to those who ask after it.
-func TestCachePurgeMeanwhile(t *testing.T) {
+// TestCachePurgeDiscardsInFlightFill: what was asked for before a purge is neither stored nor given to those who ask after it.
+func TestCachePurgeDiscardsInFlightFill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Cache-Tag", "one")
 		head, rest := make(chan struct{}), make(chan struct{})
@@ -86,8 +86,8 @@ func TestCachePurgeMeanwhile(t *testing.T) {
 	})
 }
 
-// TestCachePlacementChanges: what is stored goes where the function may not run any more, also if nobody asks.
-func TestCachePlacementChanges(t *testing.T) {
+// TestCacheDropsEntriesWhenPlacementForbidsNode: what is stored goes where the function may not run any more, also if nobody asks.
+func TestCacheDropsEntriesWhenPlacementForbidsNode(t *testing.T) {
 	for name, edit := range map[string]func(*perigee.Manifest){
 		"forbidden":     func(m *perigee.Manifest) { m.Placement.Forbid = []string{"fra"} },
 		"not asked for": func(m *perigee.Manifest) { m.Cache = perigee.Cache{} },
@@ -103,8 +103,8 @@ func TestCachePlacementChanges(t *testing.T) {
 	}
 }
 
-// TestCacheRollout: while a new revision is rolled out, an answer of the one before is not stored as the new one's.
-func TestCacheRollout(t *testing.T) {
+// TestCacheDoesNotStoreOldRevisionAsNew: while a new revision is rolled out, an answer of the one before is not stored as the new one's.
+func TestCacheDoesNotStoreOldRevisionAsNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newWorld("fra-1:absent", "syd-1:absent", "wdc-1"), &script{}
 		s.set(0, "Cache-Control", "max-age=60")

@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestRates counts in made time: a burst, then one for each interval, and all again after a pause.
-func TestRates(t *testing.T) {
+// TestRateLimiterAllowsBurstThenRefills counts in made time: a burst, then one for each interval, and all again after a pause.
+func TestRateLimiterAllowsBurstThenRefills(t *testing.T) {
 	r := newRateLimiter()
 	q := newRateQuota(&perigee.RateLimit{Requests: 10, Burst: 3}) // one in 100 ms
 	at := r.epoch
@@ -50,8 +50,8 @@ func TestRates(t *testing.T) {
 	equal(t, "by default a second, and as many at once", newRateQuota(&perigee.RateLimit{Requests: 5}), rateQuota{200 * time.Millisecond, 5})
 }
 
-// TestRatesAreBounded floods the table with keys: it does not grow, and who has used up his quota stays known.
-func TestRatesAreBounded(t *testing.T) {
+// TestRateLimiterTableIsBounded floods the table with keys: it does not grow, and who has used up his quota stays known.
+func TestRateLimiterTableIsBounded(t *testing.T) {
 	r := newRateLimiter()
 	q := newRateQuota(&perigee.RateLimit{Requests: 10})
 	for range 10 {
@@ -66,7 +66,7 @@ func TestRatesAreBounded(t *testing.T) {
 	}
 }
 
-func TestRatesAtOnce(t *testing.T) {
+func TestRateLimiterIsExactUnderConcurrency(t *testing.T) {
 	r := newRateLimiter()
 	q := newRateQuota(&perigee.RateLimit{Requests: 1, Per: perigee.Duration(time.Hour), Burst: 50})
 	var passed atomic.Int64
@@ -84,8 +84,8 @@ func TestRatesAtOnce(t *testing.T) {
 	equal(t, "requests of 800", passed.Load(), 50)
 }
 
-// TestRateLimit limits by address and by field, and says so.
-func TestRateLimit(t *testing.T) {
+// TestRateLimitByAddressOrHeaderReturns429 limits by address and by field, and says so.
+func TestRateLimitByAddressOrHeaderReturns429(t *testing.T) {
 	w := newWorld("fra-1")
 	local := newLocal(greet)
 	p := newProxy(t, w, "fra-1", local, newHops(), quiet)
@@ -139,8 +139,8 @@ func TestRateLimit(t *testing.T) {
 	equal(t, "no key, from an address that has used up its quota", code, 429)
 }
 
-// TestRateLimitOfTheFunction adds to what a function says of limits of its own.
-func TestRateLimitOfTheFunction(t *testing.T) {
+// TestRateLimitHeadersKeepFunctionsOwnValues adds to what a function says of limits of its own.
+func TestRateLimitHeadersKeepFunctionsOwnValues(t *testing.T) {
 	w := newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) { m.Limits.Rate = perigee.RateLimit{Requests: 2} })
 	p := newProxy(t, w, "fra-1", newLocal(func(w http.ResponseWriter, _ *http.Request) {

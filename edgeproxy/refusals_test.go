@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// TestOutOfFiles has no file for the first connections. The next are served, and one line says what was missing.
-func TestOutOfFiles(t *testing.T) {
+// TestAcceptRecoversFromFileLimit has no file for the first connections. The next are served, and one line says what was missing.
+func TestAcceptRecoversFromFileLimit(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -68,8 +68,8 @@ func (l *logged) String() string {
 	return l.b.String()
 }
 
-// TestRefusalsAreTold has connections end before a request in each way that an operator can mend.
-func TestRefusalsAreTold(t *testing.T) {
+// TestRefusedConnectionsAreLoggedWithCause has connections end before a request in each way that an operator can mend.
+func TestRefusedConnectionsAreLoggedWithCause(t *testing.T) {
 	ca := newCA(t)
 	named := &tls.Config{ServerName: testHost, InsecureSkipVerify: true}
 	for name, c := range map[string]struct {

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-// TestMeasured: each connection tells its round trip when it ends, over TCP and QUIC, with the client's address;
+// TestClientRTTIsMeasuredAtEntryGateway: each connection tells its round trip when it ends, over TCP and QUIC, with the client's address;
 // one that was passed on tells it at the gateway that the client reached, and nowhere else.
-func TestMeasured(t *testing.T) {
+func TestClientRTTIsMeasuredAtEntryGateway(t *testing.T) {
 	type measurement struct {
 		client netip.Addr
 		rtt    time.Duration

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-func TestMayRetry(t *testing.T) {
+func TestMayRetryOnlySafeFailures(t *testing.T) {
 	refused := func(c perigee.RefuseCode) error { return &perigee.HopError{Node: "fra-1", Code: c} }
 	for _, c := range []struct {
 		name string
@@ -57,7 +57,7 @@ func TestMayRetry(t *testing.T) {
 	}
 }
 
-func TestIsIdempotent(t *testing.T) {
+func TestIsIdempotentByMethodOrKey(t *testing.T) {
 	for method, want := range map[string]bool{
 		"GET": true, "HEAD": true, "OPTIONS": true, "TRACE": true, "PUT": true, "DELETE": true,
 		"POST": false, "PATCH": false, "QUERY": false, "get": false,
@@ -69,7 +69,7 @@ func TestIsIdempotent(t *testing.T) {
 	}
 }
 
-func TestProblemOf(t *testing.T) {
+func TestErrorsMapToStatusAndMessage(t *testing.T) {
 	fn := newWorld("fra-1").view.Load().Desired.Functions["hello"]
 	fn.Live.Manifest.Limits = perigee.Limits{Timeout: perigee.DefaultTimeout, Memory: perigee.DefaultMemory, Fuel: 7}
 	hop := func(c perigee.RefuseCode) error { return &perigee.HopError{Code: c} }
@@ -119,7 +119,7 @@ func TestProblemOf(t *testing.T) {
 	}
 }
 
-func TestPrefersJSON(t *testing.T) {
+func TestPrefersJSONFollowsAcceptHeader(t *testing.T) {
 	for accept, want := range map[string]bool{
 		"": false, "*/*": false, "text/html,*/*": false, "application/json": true, "application/json, text/plain, */*": true,
 		"text/html, application/json;q=0.9": false, "APPLICATION/JSON": true, "application/problem+json": true,
@@ -129,7 +129,7 @@ func TestPrefersJSON(t *testing.T) {
 	}
 }
 
-func TestCanonicalHost(t *testing.T) {
+func TestCanonicalHostNormalizesCasePortAndDot(t *testing.T) {
 	for in, want := range map[string]string{
 		"": "", "hello.example.com": "hello.example.com", "HELLO.Example.COM": "hello.example.com", "hello.example.com:8443": "hello.example.com",
 		"hello.example.com.": "hello.example.com", "hello.example.com.:443": "hello.example.com", "hello.example.com:": "hello.example.com",
@@ -148,7 +148,7 @@ func TestCanonicalHost(t *testing.T) {
 	}
 }
 
-func TestTakeWish(t *testing.T) {
+func TestSteeringOptionsAreReadFromHeadersAndQuery(t *testing.T) {
 	for _, c := range []struct {
 		prefer, force string // headers
 		query         string
@@ -198,7 +198,7 @@ func FuzzTakeWish(f *testing.F) {
 	})
 }
 
-func TestSteering(t *testing.T) {
+func TestSteeringIsLimitedByManifest(t *testing.T) {
 	fn := &perigee.Function{Name: "hello", Live: &perigee.Revision{}}
 	for _, c := range []struct {
 		allowed string
@@ -233,8 +233,8 @@ func TestSteering(t *testing.T) {
 	}
 }
 
-// TestSteeringCap checks that the operator's setting bounds what a function allows.
-func TestSteeringCap(t *testing.T) {
+// TestSteeringIsCappedByOperatorSetting checks that the operator's setting bounds what a function allows.
+func TestSteeringIsCappedByOperatorSetting(t *testing.T) {
 	fn := &perigee.Function{Name: "f", Live: &perigee.Revision{Manifest: perigee.Manifest{Steer: steerForce}}}
 	for most, want := range map[string]placement.SteerMode{steerForce: placement.SteerForce, steerPrefer: "", steerOff: ""} {
 		if got, pr := resolveSteering(steeringOptions{force: "fra"}, fn, most); got.Mode != want || (pr == nil) != (want != "") {
@@ -247,7 +247,7 @@ func TestSteeringCap(t *testing.T) {
 	}
 }
 
-func TestFromClient(t *testing.T) {
+func TestUntrustedClientHeadersAreStripped(t *testing.T) {
 	in := http.Header{
 		"Accept": {"*/*"}, "Cookie": {"a=b"}, "X-Custom": {"1", "2"}, "Authorization": {"secret"}, "Via": {"1.1 x"}, "Traceparent": {"t"}, "X_y.z": {"1"},
 		"Connection": {"close, X-Listed", "x-listed-too"}, "X-Listed": {"1"}, "X-Listed-Too": {"1"},
@@ -273,7 +273,7 @@ func TestFromClient(t *testing.T) {
 	}
 }
 
-func TestHopMeta(t *testing.T) {
+func TestHopMetadataRoundTripsThroughHeaders(t *testing.T) {
 	m := hopMeta{
 		requestMeta: requestMeta{id: "0123456789abcdef", entryRegion: "wdc", clientIP: "192.0.2.1", country: "US", clientRegion: "sea", scheme: "https"}, function: "hello", revision: testRev,
 		entryNode: "wdc-1", timeout: 1500 * time.Millisecond, visitedNodes: []perigee.NodeID{"wdc-1"}, allowColdStart: true, callDepth: 8,
@@ -294,7 +294,7 @@ func TestHopMeta(t *testing.T) {
 	}
 }
 
-func TestParseHopRefuses(t *testing.T) {
+func TestParseHopMetaRejectsInvalidHeaders(t *testing.T) {
 	for name, values := range map[string][]string{
 		headerHopFunction:        {"", "UPPER", "a/b", "\x00"},
 		headerHopRevision:        {"", "xyz", "ABC", strings.Repeat("a", 65)},

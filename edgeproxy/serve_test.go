@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestServeHere(t *testing.T) {
+func TestWarmFunctionIsServedLocally(t *testing.T) {
 	w := newWorld("fra-1")
 	p := newProxy(t, w, "fra-1", newLocal(greet), newHops())
 	rec, _ := send(p, request("GET", "/", nil))
@@ -31,8 +31,8 @@ func TestServeHere(t *testing.T) {
 	equal(t, "receipt", r, Receipt{Entry: "fra", Region: "fra", Node: "fra-1", Revision: testRev, Start: StartWarm, Reason: "local-warm"})
 }
 
-// TestWhatTheGuestSees sends all that a client might forge.
-func TestWhatTheGuestSees(t *testing.T) {
+// TestGuestNeverSeesForgedHeaders sends all that a client might forge.
+func TestGuestNeverSeesForgedHeaders(t *testing.T) {
 	var seen *http.Request
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) { seen = r })
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops())
@@ -69,9 +69,9 @@ func TestWhatTheGuestSees(t *testing.T) {
 	}
 }
 
-// TestRefusalsOverOrigins: a script of another site can read why the gateway did not answer; what functions say about
+// TestGatewayErrorsCarryCORSHeaders: a script of another site can read why the gateway did not answer; what functions say about
 // that is theirs.
-func TestRefusalsOverOrigins(t *testing.T) {
+func TestGatewayErrorsCarryCORSHeaders(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops())
 	for host, want := range map[string]string{testHost: "", "other.example.com": "https://app.example.org"} {
 		r := request("GET", "/", nil)
@@ -82,7 +82,7 @@ func TestRefusalsOverOrigins(t *testing.T) {
 	}
 }
 
-func TestRefusedRequests(t *testing.T) {
+func TestInvalidRequestsAreRefusedWithExplanation(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		edit   func(*http.Request)
@@ -120,7 +120,7 @@ func TestRefusedRequests(t *testing.T) {
 	}
 }
 
-func TestAllowedForms(t *testing.T) {
+func TestUnusualValidRequestFormsAreServed(t *testing.T) {
 	for name, edit := range map[string]func(*http.Request){
 		"server name in other letters": func(r *http.Request) { r.TLS = &tls.ConnectionState{ServerName: "HELLO.example.com"} },
 		"absolute form":                func(r *http.Request) { r.URL.Scheme, r.URL.Host, r.URL.Path = "http", testHost, "" },
@@ -145,7 +145,7 @@ func TestAllowedForms(t *testing.T) {
 	receiptOf(t, rec.Header())
 }
 
-func TestProblemAsJSON(t *testing.T) {
+func TestErrorPageIsJSONWhenRequested(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(nil), newHops())
 	r := request("GET", "/", nil)
 	r.Host = "other.example.com"
@@ -160,7 +160,7 @@ func TestProblemAsJSON(t *testing.T) {
 	}
 }
 
-func TestReceiptLevels(t *testing.T) {
+func TestReceiptLevelFollowsNodeAndFunctionSettings(t *testing.T) {
 	for _, c := range []struct {
 		node, function string
 		want           func(Receipt, bool) bool
@@ -185,7 +185,7 @@ func TestReceiptLevels(t *testing.T) {
 	equal(t, "in dev", receiptOf(t, rec.Header()).Node, "fra-1")
 }
 
-func TestGuestsResponse(t *testing.T) {
+func TestGuestResponseHeadersAreSanitized(t *testing.T) {
 	write := func(f func(w http.ResponseWriter)) *httptest.ResponseRecorder {
 		t.Helper()
 		local := newLocal(func(w http.ResponseWriter, _ *http.Request) { f(w) })
@@ -237,7 +237,7 @@ func TestGuestsResponse(t *testing.T) {
 	}
 }
 
-func TestResponseHeldToItsLength(t *testing.T) {
+func TestResponseMustMatchContentLength(t *testing.T) {
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "10")
 		_, _ = io.WriteString(w, "short")
@@ -264,7 +264,7 @@ func TestResponseHeldToItsLength(t *testing.T) {
 	}
 }
 
-func TestLocalFailures(t *testing.T) {
+func TestLocalFailuresMapToStatusCodes(t *testing.T) {
 	for _, c := range []struct {
 		err    error
 		status int
@@ -297,7 +297,7 @@ func TestLocalFailures(t *testing.T) {
 	}
 }
 
-func TestGuestReports(t *testing.T) {
+func TestReceiptShowsReportedStartAndFuel(t *testing.T) {
 	local := newLocal(nil)
 	local.handler = func(_ context.Context, w http.ResponseWriter, _ *http.Request) (Result, error) {
 		w.(Reporter).Report(Result{Start: StartImage, Fuel: 42})
@@ -309,7 +309,7 @@ func TestGuestReports(t *testing.T) {
 	equal(t, "start and fuel", fmt.Sprintf("%s %d", r.Start, r.Fuel), "image 42")
 }
 
-func TestTimeout(t *testing.T) {
+func TestGuestTimeoutReturns504(t *testing.T) {
 	w := newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) { m.Limits.Timeout = perigee.Duration(20 * time.Millisecond) })
 	local := newLocal(nil)
@@ -323,7 +323,7 @@ func TestTimeout(t *testing.T) {
 	}
 }
 
-func TestClientGone(t *testing.T) {
+func TestClientDisconnectCancelsGuest(t *testing.T) {
 	ctx, leave := context.WithCancel(context.Background())
 	local := newLocal(nil)
 	local.handler = func(ctx context.Context, _ http.ResponseWriter, _ *http.Request) (Result, error) {
@@ -339,7 +339,7 @@ func TestClientGone(t *testing.T) {
 	equal(t, "counted as gone", counter(t, p, "perigee_edgeproxy_requests_total", "gone"), 1)
 }
 
-func TestPanicOfAnInvoker(t *testing.T) {
+func TestInvokerPanicIsCountedAndReleasesRequest(t *testing.T) {
 	local := newLocal(func(http.ResponseWriter, *http.Request) { panic("bug") })
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops())
 	func() {

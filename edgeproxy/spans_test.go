@@ -19,9 +19,9 @@ func (l *spanLog) Record(s Span) {
 	l.all = append(l.all, s)
 }
 
-// TestSpans traces requests whose clients want it, those that are chosen, and no others; a try is below its
+// TestSpansAreRecordedOnlyForSampledRequests traces requests whose clients want it, those that are chosen, and no others; a try is below its
 // request, and the guest is told the innermost.
-func TestSpans(t *testing.T) {
+func TestSpansAreRecordedOnlyForSampledRequests(t *testing.T) {
 	const id = "0af7651916cd43dd8448eb211c80319c"
 	var seen traceContext
 	guest := newLocal(func(_ http.ResponseWriter, r *http.Request) { seen = traceContextFromHeader(r.Header) })
@@ -57,8 +57,8 @@ func TestSpans(t *testing.T) {
 	}
 }
 
-// TestSpansOfHops gives each try over the mesh a span of its own, and says which failed.
-func TestSpansOfHops(t *testing.T) {
+// TestEachHopAttemptGetsItsOwnSpan gives each try over the mesh a span of its own, and says which failed.
+func TestEachHopAttemptGetsItsOwnSpan(t *testing.T) {
 	var told []string
 	hops := newHops()
 	hops.on("syd-1", refuses("syd-1", perigee.RefusedOverloaded)).on("wdc-1", func(r *http.Request) (*http.Response, perigee.Load, error) {

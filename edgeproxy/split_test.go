@@ -90,8 +90,8 @@ func getsCandidate(p *Proxy, address string, header ...string) bool {
 // clientAddress returns consecutive addresses, which are the hardest input for the hash.
 func clientAddress(i int) string { return fmt.Sprintf("10.%d.%d.%d:4000", i>>16, i>>8&255, i&255) }
 
-// TestSplitFigures prints the largest deviation from the requested share, in percentage points.
-func TestSplitFigures(t *testing.T) {
+// TestSplitAccuracyFigures prints the largest deviation from the requested share, in percentage points.
+func TestSplitAccuracyFigures(t *testing.T) {
 	if os.Getenv("PERIGEE_FIGURES") == "" {
 		t.Skip("benchmark: see `make bench-help`")
 	}
@@ -111,7 +111,7 @@ func TestSplitFigures(t *testing.T) {
 	fmt.Printf("FIGURE split_error_pct %.3f\n", worst)
 }
 
-func TestSplitIsSticky(t *testing.T) {
+func TestTrafficSplitIsStickyPerClient(t *testing.T) {
 	const clients = 1000
 	w := newWorld("fra-1", "wdc-1")
 	fra, wdc := splitProxy(t, w, "fra-1", &revisionLocal{}), splitProxy(t, w, "wdc-1", &revisionLocal{})
@@ -137,7 +137,7 @@ func TestSplitIsSticky(t *testing.T) {
 	equal(t, "candidate outside the regions", getsCandidate(wdc, clientAddress(1)), false)
 }
 
-func TestSplitKey(t *testing.T) {
+func TestSplitKeyDeterminesRevision(t *testing.T) {
 	w := newWorld("fra-1")
 	p := splitProxy(t, w, "fra-1", &revisionLocal{})
 	for _, c := range []struct {
@@ -164,7 +164,7 @@ func TestSplitKey(t *testing.T) {
 	}
 }
 
-func TestSplitSeparatesCache(t *testing.T) {
+func TestTrafficSplitCachesRevisionsSeparately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, release := newWorld("fra-1"), make(chan struct{})
 		w.change(func(m *perigee.Manifest) { m.Cache.Enabled = true })
@@ -201,7 +201,7 @@ func TestSplitSeparatesCache(t *testing.T) {
 	})
 }
 
-func TestSplitOutcomes(t *testing.T) {
+func TestSplitCountsRequestsAndErrorsPerRevision(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		err     error // the candidate's error

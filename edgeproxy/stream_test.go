@@ -91,8 +91,8 @@ func clientSpeaking(t *testing.T, p *Proxy, ca *testCA, version int) *http.Clien
 	return client(t, p, ca, version == 2)
 }
 
-// TestEchoStreams sends a line, reads it back, sends the next: neither direction may be held back.
-func TestEchoStreams(t *testing.T) {
+// TestBodiesStreamInBothDirections sends a line, reads it back, sends the next: neither direction may be held back.
+func TestBodiesStreamInBothDirections(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
 		local := newLocal(func(w http.ResponseWriter, r *http.Request) {
@@ -138,8 +138,8 @@ func TestEchoStreams(t *testing.T) {
 	})
 }
 
-// TestEventsAreNotHeldBack has a guest that sends its head, then waits, then sends an event.
-func TestEventsAreNotHeldBack(t *testing.T) {
+// TestServerSentEventsAreNotBuffered has a guest that sends its head, then waits, then sends an event.
+func TestServerSentEventsAreNotBuffered(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca, step := newCA(t), make(chan struct{})
 		local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
@@ -169,8 +169,8 @@ func TestEventsAreNotHeldBack(t *testing.T) {
 	})
 }
 
-// TestLargeBodies sends 3 MB both ways, with known and unknown length.
-func TestLargeBodies(t *testing.T) {
+// TestLargeBodiesPassInBothDirections sends 3 MB both ways, with known and unknown length.
+func TestLargeBodiesPassInBothDirections(t *testing.T) {
 	const size = 3 << 20
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
@@ -195,9 +195,9 @@ func TestLargeBodies(t *testing.T) {
 	})
 }
 
-// TestCutOffIsSeen has guests that die in the middle of a response: the client must not take it for
+// TestClientDetectsTruncatedResponse has guests that die in the middle of a response: the client must not take it for
 // the end.
-func TestCutOffIsSeen(t *testing.T) {
+func TestClientDetectsTruncatedResponse(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
 		for _, known := range []bool{true, false} {
@@ -224,9 +224,9 @@ func TestCutOffIsSeen(t *testing.T) {
 	})
 }
 
-// TestClientLeavesAStream closes the client's end in the middle of a response: the guest's context
+// TestClientDisconnectCancelsStreamingGuest closes the client's end in the middle of a response: the guest's context
 // must end.
-func TestClientLeavesAStream(t *testing.T) {
+func TestClientDisconnectCancelsStreamingGuest(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca, ended := newCA(t), make(chan struct{})
 		local := newLocal(nil)
@@ -253,8 +253,8 @@ func TestClientLeavesAStream(t *testing.T) {
 	})
 }
 
-// TestStalledBody sends a part of a body and then nothing.
-func TestStalledBody(t *testing.T) {
+// TestStalledRequestBodyReturns408 sends a part of a body and then nothing.
+func TestStalledRequestBodyReturns408(t *testing.T) {
 	t.Parallel() // it waits
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
@@ -283,8 +283,8 @@ func TestStalledBody(t *testing.T) {
 	})
 }
 
-// TestSlowBodyMoves sends a body for much longer than the stall timeout, but without a pause.
-func TestSlowBodyMoves(t *testing.T) {
+// TestSlowSteadyUploadIsNotAStall sends a body for much longer than the stall timeout, but without a pause.
+func TestSlowSteadyUploadIsNotAStall(t *testing.T) {
 	t.Parallel() // it waits
 	for version := 1; version <= 3; version++ {
 		ca := newCA(t)
@@ -310,9 +310,9 @@ func TestSlowBodyMoves(t *testing.T) {
 	}
 }
 
-// TestQuietGuestIsNoStall has a guest that takes longer than the stall timeout to answer, after it
+// TestSlowGuestDoesNotTriggerStallTimeout has a guest that takes longer than the stall timeout to answer, after it
 // read the body: that is the guest's time, not the client's.
-func TestQuietGuestIsNoStall(t *testing.T) {
+func TestSlowGuestDoesNotTriggerStallTimeout(t *testing.T) {
 	t.Parallel() // it waits
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
@@ -335,8 +335,8 @@ func TestQuietGuestIsNoStall(t *testing.T) {
 	})
 }
 
-// TestLateEnd has a guest that ends long after its last write, which is still held back then.
-func TestLateEnd(t *testing.T) {
+// TestBufferedWriteSurvivesLateGuestExit has a guest that ends long after its last write, which is still held back then.
+func TestBufferedWriteSurvivesLateGuestExit(t *testing.T) {
 	t.Parallel() // it waits
 	for version := 1; version <= 3; version++ {
 		ca := newCA(t)
@@ -351,8 +351,8 @@ func TestLateEnd(t *testing.T) {
 	}
 }
 
-// TestStalledReader asks for a large response and does not read it.
-func TestStalledReader(t *testing.T) {
+// TestStalledReaderFailsGuestWrites asks for a large response and does not read it.
+func TestStalledReaderFailsGuestWrites(t *testing.T) {
 	t.Parallel() // it waits
 	for version := 1; version <= 3; version++ {
 		ca, ended := newCA(t), make(chan error, 1)
@@ -380,9 +380,9 @@ func TestStalledReader(t *testing.T) {
 	}
 }
 
-// TestKeepAliveOutlivesStall sends two requests over one connection with a pause longer than the
+// TestKeepAliveOutlivesStallTimeout sends two requests over one connection with a pause longer than the
 // stall timeout between them: deadlines of the first must not hit the second.
-func TestKeepAliveOutlivesStall(t *testing.T) {
+func TestKeepAliveOutlivesStallTimeout(t *testing.T) {
 	t.Parallel() // it waits
 	ca := newCA(t)
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })
@@ -414,8 +414,8 @@ func TestKeepAliveOutlivesStall(t *testing.T) {
 	}
 }
 
-// TestUnreadBody has guests that answer without reading what the client sends.
-func TestUnreadBody(t *testing.T) {
+// TestGuestMayRespondWithoutReadingBody has guests that answer without reading what the client sends.
+func TestGuestMayRespondWithoutReadingBody(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
 		p := serving(t, ca, how, newLocal(func(w http.ResponseWriter, _ *http.Request) {
@@ -434,8 +434,8 @@ func TestUnreadBody(t *testing.T) {
 	})
 }
 
-// TestUpgradeIsNotPassedOn asks for a WebSocket, which a function can't answer yet.
-func TestUpgradeIsNotPassedOn(t *testing.T) {
+// TestUpgradeHeaderIsHiddenFromGuest asks for a WebSocket, which a function can't answer yet.
+func TestUpgradeHeaderIsHiddenFromGuest(t *testing.T) {
 	ca := newCA(t)
 	var seen http.Header
 	p := serving(t, ca, here, newLocal(func(_ http.ResponseWriter, r *http.Request) { seen = r.Header }))
@@ -456,8 +456,8 @@ func TestUpgradeIsNotPassedOn(t *testing.T) {
 	}
 }
 
-// TestZeroWindow is an h2 client that asks and never lets a byte of a body through.
-func TestZeroWindow(t *testing.T) {
+// TestHTTP2StreamWithZeroWindowTimesOut is an h2 client that asks and never lets a byte of a body through.
+func TestHTTP2StreamWithZeroWindowTimesOut(t *testing.T) {
 	t.Parallel() // it waits
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(greet), func(c *Config) { c.StallTimeout = 200 * time.Millisecond })
@@ -498,9 +498,9 @@ func TestZeroWindow(t *testing.T) {
 	equal(t, "answered", answered, true)
 }
 
-// TestInformational: Early Hints of a function reach the client, without fields of ours or of the connection,
+// TestInformationalResponsesReachClient: Early Hints of a function reach the client, without fields of ours or of the connection,
 // and a client that waits before it sends a body is told to go on.
-func TestInformational(t *testing.T) {
+func TestInformationalResponsesReachClient(t *testing.T) {
 	ca := newCA(t)
 	everyWay(t, func(t *testing.T, version int, how way) {
 		if how != fakeHop { // which has no such responses
@@ -542,8 +542,8 @@ func testInformational(t *testing.T, ca *testCA, version int, how way) {
 	mu.Unlock()
 }
 
-// TestCutOffOverHTTP10 asks as old proxies do: without a length the end of the connection is the end of the body.
-func TestCutOffOverHTTP10(t *testing.T) {
+// TestHTTP10ClientDetectsTruncatedResponse asks as old proxies do: without a length the end of the connection is the end of the body.
+func TestHTTP10ClientDetectsTruncatedResponse(t *testing.T) {
 	ca, local := newCA(t), newLocal(nil)
 	local.handler = func(_ context.Context, w http.ResponseWriter, _ *http.Request) (Result, error) {
 		_, _ = io.WriteString(w, strings.Repeat("x", 10_000))
@@ -570,9 +570,9 @@ func TestCutOffOverHTTP10(t *testing.T) {
 	}
 }
 
-// TestGuestEndsInTime ends a guest that waits for its client, as package runtime does when its time is over: one that
+// TestCancelledGuestIsUnblockedFromClientIO ends a guest that waits for its client, as package runtime does when its time is over: one that
 // has not answered gets the gateway's answer.
-func TestGuestEndsInTime(t *testing.T) {
+func TestCancelledGuestIsUnblockedFromClientIO(t *testing.T) {
 	t.Parallel() // it waits
 	for version := 1; version <= 3; version++ {
 		t.Run(fmt.Sprint("h", version), func(t *testing.T) {

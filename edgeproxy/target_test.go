@@ -11,7 +11,7 @@ import (
 
 // A trigger reaches its own function, although a rate limit applies to clients and an EU-only function owns
 // the URL.
-func TestServeFunction(t *testing.T) {
+func TestTriggerBypassesRoutesAndClientRateLimit(t *testing.T) {
 	w := newWorld("wdc-1:absent", "fra-1")
 	v := w.view.Load()
 	own := v.Desired.Functions["hello"]

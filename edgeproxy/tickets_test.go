@@ -39,9 +39,9 @@ func resumes(t *testing.T, first, second *Proxy, ca *testCA) (overTCP, overQUIC 
 	return overTCP, overQUIC
 }
 
-// TestTickets goes on with a session at another gateway, also while keys are being replaced, and not with keys
+// TestTLSSessionResumesAtAnotherGateway goes on with a session at another gateway, also while keys are being replaced, and not with keys
 // that are gone.
-func TestTickets(t *testing.T) {
+func TestTLSSessionResumesAtAnotherGateway(t *testing.T) {
 	ca := newCA(t)
 	gateway := func(keys ...byte) *Proxy {
 		p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), quiet, withH3(t, ca), func(c *Config) {
@@ -78,8 +78,8 @@ func TestTickets(t *testing.T) {
 	}
 }
 
-// TestTicketConfigs keeps a bounded number of configurations, one for each set of keys.
-func TestTicketConfigs(t *testing.T) {
+// TestSessionTicketConfigCacheIsBounded keeps a bounded number of configurations, one for each set of keys.
+func TestSessionTicketConfigCacheIsBounded(t *testing.T) {
 	keys := [][32]byte{{1}}
 	c := &sessionTicketConfigCache{base: &tls.Config{}, keys: func(string) [][32]byte { return keys }, byKeys: map[[32]byte]*tls.Config{}}
 	one, _ := c.forClient(&tls.ClientHelloInfo{})

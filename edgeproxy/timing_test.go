@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestServerTiming: who gets the full receipt is told what the time went to, over each protocol and way, beside
+// TestServerTimingIsSentWithFullReceipt: who gets the full receipt is told what the time went to, over each protocol and way, beside
 // what the function says itself.
-func TestServerTiming(t *testing.T) {
+func TestServerTimingIsSentWithFullReceipt(t *testing.T) {
 	ca := newCA(t)
 	const pause = 20 * time.Millisecond
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
@@ -46,8 +46,8 @@ func TestServerTiming(t *testing.T) {
 	}
 }
 
-// TestServerTimingOfARefusal says what the gateway itself took.
-func TestServerTimingOfARefusal(t *testing.T) {
+// TestServerTimingOfRefusalShowsGatewayTime says what the gateway itself took.
+func TestServerTimingOfRefusalShowsGatewayTime(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops())
 	r := request("GET", "/", nil)
 	r.Host = "nobody.example.com"

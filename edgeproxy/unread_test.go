@@ -57,9 +57,9 @@ func TestUnreadBodyKeepsTheConnection(t *testing.T) {
 	}
 }
 
-// TestUnreadBodyIsNoRequest sends a body only after the guest has answered without it: what it says is not
+// TestUnreadBodyIsNotParsedAsRequest sends a body only after the guest has answered without it: what it says is not
 // taken for a request, as a proxy in front could be made to send one.
-func TestUnreadBodyIsNoRequest(t *testing.T) {
+func TestUnreadBodyIsNotParsedAsRequest(t *testing.T) {
 	t.Parallel() // it waits
 	for _, known := range []bool{true, false} {
 		ca := newCA(t)
@@ -91,8 +91,8 @@ func TestUnreadBodyIsNoRequest(t *testing.T) {
 	}
 }
 
-// TestRefusalsDoNotWait refuses requests whose bodies never come.
-func TestRefusalsDoNotWait(t *testing.T) {
+// TestRefusalDoesNotWaitForRequestBody refuses requests whose bodies never come.
+func TestRefusalDoesNotWaitForRequestBody(t *testing.T) {
 	t.Parallel() // it waits
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca))
@@ -111,8 +111,8 @@ func TestRefusalsDoNotWait(t *testing.T) {
 	}
 }
 
-// TestUnreadChunks: chunks that nobody read are not read for the next request's sake, if they are many.
-func TestUnreadChunks(t *testing.T) {
+// TestUnreadChunkedBodyIsDrainedUpToLimit: chunks that nobody read are not read for the next request's sake, if they are many.
+func TestUnreadChunkedBodyIsDrainedUpToLimit(t *testing.T) {
 	for size, want := range map[int]bool{maxChunkedDrainBytes / 2: true, 2 * maxChunkedDrainBytes: false} {
 		b := &replayableBody{src: strings.NewReader(strings.Repeat("a", size)), chunked: true}
 		if b.drain() != want {

@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestNewsOfRules: a node that heard of new rules refuses, and this one, which hears of them a moment later,
+// TestHardRuleRefusalWaitsForViewUpdate: a node that heard of new rules refuses, and this one, which hears of them a moment later,
 // obeys them instead of giving up.
-func TestNewsOfRules(t *testing.T) {
+func TestHardRuleRefusalWaitsForViewUpdate(t *testing.T) {
 	pin := func(place string) func(*perigee.Manifest) {
 		return func(m *perigee.Manifest) { m.Placement = perigee.Policy{Pin: []string{place}} }
 	}

@@ -151,9 +151,9 @@ func wsLocal() *fakeLocal {
 	return local
 }
 
-// TestWebSocket: bytes pass both ways at once, beyond the function's time, and the end of one side reaches
+// TestWebSocketRelaysFramesAndClose: bytes pass both ways at once, beyond the function's time, and the end of one side reaches
 // the other.
-func TestWebSocket(t *testing.T) {
+func TestWebSocketRelaysFramesAndClose(t *testing.T) {
 	t.Parallel() // it waits
 	everyWebSocket(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
@@ -231,9 +231,9 @@ func TestWebSocketOutlivesTheTimeout(t *testing.T) {
 	}
 }
 
-// TestWebSocketRefusals: whoever does not change the protocol answers as usual, but for successes, which
+// TestDeclinedWebSocketUpgradeIsPlainResponse: whoever does not change the protocol answers as usual, but for successes, which
 // would say over HTTP/2 and 3 that it has changed.
-func TestWebSocketRefusals(t *testing.T) {
+func TestDeclinedWebSocketUpgradeIsPlainResponse(t *testing.T) {
 	everyWebSocket(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
 		var answer atomic.Int64
@@ -258,9 +258,9 @@ func TestWebSocketRefusals(t *testing.T) {
 	})
 }
 
-// TestWebSocketDrain: a drain says 1001 between two frames, at the gateway and at the node that runs the
+// TestWebSocketDrainSendsGoingAwayBetweenFrames: a drain says 1001 between two frames, at the gateway and at the node that runs the
 // function, passes the client's answer on, and ends.
-func TestWebSocketDrain(t *testing.T) {
+func TestWebSocketDrainSendsGoingAwayBetweenFrames(t *testing.T) {
 	everyWebSocket(t, func(t *testing.T, version int, how way) {
 		ca, step := newCA(t), make(chan struct{})
 		told := make(chan string, 1)
@@ -326,8 +326,8 @@ func TestWebSocketDrain(t *testing.T) {
 	})
 }
 
-// TestWebSocketEnds: a client that says nothing is told to go, and cut off if it does not.
-func TestWebSocketEnds(t *testing.T) {
+// TestIdleWebSocketIsClosed: a client that says nothing is told to go, and cut off if it does not.
+func TestIdleWebSocketIsClosed(t *testing.T) {
 	t.Parallel() // it waits
 	for version := 1; version <= 3; version++ {
 		t.Run(fmt.Sprintf("h%d", version), func(t *testing.T) {
@@ -348,8 +348,8 @@ func TestWebSocketEnds(t *testing.T) {
 	}
 }
 
-// TestFrames cuts a stream of frames everywhere.
-func TestFrames(t *testing.T) {
+// TestFrameTrackerFindsWebSocketBoundaries cuts a stream of frames everywhere.
+func TestFrameTrackerFindsWebSocketBoundaries(t *testing.T) {
 	var stream []byte
 	ends := map[int]bool{0: true}
 	for _, n := range []int{0, 3, 125, 126, 200, 1 << 16} {
@@ -370,8 +370,8 @@ func TestFrames(t *testing.T) {
 	}
 }
 
-// TestUnknownProtocol asks for another protocol than WebSocket by extended CONNECT.
-func TestUnknownProtocol(t *testing.T) {
+// TestExtendedConnectRejectsUnknownProtocol asks for another protocol than WebSocket by extended CONNECT.
+func TestExtendedConnectRejectsUnknownProtocol(t *testing.T) {
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(greet), withH3(t, ca))
 	for version, cl := range map[int]http.RoundTripper{2: extended(t, p, ca), 3: client3(t, p, ca).Transport} {

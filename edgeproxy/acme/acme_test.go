@@ -40,9 +40,9 @@ func newClient(t *testing.T, ca *acmetest.CA, edits ...func(*acme.Config)) (*acm
 	return c, a
 }
 
-// TestOrder answers a CA's question while it asks, and not any more once it has its answer. Where one way to prove a host
+// TestOrderServesChallengeAndFallsBackToOtherType answers a CA's question while it asks, and not any more once it has its answer. Where one way to prove a host
 // fails, the other does.
-func TestOrder(t *testing.T) {
+func TestOrderServesChallengeAndFallsBackToOtherType(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	var c *acme.Client
@@ -74,8 +74,8 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestAccountLost tells an account that the CA does not have any more from a name that was not proven.
-func TestAccountLost(t *testing.T) {
+// TestOrderDetectsLostAccount tells an account that the CA does not have any more from a name that was not proven.
+func TestOrderDetectsLostAccount(t *testing.T) {
 	t.Parallel()
 	for what, lose := range map[string]func(*acmetest.CA){"forgotten": (*acmetest.CA).Forget, "deactivated": (*acmetest.CA).Deactivate} {
 		ca := acmetest.NewCA(t)
@@ -91,8 +91,8 @@ func TestAccountLost(t *testing.T) {
 	}
 }
 
-// TestComeBack hands on when a CA wants to be asked again, within reason: not at once, and not next year.
-func TestComeBack(t *testing.T) {
+// TestRetryAfterIsClampedToSaneRange hands on when a CA wants to be asked again, within reason: not at once, and not next year.
+func TestRetryAfterIsClampedToSaneRange(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	var says string
@@ -125,8 +125,8 @@ func TestComeBack(t *testing.T) {
 	}
 }
 
-// TestOrderOfOtherKey takes no certificate that does not belong to the key made for it.
-func TestOrderOfOtherKey(t *testing.T) {
+// TestOrderRejectsCertificateForOtherKey takes no certificate that does not belong to the key made for it.
+func TestOrderRejectsCertificateForOtherKey(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	other, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -140,8 +140,8 @@ func TestOrderOfOtherKey(t *testing.T) {
 	}
 }
 
-// TestChangeKey gives an account another key: once is enough, the one before is good no more, and who knows neither can't.
-func TestChangeKey(t *testing.T) {
+// TestChangeKeyIsIdempotentAndRetiresOldKey gives an account another key: once is enough, the one before is good no more, and who knows neither can't.
+func TestChangeKeyIsIdempotentAndRetiresOldKey(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	c, a := newClient(t, ca)
@@ -176,9 +176,9 @@ func TestChangeKey(t *testing.T) {
 	}
 }
 
-// TestWildcard proves a domain by an update of its zone, signed by a key (RFC 2136, RFC 8945), and leaves nothing there. With another
+// TestWildcardOrderUsesSignedDNSUpdate proves a domain by an update of its zone, signed by a key (RFC 2136, RFC 8945), and leaves nothing there. With another
 // key there is no certificate.
-func TestWildcard(t *testing.T) {
+func TestWildcardOrderUsesSignedDNSUpdate(t *testing.T) {
 	t.Parallel()
 	zone := acmetest.NewZone(t, "shop.example", "127.0.0.1:0", net.IPv4(127, 0, 0, 1))
 	ca := acmetest.NewCA(t)

@@ -43,8 +43,8 @@ func stored(t *testing.T, r Rules, x Exchange) *Entry {
 
 func date(after time.Duration) string { return epoch.Add(after).Format(http.TimeFormat) }
 
-// TestLifetime: how long a response is used, by RFC 9111, section 4.2.
-func TestLifetime(t *testing.T) {
+// TestFreshnessLifetimeFollowsRFC9111: how long a response is used, by RFC 9111, section 4.2.
+func TestFreshnessLifetimeFollowsRFC9111(t *testing.T) {
 	for _, c := range []struct {
 		lines string
 		left  time.Duration
@@ -83,8 +83,8 @@ func TestLifetime(t *testing.T) {
 	}
 }
 
-// TestNotStored: what RFC 9111, section 3, keeps out, and what is of no use.
-func TestNotStored(t *testing.T) {
+// TestUncacheableResponsesAreNotStored: what RFC 9111, section 3, keeps out, and what is of no use.
+func TestUncacheableResponsesAreNotStored(t *testing.T) {
 	for _, c := range []struct {
 		status int
 		lines  string
@@ -121,8 +121,8 @@ func TestNotStored(t *testing.T) {
 	}
 }
 
-// TestKeptToCheck: what is never fresh is stored if the function can say that it still holds.
-func TestKeptToCheck(t *testing.T) {
+// TestStaleResponseWithValidatorIsStored: what is never fresh is stored if the function can say that it still holds.
+func TestStaleResponseWithValidatorIsStored(t *testing.T) {
 	for _, lines := range []string{"Cache-Control: no-cache\nEtag: \"a\"", "Cache-Control: max-age=0\nLast-Modified: " + date(-time.Hour), "Cache-Control: max-age=0, stale-while-revalidate=5"} {
 		c := New(1 << 20)
 		c.Store(key, stored(t, bare, exchange(200, strings.Split(lines, "\n")...)))
@@ -132,8 +132,8 @@ func TestKeptToCheck(t *testing.T) {
 	}
 }
 
-// TestCredentials: a response to credentials is stored with permission only (RFC 9111, section 3.5).
-func TestCredentials(t *testing.T) {
+// TestAuthorizedResponseNeedsPermissionToBeStored: a response to credentials is stored with permission only (RFC 9111, section 3.5).
+func TestAuthorizedResponseNeedsPermissionToBeStored(t *testing.T) {
 	for control, want := range map[string]bool{
 		"max-age=60": false, "max-age=60, public": true, "s-maxage=60": true, "max-age=60, must-revalidate": true, "max-age=60, proxy-revalidate": false,
 	} {
@@ -145,7 +145,7 @@ func TestCredentials(t *testing.T) {
 	}
 }
 
-func TestHeuristics(t *testing.T) {
+func TestHeuristicFreshnessUsesLastModified(t *testing.T) {
 	r := Rules{Cookies: perigee.CookiesBypass, Heuristics: true}
 	for _, c := range []struct {
 		status int
@@ -166,7 +166,7 @@ func TestHeuristics(t *testing.T) {
 	}
 }
 
-func TestCookies(t *testing.T) {
+func TestSetCookieIsStrippedOrStoredByPolicy(t *testing.T) {
 	x := exchange(200, "Cache-Control: max-age=60", "Set-Cookie: a=b")
 	for cookies, want := range map[string]int{perigee.CookiesStrip: 0, perigee.CookiesPass: 1} {
 		e := stored(t, Rules{Cookies: cookies}, x)
@@ -179,7 +179,7 @@ func TestCookies(t *testing.T) {
 	}
 }
 
-func TestVariants(t *testing.T) {
+func TestVariantsAreSelectedByHeadersAndBounded(t *testing.T) {
 	c := New(1 << 20)
 	r := Rules{Cookies: perigee.CookiesBypass, Keyed: []string{"X-Key"}}
 	ask := func(lines ...string) string {
@@ -217,8 +217,8 @@ func TestVariants(t *testing.T) {
 	}
 }
 
-// TestFreshen: a 304 changes what a response says, and not its bytes (RFC 9111, section 3.2).
-func TestFreshen(t *testing.T) {
+// TestNotModifiedUpdatesHeadersButNotBody: a 304 changes what a response says, and not its bytes (RFC 9111, section 3.2).
+func TestNotModifiedUpdatesHeadersButNotBody(t *testing.T) {
 	e := stored(t, bare, exchange(200, "Cache-Control: max-age=60", "Etag: \"a\"", "X-A: old", "X-B: old", "Content-Encoding: gzip", "Age: 10", "Cache-Tag: t", "Perigee-Cdn-Cache-Control: max-age=90"))
 	x := exchange(304, "X-A: new", "Content-Encoding: br", "Content-Length: 7", "Etag: W/\"b\"")
 	x.Asked = epoch.Add(time.Hour)
@@ -241,8 +241,8 @@ func TestFreshen(t *testing.T) {
 	}
 }
 
-// TestEnds: what was purged or changed is gone, also if it was being fetched then.
-func TestEnds(t *testing.T) {
+// TestInvalidationRemovesStoredAndInFlightEntries: what was purged or changed is gone, also if it was being fetched then.
+func TestInvalidationRemovesStoredAndInFlightEntries(t *testing.T) {
 	ends := map[string]struct {
 		end   func(*Cache, time.Time)
 		match bool
@@ -284,8 +284,8 @@ func TestEnds(t *testing.T) {
 	}
 }
 
-// TestBounded: the store keeps to its size, and what is asked for again and again stays.
-func TestBounded(t *testing.T) {
+// TestSizeIsBoundedAndPopularEntriesStay: the store keeps to its size, and what is asked for again and again stays.
+func TestSizeIsBoundedAndPopularEntriesStay(t *testing.T) {
 	c := New(1 << 20)
 	popular := stored(t, bare, exchange(200, "Cache-Control: max-age=60"))
 	c.Store(key, popular)

@@ -20,8 +20,8 @@ type pieces struct {
 func (p pieces) Write(b []byte) (int, error)      { p.next <- string(b); return len(b), nil }
 func (p pieces) SetWriteDeadline(time.Time) error { return nil }
 
-// TestGather writes while a piece is on its way: what was written then is the next one.
-func TestGather(t *testing.T) {
+// TestBatchWriterCoalescesPendingWrites writes while a piece is on its way: what was written then is the next one.
+func TestBatchWriterCoalescesPendingWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to := pieces{next: make(chan string)}
 		g := newBatchWriter(to, time.Minute)
@@ -44,8 +44,8 @@ func TestGather(t *testing.T) {
 	})
 }
 
-// TestGatherHoldsLittle writes much to a client that takes nothing: it waits, and ends with the stall timeout.
-func TestGatherHoldsLittle(t *testing.T) {
+// TestBatchWriterBoundsBufferAndTimesOut writes much to a client that takes nothing: it waits, and ends with the stall timeout.
+func TestBatchWriterBoundsBufferAndTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		defer far.Close()
@@ -61,8 +61,8 @@ func TestGatherHoldsLittle(t *testing.T) {
 	})
 }
 
-// TestGatherAll writes more than may wait, to a client that takes it a little at a time.
-func TestGatherAll(t *testing.T) {
+// TestBatchWriterDeliversAllToSlowReader writes more than may wait, to a client that takes it a little at a time.
+func TestBatchWriterDeliversAllToSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		g := newBatchWriter(near, time.Minute)
@@ -87,8 +87,8 @@ func TestGatherAll(t *testing.T) {
 	})
 }
 
-// TestGatherFails ends a connection whose client is to have nothing more, and takes nothing.
-func TestGatherFails(t *testing.T) {
+// TestBatchWriterFailAbortsPendingWrites ends a connection whose client is to have nothing more, and takes nothing.
+func TestBatchWriterFailAbortsPendingWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		defer far.Close()

@@ -28,8 +28,8 @@ func (c *endless) Read(p []byte) (int, error) {
 	return 1, nil
 }
 
-// TestEndlessHello: no more is read of what does not become a ClientHello than one may have.
-func TestEndlessHello(t *testing.T) {
+// TestReadHelloStopsAtSizeLimit: no more is read of what does not become a ClientHello than one may have.
+func TestReadHelloStopsAtSizeLimit(t *testing.T) {
 	c := &endless{}
 	if _, read, ok, err := ReadHello(c); ok || !errors.Is(err, errClientHelloTooLarge) || len(read) > maxClientHelloBytes {
 		t.Errorf("read %d bytes, %v, %v", len(read), ok, err)

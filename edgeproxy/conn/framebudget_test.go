@@ -7,8 +7,8 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// TestTollComesBack waits: the rate is for those that ask little and ping now and then.
-func TestTollComesBack(t *testing.T) {
+// TestFrameBudgetRefillsOverTime waits: the rate is for those that ask little and ping now and then.
+func TestFrameBudgetRefillsOverTime(t *testing.T) {
 	var l FrameBudget
 	l.init(time.Now().Add(-2 * time.Second))
 	equal(t, "all at once", l.spend(frameBudgetBurst), true)
@@ -21,8 +21,8 @@ func TestTollComesBack(t *testing.T) {
 	(*FrameBudget)(nil).Refund(1)
 }
 
-// TestFrameWalk reads frames in pieces of every size.
-func TestFrameWalk(t *testing.T) {
+// TestFrameScannerHandlesAnyChunkSize reads frames in pieces of every size.
+func TestFrameScannerHandlesAnyChunkSize(t *testing.T) {
 	stream := "\x00\x00\x02\x00\x01\x00\x00\x00\x01ab" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x08\x06\x00\x00\x00\x00\x0012345678"
 	for size := 1; size <= len(stream); size++ {
 		var w frameScanner

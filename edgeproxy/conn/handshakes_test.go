@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-// TestHandshakesEnd counts a handshake no more when its context has ended.
-func TestHandshakesEnd(t *testing.T) {
+// TestHandshakeSlotIsFreedWhenContextEnds counts a handshake no more when its context has ended.
+func TestHandshakeSlotIsFreedWhenContextEnds(t *testing.T) {
 	h := NewHandshakes()
 	client := &quic.ClientInfo{RemoteAddr: &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}}
 	for _, proven := range []bool{false, true} {

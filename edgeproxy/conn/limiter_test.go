@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestClientOf(t *testing.T) {
+func TestClientOfGroupsIPv6ByPrefix(t *testing.T) {
 	for _, c := range []struct {
 		a, b string
 		same bool
@@ -21,7 +21,7 @@ func TestClientOf(t *testing.T) {
 	}
 }
 
-func TestConnsFor(t *testing.T) {
+func TestConnectionLimitIsCappedByFileLimit(t *testing.T) {
 	for _, c := range []struct {
 		files uint64
 		most  int

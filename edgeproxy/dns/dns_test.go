@@ -138,7 +138,7 @@ func ends(m *dns.Msg) (out []string) {
 	return out
 }
 
-func TestNearest(t *testing.T) {
+func TestAnswersWithNearestGateways(t *testing.T) {
 	s := start(t, world(nil), nil)
 	for _, c := range []struct {
 		what, name, client string
@@ -167,8 +167,8 @@ func TestNearest(t *testing.T) {
 	}
 }
 
-// TestOutOfService: a node is not named from the moment the View says that it drains, died or was revoked.
-func TestOutOfService(t *testing.T) {
+// TestOmitsDrainingDeadAndRevokedGateways: a node is not named from the moment the View says that it drains, died or was revoked.
+func TestOmitsDrainingDeadAndRevokedGateways(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		change func(n map[perigee.NodeID]*perigee.Peer)
@@ -199,9 +199,9 @@ func TestOutOfService(t *testing.T) {
 	}
 }
 
-// TestServersInTheZone: a name server's name may be in the zone that it serves. It leads to the node that answers, and
+// TestResolvesNameServersInsideZone: a name server's name may be in the zone that it serves. It leads to the node that answers, and
 // not to the end of all questions.
-func TestServersInTheZone(t *testing.T) {
+func TestResolvesNameServersInsideZone(t *testing.T) {
 	s := start(t, world(nil), func(conf *Config) { conf.Servers = []string{"ns1.fn.example.com", "ns2.fn.example.com"} })
 	for qtype, want := range map[uint16]string{dns.TypeA: "[4]", dns.TypeAAAA: "[]", dns.TypeMX: "[]"} {
 		m := ask(t, s, "udp", question("ns2.fn.example.com", qtype, ""))
@@ -211,7 +211,7 @@ func TestServersInTheZone(t *testing.T) {
 	}
 }
 
-func TestOtherQuestions(t *testing.T) {
+func TestUnusualQueriesGetCorrectResponseCodes(t *testing.T) {
 	s := start(t, world(nil), nil)
 	odd := func(change func(*dns.Msg)) *dns.Msg {
 		m := question("hello.fn.example.com", dns.TypeA, "198.51.100.0/24")
@@ -254,8 +254,8 @@ func TestOtherQuestions(t *testing.T) {
 	}
 }
 
-// TestMeasured: what gateways measured counts before the map; others keep their distances, seen from there.
-func TestMeasured(t *testing.T) {
+// TestMeasuredLatencyOverridesDistance: what gateways measured counts before the map; others keep their distances, seen from there.
+func TestMeasuredLatencyOverridesDistance(t *testing.T) {
 	const client = "198.51.100.0/24" // near Frankfurt
 	for _, c := range []struct {
 		what     string
@@ -283,8 +283,8 @@ func TestMeasured(t *testing.T) {
 	}
 }
 
-// TestScope: the answer says for which networks it holds, so that a cache does not give it to others.
-func TestScope(t *testing.T) {
+// TestClientSubnetScopeIsSetInAnswers: the answer says for which networks it holds, so that a cache does not give it to others.
+func TestClientSubnetScopeIsSetInAnswers(t *testing.T) {
 	s := start(t, world(nil), nil)
 	for client, want := range map[string]uint8{"198.51.100.0/24": 24, "198.51.100.7/32": 24, "198.51.0.0/16": 16, "2001:db8:1:2::/64": 48} {
 		m := ask(t, s, "udp", question("hello.fn.example.com", dns.TypeA, client))
@@ -299,8 +299,8 @@ func TestScope(t *testing.T) {
 	}
 }
 
-// TestFlood: more questions of one network than the rate get no answers over UDP but are told to use TCP; others are served.
-func TestFlood(t *testing.T) {
+// TestRateLimitSendsFloodingNetworkToTCP: more questions of one network than the rate get no answers over UDP but are told to use TCP; others are served.
+func TestRateLimitSendsFloodingNetworkToTCP(t *testing.T) {
 	l := newResponseRateLimiter(100)
 	now := time.Now()
 	count := map[rateLimitAction]int{}

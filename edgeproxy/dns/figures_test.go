@@ -18,10 +18,10 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 )
 
-// TestRealPrefixes asks for clients in real networks, those of the embedded table, as resolvers do, with a
+// TestRealPrefixesResolveToNearestRegion asks for clients in real networks, those of the embedded table, as resolvers do, with a
 // gateway in every region of the catalogue, and holds the answers against the distances on the map: with
 // PERIGEE_FIGURES for all networks, else for some. With a residency no answer may leave it.
-func TestRealPrefixes(t *testing.T) {
+func TestRealPrefixesResolveToNearestRegion(t *testing.T) {
 	figures := os.Getenv("PERIGEE_FIGURES") != ""
 	prefixes := embedded(t)
 	rng := rand.New(rand.NewPCG(1, 2))

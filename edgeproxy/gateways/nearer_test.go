@@ -25,8 +25,8 @@ func view() *perigee.View {
 	}
 }
 
-// TestNearer: a client of Washington's gateway is offered one in Europe only if it is much nearer, for certain.
-func TestNearer(t *testing.T) {
+// TestNearerGatewayIsOfferedOnlyIfClearlyNearer: a client of Washington's gateway is offered one in Europe only if it is much nearer, for certain.
+func TestNearerGatewayIsOfferedOnlyIfClearlyNearer(t *testing.T) {
 	at := func(lat, lon, radius float64, source string) geo.Place {
 		return geo.Place{Point: &perigee.Point{Lat: lat, Lon: lon}, RadiusKm: radius, Source: source}
 	}
@@ -65,9 +65,9 @@ func TestNearer(t *testing.T) {
 	}
 }
 
-// TestOnlyInService: neither named nor offered is a gateway that goes, is gone, is revoked, takes no clients, or lies
+// TestOnlyEligibleGatewaysAreOffered: neither named nor offered is a gateway that goes, is gone, is revoked, takes no clients, or lies
 // outside the residency of the host.
-func TestOnlyInService(t *testing.T) {
+func TestOnlyEligibleGatewaysAreOffered(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		change func(v *perigee.View, p *perigee.Peer)

@@ -45,7 +45,7 @@ func (l *lines) take() string {
 	return l.buf.String()
 }
 
-func TestLocate(t *testing.T) {
+func TestLocateUsesCityDatabase(t *testing.T) {
 	for _, name := range []string{"GeoLite2-City-Test.mmdb", "GeoIP2-City-Test.mmdb"} {
 		l := New(Config{Databases: []string{testDatabase(t, name)}, Logger: slog.New(slog.DiscardHandler)})
 		for _, want := range []struct {
@@ -72,7 +72,7 @@ func TestLocate(t *testing.T) {
 	}
 }
 
-func TestCountryDatabase(t *testing.T) {
+func TestCountryDatabaseLocatesAtCountryCentre(t *testing.T) {
 	l := New(Config{Databases: []string{testDatabase(t, "GeoLite2-Country-Test.mmdb")}, Logger: slog.New(slog.DiscardHandler)})
 	got := l.Locate(netip.MustParseAddr("89.160.20.112"))
 	if got.Country != "SE" || got.Source != SourceCountry || got.Point == nil {
@@ -80,8 +80,8 @@ func TestCountryDatabase(t *testing.T) {
 	}
 }
 
-// TestFallback needs no database: the table of countries is in the binary.
-func TestFallback(t *testing.T) {
+// TestFallsBackToEmbeddedCountryTable needs no database: the table of countries is in the binary.
+func TestFallsBackToEmbeddedCountryTable(t *testing.T) {
 	l := New(Config{})
 	for addr, country := range map[string]string{
 		"8.8.8.8": "US", "193.0.6.139": "NL", "2001:67c:2e8::1": "NL", "200.160.2.3": "BR", "133.11.0.1": "JP",
@@ -100,8 +100,8 @@ func TestFallback(t *testing.T) {
 	}
 }
 
-// TestGroups: a client in a country belongs to the same groups as a region there.
-func TestGroups(t *testing.T) {
+// TestCountryGroupsMatchRegionGroups: a client in a country belongs to the same groups as a region there.
+func TestCountryGroupsMatchRegionGroups(t *testing.T) {
 	for _, r := range perigee.BuiltinRegions().All() {
 		if got := Groups(r.Country); !slices.Equal(got, r.Groups) {
 			t.Errorf("country %s has the groups %q, region %s there has %q", r.Country, got, r.Code, r.Groups)
@@ -112,7 +112,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-func TestEveryCountryHasAPlace(t *testing.T) {
+func TestEveryCountryHasCoordinates(t *testing.T) {
 	for code, c := range countries() {
 		if len(code) != 2 || code != strings.ToUpper(code) || validPoint(c.point.Lat, c.point.Lon) == nil {
 			t.Errorf("country %q is at %v", code, c.point)
@@ -123,8 +123,8 @@ func TestEveryCountryHasAPlace(t *testing.T) {
 	}
 }
 
-// TestFlatDatabase opens a database of a type that no reader knows by name, with country_code at the top of its records.
-func TestFlatDatabase(t *testing.T) {
+// TestReadsDatabaseWithTopLevelCountryCode opens a database of a type that no reader knows by name, with country_code at the top of its records.
+func TestReadsDatabaseWithTopLevelCountryCode(t *testing.T) {
 	raw, err := gunzip(embeddedCountryDBGzip)
 	if err != nil {
 		t.Fatal(err)
@@ -138,8 +138,8 @@ func TestFlatDatabase(t *testing.T) {
 	}
 }
 
-// TestReload replaces a database while it is in use: by rename, by something that is none, in place, and not at all.
-func TestReload(t *testing.T) {
+// TestReloadsChangedDatabaseAndKeepsLastGood replaces a database while it is in use: by rename, by something that is none, in place, and not at all.
+func TestReloadsChangedDatabaseAndKeepsLastGood(t *testing.T) {
 	good, err := os.ReadFile(testDatabase(t, "GeoLite2-City-Test.mmdb"))
 	if err != nil {
 		t.Fatal(err)
@@ -199,8 +199,8 @@ func TestReload(t *testing.T) {
 	})
 }
 
-// TestDamaged flips bytes of a database. It is refused or answers; it never panics.
-func TestDamaged(t *testing.T) {
+// TestCorruptDatabaseNeverPanics flips bytes of a database. It is refused or answers; it never panics.
+func TestCorruptDatabaseNeverPanics(t *testing.T) {
 	good, err := os.ReadFile(testDatabase(t, "GeoLite2-City-Test.mmdb"))
 	if err != nil {
 		t.Fatal(err)
@@ -223,8 +223,8 @@ func TestDamaged(t *testing.T) {
 	}
 }
 
-// TestClient: the region is of the catalogue that is asked for, also when another was asked for before.
-func TestClient(t *testing.T) {
+// TestClientRegionComesFromGivenCatalogue: the region is of the catalogue that is asked for, also when another was asked for before.
+func TestClientRegionComesFromGivenCatalogue(t *testing.T) {
 	l := New(Config{})
 	amsterdam := netip.MustParseAddr("193.0.6.139")
 	few := perigee.NewRegions([]perigee.RegionInfo{{Code: "home", Country: "NL", Point: perigee.Point{Lat: 52, Lon: 5}}})

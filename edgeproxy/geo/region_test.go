@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestRegion(t *testing.T) {
+func TestPlaceMapsToNearestSuitableRegion(t *testing.T) {
 	catalogue := perigee.BuiltinRegions()
 	for _, c := range []struct {
 		what, country string
@@ -43,8 +43,8 @@ func catalogueGroup(c *perigee.Regions, code perigee.Region, group string) bool 
 	return false
 }
 
-// TestRegionKeepsGroups: wherever a client is, the region that it counts as is in the client's groups and no others.
-func TestRegionKeepsGroups(t *testing.T) {
+// TestClientRegionHasSameGroupsAsCountry: wherever a client is, the region that it counts as is in the client's groups and no others.
+func TestClientRegionHasSameGroupsAsCountry(t *testing.T) {
 	catalogue := perigee.BuiltinRegions()
 	for code, c := range countries() {
 		region, ok := Place{Country: code, Point: &c.point}.Region(catalogue)

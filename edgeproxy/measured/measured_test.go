@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestTable(t *testing.T) {
+func TestTableReportsRTTPerNetworkAfterEnoughSamples(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	tab := New()
 	addr := netip.MustParseAddr
@@ -42,8 +42,8 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestBounded: a flood from many networks neither grows the table nor pushes out who comes often.
-func TestBounded(t *testing.T) {
+// TestTableIsBoundedAndKeepsFrequentNetworks: a flood from many networks neither grows the table nor pushes out who comes often.
+func TestTableIsBoundedAndKeepsFrequentNetworks(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	tab := New()
 	regular := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{198, 18, byte(i), 1}) }
