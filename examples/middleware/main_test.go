@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestProtect(t *testing.T) {
+func TestRequireAPIKeyRejectsUnknownKeys(t *testing.T) {
 	t.Setenv("KEYS", "00 2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b") // the digest of "secret"
 	var got *http.Request
 	h := requireAPIKey(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }))

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestEvents(t *testing.T) {
+func TestStreamsRequestedNumberOfEvents(t *testing.T) {
 	eventInterval = time.Millisecond
 	for path, want := range map[string]int{"/": 10, "/?n=3": 3, "/?n=1000": 10, "/?n=x": 10} {
 		w := httptest.NewRecorder()

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestRepository(t *testing.T) {
+func TestFetchesRepositoryFromUpstreamAPI(t *testing.T) {
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/repos/golang/go" {
 			http.NotFound(w, r)
