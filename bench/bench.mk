@@ -88,7 +88,7 @@ bench-cluster: bin/perigee ## convergence and lost writes in simulated and real 
 	$(call benchmark,survive)
 	$(call benchmark,poison)
 	$(call benchmark,lab) -only converge,heal,bundle,join,hundred,detect
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestFalseDeaths|TestDetect|TestManyMembers)$$' -v ./gossip | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestSlowNodeAndPacketLossCauseNoFalseDeaths|TestKilledNodesAreDetectedQuickly|TestManyNodesJoinThroughOneSeed)$$' -v ./gossip | $(FIGURES)
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestIdleBytes|TestRevokedWrites)$$' -v ./node ./node/control | $(FIGURES)
 
 .PHONY: bench-scale

@@ -63,8 +63,8 @@ func ruleOf(s *recordSet, f *reducedState, raw []byte, w *world) Rule {
 	return ""
 }
 
-// TestRights has one case for each kind of record and each kind of author.
-func TestRights(t *testing.T) {
+// TestPermissionsByRecordKindAndAuthor has one case for each kind of record and each kind of author.
+func TestPermissionsByRecordKindAndAuthor(t *testing.T) {
 	w := newWorld(t)
 	base := slices.Concat(
 		w.person("operator 2", record.TokenOperator, record.Scope{}),
@@ -180,8 +180,8 @@ func TestRights(t *testing.T) {
 	})
 }
 
-// TestRedeem has one case for each condition of a redemption.
-func TestRedeem(t *testing.T) {
+// TestTokenRedemptionChecksEveryCondition has one case for each condition of a redemption.
+func TestTokenRedemptionChecksEveryCondition(t *testing.T) {
 	w := newWorld(t)
 	tok := w.token("tok", record.TokenNode)
 	person := w.token("ptok", record.TokenDeploy)
@@ -295,7 +295,7 @@ func TestRedeem(t *testing.T) {
 	})
 }
 
-func TestRevoke(t *testing.T) {
+func TestRevocationVoidsOnlyLaterRecords(t *testing.T) {
 	w := newWorld(t)
 	people := slices.Concat(w.person("op2", record.TokenOperator, record.Scope{}), w.person("dep", record.TokenDeploy, record.Scope{}))
 	rev, ptr := w.deploy("dep", manifest("before"))
@@ -333,8 +333,8 @@ func TestRevoke(t *testing.T) {
 	})
 }
 
-// TestVoidRedemption gives keys redemptions without effect: what they sign is kept and means nothing.
-func TestVoidRedemption(t *testing.T) {
+// TestInvalidRedemptionGrantsNoPermissions gives keys redemptions without effect: what they sign is kept and means nothing.
+func TestInvalidRedemptionGrantsNoPermissions(t *testing.T) {
 	w := newWorld(t)
 	tok := w.token("tok", record.TokenOperator)
 	first, second := w.redeem("tok", "first"), w.redeem("tok", "second")
@@ -375,8 +375,8 @@ func TestVoidRedemption(t *testing.T) {
 	}
 }
 
-// TestRefusalTexts keeps the words by which a person learns what to do.
-func TestRefusalTexts(t *testing.T) {
+// TestRefusalMessageExplainsKeyScope keeps the words by which a person learns what to do.
+func TestRefusalMessageExplainsKeyScope(t *testing.T) {
 	w := newWorld(t)
 	people := w.person("narrow", record.TokenDeploy, record.Scope{Functions: []string{"hello*", "api"}})
 	raw := w.sign("narrow", nil, &record.Pointer{Function: "other"})

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestSigners: a chain that was verified is remembered for as long as all its certificates hold, and under its own root.
-func TestSigners(t *testing.T) {
+// TestSignerCacheRespectsExpiryAndRoot: a chain that was verified is remembered for as long as all its certificates hold, and under its own root.
+func TestSignerCacheRespectsExpiryAndRoot(t *testing.T) {
 	w := newWorld(t)
 	s := &signerCache{}
 	chain := w.chain(signerClaims("fra-1"))

@@ -11,9 +11,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestBadClock: of two nodes with different clocks neither takes anything but revocations, and both say which clocks differ. Of
+// TestSkewedClockBlocksAllButRevocations: of two nodes with different clocks neither takes anything but revocations, and both say which clocks differ. Of
 // three it is known who is wrong.
-func TestBadClock(t *testing.T) {
+func TestSkewedClockBlocksAllButRevocations(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	region := func(code perigee.Region) error {
@@ -41,9 +41,9 @@ func TestBadClock(t *testing.T) {
 	}
 }
 
-// TestClockWasAhead: a cluster is made while the clock of its machine is a year ahead, or writes while it is hours ahead. Once it is right, all
+// TestRecoversAfterFastClockIsCorrected: a cluster is made while the clock of its machine is a year ahead, or writes while it is hours ahead. Once it is right, all
 // is taken at once, also by a node that joins then.
-func TestClockWasAhead(t *testing.T) {
+func TestRecoversAfterFastClockIsCorrected(t *testing.T) {
 	for name, write := range map[string]bool{"when it was made": false, "when somebody deployed": true} {
 		t.Run(name, func(t *testing.T) {
 			var was *world
@@ -88,8 +88,8 @@ func TestClockWasAhead(t *testing.T) {
 	}
 }
 
-// TestReadingBindsNobody: somebody asked for the time while the clock was ahead, and wrote nothing.
-func TestReadingBindsNobody(t *testing.T) {
+// TestReadingFastClockDoesNotAdvanceHLC: somebody asked for the time while the clock was ahead, and wrote nothing.
+func TestReadingFastClockDoesNotAdvanceHLC(t *testing.T) {
 	now := time.Now()
 	c := &hybridClock{}
 	c.observe(record.HLCAt(now))
@@ -103,9 +103,9 @@ func TestReadingBindsNobody(t *testing.T) {
 	}
 }
 
-// TestOldDeployStaysOld: a node deploys while its clock is hours ahead, before anybody could tell. Who deploys next, at another node,
+// TestLaterDeployReplacesFutureDatedDeploy: a node deploys while its clock is hours ahead, before anybody could tell. Who deploys next, at another node,
 // replaces that, for good.
-func TestOldDeployStaysOld(t *testing.T) {
+func TestLaterDeployReplacesFutureDatedDeploy(t *testing.T) {
 	w := newWorld(t)
 	now := time.Now()
 	core := func(id perigee.NodeID) *Core {
@@ -147,8 +147,8 @@ func TestOldDeployStaysOld(t *testing.T) {
 	}
 }
 
-// TestClockAwaited: after a start a submission waits until the node has read a peer's clock, or for a moment in vain.
-func TestClockAwaited(t *testing.T) {
+// TestSubmitAfterStartWaitsForPeerClock: after a start a submission waits until the node has read a peer's clock, or for a moment in vain.
+func TestSubmitAfterStartWaitsForPeerClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.node("fra-1", "fra")

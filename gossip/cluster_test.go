@@ -80,7 +80,7 @@ func hasFunction(name string, nodes ...*testNode) bool {
 	return true
 }
 
-func TestConverge(t *testing.T) {
+func TestClusterConvergesOnMembersAndRecords(t *testing.T) {
 	for _, size := range []int{2, 3, 10} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -119,8 +119,8 @@ func TestConverge(t *testing.T) {
 	}
 }
 
-// TestRows changes what a node says and looks at it from another.
-func TestRows(t *testing.T) {
+// TestNodeStatusReachesPeers changes what a node says and looks at it from another.
+func TestNodeStatusReachesPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(3)
@@ -147,8 +147,8 @@ func TestRows(t *testing.T) {
 	})
 }
 
-// TestWatch counts Views and signals.
-func TestWatch(t *testing.T) {
+// TestWatchCoalescesViewUpdates counts Views and signals.
+func TestWatchCoalescesViewUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := w.node("fra-1", "fra")
@@ -184,8 +184,8 @@ func TestWatch(t *testing.T) {
 	})
 }
 
-// TestDeath kills a node without a word, and starts it again at another address.
-func TestDeath(t *testing.T) {
+// TestKilledNodeIsDetectedAndRejoinsAtNewAddress kills a node without a word, and starts it again at another address.
+func TestKilledNodeIsDetectedAndRejoinsAtNewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(5)
@@ -214,8 +214,8 @@ func TestDeath(t *testing.T) {
 	})
 }
 
-// TestForgotten looks at a dead node for longer than it is shown.
-func TestForgotten(t *testing.T) {
+// TestDeadNodeIsEventuallyForgotten looks at a dead node for longer than it is shown.
+func TestDeadNodeIsEventuallyForgotten(t *testing.T) {
 	alone(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -242,8 +242,8 @@ func TestForgotten(t *testing.T) {
 	})
 }
 
-// TestLeave says goodbye, and comes back.
-func TestLeave(t *testing.T) {
+// TestNodeLeavesGracefullyAndRejoins says goodbye, and comes back.
+func TestNodeLeavesGracefullyAndRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(4)
@@ -273,8 +273,8 @@ func TestLeave(t *testing.T) {
 	})
 }
 
-// TestPartition cuts a cluster in two; both sides go on, and agree when it heals.
-func TestPartition(t *testing.T) {
+// TestPartitionedSidesConvergeAfterHealing cuts a cluster in two; both sides go on, and agree when it heals.
+func TestPartitionedSidesConvergeAfterHealing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(8)
@@ -331,9 +331,9 @@ func TestPartition(t *testing.T) {
 	})
 }
 
-// TestFlapping cuts and heals at random, with packet loss, while people deploy. Nothing that was
+// TestFlappingNetworkLosesNoAcknowledgedRecord cuts and heals at random, with packet loss, while people deploy. Nothing that was
 // acknowledged may be missing anywhere in the end.
-func TestFlapping(t *testing.T) {
+func TestFlappingNetworkLosesNoAcknowledgedRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(6)
@@ -367,8 +367,8 @@ func TestFlapping(t *testing.T) {
 	})
 }
 
-// TestFreshNode joins an empty node to a cluster that has much, and one whose seeds are all dead.
-func TestFreshNode(t *testing.T) {
+// TestFreshNodeSyncsAndRejoinsWithoutSeeds joins an empty node to a cluster that has much, and one whose seeds are all dead.
+func TestFreshNodeSyncsAndRejoinsWithoutSeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(2)
@@ -406,8 +406,8 @@ func TestFreshNode(t *testing.T) {
 	})
 }
 
-// TestAlone submits to a node whose peers are all gone, and to a node whose peers can't store.
-func TestAlone(t *testing.T) {
+// TestSubmitSucceedsWithoutUsablePeers submits to a node whose peers are all gone, and to a node whose peers can't store.
+func TestSubmitSucceedsWithoutUsablePeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(2)
@@ -444,8 +444,8 @@ func TestAlone(t *testing.T) {
 	})
 }
 
-// TestRevokedNode revokes a member: it is dropped everywhere, and what it sends is refused.
-func TestRevokedNode(t *testing.T) {
+// TestRevokedNodeIsDroppedAndRefused revokes a member: it is dropped everywhere, and what it sends is refused.
+func TestRevokedNodeIsDroppedAndRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(4)
@@ -472,9 +472,9 @@ func TestRevokedNode(t *testing.T) {
 	})
 }
 
-// TestNoMembership runs nodes whose membership keys differ: they can't prove that they live by
+// TestRecordsReplicateWithoutSWIMMembership runs nodes whose membership keys differ: they can't prove that they live by
 // packets, but state still flows, and they are suspected, not dead.
-func TestNoMembership(t *testing.T) {
+func TestRecordsReplicateWithoutSWIMMembership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.node("fra-1", "fra", seeds(addrOf("syd-1")))
@@ -492,8 +492,8 @@ func TestNoMembership(t *testing.T) {
 	})
 }
 
-// TestManyMembers has many nodes join at once through one seed.
-func TestManyMembers(t *testing.T) {
+// TestManyNodesJoinThroughOneSeed has many nodes join at once through one seed.
+func TestManyNodesJoinThroughOneSeed(t *testing.T) {
 	size := 25
 	if figures {
 		size = 100

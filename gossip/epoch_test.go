@@ -32,9 +32,9 @@ func (w *world) joined(token, key string, id perigee.NodeID) [][]byte {
 	return [][]byte{w.token(token, record.TokenNode), w.redeem(token, key, func(r *record.Redeem) { r.Node = id })}
 }
 
-// TestEpoch: what a cluster had before it was restored counts after it, as far as the backup goes: what people
+// TestRestoreKeepsUserRecordsButNotNodesOrTokens: what a cluster had before it was restored counts after it, as far as the backup goes: what people
 // signed does, and no node, no token that nobody had used, and nothing that was sealed.
-func TestEpoch(t *testing.T) {
+func TestRestoreKeepsUserRecordsButNotNodesOrTokens(t *testing.T) {
 	w := newWorld(t)
 	var past [][]byte
 	past = append(past, w.person("deployer", record.TokenDeploy, record.Scope{})...)
@@ -101,8 +101,8 @@ func TestEpoch(t *testing.T) {
 	}
 }
 
-// TestPast: a node that starts with what Continue wrote has the functions of the backup, and its signed snapshot.
-func TestPast(t *testing.T) {
+// TestRestoredNodeStartsWithBackupFunctions: a node that starts with what Continue wrote has the functions of the backup, and its signed snapshot.
+func TestRestoredNodeStartsWithBackupFunctions(t *testing.T) {
 	w := newWorld(t)
 	records := append([][]byte{w.genesis}, w.person("deployer", record.TokenDeploy, record.Scope{})...)
 	revision, pointer := w.deploy("deployer", manifest("hello"))

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestFreeze has another process take over the directory: the one before stores nothing any more and says so, and
+// TestFreezeStopsWritesAndKeepsAcknowledgedRecords has another process take over the directory: the one before stores nothing any more and says so, and
 // everything that it acknowledged is there for the next.
-func TestFreeze(t *testing.T) {
+func TestFreezeStopsWritesAndKeepsAcknowledgedRecords(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("before"))
@@ -50,9 +50,9 @@ func stateLog(t *testing.T, n *testNode) []byte {
 	return b
 }
 
-// TestHushed has a process take over that has loaded nothing yet: the others go on with what the one before said, which
+// TestNewProcessWithholdsStatusUntilReady has a process take over that has loaded nothing yet: the others go on with what the one before said, which
 // still serves, until the new one speaks.
-func TestHushed(t *testing.T) {
+func TestNewProcessWithholdsStatusUntilReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(2)
@@ -80,8 +80,8 @@ func TestHushed(t *testing.T) {
 	})
 }
 
-// TestEnd ends nodes, and has them leave nothing that the next start must verify.
-func TestEnd(t *testing.T) {
+// TestShutdownLeavesNoRecordsToVerify ends nodes, and has them leave nothing that the next start must verify.
+func TestShutdownLeavesNoRecordsToVerify(t *testing.T) {
 	w := newWorld(t)
 	for name, end := range map[string]func(n *testNode){
 		"Run":    func(n *testNode) { n.start(); n.stop(t) },

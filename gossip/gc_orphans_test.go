@@ -20,9 +20,9 @@ func (w *world) preview(t *testing.T, n *testNode, name string) {
 	n.submit(t, w.sign("operator", n.Heads(name), &record.Pointer{Function: name, Past: n.Past(name)}))
 }
 
-// TestEnded: of a function that was removed the removal is left, and of a host that nobody serves no certificate that has
+// TestOrphanedRecordsAreCollected: of a function that was removed the removal is left, and of a host that nobody serves no certificate that has
 // expired long ago. What may still mean something stays.
-func TestEnded(t *testing.T) {
+func TestOrphanedRecordsAreCollected(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.core.records.collectOrphans = true
@@ -49,8 +49,8 @@ func TestEnded(t *testing.T) {
 	}
 }
 
-// TestEndedElsewhere: a function that one side of a partition removed and the other deployed anew has its secrets.
-func TestEndedElsewhere(t *testing.T) {
+// TestRedeployAcrossPartitionKeepsSecrets: a function that one side of a partition removed and the other deployed anew has its secrets.
+func TestRedeployAcrossPartitionKeepsSecrets(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
 	a.core.records.collectOrphans, b.core.records.collectOrphans = true, true
@@ -78,9 +78,9 @@ func TestEndedElsewhere(t *testing.T) {
 	}
 }
 
-// TestEndedBesideOld: while a node of an earlier release is there, all keep what it keeps, and send nothing again and
+// TestOrphanCollectionWaitsForOldNodes: while a node of an earlier release is there, all keep what it keeps, and send nothing again and
 // again. When it is upgraded, all let go of it.
-func TestEndedBesideOld(t *testing.T) {
+func TestOrphanCollectionWaitsForOldNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(3)

@@ -129,9 +129,9 @@ func meant(f *reducedState) string {
 	return s.String()
 }
 
-// TestCollected has nodes that meet rarely, some of them after a long time: all must hold the same in the end,
+// TestNodesConvergeDespiteGarbageCollection has nodes that meet rarely, some of them after a long time: all must hold the same in the end,
 // and it must mean what all records mean that ever were.
-func TestCollected(t *testing.T) {
+func TestNodesConvergeDespiteGarbageCollection(t *testing.T) {
 	alone(t)
 	gone, records, longest := 0, 0, 0
 	for seed := range uint64(5) {
@@ -180,8 +180,8 @@ func TestCollected(t *testing.T) {
 	}
 }
 
-// TestCollectedLate holds the rule to its law: whoever collects early and whoever collects late have the same.
-func TestCollectedLate(t *testing.T) {
+// TestEarlyAndLateCollectionGiveSameState holds the rule to its law: whoever collects early and whoever collects late have the same.
+func TestEarlyAndLateCollectionGiveSameState(t *testing.T) {
 	alone(t)
 	for seed := range uint64(10) {
 		c := newCrowd(t, seed, 2)
@@ -211,9 +211,9 @@ func (w *world) redeploy(n *testNode, m perigee.Manifest) [][]byte {
 	return [][]byte{rev, w.sign("operator", n.Heads(m.Name), &record.Pointer{Function: m.Name, Revision: record.ID(rev), Past: n.Past(m.Name)})}
 }
 
-// TestBroughtBack has a node come back that was away while a function was deployed many times, and removed:
+// TestReturningNodeCannotResurrectObsoleteRecords has a node come back that was away while a function was deployed many times, and removed:
 // what it brings changes nothing and is not written, but for what it alone had.
-func TestBroughtBack(t *testing.T) {
+func TestReturningNodeCannotResurrectObsoleteRecords(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.log.compactThreshold = 4 << 10
@@ -255,9 +255,9 @@ func TestBroughtBack(t *testing.T) {
 	}
 }
 
-// TestCollectedOnDisk cuts the power while the log is folded again and again: what was acknowledged is there,
+// TestLogCompactionSurvivesPowerCuts cuts the power while the log is folded again and again: what was acknowledged is there,
 // what was removed is not, and the files do not grow with the history.
-func TestCollectedOnDisk(t *testing.T) {
+func TestLogCompactionSurvivesPowerCuts(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
 	for cut := 1; cut < 120; cut += 3 {

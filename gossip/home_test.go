@@ -14,9 +14,9 @@ func (w *world) home(node perigee.NodeID, function string, number uint64) []byte
 	return w.sign(string(node), nil, &record.Home{Function: function, Number: number, Chain: w.chain(perigee.NodeClaims{ID: node, Region: "fra"})})
 }
 
-// TestHomes: the highest number says who is home, and of equal ones the first name, whatever came first. What a node said
+// TestHighestHomeRecordNamesPrimary: the highest number says who is home, and of equal ones the first name, whatever came first. What a node said
 // before is collected.
-func TestHomes(t *testing.T) {
+func TestHighestHomeRecordNamesPrimary(t *testing.T) {
 	w := newWorld(t)
 	old, tie, later, again := w.home("fra-1", "cart", 1), w.home("ams-1", "cart", 1), w.home("mad-1", "cart", 2), w.home("fra-1", "cart", 1)
 	revoked := w.sign("operator", nil, &record.Revoke{Node: "wdc-1"})

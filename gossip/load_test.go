@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestRestart opens the same directory again and again.
-func TestRestart(t *testing.T) {
+// TestStateSurvivesRepeatedRestarts opens the same directory again and again.
+func TestStateSurvivesRepeatedRestarts(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	raws := busy(w)
@@ -39,8 +39,8 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// TestForeign starts nodes in the directory of another cluster.
-func TestForeign(t *testing.T) {
+// TestNewRejectsDirectoryOfAnotherCluster starts nodes in the directory of another cluster.
+func TestNewRejectsDirectoryOfAnotherCluster(t *testing.T) {
 	w, other := newWorld(t), newWorld(t)
 	n := w.node("fra-1", "fra")
 	other.net.ports = map[netip.AddrPort]*port{}
@@ -61,8 +61,8 @@ func TestForeign(t *testing.T) {
 	}
 }
 
-// TestSubmitPowerCuts cuts the power before each step of a node's work with its disk.
-func TestSubmitPowerCuts(t *testing.T) {
+// TestSubmittedRecordsSurvivePowerCuts cuts the power before each step of a node's work with its disk.
+func TestSubmittedRecordsSurvivePowerCuts(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
 	people := w.person("dep", record.TokenDeploy, record.Scope{})
@@ -111,9 +111,9 @@ func TestSubmitPowerCuts(t *testing.T) {
 	}
 }
 
-// TestRot flips bits of a node's log, all over it, and starts it (TestBitFlips flips every bit). It must start, show nothing that
+// TestNodeRecoversFromCorruptLogThroughPeer flips bits of a node's log, all over it, and starts it (TestLogBitFlipLosesAtMostOneRecord flips every bit). It must start, show nothing that
 // nobody signed, and be whole again when the records come from a peer.
-func TestRot(t *testing.T) {
+func TestNodeRecoversFromCorruptLogThroughPeer(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -164,9 +164,9 @@ func TestRot(t *testing.T) {
 	}
 }
 
-// TestLostAuthor rots the record that made an author known, so that what it signed must wait: for as
+// TestRecordsWaitWhileAuthorRecordIsLost rots the record that made an author known, so that what it signed must wait: for as
 // long as it takes, over restarts, and without a peer that has more.
-func TestLostAuthor(t *testing.T) {
+func TestRecordsWaitWhileAuthorRecordIsLost(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	people := w.person("dep", record.TokenDeploy, record.Scope{})
@@ -193,9 +193,9 @@ func TestLostAuthor(t *testing.T) {
 	}
 }
 
-// TestLostAuthorOnFullDisk: the disk fills up when the author is known again. What waited is in the log, counts, and is
+// TestDeferredRecordsSurviveFullDisk: the disk fills up when the author is known again. What waited is in the log, counts, and is
 // there after the log was folded.
-func TestLostAuthorOnFullDisk(t *testing.T) {
+func TestDeferredRecordsSurviveFullDisk(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	people := w.person("dep", record.TokenDeploy, record.Scope{})
@@ -232,8 +232,8 @@ func TestLostAuthorOnFullDisk(t *testing.T) {
 	}
 }
 
-// TestTampered starts nodes whose logs somebody changed with care: the checksums fit.
-func TestTampered(t *testing.T) {
+// TestTamperedLogRecordsHaveNoEffect starts nodes whose logs somebody changed with care: the checksums fit.
+func TestTamperedLogRecordsHaveNoEffect(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("hello"))
@@ -277,9 +277,9 @@ func TestTampered(t *testing.T) {
 	}
 }
 
-// TestSeal starts nodes with snapshots that others wrote: they are read, and every record in them verified.
+// TestOnlyOwnSealedSnapshotSkipsVerification starts nodes with snapshots that others wrote: they are read, and every record in them verified.
 // What the node itself has sealed it believes, which is what makes a start fast.
-func TestSeal(t *testing.T) {
+func TestOnlyOwnSealedSnapshotSkipsVerification(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("hello"))
@@ -308,8 +308,8 @@ func TestSeal(t *testing.T) {
 	}
 }
 
-// TestUnreadable starts a node whose disk can't read a part of its files.
-func TestUnreadable(t *testing.T) {
+// TestNodeStartsDespiteUnreadableFiles starts a node whose disk can't read a part of its files.
+func TestNodeStartsDespiteUnreadableFiles(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("hello"))
@@ -400,8 +400,8 @@ func BenchmarkLogins(b *testing.B) {
 	b.ReportMetric(float64(len(snap)), "bytes")
 }
 
-// TestScrub rots the files of a node that runs: a scrub finds it and writes them anew.
-func TestScrub(t *testing.T) {
+// TestScrubRepairsCorruptFiles rots the files of a node that runs: a scrub finds it and writes them anew.
+func TestScrubRepairsCorruptFiles(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("hello"))

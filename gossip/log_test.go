@@ -46,7 +46,7 @@ func openTest(fsys vfs.FS, dir string, kept *[][]byte) (*recordLog, [][]byte, co
 	return l, got, f.corruption, err
 }
 
-func TestLog(t *testing.T) {
+func TestLogKeepsRecordsAcrossReopen(t *testing.T) {
 	for _, fsys := range []vfs.FS{simdisk.New(), vfs.OS{}} {
 		t.Run(fmt.Sprintf("%T", fsys), func(t *testing.T) {
 			dir := t.TempDir()
@@ -73,7 +73,7 @@ func TestLog(t *testing.T) {
 	}
 }
 
-func TestRealFiles(t *testing.T) {
+func TestLogFileIsPrivateAndRecreatedIfRemoved(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "dir")
 	l, _, _, err := openTest(vfs.OS{}, dir, nil)
 	if err != nil {
@@ -99,9 +99,9 @@ func TestRealFiles(t *testing.T) {
 	}
 }
 
-// TestPowerCuts cuts the power before each step of writing a log, several times, with different
+// TestLogAppendsSurvivePowerCuts cuts the power before each step of writing a log, several times, with different
 // luck about what was not synced. What append had returned must be there afterwards.
-func TestPowerCuts(t *testing.T) {
+func TestLogAppendsSurvivePowerCuts(t *testing.T) {
 	alone(t)
 	all := sampleRecords(12)
 	cuts := 0
@@ -171,9 +171,9 @@ func checkAfterCut(t *testing.T, after *simdisk.Disk, all, acked [][]byte, what 
 	}
 }
 
-// TestBitFlips flips each bit of a small log. It must never yield a record that was not written, nor
+// TestLogBitFlipLosesAtMostOneRecord flips each bit of a small log. It must never yield a record that was not written, nor
 // lose more than the record that was hit, and the log must be whole again after the next append.
-func TestBitFlips(t *testing.T) {
+func TestLogBitFlipLosesAtMostOneRecord(t *testing.T) {
 	all := sampleRecords(5)
 	file := []byte(logMagic)
 	var ends []int
@@ -214,7 +214,7 @@ func TestBitFlips(t *testing.T) {
 	}
 }
 
-func TestScanLog(t *testing.T) {
+func TestScanLogSkipsDamagedRanges(t *testing.T) {
 	all := sampleRecords(3)
 	one, two, three := appendEntry(nil, all[0]), appendEntry(nil, all[1]), appendEntry(nil, all[2])
 	huge := binary.BigEndian.AppendUint32(nil, record.MaxSize+1)
@@ -249,9 +249,9 @@ func TestScanLog(t *testing.T) {
 	}
 }
 
-// TestDiskTrouble lets each kind of step fail in turn. The failed append must leave no trace, and
+// TestFailedLogAppendLeavesNoTrace lets each kind of step fail in turn. The failed append must leave no trace, and
 // the log must work again when the trouble is over.
-func TestDiskTrouble(t *testing.T) {
+func TestFailedLogAppendLeavesNoTrace(t *testing.T) {
 	for _, op := range []string{"append", "write", "sync", "close", "write truncate", "sync truncate", "write sync truncate"} {
 		t.Run(op, func(t *testing.T) {
 			sim := simdisk.New()

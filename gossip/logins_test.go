@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestSettledLogins starts a node with packed logins and one without from the same state. They hold and mean the same,
+// TestArchivedLoginsBehaveLikeUnarchived starts a node with packed logins and one without from the same state. They hold and mean the same,
 // whatever comes later, or late.
-func TestSettledLogins(t *testing.T) {
+func TestArchivedLoginsBehaveLikeUnarchived(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := w.node("fra-1", "fra")
@@ -148,8 +148,8 @@ func holdings(n *testNode) string {
 	return fmt.Sprint(record.ID(b), err, describe(n.View().Desired), string(b))
 }
 
-// TestPacker stores records that are alike, and others.
-func TestPacker(t *testing.T) {
+// TestDeltaEncoderCompressesSimilarRecords stores records that are alike, and others.
+func TestDeltaEncoderCompressesSimilarRecords(t *testing.T) {
 	var p deltaEncoder
 	var places []uint32
 	base := bytes.Repeat([]byte("0123456789"), 30)

@@ -263,7 +263,7 @@ func memberlistConfig(self perigee.NodeID, key []byte, t *memberlistTransport, t
 	c.ProbeTimeout = 500 * time.Millisecond // twice the longest round trip between the published regions
 	// With a multiplier of 1, a 50-node cluster detects a dead node in 3.0 to 4.9 s, compared with 5 to 10 s for 2 and
 	// 7 to 9 s for 3. A node limited to 5% of a CPU, with 10% packet loss elsewhere, caused no false positive in half
-	// an hour (TestDetect, TestFalseDeaths). Small clusters get extra time from deathGracePeriod.
+	// an hour (TestKilledNodesAreDetectedQuickly, TestSlowNodeAndPacketLossCauseNoFalseDeaths). Small clusters get extra time from deathGracePeriod.
 	c.SuspicionMult = 1
 	c.SuspicionMaxTimeoutMult = 2
 	c.GossipInterval = 100 * time.Millisecond // nothing is sent unless there are updates

@@ -21,9 +21,9 @@ func figure(name string, value any) {
 	}
 }
 
-// TestFalseDeaths has one node that gets 5 % of a processor, and loses 10 % of the packets of all
+// TestSlowNodeAndPacketLossCauseNoFalseDeaths has one node that gets 5 % of a processor, and loses 10 % of the packets of all
 // others: nobody may be taken for dead.
-func TestFalseDeaths(t *testing.T) {
+func TestSlowNodeAndPacketLossCauseNoFalseDeaths(t *testing.T) {
 	size, span := 8, 3*time.Minute
 	if figures {
 		size, span = 20, 30*time.Minute
@@ -65,8 +65,8 @@ func TestFalseDeaths(t *testing.T) {
 	})
 }
 
-// TestDetect kills nodes without a word, one after another.
-func TestDetect(t *testing.T) {
+// TestKilledNodesAreDetectedQuickly kills nodes without a word, one after another.
+func TestKilledNodesAreDetectedQuickly(t *testing.T) {
 	size, kills := 12, 3
 	if figures {
 		size, kills = 50, 5

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-func TestPeersFile(t *testing.T) {
+func TestPeersFileRoundTripsAndReadsOldFormat(t *testing.T) {
 	sim := simdisk.New()
 	if got, err := loadPeers(sim, "/s"); err != nil || len(got) != 0 {
 		t.Errorf("no file: %v, %v", got, err)
@@ -85,8 +85,8 @@ func (l *logged) count(text string) int {
 	return strings.Count(l.b.String(), text)
 }
 
-// TestMembers has a node die, the others start again, an operator remove it, and looks at what the others say of it.
-func TestMembers(t *testing.T) {
+// TestMembersRemembersDeadAndRemovedNodes has a node die, the others start again, an operator remove it, and looks at what the others say of it.
+func TestMembersRemembersDeadAndRemovedNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		var log logged
@@ -150,8 +150,8 @@ func TestMembers(t *testing.T) {
 	})
 }
 
-// TestTwin starts a second machine with a copy of a node's directory.
-func TestTwin(t *testing.T) {
+// TestClonedNodeIsDetected starts a second machine with a copy of a node's directory.
+func TestClonedNodeIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(4)

@@ -8,9 +8,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestPlacementKey has one case for each kind of record that a key for placements may try to write, and for
+// TestPlacementKeyCanOnlyChangePlacement has one case for each kind of record that a key for placements may try to write, and for
 // each way in which a pointer could do more than place.
-func TestPlacementKey(t *testing.T) {
+func TestPlacementKeyCanOnlyChangePlacement(t *testing.T) {
 	w := newWorld(t)
 	base := slices.Concat(
 		w.person("deployer", record.TokenDeploy, record.Scope{}),

@@ -20,7 +20,7 @@ func desiredAt(n *testNode, at time.Time) *perigee.Desired {
 	return n.core.Desired()
 }
 
-func TestPreviewExpires(t *testing.T) {
+func TestPreviewExpiresAtDeadline(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.secret("operator", "pr", "DB", "value"), w.secret("operator", "shop", "DB", "value"))
@@ -48,7 +48,7 @@ func TestPreviewExpires(t *testing.T) {
 }
 
 // A node that missed a deploy lets the preview expire, and recovers it with its secrets from a peer.
-func TestPreviewExtendedElsewhere(t *testing.T) {
+func TestPreviewExtendedOnPeerIsRecovered(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
 	w.hlc = max(w.hlc, a.Now(), b.Now())
@@ -68,7 +68,7 @@ func TestPreviewExtendedElsewhere(t *testing.T) {
 	}
 }
 
-func TestPreviewRemoved(t *testing.T) {
+func TestRemovingPreviewDeletesItsSecrets(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.secret("operator", "pr", "DB", "value"))

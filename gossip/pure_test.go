@@ -14,8 +14,8 @@ var coreFiles = []string{
 	"reduce.go", "replicate.go", "nodestatus.go", "sync.go", "merkle.go", "wire.go",
 }
 
-// TestCoreIsPure holds the files of the core against what a pure step function must not do.
-func TestCoreIsPure(t *testing.T) {
+// TestCoreUsesNoIOOrConcurrency holds the files of the core against what a pure step function must not do.
+func TestCoreUsesNoIOOrConcurrency(t *testing.T) {
 	imports := map[string]bool{"context": true, "io": true, "log/slog": true, "net": true, "net/http": true, "os": true, "sync": true, "sync/atomic": true}
 	calls := map[string]bool{
 		"time.Now": true, "time.Since": true, "time.Until": true, "time.After": true, "time.AfterFunc": true, "time.NewTimer": true, "time.NewTicker": true, "time.Sleep": true,

@@ -18,9 +18,9 @@ func breaks(_ *perigee.Desired, functions []string) {
 	}
 }
 
-// TestPoisonedRecord submits a record that breaks every reader to one of four nodes: it is the only one that
+// TestPoisonRecordIsQuarantinedAndNotReplicated submits a record that breaks every reader to one of four nodes: it is the only one that
 // meets it, goes on, says what it is, and starts again.
-func TestPoisonedRecord(t *testing.T) {
+func TestPoisonRecordIsQuarantinedAndNotReplicated(t *testing.T) {
 	w := newWorld(t)
 	nodes := []*testNode{w.node("fra-1", "fra", func(c *Config) { c.Read = breaks })}
 	for _, id := range []perigee.NodeID{"fra-2", "wdc-1", "syd-1"} {
@@ -69,9 +69,9 @@ func TestPoisonedRecord(t *testing.T) {
 
 func hexOf(raw []byte) string { return strings.TrimPrefix(record.ID(raw).String(), "b3:") }
 
-// TestAsideAtStart starts a node whose log has a record that breaks this release, among others in a sealed
+// TestPoisonRecordInLogIsQuarantinedAtStart starts a node whose log has a record that breaks this release, among others in a sealed
 // snapshot, and then a release that can read it.
-func TestAsideAtStart(t *testing.T) {
+func TestPoisonRecordInLogIsQuarantinedAtStart(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	var raws [][]byte
@@ -99,9 +99,9 @@ func TestAsideAtStart(t *testing.T) {
 	}
 }
 
-// TestDeadlyRecord has a record end the process that reads it, which no reader can catch: the second start
+// TestRecordThatKillsProcessIsQuarantined has a record end the process that reads it, which no reader can catch: the second start
 // dies of it too, the third does not read it, and has everything else.
-func TestDeadlyRecord(t *testing.T) {
+func TestRecordThatKillsProcessIsQuarantined(t *testing.T) {
 	w := newWorld(t)
 	var died *simdisk.Disk // as the process that died left it
 	var conf Config

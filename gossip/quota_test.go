@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestFullState: a full state refuses what is new and says what takes the room. It takes what stands in the place of
+// TestFullStateAcceptsOnlyReplacementsAndRemovals: a full state refuses what is new and says what takes the room. It takes what stands in the place of
 // something, nodes that join, revocations and removals.
-func TestFullState(t *testing.T) {
+func TestFullStateAcceptsOnlyReplacementsAndRemovals(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) { c.MaxState = 48 * perigee.KiB })
 	issuer := []perigee.Role{perigee.RoleIssuer}

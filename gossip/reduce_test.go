@@ -48,8 +48,8 @@ func busy(w *world) [][]byte {
 	return raws
 }
 
-// TestOrder folds the same records in many orders: the meaning must be the same, to the byte.
-func TestOrder(t *testing.T) {
+// TestResultIsIndependentOfRecordOrder folds the same records in many orders: the meaning must be the same, to the byte.
+func TestResultIsIndependentOfRecordOrder(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
 	raws := busy(w)
@@ -75,8 +75,8 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestAllOrders tries every order of a few records that depend on each other.
-func TestAllOrders(t *testing.T) {
+// TestDependentRecordsConvergeInEveryOrder tries every order of a few records that depend on each other.
+func TestDependentRecordsConvergeInEveryOrder(t *testing.T) {
 	w := newWorld(t)
 	raws := w.person("dep", record.TokenDeploy, record.Scope{})
 	rev, ptr := w.deploy("dep", manifest("hello"))
@@ -99,9 +99,9 @@ func TestAllOrders(t *testing.T) {
 	}
 }
 
-// TestStepByStep folds after each record, taking over what did not change, and compares with
+// TestIncrementalFoldMatchesFullFold folds after each record, taking over what did not change, and compares with
 // folding everything anew.
-func TestStepByStep(t *testing.T) {
+func TestIncrementalFoldMatchesFullFold(t *testing.T) {
 	w := newWorld(t)
 	raws := busy(w)
 	for seed := range uint64(5) {
@@ -181,7 +181,7 @@ func describe(d *perigee.Desired) string {
 	return s.String()
 }
 
-func TestPointers(t *testing.T) {
+func TestPointerGraphDeterminesLiveRevision(t *testing.T) {
 	w := newWorld(t)
 	rev := func() []byte {
 		return w.sign("operator", nil, &record.Revision{Manifest: manifest("f"), Bundle: perigee.Digest{1}})
@@ -254,9 +254,9 @@ func TestPointers(t *testing.T) {
 	}
 }
 
-// TestPointersWithoutEffect checks that a pointer that may not speak replaces nothing, and that
+// TestInvalidPointerReplacesNothing checks that a pointer that may not speak replaces nothing, and that
 // what is above it still replaces what is below.
-func TestPointersWithoutEffect(t *testing.T) {
+func TestInvalidPointerReplacesNothing(t *testing.T) {
 	w := newWorld(t)
 	people := w.person("dep", record.TokenDeploy, record.Scope{Hosts: []string{"ok.com"}})
 	rev, a := w.deploy("operator", manifest("f", "ok.com"))
@@ -287,7 +287,7 @@ func TestPointersWithoutEffect(t *testing.T) {
 	}
 }
 
-func TestContested(t *testing.T) {
+func TestContestedHostGoesToEarliestClaim(t *testing.T) {
 	const host = "www.example.com"
 	type step struct {
 		name  string // the function's name; deploys it with the host
@@ -352,7 +352,7 @@ func TestContested(t *testing.T) {
 	}
 }
 
-func TestHistory(t *testing.T) {
+func TestRevisionHistoryIsBoundedAndIncludesLive(t *testing.T) {
 	w := newWorld(t)
 	var raws [][]byte
 	var first []byte
@@ -379,8 +379,8 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// TestKept checks which revisions besides the live one holders keep.
-func TestKept(t *testing.T) {
+// TestRecentAndConflictingRevisionsAreKept checks which revisions besides the live one holders keep.
+func TestRecentAndConflictingRevisionsAreKept(t *testing.T) {
 	w := newWorld(t)
 	var raws [][]byte
 	rev := map[string][]byte{}
@@ -433,9 +433,9 @@ func TestKept(t *testing.T) {
 	check("nothing from before a removal")
 }
 
-// TestPlacementOfPointer checks that a pointer's placement stands in the place of the manifest's, and
+// TestPointerPlacementOverridesManifest checks that a pointer's placement stands in the place of the manifest's, and
 // that it is bound by the same rules.
-func TestPlacementOfPointer(t *testing.T) {
+func TestPointerPlacementOverridesManifest(t *testing.T) {
 	w := newWorld(t)
 	m := manifest("f")
 	m.Placement.Pin = []string{"fra"}
@@ -464,7 +464,7 @@ func TestPlacementOfPointer(t *testing.T) {
 	}
 }
 
-func TestTree(t *testing.T) {
+func TestMerkleRootDependsOnRecordsNotOrder(t *testing.T) {
 	w := newWorld(t)
 	entries := w.parsed(busy(w)...)
 	one, other := newRecordSet(), newRecordSet()

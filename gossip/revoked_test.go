@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestEndedWritesNothing has one case for each way in which a key, a token or a node that was revoked may still want to
+// TestRevokedKeysTokensAndNodesCannotWrite has one case for each way in which a key, a token or a node that was revoked may still want to
 // write. Each is tried with stamps from before the end, when it had the right, to the future.
-func TestEndedWritesNothing(t *testing.T) {
+func TestRevokedKeysTokensAndNodesCannotWrite(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.person("op2", record.TokenOperator, record.Scope{})...)
@@ -81,9 +81,9 @@ func TestEndedWritesNothing(t *testing.T) {
 	}
 }
 
-// TestEndedBeforeRestore: a cluster that was restored does not know any more which nodes were removed before. One of them can't
+// TestNodeRemovedBeforeRestoreCannotRedeemTokens: a cluster that was restored does not know any more which nodes were removed before. One of them can't
 // use what it could have written then.
-func TestEndedBeforeRestore(t *testing.T) {
+func TestNodeRemovedBeforeRestoreCannotRedeemTokens(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.token("open", record.TokenOperator, func(t *record.Token) { t.Signer = "ams-1" }))
@@ -107,9 +107,9 @@ func TestEndedBeforeRestore(t *testing.T) {
 	}
 }
 
-// TestOneOperatorLeft: two operators who want to end their own keys on two sides of a partition can't; each may end the
+// TestMutualRevocationLeavesOneOperator: two operators who want to end their own keys on two sides of a partition can't; each may end the
 // other's, and one of them is left.
-func TestOneOperatorLeft(t *testing.T) {
+func TestMutualRevocationLeavesOneOperator(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
 	a.submit(t, w.person("op2", record.TokenOperator, record.Scope{})...)
@@ -142,9 +142,9 @@ func TestOneOperatorLeft(t *testing.T) {
 	}
 }
 
-// TestRevocationProof: a node that was away when an operator got the right, and removed it, believes that by what it is shown,
+// TestRemovedNodeAcceptsProofOfRevocation: a node that was away when an operator got the right, and removed it, believes that by what it is shown,
 // which a node of an earlier release hands to Submit.
-func TestRevocationProof(t *testing.T) {
+func TestRemovedNodeAcceptsProofOfRevocation(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.joined("of ams-1", "ams-1", "ams-1")...)
@@ -172,8 +172,8 @@ func TestRevocationProof(t *testing.T) {
 	}
 }
 
-// TestGhost: a signer that was removed can still make certificates. With one it gets no place, and takes nobody's.
-func TestGhost(t *testing.T) {
+// TestCertificateFromRemovedSignerIsIgnored: a signer that was removed can still make certificates. With one it gets no place, and takes nobody's.
+func TestCertificateFromRemovedSignerIsIgnored(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.joined("of ams-1", "ams-1", "ams-1")...)

@@ -26,7 +26,7 @@ func (n *testNode) submit(t *testing.T, records ...[]byte) Ack {
 	return ack
 }
 
-func TestSubmit(t *testing.T) {
+func TestSubmitUpdatesViewAndLookups(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.person("dep", record.TokenDeploy, record.Scope{Functions: []string{"hello*"}})...)
@@ -103,8 +103,8 @@ func TestSubmit(t *testing.T) {
 	})
 }
 
-// TestSubmitRefuses has one case for each way to be refused, with the rule and a word of the text.
-func TestSubmitRefuses(t *testing.T) {
+// TestSubmitRefusalsNameRuleAndCause has one case for each way to be refused, with the rule and a word of the text.
+func TestSubmitRefusalsNameRuleAndCause(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.person("dep", record.TokenDeploy, record.Scope{Functions: []string{"hello*"}, Hosts: []string{"*.ok.com"}})...)
@@ -193,8 +193,8 @@ func TestSubmitRefuses(t *testing.T) {
 	})
 }
 
-// TestTwoRedemptions submits two redemptions of one token at once: exactly one succeeds.
-func TestTwoRedemptions(t *testing.T) {
+// TestOnlyOneConcurrentRedemptionSucceeds submits two redemptions of one token at once: exactly one succeeds.
+func TestOnlyOneConcurrentRedemptionSucceeds(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.token("tok", record.TokenNode))
@@ -230,8 +230,8 @@ func TestTwoRedemptions(t *testing.T) {
 	}
 }
 
-// TestDefer gives a node a record from the far future: it waits until that is near.
-func TestDefer(t *testing.T) {
+// TestFutureDatedRecordIsDeferred gives a node a record from the far future: it waits until that is near.
+func TestFutureDatedRecordIsDeferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := w.node("fra-1", "fra")
@@ -253,8 +253,8 @@ func TestDefer(t *testing.T) {
 	})
 }
 
-// TestPendingBounds floods a node with records of unknown authors and from the future.
-func TestPendingBounds(t *testing.T) {
+// TestPendingRecordsAreBounded floods a node with records of unknown authors and from the future.
+func TestPendingRecordsAreBounded(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -296,7 +296,7 @@ func TestPendingBounds(t *testing.T) {
 	}
 }
 
-func TestConfig(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	w := newWorld(t)
 	good := w.node("fra-1", "fra").conf
 	for name, change := range map[string]func(*Config){
@@ -316,8 +316,8 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// TestDiskFull fills the disk: the node refuses, keeps serving, and accepts when there is room.
-func TestDiskFull(t *testing.T) {
+// TestSubmitFailsOnFullDiskAndRecovers fills the disk: the node refuses, keeps serving, and accepts when there is room.
+func TestSubmitFailsOnFullDiskAndRecovers(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	sim := n.conf.FS.(*simdisk.Disk)
@@ -349,7 +349,7 @@ func used(d *simdisk.Disk) (n int64) {
 	return n
 }
 
-func TestStateFull(t *testing.T) {
+func TestSubmitAboveMaxStateFailsUntilRemoval(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) { c.MaxState = 8 * perigee.KiB })
 	var err error
@@ -373,7 +373,7 @@ func TestStateFull(t *testing.T) {
 	n.submit(t, rev, ptr)
 }
 
-func TestClockCompare(t *testing.T) {
+func TestClockSkewIsEstimatedFromPeerOffsets(t *testing.T) {
 	now := time.Now()
 	at := func(ms ...int) *hybridClock {
 		c := &hybridClock{}
@@ -414,8 +414,8 @@ func TestClockCompare(t *testing.T) {
 	}
 }
 
-// TestPoison gives a node a record that makes its checker panic.
-func TestPoison(t *testing.T) {
+// TestRecordThatPanicsCheckerIsRefused gives a node a record that makes its checker panic.
+func TestRecordThatPanicsCheckerIsRefused(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) {
 		c.CheckManifest = func(m *perigee.Manifest) error { panic("poison " + m.Name) }

@@ -100,8 +100,8 @@ func (n *testNode) signOwn() {
 	n.core.statuses.byNode[n.self] = localVerifiedStatus(raw, row, n.conf.Identity, now)
 }
 
-// TestCompare makes two nodes equal that each have something, without any pushes.
-func TestCompare(t *testing.T) {
+// TestSyncMakesTwoNodesEqual makes two nodes equal that each have something, without any pushes.
+func TestSyncMakesTwoNodesEqual(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("syd-1", "syd")
 	raws := busy(w)
@@ -144,9 +144,9 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// TestLargeBucket compares a bucket with more identities than a message may have, as that of the governing records has after
+// TestSyncPagesThroughLargeMerkleBucket compares a bucket with more identities than a message may have, as that of the governing records has after
 // some ten thousand logins: what differs is found wherever it is, and nothing else.
-func TestLargeBucket(t *testing.T) {
+func TestSyncPagesThroughLargeMerkleBucket(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra").core, w.node("syd-1", "syd").core
 	var ids []perigee.Digest
@@ -177,9 +177,9 @@ func TestLargeBucket(t *testing.T) {
 	}
 }
 
-// TestHostilePeer compares with peers that lie. Each comparison must end, with a bounded number of
+// TestSyncWithLyingPeerTerminatesUnchanged compares with peers that lie. Each comparison must end, with a bounded number of
 // messages, and change nothing.
-func TestHostilePeer(t *testing.T) {
+func TestSyncWithLyingPeerTerminatesUnchanged(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, slices.Concat(w.person("dep", record.TokenDeploy, record.Scope{}))...)
@@ -327,7 +327,7 @@ func TestHostilePeer(t *testing.T) {
 	})
 }
 
-func TestHandler(t *testing.T) {
+func TestSyncHandlerValidatesAndLimitsRequests(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) { c.MaxState = 4 * perigee.KiB })
 	n.submit(t, w.sign("operator", nil, &record.Revoke{Node: "gone-1"}))
@@ -419,8 +419,8 @@ func askCore(g *Gossip, peer perigee.NodeID, m Message) (Message, error) {
 	return reply.Message, errors.Join(err, reply.Err)
 }
 
-// TestMessageSizes builds the largest answers that a node gives, and checks that they can be read.
-func TestMessageSizes(t *testing.T) {
+// TestLargestSyncResponsesFitSizeLimit builds the largest answers that a node gives, and checks that they can be read.
+func TestLargestSyncResponsesFitSizeLimit(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	for i := range 40 {

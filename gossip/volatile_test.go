@@ -32,8 +32,8 @@ func (w *world) row(claims perigee.NodeClaims, who string, change func(*perigee.
 	return b
 }
 
-// TestRowChecks gives a node rows of all kinds.
-func TestRowChecks(t *testing.T) {
+// TestNodeStatusIsVerifiedBeforeUse gives a node rows of all kinds.
+func TestNodeStatusIsVerifiedBeforeUse(t *testing.T) {
 	w, other := newWorld(t), newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.token("tok", record.TokenNode), w.redeem("tok", "bound-1", func(r *record.Redeem) { r.Node = "bound-1" }))
@@ -150,8 +150,8 @@ func TestRowChecks(t *testing.T) {
 	})
 }
 
-// TestGoneRow drops a row and offers it again.
-func TestGoneRow(t *testing.T) {
+// TestDroppedNodeStatusIsNotResurrected drops a row and offers it again.
+func TestDroppedNodeStatusIsNotResurrected(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	syd := perigee.NodeClaims{ID: "syd-1", Region: "syd"}
@@ -192,7 +192,7 @@ func TestGoneRow(t *testing.T) {
 	}
 }
 
-func TestLiveness(t *testing.T) {
+func TestPeerLivenessCombinesStatusAndMembership(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
 	const b, hold = minHeartbeatInterval, 500 * time.Millisecond
@@ -231,7 +231,7 @@ func TestLiveness(t *testing.T) {
 	}
 }
 
-func TestFanout(t *testing.T) {
+func TestPushFanoutPrefersOwnRegion(t *testing.T) {
 	peers := func(regions ...perigee.Region) (list []Peer) {
 		for i, r := range regions {
 			list = append(list, Peer{ID: perigee.NodeID(fmt.Sprintf("n%02d", i)), Region: r})
@@ -271,8 +271,8 @@ func TestFanout(t *testing.T) {
 	}
 }
 
-// TestOutbox checks batching, bounds and answers of the queue to one peer.
-func TestOutbox(t *testing.T) {
+// TestOutboxBatchesAndBoundsPushes checks batching, bounds and answers of the queue to one peer.
+func TestOutboxBatchesAndBoundsPushes(t *testing.T) {
 	w := newWorld(t)
 	c := w.node("fra-1", "fra").core
 	now := time.Now()
@@ -359,8 +359,8 @@ func TestOutbox(t *testing.T) {
 	}
 }
 
-// TestTransport checks what memberlist relies on.
-func TestTransport(t *testing.T) {
+// TestTransportMeetsMemberlistContract checks what memberlist relies on.
+func TestTransportMeetsMemberlistContract(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net1 := newNetwork()
 		a, b := net1.attach("a-1", perigee.NodeClaims{ID: "a-1"}), net1.attach("b-1", perigee.NodeClaims{ID: "b-1"})
@@ -438,7 +438,7 @@ func (m *brokenMesh) AcceptStream(context.Context) (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-func TestBrokenSocket(t *testing.T) {
+func TestBrokenSocketIsNotReadInBusyLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &brokenMesh{port: newNetwork().attach("a-1", perigee.NodeClaims{ID: "a-1"})}
 		tr := newMemberlistTransport(t.Context(), m, m.addr, slog.New(slog.DiscardHandler))
@@ -452,7 +452,7 @@ func TestBrokenSocket(t *testing.T) {
 	})
 }
 
-func TestMemberDelegate(t *testing.T) {
+func TestMemberDelegateRejectsInvalidMembers(t *testing.T) {
 	count := 0
 	var logged strings.Builder
 	d := &memberDelegate{
@@ -489,8 +489,8 @@ func TestMemberDelegate(t *testing.T) {
 	}
 }
 
-// TestLateSilence: a call that fails says nothing of a node that was heard since the call began.
-func TestLateSilence(t *testing.T) {
+// TestStaleCallFailureDoesNotMarkPeerDown: a call that fails says nothing of a node that was heard since the call began.
+func TestStaleCallFailureDoesNotMarkPeerDown(t *testing.T) {
 	changes := 0
 	table := memberTable{byID: map[perigee.NodeID]*memberLiveness{}, onChange: func(bool) { changes++ }}
 	began := time.Now()
@@ -506,7 +506,7 @@ func TestLateSilence(t *testing.T) {
 	}
 }
 
-func TestMemberLog(t *testing.T) {
+func TestMemberlistLogIsFiltered(t *testing.T) {
 	var out strings.Builder
 	l := &memberlistLogWriter{slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo}))}
 	fmt.Fprintln(l, "[DEBUG] memberlist: a detail")
@@ -517,7 +517,7 @@ func TestMemberLog(t *testing.T) {
 	}
 }
 
-func TestMetrics(t *testing.T) {
+func TestMetricsCountRecordsAndRefusals(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
 	m := NewMetrics(reg)
 	w := newWorld(t)

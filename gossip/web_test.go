@@ -27,8 +27,8 @@ func (w *world) issued(node perigee.NodeID, host string, roles []perigee.Role, e
 	return w.sign(string(node), nil, p)
 }
 
-// TestWebRights has one case for each author of what nodes share to answer HTTPS.
-func TestWebRights(t *testing.T) {
+// TestOnlyIssuersMayShareTLSData has one case for each author of what nodes share to answer HTTPS.
+func TestOnlyIssuersMayShareTLSData(t *testing.T) {
 	w := newWorld(t)
 	good := func() []byte { return w.issued("fra-1", "hello.com", []perigee.Role{perigee.RoleIssuer}) }
 	body := func(raw []byte) record.Payload {
@@ -74,7 +74,7 @@ func TestWebRights(t *testing.T) {
 	}
 }
 
-func TestWebShape(t *testing.T) {
+func TestMalformedSharedTLSDataIsRefused(t *testing.T) {
 	w := newWorld(t)
 	roles := []perigee.Role{perigee.RoleIssuer}
 	for name, edit := range map[string]func(*record.SharedTLSData){
@@ -91,8 +91,8 @@ func TestWebShape(t *testing.T) {
 	}
 }
 
-// TestWebLatest writes a host's certificate twice, and one for its whole domain.
-func TestWebLatest(t *testing.T) {
+// TestLatestCertificateForHostOrWildcardWins writes a host's certificate twice, and one for its whole domain.
+func TestLatestCertificateForHostOrWildcardWins(t *testing.T) {
 	w := newWorld(t)
 	roles := []perigee.Role{perigee.RoleIssuer}
 	first := w.issued("fra-1", "a.hello.com", roles, func(p *record.SharedTLSData) { p.Version = 1 })
