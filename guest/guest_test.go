@@ -37,7 +37,7 @@ func serve(h http.HandlerFunc) *record {
 	return &out
 }
 
-func TestResponse(t *testing.T) {
+func TestResponseWriterBuffersAndSniffsLikeNetHTTP(t *testing.T) {
 	large := strings.Repeat("x", responseBufferBytes)
 	for name, tc := range map[string]struct {
 		handler http.HandlerFunc
@@ -96,7 +96,7 @@ func TestResponse(t *testing.T) {
 	serve(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(42) })
 }
 
-func TestRequest(t *testing.T) {
+func TestParseRequestSetsLengthBodyAndHeaders(t *testing.T) {
 	body := io.NopCloser(strings.NewReader("body"))
 	rest := encodeStrings("Host", "h.test", "X-Forwarded-For", "::1", "X-Forwarded-Proto", "https", "X-Forwarded-Proto", "http", "X-Many", "1", "X-Many", "2", "X-Empty", "")
 	for name, tc := range map[string]struct {
@@ -147,8 +147,8 @@ func TestRequest(t *testing.T) {
 	}
 }
 
-// TestReadURI compares the short way with net/url.
-func TestReadURI(t *testing.T) {
+// TestParseSimpleURIMatchesNetURL compares the short way with net/url.
+func TestParseSimpleURIMatchesNetURL(t *testing.T) {
 	list := []string{"", "/", "//", "//host/path", "///", "/a?b", "/a?", "/?", "/a?b?c", "*", "a", "http://h/", "/%", "/%41", "/a b", "/a#b", "/ü", "/a;b?c;d", "/a:b@c", "/a?b=c&d=e+f"}
 	const alphabet = "/?%#&=+:;@!*'()~._- a4Z\x01\xff"
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -175,8 +175,8 @@ func TestReadURI(t *testing.T) {
 	}
 }
 
-// TestRequestContext checks a context that is asked before, or only after, the end of its request.
-func TestRequestContext(t *testing.T) {
+// TestRequestContextEndsWithRequest checks a context that is asked before, or only after, the end of its request.
+func TestRequestContextEndsWithRequest(t *testing.T) {
 	for name, ask := range map[string]bool{"asked before": true, "asked after": false} {
 		x := newExchange(&record{}, nil, nil)
 		ctx := x.request.Context()
@@ -199,7 +199,7 @@ func TestRequestContext(t *testing.T) {
 	}
 }
 
-// TestServeReturns checks that a package which calls Serve in an init function can be tested.
-func TestServeReturns(t *testing.T) {
+// TestServeReturnsInsideTests checks that a package which calls Serve in an init function can be tested.
+func TestServeReturnsInsideTests(t *testing.T) {
 	Serve(http.NotFoundHandler())
 }

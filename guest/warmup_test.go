@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestWarmUp(t *testing.T) {
+func TestWarmUpHooksRunOnceInOrder(t *testing.T) {
 	var order []int
 	WarmUp(func() { order = append(order, 1) })
 	WarmUp(func() { order = append(order, 2) })
@@ -23,7 +23,7 @@ func TestWarmUp(t *testing.T) {
 	}
 }
 
-func TestTrailers(t *testing.T) {
+func TestDeclaredAndPrefixedTrailersAreSent(t *testing.T) {
 	out := serve(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Trailer", "x-sum, X-None")
 		w.Header().Set(http.TrailerPrefix+"X-Early", "e")

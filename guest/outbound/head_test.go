@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestFormatHead(t *testing.T) {
+func TestFormatHeadEncodesAndValidatesRequest(t *testing.T) {
 	for want, r := range map[string]*http.Request{
 		"GET https://a.example/p?q=1\n|false":                      request("", "https://a.example/p?q=1#f", "", 0, nil),
 		"POST http://a.example\ncontent-length: 0\n|false":         request("POST", "http://a.example", "", 0, nil),
@@ -47,7 +47,7 @@ func request(method, url, body string, length int64, h http.Header) *http.Reques
 	return r
 }
 
-func TestParseResponse(t *testing.T) {
+func TestParseResponseReadsStatusAndHeaders(t *testing.T) {
 	r := request("GET", "http://a.example/", "", 0, nil)
 	resp, err := parseResponse("404 HTTP/2.0\ncontent-length: 7\nset-cookie: a=1: 2\nset-cookie: b\n", r)
 	if err != nil || resp.StatusCode != 404 || resp.Status != "404 Not Found" || resp.ProtoMajor != 2 || resp.ContentLength != 7 ||

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestHandler checks that the handler receives one message at a time, and that a batch response lists the failed ones.
-func TestHandler(t *testing.T) {
+// TestHandlerReportsFailedMessagesOfBatch checks that the handler receives one message at a time, and that a batch response lists the failed ones.
+func TestHandlerReportsFailedMessagesOfBatch(t *testing.T) {
 	var got []string
 	h := Handler(func(_ context.Context, m Message) error {
 		got = append(got, m.ID+" "+string(m.Data))
@@ -52,7 +52,7 @@ type transport func(*http.Request) (*http.Response, error)
 
 func (f transport) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-func TestSend(t *testing.T) {
+func TestSendPostsMessageAndReportsErrors(t *testing.T) {
 	before := http.DefaultClient.Transport
 	defer func() { http.DefaultClient.Transport = before }()
 	status := http.StatusAccepted

@@ -46,7 +46,7 @@ func (s *stub) expect(t *testing.T, want ...string) {
 	}
 }
 
-func TestBatch(t *testing.T) {
+func TestBatchCommitEncodesOperationsAndResults(t *testing.T) {
 	s := newStub(t, http.StatusOK, `{"results":[{"id":"m"},{},{},{"etag":"e1"},{"etag":"e2"},
 		{"etag":"e3","value":"9223372036854775807"},{"etag":"e4","value":"-1"},{},{"id":"n"}]}`)
 	const stock, orders = Bucket("stock"), Bucket("orders")
@@ -80,7 +80,7 @@ func TestBatch(t *testing.T) {
 	}, ",")+"]}")
 }
 
-func TestBatchErrors(t *testing.T) {
+func TestBatchReturnsErrChangedOnlyFor412(t *testing.T) {
 	s := newStub(t, 0, "reason")
 	var b Batch
 	b.Check("stock", "a", "*")

@@ -53,8 +53,8 @@ func (h *fakeBucket) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestBucket checks that responses are converted to values and errors, and that Update retries after a conflict.
-func TestBucket(t *testing.T) {
+// TestBucketDecodesResponsesAndRetriesUpdate checks that responses are converted to values and errors, and that Update retries after a conflict.
+func TestBucketDecodesResponsesAndRetriesUpdate(t *testing.T) {
 	h := &fakeBucket{}
 	before := http.DefaultTransport
 	http.DefaultTransport = h
@@ -94,7 +94,7 @@ func TestBucket(t *testing.T) {
 	}
 }
 
-func TestTTL(t *testing.T) {
+func TestTTLIsSentAndValidated(t *testing.T) {
 	s := newStub(t, http.StatusOK, "5")
 	ctx, b := t.Context(), Bucket("cart")
 	if _, err := b.PutTTL(ctx, "a", []byte("x"), 1500*time.Millisecond); err != nil {
@@ -115,7 +115,7 @@ func TestTTL(t *testing.T) {
 	s.expect(t, "PUT http://cart.state.internal/a?ttl=2s x", "POST http://cart.state.internal/n?add=2&ttl=3600s")
 }
 
-func TestGetExpiry(t *testing.T) {
+func TestGetParsesExpiryFromContentType(t *testing.T) {
 	s := newStub(t, http.StatusOK, "")
 	for _, test := range []struct {
 		contentType, want string
@@ -132,7 +132,7 @@ func TestGetExpiry(t *testing.T) {
 	}
 }
 
-func TestListByKey(t *testing.T) {
+func TestListByKeyFollowsPagination(t *testing.T) {
 	s := newStub(t, http.StatusOK, `{"keys": [{"key": "p/a", "size": 1, "type": "text/plain; perigee-expires=1800000000"}], "next": "Yg"}`)
 	for k, err := range Bucket("cart").ListByKey(t.Context(), "p/") {
 		if err != nil || k.Key != "p/a" || k.Size != 1 || k.Expires.Unix() != 1800000000 {
