@@ -37,7 +37,7 @@ func parse(text string) (values, error) {
 	return got, problems.Err()
 }
 
-func TestParse(t *testing.T) {
+func TestParseAcceptsValidFiles(t *testing.T) {
 	for text, want := range accepted {
 		if got, err := parse(text); err != nil || !maps.Equal(got, want) {
 			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
@@ -48,7 +48,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestParseRejects(t *testing.T) {
+func TestParseRejectsAmbiguousInputWithoutLeakingValues(t *testing.T) {
 	for text, want := range map[string]string{
 		"A=hunter2#x":                   "f:1:1: A: # may start a comment",
 		"A=#hunter2":                    "# may start a comment",
@@ -75,9 +75,9 @@ func TestParseRejects(t *testing.T) {
 	}
 }
 
-// TestSameAsNodeDotenv checks that Node's dotenv package reads the same values from every accepted file, for the
+// TestParseMatchesNodeDotenv checks that Node's dotenv package reads the same values from every accepted file, for the
 // examples above and for random files.
-func TestSameAsNodeDotenv(t *testing.T) {
+func TestParseMatchesNodeDotenv(t *testing.T) {
 	need.Long(t)
 	node, npm, dir := need.Tool(t, "node"), need.Tool(t, "npm"), t.TempDir()
 	if out, err := exec.Command(npm, "install", "--prefix", dir, "--prefer-offline", "--ignore-scripts", "--no-audit", "dotenv@18.0.10").CombinedOutput(); err != nil {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestRun in package project builds and runs whole programs.
+// TestSampleProjectsRunOnCluster in package project builds and runs whole programs.
 
 func TestHooksMatchInstalledGo(t *testing.T) {
 	b := &builder{tempDir: t.TempDir(), overlay: map[string][]byte{}}
@@ -20,14 +20,14 @@ func TestHooksMatchInstalledGo(t *testing.T) {
 	}
 }
 
-func TestMovedFunctionIsReported(t *testing.T) {
+func TestMissingStdlibHookTargetIsReported(t *testing.T) {
 	b := &builder{goroot: "/go", overlay: map[string][]byte{"/go/src/net/dial.go": []byte("package net")}}
 	if err := b.addStdlibHooks(); err == nil || !strings.Contains(err.Error(), "does not declare DialContext") {
 		t.Errorf("got %v", err)
 	}
 }
 
-func TestUnadapted(t *testing.T) {
+func TestDetectsModuleBuiltWithoutAdapter(t *testing.T) {
 	module := func(symbols, ldflags string) []byte {
 		return []byte(symbols + buildInfoStart + "path\texample.com/cmd/web\nbuild\t-ldflags=\"" + ldflags + "\"\nbuild\t-tags=prod\n" + buildInfoEnd)
 	}
@@ -47,7 +47,7 @@ func TestUnadapted(t *testing.T) {
 	}
 }
 
-func TestInferLambdaHTTP(t *testing.T) {
+func TestInferLambdaHTTPFormatFromSource(t *testing.T) {
 	for source, want := range map[string]string{
 		"r events.APIGatewayProxyRequest": "1.0", "httpadapter.New(mux)": "1.0", "httpadapter.NewV2(mux)": "2.0",
 		"r events.LambdaFunctionURLRequest": "2.0", "e events.SQSEvent": "off", "e json.RawMessage": "2.0",

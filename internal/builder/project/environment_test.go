@@ -43,7 +43,7 @@ state.carts.store = "nats"
 	billed = "name = 'shop'\nsource = 'app.js'\n" + productionSettings
 )
 
-func TestEnvironments(t *testing.T) {
+func TestEnvironmentsOverrideManifest(t *testing.T) {
 	staging := perigee.Environment{Name: "staging"}
 	preview := perigee.Environment{Name: perigee.PreviewEnvironment, Branch: "feature/cart"}
 	toml := func(more string) files { return files{"perigee.toml": productionManifest + more} }
@@ -122,7 +122,7 @@ func TestEnvironments(t *testing.T) {
 	}
 }
 
-func TestLocalVariables(t *testing.T) {
+func TestLocalVariablesLoadFromDotenvFiles(t *testing.T) {
 	dir := files{
 		"app.js":            worker,
 		"perigee.toml":      "name = 'a'\nsource = 'app.js'\nsecrets = ['KEY']\nenv = { MODE = 'live' }",

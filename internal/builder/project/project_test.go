@@ -62,7 +62,7 @@ func describe(path string) (summary, script string, err error) {
 	return fmt.Sprintf("%s\n%s\nfiles%s", manifest, archive.Notes, published), p.Declarations() + script, err
 }
 
-func TestProjects(t *testing.T) {
+func TestManifestIsDerivedForEachProjectKind(t *testing.T) {
 	for name, tt := range map[string]struct {
 		files files
 		path  string
@@ -137,7 +137,7 @@ func TestProjects(t *testing.T) {
 	}
 }
 
-func TestRejectedProjects(t *testing.T) {
+func TestUnsupportedProjectsAreRejectedWithReason(t *testing.T) {
 	wrangler := func(keys string) files {
 		return files{"wrangler.json": `{"main": "a.js", ` + keys + "}", "a.js": worker, "../outside/a": "", "link": "-> ../outside"}
 	}

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// TestRun deploys the projects in testdata to a cluster of two nodes. Each archive starts with steps of these forms:
+// TestSampleProjectsRunOnCluster deploys the projects in testdata to a cluster of two nodes. Each archive starts with steps of these forms:
 //
 //	deploy DIR [=> START ERROR]
 //	METHOD PATH [Header:value…] [body:TEXT] => TEXT [| TEXT…]
@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 // Requests go to the last function deployed. "STATUS BODY", followed by the headers, must contain each TEXT. The method
 // CRON runs a schedule, and POLL repeats a GET until it matches. internal/test/apps compares with reference runtimes.
 // In the files, $GUEST stands for the directory of the guest module.
-func TestRun(t *testing.T) {
+func TestSampleProjectsRunOnCluster(t *testing.T) {
 	need.Long(t)
 	cluster, err := devcluster.Start(t.Context(), devcluster.Config{
 		Dir: t.TempDir(), CodeDir: enginetest.CodeDir(t), Admit: []string{os.Args[0], "admit"},

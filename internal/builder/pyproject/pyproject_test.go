@@ -66,7 +66,7 @@ func wheel(t *testing.T, name, version, metadata string) string {
 	return b.String()
 }
 
-func TestCollect(t *testing.T) {
+func TestCollectSelectsProjectFiles(t *testing.T) {
 	der, err := x509.MarshalPKCS8PrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	must(t, err)
 	key := string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
@@ -119,7 +119,7 @@ func TestCollect(t *testing.T) {
 	}
 }
 
-func TestWorkspaceMember(t *testing.T) {
+func TestCollectIncludesWorkspaceDependency(t *testing.T) {
 	root := write(t, files{
 		".git/HEAD": "", ".gitignore": "*.dump", "shared/util.py": "", "shared/.env": "",
 		"api/app.py": "", "api/db.dump": "", "api/.venv/pyvenv.cfg": "", "api/" + site + "shared.pth": "$DIR/shared\n",
@@ -142,7 +142,7 @@ func TestHomeDirectoryIsNotCollected(t *testing.T) {
 	}
 }
 
-func TestLayouts(t *testing.T) {
+func TestDetectFindsAppInCommonLayouts(t *testing.T) {
 	for want, tree := range map[string]files{
 		"site1.wsgi: in .":          {"manage.py": "", "site1/__init__.py": "", "site1/wsgi.py": "", "site1/asgi.py": ""},
 		"shop.app: in src":          {pyprojectFile: "", "src/shop/__init__.py": "", "src/shop/app.py": ""},
@@ -176,7 +176,7 @@ func TestAmbiguousAppIsNotDetected(t *testing.T) {
 	}
 }
 
-func TestPydanticVersion(t *testing.T) {
+func TestUnsupportedPydanticVersionIsRejected(t *testing.T) {
 	for core, supported := range map[string]bool{"2.50.0": true, "2.50.5": true, "2.50.10": false, "2.33.2": false, "2.50.0b1": false} {
 		dir := write(t, files{"app.py": "", "lib/pydantic_core-" + core + ".dist-info/METADATA": ""})
 		_, err := Collect(t.Context(), Config{Dir: dir, Entry: "app.py", Engine: testEngine})
@@ -186,8 +186,8 @@ func TestPydanticVersion(t *testing.T) {
 	}
 }
 
-// TestInstall runs the real installer on wheels in a local directory.
-func TestInstall(t *testing.T) {
+// TestInstallsDependenciesOnceFromLocalWheels runs the real installer on wheels in a local directory.
+func TestInstallsDependenciesOnceFromLocalWheels(t *testing.T) {
 	need.Long(t)
 	if _, err := exec.LookPath("uv"); err != nil {
 		need.Tool(t, "pip3")

@@ -28,7 +28,7 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func TestLicenses(t *testing.T) {
+func TestLicenseNoticesAreCurrent(t *testing.T) {
 	notices := linkedNotices(t)
 	// Some distributions omit GOROOT/LICENSE. The golang.org/x modules carry the same text.
 	for name, text := range maps.Clone(notices) {
@@ -94,7 +94,7 @@ func linkedNotices(t *testing.T) map[string]string {
 	return notices
 }
 
-func TestGuest(t *testing.T) {
+func TestGuestModuleArchiveIsCurrent(t *testing.T) {
 	want := sources(t, os.DirFS("../../../guest"))
 	license, err := os.ReadFile("../../../LICENSE")
 	check(t, err)

@@ -10,7 +10,7 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 )
 
-func TestNodeResolution(t *testing.T) {
+func TestResolvesImportsLikeNode(t *testing.T) {
 	packages := map[string]string{
 		"node_modules/dual/package.json": `{"exports": {"node": "./node.js", "default": "./web.js"}}`,
 		"node_modules/dual/node.js":      "console.log('node build')",
@@ -51,7 +51,7 @@ func TestNodeResolution(t *testing.T) {
 	}
 }
 
-func TestDeclareLocation(t *testing.T) {
+func TestDeclaresDirnameAndImportMetaWhenUsed(t *testing.T) {
 	const meta = `var import$meta = { url: "file:///a%20b/c.js", dirname: "/a b", filename: "/a b/c.js" };`
 	for text, want := range map[string]string{
 		"f(__dirname)":                          `var __dirname = "/a b";f(__dirname)`,
@@ -66,7 +66,7 @@ func TestDeclareLocation(t *testing.T) {
 	}
 }
 
-func TestIncludedFiles(t *testing.T) {
+func TestOnlyIncludedFilesAreEmbedded(t *testing.T) {
 	dir := write(t, map[string]string{
 		"app.js": "require('fs')", "views/a/page.ejs": "", "views/.env": "", "views/.git/config": "", "unlisted.txt": "",
 		"large.bin": strings.Repeat("x", maxIncludedBytes+1),

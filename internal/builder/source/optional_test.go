@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestOptionalModules(t *testing.T) {
+func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {
 	for _, tt := range []struct {
 		program, module string
 		included        bool

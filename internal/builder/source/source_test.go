@@ -21,9 +21,9 @@ func write(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-// TestBundle checks that what is sent holds the program and nothing else: no types, no folders of the author's machine,
+// TestBundleOmitsTypesCommentsAndLocalPaths checks that what is sent holds the program and nothing else: no types, no folders of the author's machine,
 // no text of the sources.
-func TestBundle(t *testing.T) {
+func TestBundleOmitsTypesCommentsAndLocalPaths(t *testing.T) {
 	dir := write(t, map[string]string{
 		"app.ts":                         "import { word } from './word'\nimport p from 'pkg'\n// a remark\nexport default (): Response => new Response(word + p)\n",
 		"word.ts":                        "export const word: string = 'good day'\n",
@@ -53,8 +53,8 @@ func TestBundle(t *testing.T) {
 	}
 }
 
-// TestBundleRefuses checks that what can't be had is named with its place, and what to do.
-func TestBundleRefuses(t *testing.T) {
+// TestBundleErrorsNameLocationAndRemedy checks that what can't be had is named with its place, and what to do.
+func TestBundleErrorsNameLocationAndRemedy(t *testing.T) {
 	outside := filepath.Join(write(t, map[string]string{"key.ts": "export default 'secret'"}), "key.ts")
 	for name, tt := range map[string]struct{ app, want string }{
 		"a mistake":         {"const a = \n\nexport default = 3", "app.ts:3:0"},

@@ -1,4 +1,4 @@
-"""Run by TestPythonBuckets."""
+"""Run by TestPythonBucketBindingsPassUnitTests."""
 import json
 import sys
 import unittest
