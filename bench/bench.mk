@@ -59,7 +59,7 @@ state-part-forbidden:
 state-part-move:
 	$(call state_test,TestStateMove,./internal/test/lab/cluster)
 state-part-guest:
-	$(call state_test,TestStateFigures,./internal/cli/devcluster)
+	$(call state_test,TestStateLatencyFigures,./internal/cli/devcluster)
 
 .PHONY: bench-cache
 bench-cache: bin/perigee ## HTTP cache conformance and speed (needs npm)
@@ -74,7 +74,7 @@ bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
 .PHONY: bench-triggers
 bench-triggers: ## cron, queues, bills and budgets with killed nodes
 	PERIGEE_LONG=1 go test -count=1 -run '^TestUsageMatchesReceiptsDespiteKills$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestFigures|TestBudget|TestCron|TestKills|TestQueue)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestFigures|TestMonthlyBudgetHoldsAcrossNodes|TestNewPrimaryRunsMissedScheduleOnce|TestKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
 
 .PHONY: bench-cases
 bench-cases: bin/perigee ## run the fault reproduction scripts in the directory CASES (Linux, root)

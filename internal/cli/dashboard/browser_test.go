@@ -7,13 +7,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-func TestAccessibility(t *testing.T) {
+func TestPagesPassAccessibilityAudit(t *testing.T) {
 	browser.Need(t)
 	s := serve(t, newFakeCluster(5, 6), Config{Faults: &fakeFaults{}})
 	browser.Run(t, "audit.mjs", append([]string{s.Link()}, allPages...)...)
 }
 
-func TestControls(t *testing.T) {
+func TestControlsWorkInBrowser(t *testing.T) {
 	browser.Need(t)
 	c := newFakeCluster(5, 6)
 	c.text = markup

@@ -144,7 +144,7 @@ func TestPagesRenderInputAsText(t *testing.T) {
 	}
 }
 
-func TestInvalidAddresses(t *testing.T) {
+func TestInvalidURLsReturnClientErrors(t *testing.T) {
 	s := serve(t, newFakeCluster(3, 2), Config{})
 	for path, want := range map[string]int{
 		"/nowhere": 404, "/functions/nobody": 404, "/nodes/nobody": 404, "/nodes?region=ams": 404, "/functions?from=ams": 404,
@@ -157,7 +157,7 @@ func TestInvalidAddresses(t *testing.T) {
 	s.expect("/functions/checkout/placement?rate=NaN", "invalid rate")
 }
 
-func TestOutagesAreNotZeros(t *testing.T) {
+func TestMissingDataIsShownAsUnknown(t *testing.T) {
 	s := serve(t, newFakeCluster(3, 2), Config{})
 	s.expect("/", "Region syd is down", "2 of 3", "Sydney syd Region is down", "Incomplete: no data from syd-1")
 	s.expect("/nodes", "Down Last seen 7 min ago")
@@ -174,7 +174,7 @@ func (oldNode) Traffic(context.Context, admin.TrafficQuery) (*admin.Traffic, err
 	return nil, admin.ErrNodeTooOld
 }
 
-func TestUnreachableCluster(t *testing.T) {
+func TestUnreachableClusterShowsLastKnownState(t *testing.T) {
 	c := newFakeCluster(1, 1)
 	s := serve(t, c, Config{})
 	await := func(text string) {
@@ -194,8 +194,8 @@ func TestUnreachableCluster(t *testing.T) {
 	s.expect("/", "Nodes up unknown", "checkout")
 }
 
-// TestFailover checks that the dashboard moves to another node when its node stops responding.
-func TestFailover(t *testing.T) {
+// TestFailsOverToAnotherNode checks that the dashboard moves to another node when its node stops responding.
+func TestFailsOverToAnotherNode(t *testing.T) {
 	first, second := newFakeCluster(3, 1), newFakeCluster(3, 1)
 	second.nodes[0].Self, second.nodes[1].Self = false, true
 	var closed atomic.Bool
@@ -214,7 +214,7 @@ func TestFailover(t *testing.T) {
 	}
 }
 
-func TestFunctionOrder(t *testing.T) {
+func TestFunctionListSortsFiltersAndPages(t *testing.T) {
 	c := newFakeCluster(3, 120)
 	c.functions[100].Holders = nil
 	s := serve(t, c, Config{})
@@ -223,7 +223,7 @@ func TestFunctionOrder(t *testing.T) {
 	s.expect("/functions?sort=name&page=3", "20 of 120 functions Previous In a terminal")
 }
 
-func TestSearch(t *testing.T) {
+func TestSearchRedirectsToMatchingPage(t *testing.T) {
 	s := serve(t, newFakeCluster(3, 2), Config{})
 	for text, want := range map[string]string{
 		" Checkout ": "/functions/checkout", "wdc-1": "/nodes/wdc-1", "sydney": "/nodes?region=syd", "check": "/functions?q=check",
@@ -257,7 +257,7 @@ func TestTabsShareQueriesAndStreams(t *testing.T) {
 	poll.Until(t, "the unused stream to end", func() bool { return c.streams.Load() == 0 })
 }
 
-func TestEventsCarryChanges(t *testing.T) {
+func TestEventStreamPushesPageUpdates(t *testing.T) {
 	c := newFakeCluster(3, 2)
 	s := serve(t, c, Config{})
 	r, _ := http.NewRequestWithContext(t.Context(), "GET", s.url+"/nodes", nil)
@@ -291,7 +291,7 @@ func (outsideResidency) LookupRequest(context.Context, string) (admin.RequestLoo
 	return admin.RequestLookup{Withheld: "outside the residency"}, nil
 }
 
-func TestResidency(t *testing.T) {
+func TestResidentDataIsReadFromAllowedNode(t *testing.T) {
 	c := newFakeCluster(4, 1)
 	c.functions[0].Placement = &perigee.Policy{Residency: []string{"us"}}
 	s := serve(t, nil, Config{Connect: func(_ context.Context, id perigee.NodeID) (Cluster, func(), error) {

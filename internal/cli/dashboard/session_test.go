@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestTokenWorksOnce(t *testing.T) {
+func TestLoginTokenWorksOnce(t *testing.T) {
 	links := make(chan string, 10)
 	s := serve(t, newFakeCluster(1, 1), Config{OnNewLink: func(link string) { links <- link }})
 	s.client.Jar = nil
@@ -62,7 +62,7 @@ func TestOtherSitesAreRefused(t *testing.T) {
 	}
 }
 
-func TestReadOnlyWithoutFaults(t *testing.T) {
+func TestFaultInjectionIsDisabledByDefault(t *testing.T) {
 	s := serve(t, newFakeCluster(3, 1), Config{})
 	if resp, _ := s.do("POST", "/faults?region=fra&failed=true", "Origin", s.url); resp.StatusCode != http.StatusMethodNotAllowed {
 		t.Errorf("got %s", resp.Status)

@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 )
 
-// TestBudget has many more requests than a function may answer in a month come to three nodes with their distances, most
+// TestMonthlyBudgetHoldsAcrossNodes has many more requests than a function may answer in a month come to three nodes with their distances, most
 // to one of them. As a figure they are a hundred times as many.
-func TestBudget(t *testing.T) {
+func TestMonthlyBudgetHoldsAcrossNodes(t *testing.T) {
 	amount, times := 100, 10
 	if os.Getenv("PERIGEE_FIGURES") != "" {
 		amount, times = 300, 100

@@ -108,9 +108,9 @@ func try(ctx context.Context, f *devcluster.Cluster, m *devcluster.Member, heade
 	return response{resp.StatusCode, string(b), receipt, time.Since(began)}, err
 }
 
-// TestDistance deploys to three regions and checks who answers, that a hop costs the distance, that
+// TestRoutingFollowsLatencyAndPins deploys to three regions and checks who answers, that a hop costs the distance, that
 // pins hold and move, and what a client may ask for.
-func TestDistance(t *testing.T) {
+func TestRoutingFollowsLatencyAndPins(t *testing.T) {
 	f := start(t, false, "fra", "wdc", "syd")
 	m, archive := hello(t, perigee.Policy{Pin: []string{"fra", "wdc"}})
 	deploy(t, f, m, archive)
@@ -161,8 +161,8 @@ func TestDistance(t *testing.T) {
 	})
 }
 
-// TestTen runs ten nodes in one process: nodes are values without globals.
-func TestTen(t *testing.T) {
+// TestTenNodesRunInOneProcess runs ten nodes in one process: nodes are values without globals.
+func TestTenNodesRunInOneProcess(t *testing.T) {
 	t.Parallel()
 	f := start(t, true, "fra", "fra", "wdc", "wdc", "syd", "syd", "tok", "sao", "lon", "mad")
 	m, archive := hello(t, perigee.Policy{})
@@ -187,9 +187,9 @@ func TestTen(t *testing.T) {
 	})
 }
 
-// TestResidency checks that a node outside a function's residency stores none of it, also as the
+// TestNodeOutsideResidencyStoresNothing checks that a node outside a function's residency stores none of it, also as the
 // entry of the deploy.
-func TestResidency(t *testing.T) {
+func TestNodeOutsideResidencyStoresNothing(t *testing.T) {
 	t.Parallel()
 	f := start(t, true, "wdc", "fra", "mad")
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})
@@ -258,8 +258,8 @@ func bundles(t *testing.T, m *devcluster.Member) (names []string) {
 	return names
 }
 
-// TestFailover cuts the holder off without a word: the next request is answered elsewhere soon.
-func TestFailover(t *testing.T) {
+// TestRequestFailsOverWhenReplicaIsCutOff cuts the holder off without a word: the next request is answered elsewhere soon.
+func TestRequestFailsOverWhenReplicaIsCutOff(t *testing.T) {
 	t.Parallel()
 	f := start(t, true, "fra", "wdc", "syd")
 	m, archive := hello(t, perigee.Policy{Pin: []string{"wdc", "syd"}, Prefer: []string{"wdc"}})
@@ -280,8 +280,8 @@ func TestFailover(t *testing.T) {
 	eventually(t, time.Minute, "runs in wdc again", inWashington)
 }
 
-// TestMembers kills, restarts and stops a member while others look at it.
-func TestMembers(t *testing.T) {
+// TestMemberCanBeKilledAndRestarted kills, restarts and stops a member while others look at it.
+func TestMemberCanBeKilledAndRestarted(t *testing.T) {
 	t.Parallel()
 	f := start(t, true, "fra", "wdc")
 	wdc := f.Member("wdc-1")

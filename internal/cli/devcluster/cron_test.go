@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// TestCron: a node that becomes the home of a function's state runs what was missed, once, and functions don't reach the
+// TestNewPrimaryRunsMissedScheduleOnce: a node that becomes the home of a function's state runs what was missed, once, and functions don't reach the
 // notes of it. As a figure, 32 schedules run for three minutes.
-func TestCron(t *testing.T) {
+func TestNewPrimaryRunsMissedScheduleOnce(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Pin: []string{"fra", "ams"}})

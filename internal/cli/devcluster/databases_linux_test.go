@@ -36,9 +36,9 @@ import (
 // databaseHost is where the servers of this test listen.
 const databaseHost = "127.0.67.1"
 
-// TestDatabases: examples/database, with pgx and go-redis as they are, talks TLS to a real PostgreSQL and a real Valkey
+// TestGuestReachesPostgresAndRedisOverTLS: examples/database, with pgx and go-redis as they are, talks TLS to a real PostgreSQL and a real Valkey
 // or Redis, which the operator has allowed by address and port. Another port of the same host stays closed to it.
-func TestDatabases(t *testing.T) {
+func TestGuestReachesPostgresAndRedisOverTLS(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	postgres, initdb := program(t, "postgres"), program(t, "initdb")

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestDemand has clients call a function where no node holds it: a node there becomes a holder, every node
+// TestDemandAddsReplicaNearCallers has clients call a function where no node holds it: a node there becomes a holder, every node
 // says so and why, and it answers them. It outlives the node that decided it.
-func TestDemand(t *testing.T) {
+func TestDemandAddsReplicaNearCallers(t *testing.T) {
 	t.Parallel()
 	f := start(t, false, "fra", "wdc", "syd", "sao")
 	m, archive := hello(t, perigee.Policy{})

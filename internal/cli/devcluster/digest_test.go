@@ -22,9 +22,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestDigest: examples/digest collects notes from a queue and mails them when its schedule asks for it. A mail that did
+// TestDigestExampleMailsQueuedNotes: examples/digest collects notes from a queue and mails them when its schedule asks for it. A mail that did
 // not go out is sent later, and nobody but triggers gets to these paths.
-func TestDigest(t *testing.T) {
+func TestDigestExampleMailsQueuedNotes(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	type mail struct{ To, Subject, Text, key string }

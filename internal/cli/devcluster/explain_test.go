@@ -188,8 +188,8 @@ func agrees(e node.RouteExplanation, status int, r edgeproxy.Receipt) (at int, e
 	return at, nil
 }
 
-// TestSentToANearerNode: a client in London that reaches Sydney's gateway is told of Frankfurt's, and sent there once.
-func TestSentToANearerNode(t *testing.T) {
+// TestClientIsRedirectedToNearerGateway: a client in London that reaches Sydney's gateway is told of Frankfurt's, and sent there once.
+func TestClientIsRedirectedToNearerGateway(t *testing.T) {
 	t.Parallel()
 	folder := need.Conformance(t)
 	f := startWith(t, devcluster.Config{

@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
-// TestKeyvalue: a component in Rust reaches the buckets of its manifest by each function of wasi:keyvalue.
-func TestKeyvalue(t *testing.T) {
+// TestWASIKeyValueReachesBuckets: a component in Rust reaches the buckets of its manifest by each function of wasi:keyvalue.
+func TestWASIKeyValueReachesBuckets(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra"}})
 	wasm, err := os.ReadFile("testdata/keyvalue.wasm")

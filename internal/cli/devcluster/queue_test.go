@@ -16,9 +16,9 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// TestQueue: messages that come from outside, also where the function may not be, reach it. As a figure, eight clients
+// TestExternalQueueMessagesAreDelivered: messages that come from outside, also where the function may not be, reach it. As a figure, eight clients
 // send for a while, and as many write to the engine alone.
-func TestQueue(t *testing.T) {
+func TestExternalQueueMessagesAreDelivered(t *testing.T) {
 	t.Parallel()
 	messages := 100
 	if os.Getenv("PERIGEE_FIGURES") != "" {

@@ -55,11 +55,11 @@ func (l *logged) lines(text string) (found []string) {
 	return found
 }
 
-// TestResidencyOnDisk moves a function between Europe and North America while nodes die and come back,
+// TestResidencyMoveLeavesNothingOnDisk moves a function between Europe and North America while nodes die and come back,
 // and clients ask everywhere. After each move nothing of it is left on the disks outside: no bundle, no key of
 // its host, no key of its secret, nothing that a client or its owner said. At no moment has a node anything
 // that neither the old rule nor the new one allows there.
-func TestResidencyOnDisk(t *testing.T) {
+func TestResidencyMoveLeavesNothingOnDisk(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// TestState: what is written through one node is read through another, copied to a second place, and found on no disk
+// TestStateReplicatesWithinResidency: what is written through one node is read through another, copied to a second place, and found on no disk
 // where the function may not run. It outlives a stop of its home, which has it again when it is back.
-func TestState(t *testing.T) {
+func TestStateReplicatesWithinResidency(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})

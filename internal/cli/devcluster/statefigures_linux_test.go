@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestStateFigures has a function in Go use its bucket at the home, in turns with a synced write and with Valkey.
-func TestStateFigures(t *testing.T) {
+// TestStateLatencyFigures has a function in Go use its bucket at the home, in turns with a synced write and with Valkey.
+func TestStateLatencyFigures(t *testing.T) {
 	need.Benchmark(t)
 	dir, port := databaseDir(t), freePort(t)
 	if err := own(dir); err != nil {

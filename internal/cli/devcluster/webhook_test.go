@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 )
 
-// TestWebhook: a webhook that reaches a node which may not run the function is checked on one that may, and has the
+// TestWebhookIsVerifiedOnAllowedNode: a webhook that reaches a node which may not run the function is checked on one that may, and has the
 // secret.
-func TestWebhook(t *testing.T) {
+func TestWebhookIsVerifiedOnAllowedNode(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})

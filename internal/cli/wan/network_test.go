@@ -69,7 +69,7 @@ func TestPacketTakesHalfTheRoundTrip(t *testing.T) {
 	})
 }
 
-func TestNearOvertakesFar(t *testing.T) {
+func TestNearPacketOvertakesFarPacket(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		start := time.Now()
 		send(t, w.fra, w.syd, "far")
@@ -85,7 +85,7 @@ func TestNearOvertakesFar(t *testing.T) {
 	})
 }
 
-func TestDataIsCopied(t *testing.T) {
+func TestWriteToCopiesCallersBuffer(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		b := []byte("before")
 		if _, err := w.fra.WriteTo(b, w.wdc.LocalAddr()); err != nil {
@@ -126,7 +126,7 @@ func TestOrderHoldsWhenDistanceShrinks(t *testing.T) {
 	})
 }
 
-func TestUndelayedDoesNotOvertake(t *testing.T) {
+func TestUndelayedPacketDoesNotOvertakeQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newEther()
 		var rtt atomic.Int64
@@ -149,7 +149,7 @@ func TestUndelayedDoesNotOvertake(t *testing.T) {
 	})
 }
 
-func TestWhatPassesAtOnce(t *testing.T) {
+func TestLocalAndExternalTrafficIsNotDelayed(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		stranger := w.ether.listen(t, "127.0.0.1:9")
 		neighbour := w.net.Wrap(w.ether.listen(t, "127.0.0.1:4"), "fra")
@@ -167,7 +167,7 @@ func TestWhatPassesAtOnce(t *testing.T) {
 	})
 }
 
-func TestFullQueueDropsTheLast(t *testing.T) {
+func TestFullQueueDropsNewestPackets(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		for i := range maxQueuedPackets + 100 {
 			send(t, w.fra, w.wdc, fmt.Sprint(i))
@@ -188,7 +188,7 @@ func TestFullQueueDropsTheLast(t *testing.T) {
 	})
 }
 
-func TestBytesAreBounded(t *testing.T) {
+func TestQueuedBytesAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		big := strings.Repeat("x", 64<<10)
 		for _, want := range []int{maxQueuedBytes / len(big), 2 * maxQueuedBytes / len(big)} { // the second time there is room again
@@ -203,7 +203,7 @@ func TestBytesAreBounded(t *testing.T) {
 	})
 }
 
-func TestLoss(t *testing.T) {
+func TestLossDropsConfiguredShareOfPackets(t *testing.T) {
 	const count = 5000 // twice that fits a socket's queue
 	lossOf := func(p float64) (there, back, other int) {
 		inBubble(t, func(t *testing.T, w *world) {
@@ -234,7 +234,7 @@ func TestLoss(t *testing.T) {
 	}
 }
 
-func TestBlock(t *testing.T) {
+func TestBlockDropsPacketsBetweenTwoRegions(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		send(t, w.fra, w.wdc, "under way when it happens")
 		w.net.Block("wdc", "fra", true)
@@ -253,7 +253,7 @@ func TestBlock(t *testing.T) {
 	})
 }
 
-func TestCut(t *testing.T) {
+func TestCutIsolatesNodeFromAllOthers(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		stranger := w.ether.listen(t, "127.0.0.1:9")
 		neighbour := w.net.Wrap(w.ether.listen(t, "127.0.0.1:4"), "wdc")
@@ -278,7 +278,7 @@ func TestCut(t *testing.T) {
 	})
 }
 
-func TestCloseSendsWhatWaits(t *testing.T) {
+func TestCloseFlushesQueuedPackets(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		start := time.Now()
 		for i := range 100 {
@@ -298,7 +298,7 @@ func TestCloseSendsWhatWaits(t *testing.T) {
 	})
 }
 
-func TestClosed(t *testing.T) {
+func TestClosedConnReturnsErrClosed(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		reading := make(chan error, 1)
 		go func() {
@@ -329,7 +329,7 @@ func TestClosed(t *testing.T) {
 	})
 }
 
-func TestCloseOfTheOldKeepsTheNew(t *testing.T) {
+func TestClosingOldConnKeepsReusedAddress(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		second := w.net.Wrap(w.ether.listen(t, "127.0.0.1:1"), "tok") // took over the address of fra
 		defer second.Close()
@@ -343,7 +343,7 @@ func TestCloseOfTheOldKeepsTheNew(t *testing.T) {
 	})
 }
 
-func TestSocketBoundToAllAddresses(t *testing.T) {
+func TestWildcardSocketIsAssignedItsRegion(t *testing.T) {
 	for _, bound := range []string{"0.0.0.0:7", "[::]:7"} {
 		inBubble(t, func(t *testing.T, w *world) {
 			any := w.net.Wrap(w.ether.listen(t, bound), "syd")
@@ -361,7 +361,7 @@ func TestSocketBoundToAllAddresses(t *testing.T) {
 	}
 }
 
-func TestOtherAddresses(t *testing.T) {
+func TestNonUDPAddressesAreMatchedByValue(t *testing.T) {
 	n := New(func(_, _ perigee.Region) time.Duration { return 0 })
 	a := &net.UnixAddr{Net: "unixgram", Name: "/a"}
 	n.locations[addressOf(a)] = location{region: "fra"}
@@ -373,7 +373,7 @@ func TestOtherAddresses(t *testing.T) {
 	}
 }
 
-func TestNilAddressIsTheSocketsError(t *testing.T) {
+func TestWriteToNilAddressFails(t *testing.T) {
 	c := listenUDP(t)
 	w := New(func(_, _ perigee.Region) time.Duration { return 0 }).Wrap(c, "fra")
 	defer w.Close()
@@ -382,7 +382,7 @@ func TestNilAddressIsTheSocketsError(t *testing.T) {
 	}
 }
 
-func TestNoWayAroundTheDelay(t *testing.T) {
+func TestWrapperHidesMethodsThatBypassDelay(t *testing.T) {
 	w := New(func(_, _ perigee.Region) time.Duration { return 0 }).Wrap(listenUDP(t), "fra")
 	defer w.Close()
 	if _, ok := w.(interface {

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestPublishedFigures(t *testing.T) {
+func TestPublishedRTTsAreLookedUpByRegion(t *testing.T) {
 	regions := perigee.BuiltinRegions()
 	rtt := PublishedRTTs().RTTFunc(regions)
 	for _, tc := range []struct {
@@ -35,7 +35,7 @@ func TestPublishedFigures(t *testing.T) {
 	}
 }
 
-func TestPublishedFiguresArePossible(t *testing.T) {
+func TestPublishedRTTsArePhysicallyPlausible(t *testing.T) {
 	regions := perigee.BuiltinRegions()
 	for p, d := range PublishedRTTs().rtt {
 		a, okA := regions.Lookup(p.from)
@@ -54,7 +54,7 @@ func TestPublishedFiguresArePossible(t *testing.T) {
 	}
 }
 
-func TestEstimateWhereNothingIsPublished(t *testing.T) {
+func TestUnpublishedRTTFallsBackToEstimate(t *testing.T) {
 	regions := perigee.BuiltinRegions()
 	fra, _ := regions.Lookup("fra")
 	waw, _ := regions.Lookup("waw")
@@ -64,7 +64,7 @@ func TestEstimateWhereNothingIsPublished(t *testing.T) {
 	}
 }
 
-func TestParseTableRefuses(t *testing.T) {
+func TestParseTableRejectsMalformedInput(t *testing.T) {
 	for _, tc := range []struct{ name, text, want string }{
 		{"empty", "", "no header"},
 		{"only comment", "# nothing\n", "no header"},

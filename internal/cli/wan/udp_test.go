@@ -25,7 +25,7 @@ func fixed(d time.Duration) func(_, _ perigee.Region) time.Duration {
 	return func(_, _ perigee.Region) time.Duration { return d }
 }
 
-func TestRealRoundTrip(t *testing.T) {
+func TestRealUDPRoundTripMatchesDelay(t *testing.T) {
 	const rtt, count = 20 * time.Millisecond, 50
 	n := New(fixed(rtt))
 	a, b := n.Wrap(listenUDP(t), "a"), n.Wrap(listenUDP(t), "b")
@@ -71,8 +71,8 @@ func TestDeadlinePassesThrough(t *testing.T) {
 	}
 }
 
-// TestEverythingAtOnce finds races and deadlocks: writers, changes of every rule, and closing.
-func TestEverythingAtOnce(t *testing.T) {
+// TestConcurrentWritesRuleChangesAndClose finds races and deadlocks: writers, changes of every rule, and closing.
+func TestConcurrentWritesRuleChangesAndClose(t *testing.T) {
 	n := New(fixed(2 * time.Millisecond))
 	regions := []perigee.Region{"a", "b", "c"}
 	var conns []net.PacketConn
