@@ -126,7 +126,7 @@ bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, 
 
 .PHONY: bench-mesh
 bench-mesh: bin/perigee ## peer links over TCP compared with UDP (Linux, root)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestFigures$$' -v ./internal/cluster/peerlink | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestTCPVersusUDPFigures$$' -v ./internal/cluster/peerlink | $(FIGURES)
 	$(call benchmark,lab) -only blocked
 
 .PHONY: bench-placement

@@ -71,7 +71,7 @@ func readAll(b []byte) (g got, err error) {
 	return g, err
 }
 
-func TestRoundTrip(t *testing.T) {
+func TestWrittenBackupReadsBack(t *testing.T) {
 	g, err := readAll(written(t))
 	if err != nil {
 		t.Fatal(err)
@@ -86,9 +86,9 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestDamage: a file that was cut anywhere, of which any one bit is another, or which goes on after its end, is
+// TestTruncatedOrCorruptBackupIsRejected: a file that was cut anywhere, of which any one bit is another, or which goes on after its end, is
 // no backup.
-func TestDamage(t *testing.T) {
+func TestTruncatedOrCorruptBackupIsRejected(t *testing.T) {
 	whole := written(t)
 	step := len(whole)/500 + 1
 	for n := 0; n < len(whole); n += step {
@@ -106,8 +106,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// TestUnsigned: somebody who takes a record out, and mends every length, can't sign for the node.
-func TestUnsigned(t *testing.T) {
+// TestBackupWithRemovedRecordFailsSignature: somebody who takes a record out, and mends every length, can't sign for the node.
+func TestBackupWithRemovedRecordFailsSignature(t *testing.T) {
 	whole := written(t)
 	entry := string(entryHeader(kindRecord, 10)) + "record one"
 	without := []byte(strings.Replace(string(whole), entry, "", 1))
@@ -119,8 +119,8 @@ func TestUnsigned(t *testing.T) {
 	}
 }
 
-// TestWrongBundle: the digest of an archive is compared also where nobody wants the archive.
-func TestWrongBundle(t *testing.T) {
+// TestBundleDigestIsCheckedEvenIfSkipped: the digest of an archive is compared also where nobody wants the archive.
+func TestBundleDigestIsCheckedEvenIfSkipped(t *testing.T) {
 	var b bytes.Buffer
 	w, err := NewWriter(&b, &Head{})
 	if err == nil {
@@ -138,8 +138,8 @@ func TestWrongBundle(t *testing.T) {
 	}
 }
 
-// TestOversized: what says that it is too large is refused before memory is taken for it.
-func TestOversized(t *testing.T) {
+// TestOversizedEntryIsRejectedBeforeAllocation: what says that it is too large is refused before memory is taken for it.
+func TestOversizedEntryIsRejectedBeforeAllocation(t *testing.T) {
 	head := func(k entryKind, length uint64) []byte {
 		return binary.BigEndian.AppendUint64([]byte{byte(k)}, length)
 	}

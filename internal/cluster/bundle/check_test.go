@@ -17,8 +17,8 @@ func valid() perigee.Manifest {
 	return m
 }
 
-// TestCheckManifest changes one thing of a valid manifest at a time. The key "" means accepted.
-func TestCheckManifest(t *testing.T) {
+// TestCheckManifestValidatesEachKey changes one thing of a valid manifest at a time. The key "" means accepted.
+func TestCheckManifestValidatesEachKey(t *testing.T) {
 	type M = perigee.Manifest
 	many := func(n int) []string {
 		list := make([]string, n)
@@ -276,7 +276,7 @@ func TestCheckManifestReportsEverything(t *testing.T) {
 	}
 }
 
-func TestCheckManifestBoundsItsError(t *testing.T) {
+func TestCheckManifestLimitsErrorSize(t *testing.T) {
 	long := strings.Repeat("A", 1<<20)
 	m := perigee.Manifest{
 		Name: long, Wasm: long, Steer: long, Receipt: long, Isolation: long, Routes: []perigee.Route{{Host: long, Path: long}},
@@ -288,8 +288,8 @@ func TestCheckManifestBoundsItsError(t *testing.T) {
 	}
 }
 
-// TestCheckRecorded: nodes of the first release do not see keys that came later, and all must agree on what is live.
-func TestCheckRecorded(t *testing.T) {
+// TestCheckStoredManifestIgnoresNewerKeys: nodes of the first release do not see keys that came later, and all must agree on what is live.
+func TestCheckStoredManifestIgnoresNewerKeys(t *testing.T) {
 	m := valid()
 	m.Fallback, m.NotFound = "/no such", "../page"
 	m.On = []perigee.Trigger{{Cron: "never"}}

@@ -68,7 +68,7 @@ func cut(seed uint64) (*rand.Rand, *simdisk.Disk) {
 	return rng, d
 }
 
-func TestStorePowerCut(t *testing.T) {
+func TestStoreSurvivesPowerCuts(t *testing.T) {
 	alone(t)
 	for seed := range uint64(500) {
 		rng, d := cut(seed)
@@ -80,7 +80,7 @@ func TestStorePowerCut(t *testing.T) {
 
 const crashEnv = "PERIGEE_BUNDLE_TEST_STORE"
 
-// TestMain lets the test binary be the process that TestStoreKilled kills.
+// TestMain lets the test binary be the process that TestStoreKeepsAcknowledgedBlobsAfterKill kills.
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(crashEnv); dir != "" {
 		os.Exit(storeForEver(dir))
@@ -105,7 +105,7 @@ func storeForEver(dir string) int {
 	}
 }
 
-func TestStoreKilled(t *testing.T) {
+func TestStoreKeepsAcknowledgedBlobsAfterKill(t *testing.T) {
 	dir := t.TempDir()
 	for round := range 8 {
 		cmd := exec.Command(os.Args[0])

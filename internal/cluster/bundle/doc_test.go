@@ -16,8 +16,8 @@ import (
 // pages have the keys of some tables of the manifest, which docs/manifest.md only names.
 var pages = map[string]string{"placement": "placement.md", "budget": "bill.md", "cache": "cache.md", "on[]": "triggers.md", "assets": "migrate.md", "lambda": "migrate.md", "wrangler": "migrate.md"}
 
-// TestDoc holds docs/manifest.md against the code: every key once, with its default, here or on the page of its table.
-func TestDoc(t *testing.T) {
+// TestDocListsEveryManifestKey holds docs/manifest.md against the code: every key once, with its default, here or on the page of its table.
+func TestDocListsEveryManifestKey(t *testing.T) {
 	doc, err := os.ReadFile("../../../docs/manifest.md")
 	if err != nil {
 		t.Fatal(err)
@@ -82,8 +82,8 @@ func fieldIndex(t reflect.Type, tag string) []int {
 	panic("no key " + tag)
 }
 
-// TestDocExamples validates the manifests in the reference and the guides.
-func TestDocExamples(t *testing.T) {
+// TestDocExampleManifestsAreValid validates the manifests in the reference and the guides.
+func TestDocExampleManifestsAreValid(t *testing.T) {
 	var doc []byte
 	for _, page := range []string{"manifest", "deploying", "environments", "outbound", "static-sites"} {
 		text, err := os.ReadFile("../../../docs/" + page + ".md")

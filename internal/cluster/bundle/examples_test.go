@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestExamples builds each example in Go as its manifest says, and packs it. TestLanguages of package runtime has the
+// TestGoExamplesBuildAndPack builds each example in Go as its manifest says, and packs it. TestLanguages of package runtime has the
 // others.
-func TestExamples(t *testing.T) {
+func TestGoExamplesBuildAndPack(t *testing.T) {
 	need.Long(t)
 	dirs, err := filepath.Glob("../../../examples/*/go.mod")
 	if err != nil || len(dirs) < 5 {

@@ -57,7 +57,7 @@ func TestContractSampleIsAccepted(t *testing.T) {
 	}
 }
 
-func TestDefaults(t *testing.T) {
+func TestOmittedManifestKeysGetDefaults(t *testing.T) {
 	m, err := ParseManifest(ManifestName, []byte("name = 'a'\nwasm = 'a.wasm'\n"))
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-func TestParseManifestErrors(t *testing.T) {
+func TestParseManifestErrorsNamePositionAndCause(t *testing.T) {
 	const head = "name = 'a'\nwasm = 'a.wasm'\n" // two lines
 	for _, tt := range []struct{ text, want string }{
 		{"wasm = 'a.wasm'\n", `f.toml: name: the name is empty: use 1 to 63 of a-z, 0-9 and '-'`},
@@ -100,7 +100,7 @@ func TestParseManifestErrors(t *testing.T) {
 	}
 }
 
-func TestLoadManifest(t *testing.T) {
+func TestLoadManifestReportsMissingOrInvalidFile(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := LoadManifest(dir); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "name and wasm are enough") {
 		t.Errorf("no manifest: got %v", err)
@@ -144,8 +144,8 @@ func FuzzParseManifest(f *testing.F) {
 	})
 }
 
-// TestNoRetry: "retry = 0" is not the same as none.
-func TestNoRetry(t *testing.T) {
+// TestRetryZeroDiffersFromUnset: "retry = 0" is not the same as none.
+func TestRetryZeroDiffersFromUnset(t *testing.T) {
 	m, err := ParseManifest(ManifestName, []byte("name = 'a'\nwasm = 'a.wasm'\n[[on]]\nqueue = 'a'\n[[on]]\nqueue = 'b'\nretry = 0\n"))
 	if err != nil {
 		t.Fatal(err)

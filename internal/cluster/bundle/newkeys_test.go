@@ -7,8 +7,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
-// TestUnknownKey: an entry of outbound that an earlier release can't read is a key that it does not know.
-func TestUnknownKey(t *testing.T) {
+// TestTCPOutboundIsUnsupportedOnOldNodes: an entry of outbound that an earlier release can't read is a key that it does not know.
+func TestTCPOutboundIsUnsupportedOnOldNodes(t *testing.T) {
 	m := &perigee.Manifest{Outbound: []string{"https://a.example", "tcp://db.example:5432"}}
 	if got := UnsupportedManifestKey(m, 1); got != `outbound with "tcp://"` {
 		t.Errorf("got %q", got)
@@ -18,8 +18,8 @@ func TestUnknownKey(t *testing.T) {
 	}
 }
 
-// TestEngineLevel checks that only engines with the host call wait for all nodes to be upgraded.
-func TestEngineLevel(t *testing.T) {
+// TestOnlyNewerEnginesWaitForUpgrade checks that only engines with the host call wait for all nodes to be upgraded.
+func TestOnlyNewerEnginesWaitForUpgrade(t *testing.T) {
 	first, err := perigee.ParseDigest(firstJavaScriptEngineDigest)
 	if err != nil {
 		t.Fatal(err)

@@ -79,7 +79,7 @@ func packed(t testing.TB, a *Archive) []byte {
 	return b.Bytes()
 }
 
-func TestPackIsRead(t *testing.T) {
+func TestPackedArchiveReadsBack(t *testing.T) {
 	a := packSite(t)
 	b, err := Read(a.Open(), Limits{})
 	if err != nil {
@@ -158,8 +158,8 @@ func TestPackIsUstar(t *testing.T) {
 	}
 }
 
-// TestHeader compares our headers with those of the standard library.
-func TestHeader(t *testing.T) {
+// TestTarHeadersMatchStandardLibrary compares our headers with those of the standard library.
+func TestTarHeadersMatchStandardLibrary(t *testing.T) {
 	long := strings.Repeat("d", 155) + "/" + strings.Repeat("f", 100)
 	for _, name := range []string{"a", "files/a.txt", strings.Repeat("a", 100), "d/" + strings.Repeat("f", 99), "d/" + strings.Repeat("f", 100), long, "a/" + long[2:]} {
 		for _, size := range []int64{0, 1, 511, 512, 1 << 30} {
@@ -180,7 +180,7 @@ func TestHeader(t *testing.T) {
 	}
 }
 
-func TestPackRefuses(t *testing.T) {
+func TestPackRejectsInvalidFiles(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		change func(t *testing.T, dir string, m *perigee.Manifest)
@@ -260,8 +260,8 @@ func TestPackRefuses(t *testing.T) {
 	}
 }
 
-// TestPackLongNames packs names that no ustar header has room for, and reads them here and with the standard library.
-func TestPackLongNames(t *testing.T) {
+// TestPackSupportsNamesTooLongForUstar packs names that no ustar header has room for, and reads them here and with the standard library.
+func TestPackSupportsNamesTooLongForUstar(t *testing.T) {
 	dir, m := t.TempDir(), siteManifest()
 	long := strings.Repeat("слово-", 20) + ".html"
 	deep := strings.Repeat(strings.Repeat("d", 250)+"/", 4) + strings.Repeat("f", 20)
@@ -292,8 +292,8 @@ func TestPackLongNames(t *testing.T) {
 	}
 }
 
-// TestPackComposes: a name is found however its accents are written, in the folder and by who asks.
-func TestPackComposes(t *testing.T) {
+// TestPackNormalizesUnicodeNames: a name is found however its accents are written, in the folder and by who asks.
+func TestPackNormalizesUnicodeNames(t *testing.T) {
 	const composed, decomposed = "Stra\u00dfe/K\u00f6ln.txt", "Stra\u00dfe/Ko\u0308ln.txt"
 	var digests []perigee.Digest
 	for _, name := range []string{composed, decomposed} {
@@ -315,8 +315,8 @@ func TestPackComposes(t *testing.T) {
 	}
 }
 
-// TestPackExcludes: what is in a working folder and not for the public stays there, and the author is told.
-func TestPackExcludes(t *testing.T) {
+// TestPackOmitsSensitiveFilesWithNote: what is in a working folder and not for the public stays there, and the author is told.
+func TestPackOmitsSensitiveFilesWithNote(t *testing.T) {
 	dir, m := t.TempDir(), siteManifest()
 	public := []string{".well-known/security.txt", ".nojekyll", "a/environment", "git/x", ".github/x"}
 	private := []string{".env", ".env.local", "a/.ENV", ".git/config", "a/.git", ".ssh/id", ".DS_Store", "a/.DS_Store", "a/._x", "thumbs.db", ".a.html.swp"}
@@ -367,8 +367,8 @@ func TestPackWithoutFiles(t *testing.T) {
 	}
 }
 
-// TestEntriesLimit counts files and the directories they make.
-func TestEntriesLimit(t *testing.T) {
+// TestEntryLimitCountsFilesAndDirectories counts files and the directories they make.
+func TestEntryLimitCountsFilesAndDirectories(t *testing.T) {
 	tree := newFileTree(Limits{})
 	for i := range MaxEntries / 2 {
 		if err := tree.add(fmt.Sprintf("%05d/f", i), 0, 0); err != nil {

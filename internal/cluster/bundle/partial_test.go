@@ -39,9 +39,9 @@ func sealAll(t *testing.T, b []byte) (all [][]byte) {
 	return all
 }
 
-// TestPartial: slices in any order make a blob; what is not one is refused; what is here goes on to
+// TestPartialDownloadVerifiesAndResumes: slices in any order make a blob; what is not one is refused; what is here goes on to
 // others before the blob is complete, and is still here after a restart.
-func TestPartial(t *testing.T) {
+func TestPartialDownloadVerifiesAndResumes(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 0))
 	b := big(rng)
 	d, size, all := digest.Sum(b), int64(len(b)), sealAll(t, b)
@@ -128,8 +128,8 @@ func TestPartial(t *testing.T) {
 	}
 }
 
-// TestPartialRot: an entry that rots is never taken for the slice, whether the try goes on or begins anew.
-func TestPartialRot(t *testing.T) {
+// TestPartialDownloadDiscardsCorruptSlices: an entry that rots is never taken for the slice, whether the try goes on or begins anew.
+func TestPartialDownloadDiscardsCorruptSlices(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 0))
 	b := big(rng)
 	d, size, all := digest.Sum(b), int64(len(b)), sealAll(t, b)
@@ -193,9 +193,9 @@ func listed(t *testing.T, s *Store) []os.DirEntry {
 	return e
 }
 
-// TestPartialPowerCut: whatever a power cut leaves, the next try takes only slices that are right, and
+// TestPartialDownloadSurvivesPowerCuts: whatever a power cut leaves, the next try takes only slices that are right, and
 // ends with the blob.
-func TestPartialPowerCut(t *testing.T) {
+func TestPartialDownloadSurvivesPowerCuts(t *testing.T) {
 	alone(t)
 	b := big(rand.New(rand.NewPCG(3, 0)))
 	d, size, all := digest.Sum(b), int64(len(b)), sealAll(t, b)
@@ -239,8 +239,8 @@ func TestPartialPowerCut(t *testing.T) {
 	}
 }
 
-// TestSliceRot: a blob that rotted is not passed on, whichever byte it was.
-func TestSliceRot(t *testing.T) {
+// TestSlicesOfCorruptBlobAreNotServed: a blob that rotted is not passed on, whichever byte it was.
+func TestSlicesOfCorruptBlobAreNotServed(t *testing.T) {
 	b := big(rand.New(rand.NewPCG(4, 0)))
 	for _, before := range []bool{true, false} { // before its tree is known, and after
 		dir := t.TempDir()

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPrivateManifest(t *testing.T) {
+func TestPrivateFunctionManifestIsValidated(t *testing.T) {
 	for text, want := range map[string]string{
 		"private = true\nallowed_callers = ['shop', 'shop-*', '*']\n[[on]]\ncron = '0 3 * * *'": "",
 

@@ -58,7 +58,7 @@ func foreign(t testing.TB, headers ...tar.Header) []byte {
 
 var module = entry{wasmEntryName, "w"}
 
-func TestReadRefuses(t *testing.T) {
+func TestReadRejectsMalformedArchives(t *testing.T) {
 	good := archive(module, entry{"files/a", "a"}, entry{"files/b", strings.Repeat("b", 600)})
 	if _, err := Read(bytes.NewReader(good), Limits{}); err != nil {
 		t.Fatal(err)
@@ -176,8 +176,8 @@ func archiveClaiming(t *testing.T, size int64) []byte {
 	return append(append(b[:len(b)-2*tarBlockSize], h[:]...), "short"...)
 }
 
-// TestReadAnyFlip changes each byte of an archive's headers: the contents may change, the form not.
-func TestReadAnyFlip(t *testing.T) {
+// TestReadDetectsAnyHeaderBitFlip changes each byte of an archive's headers: the contents may change, the form not.
+func TestReadDetectsAnyHeaderBitFlip(t *testing.T) {
 	good := archive(module, entry{"files/a/b", "b"})
 	for _, start := range []int{0, 2 * tarBlockSize, 4 * tarBlockSize, 5 * tarBlockSize} {
 		for i := range tarBlockSize {
@@ -190,7 +190,7 @@ func TestReadAnyFlip(t *testing.T) {
 	}
 }
 
-func TestReadSlowly(t *testing.T) {
+func TestReadHandlesShortReadsAndErrors(t *testing.T) {
 	a := packSite(t)
 	b, err := Read(iotest.OneByteReader(a.Open()), Limits{})
 	if err != nil || b.Digest != a.Digest {
@@ -202,8 +202,8 @@ func TestReadSlowly(t *testing.T) {
 	}
 }
 
-// TestReadUsesWhatItGot reads a header that claims the largest module, and nothing behind it.
-func TestReadUsesWhatItGot(t *testing.T) {
+// TestReadDoesNotAllocateByClaimedSize reads a header that claims the largest module, and nothing behind it.
+func TestReadDoesNotAllocateByClaimedSize(t *testing.T) {
 	h, err := ustarHeader(tarTypeRegular, wasmEntryName, int64(MaxWasm))
 	if err != nil {
 		t.Fatal(err)

@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestScrub rots one blob of three: it is found and out of the store, the others stay.
-func TestScrub(t *testing.T) {
+// TestScrubRemovesOnlyCorruptBlobs rots one blob of three: it is found and out of the store, the others stay.
+func TestScrubRemovesOnlyCorruptBlobs(t *testing.T) {
 	disk := simdisk.New()
 	s, err := OpenStore(disk, "/node/bundles")
 	must(t, err)
@@ -32,8 +32,8 @@ func TestScrub(t *testing.T) {
 	}
 }
 
-// TestScrubRate reads a blob of 4 MiB at 1 MiB a second, and ends when it is told to.
-func TestScrubRate(t *testing.T) {
+// TestScrubHonoursRateLimitAndCancellation reads a blob of 4 MiB at 1 MiB a second, and ends when it is told to.
+func TestScrubHonoursRateLimitAndCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := OpenStore(simdisk.New(), "/node/bundles")
 		must(t, err)

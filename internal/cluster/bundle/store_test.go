@@ -44,7 +44,7 @@ func small(n int) []byte {
 	return archive(entry{wasmEntryName, fmt.Sprint("module ", n)}, entry{"files/a", strings.Repeat("a", n)})
 }
 
-func TestStore(t *testing.T) {
+func TestStorePutsLoadsAndRemovesBlobs(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "bundles")
 	s := open(t, dir)
 	site := packSite(t)
@@ -97,7 +97,7 @@ func TestStore(t *testing.T) {
 	}
 }
 
-func TestStorePutRefuses(t *testing.T) {
+func TestStorePutRejectsWrongDigestOrSize(t *testing.T) {
 	s := open(t, t.TempDir())
 	b := small(1)
 	d, size := digest.Sum(b), int64(len(b))
@@ -141,7 +141,7 @@ func TestStorePutRefuses(t *testing.T) {
 	}
 }
 
-func TestStoreSweeps(t *testing.T) {
+func TestOpenStoreRemovesTemporaryFiles(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	d := put(t, s, small(1))
@@ -179,8 +179,8 @@ func isQuarantined(t *testing.T, s *Store, d perigee.Digest) bool {
 	return err == nil && !s.Has(d)
 }
 
-// TestStoreNoticesRot flips a bit at every 64th byte, and looks with both ways of reading.
-func TestStoreNoticesRot(t *testing.T) {
+// TestStoreQuarantinesCorruptBlob flips a bit at every 64th byte, and looks with both ways of reading.
+func TestStoreQuarantinesCorruptBlob(t *testing.T) {
 	alone(t)
 	s := open(t, t.TempDir())
 	b := small(5000)
@@ -221,8 +221,8 @@ func TestStoreNoticesRot(t *testing.T) {
 	}
 }
 
-// TestStoreNoticesRotLater damages a blob after it was loaded.
-func TestStoreNoticesRotLater(t *testing.T) {
+// TestStoreDetectsCorruptionAfterLoad damages a blob after it was loaded.
+func TestStoreDetectsCorruptionAfterLoad(t *testing.T) {
 	s := open(t, t.TempDir())
 	big := strings.Repeat("0123456789abcdef", 10*checksumBlockSize/16)
 	b := archive(module, entry{"files/big", big}, entry{"files/small", "s"})
@@ -257,7 +257,7 @@ func TestStoreNoticesRotLater(t *testing.T) {
 	}
 }
 
-func TestStoreKeepsFewCorrupt(t *testing.T) {
+func TestStoreBoundsQuarantinedBlobs(t *testing.T) {
 	s := open(t, t.TempDir())
 	for i := range maxQuarantinedBlobs + 3 {
 		d := put(t, s, small(i))
@@ -271,8 +271,8 @@ func TestStoreKeepsFewCorrupt(t *testing.T) {
 	}
 }
 
-// TestStoreLoadBadArchive stores what has its digest and is no archive: nobody's disk is to blame.
-func TestStoreLoadBadArchive(t *testing.T) {
+// TestInvalidArchiveIsNotTreatedAsCorruption stores what has its digest and is no archive: nobody's disk is to blame.
+func TestInvalidArchiveIsNotTreatedAsCorruption(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := put(t, s, archive(module, entry{"files/../x", ""}))
 	if _, err := s.Load(d); err == nil || errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "plain relative path") {
@@ -290,7 +290,7 @@ func (badSector) ReadAt([]byte, int64) (int, error) {
 	return 0, &fs.PathError{Op: "read", Err: syscall.EIO}
 }
 
-func TestUnreadableIsRot(t *testing.T) {
+func TestBadSectorIsTreatedAsCorruption(t *testing.T) {
 	corrupt := func() error { return ErrCorrupt }
 	g := &checksumReader{r: badSector{}, size: 10, blockSums: []uint32{0}, onCorrupt: corrupt}
 	if n, err := g.ReadAt(make([]byte, 10), 0); n != 0 || !errors.Is(err, ErrCorrupt) {
@@ -309,8 +309,8 @@ func TestUnreadableIsRot(t *testing.T) {
 	}
 }
 
-// TestGuard compares reads at all kinds of offsets with the source.
-func TestGuard(t *testing.T) {
+// TestChecksumReaderMatchesSourceAtAnyOffset compares reads at all kinds of offsets with the source.
+func TestChecksumReaderMatchesSourceAtAnyOffset(t *testing.T) {
 	for _, size := range []int{1, checksumBlockSize - 1, checksumBlockSize, checksumBlockSize + 1, 3*checksumBlockSize + 7} {
 		src := bytes.Repeat([]byte("0123456789"), size/10+1)[:size]
 		var blocks blockChecksums
@@ -338,7 +338,7 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-func TestStoreConcurrently(t *testing.T) {
+func TestStoreIsSafeForConcurrentUse(t *testing.T) {
 	s := open(t, t.TempDir())
 	blobs := [][]byte{small(1), small(2), small(40_000)}
 	var wg sync.WaitGroup

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestWarmPaths(t *testing.T) {
+func TestWarmAcceptsPathOrList(t *testing.T) {
 	for _, tt := range []struct {
 		value      string
 		want       []string

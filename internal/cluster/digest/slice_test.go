@@ -18,8 +18,8 @@ func content(rng *rand.Rand, size int) []byte {
 	return b
 }
 
-// TestSlices: every slice can be proved by itself, and nothing else passes for it.
-func TestSlices(t *testing.T) {
+// TestEachSliceVerifiesIndependently: every slice can be proved by itself, and nothing else passes for it.
+func TestEachSliceVerifiesIndependently(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, size := range []int{1, 1024, SliceSize - 1, SliceSize, SliceSize + 1, 2 * SliceSize, 5*SliceSize + 77} {
 		b := content(rng, size)
@@ -63,8 +63,8 @@ func TestSlices(t *testing.T) {
 	}
 }
 
-// TestCutZeros: a slice that ends with zero bytes is not taken without them.
-func TestCutZeros(t *testing.T) {
+// TestSliceWithoutTrailingZerosIsRejected: a slice that ends with zero bytes is not taken without them.
+func TestSliceWithoutTrailingZerosIsRejected(t *testing.T) {
 	b := make([]byte, 3072)
 	b[0] = 1
 	tree, d, err := Tree(bytes.NewReader(b), int64(len(b)))

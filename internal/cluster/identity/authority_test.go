@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestLifetimes(t *testing.T) {
+func TestCertificatesHaveExpectedLifetimes(t *testing.T) {
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	cluster := NewClusterID()
 	root := must(NewRoot(cluster, now))(t)
@@ -46,7 +46,7 @@ func TestLifetimes(t *testing.T) {
 	}
 }
 
-func TestClusterIDs(t *testing.T) {
+func TestClusterIDsAreUniqueAndValidated(t *testing.T) {
 	a, b := NewClusterID(), NewClusterID()
 	if a == b || checkClusterID(a) != nil || checkClusterID(b) != nil {
 		t.Errorf("NewClusterID returned %q and %q", a, b)
@@ -59,7 +59,7 @@ func TestClusterIDs(t *testing.T) {
 	}
 }
 
-func TestAuthorityNames(t *testing.T) {
+func TestCANamesIncludeClusterID(t *testing.T) {
 	l := newLabOf(t, "0123456789abcdef")
 	web := must(NewWebRoot(l.cluster, l.now))(t)
 	for want, a := range map[string]*Authority{
@@ -76,7 +76,7 @@ func TestAuthorityNames(t *testing.T) {
 	}
 }
 
-func TestIssuedChain(t *testing.T) {
+func TestIssuedChainCarriesClaimsAndKey(t *testing.T) {
 	l := newLab(t)
 	key := must(NewKey())(t)
 	want := perigee.NodeClaims{ID: "fra-1", Region: "fra", Zone: "b", Labels: map[string]string{"gpu": "a100", "rack": "12/b=c"}, Roles: []perigee.Role{perigee.RoleSigner}}
@@ -105,8 +105,8 @@ func sameClaims(a, b perigee.NodeClaims) bool {
 	return a.ID == b.ID && encodeClaims("0123456789abcdef", a) == encodeClaims("0123456789abcdef", b)
 }
 
-// TestNoCAEnds: a cluster whose CAs have the dates of release 0.1.0 goes on when these have passed.
-func TestNoCAEnds(t *testing.T) {
+// TestOldCAsStayUsablePastTheirExpiry: a cluster whose CAs have the dates of release 0.1.0 goes on when these have passed.
+func TestOldCAsStayUsablePastTheirExpiry(t *testing.T) {
 	cluster, key, made := NewClusterID(), must(NewKey())(t), time.Now().AddDate(-25, 0, 0)
 	root := must(generateCAKeyAndCert(&Authority{cluster: cluster, kind: caMesh}, caTemplate(cluster, caMesh, made, 3653*day), nil))(t)
 	signer := must(generateCAKeyAndCert(&Authority{cluster: cluster, kind: caIntermediate}, caTemplate(cluster, caIntermediate, made, 1826*day), root))(t)
@@ -132,7 +132,7 @@ func TestNoCAEnds(t *testing.T) {
 	wantError(t, err, "mesh intermediate CA", "upgrade perigee on that machine")
 }
 
-func TestNothingBeginsBeforeItsIssuer(t *testing.T) {
+func TestCertificateNeverPredatesIssuer(t *testing.T) {
 	l := newLab(t)
 	key := must(NewKey())(t)
 	ca := l.signer.Cert()
@@ -148,7 +148,7 @@ func TestNothingBeginsBeforeItsIssuer(t *testing.T) {
 	wantError(t, err, "create intermediate CA", "mesh CA is not valid until")
 }
 
-func TestIssueNodeRefuses(t *testing.T) {
+func TestIssueNodeRejectsInvalidRequests(t *testing.T) {
 	l := newLab(t)
 	web := must(NewWebRoot(l.cluster, l.now))(t)
 	pub := public(must(NewKey())(t))
@@ -241,7 +241,7 @@ func TestAuthorityRoundTrip(t *testing.T) {
 	}
 }
 
-func TestParseAuthorityRefuses(t *testing.T) {
+func TestParseAuthorityRejectsInvalidInput(t *testing.T) {
 	l, other := newLab(t), newLab(t)
 	certOf := func(a *Authority) string { return string(encodeCert(a.Cert().Raw)) }
 	keyOf := func(a *Authority) string { return string(must(marshalKey(a.key))(t)) }

@@ -34,7 +34,7 @@ var golden = []struct {
 	},
 }
 
-func TestCanonicalForm(t *testing.T) {
+func TestClaimsEncodeToCanonicalURI(t *testing.T) {
 	for _, g := range golden {
 		backwards := g.claims
 		backwards.Roles = slices.Clone(g.claims.Roles)
@@ -51,7 +51,7 @@ func TestCanonicalForm(t *testing.T) {
 	}
 }
 
-func TestParseClaimsRefuses(t *testing.T) {
+func TestParseClaimsRejectsNonCanonicalURIs(t *testing.T) {
 	const p = "perigee://0123456789abcdef/node/n1"
 	for name, tc := range map[string]struct{ uri, want string }{
 		"empty":              {"", "want perigee://"},
@@ -99,7 +99,7 @@ func TestParseClaimsRefuses(t *testing.T) {
 	}
 }
 
-func TestClaimsOfRefuses(t *testing.T) {
+func TestClaimsOfRejectsUnexpectedAltNames(t *testing.T) {
 	l := newLab(t)
 	good := l.uri("n1")
 	rawSAN := func(names ...asn1.RawValue) *x509.Certificate {

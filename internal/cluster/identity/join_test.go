@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func TestJoinClientRefuses(t *testing.T) {
+func TestJoinClientRejectsUntrustedServer(t *testing.T) {
 	l, other := newLab(t), newLab(t)
 	twin := newLabOf(t, l.cluster)
 	n := l.node("a", 0)
@@ -73,7 +73,7 @@ func TestRootMustSignItself(t *testing.T) {
 	wantError(t, handshake(t, JoinClientTLS(alpn, nil), server).clientErr, "is not signed by itself")
 }
 
-func TestJoinProof(t *testing.T) {
+func TestJoinProofIsBoundToSessionAndBody(t *testing.T) {
 	l := newLab(t)
 	n := l.node("a", 0)
 	first := handshake(t, JoinClientTLS(alpn, nil), n.JoinServerTLS(alpn))
@@ -114,8 +114,8 @@ func TestJoinProof(t *testing.T) {
 	wantError(t, err, "no complete TLS 1.3 handshake")
 }
 
-// TestProofThroughTheMiddle plays a false server that passes on what a joiner sends it.
-func TestProofThroughTheMiddle(t *testing.T) {
+// TestJoinProofCannotBeRelayed plays a false server that passes on what a joiner sends it.
+func TestJoinProofCannotBeRelayed(t *testing.T) {
 	l := newLab(t)
 	mallory, victim := newLab(t).node("a", 0), l.node("a", 0)
 	joiner := handshake(t, JoinClientTLS(alpn, nil), mallory.JoinServerTLS(alpn))
@@ -129,8 +129,8 @@ func TestProofThroughTheMiddle(t *testing.T) {
 	wantError(t, err, "does not match")
 }
 
-// TestTimeIsTheConnections guards against a configuration that remembers when it was made.
-func TestTimeIsTheConnections(t *testing.T) {
+// TestExpiryIsCheckedAtHandshakeTime guards against a configuration that remembers when it was made.
+func TestExpiryIsCheckedAtHandshakeTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLab(t)
 		client, server := JoinClientTLS(alpn, nil), l.node("a", 0).JoinServerTLS(alpn)

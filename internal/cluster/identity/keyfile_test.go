@@ -66,7 +66,7 @@ func TestSaveNeverOverwrites(t *testing.T) {
 	}
 }
 
-func TestSaveByManyIsWonByOne(t *testing.T) {
+func TestOnlyOneConcurrentSaveSucceeds(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "key")
 	var won atomic.Int32
 	var winner atomic.Pointer[[]byte]
@@ -92,7 +92,7 @@ func TestSaveByManyIsWonByOne(t *testing.T) {
 	}
 }
 
-func TestSaveFails(t *testing.T) {
+func TestSaveReportsBadPathKeyOrSize(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "no", "key")
 	err := SaveKey(missing, must(NewKey())(t))
 	wantError(t, err, "save "+missing)
@@ -103,7 +103,7 @@ func TestSaveFails(t *testing.T) {
 	wantError(t, SaveSecret(filepath.Join(t.TempDir(), "key"), make([]byte, maxSecretFileBytes+1)), "the limit is 65536")
 }
 
-func TestLoadRefusesOpenModes(t *testing.T) {
+func TestLoadKeyRejectsLoosePermissions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.key")
 	key := must(NewKey())(t)
 	if err := SaveKey(path, key); err != nil {
@@ -132,7 +132,7 @@ func TestLoadRefusesOpenModes(t *testing.T) {
 	}
 }
 
-func TestLoadKeyWithTextAround(t *testing.T) {
+func TestLoadKeyIgnoresSurroundingText(t *testing.T) {
 	key := must(NewKey())(t)
 	path := filepath.Join(t.TempDir(), "operator.key")
 	text := "# of the cluster in Frankfurt\n" + string(must(marshalKey(key))(t)) + "# keep it safe\n"
@@ -144,7 +144,7 @@ func TestLoadKeyWithTextAround(t *testing.T) {
 	}
 }
 
-func TestLoadKeyRefuses(t *testing.T) {
+func TestLoadKeyRejectsInvalidFiles(t *testing.T) {
 	good := must(marshalKey(must(NewKey())(t)))(t)
 	ec := must(marshalKey(ecdsaKey(t)))(t)
 	rsa := must(marshalKey(rsaKey(t)))(t)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestNode(t *testing.T) {
+func TestNodeExposesIdentityAndCopiesChain(t *testing.T) {
 	l := newLab(t)
 	key := must(NewKey())(t)
 	claims := claimsFor("fra-1")
@@ -35,7 +35,7 @@ func TestNode(t *testing.T) {
 	}
 }
 
-func TestNewNodeRefuses(t *testing.T) {
+func TestNewNodeRejectsMismatchedCredentials(t *testing.T) {
 	l, other := newLab(t), newLab(t)
 	key := must(NewKey())(t)
 	chain := l.issue(claimsFor("n1"), key, 0)
@@ -56,7 +56,7 @@ func TestNewNodeRefuses(t *testing.T) {
 	wantError(t, err, "node n1 belongs to cluster "+string(l.cluster))
 }
 
-func TestSetChainRefuses(t *testing.T) {
+func TestSetChainRejectsForeignChain(t *testing.T) {
 	l := newLab(t)
 	n := l.node("n1", 0)
 	before := n.Chain()
@@ -69,8 +69,8 @@ func TestSetChainRefuses(t *testing.T) {
 	}
 }
 
-// TestNodeIsSharedSafely is for the race detector: a renewal amid handshakes and readers.
-func TestNodeIsSharedSafely(t *testing.T) {
+// TestRenewalIsSafeDuringHandshakes is for the race detector: a renewal amid handshakes and readers.
+func TestRenewalIsSafeDuringHandshakes(t *testing.T) {
 	l := newLab(t)
 	n, peer := l.node("n1", 0), l.node("n2", 0)
 	var wg sync.WaitGroup

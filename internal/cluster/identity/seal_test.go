@@ -21,7 +21,7 @@ var secretContext = SealContext{Cluster: "0123456789abcdef", Kind: "secret", Nam
 
 func recipient(n *Node) Recipient { return Recipient{Node: n.Claims().ID, Key: n.SealingKey()} }
 
-func TestSeal(t *testing.T) {
+func TestSealedSecretOpensOnlyForRecipients(t *testing.T) {
 	l := newLab(t)
 	a, b, c := l.node("a", 0), l.node("b", 0), l.node("c", 0)
 	text := []byte("postgres://user:hunter2@db")
@@ -100,7 +100,7 @@ func TestSeal(t *testing.T) {
 	})
 }
 
-func TestSealLimits(t *testing.T) {
+func TestSealEnforcesSizeAndRecipientLimits(t *testing.T) {
 	l := newLab(t)
 	a := recipient(l.node("a", 0))
 	many := make([]Recipient, MaxRecipients+1)
@@ -130,8 +130,8 @@ func TestSealLimits(t *testing.T) {
 	}
 }
 
-// TestSealGolden opens an envelope that was made once: what old releases sealed stays readable.
-func TestSealGolden(t *testing.T) {
+// TestEnvelopeOfEarlierReleaseStillOpens opens an envelope that was made once: what old releases sealed stays readable.
+func TestEnvelopeOfEarlierReleaseStillOpens(t *testing.T) {
 	const file = "testdata/envelope.hex"
 	key := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{5}, ed25519.SeedSize))
 	l := newLabOf(t, "0123456789abcdef")

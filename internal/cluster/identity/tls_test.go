@@ -79,9 +79,9 @@ func connect(t *testing.T) (client, server net.Conn) {
 	return client, server
 }
 
-// TestAllPairs connects every kind of client with every kind of server, with one protocol name, so
+// TestOnlyMatchingClientAndServerKindsConnect connects every kind of client with every kind of server, with one protocol name, so
 // that nothing but the certificates decides.
-func TestAllPairs(t *testing.T) {
+func TestOnlyMatchingClientAndServerKindsConnect(t *testing.T) {
 	l := newLab(t)
 	a, b := l.node("a", 0), l.node("b", 0)
 	operator := must(NewKey())(t)
@@ -137,7 +137,7 @@ func TestAllPairs(t *testing.T) {
 	}
 }
 
-func TestConfigsAreStrict(t *testing.T) {
+func TestTLSConfigsRequireTLS13WithoutTickets(t *testing.T) {
 	l := newLab(t)
 	n := l.node("a", 0)
 	person := must(AdminClientTLS(alpn, n.Key(), l.root.Cert(), l.cluster))(t)
@@ -154,9 +154,9 @@ func TestConfigsAreStrict(t *testing.T) {
 	}
 }
 
-// TestPeersRefuse has one bad end in each case; wantServer and wantClient are words of that end's
+// TestPeerHandshakeRejectsInvalidCertificates has one bad end in each case; wantServer and wantClient are words of that end's
 // own error, and an end without words learns of it from an alert.
-func TestPeersRefuse(t *testing.T) {
+func TestPeerHandshakeRejectsInvalidCertificates(t *testing.T) {
 	l, foreign := newLab(t), newLab(t)
 	twin := newLabOf(t, l.cluster)
 	server, client := l.node("server", 0), l.node("client", 0)
@@ -241,7 +241,7 @@ func TestPeersRefuse(t *testing.T) {
 // accept makes a client that checks nothing, so that the server has to.
 func accept(c *tls.Config) { c.VerifyConnection = nil }
 
-func TestAdminRefuses(t *testing.T) {
+func TestAdminHandshakeRejectsInvalidCertificates(t *testing.T) {
 	l := newLab(t)
 	n := l.node("a", 0)
 	key := must(NewKey())(t)
@@ -302,7 +302,7 @@ func TestAdminRefuses(t *testing.T) {
 	}
 }
 
-func TestNoResumption(t *testing.T) {
+func TestTLSSessionsAreNeverResumed(t *testing.T) {
 	l := newLab(t)
 	a, b := l.node("a", 0), l.node("b", 0)
 	client, server := b.PeerClientTLS(alpn, "a", nil), a.PeerServerTLS([]string{alpn}, nil)
@@ -357,7 +357,7 @@ func TestRenewalReachesNewConnections(t *testing.T) {
 	}
 }
 
-func TestNothingIsKnownBeforeTheHandshake(t *testing.T) {
+func TestPeerIdentityRequiresCompletedHandshake(t *testing.T) {
 	l := newLab(t)
 	leaf := l.node("a", 0).currentCredential.Load().leaf
 	cs := tls.ConnectionState{Version: tls.VersionTLS13, PeerCertificates: []*x509.Certificate{leaf, l.root.Cert()}}

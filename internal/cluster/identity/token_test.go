@@ -61,13 +61,13 @@ func TestTokenRoundTrip(t *testing.T) {
 	}
 }
 
-func TestTokenLineIsStable(t *testing.T) {
+func TestTokenEncodingIsStable(t *testing.T) {
 	if got := testToken().SecretString(); got != goldenLine {
 		t.Errorf("line\n%s, want\n%s", got, goldenLine)
 	}
 }
 
-func TestNewTokenRefuses(t *testing.T) {
+func TestNewTokenRejectsInvalidArguments(t *testing.T) {
 	addrs := []string{"192.0.2.1:7443"}
 	for name, tc := range map[string]struct {
 		kind    record.TokenKind
@@ -100,7 +100,7 @@ func TestNewTokenRefuses(t *testing.T) {
 	}
 }
 
-func TestLineOfInvalidTokenPanics(t *testing.T) {
+func TestSecretStringOfInvalidTokenPanics(t *testing.T) {
 	defer func() {
 		if recover() == nil {
 			t.Error("no panic")
@@ -109,7 +109,7 @@ func TestLineOfInvalidTokenPanics(t *testing.T) {
 	_ = Token{}.SecretString()
 }
 
-func TestTruncatedToken(t *testing.T) {
+func TestTruncatedTokenIsRejected(t *testing.T) {
 	line := testToken().SecretString()
 	for n := range len(line) {
 		want := errCorruptToken
@@ -132,7 +132,7 @@ func TestTruncatedToken(t *testing.T) {
 	}
 }
 
-func TestChangedToken(t *testing.T) {
+func TestTokenWithChangedCharacterIsRejected(t *testing.T) {
 	for _, signer := range []perigee.NodeID{"a", "ab", "abc"} { // the last character has 0, 2 or 4 bits to spare
 		tok := testToken()
 		tok.Signer = signer
@@ -160,7 +160,7 @@ func TestChangedToken(t *testing.T) {
 	}
 }
 
-func TestForeignText(t *testing.T) {
+func TestParseTokenRejectsOtherTextWithoutEchoingIt(t *testing.T) {
 	for _, s := range []string{
 		"", " ", "hello", "p", "pg", "pgtx", "pgtx_abc", "pgt_abc", "pgt0_abc", "pgt-1_abc", "pgt99999_abc", "PGT1_abc", "xpgt1_abc",
 		"K10a1b2::server:c3d4", "eyJhbGciOiJIUzI1NiJ9.e30.x", "abcdef.0123456789abcdef", "-----BEGIN PRIVATE KEY-----",
@@ -173,7 +173,7 @@ func TestForeignText(t *testing.T) {
 	}
 }
 
-func TestNewerToken(t *testing.T) {
+func TestTokenOfNewerVersionIsReported(t *testing.T) {
 	good := bytesOf(t, testToken().SecretString())
 	version, kind := bytes.Clone(good), bytes.Clone(good)
 	version[0], kind[1] = 2, 4
@@ -186,8 +186,8 @@ func TestNewerToken(t *testing.T) {
 	}
 }
 
-// TestBadTail has good checksums: what a broken or hostile maker could write.
-func TestBadTail(t *testing.T) {
+// TestMalformedTokenWithValidChecksumIsRejected has good checksums: what a broken or hostile maker could write.
+func TestMalformedTokenWithValidChecksumIsRejected(t *testing.T) {
 	good := bytesOf(t, testToken().SecretString())
 	head := good[:tokenHeaderSize]
 	tail := func(parts ...string) []byte { return append(bytes.Clone(head), strings.Join(parts, "")...) }
@@ -241,8 +241,8 @@ func FuzzTokenBytes(f *testing.F) {
 	})
 }
 
-// TestSecretsStaySecret prints and logs all that holds a key, in every way at hand.
-func TestSecretsStaySecret(t *testing.T) {
+// TestSecretsAreRedactedInLogsAndFormatting prints and logs all that holds a key, in every way at hand.
+func TestSecretsAreRedactedInLogsAndFormatting(t *testing.T) {
 	tok := testToken()
 	l := newLab(t)
 	node := l.node("n1", 0)
@@ -290,7 +290,7 @@ func TestSecretsStaySecret(t *testing.T) {
 	}
 }
 
-func TestTokenOfWindows(t *testing.T) {
+func TestParseTokenAcceptsBOMAndCRLF(t *testing.T) {
 	token := must(NewToken(record.TokenNode, perigee.Digest{1}, "fra-1", []string{"127.0.0.1:1"}))(t)
 	if got, err := ParseToken("\ufeff" + token.SecretString() + "\r\n"); err != nil || got.ID() != token.ID() {
 		t.Errorf("a file with a byte order mark: %v", err)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestVerifyNodeTimes(t *testing.T) {
+func TestVerifyNodeChecksValidityPeriod(t *testing.T) {
 	l := newLab(t)
 	key := must(NewKey())(t)
 	chain := l.issue(claimsFor("n1"), key, 0)
@@ -43,8 +43,8 @@ func TestVerifyNodeTimes(t *testing.T) {
 	wantError(t, err, "expired: \"n2\" is valid from")
 }
 
-// TestVerifyNodeRefuses runs every case twice: no kind of time may weaken the other checks.
-func TestVerifyNodeRefuses(t *testing.T) {
+// TestVerifyNodeRejectsInvalidChains runs every case twice: no kind of time may weaken the other checks.
+func TestVerifyNodeRejectsInvalidChains(t *testing.T) {
 	l, other := newLab(t), newLab(t)
 	twin := newLabOf(t, l.cluster) // an impostor: same cluster name, own keys
 	key := must(NewKey())(t)
@@ -146,8 +146,8 @@ func TestVerifyNodeRefuses(t *testing.T) {
 	wantError(t, err, "no root certificate")
 }
 
-// TestLargestChainFits keeps the handshake inside quic-go's limit of 16 KiB for it.
-func TestLargestChainFits(t *testing.T) {
+// TestLargestChainFitsQUICHandshake keeps the handshake inside quic-go's limit of 16 KiB for it.
+func TestLargestChainFitsQUICHandshake(t *testing.T) {
 	l := newLab(t)
 	claims := claimsFor("n1")
 	claims.Labels = map[string]string{}

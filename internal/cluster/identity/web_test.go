@@ -19,8 +19,8 @@ func request(t *testing.T, key crypto.Signer, tmpl x509.CertificateRequest) *x50
 	return must(x509.ParseCertificateRequest(der))(t)
 }
 
-// TestWebCertificate lets Go's own client judge, with the web root as its only trust.
-func TestWebCertificate(t *testing.T) {
+// TestWebCertificateIsTrustedByGoClient lets Go's own client judge, with the web root as its only trust.
+func TestWebCertificateIsTrustedByGoClient(t *testing.T) {
 	web := must(NewWebRoot(NewClusterID(), time.Now()))(t)
 	key := ecdsaKey(t)
 	long := strings.Repeat("a", 60) + ".example.com"
@@ -44,7 +44,7 @@ func TestWebCertificate(t *testing.T) {
 	}
 }
 
-func TestIssueWebRefuses(t *testing.T) {
+func TestIssueWebRejectsInvalidRequests(t *testing.T) {
 	l := newLab(t)
 	web := must(NewWebRoot(l.cluster, l.now))(t)
 	key := ecdsaKey(t)
@@ -86,9 +86,9 @@ func TestIssueWebRefuses(t *testing.T) {
 	wantError(t, err, "a.example.com", "web CA is not valid until")
 }
 
-// TestWebRootGoesOn lets Go's own client trust the certificate of a web CA of release 0.1.0, which
+// TestExpiredWebRootGetsCompatibleSuccessor lets Go's own client trust the certificate of a web CA of release 0.1.0, which
 // ended after ten years, and the one that follows it.
-func TestWebRootGoesOn(t *testing.T) {
+func TestExpiredWebRootGetsCompatibleSuccessor(t *testing.T) {
 	now := time.Now()
 	made := now.AddDate(-11, 0, 0)
 	web := must(generateCAKeyAndCert(&Authority{cluster: NewClusterID(), kind: caWeb}, caTemplate("0123456789abcdef", caWeb, made, 3653*day), nil))(t)

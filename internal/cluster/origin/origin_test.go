@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestParseRule(t *testing.T) {
+func TestParseRuleNormalizesOrRejectsOrigins(t *testing.T) {
 	for s, want := range map[string]string{
 		"https://api.example.com":      "https://api.example.com",
 		"https://API.Example.com.:443": "https://api.example.com",
@@ -88,7 +88,7 @@ func TestParseRule(t *testing.T) {
 	}
 }
 
-func TestAllows(t *testing.T) {
+func TestRuleAllowsOnlyMatchingOrigins(t *testing.T) {
 	for _, tt := range []struct {
 		rule, url string
 		want      bool
@@ -132,7 +132,7 @@ func TestAllows(t *testing.T) {
 	}
 }
 
-func TestParseNetwork(t *testing.T) {
+func TestParseNetworkAcceptsPrefixAddressOrEndpoint(t *testing.T) {
 	for s, has := range map[string]string{
 		"10.1.0.0/16":   "10.1.2.3:4",
 		"10.1.2.3":      "10.1.2.3:4",

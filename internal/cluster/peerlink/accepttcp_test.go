@@ -79,8 +79,8 @@ func writePacket(t *testing.T, c net.Conn, b []byte) {
 	}
 }
 
-// TestSilentStranger: who does not do the handshake is not waited for.
-func TestSilentStranger(t *testing.T) {
+// TestIncompleteTCPHandshakeTimesOut: who does not do the handshake is not waited for.
+func TestIncompleteTCPHandshakeTimesOut(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.HeadTimeout = 50 * time.Millisecond })
 	ends(t, "nothing said", knock(t, b))
@@ -91,8 +91,8 @@ func TestSilentStranger(t *testing.T) {
 	ends(t, "half a hello", half)
 }
 
-// TestManyStrangers: those who do not do the handshake take only so many places, and few from one network.
-func TestManyStrangers(t *testing.T) {
+// TestPendingTCPHandshakesAreLimited: those who do not do the handshake take only so many places, and few from one network.
+func TestPendingTCPHandshakesAreLimited(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.HeadTimeout = time.Minute })
 	var in []net.Conn
@@ -125,9 +125,9 @@ func TestManyStrangers(t *testing.T) {
 	}
 }
 
-// TestGuestTunnels: joiners and persons have few tunnels from one place, which carry QUIC only, and not for long if
+// TestNonMemberTunnelsAreRestricted: joiners and persons have few tunnels from one place, which carry QUIC only, and not for long if
 // nothing passes.
-func TestGuestTunnels(t *testing.T) {
+func TestNonMemberTunnelsAreRestricted(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.Join, c.MaxNonMemberConns = http.NotFoundHandler(), 8 })
 	first := bareTunnel(t, b, joinerTLS(), true)
@@ -146,9 +146,9 @@ func TestGuestTunnels(t *testing.T) {
 	ends(t, "unused", bareTunnel(t, idle, joinerTLS(), true))
 }
 
-// TestTunnelsOfANode: a node has few tunnels, of which the quietest makes room, and nodes together have as many as
+// TestTunnelLimitEvictsIdlestTunnel: a node has few tunnels, of which the quietest makes room, and nodes together have as many as
 // connections.
-func TestTunnelsOfANode(t *testing.T) {
+func TestTunnelLimitEvictsIdlestTunnel(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.MaxPeers = maxTunnelsPerNode + 1 })
 	dial := func(id perigee.NodeID, letIn bool) net.Conn {
@@ -171,9 +171,9 @@ func TestTunnelsOfANode(t *testing.T) {
 	stays(t, "the others", first)
 }
 
-// TestTunnelRevoked: a node that is removed loses its tunnels and gets no others; nor does one of another cluster,
+// TestRevokedNodeLosesItsTunnels: a node that is removed loses its tunnels and gets no others; nor does one of another cluster,
 // or who offers no protocol of the mesh.
-func TestTunnelRevoked(t *testing.T) {
+func TestRevokedNodeLosesItsTunnels(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", nil)
 	conf := m.identity("a").PeerClientTLS(ALPNControl, "b", nil)
@@ -196,8 +196,8 @@ func TestTunnelRevoked(t *testing.T) {
 	}
 }
 
-// TestTunnelFormat: what is no packet ends the tunnel, and so does who takes nothing of what is written.
-func TestTunnelFormat(t *testing.T) {
+// TestTunnelClosesOnBadPacketOrStalledReader: what is no packet ends the tunnel, and so does who takes nothing of what is written.
+func TestTunnelClosesOnBadPacketOrStalledReader(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.IdleTimeout, c.KeepAlive = 200*time.Millisecond, 50*time.Millisecond })
 	conf := m.identity("a").PeerClientTLS(ALPNControl, "b", nil)
@@ -226,8 +226,8 @@ func TestTunnelFormat(t *testing.T) {
 	})
 }
 
-// TestTunnelMoved: what is new goes to the process that took over, on another tunnel; what runs goes on.
-func TestTunnelMoved(t *testing.T) {
+// TestUpgradeSendsNewRequestsOverNewTunnel: what is new goes to the process that took over, on another tunnel; what runs goes on.
+func TestUpgradeSendsNewRequestsOverNewTunnel(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) { c.UDPRetryInterval = time.Hour })
 	goOn := make(chan struct{})

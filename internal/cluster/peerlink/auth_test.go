@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestRevocation(t *testing.T) {
+func TestRevocationClosesOpenConnections(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", func(c *Config) { c.Allow = nil }) // a does not know that it is revoked
 	ended := make(chan struct{})
@@ -72,7 +72,7 @@ func TestRevokedPeerIsNotDialled(t *testing.T) {
 	}
 }
 
-func TestWrongCluster(t *testing.T) {
+func TestNodeOfAnotherClusterIsRejected(t *testing.T) {
 	m, other := newMesh(t), newMesh(t)
 	a, _ := m.node("a", nil)
 	stranger, _ := other.node("s", hops(accepting))
@@ -84,7 +84,7 @@ func TestWrongCluster(t *testing.T) {
 	}
 }
 
-func TestWrongNodeAtAddress(t *testing.T) {
+func TestDialRejectsWrongNodeAtAddress(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", hops(accepting))
@@ -95,7 +95,7 @@ func TestWrongNodeAtAddress(t *testing.T) {
 	}
 }
 
-func TestUnreachable(t *testing.T) {
+func TestHopToUnreachableNodeLeavesBodyUnread(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", func(c *Config) { c.DialTimeout = 50 * time.Millisecond })
 	m.setAddr("gone", netip.MustParseAddrPort("127.0.0.1:9"))
@@ -112,7 +112,7 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-func TestHopsNotOffered(t *testing.T) {
+func TestHopFailsIfPeerDoesNotOfferProtocol(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	m.node("b", nil)
@@ -122,7 +122,7 @@ func TestHopsNotOffered(t *testing.T) {
 	}
 }
 
-func TestJoin(t *testing.T) {
+func TestJoinConnectionHasTLSStateButNoPeerIdentity(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) {
 		c.Join = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -170,7 +170,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-func TestJoinRefusedByCheck(t *testing.T) {
+func TestJoinFailsWhenRootCheckFails(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) { c.Join = http.NotFoundHandler() })
 	_, err := Dial(t.Context(), b.Addr().String(), identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return errors.New("another cluster") }))
@@ -179,7 +179,7 @@ func TestJoinRefusedByCheck(t *testing.T) {
 	}
 }
 
-func TestAdmin(t *testing.T) {
+func TestAdminConnectionExposesClientKey(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) {
 		c.Admin = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -242,7 +242,7 @@ func TestRefusalComesWithFirstRoundTrip(t *testing.T) {
 	}
 }
 
-func TestDialErrors(t *testing.T) {
+func TestDialErrorsNameTheCause(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", nil)
 	conf := identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return nil })
@@ -266,7 +266,7 @@ func TestDialErrors(t *testing.T) {
 	}
 }
 
-func TestGuestLimits(t *testing.T) {
+func TestNonMemberConnectionsAndStreamsAreLimited(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) {
 		c.MaxNonMemberConns = 8 // 2 from one place
@@ -320,9 +320,9 @@ func stallUntilDone(w http.ResponseWriter, r *http.Request) {
 	<-r.Context().Done()
 }
 
-// TestKeyRefused: a person whose key was revoked loses what runs on an open connection; a node whose name belongs to another key
+// TestRevokedOrMismatchedKeyIsRefused: a person whose key was revoked loses what runs on an open connection; a node whose name belongs to another key
 // gets none.
-func TestKeyRefused(t *testing.T) {
+func TestRevokedOrMismatchedKeyIsRefused(t *testing.T) {
 	m := newMesh(t)
 	var ended atomic.Bool
 	real, _ := m.node("a", nil)

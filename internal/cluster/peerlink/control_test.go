@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestControl(t *testing.T) {
+func TestControlCallsShareOneConnection(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", func(c *Config) {
@@ -47,7 +47,7 @@ func TestControl(t *testing.T) {
 	poll.Until(t, "disconnect", func() bool { return !a.Connected("b") && !b.Connected("a") })
 }
 
-func TestControlRefused(t *testing.T) {
+func TestControlRefusalResetsStreamAndClosesBody(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	m.node("b", func(c *Config) {
@@ -83,7 +83,7 @@ func TestControlErrorsCloseTheBody(t *testing.T) {
 	}
 }
 
-func TestControlWithoutHandler(t *testing.T) {
+func TestControlWithoutHandlerResetsStream(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	m.node("b", func(c *Config) { c.Control = nil })
@@ -94,8 +94,8 @@ func TestControlWithoutHandler(t *testing.T) {
 	}
 }
 
-// TestBulk: much data has connections of its own, and several of them.
-func TestBulk(t *testing.T) {
+// TestBulkTransfersUseSeparateConnections: much data has connections of its own, and several of them.
+func TestBulkTransfersUseSeparateConnections(t *testing.T) {
 	m := newMesh(t)
 	reg := prometheus.NewRegistry()
 	a, _ := m.node("a", func(c *Config) { c.Metrics = NewMetrics(reg) })

@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestFigures prints what a hop and a long answer cost over TCP beside UDP: two pairs of nodes in this process, on
+// TestTCPVersusUDPFigures prints what a hop and a long answer cost over TCP beside UDP: two pairs of nodes in this process, on
 // loopback, asked in turns. `make bench-mesh` runs it.
-func TestFigures(t *testing.T) {
+func TestTCPVersusUDPFigures(t *testing.T) {
 	need.Benchmark(t)
 	const (
 		rounds, hopsEach = 20, 500

@@ -45,7 +45,7 @@ func TestResponseHeadRoundTrip(t *testing.T) {
 	}
 }
 
-func TestDecodeRefusesFields(t *testing.T) {
+func TestDecodeRejectsInvalidHeaders(t *testing.T) {
 	field := func(name, value string) string {
 		return "\x01" + string(appendString(appendString(nil, name), value))
 	}
@@ -77,8 +77,8 @@ func TestLoadRoundTrip(t *testing.T) {
 	}
 }
 
-// TestFrameWriterReader sends writes of many sizes through frames and reads them back in odd pieces.
-func TestFrameWriterReader(t *testing.T) {
+// TestFramesRoundTripAtAnyWriteSize sends writes of many sizes through frames and reads them back in odd pieces.
+func TestFramesRoundTripAtAnyWriteSize(t *testing.T) {
 	var b, want bytes.Buffer
 	w := frameWriter{w: &b}
 	w.writeFrame(frameRequest, func(b []byte) []byte { return append(b, strings.Repeat("h", 60<<10)...) })
@@ -135,9 +135,9 @@ func TestFrameWriterReader(t *testing.T) {
 	}
 }
 
-// TestFrameWriterAfterError shows that nothing follows what could not be written: the end of the
+// TestFrameWriterWritesNothingAfterError shows that nothing follows what could not be written: the end of the
 // stream would make a cut body look whole.
-func TestFrameWriterAfterError(t *testing.T) {
+func TestFrameWriterWritesNothingAfterError(t *testing.T) {
 	broken := &breakable{fail: true}
 	w := frameWriter{w: broken}
 	if _, err := w.writeData(make([]byte, 2*maxDataFrameBytes)); err == nil {

@@ -27,9 +27,9 @@ func (w *lossyWorld) SendPacket(p simnet.Packet) error {
 	return w.world.SendPacket(p)
 }
 
-// TestUnheardRunsNothing loses a worker's word that it accepts: a request with a body may go to another node then,
+// TestRequestWithBodyDoesNotRunIfAcceptIsLost loses a worker's word that it accepts: a request with a body may go to another node then,
 // so this one must not begin it. One without may have run.
-func TestUnheardRunsNothing(t *testing.T) {
+func TestRequestWithBodyDoesNotRunIfAcceptIsLost(t *testing.T) {
 	for _, c := range []struct {
 		name, body string
 		code       perigee.RefuseCode

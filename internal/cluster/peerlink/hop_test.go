@@ -25,7 +25,7 @@ func pair(t testing.TB, h http.HandlerFunc) *Link {
 	return a
 }
 
-func TestHop(t *testing.T) {
+func TestHopCarriesRequestResponseAndLoad(t *testing.T) {
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		peer, ok := PeerFrom(r.Context())
 		if !ok || peer.ID != "a" || peer.Region != "fra" {
@@ -68,7 +68,7 @@ func TestHop(t *testing.T) {
 	}
 }
 
-func TestHopResponses(t *testing.T) {
+func TestHopResponsesFollowHTTPSemantics(t *testing.T) {
 	tests := []struct {
 		name    string
 		method  string
@@ -155,7 +155,7 @@ func want(ok bool, r *http.Response, body string) error {
 	return fmt.Errorf("got %s, length %d, %v, %q", r.Status, r.ContentLength, r.Header, body)
 }
 
-func TestHopRefused(t *testing.T) {
+func TestHopRefusalCarriesCodeAndLeavesBodyUnread(t *testing.T) {
 	for _, code := range []perigee.RefuseCode{
 		perigee.RefusedOverloaded, perigee.RefusedDraining, perigee.RefusedNotHere, perigee.RefusedNotAllowed, perigee.RefusedDeadline,
 	} {
@@ -193,7 +193,7 @@ func TestRefuseAfterAcceptDoesNothing(t *testing.T) {
 	}
 }
 
-func TestHopCancel(t *testing.T) {
+func TestHopCancellationReachesWorker(t *testing.T) {
 	t.Run("context before accepted", func(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		why, ended := errors.New("client left"), make(chan struct{})
@@ -271,7 +271,7 @@ func stall(ended chan struct{}) http.HandlerFunc {
 	}
 }
 
-func TestHopWorkerFails(t *testing.T) {
+func TestWorkerPanicResetsHopStream(t *testing.T) {
 	for name, handler := range map[string]http.HandlerFunc{
 		"panic": func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.WriteString(w, "part")
@@ -312,7 +312,7 @@ func inUse(l *Link) (n int64) {
 	return n
 }
 
-func TestHopPanicBeforeAcceptedIsNoRefusal(t *testing.T) {
+func TestPanicBeforeAcceptIsNotARefusal(t *testing.T) {
 	a := pair(t, func(http.ResponseWriter, *http.Request) { panic("boom") })
 	_, err := a.RoundTripHop("b", request(t, "GET", "http://f/", ""))
 	var he *perigee.HopError
@@ -322,7 +322,7 @@ func TestHopPanicBeforeAcceptedIsNoRefusal(t *testing.T) {
 	}
 }
 
-func TestHopEarlyResponse(t *testing.T) {
+func TestEarlyHopResponseStopsUpload(t *testing.T) {
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusRequestEntityTooLarge)
 		_, _ = io.WriteString(w, "too much")
@@ -339,7 +339,7 @@ func TestHopEarlyResponse(t *testing.T) {
 	}
 }
 
-func TestHopDeadline(t *testing.T) {
+func TestHopDeadlineReachesWorker(t *testing.T) {
 	got := make(chan time.Duration, 1)
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		w.(Responder).Accept(perigee.Load{})
@@ -365,7 +365,7 @@ func TestHopDeadline(t *testing.T) {
 	}
 }
 
-func TestHopInvalidRequest(t *testing.T) {
+func TestInvalidHopRequestIsNotSent(t *testing.T) {
 	a := pair(t, func(http.ResponseWriter, *http.Request) { t.Error("reached the worker") })
 	for name, change := range map[string]func(*http.Request){
 		"method":          func(r *http.Request) { r.Method = "BAD METHOD" },
@@ -389,7 +389,7 @@ func TestHopInvalidRequest(t *testing.T) {
 	}
 }
 
-func TestHopManyConcurrent(t *testing.T) {
+func TestManyHopsRunConcurrently(t *testing.T) {
 	release := make(chan struct{})
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		w.(Responder).Accept(perigee.Load{})
@@ -426,9 +426,9 @@ func TestHopManyConcurrent(t *testing.T) {
 	}
 }
 
-// TestAcceptedLeaves: accepted is held back for a moment, in which most guests answer, and then leaves although
+// TestAcceptIsFlushedWhileHandlerRuns: accepted is held back for a moment, in which most guests answer, and then leaves although
 // this one goes on.
-func TestAcceptedLeaves(t *testing.T) {
+func TestAcceptIsFlushedWhileHandlerRuns(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	heard := make(chan struct{})

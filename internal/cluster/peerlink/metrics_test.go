@@ -31,7 +31,7 @@ func metricSum(t *testing.T, reg *prometheus.Registry, name, label string) (sum 
 	return sum
 }
 
-func TestMetrics(t *testing.T) {
+func TestMetricsCountHopsDialsAndConnections(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	met := NewMetrics(reg)
 	m := newMesh(t)

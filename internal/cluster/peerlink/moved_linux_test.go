@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 )
 
-// TestMoved has a second link take over the port of a first, which still runs a request: that ends well,
+// TestPortHandoverKeepsInFlightRequests has a second link take over the port of a first, which still runs a request: that ends well,
 // and a new one goes to the second, on whatever connection the peer had.
-func TestMoved(t *testing.T) {
+func TestPortHandoverKeepsInFlightRequests(t *testing.T) {
 	m := newMesh(t)
 	id, socket := m.identity("b"), listenUDP(t)
 	running, release := make(chan struct{}), make(chan struct{})
@@ -80,9 +80,9 @@ func TestMoved(t *testing.T) {
 	}
 }
 
-// TestMovedMeanwhile has a node move after a request came, and before it is taken: its sender asks the process that
+// TestRequestDuringHandoverIsResentToNewProcess has a node move after a request came, and before it is taken: its sender asks the process that
 // takes over, and does not hear that the node drains.
-func TestMovedMeanwhile(t *testing.T) {
+func TestRequestDuringHandoverIsResentToNewProcess(t *testing.T) {
 	m := newMesh(t)
 	var b *Link
 	asked := 0

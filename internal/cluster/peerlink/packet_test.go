@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestPackets(t *testing.T) {
+func TestMembershipPacketsArriveWithSender(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", nil)
@@ -58,7 +58,7 @@ func TestPackets(t *testing.T) {
 	}
 }
 
-func TestPacketErrors(t *testing.T) {
+func TestInvalidPacketsAndClosedLinkReturnErrors(t *testing.T) {
 	m := newMesh(t)
 	a, stop := m.node("a", nil)
 	to := netip.MustParseAddrPort("127.0.0.1:9")
@@ -103,7 +103,7 @@ func TestPacketQueueIsBounded(t *testing.T) {
 	}
 }
 
-func TestRaw(t *testing.T) {
+func TestRawStreamCarriesBytesBothWays(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", nil)
@@ -143,7 +143,7 @@ func TestRaw(t *testing.T) {
 	poll.Until(t, "streams are freed", func() bool { return inUse(a) == 0 && inUse(b) == 0 })
 }
 
-func TestRawDeadlineAndClose(t *testing.T) {
+func TestRawStreamHonoursDeadlineAndClose(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", nil)
@@ -205,7 +205,7 @@ func TestRawQueueIsBounded(t *testing.T) {
 	}
 }
 
-func TestDialRawUnreachable(t *testing.T) {
+func TestDialRawFailsForUnreachableAddress(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", func(c *Config) { c.DialTimeout = 50 * time.Millisecond })
 	if _, err := a.DialRaw(t.Context(), netip.MustParseAddrPort("127.0.0.1:9")); err == nil {
@@ -213,9 +213,9 @@ func TestDialRawUnreachable(t *testing.T) {
 	}
 }
 
-// TestJoinerAnswersProbes shows the dial-back: the joiner talks from the socket that it will serve
+// TestJoiningNodeAnswersReachabilityProbes shows the dial-back: the joiner talks from the socket that it will serve
 // on, and the node reaches it there while the join is under way.
-func TestJoinerAnswersProbes(t *testing.T) {
+func TestJoiningNodeAnswersReachabilityProbes(t *testing.T) {
 	m := newMesh(t)
 	var b *Link
 	ready := make(chan struct{})
@@ -254,7 +254,7 @@ func TestJoinerAnswersProbes(t *testing.T) {
 	}
 }
 
-func TestProbesAreBounded(t *testing.T) {
+func TestProbeRepliesAreRateLimited(t *testing.T) {
 	var answers int
 	p := newProber(func(b []byte, _ net.Addr) (int, error) {
 		if len(b) != probeSize {

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestConfigErrors(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	m := newMesh(t)
 	socket := listenUDP(t)
 	defer socket.Close()
@@ -45,7 +45,7 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
-func TestRunOnceAndCallsAfterTheEnd(t *testing.T) {
+func TestSecondRunAndCallsAfterShutdownFail(t *testing.T) {
 	m := newMesh(t)
 	a, stop := m.node("a", nil)
 	if err := a.waitUntilListening(t.Context()); err != nil {
@@ -100,7 +100,7 @@ func TestCallsWaitForRun(t *testing.T) {
 	}
 }
 
-func TestRunFailsWithTheSocket(t *testing.T) {
+func TestRunReturnsSocketError(t *testing.T) {
 	m := newMesh(t)
 	socket := listenUDP(t)
 	l, err := New(Config{Socket: socket, Identity: m.identity("a"), Addr: m.addr, Logger: slog.New(slog.DiscardHandler)})
@@ -118,9 +118,9 @@ func TestRunFailsWithTheSocket(t *testing.T) {
 	}
 }
 
-// TestSimShutdown shows that what a handler wrote just before the end still arrives, that later
+// TestSimShutdownFlushesResponsesAndRefusesNewHops shows that what a handler wrote just before the end still arrives, that later
 // requests are refused as draining, and that a handler that goes on is canceled.
-func TestSimShutdown(t *testing.T) {
+func TestSimShutdownFlushesResponsesAndRefusesNewHops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		finish, canceled := make(chan struct{}), make(chan struct{})
@@ -186,8 +186,8 @@ func TestSimShutdown(t *testing.T) {
 	})
 }
 
-// TestSimRestart shows how a peer's restart is noticed at once if its reset key is kept.
-func TestSimRestart(t *testing.T) {
+// TestSimStatelessResetRevealsPeerRestart shows how a peer's restart is noticed at once if its reset key is kept.
+func TestSimStatelessResetRevealsPeerRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		key := [32]byte{1, 2, 3}
@@ -261,7 +261,7 @@ func TestManyHandshakesMustProveTheirAddress(t *testing.T) {
 	}
 }
 
-func TestWindowBudget(t *testing.T) {
+func TestFlowControlWindowsShareOneBudget(t *testing.T) {
 	b := newWindowBudget(100)
 	q1, q2 := new(quic.Conn), new(quic.Conn)
 	if b.allowIncrease(q1, 1) {
@@ -279,7 +279,7 @@ func TestWindowBudget(t *testing.T) {
 	}
 }
 
-func TestSingleDial(t *testing.T) {
+func TestRequestBurstSharesOneDial(t *testing.T) {
 	m := newMesh(t)
 	reg := prometheus.NewRegistry()
 	a, _ := m.node("a", func(c *Config) { c.Metrics = NewMetrics(reg) })
@@ -305,7 +305,7 @@ func TestSingleDial(t *testing.T) {
 	}
 }
 
-func TestImpatientRequestDoesNotStopTheDial(t *testing.T) {
+func TestCancelledRequestDoesNotAbortDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, accepting)
@@ -321,7 +321,7 @@ func TestImpatientRequestDoesNotStopTheDial(t *testing.T) {
 	})
 }
 
-func TestPoolsAreForgotten(t *testing.T) {
+func TestUnusedPoolsAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, accepting)

@@ -92,9 +92,9 @@ func hopCode(t *testing.T, l *Link, id perigee.NodeID) (perigee.RefuseCode, time
 	return "", time.Since(start)
 }
 
-// TestSimFirstAndNextHop shows what a hop costs over 40 ms each way: the first one a round trip for
+// TestSimOnlyFirstHopPaysForHandshake shows what a hop costs over 40 ms each way: the first one a round trip for
 // the handshake and one for the request, the next ones one.
-func TestSimFirstAndNextHop(t *testing.T) {
+func TestSimOnlyFirstHopPaysForHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, accepting)
@@ -110,9 +110,9 @@ func TestSimFirstAndNextHop(t *testing.T) {
 	})
 }
 
-// TestSimFarFirstHop: a first hop over more than the floor of the wait is answered, too. The handshake
+// TestSimFirstHopSucceedsAtHighLatency: a first hop over more than the floor of the wait is answered, too. The handshake
 // gives QUIC no sample of the round trip there.
-func TestSimFarFirstHop(t *testing.T) {
+func TestSimFirstHopSucceedsAtHighLatency(t *testing.T) {
 	for _, latency := range []time.Duration{110 * time.Millisecond, 160 * time.Millisecond, 300 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
@@ -127,7 +127,7 @@ func TestSimFarFirstHop(t *testing.T) {
 	}
 }
 
-func TestSimSilentWorkerIsNotSuspected(t *testing.T) {
+func TestSimSlowWorkerKeepsItsConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		var hold atomic.Bool
@@ -152,8 +152,8 @@ func TestSimSilentWorkerIsNotSuspected(t *testing.T) {
 	})
 }
 
-// TestSimPatience sends requests that can go nowhere else: a slow worker is waited for, and a dead one is not.
-func TestSimPatience(t *testing.T) {
+// TestSimLastCandidateIsAwaitedUnlessDead sends requests that can go nowhere else: a slow worker is waited for, and a dead one is not.
+func TestSimLastCandidateIsAwaitedUnlessDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
@@ -186,7 +186,7 @@ func TestSimPatience(t *testing.T) {
 	})
 }
 
-func TestSimDeadPeer(t *testing.T) {
+func TestSimDeadPeerFailsRequestsQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
@@ -233,7 +233,7 @@ func TestSimDeadPeer(t *testing.T) {
 	})
 }
 
-func TestSimDeadPeerWithoutNewRequests(t *testing.T) {
+func TestSimKeepAliveDetectsDeadPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
@@ -280,7 +280,7 @@ func TestSimUnusedConnectionsClose(t *testing.T) {
 	})
 }
 
-func TestSimReach(t *testing.T) {
+func TestSimCheckReachableTakesOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.pair(t, nil)
@@ -304,8 +304,8 @@ func TestSimReach(t *testing.T) {
 	})
 }
 
-// TestSimJoinersLeave shows that a joiner can't hold its place by keeping a stream open.
-func TestSimJoinersLeave(t *testing.T) {
+// TestSimJoinConnectionHasTimeLimit shows that a joiner can't hold its place by keeping a stream open.
+func TestSimJoinConnectionHasTimeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		configB := w.config(nil)

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func TestHopTrailers(t *testing.T) {
+func TestHopCarriesTrailersBothWays(t *testing.T) {
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Trailer", "X-Sum, X-Other")
 		if _, announced := r.Trailer["X-Up"]; !announced {
@@ -100,7 +100,7 @@ func TestHopStreamsBothWays(t *testing.T) {
 	}
 }
 
-func TestHopLargeBodies(t *testing.T) {
+func TestHopStreamsLargeBodiesInBoundedMemory(t *testing.T) {
 	const size = 64 << 20
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		n, err := io.Copy(io.Discard, r.Body)

@@ -129,9 +129,9 @@ func packetArrives(t *testing.T, from, to *Link) {
 	})
 }
 
-// TestFallback: a node whose UDP is dropped reaches another over TCP and is reached by it, with all that the mesh
+// TestFallsBackToTCPAndReturnsToUDP: a node whose UDP is dropped reaches another over TCP and is reached by it, with all that the mesh
 // carries; when UDP gets through again, it is used again, and no request fails meanwhile.
-func TestFallback(t *testing.T) {
+func TestFallsBackToTCPAndReturnsToUDP(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", nil)
 	b, _, _ := m.fenced("b", nil)
@@ -156,9 +156,9 @@ func TestFallback(t *testing.T) {
 	exchanged(t, b, a, "a")
 }
 
-// TestFallbackReachesOnlyOut: one tunnel serves both directions, so that a node which nobody reaches from outside,
+// TestOutboundTunnelServesBothDirections: one tunnel serves both directions, so that a node which nobody reaches from outside,
 // by UDP or TCP, is reached on the tunnel that it opened.
-func TestFallbackReachesOnlyOut(t *testing.T) {
+func TestOutboundTunnelServesBothDirections(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) {
 		_ = c.TCP.Close()
@@ -170,8 +170,8 @@ func TestFallbackReachesOnlyOut(t *testing.T) {
 	exchanged(t, b, a, "a")
 }
 
-// TestUDPStays: where UDP gets through no tunnel is opened, and a peer that refuses says so once.
-func TestUDPStays(t *testing.T) {
+// TestNoTunnelIsOpenedWhileUDPWorks: where UDP gets through no tunnel is opened, and a peer that refuses says so once.
+func TestNoTunnelIsOpenedWhileUDPWorks(t *testing.T) {
 	m := newMesh(t)
 	a, _, _ := m.fenced("a", nil)
 	b, _, _ := m.fenced("b", nil)
@@ -188,8 +188,8 @@ func TestUDPStays(t *testing.T) {
 	})
 }
 
-// TestNeitherWay: the error names both.
-func TestNeitherWay(t *testing.T) {
+// TestErrorNamesBothUDPAndTCPFailures: the error names both.
+func TestErrorNamesBothUDPAndTCPFailures(t *testing.T) {
 	m := newMesh(t)
 	a, _, _ := m.fenced("a", func(c *Config) { c.DialTimeout = 500 * time.Millisecond })
 	gone, tcp := bothPorts(t)
@@ -202,9 +202,9 @@ func TestNeitherWay(t *testing.T) {
 	}
 }
 
-// TestPathHold: each time that UDP fails it is left alone for longer, also if it worked for a moment in between,
+// TestUDPRetryBacksOffAfterRepeatedFailures: each time that UDP fails it is left alone for longer, also if it worked for a moment in between,
 // until it has worked for long.
-func TestPathHold(t *testing.T) {
+func TestUDPRetryBacksOffAfterRepeatedFailures(t *testing.T) {
 	addr, now := netip.MustParseAddrPort("192.0.2.1:7443"), time.Now()
 	p := fallbackTable{initialBackoff: 5 * time.Second, byAddr: map[netip.AddrPort]*fallbackState{}}
 	tun := &tunnel{done: make(chan struct{})}
@@ -259,8 +259,8 @@ func TestPathHold(t *testing.T) {
 	}
 }
 
-// TestHeadStart: a peer that UDP did not reach lately is reached without the wait for it.
-func TestHeadStart(t *testing.T) {
+// TestRecentUDPFailureSkipsFallbackDelay: a peer that UDP did not reach lately is reached without the wait for it.
+func TestRecentUDPFailureSkipsFallbackDelay(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) { c.UDPRetryInterval = time.Hour })
 	b, _, _ := m.fenced("b", nil)
@@ -279,9 +279,9 @@ func TestHeadStart(t *testing.T) {
 	_ = b
 }
 
-// TestSilentRaw: a connection whose peer is silent when the membership protocol opens a stream is left for another
+// TestUnresponsiveRawStreamFallsBackToTCP: a connection whose peer is silent when the membership protocol opens a stream is left for another
 // way, long before it times out.
-func TestSilentRaw(t *testing.T) {
+func TestUnresponsiveRawStreamFallsBackToTCP(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) { c.MinAcceptTimeout, c.UDPRetryInterval = 50*time.Millisecond, time.Hour })
 	b, _, _ := m.fenced("b", nil)
@@ -301,8 +301,8 @@ func TestSilentRaw(t *testing.T) {
 	})
 }
 
-// TestUDPRefuses: who is refused over UDP does not ask again over TCP.
-func TestUDPRefuses(t *testing.T) {
+// TestUDPRefusalIsNotRetriedOverTCP: who is refused over UDP does not ask again over TCP.
+func TestUDPRefusalIsNotRetriedOverTCP(t *testing.T) {
 	m := newMesh(t)
 	a, _, _ := m.fenced("a", nil)
 	f, tcp := bothPorts(t)
@@ -336,8 +336,8 @@ func TestUDPRefuses(t *testing.T) {
 	}
 }
 
-// TestClientOverTCP: a joiner and a person whose UDP is dropped come in over TCP; the joiner is found over it, too.
-func TestClientOverTCP(t *testing.T) {
+// TestJoinAndAdminClientsFallBackToTCP: a joiner and a person whose UDP is dropped come in over TCP; the joiner is found over it, too.
+func TestJoinAndAdminClientsFallBackToTCP(t *testing.T) {
 	m := newMesh(t)
 	b, fence, _ := m.fenced("b", func(c *Config) { c.Join = http.HandlerFunc(echo) })
 	joiner, port := bothPorts(t)

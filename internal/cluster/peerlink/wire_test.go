@@ -30,8 +30,8 @@ func requestPayload(flags uint64, target string) string {
 	return string(h.append(nil))
 }
 
-// TestWireGolden pins the bytes that other releases must understand.
-func TestWireGolden(t *testing.T) {
+// TestWireFormatIsStable pins the bytes that other releases must understand.
+func TestWireFormatIsStable(t *testing.T) {
 	head := requestHeader{
 		flags: flagRequireAccept, timeout: 250 * time.Millisecond, bodySize: 5, method: "PUT", authority: "f.example", target: "/a?b=c",
 		header: http.Header{"X-Y": {"z"}, "Connection": {"close"}},
@@ -81,7 +81,7 @@ func dialBare(t *testing.T, m *mesh, alpn string) *quic.Conn {
 	return q
 }
 
-func TestWireRequests(t *testing.T) {
+func TestWorkerValidatesRawRequestFrames(t *testing.T) {
 	m := newMesh(t)
 	m.node("b", func(c *Config) {
 		c.HeadTimeout = 100 * time.Millisecond
@@ -160,8 +160,8 @@ func TestWireRequests(t *testing.T) {
 	}
 }
 
-// TestWireResponses plays a worker by hand.
-func TestWireResponses(t *testing.T) {
+// TestSenderValidatesRawResponseFrames plays a worker by hand.
+func TestSenderValidatesRawResponseFrames(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	send := make(chan string, 1)
@@ -266,7 +266,7 @@ func serveBare(t *testing.T, m *mesh, id perigee.NodeID, serve func(*quic.Stream
 	})
 }
 
-func TestStreamLimitIsOverloaded(t *testing.T) {
+func TestStreamLimitRefusesAsOverloaded(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", func(c *Config) { c.DataConns = 1 })
 	m.node("b", func(c *Config) {
@@ -287,9 +287,9 @@ func TestStreamLimitIsOverloaded(t *testing.T) {
 	}
 }
 
-// TestStreamCredits: what lets a peer open streams comes back in batches, all of it: many more requests than may
+// TestStreamCreditsAreFullyReturned: what lets a peer open streams comes back in batches, all of it: many more requests than may
 // run at once are served one after the other, and then as many as may run at once do.
-func TestStreamCredits(t *testing.T) {
+func TestStreamCreditsAreFullyReturned(t *testing.T) {
 	const limit = 300 // in batches of 3
 	m := newMesh(t)
 	a, _ := m.node("a", func(c *Config) { c.DataConns = 1 })

@@ -8,9 +8,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestAgain reads records as a node that read them before, which must say the same, and cuts and changes their bytes,
+// TestFastDecoderMatchesGeneralDecoder reads records as a node that read them before, which must say the same, and cuts and changes their bytes,
 // which must end in no panic.
-func TestAgain(t *testing.T) {
+func TestFastDecoderMatchesGeneralDecoder(t *testing.T) {
 	all := samples()
 	maps.Copy(all, map[string]Payload{
 		"login token": &Token{Kind: TokenDeploy, Public: public(2), Signer: "fra-1", Expires: 1_790_003_600},

@@ -82,8 +82,8 @@ func parentsOf(name string) []perigee.Digest {
 	return nil
 }
 
-// TestGolden pins the encoding: a change of these files is a new format version.
-func TestGolden(t *testing.T) {
+// TestRecordEncodingIsStable pins the encoding: a change of these files is a new format version.
+func TestRecordEncodingIsStable(t *testing.T) {
 	for name, payload := range samples() {
 		t.Run(name, func(t *testing.T) {
 			rec, b, err := Sign(testKey(1), testCluster, 1, testHLC, parentsOf(name), payload)
@@ -125,7 +125,7 @@ func sampleRow() perigee.Row {
 	}
 }
 
-func TestGoldenRow(t *testing.T) {
+func TestNodeStatusEncodingIsStable(t *testing.T) {
 	b, err := SignRow(testKey(4), [][]byte{{0x30, 1}, {0x30, 2}}, sampleRow())
 	if err != nil {
 		t.Fatal(err)
@@ -176,8 +176,8 @@ func wrapHex(b []byte) string {
 	return s.String()
 }
 
-// TestChanged flips each bit of a record: no flip may yield a record that verifies.
-func TestChanged(t *testing.T) {
+// TestAnyBitFlipFailsVerification flips each bit of a record: no flip may yield a record that verifies.
+func TestAnyBitFlipFailsVerification(t *testing.T) {
 	_, b, err := Sign(testKey(1), testCluster, 1, testHLC, []perigee.Digest{filled(1)}, &Pointer{Function: "hello", Revision: filled(2)})
 	if err != nil {
 		t.Fatal(err)
@@ -199,8 +199,8 @@ func TestChanged(t *testing.T) {
 	}
 }
 
-// TestForm checks what Decode refuses though it is CBOR of about the right shape.
-func TestForm(t *testing.T) {
+// TestDecodeRejectsMalformedRecords checks what Decode refuses though it is CBOR of about the right shape.
+func TestDecodeRejectsMalformedRecords(t *testing.T) {
 	good := []any{1, "c", 1, "pointer", "k", 5, []any{}, []byte{0xa0}, make([]byte, 64)}
 	with := func(i int, v any) []any {
 		list := append([]any{}, good...)
@@ -257,7 +257,7 @@ func TestForm(t *testing.T) {
 	})
 }
 
-func TestSizes(t *testing.T) {
+func TestSignAndDecodeEnforceSizeLimits(t *testing.T) {
 	big := &Revision{Manifest: perigee.Manifest{Name: "a", Env: map[string]string{"X": strings.Repeat("x", MaxSize)}}}
 	if _, _, err := Sign(testKey(1), testCluster, 1, 1, nil, big); err == nil || !strings.Contains(err.Error(), "make the manifest smaller") {
 		t.Errorf("Sign of a payload above MaxSize: %v", err)
@@ -281,8 +281,8 @@ func TestSizes(t *testing.T) {
 	}
 }
 
-// TestManyRevisions checks that a reader takes every row that a writer makes.
-func TestManyRevisions(t *testing.T) {
+// TestLargestSignedNodeStatusDecodes checks that a reader takes every row that a writer makes.
+func TestLargestSignedNodeStatusDecodes(t *testing.T) {
 	row := sampleRow()
 	row.Revisions = map[perigee.RevisionID]perigee.Warmth{}
 	for i := range 20_000 {
@@ -304,7 +304,7 @@ func TestManyRevisions(t *testing.T) {
 	}
 }
 
-func TestOpen(t *testing.T) {
+func TestOpenRejectsUnknownKindButIgnoresNewKeys(t *testing.T) {
 	unknown := &Record{Kind: "surprise", Payload: []byte{0xa0}}
 	if _, err := unknown.Open(); err == nil || !strings.Contains(err.Error(), "surprise") {
 		t.Errorf("Open of an unknown kind: %v", err)
@@ -328,7 +328,7 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-func TestHLC(t *testing.T) {
+func TestHLCAlwaysAdvances(t *testing.T) {
 	now := time.UnixMilli(1_790_000_000_000)
 	at := HLCAt(now)
 	if !at.Time().Equal(now) {
@@ -353,7 +353,7 @@ func TestHLC(t *testing.T) {
 	}
 }
 
-func TestScope(t *testing.T) {
+func TestScopeMatchesFunctionAndHostPatterns(t *testing.T) {
 	s := Scope{Functions: []string{"hello*", "api"}, Hosts: []string{"*.example.com"}}
 	for name, want := range map[string]bool{"hello": true, "hello-2": true, "api": true, "api2": false, "": false} {
 		if got := s.AllowsFunction(name); got != want {

@@ -163,9 +163,9 @@ func (w *world) announce(m *member, i int) {
 	}
 }
 
-// TestShares: five receivers in five regions draw little more than one copy from the one that has it, and
+// TestReceiversShareSlicesToOffloadSeed: five receivers in five regions draw little more than one copy from the one that has it, and
 // are done in little more than the time that one copy takes to leave it.
-func TestShares(t *testing.T) {
+func TestReceiversShareSlicesToOffloadSeed(t *testing.T) {
 	w := newWorld(80)
 	seed := w.add("aaa", 1, true)
 	for _, r := range []perigee.Region{"fra", "syd", "wdc", "tok", "sao"} {
@@ -184,8 +184,8 @@ func TestShares(t *testing.T) {
 	}
 }
 
-// TestOneCopyARegion: of four nodes of a region each brings a share from outside.
-func TestOneCopyARegion(t *testing.T) {
+// TestEachRegionDownloadsAboutOneCopy: of four nodes of a region each brings a share from outside.
+func TestEachRegionDownloadsAboutOneCopy(t *testing.T) {
 	w := newWorld(80)
 	w.add("aaa", 1, true)
 	for i := range 4 {
@@ -201,9 +201,9 @@ func TestOneCopyARegion(t *testing.T) {
 	}
 }
 
-// TestAnyWorld: wherever nodes are, however slow, deaf or false some of them are, a receiver that can
+// TestDownloadCompletesWithOneHonestSource: wherever nodes are, however slow, deaf or false some of them are, a receiver that can
 // reach one honest node with all of it gets all, within a time that the honest lines allow.
-func TestAnyWorld(t *testing.T) {
+func TestDownloadCompletesWithOneHonestSource(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		w := newWorld(1 + rng.IntN(60))
@@ -239,9 +239,9 @@ func TestAnyWorld(t *testing.T) {
 	}
 }
 
-// TestBounds: no source is asked for more than its window, no slice more than twice, and nothing that a
+// TestRequestsRespectWindowsAndAvailability: no source is asked for more than its window, no slice more than twice, and nothing that a
 // source did not say it has.
-func TestBounds(t *testing.T) {
+func TestRequestsRespectWindowsAndAvailability(t *testing.T) {
 	now := time.Unix(0, 0)
 	s := New("a", "fra", 100, now)
 	s.AddSource(Source{ID: "b", Region: "fra", Complete: true})
@@ -291,9 +291,9 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestLate: what one is late with is asked of another, too; what comes first makes the other useless; and
+// TestStalledSliceIsRequestedFromAnotherSource: what one is late with is asked of another, too; what comes first makes the other useless; and
 // what nobody near brings comes from far.
-func TestLate(t *testing.T) {
+func TestStalledSliceIsRequestedFromAnotherSource(t *testing.T) {
 	now := time.Unix(0, 0)
 	s := New("a", "fra", 2, now)
 	s.AddSource(Source{ID: "b", Region: "fra", Complete: true})
