@@ -27,8 +27,8 @@ func route(rt *Router, path string) string {
 	return fmt.Sprint(result.Status, " ", result.File+result.Location)
 }
 
-// TestHTMLHandling compares with responses that testdata/record.mjs recorded from Cloudflare's asset server.
-func TestHTMLHandling(t *testing.T) {
+// TestHTMLHandlingMatchesCloudflare compares with responses that testdata/record.mjs recorded from Cloudflare's asset server.
+func TestHTMLHandlingMatchesCloudflare(t *testing.T) {
 	recorded, err := os.ReadFile("testdata/workerd.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func TestHTMLHandling(t *testing.T) {
 	}
 }
 
-func TestHandles(t *testing.T) {
+func TestHandlesDecidesBetweenAssetsAndFunction(t *testing.T) {
 	files := fstest.MapFS{"index.html": {}, "admin/a.txt": {}, "admin/open/a.txt": {}}
 	guarded := []string{"/admin/*", "!/admin/open/*"}
 	for _, tt := range []struct {
@@ -72,7 +72,7 @@ func TestHandles(t *testing.T) {
 	}
 }
 
-func TestRules(t *testing.T) {
+func TestRedirectsAndHeadersFilesAreApplied(t *testing.T) {
 	rt := newRouter(t, fstest.MapFS{
 		"a.txt":       {},
 		redirectsFile: {Data: []byte("\ufeff/alias /a.txt 200\r\n/old/* /:splat 301 # moved\r\n/old/x /shadowed\r\n/é /a.txt\r\n")},

@@ -21,8 +21,8 @@ func (f slowCallee) ServeFunction(_ string, w http.ResponseWriter, r *http.Reque
 	f.ended <- err
 }
 
-// TestCalleeEndsInTime checks that a function whose time is over does not wait for the one that called it.
-func TestCalleeEndsInTime(t *testing.T) {
+// TestTimedOutCalleeDoesNotWaitForCaller checks that a function whose time is over does not wait for the one that called it.
+func TestTimedOutCalleeDoesNotWaitForCaller(t *testing.T) {
 	f := slowCallee{make(chan error, 2)}
 	e, err := New(Config{Functions: f})
 	if err != nil {

@@ -45,7 +45,7 @@ var rules = []struct{ addr, rule string }{
 	{"fe80::1%eth0", "zone"}, {"2606:4700::1%1", "zone"},
 }
 
-func TestGuardRules(t *testing.T) {
+func TestGuardDeniesReservedRanges(t *testing.T) {
 	var g Guard
 	for _, tt := range rules {
 		err := g.Check(netip.AddrPortFrom(netip.MustParseAddr(tt.addr), 443))
@@ -93,7 +93,7 @@ func TestGuardAllowsPublicAddresses(t *testing.T) {
 	}
 }
 
-func TestGuardPolicy(t *testing.T) {
+func TestGuardAppliesAllowAndDenyLists(t *testing.T) {
 	own := netip.MustParseAddrPort("10.1.0.9:7443")
 	ownPublic := netip.MustParseAddrPort("8.8.4.4:443")
 	g := Guard{

@@ -30,7 +30,7 @@ func (f functions) ServeFunction(name string, w http.ResponseWriter, r *http.Req
 	http.Error(w, "unknown", http.StatusNotFound)
 }
 
-func TestFunction(t *testing.T) {
+func TestFunctionToFunctionCallsStreamAndCancel(t *testing.T) {
 	seen := make(chan string, 1)
 	ended := make(chan error, 1)
 	fns := functions{
@@ -140,8 +140,8 @@ type neverEnding struct{}
 
 func (neverEnding) Read(p []byte) (int, error) { return len(p), nil }
 
-// TestLoop has a function that calls itself, as its own upstream and as its own next.
-func TestLoop(t *testing.T) {
+// TestCallLoopStopsAtMaxDepth has a function that calls itself, as its own upstream and as its own next.
+func TestCallLoopStopsAtMaxDepth(t *testing.T) {
 	calls := 0
 	fns := functions{}
 	e := newEgress(t, Config{Functions: fns})
@@ -182,8 +182,8 @@ func TestLoop(t *testing.T) {
 	}
 }
 
-// TestNextFunction: what the gateway says about the inner request stays inside, trailers go on.
-func TestNextFunction(t *testing.T) {
+// TestNextFunctionHidesReceiptAndKeepsTrailers: what the gateway says about the inner request stays inside, trailers go on.
+func TestNextFunctionHidesReceiptAndKeepsTrailers(t *testing.T) {
 	e := newEgress(t, Config{Functions: functions{"inner": func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Perigee-Receipt", "r")
 		w.Header().Set("Trailer", "X-Sum, X-None")
@@ -222,7 +222,7 @@ func front(t *testing.T, h http.Handler) string {
 	return s.URL
 }
 
-func TestOrigin(t *testing.T) {
+func TestNextProxiesToOrigin(t *testing.T) {
 	var got *http.Request
 	more := make(chan struct{})
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -334,7 +334,7 @@ func TestOrigin(t *testing.T) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-func TestOriginFails(t *testing.T) {
+func TestOriginFailuresMapToGatewayErrors(t *testing.T) {
 	v := newVictim(t)
 	release := make(chan struct{})
 	defer close(release)
@@ -381,9 +381,9 @@ func TestOriginFails(t *testing.T) {
 	}
 }
 
-// TestNextUpgrade: a WebSocket is agreed to only by the answer to its very handshake, and asked for only if
+// TestNextValidatesWebSocketHandshake: a WebSocket is agreed to only by the answer to its very handshake, and asked for only if
 // the sender takes it and the guest left the wish in place.
-func TestNextUpgrade(t *testing.T) {
+func TestNextValidatesWebSocketHandshake(t *testing.T) {
 	answer := map[string]string{"Connection": "Upgrade", "Upgrade": "websocket"}
 	asked := make(chan http.Header, 1)
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -458,8 +458,8 @@ func (f finalOnly) WriteHeader(status int) {
 	}
 }
 
-// TestOriginExpects: an origin that refuses a request by its head is sent no body, and nobody reads it.
-func TestOriginExpects(t *testing.T) {
+// TestOriginCanRefuseBodyWithExpectContinue: an origin that refuses a request by its head is sent no body, and nobody reads it.
+func TestOriginCanRefuseBodyWithExpectContinue(t *testing.T) {
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/no" {
 			http.Error(w, r.Header.Get("Expect"), http.StatusExpectationFailed)
@@ -485,8 +485,8 @@ func TestOriginExpects(t *testing.T) {
 	}
 }
 
-// TestNextFunctionHints passes on the Early Hints of a function that another stands before.
-func TestNextFunctionHints(t *testing.T) {
+// TestNextFunctionRelaysEarlyHints passes on the Early Hints of a function that another stands before.
+func TestNextFunctionRelaysEarlyHints(t *testing.T) {
 	e := newEgress(t, Config{Functions: functions{"page": func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Link", "</style.css>; rel=preload")
 		w.WriteHeader(http.StatusEarlyHints)

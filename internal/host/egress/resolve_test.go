@@ -21,7 +21,7 @@ func (echoRecords) LookupTXT(_ context.Context, name string) ([]string, error) {
 	return []string{name}, nil
 }
 
-func TestResolve(t *testing.T) {
+func TestResolveExposesOnlyAllowedNamesAndAddresses(t *testing.T) {
 	allowed, err := origin.ParseNetwork("127.0.0.2:5432")
 	if err != nil {
 		t.Fatal(err)

@@ -49,7 +49,7 @@ func denied(t *testing.T, what string, err error) {
 	}
 }
 
-func TestSpellingsDirect(t *testing.T) {
+func TestObfuscatedForbiddenAddressesAreDenied(t *testing.T) {
 	v := newVictim(t)
 	listed := 0
 	for _, c := range spellingCases(t, v) {
@@ -71,8 +71,8 @@ func TestSpellingsDirect(t *testing.T) {
 	}
 }
 
-// TestSpellingsOfLoopback is the part of the above that reaches the victim if the guard is away.
-func TestSpellingsOfLoopback(t *testing.T) {
+// TestObfuscatedLoopbackAddressesAreDenied is the part of the above that reaches the victim if the guard is away.
+func TestObfuscatedLoopbackAddressesAreDenied(t *testing.T) {
 	v := newVictim(t)
 	for _, c := range spellingCases(t, v) {
 		if a := netip.MustParseAddr(c.addr); !a.IsLoopback() {
@@ -88,8 +88,8 @@ func TestSpellingsOfLoopback(t *testing.T) {
 	}
 }
 
-// TestSpellingsRedirect has a server that the operator allows send the function elsewhere.
-func TestSpellingsRedirect(t *testing.T) {
+// TestRedirectToForbiddenAddressIsDenied has a server that the operator allows send the function elsewhere.
+func TestRedirectToForbiddenAddressIsDenied(t *testing.T) {
 	v := newVictim(t)
 	var location string
 	good := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -114,9 +114,9 @@ func TestSpellingsRedirect(t *testing.T) {
 	}
 }
 
-// TestSpellingsRebinding has a name that leads to an allowed address first, and then to a forbidden one
+// TestDNSRebindingToForbiddenAddressIsDenied has a name that leads to an allowed address first, and then to a forbidden one
 // with the same port.
-func TestSpellingsRebinding(t *testing.T) {
+func TestDNSRebindingToForbiddenAddressIsDenied(t *testing.T) {
 	v := newVictim(t)
 	served := 0
 	good := serveOn(t, "127.0.0.2:"+v.port, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served++ }))
@@ -149,8 +149,8 @@ func TestSpellingsRebinding(t *testing.T) {
 	}
 }
 
-// TestOnlyAllowedAnswersAreTried: of several addresses the forbidden ones are passed over.
-func TestOnlyAllowedAnswersAreTried(t *testing.T) {
+// TestOnlyAllowedResolvedAddressesAreDialled: of several addresses the forbidden ones are passed over.
+func TestOnlyAllowedResolvedAddressesAreDialled(t *testing.T) {
 	v := newVictim(t)
 	good := serveOn(t, "127.0.0.2:"+v.port, http.NotFoundHandler())
 	e := newEgress(t, Config{Resolver: one("a.test", "10.0.0.1", "127.0.0.1", "127.0.0.2"), Guard: Guard{Allow: networks(t, good)}})
@@ -165,7 +165,7 @@ func TestOnlyAllowedAnswersAreTried(t *testing.T) {
 	}
 }
 
-func TestLegalPrivateAddress(t *testing.T) {
+func TestAllowedPrivateAddressIsReachable(t *testing.T) {
 	good := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {}))
 	_, port, _ := net.SplitHostPort(good)
 	e := newEgress(t, Config{Resolver: one("a.test", "127.0.0.1"), Guard: Guard{Allow: networks(t, "127.0.0.0/8")}})
@@ -182,7 +182,7 @@ func TestLegalPrivateAddress(t *testing.T) {
 	}
 }
 
-func TestOwnAddress(t *testing.T) {
+func TestClusterEndpointIsDeniedInAllowedRange(t *testing.T) {
 	v := newVictim(t)
 	own := netip.MustParseAddrPort("127.0.0.1:" + v.port)
 	e := newEgress(t, Config{Resolver: one("a.test", "127.0.0.1"), Guard: Guard{

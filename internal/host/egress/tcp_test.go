@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestDial: a connection needs an entry of the manifest for its very host and port, and an address that functions may reach.
-func TestDial(t *testing.T) {
+// TestDialNeedsManifestEntryAndAllowedAddress: a connection needs an entry of the manifest for its very host and port, and an address that functions may reach.
+func TestDialNeedsManifestEntryAndAllowedAddress(t *testing.T) {
 	addr := serve(t, http.NotFoundHandler())
 	e, _ := loopback(t, addr, Limits{})
 	_, port, _ := net.SplitHostPort(addr)

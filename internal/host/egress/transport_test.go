@@ -26,7 +26,7 @@ func loopback(t *testing.T, addr string, l Limits) (e *Egress, origin string) {
 	return newEgress(t, Config{Resolver: one("a.test", "127.0.0.1"), Guard: Guard{Allow: networks(t, addr)}, Limits: l}), "http://a.test:" + port
 }
 
-func TestDefaultDeny(t *testing.T) {
+func TestUnlistedOriginsAreDenied(t *testing.T) {
 	v := newVictim(t)
 	var log bytes.Buffer
 	e := newEgress(t, Config{
@@ -61,7 +61,7 @@ func TestDefaultDeny(t *testing.T) {
 	}
 }
 
-func TestNoProxy(t *testing.T) {
+func TestProxyEnvironmentIsIgnored(t *testing.T) {
 	v := newVictim(t)
 	for _, name := range []string{"HTTP_PROXY", "http_proxy", "HTTPS_PROXY", "ALL_PROXY"} {
 		t.Setenv(name, "http://127.0.0.1:"+v.port)
@@ -76,7 +76,7 @@ func TestNoProxy(t *testing.T) {
 	}
 }
 
-func TestWhatIsSent(t *testing.T) {
+func TestHopByHopAndInternalHeadersAreNotSent(t *testing.T) {
 	var got *http.Request
 	var body string
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -118,8 +118,8 @@ func TestWhatIsSent(t *testing.T) {
 	}
 }
 
-// TestGRPC: it is spoken over HTTP/2, whatever an origin's scheme, and its servers want to hear that trailers come through.
-func TestGRPC(t *testing.T) {
+// TestGRPCUsesHTTP2WithTrailers: it is spoken over HTTP/2, whatever an origin's scheme, and its servers want to hear that trailers come through.
+func TestGRPCUsesHTTP2WithTrailers(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "%s %s", r.Proto, r.Header["Te"])
 	}))
@@ -159,7 +159,7 @@ func TestGRPC(t *testing.T) {
 	}
 }
 
-func TestRedirectIsAnAnswer(t *testing.T) {
+func TestRedirectsAreNotFollowed(t *testing.T) {
 	asked := 0
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		asked++
@@ -171,7 +171,7 @@ func TestRedirectIsAnAnswer(t *testing.T) {
 	}
 }
 
-func TestTLS(t *testing.T) {
+func TestTLSVerifiesOriginAndNegotiatesHTTP2(t *testing.T) {
 	start := func(set func(*tls.Config)) (*Transport, string) {
 		s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Proto) }))
 		s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)
@@ -206,7 +206,7 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-func TestConnectionsAreNotShared(t *testing.T) {
+func TestFunctionsDoNotShareConnections(t *testing.T) {
 	remotes := map[string]bool{}
 	addr := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { remotes[r.RemoteAddr] = true }))
 	e, o := loopback(t, addr, Limits{})
@@ -234,7 +234,7 @@ func limited(t *testing.T, what string, err error) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestRequestConnectionAndSizeLimitsAreEnforced(t *testing.T) {
 	hold := make(chan struct{})
 	defer close(hold)
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

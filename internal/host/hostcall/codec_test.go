@@ -47,7 +47,7 @@ func (g *guest) compress(format string, data []byte) []byte {
 	return packed
 }
 
-func TestCodecs(t *testing.T) {
+func TestCodecsRoundTripAndRejectBadInput(t *testing.T) {
 	text := hex.AppendEncode(nil, randomBytes(200_000))
 	for _, format := range allFormats {
 		t.Run(format, func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestCodecs(t *testing.T) {
 	}
 }
 
-func TestFullFlush(t *testing.T) {
+func TestDataAfterFullFlushDecodesAlone(t *testing.T) {
 	g, text := newGuest(t), hex.AppendEncode(nil, randomBytes(500))
 	handle := g.must("codec.compress", formatRawDeflate, object{}, text)
 	g.pump(handle, text, processingChunkSize, flushFull)
@@ -86,8 +86,8 @@ func TestFullFlush(t *testing.T) {
 	wantBytes(t, "the data after the flush", got, text)
 }
 
-// TestCodecMemory checks that a compressor reserves at least the memory that it holds.
-func TestCodecMemory(t *testing.T) {
+// TestCompressorReservesTheMemoryItUses checks that a compressor reserves at least the memory that it holds.
+func TestCompressorReservesTheMemoryItUses(t *testing.T) {
 	heap := func() int64 {
 		var stats runtime.MemStats
 		runtime.GC()

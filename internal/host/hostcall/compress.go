@@ -50,7 +50,7 @@ func codecCompress(c *Call) (any, error) {
 
 // configure sets the memory and fuel costs for a compression format and level, and returns the function that allocates
 // the writer. Windows are smaller than the formats allow, which saves memory and is invisible to decoders.
-// TestCodecMemory checks the amounts.
+// TestCompressorReservesTheMemoryItUses checks the amounts.
 func (z *compressor) configure(c *Call, o codecOptions) (open func() (flushWriter, error), err error) {
 	level := func(low, standard, high int) int {
 		n := *cmp.Or(o.Level, &standard)

@@ -29,8 +29,8 @@ func wantBytes(t *testing.T, name string, got, want []byte) {
 	}
 }
 
-// TestHMAC continues each HMAC in another session, as a guest does after its snapshot.
-func TestHMAC(t *testing.T) {
+// TestHMACResumesInAnotherSession continues each HMAC in another session, as a guest does after its snapshot.
+func TestHMACResumesInAnotherSession(t *testing.T) {
 	data := randomBytes(300)
 	for name, h := range hashesByName {
 		for _, size := range []int{0, h.New().BlockSize(), h.New().BlockSize() + 1} {
@@ -43,7 +43,7 @@ func TestHMAC(t *testing.T) {
 	}
 }
 
-func TestKeyDerivation(t *testing.T) {
+func TestPBKDF2AndScryptMatchReference(t *testing.T) {
 	g := newGuest(t)
 	for name, h := range hashesByName {
 		want, _ := pbkdf2.Key(h.New, "password", []byte("salt"), 300, 70)
@@ -55,7 +55,7 @@ func TestKeyDerivation(t *testing.T) {
 	}
 }
 
-func TestAuthenticatedCiphers(t *testing.T) {
+func TestAuthenticatedCiphersRejectTampering(t *testing.T) {
 	g, key, data := newGuest(t), randomBytes(32), randomBytes(100)
 	for _, tt := range []struct {
 		mode       string
@@ -77,7 +77,7 @@ func TestAuthenticatedCiphers(t *testing.T) {
 	}
 }
 
-func TestPadding(t *testing.T) {
+func TestUnpadRejectsInvalidPadding(t *testing.T) {
 	for tail, valid := range map[string]bool{"\x01": true, "\x03\x03\x03": true, "\x00": false, "\x11": false, "\x02\x03\x03": false} {
 		if plain, err := unpad(append(make([]byte, 16), tail...)); (err == nil) != valid || valid && len(plain) != 16 {
 			t.Errorf("%q: got %d bytes, %v", tail, len(plain), err)
@@ -85,8 +85,8 @@ func TestPadding(t *testing.T) {
 	}
 }
 
-// TestKeyWrap uses the vector in RFC 3394, section 4.1.
-func TestKeyWrap(t *testing.T) {
+// TestKeyWrapMatchesRFC3394 uses the vector in RFC 3394, section 4.1.
+func TestKeyWrapMatchesRFC3394(t *testing.T) {
 	key, _ := hex.DecodeString("000102030405060708090A0B0C0D0E0F")
 	data, _ := hex.DecodeString("00112233445566778899AABBCCDDEEFF")
 	wrapped, _ := hex.DecodeString("1FA68B0A8112B447AEF34BD8FB5A7B829D3E862371D2CFE5")
@@ -94,7 +94,7 @@ func TestKeyWrap(t *testing.T) {
 	wantBytes(t, "unwrap", newGuest(t).bytes("cipher.unwrap", key, wrapped), data)
 }
 
-func TestKeyFormats(t *testing.T) {
+func TestKeysRoundTripThroughExportFormats(t *testing.T) {
 	g := newGuest(t)
 	for _, kind := range []string{kindRSA, "P-256", "P-384", "P-521", kindEd25519, kindX25519} {
 		key := g.must("key.generate", kind, 1024, 65537)

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-func TestBcrypt(t *testing.T) {
+func TestBcryptMatchesReferenceAndChargesFuel(t *testing.T) {
 	encode := base64.NewEncoding("./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789").WithPadding(base64.NoPadding).EncodeToString
 	g, salt := newGuest(t), []byte("0123456789abcdef")
 	for _, password := range []string{"", "pässword", strings.Repeat("x", maxBcryptPasswordBytes)} {
@@ -24,7 +24,7 @@ func TestBcrypt(t *testing.T) {
 	}
 }
 
-func TestArgon2(t *testing.T) {
+func TestArgon2MatchesReferenceAndEnforcesLimits(t *testing.T) {
 	g := newGuest(t)
 	const want = "350ac37222f436ccb5c0972f1ebd3bf6b958bf2071841362" // from the reference implementation
 	if got := hex.EncodeToString(g.bytes("kdf.argon2", "argon2id", "password", "somesalt", 2, 64, 2, 24)); got != want {

@@ -164,8 +164,8 @@ func FuzzCall(f *testing.F) {
 	})
 }
 
-// TestInvalidArguments checks the same for each valid call with one argument replaced, and rejects truncated frames.
-func TestInvalidArguments(t *testing.T) {
+// TestInvalidArgumentsNeverPanic checks the same for each valid call with one argument replaced, and rejects truncated frames.
+func TestInvalidArgumentsNeverPanic(t *testing.T) {
 	replacements := []any{
 		nil, true, -1, 0, 1, 0.5, 1 << 31, 1 << 53, math.NaN(), "", "gcm", make([]byte, 15), make([]byte, 3000), []int{},
 		object{"level": 99, "pss": true, "hash": "md5", "saltLength": 1000}, object{"kty": "RSA", "n": "AA", "e": "AQAB", "d": "", "p": "AQ", "q": "AQ"},
@@ -186,8 +186,8 @@ func TestInvalidArguments(t *testing.T) {
 	}
 }
 
-// TestLimits checks that excessive requests get an error before any work is done.
-func TestLimits(t *testing.T) {
+// TestExcessiveRequestsFailBeforeAnyWork checks that excessive requests get an error before any work is done.
+func TestExcessiveRequestsFailBeforeAnyWork(t *testing.T) {
 	huge := slices.Repeat([]byte{0xff}, 5000)
 	for _, tt := range []struct {
 		code string
@@ -210,8 +210,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// TestLongOperationsStop checks that long operations charge in small steps, at which a deadline can end them.
-func TestLongOperationsStop(t *testing.T) {
+// TestLongOperationsStopWhenFuelRunsOut checks that long operations charge in small steps, at which a deadline can end them.
+func TestLongOperationsStopWhenFuelRunsOut(t *testing.T) {
 	for _, call := range [][]any{
 		{"kdf.pbkdf2", "sha512", "", "", maxPBKDF2Rounds, 64},
 		{"kdf.scrypt", "", "", 1 << 12, 8, 512, 32},

@@ -42,7 +42,7 @@ func (g *guest) wait(handle any, condition string) {
 	}
 }
 
-func TestTLS(t *testing.T) {
+func TestSocketTLSVerifiesServer(t *testing.T) {
 	server := httptest.NewTLSServer(nil) // only for its certificate
 	server.Close()
 	ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
@@ -83,7 +83,7 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-func TestPlaintextBeforeHandshake(t *testing.T) {
+func TestStartTLSRejectsUnreadPlaintext(t *testing.T) {
 	g, h := connectTo(t, func(conn net.Conn) {
 		_, _ = io.WriteString(conn, "injected")
 		_, _ = io.Copy(io.Discard, conn)
@@ -94,8 +94,8 @@ func TestPlaintextBeforeHandshake(t *testing.T) {
 	}
 }
 
-// TestCloseDuringHandshake checks that a silent server cannot keep a closed connection open.
-func TestCloseDuringHandshake(t *testing.T) {
+// TestCloseAbortsPendingHandshake checks that a silent server cannot keep a closed connection open.
+func TestCloseAbortsPendingHandshake(t *testing.T) {
 	progress := make(chan error)
 	g, h := connectTo(t, func(conn net.Conn) {
 		_, err := conn.Read(make([]byte, 1))

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestTLSStream(t *testing.T) {
+func TestTLSStreamVerifiesServerAndCarriesData(t *testing.T) {
 	server := httptest.NewTLSServer(http.NotFoundHandler())
 	defer server.Close()
 	ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))

@@ -67,7 +67,7 @@ func toJSON(v any) string {
 	return string(b)
 }
 
-func TestRejections(t *testing.T) {
+func TestUnsupportedOptionsAndLargeInputsAreRejected(t *testing.T) {
 	number, collator := spec("NumberFormat", "en", ""), spec("Collator", "en", "")
 	for want, got := range map[string]any{
 		`calendar "japanese" is not supported`: call("resolve", spec("DateTimeFormat", "ja-u-ca-japanese", "")),
@@ -104,7 +104,7 @@ func TestFuelGrowsWithInput(t *testing.T) {
 }
 
 // The expected values are those of Node.js 24.
-func TestTextAndTags(t *testing.T) {
+func TestTextAndLanguageTagOperationsMatchNode(t *testing.T) {
 	property := func(result any, name string) any { return result.(map[string]any)[name] }
 	for want, got := range map[string]any{
 		`"Cre\u0300me"`:                        call("normalize", "NFD", "Crème"),
@@ -132,8 +132,8 @@ func TestOmittedLanguageIsReported(t *testing.T) {
 	}
 }
 
-// TestEveryLocale checks that each locale has the data for the basic formats, and that its language is documented.
-func TestEveryLocale(t *testing.T) {
+// TestEveryLocaleHasDataAndIsDocumented checks that each locale has the data for the basic formats, and that its language is documented.
+func TestEveryLocaleHasDataAndIsDocumented(t *testing.T) {
 	var languages, documented []string
 	for _, name := range cldr.Supplemental().Children("locale") {
 		if !strings.Contains(name, "-") {

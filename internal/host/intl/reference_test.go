@@ -17,9 +17,9 @@ import (
 
 var referenceFile = flag.String("reference", "testdata/reference.jsonl.gz", "results recorded by testdata/reference.mjs")
 
-// TestReference compares the operations with results recorded from Node.js. Only the cases that
+// TestResultsMatchNodeReference compares the operations with results recorded from Node.js. Only the cases that
 // testdata/differences.txt explains may differ.
-func TestReference(t *testing.T) {
+func TestResultsMatchNodeReference(t *testing.T) {
 	file, err := os.Open(*referenceFile)
 	if err != nil {
 		t.Fatal(err)

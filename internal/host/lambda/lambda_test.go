@@ -17,7 +17,7 @@ func request(headers ...string) *http.Request {
 	return r
 }
 
-func TestEvent(t *testing.T) {
+func TestRequestConvertsToLambdaEvent(t *testing.T) {
 	for name, tt := range map[string]struct {
 		r             *http.Request
 		version, body string
@@ -49,7 +49,7 @@ func TestLargestBatchIsConverted(t *testing.T) {
 	}
 }
 
-func TestRespond(t *testing.T) {
+func TestLambdaResultConvertsToResponse(t *testing.T) {
 	batch, failure := request(headerTrigger, "queue"), `{"batchItemFailures":[{"itemIdentifier":"a"}]}`
 	for _, tt := range []struct {
 		r                     *http.Request

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestZones reads the files with package time, and compares each zone with the host's, hour by hour around changes.
-func TestZones(t *testing.T) {
+// TestZoneFilesMatchHostTimeZones reads the files with package time, and compares each zone with the host's, hour by hour around changes.
+func TestZoneFilesMatchHostTimeZones(t *testing.T) {
 	own := fstest.MapFS{"usr/share/zoneinfo/Mine": {Data: []byte("own")}, "usr/share/zoneinfo/Asia/Tokyo": {Data: []byte("own")}}
 	files := Files(own)
 	for _, name := range []string{"Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Africa/Casablanca", "Europe/Dublin", "Asia/Kolkata", "Etc/GMT+5", "UTC", "Pacific/Apia"} {

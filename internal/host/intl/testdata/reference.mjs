@@ -1,4 +1,4 @@
-// Records the results of Node.js for a matrix of locales, options and values. TestReference compares with them.
+// Records the results of Node.js for a matrix of locales, options and values. TestResultsMatchNodeReference compares with them.
 // It needs Node.js 24 with the same major CLDR version as package cldr.
 //
 //   node reference.mjs reference.jsonl.gz     the sample that is checked in
