@@ -21,8 +21,8 @@ func TestPatchesAreUnambiguous(t *testing.T) {
 	}
 }
 
-// TestPinned checks that the engines are those that were reviewed.
-func TestPinned(t *testing.T) {
+// TestEnginesMatchPinnedDigests checks that the engines are those that were reviewed.
+func TestEnginesMatchPinnedDigests(t *testing.T) {
 	for _, e := range embeddedEngines {
 		b, err := e.Component()
 		if err != nil || digest.Sum(b) != e.Digest || perigee.Bytes(len(b)) != e.Size {

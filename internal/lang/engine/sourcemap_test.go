@@ -2,9 +2,9 @@ package engine
 
 import "testing"
 
-// TestPlaces translates places by a map whose second line has two segments: column 0 is app.ts:1:1, column 8 is
+// TestSourceMapperTranslatesPositions translates places by a map whose second line has two segments: column 0 is app.ts:1:1, column 8 is
 // app.ts:2:5.
-func TestPlaces(t *testing.T) {
+func TestSourceMapperTranslatesPositions(t *testing.T) {
 	translate := SourceMapper(InMemoryFS(map[string][]byte{sourceMapFileName: []byte(`{"sources":["app.ts","perigee:runtime"],"mappings":";AAAA,QACI;ACDJ"}`)}))
 	for line, want := range map[string]string{
 		"at f source.js:2:1":    "at f app.ts:1:1",
