@@ -55,7 +55,7 @@ func expect(t *testing.T, j *Journal, want string) {
 	}
 }
 
-func TestQuery(t *testing.T) {
+func TestQueryFiltersByFunctionTimeAndLimit(t *testing.T) {
 	j := newJournal(t)
 	for _, age := range []int{2, 0, 3, 1, 2} {
 		j.Add(change(fmt.Sprint(age), "k", time.Duration(age)*day))
@@ -77,7 +77,7 @@ func TestQuery(t *testing.T) {
 	}
 }
 
-func TestRetention(t *testing.T) {
+func TestChangesExpireAfterRetention(t *testing.T) {
 	j := newJournal(t)
 	j.Add(change("expired", "k", Retention+day))
 	j.Add(change("kept", "k", Retention-day))
@@ -130,7 +130,7 @@ func (p *inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestCopyFromPeer(t *testing.T) {
+func TestCopyFromPeerFillsMissingEntries(t *testing.T) {
 	mine, theirs, peer := newJournal(t), newJournal(t), &inProcess{}
 	peer.HandleFunc("GET /history", theirs.ServeEntries)
 	peer.HandleFunc("GET /history/days", theirs.ServeDays)
@@ -152,7 +152,7 @@ func TestCopyFromPeer(t *testing.T) {
 	}
 }
 
-func TestDescribeDeployment(t *testing.T) {
+func TestDeploymentChangesAreDescribed(t *testing.T) {
 	old, newer := &perigee.Revision{ID: "old", Created: start}, &perigee.Revision{ID: "new", Created: start.Add(time.Second)}
 	live := func(rev *perigee.Revision, residency ...string) *gossip.Deployed {
 		return &gossip.Deployed{Revision: rev, Placement: &perigee.Policy{Residency: residency}}

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-func TestQuantiles(t *testing.T) {
+func TestQuantilesAreWithinFivePercent(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, median := range []time.Duration{200 * time.Microsecond, 7 * time.Millisecond, 2 * time.Second} {
 		var halves [2]stats
@@ -115,8 +115,8 @@ func TestFailedRequestsAreKeptLonger(t *testing.T) {
 	}
 }
 
-// TestResidencyChange checks that a node forgets requests, rather than only hiding them.
-func TestResidencyChange(t *testing.T) {
+// TestResidencyChangeDeletesRecentRequests checks that a node forgets requests, rather than only hiding them.
+func TestResidencyChangeDeletesRecentRequests(t *testing.T) {
 	resident := func(where string) *perigee.Function {
 		return &perigee.Function{Live: &perigee.Revision{Manifest: perigee.Manifest{Placement: perigee.Policy{Residency: []string{where}}}}}
 	}
@@ -132,7 +132,7 @@ func TestResidencyChange(t *testing.T) {
 	}
 }
 
-func TestSeriesAreBounded(t *testing.T) {
+func TestMetricSeriesAreBounded(t *testing.T) {
 	r, registry := NewRecorder(), prometheus.NewPedanticRegistry()
 	registry.MustRegister(r.Collector("fra"))
 	gather := func() (series int, requests float64) {
@@ -165,7 +165,7 @@ func TestSeriesAreBounded(t *testing.T) {
 	}
 }
 
-func TestPathFilter(t *testing.T) {
+func TestPathFilterMatchesPrefixesAndWildcards(t *testing.T) {
 	for _, c := range []struct {
 		pattern, path string
 		want          bool
@@ -186,7 +186,7 @@ func TestPathFilter(t *testing.T) {
 	}
 }
 
-func TestInvalidFilter(t *testing.T) {
+func TestInvalidFilterIsRejected(t *testing.T) {
 	for _, query := range []string{"status=6xx", "status=99", "path=api", "path=/a%3Fb=1", "last=-1", "last=1001", "min_duration=-1s", "min_duration=5"} {
 		params, _ := url.ParseQuery(query)
 		if _, err := parseFilter(params); err == nil {
@@ -208,7 +208,7 @@ func FuzzFilter(f *testing.F) {
 	})
 }
 
-func TestDescribeIsPrintable(t *testing.T) {
+func TestDescribeReplacesControlCharacters(t *testing.T) {
 	r := New(Config{}).describe(&request{Host: "a\x1b[2J", Failure: &edgeproxy.RequestFailure{Message: "b\r\n\u202e"}})
 	if r.Host != "a·[2J" || r.Reason != "b···" {
 		t.Errorf("got %q and %q", r.Host, r.Reason)

@@ -96,7 +96,7 @@ func mustQuery(t testing.TB, s *Service, q admin.TrafficQuery) *admin.Traffic {
 
 func never() bool { return false }
 
-func TestClusterQuery(t *testing.T) {
+func TestQueryMergesStatisticsOfAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster()
 		fra, _ := c.start(t, "fra-1", t.TempDir(), never)
@@ -149,8 +149,8 @@ func TestClusterQuery(t *testing.T) {
 	})
 }
 
-// TestUpgrade lets two processes share a directory. Each request must be counted once, and expire after a day.
-func TestUpgrade(t *testing.T) {
+// TestRequestsAreCountedOnceAcrossUpgrade lets two processes share a directory. Each request must be counted once, and expire after a day.
+func TestRequestsAreCountedOnceAcrossUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, dir := newTestCluster(), t.TempDir()
 		day := func(s *Service) uint64 {
@@ -197,7 +197,7 @@ func TestUpgrade(t *testing.T) {
 	})
 }
 
-func TestUnwritableDirectory(t *testing.T) {
+func TestStatisticsWorkWithUnwritableDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newTestCluster().start(t, "fra-1", filepath.Join(t.TempDir(), "missing", "traffic"), never)
 		s.observe("shop", 200, 0)
@@ -208,7 +208,7 @@ func TestUnwritableDirectory(t *testing.T) {
 	})
 }
 
-func TestHistoryLimits(t *testing.T) {
+func TestHistoryAndQuerySizesAreBounded(t *testing.T) {
 	r, now := NewRecorder(), minuteOf(time.Now())
 	minute := table{}
 	for i := range 1000 {
@@ -229,7 +229,7 @@ func TestHistoryLimits(t *testing.T) {
 	}
 }
 
-func TestInvalidSelection(t *testing.T) {
+func TestInvalidSelectionIsRejected(t *testing.T) {
 	for _, query := range []string{"step=90s", "step=-1m", "from=yesterday", "from=2999-01-01T00:00:00Z", "group=64", "group=x", strings.Repeat("group=1&", 9)} {
 		params, _ := url.ParseQuery(query)
 		if _, err := parseSelection(params, time.Now()); err == nil {
@@ -290,7 +290,7 @@ func BenchmarkOverview(b *testing.B) {
 	})
 }
 
-func TestDamagedRecord(t *testing.T) {
+func TestCorruptRecordIsSkipped(t *testing.T) {
 	disk := newFiles(t.TempDir())
 	if err := errors.Join(disk.save(block{1, []byte("first")}), disk.save(block{2, []byte("second")})); err != nil {
 		t.Fatal(err)
