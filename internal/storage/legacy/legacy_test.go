@@ -11,7 +11,7 @@ import (
 )
 
 // The embedded server renames a deleted bucket's directory and removes it later. That is not an unreadable bucket.
-func TestRemoveLegacyDuringDeletion(t *testing.T) {
+func TestHalfDeletedLegacyBucketIsIgnored(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), legacyDir)
 	e, err := engine.Open(engine.Config{Dir: dir})

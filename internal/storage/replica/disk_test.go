@@ -42,7 +42,7 @@ func (c *cluster) setDiskFull(name string, full bool) {
 
 var largeValue = strings.Repeat("x", 100<<10)
 
-func TestFullDiskOfOneVoter(t *testing.T) {
+func TestGroupSurvivesFullDiskOfOneVoter(t *testing.T) {
 	for name, victim := range map[string]string{"leader": "a", "follower": "b"} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(c *cluster) {
@@ -65,7 +65,7 @@ func TestFullDiskOfOneVoter(t *testing.T) {
 	}
 }
 
-func TestFullDiskOfSoleVoter(t *testing.T) {
+func TestSoleVoterWithFullDiskServesOnlyReads(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		c.put("k", "1")
@@ -96,7 +96,7 @@ func (c *cluster) backUp(name string) (restore func()) {
 	}
 }
 
-func TestRolledBackFollower(t *testing.T) {
+func TestRolledBackFollowerIsReplaced(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		id, restore := c.group("b").id, c.backUp("b")
@@ -111,7 +111,7 @@ func TestRolledBackFollower(t *testing.T) {
 	})
 }
 
-func TestRolledBackSoleVoter(t *testing.T) {
+func TestRolledBackSoleVoterSetsItsReplicaAside(t *testing.T) {
 	// With writes, the restored voter's log has the same length and could have the same terms as the learner's.
 	for _, writes := range []int{0, 3} {
 		t.Run(fmt.Sprint(writes, " writes"), func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestDamagedReplicaIsReplaced(t *testing.T) {
 	}
 }
 
-func TestDamagedHeaderAtStart(t *testing.T) {
+func TestReplicaWithCorruptHeaderIsRebuilt(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.put("k", "1")
@@ -220,7 +220,7 @@ func TestDamagedHeaderAtStart(t *testing.T) {
 	})
 }
 
-func TestDamagedOnlyCopy(t *testing.T) {
+func TestCorruptOnlyCopyIsSalvagedByPromote(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		c.putDamageable()
@@ -241,7 +241,7 @@ func TestDamagedOnlyCopy(t *testing.T) {
 	})
 }
 
-func TestInterruptedSnapshotInstallation(t *testing.T) {
+func TestInterruptedSnapshotInstallKeepsNewerCopy(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		c.stop("a")

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-func TestSoleVoterRestarts(t *testing.T) {
+func TestSoleVoterRestartsWithoutElectionDelay(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		c.put("k", "1")
@@ -30,7 +30,7 @@ func TestSoleVoterRestarts(t *testing.T) {
 	})
 }
 
-func TestFailover(t *testing.T) {
+func TestNewLeaderIsElectedAfterLeaderLoss(t *testing.T) {
 	for _, state := range []string{"awake", "asleep"} {
 		t.Run(state, func(t *testing.T) {
 			simulate(t, func(c *cluster) {
@@ -99,7 +99,7 @@ func TestPausedLeaderRejoins(t *testing.T) {
 	})
 }
 
-func TestInvalidCommand(t *testing.T) {
+func TestInvalidCommandIsRejected(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		for _, op := range []store.Op{{}, putOp("k", strings.Repeat("x", store.MaxCommandBytes))} {
@@ -111,7 +111,7 @@ func TestInvalidCommand(t *testing.T) {
 	})
 }
 
-func TestWrittenAndSummary(t *testing.T) {
+func TestWriteWakesWatchersAndUpdatesSummary(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		follower := c.group("b")
@@ -138,7 +138,7 @@ func (c *cluster) persistentState(name string) (state persistentState) {
 	return state
 }
 
-func TestCompactionAndSnapshot(t *testing.T) {
+func TestLaggingMemberCatchesUpFromSnapshot(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		id, behind := c.group("c").id, c.status("c").Applied
@@ -171,7 +171,7 @@ func TestCompactionAndSnapshot(t *testing.T) {
 	})
 }
 
-func TestPromote(t *testing.T) {
+func TestPromoteStartsNewGroupWithoutLosingWrites(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abd"))
 		c.put("k", "1")

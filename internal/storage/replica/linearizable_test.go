@@ -31,7 +31,7 @@ func seeds(t *testing.T, n uint64, run func(*testing.T, uint64)) {
 	}
 }
 
-func TestLinearizable(t *testing.T) {
+func TestLinearizableUnderRandomFaults(t *testing.T) {
 	seeds(t, 8, func(t *testing.T, seed uint64) { runTrial(t, seed) })
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestMembershipChanges(t *testing.T) {
+func TestMembershipChangesKeepData(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		for _, target := range []Target{withLearner("a", "b"), withLearner("b", "a"), voters("abc"), voters("cde"), voters("a"), voters("be"), voters("c")} {
@@ -21,7 +21,7 @@ func TestMembershipChanges(t *testing.T) {
 	})
 }
 
-func TestHandoverIsQuick(t *testing.T) {
+func TestLeadershipHandoverIsQuick(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.setLinks(allNodes, allNodes, link{bulkDelay: 20 * time.Millisecond}) // control messages overtake entries
@@ -34,7 +34,7 @@ func TestHandoverIsQuick(t *testing.T) {
 	})
 }
 
-func TestLostDisk(t *testing.T) {
+func TestMemberWithLostDiskRejoinsWithNewID(t *testing.T) {
 	for name, victim := range map[string]string{"leader": "a", "follower": "b"} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(c *cluster) {
@@ -108,7 +108,7 @@ func TestRemovedMemberDeletesItsFiles(t *testing.T) {
 	}
 }
 
-func TestAskFindsNewMembers(t *testing.T) {
+func TestRemovedMemberLearnsOfRemovalFromNewMembers(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.stop("c")
@@ -129,7 +129,7 @@ func TestAbandonedEmptyReplicaIsDeleted(t *testing.T) {
 	})
 }
 
-func TestLearnerWait(t *testing.T) {
+func TestWritesWaitForLearnerUntilTimeout(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.setLinks("a", "b", link{delay: 300 * time.Millisecond})
@@ -161,7 +161,7 @@ func TestLearnerWait(t *testing.T) {
 	})
 }
 
-func TestAsynchronousLearner(t *testing.T) {
+func TestWritesDoNotWaitForAsynchronousLearner(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(Target{Voters: nodes("a"), Learners: nodes("b")})
 		c.setLinks("a", "b", link{delay: time.Second})
@@ -199,7 +199,7 @@ func TestForbiddenMemberGetsNoWrites(t *testing.T) {
 	}
 }
 
-func TestFullMemberGetsNoEntries(t *testing.T) {
+func TestMemberWithFullDiskGetsNoEntries(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		full := Target{Voters: nodes("abc"), Full: nodes("c")}
 		has := func(value string) func() bool {
@@ -240,7 +240,7 @@ func TestLaggingLearnerIsNotPromoted(t *testing.T) {
 	})
 }
 
-func TestResign(t *testing.T) {
+func TestResignHandsLeadershipToStayingVoter(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(Target{Leader: "a", Voters: nodes("abc")})
 		c.awaitSleep("abc")

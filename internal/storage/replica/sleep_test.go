@@ -57,7 +57,7 @@ func TestIdleGroupSleeps(t *testing.T) {
 	}
 }
 
-func TestSleepWithMemberDown(t *testing.T) {
+func TestGroupSleepsWhileMemberIsDown(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.stop("c")
@@ -115,7 +115,7 @@ func TestSleepingMemberNoticesDeposedLeader(t *testing.T) {
 	})
 }
 
-func TestConfirmedStopsInAPartition(t *testing.T) {
+func TestPartitionedReplicaStopsClaimingToBeCurrent(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.awaitSleep("abc")

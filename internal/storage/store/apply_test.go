@@ -99,7 +99,7 @@ func (g *generator) op() Op {
 	return op
 }
 
-func TestModel(t *testing.T) {
+func TestRandomCommandsMatchModel(t *testing.T) {
 	seeds(t, 2, func(t *testing.T, r *rand.Rand) {
 		db, g := newDB(t), newGenerator(r)
 		failures := map[Failure]bool{}
@@ -215,7 +215,7 @@ func scanAll(t *testing.T, tx *Tx, b *Bucket, r Range) (list []Entry) {
 }
 
 // Replicas group commands into transactions differently, reopen their files, and may start from a snapshot.
-func TestDeterminism(t *testing.T) {
+func TestReplicasApplyCommandsDeterministically(t *testing.T) {
 	seeds(t, 2, func(t *testing.T, r *rand.Rand) {
 		leader, follower, g := newDB(t), newDB(t), newGenerator(r)
 		for round := range uint64(20) {
@@ -243,7 +243,7 @@ func TestDeterminism(t *testing.T) {
 	})
 }
 
-func TestRequestIDsAreForgotten(t *testing.T) {
+func TestRequestIDsExpireAfterRetryWindow(t *testing.T) {
 	db, add := newDB(t), newCommand(epoch, Op{Kind: OpAdd, Bucket: "b", Key: "n", Delta: 1})
 	update(t, db, func(tx *Tx) {
 		first := tx.Apply(1, add)
@@ -265,7 +265,7 @@ func fill(tx *Tx, bucket Bucket, n int, mediaType string) *Bucket {
 	return b
 }
 
-func TestSweepsAreBounded(t *testing.T) {
+func TestSweepDeletesBoundedNumberOfRows(t *testing.T) {
 	const n = 2*sweepRows + 500
 	db, now := newDB(t), epoch.Add(time.Hour)
 	update(t, db, func(tx *Tx) {
@@ -285,7 +285,7 @@ func TestSweepsAreBounded(t *testing.T) {
 	})
 }
 
-func TestScanOfLargeBucket(t *testing.T) {
+func TestScanPagesThroughLargeBucket(t *testing.T) {
 	const n = 2*maxIndexedRows + 100
 	update(t, newDB(t), func(tx *Tx) {
 		b := fill(tx, Bucket{Name: "b"}, n, "")
@@ -306,7 +306,7 @@ func TestScanOfLargeBucket(t *testing.T) {
 	})
 }
 
-func TestFork(t *testing.T) {
+func TestForkChangesNumberAndBucketLabel(t *testing.T) {
 	db := newDB(t)
 	var label string
 	update(t, db, func(tx *Tx) { label = fill(tx, Bucket{Name: "b"}, 1, "").Label; tx.Fork(0, epoch) })

@@ -102,7 +102,7 @@ func TestFailedTransactionsRollBack(t *testing.T) {
 	}
 }
 
-func TestClosedIsNotDamaged(t *testing.T) {
+func TestClosedDatabaseReturnsErrClosed(t *testing.T) {
 	db := newDB(t)
 	db.Close()
 	must(t, os.RemoveAll(db.Dir()))
@@ -124,7 +124,7 @@ func TestIdleDatabaseKeepsItsIndexFile(t *testing.T) {
 }
 
 // The last connection to close runs a checkpoint. See vfs.go.
-func TestReaderClosesLast(t *testing.T) {
+func TestReaderClosingLastCheckpointsWAL(t *testing.T) {
 	db := newDB(t)
 	reader, err := connect(db.Dir())
 	must(t, err)
@@ -137,7 +137,7 @@ func TestReaderClosesLast(t *testing.T) {
 	must(t, db.Verify())
 }
 
-func TestConcurrentUse(t *testing.T) {
+func TestConcurrentReadsNeverSeePartialBatch(t *testing.T) {
 	db := newDB(t)
 	update(t, db, func(tx *Tx) { tx.CreateBucket(Bucket{Name: "b"}) })
 	var wg sync.WaitGroup
@@ -171,7 +171,7 @@ func TestConcurrentUse(t *testing.T) {
 	wg.Wait()
 }
 
-func TestLogAndShrink(t *testing.T) {
+func TestDeletingLogLetsFileShrink(t *testing.T) {
 	db := newDB(t)
 	update(t, db, func(tx *Tx) {
 		for i := range uint64(20) {
@@ -191,8 +191,8 @@ func TestLogAndShrink(t *testing.T) {
 	}
 }
 
-// TestQueryPlans checks every statement that commands and reads prepare. None may sort, or read a whole large table.
-func TestQueryPlans(t *testing.T) {
+// TestQueriesNeverSortOrScanLargeTables checks every statement that commands and reads prepare. None may sort, or read a whole large table.
+func TestQueriesNeverSortOrScanLargeTables(t *testing.T) {
 	db, g := newDB(t), newGenerator(rand.New(rand.NewPCG(1, 0)))
 	fullScan := regexp.MustCompile(`SCAN (entries|e|requests|log|counts)\b|TEMP B-TREE|AUTOMATIC|SEARCH entries .*\((bucket=\?|rowid[<>]\?)\)`)
 	update(t, db, func(tx *Tx) {
@@ -220,7 +220,7 @@ func TestQueryPlans(t *testing.T) {
 	})
 }
 
-func TestTruncatedSnapshot(t *testing.T) {
+func TestTruncatedSnapshotIsRejected(t *testing.T) {
 	source := newDB(t)
 	update(t, source, func(tx *Tx) { fill(tx, Bucket{Name: "b"}, 1, "") })
 	data, target := snapshot(t, source), emptyDB(t)
@@ -311,7 +311,7 @@ func (d damageable) read(t *testing.T, db *DB) (missing int, err error) {
 	return missing, nil
 }
 
-func TestBitFlips(t *testing.T) {
+func TestBitFlipsAreReportedAsDamage(t *testing.T) {
 	seeds(t, 1, func(t *testing.T, r *rand.Rand) {
 		d := newDamageable(t, r)
 		var header, anywhere []int
@@ -334,7 +334,7 @@ func TestBitFlips(t *testing.T) {
 }
 
 // Byte 20 is the number of reserved bytes per page. Any value but 8 silently turns checksums off.
-func TestFlipInHeaderByte20(t *testing.T) {
+func TestBitFlipCannotDisableChecksums(t *testing.T) {
 	db := newDB(t)
 	db.Close()
 	file, err := os.ReadFile(filepath.Join(db.Dir(), fileName))
@@ -346,7 +346,7 @@ func TestFlipInHeaderByte20(t *testing.T) {
 	}
 }
 
-func TestSalvage(t *testing.T) {
+func TestSalvageReportsExactNumberOfLostKeys(t *testing.T) {
 	seeds(t, 1, func(t *testing.T, r *rand.Rand) {
 		d, lossy := newDamageable(t, r), 0
 		for range 20 {
