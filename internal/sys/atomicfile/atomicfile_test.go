@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestWrite has several goroutines replace a file while others read it.
-func TestWrite(t *testing.T) {
+// TestReadersNeverSeePartialWrite has several goroutines replace a file while others read it.
+func TestReadersNeverSeePartialWrite(t *testing.T) {
 	dir := t.TempDir()
 	name := filepath.Join(dir, "file")
 	if err := os.WriteFile(name, []byte{0}, 0o644); err != nil {
@@ -39,8 +39,8 @@ func TestWrite(t *testing.T) {
 	alone(t, dir)
 }
 
-// TestFailures checks that what can't be written changes nothing.
-func TestFailures(t *testing.T) {
+// TestFailedWriteLeavesFileUnchanged checks that what can't be written changes nothing.
+func TestFailedWriteLeavesFileUnchanged(t *testing.T) {
 	dir := t.TempDir()
 	name := filepath.Join(dir, "file")
 	if err := CreateSync(name, []byte("old")); err != nil {

@@ -93,8 +93,8 @@ func start(t *testing.T, how string) (*Successor, net.Listener, Offer) {
 	return s, l, offer
 }
 
-// TestHandover passes a listener on, and closes its own: clients notice nothing.
-func TestHandover(t *testing.T) {
+// TestListenerIsHandedOverWithoutInterruption passes a listener on, and closes its own: clients notice nothing.
+func TestListenerIsHandedOverWithoutInterruption(t *testing.T) {
 	s, l, offer := start(t, "well")
 	if err := s.AwaitPrepared(10 * time.Second); err != nil {
 		t.Fatal(err)
@@ -126,8 +126,8 @@ func TestHandover(t *testing.T) {
 	}
 }
 
-// TestFailures has successors end too early.
-func TestFailures(t *testing.T) {
+// TestEarlyExitOfSuccessorIsReported has successors end too early.
+func TestEarlyExitOfSuccessorIsReported(t *testing.T) {
 	s, _, _ := start(t, "unprepared")
 	if err := s.AwaitPrepared(10 * time.Second); err == nil || !strings.Contains(err.Error(), "the new process exited") {
 		t.Errorf("unprepared: %v", err)
@@ -167,9 +167,9 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// TestPatience waits for a successor as long as it gets on, and for one that does not tell how far it is as long as
+// TestAwaitReadyWaitsWhileSuccessorMakesProgress waits for a successor as long as it gets on, and for one that does not tell how far it is as long as
 // that may take.
-func TestPatience(t *testing.T) {
+func TestAwaitReadyWaitsWhileSuccessorMakesProgress(t *testing.T) {
 	for how, c := range map[string]struct {
 		stall, silent time.Duration
 		want          string // "" = it becomes ready

@@ -17,8 +17,8 @@ func packets(m ConnIDPrefix) map[string][]byte {
 	}
 }
 
-// TestSteer sends packets of two processes to a port with two sockets.
-func TestSteer(t *testing.T) {
+// TestSteerRoutesPacketsToOwningProcess sends packets of two processes to a port with two sockets.
+func TestSteerRoutesPacketsToOwningProcess(t *testing.T) {
 	for _, addr := range []string{"127.0.0.1:0", "[::]:0"} {
 		first, err := net.ListenPacket("udp", addr)
 		if err != nil {
@@ -77,9 +77,9 @@ func TestSteer(t *testing.T) {
 	}
 }
 
-// TestSibling opens second sockets while packets of a connection come, in upgrades that follow one another: none of them
+// TestSiblingSocketStealsNoPackets opens second sockets while packets of a connection come, in upgrades that follow one another: none of them
 // gets one.
-func TestSibling(t *testing.T) {
+func TestSiblingSocketStealsNoPackets(t *testing.T) {
 	first, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestPercent(t *testing.T) {
+func TestGCPercentFollowsFloorAndLiveHeap(t *testing.T) {
 	for _, c := range []struct {
 		floor, live uint64
 		want        int
@@ -34,8 +34,8 @@ var begin = sync.OnceValue(func() uint32 {
 	return n
 })
 
-// TestFloor has fewer collections with a floor than without, and lets a large heap double only.
-func TestFloor(t *testing.T) {
+// TestHeapFloorReducesCollections has fewer collections with a floor than without, and lets a large heap double only.
+func TestHeapFloorReducesCollections(t *testing.T) {
 	before := begin()
 	runtime.GC()
 	settle(t, 1000)

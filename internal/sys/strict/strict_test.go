@@ -47,7 +47,7 @@ type sampleLimits struct {
 	Warm    map[string]int `toml:"warm"`
 }
 
-func TestDecode(t *testing.T) {
+func TestDecodeFillsFieldsAndKeepsDefaults(t *testing.T) {
 	v := sample{Name: "default", Count: 7, Size: 5, Limits: sampleLimits{Memory: 9, MaxOpen: 3}}
 	_, err := Decode("f.toml", []byte(`
 name = ""
@@ -82,7 +82,7 @@ warm = { fra = 1 }
 	}
 }
 
-func TestDecodeErrors(t *testing.T) {
+func TestDecodeErrorsNamePositionAndCause(t *testing.T) {
 	tests := []struct{ name, text, want string }{
 		{"unknown", "colour = 1", `f.toml:1:1: unknown key "colour" at the top level; known: count, env, fuel, limits, list, name, on, route, size`},
 		{"near miss", "\n  nmae = ''", `f.toml:2:3: unknown key "nmae" at the top level; did you mean "name"?`},
@@ -133,7 +133,7 @@ func TestDecodeErrors(t *testing.T) {
 	}
 }
 
-func TestPlace(t *testing.T) {
+func TestAddPositionsLocatesKeys(t *testing.T) {
 	text := "name = 'x'\n[[route]]\nhost = 'a'\n[[route]]\n  path = ['/', '/y']\n[limits]\nwarm = { fra = 1 }\n"
 	doc, err := Decode("f.toml", []byte(text), new(sample))
 	if err != nil {
@@ -161,7 +161,7 @@ func TestPlace(t *testing.T) {
 	}
 }
 
-func TestProblems(t *testing.T) {
+func TestProblemsTruncateLongErrorText(t *testing.T) {
 	var ps Problems
 	if ps.Err() != nil {
 		t.Error("no problem is an error")
@@ -178,14 +178,14 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-func TestKeys(t *testing.T) {
+func TestKeysListsAllStructKeys(t *testing.T) {
 	want := []string{"name", "count", "fuel", "on", "size", "list", "env", "route[]", "route[].host", "route[].path", "limits", "limits.memory", "limits.max_open", "limits.warm"}
 	if got := Keys(new(sample)); !slices.Equal(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
 }
 
-func TestNear(t *testing.T) {
+func TestClosestMatchSuggestsSimilarKey(t *testing.T) {
 	known := []string{"memory", "timeout", "fuel", "concurrency", "max_open"}
 	for word, want := range map[string]string{
 		"memroy": "memory", "memori": "memory", "timeouts": "timeout", "time_out": "timeout", "fule": "fuel", "fuels": "fuel",
@@ -197,7 +197,7 @@ func TestNear(t *testing.T) {
 	}
 }
 
-func TestReadFile(t *testing.T) {
+func TestReadFileEnforcesSizeLimit(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f.toml")
 	if _, err := ReadFile(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("missing file: got %v", err)
@@ -215,8 +215,8 @@ func TestReadFile(t *testing.T) {
 	}
 }
 
-// TestDecodeCost feeds files of the largest size that are made to be slow.
-func TestDecodeCost(t *testing.T) {
+// TestDecodeIsFastOnPathologicalInput feeds files of the largest size that are made to be slow.
+func TestDecodeIsFastOnPathologicalInput(t *testing.T) {
 	for name, unit := range map[string]string{
 		"dots": "a.", "brackets": "[", "lists": "list=[", "open tables": "env={a={", "keys": "env.\"a\"=1\n", "tables": "[[route]]\n",
 		"unknown": "a=1\n", "env": "env.%d='1'\n", "headers": "[env]\n", "quotes": "'''\n", "commas": "list=[1,1,1,1,1,1]\n",

@@ -23,7 +23,7 @@ func saved(text string) map[string][]byte {
 	return forms
 }
 
-func TestSavedOnWindows(t *testing.T) {
+func TestWindowsEncodingsAreDecoded(t *testing.T) {
 	for form, b := range saved("name = \"größe 😀\"\ncount = 3\n") {
 		path := filepath.Join(t.TempDir(), "f.toml")
 		if err := os.WriteFile(path, b, 0o600); err != nil {

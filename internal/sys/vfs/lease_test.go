@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestLease takes a disk back: what is open goes on reading, and nothing changes any more.
-func TestLease(t *testing.T) {
+// TestRevokedLeaseAllowsReadsButNoWrites takes a disk back: what is open goes on reading, and nothing changes any more.
+func TestRevokedLeaseAllowsReadsButNoWrites(t *testing.T) {
 	sim, over := simdisk.New(), errors.New("over")
 	l := vfs.NewLease(sim)
 	must(t, l.MkdirAll("/d"))

@@ -22,8 +22,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestFS holds the real file system and the one of the tests to the same expectations.
-func TestFS(t *testing.T) {
+// TestRealAndSimulatedFSBehaveAlike holds the real file system and the one of the tests to the same expectations.
+func TestRealAndSimulatedFSBehaveAlike(t *testing.T) {
 	for name, fsys := range map[string]vfs.FS{"os": vfs.OS{}, "simdisk": simdisk.New()} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "a", "b")
@@ -102,9 +102,9 @@ func TestFS(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-// TestReplaceCut cuts the power at every step of a Replace: the old content is there, or the new, and the
+// TestReplaceIsAtomicAcrossPowerCuts cuts the power at every step of a Replace: the old content is there, or the new, and the
 // new one if Replace had returned.
-func TestReplaceCut(t *testing.T) {
+func TestReplaceIsAtomicAcrossPowerCuts(t *testing.T) {
 	old, now := bytes.Repeat([]byte("o"), 2000), bytes.Repeat([]byte("n"), 1500)
 	for cutAt := 1; cutAt < 20; cutAt++ {
 		for seed := range uint64(40) {
@@ -121,8 +121,8 @@ func TestReplaceCut(t *testing.T) {
 	}
 }
 
-// TestReplaceFull replaces on a full disk: the old content stays, and the attempt takes no room.
-func TestReplaceFull(t *testing.T) {
+// TestReplaceOnFullDiskKeepsOldContent replaces on a full disk: the old content stays, and the attempt takes no room.
+func TestReplaceOnFullDiskKeepsOldContent(t *testing.T) {
 	d := simdisk.New()
 	must(t, d.MkdirAll("/n"))
 	must(t, vfs.Replace(d, "/n/f", []byte("old")))

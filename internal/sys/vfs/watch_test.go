@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestWatch hears of each kind of step that finds no room, and of nothing else.
-func TestWatch(t *testing.T) {
+// TestWatchDiskFullReportsOnlyDiskFullErrors hears of each kind of step that finds no room, and of nothing else.
+func TestWatchDiskFullReportsOnlyDiskFullErrors(t *testing.T) {
 	sim := simdisk.New()
 	var heard int
 	fsys := vfs.WatchDiskFull(sim, func(err error) {
