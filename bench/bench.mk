@@ -55,9 +55,9 @@ $(addprefix state-part-,$(STATE_PROGRAM)): state-part-%:
 state-part-linearizable:
 	$(call state_test,TestLinearizableFigures,./internal/storage/replica)
 state-part-forbidden:
-	$(call state_test,TestStateStaysInside,./internal/test/lab/cluster)
+	$(call state_test,TestStateStaysInResidency,./internal/test/lab/cluster)
 state-part-move:
-	$(call state_test,TestStateMove,./internal/test/lab/cluster)
+	$(call state_test,TestStateMovesDuringWrites,./internal/test/lab/cluster)
 state-part-guest:
 	$(call state_test,TestStateLatencyFigures,./internal/cli/devcluster)
 
@@ -101,7 +101,7 @@ bench-python-pages: ## request times of Flask, Django and FastAPI compared with 
 
 .PHONY: bench-shared
 bench-shared: bin/perigee node24 ## a PostgreSQL query over TLS with and without isolation = "shared" (needs Node.js 24 and PostgreSQL's server)
-	PATH="$(NODE24_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestSharedFigures$$' -v ./internal/test/apps \
+	PATH="$(NODE24_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestSharedIsolationFigures$$' -v ./internal/test/apps \
 		| sed -n -e 's/^FIGURE //p' -e '/FAIL\|_test.go/p'
 
 .PHONY: bench-components

@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestSharedFigures compares the request rate of a query over TLS with and without isolation = "shared". The same
+// TestSharedIsolationFigures compares the request rate of a query over TLS with and without isolation = "shared". The same
 // program is deployed twice, and the two functions take turns.
-func TestSharedFigures(t *testing.T) {
+func TestSharedIsolationFigures(t *testing.T) {
 	need.Benchmark(t)
 	s := newSuite(t)
 	apps := loadApps(t)

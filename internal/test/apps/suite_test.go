@@ -38,7 +38,7 @@ func newSuite(t *testing.T) *suite {
 	return s
 }
 
-func TestApps(t *testing.T) {
+func TestAppsMatchReferenceRuntimes(t *testing.T) {
 	s := newSuite(t)
 	for _, a := range loadApps(t) {
 		if a.Quick || !quickOnly() {

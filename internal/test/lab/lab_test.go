@@ -137,9 +137,9 @@ func reaches(t *testing.T, from, to *Node) bool {
 	return err == nil
 }
 
-// TestDistance holds every pair of six regions against the table: never sooner, and, where the machine lets
+// TestLatencyMatchesRegionTable holds every pair of six regions against the table: never sooner, and, where the machine lets
 // it, at most 2 ms later (the median of all pairs).
-func TestDistance(t *testing.T) {
+func TestLatencyMatchesRegionTable(t *testing.T) {
 	l, nodes := start(t, Config{}, "fra", "wdc", "syd", "tok", "sao", "fra")
 	for _, n := range nodes {
 		echo(t, n)
@@ -187,8 +187,8 @@ func lateness(t *testing.T, a, b *Node, want time.Duration) time.Duration {
 	return best - want
 }
 
-// TestLoss sends packets through a bad link and counts.
-func TestLoss(t *testing.T) {
+// TestLossyLinkDropsConfiguredShare sends packets through a bad link and counts.
+func TestLossyLinkDropsConfiguredShare(t *testing.T) {
 	l, nodes := start(t, Config{}, "fra", "fra")
 	a, b := nodes[0], nodes[1]
 	l.OneWay(a, b, LinkConfig{Loss: 0.2, Jitter: 3 * time.Millisecond})
@@ -232,8 +232,8 @@ func TestLoss(t *testing.T) {
 	}
 }
 
-// TestBandwidth sends through a thin line over a distance.
-func TestBandwidth(t *testing.T) {
+// TestBandwidthLimitSlowsTransfer sends through a thin line over a distance.
+func TestBandwidthLimitSlowsTransfer(t *testing.T) {
 	_, nodes := start(t, Config{Bandwidth: 20_000_000}, "fra", "lon")
 	l, err := nodes[1].Listen("0.0.0.0:9")
 	if err != nil {
@@ -268,8 +268,8 @@ func TestBandwidth(t *testing.T) {
 	}
 }
 
-// TestPartition cuts, half cuts, flaps and heals.
-func TestPartition(t *testing.T) {
+// TestPartitionCutsFlapsAndHeals cuts, half cuts, flaps and heals.
+func TestPartitionCutsFlapsAndHeals(t *testing.T) {
 	l, n := start(t, Config{}, "fra", "fra", "fra")
 	for _, n := range n {
 		echo(t, n)
@@ -318,8 +318,8 @@ func TestPartition(t *testing.T) {
 	}
 }
 
-// TestNAT looks at a node through both kinds of box.
-func TestNAT(t *testing.T) {
+// TestNATTranslatesAndFiltersPackets looks at a node through both kinds of box.
+func TestNATTranslatesAndFiltersPackets(t *testing.T) {
 	l, _ := start(t, Config{}, "fra", "fra")
 	outside, stranger := l.Nodes()[0], l.Nodes()[1]
 	echo(t, outside)
@@ -375,8 +375,8 @@ func TestNAT(t *testing.T) {
 	}
 }
 
-// TestMove gives a node another address.
-func TestMove(t *testing.T) {
+// TestChangeIPKeepsNodeReachable gives a node another address.
+func TestChangeIPKeepsNodeReachable(t *testing.T) {
 	_, n := start(t, Config{}, "fra", "fra")
 	echo(t, n[0])
 	before := n[0].Addr()
@@ -388,8 +388,8 @@ func TestMove(t *testing.T) {
 	}
 }
 
-// TestProcess starts, finds and ends programs, and fills a small disk.
-func TestProcess(t *testing.T) {
+// TestNodeRunsProcessesOnSmallDisk starts, finds and ends programs, and fills a small disk.
+func TestNodeRunsProcessesOnSmallDisk(t *testing.T) {
 	l, n := start(t, Config{}, "fra")
 	if n[0].Running() {
 		t.Error("runs before it was started")

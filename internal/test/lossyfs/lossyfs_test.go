@@ -27,8 +27,8 @@ func sync(t *testing.T, path string) {
 	must(t, f.Close())
 }
 
-// TestCut: what was synced is there after each cut, and of the rest each part is sometimes, and sometimes not.
-func TestCut(t *testing.T) {
+// TestPowerCutKeepsSyncedDataAndMayDropRest: what was synced is there after each cut, and of the rest each part is sometimes, and sometimes not.
+func TestPowerCutKeepsSyncedDataAndMayDropRest(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(40) {
 		dir, disk := t.TempDir(), lossyfs.New()
@@ -92,8 +92,8 @@ func TestCut(t *testing.T) {
 	}
 }
 
-// TestRenameBetweenDirectories checks that a file is in exactly one directory after a cut, and in the new one after a sync.
-func TestRenameBetweenDirectories(t *testing.T) {
+// TestRenameBetweenDirectoriesIsAtomic checks that a file is in exactly one directory after a cut, and in the new one after a sync.
+func TestRenameBetweenDirectoriesIsAtomic(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range uint64(30) {
 		dir, disk, synced := t.TempDir(), lossyfs.New(), seed%3 == 0

@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-// TestInvariants requires that each invariant of the cluster is a property test that a mutant breaks.
-func TestInvariants(t *testing.T) {
+// TestEveryInvariantHasAMutant requires that each invariant of the cluster is a property test that a mutant breaks.
+func TestEveryInvariantHasAMutant(t *testing.T) {
 	for invariant, test := range map[string]struct{ list, name string }{
-		"replicas are equal after quiescence":    {"cluster", "TestReplicasEqual"},
-		"acknowledged revisions are present":     {"cluster", "TestAcknowledgedPresent"},
-		"one winner everywhere":                  {"cluster", "TestOneWinner"},
-		"no bytes outside the residency":         {"residency", "TestResidency"},
-		"nothing forged or replayed is taken in": {"cluster", "TestByzantine"},
+		"replicas are equal after quiescence":    {"cluster", "TestAllNodesEndWithSameRecords"},
+		"acknowledged revisions are present":     {"cluster", "TestAcknowledgedRecordsAreNeverLost"},
+		"one winner everywhere":                  {"cluster", "TestSameRevisionWinsEverywhere"},
+		"no bytes outside the residency":         {"residency", "TestNoDataLeavesResidencyUnderFaults"},
+		"nothing forged or replayed is taken in": {"cluster", "TestForgedAndReplayedRecordsAreRejected"},
 	} {
 		b, err := os.ReadFile("../sim/" + test.list + "/testdata/mutants.txt")
 		if err != nil {

@@ -13,7 +13,7 @@ type skipRecorder struct {
 
 func (r *skipRecorder) Skipf(string, ...any) { r.skipped = true }
 
-func TestHalfInstalledToolchain(t *testing.T) {
+func TestHalfInstalledToolchainCausesSkip(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir+string(os.PathListSeparator)+os.Getenv("PATH"))
 	for rustc, wantSkip := range map[string]bool{"true": false, `[ "$2" != wasm32-wasip2 ]`: true} {

@@ -27,7 +27,7 @@ func TestTools(t *testing.T) {
 }
 `
 
-func TestRunner(t *testing.T) {
+func TestRunnerRetriesListedTestsAndChecksSkips(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, text := range map[string]string{"go.mod": "module sample\n", "sample_test.go": sample} {
 		if err := os.WriteFile(name, []byte(text), 0o644); err != nil {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPowerCuts(t *testing.T) {
+func TestAcknowledgedWritesSurvivePowerCuts(t *testing.T) {
 	w, err := NewWorld(io.Discard)
 	if err != nil {
 		t.Fatal(err)
@@ -19,7 +19,7 @@ func TestPowerCuts(t *testing.T) {
 	}
 }
 
-func TestRot(t *testing.T) {
+func TestBitFlipsAreDetectedAndNeverServed(t *testing.T) {
 	w, err := NewWorld(io.Discard)
 	if err != nil {
 		t.Fatal(err)

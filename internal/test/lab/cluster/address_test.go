@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
-// TestNAT joins a node whose address is translated one to one, and refuses one behind a box that lets in only
+// TestJoinNeedsOneToOneNAT joins a node whose address is translated one to one, and refuses one behind a box that lets in only
 // answers, which says what to do and leaves the token good.
-func TestNAT(t *testing.T) {
+func TestJoinNeedsOneToOneNAT(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra, wdc := s.member("fra"), s.member("wdc")
 
@@ -46,8 +46,8 @@ func TestNAT(t *testing.T) {
 	s.answers(time.Minute, wdc, "hello", "hi")
 }
 
-// TestMove gives a node another address while it is stopped. It keeps its name and its work.
-func TestMove(t *testing.T) {
+// TestNodeRestartsAtNewAddress gives a node another address while it is stopped. It keeps its name and its work.
+func TestNodeRestartsAtNewAddress(t *testing.T) {
 	s := begin(t, "fra", "wdc", "mad")
 	fra, wdc, mad := s.member("fra"), s.member("wdc"), s.member("mad")
 	s.deploy(fra, "hello", "hi", `placement.pin = ["mad"]`)
@@ -63,9 +63,9 @@ func TestMove(t *testing.T) {
 	}
 }
 
-// TestMoveWhileRunning gives a node another address while it runs: it tells the others by itself, and keeps its
+// TestRunningNodeChangesAddress gives a node another address while it runs: it tells the others by itself, and keeps its
 // name and its work.
-func TestMoveWhileRunning(t *testing.T) {
+func TestRunningNodeChangesAddress(t *testing.T) {
 	s := begin(t, "fra", "wdc", "mad")
 	fra, wdc, mad := s.member("fra"), s.member("wdc"), s.member("mad")
 	s.deploy(fra, "hello", "hi", `placement.pin = ["mad"]`)

@@ -18,9 +18,9 @@ import (
 	"github.com/perigee-edge/perigee/node/worker"
 )
 
-// TestDiskFull fills the small disk of one node: it goes on, says what is wrong, takes no new bundle, and takes it
+// TestNodeSurvivesFullDisk fills the small disk of one node: it goes on, says what is wrong, takes no new bundle, and takes it
 // when there is room.
-func TestDiskFull(t *testing.T) {
+func TestNodeSurvivesFullDisk(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra := s.member("fra")
 	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{Disk: worker.DefaultReserve + 24*perigee.MiB})

@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
-// TestPartition splits six nodes in the middle in each way there is, deploys on both sides at once, and heals: both
+// TestConvergesAfterPartition splits six nodes in the middle in each way there is, deploys on both sides at once, and heals: both
 // sides go on, then all have the same state, one winner, and know of the loser.
-func TestPartition(t *testing.T) {
+func TestConvergesAfterPartition(t *testing.T) {
 	s := begin(t, six...)
 	west, east := s.members("fra", "wdc", "mad"), s.members("syd", "tok", "sao")
 	for _, kind := range []struct {
@@ -93,8 +93,8 @@ func (s *story) oneText(first *cluster.Member, all []*cluster.Member) {
 	})
 }
 
-// TestRemoved removes one node that hears of it, and one that is cut off at that moment and comes back.
-func TestRemoved(t *testing.T) {
+// TestRemovedNodesCannotRejoin removes one node that hears of it, and one that is cut off at that moment and comes back.
+func TestRemovedNodesCannotRejoin(t *testing.T) {
 	s := begin(t, "fra", "wdc", "mad", "syd")
 	fra, wdc, mad, syd := s.member("fra"), s.member("wdc"), s.member("mad"), s.member("syd")
 	s.deploy(fra, "hello", "hi", `placement.pin = ["wdc", "syd"]`)

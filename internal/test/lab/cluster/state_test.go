@@ -60,10 +60,10 @@ func (s *story) keeps(m *cluster.Member, role string, keys int) (kept state.Kept
 	return kept
 }
 
-// TestStateStaysInside searches a node in Washington for the values of a function that is bound to the EU, after they were
+// TestStateStaysInResidency searches a node in Washington for the values of a function that is bound to the EU, after they were
 // written, copied, moved, promoted, and asked for there in all ways. Its traffic is encrypted: it must have received less
 // than one value, and have no piece of one in its memory.
-func TestStateStaysInside(t *testing.T) {
+func TestStateStaysInResidency(t *testing.T) {
 	s := begin(t, "fra", "ams", "wdc")
 	fra, ams, wdc := s.member("fra"), s.member("ams"), s.member("wdc")
 	s.deploy(fra, "shop", "hi", "placement.residency = ['eu']\n[state.cart]")
@@ -151,9 +151,9 @@ func (s *story) inMemory(m *cluster.Member, mark []byte) (n int) {
 	return n
 }
 
-// TestStateDiskFull fills the disk of a home all at once, before the node can notice: writes are refused without a wait,
+// TestFullDiskRefusesStateWrites fills the disk of a home all at once, before the node can notice: writes are refused without a wait,
 // reads go on, and all is well again when there is room.
-func TestStateDiskFull(t *testing.T) {
+func TestFullDiskRefusesStateWrites(t *testing.T) {
 	s := begin(t, "fra")
 	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{Disk: 128 * perigee.MiB})
 	s.must(err)
@@ -192,8 +192,8 @@ func TestStateDiskFull(t *testing.T) {
 	reads("before", "after")
 }
 
-// TestStateMove moves a gigabyte to a node in another region that has none of it, while writes go on.
-func TestStateMove(t *testing.T) {
+// TestStateMovesDuringWrites moves a gigabyte to a node in another region that has none of it, while writes go on.
+func TestStateMovesDuringWrites(t *testing.T) {
 	need.Benchmark(t)
 	s := begin(t, "fra")
 	fra, value := s.member("fra"), make([]byte, 1_000_000)

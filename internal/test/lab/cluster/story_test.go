@@ -43,7 +43,7 @@ func begin(t *testing.T, regions ...perigee.Region) *story {
 	if binary == "" {
 		t.Skip("lab test: run `make lab` as root")
 	}
-	if testing.Short() && !slices.Contains([]string{"TestSix", "TestRemoved", "TestPartition", "TestStateStaysInside", "TestStateDiskFull"}, t.Name()) {
+	if testing.Short() && !slices.Contains([]string{"TestSixNodesSurviveKillAndDrain", "TestRemovedNodesCannotRejoin", "TestConvergesAfterPartition", "TestStateStaysInResidency", "TestFullDiskRefusesStateWrites"}, t.Name()) {
 		t.Skip("this story is not in the short form")
 	}
 	if err := lab.Supported(); err != nil {
@@ -188,9 +188,9 @@ func (s *story) state(from *cluster.Member, of perigee.NodeID) (node.NodeStatus,
 	return node.NodeStatus{}, fmt.Errorf("%s does not list %s", from.ID, of)
 }
 
-// TestSix joins six nodes over the distances of their regions, deploys, kills a holder, brings it back, drains
+// TestSixNodesSurviveKillAndDrain joins six nodes over the distances of their regions, deploys, kills a holder, brings it back, drains
 // and stops another.
-func TestSix(t *testing.T) {
+func TestSixNodesSurviveKillAndDrain(t *testing.T) {
 	s := begin(t, six...)
 	fra, wdc, syd := s.member("fra"), s.member("wdc"), s.member("syd")
 	rev := s.deploy(fra, "hello", "one", `placement.pin = ["wdc", "syd"]`)

@@ -13,10 +13,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
-// TestBlockedUDP has a node join that a firewall leaves no UDP: it takes part over TCP, as a holder, as a gateway and
+// TestNodeWithoutUDPUsesTCP has a node join that a firewall leaves no UDP: it takes part over TCP, as a holder, as a gateway and
 // as the one that deploys, is missed when it is killed and comes back, goes over to UDP when that gets through, and
 // back when it does not any more.
-func TestBlockedUDP(t *testing.T) {
+func TestNodeWithoutUDPUsesTCP(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra, wdc := s.member("fra"), s.member("wdc")
 	sao, err := s.Join(t.Context(), "sao-1", "sao", lab.NodeConfig{NoUDP: true})

@@ -49,27 +49,27 @@ func each(t *testing.T, invariant string, broken func(TrialResult) []string) {
 	}
 }
 
-func TestReplicasEqual(t *testing.T) {
+func TestAllNodesEndWithSameRecords(t *testing.T) {
 	each(t, "all hold the same records in the end", func(v TrialResult) []string { return v.Diverged })
 }
 
-func TestAcknowledgedPresent(t *testing.T) {
+func TestAcknowledgedRecordsAreNeverLost(t *testing.T) {
 	each(t, "what was acknowledged is everywhere in the end", func(v TrialResult) []string { return v.Lost })
 }
 
-// TestLateHead replays a trial in which a node stores a conflicting head just after the last copy of one of its
+// TestConflictingHeadSurvivesCollectedAncestor replays a trial in which a node stores a conflicting head just after the last copy of one of its
 // ancestors was collected.
-func TestLateHead(t *testing.T) {
+func TestConflictingHeadSurvivesCollectedAncestor(t *testing.T) {
 	if v, err := RunFaultTrial(2672099839); err != nil || len(v.Lost) > 0 {
 		t.Errorf("lost %v, error %v", v.Lost, err)
 	}
 }
 
-func TestReplacedStaysSo(t *testing.T) {
+func TestReplacedDeploysNeverReturn(t *testing.T) {
 	each(t, "what was replaced, by a deploy or a removal, never counts again", func(v TrialResult) []string { return v.Resurrected })
 }
 
-func TestCollection(t *testing.T) {
+func TestObsoletePointersAreCollected(t *testing.T) {
 	gone := 0
 	each(t, "pointers are collected", func(v TrialResult) []string { gone += v.GarbageCollectedRecords; return nil })
 	if gone < 100 {
@@ -77,11 +77,11 @@ func TestCollection(t *testing.T) {
 	}
 }
 
-func TestOneWinner(t *testing.T) {
+func TestSameRevisionWinsEverywhere(t *testing.T) {
 	each(t, "the same revision wins everywhere", func(v TrialResult) []string { return v.DifferentWinners })
 }
 
-func TestReplay(t *testing.T) {
+func TestSameSeedReplaysSameTrial(t *testing.T) {
 	seed := firstSeed
 	t.Logf("SEED=%d", seed)
 	one, err := RunFaultTrial(seed)
@@ -104,7 +104,7 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-func TestConverge(t *testing.T) {
+func TestRecordsReach200NodesQuickly(t *testing.T) {
 	t.Logf("SEED=%d", firstSeed)
 	s, err := MeasurePropagation(Config{Seed: firstSeed, Nodes: 200, Loss: 0.05}, 0.1, 20)
 	if err != nil {
@@ -116,7 +116,7 @@ func TestConverge(t *testing.T) {
 	}
 }
 
-func TestByzantine(t *testing.T) {
+func TestForgedAndReplayedRecordsAreRejected(t *testing.T) {
 	tried, accepted, err := Byzantine(time.Now())
 	if err != nil {
 		t.Fatal(err)

@@ -7,9 +7,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime/overload"
 )
 
-// TestOurs: asked for three times what it can do, the worker does almost all that it can, in time, whatever
+// TestProductionLimiterKeepsGoodputUnderOverload: asked for three times what it can do, the worker does almost all that it can, in time, whatever
 // requests take; asked for less, it refuses next to nothing.
-func TestOurs(t *testing.T) {
+func TestProductionLimiterKeepsGoodputUnderOverload(t *testing.T) {
 	for _, k := range Kinds() {
 		for _, load := range []float64{0.8, 3} {
 			r := Run(Config{Seed: 1, Kind: k, Limit: Production, Load: load})
@@ -20,9 +20,9 @@ func TestOurs(t *testing.T) {
 	}
 }
 
-// TestAlone: on the only node that can take the requests some wait for long, but those of a burst are all answered, and
+// TestSingleNodeQueuesBurstsInsteadOfRefusing: on the only node that can take the requests some wait for long, but those of a burst are all answered, and
 // where too many come, most of what can be done is done in time.
-func TestAlone(t *testing.T) {
+func TestSingleNodeQueuesBurstsInsteadOfRefusing(t *testing.T) {
 	if r := Run(Config{Seed: 1, Kind: HeavyTailed, Limit: ProductionSingleNode, Load: 0.8}); r.Goodput < 0.99 || r.Refused > 0 {
 		t.Errorf("%+v", r)
 	}
@@ -31,9 +31,9 @@ func TestAlone(t *testing.T) {
 	}
 }
 
-// TestSameQueue: all limits stand before the same queue. One that never moves gives the same answers there as in
+// TestSimulatedQueueMatchesProductionQueue: all limits stand before the same queue. One that never moves gives the same answers there as in
 // runtime/overload.
-func TestSameQueue(t *testing.T) {
+func TestSimulatedQueueMatchesProductionQueue(t *testing.T) {
 	const n = 2 * cpuCount
 	for _, load := range []float64{0.8, 3} {
 		c := Config{Seed: 1, Kind: HeavyTailed, Load: load}

@@ -7,9 +7,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestWorld checks in a world like that of the figures, but smaller, that plans which follow a change are
+// TestIncrementalPlanMatchesFullPlanAndMovesLittle checks in a world like that of the figures, but smaller, that plans which follow a change are
 // those that are made anew, and that little moves.
-func TestWorld(t *testing.T) {
+func TestIncrementalPlanMatchesFullPlanAndMovesLittle(t *testing.T) {
 	v := RandomCluster(rand.New(rand.NewPCG(1, 0)), 60, 400)
 	f, _ := TimeFullPlan(v)
 	gone := withNode(v, "fra-1", func(p *perigee.Peer) { p.State = perigee.NodeDead })
@@ -25,8 +25,8 @@ func TestWorld(t *testing.T) {
 	}
 }
 
-// TestRegret lets demand settle in a few of the small worlds of the figure.
-func TestRegret(t *testing.T) {
+// TestDemandPlacementCostsNearOptimum lets demand settle in a few of the small worlds of the figure.
+func TestDemandPlacementCostsNearOptimum(t *testing.T) {
 	sum := 0.0
 	for i := range 20 {
 		regret, err := ExtraCostOverOptimum(rand.New(rand.NewPCG(7, uint64(i))))
@@ -40,8 +40,8 @@ func TestRegret(t *testing.T) {
 	}
 }
 
-// TestWarmShare is the figure, with one seed.
-func TestWarmShare(t *testing.T) {
+// TestNearlyAllRequestsFindFunctionWarm is the figure, with one seed.
+func TestNearlyAllRequestsFindFunctionWarm(t *testing.T) {
 	if share, n := WarmShare(rand.New(rand.NewPCG(3, 0))); share < 0.999 || n < 700_000 {
 		t.Errorf("%.3f %% of %d requests found their function loaded", 100*share, n)
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-// TestResidency: whatever happens, nothing gets out. Fronts wait for news of rules in fake time.
-func TestResidency(t *testing.T) { synctest.Test(t, campaign) }
+// TestNoDataLeavesResidencyUnderFaults: whatever happens, nothing gets out. Fronts wait for news of rules in fake time.
+func TestNoDataLeavesResidencyUnderFaults(t *testing.T) { synctest.Test(t, campaign) }
 
 func campaign(t *testing.T) {
 	seed := rand.Uint64()

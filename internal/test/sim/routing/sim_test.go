@@ -10,7 +10,7 @@ import (
 
 // The production choice stays near the best possible and far from what gossip alone gives, and a run
 // depends on nothing but its Config.
-func TestProductionIsNearTheOracle(t *testing.T) {
+func TestProductionRoutingIsNearOptimal(t *testing.T) {
 	for _, kind := range Kinds() {
 		t.Run(string(kind), func(t *testing.T) {
 			run := func(p Policy) []time.Duration {
@@ -35,7 +35,7 @@ func TestProductionIsNearTheOracle(t *testing.T) {
 }
 
 // When all workers of the busy region die, requests are answered elsewhere, and come back after.
-func TestLossOfARegion(t *testing.T) {
+func TestTrafficFailsOverAndReturnsAfterRegionLoss(t *testing.T) {
 	r := Run(Config{Seed: 3, Kind: Exponential, Policy: Production, Load: 0.4, Duration: 40 * time.Second, OutageAt: 15 * time.Second, OutageDuration: 10 * time.Second})
 	if r.Failed > 0 {
 		t.Errorf("%d requests were never answered", r.Failed)
