@@ -16,8 +16,8 @@ import (
 
 func everything(string, string) bool { return true }
 
-// TestLink checks what comes of a component: the imports without versions, the exports, and what is not provided.
-func TestLink(t *testing.T) {
+// TestLinkProducesCoreModuleAndListsMissingImports checks what comes of a component: the imports without versions, the exports, and what is not provided.
+func TestLinkProducesCoreModuleAndListsMissingImports(t *testing.T) {
 	b := wasmtest.AnswerComponent("hello")
 	l, err := Link(b, func(iface, name string) bool { return !strings.Contains(name, "finish") })
 	if err != nil {
@@ -46,8 +46,8 @@ func TestLink(t *testing.T) {
 	}
 }
 
-// TestRefusals checks that components which can't be linked are refused by the name of what is wrong.
-func TestRefusals(t *testing.T) {
+// TestLinkRejectsUnsupportedComponentsByRule checks that components which can't be linked are refused by the name of what is wrong.
+func TestLinkRejectsUnsupportedComponentsByRule(t *testing.T) {
 	good := string(wasmtest.AnswerComponent("hello"))
 	replace := func(old, new string) []byte {
 		if !strings.Contains(good, old) {
@@ -76,8 +76,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestOutsideComponents links what real toolchains make.
-func TestOutsideComponents(t *testing.T) {
+// TestLinksComponentsFromRealToolchains links what real toolchains make.
+func TestLinksComponentsFromRealToolchains(t *testing.T) {
 	dir := need.Conformance(t)
 	files, err := filepath.Glob(filepath.Join(dir, "components", "*.wasm"))
 	if err != nil || len(files) < 7 {
@@ -99,8 +99,8 @@ func TestOutsideComponents(t *testing.T) {
 	}
 }
 
-// TestMutations links files of which a few bytes are wrong.
-func TestMutations(t *testing.T) {
+// TestLinkSurvivesCorruptInput links files of which a few bytes are wrong.
+func TestLinkSurvivesCorruptInput(t *testing.T) {
 	good := wasmtest.AnswerComponent("hello")
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 5000 {

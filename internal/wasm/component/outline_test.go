@@ -48,8 +48,8 @@ func sameBut(t *testing.T, a, b []byte) bool {
 	return true
 }
 
-// TestOutline checks with components that differ in a few bytes, anywhere, that what the digest says holds.
-func TestOutline(t *testing.T) {
+// TestOutlineDigestIgnoresDataButNotCode checks with components that differ in a few bytes, anywhere, that what the digest says holds.
+func TestOutlineDigestIgnoresDataButNotCode(t *testing.T) {
 	good := wasmtest.AnswerComponent("good day")
 	if !sameBut(t, good, wasmtest.AnswerComponent("good one")) {
 		t.Error("two programs of one toolchain are taken for different ones")

@@ -12,8 +12,8 @@ import (
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// TestBombs checks that each bomb is refused by its rule, fast, and that those within all limits pass.
-func TestBombs(t *testing.T) {
+// TestResourceBombsAreRefusedQuickly checks that each bomb is refused by its rule, fast, and that those within all limits pass.
+func TestResourceBombsAreRefusedQuickly(t *testing.T) {
 	kinds := map[string]bool{}
 	for name, bomb := range bombs() {
 		kinds[bomb.Kind] = true

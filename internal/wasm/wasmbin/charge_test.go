@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestChargesEqualCosts walks through functions at random: whatever way is taken, what is paid must be what
+// TestFuelChargedEqualsInstructionCosts walks through functions at random: whatever way is taken, what is paid must be what
 // the instructions cost, unless it ends in a trap.
-func TestChargesEqualCosts(t *testing.T) {
+func TestFuelChargedEqualsInstructionCosts(t *testing.T) {
 	files := []string{"../../../bench/fuel/testdata/fuel-c.wasm"}
 	if dir := os.Getenv("PERIGEE_CONFORMANCE"); dir != "" {
 		more, _ := filepath.Glob(filepath.Join(dir, "wasip1", "*", "*.wasm"))

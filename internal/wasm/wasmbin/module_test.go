@@ -19,7 +19,7 @@ func conformance(t testing.TB) string {
 	return dir
 }
 
-func TestSummary(t *testing.T) {
+func TestCheckSummarizesImportsAndExports(t *testing.T) {
 	var m Module
 	get := m.Import("http_handler", "get_uri", "ii:i")
 	m.Memory(2, 9)
@@ -51,7 +51,7 @@ func TestSummary(t *testing.T) {
 	}
 }
 
-func TestSniff(t *testing.T) {
+func TestSniffDistinguishesModulesAndComponents(t *testing.T) {
 	for in, want := range map[string]wasmbin.Format{
 		"":                             wasmbin.Unknown,
 		"\x00asm\x01\x00\x00":          wasmbin.Unknown,
@@ -66,8 +66,8 @@ func TestSniff(t *testing.T) {
 	}
 }
 
-// TestProposals checks that what goes beyond WebAssembly 2.0 is refused by its name.
-func TestProposals(t *testing.T) {
+// TestFeaturesBeyondWasm2AreRefusedByName checks that what goes beyond WebAssembly 2.0 is refused by its name.
+func TestFeaturesBeyondWasm2AreRefusedByName(t *testing.T) {
 	none := []byte{0}
 	for name, tc := range map[string]struct {
 		b    []byte
@@ -104,8 +104,8 @@ func TestProposals(t *testing.T) {
 	}
 }
 
-// TestSigned covers the widths of signed integers at their edges.
-func TestSigned(t *testing.T) {
+// TestSignedLEB128BoundsAreChecked covers the widths of signed integers at their edges.
+func TestSignedLEB128BoundsAreChecked(t *testing.T) {
 	for _, tc := range []struct {
 		op  int
 		leb []byte
@@ -128,9 +128,9 @@ func TestSigned(t *testing.T) {
 	}
 }
 
-// TestOutsideModules checks that what compilers and test suites of others made is accepted, and that
+// TestAcceptsModulesFromRealToolchains checks that what compilers and test suites of others made is accepted, and that
 // components are recognised.
-func TestOutsideModules(t *testing.T) {
+func TestAcceptsModulesFromRealToolchains(t *testing.T) {
 	dir := conformance(t)
 	n := 0
 	for _, sub := range []string{"http-wasm", "wasip1"} {
@@ -182,9 +182,9 @@ func typing(reason string) bool {
 	return false
 }
 
-// TestHostileModules reads every malformed and invalid module of the specification's test suite:
+// TestMalformedSpecModulesAreRefused reads every malformed and invalid module of the specification's test suite:
 // none may crash or stall the checker, and all that are broken in what it checks must be refused.
-func TestHostileModules(t *testing.T) {
+func TestMalformedSpecModulesAreRefused(t *testing.T) {
 	dir := filepath.Join(conformance(t), "hostile")
 	f, err := os.Open(filepath.Join(dir, "expect.tsv"))
 	if err != nil {

@@ -7,9 +7,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// TestRelocate gives the code of modules of all kinds the indices that it has, which changes nothing, and others, from
+// TestRelocatingIndicesIsReversible gives the code of modules of all kinds the indices that it has, which changes nothing, and others, from
 // which the way back leads.
-func TestRelocate(t *testing.T) {
+func TestRelocatingIndicesIsReversible(t *testing.T) {
 	for _, b := range wasmtest.Bombs() {
 		if b.Rule != "" {
 			continue

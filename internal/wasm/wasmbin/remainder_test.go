@@ -29,9 +29,9 @@ func meteredRuntime(t *testing.T, config wazero.RuntimeConfig) wazero.Runtime {
 	return r
 }
 
-// TestRemainders computes remainders as they are computed for arm64, whatever this machine is, with the results
+// TestArm64RemainderRewriteMatchesGo computes remainders as they are computed for arm64, whatever this machine is, with the results
 // that Go has: in a function with loops and without, where the numbers of locals differ.
-func TestRemainders(t *testing.T) {
+func TestArm64RemainderRewriteMatchesGo(t *testing.T) {
 	r := meteredRuntime(t, wazero.NewRuntimeConfig())
 	operations := []struct {
 		name, sig string

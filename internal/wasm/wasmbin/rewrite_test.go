@@ -33,7 +33,7 @@ func rewritable() []byte {
 	)))
 }
 
-func TestRewriteRefuses(t *testing.T) {
+func TestRewriteRejectsReservedExportAndBadData(t *testing.T) {
 	var own, outside Module
 	own.Memory(1, 0)
 	own.Export("perigee:fuel", 2, 0)
@@ -61,7 +61,7 @@ func TestPaddedVectorOpcodeIsRefused(t *testing.T) {
 	}
 }
 
-func TestRewriteShape(t *testing.T) {
+func TestRewriteExportsFuelGlobalsAndStart(t *testing.T) {
 	r, err := wasmbin.Rewrite(rewritable())
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestRewriteShape(t *testing.T) {
 	}
 }
 
-func TestRewriteReports(t *testing.T) {
+func TestRewriteReportsTableMutationAndDataImage(t *testing.T) {
 	var m Module
 	m.Memory(1, 0)
 	m.Table(3, 9)
@@ -126,8 +126,8 @@ func FuzzRewrite(f *testing.F) {
 	})
 }
 
-// TestSkeleton checks that skeletons are valid and small, and differ where only bodies do.
-func TestSkeleton(t *testing.T) {
+// TestSkeletonIsSmallAndIdentifiesModule checks that skeletons are valid and small, and differ where only bodies do.
+func TestSkeletonIsSmallAndIdentifiesModule(t *testing.T) {
 	module := func(n int) *wasmbin.Rewritten {
 		var m Module
 		m.Memory(1, 0)
