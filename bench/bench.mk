@@ -74,7 +74,7 @@ bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
 .PHONY: bench-triggers
 bench-triggers: ## cron, queues, bills and budgets with killed nodes
 	PERIGEE_LONG=1 go test -count=1 -run '^TestUsageMatchesReceiptsDespiteKills$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestFigures|TestMonthlyBudgetHoldsAcrossNodes|TestNewPrimaryRunsMissedScheduleOnce|TestKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestSlotsRunOnceDespiteFailovers|TestMonthlyBudgetHoldsAcrossNodes|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
 
 .PHONY: bench-cases
 bench-cases: bin/perigee ## run the fault reproduction scripts in the directory CASES (Linux, root)
@@ -89,11 +89,11 @@ bench-cluster: bin/perigee ## convergence and lost writes in simulated and real 
 	$(call benchmark,poison)
 	$(call benchmark,lab) -only converge,heal,bundle,join,hundred,detect
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestSlowNodeAndPacketLossCauseNoFalseDeaths|TestKilledNodesAreDetectedQuickly|TestManyNodesJoinThroughOneSeed)$$' -v ./gossip | $(FIGURES)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestIdleBytes|TestRevokedWrites)$$' -v ./node ./node/control | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestIdleNetworkTrafficFigures|TestRevokedKeysCannotWriteByAnyPath)$$' -v ./node ./node/control | $(FIGURES)
 
 .PHONY: bench-scale
 bench-scale: ## node startup time with many functions and ten years of history
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestStart|TestAdmittedBusy)$$' -v ./node | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestStartupTimeFigures|TestAdmissionUnderCPULoadFigures)$$' -v ./node | $(FIGURES)
 
 .PHONY: bench-python-pages
 bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 24 and Python 3.12 or later)
@@ -170,7 +170,7 @@ bench-hello: bin/perigee ## rate and memory of a JavaScript hello function, rela
 
 .PHONY: bench-workflow
 bench-workflow: ## cost of the metrics per function, accuracy of traffic splits, and reload time of perigee dev
-	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMetricsFigures$$' -v ./node | $(FIGURES)
+	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMetricsOverheadFigures$$' -v ./node | $(FIGURES)
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -run '^TestSplitAccuracyFigures$$' -v ./edgeproxy | $(FIGURES)
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestSaveToResponseLatencyFigures$$' -v ./cmd/perigee | $(FIGURES)
 

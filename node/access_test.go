@@ -147,8 +147,8 @@ func TestAdminRoutesAreListed(t *testing.T) {
 	}
 }
 
-// TestAdminAccess sends every row of adminRoutes with every kind of key, and to a node outside the residency.
-func TestAdminAccess(t *testing.T) {
+// TestAdminRoutesEnforcePermissionsAndResidency sends every row of adminRoutes with every kind of key, and to a node outside the residency.
+func TestAdminRoutesEnforcePermissionsAndResidency(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
 	placeholders := deployShop(t, f)

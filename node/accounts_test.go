@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-func TestAccountScope(t *testing.T) {
+func TestScopedKeyCannotControlOtherAccounts(t *testing.T) {
 	t.Parallel()
 	f, ctx := cluster(t, "fra"), t.Context()
 	blogKey := loginWith(t, f, record.Scope{Functions: []string{"blog"}}).Person

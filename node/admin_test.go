@@ -58,8 +58,8 @@ func ask(h http.Handler, method, target string, body io.Reader) *httptest.Respon
 	return w
 }
 
-// TestAdminInvoke: what goes through the API reaches the function as it would from a client.
-func TestAdminInvoke(t *testing.T) {
+// TestAdminInvokeMatchesClientRequest: what goes through the API reaches the function as it would from a client.
+func TestAdminInvokeMatchesClientRequest(t *testing.T) {
 	s := newSingle(t)
 	s.run()
 	p := s.pack("echo", echo(), perigee.Policy{})
@@ -109,8 +109,8 @@ func TestAdminInvoke(t *testing.T) {
 	}
 }
 
-// TestAdminAPI covers what the API answers to reads and to requests that can't work.
-func TestAdminAPI(t *testing.T) {
+// TestAdminAPIServesReadsAndRejectsBadRequests covers what the API answers to reads and to requests that can't work.
+func TestAdminAPIServesReadsAndRejectsBadRequests(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{Pin: []string{"fra"}}))
 	h := s.adminHandler()
@@ -211,8 +211,8 @@ func mustKey(t *testing.T) []byte {
 	return key
 }
 
-// TestAdminKeys: over the mesh port, the API is for keys that the cluster knows, and each for its own.
-func TestAdminKeys(t *testing.T) {
+// TestAdminAPIOverMeshRequiresAuthorizedKey: over the mesh port, the API is for keys that the cluster knows, and each for its own.
+func TestAdminAPIOverMeshRequiresAuthorizedKey(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
 	s.run()
@@ -293,8 +293,8 @@ func TestAdminKeys(t *testing.T) {
 	}
 }
 
-// TestLongPath runs a node whose directory has a path that is too long for a socket in it.
-func TestLongPath(t *testing.T) {
+// TestNodeRunsWithLongDataDirectoryPath runs a node whose directory has a path that is too long for a socket in it.
+func TestNodeRunsWithLongDataDirectoryPath(t *testing.T) {
 	s := &single{t: t, dir: join.Dir(filepath.Join(t.TempDir(), strings.Repeat("long", 30)))}
 	if _, err := join.Create(join.FoundConfig{Dir: s.dir, Region: "fra"}, time.Now()); err != nil {
 		t.Fatal(err)
@@ -303,8 +303,8 @@ func TestLongPath(t *testing.T) {
 	s.run()
 }
 
-// TestPortsTaken: the error names the setting and what to do.
-func TestPortsTaken(t *testing.T) {
+// TestPortInUseErrorNamesSetting: the error names the setting and what to do.
+func TestPortInUseErrorNamesSetting(t *testing.T) {
 	s := newSingle(t)
 	tcp, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -343,8 +343,8 @@ func TestPortsTaken(t *testing.T) {
 	member.WantErr(t, "receipt", err, "receipt")
 }
 
-// TestHealth: the admin listener says when the node should get traffic, and why not.
-func TestHealth(t *testing.T) {
+// TestReadinessEndpointExplainsWhyNotReady: the admin listener says when the node should get traffic, and why not.
+func TestReadinessEndpointExplainsWhyNotReady(t *testing.T) {
 	s := newSingle(t)
 	s.Close()
 	cfg := singleConfig(t, s.dir)
@@ -397,8 +397,8 @@ func TestHealth(t *testing.T) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// TestStarting: what a node waits for before it takes traffic the first time.
-func TestStarting(t *testing.T) {
+// TestNewNodeIsNotReadyUntilMetadataSyncs: what a node waits for before it takes traffic the first time.
+func TestNewNodeIsNotReadyUntilMetadataSyncs(t *testing.T) {
 	s := newSingle(t)
 	s.readiness.markStarted(time.Now())
 	s.seedFile = join.SeedFile{Advertise: "192.0.2.1:7443"}
@@ -428,8 +428,8 @@ func TestStarting(t *testing.T) {
 	}
 }
 
-// TestServeEnds: handlers end with the server, and it waits for them.
-func TestServeEnds(t *testing.T) {
+// TestAdminServerCancelsAndAwaitsHandlers: handlers end with the server, and it waits for them.
+func TestAdminServerCancelsAndAwaitsHandlers(t *testing.T) {
 	t.Parallel()
 	for _, stubborn := range []bool{false, true} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")

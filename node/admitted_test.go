@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// TestAdmittedBusy measures how many of ten ordinary Go programs a node takes while four loops have its processors.
-func TestAdmittedBusy(t *testing.T) {
+// TestAdmissionUnderCPULoadFigures measures how many of ten ordinary Go programs a node takes while four loops have its processors.
+func TestAdmissionUnderCPULoadFigures(t *testing.T) {
 	need.Benchmark(t)
 	sources, err := filepath.Glob("testdata/ordinary/*.go")
 	if err != nil || len(sources) == 0 {

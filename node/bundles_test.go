@@ -39,8 +39,8 @@ func pair(t *testing.T) (first *single, second *Node, stop func() error) {
 	return s, wdc, stop
 }
 
-// TestBundlePeers: what another node may ask of this one's bundles, and bring.
-func TestBundlePeers(t *testing.T) {
+// TestPeerBundleRequestsAreValidated: what another node may ask of this one's bundles, and bring.
+func TestPeerBundleRequestsAreValidated(t *testing.T) {
 	t.Parallel()
 	s, wdc, _ := pair(t)
 	own := s.pack("own", guest("1"), perigee.Policy{Pin: []string{"fra"}})

@@ -100,9 +100,9 @@ func ending(t *testing.T, a *identity.Authority, end time.Time, parent *identity
 	return made
 }
 
-// TestOldClustersGoOn: a cluster of release 0.1.0 renews certificates, lets machines join and connects
+// TestOldClusterWorksAfterCAsExpire: a cluster of release 0.1.0 renews certificates, lets machines join and connects
 // its nodes when the dates of its CAs have passed.
-func TestOldClustersGoOn(t *testing.T) {
+func TestOldClusterWorksAfterCAsExpire(t *testing.T) {
 	t.Parallel()
 	for _, years := range []int{5, 11, 25} {
 		s := ofFirstRelease(t, time.Now().AddDate(-years, 0, 10))
@@ -139,7 +139,7 @@ func TestOldClustersGoOn(t *testing.T) {
 	}
 }
 
-func TestEndWorries(t *testing.T) {
+func TestWarnsBeforeWebCAExpires(t *testing.T) {
 	s := ofFirstRelease(t, time.Now().AddDate(-9, -6, 0))
 	if got := s.caExpiryWarnings(s.View(), time.Now()); len(got) > 0 {
 		t.Errorf("nobody uses the web CA: %q", got)

@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/measured"
 )
 
-// TestDistances gathers what gateways measured: the shortest way to each region counts, and one that does not
+// TestClientLatencyIsGatheredFromGateways gathers what gateways measured: the shortest way to each region counts, and one that does not
 // answer, lies about the form or is no gateway counts for nothing.
-func TestDistances(t *testing.T) {
+func TestClientLatencyIsGatheredFromGateways(t *testing.T) {
 	v := &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
 	for _, id := range []perigee.NodeID{"n-fra-1", "n-fra-2", "n-wdc-1", "n-syd-1", "n-ams-1", "n-lon-1"} {
 		p := &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: perigee.Region(id[2:5])}, State: perigee.NodeAlive}

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 )
 
-// TestClockWorries: what people are told of clocks that are wrong, or were.
-func TestClockWorries(t *testing.T) {
+// TestWarnsAboutSkewedClocks: what people are told of clocks that are wrong, or were.
+func TestWarnsAboutSkewedClocks(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct {
 		clocks gossip.Clocks

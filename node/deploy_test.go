@@ -76,8 +76,8 @@ func (b brokenBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestDeployRefused covers deploys that must change nothing and say why.
-func TestDeployRefused(t *testing.T) {
+// TestRefusedDeployChangesNothing covers deploys that must change nothing and say why.
+func TestRefusedDeployChangesNothing(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
 	ctx := t.Context()
@@ -170,9 +170,9 @@ func signDeploy(t *testing.T, p *node.Person, fn function, parents []perigee.Dig
 	return revision, pointer
 }
 
-// TestDeployInterrupted ends a client in the middle of a deploy: nothing is visible, and the next try
+// TestInterruptedDeployCanBeRetried ends a client in the middle of a deploy: nothing is visible, and the next try
 // works, through another node, too.
-func TestDeployInterrupted(t *testing.T) {
+func TestInterruptedDeployCanBeRetried(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "wdc", "fra", "mad")
 	op := f.Operator() // through wdc, which may not have the bundle
@@ -223,9 +223,9 @@ func TestDeployInterrupted(t *testing.T) {
 	warm(t, f, "cut", next.Revision)
 }
 
-// TestTwoDeploys deploys a function from two sides at once, again and again: one revision is live
+// TestConcurrentDeploysConvergeOnOneRevision deploys a function from two sides at once, again and again: one revision is live
 // everywhere, and whoever lost was told or is listed.
-func TestTwoDeploys(t *testing.T) {
+func TestConcurrentDeploysConvergeOnOneRevision(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
 	first := deploy(t, f, pack(t, "twice", nil, perigee.Policy{}))
@@ -279,9 +279,9 @@ func TestTwoDeploys(t *testing.T) {
 	}
 }
 
-// TestDeployAroundDead deploys while a holder is down: first one that is only planned, then one that
+// TestDeployWorksWhileReplicaIsDown deploys while a holder is down: first one that is only planned, then one that
 // the policy names.
-func TestDeployAroundDead(t *testing.T) {
+func TestDeployWorksWhileReplicaIsDown(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")
 	pinned := pack(t, "pinned", nil, perigee.Policy{Pin: []string{"fra", "wdc"}})

@@ -23,9 +23,9 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestDiskFull fills a real disk, a small one in memory, first down to the reserve and then to the last
+// TestNodeServesAndRecoversWithFullDisk fills a real disk, a small one in memory, first down to the reserve and then to the last
 // byte: the node serves, refuses with words that help, starts again, and recovers by itself.
-func TestDiskFull(t *testing.T) {
+func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("needs root, to mount a small disk")
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestDeployToOther deploys through a node whose disk is full, and whose peers do not all know that yet:
+// TestDeployAvoidsNodeWithFullDisk deploys through a node whose disk is full, and whose peers do not all know that yet:
 // another one takes the bundle, what was on the full one stays, and it is chosen again when it has room.
-func TestDeployToOther(t *testing.T) {
+func TestDeployAvoidsNodeWithFullDisk(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "fra")
 	first, other := f.Member("fra-1"), f.Member("fra-2")

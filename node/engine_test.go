@@ -22,9 +22,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestSource deploys a program to two nodes: both run it on the engine that the revision names, in the environment of
+// TestSourceProgramRunsOnPinnedEngine deploys a program to two nodes: both run it on the engine that the revision names, in the environment of
 // its manifest, serve its files first, and keep the engine for the time after an upgrade.
-func TestSource(t *testing.T) {
+func TestSourceProgramRunsOnPinnedEngine(t *testing.T) {
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
 	m := bundle.DefaultManifest()
 	m.Name, m.Source, m.Wasm, m.Engine, m.Files = "js", "app.ts", "app.ts", engine.JavaScript.Digest, "public"
@@ -69,9 +69,9 @@ func TestSource(t *testing.T) {
 	}
 }
 
-// TestOtherEngine deploys a program for an engine that no node has: it comes with the deploy, and nodes get it from one
+// TestUnknownEngineIsUploadedAndReplicated deploys a program for an engine that no node has: it comes with the deploy, and nodes get it from one
 // another, also one that joins later.
-func TestOtherEngine(t *testing.T) {
+func TestUnknownEngineIsUploadedAndReplicated(t *testing.T) {
 	need.Long(t)
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
 	other, err := engine.JavaScript.Component()

@@ -31,7 +31,7 @@ func throwAtRoot(exception string) []byte {
 	return m.Bytes()
 }
 
-func TestThrowingRevision(t *testing.T) {
+func TestThrowingRevisionDoesNotGoLive(t *testing.T) {
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra"}, CanaryDuration: time.Minute})
 	op := f.Operator()
 	try := func(name, health string, wasm []byte) error {

@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestFailedRevisionStaysOut checks that neither a restore nor a rollback brings back a revision whose rollout failed.
-func TestFailedRevisionStaysOut(t *testing.T) {
+// TestRestoreAndRollbackSkipFailedRevision checks that neither a restore nor a rollback brings back a revision whose rollout failed.
+func TestRestoreAndRollbackSkipFailedRevision(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -43,9 +43,9 @@ func files(t *testing.T, dir join.Dir) map[string]string {
 	return out
 }
 
-// TestFrozen has another process take over: whatever is under way in the one before it is refused as "try again", and
+// TestOldProcessRefusesWritesAfterHandover has another process take over: whatever is under way in the one before it is refused as "try again", and
 // nothing below the data directory changes.
-func TestFrozen(t *testing.T) {
+func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 	s := newSingle(t)
 	blob := make([]byte, 4096)
 	half, err := s.dataDirLease.Create(filepath.Join(string(s.dir), "bundles", "half"))
@@ -100,9 +100,9 @@ func TestFrozen(t *testing.T) {
 	next.Close()
 }
 
-// TestDeployAmidRestart checks that a deploy that is aborted after its response has started reports the restart as an
+// TestDeployDuringRestartHasNoEffect checks that a deploy that is aborted after its response has started reports the restart as an
 // error code, and has no effect.
-func TestDeployAmidRestart(t *testing.T) {
+func TestDeployDuringRestartHasNoEffect(t *testing.T) {
 	s := newSingle(t)
 	s.run()
 	p := s.pack("late", wasmtest.Answer("late"), perigee.Policy{})
@@ -123,9 +123,9 @@ func TestDeployAmidRestart(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-// TestJoinAmidRestart joins while the node that is asked gives up its directory: the machine asks again with the same
+// TestJoinDuringRestartCanBeRetried joins while the node that is asked gives up its directory: the machine asks again with the same
 // token, and is a member.
-func TestJoinAmidRestart(t *testing.T) {
+func TestJoinDuringRestartCanBeRetried(t *testing.T) {
 	s := newSingle(t)
 	stop := s.run()
 	cfg := joiner(t, s.token(admin.TokenSpec{Kind: record.TokenNode, Region: "wdc"}))
@@ -152,7 +152,7 @@ func TestJoinAmidRestart(t *testing.T) {
 	}
 }
 
-func TestEndsContainer(t *testing.T) {
+func TestDetectsContainerMainProcess(t *testing.T) {
 	for _, c := range []struct {
 		pid, parent int
 		first       string

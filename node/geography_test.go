@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestDNS asks a real node for one of its functions, and for one that nobody deployed.
-func TestDNS(t *testing.T) {
+// TestDNSResolvesOnlyDeployedFunctions asks a real node for one of its functions, and for one that nobody deployed.
+func TestDNSResolvesOnlyDeployedFunctions(t *testing.T) {
 	s := newSingle(t)
 	s.Close()
 	conf := singleConfig(t, s.dir)

@@ -19,8 +19,8 @@ func node(region perigee.Region) admin.TokenSpec {
 	return admin.TokenSpec{Kind: record.TokenNode, Region: region}
 }
 
-// TestJoinElsewhere redeems a token whose addresses lead to a node that may not.
-func TestJoinElsewhere(t *testing.T) {
+// TestJoinIsRedirectedToTokenSigner redeems a token whose addresses lead to a node that may not.
+func TestJoinIsRedirectedToTokenSigner(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	s, wdc, stop := pair(t)
@@ -64,8 +64,8 @@ func TestJoinElsewhere(t *testing.T) {
 	member.WantErr(t, "its signer is down", err, "only signer wdc-1", "is down")
 }
 
-// TestForeignState: the state of another cluster is not taken for this one's.
-func TestForeignState(t *testing.T) {
+// TestStateOfAnotherClusterIsRejected: the state of another cluster is not taken for this one's.
+func TestStateOfAnotherClusterIsRejected(t *testing.T) {
 	s, other := newSingle(t), newSingle(t)
 	s.Close()
 	other.Close()

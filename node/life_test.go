@@ -65,9 +65,9 @@ func pauseFor(ctx context.Context, d time.Duration) {
 	}
 }
 
-// TestRedeployUnderLoad deploys new revisions while requests come in everywhere: none fails, though
+// TestRedeployUnderLoadFailsNoRequest deploys new revisions while requests come in everywhere: none fails, though
 // the nodes hear of a revision at different times.
-func TestRedeployUnderLoad(t *testing.T) {
+func TestRedeployUnderLoadFailsNoRequest(t *testing.T) {
 	f, err := devcluster.Start(t.Context(), devcluster.Config{
 		Dir: t.TempDir(), CodeDir: clustertest.CodeDir, Regions: []perigee.Region{"fra", "lon", "wdc"}, Admit: admit, Logger: quiet(t),
 	})
@@ -144,9 +144,9 @@ func (s *slow) finish(t *testing.T, what string) {
 	}
 }
 
-// TestDrainUnderLoad stops a node under load: no request through another node fails, and those that
+// TestDrainUnderLoadFailsNoRequest stops a node under load: no request through another node fails, and those that
 // run on the node come to their end.
-func TestDrainUnderLoad(t *testing.T) {
+func TestDrainUnderLoadFailsNoRequest(t *testing.T) {
 	f := cluster(t, "fra", "wdc", "syd")
 	deploy(t, f, pack(t, "busy", nil, perigee.Policy{Pin: []string{"wdc", "syd"}, Prefer: []string{"wdc"}}))
 	deploy(t, f, pack(t, "single", nil, perigee.Policy{Residency: []string{"na", "as", "oc"}, Prefer: []string{"wdc"}, Max: 1}))
@@ -192,8 +192,8 @@ func TestDrainUnderLoad(t *testing.T) {
 	}
 }
 
-// TestKilled kills a node that has just acknowledged, and all others: it comes back with everything.
-func TestKilled(t *testing.T) {
+// TestKilledNodeKeepsAcknowledgedWrites kills a node that has just acknowledged, and all others: it comes back with everything.
+func TestKilledNodeKeepsAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")
 	ctx := t.Context()
@@ -270,8 +270,8 @@ func TestKilled(t *testing.T) {
 	warm(t, f, "kept", d.Revision)
 }
 
-// TestRemoved removes a member: it is cut off within seconds, ends, and does not start again.
-func TestRemoved(t *testing.T) {
+// TestRemovedNodeExitsAndCannotRestart removes a member: it is cut off within seconds, ends, and does not start again.
+func TestRemovedNodeExitsAndCannotRestart(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")
 	ctx := t.Context()
@@ -304,9 +304,9 @@ func TestRemoved(t *testing.T) {
 	}
 }
 
-// TestFourth: a node that is no signer serves HTTPS, by a certificate that a signer made, and
+// TestNonSignerNodeServesHTTPS: a node that is no signer serves HTTPS, by a certificate that a signer made, and
 // fetches what only it is to hold.
-func TestFourth(t *testing.T) {
+func TestNonSignerNodeServesHTTPS(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd", "tok")
 	tok := f.Member("tok-1")
@@ -337,8 +337,8 @@ func TestFourth(t *testing.T) {
 	}
 }
 
-// TestRescue drains the only holder of a function: others take over before it lets go.
-func TestRescue(t *testing.T) {
+// TestDrainingOnlyReplicaHandsOverFirst drains the only holder of a function: others take over before it lets go.
+func TestDrainingOnlyReplicaHandsOverFirst(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")
 	d := deploy(t, f, pack(t, "one", nil, perigee.Policy{Max: 1}))

@@ -56,8 +56,8 @@ func askIn(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, function s
 	return id
 }
 
-// TestLogsFollow follows a function's lines on two nodes, of which one dies and comes back.
-func TestLogsFollow(t *testing.T) {
+// TestLogsFollowSurvivesNodeRestart follows a function's lines on two nodes, of which one dies and comes back.
+func TestLogsFollowSurvivesNodeRestart(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
 	deploy(t, f, pack(t, "talks", talker("hi"), perigee.Policy{Pin: []string{"fra", "wdc"}}))
@@ -151,8 +151,8 @@ func TestLogsFollowWaitsForEveryBacklog(t *testing.T) {
 	}
 }
 
-// TestUsageOfTheCluster checks sums over nodes, and that a node which does not answer is named.
-func TestUsageOfTheCluster(t *testing.T) {
+// TestUsageSumsNodesAndNamesMissingOnes checks sums over nodes, and that a node which does not answer is named.
+func TestUsageSumsNodesAndNamesMissingOnes(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
 	deploy(t, f, pack(t, "talks", talker("hello"), perigee.Policy{Pin: []string{"fra", "wdc"}}))

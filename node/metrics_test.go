@@ -79,8 +79,8 @@ func kindOf(c prometheus.Collector, name string) string {
 	return "gauge"
 }
 
-// TestMetricsDoc generates the tables of docs/metrics.md, and checks that a real node exports exactly those metrics.
-func TestMetricsDoc(t *testing.T) {
+// TestMetricsDocMatchesExportedMetrics generates the tables of docs/metrics.md, and checks that a real node exports exactly those metrics.
+func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	var reg collected
 	runtime.NewMetrics(&reg)
 	gossip.NewMetrics(&reg)

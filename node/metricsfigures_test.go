@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-func TestMetricsFigures(t *testing.T) {
+func TestMetricsOverheadFigures(t *testing.T) {
 	need.Benchmark(t)
 	t.Run("series", measureMetricsSeries)
 	t.Run("overhead", measureMetricsOverhead)

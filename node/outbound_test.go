@@ -26,8 +26,8 @@ func passing() []byte {
 	return m.Bytes()
 }
 
-// TestCall has a guest call a function on another node, and what it does not list.
-func TestCall(t *testing.T) {
+// TestGuestCallsOnlyListedFunctions has a guest call a function on another node, and what it does not list.
+func TestGuestCallsOnlyListedFunctions(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	deploy(t, f, pack(t, "end", nil, perigee.Policy{Pin: []string{"wdc"}}))
 	out := filepath.Join(t.TempDir(), "caller.wasm")
@@ -69,8 +69,8 @@ func TestCall(t *testing.T) {
 	}
 }
 
-// TestNext has functions before others, on other nodes, before themselves, and before origins.
-func TestNext(t *testing.T) {
+// TestNextChainsToFunctionsAndOrigins has functions before others, on other nodes, before themselves, and before origins.
+func TestNextChainsToFunctionsAndOrigins(t *testing.T) {
 	var reached atomic.Int64
 	private := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) }))
 	defer private.Close()

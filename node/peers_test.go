@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestLongAway starts a node again that was off for forty days. The nodes that it met at its join have other addresses since,
+// TestNodeRejoinsAfterLongAbsence starts a node again that was off for forty days. The nodes that it met at its join have other addresses since,
 // as it learned before it went off.
-func TestLongAway(t *testing.T) {
+func TestNodeRejoinsAfterLongAbsence(t *testing.T) {
 	for name, removed := range map[string]bool{"a member": false, "a removed one": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

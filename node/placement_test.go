@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestMove moves a function that has a secret from one side of the world to the other while a client on a
+// TestPlacementMoveFailsNoRequest moves a function that has a secret from one side of the world to the other while a client on a
 // third asks for it: no request fails, the code is the same, and the side that it left keeps nothing.
-func TestMove(t *testing.T) {
+func TestPlacementMoveFailsNoRequest(t *testing.T) {
 	f := cluster(t, "fra", "wdc", "syd")
 	op := operator(f, f.Member("wdc-1")) // which never has the bundle
 	fn := pack(t, "shop", wasmtest.Environ(), perigee.Policy{Pin: []string{"fra"}, Near: perigee.NearClient})

@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestPrivateFunction makes a public function private. It runs only in wdc, so every caller in fra takes a hop.
-func TestPrivateFunction(t *testing.T) {
+// TestPrivateFunctionRefusesClients makes a public function private. It runs only in wdc, so every caller in fra takes a hop.
+func TestPrivateFunctionRefusesClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}

@@ -27,7 +27,7 @@ func TestRegionIsDownWhenNoNodeRuns(t *testing.T) {
 	}
 }
 
-func TestFewStateNodes(t *testing.T) {
+func TestStatusNotesTooFewStateReplicas(t *testing.T) {
 	s := threeReplicas("shop", "stateless")
 	v := s.view
 	v.Desired.Functions["shop"].Live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
@@ -48,7 +48,7 @@ func TestFewStateNodes(t *testing.T) {
 	}
 }
 
-func TestStateProblemSeverity(t *testing.T) {
+func TestStateProblemSeverityFollowsQuorum(t *testing.T) {
 	s := threeReplicas("a", "b", "c", "d")
 	for _, c := range []struct {
 		kill    perigee.NodeID

@@ -27,8 +27,8 @@ const (
 	grafanaDashboardFile = "../configs/grafana-dashboard.json"
 )
 
-// TestAlertRules checks with promtool that each alert fires for its condition, and stays quiet for a healthy cluster.
-func TestAlertRules(t *testing.T) {
+// TestAlertRulesFireOnTheirConditions checks with promtool that each alert fires for its condition, and stays quiet for a healthy cluster.
+func TestAlertRulesFireOnTheirConditions(t *testing.T) {
 	t.Parallel()
 	const tests = "testdata/alerts_test.yml"
 	if out, err := exec.Command(need.Tool(t, "promtool"), "test", "rules", tests).CombinedOutput(); err != nil {
@@ -45,9 +45,9 @@ func TestAlertRules(t *testing.T) {
 	}
 }
 
-// TestPrometheus lets Prometheus scrape a node whose functions misbehave, and runs the queries of the alert rules and
+// TestPrometheusRunsAlertAndPanelQueries lets Prometheus scrape a node whose functions misbehave, and runs the queries of the alert rules and
 // of the Grafana dashboard.
-func TestPrometheus(t *testing.T) {
+func TestPrometheusRunsAlertAndPanelQueries(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestRenewExpired brings back a cluster that was off for longer than certificates live: the signer
+// TestExpiredCertificatesAreRenewedAtStart brings back a cluster that was off for longer than certificates live: the signer
 // renews its own certificate, then the other node's, with a token and a name of before.
-func TestRenewExpired(t *testing.T) {
+func TestExpiredCertificatesAreRenewedAtStart(t *testing.T) {
 	t.Parallel()
 	const month = identity.NodeLifetime
 	dir := join.Dir(filepath.Join(t.TempDir(), "data"))
@@ -94,8 +94,8 @@ func TestRenewExpired(t *testing.T) {
 	}
 }
 
-// TestMadeAhead: a cluster was made while the machine's clock was a year ahead. Once it is right, others join.
-func TestMadeAhead(t *testing.T) {
+// TestClusterCreatedWithFastClockIsJoinable: a cluster was made while the machine's clock was a year ahead. Once it is right, others join.
+func TestClusterCreatedWithFastClockIsJoinable(t *testing.T) {
 	t.Parallel()
 	dir := join.Dir(filepath.Join(t.TempDir(), "data"))
 	founded, err := join.Create(join.FoundConfig{Dir: dir, Region: "fra"}, time.Now().AddDate(1, 0, 0))

@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestRestore: a cluster comes back from a backup in a new epoch, with what its first node may hold, by the key of
+// TestRestoreStartsNewEpochFromBackup: a cluster comes back from a backup in a new epoch, with what its first node may hold, by the key of
 // an operator and no other.
-func TestRestore(t *testing.T) {
+func TestRestoreStartsNewEpochFromBackup(t *testing.T) {
 	s := newSingle(t)
 	here := s.pack("here", guest("hi"), perigee.Policy{})
 	s.declare(here)

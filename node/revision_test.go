@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestRollback goes back to what served before, with the hard rules of now and with those of then.
-func TestRollback(t *testing.T) {
+// TestRollbackRespectsHardPlacementRules goes back to what served before, with the hard rules of now and with those of then.
+func TestRollbackRespectsHardPlacementRules(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	op := f.Operator()
 	first := deploy(t, f, pack(t, "shop", wasmtest.Answer("one"), perigee.Policy{Prefer: []string{"fra"}}))
@@ -82,8 +82,8 @@ func status(t *testing.T, p *node.Person, name string) *node.FunctionStatus {
 	return s
 }
 
-// TestIfRevision deploys only in the place of what is expected.
-func TestIfRevision(t *testing.T) {
+// TestDeployRequiresExpectedRevision deploys only in the place of what is expected.
+func TestDeployRequiresExpectedRevision(t *testing.T) {
 	f := cluster(t, "fra")
 	op := f.Operator()
 	try := func(answer string, expect perigee.RevisionID) (node.Deployed, error) {

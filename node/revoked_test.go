@@ -35,8 +35,8 @@ func (s *single) loggedIn(spec admin.TokenSpec) *admin.Person {
 	return p
 }
 
-// TestRevokedLosesConnections: what a key reads and deploys over an open connection ends when the key is revoked.
-func TestRevokedLosesConnections(t *testing.T) {
+// TestRevokedKeyLosesOpenConnections: what a key reads and deploys over an open connection ends when the key is revoked.
+func TestRevokedKeyLosesOpenConnections(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
 	s.run()
@@ -86,9 +86,9 @@ func TestRevokedLosesConnections(t *testing.T) {
 	}
 }
 
-// TestRevokedWrites hands records of ended keys to nodes that know of the end, in each way in which they come: on the
+// TestRevokedKeysCannotWriteByAnyPath hands records of ended keys to nodes that know of the end, in each way in which they come: on the
 // machine, over somebody else's open connection, and at another node than the one where the key was revoked. None is taken.
-func TestRevokedWrites(t *testing.T) {
+func TestRevokedKeysCannotWriteByAnyPath(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	a := newSingle(t)
@@ -192,9 +192,9 @@ func TestRevokedWrites(t *testing.T) {
 	}
 }
 
-// TestRemovedByNewerOperator: a machine is off while somebody becomes an operator and removes it. It hears of that when it
+// TestOfflineNodeAcceptsRemovalByNewOperator: a machine is off while somebody becomes an operator and removes it. It hears of that when it
 // is switched on, though it has never heard of the operator.
-func TestRemovedByNewerOperator(t *testing.T) {
+func TestOfflineNodeAcceptsRemovalByNewOperator(t *testing.T) {
 	t.Parallel()
 	a := newSingle(t)
 	a.run()
@@ -217,9 +217,9 @@ func TestRemovedByNewerOperator(t *testing.T) {
 	}
 }
 
-// TestCertificateAlone: a signer that was removed makes itself a certificate under another name. With it, it may bring and
+// TestUnadmittedCertificateOnlySyncsRecords: a signer that was removed makes itself a certificate under another name. With it, it may bring and
 // get signed records, and nothing else.
-func TestCertificateAlone(t *testing.T) {
+func TestUnadmittedCertificateOnlySyncsRecords(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
 	s.run()

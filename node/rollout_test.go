@@ -25,9 +25,9 @@ func trapAtRoot() []byte {
 	return m.Bytes()
 }
 
-// TestBadRevisionStops deploys a revision whose guest traps for clients: it stops on the one node that tries it, and
+// TestBadRevisionStopsAtCanary deploys a revision whose guest traps for clients: it stops on the one node that tries it, and
 // clients of every node get the answer of the one before, with no operator.
-func TestBadRevisionStops(t *testing.T) {
+func TestBadRevisionStopsAtCanary(t *testing.T) {
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc"}, CanaryDuration: time.Minute})
 	op := f.Operator()
 	first := pack(t, "shop", wasmtest.Answer("good"), perigee.Policy{Pin: []string{"fra", "wdc"}, Warm: map[string]int{"fra": 2, "wdc": 1}})
@@ -72,8 +72,8 @@ func TestBadRevisionStops(t *testing.T) {
 	served(t, f, "shop", "good")
 }
 
-// TestGoodRevisionSpreads: a revision goes from one node to its region and to all, by time alone.
-func TestGoodRevisionSpreads(t *testing.T) {
+// TestGoodRevisionRollsOutToAllNodes: a revision goes from one node to its region and to all, by time alone.
+func TestGoodRevisionRollsOutToAllNodes(t *testing.T) {
 	f := cluster(t, "fra", "fra", "wdc")
 	policy := perigee.Policy{Warm: map[string]int{"fra": 2, "wdc": 1}}
 	deploy(t, f, pack(t, "shop", wasmtest.Answer("one"), policy))
@@ -89,9 +89,9 @@ func TestGoodRevisionSpreads(t *testing.T) {
 	})
 }
 
-// TestFirstRouteIsAsked: without a health path, a node asks a new revision for its first route before anybody else can. A
+// TestNewRevisionIsProbedAtFirstRoute: without a health path, a node asks a new revision for its first route before anybody else can. A
 // status is an answer, whatever it is; with a crash nothing is changed, unless there is nothing to go back to.
-func TestFirstRouteIsAsked(t *testing.T) {
+func TestNewRevisionIsProbedAtFirstRoute(t *testing.T) {
 	f := cluster(t, "fra", "fra")
 	var status500 wasmtest.Module
 	set := status500.Import("http_handler", "set_status_code", "i:")

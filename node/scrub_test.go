@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestScrub rots a bundle of a node that has its function loaded: the scrub finds it and says so, the
+// TestScrubDetectsCorruptBundle rots a bundle of a node that has its function loaded: the scrub finds it and says so, the
 // function goes on, and the bundle comes back from a peer.
-func TestScrub(t *testing.T) {
+func TestScrubDetectsCorruptBundle(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{})
 	rev := s.deploy(p)

@@ -14,9 +14,9 @@ import (
 // said is what the guest answers that has one value in its environment.
 func said(value string) string { return "DB=" + value + "\x00" }
 
-// TestSecrets follows a value from the person who sets it to the guests that get it, and to a node that
+// TestSecretsReachOnlyAllowedNodes follows a value from the person who sets it to the guests that get it, and to a node that
 // came to be allowed later; nobody else can read it, on no disk it stands in clear.
-func TestSecrets(t *testing.T) {
+func TestSecretsReachOnlyAllowedNodes(t *testing.T) {
 	f := cluster(t, "fra", "fra", "wdc")
 	op := f.Operator()
 	fn := pack(t, "shop", wasmtest.Environ(), perigee.Policy{Residency: []string{"eu"}, Warm: map[string]int{"fra": 2}})

@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 )
 
-// TestTicketsAreShared goes on with a TLS session of one node at another, over TCP and QUIC, and sees that the keys of
+// TestSessionTicketsAreSharedWithinResidency goes on with a TLS session of one node at another, over TCP and QUIC, and sees that the keys of
 // a host with a residency go no further than it.
-func TestTicketsAreShared(t *testing.T) {
+func TestSessionTicketsAreSharedWithinResidency(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	a, b := f.Members()[0], f.Members()[1]
 	deploy(t, f, pack(t, "open", nil, perigee.Policy{}))

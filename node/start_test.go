@@ -18,9 +18,9 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestStart measures how long a node takes from its start until it is ready, in turns: with 500 small functions, with
+// TestStartupTimeFigures measures how long a node takes from its start until it is ready, in turns: with 500 small functions, with
 // 2,000, and with 500 after ten years of deploys and logins.
-func TestStart(t *testing.T) {
+func TestStartupTimeFigures(t *testing.T) {
 	need.Benchmark(t)
 	nodes := []*single{nodeWith(t, 500), nodeWith(t, 2000), aged(t)}
 	took := make([][]float64, len(nodes))

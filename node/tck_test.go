@@ -77,10 +77,10 @@ func tckBackend(w http.ResponseWriter, r *http.Request) {
 	h.Set("X-Httpwasm-Next-Body", fmt.Sprint(n))
 }
 
-// TestTCK asks the guest of http-wasm's compatibility kit each of its questions. The guest runs on one of
+// TestPassesHTTPWasmCompatibilityKit asks the guest of http-wasm's compatibility kit each of its questions. The guest runs on one of
 // two nodes, before a backend on a port of its own; clients reach it there and through the other node,
 // each by HTTP/1.1 and by HTTP/2.
-func TestTCK(t *testing.T) {
+func TestPassesHTTPWasmCompatibilityKit(t *testing.T) {
 	dir := need.Conformance(t)
 	wasm, err := os.ReadFile(filepath.Join(dir, "http-wasm", "tck.wasm"))
 	if err != nil {

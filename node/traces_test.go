@@ -68,8 +68,8 @@ func (c *spanSink) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/x-protobuf")
 }
 
-// TestTraces follows one request from its client over a hop to the node that ran it, as a collector sees it.
-func TestTraces(t *testing.T) {
+// TestTraceSpansGatewayHopAndGuest follows one request from its client over a hop to the node that ran it, as a collector sees it.
+func TestTraceSpansGatewayHopAndGuest(t *testing.T) {
 	sink := &spanSink{all: map[string]sent{}}
 	server := httptest.NewServer(sink)
 	t.Cleanup(server.Close)

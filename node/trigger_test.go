@@ -21,9 +21,9 @@ import (
 	"github.com/perigee-edge/perigee/queue"
 )
 
-// TestTriggers follows the triggers of one function, which forwards its requests to a local origin, through
+// TestTriggersFollowRolloutAndRollback follows the triggers of one function, which forwards its requests to a local origin, through
 // callers rules, a failed rollout and a rollback.
-func TestTriggers(t *testing.T) {
+func TestTriggersFollowRolloutAndRollback(t *testing.T) {
 	seen := make(chan string, 100)
 	origin := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {

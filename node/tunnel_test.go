@@ -44,10 +44,10 @@ func webSocketOrigin(t *testing.T) *httptest.Server {
 	return s
 }
 
-// TestNextWebSocket: a WebSocket passes a real guest to its origin, which the operator's rules allow or not,
+// TestWebSocketPassesThroughGuestToOrigin: a WebSocket passes a real guest to its origin, which the operator's rules allow or not,
 // from the node that runs it and from another. What it carries is counted, and the guest's slot is free
 // meanwhile.
-func TestNextWebSocket(t *testing.T) {
+func TestWebSocketPassesThroughGuestToOrigin(t *testing.T) {
 	origin := webSocketOrigin(t)
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "wdc"}, OutboundAllow: []string{origin.Listener.Addr().String()}})
 	fn := pack(t, "chat", passing(), perigee.Policy{Pin: []string{"wdc"}})

@@ -2,7 +2,7 @@ package admin
 
 import "testing"
 
-func TestNewHealth(t *testing.T) {
+func TestHealthVerdictSummarizesProblems(t *testing.T) {
 	info := Problem{Kind: ProblemStateFewNodes, Severity: SeverityInfo}
 	disk := Problem{Kind: ProblemDisk, Severity: SeverityWarning}
 	node := Problem{Kind: ProblemNodeDown, Severity: SeverityWarning, Subject: Subject{Node: "fra-1", Region: "fra"}}
@@ -20,7 +20,7 @@ func TestNewHealth(t *testing.T) {
 	}
 }
 
-func TestHealthOfEarlierRelease(t *testing.T) {
+func TestHealthIsDerivedFromOldNodesWarnings(t *testing.T) {
 	if h := healthFromWarnings(Status{Ready: true}); h.Verdict != VerdictHealthy || h.Problems == nil {
 		t.Errorf("without warnings: %+v", h)
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestSocket: who may open the admin socket, and what is in its way.
-func TestSocket(t *testing.T) {
+// TestSocketIsPrivateAndReplacesStaleFile: who may open the admin socket, and what is in its way.
+func TestSocketIsPrivateAndReplacesStaleFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "s")
 	l, err := ListenSocket(path)

@@ -92,9 +92,9 @@ func (c *cluster) load(b *Budgets, function string, each time.Duration, n int) (
 	return fuel
 }
 
-// TestBudgetOutlives stops each node in turn while requests come, the home of the budget among them, and starts it anew.
+// TestBudgetSurvivesNodeRestarts stops each node in turn while requests come, the home of the budget among them, and starts it anew.
 // What each has spent counts.
-func TestBudgetOutlives(t *testing.T) {
+func TestBudgetSurvivesNodeRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1", "wdc-1", "syd-1")
 		c.latency = 20 * time.Millisecond
@@ -126,7 +126,7 @@ func TestBudgetOutlives(t *testing.T) {
 	})
 }
 
-func TestLimitAt(t *testing.T) {
+func TestThrottleLimitGrowsThroughMonth(t *testing.T) {
 	noon := time.Date(2026, 11, 16, 0, 0, 0, 0, time.UTC)
 	for then, want := range map[string]float64{perigee.BudgetStop: 200, perigee.BudgetThrottle: 180, perigee.BudgetWarn: 200, "": 200} {
 		if got := spendingLimitAt(&perigee.Budget{Amount: "200", Then: then}, noon); got != want {
@@ -135,9 +135,9 @@ func TestLimitAt(t *testing.T) {
 	}
 }
 
-// TestBudgetHomeSilent has the home of a budget not answer, before anybody takes it for dead. The others go on, and spend
+// TestBudgetHoldsWithUnresponsiveCoordinator has the home of a budget not answer, before anybody takes it for dead. The others go on, and spend
 // no more than there is.
-func TestBudgetHomeSilent(t *testing.T) {
+func TestBudgetHoldsWithUnresponsiveCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1", "wdc-1", "syd-1")
 		nodes := c.spenders(fuelBudget("f", "300"))
@@ -166,8 +166,8 @@ func TestBudgetHomeSilent(t *testing.T) {
 	})
 }
 
-// TestBudgetKinds has two functions of one account, whose budget warns, throttles or stops, ask for twice as much.
-func TestBudgetKinds(t *testing.T) {
+// TestBudgetWarnsThrottlesOrStops has two functions of one account, whose budget warns, throttles or stops, ask for twice as much.
+func TestBudgetWarnsThrottlesOrStops(t *testing.T) {
 	for then, want := range map[string]float64{perigee.BudgetStop: 100, perigee.BudgetThrottle: 100, perigee.BudgetWarn: 200} {
 		t.Run(then, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -196,8 +196,8 @@ func TestBudgetKinds(t *testing.T) {
 	}
 }
 
-// TestBudgetBurst has 100 times a budget arrive within ten seconds at three nodes, most at one of them.
-func TestBudgetBurst(t *testing.T) {
+// TestBudgetHoldsUnderBurst has 100 times a budget arrive within ten seconds at three nodes, most at one of them.
+func TestBudgetHoldsUnderBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1", "wdc-1", "syd-1")
 		c.latency = 80 * time.Millisecond

@@ -112,8 +112,8 @@ func (c *cluster) handOver(now time.Time) {
 	}
 }
 
-// TestGoneNode has a node die for good after its hours were closed, then another. What they counted stays known, once.
-func TestGoneNode(t *testing.T) {
+// TestUsageOfDeadNodeIsKeptAndCountedOnce has a node die for good after its hours were closed, then another. What they counted stays known, once.
+func TestUsageOfDeadNodeIsKeptAndCountedOnce(t *testing.T) {
 	now := time.Now().UTC().Truncate(time.Hour).Add(-30 * 24 * time.Hour)
 	from := now
 	c := newCluster(t, now, "fra-1", "fra-2", "wdc-1", "syd-1", "sao-1")
@@ -172,8 +172,8 @@ func TestGoneNode(t *testing.T) {
 	}
 }
 
-// TestKeepers changes one member: the hours of few nodes move.
-func TestKeepers(t *testing.T) {
+// TestUsageReplicasMoveLittleWhenNodeLeaves changes one member: the hours of few nodes move.
+func TestUsageReplicasMoveLittleWhenNodeLeaves(t *testing.T) {
 	var all []perigee.NodeID
 	for i := range 50 {
 		all = append(all, perigee.NodeID(fmt.Sprint("node-", i)))

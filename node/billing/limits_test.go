@@ -75,8 +75,8 @@ func TestEveryAccountBudgetApplies(t *testing.T) {
 	}
 }
 
-// TestNoFalseStop starts each case with one request that costs 30% of the budget, which inflates the reservations.
-func TestNoFalseStop(t *testing.T) {
+// TestReservationsDoNotStopBudgetEarly starts each case with one request that costs 30% of the budget, which inflates the reservations.
+func TestReservationsDoNotStopBudgetEarly(t *testing.T) {
 	for name, test := range map[string]struct {
 		node     perigee.NodeID
 		streams  int // hour-long requests on the first node
@@ -110,8 +110,8 @@ func TestNoFalseStop(t *testing.T) {
 	}
 }
 
-// TestThrottleResumes checks that the first request after a pause can use the money that has accrued.
-func TestThrottleResumes(t *testing.T) {
+// TestThrottledBudgetResumesAfterPause checks that the first request after a pause can use the money that has accrued.
+func TestThrottledBudgetResumesAfterPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1")
 		m := fuelBudget("f", "1000")

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestOutlasting passes a write on to another node while this process gives up the directory: the other's word is waited
+// TestForwardedWriteGetsGraceDuringRestart passes a write on to another node while this process gives up the directory: the other's word is waited
 // for, but for one that never comes.
-func TestOutlasting(t *testing.T) {
+func TestForwardedWriteGetsGraceDuringRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
 			cause error

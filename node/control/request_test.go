@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 )
 
-// TestAskAllNamesWhoIsAsked asks nobody, a node, and one that is silent.
-func TestAskAllNamesWhoIsAsked(t *testing.T) {
+// TestAskAllReportsUnknownAndUnresponsiveNodes asks nobody, a node, and one that is silent.
+func TestAskAllReportsUnknownAndUnresponsiveNodes(t *testing.T) {
 	t.Parallel() // it waits most of the time
 	members := []gossip.Member{{Peer: &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: "a"}, State: perigee.NodeAlive}}}
 	failed := func(p *perigee.Peer, err error) { t.Errorf("%s: %v", p.ID, err) }
@@ -38,8 +38,8 @@ func TestAskAllNamesWhoIsAsked(t *testing.T) {
 	}
 }
 
-// TestOnlyNodesAsk refuses a request without a peer's certificate.
-func TestOnlyNodesAsk(t *testing.T) {
+// TestMembersOnlyRejectsNonMembers refuses a request without a peer's certificate.
+func TestMembersOnlyRejectsNonMembers(t *testing.T) {
 	w := httptest.NewRecorder()
 	MembersOnly(func(http.ResponseWriter, *http.Request) { t.Error("it is served") }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/usage", nil))
 	if w.Code != http.StatusForbidden {

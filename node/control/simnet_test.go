@@ -192,8 +192,8 @@ func (w *simWorld) deploy(n *simNode, function string) {
 	}
 }
 
-// TestSimnetPartition cuts a cluster of real meshes in two, deploys on both sides, and heals it.
-func TestSimnetPartition(t *testing.T) {
+// TestSimnetClusterConvergesAfterPartition cuts a cluster of real meshes in two, deploys on both sides, and heals it.
+func TestSimnetClusterConvergesAfterPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, stop := newSimWorld(t, 6)
 		defer stop()
@@ -227,9 +227,9 @@ func TestSimnetPartition(t *testing.T) {
 	})
 }
 
-// TestIdleBytes counts the IP bytes of nodes that do nothing: membership, comparisons, rows,
+// TestIdleNetworkTrafficFigures counts the IP bytes of nodes that do nothing: membership, comparisons, rows,
 // keep-alives, acknowledgements. A packet counts for its sender and for its receiver.
-func TestIdleBytes(t *testing.T) {
+func TestIdleNetworkTrafficFigures(t *testing.T) {
 	need.Benchmark(t)
 	const size, span = 100, 5 * time.Minute
 	synctest.Test(t, func(t *testing.T) {

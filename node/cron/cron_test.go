@@ -163,9 +163,9 @@ func (w *world) start(t testing.TB, id perigee.NodeID) (stop func(kill bool)) {
 	return func(kill bool) { dead.Store(kill); cancel(); <-done }
 }
 
-// TestFigures runs slots on three nodes, of which one is killed, restarted or made the home every few minutes.
+// TestSlotsRunOnceDespiteFailovers runs slots on three nodes, of which one is killed, restarted or made the home every few minutes.
 // Time is not real here.
-func TestFigures(t *testing.T) {
+func TestSlotsRunOnceDespiteFailovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []perigee.NodeID{"a", "b", "c"}
 		const each = 5 * time.Minute
@@ -220,8 +220,8 @@ func TestFigures(t *testing.T) {
 	})
 }
 
-// TestUnavailable: a run that is answered with 503 comes again with the same id, until the function is there.
-func TestUnavailable(t *testing.T) {
+// TestUnavailableRunIsRetriedWithSameID: a run that is answered with 503 comes again with the same id, until the function is there.
+func TestUnavailableRunIsRetriedWithSameID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("a", perigee.Trigger{Cron: "30 2 * * *"})
 		w.answer = http.StatusServiceUnavailable
@@ -245,8 +245,8 @@ func TestUnavailable(t *testing.T) {
 	})
 }
 
-// TestHomeAway: a run whose end can't be noted for a while is not repeated.
-func TestHomeAway(t *testing.T) {
+// TestRunIsNotRepeatedWhilePrimaryIsUnreachable: a run whose end can't be noted for a while is not repeated.
+func TestRunIsNotRepeatedWhilePrimaryIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("a", perigee.Trigger{Cron: "30 2 * * *"})
 		w.takes = func() time.Duration { return time.Minute }
@@ -271,7 +271,7 @@ func TestHomeAway(t *testing.T) {
 
 // A rollback does not run a slot that passed while the schedule was not deployed. A slot that was missed
 // because the node was down still runs, even if a deploy came in between.
-func TestRollback(t *testing.T) {
+func TestRollbackSkipsSlotsMissedWhileUndeployed(t *testing.T) {
 	for removed, want := range map[bool]int{true: 1, false: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld("a", perigee.Trigger{Cron: "30 2 * * *"})

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestStats(t *testing.T) {
+func TestStatsCountSuccessesAndFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("a", perigee.Trigger{Cron: "30 * * * *", Path: "/hourly"})
 		expect := func(succeeded, failed uint64, lastFailed bool) {

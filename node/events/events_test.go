@@ -125,8 +125,8 @@ func (w *world) want(what string) {
 	}
 }
 
-// TestEvents: each event is told once, though the node is started again, and dies between an event and its note.
-func TestEvents(t *testing.T) {
+// TestEventsAreDeliveredOnceAcrossRestarts: each event is told once, though the node is started again, and dies between an event and its note.
+func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{State: "cart", Path: "/changed"}, perigee.Trigger{Event: perigee.EventDeploy, Path: "/deployed"},
 		perigee.Trigger{Event: perigee.EventNodeDied, Path: "/died"})
 	w.died("old", perigee.NodeDead, 1) // before anybody asked
@@ -170,8 +170,8 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// TestManyChanges: each of many keys is told of, and its last write counts.
-func TestManyChanges(t *testing.T) {
+// TestEveryChangedKeyIsDeliveredAcrossPages: each of many keys is told of, and its last write counts.
+func TestEveryChangedKeyIsDeliveredAcrossPages(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{State: "cart"})
 	const keys = 1020 // more than a page
 	var writers sync.WaitGroup

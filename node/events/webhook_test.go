@@ -25,8 +25,8 @@ func (guest) Invoke(_ context.Context, _ *perigee.Function, _ perigee.RevisionID
 	return edgeproxy.Result{}, nil
 }
 
-// TestWebhook: what is genuine reaches the function once, and nothing else does.
-func TestWebhook(t *testing.T) {
+// TestOnlyGenuineWebhooksAreDeliveredOnce: what is genuine reaches the function once, and nothing else does.
+func TestOnlyGenuineWebhooksAreDeliveredOnce(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{Webhook: webhook.GitHub, Secret: "HUB", Path: "/hub"})
 	r, _ := w.start()
 	secret, refused := "old\nnew", ""

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestContacts: where all other nodes have moved, the setting peers names one; nobody is sought where a seed has left.
-func TestContacts(t *testing.T) {
+// TestPeerAddressesMergeSettingsAndSeeds: where all other nodes have moved, the setting peers names one; nobody is sought where a seed has left.
+func TestPeerAddressesMergeSettingsAndSeeds(t *testing.T) {
 	c := &peerAddressList{
 		configuredPeers: []string{"127.0.0.2:7443", "no port"},
 		joinSeeds:       []seedPeer{{ID: "fra-1", Addr: "127.0.0.3:7443"}, {ID: "moved-1", Addr: "127.0.0.4:7443"}},
@@ -24,8 +24,8 @@ func TestContacts(t *testing.T) {
 	}
 }
 
-// TestDenied: who may not use a data directory hears whose it is.
-func TestDenied(t *testing.T) {
+// TestPermissionErrorNamesDirectoryOwner: who may not use a data directory hears whose it is.
+func TestPermissionErrorNamesDirectoryOwner(t *testing.T) {
 	err := explainPermissionError(&fs.PathError{Op: "open", Path: filepath.Join(t.TempDir(), "data", "node.key"), Err: syscall.EACCES})
 	if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "belongs to") || !strings.Contains(err.Error(), "run it as that user") {
 		t.Error(err)

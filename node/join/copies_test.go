@@ -10,10 +10,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
 
-// TestCopies flips a bit here and there in each small file, one at a time, and cuts it short: the directory
+// TestCorruptFilesAreRestoredFromCopies flips a bit here and there in each small file, one at a time, and cuts it short: the directory
 // opens as the same node all the same, says so once, and the file is as it was. The copies are no
 // trouble when they rot.
-func TestCopies(t *testing.T) {
+func TestCorruptFilesAreRestoredFromCopies(t *testing.T) {
 	s := first(t)
 	s.Close()
 	b, err := record.Marshal(SeedFile{Advertise: "192.0.2.1:7443"})

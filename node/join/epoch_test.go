@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestLaterEpoch follows a cluster into its next epoch by the word of an operator who is trusted, and of nobody else.
-func TestLaterEpoch(t *testing.T) {
+// TestLaterEpochNeedsTrustedOperator follows a cluster into its next epoch by the word of an operator who is trusted, and of nobody else.
+func TestLaterEpochNeedsTrustedOperator(t *testing.T) {
 	s := first(t)
 	cfg := FoundConfig{Dir: Dir(filepath.Join(t.TempDir(), "data")), Region: "fra", Domain: "localhost"}
 	next := clusterBootstrap{id: s.m.Genesis.Cluster, epoch: 2, previousGenesis: s.m.GenesisRecord, previousEpochEnd: s.Now(), operatorKey: s.operator}

@@ -26,9 +26,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestJoinRefused covers tokens, names and addresses that can't be used. A good token survives all of
+// TestRefusedJoinKeepsTokenValid covers tokens, names and addresses that can't be used. A good token survives all of
 // them and works at the end.
-func TestJoinRefused(t *testing.T) {
+func TestRefusedJoinKeepsTokenValid(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()
@@ -133,9 +133,9 @@ func TestJoinRefused(t *testing.T) {
 	member.WantErr(t, "login with a used token", err, "used already")
 }
 
-// TestJoinAgain loses the answer to a join and to a login: the same key gets it again, and nobody
+// TestJoinCanBeRepeatedOnlyWithSameKey loses the answer to a join and to a login: the same key gets it again, and nobody
 // else does, whatever else is known.
-func TestJoinAgain(t *testing.T) {
+func TestJoinCanBeRepeatedOnlyWithSameKey(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()
@@ -221,8 +221,8 @@ func TestJoinAgain(t *testing.T) {
 	member.WantErr(t, "login with another key", err, "used already")
 }
 
-// TestJoinRace lets several machines join at once and ask for the same name.
-func TestJoinRace(t *testing.T) {
+// TestConcurrentJoinsGetDistinctNames lets several machines join at once and ask for the same name.
+func TestConcurrentJoinsGetDistinctNames(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()
@@ -263,8 +263,8 @@ func TestJoinRace(t *testing.T) {
 	}
 }
 
-// TestStrangersCostLittle floods the join server with what can't work: those who have a token get in.
-func TestStrangersCostLittle(t *testing.T) {
+// TestValidJoinSucceedsDuringInvalidFlood floods the join server with what can't work: those who have a token get in.
+func TestValidJoinSucceedsDuringInvalidFlood(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()
@@ -307,9 +307,9 @@ func TestStrangersCostLittle(t *testing.T) {
 	member.WantErr(t, "a large body", err, "too large")
 }
 
-// TestReachOthers: this node and one of the others that it asks must reach an address; others that
+// TestJoinRequiresReachabilityFromPeers: this node and one of the others that it asks must reach an address; others that
 // do not answer don't count.
-func TestReachOthers(t *testing.T) {
+func TestJoinRequiresReachabilityFromPeers(t *testing.T) {
 	addr := netip.MustParseAddrPort("203.0.113.7:7443")
 	view := &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
 	for id, region := range map[perigee.NodeID]perigee.Region{"fra-1": "fra", "fra-2": "fra", "wdc-1": "wdc", "syd-1": "syd"} {
@@ -348,9 +348,9 @@ func TestReachOthers(t *testing.T) {
 	}
 }
 
-// TestJoinSlow: a machine whose answers come too late tries again, as the cluster's probes did come; one that
+// TestSlowJoinerRetriesButUnreachableFails: a machine whose answers come too late tries again, as the cluster's probes did come; one that
 // no probe reaches is told so at once.
-func TestJoinSlow(t *testing.T) {
+func TestSlowJoinerRetriesButUnreachableFails(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()
@@ -391,8 +391,8 @@ func (l *badLine) WriteTo(b []byte, to net.Addr) (int, error) {
 	return l.PacketConn.WriteTo(b, to)
 }
 
-// TestReach: what members may have each other try.
-func TestReach(t *testing.T) {
+// TestReachabilityChecksAreValidatedAndLimited: what members may have each other try.
+func TestReachabilityChecksAreValidatedAndLimited(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()
@@ -427,8 +427,8 @@ func alone(t *testing.T, dir Dir) {
 	}
 }
 
-// TestDirErrors damages each file of a data directory that has no copies: the error names the file and what to do.
-func TestDirErrors(t *testing.T) {
+// TestDamagedDataDirErrorsNameFileAndRemedy damages each file of a data directory that has no copies: the error names the file and what to do.
+func TestDamagedDataDirErrorsNameFileAndRemedy(t *testing.T) {
 	s := first(t)
 	s.Close()
 	for _, c := range []struct {
@@ -525,8 +525,8 @@ func TestDirErrors(t *testing.T) {
 	}
 }
 
-// TestAddress: where a node says that it is reached.
-func TestAddress(t *testing.T) {
+// TestAdvertisedAddressIsDerivedAndValidated: where a node says that it is reached.
+func TestAdvertisedAddressIsDerivedAndValidated(t *testing.T) {
 	s := first(t)
 	socket := joiner(t, identity.Token{}).Socket
 	local := socket.LocalAddr().String()

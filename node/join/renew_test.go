@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestRenewRefusesLies: what comes back must be this node's certificate, and younger.
-func TestRenewRefusesLies(t *testing.T) {
+// TestRenewalRejectsWrongCertificate: what comes back must be this node's certificate, and younger.
+func TestRenewalRejectsWrongCertificate(t *testing.T) {
 	s := first(t)
 	before := s.m.Identity.Expires()
 	issue := func(claims perigee.NodeClaims, pub ed25519.PublicKey, at time.Time) [][]byte {
@@ -56,9 +56,9 @@ func TestRenewRefusesLies(t *testing.T) {
 	member.WantErr(t, "no signer is known", s.renewer.Renew(t.Context()), "no signer is known")
 }
 
-// TestRenewFromFuture: a node made its certificate while its clock was ahead. Once it is right, it makes another, unless
+// TestFutureDatedCertificateIsRenewed: a node made its certificate while its clock was ahead. Once it is right, it makes another, unless
 // the records say that it is the present clock which is wrong.
-func TestRenewFromFuture(t *testing.T) {
+func TestFutureDatedCertificateIsRenewed(t *testing.T) {
 	s := first(t)
 	chain, err := s.m.Signer.IssueNode(s.m.Genesis.Cluster, s.m.Identity.Claims(), s.m.Key(), time.Now().AddDate(1, 0, 0))
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
-// TestRefusedByAll: a node that all peers refuse, and that nobody tells why, says so until one takes it again.
-func TestRefusedByAll(t *testing.T) {
+// TestWarnsWhileAllPeersRejectThisNode: a node that all peers refuse, and that nobody tells why, says so until one takes it again.
+func TestWarnsWhileAllPeersRejectThisNode(t *testing.T) {
 	s := &RevocationCheck{rejectedByPeer: make(chan struct{}, 1)}
 	s.NoteCall(peerlink.ErrIdentityRefused)
 	s.lastCheckErr = errors.New("nobody answered")

@@ -29,7 +29,7 @@ func readAll(r *lineReader) (ids []string, missed uint64) {
 	}
 }
 
-func TestLinesAreBounded(t *testing.T) {
+func TestBufferedLinesAreBounded(t *testing.T) {
 	l := NewLines()
 	for i := range 3 * maxLinesPerFunction {
 		l.Keep(line("f", i, "x"))
@@ -57,8 +57,8 @@ func TestLinesAreBounded(t *testing.T) {
 	}
 }
 
-// TestSilentFunctionsAreForgotten fills the node's share.
-func TestSilentFunctionsAreForgotten(t *testing.T) {
+// TestIdleFunctionsAreEvictedFirst fills the node's share.
+func TestIdleFunctionsAreEvictedFirst(t *testing.T) {
 	l := NewLines()
 	l.maxBytes = 10 * (lineOverheadBytes + 1)
 	followed := l.newReader("f3", time.Time{})
@@ -89,7 +89,7 @@ func TestSilentFunctionsAreForgotten(t *testing.T) {
 	}
 }
 
-func TestReader(t *testing.T) {
+func TestReaderResumesAndCountsMissedLines(t *testing.T) {
 	l := NewLines()
 	for i := range 10 {
 		l.Keep(line("f", i, "x"))
@@ -124,7 +124,7 @@ func TestReader(t *testing.T) {
 	}
 }
 
-func TestCrashedIsPrintable(t *testing.T) {
+func TestCrashLineIsSanitizedAndTruncated(t *testing.T) {
 	l := NewLines()
 	l.Crashed("f", "a1", "id", &runtime.GuestError{Kind: runtime.GuestTrap, Detail: "at\x1b[2J\n" + strings.Repeat("x", 10_000)})
 	r := l.newReader("f", time.Time{})

@@ -14,8 +14,8 @@ import (
 
 var errEnough = errors.New("enough")
 
-// TestSlowReader checks that a reader who does not keep up is told how much it lost, and holds up nobody.
-func TestSlowReader(t *testing.T) {
+// TestSlowReaderIsToldOfMissedLines checks that a reader who does not keep up is told how much it lost, and holds up nobody.
+func TestSlowReaderIsToldOfMissedLines(t *testing.T) {
 	s := alone()
 	for i := range 10 {
 		s.lines.Keep(line("f", i, "x"))
@@ -59,8 +59,8 @@ func TestFollowersAreBounded(t *testing.T) {
 	}
 }
 
-// TestFollowEnds checks that a follower ends with its context, with signs of life until then.
-func TestFollowEnds(t *testing.T) {
+// TestFollowSendsHeartbeatsUntilCancelled checks that a follower ends with its context, with signs of life until then.
+func TestFollowSendsHeartbeatsUntilCancelled(t *testing.T) {
 	t.Parallel() // it waits most of the time
 	s := alone()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -78,7 +78,7 @@ func TestFollowEnds(t *testing.T) {
 	}
 }
 
-func TestLogQueries(t *testing.T) {
+func TestParseQueryValidatesAndRoundTrips(t *testing.T) {
 	for query, ok := range map[string]bool{
 		"": true, "since=1": true, "since=-1": true, "follow=1": true,
 		"since=soon": false, "since=99999999999999999999": false,

@@ -23,7 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/queue"
 )
 
-// TestMain is also the processes that TestKills kills: a home and a worker.
+// TestMain is also the processes that TestAcknowledgedMessagesSurviveKills kills: a home and a worker.
 func TestMain(m *testing.M) {
 	dir := os.Getenv("PERIGEE_QUEUE_DIR")
 	switch os.Getenv("PERIGEE_QUEUE_CHILD") {
@@ -125,9 +125,9 @@ func (c *child) kill() {
 	_ = c.cmd.Wait() // it was killed
 }
 
-// TestKills: each message that was acknowledged comes to the function, however often the home of its queue and the
+// TestAcknowledgedMessagesSurviveKills: each message that was acknowledged comes to the function, however often the home of its queue and the
 // process that runs the function are killed.
-func TestKills(t *testing.T) {
+func TestAcknowledgedMessagesSurviveKills(t *testing.T) {
 	messages, kills := 400, 4
 	if os.Getenv("PERIGEE_FIGURES") != "" {
 		messages, kills = 100_000, 50

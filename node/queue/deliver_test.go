@@ -87,7 +87,7 @@ func TestRetryWithEncodedIDs(t *testing.T) {
 	}
 }
 
-func TestParseRetries(t *testing.T) {
+func TestParseBatchRetriesValidatesResponse(t *testing.T) {
 	batch := []storedMessage{{Message: &queue.Message{ID: "1"}}}
 	for body, want := range map[string]string{
 		"": "map[]", "ok": "map[]", `[1]`: "map[]", `{"retry":false}`: "map[]", `{"retry":["1"],"delay":{"1":90}}`: "map[1:1m30s]",
@@ -100,7 +100,7 @@ func TestParseRetries(t *testing.T) {
 	}
 }
 
-func TestBadMessageInBatch(t *testing.T) {
+func TestOnlyBadMessageOfBatchIsDeadLettered(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, func(w http.ResponseWriter, r *http.Request) {
 		if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), "poison") {
@@ -114,7 +114,7 @@ func TestBadMessageInBatch(t *testing.T) {
 	}
 }
 
-func TestConcurrencyLimit(t *testing.T) {
+func TestDeliveryRespectsConcurrencyLimit(t *testing.T) {
 	t.Parallel()
 	var running, requests, delivered atomic.Int64
 	w := newWorld(t, func(w http.ResponseWriter, r *http.Request) {
@@ -140,7 +140,7 @@ func TestConcurrencyLimit(t *testing.T) {
 	}
 }
 
-func TestUpgradeDelay(t *testing.T) {
+func TestDelayedMessageSurvivesUpgrade(t *testing.T) {
 	t.Parallel()
 	var delivered sync.Map
 	old := newWorld(t, func(_ http.ResponseWriter, r *http.Request) { delivered.Store(r.Header.Get("Ce-Id"), true) }, perigee.Trigger{Queue: "mail"})
@@ -163,7 +163,7 @@ func TestUpgradeDelay(t *testing.T) {
 	}
 }
 
-func TestSendAndPurge(t *testing.T) {
+func TestSendValidatesAndPurgeFreesID(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil, perigee.Trigger{Queue: "mail"})
 	r := w.runner()
@@ -203,7 +203,7 @@ func TestSendAndPurge(t *testing.T) {
 }
 
 // Messages stored under a previous queue name reach their trigger, also after a restart.
-func TestRenamedQueues(t *testing.T) {
+func TestMessagesSurviveQueueRename(t *testing.T) {
 	t.Parallel()
 	hook := perigee.Trigger{Webhook: "github", Secret: "S", Path: "/old"}
 	orders := perigee.Trigger{State: "b", Prefix: "注文/", Path: "/orders"}
@@ -242,7 +242,7 @@ func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64
 	return s.Service.Since(ctx, function, prefix, from)
 }
 
-func TestCountBehindBacklog(t *testing.T) {
+func TestCountIgnoresOtherQueuesBacklog(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil, perigee.Trigger{Queue: "mail"}, perigee.Trigger{Queue: "sms"})
 	r := w.runner()
@@ -287,7 +287,7 @@ func TestCountsAreExactBeyondSample(t *testing.T) {
 }
 
 // A revision can send to its first queue before the cluster has recorded the revision.
-func TestSendFromHealthCheck(t *testing.T) {
+func TestHealthCheckCanSendToNewQueue(t *testing.T) {
 	t.Parallel()
 	r := newWorld(t, nil).runner()
 	m := &perigee.Manifest{Name: "digest", On: []perigee.Trigger{{Queue: "mail"}}}

@@ -133,9 +133,9 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	return out.Result(), nil
 }
 
-// TestHomeMoves: messages come while the home of their queue moves from node to node, and after its copy was promoted.
+// TestMessagesSurvivePrimaryMoves: messages come while the home of their queue moves from node to node, and after its copy was promoted.
 // Those that were refused or are not due yet come along.
-func TestHomeMoves(t *testing.T) {
+func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 	const messages, bad = 300, 50 // one in so many is refused
 	var mu sync.Mutex             // guards took
 	took := map[string]int{}

@@ -133,8 +133,8 @@ func until(t testing.TB, what string, f func() bool) {
 	poll.Within(t, 5*time.Minute, what, f)
 }
 
-// TestDeliver: a message comes with what its sender said of it, again if it is refused, and once if it is sent twice.
-func TestDeliver(t *testing.T) {
+// TestDeliveryRetriesAndDeduplicates: a message comes with what its sender said of it, again if it is refused, and once if it is sent twice.
+func TestDeliveryRetriesAndDeduplicates(t *testing.T) {
 	type seen struct{ path, body, id, try, kind, contentType string }
 	got := make(chan seen, 10)
 	w := newWorld(t, func(w http.ResponseWriter, r *http.Request) {
@@ -172,9 +172,9 @@ func TestDeliver(t *testing.T) {
 	}
 }
 
-// TestBatch: a request has many messages, and those that the function names come again, alone. One that is refused to the
+// TestBatchRetriesAndDeadLettersMessages: a request has many messages, and those that the function names come again, alone. One that is refused to the
 // end is set aside, and comes back when somebody asks for it.
-func TestBatch(t *testing.T) {
+func TestBatchRetriesAndDeadLettersMessages(t *testing.T) {
 	var mu sync.Mutex // guards what follows
 	var sizes []int
 	took, heal := map[string]int{}, false
@@ -241,8 +241,8 @@ func TestBatch(t *testing.T) {
 	}
 }
 
-// TestFull: a home without room says so to senders, and goes on to deliver what it has.
-func TestFull(t *testing.T) {
+// TestFullDiskRefusesSendsButDelivers: a home without room says so to senders, and goes on to deliver what it has.
+func TestFullDiskRefusesSendsButDelivers(t *testing.T) {
 	took := make(chan string, 10)
 	w := newWorld(t, func(_ http.ResponseWriter, r *http.Request) { took <- r.Header.Get("Ce-Id") }, perigee.Trigger{Queue: "mail"})
 	r := w.runner()
@@ -260,8 +260,8 @@ func TestFull(t *testing.T) {
 	until(t, "it is gone", func() bool { return r.List(t.Context(), w.View().Desired.Functions["digest"])[0].Waiting == 0 })
 }
 
-// TestKey: others send with the key of a queue, and with nothing else.
-func TestKey(t *testing.T) {
+// TestExternalSendRequiresQueueKey: others send with the key of a queue, and with nothing else.
+func TestExternalSendRequiresQueueKey(t *testing.T) {
 	took := make(chan string, 10)
 	w := newWorld(t, func(_ http.ResponseWriter, r *http.Request) { took <- r.Header.Get("Ce-Id") },
 		perigee.Trigger{Queue: "mail", Key: queue.DigestOf("old") + " " + queue.DigestOf("new")}, perigee.Trigger{Queue: "own"})
@@ -289,9 +289,9 @@ func TestKey(t *testing.T) {
 	}
 }
 
-// TestUpgrade: when another process takes over while this one still has the state and requests under way, it sends what is
+// TestUpgradeDeliversEachMessageOnce: when another process takes over while this one still has the state and requests under way, it sends what is
 // new at once, and the rest when this one has ended. Each message comes once.
-func TestUpgrade(t *testing.T) {
+func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 	var mu sync.Mutex // guards took
 	took := map[string]int{}
 	begun, slow := make(chan struct{}, 1000), make(chan struct{})
@@ -351,9 +351,9 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// TestDeploy: a deploy that changes a trigger, or takes it away and brings it back, has no message that is under way sent
+// TestRedeployDoesNotDuplicateMessages: a deploy that changes a trigger, or takes it away and brings it back, has no message that is under way sent
 // twice, and the others sent as it says.
-func TestDeploy(t *testing.T) {
+func TestRedeployDoesNotDuplicateMessages(t *testing.T) {
 	var mu sync.Mutex // guards took
 	took := map[string][]string{}
 	sent, slow := make(chan struct{}, 100), make(chan struct{})
@@ -392,9 +392,9 @@ func TestDeploy(t *testing.T) {
 	}
 }
 
-// TestClock: when the home's clock is set by an hour, what has no delay comes at once, and what has one is late by that
+// TestClockJumpOnlyAffectsDelayedMessages: when the home's clock is set by an hour, what has no delay comes at once, and what has one is late by that
 // hour at most.
-func TestClock(t *testing.T) {
+func TestClockJumpOnlyAffectsDelayedMessages(t *testing.T) {
 	// The NATS client keeps timers in a global sync.Pool, and a timer must not cross the boundary of a synctest bubble.
 	// Two garbage collections empty the pool.
 	emptyPools := func() {

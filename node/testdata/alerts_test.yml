@@ -1,4 +1,4 @@
-# Run by TestAlertRules with `promtool test rules`. Each series has one value per minute.
+# Run by TestAlertRulesFireOnTheirConditions with `promtool test rules`. Each series has one value per minute.
 rule_files: [../../configs/prometheus-alerts.yml]
 evaluation_interval: 1m
 tests:

@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestImportedEnds: nothing replaces a certificate that a person imported, who is told in time.
-func TestImportedEnds(t *testing.T) {
+// TestWarnsBeforeImportedCertificateExpires: nothing replaces a certificate that a person imported, who is told in time.
+func TestWarnsBeforeImportedCertificateExpires(t *testing.T) {
 	s := alone(t)
 	s.declare("site", perigee.Policy{})
 	now := time.Now()

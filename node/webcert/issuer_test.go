@@ -28,8 +28,8 @@ func issuerView(nodes map[perigee.NodeID]perigee.NodeState, functions ...*perige
 	return v
 }
 
-// TestResponsible spreads names over the issuers that are up, and moves only those of one that dies.
-func TestResponsible(t *testing.T) {
+// TestNamesAreSpreadOverLiveIssuers spreads names over the issuers that are up, and moves only those of one that dies.
+func TestNamesAreSpreadOverLiveIssuers(t *testing.T) {
 	nodes := map[perigee.NodeID]perigee.NodeState{
 		"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeSuspect, "i-syd-1": perigee.NodeAlive,
 		"i-ams-1": perigee.NodeDead, "n-fra-2": perigee.NodeAlive,
@@ -59,8 +59,8 @@ func TestResponsible(t *testing.T) {
 	}
 }
 
-// TestOrderPace runs a name's orders through a day in which all fail.
-func TestOrderPace(t *testing.T) {
+// TestFailingOrdersBackOffWithinDailyLimit runs a name's orders through a day in which all fail.
+func TestFailingOrdersBackOffWithinDailyLimit(t *testing.T) {
 	s, o, now := &Issuer{}, &certOrder{}, time.Unix(1e9, 0)
 	orders := 0
 	for end := now.Add(23 * time.Hour); now.Before(end); {
@@ -82,8 +82,8 @@ func TestOrderPace(t *testing.T) {
 	}
 }
 
-// TestOrderDue looks at a certificate through its life.
-func TestOrderDue(t *testing.T) {
+// TestOrderIsDueByRenewalTimeOrRequest looks at a certificate through its life.
+func TestOrderIsDueByRenewalTimeOrRequest(t *testing.T) {
 	s, now := &Issuer{}, time.Unix(1e9, 0)
 	e := &perigee.WebEntry{Version: 7}
 	known := func() *certOrder {
@@ -111,7 +111,7 @@ func TestOrderDue(t *testing.T) {
 	}
 }
 
-func TestIsPublic(t *testing.T) {
+func TestIsPublicHostExcludesReservedDomains(t *testing.T) {
 	for host, want := range map[string]bool{
 		"hello.example.com": true, "example.com": true, "hello.fn.internal": false, "a.localhost": false, "printer.local": false, "localhost": false, "a.test": false,
 	} {
@@ -121,9 +121,9 @@ func TestIsPublic(t *testing.T) {
 	}
 }
 
-// TestRecipients keeps a key inside the residency of all functions of a host: the issuer that orders it is
+// TestHostKeyStaysWithinResidency keeps a key inside the residency of all functions of a host: the issuer that orders it is
 // there too, and one that left it is replaced.
-func TestRecipients(t *testing.T) {
+func TestHostKeyStaysWithinResidency(t *testing.T) {
 	fn := func(name, host, path string, residency ...string) *perigee.Function {
 		m := perigee.Manifest{Name: name, Routes: []perigee.Route{{Host: host, Path: path}}, Placement: perigee.Policy{Residency: residency}}
 		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: m}}

@@ -61,9 +61,9 @@ func (s *site) hostOf(id perigee.NodeID) string {
 	}
 }
 
-// TestOneOrderForAll: of two issuers one orders; the other answers the CA's question meanwhile, begins nothing of its own, and serves
+// TestOneIssuerOrdersAndAllServeCertificate: of two issuers one orders; the other answers the CA's question meanwhile, begins nothing of its own, and serves
 // what comes of it. A key goes only where the host's TLS may end.
-func TestOneOrderForAll(t *testing.T) {
+func TestOneIssuerOrdersAndAllServeCertificate(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	asks, answered := make(chan string, maxOrdersPerDay), make(chan struct{})
@@ -119,8 +119,8 @@ func TestOneOrderForAll(t *testing.T) {
 	}
 }
 
-// TestNotWhileAnotherDoes begins no order that another issuer is at, or is responsible for.
-func TestNotWhileAnotherDoes(t *testing.T) {
+// TestNoOrderStartsWhileAnotherIssuerOwnsIt begins no order that another issuer is at, or is responsible for.
+func TestNoOrderStartsWhileAnotherIssuerOwnsIt(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, rest := certified(t, ca, "wdc")
@@ -141,9 +141,9 @@ func TestNotWhileAnotherDoes(t *testing.T) {
 	}
 }
 
-// TestNames has orders for hosts that functions answer at and that a public CA can certify, and no others; with DNS, those
+// TestOnlyPublicRoutedHostsNeedCertificates has orders for hosts that functions answer at and that a public CA can certify, and no others; with DNS, those
 // directly below the domain have one together.
-func TestNames(t *testing.T) {
+func TestOnlyPublicRoutedHostsNeedCertificates(t *testing.T) {
 	fn := func(name string, hosts ...string) *perigee.Function {
 		m := perigee.Manifest{Name: name}
 		for _, h := range hosts {
@@ -174,9 +174,9 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestSealedTo seals an account to issuers, and a certificate to all whom the residency of its host allows; neither to nodes that
+// TestKeysAreSealedOnlyToEligibleNodes seals an account to issuers, and a certificate to all whom the residency of its host allows; neither to nodes that
 // were removed or are dead.
-func TestSealedTo(t *testing.T) {
+func TestKeysAreSealedOnlyToEligibleNodes(t *testing.T) {
 	s := alone(t)
 	fn := &perigee.Function{Name: "b", Live: &perigee.Revision{Manifest: perigee.Manifest{
 		Name: "b", Routes: []perigee.Route{{Host: "b.fn.example", Path: "/"}}, Placement: perigee.Policy{Residency: []string{"eu"}},
@@ -207,8 +207,8 @@ func TestSealedTo(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeHasNoKey replaces what a node knew that was removed: its certificate, with another key.
-func TestRemovedNodeHasNoKey(t *testing.T) {
+// TestNodeRemovalRotatesCertificateKey replaces what a node knew that was removed: its certificate, with another key.
+func TestNodeRemovalRotatesCertificateKey(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, _ := certified(t, ca, "wdc")
@@ -233,9 +233,9 @@ func TestRemovedNodeHasNoKey(t *testing.T) {
 	}
 }
 
-// TestRemovedIssuerHasNoAccount gives the account another key when an issuer is removed, and goes on with it: also when the change was
+// TestIssuerRemovalRotatesAccountKey gives the account another key when an issuer is removed, and goes on with it: also when the change was
 // begun before, by an issuer that could not end it, or that did and could not say so.
-func TestRemovedIssuerHasNoAccount(t *testing.T) {
+func TestIssuerRemovalRotatesAccountKey(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, _ := certified(t, ca, "wdc")
@@ -290,8 +290,8 @@ func TestRemovedIssuerHasNoAccount(t *testing.T) {
 	}
 }
 
-// TestAccountIsLost makes another account when the removed issuer was faster than its cluster.
-func TestAccountIsLost(t *testing.T) {
+// TestHijackedAccountIsReplaced makes another account when the removed issuer was faster than its cluster.
+func TestHijackedAccountIsReplaced(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, _ := certified(t, ca, "wdc")
@@ -319,8 +319,8 @@ func TestAccountIsLost(t *testing.T) {
 	}
 }
 
-// TestAccountIsForgotten: where the CA does not have the account any more, or ended it, another is made and renewal goes on.
-func TestAccountIsForgotten(t *testing.T) {
+// TestAccountUnknownToCAIsReplaced: where the CA does not have the account any more, or ended it, another is made and renewal goes on.
+func TestAccountUnknownToCAIsReplaced(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, _ := certified(t, ca)
@@ -338,8 +338,8 @@ func TestAccountIsForgotten(t *testing.T) {
 	}
 }
 
-// TestFailedOrders: they do not use up those of a day, the CA says when the next may begin, and who asks for one needn't wait.
-func TestFailedOrders(t *testing.T) {
+// TestRateLimitedOrdersSpareDailyLimit: they do not use up those of a day, the CA says when the next may begin, and who asks for one needn't wait.
+func TestRateLimitedOrdersSpareDailyLimit(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	var closed atomic.Bool
@@ -373,9 +373,9 @@ func TestFailedOrders(t *testing.T) {
 	s.shared(host, 0, "fra-1")
 }
 
-// TestNewIsNotRenewed leaves a certificate alone that looks due though it was shared a moment ago, as all do to a clock that is
+// TestFreshCertificateIsNotRenewedByFastClock leaves a certificate alone that looks due though it was shared a moment ago, as all do to a clock that is
 // hours ahead.
-func TestNewIsNotRenewed(t *testing.T) {
+func TestFreshCertificateIsNotRenewedByFastClock(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	ca.Edit = func(leaf *x509.Certificate) {
@@ -404,8 +404,8 @@ func TestNewIsNotRenewed(t *testing.T) {
 	}
 }
 
-// TestDailyOrders counts a name's orders of the last day over the cluster: those of another issuer, and of a process before.
-func TestDailyOrders(t *testing.T) {
+// TestDailyOrderLimitIsClusterWide counts a name's orders of the last day over the cluster: those of another issuer, and of a process before.
+func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, rest := certified(t, ca, "wdc")
@@ -452,9 +452,9 @@ func TestDailyOrders(t *testing.T) {
 	}
 }
 
-// TestOtherCA goes from one CA to another, as from a CA's trials to its real ones: an order names the certificate that it
+// TestOrderNamesReplacedCertOnlyToItsCA goes from one CA to another, as from a CA's trials to its real ones: an order names the certificate that it
 // replaces to the CA that issued it, and to no other.
-func TestOtherCA(t *testing.T) {
+func TestOrderNamesReplacedCertOnlyToItsCA(t *testing.T) {
 	t.Parallel()
 	first, second := acmetest.NewCA(t), acmetest.NewCA(t)
 	s, _ := certified(t, first)
@@ -485,8 +485,8 @@ func TestOtherCA(t *testing.T) {
 	}
 }
 
-// TestWrongClock: an issuer whose clock differs from the others' is responsible for nothing.
-func TestWrongClock(t *testing.T) {
+// TestIssuerWithSkewedClockIsExcluded: an issuer whose clock differs from the others' is responsible for nothing.
+func TestIssuerWithSkewedClockIsExcluded(t *testing.T) {
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-syd-1": perigee.NodeAlive})
 	v.Observed.Nodes["i-syd-1"].ClockOff = perigee.Offset(-3 * time.Hour)
 	v.Observed.Nodes["i-fra-1"].ClockOff = perigee.Offset(200 * time.Millisecond)

@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestWebSign: certificates are made for hosts that a function answers at, and nothing else; of
+// TestSignerCertifiesOnlyRoutedHosts: certificates are made for hosts that a function answers at, and nothing else; of
 // several signers one that is silent costs little.
-func TestWebSign(t *testing.T) {
+func TestSignerCertifiesOnlyRoutedHosts(t *testing.T) {
 	t.Parallel()
 	s := alone(t)
 	s.declare("site", perigee.Policy{})

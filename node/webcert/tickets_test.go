@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 )
 
-// TestTicketScope gives a host that not all nodes may answer keys of its own.
-func TestTicketScope(t *testing.T) {
+// TestRestrictedHostGetsOwnTicketKeys gives a host that not all nodes may answer keys of its own.
+func TestRestrictedHostGetsOwnTicketKeys(t *testing.T) {
 	fn := func(name, host, path string, residency ...string) *perigee.Function {
 		m := perigee.Manifest{Name: name, Routes: []perigee.Route{{Host: host, Path: path}}, Placement: perigee.Policy{Residency: residency}}
 		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: m}}
@@ -26,8 +26,8 @@ func TestTicketScope(t *testing.T) {
 	}
 }
 
-// TestTicketsEnd uses keys that nobody replaced until their end, and each node's own from then on.
-func TestTicketsEnd(t *testing.T) {
+// TestExpiredTicketKeysAreNotUsed uses keys that nobody replaced until their end, and each node's own from then on.
+func TestExpiredTicketKeysAreNotUsed(t *testing.T) {
 	v := issuerView(nil, &perigee.Function{Name: "a", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "a", Routes: []perigee.Route{{Host: "a.fn.example", Path: "/"}}}}})
 	k := &Tickets{view: func() *perigee.View { return v }}
 	set := func(left time.Duration) {
@@ -43,8 +43,8 @@ func TestTicketsEnd(t *testing.T) {
 	}
 }
 
-// TestTicketsRotate keeps the last keys for sessions under way, and none longer.
-func TestTicketsRotate(t *testing.T) {
+// TestTicketRotationKeepsOnlyRecentKeys keeps the last keys for sessions under way, and none longer.
+func TestTicketRotationKeepsOnlyRecentKeys(t *testing.T) {
 	var keys [][]byte
 	for i := range 5 {
 		keys = prependTicketKey(keys, []byte{byte(i)})
@@ -54,8 +54,8 @@ func TestTicketsRotate(t *testing.T) {
 	}
 }
 
-// TestTicketsLeaked notices keys that a node has which may not have them: it is outside, or was removed.
-func TestTicketsLeaked(t *testing.T) {
+// TestTicketKeysOnExcludedNodeCountAsLeaked notices keys that a node has which may not have them: it is outside, or was removed.
+func TestTicketKeysOnExcludedNodeCountAsLeaked(t *testing.T) {
 	sealed := func(ids ...perigee.NodeID) *perigee.WebEntry { return sealedTo(t, "b.fn.example", ids...) }
 	fn := &perigee.Function{Name: "b", Live: &perigee.Revision{Manifest: perigee.Manifest{
 		Name: "b", Routes: []perigee.Route{{Host: "b.fn.example", Path: "/"}}, Placement: perigee.Policy{Residency: []string{"eu"}},
@@ -97,8 +97,8 @@ func sealedTo(t *testing.T, name string, ids ...perigee.NodeID) *perigee.WebEntr
 	return e
 }
 
-// TestOwed hands on to a node that came later, but not what a removed node knows, if a CA can make another.
-func TestOwed(t *testing.T) {
+// TestEntriesAreReencryptedForNewNodes hands on to a node that came later, but not what a removed node knows, if a CA can make another.
+func TestEntriesAreReencryptedForNewNodes(t *testing.T) {
 	s := alone(t)
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"n-fra-2": perigee.NodeAlive})
 	v.Observed.Nodes[s.ID()] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: s.ID(), Region: "fra", Roles: []perigee.Role{perigee.RoleIssuer}}, State: perigee.NodeAlive}
@@ -126,9 +126,9 @@ func TestOwed(t *testing.T) {
 	}
 }
 
-// TestGiver has an issuer that can open something hand it on, also to the one responsible that came back after it
+// TestReencryptingIssuerMustHoldTheKey has an issuer that can open something hand it on, also to the one responsible that came back after it
 // was sealed.
-func TestGiver(t *testing.T) {
+func TestReencryptingIssuerMustHoldTheKey(t *testing.T) {
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-syd-1": perigee.NodeDead})
 	responsible := map[perigee.NodeID]bool{}
 	for i := range 20 {

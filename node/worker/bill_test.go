@@ -53,8 +53,8 @@ func (o *observed) look() {
 	o.seen = append(o.seen, c.Requests)
 }
 
-// TestCountedBeforeTheLastByte checks when a request is counted, and that what it uses is counted once.
-func TestCountedBeforeTheLastByte(t *testing.T) {
+// TestUsageIsCountedOnceBeforeLastByte checks when a request is counted, and that what it uses is counted once.
+func TestUsageIsCountedOnceBeforeLastByte(t *testing.T) {
 	key := usage.Key{Function: "f", Revision: "a1", Region: "fra", Caller: "wdc"}
 	for name, c := range map[string]struct {
 		head   bool
@@ -112,7 +112,7 @@ func TestCountedBeforeTheLastByte(t *testing.T) {
 	}
 }
 
-func TestOutcomesAreCounted(t *testing.T) {
+func TestRequestOutcomesAreCounted(t *testing.T) {
 	for name, c := range map[string]struct {
 		do   func(m *meteredWriter)
 		want usage.Counts

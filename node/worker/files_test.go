@@ -63,7 +63,7 @@ func bodyOf(t *testing.T, resp *http.Response) string {
 	return string(b)
 }
 
-func TestSiteValidators(t *testing.T) {
+func TestSiteHonoursConditionalAndRangeRequests(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{}, map[string]string{"a.txt": "0123456789", "same.txt": "0123456789", "b.txt": "other"})
 	first := askSite(s, "GET", "/a.txt")
 	tag, since := first.Header.Get("Etag"), first.Header.Get("Last-Modified")
@@ -114,7 +114,7 @@ type keeping struct{ http.ResponseWriter }
 
 func (keeping) Kept() bool { return true }
 
-func TestSitePaths(t *testing.T) {
+func TestSiteResolvesIndexFilesAndRedirects(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{}, map[string]string{
 		"index.html": "root", "dir/index.html": "dir", "dir/a b.txt": "a b", "empty/x": "", "a:b/index.html": "colon", "x.html/y": "",
 	})
@@ -157,7 +157,7 @@ func TestSitePaths(t *testing.T) {
 	}
 }
 
-func TestSiteBelowPrefix(t *testing.T) {
+func TestSiteRedirectsAreRelativeBelowPrefix(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{}, map[string]string{"index.html": "root", "dir/index.html": "dir"})
 	for _, tt := range [][3]string{{"/docs", "/", "./docs/"}, {"/docs/", "/", ""}, {"/docs/dir", "/dir", "./dir/"}, {"/docs/dir/", "/dir/", ""}} {
 		if resp := askSite(s.handlerFor(tt[0], tt[1]), "GET", tt[1]); resp.Header.Get("Location") != tt[2] {
@@ -166,8 +166,8 @@ func TestSiteBelowPrefix(t *testing.T) {
 	}
 }
 
-// TestSiteFallback: paths of pages that no file has are the application's; what is no page is not found.
-func TestSiteFallback(t *testing.T) {
+// TestSiteFallbackServesOnlyPagePaths: paths of pages that no file has are the application's; what is no page is not found.
+func TestSiteFallbackServesOnlyPagePaths(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{Fallback: "./app.html", NotFound: "404.html"}, map[string]string{"app.html": "app", "404.html": "gone", "a.js": "a", "empty/x.js": ""})
 	for path, want := range map[string]string{
 		"/": "200 app", "/orders/7": "200 app", "/orders/7/": "200 app", "/users/jane.doe": "200 app", "/old.html": "200 app", "/empty": "200 app", "/a.js": "200 a",
@@ -190,7 +190,7 @@ func TestSiteFallback(t *testing.T) {
 	}
 }
 
-func TestSiteTypes(t *testing.T) {
+func TestSiteContentTypeFollowsExtension(t *testing.T) {
 	want := map[string]string{
 		"a.HTML": "text/html; charset=utf-8", "a.js": "text/javascript; charset=utf-8", "a.js.map": "application/json", "a.webmanifest": "application/manifest+json",
 		"a.md": "text/markdown; charset=utf-8", "a.rss": "application/rss+xml", "a.atom": "application/atom+xml", "a.ttf": "font/ttf", "a.yaml": "application/yaml", "a.jsonld": "application/ld+json",
@@ -208,8 +208,8 @@ func TestSiteTypes(t *testing.T) {
 	}
 }
 
-// TestSiteMissingIsNotKept: a guest that says how long files may be kept says it before it knows whether there is one.
-func TestSiteMissingIsNotKept(t *testing.T) {
+// TestSiteMissingFileIsNotCacheable: a guest that says how long files may be kept says it before it knows whether there is one.
+func TestSiteMissingFileIsNotCacheable(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{}, map[string]string{"a.js": strings.Repeat("a", 10)})
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "max-age=86400")

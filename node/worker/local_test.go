@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestFaults: each fault of the runtime has its word in the request path.
-func TestFaults(t *testing.T) {
+// TestRuntimeErrorsMapToGatewayFaults: each fault of the runtime has its word in the request path.
+func TestRuntimeErrorsMapToGatewayFaults(t *testing.T) {
 	l := newSingle(t).local
 	for _, c := range []struct {
 		err  *runtime.GuestError

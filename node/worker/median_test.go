@@ -7,7 +7,7 @@ import (
 )
 
 // The median is followed within some dozens of requests, up and down, and a heavy tail does not move it.
-func TestServiceFollowsTheMedian(t *testing.T) {
+func TestServiceTimeTracksMedian(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var s medianDuration
 	check := func(what string, n int, draw func() time.Duration, want time.Duration) {

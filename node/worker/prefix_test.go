@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestWithoutPrefix(t *testing.T) {
+func TestRoutePrefixIsStripped(t *testing.T) {
 	m := &perigee.Manifest{Name: "docs", Routes: []perigee.Route{
 		{Path: "/docs", StripPrefix: true}, {Path: "/docs/raw"}, {Host: "a.example", Path: "/größe/", StripPrefix: true}, {Host: "b.example"},
 	}}

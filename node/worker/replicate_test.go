@@ -35,8 +35,8 @@ func (s *single) step(at time.Time) {
 	s.rep.publishStatus()
 }
 
-// TestRelease follows a function from its first revision to its removal.
-func TestRelease(t *testing.T) {
+// TestReplacedAndRemovedRevisionsAreReleased follows a function from its first revision to its removal.
+func TestReplacedAndRemovedRevisionsAreReleased(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	s.rep.startedAt = now.Add(-bundleGCStartupDelay)
@@ -83,8 +83,8 @@ func TestRelease(t *testing.T) {
 	s.wantStored("removed", other)
 }
 
-// TestRuleForbidsAtOnce: a revision that a hard rule forbids here goes without a grace.
-func TestRuleForbidsAtOnce(t *testing.T) {
+// TestForbiddenRevisionIsDroppedImmediately: a revision that a hard rule forbids here goes without a grace.
+func TestForbiddenRevisionIsDroppedImmediately(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	p := s.pack("a", guest("1"), perigee.Policy{})
@@ -98,8 +98,8 @@ func TestRuleForbidsAtOnce(t *testing.T) {
 	s.wantStored("forbidden, also right after a start")
 }
 
-// TestPreviousStays: while the live revision can't be had here, the one before keeps running.
-func TestPreviousStays(t *testing.T) {
+// TestPreviousRevisionRunsUntilLiveOneLoads: while the live revision can't be had here, the one before keeps running.
+func TestPreviousRevisionRunsUntilLiveOneLoads(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	one, two := s.pack("a", guest("1"), perigee.Policy{}), s.pack("a", guest("2"), perigee.Policy{})
@@ -124,8 +124,8 @@ func TestPreviousStays(t *testing.T) {
 	s.wantStored("live, and the one before", one, two)
 }
 
-// TestArrivals: what came for a deploy that never happened is let go of.
-func TestArrivals(t *testing.T) {
+// TestBundlesOfAbandonedDeploysAreReleased: what came for a deploy that never happened is let go of.
+func TestBundlesOfAbandonedDeploysAreReleased(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	s.rep.startedAt = now.Add(-bundleGCStartupDelay)
@@ -156,9 +156,9 @@ func TestArrivals(t *testing.T) {
 	}
 }
 
-// TestHeld: a holder that need not keep a function warm has it on disk, loads it for a request, and
+// TestColdReplicaLoadsOnDemandAndUnloads: a holder that need not keep a function warm has it on disk, loads it for a request, and
 // unloads it when none comes any more.
-func TestHeld(t *testing.T) {
+func TestColdReplicaLoadsOnDemandAndUnloads(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	p := s.pack("a", guest("1"), perigee.Policy{Warm: map[string]int{"fra": 0}})
@@ -189,9 +189,9 @@ func TestHeld(t *testing.T) {
 	}
 }
 
-// TestAwaited: a function that is asked for once an hour is unloaded after each request and loaded again before
+// TestHourlyFunctionIsPreloadedBeforeRequest: a function that is asked for once an hour is unloaded after each request and loaded again before
 // the next is due; if that does not come, it is unloaded again.
-func TestAwaited(t *testing.T) {
+func TestHourlyFunctionIsPreloadedBeforeRequest(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{Warm: map[string]int{"fra": 0}}))
 	now := time.Now()
@@ -221,8 +221,8 @@ func isNotHere(err error) bool {
 	return errors.As(err, &hop) && hop.Code == perigee.RefusedNotHere
 }
 
-// TestRestart: what was here is here again, from the disk, and a bundle that rotted is fetched again.
-func TestRestart(t *testing.T) {
+// TestRestartReloadsBundlesAndRefetchesCorrupt: what was here is here again, from the disk, and a bundle that rotted is fetched again.
+func TestRestartReloadsBundlesAndRefetchesCorrupt(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{})
 	rev := s.deploy(p)
@@ -281,8 +281,8 @@ func (s *single) serveFrom(peers map[perigee.NodeID]member.Peer) {
 	}
 }
 
-// TestFetchLies: what a holder sends is used only if it is what the signed revision names.
-func TestFetchLies(t *testing.T) {
+// TestFetchRejectsDataNotMatchingRevision: what a holder sends is used only if it is what the signed revision names.
+func TestFetchRejectsDataNotMatchingRevision(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{})
 	other := s.pack("a", guest("2"), perigee.Policy{})
@@ -383,9 +383,9 @@ func honest(t *testing.T, p member.PackedFunction) member.Peer {
 	return sender(t, whole(t, p), func(b []byte) []byte { return b })
 }
 
-// TestFetchResumes: a fetch that is cut goes on where it was cut, from another node, and one that sends
+// TestInterruptedFetchResumesFromAnotherNode: a fetch that is cut goes on where it was cut, from another node, and one that sends
 // wrong slices between does no harm.
-func TestFetchResumes(t *testing.T) {
+func TestInterruptedFetchResumesFromAnotherNode(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", bytes.Repeat([]byte("0123456789abcdef"), 5*digest.SliceSize/16), perigee.Policy{})
 	rev, _, _ := s.sign(p)
@@ -416,9 +416,9 @@ func TestFetchResumes(t *testing.T) {
 	s.wantStored("resumed", p)
 }
 
-// TestFailures: work that fails is repeated ever more rarely, requests for it cost nothing meanwhile,
+// TestFailedLoadsBackOff: work that fails is repeated ever more rarely, requests for it cost nothing meanwhile,
 // and what a module is refused for is not tried again soon.
-func TestFailures(t *testing.T) {
+func TestFailedLoadsBackOff(t *testing.T) {
 	s := newSingle(t)
 	bad := s.declare(s.pack("bad", []byte("not wasm"), perigee.Policy{}))
 	p := s.pack("bad", []byte("not wasm"), perigee.Policy{})
@@ -462,9 +462,9 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// TestEnsureShared: callers for one revision share the work; it goes on when one gives up, and ends
+// TestConcurrentEnsureCallsShareOneFetch: callers for one revision share the work; it goes on when one gives up, and ends
 // with the node.
-func TestEnsureShared(t *testing.T) {
+func TestConcurrentEnsureCallsShareOneFetch(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{})
 	rev, _, _ := s.sign(p)
@@ -517,8 +517,8 @@ func TestEnsureShared(t *testing.T) {
 	}
 }
 
-// TestSweepSpares: a sweep deletes nothing that is about to be needed.
-func TestSweepSpares(t *testing.T) {
+// TestSweepKeepsBundlesInUse: a sweep deletes nothing that is about to be needed.
+func TestSweepKeepsBundlesInUse(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	p, stray := s.pack("a", guest("1"), perigee.Policy{}), s.pack("b", guest("2"), perigee.Policy{})
@@ -544,8 +544,8 @@ func TestSweepSpares(t *testing.T) {
 	s.wantStored("not in use")
 }
 
-// TestPlansKept: plans are made again only when something changes that they depend on.
-func TestPlansKept(t *testing.T) {
+// TestPlansAreCachedUntilInputsChange: plans are made again only when something changes that they depend on.
+func TestPlansAreCachedUntilInputsChange(t *testing.T) {
 	s := newSingle(t)
 	s.deploy(s.pack("a", guest("1"), perigee.Policy{}))
 	var p Plans
@@ -570,8 +570,8 @@ func TestPlansKept(t *testing.T) {
 	}
 }
 
-// TestFiles: static files are served, and directories are not listed.
-func TestFiles(t *testing.T) {
+// TestStaticFilesAreServedWithoutListings: static files are served, and directories are not listed.
+func TestStaticFilesAreServedWithoutListings(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{}))
 	files := s.rep.lookup(rev.ID).transports.nextHandler
@@ -586,9 +586,9 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestUnloadedByItself: a revision whose code the runtime could not map again is brought back within the
+// TestRevisionUnloadedByRuntimeIsReloaded: a revision whose code the runtime could not map again is brought back within the
 // request that finds it so.
-func TestUnloadedByItself(t *testing.T) {
+func TestRevisionUnloadedByRuntimeIsReloaded(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("still here"), perigee.Policy{}))
 	s.step(time.Now())
@@ -605,9 +605,9 @@ func TestUnloadedByItself(t *testing.T) {
 	s.want("afterwards", rev.ID, perigee.Warm)
 }
 
-// TestManyRevisions gives a node 10,000 functions and the two revisions before each: it leaves some of these out of its
+// TestNodeStatusOmitsOldRevisionsWhenTooLarge gives a node 10,000 functions and the two revisions before each: it leaves some of these out of its
 // row, which all others still get, and says so.
-func TestManyRevisions(t *testing.T) {
+func TestNodeStatusOmitsOldRevisionsWhenTooLarge(t *testing.T) {
 	s := newSingle(t)
 	const functions = 10_000
 	now := time.Now()

@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// TestSecretKeyHandedOver asks a node for the key of a secret as other nodes would: only one that the placement of
+// TestSecretKeyIsGivenOnlyToAllowedNodes asks a node for the key of a secret as other nodes would: only one that the placement of
 // this moment allows, and that is still a member, gets it.
-func TestSecretKeyHandedOver(t *testing.T) {
+func TestSecretKeyIsGivenOnlyToAllowedNodes(t *testing.T) {
 	s := newSingle(t)
 	s.Start()
 	p := s.pack("shop", wasmtest.Answer("hi"), perigee.Policy{Residency: []string{"eu"}})
@@ -47,8 +47,8 @@ func TestSecretKeyHandedOver(t *testing.T) {
 	member.WantErr(t, "one that was removed", ask("fra-9", "fra"), "was removed from the cluster")
 }
 
-// TestSecretsLeave changes a placement: a node that is outside now keeps neither values nor keys.
-func TestSecretsLeave(t *testing.T) {
+// TestExcludedNodeDeletesSecrets changes a placement: a node that is outside now keeps neither values nor keys.
+func TestExcludedNodeDeletesSecrets(t *testing.T) {
 	s := newSingle(t)
 	function := func(name string, policy perigee.Policy) *perigee.Function {
 		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{Name: name, Placement: policy}}}
@@ -70,9 +70,9 @@ func TestSecretsLeave(t *testing.T) {
 	}
 }
 
-// TestSecretsOfManyFunctions: a node to which the secrets of many functions were handed over keeps the keys of those that
+// TestSecretKeyCleanupKeepsLiveFunctions: a node to which the secrets of many functions were handed over keeps the keys of those that
 // are there, however many there were.
-func TestSecretsOfManyFunctions(t *testing.T) {
+func TestSecretKeyCleanupKeepsLiveFunctions(t *testing.T) {
 	s := newSingle(t)
 	d := &perigee.Desired{Regions: perigee.BuiltinRegions(), Secrets: map[string]map[string]*perigee.Secret{"shop": {"DB": {Name: "DB"}}}}
 	for i := range maxKeyFilesBeforeCleanup {

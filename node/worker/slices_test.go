@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestSliceList: a node that fetches a bundle says what it has of it as it comes, and passes it on before it
+// TestPartialBundleSlicesAreAnnouncedAndServed: a node that fetches a bundle says what it has of it as it comes, and passes it on before it
 // is complete; what it says that can't be is noticed.
-func TestSliceList(t *testing.T) {
+func TestPartialBundleSlicesAreAnnouncedAndServed(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
 	wdc := newWorker(t, s.Cluster, s.Add("wdc"))
@@ -119,8 +119,8 @@ func TestSliceList(t *testing.T) {
 	}
 }
 
-// TestFetchOutside: a node does not ask for what it may not hold, whoever would send it.
-func TestFetchOutside(t *testing.T) {
+// TestNodeNeverFetchesForbiddenBundle: a node does not ask for what it may not hold, whoever would send it.
+func TestNodeNeverFetchesForbiddenBundle(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{Residency: []string{"wdc"}})
 	rev, _, _ := s.sign(p)
@@ -131,8 +131,8 @@ func TestFetchOutside(t *testing.T) {
 	s.wantStored("a bundle that must stay elsewhere")
 }
 
-// TestSends: answers under way are bounded, for one node and for all.
-func TestSends(t *testing.T) {
+// TestTransfersAreLimitedPerPeerAndInTotal: answers under way are bounded, for one node and for all.
+func TestTransfersAreLimitedPerPeerAndInTotal(t *testing.T) {
 	s := transferLimiter{byPeer: map[perigee.NodeID]int{}}
 	for i := range maxTransfersPerPeer {
 		if !s.tryAcquire("a") {

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestTraffic has a function asked for all the time for some minutes, then much more, and then not at all.
-func TestTraffic(t *testing.T) {
+// TestTrafficMeterTracksRatesAndSurges has a function asked for all the time for some minutes, then much more, and then not at all.
+func TestTrafficMeterTracksRatesAndSurges(t *testing.T) {
 	h := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "hello"}}, replicaState: perigee.Warm}
 	idle := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "idle"}}}
 	here := map[perigee.RevisionID]*localRevision{"a": h, "b": idle}
@@ -59,7 +59,7 @@ func TestTraffic(t *testing.T) {
 }
 
 // A row tells of the functions with the most traffic.
-func TestTrafficOfMany(t *testing.T) {
+func TestOnlyBusiestFunctionsAreReported(t *testing.T) {
 	all := map[string]perigee.Traffic{"busy": {Busy: 5}, "asked": {Asked: 5}, "both": {Asked: 3, Busy: 3}}
 	for i := range maxReportedFunctions {
 		all[fmt.Sprint("f", i)] = perigee.Traffic{Asked: 1}

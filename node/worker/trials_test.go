@@ -37,8 +37,8 @@ func wantState(tb testing.TB, t *Trials, id perigee.RevisionID, want perigee.Tri
 	}
 }
 
-// TestTrialEnds states what ends a trial, and how.
-func TestTrialEnds(t *testing.T) {
+// TestCanaryVerdictFollowsErrorsAndTime states what ends a trial, and how.
+func TestCanaryVerdictFollowsErrorsAndTime(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
 		good, bad int
@@ -115,8 +115,8 @@ func TestTrialEnds(t *testing.T) {
 	})
 }
 
-// TestTrialDeaths lets the process die while it tries a revision: the second death quarantines it.
-func TestTrialDeaths(t *testing.T) {
+// TestCanaryIsQuarantinedAfterTwoCrashes lets the process die while it tries a revision: the second death quarantines it.
+func TestCanaryIsQuarantinedAfterTwoCrashes(t *testing.T) {
 	dir := t.TempDir()
 	tr := trialsIn(t, dir)
 	tr.mustBegin(t, "bad")
@@ -147,8 +147,8 @@ func TestTrialDeaths(t *testing.T) {
 	wantState(t, tr, "bad", perigee.TrialNone)
 }
 
-// TestTrialFiles: files that are no such thing, and those of revisions that are gone.
-func TestTrialFiles(t *testing.T) {
+// TestInvalidAndObsoleteCanaryFilesAreRemoved: files that are no such thing, and those of revisions that are gone.
+func TestInvalidAndObsoleteCanaryFilesAreRemoved(t *testing.T) {
 	dir := t.TempDir()
 	for name, b := range map[string]string{"0123456789ab": "{", ".half": "", "ba9876543210": `{"state":3}`} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(b), 0o600); err != nil {
@@ -169,8 +169,8 @@ func TestTrialFiles(t *testing.T) {
 	wantState(t, tr, "new", perigee.TrialNone)
 }
 
-// TestTrialsRest: when another process has the directory, nothing is noted any more.
-func TestTrialsRest(t *testing.T) {
+// TestCanaryStateIsNotWrittenAfterHandover: when another process has the directory, nothing is noted any more.
+func TestCanaryStateIsNotWrittenAfterHandover(t *testing.T) {
 	dir := t.TempDir()
 	tr := trialsIn(t, dir)
 	tr.mustBegin(t, "a")

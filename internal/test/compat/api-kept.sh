@@ -22,7 +22,7 @@ for u in {,$SECOND/,$THIRD/}{uses,uses-guest}; do
 done
 for f in {,$SECOND/,$THIRD/}{cli,metrics,http,json} {$SECOND,$THIRD}/routes; do # configuration keys are checked below
 	gone=$(LC_ALL=C comm -23 <(LC_ALL=C sort "$HERE/testdata/surface/$f.txt") <(LC_ALL=C sort "$NOW/${f#*/}.txt"))
-	# A scrape shows types and labels, but omits metrics without samples. TestReleasedMetrics in package node therefore
+	# A scrape shows types and labels, but omits metrics without samples. TestReleasedMetricsAreStillRegistered in package node therefore
 	# checks the lines that have only a name against the registry.
 	if [ "${f#*/}" = metrics ]; then gone=$(grep " " <<< "$gone" || true); fi
 	if [ "${f#*/}" = cli ]; then # a flag that is only hidden is still accepted
