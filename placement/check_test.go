@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestCheck(t *testing.T) {
+func TestCheckRejectsInvalidPolicies(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		policy perigee.Policy
@@ -93,8 +93,8 @@ warm: "yy" is not a region or group of this cluster: see perigee region ls, or a
 	}
 }
 
-// TestCheckPreferCovered: several groups together may have all of another.
-func TestCheckPreferCovered(t *testing.T) {
+// TestCheckRejectsPreferCoveredByEarlierGroups: several groups together may have all of another.
+func TestCheckRejectsPreferCoveredByEarlierGroups(t *testing.T) {
 	regions := perigee.NewRegions([]perigee.RegionInfo{
 		{Code: "a", Groups: []string{"left", "all"}}, {Code: "b", Groups: []string{"right", "all"}}, {Code: "c", Groups: []string{"far", "all"}},
 	})
@@ -116,7 +116,7 @@ func TestCheckPreferCovered(t *testing.T) {
 	}
 }
 
-func TestWarnings(t *testing.T) {
+func TestWarnsAboutIneffectiveForbid(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		policy perigee.Policy
@@ -144,7 +144,7 @@ func TestWarnings(t *testing.T) {
 }
 
 // One holder may be in two groups of which neither contains the other.
-func TestCheckOverlappingGroups(t *testing.T) {
+func TestCheckCountsReplicaInOverlappingGroups(t *testing.T) {
 	regions := perigee.NewRegions([]perigee.RegionInfo{
 		{Code: "a", Groups: []string{"left"}}, {Code: "b", Groups: []string{"left", "right"}}, {Code: "c", Groups: []string{"right"}},
 	})
@@ -156,7 +156,7 @@ func TestCheckOverlappingGroups(t *testing.T) {
 	}
 }
 
-func TestCheckWithoutCatalogue(t *testing.T) {
+func TestCheckWorksWithoutRegionCatalogue(t *testing.T) {
 	for _, p := range []perigee.Policy{
 		{Residency: []string{"nowhere"}, Pin: []string{"fra"}},
 		{Warm: map[string]int{"eu": 2, "fra": 1}, Max: 2}, // fra may be in eu

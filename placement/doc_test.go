@@ -164,7 +164,7 @@ func TestExamplesOfManualAreValid(t *testing.T) {
 	}
 }
 
-func TestExampleManifests(t *testing.T) {
+func TestEveryPolicyKeyHasExampleManifest(t *testing.T) {
 	files, err := filepath.Glob("../examples/placement/*.toml")
 	if err != nil {
 		t.Fatal(err)
@@ -189,7 +189,7 @@ func TestExampleManifests(t *testing.T) {
 }
 
 // The sentences that the manual quotes are the ones users will see.
-func TestManualQuotesTheCode(t *testing.T) {
+func TestManualQuotesActualMessages(t *testing.T) {
 	doc := manual(t)
 	causes, said := map[Cause]bool{}, map[string]bool{}
 	for _, tt := range []struct {

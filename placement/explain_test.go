@@ -86,7 +86,7 @@ func TestExplainSaysWhatToChange(t *testing.T) {
 
 // Demand counts in what would be: twice the calls ask for a holder that they don't ask for now, and the
 // clients of a region that is lost call from the nearest one.
-func TestWhatIfDemand(t *testing.T) {
+func TestWhatIfAccountsForDemand(t *testing.T) {
 	v := cluster(t, "ams-1", "fra-1", "syd-1", "wdc-1")
 	hello := function(perigee.Policy{Warm: map[string]int{"fra": 1, "wdc": 1}})
 	v.Desired.Functions = map[string]*perigee.Function{"hello": hello}
@@ -111,7 +111,7 @@ func TestWhatIfDemand(t *testing.T) {
 	}
 }
 
-func TestWhatIf(t *testing.T) {
+func TestWhatIfPredictsEffectOfNodeLoss(t *testing.T) {
 	v := cluster(t, "ams-1", "fra-1", "syd-1", "wdc-1")
 	hello := function(perigee.Policy{Pin: []string{"fra", "ams"}})
 	hello.Live.Size = 1000

@@ -16,7 +16,7 @@ func holders(v *perigee.View, p perigee.Policy) string {
 	return strings.Join(out, " ")
 }
 
-func TestNearHost(t *testing.T) {
+func TestNearHostPlacesReplicasByMeasuredLatency(t *testing.T) {
 	v := cluster(t, "ams-1", "fra-1 zone=a", "fra-2 zone=b", "syd-1", "wdc-1")
 	policy := perigee.Policy{Near: "host:db.example.com:5432"}
 	for id, us := range map[perigee.NodeID]uint32{"ams-1": 7000, "fra-1": 400, "fra-2": 900, "wdc-1": 92_000} {
@@ -35,7 +35,7 @@ func TestNearHost(t *testing.T) {
 	}
 }
 
-func TestNearFunction(t *testing.T) {
+func TestNearFunctionPlacesReplicasBesideIt(t *testing.T) {
 	v := cluster(t, "ams-1", "fra-1", "fra-2", "syd-1", "syd-2", "wdc-1")
 	db := &perigee.Function{Name: "db", Live: &perigee.Revision{ID: "d1", Manifest: perigee.Manifest{Name: "db", Placement: perigee.Policy{Pin: []string{"syd"}}}}}
 	v.Desired.Functions = map[string]*perigee.Function{"db": db}
@@ -55,7 +55,7 @@ func TestNearFunction(t *testing.T) {
 	}
 }
 
-func TestSurvive(t *testing.T) {
+func TestSurviveSpreadsReplicasOverFailureDomains(t *testing.T) {
 	for _, tt := range []struct {
 		name, survive, nodes, holders, lack string
 		policy                              perigee.Policy
@@ -98,7 +98,7 @@ func TestDegradeKeepsHardRules(t *testing.T) {
 	}
 }
 
-func TestCallers(t *testing.T) {
+func TestCallerRulesRestrictWhereRequestsRun(t *testing.T) {
 	policy := perigee.Policy{Callers: []perigee.CallerRule{{From: []string{"eu"}, Run: []string{"eu"}}, {From: []string{"sao"}, Run: []string{"sao", "node:wdc-1"}}}}
 	v := cluster(t, "fra-1 warm", "sao-1 held", "syd-1", "wdc-1 warm", "ams-1")
 	for _, tt := range []struct {
@@ -134,7 +134,7 @@ func TestCallers(t *testing.T) {
 }
 
 // A large node gets more functions than a small one, and weight 1 changes nothing.
-func TestWeight(t *testing.T) {
+func TestLargerNodesGetMoreFunctions(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "fra-3", "fra-4")
 	v.Observed.Nodes["fra-1"].Memory = 12 * perigee.GiB
 	held := map[perigee.NodeID]int{}

@@ -8,7 +8,7 @@ import (
 )
 
 // What was on its way when a node reported is added to the report, and nothing is counted twice.
-func TestLedger(t *testing.T) {
+func TestLedgerCountsInFlightRequestsOnce(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	report := func(n int32) perigee.Load { return perigee.Load{InFlight: n, Slots: 4} }
 	used := func(l *Ledger) int {

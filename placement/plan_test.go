@@ -41,8 +41,8 @@ func show(v *perigee.View, p Plan) string {
 
 func planOf(v *perigee.View, p perigee.Policy) Plan { return NewPlanner(v).Plan(function(p)) }
 
-// TestPlanFullDisk: a node without room keeps what it has, gets nothing new, and the plan says why.
-func TestPlanFullDisk(t *testing.T) {
+// TestPlanGivesFullDiskNoNewBundles: a node without room keeps what it has, gets nothing new, and the plan says why.
+func TestPlanGivesFullDiskNoNewBundles(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "syd-1")
 	fn := function(perigee.Policy{Pin: []string{"fra"}})
 	fn.Live.ID = "abc"
@@ -63,7 +63,7 @@ func TestPlanFullDisk(t *testing.T) {
 	}
 }
 
-func TestPlanCounts(t *testing.T) {
+func TestPlanReplicaCountsFollowPolicy(t *testing.T) {
 	v := sixteen(t)
 	for _, tt := range []struct {
 		name   string
@@ -102,7 +102,7 @@ func TestPlanCounts(t *testing.T) {
 
 // Without any rule the two holders are in different regions: no zone is used twice while another
 // is unused, and then no region.
-func TestPlanSpreads(t *testing.T) {
+func TestPlanSpreadsReplicasOverZonesAndRegions(t *testing.T) {
 	v := sixteen(t)
 	pl := NewPlanner(v)
 	for i := range 100 {
@@ -120,7 +120,7 @@ func TestPlanSpreads(t *testing.T) {
 	}
 }
 
-func TestPlanFewNodes(t *testing.T) {
+func TestPlanUsesOnlyNodesInService(t *testing.T) {
 	for _, tt := range []struct {
 		nodes []string
 		want  string
@@ -141,7 +141,7 @@ func TestPlanFewNodes(t *testing.T) {
 	}
 }
 
-func TestPlanUnsatisfied(t *testing.T) {
+func TestPlanExplainsUnsatisfiedRules(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		nodes  []string
@@ -180,7 +180,7 @@ func TestPlanServesPinsBeforeWarm(t *testing.T) {
 }
 
 // A policy that Check passes is satisfied by a cluster with enough nodes in every region.
-func TestWhatCheckPassesCanBePlanned(t *testing.T) {
+func TestEveryValidPolicyCanBePlanned(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed(t), 0))
 	var nodes []string
 	places := []string{"eu", "na", "as", "sa"}
@@ -217,7 +217,7 @@ func TestWhatCheckPassesCanBePlanned(t *testing.T) {
 	}
 }
 
-func TestVerdicts(t *testing.T) {
+func TestVerdictsExplainEachNodesRole(t *testing.T) {
 	v := cluster(t, "ams-1", "ams-2 revoked", "fra-1 suspect", "fra-2 dead draining", "fra-3 draining", "lon-1", "mad-1", "wdc-1")
 	p := planOf(v, perigee.Policy{
 		Residency: []string{"eu"}, Pin: []string{"fra", "ams", "mad"}, Forbid: []string{"lon"},
@@ -270,7 +270,7 @@ func texts(p Plan) string {
 }
 
 // PlanFunction and Planner agree.
-func TestPlannerIsPlanFunction(t *testing.T) {
+func TestPlannerAgreesWithPlanFunction(t *testing.T) {
 	v := sixteen(t)
 	a, b := planOf(v, perigee.Policy{Pin: []string{"eu"}}), PlanFunction(function(perigee.Policy{Pin: []string{"eu"}}), v.Observed.Nodes, v.Desired.Regions)
 	if !slices.Equal(a.Holders, b.Holders) || !maps.Equal(a.Warm, b.Warm) || !slices.Equal(a.Verdicts, b.Verdicts) {
@@ -279,7 +279,7 @@ func TestPlannerIsPlanFunction(t *testing.T) {
 }
 
 // The hash is part of the protocol: nodes of two releases plan the same.
-func TestScoreNeverChanges(t *testing.T) {
+func TestRendezvousScoreIsStable(t *testing.T) {
 	for _, tt := range []struct {
 		function string
 		node     perigee.NodeID

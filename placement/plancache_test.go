@@ -12,7 +12,7 @@ import (
 )
 
 // Whatever happens to a cluster, plans that are carried on are what they would be if they were made anew.
-func TestFleetNextIsNewFleet(t *testing.T) {
+func TestIncrementalPlansMatchFreshPlans(t *testing.T) {
 	s := seed(t)
 	for i := range 300 {
 		r := rand.New(rand.NewPCG(s, uint64(i)))

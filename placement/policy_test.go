@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestAllowed(t *testing.T) {
+func TestAllowedAppliesResidencyPinAndForbid(t *testing.T) {
 	fra := perigee.NodeClaims{ID: "fra-1", Region: "fra", Labels: map[string]string{"gpu": "yes"}}
 	lab := perigee.NodeClaims{ID: "lab-1", Region: "lab"} // a region this node has not heard of
 	for _, tt := range []struct {
@@ -64,7 +64,7 @@ func TestAllowedWithoutPolicyOrCatalogue(t *testing.T) {
 	}
 }
 
-func TestLongRulesAreCut(t *testing.T) {
+func TestLongRulesAreTruncatedInMessages(t *testing.T) {
 	var many []string
 	for range 20 {
 		many = append(many, "wdc")

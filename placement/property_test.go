@@ -16,7 +16,7 @@ import (
 
 // The properties below must hold in every world. To know that the tests would notice if they did
 // not, the same tests run on variants of Route and PlanFunction that are broken on purpose, one rule
-// each, and must find every one of them out (TestBrokenVariantsAreCaught).
+// each, and must find every one of them out (TestPropertyTestCatchesBrokenVariants).
 
 type (
 	router  func(Demand, *perigee.View, func(perigee.NodeID) Fact, time.Time, float64) Decision
@@ -285,7 +285,7 @@ func check(seed uint64, n int, route router, plan planner, what string) error {
 	return nil
 }
 
-func TestPromisesHoldInRandomWorlds(t *testing.T) {
+func TestInvariantsHoldInRandomClusters(t *testing.T) {
 	if err := check(seed(t), worlds, Route, PlanFunction, ""); err != nil {
 		t.Fatal(err)
 	}
@@ -308,9 +308,9 @@ func ruleless(change func(*perigee.Policy)) func(*perigee.Policy, *perigee.Regio
 	return func(p *perigee.Policy, _ *perigee.Regions) { change(p) }
 }
 
-// TestBrokenVariantsAreCaught shows that the test above has teeth: each variant lacks one rule or
+// TestPropertyTestCatchesBrokenVariants shows that the test above has teeth: each variant lacks one rule or
 // relaxes it in the way real schedulers have, and the test must notice within the same worlds.
-func TestBrokenVariantsAreCaught(t *testing.T) {
+func TestPropertyTestCatchesBrokenVariants(t *testing.T) {
 	// relax routes with other rules in the cases that when names.
 	relax := func(when func(Demand) bool, change func(*perigee.Policy, *perigee.Regions)) router {
 		return func(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time, chance float64) Decision {
@@ -434,7 +434,7 @@ func TestDecisionsAreDeterministic(t *testing.T) {
 
 // Allowed agrees with the plain reading of the rules when it knows all regions and can read all
 // entries, and is never more generous.
-func TestAllowedAgreesWithPlainReading(t *testing.T) {
+func TestAllowedAgreesWithNaiveImplementation(t *testing.T) {
 	s := seed(t)
 	for i := range worlds {
 		w := randomWorld(rand.New(rand.NewPCG(s, uint64(i))))

@@ -96,7 +96,7 @@ func (s *scene) nearest(entry perigee.NodeID, nodes []perigee.NodeID) time.Durat
 // Regret is how much farther the chosen node is than the nearest warm one. When all is measured it
 // stays within what counts as nearly as good. When nothing is, the map stands in, and it
 // misses only where detours differ: on average by less than a tenth of the way.
-func TestRouteRegret(t *testing.T) {
+func TestRouteChoosesNearOptimalWarmNode(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed(t), 0))
 	for name, s := range scenes(r) {
 		var blind, best float64
@@ -131,7 +131,7 @@ func TestRouteRegret(t *testing.T) {
 
 // When the nearest warm nodes are full, the request goes where the answer comes soonest, or nearly so, in
 // every scene. The expectation is written a second time here, as plainly as possible.
-func TestRouteSpillInScenes(t *testing.T) {
+func TestRouteSpillsToFastestNodeWhenNearestIsFull(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed(t), 1))
 	spilled := 0
 	for name, s := range scenes(r) {
@@ -206,7 +206,7 @@ func planAll(v *perigee.View, n int) (held map[string]bool, perNode map[perigee.
 }
 
 // When one of 100 nodes leaves, about one holder in 100 must move; more than 1.5 is churn.
-func TestPlanChurn(t *testing.T) {
+func TestPlanMovesFewReplicasWhenNodeLeaves(t *testing.T) {
 	v := hundred(t)
 	before, _ := planAll(v, 700)
 	var moved, total int
@@ -239,7 +239,7 @@ func TestPlanChurn(t *testing.T) {
 }
 
 // Hashing shares functions out evenly among nodes that are alike.
-func TestPlanBalance(t *testing.T) {
+func TestPlanSpreadsFunctionsEvenly(t *testing.T) {
 	var nodes []string
 	for _, region := range []string{"ams", "fra", "nrt", "syd", "wdc"} {
 		for k := range 20 {

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestRefusal(t *testing.T) {
+func TestRefusalHasStatusCauseAndExplanation(t *testing.T) {
 	type place struct {
 		node perigee.NodeID
 		ms   float64

@@ -45,8 +45,8 @@ func rolloutOf(fn *perigee.Function, plan Plan, nodes map[perigee.NodeID]*perige
 	return NewRollouts(v).Of(fn, plan, "")
 }
 
-// TestRollout states for each picture of a cluster which nodes run the new revision; the others run the old.
-func TestRollout(t *testing.T) {
+// TestRolloutStageSelectsNodesForNewRevision states for each picture of a cluster which nodes run the new revision; the others run the old.
+func TestRolloutStageSelectsNodesForNewRevision(t *testing.T) {
 	holders := []string{"ams-1", "ams-2", "fra-1", "fra-2"}
 	for _, tt := range []struct {
 		name, nodes string
@@ -111,8 +111,8 @@ func TestRollout(t *testing.T) {
 	}
 }
 
-// TestRolloutSkipsWhatFailed: what serves instead of a revision is the last that did not fail itself.
-func TestRolloutSkipsWhatFailed(t *testing.T) {
+// TestRolloutFallbackSkipsFailedRevisions: what serves instead of a revision is the last that did not fail itself.
+func TestRolloutFallbackSkipsFailedRevisions(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:failed fra-2:held")
 	fn.Kept = []*perigee.Revision{{ID: "worse"}, fn.Kept[0]}
 	nodes["fra-2"].Trials["worse"] = perigee.TrialFailed
@@ -122,8 +122,8 @@ func TestRolloutSkipsWhatFailed(t *testing.T) {
 	}
 }
 
-// TestRolloutOfTheFirst: without a revision before, nodes out of the stage run nothing.
-func TestRolloutOfTheFirst(t *testing.T) {
+// TestFirstRolloutRunsOnlyOnCanary: without a revision before, nodes out of the stage run nothing.
+func TestFirstRolloutRunsOnlyOnCanary(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:trying fra-2:held")
 	fn.Kept = nil
 	plan := Plan{Holders: []perigee.NodeID{"fra-1", "fra-2"}}
@@ -145,8 +145,8 @@ func TestRolloutOfTheFirst(t *testing.T) {
 	}
 }
 
-// TestRolloutIgnoresOutsiders: what a node says that may not run the function counts for nothing.
-func TestRolloutIgnoresOutsiders(t *testing.T) {
+// TestRolloutIgnoresNodesOutsidePlacement: what a node says that may not run the function counts for nothing.
+func TestRolloutIgnoresNodesOutsidePlacement(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:trying fra-2:held syd-1:failed")
 	plan := Plan{Holders: []perigee.NodeID{"fra-1", "fra-2"}}
 	if r := rolloutOf(fn, plan, nodes); r.Stage != StageOne {
@@ -154,9 +154,9 @@ func TestRolloutIgnoresOutsiders(t *testing.T) {
 	}
 }
 
-// TestRolloutSpreads walks every order in which nodes may pass: the new revision always gets
+// TestRolloutCompletesInAnyOrder walks every order in which nodes may pass: the new revision always gets
 // everywhere, and never runs on more nodes than the stage allows.
-func TestRolloutSpreads(t *testing.T) {
+func TestRolloutCompletesInAnyOrder(t *testing.T) {
 	words := []string{"ams-1", "ams-2", "fra-1", "fra-2", "lon-1"}
 	plan := Plan{}
 	for _, w := range words {

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestRoute(t *testing.T) {
+func TestRouteOrdersCandidatesByRulesAndLatency(t *testing.T) {
 	three := []string{"fra-1 warm", "syd-1 warm", "wdc-1 warm"}
 	for _, tt := range []struct {
 		name   string
@@ -80,7 +80,7 @@ func TestRoute(t *testing.T) {
 
 // The nearest node gives way when waiting there takes longer than the way to another, and only then.
 // A request takes 10 ms there until somebody knows better, so each one that waits for 8 slots costs 1.25 ms, which count twice.
-func TestRouteSpillsToTheIdle(t *testing.T) {
+func TestRouteSpillsOnlyIfQueueCostsMoreThanHop(t *testing.T) {
 	const full, idle = "load=8/8", "load=0/8"
 	for _, tt := range []struct {
 		name        string
@@ -108,7 +108,7 @@ func TestRouteSpillsToTheIdle(t *testing.T) {
 }
 
 // Warm and far, or cold and near? What the start costs decides.
-func TestRouteWarmFarOrColdNear(t *testing.T) {
+func TestRouteWeighsColdStartAgainstDistance(t *testing.T) {
 	v := cluster(t, "syd-1 held", "wdc-1 warm")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "syd-1"}
 	for _, tt := range []struct {
@@ -129,7 +129,7 @@ func TestRouteWarmFarOrColdNear(t *testing.T) {
 }
 
 // A slow node counts as far, as measured there.
-func TestRouteServiceTime(t *testing.T) {
+func TestRouteAvoidsNodeWithSlowServiceTime(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "fra-2 warm", "wdc-1")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	c := Route(d, v, func(id perigee.NodeID) Fact {
@@ -145,7 +145,7 @@ func TestRouteServiceTime(t *testing.T) {
 }
 
 // With near, the way from the node to the target counts like the way to the node.
-func TestRouteNear(t *testing.T) {
+func TestRouteAddsLatencyToNearTarget(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "wdc-1 warm", "syd-1 warm")
 	for id, us := range map[perigee.NodeID]uint32{"fra-1": 1000, "wdc-1": 91_000} {
 		v.Observed.Nodes[id].Near = map[string]uint32{"db:1": us}
@@ -168,7 +168,7 @@ func TestRouteNear(t *testing.T) {
 	}
 }
 
-func TestRouteKeepsTheRequestWhereItIs(t *testing.T) {
+func TestRouteStaysLocalWhileSlotIsFree(t *testing.T) {
 	v := cluster(t, "fra-1 warm load=7/8", "fra-2 warm load=0/8")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "fra-1"}
 	for _, chance := range []float64{0, 0.5, 0.99} {
@@ -183,7 +183,7 @@ func TestRouteKeepsTheRequestWhereItIs(t *testing.T) {
 }
 
 // Nodes nearly as good as each other share the work, the better ones more of it.
-func TestRouteDraws(t *testing.T) {
+func TestRouteSharesLoadAmongSimilarNodes(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "fra-2 warm", "fra-3 warm load=40/8", "wdc-1", "syd-1 warm")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	fact := measured(map[perigee.NodeID]float64{"fra-1": 90, "fra-2": 91, "fra-3": 89, "syd-1": 200})
@@ -212,7 +212,7 @@ func TestRouteDraws(t *testing.T) {
 }
 
 // Being drawn is no merit: only a node that is less busy than a nearer one of its kind is less-loaded.
-func TestRouteReasonOfTheDraw(t *testing.T) {
+func TestRouteReportsLessLoadedOnlyIfTrue(t *testing.T) {
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	fact := measured(map[perigee.NodeID]float64{"ams-1": 85, "fra-1": 90, "fra-2": 90.2})
 	for _, tt := range []struct {
@@ -232,7 +232,7 @@ func TestRouteReasonOfTheDraw(t *testing.T) {
 	}
 }
 
-func TestRouteDrawsTheNearest(t *testing.T) {
+func TestRouteReportsNearestWhenNearestIsPicked(t *testing.T) {
 	v := cluster(t, "fra-1 warm load=6/8", "fra-2 warm load=2/8", "fra-3 warm load=8/8 draining", "wdc-1")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	fact := measured(map[perigee.NodeID]float64{"fra-1": 90, "fra-2": 91, "fra-3": 89})
@@ -243,7 +243,7 @@ func TestRouteDrawsTheNearest(t *testing.T) {
 
 // Where the load comes from: a fresh report on a response, else the View, and never less than what
 // this node has under way itself.
-func TestRouteLoad(t *testing.T) {
+func TestRoutePrefersFreshLoadReports(t *testing.T) {
 	full, idle := perigee.Load{InFlight: 8, Slots: 8}, perigee.Load{Slots: 8}
 	for _, tt := range []struct {
 		name string
@@ -279,7 +279,7 @@ func TestRouteLoad(t *testing.T) {
 	}
 }
 
-func TestRoutePenaltyAndEjection(t *testing.T) {
+func TestRouteDemotesPenalizedAndEjectedNodes(t *testing.T) {
 	v := cluster(t, "ams-1 warm", "fra-1 warm", "syd-1 held", "wdc-1")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	facts := map[perigee.NodeID]Fact{
@@ -316,7 +316,7 @@ func TestRoutePenaltyAndEjection(t *testing.T) {
 }
 
 // However many near nodes are full, the one that is not is found; and the list is bounded.
-func TestRouteAmongMany(t *testing.T) {
+func TestRouteFindsIdleNodeAmongManyFull(t *testing.T) {
 	nodes := []string{"wdc-1"}
 	for i := range 60 {
 		nodes = append(nodes, fmt.Sprintf("fra-%02d warm load=80/8", i))
@@ -336,7 +336,7 @@ func TestRouteAmongMany(t *testing.T) {
 	}
 }
 
-func TestRouteSaysWhatItKnows(t *testing.T) {
+func TestRouteReportsScoreOfEachCandidate(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "fra-2 held", "ams-1", "xyz-1 held")
 	got := Route(Demand{Function: function(perigee.Policy{}), Entry: "fra-1"}, v, measured(map[perigee.NodeID]float64{"ams-1": 8}), noon, 0)
 	const s, start = defaultServiceTime, defaultColdStartTime
@@ -379,7 +379,7 @@ func TestChoicesAgreeWithRoute(t *testing.T) {
 	}
 }
 
-func TestFarthestIsFarther(t *testing.T) {
+func TestFarthestRTTMatchesAntipodalEstimate(t *testing.T) {
 	pole, other := perigee.Point{Lat: 90}, perigee.Point{Lat: -90}
 	if d := pole.EstimateRTT(other); d > farthestRTT+500*time.Microsecond || d < farthestRTT-2*time.Millisecond {
 		t.Errorf("the other side of the earth is %v away, farthestRTT is %v", d, farthestRTT)

@@ -125,7 +125,7 @@ func (s *stage) in(region string) bool {
 var everywhere = []string{"fra", "lon", "wdc", "sjc", "syd", "tok", "sao", "sin"}
 
 // Where calls come from, a holder comes, and it goes when they end.
-func TestScalerFollowsTheCalls(t *testing.T) {
+func TestScalerAddsAndRemovesReplicasWithDemand(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.seconds(5)
 	if got := s.optional(); len(got) > 0 {
@@ -166,7 +166,7 @@ func TestScalerFollowsTheCalls(t *testing.T) {
 }
 
 // One region's calls that one holder can't take get more of them, at once, beginning with the nearest nodes.
-func TestScalerGivesRoom(t *testing.T) {
+func TestScalerAddsReplicasForConcurrency(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"fra": 100})
 	s.seconds(3)
@@ -184,7 +184,7 @@ func TestScalerGivesRoom(t *testing.T) {
 }
 
 // What hovers around a limit, and what comes and goes, moves nothing, and nothing moves fast.
-func TestScalerIsSteady(t *testing.T) {
+func TestScalerIgnoresFluctuatingDemand(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 2})
 	s.seconds(3)
@@ -222,7 +222,7 @@ func TestScalerIsSteady(t *testing.T) {
 }
 
 // However much is wanted, the moves are bounded.
-func TestScalerBoundsMoves(t *testing.T) {
+func TestScalerLimitsRateOfReplicaMoves(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	rates := map[string]float64{}
 	for _, region := range everywhere {
@@ -270,7 +270,7 @@ func TestScalerBoundsMoves(t *testing.T) {
 }
 
 // A holder is given up only when those that remain have the function.
-func TestScalerMakesBeforeItBreaks(t *testing.T) {
+func TestScalerRemovesReplicaOnlyAfterNewOneIsWarm(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 5, "fra": 5})
 	s.seconds(3)
@@ -291,7 +291,7 @@ func TestScalerMakesBeforeItBreaks(t *testing.T) {
 }
 
 // When the node that decides dies, the next one goes on from where it was; when it returns, it goes on from there.
-func TestScalerIsTakenOver(t *testing.T) {
+func TestScalerCoordinatorFailsOver(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 1, "sao": 1})
 	s.seconds(3)
@@ -333,7 +333,7 @@ func TestScalerIsTakenOver(t *testing.T) {
 }
 
 // What a dead node said ends when the one that took over says so.
-func TestScalerOverrulesTheDead(t *testing.T) {
+func TestScalerOverridesDeadCoordinator(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 1})
 	s.seconds(3)
@@ -351,7 +351,7 @@ func TestScalerOverrulesTheDead(t *testing.T) {
 }
 
 // Demand takes no place that survive needs.
-func TestOptionalHoldersLeaveRoomToSurvive(t *testing.T) {
+func TestDemandReplicasLeaveRoomForSurviveRule(t *testing.T) {
 	s := newStage(t, perigee.Policy{Max: 2, Survive: perigee.SurviveRegion}, "fra", "syd")
 	s.set("fra-1", func(p *perigee.Peer) {
 		p.Optional = map[string][]perigee.Optional{"hello": {{Node: "fra-1"}, {Node: "fra-2"}}}
@@ -363,7 +363,7 @@ func TestOptionalHoldersLeaveRoomToSurvive(t *testing.T) {
 }
 
 // Whatever nodes say about optional holders, the rules of the policy hold.
-func TestOptionalHoldersObeyThePolicy(t *testing.T) {
+func TestDemandReplicasObeyPolicy(t *testing.T) {
 	s := seed(t)
 	added := 0
 	for i := range worlds {
@@ -392,7 +392,7 @@ func TestOptionalHoldersObeyThePolicy(t *testing.T) {
 }
 
 // A node that reports nonsense can't make a decision that can't end.
-func TestScalerEnds(t *testing.T) {
+func TestScalerTerminatesOnAbsurdDemand(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	for id := range s.view.Observed.Nodes {
 		s.set(id, func(p *perigee.Peer) {

@@ -24,7 +24,7 @@ func splitOf(fn *perigee.Function, nodes map[perigee.NodeID]*perigee.Peer) *Spli
 	return NewRollouts(v).SplitOf(fn, Plan{Holders: []perigee.NodeID{"fra-1", "ams-1"}})
 }
 
-func TestSplitState(t *testing.T) {
+func TestSplitStateFollowsCanaryAndNodeVersions(t *testing.T) {
 	for _, c := range []struct {
 		nodes   string
 		tooOld  perigee.NodeID
@@ -56,7 +56,7 @@ func splitCounts(liveErrors, liveRequests, errors, requests uint64) perigee.Spli
 	}
 }
 
-func TestExcessErrors(t *testing.T) {
+func TestSplitRollsBackOnlyOnSignificantErrors(t *testing.T) {
 	for name, c := range map[string]struct {
 		fra, ams perigee.SplitReport
 		regions  []string
@@ -116,8 +116,8 @@ func TestEqualErrorRatesRarelyRollBack(t *testing.T) {
 	}
 }
 
-// TestSelectsIsStable guards the hash, on which gateways of different releases must agree.
-func TestSelectsIsStable(t *testing.T) {
+// TestSplitClientHashIsStable guards the hash, on which gateways of different releases must agree.
+func TestSplitClientHashIsStable(t *testing.T) {
 	s, got := &Split{Candidate: "3f9a1b2c4d5e", SplitSettings: perigee.SplitSettings{Percent: 50}}, ""
 	for _, client := range "abcdefghijklmnop" {
 		if s.Selects(string(client)) {

@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestTerminators: the key of a host goes where every function behind it resides, and the way leads to the
+// TestTLSTerminatesAtNearestGatewayInResidency: the key of a host goes where every function behind it resides, and the way leads to the
 // nearest gateway there.
-func TestTerminators(t *testing.T) {
+func TestTLSTerminatesAtNearestGatewayInResidency(t *testing.T) {
 	fn := func(name, path string, residency ...string) *perigee.Function {
 		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{
 			Name: name, Placement: perigee.Policy{Residency: residency}, Routes: []perigee.Route{{Host: "shop.example.com", Path: path}},
