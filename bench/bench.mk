@@ -107,7 +107,7 @@ bench-shared: bin/perigee node24 ## a PostgreSQL query over TLS with and without
 .PHONY: bench-components
 bench-components: bin/perigee bin/wasmtime ## components compared with wasmtime serve (needs wrk, npm and make toolchains)
 	cd bench && go build -o ../bin/components ./components && PATH=$$PATH:$(CURDIR)/bin/python/bin ../bin/components $(BENCH)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestOutsideComponents|TestComponentFigures)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestThirdPartyComponentsRunCorrectly|TestComponentCostFigures)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
 
 .PHONY: bench-source
 bench-source: bin/perigee ## startup, reload and deploy times of JavaScript and Python (needs uv or pip)
@@ -122,7 +122,7 @@ bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, 
 	$(call benchmark,lab) -only rtt,kill
 	$(call benchmark,cluster) -hop
 	$(call benchmark,sim/overload)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestOverload$$' -v ./runtime | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestOverloadGoodputFigures$$' -v ./runtime | $(FIGURES)
 
 .PHONY: bench-mesh
 bench-mesh: bin/perigee ## peer links over TCP compared with UDP (Linux, root)

@@ -18,7 +18,7 @@ import (
 // noChild is an admission child that can't run.
 var noChild = []string{"/nonexistent/perigee", "admit"}
 
-func TestCheck(t *testing.T) {
+func TestCheckReportsABIMemoryAndImports(t *testing.T) {
 	rep, err := runtime.Check(hello(t))
 	if err != nil {
 		t.Fatal(err)
@@ -28,9 +28,9 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestRefusals checks that what can't run is refused with what was found and what is supported,
+// TestUnsupportedModulesAreRefusedBeforeCompiling checks that what can't run is refused with what was found and what is supported,
 // before a child is started.
-func TestRefusals(t *testing.T) {
+func TestUnsupportedModulesAreRefusedBeforeCompiling(t *testing.T) {
 	module := func(build func(m *Module)) []byte {
 		var m Module
 		m.Memory(1, 0)
@@ -99,8 +99,8 @@ func importing2(module, name string) []byte {
 	return m.Bytes()
 }
 
-// TestMemoryLimit checks that a module which starts with more memory than its limit is refused.
-func TestMemoryLimit(t *testing.T) {
+// TestInitialMemoryAboveLimitIsRefused checks that a module which starts with more memory than its limit is refused.
+func TestInitialMemoryAboveLimitIsRefused(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
 	m.Memory(64, 0)
@@ -114,9 +114,9 @@ func TestMemoryLimit(t *testing.T) {
 	}
 }
 
-// TestReceipts checks that compiled code is used again, after a restart too, without a child, as long
+// TestCompiledCodeIsReusedOnlyIfUnchanged checks that compiled code is used again, after a restart too, without a child, as long
 // as it is unchanged; and is made again when it is not.
-func TestReceipts(t *testing.T) {
+func TestCompiledCodeIsReusedOnlyIfUnchanged(t *testing.T) {
 	dir := t.TempDir()
 	wasm := Answer("fine")
 	works := func(r *runtime.Runtime) {
@@ -206,8 +206,8 @@ func files(t *testing.T, dir string) (out []string) {
 	return out
 }
 
-// TestChildDies checks what is said of a child that fails in some way, and that nothing is kept.
-func TestChildDies(t *testing.T) {
+// TestCompilerProcessFailuresAreExplained checks what is said of a child that fails in some way, and that nothing is kept.
+func TestCompilerProcessFailuresAreExplained(t *testing.T) {
 	wasm := Answer("fine")
 	for name, tc := range map[string]struct {
 		argv    []string
@@ -235,17 +235,17 @@ func TestChildDies(t *testing.T) {
 	}
 }
 
-// TestAdmitMain covers the child's own errors.
-func TestAdmitMain(t *testing.T) {
+// TestAdmitMainPrintsUsageWithoutArguments covers the child's own errors.
+func TestAdmitMainPrintsUsageWithoutArguments(t *testing.T) {
 	var out, problems bytes.Buffer
 	if code := runtime.AdmitMain(strings.NewReader(""), &out, &problems, nil); code != 2 || !strings.Contains(problems.String(), "usage") {
 		t.Errorf("without a directory: %d %s", code, &problems)
 	}
 }
 
-// TestSharedDirectory opens a directory several times: a module is compiled once, and a later
+// TestSharedCacheDirectoryCompilesOnce opens a directory several times: a module is compiled once, and a later
 // opener does not clean up under the others.
-func TestSharedDirectory(t *testing.T) {
+func TestSharedCacheDirectoryCompilesOnce(t *testing.T) {
 	dir, children := t.TempDir(), filepath.Join(t.TempDir(), "children")
 	admit := []string{"/bin/sh", "-c", "echo one >> " + children + "; exec " + os.Args[0] + " admit $0"}
 	wasm := Answer("fine")
@@ -275,9 +275,9 @@ func TestSharedDirectory(t *testing.T) {
 	}
 }
 
-// TestOpenTogether checks that Runtimes that open a directory at one moment do not take what the others
+// TestConcurrentOpensOfCacheDirectorySucceed checks that Runtimes that open a directory at one moment do not take what the others
 // make there for what dead processes left.
-func TestOpenTogether(t *testing.T) {
+func TestConcurrentOpensOfCacheDirectorySucceed(t *testing.T) {
 	for range 20 {
 		dir := t.TempDir()
 		var wg sync.WaitGroup
@@ -297,8 +297,8 @@ func TestOpenTogether(t *testing.T) {
 	}
 }
 
-// TestStaleFiles checks that the first to open a directory removes what dead processes left.
-func TestStaleFiles(t *testing.T) {
+// TestFirstOpenRemovesStaleFiles checks that the first to open a directory removes what dead processes left.
+func TestFirstOpenRemovesStaleFiles(t *testing.T) {
 	dir := t.TempDir()
 	stale := []string{filepath.Join(dir, "admit-1"), filepath.Join(dir, "code", "wazero-0-x-y")}
 	for _, d := range stale {

@@ -20,9 +20,9 @@ type left struct {
 
 func (l left) Rest(u runtime.Usage, _ error) { l.rest <- u }
 
-// TestWorkAfterTheResponse checks that a guest may go on when its response is complete, or its client has left, and for
+// TestGuestMayWorkAfterResponseUntilTimeout checks that a guest may go on when its response is complete, or its client has left, and for
 // how long.
-func TestWorkAfterTheResponse(t *testing.T) {
+func TestGuestMayWorkAfterResponseUntilTimeout(t *testing.T) {
 	lines := make(chan string, 10)
 	r := open(t, runtime.Config{Lines: func(l runtime.Line) { lines <- l.Text }})
 	caller := build(t, filepath.Join("testdata", "caller"))

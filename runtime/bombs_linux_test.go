@@ -164,10 +164,10 @@ func statusBytes(key string) (n int64) {
 	return n << 10
 }
 
-// TestBombs gives bombs of all kinds to a process of its own: it must live, decide each,
+// TestResourceBombsDoNotHarmProcess gives bombs of all kinds to a process of its own: it must live, decide each,
 // and go on answering. With PERIGEE_BOMBS=1 (make bombs) these are all sizes, and all valid guests there are,
 // which must be accepted; without, the smallest of each kind.
-func TestBombs(t *testing.T) {
+func TestResourceBombsDoNotHarmProcess(t *testing.T) {
 	need.Long(t)
 	if runtime.Instrumented > 1 {
 		t.Skip("the child's limits are ten times as high under the race detector, and no goroutine of ours is in it")

@@ -46,9 +46,9 @@ func fieldAccesses(rng *rand.Rand, grow int) (code []byte) {
 	return code
 }
 
-// TestMergedBoundsChecks runs programs whose pointers are near the end of memory, before and after rewriting. They
+// TestMergedBoundsChecksPreserveTraps runs programs whose pointers are near the end of memory, before and after rewriting. They
 // must have the same results and the same traps.
-func TestMergedBoundsChecks(t *testing.T) {
+func TestMergedBoundsChecksPreserveTraps(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	r := metering(t)
 	merged, trapped, returned := 0, 0, 0

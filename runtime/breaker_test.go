@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestBreaker lives through processes that die while they load a module.
-func TestBreaker(t *testing.T) {
+// TestModuleThatCrashesLoadsIsQuarantined lives through processes that die while they load a module.
+func TestModuleThatCrashesLoadsIsQuarantined(t *testing.T) {
 	dir := t.TempDir()
 	bad, good := perigee.Digest{1}, perigee.Digest{2}
 	start := func() *crashLoopBreaker {
@@ -62,8 +62,8 @@ func TestBreaker(t *testing.T) {
 	}
 }
 
-// TestBreakerSurvivesItsFiles checks that damaged files do not stop a start.
-func TestBreakerSurvivesItsFiles(t *testing.T) {
+// TestCrashLoopBreakerToleratesCorruptFiles checks that damaged files do not stop a start.
+func TestCrashLoopBreakerToleratesCorruptFiles(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{compileRecordFileName(perigee.Digest{1}): "{", ".tmp-1": "half", "other": ""} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {

@@ -21,9 +21,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime/snapshot"
 )
 
-// TestBuilt checks that what `perigee build` makes of a program is an ordinary component: it answers as a function, and
+// TestBuiltProgramIsPortableComponent checks that what `perigee build` makes of a program is an ordinary component: it answers as a function, and
 // under wasmtime where that is found.
-func TestBuilt(t *testing.T) {
+func TestBuiltProgramIsPortableComponent(t *testing.T) {
 	need.Long(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	js, err := engine.PortableJavaScript()

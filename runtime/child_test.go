@@ -51,8 +51,8 @@ func hogMain(what string) int {
 	return 0
 }
 
-// TestChildLimits checks that the child can't take more than it is given, even when nobody watches.
-func TestChildLimits(t *testing.T) {
+// TestCompilerProcessHasResourceLimits checks that the child can't take more than it is given, even when nobody watches.
+func TestCompilerProcessHasResourceLimits(t *testing.T) {
 	run := func(what string) (string, *exec.ExitError) {
 		cmd := exec.Command(os.Args[0], "hog", what)
 		cmd.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0")
@@ -75,8 +75,8 @@ func TestChildLimits(t *testing.T) {
 	}
 }
 
-// TestWatchMemory checks the watch from outside.
-func TestWatchMemory(t *testing.T) {
+// TestWatchMemoryReportsProcessOverLimit checks the watch from outside.
+func TestWatchMemoryReportsProcessOverLimit(t *testing.T) {
 	over := make(chan struct{})
 	stop := perigeeruntime.WatchMemory(os.Getpid(), 1<<20, func() { close(over) })
 	select {

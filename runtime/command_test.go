@@ -34,8 +34,8 @@ func command(t testing.TB) []byte {
 	return wasm
 }
 
-// TestCommand lets an ordinary CGI program answer, one request after the other in the same instance.
-func TestCommand(t *testing.T) {
+// TestCGIProgramServesRepeatedRequests lets an ordinary CGI program answer, one request after the other in the same instance.
+func TestCGIProgramServesRepeatedRequests(t *testing.T) {
 	if runtime.Instrumented > 1 {
 		t.Skip("compiling takes half a minute under the race detector")
 	}
@@ -60,9 +60,9 @@ func TestCommand(t *testing.T) {
 	}
 }
 
-// TestCommandExits checks that a program which ends by proc_exit, with calls open, leaves its instance
+// TestInstanceIsReusableAfterProcExit checks that a program which ends by proc_exit, with calls open, leaves its instance
 // as good as new: also the count of its calls' depth.
-func TestCommandExits(t *testing.T) {
+func TestInstanceIsReusableAfterProcExit(t *testing.T) {
 	var m Module
 	write := m.Import("wasi_snapshot_preview1", "fd_write", "iiii:i")
 	exit := m.Import("wasi_snapshot_preview1", "proc_exit", "i:")
@@ -98,9 +98,9 @@ func TestCommandExits(t *testing.T) {
 	}
 }
 
-// TestDrawingPackagesAreTold checks the warning about packages that take random bytes when a guest starts, which does
+// TestWarnsAboutPackagesSeededAtStartup checks the warning about packages that take random bytes when a guest starts, which does
 // not hold for programs that every request starts.
-func TestDrawingPackagesAreTold(t *testing.T) {
+func TestWarnsAboutPackagesSeededAtStartup(t *testing.T) {
 	for _, name := range []string{"github.com/rs/xid", "github.com/oklog/ulid/v2", "github.com/rs/xids"} {
 		var handles, command Module
 		for _, m := range []*Module{&handles, &command} {

@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestComponent checks that a component answers, that it continues from an image, and that a second program of its
+// TestComponentsShareCompiledCode checks that a component answers, that it continues from an image, and that a second program of its
 // toolchain, which differs in its data, is not compiled again.
-func TestComponent(t *testing.T) {
+func TestComponentsShareCompiledCode(t *testing.T) {
 	dir := t.TempDir()
 	r := open(t, runtime.Config{Dir: dir})
 	for i, text := range []string{"good day", "good one", "good day"} {
@@ -73,9 +73,9 @@ func TestComponent(t *testing.T) {
 	}
 }
 
-// TestOutsideComponents runs components that others have built, in C, Rust and JavaScript: each must answer as it does
+// TestThirdPartyComponentsRunCorrectly runs components that others have built, in C, Rust and JavaScript: each must answer as it does
 // elsewhere, each time as if it had not been asked before.
-func TestOutsideComponents(t *testing.T) {
+func TestThirdPartyComponentsRunCorrectly(t *testing.T) {
 	dir := filepath.Join(conformance(t), "components")
 	expected, err := os.ReadFile(filepath.Join(dir, "expected.tsv"))
 	if err != nil {

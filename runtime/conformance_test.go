@@ -21,8 +21,8 @@ func conformance(t testing.TB) string {
 	return dir
 }
 
-// TestOutsideHandlers runs the other http-wasm guests: each must do what its name says.
-func TestOutsideHandlers(t *testing.T) {
+// TestThirdPartyHTTPWasmGuestsRunCorrectly runs the other http-wasm guests: each must do what its name says.
+func TestThirdPartyHTTPWasmGuestsRunCorrectly(t *testing.T) {
 	dir := filepath.Join(conformance(t), "http-wasm")
 	guests, err := filepath.Glob(filepath.Join(dir, "*", "*.wasm"))
 	if err != nil || len(guests) < 20 {

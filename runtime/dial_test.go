@@ -44,8 +44,8 @@ func echoes(t *testing.T) (addr string, ended func()) {
 	}
 }
 
-// TestDial covers guest.Dial: goroutines go on while others wait, and no connection outlives its request.
-func TestDial(t *testing.T) {
+// TestGuestDialsTCPWithinRequest covers guest.Dial: goroutines go on while others wait, and no connection outlives its request.
+func TestGuestDialsTCPWithinRequest(t *testing.T) {
 	addr, ended := echoes(t)
 	var asked atomic.Value
 	r := loadDialer(t, build(t, filepath.Join("testdata", "caller")), func(ctx context.Context, address string) (net.Conn, error) {
@@ -75,9 +75,9 @@ func TestDial(t *testing.T) {
 	}
 }
 
-// TestConnectionsEnd: in an instance that requests share, one can't use what the one before has opened, and its own
+// TestSharedInstanceCannotReuseOldConnection: in an instance that requests share, one can't use what the one before has opened, and its own
 // connection has nothing of that.
-func TestConnectionsEnd(t *testing.T) {
+func TestSharedInstanceCannotReuseOldConnection(t *testing.T) {
 	addr, ended := echoes(t)
 	r := open(t, runtime.Config{})
 	err := r.Load(t.Context(), "c", runtime.Spec{
@@ -98,8 +98,8 @@ func TestConnectionsEnd(t *testing.T) {
 	ended()
 }
 
-// TestDialComponent: the TcpStream of a component in Rust gets to where its name is listed.
-func TestDialComponent(t *testing.T) {
+// TestRustComponentDialsListedHost: the TcpStream of a component in Rust gets to where its name is listed.
+func TestRustComponentDialsListedHost(t *testing.T) {
 	need.Toolchain(t, "rust")
 	need.Long(t)
 	target := t.TempDir()

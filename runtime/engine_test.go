@@ -43,9 +43,9 @@ func engineMain(args []string) int {
 	return 0
 }
 
-// TestHostileModules hands the engine those malformed and invalid modules that the structural checker
+// TestEngineRejectsIllTypedModules hands the engine those malformed and invalid modules that the structural checker
 // accepts, since they break typing rules only: the engine must refuse each, and live.
-func TestHostileModules(t *testing.T) {
+func TestEngineRejectsIllTypedModules(t *testing.T) {
 	dir := filepath.Join(conformance(t), "hostile")
 	out, err := exec.Command(os.Args[0], "engine", dir).CombinedOutput()
 	if err != nil {

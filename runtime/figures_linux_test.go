@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestComponentFigures prints what an isolated request of each example costs in the engine, and how much memory the
+// TestComponentCostFigures prints what an isolated request of each example costs in the engine, and how much memory the
 // compiler took for the largest. `make bench-components` has built them.
-func TestComponentFigures(t *testing.T) {
+func TestComponentCostFigures(t *testing.T) {
 	need.Benchmark(t)
 	r := open(t, runtime.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 	for _, tt := range []struct{ name, file string }{

@@ -18,9 +18,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-func TestHello(t *testing.T) {
+func TestHelloExampleResponds(t *testing.T) {
 	if runtime.Instrumented > 1 {
-		t.Skip("compiling takes half a minute under the race detector; TestGuestPackage covers more")
+		t.Skip("compiling takes half a minute under the race detector; TestGuestPackageServesGoHandler covers more")
 	}
 	r := open(t, runtime.Config{})
 	start := time.Now()
@@ -50,8 +50,8 @@ func TestHello(t *testing.T) {
 	}
 }
 
-// TestGuestPackage covers what the package guest promises to a Go handler.
-func TestGuestPackage(t *testing.T) {
+// TestGuestPackageServesGoHandler covers what the package guest promises to a Go handler.
+func TestGuestPackageServesGoHandler(t *testing.T) {
 	var logged bytes.Buffer
 	r := open(t, runtime.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))})
 	err := r.Load(t.Context(), "g", runtime.Spec{
@@ -189,9 +189,9 @@ func TestGuestPackage(t *testing.T) {
 	t.Run("still well", func(t *testing.T) { ok(t, "/count") })
 }
 
-// TestStreaming runs over a real server: pieces arrive when they are flushed, and the guest reads the
+// TestGuestStreamsInBothDirections runs over a real server: pieces arrive when they are flushed, and the guest reads the
 // request while it answers.
-func TestStreaming(t *testing.T) {
+func TestGuestStreamsInBothDirections(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "g", testguest(t), perigee.Limits{})
 	errs := make(chan error, 1)
@@ -230,8 +230,8 @@ func TestStreaming(t *testing.T) {
 	}
 }
 
-// TestSlowClient checks that a client that sends no body does not hold a request beyond its timeout.
-func TestSlowClient(t *testing.T) {
+// TestStalledUploadEndsAtGuestTimeout checks that a client that sends no body does not hold a request beyond its timeout.
+func TestStalledUploadEndsAtGuestTimeout(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "g", testguest(t), perigee.Limits{Timeout: perigee.Duration(300 * time.Millisecond)})
 	errs := make(chan error, 1)

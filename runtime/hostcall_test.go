@@ -20,9 +20,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestHostServices checks the host services from inside the engine: the snapshot, and the limits that a reference
+// TestHostServicesEnforceLimitsInEngine checks the host services from inside the engine: the snapshot, and the limits that a reference
 // runtime does not have. The differential suite checks their results.
-func TestHostServices(t *testing.T) {
+func TestHostServicesEnforceLimitsInEngine(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `
 		import { createHash, generateKeyPairSync, scryptSync, sign, timingSafeEqual, verify } from 'node:crypto';
@@ -91,9 +91,9 @@ func TestHostServicesAreMetered(t *testing.T) {
 	}
 }
 
-// TestConnectionAtStartup checks that a program which waits for DNS and a connection while it starts continues in each
+// TestStartupConnectionIsOpenedPerRequest checks that a program which waits for DNS and a connection while it starts continues in each
 // request, with a connection of its own.
-func TestConnectionAtStartup(t *testing.T) {
+func TestStartupConnectionIsOpenedPerRequest(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

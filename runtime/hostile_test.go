@@ -152,9 +152,9 @@ func requestInStart() *Module {
 	return &m
 }
 
-// TestHostileGuests checks that each guest ends with a typed error in time, that nothing is sent before
+// TestHostileGuestsFailWithoutHarmingNeighbours checks that each guest ends with a typed error in time, that nothing is sent before
 // it is known to be good, and that a neighbour answers throughout.
-func TestHostileGuests(t *testing.T) {
+func TestHostileGuestsFailWithoutHarmingNeighbours(t *testing.T) {
 	r := open(t, runtime.Config{MaxResponse: 8 * perigee.MiB, MaxBuffer: perigee.MiB, Logger: slog.New(slog.DiscardHandler)})
 	load(t, r, "neighbour", Answer("fine"), perigee.Limits{})
 	for name, tc := range hostile() {
@@ -191,8 +191,8 @@ func TestHostileGuests(t *testing.T) {
 	}
 }
 
-// TestThreeGigabytes is the same over a real server: the answer is cut, the connection is not kept.
-func TestThreeGigabytes(t *testing.T) {
+// TestOversizedResponseIsAborted is the same over a real server: the answer is cut, the connection is not kept.
+func TestOversizedResponseIsAborted(t *testing.T) {
 	r := open(t, runtime.Config{MaxResponse: 64 * perigee.MiB})
 	load(t, r, "big", calling("http_handler", "write_body", "iii:", true, 1, 0, 65536).Bytes(), perigee.Limits{})
 	errs := make(chan error, 1)

@@ -38,9 +38,9 @@ func (h held) Read([]byte) (int, error) {
 	return 0, errors.New("the test let go")
 }
 
-// TestConcurrency checks that a function has no more requests at once than it may, that the next is
+// TestConcurrencyLimitRefusesExtraRequests checks that a function has no more requests at once than it may, that the next is
 // refused before it starts, and that Stats shows them.
-func TestConcurrency(t *testing.T) {
+func TestConcurrencyLimitRefusesExtraRequests(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "f", waiting().Bytes(), perigee.Limits{Concurrency: 2})
 	var wg sync.WaitGroup
@@ -68,9 +68,9 @@ func TestConcurrency(t *testing.T) {
 	}
 }
 
-// TestMemoryBudget checks that requests together stay within the node's budget: what does not fit is
+// TestRequestsShareNodeMemoryBudget checks that requests together stay within the node's budget: what does not fit is
 // refused before it starts, and growth beyond it is denied.
-func TestMemoryBudget(t *testing.T) {
+func TestRequestsShareNodeMemoryBudget(t *testing.T) {
 	r := open(t, runtime.Config{MemoryBudget: 4 * perigee.MiB})
 	var m Module
 	read := m.Import("http_handler", "read_body", "iii:I")
@@ -99,8 +99,8 @@ func TestMemoryBudget(t *testing.T) {
 	}
 }
 
-// TestCancel checks that a request ends with its caller, and says so.
-func TestCancel(t *testing.T) {
+// TestCancelledContextStopsGuest checks that a request ends with its caller, and says so.
+func TestCancelledContextStopsGuest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
 	m.Memory(1, 0)
@@ -130,9 +130,9 @@ func (u unwilling) Header() http.Header       { return u.header }
 func (u unwilling) WriteHeader(int)           {}
 func (u unwilling) Write([]byte) (int, error) { return 0, errors.New("the client has gone") }
 
-// TestClientsThatLeave checks that a client that leaves before its guest starts, or once it has returned, costs
+// TestClientDisconnectKeepsInstanceReusable checks that a client that leaves before its guest starts, or once it has returned, costs
 // no instance: making one takes much longer than a request.
-func TestClientsThatLeave(t *testing.T) {
+func TestClientDisconnectKeepsInstanceReusable(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "f", build(t, "../examples/hello"), perigee.Limits{})
 	gone := errors.New("the client has gone")
@@ -159,8 +159,8 @@ func TestClientsThatLeave(t *testing.T) {
 	}
 }
 
-// TestManyAtOnce runs well-behaved and hostile guests side by side.
-func TestManyAtOnce(t *testing.T) {
+// TestGoodAndHostileGuestsRunConcurrently runs well-behaved and hostile guests side by side.
+func TestGoodAndHostileGuestsRunConcurrently(t *testing.T) {
 	r := open(t, runtime.Config{Slots: 64})
 	load(t, r, "good", Answer("fine"), perigee.Limits{})
 	var loop Module
@@ -186,8 +186,8 @@ func TestManyAtOnce(t *testing.T) {
 	wg.Wait()
 }
 
-// TestNext covers a guest that lets another handler answer.
-func TestNext(t *testing.T) {
+// TestGuestDelegatesToNextHandler covers a guest that lets another handler answer.
+func TestGuestDelegatesToNextHandler(t *testing.T) {
 	var m Module
 	m.Memory(1, 0)
 	handler(&m, Const64(1))
@@ -217,8 +217,8 @@ func TestNext(t *testing.T) {
 	_, _ = r.Invoke(t.Context(), "f", w, get("/"), http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 }
 
-// TestCloseWaits checks that Close refuses new requests and waits for those that run.
-func TestCloseWaits(t *testing.T) {
+// TestCloseWaitsForRunningRequests checks that Close refuses new requests and waits for those that run.
+func TestCloseWaitsForRunningRequests(t *testing.T) {
 	r, err := runtime.New(runtime.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -120,10 +120,10 @@ func (b *scribblerBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// TestIsolation checks that no request sees what another left in memory, globals and files, also after traps,
+// TestRequestsSeeNoStateOfEarlierRequests checks that no request sees what another left in memory, globals and files, also after traps,
 // deadlines, growth and while memory is short (where there is swap space), with requests at once. What is right is what new instances answer; and the test
 // must see it when instances are used again without a reset.
-func TestIsolation(t *testing.T) {
+func TestRequestsSeeNoStateOfEarlierRequests(t *testing.T) {
 	wasm := scribbler().Bytes()
 	answers := func(isolation string, reuse bool, n int) map[string]int {
 		r := open(t, runtime.Config{Logger: slog.New(slog.DiscardHandler), DisableReuse: !reuse})
@@ -173,8 +173,8 @@ func TestIsolation(t *testing.T) {
 	}
 }
 
-// TestIsolationOfGo checks the same with a Go program's own state, and that randomness is fresh.
-func TestIsolationOfGo(t *testing.T) {
+// TestGoGuestStateIsResetBetweenRequests checks the same with a Go program's own state, and that randomness is fresh.
+func TestGoGuestStateIsResetBetweenRequests(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "g", testguest(t), perigee.Limits{})
 	seen := map[string]bool{}
@@ -209,8 +209,8 @@ func TestIsolationOfGo(t *testing.T) {
 	}
 }
 
-// TestPoolGivesWay checks that idle instances do not keep memory from other functions.
-func TestPoolGivesWay(t *testing.T) {
+// TestIdleInstancesYieldMemoryToOtherFunctions checks that idle instances do not keep memory from other functions.
+func TestIdleInstancesYieldMemoryToOtherFunctions(t *testing.T) {
 	r := open(t, runtime.Config{MemoryBudget: 19 * 64 * perigee.KiB})
 	for _, id := range []perigee.RevisionID{"a", "b", "a", "b"} {
 		load(t, r, id, scribbler().Bytes(), perigee.Limits{})
@@ -220,8 +220,8 @@ func TestPoolGivesWay(t *testing.T) {
 	}
 }
 
-// TestFresh checks that a revision may ask for a start of its own in each request.
-func TestFresh(t *testing.T) {
+// TestFreshIsolationStartsNewInstancePerRequest checks that a revision may ask for a start of its own in each request.
+func TestFreshIsolationStartsNewInstancePerRequest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	err := r.Load(t.Context(), "f", runtime.Spec{Function: "f", Wasm: scribbler().Bytes(), Isolation: "fresh"})
 	if err != nil {

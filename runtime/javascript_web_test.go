@@ -70,8 +70,8 @@ func (*webOrigin) RoundTrip(r *http.Request) (*http.Response, error) {
 	return (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(r)
 }
 
-// TestJavaScriptHTTP covers the host's side of requests and responses. internal/test/apps compares the APIs in detail.
-func TestJavaScriptHTTP(t *testing.T) {
+// TestJavaScriptHandlesRequestsAndFetches covers the host's side of requests and responses. internal/test/apps compares the APIs in detail.
+func TestJavaScriptHandlesRequestsAndFetches(t *testing.T) {
 	origin := newWebOrigin(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	script, err := os.ReadFile("testdata/web.js")
@@ -174,7 +174,7 @@ func TestJavaScriptHTTP(t *testing.T) {
 	})
 }
 
-func TestJavaScriptRandomAtStartup(t *testing.T) {
+func TestWarnsAboutJavaScriptRandomnessAtStartup(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	const connect = `import net from 'node:net'; const connected = new Promise((resolve) => net.connect(7, 'db.test').on('error', resolve));`
 	const lazy = `let id; export default () => new Response(id ??= crypto.randomUUID())`
@@ -206,8 +206,8 @@ func TestJavaScriptRandomAtStartup(t *testing.T) {
 	}
 }
 
-// TestJavaScriptRewrites runs the features that depend on the bundler rewriting the program.
-func TestJavaScriptRewrites(t *testing.T) {
+// TestJavaScriptBundlerRewritesWorkAtRuntime runs the features that depend on the bundler rewriting the program.
+func TestJavaScriptBundlerRewritesWorkAtRuntime(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `
 		import { AsyncLocalStorage } from 'node:async_hooks';

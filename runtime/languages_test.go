@@ -22,8 +22,8 @@ type asked struct {
 	want               string
 }
 
-// TestLanguages builds the examples in other languages than Go as their manifests say, and asks each.
-func TestLanguages(t *testing.T) {
+// TestExamplesInOtherLanguagesBuildAndRespond builds the examples in other languages than Go as their manifests say, and asks each.
+func TestExamplesInOtherLanguagesBuildAndRespond(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and compiles the engines of two languages")
 	}

@@ -48,10 +48,10 @@ type aloneWriter struct {
 func (aloneWriter) Alone() bool { return true }
 func (w aloneWriter) Accept()   { w.accepted <- struct{}{} }
 
-// TestProcessorLimit checks that a node with as many guests that compute as it may have refuses more of the
+// TestCPULimitShedsOnlyComputingGuests checks that a node with as many guests that compute as it may have refuses more of the
 // same before they start, and says that it is full; that a neighbour runs all the same; and that guests which
 // wait for something do not count.
-func TestProcessorLimit(t *testing.T) {
+func TestCPULimitShedsOnlyComputingGuests(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	r := open(t, runtime.Config{Metrics: runtime.NewMetrics(reg)})
 	load(t, r, "greedy", computing(), perigee.Limits{})

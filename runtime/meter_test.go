@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestCollectorIsNotHeldUp checks that a spinning guest lets the garbage collector stop the world.
-func TestCollectorIsNotHeldUp(t *testing.T) {
+// TestSpinningGuestDoesNotBlockGC checks that a spinning guest lets the garbage collector stop the world.
+func TestSpinningGuestDoesNotBlockGC(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
 	m.Memory(1, 0)
@@ -45,8 +45,8 @@ func TestCollectorIsNotHeldUp(t *testing.T) {
 	wg.Wait()
 }
 
-// TestFuelIsReported checks that the same work costs the same, however the instance was made.
-func TestFuelIsReported(t *testing.T) {
+// TestSameWorkCostsSameFuel checks that the same work costs the same, however the instance was made.
+func TestSameWorkCostsSameFuel(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
 	m.Memory(1, 0)

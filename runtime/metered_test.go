@@ -41,8 +41,8 @@ func writer(parts int) []byte {
 	return m.Bytes()
 }
 
-// TestMetered checks that the fuel of a response that is complete when its head leaves is the last word.
-func TestMetered(t *testing.T) {
+// TestFuelIsFinalAtHeadersOfCompleteResponse checks that the fuel of a response that is complete when its head leaves is the last word.
+func TestFuelIsFinalAtHeadersOfCompleteResponse(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "small", Answer("hello"), perigee.Limits{})
 	load(t, r, "large", writer(3), perigee.Limits{})
@@ -68,8 +68,8 @@ func TestMetered(t *testing.T) {
 	}
 }
 
-// TestMeterAfterAPanic checks that what was used is known when the next handler panicked.
-func TestMeterAfterAPanic(t *testing.T) {
+// TestUsageIsKnownAfterNextHandlerPanics checks that what was used is known when the next handler panicked.
+func TestUsageIsKnownAfterNextHandlerPanics(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
 	m.Memory(1, 1)
@@ -89,8 +89,8 @@ func TestMeterAfterAPanic(t *testing.T) {
 	}
 }
 
-// TestWhichLimit checks the limits that errors name besides their kind.
-func TestWhichLimit(t *testing.T) {
+// TestGuestErrorNamesExceededLimit checks the limits that errors name besides their kind.
+func TestGuestErrorNamesExceededLimit(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var deep Module
 	deep.Memory(1, 1)
@@ -123,8 +123,8 @@ func TestWhichLimit(t *testing.T) {
 	}
 }
 
-// TestLines checks that lines have the function, the revision and the request's id.
-func TestLines(t *testing.T) {
+// TestLogLinesCarryFunctionRevisionAndRequestID checks that lines have the function, the revision and the request's id.
+func TestLogLinesCarryFunctionRevisionAndRequestID(t *testing.T) {
 	var got []string
 	r := open(t, runtime.Config{Lines: func(l runtime.Line) {
 		got = append(got, fmt.Sprintf("%s %s %s %s %s", l.Function, l.Revision, l.Request, l.Level, l.Text))

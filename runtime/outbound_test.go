@@ -28,8 +28,8 @@ func loadCaller(t *testing.T, rt http.RoundTripper) *runtime.Runtime {
 	return r
 }
 
-// TestOutbound covers what the packages guest and guest/outbound promise of requests that a guest makes.
-func TestOutbound(t *testing.T) {
+// TestGoGuestMakesOutboundRequests covers what the packages guest and guest/outbound promise of requests that a guest makes.
+func TestGoGuestMakesOutboundRequests(t *testing.T) {
 	release := make(chan struct{})
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -116,8 +116,8 @@ func TestOutbound(t *testing.T) {
 	}
 }
 
-// TestMiddleware covers guest.Middleware.
-func TestMiddleware(t *testing.T) {
+// TestGoMiddlewareWrapsNextHandler covers guest.Middleware.
+func TestGoMiddlewareWrapsNextHandler(t *testing.T) {
 	var got *http.Request
 	var body string
 	next := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -39,10 +39,10 @@ var kinds = []struct {
 	{"waiting", func(r *rand.Rand) float64 { return r.ExpFloat64() }, 100 * time.Millisecond},
 }
 
-// TestOverload measures what becomes of three times as many requests as a node can bear, with its limit and
+// TestOverloadGoodputFigures measures what becomes of three times as many requests as a node can bear, with its limit and
 // without. They come as they come (an open loop). It prints figures where PERIGEE_FIGURES is set:
 // overload_KIND_goodput is the rate of answers within a second over the highest rate seen.
-func TestOverload(t *testing.T) {
+func TestOverloadGoodputFigures(t *testing.T) {
 	need.Benchmark(t)
 	wasm := worker()
 	unit := unitOf(t, wasm)

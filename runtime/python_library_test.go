@@ -23,9 +23,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestPythonLibrary runs the checks in testdata/library. Each runs twice, because the first request must leave no trace
+// TestPythonLibraryChecksPassInIsolation runs the checks in testdata/library. Each runs twice, because the first request must leave no trace
 // and must not share random values with the second.
-func TestPythonLibrary(t *testing.T) {
+func TestPythonLibraryChecksPassInIsolation(t *testing.T) {
 	e := enginetest.Python(t)
 	echo := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

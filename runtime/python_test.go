@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestPython has Python's engine answer: a function, an application of WSGI, and errors where their author finds them.
-func TestPython(t *testing.T) {
+// TestPythonServesHandlersAndReportsErrors has Python's engine answer: a function, an application of WSGI, and errors where their author finds them.
+func TestPythonServesHandlersAndReportsErrors(t *testing.T) {
 	e := enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	start := func(script string) error {

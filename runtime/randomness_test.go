@@ -18,9 +18,9 @@ func startupCaller(name, sig string, args ...any) []byte {
 	return m.Bytes()
 }
 
-// TestRequestsAreUnrelated checks that what a guest drew when it started is another in each request, unless it is told
+// TestStartupRandomnessDiffersPerRequest checks that what a guest drew when it started is another in each request, unless it is told
 // that it may repeat.
-func TestRequestsAreUnrelated(t *testing.T) {
+func TestStartupRandomnessDiffersPerRequest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	random := startupCaller("random_get", "ii:i", Const(0), Const(8))
 	seeded := startupCaller("random_get", "ii:i", Const(0), Const(32)) // as Go's runtime, which this is not
@@ -57,9 +57,9 @@ func TestRequestsAreUnrelated(t *testing.T) {
 	}
 }
 
-// TestGoThrowsOtherDice checks that the functions of Go's math/rand give other numbers in each request, though all
+// TestGoMathRandDiffersPerRequest checks that the functions of Go's math/rand give other numbers in each request, though all
 // begin from one image. It fails if a release of Go changes where they come from: see goRandStateAddrs.
-func TestGoThrowsOtherDice(t *testing.T) {
+func TestGoMathRandDiffersPerRequest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	if err := r.Load(t.Context(), "f", runtime.Spec{Function: "f", Wasm: testguest(t)}); err != nil {
 		t.Fatal(err)

@@ -53,9 +53,9 @@ func rewrite(t testing.TB, wasm []byte) *wasmbin.Rewritten {
 	return out
 }
 
-// TestRewrittenCommands runs outside programs as they are and rewritten: what they print and how they
+// TestRewritingPreservesWASIProgramOutput runs outside programs as they are and rewritten: what they print and how they
 // end must be the same.
-func TestRewrittenCommands(t *testing.T) {
+func TestRewritingPreservesWASIProgramOutput(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(conformance(t), "wasip1", "*", "*.wasm"))
 	if err != nil || len(files) < 20 {
 		t.Fatalf("%d programs, %v", len(files), err)
@@ -176,9 +176,9 @@ func program(rng *rand.Rand, left *int, blocks int, loops []bool) []byte {
 	return out
 }
 
-// TestRewrittenPrograms runs random programs as they are and rewritten: results, traps and memory must
+// TestRewritingPreservesRandomProgramResults runs random programs as they are and rewritten: results, traps and memory must
 // be the same, and the depth counter must balance.
-func TestRewrittenPrograms(t *testing.T) {
+func TestRewritingPreservesRandomProgramResults(t *testing.T) {
 	const seed = 3
 	rng := rand.New(rand.NewPCG(seed, seed))
 	r := metering(t)
@@ -242,8 +242,8 @@ func crc(b []byte) (h uint64) {
 	return h
 }
 
-// TestFuelIsCounted checks what instructions cost, whatever way a function is left.
-func TestFuelIsCounted(t *testing.T) {
+// TestFuelIsCountedOnEveryExitPath checks what instructions cost, whatever way a function is left.
+func TestFuelIsCountedOnEveryExitPath(t *testing.T) {
 	r := metering(t)
 	spent := func(n int, body ...any) int64 {
 		var m Module
@@ -295,9 +295,9 @@ func bulky(pages int, segment []byte) []byte {
 		Section(11, Vec(Cat(1, Name(string(segment))), Cat(1, Name(string(segment))))))
 }
 
-// TestRewrittenBulk does bulk operations of up to some MiB as they are and rewritten, which goes by chunks:
+// TestRewritingPreservesBulkMemoryOperations does bulk operations of up to some MiB as they are and rewritten, which goes by chunks:
 // up and down, over one another, on the edge of memory and beyond. Memory and traps must be the same.
-func TestRewrittenBulk(t *testing.T) {
+func TestRewritingPreservesBulkMemoryOperations(t *testing.T) {
 	const pages, seed, chunk = 80, 5, 1 << 20
 	rng := rand.New(rand.NewPCG(seed, seed))
 	pattern := make([]byte, pages<<16)
@@ -355,8 +355,8 @@ func TestRewrittenBulk(t *testing.T) {
 	}
 }
 
-// TestBulkIsInterrupted checks that a guest can be ended in the middle of one long operation.
-func TestBulkIsInterrupted(t *testing.T) {
+// TestLongBulkOperationCanBeInterrupted checks that a guest can be ended in the middle of one long operation.
+func TestLongBulkOperationCanBeInterrupted(t *testing.T) {
 	const pages, enough = 160, 6 << 20
 	wasm := bulky(pages, make([]byte, enough))
 	for name, args := range map[string][]uint64{"copy": {0, 1 << 20, enough}, "fill": {0, 1, enough}, "init": {0, 0, enough}} {

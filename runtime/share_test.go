@@ -49,9 +49,9 @@ func (b *pages) Read(p []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// TestOneLargeRequest checks that a request that took much memory leaves the function room for as many small ones as
+// TestLargeRequestDoesNotReduceConcurrency checks that a request that took much memory leaves the function room for as many small ones as
 // before.
-func TestOneLargeRequest(t *testing.T) {
+func TestLargeRequestDoesNotReduceConcurrency(t *testing.T) {
 	r := open(t, runtime.Config{MemoryBudget: 256 * perigee.MiB})
 	load(t, r, "f", swelling().Bytes(), perigee.Limits{Memory: 128 * perigee.MiB})
 	post := func(b *pages) (runtime.Usage, error) {
@@ -108,9 +108,9 @@ func TestHostWorkCostsFuel(t *testing.T) {
 	}
 }
 
-// TestKeptBodiesAreCounted checks that bodies which a guest has the host keep come out of the memory for guests, and
+// TestBufferedBodiesCountTowardMemoryBudget checks that bodies which a guest has the host keep come out of the memory for guests, and
 // go back to it.
-func TestKeptBodiesAreCounted(t *testing.T) {
+func TestBufferedBodiesCountTowardMemoryBudget(t *testing.T) {
 	var m Module
 	enable := m.Import("http_handler", "enable_features", "i:i")
 	read := m.Import("http_handler", "read_body", "iii:I")
@@ -139,8 +139,8 @@ func TestKeptBodiesAreCounted(t *testing.T) {
 	}
 }
 
-// TestWakeWaitsForNoStart checks that a function whose code sleeps answers while another guest takes its time to start.
-func TestWakeWaitsForNoStart(t *testing.T) {
+// TestReloadingCodeDoesNotWaitForOtherStartup checks that a function whose code sleeps answers while another guest takes its time to start.
+func TestReloadingCodeDoesNotWaitForOtherStartup(t *testing.T) {
 	starts := make(chan struct{}, 1)
 	r := open(t, runtime.Config{CodeMemory: 1, Lines: func(runtime.Line) { starts <- struct{}{} }})
 	load(t, r, "a", Answer("a"), perigee.Limits{})

@@ -151,7 +151,7 @@ func (f *sharedFixture) checkLifecycle(discarding ...string) {
 	f.expect("/count", "", "GET 2 second")
 }
 
-func TestSharedJavaScript(t *testing.T) {
+func TestSharedIsolationKeepsJavaScriptState(t *testing.T) {
 	f := newSharedFixture(t, "app.js", `
 		import net from 'node:net';
 		let count = 0, socket, kept, response, state = 'initial', clock = 0;
@@ -210,7 +210,7 @@ func TestSharedJavaScript(t *testing.T) {
 	f.expect("/count", "", "GET 3 second")
 }
 
-func TestSharedPython(t *testing.T) {
+func TestSharedIsolationKeepsPythonState(t *testing.T) {
 	enginetest.Python(t)
 	f := newSharedFixture(t, "app.py", `
 import os, queue, socket, threading

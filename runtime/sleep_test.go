@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestSleep checks that revisions whose code does not fit sleep, the one that was not used for longest
+// TestCodeIsEvictedLRUAndReloadedOnDemand checks that revisions whose code does not fit sleep, the one that was not used for longest
 // first, and answer nevertheless, also many requests at once.
-func TestSleep(t *testing.T) {
+func TestCodeIsEvictedLRUAndReloadedOnDemand(t *testing.T) {
 	r := open(t, runtime.Config{CodeMemory: 1}) // room for none: only the one used last is awake
 	ids := []perigee.RevisionID{"a", "b", "c"}
 	for _, id := range ids {
@@ -43,9 +43,9 @@ func TestSleep(t *testing.T) {
 	}
 }
 
-// TestSleepWithoutCache checks that a revision whose code is gone from the cache when it wakes is not
+// TestEvictedCodeMissingFromCacheUnloadsRevision checks that a revision whose code is gone from the cache when it wakes is not
 // loaded any more, and can be loaded again.
-func TestSleepWithoutCache(t *testing.T) {
+func TestEvictedCodeMissingFromCacheUnloadsRevision(t *testing.T) {
 	for _, dir := range []string{"code", "modules", "receipts"} {
 		c := runtime.Config{Dir: t.TempDir(), CodeMemory: 1}
 		r := open(t, c)
@@ -83,9 +83,9 @@ func damage(t *testing.T, dir string) {
 	}
 }
 
-// TestCacheIsBounded checks that compiled code that was not used for longest goes, that loaded code stays,
+// TestCodeCacheEvictsUnusedFiles checks that compiled code that was not used for longest goes, that loaded code stays,
 // and that files which nobody names go.
-func TestCacheIsBounded(t *testing.T) {
+func TestCodeCacheEvictsUnusedFiles(t *testing.T) {
 	dir := t.TempDir()
 	r := open(t, runtime.Config{Dir: dir, CodeCache: 1}) // room for nothing but what is loaded
 	load(t, r, "loaded", Answer("loaded"), perigee.Limits{})

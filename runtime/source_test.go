@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestSource checks that an engine reads its program once, that each request continues from there as if there had been
+// TestSourceProgramStartsOnceAndRequestsAreIsolated checks that an engine reads its program once, that each request continues from there as if there had been
 // no other, with numbers of its own, and that a program which does not start is refused with what it said.
-func TestSource(t *testing.T) {
+func TestSourceProgramStartsOnceAndRequestsAreIsolated(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	start := func(script string, l perigee.Limits) error {
 		r.Unload("js")

@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestTemp has a Go guest make files in /tmp, which is empty again for the next request.
-func TestTemp(t *testing.T) {
+// TestTempDirIsEmptyForEachRequest has a Go guest make files in /tmp, which is empty again for the next request.
+func TestTempDirIsEmptyForEachRequest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	files := fstest.MapFS{"a.txt": {Data: []byte("a")}}
 	if err := r.Load(t.Context(), "f", runtime.Spec{Function: "f", Wasm: testguest(t), Files: files}); err != nil {
@@ -29,8 +29,8 @@ func TestTemp(t *testing.T) {
 	}
 }
 
-// TestUploads sends a form with a large file, of which net/http makes a temporary one. It counts as memory of the guest.
-func TestUploads(t *testing.T) {
+// TestUploadedTempFilesCountAsGuestMemory sends a form with a large file, of which net/http makes a temporary one. It counts as memory of the guest.
+func TestUploadedTempFilesCountAsGuestMemory(t *testing.T) {
 	r := open(t, runtime.Config{})
 	files := fstest.MapFS{"a.txt": {Data: []byte("a")}}
 	file := bytes.Repeat([]byte("0123456789"), 2<<20)

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestWarmUpPaths checks that the handler runs during startup for exactly the listed paths.
-func TestWarmUpPaths(t *testing.T) {
+// TestWarmUpRunsExactlyTheListedPaths checks that the handler runs during startup for exactly the listed paths.
+func TestWarmUpRunsExactlyTheListedPaths(t *testing.T) {
 	for file, script := range map[string]string{
 		"app.js": `const seen = new Set(); export default (r) => new Response([...seen.add(new URL(r.url).pathname)].join(' '))`,
 		"app.py": "seen = {}\ndef handler(request):\n    seen[request.path] = True\n    return ' '.join(seen)\n",
@@ -33,8 +33,8 @@ func TestWarmUpPaths(t *testing.T) {
 	}
 }
 
-// TestWarmUpFailures checks that the author learns which warm-up path does not work.
-func TestWarmUpFailures(t *testing.T) {
+// TestWarmUpFailureNamesThePath checks that the author learns which warm-up path does not work.
+func TestWarmUpFailureNamesThePath(t *testing.T) {
 	for file, script := range map[string]string{
 		"app.js": `let n = 0; export default (r) => new Response(String(++n), { status: JSON.parse(new URL(r.url).pathname.slice(1)) })`,
 		"app.py": "from perigee import Response\nn = []\ndef handler(request):\n    n.append(1)\n    return Response(str(len(n)), status=int(request.path[1:]))\n",
@@ -61,8 +61,8 @@ func TestWarmUpFailures(t *testing.T) {
 	}
 }
 
-// TestPythonMessages checks the encoding of requests and responses in http.head and http.send.
-func TestPythonMessages(t *testing.T) {
+// TestPythonEncodesRequestsAndResponses checks the encoding of requests and responses in http.head and http.send.
+func TestPythonEncodesRequestsAndResponses(t *testing.T) {
 	enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	err := r.Load(t.Context(), "f", programSpec(t, "app.py", `

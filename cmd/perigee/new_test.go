@@ -11,7 +11,7 @@ import (
 )
 
 // TestNewProjectBuildsAndPassesItsTest makes a folder for each language whose toolchain is here and quick: it must build, pass its own test and be
-// taken by check. TestLanguages of package runtime builds JavaScript and Python.
+// taken by check. TestExamplesInOtherLanguagesBuildAndRespond of package runtime builds JavaScript and Python.
 func TestNewProjectBuildsAndPassesItsTest(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds with the toolchains of three languages")

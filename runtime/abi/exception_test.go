@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-func TestException(t *testing.T) {
+func TestExceptionIsExtractedFromGuestLog(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
 		status    int

@@ -24,7 +24,7 @@ func newLog(out io.Writer) (*abi.Log, *atomic.Int64) {
 	return abi.NewLog(l, abi.NewLogRate(), &dropped), &dropped
 }
 
-func TestLogLines(t *testing.T) {
+func TestLogSplitsAndSanitizesLines(t *testing.T) {
 	var out bytes.Buffer
 	l, _ := newLog(&out)
 	s := l.Stream(slog.LevelWarn)
@@ -50,8 +50,8 @@ level=WARN line=forged·[2J··
 	}
 }
 
-// TestLogCaps floods the log in each way: what is kept is bounded, and the rest is counted.
-func TestLogCaps(t *testing.T) {
+// TestLogFloodIsCappedAndCounted floods the log in each way: what is kept is bounded, and the rest is counted.
+func TestLogFloodIsCappedAndCounted(t *testing.T) {
 	for name, flood := range map[string]func(l *abi.Log){
 		"lines":    func(l *abi.Log) { fmt.Fprint(l.Stream(slog.LevelInfo), strings.Repeat("a line\n", 100_000)) },
 		"one line": func(l *abi.Log) { fmt.Fprint(l.Stream(slog.LevelInfo), strings.Repeat("x", 1<<20)) },
@@ -79,8 +79,8 @@ func TestLogCaps(t *testing.T) {
 	}
 }
 
-// TestLogTag checks that who keeps lines gets them with the request's id, whatever the log's own level.
-func TestLogTag(t *testing.T) {
+// TestKeptLogLinesCarryRequestID checks that who keeps lines gets them with the request's id, whatever the log's own level.
+func TestKeptLogLinesCarryRequestID(t *testing.T) {
 	var out bytes.Buffer
 	var kept []string
 	var dropped atomic.Int64
@@ -109,8 +109,8 @@ func TestLogTag(t *testing.T) {
 	}
 }
 
-// TestLogRate checks that all requests of a function share a rate.
-func TestLogRate(t *testing.T) {
+// TestLogRateIsSharedAcrossRequests checks that all requests of a function share a rate.
+func TestLogRateIsSharedAcrossRequests(t *testing.T) {
 	var dropped atomic.Int64
 	var out bytes.Buffer
 	rate := abi.NewLogRate()

@@ -23,9 +23,9 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestAnswerOnTheWire sends answers through net/http's server and reads the bytes: what a guest says
+// TestGuestCannotControlResponseFraming sends answers through net/http's server and reads the bytes: what a guest says
 // must never frame a message.
-func TestAnswerOnTheWire(t *testing.T) {
+func TestGuestCannotControlResponseFraming(t *testing.T) {
 	set := func(pairs ...string) func(*testing.T, *abi.Answer) {
 		return func(t *testing.T, a *abi.Answer) {
 			for i := 0; i < len(pairs); i += 2 {
@@ -106,8 +106,8 @@ func exchange(t *testing.T, method string, handle func(http.ResponseWriter)) str
 	return strings.Replace(string(wire), "Connection: close\r\n", "", 1) // the server's own
 }
 
-// TestAnswerErrors covers what a guest can't answer.
-func TestAnswerErrors(t *testing.T) {
+// TestInvalidResponsesAreGuestErrors covers what a guest can't answer.
+func TestInvalidResponsesAreGuestErrors(t *testing.T) {
 	for name, tc := range map[string]struct {
 		kind abi.Kind
 		fill func(a *abi.Answer) error
@@ -145,8 +145,8 @@ func TestAnswerErrors(t *testing.T) {
 	}
 }
 
-// TestFieldsCount checks that replaced and removed fields do not count for ever.
-func TestFieldsCount(t *testing.T) {
+// TestRemovedHeadersDoNotCountTowardLimit checks that replaced and removed fields do not count for ever.
+func TestRemovedHeadersDoNotCountTowardLimit(t *testing.T) {
 	f := abi.NewFields(http.Header{"A": {"1", "2"}}, limits)
 	for range 1000 {
 		must(t, f.Set("a", "x"))
@@ -173,8 +173,8 @@ func (h *hinted) WriteHeader(status int) {
 	h.hints = append(h.hints, h.Header().Clone())
 }
 
-// TestNextWriter covers what a wrapped handler can do to the answer.
-func TestNextWriter(t *testing.T) {
+// TestNextWriterForwardsHintsBodyAndTrailers covers what a wrapped handler can do to the answer.
+func TestNextWriterForwardsHintsBodyAndTrailers(t *testing.T) {
 	rec := &hinted{ResponseRecorder: httptest.NewRecorder()}
 	a := abi.NewAnswer(rec, "GET", limits)
 	w := a.Next()
@@ -203,9 +203,9 @@ func TestNextWriter(t *testing.T) {
 	}
 }
 
-// TestAnswerWaits checks that it is known whether the client may lack something, also after the head has
+// TestWaitsReportsUnflushedOutput checks that it is known whether the client may lack something, also after the head has
 // left.
-func TestAnswerWaits(t *testing.T) {
+func TestWaitsReportsUnflushedOutput(t *testing.T) {
 	a := abi.NewAnswer(httptest.NewRecorder(), http.MethodGet, limits)
 	for step, tc := range []struct {
 		do   func() error
@@ -233,7 +233,7 @@ type plainWriter struct {
 func (w *plainWriter) Header() http.Header { return w.h }
 func (w *plainWriter) WriteHeader(int)     {}
 
-func TestGuess(t *testing.T) {
+func TestContentTypeIsSniffedOnlyIfUnset(t *testing.T) {
 	long := "<html>" + strings.Repeat("x", 100_000)
 	for name, tc := range map[string]struct {
 		guess      bool

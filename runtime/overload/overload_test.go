@@ -39,7 +39,7 @@ func fill(t *testing.T, l *Limiter, f *Flow) {
 	}
 }
 
-func TestOldestFirst(t *testing.T) {
+func TestShortQueueServesOldestFirst(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	a, b := enter(l, f, at(0)), enter(l, f, at(time.Millisecond))
@@ -55,9 +55,9 @@ func TestOldestFirst(t *testing.T) {
 	}
 }
 
-// TestStandingQueue checks that a queue which does not get empty serves the newest and lets none wait for
+// TestStandingQueueServesNewestFirst checks that a queue which does not get empty serves the newest and lets none wait for
 // long, until it was empty.
-func TestStandingQueue(t *testing.T) {
+func TestStandingQueueServesNewestFirst(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	old := enter(l, f, at(0))
@@ -76,9 +76,9 @@ func TestStandingQueue(t *testing.T) {
 	}
 }
 
-// TestBurst: what no other node can take waits for as long as a burst may last, the newest first, but not behind
+// TestLastResortRequestsWaitOutBurst: what no other node can take waits for as long as a burst may last, the newest first, but not behind
 // a queue that has stayed for longer.
-func TestBurst(t *testing.T) {
+func TestLastResortRequestsWaitOutBurst(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	first := l.Enter(f, true, at(0))
@@ -91,8 +91,8 @@ func TestBurst(t *testing.T) {
 	}
 }
 
-// TestNobodyStarves: in a queue that stays the oldest that can be in time comes next, and now and then the very oldest.
-func TestNobodyStarves(t *testing.T) {
+// TestStandingQueueDoesNotStarveOldest: in a queue that stays the oldest that can be in time comes next, and now and then the very oldest.
+func TestStandingQueueDoesNotStarveOldest(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	var waits []*decision
@@ -117,9 +117,9 @@ func TestNobodyStarves(t *testing.T) {
 	}
 }
 
-// TestOutsideDoesNotCount checks that who waits for something outside takes no place, and comes back
+// TestPausedRequestsHoldNoSlot checks that who waits for something outside takes no place, and comes back
 // without waiting.
-func TestOutsideDoesNotCount(t *testing.T) {
+func TestPausedRequestsHoldNoSlot(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	for range 1000 {
 		if l.Enter(f, false, at(0)) != nil {
@@ -135,9 +135,9 @@ func TestOutsideDoesNotCount(t *testing.T) {
 	}
 }
 
-// TestNeighbours checks that a flow which takes all does not keep another out, nor starves it in the queue,
+// TestGreedyFlowDoesNotStarveOthers checks that a flow which takes all does not keep another out, nor starves it in the queue,
 // and that many flows together are bounded as well.
-func TestNeighbours(t *testing.T) {
+func TestGreedyFlowDoesNotStarveOthers(t *testing.T) {
 	l, greedy, modest := New(2, 8), &Flow{}, &Flow{}
 	fill(t, l, greedy)
 	crowd := enter(l, greedy, at(0))
@@ -187,9 +187,9 @@ func TestLongestQueueIsShed(t *testing.T) {
 	}
 }
 
-// TestLimit checks that the limit comes to what the processors can do and a little more, that it rises only
+// TestLimitAdaptsToCPUCapacity checks that the limit comes to what the processors can do and a little more, that it rises only
 // where it is reached, and stays within its bounds.
-func TestLimit(t *testing.T) {
+func TestLimitAdaptsToCPUCapacity(t *testing.T) {
 	const processors = 4
 	f, now := &Flow{}, at(0)
 	settle := func(l *Limiter, processors float64) {
@@ -228,7 +228,7 @@ func TestLimit(t *testing.T) {
 	}
 }
 
-func TestCrowded(t *testing.T) {
+func TestCrowdedReportsRecentQueueing(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	if _, yes := f.Crowded(time.Second, at(0)); yes {

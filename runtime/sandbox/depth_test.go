@@ -42,9 +42,9 @@ func diving() map[string]*wt.Module {
 	return out
 }
 
-// TestStacksAreCounted checks that deep calls take of the budget what their stacks take, that no stack becomes
+// TestDeepStacksCountTowardMemoryBudget checks that deep calls take of the budget what their stacks take, that no stack becomes
 // longer than the depth allows, and that all is given back.
-func TestStacksAreCounted(t *testing.T) {
+func TestDeepStacksCountTowardMemoryBudget(t *testing.T) {
 	for name, m := range diving() {
 		var taken atomic.Int64
 		for _, tt := range []struct {
@@ -98,9 +98,9 @@ func TestStacksAreCounted(t *testing.T) {
 	}
 }
 
-// TestStacksOfSharedInstances checks that the stack of each user of an instance is counted, also if one before was as
+// TestSharedInstanceCountsStackOfEachRequest checks that the stack of each user of an instance is counted, also if one before was as
 // deep.
-func TestStacksOfSharedInstances(t *testing.T) {
+func TestSharedInstanceCountsStackOfEachRequest(t *testing.T) {
 	var m wt.Module
 	m.Memory(1, 0)
 	var values []byte

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestTrackerFindsAll writes to more ranges of frames than the kernel reports at once, in the image and
+// TestTrackerFindsAllDirtyPages writes to more ranges of frames than the kernel reports at once, in the image and
 // behind its end, and checks that all are restored.
-func TestTrackerFindsAll(t *testing.T) {
+func TestTrackerFindsAllDirtyPages(t *testing.T) {
 	tracker, err := openDirtyPageTracker()
 	if err != nil {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
@@ -59,9 +59,9 @@ func findsAll(t *testing.T, tracker *dirtyPageTracker) {
 	}
 }
 
-// TestTrackerOnGrowingStacks asks the kernel from new goroutines at every depth of the stack, so that
+// TestTrackerSurvivesGoroutineStackGrowth asks the kernel from new goroutines at every depth of the stack, so that
 // some of their stacks grow, and move, at the worst moment.
-func TestTrackerOnGrowingStacks(t *testing.T) {
+func TestTrackerSurvivesGoroutineStackGrowth(t *testing.T) {
 	tr, err := openDirtyPageTracker()
 	if err != nil {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)

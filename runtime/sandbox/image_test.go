@@ -6,8 +6,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
-// TestImagesEndWithPages: systems have pages of 4, 16 and 64 KiB, and map nothing less.
-func TestImagesEndWithPages(t *testing.T) {
+// TestImagesArePaddedToWholePages: systems have pages of 4, 16 and 64 KiB, and map nothing less.
+func TestImagesArePaddedToWholePages(t *testing.T) {
 	memory := make([]byte, 3*pageBytes)
 	memory[pageBytes+5] = 1
 	ready, err := imageFromMemory(memory)

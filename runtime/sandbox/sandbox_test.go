@@ -91,8 +91,8 @@ func counter() *Module {
 	return &m
 }
 
-// TestIsolations checks what users of an instance see of those before.
-func TestIsolations(t *testing.T) {
+// TestIsolationModeDecidesWhatRequestsShare checks what users of an instance see of those before.
+func TestIsolationModeDecidesWhatRequestsShare(t *testing.T) {
 	for name, tc := range map[string]struct {
 		config sandbox.Config
 		o      sandbox.Options
@@ -112,9 +112,9 @@ func TestIsolations(t *testing.T) {
 	}
 }
 
-// TestFuel checks that a limit ends the guest, soon and always at the same amount, and that what is below
+// TestFuelLimitStopsGuestDeterministically checks that a limit ends the guest, soon and always at the same amount, and that what is below
 // it is not.
-func TestFuel(t *testing.T) {
+func TestFuelLimitStopsGuestDeterministically(t *testing.T) {
 	mod := load(t, open(t, sandbox.Config{}), counter(), sandbox.Options{})
 	_, need, err := run(t.Context(), mod, 0, "count", 50_000)
 	if err != nil {
@@ -143,8 +143,8 @@ func TestFuel(t *testing.T) {
 	}
 }
 
-// TestEnds checks the other ways in which a call is ended from outside.
-func TestEnds(t *testing.T) {
+// TestDepthLimitAndCancellationStopGuest checks the other ways in which a call is ended from outside.
+func TestDepthLimitAndCancellationStopGuest(t *testing.T) {
 	mod := load(t, open(t, sandbox.Config{}), counter(), sandbox.Options{})
 	if _, _, err := run(t.Context(), mod, 0, "deep"); !errors.Is(err, sandbox.ErrTooDeep) {
 		t.Errorf("endless recursion: %v", err)
@@ -160,9 +160,9 @@ func TestEnds(t *testing.T) {
 	}
 }
 
-// TestSpinnersEnd checks that guests which all compute for ever end in time though they take turns, and
+// TestSpinningGuestsStopAtDeadline checks that guests which all compute for ever end in time though they take turns, and
 // that no turn is lost.
-func TestSpinnersEnd(t *testing.T) {
+func TestSpinningGuestsStopAtDeadline(t *testing.T) {
 	e := open(t, sandbox.Config{Turns: 1})
 	mod := load(t, e, counter(), sandbox.Options{})
 	over := errors.New("over")
@@ -182,8 +182,8 @@ func TestSpinnersEnd(t *testing.T) {
 	}
 }
 
-// TestSleep checks that a module without code comes back, with its image and from the cache.
-func TestSleep(t *testing.T) {
+// TestEvictedCodeReloadsFromCache checks that a module without code comes back, with its image and from the cache.
+func TestEvictedCodeReloadsFromCache(t *testing.T) {
 	w, err := wasmbin.Rewrite(counter().Bytes())
 	if err != nil {
 		t.Fatal(err)
@@ -216,9 +216,9 @@ func TestSleep(t *testing.T) {
 	}
 }
 
-// TestBudget checks that one module leaves others some, that idle instances and images of others give way,
+// TestMemoryBudgetIsSharedBetweenModules checks that one module leaves others some, that idle instances and images of others give way,
 // that what is used does not, and that all comes back.
-func TestBudget(t *testing.T) {
+func TestMemoryBudgetIsSharedBetweenModules(t *testing.T) {
 	var taken int64
 	var mu sync.Mutex
 	e := open(t, sandbox.Config{Memory: 12 * 64 << 10, Taken: func(delta int64) {

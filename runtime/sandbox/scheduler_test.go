@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestTurns checks that turns come in order, that who gives up waiting takes none along, and that none is
+// TestTimeSlicesAreGrantedInOrder checks that turns come in order, that who gives up waiting takes none along, and that none is
 // lost.
-func TestTurns(t *testing.T) {
+func TestTimeSlicesAreGrantedInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns := &scheduler{freeTimeSlices: 1}
 		if !turns.acquireTimeSlice(t.Context(), 0) {
@@ -48,8 +48,8 @@ func TestTurns(t *testing.T) {
 	})
 }
 
-// TestTurnsOfTheShort checks that guests that had few turns come first, and that the others come too.
-func TestTurnsOfTheShort(t *testing.T) {
+// TestSchedulerFavoursShortGuestsWithoutStarvation checks that guests that had few turns come first, and that the others come too.
+func TestSchedulerFavoursShortGuestsWithoutStarvation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns := &scheduler{}
 		var order []int

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSwappedFrames checks that what a user wrote is found, and undone, also after the kernel has moved
+// TestSwappedOutDirtyPagesAreReset checks that what a user wrote is found, and undone, also after the kernel has moved
 // it to swap space.
-func TestSwappedFrames(t *testing.T) {
+func TestSwappedOutDirtyPagesAreReset(t *testing.T) {
 	swaps, err := os.ReadFile("/proc/swaps")
 	if err != nil || bytes.Count(swaps, []byte("\n")) < 2 {
 		t.Skip("needs kernel support: swap space")

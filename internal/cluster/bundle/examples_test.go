@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestGoExamplesBuildAndPack builds each example in Go as its manifest says, and packs it. TestLanguages of package runtime has the
+// TestGoExamplesBuildAndPack builds each example in Go as its manifest says, and packs it. TestExamplesInOtherLanguagesBuildAndRespond of package runtime has the
 // others.
 func TestGoExamplesBuildAndPack(t *testing.T) {
 	need.Long(t)

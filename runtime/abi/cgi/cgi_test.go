@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// TestProgram runs a program that knows nothing of us.
-func TestProgram(t *testing.T) {
+// TestStandardGoCGIProgramRuns runs a program that knows nothing of us.
+func TestStandardGoCGIProgramRuns(t *testing.T) {
 	wasm, err := program()
 	if err != nil {
 		t.Fatal(err)
@@ -212,8 +212,8 @@ func TestProgram(t *testing.T) {
 	})
 }
 
-// TestC runs a program in C, which streams both ways and reads files (its source is beside it).
-func TestC(t *testing.T) {
+// TestCProgramStreamsAndReadsFiles runs a program in C, which streams both ways and reads files (its source is beside it).
+func TestCProgramStreamsAndReadsFiles(t *testing.T) {
 	wasm, err := os.ReadFile("testdata/upper.wasm")
 	if err != nil {
 		t.Fatal(err)

@@ -23,9 +23,9 @@ func newCall(w http.ResponseWriter, r *http.Request) *cgi.Call {
 	})
 }
 
-// TestEnv gives, for requests, what has to be in the environment ("NAME=value") and what must not
+// TestEnvironmentIsDerivedFromRequest gives, for requests, what has to be in the environment ("NAME=value") and what must not
 // ("-NAME").
-func TestEnv(t *testing.T) {
+func TestEnvironmentIsDerivedFromRequest(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(r *http.Request)
 		base   map[string]string
@@ -89,8 +89,8 @@ func TestEnv(t *testing.T) {
 	}
 }
 
-// TestEnvOrder has the function's own variables first, sorted, and the same each time.
-func TestEnvOrder(t *testing.T) {
+// TestEnvironmentOrderIsDeterministic has the function's own variables first, sorted, and the same each time.
+func TestEnvironmentOrderIsDeterministic(t *testing.T) {
 	r := httptest.NewRequest("GET", "/", nil)
 	r.Header = http.Header{"B": {"1"}, "A": {"2"}, "C": {"3"}}
 	first := newCall(httptest.NewRecorder(), r).Env(map[string]string{"Z": "1", "Y": "2", "A": "3"})

@@ -56,8 +56,8 @@ func answer(text string, piece int) (*httptest.ResponseRecorder, error) {
 	return w, err
 }
 
-// TestResponse parses responses, whole and byte by byte.
-func TestResponse(t *testing.T) {
+// TestResponseParsesAtAnyChunkSize parses responses, whole and byte by byte.
+func TestResponseParsesAtAnyChunkSize(t *testing.T) {
 	const ct = "Content-Type: text/plain\n"
 	for text, want := range map[string]string{
 		ct + "\nbody":                               "200 body",
@@ -136,8 +136,8 @@ func TestResponse(t *testing.T) {
 	}
 }
 
-// TestIdle checks when something leaves: not before the header is complete, and then with each wait.
-func TestIdle(t *testing.T) {
+// TestOutputIsFlushedWhenGuestWaits checks when something leaves: not before the header is complete, and then with each wait.
+func TestOutputIsFlushedWhenGuestWaits(t *testing.T) {
 	w := httptest.NewRecorder()
 	c := newCall(w, httptest.NewRequest("POST", "/", strings.NewReader("in")))
 	wait := map[string]func(){
@@ -169,8 +169,8 @@ func TestIdle(t *testing.T) {
 	}
 }
 
-// TestBrokenInput ends the guest's call when the client is gone.
-func TestBrokenInput(t *testing.T) {
+// TestRequestBodyErrorAbortsGuest ends the guest's call when the client is gone.
+func TestRequestBodyErrorAbortsGuest(t *testing.T) {
 	gone := errors.New("gone")
 	r := httptest.NewRequest("POST", "/", nil)
 	r.Body = io.NopCloser(io.MultiReader(strings.NewReader("x"), errReader{gone}))

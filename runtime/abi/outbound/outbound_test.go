@@ -146,7 +146,7 @@ func (g *guest) read(handle int64) string {
 	return string(b)
 }
 
-func TestExchange(t *testing.T) {
+func TestGuestSendsRequestAndReadsResponse(t *testing.T) {
 	var got *http.Request
 	g := newGuest(t, t.Context(), sender(func(r *http.Request) (*http.Response, error) {
 		got = r
@@ -180,7 +180,7 @@ func TestExchange(t *testing.T) {
 	}
 }
 
-func TestNotAllowed(t *testing.T) {
+func TestSendIsDeniedWithoutOutboundOrAtStartup(t *testing.T) {
 	g := newGuest(t, t.Context(), nil)
 	if h := g.send("GET https://a.example/\n", 0, 0); h != Denied || !strings.Contains(g.text("error"), "list the origin under outbound in perigee.toml") {
 		t.Errorf("%d: %s", h, g.text("error"))
@@ -198,7 +198,7 @@ func (c classed) Denied() bool  { return c.denied }
 func (c classed) Limited() bool { return c.limited }
 func (c classed) Timeout() bool { return c.timeout }
 
-func TestErrors(t *testing.T) {
+func TestTransportErrorsMapToGuestCodes(t *testing.T) {
 	for _, tt := range []struct {
 		err  error
 		want int
@@ -238,7 +238,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestRequestAndByteLimitsAreEnforced(t *testing.T) {
 	g := newGuest(t, t.Context(), sender(func(r *http.Request) (*http.Response, error) {
 		if r.Body != nil {
 			_, _ = io.Copy(io.Discard, r.Body)
@@ -269,8 +269,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// TestEndOfRequest: what waits ends with the request, and so does the guest.
-func TestEndOfRequest(t *testing.T) {
+// TestCancelledRequestAbortsBlockedCalls: what waits ends with the request, and so does the guest.
+func TestCancelledRequestAbortsBlockedCalls(t *testing.T) {
 	wait := sender(func(r *http.Request) (*http.Response, error) {
 		<-r.Context().Done()
 		return nil, r.Context().Err()
@@ -314,7 +314,7 @@ func TestEndOfRequest(t *testing.T) {
 	}
 }
 
-func TestTimeout(t *testing.T) {
+func TestOutboundRequestTimesOut(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
 	g := newGuest(t, ctx, sender(func(r *http.Request) (*http.Response, error) {
@@ -333,8 +333,8 @@ func TestTimeout(t *testing.T) {
 	}
 }
 
-// TestClose: exchanges that a guest leaves open end, with their bodies and goroutines.
-func TestClose(t *testing.T) {
+// TestCloseReleasesOpenExchanges: exchanges that a guest leaves open end, with their bodies and goroutines.
+func TestCloseReleasesOpenExchanges(t *testing.T) {
 	closed := make(chan string, 3)
 	g := newGuest(t, t.Context(), sender(func(r *http.Request) (*http.Response, error) {
 		switch r.URL.Path {

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestTempFile writes, cuts and lengthens a file at random places, beside one in a slice, and counts its memory.
-func TestTempFile(t *testing.T) {
+// TestRandomFileEditsMatchModelAndMemory writes, cuts and lengthens a file at random places, beside one in a slice, and counts its memory.
+func TestRandomFileEditsMatchModelAndMemory(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	taken := int64(0)
 	d := &Dir{root: NewDir(), reserveMemory: func(n int64) bool {

@@ -89,8 +89,8 @@ func (p program) ok(o outcome) bool {
 	return o.err == "" && o.code == p.ExitCode && (p.Stdout == nil || *p.Stdout == o.stdout) && (p.Stderr == nil || *p.Stderr == o.stderr)
 }
 
-// TestConformance runs the suite.
-func TestConformance(t *testing.T) {
+// TestPassesWASITestSuite runs the suite.
+func TestPassesWASITestSuite(t *testing.T) {
 	dir, programs := suite(t)
 	passed := 0
 	for name, p := range programs {

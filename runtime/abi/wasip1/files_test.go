@@ -50,9 +50,9 @@ func site() fstest.MapFS {
 // noLinks hides that a file system has symbolic links.
 type noLinks struct{ fs.FS }
 
-// TestPaths opens paths with flags from the directory "/", in a file system with links and in one
+// TestPathOpenReturnsCorrectErrno opens paths with flags from the directory "/", in a file system with links and in one
 // without.
-func TestPaths(t *testing.T) {
+func TestPathOpenReturnsCorrectErrno(t *testing.T) {
 	g := newGuest(t, wasip1.Config{})
 	long := strings.Repeat("x", 256)
 	for _, tc := range []struct {
@@ -127,8 +127,8 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// TestLinks follows symbolic links, and does not.
-func TestLinks(t *testing.T) {
+// TestSymlinksAreFollowedOnlyOnRequest follows symbolic links, and does not.
+func TestSymlinksAreFollowedOnlyOnRequest(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	for _, tc := range []struct {
 		path     string
@@ -176,8 +176,8 @@ func TestLinks(t *testing.T) {
 	g.want(rofs, "path_open", root, 1, ptr, n, create, readRight, 0, 0, 64)
 }
 
-// TestLinksOfTheSystem follows links that the host would follow out of the directory.
-func TestLinksOfTheSystem(t *testing.T) {
+// TestHostSymlinksCannotEscapeRoot follows links that the host would follow out of the directory.
+func TestHostSymlinksCannotEscapeRoot(t *testing.T) {
 	outside, inside := t.TempDir(), t.TempDir()
 	for _, err := range []error{
 		os.WriteFile(outside+"/secret", []byte("secret"), 0o600),
@@ -197,8 +197,8 @@ func TestLinksOfTheSystem(t *testing.T) {
 	}
 }
 
-// TestBelowDirectory opens from a directory that was opened.
-func TestBelowDirectory(t *testing.T) {
+// TestPathOpenStaysBelowDirectory opens from a directory that was opened.
+func TestPathOpenStaysBelowDirectory(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	sub := g.open(root, "sub", dir)
 	if got := g.read(g.open(sub, "b.txt", 0), 100); got != "bee" {
@@ -237,8 +237,8 @@ func (f fewer) Open(name string) (fs.File, error) {
 	return f.wrap(file), nil
 }
 
-// TestRead reads, from files that can do all, that can only seek, and that can only be read.
-func TestRead(t *testing.T) {
+// TestReadAndSeekWorkOnAnyFileKind reads, from files that can do all, that can only seek, and that can only be read.
+func TestReadAndSeekWorkOnAnyFileKind(t *testing.T) {
 	for name, files := range map[string]fs.FS{
 		"all":  site(),
 		"seek": fewer{site(), func(f fs.File) fs.File { return seeker{f, f.(io.Seeker)} }},
@@ -289,8 +289,8 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestVectors scatters a read over several buffers.
-func TestVectors(t *testing.T) {
+// TestReadScattersOverIOVectors scatters a read over several buffers.
+func TestReadScattersOverIOVectors(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	f := g.open(root, "a.txt", 0)
 	for i, v := range [][2]uint32{{8192, 2}, {0xffff_ffff, 0}, {8300, 0}, {8400, 5}, {8500, 50}} {
@@ -311,8 +311,8 @@ func TestVectors(t *testing.T) {
 	g.want(0, "fd_read", f, ptr, 0, 64)
 }
 
-// TestReaddir reads a directory in one go, in pieces, and again.
-func TestReaddir(t *testing.T) {
+// TestReaddirResumesFromCookie reads a directory in one go, in pieces, and again.
+func TestReaddirResumesFromCookie(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	sub := g.open(root, "sub", dir)
 	names := func(size uint32, cookie uint64) (out []string, next uint64) {
@@ -372,8 +372,8 @@ func TestReaddir(t *testing.T) {
 	}
 }
 
-// TestFilestat reads what is known of files.
-func TestFilestat(t *testing.T) {
+// TestFilestatAgreesByPathAndDescriptor reads what is known of files.
+func TestFilestatAgreesByPathAndDescriptor(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	ptr, n := g.put("a.txt")
 	g.want(0, "path_filestat_get", root, 1, ptr, n, 8192)
@@ -398,8 +398,8 @@ func TestFilestat(t *testing.T) {
 	g.want(badf, "fd_filestat_get", 77, 8192)
 }
 
-// TestNothingCanBeWritten calls all that would change files.
-func TestNothingCanBeWritten(t *testing.T) {
+// TestBundleFilesAreReadOnly calls all that would change files.
+func TestBundleFilesAreReadOnly(t *testing.T) {
 	files := site()
 	g := newGuest(t, wasip1.Config{Files: files})
 	f := g.open(root, "a.txt", 0)
@@ -443,8 +443,8 @@ func TestNothingCanBeWritten(t *testing.T) {
 	}
 }
 
-// TestRights takes rights away, and sees what is left.
-func TestRights(t *testing.T) {
+// TestDroppedDescriptorRightsAreEnforced takes rights away, and sees what is left.
+func TestDroppedDescriptorRightsAreEnforced(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site(), Stdin: strings.NewReader("x")})
 	f := g.open(root, "a.txt", 0)
 	g.want(0, "fd_fdstat_get", f, 8192)
@@ -496,8 +496,8 @@ func TestRights(t *testing.T) {
 	g.want(notcapable, "path_open", root, 1, ptr, n, 0, readRight, 0, 0, 64)
 }
 
-// TestFlags sets flags.
-func TestFlags(t *testing.T) {
+// TestDescriptorFlagsCanBeSet sets flags.
+func TestDescriptorFlagsCanBeSet(t *testing.T) {
 	const appended, dsync, nonblock = 1, 2, 4
 	g := newGuest(t, wasip1.Config{Files: site()})
 	f := g.open(root, "a.txt", 0)
@@ -526,8 +526,8 @@ func TestFlags(t *testing.T) {
 	g.want(spipe, "fd_allocate", 1, 0, 1)
 }
 
-// TestTable closes, renumbers and uses up descriptors.
-func TestTable(t *testing.T) {
+// TestDescriptorsAreClosedRenumberedAndLimited closes, renumbers and uses up descriptors.
+func TestDescriptorsAreClosedRenumberedAndLimited(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site(), MaxOpens: 8})
 	var opened []uint64
 	for range 4 {
@@ -623,9 +623,9 @@ func (f *countedFile) Close() error {
 	return f.File.Close()
 }
 
-// TestBounds opens files without end: how many are open and how often the host is asked are bounded, and
+// TestOpenFilesAndHostCallsAreBounded opens files without end: how many are open and how often the host is asked are bounded, and
 // all are closed at the end.
-func TestBounds(t *testing.T) {
+func TestOpenFilesAndHostCallsAreBounded(t *testing.T) {
 	files := &counted{FS: site()}
 	g := newGuest(t, wasip1.Config{Files: files})
 	for i := range 20_000 {

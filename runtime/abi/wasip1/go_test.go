@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// TestGo runs a Go program three times in one runtime, each with a system of its own and another end.
-func TestGo(t *testing.T) {
+// TestGoProgramRunsRepeatedlyInOneRuntime runs a Go program three times in one runtime, each with a system of its own and another end.
+func TestGoProgramRunsRepeatedlyInOneRuntime(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "guest.wasm")
 	cmd := exec.Command("go", "build", "-o", out, ".")
 	cmd.Dir = filepath.Join("testdata", "guest")

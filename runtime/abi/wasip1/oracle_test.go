@@ -22,9 +22,9 @@ var differs = map[string]string{
 	"zig-cc open-wronly":      "the same",
 }
 
-// TestOracle runs the programs with which the engine tests its own functions, in Rust, TinyGo, Zig and C
+// TestWazeroTestProgramsGiveSameOutput runs the programs with which the engine tests its own functions, in Rust, TinyGo, Zig and C
 // by Zig's libc, and compares with what they print there.
-func TestOracle(t *testing.T) {
+func TestWazeroTestProgramsGiveSameOutput(t *testing.T) {
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/tetratelabs/wazero").Output()
 	if err != nil {
 		t.Fatal(err)

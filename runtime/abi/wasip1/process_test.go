@@ -17,8 +17,8 @@ import (
 
 const pages = 2 * 65536 // bytes of the caller's memory
 
-// TestStrings reads arguments and environment.
-func TestStrings(t *testing.T) {
+// TestGuestReadsArgsAndEnvironment reads arguments and environment.
+func TestGuestReadsArgsAndEnvironment(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Args: []string{"prog", "", "ü\n\"x"}, Env: []string{"A=1", "B=a\x00b", "C="}})
 	for name, want := range map[string][]string{"args": {"prog", "", "ü\n\"x"}, "environ": {"A=1", "C="}} {
 		g.want(0, name+"_sizes_get", 64, 72)
@@ -41,8 +41,8 @@ func TestStrings(t *testing.T) {
 	}
 }
 
-// TestClocks compares the clocks with the host's.
-func TestClocks(t *testing.T) {
+// TestClocksFollowHostTime compares the clocks with the host's.
+func TestClocksFollowHostTime(t *testing.T) {
 	g := newGuest(t, wasip1.Config{})
 	before := time.Now()
 	g.want(0, "clock_time_get", 0, 0, 64)
@@ -73,8 +73,8 @@ func TestClocks(t *testing.T) {
 	}
 }
 
-// TestRandom asks for random bytes of several sizes.
-func TestRandom(t *testing.T) {
+// TestRandomGetFillsBufferAndChecksDeadline asks for random bytes of several sizes.
+func TestRandomGetFillsBufferAndChecksDeadline(t *testing.T) {
 	checks := 0
 	g := newGuest(t, wasip1.Config{Check: func() { checks++ }})
 	g.want(0, "random_get", 8192, 16)
@@ -93,8 +93,8 @@ func TestRandom(t *testing.T) {
 	}
 }
 
-// TestStreams writes and reads the standard streams.
-func TestStreams(t *testing.T) {
+// TestGuestUsesStandardStreams writes and reads the standard streams.
+func TestGuestUsesStandardStreams(t *testing.T) {
 	var out, errs bytes.Buffer
 	g := newGuest(t, wasip1.Config{Stdin: iotest.OneByteReader(strings.NewReader("in")), Stdout: &out, Stderr: &errs})
 	g.mod.Memory().WriteString(8192, "hello")
@@ -135,9 +135,9 @@ type nothing struct{}
 
 func (nothing) Read([]byte) (int, error) { return 0, nil }
 
-// TestTransferIsBounded writes the same memory many times with one call: it has to ask again for what is
+// TestSingleWriteIsCappedInSize writes the same memory many times with one call: it has to ask again for what is
 // above the bound.
-func TestTransferIsBounded(t *testing.T) {
+func TestSingleWriteIsCappedInSize(t *testing.T) {
 	var out bytes.Buffer
 	g := newGuest(t, wasip1.Config{Stdout: &out})
 	for i := range uint32(100) {
@@ -179,7 +179,7 @@ func (g *guest) poll(n uint64) (out []event) {
 	return out
 }
 
-func TestPoll(t *testing.T) {
+func TestPollOneoffWaitsForClocksAndFiles(t *testing.T) {
 	var slept time.Duration
 	g := newGuest(t, wasip1.Config{Files: site(), Sleep: func(d time.Duration, _ <-chan struct{}) { slept += d }})
 	f := g.open(root, "a.txt", 0)
@@ -245,8 +245,8 @@ func TestPoll(t *testing.T) {
 	g.want(fault, "poll_oneoff", 4096, 8192, 1, pages-3)
 }
 
-// TestSleepOfItsOwn waits without a Sleep of the request.
-func TestSleepOfItsOwn(t *testing.T) {
+// TestPollSleepsWithoutCustomSleepHook waits without a Sleep of the request.
+func TestPollSleepsWithoutCustomSleepHook(t *testing.T) {
 	g := newGuest(t, wasip1.Config{})
 	g.subscription(0, 7, 0, 1, uint64(20*time.Millisecond), 0, 0)
 	began := time.Now()
@@ -256,8 +256,8 @@ func TestSleepOfItsOwn(t *testing.T) {
 	}
 }
 
-// TestRest covers what is not there, and the end.
-func TestRest(t *testing.T) {
+// TestUnsupportedCallsFailAndProcExitReturnsCode covers what is not there, and the end.
+func TestUnsupportedCallsFailAndProcExitReturnsCode(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	g.want(0, "sched_yield")
 	g.want(nosys, "proc_raise", 6)
@@ -285,8 +285,8 @@ func TestRest(t *testing.T) {
 
 var errOver = errors.New("the request is over")
 
-// TestCheck ends each function, when the request is over, before it does anything.
-func TestCheck(t *testing.T) {
+// TestEveryCallAbortsAfterRequestEnds ends each function, when the request is over, before it does anything.
+func TestEveryCallAbortsAfterRequestEnds(t *testing.T) {
 	over := false
 	g := newGuest(t, wasip1.Config{Files: site(), Check: func() {
 		if over {
@@ -302,8 +302,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestCheckAfterSleep ends a guest whose request ended while it waited.
-func TestCheckAfterSleep(t *testing.T) {
+// TestPollAbortsIfRequestEndsWhileSleeping ends a guest whose request ended while it waited.
+func TestPollAbortsIfRequestEndsWhileSleeping(t *testing.T) {
 	over := false
 	g := newGuest(t, wasip1.Config{Sleep: func(time.Duration, <-chan struct{}) { over = true }, Check: func() {
 		if over {
@@ -316,8 +316,8 @@ func TestCheckAfterSleep(t *testing.T) {
 	}
 }
 
-// TestNoMemory calls all functions from a module that has no memory: whatever needs one is refused.
-func TestNoMemory(t *testing.T) {
+// TestCallsFailWithoutGuestMemory calls all functions from a module that has no memory: whatever needs one is refused.
+func TestCallsFailWithoutGuestMemory(t *testing.T) {
 	g := instantiate(t, caller(false), wasip1.Config{Args: []string{"x"}, Env: []string{"x"}, Files: site()})
 	for _, name := range slices.Sorted(maps.Keys(wasip1.Signatures())) {
 		sig := wasip1.Signatures()[name]
@@ -339,8 +339,8 @@ func TestNoMemory(t *testing.T) {
 	}
 }
 
-// TestContext has one host module for two guests, each with its own system.
-func TestContext(t *testing.T) {
+// TestGuestsSharingHostModuleKeepOwnState has one host module for two guests, each with its own system.
+func TestGuestsSharingHostModuleKeepOwnState(t *testing.T) {
 	a := newGuest(t, wasip1.Config{Args: []string{"a"}})
 	b := wasip1.New(wasip1.Config{Args: []string{"b", "c"}})
 	a.want(0, "args_sizes_get", 64, 72)

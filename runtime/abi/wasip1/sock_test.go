@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// TestSocket: what a program in C does with a socket: it waits in its calls, or asks poll_oneoff.
-func TestSocket(t *testing.T) {
+// TestSocketsSupportBlockingAndPolling: what a program in C does with a socket: it waits in its calls, or asks poll_oneoff.
+func TestSocketsSupportBlockingAndPolling(t *testing.T) {
 	const again, connrefused, inval, badf, notsup, mfile = 6, 14, 28, 8, 58, 33
 	here, there := net.Pipe()
 	taken := 0

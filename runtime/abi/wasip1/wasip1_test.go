@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// TestSignatures holds the table against the functions that the engine provides.
-func TestSignatures(t *testing.T) {
+// TestSignaturesMatchWazero holds the table against the functions that the engine provides.
+func TestSignaturesMatchWazero(t *testing.T) {
 	ctx := t.Context()
 	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigInterpreter())
 	defer r.Close(ctx)

@@ -75,9 +75,9 @@ func (c *caller) answered(at uint64) (failed bool, value byte) {
 	return b[0] == 1, b[at]
 }
 
-// TestFiles opens, reads and changes files as a guest does: those of the bundle stay as they are, those in /tmp last as
+// TestBundleIsReadOnlyAndTmpIsWritable opens, reads and changes files as a guest does: those of the bundle stay as they are, those in /tmp last as
 // long as the request.
-func TestFiles(t *testing.T) {
+func TestBundleIsReadOnlyAndTmpIsWritable(t *testing.T) {
 	const files, streams = "wasi:filesystem/types", "wasi:io/streams"
 	c := newCaller(t, Config{
 		Files: fstest.MapFS{"d/a.txt": {Data: []byte("file a")}},

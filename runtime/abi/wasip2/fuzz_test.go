@@ -21,9 +21,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 )
 
-// TestAnyCalls has guests call host functions in any order with any arguments, of which many are handles and pointers
+// TestRandomHostCallsNeverCrashHost has guests call host functions in any order with any arguments, of which many are handles and pointers
 // that are valid. A guest may be ended by it, the host may not.
-func TestAnyCalls(t *testing.T) {
+func TestRandomHostCallsNeverCrashHost(t *testing.T) {
 	ctx := t.Context()
 	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigInterpreter())
 	defer r.Close(ctx)
