@@ -26,7 +26,7 @@ func newBatchWorld(t *testing.T) *world {
 	return w
 }
 
-func TestBatch(t *testing.T) {
+func TestBatchAppliesAllOperationsOrNone(t *testing.T) {
 	w := newBatchWorld(t)
 	etag, _ := json.Marshal(w.want("ams-1", "GET", key, "", 200, "one").Get("Etag"))
 	order := []string{
@@ -61,7 +61,7 @@ func TestBatch(t *testing.T) {
 	}
 }
 
-func TestInvalidBatch(t *testing.T) {
+func TestInvalidBatchIsRejected(t *testing.T) {
 	w := newBatchWorld(t)
 	for body, text := range map[string]string{
 		``:               "invalid batch",
@@ -90,7 +90,7 @@ func TestInvalidBatch(t *testing.T) {
 }
 
 // Concurrent transfers keep the total, and a dump taken meanwhile has the total too.
-func TestBatchesAreAtomic(t *testing.T) {
+func TestConcurrentBatchesAreAtomic(t *testing.T) {
 	w := newBatchWorld(t)
 	var all sync.WaitGroup
 	for _, from := range []perigee.NodeID{"fra-1", "ams-1", "par-1"} {

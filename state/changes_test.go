@@ -46,8 +46,8 @@ func (f *follower) read(at perigee.NodeID, query string) string {
 	return strings.Join(keys, " ")
 }
 
-// TestChanges: who follows a bucket misses nothing and reads nothing again, also where the home changes.
-func TestChanges(t *testing.T) {
+// TestChangeFeedIsExactAcrossPrimaryMoves: who follows a bucket misses nothing and reads nothing again, also where the home changes.
+func TestChangeFeedIsExactAcrossPrimaryMoves(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 2}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func (w *world) legacyGone(id perigee.NodeID) {
 	w.until("the old files to be deleted", func() bool { return !pathExists(filepath.Join(w.service(id).cfg.Dir, legacyDir)) })
 }
 
-func TestConvert(t *testing.T) {
+func TestLegacyBucketsConvertWithETagsIntact(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 1}}, "fra-1", "ams-1", "par-1")
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 7, Standby: "ams-1", Since: time.Now()})
@@ -73,7 +73,7 @@ func TestConvert(t *testing.T) {
 }
 
 // A crash can leave the directory in any of these states. Each of them converts, and none serves outdated data.
-func TestConvertAfterCrash(t *testing.T) {
+func TestConversionResumesAfterCrash(t *testing.T) {
 	for _, step := range []string{"moved", "half written", "not announced", "not deleted"} {
 		t.Run(step, func(t *testing.T) {
 			t.Parallel()
@@ -108,7 +108,7 @@ func TestConvertAfterCrash(t *testing.T) {
 }
 
 // While the disk is too full to convert, the old buckets stay intact and readable, and can be backed up.
-func TestConvertWithFullDisk(t *testing.T) {
+func TestLegacyBucketsStayReadableOnFullDisk(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 1})
@@ -149,7 +149,7 @@ func TestConvertWithFullDisk(t *testing.T) {
 }
 
 // A primary that was down during a promotion must not convert its outdated buckets before it has heard of that.
-func TestConvertAfterMissedPromotion(t *testing.T) {
+func TestOutdatedPrimaryDoesNotConvertBuckets(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, "a=outdated")
@@ -165,7 +165,7 @@ func TestConvertAfterMissedPromotion(t *testing.T) {
 }
 
 // An upgraded standby stops following a primary of an earlier release. It says so, and its copy counts only by force.
-func TestLegacyCopy(t *testing.T) {
+func TestLegacyStandbyIsPromotedOnlyByForce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 1, Role: "copy"}, "a=outdated")

@@ -35,7 +35,7 @@ func (w *world) keysInOrder(query string) (keys []string) {
 	}
 }
 
-func TestExpiry(t *testing.T) {
+func TestExpiredKeysAreHiddenAndSwept(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestExpiry(t *testing.T) {
 	}
 }
 
-func TestTTL(t *testing.T) {
+func TestTTLParameterSetsKeyExpiry(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1")
 	expiry := func(key string) time.Duration {
 		at, ok := store.Expiry(w.want("ams-1", "GET", cartURL+key, "", 200, "").Get("Content-Type"))
@@ -87,7 +87,7 @@ func TestTTL(t *testing.T) {
 	w.until("the key to expire", func() bool { status, _, _ := w.ask("fra-1", "GET", cartURL+"brief", ""); return status == 404 })
 }
 
-func TestListByKey(t *testing.T) {
+func TestListReturnsKeysInKeyOrder(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {

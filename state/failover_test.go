@@ -66,7 +66,7 @@ func (w *world) warns(id perigee.NodeID, text string) {
 }
 
 // Requests from a member and from another node succeed throughout a failover, and the old primary serves nothing stale.
-func TestFailover(t *testing.T) {
+func TestRequestsSucceedThroughoutFailover(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
 	if nodes := w.settled(GuaranteeMajority); slices.Contains(nodes, "mad-1") {
 		t.Fatalf("the members %v are not the nearest nodes", nodes)
@@ -87,7 +87,7 @@ func TestFailover(t *testing.T) {
 }
 
 // A request that gets no response is repeated after the next election.
-func TestRequestOutlivesElection(t *testing.T) {
+func TestUnansweredRequestIsRetriedAfterElection(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	var swallowed atomic.Bool
 	swallow := func(r *http.Request) bool {
@@ -142,7 +142,7 @@ func TestRetriedWriteAppliesOnce(t *testing.T) {
 }
 
 // With two nodes, failover is manual. Writes that only the old primary has are set aside.
-func TestPromoteStandby(t *testing.T) {
+func TestPromotingStandbySetsDivergedWritesAside(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.want("fra-1", "PUT", key, "acknowledged", 204, "")
 	w.cutOff("fra-1", true)
@@ -183,7 +183,7 @@ func TestPromoteAfterLostMajority(t *testing.T) {
 	w.want("fra-1", "GET", key, "", 200, "one")
 }
 
-func TestMove(t *testing.T) {
+func TestPrimaryMovesWithoutLosingWrites(t *testing.T) {
 	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeAsync} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			w := newCluster(t, guarantee, "fra-1", "ams-1", "par-1", "mad-1", "wdc-1")
@@ -204,7 +204,7 @@ func TestMove(t *testing.T) {
 }
 
 // The manifest changes the guarantee of existing state in both directions.
-func TestChangeReplication(t *testing.T) {
+func TestManifestChangesReplicationGuarantee(t *testing.T) {
 	w := newCluster(t, GuaranteeAsync, "fra-1", "ams-1", "par-1")
 	finish := w.count("fra-1", "par-1")
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationSync })
@@ -216,7 +216,7 @@ func TestChangeReplication(t *testing.T) {
 	finish()
 }
 
-func TestPlacementChange(t *testing.T) {
+func TestStateFollowsPlacementChange(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "wdc-1", "wdc-2")
 	w.want("fra-1", "PUT", key, "written in Europe", 204, "")
 	for _, id := range []perigee.NodeID{"wdc-1", "wdc-2"} {
@@ -253,7 +253,7 @@ func TestRemovedNodeIsReplaced(t *testing.T) {
 }
 
 // A node that stops gracefully hands its leadership on, and gets it back.
-func TestHandOn(t *testing.T) {
+func TestStoppingNodeHandsOverLeadership(t *testing.T) {
 	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeAsync} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			w := newCluster(t, guarantee, "fra-1", "ams-1", "par-1")
@@ -270,7 +270,7 @@ func TestHandOn(t *testing.T) {
 }
 
 // Both processes of an upgrade serve requests, before and after the successor has opened the directory.
-func TestUpgrade(t *testing.T) {
+func TestBothProcessesServeDuringUpgrade(t *testing.T) {
 	for guarantee, nodes := range map[Guarantee][]perigee.NodeID{
 		GuaranteeSingle: {"fra-1"}, GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
 	} {
@@ -309,7 +309,7 @@ func (w *world) flipBit(id perigee.NodeID, value string) {
 }
 
 // A primary that starts without its files, from an old copy of them or with a flipped bit gives way to another replica.
-func TestPrimaryLosesData(t *testing.T) {
+func TestPrimaryWithLostDataYieldsToReplica(t *testing.T) {
 	for guarantee, nodes := range map[Guarantee][]perigee.NodeID{GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
 		for _, how := range []string{"empty", "clone", "flip"} {
 			t.Run(string(guarantee)+" "+how, func(t *testing.T) {
@@ -347,7 +347,7 @@ func TestPrimaryLosesData(t *testing.T) {
 }
 
 // The only copy never answers with wrong or missing data. The operator chooses between salvage and restore.
-func TestOnlyCopyDamaged(t *testing.T) {
+func TestCorruptOnlyCopyNeverServesWrongData(t *testing.T) {
 	w := newCluster(t, GuaranteeSingle, "fra-1")
 	w.want("fra-1", "PUT", cartURL+"large", strings.Repeat("x", 20_000)+"the damaged part", 204, "")
 	g := w.service("fra-1").groups.ReplicaOf(w.View(), function)
@@ -367,7 +367,7 @@ func TestOnlyCopyDamaged(t *testing.T) {
 	w.warns("fra-1", "perigee restore --resume")
 }
 
-func TestFullReplicas(t *testing.T) {
+func TestFullMajorityRefusesWritesButAllowsDeletes(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.changePeer("ams-1", func(p *perigee.Peer) { p.Full = true })
 	w.warns("fra-1", "on ams-1 is out of disk space")
@@ -378,7 +378,7 @@ func TestFullReplicas(t *testing.T) {
 }
 
 // Removing a function does not open its remaining state to all nodes.
-func TestRemovedStaysInside(t *testing.T) {
+func TestStateOfRemovedFunctionKeepsResidency(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
 	for id, allowed := range map[perigee.NodeID]bool{"ams-1": true, "wdc-1": false} {
@@ -390,7 +390,7 @@ func TestRemovedStaysInside(t *testing.T) {
 }
 
 // Both sides of a partition may found the state. One group wins, and the other one's writes are set aside.
-func TestFoundedTwice(t *testing.T) {
+func TestStateCreatedOnBothSidesOfPartitionHasOneWinner(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.cutOff("fra-1", true)

@@ -16,8 +16,8 @@ func (w *world) declare(buckets map[string]perigee.Bucket) {
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.State = buckets })
 }
 
-// TestRemoved: a bucket that no manifest declares any more stays for 30 days, and is there again for who declares it.
-func TestRemoved(t *testing.T) {
+// TestUndeclaredBucketIsKeptFor30Days: a bucket that no manifest declares any more stays for 30 days, and is there again for who declares it.
+func TestUndeclaredBucketIsKeptFor30Days(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	s := w.node["fra-1"]
 	if err := s.Found(t.Context(), function); err != nil {
@@ -61,8 +61,8 @@ func TestRemoved(t *testing.T) {
 	}
 }
 
-// TestExport: a line for each key, which has all that is needed to write it again.
-func TestExport(t *testing.T) {
+// TestExportWritesOneLinePerKey: a line for each key, which has all that is needed to write it again.
+func TestExportWritesOneLinePerKey(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	s := w.node["fra-1"]
 	if err := s.Found(t.Context(), function); err != nil {
@@ -97,8 +97,8 @@ func TestExport(t *testing.T) {
 	}
 }
 
-// TestRestore: a new cluster has again what a dump had, with versions that go on.
-func TestRestore(t *testing.T) {
+// TestRestoreRecoversDumpAndContinuesVersions: a new cluster has again what a dump had, with versions that go on.
+func TestRestoreRecoversDumpAndContinuesVersions(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "wdc-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)

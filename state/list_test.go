@@ -30,8 +30,8 @@ func (w *world) wantKeys(url string, want ...string) {
 	}
 }
 
-// TestListWhileChanging checks that a listing returns every key exactly once, whatever happens between its pages.
-func TestListWhileChanging(t *testing.T) {
+// TestListReturnsEachKeyOnceDuringChanges checks that a listing returns every key exactly once, whatever happens between its pages.
+func TestListReturnsEachKeyOnceDuringChanges(t *testing.T) {
 	t.Parallel()
 	const host = "cart.state.internal/"
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
@@ -69,8 +69,8 @@ func TestListWhileChanging(t *testing.T) {
 	check("moving the bucket", "", func([]string) { w.must(w.node[w.home().Node].Move(t.Context(), function, "ams-1")) })
 }
 
-// TestHistoryAfterStandbyRestart checks that a standby does not apply a write twice.
-func TestHistoryAfterStandbyRestart(t *testing.T) {
+// TestRestartedStandbyDoesNotReapplyWrites checks that a standby does not apply a write twice.
+func TestRestartedStandbyDoesNotReapplyWrites(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 5}}, "fra-1", "ams-1")
 	w.must(w.node["fra-1"].Found(t.Context(), function))

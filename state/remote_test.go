@@ -78,9 +78,9 @@ func (w *world) natsCluster() (servers []*server.Server, c engine.RemoteConfig) 
 	return servers, c
 }
 
-// TestRemote: a bucket in the operator's NATS answers as one at a home does, is a usual one for other clients, and
+// TestExternalNATSBucketBehavesLikeBuiltIn: a bucket in the operator's NATS answers as one at a home does, is a usual one for other clients, and
 // outlives a server.
-func TestRemote(t *testing.T) {
+func TestExternalNATSBucketBehavesLikeBuiltIn(t *testing.T) {
 	t.Parallel()
 	buckets := map[string]perigee.Bucket{
 		"cart":  {Store: perigee.StoreNATS},

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-func TestRequests(t *testing.T) {
+func TestBucketAPIServesAndValidatesRequests(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}, "short": {TTL: perigee.Duration(100 * time.Millisecond)}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
@@ -109,8 +109,8 @@ func (w *world) requests(largest int) {
 	}
 }
 
-// TestAdd: no addition is lost, wherever they come from.
-func TestAdd(t *testing.T) {
+// TestConcurrentAddsAreNotLost: no addition is lost, wherever they come from.
+func TestConcurrentAddsAreNotLost(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "mad-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
@@ -131,8 +131,8 @@ func TestAdd(t *testing.T) {
 	}
 }
 
-// TestList: pages name each key once, and no removed one.
-func TestList(t *testing.T) {
+// TestListPagesReturnEachLiveKeyOnce: pages name each key once, and no removed one.
+func TestListPagesReturnEachLiveKeyOnce(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 3}}, "fra-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
@@ -161,8 +161,8 @@ func TestList(t *testing.T) {
 	}
 }
 
-// TestHistory: a bucket has as many earlier values of a key as its manifest says.
-func TestHistory(t *testing.T) {
+// TestHistoryKeepsConfiguredNumberOfValues: a bucket has as many earlier values of a key as its manifest says.
+func TestHistoryKeepsConfiguredNumberOfValues(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 2}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
@@ -186,8 +186,8 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// TestResidency: a node where the function may not run gets nothing, and a home that is full takes nothing.
-func TestResidency(t *testing.T) {
+// TestNodeOutsideResidencyCannotAccessState: a node where the function may not run gets nothing, and a home that is full takes nothing.
+func TestNodeOutsideResidencyCannotAccessState(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "wdc-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
@@ -207,8 +207,8 @@ func TestResidency(t *testing.T) {
 	}
 }
 
-// TestSchedules: a function with a schedule has a bucket that it can't reach itself.
-func TestSchedules(t *testing.T) {
+// TestScheduleBucketIsHiddenFromFunction: a function with a schedule has a bucket that it can't reach itself.
+func TestScheduleBucketIsHiddenFromFunction(t *testing.T) {
 	w := newWorld(t, nil, "fra-1")
 	w.view.Desired.Functions[function].Live.Manifest.On = []perigee.Trigger{{Cron: "* * * * *"}}
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {

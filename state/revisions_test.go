@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestRollout checks that a new revision can use its buckets before it is recorded, and that it changes the serving
+// TestBucketChangesWaitForSuccessfulRollout checks that a new revision can use its buckets before it is recorded, and that it changes the serving
 // revision's buckets only after its rollout has succeeded.
-func TestRollout(t *testing.T) {
+func TestBucketChangesWaitForSuccessfulRollout(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 3}, "unused": {}}, "fra-1", "ams-1")
 	home, old := w.node["fra-1"], w.View().Desired.Functions[function].Live
@@ -56,9 +56,9 @@ func TestRollout(t *testing.T) {
 	w.until("the bucket is removed", has("unused", KeptRemoved, 0))
 }
 
-// TestRestoreIntoRunningNode checks that a dump is loaded completely or not at all, only on an allowed node, and never
+// TestRestoreIsAtomicAndNeverReplacesLiveState checks that a dump is loaded completely or not at all, only on an allowed node, and never
 // over state that is in use.
-func TestRestoreIntoRunningNode(t *testing.T) {
+func TestRestoreIsAtomicAndNeverReplacesLiveState(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "wdc-1")
 	w.cutOff("ams-1", true) // it would otherwise become the standby and get a copy

@@ -28,7 +28,7 @@ import (
 //	message
 //	checksum   8 bytes: HighwayHash of everything except the lengths
 //
-// TestFlips checks this format against the server version in go.mod.
+// TestBitFlipLosesOnlyOneEntry checks this format against the server version in go.mod.
 const (
 	recordHeaderSize    = 22
 	recordChecksumSize  = 8

@@ -20,8 +20,8 @@ func open(t testing.TB, dir string) *Engine {
 	return e
 }
 
-// TestBucket: what was written is there after a new start, whatever the key.
-func TestBucket(t *testing.T) {
+// TestAnyKeySurvivesReopen: what was written is there after a new start, whatever the key.
+func TestAnyKeySurvivesReopen(t *testing.T) {
 	dir := t.TempDir()
 	e := open(t, dir)
 	b, err := e.Create(Info{Function: "shop", Name: "cart", Number: 3})
@@ -69,8 +69,8 @@ func TestBucket(t *testing.T) {
 	}
 }
 
-// TestBatch: many entries at once are the same as one after the other.
-func TestBatch(t *testing.T) {
+// TestPutAllMatchesSequentialPuts: many entries at once are the same as one after the other.
+func TestPutAllMatchesSequentialPuts(t *testing.T) {
 	b, err := open(t, t.TempDir()).Create(Info{Function: "f", Name: "b"})
 	if err != nil {
 		t.Fatal(err)
@@ -93,8 +93,8 @@ func TestBatch(t *testing.T) {
 	}
 }
 
-// TestFull: a full bucket says so, and takes removals.
-func TestFull(t *testing.T) {
+// TestFullBucketRefusesWritesButAllowsDeletes: a full bucket says so, and takes removals.
+func TestFullBucketRefusesWritesButAllowsDeletes(t *testing.T) {
 	b, err := open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{Size: 64 << 10}})
 	if err != nil {
 		t.Fatal(err)
@@ -157,8 +157,8 @@ func BenchmarkGet(b *testing.B) {
 	}
 }
 
-// TestList: the index and a scan find the same keys, however many are below a prefix.
-func TestList(t *testing.T) {
+// TestIndexedListMatchesScan: the index and a scan find the same keys, however many are below a prefix.
+func TestIndexedListMatchesScan(t *testing.T) {
 	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 1}}))
 	var list []*Entry
 	for i := range 1500 {
@@ -187,8 +187,8 @@ func TestList(t *testing.T) {
 	}
 }
 
-// TestHistoryLarge: a history has all values, also more than a page has room for.
-func TestHistoryLarge(t *testing.T) {
+// TestHistoryReturnsValuesLargerThanPage: a history has all values, also more than a page has room for.
+func TestHistoryReturnsValuesLargerThanPage(t *testing.T) {
 	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 3}}))
 	for range 5 {
 		must(b.Put(&Entry{Key: "a", Value: make([]byte, 3<<20)}))

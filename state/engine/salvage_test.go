@@ -80,8 +80,8 @@ func crash(t testing.TB, e *Engine) {
 	}
 }
 
-// TestFlips: a flipped bit in any byte of a record costs that one entry, and all keys can be written again.
-func TestFlips(t *testing.T) {
+// TestBitFlipLosesOnlyOneEntry: a flipped bit in any byte of a record costs that one entry, and all keys can be written again.
+func TestBitFlipLosesOnlyOneEntry(t *testing.T) {
 	for _, key := range []int{0, keys / 2, keys - 1} {
 		for _, crashed := range []bool{false, true} {
 			t.Run(fmt.Sprint(key, crashed), func(t *testing.T) {
@@ -141,8 +141,8 @@ func damagedWhileOpen(t *testing.T, c Config, key, offset int) *Bucket {
 	return b
 }
 
-// TestFlipWhileOpen: however the damage shows, the bucket is mended, and no write is lost that was acknowledged since.
-func TestFlipWhileOpen(t *testing.T) {
+// TestCorruptionWhileOpenIsRepaired: however the damage shows, the bucket is mended, and no write is lost that was acknowledged since.
+func TestCorruptionWhileOpenIsRepaired(t *testing.T) {
 	for name, offset := range map[string]int{"length": 2, "place": 4, "time": 13, "subject": 23, "scrubbed": 41} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -162,8 +162,8 @@ func TestFlipWhileOpen(t *testing.T) {
 	}
 }
 
-// TestStuck: a process whose server loops for ever says so and can end, and the next one has the bucket.
-func TestStuck(t *testing.T) {
+// TestHungServerIsReportedAndRecoveredOnRestart: a process whose server loops for ever says so and can end, and the next one has the bucket.
+func TestHungServerIsReportedAndRecoveredOnRestart(t *testing.T) {
 	need.Long(t)
 	if dir := os.Getenv("PERIGEE_STATE_DIR"); dir != "" {
 		stuck := make(chan struct{})
@@ -179,7 +179,7 @@ func TestStuck(t *testing.T) {
 		t.Skip("not in -short: a child process spins until two timeouts have passed")
 	}
 	dir := t.TempDir()
-	c := exec.Command(os.Args[0], "-test.run=^TestStuck$", "-test.timeout=2m")
+	c := exec.Command(os.Args[0], "-test.run=^TestHungServerIsReportedAndRecoveredOnRestart$", "-test.timeout=2m")
 	c.Env = append(os.Environ(), "PERIGEE_STATE_DIR="+dir)
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -189,8 +189,8 @@ func TestStuck(t *testing.T) {
 	}
 }
 
-// TestConfigDamaged: a configuration and a checksum that differ, as after a crash between the two, cost nothing.
-func TestConfigDamaged(t *testing.T) {
+// TestCorruptStreamConfigLosesNoData: a configuration and a checksum that differ, as after a crash between the two, cost nothing.
+func TestCorruptStreamConfigLosesNoData(t *testing.T) {
 	e := open(t, t.TempDir())
 	b := filled(e)
 	for _, name := range []string{configBackupFile, server.JetStreamMetaFile, server.JetStreamMetaFileSum} {
@@ -203,8 +203,8 @@ func TestConfigDamaged(t *testing.T) {
 	}
 }
 
-// TestForget: a removed key is forgotten after a week, but never so that its value comes back.
-func TestForget(t *testing.T) {
+// TestTombstonesExpireWithoutResurrectingValues: a removed key is forgotten after a week, but never so that its value comes back.
+func TestTombstonesExpireWithoutResurrectingValues(t *testing.T) {
 	for _, history := range []int{0, 2} {
 		e := open(t, t.TempDir())
 		b := must(e.Create(Info{Function: "f", Name: "b", Limits: Limits{History: history}}))
