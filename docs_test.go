@@ -14,7 +14,7 @@ var (
 	notInID   = regexp.MustCompile("[^a-z0-9 _-]")
 )
 
-// TestDocLinksResolve follows the links between pages, to headings too.
+// TestDocLinksResolve follows the links between pages, including links to headings.
 func TestDocLinksResolve(t *testing.T) {
 	pages, _ := filepath.Glob("*.md")
 	more, _ := filepath.Glob("docs/*.md")

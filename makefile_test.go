@@ -10,7 +10,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestMakeFailsWhenPipedCommandFails checks that a recipe fails when go fails at the start of a pipe.
 func TestMakeFailsWhenPipedCommandFails(t *testing.T) {
 	cmd := exec.Command(need.Tool(t, "make"), "-s", "bench-scale")
 	dir := t.TempDir()

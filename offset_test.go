@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestClockOffsetRoundTripsThroughJSON: one node whose clock is ahead must not keep people from reading the list of all.
+// A node whose clock is ahead must not make the node list unreadable.
 func TestClockOffsetRoundTripsThroughJSON(t *testing.T) {
 	for _, off := range []time.Duration{0, 1500 * time.Millisecond, -20 * time.Hour} {
 		b, err := json.Marshal(perigee.Row{Node: "fra-1", ClockOff: perigee.Offset(off)})

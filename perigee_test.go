@@ -59,8 +59,8 @@ func TestDigestRoundTripsThroughText(t *testing.T) {
 	}
 }
 
-// The estimate stands in for a measurement, so it must be of the right size: published round trips
-// of these pairs are 13, 91, 250 and 115 ms.
+// The estimate replaces a measurement, so it must be realistic. The published round-trip times of these pairs are 13,
+// 91, 250 and 115 ms.
 func TestEstimateRTTIsCloseToPublishedValues(t *testing.T) {
 	r := perigee.BuiltinRegions()
 	for _, c := range []struct {

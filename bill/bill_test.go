@@ -29,7 +29,7 @@ func parse(t *testing.T, text string) *Tariff {
 	return tariff
 }
 
-// used returns a row with requests that each took so many pages for so long.
+// used returns a usage record in which each request used the given memory pages for the given time.
 func used(function, region, account string, requests, pages uint64, each time.Duration) usage.Used {
 	wall := requests * uint64(each)
 	return usage.Used{
@@ -38,7 +38,8 @@ func used(function, region, account string, requests, pages uint64, each time.Du
 	}
 }
 
-// TestBillMatchesLambdaPricingExamples computes the examples of the pricing page of AWS Lambda, and one of many short requests.
+// TestBillMatchesLambdaPricingExamples computes the examples of the pricing page of AWS Lambda, and one of many short
+// requests.
 func TestBillMatchesLambdaPricingExamples(t *testing.T) {
 	text, err := os.ReadFile("../examples/tariffs/aws-lambda.toml")
 	if err != nil {
@@ -58,7 +59,7 @@ func TestBillMatchesLambdaPricingExamples(t *testing.T) {
 		{"in the third step", used("f", "fra", "", 16e4, 16384, 5000*time.Second), "248327.37"}, // 16 billion GiB-seconds
 	} {
 		rows := []usage.Used{c.row}
-		if c.what == "in the third step" { // more than a row has room for
+		if c.what == "in the third step" { // more usage than one record can hold
 			rows = slices.Repeat(rows, 20)
 		}
 		got := Make(tariff, december, rows).Total
@@ -125,7 +126,7 @@ func TestBillPricesUsagePerAccountAndRegion(t *testing.T) {
 	}
 }
 
-// TestTieredQuantitiesAddUpToUsage parts random usage into tiers: the quantities add up to it, and the cost is that of the whole.
+// Random usage is split into tiers. The quantities must add up to the usage, and the costs to the cost of the total.
 func TestTieredQuantitiesAddUpToUsage(t *testing.T) {
 	tariff := parse(t, steps)
 	for range 200 {
@@ -157,8 +158,7 @@ func TestTieredQuantitiesAddUpToUsage(t *testing.T) {
 	}
 }
 
-// TestFOCUSExportFollowsColumnRules holds the columns against rules of the specification: cost is price times quantity, and no cell is empty that
-// may not be.
+// The specification requires that cost is price times quantity, and that mandatory cells are not empty.
 func TestFOCUSExportFollowsColumnRules(t *testing.T) {
 	b := Make(parse(t, steps), december, []usage.Used{used("a", "fra", "shop", 1500, 1, time.Millisecond)})
 	var out strings.Builder

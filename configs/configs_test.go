@@ -23,7 +23,7 @@ var sample []byte
 //go:embed perigee.service
 var unit string
 
-// TestSampleConfigShowsEveryDefault holds node.toml against Default: it shows every key, with its default.
+// TestSampleConfigShowsEveryDefault checks that node.toml lists every key with its value in Default.
 func TestSampleConfigShowsEveryDefault(t *testing.T) {
 	var shown Node // without defaults, so that a key that is not shown is zero
 	if _, err := strict.Decode("node.toml", sample, &shown); err != nil {
@@ -140,7 +140,7 @@ func TestLoadReadsFileAndReportsErrors(t *testing.T) {
 	}
 }
 
-// TestSystemdUnitMatchesSettings holds perigee.service against the settings and the command line.
+// TestSystemdUnitMatchesSettings compares perigee.service with the settings and the command line.
 func TestSystemdUnitMatchesSettings(t *testing.T) {
 	setting := func(key string) string {
 		found := regexp.MustCompile(`(?m)^`+key+`=(.*)$`).FindAllStringSubmatch(unit, -1)

@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/gendoc"
 )
 
-// TestDocListsAllSettings generates the tables of docs/config.md from node.toml. TestSampleConfigShowsEveryDefault checks that node.toml has every setting with
-// its default and a comment.
+// TestDocListsAllSettings generates the tables of docs/config.md from node.toml. TestSampleConfigShowsEveryDefault
+// checks that node.toml has every setting with its default and a comment.
 func TestDocListsAllSettings(t *testing.T) {
 	typeNames := map[string]string{
 		"string": "string", "[]string": "list of strings", "bool": "boolean", "int": "integer", "perigee.Bytes": "size", "perigee.Duration": "duration",

@@ -12,8 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestRetriesBackOffUntilDeadLettered: a message is tried again later and later, and set aside when it was refused too often. That nobody was there
-// to take it does not count.
+// An attempt for which the function was unavailable does not count toward the limit.
 func TestRetriesBackOffUntilDeadLettered(t *testing.T) {
 	now := time.Date(2026, 12, 22, 12, 0, 0, 0, time.UTC)
 	m := &Message{ID: "1", Sent: now}
@@ -66,7 +65,7 @@ func TestDelayedKeysAreTakenInDueOrder(t *testing.T) {
 	}
 }
 
-// FuzzBatch: what a batch says comes out of the one that a function gets.
+// FuzzBatch checks that the messages of a parsed batch survive being encoded for a function.
 func FuzzBatch(f *testing.F) {
 	f.Add([]byte(`[{"specversion":"1.0","id":"1","source":"s","type":"t","subject":"Grüße %","data":{"a":1}}]`))
 	f.Add([]byte(`[{"id":"1","datacontenttype":"text/plain","data":"x"},{"id":"2","data_base64":"/w=="},{"data":"x","n":3}]`))
@@ -91,12 +90,12 @@ func FuzzBatch(f *testing.F) {
 	})
 }
 
-// compact returns the body without spaces, which JSON may lose.
+// compact returns the body without whitespace, which JSON encoding may drop.
 func compact(m *Message) []byte {
 	return bytes.Join(bytes.Fields(m.Body), nil)
 }
 
-// FuzzDecode: a stored message is what it was, and a damaged one is refused.
+// FuzzDecode checks that a stored message survives a round trip, and that a corrupt one is refused.
 func FuzzDecode(f *testing.F) {
 	m := &Message{ID: "1", Header: http.Header{"Ce-Type": {"t"}}, Sent: time.Unix(1, 0).UTC(), Tries: 2, Body: []byte("hello")}
 	b, err := m.Encode()
@@ -114,7 +113,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		again, err := m.Encode()
 		if err != nil {
-			return // a time that JSON has no place for
+			return // a time that JSON cannot represent
 		}
 		if got, err := Decode(again); err != nil || got.ID != m.ID || !maps.EqualFunc(got.Header, m.Header, slices.Equal) || !bytes.Equal(got.Body, m.Body) {
 			t.Errorf("%+v became %+v, %v", m, got, err)

@@ -27,8 +27,8 @@ func at(t *testing.T, s string) time.Time {
 	return v
 }
 
-// TestNextHandlesDaylightSavingChanges: what is skipped in spring comes at the change, what comes twice in autumn counts once, and schedules
-// for every hour follow the hours that pass.
+// A time that is skipped in spring runs at the change, and one that repeats in autumn runs once. Hourly schedules
+// follow elapsed time.
 func TestNextHandlesDaylightSavingChanges(t *testing.T) {
 	for _, c := range []struct{ spec, zone, from, want string }{
 		{"30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00+01:00", "2026-03-29T03:00:00+02:00 2026-03-30T02:30:00+02:00"},
@@ -53,7 +53,7 @@ func TestNextHandlesDaylightSavingChanges(t *testing.T) {
 	}
 }
 
-// TestNightlyScheduleRunsOncePerDay goes through two years in steps of uneven length: each night has one run, whatever the clocks do.
+// TestNightlyScheduleRunsOncePerDay steps through two years at irregular intervals, including daylight saving changes.
 func TestNightlyScheduleRunsOncePerDay(t *testing.T) {
 	for _, zone := range []string{"Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Asia/Kolkata"} {
 		s := parse(t, "30 2 * * *", zone)
@@ -76,8 +76,8 @@ func TestNightlyScheduleRunsOncePerDay(t *testing.T) {
 	}
 }
 
-// TestStepRunsLatestMissedSlotWithoutOverlap: the last of several missed slots runs, none that is too old, none while another goes on, and again what
-// nobody ended.
+// Only the latest of several missed slots runs, unless it is too old or another run is in progress. An interrupted run
+// is repeated.
 func TestStepRunsLatestMissedSlotWithoutOverlap(t *testing.T) {
 	s, noon := parse(t, "*/10 * * * *", ""), at(t, "2026-05-01T12:00:00Z")
 	after := func(m int) time.Time { return noon.Add(time.Duration(m) * time.Minute) }

@@ -20,8 +20,8 @@ import (
 // ledger is a node's table with its history, in a directory.
 type ledger struct {
 	t     testing.TB
-	dir   string        // the table's folder
-	disk  *simdisk.Disk // the history's
+	dir   string        // the table's directory
+	disk  *simdisk.Disk // the history's disk
 	table *Table
 	hours *History
 }
@@ -38,7 +38,7 @@ func openLedger(t testing.TB, dir string, disk *simdisk.Disk, now time.Time, cfg
 	return l
 }
 
-// counted returns what the history has for each hour.
+// counted returns the history's usage for each hour.
 func (l *ledger) counted(now time.Time) map[time.Time]map[Key]Counts {
 	l.t.Helper()
 	sums := Sums{ByHour: true}
@@ -61,8 +61,8 @@ func add(to map[time.Time]map[Key]Counts, at time.Time, k Key, c Counts) {
 	to[at][k] = sum
 }
 
-// TestHourlyUsageSurvivesRestartsAndUpgrades counts requests at random times of a random month, with restarts, kills, upgrades and folds in between.
-// Each is in its hour, and nothing is lost or there twice.
+// Requests are counted at random times of a random month, between restarts, kills, upgrades and folds. Each must appear
+// exactly once, in its own hour.
 func TestHourlyUsageSurvivesRestartsAndUpgrades(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -116,7 +116,7 @@ func TestHourlyUsageSurvivesRestartsAndUpgrades(t *testing.T) {
 	}
 }
 
-// TestHistoryStoresValidHoursOfOtherNodes hands hours over, twice and damaged.
+// TestHistoryStoresValidHoursOfOtherNodes includes hours that are delivered twice or damaged.
 func TestHistoryStoresValidHoursOfOtherNodes(t *testing.T) {
 	l := openLedger(t, t.TempDir(), simdisk.New(), day, Config{})
 	l.table.Add(keyA, &one, day)
@@ -163,7 +163,7 @@ func TestHistoryStoresValidHoursOfOtherNodes(t *testing.T) {
 	}
 }
 
-// TestCorruptOpenHourKeepsClosedHours opens a history whose open hour can't be read: what was closed is there, and counting goes on.
+// Counting must continue afterwards.
 func TestCorruptOpenHourKeepsClosedHours(t *testing.T) {
 	l := openLedger(t, t.TempDir(), simdisk.New(), day, Config{})
 	l.table.Add(keyA, &one, day)
@@ -175,7 +175,7 @@ func TestCorruptOpenHourKeepsClosedHours(t *testing.T) {
 		t.Fatal(err)
 	}
 	var h *History
-	for at := 10; at < len(good); at++ { // after the head of gzip, which says nothing that matters
+	for at := 10; at < len(good); at++ { // skip the gzip header, which has no relevant data
 		bad := slices.Clone(good)
 		bad[at] ^= 1 << (at % 8)
 		if err := vfs.Replace(l.disk, "/hours/"+currentHourFile, bad); err != nil {
@@ -193,7 +193,7 @@ func TestCorruptOpenHourKeepsClosedHours(t *testing.T) {
 	}
 }
 
-// FuzzHour reads what a member may hand over: it must not end the process.
+// FuzzHour checks that no hour received from a peer can crash the process.
 func FuzzHour(f *testing.F) {
 	f.Add("fra-1,2026-11-22T12:00:00Z,2026-11-22T13:00:00Z\nfunction,revision,region,caller,account,requests,\nhello,a1,fra,wdc,shop,1,2\n")
 	f.Fuzz(func(t *testing.T, text string) {
@@ -226,7 +226,8 @@ func BenchmarkAddByHour(b *testing.B) {
 	}
 }
 
-// BenchmarkTurn is what the first request of an hour waits for in a full table, and what a Save then takes.
+// BenchmarkTurn measures how long the first request of an hour waits with a full table, and how long the next Save
+// takes.
 func BenchmarkTurn(b *testing.B) {
 	u, _ := open(b, filepath.Join(b.TempDir(), "usage"), Config{})
 	h, err := OpenHistory(vfs.OS{}, b.TempDir(), "fra-1", u, day)
@@ -270,7 +271,7 @@ func BenchmarkMonth(b *testing.B) {
 			u.Add(Key{"function-" + strconv.Itoa(i%50), "a1b2c3d4e5f6", "fra", "caller-" + strconv.Itoa(i), "shop"}, &c, now)
 		}
 		now = now.Add(time.Hour)
-		h.finalizeEndedHours(now) // what Save does, without its writes to a real disk
+		h.finalizeEndedHours(now) // the work of Save, without writing to a real disk
 		for _, p := range h.currentHour.ClosedHours {
 			if err := errors.Join(h.fs.MkdirAll("/hours/fra-1"), h.writeHourFile("fra-1", p.Name, p.Bytes)); err != nil {
 				b.Fatal(err)

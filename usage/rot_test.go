@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestBitFlipsAreReportedAndNeverMiscount flips a bit at every 8th byte of a closed table, one at a time: no row says something else than was
-// counted, and what is missing is reported.
+// TestBitFlipsAreReportedAndNeverMiscount flips a bit in every 8th byte of a closed table, one at a time. No record may
+// have wrong counts, and lost records must be reported.
 func TestBitFlipsAreReportedAndNeverMiscount(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 4})
@@ -27,7 +27,7 @@ func TestBitFlipsAreReportedAndNeverMiscount(t *testing.T) {
 	}
 	for at := 0; at < len(good); at += 8 {
 		if at > headerChecksumOffset+4 && at < fileHeaderSize {
-			continue // zeros that nobody reads
+			continue // unused padding
 		}
 		bad := bytes.Clone(good)
 		bad[at+at/8%8] ^= 1 << (at / 64 % 8)

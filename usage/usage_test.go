@@ -97,7 +97,7 @@ func TestCountsSurviveReopen(t *testing.T) {
 	}
 }
 
-// TestConcurrentAddsLoseNothing is meant for -race, too.
+// TestConcurrentAddsLoseNothing is also meant for the race detector.
 func TestConcurrentAddsLoseNothing(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 20})
 	const workers, each = 8, 2000
@@ -162,7 +162,7 @@ func TestOldRowsAreMergedWithoutLoss(t *testing.T) {
 	if !u.Began().Equal(day) {
 		t.Errorf("it began %v", u.Began())
 	}
-	// What was folded is not folded again, and a table may grow.
+	// Folded records are not folded again, and a table may grow.
 	u.Close()
 	u, report = open(t, path, Config{Rows: 500, Now: later.Add(2 * FoldAfter)})
 	if report.Folded != 0 || u.slotCount != 501 || total(u) != sum {
@@ -170,7 +170,7 @@ func TestOldRowsAreMergedWithoutLoss(t *testing.T) {
 	}
 }
 
-// endAsFirstRelease is what Close of release 5b61081 does, whoever counts meanwhile.
+// endAsFirstRelease does what Close did in release 5b61081, even if another process is still counting.
 func endAsFirstRelease(t *testing.T, u *Table) {
 	t.Helper()
 	for _, s := range u.rows {
@@ -182,14 +182,14 @@ func endAsFirstRelease(t *testing.T, u *Table) {
 	}
 }
 
-// TestCountsSurviveUpgradesAndKill has three processes take the file over from one another, and kills the last. Each counts on until
-// it has answered its last requests, which is after the next began.
+// Three processes take over the file from each other, and the last one is killed. Each keeps counting until its last
+// requests finish, which is after its successor has started.
 func TestCountsSurviveUpgradesAndKill(t *testing.T) {
 	for name, end := range map[string]func(*testing.T, *Table){
 		"this release":  func(t *testing.T, u *Table) { u.Close() },
 		"first release": endAsFirstRelease,
 	} {
-		for _, told := range []bool{true, false} { // killed before the last one learns that it is alone, or after
+		for _, told := range []bool{true, false} { // killed before or after the last process learns that it is alone
 			t.Run(fmt.Sprint(name, " ", told), func(t *testing.T) {
 				path := filepath.Join(t.TempDir(), "usage")
 				u, _ := open(t, path, Config{Rows: 20, Now: day})
@@ -204,7 +204,7 @@ func TestCountsSurviveUpgradesAndKill(t *testing.T) {
 					next.Add(own, &one, day)
 					next.Add(keyA, &one, day)
 					u.Add(keyA, &one, day)
-					u.Add(own, &one, day) // for it there is no such row
+					u.Add(own, &one, day) // this process has no such record yet
 					end(t, u)
 					next.Add(keyA, &one, day)
 					if told || i == 0 {
@@ -213,7 +213,7 @@ func TestCountsSurviveUpgradesAndKill(t *testing.T) {
 					next.Add(keyA, &one, day)
 					u = next
 				}
-				left, err := os.ReadFile(path) // what a killed process leaves
+				left, err := os.ReadFile(path) // the file as a killed process would leave it
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -232,8 +232,8 @@ func TestCountsSurviveUpgradesAndKill(t *testing.T) {
 	}
 }
 
-// TestFoldWaitsForPreviousProcess is a process that takes over a table without a free row. It folds once the process before it has
-// ended, and from then on what is new has a row.
+// A process takes over a table without a free slot. It folds only after its predecessor has exited, and new keys then
+// get their own slots.
 func TestFoldWaitsForPreviousProcess(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 10, Now: day})
@@ -262,7 +262,7 @@ func TestFoldWaitsForPreviousProcess(t *testing.T) {
 	}
 }
 
-// TestFoldLosesNoConcurrentCounts folds while requests end. It is meant for -race, too.
+// TestFoldLosesNoConcurrentCounts folds while requests are being counted. It is also meant for the race detector.
 func TestFoldLosesNoConcurrentCounts(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 10, Now: day})
 	const workers, each = 4, 2000
@@ -288,7 +288,7 @@ func TestFoldLosesNoConcurrentCounts(t *testing.T) {
 	}
 }
 
-// TestDamagedFilesAreReportedAndSalvaged changes a file in each way that its head and its rows can tell.
+// TestDamagedFilesAreReportedAndSalvaged applies each kind of damage that the header and the records can detect.
 func TestDamagedFilesAreReportedAndSalvaged(t *testing.T) {
 	good := func(t *testing.T) string {
 		path := filepath.Join(t.TempDir(), "usage")
@@ -357,8 +357,7 @@ func TestOpenRejectsInvalidRowCount(t *testing.T) {
 	}
 }
 
-// TestTableCountsInMemoryUntilFileCanBeCreated opens a table where no file can be made: it counts, makes the file when it can, and never in
-// the place of another.
+// The table must never replace the file of another table.
 func TestTableCountsInMemoryUntilFileCanBeCreated(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "later")
 	path := filepath.Join(dir, "usage")
@@ -375,7 +374,7 @@ func TestTableCountsInMemoryUntilFileCanBeCreated(t *testing.T) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the first makes the file, the second writes to it
+	for range 2 { // the first call creates the file, the second writes to it
 		u.Add(keyA, &one, day)
 		if err := u.Sync(); err != nil {
 			t.Fatal(err)
@@ -398,7 +397,7 @@ func TestTableCountsInMemoryUntilFileCanBeCreated(t *testing.T) {
 	find(t, u, Key{Function: "b"})
 }
 
-// addForEver says each request after it was counted.
+// addForEver counts requests and prints a line after each.
 func addForEver(path string) {
 	u, _, err := Open(path, Config{Rows: 50})
 	if err != nil {
@@ -440,7 +439,7 @@ func TestCountsSurviveKill(t *testing.T) {
 		u, report := open(t, path, Config{Rows: 50})
 		sum := total(u)
 		u.Close()
-		// One may have been counted that it could not say any more.
+		// The process may have counted one more request than it printed.
 		if report != (Opened{}) || last < 777 || sum.Requests < uint64(counted+last) || sum.Requests > uint64(counted+last+1) || sum.Fuel > 3*sum.Requests || sum.Fuel < 3*(sum.Requests-1) {
 			t.Fatalf("%d were said, %d before; counted %+v, %+v", last, counted, sum, report)
 		}
@@ -505,7 +504,7 @@ func BenchmarkAdd(b *testing.B) {
 	})
 }
 
-// BenchmarkWrite is the alternative that was not taken: a write of the row to the file for each request.
+// BenchmarkWrite measures the rejected alternative: writing the record to the file for each request.
 func BenchmarkWrite(b *testing.B) {
 	f, err := os.Create(filepath.Join(b.TempDir(), "rows"))
 	if err != nil {
@@ -530,7 +529,8 @@ func BenchmarkOpenNew(b *testing.B) {
 	}
 }
 
-// TestFoldIsSafeWhileRowsAreAdded is for the race detector, too: functions are called for the first time while rows are folded.
+// TestFoldIsSafeWhileRowsAreAdded calls functions for the first time while records are folded. It is also meant for the
+// race detector.
 func TestFoldIsSafeWhileRowsAreAdded(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 500, Now: day})
 	var wg sync.WaitGroup

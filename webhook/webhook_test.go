@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// The examples are those of the schemes' documentation; that of Stripe has none with a secret, so openssl made it.
+// The examples come from each scheme's documentation. Stripe's has none with a secret, so that one was made with
+// openssl.
 var (
 	standardTime = time.Unix(1614265330, 0)
 	standardHead = http.Header{
@@ -53,7 +54,7 @@ func TestVerifyAcceptsOnlyValidSignatures(t *testing.T) {
 		head    http.Header
 		body    string
 		now     time.Time
-		id, err string // one of them
+		id, err string // only one of them is set
 	}{
 		"standard":           {Standard, standardSecret, standardHead, standardBody, standardTime, "msg_p5jXN8AQM9LWM0D4loKWxJek", ""},
 		"svix":               {Standard, standardSecret, svix, standardBody, standardTime, "msg_p5jXN8AQM9LWM0D4loKWxJek", ""},
@@ -91,7 +92,7 @@ func TestVerifyAcceptsOnlyValidSignatures(t *testing.T) {
 	}
 }
 
-// FuzzVerify: no header and no body of a stranger is taken for signed, and none panics.
+// FuzzVerify checks that no forged headers or body pass verification or cause a panic.
 func FuzzVerify(f *testing.F) {
 	f.Add("t=1492774577,v1=00", stripeBody)
 	f.Add("v1,AAAA", standardBody)

@@ -10,7 +10,7 @@ import (
 
 func TestRecoveryTimeAfterSurge(t *testing.T) {
 	surge := time.Unix(1000, 0)
-	// each answers as that moment's digit says, in hundreds of milliseconds; x fails
+	// series builds responses from digits: each digit is a latency in hundreds of milliseconds, and x is a failure.
 	series := func(digits string) (all []response) {
 		for i, d := range digits {
 			for j := range 10 {
