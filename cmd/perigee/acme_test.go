@@ -20,24 +20,25 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
 )
 
-// TestACMEIssuanceAgainstPebble runs testdata/acme against Pebble, an ACME server for tests. PERIGEE_PEBBLE is the folder
-// that `make bin/pebble` fills: pebble, pebble-challtestsrv and the certificate of Pebble's own. Beside the commands of
-// TestStory these stories have:
+// TestACMEIssuanceAgainstPebble runs the scripts in testdata/acme against Pebble, an ACME test server.
+// PERIGEE_PEBBLE is the directory that `make bin/pebble` fills with pebble, pebble-challtestsrv and Pebble's own
+// certificate. The scripts have the commands of TestStory, and these:
 //
-//	pebbleconfig FILE       writes Pebble's settings: it asks nodes on the ports $HTTPS and $HTTP
-//	pointdns NODE           has all names lead to a node other than the one named
-//	zone DOMAIN IP          serves a DNS zone that takes updates on 127.0.0.1:$MESH, with the key $ZONEKEY; its names lead to IP
-//	zoneempty               waits until no record is left in it, and requires that no update was refused
-//	relay                   carries the mesh between the ports $RELAY of 127.0.0.2 to 127.0.0.4
-//	isolate NODE            cuts a node off from the others, and from nothing else; "nobody" heals
-//	samecert DURATION HOST  waits until all three nodes have one certificate for a host, of the root in root.pem
-//	note REGEXP             counts how often it matches in ca.log, the log of Pebble
-//	since N REGEXP          requires N matches more than at its note
-//	missing PROGRAM         says that a part is left out
-//	skewed FILE             builds the program with a clock that $SKEW seconds put wrong
+//	pebbleconfig FILE       writes Pebble's settings, so that it validates nodes on the ports $HTTPS and $HTTP
+//	pointdns NODE           resolves all names to a node other than the given one
+//	zone DOMAIN IP          serves a DNS zone on 127.0.0.1:$MESH that accepts updates signed with $ZONEKEY and resolves to IP
+//	zoneempty               waits until the zone has no records, and checks that no update was refused
+//	relay                   forwards the mesh traffic between the ports $RELAY of 127.0.0.2 to 127.0.0.4
+//	isolate NODE            cuts a node off from the other nodes only; "nobody" ends the isolation
+//	samecert DURATION HOST  waits until all three nodes have the same certificate for a host, issued by the CA in root.pem
+//	note REGEXP             counts the matches in ca.log, Pebble's log
+//	since N REGEXP          checks that there are N more matches than at the last note
+//	missing PROGRAM         reports that a part is skipped because a program is not installed
+//	skewed FILE             builds the program with a clock that is off by $SKEW seconds
 func TestACMEIssuanceAgainstPebble(t *testing.T) { runWithPebble(t, "testdata/acme") }
 
-// TestThirdPartyClientsInteroperate runs testdata/clients the same way: clients that others wrote, as far as they are installed.
+// TestThirdPartyClientsInteroperate runs testdata/clients against Pebble, with the third-party clients that are
+// installed.
 func TestThirdPartyClientsInteroperate(t *testing.T) { runWithPebble(t, "testdata/clients") }
 
 func runWithPebble(t *testing.T, scripts string) {
@@ -73,7 +74,7 @@ func runWithPebble(t *testing.T, scripts string) {
 	})
 }
 
-// acmeStory is what the commands of one story share.
+// acmeStory is the state shared by the commands of one script.
 type acmeStory struct {
 	relay *relay
 	zone  *acmetest.Zone
@@ -115,7 +116,7 @@ func isolate(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func zoneEmpty(ts *testscript.TestScript, neg bool, args []string) {
-	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) { // the record is taken away after the order
+	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) { // the record is deleted after the order
 		taken, refused, left := storyOf(ts).zone.Updates()
 		switch {
 		case refused > 0 || taken == 0:
@@ -136,7 +137,7 @@ func sameCert(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(ts.ReadFile(ts.Getenv("WORK") + "/root.pem")))
-	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) { // between two looks at other processes
+	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) { // poll interval
 		var first *x509.Certificate
 		err := error(nil)
 		for _, ip := range []string{"127.0.0.2", "127.0.0.3", "127.0.0.4"} {
@@ -162,7 +163,7 @@ func sameCert(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// inLog counts in the CA's log.
+// inLog counts the matches in the CA's log.
 func inLog(ts *testscript.TestScript, expr string) int {
 	re, err := regexp.Compile(expr)
 	ts.Check(err)

@@ -22,7 +22,7 @@ type signed struct {
 	key  *ecdsa.PrivateKey
 }
 
-// issue makes one that another signs, or its own key.
+// issue creates a certificate that is signed by a parent, or self-signed if there is none.
 func issue(t *testing.T, name string, ca bool, by *signed) *signed {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -46,7 +46,7 @@ func issue(t *testing.T, name string, ca bool, by *signed) *signed {
 	return &signed{c, key}
 }
 
-// block is a part of a file as people have it.
+// block returns one PEM block of a certificate file.
 func block(kind string, der []byte, headers ...string) string {
 	b := &pem.Block{Type: kind, Bytes: der, Headers: map[string]string{}}
 	for _, h := range headers {
@@ -55,7 +55,7 @@ func block(kind string, der []byte, headers ...string) string {
 	return "Bag Attributes\n    friendlyName: www\n" + string(pem.EncodeToMemory(b))
 }
 
-// TestReadCertificateFilesInCommonFormats reads what people have of a certificate, in the forms in which others hand it out.
+// The files have the formats in which CAs and other tools deliver certificates and keys.
 func TestReadCertificateFilesInCommonFormats(t *testing.T) {
 	root := issue(t, "root", true, nil)
 	middle := issue(t, "middle", true, root)

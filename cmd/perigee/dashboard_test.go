@@ -78,7 +78,7 @@ func (d *devProcess) background(output any, args ...string) int {
 	return cmd.Process.Pid
 }
 
-// deploy deploys a function that logs and answers "hi". The credential "" means the operator's key.
+// deploy deploys a function that logs and responds with "hi". The credential "" means the operator's key.
 func (d *devProcess) deploy(name, manifest, credential string) {
 	dir := d.t.TempDir()
 	manifest = fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\n%s", name, manifest)
@@ -141,7 +141,8 @@ func (d *devProcess) openDashboard() (string, *http.Client) {
 	return strings.TrimSuffix(resp.Request.URL.String(), "/"), client
 }
 
-// TestDashboardCommandReadsRealCluster reads a real cluster over the mesh port, including logs that the first node may not see.
+// TestDashboardCommandReadsRealCluster reads a real cluster over the mesh port, including logs that the first node may
+// not see.
 func TestDashboardCommandReadsRealCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a real cluster; not in -short")

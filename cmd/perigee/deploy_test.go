@@ -7,8 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestFormatReplicaReadiness checks what is said of the holders of a function, and that those which are to stay cold are
-// not waited for.
+// Replicas that are meant to stay cold are not waited for.
 func TestFormatReplicaReadiness(t *testing.T) {
 	holder := func(id perigee.NodeID, has, wanted perigee.Warmth) node.Holder {
 		return node.Holder{Node: id, Warmth: has, Wanted: wanted, Planned: wanted > perigee.Absent}

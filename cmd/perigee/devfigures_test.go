@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-// TestSaveToResponseLatencyFigures measures the time from saving one changed line of a new Go project until `perigee dev` gives
-// the new answer, on the default three nodes and on one. Each figure is the median of five saves.
+// TestSaveToResponseLatencyFigures measures the time from saving one changed line of a new Go project until `perigee
+// dev` gives the new response, on the default three nodes and on one. Each result is the median of five saves.
 func TestSaveToResponseLatencyFigures(t *testing.T) {
 	need.Benchmark(t)
 	t.Setenv("PERIGEE_HOME", t.TempDir())

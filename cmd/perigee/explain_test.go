@@ -14,8 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestExplainOutputMatchesDocs: the explanation that docs/placement.md shows is what the program prints
-// in that cluster: three nodes, of which two have the function, and a client beside the third.
+// The example cluster of docs/placement.md has three nodes. Two have the function, and the client is near the third.
 func TestExplainOutputMatchesDocs(t *testing.T) {
 	nodes := map[perigee.NodeID]*perigee.Peer{}
 	for id, warmth := range map[perigee.NodeID]perigee.Warmth{"fra-1": perigee.Warm, "wdc-1": perigee.Warm, "syd-1": perigee.Absent} {

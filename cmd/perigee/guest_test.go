@@ -10,31 +10,31 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// guests are functions of a few bytes, by what they do: the code of handle_request, as one would
-// write it by hand. They import what imported names, in this order.
+// guests maps a behaviour to the code of handle_request in a minimal WebAssembly function. All of them import the
+// functions listed in imported, in that order.
 var guests = map[string]string{
-	// answers "hi" and a line end
+	// responds with "hi" and a newline
 	"hello": "\x41\x01\x41\x00\x41\x03\x10\x00" + stop, // write_body(response, 0, 3)
-	// answers it, to be stored for ten minutes and purged as "greeting"
+	// responds with "hi", cacheable for ten minutes and tagged "greeting"
 	"caches": "\x41\x01\x41\x03\x41\x0d\x41\x10\x41\x0b\x10\x03\x41\x01\x41\x1b\x41\x09\x41\x24\x41\x08\x10\x03\x41\x01\x41\x00\x41\x03\x10\x00" + stop, // set_header_value(response, …), twice; write_body(response, 0, 3)
-	// logs "hi" and a line end at level info, and answers it
+	// logs "hi" and a newline at level info, and responds with it
 	"talks": "\x41\x00\x41\x00\x41\x02\x10\x02\x41\x01\x41\x00\x41\x03\x10\x00" + stop, // log(info, 0, 2); write_body(response, 0, 3)
-	// answers 64 KiB two times, so that the head leaves while it runs
+	// writes 64 KiB twice, so that the headers are sent while it runs
 	"streams": "\x41\x01\x41\x00\x41\x80\x80\x04\x10\x00\x41\x01\x41\x00\x41\x80\x80\x04\x10\x00" + stop,
 	// hits an unreachable instruction
 	"traps": "\x00",
 	// never ends
 	"loops": "\x03\x40\x0c\x00\x0b" + stop,
-	// exits with status 3 before it has answered
+	// exits with status 3 before responding
 	"exits": "\x41\x03\x10\x01" + stop,
-	// answers 64 KiB for ever, more than any limit
+	// writes 64 KiB forever, which exceeds any limit
 	"floods": "\x03\x40\x41\x01\x41\x00\x41\x80\x80\x04\x10\x00\x0c\x00\x0b" + stop,
 }
 
 const stop = "\x42\x00" // i64.const 0: the response is complete
 
-// guest NAME DIR makes a function's directory: the module, and a manifest with the lines of DIR.toml, if
-// there is one, after name and wasm.
+// writeGuest implements "guest NAME DIR". It creates a function's directory with the module and a manifest. The
+// manifest has name and wasm, followed by the lines of DIR.toml if that file exists.
 func writeGuest(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 || guests[args[0]] == "" {
 		ts.Fatalf("usage: guest hello|caches|talks|streams|traps|loops|exits|floods DIR")
@@ -70,7 +70,7 @@ func module(code string) []byte {
 	return []byte(text)
 }
 
-// sized puts a length before s.
+// sized prefixes s with its length.
 func sized(s string) string {
 	return string(slices.Concat(binary.AppendUvarint(nil, uint64(len(s))), []byte(s)))
 }

@@ -35,7 +35,8 @@ curl -sSfk --resolve 'f.perigee.internal:443:[::1]' https://f.perigee.internal |
 perigee cluster join --dir second --listen :7444 --https '' --http '' --admin-http '' $(perigee token create --region ams | grep -o 'pgt1_[^ ]*' | head -n 1)
 `
 
-// TestNodeStartsOnIPv6OnlyMachine checks that `perigee dev` and a node start with their default addresses on a machine without IPv4.
+// TestNodeStartsOnIPv6OnlyMachine checks that `perigee dev` and a node start with their default addresses on a machine
+// without IPv4.
 func TestNodeStartsOnIPv6OnlyMachine(t *testing.T) {
 	need.Long(t)
 	need.Tool(t, "ip")

@@ -8,12 +8,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestAcknowledgedWritesSurviveKills kills a node a few times while clients write; `make bench-cluster` does it a thousand times.
+// TestAcknowledgedWritesSurviveKills kills a node a few times while clients write; `make bench-cluster` does it a
+// thousand times.
 func TestAcknowledgedWritesSurviveKills(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts real nodes; not in -short")
 	}
-	program, err := exec.LookPath("perigee") // testscript's copy of this test
+	program, err := exec.LookPath("perigee") // testscript's copy of the test binary
 	if err != nil {
 		t.Fatal(err)
 	}

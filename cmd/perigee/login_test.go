@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestReadTokenAcceptsWrappedLines reads a token that a mail broke, and no more than it needs.
+// An email program may wrap a token's line. readToken must not read beyond the token.
 func TestReadTokenAcceptsWrappedLines(t *testing.T) {
 	token, err := identity.NewToken(record.TokenDeploy, perigee.Digest{1}, "fra-1", []string{"127.0.0.1:1"})
 	if err != nil {

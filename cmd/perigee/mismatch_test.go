@@ -20,18 +20,18 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// bookkeeper runs two real nodes and adds up the receipts of what the first one answers.
+// bookkeeper runs two real nodes and adds up the receipts in the first node's responses.
 type bookkeeper struct {
 	t      *testing.T
-	dir    string // the first node's folder; that of the other is beside it
+	dir    string // the first node's directory; the second node's is next to it
 	port   string
 	client *http.Client
-	nodes  map[string]*exec.Cmd // by folder
+	nodes  map[string]*exec.Cmd // by directory
 
-	asked, whole, fuel atomic.Int64 // requests sent; answered whole, and the sum of their receipts
+	asked, whole, fuel atomic.Int64 // requests sent, complete responses, and the fuel in their receipts
 }
 
-// env gives the programs a home of their own.
+// env gives the programs their own home directory.
 func (b *bookkeeper) env() []string {
 	return append(os.Environ(), "PERIGEE_HOME="+filepath.Join(filepath.Dir(b.dir), "home"))
 }
@@ -72,11 +72,11 @@ func (b *bookkeeper) start(name string, args ...string) {
 		} else if time.Now().After(deadline) {
 			b.t.Fatalf("the node is not ready: %v\n%s", err, out)
 		}
-		time.Sleep(20 * time.Millisecond) // between two looks at another process
+		time.Sleep(20 * time.Millisecond) // poll interval
 	}
 }
 
-// kill is kill -9.
+// kill sends SIGKILL.
 func (b *bookkeeper) kill(name string) {
 	if err := b.nodes[name].Process.Kill(); err != nil {
 		b.t.Error(err)
@@ -85,11 +85,11 @@ func (b *bookkeeper) kill(name string) {
 	b.client.CloseIdleConnections()
 }
 
-// ask sends a request, again if it was refused. The receipt counts when the whole answer has come.
+// ask sends a request and retries if it is refused. A receipt counts only once the whole response has arrived.
 func (b *bookkeeper) ask(function string) {
 	b.asked.Add(1)
 	for b.try(function) && b.t.Context().Err() == nil {
-		time.Sleep(time.Millisecond) // a node that has just started does not know yet what it has
+		time.Sleep(time.Millisecond) // a node that has just started does not yet know its functions
 	}
 }
 
@@ -131,7 +131,7 @@ func (b *bookkeeper) try(function string) (refused bool) {
 	return false
 }
 
-// asks sends n requests from several clients at once, and calls middle in the midst of them.
+// asks sends n requests from several concurrent clients, and calls middle while they are in progress.
 func (b *bookkeeper) asks(n int, middle func()) {
 	functions := []string{"hello", "far-hello", "hello", "far-streams", "streams", "far-traps", "traps"}
 	var next atomic.Int64
@@ -152,7 +152,7 @@ func (b *bookkeeper) asks(n int, middle func()) {
 	all.Wait()
 }
 
-// usage asks until both nodes have answered.
+// usage queries the usage until both nodes have responded.
 func (b *bookkeeper) usage() (requests, fuel int64) {
 	b.t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; {
@@ -169,7 +169,7 @@ func (b *bookkeeper) usage() (requests, fuel int64) {
 	}
 }
 
-// billed returns the fuel in the bill of this month, and of the one before if that has just ended.
+// billed returns the fuel in this month's bill, plus the previous month's if that has just ended.
 func (b *bookkeeper) billed() (fuel int64) {
 	b.t.Helper()
 	tariff := filepath.Join(b.dir, "tariff.toml")
@@ -187,9 +187,9 @@ func (b *bookkeeper) billed() (fuel int64) {
 	return fuel
 }
 
-// TestUsageMatchesReceiptsDespiteKills compares the receipts of 10,000 requests with what the nodes have counted, the one that
-// was asked and one behind it, while they are killed with SIGKILL several times: between requests, when
-// nothing may differ, and in the midst of them, when only requests that were not answered whole may.
+// The receipts of 10,000 requests are compared with the usage counted by the gateway and by the worker behind it. Both
+// nodes get SIGKILL several times. After a kill between requests, the numbers must be equal. After a kill during
+// requests, they may differ only by the requests without a complete response.
 func TestUsageMatchesReceiptsDespiteKills(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a real node; not in -short")
@@ -255,7 +255,7 @@ func TestUsageMatchesReceiptsDespiteKills(t *testing.T) {
 		lost := (b.asked.Load() - asked) - (b.whole.Load() - whole)
 		extra := (after - before) - (b.whole.Load() - whole)
 		more := (fuelAfter - fuelBefore) - (b.fuel.Load() - receipts)
-		// At most one request of each of the four clients was under way and is counted without an answer.
+		// Each of the four clients had at most one request in flight, which may be counted although it got no response.
 		if lost == 0 || extra < 0 || extra > 4 || more < 0 || extra == 0 && more != 0 {
 			t.Errorf("killed in the midst: %d requests were not answered, %d more were counted than answered, with %d more fuel", lost, extra, more)
 			mismatch += max(more, -more)

@@ -10,8 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestNewProjectBuildsAndPassesItsTest makes a folder for each language whose toolchain is here and quick: it must build, pass its own test and be
-// taken by check. TestExamplesInOtherLanguagesBuildAndRespond of package runtime builds JavaScript and Python.
+// The test creates a project for each language whose toolchain is installed and fast. The project must build, pass its
+// own test and pass `perigee check`. TestExamplesInOtherLanguagesBuildAndRespond in package runtime covers JavaScript
+// and Python.
 func TestNewProjectBuildsAndPassesItsTest(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds with the toolchains of three languages")

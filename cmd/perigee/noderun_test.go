@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestFailedPreflightKeepsJoinTokenValid: what stops a node after its join is found before.
+// Problems that would stop a node after it has joined are detected before the token is redeemed.
 func TestFailedPreflightKeepsJoinTokenValid(t *testing.T) {
 	token, err := identity.NewToken(record.TokenNode, perigee.Digest{1}, "fra-1", []string{"127.0.0.1:1"})
 	if err != nil {

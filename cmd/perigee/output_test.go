@@ -5,7 +5,6 @@ import (
 	"testing"
 )
 
-// TestTableAlignsRowsWithEmptyCells: a row without its last cells stands in the columns of the others.
 func TestTableAlignsRowsWithEmptyCells(t *testing.T) {
 	out := newTable("NODE", "ROLES", "AGE")
 	out.addRow("a", "", "")

@@ -13,8 +13,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestExitStatusAndUsageMessages checks exit statuses (0 fine, 1 failed, 2 wrong usage) and that the text says which
-// command it is about.
+// The exit status is 0 for success, 1 for failure and 2 for a usage error. The message must name the command.
 func TestExitStatusAndUsageMessages(t *testing.T) {
 	t.Setenv("PERIGEE_HOME", t.TempDir())
 	unsetenv(t, contextEnvVar)
@@ -122,7 +121,7 @@ func perigeeRun(args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), errOut.String()
 }
 
-// TestHelpTextOfEveryCommandFollowsConventions holds every command to what a reader of its help expects.
+// Every command's help must meet the same conventions, such as the line length.
 func TestHelpTextOfEveryCommandFollowsConventions(t *testing.T) {
 	var walk func(c *cobra.Command)
 	walk = func(c *cobra.Command) {
@@ -147,7 +146,7 @@ func TestHelpTextOfEveryCommandFollowsConventions(t *testing.T) {
 	walk(newRoot(&clusterTarget{}))
 }
 
-// TestJSONOutputOfOfflineCommands checks the shapes of what needs no cluster.
+// TestJSONOutputOfOfflineCommands checks the shape of the JSON output of the commands that need no cluster.
 func TestJSONOutputOfOfflineCommands(t *testing.T) {
 	t.Setenv("PERIGEE_HOME", t.TempDir())
 	t.Chdir(t.TempDir())
@@ -157,7 +156,7 @@ func TestJSONOutputOfOfflineCommands(t *testing.T) {
 	for _, c := range []struct {
 		line string
 		code int
-		want string // the value with everything that is not named left out
+		want string // the expected JSON; fields that it omits are not compared
 	}{
 		{"region ls --builtin", 0, ""},
 		{"context ls", 0, "[]"},
@@ -184,7 +183,7 @@ func TestJSONOutputOfOfflineCommands(t *testing.T) {
 	}
 }
 
-// covers reports whether all that want says is so in got.
+// covers reports whether got contains all fields of want, with the same values.
 func covers(got, want any) bool {
 	switch want := want.(type) {
 	case map[string]any:
@@ -218,7 +217,6 @@ func write(t *testing.T, path, text string) {
 	}
 }
 
-// TestInterruptedCommandReportsInterruption checks that a command that a signal ended says so.
 func TestInterruptedCommandReportsInterruption(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
@@ -234,7 +232,6 @@ func TestInterruptedCommandReportsInterruption(t *testing.T) {
 	}
 }
 
-// TestUnchangedFileDoesNotTriggerBuild checks that a file which is written again as it was starts no build.
 func TestUnchangedFileDoesNotTriggerBuild(t *testing.T) {
 	t.Chdir(t.TempDir())
 	seen := fileDigests{}
@@ -263,7 +260,6 @@ func TestUnchangedFileDoesNotTriggerBuild(t *testing.T) {
 	look("c d e …", "c", "d", "e", "f", "g")
 }
 
-// TestConfigInEtcKeepsDataInVar checks that a machine whose settings are in /etc keeps its data in /var.
 func TestConfigInEtcKeepsDataInVar(t *testing.T) {
 	var s nodeConfigFlags
 	s.register(newStatus(nil).Flags())

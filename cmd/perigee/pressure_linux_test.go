@@ -20,14 +20,14 @@ import (
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// handle makes a handler of what it does with a request.
+// handle builds an http-wasm handler from the code that it runs for each request.
 func handle(m *Module, locals int, body ...any) []byte {
 	m.Export("handle_request", 0, m.Func(":I", locals, Cat(body...), Const64(0)))
 	m.Export("handle_response", 0, m.Func("ii:", 0))
 	return m.Bytes()
 }
 
-// repeating is a handler that calls a host function for ever.
+// repeating is a handler that calls a host function forever.
 func repeating(module, name, sig string, args ...int) []byte {
 	var m Module
 	f := m.Import(module, name, sig)
@@ -39,12 +39,12 @@ func repeating(module, name, sig string, args ...int) []byte {
 	return handle(&m, 0, Loop(call, Call(f), Br(0)))
 }
 
-// deepest is how often a function with so many locals and bytes of code may call itself.
+// deepest returns the maximum recursion depth of a function with the given number of locals and bytes of code.
 func deepest(locals, body int) int {
 	return wasmbin.MaxDepth/(1+(64+16*locals+8*(body+8)+1023)/1024) - 2
 }
 
-// memoryBombs take as much memory as they get, each in its way, until they are ended.
+// memoryBombs are guests that take as much memory as possible, each in a different way, until they are stopped.
 func memoryBombs() map[string][]byte {
 	const fill, grow = 11, 0x40
 	growing := func() []byte { // all of limits.memory, each page touched
@@ -61,7 +61,7 @@ func memoryBombs() map[string][]byte {
 		more := func(t int) []byte { return Cat(0xd0, 0x70, Const(1000), 0xfc, 15, t, 0x1a) }
 		return handle(&m, 0, Loop(more(0), more(1), more(2), more(3), Br(0)))
 	}
-	recursion := func(locals int) []byte { // as deep as it may, time and again: who is too deep is ended, so it stops before
+	recursion := func(locals int) []byte { // repeatedly recurses to just below the depth limit, because exceeding it would stop the guest
 		var m Module
 		m.Memory(1, 0)
 		var used []byte
@@ -98,8 +98,8 @@ func memoryBombs() map[string][]byte {
 	}
 }
 
-// memoryGroup makes a control group of this process's own with a limit of memory and no swap, and returns its
-// directory; how it counts kills and the most that was used differ between the versions.
+// memoryGroup creates a child cgroup with a memory limit and no swap, and returns its directory. The files that report
+// kills and peak usage differ between cgroup versions.
 func memoryGroup(t *testing.T, limit int64) (dir string) {
 	t.Helper()
 	b, err := os.ReadFile("/proc/self/cgroup")
@@ -135,7 +135,7 @@ func memoryGroup(t *testing.T, limit int64) (dir string) {
 	return ""
 }
 
-// groupFigure reads a number of a control group, from whichever file has it.
+// groupFigure reads a cgroup counter from whichever file has it.
 func groupFigure(dir string, files map[string]string) (n int64) {
 	for file, key := range files {
 		b, err := os.ReadFile(filepath.Join(dir, file))
@@ -148,8 +148,8 @@ func groupFigure(dir string, files map[string]string) (n int64) {
 	return n
 }
 
-// TestNodeSurvivesMemoryPressure runs a node in a control group that has the node's memory budget and 5 % more, and has all
-// kinds of guests take what they can, many at once: nothing is killed, and a neighbour answers.
+// The node runs in a cgroup limited to its memory budget plus 5%, while many guests of all kinds allocate as much as
+// they can. No process may be killed, and another function must keep responding.
 func TestNodeSurvivesMemoryPressure(t *testing.T) {
 	need.Long(t)
 	const budget = 1 << 30
@@ -196,7 +196,7 @@ func TestNodeSurvivesMemoryPressure(t *testing.T) {
 		} else if time.Since(start) > time.Minute {
 			t.Fatalf("the node is not ready: %v\n%s\n%s", err, out, node.Stderr)
 		}
-		time.Sleep(50 * time.Millisecond) // between two looks at another process
+		time.Sleep(50 * time.Millisecond) // poll interval
 	}
 
 	bombs := memoryBombs()
@@ -257,7 +257,7 @@ func TestNodeSurvivesMemoryPressure(t *testing.T) {
 				switch {
 				case status == http.StatusOK && body == "4":
 					answered.Add(1)
-				case status == http.StatusServiceUnavailable: // the budget is taken
+				case status == http.StatusServiceUnavailable: // the memory budget is exhausted
 					refused.Add(1)
 				default:
 					t.Errorf("the neighbour: %d %s", status, body)

@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestReadmeCommandsWork runs the commands of the README in a directory that resembles a checkout, and saves its manifest for
-// `perigee dev` to deploy. The comment after an `invoke` command is the expected response.
+// TestReadmeCommandsWork runs the commands of the README in a directory that resembles a checkout, and saves its
+// manifest for `perigee dev` to deploy. The comment after an `invoke` command is the expected response.
 func TestReadmeCommandsWork(t *testing.T) {
 	need.Long(t)
 	readme, err := os.ReadFile("../../README.md")
@@ -38,7 +38,7 @@ func TestReadmeCommandsWork(t *testing.T) {
 			command, says, _ := strings.Cut(line, "#")
 			command = strings.TrimSpace(command)
 			switch {
-			case strings.HasPrefix(command, "make "): // CI calls these as they are
+			case strings.HasPrefix(command, "make "): // CI runs these commands itself
 				continue
 			case strings.HasPrefix(command, "bin/perigee dev "):
 				typeDev(t, dir, command+" --port 0")
@@ -56,7 +56,7 @@ func TestReadmeCommandsWork(t *testing.T) {
 	}
 }
 
-// lines parts what is typed: a here-document is one line.
+// lines splits a shell block into commands. A here-document belongs to its command.
 func lines(block string) (out []string) {
 	for line := range strings.Lines(block) {
 		if n := len(out); n > 0 && strings.Contains(out[n-1], "<<'END'") && !strings.HasSuffix(out[n-1], "\nEND\n") {
@@ -93,11 +93,11 @@ func checkout(t *testing.T) string {
 		t.Fatal(err)
 	}
 	t.Setenv("PERIGEE_HOME", filepath.Join(dir, "home"))
-	t.Setenv("GOFLAGS", "") // a reader's
+	t.Setenv("GOFLAGS", "") // use a reader's default flags
 	return dir
 }
 
-// typeDev starts `perigee dev` and waits until it says what to try.
+// typeDev starts `perigee dev` and waits until it prints its suggested commands.
 func typeDev(t *testing.T, dir, command string) {
 	c := shell(t.Context(), dir, "exec "+command)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGINT) }
@@ -117,7 +117,7 @@ func typeDev(t *testing.T, dir, command string) {
 	}
 }
 
-// typeUntil runs a command until it succeeds and prints want: a change takes a moment.
+// typeUntil repeats a command until it succeeds and prints want, because changes take a moment to spread.
 func typeUntil(t *testing.T, dir, command, want string) {
 	t.Logf("$ %s", command)
 	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
@@ -137,7 +137,7 @@ func shell(ctx context.Context, dir, command string) *exec.Cmd {
 	return c
 }
 
-// log is what a process that runs has printed.
+// log collects the output of a running process.
 type log struct {
 	mu  sync.Mutex
 	buf bytes.Buffer

@@ -55,7 +55,8 @@ func exampleArguments(example string) (commands [][]string) {
 	return commands
 }
 
-// TestExamplesExistAndParseForEveryCommand requires an example of every command, and checks the flags and arguments of all examples.
+// TestExamplesExistAndParseForEveryCommand requires an example of every command, and checks the flags and arguments of
+// all examples.
 func TestExamplesExistAndParseForEveryCommand(t *testing.T) {
 	for _, c := range visibleCommands() {
 		shown := false

@@ -6,16 +6,16 @@ import (
 	"sync"
 )
 
-// relay carries the mesh of nodes on 127.0.0.2 to 127.0.0.4 and can cut one of them off from the others, while it still reaches
-// everything else: the CA, DNS, its clients. A node listens on its own port and advertises the relay's, on the same address;
-// what comes to an address of the relay leaves from that of its sender.
+// relay forwards the mesh traffic of the nodes on 127.0.0.2 to 127.0.0.4. It can isolate one node from the others while
+// that node still reaches the CA, DNS and its clients. Each node listens on its own port and advertises the relay's
+// port on the same address. The relay forwards each packet from its own socket on the sender's address.
 type relay struct {
 	mesh, port uint16
 	conns      map[netip.Addr]*net.UDPConn
 	wg         sync.WaitGroup
 
 	mu  sync.Mutex // guards cut
-	cut netip.Addr // zero = nobody
+	cut netip.Addr // the isolated node; zero = none
 }
 
 func newRelay(mesh, port uint16) (*relay, error) {
@@ -35,7 +35,7 @@ func newRelay(mesh, port uint16) (*relay, error) {
 	return r, nil
 }
 
-// carry passes on what comes for one node, until close.
+// carry forwards the packets for one node until the relay is closed.
 func (r *relay) carry(to netip.Addr) {
 	b := make([]byte, 64<<10)
 	for {
@@ -57,7 +57,7 @@ func (r *relay) apart(a, b netip.Addr) bool {
 	return (a == r.cut) != (b == r.cut)
 }
 
-// isolate cuts one node off; the zero address heals.
+// isolate cuts one node off. The zero address ends the isolation.
 func (r *relay) isolate(ip netip.Addr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,11 +10,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestBitFlipsNeverServeCorruptData flips a bit here and there in all files of a node, one at a time; `make bench-cluster` does it at
-// many more places.
+// TestBitFlipsNeverServeCorruptData flips single bits at a few places in every file of a node. `make bench-cluster`
+// covers many more places.
 func TestBitFlipsNeverServeCorruptData(t *testing.T) {
 	need.Long(t)
-	program, err := exec.LookPath("perigee") // testscript's copy of this test
+	program, err := exec.LookPath("perigee") // testscript's copy of the test binary
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,6 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestReadSecretAcceptsWindowsEncodings reads values as editors of Windows save them.
 func TestReadSecretAcceptsWindowsEncodings(t *testing.T) {
 	for in, want := range map[string]string{
 		"\xff\xfe" + strings.Repeat("a\x00", 50_000): strings.Repeat("a", 50_000),

@@ -10,8 +10,8 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// skewed FILE builds the program so that its wall clock is off by the seconds of $SKEW, as that of a machine without NTP.
-// The monotonic clock, which timers use, is right.
+// The command "skewed FILE" builds the program with a wall clock that is off by $SKEW seconds, as on a machine without
+// NTP. The monotonic clock, which timers use, stays correct.
 func skewed(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: skewed FILE")

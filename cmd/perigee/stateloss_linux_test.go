@@ -9,7 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestStateSurvivesKills kills the primary of three nodes and deletes its state. `make bench-state` does that 300 times.
+// TestStateSurvivesKills kills the primary of three nodes and deletes its state. `make bench-state` does that 300
+// times.
 func TestStateSurvivesKills(t *testing.T) {
 	seed := rand.Uint64()
 	r, err := realCluster(t, 3).KillPrimaries(t.Context(), seed, 5)
@@ -32,7 +33,7 @@ func realCluster(t *testing.T, nodes int) survive.ClusterConfig {
 		t.Skip("starts real nodes; not in -short")
 	}
 	t.Parallel()
-	program, err := exec.LookPath("perigee") // testscript's copy of this test
+	program, err := exec.LookPath("perigee") // testscript's copy of the test binary
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,9 +20,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 )
 
-// The stories run the real program as separate processes, on addresses of this machine.
+// The end-to-end scripts run the real program as separate processes on loopback addresses.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "admit" { // this program as the admission child of a test's own process
+	if len(os.Args) > 1 && os.Args[1] == "admit" { // a test has started this binary as its compiler process
 		main()
 	}
 	testscript.Main(withoutLeaks{m}, map[string]func(){"perigee": mainWithUnset})
@@ -96,7 +96,7 @@ func TestStory(t *testing.T) {
 	})
 }
 
-// setupStory gives a story ports that are free now and a home of its own.
+// setupStory gives a script free ports and its own home directory.
 func setupStory(env *testscript.Env) error {
 	env.Defer(func() { endStrays(env.WorkDir) })
 	env.Setenv("PERIGEE_HOME", filepath.Join(env.WorkDir, "home"))
@@ -111,7 +111,8 @@ func setupStory(env *testscript.Env) error {
 	return nil
 }
 
-// endStrays ends what still runs in a directory: the successors of a node are no children of the test.
+// endStrays kills the processes that still run in a directory. The successor of an upgraded node is not a child of the
+// test.
 func endStrays(dir string) {
 	links, _ := filepath.Glob("/proc/[0-9]*/cwd")
 	for _, link := range links {
@@ -123,7 +124,7 @@ func endStrays(dir string) {
 	}
 }
 
-// freePort finds a port that is free for TCP and UDP on all loopback addresses a story uses.
+// freePort finds a port that is free for TCP and UDP on all loopback addresses that scripts use.
 func freePort() (string, error) {
 	return freeport.Port("127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4")
 }
@@ -147,7 +148,7 @@ func until(ts *testscript.TestScript, neg bool, args []string) {
 			ts.Logf("after %v", took.Round(10*time.Millisecond))
 			return
 		}
-		time.Sleep(50 * time.Millisecond) // between two looks at another process
+		time.Sleep(50 * time.Millisecond) // poll interval
 	}
 }
 
@@ -164,7 +165,7 @@ func within(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// printed is what the last command printed.
+// printed returns the output of the last command.
 func printed(ts *testscript.TestScript) string { return ts.ReadFile("stdout") + ts.ReadFile("stderr") }
 
 func capture(ts *testscript.TestScript, neg bool, args []string) {
@@ -223,7 +224,7 @@ func copyHello(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte("name = \"hello\"\nwasm = \"hello.wasm\"\n"), 0o644))
 }
 
-// buildHello compiles examples/hello as its manifest says, once for all stories.
+// buildHello runs the build command of examples/hello, once for all scripts.
 var buildHello = sync.OnceValues(func() ([]byte, error) {
 	dir, err := os.MkdirTemp("", "hello-")
 	if err != nil {

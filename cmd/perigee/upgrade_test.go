@@ -10,13 +10,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestUpgradeUnderLoadLosesNothing upgrades a node twice while clients write all that a cluster keeps and ask for functions, and kills it;
-// `make bench-upgrade` does it hundreds of times.
+// TestUpgradeUnderLoadLosesNothing upgrades a node twice and then kills it, while clients write every kind of data and
+// call functions. `make bench-upgrade` does this hundreds of times.
 func TestUpgradeUnderLoadLosesNothing(t *testing.T) {
 	upgraded(t, survive.UpgradeConfig{Programs: []string{upgradable(t)}, Nodes: 1, Upgrades: 2})
 }
 
-// TestRollingUpgradeFromEarlierRelease does so, node by node, with a cluster of an earlier release, whose program PERIGEE_OLD names.
+// TestRollingUpgradeFromEarlierRelease upgrades a cluster node by node under the same load. PERIGEE_OLD is the path of
+// the earlier release's binary.
 func TestRollingUpgradeFromEarlierRelease(t *testing.T) {
 	program, old := upgradable(t), os.Getenv("PERIGEE_OLD")
 	if old == "" {
@@ -30,7 +31,7 @@ func upgradable(t *testing.T) string {
 	if testing.Short() || runtime.GOOS != "linux" {
 		t.Skip("starts real nodes, of which two share ports of QUIC; not in -short, and on Linux only")
 	}
-	program, err := exec.LookPath("perigee") // testscript's copy of this test
+	program, err := exec.LookPath("perigee") // testscript's copy of the test binary
 	if err != nil {
 		t.Fatal(err)
 	}
