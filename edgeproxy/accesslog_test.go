@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// lines collects what is written, a line a Write.
+// lines collects one line per Write.
 type lines struct {
 	mu   sync.Mutex
 	all  []string
@@ -30,7 +30,7 @@ func (l *lines) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestAccessLogOmitsSecrets asks with secrets everywhere, and reads what was written when the proxy has ended.
+// The requests have secrets in every possible place. The log is read after the proxy has stopped.
 func TestAccessLogOmitsSecrets(t *testing.T) {
 	ca, out := newCA(t), &lines{}
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
@@ -76,7 +76,7 @@ func TestAccessLogOmitsSecrets(t *testing.T) {
 	}
 }
 
-// TestAccessLogFieldsAreDocumented holds the fields that docs/accesslog.md explains against those that are written.
+// TestAccessLogFieldsAreDocumented compares the fields in docs/accesslog.md with the fields that are written.
 func TestAccessLogFieldsAreDocumented(t *testing.T) {
 	doc, err := os.ReadFile("../docs/accesslog.md")
 	if err != nil {
@@ -106,10 +106,9 @@ func TestAccessLogFieldsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestAccessLogDropsLinesWhenDiskIsSlow drops lines, and no request waits.
 func TestAccessLogDropsLinesWhenDiskIsSlow(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), quiet, func(c *Config) { c.AccessLog = &lines{} })
-	for range accessLogQueueSize + 10 { // nobody runs the log
+	for range accessLogQueueSize + 10 { // nothing drains the log's queue
 		send(p, request("GET", "/", nil))
 	}
 	equal(t, "dropped", counter(t, p, "perigee_edgeproxy_access_log_dropped_total", ""), 10)
@@ -156,7 +155,7 @@ func TestTraceContextContinuesOnlyValidTraceparent(t *testing.T) {
 	equal(t, "two fields", two.startedByClient, false)
 }
 
-// TestTraceReachesTheGuest, and a second request of no trace begins another.
+// Each request without a trace context starts a new trace.
 func TestTraceReachesTheGuest(t *testing.T) {
 	var seen []string
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(_ http.ResponseWriter, r *http.Request) {

@@ -40,7 +40,7 @@ func benchServe(b *testing.B, p *Proxy) {
 	})
 }
 
-// BenchmarkServeHere is all that the front adds to a request that runs on the node that took it.
+// BenchmarkServeHere measures the gateway's overhead for a request that runs locally.
 func BenchmarkServeHere(b *testing.B) {
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header()["Content-Length"] = []string{"5"}
@@ -49,7 +49,7 @@ func BenchmarkServeHere(b *testing.B) {
 	benchServe(b, newProxy(b, newWorld("fra-1", "wdc-1", "syd-1"), "fra-1", local, newHops(), quiet))
 }
 
-// BenchmarkServeAway is what the front adds to a request that runs on a peer, without the mesh.
+// BenchmarkServeAway measures the gateway's overhead for a request that runs on a peer, excluding the mesh.
 func BenchmarkServeAway(b *testing.B) {
 	h := &fixedHops{}
 	benchServe(b, newProxy(b, newWorld("wdc-1:absent", "fra-1", "syd-1"), "wdc-1", failing(nil), h, quiet))
@@ -73,7 +73,7 @@ func BenchmarkNotFound(b *testing.B) {
 	}
 }
 
-// BenchmarkHTTPS is a whole request over a connection that stands: h1 and h2, client included.
+// BenchmarkHTTPS measures a whole request, including the client, over an open HTTP/1 or HTTP/2 connection.
 func BenchmarkHTTPS(b *testing.B) {
 	for name, h2 := range map[string]bool{"h1": false, "h2": true} {
 		b.Run(name, func(b *testing.B) {

@@ -30,7 +30,7 @@ func TestBodyCanBeReplayedAfterPartialRead(t *testing.T) {
 	if _, err := first.Read(make([]byte, 1)); err == nil {
 		t.Error("a closed view can be read")
 	}
-	for range 2 { // partly kept, then wholly
+	for range 2 { // first partly buffered, then fully buffered
 		v := b.newReader()
 		got, err := io.ReadAll(v)
 		if err != nil || string(got) != text {
@@ -75,7 +75,7 @@ func TestBodyReadErrorsAreClassifiedAndSticky(t *testing.T) {
 		{io.ErrUnexpectedEOF, errBodyTruncated},
 	} {
 		b := bodyOf(io.MultiReader(strings.NewReader("hel"), iotest.ErrReader(c.src)))
-		for range 2 { // the error stays
+		for range 2 { // the error is sticky
 			if got, err := io.ReadAll(b.newReader()); !errors.Is(err, c.want) || string(got) != "hel" {
 				t.Errorf("%v: got %q, %v", c.src, got, err)
 			}
@@ -84,8 +84,7 @@ func TestBodyReadErrorsAreClassifiedAndSticky(t *testing.T) {
 	}
 }
 
-// TestBodyReplayKeepsBytesOfInFlightRead has a view whose read is under way when the next try begins: what that read
-// gets must not be lost.
+// A read of the previous attempt is still in progress when the next attempt begins. Its bytes must not be lost.
 func TestBodyReplayKeepsBytesOfInFlightRead(t *testing.T) {
 	pr, pw := io.Pipe()
 	b := bodyOf(pr)
@@ -146,7 +145,7 @@ func TestBodyTrailerDropsForbiddenHeaders(t *testing.T) {
 	}
 }
 
-// trailing fills in trailer fields at its end, as net/http does, wanted or not.
+// trailing sets trailers at the end of the body, as net/http does, whether or not they are allowed.
 type trailing struct {
 	r io.Reader
 	h http.Header

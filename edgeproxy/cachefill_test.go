@@ -125,7 +125,7 @@ func TestCacheInvalidatesLocationAfterUnsafeRequest(t *testing.T) {
 	})
 }
 
-// waiting is a request under way.
+// waiting is an in-flight request.
 type waiting struct {
 	rec  *httptest.ResponseRecorder
 	done chan struct{}
@@ -148,7 +148,7 @@ func start(p *Proxy, target string, fields ...string) *waiting {
 
 func (c *waiting) body() string { <-c.done; return c.rec.Body.String() }
 
-// slow is a guest that waits before its head and in the middle of its body.
+// slow is a guest that waits before its headers and in the middle of its body.
 func slow(head, rest <-chan struct{}, fields ...string) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, r *http.Request) {
 		<-head
@@ -165,7 +165,8 @@ func slow(head, rest <-chan struct{}, fields ...string) func(http.ResponseWriter
 	}
 }
 
-// TestCacheCoalescesConcurrentMisses: of those who ask for the same at once one has the function run, and may leave.
+// Only one of several concurrent requests for a URL runs the function. Its client may disconnect without affecting the
+// others.
 func TestCacheCoalescesConcurrentMisses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
@@ -191,7 +192,7 @@ func TestCacheCoalescesConcurrentMisses(t *testing.T) {
 	})
 }
 
-// TestCacheDoesNotSerialiseUncacheableRequests: what can't be shared is not waited for, and what is late not for long.
+// Requests do not wait for a response that cannot be shared, and wait only briefly for a slow one.
 func TestCacheDoesNotSerialiseUncacheableRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "private")
@@ -234,7 +235,7 @@ func TestCacheDoesNotSerialiseUncacheableRequests(t *testing.T) {
 	})
 }
 
-// TestCacheStreamsResponseWhileFilling: the client that leads gets what there is at once, and what is not stored at its own pace.
+// The client that started the fill gets each part immediately. It reads an uncacheable response at its own pace.
 func TestCacheStreamsResponseWhileFilling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
@@ -256,7 +257,6 @@ func TestCacheStreamsResponseWhileFilling(t *testing.T) {
 	})
 }
 
-// TestCacheCancelsUnstorableFillWithoutClients: without clients, a response that is not stored ends.
 func TestCacheCancelsUnstorableFillWithoutClients(t *testing.T) {
 	for _, c := range []struct {
 		name, control string
@@ -292,7 +292,7 @@ func TestCacheCancelsUnstorableFillWithoutClients(t *testing.T) {
 	}
 }
 
-// TestCacheCancelsUnstorableRevalidation: what was asked for in the background and can't be stored ends at once, however long it is.
+// A background revalidation is cancelled immediately if its response cannot be stored, however long the body is.
 func TestCacheCancelsUnstorableRevalidation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=1, stale-while-revalidate=100")
@@ -319,7 +319,6 @@ func TestCacheCancelsUnstorableRevalidation(t *testing.T) {
 	})
 }
 
-// TestCacheStreamsOversizedResponseWithoutStoring: what is too long streams, and is not stored.
 func TestCacheStreamsOversizedResponseWithoutStoring(t *testing.T) {
 	for name, sized := range map[string]bool{"of known length": true, "of unknown length": false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -351,8 +350,8 @@ func TestCacheStreamsOversizedResponseWithoutStoring(t *testing.T) {
 	}
 }
 
-// TestCacheReleasesMemoryOfLongResponses fetches long responses at the same time, more than are recorded at once: afterwards the
-// store takes what it took before.
+// More long responses are fetched concurrently than can be recorded. Afterwards the cache must have its full capacity
+// again.
 func TestCacheReleasesMemoryOfLongResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")

@@ -14,13 +14,13 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// script is a guest that answers with the head that a test wants, and with how often it was asked.
+// script is a guest that responds with configurable headers and the number of its runs.
 type script struct {
 	mu      sync.Mutex
 	head    http.Header
 	status  int
 	asked   []*http.Request
-	handler func(http.ResponseWriter, *http.Request) // besides
+	handler func(http.ResponseWriter, *http.Request) // optional extra behaviour
 }
 
 func (s *script) serve(w http.ResponseWriter, r *http.Request) {
@@ -64,7 +64,7 @@ func (s *script) last() *http.Request {
 	return s.asked[len(s.asked)-1]
 }
 
-// cachedProxy is a gateway in front of a function that lets responses be stored.
+// cachedProxy returns a gateway for a function that has caching enabled.
 func cachedProxy(t testing.TB, rules perigee.Cache, head ...string) (*Proxy, *script, *world) {
 	w, s := newWorld("fra-1"), &script{}
 	rules.Enabled = true
@@ -73,7 +73,7 @@ func cachedProxy(t testing.TB, rules perigee.Cache, head ...string) (*Proxy, *sc
 	return newProxy(t, w, "fra-1", newLocal(s.serve), newHops()), s, w
 }
 
-// fetched sends a request with these fields, and waits until what it caused is over.
+// fetched sends a request with the given headers and waits until its background work has finished.
 func fetched(p *Proxy, method, target string, fields ...string) *httptest.ResponseRecorder {
 	r := request(method, target, nil)
 	for i := 0; i < len(fields); i += 2 {
@@ -134,7 +134,6 @@ func TestCacheServesFreshResponses(t *testing.T) {
 	})
 }
 
-// TestCacheIsOffUnlessEnabled: a function that did not ask for it is asked each time.
 func TestCacheIsOffUnlessEnabled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Cache-Tag", "a")
@@ -186,7 +185,6 @@ func TestCacheSkipsUncacheableResponses(t *testing.T) {
 	}
 }
 
-// TestCacheCannotBePoisonedByRequestHeaders: what a client sends does not change what others get.
 func TestCacheCannotBePoisonedByRequestHeaders(t *testing.T) {
 	echo := func(w http.ResponseWriter, r *http.Request) {
 		names := []string{"X-Evil", "X-Forwarded-Host", "X-Forwarded-For", "X-Original-Url", "Perigee-Client-Region", "Perigee-Client-Country", "Tracestate", "User-Agent", "Cookie", "Accept-Language"}
@@ -226,7 +224,7 @@ func TestCacheCannotBePoisonedByRequestHeaders(t *testing.T) {
 	}
 }
 
-// TestCacheObeysPlacementRules: where a function may not run for a client, nothing of it is stored or used.
+// A node neither stores nor serves cached responses if the function may not run there for the client.
 func TestCacheObeysPlacementRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newWorld("fra-1:absent", "wdc-1"), &script{}
@@ -252,7 +250,7 @@ func TestCacheObeysPlacementRules(t *testing.T) {
 	})
 }
 
-// TestCacheControlForGatewayCrossesHopOnly: the targeted field crosses the mesh, and goes no further.
+// Perigee-Cdn-Cache-Control reaches the gateway over the mesh, but not the client.
 func TestCacheControlForGatewayCrossesHopOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newWorld("fra-1:absent", "wdc-1"), &script{}
@@ -271,8 +269,7 @@ func TestCacheControlForGatewayCrossesHopOnly(t *testing.T) {
 	})
 }
 
-// TestCacheIsInvalidatedByBypassingUnsafeRequest: whatever keeps a request from the cache, one that succeeds and may change something
-// ends what is stored.
+// A successful unsafe request invalidates the cached response, whatever made it bypass the cache.
 func TestCacheIsInvalidatedByBypassingUnsafeRequest(t *testing.T) {
 	for what, fields := range map[string][]string{
 		"nothing": nil, "a cookie": {"Cookie", "a=b"}, "credentials": {"Authorization", "Basic YTpi"}, "no-store": {"Cache-Control", "no-store"},
@@ -282,7 +279,7 @@ func TestCacheIsInvalidatedByBypassingUnsafeRequest(t *testing.T) {
 			fetched(p, "GET", "/")
 			fetched(p, "GET", "/", fields...)
 			fetched(p, "POST", "/", fields...)
-			time.Sleep(time.Second) // what was asked for by then is not stored
+			time.Sleep(time.Second) // responses requested up to this moment are not stored
 			before := guest.runs()
 			fetched(p, "GET", "/")
 			equal(t, "runs after a POST with "+what, guest.runs()-before, 1)

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// TestCertCleanupKeepsDirectoryDuringIssuance checks that the cleanup deletes empty host directories, but not one that is receiving its
-// first file.
+// TestCertCleanupKeepsDirectoryDuringIssuance checks that the cleanup deletes empty host directories, but not one that
+// is receiving its first file.
 func TestCertCleanupKeepsDirectoryDuringIssuance(t *testing.T) {
 	s := newCertStorage(t.TempDir())
 	clean := func() {

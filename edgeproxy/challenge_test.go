@@ -10,12 +10,11 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 )
 
-// TestACMEChallengesServedOnlyForKnownHosts answers a public CA by handshake and by file, for hosts of functions only, and asks the cluster at a
-// bounded rate: strangers can claim to be a CA.
+// Both TLS-ALPN and HTTP challenges are served. Anyone can pose as a CA, so lookups in the cluster are rate-limited.
 func TestACMEChallengesServedOnlyForKnownHosts(t *testing.T) {
 	ca := newCA(t)
 	var asked atomic.Int64
-	other := 0 // hosts that no function answers at
+	other := 0 // lookups for hosts without a function
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca), func(cfg *Config) {
 		cfg.Challenges = func(_ context.Context, host string) []acme.Challenge {
 			asked.Add(1)
@@ -34,7 +33,7 @@ func TestACMEChallengesServedOnlyForKnownHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	critical := false // the proof is in an extension that no client may overlook (RFC 8737)
+	critical := false // the proof must be in a critical extension (RFC 8737)
 	for _, e := range conn.ConnectionState().PeerCertificates[0].Extensions {
 		critical = critical || e.Critical && e.Id.String() == "1.3.6.1.5.5.7.1.31"
 	}

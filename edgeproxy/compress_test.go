@@ -58,7 +58,7 @@ func TestCompressibleContentTypes(t *testing.T) {
 	}
 }
 
-// decoded returns a body as it was before it was encoded.
+// decoded decompresses a body.
 func decoded(t *testing.T, coding string, body []byte) string {
 	t.Helper()
 	var from io.Reader = bytes.NewReader(body)
@@ -86,7 +86,7 @@ func decoded(t *testing.T, coding string, body []byte) string {
 	return string(b)
 }
 
-// page is a guest that answers with a text of n bytes and the given fields, in pieces.
+// page is a guest that responds with the given headers and a text of n bytes, written in pieces.
 func page(n int, fields ...string) (func(w http.ResponseWriter, r *http.Request), string) {
 	text := strings.Repeat("all work and no play makes jack a dull boy. ", n/44+1)[:n]
 	return func(w http.ResponseWriter, _ *http.Request) {
@@ -108,7 +108,7 @@ func asking(method, codings string) *http.Request {
 	return r
 }
 
-// TestCompressionRoundTripsWithEveryCoding answers with each coding, from here and from a peer, with encoders that are used again.
+// TestCompressionRoundTripsWithEveryCoding covers local and forwarded responses, and reuses the encoders.
 func TestCompressionRoundTripsWithEveryCoding(t *testing.T) {
 	guest, text := page(100_000, "Etag", `"v1"`, "Accept-Ranges", "bytes")
 	there := newHops().on("wdc-1", func(*http.Request) (*http.Response, perigee.Load, error) {
@@ -142,7 +142,7 @@ func TestCompressionRoundTripsWithEveryCoding(t *testing.T) {
 	}
 }
 
-// TestIneligibleResponsesAreNotCompressed lists what goes as it is, and whether it is said that it could have been otherwise.
+// Each case also states whether the response must have a Vary header.
 func TestIneligibleResponsesAreNotCompressed(t *testing.T) {
 	for name, c := range map[string]struct {
 		size   int
@@ -183,7 +183,7 @@ func TestIneligibleResponsesAreNotCompressed(t *testing.T) {
 	}
 }
 
-// TestCompressionHeadersOnHEADAnd304 gives HEAD the head that GET has, and 304 the entity tag that the client has.
+// HEAD gets the same headers as GET. A 304 has the entity tag that the client sent.
 func TestCompressionHeadersOnHEADAnd304(t *testing.T) {
 	guest, _ := page(4000, "Etag", `"v1"`)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
@@ -204,7 +204,7 @@ func TestCompressionHeadersOnHEADAnd304(t *testing.T) {
 	}
 }
 
-// TestCompressionAbortsTruncatedResponse loses a response amid its body: it is cut off, not ended, and its encoder is free.
+// A body that ends early must be aborted instead of completed, and its encoder must be released.
 func TestCompressionAbortsTruncatedResponse(t *testing.T) {
 	guest, _ := page(4000, "Content-Length", "5000")
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
@@ -214,7 +214,6 @@ func TestCompressionAbortsTruncatedResponse(t *testing.T) {
 	equal(t, "memory that is not given back", p.encoders.bytesInUse.Load(), 0)
 }
 
-// TestCompressionIsSkippedWithoutEncoderMemory goes on without when the memory for encoders is taken.
 func TestCompressionIsSkippedWithoutEncoderMemory(t *testing.T) {
 	guest, text := page(4000)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
@@ -231,7 +230,7 @@ func TestCompressionIsSkippedWithoutEncoderMemory(t *testing.T) {
 	equal(t, "given back", p.encoders.bytesInUse.Load(), 0)
 }
 
-// TestCompressedStreamFlushesEachEvent reads each event before the guest sends the next, through each coding.
+// With each coding, the client must receive an event before the guest sends the next one.
 func TestCompressedStreamFlushesEachEvent(t *testing.T) {
 	ca := newCA(t)
 	next := make(chan bool)
@@ -284,11 +283,10 @@ func TestCompressedStreamFlushesEachEvent(t *testing.T) {
 	}
 }
 
-// TestCompressionOfConcurrentResponses encodes many responses at the same time.
 func TestCompressionOfConcurrentResponses(t *testing.T) {
 	guest, text := page(50_000)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
-	p.encoders.maxBytes = 4 << 20 // some go without
+	p.encoders.maxBytes = 4 << 20 // too little for all responses, so some are not compressed
 	var wg sync.WaitGroup
 	for i := range 12 {
 		wg.Go(func() {

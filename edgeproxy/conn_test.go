@@ -25,14 +25,14 @@ import (
 
 func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
 
-// A connection whose next request is always there lets others run that are ready.
+// A connection whose next request is always ready must not starve other runnable goroutines.
 func TestBusyConnectionYieldsToOtherGoroutines(t *testing.T) {
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops(), quiet)
 	ctx, _ := conn.WithSession(t.Context(), func() {})
 	r := benchRequest().WithContext(ctx)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	const most = 10 // they take far less than the time after which the runtime takes the processor away
+	const most = 10 // so few requests finish long before the Go runtime preempts the goroutine
 	var ran atomic.Bool
 	go ran.Store(true)
 	overtaken := 0
@@ -44,7 +44,7 @@ func TestBusyConnectionYieldsToOtherGoroutines(t *testing.T) {
 	}
 }
 
-// dialFrom opens a TCP connection from an address of loopback.
+// dialFrom opens a TCP connection from the given loopback address.
 func dialFrom(t *testing.T, from string, to net.Addr) net.Conn {
 	t.Helper()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
@@ -57,7 +57,7 @@ func dialFrom(t *testing.T, from string, to net.Addr) net.Conn {
 	return c
 }
 
-// ask sends a plain request over a connection; "" = the connection was closed.
+// ask sends a plain HTTP request over a connection. It returns "" if the connection was closed.
 func ask(c net.Conn, extra string) string {
 	_, _ = fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\n%s\r\n", testHost, extra)
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -68,12 +68,12 @@ func ask(c net.Conn, extra string) string {
 	return string(b)
 }
 
-// whoAsks is a guest that says who the client is.
+// whoAsks is a guest that responds with the client's address.
 func whoAsks(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "%s %s", r.Header.Get(headerForwardedFor), r.Header.Get(headerForwardedProto))
 }
 
-// TestConnectionLimitsPerClientAndTotal opens more connections than one client may, and than all may, over TCP and QUIC.
+// TestConnectionLimitsPerClientAndTotal exceeds both limits over TCP and QUIC.
 func TestConnectionLimitsPerClientAndTotal(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(whoAsks), newHops(), withH3(t, ca), func(c *Config) { c.MaxConnsPerIP, c.MaxConns = 3, 5 })
@@ -92,7 +92,7 @@ func TestConnectionLimitsPerClientAndTotal(t *testing.T) {
 		resp.Body.Close()
 		t.Error("one too many over HTTP/3: answered")
 	}
-	before := refused() // a client of QUIC may knock twice before it hears the answer
+	before := refused() // a QUIC client may retransmit before it receives the refusal
 	if before < 2 {
 		t.Errorf("%v are counted, the one over HTTP/3 is not", before)
 	}
@@ -108,7 +108,7 @@ func TestConnectionLimitsPerClientAndTotal(t *testing.T) {
 	get(t, client3(t, p, ca), "https://"+testHost+"/")
 }
 
-// TestProxyProtocolSetsClientAddress has a load balancer on 127.0.0.9.
+// The load balancer is at 127.0.0.9.
 func TestProxyProtocolSetsClientAddress(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(whoAsks), newHops(), withTLS(t, newCA(t)), func(c *Config) {
 		c.ProxyProtocol, c.MaxConnsPerIP = []netip.Prefix{netip.MustParsePrefix("127.0.0.9/32")}, 2
@@ -132,7 +132,7 @@ func TestProxyProtocolSetsClientAddress(t *testing.T) {
 		}
 		conn.Close()
 	}
-	for i := range 3 { // the bound is of the client behind it
+	for i := range 3 { // the connection limit applies to the client behind the load balancer
 		conn := dialFrom(t, "127.0.0.9", addr)
 		_, _ = io.WriteString(conn, v1("198.51.100.2"))
 		equal(t, fmt.Sprint("connection ", i), ask(conn, "") != "", i < 2)
@@ -166,7 +166,6 @@ func TestForwardedHeadersSkipTrustedProxies(t *testing.T) {
 	}
 }
 
-// TestOnlyTrustedProxiesSetClientAddress asks through a trusted proxy and from elsewhere.
 func TestOnlyTrustedProxiesSetClientAddress(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(whoAsks), newHops(), withTLS(t, newCA(t)), func(c *Config) {
 		c.Trusted = []netip.Prefix{netip.MustParsePrefix("127.0.0.9/32")}
@@ -178,8 +177,8 @@ func TestOnlyTrustedProxiesSetClientAddress(t *testing.T) {
 	equal(t, "not trusted", ask(dialFrom(t, "127.0.0.1", addr), said), "127.0.0.1 http")
 }
 
-// TestSmuggledRequestIsNotServed has a proxy pass on a request with two lengths. It went by the other one than we do, so that what it takes for the rest
-// of the body is a request here, which is not answered.
+// A proxy forwards a request with two conflicting lengths and uses the one that the gateway ignores. The rest of the
+// body then looks like a second request, which must not be served.
 func TestSmuggledRequestIsNotServed(t *testing.T) {
 	local := newLocal(whoAsks)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops(), withTLS(t, newCA(t)), func(c *Config) {
@@ -215,7 +214,7 @@ func TestSmuggledRequestIsNotServed(t *testing.T) {
 	}
 }
 
-// TestBodyBelowMinimumRateIsCutOff sends a byte now and then: never long enough apart to count as stalled.
+// The client sends single bytes, just often enough to avoid the stall timeout.
 func TestBodyBelowMinimumRateIsCutOff(t *testing.T) {
 	for _, begun := range []bool{false, true} {
 		began := make(chan struct{})
@@ -247,21 +246,21 @@ func TestBodyBelowMinimumRateIsCutOff(t *testing.T) {
 		b, _ := io.ReadAll(resp.Body)
 		want := errBodyStalled.Error()
 		if begun {
-			want = "<nil>" // two that talk
+			want = "<nil>" // the response has begun, so the minimum rate does not apply
 		}
 		equal(t, "what the guest reads", string(b), want)
 	}
 }
 
-// h2 is a client that sends what frames it likes.
+// h2 is an HTTP/2 client that can send arbitrary frames.
 type h2 struct {
 	*http2.Framer
 	conn  net.Conn
-	head  []byte // a GET
+	head  []byte // the encoded headers of a GET
 	ended chan struct{}
 }
 
-// dialH2 reads all that comes if read is set, and else nothing.
+// dialH2 opens a connection. If read is set, it discards all incoming frames. Otherwise it never reads.
 func dialH2(t *testing.T, p *Proxy, ca *testCA, read bool) *h2 {
 	t.Helper()
 	addr, _ := p.Addrs()
@@ -289,7 +288,7 @@ func dialH2(t *testing.T, p *Proxy, ca *testCA, read bool) *h2 {
 	return c
 }
 
-// TestHTTP2FrameFloodsCloseConnection sends what RFC 9113 allows and no client does, until the server ends the connection.
+// Each flood consists of frames that RFC 9113 allows but that no legitimate client sends in such numbers.
 func TestHTTP2FrameFloodsCloseConnection(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), newHops(), withTLS(t, ca), quiet)

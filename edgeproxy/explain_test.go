@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestReceiptsAgreeWithExplain asks in random worlds for an explanation and then for the function: the node
-// and the reason in the receipt are of a candidate that the explanation gives a chance.
+// In random clusters, the node and reason in a receipt must belong to a candidate that the explanation gives a non-zero
+// probability.
 func TestReceiptsAgreeWithExplain(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -80,7 +80,6 @@ func TestReceiptsAgreeWithExplain(t *testing.T) {
 	}
 }
 
-// TestExplainPredictsHedgeTargetAndDelay: the explanation says when and where a second copy goes, and it goes there.
 func TestExplainPredictsHedgeTargetAndDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fresh := newProxy(t, near(), "wdc-1", failing(nil), newHops())

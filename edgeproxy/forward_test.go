@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// near is the order in which wdc-1 tries its peers: lhr, fra, syd.
+// near returns a cluster in which wdc-1 tries its peers in the order lhr, fra, syd.
 func near(how ...string) *world {
 	nodes := []string{"wdc-1:absent"}
 	for i, id := range []string{"lhr-1", "fra-1", "syd-1"} {
@@ -45,7 +45,7 @@ func TestRequestIsForwardedToNearestPeer(t *testing.T) {
 	equal(t, "in flight", f.InFlight, 0)
 }
 
-// TestOnlyLastCandidateGetsFullTimeout has a request go to two nodes: only the second has as much time as the request.
+// The request goes to two nodes. Only the second may take as long as the request's timeout.
 func TestOnlyLastCandidateGetsFullTimeout(t *testing.T) {
 	type patient struct{}
 	var waits []bool
@@ -65,7 +65,7 @@ func TestOnlyLastCandidateGetsFullTimeout(t *testing.T) {
 	equal(t, "answer", fmt.Sprint(rec.Code, rec.Body, waits), "200 from fra [false true]")
 }
 
-// TestFailoverToNextCandidateOnlyWhenSafe has the nearest node fail in each way, for each kind of request.
+// The nearest node fails in every possible way, for each kind of request.
 func TestFailoverToNextCandidateOnlyWhenSafe(t *testing.T) {
 	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxReplayBufferBytes+1000)
 	for _, c := range []struct {
@@ -74,7 +74,7 @@ func TestFailoverToNextCandidateOnlyWhenSafe(t *testing.T) {
 		method string
 		key    bool
 		body   string
-		status int // 200 = the next node answered
+		status int // 200 = the next node responded
 	}{
 		{"unreachable, GET", nil, "GET", false, "", 200},
 		{"silent, PUT", refuses("lhr-1", perigee.RefusedSilent), "PUT", false, small, 200},
@@ -131,7 +131,7 @@ func TestFailoverToNextCandidateOnlyWhenSafe(t *testing.T) {
 	}
 }
 
-// late is a worker that accepts, reads the body and then does not start the guest.
+// late is a worker that accepts, reads the body and then refuses to start the guest.
 func late(code perigee.RefuseCode) func(*http.Request) (*http.Response, perigee.Load, error) {
 	return func(r *http.Request) (*http.Response, perigee.Load, error) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -182,7 +182,7 @@ func TestReturns503WhenAllCandidatesRefuse(t *testing.T) {
 	}
 }
 
-// TestOnlyLastCandidateIsToldItIsAlone: only the node that is asked last hears that nobody else can take the request.
+// Only the last candidate is told that no other node can take the request.
 func TestOnlyLastCandidateIsToldItIsAlone(t *testing.T) {
 	var said []string
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
@@ -208,8 +208,8 @@ func TestOnlyLastCandidateIsToldItIsAlone(t *testing.T) {
 	equal(t, "three holders", fmt.Sprint(said), "[wdc-1 false lhr-1 false fra-1 true]")
 }
 
-// TestRefusalsDoNotSpendRetryBudget has every node refuse, more often than retries are saved up for: a request that
-// was not started may always be sent to the next.
+// Every node refuses, more often than the retry budget allows. A request that has not started may always go to the next
+// node.
 func TestRefusalsDoNotSpendRetryBudget(t *testing.T) {
 	h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedOverloaded)).on("fra-1", refuses("fra-1", perigee.RefusedOverloaded))
 	p := newProxy(t, newWorld("wdc-1", "lhr-1", "fra-1"), "wdc-1", failing(&perigee.HopError{Code: perigee.RefusedOverloaded}), h)
@@ -225,8 +225,8 @@ func TestRefusalsDoNotSpendRetryBudget(t *testing.T) {
 	}
 }
 
-// TestRetryBudgetLimitsRetriesToOneInTen loses every request on the node that it is sent to first: when what was saved up is used, one of
-// ten goes to the next node, so that a fleet in trouble is not asked twice for everything.
+// Every first attempt is lost. Once the initial budget is spent, only one request in ten is retried, so that retries do
+// not double the load on a failing cluster.
 func TestRetryBudgetLimitsRetriesToOneInTen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProxy(t, newWorld("wdc-1:absent", "lhr-1", "fra-1"), "wdc-1", failing(nil), newHops().on("lhr-1", fails(0)).on("fra-1", answers("fra")))
@@ -241,7 +241,7 @@ func TestRetryBudgetLimitsRetriesToOneInTen(t *testing.T) {
 	})
 }
 
-// TestReturns502WhenOnlyCandidateIsLost has the only node lost after it took a request: that is no refusal.
+// The node is lost after it accepted the request, so the failure must not be reported as a refusal.
 func TestReturns502WhenOnlyCandidateIsLost(t *testing.T) {
 	notHere := failing(&perigee.HopError{Code: perigee.RefusedNotHere})
 	rec, _ := send(newProxy(t, newWorld("wdc-1:absent", "lhr-1"), "wdc-1", notHere, newHops().on("lhr-1", fails(0))), request("GET", "/", nil))
@@ -337,7 +337,7 @@ func TestUnresponsivePeerIsEjected(t *testing.T) {
 	equal(t, "hops", counter(t, p, "perigee_edgeproxy_hops_total", "silent"), 1)
 }
 
-// TestEjectedPeerIsProbedByOneRequest has two requests at the end of an ejection: one tries the node, the other goes on.
+// Two requests arrive when the ejection ends. One probes the node, and the other skips it.
 func TestEjectedPeerIsProbedByOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		probing, release := make(chan struct{}), make(chan struct{})
@@ -375,7 +375,6 @@ func TestEjectedPeerIsProbedByOneRequest(t *testing.T) {
 	})
 }
 
-// TestInvalidPeerResponseReturns502 has a peer answer with what is no HTTP.
 func TestInvalidPeerResponseReturns502(t *testing.T) {
 	h := newHops().on("lhr-1", func(*http.Request) (*http.Response, perigee.Load, error) {
 		return response(700, 2, strings.NewReader("ok")), perigee.Load{}, nil
@@ -386,7 +385,6 @@ func TestInvalidPeerResponseReturns502(t *testing.T) {
 	}
 }
 
-// TestTruncatedClientBodyDoesNotPenalizePeer breaks off a body on its way to a peer.
 func TestTruncatedClientBodyDoesNotPenalizePeer(t *testing.T) {
 	h := newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
 		_, err := io.Copy(io.Discard, r.Body)

@@ -9,10 +9,10 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// TestFrameBudgetAllowsLegitimateSmallFrames sends a body a byte at a time, to a guest that reads it, and asks for a long answer in
-// parts, whose windows it moves for each: both are far more frames than a client may send for nothing.
+// The client uploads a body one byte at a time, and downloads a long response with a window update for each part. Both
+// need far more frames than the budget allows for frames that do no useful work.
 func TestFrameBudgetAllowsLegitimateSmallFrames(t *testing.T) {
-	const parts, answers = 4800, 600 // a client may send 300 frames for nothing
+	const parts, answers = 4800, 600 // the budget allows 300 frames that do no useful work
 	ca, got := newCA(t), make(chan struct{})
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
@@ -35,7 +35,7 @@ func TestFrameBudgetAllowsLegitimateSmallFrames(t *testing.T) {
 	run(t, p)
 
 	c := dialH2(t, p, ca, true)
-	_ = c.conn.SetDeadline(time.Now().Add(5 * time.Minute)) // thousands of round trips, on whatever machine
+	_ = c.conn.SetDeadline(time.Now().Add(5 * time.Minute)) // enough for thousands of round trips on a slow machine
 	post := append([]byte{0x83}, c.head[1:]...)             // POST has an entry in the static table, as GET has
 	if err := c.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: post, EndHeaders: true}); err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-// withH3 has a proxy listen for HTTPS, HTTP/3 and plain HTTP on loopback.
+// withH3 makes a proxy listen for HTTPS, HTTP/3 and plain HTTP on loopback.
 func withH3(t testing.TB, ca *testCA) func(*Config) {
 	tcp := withTLS(t, ca)
 	return func(cfg *Config) {
@@ -34,14 +34,14 @@ func withH3(t testing.TB, ca *testCA) func(*Config) {
 	}
 }
 
-// client3 speaks HTTP/3 to a proxy, whatever the host.
+// client3 returns an HTTP/3 client that connects to the proxy for every host.
 func client3(t testing.TB, p *Proxy, ca *testCA) *http.Client {
 	tr := &http3.Transport{
 		TLSClientConfig: &tls.Config{RootCAs: ca.pool()}, DisableCompression: true,
 		Dial: func(ctx context.Context, _ string, conf *tls.Config, qc *quic.Config) (*quic.Conn, error) {
 			conn, err := quic.DialAddrEarly(ctx, p.cfg.OnHTTP3.LocalAddr().String(), conf, qc)
 			if err == nil {
-				t.Cleanup(func() { _ = conn.CloseWithError(0, "") }) // the transport forgets one on which a request failed
+				t.Cleanup(func() { _ = conn.CloseWithError(0, "") }) // the transport forgets a connection on which a request failed
 			}
 			return conn, err
 		},
@@ -110,7 +110,7 @@ func TestHTTP3IsAdvertisedAndServed(t *testing.T) {
 	}
 }
 
-// mortal is a socket whose process may die: nothing leaves it any more.
+// mortal is a socket that can simulate a crash, after which it sends nothing.
 type mortal struct {
 	net.PacketConn
 	dead atomic.Bool
@@ -123,8 +123,7 @@ func (m *mortal) WriteTo(b []byte, to net.Addr) (int, error) {
 	return m.PacketConn.WriteTo(b, to)
 }
 
-// TestHTTP3ResetsOldConnectionsAfterRestart: a client that goes on where the node has died and is back hears at once that its connection
-// is gone.
+// A client that uses its connection after the node crashed and restarted immediately gets a stateless reset.
 func TestHTTP3ResetsOldConnectionsAfterRestart(t *testing.T) {
 	ca, key := newCA(t), [32]byte{1}
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -164,7 +163,6 @@ func TestHTTP3ResetsOldConnectionsAfterRestart(t *testing.T) {
 	}
 }
 
-// TestHTTP3RejectsUnknownHostsAndProtocols asks for names that no function has, and for the protocol of later years.
 func TestHTTP3RejectsUnknownHostsAndProtocols(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
@@ -181,7 +179,7 @@ func TestHTTP3RejectsUnknownHostsAndProtocols(t *testing.T) {
 	equal(t, "issued", ca.signed.Load() <= 1, true)
 }
 
-// TestHTTP3Rejects0RTT resumes a session with data in its first flight.
+// The client resumes a session and tries to send data in its first flight.
 func TestHTTP3Rejects0RTT(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
@@ -193,7 +191,7 @@ func TestHTTP3Rejects0RTT(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-c.HandshakeComplete()
-		s, err := c.AcceptUniStream(t.Context()) // the ticket has come by now
+		s, err := c.AcceptUniStream(t.Context()) // the session ticket has arrived by now
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -203,7 +201,7 @@ func TestHTTP3Rejects0RTT(t *testing.T) {
 	}
 }
 
-// TestHTTP3HeaderTimeoutEndsOnlyTheStream sends half a head and waits, while the connection is alive.
+// The client sends half of the headers and waits, while keeping the connection alive.
 func TestHTTP3HeaderTimeoutEndsOnlyTheStream(t *testing.T) {
 	ca := newCA(t)
 	local := newLocal(greet)
@@ -216,7 +214,7 @@ func TestHTTP3HeaderTimeoutEndsOnlyTheStream(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Write([]byte{1, 50, 0}); err != nil { // HEADERS, 50 bytes, the first of them
+	if _, err := s.Write([]byte{1, 50, 0}); err != nil { // a HEADERS frame of 50 bytes, of which only the first is sent
 		t.Fatal(err)
 	}
 	_ = s.SetReadDeadline(time.Now().Add(time.Minute))
@@ -230,8 +228,7 @@ func TestHTTP3HeaderTimeoutEndsOnlyTheStream(t *testing.T) {
 	equal(t, "runs", local.runs.Load(), 0)
 }
 
-// TestHTTP3DrainFinishesInFlightRequests drains while a request runs: it ends well, others are refused such that clients may
-// repeat them, and the connection ends with it.
+// The running request completes, new ones are refused as safe to retry, and the connection then closes.
 func TestHTTP3DrainFinishesInFlightRequests(t *testing.T) {
 	ca := newCA(t)
 	running, release := make(chan struct{}, 1), make(chan struct{})
@@ -286,7 +283,7 @@ func TestHTTP3DrainFinishesInFlightRequests(t *testing.T) {
 	}
 }
 
-// TestHTTP3ResetStreamsCountTowardRequestLimit opens more requests than may run on one connection, by resetting those before.
+// The client tries to exceed the connection's request limit by resetting earlier streams.
 func TestHTTP3ResetStreamsCountTowardRequestLimit(t *testing.T) {
 	ca := newCA(t)
 	var most, now atomic.Int64
@@ -301,7 +298,7 @@ func TestHTTP3ResetStreamsCountTowardRequestLimit(t *testing.T) {
 		for err := error(nil); err == nil; _, err = io.WriteString(w, "more") {
 			time.Sleep(time.Millisecond)
 		}
-		<-release // the stream is over for QUIC and makes room for another, but the guest works on
+		<-release // QUIC has freed the stream for another request, but the guest is still running
 	}), newHops(), withH3(t, ca))
 	run(t, p)
 	defer close(release)
@@ -344,7 +341,6 @@ func TestHTTP3ResetStreamsCountTowardRequestLimit(t *testing.T) {
 	}
 }
 
-// TestQUICValidatesAddressesAboveHandshakeRate makes handshakes beyond the rate.
 func TestQUICValidatesAddressesAboveHandshakeRate(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
@@ -358,5 +354,5 @@ func TestQUICValidatesAddressesAboveHandshakeRate(t *testing.T) {
 		t.Errorf("%d of %d handshakes must prove their address", asked, 2*quicHandshakesPerSecond)
 	}
 	run(t, p)
-	dial3(t, p, ca) // proves it
+	dial3(t, p, ca) // validates its address
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-// watchedPackets is a socket that tells of what comes.
+// watchedPackets is a socket that reports incoming packets.
 type watchedPackets struct {
 	net.PacketConn
 	came chan byte // the first byte of the first packet
@@ -32,10 +32,10 @@ func (w watchedPackets) ReadFrom(p []byte) (int, net.Addr, error) {
 	return n, from, err
 }
 
-// isRetry reports what a packet of QUIC version 1 is by its first byte (RFC 9000, section 17.2).
+// isRetry reports whether the first byte of a QUIC version 1 packet denotes a Retry (RFC 9000, section 17.2).
 func isRetry(first byte) bool { return first&0xf0 == 0xf0 }
 
-// shake makes a handshake from an address, as far as check.
+// shake performs a handshake from an address, and calls check during it.
 func shake(t *testing.T, ctx context.Context, p *Proxy, ca *testCA, from string, came chan byte, check func(tls.ConnectionState) error) error {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.ParseIP(from)})
 	if err != nil {
@@ -50,7 +50,7 @@ func shake(t *testing.T, ctx context.Context, p *Proxy, ca *testCA, from string,
 	return err
 }
 
-// halfShake begins a handshake and does not go on with it before the end of the test. It returns the first byte of the answer.
+// halfShake starts a handshake and stalls it until the test ends. It returns the first byte of the response.
 func halfShake(t *testing.T, p *Proxy, ca *testCA, from string) byte {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -62,8 +62,8 @@ func halfShake(t *testing.T, p *Proxy, ca *testCA, from string) byte {
 	return <-came
 }
 
-// TestQUICLimitsUnvalidatedHandshakes begins handshakes and goes on with none. Beyond the bound their senders have to prove their addresses, and
-// who does is served.
+// Clients start handshakes and never complete them. Above the limit, a client must validate its address, and is then
+// served.
 func TestQUICLimitsUnvalidatedHandshakes(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
@@ -80,12 +80,12 @@ func TestQUICLimitsUnvalidatedHandshakes(t *testing.T) {
 	}
 }
 
-// TestQUICLimitsPendingValidatedHandshakes has clients prove their addresses and then say no more: each has a bound of handshakes that are under way, and
-// all together. Those that are done count no more.
+// Clients validate their addresses and then stall. Pending handshakes are limited per client and in total. Completed
+// ones do not count.
 func TestQUICLimitsPendingValidatedHandshakes(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
-	p.h3.handshakes, p.h3.handshakeTimeout = &conn.Handshakes{Unproven: conn.NewLimiter(0, 0), Proven: conn.NewLimiter(2, 1)}, time.Minute // all have to prove theirs
+	p.h3.handshakes, p.h3.handshakeTimeout = &conn.Handshakes{Unproven: conn.NewLimiter(0, 0), Proven: conn.NewLimiter(2, 1)}, time.Minute // every client must validate its address
 	run(t, p)
 	room := func(from string) bool { return p.h3.handshakes.Proven.Room(conn.ClientOf(netip.MustParseAddr(from))) }
 	refused := func(from string) bool {

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// after is a node that answers so much later, unless the request is given up before.
+// after is a node that responds after a delay, unless the request is cancelled first.
 func after(d time.Duration, gaveUp *int, text string) func(*http.Request) (*http.Response, perigee.Load, error) {
 	return func(r *http.Request) (*http.Response, perigee.Load, error) {
 		select {
@@ -26,7 +26,7 @@ func after(d time.Duration, gaveUp *int, text string) func(*http.Request) (*http
 	}
 }
 
-// hedged returns a proxy that has learned that requests take 200 ms on lhr-1, and may hedge three.
+// hedged returns a proxy that has learned that requests take 200 ms on lhr-1, and has the budget for three hedges.
 func hedged(t *testing.T, w *world) (p *Proxy, h *fakeHops, gaveUp *int) {
 	t.Helper()
 	gaveUp = new(int)
@@ -65,7 +65,6 @@ func TestSlowRequestIsHedgedToSecondPeer(t *testing.T) {
 	})
 }
 
-// Only what may run twice at once is sent twice.
 func TestOnlyIdempotentRequestsAreHedged(t *testing.T) {
 	for _, tt := range []struct {
 		method, key, body string
@@ -101,13 +100,12 @@ func TestOnlyIdempotentRequestsAreHedged(t *testing.T) {
 	}
 }
 
-// When all requests take unusually long, hedges stay few.
 func TestHedgeBudgetLimitsHedges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, near())
 		const n = 200
 		for i := range n {
-			h.on("lhr-1", after(time.Duration(1+i)*time.Second, gaveUp, "lhr")) // each longer than those before
+			h.on("lhr-1", after(time.Duration(1+i)*time.Second, gaveUp, "lhr")) // each is slower than all earlier ones
 			send(p, request("GET", "/", nil))
 		}
 		if got := counter(t, p, "perigee_edgeproxy_hedges_total", ""); got < 3 || got > hedgeBudgetPerRequest*(minSamplesForHedging+n)+1 {
@@ -116,7 +114,6 @@ func TestHedgeBudgetLimitsHedges(t *testing.T) {
 	})
 }
 
-// A node that failed lately is not hedged with.
 func TestHedgeSkipsEjectedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, newWorld("wdc-1:absent", "lhr-1", "fra-1"))
@@ -131,7 +128,7 @@ func TestHedgeSkipsEjectedPeer(t *testing.T) {
 	})
 }
 
-// When the first fails, who was asked next may still answer; and when both do, the request goes on.
+// If the first attempt fails, the hedged attempt can still deliver the response.
 func TestHedgeRespondsWhenFirstAttemptFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, near())

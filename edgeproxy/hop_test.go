@@ -17,13 +17,13 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// hopRecorder is the response writer of a hop that records.
+// hopRecorder is a recording response writer for hops.
 type hopRecorder struct {
 	*httptest.ResponseRecorder
 	accepted *perigee.Load
 	refused  perigee.RefuseCode
 	limit    string
-	load     perigee.Load // with the refusal, or the last
+	load     perigee.Load // sent with the refusal, or else the last one reported
 }
 
 func (r *hopRecorder) Accept(l perigee.Load) { r.accepted = &l }
@@ -254,7 +254,6 @@ func TestHopHandlerRejectsRequestsOutsideMesh(t *testing.T) {
 	}
 }
 
-// TestBodyAndTrailersCrossTwoProxies sends requests through two proxies.
 func TestBodyAndTrailersCrossTwoProxies(t *testing.T) {
 	w, mesh := newWorld("wdc-1:absent", "fra-1"), newMesh()
 	defer mesh.wg.Wait()
@@ -291,7 +290,7 @@ func TestBodyAndTrailersCrossTwoProxies(t *testing.T) {
 	equal(t, "reason", receiptOf(t, rec.Header()).Reason, ReasonRefused)
 }
 
-// TestHopHeadersAreDocumented looks for each field of hopmeta.go in the package comment.
+// TestHopHeadersAreDocumented looks for each header of hopmeta.go in the package comment.
 func TestHopHeadersAreDocumented(t *testing.T) {
 	source, err := os.ReadFile("hopmeta.go")
 	if err != nil {

@@ -39,10 +39,9 @@ func TestIdleTimeoutIsExtendedByActivity(t *testing.T) {
 	})
 }
 
-// TestActiveTransfersOutlastTimeout has a client send, and a guest answer, for longer than limits.timeout, which ends a guest that does
-// neither.
+// An upload or a response may take longer than limits.timeout while data flows. An idle guest is still stopped.
 func TestActiveTransfersOutlastTimeout(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	const limit, lasts = time.Second, 1200 * time.Millisecond
 	trickle := func(w io.Writer) (n int) {
 		for began := time.Now(); time.Since(began) < lasts; time.Sleep(10 * time.Millisecond) {
@@ -98,9 +97,9 @@ func TestActiveTransfersOutlastTimeout(t *testing.T) {
 	}
 }
 
-// TestPausedUploadReturns408 has a client stop in the middle of a body, for longer than limits.timeout.
+// The client pauses in the middle of the body for longer than limits.timeout.
 func TestPausedUploadReturns408(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	for _, how := range []way{here, quicHop} {
 		t.Run(string(how), func(t *testing.T) {
 			t.Parallel()

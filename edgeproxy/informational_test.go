@@ -16,12 +16,12 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestExpect100ContinueWaitsForGuestRead has a client wait until its body is wanted, and a function that wants it late, or never: nobody
-// asks for the body before, on whatever node the function runs.
+// The client waits for 100 Continue, and the function reads the body late or never. The body must not be requested
+// earlier, whichever node runs the function.
 func TestExpect100ContinueWaitsForGuestRead(t *testing.T) {
 	ca := newCA(t)
 	everyWay(t, func(t *testing.T, version int, how way) {
-		if how == fakeHop || how == quicHop && version == 2 { // reads bodies at once; net/http keeps the field to itself
+		if how == fakeHop || how == quicHop && version == 2 { // the fake mesh reads bodies immediately; net/http hides the Expect header in HTTP/2
 			return
 		}
 		var told atomic.Int64
@@ -35,7 +35,7 @@ func TestExpect100ContinueWaitsForGuestRead(t *testing.T) {
 			if a, ok := w.(Accepter); ok {
 				a.Accept()
 			}
-			time.Sleep(50 * time.Millisecond) // enough for what must not happen
+			time.Sleep(50 * time.Millisecond) // long enough for a premature 100 Continue to arrive
 			before := told.Load()
 			if r.URL.Path == "/never" {
 				http.Error(w, fmt.Sprintf("told %d times", before), http.StatusExpectationFailed)
@@ -64,7 +64,7 @@ func TestExpect100ContinueWaitsForGuestRead(t *testing.T) {
 	})
 }
 
-// hinted is a client that notes what it gets before the response.
+// hinted is a client that records informational responses.
 type hinted struct {
 	header http.Header
 	early  []string
@@ -79,7 +79,7 @@ func (h *hinted) WriteHeader(status int) {
 	}
 }
 
-// TestHedgedRequestRelaysEarlyHintsOfOnePeer asks two nodes, both of which send Early Hints: the client gets those of one.
+// Both nodes of a hedged request send Early Hints.
 func TestHedgedRequestRelaysEarlyHintsOfOnePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, near())

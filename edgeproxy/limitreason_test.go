@@ -88,7 +88,7 @@ func TestErrorsMapToLimitReasons(t *testing.T) {
 	}
 }
 
-// TestExceededLimitAppearsInReceiptAndErrorPage checks the receipt and the page, here and over a hop.
+// TestExceededLimitAppearsInReceiptAndErrorPage covers local and forwarded requests.
 func TestExceededLimitAppearsInReceiptAndErrorPage(t *testing.T) {
 	for _, c := range []struct {
 		err    error
@@ -121,7 +121,7 @@ func TestExceededLimitAppearsInReceiptAndErrorPage(t *testing.T) {
 	}
 }
 
-// TestUnknownLimitFromPeerIsDropped checks that a worker can't put any text into a receipt.
+// A worker must not be able to put arbitrary text into a receipt.
 func TestUnknownLimitFromPeerIsDropped(t *testing.T) {
 	hops := newHops().on("fra-1", func(*http.Request) (*http.Response, perigee.Load, error) {
 		r := response(502, 0, http.NoBody)
@@ -136,7 +136,7 @@ func TestUnknownLimitFromPeerIsDropped(t *testing.T) {
 	}
 }
 
-// streamer is a guest whose head leaves when it has used 10 fuel, and which uses 32 more.
+// streamer is a guest that sends its headers after using 10 fuel, and then uses 32 more.
 func streamer(length string, err error) *fakeLocal {
 	l := newLocal(nil)
 	l.handler = func(_ context.Context, w http.ResponseWriter, _ *http.Request) (Result, error) {
@@ -151,7 +151,7 @@ func streamer(length string, err error) *fakeLocal {
 	return l
 }
 
-// TestStreamSendsFinalReceiptInTrailer covers each protocol and way.
+// TestStreamSendsFinalReceiptInTrailer covers each protocol, for local and forwarded requests.
 func TestStreamSendsFinalReceiptInTrailer(t *testing.T) {
 	ca := newCA(t)
 	everyWay(t, func(t *testing.T, version int, how way) {
@@ -178,7 +178,6 @@ func TestReceiptsWithoutFuelHaveNoTrailer(t *testing.T) {
 	}
 }
 
-// TestErrorReceiptIncludesFuel checks that the receipt of an error page has it, too.
 func TestErrorReceiptIncludesFuel(t *testing.T) {
 	local := newLocal(nil)
 	local.handler = func(context.Context, http.ResponseWriter, *http.Request) (Result, error) {

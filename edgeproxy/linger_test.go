@@ -26,9 +26,10 @@ func dialPlain(t *testing.T, p *Proxy) *net.TCPConn {
 	return conn.(*net.TCPConn)
 }
 
-// TestEarlyResponseSurvivesUnreadLargeUpload has clients that send a large body before they read: the answer, which came without a look at it, is there.
+// The client sends a large body before it reads. The guest responds without reading the body, and that response must
+// not be lost.
 func TestEarlyResponseSurvivesUnreadLargeUpload(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "log in first", http.StatusUnauthorized) }))
 	const size = 20 << 20 // more than the buffers of both ends
@@ -51,8 +52,8 @@ func TestEarlyResponseSurvivesUnreadLargeUpload(t *testing.T) {
 	}
 }
 
-// TestHalfClosedClientStillGetsResponse has clients that close their half of the connection after the request: those who wait get the answer,
-// whatever it needs, and those who are gone stop the guest.
+// Clients close their half of the connection after the request. A client that keeps reading gets the response, however
+// long it takes. A client that is gone stops the guest.
 func TestHalfClosedClientStillGetsResponse(t *testing.T) {
 	started, ended := make(chan struct{}), make(chan struct{})
 	local := newLocal(nil)

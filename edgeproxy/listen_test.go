@@ -69,7 +69,7 @@ func TestServesHTTPSWithIssuedCertificate(t *testing.T) {
 	}
 }
 
-// TestMisdirectedRequestReturns421 opens a connection for one host and asks for another, which has a function too.
+// The client opens a connection for one host and requests another host, which also has a function.
 func TestMisdirectedRequestReturns421(t *testing.T) {
 	ca, w := newCA(t), newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) { m.Routes = append(m.Routes, perigee.Route{Host: "second.example.com"}) })
@@ -86,8 +86,7 @@ func TestMisdirectedRequestReturns421(t *testing.T) {
 	}
 }
 
-// TestConnectionIsSharedByHostsOfOneCertificate: with a certificate that is good for both hosts, browsers ask for the second on the connection of
-// the first.
+// If a certificate covers two hosts, browsers request the second host over the connection of the first.
 func TestConnectionIsSharedByHostsOfOneCertificate(t *testing.T) {
 	ca, w := newCA(t), newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) {
@@ -104,7 +103,7 @@ func TestConnectionIsSharedByHostsOfOneCertificate(t *testing.T) {
 	}
 }
 
-// TestHandshakeWithoutSNIGetsDefaultCertificate: who names no host gets the certificate of the settings, or the first one.
+// The default is the certificate of the configured host, or else of the first host.
 func TestHandshakeWithoutSNIGetsDefaultCertificate(t *testing.T) {
 	ca, w := newCA(t), newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) { m.Routes = append(m.Routes, perigee.Route{Host: "second.example.com"}) })
@@ -128,7 +127,7 @@ func TestHandshakeWithoutSNIGetsDefaultCertificate(t *testing.T) {
 	}
 }
 
-// TestPlainHTTPRedirectsToHTTPS sends what came without TLS to https, but for what a trusted proxy got by it and calls inside.
+// The exceptions are requests that a trusted proxy received over TLS, and calls inside the cluster.
 func TestPlainHTTPRedirectsToHTTPS(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca), func(c *Config) {
@@ -194,7 +193,7 @@ func TestNoCertificatesForUnknownHosts(t *testing.T) {
 func TestCertificatePersistsUntilHostIsRemoved(t *testing.T) {
 	ca, w, dir := newCA(t), newWorld("fra-1"), t.TempDir()
 	edit := func(cfg *Config) { withTLS(t, ca)(cfg); cfg.CertDir = dir }
-	for range 2 { // the second start finds the first's certificate
+	for range 2 { // the second start finds the certificate of the first
 		p := newProxy(t, w, "fra-1", newLocal(greet), newHops(), edit)
 		stop := run(t, p)
 		get(t, client(t, p, ca, true), "https://"+testHost+"/")
@@ -227,15 +226,14 @@ func TestCertificatePersistsUntilHostIsRemoved(t *testing.T) {
 	get(t, client(t, p, ca, true), "https://second.example.com/")
 	equal(t, "issued", ca.signed.Load(), 2)
 
-	other := newCA(t) // the cluster was founded again
+	other := newCA(t) // the cluster was created again, with a new CA
 	p2 := newProxy(t, w, "fra-1", newLocal(greet), newHops(), func(cfg *Config) { withTLS(t, other)(cfg); cfg.CertDir = dir })
 	run(t, p2)
 	get(t, client(t, p2, other, true), "https://second.example.com/")
 	equal(t, "issued by the new CA", other.signed.Load(), 1)
 }
 
-// TestCertificateWithCorruptSignatureIsReissued flips a bit of a kept certificate's signature, which would serve all the same: it is
-// made anew.
+// The test flips a bit in the signature of a stored certificate, which the server could still load and use.
 func TestCertificateWithCorruptSignatureIsReissued(t *testing.T) {
 	ca, w, dir := newCA(t), newWorld("fra-1"), t.TempDir()
 	edit := func(cfg *Config) { withTLS(t, ca)(cfg); cfg.CertDir = dir }
@@ -251,7 +249,7 @@ func TestCertificateWithCorruptSignatureIsReissued(t *testing.T) {
 			t.Fatal(err)
 		}
 		end := bytes.Index(b, []byte("\n-----END"))
-		for b[end-9] < 'c' || b[end-9] > 'x' { // another letter of base64
+		for b[end-9] < 'c' || b[end-9] > 'x' { // find a character whose flipped form is valid base64
 			end--
 		}
 		b[end-9] ^= 1
@@ -262,7 +260,7 @@ func TestCertificateWithCorruptSignatureIsReissued(t *testing.T) {
 	equal(t, "issued", ca.signed.Load(), 2)
 }
 
-// TestTruncatedCertificateFilesAreReplaced damages what is on disk between two starts.
+// The files are damaged between two starts.
 func TestTruncatedCertificateFilesAreReplaced(t *testing.T) {
 	for _, ext := range []string{"crt", "key", "json"} {
 		ca, dir := newCA(t), t.TempDir()
@@ -285,7 +283,7 @@ func TestTruncatedCertificateFilesAreReplaced(t *testing.T) {
 	}
 }
 
-// TestClustersInOneProcessKeepOwnCertificates has two nodes of different clusters serve the same host, at the same time.
+// Two nodes of different clusters serve the same host concurrently.
 func TestClustersInOneProcessKeepOwnCertificates(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 20 {
@@ -311,7 +309,7 @@ func TestCertificateIsRenewedBeforeExpiry(t *testing.T) {
 	ca := newCA(t)
 	ca.life = time.Hour
 	ca.edit = func(c *x509.Certificate) {
-		if ca.signed.Load() == 1 { // the first is in its last third
+		if ca.signed.Load() == 1 { // the first certificate is in the last third of its lifetime
 			c.NotBefore, c.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(10*time.Minute)
 		}
 	}
@@ -365,7 +363,7 @@ func TestFailedCertificateSigningBacksOff(t *testing.T) {
 		t.Errorf("the signer is asked again at once: %d, %v", ca.signed.Load(), err)
 	}
 	poll.Until(t, "the host rests no more", func() bool { return !p.certs.inIssueBackoff(testHost, time.Now()) })
-	get(t, client(t, p, ca, true), "https://"+testHost+"/") // and then it works
+	get(t, client(t, p, ca, true), "https://"+testHost+"/") // the signer works again
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_certificates_total", "failed"), 3)
 }
 
@@ -421,7 +419,7 @@ func TestCheckChainRejectsMalformedInput(t *testing.T) {
 	}
 }
 
-// TestOversizedOrInvalidHeadersAreRejected sends heads that are too large, and some that net/http refuses before this package sees them.
+// Some of the cases are rejected by net/http before this package sees them.
 func TestOversizedOrInvalidHeadersAreRejected(t *testing.T) {
 	ca := newCA(t)
 	local := newLocal(greet)
@@ -461,7 +459,7 @@ func TestOversizedOrInvalidHeadersAreRejected(t *testing.T) {
 	equal(t, "runs", local.runs.Load(), 0)
 }
 
-// TestServesCleartextHTTP2 asks as load balancers do that speak HTTP/2 without TLS: they know that the server does, too.
+// Load balancers use HTTP/2 without TLS with prior knowledge, so there is no upgrade.
 func TestServesCleartextHTTP2(t *testing.T) {
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(func(w http.ResponseWriter, r *http.Request) {
@@ -624,7 +622,7 @@ func TestDrainFinishesInFlightRequests(t *testing.T) {
 	equal(t, "afterwards, its receipt", receiptOf(t, answer.Header()).Reason, ReasonRefused)
 }
 
-// TestDrainServesConnectionAwaitingClientHello drains a node that has taken a connection whose client has not begun TLS yet: it gets its answer.
+// The drain starts after the connection was accepted, but before the client has begun the TLS handshake.
 func TestDrainServesConnectionAwaitingClientHello(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca))
@@ -649,7 +647,7 @@ func TestDrainServesConnectionAwaitingClientHello(t *testing.T) {
 	}
 }
 
-// slowListener notices that it was closed when it is closed again, as may happen on a busy machine.
+// slowListener notices a Close only when it is closed again, as can happen on a busy machine.
 type slowListener struct {
 	net.Listener
 	again chan struct{}
@@ -672,7 +670,7 @@ func (l *slowListener) Close() error {
 	return err
 }
 
-// TestDrainAwaitsHops drains a node that serves no client and runs a request for a peer.
+// The node has no client requests, only one that it runs for a peer.
 func TestDrainAwaitsHops(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -702,7 +700,6 @@ func TestDrainAwaitsHops(t *testing.T) {
 	}
 }
 
-// TestStopAbortsInFlightRequests ends Run while a guest runs.
 func TestStopAbortsInFlightRequests(t *testing.T) {
 	ca, running := newCA(t), make(chan struct{})
 	local := newLocal(nil)

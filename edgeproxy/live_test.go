@@ -25,7 +25,7 @@ type testCA struct {
 	life   time.Duration
 	signed atomic.Int64
 	edit   func(*x509.Certificate) // changes each leaf; may be nil
-	err    atomic.Pointer[error]   // instead of signing
+	err    atomic.Pointer[error]   // if set, returned instead of a certificate
 }
 
 func newCA(t testing.TB) *testCA {
@@ -71,7 +71,7 @@ func (ca *testCA) sign(_ context.Context, der []byte) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: leaf}), nil
 }
 
-// issue returns a certificate for a name, as nodes share them.
+// issue returns a certificate for a name, in the form that nodes share.
 func (ca *testCA) issue(t testing.TB, name string) *tls.Certificate {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -100,7 +100,7 @@ func (ca *testCA) pool() *x509.CertPool {
 	return pool
 }
 
-// withTLS has a proxy listen for HTTPS and plain HTTP on loopback.
+// withTLS makes a proxy listen for HTTPS and plain HTTP on loopback.
 func withTLS(t testing.TB, ca *testCA) func(*Config) {
 	dir := t.TempDir()
 	return func(cfg *Config) {
@@ -135,7 +135,7 @@ func run(t testing.TB, p *Proxy) (stop func()) {
 	return stop
 }
 
-// client speaks to a proxy, whatever the host, over h1 or h2.
+// client returns an HTTP/1 or HTTP/2 client that connects to the proxy for every host.
 func client(t testing.TB, p *Proxy, ca *testCA, h2 bool) *http.Client {
 	httpsAddr, httpAddr := p.Addrs()
 	var protocols http.Protocols
@@ -155,7 +155,7 @@ func client(t testing.TB, p *Proxy, ca *testCA, h2 bool) *http.Client {
 	return &http.Client{Transport: tr, Timeout: time.Minute, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
-// do sends a request and reads the whole answer.
+// do sends a request and reads the whole response.
 func do(t testing.TB, c *http.Client, r *http.Request) (*http.Response, string) {
 	t.Helper()
 	resp, err := c.Do(r)

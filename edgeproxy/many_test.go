@@ -9,8 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestEveryGatewayReachesPinnedFunction runs ten nodes in one process: every one is an entry, the function is pinned to one
-// of them.
+// Ten nodes run in one process. Each is a gateway, and the function is pinned to one of them.
 func TestEveryGatewayReachesPinnedFunction(t *testing.T) {
 	regions := []string{"fra", "ams", "lhr", "cdg", "wdc", "sjc", "gru", "nrt", "sin", "syd"}
 	var nodes []string

@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// fakeMesh connects proxies in memory, as peerlink does over QUIC: bodies stream both ways and are
-// not read before the worker accepted; a handler that panics resets the stream.
+// fakeMesh connects proxies in memory and behaves like peerlink: bodies stream in both directions, a body is not read
+// before the worker accepts, and a panicking handler resets the stream.
 type fakeMesh struct {
 	mu    sync.Mutex
 	nodes map[perigee.NodeID]*Proxy
@@ -53,7 +53,7 @@ func (m *fakeMesh) RoundTrip(ctx context.Context, to perigee.NodeID, r *http.Req
 		return nil, perigee.Load{}, &perigee.HopError{Node: to, Code: perigee.RefusedSilent}
 	}
 	hctx, cancel := context.WithCancel(ctx)
-	in := r.Clone(hctx) // the header is the worker's own
+	in := r.Clone(hctx) // the worker gets its own copy of the headers
 	in.Trailer = r.Trailer
 	in.Body = &acceptedBody{r.Body}
 	x := &exchangeWriter{header: http.Header{}, answered: make(chan struct{}), headed: make(chan struct{}), head: r.Method == "HEAD"}
@@ -94,7 +94,7 @@ func (m *fakeMesh) RoundTrip(ctx context.Context, to perigee.NodeID, r *http.Req
 	return x.resp, x.load, nil
 }
 
-// acceptedBody hides what a body is made of.
+// acceptedBody hides the concrete type of a body.
 type acceptedBody struct{ io.ReadCloser }
 
 // exchangeWriter is the worker's end.
@@ -105,7 +105,7 @@ type exchangeWriter struct {
 	refused  perigee.RefuseCode
 	limit    string
 	answered chan struct{} // closed when accepted or refused
-	headed   chan struct{} // closed when resp is there, or never will be
+	headed   chan struct{} // closed when resp is set, or when the exchange has failed
 	resp     *http.Response
 	body     *io.PipeReader
 	pipe     *io.PipeWriter
@@ -211,7 +211,7 @@ func (b *exchangeBody) Close() error {
 	return b.x.body.Close()
 }
 
-// lastLoad is what peerlink.LoadOf does.
+// lastLoad is the equivalent of peerlink.LoadOf.
 func lastLoad(r *http.Response) (perigee.Load, bool) {
 	b, ok := r.Body.(*exchangeBody)
 	if !ok {

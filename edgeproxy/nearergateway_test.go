@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 )
 
-// afar is a world of gateways in Washington, Frankfurt and Sydney, of which those two have domains of their own,
-// and a client in Sydney.
+// afar returns a cluster with gateways in Washington, Frankfurt and Sydney, and a client in Sydney. The last two
+// gateways have regional domains.
 func afar() (*world, string) {
 	w := newWorld("wdc-1", "fra-1", "syd-1")
 	for i, id := range []perigee.NodeID{"wdc-1", "fra-1", "syd-1"} {
@@ -32,7 +32,7 @@ func afar() (*world, string) {
 	return w, "198.51.100.7"
 }
 
-// sends makes a gateway that sends clients on; those of 198.51.100.0/24 are in Sydney.
+// sends returns a gateway that sends clients to a nearer one. It locates 198.51.100.0/24 in Sydney.
 func sends(t *testing.T, w *world, self, level string) *Proxy {
 	return newProxy(t, w, self, newLocal(greet), newHops(), func(cfg *Config) {
 		cfg.NearerGateway = level
@@ -46,7 +46,7 @@ func sends(t *testing.T, w *world, self, level string) *Proxy {
 	})
 }
 
-// over makes a request as it comes over TLS.
+// over returns a request as it would arrive over TLS.
 func over(host, method, target, client string, body io.Reader) *http.Request {
 	r := request(method, target, body)
 	r.Host, r.RemoteAddr, r.TLS = host, client+":1234", &tls.ConnectionState{ServerName: host}
@@ -87,11 +87,10 @@ func TestClientIsRedirectedToNearerGateway(t *testing.T) {
 	}
 }
 
-// TestNearerGatewayRedirectNeverLoops follows a client from gateway to gateway, each of which believes that another is nearer: it
-// is sent at most once.
+// Each gateway believes that another one is nearer. The client must be redirected at most once.
 func TestNearerGatewayRedirectNeverLoops(t *testing.T) {
 	w, client := afar()
-	at := map[string]*Proxy{"hello.syd.example.com": sends(t, w, "fra-1", nearerGatewayRedirect), testHost: sends(t, w, "wdc-1", nearerGatewayRedirect)} // the name of Sydney leads to Frankfurt
+	at := map[string]*Proxy{"hello.syd.example.com": sends(t, w, "fra-1", nearerGatewayRedirect), testHost: sends(t, w, "wdc-1", nearerGatewayRedirect)} // Sydney's name resolves to Frankfurt
 	host, sent := testHost, 0
 	for range 5 {
 		rec, _ := send(at[host], over(host, "GET", "/", client, nil))
@@ -107,8 +106,8 @@ func TestNearerGatewayRedirectNeverLoops(t *testing.T) {
 	equal(t, "redirects", sent, 1)
 }
 
-// TestRedirectSkipsIneligibleGateways: not to a gateway that is going or gone, has no host of its own, lies outside the
-// residency, or whose host is another function's.
+// A gateway is ineligible if it is draining or dead, has no regional host, is outside the residency, or its host
+// belongs to another function.
 func TestRedirectSkipsIneligibleGateways(t *testing.T) {
 	for _, c := range []struct {
 		what   string
@@ -141,7 +140,7 @@ func TestRedirectSkipsIneligibleGateways(t *testing.T) {
 	}
 }
 
-// TestAltSvcAdvertisesNearerGateway: browsers hear of it over HTTP/1 and 2, once for each connection, and nothing else changes.
+// Browsers get the header over HTTP/1 and HTTP/2, once per connection. The rest of the response is unchanged.
 func TestAltSvcAdvertisesNearerGateway(t *testing.T) {
 	w, client := afar()
 	for _, c := range []struct{ level, client, want string }{
@@ -162,7 +161,6 @@ func TestAltSvcAdvertisesNearerGateway(t *testing.T) {
 	}
 }
 
-// TestExplainMatchesNearerGatewayRedirect: what is explained is what clients are told.
 func TestExplainMatchesNearerGatewayRedirect(t *testing.T) {
 	w, client := afar()
 	fn := w.view.Load().Desired.Functions["hello"]

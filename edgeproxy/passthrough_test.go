@@ -23,7 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-// tap is a mesh that keeps all that passes.
+// tap is a mesh that records all traffic.
 type tap struct {
 	*fakeMesh
 	mu   sync.Mutex
@@ -60,11 +60,11 @@ type passWorld struct {
 	outside *Proxy
 	inside  map[perigee.NodeID]*Proxy
 	local   *fakeLocal // all nodes run functions here
-	keys    string     // where the outer gateway would keep keys
+	keys    string     // the certificate directory of the gateway outside the residency
 	access  *lockedBuffer
 }
 
-// lockedBuffer is written to by a log.
+// lockedBuffer collects log output safely.
 type lockedBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -107,8 +107,7 @@ func newPassWorld(t *testing.T, local *fakeLocal, edits ...func(*Config)) *passW
 	return w
 }
 
-// TestGatewayOutsideResidencyPassesTLSThrough: a gateway outside the residency answers its clients by passing their connections on. It has
-// no key for the host, and sees nothing of what they say.
+// The gateway forwards whole connections. It has no key for the host and never sees the plaintext.
 func TestGatewayOutsideResidencyPassesTLSThrough(t *testing.T) {
 	const secret = "the-plaintext-of-a-client"
 	big := make([]byte, 1<<20)
@@ -162,13 +161,13 @@ func TestGatewayOutsideResidencyPassesTLSThrough(t *testing.T) {
 	if log := w.access.String(); log != "" {
 		t.Errorf("the gateway outside logs %s", log)
 	}
-	// Over QUIC nothing is passed on, so nothing is offered.
+	// QUIC connections cannot be passed through, so the handshake must fail.
 	_, err := quic.DialAddr(t.Context(), w.outside.cfg.OnHTTP3.LocalAddr().String(),
 		&tls.Config{RootCAs: w.ca.pool(), ServerName: testHost, NextProtos: []string{"h3"}}, nil)
 	if err == nil || !strings.Contains(err.Error(), "unrecognized name") {
 		t.Errorf("HTTP/3 at the gateway outside: %v", err)
 	}
-	// Without TLS there is only the way to it.
+	// A plain HTTP request only gets a redirect to HTTPS.
 	resp, _ := do(t, client(t, w.outside, w.ca, false), newRequest(t, "GET", "http://"+testHost+"/a?b=c", nil))
 	if resp.StatusCode != 308 || resp.Header.Get("Location") != "https://"+testHost+"/a?b=c" {
 		t.Errorf("without TLS: %s to %q", resp.Status, resp.Header.Get("Location"))
@@ -185,7 +184,7 @@ func newRequest(t *testing.T, method, url string, body io.Reader) *http.Request 
 	return r
 }
 
-// splitter sends the first record, which is the ClientHello, as many records, each in segments of its own.
+// splitter splits the first record, the ClientHello, into many records and sends each in separate segments.
 type splitter struct {
 	net.Conn
 	size int
@@ -212,7 +211,7 @@ func (c *splitter) Write(b []byte) (n int, err error) {
 	return len(b), nil
 }
 
-// TestPassthroughReadsFragmentedClientHello: a ClientHello is found however it is cut, also a large one with post-quantum keys.
+// TestPassthroughReadsFragmentedClientHello includes a large ClientHello with post-quantum keys.
 func TestPassthroughReadsFragmentedClientHello(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	addr, _ := w.outside.Addrs()
@@ -234,7 +233,6 @@ func TestPassthroughReadsFragmentedClientHello(t *testing.T) {
 	}
 }
 
-// TestClientHelloHasSizeAndTimeLimits: what never becomes a ClientHello is neither waited for nor kept.
 func TestClientHelloHasSizeAndTimeLimits(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, newCA(t)))
 	p.sniRouter.clientHelloTimeout = 50 * time.Millisecond
@@ -262,7 +260,7 @@ func TestClientHelloHasSizeAndTimeLimits(t *testing.T) {
 		return strings.Contains(got, "400 Bad Request")
 	})
 	ends("a hello without an end", func(c net.Conn) {
-		hello := []byte{1, 0, 0xff, 0xff} // a hello of 64 KiB, a byte a record
+		hello := []byte{1, 0, 0xff, 0xff} // a ClientHello of 64 KiB, one byte per record
 		for i := range 64 << 10 {
 			b := byte(0)
 			if i < len(hello) {
@@ -275,8 +273,7 @@ func TestClientHelloHasSizeAndTimeLimits(t *testing.T) {
 	})
 }
 
-// TestPassthroughFailsOverToNextGateway: a gateway that does not take a connection costs nothing but time; with none left, TLS
-// itself says that it failed.
+// A gateway that refuses the connection only adds latency. If all of them refuse, the client gets a TLS alert.
 func TestPassthroughFailsOverToNextGateway(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	get := func() (string, error) {
@@ -306,7 +303,7 @@ func TestPassthroughFailsOverToNextGateway(t *testing.T) {
 	equal(t, "runs", w.local.runs.Load(), 2)
 }
 
-// TestPassthroughIsAcceptedOnlyForOwnHosts: a gateway takes what members pass on for hosts that are its own, and passes nothing on twice.
+// A gateway accepts passed-through connections only for hosts that it terminates, and never passes them on again.
 func TestPassthroughIsAcceptedOnlyForOwnHosts(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	pass := func(p *Proxy, host, client string) perigee.RefuseCode {
@@ -338,7 +335,6 @@ func TestPassthroughIsAcceptedOnlyForOwnHosts(t *testing.T) {
 	equal(t, "no connection is counted", ams.connLimiter.Empty(), true)
 }
 
-// TestNewResidencyDeletesHostKeyOutsideIt: a residency that comes later takes the key with it.
 func TestNewResidencyDeletesHostKeyOutsideIt(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	w.change(func(m *perigee.Manifest) { m.Placement.Residency = nil })
@@ -363,7 +359,6 @@ func TestNewResidencyDeletesHostKeyOutsideIt(t *testing.T) {
 	equal(t, "via", receiptOf(t, resp.Header).Via, "wdc")
 }
 
-// TestDrainWaitsForPassthroughConnections: a drain of the gateway outside waits for what it passes on.
 func TestDrainWaitsForPassthroughConnections(t *testing.T) {
 	running, release := make(chan struct{}), make(chan struct{})
 	w := newPassWorld(t, newLocal(func(rw http.ResponseWriter, r *http.Request) {

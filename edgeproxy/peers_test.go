@@ -17,7 +17,7 @@ func factOf(t *peerStatsTable, id perigee.NodeID, now time.Time) (f placement.Fa
 	return f
 }
 
-// try sends one request that ends with a refusal, or an answer for code "".
+// try sends one request that ends with the given refusal, or with a response if code is "".
 func try(t *testing.T, p *peerStatsTable, now time.Time, code perigee.RefuseCode) {
 	t.Helper()
 	tr, ok := p.beginRequest("fra-1", testRev, peersKnown, now, false)
@@ -89,7 +89,7 @@ func TestPeerStatsAllowOneProbeAfterEjection(t *testing.T) {
 	if _, ok := p.beginRequest("fra-1", testRev, peersKnown, now, false); ok {
 		t.Error("the end of another request ended the probe")
 	}
-	probe.done() // its client went away
+	probe.done() // its client disconnected
 	try(t, p, now, "")
 	if tr, ok := p.beginRequest("fra-1", testRev, peersKnown, now, false); !ok {
 		t.Error("not open after an answer")
@@ -132,7 +132,7 @@ func TestPeerStatsTrackLoadAndInFlight(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	a, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
 	b, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
-	a.recordLoad(perigee.Load{}, now) // says nothing
+	a.recordLoad(perigee.Load{}, now) // an empty report is ignored
 	if f := factOf(p, "fra-1", now); f.InFlight != 2 || !f.LoadAt.IsZero() {
 		t.Errorf("got %+v", f)
 	}

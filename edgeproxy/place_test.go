@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestCallerRulesUseClientLocation: where a client is decides where its request may run, whichever node took it.
+// The client's location decides where its request may run, whichever node receives it.
 func TestCallerRulesUseClientLocation(t *testing.T) {
 	w := newWorld("wdc-1", "fra-1")
 	w.change(func(m *perigee.Manifest) {
@@ -44,7 +44,7 @@ func TestCallerRulesUseClientLocation(t *testing.T) {
 	} {
 		r := request("GET", "/", nil)
 		r.RemoteAddr = netip.AddrPortFrom(netip.MustParseAddr(c.client), 1234).String()
-		r.Header.Set(headerClientCountry, "XX") // a client can't say where it is
+		r.Header.Set(headerClientCountry, "XX") // a client cannot forge its location
 		r.Header.Set(headerClientRegion, "moon")
 		rec, _ := send(p, r)
 		equal(t, c.what+": status", rec.Code, http.StatusOK)
@@ -54,7 +54,7 @@ func TestCallerRulesUseClientLocation(t *testing.T) {
 	}
 }
 
-// TestWorkerEnforcesCallerRules: the worker holds a hop against the rules for where the client is, not for where its entry is.
+// The worker applies the rules for the client's location, not for the gateway's.
 func TestWorkerEnforcesCallerRules(t *testing.T) {
 	w := newWorld("wdc-1", "fra-1")
 	w.change(func(m *perigee.Manifest) {
@@ -72,7 +72,7 @@ func TestWorkerEnforcesCallerRules(t *testing.T) {
 	}
 }
 
-// TestTriggerHeaderReachesGuestButCannotBeForged: a function is told that no client sends a request, here and on another node; a client can't say so.
+// TestTriggerHeaderReachesGuestButCannotBeForged covers local and forwarded requests.
 func TestTriggerHeaderReachesGuestButCannotBeForged(t *testing.T) {
 	for _, home := range []string{"wdc-1", "wdc-1:absent"} {
 		var seen string

@@ -21,8 +21,8 @@ func makePrivate(m *perigee.Manifest) {
 	m.Private, m.AllowedCallers = true, []string{"shop", "admin-*"}
 }
 
-// TestPrivateFunctionAdmitsOnlyAllowedCallers checks each kind of caller at the gateway, and again at a worker that does not trust the gateway's
-// View.
+// TestPrivateFunctionAdmitsOnlyAllowedCallers checks each kind of caller at the gateway, and again at a worker that
+// does not trust the gateway's View.
 func TestPrivateFunctionAdmitsOnlyAllowedCallers(t *testing.T) {
 	w := newWorld("fra-1", "wdc-1")
 	w.change(makePrivate)
@@ -99,8 +99,8 @@ func TestPrivateFunctionKeepsResidency(t *testing.T) {
 	equal(t, "status outside the residency", sendTo(p, request("GET", "/", nil), Target{Function: "hello", Authorized: true}).Code, http.StatusForbidden)
 }
 
-// TestPrivateRevisionStaysPrivateDuringRollout makes a private function public. Clients must not reach the earlier revision, which
-// still runs on fra-1.
+// TestPrivateRevisionStaysPrivateDuringRollout makes a private function public. Clients must not reach the earlier
+// revision, which still runs on fra-1.
 func TestPrivateRevisionStaysPrivateDuringRollout(t *testing.T) {
 	w := newWorld("fra-1", "wdc-1")
 	fn := *w.view.Load().Desired.Functions["hello"]

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// purge adds a purge to the View, as one of the cluster does.
+// purge adds a purge to the View, as gossip would.
 func (w *world) purge(n byte, m perigee.PurgeMatch) {
 	v := w.view.Load()
 	d := *v.Desired
@@ -50,7 +50,7 @@ func TestCachePurgesByTagHostOrFunction(t *testing.T) {
 	}
 }
 
-// TestCacheIsClearedAfterMissedPurges: who was away while more was purged than stays known drops all.
+// A node that missed more purges than the cluster remembers must drop its whole cache.
 func TestCacheIsClearedAfterMissedPurges(t *testing.T) {
 	for n, runs := range map[int]int{perigee.MaxPurges - 1: 1, perigee.MaxPurges: 2} {
 		synctest.Test(t, func(t *testing.T) {
@@ -66,7 +66,7 @@ func TestCacheIsClearedAfterMissedPurges(t *testing.T) {
 	}
 }
 
-// TestCachePurgeDiscardsInFlightFill: what was asked for before a purge is neither stored nor given to those who ask after it.
+// A response that was requested before a purge is neither stored nor served to requests that arrive after it.
 func TestCachePurgeDiscardsInFlightFill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Cache-Tag", "one")
@@ -86,7 +86,7 @@ func TestCachePurgeDiscardsInFlightFill(t *testing.T) {
 	})
 }
 
-// TestCacheDropsEntriesWhenPlacementForbidsNode: what is stored goes where the function may not run any more, also if nobody asks.
+// The entries are dropped even if no request arrives.
 func TestCacheDropsEntriesWhenPlacementForbidsNode(t *testing.T) {
 	for name, edit := range map[string]func(*perigee.Manifest){
 		"forbidden":     func(m *perigee.Manifest) { m.Placement.Forbid = []string{"fra"} },
@@ -103,7 +103,7 @@ func TestCacheDropsEntriesWhenPlacementForbidsNode(t *testing.T) {
 	}
 }
 
-// TestCacheDoesNotStoreOldRevisionAsNew: while a new revision is rolled out, an answer of the one before is not stored as the new one's.
+// During a rollout, the previous revision may still produce the response.
 func TestCacheDoesNotStoreOldRevisionAsNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newWorld("fra-1:absent", "syd-1:absent", "wdc-1"), &script{}
@@ -124,7 +124,7 @@ func TestCacheDoesNotStoreOldRevisionAsNew(t *testing.T) {
 			}
 		}
 		mesh := newMesh()
-		mesh.add("wdc-1", newProxy(t, w, "wdc-1", newLocal(s.serve), mesh, rollout)) // syd-1 is not reached
+		mesh.add("wdc-1", newProxy(t, w, "wdc-1", newLocal(s.serve), mesh, rollout)) // syd-1 is unreachable
 		p := newProxy(t, w, "fra-1", failing(&perigee.HopError{Code: perigee.RefusedNotHere}), mesh, rollout)
 		for range 2 {
 			rec := fetched(p, "GET", "/")

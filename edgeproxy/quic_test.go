@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
-// quicMesh is the real mesh over loopback, so that what the fake one promises is held against it.
+// quicMesh is the real mesh over loopback. It verifies that the fake mesh behaves realistically.
 type quicMesh struct{ link *peerlink.Link }
 
 func (m quicMesh) RoundTrip(_ context.Context, to perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error) {
@@ -29,7 +29,7 @@ func (m quicMesh) RoundTrip(_ context.Context, to perigee.NodeID, r *http.Reques
 
 func (m quicMesh) RTT(id perigee.NodeID) (time.Duration, bool) { return m.link.RTT(id) }
 
-// newQUIC starts one link per node, the first of which sends; hops serves the others.
+// newQUIC starts one link per node. The first link sends requests, and the others serve them with hops.
 func newQUIC(t *testing.T, ids []perigee.NodeID, hops http.Handler) quicMesh {
 	t.Helper()
 	cluster := identity.NewClusterID()
@@ -61,7 +61,7 @@ func newQUIC(t *testing.T, ids []perigee.NodeID, hops http.Handler) quicMesh {
 			Socket: socket, Identity: node, Hops: hops, Logger: slog.New(slog.DiscardHandler),
 			Allow:            func(perigee.NodeClaims) error { return nil },
 			Addr:             func(id perigee.NodeID) (netip.AddrPort, bool) { a, ok := addrs[id]; return a, ok },
-			MinAcceptTimeout: 20 * time.Second, // a busy machine is no silent peer
+			MinAcceptTimeout: 20 * time.Second, // a busy machine must not look like an unresponsive peer
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -84,5 +84,5 @@ func newQUIC(t *testing.T, ids []perigee.NodeID, hops http.Handler) quicMesh {
 	return quicMesh{links[0]}
 }
 
-// peerOf is what node gives the proxy as Config.Peer.
+// peerOf is the function that package node passes as Config.Peer.
 func peerOf(r *http.Request) (perigee.NodeClaims, bool) { return peerlink.PeerFrom(r.Context()) }

@@ -11,10 +11,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestRateLimiterAllowsBurstThenRefills counts in made time: a burst, then one for each interval, and all again after a pause.
+// With a fake clock, the limiter allows a burst, then one request per interval, and a full burst again after a pause.
 func TestRateLimiterAllowsBurstThenRefills(t *testing.T) {
 	r := newRateLimiter()
-	q := newRateQuota(&perigee.RateLimit{Requests: 10, Burst: 3}) // one in 100 ms
+	q := newRateQuota(&perigee.RateLimit{Requests: 10, Burst: 3}) // one request per 100 ms
 	at := r.epoch
 	for i, c := range []struct {
 		after       time.Duration
@@ -50,14 +50,14 @@ func TestRateLimiterAllowsBurstThenRefills(t *testing.T) {
 	equal(t, "by default a second, and as many at once", newRateQuota(&perigee.RateLimit{Requests: 5}), rateQuota{200 * time.Millisecond, 5})
 }
 
-// TestRateLimiterTableIsBounded floods the table with keys: it does not grow, and who has used up his quota stays known.
+// A flood of keys must neither grow the table nor evict a key that has used up its quota.
 func TestRateLimiterTableIsBounded(t *testing.T) {
 	r := newRateLimiter()
 	q := newRateQuota(&perigee.RateLimit{Requests: 10})
 	for range 10 {
 		r.takeToken(0, q, r.epoch)
 	}
-	for key := uint64(rateLimitShards); key < 3*rateLimitShards*maxKeysPerShard; key += rateLimitShards { // all of one shard
+	for key := uint64(rateLimitShards); key < 3*rateLimitShards*maxKeysPerShard; key += rateLimitShards { // all keys are in one shard
 		r.takeToken(key, q, r.epoch)
 	}
 	equal(t, "keys", len(r.shards[0].nextArrivalByKey), maxKeysPerShard)
@@ -84,7 +84,6 @@ func TestRateLimiterIsExactUnderConcurrency(t *testing.T) {
 	equal(t, "requests of 800", passed.Load(), 50)
 }
 
-// TestRateLimitByAddressOrHeaderReturns429 limits by address and by field, and says so.
 func TestRateLimitByAddressOrHeaderReturns429(t *testing.T) {
 	w := newWorld("fra-1")
 	local := newLocal(greet)
@@ -139,7 +138,6 @@ func TestRateLimitByAddressOrHeaderReturns429(t *testing.T) {
 	equal(t, "no key, from an address that has used up its quota", code, 429)
 }
 
-// TestRateLimitHeadersKeepFunctionsOwnValues adds to what a function says of limits of its own.
 func TestRateLimitHeadersKeepFunctionsOwnValues(t *testing.T) {
 	w := newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) { m.Limits.Rate = perigee.RateLimit{Requests: 2} })

@@ -40,7 +40,7 @@ func TestReceiptFormatAtEachLevel(t *testing.T) {
 func TestParseReceiptRoundTripsAndToleratesExtras(t *testing.T) {
 	got, err := ParseReceipt(fullReceipt.Format(ReceiptFull))
 	want := fullReceipt
-	want.Hop = 91200 * time.Microsecond // one digit is written
+	want.Hop = 91200 * time.Microsecond // the receipt has one decimal place
 	if err != nil || got != want {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)
 	}
@@ -65,7 +65,7 @@ func TestParseReceiptRoundTripsAndToleratesExtras(t *testing.T) {
 		`entry="x`, `entry="\x"`, "entry=\"\x01\"", "fuel=1234567890123456", "hop-ms=1.", "hop-ms=1.2345", "hop-ms=1234567890123.1",
 		"a=-", "a=?2", "a=?", "é=1", strings.Repeat("a", 4097),
 	} {
-		if in == "entry" { // a key alone means true: allowed, and no region
+		if in == "entry" { // a key without a value means true, which is valid but names no region
 			if r, err := ParseReceipt(in); err != nil || r.Entry != "" {
 				t.Errorf("%q: got %+v, %v", in, r, err)
 			}

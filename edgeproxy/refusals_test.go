@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// TestAcceptRecoversFromFileLimit has no file for the first connections. The next are served, and one line says what was missing.
+// The first accepts fail for lack of file descriptors. Later connections are served, and one log line names the limit.
 func TestAcceptRecoversFromFileLimit(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -37,7 +37,7 @@ func TestAcceptRecoversFromFileLimit(t *testing.T) {
 	equal(t, "lines that name the limit", strings.Count(log.String(), "LimitNOFILE"), 1)
 }
 
-// fullListener fails as a process does that has all its files open.
+// fullListener fails like a process that has run out of file descriptors.
 type fullListener struct {
 	net.Listener
 	left int
@@ -68,14 +68,14 @@ func (l *logged) String() string {
 	return l.b.String()
 }
 
-// TestRefusedConnectionsAreLoggedWithCause has connections end before a request in each way that an operator can mend.
+// TestRefusedConnectionsAreLoggedWithCause covers each cause that an operator can fix.
 func TestRefusedConnectionsAreLoggedWithCause(t *testing.T) {
 	ca := newCA(t)
 	named := &tls.Config{ServerName: testHost, InsecureSkipVerify: true}
 	for name, c := range map[string]struct {
 		change func(*Config)
 		conf   *tls.Config
-		before int // connections
+		before int // connections opened beforehand
 		want   string
 	}{
 		"no PROXY header": {func(c *Config) { c.ProxyProtocol = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")} }, named, 0, "proxy_protocol"},

@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-// TestClientRTTIsMeasuredAtEntryGateway: each connection tells its round trip when it ends, over TCP and QUIC, with the client's address;
-// one that was passed on tells it at the gateway that the client reached, and nowhere else.
+// Each TCP or QUIC connection reports its round-trip time and client address when it closes. A passed-through
+// connection is reported only by the gateway that the client reached.
 func TestClientRTTIsMeasuredAtEntryGateway(t *testing.T) {
 	type measurement struct {
 		client netip.Addr
@@ -42,7 +42,7 @@ func TestClientRTTIsMeasuredAtEntryGateway(t *testing.T) {
 	poll.Until(t, "a connection that is passed on is measured", count(1))
 	w.change(func(m *perigee.Manifest) { m.Placement.Residency = nil })
 	conn := dial3(t, w.outside, w.ca)
-	if _, err := conn.AcceptUniStream(t.Context()); err != nil { // the node has taken the connection
+	if _, err := conn.AcceptUniStream(t.Context()); err != nil { // the node has accepted the connection
 		t.Fatal(err)
 	}
 	_ = conn.CloseWithError(0, "")

@@ -77,7 +77,7 @@ func TestErrorsMapToStatusAndMessage(t *testing.T) {
 		err    error
 		status int
 		cause  string
-		says   string // in the text
+		says   string // expected in the error text
 	}{
 		{&GuestError{Kind: FaultTrap, Detail: "unreachable"}, 502, "trap", "(unreachable)"},
 		{&GuestError{Kind: FaultDeadline}, 504, "deadline", `Rule: timeout = "30s"`},
@@ -134,7 +134,7 @@ func TestCanonicalHostNormalizesCasePortAndDot(t *testing.T) {
 		"": "", "hello.example.com": "hello.example.com", "HELLO.Example.COM": "hello.example.com", "hello.example.com:8443": "hello.example.com",
 		"hello.example.com.": "hello.example.com", "hello.example.com.:443": "hello.example.com", "hello.example.com:": "hello.example.com",
 		"[::1]:443": "[::1]", "[::1]": "[::1]", "[FE80::1]": "[fe80::1]", "127.0.0.1:80": "127.0.0.1", "a:b": "a:b", "a..": "a.",
-		"\u212a.example": "\u212a.example", // the Kelvin sign is no k
+		"\u212a.example": "\u212a.example", // the Kelvin sign must not be folded to k
 	} {
 		equal(t, in, canonicalHost(in), want)
 	}
@@ -233,7 +233,6 @@ func TestSteeringIsLimitedByManifest(t *testing.T) {
 	}
 }
 
-// TestSteeringIsCappedByOperatorSetting checks that the operator's setting bounds what a function allows.
 func TestSteeringIsCappedByOperatorSetting(t *testing.T) {
 	fn := &perigee.Function{Name: "f", Live: &perigee.Revision{Manifest: perigee.Manifest{Steer: steerForce}}}
 	for most, want := range map[string]placement.SteerMode{steerForce: placement.SteerForce, steerPrefer: "", steerOff: ""} {
@@ -286,7 +285,7 @@ func TestHopMetadataRoundTripsThroughHeaders(t *testing.T) {
 			t.Fatalf("got %+v, %v\nwant %+v", got, err, m)
 		}
 		m.allowColdStart, m.timeout, m.callDepth, m.country, m.clientRegion = false, 0, 0, "", "wdc"
-		m.writeHeaders(h) // replaces all, absent fields too
+		m.writeHeaders(h) // overwrites all headers, including those for unset fields
 	}
 	h.Add(headerHopFunction, "other")
 	if v := h[headerHopRevision]; len(v) != 1 || v[0] != string(testRev) {

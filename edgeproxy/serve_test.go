@@ -31,7 +31,7 @@ func TestWarmFunctionIsServedLocally(t *testing.T) {
 	equal(t, "receipt", r, Receipt{Entry: "fra", Region: "fra", Node: "fra-1", Revision: testRev, Start: StartWarm, Reason: "local-warm"})
 }
 
-// TestGuestNeverSeesForgedHeaders sends all that a client might forge.
+// The request has every header that a client might forge.
 func TestGuestNeverSeesForgedHeaders(t *testing.T) {
 	var seen *http.Request
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) { seen = r })
@@ -69,8 +69,7 @@ func TestGuestNeverSeesForgedHeaders(t *testing.T) {
 	}
 }
 
-// TestGatewayErrorsCarryCORSHeaders: a script of another site can read why the gateway did not answer; what functions say about
-// that is theirs.
+// A cross-origin script can read the gateway's own errors. CORS headers for all other responses are up to the function.
 func TestGatewayErrorsCarryCORSHeaders(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops())
 	for host, want := range map[string]string{testHost: "", "other.example.com": "https://app.example.org"} {
@@ -209,10 +208,10 @@ func TestGuestResponseHeadersAreSanitized(t *testing.T) {
 	})
 	equal(t, "status", rec.Code, 201)
 	h := rec.Result().Header
-	for _, name := range []string{ReceiptHeader, headerServerTiming} { // ours
+	for _, name := range []string{ReceiptHeader, headerServerTiming} { // set by the gateway
 		delete(h, name)
 	}
-	equal(t, "header", fmt.Sprintf("%d %v %v", len(h), h["Set-Cookie"], h["Trailer"]), "3 [a=1 b=2] [X-Sum]") // with the lack of a type
+	equal(t, "header", fmt.Sprintf("%d %v %v", len(h), h["Set-Cookie"], h["Trailer"]), "3 [a=1 b=2] [X-Sum]") // the third is the empty Content-Type
 	equal(t, "trailer", fmt.Sprint(rec.Result().Trailer), "map[X-Late:[5] X-Sum:[4]]")
 
 	equal(t, "nothing written", write(func(w http.ResponseWriter) {}).Code, 200)
@@ -355,7 +354,7 @@ func TestInvokerPanicIsCountedAndReleasesRequest(t *testing.T) {
 	}
 }
 
-// counter sums the lines of a metric that contain the label value; "" is in all.
+// counter sums the lines of a metric that contain the label value. The empty value matches all lines.
 func counter(t *testing.T, p *Proxy, name, label string) (sum float64) {
 	t.Helper()
 	for line := range strings.Lines(metricsText(p)) {
@@ -373,7 +372,7 @@ func counter(t *testing.T, p *Proxy, name, label string) (sum float64) {
 	return sum
 }
 
-// metricsText is what a scrape of the proxy's metrics returns.
+// metricsText returns a scrape of the proxy's metrics.
 func metricsText(p *Proxy) string {
 	reg := prometheus.NewPedanticRegistry()
 	m := p.metrics

@@ -19,8 +19,8 @@ func (l *spanLog) Record(s Span) {
 	l.all = append(l.all, s)
 }
 
-// TestSpansAreRecordedOnlyForSampledRequests traces requests whose clients want it, those that are chosen, and no others; a try is below its
-// request, and the guest is told the innermost.
+// A request is traced if its client asks for it or the gateway samples it. An attempt's span is a child of the
+// request's span, and the guest receives the innermost span.
 func TestSpansAreRecordedOnlyForSampledRequests(t *testing.T) {
 	const id = "0af7651916cd43dd8448eb211c80319c"
 	var seen traceContext
@@ -57,7 +57,7 @@ func TestSpansAreRecordedOnlyForSampledRequests(t *testing.T) {
 	}
 }
 
-// TestEachHopAttemptGetsItsOwnSpan gives each try over the mesh a span of its own, and says which failed.
+// The spans of failed attempts are marked as errors.
 func TestEachHopAttemptGetsItsOwnSpan(t *testing.T) {
 	var told []string
 	hops := newHops()
@@ -67,7 +67,7 @@ func TestEachHopAttemptGetsItsOwnSpan(t *testing.T) {
 	})
 	spans := &spanLog{}
 	p := newProxy(t, newWorld("fra-1:absent", "wdc-1", "syd-1"), "fra-1", failing(nil), hops, quiet, func(c *Config) { c.Spans, c.TraceSample = spans, 1 })
-	for range 20 { // either node comes first now and then
+	for range 20 { // the order of the two nodes is random
 		send(p, request("GET", "/", nil))
 	}
 	failed, good := 0, map[[8]byte]bool{}

@@ -39,7 +39,7 @@ type revisionLocal struct {
 	before func(perigee.RevisionID) error // may be nil
 
 	mu     sync.Mutex
-	counts perigee.SplitCounts // what the gateway reported
+	counts perigee.SplitCounts // the counts that the gateway reported
 }
 
 func (l *revisionLocal) Invoke(_ context.Context, _ *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (Result, error) {

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
-// A way is how a request gets to its guest.
+// A way is the path by which a request reaches its guest.
 type way string
 
 const (
@@ -30,15 +30,15 @@ const (
 	workerID     = "fra-1"
 )
 
-// serving has an entry node with real listeners whose requests get to a guest in the given way, so
-// that every test of a stream is made in each.
+// serving returns a gateway with real listeners, whose requests reach the guest by the given path. It lets each
+// streaming test cover all paths.
 func serving(t *testing.T, ca *testCA, how way, local *fakeLocal, edits ...func(*Config)) *Proxy {
 	t.Helper()
 	entry, _ := servingPair(t, ca, how, local, edits...)
 	return entry
 }
 
-// servingPair is serving that returns the node that runs the guest too; nil = the entry itself.
+// servingPair is like serving, but also returns the worker. The worker is nil if the gateway runs the guest itself.
 func servingPair(t *testing.T, ca *testCA, how way, local *fakeLocal, edits ...func(*Config)) (entry, worker *Proxy) {
 	t.Helper()
 	w := newWorld(entryID)
@@ -48,7 +48,7 @@ func servingPair(t *testing.T, ca *testCA, how way, local *fakeLocal, edits ...f
 	return servingIn(t, w, ca, how, local, edits...)
 }
 
-// servingIn is servingPair in a world that fits.
+// servingIn is like servingPair, but uses the given cluster.
 func servingIn(t *testing.T, w *world, ca *testCA, how way, local *fakeLocal, edits ...func(*Config)) (entry, worker *Proxy) {
 	t.Helper()
 	edits = append([]func(*Config){withH3(t, ca)}, edits...)
@@ -74,7 +74,7 @@ func servingIn(t *testing.T, w *world, ca *testCA, how way, local *fakeLocal, ed
 	return p, worker
 }
 
-// everyWay runs a test over HTTP/1, 2 and 3, here and over a hop.
+// everyWay runs a test over HTTP/1, 2 and 3, for local and forwarded requests.
 func everyWay(t *testing.T, test func(t *testing.T, version int, how way)) {
 	for version := 1; version <= 3; version++ {
 		for _, how := range []way{here, fakeHop, quicHop} {
@@ -83,7 +83,7 @@ func everyWay(t *testing.T, test func(t *testing.T, version int, how way)) {
 	}
 }
 
-// clientSpeaking speaks a version of HTTP.
+// clientSpeaking returns a client for the given HTTP version.
 func clientSpeaking(t *testing.T, p *Proxy, ca *testCA, version int) *http.Client {
 	if version == 3 {
 		return client3(t, p, ca)
@@ -91,7 +91,7 @@ func clientSpeaking(t *testing.T, p *Proxy, ca *testCA, version int) *http.Clien
 	return client(t, p, ca, version == 2)
 }
 
-// TestBodiesStreamInBothDirections sends a line, reads it back, sends the next: neither direction may be held back.
+// The client sends each line only after it has read the echo of the previous one, so neither direction may be buffered.
 func TestBodiesStreamInBothDirections(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
@@ -138,7 +138,7 @@ func TestBodiesStreamInBothDirections(t *testing.T) {
 	})
 }
 
-// TestServerSentEventsAreNotBuffered has a guest that sends its head, then waits, then sends an event.
+// The guest sends its headers, waits, and then sends an event.
 func TestServerSentEventsAreNotBuffered(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca, step := newCA(t), make(chan struct{})
@@ -169,7 +169,7 @@ func TestServerSentEventsAreNotBuffered(t *testing.T) {
 	})
 }
 
-// TestLargeBodiesPassInBothDirections sends 3 MB both ways, with known and unknown length.
+// TestLargeBodiesPassInBothDirections sends 3 MB in each direction, with known and unknown length.
 func TestLargeBodiesPassInBothDirections(t *testing.T) {
 	const size = 3 << 20
 	everyWay(t, func(t *testing.T, version int, how way) {
@@ -195,8 +195,7 @@ func TestLargeBodiesPassInBothDirections(t *testing.T) {
 	})
 }
 
-// TestClientDetectsTruncatedResponse has guests that die in the middle of a response: the client must not take it for
-// the end.
+// The guest crashes in the middle of a response. The client must not mistake that for the end of the body.
 func TestClientDetectsTruncatedResponse(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
@@ -213,19 +212,17 @@ func TestClientDetectsTruncatedResponse(t *testing.T) {
 			cl := clientSpeaking(t, serving(t, ca, how, local), ca, version)
 			resp, err := cl.Get("https://" + testHost + "/")
 			if err != nil {
-				continue // cut off before the client saw the head: it knows
+				continue // aborted before the headers arrived, which the client notices
 			}
 			_, err = io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
-			if err == nil && resp.StatusCode != http.StatusBadGateway { // a reset may overtake the head on its way to the entry node
+			if err == nil && resp.StatusCode != http.StatusBadGateway { // a reset may overtake the headers on the way to the gateway
 				t.Errorf("known length %v: %d with a clean end", known, resp.StatusCode)
 			}
 		}
 	})
 }
 
-// TestClientDisconnectCancelsStreamingGuest closes the client's end in the middle of a response: the guest's context
-// must end.
 func TestClientDisconnectCancelsStreamingGuest(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca, ended := newCA(t), make(chan struct{})
@@ -253,9 +250,8 @@ func TestClientDisconnectCancelsStreamingGuest(t *testing.T) {
 	})
 }
 
-// TestStalledRequestBodyReturns408 sends a part of a body and then nothing.
 func TestStalledRequestBodyReturns408(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
 		local := newLocal(nil)
@@ -283,9 +279,9 @@ func TestStalledRequestBodyReturns408(t *testing.T) {
 	})
 }
 
-// TestSlowSteadyUploadIsNotAStall sends a body for much longer than the stall timeout, but without a pause.
+// The upload takes much longer than the stall timeout, but never pauses.
 func TestSlowSteadyUploadIsNotAStall(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	for version := 1; version <= 3; version++ {
 		ca := newCA(t)
 		local := newLocal(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })
@@ -310,10 +306,10 @@ func TestSlowSteadyUploadIsNotAStall(t *testing.T) {
 	}
 }
 
-// TestSlowGuestDoesNotTriggerStallTimeout has a guest that takes longer than the stall timeout to answer, after it
-// read the body: that is the guest's time, not the client's.
+// After reading the body, the guest takes longer than the stall timeout to respond. That time does not count against
+// the client.
 func TestSlowGuestDoesNotTriggerStallTimeout(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
 		local := newLocal(nil)
@@ -335,9 +331,9 @@ func TestSlowGuestDoesNotTriggerStallTimeout(t *testing.T) {
 	})
 }
 
-// TestBufferedWriteSurvivesLateGuestExit has a guest that ends long after its last write, which is still held back then.
+// The guest exits long after its last write, which is still buffered at that point.
 func TestBufferedWriteSurvivesLateGuestExit(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	for version := 1; version <= 3; version++ {
 		ca := newCA(t)
 		local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
@@ -351,9 +347,8 @@ func TestBufferedWriteSurvivesLateGuestExit(t *testing.T) {
 	}
 }
 
-// TestStalledReaderFailsGuestWrites asks for a large response and does not read it.
 func TestStalledReaderFailsGuestWrites(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	for version := 1; version <= 3; version++ {
 		ca, ended := newCA(t), make(chan error, 1)
 		local := newLocal(nil)
@@ -373,17 +368,17 @@ func TestStalledReaderFailsGuestWrites(t *testing.T) {
 		}
 		select {
 		case <-ended:
-		case <-time.After(time.Minute): // crypto/tls itself gives its last alert 5 s
+		case <-time.After(time.Minute): // crypto/tls waits up to 5 s to send its last alert
 			t.Errorf("h%d: the guest still writes", version)
 		}
 		resp.Body.Close()
 	}
 }
 
-// TestKeepAliveOutlivesStallTimeout sends two requests over one connection with a pause longer than the
-// stall timeout between them: deadlines of the first must not hit the second.
+// The pause between two requests on one connection exceeds the stall timeout. The first request's deadlines must not
+// affect the second.
 func TestKeepAliveOutlivesStallTimeout(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	ca := newCA(t)
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })
 	p := serving(t, ca, here, local, func(c *Config) { c.StallTimeout = time.Second })
@@ -414,7 +409,6 @@ func TestKeepAliveOutlivesStallTimeout(t *testing.T) {
 	}
 }
 
-// TestGuestMayRespondWithoutReadingBody has guests that answer without reading what the client sends.
 func TestGuestMayRespondWithoutReadingBody(t *testing.T) {
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
@@ -434,7 +428,6 @@ func TestGuestMayRespondWithoutReadingBody(t *testing.T) {
 	})
 }
 
-// TestUpgradeHeaderIsHiddenFromGuest asks for a WebSocket, which a function can't answer yet.
 func TestUpgradeHeaderIsHiddenFromGuest(t *testing.T) {
 	ca := newCA(t)
 	var seen http.Header
@@ -456,9 +449,9 @@ func TestUpgradeHeaderIsHiddenFromGuest(t *testing.T) {
 	}
 }
 
-// TestHTTP2StreamWithZeroWindowTimesOut is an h2 client that asks and never lets a byte of a body through.
+// The client sends a request but never opens its flow-control window for the body.
 func TestHTTP2StreamWithZeroWindowTimesOut(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(greet), func(c *Config) { c.StallTimeout = 200 * time.Millisecond })
 	addr, _ := p.Addrs()
@@ -498,12 +491,12 @@ func TestHTTP2StreamWithZeroWindowTimesOut(t *testing.T) {
 	equal(t, "answered", answered, true)
 }
 
-// TestInformationalResponsesReachClient: Early Hints of a function reach the client, without fields of ours or of the connection,
-// and a client that waits before it sends a body is told to go on.
+// Early Hints reach the client without internal or hop-by-hop headers. A client that waits before sending its body gets
+// 100 Continue.
 func TestInformationalResponsesReachClient(t *testing.T) {
 	ca := newCA(t)
 	everyWay(t, func(t *testing.T, version int, how way) {
-		if how != fakeHop { // which has no such responses
+		if how != fakeHop { // the fake mesh has no informational responses
 			testInformational(t, ca, version, how)
 		}
 	})
@@ -542,7 +535,7 @@ func testInformational(t *testing.T, ca *testCA, version int, how way) {
 	mu.Unlock()
 }
 
-// TestHTTP10ClientDetectsTruncatedResponse asks as old proxies do: without a length the end of the connection is the end of the body.
+// Old proxies use HTTP/1.0, where a body without a length ends when the connection closes.
 func TestHTTP10ClientDetectsTruncatedResponse(t *testing.T) {
 	ca, local := newCA(t), newLocal(nil)
 	local.handler = func(_ context.Context, w http.ResponseWriter, _ *http.Request) (Result, error) {
@@ -570,10 +563,10 @@ func TestHTTP10ClientDetectsTruncatedResponse(t *testing.T) {
 	}
 }
 
-// TestCancelledGuestIsUnblockedFromClientIO ends a guest that waits for its client, as package runtime does when its time is over: one that
-// has not answered gets the gateway's answer.
+// The guest is cancelled while it waits for its client, as package runtime does at the deadline. If the guest has not
+// responded yet, the client gets the gateway's error.
 func TestCancelledGuestIsUnblockedFromClientIO(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	for version := 1; version <= 3; version++ {
 		t.Run(fmt.Sprint("h", version), func(t *testing.T) {
 			ca, local := newCA(t), newLocal(nil)
@@ -599,7 +592,7 @@ func TestCancelledGuestIsUnblockedFromClientIO(t *testing.T) {
 			p := serving(t, ca, here, local)
 			body, hold := io.Pipe()
 			go func() { _, _ = hold.Write([]byte("part")) }()
-			time.AfterFunc(20*time.Second, func() { hold.Close() }) // net/http's client waits for it, also after errors
+			time.AfterFunc(20*time.Second, func() { hold.Close() }) // net/http's client waits for the body to end, even after an error
 			r, _ := http.NewRequest("POST", "https://"+testHost+"/read", body)
 			cl := clientSpeaking(t, p, ca, version)
 			resp, err := cl.Do(r)

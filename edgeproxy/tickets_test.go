@@ -8,7 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// resumes reports whether a session of first goes on at second, over TCP and over QUIC.
+// resumes reports whether a session from first can be resumed at second, over TCP and over QUIC.
 func resumes(t *testing.T, first, second *Proxy, ca *testCA) (overTCP, overQUIC bool) {
 	t.Helper()
 	session := tls.NewLRUClientSessionCache(1)
@@ -25,7 +25,7 @@ func resumes(t *testing.T, first, second *Proxy, ca *testCA) (overTCP, overQUIC 
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := c.AcceptUniStream(t.Context()) // the ticket has come by now
+		s, err := c.AcceptUniStream(t.Context()) // the session ticket has arrived by now
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,8 +39,7 @@ func resumes(t *testing.T, first, second *Proxy, ca *testCA) (overTCP, overQUIC 
 	return overTCP, overQUIC
 }
 
-// TestTLSSessionResumesAtAnotherGateway goes on with a session at another gateway, also while keys are being replaced, and not with keys
-// that are gone.
+// Resumption works during a key rotation, but not with retired keys.
 func TestTLSSessionResumesAtAnotherGateway(t *testing.T) {
 	ca := newCA(t)
 	gateway := func(keys ...byte) *Proxy {
@@ -78,7 +77,6 @@ func TestTLSSessionResumesAtAnotherGateway(t *testing.T) {
 	}
 }
 
-// TestSessionTicketConfigCacheIsBounded keeps a bounded number of configurations, one for each set of keys.
 func TestSessionTicketConfigCacheIsBounded(t *testing.T) {
 	keys := [][32]byte{{1}}
 	c := &sessionTicketConfigCache{base: &tls.Config{}, keys: func(string) [][32]byte { return keys }, byKeys: map[[32]byte]*tls.Config{}}

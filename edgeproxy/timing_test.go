@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestServerTimingIsSentWithFullReceipt: who gets the full receipt is told what the time went to, over each protocol and way, beside
-// what the function says itself.
+// The gateway's timings are added to the function's own Server-Timing header. The test covers each protocol, for local
+// and forwarded requests.
 func TestServerTimingIsSentWithFullReceipt(t *testing.T) {
 	ca := newCA(t)
 	const pause = 20 * time.Millisecond
@@ -46,7 +46,6 @@ func TestServerTimingIsSentWithFullReceipt(t *testing.T) {
 	}
 }
 
-// TestServerTimingOfRefusalShowsGatewayTime says what the gateway itself took.
 func TestServerTimingOfRefusalShowsGatewayTime(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops())
 	r := request("GET", "/", nil)

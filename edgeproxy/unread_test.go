@@ -26,8 +26,8 @@ func dial1(t *testing.T, p *Proxy, ca *testCA) (*tls.Conn, *bufio.Reader) {
 	return conn, bufio.NewReader(conn)
 }
 
-// TestUnreadBodyKeepsTheConnection has guests that answer without a look at the body, which has come whole:
-// the connection goes on, for its client may be asking for more on it.
+// The guest responds without reading a body that has fully arrived. The connection must stay open, because the client
+// may already be sending its next request.
 func TestUnreadBodyKeepsTheConnection(t *testing.T) {
 	for _, how := range []way{here, quicHop} {
 		for _, length := range []string{"Content-Length: 5\r\n\r\nhello", "Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n"} {
@@ -57,10 +57,10 @@ func TestUnreadBodyKeepsTheConnection(t *testing.T) {
 	}
 }
 
-// TestUnreadBodyIsNotParsedAsRequest sends a body only after the guest has answered without it: what it says is not
-// taken for a request, as a proxy in front could be made to send one.
+// The body arrives only after the guest has responded. A proxy in front could be tricked into sending a body that looks
+// like a request.
 func TestUnreadBodyIsNotParsedAsRequest(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	for _, known := range []bool{true, false} {
 		ca := newCA(t)
 		local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
@@ -91,9 +91,8 @@ func TestUnreadBodyIsNotParsedAsRequest(t *testing.T) {
 	}
 }
 
-// TestRefusalDoesNotWaitForRequestBody refuses requests whose bodies never come.
 func TestRefusalDoesNotWaitForRequestBody(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca))
 	run(t, p)
@@ -111,7 +110,6 @@ func TestRefusalDoesNotWaitForRequestBody(t *testing.T) {
 	}
 }
 
-// TestUnreadChunkedBodyIsDrainedUpToLimit: chunks that nobody read are not read for the next request's sake, if they are many.
 func TestUnreadChunkedBodyIsDrainedUpToLimit(t *testing.T) {
 	for size, want := range map[int]bool{maxChunkedDrainBytes / 2: true, 2 * maxChunkedDrainBytes: false} {
 		b := &replayableBody{src: strings.NewReader(strings.Repeat("a", size)), chunked: true}

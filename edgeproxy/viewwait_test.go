@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestHardRuleRefusalWaitsForViewUpdate: a node that heard of new rules refuses, and this one, which hears of them a moment later,
-// obeys them instead of giving up.
+// A peer that already knows the new placement rules refuses the request. The gateway learns them a moment later, and
+// follows them instead of failing.
 func TestHardRuleRefusalWaitsForViewUpdate(t *testing.T) {
 	pin := func(place string) func(*perigee.Manifest) {
 		return func(m *perigee.Manifest) { m.Placement = perigee.Policy{Pin: []string{place}} }
@@ -18,7 +18,7 @@ func TestHardRuleRefusalWaitsForViewUpdate(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		refuse perigee.RefuseCode
-		news   func(*perigee.Manifest) // nil = none come
+		news   func(*perigee.Manifest) // nil = no update arrives
 		want   string
 		tried  string
 	}{

@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-// frame is one WebSocket frame, of a client if masked.
+// frame encodes one WebSocket frame. A client's frames are masked.
 func frame(op byte, payload string, masked bool) []byte {
 	b := []byte{0x80 | op, 0}
 	switch n := len(payload); {
@@ -42,7 +42,6 @@ func frame(op byte, payload string, masked bool) []byte {
 
 const opText, opClose = 1, 8
 
-// readFrame reads a frame.
 func readFrame(r io.Reader) (op byte, payload string, err error) {
 	var f frameTracker
 	for f.headerBytes < frameHeaderSize(f.header[:f.headerBytes]) {
@@ -56,11 +55,10 @@ func readFrame(r io.Reader) (op byte, payload string, err error) {
 	return f.header[0] & 0xf, string(b), err
 }
 
-// wsWatch is when a test's WebSocket ends at the latest, so that one which waits for what never comes fails.
+// wsWatch is the deadline of a test's WebSocket, so that a test fails instead of hanging.
 const wsWatch = time.Minute
 
-// echoWS is a function whose origin speaks WebSocket: it sends back what it gets, until its time is over, and closes when it
-// is told.
+// echoWS is a function whose origin is a WebSocket server. It echoes frames until its deadline or a close frame.
 func echoWS(ctx context.Context, w http.ResponseWriter, r *http.Request) (Result, error) {
 	if r.Method != http.MethodGet || r.Header.Get("Upgrade") != "websocket" || r.Header.Get("Connection") != "" || r.Header.Get("Sec-Websocket-Key") != "" {
 		http.Error(w, fmt.Sprint(r.Method, r.Header), http.StatusUpgradeRequired)
@@ -80,7 +78,7 @@ func echoWS(ctx context.Context, w http.ResponseWriter, r *http.Request) (Result
 	}
 }
 
-// openWS opens a WebSocket. It returns the bytes both ways and the head of the response.
+// openWS opens a WebSocket, and returns the connection and the handshake response.
 func openWS(t *testing.T, p *Proxy, ca *testCA, version int) (io.ReadWriteCloser, *http.Response) {
 	t.Helper()
 	if version == 1 {
@@ -123,7 +121,7 @@ func openWS(t *testing.T, p *Proxy, ca *testCA, version int) (io.ReadWriteCloser
 	}{resp.Body, pw}, resp
 }
 
-// extended speaks HTTP/2 with extended CONNECT, which the client of net/http does not.
+// extended returns an HTTP/2 client that supports extended CONNECT, unlike the client of net/http.
 func extended(t *testing.T, p *Proxy, ca *testCA) http.RoundTripper {
 	//lint:ignore SA1019 net/http's client refuses the field :protocol
 	tr := &http2.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.pool()}, DialTLSContext: func(ctx context.Context, _, _ string, conf *tls.Config) (net.Conn, error) {
@@ -134,12 +132,12 @@ func extended(t *testing.T, p *Proxy, ca *testCA) http.RoundTripper {
 	return tr
 }
 
-// everyWebSocket runs a test over HTTP/1, 2 and 3, here and over a hop.
+// everyWebSocket runs a test over HTTP/1, 2 and 3, for local and forwarded requests.
 func everyWebSocket(t *testing.T, test func(t *testing.T, version int, how way)) {
 	for version := 1; version <= 3; version++ {
 		for _, how := range []way{here, quicHop} {
 			if !t.Run(fmt.Sprintf("h%d,%s", version, how), func(t *testing.T) { test(t, version, how) }) {
-				return // the others would wait as long
+				return // the remaining cases would hang too
 			}
 		}
 	}
@@ -151,10 +149,9 @@ func wsLocal() *fakeLocal {
 	return local
 }
 
-// TestWebSocketRelaysFramesAndClose: bytes pass both ways at once, beyond the function's time, and the end of one side reaches
-// the other.
+// Data flows in both directions concurrently, and each side notices when the other closes.
 func TestWebSocketRelaysFramesAndClose(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	everyWebSocket(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
 		p := serving(t, ca, how, wsLocal(), withH3(t, ca))
@@ -187,10 +184,9 @@ func TestWebSocketRelaysFramesAndClose(t *testing.T) {
 	})
 }
 
-// TestWebSocketOutlivesTheTimeout has handshakes within the function's time, and talk after it; a handshake
-// that is late is none.
+// Only the handshake must finish within the function's timeout. A late handshake fails.
 func TestWebSocketOutlivesTheTimeout(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	const limit = 2 * time.Second
 	for _, how := range []way{here, quicHop} {
 		t.Run(string(how), func(t *testing.T) {
@@ -231,8 +227,8 @@ func TestWebSocketOutlivesTheTimeout(t *testing.T) {
 	}
 }
 
-// TestDeclinedWebSocketUpgradeIsPlainResponse: whoever does not change the protocol answers as usual, but for successes, which
-// would say over HTTP/2 and 3 that it has changed.
+// The function's response is passed on unchanged, except for a success, which would mean an accepted upgrade in HTTP/2
+// and 3.
 func TestDeclinedWebSocketUpgradeIsPlainResponse(t *testing.T) {
 	everyWebSocket(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
@@ -258,8 +254,8 @@ func TestDeclinedWebSocketUpgradeIsPlainResponse(t *testing.T) {
 	})
 }
 
-// TestWebSocketDrainSendsGoingAwayBetweenFrames: a drain says 1001 between two frames, at the gateway and at the node that runs the
-// function, passes the client's answer on, and ends.
+// Both the gateway and the worker send the close code 1001 between two frames, relay the client's reply, and finish
+// draining.
 func TestWebSocketDrainSendsGoingAwayBetweenFrames(t *testing.T) {
 	everyWebSocket(t, func(t *testing.T, version int, how way) {
 		ca, step := newCA(t), make(chan struct{})
@@ -276,7 +272,7 @@ func TestWebSocketDrainSendsGoingAwayBetweenFrames(t *testing.T) {
 			return Result{}, nil
 		}
 		entry, worker := servingPair(t, ca, how, local, withH3(t, ca))
-		t.Cleanup(func() { close(step) }) // so that one which fails ends
+		t.Cleanup(func() { close(step) }) // lets a failed test finish
 		for _, p := range []*Proxy{worker, entry} {
 			if p == nil {
 				continue
@@ -320,15 +316,15 @@ func TestWebSocketDrainSendsGoingAwayBetweenFrames(t *testing.T) {
 				t.Error(err)
 			}
 			if p == worker {
-				break // a drained worker takes nothing for the entry's turn
+				break // the drained worker would refuse the request for testing the gateway
 			}
 		}
 	})
 }
 
-// TestIdleWebSocketIsClosed: a client that says nothing is told to go, and cut off if it does not.
+// An idle client gets a close frame, and is disconnected if it does not close.
 func TestIdleWebSocketIsClosed(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // the test mostly waits
 	for version := 1; version <= 3; version++ {
 		t.Run(fmt.Sprintf("h%d", version), func(t *testing.T) {
 			t.Parallel()
@@ -348,7 +344,7 @@ func TestIdleWebSocketIsClosed(t *testing.T) {
 	}
 }
 
-// TestFrameTrackerFindsWebSocketBoundaries cuts a stream of frames everywhere.
+// TestFrameTrackerFindsWebSocketBoundaries splits a stream of frames into chunks of many sizes.
 func TestFrameTrackerFindsWebSocketBoundaries(t *testing.T) {
 	var stream []byte
 	ends := map[int]bool{0: true}
@@ -370,7 +366,6 @@ func TestFrameTrackerFindsWebSocketBoundaries(t *testing.T) {
 	}
 }
 
-// TestExtendedConnectRejectsUnknownProtocol asks for another protocol than WebSocket by extended CONNECT.
 func TestExtendedConnectRejectsUnknownProtocol(t *testing.T) {
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(greet), withH3(t, ca))

@@ -24,13 +24,13 @@ const (
 	testRev  = perigee.RevisionID("a1b2c3d4e5f6")
 )
 
-// world is a cluster as its View shows it, to be changed by tests.
+// world is a cluster's View that tests can modify.
 type world struct {
 	view atomic.Pointer[perigee.View]
 }
 
-// newWorld has the nodes given as "id" or "id:cold" or "id:absent"; the region is the part of the id
-// before "-". All but those are warm. One function, hello, answers at testHost.
+// newWorld creates a cluster from nodes written as "id", "id:cold" or "id:absent". A node without a suffix is warm, and
+// its region is the part of the id before "-". The only function, hello, is routed at testHost.
 func newWorld(nodes ...string) *world {
 	w := &world{}
 	fn := &perigee.Function{Name: "hello", History: []perigee.RevisionID{testRev}, Live: &perigee.Revision{ID: testRev}}
@@ -112,12 +112,12 @@ func (l *fakeLocal) Invoke(ctx context.Context, _ *perigee.Function, _ perigee.R
 
 func (l *fakeLocal) Load(perigee.RevisionID) perigee.Load { return *l.load.Load() }
 
-// greet is a guest that says where it ran.
+// greet is a guest that responds with its region.
 func greet(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "hello from %s", r.Header.Get(headerRegion))
 }
 
-// fakeHops answers hops from functions per node; a node without one is unreachable.
+// fakeHops serves hops with one Go function per node. A node without one is unreachable.
 type fakeHops struct {
 	mu    sync.Mutex
 	nodes map[perigee.NodeID]func(*http.Request) (*http.Response, perigee.Load, error)
@@ -161,7 +161,7 @@ func refuses(id perigee.NodeID, code perigee.RefuseCode) func(*http.Request) (*h
 	}
 }
 
-// fails is a node that takes the request and is lost. It reads up to n bytes of the body before.
+// fails is a node that accepts the request, reads up to n bytes of the body and is then lost.
 func fails(n int64) func(*http.Request) (*http.Response, perigee.Load, error) {
 	return func(r *http.Request) (*http.Response, perigee.Load, error) {
 		_, _ = io.CopyN(io.Discard, r.Body, n)
@@ -169,7 +169,7 @@ func fails(n int64) func(*http.Request) (*http.Response, perigee.Load, error) {
 	}
 }
 
-// answers is a node that answers with a body of known length. It echoes the request's body behind it.
+// answers is a node that responds with a text followed by the request body, with a known length.
 func answers(text string) func(*http.Request) (*http.Response, perigee.Load, error) {
 	return func(r *http.Request) (*http.Response, perigee.Load, error) {
 		b, err := io.ReadAll(r.Body)
@@ -185,7 +185,7 @@ func response(status int, size int64, body io.Reader) *http.Response {
 	return &http.Response{StatusCode: status, Header: http.Header{}, ContentLength: size, Body: io.NopCloser(body)}
 }
 
-// newProxy makes the proxy of node self of a world.
+// newProxy creates the proxy of the node self in a cluster.
 func newProxy(t testing.TB, w *world, self string, local Local, hops Hops, edits ...func(*Config)) *Proxy {
 	t.Helper()
 	region, _, _ := strings.Cut(self, "-")
@@ -204,8 +204,8 @@ func newProxy(t testing.TB, w *world, self string, local Local, hops Hops, edits
 	return p
 }
 
-// send sends a request to a proxy without a network and returns the answer. aborted says that the
-// response was cut off.
+// send passes a request to a proxy without a network and returns the response. aborted reports that the response was
+// cut off.
 func send(p http.Handler, r *http.Request) (rec *httptest.ResponseRecorder, aborted bool) {
 	rec = httptest.NewRecorder()
 	defer func() {
@@ -226,7 +226,7 @@ func request(method, target string, body io.Reader) *http.Request {
 	return r
 }
 
-// receiptOf returns the receipt of an answer, which must have one.
+// receiptOf returns the receipt of a response, and fails the test if there is none.
 func receiptOf(t *testing.T, h http.Header) Receipt {
 	t.Helper()
 	r, ok := ReceiptOf(h)

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
 )
 
-// newClient makes a client of a CA with an account there.
+// newClient returns a client with an account at the CA.
 func newClient(t *testing.T, ca *acmetest.CA, edits ...func(*acme.Config)) (*acme.Client, *acme.Account) {
 	t.Helper()
 	cfg := acme.Config{Directory: ca.Directory(), Email: "ops@shop.example", Logger: slog.New(slog.DiscardHandler)}
@@ -40,8 +40,7 @@ func newClient(t *testing.T, ca *acmetest.CA, edits ...func(*acme.Config)) (*acm
 	return c, a
 }
 
-// TestOrderServesChallengeAndFallsBackToOtherType answers a CA's question while it asks, and not any more once it has its answer. Where one way to prove a host
-// fails, the other does.
+// A challenge is served only while the order is in progress. If one challenge type fails, the other is used.
 func TestOrderServesChallengeAndFallsBackToOtherType(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -74,7 +73,7 @@ func TestOrderServesChallengeAndFallsBackToOtherType(t *testing.T) {
 	}
 }
 
-// TestOrderDetectsLostAccount tells an account that the CA does not have any more from a name that was not proven.
+// An account that the CA has forgotten or deactivated must be distinguished from a failed challenge.
 func TestOrderDetectsLostAccount(t *testing.T) {
 	t.Parallel()
 	for what, lose := range map[string]func(*acmetest.CA){"forgotten": (*acmetest.CA).Forget, "deactivated": (*acmetest.CA).Deactivate} {
@@ -91,7 +90,7 @@ func TestOrderDetectsLostAccount(t *testing.T) {
 	}
 }
 
-// TestRetryAfterIsClampedToSaneRange hands on when a CA wants to be asked again, within reason: not at once, and not next year.
+// The CA's Retry-After is honoured within limits: neither an immediate retry nor a delay of a year.
 func TestRetryAfterIsClampedToSaneRange(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -125,7 +124,6 @@ func TestRetryAfterIsClampedToSaneRange(t *testing.T) {
 	}
 }
 
-// TestOrderRejectsCertificateForOtherKey takes no certificate that does not belong to the key made for it.
 func TestOrderRejectsCertificateForOtherKey(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -140,7 +138,7 @@ func TestOrderRejectsCertificateForOtherKey(t *testing.T) {
 	}
 }
 
-// TestChangeKeyIsIdempotentAndRetiresOldKey gives an account another key: once is enough, the one before is good no more, and who knows neither can't.
+// Repeating a key change succeeds, the old key stops working, and a client with neither key cannot change it.
 func TestChangeKeyIsIdempotentAndRetiresOldKey(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -149,7 +147,7 @@ func TestChangeKeyIsIdempotentAndRetiresOldKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the second as if nobody had heard of the first
+	for range 2 { // the second call simulates a lost response to the first
 		changed, err := c.ChangeKey(t.Context(), next)
 		if err != nil {
 			t.Fatal(err)
@@ -176,8 +174,8 @@ func TestChangeKeyIsIdempotentAndRetiresOldKey(t *testing.T) {
 	}
 }
 
-// TestWildcardOrderUsesSignedDNSUpdate proves a domain by an update of its zone, signed by a key (RFC 2136, RFC 8945), and leaves nothing there. With another
-// key there is no certificate.
+// The challenge record is added with a signed DNS update (RFC 2136, RFC 8945) and removed afterwards. With the wrong
+// key, the order fails.
 func TestWildcardOrderUsesSignedDNSUpdate(t *testing.T) {
 	t.Parallel()
 	zone := acmetest.NewZone(t, "shop.example", "127.0.0.1:0", net.IPv4(127, 0, 0, 1))
@@ -208,7 +206,7 @@ func TestWildcardOrderUsesSignedDNSUpdate(t *testing.T) {
 		t.Errorf("%d updates taken, %d refused, %d records left, want 2, 0, 0", taken, refused, left)
 	}
 
-	// The zone has no other names, which are proven as if there were none.
+	// Names outside the zone are validated as if no zone were configured.
 	ca.Types = []string{"dns-01", "http-01"}
 	var by []string
 	ca.Ask = func(_, kind, _ string) error {

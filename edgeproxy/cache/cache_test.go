@@ -43,7 +43,7 @@ func stored(t *testing.T, r Rules, x Exchange) *Entry {
 
 func date(after time.Duration) string { return epoch.Add(after).Format(http.TimeFormat) }
 
-// TestFreshnessLifetimeFollowsRFC9111: how long a response is used, by RFC 9111, section 4.2.
+// See RFC 9111, section 4.2.
 func TestFreshnessLifetimeFollowsRFC9111(t *testing.T) {
 	for _, c := range []struct {
 		lines string
@@ -68,7 +68,7 @@ func TestFreshnessLifetimeFollowsRFC9111(t *testing.T) {
 		{"Cache-Control: max-age=60\nDate: gibberish", time.Minute},
 		{"Cache-Control: no-store\nCdn-Cache-Control: max-age=60", time.Minute},
 		{"Cache-Control: max-age=1\nCdn-Cache-Control: max-age=2\nPerigee-Cdn-Cache-Control: max-age=60", time.Minute},
-		{"Cache-Control: max-age=60\nCdn-Cache-Control: max-age=", time.Minute}, // not valid, so not there
+		{"Cache-Control: max-age=60\nCdn-Cache-Control: max-age=", time.Minute}, // an invalid header is ignored
 		{"Cache-Control: max-age=60\nCdn-Cache-Control: ", time.Minute},
 		{"Cache-Control: max-age=1\nCdn-Cache-Control: max-age=60, no-store=?0", time.Minute},
 		{"Cache-Control: no-store, must-understand, max-age=60", time.Minute},
@@ -83,7 +83,7 @@ func TestFreshnessLifetimeFollowsRFC9111(t *testing.T) {
 	}
 }
 
-// TestUncacheableResponsesAreNotStored: what RFC 9111, section 3, keeps out, and what is of no use.
+// The cases are responses that RFC 9111, section 3, forbids storing, and responses that could never be reused.
 func TestUncacheableResponsesAreNotStored(t *testing.T) {
 	for _, c := range []struct {
 		status int
@@ -121,7 +121,7 @@ func TestUncacheableResponsesAreNotStored(t *testing.T) {
 	}
 }
 
-// TestStaleResponseWithValidatorIsStored: what is never fresh is stored if the function can say that it still holds.
+// A response that is never fresh is stored if it can be revalidated.
 func TestStaleResponseWithValidatorIsStored(t *testing.T) {
 	for _, lines := range []string{"Cache-Control: no-cache\nEtag: \"a\"", "Cache-Control: max-age=0\nLast-Modified: " + date(-time.Hour), "Cache-Control: max-age=0, stale-while-revalidate=5"} {
 		c := New(1 << 20)
@@ -132,7 +132,7 @@ func TestStaleResponseWithValidatorIsStored(t *testing.T) {
 	}
 }
 
-// TestAuthorizedResponseNeedsPermissionToBeStored: a response to credentials is stored with permission only (RFC 9111, section 3.5).
+// See RFC 9111, section 3.5.
 func TestAuthorizedResponseNeedsPermissionToBeStored(t *testing.T) {
 	for control, want := range map[string]bool{
 		"max-age=60": false, "max-age=60, public": true, "s-maxage=60": true, "max-age=60, must-revalidate": true, "max-age=60, proxy-revalidate": false,
@@ -217,7 +217,7 @@ func TestVariantsAreSelectedByHeadersAndBounded(t *testing.T) {
 	}
 }
 
-// TestNotModifiedUpdatesHeadersButNotBody: a 304 changes what a response says, and not its bytes (RFC 9111, section 3.2).
+// See RFC 9111, section 3.2.
 func TestNotModifiedUpdatesHeadersButNotBody(t *testing.T) {
 	e := stored(t, bare, exchange(200, "Cache-Control: max-age=60", "Etag: \"a\"", "X-A: old", "X-B: old", "Content-Encoding: gzip", "Age: 10", "Cache-Tag: t", "Perigee-Cdn-Cache-Control: max-age=90"))
 	x := exchange(304, "X-A: new", "Content-Encoding: br", "Content-Length: 7", "Etag: W/\"b\"")
@@ -241,7 +241,6 @@ func TestNotModifiedUpdatesHeadersButNotBody(t *testing.T) {
 	}
 }
 
-// TestInvalidationRemovesStoredAndInFlightEntries: what was purged or changed is gone, also if it was being fetched then.
 func TestInvalidationRemovesStoredAndInFlightEntries(t *testing.T) {
 	ends := map[string]struct {
 		end   func(*Cache, time.Time)
@@ -284,7 +283,6 @@ func TestInvalidationRemovesStoredAndInFlightEntries(t *testing.T) {
 	}
 }
 
-// TestSizeIsBoundedAndPopularEntriesStay: the store keeps to its size, and what is asked for again and again stays.
 func TestSizeIsBoundedAndPopularEntriesStay(t *testing.T) {
 	c := New(1 << 20)
 	popular := stored(t, bare, exchange(200, "Cache-Control: max-age=60"))

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// pieces is a connection that takes whole writes, one when it is asked to.
+// pieces is a connection that accepts one whole write each time the test asks for it.
 type pieces struct {
 	net.Conn
 	next chan string
@@ -20,7 +20,7 @@ type pieces struct {
 func (p pieces) Write(b []byte) (int, error)      { p.next <- string(b); return len(b), nil }
 func (p pieces) SetWriteDeadline(time.Time) error { return nil }
 
-// TestBatchWriterCoalescesPendingWrites writes while a piece is on its way: what was written then is the next one.
+// Writes that arrive while another write is in progress are sent together.
 func TestBatchWriterCoalescesPendingWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to := pieces{next: make(chan string)}
@@ -44,7 +44,7 @@ func TestBatchWriterCoalescesPendingWrites(t *testing.T) {
 	})
 }
 
-// TestBatchWriterBoundsBufferAndTimesOut writes much to a client that takes nothing: it waits, and ends with the stall timeout.
+// A large write to a client that does not read must block, and fail after the stall timeout.
 func TestBatchWriterBoundsBufferAndTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
@@ -61,7 +61,7 @@ func TestBatchWriterBoundsBufferAndTimesOut(t *testing.T) {
 	})
 }
 
-// TestBatchWriterDeliversAllToSlowReader writes more than may wait, to a client that takes it a little at a time.
+// The data is larger than the writer's buffer, and the client reads it in small parts.
 func TestBatchWriterDeliversAllToSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
@@ -87,7 +87,7 @@ func TestBatchWriterDeliversAllToSlowReader(t *testing.T) {
 	})
 }
 
-// TestBatchWriterFailAbortsPendingWrites ends a connection whose client is to have nothing more, and takes nothing.
+// The client does not read, so the write is still pending when the connection fails.
 func TestBatchWriterFailAbortsPendingWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()

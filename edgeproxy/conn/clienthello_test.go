@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// endless is a client that sends a byte of a hello a record, as long as somebody reads.
+// endless is a client that sends an endless ClientHello, one byte per record.
 type endless struct {
 	net.Conn
 	at int
@@ -19,7 +19,7 @@ func (c *endless) Read(p []byte) (int, error) {
 	}
 	p[0] = [...]byte{22, 3, 1, 0, 1, 0}[c.at%6]
 	if c.at == 5 {
-		p[0] = 1 // a ClientHello of no bytes would end with its fourth
+		p[0] = 1 // an empty ClientHello would end after its fourth byte
 	}
 	if c.at == 5+2*6 {
 		p[0] = 0xff
@@ -28,7 +28,6 @@ func (c *endless) Read(p []byte) (int, error) {
 	return 1, nil
 }
 
-// TestReadHelloStopsAtSizeLimit: no more is read of what does not become a ClientHello than one may have.
 func TestReadHelloStopsAtSizeLimit(t *testing.T) {
 	c := &endless{}
 	if _, read, ok, err := ReadHello(c); ok || !errors.Is(err, errClientHelloTooLarge) || len(read) > maxClientHelloBytes {

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// TestFrameBudgetRefillsOverTime waits: the rate is for those that ask little and ping now and then.
+// The refill is for clients that send few requests but occasional pings.
 func TestFrameBudgetRefillsOverTime(t *testing.T) {
 	var l FrameBudget
 	l.init(time.Now().Add(-2 * time.Second))
@@ -21,7 +21,6 @@ func TestFrameBudgetRefillsOverTime(t *testing.T) {
 	(*FrameBudget)(nil).Refund(1)
 }
 
-// TestFrameScannerHandlesAnyChunkSize reads frames in pieces of every size.
 func TestFrameScannerHandlesAnyChunkSize(t *testing.T) {
 	stream := "\x00\x00\x02\x00\x01\x00\x00\x00\x01ab" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x08\x06\x00\x00\x00\x00\x0012345678"
 	for size := 1; size <= len(stream); size++ {

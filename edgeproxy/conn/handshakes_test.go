@@ -10,7 +10,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-// TestHandshakeSlotIsFreedWhenContextEnds counts a handshake no more when its context has ended.
 func TestHandshakeSlotIsFreedWhenContextEnds(t *testing.T) {
 	h := NewHandshakes()
 	client := &quic.ClientInfo{RemoteAddr: &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}}

@@ -8,7 +8,6 @@ import (
 	"time"
 )
 
-// TestLingerIsBoundedForIdleAndBusyClients: neither a client that is silent nor one that never stops holds a connection for long.
 func TestLingerIsBoundedForIdleAndBusyClients(t *testing.T) {
 	for pause, want := range map[time.Duration]time.Duration{time.Second: LingerTime, time.Hour: LingerPause} {
 		synctest.Test(t, func(t *testing.T) {

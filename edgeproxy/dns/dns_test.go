@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// Documentation addresses stand for clients; the second byte says where.
+// Documentation addresses stand for clients. The second byte selects the location.
 var places = map[string]struct {
 	country  string
 	lat, lon float64
@@ -97,7 +97,7 @@ func start(t *testing.T, v *perigee.View, change func(*Config)) *Server {
 	return s
 }
 
-// question makes a message as a resolver sends it, for a client of its own (a prefix) if one is given.
+// question builds a query as a resolver sends it, with an EDNS client subnet if one is given.
 func question(name string, qtype uint16, client string) *dns.Msg {
 	m := new(dns.Msg).SetQuestion(dns.Fqdn(name), qtype)
 	if client != "" {
@@ -167,7 +167,6 @@ func TestAnswersWithNearestGateways(t *testing.T) {
 	}
 }
 
-// TestOmitsDrainingDeadAndRevokedGateways: a node is not named from the moment the View says that it drains, died or was revoked.
 func TestOmitsDrainingDeadAndRevokedGateways(t *testing.T) {
 	for _, c := range []struct {
 		what   string
@@ -199,8 +198,8 @@ func TestOmitsDrainingDeadAndRevokedGateways(t *testing.T) {
 	}
 }
 
-// TestResolvesNameServersInsideZone: a name server's name may be in the zone that it serves. It leads to the node that answers, and
-// not to the end of all questions.
+// A name server's name may be inside the zone that it serves. It must resolve to the responding node instead of
+// returning NXDOMAIN.
 func TestResolvesNameServersInsideZone(t *testing.T) {
 	s := start(t, world(nil), func(conf *Config) { conf.Servers = []string{"ns1.fn.example.com", "ns2.fn.example.com"} })
 	for qtype, want := range map[uint16]string{dns.TypeA: "[4]", dns.TypeAAAA: "[]", dns.TypeMX: "[]"} {
@@ -254,7 +253,8 @@ func TestUnusualQueriesGetCorrectResponseCodes(t *testing.T) {
 	}
 }
 
-// TestMeasuredLatencyOverridesDistance: what gateways measured counts before the map; others keep their distances, seen from there.
+// Latency measured by gateways overrides the estimate from the map. Regions without a measurement are estimated
+// relative to a measured one.
 func TestMeasuredLatencyOverridesDistance(t *testing.T) {
 	const client = "198.51.100.0/24" // near Frankfurt
 	for _, c := range []struct {
@@ -283,7 +283,7 @@ func TestMeasuredLatencyOverridesDistance(t *testing.T) {
 	}
 }
 
-// TestClientSubnetScopeIsSetInAnswers: the answer says for which networks it holds, so that a cache does not give it to others.
+// The scope tells resolvers for which networks they may cache the answer.
 func TestClientSubnetScopeIsSetInAnswers(t *testing.T) {
 	s := start(t, world(nil), nil)
 	for client, want := range map[string]uint8{"198.51.100.0/24": 24, "198.51.100.7/32": 24, "198.51.0.0/16": 16, "2001:db8:1:2::/64": 48} {
@@ -299,7 +299,7 @@ func TestClientSubnetScopeIsSetInAnswers(t *testing.T) {
 	}
 }
 
-// TestRateLimitSendsFloodingNetworkToTCP: more questions of one network than the rate get no answers over UDP but are told to use TCP; others are served.
+// A network above the rate limit gets no answers over UDP and is told to use TCP. Other networks are still served.
 func TestRateLimitSendsFloodingNetworkToTCP(t *testing.T) {
 	l := newResponseRateLimiter(100)
 	now := time.Now()
@@ -335,7 +335,7 @@ func TestRateLimitSendsFloodingNetworkToTCP(t *testing.T) {
 	}
 }
 
-// FuzzReply: whatever can be parsed gets a reply that can be packed, no larger than a few times the question.
+// FuzzReply checks that every parsable query gets a reply that can be packed and is at most a few times as large.
 func FuzzReply(f *testing.F) {
 	for _, m := range []*dns.Msg{question("hello.fn.example.com", dns.TypeA, "198.51.100.0/24"), question("fn.example.com", dns.TypeANY, "2001:db8:1::/48")} {
 		b, err := m.Pack()
@@ -354,7 +354,7 @@ func FuzzReply(f *testing.F) {
 		m := s.buildReply(req, netip.MustParseAddr("198.51.100.1"))
 		out, err := m.Pack()
 		if err != nil {
-			return // names that only Unpack takes
+			return // Unpack accepts some names that cannot be packed
 		}
 		if len(out) > len(b)+512 {
 			t.Errorf("%d bytes for %d: %s", len(out), len(b), m)
@@ -362,7 +362,7 @@ func FuzzReply(f *testing.F) {
 	})
 }
 
-// BenchmarkReply is an answer in a cluster of 1000 gateways.
+// BenchmarkReply measures one answer in a cluster of 1000 gateways.
 func BenchmarkReply(b *testing.B) {
 	s, req := thousand(), question("hello.fn.example.com", dns.TypeA, "198.51.100.0/24")
 	for b.Loop() {

@@ -18,9 +18,9 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 )
 
-// TestRealPrefixesResolveToNearestRegion asks for clients in real networks, those of the embedded table, as resolvers do, with a
-// gateway in every region of the catalogue, and holds the answers against the distances on the map: with
-// PERIGEE_FIGURES for all networks, else for some. With a residency no answer may leave it.
+// The cluster has a gateway in every region of the catalogue, and the clients are real networks from the embedded
+// table. Answers are compared with geographic distances: for all networks with PERIGEE_FIGURES, otherwise for a sample.
+// No answer may violate a residency.
 func TestRealPrefixesResolveToNearestRegion(t *testing.T) {
 	figures := os.Getenv("PERIGEE_FIGURES") != ""
 	prefixes := embedded(t)

@@ -25,7 +25,7 @@ func view() *perigee.View {
 	}
 }
 
-// TestNearerGatewayIsOfferedOnlyIfClearlyNearer: a client of Washington's gateway is offered one in Europe only if it is much nearer, for certain.
+// A client of the gateway in Washington is offered one in Europe only if that is certainly much nearer.
 func TestNearerGatewayIsOfferedOnlyIfClearlyNearer(t *testing.T) {
 	at := func(lat, lon, radius float64, source string) geo.Place {
 		return geo.Place{Point: &perigee.Point{Lat: lat, Lon: lon}, RadiusKm: radius, Source: source}
@@ -65,8 +65,8 @@ func TestNearerGatewayIsOfferedOnlyIfClearlyNearer(t *testing.T) {
 	}
 }
 
-// TestOnlyEligibleGatewaysAreOffered: neither named nor offered is a gateway that goes, is gone, is revoked, takes no clients, or lies
-// outside the residency of the host.
+// A gateway is neither listed nor offered if it is draining, dead, revoked, closed to clients or outside the host's
+// residency.
 func TestOnlyEligibleGatewaysAreOffered(t *testing.T) {
 	for _, c := range []struct {
 		what   string

@@ -37,7 +37,7 @@ func (l *lines) Write(b []byte) (int, error) {
 	return l.buf.Write(b)
 }
 
-// take returns what was written since it was called last.
+// take returns the text written since its last call.
 func (l *lines) take() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -100,7 +100,6 @@ func TestFallsBackToEmbeddedCountryTable(t *testing.T) {
 	}
 }
 
-// TestCountryGroupsMatchRegionGroups: a client in a country belongs to the same groups as a region there.
 func TestCountryGroupsMatchRegionGroups(t *testing.T) {
 	for _, r := range perigee.BuiltinRegions().All() {
 		if got := Groups(r.Country); !slices.Equal(got, r.Groups) {
@@ -123,7 +122,7 @@ func TestEveryCountryHasCoordinates(t *testing.T) {
 	}
 }
 
-// TestReadsDatabaseWithTopLevelCountryCode opens a database of a type that no reader knows by name, with country_code at the top of its records.
+// The database has a type that the reader does not know by name.
 func TestReadsDatabaseWithTopLevelCountryCode(t *testing.T) {
 	raw, err := gunzip(embeddedCountryDBGzip)
 	if err != nil {
@@ -138,7 +137,7 @@ func TestReadsDatabaseWithTopLevelCountryCode(t *testing.T) {
 	}
 }
 
-// TestReloadsChangedDatabaseAndKeepsLastGood replaces a database while it is in use: by rename, by something that is none, in place, and not at all.
+// The database is replaced while in use: by a rename, by an invalid file and in place. It is also removed.
 func TestReloadsChangedDatabaseAndKeepsLastGood(t *testing.T) {
 	good, err := os.ReadFile(testDatabase(t, "GeoLite2-City-Test.mmdb"))
 	if err != nil {
@@ -163,7 +162,7 @@ func TestReloadsChangedDatabaseAndKeepsLastGood(t *testing.T) {
 			if err := change(); err != nil {
 				t.Fatal(err)
 			}
-			_ = os.Chtimes(path, at, at) // whatever the resolution of the disk's clock is
+			_ = os.Chtimes(path, at, at) // do not depend on the file system's timestamp resolution
 			time.Sleep(defaultReloadInterval + time.Second)
 			synctest.Wait()
 			if got := l.Locate(london); got.Source != source || got.Country != "GB" {
@@ -199,7 +198,7 @@ func TestReloadsChangedDatabaseAndKeepsLastGood(t *testing.T) {
 	})
 }
 
-// TestCorruptDatabaseNeverPanics flips bytes of a database. It is refused or answers; it never panics.
+// A database with flipped bytes may be rejected or return results, but must never cause a panic.
 func TestCorruptDatabaseNeverPanics(t *testing.T) {
 	good, err := os.ReadFile(testDatabase(t, "GeoLite2-City-Test.mmdb"))
 	if err != nil {
@@ -223,7 +222,7 @@ func TestCorruptDatabaseNeverPanics(t *testing.T) {
 	}
 }
 
-// TestClientRegionComesFromGivenCatalogue: the region is of the catalogue that is asked for, also when another was asked for before.
+// The result must not depend on the catalogue of an earlier call.
 func TestClientRegionComesFromGivenCatalogue(t *testing.T) {
 	l := New(Config{})
 	amsterdam := netip.MustParseAddr("193.0.6.139")

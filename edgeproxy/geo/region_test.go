@@ -43,7 +43,6 @@ func catalogueGroup(c *perigee.Regions, code perigee.Region, group string) bool 
 	return false
 }
 
-// TestClientRegionHasSameGroupsAsCountry: wherever a client is, the region that it counts as is in the client's groups and no others.
 func TestClientRegionHasSameGroupsAsCountry(t *testing.T) {
 	catalogue := perigee.BuiltinRegions()
 	for code, c := range countries() {

@@ -42,7 +42,6 @@ func TestTableReportsRTTPerNetworkAfterEnoughSamples(t *testing.T) {
 	}
 }
 
-// TestTableIsBoundedAndKeepsFrequentNetworks: a flood from many networks neither grows the table nor pushes out who comes often.
 func TestTableIsBoundedAndKeepsFrequentNetworks(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	tab := New()
