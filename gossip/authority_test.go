@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// fold returns what a set of records means after taking them in this order, as nodes do: what is
-// not admitted yet waits.
+// fold applies records in the given order and returns the resulting state. As on a node, a record that cannot be
+// admitted yet is deferred.
 func (w *world) fold(raws ...[]byte) (*recordSet, *reducedState) {
 	w.t.Helper()
 	s := newRecordSet()
@@ -39,7 +39,7 @@ func (w *world) fold(raws ...[]byte) (*recordSet, *reducedState) {
 	return s, collected(s, auth)
 }
 
-// collected folds a set and takes out of it what is outlived.
+// collected folds a set and removes its obsolete records.
 func collected(s *recordSet, auth *authState) *reducedState {
 	f := reduceRecords(s, auth, nil, nil)
 	s.remove(f.obsoleteRecords)
@@ -47,7 +47,7 @@ func collected(s *recordSet, auth *authState) *reducedState {
 	return f
 }
 
-// ruleOf returns by which rule a record of the set has no effect, or is not in it.
+// ruleOf returns the rule that made a record ineffective or kept it out of the set.
 func ruleOf(s *recordSet, f *reducedState, raw []byte, w *world) Rule {
 	e := s.byID[record.ID(raw)]
 	if e == nil {
@@ -146,14 +146,14 @@ func TestPermissionsByRecordKindAndAuthor(t *testing.T) {
 			if got := ruleOf(s, f, raw, w); got != c.want {
 				t.Errorf("revision: %q, want %q", got, c.want)
 			}
-			// The same rules by a pointer's own placement, whatever the manifest says.
+			// The same rules apply to a pointer's own placement, regardless of the manifest.
 			m.Placement = perigee.Policy{Residency: []string{"eu"}}
 			rev := w.sign("operator", nil, &record.Revision{Manifest: m, Bundle: perigee.Digest{1}})
 			ptr := w.sign("european", nil, &record.Pointer{Function: "f", Revision: record.ID(rev), Placement: &c.policy})
 			s, f = w.fold(append(slices.Clone(base), rev, ptr)...)
 			want := c.want
 			if want != "" {
-				want = RuleScope // a pointer is kept: what it means depends on the revision
+				want = RuleScope // a pointer is kept, because its effect depends on the revision
 			}
 			if got := ruleOf(s, f, ptr, w); got != want {
 				t.Errorf("pointer: %q, want %q", got, want)
@@ -180,7 +180,6 @@ func TestPermissionsByRecordKindAndAuthor(t *testing.T) {
 	})
 }
 
-// TestTokenRedemptionChecksEveryCondition has one case for each condition of a redemption.
 func TestTokenRedemptionChecksEveryCondition(t *testing.T) {
 	w := newWorld(t)
 	tok := w.token("tok", record.TokenNode)
@@ -333,14 +332,14 @@ func TestRevocationVoidsOnlyLaterRecords(t *testing.T) {
 	})
 }
 
-// TestInvalidRedemptionGrantsNoPermissions gives keys redemptions without effect: what they sign is kept and means nothing.
+// Records signed by a key with an invalid redemption are stored but have no effect.
 func TestInvalidRedemptionGrantsNoPermissions(t *testing.T) {
 	w := newWorld(t)
 	tok := w.token("tok", record.TokenOperator)
 	first, second := w.redeem("tok", "first"), w.redeem("tok", "second")
 	old := w.token("old", record.TokenDeploy, func(t *record.Token) { t.Expires = time.Now().Add(-time.Minute).Unix() })
 	late := w.redeem("old", "late")
-	// The same key in two tokens, of which only the first is in force: the wider one gives nothing.
+	// The same key redeems two tokens. Only the first counts, so the wider scope of the second grants nothing.
 	narrow := w.token("twice", record.TokenDeploy, func(t *record.Token) { t.Scope.Functions = []string{"a"} })
 	wide := w.token("twice", record.TokenOperator)
 	both := w.redeem("twice", "both")
@@ -349,7 +348,7 @@ func TestInvalidRedemptionGrantsNoPermissions(t *testing.T) {
 		t.Helper()
 		for _, p := range []record.Payload{&record.Pointer{Function: "b"}, &record.Revoke{Node: "x-1"}} {
 			if _, revoke := p.(*record.Revoke); revoke && who == "late" {
-				continue // a deploy key's would not even be kept
+				continue // such a record from a deploy key would not even be stored
 			}
 			raw := w.sign(who, nil, p)
 			s, f := w.fold(append(slices.Clone(raws), raw)...)
@@ -375,7 +374,7 @@ func TestInvalidRedemptionGrantsNoPermissions(t *testing.T) {
 	}
 }
 
-// TestRefusalMessageExplainsKeyScope keeps the words by which a person learns what to do.
+// TestRefusalMessageExplainsKeyScope pins the wording that tells a user what to do.
 func TestRefusalMessageExplainsKeyScope(t *testing.T) {
 	w := newWorld(t)
 	people := w.person("narrow", record.TokenDeploy, record.Scope{Functions: []string{"hello*", "api"}})

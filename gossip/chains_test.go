@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestSignerCacheRespectsExpiryAndRoot: a chain that was verified is remembered for as long as all its certificates hold, and under its own root.
+// A verified chain is cached only while all its certificates are valid, and only for its own root.
 func TestSignerCacheRespectsExpiryAndRoot(t *testing.T) {
 	w := newWorld(t)
 	s := &signerCache{}

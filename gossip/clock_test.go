@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestSkewedClockBlocksAllButRevocations: of two nodes with different clocks neither takes anything but revocations, and both say which clocks differ. Of
-// three it is known who is wrong.
+// If the clocks of two nodes differ, both accept only revocations and name the clocks. With three nodes, the wrong
+// clock can be identified.
 func TestSkewedClockBlocksAllButRevocations(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -41,8 +41,8 @@ func TestSkewedClockBlocksAllButRevocations(t *testing.T) {
 	}
 }
 
-// TestRecoversAfterFastClockIsCorrected: a cluster is made while the clock of its machine is a year ahead, or writes while it is hours ahead. Once it is right, all
-// is taken at once, also by a node that joins then.
+// A cluster is created with a clock that is a year ahead, or writes with one that is hours ahead. Once the clock is
+// corrected, writes are accepted immediately, also by a node that joins later.
 func TestRecoversAfterFastClockIsCorrected(t *testing.T) {
 	for name, write := range map[string]bool{"when it was made": false, "when somebody deployed": true} {
 		t.Run(name, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestRecoversAfterFastClockIsCorrected(t *testing.T) {
 					disk.submit(t, rev, ptr)
 				}
 			})
-			synctest.Test(t, func(t *testing.T) { // it begins at the same moment as the one before
+			synctest.Test(t, func(t *testing.T) { // this bubble starts at the same time as the previous one
 				w := *was
 				w.t, w.net = t, newNetwork()
 				time.Sleep(time.Second)
@@ -88,7 +88,7 @@ func TestRecoversAfterFastClockIsCorrected(t *testing.T) {
 	}
 }
 
-// TestReadingFastClockDoesNotAdvanceHLC: somebody asked for the time while the clock was ahead, and wrote nothing.
+// The clock was read while it was ahead, but no record was written.
 func TestReadingFastClockDoesNotAdvanceHLC(t *testing.T) {
 	now := time.Now()
 	c := &hybridClock{}
@@ -103,8 +103,8 @@ func TestReadingFastClockDoesNotAdvanceHLC(t *testing.T) {
 	}
 }
 
-// TestLaterDeployReplacesFutureDatedDeploy: a node deploys while its clock is hours ahead, before anybody could tell. Who deploys next, at another node,
-// replaces that, for good.
+// A node deploys with a clock that is hours ahead, before the skew can be detected. The next deploy, on another node,
+// replaces it permanently.
 func TestLaterDeployReplacesFutureDatedDeploy(t *testing.T) {
 	w := newWorld(t)
 	now := time.Now()
@@ -147,7 +147,7 @@ func TestLaterDeployReplacesFutureDatedDeploy(t *testing.T) {
 	}
 }
 
-// TestSubmitAfterStartWaitsForPeerClock: after a start a submission waits until the node has read a peer's clock, or for a moment in vain.
+// After a start, Submit waits until the node has sampled a peer's clock, or until a short timeout.
 func TestSubmitAfterStartWaitsForPeerClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

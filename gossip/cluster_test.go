@@ -31,8 +31,7 @@ func (w *world) fleet(n int) []*testNode {
 	return nodes
 }
 
-// stopAll ends a bubble's nodes, and gives memberlist the time that a probe under way takes to see
-// that its list was shut down.
+// stopAll stops the nodes of a synctest bubble, and waits until memberlist's running probes have noticed the shutdown.
 func stopAll(t *testing.T, nodes ...*testNode) {
 	t.Helper()
 	for _, n := range nodes {
@@ -41,7 +40,7 @@ func stopAll(t *testing.T, nodes ...*testNode) {
 	sleepContext(t.Context(), 30*time.Second)
 }
 
-// stateOf returns what a node believes of another; "" when it shows nothing.
+// stateOf returns one node's view of another node's state, or "" if it is not listed.
 func stateOf(n *testNode, id perigee.NodeID) perigee.NodeState {
 	if p := n.View().Observed.Nodes[id]; p != nil {
 		return p.State
@@ -49,7 +48,7 @@ func stateOf(n *testNode, id perigee.NodeID) perigee.NodeState {
 	return ""
 }
 
-// allAlive reports whether each node sees each as alive.
+// allAlive reports whether all nodes see each other as alive.
 func allAlive(nodes ...*testNode) bool {
 	for _, n := range nodes {
 		for _, m := range nodes {
@@ -119,7 +118,6 @@ func TestClusterConvergesOnMembersAndRecords(t *testing.T) {
 	}
 }
 
-// TestNodeStatusReachesPeers changes what a node says and looks at it from another.
 func TestNodeStatusReachesPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -130,7 +128,7 @@ func TestNodeStatusReachesPeers(t *testing.T) {
 		nodes[0].SetRow(func(r *perigee.Row) {
 			r.Revisions, r.Node, r.Seq = kept, "mallory", 99
 		})
-		kept[rev] = perigee.Absent // the caller's own map
+		kept[rev] = perigee.Absent // modifying the caller's map must have no effect
 		took := within(t, 300*time.Millisecond, "a change that routing depends on", func() bool {
 			p := nodes[2].View().Observed.Nodes["fra-1"]
 			return p.Revisions[rev] == perigee.Warm
@@ -147,7 +145,6 @@ func TestNodeStatusReachesPeers(t *testing.T) {
 	})
 }
 
-// TestWatchCoalescesViewUpdates counts Views and signals.
 func TestWatchCoalescesViewUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -184,7 +181,6 @@ func TestWatchCoalescesViewUpdates(t *testing.T) {
 	})
 }
 
-// TestKilledNodeIsDetectedAndRejoinsAtNewAddress kills a node without a word, and starts it again at another address.
 func TestKilledNodeIsDetectedAndRejoinsAtNewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -197,7 +193,7 @@ func TestKilledNodeIsDetectedAndRejoinsAtNewAddress(t *testing.T) {
 		})
 		t.Logf("a death is noticed by all after %s", took)
 
-		// Records written meanwhile.
+		// Write records while the node is down.
 		rev, ptr := w.deploy("operator", manifest("hello"))
 		if ack := rest[1].submit(t, rev, ptr); len(ack.Stored) < 2 || slices.Contains(ack.Stored, victim.self) {
 			t.Errorf("stored on %v", ack.Stored)
@@ -214,7 +210,7 @@ func TestKilledNodeIsDetectedAndRejoinsAtNewAddress(t *testing.T) {
 	})
 }
 
-// TestDeadNodeIsEventuallyForgotten looks at a dead node for longer than it is shown.
+// The test waits for longer than dead nodes stay listed.
 func TestDeadNodeIsEventuallyForgotten(t *testing.T) {
 	alone(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -242,7 +238,6 @@ func TestDeadNodeIsEventuallyForgotten(t *testing.T) {
 	})
 }
 
-// TestNodeLeavesGracefullyAndRejoins says goodbye, and comes back.
 func TestNodeLeavesGracefullyAndRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -273,7 +268,6 @@ func TestNodeLeavesGracefullyAndRejoins(t *testing.T) {
 	})
 }
 
-// TestPartitionedSidesConvergeAfterHealing cuts a cluster in two; both sides go on, and agree when it heals.
 func TestPartitionedSidesConvergeAfterHealing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -296,7 +290,7 @@ func TestPartitionedSidesConvergeAfterHealing(t *testing.T) {
 		within(t, 30*time.Second, "the sides lose each other", func() bool {
 			return stateOf(sides[0][0], sides[1][0].self) == perigee.NodeDead && stateOf(sides[1][0], sides[0][0].self) == perigee.NodeDead
 		})
-		// The same function on both sides, and one of its own on each.
+		// Both sides deploy the same function, and each deploys one of its own.
 		for i, side := range sides {
 			rev, ptr := w.deploy("operator", manifest("both"), side[0].Heads("both")...)
 			own, ownPtr := w.deploy("operator", manifest(fmt.Sprintf("side%d", i), "www.example.com"))
@@ -305,7 +299,7 @@ func TestPartitionedSidesConvergeAfterHealing(t *testing.T) {
 			}
 			within(t, 3*time.Second, "the side agrees", func() bool { return hasFunction(fmt.Sprintf("side%d", i), side...) && equal(side...) })
 		}
-		sleepContext(t.Context(), 3*time.Minute) // longer than membership remembers the dead
+		sleepContext(t.Context(), 3*time.Minute) // longer than memberlist remembers dead nodes
 		w.net.partition(nil)
 		took := within(t, 2*time.Minute, "all agree after the heal", func() bool { return allAlive(nodes...) && equal(nodes...) })
 		t.Logf("healed after %s", took)
@@ -331,8 +325,7 @@ func TestPartitionedSidesConvergeAfterHealing(t *testing.T) {
 	})
 }
 
-// TestFlappingNetworkLosesNoAcknowledgedRecord cuts and heals at random, with packet loss, while people deploy. Nothing that was
-// acknowledged may be missing anywhere in the end.
+// Random partitions and packet loss occur during deploys. In the end, every node must have every acknowledged record.
 func TestFlappingNetworkLosesNoAcknowledgedRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -347,7 +340,7 @@ func TestFlappingNetworkLosesNoAcknowledgedRecord(t *testing.T) {
 			oneWay := round%3 == 0
 			w.net.partition(func(a, b perigee.NodeID) bool { return b == cut || !oneWay && a == cut })
 			rev, ptr := w.deploy("operator", manifest(fmt.Sprintf("f%d", round)))
-			nodes[(round+round%2)%len(nodes)].submit(t, rev, ptr) // now and then on the one that is cut off
+			nodes[(round+round%2)%len(nodes)].submit(t, rev, ptr) // sometimes on the isolated node
 			acked = append(acked, rev, ptr)
 			sleepContext(t.Context(), time.Duration(1+round%4)*time.Second)
 			w.net.partition(nil)
@@ -367,7 +360,7 @@ func TestFlappingNetworkLosesNoAcknowledgedRecord(t *testing.T) {
 	})
 }
 
-// TestFreshNodeSyncsAndRejoinsWithoutSeeds joins an empty node to a cluster that has much, and one whose seeds are all dead.
+// An empty node joins a cluster with many records. Another node joins although all its seeds are dead.
 func TestFreshNodeSyncsAndRejoinsWithoutSeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -393,7 +386,7 @@ func TestFreshNodeSyncsAndRejoinsWithoutSeeds(t *testing.T) {
 		within(t, 20*time.Second, "all see all", func() bool { return allAlive(nodes...) })
 		sleepContext(t.Context(), 2*minPeersSaveInterval)
 
-		// All stop; the last to join starts without seeds and finds the others by the file of peers.
+		// All nodes stop. The one that joined last restarts without seeds and finds the others through its peers file.
 		stopAll(t, nodes...)
 		for i, n := range nodes {
 			n.conf.Seeds = nil
@@ -406,7 +399,7 @@ func TestFreshNodeSyncsAndRejoinsWithoutSeeds(t *testing.T) {
 	})
 }
 
-// TestSubmitSucceedsWithoutUsablePeers submits to a node whose peers are all gone, and to a node whose peers can't store.
+// TestSubmitSucceedsWithoutUsablePeers covers peers that are all down, and peers that cannot store the record.
 func TestSubmitSucceedsWithoutUsablePeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -418,7 +411,7 @@ func TestSubmitSucceedsWithoutUsablePeers(t *testing.T) {
 		if ack := nodes[0].submit(t, rev, ptr); len(ack.Stored) != 1 {
 			t.Errorf("stored on %v, though the other can't store", ack.Stored)
 		}
-		nodes[1].port.serve(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) { // holds nothing, and says so
+		nodes[1].port.serve(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) { // reports that it stored nothing
 			b, _ := encodeMessage(&pushResponse{})
 			_, _ = rw.Write(b)
 		}))
@@ -444,7 +437,6 @@ func TestSubmitSucceedsWithoutUsablePeers(t *testing.T) {
 	})
 }
 
-// TestRevokedNodeIsDroppedAndRefused revokes a member: it is dropped everywhere, and what it sends is refused.
 func TestRevokedNodeIsDroppedAndRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -472,8 +464,8 @@ func TestRevokedNodeIsDroppedAndRefused(t *testing.T) {
 	})
 }
 
-// TestRecordsReplicateWithoutSWIMMembership runs nodes whose membership keys differ: they can't prove that they live by
-// packets, but state still flows, and they are suspected, not dead.
+// The nodes have different membership keys, so their probes fail. Records still replicate, and the nodes count as
+// suspect, not dead.
 func TestRecordsReplicateWithoutSWIMMembership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -492,7 +484,6 @@ func TestRecordsReplicateWithoutSWIMMembership(t *testing.T) {
 	})
 }
 
-// TestManyNodesJoinThroughOneSeed has many nodes join at once through one seed.
 func TestManyNodesJoinThroughOneSeed(t *testing.T) {
 	size := 25
 	if figures {

@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// restore begins the next epoch of a world, with other CAs, as a restore from a backup does. What is signed from
-// now on is of it.
+// restore starts the next epoch with new CAs, as restoring a backup does. Records signed afterwards belong to that
+// epoch.
 func (w *world) restore() {
 	w.t.Helper()
 	var err error
@@ -27,13 +27,13 @@ func (w *world) restore() {
 	})
 }
 
-// node returns the records that make a key a node.
+// joined returns the records that admit a key as a node.
 func (w *world) joined(token, key string, id perigee.NodeID) [][]byte {
 	return [][]byte{w.token(token, record.TokenNode), w.redeem(token, key, func(r *record.Redeem) { r.Node = id })}
 }
 
-// TestRestoreKeepsUserRecordsButNotNodesOrTokens: what a cluster had before it was restored counts after it, as far as the backup goes: what people
-// signed does, and no node, no token that nobody had used, and nothing that was sealed.
+// Records that users signed before the backup stay in effect. Nodes, unused tokens and sealed data of the old epoch do
+// not.
 func TestRestoreKeepsUserRecordsButNotNodesOrTokens(t *testing.T) {
 	w := newWorld(t)
 	var past [][]byte
@@ -73,7 +73,8 @@ func TestRestoreKeepsUserRecordsButNotNodesOrTokens(t *testing.T) {
 		t.Errorf("members before anybody joined: %v", newMemberRoster(f.auth).nodes)
 	}
 
-	// fra-1 is a node of the new epoch, and redeems a token of the old one, and a new one for a name of the old.
+	// fra-1 belongs to the new epoch. It redeems a token of the old epoch, and a new token for a node name of the old
+	// epoch.
 	stolen := w.redeem("unused", "thief")
 	again := w.joined("token of new fra-2", "fra-2 of new", "fra-2")
 	third := w.joined("token of new fra-3", "fra-3 of new", "fra-3")
@@ -101,7 +102,7 @@ func TestRestoreKeepsUserRecordsButNotNodesOrTokens(t *testing.T) {
 	}
 }
 
-// TestRestoredNodeStartsWithBackupFunctions: a node that starts with what Continue wrote has the functions of the backup, and its signed snapshot.
+// A node that starts from the files written by Continue has the backup's functions and its signed snapshot.
 func TestRestoredNodeStartsWithBackupFunctions(t *testing.T) {
 	w := newWorld(t)
 	records := append([][]byte{w.genesis}, w.person("deployer", record.TokenDeploy, record.Scope{})...)

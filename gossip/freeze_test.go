@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestFreezeStopsWritesAndKeepsAcknowledgedRecords has another process take over the directory: the one before stores nothing any more and says so, and
-// everything that it acknowledged is there for the next.
+// Another process takes over the directory. The old one refuses further writes, and the new one finds everything that
+// the old one acknowledged.
 func TestFreezeStopsWritesAndKeepsAcknowledgedRecords(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -50,8 +50,8 @@ func stateLog(t *testing.T, n *testNode) []byte {
 	return b
 }
 
-// TestNewProcessWithholdsStatusUntilReady has a process take over that has loaded nothing yet: the others go on with what the one before said, which
-// still serves, until the new one speaks.
+// The new process has loaded nothing yet. Peers keep using the status of the old process, which still serves, until the
+// new one publishes its own.
 func TestNewProcessWithholdsStatusUntilReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -80,7 +80,6 @@ func TestNewProcessWithholdsStatusUntilReady(t *testing.T) {
 	})
 }
 
-// TestShutdownLeavesNoRecordsToVerify ends nodes, and has them leave nothing that the next start must verify.
 func TestShutdownLeavesNoRecordsToVerify(t *testing.T) {
 	w := newWorld(t)
 	for name, end := range map[string]func(n *testNode){

@@ -20,8 +20,8 @@ func (w *world) preview(t *testing.T, n *testNode, name string) {
 	n.submit(t, w.sign("operator", n.Heads(name), &record.Pointer{Function: name, Past: n.Past(name)}))
 }
 
-// TestOrphanedRecordsAreCollected: of a function that was removed the removal is left, and of a host that nobody serves no certificate that has
-// expired long ago. What may still mean something stays.
+// Only the removal record remains of a removed function, and long-expired certificates of unused hosts are deleted.
+// Records that may still have an effect stay.
 func TestOrphanedRecordsAreCollected(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -36,7 +36,7 @@ func TestOrphanedRecordsAreCollected(t *testing.T) {
 	before := n.Usage().Records
 	w.preview(t, n, "pr-1")
 	n.submit(t, w.issued("fra-1", "shop.example.com", issuer))
-	if got := n.Usage().Records; got != before { // the removal came, the certificate of pr-1 went
+	if got := n.Usage().Records; got != before { // the removal was added, and the certificate of pr-1 was collected
 		t.Errorf("%d records are left, of %d before", got, before)
 	}
 	d := n.View().Desired
@@ -49,7 +49,7 @@ func TestOrphanedRecordsAreCollected(t *testing.T) {
 	}
 }
 
-// TestRedeployAcrossPartitionKeepsSecrets: a function that one side of a partition removed and the other deployed anew has its secrets.
+// One side of a partition removes a function while the other side deploys it again.
 func TestRedeployAcrossPartitionKeepsSecrets(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
@@ -78,8 +78,8 @@ func TestRedeployAcrossPartitionKeepsSecrets(t *testing.T) {
 	}
 }
 
-// TestOrphanCollectionWaitsForOldNodes: while a node of an earlier release is there, all keep what it keeps, and send nothing again and
-// again. When it is upgraded, all let go of it.
+// While a node of an earlier release is present, all nodes keep the records that it keeps, so that they are not resent
+// forever. They are collected once it is upgraded.
 func TestOrphanCollectionWaitsForOldNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

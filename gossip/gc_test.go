@@ -17,8 +17,8 @@ import (
 // keepInTests is small, so that short histories are collected.
 const keepInTests = 2
 
-// crowd is some nodes on which people deploy, promote and remove, and which compare what they have now and
-// then. It also has all records that ever were.
+// crowd is a set of nodes that get deploys, promotions and removals, and that synchronize occasionally. It also keeps
+// every record ever written.
 type crowd struct {
 	*world
 	rng     *rand.Rand
@@ -38,7 +38,7 @@ func newCrowd(t *testing.T, seed uint64, nodes int) *crowd {
 	return c
 }
 
-// of returns a set of some entries, collected.
+// of returns a garbage-collected set of the given entries.
 func (c *crowd) of(entries []*recordEntry) *recordSet {
 	s := newRecordSet()
 	s.maxRevisions, s.maxCachePurges = keepInTests, keepInTests
@@ -55,7 +55,7 @@ func (c *crowd) entry(p record.Payload, parents ...perigee.Digest) *recordEntry 
 	return e
 }
 
-// act has somebody do something at a node.
+// act performs a random operation on a node.
 func (c *crowd) act() {
 	s := c.sets[c.rng.IntN(len(c.sets))]
 	name := fmt.Sprint("f", c.rng.IntN(2))
@@ -86,7 +86,7 @@ func (c *crowd) act() {
 	collected(s, c.auth)
 }
 
-// compare makes two nodes hold the same.
+// compare synchronizes two nodes.
 func (c *crowd) compare(a, b *recordSet) {
 	for _, to := range []*recordSet{a, b} {
 		from := a
@@ -101,7 +101,7 @@ func (c *crowd) compare(a, b *recordSet) {
 	collected(b, c.auth)
 }
 
-// everything folds all records that ever were, without collecting any.
+// everything folds all records ever written, without garbage collection.
 func (c *crowd) everything() *reducedState {
 	s := newRecordSet()
 	s.add(c.all...)
@@ -116,7 +116,7 @@ func (c *crowd) everything() *reducedState {
 	return f
 }
 
-// meant writes down what a fold says, but for the revisions that are only listed.
+// meant describes the result of a fold, omitting revisions that appear only in the history.
 func meant(f *reducedState) string {
 	var s strings.Builder
 	for _, line := range strings.Split(describe(f.desired), "\n")[1:] {
@@ -129,8 +129,8 @@ func meant(f *reducedState) string {
 	return s.String()
 }
 
-// TestNodesConvergeDespiteGarbageCollection has nodes that meet rarely, some of them after a long time: all must hold the same in the end,
-// and it must mean what all records mean that ever were.
+// Nodes synchronize rarely, some only after a long time. In the end, all must have the same records, with the same
+// effect as all records ever written.
 func TestNodesConvergeDespiteGarbageCollection(t *testing.T) {
 	alone(t)
 	gone, records, longest := 0, 0, 0
@@ -144,7 +144,7 @@ func TestNodesConvergeDespiteGarbageCollection(t *testing.T) {
 			if a, b := c.rng.IntN(4), c.rng.IntN(4); a != b && a*b != 0 && c.rng.IntN(3) == 0 {
 				c.compare(c.sets[a], c.sets[b])
 			}
-			if c.rng.IntN(60) == 0 { // who is away for long
+			if c.rng.IntN(60) == 0 { // this node stays disconnected for a long time
 				c.compare(c.sets[0], c.sets[1])
 			}
 		}
@@ -164,7 +164,7 @@ func TestNodesConvergeDespiteGarbageCollection(t *testing.T) {
 			}
 			f := reduceRecords(s, c.auth, nil, nil)
 			if s.collectOrphans {
-				f.desired.Purges = nil // those of a removed function are gone
+				f.desired.Purges = nil // purges of a removed function are collected
 			}
 			if got := meant(f); got != want {
 				t.Fatalf("seed %d: node %d shows\n%s\nwant\n%s", seed, i, got, want)
@@ -175,12 +175,11 @@ func TestNodesConvergeDespiteGarbageCollection(t *testing.T) {
 		longest = max(longest, len(c.sets[0].byID))
 	}
 	t.Logf("%d of %d records collected, at most %d stay", gone, records, longest)
-	if gone < records/5 { // most lines meet others here, which stays
+	if gone < records/5 { // most histories merge here, and merge points are kept
 		t.Errorf("only %d of %d records were collected", gone, records)
 	}
 }
 
-// TestEarlyAndLateCollectionGiveSameState holds the rule to its law: whoever collects early and whoever collects late have the same.
 func TestEarlyAndLateCollectionGiveSameState(t *testing.T) {
 	alone(t)
 	for seed := range uint64(10) {
@@ -195,7 +194,7 @@ func TestEarlyAndLateCollectionGiveSameState(t *testing.T) {
 		for range 10 {
 			before := c.all[:c.rng.IntN(len(c.all))]
 			late := c.of(slices.Concat(c.of(before).entries(), c.sets[0].entries(), c.sets[1].entries()))
-			back := c.of(slices.Concat(before, late.entries())) // and somebody brings all of it back
+			back := c.of(slices.Concat(before, late.entries())) // a peer then resends all collected records
 			if late.merkle.root != whole.merkle.root || back.merkle.root != whole.merkle.root {
 				t.Fatalf("seed %d, after %d of %d: of those who collected early %d are left, late %d, brought back %d", seed, len(before), len(c.all), len(late.byID), len(whole.byID), len(back.byID))
 			}
@@ -205,14 +204,14 @@ func TestEarlyAndLateCollectionGiveSameState(t *testing.T) {
 
 func (s *recordSet) entries() []*recordEntry { return slices.Collect(maps.Values(s.byID)) }
 
-// redeploy deploys a function in the place of what is there.
+// redeploy deploys a function, replacing its current revision.
 func (w *world) redeploy(n *testNode, m perigee.Manifest) [][]byte {
 	rev := w.sign("operator", nil, &record.Revision{Manifest: m, Bundle: perigee.Digest{1}, Size: 5})
 	return [][]byte{rev, w.sign("operator", n.Heads(m.Name), &record.Pointer{Function: m.Name, Revision: record.ID(rev), Past: n.Past(m.Name)})}
 }
 
-// TestReturningNodeCannotResurrectObsoleteRecords has a node come back that was away while a function was deployed many times, and removed:
-// what it brings changes nothing and is not written, but for what it alone had.
+// A node returns after a function was deployed many times and removed. Its old records have no effect and are not
+// written to disk, except for those that only it had.
 func TestReturningNodeCannotResurrectObsoleteRecords(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -255,8 +254,8 @@ func TestReturningNodeCannotResurrectObsoleteRecords(t *testing.T) {
 	}
 }
 
-// TestLogCompactionSurvivesPowerCuts cuts the power while the log is folded again and again: what was acknowledged is there,
-// what was removed is not, and the files do not grow with the history.
+// The power fails during repeated compactions. Acknowledged records must survive, removed ones must stay removed, and
+// the files must not grow with the history.
 func TestLogCompactionSurvivesPowerCuts(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
@@ -300,9 +299,9 @@ func TestLogCompactionSurvivesPowerCuts(t *testing.T) {
 	}
 }
 
-// TestRevocationsConverge: people deploy, remove and go back on three nodes, operators end some of their keys, and the nodes
-// compare now and then, so that revocations come before and after what they judge. In the end all nodes hold the same,
-// show the same, and what they hold can be loaded as it is.
+// Users deploy, remove and roll back on three nodes while operators revoke some of their keys. The nodes synchronize
+// occasionally, so revocations arrive both before and after the records they affect. In the end, all nodes must have
+// the same records and View, and the records must load as a backup.
 func TestRevocationsConverge(t *testing.T) {
 	alone(t)
 	for seed := range uint64(5) {
@@ -354,7 +353,7 @@ func TestRevocationsConverge(t *testing.T) {
 				t.Fatalf("seed %d: the nodes do not come to hold the same", seed)
 			}
 			for i, n := range nodes {
-				clear(n.core.obsoleteIDs) // as time does
+				clear(n.core.obsoleteIDs) // these entries expire over time
 				exchange(n, nodes[(i+1)%len(nodes)])
 			}
 		}

@@ -8,14 +8,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// home makes the record by which a node says that it has a function's state.
+// home creates the record in which a node claims to be the primary of a function's state.
 func (w *world) home(node perigee.NodeID, function string, number uint64) []byte {
 	w.t.Helper()
 	return w.sign(string(node), nil, &record.Home{Function: function, Number: number, Chain: w.chain(perigee.NodeClaims{ID: node, Region: "fra"})})
 }
 
-// TestHighestHomeRecordNamesPrimary: the highest number says who is home, and of equal ones the first name, whatever came first. What a node said
-// before is collected.
+// The highest number wins, and the first node name breaks ties, regardless of arrival order. A node's earlier claims
+// are garbage-collected.
 func TestHighestHomeRecordNamesPrimary(t *testing.T) {
 	w := newWorld(t)
 	old, tie, later, again := w.home("fra-1", "cart", 1), w.home("ams-1", "cart", 1), w.home("mad-1", "cart", 2), w.home("fra-1", "cart", 1)
@@ -40,7 +40,7 @@ func TestHighestHomeRecordNamesPrimary(t *testing.T) {
 		t.Errorf("home: %v", f.desired.Homes["cart"][0])
 	}
 	for _, bad := range []*record.Home{{Function: "A", Number: 1}, {Function: "a"}, {Function: "a", Number: 1, Standby: "../x"}, {Function: "a", Number: 1}} {
-		if bad.Number > 0 && bad.Standby == "" && bad.Function == "a" { // without a chain
+		if bad.Number > 0 && bad.Standby == "" && bad.Function == "a" { // invalid only because it has no certificate chain
 		} else {
 			bad.Chain = w.chain(perigee.NodeClaims{ID: "fra-1", Region: "fra"})
 		}

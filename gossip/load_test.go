@@ -17,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestStateSurvivesRepeatedRestarts opens the same directory again and again.
 func TestStateSurvivesRepeatedRestarts(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -29,7 +28,7 @@ func TestStateSurvivesRepeatedRestarts(t *testing.T) {
 			n = n.again(w)
 		}
 	}
-	n.take(raws) // what waited for an author when the node ended
+	n.take(raws) // resend the records that were waiting for their author at the restart
 	n = n.again(w)
 	if got := describe(n.View().Desired); got != describe(want.desired) {
 		t.Errorf("got\n%s\nwant\n%s", got, describe(want.desired))
@@ -39,7 +38,6 @@ func TestStateSurvivesRepeatedRestarts(t *testing.T) {
 	}
 }
 
-// TestNewRejectsDirectoryOfAnotherCluster starts nodes in the directory of another cluster.
 func TestNewRejectsDirectoryOfAnotherCluster(t *testing.T) {
 	w, other := newWorld(t), newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -61,7 +59,7 @@ func TestNewRejectsDirectoryOfAnotherCluster(t *testing.T) {
 	}
 }
 
-// TestSubmittedRecordsSurvivePowerCuts cuts the power before each step of a node's work with its disk.
+// The power fails before each of the node's disk operations in turn.
 func TestSubmittedRecordsSurvivePowerCuts(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
@@ -111,8 +109,9 @@ func TestSubmittedRecordsSurvivePowerCuts(t *testing.T) {
 	}
 }
 
-// TestNodeRecoversFromCorruptLogThroughPeer flips bits of a node's log, all over it, and starts it (TestLogBitFlipLosesAtMostOneRecord flips every bit). It must start, show nothing that
-// nobody signed, and be whole again when the records come from a peer.
+// TestNodeRecoversFromCorruptLogThroughPeer flips bits throughout a node's log and starts the node. It must start,
+// expose no unsigned data, and recover fully once a peer resends the records. TestLogBitFlipLosesAtMostOneRecord flips
+// every bit.
 func TestNodeRecoversFromCorruptLogThroughPeer(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
@@ -130,10 +129,10 @@ func TestNodeRecoversFromCorruptLogThroughPeer(t *testing.T) {
 	snap := disk.Get("/state/" + snapshotFileName)
 	for i := 0; i < len(log)+len(snap); i += 13 {
 		sim := simdisk.New()
-		if i < len(log) { // all is in the log
+		if i < len(log) { // all records are in the log
 			sim.Put("/state/"+logFileName, log)
 			sim.FlipBit("/state/"+logFileName, 8*i+i%8)
-		} else { // all is in the snapshot
+		} else { // all records are in the snapshot
 			sim.Put("/state/"+snapshotFileName, snap)
 			sim.FlipBit("/state/"+snapshotFileName, 8*(i-len(log))+i%8)
 		}
@@ -164,8 +163,8 @@ func TestNodeRecoversFromCorruptLogThroughPeer(t *testing.T) {
 	}
 }
 
-// TestRecordsWaitWhileAuthorRecordIsLost rots the record that made an author known, so that what it signed must wait: for as
-// long as it takes, over restarts, and without a peer that has more.
+// The record that introduced an author is corrupted. That author's records must stay deferred indefinitely, also across
+// restarts, even if no peer has them.
 func TestRecordsWaitWhileAuthorRecordIsLost(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -193,8 +192,8 @@ func TestRecordsWaitWhileAuthorRecordIsLost(t *testing.T) {
 	}
 }
 
-// TestDeferredRecordsSurviveFullDisk: the disk fills up when the author is known again. What waited is in the log, counts, and is
-// there after the log was folded.
+// The disk fills up just as the missing author becomes known. The deferred records are already in the log, take effect,
+// and survive compaction.
 func TestDeferredRecordsSurviveFullDisk(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -232,7 +231,7 @@ func TestDeferredRecordsSurviveFullDisk(t *testing.T) {
 	}
 }
 
-// TestTamperedLogRecordsHaveNoEffect starts nodes whose logs somebody changed with care: the checksums fit.
+// The log was modified deliberately, so its checksums are valid.
 func TestTamperedLogRecordsHaveNoEffect(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -244,7 +243,7 @@ func TestTamperedLogRecordsHaveNoEffect(t *testing.T) {
 	forged.HLC++
 	forgedRaw, err := record.Marshal(forged)
 	w.must(err)
-	later := append([]byte{0x89, 0x02}, bytes.Repeat([]byte{1}, 30)...) // a field of a later release
+	later := append([]byte{0x89, 0x02}, bytes.Repeat([]byte{1}, 30)...) // a record format of a later release
 	file := []byte(logMagic)
 	for _, raw := range [][]byte{w.genesis, evil, evilPtr, rev, forgedRaw, later, ptr} {
 		file = appendEntry(file, raw)
@@ -261,7 +260,7 @@ func TestTamperedLogRecordsHaveNoEffect(t *testing.T) {
 		if got, want := describe(g.View().Desired), describe(n.View().Desired); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		g.log.needsRewrite = true // folds
+		g.log.needsRewrite = true // forces a compaction
 		if _, err := g.Submit(t.Context(), w.sign("operator", nil, &record.Revoke{Node: "x-1"})); err != nil {
 			t.Fatal(err)
 		}
@@ -277,8 +276,8 @@ func TestTamperedLogRecordsHaveNoEffect(t *testing.T) {
 	}
 }
 
-// TestOnlyOwnSealedSnapshotSkipsVerification starts nodes with snapshots that others wrote: they are read, and every record in them verified.
-// What the node itself has sealed it believes, which is what makes a start fast.
+// Every record in a snapshot from another node is verified. A node trusts only snapshots that it sealed itself, which
+// makes startup fast.
 func TestOnlyOwnSealedSnapshotSkipsVerification(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -308,7 +307,6 @@ func TestOnlyOwnSealedSnapshotSkipsVerification(t *testing.T) {
 	}
 }
 
-// TestNodeStartsDespiteUnreadableFiles starts a node whose disk can't read a part of its files.
 func TestNodeStartsDespiteUnreadableFiles(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -366,7 +364,7 @@ func BenchmarkStart(b *testing.B) {
 	}
 }
 
-// BenchmarkLogins starts a node where many have logged in.
+// BenchmarkLogins starts a node whose cluster has had many logins.
 func BenchmarkLogins(b *testing.B) {
 	const logins, perChain = 10_000, 140
 	w := newWorld(b)
@@ -400,7 +398,6 @@ func BenchmarkLogins(b *testing.B) {
 	b.ReportMetric(float64(len(snap)), "bytes")
 }
 
-// TestScrubRepairsCorruptFiles rots the files of a node that runs: a scrub finds it and writes them anew.
 func TestScrubRepairsCorruptFiles(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")

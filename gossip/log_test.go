@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// sampleRecords returns things that look like records to the log: they begin as records do.
+// sampleRecords returns byte strings that begin like records, which is all that the log checks.
 func sampleRecords(n int) [][]byte {
 	var list [][]byte
 	for i := range n {
@@ -26,7 +26,7 @@ func sampleRecords(n int) [][]byte {
 	return list
 }
 
-// openTest opens a log that keeps what the list has when it is asked, and folds at once.
+// openTest opens a log that compacts immediately, keeping the records that are in the list at that time.
 func openTest(fsys vfs.FS, dir string, kept *[][]byte) (*recordLog, [][]byte, corruption, error) {
 	l, f, err := openLog(fsys, dir, []byte("key"), func() (verified, others [][]byte) {
 		if kept == nil {
@@ -37,7 +37,7 @@ func openTest(fsys vfs.FS, dir string, kept *[][]byte) (*recordLog, [][]byte, co
 	var got [][]byte
 	for _, rec := range append(f.verifiedRecords, f.unverifiedRecords...) {
 		if !slices.ContainsFunc(got, func(r []byte) bool { return bytes.Equal(r, rec) }) {
-			got = append(got, rec) // a crash between the two files of a fold leaves some in both
+			got = append(got, rec) // a crash between writing the two files of a compaction leaves some records in both
 		}
 	}
 	if l != nil {
@@ -99,8 +99,8 @@ func TestLogFileIsPrivateAndRecreatedIfRemoved(t *testing.T) {
 	}
 }
 
-// TestLogAppendsSurvivePowerCuts cuts the power before each step of writing a log, several times, with different
-// luck about what was not synced. What append had returned must be there afterwards.
+// The power fails before each disk operation, several times, with different unsynced data surviving. Every acknowledged
+// append must survive.
 func TestLogAppendsSurvivePowerCuts(t *testing.T) {
 	alone(t)
 	all := sampleRecords(12)
@@ -123,7 +123,7 @@ func TestLogAppendsSurvivePowerCuts(t *testing.T) {
 	t.Logf("%d power cuts", cuts)
 }
 
-// writeUntilCut appends batches and opens the log again now and then; it returns what was confirmed.
+// writeUntilCut appends batches and occasionally reopens the log. It returns the acknowledged records.
 func writeUntilCut(sim *simdisk.Disk, all [][]byte) (acked [][]byte) {
 	for i := 0; i < len(all); {
 		l, got, _, err := openTest(sim, "/s", &acked)
@@ -171,8 +171,8 @@ func checkAfterCut(t *testing.T, after *simdisk.Disk, all, acked [][]byte, what 
 	}
 }
 
-// TestLogBitFlipLosesAtMostOneRecord flips each bit of a small log. It must never yield a record that was not written, nor
-// lose more than the record that was hit, and the log must be whole again after the next append.
+// TestLogBitFlipLosesAtMostOneRecord flips each bit of a small log. The log must never return a record that was not
+// written, and the next append must repair it.
 func TestLogBitFlipLosesAtMostOneRecord(t *testing.T) {
 	all := sampleRecords(5)
 	file := []byte(logMagic)
@@ -249,8 +249,7 @@ func TestScanLogSkipsDamagedRanges(t *testing.T) {
 	}
 }
 
-// TestFailedLogAppendLeavesNoTrace lets each kind of step fail in turn. The failed append must leave no trace, and
-// the log must work again when the trouble is over.
+// Each kind of disk operation fails in turn. The log must work again once the disk has recovered.
 func TestFailedLogAppendLeavesNoTrace(t *testing.T) {
 	for _, op := range []string{"append", "write", "sync", "close", "write truncate", "sync truncate", "write sync truncate"} {
 		t.Run(op, func(t *testing.T) {
@@ -276,7 +275,7 @@ func TestFailedLogAppendLeavesNoTrace(t *testing.T) {
 					t.Fatalf("append while the disk is in trouble: %v", err)
 				}
 				if op == "append" {
-					break // the next one writes the whole file, which this trouble does not hit
+					break // the next append rewrites the whole file, which this fault does not affect
 				}
 			}
 			sim.Fail = nil

@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestArchivedLoginsBehaveLikeUnarchived starts a node with packed logins and one without from the same state. They hold and mean the same,
-// whatever comes later, or late.
+// Two nodes start from the same state, one with archived logins and one without. They must stay equal, whichever
+// records arrive later or out of order.
 func TestArchivedLoginsBehaveLikeUnarchived(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -25,7 +25,7 @@ func TestArchivedLoginsBehaveLikeUnarchived(t *testing.T) {
 		login := func(token, who string, change ...func(*record.Token)) [][]byte {
 			return [][]byte{w.token(token, record.TokenDeploy, change...), w.redeem(token, who, byFra)}
 		}
-		late := [][]byte{ // which only another node knows for long
+		late := [][]byte{ // records that only another node has for a long time
 			w.sign("operator", nil, &record.Revoke{Key: keyID("t5")}), w.token("t7", record.TokenDeploy),
 		}
 		var raws [][]byte
@@ -37,9 +37,9 @@ func TestArchivedLoginsBehaveLikeUnarchived(t *testing.T) {
 			})...)
 		}
 		raws = slices.Concat(raws,
-			login("again", "p1"),                                     // a key with two rights
+			login("again", "p1"),                                     // a key that logs in twice
 			[][]byte{w.redeem("t2", "thief", byFra)},                 // a token that is used twice
-			w.person("second", record.TokenOperator, record.Scope{}), // others than deployers
+			w.person("second", record.TokenOperator, record.Scope{}), // roles other than deployer
 			[][]byte{
 				w.token("for node", record.TokenNode), w.redeem("for node", "ams-1", func(r *record.Redeem) { r.Node = "ams-1" }),
 				w.sign("operator", nil, &record.Revoke{Key: keyID("p4")}),
@@ -108,7 +108,7 @@ func TestArchivedLoginsBehaveLikeUnarchived(t *testing.T) {
 			t.Error("nothing was older than the settled logins, and they were judged anew")
 		}
 
-		w.must(packed.log.compact(nil)) // from the packed records
+		w.must(packed.log.compact(nil)) // compacts from the archived records
 		n = packed
 		packed = open(snapshotFileName, logFileName, packFileName)
 		compare("after the next start")
@@ -129,7 +129,7 @@ func TestArchivedLoginsBehaveLikeUnarchived(t *testing.T) {
 	})
 }
 
-// holdings describes all that a node has and what it means.
+// holdings describes a node's records and the state derived from them.
 func holdings(n *testNode) string {
 	records := n.Records()
 	slices.SortFunc(records, bytes.Compare)
@@ -148,7 +148,6 @@ func holdings(n *testNode) string {
 	return fmt.Sprint(record.ID(b), err, describe(n.View().Desired), string(b))
 }
 
-// TestDeltaEncoderCompressesSimilarRecords stores records that are alike, and others.
 func TestDeltaEncoderCompressesSimilarRecords(t *testing.T) {
 	var p deltaEncoder
 	var places []uint32

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// figures says that the whole runs are wanted, whose results make bench-cluster prints.
+// figures enables the full-size runs whose results `make bench-cluster` prints.
 var figures = os.Getenv("PERIGEE_FIGURES") != ""
 
 // figure prints a line for make bench-cluster.
@@ -21,8 +21,7 @@ func figure(name string, value any) {
 	}
 }
 
-// TestSlowNodeAndPacketLossCauseNoFalseDeaths has one node that gets 5 % of a processor, and loses 10 % of the packets of all
-// others: nobody may be taken for dead.
+// One node gets only 5% of a CPU, and all others lose 10% of their packets. No node may be declared dead.
 func TestSlowNodeAndPacketLossCauseNoFalseDeaths(t *testing.T) {
 	size, span := 8, 3*time.Minute
 	if figures {
@@ -65,7 +64,7 @@ func TestSlowNodeAndPacketLossCauseNoFalseDeaths(t *testing.T) {
 	})
 }
 
-// TestKilledNodesAreDetectedQuickly kills nodes without a word, one after another.
+// The nodes are killed one after another, without leaving gracefully.
 func TestKilledNodesAreDetectedQuickly(t *testing.T) {
 	size, kills := 12, 3
 	if figures {
@@ -92,7 +91,7 @@ func TestKilledNodesAreDetectedQuickly(t *testing.T) {
 			sleepContext(t.Context(), 10*time.Second)
 		}
 		slices.Sort(took)
-		if median := took[len(took)/2]; median > 8*time.Second { // one may be late: nodes are probed in an order of chance
+		if median := took[len(took)/2]; median > 8*time.Second { // use the median, because nodes are probed in random order and one detection may be late
 			t.Errorf("deaths were noticed after %s", took)
 		}
 		figure("detect_ms", took[len(took)-1].Milliseconds())

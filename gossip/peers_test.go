@@ -85,7 +85,7 @@ func (l *logged) count(text string) int {
 	return strings.Count(l.b.String(), text)
 }
 
-// TestMembersRemembersDeadAndRemovedNodes has a node die, the others start again, an operator remove it, and looks at what the others say of it.
+// A node dies, the others restart, and an operator removes it. The test checks what Members reports at each step.
 func TestMembersRemembersDeadAndRemovedNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -134,7 +134,7 @@ func TestMembersRemembersDeadAndRemovedNodes(t *testing.T) {
 			t.Error(err)
 		}
 		victim.stop(t)
-		sleepContext(t.Context(), deadNodeRetention+time.Minute) // longer than the View shows it
+		sleepContext(t.Context(), deadNodeRetention+time.Minute) // longer than the View lists a dead node
 		if m := find(first, "syd-1"); m.State != perigee.NodeLeft {
 			t.Errorf("a node that left is %q", m.State)
 		}
@@ -158,7 +158,7 @@ func TestClonedNodeIsDetected(t *testing.T) {
 		within(t, 20*time.Second, "all see all", func() bool { return allAlive(nodes...) })
 		twin := func() string { return nodes[2].View().Observed.Nodes["wdc-1"].Twin }
 
-		nodes[1].stop(t) // a quick start is no twin
+		nodes[1].stop(t) // a quick restart must not look like a clone
 		nodes[1] = nodes[1].again(w)
 		nodes[1].start()
 		within(t, 20*time.Second, "it is back", func() bool { return allAlive(nodes...) })

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestPlacementKeyCanOnlyChangePlacement has one case for each kind of record that a key for placements may try to write, and for
-// each way in which a pointer could do more than place.
+// TestPlacementKeyCanOnlyChangePlacement has one case for each kind of record that a placement-only key might write,
+// and for each way in which a pointer could change more than the placement.
 func TestPlacementKeyCanOnlyChangePlacement(t *testing.T) {
 	w := newWorld(t)
 	base := slices.Concat(
@@ -46,8 +46,8 @@ func TestPlacementKeyCanOnlyChangePlacement(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		make func(author string) []byte
-		want Rule // for the placer; "" = it has its effect
-		both Rule // for a key that got a full right to the function, too
+		want Rule // for the placement-only key; "" = the record takes effect
+		both Rule // for a key that also has full permission for the function
 	}{
 		{"token", with(&record.Token{Kind: record.TokenDeploy, Public: pub("t9"), Signer: "fra-1", Expires: 1 << 33}), "not admitted: right", "not admitted: right"},
 		{"revoke", with(&record.Revoke{Node: "syd-9"}), "not admitted: right", "not admitted: right"},
@@ -84,8 +84,8 @@ func TestPlacementKeyCanOnlyChangePlacement(t *testing.T) {
 		}
 	}
 
-	// A change of the placement of old code, stamped now, does not bring that code back; neither does one
-	// of that change. Of full rights the latest counts.
+	// A new placement change for an old revision must not make that revision live again, and neither must a further
+	// change on top of it. The latest write with full permission wins.
 	t.Run("a change of what was replaced", func(t *testing.T) {
 		stale, staleID := point("placer", []perigee.Digest{firstID}, record.Pointer{Function: "f", Revision: one, Placement: eu})
 		again, _ := point("placer", []perigee.Digest{staleID}, record.Pointer{Function: "f", Revision: one, Placement: &perigee.Policy{Pin: []string{"fra"}}})
@@ -107,7 +107,7 @@ func TestPlacementKeyCanOnlyChangePlacement(t *testing.T) {
 	})
 	t.Run("names of what is on its way", func(t *testing.T) {
 		raw, _ := point("placer", []perigee.Digest{firstID}, record.Pointer{Function: "f", Revision: one, Placement: eu, Past: now})
-		early := append(slices.Clone(base[:len(base)-4]), raw) // before the second revision and its pointer came
+		early := append(slices.Clone(base[:len(base)-4]), raw) // before the second revision and its pointer arrived
 		s, f := w.fold(early...)
 		if got := ruleOf(s, f, raw, w); got != RuleScope {
 			t.Errorf("got %q, want %q", got, RuleScope)

@@ -8,13 +8,14 @@ import (
 	"testing"
 )
 
-// coreFiles are what Core.Step runs. parallel.go is left out: it computes one result on several processors.
+// coreFiles are the files that Core.Step runs. parallel.go is excluded, because it spreads one computation over several
+// CPUs.
 var coreFiles = []string{
 	"authority.go", "check.go", "clock.go", "core.go", "merge.go", "parse.go", "pending.go", "pointer.go", "previews.go", "push.go", "records.go",
 	"reduce.go", "replicate.go", "nodestatus.go", "sync.go", "merkle.go", "wire.go",
 }
 
-// TestCoreUsesNoIOOrConcurrency holds the files of the core against what a pure step function must not do.
+// The core is a pure step function, so its files must not import I/O packages or use goroutines and channels.
 func TestCoreUsesNoIOOrConcurrency(t *testing.T) {
 	imports := map[string]bool{"context": true, "io": true, "log/slog": true, "net": true, "net/http": true, "os": true, "sync": true, "sync/atomic": true}
 	calls := map[string]bool{

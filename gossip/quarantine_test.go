@@ -11,15 +11,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// breaks is a reader that a function named poison breaks.
+// breaks is a manifest checker that panics on a function named poison.
 func breaks(_ *perigee.Desired, functions []string) {
 	if slices.Contains(functions, "poison") {
 		panic("poison")
 	}
 }
 
-// TestPoisonRecordIsQuarantinedAndNotReplicated submits a record that breaks every reader to one of four nodes: it is the only one that
-// meets it, goes on, says what it is, and starts again.
+// A record that crashes every reader is submitted to one of four nodes. Only that node sees it. The node keeps running,
+// reports the record and can restart.
 func TestPoisonRecordIsQuarantinedAndNotReplicated(t *testing.T) {
 	w := newWorld(t)
 	nodes := []*testNode{w.node("fra-1", "fra", func(c *Config) { c.Read = breaks })}
@@ -50,7 +50,7 @@ func TestPoisonRecordIsQuarantinedAndNotReplicated(t *testing.T) {
 			if time.Now().After(deadline) {
 				t.Fatalf("%s does not know the good function", n.self)
 			}
-			time.Sleep(10 * time.Millisecond) // between two looks
+			time.Sleep(10 * time.Millisecond) // poll interval
 		}
 		if len(n.Asides()) > 0 {
 			poisoned++
@@ -69,8 +69,7 @@ func TestPoisonRecordIsQuarantinedAndNotReplicated(t *testing.T) {
 
 func hexOf(raw []byte) string { return strings.TrimPrefix(record.ID(raw).String(), "b3:") }
 
-// TestPoisonRecordInLogIsQuarantinedAtStart starts a node whose log has a record that breaks this release, among others in a sealed
-// snapshot, and then a release that can read it.
+// A sealed snapshot contains one record that crashes this release. A later release that can read the record applies it.
 func TestPoisonRecordInLogIsQuarantinedAtStart(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -90,7 +89,7 @@ func TestPoisonRecordInLogIsQuarantinedAtStart(t *testing.T) {
 			t.Errorf("set aside: %v", got)
 		}
 		rev, ptr := w.deploy("operator", manifest("c"))
-		n.log.needsRewrite = true // the next append writes all that is kept
+		n.log.needsRewrite = true // the next append rewrites all stored records
 		n.take([][]byte{rev, ptr})
 	}
 	n.conf.Read = nil
@@ -99,11 +98,11 @@ func TestPoisonRecordInLogIsQuarantinedAtStart(t *testing.T) {
 	}
 }
 
-// TestRecordThatKillsProcessIsQuarantined has a record end the process that reads it, which no reader can catch: the second start
-// dies of it too, the third does not read it, and has everything else.
+// The record kills the process in a way that cannot be recovered. The second start dies too. The third skips the record
+// and has everything else.
 func TestRecordThatKillsProcessIsQuarantined(t *testing.T) {
 	w := newWorld(t)
-	var died *simdisk.Disk // as the process that died left it
+	var died *simdisk.Disk // the disk at the moment the process died
 	var conf Config
 	n := w.node("fra-1", "fra", func(c *Config) {
 		c.Boot = "1"

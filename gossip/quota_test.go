@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// TestFullStateAcceptsOnlyReplacementsAndRemovals: a full state refuses what is new and says what takes the room. It takes what stands in the place of
-// something, nodes that join, revocations and removals.
+// A full state refuses new records and reports what uses the space. It still accepts replacements, joining nodes,
+// revocations and removals.
 func TestFullStateAcceptsOnlyReplacementsAndRemovals(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) { c.MaxState = 48 * perigee.KiB })

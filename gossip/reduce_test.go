@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// busy returns the records of a cluster in which much happened: conflicts, removals, contested
-// routes, revocations, a broken manifest, and records without rights.
+// busy returns the records of an eventful cluster: conflicts, removals, contested routes, revocations, an invalid
+// manifest and unauthorized records.
 func busy(w *world) [][]byte {
 	raws := slices.Concat(
 		w.person("op2", record.TokenOperator, record.Scope{}),
@@ -22,7 +22,7 @@ func busy(w *world) [][]byte {
 	add := func(more ...[]byte) { raws = append(raws, more...) }
 	rev1, ptr1 := w.deploy("dep", manifest("hello", "www.example.com"))
 	rev2, ptr2 := w.deploy("dep", manifest("hello", "www.example.com"), record.ID(ptr1))
-	rev3, ptr3 := w.deploy("op2", manifest("hello"), record.ID(ptr1)) // at the same time as ptr2
+	rev3, ptr3 := w.deploy("op2", manifest("hello"), record.ID(ptr1)) // concurrent with ptr2
 	add(rev1, ptr1, rev2, ptr2, rev3, ptr3)
 	rev4, ptr4 := w.deploy("op2", manifest("rival", "www.example.com"))
 	rev6, ptr9 := w.deploy("op2", manifest("rival2", "www.example.com"))
@@ -48,7 +48,7 @@ func busy(w *world) [][]byte {
 	return raws
 }
 
-// TestResultIsIndependentOfRecordOrder folds the same records in many orders: the meaning must be the same, to the byte.
+// The results must be identical byte for byte.
 func TestResultIsIndependentOfRecordOrder(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
@@ -75,7 +75,6 @@ func TestResultIsIndependentOfRecordOrder(t *testing.T) {
 	}
 }
 
-// TestDependentRecordsConvergeInEveryOrder tries every order of a few records that depend on each other.
 func TestDependentRecordsConvergeInEveryOrder(t *testing.T) {
 	w := newWorld(t)
 	raws := w.person("dep", record.TokenDeploy, record.Scope{})
@@ -99,8 +98,7 @@ func TestDependentRecordsConvergeInEveryOrder(t *testing.T) {
 	}
 }
 
-// TestIncrementalFoldMatchesFullFold folds after each record, taking over what did not change, and compares with
-// folding everything anew.
+// After each record, the incremental result is compared with a fold of all records from scratch.
 func TestIncrementalFoldMatchesFullFold(t *testing.T) {
 	w := newWorld(t)
 	raws := busy(w)
@@ -140,7 +138,7 @@ func permute(list [][]byte, f func([][]byte)) {
 	rec(0)
 }
 
-// describe writes down all that a Desired says.
+// describe renders all contents of a Desired as text.
 func describe(d *perigee.Desired) string {
 	var s strings.Builder
 	fmt.Fprintf(&s, "%s %s %s\n", d.Cluster, d.Domain, d.Digest)
@@ -254,8 +252,7 @@ func TestPointerGraphDeterminesLiveRevision(t *testing.T) {
 	}
 }
 
-// TestInvalidPointerReplacesNothing checks that a pointer that may not speak replaces nothing, and that
-// what is above it still replaces what is below.
+// An unauthorized or invalid pointer replaces nothing, but its descendants still replace its ancestors.
 func TestInvalidPointerReplacesNothing(t *testing.T) {
 	w := newWorld(t)
 	people := w.person("dep", record.TokenDeploy, record.Scope{Hosts: []string{"ok.com"}})
@@ -290,9 +287,9 @@ func TestInvalidPointerReplacesNothing(t *testing.T) {
 func TestContestedHostGoesToEarliestClaim(t *testing.T) {
 	const host = "www.example.com"
 	type step struct {
-		name  string // the function's name; deploys it with the host
-		drops bool   // deploys it without
-		gone  bool   // removes it
+		name  string // the function, which the step deploys with the host
+		drops bool   // deploy it without the host
+		gone  bool   // remove it
 	}
 	tests := []struct {
 		name  string
@@ -379,7 +376,7 @@ func TestRevisionHistoryIsBoundedAndIncludesLive(t *testing.T) {
 	}
 }
 
-// TestRecentAndConflictingRevisionsAreKept checks which revisions besides the live one holders keep.
+// TestRecentAndConflictingRevisionsAreKept checks which revisions replicas keep besides the live one.
 func TestRecentAndConflictingRevisionsAreKept(t *testing.T) {
 	w := newWorld(t)
 	var raws [][]byte
@@ -433,8 +430,7 @@ func TestRecentAndConflictingRevisionsAreKept(t *testing.T) {
 	check("nothing from before a removal")
 }
 
-// TestPointerPlacementOverridesManifest checks that a pointer's placement stands in the place of the manifest's, and
-// that it is bound by the same rules.
+// The pointer's placement is subject to the same rules as the manifest's.
 func TestPointerPlacementOverridesManifest(t *testing.T) {
 	w := newWorld(t)
 	m := manifest("f")

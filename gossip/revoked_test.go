@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestRevokedKeysTokensAndNodesCannotWrite has one case for each way in which a key, a token or a node that was revoked may still want to
-// write. Each is tried with stamps from before the end, when it had the right, to the future.
+// TestRevokedKeysTokensAndNodesCannotWrite has one case for each kind of write that a revoked key, token or node might
+// attempt. Each is tried with timestamps ranging from before the revocation to the future.
 func TestRevokedKeysTokensAndNodesCannotWrite(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -75,14 +75,14 @@ func TestRevokedKeysTokensAndNodesCannotWrite(t *testing.T) {
 			})
 		}
 	}
-	n.submit(t, rev, ptr) // what is here is no news
+	n.submit(t, rev, ptr) // resubmitting known records succeeds
 	if !n.KeyEnded(pub("op2")) || n.KeyEnded(pub("operator")) || n.KeyEnded(pub("a stranger")) {
 		t.Error("it is not known which keys ended")
 	}
 }
 
-// TestNodeRemovedBeforeRestoreCannotRedeemTokens: a cluster that was restored does not know any more which nodes were removed before. One of them can't
-// use what it could have written then.
+// A restored cluster no longer knows which nodes had been removed. Such a node must still be unable to use records of
+// the old epoch.
 func TestNodeRemovedBeforeRestoreCannotRedeemTokens(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -107,8 +107,8 @@ func TestNodeRemovedBeforeRestoreCannotRedeemTokens(t *testing.T) {
 	}
 }
 
-// TestMutualRevocationLeavesOneOperator: two operators who want to end their own keys on two sides of a partition can't; each may end the
-// other's, and one of them is left.
+// Operators cannot revoke their own keys. If two revoke each other on opposite sides of a partition, one of them
+// remains.
 func TestMutualRevocationLeavesOneOperator(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
@@ -142,8 +142,8 @@ func TestMutualRevocationLeavesOneOperator(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeAcceptsProofOfRevocation: a node that was away when an operator got the right, and removed it, believes that by what it is shown,
-// which a node of an earlier release hands to Submit.
+// A node was offline while a new operator was added and removed it. It accepts the chain of records that proves this,
+// which a node of an earlier release passes to Submit.
 func TestRemovedNodeAcceptsProofOfRevocation(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -172,7 +172,8 @@ func TestRemovedNodeAcceptsProofOfRevocation(t *testing.T) {
 	}
 }
 
-// TestCertificateFromRemovedSignerIsIgnored: a signer that was removed can still make certificates. With one it gets no place, and takes nobody's.
+// A removed signer can still issue certificates. Such a certificate can neither add a node nor take over another node's
+// name.
 func TestCertificateFromRemovedSignerIsIgnored(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")

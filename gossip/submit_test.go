@@ -103,7 +103,8 @@ func TestSubmitUpdatesViewAndLookups(t *testing.T) {
 	})
 }
 
-// TestSubmitRefusalsNameRuleAndCause has one case for each way to be refused, with the rule and a word of the text.
+// TestSubmitRefusalsNameRuleAndCause has one case for each kind of refusal, with the expected rule and a part of the
+// message.
 func TestSubmitRefusalsNameRuleAndCause(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -165,7 +166,7 @@ func TestSubmitRefusalsNameRuleAndCause(t *testing.T) {
 	before := n.View().Desired.Digest
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			// Together with a good record, which must not be stored either.
+			// Submit it together with a valid record, which must not be stored either.
 			spare, _ := w.deploy("dep", manifest("hello"))
 			_, err := n.Submit(t.Context(), spare, tt.raw)
 			if got := RuleOf(err); got != tt.rule {
@@ -193,7 +194,6 @@ func TestSubmitRefusalsNameRuleAndCause(t *testing.T) {
 	})
 }
 
-// TestOnlyOneConcurrentRedemptionSucceeds submits two redemptions of one token at once: exactly one succeeds.
 func TestOnlyOneConcurrentRedemptionSucceeds(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -230,7 +230,6 @@ func TestOnlyOneConcurrentRedemptionSucceeds(t *testing.T) {
 	}
 }
 
-// TestFutureDatedRecordIsDeferred gives a node a record from the far future: it waits until that is near.
 func TestFutureDatedRecordIsDeferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -253,7 +252,7 @@ func TestFutureDatedRecordIsDeferred(t *testing.T) {
 	})
 }
 
-// TestPendingRecordsAreBounded floods a node with records of unknown authors and from the future.
+// TestPendingRecordsAreBounded floods a node with future-dated records and records of unknown authors.
 func TestPendingRecordsAreBounded(t *testing.T) {
 	alone(t)
 	w := newWorld(t)
@@ -272,7 +271,7 @@ func TestPendingRecordsAreBounded(t *testing.T) {
 		t.Errorf("%d records wait, want %d", got, maxPendingRecords)
 	}
 	_, fresh, err := n.take(people)
-	// The redemption waits for the token for a moment, in the place of one of the others.
+	// The redemption is briefly deferred until its token is applied, which evicts one of the other records.
 	if err != nil || fresh != 2+maxPendingRecords-1 || n.core.deferredRecords.len() != 0 {
 		t.Errorf("with their author %d records are stored, %d wait, %v", fresh, n.core.deferredRecords.len(), err)
 	}
@@ -316,7 +315,6 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 	}
 }
 
-// TestSubmitFailsOnFullDiskAndRecovers fills the disk: the node refuses, keeps serving, and accepts when there is room.
 func TestSubmitFailsOnFullDiskAndRecovers(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -334,7 +332,7 @@ func TestSubmitFailsOnFullDiskAndRecovers(t *testing.T) {
 	if d := n.View().Desired; d.Functions["hello"] == nil || d.Functions["second"] != nil {
 		t.Errorf("functions %v with a full disk", d.Functions)
 	}
-	n.submit(t, rev, ptr) // known, nothing to write
+	n.submit(t, rev, ptr) // already stored, so there is nothing to write
 	sim.SetCapacity(0)
 	n.submit(t, rev2, ptr2)
 	if got := n.again(w).View().Desired; got.Functions["second"] == nil || got.Digest != n.View().Desired.Digest {
@@ -363,10 +361,10 @@ func TestSubmitAboveMaxStateFailsUntilRemoval(t *testing.T) {
 	if n.core.records.bytes > 8192 {
 		t.Errorf("the state has %d bytes", n.core.records.bytes)
 	}
-	for i := 0; err == nil || i == 0; i++ { // to the last byte
+	for i := 0; err == nil || i == 0; i++ { // fill the state completely
 		_, err = n.Submit(t.Context(), w.sign("operator", nil, &record.Region{Info: perigee.RegionInfo{Code: perigee.Region(fmt.Sprint("r", i))}}))
 	}
-	for name := range n.View().Desired.Functions { // what the error says to do must help
+	for name := range n.View().Desired.Functions { // the remedy that the error suggests must work
 		n.submit(t, w.sign("operator", n.Heads(name), &record.Pointer{Function: name}))
 	}
 	rev, ptr := w.deploy("operator", manifest("another"))
@@ -414,7 +412,6 @@ func TestClockSkewIsEstimatedFromPeerOffsets(t *testing.T) {
 	}
 }
 
-// TestRecordThatPanicsCheckerIsRefused gives a node a record that makes its checker panic.
 func TestRecordThatPanicsCheckerIsRefused(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) {

@@ -16,10 +16,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// handlerOf returns a node's handler, as a peer named syd-1 reaches it.
+// handlerOf returns a node's handler, as called by a peer named syd-1.
 func handlerOf(n *testNode) *gossipHandler { return n.Handler().(*gossipHandler) }
 
-// caller answers a question in a peer's place.
+// caller responds to a sync request in place of a peer.
 type caller func(ask Message) (Message, error)
 
 // direct calls a handler without a network.
@@ -38,7 +38,7 @@ func direct(h *gossipHandler) caller {
 	}
 }
 
-// compare runs one comparison with a peer; pushes to others get nowhere.
+// compare runs one sync round with a peer. Pushes to other nodes are dropped.
 func (g *Gossip) compare(call caller) (differed bool, peer perigee.NodeID, err error) {
 	ended := false
 	g.core.effects = Effects{}
@@ -63,7 +63,7 @@ func (g *Gossip) compare(call caller) (differed bool, peer perigee.NodeID, err e
 	return differed, peer, err
 }
 
-// take gives a node records as a peer does; it returns those that are held, and how many are new.
+// take delivers records to a node as a peer would. It returns the records that the node now has, and how many were new.
 func (g *Gossip) take(raws [][]byte) (held []perigee.Digest, fresh int, err error) {
 	before := len(g.core.records.byID)
 	for chunk := range slices.Chunk(raws, maxItemsPerMessage) {
@@ -80,7 +80,7 @@ func (g *Gossip) take(raws [][]byte) (held []perigee.Digest, fresh int, err erro
 	return held, len(g.core.records.byID) - before, nil
 }
 
-// takeRow gives a node a row.
+// takeRow delivers a node status to a node.
 func (g *Gossip) takeRow(raw []byte, now time.Time) (id perigee.NodeID, kept bool, err error) {
 	var echo perigee.Row
 	id, kept, err = g.core.statuses.receive(raw, now, &echo)
@@ -90,7 +90,7 @@ func (g *Gossip) takeRow(raw []byte, now time.Time) (id perigee.NodeID, kept boo
 	return id, kept, err
 }
 
-// signOwn puts a node's own row into its table.
+// signOwn signs a node's own status and adds it to its table.
 func (n *testNode) signOwn() {
 	now := time.Now()
 	raw, row, _, err := n.localStatus.sign(now)
@@ -100,12 +100,11 @@ func (n *testNode) signOwn() {
 	n.core.statuses.byNode[n.self] = localVerifiedStatus(raw, row, n.conf.Identity, now)
 }
 
-// TestSyncMakesTwoNodesEqual makes two nodes equal that each have something, without any pushes.
 func TestSyncMakesTwoNodesEqual(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("syd-1", "syd")
 	raws := busy(w)
-	var big [][]byte // more than fits into one message of a kind
+	var big [][]byte // more records than fit into one message
 	for i := range 40 {
 		m := manifest(fmt.Sprintf("big%d", i))
 		m.Env = map[string]string{"X": strings.Repeat("x", 200<<10)}
@@ -122,7 +121,7 @@ func TestSyncMakesTwoNodesEqual(t *testing.T) {
 	a.takeRow(w.row(perigee.NodeClaims{ID: "ams-1", Region: "ams"}, "ams-1", func(*perigee.Row) {}), time.Now())
 	b.takeRow(w.row(perigee.NodeClaims{ID: "wdc-1", Region: "wdc"}, "wdc-1", func(*perigee.Row) {}), time.Now())
 
-	// Twice, since what waited in b for its author can be given only after the author came.
+	// Sync twice, because b can pass on a deferred record only after its author has arrived.
 	for range 2 {
 		differed, peer, err := b.compare(direct(handlerOf(a)))
 		if err != nil || !differed || peer != "fra-1" {
@@ -144,8 +143,8 @@ func TestSyncMakesTwoNodesEqual(t *testing.T) {
 	}
 }
 
-// TestSyncPagesThroughLargeMerkleBucket compares a bucket with more identities than a message may have, as that of the governing records has after
-// some ten thousand logins: what differs is found wherever it is, and nothing else.
+// The bucket has more IDs than fit into one message, as the bucket of authority records does after tens of thousands of
+// logins. Exactly the differing records must be found.
 func TestSyncPagesThroughLargeMerkleBucket(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra").core, w.node("syd-1", "syd").core
@@ -161,7 +160,7 @@ func TestSyncPagesThroughLargeMerkleBucket(t *testing.T) {
 		return slices.DeleteFunc(slices.Clone(ids), func(id perigee.Digest) bool { return id == not })
 	}
 	a.records.merkle.ids[0], b.records.merkle.ids[0] = is(extra), is(missing)
-	old := func(after []byte) []byte { return nil } // an earlier release does not know where to go on
+	old := func(after []byte) []byte { return nil } // an earlier release does not support the cursor
 	for name, from := range map[string]func([]byte) []byte{"this release": func(after []byte) []byte { return after }, "an earlier one": old} {
 		var lack, more []perigee.Digest
 		rounds := 0
@@ -177,8 +176,7 @@ func TestSyncPagesThroughLargeMerkleBucket(t *testing.T) {
 	}
 }
 
-// TestSyncWithLyingPeerTerminatesUnchanged compares with peers that lie. Each comparison must end, with a bounded number of
-// messages, and change nothing.
+// Each sync round must end after a bounded number of messages.
 func TestSyncWithLyingPeerTerminatesUnchanged(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -201,7 +199,7 @@ func TestSyncWithLyingPeerTerminatesUnchanged(t *testing.T) {
 	tests := []struct {
 		name   string
 		answer func(path string, ask Message) (any, error)
-		most   int // messages
+		most   int // maximum number of messages
 		fails  bool
 	}{
 		{"gives nothing", func(path string, ask Message) (any, error) {
@@ -297,7 +295,7 @@ func TestSyncWithLyingPeerTerminatesUnchanged(t *testing.T) {
 				calls++
 				path := requestPath(ask)
 				if path == pathPush {
-					return &pushResponse{}, nil // what this node has and the peer pretends to lack
+					return &pushResponse{}, nil // records that this node has and the peer pretends to lack
 				}
 				answer, err := tt.answer(path, ask)
 				if err != nil {
@@ -419,7 +417,8 @@ func askCore(g *Gossip, peer perigee.NodeID, m Message) (Message, error) {
 	return reply.Message, errors.Join(err, reply.Err)
 }
 
-// TestLargestSyncResponsesFitSizeLimit builds the largest answers that a node gives, and checks that they can be read.
+// TestLargestSyncResponsesFitSizeLimit builds the largest responses that a node can send, and checks that they can be
+// decoded.
 func TestLargestSyncResponsesFitSizeLimit(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -508,7 +507,7 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
-// FuzzReply feeds bytes to a node as the answers of a peer.
+// FuzzReply feeds bytes to a node as a peer's responses.
 func FuzzReply(f *testing.F) {
 	w := newWorld(&testing.T{})
 	rev, ptr := w.deploy("operator", manifest("hello"))
@@ -541,7 +540,7 @@ func FuzzReply(f *testing.F) {
 			tell := newResponse(path)
 			err := decodeMessage(map[string][]byte{pathSync: sync, pathStatuses: get, pathListRecordIDs: ids, pathGetRecords: get, pathPush: {0xa0}}[path], tell)
 			if s, ok := tell.(*syncResponse); ok && len(s.BucketDigests) == 0 {
-				s.BucketDigests = make([]byte, merkleBucketCount*32) // all buckets differ; as input it would only slow the fuzzer down
+				s.BucketDigests = make([]byte, merkleBucketCount*32) // all buckets differ; taking the digests from the input would only slow the fuzzer down
 			}
 			return tell, err
 		})
@@ -551,8 +550,7 @@ func FuzzReply(f *testing.F) {
 	})
 }
 
-// FuzzParse feeds bytes to the parser as records that are signed well: what it lets through must
-// not hurt the fold.
+// FuzzParse feeds validly signed records with arbitrary payloads to the parser. No accepted record may break the fold.
 func FuzzParse(f *testing.F) {
 	w := newWorld(&testing.T{})
 	for _, raw := range busy(w) {

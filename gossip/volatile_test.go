@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// row returns a signed row of a node; its key is named like the node unless who says otherwise.
+// row returns a node's signed status. It is signed with the key named who.
 func (w *world) row(claims perigee.NodeClaims, who string, change func(*perigee.Row)) []byte {
 	w.t.Helper()
 	r := perigee.Row{Node: claims.ID, Incarnation: 5, Seq: 1, Addr: addrOf(claims.ID), Version: "x"}
@@ -32,7 +32,6 @@ func (w *world) row(claims perigee.NodeClaims, who string, change func(*perigee.
 	return b
 }
 
-// TestNodeStatusIsVerifiedBeforeUse gives a node rows of all kinds.
 func TestNodeStatusIsVerifiedBeforeUse(t *testing.T) {
 	w, other := newWorld(t), newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -60,14 +59,14 @@ func TestNodeStatusIsVerifiedBeforeUse(t *testing.T) {
 		name string
 		raw  []byte
 		kept bool
-		text string // what the error says; "" = none
+		text string // part of the error; "" = no error
 	}{
 		{"garbage", []byte{1, 2, 3}, false, "decode node status"},
 		{"too large", big, false, "limit"},
 		{"good", good, true, ""},
 		{"the same again", good, false, ""},
 		{"older", w.row(syd, "syd-1", seq(5, 1)), false, ""},
-		{"forged", forged, false, ""}, // not newer, so not looked at
+		{"forged", forged, false, ""}, // not newer, so it is not verified
 		{"an older incarnation", w.row(syd, "syd-1", seq(4, 9)), false, ""},
 		{"newer", w.row(syd, "syd-1", seq(5, 3)), true, ""},
 		{"another incarnation", w.row(syd, "syd-1", seq(6, 0)), true, ""},
@@ -150,7 +149,6 @@ func TestNodeStatusIsVerifiedBeforeUse(t *testing.T) {
 	})
 }
 
-// TestDroppedNodeStatusIsNotResurrected drops a row and offers it again.
 func TestDroppedNodeStatusIsNotResurrected(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
@@ -271,14 +269,14 @@ func TestPushFanoutPrefersOwnRegion(t *testing.T) {
 	}
 }
 
-// TestOutboxBatchesAndBoundsPushes checks batching, bounds and answers of the queue to one peer.
+// TestOutboxBatchesAndBoundsPushes also checks the results reported for each push.
 func TestOutboxBatchesAndBoundsPushes(t *testing.T) {
 	w := newWorld(t)
 	c := w.node("fra-1", "fra").core
 	now := time.Now()
 	var asks []*pushRequest
 	var fail error
-	// settle lets a second pass in which each message is answered after 100 ms.
+	// settle advances the time by one second, responding to each message after 100 ms.
 	settle := func() {
 		for end := now.Add(time.Second); now.Before(end); now = now.Add(5 * time.Millisecond) {
 			for _, call := range c.Step(now, Tick{}).Calls {
@@ -359,7 +357,6 @@ func TestOutboxBatchesAndBoundsPushes(t *testing.T) {
 	}
 }
 
-// TestTransportMeetsMemberlistContract checks what memberlist relies on.
 func TestTransportMeetsMemberlistContract(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net1 := newNetwork()
@@ -384,7 +381,7 @@ func TestTransportMeetsMemberlistContract(t *testing.T) {
 			t.Errorf("dial nowhere: %v, want a *net.OpError", err)
 		}
 
-		// Nobody reads the packets of b: they are dropped, and the reader goes on.
+		// b's packets are never read. They must be dropped without blocking the reader.
 		for range 3 * packetQueueLength {
 			b.packets <- simPacket{[]byte("x"), a.addr}
 		}
@@ -403,7 +400,7 @@ func TestTransportMeetsMemberlistContract(t *testing.T) {
 		if _, err := theirs.Read(buf); err != nil || string(buf) != "hello" {
 			t.Errorf("read %q, %v", buf, err)
 		}
-		// Shutdown ends a stream that somebody waits on.
+		// Shutdown unblocks a pending read on a stream.
 		done := make(chan error, 1)
 		go func() {
 			_, err := theirs.Read(buf)
@@ -422,7 +419,7 @@ func TestTransportMeetsMemberlistContract(t *testing.T) {
 	})
 }
 
-// brokenMesh fails at once, as a closed socket does.
+// brokenMesh fails immediately, like a closed socket.
 type brokenMesh struct {
 	*port
 	reads atomic.Int64
@@ -489,7 +486,7 @@ func TestMemberDelegateRejectsInvalidMembers(t *testing.T) {
 	}
 }
 
-// TestStaleCallFailureDoesNotMarkPeerDown: a call that fails says nothing of a node that was heard since the call began.
+// A failed call is ignored if the peer has been heard from since the call began.
 func TestStaleCallFailureDoesNotMarkPeerDown(t *testing.T) {
 	changes := 0
 	table := memberTable{byID: map[perigee.NodeID]*memberLiveness{}, onChange: func(bool) { changes++ }}

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// issued makes a web record for a host, signed by a node with these roles.
+// issued creates a shared TLS record for a host, signed by a node with the given roles.
 func (w *world) issued(node perigee.NodeID, host string, roles []perigee.Role, edits ...func(*record.SharedTLSData)) []byte {
 	w.t.Helper()
 	c := perigee.NodeClaims{ID: node, Region: "fra", Roles: roles}
@@ -27,7 +27,6 @@ func (w *world) issued(node perigee.NodeID, host string, roles []perigee.Role, e
 	return w.sign(string(node), nil, p)
 }
 
-// TestOnlyIssuersMayShareTLSData has one case for each author of what nodes share to answer HTTPS.
 func TestOnlyIssuersMayShareTLSData(t *testing.T) {
 	w := newWorld(t)
 	good := func() []byte { return w.issued("fra-1", "hello.com", []perigee.Role{perigee.RoleIssuer}) }
@@ -91,7 +90,6 @@ func TestMalformedSharedTLSDataIsRefused(t *testing.T) {
 	}
 }
 
-// TestLatestCertificateForHostOrWildcardWins writes a host's certificate twice, and one for its whole domain.
 func TestLatestCertificateForHostOrWildcardWins(t *testing.T) {
 	w := newWorld(t)
 	roles := []perigee.Role{perigee.RoleIssuer}

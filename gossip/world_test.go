@@ -41,7 +41,7 @@ type world struct {
 	net      *network
 }
 
-var keys sync.Map // ed25519.PrivateKey by name; making one is slow
+var keys sync.Map // ed25519.PrivateKey by name; cached, because key generation is slow
 
 // key returns a key that is the same in every run.
 func key(name string) ed25519.PrivateKey {
@@ -81,7 +81,7 @@ func (w *world) must(err error) {
 	}
 }
 
-// sign makes a record that is one tick later than the one before.
+// sign creates a record whose timestamp is one tick after the previous one.
 func (w *world) sign(who string, parents []perigee.Digest, p record.Payload) []byte {
 	w.t.Helper()
 	w.hlc = w.hlc.Next(time.Now())
@@ -95,13 +95,13 @@ func (w *world) signAt(at record.HLC, who string, parents []perigee.Digest, p re
 	return b
 }
 
-// chain returns the certificates of a node whose key is named like it.
+// chain returns the certificate chain of a node whose key has the node's name.
 func (w *world) chain(c perigee.NodeClaims) [][]byte { return w.chainOf(c, pub(string(c.ID))) }
 
 func (w *world) chainOf(c perigee.NodeClaims, public ed25519.PublicKey) [][]byte {
 	w.t.Helper()
 	at := time.Now()
-	if at.Before(w.ca.Cert().NotBefore) { // as package node has it
+	if at.Before(w.ca.Cert().NotBefore) { // as in package node
 		at = w.hlc.Time()
 	}
 	chain, err := w.ca.IssueNode(w.cluster, c, public, at)
@@ -113,7 +113,7 @@ func signerClaims(id perigee.NodeID) perigee.NodeClaims {
 	return perigee.NodeClaims{ID: id, Region: "fra", Roles: []perigee.Role{perigee.RoleSigner}}
 }
 
-// token returns a token record; its key is named by name.
+// token returns a token record that uses the key with the given name.
 func (w *world) token(name string, kind record.TokenKind, change ...func(*record.Token)) []byte {
 	w.hlc = w.hlc.Next(time.Now())
 	tok := &record.Token{Kind: kind, Public: pub(name), Signer: "fra-1", Expires: w.hlc.Time().Add(time.Hour).Unix()}
@@ -138,7 +138,7 @@ func (w *world) redeem(token, who string, change ...func(*record.Redeem)) []byte
 	return w.sign("fra-1", nil, r)
 }
 
-// person returns the two records that give a key its rights.
+// person returns the token and redemption records that give a key its permissions.
 func (w *world) person(who string, kind record.TokenKind, scope record.Scope) [][]byte {
 	return [][]byte{w.token("token of "+who, kind, func(t *record.Token) { t.Scope = scope }), w.redeem("token of "+who, who)}
 }
@@ -187,7 +187,7 @@ func (w *world) parser() *recordParser {
 	return p
 }
 
-// geneses returns the genesis records, the present one last.
+// geneses returns the genesis records, with the current one last.
 func (w *world) geneses() []*recordEntry {
 	w.t.Helper()
 	entries, err := w.parser().genesisEntries()
@@ -204,7 +204,7 @@ type testNode struct {
 	done   chan error
 }
 
-// node makes a node that does not run yet.
+// node creates a node without starting it.
 func (w *world) node(id perigee.NodeID, region perigee.Region, change ...func(*Config)) *testNode {
 	w.t.Helper()
 	claims := perigee.NodeClaims{ID: id, Region: region}
@@ -229,13 +229,13 @@ func (w *world) node(id perigee.NodeID, region perigee.Region, change ...func(*C
 	return n
 }
 
-// again makes the node that starts after this one's power was cut, with what its disk kept.
+// again simulates a power failure, and returns the node that starts from the surviving disk contents.
 func (n *testNode) again(w *world) *testNode {
 	w.t.Helper()
 	return n.moved(w, n.port.addr)
 }
 
-// moved does so at another address.
+// moved is like again, but the node gets a new address.
 func (n *testNode) moved(w *world, addr netip.AddrPort) *testNode {
 	w.t.Helper()
 	n.conf.FS = n.conf.FS.(*simdisk.Disk).Crash(w.net.rng)
@@ -254,7 +254,7 @@ func (n *testNode) start() {
 	go func() { n.done <- n.Run(ctx) }()
 }
 
-// stop ends the node without a word; what it still does is not heard.
+// stop stops the node abruptly. Anything that it still sends is dropped.
 func (n *testNode) stop(t *testing.T) {
 	t.Helper()
 	n.port.kill()
@@ -272,10 +272,10 @@ func seeds(addrs ...netip.AddrPort) func(*Config) {
 type network struct {
 	mu      sync.Mutex
 	ports   map[netip.AddrPort]*port
-	ids     map[perigee.NodeID]*port // the last of each node
+	ids     map[perigee.NodeID]*port // each node's latest port
 	delay   time.Duration
 	loss    float64        // the share of packets that are lost
-	slow    perigee.NodeID // runs for 5 ms of every 100 only, as with 5 % of a processor
+	slow    perigee.NodeID // this node runs only 5 ms of every 100, as if it had 5% of a CPU
 	blocked func(from, to perigee.NodeID) bool
 	rng     *rand.Rand
 }
@@ -284,7 +284,7 @@ func newNetwork() *network {
 	return &network{ports: map[netip.AddrPort]*port{}, ids: map[perigee.NodeID]*port{}, delay: 10 * time.Millisecond, rng: rand.New(rand.NewPCG(1, 2))}
 }
 
-// port is one node's place in the network; it implements Mesh.
+// port is one node's endpoint in the network. It implements Mesh.
 type port struct {
 	net     *network
 	claims  perigee.NodeClaims
@@ -323,7 +323,7 @@ func addrOf(id perigee.NodeID) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, d[0], d[1], d[2]}), 7443)
 }
 
-// gate returns how long something waits until both ends have a processor. Mu is held.
+// gate returns how long a message is delayed until both ends have CPU time. The caller holds mu.
 func (n *network) gate(ends ...*port) (d time.Duration) {
 	for _, p := range ends {
 		if p != nil && p.claims.ID == n.slow {
@@ -347,7 +347,7 @@ func (n *network) partition(blocked func(from, to perigee.NodeID) bool) {
 	n.blocked = blocked
 }
 
-// find returns the port at an address, if it can be reached from another now.
+// find returns the port at an address, if it is currently reachable from the given port.
 func (n *network) find(from *port, to netip.AddrPort) *port {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -393,7 +393,7 @@ func (p *port) Call(ctx context.Context, to perigee.NodeID, path string, body []
 func (p *port) CallAddr(ctx context.Context, to netip.AddrPort, path string, body []byte) ([]byte, error) {
 	sleepContext(ctx, p.net.delay+p.net.gateTo(p, to))
 	peer := p.net.find(p, to)
-	if peer == nil { // nothing answers: silence until the caller gives up
+	if peer == nil { // unreachable: block until the caller gives up
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -491,7 +491,7 @@ func within(t *testing.T, limit time.Duration, what string, ok func() bool) time
 	return time.Since(start)
 }
 
-// secret is a secret's value, sealed to a node that nobody is.
+// secret returns a secret record that is sealed to a nonexistent node.
 func (w *world) secret(who, function, name, value string) []byte {
 	w.t.Helper()
 	w.hlc = w.hlc.Next(time.Now())
@@ -503,8 +503,8 @@ func (w *world) secret(who, function, name, value string) []byte {
 	return w.signAt(w.hlc, who, nil, &record.Secret{Function: function, Name: name, Sealed: sealed})
 }
 
-// alone leaves out a long test with one goroutine where tests are to be short: under the race detector, which has
-// nothing to find in it.
+// alone skips a long single-goroutine test in short mode. That mode is used with the race detector, which can find
+// nothing in such a test.
 func alone(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
