@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// record is a sink that writes down what the host would get.
+// record is a sink that records the calls that the host would get.
 type record struct {
 	status int
 	header http.Header
@@ -65,7 +65,7 @@ func TestResponseWriterBuffersAndSniffsLikeNetHTTP(t *testing.T) {
 			}
 		}, 200, http.Header{"Content-Type": {"text/event-stream"}}, []string{"one", "", "two", ""}},
 		"status": {func(w http.ResponseWriter, _ *http.Request) {
-			w.Header()["Content-Type"] = nil // no guess wanted
+			w.Header()["Content-Type"] = nil // disables sniffing
 			w.WriteHeader(http.StatusEarlyHints)
 			w.WriteHeader(http.StatusNotFound)
 			w.WriteHeader(http.StatusOK)
@@ -147,7 +147,7 @@ func TestParseRequestSetsLengthBodyAndHeaders(t *testing.T) {
 	}
 }
 
-// TestParseSimpleURIMatchesNetURL compares the short way with net/url.
+// TestParseSimpleURIMatchesNetURL compares the fast path with net/url.
 func TestParseSimpleURIMatchesNetURL(t *testing.T) {
 	list := []string{"", "/", "//", "//host/path", "///", "/a?b", "/a?", "/?", "/a?b?c", "*", "a", "http://h/", "/%", "/%41", "/a b", "/a#b", "/ü", "/a;b?c;d", "/a:b@c", "/a?b=c&d=e+f"}
 	const alphabet = "/?%#&=+:;@!*'()~._- a4Z\x01\xff"
@@ -175,7 +175,7 @@ func TestParseSimpleURIMatchesNetURL(t *testing.T) {
 	}
 }
 
-// TestRequestContextEndsWithRequest checks a context that is asked before, or only after, the end of its request.
+// The context is first requested either before or after the end of its request.
 func TestRequestContextEndsWithRequest(t *testing.T) {
 	for name, ask := range map[string]bool{"asked before": true, "asked after": false} {
 		x := newExchange(&record{}, nil, nil)

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// TestDetectContentTypeMatchesNetHTTP compares with net/http over texts, the beginnings of all formats that it knows, and
-// random bytes.
+// The inputs are texts, the signatures of all formats that net/http knows, and random bytes.
 func TestDetectContentTypeMatchesNetHTTP(t *testing.T) {
 	list := []string{"", " ", "hello", "{\"a\": 1}", "  <html>", "<!DOCTYPE html>", "<?xml", "text <html>", "%PDF-1", "%!PS-Adobe-", "BM", "GIF87a", "GIF89a",
 		"RIFFabcdWEBPVP", "RIFFabcdWAVE", "FORMabcdAIFF", "ID3", "OggS\x00", "MThd\x00\x00\x00\x06", "OTTO", "ttcf", "wOFF", "wOF2", "PK\x03\x04", "Rar!\x1a\x07\x00",

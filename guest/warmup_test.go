@@ -17,7 +17,7 @@ func TestWarmUpHooksRunOnceInOrder(t *testing.T) {
 	if !reflect.DeepEqual(order, []int{1, 2}) {
 		t.Errorf("hooks ran as %v", order)
 	}
-	runWarmUpRequests() // panics if the package's own path does
+	runWarmUpRequests() // panics if the warm-up request fails
 	if Rand().Uint64() == Rand().Uint64() {
 		t.Error("two generators are alike")
 	}

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// TestHandlerReportsFailedMessagesOfBatch checks that the handler receives one message at a time, and that a batch response lists the failed ones.
+// TestHandlerReportsFailedMessagesOfBatch checks that the handler receives one message at a time, and that a batch
+// response lists the failed ones.
 func TestHandlerReportsFailedMessagesOfBatch(t *testing.T) {
 	var got []string
 	h := Handler(func(_ context.Context, m Message) error {

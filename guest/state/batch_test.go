@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/guest/queue"
 )
 
-// stub records requests and answers each with the same response.
+// stub records requests and gives each the same response.
 type stub struct {
 	status            int
 	contentType, body string

@@ -53,7 +53,8 @@ func (h *fakeBucket) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestBucketDecodesResponsesAndRetriesUpdate checks that responses are converted to values and errors, and that Update retries after a conflict.
+// TestBucketDecodesResponsesAndRetriesUpdate checks that responses are converted to values and errors, and that Update
+// retries after a conflict.
 func TestBucketDecodesResponsesAndRetriesUpdate(t *testing.T) {
 	h := &fakeBucket{}
 	before := http.DefaultTransport
