@@ -30,7 +30,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// TestSampleProjectsRunOnCluster deploys the projects in testdata to a cluster of two nodes. Each archive starts with steps of these forms:
+// TestSampleProjectsRunOnCluster deploys the projects in testdata to a cluster of two nodes.
+// Each archive starts with steps of these forms:
 //
 //	deploy DIR [=> START ERROR]
 //	METHOD PATH [Header:value…] [body:TEXT] => TEXT [| TEXT…]

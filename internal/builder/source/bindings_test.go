@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestJavaScriptBucketBindingsPassUnitTests runs unit tests of the bindings on Node.js, with a fake fetch. TestSampleProjectsRunOnCluster in internal/builder/project runs
-// the bindings on the real engine and nodes.
+// TestJavaScriptBucketBindingsPassUnitTests runs unit tests of the bindings on Node.js, with a fake fetch.
+// TestSampleProjectsRunOnCluster in internal/builder/project runs the bindings on the real engine and nodes.
 func TestJavaScriptBucketBindingsPassUnitTests(t *testing.T) {
 	need.Toolchain(t, "node")
 	dir := write(t, map[string]string{"package.json": `{"type": "module"}`, "env.js": "export default {}"})

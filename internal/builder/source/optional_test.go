@@ -29,7 +29,8 @@ func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {
 	}
 }
 
-// TestOnlyReviewedModulesAreOptional fails for a new optional module, which must meet the conditions at providesDirective.
+// TestOnlyReviewedModulesAreOptional fails for a new optional module, which must meet the conditions at
+// providesDirective.
 func TestOnlyReviewedModulesAreOptional(t *testing.T) {
 	want := []string{
 		"js/node/internal/domparser.ts",           // packages take it for a sign of a browser

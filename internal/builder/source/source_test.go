@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// write makes the files of a project and returns its folder.
+// write creates the files of a project and returns its directory.
 func write(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -21,8 +21,7 @@ func write(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-// TestBundleOmitsTypesCommentsAndLocalPaths checks that what is sent holds the program and nothing else: no types, no folders of the author's machine,
-// no text of the sources.
+// The bundle must contain the program and nothing else: no types, no paths of the author's machine and no source text.
 func TestBundleOmitsTypesCommentsAndLocalPaths(t *testing.T) {
 	dir := write(t, map[string]string{
 		"app.ts":                         "import { word } from './word'\nimport p from 'pkg'\n// a remark\nexport default (): Response => new Response(word + p)\n",
@@ -53,7 +52,6 @@ func TestBundleOmitsTypesCommentsAndLocalPaths(t *testing.T) {
 	}
 }
 
-// TestBundleErrorsNameLocationAndRemedy checks that what can't be had is named with its place, and what to do.
 func TestBundleErrorsNameLocationAndRemedy(t *testing.T) {
 	outside := filepath.Join(write(t, map[string]string{"key.ts": "export default 'secret'"}), "key.ts")
 	for name, tt := range map[string]struct{ app, want string }{
