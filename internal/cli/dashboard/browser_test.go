@@ -20,7 +20,8 @@ func TestControlsWorkInBrowser(t *testing.T) {
 	browser.Run(t, "controls.mjs", serve(t, c, Config{}).Link(), refusedID)
 }
 
-// TestDashboardFigures is a part of `make bench-dashboard`. The test of the same name in cmd/perigee measures real nodes.
+// TestDashboardFigures is a part of `make bench-dashboard`. The test of the same name in cmd/perigee measures real
+// nodes.
 func TestDashboardFigures(t *testing.T) {
 	need.Benchmark(t)
 	browser.Need(t)

@@ -9,7 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// TestChartHandlesPartialMinutesAndMissingData checks the partial first and last minutes, and the difference between no requests and no data.
+// TestChartHandlesPartialMinutesAndMissingData checks the partial first and last minutes, and the difference between no
+// requests and no data.
 func TestChartHandlesPartialMinutesAndMissingData(t *testing.T) {
 	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
 	stats := admin.TrafficStats{Requests: 60, P95: 7}

@@ -194,7 +194,6 @@ func TestUnreachableClusterShowsLastKnownState(t *testing.T) {
 	s.expect("/", "Nodes up unknown", "checkout")
 }
 
-// TestFailsOverToAnotherNode checks that the dashboard moves to another node when its node stops responding.
 func TestFailsOverToAnotherNode(t *testing.T) {
 	first, second := newFakeCluster(3, 1), newFakeCluster(3, 1)
 	second.nodes[0].Self, second.nodes[1].Self = false, true

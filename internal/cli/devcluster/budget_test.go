@@ -14,8 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 )
 
-// TestMonthlyBudgetHoldsAcrossNodes has many more requests than a function may answer in a month come to three nodes with their distances, most
-// to one of them. As a figure they are a hundred times as many.
+// Far more requests than the monthly budget allows arrive at three distant nodes, mostly at one of them. The benchmark
+// run uses a hundred times as many.
 func TestMonthlyBudgetHoldsAcrossNodes(t *testing.T) {
 	amount, times := 100, 10
 	if os.Getenv("PERIGEE_FIGURES") != "" {
@@ -54,7 +54,7 @@ func TestMonthlyBudgetHoldsAcrossNodes(t *testing.T) {
 	if spent < 95 || spent > 105 || others.Load() > 0 {
 		t.Errorf("%.1f %% of the budget were spent; %d answers were neither of the function nor of a budget", spent, others.Load())
 	}
-	if err := f.Member("syd-1").Stop(); err != nil { // others have what it counted
+	if err := f.Member("syd-1").Stop(); err != nil { // the other nodes have copies of its usage
 		t.Fatal(err)
 	}
 	now := time.Now()
@@ -74,7 +74,7 @@ func TestMonthlyBudgetHoldsAcrossNodes(t *testing.T) {
 	})
 }
 
-// used returns how many requests were counted before the clients': a deploy asks some.
+// used returns the number of requests counted before the clients start, because a deploy makes some.
 func used(t *testing.T, f *devcluster.Cluster) int64 {
 	t.Helper()
 	u, err := f.Operator().Usage(t.Context(), "hello")

@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
 
-// hello packs a small guest with a placement of its own.
+// hello packs a small guest with the given placement.
 func hello(t *testing.T, policy perigee.Policy) (*perigee.Manifest, *bundle.Archive) {
 	t.Helper()
 	return clustertest.Pack(t, "hello", wasmtest.Answer("hello\n"), policy)
@@ -108,8 +108,8 @@ func try(ctx context.Context, f *devcluster.Cluster, m *devcluster.Member, heade
 	return response{resp.StatusCode, string(b), receipt, time.Since(began)}, err
 }
 
-// TestRoutingFollowsLatencyAndPins deploys to three regions and checks who answers, that a hop costs the distance, that
-// pins hold and move, and what a client may ask for.
+// TestRoutingFollowsLatencyAndPins deploys to three regions. It checks which node responds, that a hop adds the network
+// latency, that pins hold and can move, and which steering a client may request.
 func TestRoutingFollowsLatencyAndPins(t *testing.T) {
 	f := start(t, false, "fra", "wdc", "syd")
 	m, archive := hello(t, perigee.Policy{Pin: []string{"fra", "wdc"}})
@@ -122,7 +122,7 @@ func TestRoutingFollowsLatencyAndPins(t *testing.T) {
 	if r := get(t, f, wdc); r.status != 200 || r.receipt.Node != "wdc-1" {
 		t.Errorf("from wdc: %+v", r)
 	}
-	// The distance is measured, and a machine without a free processor makes every distance long.
+	// Latency is measured, and it is inflated while the machine has no idle CPU.
 	eventually(t, time.Minute, "from syd the nearer holder answers, after the distance to it", func() error {
 		want, r := f.RoundTripTime("syd", "wdc"), get(t, f, syd)
 		if r.receipt.Node != "wdc-1" || r.took < want*9/10 || r.took > want+want/2+100*time.Millisecond {
@@ -161,7 +161,6 @@ func TestRoutingFollowsLatencyAndPins(t *testing.T) {
 	})
 }
 
-// TestTenNodesRunInOneProcess runs ten nodes in one process: nodes are values without globals.
 func TestTenNodesRunInOneProcess(t *testing.T) {
 	t.Parallel()
 	f := start(t, true, "fra", "fra", "wdc", "wdc", "syd", "syd", "tok", "sao", "lon", "mad")
@@ -172,7 +171,7 @@ func TestTenNodesRunInOneProcess(t *testing.T) {
 			t.Errorf("from %s: %+v", member.ID(), r)
 		}
 	}
-	// A node that a busy machine kept silent has a stand-in until it is seen again.
+	// On a busy machine, an unresponsive node may be temporarily replaced by an extra replica.
 	eventually(t, time.Minute, "two holders: the default", func() error {
 		var holders []perigee.NodeID
 		for id, p := range f.Members()[0].View().Observed.Nodes {
@@ -187,8 +186,7 @@ func TestTenNodesRunInOneProcess(t *testing.T) {
 	})
 }
 
-// TestNodeOutsideResidencyStoresNothing checks that a node outside a function's residency stores none of it, also as the
-// entry of the deploy.
+// This holds even if the deploy is sent through that node.
 func TestNodeOutsideResidencyStoresNothing(t *testing.T) {
 	t.Parallel()
 	f := start(t, true, "wdc", "fra", "mad")
@@ -228,7 +226,7 @@ func TestNodeOutsideResidencyStoresNothing(t *testing.T) {
 	}
 }
 
-// keys lists the private keys of hosts that a member has on its disk.
+// keys lists the hosts' private keys on a member's disk.
 func keys(t *testing.T, m *devcluster.Member) (names []string) {
 	t.Helper()
 	err := filepath.WalkDir(filepath.Join(string(m.Dir), "web"), func(path string, e os.DirEntry, err error) error {
@@ -243,7 +241,7 @@ func keys(t *testing.T, m *devcluster.Member) (names []string) {
 	return names
 }
 
-// bundles lists what files of bundles a member has, whole or not.
+// bundles lists a member's bundle files, including partial ones.
 func bundles(t *testing.T, m *devcluster.Member) (names []string) {
 	t.Helper()
 	err := filepath.WalkDir(filepath.Join(string(m.Dir), "bundles"), func(path string, e os.DirEntry, err error) error {
@@ -258,7 +256,7 @@ func bundles(t *testing.T, m *devcluster.Member) (names []string) {
 	return names
 }
 
-// TestRequestFailsOverWhenReplicaIsCutOff cuts the holder off without a word: the next request is answered elsewhere soon.
+// The replica is cut off without warning. Another node must serve the next request promptly.
 func TestRequestFailsOverWhenReplicaIsCutOff(t *testing.T) {
 	t.Parallel()
 	f := start(t, true, "fra", "wdc", "syd")
@@ -280,7 +278,7 @@ func TestRequestFailsOverWhenReplicaIsCutOff(t *testing.T) {
 	eventually(t, time.Minute, "runs in wdc again", inWashington)
 }
 
-// TestMemberCanBeKilledAndRestarted kills, restarts and stops a member while others look at it.
+// Other goroutines inspect the member concurrently.
 func TestMemberCanBeKilledAndRestarted(t *testing.T) {
 	t.Parallel()
 	f := start(t, true, "fra", "wdc")
@@ -295,7 +293,7 @@ func TestMemberCanBeKilledAndRestarted(t *testing.T) {
 			if id := wdc.ID(); id != "wdc-1" {
 				t.Errorf("id %s", id)
 			}
-			time.Sleep(time.Millisecond) // leave the processor to the nodes
+			time.Sleep(time.Millisecond) // leave CPU time for the nodes
 		}
 	})
 	if err := wdc.Kill(); err != nil || wdc.Running() {

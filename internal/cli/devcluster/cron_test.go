@@ -14,8 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// TestNewPrimaryRunsMissedScheduleOnce: a node that becomes the home of a function's state runs what was missed, once, and functions don't reach the
-// notes of it. As a figure, 32 schedules run for three minutes.
+// Functions cannot access the scheduler's records. The benchmark run uses 32 schedules for three minutes.
 func TestNewPrimaryRunsMissedScheduleOnce(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
@@ -27,11 +26,11 @@ func TestNewPrimaryRunsMissedScheduleOnce(t *testing.T) {
 		}
 	}
 	deploy(t, f, m, archive)
-	list, err := f.Members()[2].Client().Schedules(t.Context(), "hello") // this node may not have the state
+	list, err := f.Members()[2].Client().Schedules(t.Context(), "hello") // this node is not allowed to store the state
 	if err != nil || len(list) != len(m.On) || list[0].Trouble != "" || time.Until(list[0].Next) > time.Minute {
 		t.Fatalf("%+v, %v", list, err)
 	}
-	// The home slept for a while.
+	// Pretend that the primary was down for a while.
 	slot := time.Now().UTC().Add(-10 * time.Minute).Truncate(time.Minute)
 	note := fmt.Sprintf(`{"slot":%q,"ended":%[1]q,"status":200}`, slot.Format(time.RFC3339))
 	r, err := http.NewRequest(http.MethodPut, "http://bucket/"+list[0].ID+"/"+slot.Format(time.RFC3339), strings.NewReader(note))

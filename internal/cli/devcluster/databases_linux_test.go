@@ -1,6 +1,6 @@
 //go:build !race
 
-// Without the race detector, with which the example takes minutes to compile.
+// This file is excluded under the race detector, which makes compiling the example take minutes.
 
 package devcluster_test
 
@@ -36,8 +36,8 @@ import (
 // databaseHost is where the servers of this test listen.
 const databaseHost = "127.0.67.1"
 
-// TestGuestReachesPostgresAndRedisOverTLS: examples/database, with pgx and go-redis as they are, talks TLS to a real PostgreSQL and a real Valkey
-// or Redis, which the operator has allowed by address and port. Another port of the same host stays closed to it.
+// examples/database uses unmodified pgx and go-redis against a real PostgreSQL and a real Valkey or Redis. The operator
+// has allowed both by address and port. Another port on the same host must stay unreachable.
 func TestGuestReachesPostgresAndRedisOverTLS(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
@@ -83,7 +83,7 @@ func TestGuestReachesPostgresAndRedisOverTLS(t *testing.T) {
 	}
 }
 
-// deployDatabase deploys the example for those ports, and returns a way to ask it.
+// deployDatabase deploys the example for the given ports, and returns a function that calls it.
 func deployDatabase(t *testing.T, f *devcluster.Cluster, dir string, ports []string, database, valkey string) func(method, path, body string) (int, string) {
 	t.Helper()
 	example := filepath.Join(dir, "example")
@@ -102,7 +102,8 @@ func deployDatabase(t *testing.T, f *devcluster.Cluster, dir string, ports []str
 	return deployClient(t, f, example, manifest, ".")
 }
 
-// deployClient builds a program in the example's module, deploys it from a folder, and returns a way to ask it.
+// deployClient builds a program in the example's module and deploys it from a directory. It returns a function that
+// calls it.
 func deployClient(t *testing.T, f *devcluster.Cluster, example, manifest, program string) func(method, path, body string) (int, string) {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(example, bundle.ManifestName), []byte(manifest), 0o644); err != nil {
@@ -147,7 +148,7 @@ func deployClient(t *testing.T, f *devcluster.Cluster, example, manifest, progra
 func program(t *testing.T, names ...string) string {
 	t.Helper()
 	for _, name := range names {
-		places, _ := filepath.Glob("/usr/lib/postgresql/*/bin/" + name) // Debian has them on no PATH
+		places, _ := filepath.Glob("/usr/lib/postgresql/*/bin/" + name) // Debian does not put them on PATH
 		for _, place := range append([]string{name}, places...) {
 			if path, err := exec.LookPath(place); err == nil {
 				return path
@@ -172,7 +173,7 @@ func databaseDir(t *testing.T) string {
 	return dir
 }
 
-// certificate writes a certificate for databaseHost, which is its own authority.
+// certificate writes a self-signed certificate for databaseHost.
 func certificate(t *testing.T, dir string) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -212,7 +213,7 @@ func serve(t *testing.T, dir, port, name string, args ...string) {
 	ended := make(chan struct{})
 	go func() { defer close(ended); _ = cmd.Wait() }()
 	t.Cleanup(func() {
-		_ = cmd.Process.Signal(os.Interrupt) // PostgreSQL's fast end, which takes its processes with it
+		_ = cmd.Process.Signal(os.Interrupt) // PostgreSQL's fast shutdown, which also stops its child processes
 		<-ended
 		if t.Failed() {
 			t.Logf("%s said:\n%s", name, said.Bytes())
@@ -242,10 +243,10 @@ func freePort(t *testing.T) string {
 	return port
 }
 
-// nobody runs the servers for root, since PostgreSQL refuses that.
+// nobody is the user that runs the servers if the test runs as root, which PostgreSQL refuses.
 const nobody = 65534
 
-// databaseCommand is a command without root's rights.
+// databaseCommand returns a command that runs without root privileges.
 func databaseCommand(dir, name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
 	cmd.Dir = dir

@@ -10,15 +10,15 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestDemandAddsReplicaNearCallers has clients call a function where no node holds it: a node there becomes a holder, every node
-// says so and why, and it answers them. It outlives the node that decided it.
+// Clients call a function in a region without a replica. A node there must become a replica and serve them, and every
+// node must report it with the reason. The replica must remain after the node that decided it stops.
 func TestDemandAddsReplicaNearCallers(t *testing.T) {
 	t.Parallel()
 	f := start(t, false, "fra", "wdc", "syd", "sao")
 	m, archive := hello(t, perigee.Policy{})
 	rev := deploy(t, f, m, archive)
 	var near *devcluster.Member
-	for _, member := range f.Members()[1:] { // the first one answers the operator
+	for _, member := range f.Members()[1:] { // the first node serves the operator
 		if member.View().Observed.Nodes[member.ID()].Revisions[rev] == perigee.Absent {
 			near = member
 		}
@@ -47,14 +47,14 @@ func TestDemandAddsReplicaNearCallers(t *testing.T) {
 		t.Fatal("no node says that it decided it")
 	}
 	if decider == near {
-		return // its end would be another matter
+		return // stopping this node would test something else
 	}
 	if err := decider.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, 60*time.Second, "another decides, and leaves it where it is", func() error {
 		if err := forDemand(f, near); err != nil {
-			t.Error(err) // at no moment
+			t.Error(err) // the replica must never be dropped
 			return nil
 		}
 		for id, p := range near.View().Observed.Nodes {
@@ -66,7 +66,7 @@ func TestDemandAddsReplicaNearCallers(t *testing.T) {
 	})
 }
 
-// forDemand reports what keeps a node from being a holder for its callers, by the plan of any node.
+// forDemand returns an error unless every node's plan has the given node as a replica for its callers.
 func forDemand(f *devcluster.Cluster, near *devcluster.Member) error {
 	for _, member := range f.Members() {
 		if !member.Running() {

@@ -22,15 +22,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestDigestExampleMailsQueuedNotes: examples/digest collects notes from a queue and mails them when its schedule asks for it. A mail that did
-// not go out is sent later, and nobody but triggers gets to these paths.
+// examples/digest collects notes from a queue and emails them on a schedule. A failed email is sent later, and only
+// triggers can reach these paths.
 func TestDigestExampleMailsQueuedNotes(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	type mail struct{ To, Subject, Text, key string }
 	mails, broken := make(chan mail, 10), true
 	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if broken { // requests come one after the other
+		if broken { // requests arrive sequentially
 			broken = false
 			w.WriteHeader(http.StatusInternalServerError)
 			return
@@ -43,7 +43,7 @@ func TestDigestExampleMailsQueuedNotes(t *testing.T) {
 	}))
 	l, err := net.Listen("tcp", "127.0.22.1:0")
 	if err != nil {
-		t.Skip(err) // systems without the whole network of 127
+		t.Skip(err) // some systems lack the rest of 127.0.0.0/8
 	}
 	service.Listener.Close()
 	service.Listener = l
@@ -149,7 +149,7 @@ func TestDigestExampleMailsQueuedNotes(t *testing.T) {
 	})
 }
 
-// digest builds the example with a service for its mails.
+// digest builds the example with the given mail service.
 func digest(t *testing.T, service string) (*perigee.Manifest, *bundle.Archive) {
 	t.Helper()
 	example, dir := filepath.Join("..", "..", "..", "examples", "digest"), t.TempDir()

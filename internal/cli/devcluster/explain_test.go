@@ -21,14 +21,14 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// loopback is a proxy in front whose X-Forwarded-For is believed.
+// loopback is the network of a trusted proxy, whose X-Forwarded-For is used.
 var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 
-// TestReceiptsAgreeWithExplain has clients of several countries ask at each node of a cluster, under policies by
-// which the client's place, the entry's, a preference or a residency decides: the receipt says what `explain
-// route --from IP --at NODE` says. What a request meets can change between two questions, as distances do that are
-// measured: so it is asked before and after, and what differs from the same answer three times counts. What the
-// policy alone decides must be right each time.
+// Clients in several countries call each node, under policies in which the client's location, the gateway's location, a
+// preference or a residency decides. The receipt must match `explain route --from IP --at NODE`. Measured latencies can
+// change at any time, so the test asks for an explanation before and after each request, and fails only if a receipt
+// differs three times from an unchanged explanation. Outcomes that follow from the policy alone must be correct every
+// time.
 func TestReceiptsAgreeWithExplain(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc", "syd"}, TrustedProxies: loopback})
@@ -37,7 +37,7 @@ func TestReceiptsAgreeWithExplain(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		policy perigee.Policy
-		want   func(client int, entry perigee.Region, r edgeproxy.Receipt) bool // nil = whatever is explained
+		want   func(client int, entry perigee.Region, r edgeproxy.Receipt) bool // nil = only compare with the explanation
 	}{
 		{"the client's place", perigee.Policy{Pin: []string{"fra", "syd"}, Callers: []perigee.CallerRule{{From: []string{"eu"}, Run: []string{"eu"}}, {From: []string{"as"}, Run: []string{"syd"}}}},
 			func(client int, _ perigee.Region, r edgeproxy.Receipt) bool {
@@ -78,8 +78,8 @@ func TestReceiptsAgreeWithExplain(t *testing.T) {
 	}
 }
 
-// compare asks for explanations and for the function, and holds the receipt against them, and against what it must
-// be. It returns which of the candidates served.
+// compare requests explanations and calls the function, and checks the receipt against them and against the expected
+// outcome. It returns which candidate served.
 func compare(t *testing.T, client *http.Client, entry *devcluster.Member, from string, right func(edgeproxy.Receipt) bool) (at int) {
 	const address = "https://hello.localhost/"
 	explain := func() (node.RouteExplanation, error) {
@@ -104,12 +104,12 @@ func compare(t *testing.T, client *http.Client, entry *devcluster.Member, from s
 		req.Header.Set("X-Forwarded-For", from)
 		req.Header.Set("X-Forwarded-Proto", "https")
 		resp, err := client.Do(req)
-		if err != nil { // a connection is not passed on when two nodes inside are silent for 300 ms, and the third for 10 s
+		if err != nil { // passthrough fails if two nodes inside the residency are unresponsive for 300 ms, and the third for 10 s
 			t.Logf("client %s at %s: %v", from, entry.ID(), err)
 			continue
 		}
 		resp.Body.Close()
-		client.CloseIdleConnections() // what is explained is a new one
+		client.CloseIdleConnections() // the explanation is for a new connection
 		r, err := edgeproxy.ParseReceipt(resp.Header.Get(edgeproxy.ReceiptHeader))
 		if err != nil {
 			t.Error(err)
@@ -138,7 +138,7 @@ func compare(t *testing.T, client *http.Client, entry *devcluster.Member, from s
 	}
 }
 
-// gist is what a receipt can be held against.
+// gist returns the parts of an explanation that a receipt is compared with.
 func gist(e node.RouteExplanation) []string {
 	out := []string{string(e.Entry), string(e.Caller)}
 	if e.Passed != nil {
@@ -188,7 +188,7 @@ func agrees(e node.RouteExplanation, status int, r edgeproxy.Receipt) (at int, e
 	return at, nil
 }
 
-// TestClientIsRedirectedToNearerGateway: a client in London that reaches Sydney's gateway is told of Frankfurt's, and sent there once.
+// A client in London that reaches the gateway in Sydney is offered Frankfurt's, and is redirected only once.
 func TestClientIsRedirectedToNearerGateway(t *testing.T) {
 	t.Parallel()
 	folder := need.Conformance(t)
@@ -235,7 +235,7 @@ func TestClientIsRedirectedToNearerGateway(t *testing.T) {
 	if resp := ask(fra, u.String()); resp.StatusCode != http.StatusOK {
 		t.Errorf("there: %s", resp.Status)
 	}
-	if resp := ask(syd, u.String()); resp.StatusCode != http.StatusOK { // whatever the name leads to
+	if resp := ask(syd, u.String()); resp.StatusCode != http.StatusOK { // even if the name resolves to Sydney again
 		t.Errorf("sent in a circle: %s to %s", resp.Status, resp.Header.Get("Location"))
 	}
 	if resp := ask(fra, "https://hello.localhost/"); resp.StatusCode != http.StatusOK {

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
-// TestWASIKeyValueReachesBuckets: a component in Rust reaches the buckets of its manifest by each function of wasi:keyvalue.
+// A Rust component calls every function of wasi:keyvalue on the buckets of its manifest.
 func TestWASIKeyValueReachesBuckets(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra"}})

@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// TestExternalQueueMessagesAreDelivered: messages that come from outside, also where the function may not be, reach it. As a figure, eight clients
-// send for a while, and as many write to the engine alone.
+// Messages may arrive at nodes where the function is not allowed. In the benchmark run, eight clients send for a while,
+// and eight more write directly to the engine for comparison.
 func TestExternalQueueMessagesAreDelivered(t *testing.T) {
 	t.Parallel()
 	messages := 100
@@ -74,7 +74,7 @@ func send(t *testing.T, client *http.Client, key string) (int, error) {
 	return resp.StatusCode, resp.Body.Close()
 }
 
-// eight has eight goroutines do something n times together.
+// eight runs a function n times in total, on eight goroutines.
 func eight(n int, do func()) {
 	var left atomic.Int64
 	left.Store(int64(n))
@@ -89,7 +89,7 @@ func eight(n int, do func()) {
 	all.Wait()
 }
 
-// engineRate returns how many writes a second eight clients of the engine get acknowledged.
+// engineRate returns the acknowledged writes per second of eight clients of the engine.
 func engineRate(t *testing.T) float64 {
 	writes := 100
 	if os.Getenv("PERIGEE_FIGURES") != "" {

@@ -21,8 +21,8 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// What must not be found outside. Clients send the first in requests that no receipt or log quotes, and ask for
-// the second at gateways outside, without TLS.
+// These texts must never be found outside the residency. Clients send the first in requests that no receipt or log
+// quotes. They request the second over plain HTTP at gateways outside.
 const (
 	plaintext   = "the-plaintext-of-a-client"
 	path        = "the-path-of-a-client"
@@ -31,7 +31,7 @@ const (
 
 const accessLog = "access.log" // in the directory of a node
 
-// logged is what all nodes log. It is safe for concurrent use.
+// logged collects the logs of all nodes. It is safe for concurrent use.
 type logged struct {
 	mu  sync.Mutex
 	all bytes.Buffer
@@ -43,7 +43,7 @@ func (l *logged) Write(b []byte) (int, error) {
 	return l.all.Write(b)
 }
 
-// lines returns those with a text.
+// lines returns the lines that contain a text.
 func (l *logged) lines(text string) (found []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,10 +55,9 @@ func (l *logged) lines(text string) (found []string) {
 	return found
 }
 
-// TestResidencyMoveLeavesNothingOnDisk moves a function between Europe and North America while nodes die and come back,
-// and clients ask everywhere. After each move nothing of it is left on the disks outside: no bundle, no key of
-// its host, no key of its secret, nothing that a client or its owner said. At no moment has a node anything
-// that neither the old rule nor the new one allows there.
+// A function moves between Europe and North America while nodes die and return and clients call every node. After each
+// move, the disks outside must have no bundle, host key, secret key or data from a client or the owner. No node may
+// ever store anything that neither the old nor the new rule allows there.
 func TestResidencyMoveLeavesNothingOnDisk(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
@@ -98,7 +97,7 @@ func TestResidencyMoveLeavesNothingOnDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		down := f.Members()[rng.IntN(5)]
-		if down != f.Members()[0] && step%3 == 1 { // the first one answers the operator
+		if down != f.Members()[0] && step%3 == 1 { // the first node serves the operator
 			if err := down.Kill(); err != nil {
 				t.Fatal(err)
 			}
@@ -156,12 +155,12 @@ func TestResidencyMoveLeavesNothingOnDisk(t *testing.T) {
 	}
 }
 
-// askPlainly sends a request with the plaintext, in another connection each.
+// askPlainly sends a request containing the plaintext marker, on a new connection.
 func askPlainly(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, force string) (response, error) {
 	return try(t.Context(), f, m, "X-Plaintext", plaintext, "Perigee-Force-Region", force)
 }
 
-// askOutside asks a gateway that may not see the request, without TLS, and waits until it has written its line.
+// askOutside sends a plain HTTP request to a gateway outside the residency, and waits for its access log line.
 func askOutside(t *testing.T, m *devcluster.Member) {
 	t.Helper()
 	size := func() int64 {
@@ -195,7 +194,7 @@ func askOutside(t *testing.T, m *devcluster.Member) {
 	})
 }
 
-// nothingOn reports what a node has on its disk of the function hello.
+// nothingOn returns an error if a node's disk has any data of the function hello.
 func nothingOn(m *devcluster.Member) error {
 	var found []error
 	err := filepath.WalkDir(string(m.Dir), func(name string, e fs.DirEntry, err error) error {

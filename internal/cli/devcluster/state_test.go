@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// TestStateReplicatesWithinResidency: what is written through one node is read through another, copied to a second place, and found on no disk
-// where the function may not run. It outlives a stop of its home, which has it again when it is back.
+// A value written through one node is readable through another, is copied to a second region, and is on no disk outside
+// the residency. It survives a stop of the primary, which has it again after restarting.
 func TestStateReplicatesWithinResidency(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
@@ -95,12 +95,12 @@ func TestStateReplicatesWithinResidency(t *testing.T) {
 
 var await = poll.Until
 
-// onDisk reports whether any file below a directory has a text.
+// onDisk reports whether any file below a directory contains a text.
 func onDisk(t *testing.T, dir node.Dir, text string) (found bool) {
 	t.Helper()
 	err := filepath.WalkDir(string(dir), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
-			return nil // it went away meanwhile
+			return nil // the file was deleted meanwhile
 		}
 		b, err := os.ReadFile(path)
 		found = found || err == nil && bytes.Contains(b, []byte(text))

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestStateLatencyFigures has a function in Go use its bucket at the home, in turns with a synced write and with Valkey.
+// A Go function uses its bucket on the primary. The measurements alternate with a synced file write and with Valkey.
 func TestStateLatencyFigures(t *testing.T) {
 	need.Benchmark(t)
 	dir, port := databaseDir(t), freePort(t)
@@ -43,7 +43,7 @@ func TestStateLatencyFigures(t *testing.T) {
 	}
 	defer file.Close()
 	get("/put")()
-	const each = 10 // puts of a request: the time of one is lost among what else a request takes
+	const each = 10 // puts per request; a single put would be lost in the request's overhead
 	us := medians(1000, get("/put"), get("/call"), func() {
 		for range each {
 			if _, err := file.Write(make([]byte, 100)); err != nil || file.Sync() != nil {
@@ -57,7 +57,7 @@ func TestStateLatencyFigures(t *testing.T) {
 	fmt.Printf("FIGURE state_vs_valkey %.2f\nFIGURE state_100_gets_us %.0f\n", us[1]/us[0], us[0])
 }
 
-// medians does some things in turns, and returns how many microseconds each takes.
+// medians runs several operations alternately, and returns the median of each in microseconds.
 func medians(turns int, things ...func()) (us []float64) {
 	took := make([][]time.Duration, len(things))
 	for range turns {

@@ -14,8 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 )
 
-// TestWebhookIsVerifiedOnAllowedNode: a webhook that reaches a node which may not run the function is checked on one that may, and has the
-// secret.
+// The webhook arrives at a node that may not run the function. It is verified on an allowed node, which has the secret.
 func TestWebhookIsVerifiedOnAllowedNode(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "wdc"}})

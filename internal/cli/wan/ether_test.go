@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// ether is a network in memory without any delay, for fake time.
+// ether is an in-memory network without delay, for use with fake time.
 type ether struct {
 	mu    sync.Mutex
 	ports map[string]*port

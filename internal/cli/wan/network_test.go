@@ -45,7 +45,7 @@ func inBubble(t *testing.T, test func(t *testing.T, w *world)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newWorld(t)) })
 }
 
-// arrived counts what reached a socket and was not read, once all goroutines rest.
+// arrived counts the unread packets of a socket, once all goroutines are blocked.
 func arrived(c net.PacketConn) int {
 	synctest.Wait()
 	return len(c.(*delayedSocket).PacketConn.(*port).in)
@@ -109,7 +109,7 @@ func TestOrderHoldsWhenDistanceShrinks(t *testing.T) {
 		const count = 1000
 		go func() {
 			for i := range count {
-				rtt.Store(int64(time.Duration((i*7919)%40) * time.Millisecond)) // 0 among them: no delay
+				rtt.Store(int64(time.Duration((i*7919)%40) * time.Millisecond)) // includes 0, which means no delay
 				if _, err := a.WriteTo([]byte(fmt.Sprint(i)), b.LocalAddr()); err != nil {
 					t.Errorf("packet %d: %v", i, err)
 				}
@@ -138,7 +138,7 @@ func TestUndelayedPacketDoesNotOvertakeQueued(t *testing.T) {
 		send(t, a, b, "first")
 		time.Sleep(2 * time.Millisecond)
 		send(t, a, b, "second")
-		time.Sleep(4 * time.Millisecond) // the first is there, the second is not
+		time.Sleep(4 * time.Millisecond) // the first packet has arrived, the second has not
 		rtt.Store(0)
 		send(t, a, b, "third")
 		for _, want := range []string{"first", "second", "third"} {
@@ -191,7 +191,7 @@ func TestFullQueueDropsNewestPackets(t *testing.T) {
 func TestQueuedBytesAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		big := strings.Repeat("x", 64<<10)
-		for _, want := range []int{maxQueuedBytes / len(big), 2 * maxQueuedBytes / len(big)} { // the second time there is room again
+		for _, want := range []int{maxQueuedBytes / len(big), 2 * maxQueuedBytes / len(big)} { // the queue has room again in the second round
 			for range 2 * maxQueuedBytes / len(big) {
 				send(t, w.fra, w.wdc, big)
 			}
@@ -204,7 +204,7 @@ func TestQueuedBytesAreBounded(t *testing.T) {
 }
 
 func TestLossDropsConfiguredShareOfPackets(t *testing.T) {
-	const count = 5000 // twice that fits a socket's queue
+	const count = 5000 // a socket's queue holds twice as many
 	lossOf := func(p float64) (there, back, other int) {
 		inBubble(t, func(t *testing.T, w *world) {
 			w.net.SetLoss("fra", "wdc", p)

@@ -55,7 +55,7 @@ func TestRealUDPRoundTripMatchesDelay(t *testing.T) {
 	if took[0] < rtt {
 		t.Errorf("fastest of %d round trips took %v: nothing may be faster than %v", count, took[0], rtt)
 	}
-	if took[0] > rtt+3*time.Millisecond { // the least disturbed one: the machine may be busy
+	if took[0] > rtt+3*time.Millisecond { // check the fastest, because the machine may be busy
 		t.Errorf("fastest of %d round trips took %v, want about %v", count, took[0], rtt)
 	}
 }
@@ -71,7 +71,7 @@ func TestDeadlinePassesThrough(t *testing.T) {
 	}
 }
 
-// TestConcurrentWritesRuleChangesAndClose finds races and deadlocks: writers, changes of every rule, and closing.
+// TestConcurrentWritesRuleChangesAndClose looks for races and deadlocks.
 func TestConcurrentWritesRuleChangesAndClose(t *testing.T) {
 	n := New(fixed(2 * time.Millisecond))
 	regions := []perigee.Region{"a", "b", "c"}
