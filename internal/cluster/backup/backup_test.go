@@ -46,7 +46,7 @@ func written(t testing.TB) []byte {
 	return b.Bytes()
 }
 
-// got is what a backup had in it.
+// got is the contents read from a backup.
 type got struct {
 	head     *Head
 	records  []string
@@ -86,8 +86,7 @@ func TestWrittenBackupReadsBack(t *testing.T) {
 	}
 }
 
-// TestTruncatedOrCorruptBackupIsRejected: a file that was cut anywhere, of which any one bit is another, or which goes on after its end, is
-// no backup.
+// TestTruncatedOrCorruptBackupIsRejected covers truncation, single bit flips and trailing data.
 func TestTruncatedOrCorruptBackupIsRejected(t *testing.T) {
 	whole := written(t)
 	step := len(whole)/500 + 1
@@ -106,7 +105,7 @@ func TestTruncatedOrCorruptBackupIsRejected(t *testing.T) {
 	}
 }
 
-// TestBackupWithRemovedRecordFailsSignature: somebody who takes a record out, and mends every length, can't sign for the node.
+// An attacker who removes a record and fixes all lengths still cannot forge the node's signature.
 func TestBackupWithRemovedRecordFailsSignature(t *testing.T) {
 	whole := written(t)
 	entry := string(entryHeader(kindRecord, 10)) + "record one"
@@ -119,7 +118,6 @@ func TestBackupWithRemovedRecordFailsSignature(t *testing.T) {
 	}
 }
 
-// TestBundleDigestIsCheckedEvenIfSkipped: the digest of an archive is compared also where nobody wants the archive.
 func TestBundleDigestIsCheckedEvenIfSkipped(t *testing.T) {
 	var b bytes.Buffer
 	w, err := NewWriter(&b, &Head{})
@@ -138,7 +136,6 @@ func TestBundleDigestIsCheckedEvenIfSkipped(t *testing.T) {
 	}
 }
 
-// TestOversizedEntryIsRejectedBeforeAllocation: what says that it is too large is refused before memory is taken for it.
 func TestOversizedEntryIsRejectedBeforeAllocation(t *testing.T) {
 	head := func(k entryKind, length uint64) []byte {
 		return binary.BigEndian.AppendUint64([]byte{byte(k)}, length)

@@ -17,7 +17,7 @@ func valid() perigee.Manifest {
 	return m
 }
 
-// TestCheckManifestValidatesEachKey changes one thing of a valid manifest at a time. The key "" means accepted.
+// Each case changes one value of a valid manifest. The key "" means that the result is accepted.
 func TestCheckManifestValidatesEachKey(t *testing.T) {
 	type M = perigee.Manifest
 	many := func(n int) []string {
@@ -37,7 +37,7 @@ func TestCheckManifestValidatesEachKey(t *testing.T) {
 		name   string
 		change func(*M)
 		key    string // the key with the only problem
-		text   string // part of it
+		text   string // part of the message
 	}{
 		{"nothing", func(*M) {}, "", ""},
 		{"zero enumerations", func(m *M) { *m = M{Name: "a", Wasm: "a.wasm", Limits: m.Limits} }, "", ""},
@@ -288,7 +288,7 @@ func TestCheckManifestLimitsErrorSize(t *testing.T) {
 	}
 }
 
-// TestCheckStoredManifestIgnoresNewerKeys: nodes of the first release do not see keys that came later, and all must agree on what is live.
+// Nodes of the first release ignore newer keys, and all nodes must agree on which revision is live.
 func TestCheckStoredManifestIgnoresNewerKeys(t *testing.T) {
 	m := valid()
 	m.Fallback, m.NotFound = "/no such", "../page"

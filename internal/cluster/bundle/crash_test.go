@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// cutOnce stores and deletes blobs until the power fails, and returns what is wrong afterwards.
+// cutOnce stores and deletes blobs until the power fails, and returns any inconsistency found afterwards.
 func cutOnce(t *testing.T, rng *rand.Rand, d *simdisk.Disk) error {
 	t.Helper()
 	s, err := OpenStore(d, "/node/bundles")
@@ -118,7 +118,7 @@ func TestStoreKeepsAcknowledgedBlobsAfterKill(t *testing.T) {
 		for lines := bufio.NewScanner(out); lines.Scan(); {
 			d, err := perigee.ParseDigest(lines.Text())
 			if err != nil {
-				break // the last line, cut off
+				break // the last line was truncated
 			}
 			if acked = append(acked, d); len(acked) == 1+round {
 				must(t, cmd.Process.Kill())
@@ -146,8 +146,8 @@ func TestStoreKeepsAcknowledgedBlobsAfterKill(t *testing.T) {
 	}
 }
 
-// alone leaves out a long test with one goroutine where tests are to be short: under the race detector, which has
-// nothing to find in it.
+// alone skips a long single-goroutine test in short mode. That mode is used with the race detector, which can find
+// nothing in such a test.
 func alone(t *testing.T) {
 	t.Helper()
 	if testing.Short() {

@@ -13,10 +13,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
-// pages have the keys of some tables of the manifest, which docs/manifest.md only names.
+// pages document the keys of those manifest tables that docs/manifest.md only mentions.
 var pages = map[string]string{"placement": "placement.md", "budget": "bill.md", "cache": "cache.md", "on[]": "triggers.md", "assets": "migrate.md", "lambda": "migrate.md", "wrangler": "migrate.md"}
 
-// TestDocListsEveryManifestKey holds docs/manifest.md against the code: every key once, with its default, here or on the page of its table.
+// Each key must appear once with its default, in docs/manifest.md or on the page for its table.
 func TestDocListsEveryManifestKey(t *testing.T) {
 	doc, err := os.ReadFile("../../../docs/manifest.md")
 	if err != nil {
@@ -59,8 +59,8 @@ func TestDocListsEveryManifestKey(t *testing.T) {
 	}
 }
 
-// isZero reports whether a key is zero in the default manifest. Tables are, since their keys have
-// rows of their own.
+// isZero reports whether a key is zero in the default manifest. Tables count as zero, because their keys have their own
+// rows.
 func isZero(key string) bool {
 	v := reflect.ValueOf(DefaultManifest())
 	for part := range strings.SplitSeq(key, ".") {

@@ -9,8 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestGoExamplesBuildAndPack builds each example in Go as its manifest says, and packs it. TestExamplesInOtherLanguagesBuildAndRespond of package runtime has the
-// others.
+// TestExamplesInOtherLanguagesBuildAndRespond in package runtime covers the other examples.
 func TestGoExamplesBuildAndPack(t *testing.T) {
 	need.Long(t)
 	dirs, err := filepath.Glob("../../../examples/*/go.mod")

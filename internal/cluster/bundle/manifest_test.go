@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
-// contract is the sample of the design, word for word: every key that will ever be obeyed.
+// contract returns the sample manifest of the original design, verbatim.
 func contract(t *testing.T) []byte {
 	t.Helper()
 	b, err := os.ReadFile("testdata/contract.toml")
@@ -144,7 +144,6 @@ func FuzzParseManifest(f *testing.F) {
 	})
 }
 
-// TestRetryZeroDiffersFromUnset: "retry = 0" is not the same as none.
 func TestRetryZeroDiffersFromUnset(t *testing.T) {
 	m, err := ParseManifest(ManifestName, []byte("name = 'a'\nwasm = 'a.wasm'\n[[on]]\nqueue = 'a'\n[[on]]\nqueue = 'b'\nretry = 0\n"))
 	if err != nil {

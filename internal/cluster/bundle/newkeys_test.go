@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
-// TestTCPOutboundIsUnsupportedOnOldNodes: an entry of outbound that an earlier release can't read is a key that it does not know.
+// An outbound entry that an earlier release cannot parse counts as a key that it does not know.
 func TestTCPOutboundIsUnsupportedOnOldNodes(t *testing.T) {
 	m := &perigee.Manifest{Outbound: []string{"https://a.example", "tcp://db.example:5432"}}
 	if got := UnsupportedManifestKey(m, 1); got != `outbound with "tcp://"` {

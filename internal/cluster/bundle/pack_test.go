@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
-// contents maps paths to what is in the files.
+// contents maps paths to file contents.
 type contents map[string]string
 
 func write(t *testing.T, dir string, c contents) {
@@ -91,7 +91,7 @@ func TestPackedArchiveReadsBack(t *testing.T) {
 	checkSite(t, b.Files)
 }
 
-// checkSite holds a file system against site.
+// checkSite compares a file system with site.
 func checkSite(t *testing.T, fsys fs.FS) {
 	t.Helper()
 	var want []string
@@ -124,7 +124,7 @@ func checkSite(t *testing.T, fsys fs.FS) {
 	}
 }
 
-// TestPackIsDeterministic pins the digest, since digests name bundles for ever.
+// TestPackIsDeterministic pins the digest, because digests identify bundles permanently.
 func TestPackIsDeterministic(t *testing.T) {
 	const want = "b3:bdf394cc6c0efb33b702cca262cbf69ff42ed9d6b4d661094ee3c73ba9e914ac"
 	first, second := packSite(t), packSite(t)
@@ -158,7 +158,6 @@ func TestPackIsUstar(t *testing.T) {
 	}
 }
 
-// TestTarHeadersMatchStandardLibrary compares our headers with those of the standard library.
 func TestTarHeadersMatchStandardLibrary(t *testing.T) {
 	long := strings.Repeat("d", 155) + "/" + strings.Repeat("f", 100)
 	for _, name := range []string{"a", "files/a.txt", strings.Repeat("a", 100), "d/" + strings.Repeat("f", 99), "d/" + strings.Repeat("f", 100), long, "a/" + long[2:]} {
@@ -216,7 +215,7 @@ func TestPackRejectsInvalidFiles(t *testing.T) {
 			must(t, syscall.Mkfifo(filepath.Join(dir, "public/pipe"), 0o600))
 		}, "public/pipe is a pipe"},
 		{"socket", func(t *testing.T, dir string, _ *perigee.Manifest) {
-			t.Chdir(dir) // the path of a socket is short
+			t.Chdir(dir) // socket paths must be short
 			l, err := net.Listen("unix", "public/socket")
 			must(t, err)
 			t.Cleanup(func() { l.Close() })
@@ -260,7 +259,7 @@ func TestPackRejectsInvalidFiles(t *testing.T) {
 	}
 }
 
-// TestPackSupportsNamesTooLongForUstar packs names that no ustar header has room for, and reads them here and with the standard library.
+// The archive is read both with this package and with the standard library.
 func TestPackSupportsNamesTooLongForUstar(t *testing.T) {
 	dir, m := t.TempDir(), siteManifest()
 	long := strings.Repeat("слово-", 20) + ".html"
@@ -292,7 +291,7 @@ func TestPackSupportsNamesTooLongForUstar(t *testing.T) {
 	}
 }
 
-// TestPackNormalizesUnicodeNames: a name is found however its accents are written, in the folder and by who asks.
+// A file is found whether its name uses composed or decomposed accents, on disk or in the request.
 func TestPackNormalizesUnicodeNames(t *testing.T) {
 	const composed, decomposed = "Stra\u00dfe/K\u00f6ln.txt", "Stra\u00dfe/Ko\u0308ln.txt"
 	var digests []perigee.Digest
@@ -315,7 +314,6 @@ func TestPackNormalizesUnicodeNames(t *testing.T) {
 	}
 }
 
-// TestPackOmitsSensitiveFilesWithNote: what is in a working folder and not for the public stays there, and the author is told.
 func TestPackOmitsSensitiveFilesWithNote(t *testing.T) {
 	dir, m := t.TempDir(), siteManifest()
 	public := []string{".well-known/security.txt", ".nojekyll", "a/environment", "git/x", ".github/x"}
@@ -324,7 +322,7 @@ func TestPackOmitsSensitiveFilesWithNote(t *testing.T) {
 	for _, name := range slices.Concat(public, private) {
 		write(t, dir, contents{"public/" + name: name})
 	}
-	must(t, os.Symlink("/", filepath.Join(dir, "public/.git/link"))) // nobody looks at it
+	must(t, os.Symlink("/", filepath.Join(dir, "public/.git/link"))) // excluded, so it must not be followed
 	a, err := Pack(dir, m)
 	must(t, err)
 	b, err := Read(a.Open(), Limits{})
@@ -367,7 +365,6 @@ func TestPackWithoutFiles(t *testing.T) {
 	}
 }
 
-// TestEntryLimitCountsFilesAndDirectories counts files and the directories they make.
 func TestEntryLimitCountsFilesAndDirectories(t *testing.T) {
 	tree := newFileTree(Limits{})
 	for i := range MaxEntries / 2 {

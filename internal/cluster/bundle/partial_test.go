@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// big returns an archive of some slices.
+// big returns an archive that spans several slices.
 func big(rng *rand.Rand) []byte {
 	b := make([]byte, 4*digest.SliceSize+rng.IntN(digest.SliceSize))
 	for i := range b {
@@ -39,8 +39,8 @@ func sealAll(t *testing.T, b []byte) (all [][]byte) {
 	return all
 }
 
-// TestPartialDownloadVerifiesAndResumes: slices in any order make a blob; what is not one is refused; what is here goes on to
-// others before the blob is complete, and is still here after a restart.
+// Slices may arrive in any order, and invalid ones are refused. Received slices are served to peers before the blob is
+// complete, and survive a restart.
 func TestPartialDownloadVerifiesAndResumes(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 0))
 	b := big(rng)
@@ -89,7 +89,7 @@ func TestPartialDownloadVerifiesAndResumes(t *testing.T) {
 	if err := p.Add(order[2], all[order[2]]); err == nil {
 		t.Error("what is closed takes slices")
 	}
-	// A crash leaves half an entry, and rot another.
+	// A crash truncates one entry, and another is corrupted.
 	name := filepath.Join(dir, partialDir, blobFileName(d))
 	f, err := os.OpenFile(name, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
@@ -128,7 +128,7 @@ func TestPartialDownloadVerifiesAndResumes(t *testing.T) {
 	}
 }
 
-// TestPartialDownloadDiscardsCorruptSlices: an entry that rots is never taken for the slice, whether the try goes on or begins anew.
+// This holds both when the download continues and when it restarts.
 func TestPartialDownloadDiscardsCorruptSlices(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 0))
 	b := big(rng)
@@ -193,8 +193,7 @@ func listed(t *testing.T, s *Store) []os.DirEntry {
 	return e
 }
 
-// TestPartialDownloadSurvivesPowerCuts: whatever a power cut leaves, the next try takes only slices that are right, and
-// ends with the blob.
+// After any power cut, the next attempt reuses only correct slices and completes the blob.
 func TestPartialDownloadSurvivesPowerCuts(t *testing.T) {
 	alone(t)
 	b := big(rand.New(rand.NewPCG(3, 0)))
@@ -221,7 +220,7 @@ func TestPartialDownloadSurvivesPowerCuts(t *testing.T) {
 		}
 		s, err := OpenStore(disk, "/node/bundles")
 		if err == nil {
-			_ = fill(s) // the cut may end it
+			_ = fill(s) // the power cut may interrupt it
 		}
 		after := disk.Crash(rng)
 		if s, err = OpenStore(after, "/node/bundles"); err != nil {
@@ -239,10 +238,9 @@ func TestPartialDownloadSurvivesPowerCuts(t *testing.T) {
 	}
 }
 
-// TestSlicesOfCorruptBlobAreNotServed: a blob that rotted is not passed on, whichever byte it was.
 func TestSlicesOfCorruptBlobAreNotServed(t *testing.T) {
 	b := big(rand.New(rand.NewPCG(4, 0)))
-	for _, before := range []bool{true, false} { // before its tree is known, and after
+	for _, before := range []bool{true, false} { // corrupt it before or after its hash tree is cached
 		dir := t.TempDir()
 		s := open(t, dir)
 		d := put(t, s, b)

@@ -15,13 +15,13 @@ import (
 	"testing/iotest"
 )
 
-// entry is one entry of an archive made by hand.
+// entry is one entry of a handwritten archive.
 type entry struct {
 	name string
 	data string
 }
 
-// archive writes entries in our form, whatever they are.
+// archive writes entries in the bundle format, without validating them.
 func archive(entries ...entry) []byte {
 	var b bytes.Buffer
 	for _, e := range entries {
@@ -37,7 +37,7 @@ func archive(entries ...entry) []byte {
 	return b.Bytes()
 }
 
-// foreign writes entries with the standard library, which can do more than we allow.
+// foreign writes entries with the standard library, which supports features that bundles forbid.
 func foreign(t testing.TB, headers ...tar.Header) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -153,7 +153,7 @@ func TestReadRejectsMalformedArchives(t *testing.T) {
 	}
 }
 
-// paxed returns an archive with a module, an extended header for a path, and what follows.
+// paxed returns an archive with a module, a pax header for a path, and further entries.
 func paxed(path string, rest []byte) []byte {
 	record := paxRecord(path)
 	h, err := ustarHeader(tarTypePax, paxHeaderName, int64(len(record)))
@@ -176,7 +176,7 @@ func archiveClaiming(t *testing.T, size int64) []byte {
 	return append(append(b[:len(b)-2*tarBlockSize], h[:]...), "short"...)
 }
 
-// TestReadDetectsAnyHeaderBitFlip changes each byte of an archive's headers: the contents may change, the form not.
+// A changed byte in a file's contents yields another valid archive, but one in a header must not.
 func TestReadDetectsAnyHeaderBitFlip(t *testing.T) {
 	good := archive(module, entry{"files/a/b", "b"})
 	for _, start := range []int{0, 2 * tarBlockSize, 4 * tarBlockSize, 5 * tarBlockSize} {
@@ -202,7 +202,7 @@ func TestReadHandlesShortReadsAndErrors(t *testing.T) {
 	}
 }
 
-// TestReadDoesNotAllocateByClaimedSize reads a header that claims the largest module, and nothing behind it.
+// The header claims a module of the maximum size, and no data follows.
 func TestReadDoesNotAllocateByClaimedSize(t *testing.T) {
 	h, err := ustarHeader(tarTypeRegular, wasmEntryName, int64(MaxWasm))
 	if err != nil {
@@ -237,7 +237,7 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// What is accepted has one form: its contents packed again are the same bytes.
+		// Accepted archives are canonical: repacking the contents gives the same bytes.
 		entries := []entry{{wasmEntryName, string(got.Wasm)}}
 		var names []string
 		err = fs.WalkDir(got.Files, ".", func(path string, d fs.DirEntry, err error) error {

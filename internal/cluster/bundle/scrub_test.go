@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestScrubRemovesOnlyCorruptBlobs rots one blob of three: it is found and out of the store, the others stay.
 func TestScrubRemovesOnlyCorruptBlobs(t *testing.T) {
 	disk := simdisk.New()
 	s, err := OpenStore(disk, "/node/bundles")
@@ -32,7 +31,7 @@ func TestScrubRemovesOnlyCorruptBlobs(t *testing.T) {
 	}
 }
 
-// TestScrubHonoursRateLimitAndCancellation reads a blob of 4 MiB at 1 MiB a second, and ends when it is told to.
+// TestScrubHonoursRateLimitAndCancellation scrubs a blob of 4 MiB at 1 MiB per second.
 func TestScrubHonoursRateLimitAndCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := OpenStore(simdisk.New(), "/node/bundles")

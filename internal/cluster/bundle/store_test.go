@@ -39,7 +39,7 @@ func put(t *testing.T, s *Store, b []byte) perigee.Digest {
 	return d
 }
 
-// small returns a valid archive of its own for each n.
+// small returns a different valid archive for each n.
 func small(n int) []byte {
 	return archive(entry{wasmEntryName, fmt.Sprint("module ", n)}, entry{"files/a", strings.Repeat("a", n)})
 }
@@ -88,7 +88,7 @@ func TestStorePutsLoadsAndRemovesBlobs(t *testing.T) {
 	if err := s.Delete(site.Digest); err != nil {
 		t.Errorf("delete again: %v", err)
 	}
-	checkSite(t, b.Files) // still there for those who use it
+	checkSite(t, b.Files) // an already loaded bundle stays readable
 	if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, packed(t, site)) {
 		t.Errorf("an open reader got %d bytes, %v", len(got), err)
 	}
@@ -179,7 +179,7 @@ func isQuarantined(t *testing.T, s *Store, d perigee.Digest) bool {
 	return err == nil && !s.Has(d)
 }
 
-// TestStoreQuarantinesCorruptBlob flips a bit at every 64th byte, and looks with both ways of reading.
+// TestStoreQuarantinesCorruptBlob flips a bit in every 64th byte in turn, and reads the blob with both Load and Open.
 func TestStoreQuarantinesCorruptBlob(t *testing.T) {
 	alone(t)
 	s := open(t, t.TempDir())
@@ -221,7 +221,6 @@ func TestStoreQuarantinesCorruptBlob(t *testing.T) {
 	}
 }
 
-// TestStoreDetectsCorruptionAfterLoad damages a blob after it was loaded.
 func TestStoreDetectsCorruptionAfterLoad(t *testing.T) {
 	s := open(t, t.TempDir())
 	big := strings.Repeat("0123456789abcdef", 10*checksumBlockSize/16)
@@ -246,7 +245,7 @@ func TestStoreDetectsCorruptionAfterLoad(t *testing.T) {
 	if got, err := fs.ReadFile(loaded.Files, "small"); err != nil || string(got) != "s" {
 		t.Errorf("a file that is not damaged: %q, %v", got, err)
 	}
-	put(t, s, b) // repaired: what the old bundle still finds must not harm the new blob
+	put(t, s, b) // after the repair, errors in the old bundle must not quarantine the new blob
 	if _, err := fs.ReadFile(loaded.Files, "big"); !errors.Is(err, ErrCorrupt) || !s.Has(d) {
 		t.Errorf("after the repair: %v, has %v", err, s.Has(d))
 	}
@@ -271,7 +270,7 @@ func TestStoreBoundsQuarantinedBlobs(t *testing.T) {
 	}
 }
 
-// TestInvalidArchiveIsNotTreatedAsCorruption stores what has its digest and is no archive: nobody's disk is to blame.
+// The blob matches its digest, so the disk is not at fault.
 func TestInvalidArchiveIsNotTreatedAsCorruption(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := put(t, s, archive(module, entry{"files/../x", ""}))
@@ -283,7 +282,7 @@ func TestInvalidArchiveIsNotTreatedAsCorruption(t *testing.T) {
 	}
 }
 
-// badSector is a source that the disk can't read any more.
+// badSector is a source whose reads fail with a disk error.
 type badSector struct{}
 
 func (badSector) ReadAt([]byte, int64) (int, error) {
@@ -309,7 +308,6 @@ func TestBadSectorIsTreatedAsCorruption(t *testing.T) {
 	}
 }
 
-// TestChecksumReaderMatchesSourceAtAnyOffset compares reads at all kinds of offsets with the source.
 func TestChecksumReaderMatchesSourceAtAnyOffset(t *testing.T) {
 	for _, size := range []int{1, checksumBlockSize - 1, checksumBlockSize, checksumBlockSize + 1, 3*checksumBlockSize + 7} {
 		src := bytes.Repeat([]byte("0123456789"), size/10+1)[:size]
@@ -328,7 +326,7 @@ func TestChecksumReaderMatchesSourceAtAnyOffset(t *testing.T) {
 				gotN, gotErr := g.ReadAt(got, int64(at))
 				wantN, wantErr := bytes.NewReader(src).ReadAt(want, int64(at))
 				if n == 0 {
-					wantErr = nil // an empty read tells nothing
+					wantErr = nil // an empty read need not report an error
 				}
 				if gotN != wantN || gotErr != wantErr || !bytes.Equal(got, want) {
 					t.Errorf("size %d, %d bytes at %d: got %d, %v, want %d, %v", size, n, at, gotN, gotErr, wantN, wantErr)

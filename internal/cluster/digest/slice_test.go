@@ -18,7 +18,6 @@ func content(rng *rand.Rand, size int) []byte {
 	return b
 }
 
-// TestEachSliceVerifiesIndependently: every slice can be proved by itself, and nothing else passes for it.
 func TestEachSliceVerifiesIndependently(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, size := range []int{1, 1024, SliceSize - 1, SliceSize, SliceSize + 1, 2 * SliceSize, 5*SliceSize + 77} {
@@ -63,7 +62,6 @@ func TestEachSliceVerifiesIndependently(t *testing.T) {
 	}
 }
 
-// TestSliceWithoutTrailingZerosIsRejected: a slice that ends with zero bytes is not taken without them.
 func TestSliceWithoutTrailingZerosIsRejected(t *testing.T) {
 	b := make([]byte, 3072)
 	b[0] = 1
@@ -80,7 +78,7 @@ func TestSliceWithoutTrailingZerosIsRejected(t *testing.T) {
 	}
 }
 
-// FuzzUnseal: whatever a peer sends, only the slice itself passes.
+// FuzzUnseal checks that no input other than the real slice passes verification.
 func FuzzUnseal(f *testing.F) {
 	const size = 2*SliceSize + 99
 	b := content(rand.New(rand.NewPCG(3, 4)), size)

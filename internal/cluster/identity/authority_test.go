@@ -105,7 +105,7 @@ func sameClaims(a, b perigee.NodeClaims) bool {
 	return a.ID == b.ID && encodeClaims("0123456789abcdef", a) == encodeClaims("0123456789abcdef", b)
 }
 
-// TestOldCAsStayUsablePastTheirExpiry: a cluster whose CAs have the dates of release 0.1.0 goes on when these have passed.
+// A cluster whose CAs have the validity periods of release 0.1.0 keeps working after they end.
 func TestOldCAsStayUsablePastTheirExpiry(t *testing.T) {
 	cluster, key, made := NewClusterID(), must(NewKey())(t), time.Now().AddDate(-25, 0, 0)
 	root := must(generateCAKeyAndCert(&Authority{cluster: cluster, kind: caMesh}, caTemplate(cluster, caMesh, made, 3653*day), nil))(t)
@@ -123,7 +123,7 @@ func TestOldCAsStayUsablePastTheirExpiry(t *testing.T) {
 		}
 	}
 
-	// What a signer of that release issues ends with its CA; the error says so.
+	// Certificates from a signer of that release expire with its CA, and the error says so.
 	end := signer.Cert().NotAfter
 	tmpl := (&lab{t: t, now: end.Add(-day)}).leafTemplate(encodeClaims(cluster, claimsFor("n1")))
 	tmpl.NotAfter = end

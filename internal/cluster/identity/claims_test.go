@@ -19,7 +19,7 @@ const testCluster = "0123456789abcdef"
 
 var labTime = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-// golden pins the canonical form: certificates in the field are compared with it.
+// golden pins the canonical form, with which deployed certificates are compared.
 var golden = []struct {
 	uri    string
 	claims perigee.NodeClaims
@@ -39,7 +39,7 @@ func TestClaimsEncodeToCanonicalURI(t *testing.T) {
 		backwards := g.claims
 		backwards.Roles = slices.Clone(g.claims.Roles)
 		slices.Reverse(backwards.Roles)
-		for range 20 { // the order of a map changes
+		for range 20 { // map iteration order is random
 			if got := encodeClaims(testCluster, backwards); got != g.uri {
 				t.Fatalf("encoded\n%s, want\n%s", got, g.uri)
 			}

@@ -19,7 +19,7 @@ import (
 
 const day365 = 365 * day
 
-// lab is a cluster a year old: its CAs were made then, its nodes' certificates are new.
+// lab is a cluster whose CAs are a year old and whose node certificates are new.
 type lab struct {
 	t       *testing.T
 	cluster perigee.ClusterID
@@ -41,7 +41,7 @@ func newLabOf(t *testing.T, cluster perigee.ClusterID) *lab {
 	return l
 }
 
-// must unwraps a result that has to be good.
+// must returns a result, and fails the test on an error.
 func must[T any](v T, err error) func(*testing.T) T {
 	return func(t *testing.T) T {
 		t.Helper()
@@ -68,7 +68,7 @@ func (l *lab) issue(c perigee.NodeClaims, key ed25519.PrivateKey, age time.Durat
 	return must(l.signer.IssueNode(l.cluster, c, public(key), l.now.Add(-age)))(l.t)
 }
 
-// leafTemplate is what IssueNode signs, for tests to spoil.
+// leafTemplate returns the template that IssueNode signs, for tests to modify.
 func (l *lab) leafTemplate(uri string) *x509.Certificate {
 	l.t.Helper()
 	return &x509.Certificate{
@@ -99,7 +99,7 @@ func rsaKey(t *testing.T) *rsa.PrivateKey {
 	return must(rsa.GenerateKey(rand.Reader, 2048))(t)
 }
 
-// wantError fails unless err says all of the words.
+// wantError fails the test unless err contains all of the words.
 func wantError(t *testing.T, err error, words ...string) {
 	t.Helper()
 	if err == nil {

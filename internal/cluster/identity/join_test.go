@@ -55,7 +55,7 @@ func TestJoinClientRejectsUntrustedServer(t *testing.T) {
 	wantError(t, handshake(t, plain, n.JoinServerTLS(alpn)).serverErr, `application protocol ""`)
 }
 
-// TestRootMustSignItself has a root of the right name and rights that another CA signed.
+// The root has the correct name and key usages, but is signed by another CA.
 func TestRootMustSignItself(t *testing.T) {
 	l := newLab(t)
 	forger := &Authority{cluster: l.cluster, kind: caMesh, key: must(NewKey())(t)}
@@ -114,7 +114,7 @@ func TestJoinProofIsBoundToSessionAndBody(t *testing.T) {
 	wantError(t, err, "no complete TLS 1.3 handshake")
 }
 
-// TestJoinProofCannotBeRelayed plays a false server that passes on what a joiner sends it.
+// A fake server relays a joining node's proof to the real one.
 func TestJoinProofCannotBeRelayed(t *testing.T) {
 	l := newLab(t)
 	mallory, victim := newLab(t).node("a", 0), l.node("a", 0)
@@ -129,7 +129,7 @@ func TestJoinProofCannotBeRelayed(t *testing.T) {
 	wantError(t, err, "does not match")
 }
 
-// TestExpiryIsCheckedAtHandshakeTime guards against a configuration that remembers when it was made.
+// A TLS configuration must not capture the time at which it was created.
 func TestExpiryIsCheckedAtHandshakeTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLab(t)

@@ -69,7 +69,7 @@ func TestSetChainRejectsForeignChain(t *testing.T) {
 	}
 }
 
-// TestRenewalIsSafeDuringHandshakes is for the race detector: a renewal amid handshakes and readers.
+// TestRenewalIsSafeDuringHandshakes is meant for the race detector.
 func TestRenewalIsSafeDuringHandshakes(t *testing.T) {
 	l := newLab(t)
 	n, peer := l.node("n1", 0), l.node("n2", 0)

@@ -130,7 +130,7 @@ func TestSealEnforcesSizeAndRecipientLimits(t *testing.T) {
 	}
 }
 
-// TestEnvelopeOfEarlierReleaseStillOpens opens an envelope that was made once: what old releases sealed stays readable.
+// TestEnvelopeOfEarlierReleaseStillOpens opens a recorded envelope.
 func TestEnvelopeOfEarlierReleaseStillOpens(t *testing.T) {
 	const file = "testdata/envelope.hex"
 	key := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{5}, ed25519.SeedSize))

@@ -16,7 +16,7 @@ import (
 
 const alpn = "perigee-test/1"
 
-// result is what both ends of a handshake know.
+// result is the outcome of a handshake at both ends.
 type result struct {
 	client, server       tls.ConnectionState
 	clientErr, serverErr error
@@ -57,7 +57,7 @@ func handshakeOver(t *testing.T, client, server *tls.Conn) (r result) {
 	return r
 }
 
-// finish ends a failed connection's own direction, behind the alert that is on its way.
+// finish closes the write side of a failed connection, after its alert has been sent.
 func finish(c *tls.Conn) {
 	if tcp, ok := c.NetConn().(*net.TCPConn); ok {
 		tcp.CloseWrite()
@@ -79,8 +79,8 @@ func connect(t *testing.T) (client, server net.Conn) {
 	return client, server
 }
 
-// TestOnlyMatchingClientAndServerKindsConnect connects every kind of client with every kind of server, with one protocol name, so
-// that nothing but the certificates decides.
+// Every kind of client connects to every kind of server. All use one protocol name, so that only the certificates
+// decide.
 func TestOnlyMatchingClientAndServerKindsConnect(t *testing.T) {
 	l := newLab(t)
 	a, b := l.node("a", 0), l.node("b", 0)
@@ -95,7 +95,7 @@ func TestOnlyMatchingClientAndServerKindsConnect(t *testing.T) {
 	servers := map[string]*tls.Config{
 		"peer": a.PeerServerTLS([]string{alpn}, nil), "join": a.JoinServerTLS(alpn), "admin": a.AdminServerTLS(alpn),
 	}
-	good := map[string]string{"peer>peer": "b", "join>join": "", "person>admin": "", "person>join": ""} // value: who the server sees as a node
+	good := map[string]string{"peer>peer": "b", "join>join": "", "person>admin": "", "person>join": ""} // the value is the node that the server sees, if any
 	for cn, c := range clients {
 		for sn, s := range servers {
 			name := cn + ">" + sn
@@ -154,8 +154,8 @@ func TestTLSConfigsRequireTLS13WithoutTickets(t *testing.T) {
 	}
 }
 
-// TestPeerHandshakeRejectsInvalidCertificates has one bad end in each case; wantServer and wantClient are words of that end's
-// own error, and an end without words learns of it from an alert.
+// One end is invalid in each case. wantServer and wantClient are parts of each end's own error. An end without one only
+// receives an alert.
 func TestPeerHandshakeRejectsInvalidCertificates(t *testing.T) {
 	l, foreign := newLab(t), newLab(t)
 	twin := newLabOf(t, l.cluster)
@@ -226,7 +226,7 @@ func TestPeerHandshakeRejectsInvalidCertificates(t *testing.T) {
 			wantError(t, r.serverErr, tc.wantServer)
 		})
 	}
-	ahead := l.node("ahead", -400*day) // by a signer whose clock was ahead
+	ahead := l.node("ahead", -400*day) // issued by a signer whose clock was ahead
 	if r := handshake(t, dial(ahead), serve(ahead)); !r.ok() {
 		t.Errorf("a certificate from the future: %v, %v", r.clientErr, r.serverErr)
 	}
@@ -238,7 +238,7 @@ func TestPeerHandshakeRejectsInvalidCertificates(t *testing.T) {
 	}
 }
 
-// accept makes a client that checks nothing, so that the server has to.
+// accept returns a client that verifies nothing, so that only the server's checks apply.
 func accept(c *tls.Config) { c.VerifyConnection = nil }
 
 func TestAdminHandshakeRejectsInvalidCertificates(t *testing.T) {

@@ -30,7 +30,7 @@ func testToken() Token {
 
 const goldenLine = "pgt1_AQEBAgMAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4fBWZyYS0xAw4xOTIuMC4yLjE6NzQ0MxJbMjAwMTpkYjg6OjFdOjc0NDMUbWVzaC5leGFtcGxlLmNvbTo0NDOxr1g8"
 
-// lineOf encodes bytes as a token with a good checksum.
+// lineOf encodes bytes as a token with a valid checksum.
 func lineOf(b []byte) string {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(bytes.Clone(b), crc32.ChecksumIEEE(b)))
 }
@@ -133,7 +133,7 @@ func TestTruncatedTokenIsRejected(t *testing.T) {
 }
 
 func TestTokenWithChangedCharacterIsRejected(t *testing.T) {
-	for _, signer := range []perigee.NodeID{"a", "ab", "abc"} { // the last character has 0, 2 or 4 bits to spare
+	for _, signer := range []perigee.NodeID{"a", "ab", "abc"} { // the last character has 0, 2 or 4 unused bits
 		tok := testToken()
 		tok.Signer = signer
 		line := tok.SecretString()
@@ -186,7 +186,7 @@ func TestTokenOfNewerVersionIsReported(t *testing.T) {
 	}
 }
 
-// TestMalformedTokenWithValidChecksumIsRejected has good checksums: what a broken or hostile maker could write.
+// A broken or hostile issuer could write such tokens.
 func TestMalformedTokenWithValidChecksumIsRejected(t *testing.T) {
 	good := bytesOf(t, testToken().SecretString())
 	head := good[:tokenHeaderSize]
@@ -229,7 +229,7 @@ func FuzzParseToken(f *testing.F) {
 	})
 }
 
-// FuzzTokenBytes gets past the checksum.
+// FuzzTokenBytes adds a valid checksum to its input.
 func FuzzTokenBytes(f *testing.F) {
 	f.Add([]byte(goldenLine))
 	f.Add(append(make([]byte, tokenHeaderSize), "\x01a\x01\x03h:1"...))
@@ -241,7 +241,7 @@ func FuzzTokenBytes(f *testing.F) {
 	})
 }
 
-// TestSecretsAreRedactedInLogsAndFormatting prints and logs all that holds a key, in every way at hand.
+// TestSecretsAreRedactedInLogsAndFormatting formats and logs every type that holds a key, in every available way.
 func TestSecretsAreRedactedInLogsAndFormatting(t *testing.T) {
 	tok := testToken()
 	l := newLab(t)

@@ -14,7 +14,7 @@ func TestVerifyNodeChecksValidityPeriod(t *testing.T) {
 	chain := l.issue(claimsFor("n1"), key, 0)
 	for name, tc := range map[string]struct {
 		at   time.Time
-		want string // "" = good
+		want string // "" = valid
 	}{
 		"now":              {l.now, ""},
 		"5 minutes before": {l.now.Add(-5 * time.Minute), ""},
@@ -43,7 +43,7 @@ func TestVerifyNodeChecksValidityPeriod(t *testing.T) {
 	wantError(t, err, "expired: \"n2\" is valid from")
 }
 
-// TestVerifyNodeRejectsInvalidChains runs every case twice: no kind of time may weaken the other checks.
+// Every case runs twice, because no choice of verification time may weaken the other checks.
 func TestVerifyNodeRejectsInvalidChains(t *testing.T) {
 	l, other := newLab(t), newLab(t)
 	twin := newLabOf(t, l.cluster) // an impostor: same cluster name, own keys
@@ -99,12 +99,12 @@ func TestVerifyNodeRejectsInvalidChains(t *testing.T) {
 		"web certificate's root": {must(NewWebRoot(l.cluster, l.now))(t), l, good, "is not a cluster root CA"},
 	}
 
-	// A node that signs a certificate for another.
+	// A node signs a certificate for another node.
 	leaf := must(x509.ParseCertificate(good[0]))(t)
 	second := must(signCertificate(l.leafTemplate(l.uri("n2")), leaf, must(NewKey())(t).Public(), key))(t)
 	cases["signed by a node"] = testCase{l.root, l, [][]byte{second.Raw, good[0]}, "is not a CA certificate"}
 
-	// An intermediate that made a CA, which made a node.
+	// An intermediate creates a further CA, which certifies a node.
 	sub := caTemplate(l.cluster, caIntermediate, l.now, IntermediateLifetime)
 	subKey := must(NewKey())(t)
 	subCert := must(signCertificate(sub, l.signer.Cert(), subKey.Public(), l.signer.key))(t)
@@ -112,11 +112,11 @@ func TestVerifyNodeRejectsInvalidChains(t *testing.T) {
 	cases["CA below the intermediate"] = testCase{l.root, l, [][]byte{below.Raw, subCert.Raw, l.signer.Cert().Raw}, "at most one intermediate"}
 	cases["CA below, cut"] = testCase{l.root, l, [][]byte{below.Raw, subCert.Raw}, "not signed by this cluster's CA"}
 
-	// A certificate to spare: signed by the root itself, with the intermediate beside it.
+	// The leaf is signed by the root, so the intermediate in its chain is superfluous.
 	direct := must(l.root.IssueNode(l.cluster, claimsFor("n1"), public(key), l.now))(t)
 	cases["one to spare"] = testCase{l.root, l, [][]byte{direct[0], l.signer.Cert().Raw}, "unrelated certificates"}
 
-	// Intermediates that the root signed, but not for this.
+	// Intermediates that the root signed, but not for certifying nodes.
 	for name, change := range map[string]func(*x509.Certificate){
 		"intermediate for servers only": func(c *x509.Certificate) { c.ExtKeyUsage = nodeExtKeyUsage[1:] },
 		"intermediate for clients only": func(c *x509.Certificate) { c.ExtKeyUsage = nodeExtKeyUsage[:1] },
@@ -146,7 +146,7 @@ func TestVerifyNodeRejectsInvalidChains(t *testing.T) {
 	wantError(t, err, "no root certificate")
 }
 
-// TestLargestChainFitsQUICHandshake keeps the handshake inside quic-go's limit of 16 KiB for it.
+// quic-go limits the handshake to 16 KiB.
 func TestLargestChainFitsQUICHandshake(t *testing.T) {
 	l := newLab(t)
 	claims := claimsFor("n1")

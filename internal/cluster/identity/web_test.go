@@ -19,7 +19,7 @@ func request(t *testing.T, key crypto.Signer, tmpl x509.CertificateRequest) *x50
 	return must(x509.ParseCertificateRequest(der))(t)
 }
 
-// TestWebCertificateIsTrustedByGoClient lets Go's own client judge, with the web root as its only trust.
+// The client trusts only the web root.
 func TestWebCertificateIsTrustedByGoClient(t *testing.T) {
 	web := must(NewWebRoot(NewClusterID(), time.Now()))(t)
 	key := ecdsaKey(t)
@@ -86,8 +86,8 @@ func TestIssueWebRejectsInvalidRequests(t *testing.T) {
 	wantError(t, err, "a.example.com", "web CA is not valid until")
 }
 
-// TestExpiredWebRootGetsCompatibleSuccessor lets Go's own client trust the certificate of a web CA of release 0.1.0, which
-// ended after ten years, and the one that follows it.
+// A web CA of release 0.1.0 expires after ten years. Go's TLS client verifies certificates against that CA's
+// certificate and against its successor.
 func TestExpiredWebRootGetsCompatibleSuccessor(t *testing.T) {
 	now := time.Now()
 	made := now.AddDate(-11, 0, 0)

@@ -95,7 +95,7 @@ func TestRuleAllowsOnlyMatchingOrigins(t *testing.T) {
 	}{
 		{"https://a.example", "https://A.example:443/x?y#z", true},
 		{"https://a.example", "https://a.example./", true},
-		{"https://a.example", "https://ａ.example/", true}, // a full-width letter is that letter
+		{"https://a.example", "https://ａ.example/", true}, // full-width letters are normalized
 		{"https://a.example", "http://a.example/", false},
 		{"https://a.example", "https://a.example:444/", false},
 		{"https://a.example", "https://b.a.example/", false},
@@ -162,8 +162,8 @@ func TestParseNetworkAcceptsPrefixAddressOrEndpoint(t *testing.T) {
 	}
 }
 
-// FuzzOrigin: what is read has one form, which is read as the same; a request is under a rule only if it
-// has the rule's scheme, port and host.
+// FuzzOrigin checks that every parsed value has a canonical form that parses to the same value, and that a rule allows
+// only requests with its scheme, host and port.
 func FuzzOrigin(f *testing.F) {
 	for _, s := range []string{"https://a.example", "https://*.a.example:444", "fn:x", "http://x.internal", "http://[::1]:80", "http://１２７.1", "https://ＡＢ。example", "http://0x7f.1", "http://u@h"} {
 		f.Add(s, s)

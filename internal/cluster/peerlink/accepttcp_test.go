@@ -23,7 +23,7 @@ import (
 
 func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
 
-// joinerTLS is what anybody may connect with.
+// joinerTLS returns a client configuration that needs no certificate.
 func joinerTLS() *tls.Config {
 	return identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return nil })
 }
@@ -39,7 +39,7 @@ func knock(t *testing.T, to *Link) net.Conn {
 	return c
 }
 
-// bareTunnel opens a tunnel without this package's client, and waits until it was let in, if it is to be.
+// bareTunnel opens a tunnel without this package's client. If letIn is set, it waits until the tunnel is admitted.
 func bareTunnel(t *testing.T, to *Link, conf *tls.Config, letIn bool) net.Conn {
 	t.Helper()
 	c := tls.Client(knock(t, to), conf)
@@ -63,7 +63,7 @@ func ends(t *testing.T, what string, c net.Conn) {
 	}
 }
 
-// stays looks for a moment whether a connection is still open.
+// stays checks that a connection remains open for a moment.
 func stays(t *testing.T, what string, c net.Conn) {
 	t.Helper()
 	_ = c.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
@@ -79,7 +79,6 @@ func writePacket(t *testing.T, c net.Conn, b []byte) {
 	}
 }
 
-// TestIncompleteTCPHandshakeTimesOut: who does not do the handshake is not waited for.
 func TestIncompleteTCPHandshakeTimesOut(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.HeadTimeout = 50 * time.Millisecond })
@@ -91,7 +90,7 @@ func TestIncompleteTCPHandshakeTimesOut(t *testing.T) {
 	ends(t, "half a hello", half)
 }
 
-// TestPendingTCPHandshakesAreLimited: those who do not do the handshake take only so many places, and few from one network.
+// The limit applies in total and per source network.
 func TestPendingTCPHandshakesAreLimited(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.HeadTimeout = time.Minute })
@@ -125,8 +124,7 @@ func TestPendingTCPHandshakesAreLimited(t *testing.T) {
 	}
 }
 
-// TestNonMemberTunnelsAreRestricted: joiners and persons have few tunnels from one place, which carry QUIC only, and not for long if
-// nothing passes.
+// Joining nodes and admin clients get few tunnels per source. These carry only QUIC, and close when idle.
 func TestNonMemberTunnelsAreRestricted(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.Join, c.MaxNonMemberConns = http.NotFoundHandler(), 8 })
@@ -146,8 +144,7 @@ func TestNonMemberTunnelsAreRestricted(t *testing.T) {
 	ends(t, "unused", bareTunnel(t, idle, joinerTLS(), true))
 }
 
-// TestTunnelLimitEvictsIdlestTunnel: a node has few tunnels, of which the quietest makes room, and nodes together have as many as
-// connections.
+// Each node may have a few tunnels. The total is limited like the number of connections.
 func TestTunnelLimitEvictsIdlestTunnel(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.MaxPeers = maxTunnelsPerNode + 1 })
@@ -171,8 +168,8 @@ func TestTunnelLimitEvictsIdlestTunnel(t *testing.T) {
 	stays(t, "the others", first)
 }
 
-// TestRevokedNodeLosesItsTunnels: a node that is removed loses its tunnels and gets no others; nor does one of another cluster,
-// or who offers no protocol of the mesh.
+// A removed node cannot open new tunnels either. Nor can a node of another cluster, or a client that offers no mesh
+// protocol.
 func TestRevokedNodeLosesItsTunnels(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", nil)
@@ -186,7 +183,7 @@ func TestRevokedNodeLosesItsTunnels(t *testing.T) {
 	ends(t, "again", bareTunnel(t, b, conf, false))
 	other := newMesh(t)
 	ends(t, "another cluster", bareTunnel(t, b, other.identity("a").PeerClientTLS(ALPNControl, "", nil), false))
-	for _, alpn := range []string{ALPNJoin, ALPNAdmin, "h2"} { // which b does not offer
+	for _, alpn := range []string{ALPNJoin, ALPNAdmin, "h2"} { // b offers none of these
 		conf = joinerTLS()
 		conf.NextProtos = []string{alpn}
 		ends(t, alpn, bareTunnel(t, b, conf, false))
@@ -196,7 +193,6 @@ func TestRevokedNodeLosesItsTunnels(t *testing.T) {
 	}
 }
 
-// TestTunnelClosesOnBadPacketOrStalledReader: what is no packet ends the tunnel, and so does who takes nothing of what is written.
 func TestTunnelClosesOnBadPacketOrStalledReader(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.IdleTimeout, c.KeepAlive = 200*time.Millisecond, 50*time.Millisecond })
@@ -226,7 +222,7 @@ func TestTunnelClosesOnBadPacketOrStalledReader(t *testing.T) {
 	})
 }
 
-// TestUpgradeSendsNewRequestsOverNewTunnel: what is new goes to the process that took over, on another tunnel; what runs goes on.
+// Requests that are already running finish on the old process.
 func TestUpgradeSendsNewRequestsOverNewTunnel(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) { c.UDPRetryInterval = time.Hour })

@@ -48,7 +48,7 @@ func TestRevocationClosesOpenConnections(t *testing.T) {
 	}
 	<-ended
 	poll.Until(t, "connections close", func() bool { return !b.Connected("a") && !a.Connected("b") })
-	for range 2 { // the second may be told by the backoff
+	for range 2 { // the second error may come from the dial backoff
 		_, err = a.RoundTripHop("b", request(t, "GET", "http://f/", ""))
 		var he *perigee.HopError
 		if !errors.As(err, &he) || he.Code != perigee.RefusedUnreachable || !errors.Is(err, ErrIdentityRefused) {
@@ -212,7 +212,7 @@ func TestAdminConnectionExposesClientKey(t *testing.T) {
 	}
 }
 
-// TestRefusalComesWithFirstRoundTrip dials protocols that want a certificate without one that fits.
+// The client dials protocols that require a certificate, without a suitable one.
 func TestRefusalComesWithFirstRoundTrip(t *testing.T) {
 	m, other := newMesh(t), newMesh(t)
 	b, _ := m.node("b", func(c *Config) {
@@ -231,7 +231,7 @@ func TestRefusalComesWithFirstRoundTrip(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := Dial(t.Context(), b.Addr().String(), conf)
-			if err == nil { // else the refusal was quick
+			if err == nil { // otherwise the refusal arrived during the dial
 				defer c.Close()
 				_, err = c.RoundTrip(request(t, "GET", "http://b/", ""))
 			}
@@ -269,7 +269,7 @@ func TestDialErrorsNameTheCause(t *testing.T) {
 func TestNonMemberConnectionsAndStreamsAreLimited(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) {
-		c.MaxNonMemberConns = 8 // 2 from one place
+		c.MaxNonMemberConns = 8 // 2 per source address
 		c.Join = http.HandlerFunc(stallUntilDone)
 	})
 	conf := identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return nil })
@@ -320,8 +320,7 @@ func stallUntilDone(w http.ResponseWriter, r *http.Request) {
 	<-r.Context().Done()
 }
 
-// TestRevokedOrMismatchedKeyIsRefused: a person whose key was revoked loses what runs on an open connection; a node whose name belongs to another key
-// gets none.
+// Revoking an admin key aborts its running requests. A node whose name is bound to another key cannot connect.
 func TestRevokedOrMismatchedKeyIsRefused(t *testing.T) {
 	m := newMesh(t)
 	var ended atomic.Bool

@@ -13,14 +13,15 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// BenchmarkHop sends requests with a usual head and answers with 1 KiB; both ends are in this process. A hop is two packets,
-// each sealed, sent, received and opened, and six changes of goroutines; no part takes more than a sixth of it.
+// BenchmarkHop sends requests with typical headers and 1 KiB responses. Both ends are in this process. A hop consists
+// of two packets, each encrypted, sent, received and decrypted, and six goroutine switches. No single part takes more
+// than a sixth of the time.
 func BenchmarkHop(b *testing.B) {
 	reply := make([]byte, 1<<10)
 	m := newMesh(b)
 	quiet := func(c *Config) {
 		c.Logger = slog.New(slog.DiscardHandler)
-		c.MinAcceptTimeout, c.DialTimeout = time.Minute, time.Minute // a busy machine stalls for longer than a good one would wait
+		c.MinAcceptTimeout, c.DialTimeout = time.Minute, time.Minute // a busy machine can stall for longer than the default timeouts
 	}
 	a, _ := m.node("a", quiet)
 	m.node("b", func(c *Config) {
@@ -76,7 +77,7 @@ func hopOnce(b *testing.B, l *Link) {
 	_ = resp.Body.Close()
 }
 
-// cpuTime returns the processor time that this process has used.
+// cpuTime returns the CPU time that this process has used.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -85,7 +86,7 @@ func cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkBulk reads one long response, as the fetching of a bundle does.
+// BenchmarkBulk reads one long response, as a bundle download does.
 func BenchmarkBulk(b *testing.B) {
 	const size = 64 << 20
 	m := newMesh(b)

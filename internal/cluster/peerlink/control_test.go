@@ -94,7 +94,6 @@ func TestControlWithoutHandlerResetsStream(t *testing.T) {
 	}
 }
 
-// TestBulkTransfersUseSeparateConnections: much data has connections of its own, and several of them.
 func TestBulkTransfersUseSeparateConnections(t *testing.T) {
 	m := newMesh(t)
 	reg := prometheus.NewRegistry()

@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestTCPVersusUDPFigures prints what a hop and a long answer cost over TCP beside UDP: two pairs of nodes in this process, on
-// loopback, asked in turns. `make bench-mesh` runs it.
+// TestTCPVersusUDPFigures prints the cost of a hop and of a long response over TCP and UDP. It alternates between two
+// pairs of nodes on loopback in this process. `make bench-mesh` runs it.
 func TestTCPVersusUDPFigures(t *testing.T) {
 	need.Benchmark(t)
 	const (
@@ -43,8 +43,8 @@ func TestTCPVersusUDPFigures(t *testing.T) {
 		from *Link
 		to   perigee.NodeID
 		took []time.Duration
-		cpu  time.Duration // what hops take, many at once
-		rate float64       // how fast long answers come, at best
+		cpu  time.Duration // CPU time of concurrent hops
+		rate float64       // best throughput of long responses
 	}
 	pairs := []*pair{{from: udp, to: "by-udp"}, {from: tcp, to: "by-tcp"}}
 	hop := func(p *pair) time.Duration {
@@ -69,7 +69,7 @@ func TestTCPVersusUDPFigures(t *testing.T) {
 			}
 			all.Wait()
 			cpu = cpuTime() - cpu
-			if round > 0 { // warm by then
+			if round > 0 { // the first round is a warm-up
 				p.took, p.cpu = append(p.took, took...), p.cpu+cpu
 			}
 		}

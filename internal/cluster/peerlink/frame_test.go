@@ -77,7 +77,7 @@ func TestLoadRoundTrip(t *testing.T) {
 	}
 }
 
-// TestFramesRoundTripAtAnyWriteSize sends writes of many sizes through frames and reads them back in odd pieces.
+// TestFramesRoundTripAtAnyWriteSize reads the data back in irregular chunks.
 func TestFramesRoundTripAtAnyWriteSize(t *testing.T) {
 	var b, want bytes.Buffer
 	w := frameWriter{w: &b}
@@ -94,7 +94,7 @@ func TestFramesRoundTripAtAnyWriteSize(t *testing.T) {
 			}
 		}
 	}
-	w.availableBuffer() // an unused frame is taken back
+	w.availableBuffer() // an unused frame is discarded
 	w.writeFrame(frameEnd, func(b []byte) []byte { return append(b, 0, 0) })
 	if err := w.flush(); err != nil {
 		t.Fatal(err)
@@ -135,8 +135,7 @@ func TestFramesRoundTripAtAnyWriteSize(t *testing.T) {
 	}
 }
 
-// TestFrameWriterWritesNothingAfterError shows that nothing follows what could not be written: the end of the
-// stream would make a cut body look whole.
+// If the end of the stream followed a failed write, a truncated body would look complete.
 func TestFrameWriterWritesNothingAfterError(t *testing.T) {
 	broken := &breakable{fail: true}
 	w := frameWriter{w: broken}
@@ -163,7 +162,7 @@ func (b *breakable) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// FuzzFrames reads hostile input as each of the roles would.
+// FuzzFrames reads arbitrary input in each role of the protocol.
 func FuzzFrames(f *testing.F) {
 	head := requestHeader{flags: flagRequireAccept, timeout: time.Second, bodySize: 3, method: "POST", authority: "f", target: "/x?y", header: http.Header{"A": {"b"}}}
 	response := responseHeader{status: 200, bodySize: -1, header: http.Header{"Trailer": {"X"}}}
@@ -204,7 +203,7 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// fuzzPayload decodes a payload as each kind of head; what decodes must encode to the same meaning.
+// fuzzPayload decodes a payload as each kind of header. Anything that decodes must survive a round trip.
 func fuzzPayload(t *testing.T, s string) {
 	if h, err := decodeRequest(s); err == nil {
 		if h.bodySize < -1 || h.timeout < 0 || len(h.header) > maxHeaderFields {

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// lossyWorld is a world in which what b sends may be lost.
+// lossyWorld returns a network that can drop the packets that b sends.
 type lossyWorld struct {
 	*world
 	deaf atomic.Bool
@@ -27,8 +27,8 @@ func (w *lossyWorld) SendPacket(p simnet.Packet) error {
 	return w.world.SendPacket(p)
 }
 
-// TestRequestWithBodyDoesNotRunIfAcceptIsLost loses a worker's word that it accepts: a request with a body may go to another node then,
-// so this one must not begin it. One without may have run.
+// If the worker's accept is lost, the gateway may send the request to another node, so this worker must not start it. A
+// request without a body may have run.
 func TestRequestWithBodyDoesNotRunIfAcceptIsLost(t *testing.T) {
 	for _, c := range []struct {
 		name, body string
@@ -45,7 +45,7 @@ func TestRequestWithBodyDoesNotRunIfAcceptIsLost(t *testing.T) {
 					ow.deaf.Store(r.URL.Path == "/lost")
 					rw.(Responder).Accept(perigee.Load{Slots: 1})
 					if r.Context().Err() == nil {
-						ran.Add(1) // without a look at the body
+						ran.Add(1) // without reading the body
 					}
 				})
 				ask := func(path string) perigee.RefuseCode {

@@ -261,7 +261,7 @@ type iotestErr struct{}
 
 func (iotestErr) Read([]byte) (int, error) { return 0, errors.New("broken upload") }
 
-// stall sends the head and waits for the end of its context.
+// stall sends the headers and waits until its context ends.
 func stall(ended chan struct{}) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(200)
@@ -292,7 +292,7 @@ func TestWorkerPanicResetsHopStream(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a := pair(t, handler)
 			resp, err := a.RoundTripHop("b", request(t, "GET", "http://f/", ""))
-			if err == nil { // a reset may overtake the head
+			if err == nil { // a reset may overtake the headers
 				_, err = io.ReadAll(resp.Body)
 			}
 			var se *StreamError
@@ -356,7 +356,7 @@ func TestHopDeadlineReachesWorker(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	_, err := a.RoundTripHop("b", request(t, "GET", "http://f/", "").WithContext(ctx))
-	var se *StreamError // when the worker's clock was a little faster
+	var se *StreamError // the worker's deadline may fire first
 	if !errors.Is(err, context.DeadlineExceeded) && (!errors.As(err, &se) || se.Code != ResetDeadline) {
 		t.Errorf("got %v", err)
 	}
@@ -426,8 +426,8 @@ func TestManyHopsRunConcurrently(t *testing.T) {
 	}
 }
 
-// TestAcceptIsFlushedWhileHandlerRuns: accepted is held back for a moment, in which most guests answer, and then leaves although
-// this one goes on.
+// The accept frame is delayed briefly, because most guests respond within that time. It must be sent even if the guest
+// keeps running.
 func TestAcceptIsFlushedWhileHandlerRuns(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)

@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// mesh is a cluster's authority and where its test nodes are.
+// mesh holds a test cluster's CA and the addresses of its nodes.
 type mesh struct {
 	t       testing.TB
 	cluster perigee.ClusterID
@@ -97,7 +97,7 @@ func (m *mesh) node(id perigee.NodeID, change func(*Config)) (l *Link, stop func
 	m.t.Helper()
 	cfg := Config{
 		Identity: m.identity(id), Allow: m.allow, Addr: m.addr, Control: http.NotFoundHandler(),
-		MinAcceptTimeout: 20 * time.Second, DialTimeout: 20 * time.Second, // a busy machine is no silent peer
+		MinAcceptTimeout: 20 * time.Second, DialTimeout: 20 * time.Second, // a busy machine must not look like an unresponsive peer
 		Logger: slog.New(slog.NewTextHandler(m.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", id),
 	}
 	if change != nil {
@@ -136,7 +136,7 @@ func listenUDP(t testing.TB) *net.UDPConn {
 	return c
 }
 
-// hops makes a node with a hop handler.
+// hops returns an option that sets a node's hop handler.
 func hops(h http.HandlerFunc) func(*Config) { return func(c *Config) { c.Hops = h } }
 
 func request(t testing.TB, method, url, body string) *http.Request {
@@ -152,7 +152,7 @@ func request(t testing.TB, method, url, body string) *http.Request {
 	return req
 }
 
-// hopOK sends a request that must be answered, and returns the response with its body read.
+// hopOK sends a request that must succeed, and returns the response and its body.
 func hopOK(t testing.TB, l *Link, id perigee.NodeID, r *http.Request) (*http.Response, string) {
 	t.Helper()
 	resp, err := l.RoundTripHop(id, r)

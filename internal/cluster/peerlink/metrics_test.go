@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metricSum adds up what the metrics of a name, with a label value if it is not empty, count.
+// metricSum adds up the metrics with a name, restricted to a label value unless that is empty.
 func metricSum(t *testing.T, reg *prometheus.Registry, name, label string) (sum float64) {
 	t.Helper()
 	families, err := reg.Gather()

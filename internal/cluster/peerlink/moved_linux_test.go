@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 )
 
-// TestPortHandoverKeepsInFlightRequests has a second link take over the port of a first, which still runs a request: that ends well,
-// and a new one goes to the second, on whatever connection the peer had.
+// A second link takes over the port while the first still runs a request. That request completes, and a new one goes to
+// the second link, whichever connection the peer had.
 func TestPortHandoverKeepsInFlightRequests(t *testing.T) {
 	m := newMesh(t)
 	id, socket := m.identity("b"), listenUDP(t)
@@ -55,7 +55,7 @@ func TestPortHandoverKeepsInFlightRequests(t *testing.T) {
 		}
 		return readBody(t, resp)
 	}
-	control() // opens a connection to the first
+	control() // opens a connection to the first link
 	if err := handover.Steer(socket, handover.Steering{Prefix: old, MatchingToFirstSocket: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -80,8 +80,8 @@ func TestPortHandoverKeepsInFlightRequests(t *testing.T) {
 	}
 }
 
-// TestRequestDuringHandoverIsResentToNewProcess has a node move after a request came, and before it is taken: its sender asks the process that
-// takes over, and does not hear that the node drains.
+// The handover happens after a request has arrived, but before it is accepted. The sender must retry with the new
+// process instead of getting a "draining" refusal.
 func TestRequestDuringHandoverIsResentToNewProcess(t *testing.T) {
 	m := newMesh(t)
 	var b *Link
@@ -91,7 +91,7 @@ func TestRequestDuringHandoverIsResentToNewProcess(t *testing.T) {
 			if asked++; asked == 1 {
 				b.processHandedOver.Store(true)
 				w.(Responder).Refuse(perigee.RefusedDraining, perigee.Load{}, "")
-				b.processHandedOver.Store(false) // from here on it stands for the other process
+				b.processHandedOver.Store(false) // from now on, this link plays the new process
 				return
 			}
 			w.(Responder).Accept(perigee.Load{})

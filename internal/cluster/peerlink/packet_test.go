@@ -29,7 +29,7 @@ func TestMembershipPacketsArriveWithSender(t *testing.T) {
 		return a.WritePacket([]byte{1}, b.Addr()) == nil && b.WritePacket([]byte{1}, a.Addr()) == nil
 	})
 	long := bytes.Repeat([]byte{7}, MaxPacket)
-	// The reading of packets starts a moment after the socket opens; they are not reliable anyway.
+	// Packets are read only a moment after the socket opens, and are unreliable anyway, so keep sending.
 	got, buf := make(chan error, 1), make([]byte, MaxPacket)
 	go func() {
 		for {
@@ -162,7 +162,7 @@ func TestRawStreamHonoursDeadlineAndClose(t *testing.T) {
 	}
 	_ = out.SetDeadline(time.Time{})
 	wrote := make(chan error, 1)
-	go func() { // fills the windows, since nobody reads
+	go func() { // fills the flow-control windows, because the peer does not read
 		_, err := io.Copy(out, zeros{})
 		wrote <- err
 	}()
@@ -213,8 +213,7 @@ func TestDialRawFailsForUnreachableAddress(t *testing.T) {
 	}
 }
 
-// TestJoiningNodeAnswersReachabilityProbes shows the dial-back: the joiner talks from the socket that it will serve
-// on, and the node reaches it there while the join is under way.
+// The joining node dials from the socket on which it will serve, and the member probes that socket during the join.
 func TestJoiningNodeAnswersReachabilityProbes(t *testing.T) {
 	m := newMesh(t)
 	var b *Link
@@ -244,7 +243,7 @@ func TestJoiningNodeAnswersReachabilityProbes(t *testing.T) {
 	if err := c.Close(); err != nil {
 		t.Error(err)
 	}
-	// The socket is still good, and becomes the new node's.
+	// The socket is still usable, and the new node takes it over.
 	n, _ := m.node("new", func(cfg *Config) { cfg.Socket = socket })
 	if err := n.CheckReachable(t.Context(), b.Addr()); err != nil {
 		t.Error(err)

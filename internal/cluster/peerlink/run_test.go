@@ -118,8 +118,8 @@ func TestRunReturnsSocketError(t *testing.T) {
 	}
 }
 
-// TestSimShutdownFlushesResponsesAndRefusesNewHops shows that what a handler wrote just before the end still arrives, that later
-// requests are refused as draining, and that a handler that goes on is canceled.
+// Data that a handler wrote just before the shutdown still arrives. Later requests are refused as draining, and a
+// handler that keeps running is canceled.
 func TestSimShutdownFlushesResponsesAndRefusesNewHops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -186,7 +186,7 @@ func TestSimShutdownFlushesResponsesAndRefusesNewHops(t *testing.T) {
 	})
 }
 
-// TestSimStatelessResetRevealsPeerRestart shows how a peer's restart is noticed at once if its reset key is kept.
+// A restart is noticed immediately if the peer keeps its stateless reset key.
 func TestSimStatelessResetRevealsPeerRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -224,7 +224,7 @@ func TestSimStatelessResetRevealsPeerRestart(t *testing.T) {
 	})
 }
 
-// crashable is a socket whose owner can die without a word. Close leaves the inner socket open.
+// crashable is a socket that can simulate a crash of its owner. Close leaves the inner socket open.
 type crashable struct {
 	net.PacketConn
 	dead atomic.Bool

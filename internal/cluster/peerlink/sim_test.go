@@ -25,7 +25,7 @@ import (
 type world struct {
 	latency time.Duration // how long a packet travels; 0 = oneWay
 	simnet.PerfectRouter
-	cut  atomic.Bool // loses everything
+	cut  atomic.Bool // drops all packets
 	net  *simnet.Simnet
 	mesh *mesh
 	next byte
@@ -47,7 +47,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// config gives a node a place in the world and the timeouts that users get.
+// config adds a node to the network, with the production timeouts.
 func (w *world) config(h http.HandlerFunc) func(*Config) {
 	w.next++
 	addr := &net.UDPAddr{IP: net.IPv4(10, 0, 0, w.next).To4(), Port: 7443}
@@ -92,8 +92,8 @@ func hopCode(t *testing.T, l *Link, id perigee.NodeID) (perigee.RefuseCode, time
 	return "", time.Since(start)
 }
 
-// TestSimOnlyFirstHopPaysForHandshake shows what a hop costs over 40 ms each way: the first one a round trip for
-// the handshake and one for the request, the next ones one.
+// With 40 ms each way, the first hop takes one round trip for the handshake and one for the request. Later hops take
+// one.
 func TestSimOnlyFirstHopPaysForHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -110,8 +110,7 @@ func TestSimOnlyFirstHopPaysForHandshake(t *testing.T) {
 	})
 }
 
-// TestSimFirstHopSucceedsAtHighLatency: a first hop over more than the floor of the wait is answered, too. The handshake
-// gives QUIC no sample of the round trip there.
+// The round trip exceeds the minimum accept timeout, and QUIC has no RTT sample from the handshake.
 func TestSimFirstHopSucceedsAtHighLatency(t *testing.T) {
 	for _, latency := range []time.Duration{110 * time.Millisecond, 160 * time.Millisecond, 300 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
@@ -152,7 +151,7 @@ func TestSimSlowWorkerKeepsItsConnection(t *testing.T) {
 	})
 }
 
-// TestSimLastCandidateIsAwaitedUnlessDead sends requests that can go nowhere else: a slow worker is waited for, and a dead one is not.
+// The requests have no other candidate, so the sender waits for a slow worker, but not for a dead one.
 func TestSimLastCandidateIsAwaitedUnlessDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -209,15 +208,15 @@ func TestSimDeadPeerFailsRequestsQuickly(t *testing.T) {
 		if code, took := hopCode(t, a, "b"); code != perigee.RefusedSilent || took != 300*time.Millisecond {
 			t.Errorf("got %q after %v, want silent after 300ms", code, took)
 		}
-		// The next request dials anew, and gives up after 3 round trips and a second.
+		// The next request dials again, and gives up after 3 round trips plus a second.
 		if code, took := hopCode(t, a, "b"); code != perigee.RefusedUnreachable || took > 1500*time.Millisecond {
 			t.Errorf("got %q after %v, want unreachable within 1.5s", code, took)
 		}
-		// For a moment others are told so at once.
+		// For a short time, further requests fail immediately.
 		if code, took := hopCode(t, a, "b"); code != perigee.RefusedUnreachable || took != 0 {
 			t.Errorf("got %q after %v, want unreachable at once", code, took)
 		}
-		// What the dead peer had accepted fails long before the idle timeout.
+		// Requests that the dead peer had accepted fail long before the idle timeout.
 		var se *StreamError
 		if _, err := io.ReadAll(long.Body); !errors.As(err, &se) || se.Code != ResetLost {
 			t.Errorf("accepted request: %v", err)
@@ -245,7 +244,7 @@ func TestSimKeepAliveDetectsDeadPeer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Minute) // quiet, but in use: kept by keep-alives
+		time.Sleep(10 * time.Minute) // no traffic, but the open request keeps the connection alive
 		w.cut.Store(true)
 		start := time.Now()
 		if _, err := io.ReadAll(resp.Body); err == nil {
@@ -304,7 +303,7 @@ func TestSimCheckReachableTakesOneRoundTrip(t *testing.T) {
 	})
 }
 
-// TestSimJoinConnectionHasTimeLimit shows that a joiner can't hold its place by keeping a stream open.
+// A joining node cannot hold its connection slot by keeping a stream open.
 func TestSimJoinConnectionHasTimeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -64,7 +64,7 @@ func TestHopStreamsBothWays(t *testing.T) {
 		if err := errors.Join(rc.EnableFullDuplex(), rc.SetReadDeadline(time.Now().Add(time.Minute)), rc.SetWriteDeadline(time.Now().Add(time.Minute))); err != nil {
 			t.Error(err)
 		}
-		_ = rc.Flush() // the requester waits for the head before it feeds the body
+		_ = rc.Flush() // the client waits for the headers before it sends the body
 		b := make([]byte, 100)
 		for {
 			n, err := r.Body.Read(b)

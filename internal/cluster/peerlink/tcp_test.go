@@ -41,7 +41,7 @@ func (f *fence) WriteTo(b []byte, to net.Addr) (int, error) {
 	return f.PacketConn.WriteTo(b, to)
 }
 
-// bothPorts returns a UDP socket behind a fence and a TCP listener on one port.
+// bothPorts returns a UDP socket with a fence and a TCP listener on the same port.
 func bothPorts(t testing.TB) (*fence, net.Listener) {
 	t.Helper()
 	for range 100 {
@@ -50,13 +50,13 @@ func bothPorts(t testing.TB) (*fence, net.Listener) {
 		if err == nil {
 			return &fence{PacketConn: udp}, tcp
 		}
-		_ = udp.Close() // another process has the number over TCP
+		_ = udp.Close() // another process uses this TCP port
 	}
 	t.Fatal("no port is free over UDP and TCP")
 	return nil, nil
 }
 
-// fenced is a node with both ports. What it retries it retries soon.
+// fenced starts a node with UDP and TCP, and with short retry intervals.
 func (m *mesh) fenced(id perigee.NodeID, change func(*Config)) (*Link, *fence, func()) {
 	m.t.Helper()
 	f, tcp := bothPorts(m.t)
@@ -77,7 +77,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(w, r.Body)
 }
 
-// exchanged sends everything that the mesh carries from a node to another.
+// exchanged sends every kind of mesh traffic from one node to another.
 func exchanged(t *testing.T, from, to *Link, id perigee.NodeID) {
 	t.Helper()
 	body := strings.Repeat("through the fence ", 10000)
@@ -129,8 +129,8 @@ func packetArrives(t *testing.T, from, to *Link) {
 	})
 }
 
-// TestFallsBackToTCPAndReturnsToUDP: a node whose UDP is dropped reaches another over TCP and is reached by it, with all that the mesh
-// carries; when UDP gets through again, it is used again, and no request fails meanwhile.
+// While a node's UDP is dropped, all mesh traffic works over TCP in both directions. UDP is used again once it works,
+// and no request fails during the switch.
 func TestFallsBackToTCPAndReturnsToUDP(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", nil)
@@ -156,13 +156,12 @@ func TestFallsBackToTCPAndReturnsToUDP(t *testing.T) {
 	exchanged(t, b, a, "a")
 }
 
-// TestOutboundTunnelServesBothDirections: one tunnel serves both directions, so that a node which nobody reaches from outside,
-// by UDP or TCP, is reached on the tunnel that it opened.
+// A node that accepts no inbound UDP or TCP is reached through the tunnel that it opened.
 func TestOutboundTunnelServesBothDirections(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) {
 		_ = c.TCP.Close()
-		c.TCP, _ = net.Listen("tcp", "127.0.0.1:0") // not where others think it is
+		c.TCP, _ = net.Listen("tcp", "127.0.0.1:0") // not the advertised address
 	})
 	b, _, _ := m.fenced("b", nil)
 	fence.up.Store(true)
@@ -170,7 +169,7 @@ func TestOutboundTunnelServesBothDirections(t *testing.T) {
 	exchanged(t, b, a, "a")
 }
 
-// TestNoTunnelIsOpenedWhileUDPWorks: where UDP gets through no tunnel is opened, and a peer that refuses says so once.
+// TestNoTunnelIsOpenedWhileUDPWorks also checks that a revoked node receives the refusal.
 func TestNoTunnelIsOpenedWhileUDPWorks(t *testing.T) {
 	m := newMesh(t)
 	a, _, _ := m.fenced("a", nil)
@@ -188,7 +187,6 @@ func TestNoTunnelIsOpenedWhileUDPWorks(t *testing.T) {
 	})
 }
 
-// TestErrorNamesBothUDPAndTCPFailures: the error names both.
 func TestErrorNamesBothUDPAndTCPFailures(t *testing.T) {
 	m := newMesh(t)
 	a, _, _ := m.fenced("a", func(c *Config) { c.DialTimeout = 500 * time.Millisecond })
@@ -202,8 +200,8 @@ func TestErrorNamesBothUDPAndTCPFailures(t *testing.T) {
 	}
 }
 
-// TestUDPRetryBacksOffAfterRepeatedFailures: each time that UDP fails it is left alone for longer, also if it worked for a moment in between,
-// until it has worked for long.
+// The delay grows with each failure, even if UDP worked briefly in between. It resets once UDP has worked for a long
+// time.
 func TestUDPRetryBacksOffAfterRepeatedFailures(t *testing.T) {
 	addr, now := netip.MustParseAddrPort("192.0.2.1:7443"), time.Now()
 	p := fallbackTable{initialBackoff: 5 * time.Second, byAddr: map[netip.AddrPort]*fallbackState{}}
@@ -259,7 +257,7 @@ func TestUDPRetryBacksOffAfterRepeatedFailures(t *testing.T) {
 	}
 }
 
-// TestRecentUDPFailureSkipsFallbackDelay: a peer that UDP did not reach lately is reached without the wait for it.
+// If UDP to a peer failed recently, TCP is dialled without the usual delay.
 func TestRecentUDPFailureSkipsFallbackDelay(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) { c.UDPRetryInterval = time.Hour })
@@ -267,7 +265,7 @@ func TestRecentUDPFailureSkipsFallbackDelay(t *testing.T) {
 	fence.up.Store(true)
 	hopOK(t, a, "b", request(t, "GET", "http://f/", ""))
 	quickest := time.Hour
-	for range 20 { // a busy machine may be late, but not each time
+	for range 20 { // a busy machine may be slow sometimes, but not every time
 		a.Disconnect("b")
 		began := time.Now()
 		hopOK(t, a, "b", request(t, "GET", "http://f/", ""))
@@ -279,8 +277,8 @@ func TestRecentUDPFailureSkipsFallbackDelay(t *testing.T) {
 	_ = b
 }
 
-// TestUnresponsiveRawStreamFallsBackToTCP: a connection whose peer is silent when the membership protocol opens a stream is left for another
-// way, long before it times out.
+// If the peer does not respond when the membership protocol opens a stream, the link switches transport long before the
+// idle timeout.
 func TestUnresponsiveRawStreamFallsBackToTCP(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) { c.MinAcceptTimeout, c.UDPRetryInterval = 50*time.Millisecond, time.Hour })
@@ -301,7 +299,6 @@ func TestUnresponsiveRawStreamFallsBackToTCP(t *testing.T) {
 	})
 }
 
-// TestUDPRefusalIsNotRetriedOverTCP: who is refused over UDP does not ask again over TCP.
 func TestUDPRefusalIsNotRetriedOverTCP(t *testing.T) {
 	m := newMesh(t)
 	a, _, _ := m.fenced("a", nil)
@@ -336,7 +333,7 @@ func TestUDPRefusalIsNotRetriedOverTCP(t *testing.T) {
 	}
 }
 
-// TestJoinAndAdminClientsFallBackToTCP: a joiner and a person whose UDP is dropped come in over TCP; the joiner is found over it, too.
+// The reachability probe of the joining node also uses TCP.
 func TestJoinAndAdminClientsFallBackToTCP(t *testing.T) {
 	m := newMesh(t)
 	b, fence, _ := m.fenced("b", func(c *Config) { c.Join = http.HandlerFunc(echo) })

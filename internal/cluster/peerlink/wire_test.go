@@ -160,7 +160,7 @@ func TestWorkerValidatesRawRequestFrames(t *testing.T) {
 	}
 }
 
-// TestSenderValidatesRawResponseFrames plays a worker by hand.
+// The test plays the worker with handwritten frames.
 func TestSenderValidatesRawResponseFrames(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
@@ -287,8 +287,8 @@ func TestStreamLimitRefusesAsOverloaded(t *testing.T) {
 	}
 }
 
-// TestStreamCreditsAreFullyReturned: what lets a peer open streams comes back in batches, all of it: many more requests than may
-// run at once are served one after the other, and then as many as may run at once do.
+// Stream credits are returned in batches. After many sequential requests, the full number of concurrent requests must
+// still be possible.
 func TestStreamCreditsAreFullyReturned(t *testing.T) {
 	const limit = 300 // in batches of 3
 	m := newMesh(t)
@@ -324,7 +324,7 @@ func TestStreamCreditsAreFullyReturned(t *testing.T) {
 		case time.Now().After(deadline):
 			t.Fatalf("%d run at once, want %d", running, limit)
 		}
-		time.Sleep(10 * time.Millisecond) // the last ones that ended are not acknowledged yet
+		time.Sleep(10 * time.Millisecond) // the most recently finished streams are not acknowledged yet
 	}
 	t.Errorf("%d run at once, the limit is %d", running, limit)
 }

@@ -8,8 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestFastDecoderMatchesGeneralDecoder reads records as a node that read them before, which must say the same, and cuts and changes their bytes,
-// which must end in no panic.
+// TestFastDecoderMatchesGeneralDecoder also truncates and modifies the records, which must never cause a panic.
 func TestFastDecoderMatchesGeneralDecoder(t *testing.T) {
 	all := samples()
 	maps.Copy(all, map[string]Payload{

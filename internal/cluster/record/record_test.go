@@ -82,7 +82,7 @@ func parentsOf(name string) []perigee.Digest {
 	return nil
 }
 
-// TestRecordEncodingIsStable pins the encoding: a change of these files is a new format version.
+// Any change to the golden files is a new format version.
 func TestRecordEncodingIsStable(t *testing.T) {
 	for name, payload := range samples() {
 		t.Run(name, func(t *testing.T) {
@@ -176,7 +176,6 @@ func wrapHex(b []byte) string {
 	return s.String()
 }
 
-// TestAnyBitFlipFailsVerification flips each bit of a record: no flip may yield a record that verifies.
 func TestAnyBitFlipFailsVerification(t *testing.T) {
 	_, b, err := Sign(testKey(1), testCluster, 1, testHLC, []perigee.Digest{filled(1)}, &Pointer{Function: "hello", Revision: filled(2)})
 	if err != nil {
@@ -199,7 +198,7 @@ func TestAnyBitFlipFailsVerification(t *testing.T) {
 	}
 }
 
-// TestDecodeRejectsMalformedRecords checks what Decode refuses though it is CBOR of about the right shape.
+// The inputs are valid CBOR of nearly the right shape.
 func TestDecodeRejectsMalformedRecords(t *testing.T) {
 	good := []any{1, "c", 1, "pointer", "k", 5, []any{}, []byte{0xa0}, make([]byte, 64)}
 	with := func(i int, v any) []any {
@@ -214,7 +213,7 @@ func TestDecodeRejectsMalformedRecords(t *testing.T) {
 	tests := []struct {
 		name string
 		list []any
-		want string // what the error says; "" = it decodes
+		want string // part of the error; "" = valid
 	}{
 		{"good", good, ""},
 		{"later version", with(0, 2), "format version 2"},
@@ -250,7 +249,7 @@ func TestDecodeRejectsMalformedRecords(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		long := append([]byte{0x98, 0x09}, b[1:]...) // an array of nine whose length takes a byte of its own
+		long := append([]byte{0x98, 0x09}, b[1:]...) // an array of nine elements whose length is needlessly encoded in an extra byte
 		if _, err := Decode(long); err == nil {
 			t.Error("a second encoding of the same record decodes")
 		}
@@ -281,7 +280,6 @@ func TestSignAndDecodeEnforceSizeLimits(t *testing.T) {
 	}
 }
 
-// TestLargestSignedNodeStatusDecodes checks that a reader takes every row that a writer makes.
 func TestLargestSignedNodeStatusDecodes(t *testing.T) {
 	row := sampleRow()
 	row.Revisions = map[perigee.RevisionID]perigee.Warmth{}

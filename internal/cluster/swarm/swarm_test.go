@@ -12,16 +12,16 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-// world is nodes with lines of one slice a time, in virtual time: what leaves a node leaves it one after
-// the other, and takes the way to the receiver.
+// world simulates nodes in virtual time. Each node uploads one slice at a time, and each slice then takes the network
+// latency to reach its receiver.
 type world struct {
 	now    time.Time
-	queue  []event // by time
+	queue  []event // sorted by time
 	seq    int
 	nodes  map[perigee.NodeID]*member
 	order  []perigee.NodeID
 	count  int
-	line   time.Duration // how long a slice occupies the line of its sender
+	line   time.Duration // the time to upload one slice
 	way    func(a, b *member) time.Duration
 	abroad int // slices that crossed from one region into another
 }
@@ -36,12 +36,12 @@ type member struct {
 	id     perigee.NodeID
 	region perigee.Region
 	here   []bool
-	swarm  *Swarm // nil = it has all
+	swarm  *Swarm // nil = it has all slices
 	line   time.Time
 	sent   int
 	done   time.Time
-	deaf   bool // it never answers
-	liar   bool // what it sends is wrong
+	deaf   bool // it never responds
+	liar   bool // it sends corrupt slices
 	waits  time.Duration
 }
 
@@ -78,7 +78,7 @@ func (w *world) add(region perigee.Region, n int, whole bool) *member {
 	return m
 }
 
-// run lets all receivers fetch, and returns false if some have not all within limit.
+// run lets all receivers download, and returns false if any is incomplete after limit.
 func (w *world) run(limit time.Duration) bool {
 	end := w.now.Add(limit)
 	for _, id := range w.order {
@@ -119,7 +119,7 @@ func (w *world) ask(m *member) {
 		from := w.nodes[a.From]
 		w.after(w.way(m, from), func() { w.serve(from, m, a) })
 		w.after(stall, func() {
-			if !m.here[a.Slice] { // as the caller does with one that is silent
+			if !m.here[a.Slice] { // the real caller also times out an unresponsive source
 				m.swarm.Drop(from.id)
 			}
 		})
@@ -163,8 +163,8 @@ func (w *world) announce(m *member, i int) {
 	}
 }
 
-// TestReceiversShareSlicesToOffloadSeed: five receivers in five regions draw little more than one copy from the one that has it, and
-// are done in little more than the time that one copy takes to leave it.
+// Five receivers in five regions download little more than one copy from the seed in total, and finish in little more
+// than the time to upload one copy.
 func TestReceiversShareSlicesToOffloadSeed(t *testing.T) {
 	w := newWorld(80)
 	seed := w.add("aaa", 1, true)
@@ -184,7 +184,7 @@ func TestReceiversShareSlicesToOffloadSeed(t *testing.T) {
 	}
 }
 
-// TestEachRegionDownloadsAboutOneCopy: of four nodes of a region each brings a share from outside.
+// Each of a region's four nodes downloads a part from outside.
 func TestEachRegionDownloadsAboutOneCopy(t *testing.T) {
 	w := newWorld(80)
 	w.add("aaa", 1, true)
@@ -201,8 +201,8 @@ func TestEachRegionDownloadsAboutOneCopy(t *testing.T) {
 	}
 }
 
-// TestDownloadCompletesWithOneHonestSource: wherever nodes are, however slow, deaf or false some of them are, a receiver that can
-// reach one honest node with all of it gets all, within a time that the honest lines allow.
+// Other nodes may be anywhere, and may be slow, unresponsive or dishonest. The download must finish within the time
+// that the honest nodes' bandwidth allows.
 func TestDownloadCompletesWithOneHonestSource(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -239,8 +239,8 @@ func TestDownloadCompletesWithOneHonestSource(t *testing.T) {
 	}
 }
 
-// TestRequestsRespectWindowsAndAvailability: no source is asked for more than its window, no slice more than twice, and nothing that a
-// source did not say it has.
+// A source is never asked for more than its window or for a slice that it has not announced, and no slice is requested
+// more than twice concurrently.
 func TestRequestsRespectWindowsAndAvailability(t *testing.T) {
 	now := time.Unix(0, 0)
 	s := New("a", "fra", 100, now)
@@ -291,8 +291,7 @@ func TestRequestsRespectWindowsAndAvailability(t *testing.T) {
 	}
 }
 
-// TestStalledSliceIsRequestedFromAnotherSource: what one is late with is asked of another, too; what comes first makes the other useless; and
-// what nobody near brings comes from far.
+// The first response makes the duplicate request obsolete. If no nearby source delivers a slice, a distant one is used.
 func TestStalledSliceIsRequestedFromAnotherSource(t *testing.T) {
 	now := time.Unix(0, 0)
 	s := New("a", "fra", 2, now)
