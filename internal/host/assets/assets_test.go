@@ -27,7 +27,8 @@ func route(rt *Router, path string) string {
 	return fmt.Sprint(result.Status, " ", result.File+result.Location)
 }
 
-// TestHTMLHandlingMatchesCloudflare compares with responses that testdata/record.mjs recorded from Cloudflare's asset server.
+// TestHTMLHandlingMatchesCloudflare compares with responses that testdata/record.mjs recorded from Cloudflare's asset
+// server.
 func TestHTMLHandlingMatchesCloudflare(t *testing.T) {
 	recorded, err := os.ReadFile("testdata/workerd.txt")
 	if err != nil {

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// slowCallee reads what does not come and writes what nobody takes, until its time is over.
+// slowCallee blocks in a read or a write until its deadline.
 type slowCallee struct{ ended chan error }
 
-// ServeFunction ends itself as package runtime does.
+// ServeFunction applies the deadline as package runtime does.
 func (f slowCallee) ServeFunction(_ string, w http.ResponseWriter, r *http.Request) {
 	c := http.NewResponseController(w)
 	time.AfterFunc(10*time.Millisecond, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })
@@ -21,7 +21,6 @@ func (f slowCallee) ServeFunction(_ string, w http.ResponseWriter, r *http.Reque
 	f.ended <- err
 }
 
-// TestTimedOutCalleeDoesNotWaitForCaller checks that a function whose time is over does not wait for the one that called it.
 func TestTimedOutCalleeDoesNotWaitForCaller(t *testing.T) {
 	f := slowCallee{make(chan error, 2)}
 	e, err := New(Config{Functions: f})
@@ -32,14 +31,14 @@ func TestTimedOutCalleeDoesNotWaitForCaller(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, hold := io.Pipe() // nothing comes
+	body, hold := io.Pipe() // the body never arrives
 	defer hold.Close()
 	r, _ := http.NewRequestWithContext(t.Context(), "POST", "http://callee.internal/", body)
 	resp, err := tr.RoundTrip(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer resp.Body.Close() // which is not read
+	defer resp.Body.Close() // the body is never read
 	for _, what := range []string{"read", "write"} {
 		if err := <-f.ended; err == nil {
 			t.Errorf("a %s ended well", what)

@@ -54,7 +54,7 @@ func TestGuardDeniesReservedRanges(t *testing.T) {
 			t.Errorf("%s: got %v, want the rule %q", tt.addr, err, tt.rule)
 		}
 	}
-	for _, f := range forbiddenRanges { // every row decides something
+	for _, f := range forbiddenRanges { // every listed range is denied
 		if g.denyingRule(netip.AddrPortFrom(f.prefix.Addr(), 1)) == "" {
 			t.Errorf("%s is reachable", f.prefix)
 		}
@@ -67,7 +67,7 @@ func TestGuardDeniesReservedRanges(t *testing.T) {
 	}
 }
 
-// legal is public addresses: those of well-known services, and the neighbours of all forbidden ranges.
+// legal returns public addresses: well-known services, and the neighbours of all forbidden ranges.
 func legal() []string {
 	list := []string{
 		"1.1.1.1", "8.8.8.8", "9.9.9.9", "9.255.255.255", "11.0.0.0", "100.63.255.255", "100.128.0.0", "126.255.255.255", "128.0.0.0",
@@ -115,13 +115,13 @@ func TestGuardAppliesAllowAndDenyLists(t *testing.T) {
 		"10.3.0.1:23":               "",
 		"192.168.1.1:8080":          "",
 		"192.168.1.1:80":            "private",
-		"10.1.0.9:7443":             "own-cluster", // in an allowed range, and still the node's
+		"10.1.0.9:7443":             "own-cluster", // in an allowed range, but it is the node's own port
 		"[::ffff:10.1.0.9]:7443":    "own-cluster",
-		"10.1.0.9:9443":             "", // exactly named
+		"10.1.0.9:9443":             "", // allowed by an exact entry
 		"8.8.4.4:443":               "own-cluster",
 		"[64:ff9b::8.8.4.4]:443":    "own-cluster",
 		"8.8.4.4:80":                "",
-		"[64:ff9b::10.1.0.1]:80":    "private", // what is allowed is the address, not what leads to it
+		"[64:ff9b::10.1.0.1]:80":    "private", // the allow list covers the address itself, not its NAT64 form
 		"[2002:a01:1::1]:80":        "private",
 		"9.9.9.9:443":               "",
 		"[2606:4700:4700::1111]:53": "",
@@ -133,7 +133,8 @@ func TestGuardAppliesAllowAndDenyLists(t *testing.T) {
 	}
 }
 
-// FuzzGuard: an address and its mapped form are judged alike, and what is judged public is.
+// FuzzGuard checks that an address and its IPv4-mapped form get the same verdict, and that only public addresses are
+// allowed.
 func FuzzGuard(f *testing.F) {
 	for _, tt := range rules {
 		b := netip.MustParseAddr(tt.addr).As16()

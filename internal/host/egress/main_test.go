@@ -16,12 +16,12 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// names is a resolver. A name with several sets of addresses answers with the next at each look-up, and
-// stays at the last.
+// names is a fake resolver. If a name has several sets of addresses, each lookup returns the next set, and the last one
+// repeats.
 type names struct {
 	mu    sync.Mutex
 	sets  map[string][][]netip.Addr
-	block bool // until the caller gives up
+	block bool // block until the caller gives up
 }
 
 func (n *names) LookupNetIP(ctx context.Context, _, host string) ([]netip.Addr, error) {
@@ -53,7 +53,8 @@ func one(host string, list ...string) *names {
 	return &names{sets: map[string][][]netip.Addr{host: {addrs(list...)}}}
 }
 
-// victim listens where nobody may connect, on all loopback addresses with one port, and counts who does.
+// victim is a server that must never be reached. It listens on one port of all loopback addresses, and counts
+// connections.
 type victim struct {
 	port     string
 	accepted atomic.Int64
@@ -69,7 +70,7 @@ func newVictim(t *testing.T) *victim {
 	_, v.port, _ = net.SplitHostPort(first.Addr().String())
 	listeners := []net.Listener{first}
 	for _, a := range []string{"[::1]:", "127.1.2.3:"} {
-		if l, err := net.Listen("tcp", a+v.port); err == nil { // not on every machine
+		if l, err := net.Listen("tcp", a+v.port); err == nil { // not available on every machine
 			listeners = append(listeners, l)
 		}
 	}
@@ -159,7 +160,7 @@ func get(t *testing.T, tr http.RoundTripper, url string) (*http.Response, error)
 // spelling is a way to write a forbidden address as the host of a URL.
 type spelling struct{ host, addr string }
 
-// spellings writes forbidden addresses in all the ways that some program understands.
+// spellings writes forbidden addresses in every notation that some program accepts.
 func spellings() (out []spelling) {
 	seen := map[string]bool{}
 	add := func(addr string, hosts ...string) {

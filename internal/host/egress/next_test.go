@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// functions is a cluster of handlers.
+// functions is a fake cluster that maps function names to handlers.
 type functions map[string]http.HandlerFunc
 
 func (f functions) ServeFunction(name string, w http.ResponseWriter, r *http.Request) {
@@ -140,7 +140,7 @@ type neverEnding struct{}
 
 func (neverEnding) Read(p []byte) (int, error) { return len(p), nil }
 
-// TestCallLoopStopsAtMaxDepth has a function that calls itself, as its own upstream and as its own next.
+// The function calls itself, both as an outbound request and as its next handler.
 func TestCallLoopStopsAtMaxDepth(t *testing.T) {
 	calls := 0
 	fns := functions{}
@@ -182,7 +182,6 @@ func TestCallLoopStopsAtMaxDepth(t *testing.T) {
 	}
 }
 
-// TestNextFunctionHidesReceiptAndKeepsTrailers: what the gateway says about the inner request stays inside, trailers go on.
 func TestNextFunctionHidesReceiptAndKeepsTrailers(t *testing.T) {
 	e := newEgress(t, Config{Functions: functions{"inner": func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Perigee-Receipt", "r")
@@ -213,7 +212,7 @@ func TestNextFunctionHidesReceiptAndKeepsTrailers(t *testing.T) {
 	}
 }
 
-// front is a server whose handler is a next.
+// front starts a server whose handler forwards to a next origin.
 func front(t *testing.T, h http.Handler) string {
 	s := httptest.NewUnstartedServer(h)
 	s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)
@@ -288,7 +287,7 @@ func TestNextProxiesToOrigin(t *testing.T) {
 	}
 	resp.Body.Close()
 
-	// A loop through a proxy outside of the cluster is seen by its traces.
+	// A loop through a proxy outside the cluster is detected from the Via header.
 	got = nil
 	for n, want := range map[int]int{perigee.MaxDepth - 1: http.StatusTeapot, perigee.MaxDepth: http.StatusLoopDetected} {
 		r := httptest.NewRequest("GET", "/", nil)
@@ -300,7 +299,7 @@ func TestNextProxiesToOrigin(t *testing.T) {
 		}
 	}
 
-	// TRACE and OPTIONS pass as many proxies as they may.
+	// TRACE and OPTIONS honour Max-Forwards.
 	for _, tt := range []struct{ method, sent, got string }{
 		{"TRACE", "2", "1"}, {"OPTIONS", "1", "0"}, {"OPTIONS", "", ""}, {"TRACE", "many", "many"}, {"GET", "0", "0"},
 		{"TRACE", "0", "refused"}, {"OPTIONS", "0", "refused"},
@@ -322,7 +321,7 @@ func TestNextProxiesToOrigin(t *testing.T) {
 		}
 	}
 
-	// Where there is no server in the context, a response that breaks off must not look whole either.
+	// A truncated response must not look complete, even if the context has no http.Server.
 	func() {
 		defer func() {
 			if p := recover(); p != http.ErrAbortHandler {
@@ -381,8 +380,8 @@ func TestOriginFailuresMapToGatewayErrors(t *testing.T) {
 	}
 }
 
-// TestNextValidatesWebSocketHandshake: a WebSocket is agreed to only by the answer to its very handshake, and asked for only if
-// the sender takes it and the guest left the wish in place.
+// The upgrade succeeds only if the origin's response matches this handshake. It is requested only if the sender
+// supports it and the guest kept the Upgrade header.
 func TestNextValidatesWebSocketHandshake(t *testing.T) {
 	answer := map[string]string{"Connection": "Upgrade", "Upgrade": "websocket"}
 	asked := make(chan http.Header, 1)
@@ -425,7 +424,7 @@ func TestNextValidatesWebSocketHandshake(t *testing.T) {
 	}
 }
 
-// TestNextFunctionHasNoWebSockets: a handshake is refused with a reason, rather than asked as something else.
+// The handshake is refused with a reason, instead of being sent as an ordinary request.
 func TestNextFunctionHasNoWebSockets(t *testing.T) {
 	asked := 0
 	e := newEgress(t, Config{Functions: functions{"inner": func(http.ResponseWriter, *http.Request) { asked++ }}})
@@ -442,14 +441,14 @@ func TestNextFunctionHasNoWebSockets(t *testing.T) {
 	if rec.Code != http.StatusNotImplemented || !strings.Contains(rec.Body.String(), `Function f cannot proxy WebSockets to "fn:inner"`) || asked > 0 {
 		t.Errorf("%d %q, the function was asked %d times", rec.Code, rec.Body, asked)
 	}
-	r.Header.Del("Upgrade") // by the guest, who has answered the handshake so
+	r.Header.Del("Upgrade") // removed by the guest, which thereby declines the upgrade
 	next.ServeHTTP(httptest.NewRecorder(), r)
 	if asked != 1 {
 		t.Error("an ordinary request does not pass")
 	}
 }
 
-// finalOnly is a recorder of responses that are not informational.
+// finalOnly is a recorder that ignores informational responses.
 type finalOnly struct{ *httptest.ResponseRecorder }
 
 func (f finalOnly) WriteHeader(status int) {
@@ -458,7 +457,7 @@ func (f finalOnly) WriteHeader(status int) {
 	}
 }
 
-// TestOriginCanRefuseBodyWithExpectContinue: an origin that refuses a request by its head is sent no body, and nobody reads it.
+// If the origin refuses a request from its headers, the body is neither read nor sent.
 func TestOriginCanRefuseBodyWithExpectContinue(t *testing.T) {
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/no" {
@@ -485,7 +484,6 @@ func TestOriginCanRefuseBodyWithExpectContinue(t *testing.T) {
 	}
 }
 
-// TestNextFunctionRelaysEarlyHints passes on the Early Hints of a function that another stands before.
 func TestNextFunctionRelaysEarlyHints(t *testing.T) {
 	e := newEgress(t, Config{Functions: functions{"page": func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Link", "</style.css>; rel=preload")

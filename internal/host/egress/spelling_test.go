@@ -11,8 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 )
 
-// spellingCase is one spelling in a world whose resolver understands it, and whose function may go there as
-// far as a manifest can say it.
+// spellingCase is one notation, with a resolver that understands it and the most permissive manifest entries for it.
 type spellingCase struct {
 	spelling
 	resolver *names
@@ -40,7 +39,7 @@ func spellingCases(t *testing.T, v *victim) (out []spellingCase) {
 	return out
 }
 
-// denied requires that an error is one of the gates'.
+// denied checks that an error is a denial by the allow list or the address guard.
 func denied(t *testing.T, what string, err error) {
 	t.Helper()
 	var d *DeniedError
@@ -59,7 +58,7 @@ func TestObfuscatedForbiddenAddressesAreDenied(t *testing.T) {
 		if _, err := get(t, tr, c.url); err == nil || !strings.Contains(err.Error(), "invalid URL escape") && !strings.Contains(err.Error(), "invalid host") {
 			denied(t, c.url, err)
 		}
-		// The second gate alone, for a resolver that takes all of this for addresses.
+		// Test the address guard alone, with a resolver that accepts all of these notations.
 		_, err := tr.dial(t.Context(), "tcp", net.JoinHostPort(strings.Trim(c.host, "[]"), v.port))
 		denied(t, "dial "+c.host, err)
 	}
@@ -71,7 +70,7 @@ func TestObfuscatedForbiddenAddressesAreDenied(t *testing.T) {
 	}
 }
 
-// TestObfuscatedLoopbackAddressesAreDenied is the part of the above that reaches the victim if the guard is away.
+// These are the notations that would reach the victim without the guard.
 func TestObfuscatedLoopbackAddressesAreDenied(t *testing.T) {
 	v := newVictim(t)
 	for _, c := range spellingCases(t, v) {
@@ -88,7 +87,7 @@ func TestObfuscatedLoopbackAddressesAreDenied(t *testing.T) {
 	}
 }
 
-// TestRedirectToForbiddenAddressIsDenied has a server that the operator allows send the function elsewhere.
+// A server that the operator allows redirects the function to a forbidden address.
 func TestRedirectToForbiddenAddressIsDenied(t *testing.T) {
 	v := newVictim(t)
 	var location string
@@ -114,8 +113,7 @@ func TestRedirectToForbiddenAddressIsDenied(t *testing.T) {
 	}
 }
 
-// TestDNSRebindingToForbiddenAddressIsDenied has a name that leads to an allowed address first, and then to a forbidden one
-// with the same port.
+// A name resolves to an allowed address first, and then to a forbidden one with the same port.
 func TestDNSRebindingToForbiddenAddressIsDenied(t *testing.T) {
 	v := newVictim(t)
 	served := 0
@@ -129,8 +127,8 @@ func TestDNSRebindingToForbiddenAddressIsDenied(t *testing.T) {
 			}
 		}
 		for _, answers := range [][][]netip.Addr{
-			{addrs("127.0.0.2"), a},               // the second look-up
-			{append(addrs("127.0.0.2"), a...), a}, // the first one has both
+			{addrs("127.0.0.2"), a},               // the second lookup is forbidden
+			{append(addrs("127.0.0.2"), a...), a}, // the first lookup has both
 		} {
 			r := &names{sets: map[string][][]netip.Addr{"rebind.test": answers}}
 			tr := newTransport(t, newEgress(t, Config{Resolver: r, Guard: Guard{Allow: networks(t, good)}}), "http://rebind.test:"+v.port)
@@ -149,7 +147,6 @@ func TestDNSRebindingToForbiddenAddressIsDenied(t *testing.T) {
 	}
 }
 
-// TestOnlyAllowedResolvedAddressesAreDialled: of several addresses the forbidden ones are passed over.
 func TestOnlyAllowedResolvedAddressesAreDialled(t *testing.T) {
 	v := newVictim(t)
 	good := serveOn(t, "127.0.0.2:"+v.port, http.NotFoundHandler())

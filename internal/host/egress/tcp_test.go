@@ -8,12 +8,12 @@ import (
 	"testing"
 )
 
-// TestDialNeedsManifestEntryAndAllowedAddress: a connection needs an entry of the manifest for its very host and port, and an address that functions may reach.
+// The manifest entry must match the exact host and port.
 func TestDialNeedsManifestEntryAndAllowedAddress(t *testing.T) {
 	addr := serve(t, http.NotFoundHandler())
 	e, _ := loopback(t, addr, Limits{})
 	_, port, _ := net.SplitHostPort(addr)
-	v := newVictim(t) // what the operator does not allow
+	v := newVictim(t) // an address that the operator does not allow
 	tr := newTransport(t, e, "tcp://a.test:"+port, "tcp://a.test:"+v.port, "http://b.test:"+port)
 	c, err := tr.Dial(t.Context(), "A.test:"+port)
 	if err != nil {

@@ -118,7 +118,7 @@ func TestHopByHopAndInternalHeadersAreNotSent(t *testing.T) {
 	}
 }
 
-// TestGRPCUsesHTTP2WithTrailers: it is spoken over HTTP/2, whatever an origin's scheme, and its servers want to hear that trailers come through.
+// gRPC needs HTTP/2 with any origin scheme, and its servers require "TE: trailers".
 func TestGRPCUsesHTTP2WithTrailers(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "%s %s", r.Proto, r.Header["Te"])
@@ -210,7 +210,7 @@ func TestFunctionsDoNotShareConnections(t *testing.T) {
 	remotes := map[string]bool{}
 	addr := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { remotes[r.RemoteAddr] = true }))
 	e, o := loopback(t, addr, Limits{})
-	for range 2 { // functions
+	for range 2 { // two functions
 		tr := newTransport(t, e, o)
 		for range 3 {
 			resp, err := get(t, tr, o)
@@ -266,7 +266,7 @@ func TestRequestConnectionAndSizeLimitsAreEnforced(t *testing.T) {
 			t.Errorf("another function: %v", err)
 		}
 		first.Body.Close()
-		first.Body.Close() // gives back one place only
+		first.Body.Close() // a second Close must not release another slot
 		if _, err := get(t, tr, o); err != nil {
 			t.Errorf("after one ended: %v", err)
 		}

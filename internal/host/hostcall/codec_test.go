@@ -86,7 +86,6 @@ func TestDataAfterFullFlushDecodesAlone(t *testing.T) {
 	wantBytes(t, "the data after the flush", got, text)
 }
 
-// TestCompressorReservesTheMemoryItUses checks that a compressor reserves at least the memory that it holds.
 func TestCompressorReservesTheMemoryItUses(t *testing.T) {
 	heap := func() int64 {
 		var stats runtime.MemStats

@@ -14,8 +14,8 @@ import (
 type guest struct {
 	*Session
 	t      testing.TB
-	fuel   int   // left
-	memory int64 // left
+	fuel   int   // remaining
+	memory int64 // remaining
 }
 
 var errOutOfFuel = errors.New("out of fuel")
@@ -164,7 +164,7 @@ func FuzzCall(f *testing.F) {
 	})
 }
 
-// TestInvalidArgumentsNeverPanic checks the same for each valid call with one argument replaced, and rejects truncated frames.
+// Each valid call is repeated with one argument replaced. Truncated frames must be rejected.
 func TestInvalidArgumentsNeverPanic(t *testing.T) {
 	replacements := []any{
 		nil, true, -1, 0, 1, 0.5, 1 << 31, 1 << 53, math.NaN(), "", "gcm", make([]byte, 15), make([]byte, 3000), []int{},
@@ -186,7 +186,6 @@ func TestInvalidArgumentsNeverPanic(t *testing.T) {
 	}
 }
 
-// TestExcessiveRequestsFailBeforeAnyWork checks that excessive requests get an error before any work is done.
 func TestExcessiveRequestsFailBeforeAnyWork(t *testing.T) {
 	huge := slices.Repeat([]byte{0xff}, 5000)
 	for _, tt := range []struct {
@@ -210,7 +209,8 @@ func TestExcessiveRequestsFailBeforeAnyWork(t *testing.T) {
 	}
 }
 
-// TestLongOperationsStopWhenFuelRunsOut checks that long operations charge in small steps, at which a deadline can end them.
+// TestLongOperationsStopWhenFuelRunsOut checks that long operations charge in small steps, at which a deadline can end
+// them.
 func TestLongOperationsStopWhenFuelRunsOut(t *testing.T) {
 	for _, call := range [][]any{
 		{"kdf.pbkdf2", "sha512", "", "", maxPBKDF2Rounds, 64},

@@ -94,7 +94,7 @@ func TestStartTLSRejectsUnreadPlaintext(t *testing.T) {
 	}
 }
 
-// TestCloseAbortsPendingHandshake checks that a silent server cannot keep a closed connection open.
+// An unresponsive server must not keep a closed connection open.
 func TestCloseAbortsPendingHandshake(t *testing.T) {
 	progress := make(chan error)
 	g, h := connectTo(t, func(conn net.Conn) {

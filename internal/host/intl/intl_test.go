@@ -132,7 +132,8 @@ func TestOmittedLanguageIsReported(t *testing.T) {
 	}
 }
 
-// TestEveryLocaleHasDataAndIsDocumented checks that each locale has the data for the basic formats, and that its language is documented.
+// TestEveryLocaleHasDataAndIsDocumented checks that each locale has the data for the basic formats, and that its
+// language is documented.
 func TestEveryLocaleHasDataAndIsDocumented(t *testing.T) {
 	var languages, documented []string
 	for _, name := range cldr.Supplemental().Children("locale") {

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// TestZoneFilesMatchHostTimeZones reads the files with package time, and compares each zone with the host's, hour by hour around changes.
+// TestZoneFilesMatchHostTimeZones reads the files with package time, and compares each zone with the host's, hour by
+// hour around changes.
 func TestZoneFilesMatchHostTimeZones(t *testing.T) {
 	own := fstest.MapFS{"usr/share/zoneinfo/Mine": {Data: []byte("own")}, "usr/share/zoneinfo/Asia/Tokyo": {Data: []byte("own")}}
 	files := Files(own)
