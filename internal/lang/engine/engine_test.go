@@ -21,7 +21,6 @@ func TestPatchesAreUnambiguous(t *testing.T) {
 	}
 }
 
-// TestEnginesMatchPinnedDigests checks that the engines are those that were reviewed.
 func TestEnginesMatchPinnedDigests(t *testing.T) {
 	for _, e := range embeddedEngines {
 		b, err := e.Component()

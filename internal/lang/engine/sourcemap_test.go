@@ -2,8 +2,7 @@ package engine
 
 import "testing"
 
-// TestSourceMapperTranslatesPositions translates places by a map whose second line has two segments: column 0 is app.ts:1:1, column 8 is
-// app.ts:2:5.
+// The map's second line has two segments: column 0 is app.ts:1:1, and column 8 is app.ts:2:5.
 func TestSourceMapperTranslatesPositions(t *testing.T) {
 	translate := SourceMapper(InMemoryFS(map[string][]byte{sourceMapFileName: []byte(`{"sources":["app.ts","perigee:runtime"],"mappings":";AAAA,QACI;ACDJ"}`)}))
 	for line, want := range map[string]string{
@@ -11,7 +10,7 @@ func TestSourceMapperTranslatesPositions(t *testing.T) {
 		"at f source.js:2:12":   "at f app.ts:2:5",
 		"at f source.js:1:1":    "at f source.js:1:1",
 		"at f source.js:99:1":   "at f source.js:99:1",
-		"at run source.js:3:1":  "", // not the author's
+		"at run source.js:3:1":  "", // not the author's code
 		"source.js is a script": "source.js is a script",
 		"good day":              "good day",
 	} {
