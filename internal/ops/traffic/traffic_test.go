@@ -149,7 +149,8 @@ func TestQueryMergesStatisticsOfAllNodes(t *testing.T) {
 	})
 }
 
-// TestRequestsAreCountedOnceAcrossUpgrade lets two processes share a directory. Each request must be counted once, and expire after a day.
+// TestRequestsAreCountedOnceAcrossUpgrade lets two processes share a directory. Each request must be counted once, and
+// expire after a day.
 func TestRequestsAreCountedOnceAcrossUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, dir := newTestCluster(), t.TempDir()
