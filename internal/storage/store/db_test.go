@@ -191,7 +191,8 @@ func TestDeletingLogLetsFileShrink(t *testing.T) {
 	}
 }
 
-// TestQueriesNeverSortOrScanLargeTables checks every statement that commands and reads prepare. None may sort, or read a whole large table.
+// TestQueriesNeverSortOrScanLargeTables checks every statement that commands and reads prepare. None may sort, or read
+// a whole large table.
 func TestQueriesNeverSortOrScanLargeTables(t *testing.T) {
 	db, g := newDB(t), newGenerator(rand.New(rand.NewPCG(1, 0)))
 	fullScan := regexp.MustCompile(`SCAN (entries|e|requests|log|counts)\b|TEMP B-TREE|AUTOMATIC|SEARCH entries .*\((bucket=\?|rowid[<>]\?)\)`)
