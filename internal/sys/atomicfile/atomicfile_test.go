@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestReadersNeverSeePartialWrite has several goroutines replace a file while others read it.
+// Several goroutines replace a file while others read it.
 func TestReadersNeverSeePartialWrite(t *testing.T) {
 	dir := t.TempDir()
 	name := filepath.Join(dir, "file")
@@ -39,7 +39,6 @@ func TestReadersNeverSeePartialWrite(t *testing.T) {
 	alone(t, dir)
 }
 
-// TestFailedWriteLeavesFileUnchanged checks that what can't be written changes nothing.
 func TestFailedWriteLeavesFileUnchanged(t *testing.T) {
 	dir := t.TempDir()
 	name := filepath.Join(dir, "file")
@@ -66,7 +65,7 @@ func TestFailedWriteLeavesFileUnchanged(t *testing.T) {
 	alone(t, dir)
 }
 
-// TestPublishWithoutHardLinks stands for file systems that have none.
+// TestPublishWithoutHardLinks covers file systems that do not support hard links.
 func TestPublishWithoutHardLinks(t *testing.T) {
 	dir := t.TempDir()
 	noLinks := func(_, _ string) error { return errors.ErrUnsupported }

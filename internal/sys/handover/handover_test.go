@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// TestMain is the successor, too: the test starts its own program.
+// TestMain also acts as the successor, because the test starts its own binary.
 func TestMain(m *testing.M) {
 	p, err := Inherit()
 	if err != nil {
@@ -28,12 +28,12 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// succeed answers one connection on the listener, and ends after its predecessor.
+// succeed plays the successor. It serves one connection on the listener, and exits after its predecessor.
 func succeed(p *Predecessor, how string) error {
 	if how == "unprepared" {
 		return nil
 	}
-	if how == "silent" { // as the first programs were
+	if how == "silent" { // like early releases, which report no progress
 		p.WaitsForProgress = false
 		if err := errors.Join(p.channel.send(message{Type: msgPrepared}), second(p.channel.receive(0, msgResourcesReleased))); err != nil {
 			return err
@@ -51,12 +51,12 @@ func succeed(p *Predecessor, how string) error {
 			if err := p.ReportProgress(i, 9); err != nil {
 				return err
 			}
-			if how == "loads" { // longer than it may stand still
+			if how == "loads" { // keeps making progress for longer than the stall timeout
 				time.Sleep(500 * time.Millisecond)
 			}
 		}
 		if how == "stuck" {
-			time.Sleep(time.Minute) // it is ended before
+			time.Sleep(time.Minute) // it is killed earlier
 		}
 	}
 	l := p.Listener("web")
@@ -93,7 +93,7 @@ func start(t *testing.T, how string) (*Successor, net.Listener, Offer) {
 	return s, l, offer
 }
 
-// TestListenerIsHandedOverWithoutInterruption passes a listener on, and closes its own: clients notice nothing.
+// The old process passes on its listener and closes its own copy. Clients must not notice.
 func TestListenerIsHandedOverWithoutInterruption(t *testing.T) {
 	s, l, offer := start(t, "well")
 	if err := s.AwaitPrepared(10 * time.Second); err != nil {
@@ -116,7 +116,7 @@ func TestListenerIsHandedOverWithoutInterruption(t *testing.T) {
 	if want := fmt.Sprintf("%x %x none yet ", offer.PredecessorPrefix, offer.SuccessorPrefix); string(b[:n]) != want {
 		t.Errorf("got %q, want %q", b[:n], want)
 	}
-	s.channel.conn.Close() // as if this process had ended
+	s.channel.conn.Close() // as if this process had exited
 	if _, err := io.ReadAll(c); err != nil {
 		t.Error(err)
 	}
@@ -126,7 +126,6 @@ func TestListenerIsHandedOverWithoutInterruption(t *testing.T) {
 	}
 }
 
-// TestEarlyExitOfSuccessorIsReported has successors end too early.
 func TestEarlyExitOfSuccessorIsReported(t *testing.T) {
 	s, _, _ := start(t, "unprepared")
 	if err := s.AwaitPrepared(10 * time.Second); err == nil || !strings.Contains(err.Error(), "the new process exited") {
@@ -147,7 +146,7 @@ func TestEarlyExitOfSuccessorIsReported(t *testing.T) {
 			c.Close()
 		}
 	}()
-	if c, err := l.Accept(); err != nil { // this process goes on
+	if c, err := l.Accept(); err != nil { // this process keeps serving
 		t.Error(err)
 	} else {
 		c.Close()
@@ -167,8 +166,7 @@ func TestEarlyExitOfSuccessorIsReported(t *testing.T) {
 	}
 }
 
-// TestAwaitReadyWaitsWhileSuccessorMakesProgress waits for a successor as long as it gets on, and for one that does not tell how far it is as long as
-// that may take.
+// A successor that does not report progress gets a separate, fixed timeout.
 func TestAwaitReadyWaitsWhileSuccessorMakesProgress(t *testing.T) {
 	for how, c := range map[string]struct {
 		stall, silent time.Duration

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// packets are one of each kind, with a mark in the connection id.
+// packets returns one packet of each kind, with a prefix in the connection ID.
 func packets(m ConnIDPrefix) map[string][]byte {
 	return map[string][]byte{
 		"short": append(append([]byte{0x40}, m[:]...), "rest of the packet"...),
@@ -17,7 +17,7 @@ func packets(m ConnIDPrefix) map[string][]byte {
 	}
 }
 
-// TestSteerRoutesPacketsToOwningProcess sends packets of two processes to a port with two sockets.
+// Packets for two processes arrive at one port with two sockets.
 func TestSteerRoutesPacketsToOwningProcess(t *testing.T) {
 	for _, addr := range []string{"127.0.0.1:0", "[::]:0"} {
 		first, err := net.ListenPacket("udp", addr)
@@ -27,14 +27,14 @@ func TestSteerRoutesPacketsToOwningProcess(t *testing.T) {
 		old, young := NewConnIDPrefix(), NewConnIDPrefix()
 		refused := func(when string) {
 			t.Helper()
-			share := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return setReusePort(c, 1) }} // as another node of the same user might
+			share := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return setReusePort(c, 1) }} // as another node run by the same user might
 			if c, err := share.ListenPacket(t.Context(), "udp", first.LocalAddr().String()); err == nil {
 				c.Close()
 				t.Errorf("%s: a stranger got the port", when)
 			}
 		}
 		refused("at first")
-		for range 2 { // the second is an upgrade after the upgrade
+		for range 2 { // the second round is an upgrade of the upgraded process
 			second, err := OpenSharedPort(first, Steering{Prefix: young})
 			if err != nil {
 				t.Fatal(err)
@@ -77,8 +77,7 @@ func TestSteerRoutesPacketsToOwningProcess(t *testing.T) {
 	}
 }
 
-// TestSiblingSocketStealsNoPackets opens second sockets while packets of a connection come, in upgrades that follow one another: none of them
-// gets one.
+// Consecutive upgrades open second sockets while packets of a connection arrive. No new socket may receive one.
 func TestSiblingSocketStealsNoPackets(t *testing.T) {
 	first, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -89,7 +88,7 @@ func TestSiblingSocketStealsNoPackets(t *testing.T) {
 	defer func() { close(stop); <-stopped }()
 	go func() {
 		defer close(stopped)
-		var conns []net.Conn // the kernel spreads packets by where they come from
+		var conns []net.Conn // the kernel distributes packets by source address
 		for range 8 {
 			if c, err := net.Dial("udp", addr); err == nil {
 				defer c.Close()
@@ -98,7 +97,7 @@ func TestSiblingSocketStealsNoPackets(t *testing.T) {
 		}
 		for b := packets(old)["short"]; ; {
 			for _, c := range conns {
-				_, _ = c.Write(b) // nobody may listen at the moment
+				_, _ = c.Write(b) // there may be no listener at this moment
 			}
 			select {
 			case <-stop:
@@ -131,7 +130,7 @@ func TestSiblingSocketStealsNoPackets(t *testing.T) {
 	first.Close()
 }
 
-// arrives sends a packet and looks where it comes.
+// arrives sends a packet and checks which socket receives it.
 func arrives(t *testing.T, what string, b []byte, first, second, want net.PacketConn) {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(second.LocalAddr().String())

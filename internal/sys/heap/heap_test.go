@@ -27,14 +27,14 @@ func TestGCPercentFollowsFloorAndLiveHeap(t *testing.T) {
 
 var kept []byte
 
-// begin counts collections before there is a floor, and makes one: it stays as long as the program.
+// begin counts collections without a floor, and then sets one. The floor lasts for the rest of the process.
 var begin = sync.OnceValue(func() uint32 {
 	n := collections()
 	adjustGCPercent(&gcTuner{minGrowthBytes: 64 << 20, gcPercent: defaultGCPercent})
 	return n
 })
 
-// TestHeapFloorReducesCollections has fewer collections with a floor than without, and lets a large heap double only.
+// A large heap must still be collected when it has doubled.
 func TestHeapFloorReducesCollections(t *testing.T) {
 	before := begin()
 	runtime.GC()
@@ -48,7 +48,7 @@ func TestHeapFloorReducesCollections(t *testing.T) {
 	settle(t, defaultGCPercent)
 }
 
-// settle waits until the percentage is what it should be, as nearly as follow keeps it.
+// settle waits until the GC percentage has the expected value, within the tolerance of follow.
 func settle(t *testing.T, want int) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
@@ -63,7 +63,7 @@ func settle(t *testing.T, want int) {
 	}
 }
 
-// collections allocates 256 MiB for nothing and returns how often that was collected.
+// collections allocates 256 MiB of garbage and returns the number of collections that it caused.
 func collections() uint32 {
 	var a, b runtime.MemStats
 	runtime.ReadMemStats(&a)

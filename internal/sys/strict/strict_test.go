@@ -14,7 +14,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
-// size is a number that people write with a unit.
+// size is a number that users write with a unit.
 type size int64
 
 func (s *size) UnmarshalText(b []byte) error {
@@ -145,7 +145,7 @@ func TestAddPositionsLocatesKeys(t *testing.T) {
 		"route[0].host":    "f.toml:3:1: ",
 		"route[1].path":    "f.toml:5:3: ",
 		"route[1].path[1]": "f.toml:5:3: ",
-		"route[1].host":    "f.toml:4:3: ", // absent: its table
+		"route[1].host":    "f.toml:4:3: ", // an absent key gets the position of its table
 		"limits.warm.fra":  "f.toml:7:10: ",
 		"limits.memory":    "f.toml:6:2: ",
 		"env":              "f.toml: ",
@@ -215,7 +215,7 @@ func TestReadFileEnforcesSizeLimit(t *testing.T) {
 	}
 }
 
-// TestDecodeIsFastOnPathologicalInput feeds files of the largest size that are made to be slow.
+// The inputs have the maximum size and are designed to be slow.
 func TestDecodeIsFastOnPathologicalInput(t *testing.T) {
 	for name, unit := range map[string]string{
 		"dots": "a.", "brackets": "[", "lists": "list=[", "open tables": "env={a={", "keys": "env.\"a\"=1\n", "tables": "[[route]]\n",
@@ -249,7 +249,7 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
-		// What the walk lets pass, the library finds no unknown key in.
+		// If our own key check passes, the library's strict mode must not find an unknown key.
 		strictly := toml.NewDecoder(strings.NewReader(string(b))).DisallowUnknownFields()
 		if err := strictly.Decode(new(sample)); err != nil {
 			t.Fatalf("the walk passed what the library refuses: %v", err)

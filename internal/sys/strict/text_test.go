@@ -9,7 +9,7 @@ import (
 	"unicode/utf16"
 )
 
-// saved returns a text in the forms in which editors save it.
+// saved returns a text in the encodings in which editors save it.
 func saved(text string) map[string][]byte {
 	forms := map[string][]byte{
 		"as it is": []byte(text), "byte order mark": []byte("\ufeff" + text),

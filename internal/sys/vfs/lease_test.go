@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestRevokedLeaseAllowsReadsButNoWrites takes a disk back: what is open goes on reading, and nothing changes any more.
+// Files that are already open stay readable.
 func TestRevokedLeaseAllowsReadsButNoWrites(t *testing.T) {
 	sim, over := simdisk.New(), errors.New("over")
 	l := vfs.NewLease(sim)

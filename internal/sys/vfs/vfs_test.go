@@ -22,7 +22,6 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestRealAndSimulatedFSBehaveAlike holds the real file system and the one of the tests to the same expectations.
 func TestRealAndSimulatedFSBehaveAlike(t *testing.T) {
 	for name, fsys := range map[string]vfs.FS{"os": vfs.OS{}, "simdisk": simdisk.New()} {
 		t.Run(name, func(t *testing.T) {
@@ -102,8 +101,8 @@ func TestRealAndSimulatedFSBehaveAlike(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-// TestReplaceIsAtomicAcrossPowerCuts cuts the power at every step of a Replace: the old content is there, or the new, and the
-// new one if Replace had returned.
+// The power fails at every step of Replace. The file must have the old or the new content, and the new one if Replace
+// had returned.
 func TestReplaceIsAtomicAcrossPowerCuts(t *testing.T) {
 	old, now := bytes.Repeat([]byte("o"), 2000), bytes.Repeat([]byte("n"), 1500)
 	for cutAt := 1; cutAt < 20; cutAt++ {
@@ -121,7 +120,7 @@ func TestReplaceIsAtomicAcrossPowerCuts(t *testing.T) {
 	}
 }
 
-// TestReplaceOnFullDiskKeepsOldContent replaces on a full disk: the old content stays, and the attempt takes no room.
+// The failed attempt must not leave a temporary file behind.
 func TestReplaceOnFullDiskKeepsOldContent(t *testing.T) {
 	d := simdisk.New()
 	must(t, d.MkdirAll("/n"))

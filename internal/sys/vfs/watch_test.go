@@ -9,7 +9,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-// TestWatchDiskFullReportsOnlyDiskFullErrors hears of each kind of step that finds no room, and of nothing else.
 func TestWatchDiskFullReportsOnlyDiskFullErrors(t *testing.T) {
 	sim := simdisk.New()
 	var heard int
