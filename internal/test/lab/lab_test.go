@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestMain makes this program what the nodes of its labs run.
+// TestMain also acts as the program that lab nodes run.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
@@ -111,7 +111,7 @@ func echo(t *testing.T, n *Node) {
 	}()
 }
 
-// ping returns how long a packet to a node's echo and back takes.
+// ping returns the round-trip time to a node's echo server.
 func ping(t *testing.T, from, to *Node, patience time.Duration) (time.Duration, error) {
 	t.Helper()
 	c, err := from.Dial(t.Context(), "udp", to.Addr().String()+":7")
@@ -137,8 +137,8 @@ func reaches(t *testing.T, from, to *Node) bool {
 	return err == nil
 }
 
-// TestLatencyMatchesRegionTable holds every pair of six regions against the table: never sooner, and, where the machine lets
-// it, at most 2 ms later (the median of all pairs).
+// No pair of six regions may be faster than the table says. If the machine allows it, the median pair is at most 2 ms
+// slower.
 func TestLatencyMatchesRegionTable(t *testing.T) {
 	l, nodes := start(t, Config{}, "fra", "wdc", "syd", "tok", "sao", "fra")
 	for _, n := range nodes {
@@ -163,10 +163,10 @@ func TestLatencyMatchesRegionTable(t *testing.T) {
 	}
 }
 
-// lateness returns by how much the round trip of a pair, the median of a few, is too long at best.
+// lateness returns the smallest excess of a pair's median round-trip time over several attempts.
 func lateness(t *testing.T, a, b *Node, want time.Duration) time.Duration {
 	best := time.Hour
-	for range 5 { // other tests may have the processor
+	for range 5 { // other tests may be using the CPU
 		times := make([]time.Duration, 5)
 		for i := range times {
 			var err error
@@ -187,7 +187,6 @@ func lateness(t *testing.T, a, b *Node, want time.Duration) time.Duration {
 	return best - want
 }
 
-// TestLossyLinkDropsConfiguredShare sends packets through a bad link and counts.
 func TestLossyLinkDropsConfiguredShare(t *testing.T) {
 	l, nodes := start(t, Config{}, "fra", "fra")
 	a, b := nodes[0], nodes[1]
@@ -207,7 +206,7 @@ func TestLossyLinkDropsConfiguredShare(t *testing.T) {
 		for i := range sent {
 			fmt.Fprint(out, i)
 			if i%10 == 0 {
-				time.Sleep(time.Millisecond) // not more than the receiver's socket takes
+				time.Sleep(time.Millisecond) // do not overflow the receiver's socket buffer
 			}
 		}
 	}()
@@ -232,7 +231,7 @@ func TestLossyLinkDropsConfiguredShare(t *testing.T) {
 	}
 }
 
-// TestBandwidthLimitSlowsTransfer sends through a thin line over a distance.
+// The link has both low bandwidth and latency.
 func TestBandwidthLimitSlowsTransfer(t *testing.T) {
 	_, nodes := start(t, Config{Bandwidth: 20_000_000}, "fra", "lon")
 	l, err := nodes[1].Listen("0.0.0.0:9")
@@ -268,7 +267,6 @@ func TestBandwidthLimitSlowsTransfer(t *testing.T) {
 	}
 }
 
-// TestPartitionCutsFlapsAndHeals cuts, half cuts, flaps and heals.
 func TestPartitionCutsFlapsAndHeals(t *testing.T) {
 	l, n := start(t, Config{}, "fra", "fra", "fra")
 	for _, n := range n {
@@ -318,7 +316,7 @@ func TestPartitionCutsFlapsAndHeals(t *testing.T) {
 	}
 }
 
-// TestNATTranslatesAndFiltersPackets looks at a node through both kinds of box.
+// TestNATTranslatesAndFiltersPackets covers one-to-one and cone NAT.
 func TestNATTranslatesAndFiltersPackets(t *testing.T) {
 	l, _ := start(t, Config{}, "fra", "fra")
 	outside, stranger := l.Nodes()[0], l.Nodes()[1]
@@ -375,7 +373,6 @@ func TestNATTranslatesAndFiltersPackets(t *testing.T) {
 	}
 }
 
-// TestChangeIPKeepsNodeReachable gives a node another address.
 func TestChangeIPKeepsNodeReachable(t *testing.T) {
 	_, n := start(t, Config{}, "fra", "fra")
 	echo(t, n[0])
@@ -388,7 +385,6 @@ func TestChangeIPKeepsNodeReachable(t *testing.T) {
 	}
 }
 
-// TestNodeRunsProcessesOnSmallDisk starts, finds and ends programs, and fills a small disk.
 func TestNodeRunsProcessesOnSmallDisk(t *testing.T) {
 	l, n := start(t, Config{}, "fra")
 	if n[0].Running() {

@@ -27,7 +27,7 @@ func sync(t *testing.T, path string) {
 	must(t, f.Close())
 }
 
-// TestPowerCutKeepsSyncedDataAndMayDropRest: what was synced is there after each cut, and of the rest each part is sometimes, and sometimes not.
+// Synced data must survive every power cut. Each unsynced change must survive in some runs and be lost in others.
 func TestPowerCutKeepsSyncedDataAndMayDropRest(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(40) {
@@ -92,7 +92,8 @@ func TestPowerCutKeepsSyncedDataAndMayDropRest(t *testing.T) {
 	}
 }
 
-// TestRenameBetweenDirectoriesIsAtomic checks that a file is in exactly one directory after a cut, and in the new one after a sync.
+// TestRenameBetweenDirectoriesIsAtomic checks that a file is in exactly one directory after a cut, and in the new one
+// after a sync.
 func TestRenameBetweenDirectoriesIsAtomic(t *testing.T) {
 	seen := map[string]bool{}
 	for seed := range uint64(30) {

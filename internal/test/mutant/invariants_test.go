@@ -7,7 +7,6 @@ import (
 	"testing"
 )
 
-// TestEveryInvariantHasAMutant requires that each invariant of the cluster is a property test that a mutant breaks.
 func TestEveryInvariantHasAMutant(t *testing.T) {
 	for invariant, test := range map[string]struct{ list, name string }{
 		"replicas are equal after quiescence":    {"cluster", "TestAllNodesEndWithSameRecords"},

@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
-// TestJoinNeedsOneToOneNAT joins a node whose address is translated one to one, and refuses one behind a box that lets in only
-// answers, which says what to do and leaves the token good.
+// A node behind one-to-one NAT can join. A node behind a NAT that admits only replies is refused with advice, and its
+// token stays valid.
 func TestJoinNeedsOneToOneNAT(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra, wdc := s.member("fra"), s.member("wdc")
@@ -28,7 +28,7 @@ func TestJoinNeedsOneToOneNAT(t *testing.T) {
 		t.Errorf("a node that nobody can reach: %v", err)
 	}
 
-	machine, err := s.lab.NodeWithConfig("reserved", "mad", lab.NodeConfig{NAT: lab.NATOneToOne}) // its address is the next one's neighbour
+	machine, err := s.lab.NodeWithConfig("reserved", "mad", lab.NodeConfig{NAT: lab.NATOneToOne}) // the next node gets the following address
 	s.must(err)
 	next := machine.Addr().Next()
 	mad, err := s.JoinWithToken(t.Context(), token, "mad-1", "mad", lab.NodeConfig{NAT: lab.NATOneToOne}, "--advertise", next.String()+":7443")
@@ -46,7 +46,7 @@ func TestJoinNeedsOneToOneNAT(t *testing.T) {
 	s.answers(time.Minute, wdc, "hello", "hi")
 }
 
-// TestNodeRestartsAtNewAddress gives a node another address while it is stopped. It keeps its name and its work.
+// The address changes while the node is stopped. It keeps its name and its functions.
 func TestNodeRestartsAtNewAddress(t *testing.T) {
 	s := begin(t, "fra", "wdc", "mad")
 	fra, wdc, mad := s.member("fra"), s.member("wdc"), s.member("mad")
@@ -63,8 +63,7 @@ func TestNodeRestartsAtNewAddress(t *testing.T) {
 	}
 }
 
-// TestRunningNodeChangesAddress gives a node another address while it runs: it tells the others by itself, and keeps its
-// name and its work.
+// The node announces its new address by itself, and keeps its name and its functions.
 func TestRunningNodeChangesAddress(t *testing.T) {
 	s := begin(t, "fra", "wdc", "mad")
 	fra, wdc, mad := s.member("fra"), s.member("wdc"), s.member("mad")
@@ -78,7 +77,7 @@ func TestRunningNodeChangesAddress(t *testing.T) {
 	}
 }
 
-// seenAt waits until others see a member alive at the address that it has now.
+// seenAt waits until the other nodes see a member alive at its current address.
 func (s *story) seenAt(within time.Duration, m *cluster.Member, others ...*cluster.Member) {
 	s.Helper()
 	s.until(within, "seen at the new address", func() error {

@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/node/worker"
 )
 
-// TestNodeSurvivesFullDisk fills the small disk of one node: it goes on, says what is wrong, takes no new bundle, and takes it
-// when there is room.
+// With a full disk, the node keeps running, reports the problem and accepts no new bundle. It accepts the bundle once
+// there is space.
 func TestNodeSurvivesFullDisk(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra := s.member("fra")
@@ -45,7 +45,7 @@ func TestNodeSurvivesFullDisk(t *testing.T) {
 		t.Fatalf("mad-1 ended:\n%s", mad.LogTail())
 	}
 
-	// Now nothing at all fits: not even the records of a deploy that does not concern it.
+	// Now nothing fits, not even the records of a deploy that does not involve this node.
 	const fill = "dd if=/dev/zero of=data/fill bs=64k; dd if=/dev/zero of=data/fill2 bs=512; true"
 	if out, err := mad.Run(t.Context(), "sh", "-c", fill); err != nil {
 		t.Fatal(err, out)

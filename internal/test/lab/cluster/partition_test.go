@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
-// TestConvergesAfterPartition splits six nodes in the middle in each way there is, deploys on both sides at once, and heals: both
-// sides go on, then all have the same state, one winner, and know of the loser.
+// Six nodes are split in half by each kind of partition, and both sides deploy concurrently. Both must keep working.
+// After healing, all nodes must have the same state and winner, and list the losing revision.
 func TestConvergesAfterPartition(t *testing.T) {
 	s := begin(t, six...)
 	west, east := s.members("fra", "wdc", "mad"), s.members("syd", "tok", "sao")
@@ -60,7 +60,7 @@ func TestConvergesAfterPartition(t *testing.T) {
 				}
 				want := 1
 				if kind.name == "flapping" {
-					want = len(f.Conflicts) // one side may have heard of the other's in time
+					want = len(f.Conflicts) // one side may have learned of the other's deploy in time
 				}
 				if len(f.Conflicts) != want {
 					t.Errorf("%s lists %v, want the other revision", m.ID, f.Conflicts)
@@ -78,7 +78,7 @@ func TestConvergesAfterPartition(t *testing.T) {
 	}
 }
 
-// oneText waits until all gateways give the same text, whichever it is.
+// oneText waits until all gateways respond with the same text.
 func (s *story) oneText(first *cluster.Member, all []*cluster.Member) {
 	s.Helper()
 	s.until(time.Minute, "all answer alike", func() error {
@@ -93,7 +93,7 @@ func (s *story) oneText(first *cluster.Member, all []*cluster.Member) {
 	})
 }
 
-// TestRemovedNodesCannotRejoin removes one node that hears of it, and one that is cut off at that moment and comes back.
+// One node is removed while connected. Another is removed while it is cut off, and then returns.
 func TestRemovedNodesCannotRejoin(t *testing.T) {
 	s := begin(t, "fra", "wdc", "mad", "syd")
 	fra, wdc, mad, syd := s.member("fra"), s.member("wdc"), s.member("mad"), s.member("syd")
@@ -120,7 +120,7 @@ func TestRemovedNodesCannotRejoin(t *testing.T) {
 	s.settle(time.Minute, fra, mad)
 }
 
-// ends waits until a node that was removed has ended by itself, and said why.
+// ends waits until a removed node has exited by itself and logged the reason.
 func (s *story) ends(m *cluster.Member, within time.Duration) {
 	s.Helper()
 	began := time.Now()

@@ -24,7 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// cart sends a request about a key of the function shop through a node, and returns the answer.
+// cart sends a request for a key of the function shop through a node, and returns the response.
 func (s *story) cart(via *cluster.Member, method, key string, value []byte, cacheControl ...string) ([]byte, error) {
 	r, err := http.NewRequest(method, "http://bucket/"+key, bytes.NewReader(value))
 	if err != nil {
@@ -45,7 +45,7 @@ func (s *story) put(via *cluster.Member, key string, value []byte) {
 	s.must(err)
 }
 
-// keeps waits until a node has the bucket in a role, with so many keys.
+// keeps waits until a node has the bucket in the given role, with the given number of keys.
 func (s *story) keeps(m *cluster.Member, role string, keys int) (kept state.Kept) {
 	s.Helper()
 	s.until(time.Minute, fmt.Sprintf("%s has %d keys as %q", m.ID, keys, role), func() error {
@@ -60,9 +60,9 @@ func (s *story) keeps(m *cluster.Member, role string, keys int) (kept state.Kept
 	return kept
 }
 
-// TestStateStaysInResidency searches a node in Washington for the values of a function that is bound to the EU, after they were
-// written, copied, moved, promoted, and asked for there in all ways. Its traffic is encrypted: it must have received less
-// than one value, and have no piece of one in its memory.
+// TestStateStaysInResidency searches a node in Washington for the values of an EU-only function, after they were
+// written, replicated, moved, promoted and requested through that node. Its traffic is encrypted, so it must have
+// received fewer bytes than one value, and have no piece of a value in memory.
 func TestStateStaysInResidency(t *testing.T) {
 	s := begin(t, "fra", "ams", "wdc")
 	fra, ams, wdc := s.member("fra"), s.member("ams"), s.member("wdc")
@@ -81,7 +81,7 @@ func TestStateStaysInResidency(t *testing.T) {
 	s.must(fra.Client.MoveState(t.Context(), "shop", ams.ID))
 	s.keeps(fra, state.KeptCopy, values)
 
-	s.lab.Partition(machines(s.members("fra")), machines(s.members("ams"))) // the only way between them leads through Washington
+	s.lab.Partition(machines(s.members("fra")), machines(s.members("ams"))) // the only path between them leads through Washington
 	s.put(ams, "there", value)
 	s.must(fra.Client.PromoteState(t.Context(), "shop", "", true))
 	s.put(fra, "here", value)
@@ -119,10 +119,10 @@ func TestStateStaysInResidency(t *testing.T) {
 	fmt.Printf("FIGURE state_leaked %d\nFIGURE state_leaked_trials %d\nFIGURE state_outside_received_bytes %d\n", leaked, (values+2)*size, received)
 }
 
-// onDisk counts a mark in the files of a node, its log among them.
+// onDisk counts the occurrences of a marker in a node's files, including its log.
 func (s *story) onDisk(m *cluster.Member, mark []byte) (n int) {
 	count := func(path string, _ fs.DirEntry, _ error) error {
-		b, _ := os.ReadFile(path) // folders and sockets have nothing
+		b, _ := os.ReadFile(path) // directories and sockets have no contents
 		n += bytes.Count(b, mark)
 		return nil
 	}
@@ -130,7 +130,7 @@ func (s *story) onDisk(m *cluster.Member, mark []byte) (n int) {
 	return n
 }
 
-// inMemory counts a mark in all that a node's process can write to.
+// inMemory counts the occurrences of a marker in the writable memory of a node's process.
 func (s *story) inMemory(m *cluster.Member, mark []byte) (n int) {
 	regions, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", m.PID()))
 	s.must(err)
@@ -144,22 +144,22 @@ func (s *story) inMemory(m *cluster.Member, mark []byte) (n int) {
 			continue
 		}
 		for ; at < end; at += int64(len(buf)) {
-			got, _ := memory.ReadAt(buf[:min(int64(len(buf)), end-at)], at) // it may be gone by now
+			got, _ := memory.ReadAt(buf[:min(int64(len(buf)), end-at)], at) // the mapping may be gone by now
 			n += bytes.Count(buf[:got], mark)
 		}
 	}
 	return n
 }
 
-// TestFullDiskRefusesStateWrites fills the disk of a home all at once, before the node can notice: writes are refused without a wait,
-// reads go on, and all is well again when there is room.
+// The primary's disk fills up suddenly, before the node can notice. Writes must fail without delay, reads must
+// continue, and writes must recover once there is space.
 func TestFullDiskRefusesStateWrites(t *testing.T) {
 	s := begin(t, "fra")
 	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{Disk: 128 * perigee.MiB})
 	s.must(err)
 	s.settle(time.Minute, s.Members()...)
 	s.deploy(mad, "shop", "hi", "placement.pin = ['mad']\n[state.cart]")
-	value := bytes.Repeat([]byte("x"), 100_000) // too large to be in memory
+	value := bytes.Repeat([]byte("x"), 100_000) // too large to stay cached in memory
 	s.put(mad, "before", value)
 	reads := func(keys ...string) {
 		t.Helper()
@@ -192,7 +192,7 @@ func TestFullDiskRefusesStateWrites(t *testing.T) {
 	reads("before", "after")
 }
 
-// TestStateMovesDuringWrites moves a gigabyte to a node in another region that has none of it, while writes go on.
+// TestStateMovesDuringWrites moves a gigabyte to a node in another region that has no copy yet.
 func TestStateMovesDuringWrites(t *testing.T) {
 	need.Benchmark(t)
 	s := begin(t, "fra")
@@ -202,7 +202,7 @@ func TestStateMovesDuringWrites(t *testing.T) {
 		rand.Read(value)
 		s.put(fra, fmt.Sprint(i), value)
 	}
-	began := time.Now() // it begins to copy when it has joined
+	began := time.Now() // copying starts once the node has joined
 	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{})
 	s.must(err)
 	s.settle(time.Minute, s.Members()...)
@@ -213,7 +213,7 @@ func TestStateMovesDuringWrites(t *testing.T) {
 		at := time.Now()
 		s.put(fra, fmt.Sprint("more", writes), []byte("x"))
 		slowest = max(slowest, time.Since(at))
-		time.Sleep(10 * time.Millisecond) // the writer leaves the processors to the move
+		time.Sleep(10 * time.Millisecond) // leave CPU time for the move
 	}
 	s.must(<-done)
 	fmt.Printf("FIGURE state_move_s %.1f\nFIGURE state_move_slowest_write_s %.2f\nFIGURE state_move_writes %d\n", time.Since(began).Seconds(), slowest.Seconds(), writes)

@@ -25,18 +25,18 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// six are the regions of a story's nodes; <region>-1 are their names.
+// six lists the regions of the test nodes, which are named <region>-1.
 var six = []perigee.Region{"fra", "wdc", "syd", "tok", "sao", "mad"}
 
-// story is a test that runs the real program in a lab.
+// story is an end-to-end test that runs the real program in a lab.
 type story struct {
 	*testing.T
 	lab *lab.Lab
 	*cluster.Cluster
 }
 
-// begin starts a cluster of the program that $PERIGEE_LAB names, one node in each region. Stories are for `make
-// lab`; without the rights they skip, and fail in CI.
+// begin starts a cluster of the binary $PERIGEE_LAB, with one node in each region. These tests are run by `make lab`.
+// Without the necessary privileges they are skipped, except in CI, where they fail.
 func begin(t *testing.T, regions ...perigee.Region) *story {
 	t.Helper()
 	binary := os.Getenv("PERIGEE_LAB")
@@ -126,7 +126,7 @@ func machines(members []*cluster.Member) (all []*lab.Node) {
 	return all
 }
 
-// deploy makes a function that answers with a text live, through a node.
+// deploy deploys a function that responds with a text, through the given node.
 func (s *story) deploy(via *cluster.Member, name, text, manifest string) perigee.RevisionID {
 	s.Helper()
 	f, err := cluster.NewFunction(filepath.Join(s.TempDir(), name), name, wasmtest.Answer(text), manifest, nil)
@@ -135,13 +135,13 @@ func (s *story) deploy(via *cluster.Member, name, text, manifest string) perigee
 	s.must(err)
 	d, err := f.Deploy(s.Context(), p)
 	for try := 0; err != nil && strings.Contains(err.Error(), "somebody else changed") && try < 5; try++ {
-		d, err = f.Deploy(s.Context(), p) // where two sides hear of each other now and then
+		d, err = f.Deploy(s.Context(), p) // retry, because the two sides may be in occasional contact
 	}
 	s.must(err)
 	return d.Revision
 }
 
-// get asks a node's gateway for a function.
+// get calls a function through a node's gateway.
 func get(ctx context.Context, from *cluster.Member, name string) (text, receipt string, err error) {
 	client := from.Gateway()
 	defer client.CloseIdleConnections()
@@ -162,7 +162,7 @@ func get(ctx context.Context, from *cluster.Member, name string) (text, receipt 
 	return string(b), resp.Header.Get("Perigee-Receipt"), err
 }
 
-// answers waits until a node's gateway gives this text.
+// answers waits until a node's gateway responds with the given text.
 func (s *story) answers(within time.Duration, from *cluster.Member, name, text string) {
 	s.Helper()
 	s.must(cluster.Until(s.Context(), within, fmt.Sprintf("%s through %s is %q", name, from.ID, text), func() error {
@@ -188,8 +188,8 @@ func (s *story) state(from *cluster.Member, of perigee.NodeID) (node.NodeStatus,
 	return node.NodeStatus{}, fmt.Errorf("%s does not list %s", from.ID, of)
 }
 
-// TestSixNodesSurviveKillAndDrain joins six nodes over the distances of their regions, deploys, kills a holder, brings it back, drains
-// and stops another.
+// Six nodes join with the real latencies of their regions. The test deploys a function, kills and restarts a replica,
+// and then drains and stops another.
 func TestSixNodesSurviveKillAndDrain(t *testing.T) {
 	s := begin(t, six...)
 	fra, wdc, syd := s.member("fra"), s.member("wdc"), s.member("syd")
@@ -216,7 +216,7 @@ func TestSixNodesSurviveKillAndDrain(t *testing.T) {
 	s.must(cluster.WaitWarm(t.Context(), 20*time.Second, "hello", next, s.Members()...))
 	s.answers(time.Minute, wdc, "hello", "two")
 
-	// Draining: no more requests for wdc, which goes on running and passes on what comes to it.
+	// A draining node runs no more requests, but stays up and forwards those that it receives.
 	if _, err := wdc.Exec(t.Context(), "node", "drain"); err != nil {
 		t.Fatal(err)
 	}

@@ -13,9 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
-// TestNodeWithoutUDPUsesTCP has a node join that a firewall leaves no UDP: it takes part over TCP, as a holder, as a gateway and
-// as the one that deploys, is missed when it is killed and comes back, goes over to UDP when that gets through, and
-// back when it does not any more.
+// A firewall blocks all UDP of a joining node. It must work over TCP as a replica, as a gateway and for deploys, and be
+// detected as dead when killed. It must switch to UDP when that is allowed, and back to TCP when it is blocked again.
 func TestNodeWithoutUDPUsesTCP(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra, wdc := s.member("fra"), s.member("wdc")
@@ -47,7 +46,7 @@ func TestNodeWithoutUDPUsesTCP(t *testing.T) {
 	s.over(30*time.Second, "tcp", sao, fra, wdc)
 	s.answers(time.Minute, fra, "hello", "one")
 
-	// A process that takes over from another gets the TCP port, too, and what is new from who is connected already.
+	// After an upgrade, the new process also gets the TCP port, and new requests from peers that are already connected.
 	if _, err := fra.Exec(t.Context(), "node", "upgrade"); err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +71,7 @@ func TestNodeWithoutUDPUsesTCP(t *testing.T) {
 	s.stays(10*time.Second, sao, fra, wdc)
 }
 
-// over waits until a node and others reach each other over UDP or TCP, and see each other alive.
+// over waits until a node and its peers use the given transport and see each other as alive.
 func (s *story) over(within time.Duration, way string, of *cluster.Member, others ...*cluster.Member) {
 	s.Helper()
 	s.until(within, fmt.Sprintf("%s is reached over %s", of.ID, way), func() error {
@@ -91,7 +90,7 @@ func (s *story) over(within time.Duration, way string, of *cluster.Member, other
 	})
 }
 
-// stays looks for a while whether a node is ever held for dead, and counts how often for suspect.
+// stays checks for a while that a node is never considered dead, and counts how often it is suspect.
 func (s *story) stays(d time.Duration, of *cluster.Member, others ...*cluster.Member) {
 	s.Helper()
 	looks, suspect := 0, 0

@@ -7,8 +7,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/overload"
 )
 
-// TestProductionLimiterKeepsGoodputUnderOverload: asked for three times what it can do, the worker does almost all that it can, in time, whatever
-// requests take; asked for less, it refuses next to nothing.
+// At three times its capacity, the worker completes nearly as many requests in time as it can, for any distribution of
+// service times. Below capacity, it refuses almost none.
 func TestProductionLimiterKeepsGoodputUnderOverload(t *testing.T) {
 	for _, k := range Kinds() {
 		for _, load := range []float64{0.8, 3} {
@@ -20,8 +20,8 @@ func TestProductionLimiterKeepsGoodputUnderOverload(t *testing.T) {
 	}
 }
 
-// TestSingleNodeQueuesBurstsInsteadOfRefusing: on the only node that can take the requests some wait for long, but those of a burst are all answered, and
-// where too many come, most of what can be done is done in time.
+// On the only eligible node, some requests wait long, but a whole burst is served. Under sustained overload, most of
+// the capacity still produces timely responses.
 func TestSingleNodeQueuesBurstsInsteadOfRefusing(t *testing.T) {
 	if r := Run(Config{Seed: 1, Kind: HeavyTailed, Limit: ProductionSingleNode, Load: 0.8}); r.Goodput < 0.99 || r.Refused > 0 {
 		t.Errorf("%+v", r)
@@ -31,7 +31,7 @@ func TestSingleNodeQueuesBurstsInsteadOfRefusing(t *testing.T) {
 	}
 }
 
-// TestSimulatedQueueMatchesProductionQueue: all limits stand before the same queue. One that never moves gives the same answers there as in
+// All limiters in the simulation share one queue implementation. With a fixed limit, it must give the same results as
 // runtime/overload.
 func TestSimulatedQueueMatchesProductionQueue(t *testing.T) {
 	const n = 2 * cpuCount

@@ -7,8 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestIncrementalPlanMatchesFullPlanAndMovesLittle checks in a world like that of the figures, but smaller, that plans which follow a change are
-// those that are made anew, and that little moves.
+// TestIncrementalPlanMatchesFullPlanAndMovesLittle uses a smaller version of the benchmark's cluster.
 func TestIncrementalPlanMatchesFullPlanAndMovesLittle(t *testing.T) {
 	v := RandomCluster(rand.New(rand.NewPCG(1, 0)), 60, 400)
 	f, _ := TimeFullPlan(v)
@@ -25,7 +24,7 @@ func TestIncrementalPlanMatchesFullPlanAndMovesLittle(t *testing.T) {
 	}
 }
 
-// TestDemandPlacementCostsNearOptimum lets demand settle in a few of the small worlds of the figure.
+// TestDemandPlacementCostsNearOptimum lets demand settle in a few of the benchmark's small clusters.
 func TestDemandPlacementCostsNearOptimum(t *testing.T) {
 	sum := 0.0
 	for i := range 20 {
@@ -40,7 +39,7 @@ func TestDemandPlacementCostsNearOptimum(t *testing.T) {
 	}
 }
 
-// TestNearlyAllRequestsFindFunctionWarm is the figure, with one seed.
+// TestNearlyAllRequestsFindFunctionWarm runs the benchmark with one seed.
 func TestNearlyAllRequestsFindFunctionWarm(t *testing.T) {
 	if share, n := WarmShare(rand.New(rand.NewPCG(3, 0))); share < 0.999 || n < 700_000 {
 		t.Errorf("%.3f %% of %d requests found their function loaded", 100*share, n)

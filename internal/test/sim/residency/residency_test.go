@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-// TestNoDataLeavesResidencyUnderFaults: whatever happens, nothing gets out. Fronts wait for news of rules in fake time.
+// The test uses fake time, because gateways wait for updates of placement rules.
 func TestNoDataLeavesResidencyUnderFaults(t *testing.T) { synctest.Test(t, campaign) }
 
 func campaign(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-// The production choice stays near the best possible and far from what gossip alone gives, and a run
-// depends on nothing but its Config.
+// The production policy must also clearly beat routing by gossiped load alone, and a run must depend only on its
+// Config.
 func TestProductionRoutingIsNearOptimal(t *testing.T) {
 	for _, kind := range Kinds() {
 		t.Run(string(kind), func(t *testing.T) {
@@ -34,7 +34,7 @@ func TestProductionRoutingIsNearOptimal(t *testing.T) {
 	}
 }
 
-// When all workers of the busy region die, requests are answered elsewhere, and come back after.
+// All workers of the busy region die and later return.
 func TestTrafficFailsOverAndReturnsAfterRegionLoss(t *testing.T) {
 	r := Run(Config{Seed: 3, Kind: Exponential, Policy: Production, Load: 0.4, Duration: 40 * time.Second, OutageAt: 15 * time.Second, OutageDuration: 10 * time.Second})
 	if r.Failed > 0 {
