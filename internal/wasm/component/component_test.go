@@ -16,7 +16,8 @@ import (
 
 func everything(string, string) bool { return true }
 
-// TestLinkProducesCoreModuleAndListsMissingImports checks what comes of a component: the imports without versions, the exports, and what is not provided.
+// TestLinkProducesCoreModuleAndListsMissingImports checks the unversioned imports, the exports and the list of imports
+// that are not provided.
 func TestLinkProducesCoreModuleAndListsMissingImports(t *testing.T) {
 	b := wasmtest.AnswerComponent("hello")
 	l, err := Link(b, func(iface, name string) bool { return !strings.Contains(name, "finish") })
@@ -46,7 +47,6 @@ func TestLinkProducesCoreModuleAndListsMissingImports(t *testing.T) {
 	}
 }
 
-// TestLinkRejectsUnsupportedComponentsByRule checks that components which can't be linked are refused by the name of what is wrong.
 func TestLinkRejectsUnsupportedComponentsByRule(t *testing.T) {
 	good := string(wasmtest.AnswerComponent("hello"))
 	replace := func(old, new string) []byte {
@@ -76,7 +76,6 @@ func TestLinkRejectsUnsupportedComponentsByRule(t *testing.T) {
 	}
 }
 
-// TestLinksComponentsFromRealToolchains links what real toolchains make.
 func TestLinksComponentsFromRealToolchains(t *testing.T) {
 	dir := need.Conformance(t)
 	files, err := filepath.Glob(filepath.Join(dir, "components", "*.wasm"))
@@ -99,7 +98,7 @@ func TestLinksComponentsFromRealToolchains(t *testing.T) {
 	}
 }
 
-// TestLinkSurvivesCorruptInput links files of which a few bytes are wrong.
+// TestLinkSurvivesCorruptInput links files in which a few random bytes were changed.
 func TestLinkSurvivesCorruptInput(t *testing.T) {
 	good := wasmtest.AnswerComponent("hello")
 	random := rand.New(rand.NewPCG(1, 2))
@@ -112,13 +111,13 @@ func TestLinkSurvivesCorruptInput(t *testing.T) {
 	}
 }
 
-// FuzzLink links any files.
+// FuzzLink links arbitrary files.
 func FuzzLink(f *testing.F) {
 	f.Add(wasmtest.AnswerComponent("hello"))
 	f.Fuzz(linkAny)
 }
 
-// linkAny checks that a file does not bring the linker down, and that what it makes is a module.
+// linkAny checks that a file does not crash the linker, and that any output is a valid module.
 func linkAny(t *testing.T, b []byte) {
 	if outline, _, err := Outline(b); err == nil {
 		_, _ = Link(outline, everything)

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// rewritten returns what a component runs as; nil if it is refused.
+// rewritten returns the module that a component runs as, or nil if it is refused.
 func rewritten(b []byte) *wasmbin.Rewritten {
 	l, err := Link(b, everything)
 	if err != nil {
@@ -23,8 +23,8 @@ func rewritten(b []byte) *wasmbin.Rewritten {
 	return w
 }
 
-// sameBut checks that b runs as what a runs as, with the data that the outline of b has, if their digests say so. It
-// reports whether they do.
+// sameBut reports whether a and b have the same outline digest. If so, it checks that b's module equals a's module with
+// b's data.
 func sameBut(t *testing.T, a, b []byte) bool {
 	t.Helper()
 	first, codeA, errA := Outline(a)
@@ -48,7 +48,7 @@ func sameBut(t *testing.T, a, b []byte) bool {
 	return true
 }
 
-// TestOutlineDigestIgnoresDataButNotCode checks with components that differ in a few bytes, anywhere, that what the digest says holds.
+// Components that differ in a few random bytes may have the same digest only if their code is the same.
 func TestOutlineDigestIgnoresDataButNotCode(t *testing.T) {
 	good := wasmtest.AnswerComponent("good day")
 	if !sameBut(t, good, wasmtest.AnswerComponent("good one")) {
@@ -64,7 +64,7 @@ func TestOutlineDigestIgnoresDataButNotCode(t *testing.T) {
 	}
 	t.Logf("%d of 2000 have the same code", same)
 	if testing.Short() {
-		return // the engines of languages take a while
+		return // the language engines are slow to link
 	}
 	files, err := filepath.Glob(filepath.Join(os.Getenv("PERIGEE_CONFORMANCE"), "components", "*.wasm"))
 	if err != nil {

@@ -12,15 +12,15 @@ import (
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// TestResourceBombsAreRefusedQuickly checks that each bomb is refused by its rule, fast, and that those within all limits pass.
+// Each bomb must be refused by the expected rule. Those within all limits must pass.
 func TestResourceBombsAreRefusedQuickly(t *testing.T) {
 	kinds := map[string]bool{}
 	for name, bomb := range bombs() {
 		kinds[bomb.Kind] = true
 		b := bomb.Wasm(name.size)
-		most := 2*time.Second + time.Duration(len(b))*10*time.Microsecond // many times what a busy machine takes
+		most := 2*time.Second + time.Duration(len(b))*10*time.Microsecond // many times what a busy machine needs
 		took, err := check(b)
-		for try := 1; took > most && try < 5; try++ { // the machine may be busy with others
+		for try := 1; took > most && try < 5; try++ { // the machine may be busy with other tests
 			took, err = check(b)
 		}
 		var refused *wasmbin.Error
@@ -41,7 +41,7 @@ func TestResourceBombsAreRefusedQuickly(t *testing.T) {
 	}
 }
 
-// check checks a file, and says how long that took.
+// check runs Check on a file and returns how long it took.
 func check(b []byte) (took time.Duration, err error) {
 	start := time.Now()
 	_, err = wasmbin.Check(b)
@@ -56,7 +56,7 @@ type bombName struct {
 
 func (n bombName) String() string { return fmt.Sprint(n.kind, "/", n.size) }
 
-// bombs goes through all kinds and sizes.
+// bombs iterates over all kinds and sizes.
 func bombs() iter.Seq2[bombName, Bomb] {
 	return func(yield func(bombName, Bomb) bool) {
 		for _, b := range Bombs() {

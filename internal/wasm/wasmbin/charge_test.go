@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestFuelChargedEqualsInstructionCosts walks through functions at random: whatever way is taken, what is paid must be what
-// the instructions cost, unless it ends in a trap.
+// TestFuelChargedEqualsInstructionCosts follows random paths through functions. On every path that does not end in a
+// trap, the fuel charged must equal the cost of the instructions.
 func TestFuelChargedEqualsInstructionCosts(t *testing.T) {
 	files := []string{"../../../bench/fuel/testdata/fuel-c.wasm"}
 	if dir := os.Getenv("PERIGEE_CONFORMANCE"); dir != "" {
@@ -48,11 +48,11 @@ func TestFuelChargedEqualsInstructionCosts(t *testing.T) {
 	}
 }
 
-// walk takes a random way through a function, or the first 2,000 segments of it if that ends where nothing is
-// paid in advance: before a turn of a loop.
+// walk follows a random path through a function. It stops after 2,000 segments at a point where no fuel is prepaid,
+// which is before a loop iteration.
 func walk(points []rewritePoint, b []byte, rng *rand.Rand) (cost, charge int64, trapped bool) {
-	// Where do branches lead?
-	begin, end, other := map[int]int{}, map[int]int{}, map[int]int{} // where the block that is open at a point begins, ends and has its else, by its first point
+	// Resolve the branch targets.
+	begin, end, other := map[int]int{}, map[int]int{}, map[int]int{} // the start, end and else of each block, indexed by its first point
 	outer := make([]int, len(points))                                // the innermost block that is open at a point
 	open := []int{}
 	for i, p := range points {

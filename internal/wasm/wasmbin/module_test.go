@@ -66,7 +66,6 @@ func TestSniffDistinguishesModulesAndComponents(t *testing.T) {
 	}
 }
 
-// TestFeaturesBeyondWasm2AreRefusedByName checks that what goes beyond WebAssembly 2.0 is refused by its name.
 func TestFeaturesBeyondWasm2AreRefusedByName(t *testing.T) {
 	none := []byte{0}
 	for name, tc := range map[string]struct {
@@ -128,8 +127,7 @@ func TestSignedLEB128BoundsAreChecked(t *testing.T) {
 	}
 }
 
-// TestAcceptsModulesFromRealToolchains checks that what compilers and test suites of others made is accepted, and that
-// components are recognised.
+// TestAcceptsModulesFromRealToolchains also checks that components are recognised.
 func TestAcceptsModulesFromRealToolchains(t *testing.T) {
 	dir := conformance(t)
 	n := 0
@@ -172,8 +170,7 @@ func TestAcceptsModulesFromRealToolchains(t *testing.T) {
 	}
 }
 
-// typing says which reasons of the hostile modules are about operand types and what else only a
-// validator sees.
+// typing lists the failure reasons that only a full validator can detect, such as operand types.
 func typing(reason string) bool {
 	switch reason {
 	case "type mismatch", "undeclared function reference", "start function", "unknown global 1":
@@ -182,8 +179,8 @@ func typing(reason string) bool {
 	return false
 }
 
-// TestMalformedSpecModulesAreRefused reads every malformed and invalid module of the specification's test suite:
-// none may crash or stall the checker, and all that are broken in what it checks must be refused.
+// TestMalformedSpecModulesAreRefused reads every malformed and invalid module of the specification's test suite. None
+// may crash or stall the checker, and all that break a rule that it checks must be refused.
 func TestMalformedSpecModulesAreRefused(t *testing.T) {
 	dir := filepath.Join(conformance(t), "hostile")
 	f, err := os.Open(filepath.Join(dir, "expect.tsv"))

@@ -7,8 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// TestRelocatingIndicesIsReversible gives the code of modules of all kinds the indices that it has, which changes nothing, and others, from
-// which the way back leads.
+// Relocating code to its own indices must change nothing. Relocating it to other indices and back must restore it.
 func TestRelocatingIndicesIsReversible(t *testing.T) {
 	for _, b := range wasmtest.Bombs() {
 		if b.Rule != "" {
@@ -33,7 +32,7 @@ func TestRelocatingIndicesIsReversible(t *testing.T) {
 			}
 		}
 		n := reader{b: code, end: len(code)}
-		n.u32() // how many functions there are
+		n.u32() // the number of functions
 		count := code[:n.pos]
 		if got := append(bytes.Clone(count), to(0).AppendRelocatedCode(nil, code)...); !bytes.Equal(got, code) {
 			t.Errorf("%s: the code changed by itself", b.Kind)

@@ -29,8 +29,8 @@ func meteredRuntime(t *testing.T, config wazero.RuntimeConfig) wazero.Runtime {
 	return r
 }
 
-// TestArm64RemainderRewriteMatchesGo computes remainders as they are computed for arm64, whatever this machine is, with the results
-// that Go has: in a function with loops and without, where the numbers of locals differ.
+// TestArm64RemainderRewriteMatchesGo applies the arm64 rewrite on any machine. It covers functions with and without
+// loops, which differ in their number of locals.
 func TestArm64RemainderRewriteMatchesGo(t *testing.T) {
 	r := meteredRuntime(t, wazero.NewRuntimeConfig())
 	operations := []struct {
@@ -48,7 +48,7 @@ func TestArm64RemainderRewriteMatchesGo(t *testing.T) {
 		m.Export(o.name, 0, m.Func(o.sig, 0, 0x20, 0, 0x20, 1, o.op))
 		m.Export(o.name+" after a loop", 0, m.Func(o.sig, 0, Loop(), 0x20, 0, 0x20, 1, o.op))
 	}
-	// More values than there are registers, all needed until the end: where the engine goes wrong.
+	// The engine's bug appears when there are more live values than registers.
 	const values = 40
 	var fill, sum []byte
 	for i := range values {

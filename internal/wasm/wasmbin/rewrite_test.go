@@ -11,7 +11,7 @@ import (
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// rewritable is a module with one of each thing that moves when functions and types are added.
+// rewritable returns a module with one of each item whose index changes when functions and types are added.
 func rewritable() []byte {
 	return []byte(Preamble + string(Cat(
 		Section(1, Vec(Cat(0x60, 0, 0), Cat(0x60, 1, 0x7f, 2, 0x7f, 0x7e))),
@@ -26,7 +26,7 @@ func rewritable() []byte {
 		Section(12, ULEB128(2)),
 		Section(10, Vec(
 			Cat(ULEB128(9), 0, 0x10, 0, 0xd2, 1, 0x1a, 0x10, 0, 0x0b),
-			Cat(ULEB128(11), 0, 0x20, 0, 0x42, 5, 0x20, 0, 0x0d, 0, 0x0f, 0x0b), // two results, left by a branch
+			Cat(ULEB128(11), 0, 0x20, 0, 0x42, 5, 0x20, 0, 0x0d, 0, 0x0f, 0x0b), // two results, returned by a branch
 		)),
 		Section(11, Vec(Cat(0, 0x41, 8, 0x0b, Name("one")), Cat(1, Name("two")))),
 		Section(0, Name("name"), "anything"),
@@ -96,7 +96,7 @@ func TestRewriteReportsTableMutationAndDataImage(t *testing.T) {
 	}
 }
 
-// FuzzRewrite checks that whatever passes comes out as a module of the same shape.
+// FuzzRewrite checks that every accepted module is rewritten to a module of the same shape.
 func FuzzRewrite(f *testing.F) {
 	f.Add(rewritable())
 	if dir := os.Getenv("PERIGEE_CONFORMANCE"); dir != "" {
@@ -115,7 +115,7 @@ func FuzzRewrite(f *testing.F) {
 		after, err := wasmbin.Check(r.Wasm)
 		var e *wasmbin.Error
 		if errors.As(err, &e) && len(e.Rule) > 4 && e.Rule[:4] == "max-" {
-			return // it was at a limit, and what is added is beyond it
+			return // the module was at a limit, and the added items exceed it
 		}
 		if err != nil {
 			t.Fatalf("rewritten: %v", err)
@@ -126,7 +126,7 @@ func FuzzRewrite(f *testing.F) {
 	})
 }
 
-// TestSkeletonIsSmallAndIdentifiesModule checks that skeletons are valid and small, and differ where only bodies do.
+// Skeletons must be valid and small, and must differ even if only function bodies do.
 func TestSkeletonIsSmallAndIdentifiesModule(t *testing.T) {
 	module := func(n int) *wasmbin.Rewritten {
 		var m Module
