@@ -147,7 +147,8 @@ func TestAdminRoutesAreListed(t *testing.T) {
 	}
 }
 
-// TestAdminRoutesEnforcePermissionsAndResidency sends every row of adminRoutes with every kind of key, and to a node outside the residency.
+// TestAdminRoutesEnforcePermissionsAndResidency sends every row of adminRoutes with every kind of key, and to a node
+// outside the residency.
 func TestAdminRoutesEnforcePermissionsAndResidency(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")

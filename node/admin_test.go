@@ -26,7 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// echo is a guest that answers with the request: method, space, path and query, newline, body.
+// echo is a guest that responds with the request: method, space, path and query, newline, body.
 func echo() []byte {
 	var m Module
 	method := m.Import("http_handler", "get_method", "ii:i")
@@ -42,7 +42,7 @@ func echo() []byte {
 	m.Export("handle_request", 0, m.Func(":I", 1,
 		Const(text), Const(room), Call(method), set, say(Const(text), got), say(Const(16), Const(1)),
 		Const(text), Const(room), Call(uri), set, say(Const(text), got), say(Const(17), Const(1)),
-		// 0 is where the result goes: length, then whether it was the end
+		// the result is stored at address 0: the length, then the end-of-body flag
 		Loop(Const(0), Const(0), Const(text), Const(room), Call(read), store64,
 			say(Const(text), Cat(Const(0), load32)),
 			Const(4), load32, []byte{0x45, 0x0d, 0}),
@@ -58,7 +58,7 @@ func ask(h http.Handler, method, target string, body io.Reader) *httptest.Respon
 	return w
 }
 
-// TestAdminInvokeMatchesClientRequest: what goes through the API reaches the function as it would from a client.
+// A request sent through the admin API must reach the function as it would from a client.
 func TestAdminInvokeMatchesClientRequest(t *testing.T) {
 	s := newSingle(t)
 	s.run()
@@ -93,7 +93,7 @@ func TestAdminInvokeMatchesClientRequest(t *testing.T) {
 		r.URL.Path, r.URL.RawPath = target, ""
 		if strings.Contains(target, "%zz") {
 			r.URL.Path, r.URL.RawPath = "/v1/invoke/echo/x", "/v1/invoke/echo/x%zz"
-			want = 200 // not valid, so the path itself counts
+			want = 200 // the escaping is invalid, so the decoded path is used
 		}
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
@@ -109,7 +109,6 @@ func TestAdminInvokeMatchesClientRequest(t *testing.T) {
 	}
 }
 
-// TestAdminAPIServesReadsAndRejectsBadRequests covers what the API answers to reads and to requests that can't work.
 func TestAdminAPIServesReadsAndRejectsBadRequests(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{Pin: []string{"fra"}}))
@@ -211,7 +210,7 @@ func mustKey(t *testing.T) []byte {
 	return key
 }
 
-// TestAdminAPIOverMeshRequiresAuthorizedKey: over the mesh port, the API is for keys that the cluster knows, and each for its own.
+// Over the mesh port, the API accepts only keys that the cluster knows, each within its permissions.
 func TestAdminAPIOverMeshRequiresAuthorizedKey(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
@@ -293,7 +292,6 @@ func TestAdminAPIOverMeshRequiresAuthorizedKey(t *testing.T) {
 	}
 }
 
-// TestNodeRunsWithLongDataDirectoryPath runs a node whose directory has a path that is too long for a socket in it.
 func TestNodeRunsWithLongDataDirectoryPath(t *testing.T) {
 	s := &single{t: t, dir: join.Dir(filepath.Join(t.TempDir(), strings.Repeat("long", 30)))}
 	if _, err := join.Create(join.FoundConfig{Dir: s.dir, Region: "fra"}, time.Now()); err != nil {
@@ -303,7 +301,6 @@ func TestNodeRunsWithLongDataDirectoryPath(t *testing.T) {
 	s.run()
 }
 
-// TestPortInUseErrorNamesSetting: the error names the setting and what to do.
 func TestPortInUseErrorNamesSetting(t *testing.T) {
 	s := newSingle(t)
 	tcp, err := net.Listen("tcp", "127.0.0.1:0")
@@ -343,7 +340,6 @@ func TestPortInUseErrorNamesSetting(t *testing.T) {
 	member.WantErr(t, "receipt", err, "receipt")
 }
 
-// TestReadinessEndpointExplainsWhyNotReady: the admin listener says when the node should get traffic, and why not.
 func TestReadinessEndpointExplainsWhyNotReady(t *testing.T) {
 	s := newSingle(t)
 	s.Close()
@@ -397,7 +393,6 @@ func TestReadinessEndpointExplainsWhyNotReady(t *testing.T) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// TestNewNodeIsNotReadyUntilMetadataSyncs: what a node waits for before it takes traffic the first time.
 func TestNewNodeIsNotReadyUntilMetadataSyncs(t *testing.T) {
 	s := newSingle(t)
 	s.readiness.markStarted(time.Now())
@@ -428,7 +423,6 @@ func TestNewNodeIsNotReadyUntilMetadataSyncs(t *testing.T) {
 	}
 }
 
-// TestAdminServerCancelsAndAwaitsHandlers: handlers end with the server, and it waits for them.
 func TestAdminServerCancelsAndAwaitsHandlers(t *testing.T) {
 	t.Parallel()
 	for _, stubborn := range []bool{false, true} {
@@ -444,7 +438,7 @@ func TestAdminServerCancelsAndAwaitsHandlers(t *testing.T) {
 				defer close(out)
 				close(in)
 				if stubborn {
-					_, _ = io.ReadAll(r.Body) // a client that sends no more
+					_, _ = io.ReadAll(r.Body) // blocks, because the client sends nothing more
 					return
 				}
 				<-r.Context().Done()

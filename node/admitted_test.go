@@ -14,7 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// TestAdmissionUnderCPULoadFigures measures how many of ten ordinary Go programs a node takes while four loops have its processors.
+// TestAdmissionUnderCPULoadFigures measures how many of ten ordinary Go programs a node admits while four busy loops
+// occupy its CPUs.
 func TestAdmissionUnderCPULoadFigures(t *testing.T) {
 	need.Benchmark(t)
 	sources, err := filepath.Glob("testdata/ordinary/*.go")

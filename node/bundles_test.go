@@ -39,7 +39,7 @@ func pair(t *testing.T) (first *single, second *Node, stop func() error) {
 	return s, wdc, stop
 }
 
-// TestPeerBundleRequestsAreValidated: what another node may ask of this one's bundles, and bring.
+// TestPeerBundleRequestsAreValidated covers the requests with which peers fetch and upload bundles.
 func TestPeerBundleRequestsAreValidated(t *testing.T) {
 	t.Parallel()
 	s, wdc, _ := pair(t)

@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// ofFirstRelease is a cluster that release 0.1.0 made some time ago: its roots end after ten years, and
-// what its signers hold after five.
+// ofFirstRelease returns a cluster that release 0.1.0 created at the given time. Its root CAs expire after ten years,
+// and its signers' CAs after five.
 func ofFirstRelease(t *testing.T, made time.Time) *single {
 	t.Helper()
 	dir := join.Dir(filepath.Join(t.TempDir(), "data"))
@@ -61,7 +61,7 @@ func ofFirstRelease(t *testing.T, made time.Time) *single {
 	return s
 }
 
-// ending returns a CA with the same name and key and another end, signed by a parent or by itself.
+// ending returns a CA with the same name and key but a different expiry, signed by a parent or by itself.
 func ending(t *testing.T, a *identity.Authority, end time.Time, parent *identity.Authority) *identity.Authority {
 	t.Helper()
 	keyOf := func(a *identity.Authority) (any, []byte) {
@@ -100,8 +100,7 @@ func ending(t *testing.T, a *identity.Authority, end time.Time, parent *identity
 	return made
 }
 
-// TestOldClusterWorksAfterCAsExpire: a cluster of release 0.1.0 renews certificates, lets machines join and connects
-// its nodes when the dates of its CAs have passed.
+// A cluster created by release 0.1.0 must still renew certificates, admit machines and connect its nodes.
 func TestOldClusterWorksAfterCAsExpire(t *testing.T) {
 	t.Parallel()
 	for _, years := range []int{5, 11, 25} {
@@ -132,7 +131,7 @@ func TestOldClusterWorksAfterCAsExpire(t *testing.T) {
 			a, b := s.View().Observed.Nodes["wdc-1"], wdc.View().Observed.Nodes["fra-1"]
 			return a != nil && b != nil && a.State == perigee.NodeAlive && b.State == perigee.NodeAlive
 		})
-		ca, err := wdc.Client().WebCA(t.Context()) // from the signer
+		ca, err := wdc.Client().WebCA(t.Context()) // fetched from the signer
 		if err != nil || ca.Expires.Before(time.Now().AddDate(10, 0, 0)) {
 			t.Errorf("the web CA for clients: %+v, %v", ca, err)
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/measured"
 )
 
-// TestClientLatencyIsGatheredFromGateways gathers what gateways measured: the shortest way to each region counts, and one that does not
-// answer, lies about the form or is no gateway counts for nothing.
+// The lowest latency to each region counts. Nodes that do not respond, send malformed data or are not gateways are
+// ignored.
 func TestClientLatencyIsGatheredFromGateways(t *testing.T) {
 	v := &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
 	for _, id := range []perigee.NodeID{"n-fra-1", "n-fra-2", "n-wdc-1", "n-syd-1", "n-ams-1", "n-lon-1"} {

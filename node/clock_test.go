@@ -8,12 +8,11 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 )
 
-// TestWarnsAboutSkewedClocks: what people are told of clocks that are wrong, or were.
 func TestWarnsAboutSkewedClocks(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct {
 		clocks gossip.Clocks
-		want   string // in the one worry; "" = there is none
+		want   string // part of the only warning; "" = no warning
 	}{
 		{gossip.Clocks{Off: 200 * time.Millisecond, Latest: now}, ""},
 		{gossip.Clocks{Off: -3 * time.Hour}, "3h0m0s ahead of its peers'"},

@@ -26,7 +26,7 @@ func operator(f *devcluster.Cluster, m *devcluster.Member) *node.Person {
 	return &p
 }
 
-// login makes a person with a token of this kind and scope, acting through a member.
+// login returns a user with a token of the given kind and scope, acting through a member.
 func login(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, kind record.TokenKind, scope record.Scope) *node.Person {
 	t.Helper()
 	token, err := f.Operator().CreateToken(t.Context(), node.TokenSpec{Kind: kind, Scope: scope})
@@ -44,7 +44,7 @@ func login(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, kind recor
 	return p
 }
 
-// unchanged requires that no node knows a function and that nothing of it stays anywhere.
+// unchanged checks that no node knows a function or stores any of its data.
 func unchanged(t *testing.T, f *devcluster.Cluster, name string) {
 	t.Helper()
 	for _, m := range f.Members() {
@@ -76,7 +76,6 @@ func (b brokenBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestRefusedDeployChangesNothing covers deploys that must change nothing and say why.
 func TestRefusedDeployChangesNothing(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
@@ -123,7 +122,7 @@ func TestRefusedDeployChangesNothing(t *testing.T) {
 	scoped2 := login(t, f, fra, record.TokenDeploy, record.Scope{Functions: []string{"other*"}, Hosts: []string{"*.example.org"}})
 	wantError(t, "a host outside of the scope", send(scoped2, hosted, bytes.NewReader(whole)), "www.example.com")
 
-	// Records that do not belong together, or are none.
+	// Records that do not belong together, or are not records at all.
 	rev, ptr := signDeploy(t, op, fn, nil)
 	otherRev, otherPtr := signDeploy(t, op, pack(t, "another", nil, perigee.Policy{}), nil)
 	flipped := bytes.Clone(rev)
@@ -143,7 +142,7 @@ func TestRefusedDeployChangesNothing(t *testing.T) {
 	}
 	unchanged(t, f, "refused")
 
-	// What was refused can be mended and deployed, and the revoked key can't.
+	// A refused deploy succeeds once it is corrected, but not with the revoked key.
 	deploy(t, f, fn)
 	if _, err := op.Revoke(ctx, record.Revoke{Key: record.KeyIDOf(scoped.Key.Public().(ed25519.PublicKey))}); err != nil {
 		t.Fatal(err)
@@ -170,12 +169,12 @@ func signDeploy(t *testing.T, p *node.Person, fn function, parents []perigee.Dig
 	return revision, pointer
 }
 
-// TestInterruptedDeployCanBeRetried ends a client in the middle of a deploy: nothing is visible, and the next try
-// works, through another node, too.
+// The client disconnects in the middle of a deploy. Nothing becomes visible, and the next attempt works, also through
+// another node.
 func TestInterruptedDeployCanBeRetried(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "wdc", "fra", "mad")
-	op := f.Operator() // through wdc, which may not have the bundle
+	op := f.Operator() // through wdc, which is not allowed to store the bundle
 	fn := pack(t, "cut", nil, perigee.Policy{Residency: []string{"eu"}})
 	whole, err := io.ReadAll(fn.Open())
 	if err != nil {
@@ -212,7 +211,7 @@ func TestInterruptedDeployCanBeRetried(t *testing.T) {
 	if err != nil || again.Changed || again.Revision != d.Revision {
 		t.Errorf("deploy of what is live: %+v, %v", again, err)
 	}
-	// Another revision of the same bundle: its bytes are there, and are not needed again.
+	// Another revision with the same bundle does not need a second upload.
 	fn.Manifest.Env = map[string]string{"A": "b"}
 	silent, sender := io.Pipe()
 	defer sender.Close()
@@ -223,8 +222,8 @@ func TestInterruptedDeployCanBeRetried(t *testing.T) {
 	warm(t, f, "cut", next.Revision)
 }
 
-// TestConcurrentDeploysConvergeOnOneRevision deploys a function from two sides at once, again and again: one revision is live
-// everywhere, and whoever lost was told or is listed.
+// Two clients repeatedly deploy a function concurrently. The losing deploy must either get an error or be listed as a
+// conflict.
 func TestConcurrentDeploysConvergeOnOneRevision(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
@@ -236,7 +235,7 @@ func TestConcurrentDeploysConvergeOnOneRevision(t *testing.T) {
 		for i := range 2 {
 			fn := pack(t, "twice", nil, perigee.Policy{})
 			fn.Manifest.Env = map[string]string{"ROUND": fmt.Sprint(round, i)}
-			by := f.Members()[i*(round%2)] // the same node, or two
+			by := f.Members()[i*(round%2)] // alternately through the same node and through two nodes
 			wg.Go(func() {
 				var d node.Deployed
 				d, _, errs[i] = deployAs(t.Context(), operator(f, by), fn)
@@ -279,8 +278,7 @@ func TestConcurrentDeploysConvergeOnOneRevision(t *testing.T) {
 	}
 }
 
-// TestDeployWorksWhileReplicaIsDown deploys while a holder is down: first one that is only planned, then one that
-// the policy names.
+// First a replica that the planner chose is down, and then one that the policy requires.
 func TestDeployWorksWhileReplicaIsDown(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")

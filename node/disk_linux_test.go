@@ -23,8 +23,8 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestNodeServesAndRecoversWithFullDisk fills a real disk, a small one in memory, first down to the reserve and then to the last
-// byte: the node serves, refuses with words that help, starts again, and recovers by itself.
+// TestNodeServesAndRecoversWithFullDisk fills a small in-memory disk, first down to the reserve and then completely.
+// The node must keep serving, refuse writes with a helpful message, restart, and recover by itself.
 func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("needs root, to mount a small disk")
@@ -95,7 +95,7 @@ func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 		}
 	}
 
-	// Down to the reserve: no new bundles, but records.
+	// With only the reserve left, records are accepted but new bundles are not.
 	fillTo(1 << 20)
 	member.Wait(t, time.Minute, "the row says full", full)
 	refused("a deploy", "fra-1", "disk-full")
@@ -113,10 +113,10 @@ func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 	}
 	answers(t, s, "a", "1")
 
-	// To the last byte: records are refused, and what was acknowledged is there after a start.
+	// With no space left, records are refused. Acknowledged records survive a restart.
 	fillTo(0)
 	acked := []perigee.Region{"xxa"}
-	for err = nil; err == nil && len(acked) < 1000; { // the last page of the log has room for some
+	for err = nil; err == nil && len(acked) < 1000; { // the last page of the log still has room for a few
 		code := perigee.Region(fmt.Sprintf("xx%d", len(acked)))
 		if err = s.addRegion(code); err == nil {
 			acked = append(acked, code)
@@ -129,7 +129,7 @@ func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
-	// What a start makes anew need not be there; compiled code is what lets it serve without room.
+	// Delete the files that a start recreates. Only the compiled code is needed to serve without free space.
 	for _, name := range []string{"usage", "web", "copies", "seeds.rec", "admin.sock"} {
 		if err := os.RemoveAll(dir.Path(name)); err != nil {
 			t.Fatal(err)
@@ -148,7 +148,7 @@ func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 	s.run()
 	answers(t, s, "a", "1")
 
-	// Room again.
+	// Free the space again.
 	if err := os.Remove(fill); err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func (s *single) addRegion(code perigee.Region) error {
 	return err
 }
 
-// answers requires what a function answers.
+// answers checks a function's response.
 func answers(t *testing.T, s *single, function, want string) {
 	t.Helper()
 	var got []byte

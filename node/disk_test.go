@@ -10,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestDeployAvoidsNodeWithFullDisk deploys through a node whose disk is full, and whose peers do not all know that yet:
-// another one takes the bundle, what was on the full one stays, and it is chosen again when it has room.
+// The deploy goes through a node whose disk is full, before all peers know that. Another node takes the bundle. The
+// full node keeps its existing bundles, and is chosen again once it has space.
 func TestDeployAvoidsNodeWithFullDisk(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "fra")
@@ -34,7 +34,7 @@ func TestDeployAvoidsNodeWithFullDisk(t *testing.T) {
 		return err
 	})
 
-	// Too small for the bundle, but not full: the plan still names it.
+	// Leave too little space for the bundle, but enough that the planner still chooses the node.
 	node.SetFree(first.Node(), 64*perigee.MiB+1)
 	node.LookAtDisk(first.Node())
 	eventually(t, time.Minute, "the plan names both", func() error {

@@ -22,8 +22,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestSourceProgramRunsOnPinnedEngine deploys a program to two nodes: both run it on the engine that the revision names, in the environment of
-// its manifest, serve its files first, and keep the engine for the time after an upgrade.
+// Both nodes must run the program on the revision's engine with the manifest's environment, serve its static files
+// first, and keep the engine for use after an upgrade.
 func TestSourceProgramRunsOnPinnedEngine(t *testing.T) {
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
 	m := bundle.DefaultManifest()
@@ -69,8 +69,8 @@ func TestSourceProgramRunsOnPinnedEngine(t *testing.T) {
 	}
 }
 
-// TestUnknownEngineIsUploadedAndReplicated deploys a program for an engine that no node has: it comes with the deploy, and nodes get it from one
-// another, also one that joins later.
+// No node has the engine, so the deploy uploads it. Nodes then fetch it from each other, including one that joins
+// later.
 func TestUnknownEngineIsUploadedAndReplicated(t *testing.T) {
 	need.Long(t)
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
@@ -78,7 +78,7 @@ func TestUnknownEngineIsUploadedAndReplicated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	other = append(other, 0, 6, 5, 'o', 't', 'h', 'e', 'r') // a section without meaning: the code is the same, and compiled
+	other = append(other, 0, 6, 5, 'o', 't', 'h', 'e', 'r') // a custom section changes the digest but not the code, which is already compiled
 	m := bundle.DefaultManifest()
 	m.Name, m.Source, m.Wasm, m.Engine = "js", "app.ts", "app.ts", digest.Sum(other)
 	m.Placement = perigee.Policy{Warm: map[string]int{"fra": 3}, OnUnsatisfiable: perigee.OnDegrade}
@@ -116,8 +116,8 @@ func TestUnknownEngineIsUploadedAndReplicated(t *testing.T) {
 	})
 }
 
-// TestStartupWarningReachesEveryDeploy covers deploys with and without a probe, whose first replica is the receiving node
-// or another one.
+// TestStartupWarningReachesEveryDeploy covers deploys with and without a probe, whose first replica is the receiving
+// node or another one.
 func TestStartupWarningReachesEveryDeploy(t *testing.T) {
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "syd"}, CodeDir: enginetest.CodeDir(t)})
 	dir := t.TempDir()

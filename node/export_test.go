@@ -8,10 +8,10 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// EchoGuest is a guest that answers with the request.
+// EchoGuest is a guest that responds with the request.
 func EchoGuest() []byte { return echo() }
 
-// small is a disk with so many bytes free.
+// small is a disk with the given number of free bytes.
 type small struct {
 	vfs.FS
 	free perigee.Bytes
@@ -19,12 +19,12 @@ type small struct {
 
 func (s small) Free(string) (int64, error) { return int64(s.free), nil }
 
-// SetFree makes a node's disk have so many bytes free.
+// SetFree sets the number of free bytes on a node's disk.
 func SetFree(n *Node, free perigee.Bytes) {
 	n.disk.Through(func(fs vfs.FS) vfs.FS { return small{fs, free} })
 }
 
-// LookAtDisk has a node look at its disk now.
+// LookAtDisk makes a node check its disk now.
 func LookAtDisk(n *Node) { n.disk.Look() }
 
 // SingleConfig returns the configuration of a node without peers.

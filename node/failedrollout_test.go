@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestRestoreAndRollbackSkipFailedRevision checks that neither a restore nor a rollback brings back a revision whose rollout failed.
 func TestRestoreAndRollbackSkipFailedRevision(t *testing.T) {
 	must := func(err error) {
 		t.Helper()

@@ -25,7 +25,7 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// files returns what is below a directory.
+// files returns the files below a directory.
 func files(t *testing.T, dir join.Dir) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -43,8 +43,7 @@ func files(t *testing.T, dir join.Dir) map[string]string {
 	return out
 }
 
-// TestOldProcessRefusesWritesAfterHandover has another process take over: whatever is under way in the one before it is refused as "try again", and
-// nothing below the data directory changes.
+// Operations in progress in the old process fail with a retryable error, and nothing in the data directory changes.
 func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 	s := newSingle(t)
 	blob := make([]byte, 4096)
@@ -100,8 +99,8 @@ func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 	next.Close()
 }
 
-// TestDeployDuringRestartHasNoEffect checks that a deploy that is aborted after its response has started reports the restart as an
-// error code, and has no effect.
+// TestDeployDuringRestartHasNoEffect checks that a deploy that is aborted after its response has started reports the
+// restart as an error code, and has no effect.
 func TestDeployDuringRestartHasNoEffect(t *testing.T) {
 	s := newSingle(t)
 	s.run()
@@ -123,8 +122,8 @@ func TestDeployDuringRestartHasNoEffect(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-// TestJoinDuringRestartCanBeRetried joins while the node that is asked gives up its directory: the machine asks again with the same
-// token, and is a member.
+// The contacted node hands over its directory during the join. The machine retries with the same token and becomes a
+// member.
 func TestJoinDuringRestartCanBeRetried(t *testing.T) {
 	s := newSingle(t)
 	stop := s.run()

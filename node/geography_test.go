@@ -11,7 +11,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestDNSResolvesOnlyDeployedFunctions asks a real node for one of its functions, and for one that nobody deployed.
 func TestDNSResolvesOnlyDeployedFunctions(t *testing.T) {
 	s := newSingle(t)
 	s.Close()

@@ -19,7 +19,7 @@ func node(region perigee.Region) admin.TokenSpec {
 	return admin.TokenSpec{Kind: record.TokenNode, Region: region}
 }
 
-// TestJoinIsRedirectedToTokenSigner redeems a token whose addresses lead to a node that may not.
+// The token's addresses lead to a node that may not redeem it.
 func TestJoinIsRedirectedToTokenSigner(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -64,7 +64,6 @@ func TestJoinIsRedirectedToTokenSigner(t *testing.T) {
 	member.WantErr(t, "its signer is down", err, "only signer wdc-1", "is down")
 }
 
-// TestStateOfAnotherClusterIsRejected: the state of another cluster is not taken for this one's.
 func TestStateOfAnotherClusterIsRejected(t *testing.T) {
 	s, other := newSingle(t), newSingle(t)
 	s.Close()

@@ -21,8 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// load sends requests for a function through some members until it is stopped, and fails the test if
-// one of them fails.
+// load calls a function through the given members until it is stopped. It fails the test if any request fails.
 func load(t *testing.T, f *devcluster.Cluster, name string, through ...*devcluster.Member) (stop func() int) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -44,7 +43,7 @@ func load(t *testing.T, f *devcluster.Cluster, name string, through ...*devclust
 				if (err != nil || resp.StatusCode != 200) && failed.Add(1) <= 5 {
 					t.Errorf("request %d through %s: %d %.300s %v", sent.Load(), m.ID(), resp.StatusCode, b, err)
 				}
-				pauseFor(ctx, 2*time.Millisecond) // the machine has other work
+				pauseFor(ctx, 2*time.Millisecond) // leave CPU time for other work
 			}
 		})
 	}
@@ -65,8 +64,7 @@ func pauseFor(ctx context.Context, d time.Duration) {
 	}
 }
 
-// TestRedeployUnderLoadFailsNoRequest deploys new revisions while requests come in everywhere: none fails, though
-// the nodes hear of a revision at different times.
+// Requests arrive at all nodes, which learn of each new revision at different times.
 func TestRedeployUnderLoadFailsNoRequest(t *testing.T) {
 	f, err := devcluster.Start(t.Context(), devcluster.Config{
 		Dir: t.TempDir(), CodeDir: clustertest.CodeDir, Regions: []perigee.Region{"fra", "lon", "wdc"}, Admit: admit, Logger: quiet(t),
@@ -90,7 +88,7 @@ func TestRedeployUnderLoadFailsNoRequest(t *testing.T) {
 	t.Logf("%d requests", stop())
 }
 
-// slow is a request whose body is not finished yet.
+// slow is a request whose body is still incomplete.
 type slow struct {
 	body *io.PipeWriter
 	done chan error
@@ -127,7 +125,7 @@ func begin(t *testing.T, f *devcluster.Cluster, m *devcluster.Member) *slow {
 	return s
 }
 
-// finish sends the rest and requires the whole answer.
+// finish sends the rest of the body and checks the whole response.
 func (s *slow) finish(t *testing.T, what string) {
 	t.Helper()
 	if _, err := io.WriteString(s.body, "last"); err != nil {
@@ -144,8 +142,7 @@ func (s *slow) finish(t *testing.T, what string) {
 	}
 }
 
-// TestDrainUnderLoadFailsNoRequest stops a node under load: no request through another node fails, and those that
-// run on the node come to their end.
+// Requests through other nodes must not fail, and those running on the stopping node must complete.
 func TestDrainUnderLoadFailsNoRequest(t *testing.T) {
 	f := cluster(t, "fra", "wdc", "syd")
 	deploy(t, f, pack(t, "busy", nil, perigee.Policy{Pin: []string{"wdc", "syd"}, Prefer: []string{"wdc"}}))
@@ -171,7 +168,7 @@ func TestDrainUnderLoadFailsNoRequest(t *testing.T) {
 		}
 		return nil
 	})
-	pauseFor(t.Context(), time.Second) // under load
+	pauseFor(t.Context(), time.Second) // let the load run
 	direct.finish(t, "a client of the node itself")
 	hop.finish(t, "a client of another node")
 	if direct.from != "wdc-1" || hop.from != "wdc-1" {
@@ -180,7 +177,7 @@ func TestDrainUnderLoadFailsNoRequest(t *testing.T) {
 	if err := <-stopped; err != nil {
 		t.Fatal(err)
 	}
-	pauseFor(t.Context(), 300*time.Millisecond) // and under load without it
+	pauseFor(t.Context(), 300*time.Millisecond) // let the load run without the stopped node
 	for _, stop := range stops {
 		t.Logf("%d requests", stop())
 	}
@@ -192,7 +189,7 @@ func TestDrainUnderLoadFailsNoRequest(t *testing.T) {
 	}
 }
 
-// TestKilledNodeKeepsAcknowledgedWrites kills a node that has just acknowledged, and all others: it comes back with everything.
+// All nodes are killed just after one has acknowledged a write. That node must restart with everything.
 func TestKilledNodeKeepsAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")
@@ -270,7 +267,7 @@ func TestKilledNodeKeepsAcknowledgedWrites(t *testing.T) {
 	warm(t, f, "kept", d.Revision)
 }
 
-// TestRemovedNodeExitsAndCannotRestart removes a member: it is cut off within seconds, ends, and does not start again.
+// The removed node must be cut off within seconds.
 func TestRemovedNodeExitsAndCannotRestart(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")
@@ -304,8 +301,7 @@ func TestRemovedNodeExitsAndCannotRestart(t *testing.T) {
 	}
 }
 
-// TestNonSignerNodeServesHTTPS: a node that is no signer serves HTTPS, by a certificate that a signer made, and
-// fetches what only it is to hold.
+// The node uses a certificate that a signer issued, and fetches a bundle for which it is the only replica.
 func TestNonSignerNodeServesHTTPS(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd", "tok")
@@ -323,7 +319,7 @@ func TestNonSignerNodeServesHTTPS(t *testing.T) {
 			t.Errorf("%s stores %v", m.ID(), stored)
 		}
 	}
-	// Without signers the host that has a certificate goes on, and a new host waits.
+	// Without signers, a host that has a certificate keeps working, and a new host has to wait.
 	for _, m := range f.Members()[:3] {
 		if err := m.Kill(); err != nil {
 			t.Fatal(err)
@@ -337,7 +333,7 @@ func TestNonSignerNodeServesHTTPS(t *testing.T) {
 	}
 }
 
-// TestDrainingOnlyReplicaHandsOverFirst drains the only holder of a function: others take over before it lets go.
+// Other nodes must take over the function before the draining node releases it.
 func TestDrainingOnlyReplicaHandsOverFirst(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")

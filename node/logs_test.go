@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// talker is a guest that logs a text and answers with it.
+// talker is a guest that logs a text and responds with it.
 func talker(text string) []byte {
 	var m Module
 	log := m.Import("http_handler", "log", "iii:")
@@ -30,7 +30,7 @@ func talker(text string) []byte {
 	return m.Bytes()
 }
 
-// askIn sends a request to a function through a member, to run in a region, and returns its id.
+// askIn calls a function through a member, steered to a region, and returns the request ID.
 func askIn(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, function string, region perigee.Region) (id string) {
 	t.Helper()
 	client := f.Client(m)
@@ -56,7 +56,7 @@ func askIn(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, function s
 	return id
 }
 
-// TestLogsFollowSurvivesNodeRestart follows a function's lines on two nodes, of which one dies and comes back.
+// TestLogsFollowSurvivesNodeRestart follows a function's log on two nodes, one of which dies and returns.
 func TestLogsFollowSurvivesNodeRestart(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
@@ -151,7 +151,6 @@ func TestLogsFollowWaitsForEveryBacklog(t *testing.T) {
 	}
 }
 
-// TestUsageSumsNodesAndNamesMissingOnes checks sums over nodes, and that a node which does not answer is named.
 func TestUsageSumsNodesAndNamesMissingOnes(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")

@@ -31,26 +31,26 @@ func quiet(t *testing.T) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
-// cluster starts nodes that are as near to each other as can be.
+// cluster starts nodes without simulated latency.
 func cluster(t *testing.T, regions ...perigee.Region) *devcluster.Cluster {
 	t.Helper()
 	return clusterWith(t, devcluster.Config{Regions: regions})
 }
 
-// clusterWith is cluster with what else the configuration says.
+// clusterWith is like cluster, but takes a full configuration.
 func clusterWith(t *testing.T, cfg devcluster.Config) *devcluster.Cluster {
 	t.Helper()
 	cfg.NoLatency, cfg.Logger = true, quiet(t)
 	return clustertest.Start(t, cfg)
 }
 
-// function is what a deploy needs.
+// function is the input of a deploy.
 type function struct {
 	*perigee.Manifest
 	*bundle.Archive
 }
 
-// pack packs a guest under a name, which is also its answer if wasm is nil.
+// pack packs a guest under a name. If wasm is nil, the guest responds with that name.
 func pack(t *testing.T, name string, wasm []byte, policy perigee.Policy) function {
 	t.Helper()
 	if wasm == nil {
@@ -60,7 +60,7 @@ func pack(t *testing.T, name string, wasm []byte, policy perigee.Policy) functio
 	return function{m, archive}
 }
 
-// deployAs hands a function to the cluster.
+// deployAs deploys a function as the given user.
 func deployAs(ctx context.Context, p *node.Person, fn function) (node.Deployed, []node.DeployEvent, error) {
 	body := fn.Open()
 	defer body.Close()
@@ -69,8 +69,7 @@ func deployAs(ctx context.Context, p *node.Person, fn function) (node.Deployed, 
 	return d, events, err
 }
 
-// deploy hands a function to the cluster and waits until all planned holders are warm, in the eyes
-// of all running nodes.
+// deploy deploys a function and waits until every running node sees all planned replicas as warm.
 func deploy(t *testing.T, f *devcluster.Cluster, fn function) node.Deployed {
 	t.Helper()
 	d, _, err := deployAs(t.Context(), f.Operator(), fn)
@@ -102,14 +101,14 @@ func warm(t *testing.T, f *devcluster.Cluster, name string, rev perigee.Revision
 
 var eventually = poll.NoError
 
-// answer is what a client got for a request.
+// answer is the response that a client received.
 type answer struct {
 	status  int
 	body    string
 	receipt edgeproxy.Receipt
 }
 
-// get asks a member's HTTPS listener for the root of a function.
+// get requests the root path of a function from a member's HTTPS listener.
 func get(ctx context.Context, f *devcluster.Cluster, m *devcluster.Member, name string) (answer, error) {
 	client := f.Client(m)
 	defer client.CloseIdleConnections()
@@ -127,7 +126,7 @@ func get(ctx context.Context, f *devcluster.Cluster, m *devcluster.Member, name 
 	return answer{resp.StatusCode, string(b), receipt}, err
 }
 
-// bundles lists the files of bundles that a member has, whole or not.
+// bundles lists a member's bundle files, including partial ones.
 func bundles(t *testing.T, m *devcluster.Member) (names []string) {
 	t.Helper()
 	dir := filepath.Join(string(m.Dir), "bundles")
@@ -136,7 +135,7 @@ func bundles(t *testing.T, m *devcluster.Member) (names []string) {
 			names = append(names, path)
 		}
 		if errors.Is(err, os.ErrNotExist) {
-			return nil // moved while we looked
+			return nil // the file was moved during the walk
 		}
 		return err
 	})
@@ -146,7 +145,7 @@ func bundles(t *testing.T, m *devcluster.Member) (names []string) {
 	return names
 }
 
-// wantError requires that err has all the words.
+// wantError checks that err contains all the words.
 func wantError(t *testing.T, what string, err error, words ...string) {
 	t.Helper()
 	if err == nil {
@@ -160,7 +159,7 @@ func wantError(t *testing.T, what string, err error, words ...string) {
 	}
 }
 
-// served waits until every running node's clients get this answer.
+// served waits until every running node's gateway gives this response.
 func served(t *testing.T, f *devcluster.Cluster, name, want string) {
 	t.Helper()
 	eventually(t, time.Minute, "answered "+want, func() error {

@@ -29,7 +29,7 @@ import (
 // metric is one line of docs/metrics.md.
 type metric struct{ name, kind, labels, help string }
 
-// collected is what packages register.
+// collected records the collectors that packages register.
 type collected struct{ all []prometheus.Collector }
 
 func (c *collected) Register(m prometheus.Collector) error  { c.all = append(c.all, m); return nil }
@@ -79,7 +79,8 @@ func kindOf(c prometheus.Collector, name string) string {
 	return "gauge"
 }
 
-// TestMetricsDocMatchesExportedMetrics generates the tables of docs/metrics.md, and checks that a real node exports exactly those metrics.
+// TestMetricsDocMatchesExportedMetrics generates the tables of docs/metrics.md, and checks that a real node exports
+// exactly those metrics.
 func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	var reg collected
 	runtime.NewMetrics(&reg)
@@ -151,7 +152,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 	return strings.ReplaceAll(doc.String(), " Label entry_region:", " Label `entry_region`:")
 }
 
-// checkName holds a metric against perigee_<package>_<noun>_<unit>.
+// checkName checks that a metric is named perigee_<package>_<noun>_<unit>.
 func checkName(t *testing.T, m metric, help string) {
 	t.Helper()
 	if !regexp.MustCompile(`^perigee_(function|bucket|queue|cron|budget|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {

@@ -26,7 +26,6 @@ func passing() []byte {
 	return m.Bytes()
 }
 
-// TestGuestCallsOnlyListedFunctions has a guest call a function on another node, and what it does not list.
 func TestGuestCallsOnlyListedFunctions(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	deploy(t, f, pack(t, "end", nil, perigee.Policy{Pin: []string{"wdc"}}))
@@ -69,7 +68,7 @@ func TestGuestCallsOnlyListedFunctions(t *testing.T) {
 	}
 }
 
-// TestNextChainsToFunctionsAndOrigins has functions before others, on other nodes, before themselves, and before origins.
+// The next handler is a function on the same node or another one, the function itself, or an origin.
 func TestNextChainsToFunctionsAndOrigins(t *testing.T) {
 	var reached atomic.Int64
 	private := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) }))
@@ -104,7 +103,7 @@ func TestNextChainsToFunctionsAndOrigins(t *testing.T) {
 		{"self", 502, `"own-cluster"`},
 	} {
 		for _, m := range f.Members() {
-			eventually(t, time.Minute, tt.name+" at "+string(m.ID()), func() error { // a busy node refuses
+			eventually(t, time.Minute, tt.name+" at "+string(m.ID()), func() error { // retry, because a busy node may refuse
 				got, err := get(t.Context(), f, m, tt.name)
 				if err != nil || got.status != tt.status || !strings.Contains(got.body, tt.body) {
 					return fmt.Errorf("%d %q, %v; want %d %q", got.status, got.body, err, tt.status, tt.body)

@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestNodeRejoinsAfterLongAbsence starts a node again that was off for forty days. The nodes that it met at its join have other addresses since,
-// as it learned before it went off.
+// A node restarts after forty days. The peers from its join have changed their addresses, which it learned before it
+// was shut down.
 func TestNodeRejoinsAfterLongAbsence(t *testing.T) {
 	for name, removed := range map[string]bool{"a member": false, "a removed one": true} {
 		t.Run(name, func(t *testing.T) {

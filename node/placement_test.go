@@ -15,11 +15,11 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestPlacementMoveFailsNoRequest moves a function that has a secret from one side of the world to the other while a client on a
-// third asks for it: no request fails, the code is the same, and the side that it left keeps nothing.
+// A function with a secret moves between continents while a client on a third one calls it. The revision stays the
+// same, and the old region keeps nothing.
 func TestPlacementMoveFailsNoRequest(t *testing.T) {
 	f := cluster(t, "fra", "wdc", "syd")
-	op := operator(f, f.Member("wdc-1")) // which never has the bundle
+	op := operator(f, f.Member("wdc-1")) // this node never has the bundle
 	fn := pack(t, "shop", wasmtest.Environ(), perigee.Policy{Pin: []string{"fra"}, Near: perigee.NearClient})
 	fn.Secrets = []string{"DB"}
 	if _, _, err := f.Operator().SetSecret(t.Context(), "shop", "DB", []byte("hunter2"), &fn.Placement); err != nil {
@@ -58,7 +58,7 @@ func TestPlacementMoveFailsNoRequest(t *testing.T) {
 		return nil
 	})
 
-	// A narrower residency takes the key of the secret away from a node that was handed it.
+	// A narrower residency removes the secret's key from a node that had received it.
 	if _, err := op.SetPlacement(t.Context(), "shop", &perigee.Policy{Near: perigee.NearClient}, ""); err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func TestPlacementMoveFailsNoRequest(t *testing.T) {
 		return nil
 	})
 
-	// What is set apart stays over a deploy of other code, and a rollback.
+	// A placement override survives a deploy of other code, and a rollback.
 	fn = pack(t, "shop", wasmtest.Answer("two"), fn.Placement)
 	fn.Secrets = []string{"DB"}
 	second := deploy(t, f, fn)
@@ -106,7 +106,7 @@ func TestPlacementMoveFailsNoRequest(t *testing.T) {
 		t.Errorf("placement %+v, want the manifest's", s.Policy())
 	}
 
-	// Nothing changes for what the cluster can't give, and for what holds already.
+	// Nothing changes if the cluster cannot satisfy the placement, or if it is already in effect.
 	_, err = op.SetPlacement(t.Context(), "shop", &perigee.Policy{Pin: []string{"syd"}}, "0123456789ab")
 	wantError(t, "another revision is live", err, "nothing was changed", "not 0123456789ab")
 	_, err = op.SetPlacement(t.Context(), "shop", &perigee.Policy{Pin: []string{"nrt"}}, "")

@@ -14,7 +14,8 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestPrivateFunctionRefusesClients makes a public function private. It runs only in wdc, so every caller in fra takes a hop.
+// TestPrivateFunctionRefusesClients makes a public function private. It runs only in wdc, so every caller in fra takes
+// a hop.
 func TestPrivateFunctionRefusesClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")

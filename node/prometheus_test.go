@@ -27,7 +27,8 @@ const (
 	grafanaDashboardFile = "../configs/grafana-dashboard.json"
 )
 
-// TestAlertRulesFireOnTheirConditions checks with promtool that each alert fires for its condition, and stays quiet for a healthy cluster.
+// TestAlertRulesFireOnTheirConditions checks with promtool that each alert fires for its condition, and stays quiet for
+// a healthy cluster.
 func TestAlertRulesFireOnTheirConditions(t *testing.T) {
 	t.Parallel()
 	const tests = "testdata/alerts_test.yml"
@@ -45,8 +46,8 @@ func TestAlertRulesFireOnTheirConditions(t *testing.T) {
 	}
 }
 
-// TestPrometheusRunsAlertAndPanelQueries lets Prometheus scrape a node whose functions misbehave, and runs the queries of the alert rules and
-// of the Grafana dashboard.
+// TestPrometheusRunsAlertAndPanelQueries lets Prometheus scrape a node whose functions misbehave, and runs the queries
+// of the alert rules and of the Grafana dashboard.
 func TestPrometheusRunsAlertAndPanelQueries(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")

@@ -7,7 +7,6 @@ import (
 	"testing"
 )
 
-// TestReleasedMetricsAreStillRegistered checks that a node still registers every metric of the earlier releases.
 func TestReleasedMetricsAreStillRegistered(t *testing.T) {
 	registered, _ := described(t, newSingle(t).metricsRegistry)
 	for _, file := range []string{"metrics.txt", "259d872/metrics.txt", "380a7d85/metrics.txt"} {

@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestExpiredCertificatesAreRenewedAtStart brings back a cluster that was off for longer than certificates live: the signer
-// renews its own certificate, then the other node's, with a token and a name of before.
+// The cluster was off for longer than the certificate lifetime. The signer renews its own certificate and then the
+// other node's, which keeps its name.
 func TestExpiredCertificatesAreRenewedAtStart(t *testing.T) {
 	t.Parallel()
 	const month = identity.NodeLifetime
@@ -62,7 +62,7 @@ func TestExpiredCertificatesAreRenewedAtStart(t *testing.T) {
 		return fresh(wdc) && wdc.checkReady() == nil && p != nil && p.State == perigee.NodeAlive
 	})
 
-	// What was renewed is what is on the disk.
+	// The renewed certificates are stored on disk.
 	if err := stopWDC(); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestExpiredCertificatesAreRenewedAtStart(t *testing.T) {
 		t.Errorf("on the disk: %v, %v", m.Identity.Expires(), err)
 	}
 
-	// A removed node's certificate is not renewed, and neither is one for a name that another has.
+	// A certificate is not renewed for a removed node, or for a name that belongs to another node.
 	if _, err := s.person().Revoke(t.Context(), record.Revoke{Node: "wdc-1"}); err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestExpiredCertificatesAreRenewedAtStart(t *testing.T) {
 	}
 }
 
-// TestClusterCreatedWithFastClockIsJoinable: a cluster was made while the machine's clock was a year ahead. Once it is right, others join.
+// The machine's clock was a year ahead when the cluster was created. Other nodes join after it is corrected.
 func TestClusterCreatedWithFastClockIsJoinable(t *testing.T) {
 	t.Parallel()
 	dir := join.Dir(filepath.Join(t.TempDir(), "data"))

@@ -14,8 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestRestoreStartsNewEpochFromBackup: a cluster comes back from a backup in a new epoch, with what its first node may hold, by the key of
-// an operator and no other.
+// Only an operator's key can restore. The first node gets only the data that it is allowed to store.
 func TestRestoreStartsNewEpochFromBackup(t *testing.T) {
 	s := newSingle(t)
 	here := s.pack("here", guest("hi"), perigee.Policy{})

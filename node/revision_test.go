@@ -11,7 +11,8 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
-// TestRollbackRespectsHardPlacementRules goes back to what served before, with the hard rules of now and with those of then.
+// TestRollbackRespectsHardPlacementRules returns to an earlier revision, first with the current hard rules and then
+// with its original ones.
 func TestRollbackRespectsHardPlacementRules(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	op := f.Operator()
@@ -43,7 +44,7 @@ func TestRollbackRespectsHardPlacementRules(t *testing.T) {
 		t.Errorf("revisions %+v", s.Revisions)
 	}
 
-	// A deploy of a manifest with other hard rules must say which count.
+	// Deploying a manifest with different hard rules requires choosing which rules apply.
 	third := pack(t, "shop", wasmtest.Answer("three"), perigee.Policy{})
 	_, _, err = deployAs(t.Context(), op, third)
 	wantError(t, "deploy over rules set apart", err, "--placement keep")
@@ -58,7 +59,7 @@ func TestRollbackRespectsHardPlacementRules(t *testing.T) {
 		t.Errorf("policy %+v, want the kept residency", p)
 	}
 
-	// And back to the first with the rules it was deployed with.
+	// Return to the first revision, with the rules that it was deployed with.
 	if _, err := op.Promote(t.Context(), "shop", first.Revision, node.DeployOptions{Placement: node.PlacementManifest}); err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +83,6 @@ func status(t *testing.T, p *node.Person, name string) *node.FunctionStatus {
 	return s
 }
 
-// TestDeployRequiresExpectedRevision deploys only in the place of what is expected.
 func TestDeployRequiresExpectedRevision(t *testing.T) {
 	f := cluster(t, "fra")
 	op := f.Operator()

@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// loggedIn returns somebody who has just logged in with a token, connected over the mesh.
+// loggedIn returns a user who has just logged in with a token and is connected over the mesh.
 func (s *single) loggedIn(spec admin.TokenSpec) *admin.Person {
 	s.t.Helper()
 	in, err := join.Login(s.t.Context(), s.token(spec))
@@ -35,7 +35,7 @@ func (s *single) loggedIn(spec admin.TokenSpec) *admin.Person {
 	return p
 }
 
-// TestRevokedKeyLosesOpenConnections: what a key reads and deploys over an open connection ends when the key is revoked.
+// Revoking a key aborts the reads and deploys in progress on its connections.
 func TestRevokedKeyLosesOpenConnections(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
@@ -65,7 +65,7 @@ func TestRevokedKeyLosesOpenConnections(t *testing.T) {
 		_, err := key.Deploy(t.Context(), q.Manifest, q.Archive.Digest, perigee.Bytes(q.Archive.Size), archive, nil)
 		deploy <- err
 	}()
-	if _, err := rest.Write([]byte("b")); err != nil { // it is being read
+	if _, err := rest.Write([]byte("b")); err != nil { // returns once the node is reading the body
 		t.Fatal(err)
 	}
 	if _, err := s.person().Revoke(t.Context(), record.Revoke{Key: record.KeyIDOf(key.Key.Public().(ed25519.PublicKey))}); err != nil {
@@ -86,8 +86,8 @@ func TestRevokedKeyLosesOpenConnections(t *testing.T) {
 	}
 }
 
-// TestRevokedKeysCannotWriteByAnyPath hands records of ended keys to nodes that know of the end, in each way in which they come: on the
-// machine, over somebody else's open connection, and at another node than the one where the key was revoked. None is taken.
+// Records signed by revoked keys are submitted locally, over another user's open connection, and at a node other than
+// the one that received the revocation.
 func TestRevokedKeysCannotWriteByAnyPath(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -192,8 +192,8 @@ func TestRevokedKeysCannotWriteByAnyPath(t *testing.T) {
 	}
 }
 
-// TestOfflineNodeAcceptsRemovalByNewOperator: a machine is off while somebody becomes an operator and removes it. It hears of that when it
-// is switched on, though it has never heard of the operator.
+// While a machine is off, a new operator is added and removes it. The machine accepts its removal when it starts,
+// although it has never seen that operator.
 func TestOfflineNodeAcceptsRemovalByNewOperator(t *testing.T) {
 	t.Parallel()
 	a := newSingle(t)
@@ -217,13 +217,13 @@ func TestOfflineNodeAcceptsRemovalByNewOperator(t *testing.T) {
 	}
 }
 
-// TestUnadmittedCertificateOnlySyncsRecords: a signer that was removed makes itself a certificate under another name. With it, it may bring and
-// get signed records, and nothing else.
+// A removed signer issues itself a certificate under another name. That lets it exchange signed records and nothing
+// else.
 func TestUnadmittedCertificateOnlySyncsRecords(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
 	s.run()
-	s.loggedIn(admin.TokenSpec{Kind: record.TokenDeploy}) // the founder has its name by records from now on
+	s.loggedIn(admin.TokenSpec{Kind: record.TokenDeploy}) // from now on, records bind the founder's name to its key
 	key, err := identity.NewKey()
 	if err != nil {
 		t.Fatal(err)

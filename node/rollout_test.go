@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// trapAtRoot is a guest that answers all paths but "/".
+// trapAtRoot is a guest that traps on "/" and responds on all other paths.
 func trapAtRoot() []byte {
 	const eq, cond, end = 0x46, "\x04\x40", 0x0b
 	var m wasmtest.Module
@@ -25,8 +25,8 @@ func trapAtRoot() []byte {
 	return m.Bytes()
 }
 
-// TestBadRevisionStopsAtCanary deploys a revision whose guest traps for clients: it stops on the one node that tries it, and
-// clients of every node get the answer of the one before, with no operator.
+// The new revision traps on client requests. The rollout stops on the canary node without an operator, and clients of
+// every node get responses from the previous revision.
 func TestBadRevisionStopsAtCanary(t *testing.T) {
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc"}, CanaryDuration: time.Minute})
 	op := f.Operator()
@@ -45,7 +45,7 @@ func TestBadRevisionStopsAtCanary(t *testing.T) {
 	}
 	eventually(t, time.Minute, "stopped", func() error {
 		for _, m := range f.Members() {
-			get(t.Context(), f, m, "shop") // some of these meet the bad revision
+			get(t.Context(), f, m, "shop") // some of these requests reach the bad revision
 		}
 		s := status(t, op, "shop")
 		if s.Rollout == nil || s.Rollout.Stage != placement.StageStopped {
@@ -65,14 +65,14 @@ func TestBadRevisionStopsAtCanary(t *testing.T) {
 		t.Errorf("%s is live, tried on %d nodes, want %s tried on one: %+v", s.Live.ID, tried, d.Revision, s.Holders)
 	}
 
-	// What failed goes on only when somebody insists.
+	// A failed revision continues only if it is forced.
 	if _, err := op.Promote(t.Context(), "shop", d.Revision, node.DeployOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	served(t, f, "shop", "good")
 }
 
-// TestGoodRevisionRollsOutToAllNodes: a revision goes from one node to its region and to all, by time alone.
+// The rollout advances from one node to its region and then to all nodes, driven only by time.
 func TestGoodRevisionRollsOutToAllNodes(t *testing.T) {
 	f := cluster(t, "fra", "fra", "wdc")
 	policy := perigee.Policy{Warm: map[string]int{"fra": 2, "wdc": 1}}
@@ -89,8 +89,8 @@ func TestGoodRevisionRollsOutToAllNodes(t *testing.T) {
 	})
 }
 
-// TestNewRevisionIsProbedAtFirstRoute: without a health path, a node asks a new revision for its first route before anybody else can. A
-// status is an answer, whatever it is; with a crash nothing is changed, unless there is nothing to go back to.
+// Without a health path, a node requests a new revision's first route before any client can. Any status counts as
+// success. A crash cancels the deploy, unless there is no earlier revision.
 func TestNewRevisionIsProbedAtFirstRoute(t *testing.T) {
 	f := cluster(t, "fra", "fra")
 	var status500 wasmtest.Module

@@ -9,8 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestScrubDetectsCorruptBundle rots a bundle of a node that has its function loaded: the scrub finds it and says so, the
-// function goes on, and the bundle comes back from a peer.
+// The bundle of a loaded function is corrupted. The scrub must detect and report it, while the function keeps running.
 func TestScrubDetectsCorruptBundle(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{})

@@ -11,11 +11,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// said is what the guest answers that has one value in its environment.
+// said returns the response of the guest when it has one value in its environment.
 func said(value string) string { return "DB=" + value + "\x00" }
 
-// TestSecretsReachOnlyAllowedNodes follows a value from the person who sets it to the guests that get it, and to a node that
-// came to be allowed later; nobody else can read it, on no disk it stands in clear.
+// TestSecretsReachOnlyAllowedNodes follows a secret from the user who sets it to the guests, and to a node that is
+// allowed later. No other node can read it, and no disk has it in plaintext.
 func TestSecretsReachOnlyAllowedNodes(t *testing.T) {
 	f := cluster(t, "fra", "fra", "wdc")
 	op := f.Operator()
@@ -39,7 +39,7 @@ func TestSecretsReachOnlyAllowedNodes(t *testing.T) {
 	}
 	served(t, f, "shop", said("correct horse"))
 
-	// A node that joins later is handed the key of the value; one that may not run it is not.
+	// A node that joins later receives the secret's key only if it may run the function.
 	later, err := f.Join(t.Context(), "fra")
 	if err != nil {
 		t.Fatal(err)

@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 )
 
-// TestSessionTicketsAreSharedWithinResidency goes on with a TLS session of one node at another, over TCP and QUIC, and sees that the keys of
-// a host with a residency go no further than it.
+// A TLS session from one node is resumed at another, over TCP and QUIC. The ticket keys of a host with a residency stay
+// inside it.
 func TestSessionTicketsAreSharedWithinResidency(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	a, b := f.Members()[0], f.Members()[1]
@@ -61,7 +61,7 @@ func overTCP(m *devcluster.Member, f *devcluster.Cluster, host string, cache tls
 	if _, err := fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", host); err != nil {
 		return false, err
 	}
-	_, err = io.Copy(io.Discard, c) // the ticket comes with the response
+	_, err = io.Copy(io.Discard, c) // the session ticket arrives with the response
 	return c.ConnectionState().DidResume, err
 }
 
@@ -71,7 +71,7 @@ func overQUIC(t *testing.T, m *devcluster.Member, f *devcluster.Cluster, host st
 		return false, err
 	}
 	defer c.CloseWithError(0, "")
-	s, err := c.AcceptUniStream(t.Context()) // the ticket has come by now
+	s, err := c.AcceptUniStream(t.Context()) // the session ticket has arrived by now
 	if err != nil {
 		return false, err
 	}

@@ -21,8 +21,8 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// single is a node that does not run, and its operator: all that a node decides by itself can be
-// looked at without waiting.
+// single is a node that is not running, together with its operator. Tests can inspect the node's own decisions without
+// waiting.
 type single struct {
 	*Node
 	t        *testing.T
@@ -42,7 +42,7 @@ func newSingle(t *testing.T) *single {
 	return s
 }
 
-// open makes the node, again after a Close.
+// open creates the node, or reopens it after Close.
 func (s *single) open() {
 	s.t.Helper()
 	n, err := New(singleConfig(s.t, s.dir))
@@ -53,7 +53,7 @@ func (s *single) open() {
 	s.t.Cleanup(n.Close)
 }
 
-// run runs the node until the returned function is called, which waits for its end.
+// run runs the node. The returned function stops it and waits until it has exited.
 func (s *single) run() (stop func() error) {
 	s.t.Helper()
 	return runNode(s.t, s.Node)
@@ -80,7 +80,7 @@ func runNode(t *testing.T, n *Node) (stop func() error) {
 	return stop
 }
 
-// person is the operator, acting through the node.
+// person returns the operator, acting through the node.
 func (s *single) person() *admin.Person {
 	s.t.Helper()
 	p, err := admin.NewPerson(s.Client(), s.operator, s.membership.GenesisRecord)
@@ -127,7 +127,7 @@ func (s *single) sign(p member.PackedFunction) (rev *perigee.Revision, revision,
 	return p.Sign(s.t, s.operator, s.membership.Genesis.Cluster, s.gossip)
 }
 
-// deploy deploys a function the whole way.
+// deploy performs a complete deploy of a function.
 func (s *single) deploy(p member.PackedFunction) *perigee.Revision {
 	s.t.Helper()
 	rev, revision, pointer := s.sign(p)
@@ -158,7 +158,7 @@ func (s *single) remove(name string) {
 	}
 }
 
-// want requires what the node has of a revision, as the cluster sees it.
+// want checks the node's state for a revision, as the cluster sees it.
 func (s *single) want(what string, id perigee.RevisionID, warmth perigee.Warmth) {
 	s.t.Helper()
 	if said := s.View().Observed.Nodes[s.ID()].Revisions[id]; said != warmth {

@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestStartupTimeFigures measures how long a node takes from its start until it is ready, in turns: with 500 small functions, with
-// 2,000, and with 500 after ten years of deploys and logins.
+// TestStartupTimeFigures measures the time from a node's start until it is ready. It alternates between 500 small
+// functions, 2,000 functions, and 500 functions after ten years of deploys and logins.
 func TestStartupTimeFigures(t *testing.T) {
 	need.Benchmark(t)
 	nodes := []*single{nodeWith(t, 500), nodeWith(t, 2000), aged(t)}
@@ -34,7 +34,7 @@ func TestStartupTimeFigures(t *testing.T) {
 	fmt.Printf("FIGURE start_2000_vs_500 %.2f\nFIGURE start_decade_vs_fresh %.2f\n", median(1)/median(0), median(2)/median(0))
 }
 
-// nodeWith returns a node that has run so many functions before.
+// nodeWith returns a node that has previously run the given number of functions.
 func nodeWith(t *testing.T, functions int) *single {
 	s := newSingle(t)
 	archives := s.modules()
@@ -48,8 +48,8 @@ func nodeWith(t *testing.T, functions int) *single {
 	return s
 }
 
-// aged returns a node whose cluster is ten years old, and has 500 functions. In each ten days there were 500 deploys,
-// fifty of them of new functions that took the places of the oldest, and 140 logins for them.
+// aged returns a node of a ten-year-old cluster with 500 functions. Every ten days it had 500 deploys and 140 logins.
+// Fifty of those deploys were new functions that replaced the oldest ones.
 func aged(t *testing.T) *single {
 	const (
 		functions = 500
@@ -111,7 +111,7 @@ func aged(t *testing.T) *single {
 	return s
 }
 
-// submit writes records, some at a time.
+// submit writes records in batches.
 func (s *single) submit(records [][]byte) {
 	s.t.Helper()
 	for some := range slices.Chunk(records, 20_000) {
@@ -121,7 +121,7 @@ func (s *single) submit(records [][]byte) {
 	}
 }
 
-// signAt signs a record that was written at some time.
+// signAt signs a record with the given timestamp.
 func (s *single) signAt(key ed25519.PrivateKey, at time.Time, parents []perigee.Digest, p record.Payload) []byte {
 	s.t.Helper()
 	_, raw, err := record.Sign(key, s.membership.Genesis.Cluster, 1, record.HLCAt(at), parents, p)
@@ -140,7 +140,7 @@ func newKey(t *testing.T) ed25519.PrivateKey {
 	return key
 }
 
-// archives are small functions, which have their bundles in the store.
+// archives are small functions whose bundles are in the store.
 type archives []member.PackedFunction
 
 func (s *single) modules() (all archives) {
@@ -164,8 +164,8 @@ func (a archives) of(i int, name string) member.PackedFunction {
 	return p
 }
 
-// restart starts the node, and returns how long it took to be ready, when it has ended again. Nothing of it stays in
-// memory, where the collector would look at it in the turns of others.
+// restart starts and stops the node, and returns how long it took to become ready. It releases the node's memory, so
+// that garbage collection does not slow down the other measurements.
 func (s *single) restart() time.Duration {
 	s.t.Helper()
 	s.Close()
@@ -179,7 +179,7 @@ func (s *single) restart() time.Duration {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- n.Run(ctx) }()
-	for deadline := start.Add(20 * time.Minute); n.checkReady() != nil; time.Sleep(20 * time.Millisecond) { // a look takes a while itself
+	for deadline := start.Add(20 * time.Minute); n.checkReady() != nil; time.Sleep(20 * time.Millisecond) { // each check takes time too
 		if time.Now().After(deadline) {
 			s.t.Fatal("the node is not ready: ", n.checkReady())
 		}

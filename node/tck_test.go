@@ -16,18 +16,18 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// question is one case of http-wasm's compatibility kit: a request that the kit's guest checks itself
-// before it passes it on, and what the client must find in the backend's answer.
+// question is one case of http-wasm's compatibility kit. The kit's guest checks the request and passes it on, and the
+// client checks the backend's response.
 type question struct {
 	id     string
 	method string // default GET
 	path   string // default /
 	header http.Header
 	body   string
-	next   map[string]string // fields of the answer, by what follows "X-Httpwasm-Next-"
+	next   map[string]string // response headers, keyed by the part after "X-Httpwasm-Next-"
 }
 
-// questions returns the cases of the kit, all of them.
+// questions returns all cases of the kit.
 func questions() []question {
 	field := func(name string, values ...string) http.Header { return http.Header{name: values} }
 	next := func(name, value string) map[string]string { return map[string]string{name: value} }
@@ -63,7 +63,7 @@ func questions() []question {
 	return all
 }
 
-// tckBackend tells in its answer what it was asked.
+// tckBackend describes the request in its response.
 func tckBackend(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("X-Httpwasm-Next-Method", r.Method)
@@ -77,9 +77,8 @@ func tckBackend(w http.ResponseWriter, r *http.Request) {
 	h.Set("X-Httpwasm-Next-Body", fmt.Sprint(n))
 }
 
-// TestPassesHTTPWasmCompatibilityKit asks the guest of http-wasm's compatibility kit each of its questions. The guest runs on one of
-// two nodes, before a backend on a port of its own; clients reach it there and through the other node,
-// each by HTTP/1.1 and by HTTP/2.
+// The kit's guest runs on one of two nodes, in front of a backend on its own port. Clients send each case through both
+// nodes, over HTTP/1.1 and HTTP/2.
 func TestPassesHTTPWasmCompatibilityKit(t *testing.T) {
 	dir := need.Conformance(t)
 	wasm, err := os.ReadFile(filepath.Join(dir, "http-wasm", "tck.wasm"))
@@ -108,7 +107,7 @@ func TestPassesHTTPWasmCompatibilityKit(t *testing.T) {
 	}
 }
 
-// ask asks the question and checks the answer.
+// ask sends the request and checks the response.
 func (q question) ask(t *testing.T, client *http.Client, proto string) {
 	r, err := http.NewRequestWithContext(t.Context(), q.method, "https://tck.localhost"+q.path, strings.NewReader(q.body))
 	if err != nil {

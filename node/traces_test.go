@@ -25,7 +25,7 @@ type sent struct {
 	node string
 }
 
-// spanSink is a collector: it takes OTLP over HTTP, as protobuf.
+// spanSink is a collector that accepts OTLP over HTTP, as protobuf.
 type spanSink struct {
 	mu  sync.Mutex
 	all map[string]sent // by name and node
@@ -68,7 +68,7 @@ func (c *spanSink) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/x-protobuf")
 }
 
-// TestTraceSpansGatewayHopAndGuest follows one request from its client over a hop to the node that ran it, as a collector sees it.
+// TestTraceSpansGatewayHopAndGuest checks the spans that a collector receives for one forwarded request.
 func TestTraceSpansGatewayHopAndGuest(t *testing.T) {
 	sink := &spanSink{all: map[string]sent{}}
 	server := httptest.NewServer(sink)

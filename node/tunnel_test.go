@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 )
 
-// webSocketOrigin sends back every byte after its handshake, until the client has sent "bye".
+// webSocketOrigin echoes every byte after the handshake, until the client sends "bye".
 func webSocketOrigin(t *testing.T) *httptest.Server {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") != "websocket" || r.URL.Path == "/no" {
@@ -44,9 +44,8 @@ func webSocketOrigin(t *testing.T) *httptest.Server {
 	return s
 }
 
-// TestWebSocketPassesThroughGuestToOrigin: a WebSocket passes a real guest to its origin, which the operator's rules allow or not,
-// from the node that runs it and from another. What it carries is counted, and the guest's slot is free
-// meanwhile.
+// The client connects to the worker directly or through another node, and the operator's rules allow or deny the
+// origin. The bytes are metered, and the tunnel does not occupy the guest's slot.
 func TestWebSocketPassesThroughGuestToOrigin(t *testing.T) {
 	origin := webSocketOrigin(t)
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "wdc"}, OutboundAllow: []string{origin.Listener.Addr().String()}})
@@ -71,10 +70,10 @@ func TestWebSocketPassesThroughGuestToOrigin(t *testing.T) {
 	const each = 100
 	for _, m := range f.Members() {
 		var both [2]*http.Response
-		for i := range both { // the second although one request runs at a time
+		for i := range both { // the second opens although the concurrency limit is 1
 			both[i] = open(m, "https://chat.localhost/room")
 			for deadline := time.Now().Add(time.Minute); both[i].StatusCode == http.StatusServiceUnavailable && time.Now().Before(deadline); {
-				both[i] = open(m, "https://chat.localhost/room") // the first's guest ends just after its head has left
+				both[i] = open(m, "https://chat.localhost/room") // the first guest exits just after sending its headers
 			}
 			if both[i].StatusCode != 101 || both[i].Header.Get("X-Origin") != origin.Listener.Addr().String()+" chat.localhost" {
 				t.Fatalf("at %s: %s %v", m.ID(), both[i].Status, both[i].Header)
@@ -114,7 +113,7 @@ func TestWebSocketPassesThroughGuestToOrigin(t *testing.T) {
 		for _, row := range u.Rows {
 			requests, in, out = requests+row.Requests, in+row.BytesIn, out+row.BytesOut
 		}
-		if requests == 6 && in == 4*3*each && out >= in { // and the refusals
+		if requests == 6 && in == 4*3*each && out >= in { // the count includes the refusals
 			break
 		}
 		if time.Now().After(deadline) {

@@ -7,7 +7,6 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestWarnsWhenNoOperatorKeyRemains: a cluster without an operator says what is left to do.
 func TestWarnsWhenNoOperatorKeyRemains(t *testing.T) {
 	if got := noOperatorKeyWarning([]perigee.KeyID{"k1"}); got != nil {
 		t.Errorf("with one: %q", got)

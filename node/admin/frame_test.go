@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// FuzzFrames: whatever comes, frames are read or refused, within their bounds.
+// FuzzFrames checks that any input is either read within the size limits or refused.
 func FuzzFrames(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 1, 'x'})
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 2, 'x'})

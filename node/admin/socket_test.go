@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestSocketIsPrivateAndReplacesStaleFile: who may open the admin socket, and what is in its way.
+// TestSocketIsPrivateAndReplacesStaleFile checks the socket's permissions, and what happens if its path already exists.
 func TestSocketIsPrivateAndReplacesStaleFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "s")

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// spender adds budgets to the nodes of a cluster whose functions have these manifests.
+// spenders adds budget enforcement to the nodes of a cluster whose functions have the given manifests.
 func (c *cluster) spenders(manifests ...perigee.Manifest) map[perigee.NodeID]*Budgets {
 	view := viewOf(manifests...)
 	out := map[perigee.NodeID]*Budgets{}
@@ -46,7 +46,7 @@ func (c *cluster) spender(id perigee.NodeID, view *perigee.View) *Budgets {
 	return b
 }
 
-// run runs budgets until the function that it returns is called.
+// run runs the nodes' budget loops until the returned function is called.
 func (c *cluster) run(nodes map[perigee.NodeID]*Budgets) (stop func()) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var all sync.WaitGroup
@@ -63,8 +63,8 @@ func fuelBudget(name string, amount perigee.Amount) perigee.Manifest {
 	return perigee.Manifest{Name: name, Budget: perigee.Budget{Amount: amount, Price: perigee.Prices{Fuel: "0.001"}}}
 }
 
-// load sends requests to a function for a while, each of which takes 20 ms and some fuel, 1000 on average. It returns how
-// much they used.
+// load sends requests to a function for a while, and returns the fuel used. Each request takes 20 ms and 1000 fuel on
+// average.
 func (c *cluster) load(b *Budgets, function string, each time.Duration, n int) (fuel uint64) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
@@ -92,8 +92,7 @@ func (c *cluster) load(b *Budgets, function string, each time.Duration, n int) (
 	return fuel
 }
 
-// TestBudgetSurvivesNodeRestarts stops each node in turn while requests come, the home of the budget among them, and starts it anew.
-// What each has spent counts.
+// Each node, including the budget's coordinator, is restarted in turn under load. No node's spending may be forgotten.
 func TestBudgetSurvivesNodeRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1", "wdc-1", "syd-1")
@@ -135,8 +134,8 @@ func TestThrottleLimitGrowsThroughMonth(t *testing.T) {
 	}
 }
 
-// TestBudgetHoldsWithUnresponsiveCoordinator has the home of a budget not answer, before anybody takes it for dead. The others go on, and spend
-// no more than there is.
+// The coordinator stops responding but is not yet considered dead. The other nodes keep serving without exceeding the
+// budget.
 func TestBudgetHoldsWithUnresponsiveCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1", "wdc-1", "syd-1")
@@ -166,7 +165,7 @@ func TestBudgetHoldsWithUnresponsiveCoordinator(t *testing.T) {
 	})
 }
 
-// TestBudgetWarnsThrottlesOrStops has two functions of one account, whose budget warns, throttles or stops, ask for twice as much.
+// Two functions of one account request twice as much as their budget allows.
 func TestBudgetWarnsThrottlesOrStops(t *testing.T) {
 	for then, want := range map[string]float64{perigee.BudgetStop: 100, perigee.BudgetThrottle: 100, perigee.BudgetWarn: 200} {
 		t.Run(then, func(t *testing.T) {
@@ -196,7 +195,7 @@ func TestBudgetWarnsThrottlesOrStops(t *testing.T) {
 	}
 }
 
-// TestBudgetHoldsUnderBurst has 100 times a budget arrive within ten seconds at three nodes, most at one of them.
+// Requests worth 100 times the budget arrive within ten seconds at three nodes, mostly at one of them.
 func TestBudgetHoldsUnderBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1", "wdc-1", "syd-1")
@@ -227,7 +226,7 @@ func TestBudgetHoldsUnderBurst(t *testing.T) {
 	})
 }
 
-// BenchmarkMeter is what a budget costs each request on its node.
+// BenchmarkMeter measures the overhead of a budget per request.
 func BenchmarkMeter(b *testing.B) {
 	p := newLocalBudget(budgetID{}, &perigee.Budget{Amount: "1000000000", Price: perigee.Prices{Requests: "0.001", Fuel: "0.001"}}, "fra-1", nil)
 	p.allowance.Set(1e9, 1)

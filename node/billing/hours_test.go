@@ -18,12 +18,12 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// cluster is some nodes whose control connections are function calls.
+// cluster is a set of nodes whose control connections are function calls.
 type cluster struct {
 	t       *testing.T
 	nodes   map[perigee.NodeID]*member
-	latency time.Duration // the time for a question and its answer
-	silent  atomic.Value  // the perigee.NodeID of one that does not answer, and is not known to be down
+	latency time.Duration // the round-trip time of a call
+	silent  atomic.Value  // the perigee.NodeID of a node that does not respond but is not known to be down
 }
 
 type member struct {
@@ -59,7 +59,7 @@ func (c *cluster) start(id perigee.NodeID, now time.Time) {
 	c.nodes[id] = m
 }
 
-// serve begins anew to answer other nodes.
+// serve replaces the handler with which a node responds to its peers.
 func (m *member) serve() {
 	mux := http.NewServeMux()
 	defer m.mux.Store(mux)
@@ -98,7 +98,7 @@ func (c *cluster) from(self, id perigee.NodeID) http.RoundTripper {
 	})
 }
 
-// handOver does on each node what it does now and then.
+// handOver runs each node's periodic replication of usage.
 func (c *cluster) handOver(now time.Time) {
 	c.t.Helper()
 	for _, m := range c.nodes {
@@ -112,7 +112,7 @@ func (c *cluster) handOver(now time.Time) {
 	}
 }
 
-// TestUsageOfDeadNodeIsKeptAndCountedOnce has a node die for good after its hours were closed, then another. What they counted stays known, once.
+// One node dies permanently after its hours were closed, and then another.
 func TestUsageOfDeadNodeIsKeptAndCountedOnce(t *testing.T) {
 	now := time.Now().UTC().Truncate(time.Hour).Add(-30 * 24 * time.Hour)
 	from := now
@@ -159,9 +159,9 @@ func TestUsageOfDeadNodeIsKeptAndCountedOnce(t *testing.T) {
 	now = now.Add(time.Hour)
 	check("one has stopped amid an hour", 1)
 	c.nodes["syd-1"].down.Store(false)
-	c.handOver(now) // its hours have two copies again
+	c.handOver(now) // its hours get two copies again
 	for _, id := range usageReplicaNodes("fra-1", []perigee.NodeID{"fra-2", "wdc-1", "syd-1", "sao-1"})[:1] {
-		c.start(id, now) // one loses its disk
+		c.start(id, now) // one node loses its disk
 	}
 	check("a copy was lost", 0)
 	c.handOver(now)
@@ -172,7 +172,6 @@ func TestUsageOfDeadNodeIsKeptAndCountedOnce(t *testing.T) {
 	}
 }
 
-// TestUsageReplicasMoveLittleWhenNodeLeaves changes one member: the hours of few nodes move.
 func TestUsageReplicasMoveLittleWhenNodeLeaves(t *testing.T) {
 	var all []perigee.NodeID
 	for i := range 50 {

@@ -75,7 +75,8 @@ func TestEveryAccountBudgetApplies(t *testing.T) {
 	}
 }
 
-// TestReservationsDoNotStopBudgetEarly starts each case with one request that costs 30% of the budget, which inflates the reservations.
+// TestReservationsDoNotStopBudgetEarly starts each case with one request that costs 30% of the budget, which inflates
+// the reservations.
 func TestReservationsDoNotStopBudgetEarly(t *testing.T) {
 	for name, test := range map[string]struct {
 		node     perigee.NodeID

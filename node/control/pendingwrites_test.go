@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestForwardedWriteGetsGraceDuringRestart passes a write on to another node while this process gives up the directory: the other's word is waited
-// for, but for one that never comes.
+// A write was forwarded to another node when this process hands over its directory. The process waits for the response,
+// but only for a grace period.
 func TestForwardedWriteGetsGraceDuringRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {

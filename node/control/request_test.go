@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 )
 
-// TestAskAllReportsUnknownAndUnresponsiveNodes asks nobody, a node, and one that is silent.
+// TestAskAllReportsUnknownAndUnresponsiveNodes asks a nonexistent node, a healthy node and an unresponsive one.
 func TestAskAllReportsUnknownAndUnresponsiveNodes(t *testing.T) {
-	t.Parallel() // it waits most of the time
+	t.Parallel() // the test mostly waits
 	members := []gossip.Member{{Peer: &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: "a"}, State: perigee.NodeAlive}}}
 	failed := func(p *perigee.Peer, err error) { t.Errorf("%s: %v", p.ID, err) }
 	asked := ""
@@ -38,7 +38,6 @@ func TestAskAllReportsUnknownAndUnresponsiveNodes(t *testing.T) {
 	}
 }
 
-// TestMembersOnlyRejectsNonMembers refuses a request without a peer's certificate.
 func TestMembersOnlyRejectsNonMembers(t *testing.T) {
 	w := httptest.NewRecorder()
 	MembersOnly(func(http.ResponseWriter, *http.Request) { t.Error("it is served") }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/usage", nil))

@@ -29,8 +29,8 @@ import (
 // ipHeader is what IPv4 and UDP add to a datagram.
 const ipHeader = 28
 
-// simWorld is a network in memory and in fake time, with real QUIC, real certificates and real
-// membership on it, and none of what a node has beside its mesh and its state.
+// simWorld is an in-memory network in fake time, with real QUIC, certificates and membership. Its nodes consist only of
+// the mesh and the replicated metadata.
 type simWorld struct {
 	simnet.PerfectRouter
 	t       *testing.T
@@ -61,7 +61,7 @@ func (w *simWorld) SendPacket(p simnet.Packet) error {
 	return w.PerfectRouter.SendPacket(p)
 }
 
-// newSimWorld starts nodes that join through the first; it returns what ends them.
+// newSimWorld starts nodes that join through the first. It returns a function that stops them.
 func newSimWorld(t *testing.T, size int) (*simWorld, func()) {
 	t.Helper()
 	w := &simWorld{t: t, cluster: identity.NewClusterID()}
@@ -138,11 +138,11 @@ func newSimWorld(t *testing.T, size int) (*simWorld, func()) {
 		cancel()
 		wg.Wait()
 		_ = w.net.Close()
-		time.Sleep(time.Minute) // membership's probes under way, and QUIC's last timers
+		time.Sleep(time.Minute) // lets running membership probes and QUIC's last timers finish
 	}
 }
 
-// within waits until ok holds for a time.
+// within waits up to a time limit until ok holds.
 func (w *simWorld) within(limit time.Duration, what string, ok func() bool) time.Duration {
 	w.t.Helper()
 	start := time.Now()
@@ -192,7 +192,6 @@ func (w *simWorld) deploy(n *simNode, function string) {
 	}
 }
 
-// TestSimnetClusterConvergesAfterPartition cuts a cluster of real meshes in two, deploys on both sides, and heals it.
 func TestSimnetClusterConvergesAfterPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, stop := newSimWorld(t, 6)
@@ -227,8 +226,8 @@ func TestSimnetClusterConvergesAfterPartition(t *testing.T) {
 	})
 }
 
-// TestIdleNetworkTrafficFigures counts the IP bytes of nodes that do nothing: membership, comparisons, rows,
-// keep-alives, acknowledgements. A packet counts for its sender and for its receiver.
+// TestIdleNetworkTrafficFigures counts the IP bytes of idle nodes: membership, anti-entropy, node status, keep-alives
+// and acknowledgements. A packet counts for both its sender and its receiver.
 func TestIdleNetworkTrafficFigures(t *testing.T) {
 	need.Benchmark(t)
 	const size, span = 100, 5 * time.Minute
@@ -236,7 +235,7 @@ func TestIdleNetworkTrafficFigures(t *testing.T) {
 		w, stop := newSimWorld(t, size)
 		defer stop()
 		t.Logf("all see all after %s", w.within(2*time.Minute, "all see all", w.whole))
-		time.Sleep(6 * time.Minute) // connections that nobody needs any more are closed
+		time.Sleep(6 * time.Minute) // lets unused connections close
 		before := w.carried.Load()
 		time.Sleep(span)
 		kbps := float64(2*8*(w.carried.Load()-before)) / size / span.Seconds() / 1000

@@ -22,22 +22,22 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// world is a function with schedules, the bucket of its runs, and the nodes that may send them.
+// world is a function with schedules, the bucket that records its runs, and the nodes that may trigger them.
 type world struct {
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	view     *perigee.View
 	keys     map[string]kept
 	writes   int
-	runs     map[string]int // whole ones, by their slot
+	runs     map[string]int // completed runs, by slot
 	late     []time.Duration
 	overlaps int
-	now      map[string]int // those that go on, by path
+	now      map[string]int // runs in progress, by path
 
 	takes  func() time.Duration
 	answer int
-	away   bool // the home can't be reached
+	away   bool // the primary is unreachable
 
-	runner *Runner // the one that was started last
+	runner *Runner // the most recently started runner
 }
 
 type kept struct {
@@ -66,7 +66,7 @@ func (w *world) home(id perigee.NodeID) {
 	w.view = &perigee.View{Desired: &d, Observed: w.view.Observed}
 }
 
-// state answers as the home of the bucket does.
+// state responds as the bucket's primary would.
 func (w *world) state(_, bucket string, r *http.Request) (*http.Response, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -133,7 +133,7 @@ func (w *world) serve(out http.ResponseWriter, r *http.Request, _, path string) 
 	out.WriteHeader(w.answer)
 }
 
-// start runs a node until the function returned is called.
+// start runs a node until the returned function is called.
 func (w *world) start(t testing.TB, id perigee.NodeID) (stop func(kill bool)) {
 	var dead atomic.Bool
 	ctx, cancel := context.WithCancel(context.Background())
@@ -163,8 +163,7 @@ func (w *world) start(t testing.TB, id perigee.NodeID) (stop func(kill bool)) {
 	return func(kill bool) { dead.Store(kill); cancel(); <-done }
 }
 
-// TestSlotsRunOnceDespiteFailovers runs slots on three nodes, of which one is killed, restarted or made the home every few minutes.
-// Time is not real here.
+// Every few minutes of fake time, one of three nodes is killed, restarted or made the primary.
 func TestSlotsRunOnceDespiteFailovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []perigee.NodeID{"a", "b", "c"}
@@ -174,7 +173,7 @@ func TestSlotsRunOnceDespiteFailovers(t *testing.T) {
 			slots = 10_000
 		}
 		w := newWorld("a", perigee.Trigger{Cron: "*/5 * * * *", Path: "/x"})
-		chance, length := rand.New(rand.NewPCG(1, 2)), rand.New(rand.NewPCG(3, 4)) // the second one is used under w.mu
+		chance, length := rand.New(rand.NewPCG(1, 2)), rand.New(rand.NewPCG(3, 4)) // the second generator is used under w.mu
 		w.takes = func() time.Duration { return time.Duration(length.IntN(int(2 * time.Minute))) }
 		stop := map[perigee.NodeID]func(bool){}
 		for _, id := range nodes {
@@ -220,7 +219,7 @@ func TestSlotsRunOnceDespiteFailovers(t *testing.T) {
 	})
 }
 
-// TestUnavailableRunIsRetriedWithSameID: a run that is answered with 503 comes again with the same id, until the function is there.
+// A run that gets a 503 is retried until the function is available.
 func TestUnavailableRunIsRetriedWithSameID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("a", perigee.Trigger{Cron: "30 2 * * *"})
@@ -230,7 +229,7 @@ func TestUnavailableRunIsRetriedWithSameID(t *testing.T) {
 		w.mu.Lock()
 		tries := len(w.late)
 		w.mu.Unlock()
-		if tries < 100 || tries > 130 { // in an hour, each 30 seconds
+		if tries < 100 || tries > 130 { // one attempt every 30 seconds for an hour
 			t.Errorf("%d tries", tries)
 		}
 		w.mu.Lock()
@@ -245,7 +244,7 @@ func TestUnavailableRunIsRetriedWithSameID(t *testing.T) {
 	})
 }
 
-// TestRunIsNotRepeatedWhilePrimaryIsUnreachable: a run whose end can't be noted for a while is not repeated.
+// The end of the run cannot be recorded for a while.
 func TestRunIsNotRepeatedWhilePrimaryIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("a", perigee.Trigger{Cron: "30 2 * * *"})

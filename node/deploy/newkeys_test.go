@@ -8,7 +8,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
-// TestNewManifestKeysWaitForAllNodes: a manifest with keys that some nodes would ignore waits until these are upgraded.
 func TestNewManifestKeysWaitForAllNodes(t *testing.T) {
 	peer := func(id perigee.NodeID, state perigee.NodeState, level uint32) *perigee.Peer {
 		return &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id}, State: state, Row: perigee.Row{Manifests: level}}

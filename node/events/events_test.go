@@ -20,16 +20,16 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// world is a function with triggers, on a node that has its state on a disk.
+// world is a function with triggers, on a node that stores its state on disk.
 type world struct {
 	t     testing.TB
 	state *state.Service
-	got   chan string // what the function was told: kind, subject, id
+	got   chan string // the events that the function received: kind, subject, id
 
 	mu   sync.Mutex // guards view
 	view *perigee.View
 
-	forgetful atomic.Bool // nothing can be noted
+	forgetful atomic.Bool // recording progress fails
 }
 
 func newWorld(t testing.TB, on ...perigee.Trigger) *world {
@@ -75,7 +75,7 @@ func (w *world) died(id perigee.NodeID, state perigee.NodeState, start uint64) {
 	})
 }
 
-// start has a process of the node run until stop is called or the test ends.
+// start runs the node's process until stop is called or the test ends.
 func (w *world) start() (r *Runner, stop func()) {
 	logger := slog.New(slog.NewTextHandler(w.t.Output(), nil))
 	watch, resting := func(context.Context) <-chan struct{} { return nil }, func() bool { return false }
@@ -112,7 +112,7 @@ func (w *world) put(key, trigger string) {
 	}
 }
 
-// want waits for what the function is told next.
+// want waits for the next event that the function receives.
 func (w *world) want(what string) {
 	w.t.Helper()
 	select {
@@ -125,11 +125,11 @@ func (w *world) want(what string) {
 	}
 }
 
-// TestEventsAreDeliveredOnceAcrossRestarts: each event is told once, though the node is started again, and dies between an event and its note.
+// The node is restarted, and also dies between delivering an event and recording it.
 func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{State: "cart", Path: "/changed"}, perigee.Trigger{Event: perigee.EventDeploy, Path: "/deployed"},
 		perigee.Trigger{Event: perigee.EventNodeDied, Path: "/died"})
-	w.died("old", perigee.NodeDead, 1) // before anybody asked
+	w.died("old", perigee.NodeDead, 1) // before any trigger existed
 	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
 		d.Functions["other"] = &perigee.Function{Name: "other", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "other"}}}
 	})
@@ -144,7 +144,7 @@ func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 	}
 	w.put("b", "queue")
 	w.want("state /changed b")
-	w.put("echo", perigee.TriggerState) // the function does so itself when it hears of a change
+	w.put("echo", perigee.TriggerState) // the function makes such a write when it handles a change
 	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
 		fn := *d.Functions["other"]
 		fn.Head = perigee.Digest{2}
@@ -161,7 +161,7 @@ func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 	w.put("c", "")
 	w.want("state /changed c")
 	w.died("b", perigee.NodeAlive, 8)
-	time.Sleep(2 * pollInterval) // a look may miss that it was alive; its start says so, too
+	time.Sleep(2 * pollInterval) // a poll may miss that the node was alive, but its new start time also shows it
 	w.died("b", perigee.NodeDead, 8)
 	w.want("event /died b")
 	stop()
@@ -170,7 +170,7 @@ func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 	}
 }
 
-// TestEveryChangedKeyIsDeliveredAcrossPages: each of many keys is told of, and its last write counts.
+// Each key must be reported with its last write.
 func TestEveryChangedKeyIsDeliveredAcrossPages(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{State: "cart"})
 	const keys = 1020 // more than a page

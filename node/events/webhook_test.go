@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/webhook"
 )
 
-// guest stands for the runtime behind a Gate.
+// guest stands in for the runtime behind a Gate.
 type guest struct{ edgeproxy.Local }
 
 func (guest) Invoke(_ context.Context, _ *perigee.Function, _ perigee.RevisionID, w http.ResponseWriter, _ *http.Request) (edgeproxy.Result, error) {
@@ -25,7 +25,6 @@ func (guest) Invoke(_ context.Context, _ *perigee.Function, _ perigee.RevisionID
 	return edgeproxy.Result{}, nil
 }
 
-// TestOnlyGenuineWebhooksAreDeliveredOnce: what is genuine reaches the function once, and nothing else does.
 func TestOnlyGenuineWebhooksAreDeliveredOnce(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{Webhook: webhook.GitHub, Secret: "HUB", Path: "/hub"})
 	r, _ := w.start()
@@ -79,7 +78,7 @@ func TestOnlyGenuineWebhooksAreDeliveredOnce(t *testing.T) {
 	for range 2 {
 		w.want("webhook /hub push")
 	}
-	secret = "" // it was removed
+	secret = "" // the secret was removed
 	if got := post("POST", "/hub", "new", "4", "{}"); got != 503 || !strings.Contains(refused, "no value") {
 		t.Errorf("without a secret: %d, %s", got, refused)
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// FuzzAdvertise: what is taken for an address can be reached and is written the same again.
+// FuzzAdvertise checks that every accepted address is dialable and survives a round trip through text.
 func FuzzAdvertise(f *testing.F) {
 	for _, s := range []string{"1.2.3.4:5", ":5", "[::1]:5", "[::ffff:1.2.3.4]:5", "host:5", "0.0.0.0:5", "[fe80::1%a]:5"} {
 		f.Add(s)

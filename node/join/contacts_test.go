@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// TestPeerAddressesMergeSettingsAndSeeds: where all other nodes have moved, the setting peers names one; nobody is sought where a seed has left.
+// The peers setting helps if all other nodes have moved. The address of a seed that has left is not used.
 func TestPeerAddressesMergeSettingsAndSeeds(t *testing.T) {
 	c := &peerAddressList{
 		configuredPeers: []string{"127.0.0.2:7443", "no port"},
@@ -24,7 +24,6 @@ func TestPeerAddressesMergeSettingsAndSeeds(t *testing.T) {
 	}
 }
 
-// TestPermissionErrorNamesDirectoryOwner: who may not use a data directory hears whose it is.
 func TestPermissionErrorNamesDirectoryOwner(t *testing.T) {
 	err := explainPermissionError(&fs.PathError{Op: "open", Path: filepath.Join(t.TempDir(), "data", "node.key"), Err: syscall.EACCES})
 	if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "belongs to") || !strings.Contains(err.Error(), "run it as that user") {

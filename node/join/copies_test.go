@@ -10,9 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
 
-// TestCorruptFilesAreRestoredFromCopies flips a bit here and there in each small file, one at a time, and cuts it short: the directory
-// opens as the same node all the same, says so once, and the file is as it was. The copies are no
-// trouble when they rot.
+// Each small file in turn gets flipped bits and is truncated. The directory must still open as the same node, report
+// the damage once and restore the file. Corrupt copies must be harmless.
 func TestCorruptFilesAreRestoredFromCopies(t *testing.T) {
 	s := first(t)
 	s.Close()
@@ -23,7 +22,7 @@ func TestCorruptFilesAreRestoredFromCopies(t *testing.T) {
 	if err := atomicfile.WriteSync(s.dir.Path(seedsFile), digest.AppendChecksumLine(b)); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := s.dir.Load(); err != nil { // the copies are made
+	if _, _, err := s.dir.Load(); err != nil { // loading creates the copies
 		t.Fatal(err)
 	}
 	whole := map[string][]byte{}
@@ -52,7 +51,7 @@ func TestCorruptFilesAreRestoredFromCopies(t *testing.T) {
 			if now, _ := os.ReadFile(s.dir.Path(name)); !bytes.Equal(now, good) && len(m.Rotten) > 0 {
 				t.Errorf("%s, byte %d: not restored", name, at)
 			}
-			if err := os.WriteFile(s.dir.Path(name), good, 0o600); err != nil { // a bit in the text around a key means nothing
+			if err := os.WriteFile(s.dir.Path(name), good, 0o600); err != nil { // a flipped bit in the text around a key has no effect
 				t.Fatal(err)
 			}
 			if m, _, err = s.dir.Load(); err != nil || len(m.Rotten) != 0 {
@@ -67,7 +66,7 @@ func TestCorruptFilesAreRestoredFromCopies(t *testing.T) {
 		t.Errorf("all copies rotten: %v, %v", m.Rotten, err)
 	}
 
-	// Seeds are hints: without a copy the file is put aside.
+	// Seeds are only hints, so a corrupt file without a copy is moved aside.
 	alone(t, s.dir)
 	if err := os.WriteFile(s.dir.Path(seedsFile), []byte("junk"), 0o600); err != nil {
 		t.Fatal(err)

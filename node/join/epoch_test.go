@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestLaterEpochNeedsTrustedOperator follows a cluster into its next epoch by the word of an operator who is trusted, and of nobody else.
+// A node follows its cluster into the next epoch only if a trusted operator signed it.
 func TestLaterEpochNeedsTrustedOperator(t *testing.T) {
 	s := first(t)
 	cfg := FoundConfig{Dir: Dir(filepath.Join(t.TempDir(), "data")), Region: "fra", Domain: "localhost"}
@@ -24,7 +24,7 @@ func TestLaterEpochNeedsTrustedOperator(t *testing.T) {
 	for name, c := range map[string]struct {
 		known   perigee.Digest
 		trusted bool
-		want    string // a part of the error; "" = there is none
+		want    string // part of the error; "" = no error
 	}{
 		"an operator's word": {s.m.GenesisDigest, true, ""},
 		"a stranger's word":  {s.m.GenesisDigest, false, "is not a known operator key"},

@@ -26,8 +26,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestRefusedJoinKeepsTokenValid covers tokens, names and addresses that can't be used. A good token survives all of
-// them and works at the end.
+// TestRefusedJoinKeepsTokenValid covers unusable tokens, names and addresses. The valid token must still work at the
+// end.
 func TestRefusedJoinKeepsTokenValid(t *testing.T) {
 	t.Parallel()
 	s := first(t)
@@ -133,8 +133,8 @@ func TestRefusedJoinKeepsTokenValid(t *testing.T) {
 	member.WantErr(t, "login with a used token", err, "used already")
 }
 
-// TestJoinCanBeRepeatedOnlyWithSameKey loses the answer to a join and to a login: the same key gets it again, and nobody
-// else does, whatever else is known.
+// The responses to a join and to a login are lost. Only the same key can get them again, whatever else an attacker
+// knows.
 func TestJoinCanBeRepeatedOnlyWithSameKey(t *testing.T) {
 	t.Parallel()
 	s := first(t)
@@ -158,7 +158,7 @@ func TestJoinCanBeRepeatedOnlyWithSameKey(t *testing.T) {
 		return session
 	}
 	session := open()
-	session.client.Close() // the connection breaks: another is opened
+	session.client.Close() // the connection breaks, so another is opened
 	if _, _, err := session.join(ctx, cfg, key); err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +221,7 @@ func TestJoinCanBeRepeatedOnlyWithSameKey(t *testing.T) {
 	member.WantErr(t, "login with another key", err, "used already")
 }
 
-// TestConcurrentJoinsGetDistinctNames lets several machines join at once and ask for the same name.
+// Several machines join concurrently and request the same name.
 func TestConcurrentJoinsGetDistinctNames(t *testing.T) {
 	t.Parallel()
 	s := first(t)
@@ -263,7 +263,6 @@ func TestConcurrentJoinsGetDistinctNames(t *testing.T) {
 	}
 }
 
-// TestValidJoinSucceedsDuringInvalidFlood floods the join server with what can't work: those who have a token get in.
 func TestValidJoinSucceedsDuringInvalidFlood(t *testing.T) {
 	t.Parallel()
 	s := first(t)
@@ -293,7 +292,7 @@ func TestValidJoinSucceedsDuringInvalidFlood(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for range 3 * joinRequestBurstLimit { // the node checks only so many signatures that are wrong
+	for range 3 * joinRequestBurstLimit { // the node verifies only a limited number of invalid signatures
 		err := session.postSigned(t.Context(), "/renew", junk.Key(), nil, renewRequest{Chain: s.m.Identity.Chain()}, &renewReply{})
 		if err == nil {
 			t.Fatal("a certificate was renewed without its key")
@@ -307,8 +306,7 @@ func TestValidJoinSucceedsDuringInvalidFlood(t *testing.T) {
 	member.WantErr(t, "a large body", err, "too large")
 }
 
-// TestJoinRequiresReachabilityFromPeers: this node and one of the others that it asks must reach an address; others that
-// do not answer don't count.
+// This node and one of the peers that it asks must reach the address. Peers that do not respond are ignored.
 func TestJoinRequiresReachabilityFromPeers(t *testing.T) {
 	addr := netip.MustParseAddrPort("203.0.113.7:7443")
 	view := &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
@@ -348,8 +346,8 @@ func TestJoinRequiresReachabilityFromPeers(t *testing.T) {
 	}
 }
 
-// TestSlowJoinerRetriesButUnreachableFails: a machine whose answers come too late tries again, as the cluster's probes did come; one that
-// no probe reaches is told so at once.
+// A machine whose probe replies arrive too late retries, because it did receive the probes. A machine that no probe
+// reaches fails immediately.
 func TestSlowJoinerRetriesButUnreachableFails(t *testing.T) {
 	t.Parallel()
 	s := first(t)
@@ -362,17 +360,17 @@ func TestSlowJoinerRetriesButUnreachableFails(t *testing.T) {
 		t.Errorf("a closed port: %v", err)
 	}
 	line.deaf.Store(false)
-	line.lost.Store(3) // all answers to one try
+	line.lost.Store(3) // all replies of one attempt
 	if _, err := Join(t.Context(), cfg); err != nil || line.lost.Load() >= 0 {
 		t.Errorf("a slow machine: %v, %d answers are not lost yet", err, line.lost.Load())
 	}
 }
 
-// badLine is a socket on which probes don't come, or answers to them get lost.
+// badLine is a socket that drops probes or the replies to them.
 type badLine struct {
 	net.PacketConn
 	deaf atomic.Bool
-	lost atomic.Int32 // answers to lose
+	lost atomic.Int32 // the number of replies to drop
 }
 
 func (l *badLine) ReadFrom(b []byte) (int, net.Addr, error) {
@@ -391,7 +389,6 @@ func (l *badLine) WriteTo(b []byte, to net.Addr) (int, error) {
 	return l.PacketConn.WriteTo(b, to)
 }
 
-// TestReachabilityChecksAreValidatedAndLimited: what members may have each other try.
 func TestReachabilityChecksAreValidatedAndLimited(t *testing.T) {
 	t.Parallel()
 	s := first(t)
@@ -419,7 +416,7 @@ func TestReachabilityChecksAreValidatedAndLimited(t *testing.T) {
 	}
 }
 
-// alone takes the copies of a directory's files away.
+// alone deletes the backup copies of a directory's files.
 func alone(t *testing.T, dir Dir) {
 	t.Helper()
 	if err := os.RemoveAll(dir.Path(backupCopiesDir)); err != nil {
@@ -427,7 +424,7 @@ func alone(t *testing.T, dir Dir) {
 	}
 }
 
-// TestDamagedDataDirErrorsNameFileAndRemedy damages each file of a data directory that has no copies: the error names the file and what to do.
+// TestDamagedDataDirErrorsNameFileAndRemedy damages each file of a data directory that has no backup copies.
 func TestDamagedDataDirErrorsNameFileAndRemedy(t *testing.T) {
 	s := first(t)
 	s.Close()
@@ -478,7 +475,7 @@ func TestDamagedDataDirErrorsNameFileAndRemedy(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Directories of two clusters, mixed.
+	// Mix the directories of two clusters.
 	other := first(t)
 	other.Close()
 	swap := func(name string) (back func()) {
@@ -503,7 +500,7 @@ func TestDamagedDataDirErrorsNameFileAndRemedy(t *testing.T) {
 		member.WantErr(t, "another cluster's "+name, err, append(words, string(s.dir))...)
 		back()
 	}
-	s = open(t, s.dir, s.operator) // all is as it was
+	s = open(t, s.dir, s.operator) // the directory is intact again
 	_, err = s.dir.Lock()
 	member.WantErr(t, "a second node on one directory", err, "another node is using this data directory")
 	_, err = Create(FoundConfig{Dir: s.dir, Region: "fra"}, time.Now())
@@ -525,7 +522,6 @@ func TestDamagedDataDirErrorsNameFileAndRemedy(t *testing.T) {
 	}
 }
 
-// TestAdvertisedAddressIsDerivedAndValidated: where a node says that it is reached.
 func TestAdvertisedAddressIsDerivedAndValidated(t *testing.T) {
 	s := first(t)
 	socket := joiner(t, identity.Token{}).Socket

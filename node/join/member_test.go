@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// joined is a member with what lets others in.
+// joined is a member that can admit other nodes.
 type joined struct {
 	*member.Member
 	t        *testing.T
@@ -27,10 +27,10 @@ type joined struct {
 	m        *Membership
 	server   *Server
 	renewer  *Renewer
-	Close    func() // lets go of the directory
+	Close    func() // releases the directory
 }
 
-// first makes a cluster and its first node, which does not run.
+// first creates a cluster and its first node, without running it.
 func first(t *testing.T) *joined {
 	t.Helper()
 	dir := Dir(filepath.Join(t.TempDir(), "data"))
@@ -41,7 +41,7 @@ func first(t *testing.T) *joined {
 	return open(t, dir, founded.Operator)
 }
 
-// open makes a member of a directory.
+// open opens a member's directory.
 func open(t *testing.T, dir Dir, operator ed25519.PrivateKey) *joined {
 	t.Helper()
 	unlock, err := dir.Lock()
@@ -76,7 +76,7 @@ func (s *joined) write(p record.Payload) {
 	}
 }
 
-// token makes a token that this member redeems, for an hour unless the record says otherwise.
+// token creates a token that this member redeems. It is valid for an hour unless the record says otherwise.
 func (s *joined) token(as record.Token) identity.Token {
 	s.t.Helper()
 	token, err := identity.NewToken(as.Kind, s.m.GenesisDigest, s.ID(), []string{s.Addr.String()})

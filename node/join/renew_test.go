@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestRenewalRejectsWrongCertificate: what comes back must be this node's certificate, and younger.
+// The response must be a newer certificate for this node.
 func TestRenewalRejectsWrongCertificate(t *testing.T) {
 	s := first(t)
 	before := s.m.Identity.Expires()
@@ -56,8 +56,8 @@ func TestRenewalRejectsWrongCertificate(t *testing.T) {
 	member.WantErr(t, "no signer is known", s.renewer.Renew(t.Context()), "no signer is known")
 }
 
-// TestFutureDatedCertificateIsRenewed: a node made its certificate while its clock was ahead. Once it is right, it makes another, unless
-// the records say that it is the present clock which is wrong.
+// A node issued its certificate while its clock was ahead. It issues a new one once the clock is corrected, unless the
+// records show that the current clock is the wrong one.
 func TestFutureDatedCertificateIsRenewed(t *testing.T) {
 	s := first(t)
 	chain, err := s.m.Signer.IssueNode(s.m.Genesis.Cluster, s.m.Identity.Claims(), s.m.Key(), time.Now().AddDate(1, 0, 0))

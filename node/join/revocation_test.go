@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
-// TestWarnsWhileAllPeersRejectThisNode: a node that all peers refuse, and that nobody tells why, says so until one takes it again.
+// No peer gives a reason. The warning lasts until a peer accepts the node again.
 func TestWarnsWhileAllPeersRejectThisNode(t *testing.T) {
 	s := &RevocationCheck{rejectedByPeer: make(chan struct{}, 1)}
 	s.NoteCall(peerlink.ErrIdentityRefused)
@@ -20,7 +20,7 @@ func TestWarnsWhileAllPeersRejectThisNode(t *testing.T) {
 	if w := s.Worries(later); len(w) != 1 || !strings.Contains(w[0], "nobody answered") || s.Worries(time.Now()) != nil {
 		t.Errorf("after a while: %q", w)
 	}
-	s.NoteCall(errors.New("silence")) // says nothing about this node
+	s.NoteCall(errors.New("silence")) // an unrelated error is not a rejection
 	if s.Worries(later) == nil {
 		t.Error("a peer that does not answer ends the worry")
 	}

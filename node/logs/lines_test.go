@@ -57,7 +57,7 @@ func TestBufferedLinesAreBounded(t *testing.T) {
 	}
 }
 
-// TestIdleFunctionsAreEvictedFirst fills the node's share.
+// TestIdleFunctionsAreEvictedFirst exceeds the node's memory limit for log lines.
 func TestIdleFunctionsAreEvictedFirst(t *testing.T) {
 	l := NewLines()
 	l.maxBytes = 10 * (lineOverheadBytes + 1)
@@ -109,7 +109,7 @@ func TestReaderResumesAndCountsMissedLines(t *testing.T) {
 	if ids, missed := readAll(r); fmt.Sprint(ids) != "[10]" || missed != 0 {
 		t.Errorf("after it was woken: %v, %d missed", ids, missed)
 	}
-	// Too slow.
+	// The reader falls behind.
 	for i := range maxLinesPerFunction + 5 {
 		l.Keep(line("f", 100+i, "x"))
 	}

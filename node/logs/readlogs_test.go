@@ -14,7 +14,7 @@ import (
 
 var errEnough = errors.New("enough")
 
-// TestSlowReaderIsToldOfMissedLines checks that a reader who does not keep up is told how much it lost, and holds up nobody.
+// The slow reader must not block writers.
 func TestSlowReaderIsToldOfMissedLines(t *testing.T) {
 	s := alone()
 	for i := range 10 {
@@ -30,7 +30,7 @@ func TestSlowReaderIsToldOfMissedLines(t *testing.T) {
 		}
 		if first {
 			first = false
-			for i := range maxLinesPerFunction + 100 { // while this one is slow
+			for i := range maxLinesPerFunction + 100 { // written while this reader is busy
 				s.lines.Keep(line("f", 10+i, "x"))
 			}
 		}
@@ -59,9 +59,8 @@ func TestFollowersAreBounded(t *testing.T) {
 	}
 }
 
-// TestFollowSendsHeartbeatsUntilCancelled checks that a follower ends with its context, with signs of life until then.
 func TestFollowSendsHeartbeatsUntilCancelled(t *testing.T) {
-	t.Parallel() // it waits most of the time
+	t.Parallel() // the test mostly waits
 	s := alone()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -104,5 +103,5 @@ func TestParseQueryValidatesAndRoundTrips(t *testing.T) {
 	}
 }
 
-// alone returns the logs of a node that has no others.
+// alone returns the log service of a node without peers.
 func alone() *Logs { return New(NewLines(), perigee.NodeClaims{ID: "fra-1", Region: "fra"}, nil, nil) }

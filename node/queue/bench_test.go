@@ -23,7 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/queue"
 )
 
-// TestMain is also the processes that TestAcknowledgedMessagesSurviveKills kills: a home and a worker.
+// TestMain also acts as the two processes that TestAcknowledgedMessagesSurviveKills kills: a primary and a worker.
 func TestMain(m *testing.M) {
 	dir := os.Getenv("PERIGEE_QUEUE_DIR")
 	switch os.Getenv("PERIGEE_QUEUE_CHILD") {
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// beHome keeps messages in dir, and has the worker take them.
+// beHome stores messages in dir and delivers them to the worker.
 func beHome(dir string) {
 	w := &world{t: quiet{}, dir: dir, view: viewOf(perigee.Trigger{Queue: "mail"})}
 	w.serve = func(out http.ResponseWriter, r *http.Request) { forward(dir, "worker", out, r) }
@@ -49,13 +49,13 @@ func beHome(dir string) {
 	})
 }
 
-// quiet is a testing.TB for a process that has none.
+// quiet is a testing.TB for a process that is not running a test.
 type quiet struct{ testing.TB }
 
 func (quiet) Output() io.Writer { return io.Discard }
 func (quiet) Cleanup(func())    {}
 
-// listen serves at a socket in dir until the process ends, and says when it does.
+// listen serves on a socket in dir until the process exits, and reports when it is ready.
 func listen(dir, name string, h http.HandlerFunc) {
 	path := filepath.Join(dir, name)
 	_ = os.Remove(path)
@@ -67,7 +67,7 @@ func listen(dir, name string, h http.HandlerFunc) {
 	panic(http.Serve(l, h))
 }
 
-var transports sync.Map // by the path of a socket
+var transports sync.Map // by socket path
 
 func ask(dir, name string, r *http.Request) (*http.Response, error) {
 	path := filepath.Join(dir, name)
@@ -77,7 +77,7 @@ func ask(dir, name string, r *http.Request) (*http.Response, error) {
 	return t.(*http.Transport).RoundTrip(r)
 }
 
-// pass sends a request on to another process.
+// forward sends a request on to another process.
 func forward(dir, name string, w http.ResponseWriter, r *http.Request) {
 	out := r.Clone(r.Context())
 	out.RequestURI, out.URL.Scheme, out.URL.Host = "", "http", "x"
@@ -90,7 +90,7 @@ func forward(dir, name string, w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(w, resp.Body)
 }
 
-// child is a process that is killed and starts again.
+// child is a process that is killed and restarted.
 type child struct {
 	t         *testing.T
 	dir, name string
@@ -125,14 +125,13 @@ func (c *child) kill() {
 	_ = c.cmd.Wait() // it was killed
 }
 
-// TestAcknowledgedMessagesSurviveKills: each message that was acknowledged comes to the function, however often the home of its queue and the
-// process that runs the function are killed.
+// Both the queue's primary and the process that runs the function are killed repeatedly.
 func TestAcknowledgedMessagesSurviveKills(t *testing.T) {
 	messages, kills := 400, 4
 	if os.Getenv("PERIGEE_FIGURES") != "" {
 		messages, kills = 100_000, 50
 	}
-	dir, err := os.MkdirTemp("", "queue") // the paths of sockets are short
+	dir, err := os.MkdirTemp("", "queue") // socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +183,7 @@ func TestAcknowledgedMessagesSurviveKills(t *testing.T) {
 		c.start()
 	}
 	senders.Wait()
-	for before := int64(-1); arrived.Load() < int64(messages) && arrived.Load() != before; { // until none comes any more
+	for before := int64(-1); arrived.Load() < int64(messages) && arrived.Load() != before; { // until no more messages arrive
 		before = arrived.Load()
 		for end := time.Now().Add(2 * time.Minute); arrived.Load() == before && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		}
@@ -199,10 +198,10 @@ func TestAcknowledgedMessagesSurviveKills(t *testing.T) {
 	}
 }
 
-// atPost is how many messages are sent at once.
+// atPost is the number of messages per request.
 const atPost = 50
 
-// post reports whether the home has acknowledged messages.
+// post sends messages and reports whether the primary acknowledged them.
 func post(t *testing.T, dir string, n int64) bool {
 	var batch []map[string]any
 	for i := range int64(atPost) {

@@ -21,13 +21,13 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// cluster is nodes that have state and deliver messages. All see the same records at once.
+// cluster is a set of nodes that store state and deliver messages. They share one View.
 type cluster struct {
 	t     testing.TB
 	nodes map[perigee.NodeID]*member
-	serve http.HandlerFunc // the function, everywhere
+	serve http.HandlerFunc // the function, on every node
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	view     *perigee.View
 	watchers []chan struct{}
 }
@@ -35,7 +35,7 @@ type cluster struct {
 type member struct {
 	state *state.Service
 	*Runner
-	silent atomic.Bool // it can't be reached, and reaches nobody
+	silent atomic.Bool // the node is cut off in both directions
 }
 
 func newCluster(t testing.TB, serve http.HandlerFunc, on perigee.Trigger, ids ...perigee.NodeID) *cluster {
@@ -108,12 +108,12 @@ func (c *cluster) claim(function string, h *perigee.Home) {
 	}
 }
 
-// home returns the home of the function's state.
+// home returns the primary of the function's state.
 func (c *cluster) home() *perigee.Home { return c.View().Desired.Homes["digest"][0] }
 
 type linkKey struct{}
 
-// link is the way from one node to another.
+// link is the connection from one node to another.
 type link struct {
 	c        *cluster
 	from, to perigee.NodeID
@@ -133,10 +133,10 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	return out.Result(), nil
 }
 
-// TestMessagesSurvivePrimaryMoves: messages come while the home of their queue moves from node to node, and after its copy was promoted.
-// Those that were refused or are not due yet come along.
+// Messages arrive while the queue's primary moves between nodes, and after a standby is promoted. Rejected and delayed
+// messages must move with it.
 func TestMessagesSurvivePrimaryMoves(t *testing.T) {
-	const messages, bad = 300, 50 // one in so many is refused
+	const messages, bad = 300, 50 // one message in bad is rejected
 	var mu sync.Mutex             // guards took
 	took := map[string]int{}
 	c := newCluster(t, func(w http.ResponseWriter, r *http.Request) {

@@ -26,9 +26,9 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// world is a function with triggers, on a node that has its state on a disk.
+// world is a function with triggers, on a node that stores its state on disk.
 type world struct {
-	socket string // between two processes; time stands still in a bubble with one
+	socket string // connects two processes; fake time cannot advance while it is open
 	t      testing.TB
 	state  *state.Service
 	dir    string
@@ -37,7 +37,7 @@ type world struct {
 	resting atomic.Bool // another process has taken over
 	changed chan struct{}
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	view  *perigee.View
 	serve http.HandlerFunc // the function
 }
@@ -65,7 +65,7 @@ func (w *world) View() *perigee.View {
 	return w.view
 }
 
-// deploy gives the function other triggers.
+// deploy replaces the function's triggers.
 func (w *world) deploy(on ...perigee.Trigger) {
 	w.mu.Lock()
 	w.view = viewOf(on...)
@@ -73,7 +73,7 @@ func (w *world) deploy(on ...perigee.Trigger) {
 	w.changed <- struct{}{}
 }
 
-// open starts the node's state.
+// open starts the node's state service.
 func (w *world) open() {
 	w.state = state.New(state.Config{
 		Dir: filepath.Join(w.dir, "buckets"), Socket: w.socket, Self: perigee.NodeClaims{ID: "a"}, View: w.View,
@@ -88,7 +88,7 @@ func (w *world) open() {
 	w.t.Cleanup(w.state.Close)
 }
 
-// runner returns a Runner that does not run.
+// runner returns a Runner without starting it.
 func (w *world) runner() *Runner {
 	return New(Config{
 		Self: "a", View: w.View, Watch: func(context.Context) <-chan struct{} { return w.changed }, Resting: w.resting.Load, State: w.state,
@@ -113,7 +113,7 @@ func (w *world) start() (r *Runner, stop func()) {
 	return r, stop
 }
 
-// post sends a message as the function does, and returns the answer.
+// post sends a message as the function would, and returns the response.
 func (w *world) post(r *Runner, url, body string, header http.Header) (status int, text string) {
 	w.t.Helper()
 	in := httptest.NewRequestWithContext(w.t.Context(), http.MethodPost, url, strings.NewReader(body))
@@ -133,7 +133,8 @@ func until(t testing.TB, what string, f func() bool) {
 	poll.Within(t, 5*time.Minute, what, f)
 }
 
-// TestDeliveryRetriesAndDeduplicates: a message comes with what its sender said of it, again if it is refused, and once if it is sent twice.
+// A message arrives with its sender's attributes. It is redelivered if the function rejects it, and delivered once if
+// it was sent twice.
 func TestDeliveryRetriesAndDeduplicates(t *testing.T) {
 	type seen struct{ path, body, id, try, kind, contentType string }
 	got := make(chan seen, 10)
@@ -172,10 +173,10 @@ func TestDeliveryRetriesAndDeduplicates(t *testing.T) {
 	}
 }
 
-// TestBatchRetriesAndDeadLettersMessages: a request has many messages, and those that the function names come again, alone. One that is refused to the
-// end is set aside, and comes back when somebody asks for it.
+// One request carries many messages, and only those that the function names are retried. A message that exhausts its
+// attempts is dead-lettered until an operator retries it.
 func TestBatchRetriesAndDeadLettersMessages(t *testing.T) {
-	var mu sync.Mutex // guards what follows
+	var mu sync.Mutex // guards the variables below
 	var sizes []int
 	took, heal := map[string]int{}, false
 	w := newWorld(t, func(w http.ResponseWriter, r *http.Request) {
@@ -195,7 +196,7 @@ func TestBatchRetriesAndDeadLettersMessages(t *testing.T) {
 			}
 		}
 	}, perigee.Trigger{Queue: "mail", Batch: 10, Retry: 1})
-	r := w.runner() // it does not run yet
+	r := w.runner() // not started yet
 	status, text := w.post(r, "http://mail.queue.internal/", `[{"id":"1","data":"a"},{"id":"2","data":"poison"},{"id":"3","data":"b"}]`, http.Header{"Content-Type": {queue.BatchType}})
 	if status != http.StatusAccepted {
 		t.Fatal(status, text)
@@ -241,7 +242,6 @@ func TestBatchRetriesAndDeadLettersMessages(t *testing.T) {
 	}
 }
 
-// TestFullDiskRefusesSendsButDelivers: a home without room says so to senders, and goes on to deliver what it has.
 func TestFullDiskRefusesSendsButDelivers(t *testing.T) {
 	took := make(chan string, 10)
 	w := newWorld(t, func(_ http.ResponseWriter, r *http.Request) { took <- r.Header.Get("Ce-Id") }, perigee.Trigger{Queue: "mail"})
@@ -260,7 +260,6 @@ func TestFullDiskRefusesSendsButDelivers(t *testing.T) {
 	until(t, "it is gone", func() bool { return r.List(t.Context(), w.View().Desired.Functions["digest"])[0].Waiting == 0 })
 }
 
-// TestExternalSendRequiresQueueKey: others send with the key of a queue, and with nothing else.
 func TestExternalSendRequiresQueueKey(t *testing.T) {
 	took := make(chan string, 10)
 	w := newWorld(t, func(_ http.ResponseWriter, r *http.Request) { took <- r.Header.Get("Ce-Id") },
@@ -289,8 +288,8 @@ func TestExternalSendRequiresQueueKey(t *testing.T) {
 	}
 }
 
-// TestUpgradeDeliversEachMessageOnce: when another process takes over while this one still has the state and requests under way, it sends what is
-// new at once, and the rest when this one has ended. Each message comes once.
+// A new process takes over while the old one still has the state and deliveries in flight. It delivers new messages
+// immediately, and the rest after the old process has exited.
 func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 	var mu sync.Mutex // guards took
 	took := map[string]int{}
@@ -325,7 +324,7 @@ func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 	r, _ = next.start()
 	fn := next.View().Desired.Functions["digest"]
 	until(t, "the new process has seen what waits", func() bool { return r.List(t.Context(), fn)[0].Waiting == 100 })
-	time.Sleep(2 * pollInterval) // for it to send them, if it is wrong
+	time.Sleep(2 * pollInterval) // gives it time to deliver them wrongly
 	if err := r.Send(t.Context(), "digest", "mail", Message{ID: "new"}); err != nil {
 		t.Fatal(err)
 	}
@@ -351,8 +350,8 @@ func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 	}
 }
 
-// TestRedeployDoesNotDuplicateMessages: a deploy that changes a trigger, or takes it away and brings it back, has no message that is under way sent
-// twice, and the others sent as it says.
+// A deploy changes a trigger, or removes and restores it. Messages in flight are not sent twice, and the others follow
+// the new trigger.
 func TestRedeployDoesNotDuplicateMessages(t *testing.T) {
 	var mu sync.Mutex // guards took
 	took := map[string][]string{}
@@ -380,7 +379,7 @@ func TestRedeployDoesNotDuplicateMessages(t *testing.T) {
 	}
 	w.deploy(perigee.Trigger{Queue: "mail", Path: "/new", Retry: 3})
 	w.deploy(perigee.Trigger{Queue: "other"})
-	w.deploy(perigee.Trigger{Queue: "other"}) // so the one before was seen
+	w.deploy(perigee.Trigger{Queue: "other"}) // shows that the previous deploy was seen
 	send(maxInFlightDeliveries, 2*maxInFlightDeliveries)
 	w.deploy(perigee.Trigger{Queue: "mail", Path: "/new"})
 	close(slow)
@@ -392,8 +391,8 @@ func TestRedeployDoesNotDuplicateMessages(t *testing.T) {
 	}
 }
 
-// TestClockJumpOnlyAffectsDelayedMessages: when the home's clock is set by an hour, what has no delay comes at once, and what has one is late by that
-// hour at most.
+// The primary's clock jumps by an hour. Messages without a delay still arrive immediately, and delayed ones are at most
+// an hour late.
 func TestClockJumpOnlyAffectsDelayedMessages(t *testing.T) {
 	// The NATS client keeps timers in a global sync.Pool, and a timer must not cross the boundary of a synctest bubble.
 	// Two garbage collections empty the pool.

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestWarnsBeforeImportedCertificateExpires: nothing replaces a certificate that a person imported, who is told in time.
+// An imported certificate is never renewed automatically, so the operator needs a timely warning.
 func TestWarnsBeforeImportedCertificateExpires(t *testing.T) {
 	s := alone(t)
 	s.declare("site", perigee.Policy{})

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// issuerView is a cluster of nodes, each "id" or "id:state"; those whose id begins with "i" are issuers.
+// issuerView returns a View of the given nodes. Those whose ID begins with "i" are issuers.
 func issuerView(nodes map[perigee.NodeID]perigee.NodeState, functions ...*perigee.Function) *perigee.View {
 	v := &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
 	for id, state := range nodes {
@@ -28,7 +28,7 @@ func issuerView(nodes map[perigee.NodeID]perigee.NodeState, functions ...*perige
 	return v
 }
 
-// TestNamesAreSpreadOverLiveIssuers spreads names over the issuers that are up, and moves only those of one that dies.
+// If an issuer dies, only its own names move.
 func TestNamesAreSpreadOverLiveIssuers(t *testing.T) {
 	nodes := map[perigee.NodeID]perigee.NodeState{
 		"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeSuspect, "i-syd-1": perigee.NodeAlive,
@@ -59,7 +59,7 @@ func TestNamesAreSpreadOverLiveIssuers(t *testing.T) {
 	}
 }
 
-// TestFailingOrdersBackOffWithinDailyLimit runs a name's orders through a day in which all fail.
+// TestFailingOrdersBackOffWithinDailyLimit simulates a day in which all orders for a name fail.
 func TestFailingOrdersBackOffWithinDailyLimit(t *testing.T) {
 	s, o, now := &Issuer{}, &certOrder{}, time.Unix(1e9, 0)
 	orders := 0
@@ -82,7 +82,6 @@ func TestFailingOrdersBackOffWithinDailyLimit(t *testing.T) {
 	}
 }
 
-// TestOrderIsDueByRenewalTimeOrRequest looks at a certificate through its life.
 func TestOrderIsDueByRenewalTimeOrRequest(t *testing.T) {
 	s, now := &Issuer{}, time.Unix(1e9, 0)
 	e := &perigee.WebEntry{Version: 7}
@@ -121,8 +120,8 @@ func TestIsPublicHostExcludesReservedDomains(t *testing.T) {
 	}
 }
 
-// TestHostKeyStaysWithinResidency keeps a key inside the residency of all functions of a host: the issuer that orders it is
-// there too, and one that left it is replaced.
+// The key must stay inside the residency of all functions of the host. So must the issuer that orders it, and a key
+// that has left is replaced.
 func TestHostKeyStaysWithinResidency(t *testing.T) {
 	fn := func(name, host, path string, residency ...string) *perigee.Function {
 		m := perigee.Manifest{Name: name, Routes: []perigee.Route{{Host: host, Path: path}}, Placement: perigee.Policy{Residency: residency}}
@@ -143,7 +142,7 @@ func TestHostKeyStaysWithinResidency(t *testing.T) {
 	}
 	issuers := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-syd-1": perigee.NodeAlive})
 	issuers.Desired = v.Desired
-	for i := range 50 { // whatever the hash says
+	for i := range 50 { // try many names, so that the result does not depend on the hash
 		d := *v.Desired
 		d.Functions = map[string]*perigee.Function{"f": fn("f", fmt.Sprintf("h%d.example.com", i), "/", "eu")}
 		view := &perigee.View{Observed: issuers.Observed, Desired: perigee.NewDesired(d)}

@@ -24,7 +24,7 @@ func certificateOf(host string) perigee.WebName {
 	return perigee.WebName{Item: perigee.WebCertificate, Name: host}
 }
 
-// shared waits for a certificate that comes after a version and is in the hands of these nodes, and of no others.
+// shared waits for a certificate that is newer than a version and is shared with exactly the given nodes.
 func (s *site) shared(host string, after uint64, holders ...perigee.NodeID) (*perigee.WebEntry, *x509.Certificate) {
 	s.t.Helper()
 	var e *perigee.WebEntry
@@ -52,7 +52,7 @@ func (s *site) shared(host string, after uint64, holders ...perigee.NodeID) (*pe
 	return e, leaf
 }
 
-// hostOf returns a name of a function whose host an issuer is responsible for, while all are up.
+// hostOf returns a function name for whose host the given issuer is responsible while all issuers are up.
 func (s *site) hostOf(id perigee.NodeID) string {
 	for i := 0; ; i++ {
 		if name := fmt.Sprintf("h%d", i); s.issuer.responsibleIssuer(s.View(), name+".shop.example") == id {
@@ -61,8 +61,8 @@ func (s *site) hostOf(id perigee.NodeID) string {
 	}
 }
 
-// TestOneIssuerOrdersAndAllServeCertificate: of two issuers one orders; the other answers the CA's question meanwhile, begins nothing of its own, and serves
-// what comes of it. A key goes only where the host's TLS may end.
+// The other issuer serves the CA's challenge during the order, starts no order of its own, and serves the resulting
+// certificate. The key goes only to nodes that may terminate TLS for the host.
 func TestOneIssuerOrdersAndAllServeCertificate(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -105,7 +105,7 @@ func TestOneIssuerOrdersAndAllServeCertificate(t *testing.T) {
 		t.Errorf("answered after the order: %+v", ch)
 	}
 
-	// What was sealed to a node before a residency excluded it, the node does not open.
+	// A node does not decrypt a key that was sealed to it before a residency excluded it.
 	moved := s.View()
 	fn := &perigee.Function{Name: "open", Live: &perigee.Revision{Manifest: perigee.Manifest{
 		Name: "open", Routes: []perigee.Route{{Host: host, Path: "/"}}, Placement: perigee.Policy{Residency: []string{"wdc"}},
@@ -119,13 +119,13 @@ func TestOneIssuerOrdersAndAllServeCertificate(t *testing.T) {
 	}
 }
 
-// TestNoOrderStartsWhileAnotherIssuerOwnsIt begins no order that another issuer is at, or is responsible for.
+// The other issuer either has an order in progress or is responsible for the name.
 func TestNoOrderStartsWhileAnotherIssuerOwnsIt(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, rest := certified(t, ca, "wdc")
 	s.declare("a", perigee.Policy{})
-	s.shared("a.shop.example", 0, "fra-1", "wdc-1") // so there is an account
+	s.shared("a.shop.example", 0, "fra-1", "wdc-1") // ensures that there is an account
 	mine, other := s.hostOf(s.ID())+".shop.example", s.hostOf(rest[0].ID())+".shop.example"
 	i := NewIssuer(s.config, s.issuer.acmeClient.Load())
 	i.fetchFromPeer = func(context.Context, perigee.NodeID, string) ([]byte, error) {
@@ -141,8 +141,7 @@ func TestNoOrderStartsWhileAnotherIssuerOwnsIt(t *testing.T) {
 	}
 }
 
-// TestOnlyPublicRoutedHostsNeedCertificates has orders for hosts that functions answer at and that a public CA can certify, and no others; with DNS, those
-// directly below the domain have one together.
+// With DNS challenges, the hosts directly below the cluster's domain share one wildcard certificate.
 func TestOnlyPublicRoutedHostsNeedCertificates(t *testing.T) {
 	fn := func(name string, hosts ...string) *perigee.Function {
 		m := perigee.Manifest{Name: name}
@@ -174,8 +173,8 @@ func TestOnlyPublicRoutedHostsNeedCertificates(t *testing.T) {
 	}
 }
 
-// TestKeysAreSealedOnlyToEligibleNodes seals an account to issuers, and a certificate to all whom the residency of its host allows; neither to nodes that
-// were removed or are dead.
+// The account is sealed to issuers, and a certificate to all nodes that its host's residency allows. Neither is sealed
+// to removed or dead nodes.
 func TestKeysAreSealedOnlyToEligibleNodes(t *testing.T) {
 	s := alone(t)
 	fn := &perigee.Function{Name: "b", Live: &perigee.Revision{Manifest: perigee.Manifest{
@@ -185,7 +184,7 @@ func TestKeysAreSealedOnlyToEligibleNodes(t *testing.T) {
 		"i-fra-1": perigee.NodeAlive, "n-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-ams-1": perigee.NodeDead, "i-lon-1": perigee.NodeAlive, "i-lon-2": perigee.NodeAlive,
 	}, fn)
 	for id, p := range v.Observed.Nodes {
-		if id != "i-lon-2" { // it has not said its key yet
+		if id != "i-lon-2" { // this node has not published its sealing key yet
 			p.Sealing = make([]byte, 32)
 		}
 	}
@@ -207,7 +206,7 @@ func TestKeysAreSealedOnlyToEligibleNodes(t *testing.T) {
 	}
 }
 
-// TestNodeRemovalRotatesCertificateKey replaces what a node knew that was removed: its certificate, with another key.
+// The removed node knew the key, so the certificate is replaced by one with a new key.
 func TestNodeRemovalRotatesCertificateKey(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -233,14 +232,14 @@ func TestNodeRemovalRotatesCertificateKey(t *testing.T) {
 	}
 }
 
-// TestIssuerRemovalRotatesAccountKey gives the account another key when an issuer is removed, and goes on with it: also when the change was
-// begun before, by an issuer that could not end it, or that did and could not say so.
+// The account stays in use with the new key. This also works if another issuer began the change but could not finish
+// it, or finished it but could not record that.
 func TestIssuerRemovalRotatesAccountKey(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, _ := certified(t, ca, "wdc")
 	s.declare("a", perigee.Policy{})
-	before, _ := s.shared("a.shop.example", 0, "fra-1", "wdc-1") // so there is an account
+	before, _ := s.shared("a.shop.example", 0, "fra-1", "wdc-1") // ensures that there is an account
 	first, e, err := s.issuer.account()
 	if err != nil {
 		t.Fatal(err)
@@ -290,7 +289,7 @@ func TestIssuerRemovalRotatesAccountKey(t *testing.T) {
 	}
 }
 
-// TestHijackedAccountIsReplaced makes another account when the removed issuer was faster than its cluster.
+// The removed issuer changed the account's key before the cluster could.
 func TestHijackedAccountIsReplaced(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -319,7 +318,7 @@ func TestHijackedAccountIsReplaced(t *testing.T) {
 	}
 }
 
-// TestAccountUnknownToCAIsReplaced: where the CA does not have the account any more, or ended it, another is made and renewal goes on.
+// If the CA has forgotten or deactivated the account, a new one is created and renewals continue.
 func TestAccountUnknownToCAIsReplaced(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -338,7 +337,7 @@ func TestAccountUnknownToCAIsReplaced(t *testing.T) {
 	}
 }
 
-// TestRateLimitedOrdersSpareDailyLimit: they do not use up those of a day, the CA says when the next may begin, and who asks for one needn't wait.
+// The CA's Retry-After decides when the next order starts, unless an operator requests one.
 func TestRateLimitedOrdersSpareDailyLimit(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -373,8 +372,7 @@ func TestRateLimitedOrdersSpareDailyLimit(t *testing.T) {
 	s.shared(host, 0, "fra-1")
 }
 
-// TestFreshCertificateIsNotRenewedByFastClock leaves a certificate alone that looks due though it was shared a moment ago, as all do to a clock that is
-// hours ahead.
+// To a clock that is hours ahead, even a certificate that was just shared looks due for renewal.
 func TestFreshCertificateIsNotRenewedByFastClock(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
@@ -404,13 +402,13 @@ func TestFreshCertificateIsNotRenewedByFastClock(t *testing.T) {
 	}
 }
 
-// TestDailyOrderLimitIsClusterWide counts a name's orders of the last day over the cluster: those of another issuer, and of a process before.
+// The count for the last day includes the orders of other issuers and of earlier processes.
 func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, rest := certified(t, ca, "wdc")
 	s.declare("a", perigee.Policy{})
-	s.shared("a.shop.example", 0, "fra-1", "wdc-1") // so there is an account
+	s.shared("a.shop.example", 0, "fra-1", "wdc-1") // ensures that there is an account
 	other := rest[0].issuer
 	mine := s.hostOf(s.ID()) + ".shop.example"
 	item := perigee.WebName{Item: perigee.WebOrders, Name: mine}
@@ -439,7 +437,7 @@ func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 		return len(got) == maxOrdersPerDay && time.Since(got[len(got)-1]) < time.Hour && !slices.ContainsFunc(got, old.Equal)
 	})
 	e, _ := s.shared(mine, 0, "fra-1", "wdc-1")
-	o := &certOrder{renewalRequested: true} // another process asked for it
+	o := &certOrder{renewalRequested: true} // as if a new process had been asked to renew
 	if err := s.issuer.orderIfDue(t.Context(), mine, o, e); !errors.Is(err, errWaitingForIssuer) {
 		t.Errorf("one too many: %v", err)
 	}
@@ -452,8 +450,8 @@ func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 	}
 }
 
-// TestOrderNamesReplacedCertOnlyToItsCA goes from one CA to another, as from a CA's trials to its real ones: an order names the certificate that it
-// replaces to the CA that issued it, and to no other.
+// The cluster switches to another CA, for example from staging to production. An order names the certificate that it
+// replaces only to the CA that issued it.
 func TestOrderNamesReplacedCertOnlyToItsCA(t *testing.T) {
 	t.Parallel()
 	first, second := acmetest.NewCA(t), acmetest.NewCA(t)
@@ -485,7 +483,6 @@ func TestOrderNamesReplacedCertOnlyToItsCA(t *testing.T) {
 	}
 }
 
-// TestIssuerWithSkewedClockIsExcluded: an issuer whose clock differs from the others' is responsible for nothing.
 func TestIssuerWithSkewedClockIsExcluded(t *testing.T) {
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-syd-1": perigee.NodeAlive})
 	v.Observed.Nodes["i-syd-1"].ClockOff = perigee.Offset(-3 * time.Hour)

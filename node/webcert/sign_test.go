@@ -15,8 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestSignerCertifiesOnlyRoutedHosts: certificates are made for hosts that a function answers at, and nothing else; of
-// several signers one that is silent costs little.
+// One unresponsive signer among several adds little delay.
 func TestSignerCertifiesOnlyRoutedHosts(t *testing.T) {
 	t.Parallel()
 	s := alone(t)
@@ -66,7 +65,7 @@ func TestSignerCertifiesOnlyRoutedHosts(t *testing.T) {
 		t.Error("any number of requests is looked at")
 	}
 
-	// As a node that has to ask.
+	// Continue as a node that is not a signer.
 	asks := *web
 	asks.ca = nil
 	var asked []perigee.NodeID

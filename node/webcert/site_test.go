@@ -34,13 +34,13 @@ func newSite(t *testing.T, c *member.Cluster, m *member.Member, client *acme.Cli
 	return s
 }
 
-// alone returns the only member of a cluster, which does not run.
+// alone returns the only member of a cluster, without running it.
 func alone(t *testing.T) *site {
 	c := member.New(t, "localhost")
 	return newSite(t, c, c.First, nil)
 }
 
-// follow opens what the View has.
+// follow decrypts the certificates and keys in the View.
 func (s *site) follow(ctx context.Context) error {
 	for changed := s.Watch(ctx); ctx.Err() == nil; <-changed {
 		s.webCerts.Update(s.View().Desired.Web)
@@ -48,7 +48,8 @@ func (s *site) follow(ctx context.Context) error {
 	return nil
 }
 
-// certified runs a node of a cluster with a public name, and of those named others, that know a CA and order from it.
+// certified runs a cluster with a public domain whose nodes order certificates from a CA. It has one node, plus one for
+// each region in others.
 func certified(t *testing.T, ca *acmetest.CA, others ...perigee.Region) (s *site, rest []*site) {
 	t.Helper()
 	c := member.New(t, "shop.example")
@@ -69,7 +70,7 @@ func certified(t *testing.T, ca *acmetest.CA, others ...perigee.Region) (s *site
 	return s, rest
 }
 
-// declare makes a function live, as far as records say.
+// declare writes the records that make a function live.
 func (s *site) declare(name string, policy perigee.Policy) {
 	s.t.Helper()
 	revision := s.Write(&record.Revision{Manifest: perigee.Manifest{Name: name, Wasm: "a.wasm", Placement: policy}, Bundle: perigee.Digest{1}, Size: 5})

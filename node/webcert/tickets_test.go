@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 )
 
-// TestRestrictedHostGetsOwnTicketKeys gives a host that not all nodes may answer keys of its own.
 func TestRestrictedHostGetsOwnTicketKeys(t *testing.T) {
 	fn := func(name, host, path string, residency ...string) *perigee.Function {
 		m := perigee.Manifest{Name: name, Routes: []perigee.Route{{Host: host, Path: path}}, Placement: perigee.Policy{Residency: residency}}
@@ -26,7 +25,7 @@ func TestRestrictedHostGetsOwnTicketKeys(t *testing.T) {
 	}
 }
 
-// TestExpiredTicketKeysAreNotUsed uses keys that nobody replaced until their end, and each node's own from then on.
+// Keys that are not rotated are used until they expire. After that, each node uses its own keys.
 func TestExpiredTicketKeysAreNotUsed(t *testing.T) {
 	v := issuerView(nil, &perigee.Function{Name: "a", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "a", Routes: []perigee.Route{{Host: "a.fn.example", Path: "/"}}}}})
 	k := &Tickets{view: func() *perigee.View { return v }}
@@ -43,7 +42,7 @@ func TestExpiredTicketKeysAreNotUsed(t *testing.T) {
 	}
 }
 
-// TestTicketRotationKeepsOnlyRecentKeys keeps the last keys for sessions under way, and none longer.
+// The most recent keys are kept for existing sessions.
 func TestTicketRotationKeepsOnlyRecentKeys(t *testing.T) {
 	var keys [][]byte
 	for i := range 5 {
@@ -54,7 +53,7 @@ func TestTicketRotationKeepsOnlyRecentKeys(t *testing.T) {
 	}
 }
 
-// TestTicketKeysOnExcludedNodeCountAsLeaked notices keys that a node has which may not have them: it is outside, or was removed.
+// A node is excluded if it is outside the residency or was removed.
 func TestTicketKeysOnExcludedNodeCountAsLeaked(t *testing.T) {
 	sealed := func(ids ...perigee.NodeID) *perigee.WebEntry { return sealedTo(t, "b.fn.example", ids...) }
 	fn := &perigee.Function{Name: "b", Live: &perigee.Revision{Manifest: perigee.Manifest{
@@ -75,7 +74,7 @@ func TestTicketKeysOnExcludedNodeCountAsLeaked(t *testing.T) {
 	}
 }
 
-// sealedTo is something that is sealed to nodes.
+// sealedTo returns an entry that is sealed to the given nodes.
 func sealedTo(t *testing.T, name string, ids ...perigee.NodeID) *perigee.WebEntry {
 	t.Helper()
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
@@ -97,7 +96,7 @@ func sealedTo(t *testing.T, name string, ids ...perigee.NodeID) *perigee.WebEntr
 	return e
 }
 
-// TestEntriesAreReencryptedForNewNodes hands on to a node that came later, but not what a removed node knows, if a CA can make another.
+// An entry that a removed node knows is not passed on if a CA can issue a replacement.
 func TestEntriesAreReencryptedForNewNodes(t *testing.T) {
 	s := alone(t)
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"n-fra-2": perigee.NodeAlive})
@@ -126,8 +125,7 @@ func TestEntriesAreReencryptedForNewNodes(t *testing.T) {
 	}
 }
 
-// TestReencryptingIssuerMustHoldTheKey has an issuer that can open something hand it on, also to the one responsible that came back after it
-// was sealed.
+// An issuer that can decrypt an entry re-encrypts it, also for a responsible issuer that returned after it was sealed.
 func TestReencryptingIssuerMustHoldTheKey(t *testing.T) {
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-syd-1": perigee.NodeDead})
 	responsible := map[perigee.NodeID]bool{}

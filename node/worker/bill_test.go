@@ -25,12 +25,12 @@ func testTable(t *testing.T) *usage.Table {
 	return table
 }
 
-// observed is a client's connection that looks, with each part, at what was counted before it left.
+// observed is a client connection that records, at each write, how much usage had been counted.
 type observed struct {
 	*httptest.ResponseRecorder
 	table    *usage.Table
 	reported []edgeproxy.Result
-	seen     []uint64 // requests counted when the head and each part of the body came
+	seen     []uint64 // requests counted when the headers and each part of the body arrived
 }
 
 func (o *observed) Report(r edgeproxy.Result) { o.reported = append(o.reported, r) }
@@ -53,7 +53,6 @@ func (o *observed) look() {
 	o.seen = append(o.seen, c.Requests)
 }
 
-// TestUsageIsCountedOnceBeforeLastByte checks when a request is counted, and that what it uses is counted once.
 func TestUsageIsCountedOnceBeforeLastByte(t *testing.T) {
 	key := usage.Key{Function: "f", Revision: "a1", Region: "fra", Caller: "wdc"}
 	for name, c := range map[string]struct {
@@ -61,7 +60,7 @@ func TestUsageIsCountedOnceBeforeLastByte(t *testing.T) {
 		length string
 		status int
 		parts  int
-		final  bool // the guest has ended when the head leaves
+		final  bool // the guest has finished when the headers are sent
 		seen   []uint64
 	}{
 		"small":            {false, "2", 200, 1, true, []uint64{1, 1}},
@@ -152,7 +151,7 @@ func TestRequestOutcomesAreCounted(t *testing.T) {
 
 func nothingUsed() runtime.Usage { return runtime.Usage{} }
 
-// BenchmarkMetered is what metering costs a small response, without what the runtime does for it.
+// BenchmarkMetered measures the cost of metering a small response, excluding the runtime's part.
 func BenchmarkMetered(b *testing.B) {
 	table, _, err := usage.Open(filepath.Join(b.TempDir(), "usage"), usage.Config{})
 	if err != nil {

@@ -43,7 +43,7 @@ func packedSite(t *testing.T, m perigee.Manifest, files map[string]string) *stat
 	return newStaticSite(&perigee.Revision{Manifest: m, Created: siteMade}, b)
 }
 
-// askSite sends a request with header fields, each a name and a value.
+// askSite sends a request with headers given as pairs of name and value.
 func askSite(h http.Handler, method, target string, fields ...string) *http.Response {
 	r := httptest.NewRequest(method, target, nil)
 	for i := 0; i < len(fields); i += 2 {
@@ -103,7 +103,7 @@ func TestSiteHonoursConditionalAndRangeRequests(t *testing.T) {
 	if got := askSite(s, "HEAD", "/a.txt").Header.Get("Content-Length"); got != "10" {
 		t.Errorf("the head says a length of %q", got)
 	}
-	// A guest that gets the whole body may make another of it, for which the file's validators do not stand.
+	// A guest that buffers the whole body may change it, so the file's validators no longer apply.
 	kept := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.ServeHTTP(keeping{w}, r) })
 	if resp := askSite(kept, "GET", "/a.txt", "If-None-Match", tag, "If-Modified-Since", since); resp.StatusCode != 200 || resp.Header.Get("Etag")+resp.Header.Get("Last-Modified") != "" {
 		t.Errorf("for a guest that keeps the body: %d %v", resp.StatusCode, resp.Header)
@@ -149,7 +149,7 @@ func TestSiteResolvesIndexFilesAndRedirects(t *testing.T) {
 			t.Errorf("%s %s: %d %q %v, want %d %q", tt.method, tt.path, resp.StatusCode, got, resp.Header, tt.status, tt.want)
 		}
 	}
-	// A middleware that sends the request elsewhere decides: a redirect would be one from the client's path.
+	// A path rewritten by a middleware is served directly, because a redirect would be relative to the client's path.
 	for _, to := range []string{"/", "/index.html", "/dir", "/dir/"} {
 		if resp := askSite(s.handlerFor("/app/orders/7", "/app/orders/7"), "GET", to); resp.StatusCode != 200 {
 			t.Errorf("/app/orders/7 as %s: %d %v", to, resp.StatusCode, resp.Header)
@@ -166,7 +166,7 @@ func TestSiteRedirectsAreRelativeBelowPrefix(t *testing.T) {
 	}
 }
 
-// TestSiteFallbackServesOnlyPagePaths: paths of pages that no file has are the application's; what is no page is not found.
+// A missing path gets the fallback if it looks like a page, and a 404 otherwise.
 func TestSiteFallbackServesOnlyPagePaths(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{Fallback: "./app.html", NotFound: "404.html"}, map[string]string{"app.html": "app", "404.html": "gone", "a.js": "a", "empty/x.js": ""})
 	for path, want := range map[string]string{
@@ -208,7 +208,7 @@ func TestSiteContentTypeFollowsExtension(t *testing.T) {
 	}
 }
 
-// TestSiteMissingFileIsNotCacheable: a guest that says how long files may be kept says it before it knows whether there is one.
+// A guest sets its caching headers before it knows whether the file exists.
 func TestSiteMissingFileIsNotCacheable(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{}, map[string]string{"a.js": strings.Repeat("a", 10)})
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

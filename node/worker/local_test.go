@@ -11,7 +11,6 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestRuntimeErrorsMapToGatewayFaults: each fault of the runtime has its word in the request path.
 func TestRuntimeErrorsMapToGatewayFaults(t *testing.T) {
 	l := newSingle(t).local
 	for _, c := range []struct {

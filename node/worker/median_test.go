@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The median is followed within some dozens of requests, up and down, and a heavy tail does not move it.
+// The estimate follows the median up and down within a few dozen requests, and a heavy tail does not move it.
 func TestServiceTimeTracksMedian(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var s medianDuration

@@ -22,7 +22,7 @@ func TestRoutePrefixIsStripped(t *testing.T) {
 		{"http://docs.fn.test/docsier", "/docsier", "/docsier", ""},
 		{"http://a.example/gr%C3%B6%C3%9Fe/x", "/x", "/x", "/gr%C3%B6%C3%9Fe"},
 		{"http://b.example/docs/a", "/docs/a", "/docs/a", ""},
-		{"http://docs.internal/docs/a", "/docs/a", "/docs/a", ""}, // a node that asks for the health path
+		{"http://docs.internal/docs/a", "/docs/a", "/docs/a", ""}, // a node's own health check
 	} {
 		r := httptest.NewRequest("GET", tt.url, nil)
 		r.RequestURI = r.URL.RequestURI()

@@ -28,7 +28,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// step runs one thorough round at a time and waits for the work it starts.
+// step runs one full replication round at the given time, and waits for the work that it starts.
 func (s *single) step(at time.Time) {
 	s.rep.reconcile(at, true)
 	s.rep.goroutines.Wait()
@@ -57,7 +57,7 @@ func TestReplacedAndRemovedRevisionsAreReleased(t *testing.T) {
 	s.want("replaced", first.ID, perigee.Held)
 	s.wantStored("replaced, and kept for a rollback", one, two, other)
 
-	// Two that served before are kept. With the third goes its bundle, which the live one of b has, too.
+	// Two earlier revisions are kept. The oldest is released, except for its bundle, which b's live revision also uses.
 	two.Manifest.Env = map[string]string{"A": "b"}
 	third := s.deploy(two)
 	now = now.Add(time.Minute)
@@ -83,7 +83,6 @@ func TestReplacedAndRemovedRevisionsAreReleased(t *testing.T) {
 	s.wantStored("removed", other)
 }
 
-// TestForbiddenRevisionIsDroppedImmediately: a revision that a hard rule forbids here goes without a grace.
 func TestForbiddenRevisionIsDroppedImmediately(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
@@ -98,14 +97,13 @@ func TestForbiddenRevisionIsDroppedImmediately(t *testing.T) {
 	s.wantStored("forbidden, also right after a start")
 }
 
-// TestPreviousRevisionRunsUntilLiveOneLoads: while the live revision can't be had here, the one before keeps running.
 func TestPreviousRevisionRunsUntilLiveOneLoads(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	one, two := s.pack("a", guest("1"), perigee.Policy{}), s.pack("a", guest("2"), perigee.Policy{})
 	first := s.deploy(one)
 	s.step(now)
-	second := s.declare(two) // nobody has its bundle
+	second := s.declare(two) // no node has its bundle
 	for range 3 {
 		now = now.Add(time.Hour)
 		s.step(now)
@@ -124,7 +122,6 @@ func TestPreviousRevisionRunsUntilLiveOneLoads(t *testing.T) {
 	s.wantStored("live, and the one before", one, two)
 }
 
-// TestBundlesOfAbandonedDeploysAreReleased: what came for a deploy that never happened is let go of.
 func TestBundlesOfAbandonedDeploysAreReleased(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
@@ -142,7 +139,7 @@ func TestBundlesOfAbandonedDeploysAreReleased(t *testing.T) {
 	s.step(late.Add(time.Minute))
 	s.wantStored("never recorded")
 
-	// A holder bounds what it takes on trust.
+	// A replica limits the number of deploys that it accepts before they are recorded.
 	for i := range maxPendingDeploys {
 		if err := s.rep.Expect(&perigee.Function{Live: &perigee.Revision{ID: perigee.RevisionID(fmt.Sprint(i))}}); err != nil {
 			t.Fatalf("%d: %v", i, err)
@@ -156,8 +153,7 @@ func TestBundlesOfAbandonedDeploysAreReleased(t *testing.T) {
 	}
 }
 
-// TestColdReplicaLoadsOnDemandAndUnloads: a holder that need not keep a function warm has it on disk, loads it for a request, and
-// unloads it when none comes any more.
+// A replica that need not keep a function warm stores it on disk, loads it for a request, and unloads it when idle.
 func TestColdReplicaLoadsOnDemandAndUnloads(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
@@ -189,8 +185,8 @@ func TestColdReplicaLoadsOnDemandAndUnloads(t *testing.T) {
 	}
 }
 
-// TestHourlyFunctionIsPreloadedBeforeRequest: a function that is asked for once an hour is unloaded after each request and loaded again before
-// the next is due; if that does not come, it is unloaded again.
+// A function that is called once an hour is unloaded after each request and loaded again before the next is due. If
+// that request does not come, it is unloaded again.
 func TestHourlyFunctionIsPreloadedBeforeRequest(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{Warm: map[string]int{"fra": 0}}))
@@ -221,7 +217,6 @@ func isNotHere(err error) bool {
 	return errors.As(err, &hop) && hop.Code == perigee.RefusedNotHere
 }
 
-// TestRestartReloadsBundlesAndRefetchesCorrupt: what was here is here again, from the disk, and a bundle that rotted is fetched again.
 func TestRestartReloadsBundlesAndRefetchesCorrupt(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{})
@@ -253,7 +248,7 @@ func TestRestartReloadsBundlesAndRefetchesCorrupt(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.want("fetched again", rev.ID, perigee.Warm)
-	// And if only the file goes, while the code is loaded.
+	// Delete only the file, while the code is loaded.
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
@@ -271,7 +266,7 @@ func whole(t *testing.T, p member.PackedFunction) []byte {
 	return b
 }
 
-// serveFrom replaces the other nodes.
+// serveFrom replaces the peers from which the node fetches bundles.
 func (s *single) serveFrom(peers map[perigee.NodeID]member.Peer) {
 	s.rep.controlTransport = func(id perigee.NodeID) http.RoundTripper {
 		if p := peers[id]; p != nil {
@@ -281,7 +276,7 @@ func (s *single) serveFrom(peers map[perigee.NodeID]member.Peer) {
 	}
 }
 
-// TestFetchRejectsDataNotMatchingRevision: what a holder sends is used only if it is what the signed revision names.
+// Data from a replica is used only if it matches the digest in the signed revision.
 func TestFetchRejectsDataNotMatchingRevision(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{})
@@ -337,7 +332,7 @@ func TestFetchRejectsDataNotMatchingRevision(t *testing.T) {
 	s.want("from an honest one", rev.ID, perigee.Warm)
 }
 
-// slicesThat returns how many slices that were asked for had an outcome.
+// slicesThat returns the number of slice requests with the given outcome.
 func slicesThat(t *testing.T, s *single, outcome string) float64 {
 	t.Helper()
 	reg := prometheus.NewRegistry()
@@ -356,7 +351,7 @@ func slicesThat(t *testing.T, s *single, outcome string) float64 {
 	return 0
 }
 
-// sender is a node that has an archive, and does something to each slice before it sends it.
+// sender is a node that has an archive and modifies each slice before sending it.
 func sender(t *testing.T, archive []byte, before func([]byte) []byte) member.Peer {
 	t.Helper()
 	tree, _, err := digest.Tree(bytes.NewReader(archive), int64(len(archive)))
@@ -377,14 +372,13 @@ func sender(t *testing.T, archive []byte, before func([]byte) []byte) member.Pee
 	}
 }
 
-// honest is one that sends what it has.
+// honest is a sender that does not modify the slices.
 func honest(t *testing.T, p member.PackedFunction) member.Peer {
 	t.Helper()
 	return sender(t, whole(t, p), func(b []byte) []byte { return b })
 }
 
-// TestInterruptedFetchResumesFromAnotherNode: a fetch that is cut goes on where it was cut, from another node, and one that sends
-// wrong slices between does no harm.
+// A node that sends corrupt slices in between does no harm.
 func TestInterruptedFetchResumesFromAnotherNode(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", bytes.Repeat([]byte("0123456789abcdef"), 5*digest.SliceSize/16), perigee.Policy{})
@@ -416,8 +410,7 @@ func TestInterruptedFetchResumesFromAnotherNode(t *testing.T) {
 	s.wantStored("resumed", p)
 }
 
-// TestFailedLoadsBackOff: work that fails is repeated ever more rarely, requests for it cost nothing meanwhile,
-// and what a module is refused for is not tried again soon.
+// Requests during the backoff cause no work, and a refused module is not retried soon.
 func TestFailedLoadsBackOff(t *testing.T) {
 	s := newSingle(t)
 	bad := s.declare(s.pack("bad", []byte("not wasm"), perigee.Policy{}))
@@ -462,8 +455,7 @@ func TestFailedLoadsBackOff(t *testing.T) {
 	}
 }
 
-// TestConcurrentEnsureCallsShareOneFetch: callers for one revision share the work; it goes on when one gives up, and ends
-// with the node.
+// The fetch continues if one caller gives up, and ends when the node stops.
 func TestConcurrentEnsureCallsShareOneFetch(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{})
@@ -502,7 +494,7 @@ func TestConcurrentEnsureCallsShareOneFetch(t *testing.T) {
 		t.Errorf("%d more fetches", len(asked))
 	}
 
-	// The end of the node ends work that waits, and takes no more.
+	// Stopping the node cancels pending work and refuses new work.
 	next, _, _ := s.sign(s.pack("b", guest("2"), perigee.Policy{}))
 	release = make(chan struct{})
 	done := make(chan error)
@@ -517,7 +509,6 @@ func TestConcurrentEnsureCallsShareOneFetch(t *testing.T) {
 	}
 }
 
-// TestSweepKeepsBundlesInUse: a sweep deletes nothing that is about to be needed.
 func TestSweepKeepsBundlesInUse(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
@@ -544,7 +535,6 @@ func TestSweepKeepsBundlesInUse(t *testing.T) {
 	s.wantStored("not in use")
 }
 
-// TestPlansAreCachedUntilInputsChange: plans are made again only when something changes that they depend on.
 func TestPlansAreCachedUntilInputsChange(t *testing.T) {
 	s := newSingle(t)
 	s.deploy(s.pack("a", guest("1"), perigee.Policy{}))
@@ -570,7 +560,6 @@ func TestPlansAreCachedUntilInputsChange(t *testing.T) {
 	}
 }
 
-// TestStaticFilesAreServedWithoutListings: static files are served, and directories are not listed.
 func TestStaticFilesAreServedWithoutListings(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{}))
@@ -586,8 +575,7 @@ func TestStaticFilesAreServedWithoutListings(t *testing.T) {
 	}
 }
 
-// TestRevisionUnloadedByRuntimeIsReloaded: a revision whose code the runtime could not map again is brought back within the
-// request that finds it so.
+// The runtime could not map the revision's code again. The request that discovers this reloads it.
 func TestRevisionUnloadedByRuntimeIsReloaded(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("still here"), perigee.Policy{}))
@@ -605,8 +593,8 @@ func TestRevisionUnloadedByRuntimeIsReloaded(t *testing.T) {
 	s.want("afterwards", rev.ID, perigee.Warm)
 }
 
-// TestNodeStatusOmitsOldRevisionsWhenTooLarge gives a node 10,000 functions and the two revisions before each: it leaves some of these out of its
-// row, which all others still get, and says so.
+// A node has 10,000 functions with three revisions each. It must omit some old revisions so that its status still
+// reaches its peers, and report that.
 func TestNodeStatusOmitsOldRevisionsWhenTooLarge(t *testing.T) {
 	s := newSingle(t)
 	const functions = 10_000

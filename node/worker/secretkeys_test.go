@@ -13,8 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// TestSecretKeyIsGivenOnlyToAllowedNodes asks a node for the key of a secret as other nodes would: only one that the placement of
-// this moment allows, and that is still a member, gets it.
+// Only a current member that the current placement allows gets the key.
 func TestSecretKeyIsGivenOnlyToAllowedNodes(t *testing.T) {
 	s := newSingle(t)
 	s.Start()
@@ -47,7 +46,7 @@ func TestSecretKeyIsGivenOnlyToAllowedNodes(t *testing.T) {
 	member.WantErr(t, "one that was removed", ask("fra-9", "fra"), "was removed from the cluster")
 }
 
-// TestExcludedNodeDeletesSecrets changes a placement: a node that is outside now keeps neither values nor keys.
+// After a placement change, an excluded node keeps neither the values nor their keys.
 func TestExcludedNodeDeletesSecrets(t *testing.T) {
 	s := newSingle(t)
 	function := func(name string, policy perigee.Policy) *perigee.Function {
@@ -70,8 +69,7 @@ func TestExcludedNodeDeletesSecrets(t *testing.T) {
 	}
 }
 
-// TestSecretKeyCleanupKeepsLiveFunctions: a node to which the secrets of many functions were handed over keeps the keys of those that
-// are there, however many there were.
+// A node has received the keys of many functions. It must keep those of the functions that still exist.
 func TestSecretKeyCleanupKeepsLiveFunctions(t *testing.T) {
 	s := newSingle(t)
 	d := &perigee.Desired{Regions: perigee.BuiltinRegions(), Secrets: map[string]map[string]*perigee.Secret{"shop": {"DB": {Name: "DB"}}}}

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestMain makes this program its own admission child.
+// TestMain lets the test binary act as the compiler process.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "admit" {
 		os.Exit(runtime.AdmitMain(os.Stdin, os.Stdout, os.Stderr, os.Args[2:]))
@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// single is the first member of a cluster, with a replicator that does not run: each step can be looked at.
+// single is the first member of a cluster. Its replicator does not run, so tests can inspect each step.
 type single struct {
 	*member.Member
 	*member.Cluster
@@ -59,7 +59,7 @@ func newWorker(t *testing.T, c *member.Cluster, m *member.Member) *single {
 	return s
 }
 
-// open makes the replicator and what it needs, again after a close.
+// open creates the replicator and its dependencies, or reopens them after close.
 func (s *single) open() {
 	s.t.Helper()
 	s.closed = false
@@ -115,7 +115,7 @@ func (s *single) sign(p member.PackedFunction) (rev *perigee.Revision, revision,
 	return p.Sign(s.t, s.Operator, s.Identity.Cluster(), s.Gossip)
 }
 
-// arrive brings a function here as a deploy does, before its records are written.
+// arrive delivers a function's bundle as a deploy does, before its records are written.
 func (s *single) arrive(p member.PackedFunction, rev *perigee.Revision) {
 	s.t.Helper()
 	fn := &perigee.Function{Name: p.Manifest.Name, Live: rev}
@@ -163,7 +163,7 @@ func (s *single) remove(name string) {
 	s.Write(&record.Pointer{Function: name}, s.Heads(name)...)
 }
 
-// want requires what the node has of a revision, in its own eyes and in the cluster's.
+// want checks the node's state for a revision, both locally and as the cluster sees it.
 func (s *single) want(what string, id perigee.RevisionID, warmth perigee.Warmth) {
 	s.t.Helper()
 	if got := s.rep.replicaState(id); got != warmth {
@@ -177,7 +177,7 @@ func (s *single) want(what string, id perigee.RevisionID, warmth perigee.Warmth)
 	}
 }
 
-// wantStored requires which bundles are on the disk.
+// wantStored checks which bundles are on disk.
 func (s *single) wantStored(what string, want ...member.PackedFunction) {
 	s.t.Helper()
 	list, err := s.store.List()

@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestPartialBundleSlicesAreAnnouncedAndServed: a node that fetches a bundle says what it has of it as it comes, and passes it on before it
-// is complete; what it says that can't be is noticed.
+// A node announces slices as it receives them, and serves them before its bundle is complete. Invalid announcements are
+// detected.
 func TestPartialBundleSlicesAreAnnouncedAndServed(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
@@ -69,7 +69,7 @@ func TestPartialBundleSlicesAreAnnouncedAndServed(t *testing.T) {
 	go func() { ended <- f.readSliceList("fra-1") }()
 	next := func(what string, want int) {
 		t.Helper()
-		for { // shares hold others' slices back for a moment
+		for { // slices that are assigned to other nodes are requested only after a delay
 			select {
 			case event := <-f.pendingCallbacks:
 				event()
@@ -119,7 +119,6 @@ func TestPartialBundleSlicesAreAnnouncedAndServed(t *testing.T) {
 	}
 }
 
-// TestNodeNeverFetchesForbiddenBundle: a node does not ask for what it may not hold, whoever would send it.
 func TestNodeNeverFetchesForbiddenBundle(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{Residency: []string{"wdc"}})
@@ -131,7 +130,6 @@ func TestNodeNeverFetchesForbiddenBundle(t *testing.T) {
 	s.wantStored("a bundle that must stay elsewhere")
 }
 
-// TestTransfersAreLimitedPerPeerAndInTotal: answers under way are bounded, for one node and for all.
 func TestTransfersAreLimitedPerPeerAndInTotal(t *testing.T) {
 	s := transferLimiter{byPeer: map[perigee.NodeID]int{}}
 	for i := range maxTransfersPerPeer {

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestTrafficMeterTracksRatesAndSurges has a function asked for all the time for some minutes, then much more, and then not at all.
+// A function gets steady traffic for some minutes, then a surge, and then none.
 func TestTrafficMeterTracksRatesAndSurges(t *testing.T) {
 	h := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "hello"}}, replicaState: perigee.Warm}
 	idle := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "idle"}}}
@@ -50,7 +50,7 @@ func TestTrafficMeterTracksRatesAndSurges(t *testing.T) {
 	if got, _ := second(0, 0); len(got) > 0 {
 		t.Errorf("ten minutes later: %v", got)
 	}
-	delete(asked, "hello") // it was removed, and another of the name comes
+	delete(asked, "hello") // the function is removed, and another with the same name is deployed
 	second(0, 0)
 	asked["hello"] = 1
 	if got, _ := second(0, 0); got["hello"].Asked > 100 {
@@ -58,7 +58,6 @@ func TestTrafficMeterTracksRatesAndSurges(t *testing.T) {
 	}
 }
 
-// A row tells of the functions with the most traffic.
 func TestOnlyBusiestFunctionsAreReported(t *testing.T) {
 	all := map[string]perigee.Traffic{"busy": {Busy: 5}, "asked": {Asked: 5}, "both": {Asked: 3, Busy: 3}}
 	for i := range maxReportedFunctions {

@@ -37,7 +37,6 @@ func wantState(tb testing.TB, t *Trials, id perigee.RevisionID, want perigee.Tri
 	}
 }
 
-// TestCanaryVerdictFollowsErrorsAndTime states what ends a trial, and how.
 func TestCanaryVerdictFollowsErrorsAndTime(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
@@ -115,7 +114,7 @@ func TestCanaryVerdictFollowsErrorsAndTime(t *testing.T) {
 	})
 }
 
-// TestCanaryIsQuarantinedAfterTwoCrashes lets the process die while it tries a revision: the second death quarantines it.
+// The process dies twice during the revision's canary run.
 func TestCanaryIsQuarantinedAfterTwoCrashes(t *testing.T) {
 	dir := t.TempDir()
 	tr := trialsIn(t, dir)
@@ -124,7 +123,7 @@ func TestCanaryIsQuarantinedAfterTwoCrashes(t *testing.T) {
 	tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
 	wantState(t, tr, "good", perigee.TrialNone)
 	tr = trialsIn(t, dir)
-	wantState(t, tr, "bad", perigee.TrialNone) // it had passed, too
+	wantState(t, tr, "bad", perigee.TrialNone) // it had also passed
 
 	dir = t.TempDir()
 	tr = trialsIn(t, dir)
@@ -132,7 +131,7 @@ func TestCanaryIsQuarantinedAfterTwoCrashes(t *testing.T) {
 	tr = trialsIn(t, dir)
 	wantState(t, tr, "bad", perigee.Untried)
 	tr.mustBegin(t, "bad")
-	tr.Rest() // an end in good order is no death
+	tr.Rest() // a clean shutdown is not a crash
 	tr = trialsIn(t, dir)
 	wantState(t, tr, "bad", perigee.Untried)
 	tr.mustBegin(t, "bad")
@@ -147,7 +146,6 @@ func TestCanaryIsQuarantinedAfterTwoCrashes(t *testing.T) {
 	wantState(t, tr, "bad", perigee.TrialNone)
 }
 
-// TestInvalidAndObsoleteCanaryFilesAreRemoved: files that are no such thing, and those of revisions that are gone.
 func TestInvalidAndObsoleteCanaryFilesAreRemoved(t *testing.T) {
 	dir := t.TempDir()
 	for name, b := range map[string]string{"0123456789ab": "{", ".half": "", "ba9876543210": `{"state":3}`} {
@@ -169,7 +167,6 @@ func TestInvalidAndObsoleteCanaryFilesAreRemoved(t *testing.T) {
 	wantState(t, tr, "new", perigee.TrialNone)
 }
 
-// TestCanaryStateIsNotWrittenAfterHandover: when another process has the directory, nothing is noted any more.
 func TestCanaryStateIsNotWrittenAfterHandover(t *testing.T) {
 	dir := t.TempDir()
 	tr := trialsIn(t, dir)
