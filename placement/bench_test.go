@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// benchWorld spreads n nodes over the built-in regions; every holders-th is warm.
+// benchWorld spreads n nodes over the built-in regions. One in every holders nodes is warm.
 func benchWorld(n, holders int) (*perigee.View, func(perigee.NodeID) Fact) {
 	regions := perigee.BuiltinRegions().All()
 	v := &perigee.View{
@@ -37,7 +37,7 @@ func BenchmarkRoute(b *testing.B) {
 		for _, bm := range []struct {
 			name    string
 			policy  perigee.Policy
-			holders int // one node in so many
+			holders int // one node in this many is a replica
 		}{
 			{"free", perigee.Policy{}, max(1, n/2)},
 			{"everywhere", perigee.Policy{}, 1},
@@ -73,7 +73,7 @@ func BenchmarkPlan(b *testing.B) {
 	}
 }
 
-// BenchmarkPick is the choice with prepared nodes: 10,000 functions on 1000 nodes, 20 of which have each.
+// BenchmarkPick measures routing with prepared choices: 10,000 functions on 1000 nodes, with 20 replicas each.
 func BenchmarkPick(b *testing.B) {
 	const functions = 10_000
 	v, _ := benchWorld(1000, 50)
@@ -98,7 +98,6 @@ func BenchmarkPick(b *testing.B) {
 	}
 }
 
-// The choice allocates nothing.
 func TestPickAllocatesNothing(t *testing.T) {
 	v, _ := benchWorld(100, 5)
 	c := NewChoices(function(perigee.Policy{Residency: []string{"eu"}, Prefer: []string{"fra"}, Callers: []perigee.CallerRule{{From: []string{"eu"}, Run: []string{"eu"}}}}), "ams-0", "", v, func(perigee.NodeID) Fact { return Fact{} }, noon)

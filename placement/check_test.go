@@ -11,7 +11,7 @@ func TestCheckRejectsInvalidPolicies(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		policy perigee.Policy
-		want   string // lines of the error; "" = fine
+		want   string // lines of the error; "" = valid
 	}{
 		{"nothing asked", perigee.Policy{}, ""},
 		{"the sample of the manual", perigee.Policy{Residency: []string{"eu"}, Pin: []string{"fra", "ams"}, Forbid: []string{"lon"}, Warm: map[string]int{"fra": 1}}, ""},
@@ -93,7 +93,7 @@ warm: "yy" is not a region or group of this cluster: see perigee region ls, or a
 	}
 }
 
-// TestCheckRejectsPreferCoveredByEarlierGroups: several groups together may have all of another.
+// Several groups together may cover another group.
 func TestCheckRejectsPreferCoveredByEarlierGroups(t *testing.T) {
 	regions := perigee.NewRegions([]perigee.RegionInfo{
 		{Code: "a", Groups: []string{"left", "all"}}, {Code: "b", Groups: []string{"right", "all"}}, {Code: "c", Groups: []string{"far", "all"}},
@@ -143,7 +143,7 @@ func TestWarnsAboutIneffectiveForbid(t *testing.T) {
 	}
 }
 
-// One holder may be in two groups of which neither contains the other.
+// One replica may be in two groups, neither of which contains the other.
 func TestCheckCountsReplicaInOverlappingGroups(t *testing.T) {
 	regions := perigee.NewRegions([]perigee.RegionInfo{
 		{Code: "a", Groups: []string{"left"}}, {Code: "b", Groups: []string{"left", "right"}}, {Code: "c", Groups: []string{"right"}},

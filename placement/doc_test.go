@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// obeyed are the keys of the policy, in the order of the manual.
+// obeyed lists the policy's keys in the order of the manual.
 var obeyed = []string{"residency", "pin", "forbid", "callers", "prefer", "near", "warm", "survive", "max", "on_unsatisfiable"}
 
 func manual(t *testing.T) string {
@@ -46,8 +46,8 @@ func section(t *testing.T, doc, heading string) string {
 	return rest
 }
 
-// rows returns the first cell of the rows of all tables in text, without its backquotes; the heads of
-// tables are not quoted and are left out.
+// rows returns the first cell of each table row in text, without backquotes. Header rows have no backquotes and are
+// skipped.
 func rows(text string) (out []string) {
 	for line := range strings.Lines(text) {
 		cell, ok := strings.CutPrefix(line, "| `")
@@ -58,8 +58,7 @@ func rows(text string) (out []string) {
 	return out
 }
 
-// constants returns the values of the package's constants of a type, from the source, so that
-// nobody can add one without the tests noticing.
+// constants reads the values of the package's constants of a type from the source, so that the tests notice a new one.
 func constants(t *testing.T, typ string) (out []string) {
 	t.Helper()
 	files, _ := sources(t)
@@ -188,7 +187,7 @@ func TestEveryPolicyKeyHasExampleManifest(t *testing.T) {
 	}
 }
 
-// The sentences that the manual quotes are the ones users will see.
+// The messages that the manual quotes must be the ones that users see.
 func TestManualQuotesActualMessages(t *testing.T) {
 	doc := manual(t)
 	causes, said := map[Cause]bool{}, map[string]bool{}

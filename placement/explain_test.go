@@ -11,8 +11,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// What explain says is what happens: in every world, whatever is drawn, the node that serves and the
-// reason in its receipt are those that the explanation has for it.
+// In every random cluster and for every random choice, the serving node and the reason in its receipt must match the
+// explanation.
 func TestExplanationAgreesWithReceipts(t *testing.T) {
 	s := seed(t)
 	drawn := 0
@@ -65,7 +65,7 @@ func TestExplainSaysWhatToChange(t *testing.T) {
 		want   string
 	}{
 		{"fra-1 warm, syd-1, wdc-1 warm", perigee.Policy{}, "syd-1 in syd is 214 ms nearer and has no copy: add a replica there with warm = { syd = 1 }"},
-		{"fra-1 warm, syd-1 held, wdc-1 held", perigee.Policy{}, ""}, // a start here takes less
+		{"fra-1 warm, syd-1 held, wdc-1 held", perigee.Policy{}, ""}, // a local cold start is faster
 		{"fra-1 warm, syd-1, wdc-1 warm", perigee.Policy{Residency: []string{"eu"}},
 			`residency = ["eu"] excludes syd-1 in syd, which is 250 ms nearer: change the rule to allow it`},
 		{"fra-1 warm, syd-1, wdc-1 warm", perigee.Policy{Prefer: []string{"fra"}},
@@ -84,13 +84,12 @@ func TestExplainSaysWhatToChange(t *testing.T) {
 	}
 }
 
-// Demand counts in what would be: twice the calls ask for a holder that they don't ask for now, and the
-// clients of a region that is lost call from the nearest one.
+// Twice the calls need a replica that the current calls do not. The clients of a lost region move to the nearest one.
 func TestWhatIfAccountsForDemand(t *testing.T) {
 	v := cluster(t, "ams-1", "fra-1", "syd-1", "wdc-1")
 	hello := function(perigee.Policy{Warm: map[string]int{"fra": 1, "wdc": 1}})
 	v.Desired.Functions = map[string]*perigee.Function{"hello": hello}
-	v.Observed.Nodes["syd-1"].Traffic = map[string]perigee.Traffic{"hello": {Asked: 16}} // 34 ms in each second
+	v.Observed.Nodes["syd-1"].Traffic = map[string]perigee.Traffic{"hello": {Asked: 16}} // 34 ms per second
 	if got := Foresee(v, hello).Holders; fmt.Sprint(got) != "[fra-1 wdc-1]" {
 		t.Errorf("as it is: %v", got)
 	}

@@ -24,12 +24,12 @@ func TestIdleHistogramPredictsWhenToStayLoaded(t *testing.T) {
 		{"unknown", &unknown, KeepIdle - time.Second, true},
 		{"unknown", &unknown, KeepIdle, false},
 		{"busy", &busy, KeepIdle - time.Second, true},
-		{"busy", &busy, KeepIdle, false}, // 99 of 100 came within a minute: it will not come
+		{"busy", &busy, KeepIdle, false}, // 99 of 100 requests came within a minute, so none is expected now
 		{"hourly", &hourly, time.Second, true},
-		{"hourly", &hourly, 5 * time.Minute, false},  // no use in keeping it
-		{"hourly", &hourly, 55 * time.Minute, true},  // loaded before it is asked for
-		{"hourly", &hourly, 66 * time.Minute, true},  // it may be late
-		{"hourly", &hourly, 70 * time.Minute, false}, // not so late
+		{"hourly", &hourly, 5 * time.Minute, false},  // the next request is not due for a long time
+		{"hourly", &hourly, 55 * time.Minute, true},  // loaded before the request is due
+		{"hourly", &hourly, 66 * time.Minute, true},  // the request may be late
+		{"hourly", &hourly, 70 * time.Minute, false}, // too late to expect it
 		{"rare", &rare, KeepIdle - time.Second, true},
 		{"rare", &rare, KeepIdle, false},
 		{"mixed", &mixed, 20 * time.Minute, true},
@@ -39,7 +39,7 @@ func TestIdleHistogramPredictsWhenToStayLoaded(t *testing.T) {
 			t.Errorf("%s, idle for %v: loaded %v", tt.name, tt.idle, got)
 		}
 	}
-	for range 3 { // a habit that ends is forgotten
+	for range 3 { // an old pattern is forgotten
 		hourly.Add(time.Second, 1<<20)
 	}
 	if hourly.Loaded(55*time.Minute, grace) {

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// holders plans hello and lists its holders.
+// holders plans the function hello and lists its replicas.
 func holders(v *perigee.View, p perigee.Policy) string {
 	var out []string
 	for _, id := range planOf(v, p).Holders {
@@ -43,13 +43,13 @@ func TestNearFunctionPlacesReplicasBesideIt(t *testing.T) {
 	if got := plan.Holders; len(got) != 2 || got[0] != "syd-1" || got[1] != "syd-2" {
 		t.Errorf("holders %v, want those beside db", got)
 	}
-	// Two that name each other are planned as if one of them did not.
+	// Two functions that are near each other are planned as if one of them had no such rule.
 	db.Live.Manifest.Placement = perigee.Policy{Near: "fn:hello"}
 	v.Desired.Functions["hello"] = function(perigee.Policy{Near: "fn:db"})
 	if plan := NewPlanner(v).Plan(v.Desired.Functions["hello"]); len(plan.Holders) != 2 {
 		t.Errorf("holders %v", plan.Holders)
 	}
-	// A function that does not exist moves nothing.
+	// A rule that names a nonexistent function has no effect.
 	if a, b := holders(v, perigee.Policy{Near: "fn:gone"}), holders(v, perigee.Policy{}); a != b {
 		t.Errorf("near a function that is not there: %s, without near %s", a, b)
 	}
@@ -109,7 +109,7 @@ func TestCallerRulesRestrictWhereRequestsRun(t *testing.T) {
 		{"sao-1", "", "wdc-1 sao-1"},
 		{"syd-1", "", "wdc-1 fra-1 sao-1"},
 		{"syd-1", "lhr", "fra-1"},
-		{"syd-1", "mars", "fra-1"}, // nobody knows where that is: it may be in Europe, but it is not São Paulo
+		{"syd-1", "mars", "fra-1"}, // an unknown region may be in Europe, but it is not São Paulo
 	} {
 		d := Demand{Function: function(policy), Entry: perigee.NodeID(tt.entry), Caller: perigee.Region(tt.caller)}
 		got := Route(d, v, nil, noon, 0)
@@ -125,7 +125,7 @@ func TestCallerRulesRestrictWhereRequestsRun(t *testing.T) {
 	if got := holders(v, policy); !strings.Contains(got, "sao-1") && !strings.Contains(got, "wdc-1") || !strings.Contains(got, "fra-1") && !strings.Contains(got, "ams-1") {
 		t.Errorf("holders %s, want one for each rule", got)
 	}
-	// Nobody there: refused, not leaked.
+	// With no allowed node available, the request is refused instead of running elsewhere.
 	v.Observed.Nodes["fra-1"].State, v.Observed.Nodes["ams-1"].State = perigee.NodeDead, perigee.NodeDead
 	r := Route(Demand{Function: function(policy), Entry: "syd-1", Caller: "fra"}, v, nil, noon, 0).Refusal
 	if r == nil || r.Cause != CauseAllowedDown || !strings.Contains(r.Detail, `callers = [{ from = ["eu"], run = ["eu"] }]`) {
@@ -133,7 +133,7 @@ func TestCallerRulesRestrictWhereRequestsRun(t *testing.T) {
 	}
 }
 
-// A large node gets more functions than a small one, and weight 1 changes nothing.
+// A weight of 1 must change nothing.
 func TestLargerNodesGetMoreFunctions(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "fra-3", "fra-4")
 	v.Observed.Nodes["fra-1"].Memory = 12 * perigee.GiB

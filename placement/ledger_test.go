@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// What was on its way when a node reported is added to the report, and nothing is counted twice.
+// Requests that were in transit when a node reported its load are added to the report, but never counted twice.
 func TestLedgerCountsInFlightRequestsOnce(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	report := func(n int32) perigee.Load { return perigee.Load{InFlight: n, Slots: 4} }

@@ -22,7 +22,7 @@ func sixteen(t testing.TB) *perigee.View {
 	return cluster(t, nodes...)
 }
 
-// show writes a plan as its holders with region, zone and, if kept warm, "*".
+// show formats a plan's replicas with their region and zone, and "*" if they are kept warm.
 func show(v *perigee.View, p Plan) string {
 	var out []string
 	for _, id := range p.Holders {
@@ -41,7 +41,7 @@ func show(v *perigee.View, p Plan) string {
 
 func planOf(v *perigee.View, p perigee.Policy) Plan { return NewPlanner(v).Plan(function(p)) }
 
-// TestPlanGivesFullDiskNoNewBundles: a node without room keeps what it has, gets nothing new, and the plan says why.
+// A node with a full disk keeps its bundles, and the plan explains why it gets no new ones.
 func TestPlanGivesFullDiskNoNewBundles(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "syd-1")
 	fn := function(perigee.Policy{Pin: []string{"fra"}})
@@ -68,7 +68,7 @@ func TestPlanReplicaCountsFollowPolicy(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		policy perigee.Policy
-		want   string // places of the holders; a region alone if any zone will do
+		want   string // locations of the replicas; only the region if any zone will do
 	}{
 		{"one pin, two holders, two zones", perigee.Policy{Pin: []string{"fra"}}, "fra/a* fra/b*"},
 		{"one in each pin and no more", perigee.Policy{Pin: []string{"fra", "syd", "wdc"}}, "fra* syd* wdc*"},
@@ -100,8 +100,8 @@ func TestPlanReplicaCountsFollowPolicy(t *testing.T) {
 	}
 }
 
-// Without any rule the two holders are in different regions: no zone is used twice while another
-// is unused, and then no region.
+// Without rules, the two replicas are in different regions. No zone is used twice while another is unused, and the same
+// then holds for regions.
 func TestPlanSpreadsReplicasOverZonesAndRegions(t *testing.T) {
 	v := sixteen(t)
 	pl := NewPlanner(v)
@@ -170,7 +170,7 @@ func TestPlanExplainsUnsatisfiedRules(t *testing.T) {
 	}
 }
 
-// When max is too small for all that is asked, which Check refuses, pins are served and warm is not.
+// If max is too small for all rules, which Check rejects, pin takes priority over warm.
 func TestPlanServesPinsBeforeWarm(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "wdc-1", "wdc-2", "wdc-3")
 	p := planOf(v, perigee.Policy{Pin: []string{"eu", "na"}, Warm: map[string]int{"fra": 2}, Max: 2})
@@ -179,7 +179,7 @@ func TestPlanServesPinsBeforeWarm(t *testing.T) {
 	}
 }
 
-// A policy that Check passes is satisfied by a cluster with enough nodes in every region.
+// Given enough nodes in every region, every policy that passes Check is satisfied.
 func TestEveryValidPolicyCanBePlanned(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed(t), 0))
 	var nodes []string
@@ -269,7 +269,6 @@ func texts(p Plan) string {
 	return strings.Join(out, "\n")
 }
 
-// PlanFunction and Planner agree.
 func TestPlannerAgreesWithPlanFunction(t *testing.T) {
 	v := sixteen(t)
 	a, b := planOf(v, perigee.Policy{Pin: []string{"eu"}}), PlanFunction(function(perigee.Policy{Pin: []string{"eu"}}), v.Observed.Nodes, v.Desired.Regions)
@@ -278,7 +277,7 @@ func TestPlannerAgreesWithPlanFunction(t *testing.T) {
 	}
 }
 
-// The hash is part of the protocol: nodes of two releases plan the same.
+// The hash is part of the protocol, because nodes of different releases must compute the same plans.
 func TestRendezvousScoreIsStable(t *testing.T) {
 	for _, tt := range []struct {
 		function string

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Whatever happens to a cluster, plans that are carried on are what they would be if they were made anew.
+// After any sequence of changes to a cluster, updated plans must equal plans computed from scratch.
 func TestIncrementalPlansMatchFreshPlans(t *testing.T) {
 	s := seed(t)
 	for i := range 300 {
@@ -19,7 +19,7 @@ func TestIncrementalPlansMatchFreshPlans(t *testing.T) {
 		w := randomWorld(r)
 		v := &perigee.View{Desired: &perigee.Desired{Regions: w.view.Desired.Regions, Revoked: w.view.Desired.Revoked, Functions: map[string]*perigee.Function{}}, Observed: w.view.Observed}
 		for k := range 12 {
-			fn := randomWorld(r).demand.Function // another policy; its places are the same words
+			fn := randomWorld(r).demand.Function // a different policy that uses the same location names
 			fn.Name = fmt.Sprintf("f%d", k)
 			fn.Live = released(fn, fn.Name)
 			v.Desired.Functions[fn.Name] = fn
@@ -41,7 +41,7 @@ func TestIncrementalPlansMatchFreshPlans(t *testing.T) {
 	}
 }
 
-// turn changes one thing.
+// turn makes one random change.
 func turn(r *rand.Rand, v *perigee.View) *perigee.View {
 	nodes := maps.Clone(v.Observed.Nodes)
 	id := pick(r, slices.Sorted(maps.Keys(nodes))...)
@@ -64,7 +64,7 @@ func turn(r *rand.Rand, v *perigee.View) *perigee.View {
 		p.Memory = perigee.Bytes(r.IntN(20)) * perigee.GiB
 		nodes[id] = &p
 	case 4:
-		p.Load.InFlight++ // nothing that plans see
+		p.Load.InFlight++ // a change that does not affect plans
 		nodes[id] = &p
 	case 5:
 		desired.Functions = maps.Clone(desired.Functions)
@@ -101,7 +101,7 @@ func released[ID ~string](fn *perigee.Function, id ID) *perigee.Revision {
 	return &rev
 }
 
-// claimed draws what a node's row says about optional holders.
+// claimed generates a node's random claims about demand replicas.
 func claimed(r *rand.Rand, nodes map[perigee.NodeID]*perigee.Peer, functions ...string) map[string][]perigee.Optional {
 	out := map[string][]perigee.Optional{}
 	ids := slices.Sorted(maps.Keys(nodes))

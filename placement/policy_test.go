@@ -9,7 +9,7 @@ import (
 
 func TestAllowedAppliesResidencyPinAndForbid(t *testing.T) {
 	fra := perigee.NodeClaims{ID: "fra-1", Region: "fra", Labels: map[string]string{"gpu": "yes"}}
-	lab := perigee.NodeClaims{ID: "lab-1", Region: "lab"} // a region this node has not heard of
+	lab := perigee.NodeClaims{ID: "lab-1", Region: "lab"} // a region that this node does not know
 	for _, tt := range []struct {
 		name   string
 		policy perigee.Policy

@@ -14,16 +14,15 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// The properties below must hold in every world. To know that the tests would notice if they did
-// not, the same tests run on variants of Route and PlanFunction that are broken on purpose, one rule
-// each, and must find every one of them out (TestPropertyTestCatchesBrokenVariants).
+// The properties below must hold in every random cluster. To show that the tests would notice a violation,
+// TestPropertyTestCatchesBrokenVariants runs them on variants of Route and PlanFunction that each break one rule.
 
 type (
 	router  func(Demand, *perigee.View, func(perigee.NodeID) Fact, time.Time, float64) Decision
 	planner func(*perigee.Function, map[perigee.NodeID]*perigee.Peer, *perigee.Regions) Plan
 )
 
-// seed returns SEED from the environment, or one drawn by chance; it is printed.
+// seed returns SEED from the environment or a random seed, and prints it.
 func seed(t testing.TB) uint64 {
 	s, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
 	if err != nil {
@@ -35,8 +34,8 @@ func seed(t testing.TB) uint64 {
 
 const worlds = 10_000
 
-// mayRunInRegion is the meaning of the hard rules, written a second time and as plainly as possible. It
-// knows all regions, so it also tells whether ignorance let a node through.
+// mayRun is an independent, naive implementation of the hard rules. It knows all regions, so it also detects nodes that
+// were allowed only because a region was unknown.
 func mayRun(p *perigee.Policy, n perigee.NodeClaims, truth *perigee.Regions) bool {
 	in := func(entry string) bool {
 		info, _ := truth.Lookup(n.Region)
@@ -51,10 +50,10 @@ func mayRun(p *perigee.Policy, n perigee.NodeClaims, truth *perigee.Regions) boo
 	return (len(p.Residency) == 0 || slices.ContainsFunc(p.Residency, in)) &&
 		(len(p.Pin) == 0 || slices.ContainsFunc(p.Pin, in)) &&
 		!slices.ContainsFunc(p.Forbid, in) &&
-		!slices.ContainsFunc(p.Forbid, unreadable) // who knows what it was to forbid
+		!slices.ContainsFunc(p.Forbid, unreadable) // an unparsable entry might have forbidden any node
 }
 
-// mayServe is mayRunInRegion for a request of a caller in a region.
+// mayServe is like mayRun, but for a request from a caller in a region.
 func mayServe(p *perigee.Policy, caller perigee.Region, n perigee.NodeClaims, truth *perigee.Regions) bool {
 	for _, rule := range p.Callers {
 		from := &perigee.Policy{Residency: rule.From}
@@ -66,7 +65,7 @@ func mayServe(p *perigee.Policy, caller perigee.Region, n perigee.NodeClaims, tr
 	return mayRun(p, n, truth)
 }
 
-// caller is where the request comes from.
+// caller returns the region that the request comes from.
 func (w *world) caller() perigee.Region {
 	if w.demand.Caller != "" {
 		return w.demand.Caller
@@ -74,13 +73,13 @@ func (w *world) caller() perigee.Region {
 	return w.view.Observed.Nodes[w.demand.Entry].Region
 }
 
-// allowed says what the code says, with what this node knows.
+// allowed returns the verdict of the code under test, with this node's incomplete knowledge.
 func (w *world) allowed(n perigee.NodeClaims) bool {
 	_, ok := AllowedFrom(w.policy(), w.caller(), n, w.view.Desired.Regions)
 	return ok
 }
 
-// routeViolation returns how a decision breaks a promise of Route, or "".
+// routeViolation describes how a decision violates an invariant of Route, or returns "".
 func routeViolation(w *world, d Decision) string {
 	if (d.Refusal == nil) == (len(d.Candidates) == 0) {
 		return "not exactly one of candidates and refusal"
@@ -93,7 +92,7 @@ func routeViolation(w *world, d Decision) string {
 	for id := range w.demand.Tried {
 		p := w.view.Observed.Nodes[id]
 		if w.allowed(p.NodeClaims) && p.Revisions[rev] == perigee.Absent && p.Routable() && !w.view.Desired.Revoked[id] {
-			fetchers++ // it was offered before
+			fetchers++ // it was offered in an earlier attempt
 		}
 	}
 	for i, c := range d.Candidates {
@@ -130,7 +129,7 @@ func routeViolation(w *world, d Decision) string {
 		}
 		seen[c.Node] = true
 	}
-	for id, p := range w.view.Observed.Nodes { // nobody who could serve now is forgotten
+	for id, p := range w.view.Observed.Nodes { // no node that could serve now may be omitted
 		ok := w.allowed(p.NodeClaims)
 		wanted := w.demand.Steer.Mode != SteerForce || (perigee.Term{Place: w.demand.Steer.Place}).Matches(p.NodeClaims, w.view.Desired.Regions)
 		if ok && wanted && !seen[id] && p.Routable() && !w.view.Desired.Revoked[id] && !w.demand.Tried[id] && p.Revisions[rev] != perigee.Absent {
@@ -161,10 +160,10 @@ func refusalViolation(w *world, r *Refusal) string {
 	return ""
 }
 
-// planViolation returns how a plan breaks a promise of PlanFunction, or "".
+// planViolation describes how a plan violates an invariant of PlanFunction, or returns "".
 func planViolation(w *world, p Plan) string {
 	nodes, policy := w.view.Observed.Nodes, w.policy()
-	var seats []perigee.NodeClaims // who could hold it, as far as this node knows
+	var seats []perigee.NodeClaims // the nodes that could be replicas, as far as this node knows
 	for _, n := range nodes {
 		if _, ok := Allowed(policy, n.NodeClaims, w.view.Desired.Regions); ok && n.Routable() {
 			seats = append(seats, n.NodeClaims)
@@ -207,7 +206,7 @@ func planViolation(w *world, p Plan) string {
 			return fmt.Sprintf("no holder in pinned %s", place)
 		}
 	}
-	soft := false // short of what may be relaxed
+	soft := false // the plan misses a rule that may be relaxed
 	run := func(c perigee.CallerRule, set func(perigee.NodeID) bool) (n int) {
 		for _, s := range seats {
 			if slices.ContainsFunc(c.Run, func(place string) bool {
@@ -271,7 +270,7 @@ func planViolation(w *world, p Plan) string {
 	return ""
 }
 
-// check runs both on many worlds and returns the first violation that says what, "" for any.
+// check runs both functions on many random clusters, and returns the first violation whose text contains what.
 func check(seed uint64, n int, route router, plan planner, what string) error {
 	for i := range n {
 		w := randomWorld(rand.New(rand.NewPCG(seed, uint64(i))))
@@ -308,10 +307,10 @@ func ruleless(change func(*perigee.Policy)) func(*perigee.Policy, *perigee.Regio
 	return func(p *perigee.Policy, _ *perigee.Regions) { change(p) }
 }
 
-// TestPropertyTestCatchesBrokenVariants shows that the test above has teeth: each variant lacks one rule or
-// relaxes it in the way real schedulers have, and the test must notice within the same worlds.
+// Each variant lacks one rule, or relaxes it as some real schedulers do. The property test must notice that within the
+// same clusters.
 func TestPropertyTestCatchesBrokenVariants(t *testing.T) {
-	// relax routes with other rules in the cases that when names.
+	// relax routes with modified rules whenever when returns true.
 	relax := func(when func(Demand) bool, change func(*perigee.Policy, *perigee.Regions)) router {
 		return func(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time, chance float64) Decision {
 			if when(d) {
@@ -351,7 +350,7 @@ func TestPropertyTestCatchesBrokenVariants(t *testing.T) {
 		name   string
 		route  router
 		plan   planner
-		caught string // the finding
+		caught string // the expected violation
 	}{
 		{"route without residency", relax(always, ruleless(noResidency)), PlanFunction, "is not allowed"},
 		{"route without pin", relax(always, ruleless(noPin)), PlanFunction, "is not allowed"},
@@ -384,7 +383,7 @@ func TestPropertyTestCatchesBrokenVariants(t *testing.T) {
 	}
 }
 
-// failOpen answers a request that the rules leave nobody for with whoever is there.
+// failOpen routes to any available node if the rules exclude all of them.
 func failOpen(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time, chance float64) Decision {
 	if out := Route(d, v, fact, now, chance); out.Refusal == nil {
 		return out
@@ -393,7 +392,7 @@ func failOpen(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now tim
 	return Route(d, v, fact, now, chance)
 }
 
-// degraded hides all that is unsatisfied when the policy may be relaxed.
+// degraded hides all unsatisfied rules if the policy may be relaxed.
 func degraded(fn *perigee.Function, nodes map[perigee.NodeID]*perigee.Peer, regions *perigee.Regions) Plan {
 	p := PlanFunction(fn, nodes, regions)
 	if fn.Policy().OnUnsatisfiable == perigee.OnDegrade {
@@ -413,7 +412,7 @@ func raise(fn *perigee.Function, nodes map[perigee.NodeID]*perigee.Peer, regions
 	return PlanFunction(fn, up, regions)
 }
 
-// Equal input, equal output: whatever order the maps are walked in.
+// The result must not depend on map iteration order.
 func TestDecisionsAreDeterministic(t *testing.T) {
 	s := seed(t)
 	for i := range 300 {
@@ -421,7 +420,7 @@ func TestDecisionsAreDeterministic(t *testing.T) {
 		route := Route(w.demand, w.view, w.fact, noon, w.chance)
 		plan := PlanFunction(w.demand.Function, w.view.Observed.Nodes, w.view.Desired.Regions)
 		for range 10 {
-			again := randomWorld(rand.New(rand.NewPCG(s, uint64(i)))) // other maps, same content
+			again := randomWorld(rand.New(rand.NewPCG(s, uint64(i)))) // new maps with the same content
 			if got := Route(again.demand, again.view, again.fact, noon, again.chance); !reflect.DeepEqual(got, route) {
 				t.Fatalf("world %d: Route: %+v, then %+v", i, route, got)
 			}
@@ -432,8 +431,7 @@ func TestDecisionsAreDeterministic(t *testing.T) {
 	}
 }
 
-// Allowed agrees with the plain reading of the rules when it knows all regions and can read all
-// entries, and is never more generous.
+// If Allowed knows all regions and can parse all entries, the two must agree. Otherwise it may only be stricter.
 func TestAllowedAgreesWithNaiveImplementation(t *testing.T) {
 	s := seed(t)
 	for i := range worlds {

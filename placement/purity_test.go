@@ -32,8 +32,8 @@ func sources(t *testing.T) (files []*ast.File, fset *token.FileSet) {
 	return files, fset
 }
 
-// The package computes and does nothing else. It may import what can only compute, may use package
-// time for its types but not for its clock, keeps no package-level variable and starts no goroutine.
+// The package may import only pure packages, and may use package time for its types but not its clock. It has no
+// package-level variables and starts no goroutines.
 func TestPackageHasNoIOClockOrState(t *testing.T) {
 	imports := []string{"cmp", "errors", "fmt", "maps", "math", "slices", "strconv", "strings", "time", "github.com/perigee-edge/perigee"}
 	ofTime := []string{"Time", "Duration", "Millisecond", "Microsecond", "Second", "Minute"}

@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// scene is a world of known distances: places on a map, nodes in them, and the true round trip
-// between any two nodes, which is the distance with detours and noise that no map shows.
+// scene is a cluster with known latencies. The true round-trip time between two nodes is their geographic distance plus
+// detours and noise.
 type scene struct {
 	view *perigee.View
 	ids  []perigee.NodeID
@@ -59,7 +59,7 @@ func newScene(r *rand.Rand, points []perigee.Point, perPlace int, stretch float6
 	return s
 }
 
-// scenes are the three worlds of the quality tests.
+// scenes returns the three clusters of the quality tests.
 func scenes(r *rand.Rand) map[string]*scene {
 	var line, ring, continents []perigee.Point
 	for i := range 12 {
@@ -84,7 +84,7 @@ func (s *scene) from(entry perigee.NodeID, known func(perigee.NodeID) bool) func
 	}
 }
 
-// nearest is the brute force: the smallest true round trip to any of the nodes.
+// nearest finds the smallest true round-trip time to any of the nodes by brute force.
 func (s *scene) nearest(entry perigee.NodeID, nodes []perigee.NodeID) time.Duration {
 	best := time.Duration(math.MaxInt64)
 	for _, id := range nodes {
@@ -93,9 +93,9 @@ func (s *scene) nearest(entry perigee.NodeID, nodes []perigee.NodeID) time.Durat
 	return best
 }
 
-// Regret is how much farther the chosen node is than the nearest warm one. When all is measured it
-// stays within what counts as nearly as good. When nothing is, the map stands in, and it
-// misses only where detours differ: on average by less than a tenth of the way.
+// Regret is how much farther the chosen node is than the nearest warm one. With measurements, it stays within the
+// tolerance for equivalent nodes. Without them, geographic distance is used, and the mean regret must be below 10% of
+// the latency.
 func TestRouteChoosesNearOptimalWarmNode(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed(t), 0))
 	for name, s := range scenes(r) {
@@ -129,8 +129,8 @@ func TestRouteChoosesNearOptimalWarmNode(t *testing.T) {
 	}
 }
 
-// When the nearest warm nodes are full, the request goes where the answer comes soonest, or nearly so, in
-// every scene. The expectation is written a second time here, as plainly as possible.
+// The request must go where the response is expected soonest, or nearly so. The test computes that with an independent,
+// naive implementation.
 func TestRouteSpillsToFastestNodeWhenNearestIsFull(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed(t), 1))
 	spilled := 0
@@ -183,7 +183,7 @@ func hundred(t testing.TB) *perigee.View {
 	return cluster(t, nodes[:100]...)
 }
 
-// planAll returns who holds what for functions with various policies.
+// planAll returns the replicas of many functions with various policies.
 func planAll(v *perigee.View, n int) (held map[string]bool, perNode map[perigee.NodeID]int) {
 	held, perNode = map[string]bool{}, map[perigee.NodeID]int{}
 	pl := NewPlanner(v)
@@ -205,7 +205,7 @@ func planAll(v *perigee.View, n int) (held map[string]bool, perNode map[perigee.
 	return held, perNode
 }
 
-// When one of 100 nodes leaves, about one holder in 100 must move; more than 1.5 is churn.
+// If one of 100 nodes leaves, about 1% of the replicas must move. More than 1.5% is needless churn.
 func TestPlanMovesFewReplicasWhenNodeLeaves(t *testing.T) {
 	v := hundred(t)
 	before, _ := planAll(v, 700)
@@ -238,7 +238,7 @@ func TestPlanMovesFewReplicasWhenNodeLeaves(t *testing.T) {
 	}
 }
 
-// Hashing shares functions out evenly among nodes that are alike.
+// Hashing distributes functions evenly among equal nodes.
 func TestPlanSpreadsFunctionsEvenly(t *testing.T) {
 	var nodes []string
 	for _, region := range []string{"ams", "fra", "nrt", "syd", "wdc"} {
@@ -256,7 +256,7 @@ func TestPlanSpreadsFunctionsEvenly(t *testing.T) {
 			count[id]++
 		}
 	}
-	const mean = functions * BaseHolders / 100 // 100, so chance alone spreads it by 10
+	const mean = functions * BaseHolders / 100 // 100, so the standard deviation is 10
 	for _, id := range nodes {
 		if n := count[perigee.NodeID(id)]; n < mean/2 || n > mean*3/2 {
 			t.Errorf("%s holds %d functions, the mean is %d", id, n, mean)

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// rolloutWorld writes down nodes and what they say of revision "new" of a function, which serves "old"
-// besides: "fra-1:passed ams-1:trying*" where * is a node that fell silent.
+// rolloutWorld builds nodes and their state for the revision "new" of a function whose previous revision is "old". In
+// "fra-1:passed ams-1:trying*", the * marks an unresponsive node.
 func rolloutWorld(text string) (map[perigee.NodeID]*perigee.Peer, *perigee.Function) {
 	nodes := map[perigee.NodeID]*perigee.Peer{}
 	for _, word := range strings.Fields(text) {
@@ -45,13 +45,13 @@ func rolloutOf(fn *perigee.Function, plan Plan, nodes map[perigee.NodeID]*perige
 	return NewRollouts(v).Of(fn, plan, "")
 }
 
-// TestRolloutStageSelectsNodesForNewRevision states for each picture of a cluster which nodes run the new revision; the others run the old.
+// Each case states which nodes run the new revision. The others run the old one.
 func TestRolloutStageSelectsNodesForNewRevision(t *testing.T) {
 	holders := []string{"ams-1", "ams-2", "fra-1", "fra-2"}
 	for _, tt := range []struct {
 		name, nodes string
 		stage       Stage
-		runs        string // who runs the new one
+		runs        string // the nodes that run the new revision
 	}{
 		{"nobody has it", "ams-1: ams-2: fra-1: fra-2:", StageOne, "ams-1"},
 		{"one has it", "ams-1: ams-2: fra-1:held fra-2:", StageOne, "fra-1"},
@@ -111,7 +111,6 @@ func TestRolloutStageSelectsNodesForNewRevision(t *testing.T) {
 	}
 }
 
-// TestRolloutFallbackSkipsFailedRevisions: what serves instead of a revision is the last that did not fail itself.
 func TestRolloutFallbackSkipsFailedRevisions(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:failed fra-2:held")
 	fn.Kept = []*perigee.Revision{{ID: "worse"}, fn.Kept[0]}
@@ -122,7 +121,7 @@ func TestRolloutFallbackSkipsFailedRevisions(t *testing.T) {
 	}
 }
 
-// TestFirstRolloutRunsOnlyOnCanary: without a revision before, nodes out of the stage run nothing.
+// Without a previous revision, nodes outside the current stage run nothing.
 func TestFirstRolloutRunsOnlyOnCanary(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:trying fra-2:held")
 	fn.Kept = nil
@@ -131,7 +130,7 @@ func TestFirstRolloutRunsOnlyOnCanary(t *testing.T) {
 	if r.On(fn, nodes["fra-1"]) != fn || r.On(fn, nodes["fra-2"]) != nil {
 		t.Errorf("%+v", r)
 	}
-	// The router offers no node that is not to run it.
+	// The router does not offer nodes outside the stage.
 	v := &perigee.View{Desired: perigee.NewDesired(perigee.Desired{Regions: perigee.BuiltinRegions()}), Observed: &perigee.Observed{Nodes: nodes}}
 	d := Route(Demand{Function: fn, Entry: "fra-2", Rollout: r}, v, nil, v.Observed.At, 0)
 	if len(d.Candidates) != 1 || d.Candidates[0].Node != "fra-1" {
@@ -145,7 +144,6 @@ func TestFirstRolloutRunsOnlyOnCanary(t *testing.T) {
 	}
 }
 
-// TestRolloutIgnoresNodesOutsidePlacement: what a node says that may not run the function counts for nothing.
 func TestRolloutIgnoresNodesOutsidePlacement(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:trying fra-2:held syd-1:failed")
 	plan := Plan{Holders: []perigee.NodeID{"fra-1", "fra-2"}}
@@ -154,8 +152,8 @@ func TestRolloutIgnoresNodesOutsidePlacement(t *testing.T) {
 	}
 }
 
-// TestRolloutCompletesInAnyOrder walks every order in which nodes may pass: the new revision always gets
-// everywhere, and never runs on more nodes than the stage allows.
+// In every order in which nodes may pass, the new revision must reach all nodes, and never run on more than its stage
+// allows.
 func TestRolloutCompletesInAnyOrder(t *testing.T) {
 	words := []string{"ams-1", "ams-2", "fra-1", "fra-2", "lon-1"}
 	plan := Plan{}

@@ -23,7 +23,7 @@ func TestRouteOrdersCandidatesByRulesAndLatency(t *testing.T) {
 		tried  []perigee.NodeID
 		ms     map[perigee.NodeID]float64 // measured round trips
 		want   string                     // candidates
-		reason Reason                     // why the first comes first
+		reason Reason                     // the reason for the first candidate
 	}{
 		{name: "here", nodes: three, entry: "wdc-1", want: "wdc-1 fra-1 syd-1", reason: ReasonLocalWarm},
 		{name: "nearest by distance", nodes: []string{"fra-1 warm", "syd-1 warm", "wdc-1 held"}, entry: "wdc-1", want: "fra-1 wdc-1 syd-1", reason: ReasonNearestWarm},
@@ -78,8 +78,8 @@ func TestRouteOrdersCandidatesByRulesAndLatency(t *testing.T) {
 	}
 }
 
-// The nearest node gives way when waiting there takes longer than the way to another, and only then.
-// A request takes 10 ms there until somebody knows better, so each one that waits for 8 slots costs 1.25 ms, which count twice.
+// The default service time is 10 ms, so with 8 slots each queued request adds 1.25 ms of waiting, which is weighted
+// double.
 func TestRouteSpillsOnlyIfQueueCostsMoreThanHop(t *testing.T) {
 	const full, idle = "load=8/8", "load=0/8"
 	for _, tt := range []struct {
@@ -107,7 +107,6 @@ func TestRouteSpillsOnlyIfQueueCostsMoreThanHop(t *testing.T) {
 	}
 }
 
-// Warm and far, or cold and near? What the start costs decides.
 func TestRouteWeighsColdStartAgainstDistance(t *testing.T) {
 	v := cluster(t, "syd-1 held", "wdc-1 warm")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "syd-1"}
@@ -115,7 +114,7 @@ func TestRouteWeighsColdStartAgainstDistance(t *testing.T) {
 		start time.Duration
 		want  string
 	}{
-		{0, "wdc-1 nearest-warm true"}, // nobody knows, so it is taken to be slow
+		{0, "wdc-1 nearest-warm true"}, // an unknown start time is assumed to be slow
 		{300 * time.Millisecond, "wdc-1 nearest-warm true"},
 		{2 * time.Millisecond, "syd-1 cold-sooner false"},
 	} {
@@ -128,7 +127,7 @@ func TestRouteWeighsColdStartAgainstDistance(t *testing.T) {
 	}
 }
 
-// A slow node counts as far, as measured there.
+// A node's measured service time is added to its network latency.
 func TestRouteAvoidsNodeWithSlowServiceTime(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "fra-2 warm", "wdc-1")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
@@ -144,7 +143,7 @@ func TestRouteAvoidsNodeWithSlowServiceTime(t *testing.T) {
 	}
 }
 
-// With near, the way from the node to the target counts like the way to the node.
+// With near, the latency from a node to the target counts as much as the latency to the node.
 func TestRouteAddsLatencyToNearTarget(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "wdc-1 warm", "syd-1 warm")
 	for id, us := range map[perigee.NodeID]uint32{"fra-1": 1000, "wdc-1": 91_000} {
@@ -155,7 +154,7 @@ func TestRouteAddsLatencyToNearTarget(t *testing.T) {
 	if c := Route(d, v, ms, noon, 0).Candidates[0]; c.Node != "fra-1" || c.Reason != ReasonThrough || c.Score.Target != time.Millisecond {
 		t.Errorf("near a host: %+v", c)
 	}
-	d.Function = function(perigee.Policy{Near: "host:other:1"}) // nobody has reached it
+	d.Function = function(perigee.Policy{Near: "host:other:1"}) // no node has measured this host
 	if c := Route(d, v, ms, noon, 0).Candidates[0]; c.Node != "wdc-1" || c.Reason != ReasonLocalWarm || c.Score.Target != 0 {
 		t.Errorf("near a host that nobody reaches: %+v", c)
 	}
@@ -182,7 +181,7 @@ func TestRouteStaysLocalWhileSlotIsFree(t *testing.T) {
 	}
 }
 
-// Nodes nearly as good as each other share the work, the better ones more of it.
+// Better nodes get a larger share.
 func TestRouteSharesLoadAmongSimilarNodes(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "fra-2 warm", "fra-3 warm load=40/8", "wdc-1", "syd-1 warm")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
@@ -211,7 +210,7 @@ func TestRouteSharesLoadAmongSimilarNodes(t *testing.T) {
 	}
 }
 
-// Being drawn is no merit: only a node that is less busy than a nearer one of its kind is less-loaded.
+// A randomly chosen node has the reason less-loaded only if it is less busy than a nearer node that is equally warm.
 func TestRouteReportsLessLoadedOnlyIfTrue(t *testing.T) {
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	fact := measured(map[perigee.NodeID]float64{"ams-1": 85, "fra-1": 90, "fra-2": 90.2})
@@ -241,8 +240,8 @@ func TestRouteReportsNearestWhenNearestIsPicked(t *testing.T) {
 	}
 }
 
-// Where the load comes from: a fresh report on a response, else the View, and never less than what
-// this node has under way itself.
+// The load comes from a fresh report in a response, or else from the View. It is never less than this node's own
+// in-flight requests.
 func TestRoutePrefersFreshLoadReports(t *testing.T) {
 	full, idle := perigee.Load{InFlight: 8, Slots: 8}, perigee.Load{Slots: 8}
 	for _, tt := range []struct {
@@ -262,7 +261,7 @@ func TestRoutePrefersFreshLoadReports(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			v := cluster(t, "fra-1 warm", "fra-2 warm", "wdc-1")
-			v.Observed.Nodes["fra-1"].Load = tt.row // nearer by its name only
+			v.Observed.Nodes["fra-1"].Load = tt.row // nearer only by the tie-break on names
 			fact := func(id perigee.NodeID) Fact {
 				f := Fact{}
 				if id == "fra-1" {
@@ -315,7 +314,7 @@ func TestRouteDemotesPenalizedAndEjectedNodes(t *testing.T) {
 	}
 }
 
-// However many near nodes are full, the one that is not is found; and the list is bounded.
+// The list of candidates must stay bounded.
 func TestRouteFindsIdleNodeAmongManyFull(t *testing.T) {
 	nodes := []string{"wdc-1"}
 	for i := range 60 {
@@ -328,7 +327,8 @@ func TestRouteFindsIdleNodeAmongManyFull(t *testing.T) {
 	if len(got.Candidates) != MaxCandidates || got.Candidates[0].Node != "fra-99" || got.Candidates[1].Node != "fra-00" {
 		t.Errorf("%d candidates: %s", len(got.Candidates), names(got))
 	}
-	// Prepared choices are the nearest by name here, all of them full: they say that more must be looked at.
+	// Here the prepared choices are the first nodes by name, and all are full. They must signal that a full search is
+	// needed.
 	c := NewChoices(d.Function, "wdc-1", "", v, func(perigee.NodeID) Fact { return Fact{} }, noon)
 	var out [MaxCandidates]Candidate
 	if n := c.Pick(make([]Fact, c.Len()), noon, 0.3, out[:]); n != 0 || c.Len() != maxPrecomputedCandidates {
@@ -351,7 +351,6 @@ func TestRouteReportsScoreOfEachCandidate(t *testing.T) {
 	}
 }
 
-// Prepared choices lead to the decision that Route makes, in every world.
 func TestChoicesAgreeWithRoute(t *testing.T) {
 	s := seed(t)
 	compared := 0
@@ -367,7 +366,7 @@ func TestChoicesAgreeWithRoute(t *testing.T) {
 		var out [MaxCandidates]Candidate
 		n := c.Pick(facts, noon, w.chance, out[:])
 		if n == 0 {
-			continue // nobody has the bundle: Route finds who may fetch it
+			continue // no node has the bundle, so Route must find one that may fetch it
 		}
 		compared++
 		if d.Refusal != nil || !slices.Equal(d.Candidates[:n], out[:n]) {

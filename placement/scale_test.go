@@ -11,16 +11,16 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// stage is a cluster in which every node decides what it is responsible for, second by second, and where
-// holders are warm a while after they are planned.
+// stage simulates a cluster second by second. Each node makes the scaling decisions that it is responsible for, and
+// replicas become warm a while after they are planned.
 type stage struct {
 	view    *perigee.View
 	fleet   *Fleet
 	scalers map[perigee.NodeID]*Scaler
 	now     time.Time
-	loads   time.Duration // how long a holder takes until it is warm
+	loads   time.Duration // how long a replica takes to become warm
 	planned map[perigee.NodeID]time.Time
-	changes []time.Time // when the optional holders changed
+	changes []time.Time // when the demand replicas changed
 }
 
 // newStage has two nodes in each region, and one function, hello.
@@ -38,7 +38,7 @@ func newStage(t testing.TB, p perigee.Policy, regions ...string) *stage {
 	return s
 }
 
-// set changes a node's row.
+// set changes a node's status.
 func (s *stage) set(id perigee.NodeID, change func(*perigee.Peer)) {
 	p := *s.view.Observed.Nodes[id]
 	p.Revisions = maps.Clone(p.Revisions)
@@ -48,7 +48,7 @@ func (s *stage) set(id perigee.NodeID, change func(*perigee.Peer)) {
 	s.view = &perigee.View{Desired: s.view.Desired, Observed: &perigee.Observed{Nodes: nodes, At: s.now}}
 }
 
-// calls has the first node of each region asked so many times a second.
+// calls sets the requests per second at the first node of each region.
 func (s *stage) calls(rates map[string]float64) {
 	for id, p := range s.view.Observed.Nodes {
 		if string(id) == string(p.Region)+"-1" {
@@ -61,7 +61,7 @@ func (s *stage) calls(rates map[string]float64) {
 	}
 }
 
-// optional returns the optional holders, as the plan has them.
+// optional returns the plan's demand replicas.
 func (s *stage) optional() (out []perigee.NodeID) {
 	for _, o := range s.fleet.planner.onDemandReplicas["hello"] {
 		out = append(out, o.Node)
@@ -69,7 +69,7 @@ func (s *stage) optional() (out []perigee.NodeID) {
 	return out
 }
 
-// second lets one pass.
+// second advances the simulation by one second.
 func (s *stage) second() {
 	s.now = s.now.Add(time.Second)
 	before := s.optional()
@@ -117,14 +117,13 @@ func (s *stage) seconds(n int) {
 	}
 }
 
-// in reports whether an optional holder is in the region.
+// in reports whether the region has a demand replica.
 func (s *stage) in(region string) bool {
 	return slices.ContainsFunc(s.optional(), func(id perigee.NodeID) bool { return s.view.Observed.Nodes[id].Region == perigee.Region(region) })
 }
 
 var everywhere = []string{"fra", "lon", "wdc", "sjc", "syd", "tok", "sao", "sin"}
 
-// Where calls come from, a holder comes, and it goes when they end.
 func TestScalerAddsAndRemovesReplicasWithDemand(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.seconds(5)
@@ -165,7 +164,7 @@ func TestScalerAddsAndRemovesReplicasWithDemand(t *testing.T) {
 	}
 }
 
-// One region's calls that one holder can't take get more of them, at once, beginning with the nearest nodes.
+// If one replica cannot handle a region's calls, more are added immediately, starting with the nearest nodes.
 func TestScalerAddsReplicasForConcurrency(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"fra": 100})
@@ -178,12 +177,12 @@ func TestScalerAddsReplicasForConcurrency(t *testing.T) {
 			near++
 		}
 	}
-	if near != 4 { // 20 at once need 20/(0.7*8) = 3.6 holders
+	if near != 4 { // 20 concurrent requests need 20/(0.7*8) = 3.6 replicas
 		t.Errorf("20 requests at once of holders that take 8: %v", s.fleet.Plan(s.view.Desired.Functions["hello"]).Holders)
 	}
 }
 
-// What hovers around a limit, and what comes and goes, moves nothing, and nothing moves fast.
+// Demand that hovers around a threshold or comes and goes must not move replicas, and no demand moves them quickly.
 func TestScalerIgnoresFluctuatingDemand(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 2})
@@ -193,7 +192,7 @@ func TestScalerIgnoresFluctuatingDemand(t *testing.T) {
 	}
 	moves := len(s.changes)
 	r := rand.New(rand.NewPCG(seed(t), 0))
-	way := estimateRTT(s.view.Desired.Regions, "syd", "sin").Seconds() // to the nearest other place
+	way := estimateRTT(s.view.Desired.Regions, "syd", "sin").Seconds() // latency to the nearest other region
 	for range 3600 {
 		s.calls(map[string]float64{"syd": (0.021 + r.Float64()*0.028) / way})
 		s.second()
@@ -210,7 +209,7 @@ func TestScalerIgnoresFluctuatingDemand(t *testing.T) {
 		t.Errorf("%d changes while calls come and go", got)
 	}
 	moves = len(s.changes)
-	for range 45 { // somebody calls for a moment, and is gone for longer than a holder is given
+	for range 45 { // brief bursts, with pauses longer than a replica's grace period
 		s.calls(map[string]float64{"tok": 2})
 		s.seconds(2)
 		s.calls(nil)
@@ -221,7 +220,6 @@ func TestScalerIgnoresFluctuatingDemand(t *testing.T) {
 	}
 }
 
-// However much is wanted, the moves are bounded.
 func TestScalerLimitsRateOfReplicaMoves(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	rates := map[string]float64{}
@@ -231,7 +229,7 @@ func TestScalerLimitsRateOfReplicaMoves(t *testing.T) {
 	}
 	s.calls(rates)
 	s.second()
-	if got := len(s.optional()); got > replicaMoveBurst+BaseHolders { // with those that were holders without being chosen
+	if got := len(s.optional()); got > replicaMoveBurst+BaseHolders { // plus the base replicas, which were not added for demand
 		t.Errorf("%d at once", got)
 	}
 	s.seconds(60)
@@ -239,7 +237,7 @@ func TestScalerLimitsRateOfReplicaMoves(t *testing.T) {
 		t.Errorf("%d after a minute, want all nodes", got)
 	}
 	sd := seed(t)
-	for i := range 4 { // whatever happens
+	for i := range 4 { // random demand
 		r := rand.New(rand.NewPCG(sd, uint64(i)))
 		s := newStage(t, perigee.Policy{Max: r.IntN(2) * 3}, everywhere...)
 		for range 300 {
@@ -259,7 +257,7 @@ func TestScalerLimitsRateOfReplicaMoves(t *testing.T) {
 					n++
 				}
 			}
-			if n > 2*(replicaMovesPerMinute+replicaMoveBurst) { // a swap changes two
+			if n > 2*(replicaMovesPerMinute+replicaMoveBurst) { // a swap counts as two changes
 				t.Fatalf("world %d: %d changes in the minute after %v", i, n, at.Sub(noon))
 			}
 		}
@@ -269,7 +267,6 @@ func TestScalerLimitsRateOfReplicaMoves(t *testing.T) {
 	}
 }
 
-// A holder is given up only when those that remain have the function.
 func TestScalerRemovesReplicaOnlyAfterNewOneIsWarm(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 5, "fra": 5})
@@ -290,7 +287,8 @@ func TestScalerRemovesReplicaOnlyAfterNewOneIsWarm(t *testing.T) {
 	}
 }
 
-// When the node that decides dies, the next one goes on from where it was; when it returns, it goes on from there.
+// If the coordinator dies, the next node continues from its decisions. When it returns, it continues from those of that
+// node.
 func TestScalerCoordinatorFailsOver(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 1, "sao": 1})
@@ -315,7 +313,7 @@ func TestScalerCoordinatorFailsOver(t *testing.T) {
 		if got := s.view.Observed.Nodes[next.ID].Optional["hello"]; len(got) != len(want) {
 			t.Fatalf("%s took over, and says %v", next.ID, got)
 		}
-		delete(s.scalers, boss.ID) // it starts again, with nothing in its row, and waits at first
+		delete(s.scalers, boss.ID) // it restarts with an empty status, and waits before deciding
 		s.set(boss.ID, func(p *perigee.Peer) { p.State, p.Optional = perigee.NodeAlive, nil })
 		s.fleet = s.fleet.Next(s.view)
 		s.seconds(int(coordinatorHandoverPeriod/time.Second) / 2)
@@ -332,7 +330,6 @@ func TestScalerCoordinatorFailsOver(t *testing.T) {
 	}
 }
 
-// What a dead node said ends when the one that took over says so.
 func TestScalerOverridesDeadCoordinator(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 1})
@@ -350,7 +347,6 @@ func TestScalerOverridesDeadCoordinator(t *testing.T) {
 	}
 }
 
-// Demand takes no place that survive needs.
 func TestDemandReplicasLeaveRoomForSurviveRule(t *testing.T) {
 	s := newStage(t, perigee.Policy{Max: 2, Survive: perigee.SurviveRegion}, "fra", "syd")
 	s.set("fra-1", func(p *perigee.Peer) {
@@ -362,14 +358,14 @@ func TestDemandReplicasLeaveRoomForSurviveRule(t *testing.T) {
 	}
 }
 
-// Whatever nodes say about optional holders, the rules of the policy hold.
+// The policy must hold whatever nodes claim about demand replicas.
 func TestDemandReplicasObeyPolicy(t *testing.T) {
 	s := seed(t)
 	added := 0
 	for i := range worlds {
 		r := rand.New(rand.NewPCG(s, uint64(i)))
 		w := randomWorld(r)
-		w.view.Desired.Revoked = nil // as for PlanFunction, whose promises are checked
+		w.view.Desired.Revoked = nil // as in the property test of PlanFunction
 		nodes := w.view.Observed.Nodes
 		for _, p := range nodes {
 			if r.IntN(2) == 0 {
@@ -391,7 +387,6 @@ func TestDemandReplicasObeyPolicy(t *testing.T) {
 	}
 }
 
-// A node that reports nonsense can't make a decision that can't end.
 func TestScalerTerminatesOnAbsurdDemand(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	for id := range s.view.Observed.Nodes {

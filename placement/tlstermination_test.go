@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestTLSTerminatesAtNearestGatewayInResidency: the key of a host goes where every function behind it resides, and the way leads to the
-// nearest gateway there.
+// A host's key goes only to nodes inside the residency of every function behind it, and connections are passed to the
+// nearest such gateway.
 func TestTLSTerminatesAtNearestGatewayInResidency(t *testing.T) {
 	fn := func(name, path string, residency ...string) *perigee.Function {
 		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{

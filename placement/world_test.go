@@ -25,9 +25,9 @@ func function(p perigee.Policy) *perigee.Function {
 	}}
 }
 
-// cluster writes a View down as words, one node each: "fra-1 warm", "fra-2 held zone=b dead". The
-// region is what comes before the dash. Words: warm, held, dead, left, suspect, draining, revoked,
-// zone=…, label=k:v, load=used/slots.
+// cluster builds a View from one description per node, such as "fra-1 warm" or "fra-2 held zone=b dead". The region is
+// the part before the dash. The words are warm, held, dead, left, suspect, draining, revoked, zone=…, label=k:v and
+// load=used/slots.
 func cluster(t testing.TB, nodes ...string) *perigee.View {
 	t.Helper()
 	v := &perigee.View{
@@ -73,7 +73,7 @@ func cluster(t testing.TB, nodes ...string) *perigee.View {
 	return v
 }
 
-// measured turns round trips in milliseconds into the facts that Route asks for.
+// measured converts round-trip times in milliseconds into the facts that Route needs.
 func measured(ms map[perigee.NodeID]float64) func(perigee.NodeID) Fact {
 	return func(id perigee.NodeID) Fact {
 		d, ok := ms[id]
@@ -90,7 +90,7 @@ func names(d Decision) string {
 	return strings.Join(out, " ")
 }
 
-// world is a cluster made by chance, with what is true about it and what one node knows.
+// world is a random cluster, with both its true state and one node's knowledge of it.
 type world struct {
 	truth   *perigee.Regions // all regions
 	view    *perigee.View    // its catalogue may lack some
@@ -106,8 +106,8 @@ func (w *world) policy() *perigee.Policy { return &w.demand.Function.Live.Manife
 
 func pick[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list))] }
 
-// randomWorld makes a small cluster in which everything that can be odd is odd at times: regions
-// and groups this node has not heard of, entries that can't be read, nodes in every state.
+// randomWorld creates a small cluster with occasional edge cases of every kind: unknown regions and groups, unparsable
+// entries, and nodes in every state.
 func randomWorld(r *rand.Rand) *world {
 	w := &world{facts: map[perigee.NodeID]Fact{}, chance: r.Float64()}
 	groups := []string{"north", "south", "law"}
@@ -125,7 +125,7 @@ func randomWorld(r *rand.Rand) *world {
 	}
 	w.truth = perigee.NewRegions(w.regions)
 	known := w.truth
-	if r.IntN(3) == 0 { // some records of regions have not arrived yet
+	if r.IntN(3) == 0 { // some region records have not arrived yet
 		known = perigee.NewRegions(slices.DeleteFunc(slices.Clone(w.regions), func(perigee.RegionInfo) bool { return r.IntN(3) == 0 }))
 	}
 	w.view = &perigee.View{
@@ -198,7 +198,7 @@ func randomWorld(r *rand.Rand) *world {
 	return w
 }
 
-// String writes the world down for a failing test.
+// String describes the cluster for a failing test.
 func (w *world) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "policy %+v\nentry %s, steer %+v, tried %v\n", *w.policy(), w.demand.Entry, w.demand.Steer, w.demand.Tried)
