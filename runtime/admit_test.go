@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// noChild is an admission child that can't run.
+// noChild is a compiler command that cannot run.
 var noChild = []string{"/nonexistent/perigee", "admit"}
 
 func TestCheckReportsABIMemoryAndImports(t *testing.T) {
@@ -28,8 +28,7 @@ func TestCheckReportsABIMemoryAndImports(t *testing.T) {
 	}
 }
 
-// TestUnsupportedModulesAreRefusedBeforeCompiling checks that what can't run is refused with what was found and what is supported,
-// before a child is started.
+// The error must say what was found and what is supported.
 func TestUnsupportedModulesAreRefusedBeforeCompiling(t *testing.T) {
 	module := func(build func(m *Module)) []byte {
 		var m Module
@@ -99,7 +98,6 @@ func importing2(module, name string) []byte {
 	return m.Bytes()
 }
 
-// TestInitialMemoryAboveLimitIsRefused checks that a module which starts with more memory than its limit is refused.
 func TestInitialMemoryAboveLimitIsRefused(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
@@ -114,8 +112,7 @@ func TestInitialMemoryAboveLimitIsRefused(t *testing.T) {
 	}
 }
 
-// TestCompiledCodeIsReusedOnlyIfUnchanged checks that compiled code is used again, after a restart too, without a child, as long
-// as it is unchanged; and is made again when it is not.
+// After a restart, compiled code is reused without a compiler process. Code that has changed on disk is compiled again.
 func TestCompiledCodeIsReusedOnlyIfUnchanged(t *testing.T) {
 	dir := t.TempDir()
 	wasm := Answer("fine")
@@ -206,7 +203,7 @@ func files(t *testing.T, dir string) (out []string) {
 	return out
 }
 
-// TestCompilerProcessFailuresAreExplained checks what is said of a child that fails in some way, and that nothing is kept.
+// A failed compilation must leave no files behind.
 func TestCompilerProcessFailuresAreExplained(t *testing.T) {
 	wasm := Answer("fine")
 	for name, tc := range map[string]struct {
@@ -235,7 +232,6 @@ func TestCompilerProcessFailuresAreExplained(t *testing.T) {
 	}
 }
 
-// TestAdmitMainPrintsUsageWithoutArguments covers the child's own errors.
 func TestAdmitMainPrintsUsageWithoutArguments(t *testing.T) {
 	var out, problems bytes.Buffer
 	if code := runtime.AdmitMain(strings.NewReader(""), &out, &problems, nil); code != 2 || !strings.Contains(problems.String(), "usage") {
@@ -243,8 +239,7 @@ func TestAdmitMainPrintsUsageWithoutArguments(t *testing.T) {
 	}
 }
 
-// TestSharedCacheDirectoryCompilesOnce opens a directory several times: a module is compiled once, and a later
-// opener does not clean up under the others.
+// A directory is opened several times. A later opener must not delete files that the others are using.
 func TestSharedCacheDirectoryCompilesOnce(t *testing.T) {
 	dir, children := t.TempDir(), filepath.Join(t.TempDir(), "children")
 	admit := []string{"/bin/sh", "-c", "echo one >> " + children + "; exec " + os.Args[0] + " admit $0"}
@@ -275,8 +270,7 @@ func TestSharedCacheDirectoryCompilesOnce(t *testing.T) {
 	}
 }
 
-// TestConcurrentOpensOfCacheDirectorySucceed checks that Runtimes that open a directory at one moment do not take what the others
-// make there for what dead processes left.
+// A Runtime must not mistake another's new files for leftovers of dead processes.
 func TestConcurrentOpensOfCacheDirectorySucceed(t *testing.T) {
 	for range 20 {
 		dir := t.TempDir()
@@ -297,7 +291,6 @@ func TestConcurrentOpensOfCacheDirectorySucceed(t *testing.T) {
 	}
 }
 
-// TestFirstOpenRemovesStaleFiles checks that the first to open a directory removes what dead processes left.
 func TestFirstOpenRemovesStaleFiles(t *testing.T) {
 	dir := t.TempDir()
 	stale := []string{filepath.Join(dir, "admit-1"), filepath.Join(dir, "code", "wazero-0-x-y")}

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// left is a client that is told what a guest used after the response.
+// left is a client that is told how much a guest used after the response.
 type left struct {
 	*httptest.ResponseRecorder
 	rest chan runtime.Usage
@@ -20,8 +20,7 @@ type left struct {
 
 func (l left) Rest(u runtime.Usage, _ error) { l.rest <- u }
 
-// TestGuestMayWorkAfterResponseUntilTimeout checks that a guest may go on when its response is complete, or its client has left, and for
-// how long.
+// The guest may continue after its response is complete or its client has disconnected.
 func TestGuestMayWorkAfterResponseUntilTimeout(t *testing.T) {
 	lines := make(chan string, 10)
 	r := open(t, runtime.Config{Lines: func(l runtime.Line) { lines <- l.Text }})
@@ -46,7 +45,7 @@ func TestGuestMayWorkAfterResponseUntilTimeout(t *testing.T) {
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	time.AfterFunc(5*time.Millisecond, cancel) // the client leaves amid the response
+	time.AfterFunc(5*time.Millisecond, cancel) // the client disconnects during the response
 	if _, _, err := invoke(ctx, "f", "/later?stream=1"); err != nil {
 		t.Error(err)
 	}

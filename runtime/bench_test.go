@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 )
 
-// BenchmarkAdmit is a child process that checks and compiles examples/hello.
+// BenchmarkAdmit measures a compiler process that checks and compiles examples/hello.
 func BenchmarkAdmit(b *testing.B) {
 	wasm := hello(b)
 	for b.Loop() {
@@ -72,9 +72,9 @@ func benchmarkInvoke(b *testing.B, wasm []byte) {
 	b.ReportMetric(float64(took[len(took)*99/100].Microseconds()), "p99-us")
 }
 
-// BenchmarkIsolation compares ways to give a request to examples/hello an instance that no other has
-// touched: the engine as it comes (stock), an image without reuse, and a restored instance. They take
-// turns, so that what else the machine does hits all.
+// BenchmarkIsolation compares three ways to give each request to examples/hello a clean instance: the unmodified engine
+// (stock), an image without reuse, and a restored instance. They alternate, so that other load on the machine affects
+// all equally.
 func BenchmarkIsolation(b *testing.B) {
 	stock := newStock(b, hello(b))
 	image, reset := open(b, runtime.Config{DisableReuse: true}), open(b, runtime.Config{})
@@ -115,7 +115,7 @@ func BenchmarkIsolation(b *testing.B) {
 	}
 }
 
-// stock is a guest on the engine as it comes, with its own way to keep deadlines.
+// stock is a guest on the unmodified engine, using the engine's own deadline mechanism.
 type stock struct {
 	engine wazero.Runtime
 	code   wazero.CompiledModule
@@ -157,7 +157,7 @@ func (s *stock) serve(b *testing.B, w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// BenchmarkFuel compares loops as they are and rewritten, in turns.
+// BenchmarkFuel alternates between original and rewritten loops.
 func BenchmarkFuel(b *testing.B) {
 	fib := Cat(0x20, 0, Const(2), 0x48, 0x04, 0x7f, 0x20, 0, 0x05, 0x20, 0, Const(1), 0x6b, Call(0), 0x20, 0, Const(2), 0x6b, Call(0), 0x6a, 0x0b)
 	empty := Cat(Loop(0x20, 0, Const(1), 0x6b, 0x22, 0, 0x0d, 0), Const(0))

@@ -23,29 +23,29 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// decided is what came of one module.
+// decided is the outcome for one module.
 type decided struct {
 	Name   string
 	Bytes  int
-	Rule   string        // that refused it; "" = accepted
-	Err    string        // anything else
-	Wall   time.Duration // until it was decided
-	Child  time.Duration // processor time of the child
-	Loaded string        // what came of loading and asking it, if it was accepted
+	Rule   string        // the rule that refused it; "" = accepted
+	Err    string        // any other error
+	Wall   time.Duration // time until the decision
+	Child  time.Duration // CPU time of the compiler process
+	Loaded string        // the result of loading and calling it, if it was accepted
 }
 
-// campaign is what a process says that was given bombs.
+// campaign is the report of the process that was given the bombs.
 type campaign struct {
 	Decided   []decided
-	Growth    int64 // of its resident memory at the highest, while it decided, in bytes
+	Growth    int64 // peak growth of its resident memory while deciding, in bytes
 	ChildMost int64 // resident bytes of the largest child
-	Answers   int   // of the neighbour meanwhile
-	Failures  int   // of the neighbour
+	Answers   int   // responses of the neighbouring function meanwhile
+	Failures  int   // failures of the neighbouring function
 	Longest   time.Duration
 }
 
-// bombsMain is a process with a runtime, in which a function answers all the time while each file of a
-// directory is admitted, and what is accepted loaded and asked.
+// bombsMain runs a runtime in which one function serves requests continuously. Meanwhile it admits each file of a
+// directory, and loads and calls those that are accepted.
 func bombsMain(dir string) int {
 	err := runCampaign(dir, os.Stdout)
 	if err != nil {
@@ -88,7 +88,7 @@ func runCampaign(dir string, out io.Writer) error {
 	}
 	goruntime.GC()
 	before := statusBytes("VmRSS")
-	if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil { // VmHWM begins anew
+	if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil { // resets VmHWM
 		return err
 	}
 	for _, name := range files {
@@ -138,7 +138,7 @@ func decide(r *runtime.Runtime, name string, wasm []byte) decided {
 	return d
 }
 
-// ask loads a module and lets it answer one request.
+// ask loads a module and sends it one request.
 func ask(r *runtime.Runtime, id perigee.RevisionID, wasm []byte) string {
 	err := r.Load(context.Background(), id, runtime.Spec{Function: "bomb", Wasm: wasm, Limits: perigee.Limits{Timeout: perigee.Duration(time.Second)}})
 	if err != nil {
@@ -149,7 +149,7 @@ func ask(r *runtime.Runtime, id perigee.RevisionID, wasm []byte) string {
 	return fmt.Sprint(err)
 }
 
-// childrenTime is the processor time of all children that have ended.
+// childrenTime returns the CPU time of all child processes that have exited.
 func childrenTime() time.Duration {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_CHILDREN, &u)
@@ -164,9 +164,9 @@ func statusBytes(key string) (n int64) {
 	return n << 10
 }
 
-// TestResourceBombsDoNotHarmProcess gives bombs of all kinds to a process of its own: it must live, decide each,
-// and go on answering. With PERIGEE_BOMBS=1 (make bombs) these are all sizes, and all valid guests there are,
-// which must be accepted; without, the smallest of each kind.
+// TestResourceBombsDoNotHarmProcess gives bombs of all kinds to a separate process, which must survive, decide on each
+// and keep serving. By default it uses the smallest bomb of each kind. With PERIGEE_BOMBS=1 (make bombs) it uses all
+// sizes, and also all valid guests, which must be accepted.
 func TestResourceBombsDoNotHarmProcess(t *testing.T) {
 	need.Long(t)
 	if runtime.Instrumented > 1 {
@@ -237,7 +237,7 @@ func TestResourceBombsDoNotHarmProcess(t *testing.T) {
 	}
 }
 
-// validGuests are the core modules of the repository and of the outside suites.
+// validGuests returns the core modules of the repository and of third-party test suites.
 func validGuests(t *testing.T) map[string][]byte {
 	all := map[string][]byte{"repo-hello.wasm": hello(t), "repo-guest.wasm": testguest(t), "repo-caller.wasm": build(t, filepath.Join("testdata", "caller"))}
 	for _, pattern := range []string{"http-wasm/*.wasm", "http-wasm/*/*.wasm", "wasip1/*/*.wasm"} {

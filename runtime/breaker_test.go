@@ -11,7 +11,6 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestModuleThatCrashesLoadsIsQuarantined lives through processes that die while they load a module.
 func TestModuleThatCrashesLoadsIsQuarantined(t *testing.T) {
 	dir := t.TempDir()
 	bad, good := perigee.Digest{1}, perigee.Digest{2}
@@ -46,7 +45,7 @@ func TestModuleThatCrashesLoadsIsQuarantined(t *testing.T) {
 		t.Errorf("after a restart: %v", err)
 	}
 
-	// Once its time is over the module is tried again, and a load that ends clears it.
+	// After the quarantine, the module is tried again. A load that completes clears its record.
 	name := compileRecordFileName(bad)
 	s := b.readRecord(name)
 	s.LastCrash = time.Now().Add(-quarantineDuration)
@@ -62,7 +61,6 @@ func TestModuleThatCrashesLoadsIsQuarantined(t *testing.T) {
 	}
 }
 
-// TestCrashLoopBreakerToleratesCorruptFiles checks that damaged files do not stop a start.
 func TestCrashLoopBreakerToleratesCorruptFiles(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{compileRecordFileName(perigee.Digest{1}): "{", ".tmp-1": "half", "other": ""} {

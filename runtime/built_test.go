@@ -21,8 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/snapshot"
 )
 
-// TestBuiltProgramIsPortableComponent checks that what `perigee build` makes of a program is an ordinary component: it answers as a function, and
-// under wasmtime where that is found.
+// The output of `perigee build` must run as a function, and also under wasmtime if that is installed.
 func TestBuiltProgramIsPortableComponent(t *testing.T) {
 	need.Long(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
@@ -63,7 +62,8 @@ func TestBuiltProgramIsPortableComponent(t *testing.T) {
 	})
 }
 
-// serveWasmtime has wasmtime answer with a component, and returns where: the program of `make bin/wasmtime`, or on the PATH.
+// serveWasmtime serves a component with wasmtime and returns its address. It uses the binary from `make bin/wasmtime`
+// or from PATH.
 func serveWasmtime(t *testing.T, wasm []byte) (url string) {
 	path, err := exec.LookPath(filepath.Join("..", "bin", "wasmtime"))
 	if err != nil {
@@ -86,7 +86,7 @@ func serveWasmtime(t *testing.T, wasm []byte) (url string) {
 	}
 	t.Cleanup(func() {
 		cancel()
-		_ = c.Wait() // it says that it was killed
+		_ = c.Wait() // the error only says that it was killed
 	})
 	lines := bufio.NewScanner(says)
 	for lines.Scan() {

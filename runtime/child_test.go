@@ -16,7 +16,7 @@ import (
 	perigeeruntime "github.com/perigee-edge/perigee/runtime"
 )
 
-// hogMain limits itself as the admission child does, and then takes more of what it is told to.
+// hogMain applies the compiler process's limits to itself, and then exceeds the one for the named resource.
 func hogMain(what string) int {
 	processor := time.Second
 	if what == "memory" {
@@ -51,7 +51,7 @@ func hogMain(what string) int {
 	return 0
 }
 
-// TestCompilerProcessHasResourceLimits checks that the child can't take more than it is given, even when nobody watches.
+// The limits must hold even without the parent's monitoring.
 func TestCompilerProcessHasResourceLimits(t *testing.T) {
 	run := func(what string) (string, *exec.ExitError) {
 		cmd := exec.Command(os.Args[0], "hog", what)
@@ -75,7 +75,6 @@ func TestCompilerProcessHasResourceLimits(t *testing.T) {
 	}
 }
 
-// TestWatchMemoryReportsProcessOverLimit checks the watch from outside.
 func TestWatchMemoryReportsProcessOverLimit(t *testing.T) {
 	over := make(chan struct{})
 	stop := perigeeruntime.WatchMemory(os.Getpid(), 1<<20, func() { close(over) })

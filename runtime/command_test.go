@@ -34,7 +34,7 @@ func command(t testing.TB) []byte {
 	return wasm
 }
 
-// TestCGIProgramServesRepeatedRequests lets an ordinary CGI program answer, one request after the other in the same instance.
+// The requests run one after another in the same instance.
 func TestCGIProgramServesRepeatedRequests(t *testing.T) {
 	if runtime.Instrumented > 1 {
 		t.Skip("compiling takes half a minute under the race detector")
@@ -60,8 +60,7 @@ func TestCGIProgramServesRepeatedRequests(t *testing.T) {
 	}
 }
 
-// TestInstanceIsReusableAfterProcExit checks that a program which ends by proc_exit, with calls open, leaves its instance
-// as good as new: also the count of its calls' depth.
+// The program calls proc_exit from nested calls. The reset must also restore the call depth counter.
 func TestInstanceIsReusableAfterProcExit(t *testing.T) {
 	var m Module
 	write := m.Import("wasi_snapshot_preview1", "fd_write", "iiii:i")
@@ -98,8 +97,8 @@ func TestInstanceIsReusableAfterProcExit(t *testing.T) {
 	}
 }
 
-// TestWarnsAboutPackagesSeededAtStartup checks the warning about packages that take random bytes when a guest starts, which does
-// not hold for programs that every request starts.
+// The warning is about packages that read random bytes at startup. It does not apply to programs that start anew for
+// each request.
 func TestWarnsAboutPackagesSeededAtStartup(t *testing.T) {
 	for _, name := range []string{"github.com/rs/xid", "github.com/oklog/ulid/v2", "github.com/rs/xids"} {
 		var handles, command Module

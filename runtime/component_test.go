@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestComponentsShareCompiledCode checks that a component answers, that it continues from an image, and that a second program of its
-// toolchain, which differs in its data, is not compiled again.
+// A component responds and resumes from its image. A second program from the same toolchain, which differs only in its
+// data, is not compiled again.
 func TestComponentsShareCompiledCode(t *testing.T) {
 	dir := t.TempDir()
 	r := open(t, runtime.Config{Dir: dir})
@@ -54,7 +54,7 @@ func TestComponentsShareCompiledCode(t *testing.T) {
 	if err != nil || len(linked) != 2 {
 		t.Errorf("%q, %v; want what two components are linked into", linked, err)
 	}
-	for _, name := range linked { // a bit of each rots
+	for _, name := range linked { // flip one bit in each file
 		b, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -73,8 +73,8 @@ func TestComponentsShareCompiledCode(t *testing.T) {
 	}
 }
 
-// TestThirdPartyComponentsRunCorrectly runs components that others have built, in C, Rust and JavaScript: each must answer as it does
-// elsewhere, each time as if it had not been asked before.
+// The components are written in C, Rust and JavaScript. Each must respond as on other runtimes, and every request must
+// behave like the first.
 func TestThirdPartyComponentsRunCorrectly(t *testing.T) {
 	dir := filepath.Join(conformance(t), "components")
 	expected, err := os.ReadFile(filepath.Join(dir, "expected.tsv"))

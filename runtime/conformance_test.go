@@ -21,7 +21,7 @@ func conformance(t testing.TB) string {
 	return dir
 }
 
-// TestThirdPartyHTTPWasmGuestsRunCorrectly runs the other http-wasm guests: each must do what its name says.
+// Each guest must do what its name says.
 func TestThirdPartyHTTPWasmGuestsRunCorrectly(t *testing.T) {
 	dir := filepath.Join(conformance(t), "http-wasm")
 	guests, err := filepath.Glob(filepath.Join(dir, "*", "*.wasm"))
@@ -33,8 +33,7 @@ func TestThirdPartyHTTPWasmGuestsRunCorrectly(t *testing.T) {
 		fmt.Fprint(w, req.Method, " ", req.RequestURI)
 	})
 	r := open(t, runtime.Config{Logger: slog.New(slog.DiscardHandler)})
-	// What comes of "POST /v1.0/hi?name=panda" with a body of 11 bytes: status and body, or the kind of
-	// the error.
+	// The result of "POST /v1.0/hi?name=panda" with a body of 11 bytes: the status and body, or the kind of error.
 	const passed = "200 POST /v1.0/hi?name=panda"
 	want := map[string]string{
 		"bench/add_header_value":              "200 ",

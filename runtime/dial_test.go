@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// echoes listens, and sends back what comes. ended closes it, and waits until all connections have ended.
+// echoes starts an echo server. ended closes it and waits until all connections have closed.
 func echoes(t *testing.T) (addr string, ended func()) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -44,7 +44,8 @@ func echoes(t *testing.T) (addr string, ended func()) {
 	}
 }
 
-// TestGuestDialsTCPWithinRequest covers guest.Dial: goroutines go on while others wait, and no connection outlives its request.
+// TestGuestDialsTCPWithinRequest covers guest.Dial. Goroutines keep running while others wait, and no connection
+// outlives its request.
 func TestGuestDialsTCPWithinRequest(t *testing.T) {
 	addr, ended := echoes(t)
 	var asked atomic.Value
@@ -75,8 +76,8 @@ func TestGuestDialsTCPWithinRequest(t *testing.T) {
 	}
 }
 
-// TestSharedInstanceCannotReuseOldConnection: in an instance that requests share, one can't use what the one before has opened, and its own
-// connection has nothing of that.
+// A request cannot use the connection that the previous one opened, and its own connection carries no data from that
+// one.
 func TestSharedInstanceCannotReuseOldConnection(t *testing.T) {
 	addr, ended := echoes(t)
 	r := open(t, runtime.Config{})
@@ -98,7 +99,6 @@ func TestSharedInstanceCannotReuseOldConnection(t *testing.T) {
 	ended()
 }
 
-// TestRustComponentDialsListedHost: the TcpStream of a component in Rust gets to where its name is listed.
 func TestRustComponentDialsListedHost(t *testing.T) {
 	need.Toolchain(t, "rust")
 	need.Long(t)

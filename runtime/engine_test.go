@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
-// engineMain compiles each file of a directory that the structural checker lets pass, and says what
-// came of it. It runs in a process of its own, which a bad module may end.
+// engineMain compiles each file of a directory that passes the structural checker, and prints the outcome. It runs in a
+// separate process, because a bad module may crash it.
 func engineMain(args []string) int {
 	files, err := filepath.Glob(filepath.Join(args[0], "*.wasm"))
 	if err != nil {
@@ -35,7 +35,7 @@ func engineMain(args []string) int {
 		r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithCoreFeatures(api.CoreFeaturesV2))
 		_, err = r.CompileModule(ctx, b)
 		if module, err := wasmbin.Rewrite(b); err == nil {
-			_, _ = r.CompileModule(ctx, module.Wasm) // must be survived
+			_, _ = r.CompileModule(ctx, module.Wasm) // must not crash
 		}
 		fmt.Println("end", filepath.Base(name), err == nil)
 		_ = r.Close(ctx)
@@ -43,8 +43,8 @@ func engineMain(args []string) int {
 	return 0
 }
 
-// TestEngineRejectsIllTypedModules hands the engine those malformed and invalid modules that the structural checker
-// accepts, since they break typing rules only: the engine must refuse each, and live.
+// The modules pass the structural checker, because they break only typing rules. The engine must refuse each without
+// crashing.
 func TestEngineRejectsIllTypedModules(t *testing.T) {
 	dir := filepath.Join(conformance(t), "hostile")
 	out, err := exec.Command(os.Args[0], "engine", dir).CombinedOutput()

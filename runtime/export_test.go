@@ -1,6 +1,6 @@
 package runtime
 
-// What tests of the child's limits need.
+// Exports for the tests of the compiler process's limits.
 var (
 	LimitSelf   = limitOwnResources
 	WatchMemory = watchMemory

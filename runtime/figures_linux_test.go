@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestComponentCostFigures prints what an isolated request of each example costs in the engine, and how much memory the
-// compiler took for the largest. `make bench-components` has built them.
+// TestComponentCostFigures prints the cost of an isolated request to each example, and the compiler's memory use for
+// the largest. `make bench-components` builds the examples first.
 func TestComponentCostFigures(t *testing.T) {
 	need.Benchmark(t)
 	r := open(t, runtime.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
@@ -30,7 +30,7 @@ func TestComponentCostFigures(t *testing.T) {
 		}
 		load(t, r, perigee.RevisionID(tt.name), wasm, perigee.Limits{})
 		var took []time.Duration
-		for range 500 { // run and reset: the next request waits for that
+		for range 500 { // includes the reset, because the next request waits for it
 			start := time.Now()
 			if _, _, err := invoke(t, r, perigee.RevisionID(tt.name), get("/items")); err != nil {
 				t.Fatal(err)

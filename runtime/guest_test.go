@@ -50,7 +50,6 @@ func TestHelloExampleResponds(t *testing.T) {
 	}
 }
 
-// TestGuestPackageServesGoHandler covers what the package guest promises to a Go handler.
 func TestGuestPackageServesGoHandler(t *testing.T) {
 	var logged bytes.Buffer
 	r := open(t, runtime.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))})
@@ -189,8 +188,7 @@ func TestGuestPackageServesGoHandler(t *testing.T) {
 	t.Run("still well", func(t *testing.T) { ok(t, "/count") })
 }
 
-// TestGuestStreamsInBothDirections runs over a real server: pieces arrive when they are flushed, and the guest reads the
-// request while it answers.
+// With a real server, chunks arrive when they are flushed, and the guest reads the request while it responds.
 func TestGuestStreamsInBothDirections(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "g", testguest(t), perigee.Limits{})
@@ -230,7 +228,6 @@ func TestGuestStreamsInBothDirections(t *testing.T) {
 	}
 }
 
-// TestStalledUploadEndsAtGuestTimeout checks that a client that sends no body does not hold a request beyond its timeout.
 func TestStalledUploadEndsAtGuestTimeout(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "g", testguest(t), perigee.Limits{Timeout: perigee.Duration(300 * time.Millisecond)})

@@ -20,8 +20,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestHostServicesEnforceLimitsInEngine checks the host services from inside the engine: the snapshot, and the limits that a reference
-// runtime does not have. The differential suite checks their results.
+// TestHostServicesEnforceLimitsInEngine checks the host services from inside the engine: the snapshot, and the limits
+// that a reference runtime does not have. The differential suite checks their results.
 func TestHostServicesEnforceLimitsInEngine(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `
@@ -91,8 +91,8 @@ func TestHostServicesAreMetered(t *testing.T) {
 	}
 }
 
-// TestStartupConnectionIsOpenedPerRequest checks that a program which waits for DNS and a connection while it starts continues in each
-// request, with a connection of its own.
+// TestStartupConnectionIsOpenedPerRequest checks that a program which waits for DNS and a connection while it starts
+// continues in each request, with a connection of its own.
 func TestStartupConnectionIsOpenedPerRequest(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

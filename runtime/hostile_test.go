@@ -28,7 +28,7 @@ func handler(m *Module, body ...any) {
 	m.Export("handle_response", 0, g)
 }
 
-// calling returns a guest that calls one host function with constant arguments, n times or for ever.
+// calling returns a guest that calls one host function with constant arguments, n times or forever.
 func calling(module, name, sig string, forever bool, args ...int) *Module {
 	var m Module
 	f := m.Import(module, name, sig)
@@ -49,7 +49,7 @@ func calling(module, name, sig string, forever bool, args ...int) *Module {
 	return &m
 }
 
-// hostile are guests that misbehave in one way each, and what Invoke must say of it.
+// hostile returns guests that each misbehave in one way, with the error that Invoke must return.
 func hostile() map[string]struct {
 	guest *Module
 	kind  string
@@ -81,7 +81,7 @@ func hostile() map[string]struct {
 		handler(&m, Const(0), Call(f), drop, Const64(0))
 		return &m
 	}
-	growing := func(then ...any) *Module { // grows until it gets no more
+	growing := func(then ...any) *Module { // grows its memory until that fails
 		return plain(Loop(Const(16), 0x40, 0, Const(-1), 0x47, 0x0d, 0), Cat(then...), Const64(0))
 	}
 	table := func() *Module {
@@ -131,7 +131,7 @@ func hostile() map[string]struct {
 	}
 }
 
-// printing returns a guest that prints for ever, without a line break.
+// printing returns a guest that prints forever, without a line break.
 func printing() *Module {
 	var m Module
 	write := m.Import("wasi_snapshot_preview1", "fd_write", "iiii:i")
@@ -141,7 +141,7 @@ func printing() *Module {
 	return &m
 }
 
-// requestInStart returns a guest that asks for the request before there is one.
+// requestInStart returns a guest that reads the request during startup, before there is one.
 func requestInStart() *Module {
 	var m Module
 	f := m.Import("http_handler", "get_method", "ii:i")
@@ -152,8 +152,8 @@ func requestInStart() *Module {
 	return &m
 }
 
-// TestHostileGuestsFailWithoutHarmingNeighbours checks that each guest ends with a typed error in time, that nothing is sent before
-// it is known to be good, and that a neighbour answers throughout.
+// Each guest must fail in time with a typed error, and nothing may be sent before it is known to be valid. Another
+// function must keep responding throughout.
 func TestHostileGuestsFailWithoutHarmingNeighbours(t *testing.T) {
 	r := open(t, runtime.Config{MaxResponse: 8 * perigee.MiB, MaxBuffer: perigee.MiB, Logger: slog.New(slog.DiscardHandler)})
 	load(t, r, "neighbour", Answer("fine"), perigee.Limits{})
@@ -191,7 +191,7 @@ func TestHostileGuestsFailWithoutHarmingNeighbours(t *testing.T) {
 	}
 }
 
-// TestOversizedResponseIsAborted is the same over a real server: the answer is cut, the connection is not kept.
+// With a real server, the response is truncated and the connection is closed.
 func TestOversizedResponseIsAborted(t *testing.T) {
 	r := open(t, runtime.Config{MaxResponse: 64 * perigee.MiB})
 	load(t, r, "big", calling("http_handler", "write_body", "iii:", true, 1, 0, 65536).Bytes(), perigee.Limits{})

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// waiting returns a guest that reads the request body and then answers.
+// waiting returns a guest that reads the request body and then responds.
 func waiting() *Module {
 	var m Module
 	read := m.Import("http_handler", "read_body", "iii:I")
@@ -25,7 +25,7 @@ func waiting() *Module {
 	return &m
 }
 
-// held is a request whose body comes when the test says so.
+// held is a request whose body arrives when the test releases it.
 type held struct {
 	entered, let chan struct{}
 }
@@ -38,8 +38,7 @@ func (h held) Read([]byte) (int, error) {
 	return 0, errors.New("the test let go")
 }
 
-// TestConcurrencyLimitRefusesExtraRequests checks that a function has no more requests at once than it may, that the next is
-// refused before it starts, and that Stats shows them.
+// The extra request is refused before it starts, and Stats reports the running ones.
 func TestConcurrencyLimitRefusesExtraRequests(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "f", waiting().Bytes(), perigee.Limits{Concurrency: 2})
@@ -58,7 +57,7 @@ func TestConcurrencyLimitRefusesExtraRequests(t *testing.T) {
 	if !errors.Is(err, runtime.ErrOverloaded) || usage.Sent || len(w.Header()) > 0 {
 		t.Errorf("third request: %v", err)
 	}
-	r.Unload("f") // while two run
+	r.Unload("f") // while two requests run
 	for _, h := range holds {
 		close(h.let)
 	}
@@ -68,8 +67,7 @@ func TestConcurrencyLimitRefusesExtraRequests(t *testing.T) {
 	}
 }
 
-// TestRequestsShareNodeMemoryBudget checks that requests together stay within the node's budget: what does not fit is
-// refused before it starts, and growth beyond it is denied.
+// A request that does not fit is refused before it starts, and growth beyond the budget is denied.
 func TestRequestsShareNodeMemoryBudget(t *testing.T) {
 	r := open(t, runtime.Config{MemoryBudget: 4 * perigee.MiB})
 	var m Module
@@ -99,7 +97,7 @@ func TestRequestsShareNodeMemoryBudget(t *testing.T) {
 	}
 }
 
-// TestCancelledContextStopsGuest checks that a request ends with its caller, and says so.
+// The error must be the context's cause.
 func TestCancelledContextStopsGuest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
@@ -123,15 +121,15 @@ func TestCancelledContextStopsGuest(t *testing.T) {
 	}
 }
 
-// unwilling is a client that takes nothing.
+// unwilling is a client that accepts no data.
 type unwilling struct{ header http.Header }
 
 func (u unwilling) Header() http.Header       { return u.header }
 func (u unwilling) WriteHeader(int)           {}
 func (u unwilling) Write([]byte) (int, error) { return 0, errors.New("the client has gone") }
 
-// TestClientDisconnectKeepsInstanceReusable checks that a client that leaves before its guest starts, or once it has returned, costs
-// no instance: making one takes much longer than a request.
+// The client disconnects before its guest starts, or after it has returned. Creating a new instance would take much
+// longer than a request.
 func TestClientDisconnectKeepsInstanceReusable(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "f", build(t, "../examples/hello"), perigee.Limits{})
@@ -159,7 +157,6 @@ func TestClientDisconnectKeepsInstanceReusable(t *testing.T) {
 	}
 }
 
-// TestGoodAndHostileGuestsRunConcurrently runs well-behaved and hostile guests side by side.
 func TestGoodAndHostileGuestsRunConcurrently(t *testing.T) {
 	r := open(t, runtime.Config{Slots: 64})
 	load(t, r, "good", Answer("fine"), perigee.Limits{})
@@ -186,7 +183,6 @@ func TestGoodAndHostileGuestsRunConcurrently(t *testing.T) {
 	wg.Wait()
 }
 
-// TestGuestDelegatesToNextHandler covers a guest that lets another handler answer.
 func TestGuestDelegatesToNextHandler(t *testing.T) {
 	var m Module
 	m.Memory(1, 0)
@@ -217,7 +213,7 @@ func TestGuestDelegatesToNextHandler(t *testing.T) {
 	_, _ = r.Invoke(t.Context(), "f", w, get("/"), http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 }
 
-// TestCloseWaitsForRunningRequests checks that Close refuses new requests and waits for those that run.
+// Close must also refuse new requests.
 func TestCloseWaitsForRunningRequests(t *testing.T) {
 	r, err := runtime.New(runtime.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {

@@ -25,11 +25,10 @@ const scribblerPages = 4
 // scribbled are the files that the guest below sees.
 var scribbled = fstest.MapFS{"f": &fstest.MapFile{Data: []byte("as it is")}}
 
-// scribbler returns a guest that answers with a hash of its memory, the values of its globals, and what it
-// finds of files: whether there is one named canary, and the descriptor and the content of f. Then it does to
-// memory and globals what the body asks: address, kind, canary and length, of four bytes each; it tries to make
-// canary and to take f away, and leaves its descriptors open. A guest that sees nothing of other requests
-// answers always the same.
+// scribbler returns a guest that responds with a hash of its memory, the values of its globals, whether a file named
+// canary exists, and the descriptor and content of the file f. It then modifies its memory and globals as the body
+// directs: address, kind, canary and length, four bytes each. It also tries to create canary and delete f, and leaves
+// its descriptors open. If requests are isolated, its response never changes.
 func scribbler() *Module {
 	var m Module
 	write := m.Import("http_handler", "write_body", "iii:")
@@ -71,20 +70,20 @@ func scribbler() *Module {
 		when(1, unreachable),
 		when(2, Loop(Br(0))),
 		when(3, Const(1), 0x40, 0, Const(16), 0x74, load(8), 0x36, 2, 0),
-		when(4, Const(1<<30), load(8), 0x36, 2, 0), // outside
+		when(4, Const(1<<30), load(8), 0x36, 2, 0), // out of bounds
 		Const64(0))
 	m.Export("_initialize", 0, m.Func(":", 0, Const(5), set(start), store(250_000, Const(99)), Const(2), 0x40, 0, drop))
 	return &m
 }
 
-// scribble sends n random requests and returns the different answers. Every tenth fails in some way.
+// scribble sends n random requests and returns the distinct responses. Every tenth request fails in some way.
 func scribble(t *testing.T, r *runtime.Runtime, id perigee.RevisionID, n int, seed uint64) map[string]int {
 	rng := rand.New(rand.NewPCG(seed, seed))
 	answers := map[string]int{}
 	for range n {
 		kind := rng.IntN(40)
 		if kind == 2 && rng.IntN(80) > 0 {
-			kind = 0 // deadlines take long
+			kind = 0 // waiting for a deadline is slow
 		}
 		var body []byte
 		for _, v := range []int{96 + rng.IntN(scribblerPages<<16-40_000), kind, 1 + rng.Int()&0x7fffffff, rng.IntN(30_000)} {
@@ -102,8 +101,8 @@ func scribble(t *testing.T, r *runtime.Runtime, id perigee.RevisionID, n int, se
 	return answers
 }
 
-// scribblerBody is a body at whose end, when the guest has scribbled, the kernel is asked to take the guests'
-// memory away, if press is set.
+// scribblerBody is a request body. If press is set, its end makes the kernel page out the guests' memory, after the
+// guest has written to it.
 type scribblerBody struct {
 	left  []byte
 	press bool
@@ -120,9 +119,9 @@ func (b *scribblerBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// TestRequestsSeeNoStateOfEarlierRequests checks that no request sees what another left in memory, globals and files, also after traps,
-// deadlines, growth and while memory is short (where there is swap space), with requests at once. What is right is what new instances answer; and the test
-// must see it when instances are used again without a reset.
+// TestRequestsSeeNoStateOfEarlierRequests checks memory, globals and files with concurrent requests. It covers traps,
+// deadlines, memory growth and, if there is swap space, memory pressure. New instances define the correct response. The
+// test must also detect instances that are reused without a reset.
 func TestRequestsSeeNoStateOfEarlierRequests(t *testing.T) {
 	wasm := scribbler().Bytes()
 	answers := func(isolation string, reuse bool, n int) map[string]int {
@@ -151,7 +150,7 @@ func TestRequestsSeeNoStateOfEarlierRequests(t *testing.T) {
 	if len(oracle) != 1 {
 		t.Fatalf("new instances answer %v", oracle)
 	}
-	for answer := range oracle { // no canary, and f at the first descriptor with its content
+	for answer := range oracle { // expect no canary, and f with its content at the first descriptor
 		if !strings.Contains(answer, "2c 00 00 00 00 00 00 00 04 00 00 00 08 00 00 00 61 73 20 69 74 20 69 73") {
 			t.Fatalf("new instances see of files %s", answer)
 		}
@@ -173,7 +172,7 @@ func TestRequestsSeeNoStateOfEarlierRequests(t *testing.T) {
 	}
 }
 
-// TestGoGuestStateIsResetBetweenRequests checks the same with a Go program's own state, and that randomness is fresh.
+// Random numbers must also differ between requests.
 func TestGoGuestStateIsResetBetweenRequests(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "g", testguest(t), perigee.Limits{})
@@ -209,7 +208,6 @@ func TestGoGuestStateIsResetBetweenRequests(t *testing.T) {
 	}
 }
 
-// TestIdleInstancesYieldMemoryToOtherFunctions checks that idle instances do not keep memory from other functions.
 func TestIdleInstancesYieldMemoryToOtherFunctions(t *testing.T) {
 	r := open(t, runtime.Config{MemoryBudget: 19 * 64 * perigee.KiB})
 	for _, id := range []perigee.RevisionID{"a", "b", "a", "b"} {
@@ -220,7 +218,6 @@ func TestIdleInstancesYieldMemoryToOtherFunctions(t *testing.T) {
 	}
 }
 
-// TestFreshIsolationStartsNewInstancePerRequest checks that a revision may ask for a start of its own in each request.
 func TestFreshIsolationStartsNewInstancePerRequest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	err := r.Load(t.Context(), "f", runtime.Spec{Function: "f", Wasm: scribbler().Bytes(), Isolation: "fresh"})

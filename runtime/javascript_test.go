@@ -63,7 +63,8 @@ func loadRoutes(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, script 
 		};`, limits)
 }
 
-// TestEnginePatchesTakeEffect checks the effect of each patch in internal/lang/engine/patches.go, and the allowance for deep calls.
+// TestEnginePatchesTakeEffect checks the effect of each patch in internal/lang/engine/patches.go, and the allowance for
+// deep calls.
 func TestEnginePatchesTakeEffect(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `

@@ -70,7 +70,8 @@ func (*webOrigin) RoundTrip(r *http.Request) (*http.Response, error) {
 	return (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(r)
 }
 
-// TestJavaScriptHandlesRequestsAndFetches covers the host's side of requests and responses. internal/test/apps compares the APIs in detail.
+// TestJavaScriptHandlesRequestsAndFetches covers the host's side of requests and responses. internal/test/apps compares
+// the APIs in detail.
 func TestJavaScriptHandlesRequestsAndFetches(t *testing.T) {
 	origin := newWebOrigin(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})

@@ -15,14 +15,14 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// asked is a request, with the status and a part of the answer.
+// asked is a request with its expected status and a part of the expected body.
 type asked struct {
 	method, path, body string
 	status             int
 	want               string
 }
 
-// TestExamplesInOtherLanguagesBuildAndRespond builds the examples in other languages than Go as their manifests say, and asks each.
+// Each example is built with the command in its manifest.
 func TestExamplesInOtherLanguagesBuildAndRespond(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and compiles the engines of two languages")

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// computing returns a guest that computes until it is ended.
+// computing returns a guest that computes until it is stopped.
 func computing() []byte {
 	var m Module
 	m.Memory(1, 0)
@@ -39,7 +39,7 @@ func gauge(t testing.TB, reg *prometheus.Registry, name string) float64 {
 	return 0
 }
 
-// aloneWriter is of a request that no other node can take.
+// aloneWriter is the response writer of a request that no other node can take.
 type aloneWriter struct {
 	*httptest.ResponseRecorder
 	accepted chan struct{}
@@ -48,9 +48,8 @@ type aloneWriter struct {
 func (aloneWriter) Alone() bool { return true }
 func (w aloneWriter) Accept()   { w.accepted <- struct{}{} }
 
-// TestCPULimitShedsOnlyComputingGuests checks that a node with as many guests that compute as it may have refuses more of the
-// same before they start, and says that it is full; that a neighbour runs all the same; and that guests which
-// wait for something do not count.
+// A node with the maximum number of computing guests refuses further requests for that function before they start, and
+// reports that it is full. Another function still runs, and waiting guests do not count.
 func TestCPULimitShedsOnlyComputingGuests(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	r := open(t, runtime.Config{Metrics: runtime.NewMetrics(reg)})
@@ -60,7 +59,7 @@ func TestCPULimitShedsOnlyComputingGuests(t *testing.T) {
 
 	var waits sync.WaitGroup
 	let := make(chan struct{})
-	for range 100 { // more than the limit is at first
+	for range 100 { // more than the initial limit
 		h := held{make(chan struct{}), let}
 		waits.Go(func() { _, _, _ = invoke(t, r, "waiting", httptest.NewRequest("POST", "/", h)) })
 		<-h.entered
@@ -92,7 +91,7 @@ func TestCPULimitShedsOnlyComputingGuests(t *testing.T) {
 		t.Errorf("the neighbour: %v, %q", err, w.Body)
 	}
 
-	// One that no other node can take says at once that it waits, and runs when there is room.
+	// A request that no other node can take is immediately reported as waiting, and runs when there is capacity.
 	last, stop := context.WithCancel(t.Context())
 	lone := aloneWriter{httptest.NewRecorder(), make(chan struct{}, 8)}
 	ended := make(chan error, 1)

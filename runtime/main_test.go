@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// The test binary is also the admission child, as perigee is. With "engine" it is a process for
-// modules that might bring it down.
+// Like perigee, the test binary also acts as the compiler process. With the argument "engine", it compiles modules that
+// might crash it.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
@@ -49,7 +49,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// shared is the code cache of all tests that do not need one of their own, and where guests are built.
+// shared is the directory in which guests are built, and the code cache of all tests that do not need their own.
 var shared string
 
 // open returns a runtime that is closed with the test.
@@ -82,7 +82,7 @@ func load(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, wasm []byte, 
 	}
 }
 
-// invoke lets a revision answer one request in memory.
+// invoke sends one request to a revision, in memory.
 func invoke(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, req *http.Request) (*httptest.ResponseRecorder, runtime.Usage, error) {
 	t.Helper()
 	w := httptest.NewRecorder()

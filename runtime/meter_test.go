@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestSpinningGuestDoesNotBlockGC checks that a spinning guest lets the garbage collector stop the world.
 func TestSpinningGuestDoesNotBlockGC(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
@@ -45,7 +44,7 @@ func TestSpinningGuestDoesNotBlockGC(t *testing.T) {
 	wg.Wait()
 }
 
-// TestSameWorkCostsSameFuel checks that the same work costs the same, however the instance was made.
+// This must hold however the instance was created.
 func TestSameWorkCostsSameFuel(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module

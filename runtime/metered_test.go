@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// meter is a writer that asks what was used when the head leaves, and afterwards.
+// meter is a writer that reads the usage when the headers are sent, and again afterwards.
 type meter struct {
 	*httptest.ResponseRecorder
 	ask   func() runtime.Usage
@@ -28,7 +28,7 @@ func (m *meter) WriteHeader(status int) {
 	m.ResponseRecorder.WriteHeader(status)
 }
 
-// writer answers with parts of 60,000 bytes, and computes something between them.
+// writer returns a guest that responds in parts of 60,000 bytes, and computes between them.
 func writer(parts int) []byte {
 	var m Module
 	write := m.Import("http_handler", "write_body", "iii:")
@@ -41,13 +41,13 @@ func writer(parts int) []byte {
 	return m.Bytes()
 }
 
-// TestFuelIsFinalAtHeadersOfCompleteResponse checks that the fuel of a response that is complete when its head leaves is the last word.
+// If the response is complete when its headers are sent, the fuel reported at that point must be final.
 func TestFuelIsFinalAtHeadersOfCompleteResponse(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "small", Answer("hello"), perigee.Limits{})
 	load(t, r, "large", writer(3), perigee.Limits{})
 	for id, final := range map[perigee.RevisionID]bool{"small": true, "large": false} {
-		for range 3 { // also with an instance that served before
+		for range 3 { // also with a reused instance
 			m := &meter{ResponseRecorder: httptest.NewRecorder()}
 			usage, err := r.Invoke(t.Context(), id, m, get("/"), nil)
 			if err != nil || len(m.heads) != 1 || !usage.Final || usage.Fuel == 0 {
@@ -68,12 +68,11 @@ func TestFuelIsFinalAtHeadersOfCompleteResponse(t *testing.T) {
 	}
 }
 
-// TestUsageIsKnownAfterNextHandlerPanics checks that what was used is known when the next handler panicked.
 func TestUsageIsKnownAfterNextHandlerPanics(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
 	m.Memory(1, 1)
-	handler(&m, Const64(1)) // calls on the next handler
+	handler(&m, Const64(1)) // delegates to the next handler
 	load(t, r, "f", m.Bytes(), perigee.Limits{})
 	w := &meter{ResponseRecorder: httptest.NewRecorder()}
 	func() {
@@ -89,7 +88,6 @@ func TestUsageIsKnownAfterNextHandlerPanics(t *testing.T) {
 	}
 }
 
-// TestGuestErrorNamesExceededLimit checks the limits that errors name besides their kind.
 func TestGuestErrorNamesExceededLimit(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var deep Module
@@ -123,7 +121,6 @@ func TestGuestErrorNamesExceededLimit(t *testing.T) {
 	}
 }
 
-// TestLogLinesCarryFunctionRevisionAndRequestID checks that lines have the function, the revision and the request's id.
 func TestLogLinesCarryFunctionRevisionAndRequestID(t *testing.T) {
 	var got []string
 	r := open(t, runtime.Config{Lines: func(l runtime.Line) {

@@ -28,7 +28,6 @@ func loadCaller(t *testing.T, rt http.RoundTripper) *runtime.Runtime {
 	return r
 }
 
-// TestGoGuestMakesOutboundRequests covers what the packages guest and guest/outbound promise of requests that a guest makes.
 func TestGoGuestMakesOutboundRequests(t *testing.T) {
 	release := make(chan struct{})
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -69,7 +68,7 @@ func TestGoGuestMakesOutboundRequests(t *testing.T) {
 		}
 		return w.Body.String()
 	}
-	for range 2 { // from an image, and reset
+	for range 2 { // first from an image, then after a reset
 		if got, want := ask(get("/get?url="+up.URL)), `200 OK [yes] "from upstream" <nil> map[X-Sum:[13]]`; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -116,7 +115,6 @@ func TestGoGuestMakesOutboundRequests(t *testing.T) {
 	}
 }
 
-// TestGoMiddlewareWrapsNextHandler covers guest.Middleware.
 func TestGoMiddlewareWrapsNextHandler(t *testing.T) {
 	var got *http.Request
 	var body string

@@ -22,12 +22,13 @@ import (
 )
 
 const (
-	offerMean = 5 * time.Millisecond // a request computes
+	offerMean = 5 * time.Millisecond // mean CPU time of a request
 	offerFor  = 2 * time.Second
-	inTime    = time.Second // later answers are of no use
+	inTime    = time.Second // later responses are useless
 )
 
-// kinds are those of package internal/test/sim/routing: how long a request computes, in means, and waits before.
+// kinds are the workloads of internal/test/sim/routing: how long a request computes, as a multiple of the mean, and how
+// long it waits first.
 var kinds = []struct {
 	name string
 	draw func(*rand.Rand) float64
@@ -39,9 +40,9 @@ var kinds = []struct {
 	{"waiting", func(r *rand.Rand) float64 { return r.ExpFloat64() }, 100 * time.Millisecond},
 }
 
-// TestOverloadGoodputFigures measures what becomes of three times as many requests as a node can bear, with its limit and
-// without. They come as they come (an open loop). It prints figures where PERIGEE_FIGURES is set:
-// overload_KIND_goodput is the rate of answers within a second over the highest rate seen.
+// TestOverloadGoodputFigures offers a node three times its capacity as open-loop load, with and without the limiter. It
+// prints results if PERIGEE_FIGURES is set. overload_KIND_goodput is the rate of responses within one second, divided
+// by the highest rate seen.
 func TestOverloadGoodputFigures(t *testing.T) {
 	need.Benchmark(t)
 	wasm := worker()
@@ -52,7 +53,7 @@ func TestOverloadGoodputFigures(t *testing.T) {
 		best := 0.0
 		for _, off := range []bool{false, true} {
 			for _, times := range []float64{0.5, 1, 3} {
-				if off && times < 3 { // it takes long to end
+				if off && times < 3 { // such runs are slow to finish
 					continue
 				}
 				r := open(t, runtime.Config{DisableLimit: off})
@@ -74,7 +75,7 @@ func TestOverloadGoodputFigures(t *testing.T) {
 	}
 }
 
-// worker returns a guest that reads four bytes and computes for as many units.
+// worker returns a guest that reads a four-byte number and computes that many units of work.
 func worker() []byte {
 	var m Module
 	read := m.Import("http_handler", "read_body", "iii:I")
@@ -91,7 +92,7 @@ func worker() []byte {
 	return m.Bytes()
 }
 
-// work is a request's body, which takes its time.
+// work is a request body that arrives after a delay.
 type work struct {
 	units uint32
 	wait  time.Duration
@@ -123,8 +124,7 @@ func unitOf(t *testing.T, wasm []byte) time.Duration {
 	return best / units
 }
 
-// offer sends requests at a rate, and returns how long those took that were answered, sorted, and how many
-// were refused.
+// offer sends requests at a rate. It returns the sorted latencies of those that were served, and the number refused.
 func offer(t *testing.T, r *runtime.Runtime, rate float64, next func(*rand.Rand) *work) (took []time.Duration, refused int) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	var mu sync.Mutex

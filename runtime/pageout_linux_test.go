@@ -8,8 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pageOut asks the kernel to take away what it can of the memory that guests have, and of their images. Without
-// swap space that is little.
+// pageOut asks the kernel to reclaim the memory of guests and their images. Without swap space, it can reclaim little.
 func pageOut() {
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestPythonServesHandlersAndReportsErrors has Python's engine answer: a function, an application of WSGI, and errors where their author finds them.
+// TestPythonServesHandlersAndReportsErrors covers a plain handler, a WSGI application and the messages for errors.
 func TestPythonServesHandlersAndReportsErrors(t *testing.T) {
 	e := enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})

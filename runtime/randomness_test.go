@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// startupCaller returns a guest that calls a function of WASI when it starts, and answers with what that wrote.
+// startupCaller returns a guest that calls a WASI function at startup, and responds with the bytes that the call wrote.
 func startupCaller(name, sig string, args ...any) []byte {
 	var m Module
 	write := m.Import("http_handler", "write_body", "iii:")
@@ -18,14 +18,13 @@ func startupCaller(name, sig string, args ...any) []byte {
 	return m.Bytes()
 }
 
-// TestStartupRandomnessDiffersPerRequest checks that what a guest drew when it started is another in each request, unless it is told
-// that it may repeat.
+// This holds unless the function's isolation setting allows repetition.
 func TestStartupRandomnessDiffersPerRequest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	random := startupCaller("random_get", "ii:i", Const(0), Const(8))
-	seeded := startupCaller("random_get", "ii:i", Const(0), Const(32)) // as Go's runtime, which this is not
+	seeded := startupCaller("random_get", "ii:i", Const(0), Const(32)) // the same size as Go's seed, but this is not a Go guest
 	clock := startupCaller("clock_time_get", "iIi:i", Const(0), Const64(0), Const(0))
-	uptime := startupCaller("clock_time_get", "iIi:i", Const(1), Const64(0), Const(0)) // tells nothing from nothing
+	uptime := startupCaller("clock_time_get", "iIi:i", Const(1), Const64(0), Const(0)) // the monotonic clock is allowed to repeat
 	for _, c := range []struct {
 		name, isolation string
 		wasm            []byte
@@ -57,8 +56,8 @@ func TestStartupRandomnessDiffersPerRequest(t *testing.T) {
 	}
 }
 
-// TestGoMathRandDiffersPerRequest checks that the functions of Go's math/rand give other numbers in each request, though all
-// begin from one image. It fails if a release of Go changes where they come from: see goRandStateAddrs.
+// All requests start from the same image. The test fails if a Go release moves the generator's state: see
+// goRandStateAddrs.
 func TestGoMathRandDiffersPerRequest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	if err := r.Load(t.Context(), "f", runtime.Spec{Function: "f", Wasm: testguest(t)}); err != nil {

@@ -37,7 +37,7 @@ func metering(t testing.TB) wazero.Runtime {
 	return r
 }
 
-// image puts a module's first memory content in place, as the runtime does by other means.
+// image writes a module's initial memory contents, which the runtime does by other means.
 func image(mod api.Module, r *wasmbin.Rewritten) {
 	for _, c := range r.Image {
 		mod.Memory().Write(c.Offset, c.Bytes)
@@ -53,8 +53,8 @@ func rewrite(t testing.TB, wasm []byte) *wasmbin.Rewritten {
 	return out
 }
 
-// TestRewritingPreservesWASIProgramOutput runs outside programs as they are and rewritten: what they print and how they
-// end must be the same.
+// TestRewritingPreservesWASIProgramOutput runs third-party programs before and after rewriting. Their output and exit
+// status must be the same.
 func TestRewritingPreservesWASIProgramOutput(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(conformance(t), "wasip1", "*", "*.wasm"))
 	if err != nil || len(files) < 20 {
@@ -103,8 +103,8 @@ func TestRewritingPreservesWASIProgramOutput(t *testing.T) {
 	}
 }
 
-// program makes a random function of four i32 locals and two parameters: nested control flow, calls of
-// itself, memory, vectors and bulk operations without tables, loops with parameters, traps.
+// program generates a random function with four i32 locals and two parameters. It has nested control flow, recursion,
+// memory, vector and bulk operations without tables, loops with parameters, and traps.
 func program(rng *rand.Rand, left *int, blocks int, loops []bool) []byte {
 	var out []byte
 	value := func() []byte {
@@ -128,7 +128,7 @@ func program(rng *rand.Rand, left *int, blocks int, loops []bool) []byte {
 		switch rng.IntN(17) {
 		case 0, 1:
 			out = Cat(out, 0x02, 0x40, program(rng, left, blocks+1, append(loops, false)), 0x0b)
-		case 2, 3: // a loop that ends: local 5 counts down over all loops
+		case 2, 3: // a finite loop: local 5 is a countdown shared by all loops
 			out = Cat(out, 0x03, 0x40, 0x20, 5, Const(1), 0x6b, 0x22, 5, Const(0), 0x48, 0x04, 0x40, Const(7), 0x0f, 0x0b,
 				program(rng, left, blocks+1, append(loops, true)), value(), 0x0d, 0, 0x0b)
 		case 4:
@@ -139,11 +139,11 @@ func program(rng *rand.Rand, left *int, blocks int, loops []bool) []byte {
 					out = Cat(out, value(), 0x0d, to)
 				}
 			}
-		case 6: // to the label of the function, with its result
+		case 6: // branch to the function's label, with its result
 			out = Cat(out, Const(9), value(), 0x0d, blocks, 0x1a)
 		case 7:
 			out = Cat(out, value(), Const(3), 0x71, 0x04, 0x40, value(), 0x0f, 0x0b)
-		case 8: // call itself while the depth lasts
+		case 8: // recurse until the depth runs out
 			out = Cat(out, 0x20, 1, Const(0), 0x4a, 0x04, 0x40, value(), 0x20, 1, Const(1), 0x6b, Call(0), 0x21, 2, 0x0b)
 		case 9:
 			n := []byte{0xfc, 11, 0}
@@ -176,8 +176,7 @@ func program(rng *rand.Rand, left *int, blocks int, loops []bool) []byte {
 	return out
 }
 
-// TestRewritingPreservesRandomProgramResults runs random programs as they are and rewritten: results, traps and memory must
-// be the same, and the depth counter must balance.
+// The results, traps and memory must be the same before and after rewriting, and the depth counter must balance.
 func TestRewritingPreservesRandomProgramResults(t *testing.T) {
 	const seed = 3
 	rng := rand.New(rand.NewPCG(seed, seed))
@@ -242,7 +241,6 @@ func crc(b []byte) (h uint64) {
 	return h
 }
 
-// TestFuelIsCountedOnEveryExitPath checks what instructions cost, whatever way a function is left.
 func TestFuelIsCountedOnEveryExitPath(t *testing.T) {
 	r := metering(t)
 	spent := func(n int, body ...any) int64 {
@@ -277,8 +275,8 @@ func TestFuelIsCountedOnEveryExitPath(t *testing.T) {
 	}
 }
 
-// bulky is a module whose functions copy, fill and init do a bulk operation each on their three arguments. Its
-// passive segment is longer than a chunk, and so is the one that it drops.
+// bulky returns a module whose functions copy, fill and init each run one bulk operation on their three arguments. Its
+// passive segment and the segment that it drops are both longer than a chunk.
 func bulky(pages int, segment []byte) []byte {
 	args := Cat(0x20, 0, 0x20, 1, 0x20, 2)
 	body := func(b ...any) []byte {
@@ -295,8 +293,8 @@ func bulky(pages int, segment []byte) []byte {
 		Section(11, Vec(Cat(1, Name(string(segment))), Cat(1, Name(string(segment))))))
 }
 
-// TestRewritingPreservesBulkMemoryOperations does bulk operations of up to some MiB as they are and rewritten, which goes by chunks:
-// up and down, over one another, on the edge of memory and beyond. Memory and traps must be the same.
+// Rewritten bulk operations run in chunks. The test covers sizes of up to several MiB, both directions, overlaps, and
+// ranges at or beyond the end of memory. Memory and traps must be the same.
 func TestRewritingPreservesBulkMemoryOperations(t *testing.T) {
 	const pages, seed, chunk = 80, 5, 1 << 20
 	rng := rand.New(rand.NewPCG(seed, seed))
@@ -317,7 +315,7 @@ func TestRewritingPreservesBulkMemoryOperations(t *testing.T) {
 		}
 		mods[i].Memory().Write(0, pattern)
 	}
-	// Lengths and distances around whole chunks, and any.
+	// Use lengths and offsets close to multiples of the chunk size, and random ones.
 	near := func() uint64 { return uint64(max(0, rng.IntN(5)*chunk+rng.IntN(5)-2)) }
 	any := func() uint64 { return uint64(rng.IntN(pages<<16 + 2)) }
 	trapped := 0
@@ -355,7 +353,6 @@ func TestRewritingPreservesBulkMemoryOperations(t *testing.T) {
 	}
 }
 
-// TestLongBulkOperationCanBeInterrupted checks that a guest can be ended in the middle of one long operation.
 func TestLongBulkOperationCanBeInterrupted(t *testing.T) {
 	const pages, enough = 160, 6 << 20
 	wasm := bulky(pages, make([]byte, enough))

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// swelling returns a guest that grows by as many pages as the body's first four bytes say, and then reads on.
+// swelling returns a guest that grows by the number of pages in the body's first four bytes, and then keeps reading.
 func swelling() *Module {
 	var m Module
 	read := m.Import("http_handler", "read_body", "iii:I")
@@ -29,10 +29,10 @@ func swelling() *Module {
 	return &m
 }
 
-// pages is a body of four bytes, after which the test is told and the body waits for it.
+// pages is a body of four bytes. After them, it notifies the test and blocks until the test releases it.
 type pages struct {
 	number []byte
-	in     chan<- struct{} // nil = it ends
+	in     chan<- struct{} // nil = the body ends instead
 	let    <-chan struct{}
 }
 
@@ -49,8 +49,7 @@ func (b *pages) Read(p []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// TestLargeRequestDoesNotReduceConcurrency checks that a request that took much memory leaves the function room for as many small ones as
-// before.
+// After a request that used much memory, the function must still have room for as many small requests as before.
 func TestLargeRequestDoesNotReduceConcurrency(t *testing.T) {
 	r := open(t, runtime.Config{MemoryBudget: 256 * perigee.MiB})
 	load(t, r, "f", swelling().Bytes(), perigee.Limits{Memory: 128 * perigee.MiB})
@@ -88,7 +87,6 @@ func TestLargeRequestDoesNotReduceConcurrency(t *testing.T) {
 	}
 }
 
-// TestHostWorkCostsFuel checks that a guest pays for what it has the host compute.
 func TestHostWorkCostsFuel(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
@@ -108,8 +106,7 @@ func TestHostWorkCostsFuel(t *testing.T) {
 	}
 }
 
-// TestBufferedBodiesCountTowardMemoryBudget checks that bodies which a guest has the host keep come out of the memory for guests, and
-// go back to it.
+// The memory must be returned to the budget afterwards.
 func TestBufferedBodiesCountTowardMemoryBudget(t *testing.T) {
 	var m Module
 	enable := m.Import("http_handler", "enable_features", "i:i")
@@ -130,7 +127,7 @@ func TestBufferedBodiesCountTowardMemoryBudget(t *testing.T) {
 		}
 		err := post()
 		for start := time.Now(); c.fits && err != nil && time.Since(start) < time.Minute; err = post() {
-			time.Sleep(20 * time.Millisecond) // what the one before had is collected
+			time.Sleep(20 * time.Millisecond) // wait until the previous request's buffer is collected
 		}
 		var guest *runtime.GuestError
 		if c.fits && err != nil || !c.fits && (!errors.As(err, &guest) || guest.Limit != runtime.LimitNodeMemory) {
@@ -139,12 +136,12 @@ func TestBufferedBodiesCountTowardMemoryBudget(t *testing.T) {
 	}
 }
 
-// TestReloadingCodeDoesNotWaitForOtherStartup checks that a function whose code sleeps answers while another guest takes its time to start.
+// A function whose code was evicted must respond while another guest is slow to start.
 func TestReloadingCodeDoesNotWaitForOtherStartup(t *testing.T) {
 	starts := make(chan struct{}, 1)
 	r := open(t, runtime.Config{CodeMemory: 1, Lines: func(runtime.Line) { starts <- struct{}{} }})
 	load(t, r, "a", Answer("a"), perigee.Limits{})
-	load(t, r, "b", Answer("b"), perigee.Limits{}) // and "a" sleeps
+	load(t, r, "b", Answer("b"), perigee.Limits{}) // evicts the code of "a"
 	var slow Module
 	log := slow.Import("http_handler", "log", "iii:")
 	slow.Memory(1, 0)

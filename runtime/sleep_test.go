@@ -15,10 +15,10 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestCodeIsEvictedLRUAndReloadedOnDemand checks that revisions whose code does not fit sleep, the one that was not used for longest
-// first, and answer nevertheless, also many requests at once.
+// Revisions whose code does not fit are evicted, least recently used first. They must still respond, also to concurrent
+// requests.
 func TestCodeIsEvictedLRUAndReloadedOnDemand(t *testing.T) {
-	r := open(t, runtime.Config{CodeMemory: 1}) // room for none: only the one used last is awake
+	r := open(t, runtime.Config{CodeMemory: 1}) // no room, so only the most recently used code stays loaded
 	ids := []perigee.RevisionID{"a", "b", "c"}
 	for _, id := range ids {
 		load(t, r, id, Answer("from "+string(id)), perigee.Limits{})
@@ -43,8 +43,7 @@ func TestCodeIsEvictedLRUAndReloadedOnDemand(t *testing.T) {
 	}
 }
 
-// TestEvictedCodeMissingFromCacheUnloadsRevision checks that a revision whose code is gone from the cache when it wakes is not
-// loaded any more, and can be loaded again.
+// The revision can be loaded again afterwards.
 func TestEvictedCodeMissingFromCacheUnloadsRevision(t *testing.T) {
 	for _, dir := range []string{"code", "modules", "receipts"} {
 		c := runtime.Config{Dir: t.TempDir(), CodeMemory: 1}
@@ -83,11 +82,10 @@ func damage(t *testing.T, dir string) {
 	}
 }
 
-// TestCodeCacheEvictsUnusedFiles checks that compiled code that was not used for longest goes, that loaded code stays,
-// and that files which nobody names go.
+// The least recently used code and unreferenced files are deleted. Loaded code stays.
 func TestCodeCacheEvictsUnusedFiles(t *testing.T) {
 	dir := t.TempDir()
-	r := open(t, runtime.Config{Dir: dir, CodeCache: 1}) // room for nothing but what is loaded
+	r := open(t, runtime.Config{Dir: dir, CodeCache: 1}) // room only for loaded code
 	load(t, r, "loaded", Answer("loaded"), perigee.Limits{})
 	modules := filepath.Join(dir, "modules")
 	orphan, left, writing := filepath.Join(modules, "orphan.wasm"), filepath.Join(modules, ".tmp-1"), filepath.Join(modules, ".tmp-2")

@@ -22,10 +22,10 @@ func (w callbackWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// TestSlowReaderDoesNotHoldCPUSlot checks that other guests can compute while a finished guest waits for its response to be
-// read. Otherwise a function that calls another one on the same node deadlocks.
+// TestSlowReaderDoesNotHoldCPUSlot checks that other guests can compute while a finished guest waits for its response
+// to be read. Otherwise a function that calls another one on the same node deadlocks.
 func TestSlowReaderDoesNotHoldCPUSlot(t *testing.T) {
-	defer goruntime.GOMAXPROCS(goruntime.GOMAXPROCS(2)) // which allows one turn
+	defer goruntime.GOMAXPROCS(goruntime.GOMAXPROCS(2)) // allows one computing guest
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `const routes = { compute: () => Array.from({ length: 50000 }, String).length };`, perigee.Limits{Timeout: perigee.DefaultTimeout})
 	var inner string

@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestSourceProgramStartsOnceAndRequestsAreIsolated checks that an engine reads its program once, that each request continues from there as if there had been
-// no other, with numbers of its own, and that a program which does not start is refused with what it said.
+// Each request continues from the state after startup, with its own random numbers. A program that fails to start is
+// refused with its error message.
 func TestSourceProgramStartsOnceAndRequestsAreIsolated(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	start := func(script string, l perigee.Limits) error {

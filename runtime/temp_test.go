@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestTempDirIsEmptyForEachRequest has a Go guest make files in /tmp, which is empty again for the next request.
 func TestTempDirIsEmptyForEachRequest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	files := fstest.MapFS{"a.txt": {Data: []byte("a")}}
@@ -29,7 +28,7 @@ func TestTempDirIsEmptyForEachRequest(t *testing.T) {
 	}
 }
 
-// TestUploadedTempFilesCountAsGuestMemory sends a form with a large file, of which net/http makes a temporary one. It counts as memory of the guest.
+// net/http stores a large uploaded file in a temporary file.
 func TestUploadedTempFilesCountAsGuestMemory(t *testing.T) {
 	r := open(t, runtime.Config{})
 	files := fstest.MapFS{"a.txt": {Data: []byte("a")}}

@@ -9,7 +9,6 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestWarmUpRunsExactlyTheListedPaths checks that the handler runs during startup for exactly the listed paths.
 func TestWarmUpRunsExactlyTheListedPaths(t *testing.T) {
 	for file, script := range map[string]string{
 		"app.js": `const seen = new Set(); export default (r) => new Response([...seen.add(new URL(r.url).pathname)].join(' '))`,
@@ -33,7 +32,6 @@ func TestWarmUpRunsExactlyTheListedPaths(t *testing.T) {
 	}
 }
 
-// TestWarmUpFailureNamesThePath checks that the author learns which warm-up path does not work.
 func TestWarmUpFailureNamesThePath(t *testing.T) {
 	for file, script := range map[string]string{
 		"app.js": `let n = 0; export default (r) => new Response(String(++n), { status: JSON.parse(new URL(r.url).pathname.slice(1)) })`,

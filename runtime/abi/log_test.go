@@ -50,7 +50,7 @@ level=WARN line=forged·[2J··
 	}
 }
 
-// TestLogFloodIsCappedAndCounted floods the log in each way: what is kept is bounded, and the rest is counted.
+// TestLogFloodIsCappedAndCounted floods the log in every possible way.
 func TestLogFloodIsCappedAndCounted(t *testing.T) {
 	for name, flood := range map[string]func(l *abi.Log){
 		"lines":    func(l *abi.Log) { fmt.Fprint(l.Stream(slog.LevelInfo), strings.Repeat("a line\n", 100_000)) },
@@ -79,7 +79,7 @@ func TestLogFloodIsCappedAndCounted(t *testing.T) {
 	}
 }
 
-// TestKeptLogLinesCarryRequestID checks that who keeps lines gets them with the request's id, whatever the log's own level.
+// The receiver of log lines gets them regardless of the logger's own level.
 func TestKeptLogLinesCarryRequestID(t *testing.T) {
 	var out bytes.Buffer
 	var kept []string
@@ -109,7 +109,6 @@ func TestKeptLogLinesCarryRequestID(t *testing.T) {
 	}
 }
 
-// TestLogRateIsSharedAcrossRequests checks that all requests of a function share a rate.
 func TestLogRateIsSharedAcrossRequests(t *testing.T) {
 	var dropped atomic.Int64
 	var out bytes.Buffer

@@ -15,7 +15,7 @@ import (
 
 var limits = abi.Limits{Response: 1 << 20, Buffer: 1 << 18, Headers: 20, HeaderBytes: 1 << 10}
 
-// must fails the test on an error that a guest would have been told.
+// must fails the test on an error that a guest would have received.
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -23,8 +23,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestGuestCannotControlResponseFraming sends answers through net/http's server and reads the bytes: what a guest says
-// must never frame a message.
+// TestGuestCannotControlResponseFraming sends responses through net/http's server and checks the raw bytes.
 func TestGuestCannotControlResponseFraming(t *testing.T) {
 	set := func(pairs ...string) func(*testing.T, *abi.Answer) {
 		return func(t *testing.T, a *abi.Answer) {
@@ -37,8 +36,8 @@ func TestGuestCannotControlResponseFraming(t *testing.T) {
 		method string
 		fill   func(*testing.T, *abi.Answer)
 		body   string
-		head   []string // lines that must be there
-		not    []string // texts that must not
+		head   []string // lines that must be present
+		not    []string // texts that must be absent
 	}{
 		"plain":                 {"GET", set("X-A", "1", "X-A", "2"), "hello", []string{"HTTP/1.1 200 OK", "X-A: 1", "X-A: 2", "Content-Length: 5"}, nil},
 		"nothing":               {"GET", set(), "", []string{"HTTP/1.1 200 OK", "Content-Length: 0"}, nil},
@@ -103,10 +102,9 @@ func exchange(t *testing.T, method string, handle func(http.ResponseWriter)) str
 	must(t, err)
 	wire, err := io.ReadAll(bufio.NewReader(conn))
 	must(t, err)
-	return strings.Replace(string(wire), "Connection: close\r\n", "", 1) // the server's own
+	return strings.Replace(string(wire), "Connection: close\r\n", "", 1) // added by the server
 }
 
-// TestInvalidResponsesAreGuestErrors covers what a guest can't answer.
 func TestInvalidResponsesAreGuestErrors(t *testing.T) {
 	for name, tc := range map[string]struct {
 		kind abi.Kind
@@ -145,7 +143,6 @@ func TestInvalidResponsesAreGuestErrors(t *testing.T) {
 	}
 }
 
-// TestRemovedHeadersDoNotCountTowardLimit checks that replaced and removed fields do not count for ever.
 func TestRemovedHeadersDoNotCountTowardLimit(t *testing.T) {
 	f := abi.NewFields(http.Header{"A": {"1", "2"}}, limits)
 	for range 1000 {
@@ -159,7 +156,7 @@ func TestRemovedHeadersDoNotCountTowardLimit(t *testing.T) {
 	}
 }
 
-// hinted is a recorder that tells informational responses from final ones.
+// hinted is a recorder that separates informational responses from final ones.
 type hinted struct {
 	*httptest.ResponseRecorder
 	hints []http.Header
@@ -173,7 +170,6 @@ func (h *hinted) WriteHeader(status int) {
 	h.hints = append(h.hints, h.Header().Clone())
 }
 
-// TestNextWriterForwardsHintsBodyAndTrailers covers what a wrapped handler can do to the answer.
 func TestNextWriterForwardsHintsBodyAndTrailers(t *testing.T) {
 	rec := &hinted{ResponseRecorder: httptest.NewRecorder()}
 	a := abi.NewAnswer(rec, "GET", limits)
@@ -203,8 +199,7 @@ func TestNextWriterForwardsHintsBodyAndTrailers(t *testing.T) {
 	}
 }
 
-// TestWaitsReportsUnflushedOutput checks that it is known whether the client may lack something, also after the head has
-// left.
+// TestWaitsReportsUnflushedOutput covers writes before and after the headers were sent.
 func TestWaitsReportsUnflushedOutput(t *testing.T) {
 	a := abi.NewAnswer(httptest.NewRecorder(), http.MethodGet, limits)
 	for step, tc := range []struct {
@@ -224,7 +219,7 @@ func TestWaitsReportsUnflushedOutput(t *testing.T) {
 	}
 }
 
-// plainWriter guesses nothing, unlike net/http's.
+// plainWriter does not sniff the content type, unlike net/http's writer.
 type plainWriter struct {
 	strings.Builder
 	h http.Header

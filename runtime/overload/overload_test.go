@@ -10,13 +10,13 @@ var start = time.Unix(1_000_000, 0)
 // at is a time after the start.
 func at(d time.Duration) time.Time { return start.Add(d) }
 
-// decision is what became of a request.
+// decision is the limiter's decision on a request.
 type decision struct {
 	*Waiter
 	said []bool
 }
 
-// enter asks for a request; one that need not wait is said to be admitted.
+// enter submits a request. One that need not wait counts as admitted.
 func enter(l *Limiter, f *Flow, now time.Time) *decision {
 	d := &decision{Waiter: l.Enter(f, false, now)}
 	if d.Waiter == nil {
@@ -29,7 +29,7 @@ func enter(l *Limiter, f *Flow, now time.Time) *decision {
 
 func (d *decision) is(admitted bool) bool { return len(d.said) == 1 && d.said[0] == admitted }
 
-// fill has a flow compute as much as it may.
+// fill admits as many requests of a flow as the limit allows.
 func fill(t *testing.T, l *Limiter, f *Flow) {
 	t.Helper()
 	for l.Busy() < l.Limit() {
@@ -55,8 +55,7 @@ func TestShortQueueServesOldestFirst(t *testing.T) {
 	}
 }
 
-// TestStandingQueueServesNewestFirst checks that a queue which does not get empty serves the newest and lets none wait for
-// long, until it was empty.
+// A queue that never empties serves the newest request and shortens all waits, until it has been empty again.
 func TestStandingQueueServesNewestFirst(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
@@ -76,8 +75,8 @@ func TestStandingQueueServesNewestFirst(t *testing.T) {
 	}
 }
 
-// TestLastResortRequestsWaitOutBurst: what no other node can take waits for as long as a burst may last, the newest first, but not behind
-// a queue that has stayed for longer.
+// A request that no other node can take may wait as long as a burst may last, newest first. This does not apply once
+// the queue has stood for longer.
 func TestLastResortRequestsWaitOutBurst(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
@@ -91,7 +90,7 @@ func TestLastResortRequestsWaitOutBurst(t *testing.T) {
 	}
 }
 
-// TestStandingQueueDoesNotStarveOldest: in a queue that stays the oldest that can be in time comes next, and now and then the very oldest.
+// A standing queue serves the oldest request that can still be in time, and occasionally the very oldest.
 func TestStandingQueueDoesNotStarveOldest(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
@@ -117,8 +116,7 @@ func TestStandingQueueDoesNotStarveOldest(t *testing.T) {
 	}
 }
 
-// TestPausedRequestsHoldNoSlot checks that who waits for something outside takes no place, and comes back
-// without waiting.
+// A request that waits for I/O frees its slot, and resumes without queueing.
 func TestPausedRequestsHoldNoSlot(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	for range 1000 {
@@ -135,8 +133,7 @@ func TestPausedRequestsHoldNoSlot(t *testing.T) {
 	}
 }
 
-// TestGreedyFlowDoesNotStarveOthers checks that a flow which takes all does not keep another out, nor starves it in the queue,
-// and that many flows together are bounded as well.
+// The total of many flows must be bounded as well.
 func TestGreedyFlowDoesNotStarveOthers(t *testing.T) {
 	l, greedy, modest := New(2, 8), &Flow{}, &Flow{}
 	fill(t, l, greedy)
@@ -151,7 +148,7 @@ func TestGreedyFlowDoesNotStarveOthers(t *testing.T) {
 	if next.Waiter == nil {
 		t.Fatal("more than its share")
 	}
-	for range share { // what they have above the limit
+	for range share { // their share above the limit
 		l.Exit(greedy, time.Millisecond, 0, at(0))
 	}
 	l.Exit(modest, time.Millisecond, 0, at(0))
@@ -168,11 +165,11 @@ func TestGreedyFlowDoesNotStarveOthers(t *testing.T) {
 	}
 }
 
-// TestLongestQueueIsShed checks that queues are bounded at the expense of who has the longest.
+// The queues are bounded by dropping requests from the longest one.
 func TestLongestQueueIsShed(t *testing.T) {
 	l, greedy, modest := New(1, 4), &Flow{}, &Flow{}
 	fill(t, l, greedy)
-	for l.Busy() < maxOvershootFactor*l.Limit() { // the other's share, and beyond: from here on all wait
+	for l.Busy() < maxOvershootFactor*l.Limit() { // exceed the other flow's share, so that all further requests wait
 		l.Resume(modest)
 	}
 	first := enter(l, greedy, at(0))
@@ -187,8 +184,7 @@ func TestLongestQueueIsShed(t *testing.T) {
 	}
 }
 
-// TestLimitAdaptsToCPUCapacity checks that the limit comes to what the processors can do and a little more, that it rises only
-// where it is reached, and stays within its bounds.
+// The limit must settle slightly above the CPU capacity, rise only when it is reached, and stay within its bounds.
 func TestLimitAdaptsToCPUCapacity(t *testing.T) {
 	const processors = 4
 	f, now := &Flow{}, at(0)
@@ -197,7 +193,7 @@ func TestLimitAdaptsToCPUCapacity(t *testing.T) {
 			for l.Busy() < l.Limit() {
 				l.Enter(f, false, now)
 			}
-			delayed := time.Duration(0) // as processor sharing has it
+			delayed := time.Duration(0) // as in a processor-sharing model
 			if n := float64(l.Busy()); n > processors {
 				delayed = time.Duration(float64(10*time.Millisecond) * (n/processors - 1))
 			}

@@ -10,10 +10,10 @@ import (
 	wt "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-// sixteens are the 16 results of a call, as often as a function has room for them among its parameters.
+// sixteens is the list of a call's 16 results, repeated as often as fits into a function's parameters.
 const sixteens = 62
 
-// diving are guests whose "dive" calls itself for ever, with frames as large as can be for what they weigh.
+// diving returns guests whose "dive" recurses forever, with the largest possible frames for their accounted weight.
 func diving() map[string]*wt.Module {
 	out := map[string]*wt.Module{}
 	add := func(name, sig string, build func(m *wt.Module, self int) []byte) {
@@ -29,21 +29,20 @@ func diving() map[string]*wt.Module {
 		out[name] = &m
 	}
 	add("plain", ":i", func(_ *wt.Module, self int) []byte { return wt.Cat(wt.Call(self), wt.Const(1), 0x6a) })
-	add("operands", ":i", func(_ *wt.Module, self int) []byte { // 20,000 values wait for the call
+	add("operands", ":i", func(_ *wt.Module, self int) []byte { // 20,000 values are live across the call
 		var values []byte
 		for i := range 20_000 {
 			values = append(values, wt.Cat(wt.Const(i&0xfff), 0x28, 2, 0)...)
 		}
 		return wt.Cat(values, wt.Call(self), wt.Repeat(20_000, 0x6a))
 	})
-	add("results", ":i", func(_ *wt.Module, self int) []byte { // as do the 16 results of calls, and one call takes hundreds of them
+	add("results", ":i", func(_ *wt.Module, self int) []byte { // so are the 16 results of each of hundreds of calls, which one call then consumes
 		return wt.Cat(wt.Repeat(20*sixteens, wt.Call(0)), wt.Call(self), wt.Repeat(20, wt.Call(1)))
 	})
 	return out
 }
 
-// TestDeepStacksCountTowardMemoryBudget checks that deep calls take of the budget what their stacks take, that no stack becomes
-// longer than the depth allows, and that all is given back.
+// No stack may exceed the depth limit, and all memory must be returned to the budget.
 func TestDeepStacksCountTowardMemoryBudget(t *testing.T) {
 	for name, m := range diving() {
 		var taken atomic.Int64
@@ -52,7 +51,7 @@ func TestDeepStacksCountTowardMemoryBudget(t *testing.T) {
 			want   error
 		}{{1 << 30, ErrTooDeep}, {4 << 20, ErrStack}} {
 			if name == "plain" && tt.want == ErrStack {
-				continue // 128 Ki small frames are nothing
+				continue // 128 Ki small frames use too little memory to check
 			}
 			e, err := New(t.Context(), Config{Memory: tt.budget, Taken: func(n int64) { taken.Add(n) }})
 			if err != nil {
@@ -85,7 +84,7 @@ func TestDeepStacksCountTowardMemoryBudget(t *testing.T) {
 			}
 			t.Logf("%s with %d MiB: a stack of %d KiB, %d KiB taken", name, tt.budget>>20, stack>>10, taken.Load()>>10)
 			i.End(false)
-			for start := time.Now(); taken.Load() > before; time.Sleep(10 * time.Millisecond) { // between two looks
+			for start := time.Now(); taken.Load() > before; time.Sleep(10 * time.Millisecond) { // poll interval
 				if time.Since(start) > time.Minute {
 					t.Fatalf("%s: %d bytes were not given back", name, taken.Load()-before)
 				}
@@ -98,8 +97,7 @@ func TestDeepStacksCountTowardMemoryBudget(t *testing.T) {
 	}
 }
 
-// TestSharedInstanceCountsStackOfEachRequest checks that the stack of each user of an instance is counted, also if one before was as
-// deep.
+// A stack is counted even if an earlier request was equally deep.
 func TestSharedInstanceCountsStackOfEachRequest(t *testing.T) {
 	var m wt.Module
 	m.Memory(1, 0)
@@ -107,7 +105,7 @@ func TestSharedInstanceCountsStackOfEachRequest(t *testing.T) {
 	for i := range 2000 {
 		values = append(values, wt.Cat(wt.Const(i&0xfff), 0x28, 2, 0)...)
 	}
-	// dive(n): if n == 0 return 0; 2,000 values wait for dive(n-1)
+	// dive(n): if n == 0 return 0; 2,000 values are live across dive(n-1)
 	m.Export("dive", 0, m.Func("i:i", 0, 0x20, 0, 0x45, 0x04, 0x40, wt.Const(0), 0x0f, 0x0b,
 		values, 0x20, 0, wt.Const(1), 0x6b, wt.Call(0), wt.Repeat(2000, 0x6a)))
 	e, err := New(t.Context(), Config{Memory: 1 << 30})

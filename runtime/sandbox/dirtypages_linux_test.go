@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestTrackerFindsAllDirtyPages writes to more ranges of frames than the kernel reports at once, in the image and
-// behind its end, and checks that all are restored.
+// TestTrackerFindsAllDirtyPages dirties more page ranges than the kernel reports in one call, inside and beyond the
+// image. All of them must be restored.
 func TestTrackerFindsAllDirtyPages(t *testing.T) {
 	tracker, err := openDirtyPageTracker()
 	if err != nil {
@@ -59,8 +59,8 @@ func findsAll(t *testing.T, tracker *dirtyPageTracker) {
 	}
 }
 
-// TestTrackerSurvivesGoroutineStackGrowth asks the kernel from new goroutines at every depth of the stack, so that
-// some of their stacks grow, and move, at the worst moment.
+// TestTrackerSurvivesGoroutineStackGrowth queries the kernel from new goroutines at every stack depth, so that some
+// stacks grow and move at the worst moment.
 func TestTrackerSurvivesGoroutineStackGrowth(t *testing.T) {
 	tr, err := openDirtyPageTracker()
 	if err != nil {
@@ -74,7 +74,7 @@ func TestTrackerSurvivesGoroutineStackGrowth(t *testing.T) {
 	}
 	defer func() { _ = unix.Munmap(mem) }()
 	for i := 0; i < size; i += 2 * zeroCheckBlockBytes {
-		mem[i] = 1 // every second frame: as many ranges as can be
+		mem[i] = 1 // every second page, for the maximum number of ranges
 	}
 	start := uint64(uintptr(unsafe.Pointer(unsafe.SliceData(mem))))
 	for depth := range 1000 {

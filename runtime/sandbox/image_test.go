@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
-// TestImagesArePaddedToWholePages: systems have pages of 4, 16 and 64 KiB, and map nothing less.
+// Systems have pages of 4, 16 or 64 KiB, and cannot map a partial page.
 func TestImagesArePaddedToWholePages(t *testing.T) {
 	memory := make([]byte, 3*pageBytes)
 	memory[pageBytes+5] = 1

@@ -52,8 +52,8 @@ func startInstance(t *testing.T, mod *Module) *Instance {
 	return i
 }
 
-// TestPagesOfLargeRequestAreReleased checks that the pages that one request wrote are not restored forever, and that every
-// request sees the image, before and after they are released.
+// TestPagesOfLargeRequestAreReleased checks that the pages that one request wrote are not restored forever, and that
+// every request sees the image, before and after they are released.
 func TestPagesOfLargeRequestAreReleased(t *testing.T) {
 	mod := preparedModule(t)
 	image := append(bytes.Repeat([]byte{7}, 1<<20), make([]byte, 1<<20)...)

@@ -53,7 +53,7 @@ func load(t testing.TB, e *sandbox.Engine, m *Module, o sandbox.Options) *sandbo
 	return mod
 }
 
-// run calls an export in an instance of its own.
+// run calls an export in its own instance.
 func run(ctx context.Context, mod *sandbox.Module, fuel uint64, export string, args ...uint64) (result, used uint64, err error) {
 	i, err := mod.Get()
 	if err != nil {
@@ -74,7 +74,7 @@ func run(ctx context.Context, mod *sandbox.Module, fuel uint64, export string, a
 	return out[0], i.Fuel(), nil
 }
 
-// counter returns a guest that counts its calls in memory and in a global, and can do so n times.
+// counter returns a guest that increments a counter in memory and one in a global, n times per call.
 func counter() *Module {
 	var m Module
 	m.Memory(1, 0)
@@ -91,7 +91,6 @@ func counter() *Module {
 	return &m
 }
 
-// TestIsolationModeDecidesWhatRequestsShare checks what users of an instance see of those before.
 func TestIsolationModeDecidesWhatRequestsShare(t *testing.T) {
 	for name, tc := range map[string]struct {
 		config sandbox.Config
@@ -112,8 +111,7 @@ func TestIsolationModeDecidesWhatRequestsShare(t *testing.T) {
 	}
 }
 
-// TestFuelLimitStopsGuestDeterministically checks that a limit ends the guest, soon and always at the same amount, and that what is below
-// it is not.
+// A limit stops the guest promptly and always at the same amount. A guest below the limit is not stopped.
 func TestFuelLimitStopsGuestDeterministically(t *testing.T) {
 	mod := load(t, open(t, sandbox.Config{}), counter(), sandbox.Options{})
 	_, need, err := run(t.Context(), mod, 0, "count", 50_000)
@@ -143,7 +141,6 @@ func TestFuelLimitStopsGuestDeterministically(t *testing.T) {
 	}
 }
 
-// TestDepthLimitAndCancellationStopGuest checks the other ways in which a call is ended from outside.
 func TestDepthLimitAndCancellationStopGuest(t *testing.T) {
 	mod := load(t, open(t, sandbox.Config{}), counter(), sandbox.Options{})
 	if _, _, err := run(t.Context(), mod, 0, "deep"); !errors.Is(err, sandbox.ErrTooDeep) {
@@ -160,8 +157,7 @@ func TestDepthLimitAndCancellationStopGuest(t *testing.T) {
 	}
 }
 
-// TestSpinningGuestsStopAtDeadline checks that guests which all compute for ever end in time though they take turns, and
-// that no turn is lost.
+// The guests take turns on the CPU. No time slice may be lost.
 func TestSpinningGuestsStopAtDeadline(t *testing.T) {
 	e := open(t, sandbox.Config{Turns: 1})
 	mod := load(t, e, counter(), sandbox.Options{})
@@ -182,7 +178,7 @@ func TestSpinningGuestsStopAtDeadline(t *testing.T) {
 	}
 }
 
-// TestEvictedCodeReloadsFromCache checks that a module without code comes back, with its image and from the cache.
+// The module keeps its image.
 func TestEvictedCodeReloadsFromCache(t *testing.T) {
 	w, err := wasmbin.Rewrite(counter().Bytes())
 	if err != nil {
@@ -216,8 +212,8 @@ func TestEvictedCodeReloadsFromCache(t *testing.T) {
 	}
 }
 
-// TestMemoryBudgetIsSharedBetweenModules checks that one module leaves others some, that idle instances and images of others give way,
-// that what is used does not, and that all comes back.
+// One module cannot take the whole budget. Idle instances and images of other modules are evicted, but those in use are
+// not. In the end, all memory is returned.
 func TestMemoryBudgetIsSharedBetweenModules(t *testing.T) {
 	var taken int64
 	var mu sync.Mutex
@@ -244,7 +240,7 @@ func TestMemoryBudgetIsSharedBetweenModules(t *testing.T) {
 			held = append(held, i)
 		}
 	}
-	const share = 8 // and an image: of 12 pages, 9
+	const share = 8 // plus one image: 9 of 12 pages
 	if n := hold(a); n != share {
 		t.Errorf("%d instances of 64 KiB, and an image, in the share of one module, 576 KiB", n)
 	}

@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// TestTimeSlicesAreGrantedInOrder checks that turns come in order, that who gives up waiting takes none along, and that none is
-// lost.
+// A waiter that gives up must not consume a time slice.
 func TestTimeSlicesAreGrantedInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns := &scheduler{freeTimeSlices: 1}
@@ -48,7 +47,6 @@ func TestTimeSlicesAreGrantedInOrder(t *testing.T) {
 	})
 }
 
-// TestSchedulerFavoursShortGuestsWithoutStarvation checks that guests that had few turns come first, and that the others come too.
 func TestSchedulerFavoursShortGuestsWithoutStarvation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns := &scheduler{}

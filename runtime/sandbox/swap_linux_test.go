@@ -10,8 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSwappedOutDirtyPagesAreReset checks that what a user wrote is found, and undone, also after the kernel has moved
-// it to swap space.
+// TestSwappedOutDirtyPagesAreReset swaps out the pages that a request wrote, before the reset.
 func TestSwappedOutDirtyPagesAreReset(t *testing.T) {
 	swaps, err := os.ReadFile("/proc/swaps")
 	if err != nil || bytes.Count(swaps, []byte("\n")) < 2 {
@@ -60,7 +59,7 @@ func TestSwappedOutDirtyPagesAreReset(t *testing.T) {
 	}
 }
 
-// swapped counts the frames of b that are in swap space.
+// swapped counts the pages of b that are in swap space.
 func swapped(t *testing.T, b []byte) (n int) {
 	f, err := os.Open("/proc/self/pagemap")
 	if err != nil {

@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// BenchmarkProgram measures a whole request to a program that is started for it: in C, and in Go with
-// net/http/cgi.
+// BenchmarkProgram measures a whole request, including the start of the program, in C and in Go with net/http/cgi.
 func BenchmarkProgram(b *testing.B) {
 	c, err := os.ReadFile("testdata/upper.wasm")
 	if err != nil {

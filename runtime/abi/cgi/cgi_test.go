@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// TestStandardGoCGIProgramRuns runs a program that knows nothing of us.
+// The program uses only the standard library.
 func TestStandardGoCGIProgramRuns(t *testing.T) {
 	wasm, err := program()
 	if err != nil {
@@ -98,7 +98,7 @@ func TestStandardGoCGIProgramRuns(t *testing.T) {
 		}
 	})
 	t.Run("echo", func(t *testing.T) {
-		// More than any buffer on the way, each part sent when the one before has come back.
+		// Send more than any buffer holds, each part after the previous one was echoed.
 		const part, parts = 16 << 10, 150
 		in, out := io.Pipe()
 		req, _ := http.NewRequest(http.MethodPost, srv.URL+"/echo", in)
@@ -136,7 +136,7 @@ func TestStandardGoCGIProgramRuns(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer res.Body.Close()
-		times := []time.Duration{time.Since(began)} // of the header, which comes before an event
+		times := []time.Duration{time.Since(began)} // the arrival of the headers, which precede the first event
 		lines := bufio.NewScanner(res.Body)
 		for lines.Scan() {
 			if strings.HasPrefix(lines.Text(), "data: ") {
@@ -181,7 +181,7 @@ func TestStandardGoCGIProgramRuns(t *testing.T) {
 		}
 	})
 	t.Run("cut", func(t *testing.T) {
-		// The response has left in part when the program fails.
+		// Part of the response has been sent when the program fails.
 		for path, text := range map[string]string{
 			"/exit?wait=1&code=3": "Content-Type: text/plain\n\nhi",
 			"/exit?code=3":        "Content-Type: text/plain\n\n" + strings.Repeat("x", 100_000),
@@ -189,7 +189,7 @@ func TestStandardGoCGIProgramRuns(t *testing.T) {
 		} {
 			res, err := client.Get(srv.URL + path + "&text=" + url.QueryEscape(text))
 			if err != nil {
-				continue // it was cut before the header came
+				continue // aborted before the headers arrived
 			}
 			n, err := io.Copy(io.Discard, res.Body)
 			_ = res.Body.Close()
@@ -212,7 +212,7 @@ func TestStandardGoCGIProgramRuns(t *testing.T) {
 	})
 }
 
-// TestCProgramStreamsAndReadsFiles runs a program in C, which streams both ways and reads files (its source is beside it).
+// The program's source is next to its module in testdata.
 func TestCProgramStreamsAndReadsFiles(t *testing.T) {
 	wasm, err := os.ReadFile("testdata/upper.wasm")
 	if err != nil {
@@ -240,7 +240,7 @@ func TestCProgramStreamsAndReadsFiles(t *testing.T) {
 	if got := line() + line() + line(); got != "POST /some/path program 1\na.txt 5\nb.txt 3\n" {
 		t.Errorf("%q", got)
 	}
-	for _, s := range []string{"first\n", "second\n"} { // the second is sent when the first has come back
+	for _, s := range []string{"first\n", "second\n"} { // the second line is sent after the first was echoed
 		if _, err := io.WriteString(out, s); err != nil {
 			t.Fatal(err)
 		}

@@ -23,8 +23,7 @@ func newCall(w http.ResponseWriter, r *http.Request) *cgi.Call {
 	})
 }
 
-// TestEnvironmentIsDerivedFromRequest gives, for requests, what has to be in the environment ("NAME=value") and what must not
-// ("-NAME").
+// Each case lists the variables that must be present ("NAME=value") or absent ("-NAME").
 func TestEnvironmentIsDerivedFromRequest(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(r *http.Request)
@@ -89,7 +88,7 @@ func TestEnvironmentIsDerivedFromRequest(t *testing.T) {
 	}
 }
 
-// TestEnvironmentOrderIsDeterministic has the function's own variables first, sorted, and the same each time.
+// The function's own variables come first, in sorted order.
 func TestEnvironmentOrderIsDeterministic(t *testing.T) {
 	r := httptest.NewRequest("GET", "/", nil)
 	r.Header = http.Header{"B": {"1"}, "A": {"2"}, "C": {"3"}}

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// printing is a program that prints a text, in pieces of a size.
+// printing is a program that prints a text in chunks of a given size.
 type printing struct {
 	api.Function
 	to    io.Writer
@@ -25,7 +25,7 @@ type printing struct {
 
 var errUnwound = errors.New("unwound")
 
-// Call prints. A panic of the writer is an error, as the engine makes of it.
+// Call prints the text. Like the engine, it turns a panic of the writer into an error.
 func (p printing) Call(context.Context, ...uint64) (_ []uint64, err error) {
 	defer func() {
 		if recover() != nil {
@@ -42,7 +42,7 @@ func (p printing) Call(context.Context, ...uint64) (_ []uint64, err error) {
 	return nil, nil
 }
 
-// answer returns what becomes of what a program prints.
+// answer returns the response that results from a program's output.
 func answer(text string, piece int) (*httptest.ResponseRecorder, error) {
 	w := httptest.NewRecorder()
 	c := newCall(w, httptest.NewRequest("GET", "/", nil))
@@ -74,7 +74,7 @@ func TestResponseParsesAtAnyChunkSize(t *testing.T) {
 		"Location: https://e.org/\n" + ct + "\nthere": "302 there",
 		"X-CGI-Thing: 1\n" + ct + "\nbody":            "200 body",
 		ct + "Content-Length: 4\n\nbody":              "200 body",
-		ct + "Content-Length: 9\n\nbody":              "200 body", // it is short enough to be counted
+		ct + "Content-Length: 9\n\nbody":              "200 body", // the body is short enough for the host to compute its length
 		ct + "X-Empty:\n\nbody":                       "200 body",
 
 		"":                                string(abi.NoResponse),
@@ -136,7 +136,7 @@ func TestResponseParsesAtAnyChunkSize(t *testing.T) {
 	}
 }
 
-// TestOutputIsFlushedWhenGuestWaits checks when something leaves: not before the header is complete, and then with each wait.
+// Nothing is sent before the headers are complete. After that, each wait flushes the output.
 func TestOutputIsFlushedWhenGuestWaits(t *testing.T) {
 	w := httptest.NewRecorder()
 	c := newCall(w, httptest.NewRequest("POST", "/", strings.NewReader("in")))
@@ -169,7 +169,6 @@ func TestOutputIsFlushedWhenGuestWaits(t *testing.T) {
 	}
 }
 
-// TestRequestBodyErrorAbortsGuest ends the guest's call when the client is gone.
 func TestRequestBodyErrorAbortsGuest(t *testing.T) {
 	gone := errors.New("gone")
 	r := httptest.NewRequest("POST", "/", nil)
@@ -199,8 +198,7 @@ type errReader struct{ err error }
 
 func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
-// FuzzResponse prints anything, and the same in pieces: it must make no difference, and what is answered
-// is a response.
+// FuzzResponse checks that arbitrary output gives the same valid response, whether it is printed whole or in chunks.
 func FuzzResponse(f *testing.F) {
 	for _, text := range []string{
 		"Content-Type: text/plain\r\n\r\nbody", "Status: 404 Not Found\n\nx", "Location: /x\nX-A: b\n\n", "Status: 99\n\n", ": \n\n", "\r\r\n", "Content-Length: 3\n\nbody",

@@ -69,7 +69,7 @@ var program = sync.OnceValues(func() ([]byte, error) {
 	return os.ReadFile(out)
 })
 
-// serve answers one request, and returns what a caller of the runtime would see.
+// serve serves one request, and returns what a caller of the runtime would see.
 func (h *host) serve(w http.ResponseWriter, r *http.Request) (*abi.Exchange, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
 	defer cancel()
@@ -114,7 +114,7 @@ func (h *host) serve(w http.ResponseWriter, r *http.Request) (*abi.Exchange, err
 	return x, x.Answer.Finish()
 }
 
-// ServeHTTP serves, and answers errors as the gateway does.
+// ServeHTTP serves a request, and responds to errors as the gateway does.
 func (h *host) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = http.NewResponseController(w).EnableFullDuplex()
 	x, err := h.serve(w, r)

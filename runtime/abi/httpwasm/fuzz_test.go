@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 )
 
-// FuzzHostFunctions calls two host functions with any arguments, from a memory of any content, before
-// and after the next handler. A guest may be ended by it, the host may not.
+// FuzzHostFunctions calls two host functions with arbitrary arguments and memory, before and after the next handler.
+// This may abort the guest, but must never crash the host.
 func FuzzHostFunctions(f *testing.F) {
 	for i := range 20 {
 		f.Add(byte(i), byte(19-i), uint8(7), 0, 0, 16, 64, 64, "x-name value")

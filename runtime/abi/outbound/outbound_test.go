@@ -82,7 +82,7 @@ func newGuest(t *testing.T, ctx context.Context, s Sender) *guest {
 	return g
 }
 
-// try calls a function and returns its result as a signed number, and why the guest was ended.
+// try calls a function, and returns its result as a signed number and any error that aborted the guest.
 func (g *guest) try(name string, args ...uint64) (int64, error) {
 	g.t.Helper()
 	res, err := g.mod.ExportedFunction(name).Call(g.ctx, args...)
@@ -116,7 +116,7 @@ func (g *guest) send(head string, flags, timeout uint64) int64 {
 	return g.do("send", 0, uint64(len(head)), flags, timeout)
 }
 
-// text returns what a function wrote, which it is asked for with the limit that it names.
+// text returns the text that a function writes, calling it with the buffer size that it asks for.
 func (g *guest) text(name string, args ...uint64) string {
 	g.t.Helper()
 	n := g.do(name, append(args, 1000, 0)...)
@@ -269,7 +269,7 @@ func TestRequestAndByteLimitsAreEnforced(t *testing.T) {
 	}
 }
 
-// TestCancelledRequestAbortsBlockedCalls: what waits ends with the request, and so does the guest.
+// The guest is aborted too.
 func TestCancelledRequestAbortsBlockedCalls(t *testing.T) {
 	wait := sender(func(r *http.Request) (*http.Response, error) {
 		<-r.Context().Done()
@@ -333,7 +333,6 @@ func TestOutboundRequestTimesOut(t *testing.T) {
 	}
 }
 
-// TestCloseReleasesOpenExchanges: exchanges that a guest leaves open end, with their bodies and goroutines.
 func TestCloseReleasesOpenExchanges(t *testing.T) {
 	closed := make(chan string, 3)
 	g := newGuest(t, t.Context(), sender(func(r *http.Request) (*http.Response, error) {
@@ -371,7 +370,7 @@ func (c closer) Close() error {
 	return nil
 }
 
-// FuzzHead: what is read as a request is valid and within its bounds.
+// FuzzHead checks that every accepted request is valid and within the size limits.
 func FuzzHead(f *testing.F) {
 	f.Add("GET https://a.example/\nx-a: b\ncontent-length: 3\n")
 	f.Add("POST http://u:p@[::1]:80/?q#f\n\n")
@@ -393,7 +392,8 @@ func FuzzHead(f *testing.F) {
 	})
 }
 
-// FuzzHostFunctions calls the functions with any arguments. A guest may be ended by it, the host may not.
+// FuzzHostFunctions calls the functions with arbitrary arguments. This may abort the guest, but must never crash the
+// host.
 func FuzzHostFunctions(f *testing.F) {
 	f.Add(byte(0), uint32(0), uint32(20), uint32(1), int64(0))
 	f.Add(byte(4), uint32(1), uint32(65530), uint32(0xffffffff), int64(-1))

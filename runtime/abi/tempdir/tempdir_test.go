@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestRandomFileEditsMatchModelAndMemory writes, cuts and lengthens a file at random places, beside one in a slice, and counts its memory.
+// TestRandomFileEditsMatchModelAndMemory writes, truncates and extends a file at random offsets. It compares the file
+// with a byte slice, and checks the memory accounting.
 func TestRandomFileEditsMatchModelAndMemory(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	taken := int64(0)

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// hot are the calls that Go guests make all the time.
+// hot lists the calls that Go guests make most often.
 var hot = []struct {
 	name string
 	args []uint64
@@ -56,7 +56,7 @@ func repeat(b *testing.B, g *guest, name string, args []uint64) {
 	}
 }
 
-// TestHotCallsDoNotAllocate holds what the benchmark reports.
+// TestHotCallsDoNotAllocate checks the calls that the benchmark measures.
 func TestHotCallsDoNotAllocate(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Stdout: io.Discard, Check: func() {}})
 	g.iovec(20)

@@ -19,14 +19,13 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// unable are the programs of the suite that can't pass, each with the reason. It is an error if one
-// passes.
+// unable lists the suite's programs that cannot pass, with the reasons. The test fails if one of them passes.
 var unable = map[string]string{
 	"c/pwrite-with-access": "creates a file in its directory, and there is none that can be written",
 	"c/pwrite-with-append": "creates a file in its directory, and there is none that can be written",
 }
 
-// program is one of the suite: what stands in the JSON file beside it.
+// program is a program of the suite, as described by the JSON file next to it.
 type program struct {
 	Args     []string          `json:"args"`
 	Env      map[string]string `json:"env"`
@@ -36,7 +35,7 @@ type program struct {
 	Stdout   *string           `json:"stdout"`
 	Stderr   *string           `json:"stderr"`
 
-	interpret bool // for programs that run often, and shortly
+	interpret bool // for short programs that run often
 }
 
 // runtime returns an engine for the program.
@@ -77,19 +76,18 @@ func suite(t *testing.T) (dir string, programs map[string]program) {
 	return dir, programs
 }
 
-// outcome is what came of a program.
+// outcome is the result of running a program.
 type outcome struct {
 	code           uint32
 	stdout, stderr string
 	err            string
 }
 
-// ok reports whether it is what the suite wants.
+// ok reports whether an outcome is what the suite expects.
 func (p program) ok(o outcome) bool {
 	return o.err == "" && o.code == p.ExitCode && (p.Stdout == nil || *p.Stdout == o.stdout) && (p.Stderr == nil || *p.Stderr == o.stderr)
 }
 
-// TestPassesWASITestSuite runs the suite.
 func TestPassesWASITestSuite(t *testing.T) {
 	dir, programs := suite(t)
 	passed := 0

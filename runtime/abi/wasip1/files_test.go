@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// The numbers of errors, as the description of the snapshot has them.
+// Error numbers, as defined by WASI preview 1.
 const (
 	acces, badf, exist, fault, ilseq, inval, ioError, isdir, loop, mfile = 2, 8, 20, 21, 25, 28, 29, 31, 32, 33
 	nametoolong, noent, nosys, notdir, notsock, notsup, rofs             = 37, 44, 52, 54, 57, 58, 69
@@ -127,14 +127,13 @@ func TestPathOpenReturnsCorrectErrno(t *testing.T) {
 	}
 }
 
-// TestSymlinksAreFollowedOnlyOnRequest follows symbolic links, and does not.
 func TestSymlinksAreFollowedOnlyOnRequest(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	for _, tc := range []struct {
 		path     string
-		follow   uint32 // errno of opening what it leads to
-		nofollow uint32 // and of opening itself
-		text     string // what it holds, if it is a link
+		follow   uint32 // errno when the link is followed
+		nofollow uint32 // errno when it is not
+		text     string // the target, if it is a link
 	}{
 		{"to-a", 0, loop, "a.txt"},
 		{"to-sub", 0, loop, "sub"},
@@ -171,12 +170,12 @@ func TestSymlinksAreFollowedOnlyOnRequest(t *testing.T) {
 			g.want(inval, "path_readlink", root, ptr, n, 8192, 100, 64)
 		}
 	}
-	ptr, n := g.put("dangling") // a link that leads to nothing exists itself
+	ptr, n := g.put("dangling") // a dangling link itself exists
 	g.want(exist, "path_open", root, 1, ptr, n, create|exclusive, readRight, 0, 0, 64)
 	g.want(rofs, "path_open", root, 1, ptr, n, create, readRight, 0, 0, 64)
 }
 
-// TestHostSymlinksCannotEscapeRoot follows links that the host would follow out of the directory.
+// The links point outside the directory, where the operating system would follow them.
 func TestHostSymlinksCannotEscapeRoot(t *testing.T) {
 	outside, inside := t.TempDir(), t.TempDir()
 	for _, err := range []error{
@@ -197,7 +196,6 @@ func TestHostSymlinksCannotEscapeRoot(t *testing.T) {
 	}
 }
 
-// TestPathOpenStaysBelowDirectory opens from a directory that was opened.
 func TestPathOpenStaysBelowDirectory(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	sub := g.open(root, "sub", dir)
@@ -207,7 +205,7 @@ func TestPathOpenStaysBelowDirectory(t *testing.T) {
 	if got := g.read(g.open(sub, "deep/../deep/d", 0), 100); got != "dee" {
 		t.Errorf("%q", got)
 	}
-	ptr, n := g.put("../a.txt") // it exists, and is not below
+	ptr, n := g.put("../a.txt") // it exists, but outside the directory
 	g.want(notcapable, "path_open", sub, 1, ptr, n, 0, readRight, 0, 0, 64)
 	ptr, n = g.put("to-up")
 	g.want(notcapable, "path_open", sub, 1, ptr, n, 0, readRight, 0, 0, 64)
@@ -237,7 +235,7 @@ func (f fewer) Open(name string) (fs.File, error) {
 	return f.wrap(file), nil
 }
 
-// TestReadAndSeekWorkOnAnyFileKind reads, from files that can do all, that can only seek, and that can only be read.
+// TestReadAndSeekWorkOnAnyFileKind covers files that support everything, only seeking and reading, or only reading.
 func TestReadAndSeekWorkOnAnyFileKind(t *testing.T) {
 	for name, files := range map[string]fs.FS{
 		"all":  site(),
@@ -289,7 +287,6 @@ func TestReadAndSeekWorkOnAnyFileKind(t *testing.T) {
 	}
 }
 
-// TestReadScattersOverIOVectors scatters a read over several buffers.
 func TestReadScattersOverIOVectors(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	f := g.open(root, "a.txt", 0)
@@ -311,7 +308,7 @@ func TestReadScattersOverIOVectors(t *testing.T) {
 	g.want(0, "fd_read", f, ptr, 0, 64)
 }
 
-// TestReaddirResumesFromCookie reads a directory in one go, in pieces, and again.
+// TestReaddirResumesFromCookie reads a directory in one call, in pieces, and from the start again.
 func TestReaddirResumesFromCookie(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	sub := g.open(root, "sub", dir)
@@ -360,7 +357,7 @@ func TestReaddirResumesFromCookie(t *testing.T) {
 	g.want(0, "fd_seek", sub, 0, 0, 64)
 	g.want(inval, "fd_seek", sub, 1, 0, 64)
 
-	// The number of a file is the same wherever it is asked for.
+	// A file has the same inode number in every call.
 	g.want(0, "fd_readdir", sub, 8192, 4096, 2, 64)
 	ino := g.u64(8200)
 	ptr, n := g.put("sub/b.txt")
@@ -372,7 +369,6 @@ func TestReaddirResumesFromCookie(t *testing.T) {
 	}
 }
 
-// TestFilestatAgreesByPathAndDescriptor reads what is known of files.
 func TestFilestatAgreesByPathAndDescriptor(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	ptr, n := g.put("a.txt")
@@ -398,7 +394,7 @@ func TestFilestatAgreesByPathAndDescriptor(t *testing.T) {
 	g.want(badf, "fd_filestat_get", 77, 8192)
 }
 
-// TestBundleFilesAreReadOnly calls all that would change files.
+// TestBundleFilesAreReadOnly calls every function that could modify a file.
 func TestBundleFilesAreReadOnly(t *testing.T) {
 	files := site()
 	g := newGuest(t, wasip1.Config{Files: files})
@@ -443,7 +439,6 @@ func TestBundleFilesAreReadOnly(t *testing.T) {
 	}
 }
 
-// TestDroppedDescriptorRightsAreEnforced takes rights away, and sees what is left.
 func TestDroppedDescriptorRightsAreEnforced(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site(), Stdin: strings.NewReader("x")})
 	f := g.open(root, "a.txt", 0)
@@ -485,7 +480,7 @@ func TestDroppedDescriptorRightsAreEnforced(t *testing.T) {
 		t.Error("pristine with fewer rights")
 	}
 	sub := g.open(root, "sub", dir)
-	g.want(0, "fd_fdstat_set_rights", sub, 1<<13, readRight) // open, to read
+	g.want(0, "fd_fdstat_set_rights", sub, 1<<13, readRight) // only the rights to open and to read
 	ptr, n = g.put("b.txt")
 	g.want(notcapable, "path_open", sub, 1, ptr, n, 0, readRight|1<<2, 0, 0, 64)
 	g.want(notcapable, "path_open", sub, 1, ptr, n, create, readRight, 0, 0, 64)
@@ -496,7 +491,6 @@ func TestDroppedDescriptorRightsAreEnforced(t *testing.T) {
 	g.want(notcapable, "path_open", root, 1, ptr, n, 0, readRight, 0, 0, 64)
 }
 
-// TestDescriptorFlagsCanBeSet sets flags.
 func TestDescriptorFlagsCanBeSet(t *testing.T) {
 	const appended, dsync, nonblock = 1, 2, 4
 	g := newGuest(t, wasip1.Config{Files: site()})
@@ -526,7 +520,6 @@ func TestDescriptorFlagsCanBeSet(t *testing.T) {
 	g.want(spipe, "fd_allocate", 1, 0, 1)
 }
 
-// TestDescriptorsAreClosedRenumberedAndLimited closes, renumbers and uses up descriptors.
 func TestDescriptorsAreClosedRenumberedAndLimited(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site(), MaxOpens: 8})
 	var opened []uint64
@@ -592,7 +585,7 @@ func TestDescriptorsAreClosedRenumberedAndLimited(t *testing.T) {
 	}
 }
 
-// counted counts what is open.
+// counted is a file system that counts open files.
 type counted struct {
 	fs.FS
 	open, total int
@@ -623,8 +616,7 @@ func (f *countedFile) Close() error {
 	return f.File.Close()
 }
 
-// TestOpenFilesAndHostCallsAreBounded opens files without end: how many are open and how often the host is asked are bounded, and
-// all are closed at the end.
+// A guest opens files endlessly. All of them must be closed at the end.
 func TestOpenFilesAndHostCallsAreBounded(t *testing.T) {
 	files := &counted{FS: site()}
 	g := newGuest(t, wasip1.Config{Files: files})

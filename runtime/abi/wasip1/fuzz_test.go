@@ -16,9 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// FuzzFunctions calls functions with any arguments, over a memory of any content. Only proc_exit may end
-// the guest, and nothing may be more than is allowed: the engine would notice a write out of memory as a
-// panic, since the memory ends where its array does.
+// FuzzFunctions calls functions with arbitrary arguments and memory. Only proc_exit may end the guest, and no limit may
+// be exceeded. A write outside the memory would panic, because the memory ends where its array does.
 func FuzzFunctions(f *testing.F) {
 	names := slices.Sorted(maps.Keys(signatures()))
 	for i := range names {

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// TestGoProgramRunsRepeatedlyInOneRuntime runs a Go program three times in one runtime, each with a system of its own and another end.
+// Each of the three runs has its own system state and exits differently.
 func TestGoProgramRunsRepeatedlyInOneRuntime(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "guest.wasm")
 	cmd := exec.Command("go", "build", "-o", out, ".")
@@ -38,7 +38,7 @@ func TestGoProgramRunsRepeatedlyInOneRuntime(t *testing.T) {
 		t.Fatal(err)
 	}
 	files := site()
-	for name := range files { // Go follows links itself, one by one
+	for name := range files { // Go resolves links itself, one at a time
 		if files[name].Mode != 0 {
 			delete(files, name)
 		}

@@ -26,9 +26,9 @@ func signatures() map[string]string {
 	return all
 }
 
-// caller is a module that exports, for each function of WASI, a function of the same name which calls
-// it, and one named "loop_" which calls it as often as a further argument says. with says whether it has
-// a memory.
+// caller returns a module with two exports for each WASI function. One has the same name and calls it. The other has
+// the prefix "loop_" and calls it as many times as an extra argument says. with selects whether the module has a
+// memory.
 func caller(with bool) []byte {
 	var m wasmtest.Module
 	names := slices.Sorted(maps.Keys(signatures()))
@@ -102,7 +102,7 @@ func (g *guest) call(name string, args ...uint64) uint32 {
 	return uint32(results[0])
 }
 
-// want fails the test if a call has another errno.
+// want fails the test if a call returns a different errno.
 func (g *guest) want(errno uint32, name string, args ...uint64) {
 	g.t.Helper()
 	if got := g.call(name, args...); got != errno {
@@ -129,20 +129,20 @@ func (g *guest) bytes(at, n uint32) []byte {
 	return slices.Clone(b)
 }
 
-// put writes a text at 1024 and returns its place and length.
+// put writes a text at address 1024 and returns its address and length.
 func (g *guest) put(s string) (ptr, n uint64) {
 	g.mod.Memory().WriteString(1024, s)
 	return 1024, uint64(len(s))
 }
 
-// iovec writes one iovec at 512, for n bytes at 8192, and returns its place and count.
+// iovec writes one iovec at address 512, for n bytes at 8192, and returns its address and count.
 func (g *guest) iovec(n uint32) (ptr, count uint64) {
 	g.mod.Memory().WriteUint32Le(512, 8192)
 	g.mod.Memory().WriteUint32Le(516, n)
 	return 512, 1
 }
 
-// open opens a path below a directory to read and returns its number.
+// open opens a path below a directory for reading, and returns its descriptor.
 func (g *guest) open(dir uint64, path string, oflags uint64) uint64 {
 	g.t.Helper()
 	ptr, n := g.put(path)
@@ -158,7 +158,7 @@ func (g *guest) read(fd uint64, n uint32) string {
 	return string(g.bytes(8192, g.u32(64)))
 }
 
-// What a program asks for that opens a file to read, and to write.
+// The rights that a program requests to open a file for reading or writing.
 const (
 	readRight  = 1 << 1
 	writeRight = 1 << 6
@@ -166,7 +166,7 @@ const (
 	allRights  = 1<<30 - 1
 )
 
-// exitCode returns the code with which a call ended.
+// exitCode returns the exit code in a call's error.
 func exitCode(t testing.TB, err error) uint32 {
 	t.Helper()
 	var exit *sys.ExitError

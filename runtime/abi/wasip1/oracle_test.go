@@ -9,8 +9,7 @@ import (
 	"testing/fstest"
 )
 
-// differs are the programs and arguments with which the engine's own functions give something else, and
-// why ours do not.
+// differs lists the programs and arguments for which wazero's own functions give a different result, with the reasons.
 var differs = map[string]string{
 	"cargo-wasi ls sub/../..": "a path that leads out is ENOTCAPABLE, as the snapshot has it, not EPERM",
 	"tinygo ls sub/../..":     "the same",
@@ -22,8 +21,8 @@ var differs = map[string]string{
 	"zig-cc open-wronly":      "the same",
 }
 
-// TestWazeroTestProgramsGiveSameOutput runs the programs with which the engine tests its own functions, in Rust, TinyGo, Zig and C
-// by Zig's libc, and compares with what they print there.
+// TestWazeroTestProgramsGiveSameOutput runs wazero's own test programs, in Rust, TinyGo, Zig and C with Zig's libc.
+// Their output must be the same as with wazero's WASI functions.
 func TestWazeroTestProgramsGiveSameOutput(t *testing.T) {
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/tetratelabs/wazero").Output()
 	if err != nil {
@@ -53,7 +52,7 @@ func TestWazeroTestProgramsGiveSameOutput(t *testing.T) {
 	}
 }
 
-// trapped leaves of the engine's error that there is one.
+// trapped reduces the engine's error to whether there was one.
 func trapped(err string) string {
 	if err != "" {
 		return "trapped"

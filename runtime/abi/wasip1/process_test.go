@@ -17,7 +17,6 @@ import (
 
 const pages = 2 * 65536 // bytes of the caller's memory
 
-// TestGuestReadsArgsAndEnvironment reads arguments and environment.
 func TestGuestReadsArgsAndEnvironment(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Args: []string{"prog", "", "ü\n\"x"}, Env: []string{"A=1", "B=a\x00b", "C="}})
 	for name, want := range map[string][]string{"args": {"prog", "", "ü\n\"x"}, "environ": {"A=1", "C="}} {
@@ -41,7 +40,6 @@ func TestGuestReadsArgsAndEnvironment(t *testing.T) {
 	}
 }
 
-// TestClocksFollowHostTime compares the clocks with the host's.
 func TestClocksFollowHostTime(t *testing.T) {
 	g := newGuest(t, wasip1.Config{})
 	before := time.Now()
@@ -73,7 +71,6 @@ func TestClocksFollowHostTime(t *testing.T) {
 	}
 }
 
-// TestRandomGetFillsBufferAndChecksDeadline asks for random bytes of several sizes.
 func TestRandomGetFillsBufferAndChecksDeadline(t *testing.T) {
 	checks := 0
 	g := newGuest(t, wasip1.Config{Check: func() { checks++ }})
@@ -93,7 +90,6 @@ func TestRandomGetFillsBufferAndChecksDeadline(t *testing.T) {
 	}
 }
 
-// TestGuestUsesStandardStreams writes and reads the standard streams.
 func TestGuestUsesStandardStreams(t *testing.T) {
 	var out, errs bytes.Buffer
 	g := newGuest(t, wasip1.Config{Stdin: iotest.OneByteReader(strings.NewReader("in")), Stdout: &out, Stderr: &errs})
@@ -135,8 +131,7 @@ type nothing struct{}
 
 func (nothing) Read([]byte) (int, error) { return 0, nil }
 
-// TestSingleWriteIsCappedInSize writes the same memory many times with one call: it has to ask again for what is
-// above the bound.
+// One call writes the same memory many times. The guest must call again for the part above the limit.
 func TestSingleWriteIsCappedInSize(t *testing.T) {
 	var out bytes.Buffer
 	g := newGuest(t, wasip1.Config{Stdout: &out})
@@ -150,7 +145,7 @@ func TestSingleWriteIsCappedInSize(t *testing.T) {
 	}
 }
 
-// subscription is one of poll_oneoff.
+// subscription writes one subscription for poll_oneoff.
 func (g *guest) subscription(i uint32, user uint64, tag byte, fields ...uint64) {
 	m, at := g.mod.Memory(), 4096+48*i
 	m.Write(at, make([]byte, 48))
@@ -238,14 +233,13 @@ func TestPollOneoffWaitsForClocksAndFiles(t *testing.T) {
 	g.subscription(0, 1, 3, 0)
 	g.want(inval, "poll_oneoff", 4096, 8192, 1, 64)
 	g.want(inval, "poll_oneoff", 4096, 8192, 0, 64)
-	g.want(inval, "poll_oneoff", 4096, 8192, 1<<27, 64) // 48 times that is 0 in 32 bits, times 2
+	g.want(inval, "poll_oneoff", 4096, 8192, 1<<27, 64) // this count times 48 overflows 32 bits
 	g.want(inval, "poll_oneoff", 4096, 8192, 4097, 64)
 	g.want(fault, "poll_oneoff", pages-47, 8192, 1, 64)
 	g.want(fault, "poll_oneoff", 4096, pages-31, 1, 64)
 	g.want(fault, "poll_oneoff", 4096, 8192, 1, pages-3)
 }
 
-// TestPollSleepsWithoutCustomSleepHook waits without a Sleep of the request.
 func TestPollSleepsWithoutCustomSleepHook(t *testing.T) {
 	g := newGuest(t, wasip1.Config{})
 	g.subscription(0, 7, 0, 1, uint64(20*time.Millisecond), 0, 0)
@@ -256,7 +250,6 @@ func TestPollSleepsWithoutCustomSleepHook(t *testing.T) {
 	}
 }
 
-// TestUnsupportedCallsFailAndProcExitReturnsCode covers what is not there, and the end.
 func TestUnsupportedCallsFailAndProcExitReturnsCode(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	g.want(0, "sched_yield")
@@ -285,7 +278,6 @@ func TestUnsupportedCallsFailAndProcExitReturnsCode(t *testing.T) {
 
 var errOver = errors.New("the request is over")
 
-// TestEveryCallAbortsAfterRequestEnds ends each function, when the request is over, before it does anything.
 func TestEveryCallAbortsAfterRequestEnds(t *testing.T) {
 	over := false
 	g := newGuest(t, wasip1.Config{Files: site(), Check: func() {
@@ -302,7 +294,6 @@ func TestEveryCallAbortsAfterRequestEnds(t *testing.T) {
 	}
 }
 
-// TestPollAbortsIfRequestEndsWhileSleeping ends a guest whose request ended while it waited.
 func TestPollAbortsIfRequestEndsWhileSleeping(t *testing.T) {
 	over := false
 	g := newGuest(t, wasip1.Config{Sleep: func(time.Duration, <-chan struct{}) { over = true }, Check: func() {
@@ -316,7 +307,7 @@ func TestPollAbortsIfRequestEndsWhileSleeping(t *testing.T) {
 	}
 }
 
-// TestCallsFailWithoutGuestMemory calls all functions from a module that has no memory: whatever needs one is refused.
+// TestCallsFailWithoutGuestMemory calls all functions from a module without a memory. Those that need one must fail.
 func TestCallsFailWithoutGuestMemory(t *testing.T) {
 	g := instantiate(t, caller(false), wasip1.Config{Args: []string{"x"}, Env: []string{"x"}, Files: site()})
 	for _, name := range slices.Sorted(maps.Keys(wasip1.Signatures())) {
@@ -339,7 +330,6 @@ func TestCallsFailWithoutGuestMemory(t *testing.T) {
 	}
 }
 
-// TestGuestsSharingHostModuleKeepOwnState has one host module for two guests, each with its own system.
 func TestGuestsSharingHostModuleKeepOwnState(t *testing.T) {
 	a := newGuest(t, wasip1.Config{Args: []string{"a"}})
 	b := wasip1.New(wasip1.Config{Args: []string{"b", "c"}})

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// TestSocketsSupportBlockingAndPolling: what a program in C does with a socket: it waits in its calls, or asks poll_oneoff.
+// TestSocketsSupportBlockingAndPolling uses a socket as a C program does.
 func TestSocketsSupportBlockingAndPolling(t *testing.T) {
 	const again, connrefused, inval, badf, notsup, mfile = 6, 14, 28, 8, 58, 33
 	here, there := net.Pipe()
@@ -29,7 +29,7 @@ func TestSocketsSupportBlockingAndPolling(t *testing.T) {
 		ptr, n := g.put(address)
 		g.want(0, "connect", ptr, n, 64)
 		fd = uint64(g.u32(64))
-		for range 2 { // until it can be written, which it can be still
+		for range 2 { // wait until it is writable, and check that it stays so
 			g.subscription(0, 7, 2, fd, 0, 0, 0)
 			if got := g.poll(1); len(got) != 1 || got[0].user != 7 {
 				t.Errorf("poll: %v", got)
@@ -55,7 +55,7 @@ func TestSocketsSupportBlockingAndPolling(t *testing.T) {
 		_, _ = io.WriteString(there, strings.ToUpper(string(b)))
 		there.Close()
 	}()
-	g.want(0, "fd_fdstat_set_flags", fd, 0) // from now on it waits
+	g.want(0, "fd_fdstat_set_flags", fd, 0) // calls block from now on
 	if got := g.read(fd, 5); got != "hello" {
 		t.Errorf("read %q", got)
 	}
@@ -71,7 +71,7 @@ func TestSocketsSupportBlockingAndPolling(t *testing.T) {
 	g.want(inval, "sock_shutdown", fd, 0)
 	g.want(0, "sock_shutdown", fd, 2)
 	g.want(notsup, "fd_renumber", fd, 1)
-	if _, e := connect("db:2"); e != mfile { // there is memory for one
+	if _, e := connect("db:2"); e != mfile { // there is memory for only one socket
 		t.Errorf("errno %d", e)
 	}
 	g.want(0, "fd_close", fd)

@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-// TestSignaturesMatchWazero holds the table against the functions that the engine provides.
 func TestSignaturesMatchWazero(t *testing.T) {
 	ctx := t.Context()
 	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigInterpreter())

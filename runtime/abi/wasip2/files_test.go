@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
-// caller calls host functions as a guest does whose memory it is.
+// caller calls host functions as a guest with the given memory would.
 type caller struct {
 	*Call
 	t *testing.T
@@ -36,13 +36,13 @@ func newCaller(t *testing.T, c Config) *caller {
 	return &caller{call, t}
 }
 
-// The places of texts and results in the memory.
+// The addresses of texts and results in the memory.
 const (
 	text   = 1024
 	result = 2048
 )
 
-// call calls a function of an interface. A text becomes two arguments; the last is where the result goes.
+// call calls a function of an interface. A string becomes two arguments, and the last argument is the result's address.
 func (c *caller) call(iface, name string, args ...any) {
 	c.t.Helper()
 	var p []uint64
@@ -69,14 +69,13 @@ func (c *caller) call(iface, name string, args ...any) {
 	c.t.Fatalf("there is no %s", name)
 }
 
-// answered returns the byte at a place of the result, after the one that says whether it is an error.
+// answered returns the result's error flag and the byte at an offset of the result.
 func (c *caller) answered(at uint64) (failed bool, value byte) {
 	b := c.Read(c.mod, result, 64)
 	return b[0] == 1, b[at]
 }
 
-// TestBundleIsReadOnlyAndTmpIsWritable opens, reads and changes files as a guest does: those of the bundle stay as they are, those in /tmp last as
-// long as the request.
+// Files in /tmp last until the end of the request.
 func TestBundleIsReadOnlyAndTmpIsWritable(t *testing.T) {
 	const files, streams = "wasi:filesystem/types", "wasi:io/streams"
 	c := newCaller(t, Config{

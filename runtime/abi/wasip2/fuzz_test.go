@@ -21,8 +21,8 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 )
 
-// TestRandomHostCallsNeverCrashHost has guests call host functions in any order with any arguments, of which many are handles and pointers
-// that are valid. A guest may be ended by it, the host may not.
+// Guests call host functions in random order with random arguments, many of which are valid handles and pointers. This
+// may abort the guest.
 func TestRandomHostCallsNeverCrashHost(t *testing.T) {
 	ctx := t.Context()
 	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigInterpreter())
@@ -43,13 +43,13 @@ func TestRandomHostCallsNeverCrashHost(t *testing.T) {
 	named := func(name string) imported {
 		return all[slices.IndexFunc(all, func(f imported) bool { return f.name == name })]
 	}
-	// What the guest has made when it goes on at random: the handles 3 to 12, after those of its request.
+	// The guest creates these before its random calls. They get the handles 3 to 12, after those of its request.
 	made := []imported{
 		named("[constructor]fields"), named("[constructor]outgoing-response"), named("[constructor]fields"), named("[constructor]outgoing-request"),
 		named("[constructor]fields"), named("[constructor]request-options"), named("get-stdin"), named("get-stdout"), named("get-directories"),
 		named("[method]incoming-request.consume"), named("[method]outgoing-response.body"), named("[method]outgoing-request.body"),
 	}
-	with := map[int]int{1: 3, 3: 4, 9: 1, 10: 3, 11: 4} // the first argument of these
+	with := map[int]int{1: 3, 3: 4, 9: 1, 10: 3, 11: 4} // the first argument of each of these calls
 	handles := map[string]int{
 		"incoming-request": 1, "outgoing-response": 3, "outgoing-request": 4, "fields": 5, "request-options": 6,
 		"input-stream": 7, "output-stream": 8, "descriptor": 9, "incoming-body": 10, "outgoing-body": 11,
@@ -103,7 +103,7 @@ func TestRandomHostCallsNeverCrashHost(t *testing.T) {
 			Log:   abi.NewLog(slog.New(slog.DiscardHandler), abi.NewLogRate(), &dropped),
 			Await: func(f func()) { f() },
 		}
-		ctx, cancel := context.WithTimeout(ctx, 20*time.Millisecond) // for those that wait for ever
+		ctx, cancel := context.WithTimeout(ctx, 20*time.Millisecond) // ends calls that would block forever
 		out := outbound.NewCall(x, refusing{})
 		mod, err := r.InstantiateWithConfig(ctx, m.Bytes(), wazero.NewModuleConfig().WithName(""))
 		if err != nil {
@@ -127,7 +127,7 @@ func TestRandomHostCallsNeverCrashHost(t *testing.T) {
 	t.Logf("%d of %d answered", returned, ended)
 }
 
-// refusing is a network without anybody.
+// refusing is a network that refuses every connection.
 type refusing struct{}
 
 func (refusing) RoundTrip(*http.Request) (*http.Response, error) {
