@@ -17,7 +17,7 @@ type follower struct {
 	mark string
 }
 
-// read returns what changed since the last time, as "key" or "-key".
+// read returns the changes since its last call, as "key" or "-key".
 func (f *follower) read(at perigee.NodeID, query string) string {
 	f.w.t.Helper()
 	var keys []string
@@ -46,7 +46,7 @@ func (f *follower) read(at perigee.NodeID, query string) string {
 	return strings.Join(keys, " ")
 }
 
-// TestChangeFeedIsExactAcrossPrimaryMoves: who follows a bucket misses nothing and reads nothing again, also where the home changes.
+// A follower of a bucket must neither miss nor repeat a change.
 func TestChangeFeedIsExactAcrossPrimaryMoves(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 2}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {

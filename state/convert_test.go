@@ -148,7 +148,7 @@ func TestLegacyBucketsStayReadableOnFullDisk(t *testing.T) {
 	w.want("fra-1", "PUT", key, "two", 204, "", "If-Match", `"1-1"`)
 }
 
-// A primary that was down during a promotion must not convert its outdated buckets before it has heard of that.
+// A primary that was down during a promotion must not convert its outdated buckets before it has learned of that.
 func TestOutdatedPrimaryDoesNotConvertBuckets(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
@@ -164,7 +164,7 @@ func TestOutdatedPrimaryDoesNotConvertBuckets(t *testing.T) {
 	w.until("the outdated bucket to be set aside", func() bool { return strings.Contains(w.export("fra-1", KeptAside), "outdated") })
 }
 
-// An upgraded standby stops following a primary of an earlier release. It says so, and its copy counts only by force.
+// An upgraded standby stops following a primary of an earlier release, and reports that.
 func TestLegacyStandbyIsPromotedOnlyByForce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")

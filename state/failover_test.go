@@ -86,7 +86,6 @@ func TestRequestsSucceedThroughoutFailover(t *testing.T) {
 	w.want("fra-1", "GET", key, "", 200, "two")
 }
 
-// A request that gets no response is repeated after the next election.
 func TestUnansweredRequestIsRetriedAfterElection(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	var swallowed atomic.Bool
@@ -141,7 +140,7 @@ func TestRetriedWriteAppliesOnce(t *testing.T) {
 	}
 }
 
-// With two nodes, failover is manual. Writes that only the old primary has are set aside.
+// With two nodes, failover is manual. Writes that only the old primary has are kept as diverged data.
 func TestPromotingStandbySetsDivergedWritesAside(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.want("fra-1", "PUT", key, "acknowledged", 204, "")
@@ -346,7 +345,7 @@ func TestPrimaryWithLostDataYieldsToReplica(t *testing.T) {
 	}
 }
 
-// The only copy never answers with wrong or missing data. The operator chooses between salvage and restore.
+// The operator chooses between salvage and restore.
 func TestCorruptOnlyCopyNeverServesWrongData(t *testing.T) {
 	w := newCluster(t, GuaranteeSingle, "fra-1")
 	w.want("fra-1", "PUT", cartURL+"large", strings.Repeat("x", 20_000)+"the damaged part", 204, "")
@@ -389,7 +388,7 @@ func TestStateOfRemovedFunctionKeepsResidency(t *testing.T) {
 	}
 }
 
-// Both sides of a partition may found the state. One group wins, and the other one's writes are set aside.
+// Both sides of a partition may create the state. One group wins, and the other one's writes are kept as diverged data.
 func TestStateCreatedOnBothSidesOfPartitionHasOneWinner(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")

@@ -16,7 +16,7 @@ func (w *world) declare(buckets map[string]perigee.Bucket) {
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.State = buckets })
 }
 
-// TestUndeclaredBucketIsKeptFor30Days: a bucket that no manifest declares any more stays for 30 days, and is there again for who declares it.
+// The bucket's data is available again if a manifest declares it within that time.
 func TestUndeclaredBucketIsKeptFor30Days(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	s := w.node["fra-1"]
@@ -61,7 +61,7 @@ func TestUndeclaredBucketIsKeptFor30Days(t *testing.T) {
 	}
 }
 
-// TestExportWritesOneLinePerKey: a line for each key, which has all that is needed to write it again.
+// Each line has everything that is needed to write the key again.
 func TestExportWritesOneLinePerKey(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	s := w.node["fra-1"]
@@ -97,7 +97,7 @@ func TestExportWritesOneLinePerKey(t *testing.T) {
 	}
 }
 
-// TestRestoreRecoversDumpAndContinuesVersions: a new cluster has again what a dump had, with versions that go on.
+// TestRestoreRecoversDumpAndContinuesVersions restores into a new cluster.
 func TestRestoreRecoversDumpAndContinuesVersions(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "wdc-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {

@@ -30,7 +30,8 @@ func (w *world) wantKeys(url string, want ...string) {
 	}
 }
 
-// TestListReturnsEachKeyOnceDuringChanges checks that a listing returns every key exactly once, whatever happens between its pages.
+// TestListReturnsEachKeyOnceDuringChanges checks that a listing returns every key exactly once, whatever happens
+// between its pages.
 func TestListReturnsEachKeyOnceDuringChanges(t *testing.T) {
 	t.Parallel()
 	const host = "cart.state.internal/"
@@ -69,7 +70,6 @@ func TestListReturnsEachKeyOnceDuringChanges(t *testing.T) {
 	check("moving the bucket", "", func([]string) { w.must(w.node[w.home().Node].Move(t.Context(), function, "ams-1")) })
 }
 
-// TestRestartedStandbyDoesNotReapplyWrites checks that a standby does not apply a write twice.
 func TestRestartedStandbyDoesNotReapplyWrites(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 5}}, "fra-1", "ams-1")

@@ -32,7 +32,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// natsCluster starts three servers that want TLS and a user's credentials, and has all nodes use them.
+// natsCluster starts three servers that require TLS and user credentials, and makes all nodes use them.
 func (w *world) natsCluster() (servers []*server.Server, c engine.RemoteConfig) {
 	operator, system, account, user := must(nkeys.CreateOperator()), must(nkeys.CreateAccount()), must(nkeys.CreateAccount()), must(nkeys.CreateUser())
 	accounts := &server.MemAccResolver{}
@@ -78,8 +78,7 @@ func (w *world) natsCluster() (servers []*server.Server, c engine.RemoteConfig) 
 	return servers, c
 }
 
-// TestExternalNATSBucketBehavesLikeBuiltIn: a bucket in the operator's NATS answers as one at a home does, is a usual one for other clients, and
-// outlives a server.
+// The bucket is also an ordinary one for other NATS clients, and survives the loss of a server.
 func TestExternalNATSBucketBehavesLikeBuiltIn(t *testing.T) {
 	t.Parallel()
 	buckets := map[string]perigee.Bucket{
@@ -153,7 +152,7 @@ func (w *world) existingBucket(js nats.JetStreamContext, buckets map[string]peri
 	for i, key := range []string{"price", "price", "price", "users/anna", "id=42"} {
 		must(kv.PutString(key, strconv.Itoa(i)))
 	}
-	// The size is the operator's at first, then set by the manifest, then lifted by it.
+	// The size limit is first the operator's, then set by the manifest, and then removed by it.
 	for _, step := range []struct{ declared, want int64 }{{0, 1 << 20}, {2 << 20, 2 << 20}, {0, -1}} {
 		buckets["theirs"] = perigee.Bucket{Store: perigee.StoreNATS, Size: perigee.Bytes(step.declared)}
 		w.wantKeys(host+"?prefix=users/", "users/anna")

@@ -23,7 +23,8 @@ func TestBucketAPIServesAndValidatesRequests(t *testing.T) {
 	w.requests(engine.MaxValue)
 }
 
-// requests has one row for each thing that a function may ask, in their order, by turns on two nodes.
+// requests has one row for each kind of request that a function can make. The rows run in order, alternating between
+// two nodes.
 func (w *world) requests(largest int) {
 	t := w.t
 	const cart = "cart.state.internal/"
@@ -33,7 +34,7 @@ func (w *world) requests(largest int) {
 		method, url, body string
 		header            string
 		status            int
-		want              string // the body, or what is in it
+		want              string // the body, or a part of it
 	}{
 		{"GET", cart + "a", "", "", 404, "no value"},
 		{"PUT", cart + "a", "one", "", 204, ""},
@@ -109,7 +110,6 @@ func (w *world) requests(largest int) {
 	}
 }
 
-// TestConcurrentAddsAreNotLost: no addition is lost, wherever they come from.
 func TestConcurrentAddsAreNotLost(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "mad-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
@@ -131,7 +131,6 @@ func TestConcurrentAddsAreNotLost(t *testing.T) {
 	}
 }
 
-// TestListPagesReturnEachLiveKeyOnce: pages name each key once, and no removed one.
 func TestListPagesReturnEachLiveKeyOnce(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 3}}, "fra-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
@@ -161,7 +160,6 @@ func TestListPagesReturnEachLiveKeyOnce(t *testing.T) {
 	}
 }
 
-// TestHistoryKeepsConfiguredNumberOfValues: a bucket has as many earlier values of a key as its manifest says.
 func TestHistoryKeepsConfiguredNumberOfValues(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 2}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
@@ -186,7 +184,7 @@ func TestHistoryKeepsConfiguredNumberOfValues(t *testing.T) {
 	}
 }
 
-// TestNodeOutsideResidencyCannotAccessState: a node where the function may not run gets nothing, and a home that is full takes nothing.
+// TestNodeOutsideResidencyCannotAccessState also checks that a primary with a full disk refuses writes.
 func TestNodeOutsideResidencyCannotAccessState(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "wdc-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
@@ -207,7 +205,6 @@ func TestNodeOutsideResidencyCannotAccessState(t *testing.T) {
 	}
 }
 
-// TestScheduleBucketIsHiddenFromFunction: a function with a schedule has a bucket that it can't reach itself.
 func TestScheduleBucketIsHiddenFromFunction(t *testing.T) {
 	w := newWorld(t, nil, "fra-1")
 	w.view.Desired.Functions[function].Live.Manifest.On = []perigee.Trigger{{Cron: "* * * * *"}}

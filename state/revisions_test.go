@@ -13,8 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestBucketChangesWaitForSuccessfulRollout checks that a new revision can use its buckets before it is recorded, and that it changes the serving
-// revision's buckets only after its rollout has succeeded.
+// TestBucketChangesWaitForSuccessfulRollout checks that a new revision can use its buckets before it is recorded, and
+// that it changes the serving revision's buckets only after its rollout has succeeded.
 func TestBucketChangesWaitForSuccessfulRollout(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 3}, "unused": {}}, "fra-1", "ams-1")
@@ -56,8 +56,8 @@ func TestBucketChangesWaitForSuccessfulRollout(t *testing.T) {
 	w.until("the bucket is removed", has("unused", KeptRemoved, 0))
 }
 
-// TestRestoreIsAtomicAndNeverReplacesLiveState checks that a dump is loaded completely or not at all, only on an allowed node, and never
-// over state that is in use.
+// TestRestoreIsAtomicAndNeverReplacesLiveState checks that a dump is loaded completely or not at all, only on an
+// allowed node, and never over state that is in use.
 func TestRestoreIsAtomicAndNeverReplacesLiveState(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "wdc-1")

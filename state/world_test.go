@@ -27,14 +27,14 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// world is a cluster whose nodes have nothing but state. All see the same records at once.
+// world is a cluster whose nodes run only the state service. They share one View.
 type world struct {
 	t    testing.TB
 	dir  string
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	view *perigee.View
 	node map[perigee.NodeID]*Service
-	cut  map[perigee.NodeID]bool // can't be reached, and reaches nobody
+	cut  map[perigee.NodeID]bool // nodes that are cut off in both directions
 	full map[perigee.NodeID]bool
 
 	rollout      atomic.Pointer[placement.Rollout]
@@ -131,7 +131,7 @@ func (w *world) watch(context.Context) <-chan struct{} {
 	return c
 }
 
-// run has all nodes follow the records until stop is called, or the test ends.
+// run makes all nodes follow the records until stop is called or the test ends.
 func (w *world) run() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
@@ -283,7 +283,7 @@ func (w *world) claim(function string, h *perigee.Home) {
 	})
 }
 
-// link is the way from one node to another.
+// link is the connection from one node to another.
 type link struct {
 	w        *world
 	from, to perigee.NodeID

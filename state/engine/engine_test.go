@@ -20,7 +20,6 @@ func open(t testing.TB, dir string) *Engine {
 	return e
 }
 
-// TestAnyKeySurvivesReopen: what was written is there after a new start, whatever the key.
 func TestAnyKeySurvivesReopen(t *testing.T) {
 	dir := t.TempDir()
 	e := open(t, dir)
@@ -69,7 +68,6 @@ func TestAnyKeySurvivesReopen(t *testing.T) {
 	}
 }
 
-// TestPutAllMatchesSequentialPuts: many entries at once are the same as one after the other.
 func TestPutAllMatchesSequentialPuts(t *testing.T) {
 	b, err := open(t, t.TempDir()).Create(Info{Function: "f", Name: "b"})
 	if err != nil {
@@ -93,7 +91,6 @@ func TestPutAllMatchesSequentialPuts(t *testing.T) {
 	}
 }
 
-// TestFullBucketRefusesWritesButAllowsDeletes: a full bucket says so, and takes removals.
 func TestFullBucketRefusesWritesButAllowsDeletes(t *testing.T) {
 	b, err := open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{Size: 64 << 10}})
 	if err != nil {
@@ -157,7 +154,7 @@ func BenchmarkGet(b *testing.B) {
 	}
 }
 
-// TestIndexedListMatchesScan: the index and a scan find the same keys, however many are below a prefix.
+// This must hold for any number of keys below a prefix.
 func TestIndexedListMatchesScan(t *testing.T) {
 	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 1}}))
 	var list []*Entry
@@ -187,7 +184,6 @@ func TestIndexedListMatchesScan(t *testing.T) {
 	}
 }
 
-// TestHistoryReturnsValuesLargerThanPage: a history has all values, also more than a page has room for.
 func TestHistoryReturnsValuesLargerThanPage(t *testing.T) {
 	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 3}}))
 	for range 5 {

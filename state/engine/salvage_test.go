@@ -40,7 +40,7 @@ func filled(e *Engine) *Bucket {
 	return b
 }
 
-// values returns those of all keys in a row, "-" for none.
+// values returns the values of all keys as one string, with "-" for a missing one.
 func values(b *Bucket) (row string) {
 	for i := range keys {
 		if e, err := b.Get(fmt.Sprint("key", i)); err == nil {
@@ -61,7 +61,7 @@ func flip(t testing.TB, path string, at int) {
 	}
 }
 
-// recordOf returns where the record of a key is in the first block, and its size.
+// recordOf returns the offset and size of a key's record in the first block.
 func recordOf(b *Bucket, key int) (at, size int) {
 	records := must(b.readBlock(1, new(bytes.Buffer))).records
 	for _, r := range records[:key] {
@@ -80,7 +80,7 @@ func crash(t testing.TB, e *Engine) {
 	}
 }
 
-// TestBitFlipLosesOnlyOneEntry: a flipped bit in any byte of a record costs that one entry, and all keys can be written again.
+// A bit is flipped in each byte of a record in turn. All keys must be writable afterwards.
 func TestBitFlipLosesOnlyOneEntry(t *testing.T) {
 	for _, key := range []int{0, keys / 2, keys - 1} {
 		for _, crashed := range []bool{false, true} {
@@ -133,7 +133,7 @@ func damagedWhileOpen(t *testing.T, c Config, key, offset int) *Bucket {
 	at, _ := recordOf(b, key)
 	e.serverMu.Lock()
 	defer e.serverMu.Unlock()
-	e.shutdown() // else it has the block in memory for some minutes
+	e.shutdown() // otherwise the engine caches the block for several minutes
 	flip(t, b.blockPath(1), at+offset)
 	if err := e.startServer(); err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ func damagedWhileOpen(t *testing.T, c Config, key, offset int) *Bucket {
 	return b
 }
 
-// TestCorruptionWhileOpenIsRepaired: however the damage shows, the bucket is mended, and no write is lost that was acknowledged since.
+// However the damage is detected, no write that was acknowledged after it may be lost.
 func TestCorruptionWhileOpenIsRepaired(t *testing.T) {
 	for name, offset := range map[string]int{"length": 2, "place": 4, "time": 13, "subject": 23, "scrubbed": 41} {
 		t.Run(name, func(t *testing.T) {
@@ -162,7 +162,8 @@ func TestCorruptionWhileOpenIsRepaired(t *testing.T) {
 	}
 }
 
-// TestHungServerIsReportedAndRecoveredOnRestart: a process whose server loops for ever says so and can end, and the next one has the bucket.
+// The embedded server loops forever. The process must report that and be able to exit, and the next process must have
+// the bucket.
 func TestHungServerIsReportedAndRecoveredOnRestart(t *testing.T) {
 	need.Long(t)
 	if dir := os.Getenv("PERIGEE_STATE_DIR"); dir != "" {
@@ -189,7 +190,7 @@ func TestHungServerIsReportedAndRecoveredOnRestart(t *testing.T) {
 	}
 }
 
-// TestCorruptStreamConfigLosesNoData: a configuration and a checksum that differ, as after a crash between the two, cost nothing.
+// The configuration and its checksum can differ after a crash between the two writes.
 func TestCorruptStreamConfigLosesNoData(t *testing.T) {
 	e := open(t, t.TempDir())
 	b := filled(e)
@@ -203,12 +204,12 @@ func TestCorruptStreamConfigLosesNoData(t *testing.T) {
 	}
 }
 
-// TestTombstonesExpireWithoutResurrectingValues: a removed key is forgotten after a week, but never so that its value comes back.
+// A deleted key is forgotten after a week, but its old value must never reappear.
 func TestTombstonesExpireWithoutResurrectingValues(t *testing.T) {
 	for _, history := range []int{0, 2} {
 		e := open(t, t.TempDir())
 		b := must(e.Create(Info{Function: "f", Name: "b", Limits: Limits{History: history}}))
-		large := make([]byte, 3<<20) // each begins a block
+		large := make([]byte, 3<<20) // each such value starts a new block
 		for _, entry := range []*Entry{
 			{Key: "stays", Value: large}, {Key: "beside it", Value: []byte("v")}, {Key: "alone", Value: large}, {Key: "last", Value: large},
 			{Key: "beside it", Removed: true}, {Key: "alone", Removed: true},
