@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestQueueConsent follows the queues of one team through an upgrade, with senders of its own and of another team.
-func TestQueueConsent(t *testing.T) {
+// The test follows the queues of one team through an upgrade, with senders of its own and of another team.
+func TestQueueConsentIsRequiredForOtherTeams(t *testing.T) {
 	t.Parallel()
 	f, ctx := cluster(t, "fra"), t.Context()
 	n, operator := f.Members()[0].Node(), f.Operator()

@@ -200,7 +200,7 @@ def handler(request):
 	}
 }
 
-func TestPythonRandomAtStartup(t *testing.T) {
+func TestPythonRandomAtStartupCausesWarning(t *testing.T) {
 	enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	for _, tt := range []struct {

@@ -58,20 +58,21 @@ func (w withoutLeaks) Run() int {
 	return code
 }
 
-// TestStory runs testdata/story. Beside testscript's own commands a story has:
+// TestStory runs the end-to-end scripts in testdata/story. Besides testscript's own commands, a script can use:
 //
-//	until DURATION REGEXP COMMAND…   runs a command until its output matches, at most for the duration
-//	within DURATION COMMAND…         runs a command once; it must succeed in that time
-//	saveas NAME                      keeps what the last command printed as $NAME
-//	capture NAME REGEXP              keeps what the group of the expression found in it as $NAME
-//	guest KIND DIR                   makes a function of a few bytes (guest_test.go)
-//	hello DIR                        copies the built example there
-//	wasm FILE HEX…                   writes bytes
-//	edit FILE OLD NEW                replaces a text in a file; \n in the new one is a line end
+//	until DURATION REGEXP COMMAND…   repeats a command until its output matches, for at most the duration
+//	within DURATION COMMAND…         runs a command once, which must succeed within the duration
+//	saveas NAME                      stores the output of the last command in $NAME
+//	capture NAME REGEXP              stores the expression's group, matched against that output, in $NAME
+//	guest KIND DIR                   creates a minimal function (guest_test.go)
+//	hello DIR                        copies the built example into a directory
+//	wasm FILE HEX…                   writes bytes to a file
+//	edit FILE OLD NEW                replaces text in a file; \n in NEW is a newline
 //	sigterm DIR                      sends SIGTERM to the last background command that was started in DIR
 //	unset NAME…                      removes variables from the environment of perigee
 //
-// and a home of its own, and the ports $MESH, $HTTPS, $HTTP and $ADMIN, free on 127.0.0.1 to 127.0.0.4.
+// Each script has its own home directory, and the ports $MESH, $HTTPS, $HTTP and $ADMIN, which are free on 127.0.0.1
+// to 127.0.0.4.
 func TestStory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stories start real clusters; not in -short")

@@ -25,7 +25,7 @@ func TestPrivateFunctionManifestIsValidated(t *testing.T) {
 	}
 }
 
-func TestAllowedSendersManifest(t *testing.T) {
+func TestAllowedSendersInManifestAreValidated(t *testing.T) {
 	for text, want := range map[string]string{
 		"q = ['shop', 'shop-*']": "",
 		"q = []":                 "",
