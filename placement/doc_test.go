@@ -154,7 +154,7 @@ func decode(t *testing.T, name string, b []byte) perigee.Manifest {
 
 func TestExamplesOfManualAreValid(t *testing.T) {
 	blocks := strings.Split(manual(t), "```toml\n")[1:]
-	if len(blocks) != len(obeyed) {
+	if len(blocks) != len(obeyed)+1 { // one for each key, and the opening example
 		t.Errorf("%d examples, %d keys", len(blocks), len(obeyed))
 	}
 	for _, b := range blocks {
