@@ -67,7 +67,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		gatewayErrorResponses: counter("refusals_total", "Responses that the gateway generated because it rejected a request or the function failed. "+
 			"Label cause: the reason, such as unknown, draining or allowed-down; nearer-gateway counts redirects.", "cause"),
 		certRequests: counter("certificates_total", "Certificates requested by TLS handshakes. "+
-			"Label outcome: issued, failed, unknown-host.", "outcome"),
+			"Label outcome: issued, failed, unknown-host, or outside if the host's residency excludes this node.", "outcome"),
 		requestDuration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "perigee_edgeproxy_request_seconds",
 			Help: "Latency from receiving the request headers to the end of the response. " +

@@ -17,13 +17,17 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestReadmeCommandsWork runs the commands of the README in a directory that resembles a checkout, and saves its
-// manifest for `perigee dev` to deploy. The comment after an `invoke` command is the expected response.
+// TestReadmeCommandsWork runs the commands of the README and the quick start in a directory that resembles a checkout,
+// and saves their manifest for `perigee dev` to deploy. The comment after an `invoke` command is the expected response.
 func TestReadmeCommandsWork(t *testing.T) {
 	need.Long(t)
-	readme, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
+	var readme []byte
+	for _, page := range []string{"README.md", "docs/quickstart.md"} {
+		text, err := os.ReadFile("../../" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		readme = append(readme, text...)
 	}
 	dir := checkout(t)
 	typed := 0

@@ -31,7 +31,7 @@ var unsupportedModuleAdvice = map[string]string{
 func unsupportedMessage(name string) string {
 	advice, ok := unsupportedModuleAdvice[name]
 	if !ok {
-		advice = "see docs/javascript.md for the available modules"
+		advice = "see docs/javascript-compat.md for the available modules"
 	}
 	return fmt.Sprintf("node:%s is not supported: %s", name, advice)
 }
