@@ -108,7 +108,7 @@ func checkSite(t *testing.T, fsys fs.FS) {
 			t.Errorf("%s: its digest is %v, %v", name, info.Sys(), err)
 		}
 	}
-	if err := fstest.TestRealAndSimulatedFSBehaveAlike(fsys, want...); err != nil {
+	if err := fstest.TestFS(fsys, want...); err != nil {
 		t.Error(err)
 	}
 	if _, err := fs.Stat(fsys, "not-packed.txt"); !errors.Is(err, fs.ErrNotExist) {
@@ -360,7 +360,7 @@ func TestPackWithoutFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := fstest.TestRealAndSimulatedFSBehaveAlike(b.Files); err != nil {
+	if err := fstest.TestFS(b.Files); err != nil {
 		t.Error(err)
 	}
 }

@@ -257,7 +257,7 @@ func FuzzRead(f *testing.F) {
 			t.Fatal("accepted, and packed again it is another archive")
 		}
 		if len(names) < 20 {
-			if err := fstest.TestRealAndSimulatedFSBehaveAlike(got.Files, names...); err != nil {
+			if err := fstest.TestFS(got.Files, names...); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -317,7 +317,7 @@ func TestChecksumReaderMatchesSourceAtAnyOffset(t *testing.T) {
 		}
 		blocks.finishBlock()
 		g := &checksumReader{r: bytes.NewReader(src), size: int64(size), blockSums: blocks.sums, onCorrupt: func() error { return ErrCorrupt }}
-		if err := iotest.TestReaderResumesAndCountsMissedLines(io.NewSectionReader(g, 0, int64(size)), src); err != nil {
+		if err := iotest.TestReader(io.NewSectionReader(g, 0, int64(size)), src); err != nil {
 			t.Errorf("size %d: %v", size, err)
 		}
 		for _, at := range []int{0, size / 2, size - 1, checksumBlockSize - 1, checksumBlockSize, size, size + 5} {
