@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 func newBackup(t *clusterTarget) *cobra.Command {
@@ -57,9 +57,9 @@ func newBackup(t *clusterTarget) *cobra.Command {
 }
 
 // saveBackup writes a backup to a file, which gets its final name only after verification.
-func saveBackup(path string, r io.Reader) (b *node.Backup, err error) {
+func saveBackup(path string, r io.Reader) (b *join.Backup, err error) {
 	err = atomicfile.WriteFunc(path, func(f *os.File) (err error) {
-		if b, err = node.ReadBackup(io.TeeReader(r, f)); err != nil {
+		if b, err = join.ReadBackup(io.TeeReader(r, f)); err != nil {
 			return err
 		}
 		return f.Sync()
@@ -68,7 +68,7 @@ func saveBackup(path string, r io.Reader) (b *node.Backup, err error) {
 }
 
 // reportBackup summarizes a backup. It warns about omitted functions unless one of the other files has them.
-func reportBackup(t *clusterTarget, cmd *cobra.Command, b *node.Backup, prefix string, others []*restore.File) error {
+func reportBackup(t *clusterTarget, cmd *cobra.Command, b *join.Backup, prefix string, others []*restore.File) error {
 	missing, stateless := slices.Clone(b.Missing), slices.Clone(b.Stateless)
 	for _, f := range others {
 		missing = slices.DeleteFunc(missing, func(name string) bool { return f.Backup.HasBundle(b.LiveBundle(name)) })

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newCert(t *clusterTarget) *cobra.Command {
@@ -57,7 +57,7 @@ func formatTimeLeft(d time.Duration) string {
 }
 
 // describeCertStatus describes a certificate's order or distribution status.
-func describeCertStatus(c *node.CertStatus) string {
+func describeCertStatus(c *admin.CertStatus) string {
 	switch {
 	case c.Running:
 		return "being ordered by " + string(c.Issuer)
@@ -117,7 +117,7 @@ func newCertImport(t *clusterTarget) *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s lacks the certificate of its issuer, %q: clients that "+
 					"know only root CAs can't verify it; import the file with the whole chain (fullchain.pem)\n", args[1], issuer)
 			}
-			in := node.CertImport{Host: args[0]}
+			in := admin.CertImport{Host: args[0]}
 			if in.Chain, in.Key, err = encodeCertAndKeyPEM(chain, key); err != nil {
 				return err
 			}

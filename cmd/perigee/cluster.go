@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 const rootCAFile = "root.pem"
@@ -47,8 +48,8 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 			if _, err := set.parse(m.Config); err != nil {
 				return err
 			}
-			if err := m.write(&set, node.FoundConfig{
-				Dir: node.Dir(m.Data), ID: perigee.NodeID(id), Region: perigee.Region(region), Zone: zone, Labels: labels, Domain: domain,
+			if err := m.write(&set, join.FoundConfig{
+				Dir: join.Dir(m.Data), ID: perigee.NodeID(id), Region: perigee.Region(region), Zone: zone, Labels: labels, Domain: domain,
 				OperatorName: keyName,
 			}); err != nil {
 				return err
@@ -63,7 +64,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 	f.StringVar(&id, "id", "", "node `ID` (default: the region and a number)")
 	f.StringVar(&zone, "zone", "", "availability `ZONE` of this machine within its region")
 	addLabelFlag(f, &labels)
-	f.StringVar(&domain, "domain", node.DefaultDomain, "`DOMAIN` for the default host names of functions, NAME.DOMAIN")
+	f.StringVar(&domain, "domain", join.DefaultDomain, "`DOMAIN` for the default host names of functions, NAME.DOMAIN")
 	f.StringVar(&keyName, "key-name", "operator", "`NAME` of the operator key, as shown in the history")
 	set.register(f)
 	return c
@@ -90,11 +91,11 @@ func newClusterFiles(dir, region string) clusterFiles {
 }
 
 // write creates the cluster and its files. It never overwrites a file.
-func (m *clusterFiles) write(set *nodeConfigFlags, found node.FoundConfig) error {
+func (m *clusterFiles) write(set *nodeConfigFlags, found join.FoundConfig) error {
 	if err := m.prepareDir(m.Config, m.OperatorKey, m.Root); err != nil {
 		return err
 	}
-	founded, err := node.Found(found)
+	founded, err := join.Create(found, time.Now())
 	if err != nil {
 		return err
 	}
@@ -118,7 +119,7 @@ func (m *clusterFiles) prepareDir(files ...string) error {
 }
 
 // saveCAAndConfig writes the root CA and node.toml.
-func (m *clusterFiles) saveCAAndConfig(set *nodeConfigFlags, founded *node.Founded) error {
+func (m *clusterFiles) saveCAAndConfig(set *nodeConfigFlags, founded *join.Founded) error {
 	if err := identity.SaveSecret(m.Root, founded.Root); err != nil {
 		return err
 	}

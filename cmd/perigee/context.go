@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // clusterContext is a saved login. It is stored with the user's key in <home>/contexts/<name>/.
@@ -72,7 +72,7 @@ func (c clusterContext) keyPath() string {
 }
 
 // saveContext stores a login. It replaces any context of that name, including its key.
-func saveContext(name string, in *node.LoggedIn) error {
+func saveContext(name string, in *join.LoggedIn) error {
 	dir, err := contextDir(name)
 	if err != nil {
 		return err

@@ -14,7 +14,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 func usesCredential() bool { return os.Getenv(credentialEnvVar) != "" }
 
 // createCredential registers a new key and prints it as a CI credential. addrs may be empty.
-func createCredential(t *clusterTarget, cmd *cobra.Command, p *node.Person, spec node.TokenSpec, addrs []string) error {
+func createCredential(t *clusterTarget, cmd *cobra.Command, p *admin.Person, spec admin.TokenSpec, addrs []string) error {
 	nodes, err := p.Nodes(cmd.Context())
 	if err != nil {
 		return err
@@ -39,7 +40,7 @@ func createCredential(t *clusterTarget, cmd *cobra.Command, p *node.Person, spec
 	if err != nil {
 		return err
 	}
-	in, err := node.Login(cmd.Context(), token)
+	in, err := join.Login(cmd.Context(), token)
 	if err != nil {
 		return fmt.Errorf("register the key with signer %s: %w", token.Signer, err)
 	}
@@ -59,18 +60,18 @@ func createCredential(t *clusterTarget, cmd *cobra.Command, p *node.Person, spec
 
 // credentialAddrs returns the given addresses followed by those of running nodes. It takes one node from each region
 // before it takes a second, so that the credential outlives the loss of a region.
-func credentialAddrs(given []string, nodes []node.NodeStatus) []string {
+func credentialAddrs(given []string, nodes []admin.NodeStatus) []string {
 	nodes = slices.Clone(nodes)
-	if self := slices.IndexFunc(nodes, func(n node.NodeStatus) bool { return n.Self }); self > 0 {
+	if self := slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.Self }); self > 0 {
 		nodes[0], nodes[self] = nodes[self], nodes[0]
 	}
 	rank, inRegion := map[perigee.NodeID]int{}, map[perigee.Region]int{}
-	nodes = slices.DeleteFunc(nodes, func(n node.NodeStatus) bool { return n.State != perigee.NodeAlive && !n.Self })
+	nodes = slices.DeleteFunc(nodes, func(n admin.NodeStatus) bool { return n.State != perigee.NodeAlive && !n.Self })
 	for _, n := range nodes {
 		rank[n.ID] = inRegion[n.Region]
 		inRegion[n.Region]++
 	}
-	slices.SortStableFunc(nodes, func(a, b node.NodeStatus) int { return cmp.Compare(rank[a.ID], rank[b.ID]) })
+	slices.SortStableFunc(nodes, func(a, b admin.NodeStatus) int { return cmp.Compare(rank[a.ID], rank[b.ID]) })
 	addrs := slices.Clone(given)
 	for _, n := range nodes {
 		if a := n.Addr.String(); len(addrs) < identity.MaxCredentialAddrs && !slices.Contains(addrs, a) {
@@ -81,7 +82,7 @@ func credentialAddrs(given []string, nodes []node.NodeStatus) []string {
 }
 
 // connectViaCredential connects to a cluster's mesh port with the credential in the environment. It writes no files.
-func (t *clusterTarget) connectViaCredential(ctx context.Context) (*node.Person, func(), error) {
+func (t *clusterTarget) connectViaCredential(ctx context.Context) (*admin.Person, func(), error) {
 	if os.Getenv(contextEnvVar) != "" {
 		return nil, nil, fmt.Errorf("%s and %s both name a cluster: unset one of them", credentialEnvVar, contextEnvVar)
 	}
@@ -100,16 +101,16 @@ func (t *clusterTarget) connectViaCredential(ctx context.Context) (*node.Person,
 			return nil, nil, err
 		}
 	}
-	p, done, err := dialFirst(ctx, c.Addrs, func(ctx context.Context, addr string) (*node.Person, func(), error) {
-		p, done, err := node.Dial(ctx, []string{addr}, c.Key, c.Genesis)
+	p, done, err := dialFirst(ctx, c.Addrs, func(ctx context.Context, addr string) (*admin.Person, func(), error) {
+		p, done, err := admin.Dial(ctx, []string{addr}, c.Key, c.Genesis)
 		if !errors.Is(err, identity.ErrUnknownCA) {
 			return p, done, err
 		}
-		genesis, err := node.Follow(ctx, []string{addr}, c.Genesis) // the cluster may have been restored from a backup
+		genesis, err := join.Follow(ctx, []string{addr}, c.Genesis) // the cluster may have been restored from a backup
 		if err != nil {
 			return nil, nil, err
 		}
-		return node.Dial(ctx, []string{addr}, c.Key, genesis)
+		return admin.Dial(ctx, []string{addr}, c.Key, genesis)
 	})
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w\nif the nodes have moved, set %s=HOST:PORT, or create a new credential with `perigee key create --ci`", credentialEnvVar, err, addrsEnvVar)
@@ -119,9 +120,9 @@ func (t *clusterTarget) connectViaCredential(ctx context.Context) (*node.Person,
 
 // dialFirst returns the first connection that succeeds. It starts the next attempt when one fails or after
 // nextAddrDelay.
-func dialFirst(ctx context.Context, addrs []string, dial func(context.Context, string) (*node.Person, func(), error)) (*node.Person, func(), error) {
+func dialFirst(ctx context.Context, addrs []string, dial func(context.Context, string) (*admin.Person, func(), error)) (*admin.Person, func(), error) {
 	type attempt struct {
-		person *node.Person
+		person *admin.Person
 		close  func()
 		err    error
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/state"
@@ -29,7 +29,7 @@ const recordVisibilityTimeout = 2 * time.Second
 func newDeploy(t *clusterTarget) *cobra.Command {
 	var until string
 	var timeout time.Duration
-	var opt node.DeployOptions
+	var opt admin.DeployOptions
 	var split *splitFlags
 	var noBuild, dry bool
 	var name string
@@ -213,7 +213,7 @@ func runBuild(ctx context.Context, dir, command string, stderr io.Writer) error 
 }
 
 // deployAndWait deploys a function and polls until the requested replicas are warm or the wait times out.
-func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait replicaWaitCondition, show *progressPrinter) (node.Deployed, *node.FunctionStatus, error) {
+func deployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait replicaWaitCondition, show *progressPrinter) (admin.Deployed, *admin.FunctionStatus, error) {
 	defer show.clearPending()
 	body := archive.Open()
 	defer body.Close()
@@ -221,19 +221,19 @@ func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, 
 		opt.Engine = e.Component
 	}
 	show.showPending("sending %s (%s), to be checked and compiled", m.Name, formatSize(perigee.Bytes(archive.Size)))
-	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e node.DeployEvent) {
+	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
 		switch e.Step {
-		case node.StepAdmitted:
+		case admin.StepAdmitted:
 			show.printStep("checked, compiled and stored on %s", e.Node)
-		case node.StepAnswered:
+		case admin.StepAnswered:
 			warning := ""
 			if e.Failed {
 				warning = "warning: "
 			}
 			show.printStep("%sprobed on %s: %s", warning, e.Node, e.Detail)
-		case node.StepCopied:
+		case admin.StepCopied:
 			show.printStep("copied to %s", e.Node)
-		case node.StepWaiting:
+		case admin.StepWaiting:
 			show.printStep("%s cannot accept the bundle now: %s", e.Node, e.Detail)
 		}
 	})
@@ -273,12 +273,12 @@ func deployAndWait(ctx context.Context, p *node.Person, opt node.DeployOptions, 
 }
 
 // rolloutStopped reports whether the rollout of a revision ended before it ran everywhere.
-func rolloutStopped(s *node.FunctionStatus, id perigee.RevisionID) bool {
+func rolloutStopped(s *admin.FunctionStatus, id perigee.RevisionID) bool {
 	return s.Rollout != nil && s.Rollout.Stage == placement.StageStopped && s.Rollout.Live == id
 }
 
 // formatReplicaReadiness summarizes the replicas, for example "2 of 3: waiting for syd-1".
-func formatReplicaReadiness(s *node.FunctionStatus) string {
+func formatReplicaReadiness(s *admin.FunctionStatus) string {
 	var missing []string
 	warm, wanted, cold := 0, 0, 0
 	for _, h := range s.Holders {
@@ -306,16 +306,16 @@ func formatReplicaReadiness(s *node.FunctionStatus) string {
 }
 
 // reportDeploy prints the result. It returns an error if the revision is not live, not warm or not reachable.
-func reportDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, s *node.FunctionStatus, replication *state.Replication, wait replicaWaitCondition) error {
+func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *admin.FunctionStatus, replication *state.Replication, wait replicaWaitCondition) error {
 	if s.SplitStatus != nil && s.SplitStatus.Candidate == d.Revision {
 		return reportSplitDeploy(t, cmd, d, s, wait)
 	}
 	if t.jsonOutput {
 		if err := printJSON(cmd.OutOrStdout(), struct {
-			node.Deployed
-			Function    *node.FunctionStatus `json:"function"`
-			Ready       bool                 `json:"ready"`
-			Replication *state.Replication   `json:"replication,omitempty"`
+			admin.Deployed
+			Function    *admin.FunctionStatus `json:"function"`
+			Ready       bool                  `json:"ready"`
+			Replication *state.Replication    `json:"replication,omitempty"`
 		}{d, s, s.Ready(), replication}); err != nil {
 			return err
 		}

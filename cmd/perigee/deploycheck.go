@@ -13,12 +13,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // checkKeyScope fails if the signing key may not deploy a function. The nodes enforce the scope, but only when they
 // receive a revision. That happens after the build, and not at all if the function is unchanged.
-func checkKeyScope(ctx context.Context, p *node.Person, function string) error {
+func checkKeyScope(ctx context.Context, p *admin.Person, function string) error {
 	keys, err := p.Tokens(ctx)
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func checkKeyScope(ctx context.Context, p *node.Person, function string) error {
 
 // checkSecrets reports the secrets of the project at path that have no value, with the commands that set them. The node
 // checks this too, but only after the build, and it does not know the project's path.
-func checkSecrets(ctx context.Context, p *node.Person, m *perigee.Manifest, path string) error {
+func checkSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest, path string) error {
 	names := m.SecretNames()
 	if len(names) == 0 {
 		return nil
@@ -51,7 +51,7 @@ func checkSecrets(ctx context.Context, p *node.Person, m *perigee.Manifest, path
 	var missing []string
 	function, flags := environmentArgs(m)
 	for _, name := range names {
-		if !slices.ContainsFunc(set, func(s node.SecretStatus) bool { return s.Name == name }) {
+		if !slices.ContainsFunc(set, func(s admin.SecretStatus) bool { return s.Name == name }) {
 			missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`", name, function, name, shellQuote(path), flags))
 		}
 	}
@@ -72,7 +72,7 @@ func shellQuote(s string) string {
 
 // moveRoutesToDefaultHost prepares a copy that is deployed with --name. If another function already serves one of the copy's routes,
 // all routes move to the copy's default host, so that a staging copy receives no production traffic.
-func moveRoutesToDefaultHost(ctx context.Context, p *node.Person, m *perigee.Manifest, path string, stderr io.Writer) error {
+func moveRoutesToDefaultHost(ctx context.Context, p *admin.Person, m *perigee.Manifest, path string, stderr io.Writer) error {
 	if original, err := loadProject(path, project.Options{}); len(m.Routes) == 0 || err == nil && original.Name == m.Name {
 		return nil
 	}
@@ -85,7 +85,7 @@ func moveRoutesToDefaultHost(ctx context.Context, p *node.Person, m *perigee.Man
 		return err
 	}
 	wanted := m.FullRoutes(status.Domain)
-	owner := slices.IndexFunc(functions, func(fn node.FunctionStatus) bool {
+	owner := slices.IndexFunc(functions, func(fn admin.FunctionStatus) bool {
 		return fn.Name != m.Name && slices.ContainsFunc(fn.Routes(status.Domain), func(r perigee.Route) bool { return slices.Contains(wanted, r) })
 	})
 	if owner < 0 {

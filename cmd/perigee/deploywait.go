@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // replicaWaitCondition selects the replicas that a deploy waits for: all, those in one place, or a number of them.
@@ -38,7 +38,7 @@ func parseWaitFlag(s string, limit time.Duration) (replicaWaitCondition, error) 
 }
 
 // satisfied reports whether the selected replicas are ready.
-func (w replicaWaitCondition) satisfied(s *node.FunctionStatus) bool {
+func (w replicaWaitCondition) satisfied(s *admin.FunctionStatus) bool {
 	planned, warm := w.countReplicas(s)
 	if w.minReplicas > 0 {
 		return warm >= w.minReplicas
@@ -47,7 +47,7 @@ func (w replicaWaitCondition) satisfied(s *node.FunctionStatus) bool {
 }
 
 // countReplicas counts the live planned replicas in the place, and how many of them are ready.
-func (w replicaWaitCondition) countReplicas(s *node.FunctionStatus) (planned, warm int) {
+func (w replicaWaitCondition) countReplicas(s *admin.FunctionStatus) (planned, warm int) {
 	for _, h := range s.Holders {
 		if !h.Planned || h.State != perigee.NodeAlive || w.regionOrGroup != "" && string(h.Region) != w.regionOrGroup && !slices.Contains(h.Groups, w.regionOrGroup) {
 			continue

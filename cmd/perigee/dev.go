@@ -24,7 +24,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -249,7 +250,7 @@ func codeCacheDir() (string, error) {
 // removes both.
 func (d *devSession) writeDevContext() (withdraw func(), err error) {
 	g, genesis := d.cluster.Members()[0].Genesis()
-	in := &node.LoggedIn{Cluster: g.Cluster, Genesis: genesis, Key: d.cluster.Operator().Key, Role: record.TokenOperator}
+	in := &join.LoggedIn{Cluster: g.Cluster, Genesis: genesis, Key: d.cluster.Operator().Key, Role: record.TokenOperator}
 	for _, m := range d.cluster.Members() {
 		if p := m.View().Observed.Nodes[m.ID()]; p != nil {
 			in.Addrs = append(in.Addrs, p.Addr.String())
@@ -304,8 +305,8 @@ func (d *devSession) deploy(ctx context.Context) {
 			defer announceEngineCompile(d.stderr)()
 		}
 		servePrivateLocally(d.stderr, m, !d.examplePrinted)
-		var s *node.FunctionStatus
-		if _, s, err = deployAndWait(ctx, d.cluster.Operator(), node.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, newProgress(d.stderr)); err == nil {
+		var s *admin.FunctionStatus
+		if _, s, err = deployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, newProgress(d.stderr)); err == nil {
 			fmt.Fprintf(d.stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, formatReplicaReadiness(s), time.Since(start).Seconds())
 			d.proxy.setDeployResult(nil)
 			if d.addressesPrinted && !d.examplePrinted && !d.target.jsonOutput {
@@ -324,7 +325,7 @@ func (d *devSession) deploy(ctx context.Context) {
 		d.proxy.setDeployResult(err)
 		return
 	}
-	if start, ok := errors.AsType[*node.StartError](err); ok {
+	if start, ok := errors.AsType[*admin.StartError](err); ok {
 		err = errors.New(start.Output)
 	}
 	d.proxy.setDeployResult(err)

@@ -15,7 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // devProxy serves the function at http://localhost:PORT, or an error page if its last deploy failed.
@@ -160,7 +160,7 @@ func (f *devProxy) streamLogs(ctx context.Context) {
 		f.cancelLogStream = cancel
 		f.mu.Unlock()
 		members := f.cluster.Members() // try each in turn, because nodes outside the residency refuse
-		_ = members[attempt%len(members)].Client().Logs(ctx, name, node.LogsQuery{Follow: true}, func(e node.LogEvent) error {
+		_ = members[attempt%len(members)].Client().Logs(ctx, name, admin.LogsQuery{Follow: true}, func(e admin.LogEvent) error {
 			if e.Line != nil && e.Line.Time.After(since) {
 				last = e.Line.Time
 				fmt.Fprintln(f.stderr, e.Line.Text)

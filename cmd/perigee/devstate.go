@@ -12,7 +12,7 @@ import (
 	"os"
 
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -30,7 +30,7 @@ func tracksTriggerProgress(bucket string) bool {
 }
 
 // loadState restores the keys saved by an earlier session, skipping functions that are not deployed.
-func loadState(ctx context.Context, p *node.Person, file string) error {
+func loadState(ctx context.Context, p *admin.Person, file string) error {
 	f, err := os.Open(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -60,7 +60,7 @@ func loadState(ctx context.Context, p *node.Person, file string) error {
 }
 
 // saveState writes the buckets of all functions to a file, replacing its content.
-func saveState(ctx context.Context, p *node.Person, file string) error {
+func saveState(ctx context.Context, p *admin.Person, file string) error {
 	s, err := p.State(ctx, "")
 	if err != nil {
 		return err

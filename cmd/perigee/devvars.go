@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/dotenv"
 	"github.com/perigee-edge/perigee/internal/builder/project"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // devVariables keeps the secrets of a dev cluster in line with the project's .env and .dev.vars files.
@@ -21,7 +21,7 @@ type devVariables struct {
 }
 
 // apply sets the secrets that have changed in the files, and removes those that the files no longer have.
-func (v *devVariables) apply(ctx context.Context, operator *node.Person, p *project.Project, stderr io.Writer) error {
+func (v *devVariables) apply(ctx context.Context, operator *admin.Person, p *project.Project, stderr io.Writer) error {
 	if report := describeLocalVariables(p.Local); report != v.report {
 		v.report = report
 		fmt.Fprint(stderr, report)

@@ -11,7 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/webcert"
 )
 
 // dnsLookupTimeout limits all lookups together. It is short because the deploy has already succeeded.
@@ -19,7 +20,7 @@ const dnsLookupTimeout = 3 * time.Second
 
 // printMissingDNSRecords prints the DNS records needed for hosts that do not resolve to the cluster. It skips private host names
 // and clusters without public addresses.
-func printMissingDNSRecords(ctx context.Context, w io.Writer, p *node.Person, hosts []string) {
+func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.Person, hosts []string) {
 	nodes, err := p.Nodes(ctx)
 	if err != nil {
 		return // the advice is optional
@@ -31,7 +32,7 @@ func printMissingDNSRecords(ctx context.Context, w io.Writer, p *node.Person, ho
 	ctx, cancel := context.WithTimeout(ctx, dnsLookupTimeout)
 	defer cancel()
 	for _, host := range hosts {
-		if node.IsPublicHost(host) {
+		if webcert.IsPublicHost(host) {
 			if text := formatMissingDNSRecords(host, gateways, resolveHost(ctx, host)); text != "" {
 				fmt.Fprint(w, text)
 			}
@@ -40,7 +41,7 @@ func printMissingDNSRecords(ctx context.Context, w io.Writer, p *node.Person, ho
 }
 
 // publicGatewayAddrs returns the public addresses of the nodes that serve HTTPS.
-func publicGatewayAddrs(nodes []node.NodeStatus) (out []netip.Addr) {
+func publicGatewayAddrs(nodes []admin.NodeStatus) (out []netip.Addr) {
 	for _, n := range nodes {
 		a := n.Addr.Addr().Unmap()
 		if n.HTTPS != "" && n.Routable() && a.IsGlobalUnicast() && !a.IsPrivate() && !slices.Contains(out, a) {
@@ -84,7 +85,7 @@ func formatMissingDNSRecords(host string, gateways, found []netip.Addr) string {
 }
 
 // functionHosts returns the distinct hosts that a function serves.
-func functionHosts(s *node.FunctionStatus) (hosts []string) {
+func functionHosts(s *admin.FunctionStatus) (hosts []string) {
 	for _, text := range s.URLs {
 		if u, err := url.Parse(text); err == nil && !slices.Contains(hosts, u.Hostname()) {
 			hosts = append(hosts, u.Hostname())

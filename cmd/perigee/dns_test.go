@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func TestFormatMissingDNSRecords(t *testing.T) {
@@ -28,10 +28,10 @@ func TestFormatMissingDNSRecords(t *testing.T) {
 			t.Errorf("got\n%swant\n%s", got, c.want)
 		}
 	}
-	peer := func(addr, https string, state perigee.NodeState) node.NodeStatus {
-		return node.NodeStatus{Peer: perigee.Peer{Row: perigee.Row{Addr: netip.MustParseAddrPort(addr), HTTPS: https}, State: state}}
+	peer := func(addr, https string, state perigee.NodeState) admin.NodeStatus {
+		return admin.NodeStatus{Peer: perigee.Peer{Row: perigee.Row{Addr: netip.MustParseAddrPort(addr), HTTPS: https}, State: state}}
 	}
-	got := publicGatewayAddrs([]node.NodeStatus{
+	got := publicGatewayAddrs([]admin.NodeStatus{
 		peer("203.0.113.9:7443", ":443", perigee.NodeAlive), peer("203.0.113.7:7443", ":443", perigee.NodeAlive), peer("203.0.113.7:7444", ":443", perigee.NodeAlive),
 		peer("203.0.113.8:7443", "", perigee.NodeAlive), peer("203.0.113.10:7443", ":443", perigee.NodeDead), peer("10.0.0.1:7443", ":443", perigee.NodeAlive), peer("127.0.0.1:7443", ":443", perigee.NodeAlive),
 	})

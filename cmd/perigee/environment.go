@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -170,13 +170,13 @@ func (t *clusterTarget) environmentFunction(function, dir string) (string, error
 
 // checkSelectedFunction fails if --env or --preview led to a function that only happens to have the environment's name.
 // The function need not be deployed, because its secrets are set first and its buckets outlast it.
-func (t *clusterTarget) checkSelectedFunction(ctx context.Context, p *node.Person) error {
+func (t *clusterTarget) checkSelectedFunction(ctx context.Context, p *admin.Person) error {
 	if t.selected == nil {
 		return nil
 	}
 	live, _, err := p.Function(ctx, t.selected.Name)
 	switch {
-	case errors.Is(err, node.ErrNotFound):
+	case errors.Is(err, admin.ErrNotFound):
 		return nil
 	case err != nil || isSameEnvironment(live.Live.Manifest.Environment, t.selected.Environment):
 		return err
@@ -212,7 +212,7 @@ func environmentArgs(m *perigee.Manifest) (function, flags string) {
 
 // checkSameEnvironment refuses to replace a function that only happens to have the same name, such as the function
 // shop-api with the environment api of shop. --if-revision confirms the replacement.
-func checkSameEnvironment(m *perigee.Manifest, live *node.FunctionStatus, opt node.DeployOptions) error {
+func checkSameEnvironment(m *perigee.Manifest, live *admin.FunctionStatus, opt admin.DeployOptions) error {
 	if live == nil || opt.If == live.Live.ID {
 		return nil
 	}
@@ -244,7 +244,7 @@ func printNotInherited(stderr io.Writer, path, name string, m *perigee.Manifest)
 
 // applyPreviewOptions completes the options for a preview. A preview skips the canary, because its purpose is to show
 // the branch as it is, even if requests fail.
-func (t *clusterTarget) applyPreviewOptions(ttl previewTTLFlag, opt *node.DeployOptions) error {
+func (t *clusterTarget) applyPreviewOptions(ttl previewTTLFlag, opt *admin.DeployOptions) error {
 	if t.environment.IsPreview() && opt.Split != nil {
 		return usageErrorf("--split does not apply to a preview: use an environment")
 	}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
@@ -51,7 +50,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			}
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), struct {
-					*node.FunctionStatus
+					*admin.FunctionStatus
 					State *admin.StateHome `json:"state,omitempty"`
 				}{s, home})
 			}
@@ -101,7 +100,7 @@ var replicaChoices = map[state.Guarantee]string{
 	state.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
 }
 
-func explainPlacement(cmd *cobra.Command, s *node.FunctionStatus) error {
+func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus) error {
 	w := cmd.OutOrStdout()
 	rules := formatPolicy(s.Policy())
 	if len(rules) == 0 {
@@ -202,13 +201,13 @@ func newExplainRoute(t *clusterTarget) *cobra.Command {
 }
 
 // routeURL returns the first route of the function with this name. Any other argument is returned as it is.
-func routeURL(ctx context.Context, p *node.Person, arg string) (string, error) {
+func routeURL(ctx context.Context, p *admin.Person, arg string) (string, error) {
 	if perigee.CheckLabel(arg) != nil {
 		return arg, nil
 	}
 	s, _, err := p.Function(ctx, arg)
 	switch {
-	case errors.Is(err, node.ErrNotFound):
+	case errors.Is(err, admin.ErrNotFound):
 		return arg, nil // it may be a host name without dots
 	case err != nil:
 		return "", err
@@ -218,7 +217,7 @@ func routeURL(ctx context.Context, p *node.Person, arg string) (string, error) {
 	return s.URLs[0], nil
 }
 
-func explainRoute(cmd *cobra.Command, e *node.RouteExplanation) error {
+func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 	w := cmd.OutOrStdout()
 	away := ""
 	if e.Client != entryGatewayRegion(e) {
@@ -320,7 +319,7 @@ func newWhatIf(t *clusterTarget) *cobra.Command {
 			"be satisfied, requests would be rejected or nodes would be overloaded.",
 		Example: "  perigee what-if --lose fra --rate 2x\n  perigee what-if --add syd=2\n  perigee what-if --spec ./hello --lose ams",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ask := node.WhatIf{Lose: lose}
+			ask := admin.WhatIf{Lose: lose}
 			if err := parseWhatIfFlags(&ask, add, rate); err != nil {
 				return err
 			}
@@ -356,7 +355,7 @@ func newWhatIf(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-func parseWhatIfFlags(ask *node.WhatIf, add []string, rate string) error {
+func parseWhatIfFlags(ask *admin.WhatIf, add []string, rate string) error {
 	if rate != "" {
 		if n, err := fmt.Sscanf(strings.TrimSuffix(rate, "x"), "%g", &ask.Rate); n != 1 || err != nil || ask.Rate <= 0 {
 			return usageErrorf("--rate %q: use a factor like 2x or 0.5x", rate)
@@ -446,7 +445,7 @@ func formatReplicas(ids []perigee.NodeID) string {
 }
 
 // entryGatewayRegion returns the region of the gateway that the client connects to.
-func entryGatewayRegion(e *node.RouteExplanation) perigee.Region {
+func entryGatewayRegion(e *admin.RouteExplanation) perigee.Region {
 	if e.Passed != nil {
 		return e.Passed.Region
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -44,7 +44,7 @@ func TestExplainOutputMatchesDocs(t *testing.T) {
 	var out bytes.Buffer
 	cmd := &cobra.Command{}
 	cmd.SetOut(&out)
-	if err := explainRoute(cmd, &node.RouteExplanation{From: "Sydney", Client: "syd", RouteReport: report}); err != nil {
+	if err := explainRoute(cmd, &admin.RouteExplanation{From: "Sydney", Client: "syd", RouteReport: report}); err != nil {
 		t.Fatal(err)
 	}
 	doc, err := os.ReadFile("../../docs/placement.md")

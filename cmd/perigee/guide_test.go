@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // guideBlockPattern matches a heading, or a code block with the paragraph before it.
@@ -101,7 +101,7 @@ func newGuideReader(t *testing.T) *guideReader {
 	// TestMain has put this program on the PATH as perigee.
 	r := &guideReader{t: t, cluster: cluster, dir: t.TempDir(), env: []string{"PATH=" + os.Getenv("PATH"), "HOME=" + home}, stopDev: func() {}}
 	t.Cleanup(func() { r.stopDev() })
-	token, err := cluster.Operator().CreateToken(t.Context(), node.TokenSpec{Kind: record.TokenOperator})
+	token, err := cluster.Operator().CreateToken(t.Context(), admin.TokenSpec{Kind: record.TokenOperator})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newInvoke(t *clusterTarget) *cobra.Command {
@@ -95,7 +95,7 @@ type invokeResult struct {
 }
 
 // invoke sends a request to a function and prints the response.
-func (t *clusterTarget) invoke(cmd *cobra.Command, p *node.Person, function string, r *http.Request) error {
+func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.Person, function string, r *http.Request) error {
 	resp, err := p.Invoke(cmd.Context(), function, r)
 	if err != nil {
 		return err

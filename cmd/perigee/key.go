@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newKey(t *clusterTarget) *cobra.Command {
@@ -22,7 +22,7 @@ func newKey(t *clusterTarget) *cobra.Command {
 }
 
 func newKeyCreate(t *clusterTarget) *cobra.Command {
-	spec := node.TokenSpec{Kind: record.TokenDeploy}
+	spec := admin.TokenSpec{Kind: record.TokenDeploy}
 	var ci bool
 	var addrs []string
 	c := &cobra.Command{
@@ -102,7 +102,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			keys := []node.TokenStatus{}
+			keys := []admin.TokenStatus{}
 			out := newTable("KEY", "ROLE", "FUNCTIONS", "HOSTS", "PLACEMENTS", "STATE", "ACCOUNTS", "NAME")
 			for _, k := range tokens {
 				if k.Redeemed == "" || k.Kind == record.TokenNode {
@@ -129,7 +129,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 }
 
 // listTokensAndKeys returns all tokens, followed by the keys that have no token.
-func listTokensAndKeys(ctx context.Context, p *node.Person) ([]node.TokenStatus, error) {
+func listTokensAndKeys(ctx context.Context, p *admin.Person) ([]admin.TokenStatus, error) {
 	tokens, err := p.Tokens(ctx)
 	if err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func listTokensAndKeys(ctx context.Context, p *node.Person) ([]node.TokenStatus,
 
 // resolveKeyName returns the ID of the key with the given name, preferring keys that are not revoked. It returns any
 // other argument unchanged.
-func resolveKeyName(arg string, tokens []node.TokenStatus) (string, error) {
+func resolveKeyName(arg string, tokens []admin.TokenStatus) (string, error) {
 	var good, revoked []string
 	for _, k := range tokens {
 		switch {
@@ -185,7 +185,7 @@ func newKeyRename(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if id == "" || !slices.ContainsFunc(tokens, func(k node.TokenStatus) bool { return k.Redeemed == id && k.Kind != record.TokenNode }) {
+			if id == "" || !slices.ContainsFunc(tokens, func(k admin.TokenStatus) bool { return k.Redeemed == id && k.Kind != record.TokenNode }) {
 				return fmt.Errorf("there is no key %q: `perigee key ls` lists them", args[0])
 			}
 			ack, err := p.RenameKey(cmd.Context(), perigee.KeyID(id), args[1])
@@ -198,12 +198,12 @@ func newKeyRename(t *clusterTarget) *cobra.Command {
 }
 
 // foundingOperatorKeys returns the operator keys that created or restored the cluster. These keys have no token.
-func foundingOperatorKeys(status node.Status, tokens []node.TokenStatus) (keys []node.TokenStatus) {
+func foundingOperatorKeys(status admin.Status, tokens []admin.TokenStatus) (keys []admin.TokenStatus) {
 	epochs, _ := record.OpenGenesis(status.Record) // an invalid record yields no keys
 	for _, e := range epochs {
 		key := record.KeyIDOf(e.Genesis.Operator)
-		if !slices.ContainsFunc(slices.Concat(tokens, keys), func(k node.TokenStatus) bool { return k.Redeemed == string(key) }) {
-			keys = append(keys, node.TokenStatus{
+		if !slices.ContainsFunc(slices.Concat(tokens, keys), func(k admin.TokenStatus) bool { return k.Redeemed == string(key) }) {
+			keys = append(keys, admin.TokenStatus{
 				Kind: record.TokenOperator, Redeemed: string(key), Name: status.FounderNames[key],
 				KeyRevoked: status.Operators != nil && !slices.Contains(status.Operators, key), // the first release does not report operators
 			})
@@ -213,7 +213,7 @@ func foundingOperatorKeys(status node.Status, tokens []node.TokenStatus) (keys [
 }
 
 // formatAuthor formats the key that deployed one of a function's revisions, with its name if it has one.
-func formatAuthor(f *node.FunctionStatus, key perigee.KeyID) string {
+func formatAuthor(f *admin.FunctionStatus, key perigee.KeyID) string {
 	for _, r := range f.Revisions {
 		if r.Author == key && r.AuthorName != "" {
 			return fmt.Sprintf("%s (%s)", r.AuthorName, key)

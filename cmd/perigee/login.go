@@ -13,7 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 func newLogin(t *clusterTarget) *cobra.Command {
@@ -42,7 +42,7 @@ func newLogin(t *clusterTarget) *cobra.Command {
 			if err := checkContextName(name, token); err != nil {
 				return err
 			}
-			in, err := node.Login(cmd.Context(), token)
+			in, err := join.Login(cmd.Context(), token)
 			if err != nil {
 				return err
 			}

@@ -9,11 +9,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newLogs(t *clusterTarget) *cobra.Command {
-	var q node.LogsQuery
+	var q admin.LogsQuery
 	var since time.Duration
 	var on string
 	c := &cobra.Command{
@@ -38,7 +38,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 				q.Since = s.Now.Time().Add(-since)
 			}
 			q.Node = perigee.NodeID(on)
-			err = p.Logs(cmd.Context(), args[0], q, func(e node.LogEvent) error {
+			err = p.Logs(cmd.Context(), args[0], q, func(e admin.LogEvent) error {
 				return printLogEvent(cmd.OutOrStdout(), cmd.ErrOrStderr(), &e, t.jsonOutput)
 			})
 			if q.Follow && cmd.Context().Err() != nil {
@@ -55,7 +55,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 }
 
 // printLogEvent writes log lines to out and notices about missing lines to notes. As JSON, both go to out.
-func printLogEvent(out, notes io.Writer, e *node.LogEvent, asJSON bool) (err error) {
+func printLogEvent(out, notes io.Writer, e *admin.LogEvent, asJSON bool) (err error) {
 	switch l := e.Line; {
 	case asJSON:
 		enc := json.NewEncoder(out)

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // bookkeeper runs two real nodes and adds up the receipts in the first node's responses.
@@ -156,7 +156,7 @@ func (b *bookkeeper) asks(n int, middle func()) {
 func (b *bookkeeper) usage() (requests, fuel int64) {
 	b.t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; {
-		var u node.Usage
+		var u admin.Usage
 		if err := json.Unmarshal([]byte(b.must("usage", "--json")), &u); err != nil {
 			b.t.Fatal(err)
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newNode(t *clusterTarget) *cobra.Command {
@@ -139,7 +139,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if slices.ContainsFunc(nodes, func(n node.NodeStatus) bool { return string(n.ID) == args[0] && n.HasRole(perigee.RoleSigner) }) {
+			if slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return string(n.ID) == args[0] && n.HasRole(perigee.RoleSigner) }) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "the node was a signer, so its disk holds the cluster's CA keys: "+
 					"anyone with that disk can read the signed records and issue\ncertificates for hosts that do "+
 					"not use a public CA; if it may be compromised, `perigee backup` and `perigee restore` create "+
@@ -153,8 +153,8 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 }
 
 // checkRemovable returns an error if the node is unknown, is the connected node or is the last signer.
-func checkRemovable(id perigee.NodeID, nodes []node.NodeStatus) error {
-	var gone *node.NodeStatus
+func checkRemovable(id perigee.NodeID, nodes []admin.NodeStatus) error {
+	var gone *admin.NodeStatus
 	signers := 0
 	for i, n := range nodes {
 		if n.ID == id {

@@ -26,11 +26,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/listen"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/state"
 )
 
 func newNodeRun(t *clusterTarget) *cobra.Command {
-	var join, id string
+	var joinToken, id string
 	var check bool
 	var set nodeConfigFlags
 	c := &cobra.Command{
@@ -49,7 +51,7 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !exists(path) && join == "" {
+			if !exists(path) && joinToken == "" {
 				return fmt.Errorf("there is no %s: create a cluster with `perigee cluster init`, or join one with "+
 					"`perigee node run --join TOKEN`", path)
 			}
@@ -77,15 +79,15 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 				}
 			}()
 			if err := r.openConfiguredFiles(); err != nil {
-				return r.noteTokenStillValid(join, err)
+				return r.noteTokenStillValid(joinToken, err)
 			}
 			defer r.accessLog.Close()
 			if fresh {
 				if err := set.write(path); err != nil {
-					return r.noteTokenStillValid(join, err)
+					return r.noteTokenStillValid(joinToken, err)
 				}
 			}
-			if err := r.listenAndJoin(cmd.Context(), join); err != nil {
+			if err := r.listenAndJoin(cmd.Context(), joinToken); err != nil {
 				if fresh {
 					os.Remove(path) // a retry may use different flags
 				}
@@ -97,7 +99,7 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 			return r.run(cmd.Context())
 		},
 	}
-	c.Flags().StringVar(&join, "join", "", "join a cluster with this `TOKEN` from \"perigee token create\"")
+	c.Flags().StringVar(&joinToken, "join", "", "join a cluster with this `TOKEN` from \"perigee token create\"")
 	c.Flags().StringVar(&id, "id", "", "node `ID` to request when joining (default: the region and a number)")
 	c.Flags().BoolVar(&check, "check", false, "validate the configuration and data directory, then exit")
 	set.register(c.Flags())
@@ -132,7 +134,7 @@ type nodeRunner struct {
 	predecessor     *handover.Predecessor // the process to take over from; nil = none
 }
 
-func (r *nodeRunner) dataDir() node.Dir { return node.Dir(dataDir(r.configPath, r.cfg)) }
+func (r *nodeRunner) dataDir() join.Dir { return join.Dir(dataDir(r.configPath, r.cfg)) }
 
 // openConfiguredFiles opens the configured files, so that errors appear before a join consumes its token.
 func (r *nodeRunner) openConfiguredFiles() (err error) {
@@ -151,7 +153,7 @@ func (r *nodeRunner) openConfiguredFiles() (err error) {
 		}
 	}
 	if r.cfg.AdminSocket != "" {
-		f, err := os.CreateTemp(filepath.Dir(node.SocketPath(adminSocketPath(r.configPath, r.cfg))), ".perigee-*")
+		f, err := os.CreateTemp(filepath.Dir(admin.SocketPath(adminSocketPath(r.configPath, r.cfg))), ".perigee-*")
 		if err != nil {
 			return fmt.Errorf("admin_socket: %w", err)
 		}
@@ -163,8 +165,8 @@ func (r *nodeRunner) openConfiguredFiles() (err error) {
 }
 
 // noteTokenStillValid adds a note to err if a join token was given and is still unused.
-func (r *nodeRunner) noteTokenStillValid(join string, err error) error {
-	if join == "" || r.dataDir().Member() {
+func (r *nodeRunner) noteTokenStillValid(joinToken string, err error) error {
+	if joinToken == "" || r.dataDir().Member() {
 		return err
 	}
 	return fmt.Errorf("did not join, the token is still valid: %w", err)
@@ -172,19 +174,19 @@ func (r *nodeRunner) noteTokenStillValid(join string, err error) error {
 
 // listenAndJoin opens the mesh socket and joins the cluster if necessary. The join uses this socket because the cluster
 // connects back to verify the node's port.
-func (r *nodeRunner) listenAndJoin(ctx context.Context, join string) (err error) {
+func (r *nodeRunner) listenAndJoin(ctx context.Context, joinToken string) (err error) {
 	member := r.dataDir().Member()
-	if !member && join == "" {
+	if !member && joinToken == "" {
 		return fmt.Errorf("data directory %s belongs to no cluster: create one with `perigee cluster init`, or join "+
 			"one with --join TOKEN", r.dataDir())
 	}
 	var token identity.Token
-	if join != "" {
-		if token, err = identity.ParseToken(join); err != nil && !member {
+	if joinToken != "" {
+		if token, err = identity.ParseToken(joinToken); err != nil && !member {
 			return err
 		}
 	}
-	if member && err == nil && join != "" {
+	if member && err == nil && joinToken != "" {
 		if err := r.checkTokenCluster(token); err != nil {
 			return err
 		}
@@ -213,7 +215,7 @@ func (r *nodeRunner) listenAndJoin(ctx context.Context, join string) (err error)
 	} else if tcp != nil {
 		defer tcp.Close() // the node reopens it according to its configuration
 	}
-	r.joined, err = node.Join(ctx, node.JoinConfig{Dir: r.dataDir(), Token: token, ID: perigee.NodeID(r.cfg.ID), Socket: r.socket, TCP: tcp, Advertise: r.cfg.Advertise})
+	r.joined, err = join.Join(ctx, join.JoinConfig{Dir: r.dataDir(), Token: token, ID: perigee.NodeID(r.cfg.ID), Socket: r.socket, TCP: tcp, Advertise: r.cfg.Advertise})
 	return err
 }
 
@@ -235,7 +237,7 @@ func (r *nodeRunner) checkTokenCluster(token identity.Token) error {
 func (r *nodeRunner) explainListenError(ctx context.Context, err error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if s, serr := node.NewSocketClient(node.SocketPath(adminSocketPath(r.configPath, r.cfg))).Status(ctx); serr == nil {
+	if s, serr := admin.NewSocketClient(admin.SocketPath(adminSocketPath(r.configPath, r.cfg))).Status(ctx); serr == nil {
 		return fmt.Errorf("%s is already running with this data directory: see `perigee status`", s.Node)
 	}
 	if !r.dataDir().Member() {
@@ -293,7 +295,7 @@ func (r *nodeRunner) nodeConfig() node.Config {
 	return node.Config{
 		Command: node.Command(), Predecessor: r.predecessor, ACME: r.acmeConfig, AccessLog: r.accessLog.Writer,
 		Dir: r.dataDir(), Socket: r.socket, Peers: r.cfg.Peers, Advertise: r.cfg.Advertise, HTTPS: r.cfg.HTTPS, HTTP: r.cfg.HTTP, Admin: r.cfg.AdminHTTP,
-		AdminSocket: node.SocketPath(adminSocketPath(r.configPath, r.cfg)), Admit: r.compilerCommand, MemoryBudget: r.cfg.Memory, MaxResponse: r.cfg.MaxResponse,
+		AdminSocket: admin.SocketPath(adminSocketPath(r.configPath, r.cfg)), Admit: r.compilerCommand, MemoryBudget: r.cfg.Memory, MaxResponse: r.cfg.MaxResponse,
 		DiskReserve: r.cfg.DiskReserve, Trial: time.Duration(r.cfg.TrialTime), DrainTimeout: time.Duration(r.cfg.DrainTimeout), OutboundAllow: r.cfg.OutboundAllow, OutboundDeny: r.cfg.OutboundDeny,
 		GeoDatabases: resolvePaths(r.configPath, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
 		NearerGateway: r.cfg.NearerGateway, GatewayDomains: configs.Domains(r.cfg.GatewayDomains),

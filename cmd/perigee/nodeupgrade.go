@@ -17,6 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 const (
@@ -50,10 +52,10 @@ func newNodeUpgrade(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			c := node.NewSocketClient(node.SocketPath(adminSocketPath(path, cfg)))
+			c := admin.NewSocketClient(admin.SocketPath(adminSocketPath(path, cfg)))
 			before, err := c.Status(cmd.Context())
 			if err != nil {
-				return fmt.Errorf("the node configured in %s is not responding: %s: %w", path, adminSocketErrorHint(err, node.Dir(dataDir(path, cfg))), err)
+				return fmt.Errorf("the node configured in %s is not responding: %s: %w", path, adminSocketErrorHint(err, join.Dir(dataDir(path, cfg))), err)
 			}
 			s, err := upgradeAndWait(cmd.Context(), c, before, program, cmd.ErrOrStderr())
 			if err != nil {
@@ -66,7 +68,7 @@ func newNodeUpgrade(t *clusterTarget) *cobra.Command {
 
 // upgradeAndWait starts an upgrade and waits for its result, however long the new process takes to load. It writes
 // progress messages to progress.
-func upgradeAndWait(ctx context.Context, c *node.Client, before node.Status, program string, progress io.Writer) (node.Status, error) {
+func upgradeAndWait(ctx context.Context, c *admin.Client, before admin.Status, program string, progress io.Writer) (admin.Status, error) {
 	if err := c.Upgrade(ctx, program); err != nil {
 		return before, err
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -135,7 +135,7 @@ func (ch *placementChange) validateFlags() error {
 }
 
 // policy returns the requested placement, or nil to use the manifest's.
-func (ch *placementChange) policy(cmd *cobra.Command, live *node.FunctionStatus, regions *perigee.Regions) (*perigee.Policy, error) {
+func (ch *placementChange) policy(cmd *cobra.Command, live *admin.FunctionStatus, regions *perigee.Regions) (*perigee.Policy, error) {
 	switch {
 	case ch.useManifest:
 		return nil, nil
@@ -222,7 +222,7 @@ func readPlacement(cmd *cobra.Command, file string) (name string, b []byte, err 
 }
 
 // run applies the change, or prints it for a dry run.
-func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *node.Person, name string, wait replicaWaitCondition) error {
+func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Person, name string, wait replicaWaitCondition) error {
 	ctx := cmd.Context()
 	live, _, err := p.Function(ctx, name)
 	if err != nil {
@@ -277,7 +277,7 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *node.Per
 
 // awaitPlacement waits until a placement change has taken effect: the function's latest record differs from before, its
 // replicas are ready, and excluded nodes have dropped it. On timeout it returns the current status.
-func awaitPlacement(ctx context.Context, p *node.Person, name string, before perigee.Digest, wait replicaWaitCondition, show *progressPrinter) (*node.FunctionStatus, error) {
+func awaitPlacement(ctx context.Context, p *admin.Person, name string, before perigee.Digest, wait replicaWaitCondition, show *progressPrinter) (*admin.FunctionStatus, error) {
 	defer show.clearPending()
 	for start := time.Now(); ; {
 		s, _, err := p.Function(ctx, name)
@@ -298,7 +298,7 @@ func awaitPlacement(ctx context.Context, p *node.Person, name string, before per
 }
 
 // excludedReplicas lists the nodes that still have the function although its hard rules exclude them.
-func excludedReplicas(s *node.FunctionStatus) (ids []perigee.NodeID) {
+func excludedReplicas(s *admin.FunctionStatus) (ids []perigee.NodeID) {
 	has := map[perigee.NodeID]bool{}
 	for _, h := range s.Holders {
 		has[h.Node] = h.Warmth > perigee.Absent && (h.State == perigee.NodeAlive || h.State == perigee.NodeSuspect)
@@ -312,14 +312,14 @@ func excludedReplicas(s *node.FunctionStatus) (ids []perigee.NodeID) {
 }
 
 // reportPlacement prints the result. It returns an error if the change did not complete in time.
-func reportPlacement(t *clusterTarget, cmd *cobra.Command, d node.Placed, s *node.FunctionStatus, changes *table, wait replicaWaitCondition) error {
+func reportPlacement(t *clusterTarget, cmd *cobra.Command, d admin.Placed, s *admin.FunctionStatus, changes *table, wait replicaWaitCondition) error {
 	left := excludedReplicas(s)
 	if t.jsonOutput {
 		if err := printJSON(cmd.OutOrStdout(), struct {
-			node.Placed
-			Function *node.FunctionStatus `json:"function"`
-			Ready    bool                 `json:"ready"`
-			Leaving  []perigee.NodeID     `json:"leaving,omitempty"`
+			admin.Placed
+			Function *admin.FunctionStatus `json:"function"`
+			Ready    bool                  `json:"ready"`
+			Leaving  []perigee.NodeID      `json:"leaving,omitempty"`
 		}{d, s, s.Ready() && len(left) == 0, left}); err != nil {
 			return err
 		}

@@ -13,12 +13,12 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
 func newPlan(t *clusterTarget) *cobra.Command {
-	var opt node.DeployOptions
+	var opt admin.DeployOptions
 	c := &cobra.Command{
 		Use: "plan [DIR]", Short: "Preview where a function would be deployed", Args: maxArgs(1),
 		Long: "Plan shows which nodes would host the function if you deployed it now, and why. It changes nothing.\n" +
@@ -47,7 +47,7 @@ func newPlan(t *clusterTarget) *cobra.Command {
 }
 
 // planTable shows whether each node would host a function, and why. live is nil if the function is not deployed.
-func planTable(plan *placement.Plan, live *node.FunctionStatus) *table {
+func planTable(plan *placement.Plan, live *admin.FunctionStatus) *table {
 	now, size := map[perigee.NodeID]bool{}, perigee.Bytes(0)
 	if live != nil {
 		size = live.Live.Size
@@ -87,7 +87,7 @@ func pathArgOrDot(args []string) string {
 
 // loadCheckedManifest validates the manifest in dir against the cluster's regions, so that errors include line numbers. It
 // writes placement warnings to stderr.
-func loadCheckedManifest(ctx context.Context, p *node.Person, dir string, o project.Options, stderr io.Writer) (*perigee.Manifest, error) {
+func loadCheckedManifest(ctx context.Context, p *admin.Person, dir string, o project.Options, stderr io.Writer) (*perigee.Manifest, error) {
 	infos, err := p.Regions(ctx)
 	if err != nil {
 		return nil, err
@@ -107,11 +107,11 @@ func loadCheckedManifest(ctx context.Context, p *node.Person, dir string, o proj
 
 // planDeploy returns the manifest in dir, the deployed function (nil if there is none) and the plan that a deploy with
 // these options would produce.
-func planDeploy(ctx context.Context, p *node.Person, opt node.DeployOptions, dir string, o project.Options, stderr io.Writer) (m *perigee.Manifest, live *node.FunctionStatus, plan *placement.Plan, err error) {
+func planDeploy(ctx context.Context, p *admin.Person, opt admin.DeployOptions, dir string, o project.Options, stderr io.Writer) (m *perigee.Manifest, live *admin.FunctionStatus, plan *placement.Plan, err error) {
 	if m, err = loadCheckedManifest(ctx, p, dir, o, stderr); err != nil {
 		return nil, nil, nil, err
 	}
-	if live, _, err = p.Function(ctx, m.Name); err != nil && !errors.Is(err, node.ErrNotFound) {
+	if live, _, err = p.Function(ctx, m.Name); err != nil && !errors.Is(err, admin.ErrNotFound) {
 		return nil, nil, nil, err
 	}
 	then := *m

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // printPrivateAccess says who can reach a private function. It prints nothing for a public one.
@@ -50,7 +50,7 @@ func printPrivateHint(w io.Writer, m *perigee.Manifest) {
 }
 
 // formatURLs lists a function's URLs for a table.
-func formatURLs(f *node.FunctionStatus) string {
+func formatURLs(f *admin.FunctionStatus) string {
 	if f.Live.Manifest.Private {
 		return "(private)"
 	}

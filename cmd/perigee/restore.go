@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 func newRestore(t *clusterTarget) *cobra.Command {
@@ -69,8 +69,8 @@ func newRestore(t *clusterTarget) *cobra.Command {
 			if _, err := set.parse(m.Config); err != nil {
 				return err
 			}
-			if err := m.write(cmd, t, &set, node.RestoreConfig{
-				FoundConfig: node.FoundConfig{Dir: node.Dir(m.Data), ID: perigee.NodeID(id), Region: perigee.Region(region), Zone: zone, Labels: labels}, Backup: f,
+			if err := m.write(cmd, t, &set, join.RestoreConfig{
+				FoundConfig: join.FoundConfig{Dir: join.Dir(m.Data), ID: perigee.NodeID(id), Region: perigee.Region(region), Zone: zone, Labels: labels}, Backup: f,
 			}); err != nil {
 				return err
 			}
@@ -128,7 +128,7 @@ func (p pendingRestore) nextStep() string {
 type restoredCluster struct {
 	clusterFiles
 	Epoch          uint32           `json:"epoch"`
-	Backup         *node.Backup     `json:"backup"`
+	Backup         *join.Backup     `json:"backup"`
 	MissingBundles []string         `json:"missing"` // functions whose bundle is not on the first node
 	SecretsToSet   []string         `json:"unset"`   // secrets to set again
 	Pending        []pendingRestore `json:"pending"`
@@ -138,7 +138,7 @@ type restoredCluster struct {
 }
 
 // write creates the files of the first node. It never overwrites existing files.
-func (m *restoredCluster) write(cmd *cobra.Command, t *clusterTarget, set *nodeConfigFlags, cfg node.RestoreConfig) error {
+func (m *restoredCluster) write(cmd *cobra.Command, t *clusterTarget, set *nodeConfigFlags, cfg join.RestoreConfig) error {
 	key := t.keyFile
 	if key == "" {
 		key = m.OperatorKey
@@ -153,7 +153,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, t *clusterTarget, set *nodeC
 	if err := m.prepareDir(m.Config, m.Root); err != nil {
 		return err
 	}
-	done, err := node.Restore(cmd.Context(), cfg)
+	done, err := join.Restore(cmd.Context(), cfg)
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // resumeRestore loads missing code and state into a running cluster. It fails if anything is still pending afterwards.
@@ -27,7 +27,7 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File)
 	if err != nil {
 		return err
 	}
-	dial := func(ctx context.Context, id perigee.NodeID) (*node.Client, func(), error) {
+	dial := func(ctx context.Context, id perigee.NodeID) (*admin.Client, func(), error) {
 		via, hangUp, err := p.Via(ctx, id)
 		if err != nil {
 			return nil, nil, err

@@ -6,12 +6,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
 func newPromote(t *clusterTarget) *cobra.Command {
-	var opt node.DeployOptions
+	var opt admin.DeployOptions
 	c := &cobra.Command{
 		Use: "promote FUNCTION [REVISION]", Short: "Make an existing revision live, or finish a traffic split",
 		Args: func(_ *cobra.Command, args []string) error {
@@ -26,7 +26,7 @@ func newPromote(t *clusterTarget) *cobra.Command {
 			"Without REVISION, promote finishes a traffic split by making its candidate live.",
 		Example: "  perigee promote shop 3f9a1b2c4d5e\n  perigee promote shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return switchRevision(t, cmd, args[0], &opt, func(p *node.Person) (node.Deployed, error) {
+			return switchRevision(t, cmd, args[0], &opt, func(p *admin.Person) (admin.Deployed, error) {
 				if len(args) == 1 {
 					return p.FinishSplit(cmd.Context(), args[0], opt)
 				}
@@ -39,7 +39,7 @@ func newPromote(t *clusterTarget) *cobra.Command {
 }
 
 func newRollback(t *clusterTarget) *cobra.Command {
-	var opt node.DeployOptions
+	var opt admin.DeployOptions
 	c := &cobra.Command{
 		Use: "rollback FUNCTION", Short: "Roll back to the previous revision, or abort a traffic split", Args: exactArgs("FUNCTION"),
 		Long: "Rollback makes the previously serving revision live. Replicas keep the last two revisions for this\n" +
@@ -49,7 +49,7 @@ func newRollback(t *clusterTarget) *cobra.Command {
 			"--placement manifest to restore the rules that the revision was deployed with.",
 		Example: "  perigee rollback shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return switchRevision(t, cmd, args[0], &opt, func(p *node.Person) (node.Deployed, error) {
+			return switchRevision(t, cmd, args[0], &opt, func(p *admin.Person) (admin.Deployed, error) {
 				return p.Rollback(cmd.Context(), args[0], opt)
 			})
 		},
@@ -59,7 +59,7 @@ func newRollback(t *clusterTarget) *cobra.Command {
 }
 
 // addDeployOptionFlags adds the flags shared by deploy, promote and rollback.
-func addDeployOptionFlags(c *cobra.Command, opt *node.DeployOptions) {
+func addDeployOptionFlags(c *cobra.Command, opt *admin.DeployOptions) {
 	f := c.Flags()
 	f.StringVar((*string)(&opt.If), "if-revision", "", "proceed only if this `REVISION` is live; \"none\" requires that the function does not exist")
 	addPlacementFlag(c, opt)
@@ -67,16 +67,16 @@ func addDeployOptionFlags(c *cobra.Command, opt *node.DeployOptions) {
 }
 
 // addPlacementFlag adds the flag that decides whether a placement override is kept.
-func addPlacementFlag(c *cobra.Command, opt *node.DeployOptions) {
+func addPlacementFlag(c *cobra.Command, opt *admin.DeployOptions) {
 	c.Flags().StringVar(&opt.Placement, "placement", "", "`SOURCE` of the placement if the two differ: keep (the current rules) or manifest")
 }
 
 const rolloutStaged = "staged"
 
 // checkDeployOptions validates and normalizes the flags from addDeployOptionFlags.
-func checkDeployOptions(opt *node.DeployOptions) error {
+func checkDeployOptions(opt *admin.DeployOptions) error {
 	switch opt.Placement {
-	case "", node.PlacementKeep, node.PlacementManifest:
+	case "", admin.PlacementKeep, admin.PlacementManifest:
 	default:
 		return usageErrorf("--placement %q: use keep or manifest", opt.Placement)
 	}
@@ -91,7 +91,7 @@ func checkDeployOptions(opt *node.DeployOptions) error {
 }
 
 // switchRevision makes another revision live and prints the result.
-func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *node.DeployOptions, change func(p *node.Person) (node.Deployed, error)) error {
+func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admin.DeployOptions, change func(p *admin.Person) (admin.Deployed, error)) error {
 	if err := checkDeployOptions(opt); err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *node
 }
 
 // printRevisions lists a function's revisions, newest first, and any conflicts.
-func printRevisions(cmd *cobra.Command, f *node.FunctionStatus) error {
+func printRevisions(cmd *cobra.Command, f *admin.FunctionStatus) error {
 	w := cmd.OutOrStdout()
 	out := newTable("REVISION", "STATE", "AGE", "DEPLOYED BY", "STORED ON")
 	for _, r := range f.Revisions {

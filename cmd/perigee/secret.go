@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newSecret(t *clusterTarget) *cobra.Command {
@@ -56,7 +56,7 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			return t.printResult(cmd, struct {
-				node.Ack
+				admin.Ack
 				Sealed []perigee.NodeID `json:"sealed_to"`
 			}{ack, to}, "%s of %s is set, readable by %s; change recorded on %s\n", name, args[0], joinWithCommas(to), joinWithCommas(ack.Stored))
 		},
@@ -67,9 +67,9 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 
 // placementPolicyForSecrets returns the placement rules that decide which nodes may decrypt a function's secrets, and
 // the manifest that they come from.
-func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *node.Person, function string, secrets []string, dir string) (*perigee.Policy, *perigee.Manifest, error) {
+func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *admin.Person, function string, secrets []string, dir string) (*perigee.Policy, *perigee.Manifest, error) {
 	live, _, err := p.Function(cmd.Context(), function)
-	if err != nil && !errors.Is(err, node.ErrNotFound) {
+	if err != nil && !errors.Is(err, admin.ErrNotFound) {
 		return nil, nil, err
 	}
 	if dir == "" && live != nil {
@@ -87,7 +87,7 @@ func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *node.Pe
 		return live.Policy(), &live.Live.Manifest, nil
 	}
 	// Rules from `perigee placement set` outlast a deploy, so they take precedence here too.
-	override, err := node.DeployOptions{Placement: node.PlacementKeep}.Apart(m, live)
+	override, err := admin.DeployOptions{Placement: admin.PlacementKeep}.Apart(m, live)
 	return cmp.Or(override, &m.Placement), m, err
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/dotenv"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // maxImportedSecrets is the number of secrets that a manifest may declare, and of records that a node accepts at once.
@@ -53,7 +53,7 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s does not receive %s until you deploy a manifest that lists them under secrets\n", function, joinWithCommas(unused))
 			}
 			return t.printResult(cmd, struct {
-				node.Ack
+				admin.Ack
 				Names  []string         `json:"names"`
 				Sealed []perigee.NodeID `json:"sealed_to"`
 			}{ack, names, to}, "set %s of %s, readable by %s; change recorded on %s\n", joinWithCommas(names), function, joinWithCommas(to), joinWithCommas(ack.Stored))

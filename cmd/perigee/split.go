@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -80,12 +80,12 @@ func changeSplit(t *clusterTarget, cmd *cobra.Command, name string, flags *split
 	if err != nil || !d.Changed {
 		return err
 	}
-	_, err = pollFunction(ctx, p, name, recordVisibilityTimeout, 50*time.Millisecond, func(s *node.FunctionStatus) bool { return s.Head != before.Head })
+	_, err = pollFunction(ctx, p, name, recordVisibilityTimeout, 50*time.Millisecond, func(s *admin.FunctionStatus) bool { return s.Head != before.Head })
 	return err
 }
 
 // pollFunction fetches a function's status until done returns true or the timeout has passed, and returns the last one.
-func pollFunction(ctx context.Context, p *node.Person, name string, timeout, interval time.Duration, done func(*node.FunctionStatus) bool) (*node.FunctionStatus, error) {
+func pollFunction(ctx context.Context, p *admin.Person, name string, timeout, interval time.Duration, done func(*admin.FunctionStatus) bool) (*admin.FunctionStatus, error) {
 	for deadline := time.Now().Add(timeout); ; {
 		s, _, err := p.Function(ctx, name)
 		if err != nil || done(s) || !time.Now().Before(deadline) {
@@ -115,7 +115,7 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 	var watched perigee.RevisionID // the candidate when the command started
 	var shownAt time.Time
 	progress := newProgress(cmd.ErrOrStderr())
-	f, err := pollFunction(cmd.Context(), p, name, wait, splitPollInterval, func(f *node.FunctionStatus) bool {
+	f, err := pollFunction(cmd.Context(), p, name, wait, splitPollInterval, func(f *admin.FunctionStatus) bool {
 		s := f.SplitStatus
 		if s == nil || watched != "" && s.Candidate != watched {
 			return true

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -105,7 +104,7 @@ func (f *splitFlags) check(cmd *cobra.Command) error {
 }
 
 // setDeployOptions validates the flags of `perigee deploy`, and sets opt.Split if they ask for a split.
-func (f *splitFlags) setDeployOptions(cmd *cobra.Command, opt *node.DeployOptions) error {
+func (f *splitFlags) setDeployOptions(cmd *cobra.Command, opt *admin.DeployOptions) error {
 	switch {
 	case !f.percent.given && f.anyOptionGiven(cmd):
 		return usageErrorf("--split-regions, --split-key and --max-errors need --split PERCENT")
@@ -120,7 +119,7 @@ func (f *splitFlags) setDeployOptions(cmd *cobra.Command, opt *node.DeployOption
 }
 
 // checkSplitDeploy reports, before the build, why a deploy cannot start the split that opt asks for.
-func checkSplitDeploy(ctx context.Context, p *node.Person, opt node.DeployOptions, name string, live *node.FunctionStatus) error {
+func checkSplitDeploy(ctx context.Context, p *admin.Person, opt admin.DeployOptions, name string, live *admin.FunctionStatus) error {
 	if opt.Split == nil {
 		return nil
 	}
@@ -132,9 +131,9 @@ func checkSplitDeploy(ctx context.Context, p *node.Person, opt node.DeployOption
 
 // awaitSplit polls until a new split runs and the requested replicas of its candidate are ready, or the wait times
 // out. In the status that it returns, Holders describes the candidate.
-func awaitSplit(ctx context.Context, p *node.Person, name string, candidate perigee.RevisionID, wait replicaWaitCondition, show *progressPrinter) (*node.FunctionStatus, error) {
+func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate perigee.RevisionID, wait replicaWaitCondition, show *progressPrinter) (*admin.FunctionStatus, error) {
 	start := time.Now()
-	return pollFunction(ctx, p, name, max(wait.timeout, recordVisibilityTimeout), 100*time.Millisecond, func(f *node.FunctionStatus) bool {
+	return pollFunction(ctx, p, name, max(wait.timeout, recordVisibilityTimeout), 100*time.Millisecond, func(f *admin.FunctionStatus) bool {
 		s := f.SplitStatus
 		if s == nil || s.Candidate != candidate {
 			return f.Live.ID == candidate && s == nil || time.Since(start) >= recordVisibilityTimeout
@@ -155,13 +154,13 @@ func awaitSplit(ctx context.Context, p *node.Person, name string, candidate peri
 }
 
 // reportSplitDeploy prints the result of a deploy that started a split. It returns an error if the split is not running.
-func reportSplitDeploy(t *clusterTarget, cmd *cobra.Command, d node.Deployed, f *node.FunctionStatus, wait replicaWaitCondition) error {
+func reportSplitDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, f *admin.FunctionStatus, wait replicaWaitCondition) error {
 	s, w := f.SplitStatus, cmd.OutOrStdout()
 	if t.jsonOutput {
 		if err := printJSON(w, struct {
-			node.Deployed
-			Function *node.FunctionStatus `json:"function"`
-			Ready    bool                 `json:"ready"`
+			admin.Deployed
+			Function *admin.FunctionStatus `json:"function"`
+			Ready    bool                  `json:"ready"`
 		}{d, f, s.Running() && f.Ready()}); err != nil {
 			return err
 		}

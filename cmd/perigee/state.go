@@ -17,7 +17,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -162,7 +161,7 @@ func keyRequest(method, key, query string, value io.Reader) *http.Request {
 }
 
 // checkBucketAccess checks that the connected node may handle the bucket, before any value is sent to it.
-func checkBucketAccess(ctx context.Context, p *node.Person, function, bucket string) error {
+func checkBucketAccess(ctx context.Context, p *admin.Person, function, bucket string) error {
 	resp, err := p.Bucket(ctx, function, bucket, keyRequest(http.MethodGet, "", "limit=1", nil))
 	if err != nil {
 		return err
@@ -288,7 +287,7 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 }
 
 // findBucket returns the bucket to export. Like a function's request, it waits for a failover that is in progress.
-func findBucket(ctx context.Context, p *node.Person, function, bucket, id string) (state.Kept, error) {
+func findBucket(ctx context.Context, p *admin.Person, function, bucket, id string) (state.Kept, error) {
 	for deadline := time.Now().Add(2 * settleTimeout); ; time.Sleep(settlePoll) {
 		s, err := p.State(ctx, function)
 		if err != nil {
@@ -369,7 +368,7 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 }
 
 // moveState moves a function's buckets and shows the progress.
-func moveState(ctx context.Context, p *node.Person, function string, to perigee.NodeID, show *progressPrinter) error {
+func moveState(ctx context.Context, p *admin.Person, function string, to perigee.NodeID, show *progressPrinter) error {
 	defer show.clearPending()
 	done := make(chan error, 1)
 	go func() { done <- p.MoveState(ctx, function, to) }()

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -84,7 +84,7 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 }
 
 // bucketTTL returns the TTL that is in effect for a bucket, or zero.
-func bucketTTL(ctx context.Context, p *node.Person, function, bucket string) (ttl time.Duration, err error) {
+func bucketTTL(ctx context.Context, p *admin.Person, function, bucket string) (ttl time.Duration, err error) {
 	s, err := p.State(ctx, function)
 	for _, k := range s.Buckets {
 		if k.Bucket == bucket && (k.Role == state.KeptHome || k.Role == state.KeptNATS) {

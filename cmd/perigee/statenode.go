@@ -6,12 +6,12 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // stateClient connects to a node through which a function's data may pass. On a node's own machine it stays with that
 // node, which refuses the request if the machine is outside the function's residency.
-func (t *clusterTarget) stateClient(ctx context.Context, function string) (*node.Person, error) {
+func (t *clusterTarget) stateClient(ctx context.Context, function string) (*admin.Person, error) {
 	p, err := t.adminClient(ctx)
 	if err != nil || !p.Remote() {
 		return p, err
@@ -20,7 +20,7 @@ func (t *clusterTarget) stateClient(ctx context.Context, function string) (*node
 }
 
 // stateManager is like stateClient for commands that transfer no data, which may therefore run on any machine.
-func (t *clusterTarget) stateManager(ctx context.Context, function string) (*node.Person, error) {
+func (t *clusterTarget) stateManager(ctx context.Context, function string) (*admin.Person, error) {
 	p, err := t.adminClient(ctx)
 	if err != nil || p.Key == nil {
 		return p, err
@@ -31,7 +31,7 @@ func (t *clusterTarget) stateManager(ctx context.Context, function string) (*nod
 // maxRedials limits how long a command searches for a node when a firewall blocks all of them.
 const maxRedials = 3
 
-func (t *clusterTarget) allowedNode(ctx context.Context, p *node.Person, function string) (*node.Person, error) {
+func (t *clusterTarget) allowedNode(ctx context.Context, p *admin.Person, function string) (*admin.Person, error) {
 	nodes, err := p.StateNodes(ctx, function)
 	if err != nil || len(nodes) == 0 {
 		return p, err // if no allowed node is up, the node's refusal names the rule
@@ -48,7 +48,7 @@ func (t *clusterTarget) allowedNode(ctx context.Context, p *node.Person, functio
 }
 
 // via connects to a specific node until the command ends.
-func (t *clusterTarget) via(ctx context.Context, p *node.Person, id perigee.NodeID) (*node.Person, error) {
+func (t *clusterTarget) via(ctx context.Context, p *admin.Person, id perigee.NodeID) (*admin.Person, error) {
 	via, hangUp, err := p.Via(ctx, id)
 	if err != nil {
 		return nil, err

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
@@ -26,7 +25,7 @@ const (
 
 // awaitReplication returns the replication of a function's state once it reflects the live revision, or when the time
 // is up, in which case Changing is set. It returns nil if the node runs a release that does not report replication.
-func awaitReplication(ctx context.Context, p *node.Person, live *perigee.Revision, wait time.Duration, show *progressPrinter) (r *state.Replication, err error) {
+func awaitReplication(ctx context.Context, p *admin.Person, live *perigee.Revision, wait time.Duration, show *progressPrinter) (r *state.Replication, err error) {
 	defer show.clearPending()
 	ctx, cancel := context.WithTimeout(ctx, wait+2*time.Second) // the primary may be unreachable
 	defer cancel()
@@ -48,7 +47,7 @@ func awaitReplication(ctx context.Context, p *node.Person, live *perigee.Revisio
 
 // reportReplication prints the guarantee of a function's state after a command that may have changed it. revision is the
 // revision that the command made live, if any. The command has already succeeded, so a failure is only a warning.
-func (t *clusterTarget) reportReplication(cmd *cobra.Command, p *node.Person, function string, revision perigee.RevisionID, wait time.Duration) {
+func (t *clusterTarget) reportReplication(cmd *cobra.Command, p *admin.Person, function string, revision perigee.RevisionID, wait time.Duration) {
 	if t.jsonOutput {
 		return
 	}
@@ -165,7 +164,7 @@ func hasMajority(r *state.Replication) bool {
 
 // checkStateSurvives returns an error if the removal of a node would lose a function's state or make it unavailable. It
 // waits briefly for replicas that are being rearranged, as they are after the removal of another node.
-func checkStateSurvives(ctx context.Context, p *node.Person, id perigee.NodeID) error {
+func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID) error {
 	for deadline := time.Now().Add(2 * settleTimeout); ; {
 		s, err := p.State(ctx, "")
 		if err != nil {

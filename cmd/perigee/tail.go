@@ -15,7 +15,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
-	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -67,7 +66,7 @@ func newTail(t *clusterTarget) *cobra.Command {
 }
 
 // clientForRequests connects to a node that may relay the requests of a function, or to any node if function is "".
-func clientForRequests(cmd *cobra.Command, t *clusterTarget, function string) (*node.Person, error) {
+func clientForRequests(cmd *cobra.Command, t *clusterTarget, function string) (*admin.Person, error) {
 	if function == "" {
 		return t.adminClient(cmd.Context())
 	}
@@ -173,7 +172,7 @@ func requestNotes(r *admin.Request) (notes []string) {
 // requestReport is the output of `perigee tail --id`.
 type requestReport struct {
 	*admin.Request
-	Logs []*node.LogLine `json:"logs,omitempty"`
+	Logs []*admin.LogLine `json:"logs,omitempty"`
 }
 
 func lookUpRequest(cmd *cobra.Command, t *clusterTarget, function, id string) error {
@@ -212,8 +211,8 @@ func lookUpRequest(cmd *cobra.Command, t *clusterTarget, function, id string) er
 	}
 	report := requestReport{Request: found.Request}
 	if report.Node != "" && !report.CacheHit {
-		q := node.LogsQuery{Node: report.Node, Since: report.Time.Add(-time.Minute)} // the clocks of the two nodes may differ
-		err := p.Logs(ctx, report.Function, q, func(e node.LogEvent) error {
+		q := admin.LogsQuery{Node: report.Node, Since: report.Time.Add(-time.Minute)} // the clocks of the two nodes may differ
+		err := p.Logs(ctx, report.Function, q, func(e admin.LogEvent) error {
 			if e.Line != nil && e.Line.Request == id {
 				report.Logs = append(report.Logs, e.Line)
 			} else if e.Error != "" {

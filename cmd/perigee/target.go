@@ -13,7 +13,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -37,7 +38,7 @@ type clusterTarget struct {
 }
 
 // adminClient connects to the cluster for the duration of the command. The client's key is nil if it can only read.
-func (t *clusterTarget) adminClient(ctx context.Context) (p *node.Person, err error) {
+func (t *clusterTarget) adminClient(ctx context.Context) (p *admin.Person, err error) {
 	if p, t.closeConn, err = t.connect(ctx); err != nil {
 		return nil, err
 	}
@@ -45,7 +46,7 @@ func (t *clusterTarget) adminClient(ctx context.Context) (p *node.Person, err er
 }
 
 // signingClient is like adminClient, but requires a key for signing changes.
-func (t *clusterTarget) signingClient(ctx context.Context) (*node.Person, error) {
+func (t *clusterTarget) signingClient(ctx context.Context) (*admin.Person, error) {
 	p, err := t.adminClient(ctx)
 	if err == nil && p.Key == nil {
 		return nil, fmt.Errorf("this command changes the cluster and must be signed, but there is no %s beside the node's "+
@@ -57,7 +58,7 @@ func (t *clusterTarget) signingClient(ctx context.Context) (*node.Person, error)
 
 // clientInsideResidency is like adminClient, but reconnects if the node is outside the function's residency. On a node's own
 // machine it keeps the local connection, and the node refuses the request.
-func (t *clusterTarget) clientInsideResidency(ctx context.Context, function string) (*node.Person, error) {
+func (t *clusterTarget) clientInsideResidency(ctx context.Context, function string) (*admin.Person, error) {
 	p, err := t.adminClient(ctx)
 	if err != nil || !p.Remote() {
 		return p, err
@@ -71,7 +72,7 @@ func (t *clusterTarget) clientInsideResidency(ctx context.Context, function stri
 	if err := errors.Join(errNodes, errRegions); err != nil {
 		return nil, err
 	}
-	if self := slices.IndexFunc(nodes, func(n node.NodeStatus) bool { return n.Self }); self >= 0 {
+	if self := slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.Self }); self >= 0 {
 		if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, nodes[self].NodeClaims, perigee.NewRegions(regions)); ok {
 			return p, nil
 		}
@@ -86,7 +87,7 @@ func (t *clusterTarget) close() {
 	}
 }
 
-func (t *clusterTarget) connect(ctx context.Context) (*node.Person, func(), error) {
+func (t *clusterTarget) connect(ctx context.Context) (*admin.Person, func(), error) {
 	switch env, errVariables := os.Getenv(contextEnvVar), checkClusterVariables(); {
 	case t.configFile != "" && t.contextName != "":
 		return nil, nil, usageErrorf("--config and --context both name a cluster: give one of them")
@@ -119,15 +120,15 @@ func (t *clusterTarget) connect(ctx context.Context) (*node.Person, func(), erro
 }
 
 // connectViaSocket talks to the node of this machine over its admin socket.
-func (t *clusterTarget) connectViaSocket(ctx context.Context, path string) (*node.Person, func(), error) {
+func (t *clusterTarget) connectViaSocket(ctx context.Context, path string) (*admin.Person, func(), error) {
 	cfg, err := configs.Load(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	client := node.NewSocketClient(node.SocketPath(adminSocketPath(path, cfg)))
+	client := admin.NewSocketClient(admin.SocketPath(adminSocketPath(path, cfg)))
 	s, err := client.Status(ctx)
 	if err != nil {
-		return nil, nil, fmt.Errorf("the node configured in %s is not responding: %s: %w", path, adminSocketErrorHint(err, node.Dir(dataDir(path, cfg))), err)
+		return nil, nil, fmt.Errorf("the node configured in %s is not responding: %s: %w", path, adminSocketErrorHint(err, join.Dir(dataDir(path, cfg))), err)
 	}
 	keyPath := t.keyFile
 	if keyPath == "" {
@@ -140,12 +141,12 @@ func (t *clusterTarget) connectViaSocket(ctx context.Context, path string) (*nod
 	if err != nil {
 		return nil, nil, err
 	}
-	p, err := node.NewPerson(client, key, s.Record)
+	p, err := admin.NewPerson(client, key, s.Record)
 	return p, func() {}, err
 }
 
 // adminSocketErrorHint suggests a remedy for an unreachable admin socket.
-func adminSocketErrorHint(err error, dir node.Dir) string {
+func adminSocketErrorHint(err error, dir join.Dir) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return "only the user that runs the node can open its socket: run this command as that user or as root"
@@ -157,7 +158,7 @@ func adminSocketErrorHint(err error, dir node.Dir) string {
 }
 
 // connectViaContext connects to a cluster's mesh port with a saved login.
-func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*node.Person, func(), error) {
+func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*admin.Person, func(), error) {
 	c, err := loadContext(name)
 	if err != nil {
 		return nil, nil, err
@@ -176,13 +177,13 @@ func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*no
 	if err != nil {
 		return nil, nil, fmt.Errorf("context %s: %w", name, err)
 	}
-	p, done, err := node.Dial(ctx, c.Addrs, key, c.Genesis)
+	p, done, err := admin.Dial(ctx, c.Addrs, key, c.Genesis)
 	if errors.Is(err, identity.ErrUnknownCA) { // the cluster may have been restored from a backup
-		if c.Genesis, err = node.Follow(ctx, c.Addrs, c.Genesis); err == nil {
+		if c.Genesis, err = join.Follow(ctx, c.Addrs, c.Genesis); err == nil {
 			err = c.save()
 		}
 		if err == nil {
-			p, done, err = node.Dial(ctx, c.Addrs, key, c.Genesis)
+			p, done, err = admin.Dial(ctx, c.Addrs, key, c.Genesis)
 		}
 	}
 	if err != nil {
@@ -196,7 +197,7 @@ func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*no
 }
 
 // refreshAddrs saves the current node addresses, so that the context keeps working after its original nodes are gone.
-func (c clusterContext) refreshAddrs(ctx context.Context, p *node.Person) error {
+func (c clusterContext) refreshAddrs(ctx context.Context, p *admin.Person) error {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return err
@@ -222,7 +223,7 @@ func adminSocketPath(config string, cfg configs.Node) string {
 	if cfg.AdminSocket != "" {
 		return resolvePath(config, cfg.AdminSocket)
 	}
-	return node.Dir(dataDir(config, cfg)).Socket()
+	return join.Dir(dataDir(config, cfg)).Socket()
 }
 
 func resolvePath(file, path string) string {

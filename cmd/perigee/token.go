@@ -11,7 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // defaultSignerCount is the default number of signers. With several, joins and certificate renewal survive the loss of
@@ -23,7 +23,7 @@ func newToken(t *clusterTarget) *cobra.Command {
 }
 
 func newTokenCreate(t *clusterTarget) *cobra.Command {
-	var spec node.TokenSpec
+	var spec admin.TokenSpec
 	var region, role, signer string
 	var ttl time.Duration
 	c := &cobra.Command{
@@ -113,7 +113,7 @@ func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) e
 }
 
 // completeNodeTokenSpec checks the region and decides whether the node becomes a signer.
-func completeNodeTokenSpec(cmd *cobra.Command, p *node.Person, spec *node.TokenSpec, signer string) error {
+func completeNodeTokenSpec(cmd *cobra.Command, p *admin.Person, spec *admin.TokenSpec, signer string) error {
 	regions, err := p.Regions(cmd.Context())
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func completeNodeTokenSpec(cmd *cobra.Command, p *node.Person, spec *node.TokenS
 }
 
 // resolveAutoSignerFlag returns "yes" if the cluster needs another signer. It counts unused signer tokens as signers.
-func resolveAutoSignerFlag(ctx context.Context, p *node.Person) (string, error) {
+func resolveAutoSignerFlag(ctx context.Context, p *admin.Person) (string, error) {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return "", err
@@ -225,7 +225,7 @@ func newTokenRevoke(t *clusterTarget) *cobra.Command {
 }
 
 // checkRevocable returns an error unless id is an unused token or a user's key.
-func checkRevocable(id string, tokens []node.TokenStatus) error {
+func checkRevocable(id string, tokens []admin.TokenStatus) error {
 	for _, k := range tokens {
 		switch {
 		case k.Redeemed == id && k.Kind == record.TokenNode:

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -88,7 +88,7 @@ type tourResponse struct {
 }
 
 func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *progressPrinter) error {
-	if _, s, err := deployAndWait(ctx, t.cluster.Operator(), node.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, show); err != nil {
+	if _, s, err := deployAndWait(ctx, t.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, show); err != nil {
 		return err
 	} else if !s.Ready() {
 		return fmt.Errorf("%s is not warm on its replicas after a minute: %s", m.Name, formatReplicaReadiness(s))

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newUsage(t *clusterTarget) *cobra.Command {
@@ -54,7 +54,7 @@ func newUsage(t *clusterTarget) *cobra.Command {
 }
 
 // printPeriodUsage prints the usage of a month or of each recent hour.
-func printPeriodUsage(t *clusterTarget, cmd *cobra.Command, p *node.Person, function, month string, hours int) error {
+func printPeriodUsage(t *clusterTarget, cmd *cobra.Command, p *admin.Person, function, month string, hours int) error {
 	if month != "" && hours != 0 || hours < 0 || hours > 744 {
 		return usageErrorf("use --month, or --hours with 1 to 744")
 	}
@@ -89,7 +89,7 @@ func printPeriodUsage(t *clusterTarget, cmd *cobra.Command, p *node.Person, func
 	return printMissingUsageNodes(cmd.ErrOrStderr(), report)
 }
 
-func printUsage(w io.Writer, u *node.Usage) error {
+func printUsage(w io.Writer, u *admin.Usage) error {
 	out := newTable("FUNCTION", "REVISION", "REGION", "CALLER", "REQUESTS", "ERRORS", "FUEL", "GUEST TIME", "GIB-SECONDS", "IN", "OUT")
 	out.emptyMessage = "no usage yet"
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }

@@ -29,6 +29,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/listen"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // Config describes the cluster to start.
@@ -56,7 +58,7 @@ type Config struct {
 
 	CanaryDuration time.Duration // duration of a new revision's canary run; default 50 ms
 
-	AccessLog func(node.Dir) io.Writer // returns each node's access log; nil = off
+	AccessLog func(join.Dir) io.Writer // returns each node's access log; nil = off
 	Logger    *slog.Logger             // nil = slog.Default()
 }
 
@@ -65,7 +67,7 @@ type Cluster struct {
 	cfg      Config
 	network  *wan.Network
 	latency  func(from, to perigee.Region) time.Duration
-	operator *node.Person
+	operator *admin.Person
 	genesis  []byte
 	roots    *x509.CertPool
 
@@ -130,7 +132,7 @@ func simulatedLatencyFunc(noLatency bool) func(from, to perigee.Region) time.Dur
 func (f *Cluster) startFirstNode(ctx context.Context) error {
 	region := f.cfg.Regions[0]
 	dir := f.nodeDataDir(0)
-	founded, err := node.Found(node.FoundConfig{Dir: dir, Region: region, Domain: f.cfg.Domain})
+	founded, err := join.Create(join.FoundConfig{Dir: dir, Region: region, Domain: f.cfg.Domain}, time.Now())
 	if err != nil {
 		return err
 	}
@@ -150,7 +152,7 @@ func (f *Cluster) startFirstNode(ctx context.Context) error {
 	}
 	f.roots = x509.NewCertPool()
 	f.roots.AddCert(web)
-	f.operator, err = node.NewPerson(m.Client(), founded.Operator, founded.Genesis)
+	f.operator, err = admin.NewPerson(m.Client(), founded.Operator, founded.Genesis)
 	if err != nil {
 		return err
 	}
@@ -162,7 +164,7 @@ func (f *Cluster) Join(ctx context.Context, region perigee.Region) (*Member, err
 	f.mu.Lock()
 	i := len(f.members)
 	f.mu.Unlock()
-	spec := node.TokenSpec{Kind: record.TokenNode, Region: region}
+	spec := admin.TokenSpec{Kind: record.TokenNode, Region: region}
 	if i < 3 {
 		spec.Roles = []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer}
 	}
@@ -175,7 +177,7 @@ func (f *Cluster) Join(ctx context.Context, region perigee.Region) (*Member, err
 		return nil, err
 	}
 	dir := f.nodeDataDir(i)
-	if _, err := node.Join(ctx, node.JoinConfig{Dir: dir, Token: token, Socket: socket}); err != nil {
+	if _, err := join.Join(ctx, join.JoinConfig{Dir: dir, Token: token, Socket: socket}); err != nil {
 		return nil, errors.Join(err, socket.Close())
 	}
 	m, err := f.startMember(dir, region, socket, f.httpsAddr(i))
@@ -185,8 +187,8 @@ func (f *Cluster) Join(ctx context.Context, region perigee.Region) (*Member, err
 	return m, m.waitUntilResponding(ctx)
 }
 
-func (f *Cluster) nodeDataDir(i int) node.Dir {
-	return node.Dir(filepath.Join(f.cfg.Dir, "node"+strconv.Itoa(i+1)))
+func (f *Cluster) nodeDataDir(i int) join.Dir {
+	return join.Dir(filepath.Join(f.cfg.Dir, "node"+strconv.Itoa(i+1)))
 }
 
 func (f *Cluster) httpsAddr(i int) string {
@@ -207,7 +209,7 @@ func (f *Cluster) listenMesh(region perigee.Region, addr string) (net.PacketConn
 }
 
 // startMember starts a node from an initialized data directory and adds it to the members.
-func (f *Cluster) startMember(dir node.Dir, region perigee.Region, socket net.PacketConn, https string) (*Member, error) {
+func (f *Cluster) startMember(dir join.Dir, region perigee.Region, socket net.PacketConn, https string) (*Member, error) {
 	m := &Member{Dir: dir, region: region}
 	if err := f.runNode(m, socket, https); err != nil {
 		return nil, err
@@ -264,7 +266,7 @@ func (f *Cluster) Member(id perigee.NodeID) *Member {
 }
 
 // Operator returns an admin client with the operator key, connected to the first running node.
-func (f *Cluster) Operator() *node.Person {
+func (f *Cluster) Operator() *admin.Person {
 	p := *f.operator
 	for _, m := range f.Members() {
 		if m.Running() {

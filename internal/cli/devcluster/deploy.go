@@ -9,7 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // PassThroughModule is an http-wasm handler whose handle_request is `i64.const 1`, which calls the next handler.
@@ -40,7 +40,7 @@ func (f *Cluster) Deploy(ctx context.Context, manifest, module string) error {
 	}
 	body := archive.Open()
 	defer body.Close()
-	d, err := f.Operator().Deploy(ctx, m, archive.Digest, perigee.Bytes(archive.Size), body, func(node.DeployEvent) {})
+	d, err := f.Operator().Deploy(ctx, m, archive.Digest, perigee.Bytes(archive.Size), body, func(admin.DeployEvent) {})
 	if err != nil {
 		return err
 	}

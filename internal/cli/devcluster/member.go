@@ -10,12 +10,14 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // Member is one node of a cluster, running or not. Its methods are safe for concurrent use. They refer
 // to the node's most recent run.
 type Member struct {
-	Dir        node.Dir
+	Dir        join.Dir
 	region     perigee.Region
 	currentRun atomic.Pointer[nodeRun]
 }
@@ -56,7 +58,7 @@ func (m *Member) Node() *node.Node { return m.currentRun.Load().node }
 func (m *Member) View() *perigee.View { return m.Node().View() }
 
 // Client returns a client of the node's admin socket.
-func (m *Member) Client() *node.Client { return m.Node().Client() }
+func (m *Member) Client() *admin.Client { return m.Node().Client() }
 
 // Genesis returns the cluster's first record in decoded and in signed form.
 func (m *Member) Genesis() (*record.Genesis, []byte) { return m.Node().Genesis() }

@@ -24,7 +24,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/usage"
 )
 
@@ -129,8 +130,8 @@ func (r *bitRotTest) initCluster(ctx context.Context) error {
 	return stop()
 }
 
-func (r *bitRotTest) client(dir string) *node.Client {
-	return node.NewSocketClient(node.SocketPath(node.Dir(filepath.Join(dir, "data")).Socket()))
+func (r *bitRotTest) client(dir string) *admin.Client {
+	return admin.NewSocketClient(admin.SocketPath(join.Dir(filepath.Join(dir, "data")).Socket()))
 }
 
 // startNode starts a node and waits until it responds. stop shuts it down gracefully.
@@ -177,7 +178,7 @@ func (r *bitRotTest) populate(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	p, err := node.NewPerson(r.client(dir), key, genesis)
+	p, err := admin.NewPerson(r.client(dir), key, genesis)
 	if err != nil {
 		return err
 	}
@@ -210,7 +211,7 @@ func (r *bitRotTest) populate(ctx context.Context, dir string) error {
 	}
 	body := a.Open()
 	defer body.Close()
-	d, err := p.DeployWith(ctx, node.DeployOptions{}, m, a.Digest, perigee.Bytes(a.Size), body, nil)
+	d, err := p.DeployWith(ctx, admin.DeployOptions{}, m, a.Digest, perigee.Bytes(a.Size), body, nil)
 	if err != nil {
 		return err
 	}

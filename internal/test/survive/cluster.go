@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -120,7 +120,7 @@ func (c *Cluster) WaitReplicated(ctx context.Context, function string) (primary 
 }
 
 // DataDir returns a node's data directory.
-func (c *Cluster) DataDir(i int) node.Dir { return c.machines[i].dataDir() }
+func (c *Cluster) DataDir(i int) join.Dir { return c.machines[i].dataDir() }
 
 // StateDir returns the directory in which a node stores the functions' state.
 func (c *Cluster) StateDir(i int) string { return c.machines[i].stateDir() }

@@ -18,7 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // nodeProcess is a real node with its directory and admin client.
@@ -28,7 +29,7 @@ type nodeProcess struct {
 	host                string // loopback address of all listeners; default 127.0.0.1
 	httpAddr, httpsAddr string // listen addresses; empty if disabled
 	log                 io.Writer
-	operator            *node.Person
+	operator            *admin.Person
 	id                  perigee.NodeID
 	pid                 int // ID of the process that currently serves requests
 
@@ -60,13 +61,13 @@ func (m *nodeProcess) initCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.operator, err = node.NewPerson(m.client(), key, genesis)
+	m.operator, err = admin.NewPerson(m.client(), key, genesis)
 	return err
 }
 
 // join starts this machine as a member of other's cluster.
 func (m *nodeProcess) join(ctx context.Context, other *nodeProcess) error {
-	token, err := other.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: m.region, Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer}})
+	token, err := other.operator.CreateToken(ctx, admin.TokenSpec{Kind: record.TokenNode, Region: m.region, Roles: []perigee.Role{perigee.RoleSigner, perigee.RoleIssuer}})
 	if err != nil {
 		return err
 	}
@@ -80,17 +81,17 @@ func (m *nodeProcess) join(ctx context.Context, other *nodeProcess) error {
 	return m.start(ctx, append([]string{"--join", token.SecretString()}, flags...)...)
 }
 
-func (m *nodeProcess) dataDir() node.Dir { return node.Dir(filepath.Join(m.dir, "data")) }
+func (m *nodeProcess) dataDir() join.Dir { return join.Dir(filepath.Join(m.dir, "data")) }
 
 // stateDir returns the directory of the functions' state.
 func (m *nodeProcess) stateDir() string { return m.dataDir().Path("buckets") }
 
-func (m *nodeProcess) client() *node.Client {
-	return node.NewClient(statusRecorder{m.adminTransport()}, m.dataDir().Socket())
+func (m *nodeProcess) client() *admin.Client {
+	return admin.NewClient(statusRecorder{m.adminTransport()}, m.dataDir().Socket())
 }
 
 func (m *nodeProcess) adminTransport() *http.Transport {
-	socket := node.SocketPath(m.dataDir().Socket())
+	socket := admin.SocketPath(m.dataDir().Socket())
 	return &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
@@ -134,7 +135,7 @@ func (m *nodeProcess) start(ctx context.Context, flags ...string) error {
 			died()
 		}()
 		m.pid = c.Process.Pid
-		s, err := m.waitForStatus(alive, func(s node.Status) bool { return s.PID == m.pid && s.Ready })
+		s, err := m.waitForStatus(alive, func(s admin.Status) bool { return s.PID == m.pid && s.Ready })
 		m.id = s.Node
 		if err == nil || alive.Err() == nil || ctx.Err() != nil || tries == maxStartAttempts {
 			return err
@@ -144,7 +145,7 @@ func (m *nodeProcess) start(ctx context.Context, flags ...string) error {
 }
 
 // waitForStatus polls the node's status until done returns true.
-func (m *nodeProcess) waitForStatus(ctx context.Context, done func(node.Status) bool) (s node.Status, err error) {
+func (m *nodeProcess) waitForStatus(ctx context.Context, done func(admin.Status) bool) (s admin.Status, err error) {
 	err = retry(ctx, func() error {
 		if s, err = m.operator.Status(ctx); err == nil && !done(s) {
 			err = fmt.Errorf("%s has an unexpected status: %+v", m.region, s)
@@ -191,7 +192,7 @@ func (m *nodeProcess) upgrade(ctx context.Context, program string) error {
 		}
 		pause(ctx, 20*time.Millisecond)
 	}
-	s, err := m.waitForStatus(ctx, func(s node.Status) bool { return s.Ready && (s.PID != m.pid || s.Upgrade != "") })
+	s, err := m.waitForStatus(ctx, func(s admin.Status) bool { return s.Ready && (s.PID != m.pid || s.Upgrade != "") })
 	if err == nil && s.Upgrade != "" {
 		err = errors.New(s.Upgrade)
 	}

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -105,7 +105,7 @@ func checkCanariesPassed(ctx context.Context, m *nodeProcess) error {
 		return err
 	}
 	nodes, err := m.operator.Nodes(ctx)
-	if f.Rollout != nil || slices.ContainsFunc(nodes, func(n node.NodeStatus) bool {
+	if f.Rollout != nil || slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool {
 		return n.Revisions[f.Live.ID] != perigee.Warm || n.Trials[f.Live.ID] != perigee.TrialNone
 	}) {
 		return fmt.Errorf("%s has not passed its canary run on all nodes", ledgerFunction)

@@ -25,8 +25,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // writer writes one kind of data and returns the names that it attempted to write.
@@ -162,13 +162,13 @@ func (u *upgradeTest) writePurge(ctx context.Context, number uint64) ([]string, 
 
 // writeLogin creates a token, redeems it and revokes the resulting key.
 func (u *upgradeTest) writeLogin(ctx context.Context, _ uint64) ([]string, error) {
-	token, err := u.writeNode.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenDeploy, Scope: record.Scope{Functions: []string{"*"}}})
+	token, err := u.writeNode.operator.CreateToken(ctx, admin.TokenSpec{Kind: record.TokenDeploy, Scope: record.Scope{Functions: []string{"*"}}})
 	if err != nil {
 		return nil, err
 	}
 	id := "token " + string(token.ID())
 	u.recordAcked(id, tokenCreated)
-	in, err := node.Login(ctx, token)
+	in, err := join.Login(ctx, token)
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +189,7 @@ const (
 
 // writeJoin joins a new member to the cluster without starting it.
 func (u *upgradeTest) writeJoin(ctx context.Context, number uint64) ([]string, error) {
-	token, err := u.writeNode.operator.CreateToken(ctx, node.TokenSpec{Kind: record.TokenNode, Region: "fra"})
+	token, err := u.writeNode.operator.CreateToken(ctx, admin.TokenSpec{Kind: record.TokenNode, Region: "fra"})
 	if err != nil {
 		return nil, err
 	}
@@ -202,7 +202,7 @@ func (u *upgradeTest) writeJoin(ctx context.Context, number uint64) ([]string, e
 	defer socket.Close()
 	dir := filepath.Join(u.Dir, fmt.Sprintf("machine-%d", number))
 	defer os.RemoveAll(dir)
-	if _, err := node.Join(ctx, node.JoinConfig{Dir: node.Dir(dir), Token: token, ID: perigee.NodeID(fmt.Sprintf("m-%d", number)), Socket: socket}); err != nil {
+	if _, err := join.Join(ctx, join.JoinConfig{Dir: join.Dir(dir), Token: token, ID: perigee.NodeID(fmt.Sprintf("m-%d", number)), Socket: socket}); err != nil {
 		return nil, err
 	}
 	u.recordAcked(id, tokenRedeemed)
@@ -215,7 +215,7 @@ func (u *upgradeTest) writeCertificate(ctx context.Context, number uint64) ([]st
 	host := redeployedFunction + "." + domain
 	chain, key, err := selfSigned(host, u.certExpiryBase.Add(time.Duration(number)*time.Minute))
 	if err == nil {
-		err = u.writeNode.operator.ImportCert(ctx, node.CertImport{Host: host, Chain: chain, Key: key})
+		err = u.writeNode.operator.ImportCert(ctx, admin.CertImport{Host: host, Chain: chain, Key: key})
 	}
 	pause(ctx, 100*time.Millisecond) // keep the import rate realistic
 	return []string{"certificate"}, err
@@ -261,8 +261,8 @@ func (u *upgradeTest) writeFailedCanary(ctx context.Context, number uint64) ([]s
 }
 
 // canaryFailed reports whether a revision failed its canary on any node.
-func canaryFailed(nodes []node.NodeStatus, id perigee.RevisionID) bool {
-	return slices.ContainsFunc(nodes, func(n node.NodeStatus) bool { return n.Trials[id] == perigee.TrialFailed })
+func canaryFailed(nodes []admin.NodeStatus, id perigee.RevisionID) bool {
+	return slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return n.Trials[id] == perigee.TrialFailed })
 }
 
 // writeUsage invokes a function to increase its usage counters.
@@ -286,7 +286,7 @@ func (u *upgradeTest) writeBucket(ctx context.Context, _ uint64) ([]string, erro
 }
 
 // addToCounter adds n to the counter in the bucket and returns the new value.
-func addToCounter(ctx context.Context, operator *node.Person, n int) (sum uint64, err error) {
+func addToCounter(ctx context.Context, operator *admin.Person, n int) (sum uint64, err error) {
 	r, err := http.NewRequest(http.MethodPost, fmt.Sprintf("http://bucket/sum?add=%d", n), nil)
 	if err != nil {
 		return 0, err
@@ -315,7 +315,7 @@ func (u *upgradeTest) sendRequest(ctx context.Context, function string) (status 
 }
 
 // readStoredSequences returns the stored sequence number for each name.
-func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *node.Person) (map[string]uint64, error) {
+func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *admin.Person) (map[string]uint64, error) {
 	there := map[string]uint64{}
 	regions, err := operator.Regions(ctx)
 	if err != nil {
@@ -400,7 +400,7 @@ func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *node.Pe
 }
 
 // lastPurge reads the latest cache purge from a backup, because no other API lists purges.
-func lastPurge(ctx context.Context, operator *node.Person) (last uint64, err error) {
+func lastPurge(ctx context.Context, operator *admin.Person) (last uint64, err error) {
 	file, err := operator.Backup(ctx)
 	if err != nil {
 		return 0, err

@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/test/lab"
-	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // Cluster is a Perigee cluster that runs in a lab. It is safe for concurrent use.
@@ -37,7 +37,7 @@ type Cluster struct {
 type Member struct {
 	*lab.Node
 	ID     perigee.NodeID
-	Client *node.Client // connects to the node's admin socket
+	Client *admin.Client // connects to the node's admin socket
 }
 
 const (
@@ -98,7 +98,7 @@ func (c *Cluster) newMember(id perigee.NodeID, region perigee.Region, config lab
 		return nil, err
 	}
 	m := &Member{Node: n, ID: id}
-	m.Client = node.NewClient(&http.Transport{
+	m.Client = admin.NewClient(&http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return n.Dial(ctx, "unix", filepath.Join(n.Dir, "data", "admin.sock"))
 		},
@@ -156,7 +156,7 @@ func (c *Cluster) Members() []*Member {
 }
 
 // Operator returns an admin client that uses the operator key and connects through via.
-func (c *Cluster) Operator(ctx context.Context, via *Member) (*node.Person, error) {
+func (c *Cluster) Operator(ctx context.Context, via *Member) (*admin.Person, error) {
 	key, err := identity.LoadKey(filepath.Join(c.Members()[0].Dir, "operator.key"))
 	if err != nil {
 		return nil, err
@@ -165,13 +165,13 @@ func (c *Cluster) Operator(ctx context.Context, via *Member) (*node.Person, erro
 	if err != nil {
 		return nil, err
 	}
-	return node.NewPerson(via.Client, key, s.Record)
+	return admin.NewPerson(via.Client, key, s.Record)
 }
 
 // WaitInSync waits until the members have identical metadata and see exactly each other as alive.
 func WaitInSync(ctx context.Context, within time.Duration, members ...*Member) error {
 	return Until(ctx, within, "wait for membership and metadata to converge", func() error {
-		return checkSameState(ctx, members, func(m *Member, s node.Status) error {
+		return checkSameState(ctx, members, func(m *Member, s admin.Status) error {
 			if s.Alive != len(members) {
 				return fmt.Errorf("node %s sees %d live nodes, want %d", m.ID, s.Alive, len(members))
 			}
@@ -183,11 +183,11 @@ func WaitInSync(ctx context.Context, within time.Duration, members ...*Member) e
 // WaitSameMetadata waits until the members have identical metadata, regardless of membership.
 func WaitSameMetadata(ctx context.Context, within time.Duration, members ...*Member) error {
 	return Until(ctx, within, "wait for metadata to converge", func() error {
-		return checkSameState(ctx, members, func(*Member, node.Status) error { return nil })
+		return checkSameState(ctx, members, func(*Member, admin.Status) error { return nil })
 	})
 }
 
-func checkSameState(ctx context.Context, members []*Member, also func(*Member, node.Status) error) error {
+func checkSameState(ctx context.Context, members []*Member, also func(*Member, admin.Status) error) error {
 	var first perigee.Digest
 	for i, m := range members {
 		s, err := m.Client.Status(ctx)
@@ -238,7 +238,7 @@ func NewFunction(dir, name string, wasm []byte, manifest string, files map[strin
 }
 
 // Deploy deploys f and returns when the cluster has acknowledged the deploy.
-func (f *Function) Deploy(ctx context.Context, p *node.Person) (node.Deployed, error) {
+func (f *Function) Deploy(ctx context.Context, p *admin.Person) (admin.Deployed, error) {
 	body := f.Archive.Open()
 	defer body.Close()
 	return p.Deploy(ctx, f.Manifest, f.Archive.Digest, perigee.Bytes(f.Archive.Size), body, nil)
