@@ -55,6 +55,9 @@ var groups = map[string][]string{
 	"internal/cli":     commandImports,
 	"cmd":              commandImports,
 
+	// The pipeline runs guest code to compile Python and to take snapshots.
+	"internal/builder/pipeline": {"internal/sys", "internal/builder", "internal/cluster", "internal/lang", "runtime"},
+
 	"internal/test": append([]string{"gossip", "internal/storage", "internal/wasm"}, commandImports...),
 }
 

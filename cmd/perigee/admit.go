@@ -1,9 +1,6 @@
 package main
 
 import (
-	"fmt"
-	"os"
-
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/runtime"
@@ -21,13 +18,4 @@ func newAdmitCommand() *cobra.Command {
 			return nil
 		},
 	}
-}
-
-// moduleCompilerCommand returns the command line of the child process that validates and compiles modules.
-func moduleCompilerCommand() ([]string, error) {
-	exe, err := os.Executable()
-	if err != nil {
-		return nil, fmt.Errorf("locate the perigee executable to run the compiler process: %w", err)
-	}
-	return []string{exe, "admit"}, nil
 }

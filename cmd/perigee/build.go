@@ -1,9 +1,6 @@
 package main
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,9 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/source"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
-	"github.com/perigee-edge/perigee/runtime/snapshot"
 )
 
 func newBuild(t *clusterTarget) *cobra.Command {
@@ -32,7 +28,7 @@ func newBuild(t *clusterTarget) *cobra.Command {
 			if out == "" {
 				out = strings.TrimSuffix(filepath.Base(args[0]), filepath.Ext(args[0])) + ".wasm"
 			}
-			wasm, err := buildComponent(cmd.Context(), args[0], cmd)
+			wasm, err := pipeline.BuildComponent(cmd.Context(), args[0], cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
@@ -48,29 +44,4 @@ func newBuild(t *clusterTarget) *cobra.Command {
 	}
 	c.Flags().StringVarP(&out, "output", "o", "", "write to this `FILE`; default: the name of the source with .wasm")
 	return c
-}
-
-func buildComponent(ctx context.Context, file string, cmd *cobra.Command) ([]byte, error) {
-	p, err := source.Bundle(projectDir(file), filepath.Base(file), source.Options{})
-	if err != nil {
-		return nil, err
-	}
-	for _, limitation := range p.PortableLimitations() {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning: in a portable component,", limitation)
-	}
-	e, err := engine.PortableJavaScript()
-	if err != nil {
-		return nil, err
-	}
-	files := engine.InMemoryFS(p.Files)
-	output := &strings.Builder{}
-	wasm, err := snapshot.Take(ctx, e, engine.WithGeneratedFiles(files, nil), output)
-	places := engine.SourceMapper(files)
-	for line := range strings.Lines(output.String()) {
-		fmt.Fprint(cmd.ErrOrStderr(), places(line))
-	}
-	if ctx.Err() != nil {
-		return nil, errors.New("interrupted")
-	}
-	return wasm, err
 }

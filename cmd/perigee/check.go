@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -45,7 +46,7 @@ func newCheck(t *clusterTarget) *cobra.Command {
 				args = []string{"."}
 			}
 			all := []checkResult{}
-			admit, err := moduleCompilerCommand()
+			admit, err := pipeline.ModuleCompilerCommand()
 			if err != nil {
 				return err
 			}

@@ -4,22 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/builder/project"
-	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -113,7 +109,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			if options.Environment.Name == "" {
 				options.Name = m.Name // a build may generate a configuration with another name
 			}
-			built, archive, err := buildBundle(ctx, dir, options, !noBuild, cmd.ErrOrStderr())
+			built, archive, err := pipeline.Build(ctx, dir, options, !noBuild, cmd.ErrOrStderr())
 			if errors.As(err, new(*exec.ExitError)) {
 				return fmt.Errorf("%w: fix the build, or skip it with --no-build", err)
 			}
@@ -160,56 +156,6 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	f.BoolVar(&noBuild, "no-build", false, "skip the manifest's build command")
 	f.BoolVar(&dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
 	return c
-}
-
-// buildBundle loads, builds, packs and checks a function on the author's machine. If the project could be loaded, it is
-// returned even with an error.
-func buildBundle(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer) (*project.Project, *bundle.Archive, error) {
-	return buildBundleWith(ctx, path, o, build, stderr, func(program *source.Program) error { return compilePython(ctx, program, o.Dev, stderr) })
-}
-
-// buildBundleWith is buildBundle with a custom last step for a source program, which may be nil.
-func buildBundleWith(ctx context.Context, path string, o project.Options, build bool, stderr io.Writer, finish func(*source.Program) error) (*project.Project, *bundle.Archive, error) {
-	p, err := project.Load(path, o)
-	if err != nil {
-		return nil, nil, err
-	}
-	if build && p.Manifest.Build != "" {
-		if err := runBuild(ctx, p.Dir, p.Manifest.Build, stderr); err != nil {
-			return p, nil, err
-		}
-		if p, err = project.Load(path, o); err != nil { // a framework's build may generate configuration
-			return nil, nil, err
-		}
-	}
-	archive, err := p.PackContext(ctx, stderr, finish)
-	if err != nil {
-		return p, nil, err
-	}
-	for _, note := range archive.Notes {
-		fmt.Fprintf(stderr, "warning: %s\n", note)
-	}
-	if p.Manifest.Source != "" {
-		return p, archive, nil
-	}
-	if _, err := runtime.Check(archive.Wasm); err != nil {
-		return p, nil, fmt.Errorf("%s: %w", filepath.Join(p.Dir, p.Manifest.Wasm), err)
-	}
-	return p, archive, nil
-}
-
-func runBuild(ctx context.Context, dir, command string, stderr io.Writer) error {
-	c := exec.CommandContext(ctx, "sh", "-c", command)
-	c.Dir, c.Stdout, c.Stderr = dir, stderr, stderr
-	c.WaitDelay = time.Second // child processes may keep the output pipes open
-	err := c.Run()
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if err != nil {
-		return fmt.Errorf("build %s: %q: %w", dir, command, err)
-	}
-	return nil
 }
 
 // deployAndWait deploys a function and polls until the requested replicas are warm or the wait times out.

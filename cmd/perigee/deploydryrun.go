@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -32,7 +33,7 @@ type listedFile struct {
 // runDeployDryRun builds and packs a function and lists the bundle. It skips Python's bytecode, which needs the engine.
 func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path string, o project.Options, build bool) error {
 	ctx, stderr := cmd.Context(), cmd.ErrOrStderr()
-	p, archive, err := buildBundleWith(ctx, path, o, build, stderr, nil)
+	p, archive, err := pipeline.BuildWith(ctx, path, o, build, stderr, nil)
 	if err != nil {
 		return err
 	}

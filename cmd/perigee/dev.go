@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -153,11 +154,11 @@ func (d *devSession) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer os.RemoveAll(tmp)
-	code, err := codeCacheDir()
+	code, err := pipeline.CodeCacheDir()
 	if err != nil {
 		return err
 	}
-	admit, err := moduleCompilerCommand()
+	admit, err := pipeline.ModuleCompilerCommand()
 	if err != nil {
 		return err
 	}
@@ -236,16 +237,6 @@ func (d *devSession) run(ctx context.Context) (err error) {
 	return d.redeployOnChange(ctx, watcher)
 }
 
-// codeCacheDir returns the directory that keeps compiled code between runs.
-func codeCacheDir() (string, error) {
-	dir, err := os.UserCacheDir()
-	if err != nil {
-		dir = os.TempDir()
-	}
-	dir = filepath.Join(dir, "perigee", "code")
-	return dir, os.MkdirAll(dir, 0o700)
-}
-
 // writeDevContext writes the context "dev" and the CA that clients must trust, and returns a function that
 // removes both.
 func (d *devSession) writeDevContext() (withdraw func(), err error) {
@@ -290,7 +281,7 @@ func (d *devSession) deploy(ctx context.Context) {
 	start := time.Now()
 	d.awaitingSecrets = nil
 	var m *perigee.Manifest
-	p, archive, err := buildBundle(ctx, d.dir, project.Options{Dev: true, Environment: d.target.environment}, true, d.stderr)
+	p, archive, err := pipeline.Build(ctx, d.dir, project.Options{Dev: true, Environment: d.target.environment}, true, d.stderr)
 	if p != nil {
 		m = p.Manifest
 		d.trackInputs(p)
@@ -302,7 +293,7 @@ func (d *devSession) deploy(ctx context.Context) {
 	}
 	if err == nil {
 		if m.Source != "" && !d.examplePrinted {
-			defer announceEngineCompile(d.stderr)()
+			defer pipeline.AnnounceEngineCompile(d.stderr)()
 		}
 		servePrivateLocally(d.stderr, m, !d.examplePrinted)
 		var s *admin.FunctionStatus

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -88,7 +88,7 @@ func adviseWarm(ctx context.Context, target string, o project.Options, paths []s
 	if err != nil || p.Manifest.Source == "" || p.Manifest.Warm != "" || p.Manifest.Isolation == "shared" {
 		return "", err
 	}
-	r, err := newPrivateRuntime()
+	r, err := pipeline.NewPrivateRuntime()
 	if err != nil {
 		return "", err
 	}
@@ -126,7 +126,7 @@ func measureFuel(ctx context.Context, r *runtime.Runtime, p *project.Project, pa
 	var files map[string][]byte
 	_, err := p.PackContext(ctx, io.Discard, func(program *source.Program) error {
 		files = program.Files
-		return compilePython(ctx, program, true, io.Discard)
+		return pipeline.CompilePython(ctx, program, true, io.Discard)
 	})
 	if err != nil {
 		return nil, err
@@ -158,23 +158,10 @@ func measureFuel(ctx context.Context, r *runtime.Runtime, p *project.Project, pa
 			return nil, err
 		}
 		req.URL.Path = path
-		w := responseRecorder{header: http.Header{}}
-		if usage, err := r.Invoke(ctx, id, &w, req, nil); err == nil && w.status == http.StatusOK {
+		var w pipeline.ResponseRecorder
+		if usage, err := r.Invoke(ctx, id, &w, req, nil); err == nil && w.Status == http.StatusOK {
 			fuel[path] = usage.Fuel
 		}
 	}
 	return fuel, nil
-}
-
-// newPrivateRuntime returns a runtime that shares only its compiled code with the nodes.
-func newPrivateRuntime() (*runtime.Runtime, error) {
-	cache, err := codeCacheDir()
-	if err != nil {
-		return nil, err
-	}
-	admit, err := moduleCompilerCommand()
-	if err != nil {
-		return nil, err
-	}
-	return runtime.New(runtime.Config{Dir: cache, Admit: admit, Logger: slog.New(slog.DiscardHandler)})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -141,9 +142,9 @@ func currentBranch(ctx context.Context, dir string) (string, error) {
 			return branch, nil
 		}
 	}
-	out, err := exec.CommandContext(ctx, "git", "-C", projectDir(dir), "symbolic-ref", "--quiet", "HEAD").Output()
+	out, err := exec.CommandContext(ctx, "git", "-C", pipeline.ProjectDir(dir), "symbolic-ref", "--quiet", "HEAD").Output()
 	if err != nil {
-		return "", fmt.Errorf("cannot detect the branch, because git finds none in %s and no CI variable names one: give the branch's name, as in --preview BRANCH", projectDir(dir))
+		return "", fmt.Errorf("cannot detect the branch, because git finds none in %s and no CI variable names one: give the branch's name, as in --preview BRANCH", pipeline.ProjectDir(dir))
 	}
 	return strings.TrimSuffix(string(out), "\n"), nil
 }
@@ -156,7 +157,7 @@ func (t *clusterTarget) environmentFunction(function, dir string) (string, error
 		t.selected = p.Manifest
 		return p.Manifest.Name, nil
 	}
-	if err != nil && project.IsConfigured(projectDir(dir)) {
+	if err != nil && project.IsConfigured(pipeline.ProjectDir(dir)) {
 		if production, errProduction := loadProject(dir, project.Options{}); errProduction != nil || production.Name == function {
 			return "", err
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
@@ -141,7 +142,7 @@ func (r *nodeRunner) openConfiguredFiles() (err error) {
 	if err := r.dataDir().Usable(); err != nil {
 		return err
 	}
-	if r.compilerCommand, err = moduleCompilerCommand(); err != nil {
+	if r.compilerCommand, err = pipeline.ModuleCompilerCommand(); err != nil {
 		return err
 	}
 	if r.acmeConfig, err = acmeConfig(r.configPath, r.cfg); err != nil {

@@ -1,19 +1,9 @@
 package main
 
 import (
-	"path/filepath"
-
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 )
-
-// projectDir returns the directory that a command's DIR or FILE argument is in.
-func projectDir(path string) string {
-	if project.IsSourceFile(path) {
-		return filepath.Dir(path)
-	}
-	return path
-}
 
 // loadProject returns the manifest of the function at path.
 func loadProject(path string, o project.Options) (*perigee.Manifest, error) {

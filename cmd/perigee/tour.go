@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -21,7 +22,7 @@ import (
 // runPlacementTour demonstrates and verifies placement on a running cluster. Without rules, the nearest replica responds. With
 // a pin, only the pinned region does. When that region is down, the error names the rule.
 func runPlacementTour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr io.Writer) error {
-	p, archive, err := buildBundle(ctx, dir, project.Options{Dev: true}, true, stderr)
+	p, archive, err := pipeline.Build(ctx, dir, project.Options{Dev: true}, true, stderr)
 	if err != nil {
 		return err
 	}

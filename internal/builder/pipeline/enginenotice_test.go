@@ -1,4 +1,4 @@
-package main
+package pipeline
 
 import (
 	"strings"
@@ -15,7 +15,7 @@ func TestSlowEngineCompileIsAnnouncedOnce(t *testing.T) {
 			notice bool
 		}{{time.Second, false}, {time.Minute, true}, {time.Minute, false}} {
 			var out strings.Builder
-			stop := announceEngineCompile(&out)
+			stop := AnnounceEngineCompile(&out)
 			time.Sleep(tt.wait)
 			stop()
 			if (out.Len() > 0) != tt.notice {

@@ -1,4 +1,4 @@
-package main
+package pipeline
 
 import (
 	"bytes"
@@ -23,10 +23,10 @@ import (
 // compileBatchBytes is the number of source bytes per batch, which takes up to about a second to compile.
 const compileBatchBytes = 256 << 10
 
-// compilePython adds bytecode for a program's modules, which makes it start several times faster. The engine
+// CompilePython adds bytecode for a program's modules, which makes it start several times faster. The engine
 // compiles them in a separate sandbox, and the results are cached. In dev, the project's own modules are skipped, so
 // that saving a file does not start the compiler.
-func compilePython(ctx context.Context, p *source.Program, dev bool, progress io.Writer) error {
+func CompilePython(ctx context.Context, p *source.Program, dev bool, progress io.Writer) error {
 	modules := p.PythonModules()
 	maps.DeleteFunc(modules, func(_ string, m source.PythonModule) bool { return dev && m.InProject })
 	if len(modules) == 0 {
@@ -36,7 +36,7 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 	if err != nil {
 		return err
 	}
-	cache, err := codeCacheDir()
+	cache, err := CodeCacheDir()
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func compilePython(ctx context.Context, p *source.Program, dev bool, progress io
 		return nil
 	}
 	fmt.Fprintf(progress, "compiling Python modules to bytecode: %d of %d\n", len(missing), len(modules))
-	stop := announceEngineCompile(progress)
+	stop := AnnounceEngineCompile(progress)
 	c, err := startPythonCompiler(ctx, e)
 	stop()
 	if err != nil {
@@ -96,7 +96,7 @@ const pythonCompilerName = "compiler" // name and revision ID under which the by
 
 // startPythonCompiler loads the bytecode compiler into the Python engine.
 func startPythonCompiler(ctx context.Context, e *engine.Engine) (*runtime.Runtime, error) {
-	r, err := newPrivateRuntime()
+	r, err := NewPrivateRuntime()
 	if err != nil {
 		return nil, err
 	}
@@ -120,22 +120,12 @@ func compilePythonBatch(ctx context.Context, r *runtime.Runtime, texts map[strin
 	if err != nil {
 		return nil, err
 	}
-	w := responseRecorder{header: http.Header{}}
+	var w ResponseRecorder
 	if _, err := r.Invoke(ctx, pythonCompilerName, &w, req, nil); err != nil {
 		return nil, err
 	}
-	if w.status != http.StatusOK {
-		return nil, fmt.Errorf("the Python bytecode compiler responded with status %d", w.status)
+	if w.Status != http.StatusOK {
+		return nil, fmt.Errorf("the Python bytecode compiler responded with status %d", w.Status)
 	}
 	return code, json.Unmarshal(w.Bytes(), &code)
 }
-
-// responseRecorder is an http.ResponseWriter that buffers the response.
-type responseRecorder struct {
-	header http.Header
-	status int
-	bytes.Buffer
-}
-
-func (r *responseRecorder) Header() http.Header    { return r.header }
-func (r *responseRecorder) WriteHeader(status int) { r.status = status }

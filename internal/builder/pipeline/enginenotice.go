@@ -1,4 +1,4 @@
-package main
+package pipeline
 
 import (
 	"fmt"
@@ -13,8 +13,8 @@ const engineCompileNoticeDelay = 3 * time.Second
 // engineCompileAnnounced limits the notice to one per process. A later wait has another cause.
 var engineCompileAnnounced atomic.Bool
 
-// announceEngineCompile explains a long wait for a language engine. It does not write to w after stop has returned.
-func announceEngineCompile(w io.Writer) (stop func()) {
+// AnnounceEngineCompile explains a long wait for a language engine. It does not write to w after stop has returned.
+func AnnounceEngineCompile(w io.Writer) (stop func()) {
 	done := make(chan struct{})
 	timer := time.AfterFunc(engineCompileNoticeDelay, func() {
 		defer close(done)

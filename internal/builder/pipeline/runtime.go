@@ -1,0 +1,60 @@
+package pipeline
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+// NewPrivateRuntime returns a runtime that shares only its compiled code with the nodes.
+func NewPrivateRuntime() (*runtime.Runtime, error) {
+	cache, err := CodeCacheDir()
+	if err != nil {
+		return nil, err
+	}
+	admit, err := ModuleCompilerCommand()
+	if err != nil {
+		return nil, err
+	}
+	return runtime.New(runtime.Config{Dir: cache, Admit: admit, Logger: slog.New(slog.DiscardHandler)})
+}
+
+// CodeCacheDir returns the directory that keeps compiled code between runs.
+func CodeCacheDir() (string, error) {
+	dir, err := os.UserCacheDir()
+	if err != nil {
+		dir = os.TempDir()
+	}
+	dir = filepath.Join(dir, "perigee", "code")
+	return dir, os.MkdirAll(dir, 0o700)
+}
+
+// ModuleCompilerCommand returns the command line of the child process that validates and compiles modules.
+func ModuleCompilerCommand() ([]string, error) {
+	exe, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("locate the perigee executable to run the compiler process: %w", err)
+	}
+	return []string{exe, "admit"}, nil
+}
+
+// ResponseRecorder is an http.ResponseWriter that buffers the response. The zero value is ready to use.
+type ResponseRecorder struct {
+	header http.Header
+	Status int
+	bytes.Buffer
+}
+
+func (r *ResponseRecorder) Header() http.Header {
+	if r.header == nil {
+		r.header = http.Header{}
+	}
+	return r.header
+}
+
+func (r *ResponseRecorder) WriteHeader(status int) { r.Status = status }
