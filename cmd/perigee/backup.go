@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/join"
@@ -81,5 +82,5 @@ func reportBackup(t *clusterTarget, cmd *cobra.Command, b *join.Backup, prefix s
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the state of %s, which %s may not store or could not reach: take another backup on an allowed node (--node)\n", strings.Join(stateless, ", "), b.Node)
 	}
 	return t.printResult(cmd, b, "%s%s of cluster %s, epoch %d, with %s and %s (%s), written by %s at %s\n", prefix,
-		pluralize(b.Functions, "function"), b.Cluster, b.Epoch, pluralize(b.Records, "record"), pluralize(b.Bundles, "bundle"), formatSize(perigee.Bytes(b.Bytes)), b.Node, b.Made.Format(time.RFC3339))
+		display.Plural(b.Functions, "function"), b.Cluster, b.Epoch, display.Plural(b.Records, "record"), display.Plural(b.Bundles, "bundle"), display.Size(perigee.Bytes(b.Bytes)), b.Node, b.Made.Format(time.RFC3339))
 }

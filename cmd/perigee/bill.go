@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/bill"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/usage"
@@ -101,16 +102,16 @@ func parseMonth(s string) (time.Time, error) {
 }
 
 func printBill(b *bill.Bill, w io.Writer) error {
-	out := newTable("ACCOUNT", "FUNCTION", "REGION", "RESOURCE", "QUANTITY", "PRICE", b.Currency)
-	out.emptyMessage = "no usage in " + b.From.Format("January 2006")
+	out := display.NewTable("ACCOUNT", "FUNCTION", "REGION", "RESOURCE", "QUANTITY", "PRICE", b.Currency)
+	out.EmptyMessage = "no usage in " + b.From.Format("January 2006")
 	for i := range b.Lines {
 		l := &b.Lines[i]
-		out.addRow(cmp.Or(l.Account, "-"), l.Function, string(l.Region), l.Of, l.Quantity.Round(3), cmp.Or(l.Tier, l.Price.String()), l.Cost.Round(6))
+		out.AddRow(cmp.Or(l.Account, "-"), l.Function, string(l.Region), l.Of, l.Quantity.Round(3), cmp.Or(l.Tier, l.Price.String()), l.Cost.Round(6))
 	}
 	if len(b.Lines) > 0 {
-		out.addRow("total", "", "", "", "", "", b.Total.Round(2))
+		out.AddRow("total", "", "", "", "", "", b.Total.Round(2))
 	}
-	return out.write(w)
+	return out.Write(w)
 }
 
 // printMissingUsageNodes lists the nodes that did not report their usage.

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
 func newBudget(t *clusterTarget) *cobra.Command {
@@ -24,11 +25,11 @@ func newBudget(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("BUDGET", "MONTH", "AMOUNT", "SPENT", "%", "WHEN EXCEEDED")
-			out.emptyMessage = "no budgets are visible to this key"
+			out := display.NewTable("BUDGET", "MONTH", "AMOUNT", "SPENT", "%", "WHEN EXCEEDED")
+			out.EmptyMessage = "no budgets are visible to this key"
 			for _, s := range states {
 				amount := s.Terms.Amount.Float()
-				out.addRow(s.Budget, s.Month, string(s.Terms.Amount), strconv.FormatFloat(s.Spent, 'f', 6, 64),
+				out.AddRow(s.Budget, s.Month, string(s.Terms.Amount), strconv.FormatFloat(s.Spent, 'f', 6, 64),
 					strconv.FormatFloat(100*s.Spent/amount, 'f', 1, 64), cmp.Or(s.Terms.Then, perigee.BudgetStop))
 			}
 			return t.printTable(cmd, states, out)

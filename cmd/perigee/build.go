@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
 func newBuild(t *clusterTarget) *cobra.Command {
@@ -39,7 +40,7 @@ func newBuild(t *clusterTarget) *cobra.Command {
 				File string        `json:"file"`
 				Size perigee.Bytes `json:"size"`
 			}{out, perigee.Bytes(len(wasm))}
-			return t.printResult(cmd, made, "built %s (%s)\n", out, formatSize(made.Size))
+			return t.printResult(cmd, made, "built %s (%s)\n", out, display.Size(made.Size))
 		},
 	}
 	c.Flags().StringVarP(&out, "output", "o", "", "write to this `FILE`; default: the name of the source with .wasm")

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
 func newCache(t *clusterTarget) *cobra.Command {
@@ -42,7 +43,7 @@ func newCachePurge(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.printResult(cmd, ack, "purged; recorded on %s, other gateways apply the purge within seconds\n", joinWithCommas(ack.Stored))
+			return t.printResult(cmd, ack, "purged; recorded on %s, other gateways apply the purge within seconds\n", display.List(ack.Stored))
 		},
 	}
 	c.Flags().StringVar(&m.Tag, "tag", "", "purge responses whose Cache-Tag header contains this `TAG`")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -33,13 +34,13 @@ func newCertLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("HOST", "FROM", "EXPIRES", "STATE")
+			out := display.NewTable("HOST", "FROM", "EXPIRES", "STATE")
 			for _, c := range list {
 				expires := ""
 				if !c.Expires.IsZero() {
 					expires = fmt.Sprintf("%s (%s)", c.Expires.Format(time.DateOnly), formatTimeLeft(time.Until(c.Expires)))
 				}
-				out.addRow(c.Host, c.From+" CA", expires, describeCertStatus(&c))
+				out.AddRow(c.Host, c.From+" CA", expires, describeCertStatus(&c))
 			}
 			return t.printTable(cmd, list, out)
 		},

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/placement"
@@ -50,7 +51,7 @@ func newCheck(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("PATH", "RESULT")
+			out := display.NewTable("PATH", "RESULT")
 			ok := true
 			for _, path := range args {
 				c := checkPath(cmd.Context(), admit, path, t.projectOptions(""))
@@ -70,11 +71,11 @@ func newCheck(t *clusterTarget) *cobra.Command {
 }
 
 // addRows adds a row for each problem and warning, and an "accepted" row if there are no problems.
-func (c checkResult) addRows(out *table) {
+func (c checkResult) addRows(out *display.Table) {
 	lines := []string{"accepted"}
 	if c.Report != nil {
 		r := c.Report
-		lines[0] = fmt.Sprintf("accepted: %s, %s, %d functions, %s of initial memory, %s of machine code in %.1f s", r.ABI, formatSize(r.Size), r.Functions, formatSize(r.MemoryMin), formatSize(r.Compiled), float64(r.Compile)/1e3)
+		lines[0] = fmt.Sprintf("accepted: %s, %s, %d functions, %s of initial memory, %s of machine code in %.1f s", r.ABI, display.Size(r.Size), r.Functions, display.Size(r.MemoryMin), display.Size(r.Compiled), float64(r.Compile)/1e3)
 		if modules := summarizeImports(r.Imports); modules != "" {
 			lines = append(lines, "imports: "+modules)
 		}
@@ -90,7 +91,7 @@ func (c checkResult) addRows(out *table) {
 	}
 	path := c.Path
 	for _, line := range lines {
-		out.addRow(path, line)
+		out.AddRow(path, line)
 		path = ""
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -146,12 +147,12 @@ func (m *clusterFiles) printSummary(t *clusterTarget, cmd *cobra.Command) error 
 	}
 	w := cmd.OutOrStdout()
 	fmt.Fprintf(w, "cluster %s created; this machine is its first node, %s in %s\n\n", m.Cluster, m.Node, m.Region)
-	out := &table{}
-	out.addRow("  "+m.Config, "this node's settings")
-	out.addRow("  "+m.OperatorKey, "the operator key: grants full control of the cluster")
-	out.addRow("  "+m.Root, "the root CA: needed to sign a new intermediate CA")
-	out.addRow("  "+m.Data, "the node's own key, certificate and state")
-	if err := out.write(w); err != nil {
+	out := &display.Table{}
+	out.AddRow("  "+m.Config, "this node's settings")
+	out.AddRow("  "+m.OperatorKey, "the operator key: grants full control of the cluster")
+	out.AddRow("  "+m.Root, "the root CA: needed to sign a new intermediate CA")
+	out.AddRow("  "+m.Data, "the node's own key, certificate and state")
+	if err := out.Write(w); err != nil {
 		return err
 	}
 	switch {

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
@@ -193,8 +194,8 @@ func newContextLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("CURRENT", "NAME", "CLUSTER", "ROLE", "NODES")
-			out.emptyMessage = "no contexts: `perigee login TOKEN` creates one"
+			out := display.NewTable("CURRENT", "NAME", "CLUSTER", "ROLE", "NODES")
+			out.EmptyMessage = "no contexts: `perigee login TOKEN` creates one"
 			for _, c := range list {
 				mark, nodes := "", cmp.Or(c.Config, strings.Join(c.Addrs, " "))
 				if c.Current {
@@ -203,7 +204,7 @@ func newContextLs(t *clusterTarget) *cobra.Command {
 				if c.Error != "" {
 					nodes = c.Error
 				}
-				out.addRow(mark, c.Name, string(c.Cluster), c.Role, nodes)
+				out.AddRow(mark, c.Name, string(c.Cluster), c.Role, nodes)
 			}
 			return t.printTable(cmd, list, out)
 		},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/schedule"
 )
 
@@ -33,8 +34,8 @@ func newCronLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("FUNCTION", "CRON", "ZONE", "PATH", "NEXT", "LAST")
-			out.emptyMessage = "no function has a schedule"
+			out := display.NewTable("FUNCTION", "CRON", "ZONE", "PATH", "NEXT", "LAST")
+			out.EmptyMessage = "no function has a schedule"
 			for _, s := range list {
 				var last []string
 				for _, run := range s.Runs {
@@ -43,7 +44,7 @@ func newCronLs(t *clusterTarget) *cobra.Command {
 				if s.Trouble != "" {
 					last = append(last, s.Trouble)
 				}
-				out.addRow(s.Function, s.Cron, cmp.Or(s.Zone, "UTC"), cmp.Or(s.Path, "/"), s.Next.Format("2006-01-02 15:04 MST"), cmp.Or(strings.Join(last, ", "), "-"))
+				out.AddRow(s.Function, s.Cron, cmp.Or(s.Zone, "UTC"), cmp.Or(s.Path, "/"), s.Next.Format("2006-01-02 15:04 MST"), cmp.Or(strings.Join(last, ", "), "-"))
 			}
 			return t.printTable(cmd, list, out)
 		},

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/dashboard"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
 func newDashboard(t *clusterTarget) *cobra.Command {
@@ -49,7 +50,7 @@ func newDashboard(t *clusterTarget) *cobra.Command {
 			}
 			printLink(server.Link())
 			fmt.Fprintln(cmd.ErrOrStderr(), "stop: Ctrl-C")
-			if !noOpen && !t.jsonOutput && newProgress(cmd.OutOrStdout()).isTerminal {
+			if !noOpen && !t.jsonOutput && display.NewProgress(cmd.OutOrStdout()).IsTerminal {
 				openBrowser(server.Link())
 			}
 			return server.Serve(cmd.Context())

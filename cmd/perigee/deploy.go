@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -124,7 +125,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			d, status, err := deployAndWait(ctx, p, opt, built.Manifest, archive, wait, newProgress(cmd.ErrOrStderr()))
+			d, status, err := deployAndWait(ctx, p, opt, built.Manifest, archive, wait, display.NewProgress(cmd.ErrOrStderr()))
 			if err != nil {
 				return err
 			}
@@ -135,7 +136,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			}
 			var replication *state.Replication
 			if status.Live.Manifest.KeepsState() && !rolloutStopped(status, status.Live.ID) {
-				if replication, err = awaitReplication(ctx, p, status.Live, min(wait.timeout, settleTimeout), newProgress(cmd.ErrOrStderr())); err != nil {
+				if replication, err = awaitReplication(ctx, p, status.Live, min(wait.timeout, settleTimeout), display.NewProgress(cmd.ErrOrStderr())); err != nil {
 					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the replication of its state is unknown: %v\n", err)
 				}
 			}
@@ -159,39 +160,39 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 }
 
 // deployAndWait deploys a function and polls until the requested replicas are warm or the wait times out.
-func deployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait replicaWaitCondition, show *progressPrinter) (admin.Deployed, *admin.FunctionStatus, error) {
-	defer show.clearPending()
+func deployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait replicaWaitCondition, show *display.Progress) (admin.Deployed, *admin.FunctionStatus, error) {
+	defer show.ClearPending()
 	body := archive.Open()
 	defer body.Close()
 	if e := engine.Find(m.Engine); e != nil {
 		opt.Engine = e.Component
 	}
-	show.showPending("sending %s (%s), to be checked and compiled", m.Name, formatSize(perigee.Bytes(archive.Size)))
+	show.ShowPending("sending %s (%s), to be checked and compiled", m.Name, display.Size(perigee.Bytes(archive.Size)))
 	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
 		switch e.Step {
 		case admin.StepAdmitted:
-			show.printStep("checked, compiled and stored on %s", e.Node)
+			show.PrintStep("checked, compiled and stored on %s", e.Node)
 		case admin.StepAnswered:
 			warning := ""
 			if e.Failed {
 				warning = "warning: "
 			}
-			show.printStep("%sprobed on %s: %s", warning, e.Node, e.Detail)
+			show.PrintStep("%sprobed on %s: %s", warning, e.Node, e.Detail)
 		case admin.StepCopied:
-			show.printStep("copied to %s", e.Node)
+			show.PrintStep("copied to %s", e.Node)
 		case admin.StepWaiting:
-			show.printStep("%s cannot accept the bundle now: %s", e.Node, e.Detail)
+			show.PrintStep("%s cannot accept the bundle now: %s", e.Node, e.Detail)
 		}
 	})
 	if err != nil {
 		return d, nil, err
 	}
 	if d.Changed {
-		show.printStep("recorded on %s", joinWithCommas(d.Stored))
+		show.PrintStep("recorded on %s", display.List(d.Stored))
 	} else if opt.Split == nil {
-		show.printStep("revision %s is live already: nothing to do", d.Revision)
+		show.PrintStep("revision %s is live already: nothing to do", d.Revision)
 	} else {
-		show.printStep("revision %s is deployed already: nothing to do", d.Revision)
+		show.PrintStep("revision %s is deployed already: nothing to do", d.Revision)
 	}
 	if opt.Split != nil {
 		s, err := awaitSplit(ctx, p, m.Name, d.Revision, wait, show)
@@ -209,7 +210,7 @@ func deployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions
 		if live && (wait.satisfied(s) || waited >= wait.timeout) || waited >= max(wait.timeout, recordVisibilityTimeout) {
 			return d, s, nil
 		}
-		show.showPending("warm on %s", formatReplicaReadiness(s))
+		show.ShowPending("warm on %s", formatReplicaReadiness(s))
 		select {
 		case <-ctx.Done():
 			return d, nil, ctx.Err()

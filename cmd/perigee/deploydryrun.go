@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 )
 
@@ -42,9 +43,9 @@ func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path string, o projec
 	if err := listing.addArchive(p.Manifest, archive); err != nil {
 		return err
 	}
-	out := newTable("KIND", "SIZE", "PATH")
+	out := display.NewTable("KIND", "SIZE", "PATH")
 	for _, f := range listing.Files {
-		out.addRow(f.Kind, formatSize(f.Size), f.Path)
+		out.AddRow(f.Kind, display.Size(f.Size), f.Path)
 	}
 	if err := t.printTable(cmd, listing, out); err != nil || t.jsonOutput {
 		return err
@@ -52,7 +53,7 @@ func runDeployDryRun(t *clusterTarget, cmd *cobra.Command, path string, o projec
 	for _, file := range slices.Sorted(maps.Keys(p.Omitted)) {
 		fmt.Fprintf(stderr, "left out: %s (%s)\n", file, p.Omitted[file])
 	}
-	fmt.Fprintf(stderr, "%s: the bundle has %s; nothing was deployed\n", listing.Function, formatSize(listing.Size))
+	fmt.Fprintf(stderr, "%s: the bundle has %s; nothing was deployed\n", listing.Function, display.Size(listing.Size))
 	return nil
 }
 

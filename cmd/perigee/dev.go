@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -162,7 +163,7 @@ func (d *devSession) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(d.stderr, "starting %s: %s\n", pluralize(len(regions), "node"), strings.Join(d.regions, ", "))
+	fmt.Fprintf(d.stderr, "starting %s: %s\n", display.Plural(len(regions), "node"), strings.Join(d.regions, ", "))
 	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, IP: d.address.ip, Port: d.port, Disposable: !d.tour, OutboundAllow: d.outboundAllow, Logger: logger})
 	if ctx.Err() != nil && err != nil {
 		return ctx.Err()
@@ -297,7 +298,7 @@ func (d *devSession) deploy(ctx context.Context) {
 		}
 		servePrivateLocally(d.stderr, m, !d.examplePrinted)
 		var s *admin.FunctionStatus
-		if _, s, err = deployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, newProgress(d.stderr)); err == nil {
+		if _, s, err = deployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, display.NewProgress(d.stderr)); err == nil {
 			fmt.Fprintf(d.stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, formatReplicaReadiness(s), time.Since(start).Seconds())
 			d.proxy.setDeployResult(nil)
 			if d.addressesPrinted && !d.examplePrinted && !d.target.jsonOutput {
@@ -350,16 +351,16 @@ func (d *devSession) printAddresses() error {
 	if d.proxy != nil {
 		a.FunctionURL = d.proxy.address
 	}
-	out := newTable("NODE", "REGION", "HTTPS")
+	out := display.NewTable("NODE", "REGION", "HTTPS")
 	for _, m := range d.cluster.Members() {
 		a.Nodes = append(a.Nodes, devNodeInfo{m.ID(), m.Region(), m.HTTPS()})
-		out.addRow(string(m.ID()), string(m.Region()), m.HTTPS())
+		out.AddRow(string(m.ID()), string(m.Region()), m.HTTPS())
 	}
 	if d.target.jsonOutput {
 		return printJSON(d.stdout, a)
 	}
 	fmt.Fprintln(d.stdout)
-	if err := out.write(d.stdout); err != nil {
+	if err := out.Write(d.stdout); err != nil {
 		return err
 	}
 	fmt.Fprintln(d.stdout)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/sys/listen"
 )
 
@@ -63,7 +64,7 @@ func (a devAddress) checkHTTPSPorts(first, nodes int) error {
 		l, err := a.listen(strconv.Itoa(port))
 		if errors.Is(err, syscall.EADDRINUSE) {
 			return fmt.Errorf("%w: %s need the ports %d to %d: stop the process that uses them (another `perigee dev`?), or use --port N, or --port 0 for any",
-				err, pluralize(nodes, "node"), first, first+nodes-1)
+				err, display.Plural(nodes, "node"), first, first+nodes-1)
 		}
 		if err != nil {
 			return err

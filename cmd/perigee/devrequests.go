@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -22,9 +23,9 @@ func (d *devSession) printRequests(ctx context.Context) (stop func()) {
 			for ctx.Err() == nil {
 				_ = m.Client().Tail(ctx, admin.TailQuery{Node: m.ID(), Follow: true}, func(e admin.TailEvent) error { // ends when the node stops
 					if e.Request != nil {
-						fmt.Fprintf(d.stderr, "%s %s %s\n", e.Request.Time.Local().Format(time.TimeOnly), e.Request.ID, formatRequestOutcome(e.Request))
+						fmt.Fprintf(d.stderr, "%s %s %s\n", e.Request.Time.Local().Format(time.TimeOnly), e.Request.ID, display.RequestOutcome(e.Request))
 					} else if e.Missed > 0 {
-						fmt.Fprintf(d.stderr, "%s: %s not shown\n", e.Node, pluralize(int(e.Missed), "more request"))
+						fmt.Fprintf(d.stderr, "%s: %s not shown\n", e.Node, display.Plural(int(e.Missed), "more request"))
 					}
 					return nil
 				})

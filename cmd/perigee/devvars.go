@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/dotenv"
 	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -61,7 +62,7 @@ func (v *devVariables) apply(ctx context.Context, operator *admin.Person, p *pro
 func describeLocalVariables(local project.LocalVariables) string {
 	var b strings.Builder
 	if len(local.Files) > 0 {
-		fmt.Fprintf(&b, "using the variables in %s\n", joinWithCommas(local.Files))
+		fmt.Fprintf(&b, "using the variables in %s\n", display.List(local.Files))
 	}
 	if len(local.Problems) > 0 {
 		for line := range strings.SplitSeq(local.Problems.Error(), "\n") {
@@ -69,7 +70,7 @@ func describeLocalVariables(local project.LocalVariables) string {
 		}
 	}
 	if len(local.Undeclared) > 0 {
-		fmt.Fprintf(&b, "note: a deployed function will not have %s unless perigee.toml lists them under secrets or [env]\n", joinWithCommas(local.Undeclared))
+		fmt.Fprintf(&b, "note: a deployed function will not have %s unless perigee.toml lists them under secrets or [env]\n", display.List(local.Undeclared))
 	}
 	return b.String()
 }

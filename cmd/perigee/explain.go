@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
@@ -111,7 +112,7 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus) error {
 	for _, h := range s.Holders {
 		is[h.Node] = h.Warmth
 	}
-	out := newTable("NODE", "REGION", "PLANNED", "ACTUAL", "REASON")
+	out := display.NewTable("NODE", "REGION", "PLANNED", "ACTUAL", "REASON")
 	for _, v := range s.Plan.Verdicts {
 		plan := "-"
 		switch {
@@ -124,9 +125,9 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus) error {
 		if is[v.Node] > perigee.Absent {
 			now = formatReplicaState(is[v.Node])
 		}
-		out.addRow(string(v.Node), string(v.Region), plan, now, v.Text())
+		out.AddRow(string(v.Node), string(v.Region), plan, now, v.Text())
 	}
-	if err := out.write(w); err != nil {
+	if err := out.Write(w); err != nil {
 		return err
 	}
 	if s.Calls != nil {
@@ -221,7 +222,7 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 	w := cmd.OutOrStdout()
 	away := ""
 	if e.Client != entryGatewayRegion(e) {
-		away = fmt.Sprintf(", about %s away", formatMillisRounded(time.Duration(e.Away)))
+		away = fmt.Sprintf(", about %s away", display.MillisRounded(time.Duration(e.Away)))
 	}
 	if p := e.Passed; p != nil {
 		fmt.Fprintf(w, "A client in %s reaches %s in %s%s.\n", e.Client, p.Node, p.Region, away)
@@ -240,7 +241,7 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 	} else {
 		best := e.Candidates[0]
 		fmt.Fprintf(w, "%s runs on %s in %s: %s (%s).\n\n", e.Function, best.Node, best.Region, best.Reason.Text(), best.Reason)
-		out := newTable("NODE", "REGION", "STATE", "NETWORK", "EXECUTION", "QUEUE", "COLD START", "TOTAL", "SHARE", "REASON")
+		out := display.NewTable("NODE", "REGION", "STATE", "NETWORK", "EXECUTION", "QUEUE", "COLD START", "TOTAL", "SHARE", "REASON")
 		for _, c := range e.Candidates {
 			is, chance := "cold", "-"
 			if c.Warm {
@@ -250,23 +251,23 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 				chance = fmt.Sprintf("%.0f%%", 100*c.Score.Chance)
 			}
 			s := c.Score
-			out.addRow(string(c.Node), string(c.Region), is, formatMillisRounded(s.Way+s.Target), formatMillisRounded(s.Service), formatMillisRounded(s.Wait), formatMillisRounded(s.Start), formatMillisRounded(s.Total), chance, string(c.Reason))
+			out.AddRow(string(c.Node), string(c.Region), is, display.MillisRounded(s.Way+s.Target), display.MillisRounded(s.Service), display.MillisRounded(s.Wait), display.MillisRounded(s.Start), display.MillisRounded(s.Total), chance, string(c.Reason))
 		}
-		if err := out.write(w); err != nil {
+		if err := out.Write(w); err != nil {
 			return err
 		}
 		if h := e.Hedge; h != nil {
 			fmt.Fprintf(w, "\nAn idempotent request without a body is also sent to %s if %s has not responded after "+
-				"%s (hedge; at most 3 of 100).\n", h.Node, best.Node, formatMillisRounded(time.Duration(h.After)))
+				"%s (hedge; at most 3 of 100).\n", h.Node, best.Node, display.MillisRounded(time.Duration(h.After)))
 		}
 	}
 	if len(e.Others) > 0 {
 		fmt.Fprintln(w, "\nNot considered:")
-		out := &table{}
+		out := &display.Table{}
 		for _, o := range e.Others {
-			out.addRow("  "+string(o.Node), string(o.Region), o.Text())
+			out.AddRow("  "+string(o.Node), string(o.Region), o.Text())
 		}
-		if err := out.write(w); err != nil {
+		if err := out.Write(w); err != nil {
 			return err
 		}
 	}
@@ -285,7 +286,7 @@ func formatNearerGateway(n *edgeproxy.Nearer) string {
 		return ""
 	}
 	var s strings.Builder
-	fmt.Fprintf(&s, "%s in %s is much nearer to the client: %s instead of %s.\n", n.Node, n.Region, formatMillisRounded(time.Duration(n.There)), formatMillisRounded(time.Duration(n.Here)))
+	fmt.Fprintf(&s, "%s in %s is much nearer to the client: %s instead of %s.\n", n.Node, n.Region, display.MillisRounded(time.Duration(n.There)), display.MillisRounded(time.Duration(n.Here)))
 	if n.AltSvc != "" {
 		fmt.Fprintf(&s, "  It is advertised to browsers (Alt-Svc: %s).\n", n.AltSvc)
 	}
@@ -295,18 +296,6 @@ func formatNearerGateway(n *edgeproxy.Nearer) string {
 		fmt.Fprintf(&s, "  Clients are not redirected: %s.\n", n.Not)
 	}
 	return s.String()
-}
-
-// formatMillisRounded formats a duration in milliseconds, or as "-" if it is zero.
-func formatMillisRounded(d time.Duration) string {
-	switch ms := float64(d) / float64(time.Millisecond); {
-	case d == 0:
-		return "-"
-	case ms < 9.95:
-		return fmt.Sprintf("%.1f ms", ms)
-	default:
-		return fmt.Sprintf("%.0f ms", ms)
-	}
 }
 
 func newWhatIf(t *clusterTarget) *cobra.Command {
@@ -392,10 +381,10 @@ func hasProblems(o *placement.Outcome) bool {
 func printWhatIfOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 	w := cmd.OutOrStdout()
 	if len(o.Lost) > 0 {
-		fmt.Fprintf(w, "Lost: %s\n", joinWithCommas(o.Lost))
+		fmt.Fprintf(w, "Lost: %s\n", display.List(o.Lost))
 	}
 	if len(o.Added) > 0 {
-		fmt.Fprintf(w, "Added: %s\n", joinWithCommas(o.Added))
+		fmt.Fprintf(w, "Added: %s\n", display.List(o.Added))
 	}
 	fmt.Fprintf(w, "Functions: %d unchanged, %d changed. Bundles to copy: %d (%s)\n", o.Same, len(o.Functions), o.Copies, o.Bytes)
 	for _, f := range o.Functions {
@@ -412,15 +401,15 @@ func printWhatIfOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 				fmt.Fprintf(w, "  %s saves its callers %d ms of total latency per second\n", id, gain)
 			}
 		}
-		out := newTable("  CLIENT REGION", "LATENCY NOW", "RUNS IN", "LATENCY AFTER", "RUNS IN")
+		out := display.NewTable("  CLIENT REGION", "LATENCY NOW", "RUNS IN", "LATENCY AFTER", "RUNS IN")
 		for _, way := range f.Ways {
-			then, runs := formatMillisRounded(way.Then), string(way.Runs)
+			then, runs := display.MillisRounded(way.Then), string(way.Runs)
 			if way.Refused != "" {
 				then, runs = "refused", way.Refused
 			}
-			out.addRow("  "+string(way.From), formatMillisRounded(way.Now), string(way.RunsNow), then, runs)
+			out.AddRow("  "+string(way.From), display.MillisRounded(way.Now), string(way.RunsNow), then, runs)
 		}
-		if err := out.write(w); err != nil {
+		if err := out.Write(w); err != nil {
 			return err
 		}
 		for _, u := range f.Unsatisfied {
@@ -441,7 +430,7 @@ func formatReplicas(ids []perigee.NodeID) string {
 	if len(ids) == 0 {
 		return "nowhere"
 	}
-	return joinWithCommas(ids)
+	return display.List(ids)
 }
 
 // entryGatewayRegion returns the region of the gateway that the client connects to.

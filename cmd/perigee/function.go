@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -23,8 +24,8 @@ func newLsCommand(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("FUNCTION", "REVISION", "WARM", "AGE", "URL")
-			out.emptyMessage = "no functions: `perigee deploy DIR` creates one"
+			out := display.NewTable("FUNCTION", "REVISION", "WARM", "AGE", "URL")
+			out.EmptyMessage = "no functions: `perigee deploy DIR` creates one"
 			for _, f := range list {
 				warm := formatReplicaReadiness(&f)
 				if f.Rollout != nil && f.Rollout.Stage == placement.StageStopped {
@@ -33,7 +34,7 @@ func newLsCommand(t *clusterTarget) *cobra.Command {
 				if s := f.SplitStatus; s != nil {
 					warm += fmt.Sprintf("; %v%% split %s", s.Percent, s.State)
 				}
-				out.addRow(f.Name, string(f.Live.ID), warm, formatAge(f.Live.Created), formatURLs(&f))
+				out.AddRow(f.Name, string(f.Live.ID), warm, display.Age(f.Live.Created), formatURLs(&f))
 			}
 			return t.printTable(cmd, list, out)
 		},
@@ -57,7 +58,7 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 				return printJSON(cmd.OutOrStdout(), f)
 			}
 			w := cmd.OutOrStdout()
-			fmt.Fprintf(w, "%s: revision %s by key %s, %s ago, bundle %s (%s)\n", f.Name, f.Live.ID, formatAuthor(f, f.Live.Author), formatAge(f.Live.Created), f.Live.Bundle, formatSize(f.Live.Size))
+			fmt.Fprintf(w, "%s: revision %s by key %s, %s ago, bundle %s (%s)\n", f.Name, f.Live.ID, formatAuthor(f, f.Live.Author), display.Age(f.Live.Created), f.Live.Bundle, display.Size(f.Live.Size))
 			for _, u := range f.URLs {
 				fmt.Fprintf(w, "  %s\n", u)
 			}
@@ -73,7 +74,7 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 			if err := printRevisions(cmd, f); err != nil {
 				return err
 			}
-			out := newTable("NODE", "REGION", "STATE", "REPLICA", "REASON")
+			out := display.NewTable("NODE", "REGION", "STATE", "REPLICA", "REASON")
 			for _, v := range f.Plan.Verdicts {
 				warm := perigee.Absent
 				for _, h := range f.Holders {
@@ -81,9 +82,9 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 						warm = h.Warmth
 					}
 				}
-				out.addRow(string(v.Node), string(v.Region), string(v.State), formatReplicaState(warm), v.Text())
+				out.AddRow(string(v.Node), string(v.Region), string(v.State), formatReplicaState(warm), v.Text())
 			}
-			if err := out.write(w); err != nil {
+			if err := out.Write(w); err != nil {
 				return err
 			}
 			for _, rule := range f.Plan.Unsatisfied {
@@ -118,7 +119,7 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.printResult(cmd, ack, "%s removed; recorded on %s\n", args[0], joinWithCommas(ack.Stored))
+			return t.printResult(cmd, ack, "%s removed; recorded on %s\n", args[0], display.List(ack.Stored))
 		},
 	}
 }

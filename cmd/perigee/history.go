@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -53,10 +54,10 @@ func newHistory(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("TIME", "BY", "CHANGE")
-			out.emptyMessage = "no changes match: check the names with `perigee ls` and `perigee key ls`, or widen the period"
+			out := display.NewTable("TIME", "BY", "CHANGE")
+			out.EmptyMessage = "no changes match: check the names with `perigee ls` and `perigee key ls`, or widen the period"
 			for _, c := range h.Changes {
-				out.addRow(c.Time.Local().Format(time.DateTime), c.Author(), c.Description())
+				out.AddRow(c.Time.Local().Format(time.DateTime), c.Author(), c.Description())
 			}
 			if err = t.printTable(cmd, h, out); err == nil && h.More && !t.jsonOutput {
 				fmt.Fprintln(cmd.ErrOrStderr(), "there are older changes: show all with --limit 0")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -137,5 +138,5 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.Person, function str
 
 func truncatedResponseError(after perigee.Bytes, err error) error {
 	return fmt.Errorf("the response was cut off after %s: %w: the function failed while responding or exceeded "+
-		"max_response in node.toml; the log of the node that ran it says which", formatSize(after), err)
+		"max_response in node.toml; the log of the node that ran it says which", display.Size(after), err)
 }

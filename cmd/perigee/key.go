@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -61,7 +62,7 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.SecretString(), "id": token.ID(), "signer": token.Signer, "scope": spec.Scope, "use": "perigee login TOKEN"})
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), token.SecretString())
-			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: perigee login TOKEN\n", formatDuration(spec.TTL), token.Signer)
+			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: perigee login TOKEN\n", display.Duration(spec.TTL), token.Signer)
 			return nil
 		},
 	}
@@ -103,7 +104,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			keys := []admin.TokenStatus{}
-			out := newTable("KEY", "ROLE", "FUNCTIONS", "HOSTS", "PLACEMENTS", "STATE", "ACCOUNTS", "NAME")
+			out := display.NewTable("KEY", "ROLE", "FUNCTIONS", "HOSTS", "PLACEMENTS", "STATE", "ACCOUNTS", "NAME")
 			for _, k := range tokens {
 				if k.Redeemed == "" || k.Kind == record.TokenNode {
 					continue
@@ -121,7 +122,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 				if len(k.Scope.Accounts) == 0 && len(k.Scope.Functions) > 0 {
 					accounts = "(unshared)"
 				}
-				out.addRow(k.Redeemed, role, formatPatterns(k.Scope.Functions), formatPatterns(k.Scope.Hosts), formatPatterns(k.Scope.Placements), state, accounts, k.Name)
+				out.AddRow(k.Redeemed, role, formatPatterns(k.Scope.Functions), formatPatterns(k.Scope.Hosts), formatPatterns(k.Scope.Placements), state, accounts, k.Name)
 			}
 			return t.printTable(cmd, keys, out)
 		},
@@ -192,7 +193,7 @@ func newKeyRename(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.printResult(cmd, ack, "%s is now named %s; recorded on %s\n", id, args[1], joinWithCommas(ack.Stored))
+			return t.printResult(cmd, ack, "%s is now named %s; recorded on %s\n", id, args[1], display.List(ack.Stored))
 		},
 	}
 }

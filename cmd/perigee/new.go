@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/release"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
 // templates has a folder for each language. The suffix .txt keeps Go's tools from reading the files here.
@@ -88,16 +89,16 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			if copyGuest {
 				files = append(files, guestModuleDir)
 			}
-			n, next := newProjectResult{Name: name, Dir: dir, Files: files}, &table{}
+			n, next := newProjectResult{Name: name, Dir: dir, Files: files}, &display.Table{}
 			for _, step := range nextSteps(dir, name) {
 				n.NextCommands = append(n.NextCommands, step[0])
-				next.addRow(step[0], "# "+step[1])
+				next.AddRow(step[0], "# "+step[1])
 			}
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), n)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "created %s: %s\nnext:\n", dir, strings.Join(files, " "))
-			return next.write(cmd.OutOrStdout())
+			return next.Write(cmd.OutOrStdout())
 		},
 	}
 	c.Flags().StringVar(&lang, "lang", "go", "`LANGUAGE`: go, ts, js, python, rust, c (a CGI program) or site (static files)")

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -32,9 +33,9 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("NODE", "REGION", "STATE", "ADDRESS", "RTT", "TRANSPORT", "LOADED", "ROLES", "VERSION", "CLOCK", "CERTIFICATE")
+			out := display.NewTable("NODE", "REGION", "STATE", "ADDRESS", "RTT", "TRANSPORT", "LOADED", "ROLES", "VERSION", "CLOCK", "CERTIFICATE")
 			for _, n := range nodes {
-				state, rtt := string(n.State), formatMillis(time.Duration(n.RTT))
+				state, rtt := string(n.State), display.Millis(time.Duration(n.RTT))
 				if !n.Seen.IsZero() {
 					state += " since " + n.Seen.Local().Format(time.DateTime)
 				}
@@ -63,7 +64,7 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 						warm++
 					}
 				}
-				out.addRow(string(n.ID), string(n.Region), state, addr, rtt, n.Over, fmt.Sprint(warm), joinWithCommas(n.Roles), n.Version,
+				out.AddRow(string(n.ID), string(n.Region), state, addr, rtt, n.Over, fmt.Sprint(warm), display.List(n.Roles), n.Version,
 					clock, formatDaysLeft(n.Expires))
 			}
 			return t.printTable(cmd, nodes, out)
@@ -86,7 +87,7 @@ func formatDaysLeft(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
-	return pluralize(max(0, int(math.Round(time.Until(t).Hours()/24))), "day") + " left"
+	return display.Plural(max(0, int(math.Round(time.Until(t).Hours()/24))), "day") + " left"
 }
 
 func newNodeDrain(t *clusterTarget) *cobra.Command {
@@ -145,7 +146,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 					"not use a public CA; if it may be compromised, `perigee backup` and `perigee restore` create "+
 					"new CAs")
 			}
-			return t.printResult(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it and delete its data directory\n", args[0], joinWithCommas(ack.Stored))
+			return t.printResult(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it and delete its data directory\n", args[0], display.List(ack.Stored))
 		},
 	}
 	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if a function's state depends on it, which may lose data")

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -251,7 +252,7 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Pe
 		if m.KeepsState() {
 			r, _ := p.StateReplication(ctx, name) // the plan is useful even if the primary is unreachable
 			if ids := excludedStateReplicas(r, plan.Verdicts); len(ids) > 0 {
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: the state of %s would move to the allowed nodes, and its replicas on %s would be deleted\n", name, joinWithCommas(ids))
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: the state of %s would move to the allowed nodes, and its replicas on %s would be deleted\n", name, display.List(ids))
 			}
 		}
 		return checkSatisfiable(&plan)
@@ -264,7 +265,7 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Pe
 	if !d.Changed {
 		before = perigee.Digest{}
 	}
-	s, err := awaitPlacement(ctx, p, name, before, wait, newProgress(cmd.ErrOrStderr()))
+	s, err := awaitPlacement(ctx, p, name, before, wait, display.NewProgress(cmd.ErrOrStderr()))
 	if err != nil {
 		return err
 	}
@@ -277,8 +278,8 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Pe
 
 // awaitPlacement waits until a placement change has taken effect: the function's latest record differs from before, its
 // replicas are ready, and excluded nodes have dropped it. On timeout it returns the current status.
-func awaitPlacement(ctx context.Context, p *admin.Person, name string, before perigee.Digest, wait replicaWaitCondition, show *progressPrinter) (*admin.FunctionStatus, error) {
-	defer show.clearPending()
+func awaitPlacement(ctx context.Context, p *admin.Person, name string, before perigee.Digest, wait replicaWaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
+	defer show.ClearPending()
 	for start := time.Now(); ; {
 		s, _, err := p.Function(ctx, name)
 		if err != nil {
@@ -288,7 +289,7 @@ func awaitPlacement(ctx context.Context, p *admin.Person, name string, before pe
 		if s.Head != before && (wait.satisfied(s) && len(excludedReplicas(s)) == 0 || waited >= wait.timeout) || waited >= max(wait.timeout, recordVisibilityTimeout) {
 			return s, nil
 		}
-		show.showPending("warm on %s", formatReplicaReadiness(s))
+		show.ShowPending("warm on %s", formatReplicaReadiness(s))
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -312,7 +313,7 @@ func excludedReplicas(s *admin.FunctionStatus) (ids []perigee.NodeID) {
 }
 
 // reportPlacement prints the result. It returns an error if the change did not complete in time.
-func reportPlacement(t *clusterTarget, cmd *cobra.Command, d admin.Placed, s *admin.FunctionStatus, changes *table, wait replicaWaitCondition) error {
+func reportPlacement(t *clusterTarget, cmd *cobra.Command, d admin.Placed, s *admin.FunctionStatus, changes *display.Table, wait replicaWaitCondition) error {
 	left := excludedReplicas(s)
 	if t.jsonOutput {
 		if err := printJSON(cmd.OutOrStdout(), struct {
@@ -332,17 +333,17 @@ func reportPlacement(t *clusterTarget, cmd *cobra.Command, d admin.Placed, s *ad
 		if d.Brought != "" {
 			fmt.Fprintf(w, "the bundle was copied to %s first, since no node of the new plan had it\n", d.Brought)
 		}
-		if err := changes.write(w); err != nil {
+		if err := changes.Write(w); err != nil {
 			return err
 		}
-		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; change recorded on %s\n", s.Name, s.Live.ID, formatReplicaReadiness(s), joinWithCommas(d.Stored))
+		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; change recorded on %s\n", s.Name, s.Live.ID, formatReplicaReadiness(s), display.List(d.Stored))
 	}
 	if d.Changed && wait.timeout > 0 && !wait.satisfied(s) {
 		return fmt.Errorf("%s: not warm %s after %v (%s): the change continues in the background, and `perigee show "+
 			"%s` shows the progress", s.Name, wait, wait.timeout, formatReplicaReadiness(s), s.Name)
 	}
 	if len(left) > 0 && wait.timeout > 0 {
-		return errors.New(s.Name + ": " + joinWithCommas(left) + " still holds the function although it is no longer allowed " +
+		return errors.New(s.Name + ": " + display.List(left) + " still holds the function although it is no longer allowed " +
 			"to: see its log; no requests are routed there")
 	}
 	return nil

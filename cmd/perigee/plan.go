@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
@@ -47,7 +48,7 @@ func newPlan(t *clusterTarget) *cobra.Command {
 }
 
 // planTable shows whether each node would host a function, and why. live is nil if the function is not deployed.
-func planTable(plan *placement.Plan, live *admin.FunctionStatus) *table {
+func planTable(plan *placement.Plan, live *admin.FunctionStatus) *display.Table {
 	now, size := map[perigee.NodeID]bool{}, perigee.Bytes(0)
 	if live != nil {
 		size = live.Live.Size
@@ -55,7 +56,7 @@ func planTable(plan *placement.Plan, live *admin.FunctionStatus) *table {
 			now[id] = true
 		}
 	}
-	out := newTable("NODE", "REGION", "REPLICA", "CHANGE", "WHY")
+	out := display.NewTable("NODE", "REGION", "REPLICA", "CHANGE", "WHY")
 	for _, v := range plan.Verdicts {
 		holds, change := "no", ""
 		switch {
@@ -66,13 +67,13 @@ func planTable(plan *placement.Plan, live *admin.FunctionStatus) *table {
 		}
 		switch {
 		case v.Chosen && !now[v.Node] && live != nil:
-			change = "+ " + formatSize(size)
+			change = "+ " + display.Size(size)
 		case v.Chosen && !now[v.Node]:
 			change = "+"
 		case !v.Chosen && now[v.Node]:
-			change = "- " + formatSize(size)
+			change = "- " + display.Size(size)
 		}
-		out.addRow(string(v.Node), string(v.Region), holds, change, v.Text())
+		out.AddRow(string(v.Node), string(v.Region), holds, change, v.Text())
 	}
 	return out
 }

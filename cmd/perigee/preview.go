@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
 func newPreview(t *clusterTarget) *cobra.Command {
@@ -37,12 +38,12 @@ func newPreviewLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			list, out := []previewListing{}, newTable("FUNCTION", "BRANCH", "REVISION", "EXPIRES", "URL")
-			out.emptyMessage = "no previews: `perigee deploy --preview` creates one"
+			list, out := []previewListing{}, display.NewTable("FUNCTION", "BRANCH", "REVISION", "EXPIRES", "URL")
+			out.EmptyMessage = "no previews: `perigee deploy --preview` creates one"
 			for _, f := range functions {
 				if e := f.Live.Manifest.Environment; e.IsPreview() && (len(args) == 0 || slices.Contains(args, e.Of)) {
 					list = append(list, previewListing{e.Of, e.Branch, f.Name, f.Live.ID, f.Expires, f.URLs})
-					out.addRow(e.Of, e.Branch, string(f.Live.ID), formatExpiry(f.Expires), strings.Join(f.URLs, " "))
+					out.AddRow(e.Of, e.Branch, string(f.Live.ID), formatExpiry(f.Expires), strings.Join(f.URLs, " "))
 				}
 			}
 			return t.printTable(cmd, list, out)
@@ -85,7 +86,7 @@ func newPreviewRm(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.printResult(cmd, ack, "removed %s, with its state and secrets; recorded on %s\n", e, joinWithCommas(ack.Stored))
+			return t.printResult(cmd, ack, "removed %s, with its state and secrets; recorded on %s\n", e, display.List(ack.Stored))
 		},
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/queue"
 )
 
@@ -31,13 +32,13 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("FUNCTION", "QUEUE", "PATH", "WAITING", "OLDEST", "DEAD")
-			out.emptyMessage = "no function has a queue"
+			out := display.NewTable("FUNCTION", "QUEUE", "PATH", "WAITING", "OLDEST", "DEAD")
+			out.EmptyMessage = "no function has a queue"
 			unreadable := 0
 			for _, s := range list {
 				oldest, more := "-", ""
 				if s.Oldest != nil {
-					oldest = formatAge(*s.Oldest)
+					oldest = display.Age(*s.Oldest)
 				}
 				if s.More {
 					more = "+"
@@ -48,12 +49,12 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 					waiting, oldest, dead = "?", "?", "?"
 					unreadable++
 				}
-				out.addRow(s.Function, s.Queue, cmp.Or(s.Path, "(no trigger)"), waiting, oldest, dead)
+				out.AddRow(s.Function, s.Queue, cmp.Or(s.Path, "(no trigger)"), waiting, oldest, dead)
 			}
 			if err := t.printTable(cmd, list, out); err != nil || unreadable == 0 {
 				return err
 			}
-			return fmt.Errorf("cannot read %s: see `perigee status`", pluralize(unreadable, "queue"))
+			return fmt.Errorf("cannot read %s: see `perigee status`", display.Plural(unreadable, "queue"))
 		},
 	}
 }
@@ -73,8 +74,8 @@ func newQueuePeek(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("ID", "AGE", "ATTEMPTS", "STATUS", "MESSAGE")
-			out.emptyMessage = "no messages"
+			out := display.NewTable("ID", "AGE", "ATTEMPTS", "STATUS", "MESSAGE")
+			out.EmptyMessage = "no messages"
 			for _, m := range list {
 				text := fmt.Sprintf("%d bytes", len(m.Base64))
 				if m.Text != nil {
@@ -83,7 +84,7 @@ func newQueuePeek(t *clusterTarget) *cobra.Command {
 				if runes := []rune(text); len(runes) > 60 {
 					text = string(runes[:57]) + "..."
 				}
-				out.addRow(m.ID, formatAge(m.Sent), strconv.Itoa(m.Tries), strconv.Itoa(m.Status), text)
+				out.AddRow(m.ID, display.Age(m.Sent), strconv.Itoa(m.Tries), strconv.Itoa(m.Status), text)
 			}
 			return t.printTable(cmd, list, out)
 		},

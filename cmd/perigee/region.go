@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
 func newRegion(t *clusterTarget) *cobra.Command {
@@ -32,9 +33,9 @@ func newRegionLs(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			out := newTable("REGION", "CITY", "COUNTRY", "LATITUDE", "LONGITUDE", "GROUPS")
+			out := display.NewTable("REGION", "CITY", "COUNTRY", "LATITUDE", "LONGITUDE", "GROUPS")
 			for _, r := range regions {
-				out.addRow(string(r.Code), r.City, r.Country, fmt.Sprintf("%.2f", r.Point.Lat), fmt.Sprintf("%.2f", r.Point.Lon), strings.Join(r.Groups, " "))
+				out.AddRow(string(r.Code), r.City, r.Country, fmt.Sprintf("%.2f", r.Point.Lat), fmt.Sprintf("%.2f", r.Point.Lon), strings.Join(r.Groups, " "))
 			}
 			return t.printTable(cmd, regions, out)
 		},
@@ -73,7 +74,7 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.printResult(cmd, ack, "region %s added; recorded on %s\n", info.Code, joinWithCommas(ack.Stored))
+			return t.printResult(cmd, ack, "region %s added; recorded on %s\n", info.Code, display.List(ack.Stored))
 		},
 	}
 	f := c.Flags()

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -41,7 +42,7 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File)
 		sent, err := f.Send(ctx, f.AvailableData(progress.Remaining(needs)), dial)
 		progress.Add(sent)
 		for _, o := range sent {
-			parts := pluralize(len(o.Bundles), "bundle")
+			parts := display.Plural(len(o.Bundles), "bundle")
 			if o.State {
 				parts = "state and " + parts
 			}

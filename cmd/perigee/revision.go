@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -106,7 +107,7 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 	if !d.Changed {
 		return t.printResult(cmd, d, "%s: revision %s is live already, and there are no conflicts\n", name, d.Revision)
 	}
-	if err := t.printResult(cmd, d, "%s: revision %s is live; change recorded on %s\n", name, d.Revision, joinWithCommas(d.Stored)); err != nil {
+	if err := t.printResult(cmd, d, "%s: revision %s is live; change recorded on %s\n", name, d.Revision, display.List(d.Stored)); err != nil {
 		return err
 	}
 	t.reportReplication(cmd, p, name, d.Revision, settleTimeout)
@@ -116,11 +117,11 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 // printRevisions lists a function's revisions, newest first, and any conflicts.
 func printRevisions(cmd *cobra.Command, f *admin.FunctionStatus) error {
 	w := cmd.OutOrStdout()
-	out := newTable("REVISION", "STATE", "AGE", "DEPLOYED BY", "STORED ON")
+	out := display.NewTable("REVISION", "STATE", "AGE", "DEPLOYED BY", "STORED ON")
 	for _, r := range f.Revisions {
-		out.addRow(string(r.ID), r.State, formatAge(r.Created), formatAuthor(f, r.Author), joinWithCommas(r.Nodes))
+		out.AddRow(string(r.ID), r.State, display.Age(r.Created), formatAuthor(f, r.Author), display.List(r.Nodes))
 	}
-	if err := out.write(w); err != nil {
+	if err := out.Write(w); err != nil {
 		return err
 	}
 	if f.Rollout != nil {
@@ -134,7 +135,7 @@ func printRevisions(cmd *cobra.Command, f *admin.FunctionStatus) error {
 		if c.Revision == "" {
 			what = "removed it"
 		}
-		fmt.Fprintf(w, "conflict: key %s %s %s ago, at the same time as the deploy of the live revision\n", formatAuthor(f, c.Author), what, formatAge(c.Created))
+		fmt.Fprintf(w, "conflict: key %s %s %s ago, at the same time as the deploy of the live revision\n", formatAuthor(f, c.Author), what, display.Age(c.Created))
 	}
 	if len(f.Conflicts) > 0 {
 		fmt.Fprintf(w, "resolve the conflict with `perigee promote %s REVISION`, or deploy again\n", f.Name)

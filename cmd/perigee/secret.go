@@ -13,6 +13,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -58,7 +59,7 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, struct {
 				admin.Ack
 				Sealed []perigee.NodeID `json:"sealed_to"`
-			}{ack, to}, "%s of %s is set, readable by %s; change recorded on %s\n", name, args[0], joinWithCommas(to), joinWithCommas(ack.Stored))
+			}{ack, to}, "%s of %s is set, readable by %s; change recorded on %s\n", name, args[0], display.List(to), display.List(ack.Stored))
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
@@ -135,8 +136,8 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("SECRET", "AGE", "KEY", "USED", "SEALED TO")
-			out.emptyMessage = fmt.Sprintf("no secrets: `perigee secret set %s NAME` creates one", args[0])
+			out := display.NewTable("SECRET", "AGE", "KEY", "USED", "SEALED TO")
+			out.EmptyMessage = fmt.Sprintf("no secrets: `perigee secret set %s NAME` creates one", args[0])
 			for _, s := range list {
 				used := "no"
 				if s.Used {
@@ -148,7 +149,7 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 						author = fmt.Sprintf("%s (%s)", k.Name, s.Author)
 					}
 				}
-				out.addRow(s.Name, formatAge(s.Created), author, used, joinWithCommas(s.Sealed))
+				out.AddRow(s.Name, display.Age(s.Created), author, used, display.List(s.Sealed))
 			}
 			return t.printTable(cmd, list, out)
 		},
@@ -176,7 +177,7 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 					if err != nil {
 						return err
 					}
-					return t.printResult(cmd, ack, "%s of %s removed; recorded on %s\n", args[1], args[0], joinWithCommas(ack.Stored))
+					return t.printResult(cmd, ack, "%s of %s removed; recorded on %s\n", args[1], args[0], display.List(ack.Stored))
 				}
 			}
 			return fmt.Errorf("%s has no secret %q: `perigee secret ls %s` lists its secrets", args[0], args[1], args[0])

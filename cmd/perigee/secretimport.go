@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/dotenv"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -50,13 +51,13 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			if unused := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(m.SecretNames(), name) }); len(unused) > 0 {
-				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s does not receive %s until you deploy a manifest that lists them under secrets\n", function, joinWithCommas(unused))
+				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s does not receive %s until you deploy a manifest that lists them under secrets\n", function, display.List(unused))
 			}
 			return t.printResult(cmd, struct {
 				admin.Ack
 				Names  []string         `json:"names"`
 				Sealed []perigee.NodeID `json:"sealed_to"`
-			}{ack, names, to}, "set %s of %s, readable by %s; change recorded on %s\n", joinWithCommas(names), function, joinWithCommas(to), joinWithCommas(ack.Stored))
+			}{ack, names, to}, "set %s of %s, readable by %s; change recorded on %s\n", display.List(names), function, display.List(to), display.List(ack.Stored))
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -114,19 +115,19 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 	}
 	var watched perigee.RevisionID // the candidate when the command started
 	var shownAt time.Time
-	progress := newProgress(cmd.ErrOrStderr())
+	progress := display.NewProgress(cmd.ErrOrStderr())
 	f, err := pollFunction(cmd.Context(), p, name, wait, splitPollInterval, func(f *admin.FunctionStatus) bool {
 		s := f.SplitStatus
 		if s == nil || watched != "" && s.Candidate != watched {
 			return true
 		}
-		if watched = s.Candidate; wait > 0 && (progress.isTerminal || time.Since(shownAt) >= splitLogInterval) {
+		if watched = s.Candidate; wait > 0 && (progress.IsTerminal || time.Since(shownAt) >= splitLogInterval) {
 			shownAt = time.Now()
-			progress.showPending("watching revision %s: %d requests, %d errors", watched, s.Total.Candidate.Requests, s.Total.Candidate.Errors)
+			progress.ShowPending("watching revision %s: %d requests, %d errors", watched, s.Total.Candidate.Requests, s.Total.Candidate.Errors)
 		}
 		return s.State == placement.SplitRolledBack
 	})
-	progress.clearPending()
+	progress.ClearPending()
 	if err != nil {
 		return err
 	}
@@ -163,13 +164,13 @@ func errSplitRolledBack(name string, s *placement.Split) error {
 // printSplit prints the state of a split and the counts of its two revisions.
 func printSplit(w io.Writer, name string, s *placement.Split) error {
 	fmt.Fprintf(w, "%s: %s\n", name, s.Text())
-	out := newTable("REVISION", "ROLE", "REQUESTS", "ERRORS", "ERROR RATE", "RECENT RATE")
+	out := display.NewTable("REVISION", "ROLE", "REQUESTS", "ERRORS", "ERROR RATE", "RECENT RATE")
 	row := func(id perigee.RevisionID, role string, total, recent perigee.RequestCounts) {
-		out.addRow(string(id), role, strconv.FormatUint(total.Requests, 10), strconv.FormatUint(total.Errors, 10), formatErrorRate(total), formatErrorRate(recent))
+		out.AddRow(string(id), role, strconv.FormatUint(total.Requests, 10), strconv.FormatUint(total.Errors, 10), formatErrorRate(total), formatErrorRate(recent))
 	}
 	row(s.Live, "live", s.Total.Live, s.Recent.Live)
 	row(s.Candidate, "candidate", s.Total.Candidate, s.Recent.Candidate)
-	if err := out.write(w); err != nil {
+	if err := out.Write(w); err != nil {
 		return err
 	}
 	if s.State != placement.SplitRolledBack {

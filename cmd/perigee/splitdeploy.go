@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -131,7 +132,7 @@ func checkSplitDeploy(ctx context.Context, p *admin.Person, opt admin.DeployOpti
 
 // awaitSplit polls until a new split runs and the requested replicas of its candidate are ready, or the wait times
 // out. In the status that it returns, Holders describes the candidate.
-func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate perigee.RevisionID, wait replicaWaitCondition, show *progressPrinter) (*admin.FunctionStatus, error) {
+func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate perigee.RevisionID, wait replicaWaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
 	start := time.Now()
 	return pollFunction(ctx, p, name, max(wait.timeout, recordVisibilityTimeout), 100*time.Millisecond, func(f *admin.FunctionStatus) bool {
 		s := f.SplitStatus
@@ -148,7 +149,7 @@ func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate per
 				f.Holders[i].Warmth, f.Holders[i].Trial = nodes[at].Revisions[candidate], nodes[at].Trials[candidate]
 			}
 		}
-		show.showPending("warm on %s", formatReplicaReadiness(f))
+		show.ShowPending("warm on %s", formatReplicaReadiness(f))
 		return s.State == placement.SplitRolledBack || s.Running() && wait.satisfied(f) || time.Since(start) >= wait.timeout
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -66,24 +67,24 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 
 // printState prints the buckets, the replication of each function, and any problems.
 func printState(stdout, stderr io.Writer, s admin.State) error {
-	out := newTable("FUNCTION", "BUCKET", "NODE", "ROLE", "KEYS", "SIZE", "SINCE", "ID")
-	out.emptyMessage = "no buckets yet"
+	out := display.NewTable("FUNCTION", "BUCKET", "NODE", "ROLE", "KEYS", "SIZE", "SINCE", "ID")
+	out.EmptyMessage = "no buckets yet"
 	if len(s.Homes) > 0 {
-		out.emptyMessage = "no buckets on the running nodes"
+		out.EmptyMessage = "no buckets on the running nodes"
 	}
 	for _, k := range s.Buckets {
-		location, since := string(k.Node), formatAge(k.Since)
+		location, since := string(k.Node), display.Age(k.Since)
 		if k.Role == state.KeptNATS {
 			location, since = "-", "-"
 		}
-		out.addRow(k.Function, k.Bucket, location, formatBucketRole(k), strconv.Itoa(k.Keys), formatSize(perigee.Bytes(k.Bytes)), since, k.ID)
+		out.AddRow(k.Function, k.Bucket, location, formatBucketRole(k), strconv.Itoa(k.Keys), display.Size(perigee.Bytes(k.Bytes)), since, k.ID)
 	}
-	if err := out.write(stdout); err != nil {
+	if err := out.Write(stdout); err != nil {
 		return err
 	}
 	if replication := replicationTable(s.Homes); replication != nil {
 		fmt.Fprintln(stdout)
-		if err := replication.write(stdout); err != nil {
+		if err := replication.Write(stdout); err != nil {
 			return err
 		}
 	}
@@ -127,8 +128,8 @@ func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 	if len(args) > 2 {
 		prefix = args[2]
 	}
-	out, all := newTable("KEY", "SIZE", "AGE", "ETAG"), []state.Listed{}
-	out.emptyMessage = "no matching keys"
+	out, all := display.NewTable("KEY", "SIZE", "AGE", "ETAG"), []state.Listed{}
+	out.EmptyMessage = "no matching keys"
 	for from := ""; ; {
 		q := url.Values{"prefix": {prefix}}
 		if from != "" {
@@ -144,7 +145,7 @@ func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 			return err
 		}
 		for _, k := range page.Keys {
-			out.addRow(strconv.Quote(k.Key), strconv.Itoa(k.Size), formatAge(k.Modified), k.ETag)
+			out.AddRow(strconv.Quote(k.Key), strconv.Itoa(k.Size), display.Age(k.Modified), k.ETag)
 		}
 		all = append(all, page.Keys...)
 		if from = page.Next; from == "" {
@@ -324,7 +325,7 @@ func narrowToNode(buckets []state.Kept, bucket, id string) (_ []state.Kept, plai
 		}
 	}
 	if len(nodes) > 1 {
-		return nil, "", fmt.Errorf("the set-aside copies on %s share this ID and may differ: choose one with --id NODE/ID, such as --id %s/%s", joinWithCommas(nodes), nodes[0], id)
+		return nil, "", fmt.Errorf("the set-aside copies on %s share this ID and may differ: choose one with --id NODE/ID, such as --id %s/%s", display.List(nodes), nodes[0], id)
 	}
 	return buckets, id, nil
 }
@@ -359,7 +360,7 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			start := time.Now()
-			if err := moveState(cmd.Context(), p, args[0], perigee.NodeID(args[1]), newProgress(cmd.ErrOrStderr())); err != nil {
+			if err := moveState(cmd.Context(), p, args[0], perigee.NodeID(args[1]), display.NewProgress(cmd.ErrOrStderr())); err != nil {
 				return err
 			}
 			return t.printResult(cmd, struct{}{}, "moved the state of %s to %s in %.1f s\n", args[0], args[1], time.Since(start).Seconds())
@@ -368,8 +369,8 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 }
 
 // moveState moves a function's buckets and shows the progress.
-func moveState(ctx context.Context, p *admin.Person, function string, to perigee.NodeID, show *progressPrinter) error {
-	defer show.clearPending()
+func moveState(ctx context.Context, p *admin.Person, function string, to perigee.NodeID, show *display.Progress) error {
+	defer show.ClearPending()
 	done := make(chan error, 1)
 	go func() { done <- p.MoveState(ctx, function, to) }()
 	for {
@@ -385,7 +386,7 @@ func moveState(ctx context.Context, p *admin.Person, function string, to perigee
 					sizes[k.Node] += perigee.Bytes(k.Bytes)
 				}
 			}
-			show.showPending("%s has %s of %s", to, formatSize(sizes[to]), formatSize(sizes[primaryOf(s.Homes[function])]))
+			show.ShowPending("%s has %s of %s", to, display.Size(sizes[to]), display.Size(sizes[primaryOf(s.Homes[function])]))
 		}
 	}
 }

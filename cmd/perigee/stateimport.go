@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -54,7 +55,7 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 				expired++
 				return true
 			}
-			n, err := importKeys(cmd.InOrStdin(), newProgress(cmd.ErrOrStderr()), skip, func(e state.Exported) error {
+			n, err := importKeys(cmd.InOrStdin(), display.NewProgress(cmd.ErrOrStderr()), skip, func(e state.Exported) error {
 				r := keyRequest(http.MethodPut, e.Key, "", bytes.NewReader(e.Data()))
 				if e.Type != "" {
 					r.Header.Set("Content-Type", e.Type)
@@ -66,14 +67,14 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 				return resp.Body.Close()
 			})
 			if err != nil {
-				return fmt.Errorf("after %s: %w", pluralize(n, "key"), err)
+				return fmt.Errorf("after %s: %w", display.Plural(n, "key"), err)
 			}
-			text := pluralize(n, "key") + " written"
+			text := display.Plural(n, "key") + " written"
 			if ttl > 0 {
 				text += fmt.Sprintf(", expiring in %v", perigee.Duration(ttl))
 			}
 			if expired > 0 {
-				text += fmt.Sprintf("; %s skipped (use --keep-expired to import them)", pluralize(expired, "expired key"))
+				text += fmt.Sprintf("; %s skipped (use --keep-expired to import them)", display.Plural(expired, "expired key"))
 			}
 			return t.printResult(cmd, map[string]int{"keys": n, "expired": expired}, "%s\n", text)
 		},
@@ -96,8 +97,8 @@ func bucketTTL(ctx context.Context, p *admin.Person, function, bucket string) (t
 
 // importKeys calls put concurrently for the records of an export and returns how many were written. If a key is
 // repeated, the later record wins.
-func importKeys(from io.Reader, show *progressPrinter, skip func(state.Exported) bool, put func(state.Exported) error) (written int, err error) {
-	defer show.clearPending()
+func importKeys(from io.Reader, show *display.Progress, skip func(state.Exported) bool, put func(state.Exported) error) (written int, err error) {
+	defer show.ClearPending()
 	in, err := newImportReader(from)
 	if err != nil {
 		return 0, err
@@ -132,7 +133,7 @@ func importKeys(from io.Reader, show *progressPrinter, skip func(state.Exported)
 		keys[e.Key] = true
 		go func() { results <- put(e) }()
 		if time.Since(shown) > progressInterval {
-			show.showPending("%s written", pluralize(written, "key"))
+			show.ShowPending("%s written", display.Plural(written, "key"))
 			shown = time.Now()
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
@@ -25,8 +26,8 @@ const (
 
 // awaitReplication returns the replication of a function's state once it reflects the live revision, or when the time
 // is up, in which case Changing is set. It returns nil if the node runs a release that does not report replication.
-func awaitReplication(ctx context.Context, p *admin.Person, live *perigee.Revision, wait time.Duration, show *progressPrinter) (r *state.Replication, err error) {
-	defer show.clearPending()
+func awaitReplication(ctx context.Context, p *admin.Person, live *perigee.Revision, wait time.Duration, show *display.Progress) (r *state.Replication, err error) {
+	defer show.ClearPending()
 	ctx, cancel := context.WithTimeout(ctx, wait+2*time.Second) // the primary may be unreachable
 	defer cancel()
 	for deadline := time.Now().Add(wait); ; {
@@ -36,7 +37,7 @@ func awaitReplication(ctx context.Context, p *admin.Person, live *perigee.Revisi
 		if err == nil && (r == nil || !r.Changing) || time.Now().After(deadline) {
 			return r, err
 		}
-		show.showPending("waiting for the replicas of its state")
+		show.ShowPending("waiting for the replicas of its state")
 		select {
 		case <-ctx.Done():
 			return r, err
@@ -57,7 +58,7 @@ func (t *clusterTarget) reportReplication(cmd *cobra.Command, p *admin.Person, f
 	}
 	live := *s.Live
 	live.ID = cmp.Or(revision, live.ID)
-	r, err := awaitReplication(cmd.Context(), p, &live, wait, newProgress(cmd.ErrOrStderr()))
+	r, err := awaitReplication(cmd.Context(), p, &live, wait, display.NewProgress(cmd.ErrOrStderr()))
 	if err != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the replication of its state is unknown: %v\n", err)
 	}
@@ -90,14 +91,14 @@ func printReplication(w io.Writer, function string, r *state.Replication) {
 }
 
 // replicationTable lists the replicas and the guarantee of each function. It returns nil if none are known.
-func replicationTable(homes map[string]admin.StateHome) (out *table) {
+func replicationTable(homes map[string]admin.StateHome) (out *display.Table) {
 	for _, name := range slices.Sorted(maps.Keys(homes)) {
 		r := homes[name].Replication
 		if r == nil {
 			continue
 		}
 		if out == nil {
-			out = newTable("FUNCTION", "PRIMARY", "REPLICAS", "GUARANTEE", "WRITE LATENCY", "FAILOVER")
+			out = display.NewTable("FUNCTION", "PRIMARY", "REPLICAS", "GUARANTEE", "WRITE LATENCY", "FAILOVER")
 		}
 		var others []string
 		for _, c := range r.Replicas {
@@ -116,7 +117,7 @@ func replicationTable(homes map[string]admin.StateHome) (out *table) {
 		if r.Primary == "" {
 			latency = "-"
 		} else if r.WriteLatency > 0 {
-			latency += " + " + formatMillisRounded(max(time.Duration(r.WriteLatency), 100*time.Microsecond))
+			latency += " + " + display.MillisRounded(max(time.Duration(r.WriteLatency), 100*time.Microsecond))
 		}
 		switch r.Guarantee {
 		case state.GuaranteeMajority:
@@ -124,7 +125,7 @@ func replicationTable(homes map[string]admin.StateHome) (out *table) {
 		case state.GuaranteeSingle:
 			failover = "none"
 		}
-		out.addRow(name, cmp.Or(string(r.Primary), "-"), cmp.Or(joinWithCommas(others), "-"), guarantee, latency, failover)
+		out.AddRow(name, cmp.Or(string(r.Primary), "-"), cmp.Or(display.List(others), "-"), guarantee, latency, failover)
 	}
 	return out
 }
@@ -189,7 +190,7 @@ func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID)
 			time.Sleep(settlePoll)
 			continue
 		case len(blocked) > 1:
-			reason += fmt.Sprintf("; the state of %s also depends on it (see `perigee state ls`)", pluralize(len(blocked)-1, "other function"))
+			reason += fmt.Sprintf("; the state of %s also depends on it (see `perigee state ls`)", display.Plural(len(blocked)-1, "other function"))
 		}
 		return fmt.Errorf("%s; --lose-state removes the node anyway", reason)
 	}
@@ -229,7 +230,7 @@ func removalObstacle(function string, h admin.StateHome, id perigee.NodeID) stri
 	case r.Primary == "":
 		return fmt.Sprintf("%s has a replica of the state of %s, which has no primary: %s", id, function, h.Trouble)
 	case len(missing) > 0:
-		return fmt.Sprintf("the state of %s would lose its majority without %s, because its replica on %s is down or behind: start or remove that node first", function, id, joinWithCommas(missing))
+		return fmt.Sprintf("the state of %s would lose its majority without %s, because its replica on %s is down or behind: start or remove that node first", function, id, display.List(missing))
 	case r.Changing:
 		return fmt.Sprintf("the state of %s needs %s while its replicas are being copied: try again when `perigee state ls %[1]s` no longer shows \"changing\"", function, id)
 	case len(r.Replicas) == 1:

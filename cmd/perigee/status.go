@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -83,23 +84,23 @@ func printHealth(w io.Writer, h admin.Health) {
 }
 
 // statusTable describes the connected node and the size of its cluster.
-func statusTable(s admin.Status) *table {
+func statusTable(s admin.Status) *display.Table {
 	ready := "ready"
 	if !s.Ready {
 		ready = "not ready: " + s.Why
 	}
-	out := newTable("node", fmt.Sprintf("%s in %s, %s", s.Node, s.Region, ready))
+	out := display.NewTable("node", fmt.Sprintf("%s in %s, %s", s.Node, s.Region, ready))
 	cluster := string(s.Cluster)
 	if s.Epoch > 1 {
 		cluster += fmt.Sprintf(", epoch %d: restored from a backup", s.Epoch)
 	}
-	out.addRow("cluster", cluster)
-	out.addRow("domain", s.Domain)
-	out.addRow("nodes", fmt.Sprintf("%d alive of %d, %s", s.Alive, s.Nodes, pluralize(s.Signers, "signer")))
-	out.addRow("functions", fmt.Sprint(s.Functions))
-	out.addRow("metadata", fmt.Sprintf("digest %s, in sync on %d of %d running nodes", s.State.Short(), s.Agree, s.Alive))
-	out.addRow("metadata size", fmt.Sprintf("%s, %.1f of %.0f MiB", pluralize(s.Records.Records, "record"), toMiB(s.Records.Bytes), toMiB(s.Records.Max)))
-	out.addRow("version", s.Version)
+	out.AddRow("cluster", cluster)
+	out.AddRow("domain", s.Domain)
+	out.AddRow("nodes", fmt.Sprintf("%d alive of %d, %s", s.Alive, s.Nodes, display.Plural(s.Signers, "signer")))
+	out.AddRow("functions", fmt.Sprint(s.Functions))
+	out.AddRow("metadata", fmt.Sprintf("digest %s, in sync on %d of %d running nodes", s.State.Short(), s.Agree, s.Alive))
+	out.AddRow("metadata size", fmt.Sprintf("%s, %.1f of %.0f MiB", display.Plural(s.Records.Records, "record"), toMiB(s.Records.Bytes), toMiB(s.Records.Max)))
+	out.AddRow("version", s.Version)
 	return out
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -111,7 +112,7 @@ func tailRequests(cmd *cobra.Command, t *clusterTarget, q admin.TailQuery) error
 func printTailNotice(w io.Writer, e *admin.TailEvent) {
 	switch {
 	case e.Missed > 0:
-		fmt.Fprintf(w, "%s: skipped %s because there are too many: add a filter\n", e.Node, pluralize(int(e.Missed), "request"))
+		fmt.Fprintf(w, "%s: skipped %s because there are too many: add a filter\n", e.Node, display.Plural(int(e.Missed), "request"))
 	case e.Error != "":
 		fmt.Fprintf(w, "%s: requests unavailable: %s\n", e.Node, e.Error)
 	case e.Resumed:
@@ -128,45 +129,7 @@ func formatRequestLine(r *admin.Request) string {
 	if r.Revision != "" {
 		function += "@" + string(r.Revision)
 	}
-	return fmt.Sprintf("%s %s %s %s", r.Time.Local().Format("15:04:05.000"), r.ID, function, formatRequestOutcome(r))
-}
-
-// formatRequestOutcome returns the regions, status, duration, method and path of a request, and any notes about it.
-func formatRequestOutcome(r *admin.Request) string {
-	target := r.Path
-	if r.Function == "" {
-		target = r.Host + r.Path
-	}
-	line := fmt.Sprintf("%s→%-3s %d %7.1fms %s %s", r.Entry, cmp.Or(r.Region, "-"), r.Status, r.Millis, r.Method, target)
-	if notes := requestNotes(r); len(notes) > 0 {
-		line += " (" + strings.Join(notes, ", ") + ")"
-	}
-	switch {
-	case r.Refused:
-		line += "  refused: " + r.Reason
-	case r.Reason != "":
-		line += "  failed: " + r.Reason
-	}
-	return line
-}
-
-func requestNotes(r *admin.Request) (notes []string) {
-	if r.Trigger != "" {
-		notes = append(notes, r.Trigger)
-	}
-	if r.Caller != "" {
-		notes = append(notes, "called by "+r.Caller)
-	}
-	if r.ColdStart {
-		notes = append(notes, "cold start")
-	}
-	if r.CacheHit {
-		notes = append(notes, "cached")
-	}
-	if r.Status == 499 {
-		notes = append(notes, "client disconnected")
-	}
-	return notes
+	return fmt.Sprintf("%s %s %s %s", r.Time.Local().Format("15:04:05.000"), r.ID, function, display.RequestOutcome(r))
 }
 
 // requestReport is the output of `perigee tail --id`.
@@ -249,7 +212,7 @@ func (r *requestReport) write(w io.Writer) error {
 	if r.Node != "" && !r.CacheHit {
 		row("ran on", fmt.Sprintf("%s (%s)", place(r.Node, r.Region), r.Placement))
 	}
-	row("notes", strings.Join(requestNotes(r.Request), ", "))
+	row("notes", strings.Join(display.RequestNotes(r.Request), ", "))
 	if r.Refused {
 		row("refused", r.Reason)
 	} else {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -60,7 +61,7 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 				return printJSON(cmd.OutOrStdout(), map[string]any{"token": token.SecretString(), "id": token.ID(), "signer": token.Signer, "kind": spec.Kind, "ttl": perigee.Duration(ttl), "use": use})
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), token.SecretString())
-			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: %s\n", formatDuration(ttl), token.Signer, use)
+			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: %s\n", display.Duration(ttl), token.Signer, use)
 			return nil
 		},
 	}
@@ -172,8 +173,8 @@ func newTokenLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := newTable("TOKEN", "KIND", "REGION", "SIGNER", "STATE")
-			out.emptyMessage = "no tokens: `perigee token create` creates one"
+			out := display.NewTable("TOKEN", "KIND", "REGION", "SIGNER", "STATE")
+			out.EmptyMessage = "no tokens: `perigee token create` creates one"
 			for _, k := range tokens {
 				state := "valid until " + k.Expires.Local().Format(time.DateTime)
 				switch {
@@ -186,7 +187,7 @@ func newTokenLs(t *clusterTarget) *cobra.Command {
 				case time.Now().After(k.Expires):
 					state = "expired"
 				}
-				out.addRow(string(k.ID), string(k.Kind), string(k.Region), string(k.Signer), state)
+				out.AddRow(string(k.ID), string(k.Kind), string(k.Region), string(k.Signer), state)
 			}
 			return t.printTable(cmd, tokens, out)
 		},
@@ -219,7 +220,7 @@ func newTokenRevoke(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return t.printResult(cmd, ack, "%s revoked; recorded on %s\n", id, joinWithCommas(ack.Stored))
+			return t.printResult(cmd, ack, "%s revoked; recorded on %s\n", id, display.List(ack.Stored))
 		},
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
@@ -29,7 +30,7 @@ func runPlacementTour(ctx context.Context, f *devcluster.Cluster, dir string, st
 	m := p.Manifest
 	t := &tourRunner{cluster: f, functionName: m.Name, out: stdout, clients: map[perigee.NodeID]*http.Client{}}
 	defer t.close()
-	show := newProgress(stderr)
+	show := display.NewProgress(stderr)
 	m.Placement = perigee.Policy{}
 	if err := t.deploy(ctx, m, archive, show); err != nil {
 		return err
@@ -88,7 +89,7 @@ type tourResponse struct {
 	duration time.Duration
 }
 
-func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *progressPrinter) error {
+func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *display.Progress) error {
 	if _, s, err := deployAndWait(ctx, t.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, show); err != nil {
 		return err
 	} else if !s.Ready() {
@@ -101,7 +102,7 @@ func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *b
 // printRequestTable invokes the function over HTTPS from each region and prints a row for each. want is the region where it must
 // run, or "" for the nearest replica.
 func (t *tourRunner) printRequestTable(ctx context.Context, want perigee.Region) {
-	out := newTable("ENTRY", "RAN ON", "START", "TIME", "WHY")
+	out := display.NewTable("ENTRY", "RAN ON", "START", "TIME", "WHY")
 	for _, m := range t.cluster.Members() {
 		promise := want
 		if promise == "" {
@@ -111,15 +112,15 @@ func (t *tourRunner) printRequestTable(ctx context.Context, want perigee.Region)
 		a, err := t.fastestOf(ctx, m, 5)
 		if err != nil {
 			t.failf("from %s: %v", m.Region(), err)
-			out.addRow(string(m.Region()), "-", "-", "-", err.Error())
+			out.AddRow(string(m.Region()), "-", "-", "-", err.Error())
 			continue
 		}
 		if a.status != http.StatusOK || a.receipt.Region != promise {
 			t.failf("from %s: want 200 from %s, got %d from %s", m.Region(), promise, a.status, a.receipt.Region)
 		}
-		out.addRow(string(m.Region()), string(a.receipt.Node), a.receipt.Start, formatMillis(a.duration), a.receipt.Reason)
+		out.AddRow(string(m.Region()), string(a.receipt.Node), a.receipt.Start, display.Millis(a.duration), a.receipt.Reason)
 	}
-	if err := out.write(t.out); err != nil {
+	if err := out.Write(t.out); err != nil {
 		t.failf("print: %v", err)
 	}
 }

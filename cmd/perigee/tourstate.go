@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -98,7 +99,7 @@ func countVisits(ctx context.Context, via *devcluster.Member, first, last int, o
 		if r, _ := via.Client().StateReplication(ctx, tourCounter); r != nil { // only for display
 			primary = ", primary " + string(r.Primary)
 		}
-		fmt.Fprintf(out, "from %s: count %d in %s%s\n", via.Region(), want, formatMillisRounded(took), primary)
+		fmt.Fprintf(out, "from %s: count %d in %s%s\n", via.Region(), want, display.MillisRounded(took), primary)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -71,8 +72,8 @@ func printPeriodUsage(t *clusterTarget, cmd *cobra.Command, p *admin.Person, fun
 	if err != nil {
 		return err
 	}
-	out := newTable("HOUR (UTC)", "ACCOUNT", "FUNCTION", "REVISION", "REGION", "CALLER", "REQUESTS", "ERRORS", "FUEL", "GIB-SECONDS", "IN", "OUT")
-	out.emptyMessage = "no usage in that period"
+	out := display.NewTable("HOUR (UTC)", "ACCOUNT", "FUNCTION", "REVISION", "REGION", "CALLER", "REQUESTS", "ERRORS", "FUEL", "GIB-SECONDS", "IN", "OUT")
+	out.EmptyMessage = "no usage in that period"
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	for i := range report.Rows {
 		r := &report.Rows[i]
@@ -80,8 +81,8 @@ func printPeriodUsage(t *clusterTarget, cmd *cobra.Command, p *admin.Person, fun
 		if !r.Hour.IsZero() {
 			hour = r.Hour.Format("2006-01-02 15h")
 		}
-		out.addRow(hour, cmp.Or(r.Account, "-"), cmp.Or(r.Function, "(other)"), cmp.Or(string(r.Revision), "-"), string(r.Region), cmp.Or(r.Caller, "-"),
-			number(r.Requests), number(r.Errors), number(r.Fuel), formatGiBSeconds(r.PageMicros), formatSize(perigee.Bytes(r.BytesIn)), formatSize(perigee.Bytes(r.BytesOut)))
+		out.AddRow(hour, cmp.Or(r.Account, "-"), cmp.Or(r.Function, "(other)"), cmp.Or(string(r.Revision), "-"), string(r.Region), cmp.Or(r.Caller, "-"),
+			number(r.Requests), number(r.Errors), number(r.Fuel), formatGiBSeconds(r.PageMicros), display.Size(perigee.Bytes(r.BytesIn)), display.Size(perigee.Bytes(r.BytesOut)))
 	}
 	if err := t.printTable(cmd, report, out); err != nil {
 		return err
@@ -90,8 +91,8 @@ func printPeriodUsage(t *clusterTarget, cmd *cobra.Command, p *admin.Person, fun
 }
 
 func printUsage(w io.Writer, u *admin.Usage) error {
-	out := newTable("FUNCTION", "REVISION", "REGION", "CALLER", "REQUESTS", "ERRORS", "FUEL", "GUEST TIME", "GIB-SECONDS", "IN", "OUT")
-	out.emptyMessage = "no usage yet"
+	out := display.NewTable("FUNCTION", "REVISION", "REGION", "CALLER", "REQUESTS", "ERRORS", "FUEL", "GUEST TIME", "GIB-SECONDS", "IN", "OUT")
+	out.EmptyMessage = "no usage yet"
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	for i := range u.Rows {
 		r := &u.Rows[i]
@@ -102,15 +103,15 @@ func printUsage(w io.Writer, u *admin.Usage) error {
 		case rev == "":
 			rev, caller = "(older)", "-"
 		}
-		out.addRow(name, rev, string(r.Region), caller, number(r.Requests), number(r.Errors), number(r.Fuel), formatGuestTime(r.Guest),
-			formatGiBSeconds(r.PageMicros), formatSize(perigee.Bytes(r.BytesIn)), formatSize(perigee.Bytes(r.BytesOut)))
+		out.AddRow(name, rev, string(r.Region), caller, number(r.Requests), number(r.Errors), number(r.Fuel), formatGuestTime(r.Guest),
+			formatGiBSeconds(r.PageMicros), display.Size(perigee.Bytes(r.BytesIn)), display.Size(perigee.Bytes(r.BytesOut)))
 	}
 	if len(u.Rows) > 1 {
 		c := &u.Total
-		out.addRow("total", "", "", "", number(c.Requests), number(c.Errors), number(c.Fuel), formatGuestTime(c.Guest),
-			formatGiBSeconds(c.PageMicros), formatSize(perigee.Bytes(c.BytesIn)), formatSize(perigee.Bytes(c.BytesOut)))
+		out.AddRow("total", "", "", "", number(c.Requests), number(c.Errors), number(c.Fuel), formatGuestTime(c.Guest),
+			formatGiBSeconds(c.PageMicros), display.Size(perigee.Bytes(c.BytesIn)), display.Size(perigee.Bytes(c.BytesOut)))
 	}
-	if err := out.write(w); err != nil {
+	if err := out.Write(w); err != nil {
 		return err
 	}
 	answered := 0
@@ -125,7 +126,7 @@ func printUsage(w io.Writer, u *admin.Usage) error {
 			since = n.Since
 		}
 	}
-	_, err := fmt.Fprintf(w, "counted by %s of %d since %s\n", pluralize(answered, "node"), len(u.Nodes), since.Local().Format(time.DateTime))
+	_, err := fmt.Fprintf(w, "counted by %s of %d since %s\n", display.Plural(answered, "node"), len(u.Nodes), since.Local().Format(time.DateTime))
 	return err
 }
 

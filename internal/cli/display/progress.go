@@ -1,0 +1,50 @@
+package display
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"golang.org/x/term"
+)
+
+// Progress prints one line per step. On a terminal, it updates a pending step in place.
+type Progress struct {
+	w           io.Writer
+	IsTerminal  bool
+	pendingText string
+}
+
+// NewProgress returns a Progress that prints to w.
+func NewProgress(w io.Writer) *Progress {
+	f, ok := w.(*os.File)
+	return &Progress{w: w, IsTerminal: ok && term.IsTerminal(int(f.Fd()))}
+}
+
+// PrintStep prints a finished step.
+func (p *Progress) PrintStep(format string, args ...any) {
+	p.ClearPending()
+	fmt.Fprintf(p.w, format+"\n", args...)
+}
+
+// ShowPending shows a step that is still running.
+func (p *Progress) ShowPending(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	if text == p.pendingText {
+		return
+	}
+	p.pendingText = text
+	if p.IsTerminal {
+		fmt.Fprintf(p.w, "\r\x1b[K%s", text)
+		return
+	}
+	fmt.Fprintln(p.w, text)
+}
+
+// ClearPending erases the pending step from the terminal.
+func (p *Progress) ClearPending() {
+	if p.IsTerminal && p.pendingText != "" {
+		fmt.Fprint(p.w, "\r\x1b[K")
+	}
+	p.pendingText = ""
+}
