@@ -1,10 +1,10 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os/exec"
+	"strconv"
 	"strings"
 	"time"
 
@@ -13,15 +13,10 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/cli/display"
-	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
 )
-
-// recordVisibilityTimeout is how long a new record may take to appear in the View of the node that wrote it.
-const recordVisibilityTimeout = 2 * time.Second
 
 func newDeploy(t *clusterTarget) *cobra.Command {
 	var until string
@@ -104,7 +99,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			if err := checkSatisfiable(plan); err != nil {
 				return err
 			}
-			if err := checkSecrets(ctx, p, m, dir); err != nil {
+			if err := remote.CheckSecrets(ctx, p, m, dir); err != nil {
 				return err
 			}
 			if options.Environment.Name == "" {
@@ -125,7 +120,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			d, status, err := deployAndWait(ctx, p, opt, built.Manifest, archive, wait, display.NewProgress(cmd.ErrOrStderr()))
+			d, status, err := remote.DeployAndWait(ctx, p, opt, built.Manifest, archive, wait, display.NewProgress(cmd.ErrOrStderr()))
 			if err != nil {
 				return err
 			}
@@ -135,8 +130,8 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 				}
 			}
 			var replication *state.Replication
-			if status.Live.Manifest.KeepsState() && !rolloutStopped(status, status.Live.ID) {
-				if replication, err = awaitReplication(ctx, p, status.Live, min(wait.timeout, settleTimeout), display.NewProgress(cmd.ErrOrStderr())); err != nil {
+			if status.Live.Manifest.KeepsState() && !remote.RolloutStopped(status, status.Live.ID) {
+				if replication, err = awaitReplication(ctx, p, status.Live, min(wait.Timeout, settleTimeout), display.NewProgress(cmd.ErrOrStderr())); err != nil {
 					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the replication of its state is unknown: %v\n", err)
 				}
 			}
@@ -159,101 +154,8 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-// deployAndWait deploys a function and polls until the requested replicas are warm or the wait times out.
-func deployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait replicaWaitCondition, show *display.Progress) (admin.Deployed, *admin.FunctionStatus, error) {
-	defer show.ClearPending()
-	body := archive.Open()
-	defer body.Close()
-	if e := engine.Find(m.Engine); e != nil {
-		opt.Engine = e.Component
-	}
-	show.ShowPending("sending %s (%s), to be checked and compiled", m.Name, display.Size(perigee.Bytes(archive.Size)))
-	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
-		switch e.Step {
-		case admin.StepAdmitted:
-			show.PrintStep("checked, compiled and stored on %s", e.Node)
-		case admin.StepAnswered:
-			warning := ""
-			if e.Failed {
-				warning = "warning: "
-			}
-			show.PrintStep("%sprobed on %s: %s", warning, e.Node, e.Detail)
-		case admin.StepCopied:
-			show.PrintStep("copied to %s", e.Node)
-		case admin.StepWaiting:
-			show.PrintStep("%s cannot accept the bundle now: %s", e.Node, e.Detail)
-		}
-	})
-	if err != nil {
-		return d, nil, err
-	}
-	if d.Changed {
-		show.PrintStep("recorded on %s", display.List(d.Stored))
-	} else if opt.Split == nil {
-		show.PrintStep("revision %s is live already: nothing to do", d.Revision)
-	} else {
-		show.PrintStep("revision %s is deployed already: nothing to do", d.Revision)
-	}
-	if opt.Split != nil {
-		s, err := awaitSplit(ctx, p, m.Name, d.Revision, wait, show)
-		return d, s, err
-	}
-	for start := time.Now(); ; {
-		s, _, err := p.Function(ctx, m.Name)
-		if err != nil {
-			return d, nil, err
-		}
-		if rolloutStopped(s, d.Revision) {
-			return d, s, nil
-		}
-		live, waited := s.Live.ID == d.Revision, time.Since(start)
-		if live && (wait.satisfied(s) || waited >= wait.timeout) || waited >= max(wait.timeout, recordVisibilityTimeout) {
-			return d, s, nil
-		}
-		show.ShowPending("warm on %s", formatReplicaReadiness(s))
-		select {
-		case <-ctx.Done():
-			return d, nil, ctx.Err()
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
-}
-
-// rolloutStopped reports whether the rollout of a revision ended before it ran everywhere.
-func rolloutStopped(s *admin.FunctionStatus, id perigee.RevisionID) bool {
-	return s.Rollout != nil && s.Rollout.Stage == placement.StageStopped && s.Rollout.Live == id
-}
-
-// formatReplicaReadiness summarizes the replicas, for example "2 of 3: waiting for syd-1".
-func formatReplicaReadiness(s *admin.FunctionStatus) string {
-	var missing []string
-	warm, wanted, cold := 0, 0, 0
-	for _, h := range s.Holders {
-		switch h.Wanted {
-		case perigee.Warm:
-			wanted++
-			if h.Warmth == perigee.Warm {
-				warm++
-			}
-		case perigee.Held:
-			cold++
-		}
-		if h.Warmth < h.Wanted {
-			missing = append(missing, string(h.Node))
-		}
-	}
-	text := fmt.Sprintf("%d of %d", warm, wanted)
-	if cold > 0 {
-		text += fmt.Sprintf(", stored but not loaded on %d more", cold)
-	}
-	if len(missing) > 0 {
-		text += ": waiting for " + strings.Join(missing, ", ")
-	}
-	return text
-}
-
 // reportDeploy prints the result. It returns an error if the revision is not live, not warm or not reachable.
-func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *admin.FunctionStatus, replication *state.Replication, wait replicaWaitCondition) error {
+func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *admin.FunctionStatus, replication *state.Replication, wait remote.WaitCondition) error {
 	if s.SplitStatus != nil && s.SplitStatus.Candidate == d.Revision {
 		return reportSplitDeploy(t, cmd, d, s, wait)
 	}
@@ -268,8 +170,8 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 		}
 	} else {
 		w := cmd.OutOrStdout()
-		how := "is live, warm on " + formatReplicaReadiness(s)
-		if rolloutStopped(s, d.Revision) {
+		how := "is live, warm on " + remote.ReplicaReadiness(s)
+		if remote.RolloutStopped(s, d.Revision) {
 			how = "is recorded but is not serving"
 		}
 		fmt.Fprintf(w, "%s: revision %s %s\n", s.Name, d.Revision, how)
@@ -297,12 +199,12 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 	var problems []string
 	if s.Live.ID != d.Revision {
 		problems = append(problems, fmt.Sprintf("revision %s of key %s was deployed at the same time and won: deploy again to replace it", s.Live.ID, s.Live.Author))
-	} else if rolloutStopped(s, d.Revision) {
+	} else if remote.RolloutStopped(s, d.Revision) {
 		problems = append(problems, fmt.Sprintf("the rollout %s; `perigee logs %s` has details; fix the problem and deploy "+
 			"again, or run it anyway with `perigee promote %s %s --rollout all`", s.Rollout.Text(), s.Name, s.Name, d.Revision))
-	} else if !wait.satisfied(s) && wait.timeout > 0 {
+	} else if !wait.Satisfied(s) && wait.Timeout > 0 {
 		problems = append(problems, fmt.Sprintf("not warm %s after %v (%s): the rollout continues in the background, and "+
-			"`perigee show %s` shows the progress", wait, wait.timeout, formatReplicaReadiness(s), s.Name))
+			"`perigee show %s` shows the progress", wait, wait.Timeout, remote.ReplicaReadiness(s), s.Name))
 	}
 	for _, r := range s.Contested {
 		problems = append(problems, fmt.Sprintf("%s%s belongs to function %s, which claimed it first: choose another host or path", r.Route.Host, r.Route.Path, r.Owner))
@@ -311,4 +213,24 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 		return errors.New(s.Name + ": " + strings.Join(problems, "; "))
 	}
 	return nil
+}
+
+// parseWaitFlag reads the value of --wait.
+func parseWaitFlag(s string, limit time.Duration) (remote.WaitCondition, error) {
+	if s == "all" {
+		return remote.WaitCondition{Timeout: limit}, nil
+	}
+	if n, err := strconv.Atoi(s); err == nil && n >= 0 {
+		if n == 0 {
+			limit = 0
+		}
+		return remote.WaitCondition{MinReplicas: n, Timeout: limit}, nil
+	}
+	if d, err := time.ParseDuration(s); err == nil && d >= 0 {
+		return remote.WaitCondition{Timeout: d}, nil
+	}
+	if err := perigee.CheckLabel(s); err != nil {
+		return remote.WaitCondition{}, usageErrorf("--wait %q: use all, a region or group, a number of nodes, or a duration like 5m", s)
+	}
+	return remote.WaitCondition{RegionOrGroup: s, Timeout: limit}, nil
 }

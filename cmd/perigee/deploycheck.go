@@ -5,7 +5,6 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -35,39 +34,6 @@ func checkKeyScope(ctx context.Context, p *admin.Person, function string) error 
 		}
 	}
 	return nil
-}
-
-// checkSecrets reports the secrets of the project at path that have no value, with the commands that set them. The node
-// checks this too, but only after the build, and it does not know the project's path.
-func checkSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest, path string) error {
-	names := m.SecretNames()
-	if len(names) == 0 {
-		return nil
-	}
-	set, err := p.Secrets(ctx, m.Name)
-	if err != nil {
-		return err
-	}
-	var missing []string
-	function, flags := environmentArgs(m)
-	for _, name := range names {
-		if !slices.ContainsFunc(set, func(s admin.SecretStatus) bool { return s.Name == name }) {
-			missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`", name, function, name, shellQuote(path), flags))
-		}
-	}
-	if len(missing) > 0 {
-		return fmt.Errorf("deploy %s: nothing was changed: %s", m.Name, strings.Join(missing, "\n"))
-	}
-	return nil
-}
-
-var shellSafePattern = regexp.MustCompile(`^[\w./-]+$`)
-
-func shellQuote(s string) string {
-	if shellSafePattern.MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
 // moveRoutesToDefaultHost prepares a copy that is deployed with --name. If another function already serves one of the copy's routes,

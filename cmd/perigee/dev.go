@@ -23,6 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -298,8 +299,8 @@ func (d *devSession) deploy(ctx context.Context) {
 		}
 		servePrivateLocally(d.stderr, m, !d.examplePrinted)
 		var s *admin.FunctionStatus
-		if _, s, err = deployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, display.NewProgress(d.stderr)); err == nil {
-			fmt.Fprintf(d.stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, formatReplicaReadiness(s), time.Since(start).Seconds())
+		if _, s, err = remote.DeployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, display.NewProgress(d.stderr)); err == nil {
+			fmt.Fprintf(d.stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, remote.ReplicaReadiness(s), time.Since(start).Seconds())
 			d.proxy.setDeployResult(nil)
 			if d.addressesPrinted && !d.examplePrinted && !d.target.jsonOutput {
 				d.examplePrinted = true

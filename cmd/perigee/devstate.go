@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
@@ -46,7 +47,7 @@ func loadState(ctx context.Context, p *admin.Person, file string) error {
 		} else if err != nil {
 			return fmt.Errorf("read %s: %w", file, err)
 		}
-		r := keyRequest(http.MethodPut, k.Key, "", bytes.NewReader(k.Data()))
+		r := remote.KeyRequest(http.MethodPut, k.Key, "", bytes.NewReader(k.Data()))
 		r.Header.Set(state.HeaderQuiet, "1") // do not fire state triggers
 		if k.Type != "" {
 			r.Header.Set("Content-Type", k.Type)

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/dotenv"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -53,7 +54,7 @@ func (v *devVariables) apply(ctx context.Context, operator *admin.Person, p *pro
 	// A deploy without other changes would succeed, and the running instances would keep the removed value.
 	for _, name := range m.SecretNames() {
 		if _, ok := v.secrets[name]; !ok {
-			return checkSecrets(ctx, operator, m, p.Dir)
+			return remote.CheckSecrets(ctx, operator, m, p.Dir)
 		}
 	}
 	return nil

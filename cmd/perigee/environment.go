@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
@@ -200,17 +201,6 @@ func (t *clusterTarget) projectOptions(name string) project.Options {
 	return project.Options{Name: name, Environment: t.environment}
 }
 
-// environmentArgs returns the arguments that select a manifest's function in a suggested command.
-func environmentArgs(m *perigee.Manifest) (function, flags string) {
-	switch e := m.Environment; {
-	case e.IsPreview():
-		return e.Of, " --preview " + shellQuote(e.Branch)
-	case e.Name != "":
-		return e.Of, " --env " + e.Name
-	}
-	return m.Name, ""
-}
-
 // checkSameEnvironment refuses to replace a function that only happens to have the same name, such as the function
 // shop-api with the environment api of shop. --if-revision confirms the replacement.
 func checkSameEnvironment(m *perigee.Manifest, live *admin.FunctionStatus, opt admin.DeployOptions) error {
@@ -224,7 +214,7 @@ func checkSameEnvironment(m *perigee.Manifest, live *admin.FunctionStatus, opt a
 	if was.Name == "" {
 		return fmt.Errorf("function %s already exists and was not deployed as %s: choose another name, or replace it with --if-revision %s", m.Name, is, live.Live.ID)
 	}
-	_, flags := environmentArgs(&live.Live.Manifest)
+	_, flags := remote.EnvironmentArgs(&live.Live.Manifest)
 	return fmt.Errorf("function %s is %s: deploy it from that project with%s, or replace it with --if-revision %s", m.Name, was, flags, live.Live.ID)
 }
 

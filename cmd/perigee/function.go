@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -27,7 +28,7 @@ func newLsCommand(t *clusterTarget) *cobra.Command {
 			out := display.NewTable("FUNCTION", "REVISION", "WARM", "AGE", "URL")
 			out.EmptyMessage = "no functions: `perigee deploy DIR` creates one"
 			for _, f := range list {
-				warm := formatReplicaReadiness(&f)
+				warm := remote.ReplicaReadiness(&f)
 				if f.Rollout != nil && f.Rollout.Stage == placement.StageStopped {
 					warm = "rollout " + f.Rollout.Text()
 				}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -223,7 +224,7 @@ func readPlacement(cmd *cobra.Command, file string) (name string, b []byte, err 
 }
 
 // run applies the change, or prints it for a dry run.
-func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Person, name string, wait replicaWaitCondition) error {
+func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Person, name string, wait remote.WaitCondition) error {
 	ctx := cmd.Context()
 	live, _, err := p.Function(ctx, name)
 	if err != nil {
@@ -271,14 +272,14 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Pe
 	}
 	err = reportPlacement(t, cmd, d, s, planTable(&plan, live), wait)
 	if d.Changed {
-		t.reportReplication(cmd, p, name, "", min(wait.timeout, settleTimeout))
+		t.reportReplication(cmd, p, name, "", min(wait.Timeout, settleTimeout))
 	}
 	return err
 }
 
 // awaitPlacement waits until a placement change has taken effect: the function's latest record differs from before, its
 // replicas are ready, and excluded nodes have dropped it. On timeout it returns the current status.
-func awaitPlacement(ctx context.Context, p *admin.Person, name string, before perigee.Digest, wait replicaWaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
+func awaitPlacement(ctx context.Context, p *admin.Person, name string, before perigee.Digest, wait remote.WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
 	defer show.ClearPending()
 	for start := time.Now(); ; {
 		s, _, err := p.Function(ctx, name)
@@ -286,10 +287,10 @@ func awaitPlacement(ctx context.Context, p *admin.Person, name string, before pe
 			return nil, err
 		}
 		waited := time.Since(start)
-		if s.Head != before && (wait.satisfied(s) && len(excludedReplicas(s)) == 0 || waited >= wait.timeout) || waited >= max(wait.timeout, recordVisibilityTimeout) {
+		if s.Head != before && (wait.Satisfied(s) && len(excludedReplicas(s)) == 0 || waited >= wait.Timeout) || waited >= max(wait.Timeout, remote.RecordVisibilityTimeout) {
 			return s, nil
 		}
-		show.ShowPending("warm on %s", formatReplicaReadiness(s))
+		show.ShowPending("warm on %s", remote.ReplicaReadiness(s))
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -313,7 +314,7 @@ func excludedReplicas(s *admin.FunctionStatus) (ids []perigee.NodeID) {
 }
 
 // reportPlacement prints the result. It returns an error if the change did not complete in time.
-func reportPlacement(t *clusterTarget, cmd *cobra.Command, d admin.Placed, s *admin.FunctionStatus, changes *display.Table, wait replicaWaitCondition) error {
+func reportPlacement(t *clusterTarget, cmd *cobra.Command, d admin.Placed, s *admin.FunctionStatus, changes *display.Table, wait remote.WaitCondition) error {
 	left := excludedReplicas(s)
 	if t.jsonOutput {
 		if err := printJSON(cmd.OutOrStdout(), struct {
@@ -336,13 +337,13 @@ func reportPlacement(t *clusterTarget, cmd *cobra.Command, d admin.Placed, s *ad
 		if err := changes.Write(w); err != nil {
 			return err
 		}
-		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; change recorded on %s\n", s.Name, s.Live.ID, formatReplicaReadiness(s), display.List(d.Stored))
+		fmt.Fprintf(w, "%s: placement changed, revision %s stays live, warm on %s; change recorded on %s\n", s.Name, s.Live.ID, remote.ReplicaReadiness(s), display.List(d.Stored))
 	}
-	if d.Changed && wait.timeout > 0 && !wait.satisfied(s) {
+	if d.Changed && wait.Timeout > 0 && !wait.Satisfied(s) {
 		return fmt.Errorf("%s: not warm %s after %v (%s): the change continues in the background, and `perigee show "+
-			"%s` shows the progress", s.Name, wait, wait.timeout, formatReplicaReadiness(s), s.Name)
+			"%s` shows the progress", s.Name, wait, wait.Timeout, remote.ReplicaReadiness(s), s.Name)
 	}
-	if len(left) > 0 && wait.timeout > 0 {
+	if len(left) > 0 && wait.Timeout > 0 {
 		return errors.New(s.Name + ": " + display.List(left) + " still holds the function although it is no longer allowed " +
 			"to: see its log; no requests are routed there")
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"strconv"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -81,23 +81,8 @@ func changeSplit(t *clusterTarget, cmd *cobra.Command, name string, flags *split
 	if err != nil || !d.Changed {
 		return err
 	}
-	_, err = pollFunction(ctx, p, name, recordVisibilityTimeout, 50*time.Millisecond, func(s *admin.FunctionStatus) bool { return s.Head != before.Head })
+	_, err = remote.PollFunction(ctx, p, name, remote.RecordVisibilityTimeout, 50*time.Millisecond, func(s *admin.FunctionStatus) bool { return s.Head != before.Head })
 	return err
-}
-
-// pollFunction fetches a function's status until done returns true or the timeout has passed, and returns the last one.
-func pollFunction(ctx context.Context, p *admin.Person, name string, timeout, interval time.Duration, done func(*admin.FunctionStatus) bool) (*admin.FunctionStatus, error) {
-	for deadline := time.Now().Add(timeout); ; {
-		s, _, err := p.Function(ctx, name)
-		if err != nil || done(s) || !time.Now().Before(deadline) {
-			return s, err
-		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(min(interval, time.Until(deadline))):
-		}
-	}
 }
 
 // splitResult is the output of `perigee split --json`.
@@ -116,7 +101,7 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 	var watched perigee.RevisionID // the candidate when the command started
 	var shownAt time.Time
 	progress := display.NewProgress(cmd.ErrOrStderr())
-	f, err := pollFunction(cmd.Context(), p, name, wait, splitPollInterval, func(f *admin.FunctionStatus) bool {
+	f, err := remote.PollFunction(cmd.Context(), p, name, wait, splitPollInterval, func(f *admin.FunctionStatus) bool {
 		s := f.SplitStatus
 		if s == nil || watched != "" && s.Candidate != watched {
 			return true

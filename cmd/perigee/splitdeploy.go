@@ -7,12 +7,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -130,32 +129,8 @@ func checkSplitDeploy(ctx context.Context, p *admin.Person, opt admin.DeployOpti
 	return nil
 }
 
-// awaitSplit polls until a new split runs and the requested replicas of its candidate are ready, or the wait times
-// out. In the status that it returns, Holders describes the candidate.
-func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate perigee.RevisionID, wait replicaWaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
-	start := time.Now()
-	return pollFunction(ctx, p, name, max(wait.timeout, recordVisibilityTimeout), 100*time.Millisecond, func(f *admin.FunctionStatus) bool {
-		s := f.SplitStatus
-		if s == nil || s.Candidate != candidate {
-			return f.Live.ID == candidate && s == nil || time.Since(start) >= recordVisibilityTimeout
-		}
-		nodes, err := p.Nodes(ctx)
-		if err != nil {
-			return false // the next poll reports the error
-		}
-		for i, h := range f.Holders {
-			f.Holders[i].Warmth, f.Holders[i].Trial = perigee.Absent, perigee.TrialNone
-			if at := slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.ID == h.Node }); at >= 0 {
-				f.Holders[i].Warmth, f.Holders[i].Trial = nodes[at].Revisions[candidate], nodes[at].Trials[candidate]
-			}
-		}
-		show.ShowPending("warm on %s", formatReplicaReadiness(f))
-		return s.State == placement.SplitRolledBack || s.Running() && wait.satisfied(f) || time.Since(start) >= wait.timeout
-	})
-}
-
 // reportSplitDeploy prints the result of a deploy that started a split. It returns an error if the split is not running.
-func reportSplitDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, f *admin.FunctionStatus, wait replicaWaitCondition) error {
+func reportSplitDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, f *admin.FunctionStatus, wait remote.WaitCondition) error {
 	s, w := f.SplitStatus, cmd.OutOrStdout()
 	if t.jsonOutput {
 		if err := printJSON(w, struct {
@@ -178,9 +153,9 @@ func reportSplitDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, f
 	switch {
 	case s.State == placement.SplitRolledBack:
 		return errSplitRolledBack(f.Name, s)
-	case wait.timeout > 0 && !(s.Running() && wait.satisfied(f)):
+	case wait.Timeout > 0 && !(s.Running() && wait.Satisfied(f)):
 		return fmt.Errorf("%s: revision %s is not ready %s after %v (warm on %s): the split stays in place, and `perigee split %s` shows its state",
-			f.Name, s.Candidate, wait, wait.timeout, formatReplicaReadiness(f), f.Name)
+			f.Name, s.Candidate, wait, wait.Timeout, remote.ReplicaReadiness(f), f.Name)
 	}
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -135,7 +136,7 @@ func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 		if from != "" {
 			q.Set("from", from)
 		}
-		resp, err := p.Bucket(cmd.Context(), args[0], args[1], keyRequest(http.MethodGet, "", q.Encode(), nil))
+		resp, err := p.Bucket(cmd.Context(), args[0], args[1], remote.KeyRequest(http.MethodGet, "", q.Encode(), nil))
 		if err != nil {
 			return err
 		}
@@ -154,16 +155,9 @@ func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 	}
 }
 
-// keyRequest builds the request that a function would send for a key.
-func keyRequest(method, key, query string, value io.Reader) *http.Request {
-	r, _ := http.NewRequest(method, "http://bucket/", value) // the URL is constant
-	r.URL.Path, r.URL.RawQuery = "/"+key, query
-	return r
-}
-
 // checkBucketAccess checks that the connected node may handle the bucket, before any value is sent to it.
 func checkBucketAccess(ctx context.Context, p *admin.Person, function, bucket string) error {
-	resp, err := p.Bucket(ctx, function, bucket, keyRequest(http.MethodGet, "", "limit=1", nil))
+	resp, err := p.Bucket(ctx, function, bucket, remote.KeyRequest(http.MethodGet, "", "limit=1", nil))
 	if err != nil {
 		return err
 	}
@@ -188,7 +182,7 @@ func newStateGet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			resp, err := p.Bucket(cmd.Context(), args[0], args[1], keyRequest(http.MethodGet, args[2], "", nil))
+			resp, err := p.Bucket(cmd.Context(), args[0], args[1], remote.KeyRequest(http.MethodGet, args[2], "", nil))
 			if err != nil {
 				return err
 			}
@@ -219,7 +213,7 @@ func newStatePut(t *clusterTarget) *cobra.Command {
 			if len(args) > 3 {
 				value = strings.NewReader(args[3])
 			}
-			r := keyRequest(http.MethodPut, args[2], "", value)
+			r := remote.KeyRequest(http.MethodPut, args[2], "", value)
 			if mediaType != "" {
 				r.Header.Set("Content-Type", mediaType)
 			}
@@ -247,7 +241,7 @@ func newStateRm(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			resp, err := p.Bucket(cmd.Context(), args[0], args[1], keyRequest(http.MethodDelete, args[2], "", nil))
+			resp, err := p.Bucket(cmd.Context(), args[0], args[1], remote.KeyRequest(http.MethodDelete, args[2], "", nil))
 			if err != nil {
 				return err
 			}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -56,7 +57,7 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 				return true
 			}
 			n, err := importKeys(cmd.InOrStdin(), display.NewProgress(cmd.ErrOrStderr()), skip, func(e state.Exported) error {
-				r := keyRequest(http.MethodPut, e.Key, "", bytes.NewReader(e.Data()))
+				r := remote.KeyRequest(http.MethodPut, e.Key, "", bytes.NewReader(e.Data()))
 				if e.Type != "" {
 					r.Header.Set("Content-Type", e.Type)
 				}

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
@@ -90,10 +91,10 @@ type tourResponse struct {
 }
 
 func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *display.Progress) error {
-	if _, s, err := deployAndWait(ctx, t.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, replicaWaitCondition{timeout: time.Minute}, show); err != nil {
+	if _, s, err := remote.DeployAndWait(ctx, t.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, show); err != nil {
 		return err
 	} else if !s.Ready() {
-		return fmt.Errorf("%s is not warm on its replicas after a minute: %s", m.Name, formatReplicaReadiness(s))
+		return fmt.Errorf("%s is not warm on its replicas after a minute: %s", m.Name, remote.ReplicaReadiness(s))
 	}
 	// Wait for the deploy to reach the other gateways.
 	return t.cluster.WaitInSync(ctx)

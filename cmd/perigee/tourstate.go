@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -83,7 +84,7 @@ func awaitThreeReplicas(ctx context.Context, f *devcluster.Cluster) (*state.Repl
 func countVisits(ctx context.Context, via *devcluster.Member, first, last int, out io.Writer) error {
 	for want := first; want <= last; want++ {
 		start := time.Now()
-		resp, err := via.Client().Bucket(ctx, tourCounter, "visits", keyRequest(http.MethodPost, "total", "add=1", http.NoBody))
+		resp, err := via.Client().Bucket(ctx, tourCounter, "visits", remote.KeyRequest(http.MethodPost, "total", "add=1", http.NoBody))
 		if err != nil {
 			return fmt.Errorf("increment the counter: %w", err)
 		}

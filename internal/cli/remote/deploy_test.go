@@ -1,4 +1,4 @@
-package main
+package remote
 
 import (
 	"testing"
@@ -18,7 +18,7 @@ func TestFormatReplicaReadiness(t *testing.T) {
 		"1 of 1, stored but not loaded on 1 more":                {holder("a", perigee.Warm, perigee.Warm), holder("b", perigee.Held, perigee.Held)},
 		"0 of 0, stored but not loaded on 2 more: waiting for b": {holder("a", perigee.Held, perigee.Held), holder("b", perigee.Absent, perigee.Held)},
 	} {
-		if got := formatReplicaReadiness(&admin.FunctionStatus{Holders: holders}); got != want {
+		if got := ReplicaReadiness(&admin.FunctionStatus{Holders: holders}); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

@@ -1,0 +1,153 @@
+// Package remote has the operations on a cluster that several commands share, such as deploying a bundle and waiting for
+// its replicas. They use only the admin API, so they work on a real cluster and on that of `perigee dev`.
+package remote
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// RecordVisibilityTimeout is how long a new record may take to appear in the View of the node that wrote it.
+const RecordVisibilityTimeout = 2 * time.Second
+
+// DeployAndWait deploys a function and polls until the requested replicas are warm or the wait times out.
+func DeployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions, m *perigee.Manifest, archive *bundle.Archive, wait WaitCondition, show *display.Progress) (admin.Deployed, *admin.FunctionStatus, error) {
+	defer show.ClearPending()
+	body := archive.Open()
+	defer body.Close()
+	if e := engine.Find(m.Engine); e != nil {
+		opt.Engine = e.Component
+	}
+	show.ShowPending("sending %s (%s), to be checked and compiled", m.Name, display.Size(perigee.Bytes(archive.Size)))
+	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
+		switch e.Step {
+		case admin.StepAdmitted:
+			show.PrintStep("checked, compiled and stored on %s", e.Node)
+		case admin.StepAnswered:
+			warning := ""
+			if e.Failed {
+				warning = "warning: "
+			}
+			show.PrintStep("%sprobed on %s: %s", warning, e.Node, e.Detail)
+		case admin.StepCopied:
+			show.PrintStep("copied to %s", e.Node)
+		case admin.StepWaiting:
+			show.PrintStep("%s cannot accept the bundle now: %s", e.Node, e.Detail)
+		}
+	})
+	if err != nil {
+		return d, nil, err
+	}
+	if d.Changed {
+		show.PrintStep("recorded on %s", display.List(d.Stored))
+	} else if opt.Split == nil {
+		show.PrintStep("revision %s is live already: nothing to do", d.Revision)
+	} else {
+		show.PrintStep("revision %s is deployed already: nothing to do", d.Revision)
+	}
+	if opt.Split != nil {
+		s, err := awaitSplit(ctx, p, m.Name, d.Revision, wait, show)
+		return d, s, err
+	}
+	for start := time.Now(); ; {
+		s, _, err := p.Function(ctx, m.Name)
+		if err != nil {
+			return d, nil, err
+		}
+		if RolloutStopped(s, d.Revision) {
+			return d, s, nil
+		}
+		live, waited := s.Live.ID == d.Revision, time.Since(start)
+		if live && (wait.Satisfied(s) || waited >= wait.Timeout) || waited >= max(wait.Timeout, RecordVisibilityTimeout) {
+			return d, s, nil
+		}
+		show.ShowPending("warm on %s", ReplicaReadiness(s))
+		select {
+		case <-ctx.Done():
+			return d, nil, ctx.Err()
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+// awaitSplit polls until a new split runs and the requested replicas of its candidate are ready, or the wait times
+// out. In the status that it returns, Holders describes the candidate.
+func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate perigee.RevisionID, wait WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
+	start := time.Now()
+	return PollFunction(ctx, p, name, max(wait.Timeout, RecordVisibilityTimeout), 100*time.Millisecond, func(f *admin.FunctionStatus) bool {
+		s := f.SplitStatus
+		if s == nil || s.Candidate != candidate {
+			return f.Live.ID == candidate && s == nil || time.Since(start) >= RecordVisibilityTimeout
+		}
+		nodes, err := p.Nodes(ctx)
+		if err != nil {
+			return false // the next poll reports the error
+		}
+		for i, h := range f.Holders {
+			f.Holders[i].Warmth, f.Holders[i].Trial = perigee.Absent, perigee.TrialNone
+			if at := slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.ID == h.Node }); at >= 0 {
+				f.Holders[i].Warmth, f.Holders[i].Trial = nodes[at].Revisions[candidate], nodes[at].Trials[candidate]
+			}
+		}
+		show.ShowPending("warm on %s", ReplicaReadiness(f))
+		return s.State == placement.SplitRolledBack || s.Running() && wait.Satisfied(f) || time.Since(start) >= wait.Timeout
+	})
+}
+
+// PollFunction fetches a function's status until done returns true or the timeout has passed, and returns the last one.
+func PollFunction(ctx context.Context, p *admin.Person, name string, timeout, interval time.Duration, done func(*admin.FunctionStatus) bool) (*admin.FunctionStatus, error) {
+	for deadline := time.Now().Add(timeout); ; {
+		s, _, err := p.Function(ctx, name)
+		if err != nil || done(s) || !time.Now().Before(deadline) {
+			return s, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(min(interval, time.Until(deadline))):
+		}
+	}
+}
+
+// RolloutStopped reports whether the rollout of a revision ended before it ran everywhere.
+func RolloutStopped(s *admin.FunctionStatus, id perigee.RevisionID) bool {
+	return s.Rollout != nil && s.Rollout.Stage == placement.StageStopped && s.Rollout.Live == id
+}
+
+// ReplicaReadiness summarizes the replicas, for example "2 of 3: waiting for syd-1".
+func ReplicaReadiness(s *admin.FunctionStatus) string {
+	var missing []string
+	warm, wanted, cold := 0, 0, 0
+	for _, h := range s.Holders {
+		switch h.Wanted {
+		case perigee.Warm:
+			wanted++
+			if h.Warmth == perigee.Warm {
+				warm++
+			}
+		case perigee.Held:
+			cold++
+		}
+		if h.Warmth < h.Wanted {
+			missing = append(missing, string(h.Node))
+		}
+	}
+	text := fmt.Sprintf("%d of %d", warm, wanted)
+	if cold > 0 {
+		text += fmt.Sprintf(", stored but not loaded on %d more", cold)
+	}
+	if len(missing) > 0 {
+		text += ": waiting for " + strings.Join(missing, ", ")
+	}
+	return text
+}

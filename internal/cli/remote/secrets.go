@@ -1,0 +1,56 @@
+package remote
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// CheckSecrets reports the secrets of the project at path that have no value, with the commands that set them. The node
+// checks this too, but only after the build, and it does not know the project's path.
+func CheckSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest, path string) error {
+	names := m.SecretNames()
+	if len(names) == 0 {
+		return nil
+	}
+	set, err := p.Secrets(ctx, m.Name)
+	if err != nil {
+		return err
+	}
+	var missing []string
+	function, flags := EnvironmentArgs(m)
+	for _, name := range names {
+		if !slices.ContainsFunc(set, func(s admin.SecretStatus) bool { return s.Name == name }) {
+			missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`", name, function, name, shellQuote(path), flags))
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("deploy %s: nothing was changed: %s", m.Name, strings.Join(missing, "\n"))
+	}
+	return nil
+}
+
+// EnvironmentArgs returns the arguments that select a manifest's function in a suggested command.
+func EnvironmentArgs(m *perigee.Manifest) (function, flags string) {
+	switch e := m.Environment; {
+	case e.IsPreview():
+		return e.Of, " --preview " + shellQuote(e.Branch)
+	case e.Name != "":
+		return e.Of, " --env " + e.Name
+	}
+	return m.Name, ""
+}
+
+var shellSafePattern = regexp.MustCompile(`^[\w./-]+$`)
+
+func shellQuote(s string) string {
+	if shellSafePattern.MatchString(s) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
