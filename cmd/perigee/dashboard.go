@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/dashboard"
-	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
@@ -98,38 +96,4 @@ func openBrowser(url string) {
 	if cmd := exec.Command(program, url); cmd.Start() == nil {
 		go cmd.Wait()
 	}
-}
-
-// startDashboard serves the dashboard of `perigee dev`, with switches for faults, until stop is called.
-func (d *devSession) startDashboard(ctx context.Context) (stop func() error, err error) {
-	l, err := dashboard.Listen("")
-	if err != nil {
-		return nil, fmt.Errorf("start the dashboard: %w", err)
-	}
-	faults := devcluster.NewFaults(d.cluster)
-	server, err := dashboard.New(l, dashboard.Config{
-		Command: "perigee --context " + devContext, Faults: faults,
-		OnNewLink: func(link string) { fmt.Fprintf(d.stderr, "dashboard: %s\n", link) },
-		Connect: func(_ context.Context, id perigee.NodeID) (dashboard.Cluster, func(), error) {
-			if m := d.cluster.Member(id); m != nil {
-				return m.Client(), func() {}, nil
-			}
-			return d.cluster.Operator(), func() {}, nil
-		},
-	})
-	if err != nil {
-		return nil, errors.Join(err, l.Close())
-	}
-	d.dashboardURL = server.Link()
-	serving, cancel := context.WithCancel(ctx)
-	done := make(chan error, 1)
-	go func() { done <- server.Serve(serving) }()
-	return func() error {
-		cancel()
-		err := <-done
-		if d.stateFile != "" { // --keep can only save state whose nodes are reachable
-			err = errors.Join(err, faults.Repair(context.WithoutCancel(ctx)))
-		}
-		return err
-	}, nil
 }

@@ -14,17 +14,19 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cli/dashboard/browser"
+	"github.com/perigee-edge/perigee/internal/cli/dev"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // devProcess is a running `perigee dev`.
 type devProcess struct {
-	devSessionInfo
+	dev.Info
 	t       *testing.T
 	home    string
 	pid     int
@@ -33,7 +35,7 @@ type devProcess struct {
 
 func startDevProcess(t *testing.T, regions string) *devProcess {
 	d := &devProcess{t: t, home: t.TempDir(), clients: map[string]*http.Client{}}
-	d.pid = d.background(&d.devSessionInfo, "dev", "--json", "--port", "0", "--regions", regions)
+	d.pid = d.background(&d.Info, "dev", "--json", "--port", "0", "--regions", regions)
 	pem, err := os.ReadFile(d.CA)
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +58,7 @@ func startDevProcess(t *testing.T, regions string) *devProcess {
 func (d *devProcess) command(args ...string) *exec.Cmd {
 	cmd := exec.Command("perigee", args...) // TestMain has put this program on PATH
 	cmd.Dir, cmd.Stderr = d.home, d.t.Output()
-	cmd.Env = append(os.Environ(), "PERIGEE_HOME="+d.home, contextEnvVar+"="+devContext)
+	cmd.Env = append(os.Environ(), "PERIGEE_HOME="+d.home, contextEnvVar+"="+dev.ContextName)
 	return cmd
 }
 
@@ -111,7 +113,7 @@ func (d *devProcess) call(region, function string) (status int, id string) {
 	}
 	defer resp.Body.Close()
 	io.Copy(io.Discard, resp.Body)
-	if match := receiptIDPattern.FindStringSubmatch(resp.Header.Get("Perigee-Receipt")); match != nil {
+	if match := regexp.MustCompile(`\bid=([0-9a-f]+)`).FindStringSubmatch(resp.Header.Get("Perigee-Receipt")); match != nil {
 		id = match[1]
 	}
 	return resp.StatusCode, id
@@ -130,7 +132,7 @@ func (d *devProcess) awaitStatus(region, function string, want int) (id string) 
 // openDashboard starts `perigee dashboard`, and returns its URL and a client that has signed in.
 func (d *devProcess) openDashboard() (string, *http.Client) {
 	var link struct{ URL string }
-	d.background(&link, "dashboard", "--json", "--context", devContext, "--listen", "127.0.0.1:0")
+	d.background(&link, "dashboard", "--json", "--context", dev.ContextName, "--listen", "127.0.0.1:0")
 	jar, _ := cookiejar.New(nil)
 	client := &http.Client{Jar: jar, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get(link.URL)

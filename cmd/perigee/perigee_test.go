@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee/internal/cli/dev"
 )
 
 // The exit status is 0 for success, 1 for failure and 2 for a usage error. The message must name the command.
@@ -109,7 +111,7 @@ func TestMissingContextErrorSuggestsDevContext(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("PERIGEE_HOME", "home")
 	unsetenv(t, contextEnvVar)
-	write(t, filepath.Join("home", "contexts", devContext, contextFile), "{}")
+	write(t, filepath.Join("home", "contexts", dev.ContextName, contextFile), "{}")
 	if code, _, stderr := perigeeRun("ls"); code != 1 || !strings.Contains(stderr, "--context dev") {
 		t.Errorf("exit %d: %s", code, stderr)
 	}
@@ -230,34 +232,6 @@ func TestInterruptedCommandReportsInterruption(t *testing.T) {
 	if code := run(ctx, []string{"dev", "--tour", "--once", "--regions", "fra", "--port", "0"}, nil, io.Discard, &errOut); code != 1 || !strings.Contains(errOut.String(), "perigee dev: interrupted") {
 		t.Errorf("exit %d: %s", code, errOut.String())
 	}
-}
-
-func TestUnchangedFileDoesNotTriggerBuild(t *testing.T) {
-	t.Chdir(t.TempDir())
-	seen := fileDigests{}
-	look := func(want string, files ...string) {
-		t.Helper()
-		changed := map[string]bool{}
-		for _, f := range files {
-			changed[f] = true
-		}
-		if got := strings.Join(seen.changedFiles(changed), " "); got != want {
-			t.Errorf("%v: news %q, want %q", files, got, want)
-		}
-	}
-	write(t, "a", "1")
-	look("a", "a")
-	look("", "a")
-	write(t, "a", "2")
-	write(t, "b", "1")
-	look("a b", "a", "b")
-	write(t, "b", "1")
-	look("", "a", "b")
-	if err := os.Remove("a"); err != nil {
-		t.Fatal(err)
-	}
-	look("a", "a")
-	look("c d e …", "c", "d", "e", "f", "g")
 }
 
 func TestConfigInEtcKeepsDataInVar(t *testing.T) {

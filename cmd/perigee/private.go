@@ -56,12 +56,3 @@ func formatURLs(f *admin.FunctionStatus) string {
 	}
 	return strings.Join(f.URLs, " ")
 }
-
-// servePrivateLocally makes a private function public for `perigee dev`, whose local address could not reach it
-// otherwise. It prints a note if announce is set.
-func servePrivateLocally(w io.Writer, m *perigee.Manifest, announce bool) {
-	if m.Private && announce {
-		fmt.Fprintf(w, "note: %s is private; `perigee dev` serves it anyway, but a deployed copy has no URL\n", m.Name)
-	}
-	m.Private, m.AllowedCallers = false, nil
-}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/configs"
+	"github.com/perigee-edge/perigee/internal/cli/dev"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
@@ -112,8 +113,8 @@ func (t *clusterTarget) connect(ctx context.Context) (*admin.Person, func(), err
 	case isPresent(systemConfigFile):
 		return t.connectViaSocket(ctx, systemConfigFile)
 	}
-	if _, err := loadContext(devContext); err == nil {
-		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", devContext, contextEnvVar)
+	if _, err := loadContext(dev.ContextName); err == nil {
+		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", dev.ContextName, contextEnvVar)
 	}
 	return nil, nil, fmt.Errorf("no cluster is selected: there is no %s here and no context: log in with `perigee "+
 		"login TOKEN`, start one with `perigee dev`, or create one with `perigee cluster init`", localConfigFile)

@@ -1,4 +1,4 @@
-package main
+package dev
 
 import (
 	"context"
@@ -29,25 +29,25 @@ const debounceDelay = 200 * time.Millisecond
 const sourceFileDebounceDelay = 30 * time.Millisecond
 
 // watchProject starts watching the function's files.
-func (d *devSession) watchProject() (*fsnotify.Watcher, error) {
+func (d *session) watchProject() (*fsnotify.Watcher, error) {
 	w, err := fsnotify.NewWatcher()
 	if err != nil {
-		return nil, fmt.Errorf("watch %s: %w", d.dir, err)
+		return nil, fmt.Errorf("watch %s: %w", d.Dir, err)
 	}
 	if err := watchTree(w, d.project.Dir); err != nil {
 		w.Close()
-		return nil, fmt.Errorf("watch %s: %w", d.dir, err)
+		return nil, fmt.Errorf("watch %s: %w", d.Dir, err)
 	}
 	return w, nil
 }
 
 // redeployOnChange redeploys the function whenever one of its files changes, until ctx is canceled.
-func (d *devSession) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) error {
+func (d *session) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) error {
 	seen, changed := fileDigests{}, map[string]bool{}
 	quiet := time.NewTimer(time.Hour) // debounces file events
 	quiet.Stop()
 	pause := debounceDelay
-	if source.IsSupportedFile(d.dir) || source.IsPython(d.project.Manifest.Source) {
+	if source.IsSupportedFile(d.Dir) || source.IsPython(d.project.Manifest.Source) {
 		pause = sourceFileDebounceDelay
 	}
 	poll := time.NewTicker(time.Second)
@@ -66,7 +66,7 @@ func (d *devSession) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) 
 			}
 			if e.Has(fsnotify.Create) {
 				if err := watchTree(w, e.Name); err != nil {
-					fmt.Fprintf(d.stderr, "watch %s: %v\n", e.Name, err)
+					fmt.Fprintf(d.Stderr, "watch %s: %v\n", e.Name, err)
 				}
 			}
 			changed[e.Name] = true
@@ -74,12 +74,12 @@ func (d *devSession) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) 
 				quiet.Reset(sourceFileDebounceDelay)
 			}
 		case err := <-w.Errors:
-			fmt.Fprintf(d.stderr, "watch %s: %v\n", d.dir, err)
+			fmt.Fprintf(d.Stderr, "watch %s: %v\n", d.Dir, err)
 		case <-quiet.C:
 			names := seen.changedFiles(changed)
 			clear(changed)
 			if len(names) > 0 {
-				fmt.Fprintf(d.stderr, "\n%s changed\n", strings.Join(names, ", "))
+				fmt.Fprintf(d.Stderr, "\n%s changed\n", strings.Join(names, ", "))
 				d.deploy(ctx)
 			}
 		}
@@ -88,7 +88,7 @@ func (d *devSession) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) 
 
 // trackInputs records the files of a bundle. They are polled, because the watcher does not see those in other packages of
 // a workspace or in hidden build directories such as .output. After a failed bundle, the previous list stays.
-func (d *devSession) trackInputs(p *project.Project) {
+func (d *session) trackInputs(p *project.Project) {
 	if d.project = p; p.Inputs != nil {
 		d.inputModTimes = map[string]time.Time{}
 	}
@@ -101,7 +101,7 @@ func (d *devSession) trackInputs(p *project.Project) {
 }
 
 // inputsChanged reports whether a tracked file has changed since the last call.
-func (d *devSession) inputsChanged() (changed bool) {
+func (d *session) inputsChanged() (changed bool) {
 	for file, before := range d.inputModTimes {
 		if info, err := os.Stat(file); err == nil && !info.ModTime().Equal(before) {
 			d.inputModTimes[file], changed = info.ModTime(), true
@@ -112,7 +112,7 @@ func (d *devSession) inputsChanged() (changed bool) {
 
 // isBuildOutput reports whether a path is in a conventional output directory of the project's build command.
 // Framework builds contain timestamps, so reacting to their output would rebuild forever.
-func (d *devSession) isBuildOutput(path string) bool {
+func (d *session) isBuildOutput(path string) bool {
 	rel, err := filepath.Rel(d.project.Dir, path)
 	m := d.project.Manifest
 	return err == nil && m.Build != "" && m.Source != "" && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {

@@ -1,4 +1,4 @@
-package main
+package tour
 
 import (
 	"context"
@@ -17,17 +17,18 @@ import (
 )
 
 const (
-	tourCounter = "tour-counter" // a function that exists only to own the counter's bucket
-	tourTimeout = time.Minute    // for each step that waits for the cluster
+	CounterFunction = "tour-counter" // a function that exists only to own the counter's bucket
+	pollInterval    = 100 * time.Millisecond
+	stepTimeout     = time.Minute // for each step that waits for the cluster
 )
 
-// runFailoverTour counts in a bucket, kills the primary's node, and verifies that the count continues without a gap or a
+// Failover counts in a bucket, kills the primary's node, and verifies that the count continues without a gap or a
 // repeat. It then restarts the node. Automatic failover needs three nodes, so it does nothing on a smaller cluster.
-func runFailoverTour(ctx context.Context, f *devcluster.Cluster, out io.Writer) error {
+func Failover(ctx context.Context, f *devcluster.Cluster, out io.Writer) error {
 	if len(f.Members()) < 3 {
 		return nil
 	}
-	if err := f.Deploy(ctx, fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\n[state.visits]\n", tourCounter), devcluster.PassThroughModule); err != nil {
+	if err := f.Deploy(ctx, fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\n[state.visits]\n", CounterFunction), devcluster.PassThroughModule); err != nil {
 		return err
 	}
 	r, err := awaitThreeReplicas(ctx, f)
@@ -64,17 +65,17 @@ func runFailoverTour(ctx context.Context, f *devcluster.Cluster, out io.Writer) 
 
 // awaitThreeReplicas waits until the counter has three voters that are up to date.
 func awaitThreeReplicas(ctx context.Context, f *devcluster.Cluster) (*state.Replication, error) {
-	ctx, cancel := context.WithTimeout(ctx, tourTimeout)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	for {
-		r, err := f.Operator().StateReplication(ctx, tourCounter)
+		r, err := f.Operator().StateReplication(ctx, CounterFunction)
 		if r != nil && r.Guarantee == state.GuaranteeMajority && !r.Changing && !slices.ContainsFunc(r.Replicas, func(c state.Replica) bool { return !c.Current }) {
 			return r, nil
 		}
 		select {
 		case <-ctx.Done():
 			return nil, fmt.Errorf("wait for three replicas of the counter: %w", errors.Join(ctx.Err(), err))
-		case <-time.After(settlePoll):
+		case <-time.After(pollInterval):
 		}
 	}
 }
@@ -84,7 +85,7 @@ func awaitThreeReplicas(ctx context.Context, f *devcluster.Cluster) (*state.Repl
 func countVisits(ctx context.Context, via *devcluster.Member, first, last int, out io.Writer) error {
 	for want := first; want <= last; want++ {
 		start := time.Now()
-		resp, err := via.Client().Bucket(ctx, tourCounter, "visits", remote.KeyRequest(http.MethodPost, "total", "add=1", http.NoBody))
+		resp, err := via.Client().Bucket(ctx, CounterFunction, "visits", remote.KeyRequest(http.MethodPost, "total", "add=1", http.NoBody))
 		if err != nil {
 			return fmt.Errorf("increment the counter: %w", err)
 		}
@@ -97,7 +98,7 @@ func countVisits(ctx context.Context, via *devcluster.Member, first, last int, o
 			return fmt.Errorf("the counter is %s, expected %d", got, want)
 		}
 		primary := ""
-		if r, _ := via.Client().StateReplication(ctx, tourCounter); r != nil { // only for display
+		if r, _ := via.Client().StateReplication(ctx, CounterFunction); r != nil { // only for display
 			primary = ", primary " + string(r.Primary)
 		}
 		fmt.Fprintf(out, "from %s: count %d in %s%s\n", via.Region(), want, display.MillisRounded(took), primary)

@@ -1,4 +1,4 @@
-package main
+package dev
 
 import (
 	"cmp"
@@ -14,23 +14,23 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/listen"
 )
 
-// devHTTPPort is the default port for plain HTTP. If it is in use, a free port is chosen.
-const devHTTPPort = 8080
+// defaultHTTPPort is the default port for plain HTTP. If it is in use, a free port is chosen.
+const defaultHTTPPort = 8080
 
-// devAddress is the value of `perigee dev --listen`.
-type devAddress struct {
+// Address is the value of `perigee dev --listen`.
+type Address struct {
 	ip       netip.Addr // for plain HTTP and for the nodes' HTTPS ports
-	httpPort string     // "" = devHTTPPort or a free port
+	httpPort string     // "" = defaultHTTPPort or a free port
 }
 
-// parseDevAddress accepts "", "IP", "IP:PORT" and ":PORT". The host may also be "localhost". As in node.toml, ":PORT"
+// ParseAddress accepts "", "IP", "IP:PORT" and ":PORT". The host may also be "localhost". As in node.toml, ":PORT"
 // means all addresses.
-func parseDevAddress(s string) (a devAddress, err error) {
+func ParseAddress(s string) (a Address, err error) {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
 		host = strings.Trim(cmp.Or(s, "localhost"), "[]")
 	} else if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return a, usageErrorf("--listen %s: the port is not a number from 0 to 65535", s)
+		return a, fmt.Errorf("--listen %s: the port is not a number from 0 to 65535", s)
 	}
 	a.httpPort = port
 	switch strings.ToLower(host) {
@@ -40,13 +40,13 @@ func parseDevAddress(s string) (a devAddress, err error) {
 		a.ip = netip.IPv4Unspecified()
 	default:
 		if a.ip, err = netip.ParseAddr(host); err != nil {
-			return a, usageErrorf("--listen %s: expected IP, IP:PORT or :PORT, such as 0.0.0.0:3000", s)
+			return a, fmt.Errorf("--listen %s: expected IP, IP:PORT or :PORT, such as 0.0.0.0:3000", s)
 		}
 	}
 	return a, nil
 }
 
-func (a devAddress) listen(port string) (net.Listener, error) {
+func (a Address) listen(port string) (net.Listener, error) {
 	l, err := listen.TCP(net.JoinHostPort(a.ip.String(), port))
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return nil, fmt.Errorf("%s is not an address of this machine: choose another with --listen", a.ip)
@@ -55,7 +55,7 @@ func (a devAddress) listen(port string) (net.Listener, error) {
 }
 
 // checkHTTPSPorts checks that each node can listen on its port.
-func (a devAddress) checkHTTPSPorts(first, nodes int) error {
+func (a Address) checkHTTPSPorts(first, nodes int) error {
 	for i := range nodes {
 		port := 0
 		if first != 0 {
@@ -75,7 +75,7 @@ func (a devAddress) checkHTTPSPorts(first, nodes int) error {
 }
 
 // listenHTTP opens the port for plain HTTP. Unless --listen names a port, anyPort selects a free one.
-func (a devAddress) listenHTTP(anyPort bool) (net.Listener, error) {
+func (a Address) listenHTTP(anyPort bool) (net.Listener, error) {
 	if a.httpPort != "" {
 		l, err := a.listen(a.httpPort)
 		if err != nil {
@@ -84,7 +84,7 @@ func (a devAddress) listenHTTP(anyPort bool) (net.Listener, error) {
 		return l, nil
 	}
 	if !anyPort {
-		if l, err := a.listen(strconv.Itoa(devHTTPPort)); err == nil {
+		if l, err := a.listen(strconv.Itoa(defaultHTTPPort)); err == nil {
 			return l, nil
 		}
 	}
@@ -92,7 +92,7 @@ func (a devAddress) listenHTTP(anyPort bool) (net.Listener, error) {
 }
 
 // localIP returns the address at which clients on this machine connect, with brackets if it is an IPv6 address.
-func (a devAddress) localIP() string {
+func (a Address) localIP() string {
 	ip := a.ip
 	if ip.IsUnspecified() {
 		ip = listen.Loopback()
@@ -104,7 +104,7 @@ func (a devAddress) localIP() string {
 }
 
 // url returns the address of the plain HTTP listener for a browser on this machine.
-func (a devAddress) url(l net.Listener) string {
+func (a Address) url(l net.Listener) string {
 	host := a.localIP()
 	if host == "127.0.0.1" {
 		host = "localhost"

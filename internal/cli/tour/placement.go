@@ -1,4 +1,5 @@
-package main
+// Package tour demonstrates placement and failover on a local cluster, and checks each result. It is `perigee dev --tour`.
+package tour
 
 import (
 	"context"
@@ -21,15 +22,15 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// runPlacementTour demonstrates and verifies placement on a running cluster. Without rules, the nearest replica responds. With
+// Placement demonstrates and verifies placement on a running cluster. Without rules, the nearest replica responds. With
 // a pin, only the pinned region does. When that region is down, the error names the rule.
-func runPlacementTour(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr io.Writer) error {
+func Placement(ctx context.Context, f *devcluster.Cluster, dir string, stdout, stderr io.Writer) error {
 	p, archive, err := pipeline.Build(ctx, dir, project.Options{Dev: true}, true, stderr)
 	if err != nil {
 		return err
 	}
 	m := p.Manifest
-	t := &tourRunner{cluster: f, functionName: m.Name, out: stdout, clients: map[perigee.NodeID]*http.Client{}}
+	t := &runner{cluster: f, functionName: m.Name, out: stdout, clients: map[perigee.NodeID]*http.Client{}}
 	defer t.close()
 	show := display.NewProgress(stderr)
 	m.Placement = perigee.Policy{}
@@ -67,8 +68,8 @@ func runPlacementTour(ctx context.Context, f *devcluster.Cluster, dir string, st
 	return nil
 }
 
-// tourRunner runs the tour's requests.
-type tourRunner struct {
+// runner runs the tour's requests.
+type runner struct {
 	cluster      *devcluster.Cluster
 	functionName string
 	out          io.Writer
@@ -76,21 +77,21 @@ type tourRunner struct {
 	failures     []string                        // failed checks
 }
 
-func (t *tourRunner) close() {
+func (t *runner) close() {
 	for _, c := range t.clients {
 		c.CloseIdleConnections()
 	}
 }
 
-// tourResponse is the outcome of one request.
-type tourResponse struct {
+// response is the outcome of one request.
+type response struct {
 	status   int
 	body     string
 	receipt  edgeproxy.Receipt
 	duration time.Duration
 }
 
-func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *display.Progress) error {
+func (t *runner) deploy(ctx context.Context, m *perigee.Manifest, archive *bundle.Archive, show *display.Progress) error {
 	if _, s, err := remote.DeployAndWait(ctx, t.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, show); err != nil {
 		return err
 	} else if !s.Ready() {
@@ -102,7 +103,7 @@ func (t *tourRunner) deploy(ctx context.Context, m *perigee.Manifest, archive *b
 
 // printRequestTable invokes the function over HTTPS from each region and prints a row for each. want is the region where it must
 // run, or "" for the nearest replica.
-func (t *tourRunner) printRequestTable(ctx context.Context, want perigee.Region) {
+func (t *runner) printRequestTable(ctx context.Context, want perigee.Region) {
 	out := display.NewTable("ENTRY", "RAN ON", "START", "TIME", "WHY")
 	for _, m := range t.cluster.Members() {
 		promise := want
@@ -127,7 +128,7 @@ func (t *tourRunner) printRequestTable(ctx context.Context, want perigee.Region)
 }
 
 // nearestWarmRegion returns the region of the warm replica with the lowest latency from m.
-func (t *tourRunner) nearestWarmRegion(m *devcluster.Member) perigee.Region {
+func (t *runner) nearestWarmRegion(m *devcluster.Member) perigee.Region {
 	v := m.View()
 	var best perigee.Region
 	shortest := time.Hour
@@ -142,7 +143,7 @@ func (t *tourRunner) nearestWarmRegion(m *devcluster.Member) perigee.Region {
 	return best
 }
 
-func (t *tourRunner) expectUnavailable(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
+func (t *runner) expectUnavailable(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
 	rule := fmt.Sprintf("pin = [%q]", pinned)
 	a, err := t.get(ctx, from)
 	switch {
@@ -158,7 +159,7 @@ func (t *tourRunner) expectUnavailable(ctx context.Context, from *devcluster.Mem
 }
 
 // awaitRecovery waits until the function responds again.
-func (t *tourRunner) awaitRecovery(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
+func (t *runner) awaitRecovery(ctx context.Context, from *devcluster.Member, pinned perigee.Region) {
 	for deadline := time.Now().Add(30 * time.Second); ; {
 		a, err := t.get(ctx, from)
 		if err == nil && a.status == http.StatusOK && a.receipt.Region == pinned {
@@ -174,7 +175,7 @@ func (t *tourRunner) awaitRecovery(ctx context.Context, from *devcluster.Member,
 }
 
 // fastestOf returns the fastest of n requests, which shows network latency without scheduling noise.
-func (t *tourRunner) fastestOf(ctx context.Context, m *devcluster.Member, n int) (best tourResponse, err error) {
+func (t *runner) fastestOf(ctx context.Context, m *devcluster.Member, n int) (best response, err error) {
 	for i := range n {
 		a, err := t.get(ctx, m)
 		if err != nil {
@@ -187,7 +188,7 @@ func (t *tourRunner) fastestOf(ctx context.Context, m *devcluster.Member, n int)
 	return best, nil
 }
 
-func (t *tourRunner) get(ctx context.Context, m *devcluster.Member) (a tourResponse, err error) {
+func (t *runner) get(ctx context.Context, m *devcluster.Member) (a response, err error) {
 	fn := m.View().Desired.Functions[t.functionName]
 	if fn == nil {
 		return a, fmt.Errorf("function %s is not known on %s", t.functionName, m.ID())
@@ -212,11 +213,11 @@ func (t *tourRunner) get(ctx context.Context, m *devcluster.Member) (a tourRespo
 	if err != nil {
 		return a, err
 	}
-	a = tourResponse{status: resp.StatusCode, body: string(b), duration: time.Since(start)}
+	a = response{status: resp.StatusCode, body: string(b), duration: time.Since(start)}
 	a.receipt, err = edgeproxy.ParseReceipt(resp.Header.Get(edgeproxy.ReceiptHeader))
 	return a, err
 }
 
-func (t *tourRunner) failf(format string, args ...any) {
+func (t *runner) failf(format string, args ...any) {
 	t.failures = append(t.failures, fmt.Sprintf(format, args...))
 }

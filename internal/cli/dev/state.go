@@ -1,4 +1,4 @@
-package main
+package dev
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 	"os"
 
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cli/tour"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
@@ -69,7 +70,7 @@ func saveState(ctx context.Context, p *admin.Person, file string) error {
 	return atomicfile.WriteFunc(file, func(f *os.File) error {
 		out := json.NewEncoder(f)
 		for _, b := range s.Buckets {
-			if b.Role != state.KeptHome || tracksTriggerProgress(b.Bucket) || b.Function == tourCounter {
+			if b.Role != state.KeptHome || tracksTriggerProgress(b.Bucket) || b.Function == tour.CounterFunction {
 				continue
 			}
 			lines, err := p.ExportBucket(ctx, b)

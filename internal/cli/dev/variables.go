@@ -1,4 +1,4 @@
-package main
+package dev
 
 import (
 	"context"
@@ -15,15 +15,15 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// devVariables keeps the secrets of a dev cluster in line with the project's .env and .dev.vars files.
-type devVariables struct {
+// localSecrets keeps the secrets of a dev cluster in line with the project's .env and .dev.vars files.
+type localSecrets struct {
 	function string
 	secrets  map[string]string // the values that were set from the files
 	report   string            // the messages that were printed last
 }
 
 // apply sets the secrets that have changed in the files, and removes those that the files no longer have.
-func (v *devVariables) apply(ctx context.Context, operator *admin.Person, p *project.Project, stderr io.Writer) error {
+func (v *localSecrets) apply(ctx context.Context, operator *admin.Person, p *project.Project, stderr io.Writer) error {
 	if report := describeLocalVariables(p.Local); report != v.report {
 		v.report = report
 		fmt.Fprint(stderr, report)

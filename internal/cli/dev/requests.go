@@ -1,4 +1,4 @@
-package main
+package dev
 
 import (
 	"context"
@@ -10,12 +10,12 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// devTailRetryInterval is the delay before `perigee dev` reconnects to a node that was stopped.
-const devTailRetryInterval = 500 * time.Millisecond
+// tailRetryInterval is the delay before `perigee dev` reconnects to a node that was stopped.
+const tailRetryInterval = 500 * time.Millisecond
 
 // printRequests prints a line for each request until stop is called. It follows each node separately, so that neither a
 // stopped node nor a residency rule hides the requests of another one.
-func (d *devSession) printRequests(ctx context.Context) (stop func()) {
+func (d *session) printRequests(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
 	for _, m := range d.cluster.Members() {
@@ -23,15 +23,15 @@ func (d *devSession) printRequests(ctx context.Context) (stop func()) {
 			for ctx.Err() == nil {
 				_ = m.Client().Tail(ctx, admin.TailQuery{Node: m.ID(), Follow: true}, func(e admin.TailEvent) error { // ends when the node stops
 					if e.Request != nil {
-						fmt.Fprintf(d.stderr, "%s %s %s\n", e.Request.Time.Local().Format(time.TimeOnly), e.Request.ID, display.RequestOutcome(e.Request))
+						fmt.Fprintf(d.Stderr, "%s %s %s\n", e.Request.Time.Local().Format(time.TimeOnly), e.Request.ID, display.RequestOutcome(e.Request))
 					} else if e.Missed > 0 {
-						fmt.Fprintf(d.stderr, "%s: %s not shown\n", e.Node, display.Plural(int(e.Missed), "more request"))
+						fmt.Fprintf(d.Stderr, "%s: %s not shown\n", e.Node, display.Plural(int(e.Missed), "more request"))
 					}
 					return nil
 				})
 				select {
 				case <-ctx.Done():
-				case <-time.After(devTailRetryInterval):
+				case <-time.After(tailRetryInterval):
 				}
 			}
 		})

@@ -1,4 +1,4 @@
-package main
+package dev
 
 import (
 	"context"
@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// devProxy serves the function at http://localhost:PORT, or an error page if its last deploy failed.
-type devProxy struct {
+// functionProxy serves the function at http://localhost:PORT, or an error page if its last deploy failed.
+type functionProxy struct {
 	cluster   *devcluster.Cluster
 	stderr    io.Writer
 	address   string
@@ -36,9 +36,9 @@ type devProxy struct {
 	logUpdated      chan struct{}
 }
 
-// startDevProxy starts the local HTTP proxy, which runs until ctx is canceled.
-func startDevProxy(ctx context.Context, f *devcluster.Cluster, address devAddress, anyPort bool, name string, stderr io.Writer) (*devProxy, error) {
-	fr := &devProxy{cluster: f, functionName: name, cancelLogStream: func() {}, stderr: stderr, transport: f.Client(f.Members()[0]).Transport, logLines: map[string][]string{}, logUpdated: make(chan struct{})}
+// startProxy starts the local HTTP proxy, which runs until ctx is canceled.
+func startProxy(ctx context.Context, f *devcluster.Cluster, address Address, anyPort bool, name string, stderr io.Writer) (*functionProxy, error) {
+	fr := &functionProxy{cluster: f, functionName: name, cancelLogStream: func() {}, stderr: stderr, transport: f.Client(f.Members()[0]).Transport, logLines: map[string][]string{}, logUpdated: make(chan struct{})}
 	l, err := address.listenHTTP(anyPort)
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func startDevProxy(ctx context.Context, f *devcluster.Cluster, address devAddres
 }
 
 // setFunction sets the function to serve.
-func (f *devProxy) setFunction(name string) {
+func (f *functionProxy) setFunction(name string) {
 	if f == nil { // --tour runs without the proxy
 		return
 	}
@@ -65,7 +65,7 @@ func (f *devProxy) setFunction(name string) {
 }
 
 // setDeployResult records the result of the last deploy.
-func (f *devProxy) setDeployResult(err error) {
+func (f *functionProxy) setDeployResult(err error) {
 	if f == nil { // --tour runs without the proxy
 		return
 	}
@@ -80,7 +80,7 @@ func (f *devProxy) setDeployResult(err error) {
 var receiptIDPattern = regexp.MustCompile(`\bid=([0-9a-f]+)`)
 
 // ServeHTTP passes a request to the first node.
-func (f *devProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	problem, name := f.deployError, f.functionName
 	f.mu.Unlock()
@@ -150,7 +150,7 @@ func writeErrorPage(w http.ResponseWriter, r *http.Request, text string) {
 }
 
 // streamLogs prints the function's log and keeps the lines of recent requests.
-func (f *devProxy) streamLogs(ctx context.Context) {
+func (f *functionProxy) streamLogs(ctx context.Context) {
 	var last time.Time // time of the last printed line, to skip duplicates after reconnecting
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		ctx, cancel := context.WithCancel(ctx)
@@ -178,7 +178,7 @@ func (f *devProxy) streamLogs(ctx context.Context) {
 
 const maxBufferedRequestLogs = 100 // number of requests whose log lines are buffered
 
-func (f *devProxy) bufferLogLine(request, line string) {
+func (f *functionProxy) bufferLogLine(request, line string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if _, known := f.logLines[request]; !known {
@@ -194,7 +194,7 @@ func (f *devProxy) bufferLogLine(request, line string) {
 }
 
 // awaitLogLines returns the log lines of a request, waiting up to a second for them.
-func (f *devProxy) awaitLogLines(ctx context.Context, request string) []string {
+func (f *functionProxy) awaitLogLines(ctx context.Context, request string) []string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	for {

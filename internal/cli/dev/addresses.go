@@ -1,0 +1,75 @@
+package dev
+
+import (
+	"fmt"
+	"net"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/tour"
+)
+
+// Info holds the addresses of a session.
+type Info struct {
+	Nodes       []NodeInfo `json:"nodes"`
+	Context     string     `json:"context"`
+	CA          string     `json:"ca"`             // certificate that clients must trust
+	CurlCommand string     `json:"try,omitempty"`  // example curl command
+	FunctionURL string     `json:"page,omitempty"` // plain HTTP URL of the function
+	Dashboard   string     `json:"dashboard"`      // link that signs in one browser
+}
+
+// NodeInfo describes one node of a session.
+type NodeInfo struct {
+	ID     perigee.NodeID `json:"id"`
+	Region perigee.Region `json:"region"`
+	HTTPS  string         `json:"https"`
+}
+
+// printAddresses prints the addresses and, once a function is live, an example request.
+func (d *session) printAddresses() error {
+	a := Info{Context: ContextName, CA: d.caFile, CurlCommand: d.exampleCurlCommand(), Dashboard: d.dashboardURL}
+	d.addressesPrinted, d.examplePrinted = true, a.CurlCommand != ""
+	if d.proxy != nil {
+		a.FunctionURL = d.proxy.address
+	}
+	out := display.NewTable("NODE", "REGION", "HTTPS")
+	for _, m := range d.cluster.Members() {
+		a.Nodes = append(a.Nodes, NodeInfo{m.ID(), m.Region(), m.HTTPS()})
+		out.AddRow(string(m.ID()), string(m.Region()), m.HTTPS())
+	}
+	if d.PrintJSON != nil {
+		return d.PrintJSON(a)
+	}
+	fmt.Fprintln(d.Stdout)
+	if err := out.Write(d.Stdout); err != nil {
+		return err
+	}
+	fmt.Fprintln(d.Stdout)
+	if a.FunctionURL != "" {
+		fmt.Fprintf(d.Stdout, "open:    %s\n", a.FunctionURL)
+	}
+	if a.CurlCommand != "" {
+		fmt.Fprintf(d.Stdout, "try it:  %s\n", a.CurlCommand)
+	}
+	_, err := fmt.Fprintf(d.Stdout, "inspect: perigee --context %s node ls\nstop:    Ctrl-C\n\ndashboard: %s\n", ContextName, a.Dashboard)
+	return err
+}
+
+// exampleCurlCommand returns an example command that calls a function through the first node, or "" if none is deployed.
+func (d *session) exampleCurlCommand() string {
+	m := d.cluster.Members()[0]
+	_, port, err := net.SplitHostPort(m.HTTPS())
+	if err != nil {
+		return ""
+	}
+	for _, fn := range m.View().Desired.Functions {
+		if d.Tour && fn.Name == tour.CounterFunction {
+			continue
+		}
+		for _, r := range fn.Routes(m.View().Desired.Domain) {
+			return fmt.Sprintf("curl -i --cacert %s --resolve %s:%s:%s https://%s:%s%s", d.caFile, r.Host, port, d.Address.localIP(), r.Host, port, r.Path)
+		}
+	}
+	return ""
+}

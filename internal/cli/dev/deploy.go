@@ -1,0 +1,83 @@
+package dev
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// deploy deploys the current files. It prints any error, and the session continues.
+func (d *session) deploy(ctx context.Context) {
+	start := time.Now()
+	d.awaitingSecrets = nil
+	var m *perigee.Manifest
+	p, archive, err := pipeline.Build(ctx, d.Dir, project.Options{Dev: true, Environment: d.Environment}, true, d.Stderr)
+	if p != nil {
+		m = p.Manifest
+		d.trackInputs(p)
+		d.functionName = m.Name
+		d.proxy.setFunction(m.Name)
+	}
+	if err == nil {
+		err = d.variables.apply(ctx, d.cluster.Operator(), p, d.Stderr)
+	}
+	if err == nil {
+		if m.Source != "" && !d.examplePrinted {
+			defer pipeline.AnnounceEngineCompile(d.Stderr)()
+		}
+		servePrivateLocally(d.Stderr, m, !d.examplePrinted)
+		var s *admin.FunctionStatus
+		if _, s, err = remote.DeployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, display.NewProgress(d.Stderr)); err == nil {
+			fmt.Fprintf(d.Stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, remote.ReplicaReadiness(s), time.Since(start).Seconds())
+			d.proxy.setDeployResult(nil)
+			if d.addressesPrinted && !d.examplePrinted && d.PrintJSON == nil {
+				d.examplePrinted = true
+				fmt.Fprintf(d.Stdout, "try it:  %s\n", d.exampleCurlCommand())
+			}
+			return
+		}
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	if m != nil && len(d.unsetSecrets(m)) > 0 {
+		d.awaitingSecrets = m
+		fmt.Fprintf(d.Stderr, "%s is waiting for the secret %s: perigee --context dev secret set %s %s --dir %s\n", m.Name, strings.Join(d.unsetSecrets(m), ", "), m.Name, d.unsetSecrets(m)[0], d.Dir)
+		d.proxy.setDeployResult(err)
+		return
+	}
+	if start, ok := errors.AsType[*admin.StartError](err); ok {
+		err = errors.New(start.Output)
+	}
+	d.proxy.setDeployResult(err)
+	stays := "nothing is live yet"
+	if s, _, ferr := d.cluster.Operator().Function(ctx, d.functionName); ferr == nil {
+		stays = fmt.Sprintf("revision %s stays live", s.Live.ID)
+	}
+	fmt.Fprintf(d.Stderr, "%v\n%s; fix the error and save to retry\n", err, stays)
+}
+
+// unsetSecrets returns the secrets of a function that have no value.
+func (d *session) unsetSecrets(m *perigee.Manifest) []string {
+	return d.cluster.Members()[0].View().Desired.Unset(m)
+}
+
+// servePrivateLocally makes a private function public for `perigee dev`, whose local address could not reach it
+// otherwise. It prints a note if announce is set.
+func servePrivateLocally(w io.Writer, m *perigee.Manifest, announce bool) {
+	if m.Private && announce {
+		fmt.Fprintf(w, "note: %s is private; `perigee dev` serves it anyway, but a deployed copy has no URL\n", m.Name)
+	}
+	m.Private, m.AllowedCallers = false, nil
+}
