@@ -1,8 +1,10 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -12,20 +14,34 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
+	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
 
+// deployCommand is one run of `perigee deploy`.
+type deployCommand struct {
+	target *clusterTarget
+
+	// Flags.
+	until, name  string
+	timeout      time.Duration
+	ttl          previewTTLFlag
+	split        *splitFlags
+	noBuild, dry bool
+	opt          admin.DeployOptions
+
+	// Set by parse.
+	dir     string
+	project project.Options
+	wait    remote.WaitCondition
+}
+
 func newDeploy(t *clusterTarget) *cobra.Command {
-	var until string
-	var timeout time.Duration
-	var opt admin.DeployOptions
-	var split *splitFlags
-	var noBuild, dry bool
-	var name string
-	var ttl previewTTLFlag
+	d := deployCommand{target: t}
 	c := &cobra.Command{
 		Use: "deploy [DIR|FILE]", Short: "Deploy a directory or source file", Args: maxArgs(1),
 		Long: "Deploy runs the manifest's build command, validates the function and uploads a revision signed with\n" +
@@ -50,108 +66,138 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			"  perigee deploy --preview --ttl 3d            # a preview of the current branch\n" +
 			"  perigee deploy --wait fra                    # wait only for Frankfurt\n" +
 			"  perigee deploy --if-revision 3f9a1b2c4d5e    # fail if another revision is live",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, dir := cmd.Context(), pathArgOrDot(args)
-			wait, err := parseWaitFlag(until, timeout)
-			if err != nil {
-				return err
-			}
-			if err := checkDeployOptions(&opt); err != nil {
-				return err
-			}
-			if err := split.setDeployOptions(cmd, &opt); err != nil {
-				return err
-			}
-			if err := t.applyPreviewOptions(ttl, &opt); err != nil {
-				return err
-			}
-			options := t.projectOptions(name)
-			if dry {
-				return runDeployDryRun(t, cmd, dir, options, !noBuild)
-			}
-			if _, err := loadProject(dir, options); err != nil { // fail early, before connecting to the cluster
-				return err
-			}
-			p, err := t.signingClient(ctx)
-			if err != nil {
-				return err
-			}
-			// Report problems before the build, which can take minutes.
-			m, live, plan, err := planDeploy(ctx, p, opt, dir, options, cmd.ErrOrStderr())
-			if err != nil {
-				return err
-			}
-			if err := checkKeyScope(ctx, p, m.Name); err != nil {
-				return err
-			}
-			if err := checkSameEnvironment(m, live, opt); err != nil {
-				return err
-			}
-			printNotInherited(cmd.ErrOrStderr(), dir, name, m)
-			if isNamedAfterFile(dir) && name == "" && live != nil && m.Environment.Name == "" {
-				if err := checkDeploySource(p.Cluster, m.Name, dir); err != nil {
-					return err
-				}
-			}
-			if err := checkSplitDeploy(ctx, p, opt, m.Name, live); err != nil {
-				return err
-			}
-			if err := checkSatisfiable(plan); err != nil {
-				return err
-			}
-			if err := remote.CheckSecrets(ctx, p, m, dir); err != nil {
-				return err
-			}
-			if options.Environment.Name == "" {
-				options.Name = m.Name // a build may generate a configuration with another name
-			}
-			built, archive, err := pipeline.Build(ctx, dir, options, !noBuild, cmd.ErrOrStderr())
-			if errors.As(err, new(*exec.ExitError)) {
-				return fmt.Errorf("%w: fix the build, or skip it with --no-build", err)
-			}
-			if err != nil {
-				return err
-			}
-			if built.Manifest.Name != m.Name {
-				return fmt.Errorf("the build changed the function's name from %s to %s: set name in perigee.toml", m.Name, built.Manifest.Name)
-			}
-			if name != "" && m.Environment.Name == "" {
-				if err := moveRoutesToDefaultHost(ctx, p, built.Manifest, dir, cmd.ErrOrStderr()); err != nil {
-					return err
-				}
-			}
-			d, status, err := remote.DeployAndWait(ctx, p, opt, built.Manifest, archive, wait, display.NewProgress(cmd.ErrOrStderr()))
-			if err != nil {
-				return err
-			}
-			if isNamedAfterFile(dir) {
-				if err := recordDeploySource(p.Cluster, m.Name, dir); err != nil {
-					return err
-				}
-			}
-			var replication *state.Replication
-			if status.Live.Manifest.KeepsState() && !remote.RolloutStopped(status, status.Live.ID) {
-				if replication, err = awaitReplication(ctx, p, status.Live, min(wait.Timeout, settleTimeout), display.NewProgress(cmd.ErrOrStderr())); err != nil {
-					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the replication of its state is unknown: %v\n", err)
-				}
-			}
-			if err := reportDeploy(t, cmd, d, status, replication, wait); err != nil {
-				return err
-			}
-			printMissingDNSRecords(cmd.Context(), cmd.ErrOrStderr(), p, functionHosts(status))
-			return nil
-		},
+		RunE: d.run,
 	}
 	f := c.Flags()
-	f.StringVar(&until, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
-	f.DurationVar(&timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas")
-	addDeployOptionFlags(c, &opt)
-	split = addSplitFlags(c)
-	f.StringVar(&name, "name", "", "deploy under this `NAME` instead of the manifest's")
-	f.Var(&ttl, "ttl", "with --preview, the `DURATION` after this deploy at which the preview expires (default 7d)")
-	f.BoolVar(&noBuild, "no-build", false, "skip the manifest's build command")
-	f.BoolVar(&dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
+	f.StringVar(&d.until, "wait", "all", "`REPLICAS` to wait for: all, a region, a group or a number; 0 does not wait, and a duration sets the timeout")
+	f.DurationVar(&d.timeout, "timeout", time.Minute, "maximum `DURATION` to wait for replicas")
+	addDeployOptionFlags(c, &d.opt)
+	d.split = addSplitFlags(c)
+	f.StringVar(&d.name, "name", "", "deploy under this `NAME` instead of the manifest's")
+	f.Var(&d.ttl, "ttl", "with --preview, the `DURATION` after this deploy at which the preview expires (default 7d)")
+	f.BoolVar(&d.noBuild, "no-build", false, "skip the manifest's build command")
+	f.BoolVar(&d.dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
 	return c
+}
+
+func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
+	ctx, stderr := cmd.Context(), cmd.ErrOrStderr()
+	if err := d.parse(cmd, args); err != nil {
+		return err
+	}
+	if d.dry {
+		return runDeployDryRun(d.target, cmd, d.dir, d.project, !d.noBuild)
+	}
+	if _, err := loadProject(d.dir, d.project); err != nil { // fail early, before connecting to the cluster
+		return err
+	}
+	p, err := d.target.signingClient(ctx)
+	if err != nil {
+		return err
+	}
+	planned, err := d.checkBeforeBuild(ctx, p, stderr)
+	if err != nil {
+		return err
+	}
+	m, archive, err := d.build(ctx, planned.Name, stderr)
+	if err != nil {
+		return err
+	}
+	if d.name != "" && planned.Environment.Name == "" {
+		if err := moveRoutesToDefaultHost(ctx, p, m, d.dir, stderr); err != nil {
+			return err
+		}
+	}
+	deployed, status, err := remote.DeployAndWait(ctx, p, d.opt, m, archive, d.wait, display.NewProgress(stderr))
+	if err != nil {
+		return err
+	}
+	if isNamedAfterFile(d.dir) {
+		if err := recordDeploySource(p.Cluster, m.Name, d.dir); err != nil {
+			return err
+		}
+	}
+	if err := reportDeploy(d.target, cmd, deployed, status, d.awaitState(ctx, p, status, stderr), d.wait); err != nil {
+		return err
+	}
+	printMissingDNSRecords(ctx, stderr, p, functionHosts(status))
+	return nil
+}
+
+// parse validates the flags and derives the options from them.
+func (d *deployCommand) parse(cmd *cobra.Command, args []string) (err error) {
+	if d.wait, err = parseWaitFlag(d.until, d.timeout); err != nil {
+		return err
+	}
+	if err := checkDeployOptions(&d.opt); err != nil {
+		return err
+	}
+	if err := d.split.setDeployOptions(cmd, &d.opt); err != nil {
+		return err
+	}
+	if err := d.target.applyPreviewOptions(d.ttl, &d.opt); err != nil {
+		return err
+	}
+	d.dir, d.project = pathArgOrDot(args), d.target.projectOptions(d.name)
+	return nil
+}
+
+// checkBeforeBuild reports problems before the build, which can take minutes. It returns the manifest that it checked.
+func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.Person, stderr io.Writer) (*perigee.Manifest, error) {
+	m, live, plan, err := planDeploy(ctx, p, d.opt, d.dir, d.project, stderr)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkKeyScope(ctx, p, m.Name); err != nil {
+		return nil, err
+	}
+	if err := checkSameEnvironment(m, live, d.opt); err != nil {
+		return nil, err
+	}
+	printNotInherited(stderr, d.dir, d.name, m)
+	if isNamedAfterFile(d.dir) && d.name == "" && live != nil && m.Environment.Name == "" {
+		if err := checkDeploySource(p.Cluster, m.Name, d.dir); err != nil {
+			return nil, err
+		}
+	}
+	if err := checkSplitDeploy(ctx, p, d.opt, m.Name, live); err != nil {
+		return nil, err
+	}
+	if err := checkSatisfiable(plan); err != nil {
+		return nil, err
+	}
+	return m, remote.CheckSecrets(ctx, p, m, d.dir)
+}
+
+// build builds the bundle of the function that was checked under this name.
+func (d *deployCommand) build(ctx context.Context, name string, stderr io.Writer) (*perigee.Manifest, *bundle.Archive, error) {
+	options := d.project
+	if options.Environment.Name == "" {
+		options.Name = name // a build may generate a configuration with another name
+	}
+	built, archive, err := pipeline.Build(ctx, d.dir, options, !d.noBuild, stderr)
+	if errors.As(err, new(*exec.ExitError)) {
+		return nil, nil, fmt.Errorf("%w: fix the build, or skip it with --no-build", err)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	if built.Manifest.Name != name {
+		return nil, nil, fmt.Errorf("the build changed the function's name from %s to %s: set name in perigee.toml", name, built.Manifest.Name)
+	}
+	return built.Manifest, archive, nil
+}
+
+// awaitState waits for the replicas of the function's state. It returns nil if there are none to wait for.
+func (d *deployCommand) awaitState(ctx context.Context, p *admin.Person, s *admin.FunctionStatus, stderr io.Writer) *state.Replication {
+	if !s.Live.Manifest.KeepsState() || remote.RolloutStopped(s, s.Live.ID) {
+		return nil
+	}
+	replication, err := awaitReplication(ctx, p, s.Live, min(d.wait.Timeout, settleTimeout), display.NewProgress(stderr))
+	if err != nil {
+		fmt.Fprintf(stderr, "warning: the replication of its state is unknown: %v\n", err)
+	}
+	return replication
 }
 
 // reportDeploy prints the result. It returns an error if the revision is not live, not warm or not reachable.
