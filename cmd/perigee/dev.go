@@ -25,9 +25,9 @@ func newDev(t *clusterTarget) *cobra.Command {
 		Use: "dev [DIR|FILE]", Short: "Run a function on a local cluster and reload it when files change",
 		Long: "Start a local cluster with one node per region and simulated latency between the regions. The function is\n" +
 			"deployed to it, and deployed again whenever one of its files changes.\n\n" +
-			"DIR contains a perigee.toml or a Workers, Vercel, Lambda, Deno or Node.js project, and defaults to the current\n" +
-			"directory. FILE is a JavaScript, TypeScript or Python file. A file, or a project without a perigee.toml, runs\n" +
-			"on one node unless you pass --regions.\n\n" +
+			"DIR contains a perigee.toml, a Workers, Vercel, Lambda, Deno, Node.js or Python project, or a Go server.\n" +
+			"It defaults to the current directory. FILE is a JavaScript, TypeScript or Python file. A file, or a project\n" +
+			"without a perigee.toml, runs on one node unless you pass --regions.\n\n" +
 			"The values in .env and .dev.vars in the project's directory become the function's secrets and variables.\n\n" +
 			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster and deletes its data. Use --keep\n" +
 			"to preserve buckets and queues between runs.",

@@ -17,29 +17,6 @@ import (
 
 //go:generate go test -vet=off -run ^TestReferenceDocMatchesCommands$ . -update-reference
 
-const rootHelpText = `Perigee is an edge-distributed function gateway. Its nodes form a cluster, replicate your functions
-and serve each HTTPS request from the nearest node that is allowed to run the function, has it
-loaded and has capacity.
-
-A command selects its cluster from the first of these that is present:
-
-  1. The --config or --context flag.
-  2. The CI credential in PERIGEE_CREDENTIAL, or the context named by PERIGEE_CONTEXT.
-  3. A node.toml in the working directory.
-  4. The context selected by "perigee login", "perigee cluster init" or "perigee context use".
-  5. ` + systemConfigFile + `.
-
-If it is present but empty or unusable, the command fails and does not try the next one.
-
-A context is a saved login: a cluster's addresses and your key. Contexts are stored in PERIGEE_HOME,
-which defaults to "perigee" in your user configuration directory. Changes to a cluster are signed
-with the key given by --key, the key of the credential or context, or the operator.key next to node.toml.
-
-In --json output, sizes and durations are text, such as "64MiB". A key with the suffix _bytes, _count
-or _ms follows each and has the same value as a number.
-
-Exit status: 0 on success, 1 on failure, 2 for invalid usage.`
-
 func main() {
 	cobra.EnableCommandSorting = false // list commands in the order in which they are added
 	ctx, stop := signal.NotifyContext(context.Background(), shutdownSignals()...)
@@ -97,7 +74,6 @@ func formatError(cmd *cobra.Command, err error) string {
 func newRoot(t *clusterTarget) *cobra.Command {
 	root := newCommandGroup("perigee", "An edge-distributed function gateway")
 	root.Long, root.Version = rootHelpText, versionText()
-	root.Example = "  perigee new shop --lang ts\n  perigee dev shop\n  perigee deploy shop"
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	root.PersistentPreRunE = checkSelectors
@@ -106,17 +82,25 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	f.StringVar(&t.contextName, "context", "", "connect to the cluster of the context with this `NAME`")
 	f.StringVar(&t.keyFile, "key", "", "sign with the key in this `FILE`")
 	f.BoolVar(&t.jsonOutput, "json", false, "print JSON output")
-	add := func(id, title string, commands ...*cobra.Command) {
-		root.AddGroup(&cobra.Group{ID: id, Title: title})
+	add := func(id string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: id, Title: id + ":"})
 		for _, c := range commands {
 			c.GroupID = id
 			root.AddCommand(c)
 		}
 	}
-	add("functions", "Functions:", newNewCommand(t), newDev(t), newCheck(t), newPlan(t), newExplain(t), newWhatIf(t), newPlacement(t), newDeploy(t), newPreview(t), newBuild(t), newTypes(t), newLsCommand(t), newShowCommand(t), newSplit(t), newPromote(t), newRollback(t), newSecret(t), newState(t), newCron(t), newQueue(t), newTrigger(t), newCache(t), newInvoke(t), newLogs(t), newTail(t), newUsage(t), newBill(t), newBudget(t), newRmCommand(t))
-	add("cluster", "Clusters and their nodes:", newStatus(t), newHistory(t), newDashboard(t), newCert(t), newCluster(t), newBackup(t), newRestore(t), newNode(t), newToken(t), newKey(t), newRegion(t))
-	root.AddCommand(newLogin(t), newContext(t), newAdmitCommand(), newLicenses())
+	add("Develop", newNewCommand(t), newDev(t), newCheck(t), newBuild(t), newTypes(t))
+	add("Release", newDeploy(t), newPreview(t), newSplit(t), newPromote(t), newRollback(t), newSecret(t), newRmCommand(t))
+	add("Inspect", newLsCommand(t), newShowCommand(t), newInvoke(t), newLogs(t), newTail(t), newStatus(t), newHistory(t), newDashboard(t))
+	add("Data", newState(t), newQueue(t), newCron(t), newTrigger(t), newCache(t))
+	add("Placement", newPlan(t), newPlacement(t), newExplain(t), newWhatIf(t), newRegion(t))
+	add("Costs", newUsage(t), newBill(t), newBudget(t))
+	add("Cluster", newCluster(t), newNode(t), newToken(t), newLogin(t), newContext(t), newKey(t), newCert(t), newBackup(t), newRestore(t))
+	root.AddCommand(newAdmitCommand(), newLicenses())
+	root.AddCommand(helpTopics()...)
 	addEnvironmentFlags(t, root)
+	// Cobra lists a topic as if it were a command.
+	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), "{{rpad .CommandPath .CommandPathPadding}}", "{{.Root.Name}} help {{rpad .Name .NamePadding}}", 1))
 	root.SetHelpCommand(newHelp())
 	return root
 }

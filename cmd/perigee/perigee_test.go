@@ -25,9 +25,11 @@ func TestExitStatusAndUsageMessages(t *testing.T) {
 		code int
 		want string
 	}{
-		{"", 0, "Clusters and their nodes:"},
+		{"", 0, "Develop:"},
 		{"--version", 0, "perigee version"},
-		{"help", 0, "Exit status: 0 on success"},
+		{"help", 0, "perigee help output"},
+		{"help contexts", 0, "PERIGEE_CREDENTIAL"},
+		{"help output", 0, "Exit status: 0 on success"},
 		{"help deploy", 0, "perigee deploy [DIR|FILE]"},
 		{"help token create", 0, "--functions PATTERN"},
 		{"deploy --help", 0, "--wait REPLICAS"},
@@ -141,7 +143,7 @@ func TestHelpTextOfEveryCommandFollowsConventions(t *testing.T) {
 		if c.Short == "" || strings.HasSuffix(c.Short, ".") {
 			t.Errorf("%s: short text %q", c.CommandPath(), c.Short)
 		}
-		if !c.HasSubCommands() && !strings.HasPrefix(c.CommandPath(), "perigee completion") && c.Args == nil && c.Name() != "check" {
+		if c.Runnable() && !c.HasSubCommands() && !strings.HasPrefix(c.CommandPath(), "perigee completion") && c.Args == nil && c.Name() != "check" {
 			t.Errorf("%s takes any arguments", c.CommandPath())
 		}
 	}
