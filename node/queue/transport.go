@@ -76,7 +76,8 @@ func (g *guestTransport) refusal(function, queueName string) string {
 		rule, err := origin.ParseRule(s)
 		return err == nil && rule.Scheme == origin.Function && rule.Host == function
 	}) {
-		return fmt.Sprintf(`%s may not send to %s: list "fn:%[2]s" under outbound in its perigee.toml`, sender, function)
+		advice := origin.ListingAdvice(origin.Origin{Scheme: origin.Function, Host: function}, g.revision.Manifest.Environment)
+		return fmt.Sprintf("%s may not send to %s: %s", sender, function, advice)
 	}
 	cfg := &g.runner.cfg
 	v := cfg.View()

@@ -36,6 +36,7 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 		return o, err
 	}
 	if o.outbound, err = e.Transport(m.Name, m.Outbound); err == nil {
+		o.outbound.Environment = m.Environment
 		o.guestRoundTripper = r.newServiceRouter(rev, &o)
 	}
 	return o, err

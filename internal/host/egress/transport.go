@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 )
 
@@ -28,6 +29,8 @@ func (*LimitError) Limited() bool { return true }
 
 // Transport is the http.RoundTripper and connection pool of one function.
 type Transport struct {
+	Environment perigee.Environment // selects the advice for denied requests; set it before the first request
+
 	egress            *Egress
 	function          string
 	outboundRules     []origin.Rule
@@ -156,7 +159,7 @@ func (t *Transport) checkAllowed(o origin.Origin) error {
 			return nil
 		}
 	}
-	return t.deniedError(o.String(), "not-listed", fmt.Sprintf("to allow the request, list %q under outbound in perigee.toml", o))
+	return t.deniedError(o.String(), "not-listed", "to allow the request, "+origin.ListingAdvice(o, t.Environment))
 }
 
 func (t *Transport) deniedError(target, rule, hint string) error {

@@ -1,0 +1,25 @@
+package origin
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// ListingAdvice tells the author of a function in an environment, or in production, how to allow requests to o. An
+// environment is first pointed to the same environment of another function, because the plain name is production's.
+func ListingAdvice(o Origin, e perigee.Environment) string {
+	if e.Name == "" {
+		return fmt.Sprintf("list %q under outbound in perigee.toml", o)
+	}
+	place := fmt.Sprintf("under outbound in [environments.%s] of perigee.toml", e.Name)
+	if o.Scheme != Function || strings.Contains(o.Host+"-", "-"+e.Name+"-") {
+		return fmt.Sprintf("list %q %s", o, place)
+	}
+	e.Of = o.Host
+	if name, err := e.FunctionName(); err == nil && !e.IsPreview() {
+		return fmt.Sprintf(`use %s instead and list "fn:%[1]s" %s (%q may be production)`, name, place, o)
+	}
+	return fmt.Sprintf("list a test copy of %s %s and use that (%q may be production)", o.Host, place, o)
+}
