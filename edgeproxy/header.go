@@ -102,7 +102,7 @@ func isFunctionOnlyHeader(name string) bool {
 		name = dashedHeaderName(name)
 	}
 	switch name {
-	case HeaderService, "Cf-Connecting-Ip", "Cf-Connecting-Ipv6", "Cf-Ipcountry", "Cf-Ray", "X-Vercel-Forwarded-For":
+	case HeaderService, "Cf-Connecting-Ip", "Cf-Connecting-Ipv6", "Cf-Pseudo-Ipv4", "Cf-Ipcountry", "Cf-Ray", "X-Vercel-Forwarded-For", "X-Vercel-Proxied-For":
 		return true
 	}
 	return strings.HasPrefix(name, "X-Vercel-Ip-")

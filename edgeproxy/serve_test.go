@@ -43,6 +43,7 @@ func TestGuestNeverSeesForgedHeaders(t *testing.T) {
 		"Perigee-Region", "Perigee-Entry-Region", "Perigee-Request-Id", "Perigee-Hop-Function", "Perigee-Hop-Fault", "Perigee-Client-Ip",
 		"Perigee-Receipt", "X-Forwarded-For", "X-Forwarded-Proto", "X-Forwarded-Host", "X-Forwarded-Port", "Forwarded", "X-Real-Ip", "Upgrade", "X_Forwarded_For",
 		"Cf-Connecting-Ip", "Cf_connecting_ip", "Cf-Ipcountry", "Cf-Ray", "X-Vercel-Forwarded-For", "X-Vercel-Ip-Timezone", "X-Perigee-Service",
+		"Cf-Pseudo-Ipv4", "X-Vercel-Proxied-For",
 	} {
 		r.Header[name] = []string{"forged"}
 	}
