@@ -197,3 +197,9 @@ func TestOversizedFilesAreRefusedUnread(t *testing.T) {
 		}
 	}
 }
+
+func TestRejectedTemplateNamesTheAlternative(t *testing.T) {
+	if _, err := Load(serverlessProject("", "", "private: true").write(t), Options{}); err == nil || !strings.Contains(err.Error(), singleHandlerAdvice) {
+		t.Errorf("got error %v, want %q", err, singleHandlerAdvice)
+	}
+}

@@ -46,6 +46,8 @@ type lambdaStack struct {
 	variables map[string]string
 }
 
+const singleHandlerAdvice = "to deploy one handler without this file, set source in perigee.toml"
+
 // detectLambda configures a project that has a SAM template or a serverless.yml.
 func (p *Project) detectLambda() error {
 	for _, name := range []string{"template.yaml", "template.yml", "serverless.yml", "serverless.yaml"} {
@@ -68,7 +70,7 @@ func (p *Project) detectLambda() error {
 		root, err := parseYAML(text)
 		if err == nil {
 			if err := p.checkKeys(file, root.value, keys); err != nil {
-				return err
+				return fmt.Errorf("%w (%s)", err, singleHandlerAdvice)
 			}
 			err = apply(root)
 		}
@@ -76,7 +78,7 @@ func (p *Project) detectLambda() error {
 			err = errors.New("no function has an HTTP, SQS or schedule event")
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w (to deploy one handler without this file, set source in perigee.toml)", file, err)
+			return fmt.Errorf("%s: %w (%s)", file, err, singleHandlerAdvice)
 		}
 		for name, value := range stack.variables {
 			p.setPlatformVariable(name, value)
