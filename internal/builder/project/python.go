@@ -94,7 +94,7 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 	p.Omitted = contents.Omitted
 	config := p.finalRuntimeConfig()
 	settings := map[string]any{
-		"name": m.Name, "warm": m.WarmPaths(), "timeout": config.Lambda.TimeoutMillis, "memory": config.Lambda.MemoryMiB,
+		"name": m.Name, "warm": m.WarmPaths(), "shares_random": m.Isolation == "image", "timeout": config.Lambda.TimeoutMillis, "memory": config.Lambda.MemoryMiB,
 		"lambda": config.Lambda,
 	}
 	if p.pythonAppAttribute != "" {

@@ -9,6 +9,7 @@ from typing import Any
 from . import clients, entry, heap, hooks, host, rehearsal, scheduler, stdlib, threads
 from .exchange import Exchange, Handler, flush_logs, log_exception
 from .program import ROOT, settings
+from .stdlib import seeds
 
 # The interpreter specializes bytecode after it has run several times.
 WARM_UP_ROUNDS = 16
@@ -70,13 +71,24 @@ def install_patches() -> None:
 
 
 def warm_up_program(handler: Handler, path: str) -> None:
+    rounds: list[set[seeds.Draw]] = []
+
+    def tracking_handler(exchange: Exchange) -> None:
+        handler(exchange)
+        rounds.append(seeds.take_draws())
+
+    seeds.take_draws()
     try:
-        status = warm_up(handler, path)
+        status = warm_up(tracking_handler, path)
+        if len(rounds) == 1 and rounds[0] and status < 500:  # A second round shows which values were kept.
+            tracking_handler(Exchange(target=path))
     except BaseException:
         print(f'the warm-up request GET {path} failed: fix the error or remove the path from "warm"', file=sys.stderr)
         raise
     if status >= 400:
         host.warn(f'the warm-up request GET {path} got status {status}: check the path in "warm"')
+    if len(rounds) > 1 and not settings.get('shares_random'):
+        seeds.report_kept_values(path, rounds[0].difference(*rounds[1:]))
 
 
 def warm_up(handler: Handler, target: str) -> int:

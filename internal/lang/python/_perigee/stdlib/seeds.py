@@ -1,14 +1,16 @@
 """Reseeds random number generators for each request, which would otherwise continue from the same snapshot.
 
-Values that top-level code has already drawn cannot be replaced, so the deploy warns about them.
+Values that top-level code or a warm-up request has drawn and kept cannot be replaced, so the deploy warns about them.
 """
+import itertools
 import os
 import random
 import sys
 import time
+import traceback
 import weakref
 from types import FrameType
-from typing import Any
+from typing import Any, NamedTuple
 
 from .. import host
 from . import fork
@@ -23,8 +25,18 @@ generators: list[random.Random] = [vars(random)['_inst']]
 RANDOM_MODULES = 'random', 'secrets', 'uuid'
 
 original_urandom = os.urandom
-first_position = random.getstate()[1][-1]  # It advances with each number that the functions of random draw.
-drawing_modules: set[str] | None = set()  # the modules whose top-level code has drawn random bytes; None afterwards
+position = random.getstate()[1][-1]  # It advances with each number that the functions of random draw.
+
+# A draw is identified by its innermost callers, so that the users of one helper function are told apart.
+CALLERS = 4
+
+
+class Draw(NamedTuple):
+    module: str
+    callers: tuple[str, ...]  # FILE:LINE, innermost first
+
+
+draws: set[Draw] | None = set()  # the draws since the last call of take_draws; None after startup
 
 
 def is_current_time(value: object) -> bool:
@@ -42,13 +54,15 @@ def tracking_seed(self: random.Random, a: Any = None, version: int = 2) -> None:
 
 
 def tracking_urandom(size: int, /) -> bytes:
-    """Replaces os.urandom while top-level code runs. Modules that import it by name keep it."""
-    if drawing_modules is not None:
+    """Replaces os.urandom during startup. Modules that import it by name keep it."""
+    if draws is not None:
         frame: FrameType | None = sys._getframe(1)
         while frame and frame.f_globals.get('__name__') in RANDOM_MODULES:
             frame = frame.f_back
         if frame and not frame.f_code.co_filename.startswith(('<python>', '<perigee>')):
-            drawing_modules.add(frame.f_globals.get('__name__', ''))
+            stack = itertools.islice(traceback.walk_stack(frame), CALLERS)
+            callers = tuple(f'{f.f_code.co_filename}:{line}' for f, line in stack if not f.f_code.co_filename.startswith('<perigee>'))
+            draws.add(Draw(frame.f_globals.get('__name__', ''), callers))
     return original_urandom(size)
 
 
@@ -57,20 +71,37 @@ def install() -> None:
     vars(os)['urandom'] = vars(random)['_urandom'] = tracking_urandom
 
 
+def take_draws() -> set[Draw]:
+    """Returns and forgets the draws so far, except those of modules that renew their values after a fork."""
+    global draws, position
+    taken, draws = {draw for draw in draws or () if draw.module not in fork.aware_modules}, set()
+    previous, position = position, random.getstate()[1][-1]
+    if position != previous:
+        taken.add(Draw('random', ('a caller of the module random',)))
+    return taken
+
+
+def report_kept_values(path: str, kept: set[Draw]) -> None:
+    """Warns about the draws of a warm-up request that its repetition did not make, as in a lazily created key."""
+    if kept:
+        place = min(draw.callers[0] for draw in kept)
+        host.warn(f'{place} draws a random value only in the first warm-up request GET {path}, so all requests may share it: '
+                  'draw it in every request, or remove the path from "warm"')
+
+
 def report_shared_values() -> None:
-    """Tells the host if top-level code has drawn random values, except in modules that renew them after a fork."""
-    global drawing_modules
-    drawn = (drawing_modules or set()) - fork.aware_modules or random.getstate()[1][-1] != first_position
-    drawing_modules = None
-    vars(os)['urandom'] = vars(random)['_urandom'] = original_urandom
-    if drawn and host.node_settings:
+    """Tells the host if top-level code has drawn random values."""
+    if take_draws() and host.node_settings:
         # The host warns about any draw between these two calls, unless the manifest accepts shared values.
         host.call('start.phase', 'runtime')
-        os.urandom(1)
+        original_urandom(1)
         host.call('start.phase', 'top-level')
 
 
 def before_snapshot() -> None:
+    global draws
+    draws = None
+    vars(os)['urandom'] = vars(random)['_urandom'] = original_urandom
     setattr(random.Random, 'seed', original_seed)
     generators.extend(unpredictable.values())
 
