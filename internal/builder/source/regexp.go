@@ -67,10 +67,8 @@ func (p unicodeProperty) characterClass(negated bool) string {
 
 var propertyEscapePattern = regexp.MustCompile(`\\([pP])\{([\w=]+)\}`)
 
-// ignoreCaseFlagsPattern matches the flags of an expression whose negated classes js/web/regexp.ts has to correct.
-var ignoreCaseFlagsPattern = regexp.MustCompile(`"[dgmsy]*(i[dgmsy]*[uv]|[uv][dgmsy]*i)[dgmsy]*"\)`)
-
-// unicodePropertyPrelude returns the code that has to precede a script, or "" if the script needs none.
+// unicodePropertyPrelude returns the code that has to precede a script. Every script needs it, even one without
+// properties, because it also corrects negated classes under the flags i and u, which a program may compute.
 func unicodePropertyPrelude(script []byte) string {
 	classes := map[string]string{}
 	for _, m := range propertyEscapePattern.FindAllSubmatch(script, -1) {
@@ -78,9 +76,6 @@ func unicodePropertyPrelude(script []byte) string {
 		if p, ok := unicodePropertiesByName()[string(m[2])]; ok && classes[escape] == "" && (!negated || p.sequences == "") {
 			classes[escape] = p.characterClass(negated)
 		}
-	}
-	if len(classes) == 0 && !ignoreCaseFlagsPattern.Match(script) {
-		return ""
 	}
 	table, _ := json.Marshal(classes) // strings always encode
 	module, _ := lang.JavaScript.ReadFile("js/web/regexp.ts")
