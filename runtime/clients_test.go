@@ -238,3 +238,52 @@ def lambda_handler(event, context):
 	f.expect("/", "", "1 1 None False")
 	f.expect("/", "", "2 1 None False")
 }
+
+func TestProgramsKeepTheirNames(t *testing.T) {
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	const script = `
+		import { EventEmitter as Base } from 'node:events';
+		class Content { static early = this.name }
+		class EventEmitter extends Base { static create() { return new EventEmitter() } }
+		class Collator { static name() { return 'method' } }
+		class NotFound extends Error { static of() { return new NotFound() } }
+		class Vector2 {}
+		const Chosen = class _Chosen { static self = _Chosen };
+		const early = digest.name;
+		async function digest() {}
+		const text = ` + "`\nfunction digest2() {}\nvar Content2 = class {\n`" + `;
+		export default () => new Response([Content.early, EventEmitter.create().constructor.name, Collator.name(), NotFound.name,
+			Vector2.name, Chosen.name, early, text.length].join(' '))`
+	if err := r.Load(t.Context(), "js", javaScriptSpec(t, script, source.Options{})); err != nil {
+		t.Fatal(err)
+	}
+	if w, _, err := invoke(t, r, "js", get("/")); err != nil || w.Body.String() != "Content EventEmitter method NotFound Vector2 _Chosen digest 46" {
+		t.Errorf("got %q, %v", w.Body, err)
+	}
+}
+
+func TestNegatedClassWithComputedFlags(t *testing.T) {
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	const script = `export default (request) => new Response('aB1'.replace(new RegExp('[^a-z]', request.url.split('?')[1]), '-'))`
+	if err := r.Load(t.Context(), "js", javaScriptSpec(t, script, source.Options{})); err != nil {
+		t.Fatal(err)
+	}
+	if w, _, err := invoke(t, r, "js", get("/?giu")); err != nil || w.Body.String() != "aB-" {
+		t.Errorf("got %q, %v", w.Body, err)
+	}
+}
+
+func TestPythonWarnsAboutRandomValuesThatWarmUpKeeps(t *testing.T) {
+	enginetest.Python(t)
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	for expression, warns := range map[string]bool{"kept() + uuid.uuid4().hex": true, "uuid.uuid4().hex + str(random.random())": false} {
+		code := "import functools, random, uuid\n@functools.cache\ndef kept(): return uuid.uuid4().hex\ndef handler(request): return " + expression
+		if err := r.Load(t.Context(), "py", programSpec(t, "app.py", code, source.Options{Warm: []string{"/"}}, nil)); err != nil {
+			t.Fatal(err)
+		}
+		if got := r.StartWarning("py"); strings.Contains(got, "app.py:3 draws a random value") != warns || !warns && got != "" {
+			t.Errorf("%s: warning %q", expression, got)
+		}
+		r.Unload("py")
+	}
+}

@@ -164,7 +164,11 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 // remove the comments that tell the modules of a script apart.
 func (p *Program) adaptToEngine() error {
 	p.unadaptedScript = p.Files[scriptName]
-	script, places, err := lowerAwait(p.unadaptedScript, p.Files[sourceMapName])
+	script, err := restoreNames(p.unadaptedScript, p.Files[sourceMapName])
+	if err != nil {
+		return err
+	}
+	script, places, err := lowerAwait(script, p.Files[sourceMapName])
 	if err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func parseSourceMap(b []byte) *sourceMap {
 		var list []sourceMapping
 		now.generatedColumn = 0
 		for segment := range strings.SplitSeq(line, ",") {
-			d := decodeVLQ(segment)
+			d := DecodeVLQ(segment)
 			if len(d) == 0 {
 				continue
 			}
@@ -83,8 +83,8 @@ func parseSourceMap(b []byte) *sourceMap {
 
 const base64Alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
-// decodeVLQ decodes a base64 VLQ segment: 5 bits per digit, least significant first, with the sign in the lowest bit.
-func decodeVLQ(s string) (out []int) {
+// DecodeVLQ decodes a base64 VLQ segment: 5 bits per digit, least significant first, with the sign in the lowest bit.
+func DecodeVLQ(s string) (out []int) {
 	n, shift := 0, 0
 	for i := range len(s) {
 		digit := strings.IndexByte(base64Alphabet, s[i])

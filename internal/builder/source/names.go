@@ -1,0 +1,110 @@
+package source
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+)
+
+// All modules of a bundle share one scope, in which the runtime chooses its names first. esbuild therefore turns a
+// program's Content into Content2, and also gives a class that refers to itself the inner name _Content. Its option
+// KeepNames repairs that, but adds helper calls inside functions, which fail in programs that evaluate a function's text
+// elsewhere. restoreNames repairs only classes and top-level functions, and needs no helper.
+
+// These match the first line of a declaration as esbuild prints it. The first group is the name in the bundle.
+var (
+	classHeadPattern    = regexp.MustCompile(`^ *(?:var )?([\w$]+) = (class)(?: (_[\w$]+))?(?: extends [\w$.]+(?:\([^{}\x60]*\))?)? \{$`)
+	functionHeadPattern = regexp.MustCompile(`^(?:async )?function\*? ([\w$]+\d)\(`)
+)
+
+// nameMapping is a segment of a source map. name is empty unless the bundler has renamed the identifier.
+type nameMapping struct {
+	source   string
+	position int64 // orders the places in the source file
+	name     string
+}
+
+// restoreNames gives the program's renamed classes and top-level functions their original name property. It adds no
+// lines and moves none of the program's code, so the source map stays valid. Text inside a template literal has no
+// mappings, so it is never mistaken for a declaration.
+func restoreNames(script, sourceMap []byte) ([]byte, error) {
+	var m struct {
+		Sources, Names []string
+		Mappings       string
+	}
+	if err := json.Unmarshal(sourceMap, &m); err != nil {
+		return nil, fmt.Errorf("read the source map: %w", err)
+	}
+	lines := bytes.Split(script, []byte("\n"))
+	var source, line, column, name int
+	var hoisted []byte // a function can be used before its declaration
+	byColumn := map[int]nameMapping{}
+	for i, segments := range strings.Split(m.Mappings, ";") {
+		clear(byColumn)
+		generatedColumn := 0
+		for segment := range strings.SplitSeq(segments, ",") {
+			d := engine.DecodeVLQ(segment)
+			if len(d) < 4 {
+				continue
+			}
+			generatedColumn, source, line, column = generatedColumn+d[0], source+d[1], line+d[2], column+d[3]
+			mapping := nameMapping{source: m.Sources[source], position: int64(line)<<32 + int64(column)}
+			if len(d) > 4 {
+				name += d[4]
+				mapping.name = m.Names[name]
+			}
+			if !strings.HasPrefix(mapping.source, embeddedNamespace+":") {
+				byColumn[generatedColumn] = mapping
+			}
+		}
+		if len(byColumn) > 0 && i < len(lines) {
+			hoisted = append(hoisted, functionNameStatement(lines[i], byColumn)...)
+			lines[i] = restoreClassName(lines[i], byColumn)
+		}
+	}
+	return append(hoisted, bytes.Join(lines, []byte("\n"))...), nil
+}
+
+const defineName = `globalThis.Object.defineProperty(%s, "name", { value: %s });`
+
+// functionNameStatement returns the statement that names a function, if the line declares one that was renamed.
+func functionNameStatement(line []byte, byColumn map[int]nameMapping) string {
+	at := functionHeadPattern.FindSubmatchIndex(line)
+	if at == nil || byColumn[at[2]].name == "" {
+		return ""
+	}
+	return fmt.Sprintf(defineName, line[at[2]:at[3]], quoteJS(byColumn[at[2]].name))
+}
+
+// restoreClassName adds a static block to a line that starts a renamed class.
+func restoreClassName(line []byte, byColumn map[int]nameMapping) []byte {
+	if !bytes.Contains(line, []byte(" = class")) {
+		return line
+	}
+	at := classHeadPattern.FindSubmatchIndex(line)
+	if at == nil {
+		return line
+	}
+	variable, isMapped := byColumn[at[2]]
+	current, name := string(line[at[2]:at[3]]), variable.name
+	if name == "" {
+		name = current
+	}
+	if at[6] >= 0 {
+		// In a declaration, the keyword precedes the name. Otherwise the program has chosen the inner name itself.
+		if keyword, ok := byColumn[at[4]]; !ok || keyword.position > variable.position {
+			return line
+		}
+		current = string(line[at[6]:at[7]])
+	}
+	if !isMapped || name == current {
+		return line
+	}
+	// The block precedes all static fields, but not a static method or getter called name.
+	return fmt.Appendf(nil, `%s static { if (globalThis.Object.getOwnPropertyDescriptor(this, "name")?.value === %s) `+defineName+" }",
+		line, quoteJS(current), "this", quoteJS(name))
+}
