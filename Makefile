@@ -107,7 +107,7 @@ lint: ## run gofmt, go vet and staticcheck
 .PHONY: lint-python
 lint-python: bin/lint/bin/mypy ## lint Python files and type-check those that are not tests (needs python3)
 	bin/lint/bin/ruff check
-	bin/lint/bin/ruff check --show-files | awk '/\.py$$/ && !/\/(internal\/test|internal\/source\/python|testdata)\//' | xargs -r -n 1 bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy
+	bin/lint/bin/ruff check --show-files | awk '/\.py$$/ && !/\/(internal\/test|internal\/lang\/python|testdata)\//' | xargs -r -n 1 bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy
 	bin/lint/bin/mypy --strict --cache-dir bin/lint/mypy internal/lang/python
 
 bin/lint/bin/mypy:

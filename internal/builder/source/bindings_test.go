@@ -45,7 +45,7 @@ func TestPythonBucketBindingsPassUnitTests(t *testing.T) {
 		t.Skip("needs Python 3.11 or later: install it as python3")
 	}
 	cmd := exec.Command(python, "-B", "testdata/buckets_test.py")
-	cmd.Env = append(cmd.Environ(), "PYTHONPATH=python")
+	cmd.Env = append(cmd.Environ(), "PYTHONPATH=../../lang/python")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
