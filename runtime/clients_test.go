@@ -254,11 +254,15 @@ func TestProgramsKeepTheirNames(t *testing.T) {
 		const text = ` + "`\nfunction digest2() {}\nvar Content2 = class {\n`" + `;
 		export default () => new Response([Content.early, EventEmitter.create().constructor.name, Collator.name(), NotFound.name,
 			Vector2.name, Chosen.name, early, text.length].join(' '))`
-	if err := r.Load(t.Context(), "js", javaScriptSpec(t, script, source.Options{})); err != nil {
-		t.Fatal(err)
-	}
-	if w, _, err := invoke(t, r, "js", get("/")); err != nil || w.Body.String() != "Content EventEmitter method NotFound Vector2 _Chosen digest 46" {
-		t.Errorf("got %q, %v", w.Body, err)
+	// The second program is compiled twice, because its async functions are lowered.
+	for _, prefix := range []string{"", "import { AsyncLocalStorage } from 'node:async_hooks'; new AsyncLocalStorage();"} {
+		if err := r.Load(t.Context(), "js", javaScriptSpec(t, prefix+script, source.Options{})); err != nil {
+			t.Fatal(err)
+		}
+		if w, _, err := invoke(t, r, "js", get("/")); err != nil || w.Body.String() != "Content EventEmitter method NotFound Vector2 _Chosen digest 46" {
+			t.Errorf("with prefix %q: got %q, %v", prefix, w.Body, err)
+		}
+		r.Unload("js")
 	}
 }
 
