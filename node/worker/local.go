@@ -74,7 +74,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		used, err = l.replicator.runtime.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	}
 	m.finishMetering(used, err)
-	h.recordDuration(time.Since(began), err)
+	h.recordDuration(began, m.status, err)
 	guest := (*runtime.GuestError)(nil)
 	if errors.As(err, &guest) {
 		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)
@@ -157,7 +157,7 @@ func (l *Local) translateError(rev perigee.RevisionID, err error) error {
 func (l *Local) Load(rev perigee.RevisionID) perigee.Load {
 	load, _ := l.replicator.runtime.Stats(rev)
 	if h := l.replicator.lookup(rev); h != nil {
-		load.Service = h.requestDuration.micros.Load()
+		load.Service = h.requestDuration.get(time.Now())
 	}
 	return load
 }

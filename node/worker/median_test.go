@@ -14,7 +14,7 @@ func TestServiceTimeTracksMedian(t *testing.T) {
 		t.Helper()
 		sum := 0.0
 		for i := range n {
-			s.add(draw())
+			s.add(draw(), time.Now())
 			if i >= n/2 {
 				sum += float64(s.micros.Load())
 			}
@@ -34,4 +34,17 @@ func TestServiceTimeTracksMedian(t *testing.T) {
 		return 4*time.Millisecond + time.Duration(r.IntN(2000))*time.Microsecond
 	}, 5100*time.Microsecond)
 	check("nothing", 300, func() time.Duration { return 0 }, time.Microsecond)
+}
+
+func TestMedianExpires(t *testing.T) {
+	var s medianDuration
+	now := time.Now()
+	s.add(800*time.Millisecond, now)
+	now = now.Add(2 * maxMedianAge)
+	if got := s.get(now); got != 0 {
+		t.Errorf("an expired median is %d µs, want 0", got)
+	}
+	if s.add(5*time.Millisecond, now); s.get(now) != 5000 {
+		t.Errorf("the median after a pause is %d µs, want 5000", s.get(now))
+	}
 }

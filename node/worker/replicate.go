@@ -126,15 +126,17 @@ func (hs *localRevisions) all() iter.Seq2[perigee.RevisionID, *localRevision] {
 	}
 }
 
-// recordDuration records the duration of a request that reached the guest.
-func (h *localRevision) recordDuration(d time.Duration, err error) {
+// recordDuration records the duration of a request that reached the guest. Failed requests stay out of the median, so
+// that a replica that fails quickly does not look fast.
+func (h *localRevision) recordDuration(began time.Time, status int, err error) {
 	var full *runtime.Overload
 	if errors.As(err, &full) {
 		return
 	}
-	h.totalRequestNanos.Add(int64(d))
-	if err == nil {
-		h.requestDuration.add(d)
+	now := time.Now()
+	h.totalRequestNanos.Add(int64(now.Sub(began)))
+	if err == nil && status < http.StatusInternalServerError {
+		h.requestDuration.add(now.Sub(began), now)
 	}
 }
 
