@@ -17,15 +17,16 @@ const module = "github.com/perigee-edge/perigee"
 // ARCHITECTURE.md describes the groups.
 var groups = map[string][]string{
 	// Pure packages make decisions and do no I/O.
-	"placement":                {"internal/cluster/feature"},
-	"budget":                   nil,
-	"queue":                    nil,
-	"schedule":                 nil,
-	"webhook":                  nil,
-	"bill":                     {"usage", "internal/sys/strict"},
-	"internal/cluster/feature": nil,
-	"internal/cluster/swarm":   nil,
-	"internal/ops/triggerset":  {"placement"},
+	"placement":                     {"internal/cluster/feature"},
+	"budget":                        nil,
+	"queue":                         nil,
+	"schedule":                      nil,
+	"webhook":                       nil,
+	"bill":                          {"usage", "internal/sys/strict"},
+	"internal/cluster/feature":      nil,
+	"internal/cluster/swarm":        nil,
+	"internal/cluster/replicastats": {"placement"},
+	"internal/ops/triggerset":       {"placement"},
 
 	// Foundations know nothing about gateways or nodes.
 	"internal/sys":     nil,
@@ -37,7 +38,7 @@ var groups = map[string][]string{
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
-	"edgeproxy": {"internal/sys", "internal/cluster/feature", "placement"},
+	"edgeproxy": {"internal/sys", "internal/cluster/feature", "internal/cluster/replicastats", "placement"},
 	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin"},
 	"state":     {"internal/sys", "internal/storage", "internal/cluster/feature", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},

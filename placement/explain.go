@@ -22,6 +22,16 @@ type RouteReport struct {
 	Hedge      *Hedge         `json:"hedge,omitempty"`   // target of a hedged request, if any
 	Changes    []string       `json:"changes"`           // suggested changes that would alter the result
 	Split      *Split         `json:"split,omitempty"`   // the function's traffic split, if any; the entry node fills it in
+
+	Ejected []EjectedReplica `json:"ejected,omitempty"` // the entry node fills it in
+}
+
+// EjectedReplica is a replica that gets only probes from an entry node, because it failed more often than its peers.
+type EjectedReplica struct {
+	Function string         `json:"function"`
+	Node     perigee.NodeID `json:"node"`
+	Since    time.Time      `json:"since"`
+	Cause    string         `json:"cause"` // the failures that led to the ejection, for display
 }
 
 // Ranked is a candidate node in a RouteReport.

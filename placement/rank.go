@@ -24,7 +24,7 @@ type rankedNode struct {
 // and Prequal 1.0 to 1.6.
 type Score struct {
 	Way     time.Duration `json:"way"`     // measured or estimated round-trip time from the entry node; 0 if local
-	Service time.Duration `json:"service"` // median execution time on the node
+	Service time.Duration `json:"service"` // expected execution time on the node
 	Wait    time.Duration `json:"wait"`    // queueing time until a slot is free
 	Start   time.Duration `json:"start"`   // cold start time
 	Target  time.Duration `json:"target"`  // round-trip time from the node to the policy's near target
@@ -46,14 +46,17 @@ const (
 const queueTimeWeight = 2
 
 // priorityClass is compared before the score; lower is better. From most to least significant, it encodes whether the
-// node has the bundle, whether it is ejected, the client's preference, and the policy's prefer order.
+// node has the bundle, whether it is ejected or failing, the client's preference, the policy's prefer order, and
+// whether it is being probed.
 type priorityClass uint64
 
 const (
+	classNotProbed               priorityClass = 1
 	classPerPreferListIndex      priorityClass = 1 << 1  // multiplied by the index in prefer
 	classOutsideClientPreference priorityClass = 1 << 40 // outside the client's preferred location
-	classEjected                 priorityClass = 1 << 41 // failed recently
-	classNeedsDownload           priorityClass = 1 << 42 // must download the bundle, possibly from the failing node
+	classFailing                 priorityClass = 1 << 41 // the function's requests fail there
+	classEjected                 priorityClass = 1 << 42 // failed recently
+	classNeedsDownload           priorityClass = 1 << 43 // must download the bundle, possibly from the failing node
 )
 
 // isSaturated reports whether a new request would have to queue. A node with an unknown slot count is assumed to have

@@ -20,6 +20,8 @@ const (
 	ReasonNext          Reason = "next-candidate"
 	ReasonHedge         Reason = "hedge"
 	ReasonLastResort    Reason = "last-resort"
+	ReasonHealthier     Reason = "healthier"
+	ReasonProbe         Reason = "probe"
 )
 
 // Reasons why a node is a replica.
@@ -80,6 +82,10 @@ func (r Reason) Text() string {
 		return "the first node exceeded the 95th percentile latency, and this node answered the hedged request first"
 	case ReasonLastResort:
 		return "all nodes that have the bundle failed recently, including this one"
+	case ReasonHealthier:
+		return "the function's requests fail on a node that would otherwise come first"
+	case ReasonProbe:
+		return "the request tests whether this node has recovered or is faster than expected"
 	case ReasonPinned:
 		return "each pinned location needs a replica"
 	case ReasonKeptWarm:

@@ -134,13 +134,14 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	o.usedSlots = max(o.usedSlots, f.InFlight)
 
 	s := &o.score
-	s.Service = defaultServiceTime
-	if us := cmp.Or(f.Load.Service, load.Service); us > 0 { // a stale service time is better than none
+	s.Service = cmp.Or(f.Duration, defaultServiceTime)
+	if us := cmp.Or(f.Load.Service, load.Service); us > 0 {
 		s.Service = time.Duration(us) * time.Microsecond
 	}
-	if o.isSaturated() {
+	if o.isSaturated() { // the node's own median says how long a request occupies a slot, and is fresh while it is busy
 		s.Wait = s.Service * time.Duration(o.usedSlots+1-o.slots) / time.Duration(o.slots)
 	}
+	s.Service = cmp.Or(f.Duration, s.Service)
 	if s.Way = c.estimatedRTT; f.Measured && !c.isEntryNode {
 		s.Way = f.RTT
 	}
@@ -165,6 +166,12 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 		s.Start += defaultDownloadTime
 		s.Total += defaultDownloadTime
 	}
+	if !f.Probe || o.isSaturated() {
+		o.class |= classNotProbed
+	}
+	if f.Failing || f.Probe && o.isSaturated() {
+		o.class |= classFailing
+	}
 	if f.EjectedUntil.After(now) {
 		o.class |= classEjected
 	}
@@ -183,6 +190,8 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 		return ReasonLastResort
 	case o.class&classNeedsDownload != 0:
 		return ReasonColdFetch
+	case passesOverFailingNode(options):
+		return ReasonHealthier
 	case r.Steer.Mode == SteerPrefer && o.class&classOutsideClientPreference == 0:
 		return ReasonClientPrefers
 	case preferListIndex(r.prefer, o.peer.NodeClaims, r.rules.regions) < len(r.prefer) && !o.isSaturated():
@@ -213,4 +222,20 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 		}
 	}
 	return ReasonNearestWarm
+}
+
+// passesOverFailingNode reports whether another option would come first if its requests did not fail.
+func passesOverFailingNode(options []rankedNode) bool {
+	best := &options[0]
+	if best.class&classFailing != 0 {
+		return false
+	}
+	for i := range options[1:] {
+		if o := options[1+i]; o.class&classFailing != 0 {
+			if o.class &^= classFailing | classEjected; compareRank(&o, best) < 0 {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -44,6 +44,10 @@ type Fact struct {
 	Penalty      time.Duration // lower bound on the node's score, caused by recent failures
 	Start        time.Duration // the function's recent cold start time on any node; 0 if unknown
 	EjectedUntil time.Time     // until this time, the node ranks behind all others that have the bundle
+
+	Duration time.Duration // the function's expected duration on the node; if 0, the Service of Load is used
+	Failing  bool          // the function's requests fail on the node, so it ranks behind the others that respond
+	Probe    bool          // if it has a free slot, the node comes first among equally preferred ones, whatever its score
 }
 
 // LoadTTL is how long a load report from a response takes precedence over the View.
@@ -78,10 +82,11 @@ const maxTriesWithoutBundle = 2
 //  1. Nodes are skipped if a hard rule excludes them, or if they are revoked, draining, departed, dead,
 //     already tried, or outside a location that the client forced.
 //  2. Nodes without the bundle come last. At most two are included, and only if a reachable node can
-//     supply the bundle. Within each group, recently failed nodes (EjectedUntil) come last.
+//     supply the bundle. Within each group, recently failed nodes (Failing, then EjectedUntil) come last.
 //  3. The client's preferred location comes first, followed by the policy's prefer entries in order.
 //     A node without a free slot loses this advantage.
-//  4. The lowest expected latency (Score) wins, with a random choice among nearly equal nodes.
+//  4. A node that is being probed wins. Otherwise the lowest expected latency (Score) does, with a random
+//     choice among nearly equal nodes.
 //
 // Route scans all nodes. Use Choices to avoid repeating that for every request.
 func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time, chance float64) Decision {

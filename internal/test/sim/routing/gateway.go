@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -18,6 +19,8 @@ type gateway struct {
 	peakEWMAUpdated []time.Duration
 	prequalProbes   []loadProbe // recent load reports from workers, for the Prequal policy
 
+	stats                  replicastats.Tracker
+	plan                   replicastats.Plan // of the request that is being routed
 	view                   *perigee.View
 	routeCandidates        *placement.Choices
 	workerIndexByCandidate []int // maps each replica in the router's precomputed candidate list to an index into the workers
@@ -39,6 +42,8 @@ type requestAttempt struct {
 	workerIndex        int
 	sentAt             time.Duration
 	testsEjectedWorker bool // the request tests whether a worker that was excluded after failures has recovered
+	plan               replicastats.Plan
+	took               time.Duration // on the worker
 	accepted           bool
 	finished           bool
 }
@@ -74,6 +79,7 @@ func (w *world) eligibleWorkers(g *gateway, r *request) []int {
 func (w *world) send(r *request) {
 	g := r.gateway
 	t := &requestAttempt{request: r, workerIndex: w.chooseWorker(g, r), sentAt: w.now}
+	t.plan = g.plan
 	t.testsEjectedWorker, _ = g.ejections[t.workerIndex].Begin(w.time(), true)
 	g.loadEstimates[t.workerIndex].Sent()
 	wk := w.workers[t.workerIndex]
@@ -123,6 +129,7 @@ func (w *world) start(wk *worker, t *requestAttempt) {
 		wk.running--
 		wk.accepted = slices.DeleteFunc(wk.accepted, func(x *requestAttempt) bool { return x == t })
 		wk.updateMedian(took)
+		t.took = took
 		w.countServed(wk)
 		if len(wk.queue) > 0 {
 			next := wk.queue[0]
@@ -146,6 +153,7 @@ func (w *world) complete(t *requestAttempt, report perigee.Load) {
 	if t.testsEjectedWorker {
 		g.ejections[t.workerIndex].Tried()
 	}
+	g.stats.Record(&t.plan, replicastats.Result{Node: w.workers[t.workerIndex].id, Outcome: replicastats.Succeeded, Duration: t.took}, w.time())
 	w.updatePeakEWMA(g, t.workerIndex, w.now-t.sentAt)
 	w.inFlight--
 	if t.began >= warmUpDuration {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -178,8 +179,9 @@ func (w *world) chooseProduction(g *gateway, r *request) int {
 	now := w.time()
 	fact := func(id perigee.NodeID) placement.Fact { return w.workerStats(g, w.workerIndex(id)) }
 	entry := perigee.NodeID(g.region + "-gateway")
-	var out [1]placement.Candidate
-	if r.triedWorkers == nil {
+	var out [2]placement.Candidate
+	if g.plan = (replicastats.Plan{}); r.triedWorkers == nil {
+		g.plan = g.stats.Plan(replicastats.Request{Safe: true}, now, w.policyRand.Float64())
 		if g.routeCandidates == nil || w.now-g.candidatesUpdatedAt > time.Second {
 			g.routeCandidates, g.candidatesUpdatedAt = placement.NewChoices(simulatedFunction, entry, g.region, g.view, fact, now), w.now
 			g.workerIndexByCandidate = g.workerIndexByCandidate[:0]
@@ -191,7 +193,8 @@ func (w *world) chooseProduction(g *gateway, r *request) int {
 		for i, k := range g.workerIndexByCandidate {
 			room[i] = w.workerStats(g, k)
 		}
-		if g.routeCandidates.Pick(room[:len(g.workerIndexByCandidate)], now, w.policyRand.Float64(), out[:]) > 0 {
+		if n := g.routeCandidates.Pick(room[:len(g.workerIndexByCandidate)], now, w.policyRand.Float64(), out[:]); n > 0 {
+			g.stats.Routed(&g.plan, out[:n], now)
 			return w.workerIndex(out[0].Node)
 		}
 	}
@@ -205,6 +208,7 @@ func (w *world) chooseProduction(g *gateway, r *request) int {
 func (w *world) workerStats(g *gateway, i int) placement.Fact {
 	f := placement.Fact{RTT: g.rtt[i], Measured: true, EjectedUntil: g.ejections[i].Until(w.time())}
 	g.loadEstimates[i].Fill(&f)
+	g.stats.Fill(&f, w.workers[i].id, &g.plan, w.time())
 	return f
 }
 

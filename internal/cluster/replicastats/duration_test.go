@@ -1,0 +1,74 @@
+package replicastats
+
+import (
+	"testing"
+	"time"
+)
+
+func TestTrafficLeavesASlowReplicaAndReturns(t *testing.T) {
+	for _, c := range []struct{ rate, slowSeconds int }{{1, 60}, {10, 10}, {10, 200}, {200, 10}} {
+		w := newWorld(1, 15*ms, 0, 91*ms)
+		w.nodes["b"].took = fixed(110 * ms)
+		expectShare(t, "before", w.run(c.rate, 20), "a", 1)
+		w.nodes["a"].took = fixed(800 * ms)
+		expectShare(t, "while it is slow", w.run(c.rate, c.slowSeconds), "b", 0.7)
+		w.nodes["a"].took = fixed(15 * ms)
+		w.run(c.rate, 18)
+		expectShare(t, "after it has recovered", w.run(c.rate, 10), "a", 1)
+	}
+}
+
+func TestUntriedReplicaStartsFromTheTypicalDuration(t *testing.T) {
+	w := newWorld(1, 500*ms, 0, 13*ms, 91*ms)
+	expectShare(t, "at first", w.run(3, 15), "a", 1)
+	expectShare(t, "later", w.run(10, 120), "a", 0.99)
+}
+
+func TestSlowdownOfAllReplicasMovesLittleTraffic(t *testing.T) {
+	w := newWorld(1, 2*ms, 0, 13*ms, 91*ms, 250*ms)
+	w.run(10, 10)
+	for _, n := range w.nodes {
+		n.took = fixed(500 * ms)
+	}
+	w.run(10, 5)
+	expectShare(t, "afterwards", w.run(10, 90), "a", 0.98)
+}
+
+func TestEqualReplicasShareTheLoad(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newWorld(seed, 0, 13*ms, 13*ms)
+		for _, n := range w.nodes {
+			n.took = func() time.Duration { return time.Duration(w.rand.ExpFloat64() * float64(400*ms)) }
+		}
+		c := w.run(10, 60)
+		expectShare(t, "equal", c, "a", 0.35)
+		expectShare(t, "equal", c, "b", 0.35)
+	})
+}
+
+func TestMixOfFastAndSlowPathsStaysNear(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newWorld(seed, 0, 0, 91*ms)
+		for _, n := range w.nodes {
+			n.took = func() time.Duration { return []time.Duration{2 * ms, 500 * ms}[w.rand.IntN(2)] }
+		}
+		expectShare(t, "mixed", w.run(10, 120), "a", 0.95)
+	})
+}
+
+func TestDistantReplicaThatIsMuchFasterIsFound(t *testing.T) {
+	w := newWorld(1, 1300*ms, 0, 250*ms)
+	w.nodes["b"].took = fixed(20 * ms)
+	w.run(10, 25)
+	expectShare(t, "afterwards", w.run(10, 120), "b", 0.97)
+}
+
+func TestDurationsExpireWithoutTraffic(t *testing.T) {
+	w := newWorld(1, 15*ms, 0, 91*ms)
+	w.run(10, 5)
+	w.nodes["a"].took = fixed(800 * ms)
+	w.run(10, 5)
+	w.nodes["a"].took = fixed(15 * ms)
+	w.pass(2 * sampleMaxAge)
+	expectShare(t, "after a pause", w.run(10, 1), "a", 1)
+}
