@@ -100,6 +100,26 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
+// pingTimeout is shorter than httpTimeout, so that another node can take over soon.
+const pingTimeout = 10 * time.Second
+
+// Ping returns an error if the CA's directory gives no HTTP response at all.
+func (c *Client) Ping(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, c.cfg.Directory, nil)
+	if err != nil {
+		return err
+	}
+	r.Header.Set("User-Agent", c.cfg.Agent)
+	resp, err := c.httpALPNClient.HTTPClient.Do(r)
+	if err != nil {
+		return err
+	}
+	_ = resp.Body.Close() // only the response matters, not its content
+	return nil
+}
+
 // Account holds the credentials of an ACME account. It must be kept secret.
 type Account struct {
 	URL  string `json:"url"`

@@ -43,6 +43,9 @@ func (s *Issuer) registerAccount(ctx context.Context) error {
 	if s.hasAccount(s.gossip.View()) {
 		return nil
 	}
+	if err := s.checkCA(ctx); err != nil {
+		return err
+	}
 	a, err := s.acmeClient.Load().Register(ctx)
 	if err != nil {
 		return err

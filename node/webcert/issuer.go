@@ -32,6 +32,7 @@ import (
 //	GET  /web/challenges?host=H  the pending challenges for a host
 //	GET  /web/orders             the state of this node's orders, by name
 //	POST /web/renew?name=N       renew N now, if this node is responsible for it
+//	POST /web/takeover?name=N    order N for a while, because the caller cannot reach the CA; renew=true renews it now
 type Issuer struct {
 	identity                   *identity.Node
 	epoch                      uint32 // the cluster's current epoch
@@ -53,8 +54,9 @@ type Issuer struct {
 	wg             sync.WaitGroup
 	wake           chan struct{} // triggers an immediate check
 
-	mu     sync.Mutex // guards orders and its values
-	orders map[string]*certOrder
+	mu        sync.Mutex // guards the fields below and the values of orders
+	orders    map[string]*certOrder
+	caFailure caFailure
 }
 
 const (
@@ -161,7 +163,7 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 		again = accountCreationDelayPerIssuer
 	}
 	for _, name := range names {
-		if s.responsibleIssuer(view, name) != s.self() {
+		if !s.isInCharge(view, name) {
 			continue
 		}
 		e := view.Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]

@@ -33,6 +33,9 @@ func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.H
 	mux.Handle("POST /web/renew", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		control.Done(w, s.renewNow(r.URL.Query().Get("name")))
 	}))
+	mux.Handle("POST /web/takeover", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+		control.Done(w, s.takeOver(r.URL.Query().Get("name"), r.URL.Query().Get("renew") == "true"))
+	}))
 	mux.Handle("POST /web/import", trackWrite(control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		var in admin.CertImport
 		err := json.NewDecoder(http.MaxBytesReader(w, io.NopCloser(control.PacedReader(w, r, time.Now().Add(control.StallTime))), MaxImport)).Decode(&in)
@@ -46,13 +49,22 @@ func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.H
 // Status returns the certificate status of every function host. certs holds this node's certificates.
 func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 	view := s.gossip.View()
-	orders := s.orderSnapshot()
+	orders, takers := map[string]certOrder{}, map[string]perigee.NodeID{}
+	merge := func(more map[string]certOrder) {
+		for name, o := range more {
+			if o.TakenOverBy != "" {
+				takers[name] = o.TakenOverBy
+			}
+			if _, known := orders[name]; !known || o.TakenOverBy == "" {
+				orders[name] = o
+			}
+		}
+	}
+	merge(s.orderSnapshot())
 	for _, b := range s.queryIssuers(ctx, "/web/orders") {
 		var theirs map[string]certOrder
 		if json.Unmarshal(b, &theirs) == nil {
-			for name, o := range theirs {
-				orders[name] = o
-			}
+			merge(theirs)
 		}
 	}
 	byName := map[string]*admin.CertStatus{}
@@ -64,7 +76,7 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 			c = &admin.CertStatus{Host: name, From: "public", Expires: e.Expires, Created: e.Created, By: e.By, Here: certs.ForHost(host) != nil}
 		}
 		if o, ok := orders[name]; ok {
-			c.Issuer, c.Running, c.Error, c.Next = s.responsibleIssuer(view, name), o.Running, o.Error, o.NextAttempt
+			c.Issuer, c.Running, c.Error, c.Next = cmp.Or(takers[name], s.responsibleIssuer(view, name)), o.Running, o.Error, o.NextAttempt
 		}
 		byName[name] = c
 	}

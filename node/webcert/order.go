@@ -19,6 +19,9 @@ type certOrder struct {
 	Error       string    `json:"error,omitempty"` // why the last attempt failed
 	NextAttempt time.Time `json:"next,omitzero"`   // earliest time of the next attempt
 
+	TakenOverBy perigee.NodeID `json:"taken_over_by,omitempty"` // the issuer that orders the name while this one cannot reach the CA
+
+	takenOverUntil   time.Time // until when this node orders the name for another issuer
 	failures         int
 	recentOrders     []time.Time // times of the orders in the last day, excluding failures
 	renewalRequested bool        // an operator requested a renewal that has not succeeded yet
@@ -53,6 +56,9 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 	err := f(ctx, o)
 	s.mu.Lock()
 	o.Running = false
+	if !errors.Is(err, errCAUnreachable) {
+		o.TakenOverBy = ""
+	}
 	switch {
 	case err == nil:
 		o.Error, o.failures, o.NextAttempt = "", 0, time.Time{}
@@ -64,6 +70,9 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 	case ctx.Err() == nil || errors.Is(ctx.Err(), context.DeadlineExceeded):
 		o.failures++
 		o.Error, o.NextAttempt = err.Error(), time.Now().Add(min(maxOrderBackoff, initialOrderBackoff<<min(o.failures-1, 10)))
+		if errors.Is(err, errCAUnreachable) {
+			o.NextAttempt = time.Now().Add(min(maxUnreachableBackoff, time.Until(o.NextAttempt)))
+		}
 		if wait := (*acme.Later)(nil); errors.As(err, &wait) {
 			o.NextAttempt = maxTime(o.NextAttempt, wait.At)
 		}
@@ -93,6 +102,12 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 			return fmt.Errorf("the certificate shared by %s is not encrypted for this node", e.By)
 		}
 	}
+	if err := s.checkCA(ctx); err != nil {
+		if errors.Is(err, errCAUnreachable) {
+			s.handOver(ctx, name, o)
+		}
+		return err
+	}
 	s.mu.Lock()
 	asked := o.renewalRequested
 	forced := asked || e != nil && keyKnownToExcludedNode(s.gossip.View(), e)
@@ -113,7 +128,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if s.otherIssuerIsOrdering(ctx, name, s.acmeDirectoryURL()) || s.responsibleIssuer(s.gossip.View(), name) != s.self() {
+	if s.otherIssuerIsOrdering(ctx, name, s.acmeDirectoryURL()) || !s.isInCharge(s.gossip.View(), name) {
 		return errWaitingForIssuer
 	}
 	if now := s.gossip.View().Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]; now != nil && (e == nil || now.Version != e.Version) {
