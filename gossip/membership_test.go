@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // figures enables the full-size runs whose results `make bench-cluster` prints.
@@ -60,6 +61,44 @@ func TestSlowNodeAndPacketLossCauseNoFalseDeaths(t *testing.T) {
 		w.net.mu.Lock()
 		w.net.loss, w.net.slow = 0, ""
 		w.net.mu.Unlock()
+		stopAll(t, nodes...)
+	})
+}
+
+// A node that sends but receives nothing accuses all others, and never learns that they have refuted it. The cluster is
+// large enough to have no grace period.
+func TestDeafNodeGetsNoOtherDeclaredDead(t *testing.T) {
+	need.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.net.delay = 100 * time.Millisecond
+		nodes := w.fleet(34)
+		within(t, 120*time.Second, "all see all", func() bool { return allAlive(nodes...) })
+		deaf, others := nodes[len(nodes)-1], nodes[:len(nodes)-1]
+		w.net.partition(func(_, to perigee.NodeID) bool { return to == deaf.self })
+		w.net.mu.Lock()
+		w.net.loss = 0.05
+		w.net.mu.Unlock()
+		falseDeaths := map[[2]perigee.NodeID]bool{}
+		for start := time.Now(); time.Since(start) < time.Minute; sleepContext(t.Context(), 50*time.Millisecond) {
+			for _, n := range others {
+				for id, p := range n.View().Observed.Nodes {
+					if p.State == perigee.NodeDead && id != deaf.self {
+						falseDeaths[[2]perigee.NodeID{n.self, id}] = true
+					}
+				}
+			}
+		}
+		if len(falseDeaths) > 0 {
+			t.Errorf("%d times a node declared a healthy one dead: %v", len(falseDeaths), falseDeaths)
+		}
+		for _, n := range others {
+			if state := stateOf(n, deaf.self); state == perigee.NodeAlive {
+				t.Errorf("%s still considers the deaf node %s", n.self, state)
+			}
+		}
+		w.net.partition(nil)
+		within(t, 120*time.Second, "all see all again", func() bool { return allAlive(nodes...) })
 		stopAll(t, nodes...)
 	})
 }
