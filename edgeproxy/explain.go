@@ -21,9 +21,11 @@ func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks Wish) 
 	now := time.Now()
 	view := p.cfg.View()
 	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), functionRouting: p.functionRouting.getOrCreate(fn, view.Desired.Functions)}
+	v.useStats()
 	d := placement.Demand{Function: fn, Entry: p.cfg.Self, Caller: caller, Steer: steer, Rollout: v.rollout}
 	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now)
 	report.Hedge, report.Split = v.planHedge(report.Candidates, now), p.splitOf(view, fn)
+	report.Ejected = p.ejectedReplicas(view, fn, v.measurement.stats, now)
 	return report, nil
 }
 

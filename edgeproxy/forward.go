@@ -22,6 +22,7 @@ import (
 func (v *requestState) tryCandidates(ctx context.Context) error {
 	v.functionRouting = v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions)
 	v.functionRouting.countRequest()
+	v.beginMeasurement()
 	demand := v.placementInput()
 	excluded := false // a node rejected the request under a hard placement rule
 	var lost error
@@ -39,16 +40,20 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 				continue
 			}
 			if d.Refusal != nil {
+				v.measurement.cancel()
 				return cmp.Or(lost, error(&placementRefusalError{d.Refusal}))
 			}
 			candidates = d.Candidates
 		}
 		v.warmUpLocally(candidates)
+		v.measurement.routed(candidates, now)
 		node, err := v.tryFirstCandidate(ctx, candidates, now)
-		if err == nil {
+		if err != nil {
+			err = v.rootCause(ctx, err)
+		}
+		if v.endMeasurement(&candidates[0], node, err); err == nil {
 			return nil
 		}
-		err = v.rootCause(ctx, err)
 		if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), isIdempotent(v.clientRequest), v.body.state()}) {
 			return err
 		}
@@ -158,13 +163,14 @@ func (v *requestState) warmUpLocally(candidates []placement.Candidate) {
 // nodeStats returns the load and latency of a node for placement.Route.
 func (v *requestState) nodeStats(id perigee.NodeID, now time.Time) (f placement.Fact) {
 	rev := v.revisionOn(id)
-	f.Start = v.functionRouting.coldStartEstimate()
+	f.Start = v.functionRouting.coldStartEstimate(now)
 	if id == v.proxy.cfg.Self {
 		f.Load, f.LoadAt, f.Measured = v.proxy.cfg.Local.Load(rev), now, true
-		return f
+	} else {
+		v.proxy.peers.fillStats(&f, id, rev, now)
+		f.RTT, f.Measured = v.proxy.cfg.Hops.RTT(id)
 	}
-	v.proxy.peers.fillStats(&f, id, rev, now)
-	f.RTT, f.Measured = v.proxy.cfg.Hops.RTT(id)
+	v.measurement.fill(&f, id, now)
 	return f
 }
 
@@ -226,7 +232,7 @@ func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) err
 // recordColdStart records the duration of a start if it was cold.
 func (v *requestState) recordColdStart(start string, elapsed time.Duration) {
 	if start == StartCold && elapsed > 0 {
-		v.functionRouting.recordColdStart(elapsed)
+		v.functionRouting.recordColdStart(elapsed, time.Now())
 	}
 }
 

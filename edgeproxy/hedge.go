@@ -93,7 +93,10 @@ func (v *requestState) hedgeCandidate(others []placement.Candidate, now time.Tim
 func (v *requestState) firstIdleCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
 	for i := range others {
 		c := &others[i]
-		if c.Node != v.proxy.cfg.Self && c.Warm && c.Score.Wait == 0 && !v.nodeStats(c.Node, now).EjectedUntil.After(now) {
+		if c.Node == v.proxy.cfg.Self || !c.Warm || c.Score.Wait > 0 {
+			continue
+		}
+		if f := v.nodeStats(c.Node, now); !f.Failing && !f.Probe && !f.EjectedUntil.After(now) {
 			return c
 		}
 	}

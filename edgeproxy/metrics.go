@@ -1,6 +1,7 @@
 package edgeproxy
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,6 +16,9 @@ type Metrics struct {
 	gatewayErrorResponses    *prometheus.CounterVec
 	retries                  prometheus.Counter
 	hedgedRequests           prometheus.Counter
+
+	ejections    prometheus.Counter
+	countEjected atomic.Pointer[func() int] // set by New
 
 	retryBudgetExhausted prometheus.Counter
 	certRequests         *prometheus.CounterVec
@@ -123,6 +127,19 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Name: "perigee_edgeproxy_cache_bytes",
 		Help: "Approximate memory used by cached responses.",
 	})
+	m.ejections = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "perigee_edgeproxy_ejections_total",
+		Help: "Times that this gateway ejected a replica because it failed more often than its peers.",
+	})
+	reg.MustRegister(m.ejections, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "perigee_edgeproxy_ejected_replicas",
+		Help: "Replicas that this gateway sends only probes, because they failed more often than their peers.",
+	}, func() float64 {
+		if count := m.countEjected.Load(); count != nil {
+			return float64((*count)())
+		}
+		return 0
+	}))
 	for i, status := range statusClasses {
 		for j, start := range startKindLabels {
 			m.requestsByLabel[i][j] = m.requests.WithLabelValues(status, start)

@@ -63,6 +63,8 @@ func New(cfg Config) (*Proxy, error) {
 		return nil, err
 	}
 	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeerStatsTable(), functionRouting: newRoutingTable(), rateLimiter: newRateLimiter(), buffers: newBufferPool()}
+	countEjected := func() int { return len(p.Ejected()) }
+	p.metrics.countEjected.Store(&countEjected)
 	if !cfg.DisableCompression {
 		p.encoders = newEncoderPool()
 	}

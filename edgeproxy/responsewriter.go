@@ -34,6 +34,8 @@ type responseWriter struct {
 	contentCoding contentCoding
 	encoder       bodyEncoder // nil if this response is not compressed
 
+	headerAt time.Time // when the function produced its final header
+
 	earlyHintsSent    int   // number of Early Hints responses sent
 	status            int   // 0 until the header is written
 	mustOmitBody      bool  // the response has no body: HEAD, 204, 304
@@ -68,6 +70,7 @@ func (a *responseWriter) WriteHeader(status int) {
 	if a.status != 0 || a.headerErr != nil || status >= 100 && status < 200 && !a.isUpgrade(status) {
 		return
 	}
+	a.headerAt = time.Now()
 	h := a.w.Header()
 	if a.onHeader != nil {
 		a.onHeader(status, h)

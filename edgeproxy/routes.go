@@ -15,6 +15,9 @@ const (
 	minCandidateRebuildInterval = 50 * time.Millisecond // minimum interval between rebuilds for node status changes in a large cluster
 	smallClusterSize            = 64                    // clusters up to this size rebuild on every View change
 
+	// maxColdStartAge limits how long one slow start keeps requests away from nearer nodes that are cold.
+	maxColdStartAge = 10 * time.Minute
+
 	// Retries are limited to a tenth of requests, so that an outage adds at most 10% load (see Google's Site
 	// Reliability Engineering, chapter 21).
 	retryBudgetPerRequest = 0.1
@@ -32,13 +35,16 @@ type routingTable struct {
 type routingState struct {
 	candidates      atomic.Pointer[cachedCandidates]
 	splitCandidates atomic.Pointer[cachedCandidates] // the nodes for the new revision in a traffic split
-	requestCount    atomic.Uint64                    // requests routed by this node
+	liveStats       atomic.Pointer[revisionStats]
+	splitStats      atomic.Pointer[revisionStats] // for the new revision in a traffic split
+	requestCount    atomic.Uint64                 // requests routed by this node
 
 	mu           sync.Mutex // guards the fields below
 	retryBudget  float64    // remaining retry budget
 	hedgeBudget  float64    // remaining hedge budget
 	latency      latencyEstimator
 	avgColdStart time.Duration // moving average of cold start time, biased towards slow starts
+	coldStartAt  time.Time     // time of the latest cold start
 }
 
 // cachedCandidates holds the candidate nodes computed from one View.
@@ -119,9 +125,13 @@ func (r *routingState) allowRetry() bool {
 }
 
 // recordColdStart updates the cold start estimate, which rises quickly and falls slowly.
-func (r *routingState) recordColdStart(elapsed time.Duration) {
+func (r *routingState) recordColdStart(elapsed time.Duration, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if now.Sub(r.coldStartAt) > maxColdStartAge {
+		r.avgColdStart = 0
+	}
+	r.coldStartAt = now
 	if elapsed > r.avgColdStart {
 		r.avgColdStart = (r.avgColdStart + elapsed) / 2
 	} else {
@@ -129,9 +139,13 @@ func (r *routingState) recordColdStart(elapsed time.Duration) {
 	}
 }
 
-func (r *routingState) coldStartEstimate() time.Duration {
+// coldStartEstimate returns 0 if there was no recent cold start.
+func (r *routingState) coldStartEstimate(now time.Time) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if now.Sub(r.coldStartAt) > maxColdStartAge {
+		return 0
+	}
 	return r.avgColdStart
 }
 

@@ -41,6 +41,8 @@ type requestState struct {
 	rollout         *placement.Rollout // nil unless a rollout of fn is in progress
 	split           *placement.Split   // nil unless the request takes part in a traffic split
 	functionRouting *routingState      // routing state of fn; set by forward
+	measurement     measurement
+	probedEjected   bool // the request tested an ejected replica
 	regionSteering  placement.Steer
 	body            *replayableBody   // nil if the request has no body
 	upgrade         *webSocketUpgrade // nil unless the client requested a WebSocket

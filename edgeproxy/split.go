@@ -60,9 +60,10 @@ func (v *requestState) splitClient(key string) string {
 func (v *requestState) onCandidate() bool { return v.split != nil && v.fn.Live.ID == v.split.Candidate }
 
 // forward runs the function on a suitable node, and counts the outcome if the request takes part in a traffic split.
+// Probes of ejected replicas do not count, because only the live revision sends them.
 func (v *requestState) forward(ctx context.Context) error {
 	err := v.tryCandidates(ctx)
-	if v.split == nil || v.proxy.cfg.CountSplit == nil || v.isCandidateUnavailable(err) {
+	if v.split == nil || v.proxy.cfg.CountSplit == nil || v.probedEjected || v.isCandidateUnavailable(err) {
 		return err
 	}
 	status := v.response.status

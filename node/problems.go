@@ -36,7 +36,7 @@ func (n *Node) clusterStatus(ctx context.Context) admin.Status {
 	survey := n.surveyState(ctx, "")
 	more := <-fromPeers
 	s := n.statusWith(survey)
-	s.Health = admin.NewHealth(append(s.Problems, more...))
+	s.Health = admin.NewHealth(withoutRepeatedEjections(append(s.Problems, more...)))
 	return s
 }
 
@@ -89,13 +89,24 @@ func (n *Node) serveProblems(w http.ResponseWriter, _ *http.Request) {
 	if err := n.checkReady(); err != nil {
 		s.Ready, s.Why = false, err.Error()
 	}
-	problems := append(s.OwnProblems(), n.localWarnings()...)
+	problems := slices.Concat(s.OwnProblems(), n.localWarnings(), n.ejectionProblems(), n.issuerProblems())
 	if off := n.gossip.Clocks().Off.Abs(); off > gossip.MaxClockOff {
 		problems = append(problems, n.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
 			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", n.ID(), off.Round(100*time.Millisecond)),
 		})...)
 	}
 	control.WriteJSON(w, http.StatusOK, problems)
+}
+
+// issuerProblems reports that this node cannot reach the public CA.
+func (n *Node) issuerProblems() []admin.Problem {
+	text, since := n.certIssuer.CAProblem(time.Now())
+	if text == "" {
+		return nil
+	}
+	problems := n.ownProblems(admin.ProblemCertificate, admin.SeverityWarning, "perigee cert ls", []string{text})
+	problems[0].Since = since
+	return problems
 }
 
 func nodeSubject(p *perigee.Peer) admin.Subject { return admin.Subject{Node: p.ID, Region: p.Region} }

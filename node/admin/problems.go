@@ -99,6 +99,7 @@ const (
 	ProblemQuarantine       ProblemKind = "quarantine"        // a record cannot be read
 
 	ProblemFunctionUnavailable ProblemKind = "function_unavailable" // no node can run a function
+	ProblemReplicaEjected      ProblemKind = "replica_ejected"      // a replica fails more often than its peers, so gateways avoid it
 	ProblemRolloutFailed       ProblemKind = "rollout_failed"       // an earlier revision serves in place of the live one
 	ProblemSecretMissing       ProblemKind = "secret_missing"       // a function cannot start because a secret is not set
 	ProblemSplitRolledBack     ProblemKind = "split_rolled_back"    // the candidate of a traffic split has failed
@@ -153,6 +154,7 @@ var headlines = []struct {
 	{ProblemFunctionUnavailable, "function %s is unavailable", "%d functions are unavailable"},
 	{ProblemStateUnavailable, "the state of %s is unavailable", "the state of %d functions is unavailable"},
 	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
+	{ProblemReplicaEjected, "a replica of %s is failing", "%d functions have failing replicas"},
 	{ProblemSecretMissing, "function %s lacks a secret", "%d functions lack secrets"},
 	{ProblemSplitRolledBack, "the traffic split of %s was rolled back", "%d traffic splits were rolled back"},
 }
@@ -180,6 +182,7 @@ func summarize(problems []Problem) (summary string) {
 				names = append(names, p.Functions...)
 			}
 		}
+		slices.Sort(names)
 		names = slices.Compact(names)
 		if len(names) == 1 {
 			summary += "; " + fmt.Sprintf(headline.one, names[0])

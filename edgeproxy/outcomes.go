@@ -1,0 +1,188 @@
+package edgeproxy
+
+import (
+	"errors"
+	"hash/maphash"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// maxTimedBodyBytes is the largest request body whose duration is recorded. With a larger one, it depends on the client.
+const maxTimedBodyBytes = 64 << 10
+
+// revisionStats is what this gateway has learned about the replicas of one revision. A new revision starts afresh, so
+// that its canary trial gets traffic even on a node where the previous revision failed.
+type revisionStats struct {
+	revision perigee.RevisionID
+	seed     maphash.Seed
+
+	mu      sync.Mutex // guards tracker
+	tracker replicastats.Tracker
+}
+
+// statsIn returns the statistics in slot, after replacing those of another revision.
+func statsIn(slot *atomic.Pointer[revisionStats], rev perigee.RevisionID) *revisionStats {
+	for {
+		old := slot.Load()
+		if old != nil && old.revision == rev {
+			return old
+		}
+		slot.CompareAndSwap(old, &revisionStats{revision: rev, seed: maphash.MakeSeed()})
+	}
+}
+
+// measurement is a request's part in the statistics of its revision.
+//
+// The candidate of a traffic split is never ejected, because that would hide the failures by which the split is judged.
+// It avoids the replicas on which the live revision fails instead, so that a broken node does not count against it.
+type measurement struct {
+	stats *revisionStats // nil until the request is routed
+	plan  replicastats.Plan
+
+	live        *revisionStats       // for a split's candidate: the statistics of the live revision, if any
+	liveRequest replicastats.Request // the request as live identifies it
+}
+
+// useStats lets the statistics guide the request's routing, without adding to them.
+func (v *requestState) useStats() {
+	if !v.onCandidate() {
+		v.measurement = measurement{stats: statsIn(&v.functionRouting.liveStats, v.fn.Live.ID)}
+		return
+	}
+	v.measurement = measurement{stats: statsIn(&v.functionRouting.splitStats, v.fn.Live.ID)}
+	if live := v.functionRouting.liveStats.Load(); live != nil && live.revision == v.split.Live {
+		v.measurement.live, v.measurement.liveRequest = live, v.identify(live.seed)
+	}
+}
+
+// beginMeasurement must precede the request's first attempt, and endMeasurement must follow it. Steered requests are not
+// measured, because a client could aim its bad requests at one replica.
+func (v *requestState) beginMeasurement() {
+	v.useStats()
+	if v.regionSteering.Mode != placement.SteerNone {
+		return
+	}
+	s := v.measurement.stats
+	request, now, chance := v.identify(s.seed), time.Now(), rand.Float64()
+	s.mu.Lock()
+	v.measurement.plan = s.tracker.Plan(request, now, chance)
+	s.mu.Unlock()
+}
+
+func (v *requestState) identify(seed maphash.Seed) replicastats.Request {
+	r := v.clientRequest
+	return replicastats.Request{
+		Client: maphash.String(seed, v.meta.clientIP),
+		URL:    maphash.Comparable(seed, [...]string{r.Method, r.URL.Path, r.URL.RawQuery}),
+		Safe:   v.upgrade == nil && (r.Method == http.MethodGet || r.Method == http.MethodHead),
+	}
+}
+
+// fill adds what is known about a node to f.
+func (m *measurement) fill(f *placement.Fact, id perigee.NodeID, now time.Time) {
+	if s := m.stats; s != nil {
+		s.mu.Lock()
+		s.tracker.Fill(f, id, &m.plan, now)
+		s.mu.Unlock()
+	}
+	if s := m.live; s != nil {
+		s.mu.Lock()
+		s.tracker.Avoid(f, id, m.liveRequest, now)
+		s.mu.Unlock()
+	}
+}
+
+// routed marks the first candidate if it was chosen as a probe.
+func (m *measurement) routed(candidates []placement.Candidate, now time.Time) {
+	if len(candidates) < 2 {
+		return
+	}
+	m.stats.mu.Lock()
+	defer m.stats.mu.Unlock()
+	if m.stats.tracker.Routed(&m.plan, candidates, now) {
+		candidates[0].Reason = placement.ReasonProbe
+	}
+}
+
+// cancel ends the measurement of a request that found no candidate.
+func (m *measurement) cancel() {
+	m.stats.mu.Lock()
+	defer m.stats.mu.Unlock()
+	m.plan.Cancel()
+}
+
+// endMeasurement records an attempt that node handled, where first was the best candidate. Only the first attempt of a
+// request counts.
+func (v *requestState) endMeasurement(first *placement.Candidate, node perigee.NodeID, err error) {
+	m, now := &v.measurement, time.Now()
+	res := replicastats.Result{Node: node, Diverted: node != first.Node}
+	res.Outcome, res.Cause = v.outcomeOf(err)
+	if !res.Diverted {
+		res.Duration = v.durationOn(first, now)
+	}
+	if res.Outcome == replicastats.Failed {
+		p := v.view.Observed.Nodes[node]
+		res.Canary = p != nil && p.Trials[v.revisionOn(node)] == perigee.Trying
+	}
+	v.probedEjected = v.probedEjected || m.plan.ProbesEjected() && first.Reason == placement.ReasonProbe
+	change := replicastats.Unchanged
+	m.stats.mu.Lock()
+	if v.onCandidate() {
+		m.stats.tracker.RecordDuration(&m.plan, res, now)
+	} else {
+		change = m.stats.tracker.Record(&m.plan, res, now)
+	}
+	m.stats.mu.Unlock()
+	m.plan = replicastats.Plan{}
+	if change != replicastats.Unchanged {
+		v.proxy.reportChange(v.fn.Name, m.stats, change, node, now)
+	}
+}
+
+// outcomeOf says whether an attempt that ended with the root cause err counts for or against its replica. The cause
+// contains no text from the function, since nodes outside its residency may show it.
+func (v *requestState) outcomeOf(err error) (_ replicastats.Outcome, cause string) {
+	if err == nil {
+		err = v.response.headerErr
+	}
+	if err != nil {
+		var guest *GuestError
+		switch {
+		case errors.As(err, &guest) && guest.Kind != FaultBudget:
+			return replicastats.Failed, "fault " + truncateBytes(string(guest.Kind), 40)
+		case exceededLimit(err, nil) == LimitTimeout && !v.response.headerWritten():
+			return replicastats.Failed, "fault " + string(FaultDeadline)
+		}
+		return replicastats.Unknown, ""
+	}
+	if v.response.status >= http.StatusInternalServerError {
+		return replicastats.Failed, "status " + strconv.Itoa(v.response.status)
+	}
+	return replicastats.Succeeded, ""
+}
+
+// durationOn returns the time that the attempt spent on the node until the response header, or until it was given up.
+// It returns 0 if that time includes a cold start, a queue or an upload.
+func (v *requestState) durationOn(c *placement.Candidate, now time.Time) time.Duration {
+	size := v.clientRequest.ContentLength
+	switch {
+	case v.runLocation == ranNowhere, v.receipt.Start == StartCold, c.Score.Wait > 0,
+		v.body != nil && (size < 0 || size > maxTimedBodyBytes):
+		return 0
+	case v.runLocation == ranOnPeer && v.timing.workerTime > 0:
+		return v.timing.workerTime
+	case v.timing.attemptStart.IsZero():
+		return 0
+	case !v.response.headerAt.IsZero():
+		now = v.response.headerAt
+	}
+	return now.Sub(v.timing.attemptStart) - c.Score.Way
+}
