@@ -29,6 +29,7 @@ func after(d time.Duration, gaveUp *int, text string) func(*http.Request) (*http
 // hedged returns a proxy that has learned that requests take 200 ms on lhr-1, and has the budget for three hedges.
 func hedged(t *testing.T, w *world) (p *Proxy, h *fakeHops, gaveUp *int) {
 	t.Helper()
+	w.change(func(m *perigee.Manifest) { m.Placement.Prefer = []string{"lhr"} }) // or the router would find that fra-1 is faster
 	gaveUp = new(int)
 	h = newHops().on("lhr-1", after(200*time.Millisecond, gaveUp, "lhr")).on("fra-1", answers("fra"))
 	p = newProxy(t, w, "wdc-1", failing(nil), h)
