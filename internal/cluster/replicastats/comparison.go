@@ -245,8 +245,9 @@ func (t *Tracker) judge(c *comparison, now time.Time) (ejected bool) {
 		return true
 	case c.ownSuccesses >= min(successesToClear+2*c.own.Failed, 4*successesToClear):
 		t.endComparison(c.scope, rareFailureRate, now)
-	case c.own.Requests >= successesToClear && c.peers.Failed > 0 && c.own.rate() <= min(c.peers.rate(), 2*rareFailureRate):
-		t.endComparison(*c.peerFailures, min(c.peers.rate(), 2*rareFailureRate), now)
+	case c.own.Requests >= successesToClear && c.peers.Failed > 0 && c.own.rate() <= 2*rareFailureRate && c.logEvidence < 0:
+		// Both sides fail now and then. Proving that they are equal would divert too many requests.
+		t.endComparison(*c.peerFailures, 2*rareFailureRate, now)
 	case c.peers.Failed >= failuresToSuspect && own < minRateRatio*c.peers.rate():
 		next := &comparison{
 			suspect: c.suspect, scope: c.scope, leftOut: c.leftOut, alsoFailing: slices.Concat(c.alsoFailing, c.failedPeers),

@@ -3,6 +3,8 @@ package replicastats
 import (
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/placement"
 )
 
 func TestTrafficLeavesASlowReplicaAndReturns(t *testing.T) {
@@ -71,4 +73,18 @@ func TestDurationsExpireWithoutTraffic(t *testing.T) {
 	w.nodes["a"].took = fixed(15 * ms)
 	w.pass(2 * sampleMaxAge)
 	expectShare(t, "after a pause", w.run(10, 1), "a", 1)
+}
+
+func TestSuccessfulRequestAllocatesNothing(t *testing.T) {
+	w := newWorld(1, 15*ms, 0, 91*ms)
+	w.run(10, 10)
+	allocations := testing.AllocsPerRun(100, func() {
+		var f placement.Fact
+		plan := w.Plan(Request{}, w.now, 0.5)
+		w.Fill(&f, "a", &plan, w.now)
+		w.Record(&plan, Result{Node: "a", Outcome: Succeeded, Duration: 15 * ms}, w.now)
+	})
+	if allocations > 0 {
+		t.Errorf("%v allocations per request", allocations)
+	}
 }
