@@ -124,6 +124,10 @@ bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, 
 	$(call benchmark,sim/overload)
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestOverloadGoodputFigures$$' -v ./runtime | $(FIGURES)
 
+.PHONY: bench-paths
+bench-paths: bin/perigee ## forwarding with slow clients, packet loss and failures, beside the direct path (Linux, root); ONLY=row,row selects rows
+	$(call benchmark,paths) $(if $(ONLY),-only $(ONLY))
+
 .PHONY: bench-mesh
 bench-mesh: bin/perigee ## peer links over TCP compared with UDP (Linux, root)
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestTCPVersusUDPFigures$$' -v ./internal/cluster/peerlink | $(FIGURES)

@@ -239,6 +239,30 @@ func ChunkedHandler(n int, pause time.Duration) []byte {
 	return m.Bytes()
 }
 
+// DrainingHandler returns an http-wasm handler that reads the request body in pieces of up to 64 KiB, sleeps after each
+// piece that is not the last, and then responds with "ok".
+func DrainingHandler(pause time.Duration) []byte {
+	const drop, shiftRight, wrap, ifThen, ret, end, monotonic, at = 0x1a, 0x88, 0xa7, 0x04, 0x0f, 0x0b, "\x01", 512
+	var m Module
+	read := m.Import("http_handler", "read_body", "iii:I")
+	write := m.Import("http_handler", "write_body", "iii:")
+	poll := m.Import("wasi_snapshot_preview1", "poll_oneoff", "iiii:i")
+	m.Memory(2, 0)
+	m.Data(16, monotonic) // the subscription, as in SleepingHandler
+	m.Data(24, string(binary.LittleEndian.AppendUint64(nil, uint64(pause))))
+	m.Data(at, "ok")
+	var sleep []byte
+	if pause > 0 {
+		sleep = Cat(Const(0), Const(100), Const(1), Const(200), Call(poll), drop)
+	}
+	m.Export("handle_request", 0, m.Func(":I", 0, Loop(
+		Const(0), Const(1<<16), Const(1<<16), Call(read), Const64(32), shiftRight, wrap, // the upper half is the EOF flag
+		ifThen, 0x40, Const(1), Const(at), Const(2), Call(write), Const64(0), ret, end,
+		sleep, Br(0)), Const64(0)))
+	m.Export("handle_response", 0, m.Func("ii:", 0))
+	return m.Bytes()
+}
+
 // Trap returns an http-wasm handler that traps on every request.
 func Trap() []byte {
 	const unreachable = 0x00
