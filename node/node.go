@@ -282,6 +282,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	}
 	n.meshLink, err = peerlink.New(peerlink.Config{
 		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.membership.Identity, Allow: n.checkPeerNotRemoved, AllowKey: n.checkPeerKey, Addr: n.peerAddr,
+		NodeAt: n.peerAt, Level: n.peerLevel,
 		Hops:    n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
 		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.rejectAfterHandover(n.meshAdminHandler()), ConnIDPrefix: n.connIDPrefix,
 		DialTimeout: dialTimeout, StatelessResetKey: n.statelessResetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.metricsRegistry),
@@ -404,6 +405,24 @@ func (n *Node) peerAddr(id perigee.NodeID) (netip.AddrPort, bool) {
 		return netip.AddrPort{}, false
 	}
 	return p.Addr, true
+}
+
+// peerAt returns the member that has a mesh address, or "".
+func (n *Node) peerAt(addr netip.AddrPort) perigee.NodeID {
+	for id, p := range n.View().Observed.Nodes {
+		if p.Addr == addr {
+			return id
+		}
+	}
+	return ""
+}
+
+// peerLevel returns a member's feature level, or 0 if it is not known.
+func (n *Node) peerLevel(id perigee.NodeID) uint32 {
+	if p := n.View().Observed.Nodes[id]; p != nil {
+		return p.Manifests
+	}
+	return 0
 }
 
 // View returns this node's current view of the cluster.

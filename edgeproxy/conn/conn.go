@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/pires/go-proxyproto"
+
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
 // outOfFilesBackoff is how long Accept sleeps when the process is out of file descriptors.
@@ -49,6 +51,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			conn.Close()
 			continue
 		}
+		flow.LimitUnsent(conn)
 		c := &Conn{Conn: conn, Limiter: l.Limiter, Refused: l.Refused, Measure: l.Measure, Life: l.Life}
 		from := AddrOf(conn.RemoteAddr())
 		if Within(l.Proxies, from) {

@@ -33,6 +33,9 @@ const (
 
 	// QueueConsent refuses messages from functions that a queue does not allow.
 	QueueConsent Feature = 7
+
+	// Lanes moves large bodies to connections of their own, which allows small windows on the shared ones.
+	Lanes Feature = 7
 )
 
 // Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.

@@ -11,6 +11,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 )
 
@@ -25,6 +26,7 @@ type inboundConn struct {
 	tls           tls.ConnectionState
 	adminKey      ed25519.PublicKey // nil unless the protocol is admin
 	streamCredits streamCreditBatcher
+	unfinished    unfinishedStreams // counted only for joining nodes and admin clients
 }
 
 type inboundConnContextKey struct{}
@@ -59,10 +61,12 @@ func TLSFrom(ctx context.Context) (tls.ConnectionState, bool) {
 
 // handlerFor returns the HTTP handler for a protocol. Raw streams do not use one.
 func (l *Link) handlerFor(p protocol) http.Handler {
-	return [...]http.Handler{protoPeer: l.cfg.Hops, protoControl: l.cfg.Control, protoJoin: l.cfg.Join, protoAdmin: l.cfg.Admin}[p]
+	return [...]http.Handler{protoPeer: l.cfg.Hops, protoControl: l.cfg.Control, protoJoin: l.cfg.Join, protoAdmin: l.cfg.Admin, protoLane: nil}[p]
 }
 
-func (l *Link) supportsProtocol(p protocol) bool { return p == protoControl || l.handlerFor(p) != nil }
+func (l *Link) supportsProtocol(p protocol) bool {
+	return p == protoControl || p == protoLane || l.handlerFor(p) != nil
+}
 
 // serverTLS selects a TLS configuration by the client's ALPN offer. Each protocol authenticates clients differently, so
 // each configuration advertises only its own protocol.
@@ -121,10 +125,18 @@ func (l *Link) serveConn(q *quic.Conn) {
 		return
 	}
 	defer l.unregister(in.conn)
+	if in.proto == protoLane {
+		l.serveLane(in.conn)
+		return
+	}
 	batch := streamCreditBatchSize(l.cfg.MaxStreams)
 	for {
 		st, err := q.AcceptStream(q.Context())
 		if err != nil {
+			return
+		}
+		if !in.proto.betweenNodes() && !in.unfinished.add(st) {
+			in.close(closeCodeTooManyConns, "too many open streams")
 			return
 		}
 		in.trackStream()
@@ -137,7 +149,7 @@ func (l *Link) serveConn(q *quic.Conn) {
 		l.wg.Go(func() { // safe without spawn: wg already counts the current goroutine
 			defer in.streamCredits.streamFinished(st, batch)
 			defer in.closeStream()
-			l.serveStream(in, st)
+			l.serveStream(in, &stream{Stream: st, conn: in.conn})
 		})
 	}
 }
@@ -162,6 +174,10 @@ func (l *Link) identifyRemote(q *quic.Conn) (*inboundConn, error) {
 		if in.claims, ok = identity.PeerClaims(in.tls); !ok {
 			return nil, errors.New("peer presented no node certificate")
 		}
+	}
+	if in.proto.isShared() {
+		in.lanes = &laneSet{link: l, parent: in.conn}
+		in.fixedWindows = l.supports(l.presumedNode(in.remote, tunnelOf(q)), feature.Lanes)
 	}
 	return in, nil
 }

@@ -224,7 +224,7 @@ func (l *Link) unregisterTunnel(t *tunnel) {
 // routeOutboundViaTunnel routes outgoing traffic for a node through a tunnel that the node opened and is using. The
 // node would not use the tunnel if UDP worked.
 func (l *Link) routeOutboundViaTunnel(t *tunnel) {
-	if t.outbound || t.usedAsOutboundRoute.Load() || !t.betweenNodes() || !t.alive() {
+	if t.outbound || t.usedAsOutboundRoute.Load() || !t.proto.isShared() || !t.alive() {
 		return
 	}
 	if addr, ok := l.cfg.Addr(t.claims.ID); ok && !t.usedAsOutboundRoute.Swap(true) {

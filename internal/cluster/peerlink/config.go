@@ -10,9 +10,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 )
 
@@ -22,6 +21,7 @@ const (
 	ALPNControl = "perigee-control/1"
 	ALPNJoin    = "perigee-join/1"
 	ALPNAdmin   = "perigee-admin/1"
+	ALPNLane    = "perigee-lane/1"
 )
 
 // Config holds a Link's dependencies and limits. A zero limit selects the default. It must not be modified after New.
@@ -44,6 +44,13 @@ type Config struct {
 
 	// Addr returns the mesh address of a node, false if it is not known. It is called at each dial.
 	Addr func(perigee.NodeID) (netip.AddrPort, bool)
+
+	// NodeAt returns the node whose mesh address this is, or "". It is called before each handshake. Nil knows no node.
+	NodeAt func(netip.AddrPort) perigee.NodeID
+
+	// Level returns a node's level as package feature defines it, or 0 if it is not known. Nil means that all nodes run
+	// this release.
+	Level func(perigee.NodeID) uint32
 
 	// The handlers of the four protocols. A protocol whose handler is nil is refused at the handshake,
 	// except that control also carries raw streams and is always offered.
@@ -87,8 +94,8 @@ type Config struct {
 	PacketQueue int // packets waiting for ReadPacket; more are dropped and counted; default 1024
 	RawQueue    int // raw streams waiting for AcceptRaw; more are refused; default 64
 
-	// WindowBudget limits the total growth of all receive windows beyond their initial 2 MiB per connection. The
-	// default is 512 MiB.
+	// WindowBudget limits the sum of the receive windows of all lanes. When it is used up, further large bodies stay on
+	// their shared connections, where they are slower. The default is 96 MiB.
 	WindowBudget perigee.Bytes
 
 	// StatelessResetKey lets peers detect immediately that this node has restarted. If it is nil, a random key is used
@@ -114,6 +121,12 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.AllowKey == nil {
 		c.AllowKey = func(perigee.NodeID, ed25519.PublicKey) error { return nil }
+	}
+	if c.NodeAt == nil {
+		c.NodeAt = func(netip.AddrPort) perigee.NodeID { return "" }
+	}
+	if c.Level == nil {
+		c.Level = func(perigee.NodeID) uint32 { return feature.Level }
 	}
 	if c.Logger == nil {
 		c.Logger = slog.Default()
@@ -165,40 +178,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("peerlink config: KeepAlive %v must be less than IdleTimeout %v", c.KeepAlive, c.IdleTimeout)
 	}
 	if c.WindowBudget == 0 {
-		c.WindowBudget = 512 * perigee.MiB
+		c.WindowBudget = 96 * perigee.MiB
 	}
 	return c, nil
-}
-
-// Flow control windows. A stream starts with enough for 100 Mbit/s at 80 ms RTT and can grow to 1 Gbit/s at 100 ms.
-// quic-go grows a window only while the application keeps up, so an unread connection buffers at most its initial
-// window.
-const (
-	initialStreamWindow = 1 << 20
-	maxStreamWindow     = 16 << 20
-	initialConnWindow   = 2 << 20
-	maxConnWindow       = 64 << 20
-)
-
-// serverQUICConfig configures inbound connections. They send no keep-alives, so the dialer controls their lifetime.
-func (c *Config) serverQUICConfig() *quic.Config {
-	q := clientQUICConfig(c.IdleTimeout, 0)
-	q.MaxIncomingStreams = int64(c.MaxStreams + streamCreditBatchSize(c.MaxStreams) - 1)
-	q.RequireStreamCreditRelease = true // released in batches; see streamCreditBatcher
-	return q
-}
-
-// clientQUICConfig configures outbound connections, on which the peer may not open streams.
-func clientQUICConfig(idle, keepAlive time.Duration) *quic.Config {
-	return &quic.Config{
-		HandshakeIdleTimeout:           5 * time.Second,
-		MaxIdleTimeout:                 idle,
-		KeepAlivePeriod:                keepAlive,
-		InitialStreamReceiveWindow:     initialStreamWindow,
-		MaxStreamReceiveWindow:         maxStreamWindow,
-		InitialConnectionReceiveWindow: initialConnWindow,
-		MaxConnectionReceiveWindow:     maxConnWindow,
-		MaxIncomingStreams:             -1,
-		MaxIncomingUniStreams:          -1,
-	}
 }

@@ -23,18 +23,22 @@ const (
 	protoControl
 	protoJoin
 	protoAdmin
+	protoLane
 )
 
-var alpnByProtocol = [...]string{protoPeer: ALPNPeer, protoControl: ALPNControl, protoJoin: ALPNJoin, protoAdmin: ALPNAdmin}
+var alpnByProtocol = [...]string{protoPeer: ALPNPeer, protoControl: ALPNControl, protoJoin: ALPNJoin, protoAdmin: ALPNAdmin, protoLane: ALPNLane}
 
 func (p protocol) alpn() string { return alpnByProtocol[p] }
 
 func (p protocol) String() string {
-	return [...]string{protoPeer: "peer", protoControl: "control", protoJoin: "join", protoAdmin: "admin"}[p]
+	return [...]string{protoPeer: "peer", protoControl: "control", protoJoin: "join", protoAdmin: "admin", protoLane: "lane"}[p]
 }
 
 // betweenNodes reports whether both ends of the connection are nodes.
-func (p protocol) betweenNodes() bool { return p == protoPeer || p == protoControl }
+func (p protocol) betweenNodes() bool { return p.isShared() || p == protoLane }
+
+// isShared reports whether the connection carries the exchanges between two nodes.
+func (p protocol) isShared() bool { return p == protoPeer || p == protoControl }
 
 // conn is a QUIC connection with its peer identity and usage state.
 type conn struct {
@@ -47,6 +51,9 @@ type conn struct {
 	openedAt time.Time
 
 	handshakeDuration time.Duration // handshake duration; 0 for inbound connections
+	fixedWindows      bool          // the stream windows do not grow, because the peer is expected to use lanes
+	lanes             *laneSet      // nil unless bodies can move to lanes
+	outdated          atomic.Bool   // the dialer should replace this inbound connection
 
 	streams              atomic.Int64 // number of open streams
 	lastUse              atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
@@ -124,6 +131,18 @@ func (c *conn) close(code quic.ApplicationErrorCode, why string) {
 	_ = c.quicConn.CloseWithError(code, why) // fails only if already closed
 }
 
+// closeWith closes the connection when parent closes, unless stop is called first.
+func (c *conn) closeWith(parent *conn) (stop func() bool) {
+	return context.AfterFunc(parent.quicConn.Context(), func() { c.close(closeCodeUnused, "the shared connection has closed") })
+}
+
+// sharedID returns a name for the connection that only its two ends know.
+func (c *conn) sharedID() string {
+	state := c.quicConn.ConnectionState().TLS
+	id, _ := state.ExportKeyingMaterial("EXPORTER-perigee-lane", nil, 16) // cannot fail with TLS 1.3
+	return string(id)
+}
+
 // sourceNetwork returns the network that the other side dialled from: an IPv4 address or an IPv6 /64.
 func (c *conn) sourceNetwork() netip.Addr {
 	return sourceNetworkOf(c.remote)
@@ -183,7 +202,7 @@ func (r *connRegistry) add(c *conn, limit int) bool {
 		}
 	}
 	r.all[c] = struct{}{}
-	if c.proto.betweenNodes() {
+	if c.proto.isShared() {
 		r.byNode[c.claims.ID] = append(r.byNode[c.claims.ID], c)
 	}
 	return true
@@ -225,7 +244,7 @@ func (r *connRegistry) snapshot() []*conn {
 	return all
 }
 
-// connsToNode returns the connections with a node. The slice must not be changed.
+// connsToNode returns the shared connections with a node. The slice must not be changed.
 func (r *connRegistry) connsToNode(id perigee.NodeID) []*conn {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -2,6 +2,7 @@ package peerlink
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/netip"
 	"time"
@@ -64,7 +65,7 @@ func closeBody(r *http.Request) {
 	}
 }
 
-// withControlConn calls open with a control connection, retrying on a new connection if the pooled one is dead.
+// withControlConn calls open with a control connection, retrying on a new connection if the pooled one is dead or blocked.
 func (l *Link) withControlConn(ctx context.Context, key poolKey, open func(*conn) error) error {
 	if err := l.waitUntilListening(ctx); err != nil {
 		return err
@@ -76,7 +77,7 @@ func (l *Link) withControlConn(ctx context.Context, key poolKey, open func(*conn
 		if c, err = l.getConn(ctx, p); err != nil {
 			return err
 		}
-		if err = open(c); err == nil || ctx.Err() != nil || !isConnErr(err) {
+		if err = open(c); err == nil || ctx.Err() != nil || !isConnErr(err) && !errors.Is(err, errConnBlocked) {
 			break
 		}
 	}

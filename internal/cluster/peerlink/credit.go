@@ -17,7 +17,7 @@ type streamCreditBatcher struct {
 func streamCreditBatchSize(limit int) int { return min(max(1, limit/100), 64) }
 
 // streamFinished records a finished stream and releases the credits once a batch is full. Up to batch-1 credits are
-// withheld, so serverQUICConfig raises the advertised limit by that amount.
+// withheld, so inboundQUICConfig raises the advertised limit by that amount.
 func (c *streamCreditBatcher) streamFinished(st *quic.Stream, batch int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

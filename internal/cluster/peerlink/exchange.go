@@ -21,7 +21,7 @@ import (
 // clientStream is the client side of one request stream and also serves as the response body. Only one goroutine may
 // call Read, but Close may be called concurrently.
 type clientStream struct {
-	stream           *quic.Stream
+	stream           *stream
 	ctx              context.Context
 	conn             *conn
 	stopContextWatch func() bool // stops watching ctx
@@ -57,10 +57,11 @@ type acceptDecision struct {
 // deadline covers both sending and waiting for the worker's decision. On error the head is incomplete, so the peer
 // cannot have started the request.
 func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline time.Time) (*clientStream, error) {
-	st, err := c.openStream(ctx, !deadline.IsZero())
+	opened, err := c.openStream(ctx, !deadline.IsZero())
 	if err != nil {
 		return nil, err
 	}
+	st := &stream{Stream: opened, conn: c}
 	x := &clientStream{stream: st, ctx: ctx, conn: c, bodyRemaining: -1, stopContextWatch: func() bool { return true }}
 	if err := head.setTimeout(ctx); err != nil {
 		x.abort(ResetCanceled)
@@ -72,7 +73,7 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 	if ctx.Done() != nil {
 		x.stopContextWatch = context.AfterFunc(ctx, func() { x.reset(ResetCanceled) })
 	}
-	w := frameWriter{w: st}
+	w := frameWriter{w: headWriter{st}}
 	w.writeFrame(frameRequest, head.append)
 	if err := w.flush(); err != nil {
 		x.abort(ResetCanceled)
@@ -83,6 +84,27 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 	}
 	x.frames = newFrameReader(st)
 	return x, nil
+}
+
+var errConnBlocked = errors.New("unread data has used up the connection's flow control window")
+
+// headWriter writes the first bytes of a stream. Nodes of older releases limit the unread data per connection. A head
+// that waited for that limit would get no acknowledgement, and the peer would look dead. headWriter therefore retires
+// such a connection, whose other streams continue, and returns errConnBlocked.
+type headWriter struct{ *stream }
+
+func (w headWriter) Write(p []byte) (int, error) {
+	if !w.conn.proto.isShared() || len(p) > unknownSourceWindow {
+		return w.stream.Write(p)
+	}
+	switch err := w.TryWriteAll(p); {
+	case errors.Is(err, quic.ErrWouldBlock):
+		w.conn.retired.Store(true)
+		return 0, errConnBlocked
+	case err != nil:
+		return 0, err
+	}
+	return len(p), nil
 }
 
 // newRequestHeader builds the request frame's contents for r and validates them as the receiver would.

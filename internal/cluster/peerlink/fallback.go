@@ -167,17 +167,17 @@ func (p *fallbackTable) endTunnelDial(addr netip.AddrPort) {
 }
 
 // connect dials a node over UDP, falling back to TCP, and remembers which transport worked. rtt is 0 if unknown.
-func (l *Link) connect(ctx context.Context, addr netip.AddrPort, conf *tls.Config, rtt time.Duration) (*quic.Conn, error) {
+func (l *Link) connect(ctx context.Context, addr netip.AddrPort, conf *tls.Config, quicConf *quic.Config, rtt time.Duration) (*quic.Conn, error) {
 	if l.cfg.TCP == nil {
-		return l.connectUDP(ctx, addr, conf)
+		return l.connectUDP(ctx, addr, conf, quicConf)
 	}
 	first, second := overUDP, overTCP
 	if _, tcp := l.tcpFallbacks.tunnel(addr); tcp {
 		first, second = overTCP, overUDP
 	}
 	q, on, err := raceTransports(ctx, first, second, map[transportKind]dialFunc{
-		overUDP: func(ctx context.Context) (*quic.Conn, error) { return l.connectUDP(ctx, addr, conf) },
-		overTCP: func(ctx context.Context) (*quic.Conn, error) { return l.connectTCP(ctx, addr, conf) },
+		overUDP: func(ctx context.Context) (*quic.Conn, error) { return l.connectUDP(ctx, addr, conf, quicConf) },
+		overTCP: func(ctx context.Context) (*quic.Conn, error) { return l.connectTCP(ctx, addr, conf, quicConf) },
 	}, max(tcpFallbackDelay, 2*rtt))
 	switch {
 	case err != nil:
@@ -190,17 +190,17 @@ func (l *Link) connect(ctx context.Context, addr netip.AddrPort, conf *tls.Confi
 	return q, nil
 }
 
-func (l *Link) connectUDP(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
-	return l.udpTransport.Dial(ctx, net.UDPAddrFromAddrPort(addr), conf, l.outboundQUICConfig)
+func (l *Link) connectUDP(ctx context.Context, addr netip.AddrPort, conf *tls.Config, quicConf *quic.Config) (*quic.Conn, error) {
+	return l.udpTransport.Dial(ctx, net.UDPAddrFromAddrPort(addr), conf, quicConf)
 }
 
 // connectTCP dials through the peer's tunnel, opening one if needed. It retires the tunnel if the dial fails.
-func (l *Link) connectTCP(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
+func (l *Link) connectTCP(ctx context.Context, addr netip.AddrPort, conf *tls.Config, quicConf *quic.Config) (*quic.Conn, error) {
 	t, err := l.tunnelTo(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	q, err := l.tcpTransport.Dial(ctx, t, conf, tunnelQUICConfig(l.outboundQUICConfig))
+	q, err := l.tcpTransport.Dial(ctx, t, conf, tunnelQUICConfig(quicConf))
 	if err != nil {
 		t.retired.Store(true)
 	}
@@ -309,7 +309,10 @@ func (l *Link) retryUDP() {
 	for _, addr := range l.tcpFallbacks.dueForUDPRetry(time.Now()) {
 		l.spawn(func() {
 			p := l.poolFor(controlPoolKey(addr))
-			c, err := l.dialWith(p.key, 0, l.connectUDP)
+			quicConf, fixedWindows := l.outboundQUICConfig(p.key)
+			c, err := l.dialWith(p.key, 0, fixedWindows, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
+				return l.connectUDP(ctx, addr, conf, quicConf)
+			})
 			if err != nil {
 				l.tcpFallbacks.recordFailedUDPRetry(addr, time.Now())
 				return

@@ -21,11 +21,14 @@ const (
 	frameData      frameType = 0x05
 	frameEnd       frameType = 0x06
 	frameRawStream frameType = 0x07
+	frameLane      frameType = 0x08 // attaches a lane to its shared connection
+	frameMoved     frameType = 0x09 // this direction continues on a lane
 
 	firstSkippableFrameType frameType = 0x80
 
 	frameInterimResponse frameType = 0x80 // a 1xx response, which older releases skip
 	frameConfirm         frameType = 0x81 // skipped by the reader; only its arrival matters
+	frameBacklog         frameType = 0x82 // the sender could use a new lane
 )
 
 const (
@@ -76,6 +79,7 @@ func endFrame(b []byte, payload int) {
 // frameReader reads the frames of one direction of a stream. It is not safe for concurrent use.
 type frameReader struct {
 	br            *bufio.Reader // from readerPool; nil after release
+	stream        *stream       // the source, if it can move to a lane
 	dataRemaining uint64        // unread bytes of the current data frame
 }
 
@@ -84,7 +88,8 @@ var readerPool = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 4<<
 func newFrameReader(r io.Reader) frameReader {
 	br := readerPool.Get().(*bufio.Reader)
 	br.Reset(r)
-	return frameReader{br: br}
+	st, _ := r.(*stream)
+	return frameReader{br: br, stream: st}
 }
 
 // release returns the buffer to the pool. Later reads return io.EOF.
@@ -117,7 +122,7 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 			return t, size, nil
 		case frameRequest, frameResponse, frameEnd, frameInterimResponse:
 			limit = maxHeaderBytes
-		case frameAccepted, frameRefused, frameRawStream:
+		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved:
 		default:
 			if t < firstSkippableFrameType {
 				return 0, 0, newFormatError("unknown frame type %#02x: upgrade this node", byte(t))
@@ -127,6 +132,15 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 		if size > limit {
 			return 0, 0, newFormatError("frame type %#02x of %d bytes, the limit is %d", byte(t), size, limit)
 		}
+		if t == frameMoved && r.stream != nil {
+			if err := r.followMove(size); err != nil {
+				return 0, 0, err
+			}
+			continue
+		}
+		if t == frameBacklog && r.stream != nil {
+			r.stream.noteBacklog()
+		}
 		if t < firstSkippableFrameType || t == frameInterimResponse {
 			return t, size, nil
 		}
@@ -135,6 +149,16 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 		}
 	}
 	return 0, 0, newFormatError("more than %d unknown frames in a row", maxSkippedFrames)
+}
+
+// followMove reads the payload of a moved frame, which is the last frame from the current source, and switches to the next.
+func (r *frameReader) followMove(size uint64) error {
+	payload, err := r.readPayload(size)
+	if err != nil {
+		return err
+	}
+	r.br.Reset(r.stream) // forgets the end of the previous source
+	return r.stream.follow(payload)
 }
 
 func (r *frameReader) readHeader() (frameType, uint64, error) {

@@ -146,7 +146,7 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 			return nil, &perigee.HopError{Node: id, Code: perigee.RefusedOverloaded, Err: err}
 		case isHandoverReset(toStreamError(err)):
 			c.retire()
-		case isConnErr(err): // quic-go fails streams before it marks the connection as closed
+		case isConnErr(err), errors.Is(err, errConnBlocked): // quic-go fails streams before it marks the connection as closed
 			c.retired.Store(true)
 		default:
 			return nil, unreachableError(ctx, id, toStreamError(err))

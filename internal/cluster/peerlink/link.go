@@ -15,6 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
 // Link is a node's mesh endpoint: one UDP socket and its connections. It is safe for concurrent use. Methods that need
@@ -27,9 +28,9 @@ type Link struct {
 	udpTransport       *quic.Transport   // carries QUIC over the UDP socket
 	tcpTransport       *quic.Transport   // carries QUIC through TCP tunnels
 	tunnelSocket       *tunnelPacketConn // packet connection underlying tcpTransport
-	outboundQUICConfig *quic.Config
 	conns              *connRegistry
-	windowBudget       *windowBudget
+	windows            *flow.Budget // memory for the receive windows of lanes
+	reclaims           rate.Sometimes
 	reachabilityProber *prober
 	membershipPackets  chan membershipPacket  // queue for ReadPacket; never closed
 	rawStreams         chan acceptedRawStream // queue for AcceptRaw; never closed
@@ -66,7 +67,8 @@ func New(cfg Config) (*Link, error) {
 	l := &Link{
 		cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics,
 		conns:             newConnRegistry(),
-		windowBudget:      newWindowBudget(int64(cfg.WindowBudget)),
+		windows:           flow.NewBudget(int64(cfg.WindowBudget)),
+		reclaims:          rate.Sometimes{Interval: time.Second},
 		membershipPackets: make(chan membershipPacket, cfg.PacketQueue),
 		rawStreams:        make(chan acceptedRawStream, cfg.RawQueue),
 		listening:         make(chan struct{}),
@@ -76,8 +78,6 @@ func New(cfg Config) (*Link, error) {
 		tunnelDials:       map[netip.AddrPort]*tunnelDial{},
 	}
 	l.runCtx, l.cancelRun = context.WithCancelCause(context.Background())
-	l.outboundQUICConfig = clientQUICConfig(cfg.IdleTimeout, cfg.KeepAlive)
-	l.outboundQUICConfig.AllowConnectionWindowIncrease = l.windowBudget.allowIncrease
 	l.udpTransport = newTransport(cfg.Socket, cfg.StatelessResetKey, cfg.ConnIDPrefix)
 	l.udpTransport.VerifySourceAddress = l.newAddressValidator()
 	l.tunnelSocket = newTunnelPacketConn(cfg.Socket.LocalAddr(), cfg.IdleTimeout, l.metrics.tunnelDrops.Inc)
@@ -115,9 +115,8 @@ func (l *Link) Run(ctx context.Context) error {
 }
 
 func (l *Link) run(ctx context.Context) error {
-	tlsConf, quicConf := l.serverTLS(), l.cfg.serverQUICConfig()
-	quicConf.AllowConnectionWindowIncrease = l.windowBudget.allowIncrease
-	ln, err := l.udpTransport.Listen(tlsConf, quicConf)
+	tlsConf := l.serverTLS()
+	ln, err := l.udpTransport.Listen(tlsConf, l.inboundQUICConfig((*quic.Config).Clone))
 	if err != nil {
 		return fmt.Errorf("listen on mesh port %s: %w", l.cfg.Socket.LocalAddr(), err)
 	}
@@ -128,7 +127,7 @@ func (l *Link) run(ctx context.Context) error {
 	l.spawn(func() { l.readPackets(l.udpTransport) })
 	l.spawn(l.closeIdleLoop)
 	if l.cfg.TCP != nil {
-		tln, err := l.tcpTransport.Listen(tlsConf, tunnelQUICConfig(quicConf))
+		tln, err := l.tcpTransport.Listen(tlsConf, l.inboundQUICConfig(tunnelQUICConfig))
 		if err != nil {
 			return fmt.Errorf("listen on mesh port %s over TCP: %w", l.cfg.TCP.Addr(), err)
 		}
@@ -239,11 +238,10 @@ func (l *Link) register(c *conn) error {
 		c.close(closeCodeTooManyConns, "too many connections")
 		return fmt.Errorf("more than %d inbound %s connections", limit, c.proto)
 	}
-	l.windowBudget.addConn(c.quicConn)
 	l.metrics.addConnections(c, 1)
 	if t := tunnelOf(c.quicConn); t != nil {
 		l.routeOutboundViaTunnel(t)
-	} else if addr, ok := l.cfg.Addr(c.claims.ID); ok && !c.outbound {
+	} else if addr, ok := l.cfg.Addr(c.claims.ID); ok && !c.outbound && c.proto != protoLane {
 		l.tcpFallbacks.retryUDPSoon(addr, time.Now())
 	}
 	if l.runCtx.Err() != nil { // shutdown may have missed this connection
@@ -277,7 +275,6 @@ func (l *Link) checkPeerAllowed(c *conn) error {
 // unregister unregisters a connection. It is idempotent.
 func (l *Link) unregister(c *conn) {
 	if l.conns.remove(c) {
-		l.windowBudget.removeConn(c.quicConn)
 		l.metrics.addConnections(c, -1)
 	}
 }
@@ -306,8 +303,17 @@ func (l *Link) closeIdleLoop() {
 }
 
 func (l *Link) closeConnIfIdle(c *conn, now time.Time, every time.Duration) {
+	if c.lanes != nil {
+		c.lanes.closeIdle(now)
+	}
+	if l.hasOutdatedWindows(c) {
+		c.outdated.Store(!c.outbound)
+		c.retired.CompareAndSwap(false, c.outbound)
+	}
 	limit := l.cfg.UnusedTimeout
 	switch {
+	case c.proto == protoLane:
+		return
 	case c.retired.Load():
 		limit = every
 	case !c.proto.betweenNodes():

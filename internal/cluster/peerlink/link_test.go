@@ -96,7 +96,7 @@ func (m *mesh) revoke(id perigee.NodeID) {
 func (m *mesh) node(id perigee.NodeID, change func(*Config)) (l *Link, stop func()) {
 	m.t.Helper()
 	cfg := Config{
-		Identity: m.identity(id), Allow: m.allow, Addr: m.addr, Control: http.NotFoundHandler(),
+		Identity: m.identity(id), Allow: m.allow, Addr: m.addr, NodeAt: m.nodeAt, Control: http.NotFoundHandler(),
 		MinAcceptTimeout: 20 * time.Second, DialTimeout: 20 * time.Second, // a busy machine must not look like an unresponsive peer
 		Logger: slog.New(slog.NewTextHandler(m.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", id),
 	}

@@ -63,7 +63,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		connections: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: space + "connections",
 			Help: "Open QUIC connections on the cluster port. " +
-				"Label protocol: peer, control, join, admin. " +
+				"Label protocol: peer, control, join, admin, lane (carries one large body at a time). " +
 				"Label side: in (accepted), out (dialed).",
 		}, []string{"protocol", "side"}),
 		handshakeRetries: prometheus.NewCounter(prometheus.CounterOpts{
@@ -115,7 +115,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	} {
 		m.forwardedRequests[o] = hops.WithLabelValues(o)
 	}
-	for p := range protocol(len(alpnByProtocol)) {
+	for p := range protoLane { // lanes carry no requests
 		m.requestsServed[p] = served.WithLabelValues(p.String())
 	}
 	if reg != nil {

@@ -213,13 +213,14 @@ func (l *Link) poolFor(key poolKey) *connPool {
 
 // dial opens and registers a connection over UDP or TCP. rtt is 0 if unknown.
 func (l *Link) dial(key poolKey, rtt time.Duration) (*conn, error) {
-	return l.dialWith(key, rtt, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
-		return l.connect(ctx, addr, conf, rtt)
+	quicConf, fixedWindows := l.outboundQUICConfig(key)
+	return l.dialWith(key, rtt, fixedWindows, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
+		return l.connect(ctx, addr, conf, quicConf, rtt)
 	})
 }
 
 // dialWith is like dial but uses the given connect function.
-func (l *Link) dialWith(key poolKey, rtt time.Duration, connect func(context.Context, netip.AddrPort, *tls.Config) (*quic.Conn, error)) (*conn, error) {
+func (l *Link) dialWith(key poolKey, rtt time.Duration, fixedWindows bool, connect func(context.Context, netip.AddrPort, *tls.Config) (*quic.Conn, error)) (*conn, error) {
 	addr := key.addr
 	if key.node != "" {
 		var ok bool
@@ -246,7 +247,10 @@ func (l *Link) dialWith(key poolKey, rtt time.Duration, connect func(context.Con
 		c.close(closeCodeRefused, "no node certificate")
 		return nil, fmt.Errorf("connect to %s at %s: peer presented no node certificate", key, addr)
 	}
-	c.claims = claims
+	c.claims, c.fixedWindows = claims, fixedWindows
+	if key.proto.isShared() && !key.forBulkTransfers {
+		c.lanes = &laneSet{link: l, parent: c}
+	}
 	if err := l.register(c); err != nil {
 		return nil, fmt.Errorf("connect to %s at %s: %w", key, addr, err)
 	}

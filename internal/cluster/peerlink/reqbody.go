@@ -11,12 +11,13 @@ import (
 // requestBody is the server side of a request body. Reading it implicitly accepts the request, because the client sends
 // no body until then. Close may be called while Read blocks.
 type requestBody struct {
-	stream *quic.Stream
+	stream *stream
 	w      *responder
 	r      *http.Request
 
 	mu            sync.Mutex // guards the fields below; held during a blocking Read
 	frames        frameReader
+	requested     bool  // the client knows that it may send the body
 	bodyRemaining int64 // remaining bytes of the declared request length; -1 if unknown
 	err           error // sticky error returned by Read
 }
@@ -28,8 +29,11 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	if b.err != nil || len(p) == 0 {
 		return 0, b.err
 	}
-	if b.err = b.w.acceptAndRequestBody(); b.err != nil {
-		return 0, b.err
+	if !b.requested { // only once, because this waits for a blocked write of the response
+		if b.err = b.w.acceptAndRequestBody(); b.err != nil {
+			return 0, b.err
+		}
+		b.requested = true
 	}
 	n, err := b.read(p)
 	if b.bodyRemaining >= 0 {

@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/quicvarint"
 
 	"github.com/perigee-edge/perigee"
@@ -51,7 +50,7 @@ var (
 // responder writes the response side of a stream. The request body may call it from another goroutine, so mu guards its
 // mutable state.
 type responder struct {
-	stream            *quic.Stream
+	stream            *stream
 	requiresAccept    bool         // the requester expects an accepted or refused frame first
 	hasRequestBody    bool         // the requester sends a body after acceptance
 	isHEAD            bool         // the method is HEAD
@@ -80,7 +79,7 @@ type responder struct {
 // this time, so one packet carries both the frame and the response.
 const acceptFlushDelay = time.Millisecond
 
-func newResponder(st *quic.Stream, flags uint64, headOnly bool) *responder {
+func newResponder(st *stream, flags uint64, headOnly bool) *responder {
 	answerFirst := flags&flagRequireAccept != 0
 	return &responder{
 		stream: st, w: frameWriter{w: st}, header: make(http.Header),
@@ -257,7 +256,7 @@ func (w *responder) bufferResponseHeader(status int) error {
 			}
 		}
 	}
-	w.declaredLength = size
+	w.declaredLength, w.stream.send.declared = size, max(0, size)
 	head := responseHeader{status: status, bodySize: size, header: w.header}
 	w.w.writeFrame(frameResponse, func(b []byte) []byte {
 		b, w.sizeFieldOffset = head.append(b)
@@ -288,10 +287,11 @@ func (w *responder) Write(p []byte) (int, error) {
 	if w.isHEAD {
 		return len(p), nil
 	}
-	n, err := w.w.writeData(p)
-	if w.bodyBytesWritten >= maxDataFrameBytes { // the head has been sent
+	if w.bodyBytesWritten >= maxDataFrameBytes { // the head is about to be sent
+		w.stopAcceptTimer()
 		w.sizeFieldOffset = 0
 	}
+	n, err := w.w.writeData(p)
 	return n, toStreamError(err)
 }
 
@@ -305,6 +305,7 @@ func (w *responder) FlushError() error {
 	if err := w.bufferResponseHeader(http.StatusOK); err != nil {
 		return err
 	}
+	w.stopAcceptTimer()
 	w.sizeFieldOffset = 0
 	return toStreamError(w.w.flush())
 }

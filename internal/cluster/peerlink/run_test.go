@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
@@ -258,24 +257,6 @@ func TestManyHandshakesMustProveTheirAddress(t *testing.T) {
 	}
 	if metricSum(t, reg, "handshake_retries_total", "") == 0 {
 		t.Error("no handshake was asked to retry")
-	}
-}
-
-func TestFlowControlWindowsShareOneBudget(t *testing.T) {
-	b := newWindowBudget(100)
-	q1, q2 := new(quic.Conn), new(quic.Conn)
-	if b.allowIncrease(q1, 1) {
-		t.Error("grant to an unregistered connection")
-	}
-	b.addConn(q1)
-	b.addConn(q2)
-	if !b.allowIncrease(q1, 60) || b.allowIncrease(q2, 60) || !b.allowIncrease(q2, 40) || b.allowIncrease(q1, 1) {
-		t.Error("budget is not kept")
-	}
-	b.removeConn(q1)
-	b.removeConn(q1)
-	if !b.allowIncrease(q2, 60) || b.allowIncrease(q2, 1) {
-		t.Error("budget of a closed connection does not come back once")
 	}
 }
 

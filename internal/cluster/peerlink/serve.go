@@ -17,7 +17,7 @@ import (
 )
 
 // serveStream dispatches an inbound stream according to its first frame.
-func (l *Link) serveStream(in *inboundConn, st *quic.Stream) {
+func (l *Link) serveStream(in *inboundConn, st *stream) {
 	if in.proto == protoPeer {
 		heap.GrowStack()
 	}
@@ -25,7 +25,7 @@ func (l *Link) serveStream(in *inboundConn, st *quic.Stream) {
 		resetStream(st, ResetDraining)
 		return
 	}
-	if l.processHandedOver.Load() {
+	if l.processHandedOver.Load() || in.proto == protoPeer && in.outdated.Load() {
 		resetStream(st, ResetMoved)
 		return
 	}
@@ -38,7 +38,7 @@ func (l *Link) serveStream(in *inboundConn, st *quic.Stream) {
 	case err != nil:
 		resetStream(st, resetCodeOf(err))
 	case t == frameRawStream && in.proto == protoControl:
-		l.serveRaw(in, st, fr, payload)
+		l.serveRaw(in, st.Stream, fr, payload)
 		return
 	case t == frameRequest && in.handler != nil:
 		l.serveRequest(in, st, fr, payload)
@@ -61,13 +61,19 @@ func readFirstFrame(fr *frameReader) (frameType, string, error) {
 	return t, payload, err
 }
 
-func resetStream(st *quic.Stream, code ResetCode) {
+// resettable is a *quic.Stream or a *stream.
+type resettable interface {
+	CancelWrite(quic.StreamErrorCode)
+	CancelRead(quic.StreamErrorCode)
+}
+
+func resetStream(st resettable, code ResetCode) {
 	st.CancelWrite(quic.StreamErrorCode(code))
 	st.CancelRead(quic.StreamErrorCode(code))
 }
 
 // serveRequest runs the handler of a connection for one request.
-func (l *Link) serveRequest(in *inboundConn, st *quic.Stream, fr frameReader, payload string) {
+func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload string) {
 	head, err := decodeRequest(payload)
 	if err != nil {
 		resetStream(st, resetCodeOf(err))

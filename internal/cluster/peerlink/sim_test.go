@@ -29,6 +29,8 @@ type world struct {
 	net  *simnet.Simnet
 	mesh *mesh
 	next byte
+
+	change func(*Config) // applied to every node; may be nil
 }
 
 const oneWay = 40 * time.Millisecond
@@ -56,6 +58,9 @@ func (w *world) config(h http.HandlerFunc) func(*Config) {
 		c.Socket, c.MinAcceptTimeout, c.DialTimeout = socket, 0, 0
 		if h != nil {
 			c.Hops = h
+		}
+		if w.change != nil {
+			w.change(c)
 		}
 	}
 }

@@ -43,6 +43,9 @@ type tunnel struct {
 	usedAsOutboundRoute atomic.Bool        // recorded as the route to the node that opened the tunnel
 	closeOnce           sync.Once
 	done                chan struct{} // closed when the tunnel closes
+
+	lanesMu  sync.Mutex // guards forLanes; held while that is dialed
+	forLanes *tunnel    // see Link.laneTunnel
 }
 
 // packetBuffer holds a packet and its length prefix.

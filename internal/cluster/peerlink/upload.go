@@ -65,7 +65,7 @@ func (x *clientStream) copyFrames(r *http.Request) error {
 	defer w.discard()
 	promised := int64(-1)
 	if r.ContentLength > 0 {
-		promised = r.ContentLength
+		promised, x.stream.send.declared = r.ContentLength, r.ContentLength
 	}
 	for total := int64(0); ; {
 		n, err := r.Body.Read(w.availableBuffer())

@@ -1,0 +1,326 @@
+package peerlink
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"net/netip"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/testutils/simnet"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/test/poll"
+)
+
+// noise returns n bytes that are the same each time.
+func noise(n int64) io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{}), n) }
+
+func sum(r io.Reader) ([]byte, error) {
+	h := sha256.New()
+	_, err := io.Copy(h, r)
+	return h.Sum(nil), err
+}
+
+// transfers serves /down?N with N bytes of noise, /up with the hash of the body, and /stall without reading the body.
+// written counts the bytes of all downloads.
+func transfers(written *atomic.Int64) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.(Responder).Accept(perigee.Load{})
+		switch r.URL.Path {
+		case "/down":
+			n, _ := strconv.ParseInt(r.URL.RawQuery, 10, 64)
+			for src := noise(n); ; {
+				k, err := io.CopyN(w, src, maxDataFrameBytes)
+				if written.Add(k); err != nil {
+					return
+				}
+			}
+		case "/up":
+			if hash, err := sum(r.Body); err == nil {
+				_, _ = w.Write(hash)
+			}
+		case "/stall":
+			stallUntilDone(w, r)
+		}
+	}
+}
+
+func startDownload(t *testing.T, a *Link, n int64) io.ReadCloser {
+	t.Helper()
+	resp, err := a.RoundTripHop("b", request(t, "GET", "http://f/down?"+strconv.FormatInt(n, 10), ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp.Body
+}
+
+// download checks the content of a download, and returns its duration in round trips.
+func download(t *testing.T, a *Link, n int64) int {
+	t.Helper()
+	began := time.Now()
+	got, err := sum(startDownload(t, a, n))
+	if want, _ := sum(noise(n)); err != nil || !bytes.Equal(got, want) {
+		t.Fatalf("the download is damaged: %v", err)
+	}
+	return int(time.Since(began) / (2 * oneWay))
+}
+
+func startUpload(t *testing.T, to func(*http.Request) (*http.Response, error), path string, n int64) *http.Response {
+	t.Helper()
+	r := request(t, "POST", "http://f"+path, "")
+	r.Body, r.GetBody, r.ContentLength = io.NopCloser(noise(n)), nil, n
+	resp, err := to(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp
+}
+
+func hopsTo(a *Link) func(*http.Request) (*http.Response, error) {
+	return func(r *http.Request) (*http.Response, error) { return a.RoundTripHop("b", r) }
+}
+
+func countLanes(l *Link) (n int) {
+	for _, c := range l.conns.snapshot() {
+		if c.proto == protoLane {
+			n++
+		}
+	}
+	return n
+}
+
+func expectOneRoundTrip(t *testing.T, a *Link) {
+	t.Helper()
+	if code, took := hopCode(t, a, "b"); code != "" || took > 2*oneWay+10*time.Millisecond {
+		t.Errorf("a small request took %v with outcome %q, want one round trip", took, code)
+	}
+}
+
+func TestStalledStreamsBlockNoOtherAndStayWithinTheBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const streams, budget, prefix = 24, 3 << 20, 640 << 10
+		var written atomic.Int64
+		w := newWorld(t)
+		w.change = func(c *Config) { c.WindowBudget, c.DataConns = budget, 1 }
+		a, _ := w.pair(t, transfers(&written))
+		for range streams {
+			body := startDownload(t, a, 1<<30)
+			defer body.Close()
+			if _, err := io.CopyN(io.Discard, body, prefix); err != nil { // fast at first, so that windows could grow
+				t.Fatal(err)
+			}
+			defer startUpload(t, hopsTo(a), "/stall", 1<<30).Body.Close()
+		}
+		time.Sleep(5 * time.Second)
+		if unread, limit := written.Load()-streams*prefix, int64(budget+streams*(streamWindow+2*maxDataFrameBytes)); unread > limit {
+			t.Errorf("%d bytes wait in memory, want at most %d", unread, limit)
+		}
+		expectOneRoundTrip(t, a)
+		download(t, a, 1<<20)
+	})
+}
+
+func TestStalledControlStreamsBlockNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.change = func(c *Config) { c.Control = transfers(new(atomic.Int64)) }
+		a, _ := w.pair(t, nil)
+		for range 20 {
+			defer startUpload(t, a.Control("b").RoundTrip, "/stall", 1<<30).Body.Close()
+			defer startUpload(t, a.Control("b").RoundTrip, "/down?1000000000", 1).Body.Close()
+		}
+		time.Sleep(5 * time.Second)
+		began := time.Now()
+		readBody(t, startUpload(t, a.Control("b").RoundTrip, "/up", 100))
+		if took := time.Since(began); took > 3*oneWay {
+			t.Errorf("a control call took %v, want one round trip", took)
+		}
+	})
+}
+
+func TestLargeBodiesMoveToLanesThatAreReusedAndClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 4 << 20 // 32 round trips without a lane
+		a, b := newWorld(t).pair(t, transfers(new(atomic.Int64)))
+		if rounds := download(t, a, size); rounds > 14 {
+			t.Errorf("the first download took %d round trips", rounds)
+		}
+		_ = startDownload(t, a, size).Close() // leaves data on the lane that nobody claims
+		time.Sleep(time.Second)
+		if rounds := download(t, a, size); rounds > 5 || countLanes(a) != 1 {
+			t.Errorf("a later download took %d round trips, with %d lanes", rounds, countLanes(a))
+		}
+		began := time.Now()
+		got := readBody(t, startUpload(t, hopsTo(a), "/up", size))
+		if want, _ := sum(noise(size)); got != string(want) || time.Since(began) > 16*2*oneWay {
+			t.Errorf("the upload took %v, and its hash is %x, want %x", time.Since(began), got, want)
+		}
+		time.Sleep(6 * time.Minute)
+		if n, used := countLanes(a)+countLanes(b), a.windows.Used()+b.windows.Used(); n != 0 || used != 0 {
+			t.Errorf("%d lanes remain, with %d bytes of the budget", n, used)
+		}
+	})
+}
+
+func TestIdleLanesYieldTheirMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.change = func(c *Config) { c.WindowBudget = initialLaneWindow }
+		a, _ := w.pair(t, transfers(new(atomic.Int64)))
+		download(t, a, 2<<20) // the lane cannot grow
+		time.Sleep(time.Second)
+		if used := a.windows.Used(); used != 0 {
+			t.Errorf("an idle lane keeps %d bytes of an exhausted budget", used)
+		}
+	})
+}
+
+func TestBodyThatFailsOnALaneIsNotComplete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newWorld(t).pair(t, func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(w, noise(1<<20))
+			panic(http.ErrAbortHandler)
+		})
+		var se *StreamError
+		if _, err := sum(startDownload(t, a, 0)); !errors.As(err, &se) || se.Code != ResetInternal || countLanes(a) != 1 {
+			t.Errorf("got %v, with %d lanes", err, countLanes(a))
+		}
+	})
+}
+
+// droppingWorld loses every 30th packet while lossy is set.
+type droppingWorld struct {
+	*world
+	lossy atomic.Bool
+	count atomic.Int64
+}
+
+func (w *droppingWorld) SendPacket(p simnet.Packet) error {
+	if w.lossy.Load() && w.count.Add(1)%30 == 0 {
+		return nil
+	}
+	return w.world.SendPacket(p)
+}
+
+func TestLargeBodiesRecoverAfterLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 8 << 20 // about 100 round trips for Reno
+		w := &droppingWorld{world: newWorld(t)}
+		w.net.Router = w
+		a, _ := w.pair(t, transfers(new(atomic.Int64)))
+		w.lossy.Store(true)
+		download(t, a, 512<<10)
+		w.lossy.Store(false)
+		time.Sleep(time.Second)
+		if rounds := download(t, a, size); rounds > 22 {
+			t.Errorf("a download after the loss took %d round trips", rounds)
+		}
+		time.Sleep(time.Second)
+		w.lossy.Store(true)
+		time.AfterFunc(40*2*oneWay, func() { w.lossy.Store(false) })
+		if rounds := download(t, a, size); rounds > 40+45 {
+			t.Errorf("a download with 40 round trips of loss took %d", rounds)
+		}
+	})
+}
+
+func TestWindowsGrowForNodesWithoutLanes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var level atomic.Uint32
+		level.Store(feature.Level)
+		w := newWorld(t)
+		w.change = func(c *Config) { c.Level, c.WindowBudget = func(perigee.NodeID) uint32 { return level.Load() }, 1 }
+		a, _ := w.pair(t, transfers(new(atomic.Int64)))
+		download(t, a, 1)
+		level.Store(uint32(feature.Lanes) - 1) // a rollback
+		time.Sleep(6 * time.Second)
+		if rounds := download(t, a, 4<<20); rounds > 14 {
+			t.Errorf("the download took %d round trips", rounds)
+		}
+	})
+}
+
+// Older releases limit the unread data of a whole connection.
+func TestBlockedConnectionIsReplacedAndKeepsItsStreams(t *testing.T) {
+	m := newMesh(t)
+	socket := listenUDP(t)
+	defer socket.Close()
+	m.setAddr("b", addrPort(socket.LocalAddr()))
+	transport := &quic.Transport{Conn: socket}
+	defer transport.Close()
+	const window = 32 << 10
+	ln, err := transport.Listen(m.identity("b").PeerServerTLS([]string{ALPNPeer}, m.allow),
+		&quic.Config{InitialConnectionReceiveWindow: window, MaxConnectionReceiveWindow: window})
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		for {
+			q, err := ln.Accept(context.Background())
+			if err != nil {
+				return
+			}
+			if st, err := q.AcceptStream(q.Context()); err == nil {
+				_ = newResponder(&stream{Stream: st, conn: newConn(q, protoPeer, false)}, flagRequireAccept, false).FlushError()
+			}
+		}
+	}()
+	a, _ := m.node("a", func(c *Config) { c.DataConns = 1 })
+	stalled := startUpload(t, hopsTo(a), "/", 1<<30)
+	defer stalled.Body.Close()
+	first := a.conns.connsToNode("b")[0]
+	poll.Until(t, "the window is full", func() bool {
+		st, err := first.quicConn.OpenStream()
+		return err == nil && errors.Is(st.TryWriteAll([]byte{0}), quic.ErrWouldBlock)
+	})
+	resp, err := a.RoundTripHop("b", request(t, "GET", "http://f/", ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = resp.Body.Close()
+	if err := context.Cause(first.quicConn.Context()); err != nil {
+		t.Errorf("the blocked connection was closed: %v", err)
+	}
+}
+
+func TestStrangerCannotLeaveStreamsUnfinished(t *testing.T) {
+	m := newMesh(t)
+	b, _ := m.node("b", func(c *Config) { c.Join = http.NotFoundHandler() })
+	c, err := Dial(t.Context(), b.Addr().String(), identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return nil }))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var last *quic.Stream
+	for range 10 * maxUnfinishedStreams {
+		if last, err = c.conn.quicConn.OpenStream(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, _ = last.Write([]byte{0}) // opens all of them
+	poll.Until(t, "the connection closes", func() bool { return c.conn.quicConn.Context().Err() != nil })
+}
+
+func (m *mesh) nodeAt(addr netip.AddrPort) perigee.NodeID {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, a := range m.addrs {
+		if a == addr {
+			return id
+		}
+	}
+	return ""
+}

@@ -1,0 +1,230 @@
+package peerlink
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net/netip"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/quicvarint"
+)
+
+const (
+	laneRetryDelay = 2 * time.Second // pause after a lane could not be opened
+
+	// maxLaneStreams is more than the one stream that a lane carries, because the credit for the previous stream may still
+	// be on its way.
+	maxLaneStreams = 4
+)
+
+// receiveLane is a lane that this side has opened, and whose memory it pays for.
+type receiveLane struct {
+	*conn
+	request *quic.Stream // closing it asks the sender to give the lane up
+
+	mu      sync.Mutex          // guards the rest
+	current *quic.ReceiveStream // nil before the first body
+	changed chan struct{}       // closed and replaced when current changes
+}
+
+var errWindowBudget = errors.New("the memory for receive windows is used up")
+
+// request opens a lane for a stream in the background. Unless the lane is known to be needed, it does so only while the
+// connection has few of them. Without a lane, the body continues where it is.
+func (ls *laneSet) request(s *stream, needed bool) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if ls.dialing >= warmLanes || !needed && ls.dialing+len(ls.receiving) >= warmLanes || time.Now().Before(ls.retryAt) {
+		return
+	}
+	ls.dialing++
+	ls.lastNumber++
+	number := ls.lastNumber
+	s.laneRequested.Store(true)
+	ls.link.spawn(func() {
+		used, err := ls.run(number, s.StreamID())
+		if used {
+			return
+		}
+		ls.link.log.Debug("a lane was not used", "peer", string(ls.parent.claims.ID), "err", err)
+		ls.mu.Lock()
+		ls.retryAt = time.Now().Add(laneRetryDelay)
+		ls.mu.Unlock()
+		s.laneRequested.Store(false)
+	})
+}
+
+// run opens a lane and accepts its streams until it closes. It reports whether the lane carried a body.
+func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool, err error) {
+	account := ls.link.windows.Open()
+	defer account.Close()
+	lane, err := ls.dial(account.Take, account.Grow)
+	ls.mu.Lock()
+	if ls.dialing--; err == nil {
+		if ls.receiving == nil {
+			ls.receiving = map[uint64]*receiveLane{}
+		}
+		ls.receiving[number] = lane
+	}
+	ls.mu.Unlock()
+	if err != nil {
+		return false, err
+	}
+	defer func() {
+		lane.close(closeCodeUnused, "unused")
+		ls.link.unregister(lane.conn)
+		ls.mu.Lock()
+		defer ls.mu.Unlock()
+		delete(ls.receiving, number)
+	}()
+	defer lane.closeWith(ls.parent)()
+	w := frameWriter{w: lane.request}
+	w.writeFrame(frameLane, func(b []byte) []byte {
+		return quicvarint.Append(quicvarint.Append(appendString(b, ls.parent.sharedID()), number), uint64(wantedBy))
+	})
+	for err = w.flush(); err == nil; {
+		var st *quic.ReceiveStream
+		if st, err = lane.quicConn.AcceptUniStream(context.Background()); err == nil {
+			used = true
+			lane.setCurrent(st)
+		}
+	}
+	return used, err
+}
+
+// dial connects to the peer over the same path as the shared connection, which also works through a NAT.
+func (ls *laneSet) dial(take, grow func(int64) bool) (*receiveLane, error) {
+	l, parent := ls.link, ls.parent
+	if !take(initialLaneWindow) {
+		l.reclaimLanes()
+		return nil, errWindowBudget
+	}
+	conf := clientQUICConfig(l.cfg.IdleTimeout, l.cfg.KeepAlive)
+	conf.MaxIncomingUniStreams = maxLaneStreams
+	conf.InitialStreamReceiveWindow = 4 * initialLaneWindow // only a lane that has grown before can use this much
+	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = initialLaneWindow, maxWindow
+	conf.AllowConnectionWindowIncrease = func(_ *quic.Conn, delta uint64) bool {
+		if !grow(int64(delta)) {
+			l.reclaimLanes()
+			return false
+		}
+		return true
+	}
+	t := tunnelOf(parent.quicConn)
+	if t != nil {
+		t = l.laneTunnel(t)
+	}
+	key := poolKey{proto: protoLane, node: parent.claims.ID}
+	c, err := l.dialWith(key, parent.rtt(), false, func(ctx context.Context, _ netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
+		if t != nil {
+			return l.tcpTransport.Dial(ctx, t, tlsConf, tunnelQUICConfig(conf))
+		}
+		return l.udpTransport.Dial(ctx, parent.quicConn.RemoteAddr(), tlsConf, conf)
+	})
+	if err != nil {
+		return nil, err
+	}
+	request, err := c.quicConn.OpenStream()
+	if err != nil {
+		c.close(closeCodeUnused, "unused")
+		l.unregister(c)
+		return nil, err
+	}
+	return &receiveLane{conn: c, request: request, changed: make(chan struct{})}, nil
+}
+
+// laneTunnel returns the tunnel for the lanes of connections in t. It is a second TCP connection, so that large bodies do
+// not queue in front of small requests. If the peer accepts none, it is t itself.
+func (l *Link) laneTunnel(t *tunnel) *tunnel {
+	t.lanesMu.Lock()
+	defer t.lanesMu.Unlock()
+	if t.forLanes != nil && (t.forLanes == t || t.forLanes.alive()) {
+		return t.forLanes
+	}
+	t.forLanes = t
+	if addr, ok := l.cfg.Addr(t.claims.ID); ok {
+		ctx, cancel := context.WithTimeout(l.runCtx, l.cfg.DialTimeout)
+		defer cancel()
+		second, err := openTunnel(ctx, l.tunnelSocket, addr, l.cfg.Identity.PeerClientTLS(ALPNLane, t.claims.ID, l.cfg.Allow))
+		if err == nil && l.runTunnel(second) == nil {
+			t.forLanes = second
+		}
+	}
+	return t.forLanes
+}
+
+// reclaimLanes asks all senders to give up their lanes once these are idle, because the memory is needed. It acts at
+// most once per second, and does not block.
+func (l *Link) reclaimLanes() {
+	l.reclaims.Do(func() {
+		l.spawn(func() {
+			for _, c := range l.conns.snapshot() {
+				if c.lanes != nil {
+					c.lanes.reclaim()
+				}
+			}
+		})
+	})
+}
+
+func (ls *laneSet) reclaim() {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, lane := range ls.receiving {
+		lane.mu.Lock()
+		if lane.current != nil { // otherwise the lane frame may not be written yet
+			_ = lane.request.Close() // fails only if the lane has closed
+		}
+		lane.mu.Unlock()
+	}
+}
+
+// setCurrent records a new stream. The sender reuses a lane only after the previous body has ended, so anything that is
+// left of it can be dropped.
+func (lane *receiveLane) setCurrent(st *quic.ReceiveStream) {
+	lane.mu.Lock()
+	defer lane.mu.Unlock()
+	if lane.current != nil {
+		lane.current.CancelRead(quic.StreamErrorCode(ResetCanceled))
+	}
+	close(lane.changed)
+	lane.current, lane.changed = st, make(chan struct{})
+}
+
+// claim waits for the stream that a moved frame names. A zero deadline means none.
+func (ls *laneSet) claim(ctx context.Context, number uint64, id quic.StreamID, deadline time.Time) (*receiveLane, *quic.ReceiveStream, error) {
+	abandoned := &quic.StreamError{StreamID: id, ErrorCode: quic.StreamErrorCode(ResetCanceled), Remote: true}
+	ls.mu.Lock()
+	lane := ls.receiving[number]
+	ls.mu.Unlock()
+	if lane == nil {
+		return nil, nil, abandoned
+	}
+	if !deadline.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadlineCause(ctx, deadline, os.ErrDeadlineExceeded)
+		defer cancel()
+	}
+	for {
+		lane.mu.Lock()
+		st, changed := lane.current, lane.changed
+		lane.mu.Unlock()
+		switch {
+		case st != nil && st.StreamID() == id:
+			return lane, st, nil
+		case st != nil && st.StreamID() > id:
+			return nil, nil, abandoned
+		}
+		select {
+		case <-changed:
+		case <-lane.quicConn.Context().Done():
+			return nil, nil, context.Cause(lane.quicConn.Context())
+		case <-ctx.Done():
+			return nil, nil, context.Cause(ctx)
+		}
+	}
+}

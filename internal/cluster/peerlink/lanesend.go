@@ -1,0 +1,211 @@
+package peerlink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"math/bits"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quic-go/quic-go"
+)
+
+const (
+	// warmLanes is the number of lanes per connection and direction that are opened without evidence that they help, and
+	// that stay open as long as their connection would.
+	warmLanes = 4
+
+	spareLaneTimeout = 10 * time.Second // idle timeout of further lanes
+)
+
+// laneSet has the lanes of one shared connection, which close with it. It is safe for concurrent use.
+type laneSet struct {
+	link   *Link
+	parent *conn
+
+	mu sync.Mutex // guards the rest
+
+	// Lanes on which this side sends.
+	idle    []*sendLane               // most recently used last
+	senders map[quic.StreamID]*stream // streams that have had a backlog
+
+	// Lanes on which this side receives.
+	receiving  map[uint64]*receiveLane
+	lastNumber uint64
+	dialing    int
+	retryAt    time.Time // earliest time of the next dial
+}
+
+// sendLane is a lane that the peer has opened. Only this side knows whether a body is on its way, so only this side
+// closes it when it is idle.
+type sendLane struct {
+	*conn
+	number uint64
+
+	sentBefore uint64 // bytes sent before the current body; guarded by the mu of the stream that uses the lane
+
+	// These are guarded by laneSet.mu.
+	idleSince time.Time
+	unwanted  bool // the receiver needs the lane's memory
+}
+
+// serveLane attaches an inbound lane to its shared connection, and returns when the lane closes.
+func (l *Link) serveLane(c *conn) {
+	defer c.close(closeCodeUnused, "the lane belongs to no connection of this process")
+	ctx, cancel := context.WithTimeout(l.runCtx, l.cfg.HeadTimeout)
+	defer cancel()
+	st, err := c.quicConn.AcceptStream(ctx)
+	if err != nil {
+		return
+	}
+	_ = st.SetReadDeadline(time.Now().Add(l.cfg.HeadTimeout)) // never fails
+	fr := newFrameReader(st)
+	t, payload, err := readFirstFrame(&fr)
+	fr.release()
+	p := payloadReader{remaining: payload}
+	parentID, number, wantedBy := p.readString(), p.readVarint(), quic.StreamID(p.readVarint())
+	conns := l.conns.connsToNode(c.claims.ID)
+	i := slices.IndexFunc(conns, func(o *conn) bool { return o.lanes != nil && o.sharedID() == parentID })
+	if err != nil || t != frameLane || p.err != nil || i < 0 {
+		return
+	}
+	set, lane := conns[i].lanes, &sendLane{conn: c, number: number}
+	defer c.closeWith(set.parent)()
+	set.offer(lane, wantedBy)
+	_ = st.SetReadDeadline(time.Time{}) // never fails
+	if _, err := st.Read(make([]byte, 1)); errors.Is(err, io.EOF) {
+		set.giveUp(lane)
+	}
+	<-c.quicConn.Context().Done()
+}
+
+// enlist registers a stream for the lanes that the receiver may open, until its sending direction ends. It returns the
+// fastest idle lane, or nil.
+func (ls *laneSet) enlist(s *stream) *sendLane {
+	ls.parent.trackStream() // the body may still be unread when the exchange is over for this side
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if ls.senders == nil {
+		ls.senders = map[quic.StreamID]*stream{}
+	}
+	ls.senders[s.StreamID()] = s
+	context.AfterFunc(s.Context(), func() {
+		defer ls.parent.closeStream()
+		ls.mu.Lock()
+		delete(ls.senders, s.StreamID())
+		ls.mu.Unlock()
+		if lane := s.offeredLane.Swap(nil); lane != nil {
+			ls.park(lane)
+		}
+		s.releaseLanes()
+	})
+	if ls.idle = slices.DeleteFunc(ls.idle, func(o *sendLane) bool { return !o.alive() }); len(ls.idle) == 0 {
+		return nil
+	}
+	best := slices.MaxFunc(ls.idle, func(a, b *sendLane) int {
+		return cmp.Compare(a.quicConn.ConnectionStats().CongestionWindow, b.quicConn.ConnectionStats().CongestionWindow)
+	})
+	ls.idle = slices.DeleteFunc(ls.idle, func(o *sendLane) bool { return o == best })
+	return best
+}
+
+// offer gives a new lane to the stream that it was opened for, or parks it if that stream has ended.
+func (ls *laneSet) offer(lane *sendLane, id quic.StreamID) {
+	ls.mu.Lock()
+	s := ls.senders[id]
+	taken := s != nil && s.offeredLane.CompareAndSwap(nil, lane)
+	ls.mu.Unlock()
+	if !taken {
+		ls.park(lane)
+	}
+}
+
+// park keeps a lane for a later body, which then needs neither a handshake nor slow start.
+func (ls *laneSet) park(lane *sendLane) {
+	ls.mu.Lock()
+	keep := !lane.unwanted
+	if keep {
+		lane.idleSince, ls.idle = time.Now(), append(ls.idle, lane)
+	}
+	ls.mu.Unlock()
+	if !keep {
+		lane.close(closeCodeUnused, "unused")
+	}
+}
+
+// giveUp closes a lane now if it is idle, and otherwise after its current body.
+func (ls *laneSet) giveUp(lane *sendLane) {
+	ls.mu.Lock()
+	lane.unwanted = true
+	ls.mu.Unlock()
+	ls.closeIdle(time.Now())
+}
+
+// closeIdle closes the idle lanes that have expired or that the receiver no longer wants.
+func (ls *laneSet) closeIdle(now time.Time) {
+	var kept, expired []*sendLane
+	ls.mu.Lock()
+	for i, lane := range ls.idle {
+		limit := ls.link.cfg.UnusedTimeout
+		if len(ls.idle)-i > warmLanes {
+			limit = min(limit, spareLaneTimeout)
+		}
+		if lane.unwanted || !lane.alive() || now.Sub(lane.idleSince) >= limit {
+			expired = append(expired, lane)
+		} else {
+			kept = append(kept, lane)
+		}
+	}
+	ls.idle = kept
+	ls.mu.Unlock()
+	for _, lane := range expired {
+		lane.close(closeCodeUnused, "unused")
+	}
+}
+
+// quic-go's congestion control is Reno. Once a loss or a burst of delay has ended slow start, the congestion window
+// grows by one packet per round trip, which takes minutes on a long path. A new connection gets there in a second.
+const (
+	minRTTForReplacement = 5 * time.Millisecond // on shorter paths, Reno recovers quickly enough
+	healthyWindow        = 2 << 20              // a congestion window that is worth keeping for the next body
+)
+
+// hasCollapsed reports whether a new lane would probably carry the next body faster.
+func (lane *sendLane) hasCollapsed() bool {
+	s := lane.quicConn.ConnectionStats()
+	leftSlowStart := s.PacketsLost > 0 || s.BytesSent-lane.sentBefore > 8*s.CongestionWindow
+	return leftSlowStart && s.CongestionWindow < healthyWindow && s.MinRTT >= minRTTForReplacement
+}
+
+// windowGrowth observes a lane's congestion window over a period without packet loss.
+type windowGrowth struct {
+	since     time.Time
+	start     quic.ConnectionStats
+	lowestRTT time.Duration
+}
+
+func (g *windowGrowth) restart(s quic.ConnectionStats, now time.Time) {
+	*g = windowGrowth{since: now, start: s, lowestRTT: s.LatestRTT}
+}
+
+// isStuck reports whether the congestion window holds a body back on a path that shows no sign of congestion: the window
+// is full and grows only linearly, no packet is lost, and no queue builds up. The period of observation grows with the
+// cost of another slow start, and with the number of earlier replacements that gained nothing.
+func (g *windowGrowth) isStuck(s quic.ConnectionStats, now time.Time, replacements int) bool {
+	if s.PacketsLost != g.start.PacketsLost || s.MinRTT < minRTTForReplacement {
+		g.restart(s, now)
+		return false
+	}
+	g.lowestRTT = min(g.lowestRTT, s.LatestRTT)
+	rounds := uint64(now.Sub(g.since) / s.MinRTT)
+	if rounds < uint64(3+bits.Len64(s.CongestionWindow>>16))<<min(replacements, 2) {
+		return false
+	}
+	defer g.restart(s, now)
+	linear := s.CongestionWindow <= g.start.CongestionWindow+2*rounds*MaxPacket
+	full := 2*(s.BytesSent-g.start.BytesSent) >= rounds*g.start.CongestionWindow
+	return linear && full && g.lowestRTT < s.MinRTT+s.MinRTT/16+time.Millisecond
+}

@@ -1,0 +1,330 @@
+package peerlink
+
+import (
+	"context"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/quicvarint"
+)
+
+const (
+	backlogCheckBytes = 32 << 10 // how often a sender checks for a backlog
+
+	// A receiver judges its reader's speed over speedSampleBytes. It ignores the first bufferedByClientBytes, which even
+	// a slow client takes quickly into its socket buffers.
+	speedSampleBytes      = 256 << 10
+	bufferedByClientBytes = 512 << 10
+
+	// RFC 9218 urgencies. Streams with a backlog yield to all others on their connection.
+	normalUrgency  = 3
+	backlogUrgency = 5
+)
+
+// stream is the QUIC stream of an exchange. Each of its directions may move to a lane, which is invisible to the code that
+// reads and writes frames. One goroutine at a time may read, and one may write. Each Write must hold whole frames.
+type stream struct {
+	*quic.Stream
+	conn *conn
+
+	send    sendProgress    // belongs to the writer
+	receive receiveProgress // belongs to the reader
+
+	offeredLane   atomic.Pointer[sendLane] // opened for this stream and not used yet
+	laneRequested atomic.Bool              // this side has opened a lane that the sender has not moved to yet
+
+	mu                          sync.Mutex       // guards the rest; the writer may read out, and the reader in, without it
+	out                         *quic.SendStream // nil until the sending direction moves
+	outLanes                    []*sendLane      // the last one carries out
+	in                          *quic.ReceiveStream
+	inLane                      *receiveLane
+	readDeadline, writeDeadline time.Time
+	readCanceled                bool
+	interruptClaim              context.CancelFunc // set while the reader waits for a lane's stream
+}
+
+// sendProgress tells whether the producer of a body is faster than its stream.
+type sendProgress struct {
+	declared  int64 // length of the body; 0 if unknown
+	written   int64
+	nextCheck int64
+	since     time.Time     // time of the last check
+	blocked   time.Duration // time spent in Write since then
+	enlisted  bool          // a backlog has occurred, and laneSet.enlist was called
+
+	growth         windowGrowth // of the current lane
+	replacedWindow uint64       // congestion window of the previous lane; 0 if there was none
+	replacements   int          // lanes replaced in a row without a gain
+}
+
+// receiveProgress tells whether the reader of a body is faster than its stream.
+type receiveProgress struct {
+	read      int64
+	since     time.Time // start of the current sample; zero until the sender reports a backlog
+	readSince int64
+	waited    time.Duration // time spent in Read since then
+}
+
+// Write sends whole frames.
+func (s *stream) Write(p []byte) (n int, err error) {
+	began := time.Now()
+	if s.send.written == 0 {
+		s.send.since, s.send.nextCheck = began, 2*backlogCheckBytes
+	} else if err := s.adaptToBacklog(began); err != nil {
+		return 0, err
+	}
+	n, err = s.write(p)
+	s.send.written += int64(n)
+	s.send.blocked += time.Since(began)
+	return n, err
+}
+
+func (s *stream) write(p []byte) (int, error) {
+	if s.out == nil {
+		return s.Stream.Write(p)
+	}
+	n, err := s.out.Write(p)
+	if cause := context.Cause(s.Context()); err != nil && cause != nil {
+		err = cause // the lane was reset because the original stream was
+	}
+	return n, err
+}
+
+// adaptToBacklog moves the sending direction to a lane if that helps, or asks the receiver for one.
+func (s *stream) adaptToBacklog(now time.Time) error {
+	if s.offeredLane.Load() != nil {
+		return s.moveTo(s.offeredLane.Swap(nil), now)
+	}
+	p := &s.send
+	knownLarge := p.declared > streamWindow && !p.enlisted
+	if p.written < p.nextCheck && !knownLarge || s.conn.lanes == nil || p.declared > 0 && p.declared <= streamWindow {
+		return nil
+	}
+	backlog := knownLarge || 2*p.blocked >= now.Sub(p.since)
+	p.nextCheck, p.since, p.blocked = p.written+backlogCheckBytes, now, 0
+	switch {
+	case s.out != nil:
+		lane := s.currentLane()
+		if lane == nil || !p.growth.isStuck(lane.quicConn.ConnectionStats(), now, p.replacements) {
+			return nil
+		}
+	case !backlog:
+		s.SetPriority(normalUrgency, true)
+		return nil
+	case !p.enlisted:
+		p.enlisted = true
+		if lane := s.conn.lanes.enlist(s); lane != nil {
+			return s.moveTo(lane, now)
+		}
+		fallthrough
+	default:
+		s.SetPriority(backlogUrgency, true)
+	}
+	return s.writeFrame(frameBacklog)
+}
+
+// writeFrame sends a frame whose payload is a sequence of integers.
+func (s *stream) writeFrame(t frameType, values ...uint64) error {
+	b, at := beginFrame(nil, t)
+	for _, v := range values {
+		b = quicvarint.Append(b, v)
+	}
+	endFrame(b, at)
+	_, err := s.write(b)
+	return err
+}
+
+func (s *stream) currentLane() *sendLane {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.outLanes) == 0 {
+		return nil
+	}
+	return s.outLanes[len(s.outLanes)-1]
+}
+
+// moveTo continues the sending direction on a lane. If the lane is nil or unusable, the direction stays where it is.
+func (s *stream) moveTo(lane *sendLane, now time.Time) error {
+	if lane == nil {
+		return nil
+	}
+	out, err := lane.quicConn.OpenUniStream()
+	if err != nil {
+		lane.close(closeCodeUnused, "the lane has no free stream")
+		return nil
+	}
+	if old := s.currentLane(); old != nil {
+		window := old.quicConn.ConnectionStats().CongestionWindow
+		if s.send.replacements++; s.send.replacedWindow > 0 && window >= 2*s.send.replacedWindow {
+			s.send.replacements = 0
+		}
+		s.send.replacedWindow = window
+	}
+	stats := lane.quicConn.ConnectionStats()
+	s.send.growth.restart(stats, now)
+	s.SetPriority(normalUrgency, true) // the receiver cannot go on before it has the following frame
+	err = s.writeFrame(frameMoved, lane.number, uint64(out.StreamID()))
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil {
+		err = context.Cause(s.Context()) // if it is set, releaseLanes may have run already
+	}
+	if err != nil {
+		go lane.close(closeCodeUnused, "the body has ended")
+		return err
+	}
+	if s.out != nil {
+		_ = s.out.Close() // fails only after a reset
+	}
+	lane.sentBefore = stats.BytesSent
+	s.out, s.outLanes = out, append(s.outLanes, lane)
+	return out.SetWriteDeadline(s.writeDeadline)
+}
+
+// Close ends the sending direction. After a move, the original stream stays open until the receiver stops it, which shows
+// that the lane is free.
+func (s *stream) Close() error {
+	if s.out != nil {
+		return s.out.Close()
+	}
+	return s.Stream.Close()
+}
+
+// releaseLanes gives up the stream's lanes once the sending direction of the original stream has ended. It passes a reset
+// on to the current lane.
+func (s *stream) releaseLanes() {
+	code := quic.StreamErrorCode(ResetCanceled)
+	if reset, ok := context.Cause(s.Context()).(*quic.StreamError); ok {
+		code = reset.ErrorCode
+	}
+	s.mu.Lock()
+	out, lanes := s.out, s.outLanes
+	s.outLanes = nil
+	s.mu.Unlock()
+	if out != nil {
+		out.CancelWrite(code)
+	}
+	for i, lane := range lanes {
+		if i < len(lanes)-1 || lane.hasCollapsed() {
+			lane.close(closeCodeUnused, "the lane has become slow")
+		} else {
+			s.conn.lanes.park(lane)
+		}
+	}
+}
+
+// Read reads from the original stream, or from the lane that the sender has moved to.
+func (s *stream) Read(p []byte) (n int, err error) {
+	r := &s.receive
+	if !r.since.IsZero() {
+		defer func(began time.Time) { r.waited += time.Since(began) }(time.Now())
+	}
+	if s.in == nil {
+		n, err = s.Stream.Read(p)
+	} else if n, err = s.in.Read(p); err == io.EOF && n > 0 {
+		err = nil // the data may end with a moved frame; otherwise the next call returns io.EOF again
+	} else if err == io.EOF {
+		s.Stream.CancelRead(quic.StreamErrorCode(ResetNone)) // frees the lane
+	}
+	r.read += int64(n)
+	return n, err
+}
+
+// noteBacklog handles a backlog frame. A lane helps only if the reader waits for the network, and not the network for the
+// reader. Finding that out takes several round trips, so the first few lanes are opened without evidence.
+func (s *stream) noteBacklog() {
+	r, now := &s.receive, time.Now()
+	if s.conn.lanes == nil {
+		return
+	}
+	starved := false
+	if elapsed := now.Sub(r.since); s.in != nil || r.read-r.readSince >= speedSampleBytes || elapsed >= time.Second {
+		starved = 2*r.waited > elapsed && (s.in != nil || r.read >= bufferedByClientBytes)
+		r.since, r.readSince, r.waited = now, r.read, 0
+	}
+	if (starved || s.in == nil && r.read < speedSampleBytes) && !s.laneRequested.Load() {
+		s.conn.lanes.request(s, starved)
+	}
+}
+
+// follow handles a moved frame. Later reads come from the lane that it names.
+func (s *stream) follow(payload string) error {
+	c := payloadReader{remaining: payload}
+	number, id := c.readVarint(), quic.StreamID(c.readVarint())
+	if c.err != nil {
+		return c.err
+	}
+	if s.conn.lanes == nil {
+		return newFormatError("moved frame on a connection without lanes")
+	}
+	ctx, cancel := context.WithCancel(s.conn.quicConn.Context())
+	defer cancel()
+	s.mu.Lock()
+	deadline := s.readDeadline
+	if s.interruptClaim = cancel; s.readCanceled {
+		cancel()
+	}
+	s.mu.Unlock()
+	lane, in, err := s.conn.lanes.claim(ctx, number, id, deadline)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.interruptClaim = nil
+	if s.readCanceled {
+		return &quic.StreamError{StreamID: s.StreamID(), ErrorCode: quic.StreamErrorCode(ResetCanceled)}
+	}
+	if err != nil {
+		return err
+	}
+	if old := s.inLane; old != nil && old != lane {
+		go old.close(closeCodeUnused, "the lane was replaced")
+	}
+	s.in, s.inLane = in, lane
+	s.receive.since, s.receive.readSince, s.receive.waited = time.Now(), s.receive.read, 0
+	s.laneRequested.Store(false)
+	return in.SetReadDeadline(s.readDeadline)
+}
+
+// CancelRead stops the receiving direction.
+func (s *stream) CancelRead(code quic.StreamErrorCode) {
+	s.Stream.CancelRead(code)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.readCanceled = true
+	if s.interruptClaim != nil {
+		s.interruptClaim()
+	}
+	if s.in != nil {
+		s.in.CancelRead(code)
+	}
+}
+
+// SetReadDeadline also applies to lanes. It never fails.
+func (s *stream) SetReadDeadline(t time.Time) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.readDeadline = t; s.in != nil {
+		return s.in.SetReadDeadline(t)
+	}
+	return s.Stream.SetReadDeadline(t)
+}
+
+// SetWriteDeadline also applies to lanes. It never fails.
+func (s *stream) SetWriteDeadline(t time.Time) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.writeDeadline = t; s.out != nil {
+		return s.out.SetWriteDeadline(t)
+	}
+	return s.Stream.SetWriteDeadline(t)
+}
+
+// SetDeadline sets both deadlines. It never fails.
+func (s *stream) SetDeadline(t time.Time) error {
+	_ = s.SetReadDeadline(t)
+	return s.SetWriteDeadline(t)
+}

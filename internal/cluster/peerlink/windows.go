@@ -1,0 +1,121 @@
+package peerlink
+
+import (
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/quicvarint"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+)
+
+// Flow control windows. quic-go returns a connection's credit only when the application reads, so any limit per
+// connection would let a few unread streams block the others. Shared connections therefore limit only their streams.
+const (
+	// streamWindow is the most that a stream buffers on a shared connection. It is comparable to the socket buffers of
+	// the client that the stream serves. A body that needs more moves to a lane.
+	streamWindow = 128 << 10
+
+	// unknownSourceWindow is the initial stream window of a connection from an address that belongs to no member.
+	unknownSourceWindow = 64 << 10
+
+	// maxWindow allows 1 Gbit/s at 100 ms. quic-go grows a window only while the reader keeps up.
+	maxWindow = 16 << 20
+
+	initialLaneWindow = 512 << 10 // reserved from Config.WindowBudget, as is its growth
+	noConnWindow      = quicvarint.Max / 2
+)
+
+// clientQUICConfig configures outbound connections, on which the peer may not open streams. The stream windows grow on
+// demand, which suits a sender that cannot use lanes.
+func clientQUICConfig(idle, keepAlive time.Duration) *quic.Config {
+	return &quic.Config{
+		HandshakeIdleTimeout:           5 * time.Second,
+		MaxIdleTimeout:                 idle,
+		KeepAlivePeriod:                keepAlive,
+		InitialStreamReceiveWindow:     streamWindow,
+		MaxStreamReceiveWindow:         maxWindow,
+		InitialConnectionReceiveWindow: noConnWindow,
+		MaxConnectionReceiveWindow:     noConnWindow,
+		MaxIncomingStreams:             -1,
+		MaxIncomingUniStreams:          -1,
+	}
+}
+
+// outboundQUICConfig configures a connection to a node, and reports whether its stream windows are fixed.
+func (l *Link) outboundQUICConfig(key poolKey) (q *quic.Config, fixedWindows bool) {
+	q = clientQUICConfig(l.cfg.IdleTimeout, l.cfg.KeepAlive)
+	node := key.node
+	if node == "" {
+		node = l.cfg.NodeAt(key.addr)
+	}
+	switch {
+	case key.forBulkTransfers: // these few connections serve the same purpose as lanes
+		q.InitialStreamReceiveWindow = 1 << 20
+	case l.supports(node, feature.Lanes):
+		q.MaxStreamReceiveWindow, fixedWindows = streamWindow, true
+	}
+	return q, fixedWindows
+}
+
+// inboundQUICConfig configures a listener. Its connections send no keep-alives, so the dialer controls their lifetime.
+// QUIC sets the windows before the handshake identifies the peer, so they depend on its address. A wrong guess affects
+// only speed and memory.
+func (l *Link) inboundQUICConfig(adapt func(*quic.Config) *quic.Config) *quic.Config {
+	base := clientQUICConfig(l.cfg.IdleTimeout, 0)
+	base.MaxIncomingStreams = int64(l.cfg.MaxStreams + streamCreditBatchSize(l.cfg.MaxStreams) - 1)
+	base.RequireStreamCreditRelease = true // released in batches; see streamCreditBatcher
+	base = adapt(base)
+	listener := base.Clone()
+	listener.GetConfigForClient = func(client *quic.ClientInfo) (*quic.Config, error) {
+		q := base.Clone()
+		t, _ := client.RemoteAddr.(*tunnel)
+		switch node := l.presumedNode(addrPort(client.RemoteAddr), t); {
+		case node == "":
+			q.InitialStreamReceiveWindow = unknownSourceWindow
+		case l.supports(node, feature.Lanes):
+			q.MaxStreamReceiveWindow = streamWindow
+		}
+		return q, nil
+	}
+	return listener
+}
+
+// presumedNode returns the member that a connection comes from, judging by its tunnel or, if t is nil, by its address.
+func (l *Link) presumedNode(addr netip.AddrPort, t *tunnel) perigee.NodeID {
+	if t != nil {
+		return t.claims.ID
+	}
+	return l.cfg.NodeAt(addr)
+}
+
+func (l *Link) supports(node perigee.NodeID, f feature.Feature) bool {
+	return node != "" && f.InLevel(l.cfg.Level(node))
+}
+
+// hasOutdatedWindows reports whether a connection has fixed windows although its peer cannot use lanes. This happens
+// after a rollback, when the connection opens before the peer's new status arrives.
+func (l *Link) hasOutdatedWindows(c *conn) bool {
+	if !c.fixedWindows {
+		return false
+	}
+	level := l.cfg.Level(c.claims.ID)
+	return level != 0 && !feature.Lanes.InLevel(level)
+}
+
+// maxUnfinishedStreams limits the streams that a joining node or an admin client has begun and not ended. QUIC keeps the
+// data of such a stream even after we have reset it, so without this limit a stranger could fill our memory.
+const maxUnfinishedStreams = maxNonMemberStreams * 3 / 2
+
+// unfinishedStreams counts the inbound streams whose sender has neither closed nor reset them.
+type unfinishedStreams struct{ atomic.Int64 }
+
+// add counts a stream until it ends, and reports whether the connection is within its limit.
+func (u *unfinishedStreams) add(st *quic.Stream) bool {
+	u.Add(1)
+	st.SetReceiveFinalSizeCallback(func(int64) { u.Add(-1) })
+	return u.Load() <= maxUnfinishedStreams
+}
