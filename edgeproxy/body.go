@@ -12,7 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
-// maxReplayBufferBytes is the number of request body bytes buffered for a retry on another node.
+// maxReplayBufferBytes is the number of request body bytes buffered for a retry on another node. It must cover what
+// the mesh sends before a peer accepts.
 const maxReplayBufferBytes = 64 << 10
 
 // replayableBody is a request body that can be sent again on a retry. Each attempt reads it from the start through

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -54,7 +55,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		if v.endMeasurement(&candidates[0], node, err); err == nil {
 			return nil
 		}
-		if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), isIdempotent(v.clientRequest), v.body.state()}) {
+		if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
 			return err
 		}
 		if !isExplicitRejection(err) && !v.functionRouting.allowRetry() {
@@ -111,7 +112,7 @@ func (v *requestState) rootCause(ctx context.Context, err error) error {
 		return errBodyStalled
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case isUnresponsive(err) && !isIdempotent(v.clientRequest):
+	case isUnresponsive(err) && !idempotent.Request(v.clientRequest):
 		return fmt.Errorf("%w: %v", errNodeLost, err)
 	}
 	return err
@@ -298,7 +299,13 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	f.request = v.outRequest.WithContext(v.earlyHints.contextFor(ctx, f))
 	f.request.Header = v.outRequest.Header.Clone()
 	dropInternalHeaders(f.request.Header) // an earlier local attempt may have added internal headers
-	f.request.Body = v.attemptBody()
+	f.request.Body, f.request.GetBody = v.attemptBody(), nil
+	if p := v.view.Observed.Nodes[c.Node]; f.request.Body != http.NoBody && p != nil && p.State == perigee.NodeAlive {
+		f.request.GetBody = func() (io.ReadCloser, error) { // lets the mesh send a small body before the peer accepts
+			f.bodyCopies = append(f.bodyCopies, v.attemptBody())
+			return f.bodyCopies[len(f.bodyCopies)-1], nil
+		}
+	}
 	meta.writeHeaders(f.request.Header)
 	f.span = v.startChildSpan("hop", SpanClient, f.request.Header)
 	return f

@@ -3,6 +3,7 @@ package edgeproxy
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"sync"
 	"time"
@@ -108,6 +109,7 @@ type hopAttempt struct {
 	targetNode   *placement.Candidate
 	peerRequest  *peerRequest
 	request      *http.Request
+	bodyCopies   []io.ReadCloser // readers that request.GetBody has returned
 	cancel       context.CancelCauseFunc
 	sentAt       time.Time
 	resp         *http.Response
@@ -140,6 +142,9 @@ func (f *hopAttempt) discard(m *Metrics) {
 // release closes the attempt's request body, cancels it and removes it from the peer's in-flight count.
 func (f *hopAttempt) release() {
 	_ = f.request.Body.Close() // the underlying body tracks its own errors
+	for _, c := range f.bodyCopies {
+		_ = c.Close()
+	}
 	f.cancel(errHedgeLost)
 	f.peerRequest.done()
 }

@@ -3,7 +3,6 @@ package edgeproxy
 import (
 	"context"
 	"errors"
-	"net/http"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -27,8 +26,8 @@ type failedAttempt struct {
 // mayRetry decides whether a failed request may be sent to the next node. The guest must not have started, unless the
 // request is idempotent, and the body must be replayable. Failures that would recur on any node are final.
 //
-// An unresponsive node may have run the request, because its acceptance may have been lost. A worker therefore starts a
-// request with a body only once it knows that its acceptance arrived, which keeps such a POST safe to retry.
+// An unresponsive node may have run the request, because its acceptance may have been lost. The mesh reports a node as
+// unreachable instead only if it cannot have started, for example because the body was not sent yet.
 func mayRetry(a failedAttempt) bool {
 	var (
 		guest *GuestError
@@ -72,13 +71,4 @@ func isExplicitRejection(err error) bool {
 		return true
 	}
 	return false
-}
-
-// isIdempotent reports whether a request has an idempotent method (RFC 9110, section 9.2.2) or an Idempotency-Key.
-func isIdempotent(r *http.Request) bool {
-	switch r.Method {
-	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
-		return true
-	}
-	return r.Header.Get("Idempotency-Key") != ""
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -63,9 +64,9 @@ func TestIsIdempotentByMethodOrKey(t *testing.T) {
 		"POST": false, "PATCH": false, "QUERY": false, "get": false,
 	} {
 		r := &http.Request{Method: method, Header: http.Header{}}
-		equal(t, method, isIdempotent(r), want)
+		equal(t, method, idempotent.Request(r), want)
 		r.Header.Set("Idempotency-Key", "7")
-		equal(t, method+" with a key", isIdempotent(r), true)
+		equal(t, method+" with a key", idempotent.Request(r), true)
 	}
 }
 

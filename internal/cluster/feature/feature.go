@@ -36,6 +36,9 @@ const (
 
 	// Lanes moves large bodies to connections of their own, which allows small windows on the shared ones.
 	Lanes Feature = 7
+	// EarlyBodies lets a gateway send a small body before the worker accepts. It requires that the worker names the requests
+	// that it has not started when it closes a connection.
+	EarlyBodies Feature = 7
 )
 
 // Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.

@@ -205,17 +205,17 @@ func explainConnError(err error) error {
 	case errors.As(err, &te) && te.Remote && te.ErrorCode == quic.ConnectionRefused:
 		return fmt.Errorf("%w: %w", ErrBusy, err)
 	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeCodeTooManyConns:
-		return fmt.Errorf("%w: %s", ErrBusy, ae.ErrorMessage)
+		return fmt.Errorf("%w: %s", ErrBusy, closeReason(ae))
 	case errors.As(err, &te) && te.ErrorCode.IsCryptoError() && !te.Remote:
 		return fmt.Errorf("cannot verify the node's certificate: %w", err)
 	case errors.As(err, &ae) && ae.Remote && ae.ErrorCode == closeCodeRefused:
-		return fmt.Errorf("%w: %s", ErrIdentityRefused, ae.ErrorMessage)
+		return fmt.Errorf("%w: %s", ErrIdentityRefused, closeReason(ae))
 	case errors.As(err, &ae):
 		side := "closed locally"
 		if ae.Remote {
 			side = "closed by the peer"
 		}
-		return fmt.Errorf("connection %s: %s", side, ae.ErrorMessage)
+		return fmt.Errorf("connection %s: %s", side, closeReason(ae))
 	case errors.As(err, &ie):
 		return fmt.Errorf("the peer stopped responding: %w", err)
 	case errors.As(err, &he), errors.Is(err, context.DeadlineExceeded):

@@ -54,10 +54,12 @@ type conn struct {
 	fixedWindows      bool          // the stream windows do not grow, because the peer is expected to use lanes
 	lanes             *laneSet      // nil unless bodies can move to lanes
 	outdated          atomic.Bool   // the dialer should replace this inbound connection
+	starts            startGate     // used only on inbound peer connections
 
 	streams              atomic.Int64 // number of open streams
 	lastUse              atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
 	retired              atomic.Bool  // no new streams; closed when the last one ends
+	inDoubt              atomic.Bool  // the peer has missed an accept timeout, and has met none on this connection since
 	supportsConfirmFrame atomic.Bool  // the peer supports flagRequireConfirm
 }
 
@@ -128,6 +130,9 @@ func (c *conn) rtt() time.Duration {
 func (c *conn) packetsReceived() uint64 { return c.quicConn.ConnectionStats().PacketsReceived }
 
 func (c *conn) close(code quic.ApplicationErrorCode, why string) {
+	if c.proto == protoPeer && !c.outbound {
+		why += c.starts.close()
+	}
 	_ = c.quicConn.CloseWithError(code, why) // fails only if already closed
 }
 

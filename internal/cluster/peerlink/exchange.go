@@ -34,6 +34,9 @@ type clientStream struct {
 
 	finished atomic.Bool // the requester is done with the stream
 
+	permissionMu sync.Mutex // guards permission; held while a confirm frame is written
+	permission   startPermission
+
 	mu             sync.Mutex   // guards the rest
 	workerLoad     perigee.Load // the load most recently reported by the worker
 	hasWorkerLoad  bool
@@ -63,6 +66,9 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 	}
 	st := &stream{Stream: opened, conn: c}
 	x := &clientStream{stream: st, ctx: ctx, conn: c, bodyRemaining: -1, stopContextWatch: func() bool { return true }}
+	if head.flags&flagRequireConfirm == 0 {
+		x.permission = startPermitted
+	}
 	if err := head.setTimeout(ctx); err != nil {
 		x.abort(ResetCanceled)
 		return nil, err
@@ -158,16 +164,22 @@ const (
 	maxDeadlineExtensions = 3
 )
 
-// awaitAcceptOrRefusal waits for the worker to accept or reject the request, until the deadline passed to startRequest.
-func (x *clientStream) awaitAcceptOrRefusal(deadline time.Time, wait time.Duration) (acceptDecision, error) {
-	for range maxDeadlineExtensions {
+// awaitReply waits for the worker's first byte until the deadline passed to startRequest, and reports whether that
+// expired.
+func (x *clientStream) awaitReply(deadline time.Time, wait time.Duration) (timedOut bool) {
+	for extensions := 0; ; extensions++ {
 		_, err := x.frames.br.Peek(1)
-		if !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(deadline) < lateTimerThreshold {
-			break // nextFrame reports any error again
+		timedOut = errors.Is(err, os.ErrDeadlineExceeded)
+		if !timedOut || time.Since(deadline) < lateTimerThreshold || extensions == maxDeadlineExtensions {
+			return timedOut // readDecision reports any error again
 		}
 		deadline = time.Now().Add(wait)
-		_ = x.stream.SetDeadline(deadline) // never fails
+		_ = x.stream.SetReadDeadline(deadline) // never fails
 	}
+}
+
+// readDecision reads the frame with which the worker accepts or rejects the request.
+func (x *clientStream) readDecision() (acceptDecision, error) {
 	t, size, err := x.frames.nextFrame()
 	if err != nil {
 		return acceptDecision{}, unexpectedEOF(err)

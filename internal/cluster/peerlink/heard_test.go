@@ -50,6 +50,7 @@ func TestRequestWithBodyDoesNotRunIfAcceptIsLost(t *testing.T) {
 				})
 				ask := func(path string) perigee.RefuseCode {
 					r := request(t, "POST", "http://f"+path, c.body)
+					r.GetBody = nil // makes it an exchange in two steps
 					if c.body == "" {
 						r.Body = http.NoBody
 					}

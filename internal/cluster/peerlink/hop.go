@@ -1,7 +1,6 @@
 package peerlink
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +12,8 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 )
 
 // unresponsiveGracePeriod is how long an unresponsive connection has to deliver a packet before it is closed. It allows
@@ -24,16 +25,20 @@ const unresponsiveGracePeriod = time.Second
 // There are four possible outcomes:
 //  1. A response. The worker accepted the request and runs it. Closing the body before its end
 //     resets the exchange and cancels the handler.
-//  2. A *perigee.HopError. If the worker rejected the request or was unreachable, nothing ran: either the request was
-//     not sent completely, or it has a body and the worker never got the confirmation that it needs to start.
-//     RefusedSilent means that the request was sent, but the connection closed or no reply came within
-//     max(Config.MinAcceptTimeout, 3 round trips), so the worker may have run it. Use WithoutAcceptTimeout if there is no other node
-//     to try.
+//  2. A *perigee.HopError. With RefusedSilent, the worker may have run the request. With any other code, nothing ran: the
+//     worker said so, or it never got the permission to start.
 //  3. A *StreamError. The exchange failed after the request was accepted.
 //  4. The cause of r's context, or an error about r itself.
 //
-// The request body is read and closed only after the worker accepts. With "Expect: 100-continue", it is read only once
-// the handler reads it. Earlier errors leave the body unread, so the request can be retried elsewhere. Informational
+// A worker has max(Config.MinAcceptTimeout, 3 round trips) to reply. After that the call gives up if another node can
+// safely take the request. It keeps waiting, as with WithoutAcceptTimeout, for a request that is not idempotent and may
+// be running.
+//
+// If r has GetBody and declares at most 64 KiB, a copy of its body follows the head immediately, which saves a round trip.
+// Otherwise, and while the peer is in doubt, the exchange has two steps: the body is sent only after the worker accepts,
+// and the worker starts only then. With "Expect: 100-continue", the body is sent only once the handler reads it.
+//
+// r.Body is read and closed only after the worker accepts, so the request can be retried elsewhere. Informational
 // responses go to Got1xxResponse of r's httptrace.ClientTrace. The context's deadline is propagated to the worker.
 func (l *Link) RoundTripHop(id perigee.NodeID, r *http.Request) (*http.Response, error) {
 	x, err := l.startForward(id, r)
@@ -75,6 +80,20 @@ func WithAcceptCallback(ctx context.Context, f func(perigee.Load)) context.Conte
 	return context.WithValue(ctx, acceptCallbackKey{}, f)
 }
 
+// hop is one request on its way to a worker.
+type hop struct {
+	link       *Link
+	node       perigee.NodeID
+	pool       *connPool
+	request    *http.Request
+	head       *requestHeader
+	idempotent bool
+	current    bool // the worker supports feature.EarlyBodies
+}
+
+// redialError means that the worker did not start the request, and that a new connection may succeed.
+type redialError struct{ error }
+
 // startForward sends the request's head and waits for the worker to accept it.
 func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, error) {
 	ctx := r.Context()
@@ -92,68 +111,110 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 	if err := l.waitUntilListening(ctx); err != nil {
 		return nil, err
 	}
-	p := l.poolFor(poolKey{proto: protoPeer, node: id})
-	var last error
+	h := hop{
+		link: l, node: id, pool: l.poolFor(poolKey{proto: protoPeer, node: id}), request: r, head: head,
+		idempotent: idempotent.Request(r), current: l.supports(id, feature.EarlyBodies),
+	}
+	var last redialError
 	for range 3 { // a pooled connection may have died unnoticed
-		c, err := l.getConn(ctx, p)
+		c, err := l.getConn(ctx, h.pool)
 		if err != nil {
 			return nil, unreachableError(ctx, id, err)
 		}
-		seen, sent, wait := c.packetsReceived(), time.Now(), max(l.cfg.MinAcceptTimeout, 3*c.rtt())
-		x, err := startRequest(ctx, c, head, sent.Add(wait))
-		switch {
-		case err == nil:
-			if ctx.Value(noAcceptTimeoutKey{}) != nil {
-				l.clearDeadlineIfExpired(x, seen)
-			}
-			a, err := x.awaitAcceptOrRefusal(sent.Add(wait), wait)
-			l.metrics.acceptLatency.Observe(time.Since(sent).Seconds())
-			if isHandoverReset(toStreamError(err)) {
-				c.retire()
-				x.fail(err)
-				last = toStreamError(err)
-				continue
-			}
-			if err != nil {
-				err = l.classifyAcceptFailure(ctx, x, id, seen, err)
-				if he := (*perigee.HopError)(nil); flags&flagRequireConfirm != 0 && c.supportsConfirmFrame.Load() && errors.As(err, &he) && he.Code == perigee.RefusedSilent {
-					he.Code, he.Err = perigee.RefusedUnreachable, cmp.Or(he.Err, errAcceptTimeout)
-				}
-				return nil, err
-			}
-			if a.refused {
-				return nil, rejectionError(x, id, a)
-			}
-			if a.supportsConfirmFrame {
-				c.supportsConfirmFrame.Store(true)
-			}
-			if f, ok := ctx.Value(acceptCallbackKey{}).(func(perigee.Load)); ok {
-				f(a.workerLoad)
-			}
-			if flags&flagRequireConfirm != 0 {
-				x.sendConfirm()
-			}
-			if x.deferUpload(r); flags&flagExpectContinue == 0 || !a.supportsExpectContinue {
-				x.startUpload()
-			}
-			return x, nil
-		case ctx.Err() != nil:
-			return nil, context.Cause(ctx)
-		case errors.Is(err, os.ErrDeadlineExceeded):
-			l.retireIfSilent(c, seen)
-			return nil, &perigee.HopError{Node: id, Code: perigee.RefusedSilent, Err: errors.New("timed out sending the request")}
-		case errors.As(err, new(*quic.StreamLimitReachedError)):
-			return nil, &perigee.HopError{Node: id, Code: perigee.RefusedOverloaded, Err: err}
-		case isHandoverReset(toStreamError(err)):
-			c.retire()
-		case isConnErr(err), errors.Is(err, errConnBlocked): // quic-go fails streams before it marks the connection as closed
-			c.retired.Store(true)
-		default:
-			return nil, unreachableError(ctx, id, toStreamError(err))
+		x, err := h.send(c)
+		redial, ok := err.(redialError)
+		if !ok {
+			return x, err
 		}
-		last = toStreamError(err)
+		last = redial
 	}
-	return nil, unreachableError(ctx, id, fmt.Errorf("connections keep closing immediately after opening: %w", last))
+	return nil, unreachableError(ctx, id, fmt.Errorf("connections keep closing immediately after opening: %w", last.error))
+}
+
+// send offers the request on one connection.
+func (h *hop) send(c *conn) (*clientStream, error) {
+	l, r, ctx := h.link, h.request, h.request.Context()
+	head, inDoubt := *h.head, c.inDoubt.Load()
+	if inDoubt && h.current && !h.idempotent && !hasBody(r) { // an empty body allows two steps
+		head.flags = head.flags&^flagNoBody | flagRequireConfirm
+	}
+	seen, sent, wait := c.packetsReceived(), time.Now(), max(l.cfg.MinAcceptTimeout, 3*c.rtt())
+	x, err := startRequest(ctx, c, &head, sent.Add(wait))
+	if err != nil {
+		return nil, h.classifySendFailure(c, seen, err)
+	}
+	var accepted chan struct{} // nil unless the body is sent early
+	if hasBody(r) && r.GetBody != nil && r.ContentLength <= maxEarlyBodyBytes && head.flags&flagExpectContinue == 0 && h.current && !inDoubt {
+		if h.idempotent {
+			x.permitStart(true) // the body of a WebSocket begins only after the response
+		}
+		accepted = make(chan struct{})
+		if err := x.sendEarly(r, accepted); err != nil {
+			return nil, x.fail(err)
+		}
+	}
+	late := x.awaitReply(sent.Add(wait), wait)
+	if late {
+		h.pool.doubt()
+		if ctx.Value(noAcceptTimeoutKey{}) != nil || !h.idempotent && !x.withdraw() {
+			l.retireIfSilent(c, seen)
+			_ = x.stream.SetDeadline(time.Time{}) // never fails
+		}
+	}
+	a, err := x.readDecision()
+	l.metrics.acceptLatency.Observe(time.Since(sent).Seconds())
+	if err != nil {
+		return nil, h.classifyAcceptFailure(x, seen, err)
+	}
+	if !late {
+		c.inDoubt.Store(false)
+	}
+	if a.refused {
+		return nil, rejectionError(x, h.node, a)
+	}
+	if a.supportsConfirmFrame {
+		c.supportsConfirmFrame.Store(true)
+	}
+	if !x.permitStart(true) {
+		return nil, h.classifyAcceptFailure(x, seen, os.ErrDeadlineExceeded)
+	}
+	if f, ok := ctx.Value(acceptCallbackKey{}).(func(perigee.Load)); ok {
+		f(a.workerLoad)
+	}
+	switch {
+	case accepted != nil:
+		close(accepted)
+		closeBody(r)
+	case hasBody(r):
+		if x.deferUpload(r); head.flags&flagExpectContinue == 0 || !a.supportsExpectContinue {
+			x.startUpload()
+		}
+	case head.flags&flagNoBody == 0:
+		_ = x.stream.Close() // reading the response reports any error
+	}
+	return x, nil
+}
+
+// classifySendFailure classifies an error that kept the head from being sent completely.
+func (h *hop) classifySendFailure(c *conn, seen uint64, err error) error {
+	ctx := h.request.Context()
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		h.pool.doubt()
+		h.link.retireIfSilent(c, seen)
+		return unreachableError(ctx, h.node, errors.New("timed out sending the request"))
+	case errors.As(err, new(*quic.StreamLimitReachedError)):
+		return &perigee.HopError{Node: h.node, Code: perigee.RefusedOverloaded, Err: err}
+	case isHandoverReset(toStreamError(err)):
+		c.retire()
+	case isConnErr(err), errors.Is(err, errConnBlocked): // quic-go fails streams before it marks the connection as closed
+		c.retired.Store(true)
+	default:
+		return unreachableError(ctx, h.node, toStreamError(err))
+	}
+	return redialError{toStreamError(err)}
 }
 
 var errAcceptTimeout = errors.New("timed out waiting for the node to accept the request")
@@ -180,24 +241,21 @@ func rejectionError(x *clientStream, id perigee.NodeID, a acceptDecision) error 
 	return he
 }
 
-// clearDeadlineIfExpired clears the stream's deadline if it expires before the worker replies. The exchange then lasts
-// until its context is done or the connection closes.
-func (l *Link) clearDeadlineIfExpired(x *clientStream, seen uint64) {
-	if _, err := x.frames.br.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
-		return
-	}
-	l.retireIfSilent(x.conn, seen)
-	_ = x.stream.SetDeadline(time.Time{}) // never fails
-}
-
-// classifyAcceptFailure closes an exchange that the worker neither accepted nor rejected, and classifies the error.
-func (l *Link) classifyAcceptFailure(ctx context.Context, x *clientStream, id perigee.NodeID, seen uint64, err error) error {
-	err = x.fail(err)
-	if ctx.Err() != nil {
+// classifyAcceptFailure closes an exchange that the worker neither accepted nor rejected, and classifies the error. Only
+// proof that the request has not started leads to anything but RefusedSilent or a plain error.
+func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) error {
+	c, id := x.conn, h.node
+	withdrawn := x.withdraw() && (h.current || c.supportsConfirmFrame.Load())
+	closeCode, unstarted := closedBeforeStart(cause, x.stream.StreamID())
+	err := x.fail(cause)
+	if h.request.Context().Err() != nil {
 		return err
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		l.retireIfSilent(x.conn, seen)
+		h.link.retireIfSilent(c, seen)
+		if withdrawn {
+			return &perigee.HopError{Node: id, Code: perigee.RefusedUnreachable, Err: errAcceptTimeout}
+		}
 		return &perigee.HopError{Node: id, Code: perigee.RefusedSilent}
 	}
 	var se *StreamError
@@ -208,13 +266,23 @@ func (l *Link) classifyAcceptFailure(ctx context.Context, x *clientStream, id pe
 		return &perigee.HopError{Node: id, Code: code}
 	}
 	headRefused := se.Remote && (se.Code == ResetProtocol || se.Code == ResetVersion || se.Code == ResetTimeout)
+	handshakeRefused := errors.Is(err, ErrIdentityRefused) && errors.As(cause, new(*quic.TransportError))
 	switch {
-	case headRefused, errors.Is(err, ErrIdentityRefused): // the request never reached a handler
+	case isHandoverReset(err), unstarted && closeCode == closeCodeUnused:
+		c.retire()
+		return redialError{err}
+	case unstarted && closeCode == closeCodeShutdown:
+		return &perigee.HopError{Node: id, Code: perigee.RefusedDraining, Err: se}
+	case unstarted, headRefused, handshakeRefused:
 		return &perigee.HopError{Node: id, Code: perigee.RefusedUnreachable, Err: se}
-	case se.Code == ResetLost:
-		return &perigee.HopError{Node: id, Code: perigee.RefusedSilent, Err: se}
+	case se.Code != ResetLost:
+		return err
 	}
-	return err
+	h.pool.doubt()
+	if withdrawn {
+		return &perigee.HopError{Node: id, Code: perigee.RefusedUnreachable, Err: se}
+	}
+	return &perigee.HopError{Node: id, Code: perigee.RefusedSilent, Err: se}
 }
 
 // retireIfSilent retires a connection whose received packet count still equals seen, so that the next request redials.

@@ -247,7 +247,7 @@ func TestHopCancellationReachesWorker(t *testing.T) {
 		})
 		r := request(t, "POST", "http://f/", "x")
 		r.Body = io.NopCloser(io.MultiReader(strings.NewReader("some"), iotestErr{}))
-		r.ContentLength = -1
+		r.ContentLength, r.GetBody = -1, nil
 		if resp, err := a.RoundTripHop("b", r); err == nil {
 			if _, err := io.ReadAll(resp.Body); err == nil {
 				t.Error("no error")

@@ -156,8 +156,12 @@ func (l *Link) shutdown() {
 	l.stopped = true
 	l.mu.Unlock()
 	l.cancelRun(ErrClosed)
+	code := closeCodeShutdown
+	if l.processHandedOver.Load() {
+		code = closeCodeUnused // peers may redial at once
+	}
 	for _, c := range l.conns.snapshot() {
-		c.close(closeCodeShutdown, "the node is stopping")
+		c.close(code, "the node is stopping")
 	}
 	l.closeTCP()
 	for _, t := range l.openTunnels() {

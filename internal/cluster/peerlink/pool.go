@@ -104,6 +104,16 @@ func (p *connPool) leastLoadedConn() (best *conn, alive int) {
 	return best, alive
 }
 
+// doubt marks the pool's connections after the peer has failed to reply. New connections start without doubt, because their
+// handshake shows that the peer is alive.
+func (p *connPool) doubt() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.conns {
+		c.inDoubt.Store(true)
+	}
+}
+
 // dialForPool dials a connection and keeps it in the pool until it closes. A control connection is pooled under both
 // the peer's node ID and its address.
 func (l *Link) dialForPool(p *connPool) {

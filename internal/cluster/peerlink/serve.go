@@ -21,12 +21,12 @@ func (l *Link) serveStream(in *inboundConn, st *stream) {
 	if in.proto == protoPeer {
 		heap.GrowStack()
 	}
-	if l.draining.Load() {
-		resetStream(st, ResetDraining)
-		return
-	}
 	if l.processHandedOver.Load() || in.proto == protoPeer && in.outdated.Load() {
 		resetStream(st, ResetMoved)
+		return
+	}
+	if l.draining.Load() {
+		resetStream(st, ResetDraining)
 		return
 	}
 	_ = st.SetReadDeadline(time.Now().Add(l.cfg.HeadTimeout)) // never fails
@@ -86,6 +86,10 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 		fr.release()
 		return
 	}
+	if in.proto == protoPeer && !in.starts.enter(st.StreamID()) { // the connection is closing
+		fr.release()
+		return
+	}
 	l.metrics.requestsServed[in.proto].Inc()
 	// The stream's context is canceled when the requester resets the stream or the connection closes.
 	ctx := context.WithValue(st.Context(), inboundConnContextKey{}, in)
@@ -110,11 +114,13 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 		r.ContentLength, body.err = 0, io.EOF
 		body.frames.release() // the handler does not need the buffer
 	} else {
-		r.Body = body
+		if head.bodySize != 0 { // otherwise the stream is open only for the confirm frame
+			r.Body = body
+		}
 		if head.flags&flagRequireConfirm != 0 {
 			w.awaitConfirm = body.awaitData
 		}
-		if head.bodySize >= 0 {
+		if head.bodySize > 0 {
 			r.Header["Content-Length"] = []string{strconv.FormatInt(head.bodySize, 10)}
 		}
 	}

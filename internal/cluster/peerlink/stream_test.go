@@ -26,6 +26,7 @@ func TestHopCarriesTrailersBothWays(t *testing.T) {
 	r := request(t, "POST", "http://f/", "body")
 	r.Trailer = http.Header{"X-Up": nil}
 	r.Body = &atEOF{Reader: r.Body, do: func() { r.Trailer["X-Up"] = []string{"sum"} }}
+	r.GetBody = func() (io.ReadCloser, error) { return r.Body, nil }
 	r.ContentLength = -1
 	resp, err := a.RoundTripHop("b", r)
 	if err != nil {
@@ -79,7 +80,7 @@ func TestHopStreamsBothWays(t *testing.T) {
 	})
 	up, feed := io.Pipe()
 	r := request(t, "POST", "http://f/", "x")
-	r.Body, r.ContentLength = up, -1
+	r.Body, r.GetBody, r.ContentLength = up, nil, -1
 	resp, err := a.RoundTripHop("b", r)
 	if err != nil {
 		t.Fatal(err)

@@ -16,13 +16,6 @@ func (x *clientStream) sendBody(r *http.Request) {
 	x.startUpload()
 }
 
-// sendConfirm acknowledges the accepted frame, which allows the worker to start.
-func (x *clientStream) sendConfirm() {
-	w := frameWriter{w: x.stream}
-	w.writeFrame(frameConfirm, func(b []byte) []byte { return b })
-	_ = w.flush() // reading the response reports the error
-}
-
 // deferUpload saves the request body for startUpload.
 func (x *clientStream) deferUpload(r *http.Request) {
 	if !hasBody(r) {
@@ -55,6 +48,8 @@ func (x *clientStream) copyBody(r *http.Request) {
 		_ = x.stream.Close()
 	case errors.As(err, &stopped) && stopped.Remote:
 		// The worker stopped reading the body or reset the whole stream. Reading the response shows which.
+	case x.conn.quicConn.Context().Err() != nil, isConnErr(err) && x.stream.Context().Err() != nil:
+		// The connection has closed. A reset would hide the reason from the reader of the response.
 	default:
 		x.reset(ResetCanceled)
 	}

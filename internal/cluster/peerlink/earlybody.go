@@ -1,0 +1,93 @@
+package peerlink
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+)
+
+// maxEarlyBodyBytes is how much of a body is sent before the worker accepts. A caller that sets GetBody must be able to
+// repeat this much.
+const maxEarlyBodyBytes = 64 << 10
+
+var errWithdrawn = errors.New("the request was withdrawn")
+
+// startPermission says whether a worker could start a request. With flagRequireConfirm, it can once anything has followed
+// the head.
+type startPermission uint8
+
+const (
+	startWithheld  startPermission = iota // nothing has followed the head yet
+	startPermitted                        // the request may be running
+	startWithdrawn                        // nothing will follow the head
+)
+
+// permitStart must be called before anything is sent after the head. If confirm is set and nothing has been sent yet, it
+// sends a confirm frame. It returns false if the request was withdrawn.
+func (x *clientStream) permitStart(confirm bool) bool {
+	x.permissionMu.Lock()
+	defer x.permissionMu.Unlock()
+	if x.permission == startWithheld {
+		if x.permission = startPermitted; confirm {
+			w := frameWriter{w: x.stream}
+			w.writeFrame(frameConfirm, func(b []byte) []byte { return b })
+			_ = w.flush() // reading the response reports the error
+		}
+	}
+	return x.permission == startPermitted
+}
+
+// withdraw makes sure that the worker never starts the request. It returns false if it is too late for that.
+func (x *clientStream) withdraw() bool {
+	x.permissionMu.Lock()
+	defer x.permissionMu.Unlock()
+	if x.permission == startWithheld {
+		x.permission = startWithdrawn
+	}
+	return x.permission == startWithdrawn
+}
+
+// sendEarly starts sending a copy of the body, as it arrives and without waiting for the worker's decision. Close accepted
+// when the worker accepts.
+func (x *clientStream) sendEarly(r *http.Request, accepted <-chan struct{}) error {
+	body, err := r.GetBody()
+	if err != nil {
+		return err
+	}
+	_ = x.stream.SetWriteDeadline(time.Time{}) // the accept timeout must not break the body; never fails
+	early := *r
+	early.Body = &earlyBody{ReadCloser: body, x: x, accepted: accepted, limited: r.ContentLength <= 0}
+	x.sendBody(&early)
+	return nil
+}
+
+// earlyBody is a request body that is read before the worker has accepted.
+type earlyBody struct {
+	io.ReadCloser
+	x        *clientStream
+	accepted <-chan struct{}
+	limited  bool // the length is unknown, so reading pauses at maxEarlyBodyBytes until the worker accepts
+	read     int
+}
+
+func (b *earlyBody) Read(p []byte) (int, error) {
+	if b.limited && b.read == maxEarlyBodyBytes {
+		select {
+		case <-b.accepted:
+			b.limited = false
+		case <-b.x.stream.Context().Done():
+			return 0, context.Cause(b.x.stream.Context())
+		}
+	}
+	if b.limited {
+		p = p[:min(len(p), maxEarlyBodyBytes-b.read)]
+	}
+	n, err := b.ReadCloser.Read(p)
+	b.read += n
+	if !b.x.permitStart(false) {
+		return 0, errWithdrawn
+	}
+	return n, err
+}
