@@ -15,6 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 )
 
@@ -40,6 +41,7 @@ type http3Server struct {
 	server           *http3.Server
 	headerTimeout    time.Duration // request header timeout
 	handshakeTimeout time.Duration // handshake idle timeout
+	windowAccounts   sync.Map      // *quic.Conn -> *flow.Account
 
 	draining  chan struct{} // closed by drain
 	drainOnce sync.Once
@@ -88,11 +90,18 @@ func (h *http3Server) quicConfig() *quic.Config {
 	return &quic.Config{
 		HandshakeIdleTimeout: h.handshakeTimeout, MaxIdleTimeout: h.p.cfg.IdleTimeout + webSocketCloseTimeout, // leave time to close idle WebSockets cleanly
 		MaxIncomingStreams: maxStreamsPerConn, MaxIncomingUniStreams: maxUniStreams,
-		InitialStreamReceiveWindow: streamWindowBytes, MaxStreamReceiveWindow: streamWindowBytes,
-		InitialConnectionReceiveWindow: connWindowBytes, MaxConnectionReceiveWindow: connWindowBytes,
-		InitialPacketSize: quicPacketSize,
-		Allow0RTT:         false, // 0-RTT data can be replayed by an attacker
+		InitialStreamReceiveWindow: flow.InitialStreamWindow, MaxStreamReceiveWindow: flow.MaxStreamWindow,
+		InitialConnectionReceiveWindow: flow.InitialConnWindow, MaxConnectionReceiveWindow: flow.MaxConnWindow,
+		AllowConnectionWindowIncrease: h.allowWindowIncrease,
+		InitialPacketSize:             quicPacketSize,
+		Allow0RTT:                     false, // 0-RTT data can be replayed by an attacker
 	}
+}
+
+// allowWindowIncrease pays for a larger connection window, which bounds the unread data of all streams.
+func (h *http3Server) allowWindowIncrease(c *quic.Conn, delta uint64) bool {
+	account, ok := h.windowAccounts.Load(c)
+	return ok && account.(*flow.Account).Grow(int64(delta))
 }
 
 // run serves until ctx is canceled, then aborts any requests in progress.
@@ -184,6 +193,10 @@ func (h *http3Server) serveConn(ctx context.Context, conn *quic.Conn) {
 	if err != nil {
 		return // the connection has ended
 	}
+	account := h.p.uploadWindows.Open()
+	defer account.Close()
+	h.windowAccounts.Store(conn, account)
+	defer h.windowAccounts.Delete(conn)
 	var streams sync.WaitGroup
 	defer streams.Wait()
 	streams.Go(func() {

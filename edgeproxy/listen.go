@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 	_ "github.com/perigee-edge/perigee/edgeproxy/xconnect" // WebSockets over HTTP/2
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
 // Connection limits. Bodies have no size or duration limit here, as long as they make progress (stall.go).
@@ -22,9 +23,8 @@ const (
 	maxHeaderReadBytes = 256 << 10        // request header bytes read; above maxHeaderBytes so that we can send our own error
 	headerTimeout      = 10 * time.Second // also applies to TLS handshakes
 	maxStreamsPerConn  = 100              // maximum concurrent HTTP/2 streams per connection
-	streamWindowBytes  = 256 << 10        // flow control window per stream
 	maxHTTP2FrameSize  = 16 << 10         // maximum HTTP/2 frame size; the lowest value that the protocol allows
-	connWindowBytes    = 1 << 20          // flow control window per connection
+	uploadWindowBudget = 128 << 20        // growth of all HTTP/2 and HTTP/3 flow control windows together
 	pingAfterIdle      = 30 * time.Second // idle time before an HTTP/2 connection is pinged
 	pingTimeout        = 15 * time.Second // the connection is closed if a ping is not acknowledged in this time
 	altSvcMaxAge       = 24 * time.Hour   // how long clients cache the HTTP/3 advertisement
@@ -44,8 +44,8 @@ func (p *Proxy) newServer(withTLS bool) *http.Server {
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams:          maxStreamsPerConn,
 			MaxReadFrameSize:              maxHTTP2FrameSize,
-			MaxReceiveBufferPerStream:     streamWindowBytes,
-			MaxReceiveBufferPerConnection: connWindowBytes,
+			MaxReceiveBufferPerStream:     flow.MaxStreamWindow, // flow.NewHTTP2Conn starts with less
+			MaxReceiveBufferPerConnection: flow.MaxConnWindow,
 			SendPingTimeout:               pingAfterIdle,
 			PingTimeout:                   pingTimeout,
 			WriteByteTimeout:              p.cfg.StallTimeout,
@@ -79,6 +79,7 @@ func (p *Proxy) enforceFrameBudget(server *http.Server) {
 	serve := func(s *http.Server, c net.Conn, h http.Handler, prefaced bool) {
 		ctx := h.(interface{ BaseContext() context.Context }).BaseContext() // as in http2.ConfigureServer
 		limited := conn.NewBudgetConn(c, p.cfg.StallTimeout, &conn.SessionOf(ctx).Budget, p.metrics.connsClosedForFrameFlood.Inc, prefaced)
+		limited = flow.NewHTTP2Conn(limited, p.uploadWindows.Open(), prefaced)
 		//lint:ignore SA1019 as above
 		h2.ServeConn(limited, &http2.ServeConnOpts{Context: ctx, Handler: h, BaseConfig: s, SawClientPreface: prefaced})
 	}

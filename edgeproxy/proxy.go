@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
 // Proxy serves a node's client requests and the requests that other nodes forward to it. It is safe for concurrent use.
@@ -24,6 +25,7 @@ type Proxy struct {
 	peers           *peerStatsTable
 	functionRouting *routingTable
 	buffers         *bufferPool
+	uploadWindows   *flow.Budget
 
 	rateLimiter   *rateLimiter
 	encoders      *encoderPool   // nil if compression is disabled
@@ -65,6 +67,7 @@ func New(cfg Config) (*Proxy, error) {
 	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeerStatsTable(), functionRouting: newRoutingTable(), rateLimiter: newRateLimiter(), buffers: newBufferPool()}
 	countEjected := func() int { return len(p.Ejected()) }
 	p.metrics.countEjected.Store(&countEjected)
+	p.uploadWindows = flow.NewBudget(uploadWindowBudget)
 	if !cfg.DisableCompression {
 		p.encoders = newEncoderPool()
 	}
