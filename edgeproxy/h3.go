@@ -94,7 +94,8 @@ func (h *http3Server) quicConfig() *quic.Config {
 		InitialConnectionReceiveWindow: flow.InitialConnWindow, MaxConnectionReceiveWindow: flow.MaxConnWindow,
 		AllowConnectionWindowIncrease: h.allowWindowIncrease,
 		InitialPacketSize:             quicPacketSize,
-		Allow0RTT:                     false, // 0-RTT data can be replayed by an attacker
+
+		Allow0RTT: false, // 0-RTT data can be replayed by an attacker
 	}
 }
 

@@ -11,21 +11,36 @@
 // [Link.Run] owns every goroutine of a Link: the accept loop, one loop per inbound connection, one
 // goroutine per inbound stream, dials, one watcher per connection, the packet reader and the
 // reaper. It returns when all of them have ended. The one exception is the copying of a request's
-// body to a peer: it belongs to the request and ends when Body.Read returns. A [Client] owns its
+// body to a peer: it belongs to the request and ends when Body.Read returns. The cleanup of lanes ends with their
+// streams. A [Client] owns its
 // goroutines until Close.
 //
 // # Connections
 //
-// Four protocols share the socket and are told apart by ALPN. Each connection carries one of them.
+// Five protocols share the socket and are told apart by ALPN. Each connection carries one of them.
 //
 //	perigee-peer/1     mutual TLS between nodes; request hops; 1 to Config.DataConns per peer
 //	perigee-control/1  mutual TLS between nodes; control calls, raw streams; one per peer
 //	perigee-join/1     no client certificate; one call that proves a token
 //	perigee-admin/1    an admin client's self-signed certificate; administration
+//	perigee-lane/1     mutual TLS between nodes; large bodies of a peer or control connection
 //
 // Only the side that dialed a connection sends requests on it. Connections are opened on demand, and either side closes
 // one that has had no streams for Config.UnusedTimeout. Only the dialer sends keep-alives, so an untrusted client
 // cannot make a node keep a connection alive.
+//
+// # Flow control and lanes
+//
+// Peer and control connections are shared by many streams. They have a small window per stream and none per connection,
+// so an unread stream blocks no other. A sender whose writes wait sends backlog frames. The receiver may then dial a lane
+// over the same path, and the sender continues on a unidirectional stream of that lane, which a moved frame names.
+//
+// A body whose reader keeps up gets a lane to itself. Its window grows out of Config.WindowBudget, and the lane is reused
+// for later bodies unless its congestion window has collapsed. On such a lane, a backlog frame asks for a replacement.
+// All other large bodies share one common lane with small windows. Lanes close with their shared connection.
+//
+// The dialer of a lane opens one bidirectional stream and sends a lane frame. It ends that stream to ask for the lane to
+// be closed once it is idle. Older releases skip backlog frames and so never open a lane.
 //
 // # TCP fallback
 //
@@ -56,8 +71,12 @@
 //	0x05 data      1 or more bytes of a body
 //	0x06 end       load fields              the trailers, and the worker's last load
 //	0x07 raw       kind(varint)             then bytes without frames, both ways
+//	0x08 lane      connection(string) number(varint) stream(varint)
+//	0x09 moved     number(varint) stream(varint)    the last frame here; the rest follows on that stream of that lane
+//	0x0a finished  (empty)                  replaces FIN on a lane; the receiver then stops the original stream
 //	0x80 interim   status(varint) fields    100: Continue; 103: Early Hints
-//	0x81 confirm   (empty)                  acknowledges accepted
+//	0x81 confirm   (empty)                  permits the worker to start
+//	0x82 backlog   (empty)                  the sender could use a new lane
 //
 //	flags    1 = the worker must send accepted or refused first
 //	         2 = the request has no body
@@ -69,6 +88,9 @@
 //	fields   count(varint), then count times: name(string) value(string)
 //	load     0, or 1 in-flight(varint) slots(varint) service(varint): median in microseconds, 0 = not known
 //
+// A lane frame names the shared connection by 16 bytes of its TLS keying material, and the stream that needs the lane by
+// its ID plus one, or by 0 for the common lane. Backlog and moved frames may appear between any two other frames.
+//
 // A request frame with its fields, like a response, end or interim frame, has at most 64 KiB and 256 fields;
 // other frames but data have at most 1 KiB. The request direction is
 //
@@ -78,9 +100,12 @@
 //
 //	refused  |  accepted? interim* response data* end?
 //
-// With flag 1 the requester sends nothing after the request frame until it reads accepted, so a rejected request's body
-// stays unread. With flag 4 it also waits for an interim frame with status 100, which may arrive between data frames.
-// Hop-by-hop headers are not forwarded.
+// With flag 8, the worker cannot have started while the requester has sent nothing after the request frame. The requester
+// either sends up to 64 KiB of the body immediately, or waits for accepted; see [Link.RoundTripHop]. With flag 4 it also
+// waits for an interim frame with status 100, which may arrive between data frames. Hop-by-hop headers are not forwarded.
+//
+// A worker that closes a peer connection ends the reason with "; unstarted from stream N". No request on a stream from
+// that ID on has reached a handler.
 //
 // # Reset codes
 //

@@ -23,6 +23,7 @@ const (
 	frameRawStream frameType = 0x07
 	frameLane      frameType = 0x08 // attaches a lane to its shared connection
 	frameMoved     frameType = 0x09 // this direction continues on a lane
+	frameFinished  frameType = 0x0a // replaces FIN on a lane
 
 	firstSkippableFrameType frameType = 0x80
 
@@ -122,7 +123,7 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 			return t, size, nil
 		case frameRequest, frameResponse, frameEnd, frameInterimResponse:
 			limit = maxHeaderBytes
-		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved:
+		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved, frameFinished:
 		default:
 			if t < firstSkippableFrameType {
 				return 0, 0, newFormatError("unknown frame type %#02x: upgrade this node", byte(t))
@@ -137,6 +138,10 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 				return 0, 0, err
 			}
 			continue
+		}
+		if t == frameFinished && r.stream != nil && r.stream.in != nil {
+			r.stream.finishReading()
+			return 0, 0, io.EOF
 		}
 		if t == frameBacklog && r.stream != nil {
 			r.stream.noteBacklog()

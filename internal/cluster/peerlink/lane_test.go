@@ -133,6 +133,40 @@ func TestStalledStreamsBlockNoOtherAndStayWithinTheBudget(t *testing.T) {
 	})
 }
 
+func TestSlowBodiesLeaveTheSharedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		w := newWorld(t)
+		w.change = func(c *Config) { c.WindowBudget, c.DataConns = 1, 1 }
+		a, b := w.pair(t, transfers(new(atomic.Int64)))
+		download(t, a, size)
+		got := readBody(t, startUpload(t, hopsTo(a), "/up", size))
+		if want, _ := sum(noise(size)); got != string(want) {
+			t.Error("the upload is damaged")
+		}
+		if s := a.conns.connsToNode("b")[0].quicConn.ConnectionStats(); s.BytesSent > size*3/4 || s.BytesReceived > size*3/4 {
+			t.Errorf("the shared connection sent %d bytes and received %d", s.BytesSent, s.BytesReceived)
+		}
+		abandoned := startDownload(t, a, commonLaneBytes+streamWindow/2) // its end arrives on the lane, and is never claimed
+		_, _ = io.CopyN(io.Discard, abandoned, commonLaneBytes-streamWindow/4)
+		time.Sleep(time.Second)
+		_ = abandoned.Close()
+		time.Sleep(time.Second)
+		set := a.conns.connsToNode("b")[0].lanes
+		set.mu.Lock()
+		for _, lane := range set.receiving {
+			if lane.mu.Lock(); len(lane.unclaimed) > 0 {
+				t.Error("the data of a canceled body stays in memory")
+			}
+			lane.mu.Unlock()
+		}
+		set.mu.Unlock()
+		if time.Sleep(6 * time.Minute); countLanes(a)+countLanes(b) != 0 {
+			t.Error("unused lanes stay open")
+		}
+	})
+}
+
 func TestStalledControlStreamsBlockNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -237,18 +271,21 @@ func TestLargeBodiesRecoverAfterLoss(t *testing.T) {
 	})
 }
 
-func TestWindowsGrowForNodesWithoutLanes(t *testing.T) {
+func TestFixedWindowsEndWhenThePeerIsRolledBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var level atomic.Uint32
 		level.Store(feature.Level)
 		w := newWorld(t)
-		w.change = func(c *Config) { c.Level, c.WindowBudget = func(perigee.NodeID) uint32 { return level.Load() }, 1 }
+		w.change = func(c *Config) { c.Level = func(perigee.NodeID) uint32 { return level.Load() } }
 		a, _ := w.pair(t, transfers(new(atomic.Int64)))
 		download(t, a, 1)
 		level.Store(uint32(feature.Lanes) - 1) // a rollback
 		time.Sleep(6 * time.Second)
-		if rounds := download(t, a, 4<<20); rounds > 14 {
-			t.Errorf("the download took %d round trips", rounds)
+		download(t, a, 1)
+		for _, c := range a.conns.connsToNode("b") {
+			if c.alive() && c.fixedWindows {
+				t.Error("a connection with fixed windows still takes requests")
+			}
 		}
 	})
 }

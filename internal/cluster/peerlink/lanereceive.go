@@ -11,12 +11,14 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/quicvarint"
+
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
 const (
 	laneRetryDelay = 2 * time.Second // pause after a lane could not be opened
 
-	// maxLaneStreams is more than the one stream that a lane carries, because the credit for the previous stream may still
+	// maxLaneStreams is more than the one stream that a body's own lane carries, because the credit for the previous stream may still
 	// be on its way.
 	maxLaneStreams = 4
 )
@@ -26,16 +28,19 @@ type receiveLane struct {
 	*conn
 	request *quic.Stream // closing it asks the sender to give the lane up
 
-	mu      sync.Mutex          // guards the rest
-	current *quic.ReceiveStream // nil before the first body
-	changed chan struct{}       // closed and replaced when current changes
+	common bool // shared by all bodies that have no lane of their own
+
+	mu        sync.Mutex // guards the rest
+	unclaimed map[quic.StreamID]*quic.ReceiveStream
+	latest    quic.StreamID // the last stream that arrived; noStream before the first
+	changed   chan struct{} // closed and replaced when a stream arrives
 }
 
 var errWindowBudget = errors.New("the memory for receive windows is used up")
 
-// request opens a lane for a stream in the background. Unless the lane is known to be needed, it does so only while the
-// connection has few of them. Without a lane, the body continues where it is.
-func (ls *laneSet) request(s *stream, needed bool) {
+// requestOwn opens a lane for one stream in the background. Unless the lane is known to be needed, it does so only while
+// the connection has few of them. Without a lane, the body continues where it is.
+func (ls *laneSet) requestOwn(s *stream, needed bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if ls.dialing >= warmLanes || !needed && ls.dialing+len(ls.receiving) >= warmLanes || time.Now().Before(ls.retryAt) {
@@ -46,25 +51,49 @@ func (ls *laneSet) request(s *stream, needed bool) {
 	number := ls.lastNumber
 	s.laneRequested.Store(true)
 	ls.link.spawn(func() {
-		used, err := ls.run(number, s.StreamID())
-		if used {
-			return
+		if !ls.run(number, s.StreamID()) {
+			s.laneRequested.Store(false)
 		}
-		ls.link.log.Debug("a lane was not used", "peer", string(ls.parent.claims.ID), "err", err)
+	})
+}
+
+// requestCommon opens the common lane in the background, unless there is one. Slow bodies that stayed on the shared
+// connection would fill its congestion window, and small requests would wait for room.
+func (ls *laneSet) requestCommon() {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if ls.hasCommon || time.Now().Before(ls.commonRetryAt) {
+		return
+	}
+	ls.hasCommon = true
+	ls.lastNumber++
+	number := ls.lastNumber
+	ls.link.spawn(func() {
+		ls.run(number, noStream)
 		ls.mu.Lock()
-		ls.retryAt = time.Now().Add(laneRetryDelay)
-		ls.mu.Unlock()
-		s.laneRequested.Store(false)
+		defer ls.mu.Unlock()
+		ls.hasCommon, ls.commonRetryAt = false, time.Now().Add(laneRetryDelay)
 	})
 }
 
 // run opens a lane and accepts its streams until it closes. It reports whether the lane carried a body.
-func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool, err error) {
+func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool) {
 	account := ls.link.windows.Open()
 	defer account.Close()
-	lane, err := ls.dial(account.Take, account.Grow)
+	lane, err := ls.dial(wantedBy == noStream, account)
+	defer func() {
+		if !used {
+			ls.link.log.Debug("a lane was not used", "peer", string(ls.parent.claims.ID), "err", err)
+			ls.mu.Lock()
+			defer ls.mu.Unlock()
+			ls.retryAt = time.Now().Add(laneRetryDelay)
+		}
+	}()
 	ls.mu.Lock()
-	if ls.dialing--; err == nil {
+	if wantedBy != noStream {
+		ls.dialing--
+	}
+	if err == nil {
 		if ls.receiving == nil {
 			ls.receiving = map[uint64]*receiveLane{}
 		}
@@ -72,7 +101,7 @@ func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool, err er
 	}
 	ls.mu.Unlock()
 	if err != nil {
-		return false, err
+		return false
 	}
 	defer func() {
 		lane.close(closeCodeUnused, "unused")
@@ -84,35 +113,49 @@ func (ls *laneSet) run(number uint64, wantedBy quic.StreamID) (used bool, err er
 	defer lane.closeWith(ls.parent)()
 	w := frameWriter{w: lane.request}
 	w.writeFrame(frameLane, func(b []byte) []byte {
-		return quicvarint.Append(quicvarint.Append(appendString(b, ls.parent.sharedID()), number), uint64(wantedBy))
+		return quicvarint.Append(quicvarint.Append(appendString(b, ls.parent.sharedID()), number), uint64(wantedBy+1))
 	})
 	for err = w.flush(); err == nil; {
 		var st *quic.ReceiveStream
 		if st, err = lane.quicConn.AcceptUniStream(context.Background()); err == nil {
 			used = true
-			lane.setCurrent(st)
+			lane.add(st)
 		}
 	}
-	return used, err
+	return used
 }
 
-// dial connects to the peer over the same path as the shared connection, which also works through a NAT.
-func (ls *laneSet) dial(take, grow func(int64) bool) (*receiveLane, error) {
-	l, parent := ls.link, ls.parent
-	if !take(initialLaneWindow) {
-		l.reclaimLanes()
-		return nil, errWindowBudget
-	}
+// laneConfig returns the QUIC configuration of a lane, or nil if the budget does not cover it. The common lane needs no
+// budget, because its streams have the same windows as those that they continue.
+func (l *Link) laneConfig(common bool, account *flow.Account) *quic.Config {
 	conf := clientQUICConfig(l.cfg.IdleTimeout, l.cfg.KeepAlive)
+	if common {
+		conf.MaxIncomingUniStreams, conf.MaxStreamReceiveWindow = int64(l.cfg.MaxStreams), streamWindow
+		return conf
+	}
+	if !account.Take(initialLaneWindow) {
+		l.reclaimLanes()
+		return nil
+	}
 	conf.MaxIncomingUniStreams = maxLaneStreams
 	conf.InitialStreamReceiveWindow = 4 * initialLaneWindow // only a lane that has grown before can use this much
 	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = initialLaneWindow, maxWindow
 	conf.AllowConnectionWindowIncrease = func(_ *quic.Conn, delta uint64) bool {
-		if !grow(int64(delta)) {
+		if !account.Grow(int64(delta)) {
 			l.reclaimLanes()
 			return false
 		}
 		return true
+	}
+	return conf
+}
+
+// dial connects to the peer over the same path as the shared connection, which also works through a NAT.
+func (ls *laneSet) dial(common bool, account *flow.Account) (*receiveLane, error) {
+	l, parent := ls.link, ls.parent
+	conf := l.laneConfig(common, account)
+	if conf == nil {
+		return nil, errWindowBudget
 	}
 	t := tunnelOf(parent.quicConn)
 	if t != nil {
@@ -134,7 +177,10 @@ func (ls *laneSet) dial(take, grow func(int64) bool) (*receiveLane, error) {
 		l.unregister(c)
 		return nil, err
 	}
-	return &receiveLane{conn: c, request: request, changed: make(chan struct{})}, nil
+	return &receiveLane{
+		conn: c, request: request, common: common,
+		unclaimed: map[quic.StreamID]*quic.ReceiveStream{}, latest: noStream, changed: make(chan struct{}),
+	}, nil
 }
 
 // laneTunnel returns the tunnel for the lanes of connections in t. It is a second TCP connection, so that large bodies do
@@ -176,23 +222,33 @@ func (ls *laneSet) reclaim() {
 	defer ls.mu.Unlock()
 	for _, lane := range ls.receiving {
 		lane.mu.Lock()
-		if lane.current != nil { // otherwise the lane frame may not be written yet
+		if !lane.common && lane.latest != noStream { // otherwise the lane frame may not be written yet
 			_ = lane.request.Close() // fails only if the lane has closed
 		}
 		lane.mu.Unlock()
 	}
 }
 
-// setCurrent records a new stream. The sender reuses a lane only after the previous body has ended, so anything that is
-// left of it can be dropped.
-func (lane *receiveLane) setCurrent(st *quic.ReceiveStream) {
+// add keeps a new stream until it is claimed, or until the sender resets it because nobody will claim it.
+func (lane *receiveLane) add(st *quic.ReceiveStream) {
+	lane.mu.Lock()
+	close(lane.changed)
+	lane.unclaimed[st.StreamID()], lane.latest, lane.changed = st, st.StreamID(), make(chan struct{})
+	lane.mu.Unlock()
+	st.SetReceiveFinalSizeCallback(func(int64) {
+		if st, _, _ := lane.take(st.StreamID()); st != nil {
+			go st.CancelRead(quic.StreamErrorCode(ResetCanceled))
+		}
+	})
+}
+
+// take removes an unclaimed stream. If the stream is nil and has not arrived yet, changed signals the next arrival.
+func (lane *receiveLane) take(id quic.StreamID) (st *quic.ReceiveStream, arrived bool, changed <-chan struct{}) {
 	lane.mu.Lock()
 	defer lane.mu.Unlock()
-	if lane.current != nil {
-		lane.current.CancelRead(quic.StreamErrorCode(ResetCanceled))
-	}
-	close(lane.changed)
-	lane.current, lane.changed = st, make(chan struct{})
+	st = lane.unclaimed[id]
+	delete(lane.unclaimed, id)
+	return st, id <= lane.latest, lane.changed
 }
 
 // claim waits for the stream that a moved frame names. A zero deadline means none.
@@ -210,13 +266,11 @@ func (ls *laneSet) claim(ctx context.Context, number uint64, id quic.StreamID, d
 		defer cancel()
 	}
 	for {
-		lane.mu.Lock()
-		st, changed := lane.current, lane.changed
-		lane.mu.Unlock()
+		st, arrived, changed := lane.take(id)
 		switch {
-		case st != nil && st.StreamID() == id:
+		case st != nil:
 			return lane, st, nil
-		case st != nil && st.StreamID() > id:
+		case arrived:
 			return nil, nil, abandoned
 		}
 		select {

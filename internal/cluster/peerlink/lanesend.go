@@ -18,7 +18,13 @@ const (
 	// that stay open as long as their connection would.
 	warmLanes = 4
 
+	// commonLaneBytes is how much of a body stays on the shared connection, whose congestion window is usually warm,
+	// unless many bodies have a backlog.
+	commonLaneBytes = 2 * streamWindow
+
 	spareLaneTimeout = 10 * time.Second // idle timeout of further lanes
+
+	noStream quic.StreamID = -1 // stands for the stream that the common lane is opened for
 )
 
 // laneSet has the lanes of one shared connection, which close with it. It is safe for concurrent use.
@@ -30,13 +36,15 @@ type laneSet struct {
 
 	// Lanes on which this side sends.
 	idle    []*sendLane               // most recently used last
+	common  *sendLane                 // may be nil
 	senders map[quic.StreamID]*stream // streams that have had a backlog
 
 	// Lanes on which this side receives.
-	receiving  map[uint64]*receiveLane
-	lastNumber uint64
-	dialing    int
-	retryAt    time.Time // earliest time of the next dial
+	receiving              map[uint64]*receiveLane
+	lastNumber             uint64
+	dialing                int       // lanes for one body each
+	hasCommon              bool      // the common lane is open or being opened
+	retryAt, commonRetryAt time.Time // earliest times of the next dials
 }
 
 // sendLane is a lane that the peer has opened. Only this side knows whether a body is on its way, so only this side
@@ -44,8 +52,7 @@ type laneSet struct {
 type sendLane struct {
 	*conn
 	number uint64
-
-	sentBefore uint64 // bytes sent before the current body; guarded by the mu of the stream that uses the lane
+	common bool // shared by all bodies that have no lane of their own
 
 	// These are guarded by laneSet.mu.
 	idleSince time.Time
@@ -66,13 +73,13 @@ func (l *Link) serveLane(c *conn) {
 	t, payload, err := readFirstFrame(&fr)
 	fr.release()
 	p := payloadReader{remaining: payload}
-	parentID, number, wantedBy := p.readString(), p.readVarint(), quic.StreamID(p.readVarint())
+	parentID, number, wantedBy := p.readString(), p.readVarint(), quic.StreamID(p.readVarint())-1
 	conns := l.conns.connsToNode(c.claims.ID)
 	i := slices.IndexFunc(conns, func(o *conn) bool { return o.lanes != nil && o.sharedID() == parentID })
 	if err != nil || t != frameLane || p.err != nil || i < 0 {
 		return
 	}
-	set, lane := conns[i].lanes, &sendLane{conn: c, number: number}
+	set, lane := conns[i].lanes, &sendLane{conn: c, number: number, common: wantedBy == noStream}
 	defer c.closeWith(set.parent)()
 	set.offer(lane, wantedBy)
 	_ = st.SetReadDeadline(time.Time{}) // never fails
@@ -115,11 +122,38 @@ func (ls *laneSet) enlist(s *stream) *sendLane {
 // offer gives a new lane to the stream that it was opened for, or parks it if that stream has ended.
 func (ls *laneSet) offer(lane *sendLane, id quic.StreamID) {
 	ls.mu.Lock()
+	if lane.common {
+		ls.common = lane
+	}
 	s := ls.senders[id]
-	taken := s != nil && s.offeredLane.CompareAndSwap(nil, lane)
+	taken := lane.common || s != nil && s.offeredLane.CompareAndSwap(nil, lane)
 	ls.mu.Unlock()
 	if !taken {
 		ls.park(lane)
+	}
+}
+
+// joinCommon returns the common lane for a body that has sent the given number of bytes, or nil if it should stay on the
+// shared connection. The caller must release the lane.
+func (ls *laneSet) joinCommon(written int64) *sendLane {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if ls.common == nil || !ls.common.alive() || written < commonLaneBytes && len(ls.senders) <= warmLanes {
+		return nil
+	}
+	ls.common.trackStream()
+	return ls.common
+}
+
+// release ends a body's use of a lane.
+func (ls *laneSet) release(lane *sendLane, reusable bool) {
+	switch {
+	case lane.common:
+		lane.closeStream()
+	case reusable:
+		ls.park(lane)
+	default:
+		lane.close(closeCodeUnused, "the lane has become slow")
 	}
 }
 
@@ -160,6 +194,9 @@ func (ls *laneSet) closeIdle(now time.Time) {
 		}
 	}
 	ls.idle = kept
+	if ls.common != nil && ls.common.idleDuration(now) >= ls.link.cfg.UnusedTimeout {
+		expired, ls.common = append(expired, ls.common), nil
+	}
 	ls.mu.Unlock()
 	for _, lane := range expired {
 		lane.close(closeCodeUnused, "unused")
@@ -173,10 +210,10 @@ const (
 	healthyWindow        = 2 << 20              // a congestion window that is worth keeping for the next body
 )
 
-// hasCollapsed reports whether a new lane would probably carry the next body faster.
-func (lane *sendLane) hasCollapsed() bool {
-	s := lane.quicConn.ConnectionStats()
-	leftSlowStart := s.PacketsLost > 0 || s.BytesSent-lane.sentBefore > 8*s.CongestionWindow
+// hasCollapsed reports whether a new lane would probably carry the next body faster than one with these statistics.
+// sentBefore is its BytesSent before the last body.
+func hasCollapsed(s quic.ConnectionStats, sentBefore uint64) bool {
+	leftSlowStart := s.PacketsLost > 0 || s.BytesSent-sentBefore > 8*s.CongestionWindow
 	return leftSlowStart && s.CongestionWindow < healthyWindow && s.MinRTT >= minRTTForReplacement
 }
 

@@ -63,7 +63,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		connections: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: space + "connections",
 			Help: "Open QUIC connections on the cluster port. " +
-				"Label protocol: peer, control, join, admin, lane (carries one large body at a time). " +
+				"Label protocol: peer, control, join, admin, lane (carries large bodies). " +
 				"Label side: in (accepted), out (dialed).",
 		}, []string{"protocol", "side"}),
 		handshakeRetries: prometheus.NewCounter(prometheus.CounterOpts{

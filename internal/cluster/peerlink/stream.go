@@ -38,12 +38,19 @@ type stream struct {
 
 	mu                          sync.Mutex       // guards the rest; the writer may read out, and the reader in, without it
 	out                         *quic.SendStream // nil until the sending direction moves
-	outLanes                    []*sendLane      // the last one carries out
+	moves                       []move           // the last one has out
 	in                          *quic.ReceiveStream
 	inLane                      *receiveLane
 	readDeadline, writeDeadline time.Time
 	readCanceled                bool
 	interruptClaim              context.CancelFunc // set while the reader waits for a lane's stream
+}
+
+// move is a stream's use of a lane.
+type move struct {
+	lane       *sendLane
+	out        *quic.SendStream
+	sentBefore uint64 // bytes that the lane had sent before
 }
 
 // sendProgress tells whether the producer of a body is faster than its stream.
@@ -66,13 +73,14 @@ type receiveProgress struct {
 	since     time.Time // start of the current sample; zero until the sender reports a backlog
 	readSince int64
 	waited    time.Duration // time spent in Read since then
+	finished  bool          // a finished frame has arrived
 }
 
 // Write sends whole frames.
 func (s *stream) Write(p []byte) (n int, err error) {
 	began := time.Now()
 	if s.send.written == 0 {
-		s.send.since, s.send.nextCheck = began, 2*backlogCheckBytes
+		s.send.since, s.send.nextCheck = began, backlogCheckBytes
 	} else if err := s.adaptToBacklog(began); err != nil {
 		return 0, err
 	}
@@ -105,25 +113,37 @@ func (s *stream) adaptToBacklog(now time.Time) error {
 	}
 	backlog := knownLarge || 2*p.blocked >= now.Sub(p.since)
 	p.nextCheck, p.since, p.blocked = p.written+backlogCheckBytes, now, 0
-	switch {
-	case s.out != nil:
-		lane := s.currentLane()
-		if lane == nil || !p.growth.isStuck(lane.quicConn.ConnectionStats(), now, p.replacements) {
+	if lane := s.ownLane(); lane != nil {
+		if !p.growth.isStuck(lane.quicConn.ConnectionStats(), now, p.replacements) {
 			return nil
 		}
-	case !backlog:
-		s.SetPriority(normalUrgency, true)
+		return s.writeFrame(frameBacklog)
+	}
+	if !backlog {
+		s.setUrgency(normalUrgency)
 		return nil
-	case !p.enlisted:
+	}
+	if !p.enlisted {
 		p.enlisted = true
 		if lane := s.conn.lanes.enlist(s); lane != nil {
 			return s.moveTo(lane, now)
 		}
-		fallthrough
-	default:
-		s.SetPriority(backlogUrgency, true)
 	}
+	if s.out == nil {
+		if err := s.moveTo(s.conn.lanes.joinCommon(p.written), now); err != nil {
+			return err
+		}
+	}
+	s.setUrgency(backlogUrgency)
 	return s.writeFrame(frameBacklog)
+}
+
+func (s *stream) setUrgency(urgency int8) {
+	if s.out != nil {
+		s.out.SetPriority(urgency, true)
+	} else {
+		s.SetPriority(urgency, true)
+	}
 }
 
 // writeFrame sends a frame whose payload is a sequence of integers.
@@ -137,13 +157,14 @@ func (s *stream) writeFrame(t frameType, values ...uint64) error {
 	return err
 }
 
-func (s *stream) currentLane() *sendLane {
+// ownLane returns the lane that the sending direction has to itself, or nil.
+func (s *stream) ownLane() *sendLane {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.outLanes) == 0 {
+	if len(s.moves) == 0 || s.moves[len(s.moves)-1].lane.common {
 		return nil
 	}
-	return s.outLanes[len(s.outLanes)-1]
+	return s.moves[len(s.moves)-1].lane
 }
 
 // moveTo continues the sending direction on a lane. If the lane is nil or unusable, the direction stays where it is.
@@ -153,10 +174,10 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 	}
 	out, err := lane.quicConn.OpenUniStream()
 	if err != nil {
-		lane.close(closeCodeUnused, "the lane has no free stream")
+		s.conn.lanes.release(lane, false)
 		return nil
 	}
-	if old := s.currentLane(); old != nil {
+	if old := s.ownLane(); old != nil {
 		window := old.quicConn.ConnectionStats().CongestionWindow
 		if s.send.replacements++; s.send.replacedWindow > 0 && window >= 2*s.send.replacedWindow {
 			s.send.replacements = 0
@@ -165,7 +186,7 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 	}
 	stats := lane.quicConn.ConnectionStats()
 	s.send.growth.restart(stats, now)
-	s.SetPriority(normalUrgency, true) // the receiver cannot go on before it has the following frame
+	s.setUrgency(normalUrgency) // the receiver cannot go on before it has the following frame
 	err = s.writeFrame(frameMoved, lane.number, uint64(out.StreamID()))
 
 	s.mu.Lock()
@@ -174,46 +195,37 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 		err = context.Cause(s.Context()) // if it is set, releaseLanes may have run already
 	}
 	if err != nil {
-		go lane.close(closeCodeUnused, "the body has ended")
+		out.CancelWrite(quic.StreamErrorCode(ResetCanceled))
+		go s.conn.lanes.release(lane, true)
 		return err
 	}
-	if s.out != nil {
-		_ = s.out.Close() // fails only after a reset
-	}
-	lane.sentBefore = stats.BytesSent
-	s.out, s.outLanes = out, append(s.outLanes, lane)
+	s.out, s.moves = out, append(s.moves, move{lane, out, stats.BytesSent})
 	return out.SetWriteDeadline(s.writeDeadline)
 }
 
-// Close ends the sending direction. After a move, the original stream stays open until the receiver stops it, which shows
-// that the lane is free.
+// Close ends the sending direction. After a move, all its QUIC streams stay open until the receiver stops the original
+// one. That shows that the lanes are free, and the resets that follow discard whatever the receiver never claimed.
 func (s *stream) Close() error {
 	if s.out != nil {
-		return s.out.Close()
+		return s.writeFrame(frameFinished)
 	}
 	return s.Stream.Close()
 }
 
-// releaseLanes gives up the stream's lanes once the sending direction of the original stream has ended. It passes a reset
-// on to the current lane.
+// releaseLanes gives up the stream's lanes once the sending direction of the original stream has ended, and passes its
+// reset on to them.
 func (s *stream) releaseLanes() {
 	code := quic.StreamErrorCode(ResetCanceled)
 	if reset, ok := context.Cause(s.Context()).(*quic.StreamError); ok {
 		code = reset.ErrorCode
 	}
 	s.mu.Lock()
-	out, lanes := s.out, s.outLanes
-	s.outLanes = nil
+	moves := s.moves
+	s.moves = nil
 	s.mu.Unlock()
-	if out != nil {
-		out.CancelWrite(code)
-	}
-	for i, lane := range lanes {
-		if i < len(lanes)-1 || lane.hasCollapsed() {
-			lane.close(closeCodeUnused, "the lane has become slow")
-		} else {
-			s.conn.lanes.park(lane)
-		}
+	for i, m := range moves {
+		m.out.CancelWrite(code)
+		s.conn.lanes.release(m.lane, i == len(moves)-1 && !hasCollapsed(m.lane.quicConn.ConnectionStats(), m.sentBefore))
 	}
 }
 
@@ -223,31 +235,42 @@ func (s *stream) Read(p []byte) (n int, err error) {
 	if !r.since.IsZero() {
 		defer func(began time.Time) { r.waited += time.Since(began) }(time.Now())
 	}
-	if s.in == nil {
+	switch {
+	case r.finished:
+		return 0, io.EOF
+	case s.in == nil:
 		n, err = s.Stream.Read(p)
-	} else if n, err = s.in.Read(p); err == io.EOF && n > 0 {
-		err = nil // the data may end with a moved frame; otherwise the next call returns io.EOF again
-	} else if err == io.EOF {
-		s.Stream.CancelRead(quic.StreamErrorCode(ResetNone)) // frees the lane
+	default:
+		n, err = s.in.Read(p)
+		err = unexpectedEOF(err)
 	}
 	r.read += int64(n)
 	return n, err
 }
 
-// noteBacklog handles a backlog frame. A lane helps only if the reader waits for the network, and not the network for the
-// reader. Finding that out takes several round trips, so the first few lanes are opened without evidence.
+// finishReading handles a finished frame, and tells the sender that its lanes are free.
+func (s *stream) finishReading() {
+	s.receive.finished = true
+	s.CancelRead(quic.StreamErrorCode(ResetNone))
+}
+
+// noteBacklog handles a backlog frame. A lane of its own helps a body only if its reader waits for the network, and not the
+// network for the reader. Finding that out takes several round trips, so the first few are opened without evidence.
 func (s *stream) noteBacklog() {
 	r, now := &s.receive, time.Now()
 	if s.conn.lanes == nil {
 		return
 	}
-	starved := false
-	if elapsed := now.Sub(r.since); s.in != nil || r.read-r.readSince >= speedSampleBytes || elapsed >= time.Second {
-		starved = 2*r.waited > elapsed && (s.in != nil || r.read >= bufferedByClientBytes)
+	hasOwnLane, starved := s.inLane != nil && !s.inLane.common, false
+	if elapsed := now.Sub(r.since); hasOwnLane || r.read-r.readSince >= speedSampleBytes || elapsed >= time.Second {
+		starved = 2*r.waited > elapsed && (hasOwnLane || r.read >= bufferedByClientBytes)
 		r.since, r.readSince, r.waited = now, r.read, 0
 	}
 	if (starved || s.in == nil && r.read < speedSampleBytes) && !s.laneRequested.Load() {
-		s.conn.lanes.request(s, starved)
+		s.conn.lanes.requestOwn(s, starved)
+	}
+	if s.in == nil && !s.laneRequested.Load() {
+		s.conn.lanes.requestCommon()
 	}
 }
 
@@ -275,17 +298,24 @@ func (s *stream) follow(payload string) error {
 	defer s.mu.Unlock()
 	s.interruptClaim = nil
 	if s.readCanceled {
+		if in != nil {
+			in.CancelRead(quic.StreamErrorCode(ResetCanceled))
+		}
 		return &quic.StreamError{StreamID: s.StreamID(), ErrorCode: quic.StreamErrorCode(ResetCanceled)}
 	}
 	if err != nil {
 		return err
 	}
-	if old := s.inLane; old != nil && old != lane {
-		go old.close(closeCodeUnused, "the lane was replaced")
+	if old := s.inLane; old != nil {
+		if s.in.CancelRead(quic.StreamErrorCode(ResetNone)); !old.common {
+			go old.close(closeCodeUnused, "the lane was replaced")
+		}
 	}
 	s.in, s.inLane = in, lane
 	s.receive.since, s.receive.readSince, s.receive.waited = time.Now(), s.receive.read, 0
-	s.laneRequested.Store(false)
+	if !lane.common {
+		s.laneRequested.Store(false)
+	}
 	return in.SetReadDeadline(s.readDeadline)
 }
 
