@@ -300,8 +300,8 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	f.request.Header = v.outRequest.Header.Clone()
 	dropInternalHeaders(f.request.Header) // an earlier local attempt may have added internal headers
 	f.request.Body, f.request.GetBody = v.attemptBody(), nil
-	if p := v.view.Observed.Nodes[c.Node]; f.request.Body != http.NoBody && p != nil && p.State == perigee.NodeAlive {
-		f.request.GetBody = func() (io.ReadCloser, error) { // lets the mesh send a small body before the peer accepts
+	if f.request.Body != http.NoBody && v.maySendBodyEarly(c.Node) {
+		f.request.GetBody = func() (io.ReadCloser, error) {
 			f.bodyCopies = append(f.bodyCopies, v.attemptBody())
 			return f.bodyCopies[len(f.bodyCopies)-1], nil
 		}
@@ -309,6 +309,14 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	meta.writeHeaders(f.request.Header)
 	f.span = v.startChildSpan("hop", SpanClient, f.request.Header)
 	return f
+}
+
+// maySendBodyEarly reports whether the mesh may send a small body before the peer accepts, which it does for requests
+// that have GetBody. That saves a round trip, but the request cannot fail over if the peer has just crashed. It is not
+// worth the risk for a suspected peer, or for a trigger, which no client waits for.
+func (v *requestState) maySendBodyEarly(id perigee.NodeID) bool {
+	p := v.view.Observed.Nodes[id]
+	return p != nil && p.State == perigee.NodeAlive && !v.isTrigger()
 }
 
 // sendHedged sends the request, hedges it if allowed, and returns the winning attempt.

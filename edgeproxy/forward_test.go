@@ -65,6 +65,29 @@ func TestOnlyLastCandidateGetsFullTimeout(t *testing.T) {
 	equal(t, "answer", fmt.Sprint(rec.Code, rec.Body, waits), "200 from fra [false true]")
 }
 
+func TestBodySentEarlyIsRepeatedAfterARefusal(t *testing.T) {
+	var bodies []string
+	var copies []io.Reader
+	early := func(next func(*http.Request) (*http.Response, perigee.Load, error)) func(*http.Request) (*http.Response, perigee.Load, error) {
+		return func(r *http.Request) (*http.Response, perigee.Load, error) {
+			body, _ := r.GetBody()
+			b, _ := io.ReadAll(body)
+			bodies, copies = append(bodies, string(b)), append(copies, body)
+			return next(r)
+		}
+	}
+	h := newHops().on("lhr-1", early(refuses("lhr-1", perigee.RefusedDraining))).on("fra-1", early(answers("from fra")))
+	w := near()
+	w.change(func(m *perigee.Manifest) { m.Placement.Pin = []string{"lhr", "fra"} })
+	rec, _ := send(newProxy(t, w, "wdc-1", failing(errors.New("never here")), h), request("POST", "/x", strings.NewReader("order")))
+	equal(t, "status and bodies", fmt.Sprint(rec.Code, bodies), "200 [order order]")
+	for _, body := range copies {
+		if _, err := body.Read(make([]byte, 1)); !errors.Is(err, http.ErrBodyReadAfterClose) {
+			t.Errorf("reading after the request: %v", err)
+		}
+	}
+}
+
 // The nearest node fails in every possible way, for each kind of request.
 func TestFailoverToNextCandidateOnlyWhenSafe(t *testing.T) {
 	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxReplayBufferBytes+1000)

@@ -245,15 +245,18 @@ func (l *Link) openTunnels() []*tunnel {
 // closeIdleTunnels closes idle tunnels and retired tunnels without connections. Tunnels from joining nodes and admin
 // clients have a shorter idle timeout.
 func (l *Link) closeIdleTunnels(now time.Time) {
-	used := map[*tunnel]bool{}
+	used, hasLane := map[*tunnel]bool{}, map[*tunnel]bool{}
 	for _, c := range l.conns.snapshot() {
 		if t := tunnelOf(c.quicConn); t != nil {
-			used[t] = true
+			used[t], hasLane[t] = true, hasLane[t] || c.proto == protoLane
 		}
 	}
 	for _, t := range l.openTunnels() {
 		if used[t] {
 			l.routeOutboundViaTunnel(t) // retry, in case the node's address was unknown earlier
+		}
+		if hasLane[t] { // the body of a stalled client causes no traffic
+			continue
 		}
 		idle := now.Sub(time.Unix(0, t.lastActivity.Load()))
 		limit := l.cfg.UnusedTimeout
