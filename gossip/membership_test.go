@@ -75,9 +75,8 @@ func TestDeafNodeGetsNoOtherDeclaredDead(t *testing.T) {
 		nodes := w.fleet(34)
 		within(t, 120*time.Second, "all see all", func() bool { return allAlive(nodes...) })
 		deaf, others := nodes[len(nodes)-1], nodes[:len(nodes)-1]
-		w.net.partition(func(_, to perigee.NodeID) bool { return to == deaf.self })
 		w.net.mu.Lock()
-		w.net.loss = 0.05
+		w.net.loss, w.net.deaf = 0.05, deaf.self
 		w.net.mu.Unlock()
 		falseDeaths := map[[2]perigee.NodeID]bool{}
 		for start := time.Now(); time.Since(start) < time.Minute; sleepContext(t.Context(), 50*time.Millisecond) {
@@ -89,6 +88,9 @@ func TestDeafNodeGetsNoOtherDeclaredDead(t *testing.T) {
 				}
 			}
 		}
+		if !slices.ContainsFunc(others, func(n *testNode) bool { return stateOf(deaf, n.self) == perigee.NodeDead }) {
+			t.Error("the deaf node accused nobody")
+		}
 		if len(falseDeaths) > 0 {
 			t.Errorf("%d times a node declared a healthy one dead: %v", len(falseDeaths), falseDeaths)
 		}
@@ -97,7 +99,9 @@ func TestDeafNodeGetsNoOtherDeclaredDead(t *testing.T) {
 				t.Errorf("%s still considers the deaf node %s", n.self, state)
 			}
 		}
-		w.net.partition(nil)
+		w.net.mu.Lock()
+		w.net.loss, w.net.deaf = 0, ""
+		w.net.mu.Unlock()
 		within(t, 120*time.Second, "all see all again", func() bool { return allAlive(nodes...) })
 		stopAll(t, nodes...)
 	})

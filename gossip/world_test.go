@@ -276,6 +276,7 @@ type network struct {
 	delay   time.Duration
 	loss    float64        // the share of packets that are lost
 	slow    perigee.NodeID // this node runs only 5 ms of every 100, as if it had 5% of a CPU
+	deaf    perigee.NodeID // its packets arrive, but it receives nothing, so its calls and streams fail too
 	blocked func(from, to perigee.NodeID) bool
 	rng     *rand.Rand
 }
@@ -352,7 +353,7 @@ func (n *network) find(from *port, to netip.AddrPort) *port {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p := n.ports[to]
-	if p == nil || n.blocked != nil && n.blocked(from.claims.ID, p.claims.ID) {
+	if p == nil || p.claims.ID == n.deaf || n.blocked != nil && n.blocked(from.claims.ID, p.claims.ID) {
 		return nil
 	}
 	select {
@@ -363,6 +364,12 @@ func (n *network) find(from *port, to netip.AddrPort) *port {
 	default:
 		return p
 	}
+}
+
+func (p *port) isDeaf() bool {
+	p.net.mu.Lock()
+	defer p.net.mu.Unlock()
+	return p.claims.ID == p.net.deaf
 }
 
 func (p *port) serve(h http.Handler) {
@@ -393,7 +400,7 @@ func (p *port) Call(ctx context.Context, to perigee.NodeID, path string, body []
 func (p *port) CallAddr(ctx context.Context, to netip.AddrPort, path string, body []byte) ([]byte, error) {
 	sleepContext(ctx, p.net.delay+p.net.gateTo(p, to))
 	peer := p.net.find(p, to)
-	if peer == nil { // unreachable: block until the caller gives up
+	if peer == nil || p.isDeaf() { // unreachable: block until the caller gives up
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -447,7 +454,7 @@ func (p *port) ReadPacket(ctx context.Context, b []byte) (int, netip.AddrPort, e
 func (p *port) DialStream(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	sleepContext(ctx, 2*(p.net.delay+p.net.gateTo(p, to)))
 	peer := p.net.find(p, to)
-	if peer == nil {
+	if peer == nil || p.isDeaf() {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
