@@ -22,7 +22,7 @@ const (
 	maxReplicatedClockSkew = 7 * 24 * time.Hour
 
 	// MaxClockOff is the maximum offset of a node's clock from the median of its peers. Beyond it, the node rejects all
-	// submissions except revocations, including its own records.
+	// submissions except revocations and its announcements as the primary of a function's state.
 	MaxClockOff = maxSubmitClockSkew
 
 	maxClockSamples = 64              // maximum number of peers whose clock offsets are tracked
@@ -124,9 +124,10 @@ func (c *hybridClock) hasEnoughSamples(peers int) bool { return len(c.peerOffset
 
 // checkTimestamp rejects a record with a future timestamp, and any record but a revocation while this node's clock is
 // skewed. A timestamp directly after the latest stored record does not count as future, because stored records can be
-// ahead of a corrected clock.
+// ahead of a corrected clock. A record.Home is exempt like a revocation: a failover must not depend on clocks, and its
+// number orders it among the claims of other nodes.
 func (c *hybridClock) checkTimestamp(e *recordEntry, now time.Time) *RefusedError {
-	if off := c.skew(); off.Abs() > MaxClockOff && e.rec.Kind != record.KindRevoke {
+	if off := c.skew(); off.Abs() > MaxClockOff && e.rec.Kind != record.KindRevoke && e.rec.Kind != record.KindHome {
 		if len(c.peerOffsets) == 1 {
 			for peer := range c.peerOffsets {
 				return newRefusedError(RuleClock, "this node's clock shows %s but the clock of %s shows %s, and there is no third node to decide which is right: correct the wrong one (NTP), then try again; until then both nodes reject all changes except revocations",

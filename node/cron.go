@@ -19,7 +19,7 @@ const statePrimaryQueryTimeout = 10 * time.Second // timeout for the primary to 
 // initCron creates the schedule runner and its control route.
 func (n *Node) initCron(mux *http.ServeMux) {
 	n.cron = cron.New(cron.Config{
-		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.handedOver.Load, State: n.state.Do,
+		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.handedOver.Load, State: n.state.Do,
 		Rollout: n.rollouts.Of, Serve: n.serveTrigger, Logger: n.log,
 	})
 	mux.Handle("GET /cron/{function}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {

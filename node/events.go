@@ -23,7 +23,7 @@ import (
 // initEvents creates the event runner.
 func (n *Node) initEvents() {
 	n.events = events.New(events.Config{
-		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.handedOver.Load, State: n.state.Do, Written: n.state.Written,
+		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.handedOver.Load, State: n.state.Do, Written: n.state.Written,
 		Send: n.queue.Send, Rollout: n.rollouts.Of, Logger: n.log,
 	})
 }

@@ -21,7 +21,7 @@ import (
 // initQueue creates the queue runner and its control routes.
 func (n *Node) initQueue(mux *http.ServeMux) {
 	n.queue = queue.New(queue.Config{
-		Self: n.ID(), View: n.View, Watch: n.gossip.Watch, Resting: n.handedOver.Load, Control: n.meshLink.Control, State: n.state,
+		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.handedOver.Load, Control: n.meshLink.Control, State: n.state,
 		Rollout: n.rollouts.Of, InScope: n.gossip.InScope, Serve: n.serveTrigger, Logger: n.log,
 	})
 	mux.Handle("/queue/{function}/{line}", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {

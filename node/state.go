@@ -3,8 +3,10 @@ package node
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/state"
@@ -31,13 +33,22 @@ func (n *Node) replaceProcess() {
 
 // claimState writes the record that makes this node the primary for a function's buckets.
 func (n *Node) claimState(ctx context.Context, function string, number uint64, standby perigee.NodeID) error {
-	_, b, err := record.Sign(n.membership.Identity.Key(), n.membership.Genesis.Cluster, n.membership.Epoch, n.gossip.Now(), nil,
+	_, b, err := record.Sign(n.membership.Identity.Key(), n.membership.Genesis.Cluster, n.membership.Epoch, claimTimestamp(n.gossip.Now(), n.gossip.Clocks()), nil,
 		&record.Home{Function: function, Number: number, Standby: standby, Chain: n.membership.Identity.Chain()})
 	if err != nil {
 		return err
 	}
 	_, err = n.gossip.Submit(ctx, b)
 	return err
+}
+
+// claimTimestamp returns the timestamp for a Home record. A node whose clock is ahead of its peers' uses their time,
+// because they would defer its record, or date all their later records after it.
+func claimTimestamp(now record.HLC, c gossip.Clocks) record.HLC {
+	if c.Off >= -gossip.MaxClockOff || c.Peer != "" { // a single peer may be the one that is wrong
+		return now
+	}
+	return max(record.HLCAt(time.Now().Add(c.Off)), record.HLCAt(c.Latest.Add(time.Millisecond)))
 }
 
 // movePrimaries moves this node's primary buckets to other nodes before shutdown.

@@ -64,6 +64,12 @@ func RunsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 // manifests' bucket settings, frees the space of expired values, and converts the data of earlier releases.
 func (s *Service) Run(ctx context.Context) error { return s.groups.Run(ctx) }
 
+// Led returns the functions whose primary is this node, each with a number that changes when its database is replaced.
+func (s *Service) Led() map[string]uint64 { return s.groups.Led() }
+
+// WatchLed is like Config.Watch, but also signals when the result of Led may have changed.
+func (s *Service) WatchLed(ctx context.Context) <-chan struct{} { return s.groups.WatchLed(ctx) }
+
 // Handle registers the routes for other nodes.
 func (s *Service) Handle(mux *http.ServeMux) { s.groups.Handle(mux) }
 

@@ -2,7 +2,8 @@
 // run and sends its request.
 //
 // The primary node of a function's state runs its schedules. Each slot is claimed by a conditional write of a
-// key named after the slot, so it runs once even while the primary changes. Run owns all goroutines.
+// key named after the slot, and holds a lease that it renews while it runs. A run that cannot renew its lease is canceled
+// before another node may repeat it. Both nodes measure the lease in elapsed time. Run owns all goroutines.
 package cron
 
 import (
@@ -16,10 +17,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/schedule"
-	"github.com/perigee-edge/perigee/state"
 )
 
 // Config holds the dependencies of a Runner.
@@ -34,6 +35,9 @@ type Config struct {
 
 	Logger *slog.Logger // default slog.Default()
 
+	// Led is state.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
+	Led func() map[string]uint64
+
 	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
 	// nil, those of the live revision do.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
@@ -44,6 +48,7 @@ type Runner struct {
 	cfg      Config
 	log      *slog.Logger
 	runStore runStore
+	led      group.LedTracker // used only by Run
 
 	statsMu sync.Mutex // guards stats and its elements
 	stats   map[*Stats]bool
@@ -51,7 +56,7 @@ type Runner struct {
 
 // New returns a Runner. It starts nothing.
 func New(c Config) *Runner {
-	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), runStore: runStore{c.State}}
+	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), runStore: runStore{c.State}, led: group.LedTracker{Self: c.Self, Led: c.Led}}
 }
 
 const (
@@ -62,6 +67,14 @@ const (
 	// The record that claims a scheduled run is written this long before the run is due, because many runs can coincide
 	// and each write waits for the disk.
 	runClaimLeadTime = time.Second
+
+	// A run is canceled this long after it sent its last successful renewal. The rest of the lease is for the
+	// cancellation to reach the function.
+	cancelAfter = schedule.Lease - 5*time.Second
+
+	// maxClockDifference is how far the nodes' clocks may differ. A run that is recorded for a later time than that was
+	// started by a wrong clock.
+	maxClockDifference = 2 * time.Minute
 )
 
 // scheduledJob is a schedule that this node runs.
@@ -83,10 +96,7 @@ func (r *Runner) assignedJobs() map[scheduledJob]bool {
 		return out
 	}
 	v := r.cfg.View()
-	for name := range v.Desired.Homes {
-		if h, err := state.Home(v, name); err != nil || h.Node != r.cfg.Self {
-			continue
-		}
+	for _, name := range r.led.Functions(v) {
 		for _, t := range r.triggers(name).Active() {
 			if t.Cron != "" {
 				out[scheduledJob{name, t}] = true
@@ -97,15 +107,49 @@ func (r *Runner) assignedJobs() map[scheduledJob]bool {
 }
 
 // nextStep decides when a schedule runs next. If the schedule was removed and added again, the runs missed in between
-// are not caught up.
-func (r *Runner) nextStep(j scheduledJob, s *schedule.Schedule, last *schedule.Run, now time.Time) schedule.Step {
+// are not caught up. started is when this node took the schedule over.
+func (r *Runner) nextStep(j scheduledJob, s *schedule.Schedule, last *schedule.Run, started, now time.Time) schedule.Step {
 	since, added := r.triggers(j.function).DeployedSince(j.trigger)
-	if added && last != nil && last.Slot.Before(since) {
-		if running := last.Ended.IsZero() && now.Sub(last.Seen) < schedule.Lease; !running {
-			last = nil
-		}
+	if since.After(now) { // a clock was ahead at the deploy
+		since = now.Add(-now.Sub(started)) // the same as started, unless the clock has been corrected since
+	}
+	if added && last != nil && last.Slot.Before(since) && !holdsLease(last, now) {
+		last = nil
 	}
 	return s.Step(last, since, now)
+}
+
+func holdsLease(run *schedule.Run, now time.Time) bool {
+	return run.Ended.IsZero() && now.Sub(run.Seen) < schedule.Lease
+}
+
+// leaseWatch measures a lease from the moment at which this node first read its renewal. The recorded time is from
+// another clock.
+type leaseWatch struct {
+	etag string
+	at   time.Time
+}
+
+// localize returns a stored run, which may be nil, with the time of its last renewal on this node's clock.
+func (w *leaseWatch) localize(e *storedRun, now time.Time) *schedule.Run {
+	if e == nil || !e.Ended.IsZero() || e.Seen.IsZero() {
+		return e.runOrNil()
+	}
+	if e.etag != w.etag {
+		w.etag, w.at = e.etag, now
+	}
+	run := e.Run
+	run.Seen = w.at
+	return &run
+}
+
+// isFromWrongClock reports whether a run, which may be nil, was recorded for a time that has not come yet. Such a record
+// would silence the schedule until then. It is kept if it is this node's clock that is behind.
+func (r *Runner) isFromWrongClock(run *schedule.Run, now time.Time) bool {
+	if self := r.cfg.View().Observed.Nodes[r.cfg.Self]; self != nil {
+		now = now.Add(max(time.Duration(self.ClockOff), 0))
+	}
+	return run != nil && run.Slot.Sub(now) > maxClockDifference
 }
 
 // runSchedule runs one schedule until ctx is canceled. A run in progress continues until runnerCtx is canceled.
@@ -121,6 +165,7 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 	defer stopTracking()
 	started := time.Now()
 	var last *storedRun
+	var lease leaseWatch
 	for lastErr, known := "", false; ctx.Err() == nil; {
 		if !known {
 			last, err = r.runStore.latestRun(ctx, j.function, s.ID)
@@ -130,15 +175,20 @@ func (r *Runner) runSchedule(ctx, runnerCtx context.Context, j scheduledJob) {
 		wait := now.Add(retryInterval)
 		if err == nil {
 			r.updateStats(stats, last.runOrNil(), started)
-			step := r.nextStep(j, s, last.runOrNil(), now.Add(runClaimLeadTime))
-			if !step.Slot.IsZero() {
+			run := lease.localize(last, now)
+			if r.isFromWrongClock(run, now) && !holdsLease(run, now.Add(runClaimLeadTime)) {
+				r.log.Warn("forgetting a scheduled run that a wrong clock has started early", "function", j.function, "slot", run.Slot)
+				if err = r.runStore.forget(ctx, j.function, s.ID, last); err == nil {
+					continue
+				}
+			} else if step := r.nextStep(j, s, run, started, now.Add(runClaimLeadTime)); !step.Slot.IsZero() {
 				if err = r.claimAndRun(runnerCtx, j.function, s, step.Slot, last); err == nil {
 					continue
 				}
 			} else if wait = step.Wait; wait.IsZero() {
 				wait = now.Add(maxSchedulerSleep)
-			} else { // another read would wake the function's replicas, and the conditional write detects a conflict anyway
-				wait, known = wait.Add(-runClaimLeadTime), true
+			} else { // after a finished run, another read would only wake the function's replicas: the claim detects a conflict
+				wait, known = wait.Add(-runClaimLeadTime), run == nil || !run.Ended.IsZero()
 			}
 		}
 		if err == nil {
@@ -164,10 +214,14 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 	} else if err != nil {
 		return err
 	}
+	leased, cancel := context.WithCancel(ctx)
+	defer cancel()
+	expiry := time.AfterFunc(cancelAfter-time.Since(now), cancel)
+	defer expiry.Stop()
 	done := make(chan int, 1)
-	trigger.Wait(ctx, nil, time.Until(scheduledAt))
+	trigger.Wait(leased, nil, time.Until(scheduledAt))
 	e.Began = time.Now()
-	go func() { done <- r.sendTriggerRequest(ctx, function, s, scheduledAt) }() // the loop below waits for the result
+	go func() { done <- r.sendTriggerRequest(leased, function, s, scheduledAt) }() // the loop below waits for the result
 	heartbeat := time.NewTicker(schedule.Lease / 4)
 	defer heartbeat.Stop()
 	stopping := context.WithoutCancel(ctx)
@@ -177,7 +231,9 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 			over = true
 			switch status {
 			case 0: // interrupted: release the lease for the next primary
-				e.Seen = time.Time{}
+				if e.Seen = (time.Time{}); ctx.Err() == nil {
+					r.log.Warn("scheduled run was canceled because it could not renew its lease", "function", function, "slot", scheduledAt)
+				}
 			case http.StatusServiceUnavailable:
 				e.Status, e.Seen = status, time.Now()
 			default:
@@ -186,13 +242,18 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 		case <-heartbeat.C:
 			e.Seen = time.Now()
 		}
+		sent := time.Now()
 		err := r.saveRun(stopping, function, s.ID, e)
+		if err == nil {
+			expiry.Reset(cancelAfter - time.Since(sent))
+		}
 		for over && err != nil && !errors.Is(err, errRunRecordConflict) && ctx.Err() == nil { // an unrecorded run would be repeated
 			trigger.Wait(ctx, nil, retryInterval)
 			err = r.saveRun(stopping, function, s.ID, e)
 		}
 		if errors.Is(err, errRunRecordConflict) {
-			r.log.Warn("scheduled run lost its lease and was repeated", "function", function, "slot", scheduledAt)
+			cancel()
+			r.log.Warn("scheduled run lost its lease and may be repeated", "function", function, "slot", scheduledAt)
 		} else if err != nil {
 			r.log.Warn("cannot record scheduled run", "function", function, "slot", scheduledAt, "err", err)
 		}

@@ -37,6 +37,8 @@ type world struct {
 	answer int
 	away   bool // the primary is unreachable
 
+	cutOff atomic.Value // the ID of a node that reaches the function, but not the bucket
+
 	runner *Runner // the most recently started runner
 }
 
@@ -86,6 +88,8 @@ func (w *world) state(_, bucket string, r *http.Request) (*http.Response, error)
 		}
 		b, _ := json.Marshal(list)
 		resp.Body = io.NopCloser(bytes.NewReader(b))
+	case r.Method == http.MethodGet && !has:
+		resp.StatusCode = http.StatusNotFound
 	case r.Method == http.MethodGet:
 		resp.Body = io.NopCloser(bytes.NewReader(old.value))
 	case r.Method == http.MethodDelete:
@@ -140,7 +144,7 @@ func (w *world) start(t testing.TB, id perigee.NodeID) (stop func(kill bool)) {
 	r := New(Config{
 		Self: id, Resting: func() bool { return false }, Serve: w.serve, Logger: slog.New(slog.DiscardHandler),
 		State: func(function, bucket string, r *http.Request) (*http.Response, error) {
-			if dead.Load() {
+			if dead.Load() || w.cutOff.Load() == id {
 				return nil, errors.New("this node is dead")
 			}
 			return w.state(function, bucket, r)
@@ -255,7 +259,7 @@ func TestRunIsNotRepeatedWhilePrimaryIsUnreachable(t *testing.T) {
 			defer w.mu.Unlock()
 			w.away = away
 		}
-		time.Sleep(2*time.Hour + 30*time.Minute + 30*time.Second) // the run is half over
+		time.Sleep(2*time.Hour + 30*time.Minute + 50*time.Second) // the run ends within its lease
 		unreachable(true)
 		time.Sleep(5 * time.Minute)
 		unreachable(false)

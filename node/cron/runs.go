@@ -41,7 +41,14 @@ func (e *storedRun) runOrNil() *schedule.Run {
 	return &e.Run
 }
 
-var errRunRecordConflict = errors.New("another node has updated the record of this scheduled run")
+func (e *storedRun) key(scheduleID string) string {
+	return scheduleID + "/" + e.Slot.Format(time.RFC3339)
+}
+
+var (
+	errRunRecordConflict = errors.New("another node has updated the record of this scheduled run")
+	errNoRunRecord       = errors.New("the record of this scheduled run no longer exists")
+)
 
 func (b runStore) roundTrip(ctx context.Context, function string, r *http.Request) (*http.Response, []byte, error) {
 	resp, err := b.doBucketRequest(function, state.Schedules, r.WithContext(ctx))
@@ -88,7 +95,9 @@ func (b runStore) listRunKeys(ctx context.Context, function, id string) (keys []
 
 func (b runStore) read(ctx context.Context, function, key string) (*storedRun, error) {
 	resp, body, err := b.roundTrip(ctx, function, newBucketRequest(http.MethodGet, key, "", nil))
-	if err != nil {
+	if resp != nil && resp.StatusCode == http.StatusNotFound {
+		return nil, errNoRunRecord
+	} else if err != nil {
 		return nil, err
 	}
 	e := &storedRun{etag: resp.Header.Get("Etag")}
@@ -110,7 +119,7 @@ func (b runStore) write(ctx context.Context, function, id string, e *storedRun) 
 	if err != nil {
 		return err
 	}
-	r := newBucketRequest(http.MethodPut, id+"/"+e.Slot.Format(time.RFC3339), "", body)
+	r := newBucketRequest(http.MethodPut, e.key(id), "", body)
 	r.Header.Set("Content-Type", "application/json")
 	if e.etag == "" {
 		r.Header.Set("If-None-Match", "*")
@@ -125,8 +134,10 @@ func (b runStore) write(ctx context.Context, function, id string, e *storedRun) 
 		if e.etag == "" {
 			return errRunRecordConflict
 		}
-		current, err := b.read(ctx, function, id+"/"+e.Slot.Format(time.RFC3339))
-		if err != nil {
+		current, err := b.read(ctx, function, e.key(id))
+		if errors.Is(err, errNoRunRecord) { // the database was replaced
+			return errRunRecordConflict
+		} else if err != nil {
 			return err
 		}
 		if current.Node != e.Node || current.Tries != e.Tries || current.etag == e.etag {
@@ -137,6 +148,12 @@ func (b runStore) write(ctx context.Context, function, id string, e *storedRun) 
 	}
 	e.etag = resp.Header.Get("Etag")
 	return nil
+}
+
+// forget deletes the record of a run.
+func (b runStore) forget(ctx context.Context, function, id string, e *storedRun) error {
+	_, _, err := b.roundTrip(ctx, function, newBucketRequest(http.MethodDelete, e.key(id), "", nil))
+	return err
 }
 
 // prune deletes all but the latest maxStoredRuns runs.

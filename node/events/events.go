@@ -16,10 +16,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/state"
 )
 
 // Config holds the dependencies of a Runner.
@@ -35,6 +35,9 @@ type Config struct {
 
 	Logger *slog.Logger // default slog.Default()
 
+	// Led is state.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
+	Led func() map[string]uint64
+
 	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
 	// nil, those of the live revision do.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
@@ -45,10 +48,13 @@ type Config struct {
 type Runner struct {
 	cfg Config
 	log *slog.Logger
+	led group.LedTracker // used only by Run
 }
 
 // New returns a Runner. It starts nothing.
-func New(c Config) *Runner { return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default())} }
+func New(c Config) *Runner {
+	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), led: group.LedTracker{Self: c.Self, Led: c.Led}}
+}
 
 const (
 	retryInterval     = time.Second // delay before retrying after an error
@@ -92,10 +98,7 @@ func (r *Runner) assignedSubscriptions() map[eventSubscription]eventSource {
 		return out
 	}
 	v := r.cfg.View()
-	for name := range v.Desired.Homes {
-		if h, err := state.Home(v, name); err != nil || h.Node != r.cfg.Self {
-			continue
-		}
+	for _, name := range r.led.Functions(v) {
 		for _, t := range r.triggers(name).Active() {
 			if find := r.eventSourceFor(&t.Trigger); find != nil {
 				out[eventSubscription{name, t}] = find

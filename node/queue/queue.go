@@ -17,6 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/queue"
@@ -44,6 +45,9 @@ type Config struct {
 	Serve   trigger.Serve
 	Logger  *slog.Logger // default slog.Default()
 
+	// Led is state.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
+	Led func() map[string]uint64
+
 	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
 	// nil, those of the live revision do.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
@@ -57,6 +61,7 @@ type Config struct {
 type Runner struct {
 	cfg Config
 	log *slog.Logger
+	led group.LedTracker // used only by Run
 
 	mu                        sync.Mutex // guards the maps, and the fields of functionQueues
 	functions                 map[string]*functionQueues
@@ -69,7 +74,10 @@ func New(c Config) *Runner {
 	if c.InScope == nil {
 		c.InScope = func(perigee.KeyID, string) bool { return false }
 	}
-	return &Runner{cfg: c, log: cmp.Or(c.Logger, slog.Default()), deadLetterKeys: map[queueID][]string{}, messageKeysWithoutTrigger: map[queueID][]string{}}
+	return &Runner{
+		cfg: c, log: cmp.Or(c.Logger, slog.Default()), led: group.LedTracker{Self: c.Self, Led: c.Led},
+		deadLetterKeys: map[queueID][]string{}, messageKeysWithoutTrigger: map[queueID][]string{},
+	}
 }
 
 // Message is a message to enqueue.

@@ -8,7 +8,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/queue"
-	"github.com/perigee-edge/perigee/state"
 )
 
 // functionQueues is shared by the consumers of one function. Runner.mu guards its fields.
@@ -29,13 +28,10 @@ func (r *Runner) queuesToConsume() map[queueID]*functionQueues {
 	if r.cfg.Resting() {
 		return jobs
 	}
-	v := r.cfg.View()
+	led := r.led.Functions(r.cfg.View())
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for function := range v.Desired.Homes {
-		if h, err := state.Home(v, function); err != nil || h.Node != r.cfg.Self {
-			continue
-		}
+	for _, function := range led {
 		declared := slices.DeleteFunc(r.triggers(function).Declared(), func(t triggerset.Trigger) bool { return t.QueueName == "" })
 		if len(declared) == 0 {
 			continue

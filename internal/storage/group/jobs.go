@@ -55,8 +55,19 @@ func (j *backgroundJobs) stop() {
 type changedFunctionSet struct {
 	signal chan struct{}
 
-	mu        sync.Mutex // guards functions
+	mu        sync.Mutex // guards the fields below
 	functions map[string]bool
+	added     chan struct{} // see next
+}
+
+// next returns a channel that is closed by the next call of add.
+func (c *changedFunctionSet) next() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.added == nil {
+		c.added = make(chan struct{})
+	}
+	return c.added
 }
 
 func (c *changedFunctionSet) add(function string) {
@@ -64,7 +75,10 @@ func (c *changedFunctionSet) add(function string) {
 	if c.functions == nil {
 		c.functions = map[string]bool{}
 	}
-	c.functions[function] = true
+	if c.functions[function] = true; c.added != nil {
+		close(c.added)
+		c.added = nil
+	}
 	c.mu.Unlock()
 	select {
 	case c.signal <- struct{}{}:

@@ -1,0 +1,76 @@
+package group
+
+import (
+	"context"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Led returns the functions whose state this node serves as the primary, each with the ID of its group. The ID changes when
+// the database is replaced. The result follows the Raft leadership, which the Home record can lag.
+func (s *Service) Led() map[string]uint64 {
+	v, self, st := s.cfg.View(), s.cfg.Self, s.storage.Load()
+	led := map[string]uint64{}
+	for function := range v.Desired.Homes {
+		if g := s.ReplicaOf(v, function); g != nil {
+			if _, allowed := MayStore(v, function, self); allowed && g.Reads() && s.primaryOf(v, function) == self.ID && !v.Desired.Revoked[self.ID] {
+				led[function] = g.Status().Group
+			}
+		} else if h, err := Home(v, function); err == nil && h.Node == self.ID && (IsLegacyHome(h) || st == nil && (s.Upgrading() || s.dirReleased.Load())) {
+			led[function] = IDOf(h) // the data is not converted yet, or the other process of an upgrade has it
+		}
+	}
+	return led
+}
+
+// WatchLed is like Config.Watch, but also signals when the result of Led may have changed.
+func (s *Service) WatchLed(ctx context.Context) <-chan struct{} {
+	out, view := make(chan struct{}, 1), s.cfg.Watch(ctx)
+	replicas := s.changedFunctions.next()
+	go func() {
+		defer close(out)
+		for ctx.Err() == nil {
+			select {
+			case <-view:
+			case <-replicas:
+				replicas = s.changedFunctions.next()
+			case <-ctx.Done():
+			}
+			select {
+			case out <- struct{}{}:
+			default:
+			}
+		}
+	}()
+	return out
+}
+
+// LedTracker tells the runner of a kind of trigger which functions to work for. It is not safe for concurrent use.
+type LedTracker struct {
+	Self perigee.NodeID
+	Led  func() map[string]uint64 // Service.Led; if it is nil, the Home records decide
+
+	last map[string]uint64
+}
+
+// Functions returns the functions whose primary is this node. It omits a function once after its database was replaced, so
+// that the caller restarts its work and forgets its positions in the old database.
+func (t *LedTracker) Functions(v *perigee.View) (functions []string) {
+	led := map[string]uint64{}
+	if t.Led != nil {
+		led = t.Led()
+	} else {
+		for function := range v.Desired.Homes {
+			if h, err := Home(v, function); err == nil && h.Node == t.Self {
+				led[function] = IDOf(h)
+			}
+		}
+	}
+	for function, id := range led {
+		if before, ok := t.last[function]; !ok || before == id {
+			functions = append(functions, function)
+		}
+	}
+	t.last = led
+	return functions
+}
