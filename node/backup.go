@@ -13,14 +13,15 @@ import (
 // serveBackup streams a backup. On failure it aborts the response, and the client detects the truncation.
 func (n *Node) serveBackup(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/octet-stream")
-	if err := n.writeBackup(r.Context(), control.PacedWriter(w)); err != nil {
+	if err := n.writeBackup(r.Context(), control.PacedWriter(w), r.URL.Query().Has("stale")); err != nil {
 		n.log.Warn("backup failed", "err", err)
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// writeBackup writes all records, then the bundles and the state that this node is allowed to hold.
-func (n *Node) writeBackup(ctx context.Context, to io.Writer) error {
+// writeBackup writes all records, then the bundles and the state that this node is allowed to hold. With
+// allowStale, this node's replica stands in for a primary that is unreachable.
+func (n *Node) writeBackup(ctx context.Context, to io.Writer, allowStale bool) error {
 	journal := n.history.Export() // before the records, so that it lists no change that the backup lacks
 	records := n.gossip.Records()
 	b, err := backup.NewWriter(to, &backup.Head{Genesis: n.membership.GenesisRecord, Node: n.ID(), Chain: n.membership.Identity.Chain(), CreatedAt: n.gossip.Now()})
@@ -46,20 +47,36 @@ func (n *Node) writeBackup(ctx context.Context, to io.Writer) error {
 			}
 		}
 	}
+	if err := n.backupState(ctx, b, allowStale); err != nil {
+		return err
+	}
+	return b.Close(n.membership.Identity.Key())
+}
+
+// backupState adds the state of all functions. It omits state that it cannot read, which the reader of the backup detects.
+func (n *Node) backupState(ctx context.Context, b *backup.Writer, allowStale bool) error {
+	var stale []backup.StaleState
 	for _, fn := range n.View().Desired.ByName() {
 		if len(n.View().Desired.Homes[fn.Name]) == 0 {
 			continue
 		}
 		begun := false
-		err := n.state.Dump(ctx, fn.Name, func(part []byte) error { begun = true; return b.State(fn.Name, part) })
+		write := func(part []byte) error { begun = true; return b.State(fn.Name, part) }
+		err := n.state.Dump(ctx, fn.Name, write)
+		if err != nil && !begun && allowStale {
+			mark := backup.StaleState{Function: fn.Name}
+			if mark.Confirmed, mark.LastWrite, err = n.state.DumpCopy(fn.Name, write); err == nil {
+				stale = append(stale, mark)
+			}
+		}
 		if err != nil && begun {
 			return err // a partial dump must not look complete
 		}
-		if err != nil { // the client reports the omission
+		if err != nil {
 			n.log.Warn("state omitted from the backup", "function", fn.Name, "err", err)
 		}
 	}
-	return b.Close(n.membership.Identity.Key())
+	return b.Stale(stale)
 }
 
 // backupRevision adds a revision's bundle and engine, fetching them from other nodes if residency allows it.

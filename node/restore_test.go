@@ -35,7 +35,7 @@ func TestRestoreStartsNewEpochFromBackup(t *testing.T) {
 	}
 	var file bytes.Buffer
 	if err == nil {
-		err = s.writeBackup(t.Context(), &file)
+		err = s.writeBackup(t.Context(), &file, false)
 	}
 	if err != nil {
 		t.Fatal(err)

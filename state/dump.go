@@ -33,6 +33,8 @@ type dumpHeader struct {
 	Whole   bool         `json:"whole"`  // this is the last part
 	Buckets []dumpBucket `json:"buckets"`
 	Sync    bool         `json:"sync,omitempty"` // the function uses synchronous replication
+
+	lastWrite time.Time // of the entries in this part
 }
 
 type dumpBucket struct {
@@ -46,12 +48,39 @@ const dumpPartTimeout = time.Minute
 
 // Dump passes all state of a function to part, in pieces that Restore and Restorer accept.
 func (s *Service) Dump(ctx context.Context, function string, part func([]byte) error) error {
+	return s.dump(function, part, func(next map[string]uint64) ([]byte, error) { return s.fetchDumpPart(ctx, function, next) })
+}
+
+// DumpCopy is like Dump, but reads this node's replica without asking the primary. It returns when that copy was last
+// known to be up to date, and the time of its newest entry. Either is zero if it is unknown.
+func (s *Service) DumpCopy(function string, part func([]byte) error) (confirmed, lastWrite time.Time, err error) {
+	g := s.groups.ReplicaOf(s.cfg.View(), function)
+	if g == nil || !g.Status().HasData {
+		return confirmed, lastWrite, fmt.Errorf("node %s has no copy of the state of %s", s.cfg.Self.ID, function)
+	}
+	confirmed = g.Confirmed()
+	err = s.dump(function, part, func(next map[string]uint64) ([]byte, error) {
+		var header dumpHeader
+		var entries bytes.Buffer
+		if err := g.View(func(tx *store.Tx) (err error) { header, err = readDumpPart(tx, next, &entries); return err }); err != nil {
+			return nil, err
+		}
+		if header.lastWrite.After(lastWrite) {
+			lastWrite = header.lastWrite
+		}
+		return encodeDumpPart(header, &entries)
+	})
+	return confirmed, lastWrite, err
+}
+
+// dump passes the parts that read returns to part, until the dump is whole.
+func (s *Service) dump(function string, part func([]byte) error, read func(next map[string]uint64) ([]byte, error)) error {
 	if rule, ok := group.MayStore(s.cfg.View(), function, s.cfg.Self); !ok {
 		return fmt.Errorf("node %s may not store the state of %s: %s", s.cfg.Self.ID, function, rule)
 	}
 	var number uint64
 	for next := map[string]uint64{}; ; {
-		body, err := s.fetchDumpPart(ctx, function, next)
+		body, err := read(next)
 		if err != nil {
 			return err
 		}
@@ -127,6 +156,9 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 		for one.Next < b.Next && entries.Len() < engine.MaxValue {
 			list, more := tx.Scan(b, store.Range{From: one.Next, Limit: maxKeysPerPage, Values: true, Tombstones: true, History: true})
 			for _, e := range list {
+				if e.Time.After(header.lastWrite) {
+					header.lastWrite = e.Time
+				}
 				if err := wire.EncodeEntry(e).Write(entries); err != nil {
 					return header, err
 				}

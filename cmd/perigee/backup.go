@@ -19,6 +19,7 @@ import (
 
 func newBackup(t *clusterTarget) *cobra.Command {
 	var via string
+	var allowStale bool
 	c := &cobra.Command{
 		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and key-value data to a file",
 		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and\n" +
@@ -26,6 +27,8 @@ func newBackup(t *clusterTarget) *cobra.Command {
 			"excludes the node that takes it, and names those functions. Take another backup for them on an\n" +
 			"allowed node, or select one with --node. The file is verified while it is written, and an incomplete\n" +
 			"file is deleted.\n\n" +
+			"If the node may store a function's state but cannot reach its primary, the file is written without that\n" +
+			"state and the command exits with status 1. --allow-stale saves the node's own replica instead.\n\n" +
 			"A restore needs operator.key and cannot decrypt secrets or imported certificates. Store those\n" +
 			"separately.",
 		Example: "  perigee backup perigee-$(date +%F).backup\n  perigee backup --node wdc-1 us.backup",
@@ -41,7 +44,11 @@ func newBackup(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r, err := p.Backup(cmd.Context())
+			download := p.Backup
+			if allowStale {
+				download = p.BackupAllowingStale
+			}
+			r, err := download(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -50,10 +57,19 @@ func newBackup(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return reportBackup(t, cmd, b, args[0]+" has ", nil)
+			if err := reportBackup(t, cmd, b, args[0]+" has ", nil); err != nil || len(b.Unreached) == 0 {
+				return err
+			}
+			next := "or save this node's replica with --allow-stale"
+			if allowStale {
+				next = "or use --node to select an upgraded node that has a replica (`perigee state ls`)"
+			}
+			return fmt.Errorf("%s is incomplete, because %s could not reach the state of %s: keep your older backups, and take another one when `perigee status` shows the state as available, %s",
+				args[0], b.Node, display.List(b.Unreached), next)
 		},
 	}
 	c.Flags().StringVar(&via, "node", "", "download the backup from this `NODE` (default: the connected node)")
+	c.Flags().BoolVar(&allowStale, "allow-stale", false, "if a function's state has no reachable primary, save the node's replica, marked with its age")
 	return c
 }
 
@@ -81,6 +97,26 @@ func reportBackup(t *clusterTarget, cmd *cobra.Command, b *join.Backup, prefix s
 	if len(stateless) > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the state of %s, which %s may not store or could not reach: take another backup on an allowed node (--node)\n", strings.Join(stateless, ", "), b.Node)
 	}
+	for _, s := range b.Stale {
+		warnIfStale(cmd, b, s.Function)
+	}
 	return t.printResult(cmd, b, "%s%s of cluster %s, epoch %d, with %s and %s (%s), written by %s at %s\n", prefix,
 		display.Plural(b.Functions, "function"), b.Cluster, b.Epoch, display.Plural(b.Records, "record"), display.Plural(b.Bundles, "bundle"), display.Size(perigee.Bytes(b.Bytes)), b.Node, b.Made.Format(time.RFC3339))
+}
+
+// warnIfStale says how old a function's state in a backup is, if it was saved from a replica during an outage.
+func warnIfStale(cmd *cobra.Command, b *join.Backup, function string) {
+	for _, s := range b.Stale {
+		if s.Function != function {
+			continue
+		}
+		age := "its age is unknown"
+		if !s.Confirmed.IsZero() {
+			age = fmt.Sprintf("it was last known to be current at %s, %s before the backup", s.Confirmed.UTC().Format(time.RFC3339), display.Duration(max(0, b.Made.Sub(s.Confirmed))))
+		}
+		if !s.LastWrite.IsZero() {
+			age += ", and its newest write is from " + s.LastWrite.UTC().Format(time.RFC3339)
+		}
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the state of %s is a replica's copy that %s saved during an outage, and may lack later writes: %s\n", function, b.Node, age)
+	}
 }

@@ -74,6 +74,13 @@ func newRestore(t *clusterTarget) *cobra.Command {
 			}); err != nil {
 				return err
 			}
+			for i, f := range files {
+				for _, s := range f.Backup.Stale {
+					if !slices.ContainsFunc(files[:i], func(newer *restore.File) bool { return newer.Backup.HasState(s.Function) }) {
+						warnIfStale(cmd, f.Backup, s.Function)
+					}
+				}
+			}
 			return m.printRestoreSummary(t, cmd)
 		},
 	}

@@ -45,6 +45,7 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File)
 			parts := display.Plural(len(o.Bundles), "bundle")
 			if o.State {
 				parts = "state and " + parts
+				warnIfStale(cmd, f.Backup, o.Function)
 			}
 			restored = append(restored, o.Function)
 			fmt.Fprintf(&text, "restored %s on %s: %s\n", o.Function, o.Node, parts)

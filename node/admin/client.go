@@ -325,7 +325,17 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 
 // Backup streams a backup of the cluster. Pass it to ReadBackup to verify that it is complete.
 func (c *Client) Backup(ctx context.Context) (io.ReadCloser, error) {
-	resp, err := c.do(ctx, http.MethodGet, "/v1/backup", nil)
+	return c.backup(ctx, "/v1/backup")
+}
+
+// BackupAllowingStale is like Backup, but takes state whose primary is unreachable from the node's own replica. Nodes of
+// earlier releases omit such state.
+func (c *Client) BackupAllowingStale(ctx context.Context) (io.ReadCloser, error) {
+	return c.backup(ctx, "/v1/backup?stale=1")
+}
+
+func (c *Client) backup(ctx context.Context, path string) (io.ReadCloser, error) {
+	resp, err := c.do(ctx, http.MethodGet, path, nil)
 	if err != nil {
 		return nil, err
 	}

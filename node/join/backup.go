@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // Backup describes the contents of a verified backup.
@@ -34,10 +35,15 @@ type Backup struct {
 	// Stateless lists the functions whose buckets are not in the backup, because the node may not store them or could
 	// not get them.
 	Stateless []string `json:"stateless,omitempty"`
+	// Unreached lists the functions whose state is not in the backup although the node may store it.
+	Unreached []string `json:"unreached,omitempty"`
+	// Stale lists the state that was read from the node's own replica during an outage, and may lack the last writes.
+	Stale []backup.StaleState `json:"stale,omitempty"`
 	// Fallbacks lists the failed rollouts. A restore rolls each function back to the revision that was serving.
 	Fallbacks []backup.Fallback `json:"fallbacks,omitempty"`
 
 	genesis            []byte
+	author             perigee.NodeClaims
 	metadataHistory    *gossip.Past
 	journal            []byte // the history of changes; nil in a backup from an earlier release
 	bundles            map[perigee.Digest]bool
@@ -83,6 +89,10 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 				b.journal = journal
 				return err
 			}
+			if list, err := backup.ReadStale(r); err != nil || list != nil {
+				b.Stale = list
+				return err
+			}
 			if list, err := backup.ReadFallbacks(r); err != nil || list != nil {
 				b.Fallbacks = list
 				return err
@@ -112,6 +122,10 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		if fn.Live.Manifest.KeepsState() && !kept[fn.Name] {
 			b.Stateless = append(b.Stateless, fn.Name)
 		}
+		_, allowed := placement.Allowed(fn.Policy(), b.author, past.Regions)
+		if allowed && !kept[fn.Name] && (fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0) {
+			b.Unreached = append(b.Unreached, fn.Name)
+		}
 	}
 	return b, nil
 }
@@ -136,6 +150,7 @@ func (b *Backup) verifyHeader(h *backup.Head) (ed25519.PublicKey, error) {
 		return nil, fmt.Errorf("the backup names %s as its author but contains the certificate of %s", h.Node, claims.ID)
 	}
 	b.Cluster, b.Epoch, b.Node, b.Made, b.genesis = now.Genesis.Cluster, now.Number, h.Node, h.CreatedAt.Time().UTC(), h.Genesis
+	b.author = claims
 	key, _ := leaf.PublicKey.(ed25519.PublicKey) // VerifyNode accepts only Ed25519 keys
 	return key, nil
 }

@@ -14,7 +14,8 @@
 //	          "perigee backup v1\x00" and the BLAKE3 digest of all bytes before this entry
 //
 // A bundle that starts with "perigee fallbacks v1\n" is not an archive. The rest of it is a JSON array of Fallback.
-// Neither is a bundle that starts with "perigee history v1\n", which holds a node's journal (package history).
+// Neither is a bundle that starts with "perigee history v1\n", which holds a node's journal (package history),
+// or one that starts with "perigee stale state v1\n", which holds a JSON array of StaleState.
 //
 // The signature detects truncation, corruption and removed entries. All records precede the first bundle. Releases
 // without buckets can read a backup only if it has no state entries.
