@@ -113,6 +113,8 @@ var adminRoutes = []struct {
 	{route: "PUT /v1/restore/{function}/{item}", request: "PUT /v1/restore/shop/state", needs: operatorKey, status: 409, resident: true},
 	{route: "POST /v1/certs/renew", needs: operatorKey, status: 409},
 	{route: "POST /v1/certs/import", needs: operatorKey, status: 409},
+	{route: "POST /v1/removal-lock", request: "POST /v1/removal-lock?node=x-1&token=t", needs: operatorKey},
+	{route: "DELETE /v1/removal-lock", request: "DELETE /v1/removal-lock?token=t", needs: operatorKey},
 	{route: "POST /v1/upgrade", needs: adminSocket},
 	{route: "POST /v1/drain", needs: operatorKey}, // last, because the nodes stop serving
 }

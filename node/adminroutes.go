@@ -29,6 +29,8 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"GET /v1/tokens", anyKey, jsonHandler(func(*http.Request) (any, error) { return n.tokenStatuses(), nil })},
 		{"GET /v1/history", scopeCheckedByHandler, jsonHandler(n.serveHistory)},
 		{"POST /v1/drain", n.operatorOnly("drain"), jsonHandler(n.serveDrain)},
+		{"POST /v1/removal-lock", n.operatorOnly("remove a node"), jsonHandler(n.serveLockRemoval)},
+		{"DELETE /v1/removal-lock", n.operatorOnly("remove a node"), jsonHandler(n.serveUnlockRemoval)},
 		{"POST /v1/upgrade", socketOnly(errRemoteUpgrade), jsonHandler(n.serveUpgrade)},
 
 		// Functions and their placement

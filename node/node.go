@@ -97,6 +97,7 @@ type Node struct {
 	backupLoader    *restore.Loader
 	secrets         *worker.Secrets
 	state           *state.Service
+	removal         removalLock
 	history         *history.Journal
 	cron            *cron.Runner
 	queue           *queue.Runner

@@ -22,6 +22,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 	})
 	n.state.Handle(mux)
 	n.initRestore(mux)
+	n.initRemovalLock(mux)
 }
 
 // replaceProcess restarts the node through an in-place upgrade to the same program.

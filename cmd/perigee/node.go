@@ -1,9 +1,12 @@
 package main
 
 import (
+	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"math"
+	mathrand "math/rand/v2"
 	"slices"
 	"time"
 
@@ -117,26 +120,34 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			"reused. Afterwards, stop the node and delete its data directory.\n\n" +
 			"State with three replicas fails over automatically, and another allowed node receives a new replica. Rm\n" +
 			"refuses, and names the next step, if the node has the only copy of a function's state, is needed for a\n" +
-			"majority, or is a primary without automatic failover.",
+			"majority, or is a primary without automatic failover. Concurrent removals wait for each other.",
 		Example: "  perigee node rm fra-2",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
 			}
-			nodes, err := p.Nodes(cmd.Context())
+			id, token := perigee.NodeID(args[0]), rand.Text()
+			lock, err := lockRemoval(cmd.Context(), p, id, token, display.NewProgress(cmd.ErrOrStderr()))
+			ctx, cancel := context.WithTimeout(cmd.Context(), admin.RemovalLockLifetime/2) // the lock must outlast the revocation
+			defer cancel()
+			var nodes []admin.NodeStatus
+			if err == nil {
+				nodes, err = p.Nodes(ctx)
+			}
+			if err == nil {
+				err = checkRemovable(id, nodes)
+			}
+			if err == nil && !lose {
+				err = checkStateSurvives(ctx, p, id, lock.Silent)
+			}
 			if err != nil {
+				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleTimeout)
+				defer cancel()
+				p.UnlockRemoval(ctx, token)
 				return err
 			}
-			if err := checkRemovable(perigee.NodeID(args[0]), nodes); err != nil {
-				return err
-			}
-			if !lose {
-				if err := checkStateSurvives(cmd.Context(), p, perigee.NodeID(args[0])); err != nil {
-					return err
-				}
-			}
-			ack, err := p.Revoke(cmd.Context(), record.Revoke{Node: perigee.NodeID(args[0])})
+			ack, err := p.Revoke(ctx, record.Revoke{Node: id}) // even a failed request may take effect, so the lock stays
 			if err != nil {
 				return err
 			}
@@ -151,6 +162,23 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 	}
 	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if a function's state depends on it, which may lose data")
 	return c
+}
+
+// lockRemoval waits until no other node is being removed. Removals that are each safe can together cost a function's
+// state its majority.
+func lockRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, token string, show *display.Progress) (admin.RemovalLock, error) {
+	defer show.ClearPending()
+	for deadline := time.Now().Add(admin.RemovalLockLifetime + settleTimeout); ; {
+		lock, err := p.LockRemoval(ctx, id, token)
+		if err != nil || lock.Busy == "" {
+			return lock, err
+		}
+		if time.Now().After(deadline) {
+			return lock, fmt.Errorf("the removal of %s is still in progress: try again when it has finished", lock.Busy)
+		}
+		show.ShowPending("waiting for the removal of %s", lock.Busy)
+		time.Sleep(settlePoll + mathrand.N(4*settlePoll)) // two attempts can each block the other; the next request notices a cancellation
+	}
 }
 
 // checkRemovable returns an error if the node is unknown, is the connected node or is the last signer.

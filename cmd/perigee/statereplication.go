@@ -164,8 +164,9 @@ func hasMajority(r *state.Replication) bool {
 }
 
 // checkStateSurvives returns an error if the removal of a node would lose a function's state or make it unavailable. It
-// waits briefly for replicas that are being rearranged, as they are after the removal of another node.
-func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID) error {
+// waits briefly for replicas that are being rearranged, as they are after the removal of another node. It does not count
+// on the replicas on silent nodes.
+func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID, silent []perigee.NodeID) error {
 	for deadline := time.Now().Add(2 * settleTimeout); ; {
 		s, err := p.State(ctx, "")
 		if err != nil {
@@ -176,6 +177,11 @@ func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID)
 		changing := true
 		for _, function := range slices.Sorted(maps.Keys(s.Homes)) {
 			h := s.Homes[function]
+			if r := h.Replication; r != nil {
+				for i, c := range r.Replicas {
+					r.Replicas[i].Current = c.Current && !slices.Contains(silent, c.Node)
+				}
+			}
 			if why := removalObstacle(function, h, id); why != "" {
 				if blocked = append(blocked, function); reason == "" {
 					reason = why

@@ -39,6 +39,7 @@
 //	GET  /v1/backup               a backup (package internal/cluster/backup; socket and operators)
 //	GET  /v1/restore              []RestoreNeed (socket and operators)
 //	PUT  /v1/restore/{function}/{item}  "state", or a bundle's digest with ?size= (socket and operators)
+//	POST /v1/removal-lock         RemovalLock; DELETE releases it (socket and operators)
 //	POST /v1/drain                stop taking traffic (socket and operators)
 //	POST /v1/upgrade              upgrade in place to ?program= (socket only)
 //

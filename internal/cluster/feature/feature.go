@@ -39,6 +39,8 @@ const (
 	// EarlyBodies lets a gateway send a small body before the worker accepts. It requires that the worker names the requests
 	// that it has not started when it closes a connection.
 	EarlyBodies Feature = 7
+	// RemovalLock makes removals of nodes run one at a time.
+	RemovalLock Feature = 7
 )
 
 // Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.
