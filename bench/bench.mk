@@ -43,7 +43,7 @@ bench-upgrade: bin/perigee ## lost writes and truncated responses in 300 upgrade
 # `make bench-state ONLY=kills,keys` runs only some parts. A part is either in the program bench/state or a Go test.
 comma         := ,
 STATE_PROGRAM := kills power upgrades latency throughput keys idle drain
-STATE_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(STATE_PROGRAM) linearizable forbidden)
+STATE_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(STATE_PROGRAM) linearizable catchup forbidden)
 state_test     = PERIGEE_FIGURES=1 PERIGEE_LONG=1 PERIGEE_LAB=$(CURDIR)/bin/perigee go test -trimpath -vet=off -count=1 -timeout 1h -v -run '^$(1)$$' $(2) | $(FIGURES)
 
 .PHONY: bench-state
@@ -54,6 +54,8 @@ $(addprefix state-part-,$(STATE_PROGRAM)): state-part-%:
 	$(call benchmark,state) $*
 state-part-linearizable:
 	$(call state_test,TestLinearizableFigures,./internal/storage/replica)
+state-part-catchup:
+	$(call state_test,TestCatchingUpSendsEachEntryOnce,./internal/storage/replica)
 state-part-forbidden:
 	$(call state_test,TestStateStaysInResidency,./internal/test/lab/cluster)
 state-part-move:

@@ -20,7 +20,12 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 	if err := g.Barrier(ctx); err != nil {
 		return nil, err
 	}
-	return s.serveRead(g, c)
+	resp, err := s.serveRead(g, c)
+	key, _ := keyOf(c.Request.URL) // serveRead has reported an invalid key
+	if err := g.AwaitLearner(ctx, c.Name, key); err != nil {
+		return nil, err
+	}
+	return resp, err
 }
 
 func (s *Service) serveRead(g *replica.Group, c *group.Call) (resp *http.Response, err error) {

@@ -62,6 +62,8 @@ func (p memberPlanner) targetMembership() replica.Target {
 		t.Forbidden = nil
 		return t
 	}
+	// A removed node can no longer vote, so nothing is gained by keeping it.
+	t.Overlap = len(t.Forbidden) > 0 && !slices.ContainsFunc(t.Forbidden, func(id perigee.NodeID) bool { return p.view.Desired.Revoked[id] })
 	size := min(len(candidates), 3)
 	if p.asyncReplication {
 		size = min(size, 2)

@@ -29,6 +29,7 @@ func TestPlanChoosesLeaderVotersAndLearners(t *testing.T) {
 		{name: "unsuitable nodes", nodes: "fra-1:member fra-2:old fra-3:full fra-4:dead mad-1", want: "fra-1 [fra-1] [mad-1]"},
 		{name: "a reboot changes nothing", nodes: "fra-1:member fra-2:member:silent fra-3:member mad-1", want: "fra-1 [fra-1 fra-2 fra-3] []"},
 		{name: "a lost member is replaced", nodes: "fra-1:member fra-2:member:gone fra-3:member mad-1", want: "fra-1 [fra-1 fra-3 mad-1] []"},
+		{name: "a lost standby is replaced", nodes: "fra-1:member ams-1:member:gone mad-1", async: true, want: "fra-1 [fra-1] [mad-1]"},
 		{name: "a lost member stays without a spare", nodes: "fra-1:member fra-2:member:gone fra-3:member", want: "fra-1 [fra-1 fra-2 fra-3] []"},
 		{name: "equal nodes do not displace members", nodes: "fra-1:member fra-2 fra-3 fra-4:member fra-5:member", want: "fra-1 [fra-1 fra-4 fra-5] []"},
 		{name: "the preferred node is down", nodes: "ams-1:member fra-1:member:silent par-1:member", preferred: "fra-1", want: "ams-1 [ams-1 fra-1 par-1] []"},

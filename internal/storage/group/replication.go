@@ -173,6 +173,10 @@ func replicationWarning(v *perigee.View, function string, status replica.Status,
 			return fmt.Sprintf("the standby of the state of %s on %s is behind, %s until it has caught up", function, m.Node, consequence)
 		}
 	}
+	if status.Reduced {
+		return fmt.Sprintf("the state of %s has fewer complete replicas until its new ones are copied, %s: the old ones could not stay that long, because their nodes may not receive new writes; keep %s running meanwhile",
+			function, consequence, status.Leader)
+	}
 	fn := v.Desired.Functions[function]
 	if fn == nil {
 		return ""

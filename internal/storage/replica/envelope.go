@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"time"
 )
 
 // envelope is a message between replicas or Hosts. On the wire, it is the uvarints kind, group, from, to, flags, term,
@@ -21,13 +22,15 @@ type envelope struct {
 	payload              []byte
 
 	bulk bool // use the stream for entries, so that heartbeats do not wait behind large values; not sent
+	// sent is the receiver's estimate of when the envelope left its sender. It is not transmitted.
+	sent time.Time
 }
 
 type envelopeKind uint64
 
 // The kinds of envelope. A receiver ignores kinds that it does not know.
 const (
-	kindPing    envelopeKind = 1 // between Hosts: from is the incarnation
+	kindPing    envelopeKind = 1 // between Hosts: from is the incarnation; for term and applied, see echo
 	kindRaft    envelopeKind = 2 // payload is a Raft message
 	kindSleep   envelopeKind = 3 // the leader stops its heartbeats; payload is a uvarint, the index that all members have
 	kindHello   envelopeKind = 4 // the sender has no leader or doubts that it has one

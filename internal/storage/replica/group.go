@@ -39,6 +39,10 @@ type Group struct {
 	status    atomic.Pointer[Status]
 	applied   atomic.Uint64
 	confirmed atomic.Int64 // when the replica last knew that it was up to date, in Unix nanoseconds
+	// undelivered counts the messages that wait for the goroutine. One of them may be about a write.
+	undelivered atomic.Int64
+	// holdsReplies is set while a write may be applied here without being on the learner that it waits for.
+	holdsReplies atomic.Bool
 	// soleVoter is set while no other replica can commit anything, so that reads need no round trip.
 	soleVoter atomic.Bool
 	// unverified is set from the start of a sole voter until a learner has shown that its files are not an old copy.
@@ -69,6 +73,7 @@ type Group struct {
 	sleepsBehind  bool      // the replica lacked entries when it last went to sleep
 	leaderless    time.Time // since when; zero if a leader is known
 	appended      int       // cost of the entries since the last compaction
+	erasureDue    bool      // a call of erase is scheduled
 	incoming      *stagedSnapshot
 	requests
 	leadership
@@ -239,6 +244,7 @@ func (g *Group) restart() error {
 		return err
 	}
 	g.node = node
+	g.scheduleErasure()
 	g.applied.Store(g.state.Applied)
 	if g.state.Config.isSoleVoter(g.id) {
 		if g.state.Applied == g.raftLog.last { // reads work even if the disk is too full for an election

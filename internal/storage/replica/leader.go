@@ -25,7 +25,9 @@ type leadership struct {
 	leaderTerm uint64 // 0 if this replica is not the leader
 	target     Target
 	// holdsWrites is set while a member on a forbidden node would receive them.
-	holdsWrites bool
+	holdsWrites      bool
+	holdsWritesSince time.Time
+	reduced          bool // see Status.Reduced
 	// learnerDropped is set from the moment a write is acknowledged without the learner until it has caught up.
 	learnerDropped bool
 	droppedAt      uint64                       // the applied index at that moment
@@ -116,7 +118,11 @@ func (g *Group) replan() {
 		g.log.Info("the standby has caught up; writes wait for it again")
 		g.learnerDropped = false
 	}
+	if !g.holdsWrites {
+		g.holdsWritesSince = time.Now()
+	}
 	g.holdsWrites = slices.ContainsFunc(g.state.Config.members(), g.isForbidden)
+	g.reduced = g.reduced && !g.isSettled()
 	// A member whose disk has room again needs the entries that it missed.
 	if !g.isSettled() || slices.ContainsFunc(wasFull, g.hasRoomAgain) {
 		g.wake()
@@ -198,9 +204,13 @@ func (g *Group) wantsLearner() bool {
 	return g.target.WaitForLearner && g.state.Config.isSoleVoter(g.id)
 }
 
+func (g *Group) waitsForLearner() bool {
+	return g.wantsLearner() && !g.learnerDropped && len(g.state.Config.Learners) > 0
+}
+
 // acknowledgeUpTo returns the highest applied index whose writer may be answered.
 func (g *Group) acknowledgeUpTo() uint64 {
-	if !g.wantsLearner() || g.learnerDropped || len(g.state.Config.Learners) == 0 {
+	if !g.waitsForLearner() {
 		return math.MaxUint64
 	}
 	return g.learnerMatch()

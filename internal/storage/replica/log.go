@@ -26,6 +26,9 @@ type persistentState struct {
 	Vote   uint64 `json:"vote"`
 	Commit uint64 `json:"commit"`
 
+	// Erase is the index by which a bucket was deleted whose data may still be in the files, or 0. Earlier releases ignore it.
+	Erase uint64 `json:"erase,omitempty"`
+
 	Applied       uint64        `json:"applied"` // 0 = the replica is still empty
 	AppliedTerm   uint64        `json:"applied_term"`
 	Config        configuration `json:"config"`    // as of Applied

@@ -19,8 +19,10 @@ type Target struct {
 	Voters   []perigee.NodeID
 	Learners []perigee.NodeID
 
-	// Forbidden lists nodes that must not receive new data. They are removed first, and writes wait until they are.
+	// Forbidden lists nodes that must not receive new data. Writes wait until they are removed.
 	Forbidden []perigee.NodeID
+	// Overlap lets forbidden members stay for up to maxOverlap, while their replacements are copied.
+	Overlap bool
 	// Full lists nodes that get no entries while the group can do without them.
 	Full []perigee.NodeID
 	// WaitForLearner makes a sole voter acknowledge a write only when a learner has it too, unless none keeps up.
@@ -32,6 +34,9 @@ const (
 	joinRetryDelay = 500 * time.Millisecond
 	// emptyLifetime is how long an empty replica waits for a leader. The node that invited it may be gone.
 	emptyLifetime = time.Minute
+	// maxOverlap is how long writes wait for the replacements of forbidden members. It is well below the time after which
+	// a request gives up.
+	maxOverlap = 3 * time.Second
 )
 
 // A node joins as a learner and becomes a voter when it has caught up. Voters are exchanged in one joint change, which
@@ -65,7 +70,8 @@ func (g *Group) reconfigure() {
 		complete = complete && id != raft.None && (g.isCurrent(id) || config.isVoter(id))
 	}
 	for _, id := range config.Learners {
-		if g.lost[id] || g.isForbidden(id) || !slices.Contains(wanted, config.Nodes[id]) && complete {
+		if g.lost[id] || g.isForbidden(id) && !(g.wantsLearner() && g.awaitsReplacements()) || !slices.Contains(wanted, config.Nodes[id]) && complete {
+			g.reduced = g.reduced || g.target.Overlap && g.isForbidden(id) && config.isSoleVoter(g.id) && g.isCopying()
 			g.proposeChange(&pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{change(pb.ConfChangeRemoveNode, id)}})
 			return
 		}
@@ -117,16 +123,31 @@ func (g *Group) nextVoters() []uint64 {
 		voters, ready = append(voters, id), ready && id != raft.None && (config.isVoter(id) || g.isCurrent(id))
 	}
 	if !ready || !hasMajority(voters, g.isCurrent) {
-		if g.isForbidden(g.id) || !slices.ContainsFunc(config.Voters, g.isForbidden) {
+		if g.isForbidden(g.id) || !slices.ContainsFunc(config.Voters, g.isForbidden) || g.awaitsReplacements() {
 			return nil
 		}
-		// Writes wait for the removal of forbidden voters, so that does not wait for their replacements.
+		// Writes wait for the removal of forbidden voters, so that waits no longer for their replacements.
+		g.reduced = g.target.Overlap && g.isCopying()
 		voters = slices.DeleteFunc(slices.Clone(config.Voters), func(id uint64) bool { return g.isForbidden(id) || !g.isCurrent(id) })
 	}
 	if slices.Sort(voters); slices.Equal(voters, slices.Sorted(slices.Values(config.Voters))) {
 		return nil
 	}
 	return voters
+}
+
+// isCopying reports whether a node that the target wants has no complete replica yet.
+func (g *Group) isCopying() bool {
+	return slices.ContainsFunc(slices.Concat(g.target.Voters, g.target.Learners), func(node perigee.NodeID) bool {
+		id := g.memberOn(node)
+		return id == raft.None || !g.state.Config.isVoter(id) && g.responsive(id) && !g.isCurrent(id)
+	})
+}
+
+// awaitsReplacements reports whether forbidden members stay for now. Because writes wait, those keep the group at its
+// full size without receiving any data.
+func (g *Group) awaitsReplacements() bool {
+	return g.target.Overlap && time.Since(g.holdsWritesSince) < maxOverlap && g.isCopying()
 }
 
 func (g *Group) proposeVoters(voters []uint64) {

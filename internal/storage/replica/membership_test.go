@@ -292,3 +292,56 @@ func TestSettledGroupSurvivesItsLeader(t *testing.T) {
 		c.await("another voter leads", func() bool { return c.leaderAmong("bc") != "" })
 	})
 }
+
+func TestForbiddenVotersStayUntilTheirReplacementsAreCopied(t *testing.T) {
+	for name, slow := range map[string]bool{"quick copy": false, "slow copy": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(c *cluster) {
+				c.found(Target{Voters: nodes("abc"), Leader: "a"})
+				delay := 100 * time.Millisecond
+				if slow {
+					delay = time.Second
+				}
+				c.setLinks("a", "de", link{delay: delay})
+				c.forbid(nodes("bc"), "secret value")
+				c.setTarget(Target{Voters: nodes("ade"), Leader: "a", Forbidden: nodes("bc"), Overlap: true})
+				fewest, reported, start := 3, false, time.Now()
+				var written time.Duration
+				c.await("the replicas are exchanged", func() bool {
+					if written == 0 {
+						if _, err := c.propose("a", time.Second, command(putOp("k", "secret value"))); err == nil {
+							written = time.Since(start)
+						}
+					}
+					s := c.status("a")
+					fewest, reported = min(fewest, s.Voters()), reported || s.Reduced
+					return s.Settled && written > 0
+				})
+				if (fewest < 3) != slow || reported != slow || c.status("a").Reduced {
+					c.t.Errorf("the group had as few as %d voters; reported: %v, at the end: %v", fewest, reported, c.status("a").Reduced)
+				}
+				if written > maxOverlap+time.Second || c.leaked.Load() {
+					c.t.Errorf("a write waited %v; it reached a forbidden node: %v", written, c.leaked.Load())
+				}
+			})
+		})
+	}
+}
+
+func TestReadWaitsUntilLearnerHasTheValue(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(withLearner("a", "b"))
+		c.setLinks("a", "b", link{delay: 300 * time.Millisecond})
+		go c.propose("a", time.Second, command(putOp("k", "1")))
+		c.await("the leader has applied the write", func() bool { e, _ := readLocal(c.group("a"), "k"); return e.Value != nil })
+		start := time.Now()
+		c.must(c.group("a").AwaitLearner(c.t.Context(), testBucket, "other"))
+		if time.Since(start) > 0 {
+			c.t.Error("the read of another key waited")
+		}
+		c.must(c.group("a").AwaitLearner(c.t.Context(), testBucket, "k"))
+		if e, err := readLocal(c.group("b"), "k"); string(e.Value) != "1" {
+			c.t.Errorf("the read returned while the learner has %q, %v", e.Value, err)
+		}
+	})
+}

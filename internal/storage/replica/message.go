@@ -2,10 +2,11 @@ package replica
 
 import (
 	"errors"
-	"time"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/perigee-edge/perigee"
@@ -34,6 +35,32 @@ func (g *Group) sendRaft(m *pb.Message) {
 	}
 }
 
+// maxProbeBytes is the size of the entries that a probe may carry. Those of a new leader fit, which saves a round trip.
+const maxProbeBytes = 256
+
+// trimProbes removes the entries from appends that only probe a member's log. Raft repeats a probe after every response to a
+// heartbeat, and every read causes one. Once the member accepts a probe, Raft sends the entries anyway.
+func (g *Group) trimProbes(messages []*pb.Message) {
+	var resentFrom map[uint64]uint64 // by member: where a later append begins, after a probe has just been accepted
+	for _, m := range slices.Backward(messages) {
+		size := 0
+		for _, e := range m.Entries {
+			size += 16 + len(e.Data)
+		}
+		if m.GetType() != pb.MsgApp || size <= maxProbeBytes {
+			continue
+		}
+		if from, ok := resentFrom[m.GetTo()]; ok && from <= m.GetIndex() || g.progress(m.GetTo()).State == tracker.StateProbe {
+			m.Entries = nil
+			continue
+		}
+		if resentFrom == nil {
+			resentFrom = map[uint64]uint64{}
+		}
+		resentFrom[m.GetTo()] = m.GetIndex()
+	}
+}
+
 func (g *Group) nodeOf(id uint64) perigee.NodeID {
 	if node, ok := g.state.Config.Nodes[id]; ok {
 		return node
@@ -44,7 +71,11 @@ func (g *Group) nodeOf(id uint64) perigee.NodeID {
 // deliver passes an envelope to its replica, or tells the sender that there is none.
 func (h *Host) deliver(from perigee.NodeID, e envelope) {
 	if g := h.Group(e.name); g != nil && g.group == e.group && (e.to == g.id || e.kind == kindHello) {
-		g.enqueue(func() { g.receive(from, e) })
+		if g.status.Load().Asleep {
+			g.confirm(g.Confirmed())
+		}
+		g.undelivered.Add(1)
+		g.enqueue(func() { defer g.undelivered.Add(-1); g.receive(from, e) })
 	} else if e.kind == kindRaft && (g == nil || g.group <= e.group) && h.ctx.Err() == nil {
 		h.peer(from).send(envelope{kind: kindLost, name: e.name, group: e.group, from: e.to, to: e.from})
 	}
@@ -116,7 +147,7 @@ func (g *Group) receiveRaft(e envelope) {
 	switch {
 	case m.GetTerm() != s.GetTerm():
 	case s.Lead == e.from && g.state.Applied >= e.applied, g.isLeader() && g.state.Config.isVoter(e.from):
-		g.confirmed.Store(time.Now().UnixNano())
+		g.confirm(e.sent)
 	}
 }
 

@@ -21,7 +21,8 @@ import (
 type network struct {
 	host func(perigee.NodeID) *Host // nil while the node is down
 
-	leaked atomic.Bool // see forbid
+	leaked  atomic.Bool  // see forbid
+	carried atomic.Int64 // bytes of all calls
 
 	linkMu  sync.Mutex // guards the fields below
 	links   map[[2]perigee.NodeID]link
@@ -81,6 +82,7 @@ func (n *network) forbid(nodes []perigee.NodeID, text string) {
 
 func (n *network) inspect(to perigee.NodeID, body io.Reader) io.Reader {
 	return io.TeeReader(body, writerFunc(func(p []byte) (int, error) {
+		n.carried.Add(int64(len(p)))
 		n.linkMu.Lock()
 		defer n.linkMu.Unlock()
 		if secret := n.secrets[to]; secret != nil && bytes.Contains(p, secret) {

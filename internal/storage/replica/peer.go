@@ -34,6 +34,7 @@ type peer struct {
 	silent      bool
 	leaving     bool
 	incarnation uint64
+	echo        echo
 }
 
 func (h *Host) peer(node perigee.NodeID) *peer {
@@ -41,7 +42,7 @@ func (h *Host) peer(node perigee.NodeID) *peer {
 	defer h.mu.Unlock()
 	p := h.peers[node]
 	if p == nil {
-		p = &peer{host: h, node: node, heard: time.Now(), pinged: time.Now()}
+		p = &peer{host: h, node: node, heard: time.Now(), pinged: time.Now(), echo: newEcho()}
 		p.control.peer, p.bulk.peer = p, p
 		h.peers[node] = p
 	}
@@ -84,6 +85,7 @@ func (h *Host) receiveMessages(from perigee.NodeID, body io.Reader) error {
 			return ErrClosed
 		}
 		if p.noteMessage(e); e.kind != kindPing {
+			e.sent = p.estimateSent()
 			h.deliver(from, e)
 		}
 	}
@@ -95,6 +97,7 @@ func (p *peer) noteMessage(e envelope) {
 	changed := p.silent
 	p.heard, p.silent = time.Now(), false
 	if e.kind == kindPing {
+		p.echo.note(e)
 		changed = changed || p.incarnation != e.from || p.leaving != (e.flags&flagLeaving != 0)
 		if p.incarnation, p.leaving = e.from, e.flags&flagLeaving != 0; e.flags&flagAnswer == 0 {
 			p.asked = p.heard
@@ -153,7 +156,11 @@ func (p *peer) ping(flags uint64) {
 	if p.host.leaving() {
 		flags |= flagLeaving
 	}
-	p.send(envelope{kind: kindPing, from: p.host.incarnation.Load() + p.failures.Load(), flags: flags})
+	e := envelope{kind: kindPing, from: p.host.incarnation.Load() + p.failures.Load(), flags: flags}
+	p.mu.Lock()
+	p.echo.stamp(&e)
+	p.mu.Unlock()
+	p.send(e)
 }
 
 func (p *peer) awaitsAnswer() bool {

@@ -44,6 +44,7 @@ type appliedCommand struct {
 	id     store.RequestID
 	index  uint64
 	result store.Result
+	ops    []store.Op
 }
 
 func (g *Group) handleReady(rd raft.Ready) error {
@@ -55,6 +56,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 	early := func(m *pb.Message) bool {
 		return (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgHeartbeat) && m.GetTerm() == g.state.Term
 	}
+	g.trimProbes(rd.Messages)
 	var late []*pb.Message
 	for _, m := range rd.Messages {
 		if early(m) {
@@ -76,6 +78,9 @@ func (g *Group) handleReady(rd raft.Ready) error {
 		if err := g.db.Load().Update(durable, func(tx *store.Tx) error {
 			g.raftLog.write(tx, rd.Entries)
 			err := g.apply(tx, rd.CommittedEntries, &next, &out)
+			if tx.DeletedBucket() {
+				next.Erase = next.Applied
+			}
 			if g.appended > compactEvery {
 				g.compact(tx, &next)
 			}
@@ -102,6 +107,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 		g.sendRaft(m)
 	}
 	g.node.Advance(rd)
+	g.scheduleErasure()
 	g.recordOutcome(out.results, rd.ReadStates)
 	if len(out.written) > 0 {
 		g.notifyWatches(out.written)
@@ -123,7 +129,7 @@ func (g *Group) apply(tx *store.Tx, entries []*pb.Entry, next *persistentState, 
 			if err != nil {
 				return err
 			}
-			out.results = append(out.results, appliedCommand{c.ID, e.GetIndex(), tx.Apply(e.GetIndex(), c)})
+			out.results = append(out.results, appliedCommand{c.ID, e.GetIndex(), tx.Apply(e.GetIndex(), c), c.Ops})
 			for _, op := range c.Ops {
 				if !slices.Contains(out.written, op.Bucket) {
 					out.written = append(out.written, op.Bucket)

@@ -98,6 +98,28 @@ func (g *Group) Barrier(ctx context.Context) error {
 	return err
 }
 
+// AwaitLearner returns once the writes to a key that View has shown so far are acknowledged. A sole voter applies a write
+// before its learner has it, and a value that was read must not vanish when the learner is promoted. The key "" stands for
+// the whole bucket.
+func (g *Group) AwaitLearner(ctx context.Context, bucket, key string) error {
+	if !g.holdsReplies.Load() {
+		return nil
+	}
+	affects := func(op store.Op) bool { return op.Bucket == bucket && (key == "" || op.Key == key) }
+	answer := make(chan reply, 1)
+	g.enqueue(func() {
+		for i, h := range slices.Backward(g.held) {
+			if slices.ContainsFunc(h.ops, affects) {
+				g.held[i].writers = append(h.writers, answer)
+				return
+			}
+		}
+		answer <- reply{}
+	})
+	_, err := g.await(ctx, answer)
+	return err
+}
+
 // View reads this node's copy, which may be stale without a Barrier.
 func (g *Group) View(f func(*store.Tx) error) error {
 	db := g.db.Load()
@@ -151,6 +173,7 @@ func (g *Group) await(ctx context.Context, answer <-chan reply) (store.Result, e
 func (g *Group) submitRequests() {
 	if proposals := g.proposals; len(proposals) > 0 {
 		g.proposals = nil
+		g.holdsReplies.Store(g.waitsForLearner())
 		if g.node.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: &g.id, Entries: proposals}) != nil {
 			for _, e := range proposals { // dropped during a transfer of leadership, or because too much is pending
 				if c, err := store.DecodeCommand(e.Data); err == nil {
@@ -195,6 +218,7 @@ func (g *Group) releaseRequests() {
 			return h.index <= safe
 		})
 	}
+	g.holdsReplies.Store(g.waitsForLearner() && len(g.writers)+len(g.held) > 0)
 	g.readRounds = slices.DeleteFunc(g.readRounds, func(r readRound) bool {
 		// Raft confirms a round when a member responds, which may never happen after the other voters were removed.
 		ready := r.index != 0 && r.index <= g.state.Applied || g.soleVoter.Load()

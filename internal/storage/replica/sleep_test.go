@@ -132,3 +132,33 @@ func TestPartitionedReplicaStopsClaimingToBeCurrent(t *testing.T) {
 		}
 	})
 }
+
+// The leader's messages still arrive, but late, as they do after a pause of the receiving process.
+func TestLateMessagesDoNotProveThatReplicaIsCurrent(t *testing.T) {
+	for name, delay := range map[string]func(*cluster){
+		"in the network": func(c *cluster) {
+			for d := time.Duration(0); d < 6*time.Second; d += 250 * time.Millisecond { // gradually, so that the leader never falls silent
+				c.setLinks("a", "c", link{delay: d})
+				time.Sleep(pingInterval)
+			}
+		},
+		"in the replica's queue": func(c *cluster) { c.pause("c", 6*time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(c *cluster) {
+				c.found(Target{Voters: nodes("abc"), Leader: "a"})
+				c.awaitSleep("abc")
+				delay(c)
+				c.put("k", "1")
+				written := time.Now()
+				time.Sleep(3 * time.Second)
+				if e, _ := readLocal(c.group("c"), "k"); e.Value != nil {
+					c.t.Fatal("the write was not delayed")
+				}
+				if at := c.group("c").Confirmed(); at.After(written) {
+					c.t.Errorf("the replica claims to have been current %v after a write that it lacks", at.Sub(written))
+				}
+			})
+		})
+	}
+}

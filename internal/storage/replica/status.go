@@ -29,6 +29,7 @@ type Status struct {
 	Target         Target
 	Settled        bool // the membership is the target's, and the reachable voters have applied it
 	LearnerDropped bool // writes should wait for the learner, but it does not keep up
+	Reduced        bool // forbidden members were removed before their replacements were complete
 }
 
 // Member is a replica in a group.
@@ -96,13 +97,20 @@ func (g *Group) Confirmed() time.Time {
 	}
 	at := time.Unix(0, nanos)
 	for _, m := range s.Members { // a write would have woken this replica
-		if s.Asleep && !s.behind && m.Node != g.host.cfg.Self && (m.Node == s.Leader || s.IsLeader && m.Voter) {
-			if heard, _ := g.host.peer(m.Node).state(); heard.After(at) {
-				at = heard
+		if s.Asleep && !s.behind && g.undelivered.Load() == 0 && m.Node != g.host.cfg.Self && (m.Node == s.Leader || s.IsLeader && m.Voter) {
+			if sent := g.host.peer(m.Node).receivedUpTo(); sent.After(at) {
+				at = sent
 			}
 		}
 	}
 	return at
+}
+
+// confirm notes that this copy was up to date at a time, which may be zero.
+func (g *Group) confirm(at time.Time) {
+	if !at.IsZero() {
+		g.confirmed.Store(at.UnixNano())
+	}
 }
 
 func (g *Group) currentStatus() Status {
@@ -130,6 +138,7 @@ func (g *Group) currentStatus() Status {
 	}
 	if s.IsLeader {
 		s.Target, s.Settled, s.LearnerDropped = g.target, g.isSettled() && g.votersKnowMembership(), g.learnerDropped
+		s.Reduced = g.reduced
 	}
 	return s
 }
@@ -144,9 +153,7 @@ func (g *Group) publish() {
 	}
 	s.Leaderless = g.leaderless
 	if old != nil && old.Asleep && !s.Asleep {
-		if at := g.Confirmed(); !at.IsZero() {
-			g.confirmed.Store(at.UnixNano())
-		}
+		g.confirm(g.Confirmed())
 	}
 	g.applied.Store(s.Applied)
 	g.status.Store(&s)

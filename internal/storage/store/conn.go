@@ -12,6 +12,8 @@ import (
 	"github.com/ncruces/go-sqlite3"
 )
 
+const setBusyTimeout = "PRAGMA busy_timeout = 10000"
+
 // conn is a SQLite connection with its prepared statements. One goroutine uses it at a time.
 type conn struct {
 	sqlite     *sqlite3.Conn
@@ -36,7 +38,7 @@ func connect(dir string) (_ *conn, err error) {
 		c.close()
 		return nil, classify(err)
 	}
-	err = classify(sqlite.Exec("PRAGMA busy_timeout = 10000; PRAGMA synchronous = NORMAL; PRAGMA journal_size_limit = 8388608; PRAGMA temp_store = MEMORY"))
+	err = classify(sqlite.Exec(setBusyTimeout + "; PRAGMA secure_delete = FAST; PRAGMA synchronous = NORMAL; PRAGMA journal_size_limit = 8388608; PRAGMA temp_store = MEMORY"))
 	if err == nil {
 		err = c.transact("BEGIN", checkFormat)
 	}
@@ -108,6 +110,8 @@ type Tx struct {
 	err      error
 	buckets  map[string]*Bucket // loaded in this transaction, by name
 	settings *Settings
+
+	deletedBucket bool
 }
 
 // Err returns the first error in the transaction.

@@ -25,6 +25,7 @@ func (tx *Tx) sweep(now time.Time) {
 	if tx.queryInt("SELECT 1 FROM entries WHERE position BETWEEN ? AND ?", first, last) == 0 {
 		tx.exec("DELETE FROM counts WHERE bucket = ?", dropped.id)
 		tx.exec("DELETE FROM buckets WHERE id = ?", dropped.id)
+		tx.deletedBucket = true
 	}
 }
 

@@ -1,0 +1,63 @@
+package store
+
+import (
+	"errors"
+
+	"github.com/ncruces/go-sqlite3"
+)
+
+// maxRewriteBytes is the amount of remaining data up to which Erase rewrites the database. A rewrite takes that much
+// memory, and writes wait for it.
+const maxRewriteBytes = 32 << 20
+
+// DeletedBucket reports whether this transaction has deleted the last rows of a dropped bucket.
+func (tx *Tx) DeletedBucket() bool { return tx.deletedBucket }
+
+// Erase removes deleted data from the file and the write-ahead log. One call takes a bounded time, and must be repeated
+// until it reports that it is done.
+//
+// A small database is rewritten. In a large one, SQLite has overwritten the deleted rows in pages that are still in use,
+// and Erase cuts off all other pages. That can leave fragments of rows that SQLite once moved within a page.
+func (db *DB) Erase() (done bool, err error) { return db.erase(maxRewriteBytes) }
+
+func (db *DB) erase(maxRewrite int64) (done bool, err error) {
+	var rewrite, more bool
+	if err := db.Update(false, func(tx *Tx) error {
+		used := (tx.queryInt("PRAGMA page_count") - tx.queryInt("PRAGMA freelist_count")) * tx.queryInt("PRAGMA page_size")
+		if rewrite = used <= maxRewrite; !rewrite {
+			more = tx.Shrink(0)
+		}
+		return nil
+	}); err != nil || more {
+		return false, err
+	}
+	db.writing <- struct{}{}
+	defer func() { <-db.writing }()
+	if db.writer == nil { // it was closed just now
+		return false, nil
+	}
+	c := db.writer.sqlite
+	// Readers keep the old pages alive. The first checkpoint finds out whether there are any before the work is done.
+	if done, err = truncateLog(c); done && rewrite {
+		if err = classify(c.Exec("VACUUM")); err == nil {
+			done, err = truncateLog(c)
+		}
+	}
+	if err != nil {
+		db.writer.close()
+		db.writer = nil
+	}
+	return done && err == nil, err
+}
+
+// truncateLog empties the write-ahead log. It waits only briefly for readers, because writes wait for it.
+func truncateLog(c *sqlite3.Conn) (done bool, err error) {
+	if err := c.Exec("PRAGMA busy_timeout = 50"); err != nil {
+		return false, classify(err)
+	}
+	_, _, err = c.WALCheckpoint("main", sqlite3.CHECKPOINT_TRUNCATE)
+	if done = err == nil; errors.Is(err, sqlite3.BUSY) {
+		err = nil
+	}
+	return done, classify(errors.Join(err, c.Exec(setBusyTimeout)))
+}
