@@ -3,11 +3,13 @@ package state
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"net/http"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
 // guestTransport intercepts the bucket requests of one revision.
@@ -56,6 +58,11 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := g.service.Do(g.manifest.Name, bucket, r)
 	if err != nil && r.Context().Err() != nil {
 		return nil, err
+	}
+	if resp.StatusCode == http.StatusForbidden { // the guest runs here, so the placement has only just excluded this node
+		resp.Body.Close()
+		cause := fmt.Errorf("%s may not handle the state of %s, whose placement is changing", g.service.cfg.Self.ID, g.manifest.Name)
+		resp = errorResponse(r, group.UnavailableError(&group.Call{Kind: &group.Kind{}, ReadOnly: isRead(r)}, cause)) // an earlier attempt may have been applied
 	}
 	if observe := g.service.cfg.Observe; observe != nil {
 		observe(!isRead(r), resp.StatusCode, time.Since(began))

@@ -106,7 +106,7 @@ func TestExternalNATSBucketBehavesLikeBuiltIn(t *testing.T) {
 	w.listByKey()
 	want("fra-1", "POST", cartURL+"?batch", `{"operations":[]}`, 400, "in NATS")
 	want("fra-1", "PUT", key, strings.Repeat("x", 2<<20), 413, "max_payload")
-	want("wdc-1", "GET", key, "", 403, "may not handle the state")
+	want("wdc-1", "GET", key, "", 503, "may not handle the state")
 	want("fra-1", "PUT", "small.state.internal/a", strings.Repeat("x", 10_150), 204, "")
 	want("fra-1", "PUT", "small.state.internal/b", strings.Repeat("x", 1000), 507, "state.small.size")
 	want("fra-1", "DELETE", "small.state.internal/a", "", 204, "")

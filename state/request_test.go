@@ -191,7 +191,7 @@ func TestNodeOutsideResidencyCannotAccessState(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.ask("fra-1", "PUT", "cart.state.internal/a", "secret")
-	if status, body, _ := w.ask("wdc-1", "GET", "cart.state.internal/a", ""); status != http.StatusForbidden || !strings.Contains(body, "wdc-1 may not handle") {
+	if status, body, _ := w.ask("wdc-1", "GET", "cart.state.internal/a", ""); status != http.StatusServiceUnavailable || !strings.Contains(body, "wdc-1 may not handle") {
 		t.Errorf("from Washington: %d %s", status, body)
 	}
 	w.mu.Lock()
