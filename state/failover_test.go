@@ -253,10 +253,14 @@ func TestRemovedNodeIsReplaced(t *testing.T) {
 
 // A node that stops gracefully hands its leadership on, and gets it back.
 func TestStoppingNodeHandsOverLeadership(t *testing.T) {
-	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeAsync} {
+	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeStandby, GuaranteeAsync} {
 		t.Run(string(guarantee), func(t *testing.T) {
-			w := newCluster(t, guarantee, "fra-1", "ams-1", "par-1")
-			finish := w.count("ams-1", "par-1")
+			nodes := smallestClusters[GuaranteeMajority]
+			if guarantee == GuaranteeStandby {
+				nodes = smallestClusters[guarantee]
+			}
+			w := newCluster(t, guarantee, nodes...)
+			finish := w.count(nodes[1:]...)
 			w.changePeer("fra-1", func(p *perigee.Peer) { p.Draining = true })
 			w.service("fra-1").HandOn(t.Context())
 			w.restart("fra-1", func(string) { w.want("ams-1", "PUT", key, "two", 204, "") })
