@@ -38,6 +38,12 @@ func (l *removalLock) take(v *perigee.View, node perigee.NodeID, token string) (
 	return ""
 }
 
+func (l *removalLock) hasSucceeded(v *perigee.View) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return v.Desired.Revoked[l.node]
+}
+
 func (l *removalLock) release(token string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,7 +82,9 @@ func (n *Node) serveLockRemoval(r *http.Request) (any, error) {
 }
 
 func (n *Node) serveUnlockRemoval(r *http.Request) (any, error) {
-	n.setRemovalLocks(r.Context(), "", r.URL.Query().Get("token"))
+	if !n.removal.hasSucceeded(n.View()) { // otherwise each node keeps its lock until it knows that too
+		n.setRemovalLocks(r.Context(), "", r.URL.Query().Get("token"))
+	}
 	return struct{}{}, nil
 }
 

@@ -147,8 +147,9 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				p.UnlockRemoval(ctx, token)
 				return err
 			}
-			ack, err := p.Revoke(ctx, record.Revoke{Node: id}) // even a failed request may take effect, so the lock stays
+			ack, err := p.Revoke(ctx, record.Revoke{Node: id})
 			if err != nil {
+				p.UnlockRemoval(ctx, token) // does nothing after a timeout, when the request may still take effect
 				return err
 			}
 			if slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return string(n.ID) == args[0] && n.HasRole(perigee.RoleSigner) }) {
