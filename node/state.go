@@ -49,7 +49,10 @@ func claimTimestamp(now record.HLC, c gossip.Clocks) record.HLC {
 	if c.Off >= -gossip.MaxClockOff || c.Peer != "" { // a single peer may be the one that is wrong
 		return now
 	}
-	return max(record.HLCAt(time.Now().Add(c.Off)), record.HLCAt(c.Latest.Add(time.Millisecond)))
+	if corrected := time.Now().Add(c.Off); corrected.Sub(c.Latest) > time.Millisecond {
+		return record.HLCAt(corrected)
+	}
+	return record.HLCAt(c.Latest.Add(time.Millisecond)) // a node's latest claim replaces its earlier ones
 }
 
 // movePrimaries moves this node's primary buckets to other nodes before shutdown.
