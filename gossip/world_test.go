@@ -23,10 +23,14 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	heap.TuneGC() // as `perigee node run` does
+	goleak.VerifyTestMain(m)
+}
 
 // world is one cluster: its keys, and the network between its nodes.
 type world struct {

@@ -43,8 +43,8 @@ func TestExamplesInOtherLanguagesBuildAndRespond(t *testing.T) {
 			if name == "ruby" && os.Getenv("PERIGEE_RUBY") == "" {
 				t.Skip("very long test: run `PERIGEE_RUBY=1 make test-all`")
 			}
-			need.Toolchain(t, example.tools...)
 			need.Long(t)
+			need.Toolchain(t, example.tools...)
 			dir := filepath.Join("../examples", name)
 			m, err := bundle.LoadManifest(dir)
 			if err != nil {

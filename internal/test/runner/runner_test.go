@@ -53,7 +53,7 @@ func TestRunnerRetriesListedTestsAndChecksSkips(t *testing.T) {
 		t.Setenv("HAVE_TOOL", tt.tool)
 		var out strings.Builder
 		r := tt.runner
-		r.out, r.goTestFlags = &out, []string{"-vet=off", "-count=1"}
+		r.out, r.goTestFlags = &out, []string{"-trimpath", "-vet=off", "-count=1"} // -trimpath reuses the standard library that make compiled
 		r.retryable = []string{"sample.TestTiming", "sample.TestAlways", "sample.TestPanic"}
 		if err := r.run([]string{"-run=" + tt.run, "."}); (err != nil) != tt.fails || !strings.Contains(out.String(), tt.want) {
 			t.Errorf("%s: error %v, want %q in:\n%s", tt.name, err, tt.want, &out)
