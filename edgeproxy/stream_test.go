@@ -17,6 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // A way is the path by which a request reaches its guest.
@@ -171,6 +172,7 @@ func TestServerSentEventsAreNotBuffered(t *testing.T) {
 
 // TestLargeBodiesPassInBothDirections sends 3 MB in each direction, with known and unknown length.
 func TestLargeBodiesPassInBothDirections(t *testing.T) {
+	need.LongOrRace(t)
 	const size = 3 << 20
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)

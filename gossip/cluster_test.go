@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 var testRegions = []perigee.Region{"fra", "wdc", "syd", "ams"}
@@ -212,6 +213,7 @@ func TestKilledNodeIsDetectedAndRejoinsAtNewAddress(t *testing.T) {
 
 // The test waits for longer than dead nodes stay listed.
 func TestDeadNodeIsEventuallyForgotten(t *testing.T) {
+	need.Long(t)
 	alone(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -362,6 +364,7 @@ func TestFlappingNetworkLosesNoAcknowledgedRecord(t *testing.T) {
 
 // An empty node joins a cluster with many records. Another node joins although all its seeds are dead.
 func TestFreshNodeSyncsAndRejoinsWithoutSeeds(t *testing.T) {
+	need.LongOrRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(2)

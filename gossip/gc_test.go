@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // keepInTests is small, so that short histories are collected.
@@ -132,6 +133,7 @@ func meant(f *reducedState) string {
 // Nodes synchronize rarely, some only after a long time. In the end, all must have the same records, with the same
 // effect as all records ever written.
 func TestNodesConvergeDespiteGarbageCollection(t *testing.T) {
+	need.Long(t)
 	alone(t)
 	gone, records, longest := 0, 0, 0
 	for seed := range uint64(5) {
@@ -257,6 +259,7 @@ func TestReturningNodeCannotResurrectObsoleteRecords(t *testing.T) {
 // The power fails during repeated compactions. Acknowledged records must survive, removed ones must stay removed, and
 // the files must not grow with the history.
 func TestLogCompactionSurvivesPowerCuts(t *testing.T) {
+	need.Long(t)
 	alone(t)
 	w := newWorld(t)
 	for cut := 1; cut < 120; cut += 3 {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 func TestStateSurvivesRepeatedRestarts(t *testing.T) {
@@ -61,6 +62,7 @@ func TestNewRejectsDirectoryOfAnotherCluster(t *testing.T) {
 
 // The power fails before each of the node's disk operations in turn.
 func TestSubmittedRecordsSurvivePowerCuts(t *testing.T) {
+	need.Long(t)
 	alone(t)
 	w := newWorld(t)
 	people := w.person("dep", record.TokenDeploy, record.Scope{})
@@ -113,6 +115,7 @@ func TestSubmittedRecordsSurvivePowerCuts(t *testing.T) {
 // expose no unsigned data, and recover fully once a peer resends the records. TestLogBitFlipLosesAtMostOneRecord flips
 // every bit.
 func TestNodeRecoversFromCorruptLogThroughPeer(t *testing.T) {
+	need.Long(t)
 	alone(t)
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")

@@ -12,11 +12,13 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // Two nodes start from the same state, one with archived logins and one without. They must stay equal, whichever
 // records arrive later or out of order.
 func TestArchivedLoginsBehaveLikeUnarchived(t *testing.T) {
+	need.LongOrRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := w.node("fra-1", "fra")

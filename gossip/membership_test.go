@@ -24,6 +24,7 @@ func figure(name string, value any) {
 
 // One node gets only 5% of a CPU, and all others lose 10% of their packets. No node may be declared dead.
 func TestSlowNodeAndPacketLossCauseNoFalseDeaths(t *testing.T) {
+	need.LongOrRace(t)
 	size, span := 8, 3*time.Minute
 	if figures {
 		size, span = 20, 30*time.Minute

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // busy returns the records of an eventful cluster: conflicts, removals, contested routes, revocations, an invalid
@@ -50,6 +51,7 @@ func busy(w *world) [][]byte {
 
 // The results must be identical byte for byte.
 func TestResultIsIndependentOfRecordOrder(t *testing.T) {
+	need.Long(t)
 	alone(t)
 	w := newWorld(t)
 	raws := busy(w)

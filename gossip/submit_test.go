@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 func (n *testNode) submit(t *testing.T, records ...[]byte) Ack {
@@ -254,6 +255,7 @@ func TestFutureDatedRecordIsDeferred(t *testing.T) {
 
 // TestPendingRecordsAreBounded floods a node with future-dated records and records of unknown authors.
 func TestPendingRecordsAreBounded(t *testing.T) {
+	need.Long(t)
 	alone(t)
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")

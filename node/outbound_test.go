@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
@@ -27,6 +28,7 @@ func passing() []byte {
 }
 
 func TestGuestCallsOnlyListedFunctions(t *testing.T) {
+	need.LongOrRace(t)
 	f := cluster(t, "fra", "wdc")
 	deploy(t, f, pack(t, "end", nil, perigee.Policy{Pin: []string{"wdc"}}))
 	out := filepath.Join(t.TempDir(), "caller.wasm")

@@ -9,10 +9,12 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // After any sequence of changes to a cluster, updated plans must equal plans computed from scratch.
 func TestIncrementalPlansMatchFreshPlans(t *testing.T) {
+	need.LongOrRace(t)
 	s := seed(t)
 	for i := range 300 {
 		r := rand.New(rand.NewPCG(s, uint64(i)))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // stage simulates a cluster second by second. Each node makes the scaling decisions that it is responsible for, and
@@ -184,6 +185,7 @@ func TestScalerAddsReplicasForConcurrency(t *testing.T) {
 
 // Demand that hovers around a threshold or comes and goes must not move replicas, and no demand moves them quickly.
 func TestScalerIgnoresFluctuatingDemand(t *testing.T) {
+	need.LongOrRace(t)
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 2})
 	s.seconds(3)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -272,6 +273,7 @@ func TestSharedCacheDirectoryCompilesOnce(t *testing.T) {
 
 // A Runtime must not mistake another's new files for leftovers of dead processes.
 func TestConcurrentOpensOfCacheDirectorySucceed(t *testing.T) {
+	need.LongOrRace(t)
 	for range 20 {
 		dir := t.TempDir()
 		var wg sync.WaitGroup

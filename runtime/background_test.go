@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -22,6 +23,7 @@ func (l left) Rest(u runtime.Usage, _ error) { l.rest <- u }
 
 // The guest may continue after its response is complete or its client has disconnected.
 func TestGuestMayWorkAfterResponseUntilTimeout(t *testing.T) {
+	need.LongOrRace(t)
 	lines := make(chan string, 10)
 	r := open(t, runtime.Config{Lines: func(l runtime.Line) { lines <- l.Text }})
 	caller := build(t, filepath.Join("testdata", "caller"))

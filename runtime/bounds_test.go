@@ -9,6 +9,7 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
@@ -49,6 +50,7 @@ func fieldAccesses(rng *rand.Rand, grow int) (code []byte) {
 // TestMergedBoundsChecksPreserveTraps runs programs whose pointers are near the end of memory, before and after
 // rewriting. They must have the same results and the same traps.
 func TestMergedBoundsChecksPreserveTraps(t *testing.T) {
+	need.LongOrRace(t)
 	rng := rand.New(rand.NewPCG(5, 5))
 	r := metering(t)
 	merged, trapped, returned := 0, 0, 0

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -36,6 +37,7 @@ func command(t testing.TB) []byte {
 
 // The requests run one after another in the same instance.
 func TestCGIProgramServesRepeatedRequests(t *testing.T) {
+	need.Long(t)
 	if runtime.Instrumented > 1 {
 		t.Skip("compiling takes half a minute under the race detector")
 	}

@@ -47,6 +47,7 @@ func echoes(t *testing.T) (addr string, ended func()) {
 // TestGuestDialsTCPWithinRequest covers guest.Dial. Goroutines keep running while others wait, and no connection
 // outlives its request.
 func TestGuestDialsTCPWithinRequest(t *testing.T) {
+	need.LongOrRace(t)
 	addr, ended := echoes(t)
 	var asked atomic.Value
 	r := loadDialer(t, build(t, filepath.Join("testdata", "caller")), func(ctx context.Context, address string) (net.Conn, error) {
@@ -79,6 +80,7 @@ func TestGuestDialsTCPWithinRequest(t *testing.T) {
 // A request cannot use the connection that the previous one opened, and its own connection carries no data from that
 // one.
 func TestSharedInstanceCannotReuseOldConnection(t *testing.T) {
+	need.LongOrRace(t)
 	addr, ended := echoes(t)
 	r := open(t, runtime.Config{})
 	err := r.Load(t.Context(), "c", runtime.Spec{

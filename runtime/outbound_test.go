@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -29,6 +30,7 @@ func loadCaller(t *testing.T, rt http.RoundTripper) *runtime.Runtime {
 }
 
 func TestGoGuestMakesOutboundRequests(t *testing.T) {
+	need.LongOrRace(t)
 	release := make(chan struct{})
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -116,6 +118,7 @@ func TestGoGuestMakesOutboundRequests(t *testing.T) {
 }
 
 func TestGoMiddlewareWrapsNextHandler(t *testing.T) {
+	need.LongOrRace(t)
 	var got *http.Request
 	var body string
 	next := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

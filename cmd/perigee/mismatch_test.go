@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -191,9 +192,7 @@ func (b *bookkeeper) billed() (fuel int64) {
 // nodes get SIGKILL several times. After a kill between requests, the numbers must be equal. After a kill during
 // requests, they may differ only by the requests without a complete response.
 func TestUsageMatchesReceiptsDespiteKills(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a real node; not in -short")
-	}
+	need.Long(t)
 	const requests, quiet, busy = 10_000, 4, 3
 	t.Parallel()
 	port, err := freePort()

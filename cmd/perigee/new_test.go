@@ -18,11 +18,13 @@ func TestNewProjectBuildsAndPassesItsTest(t *testing.T) {
 		t.Skip("builds with the toolchains of three languages")
 	}
 	t.Setenv("PERIGEE_HOME", t.TempDir())
-	for lang, test := range map[string]string{"js": "true", "ts": "true", "go": "go test .", "rust": "cargo test --lib", "c": "./test.sh"} {
+	for lang, test := range map[string]string{"js": "true", "ts": "true", "go": "go test -trimpath .", "rust": "cargo test --lib", "c": "./test.sh"} {
 		t.Run(lang, func(t *testing.T) {
+			if lang != "js" && lang != "ts" {
+				need.Long(t)
+			}
 			if lang == "rust" || lang == "c" {
 				need.Toolchain(t, lang)
-				need.Long(t)
 			}
 			t.Setenv("GOPROXY", "off") // a new Go project must build without downloads
 			t.Chdir(t.TempDir())

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"testing"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
@@ -19,6 +20,7 @@ func TestStateSurvivesKills(t *testing.T) {
 
 // TestStateSurvivesPowerCuts discards a single node's unsynced state. `make bench-state` does that 150 times.
 func TestStateSurvivesPowerCuts(t *testing.T) {
+	need.Long(t)
 	seed := rand.Uint64()
 	r, err := realCluster(t, 1).CutPower(t.Context(), seed, 5)
 	if errors.Is(err, survive.ErrNoFUSE) {

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/perigee-edge/perigee/internal/test/freeport"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // The end-to-end scripts run the real program as separate processes on loopback addresses.
@@ -78,7 +79,7 @@ func TestStory(t *testing.T) {
 		t.Skip("stories start real clusters; not in -short")
 	}
 	testscript.Run(t, testscript.Params{
-		Dir:                 "testdata/story",
+		Files:               selectStories(t),
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 		Setup:               setupStory,
@@ -95,6 +96,29 @@ func TestStory(t *testing.T) {
 			"unset":   unset,
 		},
 	})
+}
+
+// mainStories are the scripts that `make test` runs. They cover the main paths, and the other scripts are long tests.
+var mainStories = []string{"dev", "failover", "offline", "revisions", "secrets", "state", "upgrade"}
+
+// selectStories returns the scripts to run, and reports each of the others as a skipped subtest.
+func selectStories(t *testing.T) (files []string) {
+	all, err := filepath.Glob("testdata/story/*.txt")
+	if err != nil || len(all) == 0 {
+		t.Fatalf("found no scripts: %v", err)
+	}
+	if need.LongEnabled() {
+		return all
+	}
+	for _, file := range all {
+		if name := strings.TrimSuffix(filepath.Base(file), ".txt"); !slices.Contains(mainStories, name) {
+			t.Run(name, func(t *testing.T) { need.Long(t) })
+		}
+	}
+	for _, name := range mainStories {
+		files = append(files, "testdata/story/"+name+".txt")
+	}
+	return files
 }
 
 // setupStory gives a script free ports and its own home directory.
@@ -149,7 +173,8 @@ func until(ts *testscript.TestScript, neg bool, args []string) {
 			ts.Logf("after %v", took.Round(10*time.Millisecond))
 			return
 		}
-		time.Sleep(50 * time.Millisecond) // poll interval
+		// Each attempt starts a process, so back off during long waits.
+		time.Sleep(min(50*time.Millisecond+took/4, 500*time.Millisecond))
 	}
 }
 

@@ -7,12 +7,14 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
 // TestUpgradeUnderLoadLosesNothing upgrades a node twice and then kills it, while clients write every kind of data and
 // call functions. `make bench-upgrade` does this hundreds of times.
 func TestUpgradeUnderLoadLosesNothing(t *testing.T) {
+	need.Long(t)
 	upgraded(t, survive.UpgradeConfig{Programs: []string{upgradable(t)}, Nodes: 1, Upgrades: 2})
 }
 

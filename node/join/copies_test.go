@@ -8,11 +8,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // Each small file in turn gets flipped bits and is truncated. The directory must still open as the same node, report
 // the damage once and restore the file. Corrupt copies must be harmless.
 func TestCorruptFilesAreRestoredFromCopies(t *testing.T) {
+	need.LongOrRace(t)
 	s := first(t)
 	s.Close()
 	b, err := record.Marshal(SeedFile{Advertise: "192.0.2.1:7443"})

@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // samProject has one function with a route. The arguments add keys to the function's resource, its properties, its event's
@@ -109,6 +111,7 @@ func TestServerSourceIsNotPublished(t *testing.T) {
 }
 
 func TestServiceWorkersGetGlobals(t *testing.T) {
+	need.LongOrRace(t)
 	const listen, framework = "addEventListener('fetch', () => {})", "export const fire = () => self.addEventListener(`fetch`, () => {}), serve = () => {}"
 	for name, tt := range map[string]struct {
 		project files

@@ -8,9 +8,12 @@ import (
 	"testing"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 func TestResolvesImportsLikeNode(t *testing.T) {
+	need.LongOrRace(t)
 	packages := map[string]string{
 		"node_modules/dual/package.json": `{"exports": {"node": "./node.js", "default": "./web.js"}}`,
 		"node_modules/dual/node.js":      "console.log('node build')",

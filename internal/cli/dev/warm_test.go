@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 func TestWarmAdvisorRepeatsOnlyPlainGETs(t *testing.T) {
@@ -29,6 +30,7 @@ func TestWarmAdvisorRepeatsOnlyPlainGETs(t *testing.T) {
 }
 
 func TestWarmAdvisorSuggestsPathsToWarm(t *testing.T) {
+	need.Long(t)
 	enginetest.CodeDir(t) // skips with -short
 	file := filepath.Join(t.TempDir(), "app.js")
 	err := os.WriteFile(file, []byte(`

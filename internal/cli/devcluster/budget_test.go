@@ -12,11 +12,13 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // Far more requests than the monthly budget allows arrive at three distant nodes, mostly at one of them. The benchmark
 // run uses a hundred times as many.
 func TestMonthlyBudgetHoldsAcrossNodes(t *testing.T) {
+	need.LongOrRace(t)
 	amount, times := 100, 10
 	if os.Getenv("PERIGEE_FIGURES") != "" {
 		amount, times = 300, 100

@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
@@ -162,6 +163,7 @@ func TestRoutingFollowsLatencyAndPins(t *testing.T) {
 }
 
 func TestTenNodesRunInOneProcess(t *testing.T) {
+	need.LongOrRace(t)
 	t.Parallel()
 	f := start(t, true, "fra", "fra", "wdc", "wdc", "syd", "syd", "tok", "sao", "lon", "mad")
 	m, archive := hello(t, perigee.Policy{})

@@ -7,12 +7,14 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/placement"
 )
 
 // Clients call a function in a region without a replica. A node there must become a replica and serve them, and every
 // node must report it with the reason. The replica must remain after the node that decided it stops.
 func TestDemandAddsReplicaNearCallers(t *testing.T) {
+	need.LongOrRace(t)
 	t.Parallel()
 	f := start(t, false, "fra", "wdc", "syd", "sao")
 	m, archive := hello(t, perigee.Policy{})

@@ -30,6 +30,7 @@ var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 // differs three times from an unchanged explanation. Outcomes that follow from the policy alone must be correct every
 // time.
 func TestReceiptsAgreeWithExplain(t *testing.T) {
+	need.LongOrRace(t)
 	t.Parallel()
 	f := startWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc", "syd"}, TrustedProxies: loopback})
 	clients := []string{"85.214.132.117", "194.2.0.20", "8.8.8.8", "200.160.2.3", "133.11.0.1"} // in DE, FR, US, BR, JP

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // A Rust component calls every function of wasi:keyvalue on the buckets of its manifest.
@@ -71,6 +72,7 @@ func TestWASIKeyValueReachesBuckets(t *testing.T) {
 // TestHealthCheckUsesNewBucket deploys a component whose health check fails unless it can use its bucket through
 // Spin's variant of wasi:keyvalue.
 func TestHealthCheckUsesNewBucket(t *testing.T) {
+	need.LongOrRace(t)
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams"}})
 	wasm, err := os.ReadFile("testdata/spin.wasm")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -59,6 +60,7 @@ func (l *logged) lines(text string) (found []string) {
 // move, the disks outside must have no bundle, host key, secret key or data from a client or the owner. No node may
 // ever store anything that neither the old nor the new rule allows there.
 func TestResidencyMoveLeavesNothingOnDisk(t *testing.T) {
+	need.LongOrRace(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // big returns an archive that spans several slices.
@@ -195,6 +196,7 @@ func listed(t *testing.T, s *Store) []os.DirEntry {
 
 // After any power cut, the next attempt reuses only correct slices and completes the blob.
 func TestPartialDownloadSurvivesPowerCuts(t *testing.T) {
+	need.Long(t)
 	alone(t)
 	b := big(rand.New(rand.NewPCG(3, 0)))
 	d, size, all := digest.Sum(b), int64(len(b)), sealAll(t, b)

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 func TestHopCarriesTrailersBothWays(t *testing.T) {
@@ -102,6 +104,7 @@ func TestHopStreamsBothWays(t *testing.T) {
 }
 
 func TestHopStreamsLargeBodiesInBoundedMemory(t *testing.T) {
+	need.LongOrRace(t)
 	const size = 64 << 20
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		n, err := io.Copy(io.Discard, r.Body)

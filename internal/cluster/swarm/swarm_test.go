@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/mutant"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // world simulates nodes in virtual time. Each node uploads one slice at a time, and each slice then takes the network
@@ -204,6 +205,7 @@ func TestEachRegionDownloadsAboutOneCopy(t *testing.T) {
 // Other nodes may be anywhere, and may be slow, unresponsive or dishonest. The download must finish within the time
 // that the honest nodes' bandwidth allows.
 func TestDownloadCompletesWithOneHonestSource(t *testing.T) {
+	need.LongOrRace(t)
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		w := newWorld(1 + rng.IntN(60))

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 var referenceFile = flag.String("reference", "testdata/reference.jsonl.gz", "results recorded by testdata/reference.mjs")
@@ -20,6 +21,7 @@ var referenceFile = flag.String("reference", "testdata/reference.jsonl.gz", "res
 // TestResultsMatchNodeReference compares the operations with results recorded from Node.js. Only the cases that
 // testdata/differences.txt explains may differ.
 func TestResultsMatchNodeReference(t *testing.T) {
+	need.LongOrRace(t)
 	file, err := os.Open(*referenceFile)
 	if err != nil {
 		t.Fatal(err)

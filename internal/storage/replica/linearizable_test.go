@@ -32,6 +32,7 @@ func seeds(t *testing.T, n uint64, run func(*testing.T, uint64)) {
 }
 
 func TestLinearizableUnderRandomFaults(t *testing.T) {
+	need.LongOrRace(t)
 	seeds(t, 8, func(t *testing.T, seed uint64) { runTrial(t, seed) })
 }
 

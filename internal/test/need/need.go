@@ -11,8 +11,20 @@ import (
 // Long skips a slow test unless PERIGEE_LONG is set, as it is by `make test-all`.
 func Long(t testing.TB) {
 	t.Helper()
-	if os.Getenv("PERIGEE_LONG") == "" {
+	if !LongEnabled() {
 		t.Skip("long test: run `make test-all`")
+	}
+}
+
+// LongEnabled reports whether long tests run.
+func LongEnabled() bool { return os.Getenv("PERIGEE_LONG") != "" }
+
+// LongOrRace is like Long, but the test also runs under the race detector. Use it for a slow test of concurrent code,
+// which Long would remove from `make race`.
+func LongOrRace(t testing.TB) {
+	t.Helper()
+	if !raceDetector {
+		Long(t)
 	}
 }
 

@@ -3,9 +3,12 @@ package survive
 import (
 	"io"
 	"testing"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 func TestAcknowledgedWritesSurvivePowerCuts(t *testing.T) {
+	need.LongOrRace(t)
 	w, err := NewWorld(io.Discard)
 	if err != nil {
 		t.Fatal(err)
@@ -20,6 +23,7 @@ func TestAcknowledgedWritesSurvivePowerCuts(t *testing.T) {
 }
 
 func TestBitFlipsAreDetectedAndNeverServed(t *testing.T) {
+	need.LongOrRace(t)
 	w, err := NewWorld(io.Discard)
 	if err != nil {
 		t.Fatal(err)

@@ -12,10 +12,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // The program uses only the standard library.
 func TestStandardGoCGIProgramRuns(t *testing.T) {
+	need.LongOrRace(t)
 	wasm, err := program()
 	if err != nil {
 		t.Fatal(err)

@@ -11,11 +11,13 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
 // Each of the three runs has its own system state and exits differently.
 func TestGoProgramRunsRepeatedlyInOneRuntime(t *testing.T) {
+	need.LongOrRace(t)
 	out := filepath.Join(t.TempDir(), "guest.wasm")
 	cmd := exec.Command("go", "build", "-o", out, ".")
 	cmd.Dir = filepath.Join("testdata", "guest")

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // differs lists the programs and arguments for which wazero's own functions give a different result, with the reasons.
@@ -24,6 +26,7 @@ var differs = map[string]string{
 // TestWazeroTestProgramsGiveSameOutput runs wazero's own test programs, in Rust, TinyGo, Zig and C with Zig's libc.
 // Their output must be the same as with wazero's WASI functions.
 func TestWazeroTestProgramsGiveSameOutput(t *testing.T) {
+	need.LongOrRace(t)
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/tetratelabs/wazero").Output()
 	if err != nil {
 		t.Fatal(err)

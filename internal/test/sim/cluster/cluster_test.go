@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // firstSeed is SEED, or random.
@@ -105,6 +107,7 @@ func TestSameSeedReplaysSameTrial(t *testing.T) {
 }
 
 func TestRecordsReach200NodesQuickly(t *testing.T) {
+	need.Long(t)
 	t.Logf("SEED=%d", firstSeed)
 	s, err := MeasurePropagation(Config{Seed: firstSeed, Nodes: 200, Loss: 0.05}, 0.1, 20)
 	if err != nil {

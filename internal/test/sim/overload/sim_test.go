@@ -4,12 +4,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime/overload"
 )
 
 // At three times its capacity, the worker completes nearly as many requests in time as it can, for any distribution of
 // service times. Below capacity, it refuses almost none.
 func TestProductionLimiterKeepsGoodputUnderOverload(t *testing.T) {
+	need.Long(t)
 	for _, k := range Kinds() {
 		for _, load := range []float64{0.8, 3} {
 			r := Run(Config{Seed: 1, Kind: k, Limit: Production, Load: load})

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestIncrementalPlanMatchesFullPlanAndMovesLittle uses a smaller version of the benchmark's cluster.
@@ -41,6 +42,7 @@ func TestDemandPlacementCostsNearOptimum(t *testing.T) {
 
 // TestNearlyAllRequestsFindFunctionWarm runs the benchmark with one seed.
 func TestNearlyAllRequestsFindFunctionWarm(t *testing.T) {
+	need.Long(t)
 	if share, n := WarmShare(rand.New(rand.NewPCG(3, 0))); share < 0.999 || n < 700_000 {
 		t.Errorf("%.3f %% of %d requests found their function loaded", 100*share, n)
 	}

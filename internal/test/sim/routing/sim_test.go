@@ -5,12 +5,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 // The production policy must also clearly beat routing by gossiped load alone, and a run must depend only on its
 // Config.
 func TestProductionRoutingIsNearOptimal(t *testing.T) {
+	need.Long(t)
 	for _, kind := range Kinds() {
 		t.Run(string(kind), func(t *testing.T) {
 			run := func(p Policy) []time.Duration {
