@@ -23,6 +23,7 @@ import (
 // TestHostServicesEnforceLimitsInEngine checks the host services from inside the engine: the snapshot, and the limits
 // that a reference runtime does not have. The differential suite checks their results.
 func TestHostServicesEnforceLimitsInEngine(t *testing.T) {
+	need.LongOrRace(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `
 		import { createHash, generateKeyPairSync, scryptSync, sign, timingSafeEqual, verify } from 'node:crypto';

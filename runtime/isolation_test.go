@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -123,6 +124,7 @@ func (b *scribblerBody) Read(p []byte) (int, error) {
 // deadlines, memory growth and, if there is swap space, memory pressure. New instances define the correct response. The
 // test must also detect instances that are reused without a reset.
 func TestRequestsSeeNoStateOfEarlierRequests(t *testing.T) {
+	need.LongOrRace(t)
 	wasm := scribbler().Bytes()
 	answers := func(isolation string, reuse bool, n int) map[string]int {
 		r := open(t, runtime.Config{Logger: slog.New(slog.DiscardHandler), DisableReuse: !reuse})

@@ -17,6 +17,7 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 	"github.com/tetratelabs/wazero/sys"
 
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
@@ -178,6 +179,7 @@ func program(rng *rand.Rand, left *int, blocks int, loops []bool) []byte {
 
 // The results, traps and memory must be the same before and after rewriting, and the depth counter must balance.
 func TestRewritingPreservesRandomProgramResults(t *testing.T) {
+	need.LongOrRace(t)
 	const seed = 3
 	rng := rand.New(rand.NewPCG(seed, seed))
 	r := metering(t)

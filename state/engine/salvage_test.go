@@ -82,6 +82,7 @@ func crash(t testing.TB, e *Engine) {
 
 // A bit is flipped in each byte of a record in turn. All keys must be writable afterwards.
 func TestBitFlipLosesOnlyOneEntry(t *testing.T) {
+	need.LongOrRace(t)
 	for _, key := range []int{0, keys / 2, keys - 1} {
 		for _, crashed := range []bool{false, true} {
 			t.Run(fmt.Sprint(key, crashed), func(t *testing.T) {
