@@ -297,10 +297,11 @@ func TestCancelledRequestAbortsBlockedCalls(t *testing.T) {
 		g.Await = func(f func()) {
 			start := time.Now()
 			defer func() { awaited += time.Since(start) }()
+			// The timer starts inside the wait, so that a stall before the call cannot shorten it.
+			time.AfterFunc(30*time.Millisecond, func() { cancel(cause) })
 			f()
 		}
 		g.send("POST https://a.example/", flagHasBody, 0)
-		time.AfterFunc(30*time.Millisecond, func() { cancel(cause) })
 		if n, err := tt.call(g); !errors.Is(err, cause) {
 			t.Errorf("%s: %d, %v", name, n, err)
 		}
