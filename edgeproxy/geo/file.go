@@ -33,7 +33,9 @@ type databaseFile struct {
 	path            string
 	logger          *slog.Logger
 	lastLoadedStamp fileStamp
-	current         atomic.Value // holds a databaseValue
+	lastAttemptRead bool                   // false = retry even if the stamp is unchanged, as it is after a change of permissions
+	current         atomic.Value           // holds a databaseValue
+	problem         atomic.Pointer[string] // why the file's current contents are not used; nil if they are
 }
 
 // fileStamp is the metadata used to detect that a file has changed.
@@ -50,7 +52,7 @@ func (f *databaseFile) locate(addr netip.Addr) Place {
 	}
 	p, err := db.find(addr)
 	if err != nil {
-		return Place{} // this record is corrupt, but others may be intact
+		return Place{} // this record is corrupt, or the database has no IPv6 networks
 	}
 	return p
 }
@@ -66,16 +68,27 @@ func (f *databaseFile) reloadIfChanged() bool {
 	if err == nil {
 		now = fileStamp{modified: info.ModTime(), size: info.Size()}
 	}
-	if now == f.lastLoadedStamp {
+	unchanged := now == f.lastLoadedStamp
+	if unchanged && f.lastAttemptRead {
 		return false
 	}
 	f.lastLoadedStamp = now
 	db, built, err := readDatabase(f.path, now.size)
+	f.lastAttemptRead = !errors.As(err, new(*fs.PathError))
 	if err != nil {
+		fallback := "clients are located without it"
+		if f.current.Load() != nil {
+			fallback = "its previous version stays in use"
+		}
+		problem := fmt.Sprintf("%v; %s", err, fallback)
+		if old := f.problem.Swap(&problem); unchanged && old != nil {
+			return false // already logged
+		}
 		f.logger.Warn("geographic database not used: falling back to its previous version or the built-in country table", "path", f.path, "err", err)
 		return false
 	}
 	f.current.Store(databaseValue{db})
+	f.problem.Store(nil)
 	f.logger.Info("geographic database in use", "path", f.path, "built", built.UTC().Format(time.DateOnly))
 	return true
 }
@@ -105,9 +118,10 @@ func openDatabase(raw []byte) (database, time.Time, error) {
 	}
 	kinds := []database{flatSchemaDatabase{r}}
 	if g, err := geoip2.OpenBytes(raw); err == nil { // succeeds only for known database types
-		if _, err := g.City(netip.IPv6Loopback()); err == nil {
+		anyAddr := netip.IPv4Unspecified() // every database accepts IPv4 addresses, but not all accept IPv6
+		if _, err := g.City(anyAddr); err == nil {
 			kinds = []database{cityDatabase{g}, flatSchemaDatabase{r}}
-		} else if _, err := g.Country(netip.IPv6Loopback()); err == nil {
+		} else if _, err := g.Country(anyAddr); err == nil {
 			kinds = []database{countryDatabase{g}, flatSchemaDatabase{r}}
 		}
 	}

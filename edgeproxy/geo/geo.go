@@ -91,6 +91,16 @@ func (l *Locator) Run(ctx context.Context) error {
 	}
 }
 
+// Problems explains each database file that cannot be used.
+func (l *Locator) Problems() (out []string) {
+	for _, f := range l.files {
+		if p := f.problem.Load(); p != nil {
+			out = append(out, *p)
+		}
+	}
+	return out
+}
+
 // Locate returns the location of an address. Private and other special addresses are unknown unless a configured
 // database lists them.
 func (l *Locator) Locate(addr netip.Addr) Place {
