@@ -38,7 +38,7 @@ var groups = map[string][]string{
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
-	"edgeproxy": {"internal/sys", "internal/cluster/feature", "internal/cluster/replicastats", "placement"},
+	"edgeproxy": {"internal/sys", "internal/cluster/feature", "internal/cluster/ingress", "internal/cluster/replicastats", "placement"},
 	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin"},
 	"state":     {"internal/sys", "internal/storage", "internal/cluster/feature", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
@@ -55,6 +55,9 @@ var groups = map[string][]string{
 	"internal/builder": {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "edgeproxy/geo", "schedule"},
 	"internal/cli":     commandImports,
 	"cmd":              commandImports,
+
+	// DNS challenges are subject to residency rules.
+	"internal/cluster/ingress": {"internal/cluster/feature", "placement"},
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
 	"internal/builder/pipeline": {"internal/sys", "internal/builder", "internal/cluster", "internal/lang", "runtime"},

@@ -66,6 +66,13 @@ type Row struct {
 	Collects    uint8                 `json:"collects,omitempty"`  // version of its record garbage collection rules; 0 = the first release
 
 	Splits map[RevisionID]SplitReport `json:"splits,omitempty"` // traffic splits, by candidate revision
+
+	Public     []netip.AddrPort  `json:"public,omitempty"`     // where clients reach HTTPS, one per IP version; empty = derived from HTTPS and Addr
+	Checks     map[string]string `json:"checks,omitempty"`     // by public address of another gateway: why it fails, or "" if it works
+	DNS        string            `json:"dns,omitempty"`        // listen address of the name server; "" = none
+	Zones      map[string]uint32 `json:"zones,omitempty"`      // the name server's zones, each with a checksum of its configured records
+	Wildcard   bool              `json:"wildcard,omitempty"`   // the name server asks for a wildcard certificate for the cluster's domain
+	Challenges map[string]string `json:"challenges,omitempty"` // by domain: the TXT value of this issuer's pending dns-01 challenge
 }
 
 // Traffic is a function's recent load on one node. The values rise within seconds and decay over about a minute.

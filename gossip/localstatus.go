@@ -63,7 +63,7 @@ func (o *localStatus) update(change func(*perigee.Row)) (changed bool) {
 	row.Node, row.Incarnation, row.Seq, row.Digest, row.Sealing, row.ClockOff, row.Twin = o.status.Node, o.status.Incarnation, o.status.Seq, o.status.Digest, o.status.Sealing, o.status.ClockOff, o.status.Twin
 	loud := row.Addr != o.status.Addr || row.HTTPS != o.status.HTTPS || row.Version != o.status.Version ||
 		row.Draining != o.status.Draining || row.Full != o.status.Full || !maps.Equal(row.Revisions, o.status.Revisions) || !maps.Equal(row.Trials, o.status.Trials) ||
-		!maps.EqualFunc(row.Optional, o.status.Optional, sameReplicas)
+		!maps.EqualFunc(row.Optional, o.status.Optional, sameReplicas) || !sameIngress(&row, &o.status)
 	quiet := row.Load != o.status.Load || row.Memory != o.status.Memory || !maps.Equal(row.Near, o.status.Near) || !maps.Equal(row.Traffic, o.status.Traffic) || !maps.EqualFunc(row.Optional, o.status.Optional, slices.Equal) ||
 		!maps.Equal(row.Splits, o.status.Splits)
 	if !loud && !quiet {
@@ -73,6 +73,12 @@ func (o *localStatus) update(change func(*perigee.Row)) (changed bool) {
 	o.hasUrgentChange, o.hasRoutineChange = o.hasUrgentChange || loud, o.hasRoutineChange || quiet
 	o.wakeLocked()
 	return true
+}
+
+// sameIngress reports whether two statuses agree in the fields that DNS answers depend on.
+func sameIngress(a, b *perigee.Row) bool {
+	return slices.Equal(a.Public, b.Public) && maps.Equal(a.Checks, b.Checks) && a.DNS == b.DNS && maps.Equal(a.Zones, b.Zones) &&
+		a.Wildcard == b.Wildcard && maps.Equal(a.Challenges, b.Challenges)
 }
 
 // sameReplicas reports whether two lists of replicas name the same nodes, regardless of their estimated benefit (Gain).

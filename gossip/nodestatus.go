@@ -181,7 +181,31 @@ func validateStatus(r *perigee.Row) error {
 			return fmt.Errorf("node status has an invalid report on the traffic split of revision %.40q", id)
 		}
 	}
+	if err := validateIngress(r); err != nil {
+		return err
+	}
 	return validateTrafficStats(r)
+}
+
+// validateIngress validates the fields of a node status that DNS answers depend on.
+func validateIngress(r *perigee.Row) error {
+	const ipVersions = 2
+	if len(r.Public) > ipVersions || len(r.DNS) > maxTextFieldBytes {
+		return fmt.Errorf("node status has more than %d public addresses, or a DNS address longer than %d bytes", ipVersions, maxTextFieldBytes)
+	}
+	for _, a := range r.Public {
+		if !a.IsValid() || a.Port() == 0 || a.Addr().Zone() != "" || a.Addr().Is4In6() {
+			return fmt.Errorf("invalid public address %s", a)
+		}
+	}
+	for _, texts := range []map[string]string{r.Checks, r.Challenges} {
+		for key, text := range texts {
+			if len(key) > 2*maxTextFieldBytes || len(text) > maxTextFieldBytes {
+				return fmt.Errorf("node status has an invalid gateway check or DNS challenge for %.40q", key)
+			}
+		}
+	}
+	return nil
 }
 
 // maxTrafficStatsEntries limits the number of functions, and of hosts, in a node status.

@@ -41,6 +41,10 @@ const (
 	EarlyBodies Feature = 7
 	// RemovalLock makes removals of nodes run one at a time.
 	RemovalLock Feature = 7
+	// GatewayChecks checks the public addresses of other gateways and reports the results in the node status.
+	GatewayChecks Feature = 7
+	// DNSChallenges orders wildcard certificates through the built-in name servers, and answers their challenges.
+	DNSChallenges Feature = 7
 )
 
 // Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.

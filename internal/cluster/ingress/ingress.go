@@ -1,0 +1,108 @@
+// Package ingress describes how clients reach the cluster: the public addresses of the gateways, whether those
+// addresses work, and which nodes are name servers. Everything is derived from the node statuses in the View, so all
+// name servers give the same answers.
+//
+// A node cannot see a firewall in front of its own port. Other nodes therefore check each address, and gossip their
+// results in perigee.Row.Checks. Checker.Run owns the goroutines that do this. The rest of the package does no I/O.
+package ingress
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// HTTPSPort is the default HTTPS port.
+const HTTPSPort = 443
+
+// ChallengePrefix precedes a host in the name of its dns-01 record (RFC 8555, section 8.4).
+const ChallengePrefix = "_acme-challenge."
+
+// GatewayAddrs returns the addresses at which clients reach a node by HTTPS, or nil if it is not a gateway. The result
+// must not be changed.
+func GatewayAddrs(p *perigee.Peer) []netip.AddrPort {
+	if p.HTTPS == "" {
+		return nil
+	}
+	return publicAddrs(p, p.HTTPS)
+}
+
+// NameServerAddrs returns the IP addresses at which resolvers reach a node.
+func NameServerAddrs(p *perigee.Peer) (out []netip.Addr) {
+	for _, a := range publicAddrs(p, p.DNS) {
+		out = append(out, a.Addr())
+	}
+	return out
+}
+
+// publicAddrs returns a node's configured public addresses. The default is the listener's address, or the mesh IP
+// address if the listener is bound to all interfaces.
+func publicAddrs(p *perigee.Peer, listener string) []netip.AddrPort {
+	if len(p.Public) > 0 {
+		return p.Public
+	}
+	addr, port := p.Addr.Addr(), uint16(HTTPSPort)
+	if a, err := netip.ParseAddrPort(listener); err == nil {
+		if port = a.Port(); !a.Addr().IsUnspecified() {
+			addr = a.Addr()
+		}
+	}
+	if !addr.IsValid() {
+		return nil
+	}
+	return []netip.AddrPort{netip.AddrPortFrom(addr.Unmap().WithZone(""), port)}
+}
+
+// NameServers returns the nodes that answer for a name, sorted by ID. It includes those that are down. Nodes of earlier
+// releases are missing, because they do not advertise their zones.
+func NameServers(v *perigee.View, name string) (out []*perigee.Peer) {
+	for _, p := range v.Observed.Nodes {
+		for zone := range p.Zones {
+			if InZone(name, zone) && !v.Desired.Revoked[p.ID] {
+				out = append(out, p)
+				break
+			}
+		}
+	}
+	slices.SortFunc(out, func(a, b *perigee.Peer) int { return strings.Compare(string(a.ID), string(b.ID)) })
+	return out
+}
+
+// InZone reports whether a name is the zone itself or lies below it.
+func InZone(name, zone string) bool { return name == zone || strings.HasSuffix(name, "."+zone) }
+
+// WildcardRequested reports whether a name server of the cluster's domain asks for a wildcard certificate. waitingFor
+// lists the nodes that must be upgraded first: each of them might be a name server that cannot answer the challenge, or
+// the issuer that is responsible for the order.
+func WildcardRequested(v *perigee.View) (requested bool, waitingFor []perigee.NodeID) {
+	if !slices.ContainsFunc(NameServers(v, v.Desired.Domain), func(p *perigee.Peer) bool { return p.Wildcard }) {
+		return false, nil
+	}
+	for id, p := range v.Observed.Nodes {
+		if !feature.Supports(p, feature.DNSChallenges) && !v.Desired.Revoked[id] {
+			waitingFor = append(waitingFor, id)
+		}
+	}
+	slices.Sort(waitingFor)
+	return true, waitingFor
+}
+
+// Challenges returns the TXT values of the pending dns-01 challenges for a domain's wildcard certificate. Whoever sets
+// such a value can obtain the certificate, so only issuers that may hold its key are trusted.
+func Challenges(v *perigee.View, domain string) (values []string) {
+	for id, p := range v.Observed.Nodes {
+		value, ok := p.Challenges[domain]
+		if !ok || !p.HasRole(perigee.RoleIssuer) || v.Desired.Revoked[id] {
+			continue
+		}
+		if _, ok := placement.Terminates(v.Desired, "*."+domain, p.NodeClaims); ok {
+			values = append(values, value)
+		}
+	}
+	slices.Sort(values)
+	return values
+}

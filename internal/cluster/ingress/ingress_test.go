@@ -1,0 +1,175 @@
+package ingress
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+)
+
+// viewOf returns a cluster of gateways at 192.0.2.1 and so on. The first is this node and a name server.
+func viewOf(ids ...perigee.NodeID) *perigee.View {
+	nodes := map[perigee.NodeID]*perigee.Peer{}
+	for i, id := range ids {
+		nodes[id] = &perigee.Peer{
+			NodeClaims: perigee.NodeClaims{ID: id, Region: perigee.Region(id[:3])}, State: perigee.NodeAlive,
+			Row: perigee.Row{Manifests: feature.Level, HTTPS: "[::]:443", Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}), 7443)},
+		}
+	}
+	nodes[ids[0]].DNS, nodes[ids[0]].Zones = ":53", map[string]uint32{"example": 0}
+	return &perigee.View{
+		Desired:  perigee.NewDesired(perigee.Desired{Domain: "fn.example", Regions: perigee.BuiltinRegions(), Revoked: map[perigee.NodeID]bool{}}),
+		Observed: &perigee.Observed{Self: ids[0], Nodes: nodes},
+	}
+}
+
+func TestEachAddressHasThreeCheckersInOtherRegions(t *testing.T) {
+	v := viewOf("fra-1", "fra-2", "fra-3", "wdc-1", "wdc-2", "syd-1", "tok-1", "sao-1")
+	v.Observed.Nodes["tok-1"].Manifests, v.Observed.Nodes["sao-1"].State = 6, perigee.NodeDead
+	checkers := map[netip.AddrPort][]perigee.NodeID{}
+	for id := range v.Observed.Nodes {
+		for _, addr := range assignedAddrs(v, id) {
+			checkers[addr] = append(checkers[addr], id)
+		}
+	}
+	for id, p := range v.Observed.Nodes {
+		got := checkers[GatewayAddrs(p)[0]]
+		unfit := slices.ContainsFunc(got, func(c perigee.NodeID) bool { return c[:3] == id[:3] || c == "tok-1" || c == "sao-1" })
+		if unfit || (len(got) == checkersPerAddress) != p.Routable() {
+			t.Errorf("%s is checked by %v", id, got)
+		}
+	}
+	v.Observed.Nodes["fra-1"].DNS = ""
+	if got := assignedAddrs(v, "wdc-1"); got != nil {
+		t.Errorf("without a name server, wdc-1 checks %v", got)
+	}
+}
+
+func TestIPv6IsCheckedByNodesThatHaveIt(t *testing.T) {
+	v := viewOf("fra-1", "wdc-1", "syd-1")
+	fra := netip.MustParseAddrPort("[2001:db8::1]:443")
+	v.Observed.Nodes["fra-1"].Public = []netip.AddrPort{fra}
+	if !slices.Contains(assignedAddrs(v, "syd-1"), fra) {
+		t.Error("no other node has IPv6, but syd-1 does not try")
+	}
+	v.Observed.Nodes["wdc-1"].Public = []netip.AddrPort{netip.MustParseAddrPort("[2001:db8::2]:443")}
+	if slices.Contains(assignedAddrs(v, "syd-1"), fra) || !slices.Contains(assignedAddrs(v, "wdc-1"), fra) {
+		t.Error("wdc-1 has IPv6, but is not the only checker")
+	}
+}
+
+func TestVerdictChangesAfterTwoEqualResults(t *testing.T) {
+	v := viewOf("fra-1", "syd-1")
+	var result error
+	c := Checker{
+		View:    func() *perigee.View { return v },
+		Probe:   func(context.Context, netip.AddrPort) error { return result },
+		Publish: func(checks map[string]string) { v.Observed.Nodes["fra-1"].Checks = checks },
+	}
+	timeout := os.ErrDeadlineExceeded
+	for i, step := range []struct {
+		result  error
+		failing bool
+	}{
+		{timeout, false}, {nil, false}, {timeout, false}, {timeout, true}, {nil, true}, {timeout, true}, {nil, true}, {nil, false},
+		{syscall.ENETUNREACH, false}, {syscall.ENETUNREACH, false}, // the checker lacks this IP version
+	} {
+		result = step.result
+		c.checkAll(t.Context())
+		if got := Failing(v); (len(got) > 0) != step.failing {
+			t.Errorf("step %d: %v", i, got)
+		}
+	}
+}
+
+func TestAddressFailsOnlyForMostRunningCheckers(t *testing.T) {
+	v := viewOf("fra-1", "wdc-1", "syd-1", "tok-1")
+	report := func(id perigee.NodeID, failure string) {
+		v.Observed.Nodes[id].Checks = map[string]string{"192.0.2.1:443": failure}
+	}
+	expect := func(want string) {
+		t.Helper()
+		if got := fmt.Sprint(Failing(v)); got != want {
+			t.Errorf("failing: %s, want %s", got, want)
+		}
+	}
+	report("wdc-1", "timeout")
+	report("syd-1", "")
+	expect("map[]")
+	report("tok-1", "timeout")
+	expect("map[192.0.2.1:443:[tok-1: timeout wdc-1: timeout]]")
+	v.Observed.Nodes["tok-1"].State = perigee.NodeDead
+	expect("map[]")
+}
+
+func TestProbeNeedsATLSResponse(t *testing.T) {
+	probe := func(l net.Listener, within time.Duration) string {
+		ctx, cancel := context.WithTimeout(t.Context(), within)
+		defer cancel()
+		return describeFailure(Probe(ctx, netip.MustParseAddrPort(l.Addr().String())))
+	}
+	rejectName := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return &tls.Config{}, nil }}
+	for what, config := range map[string]*tls.Config{"a gateway": rejectName, "a load balancer with a certificate": nil} {
+		s := httptest.NewUnstartedServer(nil)
+		s.TLS, s.Config.ErrorLog = config, log.New(io.Discard, "", 0)
+		s.StartTLS()
+		if got := probe(s.Listener, time.Minute); got != "" {
+			t.Errorf("%s: %s", what, got)
+		}
+		s.Close()
+	}
+	plain := httptest.NewServer(nil)
+	defer plain.Close()
+	if got := probe(plain.Listener, time.Minute); got != "no TLS response" {
+		t.Errorf("a server without TLS: %q", got)
+	}
+	stuck, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stuck.Close()
+	if got := probe(stuck, 50*time.Millisecond); got != "timeout" {
+		t.Errorf("a port that nobody serves: %q", got)
+	}
+}
+
+func TestWildcardWaitsForOldNodes(t *testing.T) {
+	v := viewOf("fra-1", "wdc-1")
+	if requested, _ := WildcardRequested(v); requested {
+		t.Error("no name server asks for a wildcard, but one is requested")
+	}
+	v.Observed.Nodes["fra-1"].Wildcard, v.Observed.Nodes["wdc-1"].Manifests = true, 6
+	if requested, old := WildcardRequested(v); !requested || fmt.Sprint(old) != "[wdc-1]" {
+		t.Errorf("requested: %v, waiting for %v", requested, old)
+	}
+}
+
+func TestOnlyPermittedIssuersSetChallenges(t *testing.T) {
+	v := viewOf("fra-1", "fra-2", "fra-3", "wdc-1")
+	fn := &perigee.Function{Name: "law", Live: &perigee.Revision{Manifest: perigee.Manifest{
+		Name: "law", Routes: []perigee.Route{{Host: "law.fn.example"}}, Placement: perigee.Policy{Residency: []string{"eu"}},
+	}}}
+	v.Desired = perigee.NewDesired(perigee.Desired{
+		Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{"law": fn}, Revoked: map[perigee.NodeID]bool{"fra-3": true},
+	})
+	for id, p := range v.Observed.Nodes {
+		if p.Challenges = map[string]string{"fn.example": string(id)}; id != "fra-2" {
+			p.Roles = []perigee.Role{perigee.RoleIssuer}
+		}
+	}
+	if got := Challenges(v, "fn.example"); !slices.Equal(got, []string{"fra-1"}) {
+		t.Errorf("challenges: %v", got)
+	}
+}
