@@ -6,6 +6,8 @@
 // the nearest region and of regions that are about as near; see package gateways. Gateways outside a host's residency
 // are never returned.
 //
+// It also serves configured TXT and CAA records, and the pending dns-01 challenges that issuers gossip.
+//
 // The server follows RFC 1034 and RFC 2308. It refuses recursion, zone transfers and names outside its zones, and gives
 // minimal responses to ANY (RFC 8482). It limits the response rate per network because UDP sources can be spoofed. It
 // stores nothing and does not support DNSSEC.
@@ -28,27 +30,34 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/sys/listen"
 )
 
 // Config configures a Server. It must not be modified after New.
 type Config struct {
 	View func() *perigee.View // returns this node's view of the cluster; called once per query
-	// Choose returns the gateway addresses for a host and client, best first. The result is empty if no permitted
-	// gateway is available.
+	// Choose returns the gateway addresses for a host and client, best first within each IP version. The result is
+	// empty if no permitted gateway is available.
 	Choose  func(v *perigee.View, host string, client netip.Addr) []netip.Addr
-	Listen  string       // UDP and TCP address; required
-	Zones   []string     // lower-case names, such as "fn.example.com"; at least one
-	Servers []string     // names of the zones' name servers, as the parent zone delegates to them; at least one
-	Rate    int          // UDP responses per second for each client network; default 200
-	Logger  *slog.Logger // nil = slog.Default()
-	Metrics *Metrics     // nil = not exported
+	Listen  string   // UDP and TCP address; required
+	Zones   []string // lower-case names, such as "fn.example.com"; at least one
+	Servers []string // names of the zones' name servers, as the parent zone delegates to them; at least one
+	// ServerNodes says which node is behind a name in Servers. It matters only for names within the zones. Names
+	// without an entry are spread over the other nodes that serve the zone.
+	ServerNodes map[string]perigee.NodeID
+	Records     []string     // TXT and CAA records in zone file syntax, with full names
+	Rate        int          // UDP responses per second for each client network; default 200
+	Logger      *slog.Logger // nil = slog.Default()
+	Metrics     *Metrics     // nil = not exported
 }
 
 const (
-	addressTTL  = 20 * time.Second // TTL of address records, which determines the failover time
-	negativeTTL = 5 * time.Second  // short, because a missing name may be deployed at any moment
-	zoneTTL     = time.Hour        // TTL of SOA and NS records
+	addressTTL   = 20 * time.Second // TTL of address records, which determines the failover time
+	negativeTTL  = 5 * time.Second  // short, because a missing name may be deployed at any moment
+	zoneTTL      = time.Hour        // TTL of SOA and NS records
+	recordTTL    = 5 * time.Minute  // default TTL of configured records
+	challengeTTL = time.Second      // a second attempt has a new value, which a cached one must not hide
 
 	defaultResponsesPerSecond = 200             // responses per second per network; resolvers cache each for addressTTL
 	maxUDPResponseBytes       = 1232            // maximum UDP response size (DNS Flag Day 2020)
@@ -59,6 +68,7 @@ const (
 // Server is a DNS server. Its methods are safe for concurrent use.
 type Server struct {
 	conf          Config
+	records       map[string][]dns.RR // Config.Records by name; their parent names have an empty entry
 	udp           net.PacketConn
 	tcp           net.Listener
 	rateLimiter   *responseRateLimiter
@@ -82,6 +92,9 @@ func New(conf Config) (*Server, error) {
 	}
 	s := &Server{conf: conf, rateLimiter: newResponseRateLimiter(conf.Rate), logger: conf.Logger}
 	var err error
+	if s.records, err = parseRecords(conf.Records, conf.Zones); err != nil {
+		return nil, err
+	}
 	for range 10 { // with port 0, the chosen UDP port may already be in use for TCP
 		if err = s.listen(); err == nil || !strings.HasSuffix(conf.Listen, ":0") {
 			break
@@ -244,7 +257,7 @@ func (c *connLimitConn) Close() error {
 func (s *Server) zoneOf(name string) string {
 	best := ""
 	for _, z := range s.conf.Zones {
-		if (name == z || strings.HasSuffix(name, "."+z)) && len(z) > len(best) {
+		if ingress.InZone(name, z) && len(z) > len(best) {
 			best = z
 		}
 	}

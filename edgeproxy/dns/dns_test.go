@@ -149,7 +149,9 @@ func TestAnswersWithNearestGateways(t *testing.T) {
 		{"names in any case", "HELLO.fn.Example.com", "198.51.100.0/24", dns.TypeA, "1 2 3"},
 		{"America", "hello.fn.example.com", "203.0.113.0/24", dns.TypeA, "4"},
 		{"Australia has an address of version 6", "hello.fn.example.com", "2001:db8:1::/48", dns.TypeAAAA, "5"},
-		{"and none of version 4", "hello.fn.example.com", "2001:db8:1::/48", dns.TypeA, ""},
+		{"and for version 4, Washington and Frankfurt are about as far", "hello.fn.example.com", "2001:db8:1::/48", dns.TypeA, "1 2 4"},
+		{"the only IPv6 gateway is far away", "hello.fn.example.com", "198.51.100.0/24", dns.TypeAAAA, "5"},
+		{"no IPv6 gateway within the residency", "law.fn.example.com", "198.51.100.0/24", dns.TypeAAAA, ""},
 		{"nobody knows where: here", "hello.fn.example.com", "192.0.2.0/24", dns.TypeA, "4"},
 		{"the resolver's own address", "hello.fn.example.com", "", dns.TypeA, "4"},
 		{"residency is stronger than distance", "law.fn.example.com", "203.0.113.0/24", dns.TypeA, "1 2 3"},
@@ -179,6 +181,15 @@ func TestOmitsDrainingDeadAndRevokedGateways(t *testing.T) {
 		{"one has no HTTPS", func(n map[perigee.NodeID]*perigee.Peer) { n["fra-1"].HTTPS, n["ams-1"].HTTPS = "", "" }, "2"},
 		{"all of Europe is gone", func(n map[perigee.NodeID]*perigee.Peer) { delete(n, "fra-1"); delete(n, "fra-2"); delete(n, "ams-1") }, "4"},
 		{"an address of its own", func(n map[perigee.NodeID]*perigee.Peer) { n["fra-2"].HTTPS = "192.0.2.77:443"; delete(n, "ams-1") }, "1 77"},
+		{"public addresses", func(n map[perigee.NodeID]*perigee.Peer) {
+			n["fra-2"].Public = []netip.AddrPort{netip.MustParseAddrPort("[2001:db8::9]:443"), netip.MustParseAddrPort("192.0.2.88:443")}
+		}, "1 3 88"},
+		{"a blocked port", func(n map[perigee.NodeID]*perigee.Peer) {
+			n["wdc-1"].Checks = map[string]string{"192.0.2.1:443": "timeout"}
+		}, "2 3"},
+		{"all ports seem blocked", func(n map[perigee.NodeID]*perigee.Peer) {
+			n["syd-1"].Checks = map[string]string{"192.0.2.1:443": "timeout", "192.0.2.2:443": "timeout", "192.0.2.3:443": "timeout", "192.0.2.4:443": "timeout"}
+		}, "1 2 3"},
 	} {
 		s := start(t, world(c.change), nil)
 		m := ask(t, s, "udp", question("hello.fn.example.com", dns.TypeA, "198.51.100.0/24"))
@@ -206,6 +217,34 @@ func TestResolvesNameServersInsideZone(t *testing.T) {
 		m := ask(t, s, "udp", question("ns2.fn.example.com", qtype, ""))
 		if got := fmt.Sprint(ends(m)); m.Rcode != dns.RcodeSuccess || got != want {
 			t.Errorf("%s: %s, %s, want %s", dns.TypeToString[qtype], dns.RcodeToString[m.Rcode], got, want)
+		}
+	}
+}
+
+func TestNameServersResolveToDistinctNodes(t *testing.T) {
+	v := world(func(n map[perigee.NodeID]*perigee.Peer) {
+		for _, id := range []perigee.NodeID{"ams-1", "fra-1", "wdc-1"} {
+			n[id].DNS, n[id].Zones = ":53", map[string]uint32{"fn.example.com": 0}
+		}
+		n["fra-2"].DNS, n["fra-2"].Zones = ":53", map[string]uint32{"other.example": 0}
+	})
+	for _, c := range []struct {
+		nodes map[string]perigee.NodeID
+		want  string
+	}{
+		{nil, "[3 4] [1]"},
+		{map[string]perigee.NodeID{"a.ns.fn.example.com": "wdc-1"}, "[4] [1 3]"},
+		{map[string]perigee.NodeID{"a.ns.fn.example.com": "fra-1", "b.ns.fn.example.com": "gone-1"}, "[1] []"},
+	} {
+		s := start(t, v, func(conf *Config) {
+			conf.Servers, conf.ServerNodes = []string{"a.ns.fn.example.com", "b.ns.fn.example.com"}, c.nodes
+		})
+		a, b := ask(t, s, "udp", question("a.ns.fn.example.com", dns.TypeA, "")), ask(t, s, "udp", question("b.ns.fn.example.com", dns.TypeA, ""))
+		if got := fmt.Sprint(ends(a), ends(b)); got != c.want {
+			t.Errorf("%v: %s, want %s", c.nodes, got, c.want)
+		}
+		if m := ask(t, s, "udp", question("ns.fn.example.com", dns.TypeA, "")); m.Rcode != dns.RcodeSuccess {
+			t.Errorf("the parent of the names: %s", m)
 		}
 	}
 }

@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 )
 
 // buildReply builds the response to a query.
@@ -61,8 +64,11 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 	}
 	view := s.conf.View()
 	host, server := view.Desired.HasHost(name), slices.Contains(s.conf.Servers, name)
+	records, exists := s.recordsAt(view, name)
+	exists = exists || host || name == zone || s.hasHostInSubdomain(view.Desired, name) ||
+		slices.ContainsFunc(s.conf.Servers, func(server string) bool { return ingress.InZone(server, name) })
 	switch {
-	case q.Qtype == dns.TypeANY && (host || name == zone):
+	case q.Qtype == dns.TypeANY && (host || server || name == zone || len(records) > 0):
 		m.Answer = append(m.Answer, &dns.HINFO{Hdr: head(dns.TypeHINFO, zoneTTL), Cpu: "RFC8482"})
 	case q.Qtype == dns.TypeSOA && name == zone:
 		m.Answer = append(m.Answer, s.soa(zone, q.Name))
@@ -83,16 +89,60 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 		if len(list) == 0 { // the host exists, so let resolvers serve stale data (RFC 8767)
 			m.Rcode = dns.RcodeServerFailure
 		}
-	case server && !host: // return our own address; the parent zone has glue for the other servers
-		if self := view.Observed.Nodes[view.Observed.Self]; self != nil {
-			address(self.Addr.Addr().Unmap(), addressTTL)
+	case server && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
+		nodes := s.nodesOfServer(view, name)
+		for _, p := range nodes {
+			for _, a := range ingress.NameServerAddrs(p) {
+				address(a, addressTTL)
+			}
 		}
-	case !host && name != zone && !s.hasHostInSubdomain(view.Desired, name):
+		if len(nodes) == 0 { // unlike an empty answer, this does not displace the parent zone's glue
+			m.Rcode = dns.RcodeServerFailure
+		}
+	case !exists:
 		m.Rcode = dns.RcodeNameError
+	default:
+		for _, rr := range records {
+			if rr.Header().Rrtype == q.Qtype {
+				rr = dns.Copy(rr)
+				rr.Header().Name = q.Name
+				m.Answer = append(m.Answer, rr)
+			}
+		}
 	}
 	if len(m.Answer) == 0 && m.Rcode != dns.RcodeServerFailure {
 		m.Ns = append(m.Ns, s.soa(zone, dns.Fqdn(zone)))
 	}
+}
+
+// nodesOfServer returns the nodes behind the name of a name server. Unless the configuration says otherwise, the nodes
+// are dealt out to the names in order, so that every server gives the same answer and the names do not share a node.
+func (s *Server) nodesOfServer(v *perigee.View, name string) (out []*perigee.Peer) {
+	if id, ok := s.conf.ServerNodes[name]; ok {
+		if p := v.Observed.Nodes[id]; p != nil && !v.Desired.Revoked[id] {
+			out = append(out, p)
+		}
+		return out
+	}
+	names, nodes := []string{}, ingress.NameServers(v, name)
+	for _, server := range s.conf.Servers {
+		if id, ok := s.conf.ServerNodes[server]; ok {
+			nodes = slices.DeleteFunc(nodes, func(p *perigee.Peer) bool { return p.ID == id })
+		} else if s.zoneOf(server) != "" {
+			names = append(names, server)
+		}
+	}
+	if len(nodes) == 0 {
+		if self := v.Observed.Nodes[v.Observed.Self]; self != nil {
+			out = append(out, self)
+		}
+		return out
+	}
+	slices.Sort(names)
+	for i := slices.Index(names, name) % len(nodes); i < len(nodes); i += len(names) {
+		out = append(out, nodes[i])
+	}
+	return out
 }
 
 // clientSubnetBits returns the prefix length of the client networks that share an answer.

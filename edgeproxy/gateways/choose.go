@@ -17,6 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -56,27 +57,38 @@ const (
 	rttToleranceFraction = 0.25                  // the same tolerance as a fraction of the best RTT; the larger applies
 )
 
-// Addrs returns up to three gateway addresses for a host and client, best first. They are from the nearest region and
-// from regions within 10 ms or 25% of its round-trip time. Gateways within a region are shuffled to spread the load. A
-// client with an unknown location is assumed to be near this node. The result is empty if no permitted gateway is
-// available.
+// Addrs returns up to three IPv4 and then up to three IPv6 gateway addresses for a host and client, best first. The two
+// versions are chosen independently, so that a client with only one of them gets an answer. The addresses are from the
+// nearest region and from regions within 10 ms or 25% of its round-trip time. Gateways within a region are shuffled to
+// spread the load. A client with an unknown location is assumed to be near this node.
+//
+// Addresses that other nodes cannot reach are omitted, unless all of that version fail. The result is empty if no
+// permitted gateway is available.
 func (c *Chooser) Addrs(v *perigee.View, host string, client netip.Addr) []netip.Addr {
 	var out []netip.Addr
-	for _, g := range pickNearest(c.regionsByRTT(v, host, c.conf.Locate(client), c.conf.Measured(client)), nil) {
-		out = append(out, g.Addr.Addr())
+	place, measured := c.conf.Locate(client), c.conf.Measured(client)
+	serving := c.cachedGateways(v, host)
+	for _, family := range []familyGateways{serving.ipv4, serving.ipv6} {
+		list := c.regionsByRTT(v, family.regions, place, measured)
+		if i := regionToExplore(list, measured); i >= 0 && rand.IntN(exploreOneIn) == 0 {
+			list = list[i : i+1]
+		}
+		for _, g := range pickNearest(list, nil) {
+			out = append(out, g.Addr.Addr())
+		}
 	}
 	return out
 }
 
-// regionsByRTT returns the regions with gateways that may serve the host, the nearest to the client first.
-func (c *Chooser) regionsByRTT(v *perigee.View, host string, place geo.Place, measured map[perigee.Region]time.Duration) []regionGateways {
-	serving := c.cachedGateways(v, host)
+// regionsByRTT returns a copy of serving with the round-trip times to a client, the nearest region first.
+func (c *Chooser) regionsByRTT(v *perigee.View, serving []regionGateways, place geo.Place, measured map[perigee.Region]time.Duration) []regionGateways {
 	list := make([]regionGateways, len(serving))
 	at, known := c.clientCoordinates(v, place)
 	for i, a := range serving {
 		if a.rtt = math.MaxInt64; known && a.coordinates != nil {
 			a.rtt = at.EstimateRTT(*a.coordinates)
 		}
+		a.estimate = a.rtt
 		list[i] = a
 	}
 	applyMeasuredRTTs(list, measured)
@@ -86,76 +98,79 @@ func (c *Chooser) regionsByRTT(v *perigee.View, host string, place geo.Place, me
 	return list
 }
 
-// applyMeasuredRTTs replaces RTT estimates with measurements. The remaining estimates are raised by the smallest excess
-// of a measurement over its estimate. That approximates the client's last-mile latency, which is the same for every
-// region.
-func applyMeasuredRTTs(list []regionGateways, measured map[perigee.Region]time.Duration) {
-	more := time.Duration(math.MaxInt64)
-	for _, a := range list {
-		if rtt, ok := measured[a.region]; ok {
-			more = min(more, max(0, rtt-a.rtt))
-		}
-	}
-	if more == math.MaxInt64 {
-		return // no measurements
-	}
-	for i := range list {
-		a := &list[i]
-		if rtt, ok := measured[a.region]; ok {
-			a.rtt = rtt
-		} else if a.rtt < math.MaxInt64-more {
-			a.rtt += more
-		}
-	}
-}
-
 // maxCachedHosts limits the number of hosts cached for one View.
 const maxCachedHosts = 10_000
 
 // hostGatewayCache caches the gateways of each host for one View, because scanning all nodes would dominate the
 // cost of a DNS query.
 type hostGatewayCache struct {
-	view *perigee.View
+	view    *perigee.View
+	failing map[netip.AddrPort][]string
 
 	mu     sync.Mutex // guards byHost
-	byHost map[string][]regionGateways
+	byHost map[string]hostGateways
 }
 
-// cachedGateways returns the gateways that may serve a host, by region. The result must not be changed.
-func (c *Chooser) cachedGateways(v *perigee.View, host string) []regionGateways {
+// hostGateways lists the gateways that may serve a host.
+type hostGateways struct{ ipv4, ipv6 familyGateways }
+
+// familyGateways lists a host's gateways that have an address of one IP version.
+type familyGateways struct {
+	regions    []regionGateways
+	allFailing bool // the checks may be wrong, and a doubtful answer is better than none
+}
+
+// cachedGateways returns the gateways that may serve a host. The result must not be changed.
+func (c *Chooser) cachedGateways(v *perigee.View, host string) hostGateways {
 	t := c.cache.Load()
 	if t == nil || t.view != v {
-		t = &hostGatewayCache{view: v, byHost: map[string][]regionGateways{}}
+		t = &hostGatewayCache{view: v, failing: ingress.Failing(v), byHost: map[string]hostGateways{}}
 		c.cache.Store(t)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	list, ok := t.byHost[host]
+	found, ok := t.byHost[host]
 	if !ok {
-		if list = gatewaysByRegion(v, host); len(t.byHost) < maxCachedHosts {
-			t.byHost[host] = list
+		found = hostGateways{t.findGateways(host, netip.Addr.Is4), t.findGateways(host, netip.Addr.Is6)}
+		if len(t.byHost) < maxCachedHosts {
+			t.byHost[host] = found
 		}
 	}
-	return list
+	return found
 }
 
-func gatewaysByRegion(v *perigee.View, host string) (list []regionGateways) {
-	index := map[perigee.Region]int{}
-	for _, p := range v.Observed.Nodes {
-		addr, ok := gatewayAddrForHost(v, p, host)
-		if !ok {
-			continue
+func (t *hostGatewayCache) findGateways(host string, inFamily func(netip.Addr) bool) familyGateways {
+	var working, failing []Gateway
+	for _, p := range t.view.Observed.Nodes {
+		for _, addr := range ingress.GatewayAddrs(p) {
+			switch {
+			case !inFamily(addr.Addr()) || !mayServe(t.view, p, host):
+			case t.failing[addr] != nil:
+				failing = append(failing, Gateway{p.ID, p.Region, addr})
+			default:
+				working = append(working, Gateway{p.ID, p.Region, addr})
+			}
 		}
-		i, ok := index[p.Region]
+	}
+	if len(working) == 0 {
+		return familyGateways{groupByRegion(t.view, failing), true}
+	}
+	return familyGateways{regions: groupByRegion(t.view, working)}
+}
+
+func groupByRegion(v *perigee.View, gateways []Gateway) (list []regionGateways) {
+	index := map[perigee.Region]int{}
+	for _, g := range gateways {
+		i, ok := index[g.Region]
 		if !ok {
 			i = len(list)
-			a := regionGateways{region: p.Region}
-			if r, ok := v.Desired.Regions.Lookup(p.Region); ok {
+			a := regionGateways{region: g.Region}
+			if r, ok := v.Desired.Regions.Lookup(g.Region); ok {
 				a.coordinates = &r.Point
 			}
-			index[p.Region], list = i, append(list, a)
+			index[g.Region], list = i, append(list, a)
 		}
-		list[i].gateways = append(list[i].gateways, Gateway{p.ID, p.Region, addr})
+		list[i].gateways = append(list[i].gateways, g)
 	}
 	return list
 }
@@ -207,6 +222,8 @@ type regionGateways struct {
 	coordinates *perigee.Point // nil if the region's location is unknown
 	gateways    []Gateway
 	rtt         time.Duration // round-trip time to the current client
+	estimate    time.Duration // rtt according to the client's location alone
+	lowerBound  time.Duration // least rtt that the measurements of other regions allow
 }
 
 // clientCoordinates returns the client's coordinates, or this node's if they are unknown.
@@ -222,29 +239,13 @@ func (c *Chooser) clientCoordinates(v *perigee.View, place geo.Place) (perigee.P
 	return r.Point, ok
 }
 
-// gatewayAddrForHost returns a node's address and reports whether it is an available gateway that may terminate
-// TLS for host.
-func gatewayAddrForHost(v *perigee.View, p *perigee.Peer, host string) (netip.AddrPort, bool) {
-	if p.HTTPS == "" || !p.Routable() || v.Desired.Revoked[p.ID] {
-		return netip.AddrPort{}, false
+// mayServe reports whether a node is available and may terminate TLS for host.
+func mayServe(v *perigee.View, p *perigee.Peer, host string) bool {
+	if !p.Routable() || v.Desired.Revoked[p.ID] {
+		return false
 	}
 	if _, ok := placement.Terminates(v.Desired, host, p.NodeClaims); !ok {
-		return netip.AddrPort{}, false
+		return false
 	}
-	return httpsAddr(p)
-}
-
-// httpsPort is the default HTTPS port.
-const httpsPort = 443
-
-// httpsAddr returns a node's HTTPS address. If the node listens on all interfaces, its mesh IP address is used.
-func httpsAddr(p *perigee.Peer) (netip.AddrPort, bool) {
-	addr, port := p.Addr.Addr(), uint16(httpsPort)
-	if a, err := netip.ParseAddrPort(p.HTTPS); err == nil {
-		if port = a.Port(); !a.Addr().IsUnspecified() {
-			addr = a.Addr()
-		}
-	}
-	addr = addr.Unmap().WithZone("")
-	return netip.AddrPortFrom(addr, port), addr.IsValid()
+	return true
 }

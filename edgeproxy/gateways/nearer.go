@@ -31,19 +31,33 @@ const (
 
 // Nearer returns a better gateway for a client that reached this node. It chooses like Addrs, filtered by usable if
 // that is not nil. The gateway must halve the round-trip time and save at least 50 ms, even allowing for the
-// uncertainty of the client's location. A country-level location is not precise enough.
+// uncertainty of the client's location. A country-level location is not precise enough. It prefers an address of the client's IP
+// version, and never offers one that fails its checks.
 func (c *Chooser) Nearer(v *perigee.View, host string, client netip.Addr, usable func(Gateway) bool) (Offer, error) {
+	serving := c.cachedGateways(v, host)
+	own, other := serving.ipv4, serving.ipv6
+	if client.Unmap().Is6() {
+		own, other = other, own
+	}
+	o, err := c.nearerAmong(v, own, client, usable)
+	if err != nil && len(other.regions) > 0 {
+		return c.nearerAmong(v, other, client, usable)
+	}
+	return o, err
+}
+
+func (c *Chooser) nearerAmong(v *perigee.View, family familyGateways, client netip.Addr, usable func(Gateway) bool) (Offer, error) {
 	self := v.Observed.Nodes[c.conf.Self]
 	if self == nil || !client.IsValid() {
 		return Offer{}, ErrPlace
 	}
 	place, measured := c.conf.Locate(client), c.conf.Measured(client)
-	list := c.regionsByRTT(v, host, place, measured)
+	list := c.regionsByRTT(v, family.regions, place, measured)
 	indexOf := func(r perigee.Region) int {
 		return slices.IndexFunc(list, func(a regionGateways) bool { return a.region == r })
 	}
 	here := indexOf(self.Region)
-	if here < 0 {
+	if here < 0 || family.allFailing {
 		return Offer{}, ErrNear
 	}
 	chosen := pickNearest(list, usable)

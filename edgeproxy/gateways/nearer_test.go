@@ -75,6 +75,9 @@ func TestOnlyEligibleGatewaysAreOffered(t *testing.T) {
 		{"drains", func(_ *perigee.View, p *perigee.Peer) { p.Draining = true }},
 		{"dead", func(_ *perigee.View, p *perigee.Peer) { p.State = perigee.NodeDead }},
 		{"revoked", func(v *perigee.View, p *perigee.Peer) { v.Desired.Revoked = map[perigee.NodeID]bool{p.ID: true} }},
+		{"blocked", func(v *perigee.View, _ *perigee.Peer) {
+			v.Observed.Nodes["wdc-1"].Checks = map[string]string{"192.0.2.2:8443": "timeout"}
+		}},
 		{"without clients", func(_ *perigee.View, p *perigee.Peer) { p.HTTPS = "" }},
 		{"outside", func(v *perigee.View, _ *perigee.Peer) {
 			fn := &perigee.Function{Name: "law", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "law",
