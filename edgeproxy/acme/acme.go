@@ -238,6 +238,12 @@ func (c *Certificate) Parse(name string) (*tls.Certificate, error) {
 // Order obtains a certificate for a name. replaces is the previous certificate, and must be nil unless the same CA
 // issued it. Errors include ErrAccountLost and *Later.
 func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x509.Certificate) (*Certificate, error) {
+	return c.order(ctx, a, name, replaces, func(ctx context.Context, params acmez.OrderParameters) ([]rfc8555.Certificate, error) {
+		return c.obtainCertificate(ctx, name, params)
+	})
+}
+
+func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x509.Certificate, obtain func(context.Context, acmez.OrderParameters) ([]rfc8555.Certificate, error)) (*Certificate, error) {
 	account, err := a.toLibraryAccount(a.Key)
 	if err != nil {
 		return nil, err
@@ -256,7 +262,7 @@ func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x
 	}
 	params.Replaces = replaces
 	ctx, retryAfter := withRetryAfterRecorder(ctx)
-	chains, err := c.obtainCertificate(ctx, name, params)
+	chains, err := obtain(ctx, params)
 	if err != nil {
 		err = fmt.Errorf("order a certificate for %s at %s: %w", name, c.cfg.Directory, err)
 		if isOrderError(err) && c.isAccountLost(ctx, account) {

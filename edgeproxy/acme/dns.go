@@ -1,10 +1,14 @@
 package acme
 
 import (
+	"context"
+	"crypto/x509"
 	"time"
 
 	"github.com/caddyserver/certmagic"
 	"github.com/libdns/rfc2136"
+	"github.com/mholt/acmez/v3"
+	rfc8555 "github.com/mholt/acmez/v3/acme"
 	"go.uber.org/zap"
 )
 
@@ -29,3 +33,19 @@ func (d *DNS) solver() *certmagic.DNS01Solver {
 		PropagationTimeout: dnsPropagationTimeout, Resolvers: d.Resolvers, TTL: recordTTL, Logger: zap.NewNop(),
 	}}
 }
+
+// OrderWithTXT is like Order, but the caller serves the dns-01 challenge. publish must return once all name servers
+// answer with the TXT value. The caller removes the record afterwards.
+func (c *Client) OrderWithTXT(ctx context.Context, a *Account, name string, replaces *x509.Certificate, publish func(ctx context.Context, value string) error) (*Certificate, error) {
+	client := acmez.Client{Client: c.httpALPNClient.Client, ChallengeSolvers: map[string]acmez.Solver{rfc8555.ChallengeTypeDNS01: txtSolver(publish)}}
+	return c.order(ctx, a, name, replaces, client.ObtainCertificate)
+}
+
+// txtSolver implements acmez.Solver with the publish function of OrderWithTXT.
+type txtSolver func(ctx context.Context, value string) error
+
+func (publish txtSolver) Present(ctx context.Context, ch rfc8555.Challenge) error {
+	return publish(ctx, ch.DNS01KeyAuthorization())
+}
+
+func (txtSolver) CleanUp(context.Context, rfc8555.Challenge) error { return nil }

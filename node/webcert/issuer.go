@@ -30,6 +30,7 @@ import (
 // Peers can call these endpoints on the control connection:
 //
 //	GET  /web/challenges?host=H  the pending challenges for a host
+//	GET  /web/dns-challenges     the dns-01 challenges that this node's name server answers
 //	GET  /web/orders             the state of this node's orders, by name
 //	POST /web/renew?name=N       renew N now, if this node is responsible for it
 //	POST /web/takeover?name=N    order N for a while, because the caller cannot reach the CA; renew=true renews it now
@@ -181,7 +182,7 @@ func (s *Issuer) namesNeedingCerts(view *perigee.View) (names []string) {
 		return nil
 	}
 	domain := ""
-	if client.Config().DNS != nil {
+	if usesWildcard(client, view) {
 		domain = view.Desired.Domain
 	}
 	for host := range view.Desired.Hosts() {
@@ -191,6 +192,9 @@ func (s *Issuer) namesNeedingCerts(view *perigee.View) (names []string) {
 		name := host
 		if domain != "" && perigee.DirectlyBelow(host, domain) {
 			name = "*." + domain
+			if view.Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: host}] != nil {
+				names = append(names, host) // an earlier certificate takes precedence over the wildcard, so it must not expire
+			}
 		}
 		if !slices.Contains(names, name) {
 			names = append(names, name)

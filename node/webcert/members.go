@@ -27,6 +27,7 @@ func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.H
 	mux.Handle("GET /web/challenges", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		control.WriteJSON(w, http.StatusOK, s.localChallenges(r.URL.Query().Get("host")))
 	}))
+	mux.Handle("GET /web/dns-challenges", control.MembersOnly(s.serveDNSChallenges))
 	mux.Handle("GET /web/orders", control.MembersOnly(func(w http.ResponseWriter, _ *http.Request) {
 		control.WriteJSON(w, http.StatusOK, s.orderSnapshot())
 	}))
@@ -74,6 +75,8 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 		if e := view.Desired.CertificateFor(host); e != nil {
 			name = e.Name
 			c = &admin.CertStatus{Host: name, From: "public", Expires: e.Expires, Created: e.Created, By: e.By, Here: certs.ForHost(host) != nil}
+		} else if wildcard := "*." + view.Desired.Domain; perigee.DirectlyBelow(host, view.Desired.Domain) && (orders[wildcard].Running || orders[wildcard].Error != "") {
+			name, c.Host = wildcard, wildcard // show the state of the first order
 		}
 		if o, ok := orders[name]; ok {
 			c.Issuer, c.Running, c.Error, c.Next = cmp.Or(takers[name], s.responsibleIssuer(view, name)), o.Running, o.Error, o.NextAttempt

@@ -152,7 +152,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	if c.From != s.acmeDirectoryURL() {
 		replaces = nil
 	}
-	cert, err := s.acmeClient.Load().Order(ctx, account, name, replaces)
+	cert, err := s.placeOrder(ctx, account, name, replaces)
 	if err != nil {
 		s.uncountFailedOrder(ctx, name, o, counted, asked)
 		now := s.gossip.View().Desired.Web[s.accountEntryName()]
