@@ -36,6 +36,8 @@ type Node struct {
 	HTTP3 bool   `toml:"http3"` // HTTP/3 too, on the UDP port of HTTPS
 	HTTP  string `toml:"http"`  // TCP address without TLS; "" = off
 
+	PublicAddresses []string `toml:"public_addresses"` // "IP" or "IP:PORT" where clients reach HTTPS, one per IP version; empty = derived
+
 	RedirectHTTP bool   `toml:"redirect_http"` // requests without TLS are sent to https
 	DefaultHost  string `toml:"default_host"`  // host whose certificate is used without SNI; "" = the first by name
 
@@ -43,7 +45,7 @@ type Node struct {
 	ACMEDirectory  string   `toml:"acme_directory"`     // URL of the CA
 	ACMERoots      string   `toml:"acme_roots"`         // PEM file of roots for the ACME server; "" = the system's
 	ACMEEAB        string   `toml:"acme_eab"`           // "ID:KEY" for external account binding; "" = none
-	ACMEDNS        string   `toml:"acme_dns"`           // "IP:PORT" of a name server that accepts dynamic updates; "" = no wildcards
+	ACMEDNS        string   `toml:"acme_dns"`           // "IP:PORT" of a name server that accepts dynamic updates; "builtin" = this node's; "" = no wildcards
 	ACMEDNSKey     string   `toml:"acme_dns_key"`       // "NAME:ALGORITHM:SECRET" of the TSIG key for those updates
 	ACMEResolvers  []string `toml:"acme_dns_resolvers"` // "HOST:PORT" of resolvers for DNS challenges; empty = the system's, and the zone's own servers
 	ProxyProtocol  []string `toml:"proxy_protocol"`     // load balancers that begin each connection with a PROXY header
@@ -58,7 +60,8 @@ type Node struct {
 	GeoDatabases []string `toml:"geo_databases"` // paths; relative = beside the settings file
 	DNS          string   `toml:"dns"`           // UDP and TCP address; "" = off
 	DNSZones     []string `toml:"dns_zones"`     // zones that the name server answers for; empty = the cluster's domain
-	DNSServers   []string `toml:"dns_servers"`   // names in the zones' NS records; required with DNS
+	DNSServers   []string `toml:"dns_servers"`   // names in the zones' NS records, each "NAME" or "NODE=NAME"; required with DNS
+	DNSRecords   []string `toml:"dns_records"`   // TXT and CAA records in zone file syntax
 
 	NearerGateway  string   `toml:"nearer_gateway"`  // "off", "hint" or "redirect"
 	GatewayDomains []string `toml:"gateway_domains"` // "NODE=DOMAIN"; required with "redirect"
@@ -96,7 +99,7 @@ func Default() Node {
 	return Node{
 		DataDir:      "/var/lib/perigee",
 		Peers:        []string{},
-		GeoDatabases: []string{}, DNSZones: []string{}, DNSServers: []string{},
+		GeoDatabases: []string{}, DNSZones: []string{}, DNSServers: []string{}, DNSRecords: []string{}, PublicAddresses: []string{},
 		NearerGateway: "off", GatewayDomains: []string{},
 		OutboundAllow: []string{},
 		NATSServers:   []string{},
@@ -187,6 +190,7 @@ func (n Node) Check() error {
 	}
 	checkOneOf(&ps, "receipt", n.Receipt, "full", "region", "off")
 	checkOneOf(&ps, "steer", n.Steer, "off", "prefer", "force")
+	n.checkPublicAddresses(&ps)
 	n.checkDNS(&ps)
 	n.checkNearerGateway(&ps)
 	n.checkNATS(&ps)
@@ -231,27 +235,6 @@ func (n Node) Check() error {
 	checkOneOf(&ps, "log_level", n.LogLevel, "debug", "info", "warn", "error")
 	checkOneOf(&ps, "log_format", n.LogFormat, "text", "json")
 	return ps.Err()
-}
-
-func (n Node) checkDNS(ps *strict.Problems) {
-	for i, path := range n.GeoDatabases {
-		if path == "" {
-			ps.Add(fmt.Sprintf("geo_databases[%d]", i), "the path is empty: name a file, or leave the entry out")
-		}
-	}
-	for _, list := range []struct {
-		key   string
-		names []string
-	}{{"dns_zones", n.DNSZones}, {"dns_servers", n.DNSServers}} {
-		for i, name := range list.names {
-			if err := perigee.CheckHost(name); err != nil {
-				ps.Add(fmt.Sprintf("%s[%d]", list.key, i), "%v", err)
-			}
-		}
-	}
-	if n.DNS != "" && len(n.DNSServers) == 0 {
-		ps.Add("dns_servers", `dns requires the name servers from the parent zone's NS records, such as ["ns1.example.com"]`)
-	}
 }
 
 func (n Node) checkNearerGateway(ps *strict.Problems) {
@@ -331,7 +314,10 @@ func (n *Node) checkACME(ps *strict.Problems) {
 	if id, key, ok := strings.Cut(n.ACMEEAB, ":"); n.ACMEEAB != "" && (!ok || id == "" || key == "") {
 		ps.Add("acme_eab", `expected "ID:KEY", with the key ID and the key from the CA`)
 	}
-	if n.ACMEDNS == "" {
+	if n.ACMEDNS == BuiltinDNS && n.DNS == "" {
+		ps.Add("acme_dns", `%q needs the built-in DNS server: set dns on this node, or move acme_dns to a node that has it`, BuiltinDNS)
+	}
+	if n.ACMEDNS == "" || n.ACMEDNS == BuiltinDNS {
 		return
 	}
 	if host, _, err := net.SplitHostPort(n.ACMEDNS); err != nil || host == "" {

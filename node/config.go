@@ -41,7 +41,11 @@ type Config struct {
 	GeoDatabases []string      // IP geolocation databases, in lookup order
 	DNS          string        // UDP and TCP address; "" = off
 	DNSZones     []string      // default: the cluster's domain
-	DNSServers   []string      // names in the zones' NS records; required with DNS
+	DNSServers   []string      // names in the zones' NS records, each "NAME" or "NODE=NAME"; required with DNS
+	DNSRecords   []string      // TXT and CAA records in zone file syntax
+	DNSWildcard  bool          // asks the issuers for a wildcard certificate, validated by the built-in name servers
+
+	PublicAddrs []netip.AddrPort // where clients reach HTTPS, one per IP version; port 0 = that of HTTPS; default: derived from HTTPS and Advertise
 
 	NearerGateway  string                    // how to point clients to a much nearer gateway: "off" (default), "hint" or "redirect"
 	GatewayDomains map[perigee.NodeID]string // a domain for each individual gateway; required with "redirect"

@@ -1,11 +1,17 @@
 package node
 
 import (
+	"cmp"
+	"context"
 	"fmt"
+	"net/netip"
+	"strings"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/dns"
 	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 )
 
 // initGeoRouting sets up client geolocation, gateway selection and the DNS server.
@@ -17,12 +23,10 @@ func (n *Node) initGeoRouting() (err error) {
 	if n.cfg.DNS == "" {
 		return nil
 	}
-	zones := n.cfg.DNSZones
-	if len(zones) == 0 {
-		zones = []string{n.membership.Genesis.Domain}
-	}
+	servers, nodes := n.cfg.nameServers()
 	n.dns, err = dns.New(dns.Config{
-		View: n.View, Choose: n.gatewayChooser.Addrs, Listen: n.cfg.DNS, Zones: zones, Servers: n.cfg.DNSServers, Logger: n.log, Metrics: metrics,
+		View: n.View, Choose: n.gatewayChooser.Addrs, Listen: n.cfg.DNS, Zones: n.cfg.dnsZones(n.membership.Genesis.Domain),
+		Servers: servers, ServerNodes: nodes, Records: n.cfg.DNSRecords, Logger: n.log, Metrics: metrics,
 	})
 	if err != nil {
 		return fmt.Errorf("%w (dns in node.toml)", withListenErrorHint(err))
@@ -36,4 +40,52 @@ func (n *Node) DNSAddr() string {
 		return ""
 	}
 	return n.dns.Addr()
+}
+
+// describeIngress adds this node's public addresses and DNS settings to its initial status.
+func (n *Node) describeIngress(r *perigee.Row) (err error) {
+	https, _ := netip.ParseAddrPort(r.HTTPS) // invalid on a node that is only a name server
+	for _, a := range n.cfg.PublicAddrs {
+		r.Public = append(r.Public, netip.AddrPortFrom(a.Addr().Unmap(), cmp.Or(a.Port(), https.Port(), ingress.HTTPSPort)))
+	}
+	if n.cfg.DNS != "" {
+		r.DNS, r.Wildcard = n.cfg.DNS, n.cfg.DNSWildcard
+		r.Zones, err = n.cfg.dnsZoneChecksums(n.membership.Genesis.Domain)
+	}
+	return err
+}
+
+// checkGateways checks the public addresses of other gateways until ctx is canceled.
+func (n *Node) checkGateways(ctx context.Context) error {
+	c := ingress.Checker{View: n.View, Probe: ingress.Probe, Publish: func(checks map[string]string) {
+		n.gossip.SetRow(func(r *perigee.Row) { r.Checks = checks })
+	}}
+	return c.Run(ctx)
+}
+
+func (c Config) dnsZones(domain string) []string {
+	if len(c.DNSZones) == 0 {
+		return []string{domain}
+	}
+	return c.DNSZones
+}
+
+func (c Config) dnsZoneChecksums(domain string) (map[string]uint32, error) {
+	sums, err := dns.Checksums(c.DNSRecords, c.dnsZones(domain))
+	if err != nil {
+		return nil, fmt.Errorf("dns_records in node.toml: %w", err)
+	}
+	return sums, nil
+}
+
+// nameServers splits DNSServers into the names and the nodes that some of them are assigned to.
+func (c Config) nameServers() (names []string, nodes map[string]perigee.NodeID) {
+	nodes = map[string]perigee.NodeID{}
+	for _, name := range c.DNSServers {
+		if id, host, ok := strings.Cut(name, "="); ok {
+			name, nodes[host] = host, perigee.NodeID(id)
+		}
+		names = append(names, name)
+	}
+	return names, nodes
 }

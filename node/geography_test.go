@@ -2,6 +2,8 @@ package node
 
 import (
 	"net/netip"
+	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -9,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/member"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func TestDNSResolvesOnlyDeployedFunctions(t *testing.T) {
@@ -16,6 +19,8 @@ func TestDNSResolvesOnlyDeployedFunctions(t *testing.T) {
 	s.Close()
 	conf := singleConfig(t, s.dir)
 	conf.HTTPS, conf.DNS, conf.DNSServers = "127.0.0.1:0", "127.0.0.1:0", []string{"ns1.example.com"}
+	conf.PublicAddrs = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.77:0")}
+	conf.GeoDatabases = []string{filepath.Join(t.TempDir(), "none.mmdb")}
 	n, err := New(conf)
 	if err != nil {
 		t.Fatal(err)
@@ -37,8 +42,11 @@ func TestDNSResolvesOnlyDeployedFunctions(t *testing.T) {
 		return m
 	}
 	s.deploy(s.pack("there", guest("1"), perigee.Policy{}))
-	if m := ask("there.localhost."); len(m.Answer) != 1 || m.Answer[0].(*dns.A).A.String() != "127.0.0.1" {
+	if m := ask("there.localhost."); len(m.Answer) != 1 || m.Answer[0].(*dns.A).A.String() != "127.0.0.77" {
 		t.Errorf("a function's host: %s", m)
+	}
+	if got := n.clusterStatus(t.Context()).Problems; !slices.ContainsFunc(got, func(p admin.Problem) bool { return p.Kind == admin.ProblemGeoDatabase }) {
+		t.Errorf("the missing database is not among the problems: %v", got)
 	}
 	n.setDraining()
 	member.Wait(t, time.Minute, "the only gateway drains: no answer names it", func() bool {

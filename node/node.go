@@ -291,13 +291,17 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	if err != nil {
 		return err
 	}
+	status := perigee.Row{Version: perigee.Version, Manifests: feature.Level, HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget}
+	if err := n.describeIngress(&status); err != nil {
+		return err
+	}
 	n.revocationCheck = join.NewRevocationCheck(n.membership, n.peerAddrsFunc(""), n.log)
 	n.gossip, err = gossip.New(gossip.Config{
 		Identity: n.membership.Identity, Genesis: n.membership.GenesisRecord, Dir: n.cfg.Dir.Path("state"), FS: n.dataDirLease,
 		Mesh: control.Mesh{Link: n.meshLink, Ended: n.revocationCheck.NoteCall}, GossipKey: n.membership.GossipKey,
 		Advertise: n.advertisedAddr, Seeds: join.Contacts(n.cfg.Peers, n.seedFile.Seeds, n.View),
 		Hushed:        n.cfg.Predecessor != nil,
-		Row:           perigee.Row{Version: perigee.Version, Manifests: feature.Level, HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget},
+		Row:           status,
 		CheckManifest: func(m *perigee.Manifest) error { return bundle.CheckStoredManifest(m) }, Read: n.dryRunChangedFunctions,
 		Applied: n.history.Record, AppliedSince: time.Now().Add(-history.Retention),
 		Boot: bootID(), Peer: control.PeerOf, Logger: n.log, Metrics: gossip.NewMetrics(n.metricsRegistry),

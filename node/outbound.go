@@ -36,6 +36,10 @@ func (n *Node) isClusterAddress(a netip.AddrPort) bool {
 	for _, p := range n.View().Observed.Nodes {
 		port = port || p.Addr.Port() == a.Port()
 		host = host || p.Addr.Addr().Unmap() == a.Addr()
+		for _, public := range p.Public {
+			port = port || public.Port() == a.Port()
+			host = host || public.Addr() == a.Addr()
+		}
 		if https, err := netip.ParseAddrPort(p.HTTPS); err == nil {
 			port = port || https.Port() == a.Port()
 			host = host || https.Addr().Unmap() == a.Addr()

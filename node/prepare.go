@@ -39,6 +39,13 @@ func (c Config) CheckFiles() error {
 		}
 		f.Close()
 	}
+	if len(c.DNSRecords) > 0 {
+		if membership, _, err := c.Dir.Load(); err == nil { // a node that has not joined yet does not know its domain
+			if _, err := c.dnsZoneChecksums(membership.Genesis.Domain); err != nil {
+				return err
+			}
+		}
+	}
 	if c.ACME.Directory != "" {
 		if _, err := acme.New(c.ACME); err != nil {
 			return fmt.Errorf("acme_roots in node.toml: %w", err)

@@ -45,7 +45,7 @@ func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	members, warnings := n.gossip.Members(), n.warnings(v, survey, time.Now())
 	s.Worries = messages(warnings)
 	s.Health = admin.NewHealth(slices.Concat(
-		regionProblems(v, members), warnings, stoppedNodeProblems(v, members), s.OwnProblems(), n.functionProblems(v), n.ejectionProblems(), n.issuerProblems(), fewStateNodesProblems(v),
+		regionProblems(v, members), warnings, stoppedNodeProblems(v, members), s.OwnProblems(), n.functionProblems(v), ingressProblems(v), n.ownDNSProblems(v), n.ejectionProblems(), n.issuerProblems(), fewStateNodesProblems(v),
 	))
 	s.FounderNames = n.founderNames()
 	for _, p := range members {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/webcert"
 )
@@ -43,9 +44,14 @@ func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.Person, h
 // publicGatewayAddrs returns the public addresses of the nodes that serve HTTPS.
 func publicGatewayAddrs(nodes []admin.NodeStatus) (out []netip.Addr) {
 	for _, n := range nodes {
-		a := n.Addr.Addr().Unmap()
-		if n.HTTPS != "" && n.Routable() && a.IsGlobalUnicast() && !a.IsPrivate() && !slices.Contains(out, a) {
-			out = append(out, a)
+		for _, public := range ingress.GatewayAddrs(&n.Peer) {
+			a := public.Addr()
+			if len(n.Public) == 0 { // behind NAT, the listener's address is private
+				a = n.Addr.Addr().Unmap()
+			}
+			if n.Routable() && a.IsGlobalUnicast() && !a.IsPrivate() && !slices.Contains(out, a) {
+				out = append(out, a)
+			}
 		}
 	}
 	slices.SortFunc(out, netip.Addr.Compare)

@@ -299,6 +299,7 @@ func (r *nodeRunner) nodeConfig() node.Config {
 		AdminSocket: admin.SocketPath(adminSocketPath(r.configPath, r.cfg)), Admit: r.compilerCommand, MemoryBudget: r.cfg.Memory, MaxResponse: r.cfg.MaxResponse,
 		DiskReserve: r.cfg.DiskReserve, Trial: time.Duration(r.cfg.TrialTime), DrainTimeout: time.Duration(r.cfg.DrainTimeout), OutboundAllow: r.cfg.OutboundAllow, OutboundDeny: r.cfg.OutboundDeny,
 		GeoDatabases: resolvePaths(r.configPath, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
+		DNSRecords: r.cfg.DNSRecords, DNSWildcard: r.cfg.ACMEDNS == configs.BuiltinDNS, PublicAddrs: r.cfg.PublicAddrs(),
 		NearerGateway: r.cfg.NearerGateway, GatewayDomains: configs.Domains(r.cfg.GatewayDomains),
 		DisableHTTP3: !r.cfg.HTTP3, MaxConns: r.cfg.MaxConnections, MaxConnsPerIP: r.cfg.MaxConnectionsPerIP, MinBodyRate: minBodyRate(r.cfg), CacheSize: cacheSize(r.cfg), NoCompression: !r.cfg.Compress,
 		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSampleRate(r.cfg),
@@ -366,7 +367,7 @@ func acmeConfig(path string, cfg configs.Node) (ca acme.Config, err error) {
 		}
 		ca.Roots = strict.NormalizeEncoding(ca.Roots)
 	}
-	if cfg.ACMEDNS != "" {
+	if cfg.ACMEDNS != "" && cfg.ACMEDNS != configs.BuiltinDNS {
 		key := strings.Split(cfg.ACMEDNSKey, ":") // package configs validates the number of parts
 		ca.DNS = &acme.DNS{Server: cfg.ACMEDNS, KeyName: key[0], Algorithm: key[1], Key: key[2], Resolvers: cfg.ACMEResolvers}
 	}

@@ -98,6 +98,10 @@ const (
 	ProblemCertificate      ProblemKind = "certificate"       // a certificate expires soon or must be replaced
 	ProblemQuarantine       ProblemKind = "quarantine"        // a record cannot be read
 
+	ProblemGatewayUnreachable ProblemKind = "gateway_unreachable" // other nodes cannot reach a gateway's public address
+	ProblemDNS                ProblemKind = "dns"                 // the settings of the name servers cannot take effect, or disagree
+	ProblemGeoDatabase        ProblemKind = "geo_database"        // a geolocation database cannot be used
+
 	ProblemFunctionUnavailable ProblemKind = "function_unavailable" // no node can run a function
 	ProblemReplicaEjected      ProblemKind = "replica_ejected"      // a replica fails more often than its peers, so gateways avoid it
 	ProblemRolloutFailed       ProblemKind = "rollout_failed"       // an earlier revision serves in place of the live one

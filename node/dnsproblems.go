@@ -1,0 +1,95 @@
+package node
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// ingressProblems reports gateways that clients cannot reach, name servers that disagree, and a postponed wildcard
+// certificate.
+func ingressProblems(v *perigee.View) []admin.Problem {
+	var postponed []string
+	if _, old := ingress.WildcardRequested(v); len(old) > 0 {
+		postponed = []string{fmt.Sprintf(`acme_dns = "builtin" takes effect when all nodes support it, and each host gets its own certificate until then: upgrade %v`, old)}
+	}
+	return slices.Concat(
+		unreachableGatewayProblems(v),
+		clusterProblems(admin.ProblemDNS, admin.SeverityWarning, "perigee node ls", differingRecordWarnings(v)),
+		clusterProblems(admin.ProblemDNS, admin.SeverityInfo, "perigee node ls", postponed),
+	)
+}
+
+func unreachableGatewayProblems(v *perigee.View) (out []admin.Problem) {
+	failing, anyWorks := ingress.Failing(v), false
+	for _, p := range v.Observed.ByID() {
+		if !p.Routable() || v.Desired.Revoked[p.ID] {
+			continue
+		}
+		for _, addr := range ingress.GatewayAddrs(p) {
+			if failing[addr] == nil {
+				anyWorks = true
+				continue
+			}
+			out = append(out, admin.Problem{
+				Kind: admin.ProblemGatewayUnreachable, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Command: "perigee node ls",
+				Message: fmt.Sprintf("gateway %s is unreachable at %s (from %s), so DNS omits this address for hosts that have a working one: open the TCP port, or correct public_addresses in its node.toml",
+					p.ID, addr, strings.Join(failing[addr], ", ")),
+			})
+		}
+	}
+	if !anyWorks {
+		for i := range out {
+			out[i].Severity = admin.SeverityCritical
+		}
+	}
+	return out
+}
+
+// differingRecordWarnings names each zone whose running name servers have different dns_records.
+func differingRecordWarnings(v *perigee.View) (out []string) {
+	first, reported := map[string]*perigee.Peer{}, map[string]bool{}
+	for _, p := range v.Observed.ByID() {
+		if !p.Routable() {
+			continue
+		}
+		for _, zone := range slices.Sorted(maps.Keys(p.Zones)) {
+			if other := first[zone]; other == nil {
+				first[zone] = p
+			} else if other.Zones[zone] != p.Zones[zone] && !reported[zone] {
+				reported[zone] = true
+				out = append(out, fmt.Sprintf("%s and %s serve different records for %s: give them the same dns_records and run `perigee node upgrade`", other.ID, p.ID, zone))
+			}
+		}
+	}
+	return out
+}
+
+// ownDNSProblems reports this node's geolocation and DNS settings that cannot take effect.
+func (n *Node) ownDNSProblems(v *perigee.View) []admin.Problem {
+	var databases, settings []string
+	for _, p := range n.geoLocator.Problems() {
+		databases = append(databases, fmt.Sprintf("%s cannot use a geolocation database (%s): replace the file, or correct geo_databases in node.toml", n.ID(), p))
+	}
+	if n.cfg.DNS != "" {
+		names, nodes := n.cfg.nameServers()
+		for _, name := range names {
+			if id, ok := nodes[name]; ok && (v.Observed.Nodes[id] == nil || v.Desired.Revoked[id]) {
+				settings = append(settings, fmt.Sprintf("%s has no address for name server %s, because it does not see a node %s: start that node, or correct dns_servers in node.toml", n.ID(), name, id))
+			}
+		}
+		domain := v.Desired.Domain
+		if n.cfg.DNSWildcard && !slices.ContainsFunc(n.cfg.dnsZones(domain), func(zone string) bool { return ingress.InZone(domain, zone) }) {
+			settings = append(settings, fmt.Sprintf(`acme_dns = "builtin" has no effect on %s, which does not serve %s: add that domain to dns_zones in node.toml`, n.ID(), domain))
+		}
+	}
+	return append(
+		n.ownProblems(admin.ProblemGeoDatabase, admin.SeverityWarning, "perigee node ls", databases),
+		n.ownProblems(admin.ProblemDNS, admin.SeverityWarning, "perigee node ls", settings)...,
+	)
+}
