@@ -18,12 +18,13 @@ const setBusyTimeout = "PRAGMA busy_timeout = 10000"
 type conn struct {
 	sqlite     *sqlite3.Conn
 	statements map[string]*sqlite3.Stmt
+	log        *walChecksums // nil if damage to the write-ahead log is accepted
 	durable    bool
 	broken     bool // a statement failed, so the connection is not reused
 }
 
-func connect(dir string) (_ *conn, err error) {
-	path := filepath.Join(dir, fileName)
+func (db *DB) connect() (_ *conn, err error) {
+	path := filepath.Join(db.dir, fileName)
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
@@ -41,6 +42,15 @@ func connect(dir string) (_ *conn, err error) {
 	err = classify(sqlite.Exec(setBusyTimeout + "; PRAGMA secure_delete = FAST; PRAGMA synchronous = NORMAL; PRAGMA journal_size_limit = 8388608; PRAGMA temp_store = MEMORY"))
 	if err == nil {
 		err = c.transact("BEGIN", checkFormat)
+	}
+	if err == nil {
+		err = db.commits.verify(c, db.dir)
+	}
+	if err != nil || db.commits.acceptLoss.Load() {
+		// A checkpoint would erase the rest of a damaged log, which is the evidence of the damage.
+		_, _ = sqlite.Config(sqlite3.DBCONFIG_NO_CKPT_ON_CLOSE, true) // fails only for an unknown option
+	} else {
+		c.log = checksumsOf(sqlite)
 	}
 	if err != nil {
 		c.close()
@@ -87,6 +97,9 @@ func (c *conn) setDurable(durable bool) error {
 
 func (c *conn) transact(begin string, f func(*Tx) error) (err error) {
 	c.broken = true // until the transaction has ended cleanly
+	if c.log != nil && c.log.damaged.Load() {
+		return fmt.Errorf("%w: a page in its write-ahead log has a wrong checksum", ErrDamaged)
+	}
 	tx := &Tx{conn: c}
 	if tx.exec(begin); tx.err != nil {
 		return tx.err

@@ -5,7 +5,8 @@
 // so one transaction appends new entries and applies committed ones, and a crash cannot separate the two.
 //
 // A database is a directory that holds state.db and its write-ahead log, which allows both to be renamed atomically.
-// Every page has a checksum. The package starts no goroutines; a timer closes idle connections.
+// Every page has a checksum, and the loss of a synced commit is detected (commits.go). No goroutine outlives a
+// call; a timer closes idle connections.
 package store
 
 import (
@@ -59,7 +60,8 @@ var (
 
 // DB is one function's database. Its methods are safe for concurrent use.
 type DB struct {
-	dir string
+	dir     string
+	commits commits
 
 	// writing has a value during Update, and is taken before mu. It is not a mutex because SQLite sleeps while the file is
 	// locked, and testing/synctest stops its clock while a goroutine waits for a mutex.
@@ -129,7 +131,7 @@ func (db *DB) Update(durable bool, f func(*Tx) error) (err error) {
 		return err
 	}
 	if db.writer == nil {
-		if db.writer, err = connect(db.dir); err != nil {
+		if db.writer, err = db.connect(); err != nil {
 			return err
 		}
 	}
@@ -142,7 +144,7 @@ func (db *DB) Update(durable bool, f func(*Tx) error) (err error) {
 	if err := db.writer.setDurable(durable); err != nil {
 		return err
 	}
-	return db.writer.transact("BEGIN IMMEDIATE", f)
+	return db.commits.write(db.writer, db.dir, f)
 }
 
 // View runs f in a read transaction, which sees one consistent state and does not block Update.
@@ -183,7 +185,7 @@ func (db *DB) newReader() (*conn, error) {
 	if db.isClosed() {
 		return nil, ErrClosed
 	}
-	c, err := connect(db.dir)
+	c, err := db.connect()
 	if err != nil && db.isClosed() { // the directory may have been moved, which is not damage
 		return nil, ErrClosed
 	}
@@ -233,6 +235,7 @@ func (db *DB) Release() {
 	for _, c := range readers {
 		c.close()
 	}
+	db.commits.closeFile()
 	if db.writer != nil {
 		db.writer.close()
 		db.writer = nil

@@ -126,7 +126,7 @@ func TestIdleDatabaseKeepsItsIndexFile(t *testing.T) {
 // The last connection to close runs a checkpoint. See vfs.go.
 func TestReaderClosingLastCheckpointsWAL(t *testing.T) {
 	db := newDB(t)
-	reader, err := connect(db.Dir())
+	reader, err := db.connect()
 	must(t, err)
 	update(t, db, func(tx *Tx) { fill(tx, Bucket{Name: "b"}, 1, "") })
 	db.Release()

@@ -43,8 +43,8 @@ func (tx *Tx) ScanLogBackward(f func(index, term uint64, size int) bool) {
 // Shrink returns some unused pages to the file system if there are more than keepBytes of them. One call takes a bounded
 // time. It reports whether more could be returned.
 func (tx *Tx) Shrink(keepBytes int64) (more bool) {
-	const pageSize, step = 4096, 4096
-	free := tx.queryInt("PRAGMA freelist_count") - keepBytes/pageSize
+	const step = 4096
+	free := tx.queryInt("PRAGMA freelist_count") - keepBytes/pageBytes
 	if free > 0 {
 		tx.exec("PRAGMA incremental_vacuum(4096)")
 	}

@@ -49,5 +49,9 @@ func (tx *Tx) Meta(name string, v any) bool {
 func (tx *Tx) SetMeta(name string, v any) {
 	value, err := json.Marshal(v)
 	tx.fail(err)
+	tx.setRecord(name, value)
+}
+
+func (tx *Tx) setRecord(name string, value []byte) {
 	tx.exec("INSERT INTO meta VALUES (?1, ?2) ON CONFLICT DO UPDATE SET value = ?2", name, value)
 }

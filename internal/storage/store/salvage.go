@@ -7,8 +7,12 @@ import (
 
 // Salvage copies the entries of a damaged database that are still readable into an empty one. It returns the number of
 // keys that are missing afterwards. A key whose latest entry is unreadable is left out with its history. Salvage fails if
-// the list of buckets is itself unreadable.
+// the list of buckets is itself unreadable. Commits that were lost with the write-ahead log are not counted. The caller
+// must not write to from.
 func Salvage(from, to *DB) (lostKeys int, err error) {
+	from.Release()
+	from.commits.acceptLoss.Store(true)
+	defer func() { from.commits.acceptLoss.Store(false); from.Release() }()
 	var buckets []*Bucket
 	var settings Settings
 	if err := from.View(func(tx *Tx) error { buckets, settings = tx.Buckets(), tx.Settings(); return nil }); err != nil {

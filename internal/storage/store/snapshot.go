@@ -2,6 +2,7 @@ package store
 
 import (
 	"bufio"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -45,7 +46,7 @@ func (tx *Tx) writeRows(w io.Writer, exceptMeta []string) error {
 	var buf []byte
 	for i, table := range replicatedTables {
 		for row := range tx.query("SELECT * FROM " + table.name) {
-			if table.name == "meta" && slices.Contains(exceptMeta, row.ColumnText(0)) {
+			if table.name == "meta" && (row.ColumnText(0) == stampName || slices.Contains(exceptMeta, row.ColumnText(0))) {
 				continue
 			}
 			buf = append(buf[:0], byte(i+1))
@@ -154,4 +155,18 @@ func (db *DB) Load(step func(*Tx) (size int, err error)) error {
 		}
 	}
 	return nil
+}
+
+// Copy fills an empty database with the contents of another one, except for the log.
+func Copy(from, to *DB) error {
+	r, w := io.Pipe()
+	read := make(chan error, 1)
+	go func() {
+		err := from.View(func(tx *Tx) error { return tx.WriteSnapshot(w) })
+		w.CloseWithError(err)
+		read <- err
+	}()
+	err := to.ReadSnapshot(bufio.NewReaderSize(r, 64<<10))
+	r.CloseWithError(err)
+	return cmp.Or(<-read, err)
 }

@@ -14,14 +14,24 @@ import (
 
 const vfsName = "perigee-unmapped"
 
-func init() { vfs.Register(vfsName, unmappedVFS{vfs.Find("os").(vfs.VFSFilename)}) }
+func init() {
+	vfs.Register(vfsName, unmappedVFS{vfs.Find("os").(vfs.VFSFilename), &openLogs{logs: map[string]*walChecksums{}}})
+}
+
+// checksumsOf returns the checksums of a connection's write-ahead log, or nil if it has not opened one.
+func checksumsOf(c *sqlite3.Conn) *walChecksums {
+	return vfs.Find(vfsName).(unmappedVFS).logs.get(c.Filename("main").WAL())
+}
 
 func openUnmapped(path string) (*sqlite3.Conn, error) {
 	escaped := (&url.URL{Path: filepath.ToSlash(path)}).EscapedPath()
 	return sqlite3.OpenFlags("file:"+escaped+"?vfs="+vfsName, sqlite3.OPEN_READWRITE|sqlite3.OPEN_URI)
 }
 
-type unmappedVFS struct{ vfs.VFSFilename }
+type unmappedVFS struct {
+	vfs.VFSFilename
+	logs *openLogs
+}
 
 // osFile lists the features of the library's files that a database with a write-ahead log uses.
 type osFile interface {
@@ -38,6 +48,9 @@ func (v unmappedVFS) OpenFilename(name *vfs.Filename, flags vfs.OpenFlag) (vfs.F
 	file, flags, err := v.VFSFilename.OpenFilename(name, flags)
 	if err != nil {
 		return nil, flags, err
+	}
+	if flags&vfs.OPEN_WAL != 0 {
+		return v.logs.open(name.String(), file), flags, nil
 	}
 	return struct{ osFile }{file.(osFile)}, flags, nil
 }
