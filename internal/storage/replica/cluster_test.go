@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,6 +32,7 @@ type cluster struct {
 	t   *testing.T
 	dir string
 	network
+	up atomic.Bool // the result of Config.Up
 
 	mu      sync.Mutex // guards the fields below
 	hosts   map[perigee.NodeID]*Host
@@ -114,6 +116,7 @@ func (c *cluster) start(names string) {
 			Dir: filepath.Join(c.dir, string(node)), Self: node, Call: c.caller(node), Changed: func(string) {},
 			Logger: slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", node),
 			Plan:   func(_ string, s Status) Target { return c.plan(node, s) },
+			Up:     func(perigee.NodeID) bool { return c.up.Load() },
 			Leaving: func() bool {
 				c.mu.Lock()
 				defer c.mu.Unlock()

@@ -34,8 +34,10 @@ const (
 	kindRaft    envelopeKind = 2 // payload is a Raft message
 	kindSleep   envelopeKind = 3 // the leader stops its heartbeats; payload is a uvarint, the index that all members have
 	kindHello   envelopeKind = 4 // the sender has no leader or doubts that it has one
-	kindRemoved envelopeKind = 5 // the receiver is not a member as of the sender's applied index
+	kindRemoved envelopeKind = 5 // the receiver is not a member as of the sender's applied index; payload is its history, if any
 	kindLost    envelopeKind = 6 // the sender's node does not have the replica named in from
+	// kindOutdated says that the sender has given way to another copy. payload is that copy's history.
+	kindOutdated envelopeKind = 7
 )
 
 // The flags of an envelope.
@@ -43,7 +45,13 @@ const (
 	flagLeaving = 1 // in a ping: see Config.Leaving
 	flagAnswer  = 2 // in a ping: the sender has no group with the receiver, and only answers its pings
 	flagDamaged = 4 // the sender is damaged, and leaves as soon as the group can do without it
+
+	markShift = 32 // the upper half of flags is the mark of the sender's position; earlier releases ignore it
 )
+
+func (e *envelope) position() position {
+	return position{e.applied, e.appliedTerm, uint32(e.flags >> markShift)}
+}
 
 const (
 	maxNameBytes    = 256

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,7 +26,7 @@ func newID() uint64 { return 1 + rand.Uint64N(math.MaxInt64) }
 func (h *Host) foundingState(group uint64) persistentState {
 	id := newID()
 	return persistentState{
-		Group: group, ID: id, Term: 1, Commit: 1, Applied: 1, AppliedTerm: 1, Compacted: 1, CompactedTerm: 1,
+		Group: group, ID: id, Term: 1, Commit: 1, Applied: 1, AppliedTerm: 1, Compacted: 1, CompactedTerm: 1, HasLineage: true,
 		Config: configuration{Voters: []uint64{id}, Nodes: map[uint64]perigee.NodeID{id: h.cfg.Self}},
 	}
 }
@@ -34,13 +35,14 @@ func (h *Host) foundingState(group uint64) persistentState {
 // sets aside any replica of a lower group.
 func (h *Host) Found(name string, group uint64, db *store.DB) error {
 	return h.replacing(func() error {
-		if old := h.Group(name); old != nil {
-			if old.group >= group {
-				return fmt.Errorf("%s already has a replica of %s", h.cfg.Self, name)
-			}
-			old.SetAside()
+		if old := h.Group(name); old != nil && old.group >= group {
+			return fmt.Errorf("%s already has a replica of %s", h.cfg.Self, name)
 		}
-		return h.create(name, db, h.foundingState(group))
+		state := h.foundingState(group)
+		if err := db.Update(false, func(tx *store.Tx) error { tx.SetMeta(lineageRecord, foundingLineage(state.ID, Origin{})); return nil }); err != nil {
+			return err
+		}
+		return h.create(name, db, state)
 	})
 }
 
@@ -55,18 +57,39 @@ func (h *Host) replacing(f func() error) error {
 	return f()
 }
 
+// create starts a replica. It sets the present one aside only once the new one is on the disk.
 func (h *Host) create(name string, staged *store.DB, state persistentState) error {
 	db, err := h.install(staged, dirGroups, name, state)
-	if err == nil {
-		h.start(name, db, state)
+	if err != nil {
+		return err
 	}
-	return err
+	if old := h.Group(name); old != nil {
+		old.SetAside()
+	}
+	if state.Applied > 0 {
+		h.noteReplaced(name)
+	}
+	h.start(name, db, state)
+	return nil
 }
 
 // Promote makes this node's replica the only member of a new group, without the consent of the other members. It applies
 // every entry in the local log, because any of them may have been acknowledged. number becomes the lowest possible
 // store.Settings.Number. If the replica is damaged, Promote keeps the readable part and returns the number of lost keys.
 func (h *Host) Promote(name string, group, number uint64) (lostKeys int, err error) {
+	return h.promote(name, group, number, false)
+}
+
+// Renumber gives a working group a higher ID. It is like Promote, but only for the leader.
+func (h *Host) Renumber(ctx context.Context, g *Group, group, number uint64) error {
+	if err := g.Barrier(ctx); err != nil {
+		return err
+	}
+	_, err := h.promote(g.name, group, number, true)
+	return err
+}
+
+func (h *Host) promote(name string, group, number uint64, complete bool) (lostKeys int, err error) {
 	err = h.replacing(func() error {
 		g := h.Group(name)
 		if g == nil || !g.Status().HasData || g.group >= group {
@@ -76,19 +99,12 @@ func (h *Host) Promote(name string, group, number uint64) (lostKeys int, err err
 			return ErrClosed
 		}
 		db, state := store.Open(g.db.Load().Dir()), h.foundingState(group)
-		fork := func(tx *store.Tx) error {
-			tx.Fork(number, time.Now())
-			settings := tx.Settings()
-			settings.Primary = string(h.cfg.Self)
-			tx.SetSettings(settings)
-			return nil
-		}
 		err := g.fault
 		if !errors.Is(err, store.ErrDamaged) {
 			err = db.Update(true, func(tx *store.Tx) error {
-				err := applyRemainingLog(tx, g.state.Applied)
-				tx.SetMeta(stateRecord, state)
-				return errors.Join(err, fork(tx))
+				last, err := applyRemainingLog(tx, tx, g.state.Applied)
+				h.fork(tx, state, number, Origin{g.group, last, complete})
+				return err
 			})
 		}
 		if err == nil {
@@ -96,7 +112,12 @@ func (h *Host) Promote(name string, group, number uint64) (lostKeys int, err err
 			return nil
 		}
 		if errors.Is(err, store.ErrDamaged) {
-			if lostKeys, err = h.salvage(name, db, state, fork); err == nil {
+			if lostKeys, err = h.salvage(name, db, state, number); err == nil {
+				db.Close()
+				if _, err := h.move(db.Dir(), dirDamaged, name); err != nil { // the next start tries again
+					h.log.Warn("cannot move a damaged replica away", "function", name, "err", err)
+				}
+				h.noteReplaced(name)
 				return nil
 			}
 		}
@@ -106,22 +127,33 @@ func (h *Host) Promote(name string, group, number uint64) (lostKeys int, err err
 	return lostKeys, err
 }
 
-func applyRemainingLog(tx *store.Tx, applied uint64) error {
-	for _, e := range tx.ReadLog(applied+1, math.MaxInt64, math.MaxInt64) {
-		if isCommand(e.Type, e.Data) {
+// fork turns a copy into the start of a new group.
+func (h *Host) fork(tx *store.Tx, state persistentState, number uint64, origin Origin) {
+	tx.Fork(number, time.Now())
+	settings := tx.Settings()
+	settings.Primary = string(h.cfg.Self)
+	tx.SetSettings(settings)
+	tx.SetMeta(stateRecord, state)
+	tx.SetMeta(lineageRecord, foundingLineage(state.ID, origin))
+}
+
+// applyRemainingLog applies the entries that follow an index in the log of from. It returns the index of the last one.
+func applyRemainingLog(from, tx *store.Tx, applied uint64) (uint64, error) {
+	for _, e := range from.ReadLog(applied+1, math.MaxInt64, math.MaxInt64) {
+		if applied = e.Index; isCommand(e.Type, e.Data) {
 			c, err := store.DecodeCommand(e.Data)
 			if err != nil {
-				return err
+				return 0, err
 			}
 			tx.Apply(e.Index, c)
 		}
 	}
 	tx.DeleteLog(0, math.MaxInt64)
-	return nil
+	return applied, nil
 }
 
 // salvage founds a group on the readable part of a damaged database.
-func (h *Host) salvage(name string, damaged *store.DB, state persistentState, fork func(*store.Tx) error) (lostKeys int, err error) {
+func (h *Host) salvage(name string, damaged *store.DB, state persistentState, number uint64) (lostKeys int, err error) {
 	staged, err := h.Stage()
 	if err != nil {
 		return 0, err
@@ -130,24 +162,18 @@ func (h *Host) salvage(name string, damaged *store.DB, state persistentState, fo
 	if lostKeys, err = store.Salvage(damaged, staged); err != nil {
 		return 0, err
 	}
-	if err := staged.Update(false, fork); err != nil {
+	if err := staged.Update(false, func(tx *store.Tx) error { h.fork(tx, state, number, Origin{}); return nil }); err != nil {
 		return 0, err
 	}
-	if err := h.create(name, staged, state); err != nil {
-		return 0, err
-	}
-	damaged.Close()
-	if _, err := h.move(damaged.Dir(), dirDamaged, name); err != nil { // the next start tries again
-		h.log.Warn("cannot move a damaged replica away", "function", name, "err", err)
-	}
-	return lostKeys, nil
+	return lostKeys, h.create(name, staged, state)
 }
 
 // joinRequest asks a node for the ID of a replica that the leader can add to its group.
 type joinRequest struct {
-	Group   uint64   `json:"group"`
-	Applied uint64   `json:"applied"` // the leader's
-	Members []uint64 `json:"members"` // as of Applied
+	Group   uint64          `json:"group"`
+	Applied uint64          `json:"applied"`           // the leader's
+	Members []uint64        `json:"members"`           // as of Applied
+	History json.RawMessage `json:"history,omitempty"` // the leader's; earlier releases send none
 }
 
 func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (response []byte, err error) {
@@ -160,8 +186,21 @@ func (h *Host) serveJoin(leader perigee.NodeID, name string, body io.Reader) (re
 	}
 	var id uint64
 	err = h.replacing(func() error {
+		if old := h.Group(name); old != nil && old.group == r.Group {
+			// The leader learns the verdict by comparing the copies after this refusal.
+			if err := old.call(h.ctx, func() error {
+				if old.isForkOf(old.decodeHistory(r.History)) {
+					return ErrForked
+				}
+				return nil
+			}); err != nil {
+				return fmt.Errorf("the replica of %s on %s cannot follow %s: %w", name, h.cfg.Self, leader, err)
+			}
+		}
 		switch old := h.Group(name); {
 		case old == nil:
+		case old.group < r.Group && h.cfg.Resists != nil && h.cfg.Resists(name, old.Status(), r.Group):
+			return fmt.Errorf("the replica of %s on %s belongs to a larger group than that of %s", name, h.cfg.Self, leader)
 		case old.group < r.Group:
 			old.SetAside()
 		case old.group > r.Group || old.Status().Applied > r.Applied:

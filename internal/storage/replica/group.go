@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"runtime/debug"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,7 +22,6 @@ const (
 	// A follower campaigns after one to two times electionTicks without a leader. The timeout is five times the longest
 	// round trip on Earth, and short enough for a failover within five seconds.
 	electionTicks = 15
-	verifyTicks   = 50 // how long a sole voter waits for a learner whose node is reachable
 	replanTicks   = 10
 	restartDelay  = time.Second // after a storage error
 	maxTermJump   = 1 << 16
@@ -44,9 +42,8 @@ type Group struct {
 	// holdsReplies is set while a write may be applied here without being on the learner that it waits for.
 	holdsReplies atomic.Bool
 	// soleVoter is set while no other replica can commit anything, so that reads need no round trip.
-	soleVoter atomic.Bool
-	// unverified is set from the start of a sole voter until a learner has shown that its files are not an old copy.
-	unverified atomic.Bool
+	soleVoter    atomic.Bool
+	verification verification
 
 	signal chan struct{} // has a value when there are tasks
 	done   chan struct{} // closed when the goroutine has ended
@@ -75,6 +72,10 @@ type Group struct {
 	appended      int       // cost of the entries since the last compaction
 	erasureDue    bool      // a call of erase is scheduled
 	incoming      *stagedSnapshot
+	lineage       lineage
+	comparedAt    map[perigee.NodeID]time.Time
+	orphaned      bool     // see Status.Orphaned
+	winner        *history // the copy to which this one has given way
 	requests
 	leadership
 }
@@ -94,9 +95,11 @@ func (h *Host) start(name string, db *store.DB, state persistentState) {
 	g := &Group{
 		host: h, name: name, group: state.Group, id: state.ID, log: h.log.With("function", name), state: state, leaderless: time.Now(),
 		signal: make(chan struct{}, 1), done: make(chan struct{}), changed: make(chan struct{}), routes: map[uint64]perigee.NodeID{},
+		comparedAt: map[perigee.NodeID]time.Time{},
 	}
 	g.db.Store(db)
-	g.unverified.Store(state.Config.isSoleVoter(g.id) && len(state.Config.Learners) > 0)
+	g.verification.pending.Store(state.Config.isSoleVoter(g.id) && len(state.Config.Learners) > 0)
+	g.verification.starting.Store(true)
 	g.publish()
 	h.mu.Lock()
 	h.groups[name] = g
@@ -132,6 +135,9 @@ func (g *Group) SetAside() {
 		g.end(deleteFiles)
 	}
 }
+
+// Delete stops the replica and deletes its data.
+func (g *Group) Delete() { g.end(deleteFiles) }
 
 func (g *Group) end(d disposition) {
 	g.enqueue(func() { g.endWith(d) })
@@ -225,6 +231,7 @@ func (g *Group) restart() error {
 			g.state = state
 		}
 		g.raftLog, g.settings = loadLog(g, tx), tx.Settings()
+		g.lineage = loadLineage(tx, &g.state, g.raftLog.terms)
 		return nil
 	}); err != nil {
 		return err
@@ -258,9 +265,7 @@ func (g *Group) restart() error {
 
 func (g *Group) tick() error {
 	g.ticks++
-	if g.unverified.Load() && (g.ticks > verifyTicks || !slices.ContainsFunc(g.state.Config.Learners, g.responsive)) {
-		g.unverified.Store(false)
-	}
+	g.tickVerification()
 	if g.node == nil {
 		if time.Now().Before(g.restartAt) {
 			return nil
@@ -299,6 +304,7 @@ func (g *Group) finish() {
 		err = g.host.Delete(db.Dir())
 	case moveAside:
 		g.log.Warn("replica set aside because another copy has taken over; see `perigee state ls`")
+		g.writeNote(db.Dir())
 		_, err = g.host.move(db.Dir(), dirAside, g.name)
 	case moveToDamaged:
 		_, err = g.host.move(db.Dir(), dirDamaged, g.name)

@@ -7,10 +7,12 @@
 // leader.
 //
 // A replica chooses a random member ID when it is created and stores it with its log. A node that loses its files
-// therefore rejoins as a new member, and cannot vote twice in one term.
+// therefore rejoins as a new member, and cannot vote twice in one term. A node that starts from an old copy of its files
+// keeps its ID; lineage.go and fork.go detect that.
 //
-// The Host's directory contains groups/NAME.N for each replica, aside/NAME.N for replicas of superseded groups,
-// damaged/NAME.N for replicas that were abandoned as corrupt, and tmp/ for databases under construction.
+// The Host's directory contains groups/NAME.N for each replica, aside/NAME.N for replicas of superseded groups
+// and forks, damaged/NAME.N for replicas that were abandoned as corrupt, and tmp/ for databases under
+// construction.
 package replica
 
 import (
@@ -44,6 +46,10 @@ type Config struct {
 	// Allows reports whether a node may hold a replica. A replica with data ignores other nodes unless they are members.
 	// Optional.
 	Allows func(name string, node perigee.NodeID) bool
+	// Up reports whether other means than the Hosts' pings show a node to be running. Optional.
+	Up func(node perigee.NodeID) bool
+	// Resists reports whether a replica refuses to give way to a group with a higher ID. Optional.
+	Resists func(name string, s Status, group uint64) bool
 	// Leaving reports that this node should not become a leader, because it is stopping or starting. Optional.
 	Leaving func() bool
 
@@ -58,6 +64,7 @@ const (
 	CallMessages CallKind = "messages" // a stream of messages for any groups; name is empty
 	CallJoin     CallKind = "join"     // creates an empty replica
 	CallSnapshot CallKind = "snapshot" // replaces the contents of a replica
+	CallCompare  CallKind = "compare"  // exchanges the histories of two replicas; it carries no keys or values
 )
 
 // Host holds the replicas of one node. Its methods are safe for concurrent use.
@@ -161,6 +168,8 @@ func (h *Host) Serve(ctx context.Context, from perigee.NodeID, kind CallKind, na
 		return h.serveJoin(from, name, body)
 	case CallSnapshot:
 		return nil, h.receiveSnapshot(ctx, from, name, body)
+	case CallCompare:
+		return h.serveCompare(ctx, from, name, body)
 	}
 	return nil, fmt.Errorf("unknown replication call %.20q", kind)
 }

@@ -34,6 +34,10 @@ type persistentState struct {
 	Config        configuration `json:"config"`    // as of Applied
 	Compacted     uint64        `json:"compacted"` // the log starts after this index
 	CompactedTerm uint64        `json:"compacted_term"`
+
+	// Earlier releases drop the remaining fields when they write the state, and do not update the lineage.
+	HasLineage bool   `json:"has_lineage,omitempty"`
+	LastWrite  uint64 `json:"last_write,omitempty"` // the index of the last applied command that wrote to a key
 }
 
 // configuration is a group's membership. It is immutable.

@@ -215,7 +215,7 @@ func (g *Group) invite(node perigee.NodeID) {
 	}
 	g.invitations[node] = time.Now().Add(joinTimeout)
 	term := g.leaderTerm
-	request, _ := json.Marshal(joinRequest{g.group, g.state.Applied, g.state.Config.members()}) // only numbers
+	request, _ := json.Marshal(joinRequest{g.group, g.state.Applied, g.state.Config.members(), g.history().encode()}) // only numbers
 	g.host.spawn(func() {
 		ctx, cancel := context.WithTimeout(g.host.ctx, joinTimeout)
 		defer cancel()
@@ -232,6 +232,7 @@ func (g *Group) invite(node perigee.NodeID) {
 			switch g.invitations[node] = time.Now().Add(joinRetryDelay); {
 			case err != nil || id == raft.None:
 				g.log.Debug("cannot add a replica", "peer", node, "err", err)
+				g.suspectFork(node, false)
 			case config.Nodes[id] != "":
 				delete(g.lost, id) // it was only restarting
 			case g.changing || config.isJoint() || g.memberOn(node) != raft.None:
@@ -247,7 +248,7 @@ func (g *Group) invite(node perigee.NodeID) {
 func (g *Group) dismissRemoved(previous configuration) {
 	for id, node := range previous.Nodes {
 		if _, member := g.state.Config.Nodes[id]; !member {
-			g.send(node, envelope{kind: kindRemoved, to: id})
+			g.send(node, envelope{kind: kindRemoved, to: id, payload: g.history().encode()})
 		}
 	}
 }

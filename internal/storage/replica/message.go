@@ -17,6 +17,7 @@ import (
 func (g *Group) send(node perigee.NodeID, e envelope) {
 	e.name, e.group, e.from = g.name, g.group, g.id
 	e.term, e.applied, e.appliedTerm = g.state.Term, g.state.Applied, g.state.AppliedTerm
+	e.flags |= uint64(g.lineage.at(g.state.Applied).Mark) << markShift
 	if errors.Is(g.fault, store.ErrDamaged) {
 		e.flags |= flagDamaged
 	}
@@ -89,6 +90,10 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	if member && node != from {
 		return
 	}
+	if e.kind != kindOutdated && e.kind != kindLost && g.isForeign(e.position(), e.term) {
+		g.suspectFork(from, g.isLeader() && member && e.term == g.leaderTerm)
+		return
+	}
 	if g.isLeader() && member {
 		g.noteReport(e.from, report{e.applied, e.flags&flagDamaged != 0})
 	}
@@ -105,13 +110,19 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 		g.followIntoSleep(e)
 	case kindHello:
 		if !member && g.state.Applied > 0 {
-			g.send(from, envelope{kind: kindRemoved, to: e.from})
+			g.send(from, envelope{kind: kindRemoved, to: e.from, payload: g.history().encode()})
 		} else if g.isLeader() || g.ticker == nil && g.node.BasicStatus().Lead == e.from {
 			g.wake()
 		}
 	case kindRemoved: // member IDs are never reused, so a later configuration without this one is final
-		if e.applied >= g.state.Applied {
+		if g.isForkOf(g.decodeHistory(e.payload)) {
+			g.suspectFork(from, false)
+		} else if e.applied >= g.state.Applied {
 			g.endWith(deleteFiles)
+		}
+	case kindOutdated: // only the members on the sender's side of the fork follow it
+		if winner := g.decodeHistory(e.payload); member && g.isForkOf(winner) && !g.isForeign(e.position(), e.term) {
+			g.giveWay(winner, from)
 		}
 	case kindLost:
 		if g.isLeader() && member && !g.lost[e.from] {
@@ -127,11 +138,11 @@ func (g *Group) receiveRaft(e envelope) {
 	if err := proto.Unmarshal(e.payload, m); err != nil || m.GetFrom() != e.from || m.GetType() == pb.MsgSnap {
 		return
 	}
-	if g.detectRollback(e, m) {
+	if g.detectRollback(m) {
 		return
 	}
 	if g.isLeader() {
-		g.unverified.Store(false)
+		g.verification.pending.Store(false)
 	}
 	if !isRoutine(m) || !g.isLeader() {
 		g.wake()
@@ -158,23 +169,11 @@ func isRoutine(m *pb.Message) bool {
 
 // detectRollback ends a replica whose files have lost entries that it once acknowledged. That happens when a data
 // directory is restored from an old copy. The replica rejoins as a new member.
-func (g *Group) detectRollback(e envelope, m *pb.Message) bool {
-	s := g.node.BasicStatus()
-	if m.GetType() == pb.MsgHeartbeat && m.GetTerm() >= s.GetTerm() && m.GetCommit() > g.raftLog.last {
+func (g *Group) detectRollback(m *pb.Message) bool {
+	if m.GetType() == pb.MsgHeartbeat && m.GetTerm() >= g.node.BasicStatus().GetTerm() && m.GetCommit() > g.raftLog.last {
 		g.log.Error("this replica has lost acknowledged entries and will be copied again; was its data directory restored?")
 		g.endWith(moveToDamaged)
 		return true
 	}
-	// A leader has every entry that anybody has applied up to its term. Nobody gets ahead of a sole voter.
-	sole := g.state.Config.isSoleVoter(g.id) && g.soleVoter.Load()
-	if !g.isLeader() || e.term > s.GetTerm() && !sole {
-		return false
-	}
-	term, err := g.raftLog.Term(e.applied)
-	if errors.Is(err, raft.ErrCompacted) || err == nil && term == e.appliedTerm {
-		return false
-	}
-	g.log.Error("another member has entries that this leader lacks; was its data directory restored?")
-	g.endWith(moveAside)
-	return true
+	return false
 }

@@ -38,6 +38,7 @@ type outcome struct {
 	results      []appliedCommand
 	written      []string // buckets
 	reconfigured bool
+	lineage      lineage
 }
 
 type appliedCommand struct {
@@ -72,6 +73,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 		}
 	}
 	settings := g.settings
+	out.lineage = g.lineage
 	if len(rd.Entries) > 0 || len(rd.CommittedEntries) > 0 || rd.MustSync {
 		// An applied change of membership must not be forgotten, or the replica could count votes with an old one.
 		durable := rd.MustSync || slices.ContainsFunc(rd.CommittedEntries, func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal })
@@ -97,7 +99,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 	}
 	changed := rd.SoftState != nil || out.reconfigured || settings != g.settings || next.AppliedTerm != g.state.AppliedTerm
 	previous := g.state.Config
-	g.state, g.settings = next, settings
+	g.state, g.settings, g.lineage = next, settings, out.lineage
 	g.applied.Store(next.Applied)
 	g.raftLog.written(rd.Entries)
 	for _, e := range rd.Entries {
@@ -122,7 +124,9 @@ func (g *Group) handleReady(rd raft.Ready) error {
 }
 
 func (g *Group) apply(tx *store.Tx, entries []*pb.Entry, next *persistentState, out *outcome) error {
+	outdated := !next.HasLineage && next.Applied > 0 // the stored lineage
 	for _, e := range entries {
+		before := next.Config
 		switch {
 		case isCommand(int(e.GetType()), e.Data):
 			c, err := store.DecodeCommand(e.Data)
@@ -131,6 +135,9 @@ func (g *Group) apply(tx *store.Tx, entries []*pb.Entry, next *persistentState, 
 			}
 			out.results = append(out.results, appliedCommand{c.ID, e.GetIndex(), tx.Apply(e.GetIndex(), c), c.Ops})
 			for _, op := range c.Ops {
+				if op.Kind <= store.OpTombstone {
+					next.LastWrite = e.GetIndex()
+				}
 				if !slices.Contains(out.written, op.Bucket) {
 					out.written = append(out.written, op.Bucket)
 				}
@@ -143,6 +150,11 @@ func (g *Group) apply(tx *store.Tx, entries []*pb.Entry, next *persistentState, 
 			next.Config, out.reconfigured = next.Config.after(change, g.node.ApplyConfChange(change)), true
 		}
 		next.Applied, next.AppliedTerm = e.GetIndex(), e.GetTerm()
+		outdated = out.lineage.add(e, &before, &next.Config) || outdated
+	}
+	if outdated {
+		next.HasLineage = true
+		tx.SetMeta(lineageRecord, out.lineage)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, er
 		return store.Result{}, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrInvalidCommand, len(data), store.MaxCommandBytes)
 	}
 	g.enqueue(func() {
-		if !g.isLeader() || g.holdsWrites || g.unverified.Load() {
+		if !g.isLeader() || g.holdsWrites || g.isUnverified() {
 			answer <- reply{err: ErrNotLeader}
 			return
 		}
@@ -79,7 +79,7 @@ func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, er
 // Barrier returns once View reflects every write that was acknowledged before the call. It works only on the leader, and
 // takes a round trip to a majority of the voters.
 func (g *Group) Barrier(ctx context.Context) error {
-	if g.unverified.Load() {
+	if g.isUnverified() {
 		return ErrNotLeader
 	}
 	if g.soleVoter.Load() {

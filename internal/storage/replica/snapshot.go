@@ -151,7 +151,9 @@ func (g *Group) installSnapshot(next *persistentState) error {
 	next.Applied, next.AppliedTerm, next.Config, next.Inviter = staged.state.Applied, staged.state.AppliedTerm, staged.state.Config, ""
 	next.Compacted, next.CompactedTerm = next.Applied, next.AppliedTerm
 	var settings store.Settings
-	if err := staged.db.View(func(tx *store.Tx) error { settings = tx.Settings(); return nil }); err != nil {
+	var lineage lineage
+	next.HasLineage, next.LastWrite = staged.state.HasLineage, staged.state.LastWrite
+	if err := staged.db.View(func(tx *store.Tx) error { settings, lineage = tx.Settings(), loadLineage(tx, next, nil); return nil }); err != nil {
 		return err
 	}
 	db, err := g.host.install(staged.db, dirGroups, g.name, *next)
@@ -160,7 +162,7 @@ func (g *Group) installSnapshot(next *persistentState) error {
 	}
 	old := g.db.Swap(db)
 	g.fault = nil // it concerned the old file
-	g.state, g.settings, *g.raftLog = *next, settings, raftLog{g: g, last: next.Applied}
+	g.state, g.settings, g.lineage, *g.raftLog = *next, settings, lineage, raftLog{g: g, last: next.Applied}
 	old.Close()
 	if err := errors.Join(g.host.Delete(old.Dir()), g.host.deleteDamaged(g.name)); err != nil {
 		g.log.Warn("cannot delete a replaced copy of the state", "err", err)

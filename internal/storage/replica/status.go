@@ -25,6 +25,12 @@ type Status struct {
 	Asleep     bool
 	behind     bool // the replica sleeps without having all entries
 
+	// VotersTerm is the term in which the voters last changed. It is 0 if that happened under an earlier release.
+	VotersTerm uint64
+	Origin     Origin // zero unless a promotion has created the group
+	// Orphaned means that this learner's sole voter has turned out to be an old copy. Only a promotion revives the group.
+	Orphaned bool
+
 	// Only the leader sets the remaining fields.
 	Target         Target
 	Settled        bool // the membership is the target's, and the reachable voters have applied it
@@ -85,7 +91,7 @@ func (g *Group) LeaderChanged() <-chan struct{} {
 // of one message. It is zero if that has not been known since the process started.
 func (g *Group) Confirmed() time.Time {
 	s := g.status.Load()
-	if g.unverified.Load() {
+	if g.isUnverified() {
 		return time.Time{}
 	}
 	if g.soleVoter.Load() {
@@ -117,6 +123,7 @@ func (g *Group) currentStatus() Status {
 	s := Status{
 		Group: g.group, Term: g.state.Term, Applied: g.state.Applied, HasData: g.state.Applied > 0, IsLeader: g.isLeader(),
 		Settings: g.settings, Fault: g.fault, Asleep: g.ticker == nil && g.node != nil, behind: g.sleepsBehind,
+		VotersTerm: g.lineage.lastChange().Term, Origin: g.lineage.Origin, Orphaned: g.orphaned,
 	}
 	if g.node != nil {
 		if leader := g.node.BasicStatus().Lead; leader != raft.None {
@@ -170,7 +177,7 @@ func (g *Group) publish() {
 	if s.IsLeader && !old.IsLeader && len(s.Members) > 1 {
 		g.log.Info("this node is now the primary of the function's state", "term", s.Term)
 	}
-	if newLeader || s.Term != old.Term || s.Settings != old.Settings || !slices.Equal(s.Members, old.Members) {
+	if newLeader || s.Term != old.Term || s.Orphaned != old.Orphaned || s.Settings != old.Settings || !slices.Equal(s.Members, old.Members) {
 		g.host.cfg.Changed(g.name)
 	}
 }

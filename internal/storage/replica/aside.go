@@ -1,0 +1,129 @@
+package replica
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+)
+
+// noteFile holds the Note in the directory of a replica that was set aside.
+const noteFile = "aside.json"
+
+// Note says which writes a set-aside replica may have that are nowhere else. It is zero if that is unknown.
+type Note struct {
+	Group uint64 `json:"group,omitempty"`
+	// LastWrite is the index of its last write. It is 0 if it has none, or none that the other side of its fork lacks.
+	LastWrite uint64 `json:"last_write,omitempty"`
+	Forked    bool   `json:"forked,omitempty"`   // it gave way to another copy of the same group
+	Replaced  bool   `json:"replaced,omitempty"` // it is damaged, and a new group has started on this node since
+}
+
+// HasOwnWrites reports whether the replica is known to have writes that a group with the given origin lacks.
+func (n Note) HasOwnWrites(o Origin) bool {
+	return n.LastWrite > 0 && (n.Forked || n.Group != o.Group || n.LastWrite > o.Index)
+}
+
+// writeNote is called just before the replica is set aside.
+func (g *Group) writeNote(dir string) {
+	note := Note{Group: g.group, LastWrite: g.state.LastWrite, Forked: g.winner != nil}
+	if note.Forked {
+		if last := g.lineage.at(note.LastWrite); g.winner.has(last) && g.winner.Lineage.at(last.Index).Term != 0 {
+			note.LastWrite = 0
+		}
+	}
+	g.host.storeNote(dir, note)
+}
+
+func (h *Host) storeNote(dir string, note Note) {
+	data, _ := json.Marshal(note) // only numbers
+	if err := atomicfile.WriteSync(filepath.Join(dir, noteFile), data); err != nil {
+		h.log.Warn("cannot record why a replica is out of service", "dir", dir, "err", err)
+	}
+}
+
+// noteReplaced keeps the damaged copies of a database from being offered for salvage again.
+func (h *Host) noteReplaced(name string) {
+	damaged, _ := h.list(dirDamaged) // a copy without the note is merely offered again
+	for _, s := range damaged {
+		if s.Name == name && !s.Note().Replaced {
+			h.storeNote(s.Dir, Note{Replaced: true})
+		}
+	}
+}
+
+// Note reads the note of a set-aside database.
+func (s Stored) Note() (n Note) {
+	if data, err := os.ReadFile(filepath.Join(s.Dir, noteFile)); err == nil {
+		_ = json.Unmarshal(data, &n) // a damaged note says nothing
+	}
+	return n
+}
+
+// withUnused runs f unless a concurrent call has taken a database out of Unused.
+func (h *Host) withUnused(s Stored, f func() error) error {
+	return h.replacing(func() error {
+		unused, err := h.Unused()
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(unused, func(other Stored) bool { return other.Dir == s.Dir }) {
+			return fmt.Errorf("%s no longer has that copy of the state of %s", h.cfg.Self, s.Name)
+		}
+		return f()
+	})
+}
+
+// DeleteUnused deletes a database that Unused has listed.
+func (h *Host) DeleteUnused(s Stored) error {
+	return h.withUnused(s, func() error { return h.Delete(s.Dir) })
+}
+
+// Reinstate starts a new group from a database that Unused has listed, as Promote does from a replica. Any present replica
+// is set aside. Of a damaged database, it keeps the readable part and returns the number of lost keys.
+func (h *Host) Reinstate(s Stored, group, number uint64) (lostKeys int, err error) {
+	err = h.withUnused(s, func() error {
+		if old := h.Group(s.Name); old != nil && old.group >= group {
+			return fmt.Errorf("the state of %s was replaced in the meantime", s.Name)
+		}
+		db, state := store.Open(s.Dir), h.foundingState(group)
+		defer db.Close()
+		if s.Damaged {
+			lostKeys, err = h.salvage(s.Name, db, state, number)
+			return err
+		}
+		// A copy is made so that a failure leaves the original as it was.
+		staged, err := h.Stage()
+		if err != nil {
+			return err
+		}
+		defer h.Discard(staged)
+		if err := store.Copy(db, staged); err != nil {
+			return err
+		}
+		if err := db.View(func(original *store.Tx) error {
+			return staged.Update(false, func(tx *store.Tx) error {
+				var old persistentState
+				original.Meta(stateRecord, &old)
+				_, err := applyRemainingLog(original, tx, old.Applied)
+				h.fork(tx, state, number, Origin{})
+				return err
+			})
+		}); err != nil {
+			return err
+		}
+		if err := h.create(s.Name, staged, state); err != nil {
+			return err
+		}
+		db.Close()
+		if err := h.Delete(s.Dir); err != nil {
+			h.log.Warn("cannot delete the original of a reinstated copy", "function", s.Name, "err", err)
+		}
+		return nil
+	})
+	return lostKeys, err
+}
