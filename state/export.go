@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
@@ -52,16 +53,17 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		return err
 	}
 	found := false
+	label, aside, _ := strings.Cut(id, asideIDSeparator)
 	exportIfFound := func(tx *store.Tx) error {
 		buckets := tx.Buckets()
-		i := slices.IndexFunc(buckets, func(b *store.Bucket) bool { return b.Label == id })
+		i := slices.IndexFunc(buckets, func(b *store.Bucket) bool { return b.Label == label })
 		if found = i >= 0; !found {
 			return nil
 		}
 		return export(localKeyspace{tx, buckets[i]}, w, nil)
 	}
 	if st != nil {
-		if g := st.Replicas.Group(function); g != nil {
+		if g := st.Replicas.Group(function); g != nil && aside == "" {
 			ctx, cancel := context.WithTimeout(context.Background(), exportBarrierWait)
 			_ = g.Barrier(ctx) // ignore errors, because an export must also work on a follower and without a majority
 			cancel()
@@ -71,7 +73,7 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		}
 		unused, err := st.Replicas.Unused()
 		for _, stored := range unused {
-			if stored.Name == function && !stored.Damaged && err == nil && !found {
+			if stored.Name == function && !stored.Damaged && (aside == "" || aside == group.AsideID(stored)) && err == nil && !found {
 				db := store.Open(stored.Dir)
 				err = db.View(exportIfFound)
 				db.Close()

@@ -92,6 +92,17 @@ func (s *Service) Promote(ctx context.Context, function string, force bool) erro
 	return s.groups.Promote(ctx, function, force)
 }
 
+// Reinstate puts a set-aside copy on this node back into service, with this node as the primary. The replicas of the
+// state that it replaces are set aside in turn.
+func (s *Service) Reinstate(ctx context.Context, function, id string) error {
+	return s.groups.Reinstate(ctx, function, id)
+}
+
+// Discard deletes a set-aside copy on this node.
+func (s *Service) Discard(ctx context.Context, function, id string) error {
+	return s.groups.Discard(ctx, function, id)
+}
+
 // HandOn transfers the leadership of all Raft groups to other nodes before this node stops. The leadership moves back
 // after the node restarts.
 func (s *Service) HandOn(ctx context.Context) { s.groups.HandOn(ctx) }

@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -27,6 +28,7 @@ type Kept struct {
 	Whole    time.Time      `json:"whole,omitzero"`  // when a copy was last known to be up to date
 	Number   uint64         `json:"number"`          // generation of the primary, which is the first part of the ETags of new writes
 	Limits   engine.Limits  `json:"limits,omitzero"` // the bucket's settings
+	Copy     string         `json:"copy,omitempty"`  // with KeptAside: selects the whole copy for Reinstate and Discard on that node
 }
 
 // The roles of a Kept bucket.
@@ -38,6 +40,9 @@ const (
 	KeptAside   = "set aside"      // superseded by a promotion or a restore; it may have writes that are nowhere else
 	KeptRemoved = "removed"        // no manifest declares it any more
 )
+
+// asideIDSeparator joins a bucket's label and Kept.Copy if the label is ambiguous. Both sides of a fork have the same labels.
+const asideIDSeparator = "@"
 
 // Kept lists this node's buckets of a function, or of all functions if function is "".
 func (s *Service) Kept(function string) (list []Kept, err error) {
@@ -73,7 +78,12 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 	unused, err := st.Replicas.Unused()
 	for _, stored := range unused {
 		if !stored.Damaged && (function == "" || stored.Name == function) {
-			list = append(list, s.setAsideBuckets(stored)...)
+			for _, k := range s.setAsideBuckets(stored) {
+				if stored.Note().Forked || slices.ContainsFunc(list, func(other Kept) bool { return other.Function == k.Function && other.ID == k.ID }) {
+					k.ID += asideIDSeparator + k.Copy
+				}
+				list = append(list, k)
+			}
 		}
 	}
 	return list, err
@@ -100,7 +110,7 @@ func (s *Service) setAsideBuckets(stored replica.Stored) []Kept {
 	if err := db.View(func(tx *store.Tx) error {
 		for _, b := range tx.Buckets() {
 			k := s.describeBucket(stored.Name, b, tx.Settings())
-			k.Role, k.Since = KeptAside, stored.Since
+			k.Role, k.Since, k.Copy = KeptAside, stored.Since, group.AsideID(stored)
 			list = append(list, k)
 		}
 		return nil

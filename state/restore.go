@@ -83,7 +83,8 @@ func (s *Service) createGroupFromDump(ctx context.Context, st *group.Storage, fu
 	if err := s.groups.CreateGroup(st, function, generation, db); err != nil {
 		return err
 	}
-	return s.groups.AnnounceNewGroup(ctx, function)
+	s.groups.AnnounceNewGroup(ctx, function)
+	return nil
 }
 
 // loadDumpPart adds a part of a dump to a database that is not in service yet.

@@ -40,6 +40,9 @@ type world struct {
 	rollout      atomic.Pointer[placement.Rollout]
 	loseResponse atomic.Pointer[func(*http.Request) bool]
 	watchers     []chan struct{}
+	refuseClaims atomic.Bool
+	ownViews     sync.Map // by node; see isolate
+	simulated    bool     // time is fake, which rules out sockets
 }
 
 const (
@@ -70,8 +73,18 @@ type peerKey struct{}
 
 // start starts a node on its directory.
 func (w *world) start(id perigee.NodeID) *Service {
+	socket := filepath.Join(w.dir, string(id)+".sock")
+	if w.simulated {
+		socket = ""
+	}
 	s := New(Config{
-		Dir: filepath.Join(w.dir, string(id)), Socket: filepath.Join(w.dir, string(id)+".sock"), Self: claims(id), View: w.View,
+		Dir: filepath.Join(w.dir, string(id)), Socket: socket, Self: claims(id),
+		View: func() *perigee.View {
+			if own, ok := w.ownViews.Load(id); ok {
+				return own.(*perigee.View)
+			}
+			return w.View()
+		},
 		Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
 		Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
 			c, ok := r.Context().Value(peerKey{}).(perigee.NodeClaims)
@@ -82,7 +95,17 @@ func (w *world) start(id perigee.NodeID) *Service {
 		Control: func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },
 		Bulk:    func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },
 		Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
-			w.claim(function, &perigee.Home{Node: id, Number: number, Standby: standby, Since: time.Now()})
+			if w.refuseClaims.Load() {
+				return errors.New("the clock is wrong")
+			}
+			h := &perigee.Home{Node: id, Number: number, Standby: standby, Since: time.Now()}
+			if own, ok := w.ownViews.Load(id); ok {
+				d := *own.(*perigee.View).Desired
+				d.Homes = map[string][]*perigee.Home{function: withClaim(d.Homes[function], h)}
+				w.ownViews.Store(id, &perigee.View{Desired: &d, Observed: own.(*perigee.View).Observed})
+				return nil
+			}
+			w.claim(function, h)
 			return nil
 		},
 		Full: func() error {
@@ -274,13 +297,15 @@ func (w *world) until(what string, f func() bool) {
 }
 
 func (w *world) claim(function string, h *perigee.Home) {
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
-		list := slices.DeleteFunc(slices.Clone(d.Homes[function]), func(o *perigee.Home) bool { return o.Node == h.Node })
-		d.Homes[function] = append(list, h)
-		slices.SortStableFunc(d.Homes[function], func(a, b *perigee.Home) int {
-			return cmp.Or(cmp.Compare(b.Number, a.Number), cmp.Compare(a.Node, b.Node))
-		})
+	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Homes[function] = withClaim(d.Homes[function], h) })
+}
+
+func withClaim(homes []*perigee.Home, h *perigee.Home) []*perigee.Home {
+	homes = append(slices.DeleteFunc(slices.Clone(homes), func(o *perigee.Home) bool { return o.Node == h.Node }), h)
+	slices.SortStableFunc(homes, func(a, b *perigee.Home) int {
+		return cmp.Or(cmp.Compare(b.Number, a.Number), cmp.Compare(a.Node, b.Node))
 	})
+	return homes
 }
 
 // link is the connection from one node to another.

@@ -21,6 +21,8 @@ const (
 
 	// RaftGroups lets a node be a member of a function's replica group.
 	RaftGroups Feature = 5
+	// Forks compares the histories of two replicas, and reports, reinstates and discards set-aside state.
+	Forks Feature = 7
 
 	// Splits divides a function's traffic between two revisions.
 	Splits Feature = perigee.SplitLevel

@@ -61,6 +61,8 @@ type Service struct {
 	legacy           Legacy
 	jobs             backgroundJobs
 	changedFunctions changedFunctionSet
+	claimErrors      sync.Map // by function: the error of the last Claim, if it failed
+	founding         sync.Map // the functions for which Found is running
 
 	storage              atomic.Pointer[Storage] // nil until the directory is open
 	shuttingDown         atomic.Bool             // the node is shutting down and is transferring its leaderships (HandOn)
@@ -86,8 +88,18 @@ func (s *Service) Register(k *Kind) { s.kinds = append(s.kinds, k) }
 // Upgrading reports whether the process that this one replaces is still running.
 func (s *Service) Upgrading() bool { return s.cfg.Upgrading != nil && s.cfg.Upgrading() }
 
-// Found creates the state of a function on this node, unless it has a primary already.
+// Found creates the state of a function on this node, unless it has a primary already. If it fails, it leaves no empty
+// group behind, which could later supersede one that has data.
 func (s *Service) Found(ctx context.Context, function string) error {
+	for {
+		if _, busy := s.founding.LoadOrStore(function, true); !busy {
+			break
+		}
+		if !Sleep(ctx, leaderPollInterval) {
+			return context.Cause(ctx)
+		}
+	}
+	defer s.founding.Delete(function)
 	if len(s.cfg.View().Desired.Homes[function]) > 0 {
 		return nil
 	}
@@ -95,15 +107,22 @@ func (s *Service) Found(ctx context.Context, function string) error {
 	if err != nil {
 		return err
 	}
-	if st.Replicas.Group(function) == nil {
-		db, err := st.Replicas.Stage()
-		if err != nil {
-			return err
-		}
-		defer st.Replicas.Discard(db)
-		if err := s.CreateGroup(st, function, 1, db); err != nil && st.Replicas.Group(function) == nil { // if a group exists, a concurrent deploy created it first
-			return err
+	if st.Replicas.Group(function) != nil {
+		return s.announceOnceLeader(ctx, function)
+	}
+	db, err := st.Replicas.Stage()
+	if err != nil {
+		return err
+	}
+	defer st.Replicas.Discard(db)
+	if err := s.CreateGroup(st, function, 1, db); err != nil {
+		return err
+	}
+	// A canceled Claim might still take effect.
+	if err = s.announceOnceLeader(context.WithoutCancel(ctx), function); err != nil {
+		if g := st.Replicas.Group(function); g != nil && LatestHome(s.cfg.View(), function) == nil {
+			g.Delete()
 		}
 	}
-	return s.AnnounceNewGroup(ctx, function)
+	return err
 }

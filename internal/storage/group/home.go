@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -80,8 +81,8 @@ func mayStoreOn(v *perigee.View, function string, id perigee.NodeID) (rule strin
 // The highest Home.Number wins, on nodes of every release. A primary composes it of three parts:
 //
 //	generation (20 bits)  rises when a conversion, promotion or restore creates a new group
-//	random     (20 bits)  separates groups that were founded on both sides of a network partition
-//	term       (24 bits)  the Raft term
+//	random     (20 bits)  separates groups that were founded on both sides of a network partition; see outweighs
+//	term       (24 bits)  the Raft term; see leadershipTerm
 //
 // The first two are the ID of the Raft group. Earlier releases counted from 1, so their generation is 0.
 const (
@@ -104,10 +105,13 @@ const maxHomeTerm = 1 << (raftTermBits - 1)
 func homeNumber(latest *perigee.Home, group, term uint64) uint64 {
 	number := group<<raftTermBits | min(term, maxHomeTerm)
 	if term >= maxHomeTerm && latest != nil && IDOf(latest) == group {
-		return max(number, min(latest.Number+1, (group+1)<<raftTermBits-1))
+		return max(number, numberAfter(latest))
 	}
 	return number
 }
+
+// numberAfter returns the next number within the group of h.
+func numberAfter(h *perigee.Home) uint64 { return min(h.Number+1, (IDOf(h)+1)<<raftTermBits-1) }
 
 // IDOf returns the ID of the Raft group that a Home record names.
 func IDOf(h *perigee.Home) uint64 { return h.Number >> raftTermBits }
@@ -133,12 +137,12 @@ func RunsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 	return p != nil && p.Version != "" && !feature.Supports(p, feature.RaftGroups)
 }
 
-// isGroupSuperseded reports whether a newer Raft group has replaced the given one. A promotion on a node of an earlier
+// isSuperseded reports whether a newer Raft group has replaced that of a replica. A promotion on a node of an earlier
 // release only adds 1 to Home.Number.
-func isGroupSuperseded(v *perigee.View, function string, group uint64) bool {
+func (s *Service) isSuperseded(v *perigee.View, function string, status replica.Status) bool {
 	h := LatestHome(v, function)
-	if h == nil || IDOf(h) != group {
-		return h != nil && IDOf(h) > group
+	if h == nil || IDOf(h) != status.Group {
+		return h != nil && IDOf(h) > status.Group && (h.Standby != "" || !outweighs(status, IDOf(h), s.cfg.Self.ID))
 	}
 	claims := v.Desired.Homes[function]
 	return len(claims) > 1 && h.Number == claims[1].Number+1 && RunsEarlierRelease(v, h.Node)

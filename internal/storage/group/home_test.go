@@ -28,8 +28,8 @@ func TestLeaderAnnouncesItselfWithLargeTerms(t *testing.T) {
 		if h = next; homeRecordIsOutdated(h, status, leader) {
 			t.Errorf("term %d: the leader announces itself again", term)
 		}
-		if homeRecordIsOutdated(h, replica.Status{Group: group, Term: 1}, "par-1") {
-			t.Errorf("term %d: the leader of term 1 announces itself", term)
+		if !namesLaterLeader(h, replica.Status{Group: group, Term: 1}) {
+			t.Errorf("term %d: the leader of term 1 announces itself without a check", term)
 		}
 	}
 }

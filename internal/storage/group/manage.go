@@ -17,6 +17,8 @@ const (
 	leaderPollInterval = 10 * time.Millisecond
 	// electionWait is how long Promote gives the remaining voters to elect a primary by themselves.
 	electionWait = 5 * time.Second
+	// announceWait is how long Move waits for the new primary's Home record. The move has succeeded even without one.
+	announceWait = 5 * time.Second
 )
 
 // Move makes another node the primary of a function's state, and returns once it is. It must be called on the present
@@ -39,6 +41,7 @@ func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) 
 	if err != nil {
 		return err
 	}
+	before := g.Status().Settings.Primary
 	for began := time.Now(); ; {
 		err := Propose(ctx, g, store.Op{Kind: store.OpSetPrimary, Key: string(to)})
 		if err == nil {
@@ -48,20 +51,34 @@ func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) 
 			return err
 		}
 	}
-	for unavailableSince := time.Now(); ; {
+	for unavailableSince, leadingSince := time.Now(), time.Now(); ; {
 		v := s.cfg.View()
-		if h := LatestHome(v, function); h != nil && h.Node == to {
+		if s.primaryOf(v, function) != to && (s.ReplicaOf(v, function) != nil || !s.leadsUnannounced(ctx, function, to)) {
+			leadingSince = time.Now()
+		}
+		if h := LatestHome(v, function); h != nil && h.Node == to || time.Since(leadingSince) > announceWait {
 			return nil
 		}
 		if err := checkDestination(v, function, to); err == nil {
 			unavailableSince = time.Now()
 		} else if time.Since(unavailableSince) > failoverWait {
-			return fmt.Errorf("%w; the state will move once that is resolved", err)
+			if Propose(ctx, g, store.Op{Kind: store.OpSetPrimary, Key: before}) != nil {
+				return fmt.Errorf("%w; the state will move once that is resolved", err)
+			}
+			return fmt.Errorf("%w; the move was canceled", err)
 		}
 		if !Sleep(ctx, leaderPollInterval) {
 			return fmt.Errorf("%s has not taken over yet, but the move continues: %w", to, context.Cause(ctx))
 		}
 	}
+}
+
+// leadsUnannounced asks a node whether it leads a function's group. It is for a former member, which gets no other news.
+func (s *Service) leadsUnannounced(ctx context.Context, function string, node perigee.NodeID) bool {
+	ctx, cancel := context.WithTimeout(ctx, primaryDownWait)
+	defer cancel()
+	_, err := RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, "/state/replication/"+function, nil)
+	return Sleep(ctx, maxRetryPause) && err == nil
 }
 
 func checkDestination(v *perigee.View, function string, to perigee.NodeID) error {
@@ -144,23 +161,45 @@ func (s *Service) promote(ctx context.Context, function string, force bool) erro
 		return err
 	}
 	g := s.ReplicaOf(s.cfg.View(), function)
-	if g == nil || !g.Status().HasData {
+	var abandoned []replica.Stored // too damaged to start
+	if g == nil && h.Node == self {
+		abandoned = unusedCopies(st, function, true)
+	}
+	switch {
+	case len(abandoned) == 0 && (g == nil || !g.Status().HasData):
 		return s.legacy.Promote(ctx, st, function, h, force)
-	}
-	if !errors.Is(g.Status().Fault, store.ErrDamaged) {
-		if s.hasWorkingPrimary(ctx, g, force) {
-			return nil
+	case len(abandoned) > 0 || errors.Is(g.Status().Fault, store.ErrDamaged):
+		if !force {
+			return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
 		}
-	} else if !force {
-		return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
+	case mayBeReplaced(h, g, self):
+		if !force {
+			return fmt.Errorf("the copy on %s may be outdated, because %s was the primary later: --force promotes it anyway", self, h.Node)
+		}
+	case s.hasWorkingPrimary(ctx, g, force):
+		return nil
 	}
-	generation := max(NextGeneration(LatestHome(s.cfg.View(), function)), g.Status().Group>>groupIDRandomBits+1)
-	lostKeys, err := st.Replicas.Promote(function, newGroupID(generation), generation)
+	generation, lostKeys := s.nextGeneration(st, function), 0
+	if g == nil {
+		lostKeys, err = st.Replicas.Reinstate(abandoned[len(abandoned)-1], newGroupID(generation), generation)
+	} else {
+		lostKeys, err = st.Replicas.Promote(function, newGroupID(generation), generation)
+	}
 	if err != nil {
 		return err
 	}
 	s.log.Warn("this node was promoted to the primary of a function's state", "function", function, "before", h.Node, "unreadable_keys", lostKeys)
-	return s.AnnounceNewGroup(ctx, function)
+	s.AnnounceNewGroup(ctx, function)
+	return nil
+}
+
+// nextGeneration returns a generation that supersedes every group of a function that this node knows.
+func (s *Service) nextGeneration(st *Storage, function string) uint64 {
+	generation := NextGeneration(LatestHome(s.cfg.View(), function))
+	if g := st.Replicas.Group(function); g != nil {
+		return max(generation, generationOf(g.Status().Group)+1)
+	}
+	return generation
 }
 
 // hasWorkingPrimary reports whether a promotion is unnecessary. With force, only this node counts as a primary.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
@@ -33,6 +34,8 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 		"POST /state/move/{function}":           s.serveMove,
 		"POST /state/promote/{function}":        s.servePromote,
 		"POST /state/replace/{function}":        s.serveStandbyTakeover,
+		"POST /state/reinstate/{function}/{id}": s.serveReinstate,
+		"POST /state/discard/{function}/{id}":   s.serveDiscard,
 		"GET /state/report":                     s.serveReport,
 		"GET /state/replication/{function}":     s.serveReplication,
 		"POST /state/raft/{kind}/{function...}": s.serveReplica,
@@ -96,6 +99,9 @@ func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind repli
 	if err := checkReplicaCall(s.cfg.View(), kind, function, s.cfg.Self.ID, to); err != nil {
 		return nil, err
 	}
+	if p := s.cfg.View().Observed.Nodes[to]; kind == replica.CallCompare && p != nil && p.Version != "" && !feature.Supports(p, feature.Forks) {
+		return nil, replica.ErrCannotCompare
+	}
 	link := s.cfg.Control
 	if kind == replica.CallSnapshot {
 		link = s.cfg.Bulk
@@ -111,7 +117,7 @@ func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.
 	if err := checkReplicaCall(v, kind, function, peer.ID, s.cfg.Self.ID); err != nil {
 		return nil, err
 	}
-	if kind != replica.CallMessages {
+	if kind != replica.CallMessages && kind != replica.CallCompare {
 		if _, ok := MayStore(v, function, s.cfg.Self); !ok || perigee.CheckLabel(function) != nil {
 			return nil, Errorf(http.StatusForbidden, "%s may not store the state of %.80q", s.cfg.Self.ID, function)
 		}
@@ -141,7 +147,7 @@ func checkReplicaCall(v *perigee.View, kind replica.CallKind, function string, f
 			return Errorf(http.StatusConflict, "%s runs on two machines: stop one of them", id)
 		}
 	}
-	if kind == replica.CallMessages {
+	if kind == replica.CallMessages || kind == replica.CallCompare {
 		return nil
 	}
 	if _, ok := mayStoreOn(v, function, to); !ok || v.Desired.Functions[function] == nil {

@@ -17,6 +17,9 @@ const unreachableMemberTimeout = time.Minute
 // planMembers chooses the members and the leader of a function's Raft group. It implements replica.Config.Plan.
 func (s *Service) planMembers(function string, status replica.Status) replica.Target {
 	v := s.cfg.View()
+	if h := LatestHome(v, function); h == nil || IDOf(h) > status.Group { // the group may not last, so it takes no new members
+		return replica.Target{WaitForLearner: !s.replicatesAsync(v, function, status)}
+	}
 	return memberPlanner{
 		view: v, function: function, self: s.cfg.Self, status: status, now: time.Now(),
 		asyncReplication: s.replicatesAsync(v, function, status), leaderIsStopping: s.shuttingDown.Load(),

@@ -47,6 +47,9 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	if g == nil {
 		return s.serveWithoutReplica(v, c)
 	}
+	if h := LatestHome(v, function); mayBeReplaced(h, g, s.cfg.Self.ID) {
+		return nil, &retryError{text: replacedPrimaryText(function, s.cfg.Self.ID, h), primary: h.Node}
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
 	defer cancel()
 	c.started = true
@@ -67,6 +70,9 @@ func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response,
 		return nil, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Function)
 	}
 	if !IsLegacyHome(h) && !s.legacy.Pending() {
+		if h.Standby == "" && s.hasDamagedCopy(c.Function) {
+			return nil, Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(c.Function, h.Node))
+		}
 		return nil, RetryLater("%s", lostPrimaryCopyText(c.Function, h))
 	}
 	return s.legacy.Serve(c)

@@ -47,6 +47,8 @@ type Replica struct {
 	Node    perigee.NodeID `json:"node"`
 	Voter   bool           `json:"voter"`
 	Current bool           `json:"current"` // the replica is reachable and up to date
+	// Confirmed is when the replica was last known to be up to date. It is set only while there is no primary.
+	Confirmed time.Time `json:"confirmed,omitzero"`
 }
 
 // String explains the guarantee and its cost in one sentence.
@@ -100,7 +102,7 @@ func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http
 }
 
 func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replication {
-	r := Replication{Guarantee: GuaranteeSingle, Primary: h.Node, Replicas: []Replica{{h.Node, true, true}}}
+	r := Replication{Guarantee: GuaranteeSingle, Primary: h.Node, Replicas: []Replica{{Node: h.Node, Voter: true, Current: true}}}
 	if fn := v.Desired.Functions[function]; fn != nil {
 		r.Revision = fn.Live.ID
 	}
@@ -121,7 +123,7 @@ func (s *Service) localReplication(v *perigee.View, function string) (Replicatio
 	}
 	status, self := g.Status(), s.cfg.Self
 	target := s.planMembers(function, status)
-	r := Replication{Guarantee: GuaranteeSingle, Primary: self.ID, Replicas: []Replica{{self.ID, true, true}}}
+	r := Replication{Guarantee: GuaranteeSingle, Primary: self.ID, Replicas: []Replica{{Node: self.ID, Voter: true, Current: true}}}
 	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
 	if fn := v.Desired.Functions[function]; fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
 		r.Revision = fn.Live.ID
@@ -130,7 +132,7 @@ func (s *Service) localReplication(v *perigee.View, function string) (Replicatio
 		if m.Node == self.ID {
 			continue
 		}
-		r.Replicas = append(r.Replicas, Replica{m.Node, m.Voter, m.Current})
+		r.Replicas = append(r.Replicas, Replica{Node: m.Node, Voter: m.Voter, Current: m.Current})
 		r.Changing = r.Changing || !m.Current && m.SilentSince.IsZero() && !slices.Contains(target.Full, m.Node)
 		if rtt := s.rtt(v, m.Node); m.Current && (m.Voter || status.Voters() == 1) && (r.WriteLatency == 0 || rtt < r.WriteLatency) {
 			r.WriteLatency = rtt
@@ -217,6 +219,10 @@ func (s *Service) Warnings() (warnings []string) {
 	warnings = report.Warnings
 	for _, r := range report.Functions {
 		warnings = append(warnings, r.Warning)
+	}
+	for _, c := range report.SetAside {
+		text, _ := c.Describe(s.cfg.Self.ID, report.Functions[c.Function].Origin)
+		warnings = append(warnings, text)
 	}
 	slices.Sort(warnings)
 	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })

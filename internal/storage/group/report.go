@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
@@ -14,6 +15,7 @@ import (
 type Report struct {
 	Functions map[string]LocalReplica `json:"functions,omitempty"`
 	Warnings  []string                `json:"warnings,omitempty"` // problems that concern no current replica, or all of them
+	SetAside  []AsideCopy             `json:"set_aside,omitempty"`
 }
 
 // LocalReplica describes the replica of one function's state that a node has, or should have.
@@ -33,6 +35,8 @@ type LocalReplica struct {
 	Leaderless bool           `json:"leaderless,omitempty"` // it has known no primary for longer than an election takes
 	Faulty     bool           `json:"faulty,omitempty"`     // it is damaged or cannot be written
 	Damaged    bool           `json:"damaged,omitempty"`
+	Outdated   bool           `json:"outdated,omitempty"` // it leads, but serves nothing because another node was the primary later
+	Origin     replica.Origin `json:"origin,omitzero"`
 }
 
 // HasCopy reports whether the node has a copy in the current format, which may be damaged.
@@ -51,9 +55,7 @@ func (s *Service) Report(function string) Report {
 	if warning := s.legacy.Warning(""); warning != "" {
 		r.Warnings = []string{warning}
 	}
-	if st != nil {
-		r.Warnings = append(r.Warnings, s.forbiddenAsideWarnings(v, st, function)...)
-	}
+	r.Warnings, r.SetAside = append(r.Warnings, s.claimWarnings(v, function)...), s.asideCopies(v, st, function)
 	for name := range v.Desired.Homes {
 		if function != "" && name != function {
 			continue
@@ -65,14 +67,13 @@ func (s *Service) Report(function string) Report {
 	return r
 }
 
-// forbiddenAsideWarnings reports set-aside data that the placement no longer allows on this node. It is not deleted
-// automatically, because it may hold the only copy of acknowledged writes.
-func (s *Service) forbiddenAsideWarnings(v *perigee.View, st *Storage, function string) (warnings []string) {
-	unused, _ := st.Replicas.Unused() // Run logs this error
-	for _, stored := range unused {
-		if rule, allowed := MayStore(v, stored.Name, s.cfg.Self); !allowed && !stored.Damaged && (function == "" || function == stored.Name) {
-			warnings = append(warnings, fmt.Sprintf("%s has set-aside state of %s, which its placement no longer allows there (%s): save any writes that you need with `perigee state export --id`, then delete %s on that node",
-				s.cfg.Self.ID, stored.Name, rule, stored.Dir))
+// claimWarnings reports the groups that this node leads without the cluster's records saying so.
+func (s *Service) claimWarnings(v *perigee.View, function string) (warnings []string) {
+	for key, err := range s.claimErrors.Range {
+		name := key.(string)
+		g := s.ReplicaOf(v, name)
+		if g != nil && (function == "" || function == name) && g.Status().IsLeader && homeRecordIsOutdated(LatestHome(v, name), g.Status(), s.cfg.Self.ID) {
+			warnings = append(warnings, fmt.Sprintf("%s cannot announce that it is the primary of the state of %s, so requests and triggers may fail until it can: %v", s.cfg.Self.ID, name, err))
 		}
 	}
 	return warnings
@@ -86,10 +87,14 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 	switch {
 	case h == nil:
 		return r
+	case g != nil && mayBeReplaced(h, g, self):
+		r.Warning, r.Outdated = replacedPrimaryText(function, self, h), true
 	case g != nil:
 		r.Warning = s.replicaWarning(v, function, g.Status())
 	case h.Node == self && conversionWarning != "":
 		r.Warning = conversionWarning
+	case r.Lost && s.hasDamagedCopy(function):
+		r.Warning = damagedCopyText(function, self)
 	case h.Node == self && !IsLegacyHome(h) && opened:
 		r.Warning = lostPrimaryCopyText(function, h)
 	case h.Standby == self && IsLegacyHome(h):
@@ -104,12 +109,15 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 		return r
 	}
 	r.Group, r.Term, r.Applied, r.Confirmed, r.Leader = status.Group, status.Term, status.Applied, g.Confirmed(), status.Leader
-	r.Async = s.replicatesAsync(v, function, status)
+	r.Async, r.Origin = s.replicatesAsync(v, function, status), status.Origin
 	r.Leaderless = status.Leader == "" && time.Since(status.Leaderless) > electionWait
 	for _, m := range status.Members {
 		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})
 	}
-	if !status.IsLeader {
+	if r.Outdated {
+		r.Confirmed, r.Leader = time.Time{}, ""
+	}
+	if !status.IsLeader || r.Outdated {
 		return r
 	}
 	if replication, err := s.localReplication(v, function); err == nil {
@@ -143,6 +151,11 @@ func (s *Service) LostHere(function string) bool {
 	}
 	g := s.ReplicaOf(v, function)
 	return g == nil && !s.legacy.Pending() || g != nil && errors.Is(g.Status().Fault, store.ErrDamaged)
+}
+
+// hasDamagedCopy reports whether this node has given up a damaged replica, which may be partly readable.
+func (s *Service) hasDamagedCopy(function string) bool {
+	return len(unusedCopies(s.storage.Load(), function, true)) > 0
 }
 
 func lostPrimaryCopyText(function string, h *perigee.Home) string {

@@ -82,6 +82,9 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 // reports it.
 func (s *Service) primaryOf(v *perigee.View, function string) perigee.NodeID {
 	if g := s.ReplicaOf(v, function); g != nil {
+		if h := LatestHome(v, function); mayBeReplaced(h, g, s.cfg.Self.ID) {
+			return h.Node
+		}
 		if g.Reads() {
 			return s.cfg.Self.ID
 		}
@@ -157,7 +160,7 @@ func UnavailableError(c *Call, cause error) error {
 // is recent enough.
 func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 	g := s.ReplicaOf(v, c.Function)
-	if _, allowed := MayStore(v, c.Function, s.cfg.Self); g == nil || !allowed {
+	if _, allowed := MayStore(v, c.Function, s.cfg.Self); g == nil || !allowed || mayBeReplaced(LatestHome(v, c.Function), g, s.cfg.Self.ID) {
 		return nil
 	}
 	status, confirmed := g.Status(), g.Confirmed()

@@ -130,11 +130,26 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 	function, status := g.Name(), g.Status()
 	h := LatestHome(v, function)
 	switch {
-	case isGroupSuperseded(v, function, status.Group):
+	case r.isSuperseded(v, function, status):
 		r.jobs.start("set aside", function, func(context.Context) { g.SetAside() })
+	case status.IsLeader && h != nil && IDOf(h) > status.Group:
+		r.jobs.start("supersede", function, func(ctx context.Context) {
+			if err := r.supersedeLoneRival(ctx, g); err != nil && ctx.Err() == nil {
+				r.log.Warn("cannot supersede state that a lone node has founded; retrying", "function", function, "err", err)
+			}
+		})
+	case status.Orphaned:
+		r.jobs.start("take over", function, func(ctx context.Context) {
+			if err := r.Promote(ctx, function, false); err != nil && ctx.Err() == nil {
+				r.log.Warn("cannot take over from an outdated primary; retrying", "function", function, "err", err)
+			}
+		})
 	case status.IsLeader:
 		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && (h != nil || v.Desired.Functions[function] != nil) {
 			r.jobs.start("announce", function, func(ctx context.Context) {
+				if _, busy := r.founding.Load(function); busy {
+					return
+				}
 				if err := r.announcePrimary(ctx, g); err != nil && ctx.Err() == nil {
 					r.log.Warn("cannot announce this node as the primary; retrying", "function", function, "err", err)
 				}
@@ -178,30 +193,54 @@ func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (sta
 
 func homeRecordIsOutdated(h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
 	if h == nil || h.Node != self || IDOf(h) != status.Group {
-		return h == nil || h.Number < homeNumber(h, status.Group, status.Term)
+		return h == nil || IDOf(h) <= status.Group
 	}
 	return h.Standby != standbyOf(h, status, self)
 }
 
 // announcePrimary publishes a Home record that names this node as the primary, if it leads the Raft group and the View
-// does not show that yet.
-func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) error {
-	status, h := g.Status(), LatestHome(s.cfg.View(), g.Name())
-	if s.cfg.Claim == nil || !status.IsLeader || !homeRecordIsOutdated(h, status, s.cfg.Self.ID) {
+// does not show that yet. Report shows a failure.
+func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err error) {
+	status, h, self := g.Status(), LatestHome(s.cfg.View(), g.Name()), s.cfg.Self.ID
+	if s.cfg.Claim == nil || !status.IsLeader || !homeRecordIsOutdated(h, status, self) {
 		return nil
 	}
-	if status.Term >= maxHomeTerm { // the number no longer keeps a deposed leader from winning
+	number := homeNumber(h, status.Group, leadershipTerm(status))
+	contested := h != nil && h.Node != self && namesLaterLeader(h, status)
+	if contested {
+		if err := s.checkRivals(ctx, g, h); err != nil {
+			return err
+		}
+		number = max(number, numberAfter(h))
+	} else if h != nil && h.Node == self && IDOf(h) == status.Group {
+		if number = max(number, h.Number); status.Voters() == 1 { // an old copy must not gain on its successor
+			number = h.Number
+		}
+	}
+	if contested || status.Term >= maxHomeTerm { // the number does not keep a deposed leader from winning
 		probe, cancel := context.WithTimeout(ctx, failoverWait)
 		defer cancel()
 		if err := g.Barrier(probe); err != nil {
 			return err
 		}
 	}
-	return s.cfg.Claim(ctx, g.Name(), homeNumber(h, status.Group, status.Term), standbyOf(h, status, s.cfg.Self.ID))
+	if err = s.cfg.Claim(ctx, g.Name(), number, standbyOf(h, status, self)); err != nil {
+		s.claimErrors.Store(g.Name(), err)
+	} else {
+		s.claimErrors.Delete(g.Name())
+	}
+	return err
 }
 
-// AnnounceNewGroup waits until this node leads a group that it has just founded, and announces that.
-func (s *Service) AnnounceNewGroup(ctx context.Context, function string) error {
+// AnnounceNewGroup announces a group that this node has just made from existing data. That group has already replaced the
+// previous one, so a failure here is not a failure of the operator's command: Run tries again, and Report shows the cause.
+func (s *Service) AnnounceNewGroup(ctx context.Context, function string) {
+	if err := s.announceOnceLeader(ctx, function); err != nil {
+		s.log.Warn("cannot announce this node as the primary; retrying", "function", function, "err", err)
+	}
+}
+
+func (s *Service) announceOnceLeader(ctx context.Context, function string) error {
 	g, err := s.awaitLeadership(ctx, function)
 	if err != nil {
 		if LatestHome(s.cfg.View(), function) != nil && s.primaryOf(s.cfg.View(), function) != s.cfg.Self.ID {

@@ -71,6 +71,11 @@ func (s *Service) Open() (*Storage, error) {
 				_, ok := mayStoreOn(s.cfg.View(), function, node)
 				return ok
 			},
+			Up: func(node perigee.NodeID) bool {
+				p := s.cfg.View().Observed.Nodes[node]
+				return p != nil && p.State == perigee.NodeAlive
+			},
+			Resists: s.resistsInvitation,
 			Leaving: func() bool { return s.shuttingDown.Load() || s.handingToNextProcess.Load() || s.Upgrading() },
 		})
 	}
@@ -141,7 +146,7 @@ func (s *Service) Close() {
 // ReplicaOf returns this node's replica of a function's state, or nil if there is none or it is superseded.
 func (s *Service) ReplicaOf(v *perigee.View, function string) *replica.Group {
 	if st := s.storage.Load(); st != nil {
-		if g := st.Replicas.Group(function); g != nil && !isGroupSuperseded(v, function, g.Status().Group) {
+		if g := st.Replicas.Group(function); g != nil && !s.isSuperseded(v, function, g.Status()) {
 			return g
 		}
 	}

@@ -46,7 +46,9 @@ func (s *Service) cleanUp(ctx context.Context, st *Storage) {
 		h := LatestHome(v, stored.Name)
 		_, allowed := MayStore(v, stored.Name, s.cfg.Self)
 		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || time.Since(stored.Since) > damagedCopyRetention) {
-			err = errors.Join(err, st.Replicas.Delete(stored.Dir))
+			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
+		} else if s.isRedundant(v, stored) {
+			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
 		}
 	}
 	for _, k := range s.kinds {

@@ -71,7 +71,8 @@ func (s *Reader) convertToGroup(ctx context.Context, st *group.Storage, function
 		return err
 	}
 	s.cfg.Logger.Info("converted state to the format of this release", "function", function, "buckets", len(buckets), "dur", time.Since(began))
-	return s.groups.AnnounceNewGroup(ctx, function)
+	s.groups.AnnounceNewGroup(ctx, function)
+	return nil
 }
 
 // retireBuckets deletes the buckets of an earlier release that are converted or outdated. It keeps those with

@@ -1,0 +1,142 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+// AsideCopy is a copy of a function's state that another one has superseded. It stays until an operator decides its fate.
+type AsideCopy struct {
+	Function string       `json:"function"`
+	ID       string       `json:"id"` // unique on its node
+	Since    time.Time    `json:"since"`
+	Note     replica.Note `json:"note,omitzero"`
+	Rule     string       `json:"rule,omitempty"` // the placement rule that no longer allows it on its node
+}
+
+// AsideID returns the AsideCopy.ID of a database.
+func AsideID(s replica.Stored) string { return strconv.FormatInt(s.Since.UnixNano(), 36) }
+
+// unusedCopies returns a function's set-aside databases, or the damaged ones that nothing has replaced, oldest first. If
+// function is "", it returns those of all functions.
+func unusedCopies(st *Storage, function string, damaged bool) []replica.Stored {
+	if st == nil {
+		return nil
+	}
+	unused, _ := st.Replicas.Unused() // Run logs this error
+	return slices.DeleteFunc(unused, func(s replica.Stored) bool {
+		return s.Damaged != damaged || function != "" && s.Name != function || damaged && s.Note().Replaced
+	})
+}
+
+func (s *Service) asideCopies(v *perigee.View, st *Storage, function string) (list []AsideCopy) {
+	for _, stored := range unusedCopies(st, function, false) {
+		c := AsideCopy{Function: stored.Name, ID: AsideID(stored), Since: stored.Since, Note: stored.Note()}
+		if rule, allowed := MayStore(v, stored.Name, s.cfg.Self); !allowed {
+			c.Rule = rule
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// Describe explains a copy on a node and its remedies. origin is that of the group in service. critical is set if the copy
+// has writes that this group lacks.
+func (c AsideCopy) Describe(node perigee.NodeID, origin replica.Origin) (text string, critical bool) {
+	text = fmt.Sprintf("%s has set-aside state of %s", node, c.Function)
+	switch critical = c.Note.HasOwnWrites(origin); {
+	case critical:
+		text += " with acknowledged writes that may be nowhere else"
+	case c.Note.Group == 0:
+		text += ", whose writes may be nowhere else"
+	default:
+		text += ", which is only an older copy"
+	}
+	target := fmt.Sprintf("%s %s/%s", c.Function, node, c.ID)
+	if c.Rule != "" {
+		return fmt.Sprintf("%s, and its placement no longer allows it there (%s): save what you need with `perigee state export --id`, then delete it with `perigee state discard %s`", text, c.Rule, target), critical
+	}
+	return fmt.Sprintf("%s: save what you need with `perigee state export --id` and delete it with `perigee state discard %s`, or put it back into service with `perigee state reinstate %[2]s`", text, target), critical
+}
+
+func (s *Service) findAside(ctx context.Context, function, id string) (*Storage, replica.Stored, error) {
+	st, err := s.AwaitStorage(ctx)
+	if err != nil {
+		return nil, replica.Stored{}, err
+	}
+	for _, stored := range unusedCopies(st, function, false) {
+		if stored.Name == function && AsideID(stored) == id {
+			return st, stored, nil
+		}
+	}
+	return nil, replica.Stored{}, fmt.Errorf("%s has no set-aside copy %.40q: `perigee state ls %s` lists them", s.cfg.Self.ID, id, function)
+}
+
+// Discard deletes a set-aside copy on this node.
+func (s *Service) Discard(ctx context.Context, function, id string) error {
+	st, stored, err := s.findAside(ctx, function, id)
+	if err == nil {
+		err = st.Replicas.DeleteUnused(stored)
+	}
+	if err != nil {
+		return fmt.Errorf("discard set-aside state of %s: %w", function, err)
+	}
+	s.log.Warn("an operator has deleted set-aside state", "function", function, "copy", id)
+	return nil
+}
+
+// Reinstate puts a set-aside copy on this node back into service, with this node as the primary. The replicas of the
+// state that it replaces are set aside in turn.
+func (s *Service) Reinstate(ctx context.Context, function, id string) error {
+	if err := s.reinstate(ctx, function, id); err != nil {
+		return fmt.Errorf("reinstate set-aside state of %s: %w", function, err)
+	}
+	s.log.Warn("an operator has reinstated set-aside state", "function", function, "copy", id)
+	s.AnnounceNewGroup(ctx, function)
+	return nil
+}
+
+func (s *Service) reinstate(ctx context.Context, function, id string) error {
+	st, stored, err := s.findAside(ctx, function, id)
+	if err != nil {
+		return err
+	}
+	if s.cfg.View().Desired.Functions[function] == nil {
+		return errors.New("the function was removed: deploy it again first")
+	}
+	if rule, ok := MayStore(s.cfg.View(), function, s.cfg.Self); !ok {
+		return fmt.Errorf("node %s may not store this state (%s): use `perigee state export --id` and `perigee state import`", s.cfg.Self.ID, rule)
+	}
+	if err := s.cfg.Full(); err != nil {
+		return err
+	}
+	generation := s.nextGeneration(st, function)
+	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation)
+	return err
+}
+
+func (s *Service) serveDiscard(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	return respondWithOutcome(r, s.Discard(r.Context(), r.PathValue("function"), r.PathValue("id")))
+}
+
+func (s *Service) serveReinstate(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	return respondWithOutcome(r, s.Reinstate(r.Context(), r.PathValue("function"), r.PathValue("id")))
+}
+
+// isRedundant reports whether a set-aside copy has only been replaced by the same data under a new group ID.
+func (s *Service) isRedundant(v *perigee.View, stored replica.Stored) bool {
+	g := s.ReplicaOf(v, stored.Name)
+	if g == nil || stored.Damaged {
+		return false
+	}
+	origin, note := g.Status().Origin, stored.Note()
+	return origin.Complete && note.Group == origin.Group && !note.HasOwnWrites(origin)
+}
