@@ -56,7 +56,11 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 			continue // its database is empty, and must not prevent the removal of a node
 		}
 		if len(claims) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
-			out.Homes[name] = survey.home(name)
+			h := survey.home(name)
+			for _, p := range survey.forkProblems(name) {
+				h.Warnings = append(h.Warnings, p.Message)
+			}
+			out.Homes[name] = h
 		}
 	}
 	for name, fn := range survey.view.Desired.Functions {

@@ -17,16 +17,17 @@ import (
 // primaryRecordWait is how long a promotion waits for gossip to bring the new primary's record to this node.
 const primaryRecordWait = 2 * time.Second
 
-// serveStatePromote makes a copy of a function's state the primary without the consent of the other replicas.
+// serveStatePromote makes a copy of a function's state the primary without the consent of the other replicas. A GET
+// only describes the promotion.
 func (n *Node) serveStatePromote(r *http.Request) (any, error) {
 	function := r.PathValue("function")
 	if h, err := n.stateHome(function); h == nil {
 		return nil, err
 	}
-	return n.promoteState(r.Context(), function, perigee.NodeID(r.URL.Query().Get("at")), r.URL.Query().Get("force") != "")
+	return n.promoteState(r.Context(), function, perigee.NodeID(r.URL.Query().Get("at")), r.URL.Query().Get("force") != "", r.Method != http.MethodPost)
 }
 
-func (n *Node) promoteState(ctx context.Context, function string, at perigee.NodeID, force bool) (admin.Promotion, error) {
+func (n *Node) promoteState(ctx context.Context, function string, at perigee.NodeID, force, dryRun bool) (admin.Promotion, error) {
 	survey := n.surveyState(ctx, function)
 	home := survey.home(function)
 	at, needed, err := survey.choosePromotion(function, home, at, force)
@@ -35,6 +36,14 @@ func (n *Node) promoteState(ctx context.Context, function string, at perigee.Nod
 	}
 	if !needed {
 		return admin.Promotion{Outcome: admin.PromotionUnnecessary, Primary: at}, nil
+	}
+	before := survey.replicaOn(at, function)
+	result := admin.Promotion{Outcome: admin.PromotionDone, Primary: at, Confirmed: before.Confirmed}
+	if before.Damaged || before.Lost {
+		result.Outcome = admin.PromotionSalvaged
+	}
+	if dryRun {
+		return result, nil
 	}
 	if at == n.ID() {
 		err = n.state.Promote(ctx, function, force)
@@ -45,21 +54,16 @@ func (n *Node) promoteState(ctx context.Context, function string, at perigee.Nod
 		}
 		err = n.relayStateCommand(ctx, "node", at, "/state/promote/"+url.PathEscape(function)+"?"+q.Encode())
 	}
-	if err != nil {
-		return admin.Promotion{}, err
-	}
-	before, result := survey.replicaOn(at, function), admin.Promotion{Outcome: admin.PromotionDone, Primary: at}
-	report, err := n.stateReport(ctx, at, function) // fails on an earlier release, which always promotes
+	asking, cancel := context.WithTimeout(ctx, control.AskTime)
+	defer cancel()
+	report, errReport := n.stateReport(asking, at, function) // fails on an earlier release, which always promotes
 	switch after := report.Functions[function]; {
-	case err == nil && before.HasCopy() && after.Group == before.Group: // the replicas elected a primary meanwhile
+	case err != nil && (after.Group <= before.Group || after.Leader != at): // otherwise only the response was lost
+		return admin.Promotion{}, err
+	case errReport == nil && before.HasCopy() && after.Group == before.Group: // the replicas elected a primary meanwhile
 		return admin.Promotion{Outcome: admin.PromotionUnnecessary, Primary: after.Leader}, nil
-	case before.Damaged:
-		result.Outcome = admin.PromotionSalvaged
 	}
-	control.Await(ctx, n.gossip, primaryRecordWait, func() bool {
-		h, _ := state.Home(n.View(), function)
-		return h != nil && h.Number > home.Number
-	})
+	n.awaitNewPrimary(ctx, function, &home.Home)
 	return result, nil
 }
 
@@ -78,7 +82,7 @@ func (s *stateSurvey) choosePromotion(function string, h admin.StateHome, at per
 	}
 	_, homeErr := state.Home(s.view, function) // set if the placement forbids the primary
 	switch {
-	case primary == "" || force && at != primary:
+	case primary == "" || force && (at != primary || s.rivalPrimaries(function) != nil):
 	case at == primary || at == "" && h.Replication.Guarantee == state.GuaranteeMajority:
 		return primary, false, nil
 	case homeErr == nil:

@@ -60,6 +60,7 @@ func (n *Node) surveyState(ctx context.Context, function string) *stateSurvey {
 		defer mu.Unlock()
 		s.silent[p.ID] = p.ID != n.ID()
 	})
+	n.recheckRivals(ctx, s, function)
 	return s
 }
 
@@ -110,7 +111,7 @@ func (s *stateSurvey) replicaOn(id perigee.NodeID, function string) state.LocalR
 func (s *stateSurvey) canVote(id perigee.NodeID, function string) bool {
 	_, reported := s.reports[id]
 	r := s.replicaOn(id, function)
-	return s.isUp(id) && (!reported || r.HasCopy() && !r.Faulty)
+	return s.isUp(id) && (!reported || r.HasCopy() && !r.Faulty && !r.Outdated)
 }
 
 // copies returns the running nodes that have a copy. Intact copies come first, and among them the most recent.
@@ -123,9 +124,9 @@ func (s *stateSurvey) copies(function string) (ids []perigee.NodeID) {
 	slices.SortFunc(ids, func(i, j perigee.NodeID) int {
 		a, b := s.replicaOn(i, function), s.replicaOn(j, function)
 		switch {
-		case a.Damaged && !b.Damaged:
+		case a.Damaged && !b.Damaged, a.Damaged == b.Damaged && a.Outdated && !b.Outdated:
 			return 1
-		case b.Damaged && !a.Damaged:
+		case b.Damaged && !a.Damaged, a.Damaged == b.Damaged && b.Outdated && !a.Outdated:
 			return -1
 		}
 		return cmp.Or(cmp.Compare(b.Group, a.Group), cmp.Compare(b.Applied, a.Applied), b.Confirmed.Compare(a.Confirmed), cmp.Compare(i, j))
@@ -192,7 +193,7 @@ func (s *stateSurvey) replicationSeenBy(id perigee.NodeID, function string) *sta
 		r.Primary = c.Leader
 	}
 	for _, m := range c.Members {
-		m.Current = s.canVote(m.Node, function)
+		m.Current, m.Confirmed = s.canVote(m.Node, function), s.replicaOn(m.Node, function).Confirmed
 		r.Replicas = append(r.Replicas, m)
 	}
 	switch _, voters := s.countVoters(r, function); {

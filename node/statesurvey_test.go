@@ -4,8 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -96,5 +100,49 @@ func TestSharedStateProblemIsOneWarning(t *testing.T) {
 	s.kill("a", "b")
 	if got := messages(s.warnings()); len(got) != 1 || !strings.Contains(got[0], "state of f000, f001, f002 and 297 more is") || !strings.Contains(got[0], "promote FUNCTION") {
 		t.Errorf("%q", got)
+	}
+}
+
+func TestTwoPrimariesAreCritical(t *testing.T) {
+	s := threeReplicas("shop")
+	s.alter("c", func(r *state.LocalReplica) { r.Replication = s.replicaOn("a", "shop").Replication })
+	if got := s.forkProblems(""); got != nil {
+		t.Errorf("a deposed leader counts as a primary: %v", got)
+	}
+	s.alter("c", func(r *state.LocalReplica) { r.Members = []state.Replica{{Node: "c", Voter: true}} })
+	if h := admin.NewHealth(s.warnings()); h.Verdict != admin.VerdictCritical || h.Summary != "the state of shop has two primaries" {
+		t.Errorf("%+v", h)
+	}
+	for _, at := range []perigee.NodeID{"a", "c"} {
+		if chosen, needed, err := s.choosePromotion("shop", s.home("shop"), at, true); chosen != at || !needed || err != nil {
+			t.Errorf("--at %s --force: %s, %v, %v", at, chosen, needed, err)
+		}
+	}
+}
+
+func TestSetAsideWritesAreCritical(t *testing.T) {
+	for note, want := range map[replica.Note]admin.Verdict{
+		{}:                                     admin.VerdictDegraded,
+		{Group: 7, LastWrite: 5}:               admin.VerdictDegraded, // the promoted copy had that write
+		{Group: 7, LastWrite: 6}:               admin.VerdictCritical,
+		{Group: 8, LastWrite: 2}:               admin.VerdictCritical,
+		{Group: 7, Forked: true}:               admin.VerdictDegraded,
+		{Group: 7, LastWrite: 2, Forked: true}: admin.VerdictCritical,
+	} {
+		s := threeReplicas("shop")
+		s.alter("a", func(r *state.LocalReplica) { r.Origin = replica.Origin{Group: 7, Index: 5} })
+		s.reports["c"] = state.Report{Functions: s.reports["c"].Functions, SetAside: []group.AsideCopy{{Function: "shop", ID: "x", Note: note}}}
+		if h := admin.NewHealth(s.warnings()); h.Verdict != want || !strings.Contains(h.Problems[0].Message, "perigee state discard shop c/x") {
+			t.Errorf("%+v: %+v", note, h)
+		}
+	}
+}
+
+func TestOutageSaysHowOldTheSurvivorIs(t *testing.T) {
+	s := threeReplicas("shop")
+	s.kill("a", "b")
+	s.alter("c", func(r *state.LocalReplica) { r.Confirmed = time.Now().Add(-time.Hour) })
+	if got := strings.Join(messages(s.warnings()), ""); !strings.Contains(got, "the copy on c was last known to be up to date 1h") {
+		t.Error(got)
 	}
 }

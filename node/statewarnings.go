@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
@@ -64,11 +65,25 @@ func (s *stateSurvey) warnings() (out []admin.Problem) {
 			continue
 		}
 		for _, name := range names {
-			out = append(out, stateProblem(kind, severity, []string{name}, strings.NewReplacer(subject, name, argument, name).Replace(f.text)))
+			text := strings.NewReplacer(subject, name, argument, name).Replace(f.text)
+			if f.outage && strings.Contains(f.text, "state promote") {
+				text += s.survivorAge(name)
+			}
+			out = append(out, stateProblem(kind, severity, []string{name}, text))
 		}
 	}
+	out = append(out, s.forkProblems("")...)
 	slices.SortFunc(out, func(a, b admin.Problem) int { return cmp.Compare(a.Message, b.Message) })
 	return out
+}
+
+// survivorAge says how old the copy is that a promotion would choose, or returns "" if that is unknown.
+func (s *stateSurvey) survivorAge(function string) string {
+	id := s.intactCopy(function)
+	if confirmed := s.replicaOn(id, function).Confirmed; !confirmed.IsZero() {
+		return fmt.Sprintf("; the copy on %s was last known to be up to date %v ago", id, max(0, time.Since(confirmed)).Round(time.Second))
+	}
+	return ""
 }
 
 // stateProblem returns a problem with the state of any number of functions.

@@ -25,7 +25,8 @@ import (
 
 func newState(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("state", "Manage key-value storage",
-		newStateLs(t), newStateGet(t), newStatePut(t), newStateRm(t), newStateExport(t), newStateImport(t), newStateMove(t), newStatePromote(t), newStateReset(t))
+		newStateLs(t), newStateGet(t), newStatePut(t), newStateRm(t), newStateExport(t), newStateImport(t), newStateMove(t), newStatePromote(t),
+		newStateReinstate(t), newStateDiscard(t), newStateReset(t))
 }
 
 func newStateLs(t *clusterTarget) *cobra.Command {

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -11,20 +13,32 @@ import (
 
 func newStatePromote(t *clusterTarget) *cobra.Command {
 	var at string
-	var force bool
+	var force, dryRun bool
 	c := &cobra.Command{
 		Use: "promote FUNCTION", Short: "Force a failover when a function's state cannot elect a primary", Args: exactArgs("FUNCTION"),
 		Long: "State with three replicas fails over automatically. Use promote when two of the three are lost, or when\n" +
 			"the primary of state with only a standby is lost. It makes the most recent copy on a running node the\n" +
 			"primary, and changes nothing if the replicas have a primary or elect one.\n\n" +
-			"Writes that had not reached that copy are lost. If a node that has them returns, its data is set aside:\n" +
-			"find it with `perigee state ls` and read it with `perigee state export --id`.\n\n" +
+			"Writes that had not reached that copy are lost, so promote first prints how old the copy is; --dry-run stops\n" +
+			"there. If a node that has those writes returns, its data is set aside: find it with `perigee state ls`, and\n" +
+			"read it with `perigee state export --id` or go back to it with `perigee state reinstate`.\n\n" +
 			"If the only copy is damaged, --at PRIMARY --force keeps the keys that are still readable.",
-		Example: "  perigee state promote shop\n  perigee state promote shop --at fra-1 --force",
+		Example: "  perigee state promote shop --dry-run\n  perigee state promote shop\n  perigee state promote shop --at fra-1 --force",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])
 			if err != nil {
 				return err
+			}
+			plan, err := p.PlanFailOver(cmd.Context(), args[0], perigee.NodeID(at), force)
+			switch {
+			case err != nil:
+				return err
+			case dryRun && plan.Outcome == "":
+				return errors.New("the connected node runs a release without --dry-run: upgrade it, or select another node with --context")
+			case dryRun:
+				return t.printResult(cmd, plan, "%s\n", formatPlannedPromotion(args[0], plan))
+			case plan.Outcome == admin.PromotionDone:
+				fmt.Fprintln(cmd.ErrOrStderr(), formatCopyAge(plan))
 			}
 			result, err := p.FailOverState(cmd.Context(), args[0], perigee.NodeID(at), force)
 			if err != nil {
@@ -48,6 +62,7 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 	}
 	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy to promote (default: the most recent copy on a running node)")
 	c.Flags().BoolVar(&force, "force", false, "promote even if the primary is up, or the copy is incomplete or damaged")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "show which copy would be promoted and how old it is, and change nothing")
 	return c
 }
 
@@ -58,9 +73,27 @@ func formatPromotion(function string, p admin.Promotion) string {
 	case admin.PromotionUnnecessary:
 		return fmt.Sprintf("nothing was promoted: the state of %s has a working primary, %s", function, p.Primary)
 	case admin.PromotionSalvaged:
-		return fmt.Sprintf("salvaged the damaged state of %s on %s: unreadable keys were dropped, and that node's log has their number", function, p.Primary)
+		return fmt.Sprintf("salvaged the damaged state of %s on %s: unreadable keys and writes were dropped, and that node's log has the number of known keys among them", function, p.Primary)
 	case admin.PromotionDone:
 		return fmt.Sprintf("the state of %s has failed over to %s\n%s", function, p.Primary, missingWritesNote)
 	}
 	return fmt.Sprintf("the state of %s has failed over\n%s", function, missingWritesNote)
+}
+
+func formatPlannedPromotion(function string, p admin.Promotion) string {
+	switch p.Outcome {
+	case admin.PromotionUnnecessary:
+		return fmt.Sprintf("nothing would be promoted: the state of %s has a working primary, %s", function, p.Primary)
+	case admin.PromotionSalvaged:
+		return fmt.Sprintf("would salvage the damaged state of %s on %s, and drop what is unreadable", function, p.Primary)
+	}
+	return fmt.Sprintf("the state of %s would fail over to %s\n%s", function, p.Primary, formatCopyAge(p))
+}
+
+func formatCopyAge(p admin.Promotion) string {
+	if p.Confirmed.IsZero() {
+		return fmt.Sprintf("the copy on %s has not been confirmed by a primary since that node started, so it may lack any number of writes", p.Primary)
+	}
+	return fmt.Sprintf("the copy on %s was last known to be up to date %s ago, at %s; it may lack any later write",
+		p.Primary, formatAge(p.Confirmed), p.Confirmed.UTC().Format(time.RFC3339))
 }

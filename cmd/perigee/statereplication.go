@@ -104,6 +104,8 @@ func replicationTable(homes map[string]admin.StateHome) (out *display.Table) {
 		for _, c := range r.Replicas {
 			switch {
 			case c.Node == r.Primary:
+			case r.Primary == "" && !c.Confirmed.IsZero():
+				others = append(others, fmt.Sprintf("%s (as of %s ago)", c.Node, formatAge(c.Confirmed)))
 			case c.Current:
 				others = append(others, string(c.Node))
 			default:

@@ -32,6 +32,9 @@
 //	GET  /v1/state-replication/{function}  state.Replication
 //	POST /v1/state-move/{function}     ?to= the new primary
 //	POST /v1/state-promote/{function}  Promotion; ?at= a node with a copy, &force=1
+//	GET  /v1/state-promote/{function}  the Promotion that a POST would make
+//	POST /v1/state-reinstate/{function}/{node}/{id}  put a set-aside copy back into service
+//	POST /v1/state-discard/{function}/{node}/{id}  delete a set-aside copy
 //	GET  /v1/cron                 []cron.Status; ?function=
 //	GET  /v1/certs                []CertStatus
 //	POST /v1/certs/renew          renew the certificate of ?name= (socket and operators)

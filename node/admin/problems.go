@@ -114,9 +114,11 @@ const (
 	ProblemQueue               ProblemKind = "queue"                // a queue has undelivered messages
 	ProblemQueueExemption      ProblemKind = "queue_exemption"      // functions may send to a queue without its consent
 
-	ProblemStateUnavailable ProblemKind = "state_unavailable" // a function's buckets and queues have no primary
-	ProblemStateDegraded    ProblemKind = "state_degraded"    // a replica of a function's state needs attention
-	ProblemStateFewNodes    ProblemKind = "state_few_nodes"   // fewer than three nodes may store a function's state
+	ProblemStateUnavailable  ProblemKind = "state_unavailable"   // a function's buckets and queues have no primary
+	ProblemStateDegraded     ProblemKind = "state_degraded"      // a replica of a function's state needs attention
+	ProblemStateTwoPrimaries ProblemKind = "state_two_primaries" // two nodes accept writes to a function's state independently
+	ProblemStateSetAside     ProblemKind = "state_set_aside"     // a node has a superseded copy of a function's state
+	ProblemStateFewNodes     ProblemKind = "state_few_nodes"     // fewer than three nodes may store a function's state
 
 	ProblemOther ProblemKind = "other" // a warning from a node of an earlier release, which reports only text
 )
@@ -157,6 +159,7 @@ var headlines = []struct {
 	{ProblemNodeNotReady, "node %s is not ready", "%d nodes are not ready"},
 	{ProblemFunctionUnavailable, "function %s is unavailable", "%d functions are unavailable"},
 	{ProblemStateUnavailable, "the state of %s is unavailable", "the state of %d functions is unavailable"},
+	{ProblemStateTwoPrimaries, "the state of %s has two primaries", "the state of %d functions has two primaries"},
 	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
 	{ProblemReplicaEjected, "a replica of %s is failing", "%d functions have failing replicas"},
 	{ProblemSecretMissing, "function %s lacks a secret", "%d functions lack secrets"},

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
@@ -38,6 +39,8 @@ type StateHome struct {
 type Promotion struct {
 	Outcome string         `json:"outcome,omitempty"` // one of the constants below
 	Primary perigee.NodeID `json:"primary,omitempty"`
+	// Confirmed is when the promoted copy was last known to be up to date. It is zero if that is unknown.
+	Confirmed time.Time `json:"confirmed,omitzero"`
 }
 
 // The outcomes of a Promotion.
@@ -157,9 +160,41 @@ func (c *Client) PromoteState(ctx context.Context, function string, at perigee.N
 // FailOverState makes the copy on node at the primary of a function's state. If at is "", it chooses the most recent copy
 // on a running node. force allows this while the primary is still up, and for a damaged copy.
 func (c *Client) FailOverState(ctx context.Context, function string, at perigee.NodeID, force bool) (p Promotion, err error) {
+	return p, c.post(ctx, promotionPath(function, at, force), nil, &p)
+}
+
+// PlanFailOver returns the result that FailOverState would have now, and changes nothing. The result is empty if the
+// connected node runs an earlier release.
+func (c *Client) PlanFailOver(ctx context.Context, function string, at perigee.NodeID, force bool) (p Promotion, err error) {
+	resp, err := c.do(ctx, http.MethodGet, promotionPath(function, at, force), nil)
+	if err != nil {
+		return p, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed {
+		return p, nil
+	}
+	return p, c.decode(resp, &p)
+}
+
+func promotionPath(function string, at perigee.NodeID, force bool) string {
 	q := url.Values{"at": {string(at)}}
 	if force {
 		q.Set("force", "1")
 	}
-	return p, c.post(ctx, "/v1/state-promote/"+url.PathEscape(function)+"?"+q.Encode(), nil, &p)
+	return "/v1/state-promote/" + url.PathEscape(function) + "?" + q.Encode()
+}
+
+// ReinstateState replaces a function's state with a set-aside copy on a node. id is a state.Kept.Copy.
+func (c *Client) ReinstateState(ctx context.Context, function string, node perigee.NodeID, id string) error {
+	return c.post(ctx, asidePath("reinstate", function, node, id), nil, new(struct{}))
+}
+
+// DiscardState deletes a set-aside copy of a function's state on a node. id is a state.Kept.Copy.
+func (c *Client) DiscardState(ctx context.Context, function string, node perigee.NodeID, id string) error {
+	return c.post(ctx, asidePath("discard", function, node, id), nil, new(struct{}))
+}
+
+func asidePath(action, function string, node perigee.NodeID, id string) string {
+	return "/v1/state-" + action + "/" + url.PathEscape(function) + "/" + url.PathEscape(string(node)) + "/" + url.PathEscape(id)
 }

@@ -1,0 +1,67 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+)
+
+const asideCopyHelp = "`perigee status` and `perigee state ls` name each set-aside copy as NODE/COPY. A copy has all the buckets and\n" +
+	"queues of the function."
+
+func newStateReinstate(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use: "reinstate FUNCTION NODE/COPY", Short: "Put set-aside state back into service", Args: asideArgs,
+		Long: "Reinstate replaces a function's state with a copy that was set aside, and makes that copy's node the primary.\n" +
+			"Nothing is merged. The state that it replaces is set aside in turn, so you can export it or go back to it.\n\n" + asideCopyHelp,
+		Example: "  perigee state reinstate shop fra-1/df3k2x9a1b7c",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p, err := t.stateManager(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			node, id, _ := strings.Cut(args[1], "/")
+			if err := p.ReinstateState(cmd.Context(), args[0], perigee.NodeID(node), id); err != nil {
+				return err
+			}
+			err = t.printResult(cmd, map[string]string{"primary": node}, "reinstated the state of %s on %s; the state that it replaces is set aside\n", args[0], node)
+			if err == nil {
+				t.reportReplication(cmd, p, args[0], "", settleTimeout)
+			}
+			return err
+		},
+	}
+}
+
+func newStateDiscard(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use: "discard FUNCTION NODE/COPY", Short: "Delete set-aside state", Args: asideArgs,
+		Long: "Discard deletes a copy of a function's state that was set aside. This cannot be undone, so first save the\n" +
+			"writes that you need with `perigee state export --id`. The state in service is not affected.\n\n" + asideCopyHelp,
+		Example: "  perigee state discard shop fra-1/df3k2x9a1b7c",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p, err := t.adminClient(cmd.Context())
+			if err != nil {
+				return err
+			}
+			node, id, _ := strings.Cut(args[1], "/")
+			if err := p.DiscardState(cmd.Context(), args[0], perigee.NodeID(node), id); err != nil {
+				return err
+			}
+			return t.printResult(cmd, struct{}{}, "deleted the set-aside state of %s on %s\n", args[0], node)
+		},
+	}
+}
+
+func asideArgs(cmd *cobra.Command, args []string) error {
+	if err := exactArgs("FUNCTION", "NODE/COPY")(cmd, args); err != nil {
+		return err
+	}
+	if node, id, _ := strings.Cut(args[1], "/"); node == "" || id == "" {
+		return fmt.Errorf("invalid copy %q: expected NODE/COPY as in `perigee state ls %s`", args[1], args[0])
+	}
+	return nil
+}
