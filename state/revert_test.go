@@ -90,11 +90,18 @@ func (r revertTrial) guarantee(nodes int) Guarantee {
 	return GuaranteeMajority
 }
 
-// run returns the number of the current copy's writes that are lost, and whether a fork is unreported after 30 seconds.
-func (r revertTrial) run(t *testing.T) (lost int, unreported bool) {
+// revertCounts are the current copy's writes that are lost, and the forks that are unreported after 30 seconds.
+type revertCounts struct{ lost, unreported int }
+
+func (r revertTrial) run(t *testing.T, sum *revertCounts) {
 	const old, writes = "fra-1", 3
 	nodes := []perigee.NodeID{old, "ams-1", "par-1", "mad-1"}[:r.after]
-	lost = writes // if the trial is aborted
+	lost, unreported := writes, true // if the trial is aborted
+	defer func() {
+		if sum.lost += lost; unreported {
+			sum.unreported++
+		}
+	}()
 	simulate(t, nodes[:r.before], func(w *world) {
 		if r.async {
 			w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
@@ -154,19 +161,19 @@ func (r revertTrial) run(t *testing.T) (lost int, unreported bool) {
 		}
 		w.settled(r.guarantee(r.after))
 	})
-	return lost, unreported
 }
 
 func TestOldDiskNeverReplacesCurrentCopy(t *testing.T) {
 	for name, r := range map[string]revertTrial{
 		"single, then standby":  {before: 1, after: 2, cold: true, forkWrites: 10},
 		"single, then majority": {before: 1, after: 4, moved: true, forkWrites: 10, recordsDelay: -time.Second},
+		"single, equal terms":   {before: 1, after: 4, forkWrites: 20, recordsDelay: 3 * time.Second},
 		"standby":               {before: 2, after: 2, forkWrites: 10, recordsDelay: time.Second},
 		"standby, handed over":  {before: 2, after: 2, moved: true, recordsDelay: time.Second},
 		"async, handed over":    {before: 3, after: 3, async: true, moved: true, forkWrites: 10},
 		"majority":              {before: 3, after: 3, forkWrites: 1},
 	} {
-		t.Run(name, func(t *testing.T) { r.run(t) })
+		t.Run(name, func(t *testing.T) { r.run(t, &revertCounts{}) })
 	}
 }
 
@@ -178,22 +185,17 @@ func TestRevertedDiskFigures(t *testing.T) {
 	}
 	fmt.Fprintln(os.Stderr, "SEED", seed)
 	const trials = 100
-	rng, lost, unreported := rand.New(rand.NewPCG(seed, 0)), 0, 0
+	rng, sum := rand.New(rand.NewPCG(seed, 0)), revertCounts{}
 	for i := range trials {
 		r := revertTrial{
 			before: 1 + rng.IntN(3), async: rng.IntN(3) == 0, moved: rng.IntN(2) == 0, cold: rng.IntN(2) == 0,
 			forkWrites: []int{0, 1, 20}[rng.IntN(3)], recordsDelay: time.Duration(rng.IntN(6000)-3000) * time.Millisecond,
 		}
 		r.after = max(2, r.before+rng.IntN(5-r.before))
-		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			n, silent := r.run(t)
-			if lost += n; silent {
-				unreported++
-			}
-		})
+		t.Run(fmt.Sprint(i), func(t *testing.T) { r.run(t, &sum) })
 	}
-	fmt.Printf("FIGURE state_revert_lost %d\nFIGURE state_revert_lost_trials %d\n", lost, trials)
-	fmt.Printf("FIGURE state_revert_unreported %d\nFIGURE state_revert_unreported_trials %d\n", unreported, trials)
+	fmt.Printf("FIGURE state_revert_lost %d\nFIGURE state_revert_lost_trials %d\n", sum.lost, trials)
+	fmt.Printf("FIGURE state_revert_unreported %d\nFIGURE state_revert_unreported_trials %d\n", sum.unreported, trials)
 }
 
 // The old copy cannot reach its successor, but the cluster's records name that node.

@@ -46,11 +46,17 @@ const (
 	flagAnswer  = 2 // in a ping: the sender has no group with the receiver, and only answers its pings
 	flagDamaged = 4 // the sender is damaged, and leaves as soon as the group can do without it
 
-	markShift = 32 // the upper half of flags is the mark of the sender's position; earlier releases ignore it
+	// The bits of flags above these complete the sender's position. Earlier releases ignore them.
+	flagBits = 8
 )
 
 func (e *envelope) position() position {
-	return position{e.applied, e.appliedTerm, uint32(e.flags >> markShift)}
+	return position{e.applied, e.appliedTerm, uint32(e.flags) >> flagBits, uint32(e.flags >> (flagBits + startBits))}
+}
+
+func (e *envelope) setPosition(p position) {
+	e.applied, e.appliedTerm = p.Index, p.Term
+	e.flags |= uint64(p.Start)<<flagBits | uint64(p.Mark)<<(flagBits+startBits)
 }
 
 const (

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
@@ -275,5 +277,32 @@ func TestReplicaWithDamagedLogRejoinsAsNewMember(t *testing.T) {
 				c.expectNothingAside(allNodes)
 			})
 		})
+	}
+}
+
+func TestForksWithEqualTermsDiffer(t *testing.T) {
+	// apply takes the term and the data of each entry after the first.
+	apply := func(entries ...string) *history {
+		h, config := &history{Applied: 1, Lineage: foundingLineage(1, Origin{})}, &configuration{}
+		for _, e := range entries {
+			h.Applied++
+			h.Lineage.add(&pb.Entry{Index: &h.Applied, Term: new(uint64(e[0] - '0')), Data: []byte(e[1:])}, config, config)
+		}
+		return h
+	}
+	long := apply("2", "3", "3a", "3b", "3c")
+	for name, test := range map[string]struct {
+		other *history
+		same  bool
+	}{
+		"behind":              {apply("2", "3", "3a"), true},
+		"before first write":  {apply("2", "3"), true},
+		"term began later":    {apply("2", "2x", "3"), false},
+		"another first write": {apply("2", "3", "3x"), false},
+	} {
+		var e envelope
+		if e.setPosition(test.other.tip()); long.has(e.position()) != test.same {
+			t.Errorf("%s: has = %v", name, !test.same)
+		}
 	}
 }

@@ -26,15 +26,23 @@ const (
 type position struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
-	// Mark is a checksum of the term's first command or change. Both sides of a fork may have a leader for one term.
-	Mark uint32 `json:"mark,omitempty"`
+	// Both sides of a fork may have had a leader for one term. They differ in where it began, or in what it wrote first.
+	Start uint32 `json:"start,omitempty"` // the term's first index, shortened to startBits; 0 if unknown
+	Mark  uint32 `json:"mark,omitempty"`  // a checksum of the term's first command or change
 }
+
+const startBits = 24
 
 // Marks that match any other.
 const (
 	markPending = 0 // the term has no command or change yet
 	markUnknown = 1 // the term began under a release that kept no lineage
 )
+
+// termBeginning returns the position of the first entry of a term.
+func termBeginning(index, term uint64, mark uint32) position {
+	return position{index, term, uint32(index%(1<<startBits-1)) + 1, mark}
+}
 
 // voterChange is an entry that changed the voters.
 type voterChange struct {
@@ -63,10 +71,10 @@ func loadLineage(tx *store.Tx, state *persistentState, terms []termStart) (l lin
 	if state.Applied == 0 || state.HasLineage && tx.Meta(lineageRecord, &l) {
 		return l
 	}
-	l.Terms, state.LastWrite = []position{{state.Compacted, state.CompactedTerm, markUnknown}}, state.Applied
+	l.Terms, state.LastWrite = []position{{Index: state.Compacted, Term: state.CompactedTerm, Mark: markUnknown}}, state.Applied
 	for _, t := range terms {
 		if t.term > state.CompactedTerm && t.index <= state.Applied {
-			l.Terms = appendBounded(l.Terms, position{t.index, t.term, markUnknown}, maxLineageTerms)
+			l.Terms = appendBounded(l.Terms, termBeginning(t.index, t.term, markUnknown), maxLineageTerms)
 		}
 	}
 	return l
@@ -85,7 +93,7 @@ func appendBounded[T any](list []T, last T, limit int) []T {
 // add notes an entry that took the membership from before to after. It reports whether the lineage has changed.
 func (l *lineage) add(e *pb.Entry, before, after *configuration) (changed bool) {
 	if l.Terms[len(l.Terms)-1].Term != e.GetTerm() {
-		l.Terms, changed = appendBounded(l.Terms, position{Index: e.GetIndex(), Term: e.GetTerm()}, maxLineageTerms), true
+		l.Terms, changed = appendBounded(l.Terms, termBeginning(e.GetIndex(), e.GetTerm(), markPending), maxLineageTerms), true
 	}
 	last := len(l.Terms) - 1
 	if l.Terms[last].Mark == markPending && (len(e.Data) > 0 || e.GetType() != pb.EntryNormal) {
@@ -114,7 +122,8 @@ func (l *lineage) add(e *pb.Entry, before, after *configuration) (changed bool) 
 func (l *lineage) at(index uint64) position {
 	for _, t := range slices.Backward(l.Terms) {
 		if t.Index <= index {
-			return position{index, t.Term, t.Mark}
+			t.Index = index
+			return t
 		}
 	}
 	return position{Index: index}
@@ -123,8 +132,9 @@ func (l *lineage) at(index uint64) position {
 // has reports whether a replica that has applied its log up to an index has applied the entry at p, as far as is known.
 func (l *lineage) has(p position, applied uint64) bool {
 	own := l.at(p.Index)
+	sameStart := own.Start == p.Start || min(own.Start, p.Start) == 0
 	sameMark := own.Mark == p.Mark || min(own.Mark, p.Mark) <= markUnknown
-	return p.Index <= applied && (own.Term == 0 || own.Term == p.Term && sameMark)
+	return p.Index <= applied && (own.Term == 0 || own.Term == p.Term && sameStart && sameMark)
 }
 
 // lastChange returns the last change of the voters, or the zero value if none is known.

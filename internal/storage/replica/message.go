@@ -16,8 +16,8 @@ import (
 // send completes an envelope with this replica's identity and position, and queues it.
 func (g *Group) send(node perigee.NodeID, e envelope) {
 	e.name, e.group, e.from = g.name, g.group, g.id
-	e.term, e.applied, e.appliedTerm = g.state.Term, g.state.Applied, g.state.AppliedTerm
-	e.flags |= uint64(g.lineage.at(g.state.Applied).Mark) << markShift
+	e.term = g.state.Term
+	e.setPosition(g.lineage.at(g.state.Applied))
 	if errors.Is(g.fault, store.ErrDamaged) {
 		e.flags |= flagDamaged
 	}
