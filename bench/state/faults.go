@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
@@ -35,7 +37,24 @@ func (b *bench) measurePowerCuts(ctx context.Context, dir string) error {
 	single, errSingle := b.injectFaults(ctx, filepath.Join(dir, "1"), survive.ClusterConfig.CutPower, faultPlan{faults: 150, perCluster: 15, parallel: 2, nodes: 1})
 	errSingle = errors.Join(errSingle, printLosses("state_power", single))
 	three, err := b.injectFaults(ctx, filepath.Join(dir, "3"), survive.ClusterConfig.CutPower, faultPlan{faults: 60, perCluster: 15, parallel: 4, nodes: 3})
-	return errors.Join(errSingle, err, printLosses("state_power_three", three))
+	return errors.Join(errSingle, err, printLosses("state_power_three", three), printFalseDamage(dir, single.Faults+3*three.Faults))
+}
+
+// printFalseDamage counts the log lines that declare a replica damaged or outdated. A power cut justifies neither.
+func printFalseDamage(dir string, restarts int) error {
+	logs, err := filepath.Glob(filepath.Join(dir, "*/*/log"))
+	n := 0
+	for _, path := range logs {
+		text, errRead := os.ReadFile(path)
+		n += bytes.Count(text, []byte(store.ErrDamaged.Error())) + bytes.Count(text, []byte("data directory restored"))
+		err = errors.Join(err, errRead)
+	}
+	printCount("state_power_false_damage", n)
+	printCount("state_power_false_damage_trials", restarts)
+	if n > 0 {
+		return errors.Join(err, errors.New("a replica was declared damaged after a power cut"))
+	}
+	return err
 }
 
 // measureUpgrades upgrades three voters in turn for two thirds of the trials, and a single node for the rest.

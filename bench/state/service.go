@@ -22,6 +22,16 @@ type service struct {
 
 // startService opens the state in dir, or creates it.
 func startService(ctx context.Context, dir string, self perigee.NodeID, m perigee.Manifest) (*service, error) {
+	s := openService(ctx, dir, self, m)
+	if err := s.Found(ctx, m.Name); err != nil {
+		s.stop()
+		return nil, err
+	}
+	return s, nil
+}
+
+// openService opens the state in dir, in a cluster that has the given Home records.
+func openService(ctx context.Context, dir string, self perigee.NodeID, m perigee.Manifest, homes ...*perigee.Home) *service {
 	s := &service{}
 	setHomes := func(homes ...*perigee.Home) {
 		s.view.Store(&perigee.View{Observed: &perigee.Observed{}, Desired: &perigee.Desired{
@@ -29,7 +39,7 @@ func startService(ctx context.Context, dir string, self perigee.NodeID, m perige
 			Regions:   perigee.BuiltinRegions(), Homes: map[string][]*perigee.Home{m.Name: homes},
 		}})
 	}
-	setHomes()
+	setHomes(homes...)
 	s.Service = state.New(state.Config{
 		Dir: dir, Self: perigee.NodeClaims{ID: self}, View: s.view.Load, Watch: neverChanges, Full: func() error { return nil },
 		Logger: warningLogger(),
@@ -38,13 +48,9 @@ func startService(ctx context.Context, dir string, self perigee.NodeID, m perige
 			return nil
 		},
 	})
-	if err := s.Found(ctx, m.Name); err != nil {
-		s.Close()
-		return nil, err
-	}
 	stopRun := runInBackground(ctx, s.Run)
 	s.stop = func() { stopRun(); s.Close() }
-	return s, nil
+	return s
 }
 
 // neverChanges implements the Watch field of a Config.
