@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -95,5 +96,5 @@ func formatCopyAge(p admin.Promotion) string {
 		return fmt.Sprintf("the copy on %s has not been confirmed by a primary since that node started, so it may lack any number of writes", p.Primary)
 	}
 	return fmt.Sprintf("the copy on %s was last known to be up to date %s ago, at %s; it may lack any later write",
-		p.Primary, formatAge(p.Confirmed), p.Confirmed.UTC().Format(time.RFC3339))
+		p.Primary, display.Age(p.Confirmed), p.Confirmed.UTC().Format(time.RFC3339))
 }

@@ -105,7 +105,7 @@ func replicationTable(homes map[string]admin.StateHome) (out *display.Table) {
 			switch {
 			case c.Node == r.Primary:
 			case r.Primary == "" && !c.Confirmed.IsZero():
-				others = append(others, fmt.Sprintf("%s (as of %s ago)", c.Node, formatAge(c.Confirmed)))
+				others = append(others, fmt.Sprintf("%s (as of %s ago)", c.Node, display.Age(c.Confirmed)))
 			case c.Current:
 				others = append(others, string(c.Node))
 			default:

@@ -74,6 +74,12 @@ func (s *Service) checkFollows(ctx context.Context, g *replica.Group, node perig
 	return nil
 }
 
+// namesOnlyMembers reports whether a replica knows the nodes in a Home record as members. If not, it may have been removed
+// while it was away, and must not take over.
+func namesOnlyMembers(h *perigee.Home, status replica.Status) bool {
+	return status.Member(h.Node) != nil && (h.Standby == "" || status.Member(h.Standby) != nil)
+}
+
 func replacedPrimaryText(function string, self perigee.NodeID, h *perigee.Home) string {
 	return fmt.Sprintf("%s does not serve its copy of the state of %s, which may be outdated because %s was the primary later: start or reconnect %[3]s, or if it is lost, accept this copy with `perigee state promote %[2]s --at %[1]s --force`",
 		self, function, h.Node)

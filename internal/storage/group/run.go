@@ -138,7 +138,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 				r.log.Warn("cannot supersede state that a lone node has founded; retrying", "function", function, "err", err)
 			}
 		})
-	case status.Orphaned:
+	case status.Orphaned && h != nil && namesOnlyMembers(h, status):
 		r.jobs.start("take over", function, func(ctx context.Context) {
 			if err := r.Promote(ctx, function, false); err != nil && ctx.Err() == nil {
 				r.log.Warn("cannot take over from an outdated primary; retrying", "function", function, "err", err)
