@@ -47,6 +47,8 @@ const (
 	GatewayChecks Feature = 7
 	// DNSChallenges orders wildcard certificates through the built-in name servers, and answers their challenges.
 	DNSChallenges Feature = 7
+	// Relays forwards packets between members whose direct path is broken, and accepts such packets.
+	Relays Feature = 7
 )
 
 // Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.

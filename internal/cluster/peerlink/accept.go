@@ -61,11 +61,11 @@ func TLSFrom(ctx context.Context) (tls.ConnectionState, bool) {
 
 // handlerFor returns the HTTP handler for a protocol. Raw streams do not use one.
 func (l *Link) handlerFor(p protocol) http.Handler {
-	return [...]http.Handler{protoPeer: l.cfg.Hops, protoControl: l.cfg.Control, protoJoin: l.cfg.Join, protoAdmin: l.cfg.Admin, protoLane: nil}[p]
+	return [...]http.Handler{protoPeer: l.cfg.Hops, protoControl: l.cfg.Control, protoJoin: l.cfg.Join, protoAdmin: l.cfg.Admin, protoLane: nil, protoRelay: nil}[p]
 }
 
 func (l *Link) supportsProtocol(p protocol) bool {
-	return p == protoControl || p == protoLane || l.handlerFor(p) != nil
+	return p == protoControl || p == protoLane || p == protoRelay && l.cfg.Members != nil || l.handlerFor(p) != nil
 }
 
 // serverTLS selects a TLS configuration by the client's ALPN offer. Each protocol authenticates clients differently, so
@@ -127,6 +127,10 @@ func (l *Link) serveConn(q *quic.Conn) {
 	defer l.unregister(in.conn)
 	if in.proto == protoLane {
 		l.serveLane(in.conn)
+		return
+	}
+	if in.proto == protoRelay {
+		l.relays.serveLeg(l.relays.addLeg(in.conn))
 		return
 	}
 	batch := streamCreditBatchSize(l.cfg.MaxStreams)

@@ -22,6 +22,7 @@ const (
 	ALPNJoin    = "perigee-join/1"
 	ALPNAdmin   = "perigee-admin/1"
 	ALPNLane    = "perigee-lane/1"
+	ALPNRelay   = "perigee-relay/1"
 )
 
 // Config holds a Link's dependencies and limits. A zero limit selects the default. It must not be modified after New.
@@ -51,6 +52,10 @@ type Config struct {
 	// Level returns a node's level as package feature defines it, or 0 if it is not known. Nil means that all nodes run
 	// this release.
 	Level func(perigee.NodeID) uint32
+
+	// Members returns the other members that support feature.Relays, and whether each is believed to be running. Only they
+	// relay packets, and only for each other. It is called a few times per second. Nil disables detours.
+	Members func() map[perigee.NodeID]bool
 
 	// The handlers of the four protocols. A protocol whose handler is nil is refused at the handshake,
 	// except that control also carries raw streams and is always offered.

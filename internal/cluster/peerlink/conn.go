@@ -24,18 +24,19 @@ const (
 	protoJoin
 	protoAdmin
 	protoLane
+	protoRelay
 )
 
-var alpnByProtocol = [...]string{protoPeer: ALPNPeer, protoControl: ALPNControl, protoJoin: ALPNJoin, protoAdmin: ALPNAdmin, protoLane: ALPNLane}
+var alpnByProtocol = [...]string{protoPeer: ALPNPeer, protoControl: ALPNControl, protoJoin: ALPNJoin, protoAdmin: ALPNAdmin, protoLane: ALPNLane, protoRelay: ALPNRelay}
 
 func (p protocol) alpn() string { return alpnByProtocol[p] }
 
 func (p protocol) String() string {
-	return [...]string{protoPeer: "peer", protoControl: "control", protoJoin: "join", protoAdmin: "admin", protoLane: "lane"}[p]
+	return [...]string{protoPeer: "peer", protoControl: "control", protoJoin: "join", protoAdmin: "admin", protoLane: "lane", protoRelay: "relay"}[p]
 }
 
 // betweenNodes reports whether both ends of the connection are nodes.
-func (p protocol) betweenNodes() bool { return p.isShared() || p == protoLane }
+func (p protocol) betweenNodes() bool { return p.isShared() || p == protoLane || p == protoRelay }
 
 // isShared reports whether the connection carries the exchanges between two nodes.
 func (p protocol) isShared() bool { return p == protoPeer || p == protoControl }
@@ -49,6 +50,10 @@ type conn struct {
 	key      ed25519.PublicKey  // the peer's authenticated key; nil for joining nodes
 	remote   netip.AddrPort     // address at connection time; the peer may migrate
 	openedAt time.Time
+
+	relayed   bool // the packets take a detour
+	watchable bool // a direct shared connection whose peer answers pings
+	pings     pingState
 
 	handshakeDuration time.Duration // handshake duration; 0 for inbound connections
 	fixedWindows      bool          // the stream windows do not grow, because the peer is expected to use lanes
@@ -68,6 +73,8 @@ func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
 	if certs := q.ConnectionState().TLS.PeerCertificates; len(certs) > 0 {
 		c.key, _ = certs[0].PublicKey.(ed25519.PublicKey)
 	}
+	_, c.relayed = q.RemoteAddr().(relayAddr)
+	c.watchable = p.isShared() && !c.relayed && q.ConnectionState().SupportsDatagrams.Remote
 	c.lastUse.Store(c.openedAt.UnixNano())
 	return c
 }

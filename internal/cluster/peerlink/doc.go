@@ -9,21 +9,22 @@
 // # Goroutines
 //
 // [Link.Run] owns every goroutine of a Link: the accept loop, one loop per inbound connection, one
-// goroutine per inbound stream, dials, one watcher per connection, the packet reader and the
-// reaper. It returns when all of them have ended. The one exception is the copying of a request's
+// goroutine per inbound stream, dials, one watcher per connection, the packet reader, the
+// reaper, the path watcher, and the readers and writers of datagrams. It returns when all of them have ended. The one exception is the copying of a request's
 // body to a peer: it belongs to the request and ends when Body.Read returns. The cleanup of lanes ends with their
 // streams. A [Client] owns its
 // goroutines until Close.
 //
 // # Connections
 //
-// Five protocols share the socket and are told apart by ALPN. Each connection carries one of them.
+// Six protocols share the socket and are told apart by ALPN. Each connection carries one of them.
 //
 //	perigee-peer/1     mutual TLS between nodes; request hops; 1 to Config.DataConns per peer
 //	perigee-control/1  mutual TLS between nodes; control calls, raw streams; one per peer
 //	perigee-join/1     no client certificate; one call that proves a token
 //	perigee-admin/1    an admin client's self-signed certificate; administration
 //	perigee-lane/1     mutual TLS between nodes; large bodies of a peer or control connection
+//	perigee-relay/1    mutual TLS between nodes; a leg, which carries relayed packets as datagrams
 //
 // Only the side that dialed a connection sends requests on it. Connections are opened on demand, and either side closes
 // one that has had no streams for Config.UnusedTimeout. Only the dialer sends keep-alives, so an untrusted client
@@ -51,6 +52,27 @@
 //
 // Each packet in a tunnel is prefixed with a 2-byte big-endian length. A length of 0 asks the receiver to use another
 // tunnel for new traffic. A TCP connection that starts with a probe (see below) is answered and closed.
+//
+// # Detours
+//
+// If Config.Members is set, a Link pings its direct connections. When a pong is overdue or a dial stalls, it probes the
+// peer through other members. If the peer answers there and still not directly, new connections and membership packets
+// take a detour: their packets travel in envelopes over a leg to the relay, and over a second leg to the peer. These
+// connections have their own TLS handshake, so the relay sees only ciphertext. They survive a change of relay. The direct
+// path is dialed again with backoff, and new traffic returns to it after a handshake.
+//
+// A leg is a direct connection over UDP or TCP, and works in both directions. Every node keeps legs to a few homes, which
+// all members can compute, so a node behind NAT is reachable through them. A peer can also use such a leg without a relay.
+//
+// These are the QUIC datagrams (RFC 9221). Pings and pongs also appear on peer and control connections.
+//
+//	1 ping, 2 pong        type(1) flags(1) process(4)
+//	3 forward, 4 deliver  type(1) node(8) source-process(4) destination-process(4) packet(1 to 1200)
+//
+//	flags    1 = handed over, 2 = behind NAT; in probes also 4 = detour in use, 8 = the receiver cannot be dialed
+//	process  Config.ConnIDPrefix, which tells the two processes of a node apart during an upgrade
+//	node     64-bit FNV-1a of a node ID: the destination in forward, and the source in deliver
+//	packet   a QUIC packet, a membership packet, or a probe: "?pg", 3 (request) or 4 (reply), flags(1), time(8)
 //
 // # Stream format, version 1
 //

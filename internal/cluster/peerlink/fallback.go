@@ -348,8 +348,12 @@ func (l *Link) sendViaTunnel(b []byte, to netip.AddrPort) bool {
 	return tcp
 }
 
-// TransportTo returns the transport used for new traffic to a node: "udp", "tcp", or "" if there is no connection.
+// TransportTo returns the transport used for new traffic to a node: "udp", "tcp", "relay", "reverse" for a leg that
+// the node has opened, or "" if there is no connection.
 func (l *Link) TransportTo(id perigee.NodeID) string {
+	if kind := l.routes.detourKind(id); kind != "" {
+		return kind
+	}
 	if addr, ok := l.cfg.Addr(id); ok {
 		if _, tcp := l.tcpFallbacks.tunnel(addr); tcp {
 			return string(overTCP)
@@ -358,6 +362,7 @@ func (l *Link) TransportTo(id perigee.NodeID) string {
 	on := ""
 	for _, c := range l.conns.connsToNode(id) {
 		switch {
+		case c.relayed:
 		case tunnelOf(c.quicConn) == nil:
 			return string(overUDP)
 		default:

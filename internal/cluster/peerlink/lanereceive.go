@@ -163,6 +163,9 @@ func (ls *laneSet) dial(common bool, account *flow.Account) (*receiveLane, error
 	}
 	key := poolKey{proto: protoLane, node: parent.claims.ID}
 	c, err := l.dialWith(key, parent.rtt(), false, func(ctx context.Context, _ netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
+		if parent.relayed {
+			return l.relayTransport.Dial(ctx, parent.quicConn.RemoteAddr(), tlsConf, relayedQUICConfig(conf))
+		}
 		if t != nil {
 			return l.tcpTransport.Dial(ctx, t, tlsConf, tunnelQUICConfig(conf))
 		}

@@ -28,6 +28,10 @@ type Link struct {
 	udpTransport       *quic.Transport   // carries QUIC over the UDP socket
 	tcpTransport       *quic.Transport   // carries QUIC through TCP tunnels
 	tunnelSocket       *tunnelPacketConn // packet connection underlying tcpTransport
+	relayTransport     *quic.Transport   // carries QUIC through relays
+	relaySocket        *relayPacketConn  // packet connection underlying relayTransport
+	relays             *relayNet
+	routes             *routeTable
 	conns              *connRegistry
 	windows            *flow.Budget // memory for the receive windows of lanes
 	reclaims           rate.Sometimes
@@ -82,6 +86,9 @@ func New(cfg Config) (*Link, error) {
 	l.udpTransport.VerifySourceAddress = l.newAddressValidator()
 	l.tunnelSocket = newTunnelPacketConn(cfg.Socket.LocalAddr(), cfg.IdleTimeout, l.metrics.tunnelDrops.Inc)
 	l.tcpTransport = newTransport(l.tunnelSocket, cfg.StatelessResetKey, cfg.ConnIDPrefix)
+	l.relays, l.routes = newRelayNet(l), &routeTable{link: l, epoch: time.Now(), byPeer: map[perigee.NodeID]*route{}}
+	l.relaySocket = newRelayPacketConn(cfg.Socket.LocalAddr(), l.routes)
+	l.relayTransport = newTransport(l.relaySocket, cfg.StatelessResetKey, cfg.ConnIDPrefix)
 	l.reachabilityProber = newProber(l.udpTransport.WriteTo, l.metrics.probesAnswered.Inc)
 	return l, nil
 }
@@ -122,7 +129,7 @@ func (l *Link) run(ctx context.Context) error {
 	}
 	defer ln.Close()
 	enableNonQUICPackets(l.udpTransport)
-	failed := make(chan error, 2)
+	failed := make(chan error, 3)
 	l.spawn(func() { failed <- l.acceptQUIC(ln) })
 	l.spawn(func() { l.readPackets(l.udpTransport) })
 	l.spawn(l.closeIdleLoop)
@@ -136,6 +143,15 @@ func (l *Link) run(ctx context.Context) error {
 		l.spawn(func() { failed <- l.acceptQUIC(tln) })
 		l.spawn(func() { l.readPackets(l.tcpTransport) })
 		l.spawn(l.acceptTCP)
+	}
+	if l.cfg.Members != nil {
+		rln, err := l.relayTransport.Listen(tlsConf, l.inboundQUICConfig(relayedQUICConfig))
+		if err != nil {
+			return fmt.Errorf("listen for relayed connections: %w", err)
+		}
+		defer rln.Close()
+		l.spawn(func() { failed <- l.acceptQUIC(rln) })
+		l.spawn(l.watchPathsLoop)
 	}
 	close(l.listening)
 	l.log.Info("mesh port open", "addr", l.cfg.Socket.LocalAddr().String())
@@ -152,14 +168,15 @@ func (l *Link) shutdown() {
 	l.draining.Store(true)
 	linger := time.NewTimer(l.shutdownFlushDelay())
 	<-linger.C
-	l.mu.Lock()
-	l.stopped = true
-	l.mu.Unlock()
-	l.cancelRun(ErrClosed)
 	code := closeCodeShutdown
 	if l.processHandedOver.Load() {
 		code = closeCodeUnused // peers may redial at once
 	}
+	l.closeRelayedConns(code)
+	l.mu.Lock()
+	l.stopped = true
+	l.mu.Unlock()
+	l.cancelRun(ErrClosed)
 	for _, c := range l.conns.snapshot() {
 		c.close(code, "the node is stopping")
 	}
@@ -172,6 +189,9 @@ func (l *Link) shutdown() {
 	if l.cfg.TCP != nil {
 		_ = l.tcpTransport.Close()
 	}
+	if l.cfg.Members != nil {
+		_ = l.relayTransport.Close()
+	}
 	if err := l.cfg.Socket.Close(); err != nil {
 		l.log.Debug("close mesh port", "err", err)
 	}
@@ -181,6 +201,7 @@ func (l *Link) shutdown() {
 // requests and this process's outgoing requests continue.
 func (l *Link) AnnounceHandover() {
 	l.processHandedOver.Store(true)
+	l.relays.announce()
 	l.closeTCP()
 	for _, t := range l.openTunnels() {
 		t.send(nil)
@@ -245,7 +266,7 @@ func (l *Link) register(c *conn) error {
 	l.metrics.addConnections(c, 1)
 	if t := tunnelOf(c.quicConn); t != nil {
 		l.routeOutboundViaTunnel(t)
-	} else if addr, ok := l.cfg.Addr(c.claims.ID); ok && !c.outbound && c.proto != protoLane {
+	} else if addr, ok := l.cfg.Addr(c.claims.ID); ok && !c.outbound && c.proto != protoLane && !c.relayed {
 		l.tcpFallbacks.retryUDPSoon(addr, time.Now())
 	}
 	if l.runCtx.Err() != nil { // shutdown may have missed this connection
@@ -259,6 +280,11 @@ func (l *Link) register(c *conn) error {
 			l.unregister(c)
 			return fmt.Errorf("refuse node %s: %w", c.claims.ID, err)
 		}
+	}
+	if err := l.admitPath(c); err != nil {
+		c.close(closeCodeRefused, err.Error())
+		l.unregister(c)
+		return err
 	}
 	return nil
 }
@@ -316,7 +342,7 @@ func (l *Link) closeConnIfIdle(c *conn, now time.Time, every time.Duration) {
 	}
 	limit := l.cfg.UnusedTimeout
 	switch {
-	case c.proto == protoLane:
+	case c.proto == protoLane, c.proto == protoRelay:
 		return
 	case c.retired.Load():
 		limit = every

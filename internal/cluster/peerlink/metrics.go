@@ -27,6 +27,8 @@ type Metrics struct {
 	tunnelsRefused prometheus.Counter
 	tunnelDrops    prometheus.Counter
 	tcpFallbacks   prometheus.Counter
+
+	detours, relayForwarded, relayDropped, relayRefused prometheus.Counter
 }
 
 // Values of the outcome label for forwarded requests, in addition to the perigee.RefuseCode values.
@@ -59,11 +61,21 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Help: "Membership protocol packets. " +
 			"Label result: received, dropped (the queue was full), sent, failed (could not be sent).",
 	}, []string{"result"})
+	relayed := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: space + "relay_packets_total",
+		Help: "Packets on detours. Label result: forwarded (on behalf of other nodes), " +
+			"dropped (a queue was full or the next node unreachable), refused (not between two members).",
+	}, []string{"result"})
 	m := &Metrics{
+		detours: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: space + "detours_total",
+			Help: "Switches to a relay because a peer was unreachable directly.",
+		}),
+		relayForwarded: relayed.WithLabelValues("forwarded"), relayDropped: relayed.WithLabelValues("dropped"), relayRefused: relayed.WithLabelValues("refused"),
 		connections: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: space + "connections",
 			Help: "Open QUIC connections on the cluster port. " +
-				"Label protocol: peer, control, join, admin, lane (carries large bodies). " +
+				"Label protocol: peer, control, join, admin, lane (carries large bodies), relay (carries relayed packets). " +
 				"Label side: in (accepted), out (dialed).",
 		}, []string{"protocol", "side"}),
 		handshakeRetries: prometheus.NewCounter(prometheus.CounterOpts{
@@ -119,7 +131,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		m.requestsServed[p] = served.WithLabelValues(p.String())
 	}
 	if reg != nil {
-		reg.MustRegister(m.connections, dials, m.handshakeRetries, hops, m.acceptLatency, served, m.rawStreams, m.panics, packets, m.probesAnswered, m.tunnels, m.tunnelsRefused, m.tunnelDrops, m.tcpFallbacks)
+		reg.MustRegister(m.connections, dials, m.handshakeRetries, hops, m.acceptLatency, served, m.rawStreams, m.panics, packets, m.probesAnswered, m.tunnels, m.tunnelsRefused, m.tunnelDrops, m.tcpFallbacks, m.detours, relayed)
 	}
 	return m
 }

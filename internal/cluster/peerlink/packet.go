@@ -97,7 +97,7 @@ func (l *Link) writePacket(b []byte, to netip.AddrPort) error {
 	case b[0]&0xc0 != 0 || isProbe(b):
 		return errors.New("packet prefix is reserved for another protocol")
 	}
-	if l.sendViaTunnel(b, to) {
+	if l.sendViaRelay(b, to) || l.sendViaTunnel(b, to) {
 		return nil
 	}
 	_, err := l.udpTransport.WriteTo(b, net.UDPAddrFromAddrPort(to))

@@ -221,15 +221,7 @@ func (l *Link) poolFor(key poolKey) *connPool {
 	return p
 }
 
-// dial opens and registers a connection over UDP or TCP. rtt is 0 if unknown.
-func (l *Link) dial(key poolKey, rtt time.Duration) (*conn, error) {
-	quicConf, fixedWindows := l.outboundQUICConfig(key)
-	return l.dialWith(key, rtt, fixedWindows, func(ctx context.Context, addr netip.AddrPort, conf *tls.Config) (*quic.Conn, error) {
-		return l.connect(ctx, addr, conf, quicConf, rtt)
-	})
-}
-
-// dialWith is like dial but uses the given connect function.
+// dialWith opens a connection with the given function, and registers it. rtt is 0 if unknown.
 func (l *Link) dialWith(key poolKey, rtt time.Duration, fixedWindows bool, connect func(context.Context, netip.AddrPort, *tls.Config) (*quic.Conn, error)) (*conn, error) {
 	addr := key.addr
 	if key.node != "" {

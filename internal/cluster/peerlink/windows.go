@@ -48,6 +48,7 @@ func clientQUICConfig(idle, keepAlive time.Duration) *quic.Config {
 // outboundQUICConfig configures a connection to a node, and reports whether its stream windows are fixed.
 func (l *Link) outboundQUICConfig(key poolKey) (q *quic.Config, fixedWindows bool) {
 	q = clientQUICConfig(l.cfg.IdleTimeout, l.cfg.KeepAlive)
+	q.EnableDatagrams = true // for pings
 	node := key.node
 	if node == "" {
 		node = l.cfg.NodeAt(key.addr)
@@ -68,6 +69,7 @@ func (l *Link) inboundQUICConfig(adapt func(*quic.Config) *quic.Config) *quic.Co
 	base := clientQUICConfig(l.cfg.IdleTimeout, 0)
 	base.MaxIncomingStreams = int64(l.cfg.MaxStreams + streamCreditBatchSize(l.cfg.MaxStreams) - 1)
 	base.RequireStreamCreditRelease = true // released in batches; see streamCreditBatcher
+	base.EnableDatagrams = true
 	base = adapt(base)
 	listener := base.Clone()
 	listener.GetConfigForClient = func(client *quic.ClientInfo) (*quic.Config, error) {

@@ -1,0 +1,195 @@
+package peerlink
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// A broken path must be noticed before a request is sent into it, so nodes ping their connections. Received packets prove
+// nothing, because the path may be broken in only one direction.
+const (
+	pathTick         = 250 * time.Millisecond // how often paths are checked, and unanswered pings repeated
+	busyPingInterval = 500 * time.Millisecond
+	idlePingInterval = 1500 * time.Millisecond
+
+	// These limit the cost of pings in a large cluster. The path to any other peer is checked when a dial stalls.
+	maxWatchedPeers     = 64
+	maxWatchedIdlePeers = 16 // peers that have neither a connection for requests nor an open stream
+
+	maxBlockedPings = 4 // pings and pongs that wait for one connection's congestion window
+)
+
+// pingState tracks the pings of one connection. It is safe for concurrent use.
+type pingState struct {
+	mu           sync.Mutex // guards the rest
+	lastSent     time.Time
+	pendingSince time.Time // when the oldest unanswered ping was sent
+	unanswered   int
+	blocked      int
+}
+
+// pending returns when the oldest unanswered ping was sent, and how many there are.
+func (p *pingState) pending() (time.Time, int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.pendingSince, p.unanswered
+}
+
+// overdue reports whether a pong is later than delay and a little packet loss can explain.
+func (c *conn) overdue(now time.Time) bool {
+	since, n := c.pings.pending()
+	return n > 1 && now.Sub(since) > 2*c.rtt()+300*time.Millisecond
+}
+
+// ping sends a ping if the previous one is unanswered, or older than interval.
+func (l *Link) ping(c *conn, now time.Time, interval time.Duration) {
+	p := &c.pings
+	p.mu.Lock()
+	due := p.unanswered > 0 || now.Sub(p.lastSent) >= interval-pathTick/2
+	if due {
+		if p.unanswered++; p.unanswered == 1 {
+			p.pendingSince = now
+		}
+		p.lastSent = now
+	}
+	p.mu.Unlock()
+	if due {
+		l.sendPing(c, datagramPing)
+	}
+}
+
+// sendPing sends a ping or a pong without blocking.
+func (l *Link) sendPing(c *conn, kind byte) {
+	p := &c.pings
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.blocked >= maxBlockedPings {
+		return
+	}
+	p.blocked++
+	l.spawn(func() {
+		_ = c.quicConn.SendDatagram(pingMessage{kind, l.ownFlags(), l.cfg.ConnIDPrefix}.encode()) // same as a lost packet
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.blocked--
+	})
+}
+
+func (l *Link) ownFlags() (flags byte) {
+	if l.processHandedOver.Load() {
+		flags |= flagHandedOver
+	}
+	if l.relays.behindNAT() {
+		flags |= flagBehindNAT
+	}
+	return flags
+}
+
+// handlePing answers a ping or records a pong.
+func (l *Link) handlePing(c *conn, m pingMessage) {
+	if m.kind == datagramPing {
+		l.sendPing(c, datagramPong)
+		return
+	}
+	c.pings.mu.Lock()
+	defer c.pings.mu.Unlock()
+	c.pings.unanswered = 0
+}
+
+// readPings serves the datagrams of a direct shared connection until it closes.
+func (l *Link) readPings(c *conn) {
+	for {
+		b, err := c.quicConn.ReceiveDatagram(c.quicConn.Context())
+		if err != nil {
+			return
+		}
+		if m, ok := decodePing(b); ok {
+			if l.handlePing(c, m); m.kind == datagramPong {
+				l.routes.directAnswered(c.claims.ID)
+			}
+		}
+	}
+}
+
+// watchPathsLoop drives all periodic work on pings, legs and routes.
+func (l *Link) watchPathsLoop() {
+	tick := time.NewTicker(pathTick)
+	defer tick.Stop()
+	for {
+		select {
+		case <-l.runCtx.Done():
+			return
+		case <-tick.C:
+		}
+		now, conns := time.Now(), l.conns.snapshot()
+		l.relays.maintain(now)
+		l.pingDirectPaths(now, conns)
+		l.routes.maintain(now, conns)
+	}
+}
+
+// pingDirectPaths pings one direct connection to each of the peers that matter most.
+func (l *Link) pingDirectPaths(now time.Time, conns []*conn) {
+	type watched struct {
+		conn      *conn
+		lastUse   int64
+		important bool
+	}
+	byPeer, members := map[perigee.NodeID]watched{}, l.relays.directory.Load()
+	for _, c := range conns {
+		if !c.outbound || !c.watchable || !c.alive() || !members.has(c.claims.ID) {
+			continue
+		}
+		w := byPeer[c.claims.ID]
+		if w.conn == nil || pingsBefore(c, w.conn) {
+			w.conn = c
+		}
+		w.lastUse = max(w.lastUse, c.lastUse.Load())
+		w.important = w.important || c.proto == protoPeer || c.streams.Load() > 0
+		byPeer[c.claims.ID] = w
+	}
+	important, idle := maxWatchedPeers, maxWatchedIdlePeers
+	for _, w := range slices.SortedFunc(maps.Values(byPeer), func(a, b watched) int { return cmp.Compare(b.lastUse, a.lastUse) }) {
+		budget, interval := &idle, idlePingInterval
+		if w.important {
+			budget = &important
+			if now.Sub(time.Unix(0, w.lastUse)) < idlePingInterval {
+				interval = busyPingInterval
+			}
+		}
+		since, unanswered := w.conn.pings.pending()
+		if *budget--; *budget < 0 && unanswered == 0 {
+			continue
+		}
+		if w.conn.overdue(now) {
+			l.routes.doubt(w.conn.claims.ID, since)
+		}
+		l.ping(w.conn, now, interval)
+	}
+}
+
+// pingsBefore prefers a connection that owes a pong, and then the one that was used last.
+func pingsBefore(a, b *conn) bool {
+	_, owedA := a.pings.pending()
+	_, owedB := b.pings.pending()
+	return cmp.Or(cmp.Compare(owedA, owedB), cmp.Compare(a.lastUse.Load(), b.lastUse.Load())) > 0
+}
+
+// closeUnlessAnswered closes a connection that answers no ping within unresponsiveGracePeriod plus a round trip.
+func (l *Link) closeUnlessAnswered(c *conn) {
+	for end := time.Now().Add(unresponsiveGracePeriod + c.rtt()); time.Now().Before(end); {
+		l.ping(c, time.Now(), 0)
+		if !l.sleepUnlessStopped(pathTick) {
+			return
+		}
+		if _, unanswered := c.pings.pending(); unanswered == 0 {
+			return
+		}
+	}
+	c.close(closeCodeUnresponsive, "the direct path to the peer is broken")
+}
