@@ -102,6 +102,7 @@ func (cfg JoinConfig) attemptJoin(ctx context.Context, key ed25519.PrivateKey) (
 // new one. It retries if a response is lost.
 func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.PrivateKey) (*Membership, joinReply, error) {
 	pub := key.Public().(ed25519.PublicKey)
+	s.acceptsRelay = cfg.Advertise == ""
 	if cfg.Advertise == "" && s.client.OverTCP() {
 		local, err := localAddr(cfg.Socket)
 		if err != nil {

@@ -49,6 +49,12 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	}
 	advertise, err := s.checkReachable(ctx, r.RemoteAddr, req.Advertise)
 	if err != nil {
+		err = s.reachability.admitBehindNAT(err, req.ID, advertise, r.Header.Get(acceptsRelayHeader) != "")
+		if err == nil {
+			s.log.Info("a joining node accepts no connections, so its peers will use relays", "peer", req.ID, "addr", advertise)
+		}
+	}
+	if err != nil {
 		return nil, err
 	}
 	claims := perigee.NodeClaims{ID: req.ID, Region: t.Token.Region, Zone: t.Token.Zone, Labels: t.Token.Labels, Roles: t.Token.Roles}

@@ -32,6 +32,8 @@ type joinSession struct {
 	epoch    record.Epoch // the cluster's current epoch
 	genesis  *record.Genesis
 	rootCert *x509.Certificate
+
+	acceptsRelay bool // send acceptsRelayHeader
 }
 
 type dialFunc func(ctx context.Context, addr string, conf *tls.Config) (*peerlink.Client, error)
@@ -196,6 +198,9 @@ func (s *joinSession) post(ctx context.Context, path string, body, reply any) er
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, bytes.NewReader(b))
 	if err != nil {
 		return err
+	}
+	if s.acceptsRelay {
+		r.Header.Set(acceptsRelayHeader, "1")
 	}
 	resp, err := s.client.RoundTrip(r)
 	if err != nil {
