@@ -60,6 +60,9 @@ type Config struct {
 	// nil, only the load returned by RoundTrip is used.
 	LoadOf func(*http.Response) (perigee.Load, bool)
 
+	// RelayOf returns the region of the node that relays a peer's response, or "" if the path is direct. It may be nil.
+	RelayOf func(*http.Response) perigee.Region
+
 	// WithAccepted returns a context that makes RoundTrip call f as soon as the worker accepts the request. If it is
 	// nil, acceptance is known only when the response header arrives.
 	WithAccepted func(ctx context.Context, f func(perigee.Load)) context.Context

@@ -188,6 +188,7 @@ func (v *requestState) revisionOn(id perigee.NodeID) perigee.RevisionID {
 // prepareReceipt fills in the values of the Perigee-Receipt header, assuming that the attempt on this node succeeds.
 func (v *requestState) prepareReceipt(c *placement.Candidate) {
 	v.receipt.Region, v.receipt.Node, v.receipt.Revision = c.Region, c.Node, v.revisionOn(c.Node)
+	v.receipt.Relay = ""
 	v.receipt.Reason, v.receipt.Hop, v.receipt.Fuel, v.receipt.Partial = string(c.Reason), 0, 0, false
 	v.receipt.Start = StartCold
 	if c.Warm {
@@ -257,6 +258,9 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 	}
 	f.peerRequest.ensureAccepted(f.reportedLoad, time.Now())
 	v.receipt.Hop, v.timing = time.Since(f.sentAt), serverTiming{attemptStart: f.sentAt}
+	if v.proxy.cfg.RelayOf != nil {
+		v.receipt.Relay = v.proxy.cfg.RelayOf(f.resp)
+	}
 	v.readRunTimeHeader(f.resp.Header)
 	v.functionRouting.recordLatency(v.receipt.Hop - f.targetNode.Score.Way)
 	if f.resp.Header.Get(headerHopStartKind) == StartCold {

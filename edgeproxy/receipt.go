@@ -14,7 +14,7 @@ import (
 // The levels of detail of the Perigee-Receipt response header.
 const (
 	ReceiptFull   = "full"   // all fields
-	ReceiptRegion = "region" // entry, region, start, reason and id
+	ReceiptRegion = "region" // via, entry, relay, region, start, reason and id
 	ReceiptOff    = "off"    // no receipt header
 )
 
@@ -51,6 +51,7 @@ type Receipt struct {
 	Partial  bool               // Fuel covers only the time until the response header was sent
 	Limit    string             // the limit that aborted or rejected the request, such as LimitTimeout
 	ID       string             // the request's id: 16 hexadecimal digits
+	Relay    perigee.Region     // region of the node that relayed the encrypted packets between Entry and Region, if any
 }
 
 // Format writes the receipt as an RFC 9651 dictionary, or "" for ReceiptOff.
@@ -67,6 +68,7 @@ func (r *Receipt) Format(level string) string {
 	}
 	item("via", string(r.Via))
 	item("entry", string(r.Entry))
+	item("relay", string(r.Relay))
 	item("region", string(r.Region))
 	if full {
 		item("node", string(r.Node))
@@ -102,7 +104,7 @@ func ParseReceipt(s string) (Receipt, error) {
 		return r, fmt.Errorf("parse receipt %.200q: %w", s, err)
 	}
 	r.Via, r.Entry = perigee.Region(d["via"].Text), perigee.Region(d["entry"].Text)
-	r.Region = perigee.Region(d["region"].Text)
+	r.Relay, r.Region = perigee.Region(d["relay"].Text), perigee.Region(d["region"].Text)
 	r.Node = perigee.NodeID(d["node"].Text)
 	r.Revision = perigee.RevisionID(d["rev"].Text)
 	r.Start, r.Reason, r.ID, r.Limit = d["start"].Text, d["reason"].Text, d["id"].Text, d["limit"].Text

@@ -283,7 +283,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	}
 	n.meshLink, err = peerlink.New(peerlink.Config{
 		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.membership.Identity, Allow: n.checkPeerNotRemoved, AllowKey: n.checkPeerKey, Addr: n.peerAddr,
-		NodeAt: n.peerAt, Level: n.peerLevel,
+		NodeAt: n.peerAt, Level: n.peerLevel, Members: n.relayMembers,
 		Hops:    n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
 		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.rejectAfterHandover(n.meshAdminHandler()), ConnIDPrefix: n.connIDPrefix,
 		DialTimeout: dialTimeout, StatelessResetKey: n.statelessResetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.metricsRegistry),
@@ -338,7 +338,7 @@ func (n *Node) initGateway() error {
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
 		Split: n.rollouts.SplitOf, CountSplit: n.replicator.CountSplitRequest,
-		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, WithAccepted: peerlink.WithAcceptCallback,
+		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, RelayOf: n.relayRegion, WithAccepted: peerlink.WithAcceptCallback,
 		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
 		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gatewayChooser,
 		GatewayDomains: n.cfg.GatewayDomains, OnHTTPS: n.cfg.OnHTTPS, OnHTTP: n.cfg.OnHTTP, OnHTTP3: n.cfg.OnHTTP3,

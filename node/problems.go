@@ -89,7 +89,7 @@ func (n *Node) serveProblems(w http.ResponseWriter, _ *http.Request) {
 	if err := n.checkReady(); err != nil {
 		s.Ready, s.Why = false, err.Error()
 	}
-	problems := slices.Concat(s.OwnProblems(), n.localWarnings(), n.ownDNSProblems(n.View()), n.ejectionProblems(), n.issuerProblems())
+	problems := slices.Concat(s.OwnProblems(), n.localWarnings(), n.ownDNSProblems(n.View()), n.ejectionProblems(), n.issuerProblems(), n.detourProblems())
 	if off := n.gossip.Clocks().Off.Abs(); off > gossip.MaxClockOff {
 		problems = append(problems, n.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
 			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", n.ID(), off.Round(100*time.Millisecond)),

@@ -46,6 +46,7 @@ func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	s.Worries = messages(warnings)
 	s.Health = admin.NewHealth(slices.Concat(
 		regionProblems(v, members), warnings, stoppedNodeProblems(v, members), s.OwnProblems(), n.functionProblems(v), ingressProblems(v), n.ownDNSProblems(v), n.ejectionProblems(), n.issuerProblems(), fewStateNodesProblems(v),
+		n.detourProblems(),
 	))
 	s.FounderNames = n.founderNames()
 	for _, p := range members {
@@ -83,7 +84,10 @@ func (n *Node) founderNames() map[perigee.KeyID]string {
 }
 
 func (n *Node) nodeStatuses() []admin.NodeStatus {
-	out := []admin.NodeStatus{}
+	out, relays := []admin.NodeStatus{}, map[perigee.NodeID]perigee.NodeID{}
+	for _, d := range n.meshLink.Detours() {
+		relays[d.Peer] = d.Relay
+	}
 	for _, p := range n.gossip.Members() {
 		s := admin.NodeStatus{Peer: *p.Peer, Self: p.ID == n.ID()}
 		if control.Askable(p.Peer) != nil {
@@ -93,7 +97,7 @@ func (n *Node) nodeStatuses() []admin.NodeStatus {
 			s.RTT = perigee.Duration(rtt)
 		}
 		if !s.Self {
-			s.Over = n.meshLink.TransportTo(p.ID)
+			s.Over, s.Relay = n.meshLink.TransportTo(p.ID), relays[p.ID]
 		}
 		out = append(out, s)
 	}

@@ -61,13 +61,17 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 				if n.Version == "" { // only the node's ID is known
 					clock = ""
 				}
+				over := n.Over
+				if n.Relay != "" {
+					over += " " + string(n.Relay)
+				}
 				warm := 0
 				for _, w := range n.Revisions {
 					if w == perigee.Warm {
 						warm++
 					}
 				}
-				out.AddRow(string(n.ID), string(n.Region), state, addr, rtt, n.Over, fmt.Sprint(warm), display.List(n.Roles), n.Version,
+				out.AddRow(string(n.ID), string(n.Region), state, addr, rtt, over, fmt.Sprint(warm), display.List(n.Roles), n.Version,
 					clock, formatDaysLeft(n.Expires))
 			}
 			return t.printTable(cmd, nodes, out)

@@ -96,10 +96,11 @@ type Status struct {
 // NodeStatus is one member as this node sees it.
 type NodeStatus struct {
 	perigee.Peer
-	Self bool             `json:"self,omitempty"`
-	RTT  perigee.Duration `json:"rtt,omitempty"`  // measured; 0 = not connected
-	Over string           `json:"over,omitempty"` // transport: "udp", or "tcp" if UDP is blocked; "" = not connected
-	Seen time.Time        `json:"seen,omitzero"`  // when a member that is down was last seen; zero = never
+	Self  bool             `json:"self,omitempty"`
+	RTT   perigee.Duration `json:"rtt,omitempty"`   // measured; 0 = not connected
+	Over  string           `json:"over,omitempty"`  // transport: "udp", "tcp", "relay" or "reverse"; "" = not connected
+	Relay perigee.NodeID   `json:"relay,omitempty"` // the node that forwards the packets if Over is "relay"
+	Seen  time.Time        `json:"seen,omitzero"`   // when a member that is down was last seen; zero = never
 }
 
 // FunctionStatus describes a function with its planned and actual replicas.

@@ -93,6 +93,7 @@ const (
 	ProblemDisk             ProblemKind = "disk"              // a disk is full, failing or corrupting files
 	ProblemClock            ProblemKind = "clock"             // a clock is wrong
 	ProblemTransport        ProblemKind = "transport"         // UDP or the TCP fallback is unavailable
+	ProblemDetour           ProblemKind = "detour"            // a node cannot connect to a peer directly
 	ProblemNoSigner         ProblemKind = "no_signer"         // no signer node is up
 	ProblemNoOperator       ProblemKind = "no_operator"       // all operator keys are revoked
 	ProblemCertificate      ProblemKind = "certificate"       // a certificate expires soon or must be replaced
@@ -160,6 +161,7 @@ var headlines = []struct {
 	{ProblemFunctionUnavailable, "function %s is unavailable", "%d functions are unavailable"},
 	{ProblemStateUnavailable, "the state of %s is unavailable", "the state of %d functions is unavailable"},
 	{ProblemStateTwoPrimaries, "the state of %s has two primaries", "the state of %d functions has two primaries"},
+	{ProblemDetour, "node %s needs a relay", "%d nodes need a relay"},
 	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
 	{ProblemReplicaEjected, "a replica of %s is failing", "%d functions have failing replicas"},
 	{ProblemSecretMissing, "function %s lacks a secret", "%d functions lack secrets"},
