@@ -17,6 +17,9 @@ const (
 	// same number if it is free. Inbound packets are accepted only from an address and port that the node has sent
 	// to in the last minute.
 	NATCone
+	// NATSymmetric is like NATCone, but uses another public port for each destination. No other host can use the
+	// address that one peer has observed.
+	NATSymmetric
 )
 
 const natFlowIdleTimeout = time.Minute // a flow expires after this long without outbound packets
@@ -25,7 +28,7 @@ const natFlowIdleTimeout = time.Minute // a flow expires after this long without
 type natDevice struct {
 	kind            NAT
 	private, public netip.Addr
-	publicPorts     map[protoPort]uint16  // private port to public port
+	publicPorts     map[natFlow]uint16    // private port, and peer if symmetric, to public port
 	privatePorts    map[protoPort]uint16  // public port to private port
 	lastSent        map[natFlow]time.Time // when a public port last sent to an address
 }
@@ -42,18 +45,19 @@ type natFlow struct {
 }
 
 func newNATDevice(kind NAT, private, public netip.Addr) *natDevice {
-	return &natDevice{kind, private, public, map[protoPort]uint16{}, map[protoPort]uint16{}, map[natFlow]time.Time{}}
+	return &natDevice{kind, private, public, map[natFlow]uint16{}, map[protoPort]uint16{}, map[natFlow]time.Time{}}
 }
 
 // translateOutbound translates an outbound packet. It returns false if the packet must be dropped.
 func (b *natDevice) translateOutbound(p packet, now time.Time) bool {
-	if b.kind == NATCone {
+	if b.kind != NATOneToOne {
 		source, destined, ok := p.ports()
 		if !ok {
 			return false
 		}
-		public := b.publicPortFor(protoPort{p.proto(), source})
-		b.lastSent[natFlow{protoPort{p.proto(), public}, netip.AddrPortFrom(p.destination(), destined)}] = now
+		peer := netip.AddrPortFrom(p.destination(), destined)
+		public := b.publicPortFor(natFlow{protoPort{p.proto(), source}, peer})
+		b.lastSent[natFlow{protoPort{p.proto(), public}, peer}] = now
 		p.setSourcePort(public)
 	}
 	p.setSource(b.public)
@@ -62,7 +66,7 @@ func (b *natDevice) translateOutbound(p packet, now time.Time) bool {
 
 // translateInbound translates an inbound packet. It returns false if the packet must be dropped.
 func (b *natDevice) translateInbound(p packet, now time.Time) bool {
-	if b.kind == NATCone {
+	if b.kind != NATOneToOne {
 		source, destined, ok := p.ports()
 		if !ok {
 			return false
@@ -78,11 +82,14 @@ func (b *natDevice) translateInbound(p packet, now time.Time) bool {
 	return true
 }
 
-func (b *natDevice) publicPortFor(private protoPort) uint16 {
+func (b *natDevice) publicPortFor(private natFlow) uint16 {
+	if b.kind != NATSymmetric {
+		private.peer = netip.AddrPort{}
+	}
 	if port, ok := b.publicPorts[private]; ok {
 		return port
 	}
-	public := private
+	public := private.protoPort
 	for {
 		if _, taken := b.privatePorts[public]; !taken {
 			break

@@ -62,7 +62,7 @@ func (s *story) keeps(m *cluster.Member, role string, keys int) (kept state.Kept
 
 // TestStateStaysInResidency searches a node in Washington for the values of an EU-only function, after they were
 // written, replicated, moved, promoted and requested through that node. Its traffic is encrypted, so it must have
-// received fewer bytes than one value, and have no piece of a value in memory.
+// received fewer bytes than one value, and have no piece of a value in memory, even after it has relayed one.
 func TestStateStaysInResidency(t *testing.T) {
 	s := begin(t, "fra", "ams", "wdc")
 	fra, ams, wdc := s.member("fra"), s.member("ams"), s.member("wdc")
@@ -81,7 +81,7 @@ func TestStateStaysInResidency(t *testing.T) {
 	s.must(fra.Client.MoveState(t.Context(), "shop", ams.ID))
 	s.keeps(fra, state.KeptCopy, values)
 
-	s.lab.Partition(machines(s.members("fra")), machines(s.members("ams"))) // the only path between them leads through Washington
+	s.lab.Partition(machines(s.members("fra")), machines(s.members("ams", "wdc"))) // otherwise Washington would relay
 	s.put(ams, "there", value)
 	s.must(fra.Client.PromoteState(t.Context(), "shop", "", true))
 	s.put(fra, "here", value)
@@ -108,10 +108,22 @@ func TestStateStaysInResidency(t *testing.T) {
 	s.settle(time.Minute, s.Members()...)
 	refused(wdc.Client.ExportBucket(t.Context(), aside))
 
+	received, size := int(wdc.Traffic().ReceivedBytes-before), len(value)
+	s.deploy(fra, "shop", "hi", "placement.residency = ['eu']\n[state.cart]")
+	s.settle(time.Minute, s.Members()...)
+	s.until(time.Minute, "the state is back in Frankfurt", func() error { return fra.Client.MoveState(t.Context(), "shop", fra.ID) })
+	s.lab.Partition(machines(s.members("fra")), machines(s.members("ams")))
+	s.until(time.Minute, "Washington relays a value", func() error {
+		_, err := s.cart(ams, "PUT", "relayed", value)
+		if n := int(wdc.Traffic().ReceivedBytes-before) - received; err == nil && n < size {
+			err = fmt.Errorf("it has received only %d bytes", n)
+		}
+		return err
+	})
+
 	if s.onDisk(ams, mark) == 0 || s.inMemory(ams, mark) == 0 {
 		t.Error("the search finds nothing where the values are")
 	}
-	received, size := int(wdc.Traffic().ReceivedBytes-before), len(value)
 	leaked := piece*(s.onDisk(wdc, mark)+s.inMemory(wdc, mark)) + received/size*size
 	if leaked > 0 {
 		t.Errorf("Washington got %d bytes of values, and %d in all", leaked, received)
