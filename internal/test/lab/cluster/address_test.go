@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 )
 
-// A node behind one-to-one NAT can join. A node behind a NAT that admits only replies is refused with advice, and its
-// token stays valid.
-func TestJoinNeedsOneToOneNAT(t *testing.T) {
+// A node behind one-to-one NAT can join with its public address. A node that advertises an address which admits only
+// replies is refused with advice, and its token stays valid.
+func TestAdvertisedAddressNeedsOneToOneNAT(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra, wdc := s.member("fra"), s.member("wdc")
 
