@@ -65,11 +65,11 @@ test-compat: bin/perigee ## check that the APIs and data of earlier releases sti
 
 .PHONY: test-acme
 test-acme: bin/pebble ## test automatic certificates against Pebble (needs curl)
-	PERIGEE_PEBBLE=$(CURDIR)/bin/pebble go test -trimpath -count=1 -timeout 20m -parallel 1 -run '^TestACMEIssuanceAgainstPebble$$' ./cmd/perigee
+	PERIGEE_PEBBLE=$(CURDIR)/bin/pebble go test -trimpath -count=1 -timeout 20m -parallel 1 -run '^TestClusterObtainsCertificatesFromPebbleACMEServer$$' ./cmd/perigee
 
 .PHONY: test-clients
 test-clients: bin/pebble ## test HTTPS with curl, Chromium, gtlsclient and bun, where installed
-	@PERIGEE_PEBBLE=$(CURDIR)/bin/pebble go test -trimpath -count=1 -v -run '^TestThirdPartyClientsInteroperate$$' ./cmd/perigee >bin/clients.log; status=$$?; \
+	@PERIGEE_PEBBLE=$(CURDIR)/bin/pebble go test -trimpath -count=1 -v -run '^TestThirdPartyHTTPClientsGetResponsesFromCluster$$' ./cmd/perigee >bin/clients.log; status=$$?; \
 		grep -E 'is not installed|FAIL|^ok' bin/clients.log; exit $$status
 
 .PHONY: lab
@@ -90,7 +90,7 @@ fuzz: ## run every fuzz target for FUZZTIME
 
 .PHONY: mutants
 mutants: ## remove each safeguard listed in a mutants.txt and check that its test fails
-	PERIGEE_MUTANTS=1 PERIGEE_LONG=1 go test -run '^TestMutants$$' -timeout 30m $$(git ls-files '*/testdata/mutants.txt' | sed 's,^,./,;s,/testdata/mutants.txt,,')
+	PERIGEE_MUTANTS=1 PERIGEE_LONG=1 go test -run '^TestEveryInjectedBugIsCaughtByItsTests$$' -timeout 30m $$(git ls-files '*/testdata/mutants.txt' | sed 's,^,./,;s,/testdata/mutants.txt,,')
 
 .PHONY: bombs
 bombs: ## give the runtime hostile modules of every kind and size (Linux)

@@ -124,7 +124,7 @@ type listed struct {
 	Imports    []string
 }
 
-func TestImportsFollowGroupRules(t *testing.T) {
+func TestPackagesImportOnlyAllowedPackageGroups(t *testing.T) {
 	for _, p := range list(t) {
 		pkg := strings.TrimPrefix(p.ImportPath, module+"/")
 		group := mostSpecific(groups, pkg)

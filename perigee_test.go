@@ -61,7 +61,7 @@ func TestDigestRoundTripsThroughText(t *testing.T) {
 
 // The estimate replaces a measurement, so it must be realistic. The published round-trip times of these pairs are 13,
 // 91, 250 and 115 ms.
-func TestEstimateRTTIsCloseToPublishedValues(t *testing.T) {
+func TestEstimatedRTTIsCloseToPublishedRoundTripTimes(t *testing.T) {
 	r := perigee.BuiltinRegions()
 	for _, c := range []struct {
 		a, b     perigee.Region
@@ -84,7 +84,7 @@ func TestEstimateRTTIsCloseToPublishedValues(t *testing.T) {
 	}
 }
 
-func TestBuiltinRegionsAreCompleteAndExtensible(t *testing.T) {
+func TestBuiltinRegionsAreCompleteAndWithAddsToACopy(t *testing.T) {
 	r := perigee.BuiltinRegions()
 	for _, info := range r.All() {
 		if err := perigee.CheckLabel(string(info.Code)); err != nil || info.City == "" || len(info.Country) != 2 || len(info.Groups) == 0 {
@@ -100,7 +100,7 @@ func TestBuiltinRegionsAreCompleteAndExtensible(t *testing.T) {
 	}
 }
 
-func TestTermMatchesRegionGroupNodeOrLabel(t *testing.T) {
+func TestPlacementTermMatchesNodeByRegionGroupNameOrLabel(t *testing.T) {
 	r := perigee.BuiltinRegions()
 	n := perigee.NodeClaims{ID: "fra-1", Region: "fra", Labels: map[string]string{"gpu": "yes"}}
 	for term, want := range map[string]bool{
