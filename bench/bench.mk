@@ -53,17 +53,17 @@ bench-state: bin/perigee ## durability, failover and speed of state (Linux, root
 $(addprefix state-part-,$(STATE_PROGRAM)): state-part-%:
 	$(call benchmark,state) $*
 state-part-linearizable:
-	$(call state_test,TestLinearizableFigures,./internal/storage/replica)
+	$(call state_test,TestCountsNonLinearizableTrialsUnderRandomFaults,./internal/storage/replica)
 state-part-catchup:
 	$(call state_test,TestCatchingUpSendsEachEntryOnce,./internal/storage/replica)
 state-part-reverts:
 	$(call state_test,TestRevertedDiskFigures,./state)
 state-part-forbidden:
-	$(call state_test,TestStateStaysInResidency,./internal/test/lab/cluster)
+	$(call state_test,TestStateNeverReachesNodeOutsideResidency,./internal/test/lab/cluster)
 state-part-move:
-	$(call state_test,TestStateMovesDuringWrites,./internal/test/lab/cluster)
+	$(call state_test,TestStateMovesToNewRegionWhileWritesContinue,./internal/test/lab/cluster)
 state-part-guest:
-	$(call state_test,TestStateLatencyFigures,./internal/cli/devcluster)
+	$(call state_test,TestMeasuresBucketLatencyOnPrimary,./internal/cli/devcluster)
 
 .PHONY: bench-cache
 bench-cache: bin/perigee ## HTTP cache conformance and speed (needs npm)
@@ -78,7 +78,7 @@ bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
 .PHONY: bench-triggers
 bench-triggers: ## cron, queues, bills and budgets with killed nodes
 	PERIGEE_LONG=1 go test -count=1 -run '^TestUsageMatchesReceiptsDespiteKills$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestSlotsRunOnceDespiteFailovers|TestMonthlyBudgetHoldsAcrossNodes|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestEachScheduledRunHappensOnceDespiteFailovers|TestSpendingAcrossNodesStaysWithinMonthlyBudget|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
 
 .PHONY: bench-cases
 bench-cases: bin/perigee ## run the fault reproduction scripts in the directory CASES (Linux, root)
@@ -93,11 +93,11 @@ bench-cluster: bin/perigee ## convergence and lost writes in simulated and real 
 	$(call benchmark,poison)
 	$(call benchmark,lab) -only converge,heal,bundle,join,hundred,detect
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestSlowNodeAndPacketLossCauseNoFalseDeaths|TestKilledNodesAreDetectedQuickly|TestManyNodesJoinThroughOneSeed)$$' -v ./gossip | $(FIGURES)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestIdleNetworkTrafficFigures|TestRevokedKeysCannotWriteByAnyPath)$$' -v ./node ./node/control | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestMeasuresNetworkTrafficOfIdleNodes|TestRevokedKeysCannotWriteByAnyPath)$$' -v ./node ./node/control | $(FIGURES)
 
 .PHONY: bench-scale
 bench-scale: ## node startup time with many functions and ten years of history
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestStartupTimeFigures|TestAdmissionUnderCPULoadFigures)$$' -v ./node | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestMeasuresNodeStartupTimeWithManyFunctions|TestMeasuresModulesAdmittedUnderCPULoad)$$' -v ./node | $(FIGURES)
 
 .PHONY: bench-python-pages
 bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 24 and Python 3.12 or later)
@@ -105,13 +105,13 @@ bench-python-pages: ## request times of Flask, Django and FastAPI compared with 
 
 .PHONY: bench-shared
 bench-shared: bin/perigee node24 ## a PostgreSQL query over TLS with and without isolation = "shared" (needs Node.js 24 and PostgreSQL's server)
-	PATH="$(NODE24_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestSharedIsolationFigures$$' -v ./internal/test/apps \
+	PATH="$(NODE24_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestMeasuresQueryRateWithAndWithoutSharedIsolation$$' -v ./internal/test/apps \
 		| sed -n -e 's/^FIGURE //p' -e '/FAIL\|_test.go/p'
 
 .PHONY: bench-components
 bench-components: bin/perigee bin/wasmtime ## components compared with wasmtime serve (needs wrk, npm and make toolchains)
 	cd bench && go build -o ../bin/components ./components && PATH=$$PATH:$(CURDIR)/bin/python/bin ../bin/components $(BENCH)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestThirdPartyComponentsRunCorrectly|TestComponentCostFigures)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestThirdPartyComponentsRespondAsOnOtherRuntimes|TestMeasuresComponentRequestCostAndCompilerMemory)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
 
 .PHONY: bench-source
 bench-source: bin/perigee ## startup, reload and deploy times of JavaScript and Python (needs uv or pip)
@@ -126,7 +126,7 @@ bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, 
 	$(call benchmark,lab) -only rtt,kill
 	$(call benchmark,cluster) -hop
 	$(call benchmark,sim/overload)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestOverloadGoodputFigures$$' -v ./runtime | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestMeasuresGoodputUnderOverloadWithAndWithoutLimiter$$' -v ./runtime | $(FIGURES)
 
 .PHONY: bench-paths
 bench-paths: bin/perigee ## forwarding with slow clients, packet loss and failures, beside the direct path (Linux, root); ONLY=row,row selects rows
@@ -134,7 +134,7 @@ bench-paths: bin/perigee ## forwarding with slow clients, packet loss and failur
 
 .PHONY: bench-mesh
 bench-mesh: bin/perigee ## peer links over TCP compared with UDP (Linux, root)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestTCPVersusUDPFigures$$' -v ./internal/cluster/peerlink | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestMeasuresForwardingCostOverTCPAndUDP$$' -v ./internal/cluster/peerlink | $(FIGURES)
 	$(call benchmark,lab) -only blocked
 
 .PHONY: bench-placement
@@ -178,10 +178,10 @@ bench-hello: bin/perigee ## rate and memory of a JavaScript hello function, rela
 
 .PHONY: bench-workflow
 bench-workflow: ## cost of the metrics per function, accuracy of traffic splits, and reload time of perigee dev
-	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMetricsOverheadFigures$$' -v ./node | $(FIGURES)
-	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -run '^TestSplitAccuracyFigures$$' -v ./edgeproxy | $(FIGURES)
-	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestSaveToResponseLatencyFigures$$' -v ./cmd/perigee | $(FIGURES)
+	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMeasuresMetricSeriesCountAndOverhead$$' -v ./node | $(FIGURES)
+	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -run '^TestMeasuresDeviationFromRequestedTrafficSplit$$' -v ./edgeproxy | $(FIGURES)
+	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMeasuresTimeFromSavingFileToNewResponse$$' -v ./cmd/perigee | $(FIGURES)
 
 .PHONY: bench-dashboard
 bench-dashboard: ## load time, size and accessibility of the dashboard, and its cost to nodes (Linux; needs chromium and npm)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -vet=off -p 1 -count=1 -timeout 20m -v -run '^TestDashboardFigures$$' ./internal/cli/dashboard ./cmd/perigee | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -vet=off -p 1 -count=1 -timeout 20m -v -run '^(TestMeasuresDashboardPerformanceWithLargeCluster|TestMeasuresNodeCPUCostOfOpenDashboard)$$' ./internal/cli/dashboard ./cmd/perigee | $(FIGURES)
