@@ -159,7 +159,7 @@ func TestTieredQuantitiesAddUpToUsage(t *testing.T) {
 }
 
 // The specification requires that cost is price times quantity, and that mandatory cells are not empty.
-func TestFOCUSExportFollowsColumnRules(t *testing.T) {
+func TestFOCUSExportFillsMandatoryCellsAndCostIsPriceTimesQuantity(t *testing.T) {
 	b := Make(parse(t, steps), december, []usage.Used{used("a", "fra", "shop", 1500, 1, time.Millisecond)})
 	var out strings.Builder
 	if err := b.WriteFOCUS(&out); err != nil {
@@ -189,7 +189,7 @@ func TestFOCUSExportFollowsColumnRules(t *testing.T) {
 	}
 }
 
-func TestParseTariffReportsInvalidInput(t *testing.T) {
+func TestParseTariffRejectsInvalidTariffsWithReason(t *testing.T) {
 	price := "currency = \"EUR\"\n[[price]]\nof = \"fuel\"\n"
 	for text, want := range map[string]string{
 		"":                                 "currency:",
@@ -210,8 +210,8 @@ func TestParseTariffReportsInvalidInput(t *testing.T) {
 	}
 }
 
-// TestFOCUSColumnsAreConsistentAcrossRows checks the rules that require one column to determine another.
-func TestFOCUSColumnsAreConsistentAcrossRows(t *testing.T) {
+// TestFOCUSDependentColumnsAgreeAcrossRows checks the rules that require one column to determine another.
+func TestFOCUSDependentColumnsAgreeAcrossRows(t *testing.T) {
 	tariff := parse(t, `currency = "EUR"
 price = [{of = "requests", price = "1", free = 1}, {of = "requests", price = "5", regions = ["fra"]},
   {of = "gb_out", price = "1"}, {of = "stored_gib_months", price = "1"}]`)
@@ -260,7 +260,7 @@ func TestCSVEscapesSpreadsheetFormulas(t *testing.T) {
 	}
 }
 
-func TestTariffResolvesRegionsAndGroups(t *testing.T) {
+func TestTariffPricesApplyByRegionOrGroupAndConflictsAreRejected(t *testing.T) {
 	catalogue := perigee.BuiltinRegions().With(perigee.RegionInfo{Code: "moon", Groups: []string{"space"}})
 	rows := []usage.Used{used("a", "fra", "", 1, 0, 0), used("a", "ams", "", 1, 0, 0), used("a", "moon", "", 1, 0, 0)}
 	for _, c := range []struct{ at10, at100, total, err string }{
