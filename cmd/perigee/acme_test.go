@@ -20,9 +20,9 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
 )
 
-// TestACMEIssuanceAgainstPebble runs the scripts in testdata/acme against Pebble, an ACME test server.
-// PERIGEE_PEBBLE is the directory that `make bin/pebble` fills with pebble, pebble-challtestsrv and Pebble's own
-// certificate. The scripts have the commands of TestStory, and these:
+// TestClusterObtainsCertificatesFromPebbleACMEServer runs the scripts in testdata/acme against Pebble, an ACME test
+// server. PERIGEE_PEBBLE is the directory that `make bin/pebble` fills with pebble, pebble-challtestsrv and Pebble's
+// own certificate. The scripts have the commands of TestStory, and these:
 //
 //	pebbleconfig FILE       writes Pebble's settings, so that it validates nodes on the ports $HTTPS and $HTTP
 //	pointdns NODE           resolves all names to a node other than the given one
@@ -35,11 +35,15 @@ import (
 //	since N REGEXP          checks that there are N more matches than at the last note
 //	missing PROGRAM         reports that a part is skipped because a program is not installed
 //	skewed FILE             builds the program with a clock that is off by $SKEW seconds
-func TestACMEIssuanceAgainstPebble(t *testing.T) { runWithPebble(t, "testdata/acme") }
+func TestClusterObtainsCertificatesFromPebbleACMEServer(t *testing.T) {
+	runWithPebble(t, "testdata/acme")
+}
 
-// TestThirdPartyClientsInteroperate runs testdata/clients against Pebble, with the third-party clients that are
-// installed.
-func TestThirdPartyClientsInteroperate(t *testing.T) { runWithPebble(t, "testdata/clients") }
+// TestThirdPartyHTTPClientsGetResponsesFromCluster runs testdata/clients against Pebble, with the third-party clients
+// that are installed.
+func TestThirdPartyHTTPClientsGetResponsesFromCluster(t *testing.T) {
+	runWithPebble(t, "testdata/clients")
+}
 
 func runWithPebble(t *testing.T, scripts string) {
 	dir := os.Getenv("PERIGEE_PEBBLE")

@@ -56,7 +56,7 @@ func block(kind string, der []byte, headers ...string) string {
 }
 
 // The files have the formats in which CAs and other tools deliver certificates and keys.
-func TestReadCertificateFilesInCommonFormats(t *testing.T) {
+func TestCertificateFilesInCommonFormatsYieldOrderedChain(t *testing.T) {
 	root := issue(t, "root", true, nil)
 	middle := issue(t, "middle", true, root)
 	leaf, other := issue(t, "leaf", false, middle), issue(t, "other", false, root)

@@ -180,8 +180,9 @@ func TestDashboardCommandReadsRealCluster(t *testing.T) {
 	}
 }
 
-// TestDashboardInBrowser checks that the dashboard of `perigee dev` answers the questions in questions.mjs.
-func TestDashboardInBrowser(t *testing.T) {
+// TestDashboardShowsDevClusterStateInBrowser checks that the dashboard of `perigee dev` answers the questions in
+// questions.mjs.
+func TestDashboardShowsDevClusterStateInBrowser(t *testing.T) {
 	browser.Need(t)
 	t.Parallel()
 	d := startDevProcess(t, "fra,wdc,syd")

@@ -25,9 +25,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestDashboardFigures measures the CPU time that an open overview costs each of five nodes with 20 functions.
-// The dashboard runs in its own process. Periods with and without the open page alternate.
-func TestDashboardFigures(t *testing.T) {
+// TestMeasuresNodeCPUCostOfOpenDashboard measures the CPU time that an open overview costs each of five nodes with 20
+// functions. The dashboard runs in its own process. Periods with and without the open page alternate.
+func TestMeasuresNodeCPUCostOfOpenDashboard(t *testing.T) {
 	need.Benchmark(t)
 	const rounds, period = 7, 10 * time.Second
 	d := startDevProcess(t, "fra,wdc,syd,gru,nrt")
@@ -90,8 +90,8 @@ func processorTime(t *testing.T, pid int) time.Duration {
 	return time.Duration(user+system) * 10 * time.Millisecond
 }
 
-// TestDashboardScreenshot writes the picture for the README. `make dashboard-image` runs it.
-func TestDashboardScreenshot(t *testing.T) {
+// TestWritesDashboardScreenshotForReadme writes the picture for the README. `make dashboard-image` runs it.
+func TestWritesDashboardScreenshotForReadme(t *testing.T) {
 	path := os.Getenv("PERIGEE_SCREENSHOT")
 	if path == "" {
 		t.Skip("benchmark: run `make dashboard-image`")

@@ -17,9 +17,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-// TestSaveToResponseLatencyFigures measures the time from saving one changed line of a new Go project until `perigee
-// dev` gives the new response, on the default three nodes and on one. Each result is the median of five saves.
-func TestSaveToResponseLatencyFigures(t *testing.T) {
+// TestMeasuresTimeFromSavingFileToNewResponse measures the time from saving one changed line of a new Go project until
+// `perigee dev` gives the new response, on the default three nodes and on one. Each result is the median of five saves.
+func TestMeasuresTimeFromSavingFileToNewResponse(t *testing.T) {
 	need.Benchmark(t)
 	t.Setenv("PERIGEE_HOME", t.TempDir())
 	fmt.Printf("FIGURE save_to_answer_s %.2f\n", saveToAnswer(t).Seconds())

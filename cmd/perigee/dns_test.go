@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-func TestFormatMissingDNSRecords(t *testing.T) {
+func TestDNSAdviceListsRecordsToAddOrReplace(t *testing.T) {
 	addrs := func(list ...string) (out []netip.Addr) {
 		for _, s := range list {
 			out = append(out, netip.MustParseAddr(s))

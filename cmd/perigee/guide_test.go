@@ -31,10 +31,11 @@ var guideBlockPattern = regexp.MustCompile("(?m)^## .*$|(?:^(.*)\n\n)?^```(\\w+)
 // guideFilePattern finds the name of the file at the end of a paragraph.
 var guideFilePattern = regexp.MustCompile("`([\\w.]+)`:$")
 
-// TestDeploymentGuideCommandsWork follows docs/deploying.md on a cluster of three nodes. It saves each code block to
-// the file that the paragraph before it names, and runs each line of a shell block as a process. A comment "prints:
-// TEXT" or "fails: TEXT" gives the expected result. The only change is that `perigee dev` gets free ports.
-func TestDeploymentGuideCommandsWork(t *testing.T) {
+// TestDeploymentGuideCommandsGiveDocumentedOutput follows docs/deploying.md on a cluster of three nodes. It saves each
+// code block to the file that the paragraph before it names, and runs each line of a shell block as a process. A
+// comment "prints: TEXT" or "fails: TEXT" gives the expected result. The only change is that `perigee dev` gets free
+// ports.
+func TestDeploymentGuideCommandsGiveDocumentedOutput(t *testing.T) {
 	need.Long(t)
 	need.Tool(t, "git")
 	text, err := os.ReadFile("../../docs/deploying.md")

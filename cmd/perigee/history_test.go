@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestParseHistoryTime(t *testing.T) {
+func TestParseHistoryTimeAcceptsAgesDatesAndTimestamps(t *testing.T) {
 	now := time.Date(2026, 3, 10, 12, 0, 0, 0, time.FixedZone("", 2*60*60))
 	for input, want := range map[string]string{
 		"90m":                  "2026-03-10 08:30:00",

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestJSONOutputPrintsUnitsAsNumbers(t *testing.T) {
+func TestJSONOutputPrintsSizesAndDurationsAsNumbers(t *testing.T) {
 	type load struct {
 		Memory perigee.Bytes    `json:"memory"`
 		RTT    perigee.Duration `json:"rtt,omitempty"`

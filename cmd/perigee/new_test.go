@@ -13,7 +13,7 @@ import (
 // The test creates a project for each language whose toolchain is installed and fast. The project must build, pass its
 // own test and pass `perigee check`. TestExamplesInOtherLanguagesBuildAndRespond in package runtime covers JavaScript
 // and Python.
-func TestNewProjectBuildsAndPassesItsTest(t *testing.T) {
+func TestGeneratedProjectBuildsAndPassesItsOwnTest(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds with the toolchains of three languages")
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // Problems that would stop a node after it has joined are detected before the token is redeemed.
-func TestFailedPreflightKeepsJoinTokenValid(t *testing.T) {
+func TestFailedPreJoinCheckLeavesJoinTokenUnused(t *testing.T) {
 	token, err := identity.NewToken(record.TokenNode, perigee.Digest{1}, "fra-1", []string{"127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 )
 
 // The exit status is 0 for success, 1 for failure and 2 for a usage error. The message must name the command.
-func TestExitStatusAndUsageMessages(t *testing.T) {
+func TestExitStatusIs0OnSuccess1OnFailure2OnUsageError(t *testing.T) {
 	t.Setenv("PERIGEE_HOME", t.TempDir())
 	unsetenv(t, contextEnvVar)
 	t.Chdir(t.TempDir())
@@ -126,7 +126,7 @@ func perigeeRun(args ...string) (code int, stdout, stderr string) {
 }
 
 // Every command's help must meet the same conventions, such as the line length.
-func TestHelpTextOfEveryCommandFollowsConventions(t *testing.T) {
+func TestEveryCommandHasSummaryAndHelpWithinLineLimit(t *testing.T) {
 	var walk func(c *cobra.Command)
 	walk = func(c *cobra.Command) {
 		for _, sub := range c.Commands() {
@@ -150,8 +150,8 @@ func TestHelpTextOfEveryCommandFollowsConventions(t *testing.T) {
 	walk(newRoot(&clusterTarget{}))
 }
 
-// TestJSONOutputOfOfflineCommands checks the shape of the JSON output of the commands that need no cluster.
-func TestJSONOutputOfOfflineCommands(t *testing.T) {
+// TestOfflineCommandsPrintExpectedJSONFields checks the shape of the JSON output of the commands that need no cluster.
+func TestOfflineCommandsPrintExpectedJSONFields(t *testing.T) {
 	t.Setenv("PERIGEE_HOME", t.TempDir())
 	t.Chdir(t.TempDir())
 	write(t, "bad.wasm", "no module")
@@ -236,7 +236,7 @@ func TestInterruptedCommandReportsInterruption(t *testing.T) {
 	}
 }
 
-func TestConfigInEtcKeepsDataInVar(t *testing.T) {
+func TestSystemConfigFileSetsDataDirToVarLib(t *testing.T) {
 	var s nodeConfigFlags
 	s.register(newStatus(nil).Flags())
 	if err := s.flags.Parse([]string{"--http", "", "--listen", ":7000"}); err != nil {

@@ -150,7 +150,7 @@ func groupFigure(dir string, files map[string]string) (n int64) {
 
 // The node runs in a cgroup limited to its memory budget plus 5%, while many guests of all kinds allocate as much as
 // they can. No process may be killed, and another function must keep responding.
-func TestNodeSurvivesMemoryPressure(t *testing.T) {
+func TestNodeKeepsServingWhileGuestsExhaustMemoryBudget(t *testing.T) {
 	need.Long(t)
 	const budget = 1 << 30
 	group := memoryGroup(t, budget/100*105)

@@ -17,9 +17,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestReadmeCommandsWork runs the commands of the README and the quick start in a directory that resembles a checkout,
-// and saves their manifest for `perigee dev` to deploy. The comment after an `invoke` command is the expected response.
-func TestReadmeCommandsWork(t *testing.T) {
+// TestReadmeCommandsGiveDocumentedOutput runs the commands of the README and the quick start in a directory that
+// resembles a checkout, and saves their manifest for `perigee dev` to deploy. The comment after an `invoke` command is
+// the expected response.
+func TestReadmeCommandsGiveDocumentedOutput(t *testing.T) {
 	need.Long(t)
 	var readme []byte
 	for _, page := range []string{"README.md", "docs/quickstart.md"} {

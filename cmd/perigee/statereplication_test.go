@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-func TestRemovalObstacleNamesRequiredReplicas(t *testing.T) {
+func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
 	voter := func(id perigee.NodeID, current bool) state.Replica {
 		return state.Replica{Node: id, Voter: true, Current: current}
 	}
@@ -40,7 +40,7 @@ func TestRemovalObstacleNamesRequiredReplicas(t *testing.T) {
 }
 
 // A deposed primary reports its bucket as the primary's until it notices the failover.
-func TestSelectBucketAfterFailover(t *testing.T) {
+func TestExportSelectsBucketOfNewPrimaryAfterFailover(t *testing.T) {
 	buckets := []state.Kept{{Bucket: "carts", ID: "x", Node: "a", Role: state.KeptHome}, {Bucket: "carts", ID: "x", Node: "b", Role: state.KeptHome}}
 	for _, id := range []string{"", "x"} {
 		if k, _ := selectBucket(buckets, "b", "carts", id); k.Node != "b" {
@@ -49,7 +49,7 @@ func TestSelectBucketAfterFailover(t *testing.T) {
 	}
 }
 
-func TestExportAmbiguousBucketIDNeedsNode(t *testing.T) {
+func TestExportOfAmbiguousBucketIDAsksForNodeName(t *testing.T) {
 	buckets := []state.Kept{
 		{Bucket: "carts", Node: "a", ID: "old", Role: state.KeptAside},
 		{Bucket: "carts", Node: "b", ID: "old", Role: state.KeptAside},

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestBuildOriginFromBuildInfo(t *testing.T) {
+func TestBuildOriginNamesCommitOrTagFromBuildInfo(t *testing.T) {
 	const revision = "0123456789abcdef0123456789abcdef01234567"
 	module := func(version string, settings ...debug.BuildSetting) *debug.BuildInfo {
 		return &debug.BuildInfo{Main: debug.Module{Version: version}, Settings: settings}
