@@ -127,7 +127,7 @@ func TestParseErrorsNamePositionAndCause(t *testing.T) {
 	}
 }
 
-func TestLoadReadsFileAndReportsErrors(t *testing.T) {
+func TestLoadReadsConfigFileAndFailsIfMissingOrInvalid(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.toml")
 	if _, err := Load(path); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("missing file: got %v", err)
@@ -146,8 +146,8 @@ func TestLoadReadsFileAndReportsErrors(t *testing.T) {
 	}
 }
 
-// TestSystemdUnitMatchesSettings compares perigee.service with the settings and the command line.
-func TestSystemdUnitMatchesSettings(t *testing.T) {
+// TestSystemdUnitAgreesWithDefaultDataDirAndTimeouts compares perigee.service with the settings and the command line.
+func TestSystemdUnitAgreesWithDefaultDataDirAndTimeouts(t *testing.T) {
 	setting := func(key string) string {
 		found := regexp.MustCompile(`(?m)^`+key+`=(.*)$`).FindAllStringSubmatch(unit, -1)
 		if len(found) != 1 {
