@@ -156,7 +156,7 @@ func TestTraceContextContinuesOnlyValidTraceparent(t *testing.T) {
 }
 
 // Each request without a trace context starts a new trace.
-func TestTraceReachesTheGuest(t *testing.T) {
+func TestGuestGetsNewTraceparentForEachUntracedRequest(t *testing.T) {
 	var seen []string
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(_ http.ResponseWriter, r *http.Request) {
 		seen = append(seen, r.Header.Get(headerTraceParent))

@@ -69,7 +69,7 @@ func TestBodyStopBufferingReleasesBuffer(t *testing.T) {
 	}
 }
 
-func TestBodyReadErrorsAreClassifiedAndSticky(t *testing.T) {
+func TestBodyReportsStallOrTruncationOnEveryLaterRead(t *testing.T) {
 	for _, c := range []struct{ src, want error }{
 		{os.ErrDeadlineExceeded, errBodyStalled},
 		{io.ErrUnexpectedEOF, errBodyTruncated},

@@ -43,7 +43,7 @@ func TestCacheServesStaleWhileRevalidatingOrOnError(t *testing.T) {
 
 // The client that starts a fill gets the cached body even if the fill is delayed between the function's header and the
 // release of its followers. The test holds a lock to cause that delay, so it cannot use fake time.
-func TestCacheServesLeaderWhenFillIsDelayed(t *testing.T) {
+func TestClientThatStartsDelayedCacheFillStillGetsCachedBody(t *testing.T) {
 	for _, status := range []int{http.StatusNotModified, http.StatusServiceUnavailable} {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Etag", `"a"`, "Cache-Control", "max-age=0, stale-if-error=100")
 		send(p, request("GET", "/", nil))
@@ -71,7 +71,7 @@ func TestCacheNeverServesStaleIfRevalidationRequired(t *testing.T) {
 	}
 }
 
-func TestCacheHonoursRequestDirectives(t *testing.T) {
+func TestCacheHonoursRequestCacheControlDirectives(t *testing.T) {
 	for _, c := range []struct {
 		asks   string
 		status int
@@ -257,7 +257,7 @@ func TestCacheStreamsResponseWhileFilling(t *testing.T) {
 	})
 }
 
-func TestCacheCancelsUnstorableFillWithoutClients(t *testing.T) {
+func TestCacheCancelsFetchAfterAllClientsDisconnect(t *testing.T) {
 	for _, c := range []struct {
 		name, control string
 		after         time.Duration
@@ -293,7 +293,7 @@ func TestCacheCancelsUnstorableFillWithoutClients(t *testing.T) {
 }
 
 // A background revalidation is cancelled immediately if its response cannot be stored, however long the body is.
-func TestCacheCancelsUnstorableRevalidation(t *testing.T) {
+func TestCacheCancelsRevalidationIfResponseIsUncacheable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=1, stale-while-revalidate=100")
 		w.change(func(m *perigee.Manifest) { m.Limits.Timeout = 0 })

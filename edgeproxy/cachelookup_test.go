@@ -225,7 +225,7 @@ func TestCacheCannotBePoisonedByRequestHeaders(t *testing.T) {
 }
 
 // A node neither stores nor serves cached responses if the function may not run there for the client.
-func TestCacheObeysPlacementRules(t *testing.T) {
+func TestCacheIsNotUsedOnNodeWherePlacementForbidsFunction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newWorld("fra-1:absent", "wdc-1"), &script{}
 		s.set(0, "Cache-Control", "max-age=60")
@@ -251,7 +251,7 @@ func TestCacheObeysPlacementRules(t *testing.T) {
 }
 
 // Perigee-Cdn-Cache-Control reaches the gateway over the mesh, but not the client.
-func TestCacheControlForGatewayCrossesHopOnly(t *testing.T) {
+func TestCDNCacheControlHeaderReachesGatewayButNotClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newWorld("fra-1:absent", "wdc-1"), &script{}
 		w.change(func(m *perigee.Manifest) { m.Cache.Enabled = true })
@@ -270,7 +270,7 @@ func TestCacheControlForGatewayCrossesHopOnly(t *testing.T) {
 }
 
 // A successful unsafe request invalidates the cached response, whatever made it bypass the cache.
-func TestCacheIsInvalidatedByBypassingUnsafeRequest(t *testing.T) {
+func TestUnsafeRequestThatBypassesCacheStillInvalidatesIt(t *testing.T) {
 	for what, fields := range map[string][]string{
 		"nothing": nil, "a cookie": {"Cookie", "a=b"}, "credentials": {"Authorization", "Basic YTpi"}, "no-store": {"Cache-Control", "no-store"},
 	} {

@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestNegotiateCodingFromAcceptEncoding(t *testing.T) {
+func TestBestContentCodingIsChosenFromAcceptEncoding(t *testing.T) {
 	for in, want := range map[string]contentCoding{
 		"":                             codingIdentity,
 		"gzip":                         codingGzip,
@@ -48,7 +48,7 @@ func TestNegotiateCodingFromAcceptEncoding(t *testing.T) {
 	equal(t, "no field", negotiateCoding(nil), codingIdentity)
 }
 
-func TestCompressibleContentTypes(t *testing.T) {
+func TestTextTypesAreCompressibleButCompressedFormatsAreNot(t *testing.T) {
 	for kind, want := range map[string]bool{
 		"text/html; charset=utf-8": true, "TEXT/PLAIN": true, "text/event-stream": true, "application/json": true, "application/problem+json": true,
 		"application/atom+xml": true, "image/svg+xml": true, "application/wasm": true, "font/ttf": true,
@@ -143,7 +143,7 @@ func TestCompressionRoundTripsWithEveryCoding(t *testing.T) {
 }
 
 // Each case also states whether the response must have a Vary header.
-func TestIneligibleResponsesAreNotCompressed(t *testing.T) {
+func TestResponseIsNotCompressedUnlessClientAndContentAllowIt(t *testing.T) {
 	for name, c := range map[string]struct {
 		size   int
 		fields []string
@@ -184,7 +184,7 @@ func TestIneligibleResponsesAreNotCompressed(t *testing.T) {
 }
 
 // HEAD gets the same headers as GET. A 304 has the entity tag that the client sent.
-func TestCompressionHeadersOnHEADAnd304(t *testing.T) {
+func TestCompressedHEADMatchesGETHeadersAnd304EchoesETag(t *testing.T) {
 	guest, _ := page(4000, "Etag", `"v1"`)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
 	rec, _ := send(p, asking("HEAD", "br"))
@@ -283,7 +283,7 @@ func TestCompressedStreamFlushesEachEvent(t *testing.T) {
 	}
 }
 
-func TestCompressionOfConcurrentResponses(t *testing.T) {
+func TestConcurrentCompressionKeepsBodiesIntactAndFreesMemory(t *testing.T) {
 	guest, text := page(50_000)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(guest), newHops(), quiet)
 	p.encoders.maxBytes = 4 << 20 // too little for all responses, so some are not compressed

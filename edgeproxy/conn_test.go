@@ -23,7 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
 
 // A connection whose next request is always ready must not starve other runnable goroutines.
 func TestBusyConnectionYieldsToOtherGoroutines(t *testing.T) {
@@ -73,8 +73,8 @@ func whoAsks(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "%s %s", r.Header.Get(headerForwardedFor), r.Header.Get(headerForwardedProto))
 }
 
-// TestConnectionLimitsPerClientAndTotal exceeds both limits over TCP and QUIC.
-func TestConnectionLimitsPerClientAndTotal(t *testing.T) {
+// TestConnectionsAbovePerClientOrTotalLimitAreRefused exceeds both limits over TCP and QUIC.
+func TestConnectionsAbovePerClientOrTotalLimitAreRefused(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(whoAsks), newHops(), withH3(t, ca), func(c *Config) { c.MaxConnsPerIP, c.MaxConns = 3, 5 })
 	run(t, p)

@@ -14,7 +14,7 @@ import (
 
 // In random clusters, the node and reason in a receipt must belong to a candidate that the explanation gives a non-zero
 // probability.
-func TestReceiptsAgreeWithExplain(t *testing.T) {
+func TestReceiptNamesNodeAndReasonThatExplainPredicts(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -80,7 +80,7 @@ func TestReceiptsAgreeWithExplain(t *testing.T) {
 	}
 }
 
-func TestExplainPredictsHedgeTargetAndDelay(t *testing.T) {
+func TestExplainPredictsNodeAndDelayOfHedgedRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fresh := newProxy(t, near(), "wdc-1", failing(nil), newHops())
 		w := near()

@@ -46,7 +46,7 @@ func TestRequestIsForwardedToNearestPeer(t *testing.T) {
 }
 
 // The request goes to two nodes. Only the second may take as long as the request's timeout.
-func TestOnlyLastCandidateGetsFullTimeout(t *testing.T) {
+func TestOnlyLastCandidateNodeGetsFullRequestTimeout(t *testing.T) {
 	type patient struct{}
 	var waits []bool
 	seen := func(next func(*http.Request) (*http.Response, perigee.Load, error)) func(*http.Request) (*http.Response, perigee.Load, error) {
@@ -65,7 +65,7 @@ func TestOnlyLastCandidateGetsFullTimeout(t *testing.T) {
 	equal(t, "answer", fmt.Sprint(rec.Code, rec.Body, waits), "200 from fra [false true]")
 }
 
-func TestBodySentEarlyIsRepeatedAfterARefusal(t *testing.T) {
+func TestRequestBodyIsResentToNextNodeAfterRefusal(t *testing.T) {
 	var bodies []string
 	var copies []io.Reader
 	early := func(next func(*http.Request) (*http.Response, perigee.Load, error)) func(*http.Request) (*http.Response, perigee.Load, error) {
@@ -89,7 +89,7 @@ func TestBodySentEarlyIsRepeatedAfterARefusal(t *testing.T) {
 }
 
 // The nearest node fails in every possible way, for each kind of request.
-func TestFailoverToNextCandidateOnlyWhenSafe(t *testing.T) {
+func TestRequestFailsOverOnlyIfUnstartedOrRepeatable(t *testing.T) {
 	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxReplayBufferBytes+1000)
 	for _, c := range []struct {
 		name   string
@@ -206,7 +206,7 @@ func TestReturns503WhenAllCandidatesRefuse(t *testing.T) {
 }
 
 // Only the last candidate is told that no other node can take the request.
-func TestOnlyLastCandidateIsToldItIsAlone(t *testing.T) {
+func TestOnlyLastCandidateNodeIsToldThereIsNoFallback(t *testing.T) {
 	var said []string
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
 		said = append(said, fmt.Sprint("wdc-1 ", w.(Lone).Alone()))
@@ -283,7 +283,7 @@ func TestPlacementErrorNamesTheRule(t *testing.T) {
 	}
 }
 
-func TestSteeringEndToEnd(t *testing.T) {
+func TestClientPreferAndForceOptionsSelectServingRegion(t *testing.T) {
 	w := near()
 	h := newHops()
 	for _, id := range []perigee.NodeID{"lhr-1", "fra-1", "syd-1"} {
@@ -332,7 +332,7 @@ func TestLocalOverloadFailsOverToPeer(t *testing.T) {
 	equal(t, "runs here", local.runs.Load(), 1)
 }
 
-func TestFailedHopFallsBackToLocalNode(t *testing.T) {
+func TestRequestRunsLocallyWhenForwardingFails(t *testing.T) {
 	var seen http.Header
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) { seen = r.Header; _, _ = io.Copy(w, r.Body) })
 	w := newWorld("wdc-1:cold", "lhr-1")
@@ -420,7 +420,7 @@ func TestTruncatedClientBodyDoesNotPenalizePeer(t *testing.T) {
 	equal(t, "penalty", factOf(p.peers, "lhr-1", time.Now()).Penalty, 0)
 }
 
-func TestHopSaysWhetherColdStartIsAllowed(t *testing.T) {
+func TestForwardedRequestTellsPeerWhetherColdStartIsAllowed(t *testing.T) {
 	cold := map[string]string{}
 	see := func(id perigee.NodeID) func(*http.Request) (*http.Response, perigee.Load, error) {
 		return func(r *http.Request) (*http.Response, perigee.Load, error) {
@@ -533,7 +533,7 @@ func TestDeadlineIsForwardedToPeer(t *testing.T) {
 	}
 }
 
-func TestClientDisconnectCancelsHop(t *testing.T) {
+func TestClientDisconnectCancelsForwardedRequest(t *testing.T) {
 	ctx, leave := context.WithCancel(context.Background())
 	h := newHops().on("lhr-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
 		leave()

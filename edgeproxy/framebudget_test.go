@@ -11,7 +11,7 @@ import (
 
 // The client uploads a body one byte at a time, and downloads a long response with a window update for each part. Both
 // need far more frames than the budget allows for frames that do no useful work.
-func TestFrameBudgetAllowsLegitimateSmallFrames(t *testing.T) {
+func TestHTTP2FloodLimitAllowsLegitimateSmallFrames(t *testing.T) {
 	const parts, answers = 4800, 600 // the budget allows 300 frames that do no useful work
 	ca, got := newCA(t), make(chan struct{})
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {

@@ -98,7 +98,7 @@ func TestWorkerServesForwardedRequest(t *testing.T) {
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_served_hops_total", "ok"), 1)
 }
 
-func TestWorkerRefusesHopsItCannotRun(t *testing.T) {
+func TestWorkerRefusesForwardedRequestsItCannotRunWithReason(t *testing.T) {
 	full := perigee.Load{InFlight: 160, Slots: 8}
 	old := perigee.RevisionID("0dd")
 	for _, c := range []struct {
@@ -186,7 +186,7 @@ func TestWorkerRefusesHopsItCannotRun(t *testing.T) {
 	}
 }
 
-func TestWorkerReportsGuestFailuresOverHop(t *testing.T) {
+func TestWorkerReportsGuestFailuresToForwardingGateway(t *testing.T) {
 	for _, c := range []struct {
 		err     error
 		header  string
@@ -245,7 +245,7 @@ func TestWorkerReportsGuestFailuresOverHop(t *testing.T) {
 	equal(t, "long detail", len(rec.Header().Get(headerHopDetail)), maxFaultDetailBytes)
 }
 
-func TestHopHandlerRejectsRequestsOutsideMesh(t *testing.T) {
+func TestForwardingHandlerRejectsRequestsNotFromPeers(t *testing.T) {
 	rec := httptest.NewRecorder()
 	local := newLocal(greet)
 	newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", local, newHops()).HopHandler().ServeHTTP(rec, hopRequest())
@@ -254,7 +254,7 @@ func TestHopHandlerRejectsRequestsOutsideMesh(t *testing.T) {
 	}
 }
 
-func TestBodyAndTrailersCrossTwoProxies(t *testing.T) {
+func TestBodyAndTrailersArriveIntactThroughTwoProxies(t *testing.T) {
 	w, mesh := newWorld("wdc-1:absent", "fra-1"), newMesh()
 	defer mesh.wg.Wait()
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) {

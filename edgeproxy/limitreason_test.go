@@ -55,7 +55,7 @@ func TestClientLimitsMatchDocs(t *testing.T) {
 	}
 }
 
-func TestErrorsMapToLimitReasons(t *testing.T) {
+func TestErrorsMapToNameOfExceededLimit(t *testing.T) {
 	tried := &placementRefusalError{&placement.Refusal{Status: 503, Cause: placement.CauseAllTried}}
 	down := &placementRefusalError{&placement.Refusal{Status: 503, Cause: placement.CauseAllowedDown}}
 	full := &perigee.HopError{Code: perigee.RefusedOverloaded}
@@ -122,7 +122,7 @@ func TestExceededLimitAppearsInReceiptAndErrorPage(t *testing.T) {
 }
 
 // A worker must not be able to put arbitrary text into a receipt.
-func TestUnknownLimitFromPeerIsDropped(t *testing.T) {
+func TestUnknownLimitNameFromPeerIsLeftOutOfReceipt(t *testing.T) {
 	hops := newHops().on("fra-1", func(*http.Request) (*http.Response, perigee.Load, error) {
 		r := response(502, 0, http.NoBody)
 		r.Header.Set(headerHopFault, "trap")
@@ -170,7 +170,7 @@ func TestStreamSendsFinalReceiptInTrailer(t *testing.T) {
 	})
 }
 
-func TestReceiptsWithoutFuelHaveNoTrailer(t *testing.T) {
+func TestRegionLevelReceiptIsNotSentAsTrailer(t *testing.T) {
 	ca := newCA(t)
 	p := serving(t, ca, here, streamer("", nil), func(c *Config) { c.Receipt = ReceiptRegion })
 	if resp, _ := get(t, client(t, p, ca, false), "https://"+testHost+"/"); len(resp.Trailer) > 0 {

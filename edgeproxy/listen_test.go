@@ -671,7 +671,7 @@ func (l *slowListener) Close() error {
 }
 
 // The node has no client requests, only one that it runs for a peer.
-func TestDrainAwaitsHops(t *testing.T) {
+func TestDrainWaitsForRequestsForwardedByPeers(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -67,8 +67,8 @@ func TestEveryGatewayReachesPinnedFunction(t *testing.T) {
 	}
 }
 
-// TestExpectedMetricsAreExported compares the metrics with those that docs/metrics.md must explain.
-func TestExpectedMetricsAreExported(t *testing.T) {
+// TestProxyExportsEveryDocumentedMetric compares the metrics with those that docs/metrics.md must explain.
+func TestProxyExportsEveryDocumentedMetric(t *testing.T) {
 	h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedSilent)).on("fra-1", answers(""))
 	p := newProxy(t, near(), "wdc-1", failing(nil), h)
 	send(p, request("GET", "/", nil))

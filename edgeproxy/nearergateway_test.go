@@ -108,7 +108,7 @@ func TestNearerGatewayRedirectNeverLoops(t *testing.T) {
 
 // A gateway is ineligible if it is draining or dead, has no regional host, is outside the residency, or its host
 // belongs to another function.
-func TestRedirectSkipsIneligibleGateways(t *testing.T) {
+func TestRedirectSkipsDrainingDeadAndExcludedGateways(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		change func(*world)

@@ -34,7 +34,7 @@ func respondsWith(status *atomic.Int64) *fakeLocal {
 	return newLocal(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(int(status.Load())) })
 }
 
-func TestOwnReplicaIsEjectedAndReturns(t *testing.T) {
+func TestFailingLocalReplicaIsEjectedUntilItRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var status atomic.Int64
 		status.Store(500)
@@ -72,7 +72,7 @@ func TestCrashingPeerIsEjected(t *testing.T) {
 	})
 }
 
-func TestFailuresNeverOverrideAHardRule(t *testing.T) {
+func TestFailingPinnedReplicaSendsNoTrafficToExcludedNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var status atomic.Int64
 		status.Store(500)
@@ -85,7 +85,7 @@ func TestFailuresNeverOverrideAHardRule(t *testing.T) {
 	})
 }
 
-func TestTrafficLeavesASlowOwnReplicaAndReturns(t *testing.T) {
+func TestTrafficAvoidsSlowLocalReplicaUntilItRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		delay := time.Millisecond
 		local := newLocal(func(w http.ResponseWriter, _ *http.Request) { time.Sleep(delay); w.WriteHeader(204) })
@@ -113,7 +113,7 @@ func (b brokenRevisions) Invoke(_ context.Context, _ *perigee.Function, rev peri
 
 func (brokenRevisions) Load(perigee.RevisionID) perigee.Load { return perigee.Load{Slots: 8} }
 
-func TestSplitIsJudgedByItsCandidateAndNotByABrokenNode(t *testing.T) {
+func TestTrafficSplitDoesNotBlameCandidateForBrokenNode(t *testing.T) {
 	for name, c := range map[string]struct {
 		broken                  brokenRevisions
 		leastErrors, mostErrors float64 // percent of the candidate's requests

@@ -304,7 +304,7 @@ func TestPassthroughFailsOverToNextGateway(t *testing.T) {
 }
 
 // A gateway accepts passed-through connections only for hosts that it terminates, and never passes them on again.
-func TestPassthroughIsAcceptedOnlyForOwnHosts(t *testing.T) {
+func TestGatewayAcceptsTLSPassthroughOnlyForHostsItTerminates(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	pass := func(p *Proxy, host, client string) perigee.RefuseCode {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -335,7 +335,7 @@ func TestPassthroughIsAcceptedOnlyForOwnHosts(t *testing.T) {
 	equal(t, "no connection is counted", ams.connLimiter.Empty(), true)
 }
 
-func TestNewResidencyDeletesHostKeyOutsideIt(t *testing.T) {
+func TestGatewayDeletesHostTLSKeyWhenNewResidencyExcludesIt(t *testing.T) {
 	w := newPassWorld(t, newLocal(greet))
 	w.change(func(m *perigee.Manifest) { m.Placement.Residency = nil })
 	resp, _ := do(t, client(t, w.outside, w.ca, false), newRequest(t, "GET", "https://"+testHost+"/", nil))

@@ -128,7 +128,7 @@ func TestPeerPenaltyDependsOnRefusalCode(t *testing.T) {
 	}
 }
 
-func TestPeerStatsTrackLoadAndInFlight(t *testing.T) {
+func TestPeerStatsRecordReportedLoadAndInFlightRequests(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	a, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
 	b, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
@@ -188,7 +188,7 @@ func TestPeerStatsTableIsBounded(t *testing.T) {
 	held.done()
 }
 
-func TestPeerStatsAreSafeForConcurrentUse(t *testing.T) {
+func TestConcurrentPeerStatsUpdatesLeaveNoRequestInFlight(t *testing.T) {
 	p := newPeerStatsTable()
 	var wg sync.WaitGroup
 	for i := range 8 {

@@ -55,7 +55,7 @@ func TestCallerRulesUseClientLocation(t *testing.T) {
 }
 
 // The worker applies the rules for the client's location, not for the gateway's.
-func TestWorkerEnforcesCallerRules(t *testing.T) {
+func TestWorkerAppliesCallerRulesToClientLocation(t *testing.T) {
 	w := newWorld("wdc-1", "fra-1")
 	w.change(func(m *perigee.Manifest) {
 		m.Placement.Callers = []perigee.CallerRule{{From: []string{"na"}, Run: []string{"na"}}}

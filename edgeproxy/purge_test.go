@@ -67,7 +67,7 @@ func TestCacheIsClearedAfterMissedPurges(t *testing.T) {
 }
 
 // A response that was requested before a purge is neither stored nor served to requests that arrive after it.
-func TestCachePurgeDiscardsInFlightFill(t *testing.T) {
+func TestResponseRequestedBeforePurgeIsNotCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Cache-Tag", "one")
 		head, rest := make(chan struct{}), make(chan struct{})
@@ -104,7 +104,7 @@ func TestCacheDropsEntriesWhenPlacementForbidsNode(t *testing.T) {
 }
 
 // During a rollout, the previous revision may still produce the response.
-func TestCacheDoesNotStoreOldRevisionAsNew(t *testing.T) {
+func TestCacheDoesNotStoreOldRevisionResponseUnderNewRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newWorld("fra-1:absent", "syd-1:absent", "wdc-1"), &script{}
 		s.set(0, "Cache-Control", "max-age=60")

@@ -138,7 +138,7 @@ func TestRateLimitByAddressOrHeaderReturns429(t *testing.T) {
 	equal(t, "no key, from an address that has used up its quota", code, 429)
 }
 
-func TestRateLimitHeadersKeepFunctionsOwnValues(t *testing.T) {
+func TestGatewayKeepsFunctionsOwnRateLimitHeader(t *testing.T) {
 	w := newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) { m.Limits.Rate = perigee.RateLimit{Requests: 2} })
 	p := newProxy(t, w, "fra-1", newLocal(func(w http.ResponseWriter, _ *http.Request) {

@@ -12,7 +12,7 @@ var fullReceipt = Receipt{
 	Hop: 91_170 * time.Microsecond, Fuel: 18231, ID: "0123456789abcdef",
 }
 
-func TestReceiptFormatAtEachLevel(t *testing.T) {
+func TestReceiptContainsOnlyFieldsOfItsDetailLevel(t *testing.T) {
 	digits := fullReceipt
 	digits.Revision, digits.Entry, digits.Node, digits.Hop = "9f00", "4ra", "-", 1
 	for _, c := range []struct {
@@ -37,7 +37,7 @@ func TestReceiptFormatAtEachLevel(t *testing.T) {
 	}
 }
 
-func TestParseReceiptRoundTripsAndToleratesExtras(t *testing.T) {
+func TestParseReceiptRoundTripsAndIgnoresUnknownFields(t *testing.T) {
 	got, err := ParseReceipt(fullReceipt.Format(ReceiptFull))
 	want := fullReceipt
 	want.Hop = 91200 * time.Microsecond // the receipt has one decimal place
@@ -86,7 +86,7 @@ func TestParseReceiptRoundTripsAndToleratesExtras(t *testing.T) {
 	}
 }
 
-func TestReceiptOfJoinsHeaderLines(t *testing.T) {
+func TestReceiptIsParsedFromMultipleHeaderLines(t *testing.T) {
 	if _, ok := ReceiptOf(http.Header{}); ok {
 		t.Error("a receipt from nothing")
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-func TestMayRetryOnlySafeFailures(t *testing.T) {
+func TestRetryIsAllowedOnlyForUnstartedOrIdempotentRequests(t *testing.T) {
 	refused := func(c perigee.RefuseCode) error { return &perigee.HopError{Node: "fra-1", Code: c} }
 	for _, c := range []struct {
 		name string
@@ -58,7 +58,7 @@ func TestMayRetryOnlySafeFailures(t *testing.T) {
 	}
 }
 
-func TestIsIdempotentByMethodOrKey(t *testing.T) {
+func TestRequestIsIdempotentByMethodOrIdempotencyKey(t *testing.T) {
 	for method, want := range map[string]bool{
 		"GET": true, "HEAD": true, "OPTIONS": true, "TRACE": true, "PUT": true, "DELETE": true,
 		"POST": false, "PATCH": false, "QUERY": false, "get": false,
@@ -70,7 +70,7 @@ func TestIsIdempotentByMethodOrKey(t *testing.T) {
 	}
 }
 
-func TestErrorsMapToStatusAndMessage(t *testing.T) {
+func TestGuestErrorsMapToHTTPStatusAndMessage(t *testing.T) {
 	fn := newWorld("fra-1").view.Load().Desired.Functions["hello"]
 	fn.Live.Manifest.Limits = perigee.Limits{Timeout: perigee.DefaultTimeout, Memory: perigee.DefaultMemory, Fuel: 7}
 	hop := func(c perigee.RefuseCode) error { return &perigee.HopError{Code: c} }
@@ -149,7 +149,7 @@ func TestCanonicalHostNormalizesCasePortAndDot(t *testing.T) {
 	}
 }
 
-func TestSteeringOptionsAreReadFromHeadersAndQuery(t *testing.T) {
+func TestPreferAndForceRegionAreReadFromHeadersAndQuery(t *testing.T) {
 	for _, c := range []struct {
 		prefer, force string // headers
 		query         string
@@ -199,7 +199,7 @@ func FuzzTakeWish(f *testing.F) {
 	})
 }
 
-func TestSteeringIsLimitedByManifest(t *testing.T) {
+func TestClientMayChooseRegionOnlyAsManifestAllows(t *testing.T) {
 	fn := &perigee.Function{Name: "hello", Live: &perigee.Revision{}}
 	for _, c := range []struct {
 		allowed string
@@ -234,7 +234,7 @@ func TestSteeringIsLimitedByManifest(t *testing.T) {
 	}
 }
 
-func TestSteeringIsCappedByOperatorSetting(t *testing.T) {
+func TestOperatorSettingCapsClientChoiceOfRegion(t *testing.T) {
 	fn := &perigee.Function{Name: "f", Live: &perigee.Revision{Manifest: perigee.Manifest{Steer: steerForce}}}
 	for most, want := range map[string]placement.SteerMode{steerForce: placement.SteerForce, steerPrefer: "", steerOff: ""} {
 		if got, pr := resolveSteering(steeringOptions{force: "fra"}, fn, most); got.Mode != want || (pr == nil) != (want != "") {

@@ -120,7 +120,7 @@ func TestInvalidRequestsAreRefusedWithExplanation(t *testing.T) {
 	}
 }
 
-func TestUnusualValidRequestFormsAreServed(t *testing.T) {
+func TestAbsoluteURLsHostPortsAndCustomMethodsAreServed(t *testing.T) {
 	for name, edit := range map[string]func(*http.Request){
 		"server name in other letters": func(r *http.Request) { r.TLS = &tls.ConnectionState{ServerName: "HELLO.example.com"} },
 		"absolute form":                func(r *http.Request) { r.URL.Scheme, r.URL.Host, r.URL.Path = "http", testHost, "" },
@@ -160,7 +160,7 @@ func TestErrorPageIsJSONWhenRequested(t *testing.T) {
 	}
 }
 
-func TestReceiptLevelFollowsNodeAndFunctionSettings(t *testing.T) {
+func TestFunctionReceiptLevelOverridesNodeDefault(t *testing.T) {
 	for _, c := range []struct {
 		node, function string
 		want           func(Receipt, bool) bool
@@ -264,7 +264,7 @@ func TestResponseMustMatchContentLength(t *testing.T) {
 	}
 }
 
-func TestLocalFailuresMapToStatusCodes(t *testing.T) {
+func TestLocalGuestFailuresMapToHTTPStatusCodes(t *testing.T) {
 	for _, c := range []struct {
 		err    error
 		status int
@@ -297,7 +297,7 @@ func TestLocalFailuresMapToStatusCodes(t *testing.T) {
 	}
 }
 
-func TestReceiptShowsReportedStartAndFuel(t *testing.T) {
+func TestReceiptShowsStartKindAndFuelReportedByGuest(t *testing.T) {
 	local := newLocal(nil)
 	local.handler = func(_ context.Context, w http.ResponseWriter, _ *http.Request) (Result, error) {
 		w.(Reporter).Report(Result{Start: StartImage, Fuel: 42})

@@ -90,8 +90,9 @@ func getsCandidate(p *Proxy, address string, header ...string) bool {
 // clientAddress returns consecutive addresses, which are the hardest input for the hash.
 func clientAddress(i int) string { return fmt.Sprintf("10.%d.%d.%d:4000", i>>16, i>>8&255, i&255) }
 
-// TestSplitAccuracyFigures prints the largest deviation from the requested share, in percentage points.
-func TestSplitAccuracyFigures(t *testing.T) {
+// TestMeasuresDeviationFromRequestedTrafficSplit prints the largest deviation from the requested share, in percentage
+// points.
+func TestMeasuresDeviationFromRequestedTrafficSplit(t *testing.T) {
 	if os.Getenv("PERIGEE_FIGURES") == "" {
 		t.Skip("benchmark: see `make bench-help`")
 	}
@@ -137,7 +138,7 @@ func TestTrafficSplitIsStickyPerClient(t *testing.T) {
 	equal(t, "candidate outside the regions", getsCandidate(wdc, clientAddress(1)), false)
 }
 
-func TestSplitKeyDeterminesRevision(t *testing.T) {
+func TestClientsWithSameSplitKeyGetSameRevision(t *testing.T) {
 	w := newWorld("fra-1")
 	p := splitProxy(t, w, "fra-1", &revisionLocal{})
 	for _, c := range []struct {

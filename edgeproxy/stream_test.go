@@ -334,7 +334,7 @@ func TestSlowGuestDoesNotTriggerStallTimeout(t *testing.T) {
 }
 
 // The guest exits long after its last write, which is still buffered at that point.
-func TestBufferedWriteSurvivesLateGuestExit(t *testing.T) {
+func TestBufferedResponseIsDeliveredWhenGuestExitsLate(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	for version := 1; version <= 3; version++ {
 		ca := newCA(t)
@@ -379,7 +379,7 @@ func TestStalledReaderFailsGuestWrites(t *testing.T) {
 
 // The pause between two requests on one connection exceeds the stall timeout. The first request's deadlines must not
 // affect the second.
-func TestKeepAliveOutlivesStallTimeout(t *testing.T) {
+func TestIdleKeepAliveConnectionIsReusableAfterStallTimeout(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	ca := newCA(t)
 	local := newLocal(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })

@@ -11,7 +11,7 @@ import (
 
 // A peer that already knows the new placement rules refuses the request. The gateway learns them a moment later, and
 // follows them instead of failing.
-func TestHardRuleRefusalWaitsForViewUpdate(t *testing.T) {
+func TestGatewayReroutesWithUpdatedPlacementAfterPeerRefusal(t *testing.T) {
 	pin := func(place string) func(*perigee.Manifest) {
 		return func(m *perigee.Manifest) { m.Placement = perigee.Policy{Pin: []string{place}} }
 	}

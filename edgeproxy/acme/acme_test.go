@@ -74,7 +74,7 @@ func TestOrderServesChallengeAndFallsBackToOtherType(t *testing.T) {
 }
 
 // An account that the CA has forgotten or deactivated must be distinguished from a failed challenge.
-func TestOrderDetectsLostAccount(t *testing.T) {
+func TestOrderReportsForgottenOrDeactivatedAccount(t *testing.T) {
 	t.Parallel()
 	for what, lose := range map[string]func(*acmetest.CA){"forgotten": (*acmetest.CA).Forget, "deactivated": (*acmetest.CA).Deactivate} {
 		ca := acmetest.NewCA(t)
@@ -91,7 +91,7 @@ func TestOrderDetectsLostAccount(t *testing.T) {
 }
 
 // The CA's Retry-After is honoured within limits: neither an immediate retry nor a delay of a year.
-func TestRetryAfterIsClampedToSaneRange(t *testing.T) {
+func TestRetryAfterFromCAIsClampedToMinimumAndMaximum(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	var says string

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
 
 var (
 	epoch = time.Date(2026, 11, 28, 12, 0, 0, 0, time.UTC)
@@ -179,7 +179,7 @@ func TestSetCookieIsStrippedOrStoredByPolicy(t *testing.T) {
 	}
 }
 
-func TestVariantsAreSelectedByHeadersAndBounded(t *testing.T) {
+func TestCacheSelectsVariantByHeadersAndLimitsVariantCount(t *testing.T) {
 	c := New(1 << 20)
 	r := Rules{Cookies: perigee.CookiesBypass, Keyed: []string{"X-Key"}}
 	ask := func(lines ...string) string {
@@ -218,7 +218,7 @@ func TestVariantsAreSelectedByHeadersAndBounded(t *testing.T) {
 }
 
 // See RFC 9111, section 3.2.
-func TestNotModifiedUpdatesHeadersButNotBody(t *testing.T) {
+func TestNotModifiedResponseUpdatesCachedHeadersButNotBody(t *testing.T) {
 	e := stored(t, bare, exchange(200, "Cache-Control: max-age=60", "Etag: \"a\"", "X-A: old", "X-B: old", "Content-Encoding: gzip", "Age: 10", "Cache-Tag: t", "Perigee-Cdn-Cache-Control: max-age=90"))
 	x := exchange(304, "X-A: new", "Content-Encoding: br", "Content-Length: 7", "Etag: W/\"b\"")
 	x.Asked = epoch.Add(time.Hour)
@@ -283,7 +283,7 @@ func TestInvalidationRemovesStoredAndInFlightEntries(t *testing.T) {
 	}
 }
 
-func TestSizeIsBoundedAndPopularEntriesStay(t *testing.T) {
+func TestCacheStaysWithinSizeLimitAndKeepsPopularEntries(t *testing.T) {
 	c := New(1 << 20)
 	popular := stored(t, bare, exchange(200, "Cache-Control: max-age=60"))
 	c.Store(key, popular)

@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
 
 func equal[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()

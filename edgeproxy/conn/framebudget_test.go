@@ -21,7 +21,7 @@ func TestFrameBudgetRefillsOverTime(t *testing.T) {
 	(*FrameBudget)(nil).Refund(1)
 }
 
-func TestFrameScannerHandlesAnyChunkSize(t *testing.T) {
+func TestFrameScannerFindsSameFramesAtAnyChunkSize(t *testing.T) {
 	stream := "\x00\x00\x02\x00\x01\x00\x00\x00\x01ab" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x08\x06\x00\x00\x00\x00\x0012345678"
 	for size := 1; size <= len(stream); size++ {
 		var w frameScanner

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestClientOfGroupsIPv6ByPrefix(t *testing.T) {
+func TestIPv6AddressesInOne64PrefixCountAsOneClient(t *testing.T) {
 	for _, c := range []struct {
 		a, b string
 		same bool

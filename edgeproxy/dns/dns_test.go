@@ -249,7 +249,7 @@ func TestNameServersResolveToDistinctNodes(t *testing.T) {
 	}
 }
 
-func TestUnusualQueriesGetCorrectResponseCodes(t *testing.T) {
+func TestUnknownNamesAndUnsupportedQueriesGetMatchingRcode(t *testing.T) {
 	s := start(t, world(nil), nil)
 	odd := func(change func(*dns.Msg)) *dns.Msg {
 		m := question("hello.fn.example.com", dns.TypeA, "198.51.100.0/24")
@@ -323,7 +323,7 @@ func TestMeasuredLatencyOverridesDistance(t *testing.T) {
 }
 
 // The scope tells resolvers for which networks they may cache the answer.
-func TestClientSubnetScopeIsSetInAnswers(t *testing.T) {
+func TestAnswersCarryEDNSClientSubnetScope(t *testing.T) {
 	s := start(t, world(nil), nil)
 	for client, want := range map[string]uint8{"198.51.100.0/24": 24, "198.51.100.7/32": 24, "198.51.0.0/16": 16, "2001:db8:1:2::/64": 48} {
 		m := ask(t, s, "udp", question("hello.fn.example.com", dns.TypeA, client))

@@ -26,7 +26,7 @@ func view() *perigee.View {
 }
 
 // A client of the gateway in Washington is offered one in Europe only if that is certainly much nearer.
-func TestNearerGatewayIsOfferedOnlyIfClearlyNearer(t *testing.T) {
+func TestOtherGatewayIsOfferedOnlyIfMuchNearerToClient(t *testing.T) {
 	at := func(lat, lon, radius float64, source string) geo.Place {
 		return geo.Place{Point: &perigee.Point{Lat: lat, Lon: lon}, RadiusKm: radius, Source: source}
 	}
@@ -67,7 +67,7 @@ func TestNearerGatewayIsOfferedOnlyIfClearlyNearer(t *testing.T) {
 
 // A gateway is neither listed nor offered if it is draining, dead, revoked, closed to clients or outside the host's
 // residency.
-func TestOnlyEligibleGatewaysAreOffered(t *testing.T) {
+func TestDrainingDeadRevokedOrExcludedGatewaysAreNotOffered(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		change func(v *perigee.View, p *perigee.Peer)

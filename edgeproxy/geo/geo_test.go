@@ -100,7 +100,7 @@ func TestFallsBackToEmbeddedCountryTable(t *testing.T) {
 	}
 }
 
-func TestCountryGroupsMatchRegionGroups(t *testing.T) {
+func TestBuiltinRegionsHaveSameGroupsAsTheirCountries(t *testing.T) {
 	for _, r := range perigee.BuiltinRegions().All() {
 		if got := Groups(r.Country); !slices.Equal(got, r.Groups) {
 			t.Errorf("country %s has the groups %q, region %s there has %q", r.Country, got, r.Code, r.Groups)

@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestPlaceMapsToNearestSuitableRegion(t *testing.T) {
+func TestClientLocationMapsToNearestSuitableRegion(t *testing.T) {
 	catalogue := perigee.BuiltinRegions()
 	for _, c := range []struct {
 		what, country string
