@@ -63,8 +63,8 @@ func ruleOf(s *recordSet, f *reducedState, raw []byte, w *world) Rule {
 	return ""
 }
 
-// TestPermissionsByRecordKindAndAuthor has one case for each kind of record and each kind of author.
-func TestPermissionsByRecordKindAndAuthor(t *testing.T) {
+// TestRecordTakesEffectOnlyIfAuthorMayWriteItsKind has one case for each kind of record and each kind of author.
+func TestRecordTakesEffectOnlyIfAuthorMayWriteItsKind(t *testing.T) {
 	w := newWorld(t)
 	base := slices.Concat(
 		w.person("operator 2", record.TokenOperator, record.Scope{}),
@@ -180,7 +180,7 @@ func TestPermissionsByRecordKindAndAuthor(t *testing.T) {
 	})
 }
 
-func TestTokenRedemptionChecksEveryCondition(t *testing.T) {
+func TestTokenRedemptionWithWrongSignerOrProofIsRefused(t *testing.T) {
 	w := newWorld(t)
 	tok := w.token("tok", record.TokenNode)
 	person := w.token("ptok", record.TokenDeploy)
@@ -333,7 +333,7 @@ func TestRevocationVoidsOnlyLaterRecords(t *testing.T) {
 }
 
 // Records signed by a key with an invalid redemption are stored but have no effect.
-func TestInvalidRedemptionGrantsNoPermissions(t *testing.T) {
+func TestInvalidTokenRedemptionGrantsNoPermissions(t *testing.T) {
 	w := newWorld(t)
 	tok := w.token("tok", record.TokenOperator)
 	first, second := w.redeem("tok", "first"), w.redeem("tok", "second")

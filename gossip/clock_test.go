@@ -13,7 +13,7 @@ import (
 
 // If the clocks of two nodes differ, both accept only revocations and name the clocks. With three nodes, the wrong
 // clock can be identified.
-func TestSkewedClockBlocksAllButRevocations(t *testing.T) {
+func TestSkewedClockBlocksAllWritesExceptRevocations(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	region := func(code perigee.Region) error {
@@ -151,7 +151,7 @@ func TestLaterDeployReplacesFutureDatedDeploy(t *testing.T) {
 }
 
 // After a start, Submit waits until the node has sampled a peer's clock, or until a short timeout.
-func TestSubmitAfterStartWaitsForPeerClock(t *testing.T) {
+func TestSubmitAfterStartWaitsUntilPeerClockIsSampled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.node("fra-1", "fra")

@@ -12,7 +12,7 @@ import (
 
 // Another process takes over the directory. The old one refuses further writes, and the new one finds everything that
 // the old one acknowledged.
-func TestFreezeStopsWritesAndKeepsAcknowledgedRecords(t *testing.T) {
+func TestHandoverFreezeStopsWritesAndKeepsAcknowledgedRecords(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("before"))
@@ -52,7 +52,7 @@ func stateLog(t *testing.T, n *testNode) []byte {
 
 // The new process has loaded nothing yet. Peers keep using the status of the old process, which still serves, until the
 // new one publishes its own.
-func TestNewProcessWithholdsStatusUntilReady(t *testing.T) {
+func TestUpgradedProcessPublishesNodeStatusOnlyWhenReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(2)
@@ -80,7 +80,7 @@ func TestNewProcessWithholdsStatusUntilReady(t *testing.T) {
 	})
 }
 
-func TestShutdownLeavesNoRecordsToVerify(t *testing.T) {
+func TestCleanShutdownLetsNextStartSkipRecordVerification(t *testing.T) {
 	w := newWorld(t)
 	for name, end := range map[string]func(n *testNode){
 		"Run":    func(n *testNode) { n.start(); n.stop(t) },

@@ -182,7 +182,7 @@ func TestNodesConvergeDespiteGarbageCollection(t *testing.T) {
 	}
 }
 
-func TestEarlyAndLateCollectionGiveSameState(t *testing.T) {
+func TestGarbageCollectionTimingDoesNotChangeFinalState(t *testing.T) {
 	alone(t)
 	for seed := range uint64(10) {
 		c := newCrowd(t, seed, 2)
@@ -305,7 +305,7 @@ func TestLogCompactionSurvivesPowerCuts(t *testing.T) {
 // Users deploy, remove and roll back on three nodes while operators revoke some of their keys. The nodes synchronize
 // occasionally, so revocations arrive both before and after the records they affect. In the end, all nodes must have
 // the same records and View, and the records must load as a backup.
-func TestRevocationsConverge(t *testing.T) {
+func TestNodesConvergeWhetherRevocationsArriveEarlyOrLate(t *testing.T) {
 	alone(t)
 	for seed := range uint64(5) {
 		w := newWorld(t)

@@ -168,7 +168,7 @@ func TestNodeRecoversFromCorruptLogThroughPeer(t *testing.T) {
 
 // The record that introduced an author is corrupted. That author's records must stay deferred indefinitely, also across
 // restarts, even if no peer has them.
-func TestRecordsWaitWhileAuthorRecordIsLost(t *testing.T) {
+func TestRecordsStayDeferredWhileTheirAuthorRecordIsLost(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	people := w.person("dep", record.TokenDeploy, record.Scope{})
@@ -281,7 +281,7 @@ func TestTamperedLogRecordsHaveNoEffect(t *testing.T) {
 
 // Every record in a snapshot from another node is verified. A node trusts only snapshots that it sealed itself, which
 // makes startup fast.
-func TestOnlyOwnSealedSnapshotSkipsVerification(t *testing.T) {
+func TestOnlySnapshotSealedByThisNodeSkipsVerification(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("hello"))

@@ -68,7 +68,7 @@ func TestSlowNodeAndPacketLossCauseNoFalseDeaths(t *testing.T) {
 
 // A node that sends but receives nothing accuses all others, and never learns that they have refuted it. The cluster is
 // large enough to have no grace period.
-func TestDeafNodeGetsNoOtherDeclaredDead(t *testing.T) {
+func TestNodeThatReceivesNothingCannotGetPeersDeclaredDead(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

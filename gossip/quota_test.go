@@ -11,7 +11,7 @@ import (
 
 // A full state refuses new records and reports what uses the space. It still accepts replacements, joining nodes,
 // revocations and removals.
-func TestFullStateAcceptsOnlyReplacementsAndRemovals(t *testing.T) {
+func TestMetadataAtSizeLimitAcceptsOnlyReplacementsAndRemovals(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) { c.MaxState = 48 * perigee.KiB })
 	issuer := []perigee.Role{perigee.RoleIssuer}

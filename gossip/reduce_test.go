@@ -50,7 +50,7 @@ func busy(w *world) [][]byte {
 }
 
 // The results must be identical byte for byte.
-func TestResultIsIndependentOfRecordOrder(t *testing.T) {
+func TestClusterStateIsIndependentOfRecordOrder(t *testing.T) {
 	need.Long(t)
 	alone(t)
 	w := newWorld(t)
@@ -101,7 +101,7 @@ func TestDependentRecordsConvergeInEveryOrder(t *testing.T) {
 }
 
 // After each record, the incremental result is compared with a fold of all records from scratch.
-func TestIncrementalFoldMatchesFullFold(t *testing.T) {
+func TestIncrementalStateUpdateMatchesFullRecomputation(t *testing.T) {
 	w := newWorld(t)
 	raws := busy(w)
 	for seed := range uint64(5) {
@@ -181,7 +181,7 @@ func describe(d *perigee.Desired) string {
 	return s.String()
 }
 
-func TestPointerGraphDeterminesLiveRevision(t *testing.T) {
+func TestLiveRevisionIsChosenFromHeadsOfDeployHistory(t *testing.T) {
 	w := newWorld(t)
 	rev := func() []byte {
 		return w.sign("operator", nil, &record.Revision{Manifest: manifest("f"), Bundle: perigee.Digest{1}})
@@ -255,7 +255,7 @@ func TestPointerGraphDeterminesLiveRevision(t *testing.T) {
 }
 
 // An unauthorized or invalid pointer replaces nothing, but its descendants still replace its ancestors.
-func TestInvalidPointerReplacesNothing(t *testing.T) {
+func TestInvalidDeployPointerDoesNotReplaceLiveRevision(t *testing.T) {
 	w := newWorld(t)
 	people := w.person("dep", record.TokenDeploy, record.Scope{Hosts: []string{"ok.com"}})
 	rev, a := w.deploy("operator", manifest("f", "ok.com"))
@@ -433,7 +433,7 @@ func TestRecentAndConflictingRevisionsAreKept(t *testing.T) {
 }
 
 // The pointer's placement is subject to the same rules as the manifest's.
-func TestPointerPlacementOverridesManifest(t *testing.T) {
+func TestPlacementInDeployRecordOverridesManifest(t *testing.T) {
 	w := newWorld(t)
 	m := manifest("f")
 	m.Placement.Pin = []string{"fra"}

@@ -109,7 +109,7 @@ func TestNodeRemovedBeforeRestoreCannotRedeemTokens(t *testing.T) {
 
 // Operators cannot revoke their own keys. If two revoke each other on opposite sides of a partition, one of them
 // remains.
-func TestMutualRevocationLeavesOneOperator(t *testing.T) {
+func TestTwoOperatorsRevokingEachOtherLeaveOneOperator(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
 	a.submit(t, w.person("op2", record.TokenOperator, record.Scope{})...)

@@ -27,7 +27,7 @@ func (n *testNode) submit(t *testing.T, records ...[]byte) Ack {
 	return ack
 }
 
-func TestSubmitUpdatesViewAndLookups(t *testing.T) {
+func TestSubmittedDeployAppearsInViewAndLookups(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.person("dep", record.TokenDeploy, record.Scope{Functions: []string{"hello*"}})...)
@@ -317,7 +317,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 	}
 }
 
-func TestSubmitFailsOnFullDiskAndRecovers(t *testing.T) {
+func TestSubmitFailsOnFullDiskAndSucceedsOnceSpaceIsFree(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	sim := n.conf.FS.(*simdisk.Disk)
@@ -414,7 +414,7 @@ func TestClockSkewIsEstimatedFromPeerOffsets(t *testing.T) {
 	}
 }
 
-func TestRecordThatPanicsCheckerIsRefused(t *testing.T) {
+func TestRecordIsRefusedIfManifestCheckPanics(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) {
 		c.CheckManifest = func(m *perigee.Manifest) error { panic("poison " + m.Name) }

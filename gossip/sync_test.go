@@ -177,7 +177,7 @@ func TestSyncPagesThroughLargeMerkleBucket(t *testing.T) {
 }
 
 // Each sync round must end after a bounded number of messages.
-func TestSyncWithLyingPeerTerminatesUnchanged(t *testing.T) {
+func TestSyncWithLyingPeerEndsAndChangesNoRecords(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, slices.Concat(w.person("dep", record.TokenDeploy, record.Scope{}))...)
@@ -325,7 +325,7 @@ func TestSyncWithLyingPeerTerminatesUnchanged(t *testing.T) {
 	})
 }
 
-func TestSyncHandlerValidatesAndLimitsRequests(t *testing.T) {
+func TestSyncHandlerRejectsInvalidAndExcessiveRequests(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) { c.MaxState = 4 * perigee.KiB })
 	n.submit(t, w.sign("operator", nil, &record.Revoke{Node: "gone-1"}))

@@ -190,7 +190,7 @@ func TestDroppedNodeStatusIsNotResurrected(t *testing.T) {
 	}
 }
 
-func TestPeerLivenessCombinesStatusAndMembership(t *testing.T) {
+func TestPeerStateIsDerivedFromNodeStatusAndMembership(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
 	const b, hold = minHeartbeatInterval, 500 * time.Millisecond
@@ -229,7 +229,7 @@ func TestPeerLivenessCombinesStatusAndMembership(t *testing.T) {
 	}
 }
 
-func TestPushFanoutPrefersOwnRegion(t *testing.T) {
+func TestRecordsArePushedMostlyToPeersInOwnRegion(t *testing.T) {
 	peers := func(regions ...perigee.Region) (list []Peer) {
 		for i, r := range regions {
 			list = append(list, Peer{ID: perigee.NodeID(fmt.Sprintf("n%02d", i)), Region: r})
@@ -357,7 +357,7 @@ func TestOutboxBatchesAndBoundsPushes(t *testing.T) {
 	}
 }
 
-func TestTransportMeetsMemberlistContract(t *testing.T) {
+func TestTransportCarriesMemberlistPacketsAndStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net1 := newNetwork()
 		a, b := net1.attach("a-1", perigee.NodeClaims{ID: "a-1"}), net1.attach("b-1", perigee.NodeClaims{ID: "b-1"})
@@ -449,7 +449,7 @@ func TestBrokenSocketIsNotReadInBusyLoop(t *testing.T) {
 	})
 }
 
-func TestMemberDelegateRejectsInvalidMembers(t *testing.T) {
+func TestMembershipRejectsInvalidAndDuplicateNodeNames(t *testing.T) {
 	count := 0
 	var logged strings.Builder
 	d := &memberDelegate{
@@ -503,7 +503,7 @@ func TestStaleCallFailureDoesNotMarkPeerDown(t *testing.T) {
 	}
 }
 
-func TestMemberlistLogIsFiltered(t *testing.T) {
+func TestMemberlistLogDropsDebugAndFailedPingLines(t *testing.T) {
 	var out strings.Builder
 	l := &memberlistLogWriter{slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo}))}
 	fmt.Fprintln(l, "[DEBUG] memberlist: a detail")
