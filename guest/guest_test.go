@@ -199,7 +199,7 @@ func TestRequestContextEndsWithRequest(t *testing.T) {
 	}
 }
 
-// TestServeReturnsInsideTests checks that a package which calls Serve in an init function can be tested.
-func TestServeReturnsInsideTests(t *testing.T) {
+// TestServeDoesNotBlockWhenCalledFromGoTest checks that a package which calls Serve in an init function can be tested.
+func TestServeDoesNotBlockWhenCalledFromGoTest(t *testing.T) {
 	Serve(http.NotFoundHandler())
 }

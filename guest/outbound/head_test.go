@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestFormatHeadEncodesAndValidatesRequest(t *testing.T) {
+func TestRequestHeadIsEncodedAndInvalidRequestsAreRejected(t *testing.T) {
 	for want, r := range map[string]*http.Request{
 		"GET https://a.example/p?q=1\n|false":                      request("", "https://a.example/p?q=1#f", "", 0, nil),
 		"POST http://a.example\ncontent-length: 0\n|false":         request("POST", "http://a.example", "", 0, nil),

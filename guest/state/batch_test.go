@@ -46,7 +46,7 @@ func (s *stub) expect(t *testing.T, want ...string) {
 	}
 }
 
-func TestBatchCommitEncodesOperationsAndResults(t *testing.T) {
+func TestBatchCommitEncodesOperationsAndDecodesResults(t *testing.T) {
 	s := newStub(t, http.StatusOK, `{"results":[{"id":"m"},{},{},{"etag":"e1"},{"etag":"e2"},
 		{"etag":"e3","value":"9223372036854775807"},{"etag":"e4","value":"-1"},{},{"id":"n"}]}`)
 	const stock, orders = Bucket("stock"), Bucket("orders")

@@ -53,9 +53,9 @@ func (h *fakeBucket) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestBucketDecodesResponsesAndRetriesUpdate checks that responses are converted to values and errors, and that Update
-// retries after a conflict.
-func TestBucketDecodesResponsesAndRetriesUpdate(t *testing.T) {
+// TestBucketDecodesResponsesAndUpdateRetriesOnConflict checks that responses are converted to values and errors, and
+// that Update retries after a conflict.
+func TestBucketDecodesResponsesAndUpdateRetriesOnConflict(t *testing.T) {
 	h := &fakeBucket{}
 	before := http.DefaultTransport
 	http.DefaultTransport = h
@@ -95,7 +95,7 @@ func TestBucketDecodesResponsesAndRetriesUpdate(t *testing.T) {
 	}
 }
 
-func TestTTLIsSentAndValidated(t *testing.T) {
+func TestPositiveTTLIsSentAndOtherTTLsAreRejected(t *testing.T) {
 	s := newStub(t, http.StatusOK, "5")
 	ctx, b := t.Context(), Bucket("cart")
 	if _, err := b.PutTTL(ctx, "a", []byte("x"), 1500*time.Millisecond); err != nil {
