@@ -37,7 +37,7 @@ func parse(text string) (values, error) {
 	return got, problems.Err()
 }
 
-func TestParseAcceptsValidFiles(t *testing.T) {
+func TestParseReturnsVariablesOfValidDotenvFiles(t *testing.T) {
 	for text, want := range accepted {
 		if got, err := parse(text); err != nil || !maps.Equal(got, want) {
 			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)

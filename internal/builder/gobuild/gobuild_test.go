@@ -10,7 +10,7 @@ import (
 
 // TestSampleProjectsRunOnCluster in package project builds and runs whole programs.
 
-func TestHooksMatchInstalledGo(t *testing.T) {
+func TestStdlibHooksApplyToInstalledGoVersion(t *testing.T) {
 	b := &builder{tempDir: t.TempDir(), overlay: map[string][]byte{}}
 	if err := b.findToolchain(t.Context()); err != nil {
 		t.Fatal(err)

@@ -43,7 +43,7 @@ state.carts.store = "nats"
 	billed = "name = 'shop'\nsource = 'app.js'\n" + productionSettings
 )
 
-func TestEnvironmentsOverrideManifest(t *testing.T) {
+func TestEnvironmentSectionOverridesBaseManifest(t *testing.T) {
 	staging := perigee.Environment{Name: "staging"}
 	preview := perigee.Environment{Name: perigee.PreviewEnvironment, Branch: "feature/cart"}
 	toml := func(more string) files { return files{"perigee.toml": productionManifest + more} }

@@ -30,7 +30,7 @@ func vercelProject(keys string) files {
 	return files{"vercel.json": "{" + keys + "}", "api/a.js": worker}
 }
 
-func TestKeysThatRestrictAccessAreRejected(t *testing.T) {
+func TestTemplateWithUnsupportedAccessRestrictionIsRejected(t *testing.T) {
 	api := func(properties string) files {
 		return samProject("", "", "", "A: {Type: 'AWS::Serverless::Api', Properties: {"+properties+"}}")
 	}
@@ -64,7 +64,7 @@ func TestKeysThatRestrictAccessAreRejected(t *testing.T) {
 	}
 }
 
-func TestIgnoredKeysAreNamed(t *testing.T) {
+func TestWarningNamesIgnoredTemplateKeys(t *testing.T) {
 	for _, tt := range []struct {
 		project files
 		want    string // "" = no warning
@@ -91,7 +91,7 @@ func TestIgnoredKeysAreNamed(t *testing.T) {
 	}
 }
 
-func TestServerSourceIsNotPublished(t *testing.T) {
+func TestServerSourceIsNotPublishedAsStaticFiles(t *testing.T) {
 	pages := func(dir, config, text string) files {
 		return files{config: text, dir + "_worker.js/index.js": worker, dir + "functions/a.js": "", dir + "node_modules/a/a.js": "", dir + "d/node_modules/a.js": "", dir + "d/functions/a": ""}
 	}
@@ -110,7 +110,7 @@ func TestServerSourceIsNotPublished(t *testing.T) {
 	}
 }
 
-func TestServiceWorkersGetGlobals(t *testing.T) {
+func TestServiceWorkerScriptsGetBindingsAsGlobals(t *testing.T) {
 	need.LongOrRace(t)
 	const listen, framework = "addEventListener('fetch', () => {})", "export const fire = () => self.addEventListener(`fetch`, () => {}), serve = () => {}"
 	for name, tt := range map[string]struct {
@@ -135,7 +135,7 @@ func TestServiceWorkersGetGlobals(t *testing.T) {
 	}
 }
 
-func TestServiceBindingSelectsEnvironment(t *testing.T) {
+func TestServiceBindingCallsFunctionOfNamedEnvironment(t *testing.T) {
 	for environment, want := range map[string]string{"staging": "fn:stock-staging", "production": "fn:stock", "": "fn:stock"} {
 		p, err := Load(wranglerProject(`"services": [{"binding": "S", "service": "stock", "environment": "`+environment+`"}]`).write(t), Options{})
 		if err != nil {
@@ -147,7 +147,7 @@ func TestServiceBindingSelectsEnvironment(t *testing.T) {
 	}
 }
 
-func TestInvalidNamesAreNotRewritten(t *testing.T) {
+func TestInvalidFunctionNamesAreRejectedRatherThanRewritten(t *testing.T) {
 	var staging Options
 	staging.Environment.Name = "staging"
 	for _, tt := range []struct {
@@ -201,7 +201,7 @@ func TestOversizedFilesAreRefusedUnread(t *testing.T) {
 	}
 }
 
-func TestRejectedTemplateNamesTheAlternative(t *testing.T) {
+func TestRejectedTemplateErrorSuggestsDeployingSingleHandler(t *testing.T) {
 	if _, err := Load(serverlessProject("", "", "private: true").write(t), Options{}); err == nil || !strings.Contains(err.Error(), singleHandlerAdvice) {
 		t.Errorf("got error %v, want %q", err, singleHandlerAdvice)
 	}

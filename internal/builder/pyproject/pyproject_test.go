@@ -132,7 +132,7 @@ func TestCollectIncludesWorkspaceDependency(t *testing.T) {
 	}
 }
 
-func TestHomeDirectoryIsNotCollected(t *testing.T) {
+func TestUnrelatedFilesInHomeDirectoryAreNotPacked(t *testing.T) {
 	home := write(t, files{"app.py": "", "helper.py": "", "taxes/2026.pdf": ""})
 	t.Setenv("HOME", home)
 	got, err := Collect(t.Context(), Config{Dir: home, Entry: "app.py"})

@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestJavaScriptBucketBindingsPassUnitTests runs unit tests of the bindings on Node.js, with a fake fetch.
-// TestSampleProjectsRunOnCluster in internal/builder/project runs the bindings on the real engine and nodes.
-func TestJavaScriptBucketBindingsPassUnitTests(t *testing.T) {
+// TestJavaScriptBucketBindingsReadAndWriteThroughFakeFetch runs unit tests of the bindings on Node.js, with a fake
+// fetch. TestSampleProjectsRunOnCluster in internal/builder/project runs the bindings on the real engine and nodes.
+func TestJavaScriptBucketBindingsReadAndWriteThroughFakeFetch(t *testing.T) {
 	need.Toolchain(t, "node")
 	dir := write(t, map[string]string{"package.json": `{"type": "module"}`, "env.js": "export default {}"})
 	platform := Platform{Data: map[string]any{"config": map[string]any{"bindings": []map[string]any{
@@ -38,8 +38,9 @@ func TestJavaScriptBucketBindingsPassUnitTests(t *testing.T) {
 	}
 }
 
-// TestPythonBucketBindingsPassUnitTests runs unit tests of the perigee module on the system's Python, with a fake host.
-func TestPythonBucketBindingsPassUnitTests(t *testing.T) {
+// TestPythonBucketBindingsReadAndWriteThroughFakeHost runs unit tests of the perigee module on the system's Python,
+// with a fake host.
+func TestPythonBucketBindingsReadAndWriteThroughFakeHost(t *testing.T) {
 	python := need.Tool(t, "python3")
 	if exec.Command(python, "-c", "import sys; sys.exit(sys.version_info < (3, 11))").Run() != nil {
 		t.Skip("needs Python 3.11 or later: install it as python3")

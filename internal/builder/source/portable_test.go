@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestPortableLimitationsListHostDependentAPIs(t *testing.T) {
+func TestBundleListsHostDependentAPIsThatScriptUses(t *testing.T) {
 	const everything = `
 		import { createHash } from 'node:crypto';
 		import { lookup } from 'node:dns';

@@ -13,16 +13,16 @@ func TestPagesPassAccessibilityAudit(t *testing.T) {
 	browser.Run(t, "audit.mjs", append([]string{s.Link()}, allPages...)...)
 }
 
-func TestControlsWorkInBrowser(t *testing.T) {
+func TestDashboardControlsRespondToInputInBrowser(t *testing.T) {
 	browser.Need(t)
 	c := newFakeCluster(5, 6)
 	c.text = markup
 	browser.Run(t, "controls.mjs", serve(t, c, Config{}).Link(), refusedID)
 }
 
-// TestDashboardFigures is a part of `make bench-dashboard`. The test of the same name in cmd/perigee measures real
-// nodes.
-func TestDashboardFigures(t *testing.T) {
+// TestMeasuresDashboardPerformanceWithLargeCluster is a part of `make bench-dashboard`.
+// TestMeasuresNodeCPUCostOfOpenDashboard in cmd/perigee measures real nodes.
+func TestMeasuresDashboardPerformanceWithLargeCluster(t *testing.T) {
 	need.Benchmark(t)
 	browser.Need(t)
 	s := serve(t, newFakeCluster(50, 500), Config{})

@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// TestChartHandlesPartialMinutesAndMissingData checks the partial first and last minutes, and the difference between no
-// requests and no data.
-func TestChartHandlesPartialMinutesAndMissingData(t *testing.T) {
+// TestChartScalesPartialMinutesAndTellsZeroFromMissingData checks the partial first and last minutes, and the
+// difference between no requests and no data.
+func TestChartScalesPartialMinutesAndTellsZeroFromMissingData(t *testing.T) {
 	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
 	stats := admin.TrafficStats{Requests: 60, P95: 7}
 	tr := &traffic{
@@ -49,7 +49,7 @@ func TestMapShowsEveryRegion(t *testing.T) {
 	}
 }
 
-func TestFormatsCountsRatesAndDurations(t *testing.T) {
+func TestCountsRatesAndDurationsAreRoundedForDisplay(t *testing.T) {
 	for _, c := range [][2]string{
 		{formatCount(999), "999"}, {formatCount(uint64(999_999)), "1.0M"}, {formatRate(0.001), "<0.01/s"}, {formatMillis(999.7), "1.0 s"},
 		{formatPercent(0.9999), ">99%"}, {formatPercent(1), "100%"}, {formatBytes(1536), "1.5 KiB"}, {formatAgo(time.Now().Add(73 * time.Hour)), "in 3 days"},

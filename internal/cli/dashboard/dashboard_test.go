@@ -234,7 +234,7 @@ func TestSearchRedirectsToMatchingPage(t *testing.T) {
 	}
 }
 
-func TestTabsShareQueriesAndStreams(t *testing.T) {
+func TestBrowserTabsShareCachedQueriesAndOneStream(t *testing.T) {
 	c := newFakeCluster(3, 2)
 	s := serve(t, c, Config{})
 	s.text("/")
@@ -319,8 +319,8 @@ func (f *fakeFaults) LinkCut(a, b perigee.Region) bool {
 
 func (f *fakeFaults) SetLinkCut(a, b perigee.Region, cut bool) { f.failed.Store(a+b, cut) }
 
-// TestLibrariesAreCurrent checks that static/lib was generated from the pinned versions.
-func TestLibrariesAreCurrent(t *testing.T) {
+// TestVendoredLibrariesMatchPinnedVersions checks that static/lib was generated from the pinned versions.
+func TestVendoredLibrariesMatchPinnedVersions(t *testing.T) {
 	var manifest struct{ DevDependencies map[string]string }
 	b, err := os.ReadFile("package.json")
 	if err := errors.Join(err, json.Unmarshal(b, &manifest)); err != nil {

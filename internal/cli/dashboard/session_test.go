@@ -29,7 +29,7 @@ func TestLoginTokenWorksOnce(t *testing.T) {
 	}
 }
 
-func TestOtherSitesAreRefused(t *testing.T) {
+func TestCrossSiteRequestsAreRefused(t *testing.T) {
 	faults := &fakeFaults{}
 	s := serve(t, newFakeCluster(3, 1), Config{Faults: faults})
 	const stop = "/faults?region=fra&failed=true"

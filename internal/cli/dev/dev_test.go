@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-func TestParseDevAddress(t *testing.T) {
+func TestParseAddressAcceptsIPOrLocalhostWithOptionalPort(t *testing.T) {
 	for flag, want := range map[string]string{
 		"": "127.0.0.1 ", "LocalHost:3000": "127.0.0.1 3000", ":3000": "0.0.0.0 3000", "192.0.2.1": "192.0.2.1 ",
 		"::1": "::1 ", "[::]": ":: ", "[::1]:0": "::1 0", "3000": "", "example.com:80": "", ":http": "", ":65536": "", "127.0.0.1:": "",

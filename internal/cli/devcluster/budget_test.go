@@ -17,7 +17,7 @@ import (
 
 // Far more requests than the monthly budget allows arrive at three distant nodes, mostly at one of them. The benchmark
 // run uses a hundred times as many.
-func TestMonthlyBudgetHoldsAcrossNodes(t *testing.T) {
+func TestSpendingAcrossNodesStaysWithinMonthlyBudget(t *testing.T) {
 	need.LongOrRace(t)
 	amount, times := 100, 10
 	if os.Getenv("PERIGEE_FIGURES") != "" {

@@ -109,9 +109,9 @@ func try(ctx context.Context, f *devcluster.Cluster, m *devcluster.Member, heade
 	return response{resp.StatusCode, string(b), receipt, time.Since(began)}, err
 }
 
-// TestRoutingFollowsLatencyAndPins deploys to three regions. It checks which node responds, that a hop adds the network
-// latency, that pins hold and can move, and which steering a client may request.
-func TestRoutingFollowsLatencyAndPins(t *testing.T) {
+// TestRequestsGoToNearestPinnedReplica deploys to three regions. It checks which node responds, that a hop adds the
+// network latency, that pins hold and can move, and which steering a client may request.
+func TestRequestsGoToNearestPinnedReplica(t *testing.T) {
 	f := start(t, false, "fra", "wdc", "syd")
 	m, archive := hello(t, perigee.Policy{Pin: []string{"fra", "wdc"}})
 	deploy(t, f, m, archive)

@@ -24,7 +24,7 @@ import (
 
 // examples/digest collects notes from a queue and emails them on a schedule. A failed email is sent later, and only
 // triggers can reach these paths.
-func TestDigestExampleMailsQueuedNotes(t *testing.T) {
+func TestDigestExampleEmailsQueuedNotesOnSchedule(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
 	type mail struct{ To, Subject, Text, key string }

@@ -29,7 +29,7 @@ var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 // change at any time, so the test asks for an explanation before and after each request, and fails only if a receipt
 // differs three times from an unchanged explanation. Outcomes that follow from the policy alone must be correct every
 // time.
-func TestReceiptsAgreeWithExplain(t *testing.T) {
+func TestReceiptNamesNodeThatExplainRoutePredicts(t *testing.T) {
 	need.LongOrRace(t)
 	t.Parallel()
 	f := startWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc", "syd"}, TrustedProxies: loopback})

@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 )
 
-func TestFaultsStopRegionsAndCutLinks(t *testing.T) {
+func TestFaultInjectionStopsRegionsAndCutsLinks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a real cluster; not in -short")
 	}

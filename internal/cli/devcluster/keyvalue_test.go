@@ -16,7 +16,7 @@ import (
 )
 
 // A Rust component calls every function of wasi:keyvalue on the buckets of its manifest.
-func TestWASIKeyValueReachesBuckets(t *testing.T) {
+func TestComponentReadsAndWritesBucketsThroughWASIKeyValue(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra"}})
 	wasm, err := os.ReadFile("testdata/keyvalue.wasm")
@@ -69,9 +69,9 @@ func TestWASIKeyValueReachesBuckets(t *testing.T) {
 	}
 }
 
-// TestHealthCheckUsesNewBucket deploys a component whose health check fails unless it can use its bucket through
-// Spin's variant of wasi:keyvalue.
-func TestHealthCheckUsesNewBucket(t *testing.T) {
+// TestDeployHealthCheckCanUseNewlyDeclaredBucket deploys a component whose health check fails unless it can use its
+// bucket through Spin's variant of wasi:keyvalue.
+func TestDeployHealthCheckCanUseNewlyDeclaredBucket(t *testing.T) {
 	need.LongOrRace(t)
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams"}})

@@ -19,7 +19,7 @@ import (
 )
 
 // A Go function uses its bucket on the primary. The measurements alternate with a synced file write and with Valkey.
-func TestStateLatencyFigures(t *testing.T) {
+func TestMeasuresBucketLatencyOnPrimary(t *testing.T) {
 	need.Benchmark(t)
 	dir, port := databaseDir(t), freePort(t)
 	if err := own(dir); err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 // Replicas that are meant to stay cold are not waited for.
-func TestFormatReplicaReadiness(t *testing.T) {
+func TestReadinessTextShowsWhichReplicasAreReady(t *testing.T) {
 	holder := func(id perigee.NodeID, has, wanted perigee.Warmth) admin.Holder {
 		return admin.Holder{Node: id, Warmth: has, Wanted: wanted, Planned: wanted > perigee.Absent}
 	}

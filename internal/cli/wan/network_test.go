@@ -98,7 +98,7 @@ func TestWriteToCopiesCallersBuffer(t *testing.T) {
 	})
 }
 
-func TestOrderHoldsWhenDistanceShrinks(t *testing.T) {
+func TestPacketsStayInOrderWhenDelayShrinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newEther()
 		var rtt atomic.Int64
@@ -400,7 +400,7 @@ func TestWrapperHidesMethodsThatBypassDelay(t *testing.T) {
 	}
 }
 
-func TestBufferSizesPassThrough(t *testing.T) {
+func TestSocketBufferSizesAreSetOnWrappedConn(t *testing.T) {
 	type buffers interface {
 		SetReadBuffer(int) error
 		SetWriteBuffer(int) error

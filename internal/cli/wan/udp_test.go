@@ -60,7 +60,7 @@ func TestRealUDPRoundTripMatchesDelay(t *testing.T) {
 	}
 }
 
-func TestDeadlinePassesThrough(t *testing.T) {
+func TestReadDeadlineAppliesToWrappedConn(t *testing.T) {
 	w := New(fixed(time.Second)).Wrap(listenUDP(t), "a")
 	defer w.Close()
 	if err := w.SetReadDeadline(time.Now().Add(-time.Second)); err != nil {
@@ -71,8 +71,8 @@ func TestDeadlinePassesThrough(t *testing.T) {
 	}
 }
 
-// TestConcurrentWritesRuleChangesAndClose looks for races and deadlocks.
-func TestConcurrentWritesRuleChangesAndClose(t *testing.T) {
+// TestConcurrentWritesRuleChangesAndCloseDoNotDeadlock looks for races and deadlocks.
+func TestConcurrentWritesRuleChangesAndCloseDoNotDeadlock(t *testing.T) {
 	n := New(fixed(2 * time.Millisecond))
 	regions := []perigee.Region{"a", "b", "c"}
 	var conns []net.PacketConn

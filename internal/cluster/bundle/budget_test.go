@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestManifestBudgetIsValidated(t *testing.T) {
+func TestInvalidBudgetInManifestIsRejected(t *testing.T) {
 	const head = "name = 'a'\nwasm = 'a.wasm'\n"
 	for text, want := range map[string]string{
 		"[budget]\namount = '20'\nprice = { requests = '0.1' }":                              "",

@@ -18,7 +18,7 @@ func valid() perigee.Manifest {
 }
 
 // Each case changes one value of a valid manifest. The key "" means that the result is accepted.
-func TestCheckManifestValidatesEachKey(t *testing.T) {
+func TestCheckManifestNamesKeyOfEachInvalidValue(t *testing.T) {
 	type M = perigee.Manifest
 	many := func(n int) []string {
 		list := make([]string, n)
@@ -261,7 +261,7 @@ func TestCheckManifestValidatesEachKey(t *testing.T) {
 	}
 }
 
-func TestCheckManifestReportsEverything(t *testing.T) {
+func TestCheckManifestReportsAllProblemsTogether(t *testing.T) {
 	m := perigee.Manifest{Name: "A", Limits: perigee.Limits{Concurrency: -1}, Env: map[string]string{"1": "", "2": ""}}
 	var ps strict.Problems
 	if err := CheckManifest(&m, nil); !errors.As(err, &ps) {

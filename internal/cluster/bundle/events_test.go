@@ -7,7 +7,7 @@ import (
 )
 
 // These triggers are valid, but must wait until every node has been upgraded.
-func TestNewerTriggersWaitForAllNodesToUpgrade(t *testing.T) {
+func TestNewerTriggerKindsRequireAllNodesUpgraded(t *testing.T) {
 	for _, on := range [][]perigee.Trigger{
 		{{Cron: "@daily"}},
 		{{State: "b", Prefix: "заказы/"}, {State: "b", Prefix: "товары/"}},

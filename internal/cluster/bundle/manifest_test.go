@@ -24,7 +24,7 @@ func contract(t *testing.T) []byte {
 	return b
 }
 
-func TestContractSampleDecodes(t *testing.T) {
+func TestSampleManifestDecodesToExpectedFields(t *testing.T) {
 	m := DefaultManifest()
 	if _, err := strict.Decode(ManifestName, contract(t), &m); err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func TestContractSampleDecodes(t *testing.T) {
 	}
 }
 
-func TestContractSampleIsAccepted(t *testing.T) {
+func TestSampleManifestPassesValidation(t *testing.T) {
 	m, err := ParseManifestFor(ManifestName, contract(t), perigee.BuiltinRegions())
 	if err != nil {
 		t.Fatal(err)
@@ -144,7 +144,7 @@ func FuzzParseManifest(f *testing.F) {
 	})
 }
 
-func TestRetryZeroDiffersFromUnset(t *testing.T) {
+func TestManifestRetryZeroDisablesRetriesUnlikeUnset(t *testing.T) {
 	m, err := ParseManifest(ManifestName, []byte("name = 'a'\nwasm = 'a.wasm'\n[[on]]\nqueue = 'a'\n[[on]]\nqueue = 'b'\nretry = 0\n"))
 	if err != nil {
 		t.Fatal(err)

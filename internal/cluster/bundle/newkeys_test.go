@@ -18,8 +18,9 @@ func TestTCPOutboundIsUnsupportedOnOldNodes(t *testing.T) {
 	}
 }
 
-// TestOnlyNewerEnginesWaitForUpgrade checks that only engines with the host call wait for all nodes to be upgraded.
-func TestOnlyNewerEnginesWaitForUpgrade(t *testing.T) {
+// TestOnlyEnginesWithHostCallRequireAllNodesUpgraded checks that only engines with the host call wait for all nodes to
+// be upgraded.
+func TestOnlyEnginesWithHostCallRequireAllNodesUpgraded(t *testing.T) {
 	first, err := perigee.ParseDigest(firstJavaScriptEngineDigest)
 	if err != nil {
 		t.Fatal(err)

@@ -136,8 +136,8 @@ func TestPackIsDeterministic(t *testing.T) {
 	}
 }
 
-// TestPackIsUstar reads an archive with the standard library.
-func TestPackIsUstar(t *testing.T) {
+// TestPackWritesSortedUstarArchiveWithFixedMetadata reads an archive with the standard library.
+func TestPackWritesSortedUstarArchiveWithFixedMetadata(t *testing.T) {
 	r := tar.NewReader(packSite(t).Open())
 	var names []string
 	for {
@@ -345,7 +345,7 @@ func TestPackOmitsSensitiveFilesWithNote(t *testing.T) {
 	}
 }
 
-func TestPackWithoutFiles(t *testing.T) {
+func TestPackWithoutStaticFilesGivesMinimalReadableArchive(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, contents{"hello.wasm": "w"})
 	m := valid()

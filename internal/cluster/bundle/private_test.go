@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPrivateFunctionManifestIsValidated(t *testing.T) {
+func TestInconsistentPrivateFunctionSettingsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"private = true\nallowed_callers = ['shop', 'shop-*', '*']\n[[on]]\ncron = '0 3 * * *'": "",
 
@@ -25,7 +25,7 @@ func TestPrivateFunctionManifestIsValidated(t *testing.T) {
 	}
 }
 
-func TestAllowedSendersInManifestAreValidated(t *testing.T) {
+func TestAllowedSendersWithUnknownQueueOrBadNameAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"q = ['shop', 'shop-*']": "",
 		"q = []":                 "",

@@ -190,7 +190,7 @@ func TestReadDetectsAnyHeaderBitFlip(t *testing.T) {
 	}
 }
 
-func TestReadHandlesShortReadsAndErrors(t *testing.T) {
+func TestReadAcceptsShortReadsAndReturnsReaderErrors(t *testing.T) {
 	a := packSite(t)
 	b, err := Read(iotest.OneByteReader(a.Open()), Limits{})
 	if err != nil || b.Digest != a.Digest {

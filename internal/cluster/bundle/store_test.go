@@ -336,7 +336,7 @@ func TestChecksumReaderMatchesSourceAtAnyOffset(t *testing.T) {
 	}
 }
 
-func TestStoreIsSafeForConcurrentUse(t *testing.T) {
+func TestConcurrentStoreOperationsKeepBlobsIntact(t *testing.T) {
 	s := open(t, t.TempDir())
 	blobs := [][]byte{small(1), small(2), small(40_000)}
 	var wg sync.WaitGroup

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestWarmAcceptsPathOrList(t *testing.T) {
+func TestManifestWarmKeyAcceptsOnePathOrList(t *testing.T) {
 	for _, tt := range []struct {
 		value      string
 		want       []string

@@ -62,7 +62,7 @@ func TestEachSliceVerifiesIndependently(t *testing.T) {
 	}
 }
 
-func TestSliceWithoutTrailingZerosIsRejected(t *testing.T) {
+func TestSliceTruncatedByTrailingZerosFailsVerification(t *testing.T) {
 	b := make([]byte, 3072)
 	b[0] = 1
 	tree, d, err := Tree(bytes.NewReader(b), int64(len(b)))
@@ -106,4 +106,4 @@ func FuzzUnseal(f *testing.F) {
 	})
 }
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }

@@ -46,7 +46,7 @@ func TestCertificatesHaveExpectedLifetimes(t *testing.T) {
 	}
 }
 
-func TestClusterIDsAreUniqueAndValidated(t *testing.T) {
+func TestClusterIDsAreUniqueAndMalformedOnesAreRejected(t *testing.T) {
 	a, b := NewClusterID(), NewClusterID()
 	if a == b || checkClusterID(a) != nil || checkClusterID(b) != nil {
 		t.Errorf("NewClusterID returned %q and %q", a, b)
@@ -76,7 +76,7 @@ func TestCANamesIncludeClusterID(t *testing.T) {
 	}
 }
 
-func TestIssuedChainCarriesClaimsAndKey(t *testing.T) {
+func TestIssuedCertificateCarriesNodeClaimsAndPublicKey(t *testing.T) {
 	l := newLab(t)
 	key := must(NewKey())(t)
 	want := perigee.NodeClaims{ID: "fra-1", Region: "fra", Zone: "b", Labels: map[string]string{"gpu": "a100", "rack": "12/b=c"}, Roles: []perigee.Role{perigee.RoleSigner}}
@@ -199,7 +199,7 @@ func TestIssueNodeRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-func TestOnlyMeshRootsMakeIntermediates(t *testing.T) {
+func TestOnlyMeshRootCAIssuesIntermediateCAs(t *testing.T) {
 	l := newLab(t)
 	web := must(NewWebRoot(l.cluster, l.now))(t)
 	for _, a := range []*Authority{l.signer, web} {
@@ -214,7 +214,7 @@ func TestOnlyMeshRootsMakeIntermediates(t *testing.T) {
 	}
 }
 
-func TestAuthorityRoundTrip(t *testing.T) {
+func TestCertificateAuthorityRoundTripsThroughMarshalAndParse(t *testing.T) {
 	l := newLab(t)
 	web := must(NewWebRoot(l.cluster, l.now))(t)
 	key := must(NewKey())(t)

@@ -99,7 +99,7 @@ func TestParseClaimsRejectsNonCanonicalURIs(t *testing.T) {
 	}
 }
 
-func TestClaimsOfRejectsUnexpectedAltNames(t *testing.T) {
+func TestNodeCertificateWithUnexpectedAltNamesIsRejected(t *testing.T) {
 	l := newLab(t)
 	good := l.uri("n1")
 	rawSAN := func(names ...asn1.RawValue) *x509.Certificate {

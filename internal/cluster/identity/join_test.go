@@ -56,7 +56,7 @@ func TestJoinClientRejectsUntrustedServer(t *testing.T) {
 }
 
 // The root has the correct name and key usages, but is signed by another CA.
-func TestRootMustSignItself(t *testing.T) {
+func TestRootCertificateSignedByAnotherCAIsRejected(t *testing.T) {
 	l := newLab(t)
 	forger := &Authority{cluster: l.cluster, kind: caMesh, key: must(NewKey())(t)}
 	tmpl := *l.root.Cert()
@@ -130,7 +130,7 @@ func TestJoinProofCannotBeRelayed(t *testing.T) {
 }
 
 // A TLS configuration must not capture the time at which it was created.
-func TestExpiryIsCheckedAtHandshakeTime(t *testing.T) {
+func TestCertificateExpiryIsCheckedAtHandshakeTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLab(t)
 		client, server := JoinClientTLS(alpn, nil), l.node("a", 0).JoinServerTLS(alpn)

@@ -15,7 +15,7 @@ import (
 	"testing"
 )
 
-func TestKeyRoundTrip(t *testing.T) {
+func TestSavedKeyLoadsBackAndHasMode0600(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.key")
 	key := must(NewKey())(t)
 	if err := SaveKey(path, key); err != nil {
@@ -92,7 +92,7 @@ func TestOnlyOneConcurrentSaveSucceeds(t *testing.T) {
 	}
 }
 
-func TestSaveReportsBadPathKeyOrSize(t *testing.T) {
+func TestSaveFailsForMissingDirectoryEmptyKeyOrOversizedSecret(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "no", "key")
 	err := SaveKey(missing, must(NewKey())(t))
 	wantError(t, err, "save "+missing)

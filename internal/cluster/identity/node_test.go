@@ -56,7 +56,7 @@ func TestNewNodeRejectsMismatchedCredentials(t *testing.T) {
 	wantError(t, err, "node n1 belongs to cluster "+string(l.cluster))
 }
 
-func TestSetChainRejectsForeignChain(t *testing.T) {
+func TestSetChainRejectsCertificateOfOtherNodeKeyOrCluster(t *testing.T) {
 	l := newLab(t)
 	n := l.node("n1", 0)
 	before := n.Chain()
@@ -69,8 +69,8 @@ func TestSetChainRejectsForeignChain(t *testing.T) {
 	}
 }
 
-// TestRenewalIsSafeDuringHandshakes is meant for the race detector.
-func TestRenewalIsSafeDuringHandshakes(t *testing.T) {
+// TestHandshakesSucceedDuringCertificateRenewal is meant for the race detector.
+func TestHandshakesSucceedDuringCertificateRenewal(t *testing.T) {
 	l := newLab(t)
 	n, peer := l.node("n1", 0), l.node("n2", 0)
 	var wg sync.WaitGroup

@@ -321,7 +321,7 @@ func TestTLSSessionsAreNeverResumed(t *testing.T) {
 	}
 }
 
-func TestRenewalReachesNewConnections(t *testing.T) {
+func TestNewConnectionsUseRenewedCertificate(t *testing.T) {
 	l := newLab(t)
 	a, b := l.node("a", 0), l.node("b", 31*day)
 	client, server := b.PeerClientTLS(alpn, "a", nil), a.PeerServerTLS([]string{alpn}, nil)

@@ -41,7 +41,7 @@ func bytesOf(t *testing.T, line string) []byte {
 	return b[:len(b)-4]
 }
 
-func TestTokenRoundTrip(t *testing.T) {
+func TestTokenRoundTripsThroughSecretString(t *testing.T) {
 	for _, kind := range tokenKinds {
 		want := must(NewToken(kind, perigee.Digest{9}, "syd-2", []string{"192.0.2.1:7443"}))(t)
 		for _, line := range []string{want.SecretString(), "  " + want.SecretString() + "\r\n"} {

@@ -147,7 +147,7 @@ func TestVerifyNodeRejectsInvalidChains(t *testing.T) {
 }
 
 // quic-go limits the handshake to 16 KiB.
-func TestLargestChainFitsQUICHandshake(t *testing.T) {
+func TestLargestCertificateChainFitsQUICHandshake(t *testing.T) {
 	l := newLab(t)
 	claims := claimsFor("n1")
 	claims.Labels = map[string]string{}

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
 
 // joinerTLS returns a client configuration that needs no certificate.
 func joinerTLS() *tls.Config {
@@ -125,7 +125,7 @@ func TestPendingTCPHandshakesAreLimited(t *testing.T) {
 }
 
 // Joining nodes and admin clients get few tunnels per source. These carry only QUIC, and close when idle.
-func TestNonMemberTunnelsAreRestricted(t *testing.T) {
+func TestNonMemberTunnelsAreLimitedInNumberAndCloseWhenIdle(t *testing.T) {
 	m := newMesh(t)
 	b, _, _ := m.fenced("b", func(c *Config) { c.Join, c.MaxNonMemberConns = http.NotFoundHandler(), 8 })
 	first := bareTunnel(t, b, joinerTLS(), true)

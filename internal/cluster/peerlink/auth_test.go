@@ -95,7 +95,7 @@ func TestDialRejectsWrongNodeAtAddress(t *testing.T) {
 	}
 }
 
-func TestHopToUnreachableNodeLeavesBodyUnread(t *testing.T) {
+func TestForwardingToUnreachableNodeLeavesBodyUnread(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", func(c *Config) { c.DialTimeout = 50 * time.Millisecond })
 	m.setAddr("gone", netip.MustParseAddrPort("127.0.0.1:9"))
@@ -112,7 +112,7 @@ func TestHopToUnreachableNodeLeavesBodyUnread(t *testing.T) {
 	}
 }
 
-func TestHopFailsIfPeerDoesNotOfferProtocol(t *testing.T) {
+func TestForwardingFailsIfPeerDoesNotOfferProtocol(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	m.node("b", nil)
@@ -213,7 +213,7 @@ func TestAdminConnectionExposesClientKey(t *testing.T) {
 }
 
 // The client dials protocols that require a certificate, without a suitable one.
-func TestRefusalComesWithFirstRoundTrip(t *testing.T) {
+func TestClientWithoutValidCertificateIsRefusedInFirstRoundTrip(t *testing.T) {
 	m, other := newMesh(t), newMesh(t)
 	b, _ := m.node("b", func(c *Config) {
 		c.Hops, c.Admin = http.HandlerFunc(accepting), http.NotFoundHandler()

@@ -47,7 +47,7 @@ func TestControlCallsShareOneConnection(t *testing.T) {
 	poll.Until(t, "disconnect", func() bool { return !a.Connected("b") && !b.Connected("a") })
 }
 
-func TestControlRefusalResetsStreamAndClosesBody(t *testing.T) {
+func TestRefusedControlCallResetsStreamAndClosesBody(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	m.node("b", func(c *Config) {
@@ -66,7 +66,7 @@ func TestControlRefusalResetsStreamAndClosesBody(t *testing.T) {
 	poll.Until(t, "body is closed", func() bool { return body.closed.Load() > 0 })
 }
 
-func TestControlErrorsCloseTheBody(t *testing.T) {
+func TestFailedControlCallClosesRequestBody(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	for name, change := range map[string]func(*http.Request){
@@ -83,7 +83,7 @@ func TestControlErrorsCloseTheBody(t *testing.T) {
 	}
 }
 
-func TestControlWithoutHandlerResetsStream(t *testing.T) {
+func TestControlCallToNodeWithoutHandlerResetsStream(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	m.node("b", func(c *Config) { c.Control = nil })

@@ -108,7 +108,7 @@ func connected(t *testing.T, wantRuns int32, test func(t *testing.T, w *lossyWor
 	})
 }
 
-func TestSmallBodyCostsOneRoundTrip(t *testing.T) {
+func TestRequestWithSmallBodyTakesOneRoundTrip(t *testing.T) {
 	connected(t, 4, func(t *testing.T, _ *lossyWorld, a, _ *Link) {
 		(&post{body: "{}"}).expect(t, a, "", 2*oneWay)
 		(&post{body: "{}", chunked: true}).expect(t, a, "", 2*oneWay)
@@ -117,7 +117,7 @@ func TestSmallBodyCostsOneRoundTrip(t *testing.T) {
 	})
 }
 
-func TestRefusedBodyIsReadNoFurtherThanItCanBeRepeated(t *testing.T) {
+func TestRefusedRequestReadsNoMoreBodyThanCanBeResent(t *testing.T) {
 	connected(t, 1, func(t *testing.T, _ *lossyWorld, a, _ *Link) {
 		long := strings.Repeat("x", 3*maxEarlyBodyBytes)
 		(&post{body: long, chunked: true}).expect(t, a, "", 0)
@@ -130,7 +130,7 @@ func TestRefusedBodyIsReadNoFurtherThanItCanBeRepeated(t *testing.T) {
 	})
 }
 
-func TestPostWaitsForABusyWorker(t *testing.T) {
+func TestPostWaitsForBusyWorkerInsteadOfFailingOver(t *testing.T) {
 	for _, body := range []string{"{}", ""} {
 		connected(t, 3, func(t *testing.T, _ *lossyWorld, a, _ *Link) {
 			(&post{path: "/busy", body: body}).expect(t, a, "", 5*time.Second+2*oneWay)
@@ -141,7 +141,7 @@ func TestPostWaitsForABusyWorker(t *testing.T) {
 	}
 }
 
-func TestIdempotentRequestLeavesABusyWorker(t *testing.T) {
+func TestIdempotentRequestGivesUpOnBusyWorker(t *testing.T) {
 	connected(t, 0, func(t *testing.T, _ *lossyWorld, a, _ *Link) {
 		(&post{method: "PUT", path: "/busy", body: "{}"}).expect(t, a, perigee.RefusedSilent, 300*time.Millisecond)
 	})
@@ -156,14 +156,14 @@ func TestPostThatMayHaveRunIsNotReportedAsUnstarted(t *testing.T) {
 	})
 }
 
-func TestPostWhoseBodyHasNotLeftCanFailOver(t *testing.T) {
+func TestPostCanFailOverIfItsBodyWasNotSent(t *testing.T) {
 	connected(t, 0, func(t *testing.T, w *lossyWorld, a, _ *Link) {
 		w.deaf.Store(true)
 		(&post{body: "{}", delay: 400 * time.Millisecond}).expect(t, a, perigee.RefusedUnreachable, 300*time.Millisecond)
 	})
 }
 
-func TestPostThatCrossesACloseIsRefusedExplicitly(t *testing.T) {
+func TestPostSentWhileConnectionClosesGetsExplicitRefusal(t *testing.T) {
 	t.Run("idle connection", func(t *testing.T) {
 		connected(t, 1, func(t *testing.T, _ *lossyWorld, a, b *Link) {
 			b.Disconnect("a")
@@ -184,7 +184,7 @@ func TestPostThatCrossesACloseIsRefusedExplicitly(t *testing.T) {
 	})
 }
 
-func TestOlderWorkerGetsTwoSteps(t *testing.T) {
+func TestOlderWorkerGetsBodyOnlyAfterAcceptingRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.change = func(c *Config) { c.Level = func(perigee.NodeID) uint32 { return uint32(feature.EarlyBodies) - 1 } }

@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestTCPVersusUDPFigures prints the cost of a hop and of a long response over TCP and UDP. It alternates between two
-// pairs of nodes on loopback in this process. `make bench-mesh` runs it.
-func TestTCPVersusUDPFigures(t *testing.T) {
+// TestMeasuresForwardingCostOverTCPAndUDP prints the cost of a hop and of a long response over TCP and UDP. It
+// alternates between two pairs of nodes on loopback in this process. `make bench-mesh` runs it.
+func TestMeasuresForwardingCostOverTCPAndUDP(t *testing.T) {
 	need.Benchmark(t)
 	const (
 		rounds, hopsEach = 20, 500

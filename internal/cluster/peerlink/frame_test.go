@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestRequestHeadRoundTrip(t *testing.T) {
+func TestRequestHeaderDecodesToWhatWasEncoded(t *testing.T) {
 	for _, h := range []requestHeader{
 		{bodySize: -1, method: "GET", target: "/", header: http.Header{}},
 		{
@@ -28,7 +28,7 @@ func TestRequestHeadRoundTrip(t *testing.T) {
 	}
 }
 
-func TestResponseHeadRoundTrip(t *testing.T) {
+func TestResponseHeaderDecodesToWhatWasEncoded(t *testing.T) {
 	for _, h := range []responseHeader{
 		{status: 200, bodySize: -1, header: http.Header{}},
 		{status: 999, bodySize: 1<<61 - 2, header: http.Header{"A": {"b"}}},
@@ -64,7 +64,7 @@ func TestDecodeRejectsInvalidHeaders(t *testing.T) {
 	}
 }
 
-func TestLoadRoundTrip(t *testing.T) {
+func TestLoadReportDecodesToWhatWasEncoded(t *testing.T) {
 	for _, l := range []perigee.Load{{}, {InFlight: 1}, {InFlight: 1<<31 - 1, Slots: 1<<31 - 1, Service: 1<<31 - 1}, {Service: 7}} {
 		c := payloadReader{remaining: string(appendLoad(nil, l))}
 		if got := c.readLoad(); got != l || c.err != nil || c.remaining != "" {

@@ -25,7 +25,7 @@ func pair(t testing.TB, h http.HandlerFunc) *Link {
 	return a
 }
 
-func TestHopCarriesRequestResponseAndLoad(t *testing.T) {
+func TestForwardedRequestReturnsResponseAndWorkerLoad(t *testing.T) {
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		peer, ok := PeerFrom(r.Context())
 		if !ok || peer.ID != "a" || peer.Region != "fra" {
@@ -68,7 +68,7 @@ func TestHopCarriesRequestResponseAndLoad(t *testing.T) {
 	}
 }
 
-func TestHopResponsesFollowHTTPSemantics(t *testing.T) {
+func TestForwardedResponsesFollowHTTPBodyAndStatusRules(t *testing.T) {
 	tests := []struct {
 		name    string
 		method  string
@@ -155,7 +155,7 @@ func want(ok bool, r *http.Response, body string) error {
 	return fmt.Errorf("got %s, length %d, %v, %q", r.Status, r.ContentLength, r.Header, body)
 }
 
-func TestHopRefusalCarriesCodeAndLeavesBodyUnread(t *testing.T) {
+func TestRefusedRequestReturnsCodeAndLeavesBodyUnread(t *testing.T) {
 	for _, code := range []perigee.RefuseCode{
 		perigee.RefusedOverloaded, perigee.RefusedDraining, perigee.RefusedNotHere, perigee.RefusedNotAllowed, perigee.RefusedDeadline,
 	} {
@@ -182,7 +182,7 @@ func TestHopRefusalCarriesCodeAndLeavesBodyUnread(t *testing.T) {
 	}
 }
 
-func TestRefuseAfterAcceptDoesNothing(t *testing.T) {
+func TestRefusingAnAcceptedRequestHasNoEffect(t *testing.T) {
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		w.(Responder).Accept(perigee.Load{})
 		w.(Responder).Refuse(perigee.RefusedNotHere, perigee.Load{}, "")
@@ -193,7 +193,7 @@ func TestRefuseAfterAcceptDoesNothing(t *testing.T) {
 	}
 }
 
-func TestHopCancellationReachesWorker(t *testing.T) {
+func TestCancellingForwardedRequestCancelsItOnWorker(t *testing.T) {
 	t.Run("context before accepted", func(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		why, ended := errors.New("client left"), make(chan struct{})
@@ -312,7 +312,7 @@ func inUse(l *Link) (n int64) {
 	return n
 }
 
-func TestPanicBeforeAcceptIsNotARefusal(t *testing.T) {
+func TestWorkerPanicBeforeAcceptGivesStreamErrorNotRefusal(t *testing.T) {
 	a := pair(t, func(http.ResponseWriter, *http.Request) { panic("boom") })
 	_, err := a.RoundTripHop("b", request(t, "GET", "http://f/", ""))
 	var he *perigee.HopError
@@ -322,7 +322,7 @@ func TestPanicBeforeAcceptIsNotARefusal(t *testing.T) {
 	}
 }
 
-func TestEarlyHopResponseStopsUpload(t *testing.T) {
+func TestEarlyResponseToForwardedRequestStopsUpload(t *testing.T) {
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusRequestEntityTooLarge)
 		_, _ = io.WriteString(w, "too much")
@@ -389,7 +389,7 @@ func TestInvalidHopRequestIsNotSent(t *testing.T) {
 	}
 }
 
-func TestManyHopsRunConcurrently(t *testing.T) {
+func TestManyConcurrentForwardedRequestsGetTheirOwnResponses(t *testing.T) {
 	release := make(chan struct{})
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		w.(Responder).Accept(perigee.Load{})
@@ -428,7 +428,7 @@ func TestManyHopsRunConcurrently(t *testing.T) {
 
 // The accept frame is delayed briefly, because most guests respond within that time. It must be sent even if the guest
 // keeps running.
-func TestAcceptIsFlushedWhileHandlerRuns(t *testing.T) {
+func TestAcceptFrameReachesSenderWhileHandlerStillRuns(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	heard := make(chan struct{})

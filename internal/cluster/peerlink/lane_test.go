@@ -109,7 +109,7 @@ func expectOneRoundTrip(t *testing.T, a *Link) {
 	}
 }
 
-func TestStalledStreamsBlockNoOtherAndStayWithinTheBudget(t *testing.T) {
+func TestStalledStreamsBlockNoOthersAndStayWithinMemoryBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const streams, budget, prefix = 24, 3 << 20, 640 << 10
 		var written atomic.Int64
@@ -133,7 +133,7 @@ func TestStalledStreamsBlockNoOtherAndStayWithinTheBudget(t *testing.T) {
 	})
 }
 
-func TestSlowBodiesLeaveTheSharedConnection(t *testing.T) {
+func TestSlowBodiesMoveOffSharedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
 		w := newWorld(t)
@@ -167,7 +167,7 @@ func TestSlowBodiesLeaveTheSharedConnection(t *testing.T) {
 	})
 }
 
-func TestStalledControlStreamsBlockNoOther(t *testing.T) {
+func TestStalledControlStreamsDoNotBlockOtherStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.change = func(c *Config) { c.Control = transfers(new(atomic.Int64)) }
@@ -185,7 +185,7 @@ func TestStalledControlStreamsBlockNoOther(t *testing.T) {
 	})
 }
 
-func TestLargeBodiesMoveToLanesThatAreReusedAndClosed(t *testing.T) {
+func TestLargeBodiesUseDedicatedConnectionsThatAreReusedThenClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 4 << 20 // 32 round trips without a lane
 		a, b := newWorld(t).pair(t, transfers(new(atomic.Int64)))
@@ -209,7 +209,7 @@ func TestLargeBodiesMoveToLanesThatAreReusedAndClosed(t *testing.T) {
 	})
 }
 
-func TestIdleLanesYieldTheirMemory(t *testing.T) {
+func TestIdleDedicatedConnectionReleasesWindowMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.change = func(c *Config) { c.WindowBudget = initialLaneWindow }
@@ -222,7 +222,7 @@ func TestIdleLanesYieldTheirMemory(t *testing.T) {
 	})
 }
 
-func TestBodyThatFailsOnALaneIsNotComplete(t *testing.T) {
+func TestBodyAbortedOnDedicatedConnectionReturnsStreamError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := newWorld(t).pair(t, func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(w, noise(1<<20))
@@ -249,7 +249,7 @@ func (w *droppingWorld) SendPacket(p simnet.Packet) error {
 	return w.world.SendPacket(p)
 }
 
-func TestLargeBodiesRecoverAfterLoss(t *testing.T) {
+func TestLargeBodyThroughputRecoversAfterPacketLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 8 << 20 // about 100 round trips for Reno
 		w := &droppingWorld{world: newWorld(t)}
@@ -271,7 +271,7 @@ func TestLargeBodiesRecoverAfterLoss(t *testing.T) {
 	})
 }
 
-func TestFixedWindowsEndWhenThePeerIsRolledBack(t *testing.T) {
+func TestFixedWindowConnectionsAreRetiredWhenPeerIsDowngraded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var level atomic.Uint32
 		level.Store(feature.Level)
@@ -291,7 +291,7 @@ func TestFixedWindowsEndWhenThePeerIsRolledBack(t *testing.T) {
 }
 
 // Older releases limit the unread data of a whole connection.
-func TestBlockedConnectionIsReplacedAndKeepsItsStreams(t *testing.T) {
+func TestFlowBlockedConnectionIsReplacedWithoutAbortingStreams(t *testing.T) {
 	m := newMesh(t)
 	socket := listenUDP(t)
 	defer socket.Close()
@@ -333,7 +333,7 @@ func TestBlockedConnectionIsReplacedAndKeepsItsStreams(t *testing.T) {
 	}
 }
 
-func TestStrangerCannotLeaveStreamsUnfinished(t *testing.T) {
+func TestNonMemberWithTooManyUnfinishedStreamsIsDisconnected(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) { c.Join = http.NotFoundHandler() })
 	c, err := Dial(t.Context(), b.Addr().String(), identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return nil }))

@@ -175,7 +175,7 @@ func TestRawStreamHonoursDeadlineAndClose(t *testing.T) {
 	poll.Until(t, "streams are freed", func() bool { return inUse(a) == 0 && inUse(b) == 0 })
 }
 
-func TestRawQueueIsBounded(t *testing.T) {
+func TestRawStreamsBeyondQueueLimitAreReset(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", func(c *Config) { c.RawQueue = 1 })

@@ -66,7 +66,7 @@ func TestSecondRunAndCallsAfterShutdownFail(t *testing.T) {
 	}
 }
 
-func TestCallsWaitForRun(t *testing.T) {
+func TestCallsBlockUntilLinkIsRunning(t *testing.T) {
 	m := newMesh(t)
 	m.node("b", hops(accepting))
 	l, err := New(Config{Socket: listenUDP(t), Identity: m.identity("a"), Addr: m.addr, Logger: slog.New(slog.DiscardHandler), MinAcceptTimeout: time.Minute, DialTimeout: time.Minute})
@@ -119,7 +119,7 @@ func TestRunReturnsSocketError(t *testing.T) {
 
 // Data that a handler wrote just before the shutdown still arrives. Later requests are refused as draining, and a
 // handler that keeps running is canceled.
-func TestSimShutdownFlushesResponsesAndRefusesNewHops(t *testing.T) {
+func TestShutdownFlushesResponsesAndRefusesNewRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		finish, canceled := make(chan struct{}), make(chan struct{})
@@ -186,7 +186,7 @@ func TestSimShutdownFlushesResponsesAndRefusesNewHops(t *testing.T) {
 }
 
 // A restart is noticed immediately if the peer keeps its stateless reset key.
-func TestSimStatelessResetRevealsPeerRestart(t *testing.T) {
+func TestStatelessResetRevealsPeerRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		key := [32]byte{1, 2, 3}
@@ -242,7 +242,7 @@ func (c *crashable) Close() error { return nil }
 func (c *crashable) SetReadBuffer(int) error  { return nil }
 func (c *crashable) SetWriteBuffer(int) error { return nil }
 
-func TestManyHandshakesMustProveTheirAddress(t *testing.T) {
+func TestHandshakesAboveRateLimitRequireAddressValidation(t *testing.T) {
 	m := newMesh(t)
 	reg := prometheus.NewRegistry()
 	a, _ := m.node("a", nil)

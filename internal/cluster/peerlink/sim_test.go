@@ -99,7 +99,7 @@ func hopCode(t *testing.T, l *Link, id perigee.NodeID) (perigee.RefuseCode, time
 
 // With 40 ms each way, the first hop takes one round trip for the handshake and one for the request. Later hops take
 // one.
-func TestSimOnlyFirstHopPaysForHandshake(t *testing.T) {
+func TestOnlyFirstForwardedRequestWaitsForHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, accepting)
@@ -116,7 +116,7 @@ func TestSimOnlyFirstHopPaysForHandshake(t *testing.T) {
 }
 
 // The round trip exceeds the minimum accept timeout, and QUIC has no RTT sample from the handshake.
-func TestSimFirstHopSucceedsAtHighLatency(t *testing.T) {
+func TestFirstForwardedRequestSucceedsAtHighLatency(t *testing.T) {
 	for _, latency := range []time.Duration{110 * time.Millisecond, 160 * time.Millisecond, 300 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
@@ -131,7 +131,7 @@ func TestSimFirstHopSucceedsAtHighLatency(t *testing.T) {
 	}
 }
 
-func TestSimSlowWorkerKeepsItsConnection(t *testing.T) {
+func TestConnectionToSlowWorkerStaysOpenAfterTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		var hold atomic.Bool
@@ -157,7 +157,7 @@ func TestSimSlowWorkerKeepsItsConnection(t *testing.T) {
 }
 
 // The requests have no other candidate, so the sender waits for a slow worker, but not for a dead one.
-func TestSimLastCandidateIsAwaitedUnlessDead(t *testing.T) {
+func TestSenderWaitsForSlowLastCandidateButNotDeadOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
@@ -190,7 +190,7 @@ func TestSimLastCandidateIsAwaitedUnlessDead(t *testing.T) {
 	})
 }
 
-func TestSimDeadPeerFailsRequestsQuickly(t *testing.T) {
+func TestRequestsToDeadPeerFailQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
@@ -237,7 +237,7 @@ func TestSimDeadPeerFailsRequestsQuickly(t *testing.T) {
 	})
 }
 
-func TestSimKeepAliveDetectsDeadPeer(t *testing.T) {
+func TestKeepAliveDetectsDeadPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {
@@ -263,7 +263,7 @@ func TestSimKeepAliveDetectsDeadPeer(t *testing.T) {
 	})
 }
 
-func TestSimUnusedConnectionsClose(t *testing.T) {
+func TestUnusedConnectionsAreClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.pair(t, accepting)
@@ -284,7 +284,7 @@ func TestSimUnusedConnectionsClose(t *testing.T) {
 	})
 }
 
-func TestSimCheckReachableTakesOneRoundTrip(t *testing.T) {
+func TestReachabilityCheckTakesOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.pair(t, nil)
@@ -309,7 +309,7 @@ func TestSimCheckReachableTakesOneRoundTrip(t *testing.T) {
 }
 
 // A joining node cannot hold its connection slot by keeping a stream open.
-func TestSimJoinConnectionHasTimeLimit(t *testing.T) {
+func TestJoinConnectionIsClosedAfterTimeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		configB := w.config(nil)

@@ -157,7 +157,7 @@ func TestFallsBackToTCPAndReturnsToUDP(t *testing.T) {
 }
 
 // A node that accepts no inbound UDP or TCP is reached through the tunnel that it opened.
-func TestOutboundTunnelServesBothDirections(t *testing.T) {
+func TestNodeWithoutInboundPortsIsReachedThroughItsOwnTunnel(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) {
 		_ = c.TCP.Close()
@@ -258,7 +258,7 @@ func TestUDPRetryBacksOffAfterRepeatedFailures(t *testing.T) {
 }
 
 // If UDP to a peer failed recently, TCP is dialled without the usual delay.
-func TestRecentUDPFailureSkipsFallbackDelay(t *testing.T) {
+func TestTCPIsDialledImmediatelyAfterRecentUDPFailure(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) { c.UDPRetryInterval = time.Hour })
 	b, _, _ := m.fenced("b", nil)

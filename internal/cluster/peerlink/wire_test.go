@@ -81,7 +81,7 @@ func dialBare(t *testing.T, m *mesh, alpn string) *quic.Conn {
 	return q
 }
 
-func TestWorkerValidatesRawRequestFrames(t *testing.T) {
+func TestWorkerSkipsOptionalFramesAndResetsOnMalformedOnes(t *testing.T) {
 	m := newMesh(t)
 	m.node("b", func(c *Config) {
 		c.HeadTimeout = 100 * time.Millisecond
@@ -161,7 +161,7 @@ func TestWorkerValidatesRawRequestFrames(t *testing.T) {
 }
 
 // The test plays the worker with handwritten frames.
-func TestSenderValidatesRawResponseFrames(t *testing.T) {
+func TestSenderSkipsOptionalFramesAndRejectsMalformedOnes(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	send := make(chan string, 1)
@@ -266,7 +266,7 @@ func serveBare(t *testing.T, m *mesh, id perigee.NodeID, serve func(*quic.Stream
 	})
 }
 
-func TestStreamLimitRefusesAsOverloaded(t *testing.T) {
+func TestRequestAboveStreamLimitIsRefusedAsOverloaded(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", func(c *Config) { c.DataConns = 1 })
 	m.node("b", func(c *Config) {
@@ -289,7 +289,7 @@ func TestStreamLimitRefusesAsOverloaded(t *testing.T) {
 
 // Stream credits are returned in batches. After many sequential requests, the full number of concurrent requests must
 // still be possible.
-func TestStreamCreditsAreFullyReturned(t *testing.T) {
+func TestFullStreamLimitIsAvailableAfterManySequentialRequests(t *testing.T) {
 	const limit = 300 // in batches of 3
 	m := newMesh(t)
 	a, _ := m.node("a", func(c *Config) { c.DataConns = 1 })

@@ -14,7 +14,7 @@ func redeploy(live *perigee.Manifest, m perigee.Manifest) *perigee.Manifest {
 	return &m
 }
 
-func TestExistingSendersStayExemptAcrossDeploys(t *testing.T) {
+func TestSendersFromEarlierReleaseNeedNoConsentAfterRedeploy(t *testing.T) {
 	shop := perigee.Manifest{Name: "shop", Outbound: []string{"fn:billing"}}
 	billing := perigee.Manifest{Name: "billing", On: []perigee.Trigger{{Queue: "refunds"}}}
 	closed, private := billing, billing

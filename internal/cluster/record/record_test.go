@@ -326,7 +326,7 @@ func TestOpenRejectsUnknownKindButIgnoresNewKeys(t *testing.T) {
 	}
 }
 
-func TestHLCAlwaysAdvances(t *testing.T) {
+func TestHybridClockAdvancesEvenIfWallClockGoesBack(t *testing.T) {
 	now := time.UnixMilli(1_790_000_000_000)
 	at := HLCAt(now)
 	if !at.Time().Equal(now) {

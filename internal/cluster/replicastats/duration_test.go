@@ -20,7 +20,7 @@ func TestTrafficLeavesASlowReplicaAndReturns(t *testing.T) {
 	}
 }
 
-func TestUntriedReplicaStartsFromTheTypicalDuration(t *testing.T) {
+func TestUntriedDistantReplicaIsNotAssumedToBeFaster(t *testing.T) {
 	w := newWorld(1, 500*ms, 0, 13*ms, 91*ms)
 	expectShare(t, "at first", w.run(3, 15), "a", 1)
 	expectShare(t, "later", w.run(10, 120), "a", 0.99)
@@ -48,7 +48,7 @@ func TestEqualReplicasShareTheLoad(t *testing.T) {
 	})
 }
 
-func TestMixOfFastAndSlowPathsStaysNear(t *testing.T) {
+func TestMixOfFastAndSlowRequestsStaysOnNearestReplica(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		w := newWorld(seed, 0, 0, 91*ms)
 		for _, n := range w.nodes {
@@ -58,14 +58,14 @@ func TestMixOfFastAndSlowPathsStaysNear(t *testing.T) {
 	})
 }
 
-func TestDistantReplicaThatIsMuchFasterIsFound(t *testing.T) {
+func TestTrafficMovesToDistantReplicaThatIsMuchFaster(t *testing.T) {
 	w := newWorld(1, 1300*ms, 0, 250*ms)
 	w.nodes["b"].took = fixed(20 * ms)
 	w.run(10, 25)
 	expectShare(t, "afterwards", w.run(10, 120), "b", 0.97)
 }
 
-func TestDurationsExpireWithoutTraffic(t *testing.T) {
+func TestSlowReplicaIsUsedAgainAfterItsLatencySamplesExpire(t *testing.T) {
 	w := newWorld(1, 15*ms, 0, 91*ms)
 	w.run(10, 5)
 	w.nodes["a"].took = fixed(800 * ms)

@@ -78,7 +78,7 @@ func TestNoReplicaIsEjectedIfAllFail(t *testing.T) {
 	})
 }
 
-func TestTrafficFollowsWhenTheFailureChangesSides(t *testing.T) {
+func TestTrafficMovesBackWhenFirstReplicaRecoversAndSecondFails(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		w := newWorld(seed, 20*ms, 0, 91*ms)
 		w.nodes["a"].fails = always
@@ -103,7 +103,7 @@ func (w *world) badClient(isBad func() bool) {
 	}
 }
 
-func TestBadRequestsEjectNobody(t *testing.T) {
+func TestFailuresCausedByBadRequestsEjectNoReplica(t *testing.T) {
 	for name, c := range map[string]struct {
 		rate, seconds int
 		isBad         func(w *world, i int) bool
@@ -134,7 +134,7 @@ func TestBadRequestsEjectNobody(t *testing.T) {
 	}
 }
 
-func TestBadRequestsHideNeitherFailureNorRecovery(t *testing.T) {
+func TestReplicaFailureAndRecoveryAreDetectedDespiteBadRequests(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		w := newWorld(seed, 20*ms, 0, 91*ms)
 		w.badClient(func() bool { return w.rand.Float64() < 0.7 })

@@ -166,7 +166,7 @@ func (w *world) announce(m *member, i int) {
 
 // Five receivers in five regions download little more than one copy from the seed in total, and finish in little more
 // than the time to upload one copy.
-func TestReceiversShareSlicesToOffloadSeed(t *testing.T) {
+func TestReceiversShareSlicesSoSeedUploadsAboutOneCopy(t *testing.T) {
 	w := newWorld(80)
 	seed := w.add("aaa", 1, true)
 	for _, r := range []perigee.Region{"fra", "syd", "wdc", "tok", "sao"} {
@@ -243,7 +243,7 @@ func TestDownloadCompletesWithOneHonestSource(t *testing.T) {
 
 // A source is never asked for more than its window or for a slice that it has not announced, and no slice is requested
 // more than twice concurrently.
-func TestRequestsRespectWindowsAndAvailability(t *testing.T) {
+func TestSourceIsAskedOnlyForAnnouncedSlicesWithinItsWindow(t *testing.T) {
 	now := time.Unix(0, 0)
 	s := New("a", "fra", 100, now)
 	s.AddSource(Source{ID: "b", Region: "fra", Complete: true})
@@ -314,4 +314,4 @@ func TestStalledSliceIsRequestedFromAnotherSource(t *testing.T) {
 	}
 }
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }

@@ -47,7 +47,7 @@ func TestHTMLHandlingMatchesCloudflare(t *testing.T) {
 	}
 }
 
-func TestHandlesDecidesBetweenAssetsAndFunction(t *testing.T) {
+func TestPathAndConfigDecideWhetherAssetsOrFunctionRespond(t *testing.T) {
 	files := fstest.MapFS{"index.html": {}, "admin/a.txt": {}, "admin/open/a.txt": {}}
 	guarded := []string{"/admin/*", "!/admin/open/*"}
 	for _, tt := range []struct {

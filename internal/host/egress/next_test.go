@@ -30,7 +30,7 @@ func (f functions) ServeFunction(name string, w http.ResponseWriter, r *http.Req
 	http.Error(w, "unknown", http.StatusNotFound)
 }
 
-func TestFunctionToFunctionCallsStreamAndCancel(t *testing.T) {
+func TestFunctionCallStreamsBothWaysAndEndsWithCaller(t *testing.T) {
 	seen := make(chan string, 1)
 	ended := make(chan error, 1)
 	fns := functions{
@@ -182,7 +182,7 @@ func TestCallLoopStopsAtMaxDepth(t *testing.T) {
 	}
 }
 
-func TestNextFunctionHidesReceiptAndKeepsTrailers(t *testing.T) {
+func TestChainedFunctionResponseLosesReceiptButKeepsTrailers(t *testing.T) {
 	e := newEgress(t, Config{Functions: functions{"inner": func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Perigee-Receipt", "r")
 		w.Header().Set("Trailer", "X-Sum, X-None")
@@ -382,7 +382,7 @@ func TestOriginFailuresMapToGatewayErrors(t *testing.T) {
 
 // The upgrade succeeds only if the origin's response matches this handshake. It is requested only if the sender
 // supports it and the guest kept the Upgrade header.
-func TestNextValidatesWebSocketHandshake(t *testing.T) {
+func TestWebSocketUpgradeSucceedsOnlyIfOriginHandshakeMatches(t *testing.T) {
 	answer := map[string]string{"Connection": "Upgrade", "Upgrade": "websocket"}
 	asked := make(chan http.Header, 1)
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -425,7 +425,7 @@ func TestNextValidatesWebSocketHandshake(t *testing.T) {
 }
 
 // The handshake is refused with a reason, instead of being sent as an ordinary request.
-func TestNextFunctionHasNoWebSockets(t *testing.T) {
+func TestWebSocketUpgradeToChainedFunctionIsRefused(t *testing.T) {
 	asked := 0
 	e := newEgress(t, Config{Functions: functions{"inner": func(http.ResponseWriter, *http.Request) { asked++ }}})
 	next, err := e.Next("f", "fn:inner")

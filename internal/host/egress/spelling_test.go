@@ -179,7 +179,7 @@ func TestAllowedPrivateAddressIsReachable(t *testing.T) {
 	}
 }
 
-func TestClusterEndpointIsDeniedInAllowedRange(t *testing.T) {
+func TestNodesOwnPortIsDeniedEvenInAllowedRange(t *testing.T) {
 	v := newVictim(t)
 	own := netip.MustParseAddrPort("127.0.0.1:" + v.port)
 	e := newEgress(t, Config{Resolver: one("a.test", "127.0.0.1"), Guard: Guard{

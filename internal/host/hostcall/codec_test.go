@@ -47,7 +47,7 @@ func (g *guest) compress(format string, data []byte) []byte {
 	return packed
 }
 
-func TestCodecsRoundTripAndRejectBadInput(t *testing.T) {
+func TestCompressionFormatsRoundTripAndRejectCorruptInput(t *testing.T) {
 	text := hex.AppendEncode(nil, randomBytes(200_000))
 	for _, format := range allFormats {
 		t.Run(format, func(t *testing.T) {

@@ -87,7 +87,7 @@ func TestUnsupportedOptionsAndLargeInputsAreRejected(t *testing.T) {
 	}
 }
 
-func TestFuelGrowsWithInput(t *testing.T) {
+func TestFuelCostGrowsWithInputSize(t *testing.T) {
 	text := strings.Repeat("é ", 5000)
 	for op, args := range map[string][]any{
 		"normalize":  {"NFD", text},
@@ -125,7 +125,7 @@ func TestTextAndLanguageTagOperationsMatchNode(t *testing.T) {
 	}
 }
 
-func TestOmittedLanguageIsReported(t *testing.T) {
+func TestLocaleResolutionReportsSkippedUnsupportedLanguage(t *testing.T) {
 	got := toJSON(call("resolve", spec("ListFormat", "xx kk-KZ ru", "")))
 	if !strings.Contains(got, `["locale","ru"]`) || !strings.Contains(got, `"skipped":"kk"`) {
 		t.Errorf("got %s, want the locale ru and a report of kk", got)

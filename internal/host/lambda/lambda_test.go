@@ -40,7 +40,7 @@ func TestRequestConvertsToLambdaEvent(t *testing.T) {
 	}
 }
 
-func TestLargestBatchIsConverted(t *testing.T) {
+func TestQueueBatchOf1000IsConvertedAndLargerIsRejected(t *testing.T) {
 	for n, accepted := range map[int]bool{1000: true, 1001: false} {
 		body := "[" + strings.Repeat(`{"id":"a"},`, n-1) + `{"id":"a"}]`
 		if _, err := EventFromRequest(request(headerTrigger, "queue"), []byte(body), Options{}, time.Now()); (err == nil) != accepted {

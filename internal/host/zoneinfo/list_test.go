@@ -7,7 +7,7 @@ import (
 	"testing/fstest"
 )
 
-func TestListedZonesOpen(t *testing.T) {
+func TestEveryListedTimeZoneFileIsReadable(t *testing.T) {
 	files := Files(fstest.MapFS{})
 	var zones []string
 	err := fs.WalkDir(files, zoneinfoDir, func(name string, entry fs.DirEntry, err error) error {

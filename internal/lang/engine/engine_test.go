@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
-// TestPatchesAreUnambiguous checks that each patch matches exactly one place and moves no code.
-func TestPatchesAreUnambiguous(t *testing.T) {
+// TestEachEnginePatchMatchesOnceAndKeepsLength checks that each patch matches exactly one place and moves no code.
+func TestEachEnginePatchMatchesOnceAndKeepsLength(t *testing.T) {
 	b, err := JavaScript.decompress(javaScriptZstd)
 	if err != nil {
 		t.Fatal(err)

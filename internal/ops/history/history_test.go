@@ -87,7 +87,7 @@ func TestChangesExpireAfterRetention(t *testing.T) {
 	expect(t, reopen(t, j), "future kept")
 }
 
-func TestBusyKeyCannotEraseOtherKeys(t *testing.T) {
+func TestManyChangesByOneKeyDoNotEvictHistoryOfOtherKeys(t *testing.T) {
 	j := newJournal(t)
 	j.maxChanges = 4
 	j.Add(change("person", "k1", 30*day))
@@ -152,7 +152,7 @@ func TestCopyFromPeerFillsMissingEntries(t *testing.T) {
 	}
 }
 
-func TestDeploymentChangesAreDescribed(t *testing.T) {
+func TestHistoryDescribesDeploysRollbacksAndPlacementChanges(t *testing.T) {
 	old, newer := &perigee.Revision{ID: "old", Created: start}, &perigee.Revision{ID: "new", Created: start.Add(time.Second)}
 	live := func(rev *perigee.Revision, residency ...string) *gossip.Deployed {
 		return &gossip.Deployed{Revision: rev, Placement: &perigee.Policy{Residency: residency}}
@@ -187,7 +187,7 @@ func TestDeploymentChangesAreDescribed(t *testing.T) {
 	}
 }
 
-func TestControlCharactersDoNotHideAChange(t *testing.T) {
+func TestChangeWithControlCharactersIsRecordedSanitized(t *testing.T) {
 	j := newJournal(t)
 	j.Record([]gossip.Applied{{ID: record.ID(nil), Time: start, Payload: &record.Purge{PurgeMatch: perigee.PurgeMatch{Tag: "a\x1b[2Jb"}}}})
 	if h := reopen(t, j).Query(admin.HistoryQuery{}, func(*admin.Change) bool { return true }); len(h.Changes) != 1 || h.Changes[0].Detail != "tag a\uFFFD[2Jb" {

@@ -63,8 +63,9 @@ func BenchmarkObserve(b *testing.B) {
 	})
 }
 
-// TestFollowerAccountsForEveryRequest observes requests concurrently. Each must be delivered or counted as missed.
-func TestFollowerAccountsForEveryRequest(t *testing.T) {
+// TestFollowerReceivesEachRequestOrCountsItAsMissed observes requests concurrently. Each must be delivered or counted
+// as missed.
+func TestFollowerReceivesEachRequestOrCountsItAsMissed(t *testing.T) {
 	r, f := NewRecorder(), &follower{match: func(*request) bool { return true }}
 	if _, err := r.search(f.match, 0, f); err != nil {
 		t.Fatal(err)
@@ -93,7 +94,7 @@ func TestFollowerAccountsForEveryRequest(t *testing.T) {
 	}
 }
 
-func TestFailedRequestsAreKeptLonger(t *testing.T) {
+func TestFailedRequestsAreKeptLongerThanSuccessfulOnes(t *testing.T) {
 	var b recentRequests
 	refusal := &edgeproxy.RequestFailure{Refused: true}
 	b.add(&request{ID: "ok", Function: "shop", Status: 200})
@@ -186,7 +187,7 @@ func TestPathFilterMatchesPrefixesAndWildcards(t *testing.T) {
 	}
 }
 
-func TestInvalidFilterIsRejected(t *testing.T) {
+func TestRequestFilterWithInvalidParametersIsRejected(t *testing.T) {
 	for _, query := range []string{"status=6xx", "status=99", "path=api", "path=/a%3Fb=1", "last=-1", "last=1001", "min_duration=-1s", "min_duration=5"} {
 		params, _ := url.ParseQuery(query)
 		if _, err := parseFilter(params); err == nil {

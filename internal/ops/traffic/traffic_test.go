@@ -198,7 +198,7 @@ func TestRequestsAreCountedOnceAcrossUpgrade(t *testing.T) {
 	})
 }
 
-func TestStatisticsWorkWithUnwritableDirectory(t *testing.T) {
+func TestRequestsAreCountedWhenDirectoryIsUnwritable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newTestCluster().start(t, "fra-1", filepath.Join(t.TempDir(), "missing", "traffic"), never)
 		s.observe("shop", 200, 0)
@@ -230,7 +230,7 @@ func TestHistoryAndQuerySizesAreBounded(t *testing.T) {
 	}
 }
 
-func TestInvalidSelectionIsRejected(t *testing.T) {
+func TestStatisticsQueryWithInvalidRangeStepOrGroupIsRejected(t *testing.T) {
 	for _, query := range []string{"step=90s", "step=-1m", "from=yesterday", "from=2999-01-01T00:00:00Z", "group=64", "group=x", strings.Repeat("group=1&", 9)} {
 		params, _ := url.ParseQuery(query)
 		if _, err := parseSelection(params, time.Now()); err == nil {

@@ -18,7 +18,7 @@ func viewWith(state perigee.NodeState, id perigee.RevisionID, trial perigee.Tria
 	return &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"a": p}}}
 }
 
-func TestActiveTriggersFollowRolloutStage(t *testing.T) {
+func TestRolloutStageSelectsOldOrNewRevisionsTriggers(t *testing.T) {
 	same := perigee.Trigger{Queue: "same"}
 	fn := &perigee.Function{
 		Live: revision("new", same, perigee.Trigger{Queue: "moved", Path: "/b"}, perigee.Trigger{Queue: "added"}),
@@ -52,7 +52,7 @@ func TestActiveTriggersFollowRolloutStage(t *testing.T) {
 	}
 }
 
-func TestTriggerStartTimeFollowsDeployTimeline(t *testing.T) {
+func TestTriggerStartsAtDeployThatLastAddedIt(t *testing.T) {
 	nightly := perigee.Trigger{Cron: "0 3 * * *"}
 	with, without, broken := revision("with", nightly), revision("without"), revision("broken")
 	for name, c := range map[string]struct {

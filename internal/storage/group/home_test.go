@@ -16,7 +16,7 @@ func claims(id perigee.NodeID) perigee.NodeClaims {
 }
 
 // Each new leader must be able to announce itself, even if its term does not fit into a Home number.
-func TestLeaderAnnouncesItselfWithLargeTerms(t *testing.T) {
+func TestNewLeaderAnnouncesItselfEvenWithVeryLargeRaftTerm(t *testing.T) {
 	group, nodes := newGroupID(1), []perigee.NodeID{"ams-1", "fra-1"}
 	var h *perigee.Home
 	for i, term := range []uint64{2, maxHomeTerm - 1, maxHomeTerm, maxHomeTerm + 1, 1 << raftTermBits, 1<<raftTermBits + 1, 1 << 40} {

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
-func TestPlanChoosesLeaderVotersAndLearners(t *testing.T) {
+func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 	// A node is written as ID[:FLAG...]. The first one leads, and the policy allows only Europe.
 	for _, tt := range []struct {
 		name, nodes, survive, preferred string

@@ -18,7 +18,7 @@ func viewWithHome(h *perigee.Home) func() *perigee.View {
 }
 
 // The new process of an upgrade knows the primary from the records before it has heard from any peer.
-func TestNewProcessWaitsForUnknownPrimary(t *testing.T) {
+func TestUpgradedProcessKeepsRetryingPrimaryItHasNotHeardFrom(t *testing.T) {
 	view := viewWithHome(&perigee.Home{Node: "ams-1", Standby: "fra-1", Number: homeNumber(nil, newGroupID(1), 2)})
 	s := New(Config{Self: claims("fra-1"), View: view, Legacy: func(*Service) Legacy { return nil }, Upgrading: func() bool { return true }})
 	defer s.Close()
@@ -32,7 +32,7 @@ type roundTripFunc func(*http.Request) (*http.Response, error)
 func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 // The primary receives the whole body, but its first response is lost.
-func TestOnlyRepeatableCallIsSentAgain(t *testing.T) {
+func TestOnlyRepeatableCallIsResentAfterLostResponse(t *testing.T) {
 	for repeatable, want := range map[bool][]string{true: {"data", "data"}, false: {"data"}} {
 		var received []string
 		primary := roundTripFunc(func(r *http.Request) (*http.Response, error) {

@@ -10,7 +10,7 @@ import (
 )
 
 // A member misses some values, and catches up over a slow link while the leader serves reads.
-func TestCatchingUpSendsEachEntryOnce(t *testing.T) {
+func TestLaggingMemberIsSentEachMissedEntryOnce(t *testing.T) {
 	scale, worst := 1, 0.0
 	if os.Getenv("PERIGEE_FIGURES") != "" {
 		scale = 8

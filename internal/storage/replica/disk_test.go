@@ -111,7 +111,7 @@ func TestRolledBackFollowerIsReplaced(t *testing.T) {
 	})
 }
 
-func TestRolledBackSoleVoterSetsItsReplicaAside(t *testing.T) {
+func TestSoleVoterRestoredFromOldCopyQuarantinesItsReplica(t *testing.T) {
 	// With writes, the restored voter's log has the same length and could have the same terms as the learner's.
 	for _, writes := range []int{0, 3} {
 		t.Run(fmt.Sprint(writes, " writes"), func(t *testing.T) {
@@ -136,7 +136,7 @@ func TestRolledBackSoleVoterSetsItsReplicaAside(t *testing.T) {
 	}
 }
 
-func TestRolledBackFounderCannotDeleteMembers(t *testing.T) {
+func TestFounderRestoredFromOldCopyCannotEraseGroupData(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		restore := c.backUp("a")
@@ -220,7 +220,7 @@ func TestReplicaWithCorruptHeaderIsRebuilt(t *testing.T) {
 	})
 }
 
-func TestCorruptOnlyCopyIsSalvagedByPromote(t *testing.T) {
+func TestPromoteRecoversIntactKeysFromCorruptOnlyCopy(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		c.putDamageable()

@@ -99,7 +99,7 @@ func TestPausedLeaderRejoins(t *testing.T) {
 	})
 }
 
-func TestInvalidCommandIsRejected(t *testing.T) {
+func TestEmptyOrOversizedCommandIsRejected(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		for _, op := range []store.Op{{}, putOp("k", strings.Repeat("x", store.MaxCommandBytes))} {
@@ -219,4 +219,4 @@ func FuzzReadEnvelope(f *testing.F) {
 	})
 }
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }

@@ -21,7 +21,7 @@ func TestMembershipChangesKeepData(t *testing.T) {
 	})
 }
 
-func TestLeadershipHandoverIsQuick(t *testing.T) {
+func TestLeadershipHandoverFinishesWithinSilenceTimeout(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.setLinks(allNodes, allNodes, link{bulkDelay: 20 * time.Millisecond}) // control messages overtake entries
@@ -55,7 +55,7 @@ func TestMemberWithLostDiskRejoinsWithNewID(t *testing.T) {
 	}
 }
 
-func TestLeaderRemovesItsOwnLostReplica(t *testing.T) {
+func TestLeaderRemovesReplicaThatItsOwnNodeLost(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.setLinks(allNodes, allNodes, link{delay: 100 * time.Millisecond})
@@ -172,7 +172,7 @@ func TestWritesDoNotWaitForAsynchronousLearner(t *testing.T) {
 	})
 }
 
-func TestForbiddenMemberGetsNoWrites(t *testing.T) {
+func TestMemberForbiddenByPlacementReceivesNoNewWrites(t *testing.T) {
 	for name, target := range map[string]Target{
 		"follower":            {Voters: nodes("abd"), Forbidden: nodes("c")},
 		"leader":              {Voters: nodes("bcd"), Forbidden: nodes("a")},
@@ -240,7 +240,7 @@ func TestLaggingLearnerIsNotPromoted(t *testing.T) {
 	})
 }
 
-func TestResignHandsLeadershipToStayingVoter(t *testing.T) {
+func TestResigningLeaderHandsOverToVoterThatIsNotLeaving(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(Target{Leader: "a", Voters: nodes("abc")})
 		c.awaitSleep("abc")
@@ -265,7 +265,7 @@ func TestResignHandsLeadershipToStayingVoter(t *testing.T) {
 	})
 }
 
-func TestFailedTransferLetsWritesThrough(t *testing.T) {
+func TestWritesResumeAfterFailedLeadershipTransfer(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.pause("b", time.Minute)
@@ -282,7 +282,7 @@ func TestFailedTransferLetsWritesThrough(t *testing.T) {
 
 // A follower leaves the joint configuration only when it learns that the change was committed. Until then, it needs the
 // vote of the founder, so the leader must not report the group as settled.
-func TestSettledGroupSurvivesItsLeader(t *testing.T) {
+func TestGroupReportedAsSettledElectsNewLeaderAfterLeaderLoss(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		c.setLinks(allNodes, allNodes, link{delay: 80 * time.Millisecond})
@@ -293,7 +293,7 @@ func TestSettledGroupSurvivesItsLeader(t *testing.T) {
 	})
 }
 
-func TestForbiddenVotersStayUntilTheirReplacementsAreCopied(t *testing.T) {
+func TestForbiddenVotersAreRemovedOnlyAfterReplacementsCatchUp(t *testing.T) {
 	for name, slow := range map[string]bool{"quick copy": false, "slow copy": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(c *cluster) {

@@ -19,7 +19,7 @@ func (c *cluster) openFiles() (n int) {
 	return n
 }
 
-func TestIdleGroupSleeps(t *testing.T) {
+func TestIdleGroupStopsHeartbeatsAndClosesFiles(t *testing.T) {
 	for name, target := range map[string]Target{"one node": voters("a"), "two nodes": withLearner("a", "b"), "three nodes": voters("abc")} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(c *cluster) {
@@ -57,7 +57,7 @@ func TestIdleGroupSleeps(t *testing.T) {
 	}
 }
 
-func TestGroupSleepsWhileMemberIsDown(t *testing.T) {
+func TestGroupStaysIdleWhileOneMemberIsDown(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.stop("c")
@@ -72,7 +72,7 @@ func TestGroupSleepsWhileMemberIsDown(t *testing.T) {
 	})
 }
 
-func TestPingsEndWithTheLastSharedGroup(t *testing.T) {
+func TestNodesStopPingingWhenTheyShareNoGroup(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		time.Sleep(time.Second)
@@ -86,7 +86,7 @@ func TestPingsEndWithTheLastSharedGroup(t *testing.T) {
 	})
 }
 
-func TestSleepingMemberNoticesLostMessages(t *testing.T) {
+func TestIdleMemberWakesAfterMissingMessages(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.awaitSleep("ab")
@@ -105,7 +105,7 @@ func TestSleepingMemberNoticesLostMessages(t *testing.T) {
 	})
 }
 
-func TestSleepingMemberNoticesDeposedLeader(t *testing.T) {
+func TestIdleMembersElectNewLeaderWhenLeaderFails(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.awaitSleep("abc")

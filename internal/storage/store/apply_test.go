@@ -306,7 +306,7 @@ func TestScanPagesThroughLargeBucket(t *testing.T) {
 	})
 }
 
-func TestForkChangesNumberAndBucketLabel(t *testing.T) {
+func TestForkIncrementsDatabaseNumberAndChangesBucketLabel(t *testing.T) {
 	db := newDB(t)
 	var label string
 	update(t, db, func(tx *Tx) { label = fill(tx, Bucket{Name: "b"}, 1, "").Label; tx.Fork(0, epoch) })
@@ -341,4 +341,4 @@ func FuzzDecodeCommand(f *testing.F) {
 	})
 }
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }

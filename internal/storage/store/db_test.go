@@ -115,7 +115,7 @@ func TestClosedDatabaseReturnsErrClosed(t *testing.T) {
 }
 
 // Opening a database must need no new disk space.
-func TestIdleDatabaseKeepsItsIndexFile(t *testing.T) {
+func TestIdleDatabaseKeepsItsWALIndexFile(t *testing.T) {
 	db := newDB(t)
 	db.Release()
 	if info, err := os.Stat(filepath.Join(db.Dir(), fileName+"-shm")); err != nil || info.Size() == 0 {
@@ -124,7 +124,7 @@ func TestIdleDatabaseKeepsItsIndexFile(t *testing.T) {
 }
 
 // The last connection to close runs a checkpoint. See vfs.go.
-func TestReaderClosingLastCheckpointsWAL(t *testing.T) {
+func TestWALIsCheckpointedWhenLastReaderCloses(t *testing.T) {
 	db := newDB(t)
 	reader, err := db.connect()
 	must(t, err)
@@ -171,7 +171,7 @@ func TestConcurrentReadsNeverSeePartialBatch(t *testing.T) {
 	wg.Wait()
 }
 
-func TestDeletingLogLetsFileShrink(t *testing.T) {
+func TestDatabaseFileShrinksAfterLogEntriesAreDeleted(t *testing.T) {
 	db := newDB(t)
 	update(t, db, func(tx *Tx) {
 		for i := range uint64(20) {

@@ -65,8 +65,8 @@ func TestFailedWriteLeavesFileUnchanged(t *testing.T) {
 	alone(t, dir)
 }
 
-// TestPublishWithoutHardLinks covers file systems that do not support hard links.
-func TestPublishWithoutHardLinks(t *testing.T) {
+// TestRenameNeverOverwritesOnFileSystemWithoutHardLinks covers file systems that do not support hard links.
+func TestRenameNeverOverwritesOnFileSystemWithoutHardLinks(t *testing.T) {
 	dir := t.TempDir()
 	noLinks := func(_, _ string) error { return errors.ErrUnsupported }
 	name := filepath.Join(dir, "file")

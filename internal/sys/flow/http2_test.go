@@ -126,7 +126,7 @@ type recordedConn struct {
 
 func (c recordedConn) Read(p []byte) (int, error) { return c.Reader.Read(p) }
 
-func TestClientCannotExceedTheLoweredWindow(t *testing.T) {
+func TestClientExceedingLoweredHTTP2WindowGetsError(t *testing.T) {
 	var sent bytes.Buffer
 	framer := http2.NewFramer(&sent, nil)
 	for range InitialConnWindow>>14 + 1 {

@@ -18,7 +18,7 @@ func packets(m ConnIDPrefix) map[string][]byte {
 }
 
 // Packets for two processes arrive at one port with two sockets.
-func TestSteerRoutesPacketsToOwningProcess(t *testing.T) {
+func TestPacketsOnSharedPortReachProcessThatOwnsConnection(t *testing.T) {
 	for _, addr := range []string{"127.0.0.1:0", "[::]:0"} {
 		first, err := net.ListenPacket("udp", addr)
 		if err != nil {
@@ -78,7 +78,7 @@ func TestSteerRoutesPacketsToOwningProcess(t *testing.T) {
 }
 
 // Consecutive upgrades open second sockets while packets of a connection arrive. No new socket may receive one.
-func TestSiblingSocketStealsNoPackets(t *testing.T) {
+func TestSecondSocketOnPortGetsNoPacketsOfExistingConnections(t *testing.T) {
 	first, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestGCPercentFollowsFloorAndLiveHeap(t *testing.T) {
+func TestGCPercentFallsTo100AsLiveHeapReachesFloor(t *testing.T) {
 	for _, c := range []struct {
 		floor, live uint64
 		want        int

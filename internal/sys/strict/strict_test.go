@@ -133,7 +133,7 @@ func TestDecodeErrorsNamePositionAndCause(t *testing.T) {
 	}
 }
 
-func TestAddPositionsLocatesKeys(t *testing.T) {
+func TestAddPositionsGivesErrorsLineAndColumnOfKey(t *testing.T) {
 	text := "name = 'x'\n[[route]]\nhost = 'a'\n[[route]]\n  path = ['/', '/y']\n[limits]\nwarm = { fra = 1 }\n"
 	doc, err := Decode("f.toml", []byte(text), new(sample))
 	if err != nil {

@@ -134,4 +134,4 @@ func TestReplaceOnFullDiskKeepsOldContent(t *testing.T) {
 	}
 }
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }

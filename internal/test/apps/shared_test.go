@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestSharedIsolationFigures compares the request rate of a query over TLS with and without isolation = "shared". The
-// same program is deployed twice, and the two functions take turns.
-func TestSharedIsolationFigures(t *testing.T) {
+// TestMeasuresQueryRateWithAndWithoutSharedIsolation compares the request rate of a query over TLS with and without
+// isolation = "shared". The same program is deployed twice, and the two functions take turns.
+func TestMeasuresQueryRateWithAndWithoutSharedIsolation(t *testing.T) {
 	need.Benchmark(t)
 	s := newSuite(t)
 	apps := loadApps(t)

@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-func TestEveryInvariantHasAMutant(t *testing.T) {
+func TestEverySimulatedInvariantHasAMutationTest(t *testing.T) {
 	for invariant, test := range map[string]struct{ list, name string }{
 		"replicas are equal after quiescence":    {"cluster", "TestAllNodesEndWithSameRecords"},
 		"acknowledged revisions are present":     {"cluster", "TestAcknowledgedRecordsAreNeverLost"},
-		"one winner everywhere":                  {"cluster", "TestSameRevisionWinsEverywhere"},
+		"one winner everywhere":                  {"cluster", "TestAllNodesAgreeOnLiveRevision"},
 		"no bytes outside the residency":         {"residency", "TestNoDataLeavesResidencyUnderFaults"},
 		"nothing forged or replayed is taken in": {"cluster", "TestForgedAndReplayedRecordsAreRejected"},
 	} {

@@ -16,18 +16,18 @@ import (
 
 func first(t *testing.T) bool { return os.Mkdir(os.Getenv("MARKS")+"/"+t.Name(), 0o700) == nil }
 
-func TestPass(t *testing.T)   {}
-func TestAlways(t *testing.T) { t.Error("wrong result") }
-func TestTiming(t *testing.T) { if first(t) { t.Error("too slow") } }
-func TestLoss(t *testing.T)   { if first(t) { t.Error("lost a write") } }
-func TestPanic(t *testing.T)  { if first(t) { panic("crash") } }
-func TestTools(t *testing.T) {
+func TestPassesOnEveryRun(t *testing.T)   {}
+func TestAlwaysFailsEvenWhenRetried(t *testing.T) { t.Error("wrong result") }
+func TestTimingErrorFailsOnlyFirstRun(t *testing.T) { if first(t) { t.Error("too slow") } }
+func TestLossErrorFailsOnlyFirstRun(t *testing.T)   { if first(t) { t.Error("lost a write") } }
+func TestPanicsOnlyOnFirstRun(t *testing.T)  { if first(t) { panic("crash") } }
+func TestToolsSubtestSkipsWithoutCompiler(t *testing.T) {
 	t.Run("go", func(t *testing.T) {})
 	t.Run("c++", func(t *testing.T) { if os.Getenv("HAVE_TOOL") == "" { t.Skip("needs a compiler") } })
 }
 `
 
-func TestRunnerRetriesListedTestsAndChecksSkips(t *testing.T) {
+func TestRunnerRetriesOnlyListedTestsAndFailsOnUnexpectedSkips(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, text := range map[string]string{"go.mod": "module sample\n", "sample_test.go": sample} {
 		if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
@@ -41,12 +41,12 @@ func TestRunnerRetriesListedTestsAndChecksSkips(t *testing.T) {
 		fails           bool
 		want            string
 	}{
-		{name: "a listed test is retried", run: "Timing", want: "Passed only when retried: sample.TestTiming"},
-		{name: "a retry can fail", run: "Always", fails: true, want: "Failed: sample.TestAlways"},
+		{name: "a listed test is retried", run: "Timing", want: "Passed only when retried: sample.TestTimingErrorFailsOnlyFirstRun"},
+		{name: "a retry can fail", run: "Always", fails: true, want: "Failed: sample.TestAlwaysFailsEvenWhenRetried"},
 		{name: "other tests are not retried", run: "Timing|Loss", fails: true, want: "lost a write"},
 		{name: "a panic is not retried", run: "Panic", fails: true, want: "panic: crash"},
 		{name: "an unexpected skip fails", run: "Tools", runner: runner{failOnUnexpectedSkip: true}, fails: true, want: "needs a compiler"},
-		{name: "an expected skip passes", run: "Pass|Tools", runner: runner{failOnUnexpectedSkip: true, allowedSkips: []string{"needs"}, skippedTestsFile: saved}, want: "sample.TestTools/c++"},
+		{name: "an expected skip passes", run: "Pass|Tools", runner: runner{failOnUnexpectedSkip: true, allowedSkips: []string{"needs"}, skippedTestsFile: saved}, want: "sample.TestToolsSubtestSkipsWithoutCompiler/c++"},
 		{name: "only skipped tests run again", tool: "1", runner: runner{failOnUnexpectedSkip: true, testListFile: saved}, want: "2 passed, 0 failed, 0 skipped"},
 	} {
 		t.Setenv("MARKS", t.TempDir())
@@ -54,7 +54,7 @@ func TestRunnerRetriesListedTestsAndChecksSkips(t *testing.T) {
 		var out strings.Builder
 		r := tt.runner
 		r.out, r.goTestFlags = &out, []string{"-trimpath", "-vet=off", "-count=1"} // -trimpath reuses the standard library that make compiled
-		r.retryable = []string{"sample.TestTiming", "sample.TestAlways", "sample.TestPanic"}
+		r.retryable = []string{"sample.TestTimingErrorFailsOnlyFirstRun", "sample.TestAlwaysFailsEvenWhenRetried", "sample.TestPanicsOnlyOnFirstRun"}
 		if err := r.run([]string{"-run=" + tt.run, "."}); (err != nil) != tt.fails || !strings.Contains(out.String(), tt.want) {
 			t.Errorf("%s: error %v, want %q in:\n%s", tt.name, err, tt.want, &out)
 		}

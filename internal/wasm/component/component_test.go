@@ -98,8 +98,8 @@ func TestLinksComponentsFromRealToolchains(t *testing.T) {
 	}
 }
 
-// TestLinkSurvivesCorruptInput links files in which a few random bytes were changed.
-func TestLinkSurvivesCorruptInput(t *testing.T) {
+// TestLinkDoesNotPanicOnCorruptInput links files in which a few random bytes were changed.
+func TestLinkDoesNotPanicOnCorruptInput(t *testing.T) {
 	good := wasmtest.AnswerComponent("hello")
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 5000 {

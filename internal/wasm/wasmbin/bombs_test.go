@@ -69,8 +69,8 @@ func bombs() iter.Seq2[bombName, Bomb] {
 	}
 }
 
-// TestAllocationsAreBounded checks that no file makes Check allocate far more than its own size.
-func TestAllocationsAreBounded(t *testing.T) {
+// TestCheckAllocatesInProportionToModuleSize checks that no file makes Check allocate far more than its own size.
+func TestCheckAllocatesInProportionToModuleSize(t *testing.T) {
 	for name, bomb := range bombs() {
 		b := bomb.Wasm(name.size)
 		var before, after runtime.MemStats

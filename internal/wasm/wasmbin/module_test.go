@@ -103,8 +103,8 @@ func TestFeaturesBeyondWasm2AreRefusedByName(t *testing.T) {
 	}
 }
 
-// TestSignedLEB128BoundsAreChecked covers the widths of signed integers at their edges.
-func TestSignedLEB128BoundsAreChecked(t *testing.T) {
+// TestOutOfRangeSignedLEB128IsRejected covers the widths of signed integers at their edges.
+func TestOutOfRangeSignedLEB128IsRejected(t *testing.T) {
 	for _, tc := range []struct {
 		op  int
 		leb []byte

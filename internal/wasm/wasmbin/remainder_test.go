@@ -29,9 +29,9 @@ func meteredRuntime(t *testing.T, config wazero.RuntimeConfig) wazero.Runtime {
 	return r
 }
 
-// TestArm64RemainderRewriteMatchesGo applies the arm64 rewrite on any machine. It covers functions with and without
-// loops, which differ in their number of locals.
-func TestArm64RemainderRewriteMatchesGo(t *testing.T) {
+// TestArm64RemainderRewriteGivesSameResultsAsGo applies the arm64 rewrite on any machine. It covers functions with and
+// without loops, which differ in their number of locals.
+func TestArm64RemainderRewriteGivesSameResultsAsGo(t *testing.T) {
 	r := meteredRuntime(t, wazero.NewRuntimeConfig())
 	operations := []struct {
 		name, sig string

@@ -1,4 +1,4 @@
-// Run by TestJavaScriptBucketBindingsPassUnitTests.
+// Run by TestJavaScriptBucketBindingsReadAndWriteThroughFakeFetch.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import 'perigee:js/platform/kv.ts';

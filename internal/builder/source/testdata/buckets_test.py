@@ -1,4 +1,4 @@
-"""Run by TestPythonBucketBindingsPassUnitTests."""
+"""Run by TestPythonBucketBindingsReadAndWriteThroughFakeHost."""
 import json
 import sys
 import unittest

@@ -1,6 +1,6 @@
 // Usage: questions.mjs LINK REFUSED-REQUEST-ID
-// Answers an operator's questions about the cluster of TestDashboardInBrowser. Each starts at the overview and may take
-// two clicks.
+// Answers an operator's questions about the cluster of TestDashboardShowsDevClusterStateInBrowser. Each starts
+// at the overview and may take two clicks.
 import { see, withDashboard } from "./chromium.mjs";
 
 const [link, refused] = process.argv.slice(2);

@@ -47,7 +47,7 @@ func TestAdvertisedAddressNeedsOneToOneNAT(t *testing.T) {
 }
 
 // The address changes while the node is stopped. It keeps its name and its functions.
-func TestNodeRestartsAtNewAddress(t *testing.T) {
+func TestNodeKeepsNameAndFunctionsAfterRestartAtNewAddress(t *testing.T) {
 	s := begin(t, "fra", "wdc", "mad")
 	fra, wdc, mad := s.member("fra"), s.member("wdc"), s.member("mad")
 	s.deploy(fra, "hello", "hi", `placement.pin = ["mad"]`)
@@ -64,7 +64,7 @@ func TestNodeRestartsAtNewAddress(t *testing.T) {
 }
 
 // The node announces its new address by itself, and keeps its name and its functions.
-func TestRunningNodeChangesAddress(t *testing.T) {
+func TestRunningNodeKeepsServingAfterItsAddressChanges(t *testing.T) {
 	s := begin(t, "fra", "wdc", "mad")
 	fra, wdc, mad := s.member("fra"), s.member("wdc"), s.member("mad")
 	s.deploy(fra, "hello", "hi", `placement.pin = ["mad"]`)

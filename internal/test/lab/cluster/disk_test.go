@@ -20,7 +20,7 @@ import (
 
 // With a full disk, the node keeps running, reports the problem and accepts no new bundle. It accepts the bundle once
 // there is space.
-func TestNodeSurvivesFullDisk(t *testing.T) {
+func TestNodeWithFullDiskKeepsRunningAndRefusesNewBundles(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra := s.member("fra")
 	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{Disk: worker.DefaultReserve + 24*perigee.MiB})

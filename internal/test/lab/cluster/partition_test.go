@@ -14,7 +14,7 @@ import (
 
 // Six nodes are split in half by each kind of partition, and both sides deploy concurrently. Both must keep working.
 // After healing, all nodes must have the same state and winner, and list the losing revision.
-func TestConvergesAfterPartition(t *testing.T) {
+func TestNodesAgreeOnMetadataAfterPartitionHeals(t *testing.T) {
 	s := begin(t, six...)
 	west, east := s.members("fra", "wdc", "mad"), s.members("syd", "tok", "sao")
 	for _, kind := range []struct {

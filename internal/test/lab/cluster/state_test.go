@@ -204,8 +204,8 @@ func TestFullDiskRefusesStateWrites(t *testing.T) {
 	reads("before", "after")
 }
 
-// TestStateMovesDuringWrites moves a gigabyte to a node in another region that has no copy yet.
-func TestStateMovesDuringWrites(t *testing.T) {
+// TestStateMovesToNewRegionWhileWritesContinue moves a gigabyte to a node in another region that has no copy yet.
+func TestStateMovesToNewRegionWhileWritesContinue(t *testing.T) {
 	need.Benchmark(t)
 	s := begin(t, "fra")
 	fra, value := s.member("fra"), make([]byte, 1_000_000)

@@ -190,7 +190,7 @@ func (s *story) state(from *cluster.Member, of perigee.NodeID) (node.NodeStatus,
 
 // Six nodes join with the real latencies of their regions. The test deploys a function, kills and restarts a replica,
 // and then drains and stops another.
-func TestSixNodesSurviveKillAndDrain(t *testing.T) {
+func TestSixNodeClusterKeepsServingThroughKillAndDrain(t *testing.T) {
 	s := begin(t, six...)
 	fra, wdc, syd := s.member("fra"), s.member("wdc"), s.member("syd")
 	rev := s.deploy(fra, "hello", "one", `placement.pin = ["wdc", "syd"]`)

@@ -72,7 +72,7 @@ func smallPost(p *paths.Path) func(context.Context) (time.Duration, error) {
 	}
 }
 
-func TestSlowClientsBlockNobody(t *testing.T) {
+func TestSlowClientsDoNotBlockOtherForwardedRequests(t *testing.T) {
 	for name, noUDP := range map[string]bool{"UDP": false, "TCP": true} {
 		t.Run(name, func(t *testing.T) {
 			p := start(t, paths.Config{RTT: 50 * time.Millisecond, NoUDP: noUDP})
@@ -114,7 +114,7 @@ func TestPostCostsOneRoundTripAndSurvivesAnUpgrade(t *testing.T) {
 	must(t, <-upgraded)
 }
 
-func TestLargeDownloadRecoversAfterLoss(t *testing.T) {
+func TestDownloadSpeedRecoversAfterPacketLoss(t *testing.T) {
 	p := start(t, paths.Config{RTT: 100 * time.Millisecond})
 	must(t, p.Deploy(t.Context(), "large", wasmtest.ChunkedHandler(64, 0), p.Worker))
 	expectWithin(t, p, 30, func(ctx context.Context) (time.Duration, error) { // Reno needs about 60
@@ -127,7 +127,7 @@ func TestLargeDownloadRecoversAfterLoss(t *testing.T) {
 	})
 }
 
-func TestUploadWindowsSuitDistantClients(t *testing.T) {
+func TestLargeUploadFromDistantClientTakesFewRoundTrips(t *testing.T) {
 	p := start(t, paths.Config{RTT: 100 * time.Millisecond})
 	must(t, p.Deploy(t.Context(), "sink", wasmtest.DrainingHandler(0), p.Gateway))
 	for _, major := range []int{2, 3} {

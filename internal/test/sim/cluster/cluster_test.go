@@ -59,9 +59,9 @@ func TestAcknowledgedRecordsAreNeverLost(t *testing.T) {
 	each(t, "what was acknowledged is everywhere in the end", func(v TrialResult) []string { return v.Lost })
 }
 
-// TestConflictingHeadSurvivesCollectedAncestor replays a trial in which a node stores a conflicting head just after the
-// last copy of one of its ancestors was collected.
-func TestConflictingHeadSurvivesCollectedAncestor(t *testing.T) {
+// TestConflictingDeployIsKeptAfterAncestorIsGarbageCollected replays a trial in which a node stores a conflicting head
+// just after the last copy of one of its ancestors was collected.
+func TestConflictingDeployIsKeptAfterAncestorIsGarbageCollected(t *testing.T) {
 	if v, err := RunFaultTrial(2672099839); err != nil || len(v.Lost) > 0 {
 		t.Errorf("lost %v, error %v", v.Lost, err)
 	}
@@ -71,7 +71,7 @@ func TestReplacedDeploysNeverReturn(t *testing.T) {
 	each(t, "what was replaced, by a deploy or a removal, never counts again", func(v TrialResult) []string { return v.Resurrected })
 }
 
-func TestObsoletePointersAreCollected(t *testing.T) {
+func TestObsoleteDeployRecordsAreGarbageCollected(t *testing.T) {
 	gone := 0
 	each(t, "pointers are collected", func(v TrialResult) []string { gone += v.GarbageCollectedRecords; return nil })
 	if gone < 100 {
@@ -79,11 +79,11 @@ func TestObsoletePointersAreCollected(t *testing.T) {
 	}
 }
 
-func TestSameRevisionWinsEverywhere(t *testing.T) {
+func TestAllNodesAgreeOnLiveRevision(t *testing.T) {
 	each(t, "the same revision wins everywhere", func(v TrialResult) []string { return v.DifferentWinners })
 }
 
-func TestSameSeedReplaysSameTrial(t *testing.T) {
+func TestSameSeedGivesIdenticalSimulationRun(t *testing.T) {
 	seed := firstSeed
 	t.Logf("SEED=%d", seed)
 	one, err := RunFaultTrial(seed)

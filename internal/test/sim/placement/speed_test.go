@@ -25,8 +25,8 @@ func TestIncrementalPlanMatchesFullPlanAndMovesLittle(t *testing.T) {
 	}
 }
 
-// TestDemandPlacementCostsNearOptimum lets demand settle in a few of the benchmark's small clusters.
-func TestDemandPlacementCostsNearOptimum(t *testing.T) {
+// TestDemandBasedPlacementCostIsCloseToOptimal lets demand settle in a few of the benchmark's small clusters.
+func TestDemandBasedPlacementCostIsCloseToOptimal(t *testing.T) {
 	sum := 0.0
 	for i := range 20 {
 		regret, err := ExtraCostOverOptimum(rand.New(rand.NewPCG(7, uint64(i))))

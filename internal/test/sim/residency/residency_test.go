@@ -37,4 +37,4 @@ func campaign(t *testing.T) {
 	}
 }
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }

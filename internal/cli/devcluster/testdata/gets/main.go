@@ -1,4 +1,4 @@
-// A function for TestStateLatencyFigures, which builds it with the modules of examples/database.
+// A function for TestMeasuresBucketLatencyOnPrimary, which builds it with the modules of examples/database.
 package main
 
 import (
