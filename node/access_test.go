@@ -122,9 +122,9 @@ var adminRoutes = []struct {
 	{route: "POST /v1/drain", needs: operatorKey}, // last, because the nodes stop serving
 }
 
-// TestAdminRoutesAreListed fails when a route has no row in adminRoutes. It reads the source, because a ServeMux cannot
-// list its patterns.
-func TestAdminRoutesAreListed(t *testing.T) {
+// TestEveryAdminRouteHasEntryInPermissionTable fails when a route has no row in adminRoutes. It reads the source,
+// because a ServeMux cannot list its patterns.
+func TestEveryAdminRouteHasEntryInPermissionTable(t *testing.T) {
 	registration := regexp.MustCompile(`(?:\.Handle(?:Func)?\(\s*|\t\{)"((?:[A-Z]+ )?/v\d+/[^"]*)"`)
 	files, _ := filepath.Glob("*.go")
 	nested, _ := filepath.Glob("*/*.go")

@@ -109,7 +109,7 @@ func TestAdminInvokeMatchesClientRequest(t *testing.T) {
 	}
 }
 
-func TestAdminAPIServesReadsAndRejectsBadRequests(t *testing.T) {
+func TestAdminAPIReturnsClusterStateAndRejectsMalformedRequests(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{Pin: []string{"fra"}}))
 	h := s.adminHandler()
@@ -423,7 +423,7 @@ func TestNewNodeIsNotReadyUntilMetadataSyncs(t *testing.T) {
 	}
 }
 
-func TestAdminServerCancelsAndAwaitsHandlers(t *testing.T) {
+func TestAdminServerShutdownCancelsAndWaitsForHandlers(t *testing.T) {
 	t.Parallel()
 	for _, stubborn := range []bool{false, true} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")

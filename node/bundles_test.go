@@ -39,8 +39,8 @@ func pair(t *testing.T) (first *single, second *Node, stop func() error) {
 	return s, wdc, stop
 }
 
-// TestPeerBundleRequestsAreValidated covers the requests with which peers fetch and upload bundles.
-func TestPeerBundleRequestsAreValidated(t *testing.T) {
+// TestInvalidOrForbiddenPeerBundleRequestsAreRefused covers the requests with which peers fetch and upload bundles.
+func TestInvalidOrForbiddenPeerBundleRequestsAreRefused(t *testing.T) {
 	t.Parallel()
 	s, wdc, _ := pair(t)
 	own := s.pack("own", guest("1"), perigee.Policy{Pin: []string{"fra"}})

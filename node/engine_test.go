@@ -116,9 +116,9 @@ func TestUnknownEngineIsUploadedAndReplicated(t *testing.T) {
 	})
 }
 
-// TestStartupWarningReachesEveryDeploy covers deploys with and without a probe, whose first replica is the receiving
-// node or another one.
-func TestStartupWarningReachesEveryDeploy(t *testing.T) {
+// TestEveryDeployReportsFunctionStartupWarning covers deploys with and without a probe, whose first replica is the
+// receiving node or another one.
+func TestEveryDeployReportsFunctionStartupWarning(t *testing.T) {
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "syd"}, CodeDir: enginetest.CodeDir(t)})
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte("const id = Math.random(); export default () => new Response(id)"), 0o600); err != nil {

@@ -151,7 +151,7 @@ func TestJoinDuringRestartCanBeRetried(t *testing.T) {
 	}
 }
 
-func TestDetectsContainerMainProcess(t *testing.T) {
+func TestProcessIsContainerMainIfPID1OrChildOfContainerInit(t *testing.T) {
 	for _, c := range []struct {
 		pid, parent int
 		first       string

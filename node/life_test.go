@@ -334,7 +334,7 @@ func TestNonSignerNodeServesHTTPS(t *testing.T) {
 }
 
 // Other nodes must take over the function before the draining node releases it.
-func TestDrainingOnlyReplicaHandsOverFirst(t *testing.T) {
+func TestDrainingSoleReplicaHandsFunctionToAnotherNodeFirst(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")
 	d := deploy(t, f, pack(t, "one", nil, perigee.Policy{Max: 1}))

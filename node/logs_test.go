@@ -151,7 +151,7 @@ func TestLogsFollowWaitsForEveryBacklog(t *testing.T) {
 	}
 }
 
-func TestUsageSumsNodesAndNamesMissingOnes(t *testing.T) {
+func TestUsageReportSumsAllNodesAndNamesUnreachableOnes(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc")
 	deploy(t, f, pack(t, "talks", talker("hello"), perigee.Policy{Pin: []string{"fra", "wdc"}}))

@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
-func TestMetricsOverheadFigures(t *testing.T) {
+func TestMeasuresMetricSeriesCountAndOverhead(t *testing.T) {
 	need.Benchmark(t)
 	t.Run("series", measureMetricsSeries)
 	t.Run("overhead", measureMetricsOverhead)

@@ -71,7 +71,7 @@ func TestGuestCallsOnlyListedFunctions(t *testing.T) {
 }
 
 // The next handler is a function on the same node or another one, the function itself, or an origin.
-func TestNextChainsToFunctionsAndOrigins(t *testing.T) {
+func TestNextHandlerForwardsToFunctionOrOrigin(t *testing.T) {
 	var reached atomic.Int64
 	private := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) }))
 	defer private.Close()

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-func TestRegionIsDownWhenNoNodeRuns(t *testing.T) {
+func TestRegionIsReportedDownWhenNoneOfItsNodesRuns(t *testing.T) {
 	v := threeReplicas("shop").view
 	v.Desired = perigee.NewDesired(*v.Desired)
 	var members []gossip.Member
@@ -48,7 +48,7 @@ func TestStatusNotesTooFewStateReplicas(t *testing.T) {
 	}
 }
 
-func TestStateProblemSeverityFollowsQuorum(t *testing.T) {
+func TestStateProblemIsCriticalOnlyWhenQuorumIsLost(t *testing.T) {
 	s := threeReplicas("a", "b", "c", "d")
 	for _, c := range []struct {
 		kill    perigee.NodeID

@@ -46,9 +46,9 @@ func TestAlertRulesFireOnTheirConditions(t *testing.T) {
 	}
 }
 
-// TestPrometheusRunsAlertAndPanelQueries lets Prometheus scrape a node whose functions misbehave, and runs the queries
-// of the alert rules and of the Grafana dashboard.
-func TestPrometheusRunsAlertAndPanelQueries(t *testing.T) {
+// TestAlertAndGrafanaQueriesRunOnRealPrometheus lets Prometheus scrape a node whose functions misbehave, and runs the
+// queries of the alert rules and of the Grafana dashboard.
+func TestAlertAndGrafanaQueriesRunOnRealPrometheus(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}

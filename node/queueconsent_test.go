@@ -18,7 +18,7 @@ import (
 )
 
 // The test follows the queues of one team through an upgrade, with senders of its own and of another team.
-func TestQueueConsentIsRequiredForOtherTeams(t *testing.T) {
+func TestOtherTeamsNeedConsentToSendToQueue(t *testing.T) {
 	t.Parallel()
 	f, ctx := cluster(t, "fra"), t.Context()
 	n, operator := f.Members()[0].Node(), f.Operator()

@@ -83,7 +83,7 @@ func status(t *testing.T, p *node.Person, name string) *node.FunctionStatus {
 	return s
 }
 
-func TestDeployRequiresExpectedRevision(t *testing.T) {
+func TestDeployIsRefusedIfExpectedRevisionIsNotLive(t *testing.T) {
 	f := cluster(t, "fra")
 	op := f.Operator()
 	try := func(answer string, expect perigee.RevisionID) (node.Deployed, error) {

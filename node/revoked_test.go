@@ -219,7 +219,7 @@ func TestOfflineNodeAcceptsRemovalByNewOperator(t *testing.T) {
 
 // A removed signer issues itself a certificate under another name. That lets it exchange signed records and nothing
 // else.
-func TestUnadmittedCertificateOnlySyncsRecords(t *testing.T) {
+func TestNodeWithUnadmittedCertificateMayOnlySyncRecords(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
 	s.run()

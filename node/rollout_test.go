@@ -91,7 +91,7 @@ func TestGoodRevisionRollsOutToAllNodes(t *testing.T) {
 
 // Without a health path, a node requests a new revision's first route before any client can. Any status counts as
 // success. A crash cancels the deploy, unless there is no earlier revision.
-func TestNewRevisionIsProbedAtFirstRoute(t *testing.T) {
+func TestDeployProbesFirstRouteOfRevisionWithoutHealthPath(t *testing.T) {
 	f := cluster(t, "fra", "fra")
 	var status500 wasmtest.Module
 	set := status500.Import("http_handler", "set_status_code", "i:")

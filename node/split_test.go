@@ -113,9 +113,9 @@ func (f splitFixture) expect(s *placement.Split) {
 
 func (f splitFixture) split() *placement.Split { return status(f.t, f.Operator(), "shop").SplitStatus }
 
-// TestTrafficSplitRollsBackOrPromotes follows a function through a split that is rolled back and one that is promoted.
-// The function does not run in wdc, so that gateway forwards the requests of both revisions.
-func TestTrafficSplitRollsBackOrPromotes(t *testing.T) {
+// TestTrafficSplitCanBeRolledBackOrPromoted follows a function through a split that is rolled back and one that is
+// promoted. The function does not run in wdc, so that gateway forwards the requests of both revisions.
+func TestTrafficSplitCanBeRolledBackOrPromoted(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}
@@ -238,9 +238,9 @@ func TestSplitRollbackSurvivesRestart(t *testing.T) {
 	served(t, f.Cluster, "shop", "new")
 }
 
-// TestSplitCandidateRunsOnColdReplica runs a candidate on a replica that only stores it, and checks what may change a
-// split.
-func TestSplitCandidateRunsOnColdReplica(t *testing.T) {
+// TestTrafficSplitCandidateRunsOnColdReplica runs a candidate on a replica that only stores it, and checks what may
+// change a split.
+func TestTrafficSplitCandidateRunsOnColdReplica(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}

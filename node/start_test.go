@@ -18,9 +18,9 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
-// TestStartupTimeFigures measures the time from a node's start until it is ready. It alternates between 500 small
-// functions, 2,000 functions, and 500 functions after ten years of deploys and logins.
-func TestStartupTimeFigures(t *testing.T) {
+// TestMeasuresNodeStartupTimeWithManyFunctions measures the time from a node's start until it is ready. It alternates
+// between 500 small functions, 2,000 functions, and 500 functions after ten years of deploys and logins.
+func TestMeasuresNodeStartupTimeWithManyFunctions(t *testing.T) {
 	need.Benchmark(t)
 	nodes := []*single{nodeWith(t, 500), nodeWith(t, 2000), aged(t)}
 	took := make([][]float64, len(nodes))

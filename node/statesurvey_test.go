@@ -91,7 +91,7 @@ func TestStateSurveyDiagnosesReplicaFailures(t *testing.T) {
 	}
 }
 
-func TestSharedStateProblemIsOneWarning(t *testing.T) {
+func TestStateProblemOfManyFunctionsGivesOneWarning(t *testing.T) {
 	var functions []string
 	for i := range 300 {
 		functions = append(functions, fmt.Sprintf("f%03d", i))

@@ -68,8 +68,9 @@ func (c *spanSink) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/x-protobuf")
 }
 
-// TestTraceSpansGatewayHopAndGuest checks the spans that a collector receives for one forwarded request.
-func TestTraceSpansGatewayHopAndGuest(t *testing.T) {
+// TestForwardedRequestExportsGatewayHopAndGuestSpans checks the spans that a collector receives for one forwarded
+// request.
+func TestForwardedRequestExportsGatewayHopAndGuestSpans(t *testing.T) {
 	sink := &spanSink{all: map[string]sent{}}
 	server := httptest.NewServer(sink)
 	t.Cleanup(server.Close)

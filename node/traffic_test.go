@@ -122,7 +122,7 @@ func (f trafficFixture) follow(c *admin.Client, q admin.TailQuery) (await func(w
 	return await
 }
 
-func TestTailAndStatsRespectResidencyAndScope(t *testing.T) {
+func TestRequestTailAndStatsRespectResidencyAndKeyScope(t *testing.T) {
 	t.Parallel()
 	f := newTrafficFixture(t)
 	fra, wdc := f.fra.Client(), f.wdc.Client()

@@ -23,9 +23,9 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// TestTriggersFollowFailover kills the primary of a function that has refused all events so far. The new primary must
-// deliver every acknowledged message, webhook and state change, and run the schedule.
-func TestTriggersFollowFailover(t *testing.T) {
+// TestNewPrimaryDeliversPendingTriggerEventsAfterFailover kills the primary of a function that has refused all events
+// so far. The new primary must deliver every acknowledged message, webhook and state change, and run the schedule.
+func TestNewPrimaryDeliversPendingTriggerEventsAfterFailover(t *testing.T) {
 	var accepting atomic.Bool
 	var received sync.Map // the keys are "PATH ID"
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

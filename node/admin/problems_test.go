@@ -2,7 +2,7 @@ package admin
 
 import "testing"
 
-func TestHealthVerdictSummarizesProblems(t *testing.T) {
+func TestHealthVerdictReflectsMostSevereProblem(t *testing.T) {
 	info := Problem{Kind: ProblemStateFewNodes, Severity: SeverityInfo}
 	disk := Problem{Kind: ProblemDisk, Severity: SeverityWarning}
 	node := Problem{Kind: ProblemNodeDown, Severity: SeverityWarning, Subject: Subject{Node: "fra-1", Region: "fra"}}

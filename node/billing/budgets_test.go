@@ -93,7 +93,7 @@ func (c *cluster) load(b *Budgets, function string, each time.Duration, n int) (
 }
 
 // Each node, including the budget's coordinator, is restarted in turn under load. No node's spending may be forgotten.
-func TestBudgetSurvivesNodeRestarts(t *testing.T) {
+func TestBudgetSpendingIsRememberedAcrossNodeRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1", "wdc-1", "syd-1")
 		c.latency = 20 * time.Millisecond
@@ -125,7 +125,7 @@ func TestBudgetSurvivesNodeRestarts(t *testing.T) {
 	})
 }
 
-func TestThrottleLimitGrowsThroughMonth(t *testing.T) {
+func TestThrottledBudgetReleasesSpendingGraduallyOverMonth(t *testing.T) {
 	noon := time.Date(2026, 11, 16, 0, 0, 0, 0, time.UTC)
 	for then, want := range map[string]float64{perigee.BudgetStop: 200, perigee.BudgetThrottle: 180, perigee.BudgetWarn: 200, "": 200} {
 		if got := spendingLimitAt(&perigee.Budget{Amount: "200", Then: then}, noon); got != want {
@@ -136,7 +136,7 @@ func TestThrottleLimitGrowsThroughMonth(t *testing.T) {
 
 // The coordinator stops responding but is not yet considered dead. The other nodes keep serving without exceeding the
 // budget.
-func TestBudgetHoldsWithUnresponsiveCoordinator(t *testing.T) {
+func TestBudgetIsNotExceededWhileCoordinatorIsUnresponsive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1", "wdc-1", "syd-1")
 		nodes := c.spenders(fuelBudget("f", "300"))
@@ -166,7 +166,7 @@ func TestBudgetHoldsWithUnresponsiveCoordinator(t *testing.T) {
 }
 
 // Two functions of one account request twice as much as their budget allows.
-func TestBudgetWarnsThrottlesOrStops(t *testing.T) {
+func TestExhaustedBudgetWarnsThrottlesOrStopsAsConfigured(t *testing.T) {
 	for then, want := range map[string]float64{perigee.BudgetStop: 100, perigee.BudgetThrottle: 100, perigee.BudgetWarn: 200} {
 		t.Run(then, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestBudgetWarnsThrottlesOrStops(t *testing.T) {
 }
 
 // Requests worth 100 times the budget arrive within ten seconds at three nodes, mostly at one of them.
-func TestBudgetHoldsUnderBurst(t *testing.T) {
+func TestRequestBurstDoesNotOverspendBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1", "wdc-1", "syd-1")
 		c.latency = 80 * time.Millisecond

@@ -41,7 +41,7 @@ func salesBudget(name, then string, amount, price perigee.Amount) perigee.Manife
 	}}
 }
 
-func TestEveryAccountBudgetApplies(t *testing.T) {
+func TestAllBudgetsDeclaredForOneAccountAreEnforced(t *testing.T) {
 	for name, test := range map[string]struct {
 		other           perigee.Manifest
 		served, budgets int
@@ -75,9 +75,9 @@ func TestEveryAccountBudgetApplies(t *testing.T) {
 	}
 }
 
-// TestReservationsDoNotStopBudgetEarly starts each case with one request that costs 30% of the budget, which inflates
-// the reservations.
-func TestReservationsDoNotStopBudgetEarly(t *testing.T) {
+// TestLargeReservationsDoNotRefuseRequestsBeforeBudgetIsSpent starts each case with one request that costs 30% of the
+// budget, which inflates the reservations.
+func TestLargeReservationsDoNotRefuseRequestsBeforeBudgetIsSpent(t *testing.T) {
 	for name, test := range map[string]struct {
 		node     perigee.NodeID
 		streams  int // hour-long requests on the first node
@@ -131,7 +131,7 @@ func TestThrottledBudgetResumesAfterPause(t *testing.T) {
 	})
 }
 
-func TestFailedRolloutKeepsBudget(t *testing.T) {
+func TestFailedRolloutKeepsBudgetOfServingRevision(t *testing.T) {
 	c := newCluster(t, time.Now(), "fra-1")
 	view := viewOf(perigee.Manifest{Name: "f"})
 	view.Desired.Functions["f"].Kept = []*perigee.Revision{{Manifest: fuelBudget("f", "1")}}

@@ -226,9 +226,9 @@ func TestSimnetClusterConvergesAfterPartition(t *testing.T) {
 	})
 }
 
-// TestIdleNetworkTrafficFigures counts the IP bytes of idle nodes: membership, anti-entropy, node status, keep-alives
-// and acknowledgements. A packet counts for both its sender and its receiver.
-func TestIdleNetworkTrafficFigures(t *testing.T) {
+// TestMeasuresNetworkTrafficOfIdleNodes counts the IP bytes of idle nodes: membership, anti-entropy, node status,
+// keep-alives and acknowledgements. A packet counts for both its sender and its receiver.
+func TestMeasuresNetworkTrafficOfIdleNodes(t *testing.T) {
 	need.Benchmark(t)
 	const size, span = 100, 5 * time.Minute
 	synctest.Test(t, func(t *testing.T) {

@@ -168,7 +168,7 @@ func (w *world) start(t testing.TB, id perigee.NodeID) (stop func(kill bool)) {
 }
 
 // Every few minutes of fake time, one of three nodes is killed, restarted or made the primary.
-func TestSlotsRunOnceDespiteFailovers(t *testing.T) {
+func TestEachScheduledRunHappensOnceDespiteFailovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []perigee.NodeID{"a", "b", "c"}
 		const each = 5 * time.Minute

@@ -53,7 +53,7 @@ func (w *world) poll(want ...string) {
 	}
 }
 
-func TestReaddedTriggersDoNotReplay(t *testing.T) {
+func TestReaddedTriggersDoNotReplayMissedEvents(t *testing.T) {
 	on := []perigee.Trigger{{State: "cart"}, {Event: perigee.EventDeploy}, {Event: perigee.EventNodeDied}}
 	w := newWorld(t)
 	w.deploy("digest", on...)
@@ -75,7 +75,7 @@ func TestReaddedTriggersDoNotReplay(t *testing.T) {
 }
 
 // Adding or removing a similar prefix changes the queue name, but no event is lost or repeated.
-func TestSimilarPrefixesLoseAndRepeatNoEvents(t *testing.T) {
+func TestChangingSimilarKeyPrefixesNeitherLosesNorRepeatsEvents(t *testing.T) {
 	dot, colon := perigee.Trigger{State: "cart", Prefix: "a."}, perigee.Trigger{State: "cart", Prefix: "a:"}
 	w := newWorld(t)
 	w.deploy("digest", dot)

@@ -8,9 +8,10 @@ import (
 	"testing"
 )
 
-// TestUnlockWorksWhileForkingChildren locks a directory again right after unlocking it. A child process holds a copy of
-// the lock's file descriptor between fork and exec, so closing the file alone would not release the lock.
-func TestUnlockWorksWhileForkingChildren(t *testing.T) {
+// TestDirectoryCanBeRelockedWhileChildProcessesFork locks a directory again right after unlocking it. A child process
+// holds a copy of the lock's file descriptor between fork and exec, so closing the file alone would not release the
+// lock.
+func TestDirectoryCanBeRelockedWhileChildProcessesFork(t *testing.T) {
 	dir := Dir(t.TempDir())
 	var done atomic.Bool
 	var wg sync.WaitGroup

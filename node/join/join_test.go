@@ -348,7 +348,7 @@ func TestJoinRequiresReachabilityFromPeers(t *testing.T) {
 
 // A machine whose probe replies arrive too late retries, because it did receive the probes. A machine that no probe
 // reaches fails immediately.
-func TestSlowJoinerRetriesButUnreachableFails(t *testing.T) {
+func TestSlowNodeRetriesJoinButUnreachableNodeFailsImmediately(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()
@@ -389,7 +389,7 @@ func (l *badLine) WriteTo(b []byte, to net.Addr) (int, error) {
 	return l.PacketConn.WriteTo(b, to)
 }
 
-func TestReachabilityChecksAreValidatedAndLimited(t *testing.T) {
+func TestReachabilityCheckRejectsBadAddressesAndIsRateLimited(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()
@@ -522,7 +522,7 @@ func TestDamagedDataDirErrorsNameFileAndRemedy(t *testing.T) {
 	}
 }
 
-func TestAdvertisedAddressIsDerivedAndValidated(t *testing.T) {
+func TestAdvertisedAddressDefaultsToSocketAndRejectsUnusableOnes(t *testing.T) {
 	s := first(t)
 	socket := joiner(t, identity.Token{}).Socket
 	local := socket.LocalAddr().String()

@@ -11,7 +11,7 @@ import (
 )
 
 // The response must be a newer certificate for this node.
-func TestRenewalRejectsWrongCertificate(t *testing.T) {
+func TestRenewalRejectsCertificateForOtherNodeOrKey(t *testing.T) {
 	s := first(t)
 	before := s.m.Identity.Expires()
 	issue := func(claims perigee.NodeClaims, pub ed25519.PublicKey, at time.Time) [][]byte {

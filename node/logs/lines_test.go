@@ -135,7 +135,7 @@ func TestCrashLineIsSanitizedAndTruncated(t *testing.T) {
 	}
 }
 
-func TestMergerIsBounded(t *testing.T) {
+func TestLogMergerBuffersLimitedNumberOfLines(t *testing.T) {
 	var m logMerger
 	for i := range 3 * maxMergedLines {
 		m.add([]admin.LogEvent{{Node: "a", Line: &admin.LogLine{Time: time.Unix(int64(3*maxMergedLines-i), 0)}}})

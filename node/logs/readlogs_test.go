@@ -47,7 +47,7 @@ func TestSlowReaderIsToldOfMissedLines(t *testing.T) {
 	}
 }
 
-func TestFollowersAreBounded(t *testing.T) {
+func TestLogFollowersAboveLimitAreRefused(t *testing.T) {
 	s := alone()
 	s.followingClients.Store(maxFollowingClients)
 	err := s.localLogs(t.Context(), Query{Function: "f", follow: true}, func([]admin.LogEvent) error { return nil })
@@ -77,7 +77,7 @@ func TestFollowSendsHeartbeatsUntilCancelled(t *testing.T) {
 	}
 }
 
-func TestParseQueryValidatesAndRoundTrips(t *testing.T) {
+func TestLogQueryRoundTripsAndInvalidParametersAreRejected(t *testing.T) {
 	for query, ok := range map[string]bool{
 		"": true, "since=1": true, "since=-1": true, "follow=1": true,
 		"since=soon": false, "since=99999999999999999999": false,

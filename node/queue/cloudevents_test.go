@@ -14,7 +14,7 @@ import (
 )
 
 // The official JavaScript SDK sends events through a queue and parses the deliveries.
-func TestCloudEventsSDKInteroperates(t *testing.T) {
+func TestCloudEventsSDKSendsMessagesAndParsesDeliveries(t *testing.T) {
 	need.Long(t)
 	need.Toolchain(t, "node")
 	delivered := make(chan *http.Request, 1)

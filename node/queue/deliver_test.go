@@ -55,7 +55,7 @@ func (w *world) drain(r *Runner) (dead int) {
 	return dead
 }
 
-func TestRetryWithEncodedIDs(t *testing.T) {
+func TestBatchMessagesWithPercentEncodedIDsAreRetried(t *testing.T) {
 	t.Parallel()
 	var retried sync.Map
 	w := newWorld(t, func(w http.ResponseWriter, r *http.Request) {
@@ -87,7 +87,7 @@ func TestRetryWithEncodedIDs(t *testing.T) {
 	}
 }
 
-func TestParseBatchRetriesValidatesResponse(t *testing.T) {
+func TestParseBatchRetriesRejectsUnknownIDsAndMalformedLists(t *testing.T) {
 	batch := []storedMessage{{Message: &queue.Message{ID: "1"}}}
 	for body, want := range map[string]string{
 		"": "map[]", "ok": "map[]", `[1]`: "map[]", `{"retry":false}`: "map[]", `{"retry":["1"],"delay":{"1":90}}`: "map[1:1m30s]",
@@ -163,7 +163,7 @@ func TestDelayedMessageSurvivesUpgrade(t *testing.T) {
 	}
 }
 
-func TestSendValidatesAndPurgeFreesID(t *testing.T) {
+func TestInvalidSendIsRejectedAndPurgedMessageIDIsReusable(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil, perigee.Trigger{Queue: "mail"})
 	r := w.runner()
@@ -242,7 +242,7 @@ func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64
 	return s.Service.Since(ctx, function, prefix, from)
 }
 
-func TestCountIgnoresOtherQueuesBacklog(t *testing.T) {
+func TestMessageCountOfQueueIgnoresBacklogOfOtherQueues(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil, perigee.Trigger{Queue: "mail"}, perigee.Trigger{Queue: "sms"})
 	r := w.runner()
@@ -254,7 +254,7 @@ func TestCountIgnoresOtherQueuesBacklog(t *testing.T) {
 	}
 }
 
-func TestCountsAreExactBeyondSample(t *testing.T) {
+func TestMessageCountsStayExactForLargeBacklog(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil, perigee.Trigger{Queue: "mail"}, perigee.Trigger{Queue: "sms"})
 	r := w.runner()

@@ -135,7 +135,7 @@ func until(t testing.TB, what string, f func() bool) {
 
 // A message arrives with its sender's attributes. It is redelivered if the function rejects it, and delivered once if
 // it was sent twice.
-func TestDeliveryRetriesAndDeduplicates(t *testing.T) {
+func TestRejectedMessageIsRedeliveredAndDuplicateIsDeliveredOnce(t *testing.T) {
 	type seen struct{ path, body, id, try, kind, contentType string }
 	got := make(chan seen, 10)
 	w := newWorld(t, func(w http.ResponseWriter, r *http.Request) {
@@ -242,7 +242,7 @@ func TestBatchRetriesAndDeadLettersMessages(t *testing.T) {
 	}
 }
 
-func TestFullDiskRefusesSendsButDelivers(t *testing.T) {
+func TestFullDiskRefusesNewMessagesButDeliversStoredOnes(t *testing.T) {
 	took := make(chan string, 10)
 	w := newWorld(t, func(_ http.ResponseWriter, r *http.Request) { took <- r.Header.Get("Ce-Id") }, perigee.Trigger{Queue: "mail"})
 	r := w.runner()

@@ -82,7 +82,7 @@ func TestFailingOrdersBackOffWithinDailyLimit(t *testing.T) {
 	}
 }
 
-func TestOrderIsDueByRenewalTimeOrRequest(t *testing.T) {
+func TestCertificateOrderIsDueAtRenewalTimeOrOnRequest(t *testing.T) {
 	s, now := &Issuer{}, time.Unix(1e9, 0)
 	e := &perigee.WebEntry{Version: 7}
 	known := func() *certOrder {

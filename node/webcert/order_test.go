@@ -338,7 +338,7 @@ func TestAccountUnknownToCAIsReplaced(t *testing.T) {
 }
 
 // The CA's Retry-After decides when the next order starts, unless an operator requests one.
-func TestRateLimitedOrdersSpareDailyLimit(t *testing.T) {
+func TestOrdersRateLimitedByCADoNotCountTowardDailyLimit(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	var closed atomic.Bool
@@ -452,7 +452,7 @@ func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 
 // The cluster switches to another CA, for example from staging to production. An order names the certificate that it
 // replaces only to the CA that issued it.
-func TestOrderNamesReplacedCertOnlyToItsCA(t *testing.T) {
+func TestOrderNamesReplacedCertificateOnlyToCAThatIssuedIt(t *testing.T) {
 	t.Parallel()
 	first, second := acmetest.NewCA(t), acmetest.NewCA(t)
 	s, _ := certified(t, first)

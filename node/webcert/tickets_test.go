@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 )
 
-func TestRestrictedHostGetsOwnTicketKeys(t *testing.T) {
+func TestHostWithResidencyGetsOwnSessionTicketKeys(t *testing.T) {
 	fn := func(name, host, path string, residency ...string) *perigee.Function {
 		m := perigee.Manifest{Name: name, Routes: []perigee.Route{{Host: host, Path: path}}, Placement: perigee.Policy{Residency: residency}}
 		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: m}}
@@ -126,7 +126,7 @@ func TestEntriesAreReencryptedForNewNodes(t *testing.T) {
 }
 
 // An issuer that can decrypt an entry re-encrypts it, also for a responsible issuer that returned after it was sealed.
-func TestReencryptingIssuerMustHoldTheKey(t *testing.T) {
+func TestOnlyIssuerThatCanDecryptEntryReencryptsIt(t *testing.T) {
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-syd-1": perigee.NodeDead})
 	responsible := map[perigee.NodeID]bool{}
 	for i := range 20 {

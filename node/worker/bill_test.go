@@ -53,7 +53,7 @@ func (o *observed) look() {
 	o.seen = append(o.seen, c.Requests)
 }
 
-func TestUsageIsCountedOnceBeforeLastByte(t *testing.T) {
+func TestUsageIsCountedOnceBeforeLastResponseByteIsSent(t *testing.T) {
 	key := usage.Key{Function: "f", Revision: "a1", Region: "fra", Caller: "wdc"}
 	for name, c := range map[string]struct {
 		head   bool
@@ -111,7 +111,7 @@ func TestUsageIsCountedOnceBeforeLastByte(t *testing.T) {
 	}
 }
 
-func TestRequestOutcomesAreCounted(t *testing.T) {
+func TestUsageRecordsFuelAndErrorsByRequestOutcome(t *testing.T) {
 	for name, c := range map[string]struct {
 		do   func(m *meteredWriter)
 		want usage.Counts

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-func TestRuntimeErrorsMapToGatewayFaults(t *testing.T) {
+func TestRuntimeErrorsMapToGatewayErrorKinds(t *testing.T) {
 	l := newSingle(t).local
 	for _, c := range []struct {
 		err  *runtime.GuestError

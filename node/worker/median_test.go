@@ -7,7 +7,7 @@ import (
 )
 
 // The estimate follows the median up and down within a few dozen requests, and a heavy tail does not move it.
-func TestServiceTimeTracksMedian(t *testing.T) {
+func TestServiceTimeEstimateFollowsMedianAndIgnoresOutliers(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var s medianDuration
 	check := func(what string, n int, draw func() time.Duration, want time.Duration) {
@@ -36,7 +36,7 @@ func TestServiceTimeTracksMedian(t *testing.T) {
 	check("nothing", 300, func() time.Duration { return 0 }, time.Microsecond)
 }
 
-func TestMedianExpires(t *testing.T) {
+func TestMedianServiceTimeResetsAfterIdlePeriod(t *testing.T) {
 	var s medianDuration
 	now := time.Now()
 	s.add(800*time.Millisecond, now)

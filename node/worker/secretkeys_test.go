@@ -70,7 +70,7 @@ func TestExcludedNodeDeletesSecrets(t *testing.T) {
 }
 
 // A node has received the keys of many functions. It must keep those of the functions that still exist.
-func TestSecretKeyCleanupKeepsLiveFunctions(t *testing.T) {
+func TestSecretKeyCleanupKeepsKeysOfExistingFunctions(t *testing.T) {
 	s := newSingle(t)
 	d := &perigee.Desired{Regions: perigee.BuiltinRegions(), Secrets: map[string]map[string]*perigee.Secret{"shop": {"DB": {Name: "DB"}}}}
 	for i := range maxKeyFilesBeforeCleanup {

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestSplitMeterForgetsOldRequests(t *testing.T) {
+func TestTrafficSplitCountsDropRequestsOutsideTimeWindow(t *testing.T) {
 	var m splitMeter
 	start := time.Unix(1_800_000_000, 0)
 	m.count("new", "a", true, true, start)

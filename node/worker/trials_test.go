@@ -37,7 +37,7 @@ func wantState(tb testing.TB, t *Trials, id perigee.RevisionID, want perigee.Tri
 	}
 }
 
-func TestCanaryVerdictFollowsErrorsAndTime(t *testing.T) {
+func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
 		good, bad int
