@@ -144,7 +144,7 @@ func TestWarnsAboutIneffectiveForbid(t *testing.T) {
 }
 
 // One replica may be in two groups, neither of which contains the other.
-func TestCheckCountsReplicaInOverlappingGroups(t *testing.T) {
+func TestCheckLetsOneReplicaSatisfyOverlappingGroups(t *testing.T) {
 	regions := perigee.NewRegions([]perigee.RegionInfo{
 		{Code: "a", Groups: []string{"left"}}, {Code: "b", Groups: []string{"left", "right"}}, {Code: "c", Groups: []string{"right"}},
 	})
@@ -156,7 +156,7 @@ func TestCheckCountsReplicaInOverlappingGroups(t *testing.T) {
 	}
 }
 
-func TestCheckWorksWithoutRegionCatalogue(t *testing.T) {
+func TestCheckWithoutRegionCatalogueRejectsOnlyDefiniteErrors(t *testing.T) {
 	for _, p := range []perigee.Policy{
 		{Residency: []string{"nowhere"}, Pin: []string{"fra"}},
 		{Warm: map[string]int{"eu": 2, "fra": 1}, Max: 2}, // fra may be in eu

@@ -92,7 +92,7 @@ func constants(t *testing.T, typ string) (out []string) {
 	return out
 }
 
-func TestManualListsEveryReasonAndCause(t *testing.T) {
+func TestPlacementDocListsEveryRoutingReasonAndErrorCause(t *testing.T) {
 	doc := manual(t)
 	for _, tt := range []struct{ typ, heading string }{
 		{"Reason", "## Reasons"},
@@ -120,7 +120,7 @@ func TestManualListsEveryReasonAndCause(t *testing.T) {
 	}
 }
 
-func TestManualExplainsEveryKey(t *testing.T) {
+func TestPlacementDocExplainsEveryPolicyKey(t *testing.T) {
 	keys := section(t, manual(t), "## The keys")
 	policy := reflect.TypeFor[perigee.Policy]()
 	seen := 0
@@ -152,7 +152,7 @@ func decode(t *testing.T, name string, b []byte) perigee.Manifest {
 	return m
 }
 
-func TestExamplesOfManualAreValid(t *testing.T) {
+func TestPlacementDocExamplesAreValidPolicies(t *testing.T) {
 	blocks := strings.Split(manual(t), "```toml\n")[1:]
 	if len(blocks) != len(obeyed)+1 { // one for each key, and the opening example
 		t.Errorf("%d examples, %d keys", len(blocks), len(obeyed))
@@ -188,7 +188,7 @@ func TestEveryPolicyKeyHasExampleManifest(t *testing.T) {
 }
 
 // The messages that the manual quotes must be the ones that users see.
-func TestManualQuotesActualMessages(t *testing.T) {
+func TestPlacementDocQuotesActualMessages(t *testing.T) {
 	doc := manual(t)
 	causes, said := map[Cause]bool{}, map[string]bool{}
 	for _, tt := range []struct {

@@ -13,7 +13,7 @@ import (
 
 // In every random cluster and for every random choice, the serving node and the reason in its receipt must match the
 // explanation.
-func TestExplanationAgreesWithReceipts(t *testing.T) {
+func TestExplanationPredictsServingNodeAndReason(t *testing.T) {
 	s := seed(t)
 	drawn := 0
 	for i := range 3000 {
@@ -85,7 +85,7 @@ func TestExplainSaysWhatToChange(t *testing.T) {
 }
 
 // Twice the calls need a replica that the current calls do not. The clients of a lost region move to the nearest one.
-func TestWhatIfAccountsForDemand(t *testing.T) {
+func TestWhatIfAddsReplicasForIncreasedOrMovedDemand(t *testing.T) {
 	v := cluster(t, "ams-1", "fra-1", "syd-1", "wdc-1")
 	hello := function(perigee.Policy{Warm: map[string]int{"fra": 1, "wdc": 1}})
 	v.Desired.Functions = map[string]*perigee.Function{"hello": hello}

@@ -55,7 +55,7 @@ func TestNearFunctionPlacesReplicasBesideIt(t *testing.T) {
 	}
 }
 
-func TestSurviveSpreadsReplicasOverFailureDomains(t *testing.T) {
+func TestSurviveRuleSpreadsReplicasOverZonesOrRegions(t *testing.T) {
 	for _, tt := range []struct {
 		name, survive, nodes, holders, lack string
 		policy                              perigee.Policy
@@ -91,7 +91,7 @@ func TestSurviveSpreadsReplicasOverFailureDomains(t *testing.T) {
 	}
 }
 
-func TestDegradeKeepsHardRules(t *testing.T) {
+func TestDegradeModeRelaxesWarmCountButNotPins(t *testing.T) {
 	p := planOf(cluster(t, "fra-1"), perigee.Policy{Pin: []string{"fra", "ams"}, Warm: map[string]int{"fra": 2}, OnUnsatisfiable: perigee.OnDegrade})
 	if len(p.Unsatisfied) != 1 || !strings.HasPrefix(p.Unsatisfied[0], "pin") || len(p.Relaxed) != 1 || !strings.HasPrefix(p.Relaxed[0], "warm") {
 		t.Errorf("unsatisfied %q, relaxed %q", p.Unsatisfied, p.Relaxed)

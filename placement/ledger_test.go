@@ -8,7 +8,7 @@ import (
 )
 
 // Requests that were in transit when a node reported its load are added to the report, but never counted twice.
-func TestLedgerCountsInFlightRequestsOnce(t *testing.T) {
+func TestLoadEstimateCountsInFlightRequestsOnce(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	report := func(n int32) perigee.Load { return perigee.Load{InFlight: n, Slots: 4} }
 	used := func(l *Ledger) int {

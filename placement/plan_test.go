@@ -42,7 +42,7 @@ func show(v *perigee.View, p Plan) string {
 func planOf(v *perigee.View, p perigee.Policy) Plan { return NewPlanner(v).Plan(function(p)) }
 
 // A node with a full disk keeps its bundles, and the plan explains why it gets no new ones.
-func TestPlanGivesFullDiskNoNewBundles(t *testing.T) {
+func TestPlanAssignsNoNewBundlesToNodeWithFullDisk(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "syd-1")
 	fn := function(perigee.Policy{Pin: []string{"fra"}})
 	fn.Live.ID = "abc"
@@ -120,7 +120,7 @@ func TestPlanSpreadsReplicasOverZonesAndRegions(t *testing.T) {
 	}
 }
 
-func TestPlanUsesOnlyNodesInService(t *testing.T) {
+func TestPlanSkipsDeadDrainingDepartedAndRevokedNodes(t *testing.T) {
 	for _, tt := range []struct {
 		nodes []string
 		want  string
@@ -171,7 +171,7 @@ func TestPlanExplainsUnsatisfiedRules(t *testing.T) {
 }
 
 // If max is too small for all rules, which Check rejects, pin takes priority over warm.
-func TestPlanServesPinsBeforeWarm(t *testing.T) {
+func TestPinsTakePriorityOverWarmCountWhenMaxIsTooSmall(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "wdc-1", "wdc-2", "wdc-3")
 	p := planOf(v, perigee.Policy{Pin: []string{"eu", "na"}, Warm: map[string]int{"fra": 2}, Max: 2})
 	if got := show(v, p); got != "fra* wdc" || len(p.Unsatisfied) != 1 || p.Unsatisfied[0] != "warm = { fra = 2 }: max = 2 allows only 1 of the 2 replicas required in fra; raise max" {
@@ -217,7 +217,7 @@ func TestEveryValidPolicyCanBePlanned(t *testing.T) {
 	}
 }
 
-func TestVerdictsExplainEachNodesRole(t *testing.T) {
+func TestPlanExplainsWhyEachNodeIsChosenOrExcluded(t *testing.T) {
 	v := cluster(t, "ams-1", "ams-2 revoked", "fra-1 suspect", "fra-2 dead draining", "fra-3 draining", "lon-1", "mad-1", "wdc-1")
 	p := planOf(v, perigee.Policy{
 		Residency: []string{"eu"}, Pin: []string{"fra", "ams", "mad"}, Forbid: []string{"lon"},
@@ -278,7 +278,7 @@ func TestPlannerAgreesWithPlanFunction(t *testing.T) {
 }
 
 // The hash is part of the protocol, because nodes of different releases must compute the same plans.
-func TestRendezvousScoreIsStable(t *testing.T) {
+func TestRendezvousHashIsUnchangedAcrossReleases(t *testing.T) {
 	for _, tt := range []struct {
 		function string
 		node     perigee.NodeID

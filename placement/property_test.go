@@ -15,7 +15,8 @@ import (
 )
 
 // The properties below must hold in every random cluster. To show that the tests would notice a violation,
-// TestPropertyTestCatchesBrokenVariants runs them on variants of Route and PlanFunction that each break one rule.
+// TestPropertyTestDetectsDeliberatelyBrokenRoutingAndPlanning runs them on variants of Route and PlanFunction that each
+// break one rule.
 
 type (
 	router  func(Demand, *perigee.View, func(perigee.NodeID) Fact, time.Time, float64) Decision
@@ -284,7 +285,7 @@ func check(seed uint64, n int, route router, plan planner, what string) error {
 	return nil
 }
 
-func TestInvariantsHoldInRandomClusters(t *testing.T) {
+func TestPlanAndRouteObeyPlacementRulesInRandomClusters(t *testing.T) {
 	if err := check(seed(t), worlds, Route, PlanFunction, ""); err != nil {
 		t.Fatal(err)
 	}
@@ -309,7 +310,7 @@ func ruleless(change func(*perigee.Policy)) func(*perigee.Policy, *perigee.Regio
 
 // Each variant lacks one rule, or relaxes it as some real schedulers do. The property test must notice that within the
 // same clusters.
-func TestPropertyTestCatchesBrokenVariants(t *testing.T) {
+func TestPropertyTestDetectsDeliberatelyBrokenRoutingAndPlanning(t *testing.T) {
 	// relax routes with modified rules whenever when returns true.
 	relax := func(when func(Demand) bool, change func(*perigee.Policy, *perigee.Regions)) router {
 		return func(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time, chance float64) Decision {
@@ -413,7 +414,7 @@ func raise(fn *perigee.Function, nodes map[perigee.NodeID]*perigee.Peer, regions
 }
 
 // The result must not depend on map iteration order.
-func TestDecisionsAreDeterministic(t *testing.T) {
+func TestRouteAndPlanGiveSameResultForSameInput(t *testing.T) {
 	s := seed(t)
 	for i := range 300 {
 		w := randomWorld(rand.New(rand.NewPCG(s, uint64(i))))

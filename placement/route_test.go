@@ -107,7 +107,7 @@ func TestRouteSpillsOnlyIfQueueCostsMoreThanHop(t *testing.T) {
 	}
 }
 
-func TestRouteWeighsColdStartAgainstDistance(t *testing.T) {
+func TestRoutePicksColdLocalNodeOnlyIfStartIsFasterThanHop(t *testing.T) {
 	v := cluster(t, "syd-1 held", "wdc-1 warm")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "syd-1"}
 	for _, tt := range []struct {
@@ -144,7 +144,7 @@ func TestRouteAvoidsNodeWithSlowServiceTime(t *testing.T) {
 }
 
 // With near, the latency from a node to the target counts as much as the latency to the node.
-func TestRouteAddsLatencyToNearTarget(t *testing.T) {
+func TestRouteCountsLatencyFromNodeToTargetOfNearRule(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "wdc-1 warm", "syd-1 warm")
 	for id, us := range map[perigee.NodeID]uint32{"fra-1": 1000, "wdc-1": 91_000} {
 		v.Observed.Nodes[id].Near = map[string]uint32{"db:1": us}
@@ -211,7 +211,7 @@ func TestRouteSharesLoadAmongSimilarNodes(t *testing.T) {
 }
 
 // A randomly chosen node has the reason less-loaded only if it is less busy than a nearer node that is equally warm.
-func TestRouteReportsLessLoadedOnlyIfTrue(t *testing.T) {
+func TestRouteGivesReasonLessLoadedOnlyIfNearerNodeIsBusier(t *testing.T) {
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	fact := measured(map[perigee.NodeID]float64{"ams-1": 85, "fra-1": 90, "fra-2": 90.2})
 	for _, tt := range []struct {
@@ -351,7 +351,7 @@ func TestRouteReportsScoreOfEachCandidate(t *testing.T) {
 	}
 }
 
-func TestChoicesAgreeWithRoute(t *testing.T) {
+func TestPickReturnsSameCandidatesAsRoute(t *testing.T) {
 	s := seed(t)
 	compared := 0
 	for i := range worlds {

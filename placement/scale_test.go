@@ -332,7 +332,7 @@ func TestScalerCoordinatorFailsOver(t *testing.T) {
 	}
 }
 
-func TestScalerOverridesDeadCoordinator(t *testing.T) {
+func TestScalingContinuesAfterCoordinatorDies(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 1})
 	s.seconds(3)
@@ -349,7 +349,7 @@ func TestScalerOverridesDeadCoordinator(t *testing.T) {
 	}
 }
 
-func TestDemandReplicasLeaveRoomForSurviveRule(t *testing.T) {
+func TestDemandReplicasYieldToSurviveRuleUnderMax(t *testing.T) {
 	s := newStage(t, perigee.Policy{Max: 2, Survive: perigee.SurviveRegion}, "fra", "syd")
 	s.set("fra-1", func(p *perigee.Peer) {
 		p.Optional = map[string][]perigee.Optional{"hello": {{Node: "fra-1"}, {Node: "fra-2"}}}
@@ -361,7 +361,7 @@ func TestDemandReplicasLeaveRoomForSurviveRule(t *testing.T) {
 }
 
 // The policy must hold whatever nodes claim about demand replicas.
-func TestDemandReplicasObeyPolicy(t *testing.T) {
+func TestReplicasAddedForDemandObeyPlacementPolicy(t *testing.T) {
 	s := seed(t)
 	added := 0
 	for i := range worlds {

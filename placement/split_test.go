@@ -24,7 +24,7 @@ func splitOf(fn *perigee.Function, nodes map[perigee.NodeID]*perigee.Peer) *Spli
 	return NewRollouts(v).SplitOf(fn, Plan{Holders: []perigee.NodeID{"fra-1", "ams-1"}})
 }
 
-func TestSplitStateFollowsCanaryAndNodeVersions(t *testing.T) {
+func TestTrafficSplitRunsOnlyAfterCanaryPassesOnUpgradedNodes(t *testing.T) {
 	for _, c := range []struct {
 		nodes   string
 		tooOld  perigee.NodeID
