@@ -233,7 +233,7 @@ func TestCompilerProcessFailuresAreExplained(t *testing.T) {
 	}
 }
 
-func TestAdmitMainPrintsUsageWithoutArguments(t *testing.T) {
+func TestCompilerSubprocessPrintsUsageWithoutArguments(t *testing.T) {
 	var out, problems bytes.Buffer
 	if code := runtime.AdmitMain(strings.NewReader(""), &out, &problems, nil); code != 2 || !strings.Contains(problems.String(), "usage") {
 		t.Errorf("without a directory: %d %s", code, &problems)

@@ -22,7 +22,7 @@ import (
 )
 
 // The output of `perigee build` must run as a function, and also under wasmtime if that is installed.
-func TestBuiltProgramIsPortableComponent(t *testing.T) {
+func TestBuiltComponentRunsAsFunctionAndUnderWasmtime(t *testing.T) {
 	need.Long(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	js, err := engine.PortableJavaScript()

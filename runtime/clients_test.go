@@ -22,7 +22,7 @@ import (
 
 // These tests check that nothing passes from one client to another, and that clients cannot forge what programs trust.
 
-func TestSharedJavaScriptGetsNewObjectsPerRequest(t *testing.T) {
+func TestSharedJavaScriptInstanceGetsFreshRequestObjects(t *testing.T) {
 	f := newSharedFixture(t, "app.js", `
 		import { AsyncLocalStorage } from 'node:async_hooks';
 		const storage = new AsyncLocalStorage();
@@ -41,7 +41,7 @@ func TestSharedJavaScriptGetsNewObjectsPerRequest(t *testing.T) {
 	}
 }
 
-func TestWarmUpContextDoesNotReachClients(t *testing.T) {
+func TestWarmUpRequestContextDoesNotLeakIntoClientRequests(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	const script = `export default (request, env, ctx) => new Response(ctx.props.first ??= request.url.split('/').pop() + ' ' + typeof request.cf)`
 	if err := r.Load(t.Context(), "js", javaScriptSpec(t, script, source.Options{Warm: []string{"/warm"}})); err != nil {
@@ -52,8 +52,9 @@ func TestWarmUpContextDoesNotReachClients(t *testing.T) {
 	}
 }
 
-// TestAPIsDoNotDependOnProgramText evaluates code that arrives with the request, so the bundle names none of the APIs.
-func TestAPIsDoNotDependOnProgramText(t *testing.T) {
+// TestJavaScriptAPIsAreAvailableToDynamicallyEvaluatedCode evaluates code that arrives with the request, so the bundle
+// names none of the APIs.
+func TestJavaScriptAPIsAreAvailableToDynamicallyEvaluatedCode(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	spec := javaScriptSpec(t, `export default async (request, env, ctx) =>
 		new Response(String(await new Function('request', 'ctx', 'return ' + decodeURIComponent(request.url.split('?')[1]))(request, ctx)))`, source.Options{})
@@ -93,7 +94,7 @@ func TestAPIsDoNotDependOnProgramText(t *testing.T) {
 	}
 }
 
-func TestUndeclaredBackgroundWorkReleasesLaterClients(t *testing.T) {
+func TestDynamicWaitUntilCallDoesNotDelayLaterResponses(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	gate := make(chan struct{}, 1)
 	defer close(gate)
@@ -169,7 +170,7 @@ func expectEachFieldVaries(t *testing.T, r *runtime.Runtime, id perigee.Revision
 	}
 }
 
-func TestPythonRequestsAreForks(t *testing.T) {
+func TestEachPythonRequestRunsForkHooksLikeChildProcess(t *testing.T) {
 	enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	if err := r.Load(t.Context(), "py", programSpec(t, "app.py", `
@@ -224,7 +225,7 @@ func TestPythonRandomAtStartupCausesWarning(t *testing.T) {
 	}
 }
 
-func TestSharedPythonGetsNewLambdaContext(t *testing.T) {
+func TestSharedPythonInstanceGetsFreshLambdaContextPerRequest(t *testing.T) {
 	enginetest.Python(t)
 	f := newSharedFixture(t, "app.py", `
 import os
@@ -239,7 +240,7 @@ def lambda_handler(event, context):
 	f.expect("/", "", "2 1 None False")
 }
 
-func TestProgramsKeepTheirNames(t *testing.T) {
+func TestBundlingPreservesJavaScriptClassAndFunctionNames(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	const script = `
 		import { EventEmitter as Base } from 'node:events';
@@ -266,7 +267,7 @@ func TestProgramsKeepTheirNames(t *testing.T) {
 	}
 }
 
-func TestNegatedClassWithComputedFlags(t *testing.T) {
+func TestNegatedRegexpClassHonoursComputedIgnoreCaseFlag(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	const script = `export default (request) => new Response('aB1'.replace(new RegExp('[^a-z]', request.url.split('?')[1]), '-'))`
 	if err := r.Load(t.Context(), "js", javaScriptSpec(t, script, source.Options{})); err != nil {
@@ -277,7 +278,7 @@ func TestNegatedClassWithComputedFlags(t *testing.T) {
 	}
 }
 
-func TestPythonWarnsAboutRandomValuesThatWarmUpKeeps(t *testing.T) {
+func TestPythonWarnsAboutRandomValuesCachedDuringWarmUp(t *testing.T) {
 	enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	for expression, warns := range map[string]bool{"kept() + uuid.uuid4().hex": true, "uuid.uuid4().hex + str(random.random())": false} {

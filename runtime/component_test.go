@@ -75,7 +75,7 @@ func TestComponentsShareCompiledCode(t *testing.T) {
 
 // The components are written in C, Rust and JavaScript. Each must respond as on other runtimes, and every request must
 // behave like the first.
-func TestThirdPartyComponentsRunCorrectly(t *testing.T) {
+func TestThirdPartyComponentsRespondAsOnOtherRuntimes(t *testing.T) {
 	dir := filepath.Join(conformance(t), "components")
 	expected, err := os.ReadFile(filepath.Join(dir, "expected.tsv"))
 	if err != nil {

@@ -22,7 +22,7 @@ func conformance(t testing.TB) string {
 }
 
 // Each guest must do what its name says.
-func TestThirdPartyHTTPWasmGuestsRunCorrectly(t *testing.T) {
+func TestThirdPartyHTTPWasmGuestsGiveExpectedResponses(t *testing.T) {
 	dir := filepath.Join(conformance(t), "http-wasm")
 	guests, err := filepath.Glob(filepath.Join(dir, "*", "*.wasm"))
 	if err != nil || len(guests) < 20 {

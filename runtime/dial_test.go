@@ -79,7 +79,7 @@ func TestGuestDialsTCPWithinRequest(t *testing.T) {
 
 // A request cannot use the connection that the previous one opened, and its own connection carries no data from that
 // one.
-func TestSharedInstanceCannotReuseOldConnection(t *testing.T) {
+func TestSharedInstanceCannotUseConnectionOfPreviousRequest(t *testing.T) {
 	need.LongOrRace(t)
 	addr, ended := echoes(t)
 	r := open(t, runtime.Config{})

@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestComponentCostFigures prints the cost of an isolated request to each example, and the compiler's memory use for
-// the largest. `make bench-components` builds the examples first.
-func TestComponentCostFigures(t *testing.T) {
+// TestMeasuresComponentRequestCostAndCompilerMemory prints the cost of an isolated request to each example, and the
+// compiler's memory use for the largest. `make bench-components` builds the examples first.
+func TestMeasuresComponentRequestCostAndCompilerMemory(t *testing.T) {
 	need.Benchmark(t)
 	r := open(t, runtime.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 	for _, tt := range []struct{ name, file string }{

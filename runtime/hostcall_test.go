@@ -20,9 +20,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestHostServicesEnforceLimitsInEngine checks the host services from inside the engine: the snapshot, and the limits
-// that a reference runtime does not have. The differential suite checks their results.
-func TestHostServicesEnforceLimitsInEngine(t *testing.T) {
+// TestHostServicesCalledFromJavaScriptEnforceLimits checks the host services from inside the engine: the snapshot, and
+// the limits that a reference runtime does not have. The differential suite checks their results.
+func TestHostServicesCalledFromJavaScriptEnforceLimits(t *testing.T) {
 	need.LongOrRace(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `
@@ -71,8 +71,9 @@ func TestHostServicesEnforceLimitsInEngine(t *testing.T) {
 	}
 }
 
-// TestHostServicesAreMetered checks that fuel and the deadline end a request in the middle of a host operation.
-func TestHostServicesAreMetered(t *testing.T) {
+// TestFuelLimitAndDeadlineInterruptHostOperations checks that fuel and the deadline end a request in the middle of a
+// host operation.
+func TestFuelLimitAndDeadlineInterruptHostOperations(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	const script = `
 		const key = await crypto.subtle.importKey('raw', new Uint8Array(8), 'PBKDF2', false, ['deriveBits']);
@@ -92,9 +93,9 @@ func TestHostServicesAreMetered(t *testing.T) {
 	}
 }
 
-// TestStartupConnectionIsOpenedPerRequest checks that a program which waits for DNS and a connection while it starts
-// continues in each request, with a connection of its own.
-func TestStartupConnectionIsOpenedPerRequest(t *testing.T) {
+// TestConnectionAwaitedAtStartupIsOpenedAgainForEachRequest checks that a program which waits for DNS and a connection
+// while it starts continues in each request, with a connection of its own.
+func TestConnectionAwaitedAtStartupIsOpenedAgainForEachRequest(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

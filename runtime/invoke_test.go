@@ -157,7 +157,7 @@ func TestClientDisconnectKeepsInstanceReusable(t *testing.T) {
 	}
 }
 
-func TestGoodAndHostileGuestsRunConcurrently(t *testing.T) {
+func TestSpinningGuestsTimeOutWhileOtherGuestsKeepResponding(t *testing.T) {
 	r := open(t, runtime.Config{Slots: 64})
 	load(t, r, "good", Answer("fine"), perigee.Limits{})
 	var loop Module

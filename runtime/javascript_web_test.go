@@ -70,9 +70,9 @@ func (*webOrigin) RoundTrip(r *http.Request) (*http.Response, error) {
 	return (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(r)
 }
 
-// TestJavaScriptHandlesRequestsAndFetches covers the host's side of requests and responses. internal/test/apps compares
-// the APIs in detail.
-func TestJavaScriptHandlesRequestsAndFetches(t *testing.T) {
+// TestJavaScriptGuestServesRequestsAndFetchesFromOrigin covers the host's side of requests and responses.
+// internal/test/apps compares the APIs in detail.
+func TestJavaScriptGuestServesRequestsAndFetchesFromOrigin(t *testing.T) {
 	origin := newWebOrigin(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	script, err := os.ReadFile("testdata/web.js")
@@ -207,8 +207,9 @@ func TestWarnsAboutJavaScriptRandomnessAtStartup(t *testing.T) {
 	}
 }
 
-// TestJavaScriptBundlerRewritesWorkAtRuntime runs the features that depend on the bundler rewriting the program.
-func TestJavaScriptBundlerRewritesWorkAtRuntime(t *testing.T) {
+// TestFeaturesRewrittenByBundlerGiveCorrectResultsAtRuntime runs the features that depend on the bundler rewriting the
+// program.
+func TestFeaturesRewrittenByBundlerGiveCorrectResultsAtRuntime(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `
 		import { AsyncLocalStorage } from 'node:async_hooks';

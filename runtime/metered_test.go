@@ -42,7 +42,7 @@ func writer(parts int) []byte {
 }
 
 // If the response is complete when its headers are sent, the fuel reported at that point must be final.
-func TestFuelIsFinalAtHeadersOfCompleteResponse(t *testing.T) {
+func TestFuelReportedWithHeadersIsFinalIfResponseIsComplete(t *testing.T) {
 	r := open(t, runtime.Config{})
 	load(t, r, "small", Answer("hello"), perigee.Limits{})
 	load(t, r, "large", writer(3), perigee.Limits{})

@@ -40,10 +40,10 @@ var kinds = []struct {
 	{"waiting", func(r *rand.Rand) float64 { return r.ExpFloat64() }, 100 * time.Millisecond},
 }
 
-// TestOverloadGoodputFigures offers a node three times its capacity as open-loop load, with and without the limiter. It
-// prints results if PERIGEE_FIGURES is set. overload_KIND_goodput is the rate of responses within one second, divided
-// by the highest rate seen.
-func TestOverloadGoodputFigures(t *testing.T) {
+// TestMeasuresGoodputUnderOverloadWithAndWithoutLimiter offers a node three times its capacity as open-loop load, with
+// and without the limiter. It prints results if PERIGEE_FIGURES is set. overload_KIND_goodput is the rate of responses
+// within one second, divided by the highest rate seen.
+func TestMeasuresGoodputUnderOverloadWithAndWithoutLimiter(t *testing.T) {
 	need.Benchmark(t)
 	wasm := worker()
 	unit := unitOf(t, wasm)

@@ -23,9 +23,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestPythonLibraryChecksPassInIsolation runs the checks in testdata/library. Each runs twice, because the first
-// request must leave no trace and must not share random values with the second.
-func TestPythonLibraryChecksPassInIsolation(t *testing.T) {
+// TestPythonLibraryCallsSucceedAndShareNoStateBetweenRequests runs the checks in testdata/library. Each runs twice,
+// because the first request must leave no trace and must not share random values with the second.
+func TestPythonLibraryCallsSucceedAndShareNoStateBetweenRequests(t *testing.T) {
 	e := enginetest.Python(t)
 	echo := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

@@ -16,8 +16,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestPythonServesHandlersAndReportsErrors covers a plain handler, a WSGI application and the messages for errors.
-func TestPythonServesHandlersAndReportsErrors(t *testing.T) {
+// TestPythonServesPlainAndWSGIHandlersAndReportsExceptions covers a plain handler, a WSGI application and the messages
+// for errors.
+func TestPythonServesPlainAndWSGIHandlersAndReportsExceptions(t *testing.T) {
 	e := enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	start := func(script string) error {

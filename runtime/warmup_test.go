@@ -59,8 +59,9 @@ func TestWarmUpFailureNamesThePath(t *testing.T) {
 	}
 }
 
-// TestPythonEncodesRequestsAndResponses checks the encoding of requests and responses in http.head and http.send.
-func TestPythonEncodesRequestsAndResponses(t *testing.T) {
+// TestPythonRequestsAndResponsesCrossHostBoundaryIntact checks the encoding of requests and responses in http.head and
+// http.send.
+func TestPythonRequestsAndResponsesCrossHostBoundaryIntact(t *testing.T) {
 	enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	err := r.Load(t.Context(), "f", programSpec(t, "app.py", `

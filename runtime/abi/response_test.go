@@ -199,8 +199,8 @@ func TestNextWriterForwardsHintsBodyAndTrailers(t *testing.T) {
 	}
 }
 
-// TestWaitsReportsUnflushedOutput covers writes before and after the headers were sent.
-func TestWaitsReportsUnflushedOutput(t *testing.T) {
+// TestResponseReportsWhetherOutputIsStillUnflushed covers writes before and after the headers were sent.
+func TestResponseReportsWhetherOutputIsStillUnflushed(t *testing.T) {
 	a := abi.NewAnswer(httptest.NewRecorder(), http.MethodGet, limits)
 	for step, tc := range []struct {
 		do   func() error

@@ -56,7 +56,7 @@ func TestShortQueueServesOldestFirst(t *testing.T) {
 }
 
 // A queue that never empties serves the newest request and shortens all waits, until it has been empty again.
-func TestStandingQueueServesNewestFirst(t *testing.T) {
+func TestPersistentlyNonEmptyQueueServesNewestFirst(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	old := enter(l, f, at(0))
@@ -77,7 +77,7 @@ func TestStandingQueueServesNewestFirst(t *testing.T) {
 
 // A request that no other node can take may wait as long as a burst may last, newest first. This does not apply once
 // the queue has stood for longer.
-func TestLastResortRequestsWaitOutBurst(t *testing.T) {
+func TestRequestsWithNoOtherNodeMayWaitForWholeBurst(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	first := l.Enter(f, true, at(0))
@@ -91,7 +91,7 @@ func TestLastResortRequestsWaitOutBurst(t *testing.T) {
 }
 
 // A standing queue serves the oldest request that can still be in time, and occasionally the very oldest.
-func TestStandingQueueDoesNotStarveOldest(t *testing.T) {
+func TestPersistentlyNonEmptyQueueDoesNotStarveOldestRequest(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	var waits []*decision
@@ -117,7 +117,7 @@ func TestStandingQueueDoesNotStarveOldest(t *testing.T) {
 }
 
 // A request that waits for I/O frees its slot, and resumes without queueing.
-func TestPausedRequestsHoldNoSlot(t *testing.T) {
+func TestRequestWaitingForIOFreesItsConcurrencySlot(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	for range 1000 {
 		if l.Enter(f, false, at(0)) != nil {
@@ -166,7 +166,7 @@ func TestGreedyFlowDoesNotStarveOthers(t *testing.T) {
 }
 
 // The queues are bounded by dropping requests from the longest one.
-func TestLongestQueueIsShed(t *testing.T) {
+func TestOverflowDropsRequestsFromLongestQueue(t *testing.T) {
 	l, greedy, modest := New(1, 4), &Flow{}, &Flow{}
 	fill(t, l, greedy)
 	for l.Busy() < maxOvershootFactor*l.Limit() { // exceed the other flow's share, so that all further requests wait
@@ -185,7 +185,7 @@ func TestLongestQueueIsShed(t *testing.T) {
 }
 
 // The limit must settle slightly above the CPU capacity, rise only when it is reached, and stay within its bounds.
-func TestLimitAdaptsToCPUCapacity(t *testing.T) {
+func TestConcurrencyLimitSettlesNearCPUCapacity(t *testing.T) {
 	const processors = 4
 	f, now := &Flow{}, at(0)
 	settle := func(l *Limiter, processors float64) {
@@ -224,7 +224,7 @@ func TestLimitAdaptsToCPUCapacity(t *testing.T) {
 	}
 }
 
-func TestCrowdedReportsRecentQueueing(t *testing.T) {
+func TestFlowIsCrowdedOnlyIfRequestsQueuedRecently(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	if _, yes := f.Crowded(time.Second, at(0)); yes {

@@ -59,9 +59,9 @@ func findsAll(t *testing.T, tracker *dirtyPageTracker) {
 	}
 }
 
-// TestTrackerSurvivesGoroutineStackGrowth queries the kernel from new goroutines at every stack depth, so that some
-// stacks grow and move at the worst moment.
-func TestTrackerSurvivesGoroutineStackGrowth(t *testing.T) {
+// TestDirtyPageTrackerStaysCorrectWhenGoroutineStackGrows queries the kernel from new goroutines at every stack depth,
+// so that some stacks grow and move at the worst moment.
+func TestDirtyPageTrackerStaysCorrectWhenGoroutineStackGrows(t *testing.T) {
 	tr, err := openDirtyPageTracker()
 	if err != nil {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestYieldPollsTheNetwork checks that a goroutine whose file is ready runs when a guest yields the only CPU. Go's
-// scheduler alone would not notice the file, because the guest is always runnable.
-func TestYieldPollsTheNetwork(t *testing.T) {
+// TestYieldingGuestLetsGoroutinesWithReadyIORun checks that a goroutine whose file is ready runs when a guest yields
+// the only CPU. Go's scheduler alone would not notice the file, because the guest is always runnable.
+func TestYieldingGuestLetsGoroutinesWithReadyIORun(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	network, err := newNetworkPoller()
 	if err != nil {

@@ -83,8 +83,8 @@ func TestPagesOfLargeRequestAreReleased(t *testing.T) {
 	}
 }
 
-// TestMachineCodeIsFound fails if a new wazero release renames the fields that machineCode reads.
-func TestMachineCodeIsFound(t *testing.T) {
+// TestMachineCodeIsReadableFromWazeroInternals fails if a new wazero release renames the fields that machineCode reads.
+func TestMachineCodeIsReadableFromWazeroInternals(t *testing.T) {
 	i := startInstance(t, preparedModule(t))
 	defer i.End(true)
 	if len(machineCode(i.Function("f"))) == 0 {

@@ -91,7 +91,7 @@ func counter() *Module {
 	return &m
 }
 
-func TestIsolationModeDecidesWhatRequestsShare(t *testing.T) {
+func TestOnlySharedIsolationKeepsStateBetweenRequests(t *testing.T) {
 	for name, tc := range map[string]struct {
 		config sandbox.Config
 		o      sandbox.Options

@@ -1,4 +1,4 @@
-// The program of TestJavaScriptHandlesRequestsAndFetches. The query is the URL of an origin server.
+// The program of TestJavaScriptGuestServesRequestsAndFetchesFromOrigin. The query is the URL of an origin server.
 const bytes = (text) => new TextEncoder().encode(text);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const stream = (source) => new Response(new ReadableStream(source));

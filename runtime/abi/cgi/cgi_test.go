@@ -17,7 +17,7 @@ import (
 )
 
 // The program uses only the standard library.
-func TestStandardGoCGIProgramRuns(t *testing.T) {
+func TestStandardLibraryGoCGIProgramServesRequests(t *testing.T) {
 	need.LongOrRace(t)
 	wasm, err := program()
 	if err != nil {

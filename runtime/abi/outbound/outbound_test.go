@@ -238,7 +238,7 @@ func TestTransportErrorsMapToGuestCodes(t *testing.T) {
 	}
 }
 
-func TestRequestAndByteLimitsAreEnforced(t *testing.T) {
+func TestOutboundRequestsAboveCountOrByteLimitFail(t *testing.T) {
 	g := newGuest(t, t.Context(), sender(func(r *http.Request) (*http.Response, error) {
 		if r.Body != nil {
 			_, _ = io.Copy(io.Discard, r.Body)

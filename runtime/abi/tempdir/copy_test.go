@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestCopiesAreIndependent(t *testing.T) {
+func TestChangingCopiedDirectoryLeavesOriginalUnchanged(t *testing.T) {
 	original, file := &Dir{root: NewDir(), reserveMemory: func(int64) bool { return true }}, &Node{}
 	_, err := original.Write(file, []byte("start"), 0)
 	if err := errors.Join(err, original.Add("tmp/a", file)); err != nil {

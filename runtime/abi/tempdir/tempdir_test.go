@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestRandomFileEditsMatchModelAndMemory writes, truncates and extends a file at random offsets. It compares the file
-// with a byte slice, and checks the memory accounting.
-func TestRandomFileEditsMatchModelAndMemory(t *testing.T) {
+// TestRandomFileEditsGiveExpectedContentAndMemoryUse writes, truncates and extends a file at random offsets. It
+// compares the file with a byte slice, and checks the memory accounting.
+func TestRandomFileEditsGiveExpectedContentAndMemoryUse(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	taken := int64(0)
 	d := &Dir{root: NewDir(), reserveMemory: func(n int64) bool {

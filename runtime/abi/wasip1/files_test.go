@@ -235,8 +235,9 @@ func (f fewer) Open(name string) (fs.File, error) {
 	return f.wrap(file), nil
 }
 
-// TestReadAndSeekWorkOnAnyFileKind covers files that support everything, only seeking and reading, or only reading.
-func TestReadAndSeekWorkOnAnyFileKind(t *testing.T) {
+// TestReadAndSeekGiveSameResultsOnSeekableAndSequentialFiles covers files that support everything, only seeking and
+// reading, or only reading.
+func TestReadAndSeekGiveSameResultsOnSeekableAndSequentialFiles(t *testing.T) {
 	for name, files := range map[string]fs.FS{
 		"all":  site(),
 		"seek": fewer{site(), func(f fs.File) fs.File { return seeker{f, f.(io.Seeker)} }},
@@ -520,7 +521,7 @@ func TestDescriptorFlagsCanBeSet(t *testing.T) {
 	g.want(spipe, "fd_allocate", 1, 0, 1)
 }
 
-func TestDescriptorsAreClosedRenumberedAndLimited(t *testing.T) {
+func TestFileDescriptorsCanBeClosedRenumberedAndAreLimited(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site(), MaxOpens: 8})
 	var opened []uint64
 	for range 4 {

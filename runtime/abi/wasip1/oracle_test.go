@@ -23,9 +23,9 @@ var differs = map[string]string{
 	"zig-cc open-wronly":      "the same",
 }
 
-// TestWazeroTestProgramsGiveSameOutput runs wazero's own test programs, in Rust, TinyGo, Zig and C with Zig's libc.
-// Their output must be the same as with wazero's WASI functions.
-func TestWazeroTestProgramsGiveSameOutput(t *testing.T) {
+// TestWazeroTestProgramsGiveSameOutputAsWithWazeroWASI runs wazero's own test programs, in Rust, TinyGo, Zig and C with
+// Zig's libc. Their output must be the same as with wazero's WASI functions.
+func TestWazeroTestProgramsGiveSameOutputAsWithWazeroWASI(t *testing.T) {
 	need.LongOrRace(t)
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/tetratelabs/wazero").Output()
 	if err != nil {

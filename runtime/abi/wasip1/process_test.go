@@ -90,7 +90,7 @@ func TestRandomGetFillsBufferAndChecksDeadline(t *testing.T) {
 	}
 }
 
-func TestGuestUsesStandardStreams(t *testing.T) {
+func TestGuestReadsStdinAndWritesStdoutAndStderr(t *testing.T) {
 	var out, errs bytes.Buffer
 	g := newGuest(t, wasip1.Config{Stdin: iotest.OneByteReader(strings.NewReader("in")), Stdout: &out, Stderr: &errs})
 	g.mod.Memory().WriteString(8192, "hello")
@@ -307,8 +307,9 @@ func TestPollAbortsIfRequestEndsWhileSleeping(t *testing.T) {
 	}
 }
 
-// TestCallsFailWithoutGuestMemory calls all functions from a module without a memory. Those that need one must fail.
-func TestCallsFailWithoutGuestMemory(t *testing.T) {
+// TestCallsNeedingMemoryFailIfGuestHasNone calls all functions from a module without a memory. Those that need one must
+// fail.
+func TestCallsNeedingMemoryFailIfGuestHasNone(t *testing.T) {
 	g := instantiate(t, caller(false), wasip1.Config{Args: []string{"x"}, Env: []string{"x"}, Files: site()})
 	for _, name := range slices.Sorted(maps.Keys(wasip1.Signatures())) {
 		sig := wasip1.Signatures()[name]

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
 )
 
-func TestSignaturesMatchWazero(t *testing.T) {
+func TestWASIFunctionSignaturesMatchWazero(t *testing.T) {
 	ctx := t.Context()
 	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigInterpreter())
 	defer r.Close(ctx)
