@@ -29,7 +29,7 @@ func at(t *testing.T, s string) time.Time {
 
 // A time that is skipped in spring runs at the change, and one that repeats in autumn runs once. Hourly schedules
 // follow elapsed time.
-func TestNextHandlesDaylightSavingChanges(t *testing.T) {
+func TestTimesSkippedOrRepeatedByDaylightSavingRunOnce(t *testing.T) {
 	for _, c := range []struct{ spec, zone, from, want string }{
 		{"30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00+01:00", "2026-03-29T03:00:00+02:00 2026-03-30T02:30:00+02:00"},
 		{"*/30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00+01:00", "2026-03-29T03:00:00+02:00 2026-03-30T02:00:00+02:00"},
@@ -78,7 +78,7 @@ func TestNightlyScheduleRunsOncePerDay(t *testing.T) {
 
 // Only the latest of several missed slots runs, unless it is too old or another run is in progress. An interrupted run
 // is repeated.
-func TestStepRunsLatestMissedSlotWithoutOverlap(t *testing.T) {
+func TestOnlyLatestMissedRunStartsAndRunsNeverOverlap(t *testing.T) {
 	s, noon := parse(t, "*/10 * * * *", ""), at(t, "2026-05-01T12:00:00Z")
 	after := func(m int) time.Time { return noon.Add(time.Duration(m) * time.Minute) }
 	for _, c := range []struct {
