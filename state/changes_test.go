@@ -47,7 +47,7 @@ func (f *follower) read(at perigee.NodeID, query string) string {
 }
 
 // A follower of a bucket must neither miss nor repeat a change.
-func TestChangeFeedIsExactAcrossPrimaryMoves(t *testing.T) {
+func TestChangeFeedNeitherMissesNorRepeatsWhenPrimaryMoves(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 2}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)

@@ -141,7 +141,7 @@ func TestRetriedWriteAppliesOnce(t *testing.T) {
 }
 
 // With two nodes, failover is manual. Writes that only the old primary has are kept as diverged data.
-func TestPromotingStandbySetsDivergedWritesAside(t *testing.T) {
+func TestPromotingStandbyKeepsUnreplicatedWritesAsDivergedData(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.want("fra-1", "PUT", key, "acknowledged", 204, "")
 	w.cutOff("fra-1", true)
@@ -203,7 +203,7 @@ func TestPrimaryMovesWithoutLosingWrites(t *testing.T) {
 }
 
 // The manifest changes the guarantee of existing state in both directions.
-func TestManifestChangesReplicationGuarantee(t *testing.T) {
+func TestManifestSwitchesExistingStateBetweenSyncAndAsync(t *testing.T) {
 	w := newCluster(t, GuaranteeAsync, "fra-1", "ams-1", "par-1")
 	finish := w.count("fra-1", "par-1")
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationSync })
@@ -215,7 +215,7 @@ func TestManifestChangesReplicationGuarantee(t *testing.T) {
 	finish()
 }
 
-func TestStateFollowsPlacementChange(t *testing.T) {
+func TestStateMovesToAllowedNodesAfterPlacementChange(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "wdc-1", "wdc-2")
 	w.want("fra-1", "PUT", key, "written in Europe", 204, "")
 	for _, id := range []perigee.NodeID{"wdc-1", "wdc-2"} {
@@ -273,7 +273,7 @@ func TestStoppingNodeHandsOverLeadership(t *testing.T) {
 }
 
 // Both processes of an upgrade serve requests, before and after the successor has opened the directory.
-func TestBothProcessesServeDuringUpgrade(t *testing.T) {
+func TestOldAndNewProcessBothServeStateDuringUpgrade(t *testing.T) {
 	for guarantee, nodes := range map[Guarantee][]perigee.NodeID{
 		GuaranteeSingle: {"fra-1"}, GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
 	} {
@@ -370,7 +370,7 @@ func TestCorruptOnlyCopyNeverServesWrongData(t *testing.T) {
 	w.warns("fra-1", "perigee restore --resume")
 }
 
-func TestFullMajorityRefusesWritesButAllowsDeletes(t *testing.T) {
+func TestFullDisksOnMajorityRefuseWritesButAllowDeletes(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.changePeer("ams-1", func(p *perigee.Peer) { p.Full = true })
 	w.warns("fra-1", "on ams-1 is out of disk space")

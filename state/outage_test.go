@@ -62,7 +62,7 @@ func TestStateMovesToAllowedNodeWithFewerThanThreeReplicas(t *testing.T) {
 	}
 }
 
-func TestFullPrimaryHandsOverAndIsReplaced(t *testing.T) {
+func TestPrimaryWithFullDiskHandsOverAndIsReplaced(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
 	w.setFull("fra-1", true)
 	w.changePeer("fra-1", func(p *perigee.Peer) { p.Full = true })
@@ -81,7 +81,7 @@ func TestNodeThatRunsOnTwoMachinesServesNoState(t *testing.T) {
 	w.want("fra-1", "GET", key, "", 200, "one")
 }
 
-func TestCopyCanBeDumpedWhilePrimaryIsDown(t *testing.T) {
+func TestStandbyCanDumpStateWhilePrimaryIsDown(t *testing.T) {
 	began := time.Now().Truncate(time.Millisecond)
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	standby := w.service("ams-1")

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-func TestBucketAPIServesAndValidatesRequests(t *testing.T) {
+func TestBucketRequestsReturnExpectedStatusCodesAndValues(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}, "short": {TTL: perigee.Duration(100 * time.Millisecond)}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)

@@ -20,7 +20,7 @@ func open(t testing.TB, dir string) *Engine {
 	return e
 }
 
-func TestAnyKeySurvivesReopen(t *testing.T) {
+func TestKeysWithArbitraryBytesAreReadableAfterReopen(t *testing.T) {
 	dir := t.TempDir()
 	e := open(t, dir)
 	b, err := e.Create(Info{Function: "shop", Name: "cart", Number: 3})
