@@ -116,8 +116,8 @@ func TestHourlyUsageSurvivesRestartsAndUpgrades(t *testing.T) {
 	}
 }
 
-// TestHistoryStoresValidHoursOfOtherNodes includes hours that are delivered twice or damaged.
-func TestHistoryStoresValidHoursOfOtherNodes(t *testing.T) {
+// TestHistoryStoresUsageFromOtherNodesAndRejectsDamagedHours includes hours that are delivered twice or damaged.
+func TestHistoryStoresUsageFromOtherNodesAndRejectsDamagedHours(t *testing.T) {
 	l := openLedger(t, t.TempDir(), simdisk.New(), day, Config{})
 	l.table.Add(keyA, &one, day)
 	next := day.Add(time.Hour)
@@ -164,7 +164,7 @@ func TestHistoryStoresValidHoursOfOtherNodes(t *testing.T) {
 }
 
 // Counting must continue afterwards.
-func TestCorruptOpenHourKeepsClosedHours(t *testing.T) {
+func TestCorruptCurrentHourFileLosesNoCompletedHours(t *testing.T) {
 	l := openLedger(t, t.TempDir(), simdisk.New(), day, Config{})
 	l.table.Add(keyA, &one, day)
 	if err := l.hours.Save(day.Add(time.Hour)); err != nil {

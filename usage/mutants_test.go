@@ -6,4 +6,4 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-func TestMutants(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }

@@ -120,7 +120,7 @@ func TestConcurrentAddsLoseNothing(t *testing.T) {
 	}
 }
 
-func TestExcessKeysShareOverflowRow(t *testing.T) {
+func TestKeysBeyondRowLimitAreCountedInOneOverflowRow(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 3})
 	for i := range 10 {
@@ -234,7 +234,7 @@ func TestCountsSurviveUpgradesAndKill(t *testing.T) {
 
 // A process takes over a table without a free slot. It folds only after its predecessor has exited, and new keys then
 // get their own slots.
-func TestFoldWaitsForPreviousProcess(t *testing.T) {
+func TestOldRowsAreMergedOnlyAfterPreviousProcessExits(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 10, Now: day})
 	for i := range 10 {
@@ -262,8 +262,9 @@ func TestFoldWaitsForPreviousProcess(t *testing.T) {
 	}
 }
 
-// TestFoldLosesNoConcurrentCounts folds while requests are being counted. It is also meant for the race detector.
-func TestFoldLosesNoConcurrentCounts(t *testing.T) {
+// TestMergingOldRowsLosesNoConcurrentCounts folds while requests are being counted. It is also meant for the race
+// detector.
+func TestMergingOldRowsLosesNoConcurrentCounts(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 10, Now: day})
 	const workers, each = 4, 2000
 	var all sync.WaitGroup
@@ -529,9 +530,9 @@ func BenchmarkOpenNew(b *testing.B) {
 	}
 }
 
-// TestFoldIsSafeWhileRowsAreAdded calls functions for the first time while records are folded. It is also meant for the
-// race detector.
-func TestFoldIsSafeWhileRowsAreAdded(t *testing.T) {
+// TestMergingOldRowsLosesNoConcurrentlyAddedRows calls functions for the first time while records are folded. It is
+// also meant for the race detector.
+func TestMergingOldRowsLosesNoConcurrentlyAddedRows(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 500, Now: day})
 	var wg sync.WaitGroup
 	wg.Go(func() {
