@@ -55,9 +55,9 @@ $(addprefix state-part-,$(STATE_PROGRAM)): state-part-%:
 state-part-linearizable:
 	$(call state_test,TestCountsNonLinearizableTrialsUnderRandomFaults,./internal/storage/replica)
 state-part-catchup:
-	$(call state_test,TestCatchingUpSendsEachEntryOnce,./internal/storage/replica)
+	$(call state_test,TestLaggingMemberIsSentEachMissedEntryOnce,./internal/storage/replica)
 state-part-reverts:
-	$(call state_test,TestRevertedDiskFigures,./state)
+	$(call state_test,TestCountsLostAndUnreportedWritesAfterDiskReverts,./state)
 state-part-forbidden:
 	$(call state_test,TestStateNeverReachesNodeOutsideResidency,./internal/test/lab/cluster)
 state-part-move:
