@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 )
 
-func TestMeasurementsCorrectWrongLocation(t *testing.T) {
+func TestMeasuredLatencyOverridesWrongClientLocation(t *testing.T) {
 	type rtts = map[perigee.Region]time.Duration
 	const ms = time.Millisecond
 	frankfurt, nairobi := perigee.Point{Lat: 50.1, Lon: 8.7}, perigee.Point{Lat: -1.3, Lon: 36.8}

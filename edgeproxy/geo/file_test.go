@@ -32,7 +32,7 @@ func ipv4Database(kind string) []byte {
 		object("binary_format_major_version", number(2), "database_type", text(kind), "ip_version", number(4), "node_count", "\xc1\x01", "record_size", number(24)))
 }
 
-func TestIPv4OnlyDatabaseIsUsed(t *testing.T) {
+func TestIPv4OnlyDatabaseLocatesIPv4AndIPv6FallsBack(t *testing.T) {
 	for _, kind := range []string{"GeoLite2-City", "GeoLite2-Country"} {
 		path := filepath.Join(t.TempDir(), "geo.mmdb")
 		if err := os.WriteFile(path, ipv4Database(kind), 0o600); err != nil {
@@ -48,7 +48,7 @@ func TestIPv4OnlyDatabaseIsUsed(t *testing.T) {
 	}
 }
 
-func TestUnusableDatabaseIsAProblemUntilReplaced(t *testing.T) {
+func TestUnusableDatabaseIsReportedUntilReplaced(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "geo.mmdb")
 	l := New(Config{Databases: []string{path}, Logger: slog.New(slog.DiscardHandler)})
 	for _, step := range []struct {
