@@ -57,7 +57,7 @@ func TestEachAddressHasThreeCheckersInOtherRegions(t *testing.T) {
 	}
 }
 
-func TestIPv6IsCheckedByNodesThatHaveIt(t *testing.T) {
+func TestIPv6AddressIsProbedByNodesWithIPv6(t *testing.T) {
 	v := viewOf("fra-1", "wdc-1", "syd-1")
 	fra := netip.MustParseAddrPort("[2001:db8::1]:443")
 	v.Observed.Nodes["fra-1"].Public = []netip.AddrPort{fra}
@@ -70,7 +70,7 @@ func TestIPv6IsCheckedByNodesThatHaveIt(t *testing.T) {
 	}
 }
 
-func TestVerdictChangesAfterTwoEqualResults(t *testing.T) {
+func TestReachabilityChangesOnlyAfterTwoEqualProbeResults(t *testing.T) {
 	v := viewOf("fra-1", "syd-1")
 	var result error
 	c := Checker{
@@ -94,7 +94,7 @@ func TestVerdictChangesAfterTwoEqualResults(t *testing.T) {
 	}
 }
 
-func TestAddressFailsOnlyForMostRunningCheckers(t *testing.T) {
+func TestAddressIsUnreachableOnlyIfMostRunningCheckersAgree(t *testing.T) {
 	v := viewOf("fra-1", "wdc-1", "syd-1", "tok-1")
 	report := func(id perigee.NodeID, failure string) {
 		v.Observed.Nodes[id].Checks = map[string]string{"192.0.2.1:443": failure}
@@ -114,7 +114,7 @@ func TestAddressFailsOnlyForMostRunningCheckers(t *testing.T) {
 	expect("map[]")
 }
 
-func TestProbeNeedsATLSResponse(t *testing.T) {
+func TestProbeSucceedsOnlyIfServerRespondsWithTLS(t *testing.T) {
 	probe := func(l net.Listener, within time.Duration) string {
 		ctx, cancel := context.WithTimeout(t.Context(), within)
 		defer cancel()
@@ -145,7 +145,7 @@ func TestProbeNeedsATLSResponse(t *testing.T) {
 	}
 }
 
-func TestWildcardWaitsForOldNodes(t *testing.T) {
+func TestWildcardCertificateWaitsUntilAllNodesAreUpgraded(t *testing.T) {
 	v := viewOf("fra-1", "wdc-1")
 	if requested, _ := WildcardRequested(v); requested {
 		t.Error("no name server asks for a wildcard, but one is requested")
@@ -156,7 +156,7 @@ func TestWildcardWaitsForOldNodes(t *testing.T) {
 	}
 }
 
-func TestOnlyPermittedIssuersSetChallenges(t *testing.T) {
+func TestOnlyPermittedIssuersPublishDNSChallenges(t *testing.T) {
 	v := viewOf("fra-1", "fra-2", "fra-3", "wdc-1")
 	fn := &perigee.Function{Name: "law", Live: &perigee.Revision{Manifest: perigee.Manifest{
 		Name: "law", Routes: []perigee.Route{{Host: "law.fn.example"}}, Placement: perigee.Policy{Residency: []string{"eu"}},

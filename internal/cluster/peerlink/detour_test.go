@@ -40,7 +40,7 @@ func counted(c prometheus.Counter) float64 {
 	return families[0].GetMetric()[0].GetCounter().GetValue()
 }
 
-func TestBrokenPathTakesADetourAndReturns(t *testing.T) {
+func TestTrafficUsesRelayUntilDirectPathRecovers(t *testing.T) {
 	for name, cut := range map[string]func(*wan){
 		"both ways":  func(w *wan) { w.cut("syd", "fra") },
 		"outbound":   func(w *wan) { w.cutOneWay("syd", "fra") },
@@ -111,7 +111,7 @@ func TestFastestRelayIsChosenAndReplacedWhenItFails(t *testing.T) {
 	})
 }
 
-func TestOpenRequestOutlivesTheDetour(t *testing.T) {
+func TestRelayedRequestStaysOpenAfterDirectPathRecovers(t *testing.T) {
 	simulate(t, func(t *testing.T, w *wan) {
 		a, _, _ := w.triangle()
 		check := w.openEcho(a, "b")
@@ -124,7 +124,7 @@ func TestOpenRequestOutlivesTheDetour(t *testing.T) {
 	})
 }
 
-func TestOpenRequestSurvivesAShortBreak(t *testing.T) {
+func TestOpenRequestContinuesThroughShortPathOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, w *wan) {
 		a, _, _ := w.triangle()
 		w.heal()
@@ -140,7 +140,7 @@ func TestOpenRequestSurvivesAShortBreak(t *testing.T) {
 	})
 }
 
-func TestDeadPeerFailsWithinTheDialTimeout(t *testing.T) {
+func TestRequestToDeadPeerFailsWithinDialTimeout(t *testing.T) {
 	simulate(t, func(t *testing.T, w *wan) {
 		a, _, _ := w.triangle()
 		w.cut("r", "b")
@@ -153,7 +153,7 @@ func TestDeadPeerFailsWithinTheDialTimeout(t *testing.T) {
 	})
 }
 
-func TestPeerThatReturnsFromAnOutageGetsNoDetour(t *testing.T) {
+func TestPeerBackFromOutageIsReachedWithoutRelay(t *testing.T) {
 	simulate(t, func(t *testing.T, w *wan) {
 		a, _, _ := w.triangle()
 		w.heal()
@@ -172,7 +172,7 @@ func TestPeerThatReturnsFromAnOutageGetsNoDetour(t *testing.T) {
 	})
 }
 
-func TestControlCallsAndMembershipTakeTheDetour(t *testing.T) {
+func TestControlCallsAndMembershipUseRelayWhenPathIsBroken(t *testing.T) {
 	simulate(t, func(t *testing.T, w *wan) {
 		a, b, _ := w.triangle()
 		for _, rt := range []http.RoundTripper{a.ControlAddr(b.Addr()), a.Control("b"), a.Bulk("b")} {
@@ -249,7 +249,7 @@ func TestRevokedRelayIsNoLongerUsed(t *testing.T) {
 	})
 }
 
-func TestNodeWithoutRelaySupportIsLeftOut(t *testing.T) {
+func TestNodeWithoutRelaySupportTakesNoPartInRelaying(t *testing.T) {
 	simulate(t, func(t *testing.T, w *wan) {
 		w.setRTT("a", "old", 2*ms)
 		old, _ := w.start("old", func(c *Config) { c.Members = nil })
@@ -292,7 +292,7 @@ func TestNodesBehindNATAreReachable(t *testing.T) {
 	})
 }
 
-func TestSearchInALargeClusterIncludesHomesAndNearMembers(t *testing.T) {
+func TestRelaySearchIncludesAssignedRelaysAndNearMembers(t *testing.T) {
 	d := &directory{running: map[perigee.NodeID]bool{}, byKey: map[nodeKey]perigee.NodeID{}}
 	for i := range 100 {
 		id := perigee.NodeID(fmt.Sprint("node-", i))
@@ -309,7 +309,7 @@ func TestSearchInALargeClusterIncludesHomesAndNearMembers(t *testing.T) {
 	}
 }
 
-func TestTwoNodesNeedNoRelayForNAT(t *testing.T) {
+func TestNodeBehindNATIsReachedDirectlyInTwoNodeCluster(t *testing.T) {
 	simulate(t, func(t *testing.T, w *wan) {
 		a, _ := w.start("a")
 		w.startBehindNAT("b")
@@ -317,7 +317,7 @@ func TestTwoNodesNeedNoRelayForNAT(t *testing.T) {
 	})
 }
 
-func TestUpgradeDuringADetourFailsNoRequest(t *testing.T) {
+func TestUpgradeWhileTrafficIsRelayedFailsNoRequest(t *testing.T) {
 	for _, upgraded := range []perigee.NodeID{"b", "r"} {
 		for _, nat := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, NAT=%v", upgraded, nat), func(t *testing.T) {

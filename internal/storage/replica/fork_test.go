@@ -60,7 +60,7 @@ func withAsyncLearner(voter, learner string) Target {
 }
 
 // The old copy is ahead in its term, and with 30 writes in its index too. Each direction of the network returns first once.
-func TestOldCopyGivesWayToLaterMembership(t *testing.T) {
+func TestOutdatedCopyYieldsToGroupWithNewerMembership(t *testing.T) {
 	for _, test := range []struct {
 		name          string
 		before, after Target
@@ -100,7 +100,7 @@ func TestOldCopyGivesWayToLaterMembership(t *testing.T) {
 }
 
 // Without a later change of the voters, the learner has the current copy.
-func TestOldVoterGivesWayToItsLearner(t *testing.T) {
+func TestOutdatedVoterYieldsToLearnerWithCurrentData(t *testing.T) {
 	for name, before := range map[string]Target{"added later": voters("a"), "standby": withLearner("a", "b"), "async": withAsyncLearner("a", "b")} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(c *cluster) {
@@ -123,7 +123,7 @@ func TestOldVoterGivesWayToItsLearner(t *testing.T) {
 	}
 }
 
-func TestOldVoterWaitsForLearnerThatIsUp(t *testing.T) {
+func TestOutdatedVoterServesNothingBeforeHearingFromLiveLearner(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		revert := c.snapshotDisk("a")
@@ -140,7 +140,7 @@ func TestOldVoterWaitsForLearnerThatIsUp(t *testing.T) {
 }
 
 // A reverted majority elects a leader, perhaps for a term that the current copy has too.
-func TestOldMajorityDoesNotReplaceCurrentCopy(t *testing.T) {
+func TestMajorityWithRevertedDisksDoesNotOverwriteCurrentCopy(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		revertA, revertB := c.snapshotDisk("a"), c.snapshotDisk("b")
@@ -159,7 +159,7 @@ func TestOldMajorityDoesNotReplaceCurrentCopy(t *testing.T) {
 	})
 }
 
-func TestOldVoterOfTwoCannotLead(t *testing.T) {
+func TestRevertingOneOfTwoVotersLosesNoWrites(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("ab"))
 		revert := c.snapshotDisk("a")
@@ -172,7 +172,7 @@ func TestOldVoterOfTwoCannotLead(t *testing.T) {
 	})
 }
 
-func TestOldCopyThatGrewAgainGivesWay(t *testing.T) {
+func TestOutdatedCopyYieldsEvenAfterGainingNewMembers(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		revert := c.snapshotDisk("a")
@@ -196,7 +196,7 @@ func TestOldCopyThatGrewAgainGivesWay(t *testing.T) {
 }
 
 // The old copy has replaced a learner that was down. That change stands, but the learner's writes must survive.
-func TestRemovedLearnerKeepsForgottenWrites(t *testing.T) {
+func TestLearnerRemovedByOutdatedVoterKeepsItsNewerWrites(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		revert := c.snapshotDisk("a")
@@ -231,7 +231,7 @@ func (c *cluster) forgetLineage(name string) {
 	c.must(db.Update(true, func(tx *store.Tx) error { tx.SetMeta(stateRecord, state); return nil }))
 }
 
-func TestOldCopyFromEarlierReleaseGivesWay(t *testing.T) {
+func TestOutdatedCopyFromEarlierReleaseYieldsToCurrentCopy(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.stop("ab")
@@ -280,7 +280,7 @@ func TestReplicaWithDamagedLogRejoinsAsNewMember(t *testing.T) {
 	}
 }
 
-func TestForksWithEqualTermsDiffer(t *testing.T) {
+func TestDivergedLogsWithEqualTermsAreToldApart(t *testing.T) {
 	// apply takes the term and the data of each entry after the first.
 	apply := func(entries ...string) *history {
 		h, config := &history{Applied: 1, Lineage: foundingLineage(1, Origin{})}, &configuration{}

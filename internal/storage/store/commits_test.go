@@ -73,7 +73,7 @@ func TestDamageToSyncedCommitsIsDetected(t *testing.T) {
 	}
 }
 
-func TestPowerCutIsNotDamage(t *testing.T) {
+func TestPowerCutIsNotReportedAsCorruption(t *testing.T) {
 	db := newDB(t)
 	synced := write(t, db, 0, true)
 	for i := range uint64(5) {

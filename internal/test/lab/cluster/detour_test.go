@@ -50,7 +50,7 @@ func (s *story) upgrade(m *cluster.Member) {
 	})
 }
 
-func TestBrokenPathHasADetour(t *testing.T) {
+func TestRequestsUseRelayWhenDirectPathIsBroken(t *testing.T) {
 	s := begin(t, "fra", "mad", "lon", "wdc")
 	fra, mad, lon, wdc := s.member("fra"), s.member("mad"), s.member("lon"), s.member("wdc")
 	s.deploy(fra, "hello", "hi", `placement.pin = ["fra"]`)

@@ -60,10 +60,10 @@ func (s *story) keeps(m *cluster.Member, role string, keys int) (kept state.Kept
 	return kept
 }
 
-// TestStateStaysInResidency searches a node in Washington for the values of an EU-only function, after they were
-// written, replicated, moved, promoted and requested through that node. Its traffic is encrypted, so it must have
-// received fewer bytes than one value, and have no piece of a value in memory, even after it has relayed one.
-func TestStateStaysInResidency(t *testing.T) {
+// TestStateNeverReachesNodeOutsideResidency searches a node in Washington for the values of an EU-only function, after
+// they were written, replicated, moved, promoted and requested through that node. Its traffic is encrypted, so it must
+// have received fewer bytes than one value, and have no piece of a value in memory, even after it has relayed one.
+func TestStateNeverReachesNodeOutsideResidency(t *testing.T) {
 	s := begin(t, "fra", "ams", "wdc")
 	fra, ams, wdc := s.member("fra"), s.member("ams"), s.member("wdc")
 	s.deploy(fra, "shop", "hi", "placement.residency = ['eu']\n[state.cart]")

@@ -43,7 +43,7 @@ func begin(t *testing.T, regions ...perigee.Region) *story {
 	if binary == "" {
 		t.Skip("lab test: run `make lab` as root")
 	}
-	if testing.Short() && !slices.Contains([]string{"TestSixNodesSurviveKillAndDrain", "TestRemovedNodesCannotRejoin", "TestConvergesAfterPartition", "TestStateStaysInResidency", "TestFullDiskRefusesStateWrites", "TestDNSOmitsBlockedGateway", "TestBrokenPathHasADetour", "TestNodesBehindNATJoinAndServe"}, t.Name()) {
+	if testing.Short() && !slices.Contains([]string{"TestSixNodeClusterKeepsServingThroughKillAndDrain", "TestRemovedNodesCannotRejoin", "TestNodesAgreeOnMetadataAfterPartitionHeals", "TestStateNeverReachesNodeOutsideResidency", "TestFullDiskRefusesStateWrites", "TestDNSOmitsBlockedGateway", "TestRequestsUseRelayWhenDirectPathIsBroken", "TestNodesBehindNATJoinAndServe"}, t.Name()) {
 		t.Skip("this story is not in the short form")
 	}
 	if err := lab.Supported(); err != nil {
