@@ -103,7 +103,7 @@ func TestStateProblemOfManyFunctionsGivesOneWarning(t *testing.T) {
 	}
 }
 
-func TestTwoPrimariesAreCritical(t *testing.T) {
+func TestTwoStatePrimariesAreReportedAsCritical(t *testing.T) {
 	s := threeReplicas("shop")
 	s.alter("c", func(r *state.LocalReplica) { r.Replication = s.replicaOn("a", "shop").Replication })
 	if got := s.forkProblems(""); got != nil {
@@ -120,7 +120,7 @@ func TestTwoPrimariesAreCritical(t *testing.T) {
 	}
 }
 
-func TestSetAsideWritesAreCritical(t *testing.T) {
+func TestDivergedWritesAreReportedAsCritical(t *testing.T) {
 	for note, want := range map[replica.Note]admin.Verdict{
 		{}:                                     admin.VerdictDegraded,
 		{Group: 7, LastWrite: 5}:               admin.VerdictDegraded, // the promoted copy had that write
@@ -138,7 +138,7 @@ func TestSetAsideWritesAreCritical(t *testing.T) {
 	}
 }
 
-func TestOutageSaysHowOldTheSurvivorIs(t *testing.T) {
+func TestStateOutageWarningGivesAgeOfSurvivingCopy(t *testing.T) {
 	s := threeReplicas("shop")
 	s.kill("a", "b")
 	s.alter("c", func(r *state.LocalReplica) { r.Confirmed = time.Now().Add(-time.Hour) })
