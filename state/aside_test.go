@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestReinstateAndDiscard(t *testing.T) {
+func TestDivergedCopyCanBeReinstatedOrDiscarded(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
 		ctx := w.t.Context()
 		w.settled(GuaranteeStandby)
@@ -47,7 +47,7 @@ func TestReinstateAndDiscard(t *testing.T) {
 }
 
 // A command either fails and changes nothing, or succeeds and leaves the announcement to the node.
-func TestCommandsWhileClaimsFail(t *testing.T) {
+func TestCommandIsAllOrNothingWhenPrimaryCannotBeAnnounced(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
 		ctx := w.t.Context()
 		w.settled(GuaranteeStandby)
@@ -72,7 +72,7 @@ func TestCommandsWhileClaimsFail(t *testing.T) {
 	})
 }
 
-func TestFailedMoveIsCanceled(t *testing.T) {
+func TestFailedStateMoveDoesNotTakeEffectLater(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
 		w.settled(GuaranteeMajority)
 		w.cutOff("ams-1", true)

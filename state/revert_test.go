@@ -163,7 +163,7 @@ func (r revertTrial) run(t *testing.T, sum *revertCounts) {
 	})
 }
 
-func TestOldDiskNeverReplacesCurrentCopy(t *testing.T) {
+func TestRevertedDiskNeverReplacesCurrentCopy(t *testing.T) {
 	for name, r := range map[string]revertTrial{
 		"single, then standby":  {before: 1, after: 2, cold: true, forkWrites: 10},
 		"single, then majority": {before: 1, after: 4, moved: true, forkWrites: 10, recordsDelay: -time.Second},
@@ -177,7 +177,7 @@ func TestOldDiskNeverReplacesCurrentCopy(t *testing.T) {
 	}
 }
 
-func TestRevertedDiskFigures(t *testing.T) {
+func TestCountsLostAndUnreportedWritesAfterDiskReverts(t *testing.T) {
 	need.Benchmark(t)
 	seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
 	if err != nil {
