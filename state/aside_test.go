@@ -115,6 +115,41 @@ func TestDamagedLogOfPrimaryIsRecoveredFromPeers(t *testing.T) {
 	}
 }
 
+func TestStandbyThatIsBehindDoesNotReplaceDamagedPrimary(t *testing.T) {
+	for name, c := range map[string]struct{ async, restarted, caughtUp bool }{
+		"standby": {}, "async": {async: true}, "restarted": {restarted: true},
+		"caught up": {caughtUp: true}, "caught up after a restart": {restarted: true, caughtUp: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
+				if w.settled(GuaranteeStandby); c.async {
+					w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
+					w.settled(GuaranteeAsync)
+				}
+				w.cutOff("ams-1", true)
+				time.Sleep(10 * time.Second)
+				w.want("fra-1", "PUT", key, "stored once", 204, "")
+				if c.restarted {
+					w.restart("fra-1", func(string) {})
+				}
+				if c.caughtUp {
+					w.cutOff("ams-1", false)
+					time.Sleep(30 * time.Second)
+				}
+				w.want("fra-1", "PUT", cartURL+"b", "the last", 204, "")
+				w.crashWithDamagedLog("fra-1", "the last")
+				w.cutOff("ams-1", false)
+				if time.Sleep(30 * time.Second); !c.caughtUp {
+					w.want("ams-1", "GET", key, "", 503, "lacks some of its writes")
+					w.warns("fra-1", "lacks some of its writes")
+					w.must(w.service("fra-1").Promote(w.t.Context(), function, true))
+				}
+				w.want("ams-1", "GET", key, "", 200, "stored once")
+			})
+		})
+	}
+}
+
 func TestDamagedLogOfOnlyCopyIsReported(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1"}, func(w *world) {
 		w.want("fra-1", "PUT", cartURL+"b", "the second", 204, "")

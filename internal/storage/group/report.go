@@ -95,6 +95,8 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 		r.Warning = conversionWarning
 	case r.Lost && s.hasDamagedCopy(function):
 		r.Warning = damagedCopyText(function, self)
+	case h.Node == self && s.damagedCopyIsAhead(function):
+		r.Warning, r.Damaged = damagedAheadText(function, h), true
 	case h.Node == self && !IsLegacyHome(h) && opened:
 		r.Warning = lostPrimaryCopyText(function, h)
 	case h.Standby == self && IsLegacyHome(h):
@@ -156,6 +158,17 @@ func (s *Service) LostHere(function string) bool {
 // hasDamagedCopy reports whether this node has given up a damaged replica, which may be partly readable.
 func (s *Service) hasDamagedCopy(function string) bool {
 	return len(unusedCopies(s.storage.Load(), function, true)) > 0
+}
+
+// damagedCopyIsAhead reports whether this node has given up a damaged replica with writes that its standby lacks.
+func (s *Service) damagedCopyIsAhead(function string) bool {
+	copies := unusedCopies(s.storage.Load(), function, true)
+	return len(copies) > 0 && copies[len(copies)-1].IsAhead()
+}
+
+func damagedAheadText(function string, h *perigee.Home) string {
+	return fmt.Sprintf("the primary copy of the state of %s, on %s, is damaged, and the standby %s lacks some of its writes: keep its readable keys with `perigee state promote %[1]s --at %[2]s --force`, or give up those writes with `perigee state promote %[1]s --at %[3]s`",
+		function, h.Node, h.Standby)
 }
 
 func lostPrimaryCopyText(function string, h *perigee.Home) string {

@@ -76,6 +76,7 @@ type Group struct {
 	comparedAt    map[perigee.NodeID]time.Time
 	orphaned      bool     // see Status.Orphaned
 	winner        *history // the copy to which this one has given way
+	aheadUpTo     uint64   // the last write that aheadFile stands for; 0 if there is no such file
 	requests
 	leadership
 }
@@ -251,6 +252,9 @@ func (g *Group) restart() error {
 		return err
 	}
 	g.node = node
+	if isAhead(g.db.Load().Dir()) {
+		g.aheadUpTo = g.raftLog.last
+	}
 	g.scheduleErasure()
 	g.applied.Store(g.state.Applied)
 	if g.state.Config.isSoleVoter(g.id) {

@@ -118,6 +118,7 @@ func (g *Group) replan() {
 		g.log.Info("the standby has caught up; writes wait for it again")
 		g.learnerDropped = false
 	}
+	g.clearAhead()
 	if !g.holdsWrites {
 		g.holdsWritesSince = time.Now()
 	}

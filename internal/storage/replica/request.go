@@ -211,6 +211,9 @@ func (g *Group) recordOutcome(results []appliedCommand, reads []raft.ReadState) 
 func (g *Group) releaseRequests() {
 	if len(g.held) > 0 {
 		safe := g.acknowledgeUpTo()
+		if !g.waitsForLearner() {
+			g.noteAhead(g.held[len(g.held)-1].index)
+		}
 		g.held = slices.DeleteFunc(g.held, func(h heldReply) bool {
 			if h.index <= safe {
 				answerAll(h.writers, reply{result: h.result})
