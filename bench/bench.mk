@@ -43,7 +43,7 @@ bench-upgrade: bin/perigee ## lost writes and truncated responses in 300 upgrade
 # `make bench-state ONLY=kills,keys` runs only some parts. A part is either in the program bench/state or a Go test.
 comma         := ,
 STATE_PROGRAM := kills power flips upgrades latency throughput keys idle drain
-STATE_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(STATE_PROGRAM) linearizable catchup reverts forbidden)
+STATE_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(STATE_PROGRAM) linearizable catchup reverts forbidden chaos)
 state_test     = PERIGEE_FIGURES=1 PERIGEE_LONG=1 PERIGEE_LAB=$(CURDIR)/bin/perigee go test -trimpath -vet=off -count=1 -timeout 1h -v -run '^$(1)$$' $(2) | $(FIGURES)
 
 .PHONY: bench-state
@@ -58,6 +58,8 @@ state-part-catchup:
 	$(call state_test,TestLaggingMemberIsSentEachMissedEntryOnce,./internal/storage/replica)
 state-part-reverts:
 	$(call state_test,TestCountsLostAndUnreportedWritesAfterDiskReverts,./state)
+state-part-chaos:
+	$(call state_test,TestCountsAnomaliesAndLostWritesUnderRandomFaults,./internal/test/lab/chaos | tee bin/chaos.log)
 state-part-forbidden:
 	$(call state_test,TestStateNeverReachesNodeOutsideResidency,./internal/test/lab/cluster)
 state-part-move:

@@ -127,7 +127,10 @@ func (n *Node) Traffic() Traffic {
 func (n *Node) LogPath() string { return filepath.Join(n.lab.cfg.Dir, n.Name+".log") }
 
 // Start runs the lab's binary in the background with the given arguments. It fails if the binary is already running.
-func (n *Node) Start(args ...string) error {
+func (n *Node) Start(args ...string) error { return n.StartProgram(n.lab.cfg.Binary, args...) }
+
+// StartProgram is like Start but runs the given program.
+func (n *Node) StartProgram(program string, args ...string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.process != nil && !n.process.exited() {
@@ -138,7 +141,7 @@ func (n *Node) Start(args ...string) error {
 		return err
 	}
 	defer log.Close()
-	p := &process{cmd: n.command(context.Background(), n.lab.cfg.Binary, args), done: make(chan struct{})}
+	p := &process{cmd: n.command(context.Background(), program, args), done: make(chan struct{})}
 	p.cmd.Stdout, p.cmd.Stderr = log, log
 	if err := n.ns.do(p.cmd.Start); err != nil {
 		return fmt.Errorf("lab: start %s: %w", n.Name, err)
