@@ -25,6 +25,7 @@ import (
 // Both nodes must run the program on the revision's engine with the manifest's environment, serve its static files
 // first, and keep the engine for use after an upgrade.
 func TestSourceProgramRunsOnPinnedEngine(t *testing.T) {
+	need.Long(t)
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
 	m := bundle.DefaultManifest()
 	m.Name, m.Source, m.Wasm, m.Engine, m.Files = "js", "app.ts", "app.ts", engine.JavaScript.Digest, "public"

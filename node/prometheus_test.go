@@ -49,6 +49,7 @@ func TestAlertRulesFireOnTheirConditions(t *testing.T) {
 // TestAlertAndGrafanaQueriesRunOnRealPrometheus lets Prometheus scrape a node whose functions misbehave, and runs the
 // queries of the alert rules and of the Grafana dashboard.
 func TestAlertAndGrafanaQueriesRunOnRealPrometheus(t *testing.T) {
+	need.Long(t)
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}

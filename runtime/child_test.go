@@ -14,6 +14,8 @@ import (
 	"time"
 
 	perigeeruntime "github.com/perigee-edge/perigee/runtime"
+
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // hogMain applies the compiler process's limits to itself, and then exceeds the one for the named resource.
@@ -53,6 +55,7 @@ func hogMain(what string) int {
 
 // The limits must hold even without the parent's monitoring.
 func TestCompilerProcessHasResourceLimits(t *testing.T) {
+	need.LongOrRace(t)
 	run := func(what string) (string, *exec.ExitError) {
 		cmd := exec.Command(os.Args[0], "hog", what)
 		cmd.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0")

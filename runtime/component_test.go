@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -76,6 +77,7 @@ func TestComponentsShareCompiledCode(t *testing.T) {
 // The components are written in C, Rust and JavaScript. Each must respond as on other runtimes, and every request must
 // behave like the first.
 func TestThirdPartyComponentsRespondAsOnOtherRuntimes(t *testing.T) {
+	need.LongOrRace(t)
 	dir := filepath.Join(conformance(t), "components")
 	expected, err := os.ReadFile(filepath.Join(dir, "expected.tsv"))
 	if err != nil {

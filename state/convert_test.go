@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/legacy"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -109,6 +110,7 @@ func TestConversionResumesAfterCrash(t *testing.T) {
 
 // While the disk is too full to convert, the old buckets stay intact and readable, and can be backed up.
 func TestLegacyBucketsStayReadableOnFullDisk(t *testing.T) {
+	need.LongOrRace(t)
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	w.claim(function, &perigee.Home{Node: "fra-1", Number: 1})

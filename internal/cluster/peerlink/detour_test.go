@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 const ms = time.Millisecond
@@ -41,6 +42,7 @@ func counted(c prometheus.Counter) float64 {
 }
 
 func TestTrafficUsesRelayUntilDirectPathRecovers(t *testing.T) {
+	need.LongOrRace(t)
 	for name, cut := range map[string]func(*wan){
 		"both ways":  func(w *wan) { w.cut("syd", "fra") },
 		"outbound":   func(w *wan) { w.cutOneWay("syd", "fra") },
