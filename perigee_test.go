@@ -84,7 +84,7 @@ func TestEstimatedRTTIsCloseToPublishedRoundTripTimes(t *testing.T) {
 	}
 }
 
-func TestBuiltinRegionsAreCompleteAndWithAddsToACopy(t *testing.T) {
+func TestBuiltinRegionsHaveAllFieldsAndAddingRegionMakesACopy(t *testing.T) {
 	r := perigee.BuiltinRegions()
 	for _, info := range r.All() {
 		if err := perigee.CheckLabel(string(info.Code)); err != nil || info.City == "" || len(info.Country) != 2 || len(info.Groups) == 0 {

@@ -79,7 +79,7 @@ bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
 
 .PHONY: bench-triggers
 bench-triggers: ## cron, queues, bills and budgets with killed nodes
-	PERIGEE_LONG=1 go test -count=1 -run '^TestUsageMatchesReceiptsDespiteKills$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
+	PERIGEE_LONG=1 go test -count=1 -run '^TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestEachScheduledRunHappensOnceDespiteFailovers|TestSpendingAcrossNodesStaysWithinMonthlyBudget|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
 
 .PHONY: bench-cases
@@ -99,7 +99,7 @@ bench-cluster: bin/perigee ## convergence and lost writes in simulated and real 
 
 .PHONY: bench-scale
 bench-scale: ## node startup time with many functions and ten years of history
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestMeasuresNodeStartupTimeWithManyFunctions|TestMeasuresModulesAdmittedUnderCPULoad)$$' -v ./node | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestMeasuresNodeStartupTimeWithManyFunctions|TestMeasuresShareOfDeploysAcceptedOnBusyCPU)$$' -v ./node | $(FIGURES)
 
 .PHONY: bench-python-pages
 bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 24 and Python 3.12 or later)
@@ -145,7 +145,7 @@ bench-placement: bin/perigee ## placement and routing quality, and scale-out tim
 	$(call benchmark,sim/routing)
 	$(call benchmark,sim/residency)
 	$(call benchmark,lab) -only scaleout
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestRealPrefixesResolveToNearestRegion$$' -v ./edgeproxy/dns | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestRealClientNetworksResolveToNearestRegion$$' -v ./edgeproxy/dns | $(FIGURES)
 
 .PHONY: bench-runtime
 bench-runtime: ## the runtime compared with other engines (Linux; needs a C compiler, npm and wrk)

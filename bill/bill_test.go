@@ -127,7 +127,7 @@ func TestBillPricesUsagePerAccountAndRegion(t *testing.T) {
 }
 
 // Random usage is split into tiers. The quantities must add up to the usage, and the costs to the cost of the total.
-func TestTieredQuantitiesAddUpToUsage(t *testing.T) {
+func TestPriceTiersAddUpToTotalUsageAndCost(t *testing.T) {
 	tariff := parse(t, steps)
 	for range 200 {
 		var rows []usage.Used
@@ -210,8 +210,8 @@ func TestParseTariffRejectsInvalidTariffsWithReason(t *testing.T) {
 	}
 }
 
-// TestFOCUSDependentColumnsAgreeAcrossRows checks the rules that require one column to determine another.
-func TestFOCUSDependentColumnsAgreeAcrossRows(t *testing.T) {
+// TestFOCUSExportRowsWithSameIDAgreeOnDependentColumns checks the rules that require one column to determine another.
+func TestFOCUSExportRowsWithSameIDAgreeOnDependentColumns(t *testing.T) {
 	tariff := parse(t, `currency = "EUR"
 price = [{of = "requests", price = "1", free = 1}, {of = "requests", price = "5", regions = ["fra"]},
   {of = "gb_out", price = "1"}, {of = "stored_gib_months", price = "1"}]`)

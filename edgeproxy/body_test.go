@@ -58,7 +58,7 @@ func TestLargeBodyIsNotBufferedForReplay(t *testing.T) {
 	}
 }
 
-func TestBodyStopBufferingReleasesBuffer(t *testing.T) {
+func TestRequestBodyFreesReplayBufferWhenBufferingStops(t *testing.T) {
 	b := bodyOf(strings.NewReader("hello"))
 	v := b.newReader()
 	_, _ = io.CopyN(io.Discard, v, 2)

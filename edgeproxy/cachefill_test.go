@@ -43,7 +43,7 @@ func TestCacheServesStaleWhileRevalidatingOrOnError(t *testing.T) {
 
 // The client that starts a fill gets the cached body even if the fill is delayed between the function's header and the
 // release of its followers. The test holds a lock to cause that delay, so it cannot use fake time.
-func TestClientThatStartsDelayedCacheFillStillGetsCachedBody(t *testing.T) {
+func TestFirstClientGetsStaleBodyEvenIfRevalidationIsDelayed(t *testing.T) {
 	for _, status := range []int{http.StatusNotModified, http.StatusServiceUnavailable} {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Etag", `"a"`, "Cache-Control", "max-age=0, stale-if-error=100")
 		send(p, request("GET", "/", nil))
@@ -352,7 +352,7 @@ func TestCacheStreamsOversizedResponseWithoutStoring(t *testing.T) {
 
 // More long responses are fetched concurrently than can be recorded. Afterwards the cache must have its full capacity
 // again.
-func TestCacheReleasesMemoryOfLongResponses(t *testing.T) {
+func TestCacheFreesItsBuffersAfterConcurrentLargeResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
 		p.responseCache = newResponseCache(4 << 20)

@@ -23,7 +23,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}
 
 // A connection whose next request is always ready must not starve other runnable goroutines.
 func TestBusyConnectionYieldsToOtherGoroutines(t *testing.T) {
@@ -142,7 +144,7 @@ func TestProxyProtocolSetsClientAddress(t *testing.T) {
 	equal(t, "another client", ask(conn, ""), "198.51.100.3 http")
 }
 
-func TestForwardedHeadersSkipTrustedProxies(t *testing.T) {
+func TestClientAddressIsLastForwardedAddressThatIsNotTrustedProxy(t *testing.T) {
 	trusted := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}
 	for _, c := range []struct{ peer, lines, want string }{
 		{"10.0.0.1", "198.51.100.1", "198.51.100.1"},

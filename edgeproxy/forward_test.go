@@ -273,7 +273,7 @@ func TestReturns502WhenOnlyCandidateIsLost(t *testing.T) {
 	}
 }
 
-func TestPlacementErrorNamesTheRule(t *testing.T) {
+func TestUnsatisfiablePlacementReturns503NamingTheRule(t *testing.T) {
 	w := near()
 	w.change(func(m *perigee.Manifest) { m.Placement.Pin = []string{"nrt"}; m.Receipt = ReceiptRegion })
 	h := newHops()

@@ -101,7 +101,7 @@ func TestOnlyIdempotentRequestsAreHedged(t *testing.T) {
 	}
 }
 
-func TestHedgeBudgetLimitsHedges(t *testing.T) {
+func TestHedgedRequestsAreLimitedToFractionOfAllRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, near())
 		const n = 200
@@ -130,7 +130,7 @@ func TestHedgeSkipsEjectedPeer(t *testing.T) {
 }
 
 // If the first attempt fails, the hedged attempt can still deliver the response.
-func TestHedgeRespondsWhenFirstAttemptFails(t *testing.T) {
+func TestHedgedAttemptDeliversResponseWhenFirstAttemptFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, near())
 		h.on("lhr-1", func(*http.Request) (*http.Response, perigee.Load, error) {

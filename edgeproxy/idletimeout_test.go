@@ -40,7 +40,7 @@ func TestIdleTimeoutIsExtendedByActivity(t *testing.T) {
 }
 
 // An upload or a response may take longer than limits.timeout while data flows. An idle guest is still stopped.
-func TestActiveTransfersOutlastTimeout(t *testing.T) {
+func TestFunctionTimeoutDoesNotEndTransferWhileDataFlows(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	const limit, lasts = time.Second, 1200 * time.Millisecond
 	trickle := func(w io.Writer) (n int) {

@@ -170,7 +170,7 @@ func TestStreamSendsFinalReceiptInTrailer(t *testing.T) {
 	})
 }
 
-func TestRegionLevelReceiptIsNotSentAsTrailer(t *testing.T) {
+func TestReceiptTrailerIsOmittedWhenReceiptShowsOnlyRegion(t *testing.T) {
 	ca := newCA(t)
 	p := serving(t, ca, here, streamer("", nil), func(c *Config) { c.Receipt = ReceiptRegion })
 	if resp, _ := get(t, client(t, p, ca, false), "https://"+testHost+"/"); len(resp.Trailer) > 0 {

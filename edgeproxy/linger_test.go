@@ -28,7 +28,7 @@ func dialPlain(t *testing.T, p *Proxy) *net.TCPConn {
 
 // The client sends a large body before it reads. The guest responds without reading the body, and that response must
 // not be lost.
-func TestEarlyResponseSurvivesUnreadLargeUpload(t *testing.T) {
+func TestClientGetsResponseWhenGuestIgnoresLargeUpload(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	ca := newCA(t)
 	p := serving(t, ca, here, newLocal(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "log in first", http.StatusUnauthorized) }))

@@ -162,7 +162,7 @@ func TestPlainHTTPRedirectsToHTTPS(t *testing.T) {
 	equal(t, "a call inside", rec.Code, 200)
 }
 
-func TestNoCertificatesForUnknownHosts(t *testing.T) {
+func TestGatewayIssuesNoCertificateForUnknownHost(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca))
 	run(t, p)
@@ -485,7 +485,7 @@ func TestServesCleartextHTTP2(t *testing.T) {
 	}
 }
 
-func TestServerHasLimitsButNoAbsoluteTimeouts(t *testing.T) {
+func TestServerLimitsHeadersStreamsAndIdleTimeButNotTransferTime(t *testing.T) {
 	s := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(nil), newHops()).newServer(false)
 	if s.MaxHeaderBytes != maxHeaderReadBytes || s.ReadHeaderTimeout != 10*time.Second || s.IdleTimeout == 0 || s.HTTP2.MaxConcurrentStreams != 100 {
 		t.Errorf("%+v", s)

@@ -113,7 +113,7 @@ func (b brokenRevisions) Invoke(_ context.Context, _ *perigee.Function, rev peri
 
 func (brokenRevisions) Load(perigee.RevisionID) perigee.Load { return perigee.Load{Slots: 8} }
 
-func TestTrafficSplitDoesNotBlameCandidateForBrokenNode(t *testing.T) {
+func TestTrafficSplitIgnoresErrorsOfNodeWhereBothRevisionsFail(t *testing.T) {
 	for name, c := range map[string]struct {
 		broken                  brokenRevisions
 		leastErrors, mostErrors float64 // percent of the candidate's requests

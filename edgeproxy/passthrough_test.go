@@ -108,7 +108,7 @@ func newPassWorld(t *testing.T, local *fakeLocal, edits ...func(*Config)) *passW
 }
 
 // The gateway forwards whole connections. It has no key for the host and never sees the plaintext.
-func TestGatewayOutsideResidencyPassesTLSThrough(t *testing.T) {
+func TestGatewayOutsideResidencyForwardsTLSWithoutDecrypting(t *testing.T) {
 	const secret = "the-plaintext-of-a-client"
 	big := make([]byte, 1<<20)
 	_, _ = rand.Read(big)

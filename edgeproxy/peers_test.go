@@ -52,7 +52,7 @@ func TestPeerEjectionBacksOffExponentially(t *testing.T) {
 	equal(t, "the first ejection after an answer", factOf(p, "fra-1", now).EjectedUntil.Sub(now), time.Second)
 }
 
-func TestConcurrentPeerFailuresCountOnce(t *testing.T) {
+func TestConcurrentFailuresOfOnePeerDoNotLengthenItsEjection(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	var trips []peerRequest
 	for range 20 {
@@ -98,7 +98,7 @@ func TestPeerStatsAllowOneProbeAfterEjection(t *testing.T) {
 	}
 }
 
-func TestPeerPenaltyDependsOnRefusalCode(t *testing.T) {
+func TestRefusalCodeDecidesWhetherPeerIsEjectedOrRankedLower(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for _, c := range []struct {
 		code    perigee.RefuseCode
@@ -146,7 +146,7 @@ func TestPeerStatsRecordReportedLoadAndInFlightRequests(t *testing.T) {
 	equal(t, "in flight at the end", factOf(p, "fra-1", now).InFlight, 0)
 }
 
-func TestPeerPenaltyDecays(t *testing.T) {
+func TestRoutingPenaltyOfFailedPeerDecaysOverTime(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	tr, _ := p.beginRequest("fra-1", testRev, peersKnown, now, false)
 	tr.recordFailure(now)

@@ -9,7 +9,7 @@ import (
 )
 
 // The client's location decides where its request may run, whichever node receives it.
-func TestCallerRulesUseClientLocation(t *testing.T) {
+func TestClientLocationDecidesWhereRequestMayRunUnderCallerRules(t *testing.T) {
 	w := newWorld("wdc-1", "fra-1")
 	w.change(func(m *perigee.Manifest) {
 		m.Placement.Callers = []perigee.CallerRule{{From: []string{"eu"}, Run: []string{"eu"}}}

@@ -92,7 +92,7 @@ func TestPrivateFunctionIsUnreachableByURL(t *testing.T) {
 	})
 }
 
-func TestPrivateFunctionKeepsResidency(t *testing.T) {
+func TestCallToPrivateFunctionFromOutsideItsResidencyIsForbidden(t *testing.T) {
 	w := newWorld("fra-1", "wdc-1")
 	w.change(func(m *perigee.Manifest) { m.Private, m.Placement.Residency = true, []string{"eu"} })
 	p := newProxy(t, w, "wdc-1", newLocal(greet), newHops().on("fra-1", answers("secret")))

@@ -51,7 +51,7 @@ func TestCachePurgesByTagHostOrFunction(t *testing.T) {
 }
 
 // A node that missed more purges than the cluster remembers must drop its whole cache.
-func TestCacheIsClearedAfterMissedPurges(t *testing.T) {
+func TestWholeCacheIsClearedIfNodeMissedTooManyPurges(t *testing.T) {
 	for n, runs := range map[int]int{perigee.MaxPurges - 1: 1, perigee.MaxPurges: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Cache-Tag", "one")

@@ -14,7 +14,7 @@ func (webhookLocal) IsWebhook(_ *perigee.Manifest, r *http.Request) bool {
 	return r.URL.Path == "/hook"
 }
 
-func TestOnlyRejectedWebhooksCountTowardRateLimit(t *testing.T) {
+func TestWebhookCountsTowardRateLimitOnlyIfRejected(t *testing.T) {
 	w := newWorld("fra-1")
 	w.change(func(m *perigee.Manifest) {
 		m.Limits.Rate = perigee.RateLimit{Requests: 1, Per: perigee.Duration(time.Hour)}

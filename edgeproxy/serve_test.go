@@ -237,7 +237,7 @@ func TestGuestResponseHeadersAreSanitized(t *testing.T) {
 	}
 }
 
-func TestResponseMustMatchContentLength(t *testing.T) {
+func TestGuestBodyShorterOrLongerThanContentLengthIsAnError(t *testing.T) {
 	local := newLocal(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "10")
 		_, _ = io.WriteString(w, "short")
@@ -297,7 +297,7 @@ func TestLocalGuestFailuresMapToHTTPStatusCodes(t *testing.T) {
 	}
 }
 
-func TestReceiptShowsStartKindAndFuelReportedByGuest(t *testing.T) {
+func TestReceiptShowsHowGuestStartedAndFuelUsedBeforeHeaders(t *testing.T) {
 	local := newLocal(nil)
 	local.handler = func(_ context.Context, w http.ResponseWriter, _ *http.Request) (Result, error) {
 		w.(Reporter).Report(Result{Start: StartImage, Fuel: 42})

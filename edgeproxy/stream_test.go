@@ -334,7 +334,7 @@ func TestSlowGuestDoesNotTriggerStallTimeout(t *testing.T) {
 }
 
 // The guest exits long after its last write, which is still buffered at that point.
-func TestBufferedResponseIsDeliveredWhenGuestExitsLate(t *testing.T) {
+func TestBufferedResponseIsDeliveredIfGuestExitsAfterStallTimeout(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	for version := 1; version <= 3; version++ {
 		ca := newCA(t)

@@ -28,7 +28,7 @@ func dial1(t *testing.T, p *Proxy, ca *testCA) (*tls.Conn, *bufio.Reader) {
 
 // The guest responds without reading a body that has fully arrived. The connection must stay open, because the client
 // may already be sending its next request.
-func TestUnreadBodyKeepsTheConnection(t *testing.T) {
+func TestConnectionStaysOpenWhenGuestIgnoresSmallRequestBody(t *testing.T) {
 	for _, how := range []way{here, quicHop} {
 		for _, length := range []string{"Content-Length: 5\r\n\r\nhello", "Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n"} {
 			for _, known := range []bool{true, false} {
@@ -91,7 +91,7 @@ func TestUnreadBodyIsNotParsedAsRequest(t *testing.T) {
 	}
 }
 
-func TestRefusalDoesNotWaitForRequestBody(t *testing.T) {
+func TestGatewaySendsRefusalWithoutWaitingForRequestBody(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca))

@@ -185,7 +185,7 @@ func TestWebSocketRelaysFramesAndClose(t *testing.T) {
 }
 
 // Only the handshake must finish within the function's timeout. A late handshake fails.
-func TestWebSocketOutlivesTheTimeout(t *testing.T) {
+func TestFunctionTimeoutAppliesOnlyToWebSocketHandshake(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	const limit = 2 * time.Second
 	for _, how := range []way{here, quicHop} {

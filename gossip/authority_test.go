@@ -294,7 +294,7 @@ func TestTokenRedemptionWithWrongSignerOrProofIsRefused(t *testing.T) {
 	})
 }
 
-func TestRevocationVoidsOnlyLaterRecords(t *testing.T) {
+func TestRevokingKeyInvalidatesOnlyRecordsItSignsLater(t *testing.T) {
 	w := newWorld(t)
 	people := slices.Concat(w.person("op2", record.TokenOperator, record.Scope{}), w.person("dep", record.TokenDeploy, record.Scope{}))
 	rev, ptr := w.deploy("dep", manifest("before"))

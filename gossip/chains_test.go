@@ -7,7 +7,7 @@ import (
 )
 
 // A verified chain is cached only while all its certificates are valid, and only for its own root.
-func TestCachedSignerChainCountsOnlyWhileValidAndForItsRoot(t *testing.T) {
+func TestCachedCertificateChainIsRejectedIfExpiredOrUnderOtherRoot(t *testing.T) {
 	w := newWorld(t)
 	s := &signerCache{}
 	chain := w.chain(signerClaims("fra-1"))

@@ -46,7 +46,7 @@ func TestSkewedClockBlocksAllWritesExceptRevocations(t *testing.T) {
 
 // A cluster is created with a clock that is a year ahead, or writes with one that is hours ahead. Once the clock is
 // corrected, writes are accepted immediately, also by a node that joins later.
-func TestRecoversAfterFastClockIsCorrected(t *testing.T) {
+func TestClusterAcceptsWritesRightAfterFastClockIsCorrected(t *testing.T) {
 	for name, write := range map[string]bool{"when it was made": false, "when somebody deployed": true} {
 		t.Run(name, func(t *testing.T) {
 			var was *world
@@ -92,7 +92,7 @@ func TestRecoversAfterFastClockIsCorrected(t *testing.T) {
 }
 
 // The clock was read while it was ahead, but no record was written.
-func TestReadingFastClockDoesNotAdvanceHLC(t *testing.T) {
+func TestReadingFastWallClockDoesNotAdvanceHybridClock(t *testing.T) {
 	now := time.Now()
 	c := &hybridClock{}
 	c.observe(record.HLCAt(now))
@@ -151,7 +151,7 @@ func TestLaterDeployReplacesFutureDatedDeploy(t *testing.T) {
 }
 
 // After a start, Submit waits until the node has sampled a peer's clock, or until a short timeout.
-func TestSubmitAfterStartWaitsUntilPeerClockIsSampled(t *testing.T) {
+func TestFirstWriteAfterStartWaitsForClockCheckAgainstPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.node("fra-1", "fra")

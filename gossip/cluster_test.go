@@ -402,8 +402,8 @@ func TestFreshNodeSyncsAndRejoinsWithoutSeeds(t *testing.T) {
 	})
 }
 
-// TestSubmitSucceedsWithoutUsablePeers covers peers that are all down, and peers that cannot store the record.
-func TestSubmitSucceedsWithoutUsablePeers(t *testing.T) {
+// TestRecordIsAcceptedEvenIfNoPeerCanStoreIt covers peers that are all down, and peers that cannot store the record.
+func TestRecordIsAcceptedEvenIfNoPeerCanStoreIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(2)

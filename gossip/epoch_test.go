@@ -34,7 +34,7 @@ func (w *world) joined(token, key string, id perigee.NodeID) [][]byte {
 
 // Records that users signed before the backup stay in effect. Nodes, unused tokens and sealed data of the old epoch do
 // not.
-func TestRestoreKeepsUserRecordsButNotNodesOrTokens(t *testing.T) {
+func TestBackupRestoreKeepsUserRecordsButNotNodesOrUnusedTokens(t *testing.T) {
 	w := newWorld(t)
 	var past [][]byte
 	past = append(past, w.person("deployer", record.TokenDeploy, record.Scope{})...)

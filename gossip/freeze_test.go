@@ -12,7 +12,7 @@ import (
 
 // Another process takes over the directory. The old one refuses further writes, and the new one finds everything that
 // the old one acknowledged.
-func TestHandoverFreezeStopsWritesAndKeepsAcknowledgedRecords(t *testing.T) {
+func TestUpgradeStopsWritesOfOldProcessAndKeepsAcknowledgedRecords(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("before"))

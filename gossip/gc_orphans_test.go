@@ -22,7 +22,7 @@ func (w *world) preview(t *testing.T, n *testNode, name string) {
 
 // Only the removal record remains of a removed function, and long-expired certificates of unused hosts are deleted.
 // Records that may still have an effect stay.
-func TestOrphanedRecordsAreCollected(t *testing.T) {
+func TestRecordsOfRemovedFunctionsAndHostsAreGarbageCollected(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.core.records.collectOrphans = true
@@ -80,7 +80,7 @@ func TestRedeployAcrossPartitionKeepsSecrets(t *testing.T) {
 
 // While a node of an earlier release is present, all nodes keep the records that it keeps, so that they are not resent
 // forever. They are collected once it is upgraded.
-func TestOrphanCollectionWaitsForOldNodes(t *testing.T) {
+func TestRecordsOfRemovedFunctionsAreKeptUntilAllNodesAreUpgraded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(3)

@@ -16,7 +16,7 @@ func (w *world) home(node perigee.NodeID, function string, number uint64) []byte
 
 // The highest number wins, and the first node name breaks ties, regardless of arrival order. A node's earlier claims
 // are garbage-collected.
-func TestHighestNumberedClaimDeterminesStoragePrimary(t *testing.T) {
+func TestNodeWithHighestNumberedHomeRecordIsStoragePrimary(t *testing.T) {
 	w := newWorld(t)
 	old, tie, later, again := w.home("fra-1", "cart", 1), w.home("ams-1", "cart", 1), w.home("mad-1", "cart", 2), w.home("fra-1", "cart", 1)
 	revoked := w.sign("operator", nil, &record.Revoke{Node: "wdc-1"})

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-func TestStateSurvivesRepeatedRestarts(t *testing.T) {
+func TestClusterMetadataSurvivesRepeatedNodeRestarts(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	raws := busy(w)
@@ -168,7 +168,7 @@ func TestNodeRecoversFromCorruptLogThroughPeer(t *testing.T) {
 
 // The record that introduced an author is corrupted. That author's records must stay deferred indefinitely, also across
 // restarts, even if no peer has them.
-func TestRecordsStayDeferredWhileTheirAuthorRecordIsLost(t *testing.T) {
+func TestRecordsOfUnknownAuthorAreKeptUntilAuthorIsKnownAgain(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	people := w.person("dep", record.TokenDeploy, record.Scope{})
@@ -281,7 +281,7 @@ func TestTamperedLogRecordsHaveNoEffect(t *testing.T) {
 
 // Every record in a snapshot from another node is verified. A node trusts only snapshots that it sealed itself, which
 // makes startup fast.
-func TestOnlySnapshotSealedByThisNodeSkipsVerification(t *testing.T) {
+func TestSnapshotRecordsAreVerifiedUnlessThisNodeWroteTheSnapshot(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	rev, ptr := w.deploy("operator", manifest("hello"))

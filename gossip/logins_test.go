@@ -17,7 +17,7 @@ import (
 
 // Two nodes start from the same state, one with archived logins and one without. They must stay equal, whichever
 // records arrive later or out of order.
-func TestArchivingLoginsDoesNotChangeResultingState(t *testing.T) {
+func TestArchivingLoginRecordsDoesNotChangeClusterMetadata(t *testing.T) {
 	need.LongOrRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -86,7 +86,7 @@ func (l *logged) count(text string) int {
 }
 
 // A node dies, the others restart, and an operator removes it. The test checks what Members reports at each step.
-func TestMembersRemembersDeadAndRemovedNodes(t *testing.T) {
+func TestMemberListStillShowsDeadAndRemovedNodesAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		var log logged

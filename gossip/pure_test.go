@@ -16,7 +16,7 @@ var coreFiles = []string{
 }
 
 // The core is a pure step function, so its files must not import I/O packages or use goroutines and channels.
-func TestCoreUsesNoIOOrConcurrency(t *testing.T) {
+func TestProtocolStateMachineUsesNoIOGoroutinesOrChannels(t *testing.T) {
 	imports := map[string]bool{"context": true, "io": true, "log/slog": true, "net": true, "net/http": true, "os": true, "sync": true, "sync/atomic": true}
 	calls := map[string]bool{
 		"time.Now": true, "time.Since": true, "time.Until": true, "time.After": true, "time.AfterFunc": true, "time.NewTimer": true, "time.NewTicker": true, "time.Sleep": true,

@@ -181,7 +181,7 @@ func describe(d *perigee.Desired) string {
 	return s.String()
 }
 
-func TestLiveRevisionIsChosenFromHeadsOfDeployHistory(t *testing.T) {
+func TestLiveRevisionIsChosenAmongDeploysThatNoOtherReplaces(t *testing.T) {
 	w := newWorld(t)
 	rev := func() []byte {
 		return w.sign("operator", nil, &record.Revision{Manifest: manifest("f"), Bundle: perigee.Digest{1}})
@@ -286,7 +286,7 @@ func TestInvalidDeployPointerDoesNotReplaceLiveRevision(t *testing.T) {
 	}
 }
 
-func TestContestedHostGoesToEarliestClaim(t *testing.T) {
+func TestHostnameWantedByTwoFunctionsGoesToFirstDeployed(t *testing.T) {
 	const host = "www.example.com"
 	type step struct {
 		name  string // the function, which the step deploys with the host

@@ -83,7 +83,7 @@ func TestRevokedKeysTokensAndNodesCannotWrite(t *testing.T) {
 
 // A restored cluster no longer knows which nodes had been removed. Such a node must still be unable to use records of
 // the old epoch.
-func TestNodeRemovedBeforeRestoreCannotRedeemTokens(t *testing.T) {
+func TestNodeRemovedBeforeBackupRestoreCannotRedeemOldTokens(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.token("open", record.TokenOperator, func(t *record.Token) { t.Signer = "ams-1" }))

@@ -195,7 +195,7 @@ func TestSubmitRefusalsNameRuleAndCause(t *testing.T) {
 	})
 }
 
-func TestOnlyOneConcurrentRedemptionSucceeds(t *testing.T) {
+func TestTokenRedeemedTwiceConcurrentlyIsAcceptedOnce(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.token("tok", record.TokenNode))
@@ -253,8 +253,8 @@ func TestFutureDatedRecordIsDeferred(t *testing.T) {
 	})
 }
 
-// TestPendingRecordsAreBounded floods a node with future-dated records and records of unknown authors.
-func TestPendingRecordsAreBounded(t *testing.T) {
+// TestBacklogOfFutureDatedAndUnknownAuthorRecordsIsBounded floods a node with future-dated records and records of unknown authors.
+func TestBacklogOfFutureDatedAndUnknownAuthorRecordsIsBounded(t *testing.T) {
 	need.Long(t)
 	alone(t)
 	w := newWorld(t)
@@ -349,7 +349,7 @@ func used(d *simdisk.Disk) (n int64) {
 	return n
 }
 
-func TestSubmitAboveMaxStateFailsUntilRemoval(t *testing.T) {
+func TestDeployFailsAtMetadataSizeLimitUntilFunctionIsRemoved(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra", func(c *Config) { c.MaxState = 8 * perigee.KiB })
 	var err error

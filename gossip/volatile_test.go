@@ -149,7 +149,7 @@ func TestNodeStatusIsVerifiedBeforeUse(t *testing.T) {
 	})
 }
 
-func TestDroppedNodeStatusIsNotResurrected(t *testing.T) {
+func TestPeerCannotBringBackNodeStatusThatWasDropped(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	syd := perigee.NodeClaims{ID: "syd-1", Region: "syd"}
@@ -269,8 +269,8 @@ func TestRecordsArePushedMostlyToPeersInOwnRegion(t *testing.T) {
 	}
 }
 
-// TestOutboxBatchesAndBoundsPushes also checks the results reported for each push.
-func TestOutboxBatchesAndBoundsPushes(t *testing.T) {
+// TestRecordsPushedToPeerAreBatchedAndLimitedInNumber also checks the results reported for each push.
+func TestRecordsPushedToPeerAreBatchedAndLimitedInNumber(t *testing.T) {
 	w := newWorld(t)
 	c := w.node("fra-1", "fra").core
 	now := time.Now()
@@ -487,7 +487,7 @@ func TestMembershipRejectsInvalidAndDuplicateNodeNames(t *testing.T) {
 }
 
 // A failed call is ignored if the peer has been heard from since the call began.
-func TestStaleCallFailureDoesNotMarkPeerDown(t *testing.T) {
+func TestFailedCallDoesNotMarkPeerDownIfItWasHeardFromSince(t *testing.T) {
 	changes := 0
 	table := memberTable{byID: map[perigee.NodeID]*memberLiveness{}, onChange: func(bool) { changes++ }}
 	began := time.Now()

@@ -27,7 +27,7 @@ func (w *world) issued(node perigee.NodeID, host string, roles []perigee.Role, e
 	return w.sign(string(node), nil, p)
 }
 
-func TestOnlyIssuersMayShareTLSData(t *testing.T) {
+func TestOnlyNodesWithIssuerRoleMayPublishTLSCertificates(t *testing.T) {
 	w := newWorld(t)
 	good := func() []byte { return w.issued("fra-1", "hello.com", []perigee.Role{perigee.RoleIssuer}) }
 	body := func(raw []byte) record.Payload {

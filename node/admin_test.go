@@ -59,7 +59,7 @@ func ask(h http.Handler, method, target string, body io.Reader) *httptest.Respon
 }
 
 // A request sent through the admin API must reach the function as it would from a client.
-func TestAdminInvokeMatchesClientRequest(t *testing.T) {
+func TestFunctionSeesSameRequestViaAdminAPIAsFromClient(t *testing.T) {
 	s := newSingle(t)
 	s.run()
 	p := s.pack("echo", echo(), perigee.Policy{})

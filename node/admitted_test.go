@@ -14,9 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// TestMeasuresModulesAdmittedUnderCPULoad measures how many of ten ordinary Go programs a node admits while four busy
+// TestMeasuresShareOfDeploysAcceptedOnBusyCPU measures how many of ten ordinary Go programs a node admits while four busy
 // loops occupy its CPUs.
-func TestMeasuresModulesAdmittedUnderCPULoad(t *testing.T) {
+func TestMeasuresShareOfDeploysAcceptedOnBusyCPU(t *testing.T) {
 	need.Benchmark(t)
 	sources, err := filepath.Glob("testdata/ordinary/*.go")
 	if err != nil || len(sources) == 0 {

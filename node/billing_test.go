@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-func TestStorageUsageCountsOnlyPrimaries(t *testing.T) {
+func TestStorageUsageCountsPrimaryButNotOtherReplicas(t *testing.T) {
 	n := newSingle(t)
 	kept := []state.Kept{
 		{Function: "f", Role: state.KeptHome, Bytes: 3 << 20}, {Function: "f", Role: state.KeptHome, Bytes: 1 << 20},

@@ -101,7 +101,7 @@ func ending(t *testing.T, a *identity.Authority, end time.Time, parent *identity
 }
 
 // A cluster created by release 0.1.0 must still renew certificates, admit machines and connect its nodes.
-func TestOldClusterWorksAfterCAsExpire(t *testing.T) {
+func TestClusterFromFirstReleaseKeepsWorkingAfterItsCAsExpire(t *testing.T) {
 	t.Parallel()
 	for _, years := range []int{5, 11, 25} {
 		s := ofFirstRelease(t, time.Now().AddDate(-years, 0, 10))
@@ -138,7 +138,7 @@ func TestOldClusterWorksAfterCAsExpire(t *testing.T) {
 	}
 }
 
-func TestWarnsBeforeWebCAExpires(t *testing.T) {
+func TestStatusWarnsBeforeCAForHTTPSCertificatesExpires(t *testing.T) {
 	s := ofFirstRelease(t, time.Now().AddDate(-9, -6, 0))
 	if got := s.caExpiryWarnings(s.View(), time.Now()); len(got) > 0 {
 		t.Errorf("nobody uses the web CA: %q", got)

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 )
 
-func TestWarnsAboutSkewedClocks(t *testing.T) {
+func TestStatusWarnsWhenNodeClockDiffersFromPeers(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct {
 		clocks gossip.Clocks

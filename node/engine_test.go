@@ -24,7 +24,7 @@ import (
 
 // Both nodes must run the program on the revision's engine with the manifest's environment, serve its static files
 // first, and keep the engine for use after an upgrade.
-func TestSourceProgramRunsOnPinnedEngine(t *testing.T) {
+func TestJavaScriptFunctionRunsOnEngineVersionNamedInItsRevision(t *testing.T) {
 	need.Long(t)
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
 	m := bundle.DefaultManifest()
@@ -72,7 +72,7 @@ func TestSourceProgramRunsOnPinnedEngine(t *testing.T) {
 
 // No node has the engine, so the deploy uploads it. Nodes then fetch it from each other, including one that joins
 // later.
-func TestUnknownEngineIsUploadedAndReplicated(t *testing.T) {
+func TestDeployUploadsLanguageEngineThatNoNodeHasAndNodesShareIt(t *testing.T) {
 	need.Long(t)
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra"}, CodeDir: enginetest.CodeDir(t)})
 	other, err := engine.JavaScript.Component()
@@ -117,9 +117,9 @@ func TestUnknownEngineIsUploadedAndReplicated(t *testing.T) {
 	})
 }
 
-// TestEveryDeployReportsFunctionStartupWarning covers deploys with and without a probe, whose first replica is the
+// TestDeployReportsStartupWarningWhicheverNodeLoadsFunction covers deploys with and without a probe, whose first replica is the
 // receiving node or another one.
-func TestEveryDeployReportsFunctionStartupWarning(t *testing.T) {
+func TestDeployReportsStartupWarningWhicheverNodeLoadsFunction(t *testing.T) {
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "syd"}, CodeDir: enginetest.CodeDir(t)})
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte("const id = Math.random(); export default () => new Response(id)"), 0o600); err != nil {

@@ -99,9 +99,9 @@ func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 	next.Close()
 }
 
-// TestDeployDuringRestartHasNoEffect checks that a deploy that is aborted after its response has started reports the
+// TestDeployAbortedByNodeRestartReportsItAndChangesNothing checks that a deploy that is aborted after its response has started reports the
 // restart as an error code, and has no effect.
-func TestDeployDuringRestartHasNoEffect(t *testing.T) {
+func TestDeployAbortedByNodeRestartReportsItAndChangesNothing(t *testing.T) {
 	s := newSingle(t)
 	s.run()
 	p := s.pack("late", wasmtest.Answer("late"), perigee.Policy{})
@@ -151,7 +151,7 @@ func TestJoinDuringRestartCanBeRetried(t *testing.T) {
 	}
 }
 
-func TestProcessIsContainerMainIfPID1OrChildOfContainerInit(t *testing.T) {
+func TestNodeCountsAsContainersMainProcessIfPID1OrChildOfInit(t *testing.T) {
 	for _, c := range []struct {
 		pid, parent int
 		first       string

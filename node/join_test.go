@@ -20,7 +20,7 @@ func node(region perigee.Region) admin.TokenSpec {
 }
 
 // The token's addresses lead to a node that may not redeem it.
-func TestJoinIsRedirectedToTokenSigner(t *testing.T) {
+func TestJoinIsRedirectedToNodeThatMayRedeemTheToken(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	s, wdc, stop := pair(t)
@@ -64,7 +64,7 @@ func TestJoinIsRedirectedToTokenSigner(t *testing.T) {
 	member.WantErr(t, "its signer is down", err, "only signer wdc-1", "is down")
 }
 
-func TestStateOfAnotherClusterIsRejected(t *testing.T) {
+func TestNodeRefusesToStartWithMetadataOfAnotherCluster(t *testing.T) {
 	s, other := newSingle(t), newSingle(t)
 	s.Close()
 	other.Close()

@@ -123,8 +123,8 @@ func TestLogsFollowSurvivesNodeRestart(t *testing.T) {
 	}
 }
 
-// TestLogsFollowWaitsForEveryBacklog checks that a stopped node whose name sorts first does not end the backlog.
-func TestLogsFollowWaitsForEveryBacklog(t *testing.T) {
+// TestFollowingLogsReturnsEarlierLinesEvenIfOneNodeIsDead checks that a stopped node whose name sorts first does not end the backlog.
+func TestFollowingLogsReturnsEarlierLinesEvenIfOneNodeIsDead(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "wdc", "fra")
 	deploy(t, f, pack(t, "talks", talker("hi"), perigee.Policy{Pin: []string{"wdc"}}))

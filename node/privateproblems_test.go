@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestWarnsAboutPrivateFunctionOnOldNode(t *testing.T) {
+func TestStatusWarnsThatOutdatedNodeMayServePrivateFunctionPublicly(t *testing.T) {
 	peer := &perigee.Peer{State: perigee.NodeAlive, Row: perigee.Row{Manifests: perigee.SplitLevel}}
 	v := &perigee.View{
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"ams-1": peer}},

@@ -27,7 +27,7 @@ func TestRegionIsReportedDownWhenNoneOfItsNodesRuns(t *testing.T) {
 	}
 }
 
-func TestStatusNotesTooFewStateReplicas(t *testing.T) {
+func TestStatusNotesWhenBucketsHaveFewerThanThreeEligibleNodes(t *testing.T) {
 	s := threeReplicas("shop", "stateless")
 	v := s.view
 	v.Desired.Functions["shop"].Live.Manifest.State = map[string]perigee.Bucket{"carts": {}}

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-func TestRemovalLockIsHeldUntilRevocationReleaseOrExpiry(t *testing.T) {
+func TestNodeRemovalBlocksOtherRemovalsUntilDoneCancelledOrExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lock removalLock
 		v := &perigee.View{Desired: &perigee.Desired{Revoked: map[perigee.NodeID]bool{}}}

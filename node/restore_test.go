@@ -15,7 +15,7 @@ import (
 )
 
 // Only an operator's key can restore. The first node gets only the data that it is allowed to store.
-func TestRestoreStartsNewEpochFromBackup(t *testing.T) {
+func TestRestoringBackupNeedsOperatorKeyAndInvalidatesOldTokens(t *testing.T) {
 	s := newSingle(t)
 	here := s.pack("here", guest("hi"), perigee.Policy{})
 	s.declare(here)

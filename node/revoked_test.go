@@ -194,7 +194,7 @@ func TestRevokedKeysCannotWriteByAnyPath(t *testing.T) {
 
 // While a machine is off, a new operator is added and removes it. The machine accepts its removal when it starts,
 // although it has never seen that operator.
-func TestOfflineNodeAcceptsRemovalByNewOperator(t *testing.T) {
+func TestNodeExitsIfRemovedWhileOfflineByOperatorItHasNeverSeen(t *testing.T) {
 	t.Parallel()
 	a := newSingle(t)
 	a.run()
@@ -219,7 +219,7 @@ func TestOfflineNodeAcceptsRemovalByNewOperator(t *testing.T) {
 
 // A removed signer issues itself a certificate under another name. That lets it exchange signed records and nothing
 // else.
-func TestNodeWithUnadmittedCertificateMayOnlySyncRecords(t *testing.T) {
+func TestNodeWithValidCertificateThatNeverJoinedMayOnlySyncRecords(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
 	s.run()

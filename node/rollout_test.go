@@ -27,7 +27,7 @@ func trapAtRoot() []byte {
 
 // The new revision traps on client requests. The rollout stops on the canary node without an operator, and clients of
 // every node get responses from the previous revision.
-func TestBadRevisionStopsAtCanary(t *testing.T) {
+func TestRolloutOfCrashingRevisionStopsAtCanaryNode(t *testing.T) {
 	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "fra", "wdc"}, CanaryDuration: time.Minute})
 	op := f.Operator()
 	first := pack(t, "shop", wasmtest.Answer("good"), perigee.Policy{Pin: []string{"fra", "wdc"}, Warm: map[string]int{"fra": 2, "wdc": 1}})

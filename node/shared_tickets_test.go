@@ -17,7 +17,7 @@ import (
 
 // A TLS session from one node is resumed at another, over TCP and QUIC. The ticket keys of a host with a residency stay
 // inside it.
-func TestSessionTicketsAreSharedWithinResidency(t *testing.T) {
+func TestTLSSessionsResumeOnOtherNodesAndTicketKeysStayInResidency(t *testing.T) {
 	f := cluster(t, "fra", "wdc")
 	a, b := f.Members()[0], f.Members()[1]
 	deploy(t, f, pack(t, "open", nil, perigee.Policy{}))

@@ -238,9 +238,9 @@ func TestSplitRollbackSurvivesRestart(t *testing.T) {
 	served(t, f.Cluster, "shop", "new")
 }
 
-// TestTrafficSplitCandidateRunsOnColdReplica runs a candidate on a replica that only stores it, and checks what may
+// TestNewRevisionInTrafficSplitRunsOnColdReplicaWithSecrets runs a candidate on a replica that only stores it, and checks what may
 // change a split.
-func TestTrafficSplitCandidateRunsOnColdReplica(t *testing.T) {
+func TestNewRevisionInTrafficSplitRunsOnColdReplicaWithSecrets(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}

@@ -52,7 +52,7 @@ func (s *stateSurvey) alter(id perigee.NodeID, change func(*state.LocalReplica))
 	s.reports[id].Functions["shop"] = r
 }
 
-func TestStateSurveyDiagnosesReplicaFailures(t *testing.T) {
+func TestStorageReplicaFailuresAreReportedWithCauseAndRemedy(t *testing.T) {
 	leaderless := func(r *state.LocalReplica) { r.Leader, r.Leaderless, r.Warning = "", true, "run promote" }
 	for name, c := range map[string]struct {
 		fault   func(*stateSurvey)

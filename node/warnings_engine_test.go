@@ -9,7 +9,7 @@ import (
 )
 
 // The JavaScript layer is part of a bundle, so functions deployed by an earlier release lack its security fixes.
-func TestStatusNamesFunctionsToRedeploy(t *testing.T) {
+func TestStatusNamesOldJavaScriptFunctionsThatLackSecurityFixes(t *testing.T) {
 	released, err := perigee.ParseDigest("b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e")
 	if err != nil {
 		t.Fatal(err)

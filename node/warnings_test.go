@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestWarnsWhenNoOperatorKeyRemains(t *testing.T) {
+func TestStatusWarnsWhenNoOperatorKeyRemains(t *testing.T) {
 	if got := noOperatorKeyWarning([]perigee.KeyID{"k1"}); got != nil {
 		t.Errorf("with one: %q", got)
 	}

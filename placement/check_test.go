@@ -94,7 +94,7 @@ warm: "yy" is not a region or group of this cluster: see perigee region ls, or a
 }
 
 // Several groups together may cover another group.
-func TestCheckRejectsPreferCoveredByEarlierGroups(t *testing.T) {
+func TestPreferEntryIsRejectedIfEarlierEntriesCoverAllItsRegions(t *testing.T) {
 	regions := perigee.NewRegions([]perigee.RegionInfo{
 		{Code: "a", Groups: []string{"left", "all"}}, {Code: "b", Groups: []string{"right", "all"}}, {Code: "c", Groups: []string{"far", "all"}},
 	})
@@ -116,7 +116,7 @@ func TestCheckRejectsPreferCoveredByEarlierGroups(t *testing.T) {
 	}
 }
 
-func TestWarnsAboutIneffectiveForbid(t *testing.T) {
+func TestForbidRuleThatExcludesNothingMoreCausesWarning(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		policy perigee.Policy
@@ -144,7 +144,7 @@ func TestWarnsAboutIneffectiveForbid(t *testing.T) {
 }
 
 // One replica may be in two groups, neither of which contains the other.
-func TestCheckLetsOneReplicaSatisfyOverlappingGroups(t *testing.T) {
+func TestOneReplicaCountsTowardWarmRulesOfOverlappingRegionGroups(t *testing.T) {
 	regions := perigee.NewRegions([]perigee.RegionInfo{
 		{Code: "a", Groups: []string{"left"}}, {Code: "b", Groups: []string{"left", "right"}}, {Code: "c", Groups: []string{"right"}},
 	})

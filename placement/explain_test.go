@@ -57,7 +57,7 @@ func TestExplanationPredictsServingNodeAndReason(t *testing.T) {
 	}
 }
 
-func TestExplainSaysWhatToChange(t *testing.T) {
+func TestExplainSuggestsPolicyChangeThatWouldUseNearerNode(t *testing.T) {
 	ms := measured(map[perigee.NodeID]float64{"fra-1": 250, "wdc-1": 214, "syd-2": 0.4})
 	for _, tt := range []struct {
 		nodes  string

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestIdleHistogramPredictsWhenToStayLoaded(t *testing.T) {
+func TestPastIdleTimesPredictWhenFunctionShouldBeLoaded(t *testing.T) {
 	const grace = 10 * time.Second
 	var unknown, busy, hourly, rare, mixed Idle
 	busy.Add(time.Second, 10000)

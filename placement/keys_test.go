@@ -16,7 +16,7 @@ func holders(v *perigee.View, p perigee.Policy) string {
 	return strings.Join(out, " ")
 }
 
-func TestNearHostPlacesReplicasByMeasuredLatency(t *testing.T) {
+func TestNearRulePlacesReplicasWithLowestLatencyToNamedHost(t *testing.T) {
 	v := cluster(t, "ams-1", "fra-1 zone=a", "fra-2 zone=b", "syd-1", "wdc-1")
 	policy := perigee.Policy{Near: "host:db.example.com:5432"}
 	for id, us := range map[perigee.NodeID]uint32{"ams-1": 7000, "fra-1": 400, "fra-2": 900, "wdc-1": 92_000} {
@@ -35,7 +35,7 @@ func TestNearHostPlacesReplicasByMeasuredLatency(t *testing.T) {
 	}
 }
 
-func TestNearFunctionPlacesReplicasBesideIt(t *testing.T) {
+func TestNearRulePlacesReplicasBesideNamedFunction(t *testing.T) {
 	v := cluster(t, "ams-1", "fra-1", "fra-2", "syd-1", "syd-2", "wdc-1")
 	db := &perigee.Function{Name: "db", Live: &perigee.Revision{ID: "d1", Manifest: perigee.Manifest{Name: "db", Placement: perigee.Policy{Pin: []string{"syd"}}}}}
 	v.Desired.Functions = map[string]*perigee.Function{"db": db}
@@ -91,7 +91,7 @@ func TestSurviveRuleSpreadsReplicasOverZonesOrRegions(t *testing.T) {
 	}
 }
 
-func TestDegradeModeRelaxesWarmCountButNotPins(t *testing.T) {
+func TestUnsatisfiablePolicyMayDegradeWarmCountButNeverPins(t *testing.T) {
 	p := planOf(cluster(t, "fra-1"), perigee.Policy{Pin: []string{"fra", "ams"}, Warm: map[string]int{"fra": 2}, OnUnsatisfiable: perigee.OnDegrade})
 	if len(p.Unsatisfied) != 1 || !strings.HasPrefix(p.Unsatisfied[0], "pin") || len(p.Relaxed) != 1 || !strings.HasPrefix(p.Relaxed[0], "warm") {
 		t.Errorf("unsatisfied %q, relaxed %q", p.Unsatisfied, p.Relaxed)

@@ -171,7 +171,7 @@ func TestPlanExplainsUnsatisfiedRules(t *testing.T) {
 }
 
 // If max is too small for all rules, which Check rejects, pin takes priority over warm.
-func TestPinsTakePriorityOverWarmCountWhenMaxIsTooSmall(t *testing.T) {
+func TestPinnedRegionsGetReplicasBeforeWarmCountsIfMaxIsTooSmall(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "wdc-1", "wdc-2", "wdc-3")
 	p := planOf(v, perigee.Policy{Pin: []string{"eu", "na"}, Warm: map[string]int{"fra": 2}, Max: 2})
 	if got := show(v, p); got != "fra* wdc" || len(p.Unsatisfied) != 1 || p.Unsatisfied[0] != "warm = { fra = 2 }: max = 2 allows only 1 of the 2 replicas required in fra; raise max" {
@@ -269,7 +269,7 @@ func texts(p Plan) string {
 	return strings.Join(out, "\n")
 }
 
-func TestPlannerAgreesWithPlanFunction(t *testing.T) {
+func TestPlannerAndStandalonePlanFunctionChooseSameReplicas(t *testing.T) {
 	v := sixteen(t)
 	a, b := planOf(v, perigee.Policy{Pin: []string{"eu"}}), PlanFunction(function(perigee.Policy{Pin: []string{"eu"}}), v.Observed.Nodes, v.Desired.Regions)
 	if !slices.Equal(a.Holders, b.Holders) || !maps.Equal(a.Warm, b.Warm) || !slices.Equal(a.Verdicts, b.Verdicts) {

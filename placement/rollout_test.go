@@ -111,7 +111,7 @@ func TestRolloutStageSelectsNodesForNewRevision(t *testing.T) {
 	}
 }
 
-func TestRolloutFallbackSkipsFailedRevisions(t *testing.T) {
+func TestFailedRolloutFallsBackToLastRevisionThatDidNotFail(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:failed fra-2:held")
 	fn.Kept = []*perigee.Revision{{ID: "worse"}, fn.Kept[0]}
 	nodes["fra-2"].Trials["worse"] = perigee.TrialFailed
@@ -122,7 +122,7 @@ func TestRolloutFallbackSkipsFailedRevisions(t *testing.T) {
 }
 
 // Without a previous revision, nodes outside the current stage run nothing.
-func TestFirstRolloutRunsOnlyOnCanary(t *testing.T) {
+func TestFirstRevisionRunsOnlyOnCanaryNodeUntilItPasses(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:trying fra-2:held")
 	fn.Kept = nil
 	plan := Plan{Holders: []perigee.NodeID{"fra-1", "fra-2"}}
@@ -154,7 +154,7 @@ func TestRolloutIgnoresNodesOutsidePlacement(t *testing.T) {
 
 // In every order in which nodes may pass, the new revision must reach all nodes, and never run on more than its stage
 // allows.
-func TestRolloutCompletesInAnyOrder(t *testing.T) {
+func TestRolloutReachesAllNodesWhicheverOrderTheyPassCanary(t *testing.T) {
 	words := []string{"ams-1", "ams-2", "fra-1", "fra-2", "lon-1"}
 	plan := Plan{}
 	for _, w := range words {

@@ -80,7 +80,7 @@ func TestRouteOrdersCandidatesByRulesAndLatency(t *testing.T) {
 
 // The default service time is 10 ms, so with 8 slots each queued request adds 1.25 ms of waiting, which is weighted
 // double.
-func TestRouteSpillsOnlyIfQueueCostsMoreThanHop(t *testing.T) {
+func TestRoutePicksFartherNodeOnlyIfQueueWaitExceedsExtraLatency(t *testing.T) {
 	const full, idle = "load=8/8", "load=0/8"
 	for _, tt := range []struct {
 		name        string
@@ -144,7 +144,7 @@ func TestRouteAvoidsNodeWithSlowServiceTime(t *testing.T) {
 }
 
 // With near, the latency from a node to the target counts as much as the latency to the node.
-func TestRouteCountsLatencyFromNodeToTargetOfNearRule(t *testing.T) {
+func TestRouteAddsLatencyToHostOrFunctionNamedInNearRule(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "wdc-1 warm", "syd-1 warm")
 	for id, us := range map[perigee.NodeID]uint32{"fra-1": 1000, "wdc-1": 91_000} {
 		v.Observed.Nodes[id].Near = map[string]uint32{"db:1": us}
@@ -211,7 +211,7 @@ func TestRouteSharesLoadAmongSimilarNodes(t *testing.T) {
 }
 
 // A randomly chosen node has the reason less-loaded only if it is less busy than a nearer node that is equally warm.
-func TestRouteGivesReasonLessLoadedOnlyIfNearerNodeIsBusier(t *testing.T) {
+func TestRoutingReasonIsLessLoadedOnlyIfNearerNodeIsBusier(t *testing.T) {
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	fact := measured(map[perigee.NodeID]float64{"ams-1": 85, "fra-1": 90, "fra-2": 90.2})
 	for _, tt := range []struct {
@@ -378,7 +378,7 @@ func TestPickReturnsSameCandidatesAsRoute(t *testing.T) {
 	}
 }
 
-func TestFarthestRTTMatchesAntipodalEstimate(t *testing.T) {
+func TestMaximumRTTConstantMatchesEstimateForOppositeSideOfEarth(t *testing.T) {
 	pole, other := perigee.Point{Lat: 90}, perigee.Point{Lat: -90}
 	if d := pole.EstimateRTT(other); d > farthestRTT+500*time.Microsecond || d < farthestRTT-2*time.Millisecond {
 		t.Errorf("the other side of the earth is %v away, farthestRTT is %v", d, farthestRTT)

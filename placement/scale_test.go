@@ -349,7 +349,7 @@ func TestScalingContinuesAfterCoordinatorDies(t *testing.T) {
 	}
 }
 
-func TestDemandReplicasYieldToSurviveRuleUnderMax(t *testing.T) {
+func TestRegionRedundancyWinsOverDemandWhenReplicaCountIsCapped(t *testing.T) {
 	s := newStage(t, perigee.Policy{Max: 2, Survive: perigee.SurviveRegion}, "fra", "syd")
 	s.set("fra-1", func(p *perigee.Peer) {
 		p.Optional = map[string][]perigee.Optional{"hello": {{Node: "fra-1"}, {Node: "fra-2"}}}
@@ -389,7 +389,7 @@ func TestReplicasAddedForDemandObeyPlacementPolicy(t *testing.T) {
 	}
 }
 
-func TestScalerTerminatesOnAbsurdDemand(t *testing.T) {
+func TestScalerAddsBoundedNumberOfReplicasUnderExtremeDemand(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	for id := range s.view.Observed.Nodes {
 		s.set(id, func(p *perigee.Peer) {

@@ -47,7 +47,7 @@ func TestRetriesBackOffUntilDeadLettered(t *testing.T) {
 	}
 }
 
-func TestDelayedKeysAreTakenInDueOrder(t *testing.T) {
+func TestDelayedMessagesAreReleasedInOrderOfDueTime(t *testing.T) {
 	var l Later
 	at := time.Unix(1000, 0)
 	for _, s := range []int{3, 1, 2} {

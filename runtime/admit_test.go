@@ -293,7 +293,7 @@ func TestConcurrentOpensOfCacheDirectorySucceed(t *testing.T) {
 	}
 }
 
-func TestFirstOpenRemovesStaleFiles(t *testing.T) {
+func TestOpeningCacheDirectoryRemovesLeftoverTemporaryAndOutdatedFiles(t *testing.T) {
 	dir := t.TempDir()
 	stale := []string{filepath.Join(dir, "admit-1"), filepath.Join(dir, "code", "wazero-0-x-y")}
 	for _, d := range stale {

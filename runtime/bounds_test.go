@@ -47,9 +47,9 @@ func fieldAccesses(rng *rand.Rand, grow int) (code []byte) {
 	return code
 }
 
-// TestMergedBoundsChecksPreserveTraps runs programs whose pointers are near the end of memory, before and after
+// TestMergingBoundsChecksDoesNotChangeResultsOrTraps runs programs whose pointers are near the end of memory, before and after
 // rewriting. They must have the same results and the same traps.
-func TestMergedBoundsChecksPreserveTraps(t *testing.T) {
+func TestMergingBoundsChecksDoesNotChangeResultsOrTraps(t *testing.T) {
 	need.LongOrRace(t)
 	rng := rand.New(rand.NewPCG(5, 5))
 	r := metering(t)

@@ -94,7 +94,7 @@ func TestJavaScriptAPIsAreAvailableToDynamicallyEvaluatedCode(t *testing.T) {
 	}
 }
 
-func TestDynamicWaitUntilCallDoesNotDelayLaterResponses(t *testing.T) {
+func TestWaitUntilCalledByComputedNameDoesNotDelayLaterResponses(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	gate := make(chan struct{}, 1)
 	defer close(gate)
@@ -115,8 +115,8 @@ func TestDynamicWaitUntilCallDoesNotDelayLaterResponses(t *testing.T) {
 	}
 }
 
-// TestObjectIDsDifferBetweenRequests uses stand-ins that seed themselves with the statements of each version of bson.
-func TestObjectIDsDifferBetweenRequests(t *testing.T) {
+// TestBSONObjectIDSeedsDifferBetweenRequests uses stand-ins that seed themselves with the statements of each version of bson.
+func TestBSONObjectIDSeedsDifferBetweenRequests(t *testing.T) {
 	const unique = `let PROCESS_UNIQUE = null; exports.seeds = () => [ObjectId.index, PROCESS_UNIQUE ??= Math.random()];`
 	dir := t.TempDir()
 	for name, text := range map[string]string{
@@ -201,7 +201,7 @@ def handler(request):
 	}
 }
 
-func TestPythonRandomAtStartupCausesWarning(t *testing.T) {
+func TestPythonCodeThatDrawsRandomValuesAtStartupCausesWarning(t *testing.T) {
 	enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	for _, tt := range []struct {

@@ -101,7 +101,7 @@ func TestInstanceIsReusableAfterProcExit(t *testing.T) {
 
 // The warning is about packages that read random bytes at startup. It does not apply to programs that start anew for
 // each request.
-func TestWarnsAboutPackagesSeededAtStartup(t *testing.T) {
+func TestGoPackagesThatSeedRandomIDsAtStartupCauseWarning(t *testing.T) {
 	for _, name := range []string{"github.com/rs/xid", "github.com/oklog/ulid/v2", "github.com/rs/xids"} {
 		var handles, command Module
 		for _, m := range []*Module{&handles, &command} {

@@ -20,7 +20,7 @@ import (
 
 // A component responds and resumes from its image. A second program from the same toolchain, which differs only in its
 // data, is not compiled again.
-func TestComponentsShareCompiledCode(t *testing.T) {
+func TestComponentsThatDifferOnlyInDataShareCompiledCode(t *testing.T) {
 	dir := t.TempDir()
 	r := open(t, runtime.Config{Dir: dir})
 	for i, text := range []string{"good day", "good one", "good day"} {

@@ -45,7 +45,7 @@ func engineMain(args []string) int {
 
 // The modules pass the structural checker, because they break only typing rules. The engine must refuse each without
 // crashing.
-func TestEngineRejectsIllTypedModules(t *testing.T) {
+func TestWasmCompilerRejectsModulesWithTypeErrorsWithoutCrashing(t *testing.T) {
 	dir := filepath.Join(conformance(t), "hostile")
 	out, err := exec.Command(os.Args[0], "engine", dir).CombinedOutput()
 	if err != nil {

@@ -63,9 +63,9 @@ func loadRoutes(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, script 
 		};`, limits)
 }
 
-// TestPatchedJavaScriptEngineShowsEffectOfEachPatch checks the effect of each patch in internal/lang/engine/patches.go,
+// TestPatchedJavaScriptEngineHandlesLargeHeapsAndDeepRecursion checks the effect of each patch in internal/lang/engine/patches.go,
 // and the allowance for deep calls.
-func TestPatchedJavaScriptEngineShowsEffectOfEachPatch(t *testing.T) {
+func TestPatchedJavaScriptEngineHandlesLargeHeapsAndDeepRecursion(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	loadRoutes(t, r, "js", `
 		// Arrays of four numbers take 64 bytes each in the object heap, and no other memory.

@@ -175,7 +175,7 @@ func TestJavaScriptGuestServesRequestsAndFetchesFromOrigin(t *testing.T) {
 	})
 }
 
-func TestWarnsAboutJavaScriptRandomnessAtStartup(t *testing.T) {
+func TestJavaScriptThatDrawsRandomValuesAtStartupCausesWarning(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	const connect = `import net from 'node:net'; const connected = new Promise((resolve) => net.connect(7, 'db.test').on('error', resolve));`
 	const lazy = `let id; export default () => new Response(id ??= crypto.randomUUID())`

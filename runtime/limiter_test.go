@@ -50,7 +50,7 @@ func (w aloneWriter) Accept()   { w.accepted <- struct{}{} }
 
 // A node with the maximum number of computing guests refuses further requests for that function before they start, and
 // reports that it is full. Another function still runs, and waiting guests do not count.
-func TestCPULimitShedsOnlyComputingGuests(t *testing.T) {
+func TestCPUOverloadRefusesRequestsOnlyForCPUBoundFunction(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	r := open(t, runtime.Config{Metrics: runtime.NewMetrics(reg)})
 	load(t, r, "greedy", computing(), perigee.Limits{})

@@ -19,7 +19,7 @@ func startupCaller(name, sig string, args ...any) []byte {
 }
 
 // This holds unless the function's isolation setting allows repetition.
-func TestStartupRandomnessDiffersPerRequest(t *testing.T) {
+func TestRandomValuesDrawnAtGuestStartupDifferPerRequest(t *testing.T) {
 	r := open(t, runtime.Config{})
 	random := startupCaller("random_get", "ii:i", Const(0), Const(8))
 	seeded := startupCaller("random_get", "ii:i", Const(0), Const(32)) // the same size as Go's seed, but this is not a Go guest

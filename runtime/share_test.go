@@ -50,7 +50,7 @@ func (b *pages) Read(p []byte) (int, error) {
 }
 
 // After a request that used much memory, the function must still have room for as many small requests as before.
-func TestLargeRequestDoesNotReduceConcurrency(t *testing.T) {
+func TestMemoryHungryRequestDoesNotReduceLaterConcurrency(t *testing.T) {
 	r := open(t, runtime.Config{MemoryBudget: 256 * perigee.MiB})
 	load(t, r, "f", swelling().Bytes(), perigee.Limits{Memory: 128 * perigee.MiB})
 	post := func(b *pages) (runtime.Usage, error) {
@@ -87,7 +87,7 @@ func TestLargeRequestDoesNotReduceConcurrency(t *testing.T) {
 	}
 }
 
-func TestHostWorkCostsFuel(t *testing.T) {
+func TestGuestIsChargedFuelForWorkDoneInHostCalls(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
 	random := m.Import("wasi_snapshot_preview1", "random_get", "ii:i")
@@ -137,7 +137,7 @@ func TestBufferedBodiesCountTowardMemoryBudget(t *testing.T) {
 }
 
 // A function whose code was evicted must respond while another guest is slow to start.
-func TestReloadingCodeDoesNotWaitForOtherStartup(t *testing.T) {
+func TestReloadingEvictedCodeDoesNotWaitForSlowStartOfOtherGuest(t *testing.T) {
 	starts := make(chan struct{}, 1)
 	r := open(t, runtime.Config{CodeMemory: 1, Lines: func(runtime.Line) { starts <- struct{}{} }})
 	load(t, r, "a", Answer("a"), perigee.Limits{})

@@ -44,7 +44,7 @@ func TestCodeIsEvictedLRUAndReloadedOnDemand(t *testing.T) {
 }
 
 // The revision can be loaded again afterwards.
-func TestEvictedCodeMissingFromCacheUnloadsRevision(t *testing.T) {
+func TestRevisionIsUnloadedIfItsEvictedCodeIsDamagedOnDisk(t *testing.T) {
 	for _, dir := range []string{"code", "modules", "receipts"} {
 		c := runtime.Config{Dir: t.TempDir(), CodeMemory: 1}
 		r := open(t, c)

@@ -17,7 +17,7 @@ import (
 
 // Each request continues from the state after startup, with its own random numbers. A program that fails to start is
 // refused with its error message.
-func TestSourceProgramStartsOnceAndRequestsAreIsolated(t *testing.T) {
+func TestJavaScriptStartupRunsOnceAndRequestsAreIsolated(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	start := func(script string, l perigee.Limits) error {
 		r.Unload("js")

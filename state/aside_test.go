@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestDivergedCopyCanBeReinstatedOrDiscarded(t *testing.T) {
+func TestOperatorCanReinstateOrDiscardCopyThatDivergedInPartition(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
 		ctx := w.t.Context()
 		w.settled(GuaranteeStandby)
@@ -47,7 +47,7 @@ func TestDivergedCopyCanBeReinstatedOrDiscarded(t *testing.T) {
 }
 
 // A command either fails and changes nothing, or succeeds and leaves the announcement to the node.
-func TestCommandIsAllOrNothingWhenPrimaryCannotBeAnnounced(t *testing.T) {
+func TestCreateOrMoveIsAllOrNothingIfNewPrimaryCannotBeGossiped(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
 		ctx := w.t.Context()
 		w.settled(GuaranteeStandby)
@@ -167,7 +167,7 @@ func TestDamagedLogOfOnlyCopyIsReported(t *testing.T) {
 	})
 }
 
-func TestDuplicateNodeServesNothing(t *testing.T) {
+func TestNodeWithDuplicateIdentityStopsLeadingAndReplicating(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
 		w.settled(GuaranteeMajority)
 		w.changePeer("fra-1", func(p *perigee.Peer) { p.Twin = "192.0.2.1:7443" })

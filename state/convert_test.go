@@ -151,7 +151,7 @@ func TestLegacyBucketsStayReadableOnFullDisk(t *testing.T) {
 }
 
 // A primary that was down during a promotion must not convert its outdated buckets before it has learned of that.
-func TestOutdatedPrimaryDoesNotConvertBuckets(t *testing.T) {
+func TestReplacedPrimaryDoesNotConvertItsOutdatedLegacyBuckets(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.writeLegacy("fra-1", engine.Info{Name: "cart", Number: 1}, "a=outdated")
@@ -167,7 +167,7 @@ func TestOutdatedPrimaryDoesNotConvertBuckets(t *testing.T) {
 }
 
 // An upgraded standby stops following a primary of an earlier release, and reports that.
-func TestLegacyStandbyIsPromotedOnlyByForce(t *testing.T) {
+func TestPromotingStandbyOfPrimaryOnEarlierReleaseRequiresForce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.writeLegacy("ams-1", engine.Info{Name: "cart", Number: 1, Role: "copy"}, "a=outdated")

@@ -105,7 +105,7 @@ func TestUnansweredRequestIsRetriedAfterElection(t *testing.T) {
 }
 
 // A response that arrives just as the request is canceled may be incomplete, or report the cancellation itself.
-func TestCanceledResponseIsNotUsed(t *testing.T) {
+func TestResponseToCancelledAttemptIsDiscardedAndWriteAppliesOnce(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	var attempts atomic.Int64
 	delay := func(r *http.Request) bool {
@@ -164,7 +164,7 @@ func TestPromotingStandbyKeepsUnreplicatedWritesAsDivergedData(t *testing.T) {
 	w.warns("fra-1", "has set-aside state of shop")
 }
 
-func TestPromoteAfterLostMajority(t *testing.T) {
+func TestPromotingSurvivorRestoresServiceAfterMajorityIsLost(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.copied("par-1", "one")
 	id := group.IDOf(w.home())
@@ -312,7 +312,7 @@ func (w *world) flipBit(id perigee.NodeID, value string) {
 }
 
 // A primary that starts without its files, from an old copy of them or with a flipped bit gives way to another replica.
-func TestPrimaryWithLostDataYieldsToReplica(t *testing.T) {
+func TestPrimaryWithLostOrDamagedDataIsReplacedByAnotherReplica(t *testing.T) {
 	for guarantee, nodes := range map[Guarantee][]perigee.NodeID{GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
 		for _, how := range []string{"empty", "clone", "flip"} {
 			t.Run(string(guarantee)+" "+how, func(t *testing.T) {
@@ -381,7 +381,7 @@ func TestFullDisksOnMajorityRefuseWritesButAllowDeletes(t *testing.T) {
 }
 
 // Removing a function does not open its remaining state to all nodes.
-func TestStateOfRemovedFunctionKeepsResidency(t *testing.T) {
+func TestBucketsOfRemovedFunctionStayInaccessibleOutsideResidency(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
 	for id, allowed := range map[perigee.NodeID]bool{"ams-1": true, "wdc-1": false} {
@@ -393,7 +393,7 @@ func TestStateOfRemovedFunctionKeepsResidency(t *testing.T) {
 }
 
 // Both sides of a partition may create the state. One group wins, and the other one's writes are kept as diverged data.
-func TestStateCreatedOnBothSidesOfPartitionHasOneWinner(t *testing.T) {
+func TestBucketCreatedOnBothSidesOfPartitionConvergesOnOneCopy(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.cutOff("fra-1", true)

@@ -97,8 +97,8 @@ func TestExportWritesOneLinePerKey(t *testing.T) {
 	}
 }
 
-// TestRestoreRecoversDumpAndContinuesVersions restores into a new cluster.
-func TestRestoreRecoversDumpAndContinuesVersions(t *testing.T) {
+// TestRestoredDumpHasSameValuesAndContinuesETagSequence restores into a new cluster.
+func TestRestoredDumpHasSameValuesAndContinuesETagSequence(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "wdc-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 )
 
 // No node runs its reconciler after the failure, so no Home record announces the new primary.
-func TestTriggersMoveToElectedPrimaryBeforeItIsAnnounced(t *testing.T) {
+func TestTriggersMoveToNewPrimaryWithoutWaitingForGossip(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "par-1")
 	stop := w.run()

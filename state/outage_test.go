@@ -22,7 +22,7 @@ func (w *world) awaitStatus(from perigee.NodeID, method, body string, status int
 	w.until("a response to "+method, func() bool { got, _, _ := w.ask(from, method, key, body); return got == status })
 }
 
-func TestOnlyCopyIsUnavailableUntilItsNodeIsBack(t *testing.T) {
+func TestUnreplicatedBucketIsUnavailableUntilItsNodeRestarts(t *testing.T) {
 	w := newCluster(t, GuaranteeSingle, "fra-1", "wdc-1")
 	w.changePeer("wdc-1", func(p *perigee.Peer) { p.Full = true }) // it may send requests, but takes no replica
 	w.changeFunction(func(fn *perigee.Function) { fn.Placement = &perigee.Policy{} })
@@ -45,7 +45,7 @@ func TestWritesContinueWhileAnotherReplicaIsUnreachable(t *testing.T) {
 	}
 }
 
-func TestStateMovesToAllowedNodeWithFewerThanThreeReplicas(t *testing.T) {
+func TestBucketWithOneOrTwoReplicasMovesWhenResidencyChanges(t *testing.T) {
 	for _, guarantee := range []Guarantee{GuaranteeSingle, GuaranteeStandby} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			old := smallestClusters[guarantee]

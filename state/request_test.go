@@ -160,7 +160,7 @@ func TestListPagesReturnEachLiveKeyOnce(t *testing.T) {
 	}
 }
 
-func TestHistoryKeepsConfiguredNumberOfValues(t *testing.T) {
+func TestKeyHistoryKeepsConfiguredNumberOfPastValues(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 2}}, "fra-1", "ams-1")
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)

@@ -163,7 +163,7 @@ func (r revertTrial) run(t *testing.T, sum *revertCounts) {
 	})
 }
 
-func TestRevertedDiskNeverReplacesCurrentCopy(t *testing.T) {
+func TestNodeRestoredFromOldDiskImageNeverOverwritesCurrentData(t *testing.T) {
 	for name, r := range map[string]revertTrial{
 		"single, then standby":  {before: 1, after: 2, cold: true, forkWrites: 10},
 		"single, then majority": {before: 1, after: 4, moved: true, forkWrites: 10, recordsDelay: -time.Second},
@@ -220,7 +220,7 @@ func TestReplacedPrimaryStopsServing(t *testing.T) {
 	})
 }
 
-func TestLoneNodeDoesNotSupersedeMajority(t *testing.T) {
+func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 	for _, recordsFirst := range []bool{true, false} {
 		simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
 			w.settled(GuaranteeMajority)

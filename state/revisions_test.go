@@ -13,9 +13,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestBucketChangesWaitForSuccessfulRollout checks that a new revision can use its buckets before it is recorded, and
+// TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds checks that a new revision can use its buckets before it is recorded, and
 // that it changes the serving revision's buckets only after its rollout has succeeded.
-func TestBucketChangesWaitForSuccessfulRollout(t *testing.T) {
+func TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 3}, "unused": {}}, "fra-1", "ams-1")
 	home, old := w.node["fra-1"], w.View().Desired.Functions[function].Live

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestBitFlipsAreReportedAndNeverMiscount flips a bit in every 8th byte of a closed table, one at a time. No record may
+// TestBitFlipsInUsageFileNeverGiveWrongCountsOrUnreportedLoss flips a bit in every 8th byte of a closed table, one at a time. No record may
 // have wrong counts, and lost records must be reported.
-func TestBitFlipsAreReportedAndNeverMiscount(t *testing.T) {
+func TestBitFlipsInUsageFileNeverGiveWrongCountsOrUnreportedLoss(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 4})
 	u.Add(keyA, &one, day)

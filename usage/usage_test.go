@@ -17,7 +17,7 @@ import (
 
 const childEnv = "PERIGEE_USAGE_CHILD"
 
-// TestMain lets this program be the one that is killed in TestCountsSurviveKill.
+// TestMain lets this program be the one that is killed in TestUsageCountsSurviveKillingTheProcess.
 func TestMain(m *testing.M) {
 	if path := os.Getenv(childEnv); path != "" {
 		addForEver(path)
@@ -62,7 +62,7 @@ func total(u *Table) (c Counts) {
 	return c
 }
 
-func TestCountsSurviveReopen(t *testing.T) {
+func TestUsageCountsSurviveReopeningTheFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Now: day})
 	if rows := u.Rows(); len(rows) != 0 {
@@ -120,7 +120,7 @@ func TestConcurrentAddsLoseNothing(t *testing.T) {
 	}
 }
 
-func TestKeysBeyondRowLimitAreCountedInOneOverflowRow(t *testing.T) {
+func TestUsageBeyondTableCapacityIsCountedInOneOverflowRow(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 3})
 	for i := range 10 {
@@ -137,7 +137,7 @@ func TestKeysBeyondRowLimitAreCountedInOneOverflowRow(t *testing.T) {
 	}
 }
 
-func TestOldRowsAreMergedWithoutLoss(t *testing.T) {
+func TestMergingUsageOfOldRevisionsKeepsTotals(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 12, Now: day})
 	for i := range 4 {
@@ -184,7 +184,7 @@ func endAsFirstRelease(t *testing.T, u *Table) {
 
 // Three processes take over the file from each other, and the last one is killed. Each keeps counting until its last
 // requests finish, which is after its successor has started.
-func TestCountsSurviveUpgradesAndKill(t *testing.T) {
+func TestUsageCountsSurviveProcessUpgradesAndKill(t *testing.T) {
 	for name, end := range map[string]func(*testing.T, *Table){
 		"this release":  func(t *testing.T, u *Table) { u.Close() },
 		"first release": endAsFirstRelease,
@@ -234,7 +234,7 @@ func TestCountsSurviveUpgradesAndKill(t *testing.T) {
 
 // A process takes over a table without a free slot. It folds only after its predecessor has exited, and new keys then
 // get their own slots.
-func TestOldRowsAreMergedOnlyAfterPreviousProcessExits(t *testing.T) {
+func TestOldUsageRowsAreMergedOnlyAfterPreUpgradeProcessExits(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	u, _ := open(t, path, Config{Rows: 10, Now: day})
 	for i := range 10 {
@@ -262,9 +262,9 @@ func TestOldRowsAreMergedOnlyAfterPreviousProcessExits(t *testing.T) {
 	}
 }
 
-// TestMergingOldRowsLosesNoConcurrentCounts folds while requests are being counted. It is also meant for the race
+// TestMergingOldUsageRowsLosesNoConcurrentCounts folds while requests are being counted. It is also meant for the race
 // detector.
-func TestMergingOldRowsLosesNoConcurrentCounts(t *testing.T) {
+func TestMergingOldUsageRowsLosesNoConcurrentCounts(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 10, Now: day})
 	const workers, each = 4, 2000
 	var all sync.WaitGroup
@@ -410,7 +410,7 @@ func addForEver(path string) {
 	}
 }
 
-func TestCountsSurviveKill(t *testing.T) {
+func TestUsageCountsSurviveKillingTheProcess(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usage")
 	counted := 0
 	for range 5 {
@@ -530,9 +530,9 @@ func BenchmarkOpenNew(b *testing.B) {
 	}
 }
 
-// TestMergingOldRowsLosesNoConcurrentlyAddedRows calls functions for the first time while records are folded. It is
+// TestMergingOldUsageRowsLosesNoConcurrentlyAddedRows calls functions for the first time while records are folded. It is
 // also meant for the race detector.
-func TestMergingOldRowsLosesNoConcurrentlyAddedRows(t *testing.T) {
+func TestMergingOldUsageRowsLosesNoConcurrentlyAddedRows(t *testing.T) {
 	u, _ := open(t, filepath.Join(t.TempDir(), "usage"), Config{Rows: 500, Now: day})
 	var wg sync.WaitGroup
 	wg.Go(func() {

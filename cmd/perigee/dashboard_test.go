@@ -143,9 +143,9 @@ func (d *devProcess) openDashboard() (string, *http.Client) {
 	return strings.TrimSuffix(resp.Request.URL.String(), "/"), client
 }
 
-// TestDashboardCommandReadsRealCluster reads a real cluster over the mesh port, including logs that the first node may
+// TestDashboardCommandShowsFunctionsAndLogsOfRealCluster reads a real cluster over the mesh port, including logs that the first node may
 // not see.
-func TestDashboardCommandReadsRealCluster(t *testing.T) {
+func TestDashboardCommandShowsFunctionsAndLogsOfRealCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a real cluster; not in -short")
 	}

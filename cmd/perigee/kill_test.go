@@ -8,9 +8,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestAcknowledgedWritesSurviveKills kills a node a few times while clients write; `make bench-cluster` does it a
+// TestAcknowledgedWritesSurviveKillingTheNode kills a node a few times while clients write; `make bench-cluster` does it a
 // thousand times.
-func TestAcknowledgedWritesSurviveKills(t *testing.T) {
+func TestAcknowledgedWritesSurviveKillingTheNode(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts real nodes; not in -short")
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/configs"
 )
 
-func TestLoggerDeduplicatesKeys(t *testing.T) {
+func TestLoggerKeepsOnlyLastValueOfRepeatedAttribute(t *testing.T) {
 	var out bytes.Buffer
 	log := newLogger(&out, configs.Node{LogFormat: "json"}).With("node", "fra-1").With("node", "fra-1", "function", "a")
 	log.Info("m", "function", "b", "err", 1, "err", 2)

@@ -191,7 +191,7 @@ func (b *bookkeeper) billed() (fuel int64) {
 // The receipts of 10,000 requests are compared with the usage counted by the gateway and by the worker behind it. Both
 // nodes get SIGKILL several times. After a kill between requests, the numbers must be equal. After a kill during
 // requests, they may differ only by the requests without a complete response.
-func TestUsageMatchesReceiptsDespiteKills(t *testing.T) {
+func TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled(t *testing.T) {
 	need.Long(t)
 	const requests, quiet, busy = 10_000, 4, 3
 	t.Parallel()

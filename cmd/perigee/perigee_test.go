@@ -236,7 +236,7 @@ func TestInterruptedCommandReportsInterruption(t *testing.T) {
 	}
 }
 
-func TestSystemConfigFileSetsDataDirToVarLib(t *testing.T) {
+func TestGeneratedSystemWideConfigPutsDataDirInVarLib(t *testing.T) {
 	var s nodeConfigFlags
 	s.register(newStatus(nil).Flags())
 	if err := s.flags.Parse([]string{"--http", "", "--listen", ":7000"}); err != nil {

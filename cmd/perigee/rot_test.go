@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestBitFlipsNeverServeCorruptData flips single bits at a few places in every file of a node. `make bench-cluster`
+// TestNodeWithBitFlipsInItsFilesNeverServesCorruptData flips single bits at a few places in every file of a node. `make bench-cluster`
 // covers many more places.
-func TestBitFlipsNeverServeCorruptData(t *testing.T) {
+func TestNodeWithBitFlipsInItsFilesNeverServesCorruptData(t *testing.T) {
 	need.Long(t)
 	program, err := exec.LookPath("perigee") // testscript's copy of the test binary
 	if err != nil {

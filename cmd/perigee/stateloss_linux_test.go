@@ -10,9 +10,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestStateSurvivesKills kills the primary of three nodes and deletes its state. `make bench-state` does that 300
+// TestBucketWritesSurviveKillingPrimaryAndWipingItsDisk kills the primary of three nodes and deletes its state. `make bench-state` does that 300
 // times.
-func TestStateSurvivesKills(t *testing.T) {
+func TestBucketWritesSurviveKillingPrimaryAndWipingItsDisk(t *testing.T) {
 	seed := rand.Uint64()
 	r, err := realCluster(t, 3).KillPrimaries(t.Context(), seed, 5)
 	checkNoLoss(t, seed, r, err)

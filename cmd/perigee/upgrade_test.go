@@ -11,16 +11,16 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
-// TestUpgradeUnderLoadLosesNothing upgrades a node twice and then kills it, while clients write every kind of data and
+// TestNodeUpgradeUnderLoadLosesNoWrites upgrades a node twice and then kills it, while clients write every kind of data and
 // call functions. `make bench-upgrade` does this hundreds of times.
-func TestUpgradeUnderLoadLosesNothing(t *testing.T) {
+func TestNodeUpgradeUnderLoadLosesNoWrites(t *testing.T) {
 	need.Long(t)
 	upgraded(t, survive.UpgradeConfig{Programs: []string{upgradable(t)}, Nodes: 1, Upgrades: 2})
 }
 
-// TestRollingUpgradeFromEarlierRelease upgrades a cluster node by node under the same load. PERIGEE_OLD is the path of
+// TestRollingUpgradeFromEarlierReleaseLosesNoWrites upgrades a cluster node by node under the same load. PERIGEE_OLD is the path of
 // the earlier release's binary.
-func TestRollingUpgradeFromEarlierRelease(t *testing.T) {
+func TestRollingUpgradeFromEarlierReleaseLosesNoWrites(t *testing.T) {
 	program, old := upgradable(t), os.Getenv("PERIGEE_OLD")
 	if old == "" {
 		t.Skip("needs the first release: run `make test-all` in a clone with the full history")

@@ -41,7 +41,7 @@ func newClient(t *testing.T, ca *acmetest.CA, edits ...func(*acme.Config)) (*acm
 }
 
 // A challenge is served only while the order is in progress. If one challenge type fails, the other is used.
-func TestOrderServesChallengeAndFallsBackToOtherType(t *testing.T) {
+func TestOrderTriesOtherChallengeTypeWhenFirstFails(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	var c *acme.Client
@@ -74,7 +74,7 @@ func TestOrderServesChallengeAndFallsBackToOtherType(t *testing.T) {
 }
 
 // An account that the CA has forgotten or deactivated must be distinguished from a failed challenge.
-func TestOrderReportsForgottenOrDeactivatedAccount(t *testing.T) {
+func TestOrderErrorTellsLostCAAccountFromFailedChallenge(t *testing.T) {
 	t.Parallel()
 	for what, lose := range map[string]func(*acmetest.CA){"forgotten": (*acmetest.CA).Forget, "deactivated": (*acmetest.CA).Deactivate} {
 		ca := acmetest.NewCA(t)

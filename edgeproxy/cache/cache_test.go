@@ -11,7 +11,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}
 
 var (
 	epoch = time.Date(2026, 11, 28, 12, 0, 0, 0, time.UTC)
@@ -133,7 +135,7 @@ func TestStaleResponseWithValidatorIsStored(t *testing.T) {
 }
 
 // See RFC 9111, section 3.5.
-func TestAuthorizedResponseNeedsPermissionToBeStored(t *testing.T) {
+func TestResponseToAuthorizedRequestIsCachedOnlyIfCacheControlAllows(t *testing.T) {
 	for control, want := range map[string]bool{
 		"max-age=60": false, "max-age=60, public": true, "s-maxage=60": true, "max-age=60, must-revalidate": true, "max-age=60, proxy-revalidate": false,
 	} {

@@ -88,7 +88,7 @@ func TestBatchWriterDeliversAllToSlowReader(t *testing.T) {
 }
 
 // The client does not read, so the write is still pending when the connection fails.
-func TestBatchWriterFailAbortsPendingWrites(t *testing.T) {
+func TestBatchWriterAbortsPendingWritesWhenConnectionFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		defer far.Close()

@@ -6,7 +6,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}
 
 func equal[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()

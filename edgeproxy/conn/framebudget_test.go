@@ -8,7 +8,7 @@ import (
 )
 
 // The refill is for clients that send few requests but occasional pings.
-func TestFrameBudgetRefillsOverTime(t *testing.T) {
+func TestHTTP2FrameRateLimitRefillsOverTime(t *testing.T) {
 	var l FrameBudget
 	l.init(time.Now().Add(-2 * time.Second))
 	equal(t, "all at once", l.spend(frameBudgetBurst), true)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestLingeringCloseTimesOutForIdleAndSendingClients(t *testing.T) {
+func TestDrainingInputBeforeCloseTimesOutForIdleAndSendingClients(t *testing.T) {
 	for pause, want := range map[time.Duration]time.Duration{time.Second: LingerTime, time.Hour: LingerPause} {
 		synctest.Test(t, func(t *testing.T) {
 			near, far := net.Pipe()

@@ -138,7 +138,7 @@ func ends(m *dns.Msg) (out []string) {
 	return out
 }
 
-func TestAnswersWithNearestGateways(t *testing.T) {
+func TestQueryIsAnsweredWithGatewaysNearestToClient(t *testing.T) {
 	s := start(t, world(nil), nil)
 	for _, c := range []struct {
 		what, name, client string
@@ -169,7 +169,7 @@ func TestAnswersWithNearestGateways(t *testing.T) {
 	}
 }
 
-func TestOmitsDrainingDeadAndRevokedGateways(t *testing.T) {
+func TestAnswersOmitDrainingDeadAndRevokedGateways(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		change func(n map[perigee.NodeID]*perigee.Peer)
@@ -294,7 +294,7 @@ func TestUnknownNamesAndUnsupportedQueriesGetMatchingRcode(t *testing.T) {
 
 // Latency measured by gateways overrides the estimate from the map. Regions without a measurement are estimated
 // relative to a measured one.
-func TestMeasuredLatencyOverridesDistance(t *testing.T) {
+func TestAnswersRankGatewaysByMeasuredLatencyOverDistance(t *testing.T) {
 	const client = "198.51.100.0/24" // near Frankfurt
 	for _, c := range []struct {
 		what     string

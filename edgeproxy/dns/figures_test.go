@@ -21,7 +21,7 @@ import (
 // The cluster has a gateway in every region of the catalogue, and the clients are real networks from the embedded
 // table. Answers are compared with geographic distances: for all networks with PERIGEE_FIGURES, otherwise for a sample.
 // No answer may violate a residency.
-func TestRealPrefixesResolveToNearestRegion(t *testing.T) {
+func TestRealClientNetworksResolveToNearestRegion(t *testing.T) {
 	figures := os.Getenv("PERIGEE_FIGURES") != ""
 	prefixes := embedded(t)
 	rng := rand.New(rand.NewPCG(1, 2))

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestServesConfiguredRecordsAndChallenges(t *testing.T) {
+func TestServerAnswersWithConfiguredRecordsAndACMEChallenges(t *testing.T) {
 	v := world(func(n map[perigee.NodeID]*perigee.Peer) {
 		n["fra-1"].Roles, n["fra-1"].Challenges = []perigee.Role{perigee.RoleIssuer}, map[string]string{"down.fn.example.com": "proof"}
 	})
@@ -66,7 +66,7 @@ func TestInvalidRecordsAreRejected(t *testing.T) {
 	}
 }
 
-func TestChecksumDependsOnRecordsButNotTheirOrder(t *testing.T) {
+func TestZoneChecksumDependsOnRecordsButNotTheirOrder(t *testing.T) {
 	sum := func(records ...string) uint32 {
 		sums, err := Checksums(records, []string{"example"})
 		if err != nil {

@@ -45,7 +45,7 @@ func (t *lazyDatabase) locate(addr netip.Addr) Place {
 			panic(fmt.Sprintf("geo: embedded table of countries: %v", err)) // embedded at build time
 		}
 	})
-	p, _ := t.db.find(addr) // TestFallsBackToEmbeddedCountryTable verifies the embedded data
+	p, _ := t.db.find(addr) // TestLocateUsesEmbeddedCountryTableWithoutDatabase verifies the embedded data
 	return p
 }
 

@@ -80,8 +80,8 @@ func TestCountryDatabaseLocatesAtCountryCentre(t *testing.T) {
 	}
 }
 
-// TestFallsBackToEmbeddedCountryTable needs no database: the table of countries is in the binary.
-func TestFallsBackToEmbeddedCountryTable(t *testing.T) {
+// TestLocateUsesEmbeddedCountryTableWithoutDatabase needs no database: the table of countries is in the binary.
+func TestLocateUsesEmbeddedCountryTableWithoutDatabase(t *testing.T) {
 	l := New(Config{})
 	for addr, country := range map[string]string{
 		"8.8.8.8": "US", "193.0.6.139": "NL", "2001:67c:2e8::1": "NL", "200.160.2.3": "BR", "133.11.0.1": "JP",
@@ -223,7 +223,7 @@ func TestCorruptDatabaseNeverPanics(t *testing.T) {
 }
 
 // The result must not depend on the catalogue of an earlier call.
-func TestClientRegionComesFromGivenCatalogue(t *testing.T) {
+func TestClientRegionIsChosenFromRegionListOfEachCall(t *testing.T) {
 	l := New(Config{})
 	amsterdam := netip.MustParseAddr("193.0.6.139")
 	few := perigee.NewRegions([]perigee.RegionInfo{{Code: "home", Country: "NL", Point: perigee.Point{Lat: 52, Lon: 5}}})

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestAddsCacheAndSecurityHeaders(t *testing.T) {
+func TestStaticFilesGetCacheAndSecurityHeaders(t *testing.T) {
 	h := addHeaders(http.FileServerFS(os.DirFS("public")))
 	for path, want := range map[string]string{"/": "", "/style.css": "public, max-age=86400"} {
 		w := httptest.NewRecorder()

@@ -80,7 +80,7 @@ func TestBatchCommitEncodesOperationsAndDecodesResults(t *testing.T) {
 	}, ",")+"]}")
 }
 
-func TestBatchReturnsErrChangedOnlyFor412(t *testing.T) {
+func TestBatchCommitReturnsErrChangedOnlyForFailedPrecondition(t *testing.T) {
 	s := newStub(t, 0, "reason")
 	var b Batch
 	b.Check("stock", "a", "*")

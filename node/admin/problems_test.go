@@ -20,7 +20,7 @@ func TestHealthVerdictReflectsMostSevereProblem(t *testing.T) {
 	}
 }
 
-func TestHealthIsDerivedFromOldNodesWarnings(t *testing.T) {
+func TestHealthOfNodeOnEarlierReleaseIsDerivedFromItsWarnings(t *testing.T) {
 	if h := healthFromWarnings(Status{Ready: true}); h.Verdict != VerdictHealthy || h.Problems == nil {
 		t.Errorf("without warnings: %+v", h)
 	}

@@ -75,9 +75,9 @@ func TestAllBudgetsDeclaredForOneAccountAreEnforced(t *testing.T) {
 	}
 }
 
-// TestLargeReservationsDoNotRefuseRequestsBeforeBudgetIsSpent starts each case with one request that costs 30% of the
+// TestOneExpensiveRequestDoesNotBlockOthersWhileBudgetRemains starts each case with one request that costs 30% of the
 // budget, which inflates the reservations.
-func TestLargeReservationsDoNotRefuseRequestsBeforeBudgetIsSpent(t *testing.T) {
+func TestOneExpensiveRequestDoesNotBlockOthersWhileBudgetRemains(t *testing.T) {
 	for name, test := range map[string]struct {
 		node     perigee.NodeID
 		streams  int // hour-long requests on the first node
@@ -111,8 +111,8 @@ func TestLargeReservationsDoNotRefuseRequestsBeforeBudgetIsSpent(t *testing.T) {
 	}
 }
 
-// TestThrottledBudgetResumesAfterPause checks that the first request after a pause can use the money that has accrued.
-func TestThrottledBudgetResumesAfterPause(t *testing.T) {
+// TestThrottledFunctionIsServedAgainOnceBudgetHasAccrued checks that the first request after a pause can use the money that has accrued.
+func TestThrottledFunctionIsServedAgainOnceBudgetHasAccrued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, time.Now(), "fra-1")
 		m := fuelBudget("f", "1000")

@@ -10,7 +10,7 @@ import (
 
 // A write was forwarded to another node when this process hands over its directory. The process waits for the response,
 // but only for a grace period.
-func TestRestartWaitsGracePeriodForForwardedWrite(t *testing.T) {
+func TestRestartingNodeWaitsLimitedTimeForWriteItForwarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
 			cause error

@@ -224,7 +224,7 @@ func TestEachScheduledRunHappensOnceDespiteFailovers(t *testing.T) {
 }
 
 // A run that gets a 503 is retried until the function is available.
-func TestUnavailableRunIsRetriedWithSameID(t *testing.T) {
+func TestScheduledRunThatGets503IsRetriedWithSameID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("a", perigee.Trigger{Cron: "30 2 * * *"})
 		w.answer = http.StatusServiceUnavailable
@@ -274,7 +274,7 @@ func TestRunIsNotRepeatedWhilePrimaryIsUnreachable(t *testing.T) {
 
 // A rollback does not run a slot that passed while the schedule was not deployed. A slot that was missed
 // because the node was down still runs, even if a deploy came in between.
-func TestRollbackSkipsSlotsMissedWhileUndeployed(t *testing.T) {
+func TestRollbackDoesNotRunTimesMissedWhileScheduleWasRemoved(t *testing.T) {
 	for removed, want := range map[bool]int{true: 1, false: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld("a", perigee.Trigger{Cron: "30 2 * * *"})

@@ -31,7 +31,7 @@ func (w *world) expect(t *testing.T, started, completed int) {
 	}
 }
 
-func TestRunInPartitionIsCanceledBeforeItIsRepeated(t *testing.T) {
+func TestRunOnPartitionedNodeIsCanceledBeforeNewPrimaryRepeatsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("a", perigee.Trigger{Cron: "0 1 * * *"})
 		w.takes = func() time.Duration { return 2 * time.Minute }

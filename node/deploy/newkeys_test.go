@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
-func TestNewManifestKeysWaitForAllNodes(t *testing.T) {
+func TestDeployWithNewManifestKeysIsRefusedUntilAllNodesAreUpgraded(t *testing.T) {
 	peer := func(id perigee.NodeID, state perigee.NodeState, level uint32) *perigee.Peer {
 		return &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id}, State: state, Row: perigee.Row{Manifests: level}}
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-func TestProbeToleratesMissingBucketsOfNewFunction(t *testing.T) {
+func TestFirstDeployHealthCheckIgnoresErrorsFromBucketsNotYetCreated(t *testing.T) {
 	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{}}
 	v := &perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{}}
 	_, err := state.Home(v, fn.Name)

@@ -75,7 +75,7 @@ func TestReaddedTriggersDoNotReplayMissedEvents(t *testing.T) {
 }
 
 // Adding or removing a similar prefix changes the queue name, but no event is lost or repeated.
-func TestChangingSimilarKeyPrefixesNeitherLosesNorRepeatsEvents(t *testing.T) {
+func TestEditingTriggersWithSimilarKeyPrefixesLosesOrRepeatsNoEvent(t *testing.T) {
 	dot, colon := perigee.Trigger{State: "cart", Prefix: "a."}, perigee.Trigger{State: "cart", Prefix: "a:"}
 	w := newWorld(t)
 	w.deploy("digest", dot)

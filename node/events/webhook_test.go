@@ -25,7 +25,7 @@ func (guest) Invoke(_ context.Context, _ *perigee.Function, _ perigee.RevisionID
 	return edgeproxy.Result{}, nil
 }
 
-func TestOnlyGenuineWebhooksAreDeliveredOnce(t *testing.T) {
+func TestWebhookIsDeliveredOnceAndOnlyWithValidSignature(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{Webhook: webhook.GitHub, Secret: "HUB", Path: "/hub"})
 	r, _ := w.start()
 	secret, refused := "old\nnew", ""

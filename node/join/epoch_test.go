@@ -12,7 +12,7 @@ import (
 )
 
 // A node follows its cluster into the next epoch only if a trusted operator signed it.
-func TestNewClusterEpochIsAcceptedOnlyFromTrustedOperator(t *testing.T) {
+func TestNodeFollowsRestoredClusterOnlyIfKnownOperatorSignedRestore(t *testing.T) {
 	s := first(t)
 	cfg := FoundConfig{Dir: Dir(filepath.Join(t.TempDir(), "data")), Region: "fra", Domain: "localhost"}
 	next := clusterBootstrap{id: s.m.Genesis.Cluster, epoch: 2, previousGenesis: s.m.GenesisRecord, previousEpochEnd: s.Now(), operatorKey: s.operator}

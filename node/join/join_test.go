@@ -348,7 +348,7 @@ func TestJoinRequiresReachabilityFromPeers(t *testing.T) {
 
 // A machine whose probe replies arrive too late retries, because it did receive the probes. A machine that no probe
 // reaches fails immediately.
-func TestSlowNodeRetriesJoinButUnreachableNodeFailsImmediately(t *testing.T) {
+func TestJoinIsRetriedIfProbeRepliesAreLateButFailsIfPortIsClosed(t *testing.T) {
 	t.Parallel()
 	s := first(t)
 	s.Start()

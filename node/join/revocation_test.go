@@ -12,7 +12,7 @@ import (
 )
 
 // No peer gives a reason. The warning lasts until a peer accepts the node again.
-func TestWarnsWhileAllPeersRejectThisNode(t *testing.T) {
+func TestNodeWarnsWhileAllPeersRejectItsCertificate(t *testing.T) {
 	s := &RevocationCheck{rejectedByPeer: make(chan struct{}, 1)}
 	s.NoteCall(peerlink.ErrIdentityRefused)
 	s.lastCheckErr = errors.New("nobody answered")

@@ -287,7 +287,7 @@ func TestMessageCountsStayExactForLargeBacklog(t *testing.T) {
 }
 
 // A revision can send to its first queue before the cluster has recorded the revision.
-func TestHealthCheckCanSendToNewQueue(t *testing.T) {
+func TestRevisionCanSendToItsNewQueueBeforeDeployIsRecorded(t *testing.T) {
 	t.Parallel()
 	r := newWorld(t, nil).runner()
 	m := &perigee.Manifest{Name: "digest", On: []perigee.Trigger{{Queue: "mail"}}}

@@ -393,7 +393,7 @@ func TestRedeployDoesNotDuplicateMessages(t *testing.T) {
 
 // The primary's clock jumps by an hour. Messages without a delay still arrive immediately, and delayed ones are at most
 // an hour late.
-func TestClockJumpOnlyAffectsDelayedMessages(t *testing.T) {
+func TestClockJumpOnPrimaryShiftsOnlyDelayedMessages(t *testing.T) {
 	// The NATS client keeps timers in a global sync.Pool, and a timer must not cross the boundary of a synctest bubble.
 	// Two garbage collections empty the pool.
 	emptyPools := func() {

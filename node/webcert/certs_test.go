@@ -11,7 +11,7 @@ import (
 )
 
 // An imported certificate is never renewed automatically, so the operator needs a timely warning.
-func TestWarnsBeforeImportedCertificateExpires(t *testing.T) {
+func TestStatusWarnsBeforeImportedCertificateExpires(t *testing.T) {
 	s := alone(t)
 	s.declare("site", perigee.Policy{})
 	now := time.Now()

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-func TestChallengeMustReachEveryNameServer(t *testing.T) {
+func TestOrderWaitsUntilEveryNameServerHasDNSChallenge(t *testing.T) {
 	t.Parallel()
 	s, rest := certified(t, acmetest.NewCA(t), "wdc")
 	await := func(within time.Duration) error {

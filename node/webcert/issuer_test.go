@@ -29,7 +29,7 @@ func issuerView(nodes map[perigee.NodeID]perigee.NodeState, functions ...*perige
 }
 
 // If an issuer dies, only its own names move.
-func TestNamesAreSpreadOverLiveIssuers(t *testing.T) {
+func TestHostnamesAreSpreadOverLiveCertificateIssuers(t *testing.T) {
 	nodes := map[perigee.NodeID]perigee.NodeState{
 		"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeSuspect, "i-syd-1": perigee.NodeAlive,
 		"i-ams-1": perigee.NodeDead, "n-fra-2": perigee.NodeAlive,
@@ -122,7 +122,7 @@ func TestIsPublicHostExcludesReservedDomains(t *testing.T) {
 
 // The key must stay inside the residency of all functions of the host. So must the issuer that orders it, and a key
 // that has left is replaced.
-func TestHostKeyStaysWithinResidency(t *testing.T) {
+func TestTLSKeyOfHostStaysWithinResidencyOfAllItsFunctions(t *testing.T) {
 	fn := func(name, host, path string, residency ...string) *perigee.Function {
 		m := perigee.Manifest{Name: name, Routes: []perigee.Route{{Host: host, Path: path}}, Placement: perigee.Policy{Residency: residency}}
 		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: m}}

@@ -63,7 +63,7 @@ func (s *site) hostOf(id perigee.NodeID) string {
 
 // The other issuer serves the CA's challenge during the order, starts no order of its own, and serves the resulting
 // certificate. The key goes only to nodes that may terminate TLS for the host.
-func TestOneIssuerOrdersAndAllServeCertificate(t *testing.T) {
+func TestOneNodeOrdersCertificateAndOtherNodesServeIt(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	asks, answered := make(chan string, maxOrdersPerDay), make(chan struct{})
@@ -120,7 +120,7 @@ func TestOneIssuerOrdersAndAllServeCertificate(t *testing.T) {
 }
 
 // The other issuer either has an order in progress or is responsible for the name.
-func TestNoOrderStartsWhileAnotherIssuerOwnsIt(t *testing.T) {
+func TestIssuerDoesNotOrderCertificateThatAnotherIssuerHandles(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, rest := certified(t, ca, "wdc")
@@ -175,7 +175,7 @@ func TestOnlyPublicRoutedHostsNeedCertificates(t *testing.T) {
 
 // The account is sealed to issuers, and a certificate to all nodes that its host's residency allows. Neither is sealed
 // to removed or dead nodes.
-func TestKeysAreSealedOnlyToEligibleNodes(t *testing.T) {
+func TestPrivateKeysAreEncryptedOnlyForNodesAllowedToUseThem(t *testing.T) {
 	s := alone(t)
 	fn := &perigee.Function{Name: "b", Live: &perigee.Revision{Manifest: perigee.Manifest{
 		Name: "b", Routes: []perigee.Route{{Host: "b.fn.example", Path: "/"}}, Placement: perigee.Policy{Residency: []string{"eu"}},
@@ -290,7 +290,7 @@ func TestIssuerRemovalRotatesAccountKey(t *testing.T) {
 }
 
 // The removed issuer changed the account's key before the cluster could.
-func TestHijackedAccountIsReplaced(t *testing.T) {
+func TestACMEAccountTakenOverByRemovedNodeIsReplaced(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, _ := certified(t, ca, "wdc")
@@ -452,7 +452,7 @@ func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 
 // The cluster switches to another CA, for example from staging to production. An order names the certificate that it
 // replaces only to the CA that issued it.
-func TestOrderNamesReplacedCertificateOnlyToCAThatIssuedIt(t *testing.T) {
+func TestRenewalOrderRefersToOldCertificateOnlyAtCAThatIssuedIt(t *testing.T) {
 	t.Parallel()
 	first, second := acmetest.NewCA(t), acmetest.NewCA(t)
 	s, _ := certified(t, first)

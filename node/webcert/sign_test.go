@@ -16,7 +16,7 @@ import (
 )
 
 // One unresponsive signer among several adds little delay.
-func TestSignerCertifiesOnlyRoutedHosts(t *testing.T) {
+func TestSignerIssuesCertificatesOnlyForHostsOfDeployedFunctions(t *testing.T) {
 	t.Parallel()
 	s := alone(t)
 	s.declare("site", perigee.Policy{})

@@ -54,7 +54,7 @@ func TestTicketRotationKeepsOnlyRecentKeys(t *testing.T) {
 }
 
 // A node is excluded if it is outside the residency or was removed.
-func TestTicketKeysOnExcludedNodeCountAsLeaked(t *testing.T) {
+func TestSessionTicketKeysOnRemovedOrForbiddenNodeCountAsLeaked(t *testing.T) {
 	sealed := func(ids ...perigee.NodeID) *perigee.WebEntry { return sealedTo(t, "b.fn.example", ids...) }
 	fn := &perigee.Function{Name: "b", Live: &perigee.Revision{Manifest: perigee.Manifest{
 		Name: "b", Routes: []perigee.Route{{Host: "b.fn.example", Path: "/"}}, Placement: perigee.Policy{Residency: []string{"eu"}},
@@ -97,7 +97,7 @@ func sealedTo(t *testing.T, name string, ids ...perigee.NodeID) *perigee.WebEntr
 }
 
 // An entry that a removed node knows is not passed on if a CA can issue a replacement.
-func TestEntriesAreReencryptedForNewNodes(t *testing.T) {
+func TestSharedTLSKeysAreReencryptedForNewNodes(t *testing.T) {
 	s := alone(t)
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"n-fra-2": perigee.NodeAlive})
 	v.Observed.Nodes[s.ID()] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: s.ID(), Region: "fra", Roles: []perigee.Role{perigee.RoleIssuer}}, State: perigee.NodeAlive}
@@ -126,7 +126,7 @@ func TestEntriesAreReencryptedForNewNodes(t *testing.T) {
 }
 
 // An issuer that can decrypt an entry re-encrypts it, also for a responsible issuer that returned after it was sealed.
-func TestOnlyIssuerThatCanDecryptEntryReencryptsIt(t *testing.T) {
+func TestSharedTLSKeyIsReencryptedByIssuerThatCanDecryptIt(t *testing.T) {
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-syd-1": perigee.NodeDead})
 	responsible := map[perigee.NodeID]bool{}
 	for i := range 20 {

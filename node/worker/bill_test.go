@@ -180,7 +180,7 @@ func (w *blackHole) Header() http.Header         { return w.header }
 func (w *blackHole) WriteHeader(int)             {}
 func (w *blackHole) Write(p []byte) (int, error) { return len(p), nil }
 
-func TestExceptionCountsAsOneError(t *testing.T) {
+func TestUncaughtGuestExceptionCountsAsOneErrorInUsage(t *testing.T) {
 	table := testTable(t)
 	m := &meteredWriter{ResponseWriter: httptest.NewRecorder(), requestUsage: requestUsage{table: table, key: usage.Key{Function: "f", Revision: "a1"}}}
 	used := runtime.Usage{Exception: "Error: broken", Final: true}

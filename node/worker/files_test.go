@@ -157,7 +157,7 @@ func TestSiteResolvesIndexFilesAndRedirects(t *testing.T) {
 	}
 }
 
-func TestSiteRedirectsAreRelativeBelowPrefix(t *testing.T) {
+func TestStaticSiteRedirectsStayUnderRoutePrefix(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{}, map[string]string{"index.html": "root", "dir/index.html": "dir"})
 	for _, tt := range [][3]string{{"/docs", "/", "./docs/"}, {"/docs/", "/", ""}, {"/docs/dir", "/dir", "./dir/"}, {"/docs/dir/", "/dir/", ""}} {
 		if resp := askSite(s.handlerFor(tt[0], tt[1]), "GET", tt[1]); resp.Header.Get("Location") != tt[2] {
@@ -167,7 +167,7 @@ func TestSiteRedirectsAreRelativeBelowPrefix(t *testing.T) {
 }
 
 // A missing path gets the fallback if it looks like a page, and a 404 otherwise.
-func TestSiteFallbackServesOnlyPagePaths(t *testing.T) {
+func TestStaticSiteServesFallbackForMissingPagesBut404ForAssets(t *testing.T) {
 	s := packedSite(t, perigee.Manifest{Fallback: "./app.html", NotFound: "404.html"}, map[string]string{"app.html": "app", "404.html": "gone", "a.js": "a", "empty/x.js": ""})
 	for path, want := range map[string]string{
 		"/": "200 app", "/orders/7": "200 app", "/orders/7/": "200 app", "/users/jane.doe": "200 app", "/old.html": "200 app", "/empty": "200 app", "/a.js": "200 a",

@@ -83,7 +83,7 @@ func TestReplacedAndRemovedRevisionsAreReleased(t *testing.T) {
 	s.wantStored("removed", other)
 }
 
-func TestForbiddenRevisionIsDroppedImmediately(t *testing.T) {
+func TestRevisionIsDeletedImmediatelyWhenPlacementForbidsNode(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	p := s.pack("a", guest("1"), perigee.Policy{})
@@ -187,7 +187,7 @@ func TestColdReplicaLoadsOnDemandAndUnloads(t *testing.T) {
 
 // A function that is called once an hour is unloaded after each request and loaded again before the next is due. If
 // that request does not come, it is unloaded again.
-func TestHourlyFunctionIsPreloadedBeforeRequest(t *testing.T) {
+func TestFunctionCalledHourlyIsLoadedJustBeforeNextRequest(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{Warm: map[string]int{"fra": 0}}))
 	now := time.Now()
@@ -509,7 +509,7 @@ func TestConcurrentEnsureCallsShareOneFetch(t *testing.T) {
 	}
 }
 
-func TestSweepKeepsBundlesInUse(t *testing.T) {
+func TestDiskCleanupDeletesOnlyUnusedBundles(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	p, stray := s.pack("a", guest("1"), perigee.Policy{}), s.pack("b", guest("2"), perigee.Policy{})

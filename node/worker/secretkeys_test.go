@@ -14,7 +14,7 @@ import (
 )
 
 // Only a current member that the current placement allows gets the key.
-func TestSecretKeyIsGivenOnlyToAllowedNodes(t *testing.T) {
+func TestKeyForFunctionSecretsIsGivenOnlyToNodesThatMayRunIt(t *testing.T) {
 	s := newSingle(t)
 	s.Start()
 	p := s.pack("shop", wasmtest.Answer("hi"), perigee.Policy{Residency: []string{"eu"}})

@@ -58,7 +58,7 @@ func TestTrafficMeterTracksRatesAndSurges(t *testing.T) {
 	}
 }
 
-func TestOnlyBusiestFunctionsAreReported(t *testing.T) {
+func TestNodeStatusReportsTrafficOfBusiestFunctionsOnly(t *testing.T) {
 	all := map[string]perigee.Traffic{"busy": {Busy: 5}, "asked": {Asked: 5}, "both": {Asked: 3, Busy: 3}}
 	for i := range maxReportedFunctions {
 		all[fmt.Sprint("f", i)] = perigee.Traffic{Asked: 1}

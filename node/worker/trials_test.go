@@ -115,7 +115,7 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 }
 
 // The process dies twice during the revision's canary run.
-func TestCanaryIsQuarantinedAfterTwoCrashes(t *testing.T) {
+func TestRevisionIsQuarantinedIfNodeCrashesTwiceDuringItsCanary(t *testing.T) {
 	dir := t.TempDir()
 	tr := trialsIn(t, dir)
 	tr.mustBegin(t, "bad")

@@ -80,7 +80,7 @@ func TestLogFloodIsCappedAndCounted(t *testing.T) {
 }
 
 // The receiver of log lines gets them regardless of the logger's own level.
-func TestKeptLogLinesCarryRequestID(t *testing.T) {
+func TestLogReceiverGetsLinesWithRequestIDRegardlessOfLogLevel(t *testing.T) {
 	var out bytes.Buffer
 	var kept []string
 	var dropped atomic.Int64

@@ -143,7 +143,7 @@ func TestInvalidResponsesAreGuestErrors(t *testing.T) {
 	}
 }
 
-func TestRemovedHeadersDoNotCountTowardLimit(t *testing.T) {
+func TestRemovedHeadersDoNotCountTowardHeaderLimit(t *testing.T) {
 	f := abi.NewFields(http.Header{"A": {"1", "2"}}, limits)
 	for range 1000 {
 		must(t, f.Set("a", "x"))
@@ -170,7 +170,7 @@ func (h *hinted) WriteHeader(status int) {
 	h.hints = append(h.hints, h.Header().Clone())
 }
 
-func TestNextWriterForwardsHintsBodyAndTrailers(t *testing.T) {
+func TestNextHandlersEarlyHintsBodyAndTrailersReachClient(t *testing.T) {
 	rec := &hinted{ResponseRecorder: httptest.NewRecorder()}
 	a := abi.NewAnswer(rec, "GET", limits)
 	w := a.Next()

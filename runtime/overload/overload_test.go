@@ -77,7 +77,7 @@ func TestPersistentlyNonEmptyQueueServesNewestFirst(t *testing.T) {
 
 // A request that no other node can take may wait as long as a burst may last, newest first. This does not apply once
 // the queue has stood for longer.
-func TestRequestsWithNoOtherNodeMayWaitForWholeBurst(t *testing.T) {
+func TestRequestWithNoFallbackNodeMayQueueLongerDuringBurst(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	first := l.Enter(f, true, at(0))
@@ -134,7 +134,7 @@ func TestRequestWaitingForIOFreesItsConcurrencySlot(t *testing.T) {
 }
 
 // The total of many flows must be bounded as well.
-func TestGreedyFlowDoesNotStarveOthers(t *testing.T) {
+func TestBusyFunctionDoesNotStarveOtherFunctions(t *testing.T) {
 	l, greedy, modest := New(2, 8), &Flow{}, &Flow{}
 	fill(t, l, greedy)
 	crowd := enter(l, greedy, at(0))
@@ -224,7 +224,7 @@ func TestConcurrencyLimitSettlesNearCPUCapacity(t *testing.T) {
 	}
 }
 
-func TestFlowIsCrowdedOnlyIfRequestsQueuedRecently(t *testing.T) {
+func TestFunctionCountsAsCongestedOnlyIfItsRequestsQueuedRecently(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	if _, yes := f.Crowded(time.Second, at(0)); yes {

@@ -7,7 +7,7 @@ import (
 )
 
 // Systems have pages of 4, 16 or 64 KiB, and cannot map a partial page.
-func TestImagesArePaddedToWholePages(t *testing.T) {
+func TestMemorySnapshotsArePaddedToWhole64KiBPages(t *testing.T) {
 	memory := make([]byte, 3*pageBytes)
 	memory[pageBytes+5] = 1
 	ready, err := imageFromMemory(memory)

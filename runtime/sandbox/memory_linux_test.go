@@ -8,9 +8,9 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// TestMemoryStopsOnePageBelow4GiB grows a memory as far as possible, and then uses its last byte. The pages stay
+// TestGuestMemoryGrowsToOnePageBelow4GiBAndNoFurther grows a memory as far as possible, and then uses its last byte. The pages stay
 // untouched, so they cost nothing.
-func TestMemoryStopsOnePageBelow4GiB(t *testing.T) {
+func TestGuestMemoryGrowsToOnePageBelow4GiBAndNoFurther(t *testing.T) {
 	const pages = 1<<16 - 1
 	var m Module
 	m.Memory(1, 0)

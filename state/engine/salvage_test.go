@@ -165,7 +165,7 @@ func TestCorruptionWhileOpenIsRepaired(t *testing.T) {
 
 // The embedded server loops forever. The process must report that and be able to exit, and the next process must have
 // the bucket.
-func TestHungServerIsReportedAndRecoveredOnRestart(t *testing.T) {
+func TestHungNATSServerIsReportedAndBucketSurvivesRestart(t *testing.T) {
 	need.Long(t)
 	if dir := os.Getenv("PERIGEE_STATE_DIR"); dir != "" {
 		stuck := make(chan struct{})
@@ -181,7 +181,7 @@ func TestHungServerIsReportedAndRecoveredOnRestart(t *testing.T) {
 		t.Skip("not in -short: a child process spins until two timeouts have passed")
 	}
 	dir := t.TempDir()
-	c := exec.Command(os.Args[0], "-test.run=^TestHungServerIsReportedAndRecoveredOnRestart$", "-test.timeout=2m")
+	c := exec.Command(os.Args[0], "-test.run=^TestHungNATSServerIsReportedAndBucketSurvivesRestart$", "-test.timeout=2m")
 	c.Env = append(os.Environ(), "PERIGEE_STATE_DIR="+dir)
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -10,7 +10,7 @@ import (
 
 // TestSampleProjectsRunOnCluster in package project builds and runs whole programs.
 
-func TestStdlibHooksApplyToInstalledGoVersion(t *testing.T) {
+func TestStandardLibraryPatchesApplyToInstalledGoVersion(t *testing.T) {
 	b := &builder{tempDir: t.TempDir(), overlay: map[string][]byte{}}
 	if err := b.findToolchain(t.Context()); err != nil {
 		t.Fatal(err)
@@ -20,14 +20,14 @@ func TestStdlibHooksApplyToInstalledGoVersion(t *testing.T) {
 	}
 }
 
-func TestMissingStdlibHookTargetIsReported(t *testing.T) {
+func TestPatchingStandardLibraryFailsIfTargetFunctionIsMissing(t *testing.T) {
 	b := &builder{goroot: "/go", overlay: map[string][]byte{"/go/src/net/dial.go": []byte("package net")}}
 	if err := b.addStdlibHooks(); err == nil || !strings.Contains(err.Error(), "does not declare DialContext") {
 		t.Errorf("got %v", err)
 	}
 }
 
-func TestDetectsModuleBuiltWithoutAdapter(t *testing.T) {
+func TestGoModuleBuiltWithoutHTTPAdapterIsDetected(t *testing.T) {
 	module := func(symbols, ldflags string) []byte {
 		return []byte(symbols + buildInfoStart + "path\texample.com/cmd/web\nbuild\t-ldflags=\"" + ldflags + "\"\nbuild\t-tags=prod\n" + buildInfoEnd)
 	}
@@ -47,7 +47,7 @@ func TestDetectsModuleBuiltWithoutAdapter(t *testing.T) {
 	}
 }
 
-func TestInferLambdaHTTPFormatFromSource(t *testing.T) {
+func TestLambdaEventFormatIsInferredFromGoSource(t *testing.T) {
 	for source, want := range map[string]string{
 		"r events.APIGatewayProxyRequest": "1.0", "httpadapter.New(mux)": "1.0", "httpadapter.NewV2(mux)": "2.0",
 		"r events.LambdaFunctionURLRequest": "2.0", "e events.SQSEvent": "off", "e json.RawMessage": "2.0",
@@ -58,7 +58,7 @@ func TestInferLambdaHTTPFormatFromSource(t *testing.T) {
 	}
 }
 
-func TestFindMainSkipsGenerators(t *testing.T) {
+func TestSearchForMainFunctionSkipsFilesExcludedFromBuild(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{"gen.go": "//go:build ignore\nfunc main() {}", "routes.go": "", "server.go": "func main() {}"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

@@ -180,7 +180,7 @@ func TestLocalVariablesAreNeverPacked(t *testing.T) {
 	}
 }
 
-func TestEmbeddedVariablesCauseAWarning(t *testing.T) {
+func TestPackWarnsIfWasmModuleEmbedsLocalVariablesFile(t *testing.T) {
 	const variables = "DATABASE_PASSWORD=hunter2\n"
 	var m wasmtest.Module
 	m.Memory(1, 0)

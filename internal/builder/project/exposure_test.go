@@ -201,7 +201,7 @@ func TestOversizedFilesAreRefusedUnread(t *testing.T) {
 	}
 }
 
-func TestRejectedTemplateErrorSuggestsDeployingSingleHandler(t *testing.T) {
+func TestUnsupportedServerlessTemplateErrorSuggestsDeployingOneHandler(t *testing.T) {
 	if _, err := Load(serverlessProject("", "", "private: true").write(t), Options{}); err == nil || !strings.Contains(err.Error(), singleHandlerAdvice) {
 		t.Errorf("got error %v, want %q", err, singleHandlerAdvice)
 	}

@@ -66,7 +66,7 @@ func wheel(t *testing.T, name, version, metadata string) string {
 	return b.String()
 }
 
-func TestCollectSelectsProjectFiles(t *testing.T) {
+func TestBundleGetsProjectCodeAndDataButNoCredentials(t *testing.T) {
 	der, err := x509.MarshalPKCS8PrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	must(t, err)
 	key := string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))

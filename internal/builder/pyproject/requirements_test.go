@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestRequirementsWithAnyLineEnd(t *testing.T) {
+func TestRequirementsFileParsesWithLFCRLFOrCRLineEndings(t *testing.T) {
 	for _, end := range []string{"\n", "\r\n", "\r"} {
 		r, err := readRequirements(write(t, files{requirementsFile: "# comment" + end + "flask" + end + "-r more.txt" + end, "more.txt": "rich"}))
 		must(t, err)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestWarnsAboutInMemoryRateLimitStore(t *testing.T) {
+func TestBundlerWarnsIfExpressRateLimitUsesInMemoryStore(t *testing.T) {
 	for entry, want := range map[string]bool{
 		"require('http'); require('async_hooks'); require('express-rate-limit')({ limit: 5 })": true,
 

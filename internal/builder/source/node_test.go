@@ -54,7 +54,7 @@ func TestResolvesImportsLikeNode(t *testing.T) {
 	}
 }
 
-func TestDeclaresDirnameAndImportMetaWhenUsed(t *testing.T) {
+func TestBundlerDefinesDirnameAndImportMetaOnlyIfScriptUsesThem(t *testing.T) {
 	const meta = `var import$meta = { url: "file:///a%20b/c.js", dirname: "/a b", filename: "/a b/c.js" };`
 	for text, want := range map[string]string{
 		"f(__dirname)":                          `var __dirname = "/a b";f(__dirname)`,

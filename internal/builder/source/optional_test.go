@@ -29,9 +29,9 @@ func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {
 	}
 }
 
-// TestOptionalModulesMatchAllowList fails for a new optional module, which must meet the conditions at
+// TestOnlyApprovedRuntimeModulesMayBeLeftOutOfBundles fails for a new optional module, which must meet the conditions at
 // providesDirective.
-func TestOptionalModulesMatchAllowList(t *testing.T) {
+func TestOnlyApprovedRuntimeModulesMayBeLeftOutOfBundles(t *testing.T) {
 	want := []string{
 		"js/node/internal/domparser.ts",           // packages take it for a sign of a browser
 		"js/node/internal/shared-array-buffer.ts", // packages would try to use it

@@ -194,7 +194,7 @@ func TestUnreachableClusterShowsLastKnownState(t *testing.T) {
 	s.expect("/", "Nodes up unknown", "checkout")
 }
 
-func TestFailsOverToAnotherNode(t *testing.T) {
+func TestDashboardSwitchesToAnotherNodeWhenItsNodeIsUnreachable(t *testing.T) {
 	first, second := newFakeCluster(3, 1), newFakeCluster(3, 1)
 	second.nodes[0].Self, second.nodes[1].Self = false, true
 	var closed atomic.Bool
@@ -290,7 +290,7 @@ func (outsideResidency) LookupRequest(context.Context, string) (admin.RequestLoo
 	return admin.RequestLookup{Withheld: "outside the residency"}, nil
 }
 
-func TestResidentDataIsReadFromAllowedNode(t *testing.T) {
+func TestLogsOfFunctionWithResidencyAreReadFromAllowedNode(t *testing.T) {
 	c := newFakeCluster(4, 1)
 	c.functions[0].Placement = &perigee.Policy{Residency: []string{"us"}}
 	s := serve(t, nil, Config{Connect: func(_ context.Context, id perigee.NodeID) (Cluster, func(), error) {

@@ -69,7 +69,7 @@ func TestFaultInjectionIsDisabledByDefault(t *testing.T) {
 	}
 }
 
-func TestListenOnlyOnLoopback(t *testing.T) {
+func TestDashboardRefusesToListenOnNonLoopbackAddress(t *testing.T) {
 	for _, addr := range []string{":0", "0.0.0.0:0", "[::]:0"} {
 		if l, err := Listen(addr); err == nil {
 			l.Close()

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-func TestWarmAdvisorRepeatsOnlyPlainGETs(t *testing.T) {
+func TestWarmUpAdviceConsidersOnlySuccessfulGETsWithoutQuery(t *testing.T) {
 	var a warmAdvisor
 	for _, tt := range []struct {
 		method, target string
@@ -29,7 +29,7 @@ func TestWarmAdvisorRepeatsOnlyPlainGETs(t *testing.T) {
 	}
 }
 
-func TestWarmAdvisorSuggestsPathsToWarm(t *testing.T) {
+func TestWarmUpAdviceSuggestsPathsWithCostlyFirstRequest(t *testing.T) {
 	need.Long(t)
 	enginetest.CodeDir(t) // skips with -short
 	file := filepath.Join(t.TempDir(), "app.js")

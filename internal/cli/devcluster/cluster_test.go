@@ -189,7 +189,7 @@ func TestTenNodesRunInOneProcess(t *testing.T) {
 }
 
 // This holds even if the deploy is sent through that node.
-func TestNodeOutsideResidencyStoresNothing(t *testing.T) {
+func TestNodeOutsideResidencyStoresNoBundleOrTLSKey(t *testing.T) {
 	t.Parallel()
 	f := start(t, true, "wdc", "fra", "mad")
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})

@@ -59,7 +59,7 @@ func (l *logged) lines(text string) (found []string) {
 // A function moves between Europe and North America while nodes die and return and clients call every node. After each
 // move, the disks outside must have no bundle, host key, secret key or data from a client or the owner. No node may
 // ever store anything that neither the old nor the new rule allows there.
-func TestResidencyMoveLeavesNothingOnDisk(t *testing.T) {
+func TestChangingResidencyErasesFunctionDataFromExcludedNodes(t *testing.T) {
 	need.LongOrRace(t)
 	t.Parallel()
 	seed := rand.Uint64()

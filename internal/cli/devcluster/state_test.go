@@ -19,7 +19,7 @@ import (
 
 // A value written through one node is readable through another, is copied to a second region, and is on no disk outside
 // the residency. It survives a stop of the primary, which has it again after restarting.
-func TestStateReplicatesWithinResidency(t *testing.T) {
+func TestBucketDataIsReplicatedOnlyWithinResidency(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "ams", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})

@@ -15,7 +15,7 @@ import (
 )
 
 // The webhook arrives at a node that may not run the function. It is verified on an allowed node, which has the secret.
-func TestWebhookIsVerifiedOnAllowedNode(t *testing.T) {
+func TestWebhookArrivingOutsideResidencyIsVerifiedOnAllowedNode(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, devcluster.Config{NoLatency: true, Regions: []perigee.Region{"fra", "wdc"}})
 	m, archive := hello(t, perigee.Policy{Residency: []string{"eu"}})

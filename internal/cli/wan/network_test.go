@@ -329,7 +329,7 @@ func TestClosedConnReturnsErrClosed(t *testing.T) {
 	})
 }
 
-func TestClosingOldConnKeepsReusedAddress(t *testing.T) {
+func TestClosingOldSocketKeepsRegionOfNewSocketAtSameAddress(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		second := w.net.Wrap(w.ether.listen(t, "127.0.0.1:1"), "tok") // took over the address of fra
 		defer second.Close()
@@ -343,7 +343,7 @@ func TestClosingOldConnKeepsReusedAddress(t *testing.T) {
 	})
 }
 
-func TestWildcardSocketIsAssignedItsRegion(t *testing.T) {
+func TestLoopbackAddressesMapToRegionOfWildcardSocket(t *testing.T) {
 	for _, bound := range []string{"0.0.0.0:7", "[::]:7"} {
 		inBubble(t, func(t *testing.T, w *world) {
 			any := w.net.Wrap(w.ether.listen(t, bound), "syd")
@@ -361,7 +361,7 @@ func TestWildcardSocketIsAssignedItsRegion(t *testing.T) {
 	}
 }
 
-func TestNonUDPAddressesAreMatchedByValue(t *testing.T) {
+func TestEqualUnixSocketAddressesMapToSameRegion(t *testing.T) {
 	n := New(func(_, _ perigee.Region) time.Duration { return 0 })
 	a := &net.UnixAddr{Net: "unixgram", Name: "/a"}
 	n.locations[addressOf(a)] = location{region: "fra"}

@@ -118,7 +118,7 @@ func TestBackupWithRemovedRecordFailsSignature(t *testing.T) {
 	}
 }
 
-func TestBundleDigestIsCheckedEvenIfSkipped(t *testing.T) {
+func TestCorruptBundleInBackupIsDetectedEvenIfReaderSkipsIt(t *testing.T) {
 	var b bytes.Buffer
 	w, err := NewWriter(&b, &Head{})
 	if err == nil {
@@ -175,4 +175,6 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}

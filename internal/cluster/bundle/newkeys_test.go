@@ -18,9 +18,9 @@ func TestTCPOutboundIsUnsupportedOnOldNodes(t *testing.T) {
 	}
 }
 
-// TestOnlyEnginesWithHostCallRequireAllNodesUpgraded checks that only engines with the host call wait for all nodes to
+// TestEngineThatNeedsNewHostFunctionsRequiresAllNodesUpgraded checks that only engines with the host call wait for all nodes to
 // be upgraded.
-func TestOnlyEnginesWithHostCallRequireAllNodesUpgraded(t *testing.T) {
+func TestEngineThatNeedsNewHostFunctionsRequiresAllNodesUpgraded(t *testing.T) {
 	first, err := perigee.ParseDigest(firstJavaScriptEngineDigest)
 	if err != nil {
 		t.Fatal(err)

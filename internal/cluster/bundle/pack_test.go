@@ -365,7 +365,7 @@ func TestPackWithoutStaticFilesGivesMinimalReadableArchive(t *testing.T) {
 	}
 }
 
-func TestEntryLimitCountsFilesAndDirectories(t *testing.T) {
+func TestFilesAndDirectoriesBothCountTowardArchiveEntryLimit(t *testing.T) {
 	tree := newFileTree(Limits{})
 	for i := range MaxEntries / 2 {
 		if err := tree.add(fmt.Sprintf("%05d/f", i), 0, 0); err != nil {

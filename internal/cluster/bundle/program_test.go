@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
-func TestProgramLimitsAreCheckedWhilePacking(t *testing.T) {
+func TestPackingSourceRejectsTooManyFilesOrConflictingNames(t *testing.T) {
 	program := map[string][]byte{}
 	for i := range MaxEntries {
 		program[fmt.Sprintf("source/lib/big/%d", i)] = nil

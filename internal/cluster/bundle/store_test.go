@@ -271,7 +271,7 @@ func TestStoreBoundsQuarantinedBlobs(t *testing.T) {
 }
 
 // The blob matches its digest, so the disk is not at fault.
-func TestInvalidArchiveIsNotTreatedAsCorruption(t *testing.T) {
+func TestInvalidArchiveWithCorrectDigestIsNotTreatedAsDiskCorruption(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := put(t, s, archive(module, entry{"files/../x", ""}))
 	if _, err := s.Load(d); err == nil || errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "plain relative path") {

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestCertificatesHaveExpectedLifetimes(t *testing.T) {
+func TestCAAndNodeCertificatesAreIssuedWithIntendedValidityPeriods(t *testing.T) {
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	cluster := NewClusterID()
 	root := must(NewRoot(cluster, now))(t)
@@ -106,7 +106,7 @@ func sameClaims(a, b perigee.NodeClaims) bool {
 }
 
 // A cluster whose CAs have the validity periods of release 0.1.0 keeps working after they end.
-func TestOldCAsStayUsablePastTheirExpiry(t *testing.T) {
+func TestCAsOfFirstReleaseKeepWorkingAfterTheyExpire(t *testing.T) {
 	cluster, key, made := NewClusterID(), must(NewKey())(t), time.Now().AddDate(-25, 0, 0)
 	root := must(generateCAKeyAndCert(&Authority{cluster: cluster, kind: caMesh}, caTemplate(cluster, caMesh, made, 3653*day), nil))(t)
 	signer := must(generateCAKeyAndCert(&Authority{cluster: cluster, kind: caIntermediate}, caTemplate(cluster, caIntermediate, made, 1826*day), root))(t)

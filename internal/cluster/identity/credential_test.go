@@ -17,7 +17,7 @@ func exampleCredential(t testing.TB) (Credential, string) {
 	return c, s
 }
 
-func TestParseCredentialToleratesPastingButNotDamage(t *testing.T) {
+func TestCredentialParsesWithQuotesOrLineBreaksButNotIfAltered(t *testing.T) {
 	c, s := exampleCredential(t)
 	for _, pasted := range []string{s, "\uFEFF" + s + "\r\n", `"` + s + `"`, s[:40] + "\n  " + s[40:]} {
 		if got, err := ParseCredential(pasted); err != nil || !reflect.DeepEqual(got, c) {

@@ -115,7 +115,7 @@ func TestJoinProofIsBoundToSessionAndBody(t *testing.T) {
 }
 
 // A fake server relays a joining node's proof to the real one.
-func TestJoinProofCannotBeRelayed(t *testing.T) {
+func TestJoinProofRelayedByFakeServerIsRejected(t *testing.T) {
 	l := newLab(t)
 	mallory, victim := newLab(t).node("a", 0), l.node("a", 0)
 	joiner := handshake(t, JoinClientTLS(alpn, nil), mallory.JoinServerTLS(alpn))

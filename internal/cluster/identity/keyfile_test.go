@@ -36,7 +36,7 @@ func TestSavedKeyLoadsBackAndHasMode0600(t *testing.T) {
 	}
 }
 
-func TestSaveNeverOverwrites(t *testing.T) {
+func TestSavingKeyNeverOverwritesExistingPath(t *testing.T) {
 	dir := t.TempDir()
 	key := must(NewKey())(t)
 	dangling := filepath.Join(dir, "link")

@@ -81,7 +81,7 @@ func connect(t *testing.T) (client, server net.Conn) {
 
 // Every kind of client connects to every kind of server. All use one protocol name, so that only the certificates
 // decide.
-func TestOnlyMatchingClientAndServerKindsConnect(t *testing.T) {
+func TestPeerAdminAndJoinClientsConnectOnlyToMatchingServers(t *testing.T) {
 	l := newLab(t)
 	a, b := l.node("a", 0), l.node("b", 0)
 	operator := must(NewKey())(t)

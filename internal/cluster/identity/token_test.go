@@ -173,7 +173,7 @@ func TestParseTokenRejectsOtherTextWithoutEchoingIt(t *testing.T) {
 	}
 }
 
-func TestTokenOfNewerVersionIsReported(t *testing.T) {
+func TestParseTokenSaysWhenTokenIsFromNewerRelease(t *testing.T) {
 	good := bytesOf(t, testToken().SecretString())
 	version, kind := bytes.Clone(good), bytes.Clone(good)
 	version[0], kind[1] = 2, 4

@@ -35,7 +35,7 @@ func viewOf(ids ...perigee.NodeID) *perigee.View {
 	}
 }
 
-func TestEachAddressHasThreeCheckersInOtherRegions(t *testing.T) {
+func TestEachPublicAddressIsProbedByThreeNodesInOtherRegions(t *testing.T) {
 	v := viewOf("fra-1", "fra-2", "fra-3", "wdc-1", "wdc-2", "syd-1", "tok-1", "sao-1")
 	v.Observed.Nodes["tok-1"].Manifests, v.Observed.Nodes["sao-1"].State = 6, perigee.NodeDead
 	checkers := map[netip.AddrPort][]perigee.NodeID{}
@@ -156,7 +156,7 @@ func TestWildcardCertificateWaitsUntilAllNodesAreUpgraded(t *testing.T) {
 	}
 }
 
-func TestOnlyPermittedIssuersPublishDNSChallenges(t *testing.T) {
+func TestOnlyIssuersAllowedForHostPublishItsACMEDNSChallenge(t *testing.T) {
 	v := viewOf("fra-1", "fra-2", "fra-3", "wdc-1")
 	fn := &perigee.Function{Name: "law", Live: &perigee.Revision{Manifest: perigee.Manifest{
 		Name: "law", Routes: []perigee.Route{{Host: "law.fn.example"}}, Placement: perigee.Policy{Residency: []string{"eu"}},

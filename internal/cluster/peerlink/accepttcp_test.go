@@ -21,7 +21,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}
 
 // joinerTLS returns a client configuration that needs no certificate.
 func joinerTLS() *tls.Config {
@@ -223,7 +225,7 @@ func TestTunnelClosesOnBadPacketOrStalledReader(t *testing.T) {
 }
 
 // Requests that are already running finish on the old process.
-func TestUpgradeSendsNewRequestsOverNewTunnel(t *testing.T) {
+func TestNewRequestsUseTCPTunnelOfNewProcessAfterUpgrade(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) { c.UDPRetryInterval = time.Hour })
 	goOn := make(chan struct{})

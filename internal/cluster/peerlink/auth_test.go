@@ -170,7 +170,7 @@ func TestJoinConnectionHasTLSStateButNoPeerIdentity(t *testing.T) {
 	}
 }
 
-func TestJoinFailsWhenRootCheckFails(t *testing.T) {
+func TestJoinFailsIfClientRejectsClusterRootCertificate(t *testing.T) {
 	m := newMesh(t)
 	b, _ := m.node("b", func(c *Config) { c.Join = http.NotFoundHandler() })
 	_, err := Dial(t.Context(), b.Addr().String(), identity.JoinClientTLS(ALPNJoin, func(*x509.Certificate) error { return errors.New("another cluster") }))

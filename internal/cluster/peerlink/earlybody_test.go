@@ -141,7 +141,7 @@ func TestPostWaitsForBusyWorkerInsteadOfFailingOver(t *testing.T) {
 	}
 }
 
-func TestIdempotentRequestGivesUpOnBusyWorker(t *testing.T) {
+func TestIdempotentRequestStopsWaitingIfWorkerIsSlowToAccept(t *testing.T) {
 	connected(t, 0, func(t *testing.T, _ *lossyWorld, a, _ *Link) {
 		(&post{method: "PUT", path: "/busy", body: "{}"}).expect(t, a, perigee.RefusedSilent, 300*time.Millisecond)
 	})

@@ -29,7 +29,7 @@ func (w *lossyWorld) SendPacket(p simnet.Packet) error {
 
 // If the worker's accept is lost, the gateway may send the request to another node, so this worker must not start it. A
 // request without a body may have run.
-func TestRequestWithBodyDoesNotRunIfAcceptIsLost(t *testing.T) {
+func TestWorkerDoesNotRunRequestWithBodyIfItsAcceptReplyIsLost(t *testing.T) {
 	for _, c := range []struct {
 		name, body string
 		code       perigee.RefuseCode

@@ -182,7 +182,7 @@ func TestRefusedRequestReturnsCodeAndLeavesBodyUnread(t *testing.T) {
 	}
 }
 
-func TestRefusingAnAcceptedRequestHasNoEffect(t *testing.T) {
+func TestWorkerCannotRefuseRequestAfterAcceptingIt(t *testing.T) {
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
 		w.(Responder).Accept(perigee.Load{})
 		w.(Responder).Refuse(perigee.RefusedNotHere, perigee.Load{}, "")

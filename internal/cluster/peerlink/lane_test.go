@@ -133,7 +133,7 @@ func TestStalledStreamsBlockNoOthersAndStayWithinMemoryBudget(t *testing.T) {
 	})
 }
 
-func TestSlowBodiesMoveOffSharedConnection(t *testing.T) {
+func TestLongTransfersMoveFromSharedToDedicatedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
 		w := newWorld(t)
@@ -271,7 +271,7 @@ func TestLargeBodyThroughputRecoversAfterPacketLoss(t *testing.T) {
 	})
 }
 
-func TestFixedWindowConnectionsAreRetiredWhenPeerIsDowngraded(t *testing.T) {
+func TestPeerDowngradeRetiresConnectionsWithFixedFlowControlWindows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var level atomic.Uint32
 		level.Store(feature.Level)

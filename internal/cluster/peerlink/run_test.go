@@ -186,7 +186,7 @@ func TestShutdownFlushesResponsesAndRefusesNewRequests(t *testing.T) {
 }
 
 // A restart is noticed immediately if the peer keeps its stateless reset key.
-func TestStatelessResetRevealsPeerRestart(t *testing.T) {
+func TestPeerRestartIsDetectedImmediatelyByQUICStatelessReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		key := [32]byte{1, 2, 3}
@@ -260,7 +260,7 @@ func TestHandshakesAboveRateLimitRequireAddressValidation(t *testing.T) {
 	}
 }
 
-func TestRequestBurstSharesOneDial(t *testing.T) {
+func TestConcurrentRequestsToOnePeerDialItOnlyOnce(t *testing.T) {
 	m := newMesh(t)
 	reg := prometheus.NewRegistry()
 	a, _ := m.node("a", func(c *Config) { c.Metrics = NewMetrics(reg) })
@@ -302,7 +302,7 @@ func TestCancelledRequestDoesNotAbortDial(t *testing.T) {
 	})
 }
 
-func TestUnusedPoolsAreRemoved(t *testing.T) {
+func TestUnusedConnectionPoolsAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, accepting)

@@ -157,7 +157,7 @@ func TestConnectionToSlowWorkerStaysOpenAfterTimeout(t *testing.T) {
 }
 
 // The requests have no other candidate, so the sender waits for a slow worker, but not for a dead one.
-func TestSenderWaitsForSlowLastCandidateButNotDeadOne(t *testing.T) {
+func TestRequestWithNoFallbackWaitsForSlowWorkerButNotDeadOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, _ := w.pair(t, func(rw http.ResponseWriter, r *http.Request) {

@@ -131,7 +131,7 @@ func packetArrives(t *testing.T, from, to *Link) {
 
 // While a node's UDP is dropped, all mesh traffic works over TCP in both directions. UDP is used again once it works,
 // and no request fails during the switch.
-func TestFallsBackToTCPAndReturnsToUDP(t *testing.T) {
+func TestLinkUsesTCPWhileUDPIsBlockedAndThenReturnsToUDP(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", nil)
 	b, _, _ := m.fenced("b", nil)

@@ -14,7 +14,7 @@ func redeploy(live *perigee.Manifest, m perigee.Manifest) *perigee.Manifest {
 	return &m
 }
 
-func TestSendersFromEarlierReleaseNeedNoConsentAfterRedeploy(t *testing.T) {
+func TestSenderDeployedByEarlierReleaseKeepsQueueAccessAfterRedeploy(t *testing.T) {
 	shop := perigee.Manifest{Name: "shop", Outbound: []string{"fn:billing"}}
 	billing := perigee.Manifest{Name: "billing", On: []perigee.Trigger{{Queue: "refunds"}}}
 	closed, private := billing, billing

@@ -302,7 +302,7 @@ func TestLargestSignedNodeStatusDecodes(t *testing.T) {
 	}
 }
 
-func TestOpenRejectsUnknownKindButIgnoresNewKeys(t *testing.T) {
+func TestDecodingRejectsUnknownRecordKindButIgnoresUnknownFields(t *testing.T) {
 	unknown := &Record{Kind: "surprise", Payload: []byte{0xa0}}
 	if _, err := unknown.Open(); err == nil || !strings.Contains(err.Error(), "surprise") {
 		t.Errorf("Open of an unknown kind: %v", err)

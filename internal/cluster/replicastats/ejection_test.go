@@ -41,7 +41,7 @@ func TestReplicaThatFailsSometimesIsEjected(t *testing.T) {
 	})
 }
 
-func TestFailureOfOneURLOnOneReplicaEjectsIt(t *testing.T) {
+func TestReplicaIsEjectedEvenIfItFailsForOnlyOneURL(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		w := newWorld(seed, 20*ms, 0, 13*ms)
 		w.request = func() Request { return Request{URL: w.rand.Uint64N(3), Safe: true} }
@@ -51,7 +51,7 @@ func TestFailureOfOneURLOnOneReplicaEjectsIt(t *testing.T) {
 	})
 }
 
-func TestHealthyReplicaIsFoundBehindFailingOnes(t *testing.T) {
+func TestTrafficReachesDistantHealthyReplicaWhenNearerOnesFail(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		w := newWorld(seed, 20*ms, 0, 13*ms, 91*ms)
 		w.nodes["a"].fails, w.nodes["b"].fails = always, always

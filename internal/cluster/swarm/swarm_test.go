@@ -243,7 +243,7 @@ func TestDownloadCompletesWithOneHonestSource(t *testing.T) {
 
 // A source is never asked for more than its window or for a slice that it has not announced, and no slice is requested
 // more than twice concurrently.
-func TestSourceIsAskedOnlyForAnnouncedSlicesWithinItsWindow(t *testing.T) {
+func TestPeerIsAskedOnlyForSlicesItHasAndWithinItsRequestLimit(t *testing.T) {
 	now := time.Unix(0, 0)
 	s := New("a", "fra", 100, now)
 	s.AddSource(Source{ID: "b", Region: "fra", Complete: true})
@@ -314,4 +314,6 @@ func TestStalledSliceIsRequestedFromAnotherSource(t *testing.T) {
 	}
 }
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}

@@ -21,7 +21,7 @@ func (f slowCallee) ServeFunction(_ string, w http.ResponseWriter, r *http.Reque
 	f.ended <- err
 }
 
-func TestTimedOutCalleeDoesNotWaitForCaller(t *testing.T) {
+func TestTimeoutUnblocksCalledFunctionThatWaitsForItsCaller(t *testing.T) {
 	f := slowCallee{make(chan error, 2)}
 	e, err := New(Config{Functions: f})
 	if err != nil {

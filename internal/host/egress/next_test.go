@@ -182,7 +182,7 @@ func TestCallLoopStopsAtMaxDepth(t *testing.T) {
 	}
 }
 
-func TestChainedFunctionResponseLosesReceiptButKeepsTrailers(t *testing.T) {
+func TestCalledFunctionResponseKeepsTrailersButNotReceiptHeader(t *testing.T) {
 	e := newEgress(t, Config{Functions: functions{"inner": func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Perigee-Receipt", "r")
 		w.Header().Set("Trailer", "X-Sum, X-None")
@@ -221,7 +221,7 @@ func front(t *testing.T, h http.Handler) string {
 	return s.URL
 }
 
-func TestNextProxiesToOrigin(t *testing.T) {
+func TestNextHandlerProxiesRequestToOriginServer(t *testing.T) {
 	var got *http.Request
 	more := make(chan struct{})
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -484,7 +484,7 @@ func TestOriginCanRefuseBodyWithExpectContinue(t *testing.T) {
 	}
 }
 
-func TestNextFunctionRelaysEarlyHints(t *testing.T) {
+func TestNextHandlerRelaysEarlyHintsOfCalledFunction(t *testing.T) {
 	e := newEgress(t, Config{Functions: functions{"page": func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Link", "</style.css>; rel=preload")
 		w.WriteHeader(http.StatusEarlyHints)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestCacheIsolatesOwnersAndBoundsSize(t *testing.T) {
+func TestCacheKeepsFunctionsSeparateAndStaysWithinSizeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c Cache
 		expect := func(status int, owner, method, query, body string) string {

@@ -77,7 +77,7 @@ func TestCompressionFormatsRoundTripAndRejectCorruptInput(t *testing.T) {
 	}
 }
 
-func TestDataAfterFullFlushDecodesAlone(t *testing.T) {
+func TestCompressedDataAfterFullFlushDecodesWithoutEarlierData(t *testing.T) {
 	g, text := newGuest(t), hex.AppendEncode(nil, randomBytes(500))
 	handle := g.must("codec.compress", formatRawDeflate, object{}, text)
 	g.pump(handle, text, processingChunkSize, flushFull)

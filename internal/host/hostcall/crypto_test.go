@@ -29,9 +29,9 @@ func wantBytes(t *testing.T, name string, got, want []byte) {
 	}
 }
 
-// TestHMACStateContinuesCorrectlyInAnotherSession continues each HMAC in another session, as a guest does after its
+// TestPartialHMACCanBeFinishedInAnotherGuestInstance continues each HMAC in another session, as a guest does after its
 // snapshot.
-func TestHMACStateContinuesCorrectlyInAnotherSession(t *testing.T) {
+func TestPartialHMACCanBeFinishedInAnotherGuestInstance(t *testing.T) {
 	data := randomBytes(300)
 	for name, h := range hashesByName {
 		for _, size := range []int{0, h.New().BlockSize(), h.New().BlockSize() + 1} {

@@ -186,7 +186,7 @@ func TestInvalidArgumentsNeverPanic(t *testing.T) {
 	}
 }
 
-func TestExcessiveRequestsFailBeforeAnyWork(t *testing.T) {
+func TestOversizedCryptoParametersAreRejectedBeforeComputing(t *testing.T) {
 	huge := slices.Repeat([]byte{0xff}, 5000)
 	for _, tt := range []struct {
 		code string

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
-// TestEachEnginePatchMatchesOnceAndKeepsLength checks that each patch matches exactly one place and moves no code.
-func TestEachEnginePatchMatchesOnceAndKeepsLength(t *testing.T) {
+// TestEachJavaScriptEnginePatchMatchesOnceAndKeepsBinarySize checks that each patch matches exactly one place and moves no code.
+func TestEachJavaScriptEnginePatchMatchesOnceAndKeepsBinarySize(t *testing.T) {
 	b, err := JavaScript.decompress(javaScriptZstd)
 	if err != nil {
 		t.Fatal(err)

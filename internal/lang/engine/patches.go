@@ -13,7 +13,7 @@ type bytePatch struct {
 }
 
 // javaScriptPatches are all changes to the JavaScript engine besides the import that recipe/build.mjs adds.
-// TestPatchedJavaScriptEngineShowsEffectOfEachPatch in package runtime checks the effect of each.
+// TestPatchedJavaScriptEngineHandlesLargeHeapsAndDeepRecursion in package runtime checks the effect of each.
 var javaScriptPatches = []bytePatch{
 	// The engine runs a garbage collection at the end of startup. That empties the cache of property names, which each
 	// request would rebuild: 128 KiB, and a third of the time of a short request. Another collection runs before the

@@ -116,8 +116,8 @@ func TestFailedRequestsAreKeptLongerThanSuccessfulOnes(t *testing.T) {
 	}
 }
 
-// TestResidencyChangeDeletesRecentRequests checks that a node forgets requests, rather than only hiding them.
-func TestResidencyChangeDeletesRecentRequests(t *testing.T) {
+// TestNodeDeletesRecordedRequestsWhenNewResidencyExcludesIt checks that a node forgets requests, rather than only hiding them.
+func TestNodeDeletesRecordedRequestsWhenNewResidencyExcludesIt(t *testing.T) {
 	resident := func(where string) *perigee.Function {
 		return &perigee.Function{Live: &perigee.Revision{Manifest: perigee.Manifest{Placement: perigee.Policy{Residency: []string{where}}}}}
 	}

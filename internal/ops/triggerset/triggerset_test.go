@@ -18,7 +18,7 @@ func viewWith(state perigee.NodeState, id perigee.RevisionID, trial perigee.Tria
 	return &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"a": p}}}
 }
 
-func TestRolloutStageSelectsOldOrNewRevisionsTriggers(t *testing.T) {
+func TestRolloutStageDecidesWhichRevisionsTriggersAreActive(t *testing.T) {
 	same := perigee.Trigger{Queue: "same"}
 	fn := &perigee.Function{
 		Live: revision("new", same, perigee.Trigger{Queue: "moved", Path: "/b"}, perigee.Trigger{Queue: "added"}),
@@ -52,7 +52,7 @@ func TestRolloutStageSelectsOldOrNewRevisionsTriggers(t *testing.T) {
 	}
 }
 
-func TestTriggerStartsAtDeployThatLastAddedIt(t *testing.T) {
+func TestTriggerIsActiveSinceDeployThatLastAddedIt(t *testing.T) {
 	nightly := perigee.Trigger{Cron: "0 3 * * *"}
 	with, without, broken := revision("with", nightly), revision("without"), revision("broken")
 	for name, c := range map[string]struct {
@@ -77,7 +77,7 @@ func TestTriggerStartsAtDeployThatLastAddedIt(t *testing.T) {
 	}
 }
 
-func TestRenamedWebhookIsMatchedToNewPath(t *testing.T) {
+func TestOldWebhookPathMapsToNewPathWithSameProviderAndSecret(t *testing.T) {
 	hook := func(secret, path string) perigee.Trigger {
 		return perigee.Trigger{Webhook: "github", Secret: secret, Path: path}
 	}

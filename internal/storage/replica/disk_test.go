@@ -111,7 +111,7 @@ func TestRolledBackFollowerIsReplaced(t *testing.T) {
 	})
 }
 
-func TestSoleVoterRestoredFromOldCopyQuarantinesItsReplica(t *testing.T) {
+func TestSoleVoterRestoredFromOldCopyQuarantinesItsOutdatedData(t *testing.T) {
 	// With writes, the restored voter's log has the same length and could have the same terms as the learner's.
 	for _, writes := range []int{0, 3} {
 		t.Run(fmt.Sprint(writes, " writes"), func(t *testing.T) {
@@ -136,7 +136,7 @@ func TestSoleVoterRestoredFromOldCopyQuarantinesItsReplica(t *testing.T) {
 	}
 }
 
-func TestFounderRestoredFromOldCopyCannotEraseGroupData(t *testing.T) {
+func TestFirstMemberRestoredFromOldCopyCannotOverwriteNewerWrites(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		restore := c.backUp("a")
@@ -220,7 +220,7 @@ func TestReplicaWithCorruptHeaderIsRebuilt(t *testing.T) {
 	})
 }
 
-func TestPromoteRecoversIntactKeysFromCorruptOnlyCopy(t *testing.T) {
+func TestPromotingCorruptOnlyReplicaRecoversItsIntactKeys(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		c.putDamageable()
@@ -241,7 +241,7 @@ func TestPromoteRecoversIntactKeysFromCorruptOnlyCopy(t *testing.T) {
 	})
 }
 
-func TestInterruptedSnapshotInstallKeepsNewerCopy(t *testing.T) {
+func TestRestartDuringSnapshotInstallKeepsNewerOfTwoDatabases(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		c.stop("a")

@@ -60,7 +60,7 @@ func withAsyncLearner(voter, learner string) Target {
 }
 
 // The old copy is ahead in its term, and with 30 writes in its index too. Each direction of the network returns first once.
-func TestOutdatedCopyYieldsToGroupWithNewerMembership(t *testing.T) {
+func TestMemberRestoredFromOldCopyIsOverriddenByNewerMembership(t *testing.T) {
 	for _, test := range []struct {
 		name          string
 		before, after Target
@@ -100,7 +100,7 @@ func TestOutdatedCopyYieldsToGroupWithNewerMembership(t *testing.T) {
 }
 
 // Without a later change of the voters, the learner has the current copy.
-func TestOutdatedVoterYieldsToLearnerWithCurrentData(t *testing.T) {
+func TestLearnerWithCurrentDataReplacesVoterRestoredFromOldCopy(t *testing.T) {
 	for name, before := range map[string]Target{"added later": voters("a"), "standby": withLearner("a", "b"), "async": withAsyncLearner("a", "b")} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(c *cluster) {
@@ -123,7 +123,7 @@ func TestOutdatedVoterYieldsToLearnerWithCurrentData(t *testing.T) {
 	}
 }
 
-func TestOutdatedVoterServesNothingBeforeHearingFromLiveLearner(t *testing.T) {
+func TestVoterRestoredFromOldCopyDelaysReadsToCheckWithLearner(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		revert := c.snapshotDisk("a")
@@ -159,7 +159,7 @@ func TestMajorityWithRevertedDisksDoesNotOverwriteCurrentCopy(t *testing.T) {
 	})
 }
 
-func TestRevertingOneOfTwoVotersLosesNoWrites(t *testing.T) {
+func TestRestoringOneOfTwoVotersFromOldCopyLosesNoWrites(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("ab"))
 		revert := c.snapshotDisk("a")
@@ -172,7 +172,7 @@ func TestRevertingOneOfTwoVotersLosesNoWrites(t *testing.T) {
 	})
 }
 
-func TestOutdatedCopyYieldsEvenAfterGainingNewMembers(t *testing.T) {
+func TestRestoredOldCopyLosesToCurrentGroupEvenAfterAddingMembers(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		revert := c.snapshotDisk("a")
@@ -231,7 +231,7 @@ func (c *cluster) forgetLineage(name string) {
 	c.must(db.Update(true, func(tx *store.Tx) error { tx.SetMeta(stateRecord, state); return nil }))
 }
 
-func TestOutdatedCopyFromEarlierReleaseYieldsToCurrentCopy(t *testing.T) {
+func TestRestoredOldCopyFromEarlierReleaseLosesToCurrentReplica(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.stop("ab")
@@ -280,7 +280,7 @@ func TestReplicaWithDamagedLogRejoinsAsNewMember(t *testing.T) {
 	}
 }
 
-func TestDivergedLogsWithEqualTermsAreToldApart(t *testing.T) {
+func TestDivergenceOfLogsIsDetectedEvenIfRaftTermsAreEqual(t *testing.T) {
 	// apply takes the term and the data of each entry after the first.
 	apply := func(entries ...string) *history {
 		h, config := &history{Applied: 1, Lineage: foundingLineage(1, Origin{})}, &configuration{}

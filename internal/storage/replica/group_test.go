@@ -171,7 +171,7 @@ func TestLaggingMemberCatchesUpFromSnapshot(t *testing.T) {
 	})
 }
 
-func TestPromoteStartsNewGroupWithoutLosingWrites(t *testing.T) {
+func TestPromotingSurvivingReplicaStartsNewGroupWithAllItsWrites(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abd"))
 		c.put("k", "1")
@@ -219,4 +219,6 @@ func FuzzReadEnvelope(f *testing.F) {
 	})
 }
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}

@@ -31,7 +31,7 @@ func seeds(t *testing.T, n uint64, run func(*testing.T, uint64)) {
 	}
 }
 
-func TestLinearizableUnderRandomFaults(t *testing.T) {
+func TestReadsAndWritesStayLinearizableUnderRandomFaults(t *testing.T) {
 	need.LongOrRace(t)
 	seeds(t, 8, func(t *testing.T, seed uint64) { runTrial(t, seed) })
 }

@@ -21,7 +21,7 @@ func TestMembershipChangesKeepData(t *testing.T) {
 	})
 }
 
-func TestLeadershipHandoverFinishesWithinSilenceTimeout(t *testing.T) {
+func TestLeadershipTransferFinishesBeforeFailureDetectionTimeout(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.setLinks(allNodes, allNodes, link{bulkDelay: 20 * time.Millisecond}) // control messages overtake entries
@@ -55,7 +55,7 @@ func TestMemberWithLostDiskRejoinsWithNewID(t *testing.T) {
 	}
 }
 
-func TestLeaderRemovesReplicaThatItsOwnNodeLost(t *testing.T) {
+func TestLeaderRemovesOldMemberEntryLeftByItsOwnDataLoss(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.setLinks(allNodes, allNodes, link{delay: 100 * time.Millisecond})
@@ -129,7 +129,7 @@ func TestAbandonedEmptyReplicaIsDeleted(t *testing.T) {
 	})
 }
 
-func TestWritesWaitForLearnerUntilTimeout(t *testing.T) {
+func TestWritesWaitForSynchronousLearnerUntilTimeoutDropsIt(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.setLinks("a", "b", link{delay: 300 * time.Millisecond})
@@ -282,7 +282,7 @@ func TestWritesResumeAfterFailedLeadershipTransfer(t *testing.T) {
 
 // A follower leaves the joint configuration only when it learns that the change was committed. Until then, it needs the
 // vote of the founder, so the leader must not report the group as settled.
-func TestGroupReportedAsSettledElectsNewLeaderAfterLeaderLoss(t *testing.T) {
+func TestLeaderLossRightAfterMembershipChangeElectsNewLeader(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		c.setLinks(allNodes, allNodes, link{delay: 80 * time.Millisecond})
@@ -328,7 +328,7 @@ func TestForbiddenVotersAreRemovedOnlyAfterReplacementsCatchUp(t *testing.T) {
 	}
 }
 
-func TestReadWaitsUntilLearnerHasTheValue(t *testing.T) {
+func TestReadWaitsUntilSynchronousLearnerHasStoredTheValue(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.setLinks("a", "b", link{delay: 300 * time.Millisecond})

@@ -115,7 +115,7 @@ func TestIdleMembersElectNewLeaderWhenLeaderFails(t *testing.T) {
 	})
 }
 
-func TestPartitionedReplicaStopsClaimingToBeCurrent(t *testing.T) {
+func TestPartitionedReplicaDoesNotReportItselfUpToDate(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.awaitSleep("abc")
@@ -134,7 +134,7 @@ func TestPartitionedReplicaStopsClaimingToBeCurrent(t *testing.T) {
 }
 
 // The leader's messages still arrive, but late, as they do after a pause of the receiving process.
-func TestLateMessagesDoNotProveThatReplicaIsCurrent(t *testing.T) {
+func TestDelayedLeaderMessagesDoNotMarkReplicaUpToDate(t *testing.T) {
 	for name, delay := range map[string]func(*cluster){
 		"in the network": func(c *cluster) {
 			for d := time.Duration(0); d < 6*time.Second; d += 250 * time.Millisecond { // gradually, so that the leader never falls silent

@@ -265,7 +265,7 @@ func fill(tx *Tx, bucket Bucket, n int, mediaType string) *Bucket {
 	return b
 }
 
-func TestSweepDeletesBoundedNumberOfRows(t *testing.T) {
+func TestEachCleanupPassDeletesBoundedNumberOfExpiredRows(t *testing.T) {
 	const n = 2*sweepRows + 500
 	db, now := newDB(t), epoch.Add(time.Hour)
 	update(t, db, func(tx *Tx) {
@@ -306,7 +306,7 @@ func TestScanPagesThroughLargeBucket(t *testing.T) {
 	})
 }
 
-func TestForkIncrementsDatabaseNumberAndChangesBucketLabel(t *testing.T) {
+func TestForkedDatabaseGetsNewNumberAndNewBucketLabels(t *testing.T) {
 	db := newDB(t)
 	var label string
 	update(t, db, func(tx *Tx) { label = fill(tx, Bucket{Name: "b"}, 1, "").Label; tx.Fork(0, epoch) })
@@ -341,4 +341,6 @@ func FuzzDecodeCommand(f *testing.F) {
 	})
 }
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}

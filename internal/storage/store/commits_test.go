@@ -107,7 +107,7 @@ func TestDamageToCheckpointedCommitIsDetected(t *testing.T) {
 	}
 }
 
-func TestDamageToOpenLogIsNotCheckpointed(t *testing.T) {
+func TestCorruptWALOfOpenDatabaseIsReportedAndNotCheckpointed(t *testing.T) {
 	for _, read := range []bool{true, false} {
 		db := newDB(t)
 		write(t, db, 0, true)

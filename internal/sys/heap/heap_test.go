@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestGCPercentFallsTo100AsLiveHeapReachesFloor(t *testing.T) {
+func TestGCPercentFallsTo100AsLiveHeapReachesMinimumHeapSize(t *testing.T) {
 	for _, c := range []struct {
 		floor, live uint64
 		want        int
@@ -35,7 +35,7 @@ var begin = sync.OnceValue(func() uint32 {
 })
 
 // A large heap must still be collected when it has doubled.
-func TestHeapFloorReducesCollections(t *testing.T) {
+func TestMinimumHeapSizeReducesGarbageCollections(t *testing.T) {
 	before := begin()
 	runtime.GC()
 	settle(t, 1000)

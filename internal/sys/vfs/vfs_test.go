@@ -134,4 +134,6 @@ func TestReplaceOnFullDiskKeepsOldContent(t *testing.T) {
 	}
 }
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}

@@ -10,10 +10,10 @@ import (
 
 var codeSpan = regexp.MustCompile("`([^`]+)`")
 
-// TestCompatibilityTableMatchesApps ties the tables in docs/javascript-compat.md to the suite. Each row names the apps that
+// TestEveryAPIInJavaScriptCompatibilityDocIsUsedByTestApp ties the tables in docs/javascript-compat.md to the suite. Each row names the apps that
 // test it, and those apps use every API in the row's first column. Each JavaScript app and each Node.js module has a
 // row.
-func TestCompatibilityTableMatchesApps(t *testing.T) {
+func TestEveryAPIInJavaScriptCompatibilityDocIsUsedByTestApp(t *testing.T) {
 	sources := map[string]string{}
 	for _, a := range loadApps(t) {
 		if !strings.HasPrefix(a.name, "python-") {

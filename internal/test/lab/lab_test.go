@@ -267,7 +267,7 @@ func TestBandwidthLimitSlowsTransfer(t *testing.T) {
 	}
 }
 
-func TestPartitionCutsFlapsAndHeals(t *testing.T) {
+func TestNetworkPartitionsBlockTrafficUntilHealed(t *testing.T) {
 	l, n := start(t, Config{}, "fra", "fra", "fra")
 	for _, n := range n {
 		echo(t, n)

@@ -47,7 +47,7 @@ func TestLinkProducesCoreModuleAndListsMissingImports(t *testing.T) {
 	}
 }
 
-func TestLinkRejectsUnsupportedComponentsByRule(t *testing.T) {
+func TestLinkErrorNamesRuleThatUnsupportedComponentBreaks(t *testing.T) {
 	good := string(wasmtest.AnswerComponent("hello"))
 	replace := func(old, new string) []byte {
 		if !strings.Contains(good, old) {

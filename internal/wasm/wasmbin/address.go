@@ -1,7 +1,7 @@
 package wasmbin
 
 // This file works around wazero 1.12.0's handling of addresses of 2 GiB and more. Read the argument again when
-// upgrading wazero; TestHighAddressesStayInsideGuestMemory checks it against the interpreter.
+// upgrading wazero; TestAccessesNear2GiBAnd4GiBStayInsideGuestMemory checks it against the interpreter.
 //
 // Every load and store, scalar or vector, accesses base + zeroExtend(address) + offset after a 64-bit bounds check. The
 // check is always right. When wazero reuses a check after a call or a merge of branches, it computes the sum again, and

@@ -22,19 +22,19 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
-// TestHighAddressesStayInsideGuestMemory runs generated functions that access memory around 0, 2 GiB, 4 GiB and its end. Rewritten and
+// TestAccessesNear2GiBAnd4GiBStayInsideGuestMemory runs generated functions that access memory around 0, 2 GiB, 4 GiB and its end. Rewritten and
 // compiled, each must have the same result, trap and effect on memory as the original has in the interpreter. SEED
 // selects other functions.
 //
 // A stray access is a fatal error in Go, so the functions run in a child process.
-func TestHighAddressesStayInsideGuestMemory(t *testing.T) {
+func TestAccessesNear2GiBAnd4GiBStayInsideGuestMemory(t *testing.T) {
 	const childEnv, marker = "PERIGEE_TEST_ADDRESS_CHILD", "running "
 	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("SEED"), "1"), 10, 64)
 	if err != nil {
 		t.Fatalf("SEED: %v", err)
 	}
 	if os.Getenv(childEnv) == "" {
-		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestHighAddressesStayInsideGuestMemory$")
+		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestAccessesNear2GiBAnd4GiBStayInsideGuestMemory$")
 		child.Env = append(os.Environ(), childEnv+"=1")
 		if out, err := child.CombinedOutput(); err != nil {
 			t.Fatalf("SEED=%d: %v\n%.4000s", seed, err, out[max(0, bytes.LastIndex(out, []byte(marker))):])

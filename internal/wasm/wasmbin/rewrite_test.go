@@ -47,8 +47,8 @@ func TestRewriteRejectsReservedExportAndOutOfBoundsData(t *testing.T) {
 	}
 }
 
-// TestPaddedVectorOpcodeIsRefused uses a v128.const whose 16 bytes wazero would compile as an endless, unmetered loop.
-func TestPaddedVectorOpcodeIsRefused(t *testing.T) {
+// TestSIMDOpcodeWithOverlongEncodingIsRefused uses a v128.const whose 16 bytes wazero would compile as an endless, unmetered loop.
+func TestSIMDOpcodeWithOverlongEncodingIsRefused(t *testing.T) {
 	smuggled := Cat(0x05, Loop(Br(0)), 0x00, Repeat(9, 0x01)) // else, the loop, unreachable, nops
 	for opcode, accepted := range map[string]bool{"\x0c": true, "\x8c\x00": false, "\x8c\x80\x00": false} {
 		var m Module
@@ -61,7 +61,7 @@ func TestPaddedVectorOpcodeIsRefused(t *testing.T) {
 	}
 }
 
-func TestRewriteExportsFuelGlobalsAndStart(t *testing.T) {
+func TestRewrittenModuleExportsFuelCounterGlobalsAndStartFunction(t *testing.T) {
 	r, err := wasmbin.Rewrite(rewritable())
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestRewriteExportsFuelGlobalsAndStart(t *testing.T) {
 	}
 }
 
-func TestRewriteReportsTableMutationAndDataImage(t *testing.T) {
+func TestRewriteReportsTableWritesAndInitialMemoryContents(t *testing.T) {
 	var m Module
 	m.Memory(1, 0)
 	m.Table(3, 9)
@@ -127,7 +127,7 @@ func FuzzRewrite(f *testing.F) {
 }
 
 // Skeletons must be valid and small, and must differ even if only function bodies do.
-func TestSkeletonModuleIsSmallValidAndUniquePerModule(t *testing.T) {
+func TestModuleStrippedOfCodeIsSmallValidAndUniqueToItsOriginal(t *testing.T) {
 	module := func(n int) *wasmbin.Rewritten {
 		var m Module
 		m.Memory(1, 0)

@@ -180,7 +180,7 @@ func TestGuestSendsRequestAndReadsResponse(t *testing.T) {
 	}
 }
 
-func TestSendIsDeniedWithoutOutboundOrAtStartup(t *testing.T) {
+func TestRequestFailsIfManifestListsNoOriginsOrGuestIsStillStarting(t *testing.T) {
 	g := newGuest(t, t.Context(), nil)
 	if h := g.send("GET https://a.example/\n", 0, 0); h != Denied || !strings.Contains(g.text("error"), "list the origin under outbound in perigee.toml") {
 		t.Errorf("%d: %s", h, g.text("error"))
@@ -334,7 +334,7 @@ func TestOutboundRequestTimesOut(t *testing.T) {
 	}
 }
 
-func TestCloseReleasesOpenExchanges(t *testing.T) {
+func TestCloseCancelsPendingRequestsAndClosesUnreadResponses(t *testing.T) {
 	closed := make(chan string, 3)
 	g := newGuest(t, t.Context(), sender(func(r *http.Request) (*http.Response, error) {
 		switch r.URL.Path {

@@ -56,8 +56,8 @@ func repeat(b *testing.B, g *guest, name string, args []uint64) {
 	}
 }
 
-// TestHotCallsDoNotAllocate checks the calls that the benchmark measures.
-func TestHotCallsDoNotAllocate(t *testing.T) {
+// TestFrequentWASICallsDoNotAllocate checks the calls that the benchmark measures.
+func TestFrequentWASICallsDoNotAllocate(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Stdout: io.Discard, Check: func() {}})
 	g.iovec(20)
 	const calls = 10_000

@@ -240,7 +240,7 @@ func TestPollOneoffWaitsForClocksAndFiles(t *testing.T) {
 	g.want(fault, "poll_oneoff", 4096, 8192, 1, pages-3)
 }
 
-func TestPollSleepsWithoutCustomSleepHook(t *testing.T) {
+func TestPollSleepsInRealTimeByDefault(t *testing.T) {
 	g := newGuest(t, wasip1.Config{})
 	g.subscription(0, 7, 0, 1, uint64(20*time.Millisecond), 0, 0)
 	began := time.Now()

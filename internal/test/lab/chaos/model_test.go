@@ -48,7 +48,7 @@ var registerModel = porcupine.Model{
 	},
 }
 
-func TestModelRejectsAnomalies(t *testing.T) {
+func TestLinearizabilityCheckerRejectsImpossibleHistories(t *testing.T) {
 	type step struct {
 		in  input
 		out output

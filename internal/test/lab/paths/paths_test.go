@@ -91,7 +91,7 @@ func TestSlowClientsDoNotBlockOtherForwardedRequests(t *testing.T) {
 	}
 }
 
-func TestPostCostsOneRoundTripAndSurvivesAnUpgrade(t *testing.T) {
+func TestForwardedPOSTTakesOneRoundTripAndSucceedsDuringWorkerUpgrade(t *testing.T) {
 	p := start(t, paths.Config{})
 	expectWithin(t, p, 1.5, smallPost(p))
 	upgraded := make(chan error, 1)

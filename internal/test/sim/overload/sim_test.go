@@ -10,7 +10,7 @@ import (
 
 // At three times its capacity, the worker completes nearly as many requests in time as it can, for any distribution of
 // service times. Below capacity, it refuses almost none.
-func TestProductionLimiterKeepsGoodputUnderOverload(t *testing.T) {
+func TestConcurrencyLimiterKeepsThroughputAtThreeTimesCapacity(t *testing.T) {
 	need.Long(t)
 	for _, k := range Kinds() {
 		for _, load := range []float64{0.8, 3} {

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestIncrementalPlanMatchesFullPlanAndMovesLittle uses a smaller version of the benchmark's cluster.
-func TestIncrementalPlanMatchesFullPlanAndMovesLittle(t *testing.T) {
+// TestNodeLossMovesFewReplicasAndIncrementalPlanMatchesFullPlan uses a smaller version of the benchmark's cluster.
+func TestNodeLossMovesFewReplicasAndIncrementalPlanMatchesFullPlan(t *testing.T) {
 	v := RandomCluster(rand.New(rand.NewPCG(1, 0)), 60, 400)
 	f, _ := TimeFullPlan(v)
 	gone := withNode(v, "fra-1", func(p *perigee.Peer) { p.State = perigee.NodeDead })

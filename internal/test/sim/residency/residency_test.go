@@ -37,4 +37,6 @@ func campaign(t *testing.T) {
 	}
 }
 
-func TestEveryInjectedBugIsCaughtByItsTests(t *testing.T) { mutant.Run(t, "testdata/mutants.txt") }
+func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+	mutant.Run(t, "testdata/mutants.txt")
+}

@@ -11,7 +11,7 @@ import (
 
 // The production policy must also clearly beat routing by gossiped load alone, and a run must depend only on its
 // Config.
-func TestProductionRoutingIsNearOptimal(t *testing.T) {
+func TestRoutingTailLatencyIsCloseToThatOfIdealRouter(t *testing.T) {
 	need.Long(t)
 	for _, kind := range Kinds() {
 		t.Run(string(kind), func(t *testing.T) {
