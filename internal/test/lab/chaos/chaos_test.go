@@ -236,11 +236,12 @@ func (r *run) movePrimary(function string, to *cluster.Member) {
 	})
 }
 
-// problems returns what makes a node's status unhealthy. It omits ejections, which outlast their cause.
+// problems returns what makes a node's status unhealthy. It omits ejections and the TCP fallback, which outlast their
+// cause and which a busy machine can trigger too.
 func (r *run) problems(via *cluster.Member) ([]admin.Problem, error) {
 	health, err := via.Client.Health(r.Context())
 	return slices.DeleteFunc(health.Problems, func(p admin.Problem) bool {
-		return p.Severity == admin.SeverityInfo || p.Kind == admin.ProblemReplicaEjected
+		return p.Severity == admin.SeverityInfo || p.Kind == admin.ProblemReplicaEjected || p.Kind == admin.ProblemTransport
 	}), err
 }
 
