@@ -90,7 +90,7 @@ fuzz: ## run every fuzz target for FUZZTIME
 
 .PHONY: mutants
 mutants: ## remove each safeguard listed in a mutants.txt and check that its test fails
-	PERIGEE_MUTANTS=1 PERIGEE_LONG=1 go test -run '^TestEachListedSourceMutationMakesItsNamedTestFail$$' -timeout 30m $$(git ls-files '*/testdata/mutants.txt' | sed 's,^,./,;s,/testdata/mutants.txt,,')
+	PERIGEE_MUTANTS=1 PERIGEE_LONG=1 go test -run '^TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode$$' -timeout 30m $$(git ls-files '*/testdata/mutants.txt' | sed 's,^,./,;s,/testdata/mutants.txt,,')
 
 .PHONY: bombs
 bombs: ## give the runtime hostile modules of every kind and size (Linux)

@@ -23,7 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
 	mutant.Run(t, "testdata/mutants.txt")
 }
 

@@ -6,6 +6,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
 	mutant.Run(t, "testdata/mutants.txt")
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/mutant"
 )
 
-func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
 	mutant.Run(t, "testdata/mutants.txt")
 }
 

@@ -175,6 +175,6 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
 	mutant.Run(t, "testdata/mutants.txt")
 }

@@ -314,6 +314,6 @@ func TestStalledSliceIsRequestedFromAnotherSource(t *testing.T) {
 	}
 }
 
-func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
 	mutant.Run(t, "testdata/mutants.txt")
 }

@@ -219,6 +219,6 @@ func FuzzReadEnvelope(f *testing.F) {
 	})
 }
 
-func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
 	mutant.Run(t, "testdata/mutants.txt")
 }

@@ -341,6 +341,6 @@ func FuzzDecodeCommand(f *testing.F) {
 	})
 }
 
-func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
 	mutant.Run(t, "testdata/mutants.txt")
 }

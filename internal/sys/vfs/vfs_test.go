@@ -134,6 +134,6 @@ func TestReplaceOnFullDiskKeepsOldContent(t *testing.T) {
 	}
 }
 
-func TestEachListedSourceMutationMakesItsNamedTestFail(t *testing.T) {
+func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
 	mutant.Run(t, "testdata/mutants.txt")
 }
