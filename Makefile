@@ -94,7 +94,7 @@ mutants: ## remove each safeguard listed in a mutants.txt and check that its tes
 
 .PHONY: bombs
 bombs: ## give the runtime hostile modules of every kind and size (Linux)
-	PERIGEE_BOMBS=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestResourceBombsAreRefusedQuickly|TestResourceBombsDoNotHarmProcess)$$' -v ./internal/wasm/wasmbin ./runtime
+	PERIGEE_BOMBS=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestResourceBombsAreRefusedQuickly|TestProcessKeepsServingWhileLoadingModulesBuiltToExhaustResources)$$' -v ./internal/wasm/wasmbin ./runtime
 
 .PHONY: lint
 lint: ## run gofmt, go vet and staticcheck

@@ -58,7 +58,7 @@ func TestLargeBodyIsNotBufferedForReplay(t *testing.T) {
 	}
 }
 
-func TestRequestBodyFreesReplayBufferWhenBufferingStops(t *testing.T) {
+func TestRequestBodyStaysReadableAfterItsCopyForRetriesIsFreed(t *testing.T) {
 	b := bodyOf(strings.NewReader("hello"))
 	v := b.newReader()
 	_, _ = io.CopyN(io.Discard, v, 2)
@@ -85,7 +85,7 @@ func TestBodyReportsStallOrTruncationOnEveryLaterRead(t *testing.T) {
 }
 
 // A read of the previous attempt is still in progress when the next attempt begins. Its bytes must not be lost.
-func TestBodyReplayKeepsBytesOfInFlightRead(t *testing.T) {
+func TestRetryGetsRequestBodyBytesThatPreviousAttemptWasStillReading(t *testing.T) {
 	pr, pw := io.Pipe()
 	b := bodyOf(pr)
 	old := b.newReader()

@@ -43,7 +43,7 @@ func TestCacheServesStaleWhileRevalidatingOrOnError(t *testing.T) {
 
 // The client that starts a fill gets the cached body even if the fill is delayed between the function's header and the
 // release of its followers. The test holds a lock to cause that delay, so it cannot use fake time.
-func TestFirstClientGetsStaleBodyEvenIfRevalidationIsDelayed(t *testing.T) {
+func TestClientThatTriggersRevalidationGetsCachedBodyAfter304Or503(t *testing.T) {
 	for _, status := range []int{http.StatusNotModified, http.StatusServiceUnavailable} {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Etag", `"a"`, "Cache-Control", "max-age=0, stale-if-error=100")
 		send(p, request("GET", "/", nil))

@@ -233,7 +233,7 @@ func TestOnlyLastCandidateNodeIsToldThereIsNoFallback(t *testing.T) {
 
 // Every node refuses, more often than the retry budget allows. A request that has not started may always go to the next
 // node.
-func TestRefusalsDoNotSpendRetryBudget(t *testing.T) {
+func TestRequestsRefusedByPeersDoNotCountTowardRetryLimit(t *testing.T) {
 	h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedOverloaded)).on("fra-1", refuses("fra-1", perigee.RefusedOverloaded))
 	p := newProxy(t, newWorld("wdc-1", "lhr-1", "fra-1"), "wdc-1", failing(&perigee.HopError{Code: perigee.RefusedOverloaded}), h)
 	const n = initialRetryBudget
@@ -349,7 +349,7 @@ func TestRequestRunsLocallyWhenForwardingFails(t *testing.T) {
 	equal(t, "hop-ms", r.Hop, 0)
 }
 
-func TestUnresponsivePeerIsEjected(t *testing.T) {
+func TestLaterRequestsSkipUnresponsivePeer(t *testing.T) {
 	h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedSilent)).on("fra-1", answers(""))
 	p := newProxy(t, near(), "wdc-1", failing(nil), h)
 	for range 5 {
@@ -361,7 +361,7 @@ func TestUnresponsivePeerIsEjected(t *testing.T) {
 }
 
 // Two requests arrive when the ejection ends. One probes the node, and the other skips it.
-func TestEjectedPeerIsProbedByOneRequest(t *testing.T) {
+func TestUnresponsivePeerGetsOnlyOneOfTwoConcurrentRequestsAfterBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		probing, release := make(chan struct{}), make(chan struct{})
 		h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedSilent)).on("fra-1", answers("fra"))

@@ -82,7 +82,7 @@ func TestQUICLimitsUnvalidatedHandshakes(t *testing.T) {
 
 // Clients validate their addresses and then stall. Pending handshakes are limited per client and in total. Completed
 // ones do not count.
-func TestQUICLimitsPendingValidatedHandshakes(t *testing.T) {
+func TestUnfinishedQUICHandshakesAreLimitedEvenAfterAddressValidation(t *testing.T) {
 	ca := newCA(t)
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
 	p.h3.handshakes, p.h3.handshakeTimeout = &conn.Handshakes{Unproven: conn.NewLimiter(0, 0), Proven: conn.NewLimiter(2, 1)}, time.Minute // every client must validate its address

@@ -115,7 +115,7 @@ func TestHedgedRequestsAreLimitedToFractionOfAllRequests(t *testing.T) {
 	})
 }
 
-func TestHedgeSkipsEjectedPeer(t *testing.T) {
+func TestSlowRequestIsNotHedgedToRecentlyFailedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h, gaveUp := hedged(t, newWorld("wdc-1:absent", "lhr-1", "fra-1"))
 		h.on("lhr-1", after(500*time.Millisecond, gaveUp, "lhr")).on("fra-1", refuses("fra-1", perigee.RefusedSilent))

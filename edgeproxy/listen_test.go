@@ -367,7 +367,7 @@ func TestFailedCertificateSigningBacksOff(t *testing.T) {
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_certificates_total", "failed"), 3)
 }
 
-func TestIssuanceBackoffTableIsBounded(t *testing.T) {
+func TestGatewayRemembersLimitedNumberOfHostsWhoseCertificateIssuanceFailed(t *testing.T) {
 	c, now := newCertManager(&Config{}, func(string) bool { return true }), time.Unix(1000, 0)
 	for i := range 3 * maxHostsInIssueBackoff {
 		c.startIssueBackoff(fmt.Sprint(i), now)
@@ -407,7 +407,7 @@ func TestCertStorageLocksAreExclusive(t *testing.T) {
 	}
 }
 
-func TestCheckChainRejectsMalformedInput(t *testing.T) {
+func TestMalformedCertificateChainIsRejected(t *testing.T) {
 	c := newCertManager(&Config{}, func(string) bool { return true })
 	for name, chain := range map[string]string{
 		"empty": "", "no PEM": "hello", "too long": strings.Repeat("x", maxCertChainBytes+1),

@@ -161,7 +161,7 @@ func TestAltSvcAdvertisesNearerGateway(t *testing.T) {
 	}
 }
 
-func TestExplainMatchesNearerGatewayRedirect(t *testing.T) {
+func TestExplainPredictsRedirectToNearerGateway(t *testing.T) {
 	w, client := afar()
 	fn := w.view.Load().Desired.Functions["hello"]
 	for _, c := range []struct{ level, client, host string }{

@@ -34,7 +34,7 @@ func respondsWith(status *atomic.Int64) *fakeLocal {
 	return newLocal(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(int(status.Load())) })
 }
 
-func TestFailingLocalReplicaIsEjectedUntilItRecovers(t *testing.T) {
+func TestRequestsAvoidFailingLocalReplicaUntilItRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var status atomic.Int64
 		status.Store(500)
@@ -57,7 +57,7 @@ func TestFailingLocalReplicaIsEjectedUntilItRecovers(t *testing.T) {
 	})
 }
 
-func TestCrashingPeerIsEjected(t *testing.T) {
+func TestRequestsAvoidPeerWhoseGuestKeepsCrashing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hops := newHops().on("wdc-1", answers("wdc")).on("lhr-1", func(*http.Request) (*http.Response, perigee.Load, error) {
 			resp := response(502, 0, http.NoBody)

@@ -32,7 +32,7 @@ func try(t *testing.T, p *peerStatsTable, now time.Time, code perigee.RefuseCode
 	tr.done()
 }
 
-func TestPeerEjectionBacksOffExponentially(t *testing.T) {
+func TestTimeThatFailingPeerIsSkippedGrowsExponentially(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	if f := factOf(p, "fra-1", now); f != (placement.Fact{}) {
 		t.Fatalf("a stranger has facts: %+v", f)
@@ -52,7 +52,7 @@ func TestPeerEjectionBacksOffExponentially(t *testing.T) {
 	equal(t, "the first ejection after an answer", factOf(p, "fra-1", now).EjectedUntil.Sub(now), time.Second)
 }
 
-func TestConcurrentFailuresOfOnePeerDoNotLengthenItsEjection(t *testing.T) {
+func TestConcurrentFailuresOfOnePeerDoNotLengthenItsBackoff(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	var trips []peerRequest
 	for range 20 {
@@ -67,7 +67,7 @@ func TestConcurrentFailuresOfOnePeerDoNotLengthenItsEjection(t *testing.T) {
 	equal(t, "ejection", factOf(p, "fra-1", later).EjectedUntil.Sub(later), time.Second)
 }
 
-func TestPeerStatsAllowOneProbeAfterEjection(t *testing.T) {
+func TestFailedPeerGetsOneRequestAtATimeUntilItRespondsAgain(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	try(t, p, now, perigee.RefusedSilent)
 	now = now.Add(time.Second)
@@ -98,7 +98,7 @@ func TestPeerStatsAllowOneProbeAfterEjection(t *testing.T) {
 	}
 }
 
-func TestRefusalCodeDecidesWhetherPeerIsEjectedOrRankedLower(t *testing.T) {
+func TestReasonForRefusalDecidesWhetherPeerIsSkippedOrRankedLower(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for _, c := range []struct {
 		code    perigee.RefuseCode
@@ -164,7 +164,7 @@ func TestRoutingPenaltyOfFailedPeerDecaysOverTime(t *testing.T) {
 	tr.done()
 }
 
-func TestPeerStatsTableIsBounded(t *testing.T) {
+func TestGatewayKeepsStatisticsOnlyForCurrentPeersAndLimitedNumberOfRevisions(t *testing.T) {
 	p, now := newPeerStatsTable(), time.Unix(1000, 0)
 	for i := range 500 {
 		id := perigee.NodeID(fmt.Sprintf("n%d", i))

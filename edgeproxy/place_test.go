@@ -9,7 +9,7 @@ import (
 )
 
 // The client's location decides where its request may run, whichever node receives it.
-func TestClientLocationDecidesWhereRequestMayRunUnderCallerRules(t *testing.T) {
+func TestManifestCanRestrictWhereRequestRunsByClientLocation(t *testing.T) {
 	w := newWorld("wdc-1", "fra-1")
 	w.change(func(m *perigee.Manifest) {
 		m.Placement.Callers = []perigee.CallerRule{{From: []string{"eu"}, Run: []string{"eu"}}}
@@ -55,7 +55,7 @@ func TestClientLocationDecidesWhereRequestMayRunUnderCallerRules(t *testing.T) {
 }
 
 // The worker applies the rules for the client's location, not for the gateway's.
-func TestWorkerAppliesCallerRulesToClientLocation(t *testing.T) {
+func TestWorkerRefusesRequestThatClientLocationRequiresToRunElsewhere(t *testing.T) {
 	w := newWorld("wdc-1", "fra-1")
 	w.change(func(m *perigee.Manifest) {
 		m.Placement.Callers = []perigee.CallerRule{{From: []string{"na"}, Run: []string{"na"}}}

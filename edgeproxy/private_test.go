@@ -58,8 +58,8 @@ func TestPrivateFunctionAdmitsOnlyAllowedCallers(t *testing.T) {
 	}
 }
 
-// TestRefusedCallIsRecordedForPrivateFunction checks that `perigee tail FUNCTION` can show who was refused.
-func TestRefusedCallIsRecordedForPrivateFunction(t *testing.T) {
+// TestRefusedCallToPrivateFunctionIsLoggedWithCallerName checks that `perigee tail FUNCTION` can show who was refused.
+func TestRefusedCallToPrivateFunctionIsLoggedWithCallerName(t *testing.T) {
 	w := newWorld("fra-1")
 	w.change(makePrivate)
 	var got RequestSummary

@@ -14,7 +14,7 @@ import (
 )
 
 // The first accepts fail for lack of file descriptors. Later connections are served, and one log line names the limit.
-func TestAcceptRecoversFromFileLimit(t *testing.T) {
+func TestGatewayAcceptsConnectionsAgainAfterRunningOutOfFileDescriptors(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -339,7 +339,7 @@ func TestClientDisconnectCancelsGuest(t *testing.T) {
 	equal(t, "counted as gone", counter(t, p, "perigee_edgeproxy_requests_total", "gone"), 1)
 }
 
-func TestInvokerPanicIsCountedAndReleasesRequest(t *testing.T) {
+func TestPanicWhileRunningFunctionCountsAs5xxAndDoesNotBlockShutdown(t *testing.T) {
 	local := newLocal(func(http.ResponseWriter, *http.Request) { panic("bug") })
 	p := newProxy(t, newWorld("fra-1"), "fra-1", local, newHops())
 	func() {

@@ -310,7 +310,7 @@ func TestSlowSteadyUploadIsNotAStall(t *testing.T) {
 
 // After reading the body, the guest takes longer than the stall timeout to respond. That time does not count against
 // the client.
-func TestSlowGuestDoesNotTriggerStallTimeout(t *testing.T) {
+func TestClientIsNotTimedOutWhileWaitingForSlowGuest(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	everyWay(t, func(t *testing.T, version int, how way) {
 		ca := newCA(t)
@@ -334,7 +334,7 @@ func TestSlowGuestDoesNotTriggerStallTimeout(t *testing.T) {
 }
 
 // The guest exits long after its last write, which is still buffered at that point.
-func TestBufferedResponseIsDeliveredIfGuestExitsAfterStallTimeout(t *testing.T) {
+func TestResponseIsDeliveredIfGuestExitsLongAfterItsLastWrite(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	for version := 1; version <= 3; version++ {
 		ca := newCA(t)
@@ -349,7 +349,7 @@ func TestBufferedResponseIsDeliveredIfGuestExitsAfterStallTimeout(t *testing.T) 
 	}
 }
 
-func TestStalledReaderFailsGuestWrites(t *testing.T) {
+func TestGuestWritesFailWhenClientStopsReading(t *testing.T) {
 	t.Parallel() // the test mostly waits
 	for version := 1; version <= 3; version++ {
 		ca, ended := newCA(t), make(chan error, 1)

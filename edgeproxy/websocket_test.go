@@ -344,8 +344,8 @@ func TestIdleWebSocketIsClosed(t *testing.T) {
 	}
 }
 
-// TestFrameTrackerFindsWebSocketBoundaries splits a stream of frames into chunks of many sizes.
-func TestFrameTrackerFindsWebSocketBoundaries(t *testing.T) {
+// TestWebSocketFrameBoundariesAreFoundAtAnyChunkSize splits a stream of frames into chunks of many sizes.
+func TestWebSocketFrameBoundariesAreFoundAtAnyChunkSize(t *testing.T) {
 	var stream []byte
 	ends := map[int]bool{0: true}
 	for _, n := range []int{0, 3, 125, 126, 200, 1 << 16} {

@@ -469,7 +469,7 @@ func TestRevokedNodeIsDroppedAndRefused(t *testing.T) {
 
 // The nodes have different membership keys, so their probes fail. Records still replicate, and the nodes count as
 // suspect, not dead.
-func TestRecordsReplicateWithoutSWIMMembership(t *testing.T) {
+func TestRecordsReplicateEvenIfMembershipProbesFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.node("fra-1", "fra", seeds(addrOf("syd-1")))

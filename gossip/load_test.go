@@ -197,7 +197,7 @@ func TestRecordsOfUnknownAuthorAreKeptUntilAuthorIsKnownAgain(t *testing.T) {
 
 // The disk fills up just as the missing author becomes known. The deferred records are already in the log, take effect,
 // and survive compaction.
-func TestDeferredRecordsSurviveFullDisk(t *testing.T) {
+func TestRecordsWaitingForUnknownAuthorTakeEffectEvenIfDiskIsFull(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	people := w.person("dep", record.TokenDeploy, record.Scope{})

@@ -150,8 +150,8 @@ func TestMemberListStillShowsDeadAndRemovedNodesAfterRestart(t *testing.T) {
 	})
 }
 
-// TestClonedNodeIsDetected starts a second machine with a copy of a node's directory.
-func TestClonedNodeIsDetected(t *testing.T) {
+// TestSecondMachineWithCopyOfNodeDirectoryIsDetected starts a second machine with a copy of a node's directory.
+func TestSecondMachineWithCopyOfNodeDirectoryIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.fleet(4)

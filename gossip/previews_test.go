@@ -48,7 +48,7 @@ func TestPreviewExpiresAtDeadline(t *testing.T) {
 }
 
 // A node that missed a deploy lets the preview expire, and recovers it with its secrets from a peer.
-func TestExpiredPreviewIsRestoredFromPeerThatHasLaterDeploy(t *testing.T) {
+func TestNodeThatMissedRedeployRecoversExpiredPreviewFromPeer(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra"), w.node("fra-2", "fra")
 	w.hlc = max(w.hlc, a.Now(), b.Now())

@@ -20,7 +20,7 @@ func breaks(_ *perigee.Desired, functions []string) {
 
 // A record that crashes every reader is submitted to one of four nodes. Only that node sees it. The node keeps running,
 // reports the record and can restart.
-func TestPoisonRecordIsQuarantinedAndNotReplicated(t *testing.T) {
+func TestRecordThatCausesPanicIsQuarantinedAndNotReplicated(t *testing.T) {
 	w := newWorld(t)
 	nodes := []*testNode{w.node("fra-1", "fra", func(c *Config) { c.Read = breaks })}
 	for _, id := range []perigee.NodeID{"fra-2", "wdc-1", "syd-1"} {
@@ -70,7 +70,7 @@ func TestPoisonRecordIsQuarantinedAndNotReplicated(t *testing.T) {
 func hexOf(raw []byte) string { return strings.TrimPrefix(record.ID(raw).String(), "b3:") }
 
 // A sealed snapshot contains one record that crashes this release. A later release that can read the record applies it.
-func TestPoisonRecordInLogIsQuarantinedAtStart(t *testing.T) {
+func TestStoredRecordThatCausesPanicIsQuarantinedAtStart(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	var raws [][]byte

@@ -181,7 +181,7 @@ func describe(d *perigee.Desired) string {
 	return s.String()
 }
 
-func TestLiveRevisionIsChosenAmongDeploysThatNoOtherReplaces(t *testing.T) {
+func TestSequentialAndConcurrentDeploysResolveToOneLiveRevision(t *testing.T) {
 	w := newWorld(t)
 	rev := func() []byte {
 		return w.sign("operator", nil, &record.Revision{Manifest: manifest("f"), Bundle: perigee.Digest{1}})
@@ -378,8 +378,8 @@ func TestRevisionHistoryIsBoundedAndIncludesLive(t *testing.T) {
 	}
 }
 
-// TestRecentAndConflictingRevisionsAreKept checks which revisions replicas keep besides the live one.
-func TestRecentAndConflictingRevisionsAreKept(t *testing.T) {
+// TestReplicasKeepRecentRevisionsAndThoseOfConflictingDeploys checks which revisions replicas keep besides the live one.
+func TestReplicasKeepRecentRevisionsAndThoseOfConflictingDeploys(t *testing.T) {
 	w := newWorld(t)
 	var raws [][]byte
 	rev := map[string][]byte{}

@@ -144,7 +144,7 @@ func TestTwoOperatorsRevokingEachOtherLeaveOneOperator(t *testing.T) {
 
 // A node was offline while a new operator was added and removed it. It accepts the chain of records that proves this,
 // which a node of an earlier release passes to Submit.
-func TestRemovedNodeAcceptsProofOfRevocation(t *testing.T) {
+func TestOfflineNodeAcceptsItsRemovalByOperatorAddedMeanwhile(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.joined("of ams-1", "ams-1", "ams-1")...)

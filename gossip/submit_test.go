@@ -27,7 +27,7 @@ func (n *testNode) submit(t *testing.T, records ...[]byte) Ack {
 	return ack
 }
 
-func TestSubmittedDeployAppearsInViewAndLookups(t *testing.T) {
+func TestSubmittedDeployAppearsInViewAndItsRevisionCanBeLookedUp(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	n.submit(t, w.person("dep", record.TokenDeploy, record.Scope{Functions: []string{"hello*"}})...)
@@ -231,7 +231,7 @@ func TestTokenRedeemedTwiceConcurrentlyIsAcceptedOnce(t *testing.T) {
 	}
 }
 
-func TestFutureDatedRecordIsDeferred(t *testing.T) {
+func TestFutureDatedRecordIsNotStoredUntilClockCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := w.node("fra-1", "fra")

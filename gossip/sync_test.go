@@ -145,7 +145,7 @@ func TestSyncMakesTwoNodesEqual(t *testing.T) {
 
 // The bucket has more IDs than fit into one message, as the bucket of authority records does after tens of thousands of
 // logins. Exactly the differing records must be found.
-func TestSyncPagesThroughLargeMerkleBucket(t *testing.T) {
+func TestSyncFindsDifferingRecordsWhenIDsDoNotFitInOneMessage(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.node("fra-1", "fra").core, w.node("syd-1", "syd").core
 	var ids []perigee.Digest

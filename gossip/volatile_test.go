@@ -149,7 +149,7 @@ func TestNodeStatusIsVerifiedBeforeUse(t *testing.T) {
 	})
 }
 
-func TestPeerCannotBringBackNodeStatusThatWasDropped(t *testing.T) {
+func TestPeerCannotBringBackOldStatusOfForgottenDeadNode(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
 	syd := perigee.NodeClaims{ID: "syd-1", Region: "syd"}
@@ -190,7 +190,7 @@ func TestPeerCannotBringBackNodeStatusThatWasDropped(t *testing.T) {
 	}
 }
 
-func TestPeerStateIsDerivedFromNodeStatusAndMembership(t *testing.T) {
+func TestPeerCountsAsAliveOrDeadByItsHeartbeatsAndMembership(t *testing.T) {
 	now := time.Now()
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
 	const b, hold = minHeartbeatInterval, 500 * time.Millisecond

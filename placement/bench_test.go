@@ -98,7 +98,7 @@ func BenchmarkPick(b *testing.B) {
 	}
 }
 
-func TestPickAllocatesNothing(t *testing.T) {
+func TestPickingNodeForRequestAllocatesNoMemory(t *testing.T) {
 	v, _ := benchWorld(100, 5)
 	c := NewChoices(function(perigee.Policy{Residency: []string{"eu"}, Prefer: []string{"fra"}, Callers: []perigee.CallerRule{{From: []string{"eu"}, Run: []string{"eu"}}}}), "ams-0", "", v, func(perigee.NodeID) Fact { return Fact{} }, noon)
 	facts := make([]Fact, c.Len())

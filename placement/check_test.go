@@ -116,7 +116,7 @@ func TestPreferEntryIsRejectedIfEarlierEntriesCoverAllItsRegions(t *testing.T) {
 	}
 }
 
-func TestForbidRuleThatExcludesNothingMoreCausesWarning(t *testing.T) {
+func TestRedundantForbidRuleCausesWarning(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		policy perigee.Policy
@@ -156,7 +156,7 @@ func TestOneReplicaCountsTowardWarmRulesOfOverlappingRegionGroups(t *testing.T) 
 	}
 }
 
-func TestCheckWithoutRegionCatalogueRejectsOnlyDefiniteErrors(t *testing.T) {
+func TestWithoutRegionListPolicyIsRejectedOnlyIfInvalidInEveryCluster(t *testing.T) {
 	for _, p := range []perigee.Policy{
 		{Residency: []string{"nowhere"}, Pin: []string{"fra"}},
 		{Warm: map[string]int{"eu": 2, "fra": 1}, Max: 2}, // fra may be in eu

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestEjectionBacksOffAndAllowsOneProbe(t *testing.T) {
+func TestUnresponsiveNodeIsSkippedWithBackoffThenGetsOneRequestAtATime(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	var e Ejection
 	away := func(what string, want bool) {

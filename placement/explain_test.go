@@ -85,7 +85,7 @@ func TestExplainSuggestsPolicyChangeThatWouldUseNearerNode(t *testing.T) {
 }
 
 // Twice the calls need a replica that the current calls do not. The clients of a lost region move to the nearest one.
-func TestWhatIfAddsReplicasForIncreasedOrMovedDemand(t *testing.T) {
+func TestWhatIfPredictsExtraReplicasWhenTrafficGrowsOrMoves(t *testing.T) {
 	v := cluster(t, "ams-1", "fra-1", "syd-1", "wdc-1")
 	hello := function(perigee.Policy{Warm: map[string]int{"fra": 1, "wdc": 1}})
 	v.Desired.Functions = map[string]*perigee.Function{"hello": hello}

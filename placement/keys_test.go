@@ -91,14 +91,14 @@ func TestSurviveRuleSpreadsReplicasOverZonesOrRegions(t *testing.T) {
 	}
 }
 
-func TestUnsatisfiablePolicyMayDegradeWarmCountButNeverPins(t *testing.T) {
+func TestDegradeOptionRelaxesWarmReplicaCountButNotPinRule(t *testing.T) {
 	p := planOf(cluster(t, "fra-1"), perigee.Policy{Pin: []string{"fra", "ams"}, Warm: map[string]int{"fra": 2}, OnUnsatisfiable: perigee.OnDegrade})
 	if len(p.Unsatisfied) != 1 || !strings.HasPrefix(p.Unsatisfied[0], "pin") || len(p.Relaxed) != 1 || !strings.HasPrefix(p.Relaxed[0], "warm") {
 		t.Errorf("unsatisfied %q, relaxed %q", p.Unsatisfied, p.Relaxed)
 	}
 }
 
-func TestCallerRulesRestrictWhereRequestsRun(t *testing.T) {
+func TestPolicyCanRestrictWhereRequestRunsByClientRegion(t *testing.T) {
 	policy := perigee.Policy{Callers: []perigee.CallerRule{{From: []string{"eu"}, Run: []string{"eu"}}, {From: []string{"sao"}, Run: []string{"sao", "node:wdc-1"}}}}
 	v := cluster(t, "fra-1 warm", "sao-1 held", "syd-1", "wdc-1 warm", "ams-1")
 	for _, tt := range []struct {

@@ -171,7 +171,7 @@ func TestPlanExplainsUnsatisfiedRules(t *testing.T) {
 }
 
 // If max is too small for all rules, which Check rejects, pin takes priority over warm.
-func TestPinnedRegionsGetReplicasBeforeWarmCountsIfMaxIsTooSmall(t *testing.T) {
+func TestPinRuleWinsOverWarmRuleWhenReplicaLimitIsTooLow(t *testing.T) {
 	v := cluster(t, "fra-1", "fra-2", "wdc-1", "wdc-2", "wdc-3")
 	p := planOf(v, perigee.Policy{Pin: []string{"eu", "na"}, Warm: map[string]int{"fra": 2}, Max: 2})
 	if got := show(v, p); got != "fra* wdc" || len(p.Unsatisfied) != 1 || p.Unsatisfied[0] != "warm = { fra = 2 }: max = 2 allows only 1 of the 2 replicas required in fra; raise max" {

@@ -51,7 +51,7 @@ func TestAllowedAppliesResidencyPinAndForbid(t *testing.T) {
 	}
 }
 
-func TestNodeIsAllowedWithoutPolicyButNotIfForbiddenGroupIsUnknown(t *testing.T) {
+func TestForbiddingUnknownRegionGroupExcludesNodeButEmptyPolicyAllowsIt(t *testing.T) {
 	n := perigee.NodeClaims{ID: "fra-1", Region: "fra"}
 	if rule, ok := Allowed(nil, n, nil); !ok {
 		t.Errorf("no policy: excluded by %q", rule)

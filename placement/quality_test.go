@@ -96,7 +96,7 @@ func (s *scene) nearest(entry perigee.NodeID, nodes []perigee.NodeID) time.Durat
 // Regret is how much farther the chosen node is than the nearest warm one. With measurements, it stays within the
 // tolerance for equivalent nodes. Without them, geographic distance is used, and the mean regret must be below 10% of
 // the latency.
-func TestRouteChoosesNearOptimalWarmNode(t *testing.T) {
+func TestRouteChoosesWarmNodeAlmostAsCloseAsTheNearest(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed(t), 0))
 	for name, s := range scenes(r) {
 		var blind, best float64

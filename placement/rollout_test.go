@@ -46,7 +46,7 @@ func rolloutOf(fn *perigee.Function, plan Plan, nodes map[perigee.NodeID]*perige
 }
 
 // Each case states which nodes run the new revision. The others run the old one.
-func TestRolloutStageSelectsNodesForNewRevision(t *testing.T) {
+func TestCanaryResultsDecideWhichNodesRunNewRevision(t *testing.T) {
 	holders := []string{"ams-1", "ams-2", "fra-1", "fra-2"}
 	for _, tt := range []struct {
 		name, nodes string

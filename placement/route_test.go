@@ -231,7 +231,7 @@ func TestRoutingReasonIsLessLoadedOnlyIfNearerNodeIsBusier(t *testing.T) {
 	}
 }
 
-func TestRouteReportsNearestWhenNearestIsPicked(t *testing.T) {
+func TestRoutingReasonIsNearestWarmIfNearestNodeIsPickedDespiteHigherLoad(t *testing.T) {
 	v := cluster(t, "fra-1 warm load=6/8", "fra-2 warm load=2/8", "fra-3 warm load=8/8 draining", "wdc-1")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	fact := measured(map[perigee.NodeID]float64{"fra-1": 90, "fra-2": 91, "fra-3": 89})
@@ -242,7 +242,7 @@ func TestRouteReportsNearestWhenNearestIsPicked(t *testing.T) {
 
 // The load comes from a fresh report in a response, or else from the View. It is never less than this node's own
 // in-flight requests.
-func TestRoutePrefersFreshLoadReports(t *testing.T) {
+func TestRouteUsesLoadFromRecentResponseOverGossipedLoad(t *testing.T) {
 	full, idle := perigee.Load{InFlight: 8, Slots: 8}, perigee.Load{Slots: 8}
 	for _, tt := range []struct {
 		name string
@@ -278,7 +278,7 @@ func TestRoutePrefersFreshLoadReports(t *testing.T) {
 	}
 }
 
-func TestRouteDemotesPenalizedAndEjectedNodes(t *testing.T) {
+func TestRouteRanksRecentlyFailedNodesLower(t *testing.T) {
 	v := cluster(t, "ams-1 warm", "fra-1 warm", "syd-1 held", "wdc-1")
 	d := Demand{Function: function(perigee.Policy{}), Entry: "wdc-1"}
 	facts := map[perigee.NodeID]Fact{
@@ -351,7 +351,7 @@ func TestRouteReportsScoreOfEachCandidate(t *testing.T) {
 	}
 }
 
-func TestPickReturnsSameCandidatesAsRoute(t *testing.T) {
+func TestPrecomputedRoutingChoosesSameNodesAsFullRouting(t *testing.T) {
 	s := seed(t)
 	compared := 0
 	for i := range worlds {

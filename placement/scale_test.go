@@ -166,7 +166,7 @@ func TestScalerAddsAndRemovesReplicasWithDemand(t *testing.T) {
 }
 
 // If one replica cannot handle a region's calls, more are added immediately, starting with the nearest nodes.
-func TestScalerAddsReplicasForConcurrency(t *testing.T) {
+func TestScalerAddsNearbyReplicasWhenConcurrentRequestsExceedCapacity(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"fra": 100})
 	s.seconds(3)
@@ -291,7 +291,7 @@ func TestScalerRemovesReplicaOnlyAfterNewOneIsWarm(t *testing.T) {
 
 // If the coordinator dies, the next node continues from its decisions. When it returns, it continues from those of that
 // node.
-func TestScalerCoordinatorFailsOver(t *testing.T) {
+func TestScalingDecisionsAreKeptWhenCoordinatingNodeDiesAndReturns(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 1, "sao": 1})
 	s.seconds(3)
@@ -332,7 +332,7 @@ func TestScalerCoordinatorFailsOver(t *testing.T) {
 	}
 }
 
-func TestScalingContinuesAfterCoordinatorDies(t *testing.T) {
+func TestIdleReplicasAreStillRemovedAfterCoordinatingNodeDies(t *testing.T) {
 	s := newStage(t, perigee.Policy{}, everywhere...)
 	s.calls(map[string]float64{"syd": 1})
 	s.seconds(3)

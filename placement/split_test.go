@@ -116,8 +116,8 @@ func TestEqualErrorRatesRarelyRollBack(t *testing.T) {
 	}
 }
 
-// TestSplitClientHashIsStable guards the hash, on which gateways of different releases must agree.
-func TestSplitClientHashIsStable(t *testing.T) {
+// TestTrafficSplitSelectsSameClientsAcrossReleases guards the hash, on which gateways of different releases must agree.
+func TestTrafficSplitSelectsSameClientsAcrossReleases(t *testing.T) {
 	s, got := &Split{Candidate: "3f9a1b2c4d5e", SplitSettings: perigee.SplitSettings{Percent: 50}}, ""
 	for _, client := range "abcdefghijklmnop" {
 		if s.Selects(string(client)) {

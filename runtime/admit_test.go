@@ -241,7 +241,7 @@ func TestCompilerSubprocessPrintsUsageWithoutArguments(t *testing.T) {
 }
 
 // A directory is opened several times. A later opener must not delete files that the others are using.
-func TestSharedCacheDirectoryCompilesOnce(t *testing.T) {
+func TestRuntimesSharingCacheDirectoryCompileModuleOnlyOnce(t *testing.T) {
 	dir, children := t.TempDir(), filepath.Join(t.TempDir(), "children")
 	admit := []string{"/bin/sh", "-c", "echo one >> " + children + "; exec " + os.Args[0] + " admit $0"}
 	wasm := Answer("fine")

@@ -164,10 +164,10 @@ func statusBytes(key string) (n int64) {
 	return n << 10
 }
 
-// TestResourceBombsDoNotHarmProcess gives bombs of all kinds to a separate process, which must survive, decide on each
+// TestProcessKeepsServingWhileLoadingModulesBuiltToExhaustResources gives bombs of all kinds to a separate process, which must survive, decide on each
 // and keep serving. By default it uses the smallest bomb of each kind. With PERIGEE_BOMBS=1 (make bombs) it uses all
 // sizes, and also all valid guests, which must be accepted.
-func TestResourceBombsDoNotHarmProcess(t *testing.T) {
+func TestProcessKeepsServingWhileLoadingModulesBuiltToExhaustResources(t *testing.T) {
 	need.Long(t)
 	if runtime.Instrumented > 1 {
 		t.Skip("the child's limits are ten times as high under the race detector, and no goroutine of ours is in it")

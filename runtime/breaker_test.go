@@ -61,7 +61,7 @@ func TestModuleThatCrashesLoadsIsQuarantined(t *testing.T) {
 	}
 }
 
-func TestCrashLoopBreakerToleratesCorruptFiles(t *testing.T) {
+func TestCorruptRecordsOfEarlierCrashesDoNotPreventModuleLoad(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{compileRecordFileName(perigee.Digest{1}): "{", ".tmp-1": "half", "other": ""} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {

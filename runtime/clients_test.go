@@ -94,7 +94,7 @@ func TestJavaScriptAPIsAreAvailableToDynamicallyEvaluatedCode(t *testing.T) {
 	}
 }
 
-func TestWaitUntilCalledByComputedNameDoesNotDelayLaterResponses(t *testing.T) {
+func TestBackgroundWorkFromDynamicallyCalledWaitUntilDoesNotDelayLaterResponses(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	gate := make(chan struct{}, 1)
 	defer close(gate)
@@ -267,7 +267,7 @@ func TestBundlingPreservesJavaScriptClassAndFunctionNames(t *testing.T) {
 	}
 }
 
-func TestNegatedRegexpClassHonoursComputedIgnoreCaseFlag(t *testing.T) {
+func TestJavaScriptNegatedRegexpClassHonoursIgnoreCaseFlagSetAtRuntime(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	const script = `export default (request) => new Response('aB1'.replace(new RegExp('[^a-z]', request.url.split('?')[1]), '-'))`
 	if err := r.Load(t.Context(), "js", javaScriptSpec(t, script, source.Options{})); err != nil {

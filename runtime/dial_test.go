@@ -101,7 +101,7 @@ func TestSharedInstanceCannotUseConnectionOfPreviousRequest(t *testing.T) {
 	ended()
 }
 
-func TestRustComponentDialsListedHost(t *testing.T) {
+func TestRustComponentOpensTCPConnectionToAllowedHost(t *testing.T) {
 	need.Toolchain(t, "rust")
 	need.Long(t)
 	target := t.TempDir()

@@ -183,7 +183,7 @@ func TestSpinningGuestsTimeOutWhileOtherGuestsKeepResponding(t *testing.T) {
 	wg.Wait()
 }
 
-func TestGuestDelegatesToNextHandler(t *testing.T) {
+func TestMiddlewareGuestCanPassRequestToHandlerBehindIt(t *testing.T) {
 	var m Module
 	m.Memory(1, 0)
 	handler(&m, Const64(1))

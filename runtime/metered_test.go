@@ -68,7 +68,7 @@ func TestFuelReportedWithHeadersIsFinalIfResponseIsComplete(t *testing.T) {
 	}
 }
 
-func TestFuelAndTimeAreStillReportedAfterNextHandlerPanics(t *testing.T) {
+func TestFuelAndTimeAreStillReportedIfHandlerBehindMiddlewarePanics(t *testing.T) {
 	r := open(t, runtime.Config{})
 	var m Module
 	m.Memory(1, 1)

@@ -117,7 +117,7 @@ func TestGoGuestMakesOutboundRequests(t *testing.T) {
 	}
 }
 
-func TestGoMiddlewareWrapsNextHandler(t *testing.T) {
+func TestGoMiddlewareGuestCanRejectOrModifyRequestsToHandlerBehindIt(t *testing.T) {
 	need.LongOrRace(t)
 	var got *http.Request
 	var body string

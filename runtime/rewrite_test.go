@@ -54,9 +54,9 @@ func rewrite(t testing.TB, wasm []byte) *wasmbin.Rewritten {
 	return out
 }
 
-// TestRewritingPreservesWASIProgramOutput runs third-party programs before and after rewriting. Their output and exit
+// TestWasmInstrumentationPreservesWASIProgramOutput runs third-party programs before and after rewriting. Their output and exit
 // status must be the same.
-func TestRewritingPreservesWASIProgramOutput(t *testing.T) {
+func TestWasmInstrumentationPreservesWASIProgramOutput(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(conformance(t), "wasip1", "*", "*.wasm"))
 	if err != nil || len(files) < 20 {
 		t.Fatalf("%d programs, %v", len(files), err)
@@ -178,7 +178,7 @@ func program(rng *rand.Rand, left *int, blocks int, loops []bool) []byte {
 }
 
 // The results, traps and memory must be the same before and after rewriting, and the depth counter must balance.
-func TestRewritingPreservesRandomProgramResults(t *testing.T) {
+func TestWasmInstrumentationPreservesResultsOfRandomPrograms(t *testing.T) {
 	need.LongOrRace(t)
 	const seed = 3
 	rng := rand.New(rand.NewPCG(seed, seed))
@@ -243,7 +243,7 @@ func crc(b []byte) (h uint64) {
 	return h
 }
 
-func TestFuelIsCountedOnEveryExitPath(t *testing.T) {
+func TestFuelIsCountedHoweverWasmFunctionReturns(t *testing.T) {
 	r := metering(t)
 	spent := func(n int, body ...any) int64 {
 		var m Module
@@ -297,7 +297,7 @@ func bulky(pages int, segment []byte) []byte {
 
 // Rewritten bulk operations run in chunks. The test covers sizes of up to several MiB, both directions, overlaps, and
 // ranges at or beyond the end of memory. Memory and traps must be the same.
-func TestRewritingPreservesBulkMemoryOperations(t *testing.T) {
+func TestWasmInstrumentationPreservesResultsOfBulkMemoryOperations(t *testing.T) {
 	const pages, seed, chunk = 80, 5, 1 << 20
 	rng := rand.New(rand.NewPCG(seed, seed))
 	pattern := make([]byte, pages<<16)

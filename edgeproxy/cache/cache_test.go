@@ -168,7 +168,7 @@ func TestHeuristicFreshnessUsesLastModified(t *testing.T) {
 	}
 }
 
-func TestSetCookieIsStrippedOrStoredByPolicy(t *testing.T) {
+func TestCookieSettingDecidesWhetherCachedResponseKeepsSetCookie(t *testing.T) {
 	x := exchange(200, "Cache-Control: max-age=60", "Set-Cookie: a=b")
 	for cookies, want := range map[string]int{perigee.CookiesStrip: 0, perigee.CookiesPass: 1} {
 		e := stored(t, Rules{Cookies: cookies}, x)

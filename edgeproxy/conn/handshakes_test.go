@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
-func TestHandshakeSlotIsFreedWhenContextEnds(t *testing.T) {
+func TestCancelledQUICHandshakeStopsCountingTowardClientLimit(t *testing.T) {
 	h := NewHandshakes()
 	client := &quic.ClientInfo{RemoteAddr: &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}}
 	for _, proven := range []bool{false, true} {

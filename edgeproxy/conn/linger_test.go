@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestDrainingInputBeforeCloseTimesOutForIdleAndSendingClients(t *testing.T) {
+func TestClosingConnectionWaitsLimitedTimeForClientToStopSending(t *testing.T) {
 	for pause, want := range map[time.Duration]time.Duration{time.Second: LingerTime, time.Hour: LingerPause} {
 		synctest.Test(t, func(t *testing.T) {
 			near, far := net.Pipe()

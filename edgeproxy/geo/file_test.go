@@ -32,7 +32,7 @@ func ipv4Database(kind string) []byte {
 		object("binary_format_major_version", number(2), "database_type", text(kind), "ip_version", number(4), "node_count", "\xc1\x01", "record_size", number(24)))
 }
 
-func TestIPv4OnlyDatabaseLocatesIPv4AndIPv6FallsBack(t *testing.T) {
+func TestIPv6ClientIsLocatedByBuiltinTableIfDatabaseHasOnlyIPv4(t *testing.T) {
 	for _, kind := range []string{"GeoLite2-City", "GeoLite2-Country"} {
 		path := filepath.Join(t.TempDir(), "geo.mmdb")
 		if err := os.WriteFile(path, ipv4Database(kind), 0o600); err != nil {

@@ -223,7 +223,7 @@ func TestCorruptDatabaseNeverPanics(t *testing.T) {
 }
 
 // The result must not depend on the catalogue of an earlier call.
-func TestClientRegionIsChosenFromRegionListOfEachCall(t *testing.T) {
+func TestClientRegionChangesWhenListOfRegionsChanges(t *testing.T) {
 	l := New(Config{})
 	amsterdam := netip.MustParseAddr("193.0.6.139")
 	few := perigee.NewRegions([]perigee.RegionInfo{{Code: "home", Country: "NL", Point: perigee.Point{Lat: 52, Lon: 5}}})

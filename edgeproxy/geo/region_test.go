@@ -43,7 +43,7 @@ func catalogueGroup(c *perigee.Regions, code perigee.Region, group string) bool 
 	return false
 }
 
-func TestClientIsMappedToRegionInSameRegionGroupsAsItsCountry(t *testing.T) {
+func TestClientIsNeverMappedToRegionAcrossContinentEUOrUSBorder(t *testing.T) {
 	catalogue := perigee.BuiltinRegions()
 	for code, c := range countries() {
 		region, ok := Place{Country: code, Point: &c.point}.Region(catalogue)

@@ -42,7 +42,7 @@ func TestTableReportsRTTPerNetworkAfterEnoughSamples(t *testing.T) {
 	}
 }
 
-func TestTableIsBoundedAndKeepsFrequentNetworks(t *testing.T) {
+func TestFullLatencyTableKeepsFrequentlySeenClientNetworks(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	tab := New()
 	regular := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{198, 18, byte(i), 1}) }

@@ -109,7 +109,7 @@ func TestLogReceiverGetsLinesWithRequestIDRegardlessOfLogLevel(t *testing.T) {
 	}
 }
 
-func TestLogRateIsSharedAcrossRequests(t *testing.T) {
+func TestGuestLogRateLimitAppliesAcrossRequests(t *testing.T) {
 	var dropped atomic.Int64
 	var out bytes.Buffer
 	rate := abi.NewLogRate()

@@ -170,7 +170,7 @@ func (h *hinted) WriteHeader(status int) {
 	h.hints = append(h.hints, h.Header().Clone())
 }
 
-func TestNextHandlersEarlyHintsBodyAndTrailersReachClient(t *testing.T) {
+func TestEarlyHintsBodyAndTrailersFromHandlerBehindMiddlewareReachClient(t *testing.T) {
 	rec := &hinted{ResponseRecorder: httptest.NewRecorder()}
 	a := abi.NewAnswer(rec, "GET", limits)
 	w := a.Next()

@@ -56,7 +56,7 @@ func TestShortQueueServesOldestFirst(t *testing.T) {
 }
 
 // A queue that never empties serves the newest request and shortens all waits, until it has been empty again.
-func TestPersistentlyNonEmptyQueueServesNewestFirst(t *testing.T) {
+func TestQueueServesNewestRequestFirstUnderSustainedOverload(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	old := enter(l, f, at(0))
@@ -91,7 +91,7 @@ func TestRequestWithNoFallbackNodeMayQueueLongerDuringBurst(t *testing.T) {
 }
 
 // A standing queue serves the oldest request that can still be in time, and occasionally the very oldest.
-func TestPersistentlyNonEmptyQueueDoesNotStarveOldestRequest(t *testing.T) {
+func TestQueueDoesNotStarveOldestRequestUnderSustainedOverload(t *testing.T) {
 	l, f := New(1, 8), &Flow{}
 	fill(t, l, f)
 	var waits []*decision
@@ -166,7 +166,7 @@ func TestBusyFunctionDoesNotStarveOtherFunctions(t *testing.T) {
 }
 
 // The queues are bounded by dropping requests from the longest one.
-func TestOverflowDropsRequestsFromLongestQueue(t *testing.T) {
+func TestFunctionWithLongestQueueLosesRequestsWhenTooManyWait(t *testing.T) {
 	l, greedy, modest := New(1, 4), &Flow{}, &Flow{}
 	fill(t, l, greedy)
 	for l.Busy() < maxOvershootFactor*l.Limit() { // exceed the other flow's share, so that all further requests wait

@@ -98,7 +98,7 @@ func TestDeepStacksCountTowardMemoryBudget(t *testing.T) {
 }
 
 // A stack is counted even if an earlier request was equally deep.
-func TestSharedInstanceCountsStackOfEachRequest(t *testing.T) {
+func TestStackOfEachRequestToSharedInstanceCountsTowardMemoryBudget(t *testing.T) {
 	var m wt.Module
 	m.Memory(1, 0)
 	var values []byte

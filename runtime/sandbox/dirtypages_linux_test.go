@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestTrackerFindsAllDirtyPages dirties more page ranges than the kernel reports in one call, inside and beyond the
+// TestMemoryResetFindsEveryWrittenPage dirties more page ranges than the kernel reports in one call, inside and beyond the
 // image. All of them must be restored.
-func TestTrackerFindsAllDirtyPages(t *testing.T) {
+func TestMemoryResetFindsEveryWrittenPage(t *testing.T) {
 	tracker, err := openDirtyPageTracker()
 	if err != nil {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)

@@ -52,9 +52,9 @@ func startInstance(t *testing.T, mod *Module) *Instance {
 	return i
 }
 
-// TestPagesOfLargeRequestAreReleased checks that the pages that one request wrote are not restored forever, and that
+// TestMemoryWrittenByOneLargeRequestIsEventuallyFreed checks that the pages that one request wrote are not restored forever, and that
 // every request sees the image, before and after they are released.
-func TestPagesOfLargeRequestAreReleased(t *testing.T) {
+func TestMemoryWrittenByOneLargeRequestIsEventuallyFreed(t *testing.T) {
 	mod := preparedModule(t)
 	image := append(bytes.Repeat([]byte{7}, 1<<20), make([]byte, 1<<20)...)
 	var dirty int64

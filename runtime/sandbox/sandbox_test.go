@@ -141,7 +141,7 @@ func TestFuelLimitStopsGuestDeterministically(t *testing.T) {
 	}
 }
 
-func TestDepthLimitAndCancellationStopGuest(t *testing.T) {
+func TestEndlessRecursionHitsDepthLimitAndEndlessLoopIsCancelled(t *testing.T) {
 	mod := load(t, open(t, sandbox.Config{}), counter(), sandbox.Options{})
 	if _, _, err := run(t.Context(), mod, 0, "deep"); !errors.Is(err, sandbox.ErrTooDeep) {
 		t.Errorf("endless recursion: %v", err)

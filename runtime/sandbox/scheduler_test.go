@@ -9,7 +9,7 @@ import (
 )
 
 // A waiter that gives up must not consume a time slice.
-func TestTimeSlicesAreGrantedInOrder(t *testing.T) {
+func TestWaitingGuestsGetCPUTimeInArrivalOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns := &scheduler{freeTimeSlices: 1}
 		if !turns.acquireTimeSlice(t.Context(), 0) {

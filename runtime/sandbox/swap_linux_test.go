@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSwappedOutDirtyPagesAreReset swaps out the pages that a request wrote, before the reset.
-func TestSwappedOutDirtyPagesAreReset(t *testing.T) {
+// TestMemoryResetRestoresWrittenPagesThatWereSwappedOut swaps out the pages that a request wrote, before the reset.
+func TestMemoryResetRestoresWrittenPagesThatWereSwappedOut(t *testing.T) {
 	swaps, err := os.ReadFile("/proc/swaps")
 	if err != nil || bytes.Count(swaps, []byte("\n")) < 2 {
 		t.Skip("needs kernel support: swap space")

@@ -288,7 +288,7 @@ func TestReadAndSeekGiveSameResultsOnSeekableAndSequentialFiles(t *testing.T) {
 	}
 }
 
-func TestReadScattersOverIOVectors(t *testing.T) {
+func TestOneFileReadFillsSeveralBuffersInOrder(t *testing.T) {
 	g := newGuest(t, wasip1.Config{Files: site()})
 	f := g.open(root, "a.txt", 0)
 	for i, v := range [][2]uint32{{8192, 2}, {0xffff_ffff, 0}, {8300, 0}, {8400, 5}, {8500, 50}} {

@@ -23,7 +23,7 @@ import (
 
 // Guests call host functions in random order with random arguments, many of which are valid handles and pointers. This
 // may abort the guest.
-func TestRandomHostCallsNeverCrashHost(t *testing.T) {
+func TestHostCallsWithRandomOrderAndArgumentsNeverCrashHost(t *testing.T) {
 	ctx := t.Context()
 	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigInterpreter())
 	defer r.Close(ctx)
