@@ -57,7 +57,7 @@ state-part-linearizable:
 state-part-catchup:
 	$(call state_test,TestLaggingMemberIsSentEachMissedEntryOnce,./internal/storage/replica)
 state-part-reverts:
-	$(call state_test,TestCountsLostAndUnreportedWritesAfterDiskReverts,./state)
+	$(call state_test,TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage,./state)
 state-part-chaos:
 	$(call state_test,TestCountsAnomaliesAndLostWritesUnderRandomFaults,./internal/test/lab/chaos | tee bin/chaos.log)
 state-part-forbidden:

@@ -210,8 +210,8 @@ func TestParseTariffRejectsInvalidTariffsWithReason(t *testing.T) {
 	}
 }
 
-// TestFOCUSExportRowsWithSameIDAgreeOnDependentColumns checks the rules that require one column to determine another.
-func TestFOCUSExportRowsWithSameIDAgreeOnDependentColumns(t *testing.T) {
+// TestFOCUSExportDescribesSameServiceOrPriceAlikeInEveryRow checks the rules that require one column to determine another.
+func TestFOCUSExportDescribesSameServiceOrPriceAlikeInEveryRow(t *testing.T) {
 	tariff := parse(t, `currency = "EUR"
 price = [{of = "requests", price = "1", free = 1}, {of = "requests", price = "5", regions = ["fra"]},
   {of = "gb_out", price = "1"}, {of = "stored_gib_months", price = "1"}]`)

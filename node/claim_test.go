@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-func TestNodeWithFastClockUsesPeersTimeToAnnounceStoragePrimary(t *testing.T) {
+func TestRecordNamingNewPrimaryIsNotFutureDatedByFastLocalClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		now := time.Now()
 		for name, c := range map[string]struct {

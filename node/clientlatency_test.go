@@ -15,7 +15,7 @@ import (
 
 // The lowest latency to each region counts. Nodes that do not respond, send malformed data or are not gateways are
 // ignored.
-func TestClientLatencyIsGatheredFromGateways(t *testing.T) {
+func TestClientLatencyToRegionIsLowestThatItsGatewaysReport(t *testing.T) {
 	v := &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
 	for _, id := range []perigee.NodeID{"n-fra-1", "n-fra-2", "n-wdc-1", "n-syd-1", "n-ams-1", "n-lon-1"} {
 		p := &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: perigee.Region(id[2:5])}, State: perigee.NodeAlive}

@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestExplainUsesNearestLiveGateway(t *testing.T) {
+func TestExplainCommandAssumesClientUsesNearestLiveGateway(t *testing.T) {
 	v := &perigee.View{Desired: &perigee.Desired{Regions: perigee.BuiltinRegions()}}
 	for state, want := range map[perigee.NodeState]perigee.NodeID{perigee.NodeAlive: "wdc-1", perigee.NodeSuspect: "fra-1", perigee.NodeDead: "fra-1"} {
 		v.Observed = &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}

@@ -27,7 +27,7 @@ func passing() []byte {
 	return m.Bytes()
 }
 
-func TestGuestCallsOnlyListedFunctions(t *testing.T) {
+func TestGuestCanCallOnlyFunctionsThatItsManifestAllows(t *testing.T) {
 	need.LongOrRace(t)
 	f := cluster(t, "fra", "wdc")
 	deploy(t, f, pack(t, "end", nil, perigee.Policy{Pin: []string{"wdc"}}))
@@ -71,7 +71,7 @@ func TestGuestCallsOnlyListedFunctions(t *testing.T) {
 }
 
 // The next handler is a function on the same node or another one, the function itself, or an origin.
-func TestNextHandlerForwardsToFunctionOrOrigin(t *testing.T) {
+func TestMiddlewareCanPassRequestToAnotherFunctionOrOriginServer(t *testing.T) {
 	var reached atomic.Int64
 	private := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) }))
 	defer private.Close()

@@ -194,7 +194,7 @@ func TestRevokedKeysCannotWriteByAnyPath(t *testing.T) {
 
 // While a machine is off, a new operator is added and removes it. The machine accepts its removal when it starts,
 // although it has never seen that operator.
-func TestNodeExitsIfRemovedWhileOfflineByOperatorItHasNeverSeen(t *testing.T) {
+func TestOfflineNodeRemovedByNewlyAddedOperatorExitsWhenRestarted(t *testing.T) {
 	t.Parallel()
 	a := newSingle(t)
 	a.run()

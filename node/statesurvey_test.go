@@ -120,7 +120,7 @@ func TestTwoStatePrimariesAreReportedAsCritical(t *testing.T) {
 	}
 }
 
-func TestDivergedWritesAreReportedAsCritical(t *testing.T) {
+func TestStatusIsCriticalIfFailoverLeftWritesOnlyOnOldPrimary(t *testing.T) {
 	for note, want := range map[replica.Note]admin.Verdict{
 		{}:                                     admin.VerdictDegraded,
 		{Group: 7, LastWrite: 5}:               admin.VerdictDegraded, // the promoted copy had that write

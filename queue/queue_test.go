@@ -143,7 +143,7 @@ func TestCloudEventAttributesArePercentEncoded(t *testing.T) {
 	}
 }
 
-func TestBatchKeepsContentEncoding(t *testing.T) {
+func TestCompressedMessageKeepsBodyAndContentEncodingInBatch(t *testing.T) {
 	m := &Message{ID: "1", Header: http.Header{"Content-Type": {"text/plain"}, "Content-Encoding": {"gzip"}}, Body: []byte{0x1f, 0x8b}}
 	body, err := Batch("f", "q", []*Message{m})
 	if err != nil {

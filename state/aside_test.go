@@ -47,7 +47,7 @@ func TestOperatorCanReinstateOrDiscardCopyThatDivergedInPartition(t *testing.T) 
 }
 
 // A command either fails and changes nothing, or succeeds and leaves the announcement to the node.
-func TestCreateOrMoveIsAllOrNothingIfNewPrimaryCannotBeGossiped(t *testing.T) {
+func TestGossipFailureLeavesNoHalfCreatedOrHalfMovedState(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
 		ctx := w.t.Context()
 		w.settled(GuaranteeStandby)

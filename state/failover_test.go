@@ -141,7 +141,7 @@ func TestRetriedWriteAppliesOnce(t *testing.T) {
 }
 
 // With two nodes, failover is manual. Writes that only the old primary has are kept as diverged data.
-func TestPromotingStandbyKeepsUnreplicatedWritesAsDivergedData(t *testing.T) {
+func TestManualFailoverKeepsSeparateCopyOfWritesThatOnlyOldPrimaryHad(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.want("fra-1", "PUT", key, "acknowledged", 204, "")
 	w.cutOff("fra-1", true)
@@ -203,7 +203,7 @@ func TestPrimaryMovesWithoutLosingWrites(t *testing.T) {
 }
 
 // The manifest changes the guarantee of existing state in both directions.
-func TestManifestSwitchesExistingStateBetweenSyncAndAsync(t *testing.T) {
+func TestExistingBucketsCanSwitchBetweenSyncAndAsyncReplication(t *testing.T) {
 	w := newCluster(t, GuaranteeAsync, "fra-1", "ams-1", "par-1")
 	finish := w.count("fra-1", "par-1")
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationSync })
@@ -238,7 +238,7 @@ func TestStateMovesToAllowedNodesAfterPlacementChange(t *testing.T) {
 	w.settled(GuaranteeStandby)
 }
 
-func TestRemovedNodeIsReplaced(t *testing.T) {
+func TestBucketsOfRemovedNodeGetNewReplicaOnAnotherNode(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
 	finish := w.count("ams-1")
 	w.cutOff("fra-1", true)

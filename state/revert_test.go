@@ -177,7 +177,7 @@ func TestNodeRestoredFromOldDiskImageNeverOverwritesCurrentData(t *testing.T) {
 	}
 }
 
-func TestCountsLostAndUnreportedWritesAfterDiskReverts(t *testing.T) {
+func TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage(t *testing.T) {
 	need.Benchmark(t)
 	seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
 	if err != nil {

@@ -116,8 +116,8 @@ func TestHourlyUsageSurvivesRestartsAndUpgrades(t *testing.T) {
 	}
 }
 
-// TestHistoryStoresUsageFromOtherNodesAndRejectsDamagedHours includes hours that are delivered twice or damaged.
-func TestHistoryStoresUsageFromOtherNodesAndRejectsDamagedHours(t *testing.T) {
+// TestHourlyUsageFromOtherNodeIsStoredOnceAndRejectedIfCorrupt includes hours that are delivered twice or damaged.
+func TestHourlyUsageFromOtherNodeIsStoredOnceAndRejectedIfCorrupt(t *testing.T) {
 	l := openLedger(t, t.TempDir(), simdisk.New(), day, Config{})
 	l.table.Add(keyA, &one, day)
 	next := day.Add(time.Hour)

@@ -350,7 +350,7 @@ func TestDamagedFilesAreReportedAndSalvaged(t *testing.T) {
 	}
 }
 
-func TestOpenRejectsInvalidRowCount(t *testing.T) {
+func TestOpeningUsageFileRejectsNegativeOrExcessiveCapacity(t *testing.T) {
 	for _, rows := range []int{-1, maxRows + 1} {
 		if _, _, err := Open(filepath.Join(t.TempDir(), "usage"), Config{Rows: rows}); err == nil {
 			t.Errorf("%d rows are accepted", rows)
@@ -359,7 +359,7 @@ func TestOpenRejectsInvalidRowCount(t *testing.T) {
 }
 
 // The table must never replace the file of another table.
-func TestTableCountsInMemoryUntilFileCanBeCreated(t *testing.T) {
+func TestUsageIsCountedInMemoryUntilItsFileCanBeCreated(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "later")
 	path := filepath.Join(dir, "usage")
 	u, report := open(t, path, Config{Rows: 4, Now: day})

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestRecoveryTimeIsComputedFromLatenciesAfterSurge(t *testing.T) {
+func TestRecoveryTimeAfterSurgeEndsWhenLatencyStaysWithinTarget(t *testing.T) {
 	surge := time.Unix(1000, 0)
 	// series builds responses from digits: each digit is a latency in hundreds of milliseconds, and x is a failure.
 	series := func(digits string) (all []response) {

@@ -115,7 +115,7 @@ func TestCertificateFilesInCommonFormatsYieldOrderedChain(t *testing.T) {
 	}
 }
 
-func TestMissingIssuerDetectsIncompleteChain(t *testing.T) {
+func TestCertificateChainCheckNamesMissingIntermediateCA(t *testing.T) {
 	root := issue(t, "root", true, nil)
 	middle := issue(t, "middle", true, root)
 	leaf, own, other := issue(t, "leaf", false, middle), issue(t, "own", false, nil), issue(t, "other", true, root)

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestWarnsIfStagingAllowsProductionCallerButNotItsStagingCopy(t *testing.T) {
+func TestDeployWarnsIfStagingFunctionAcceptsCallsOnlyFromProduction(t *testing.T) {
 	for _, tt := range []struct{ production, staging, want string }{
 		{"shop", "shop", "shop may call it but shop-staging may not: set allowed_callers in [environments.staging]"},
 		{"shop", "shop-staging", ""},

@@ -14,9 +14,9 @@ func unsetenv(t *testing.T, name string) {
 	os.Unsetenv(name)
 }
 
-// TestEmptyOrInvalidSelectionFailsInsteadOfUsingCurrentContext runs each command with a current context that it would
+// TestEmptyOrInvalidTargetOptionFailsInsteadOfUsingDefaultCluster runs each command with a current context that it would
 // otherwise fall back to.
-func TestEmptyOrInvalidSelectionFailsInsteadOfUsingCurrentContext(t *testing.T) {
+func TestEmptyOrInvalidTargetOptionFailsInsteadOfUsingDefaultCluster(t *testing.T) {
 	const shop = "name = 'shop'\nwasm = 'f.wasm'\n[environments.staging]\n"
 	const fallback = "context fallback:" // the error that shows that the current context was selected
 	for _, c := range []struct {

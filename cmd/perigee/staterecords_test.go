@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestImportReaderParsesRecordsAndErrorsNameTheLine(t *testing.T) {
+func TestStateImportParsesJSONLinesAndNamesLineOfInvalidEntry(t *testing.T) {
 	second := func(text string) (string, error) {
 		r, err := newImportReader(strings.NewReader("\ufeff{\"key\": \"a\",\r\n \"value\": \"\"}\r\n\n" + text))
 		if err == nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
-// TestSocketIsMode0600AndReplacesDeadOne checks the socket's permissions, and what happens if its path already exists.
-func TestSocketIsMode0600AndReplacesDeadOne(t *testing.T) {
+// TestAdminSocketIsOwnerOnlyAndReplacesStaleSocketFile checks the socket's permissions, and what happens if its path already exists.
+func TestAdminSocketIsOwnerOnlyAndReplacesStaleSocketFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "s")
 	l, err := ListenSocket(path)

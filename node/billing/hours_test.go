@@ -172,7 +172,7 @@ func TestUsageOfDeadNodeIsKeptAndCountedOnce(t *testing.T) {
 	}
 }
 
-func TestFewCopiesOfUsageDataMoveWhenNodeLeaves(t *testing.T) {
+func TestMostUsageDataStaysOnSameNodesWhenOneNodeLeaves(t *testing.T) {
 	var all []perigee.NodeID
 	for i := range 50 {
 		all = append(all, perigee.NodeID(fmt.Sprint("node-", i)))

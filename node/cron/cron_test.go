@@ -249,7 +249,7 @@ func TestScheduledRunThatGets503IsRetriedWithSameID(t *testing.T) {
 }
 
 // The end of the run cannot be recorded for a while.
-func TestRunIsNotRepeatedWhilePrimaryIsUnreachable(t *testing.T) {
+func TestFinishedRunIsNotRepeatedIfSavingItsResultIsDelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("a", perigee.Trigger{Cron: "30 2 * * *"})
 		w.takes = func() time.Duration { return time.Minute }

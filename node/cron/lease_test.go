@@ -46,7 +46,7 @@ func TestRunOnPartitionedNodeIsCanceledBeforeNewPrimaryRepeatsIt(t *testing.T) {
 }
 
 // The node that holds the lease writes times that are far in the past or in the future.
-func TestRunLeaseExpiryIgnoresClockOfLeaseHolder(t *testing.T) {
+func TestRunIsTakenOverOnlyAfterItsNodeStopsRespondingDespiteClockSkew(t *testing.T) {
 	for _, offset := range []time.Duration{-time.Hour, 24 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld("a", perigee.Trigger{Cron: "0 0 * * *"})

@@ -171,7 +171,7 @@ func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 }
 
 // Each key must be reported with its last write.
-func TestEveryChangedKeyIsDeliveredAcrossPages(t *testing.T) {
+func TestBucketTriggerReportsEveryChangedKeyOfLargeBacklog(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{State: "cart"})
 	const keys = 1020 // more than a page
 	var writers sync.WaitGroup

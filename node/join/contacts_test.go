@@ -12,7 +12,7 @@ import (
 )
 
 // The peers setting helps if all other nodes have moved. The address of a seed that has left is not used.
-func TestPeerAddressesCombineConfiguredPeersAndCurrentJoinSeeds(t *testing.T) {
+func TestNodeContactsConfiguredPeersAndSkipsObsoleteAddressesSavedAtJoin(t *testing.T) {
 	c := &peerAddressList{
 		configuredPeers: []string{"127.0.0.2:7443", "no port"},
 		joinSeeds:       []seedPeer{{ID: "fra-1", Addr: "127.0.0.3:7443"}, {ID: "moved-1", Addr: "127.0.0.4:7443"}},

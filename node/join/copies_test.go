@@ -13,7 +13,7 @@ import (
 
 // Each small file in turn gets flipped bits and is truncated. The directory must still open as the same node, report
 // the damage once and restore the file. Corrupt copies must be harmless.
-func TestCorruptFilesAreRestoredFromCopies(t *testing.T) {
+func TestCorruptIdentityFilesAreRestoredFromLocalCopies(t *testing.T) {
 	need.LongOrRace(t)
 	s := first(t)
 	s.Close()

@@ -57,8 +57,8 @@ func TestBufferedLinesAreBounded(t *testing.T) {
 	}
 }
 
-// TestIdleFunctionsAreEvictedFirst exceeds the node's memory limit for log lines.
-func TestIdleFunctionsAreEvictedFirst(t *testing.T) {
+// TestFullLogBufferDropsLinesOfLongestIdleFunctionFirst exceeds the node's memory limit for log lines.
+func TestFullLogBufferDropsLinesOfLongestIdleFunctionFirst(t *testing.T) {
 	l := NewLines()
 	l.maxBytes = 10 * (lineOverheadBytes + 1)
 	followed := l.newReader("f3", time.Time{})

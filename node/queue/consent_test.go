@@ -10,7 +10,7 @@ import (
 )
 
 // After a failed rollout, the restrictions of both the live and the serving revision apply to senders.
-func TestAfterFailedRolloutBothRevisionsMustAllowQueueSender(t *testing.T) {
+func TestSenderNeedsPermissionFromOldAndNewRevisionAfterFailedRollout(t *testing.T) {
 	t.Parallel()
 	open := perigee.Manifest{Name: "digest", On: []perigee.Trigger{{Queue: "mail"}}, AllowedSenders: map[string][]string{"mail": {"shop"}}}
 	private, closed := open, open

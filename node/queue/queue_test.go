@@ -175,7 +175,7 @@ func TestRejectedMessageIsRedeliveredAndDuplicateIsDeliveredOnce(t *testing.T) {
 
 // One request carries many messages, and only those that the function names are retried. A message that exhausts its
 // attempts is dead-lettered until an operator retries it.
-func TestBatchRetriesAndDeadLettersMessages(t *testing.T) {
+func TestOnlyFailedMessagesOfBatchAreRetriedAndThenDeadLettered(t *testing.T) {
 	var mu sync.Mutex // guards the variables below
 	var sizes []int
 	took, heal := map[string]int{}, false
@@ -393,7 +393,7 @@ func TestRedeployDoesNotDuplicateMessages(t *testing.T) {
 
 // The primary's clock jumps by an hour. Messages without a delay still arrive immediately, and delayed ones are at most
 // an hour late.
-func TestClockJumpOnPrimaryShiftsOnlyDelayedMessages(t *testing.T) {
+func TestClockJumpDoesNotPostponeMessagesSentWithoutDelay(t *testing.T) {
 	// The NATS client keeps timers in a global sync.Pool, and a timer must not cross the boundary of a synctest bubble.
 	// Two garbage collections empty the pool.
 	emptyPools := func() {

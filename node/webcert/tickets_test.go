@@ -126,7 +126,7 @@ func TestSharedTLSKeysAreReencryptedForNewNodes(t *testing.T) {
 }
 
 // An issuer that can decrypt an entry re-encrypts it, also for a responsible issuer that returned after it was sealed.
-func TestSharedTLSKeyIsReencryptedByIssuerThatCanDecryptIt(t *testing.T) {
+func TestOnlyIssuerThatCanDecryptTLSKeyIsChosenToShareIt(t *testing.T) {
 	v := issuerView(map[perigee.NodeID]perigee.NodeState{"i-fra-1": perigee.NodeAlive, "i-wdc-1": perigee.NodeAlive, "i-syd-1": perigee.NodeDead})
 	responsible := map[perigee.NodeID]bool{}
 	for i := range 20 {

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-func TestRuntimeErrorsMapToGatewayErrorKinds(t *testing.T) {
+func TestGatewayIsToldWhyGuestFailed(t *testing.T) {
 	l := newSingle(t).local
 	for _, c := range []struct {
 		err  *runtime.GuestError

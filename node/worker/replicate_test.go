@@ -35,8 +35,8 @@ func (s *single) step(at time.Time) {
 	s.rep.publishStatus()
 }
 
-// TestReplacedAndRemovedRevisionsAreReleased follows a function from its first revision to its removal.
-func TestReplacedAndRemovedRevisionsAreReleased(t *testing.T) {
+// TestReplacedAndRemovedRevisionsAreUnloadedAndDeletedFromDisk follows a function from its first revision to its removal.
+func TestReplacedAndRemovedRevisionsAreUnloadedAndDeletedFromDisk(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	s.rep.startedAt = now.Add(-bundleGCStartupDelay)
@@ -122,7 +122,7 @@ func TestPreviousRevisionRunsUntilLiveOneLoads(t *testing.T) {
 	s.wantStored("live, and the one before", one, two)
 }
 
-func TestBundlesOfAbandonedDeploysAreReleased(t *testing.T) {
+func TestBundleOfUnfinishedDeployIsDeletedAfterTimeout(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
 	s.rep.startedAt = now.Add(-bundleGCStartupDelay)
@@ -456,7 +456,7 @@ func TestFailedLoadsBackOff(t *testing.T) {
 }
 
 // The fetch continues if one caller gives up, and ends when the node stops.
-func TestConcurrentEnsureCallsShareOneFetch(t *testing.T) {
+func TestConcurrentLoadsOfRevisionDownloadItsBundleOnce(t *testing.T) {
 	s := newSingle(t)
 	p := s.pack("a", guest("1"), perigee.Policy{})
 	rev, _, _ := s.sign(p)

@@ -17,7 +17,7 @@ import (
 
 // A node announces slices as it receives them, and serves them before its bundle is complete. Invalid announcements are
 // detected.
-func TestPartialBundleSlicesAreAnnouncedAndServed(t *testing.T) {
+func TestNodeSharesPartsOfBundleWhileStillDownloadingIt(t *testing.T) {
 	t.Parallel()
 	s := newSingle(t)
 	wdc := newWorker(t, s.Cluster, s.Add("wdc"))

@@ -10,7 +10,7 @@ import (
 )
 
 // A function gets steady traffic for some minutes, then a surge, and then none.
-func TestTrafficMeterTracksRatesAndSurges(t *testing.T) {
+func TestReportedRequestRateFollowsSteadyTrafficSurgeAndIdleness(t *testing.T) {
 	h := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "hello"}}, replicaState: perigee.Warm}
 	idle := &localRevision{rev: &perigee.Revision{Manifest: perigee.Manifest{Name: "idle"}}}
 	here := map[perigee.RevisionID]*localRevision{"a": h, "b": idle}

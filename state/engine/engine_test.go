@@ -155,7 +155,7 @@ func BenchmarkGet(b *testing.B) {
 }
 
 // This must hold for any number of keys below a prefix.
-func TestIndexedListMatchesScan(t *testing.T) {
+func TestListingByPrefixGivesSameEntriesWithAndWithoutIndex(t *testing.T) {
 	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 1}}))
 	var list []*Entry
 	for i := range 1500 {
