@@ -53,13 +53,13 @@ bench-state: bin/perigee ## durability, failover and speed of state (Linux, root
 $(addprefix state-part-,$(STATE_PROGRAM)): state-part-%:
 	$(call benchmark,state) $*
 state-part-linearizable:
-	$(call state_test,TestCountsNonLinearizableTrialsUnderRandomFaults,./internal/storage/replica)
+	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakLinearizability,./internal/storage/replica)
 state-part-catchup:
 	$(call state_test,TestLaggingMemberIsSentEachMissedEntryOnce,./internal/storage/replica)
 state-part-reverts:
 	$(call state_test,TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage,./state)
 state-part-chaos:
-	$(call state_test,TestCountsAnomaliesAndLostWritesUnderRandomFaults,./internal/test/lab/chaos | tee bin/chaos.log)
+	$(call state_test,TestMeasuresHowOftenRandomFaultsLoseWritesOrBreakLinearizability,./internal/test/lab/chaos | tee bin/chaos.log)
 state-part-forbidden:
 	$(call state_test,TestStateNeverReachesNodeOutsideResidency,./internal/test/lab/cluster)
 state-part-move:
@@ -107,7 +107,7 @@ bench-python-pages: ## request times of Flask, Django and FastAPI compared with 
 
 .PHONY: bench-shared
 bench-shared: bin/perigee node24 ## a PostgreSQL query over TLS with and without isolation = "shared" (needs Node.js 24 and PostgreSQL's server)
-	PATH="$(NODE24_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestMeasuresQueryRateWithAndWithoutSharedIsolation$$' -v ./internal/test/apps \
+	PATH="$(NODE24_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestMeasuresPostgresQueryRateWithSharedAndPerRequestInstances$$' -v ./internal/test/apps \
 		| sed -n -e 's/^FIGURE //p' -e '/FAIL\|_test.go/p'
 
 .PHONY: bench-components

@@ -21,7 +21,7 @@ node24:
 
 .PHONY: test-apps
 test-apps: bin/perigee node24 ## compare apps with workerd, Node.js, Deno and CPython (needs Node.js 24 and python3); QUICK=1 for a subset, APP=NAME for one
-	PATH="$(NODE24_PATH)" PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) go test -trimpath -count=1 -timeout 2h -run '^TestAppsMatchReferenceRuntimes$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
+	PATH="$(NODE24_PATH)" PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) go test -trimpath -count=1 -timeout 2h -run '^TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
 
 .PHONY: js-modules
 js-modules: ## regenerate internal/lang/modules/npm and the Unicode tables from the lock file (needs npm)

@@ -75,9 +75,9 @@ func TestParseRejectsAmbiguousInputWithoutLeakingValues(t *testing.T) {
 	}
 }
 
-// TestParseMatchesNodeDotenv checks that Node's dotenv package reads the same values from every accepted file, for the
+// TestDotenvFilesParseAsInNodeJS checks that Node's dotenv package reads the same values from every accepted file, for the
 // examples above and for random files.
-func TestParseMatchesNodeDotenv(t *testing.T) {
+func TestDotenvFilesParseAsInNodeJS(t *testing.T) {
 	need.Long(t)
 	node, npm, dir := need.Tool(t, "node"), need.Tool(t, "npm"), t.TempDir()
 	if out, err := exec.Command(npm, "install", "--prefix", dir, "--prefer-offline", "--ignore-scripts", "--no-audit", "dotenv@18.0.10").CombinedOutput(); err != nil {

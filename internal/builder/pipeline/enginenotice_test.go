@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestSlowEngineCompileIsAnnouncedOnce(t *testing.T) {
+func TestUserIsToldOnceThatInterpreterIsStillCompiling(t *testing.T) {
 	engineCompileAnnounced.Store(false)
 	synctest.Test(t, func(t *testing.T) {
 		for _, tt := range []struct {

@@ -148,7 +148,7 @@ func TestLocalVariablesLoadFromDotenvFiles(t *testing.T) {
 	}
 }
 
-func TestLocalVariablesAreNeverPacked(t *testing.T) {
+func TestDotenvFilesAreNeverPackedIntoBundle(t *testing.T) {
 	const manifest = "name = 'a'\nsource = 'app.js'\n"
 	const reader = "import fs from 'node:fs'; export default { fetch: r => new Response(fs.readFileSync(r.url)) }"
 	for name, tt := range map[string]struct {

@@ -30,7 +30,7 @@ func vercelProject(keys string) files {
 	return files{"vercel.json": "{" + keys + "}", "api/a.js": worker}
 }
 
-func TestTemplateWithUnsupportedAccessRestrictionIsRejected(t *testing.T) {
+func TestAWSOrVercelConfigWithUnsupportedAccessRestrictionIsRejected(t *testing.T) {
 	api := func(properties string) files {
 		return samProject("", "", "", "A: {Type: 'AWS::Serverless::Api', Properties: {"+properties+"}}")
 	}
@@ -64,7 +64,7 @@ func TestTemplateWithUnsupportedAccessRestrictionIsRejected(t *testing.T) {
 	}
 }
 
-func TestWarningNamesIgnoredTemplateKeys(t *testing.T) {
+func TestIgnoredKeysOfAWSOrVercelConfigAreListedInWarning(t *testing.T) {
 	for _, tt := range []struct {
 		project files
 		want    string // "" = no warning

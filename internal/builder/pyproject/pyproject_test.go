@@ -119,7 +119,7 @@ func TestBundleGetsProjectCodeAndDataButNoCredentials(t *testing.T) {
 	}
 }
 
-func TestCollectIncludesWorkspaceDependency(t *testing.T) {
+func TestBundleIncludesEditableDependencyFromSiblingDirectory(t *testing.T) {
 	root := write(t, files{
 		".git/HEAD": "", ".gitignore": "*.dump", "shared/util.py": "", "shared/.env": "",
 		"api/app.py": "", "api/db.dump": "", "api/.venv/pyvenv.cfg": "", "api/" + site + "shared.pth": "$DIR/shared\n",
@@ -169,7 +169,7 @@ func TestDetectFindsAppInCommonLayouts(t *testing.T) {
 	}
 }
 
-func TestAmbiguousAppIsNotDetected(t *testing.T) {
+func TestNoEntryFileIsGuessedIfTwoFilesDefineAnApp(t *testing.T) {
 	dir := write(t, files{pyprojectFile: "", "admin.py": "app = Flask(__name__)", "shop.py": "app = Flask(__name__)"})
 	if file, _ := Detect(dir); file != "" {
 		t.Errorf("detected %s", file)

@@ -94,7 +94,7 @@ func linkedNotices(t *testing.T) map[string]string {
 	return notices
 }
 
-func TestGuestModuleArchiveIsCurrent(t *testing.T) {
+func TestEmbeddedGoSDKMatchesItsSourceFiles(t *testing.T) {
 	want := sources(t, os.DirFS("../../../guest"))
 	license, err := os.ReadFile("../../../LICENSE")
 	check(t, err)

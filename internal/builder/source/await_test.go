@@ -6,7 +6,7 @@ import (
 )
 
 // Lowering await removes the module comments. The words of embedded modules must still not count as the program's.
-func TestTranspilingAwaitAddsNoOptionalModulesToBundle(t *testing.T) {
+func TestUsingAsyncLocalStorageAddsNoUnusedPolyfillsToBundle(t *testing.T) {
 	dir := write(t, map[string]string{"app.js": `
 		import { AsyncLocalStorage } from 'node:async_hooks';
 		export default async () => new Response(await new AsyncLocalStorage().getStore());`})

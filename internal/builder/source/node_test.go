@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-func TestResolvesImportsLikeNode(t *testing.T) {
+func TestBundlerResolvesImportsLikeNodeJS(t *testing.T) {
 	need.LongOrRace(t)
 	packages := map[string]string{
 		"node_modules/dual/package.json": `{"exports": {"node": "./node.js", "default": "./web.js"}}`,
@@ -69,7 +69,7 @@ func TestBundlerDefinesDirnameAndImportMetaOnlyIfScriptUsesThem(t *testing.T) {
 	}
 }
 
-func TestOnlyIncludedFilesAreEmbedded(t *testing.T) {
+func TestDataFilesAreBundledOnlyIfListedUnderInclude(t *testing.T) {
 	dir := write(t, map[string]string{
 		"app.js": "require('fs')", "views/a/page.ejs": "", "views/.env": "", "views/.git/config": "", "unlisted.txt": "",
 		"large.bin": strings.Repeat("x", maxIncludedBytes+1),

@@ -29,9 +29,9 @@ func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {
 	}
 }
 
-// TestOnlyApprovedRuntimeModulesMayBeLeftOutOfBundles fails for a new optional module, which must meet the conditions at
+// TestSetOfPolyfillsBundledOnDemandMatchesExpectedList fails for a new optional module, which must meet the conditions at
 // providesDirective.
-func TestOnlyApprovedRuntimeModulesMayBeLeftOutOfBundles(t *testing.T) {
+func TestSetOfPolyfillsBundledOnDemandMatchesExpectedList(t *testing.T) {
 	want := []string{
 		"js/node/internal/domparser.ts",           // packages take it for a sign of a browser
 		"js/node/internal/shared-array-buffer.ts", // packages would try to use it
@@ -49,7 +49,7 @@ func TestOnlyApprovedRuntimeModulesMayBeLeftOutOfBundles(t *testing.T) {
 	}
 }
 
-func TestNodeJSBundlesAlwaysIncludeTimeoutModule(t *testing.T) {
+func TestNodeJSProjectsAlwaysGetNodeJSVersionOfSetTimeout(t *testing.T) {
 	p, err := Bundle(write(t, map[string]string{"app.js": "export default 1"}), "app.js", Options{Platform: Platform{Node: true}})
 	if err != nil {
 		t.Fatal(err)

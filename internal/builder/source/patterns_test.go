@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRegexpLiteralsAreExtractedFromScript(t *testing.T) {
+func TestScanOfScriptFindsEachRegexpLiteralOnceAndIgnoresDivisions(t *testing.T) {
 	script := `const a = /[/"]+\/x/gi, half = width / 2 / 3; /* note */ // a/b/ c
 function f(s) { return /^b$/.test(s.replace(/^b$/, "")); }`
 	want := `return [["[/\"]+\\/x","gi"],["^b$",""]];`

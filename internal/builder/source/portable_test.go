@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestBundlerReportsUsedAPIsThatNeedHostSupport(t *testing.T) {
+func TestBundlerListsUsedAPIsThatAreNotPortableToOtherWasmRuntimes(t *testing.T) {
 	const everything = `
 		import { createHash } from 'node:crypto';
 		import { lookup } from 'node:dns';

@@ -9,9 +9,9 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// TestChartScalesPartialMinutesAndTellsZeroFromMissingData checks the partial first and last minutes, and the
+// TestChartShowsRequestsPerSecondWithGapsOnlyWhereDataIsMissing checks the partial first and last minutes, and the
 // difference between no requests and no data.
-func TestChartScalesPartialMinutesAndTellsZeroFromMissingData(t *testing.T) {
+func TestChartShowsRequestsPerSecondWithGapsOnlyWhereDataIsMissing(t *testing.T) {
 	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
 	stats := admin.TrafficStats{Requests: 60, P95: 7}
 	tr := &traffic{

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-func TestWarmUpAdviceConsidersOnlySuccessfulGETsWithoutQuery(t *testing.T) {
+func TestOnlySuccessfulGETsWithoutQueryAreCandidatesForWarmUpPaths(t *testing.T) {
 	var a warmAdvisor
 	for _, tt := range []struct {
 		method, target string

@@ -289,7 +289,7 @@ func TestCheckManifestLimitsErrorSize(t *testing.T) {
 }
 
 // Nodes of the first release ignore newer keys, and all nodes must agree on which revision is live.
-func TestStoredManifestIsValidatedOnlyByRulesOfFirstRelease(t *testing.T) {
+func TestStoredManifestIsAcceptedDespiteInvalidKeysThatOldNodesIgnore(t *testing.T) {
 	m := valid()
 	m.Fallback, m.NotFound = "/no such", "../page"
 	m.On = []perigee.Trigger{{Cron: "never"}}

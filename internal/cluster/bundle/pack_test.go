@@ -314,7 +314,7 @@ func TestPackNormalizesUnicodeNames(t *testing.T) {
 	}
 }
 
-func TestPackOmitsSensitiveFilesWithNote(t *testing.T) {
+func TestPackLeavesOutSensitiveFilesAndTellsUser(t *testing.T) {
 	dir, m := t.TempDir(), siteManifest()
 	public := []string{".well-known/security.txt", ".nojekyll", "a/environment", "git/x", ".github/x"}
 	private := []string{".env", ".env.local", "a/.ENV", ".git/config", "a/.git", ".ssh/id", ".DS_Store", "a/.DS_Store", "a/._x", "thumbs.db", ".a.html.swp"}

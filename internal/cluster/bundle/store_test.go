@@ -221,7 +221,7 @@ func TestStoreQuarantinesCorruptBlob(t *testing.T) {
 	}
 }
 
-func TestStoreDetectsCorruptionAfterLoad(t *testing.T) {
+func TestReadingFileFailsIfBundleIsCorruptedOnDiskAfterLoading(t *testing.T) {
 	s := open(t, t.TempDir())
 	big := strings.Repeat("0123456789abcdef", 10*checksumBlockSize/16)
 	b := archive(module, entry{"files/big", big}, entry{"files/small", "s"})
@@ -308,7 +308,7 @@ func TestBadSectorIsTreatedAsCorruption(t *testing.T) {
 	}
 }
 
-func TestChecksumReaderMatchesSourceAtAnyOffset(t *testing.T) {
+func TestChecksumVerifiedReadsReturnOriginalBytesAtAnyOffset(t *testing.T) {
 	for _, size := range []int{1, checksumBlockSize - 1, checksumBlockSize, checksumBlockSize + 1, 3*checksumBlockSize + 7} {
 		src := bytes.Repeat([]byte("0123456789"), size/10+1)[:size]
 		var blocks blockChecksums

@@ -62,7 +62,7 @@ func TestEachSliceVerifiesIndependently(t *testing.T) {
 	}
 }
 
-func TestSliceTruncatedByTrailingZerosFailsVerification(t *testing.T) {
+func TestTruncatedSliceFailsVerificationEvenIfOnlyZerosAreMissing(t *testing.T) {
 	b := make([]byte, 3072)
 	b[0] = 1
 	tree, d, err := Tree(bytes.NewReader(b), int64(len(b)))

@@ -199,7 +199,7 @@ func TestIssueNodeRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-func TestOnlyMeshRootCAIssuesIntermediateCAs(t *testing.T) {
+func TestOnlyClusterRootCAIssuesIntermediateCAs(t *testing.T) {
 	l := newLab(t)
 	web := must(NewWebRoot(l.cluster, l.now))(t)
 	for _, a := range []*Authority{l.signer, web} {

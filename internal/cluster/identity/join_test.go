@@ -73,7 +73,7 @@ func TestRootCertificateSignedByAnotherCAIsRejected(t *testing.T) {
 	wantError(t, handshake(t, JoinClientTLS(alpn, nil), server).clientErr, "is not signed by itself")
 }
 
-func TestJoinProofIsBoundToSessionAndBody(t *testing.T) {
+func TestJoinSignatureIsValidOnlyForItsTLSSessionAndRequestBody(t *testing.T) {
 	l := newLab(t)
 	n := l.node("a", 0)
 	first := handshake(t, JoinClientTLS(alpn, nil), n.JoinServerTLS(alpn))

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestNodeExposesIdentityAndCopiesChain(t *testing.T) {
+func TestNodeIdentityMatchesItsCertificateEvenIfCallerModifiesInputsLater(t *testing.T) {
 	l := newLab(t)
 	key := must(NewKey())(t)
 	claims := claimsFor("fra-1")

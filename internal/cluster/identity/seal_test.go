@@ -130,8 +130,8 @@ func TestSealEnforcesSizeAndRecipientLimits(t *testing.T) {
 	}
 }
 
-// TestEnvelopeOfEarlierReleaseStillOpens opens a recorded envelope.
-func TestEnvelopeOfEarlierReleaseStillOpens(t *testing.T) {
+// TestSecretEncryptedByEarlierReleaseStillDecrypts opens a recorded envelope.
+func TestSecretEncryptedByEarlierReleaseStillDecrypts(t *testing.T) {
 	const file = "testdata/envelope.hex"
 	key := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{5}, ed25519.SeedSize))
 	l := newLabOf(t, "0123456789abcdef")

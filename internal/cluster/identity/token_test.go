@@ -100,7 +100,7 @@ func TestNewTokenRejectsInvalidArguments(t *testing.T) {
 	}
 }
 
-func TestSecretStringOfInvalidTokenPanics(t *testing.T) {
+func TestEncodingEmptyTokenAsTextPanics(t *testing.T) {
 	defer func() {
 		if recover() == nil {
 			t.Error("no panic")

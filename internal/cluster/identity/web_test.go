@@ -88,7 +88,7 @@ func TestIssueWebRejectsInvalidRequests(t *testing.T) {
 
 // A web CA of release 0.1.0 expires after ten years. Go's TLS client verifies certificates against that CA's
 // certificate and against its successor.
-func TestReplacementForExpiredWebCAVerifiesSameCertificates(t *testing.T) {
+func TestHTTPSCertificatesStayTrustedWhenExpiringCACertificateIsRenewed(t *testing.T) {
 	now := time.Now()
 	made := now.AddDate(-11, 0, 0)
 	web := must(generateCAKeyAndCert(&Authority{cluster: NewClusterID(), kind: caWeb}, caTemplate("0123456789abcdef", caWeb, made, 3653*day), nil))(t)

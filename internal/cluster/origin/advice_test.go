@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-func TestAdviceForDeniedCallNeverSuggestsProductionToStagingOrPreview(t *testing.T) {
+func TestDeniedCallOutsideProductionSuggestsCallingNonProductionFunction(t *testing.T) {
 	staging := perigee.Environment{Of: "shop", Name: "staging"}
 	preview := perigee.Environment{Of: "shop", Name: perigee.PreviewEnvironment, Branch: "cart"}
 	for _, tt := range []struct {

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 )
 
-func TestKeepRawPathPreservesEscaping(t *testing.T) {
+func TestOutboundURLPathKeepsItsOriginalPercentEncoding(t *testing.T) {
 	for target, want := range map[string]string{
 		"/a%2Fb|c[1]?q=|": "/a%2Fb|c[1]?q=|",
 		"/a%2Fb":          "/a%2Fb",

@@ -198,7 +198,7 @@ func TestControlCallsAndMembershipUseRelayWhenPathIsBroken(t *testing.T) {
 	})
 }
 
-func TestLargeBodyPassesThroughRelayThatHasNoRequestConnection(t *testing.T) {
+func TestLargeBodyArrivesIntactThroughRelay(t *testing.T) {
 	simulate(t, func(t *testing.T, w *wan) {
 		a, _, r := w.triangle()
 		body := make([]byte, 2<<20)
@@ -294,7 +294,7 @@ func TestNodesBehindNATAreReachable(t *testing.T) {
 	})
 }
 
-func TestRelayCandidatesIncludePeersAssignedRelaysAndNearbyNodes(t *testing.T) {
+func TestRelayIsChosenAmongDestinationsDefaultRelaysAndNearbyNodes(t *testing.T) {
 	d := &directory{running: map[perigee.NodeID]bool{}, byKey: map[nodeKey]perigee.NodeID{}}
 	for i := range 100 {
 		id := perigee.NodeID(fmt.Sprint("node-", i))

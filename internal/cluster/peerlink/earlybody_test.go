@@ -147,7 +147,7 @@ func TestIdempotentRequestStopsWaitingIfWorkerIsSlowToAccept(t *testing.T) {
 	})
 }
 
-func TestPostThatMayHaveRunIsNotReportedAsUnstarted(t *testing.T) {
+func TestUnansweredPostIsNotReportedAsSafeToRetry(t *testing.T) {
 	connected(t, 1, func(t *testing.T, w *lossyWorld, a, _ *Link) {
 		w.deaf.Store(true)
 		go (&post{body: "{}"}).expect(t, a, perigee.RefusedSilent, 0)

@@ -428,7 +428,7 @@ func TestManyConcurrentForwardedRequestsGetTheirOwnResponses(t *testing.T) {
 
 // The accept frame is delayed briefly, because most guests respond within that time. It must be sent even if the guest
 // keeps running.
-func TestAcceptFrameReachesSenderWhileHandlerStillRuns(t *testing.T) {
+func TestGatewayLearnsThatWorkerAcceptedRequestBeforeResponseIsReady(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	heard := make(chan struct{})

@@ -271,7 +271,7 @@ func TestLargeBodyThroughputRecoversAfterPacketLoss(t *testing.T) {
 	})
 }
 
-func TestPeerDowngradeRetiresConnectionsWithFixedFlowControlWindows(t *testing.T) {
+func TestConnectionsUsingNewerFlowControlAreReplacedAfterPeerDowngrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var level atomic.Uint32
 		level.Store(feature.Level)

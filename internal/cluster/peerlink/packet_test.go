@@ -103,7 +103,7 @@ func TestPacketQueueIsBounded(t *testing.T) {
 	}
 }
 
-func TestRawStreamCarriesBytesBothWays(t *testing.T) {
+func TestMembershipStreamCarriesBytesBothWays(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", nil)
@@ -143,7 +143,7 @@ func TestRawStreamCarriesBytesBothWays(t *testing.T) {
 	poll.Until(t, "streams are freed", func() bool { return inUse(a) == 0 && inUse(b) == 0 })
 }
 
-func TestRawStreamHonoursDeadlineAndClose(t *testing.T) {
+func TestMembershipStreamHonoursDeadlineAndClose(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", nil)
@@ -175,7 +175,7 @@ func TestRawStreamHonoursDeadlineAndClose(t *testing.T) {
 	poll.Until(t, "streams are freed", func() bool { return inUse(a) == 0 && inUse(b) == 0 })
 }
 
-func TestRawStreamsBeyondQueueLimitAreReset(t *testing.T) {
+func TestMembershipStreamsBeyondQueueLimitAreReset(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", func(c *Config) { c.RawQueue = 1 })
@@ -205,7 +205,7 @@ func TestRawStreamsBeyondQueueLimitAreReset(t *testing.T) {
 	}
 }
 
-func TestDialRawFailsForUnreachableAddress(t *testing.T) {
+func TestOpeningMembershipStreamToUnreachableAddressFails(t *testing.T) {
 	m := newMesh(t)
 	a, _ := m.node("a", func(c *Config) { c.DialTimeout = 50 * time.Millisecond })
 	if _, err := a.DialRaw(t.Context(), netip.MustParseAddrPort("127.0.0.1:9")); err == nil {

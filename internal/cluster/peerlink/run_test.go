@@ -44,7 +44,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 	}
 }
 
-func TestSecondRunAndCallsAfterShutdownFail(t *testing.T) {
+func TestLinkCannotBeStartedTwiceOrUsedAfterShutdown(t *testing.T) {
 	m := newMesh(t)
 	a, stop := m.node("a", nil)
 	if err := a.waitUntilListening(t.Context()); err != nil {

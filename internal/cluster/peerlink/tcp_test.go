@@ -279,7 +279,7 @@ func TestTCPIsDialledImmediatelyAfterRecentUDPFailure(t *testing.T) {
 
 // If the peer does not respond when the membership protocol opens a stream, the link switches transport long before the
 // idle timeout.
-func TestUnresponsiveRawStreamFallsBackToTCP(t *testing.T) {
+func TestMembershipStreamsSwitchToTCPWhenUDPGetsNoReply(t *testing.T) {
 	m := newMesh(t)
 	a, fence, _ := m.fenced("a", func(c *Config) { c.MinAcceptTimeout, c.UDPRetryInterval = 50*time.Millisecond, time.Hour })
 	b, _, _ := m.fenced("b", nil)
@@ -299,7 +299,7 @@ func TestUnresponsiveRawStreamFallsBackToTCP(t *testing.T) {
 	})
 }
 
-func TestUDPRefusalIsNotRetriedOverTCP(t *testing.T) {
+func TestHandshakeRejectedOverUDPIsNotRetriedOverTCP(t *testing.T) {
 	m := newMesh(t)
 	a, _, _ := m.fenced("a", nil)
 	f, tcp := bothPorts(t)

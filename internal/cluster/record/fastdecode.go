@@ -8,7 +8,7 @@ import (
 
 // At startup a node decodes records that it has already validated. After a few years these can include a hundred
 // thousand tokens, redemptions and function removals. The zero-copy decoder in this file reads them ten times faster.
-// It handles the common cases and falls back to the general decoder for the rest. TestFastDecoderMatchesGeneralDecoder checks that both agree.
+// It handles the common cases and falls back to the general decoder for the rest. TestFastAndValidatingDecodersReturnSameRecord checks that both agree.
 
 // cborReader reads deterministic CBOR from b. On unexpected input it sets failed, after which all results are
 // meaningless.

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// TestFastDecoderMatchesGeneralDecoder also truncates and modifies the records, which must never cause a panic.
-func TestFastDecoderMatchesGeneralDecoder(t *testing.T) {
+// TestFastAndValidatingDecodersReturnSameRecord also truncates and modifies the records, which must never cause a panic.
+func TestFastAndValidatingDecodersReturnSameRecord(t *testing.T) {
 	all := samples()
 	maps.Copy(all, map[string]Payload{
 		"login token": &Token{Kind: TokenDeploy, Public: public(2), Signer: "fra-1", Expires: 1_790_003_600},

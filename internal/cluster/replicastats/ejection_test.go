@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestFailingReplicaIsEjectedUntilItRecovers(t *testing.T) {
+func TestFailingReplicaIsAvoidedUntilItRecovers(t *testing.T) {
 	for name, c := range map[string]struct {
 		rtts    []time.Duration
 		request func(*world) Request
@@ -33,7 +33,7 @@ func TestFailingReplicaIsEjectedUntilItRecovers(t *testing.T) {
 	}
 }
 
-func TestReplicaThatFailsSometimesIsEjected(t *testing.T) {
+func TestReplicaThatFailsSometimesIsAvoided(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		w := newWorld(seed, 20*ms, 0, 13*ms)
 		w.nodes["a"].fails = func(Request) bool { return w.rand.Float64() < 0.3 }
@@ -41,7 +41,7 @@ func TestReplicaThatFailsSometimesIsEjected(t *testing.T) {
 	})
 }
 
-func TestReplicaIsEjectedEvenIfItFailsForOnlyOneURL(t *testing.T) {
+func TestReplicaIsAvoidedEvenIfItFailsForOnlyOneURL(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		w := newWorld(seed, 20*ms, 0, 13*ms)
 		w.request = func() Request { return Request{URL: w.rand.Uint64N(3), Safe: true} }
@@ -60,7 +60,7 @@ func TestTrafficReachesDistantHealthyReplicaWhenNearerOnesFail(t *testing.T) {
 	})
 }
 
-func TestNoReplicaIsEjectedIfAllFail(t *testing.T) {
+func TestAllReplicasStayInUseIfAllFail(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		w := newWorld(seed, 20*ms, 0, 91*ms)
 		w.nodes["a"].fails = always
@@ -103,7 +103,7 @@ func (w *world) badClient(isBad func() bool) {
 	}
 }
 
-func TestFailuresCausedByBadRequestsEjectNoReplica(t *testing.T) {
+func TestReplicasStayInUseWhenBadRequestsCauseTheFailures(t *testing.T) {
 	for name, c := range map[string]struct {
 		rate, seconds int
 		isBad         func(w *world, i int) bool
@@ -151,7 +151,7 @@ func TestReplicaFailureAndRecoveryAreDetectedDespiteBadRequests(t *testing.T) {
 	})
 }
 
-func TestEjectionExpiresWithoutTraffic(t *testing.T) {
+func TestReplicaExcludedForFailuresBecomesEligibleAgainAfterIdlePeriod(t *testing.T) {
 	w := newWorld(1, 20*ms, 0, 91*ms)
 	w.nodes["a"].fails = always
 	w.run(10, 15)

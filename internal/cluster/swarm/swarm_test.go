@@ -204,7 +204,7 @@ func TestEachRegionDownloadsAboutOneCopy(t *testing.T) {
 
 // Other nodes may be anywhere, and may be slow, unresponsive or dishonest. The download must finish within the time
 // that the honest nodes' bandwidth allows.
-func TestDownloadCompletesWithOneHonestSource(t *testing.T) {
+func TestDownloadCompletesDespiteSlowUnresponsiveOrLyingPeers(t *testing.T) {
 	need.LongOrRace(t)
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 0))

@@ -221,7 +221,7 @@ func front(t *testing.T, h http.Handler) string {
 	return s.URL
 }
 
-func TestNextHandlerProxiesRequestToOriginServer(t *testing.T) {
+func TestRequestPassedOnByMiddlewareIsProxiedToOriginServer(t *testing.T) {
 	var got *http.Request
 	more := make(chan struct{})
 	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -425,7 +425,7 @@ func TestWebSocketUpgradeSucceedsOnlyIfOriginHandshakeMatches(t *testing.T) {
 }
 
 // The handshake is refused with a reason, instead of being sent as an ordinary request.
-func TestWebSocketUpgradeToChainedFunctionIsRefused(t *testing.T) {
+func TestMiddlewareCannotProxyWebSocketToAnotherFunction(t *testing.T) {
 	asked := 0
 	e := newEgress(t, Config{Functions: functions{"inner": func(http.ResponseWriter, *http.Request) { asked++ }}})
 	next, err := e.Next("f", "fn:inner")
@@ -484,7 +484,7 @@ func TestOriginCanRefuseBodyWithExpectContinue(t *testing.T) {
 	}
 }
 
-func TestNextHandlerRelaysEarlyHintsOfCalledFunction(t *testing.T) {
+func TestEarlyHintsOfFunctionBehindMiddlewareReachClient(t *testing.T) {
 	e := newEgress(t, Config{Functions: functions{"page": func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Link", "</style.css>; rel=preload")
 		w.WriteHeader(http.StatusEarlyHints)

@@ -104,7 +104,7 @@ func TestFuelCostGrowsWithInputSize(t *testing.T) {
 }
 
 // The expected values are those of Node.js 24.
-func TestTextAndLanguageTagOperationsMatchNode(t *testing.T) {
+func TestTextAndLanguageTagOperationsMatchNodeJS(t *testing.T) {
 	property := func(result any, name string) any { return result.(map[string]any)[name] }
 	for want, got := range map[string]any{
 		`"Cre\u0300me"`:                        call("normalize", "NFD", "Crème"),
@@ -125,7 +125,7 @@ func TestTextAndLanguageTagOperationsMatchNode(t *testing.T) {
 	}
 }
 
-func TestLocaleResolutionReportsSkippedUnsupportedLanguage(t *testing.T) {
+func TestUnsupportedLanguageIsReportedAndNextRequestedLocaleIsUsed(t *testing.T) {
 	got := toJSON(call("resolve", spec("ListFormat", "xx kk-KZ ru", "")))
 	if !strings.Contains(got, `["locale","ru"]`) || !strings.Contains(got, `"skipped":"kk"`) {
 		t.Errorf("got %s, want the locale ru and a report of kk", got)

@@ -18,9 +18,9 @@ import (
 
 var referenceFile = flag.String("reference", "testdata/reference.jsonl.gz", "results recorded by testdata/reference.mjs")
 
-// TestResultsMatchNodeReference compares the operations with results recorded from Node.js. Only the cases that
+// TestIntlAPIOutputMatchesOutputRecordedFromNodeJS compares the operations with results recorded from Node.js. Only the cases that
 // testdata/differences.txt explains may differ.
-func TestResultsMatchNodeReference(t *testing.T) {
+func TestIntlAPIOutputMatchesOutputRecordedFromNodeJS(t *testing.T) {
 	need.LongOrRace(t)
 	file, err := os.Open(*referenceFile)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
-// TestEachJavaScriptEnginePatchMatchesOnceAndKeepsBinarySize checks that each patch matches exactly one place and moves no code.
-func TestEachJavaScriptEnginePatchMatchesOnceAndKeepsBinarySize(t *testing.T) {
+// TestEachPatchToJavaScriptEngineAppliesAtOnePlaceAndKeepsBinarySize checks that each patch matches exactly one place and moves no code.
+func TestEachPatchToJavaScriptEngineAppliesAtOnePlaceAndKeepsBinarySize(t *testing.T) {
 	b, err := JavaScript.decompress(javaScriptZstd)
 	if err != nil {
 		t.Fatal(err)

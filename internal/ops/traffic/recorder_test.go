@@ -63,9 +63,9 @@ func BenchmarkObserve(b *testing.B) {
 	})
 }
 
-// TestFollowerReceivesEachRequestOrCountsItAsMissed observes requests concurrently. Each must be delivered or counted
+// TestLiveRequestLogDeliversEachRequestOrCountsItAsDropped observes requests concurrently. Each must be delivered or counted
 // as missed.
-func TestFollowerReceivesEachRequestOrCountsItAsMissed(t *testing.T) {
+func TestLiveRequestLogDeliversEachRequestOrCountsItAsDropped(t *testing.T) {
 	r, f := NewRecorder(), &follower{match: func(*request) bool { return true }}
 	if _, err := r.search(f.match, 0, f); err != nil {
 		t.Fatal(err)
@@ -209,7 +209,7 @@ func FuzzFilter(f *testing.F) {
 	})
 }
 
-func TestDescribeReplacesControlCharacters(t *testing.T) {
+func TestRequestLogReplacesControlCharacters(t *testing.T) {
 	r := New(Config{}).describe(&request{Host: "a\x1b[2J", Failure: &edgeproxy.RequestFailure{Message: "b\r\n\u202e"}})
 	if r.Host != "a·[2J" || r.Reason != "b···" {
 		t.Errorf("got %q and %q", r.Host, r.Reason)

@@ -291,7 +291,7 @@ func BenchmarkOverview(b *testing.B) {
 	})
 }
 
-func TestCorruptRecordIsSkipped(t *testing.T) {
+func TestCorruptEntryInStatisticsFileIsSkipped(t *testing.T) {
 	disk := newFiles(t.TempDir())
 	if err := errors.Join(disk.save(block{1, []byte("first")}), disk.save(block{2, []byte("second")})); err != nil {
 		t.Fatal(err)

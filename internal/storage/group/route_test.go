@@ -18,7 +18,7 @@ func viewWithHome(h *perigee.Home) func() *perigee.View {
 }
 
 // The new process of an upgrade knows the primary from the records before it has heard from any peer.
-func TestCallsDuringUpgradeRetryUnreachablePrimaryForFullFailoverTime(t *testing.T) {
+func TestUpgradingNodeKeepsRetryingUnreachablePrimaryUntilFailoverTimeout(t *testing.T) {
 	view := viewWithHome(&perigee.Home{Node: "ams-1", Standby: "fra-1", Number: homeNumber(nil, newGroupID(1), 2)})
 	s := New(Config{Self: claims("fra-1"), View: view, Legacy: func(*Service) Legacy { return nil }, Upgrading: func() bool { return true }})
 	defer s.Close()

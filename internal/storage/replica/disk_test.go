@@ -96,7 +96,7 @@ func (c *cluster) backUp(name string) (restore func()) {
 	}
 }
 
-func TestRolledBackFollowerIsReplaced(t *testing.T) {
+func TestFollowerRestoredFromOldCopyRejoinsAsNewMember(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		id, restore := c.group("b").id, c.backUp("b")

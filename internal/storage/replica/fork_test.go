@@ -60,7 +60,7 @@ func withAsyncLearner(voter, learner string) Target {
 }
 
 // The old copy is ahead in its term, and with 30 writes in its index too. Each direction of the network returns first once.
-func TestMemberRestoredFromOldCopyIsOverriddenByNewerMembership(t *testing.T) {
+func TestFormerLeaderRestoredFromOldCopyCannotOverwriteCurrentData(t *testing.T) {
 	for _, test := range []struct {
 		name          string
 		before, after Target
@@ -123,7 +123,7 @@ func TestLearnerWithCurrentDataReplacesVoterRestoredFromOldCopy(t *testing.T) {
 	}
 }
 
-func TestVoterRestoredFromOldCopyDelaysReadsToCheckWithLearner(t *testing.T) {
+func TestRestoredVoterServesNoReadsUntilLearnerConfirmsItsDataOrTimesOut(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		revert := c.snapshotDisk("a")
@@ -172,7 +172,7 @@ func TestRestoringOneOfTwoVotersFromOldCopyLosesNoWrites(t *testing.T) {
 	})
 }
 
-func TestRestoredOldCopyLosesToCurrentGroupEvenAfterAddingMembers(t *testing.T) {
+func TestRestoredOldCopyIsQuarantinedEvenIfItHasGainedNewMembers(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
 		revert := c.snapshotDisk("a")
@@ -231,7 +231,7 @@ func (c *cluster) forgetLineage(name string) {
 	c.must(db.Update(true, func(tx *store.Tx) error { tx.SetMeta(stateRecord, state); return nil }))
 }
 
-func TestRestoredOldCopyFromEarlierReleaseLosesToCurrentReplica(t *testing.T) {
+func TestRestoredOldCopyFromEarlierReleaseCannotOverwriteCurrentData(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.stop("ab")

@@ -111,7 +111,7 @@ func TestEmptyOrOversizedCommandIsRejected(t *testing.T) {
 	})
 }
 
-func TestWriteWakesWatchersAndUpdatesSummary(t *testing.T) {
+func TestWriteNotifiesWatchersOfItsBucketAndUpdatesKeyCount(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		follower := c.group("b")

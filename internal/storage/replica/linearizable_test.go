@@ -36,7 +36,7 @@ func TestReadsAndWritesStayLinearizableUnderRandomFaults(t *testing.T) {
 	seeds(t, 8, func(t *testing.T, seed uint64) { runTrial(t, seed) })
 }
 
-func TestCountsNonLinearizableTrialsUnderRandomFaults(t *testing.T) {
+func TestMeasuresHowOftenRandomFaultsBreakLinearizability(t *testing.T) {
 	need.Benchmark(t)
 	trials, failed := 0, 0
 	seeds(t, 1000, func(t *testing.T, seed uint64) {

@@ -55,7 +55,7 @@ func TestMemberWithLostDiskRejoinsWithNewID(t *testing.T) {
 	}
 }
 
-func TestLeaderRemovesOldMemberEntryLeftByItsOwnDataLoss(t *testing.T) {
+func TestNodeThatLostItsDiskRemovesItsOldMemberIDOnceItLeads(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("abc"))
 		c.setLinks(allNodes, allNodes, link{delay: 100 * time.Millisecond})
@@ -78,7 +78,7 @@ func TestLeaderRemovesOldMemberEntryLeftByItsOwnDataLoss(t *testing.T) {
 	})
 }
 
-func TestRemovedLearnerIsInvitedAgain(t *testing.T) {
+func TestLearnerThatMissedItsRemovalCanBeAddedAgain(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(withLearner("a", "b"))
 		c.setLinks("a", "b", link{broken: true})
@@ -121,7 +121,7 @@ func TestRemovedMemberLearnsOfRemovalFromNewMembers(t *testing.T) {
 	})
 }
 
-func TestAbandonedEmptyReplicaIsDeleted(t *testing.T) {
+func TestNewReplicaThatNeverReceivesDataIsDeleted(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		_, err := c.host("b").Serve(context.Background(), "a", CallJoin, testName, strings.NewReader(`{"group":1}`))
 		c.must(err)

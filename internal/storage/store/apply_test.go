@@ -99,7 +99,7 @@ func (g *generator) op() Op {
 	return op
 }
 
-func TestRandomCommandsMatchModel(t *testing.T) {
+func TestRandomCommandsGiveSameResultsInSQLiteAndInMemoryModel(t *testing.T) {
 	seeds(t, 2, func(t *testing.T, r *rand.Rand) {
 		db, g := newDB(t), newGenerator(r)
 		failures := map[Failure]bool{}
@@ -306,7 +306,7 @@ func TestScanPagesThroughLargeBucket(t *testing.T) {
 	})
 }
 
-func TestForkedDatabaseGetsNewNumberAndNewBucketLabels(t *testing.T) {
+func TestForkingDatabaseChangesIdentifiersOfDatabaseAndBuckets(t *testing.T) {
 	db := newDB(t)
 	var label string
 	update(t, db, func(tx *Tx) { label = fill(tx, Bucket{Name: "b"}, 1, "").Label; tx.Fork(0, epoch) })

@@ -2,7 +2,7 @@ package flow
 
 import "testing"
 
-func TestWindowGrowthLeavesThirdOfMemoryBudgetForNewConnections(t *testing.T) {
+func TestGrowingReceiveWindowsCannotUseMemoryReservedForNewConnections(t *testing.T) {
 	b := NewBudget(90)
 	first, second := b.Open(), b.Open()
 	if !first.Grow(60) || first.Grow(1) || second.Grow(1) {

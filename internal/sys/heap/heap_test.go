@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestGCPercentFallsTo100AsLiveHeapReachesMinimumHeapSize(t *testing.T) {
+func TestGOGCIsRaisedOnlyWhileHeapIsSmall(t *testing.T) {
 	for _, c := range []struct {
 		floor, live uint64
 		want        int

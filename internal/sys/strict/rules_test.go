@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestCheckKeysNamesKeysAtAnyDepth(t *testing.T) {
+func TestUnknownAndUnsupportedKeysAreReportedWithFullPath(t *testing.T) {
 	var document any
 	text := `{"a": {"any": 1}, "new": 1, "empty": [{}], "list": [{"x": 1, "y": {"z": 1}}, {"auth": true}, {"auth": false}], "named": {"n": {"old": 0}}}`
 	if err := DecodeJSONC("f", []byte(text), &document); err != nil {

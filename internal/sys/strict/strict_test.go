@@ -161,7 +161,7 @@ func TestAddPositionsGivesErrorsLineAndColumnOfKey(t *testing.T) {
 	}
 }
 
-func TestProblemsTruncateLongErrorText(t *testing.T) {
+func TestLongListOfValidationErrorsIsTruncated(t *testing.T) {
 	var ps Problems
 	if ps.Err() != nil {
 		t.Error("no problem is an error")

@@ -9,7 +9,7 @@ import (
 )
 
 // Files that are already open stay readable.
-func TestFileSystemBecomesReadOnlyWhenItsLeaseIsRevoked(t *testing.T) {
+func TestWritesFailButReadsWorkAfterWriteAccessIsRevoked(t *testing.T) {
 	sim, over := simdisk.New(), errors.New("over")
 	l := vfs.NewLease(sim)
 	must(t, l.MkdirAll("/d"))

@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// TestMeasuresQueryRateWithAndWithoutSharedIsolation compares the request rate of a query over TLS with and without
+// TestMeasuresPostgresQueryRateWithSharedAndPerRequestInstances compares the request rate of a query over TLS with and without
 // isolation = "shared". The same program is deployed twice, and the two functions take turns.
-func TestMeasuresQueryRateWithAndWithoutSharedIsolation(t *testing.T) {
+func TestMeasuresPostgresQueryRateWithSharedAndPerRequestInstances(t *testing.T) {
 	need.Benchmark(t)
 	s := newSuite(t)
 	apps := loadApps(t)

@@ -38,7 +38,7 @@ func newSuite(t *testing.T) *suite {
 	return s
 }
 
-func TestAppsMatchReferenceRuntimes(t *testing.T) {
+func TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes(t *testing.T) {
 	s := newSuite(t)
 	for _, a := range loadApps(t) {
 		if a.Quick || !quickOnly() {

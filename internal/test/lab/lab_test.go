@@ -385,7 +385,7 @@ func TestChangeIPKeepsNodeReachable(t *testing.T) {
 	}
 }
 
-func TestNodeRunsProcessesOnSmallDisk(t *testing.T) {
+func TestLabNodeStartsAndStopsProcessesAndEnforcesDiskSize(t *testing.T) {
 	l, n := start(t, Config{}, "fra")
 	if n[0].Running() {
 		t.Error("runs before it was started")

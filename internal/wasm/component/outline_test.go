@@ -49,7 +49,7 @@ func sameBut(t *testing.T, a, b []byte) bool {
 }
 
 // Components that differ in a few random bytes may have the same digest only if their code is the same.
-func TestComponentDigestChangesWithCodeButNotWithData(t *testing.T) {
+func TestComponentsShareDigestOnlyIfTheirCodeIsIdentical(t *testing.T) {
 	good := wasmtest.AnswerComponent("good day")
 	if !sameBut(t, good, wasmtest.AnswerComponent("good one")) {
 		t.Error("two programs of one toolchain are taken for different ones")

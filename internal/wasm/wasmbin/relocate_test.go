@@ -8,7 +8,7 @@ import (
 )
 
 // Relocating code to its own indices must change nothing. Relocating it to other indices and back must restore it.
-func TestRenumberingIndicesAndBackRestoresOriginalCode(t *testing.T) {
+func TestRenumberingIndicesInWasmCodeIsReversible(t *testing.T) {
 	for _, b := range wasmtest.Bombs() {
 		if b.Rule != "" {
 			continue

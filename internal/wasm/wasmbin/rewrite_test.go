@@ -33,7 +33,7 @@ func rewritable() []byte {
 	)))
 }
 
-func TestRewriteRejectsReservedExportAndOutOfBoundsData(t *testing.T) {
+func TestModuleWithReservedExportNameOrDataOutsideMemoryIsRejected(t *testing.T) {
 	var own, outside Module
 	own.Memory(1, 0)
 	own.Export("perigee:fuel", 2, 0)
@@ -127,7 +127,7 @@ func FuzzRewrite(f *testing.F) {
 }
 
 // Skeletons must be valid and small, and must differ even if only function bodies do.
-func TestModuleStrippedOfCodeIsSmallValidAndUniqueToItsOriginal(t *testing.T) {
+func TestModulesStayValidAndDistinctAfterFunctionBodiesAreStripped(t *testing.T) {
 	module := func(n int) *wasmbin.Rewritten {
 		var m Module
 		m.Memory(1, 0)

@@ -43,8 +43,8 @@ func TestStateStaysLinearizableUnderEachFault(t *testing.T) {
 	r.finish()
 }
 
-// TestCountsAnomaliesAndLostWritesUnderRandomFaults injects faults in random order, at random replicas. Its fourth node starts without a replica.
-func TestCountsAnomaliesAndLostWritesUnderRandomFaults(t *testing.T) {
+// TestMeasuresHowOftenRandomFaultsLoseWritesOrBreakLinearizability injects faults in random order, at random replicas. Its fourth node starts without a replica.
+func TestMeasuresHowOftenRandomFaultsLoseWritesOrBreakLinearizability(t *testing.T) {
 	need.Benchmark(t)
 	seed := numberFromEnv(t, "SEED", rand.Uint64())
 	fmt.Printf("FIGURE state_chaos_seed %d\n", seed)

@@ -15,7 +15,7 @@ import (
 
 // A node behind one-to-one NAT can join with its public address. A node that advertises an address which admits only
 // replies is refused with advice, and its token stays valid.
-func TestAdvertisedAddressIsAcceptedBehindOneToOneNATOnly(t *testing.T) {
+func TestNodeBehindNATCanAdvertisePublicAddressOnlyIfPeersCanReachIt(t *testing.T) {
 	s := begin(t, "fra", "wdc")
 	fra, wdc := s.member("fra"), s.member("wdc")
 

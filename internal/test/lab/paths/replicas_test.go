@@ -30,7 +30,7 @@ func sendUntil(t *testing.T, p *paths.Path, fault paths.Fault, what string, ok f
 
 func allLocal(c paths.Tally) bool { return c.Local == c.Requests && c.Failed == 0 }
 
-func TestFailingReplicaIsEjectedAndReturns(t *testing.T) {
+func TestTrafficAvoidsFailingReplicaAndReturnsAfterRecovery(t *testing.T) {
 	p := start(t, paths.Config{RTT: 50 * time.Millisecond})
 	must(t, p.DeployReplicas(t.Context()))
 	workerReportsEjection := func() bool {

@@ -59,9 +59,9 @@ func TestAcknowledgedRecordsAreNeverLost(t *testing.T) {
 	each(t, "what was acknowledged is everywhere in the end", func(v TrialResult) []string { return v.Lost })
 }
 
-// TestConflictingDeployIsKeptAfterAncestorIsGarbageCollected replays a trial in which a node stores a conflicting head
+// TestGarbageCollectingOldDeploysDoesNotLoseConcurrentDeploy replays a trial in which a node stores a conflicting head
 // just after the last copy of one of its ancestors was collected.
-func TestConflictingDeployIsKeptAfterAncestorIsGarbageCollected(t *testing.T) {
+func TestGarbageCollectingOldDeploysDoesNotLoseConcurrentDeploy(t *testing.T) {
 	if v, err := RunFaultTrial(2672099839); err != nil || len(v.Lost) > 0 {
 		t.Errorf("lost %v, error %v", v.Lost, err)
 	}
