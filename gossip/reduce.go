@@ -132,9 +132,10 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, au
 	if live == nil {
 		return l
 	}
+	kept := l.retainedRevisions(live)
 	l.liveFunction = &perigee.Function{
 		Name: name, Live: live.revision, Head: win.id, Placement: win.body.(*record.Pointer).Placement, Rollout: win.body.(*record.Pointer).Rollout,
-		History: l.recentRevisions(revisions, live.revision.ID), Kept: l.retainedRevisions(live), Timeline: l.recentDeployments(),
+		History: l.recentRevisions(revisions, live.revision, kept), Kept: kept, Timeline: l.recentDeployments(),
 		Split: l.splitOf(win), Expires: l.previewDeadline(win),
 	}
 	heads := l.history.latestDeploys
@@ -204,20 +205,21 @@ func (l *functionState) retainedRevisions(live *recordEntry) (out []*perigee.Rev
 	return out
 }
 
-// recentRevisions returns up to maxRevisionHistory revision IDs, newest first, always including the live one.
-func (l *functionState) recentRevisions(revisions []*recordEntry, live perigee.RevisionID) []perigee.RevisionID {
+// recentRevisions returns up to maxRevisionHistory revision IDs, newest first. They always include the live revision
+// and the rollback targets among kept, however old those are.
+func (l *functionState) recentRevisions(revisions []*recordEntry, live *perigee.Revision, kept []*perigee.Revision) []perigee.RevisionID {
+	required := append([]*perigee.Revision{live}, kept[:min(len(kept), maxRetainedRevisions)]...)
+	others := maxRevisionHistory - len(required)
 	out := make([]perigee.RevisionID, 0, min(len(revisions), maxRevisionHistory))
 	for _, e := range slices.Backward(revisions) {
-		if l.revisions[e.id] == nil {
-			continue
+		switch {
+		case l.revisions[e.id] == nil:
+		case slices.Contains(required, e.revision):
+			out = append(out, e.revision.ID)
+		case others > 0:
+			out = append(out, e.revision.ID)
+			others--
 		}
-		if len(out) == maxRevisionHistory {
-			if !slices.Contains(out, live) {
-				out[maxRevisionHistory-1] = live
-			}
-			break
-		}
-		out = append(out, e.revision.ID)
 	}
 	return out
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/test/member"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/placement"
@@ -77,4 +78,36 @@ func TestRestoreAndRollbackSkipFailedRevision(t *testing.T) {
 	member.WantErr(t, "promoting the failed revision", err, "--rollout all")
 	_, err = op.Promote(ctx, "shop", bad.Revision, node.DeployOptions{Rollout: placement.RolloutAll})
 	must(err)
+}
+
+func TestFailedDeploysNeverDisplaceLastGoodRevision(t *testing.T) {
+	deploys := 4
+	if need.LongEnabled() {
+		deploys = 24 // more than the revisions that are listed and spared by garbage collection
+	}
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra"}, CanaryDuration: time.Minute})
+	op, ctx := f.Operator(), t.Context()
+	good, _, err := deployAs(ctx, op, pack(t, "shop", wasmtest.Answer("good"), perigee.Policy{}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range deploys {
+		trap := pack(t, "shop", trapAtRoot(), perigee.Policy{})
+		trap.Health = fmt.Sprint("/healthz", i)
+		bad, _, err := deployAs(ctx, op, trap)
+		if err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, time.Minute, "the rollout stops and the good revision serves", func() error {
+			get(ctx, f, f.Members()[0], "shop")
+			if r := status(t, op, "shop").Rollout; r == nil || r.Live != bad.Revision || r.Stage != placement.StageStopped || r.Before != good.Revision {
+				return fmt.Errorf("deploy %d: rollout %+v", i, r)
+			}
+			return nil
+		})
+		served(t, f, "shop", "good")
+	}
+	if back, err := op.Rollback(ctx, "shop", node.DeployOptions{}); err != nil || back.Revision != good.Revision {
+		t.Errorf("rolled back to %s with error %v, want %s", back.Revision, err, good.Revision)
+	}
 }
