@@ -55,6 +55,8 @@ type Config struct {
 	// CountSplit is called with the outcome of each request that ran one of the revisions of a traffic split. It must
 	// not block, and may be nil.
 	CountSplit func(s *placement.Split, toCandidate, failed bool)
+	// CountSplitClient, if set, is called instead of CountSplit. It also gets the key that identifies the client.
+	CountSplitClient func(s *placement.Split, client string, toCandidate, failed bool)
 
 	// LoadOf returns the load that a peer reported at the end of a response, after the body has been read. If it is
 	// nil, only the load returned by RoundTrip is used.

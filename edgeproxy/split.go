@@ -63,15 +63,20 @@ func (v *requestState) onCandidate() bool { return v.split != nil && v.fn.Live.I
 // Probes of ejected replicas do not count, because only the live revision sends them.
 func (v *requestState) forward(ctx context.Context) error {
 	err := v.tryCandidates(ctx)
-	if v.split == nil || v.proxy.cfg.CountSplit == nil || v.probedEjected || v.isCandidateUnavailable(err) {
+	if v.split == nil || v.probedEjected || v.isCandidateUnavailable(err) {
 		return err
 	}
 	status := v.response.status
 	if err != nil {
 		status = errorResponseFor(err, v.fn).status
 	}
-	if status != statusClientClosedRequest {
-		v.proxy.cfg.CountSplit(v.split, v.onCandidate(), status >= http.StatusInternalServerError || v.response.headerErr != nil)
+	failed := status >= http.StatusInternalServerError || v.response.headerErr != nil
+	switch cfg := &v.proxy.cfg; {
+	case status == statusClientClosedRequest:
+	case cfg.CountSplitClient != nil:
+		cfg.CountSplitClient(v.split, v.splitClient(v.split.Key), v.onCandidate(), failed)
+	case cfg.CountSplit != nil:
+		cfg.CountSplit(v.split, v.onCandidate(), failed)
 	}
 	return err
 }

@@ -337,7 +337,7 @@ func (n *Node) initGateway() error {
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
-		Split: n.rollouts.SplitOf, CountSplit: n.replicator.CountSplitRequest,
+		Split: n.rollouts.SplitOf, CountSplitClient: n.replicator.CountSplitClientRequest,
 		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, RelayOf: n.relayRegion, WithAccepted: peerlink.WithAcceptCallback,
 		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
 		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gatewayChooser,

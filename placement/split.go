@@ -187,6 +187,10 @@ const (
 	// confidenceZ is the z-score of the confidence intervals around the two error rates. It is high because the
 	// comparison is repeated for as long as the split runs.
 	confidenceZ = 3
+
+	// Above highShare percent, the live revision may get fewer than the minBaseline requests that a comparison needs.
+	highShare   = 90
+	minBaseline = 20
 )
 
 // ExcessErrors returns why the candidate must be rolled back, or "" if it may continue. Its error rate must exceed the
@@ -195,11 +199,21 @@ const (
 // that a long healthy period cannot hide a new failure.
 func (s *Split) ExcessErrors() string {
 	for _, c := range s.comparisons {
+		// Without current requests, the live revision is judged by the whole split. That sample may never grow, so its
+		// uncertainty must not excuse the candidate. Current errors may be an outage that hits both revisions.
+		starved := c.Live.Requests < minBaseline && (s.Percent == 100 || s.Percent > highShare && c.Live.Errors == 0)
+		if starved {
+			c.Live = s.Total.Live
+		}
 		if c.Candidate.Errors < minErrorsToRollBack || c.Candidate.ErrorPercent()-c.Live.ErrorPercent() <= s.MaxErrors {
 			continue
 		}
 		candidateLow, _ := errorRateInterval(c.Candidate)
-		if _, liveHigh := errorRateInterval(c.Live); candidateLow > liveHigh {
+		_, liveHigh := errorRateInterval(c.Live)
+		if starved {
+			liveHigh = min(liveHigh, (c.Live.ErrorPercent()+s.MaxErrors)/100)
+		}
+		if candidateLow > liveHigh {
 			return fmt.Sprintf("%d of its %d requests failed (%.1f%%), compared with %d of %d (%.1f%%) on revision %s",
 				c.Candidate.Errors, c.Candidate.Requests, c.Candidate.ErrorPercent(), c.Live.Errors, c.Live.Requests, c.Live.ErrorPercent(), s.Live)
 		}

@@ -128,3 +128,24 @@ func TestTrafficSplitSelectsSameClientsAcrossReleases(t *testing.T) {
 		t.Errorf("selected the clients %q, want %q", got, want)
 	}
 }
+
+func TestSplitIsProtectedAtHighShares(t *testing.T) {
+	for name, c := range map[string]struct {
+		percent      float64
+		total, since perigee.SplitCounts
+		want         bool
+	}{
+		"raised to 100":           {100, splitCounts(0, 36, 60, 124), splitCounts(0, 0, 60, 120), true},
+		"started at 100":          {100, splitCounts(0, 0, 30, 200), splitCounts(0, 0, 30, 200), true},
+		"raised to 99":            {99, splitCounts(0, 500, 60, 170), splitCounts(0, 1, 60, 120), true},
+		"as bad as before":        {100, splitCounts(200, 400, 60, 120), splitCounts(0, 0, 60, 120), false},
+		"within the threshold":    {100, splitCounts(0, 400, 40, 1000), splitCounts(0, 0, 40, 1000), false},
+		"an outage of both at 95": {95, splitCounts(3, 900, 60, 160), splitCounts(3, 3, 60, 60), false},
+	} {
+		s := &Split{SplitSettings: perigee.SplitSettings{Percent: c.percent, MaxErrors: 5}, Total: c.total}
+		s.comparisons[0] = c.since
+		if got := s.ExcessErrors(); (got != "") != c.want {
+			t.Errorf("%s: got the verdict %q, want a rollback: %v", name, got, c.want)
+		}
+	}
+}

@@ -92,6 +92,9 @@ type meteredWriter struct {
 	remainingBytes int64 // bytes remaining of Content-Length; negative if unknown
 
 	upgrade *egress.Upgrade // nil unless the client requested a protocol upgrade
+
+	replaceNotFound func() // writes a response in place of one with status 404; may be nil
+	replaced        bool   // the original response is being discarded
 }
 
 // Meter implements runtime.Metered.
@@ -117,6 +120,14 @@ func (m *meteredWriter) Unwrap() http.ResponseWriter { return m.ResponseWriter }
 
 // WriteHeader implements http.ResponseWriter.
 func (m *meteredWriter) WriteHeader(status int) {
+	if replace := m.replaceNotFound; replace != nil && !m.wroteHeader && status == http.StatusNotFound {
+		m.replaceNotFound = nil
+		replace()
+		m.replaced = true
+	}
+	if m.replaced {
+		return
+	}
 	if !m.wroteHeader && status != http.StatusEarlyHints {
 		m.wroteHeader, m.status = true, status
 		m.beginResponse(status)
@@ -143,6 +154,9 @@ func (m *meteredWriter) beginResponse(status int) {
 
 // Write implements http.ResponseWriter.
 func (m *meteredWriter) Write(p []byte) (int, error) {
+	if m.replaced {
+		return len(p), nil
+	}
 	if m.remainingBytes >= 0 {
 		if m.remainingBytes -= int64(len(p)); m.remainingBytes <= 0 && !m.requestCounted {
 			m.recordUsage(m.readUsage(), usage.Counts{})

@@ -54,6 +54,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		asked = &c
 	}
 	defer m.closeUnusedUpgrade()
+	m.replaceNotFound = l.otherRevisionFile(fn.Name, rev, m, asked)
 	began := time.Now()
 	if h.rev.Manifest.Source != "" && h.transports.staticFiles.hasFile(asked) {
 		m.Meter(func() runtime.Usage {

@@ -2,6 +2,8 @@ package worker
 
 import (
 	"fmt"
+	"hash/maphash"
+	"slices"
 	"sync"
 	"time"
 
@@ -124,12 +126,15 @@ type splitMeter struct {
 
 type splitCounter struct {
 	total       perigee.SplitCounts
-	phase       string // the counts below belong to this phase of the split
+	clients     [2][]uint64 // the first minClientsToLimit clients of the live revision and the candidate
+	phase       string      // the counts below belong to this phase of the split
 	sinceChange perigee.SplitCounts
 	buckets     [splitBuckets]struct {
 		period int64 // number of the period that the counts belong to
 		counts perigee.SplitCounts
+		errors [2]errorsByClient
 	}
+	errors     [2]errorsByClient // of the live revision and the candidate, since the change
 	lastReport perigee.SplitReport
 	reportedAt time.Time
 }
@@ -138,14 +143,21 @@ func splitPeriod(now time.Time) int64 { return now.UnixNano() / int64(splitBucke
 
 // CountSplitRequest counts a finished request of one of the two revisions in a traffic split.
 func (r *Replicator) CountSplitRequest(s *placement.Split, toCandidate, failed bool) {
-	r.splitMeter.count(s.Candidate, s.Phase(), toCandidate, failed, time.Now())
+	r.CountSplitClientRequest(s, "", toCandidate, failed)
 }
 
-func (m *splitMeter) count(candidate perigee.RevisionID, phase string, toCandidate, failed bool, now time.Time) {
+// CountSplitClientRequest is like CountSplitRequest, but limits the weight of a single client's errors.
+func (r *Replicator) CountSplitClientRequest(s *placement.Split, client string, toCandidate, failed bool) {
+	r.splitMeter.count(s.Candidate, s.Phase(), maphash.String(clientSeed, client), toCandidate, failed, time.Now())
+}
+
+var clientSeed = maphash.MakeSeed()
+
+func (m *splitMeter) count(candidate perigee.RevisionID, phase string, client uint64, toCandidate, failed bool, now time.Time) {
 	var one perigee.SplitCounts
-	side := &one.Live
+	side, i := &one.Live, 0
 	if toCandidate {
-		side = &one.Candidate
+		side, i = &one.Candidate, 1
 	}
 	if side.Requests = 1; failed {
 		side.Errors = 1
@@ -160,16 +172,23 @@ func (m *splitMeter) count(candidate perigee.RevisionID, phase string, toCandida
 		c = &splitCounter{phase: phase}
 		m.byCandidate[candidate] = c
 	}
+	if len(c.clients[i]) < minClientsToLimit && !slices.Contains(c.clients[i], client) {
+		c.clients[i] = append(c.clients[i], client)
+	}
 	if c.total.Add(one); phase != c.phase {
 		return
 	}
 	period := splitPeriod(now)
 	b := &c.buckets[period%splitBuckets]
 	if b.period != period {
-		b.period, b.counts = period, perigee.SplitCounts{}
+		b.period, b.counts, b.errors = period, perigee.SplitCounts{}, [2]errorsByClient{}
 	}
 	b.counts.Add(one)
 	c.sinceChange.Add(one)
+	if failed {
+		b.errors[i].add(client)
+		c.errors[i].add(client)
+	}
 }
 
 // report returns a split's counts, which are at most splitReportInterval old. It starts a new phase if needed.
@@ -181,17 +200,34 @@ func (m *splitMeter) report(candidate perigee.RevisionID, phase string, now time
 		return perigee.SplitReport{}
 	}
 	if phase != c.phase {
-		*c = splitCounter{total: c.total, phase: phase}
+		*c = splitCounter{total: c.total, clients: c.clients, phase: phase}
 	}
 	if now.Sub(c.reportedAt) >= splitReportInterval {
 		c.lastReport, c.reportedAt = perigee.SplitReport{Total: c.total, Phase: phase, SinceChange: c.sinceChange}, now
+		recent := [2]errorsByClient{{}, {}}
 		for _, b := range c.buckets {
 			if splitPeriod(now)-b.period < splitBuckets {
 				c.lastReport.Recent.Add(b.counts)
+				for i, errors := range b.errors {
+					for client, n := range errors {
+						recent[i][client] += n
+					}
+				}
 			}
 		}
+		c.limitBusiestClient(&c.lastReport.SinceChange, c.errors)
+		c.limitBusiestClient(&c.lastReport.Recent, recent)
 	}
 	return c.lastReport
+}
+
+// limitBusiestClient applies errorsByClient.limit to each revision that has enough clients.
+func (c *splitCounter) limitBusiestClient(counts *perigee.SplitCounts, errors [2]errorsByClient) {
+	for i, side := range [...]*perigee.RequestCounts{&counts.Live, &counts.Candidate} {
+		if len(c.clients[i]) == minClientsToLimit {
+			errors[i].limit(side)
+		}
+	}
 }
 
 // setReports sets the reports to publish, and discards the counts of splits that are not among them.
