@@ -46,11 +46,11 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 		Use: "deploy [DIR|FILE]", Short: "Deploy a directory or source file", Args: maxArgs(1),
 		Long: "Deploy runs the manifest's build command, validates the function and uploads a revision signed with\n" +
 			"your key. One node compiles it and another stores a copy before it goes live. The command then waits\n" +
-			"until the planned replicas are warm, which means loaded and ready to serve.\n\n" +
+			"until the revision has passed its canary and the planned replicas are warm (loaded and ready to serve).\n\n" +
 			"If the function has state, deploy waits up to five more seconds for the replicas of the state, then prints\n" +
 			"the guarantee that holds for writes and their latency.\n\n" +
-			"The exit status is 1 if the revision does not go live, is not warm in time, or claims a route that\n" +
-			"belongs to another function.\n\n" +
+			"The exit status is 1 if the revision does not go live, fails its canary, is not ready in time, or\n" +
+			"claims a route that belongs to another function.\n\n" +
 			"With --env, deploy creates or updates an environment such as staging: the function NAME-ENV, with its own\n" +
 			"routes, variables, secrets and state. With --preview, it deploys an environment for a branch, which the\n" +
 			"cluster removes when it expires. Put DIR before --preview.\n\n" +
@@ -243,20 +243,33 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 		}
 	}
 	var problems []string
-	if s.Live.ID != d.Revision {
-		problems = append(problems, fmt.Sprintf("revision %s of key %s was deployed at the same time and won: deploy again to replace it", s.Live.ID, s.Live.Author))
-	} else if remote.RolloutStopped(s, d.Revision) {
-		problems = append(problems, fmt.Sprintf("the rollout %s; `perigee logs %s` has details; fix the problem and deploy "+
-			"again, or run it anyway with `perigee promote %s %s --rollout all`", s.Rollout.Text(), s.Name, s.Name, d.Revision))
-	} else if !wait.Satisfied(s) && wait.Timeout > 0 {
-		problems = append(problems, fmt.Sprintf("not warm %s after %v (%s): the rollout continues in the background, and "+
-			"`perigee show %s` shows the progress", wait, wait.Timeout, remote.ReplicaReadiness(s), s.Name))
+	if err := checkServing(s, d.Revision, wait); err != nil {
+		problems = append(problems, err.Error())
 	}
 	for _, r := range s.Contested {
 		problems = append(problems, fmt.Sprintf("%s%s belongs to function %s, which claimed it first: choose another host or path", r.Route.Host, r.Route.Path, r.Owner))
 	}
 	if len(problems) > 0 {
 		return errors.New(s.Name + ": " + strings.Join(problems, "; "))
+	}
+	return nil
+}
+
+// checkServing returns an error unless a revision that was made live serves and has passed its canary. It decides the
+// exit status of deploy, promote and rollback.
+func checkServing(s *admin.FunctionStatus, id perigee.RevisionID, wait remote.WaitCondition) error {
+	switch {
+	case s.Live.ID != id:
+		return fmt.Errorf("revision %s of key %s was deployed at the same time and won: deploy again to replace it", s.Live.ID, s.Live.Author)
+	case remote.RolloutStopped(s, id):
+		return fmt.Errorf("the rollout %s; `perigee logs %s` has details; fix the problem and deploy "+
+			"again, or run it anyway with `perigee promote %s %s --rollout all`", s.Rollout.Text(), s.Name, s.Name, id)
+	case wait.Timeout > 0 && !wait.Satisfied(s):
+		return fmt.Errorf("not warm %s after %v (%s): the rollout continues in the background, and "+
+			"`perigee show %s` shows the progress", wait, wait.Timeout, remote.ReplicaReadiness(s), s.Name)
+	case wait.Timeout > 0 && remote.CanaryPending(s):
+		return fmt.Errorf("the canary has no result after %v: the rollout continues in the background, and "+
+			"`perigee show %s` shows the progress; use a --timeout above the nodes' trial_time", wait.Timeout, s.Name)
 	}
 	return nil
 }

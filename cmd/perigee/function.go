@@ -108,12 +108,18 @@ func formatReplicaState(w perigee.Warmth) string {
 }
 
 func newRmCommand(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
+	return addYesFlag(&cobra.Command{
 		Use: "rm FUNCTION", Short: "Remove a function from the cluster", Args: exactArgs("FUNCTION"),
 		Example: "  perigee rm shop --env staging",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
+				return err
+			}
+			if _, _, err := p.Function(cmd.Context(), args[0]); err != nil {
+				return err
+			}
+			if err := confirmOutage(cmd, "removing "+args[0]+" stops it from serving, and deletes its code and secrets"); err != nil {
 				return err
 			}
 			ack, err := p.Remove(cmd.Context(), args[0])
@@ -122,5 +128,5 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			}
 			return t.printResult(cmd, ack, "%s removed; recorded on %s\n", args[0], display.List(ack.Stored))
 		},
-	}
+	})
 }

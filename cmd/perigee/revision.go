@@ -2,11 +2,13 @@ package main
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -35,7 +37,7 @@ func newPromote(t *clusterTarget) *cobra.Command {
 			})
 		},
 	}
-	addDeployOptionFlags(c, &opt)
+	addSwitchFlags(c, &opt)
 	return c
 }
 
@@ -43,8 +45,8 @@ func newRollback(t *clusterTarget) *cobra.Command {
 	var opt admin.DeployOptions
 	c := &cobra.Command{
 		Use: "rollback FUNCTION", Short: "Roll back to the previous revision, or abort a traffic split", Args: exactArgs("FUNCTION"),
-		Long: "Rollback makes the previously serving revision live. Replicas keep the last two revisions for this\n" +
-			"purpose. Use `perigee promote` to choose a specific revision.\n\n" +
+		Long: "Rollback makes the previously serving revision live. Replicas keep two earlier revisions, including\n" +
+			"the last good one. Use `perigee promote` to choose a specific revision.\n\n" +
 			"If the function has a traffic split, rollback only ends the split, and the live revision stays live.\n\n" +
 			"The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
 			"--placement manifest to restore the rules that the revision was deployed with.",
@@ -55,8 +57,14 @@ func newRollback(t *clusterTarget) *cobra.Command {
 			})
 		},
 	}
-	addDeployOptionFlags(c, &opt)
+	addSwitchFlags(c, &opt)
 	return c
+}
+
+// addSwitchFlags adds the flags of the commands that call switchRevision.
+func addSwitchFlags(c *cobra.Command, opt *admin.DeployOptions) {
+	addDeployOptionFlags(c, opt)
+	c.Flags().Duration("timeout", time.Minute, "maximum `DURATION` to wait until the revision serves; 0 does not wait")
 }
 
 // addDeployOptionFlags adds the flags shared by deploy, promote and rollback.
@@ -91,7 +99,7 @@ func checkDeployOptions(opt *admin.DeployOptions) error {
 	return nil
 }
 
-// switchRevision makes another revision live and prints the result.
+// switchRevision makes another revision live, waits until it serves, and prints the result.
 func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admin.DeployOptions, change func(p *admin.Person) (admin.Deployed, error)) error {
 	if err := checkDeployOptions(opt); err != nil {
 		return err
@@ -103,6 +111,17 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 	d, err := change(p)
 	if err != nil {
 		return err
+	}
+	wait := remote.WaitCondition{MinReplicas: 1} // an unreachable replica must not hold up a rollback
+	if wait.Timeout, err = cmd.Flags().GetDuration("timeout"); err != nil {
+		return err
+	}
+	s, err := remote.AwaitRevision(cmd.Context(), p, name, d.Revision, wait, display.NewProgress(cmd.ErrOrStderr()))
+	if err == nil {
+		err = checkServing(s, d.Revision, wait)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: revision %s is recorded, but: %w", name, d.Revision, err)
 	}
 	if !d.Changed {
 		return t.printResult(cmd, d, "%s: revision %s is live already, and there are no conflicts\n", name, d.Revision)

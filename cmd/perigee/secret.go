@@ -157,7 +157,7 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 }
 
 func newSecretRm(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
+	return addYesFlag(&cobra.Command{
 		Use: "rm FUNCTION NAME", Short: "Delete a secret", Args: exactArgs("FUNCTION", "NAME"),
 		Long: "Rm deletes a secret's value. Running instances keep it until they are reloaded. Nodes and backups\n" +
 			"may still have the encrypted value, so also rotate the underlying credential.",
@@ -173,6 +173,9 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 			}
 			for _, s := range list {
 				if s.Name == args[1] {
+					if err := confirmSecretRemoval(cmd, p, args[0], args[1]); err != nil {
+						return err
+					}
 					ack, err := p.RemoveSecret(cmd.Context(), args[0], args[1])
 					if err != nil {
 						return err
@@ -182,5 +185,30 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 			}
 			return fmt.Errorf("%s has no secret %q: `perigee secret ls %s` lists its secrets", args[0], args[1], args[0])
 		},
+	})
+}
+
+// confirmSecretRemoval calls confirmOutage if a revision that gets requests needs the secret.
+func confirmSecretRemoval(cmd *cobra.Command, p *admin.Person, function, name string) error {
+	fn, _, err := p.Function(cmd.Context(), function)
+	if errors.Is(err, admin.ErrNotFound) {
+		return nil
+	} else if err != nil {
+		return err
 	}
+	serving := []*perigee.Revision{fn.Live}
+	if fn.Split != nil {
+		serving = append(serving, fn.Split.Candidate)
+	}
+	for _, rev := range fn.Kept {
+		if fn.Rollout != nil && fn.Rollout.Before == rev.ID {
+			serving = append(serving, rev)
+		}
+	}
+	for _, rev := range serving {
+		if slices.Contains(rev.Manifest.SecretNames(), name) {
+			return confirmOutage(cmd, fmt.Sprintf("revision %s of %s needs %s, and cannot be loaded again without it", rev.ID, function, name))
+		}
+	}
+	return nil
 }

@@ -30,8 +30,8 @@ func newSplit(t *clusterTarget) *cobra.Command {
 			"candidate's share. Clients that have the candidate keep it when the share rises.\n\n" +
 			"The nodes roll the candidate back by themselves if it fails too often. To finish the split, run\n" +
 			"`perigee promote FUNCTION`. To abort it, run `perigee rollback FUNCTION`.\n\n" +
-			"The exit status is 1 if the candidate was rolled back. With --wait, it is also 1 if the split was aborted\n" +
-			"or is not running at the end.",
+			"The exit status is 1 if the candidate was rolled back. With --wait, it is also 1 if the split was aborted,\n" +
+			"is not running at the end, or its candidate has served no requests.",
 		Example: "  perigee split shop\n" +
 			"  perigee split shop 50\n" +
 			"  perigee split shop --wait 10m && perigee promote shop",
@@ -137,7 +137,7 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 	case wait > 0 && !s.Running():
 		return fmt.Errorf("%s: the split is still %s, so revision %s gets no traffic: see `perigee status`", name, s.State, s.Candidate)
 	case wait > 0 && s.Total.Candidate.Requests == 0:
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: revision %s has served no requests, so the split has not tested it\n", s.Candidate)
+		return fmt.Errorf("%s: revision %s has served no requests, so the split has not tested it: wait longer, or raise its share", name, s.Candidate)
 	}
 	return nil
 }

@@ -12,7 +12,6 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -134,18 +133,15 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 		return fn, plan, err
 	}
 	view := d.gossip.View()
-	if err := checkManifestKeysSupported(&fn.Live.Manifest, view); err != nil {
-		return fn, plan, err
-	}
 	if err := checkSplit(view, fn, revision, pointer); err != nil {
 		return fn, plan, err
 	}
-	if names := view.Desired.Unset(&fn.Live.Manifest); len(names) > 0 {
-		return fn, plan, fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", strings.Join(names, ", "), fn.Name, names[0])
-	}
 	plan = placement.NewPlanner(view).Plan(fn)
-	if len(plan.Holders) == 0 || len(plan.Unsatisfied) > 0 && !samePlacement(view.Desired.Functions[fn.Name], fn) {
-		return fn, plan, fmt.Errorf("the function's placement can't be satisfied now: %s", strings.Join(plan.Unsatisfied, "; "))
+	if err := checkCanServe(view, fn, plan); err != nil {
+		return fn, plan, err
+	}
+	if len(plan.Unsatisfied) > 0 && !samePlacement(view.Desired.Functions[fn.Name], fn) {
+		return fn, plan, errUnsatisfied(plan)
 	}
 	return fn, plan, nil
 }

@@ -59,25 +59,41 @@ func DeployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions
 		s, err := awaitSplit(ctx, p, m.Name, d.Revision, wait, show)
 		return d, s, err
 	}
-	for start := time.Now(); ; {
-		s, _, err := p.Function(ctx, m.Name)
-		if err != nil {
-			return d, nil, err
+	s, err := AwaitRevision(ctx, p, m.Name, d.Revision, wait, show)
+	return d, s, err
+}
+
+// AwaitRevision polls until a revision that was made live has passed its canary and the requested replicas are warm,
+// or until its rollout stops or the wait times out.
+func AwaitRevision(ctx context.Context, p *admin.Person, name string, id perigee.RevisionID, wait WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
+	defer show.ClearPending()
+	start := time.Now()
+	return PollFunction(ctx, p, name, max(wait.Timeout, RecordVisibilityTimeout), 100*time.Millisecond, func(s *admin.FunctionStatus) bool {
+		if RolloutStopped(s, id) || s.Live.ID == id && (wait.Satisfied(s) && !CanaryPending(s) || time.Since(start) >= wait.Timeout) {
+			return true
 		}
-		if RolloutStopped(s, d.Revision) {
-			return d, s, nil
+		if wait.Satisfied(s) && CanaryPending(s) {
+			show.ShowPending("waiting for the result of the canary")
+		} else {
+			show.ShowPending("warm on %s", ReplicaReadiness(s))
 		}
-		live, waited := s.Live.ID == d.Revision, time.Since(start)
-		if live && (wait.Satisfied(s) || waited >= wait.Timeout) || waited >= max(wait.Timeout, RecordVisibilityTimeout) {
-			return d, s, nil
-		}
-		show.ShowPending("warm on %s", ReplicaReadiness(s))
-		select {
-		case <-ctx.Done():
-			return d, nil, ctx.Err()
-		case <-time.After(100 * time.Millisecond):
+		return false
+	})
+}
+
+// CanaryPending reports whether canary runs in progress could still return the function to an earlier revision.
+func CanaryPending(s *admin.FunctionStatus) bool {
+	r := s.Rollout
+	if r == nil || r.Before == "" || r.Stage == placement.StageStopped {
+		return false
+	}
+	against := 0 // includes failures, because Holders can be more recent than Rollout
+	for _, h := range s.Holders {
+		if h.State == perigee.NodeAlive && (h.Trial == perigee.Trying || h.Trial == perigee.TrialFailed) {
+			against++
 		}
 	}
+	return against > 0 && against >= len(r.Passed)
 }
 
 // awaitSplit polls until a new split runs and the requested replicas of its candidate are ready, or the wait times

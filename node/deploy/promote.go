@@ -1,0 +1,59 @@
+package deploy
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// checkCanServe returns an error if fn's live revision could not serve requests. Deploys, rollbacks, promotions and
+// traffic splits all pass through it.
+func checkCanServe(v *perigee.View, fn *perigee.Function, plan placement.Plan) error {
+	if err := checkManifestKeysSupported(&fn.Live.Manifest, v); err != nil {
+		return err
+	}
+	if names := v.Desired.Unset(&fn.Live.Manifest); len(names) > 0 {
+		return fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", strings.Join(names, ", "), fn.Name, names[0])
+	}
+	if len(plan.Holders) == 0 {
+		return errUnsatisfied(plan)
+	}
+	return nil
+}
+
+func errUnsatisfied(plan placement.Plan) error {
+	return fmt.Errorf("the function's placement can't be satisfied now: %s", strings.Join(plan.Unsatisfied, "; "))
+}
+
+// CheckPromotions rejects a batch of records that sends clients to an existing revision which could not serve them.
+func (d *Deployer) CheckPromotions(records ...[]byte) error {
+	v := d.gossip.View()
+	for _, raw := range records {
+		_, ptr, err := decodeRecord[*record.Pointer](raw)
+		if err != nil || ptr.Revision.IsZero() {
+			continue
+		}
+		fn, id := v.Desired.Functions[ptr.Function], record.RevisionID(ptr.Revision)
+		if fn == nil {
+			continue
+		}
+		if id == fn.Live.ID {
+			if ptr.Split == nil || fn.Split != nil && ptr.Split.Settings.Percent <= fn.Split.Percent {
+				continue // no revision gains clients
+			}
+			id = record.RevisionID(ptr.Split.Revision)
+		}
+		rev, _, ok := d.gossip.RevisionByID(fn.Name, id)
+		if !ok || d.gossip.Verify(records...) != nil {
+			continue // gossip gives the reason, and tells an unauthorized key nothing about the function
+		}
+		next := &perigee.Function{Name: fn.Name, Live: rev, Head: record.ID(raw), Placement: ptr.Placement}
+		if err := checkCanServe(v, next, placement.NewPlanner(v).Plan(next)); err != nil {
+			return fmt.Errorf("nothing was changed: revision %s cannot serve: %w", id, err)
+		}
+	}
+	return nil
+}
