@@ -33,10 +33,12 @@ type replayableBody struct {
 
 	minBytesPerSecond int64 // minimum bytes per second until the response begins; negative disables the check
 
-	mu           sync.Mutex // held while src is read; guards the rest
-	timeInReads  time.Duration
-	replayBuffer []byte // replay buffer; nil once it has been discarded
-	reachedEOF   bool
+	bufferMu     sync.Mutex // guards replayBuffer; never held while src is read
+	replayBuffer []byte     // nil once it has been discarded
+
+	mu          sync.Mutex // held while src is read; guards the rest
+	timeInReads time.Duration
+	reachedEOF  bool
 }
 
 // bodyState says how much of a request body was read, which determines whether the request can be retried.
@@ -116,28 +118,43 @@ func (b *replayableBody) newReader() io.ReadCloser {
 // attemptBodyReader reads the body for a single attempt.
 type attemptBodyReader struct {
 	body   *replayableBody
-	off    int64 // guarded by body.mu
+	off    int64 // used only by Read
 	closed atomic.Bool
 }
 
-// Read blocks while the reader of another attempt is reading.
+// Read returns buffered data at once. The reader of a refused attempt may still be waiting for the client, which in turn
+// may be waiting for a reply to that data. Beyond the buffer, Read blocks while another attempt is reading.
 func (v *attemptBodyReader) Read(p []byte) (int, error) {
+	if n, err := v.replay(p); n > 0 || err != nil {
+		return n, err
+	}
 	b := v.body
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	switch {
-	case v.closed.Load():
-		return 0, http.ErrBodyReadAfterClose
-	case v.off < int64(len(b.replayBuffer)):
-		n := copy(p, b.replayBuffer[v.off:])
-		v.off += int64(n)
-		return n, nil
-	case v.off != b.bytesRead.Load():
+	if n, err := v.replay(p); n > 0 || err != nil {
+		return n, err
+	}
+	if v.off != b.bytesRead.Load() {
 		return 0, errBodyNotReplayable
 	}
 	n, err := b.readLocked(p)
 	v.off += int64(n)
 	return n, err
+}
+
+// replay reads from the replay buffer. It returns 0 and no error at the end of the buffer.
+func (v *attemptBodyReader) replay(p []byte) (n int, err error) {
+	if v.closed.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	b := v.body
+	b.bufferMu.Lock()
+	defer b.bufferMu.Unlock()
+	if v.off < int64(len(b.replayBuffer)) {
+		n = copy(p, b.replayBuffer[v.off:])
+		v.off += int64(n)
+	}
+	return n, nil
 }
 
 // Close makes future reads from this reader fail. It does not interrupt a Read in progress.
@@ -157,7 +174,8 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 		b.beforeFirstRead()
 		b.beforeFirstRead = nil
 	}
-	began := time.Now()
+	// A read that began before the response may belong to a refused attempt, and the current attempt needs its data.
+	began, keep := time.Now(), b.bufferingForReplay.Load()
 	if !b.stallGuard.beforeRead(b.bytesRead.Load() == 0, b.readTimeout()) {
 		return 0, os.ErrDeadlineExceeded
 	}
@@ -165,11 +183,13 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 	timely := b.stallGuard.afterRead(n)
 	b.timeInReads += time.Since(began)
 	b.frameBudget.Refund(n)
-	if size := b.bytesRead.Add(int64(n)); size <= maxReplayBufferBytes && b.bufferingForReplay.Load() {
+	b.bufferMu.Lock()
+	if size := b.bytesRead.Add(int64(n)); size <= maxReplayBufferBytes && keep {
 		b.replayBuffer = append(b.replayBuffer, p[:n]...)
 	} else {
 		b.replayBuffer = nil
 	}
+	b.bufferMu.Unlock()
 	switch {
 	case err == io.EOF:
 		b.reachedEOF = true

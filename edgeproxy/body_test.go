@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/iotest"
 
@@ -66,6 +67,46 @@ func TestRequestBodyStaysReadableAfterItsCopyForRetriesIsFreed(t *testing.T) {
 	rest, err := io.ReadAll(v)
 	if string(rest) != "llo" || err != nil || b.replayBuffer != nil {
 		t.Errorf("got %q, %v, kept %q", rest, err, b.replayBuffer)
+	}
+}
+
+// readCounter counts the calls of Read that have begun.
+type readCounter struct {
+	io.Reader
+	calls atomic.Int32
+}
+
+func (r *readCounter) Read(p []byte) (int, error) {
+	r.calls.Add(1)
+	return r.Reader.Read(p)
+}
+
+// An interactive client sends more only after a reply, so the read of a refused attempt is still pending during the next one.
+func TestPendingReadOfRefusedAttemptNeitherBlocksNorLosesData(t *testing.T) {
+	src, client := io.Pipe()
+	defer client.Close()
+	counted := &readCounter{Reader: src}
+	b := bodyOf(counted)
+	refused := b.newReader()
+	go func() { _, _ = io.Copy(io.Discard, refused) }()
+	_, _ = io.WriteString(client, "one")
+	poll.Until(t, "the next read is pending", func() bool { return counted.calls.Load() == 2 })
+	refused.Close()
+
+	next, first := b.newReader(), make([]byte, 3)
+	var replayed atomic.Bool
+	go func() {
+		_, _ = io.ReadFull(next, first)
+		replayed.Store(true)
+	}()
+	poll.Until(t, "the first message is replayed", replayed.Load)
+	equal(t, "first message", string(first), "one")
+
+	b.stopBuffering() // the reply
+	_, _ = io.WriteString(client, "two")
+	client.Close()
+	if rest, err := io.ReadAll(next); string(rest) != "two" || err != nil {
+		t.Errorf("second message: %q, %v", rest, err)
 	}
 }
 
