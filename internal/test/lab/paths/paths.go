@@ -103,6 +103,8 @@ func (p *Path) serveDirect() error {
 	})}
 	go func() { _ = p.direct.Serve(ln) }() // ends with Close
 	p.Direct = &http.Client{Transport: &http.Transport{
+		MaxIdleConnsPerHost: 100,
+
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return p.Gateway.Dial(ctx, "tcp", addr) },
 	}}
 	return nil
