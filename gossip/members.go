@@ -114,14 +114,10 @@ func (t *memberTable) removeUnlessAlive(ids []perigee.NodeID) {
 	}
 }
 
-// deathGracePeriod returns how long a node that memberlist declared dead remains a suspect, so that it can refute the
-// claim. In a small cluster memberlist decides within a second, which is too fast for a busy machine.
-func deathGracePeriod(nodes int) time.Duration {
-	if nodes >= 32 {
-		return 0
-	}
-	return 2 * time.Second
-}
+// deathGracePeriod is how long a node that memberlist declared dead remains a suspect, so that it can refute the claim.
+// memberlist believes a single accuser after a second or two. That is too fast for a busy machine, and a node that
+// receives nothing accuses everyone, so sooner or later a refutation is lost.
+const deathGracePeriod = 2 * time.Second
 
 // peerLiveness returns the state of a peer whose status is known, or "" if there has been no sign of life yet. It
 // mostly follows memberlist. However, memberlist does not authenticate senders and may miss nodes after many joins, so
@@ -263,7 +259,7 @@ func memberlistConfig(self perigee.NodeID, key []byte, t *memberlistTransport, t
 	c.ProbeTimeout = 500 * time.Millisecond // twice the longest round trip between the published regions
 	// With a multiplier of 1, a 50-node cluster detects a dead node in 3.0 to 4.9 s, compared with 5 to 10 s for 2 and
 	// 7 to 9 s for 3. A node limited to 5% of a CPU, with 10% packet loss elsewhere, caused no false positive in half
-	// an hour (TestKilledNodesAreDetectedQuickly, TestSlowNodeAndPacketLossCauseNoFalseDeaths). Small clusters get extra time from deathGracePeriod.
+	// an hour (TestKilledNodesAreDetectedQuickly, TestSlowNodeAndPacketLossCauseNoFalseDeaths). deathGracePeriod comes on top.
 	c.SuspicionMult = 1
 	c.SuspicionMaxTimeoutMult = 2
 	c.GossipInterval = 100 * time.Millisecond // nothing is sent unless there are updates

@@ -66,8 +66,7 @@ func TestSlowNodeAndPacketLossCauseNoFalseDeaths(t *testing.T) {
 	})
 }
 
-// A node that sends but receives nothing accuses all others, and never learns that they have refuted it. The cluster is
-// large enough to have no grace period.
+// A node that sends but receives nothing accuses all others, and never learns that they have refuted it.
 func TestNodeThatReceivesNothingCannotGetPeersDeclaredDead(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -19,7 +19,7 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	size := len(g.currentObserved().Nodes)
 	g.mu.Lock()
 	states, rows, dropped := g.core.statuses.pruneAndGetNodeStates(now, func(s *verifiedStatus) perigee.NodeState {
-		return peerLiveness(now, s, g.members.get(s.status.Node), heartbeatInterval(size), deathGracePeriod(size))
+		return peerLiveness(now, s, g.members.get(s.status.Node), heartbeatInterval(size), deathGracePeriod)
 	})
 	for _, id := range dropped {
 		g.core.clock.removePeerSample(id)
