@@ -26,6 +26,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 	v.beginMeasurement()
 	demand := v.placementInput()
 	excluded := false // a node rejected the request under a hard placement rule
+	awaitedReplica := false
 	var lost error
 	for {
 		now := time.Now()
@@ -38,6 +39,10 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 			d := placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, random)
 			if d.Refusal != nil && excluded && lost == nil && v.awaitViewUpdate(ctx) {
 				demand, excluded = v.placementInput(), false
+				continue
+			}
+			if d.Refusal != nil && d.Refusal.Cause == placement.CauseNoCopy && lost == nil && !awaitedReplica && v.awaitReplica(ctx, demand) {
+				demand, awaitedReplica = v.placementInput(), true
 				continue
 			}
 			if d.Refusal != nil {

@@ -3,6 +3,9 @@ package edgeproxy
 import (
 	"context"
 	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // Each node applies new placement rules as soon as it receives them. A node that is behind may forward requests to
@@ -10,12 +13,32 @@ import (
 const (
 	viewUpdateTimeout = time.Second
 	viewPollInterval  = 10 * time.Millisecond
+	// recentChange is how long after a change the status of the function's new replica may still be on its way.
+	recentChange = 10 * time.Second
 )
 
 // awaitViewUpdate is called when a peer rejects a request under a hard placement rule, which suggests that our View is
 // stale. It waits up to one second for an update and reloads the function. It reports whether an update arrived and
 // this node may still handle the request.
 func (v *requestState) awaitViewUpdate(ctx context.Context) bool {
+	return v.awaitView(ctx, func(*perigee.View) bool { return false })
+}
+
+// awaitReplica is like awaitViewUpdate, for a function of which no allowed node seems to have a copy. A placement change
+// can arrive before the status in which the new replica announces its copy. Without a recent change, it does not wait.
+func (v *requestState) awaitReplica(ctx context.Context, demand placement.Demand) bool {
+	fn := v.view.Desired.Functions[v.fn.Name]
+	if fn == nil || len(fn.Timeline) == 0 || time.Since(fn.Timeline[0].At).Abs() > recentChange {
+		return false
+	}
+	return v.awaitView(ctx, func(view *perigee.View) bool {
+		now := time.Now()
+		return placement.Route(demand, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, 0).Refusal == nil
+	})
+}
+
+// awaitView waits until the function changes or a new View satisfies arrived, and then reloads the function.
+func (v *requestState) awaitView(ctx context.Context, arrived func(*perigee.View) bool) bool {
 	end := time.NewTimer(viewUpdateTimeout)
 	defer end.Stop()
 	poll := time.NewTicker(viewPollInterval)
@@ -27,7 +50,7 @@ func (v *requestState) awaitViewUpdate(ctx context.Context) bool {
 		if fn == nil || !v.mayCall(&fn.Live.Manifest) {
 			return false
 		}
-		if fn != was {
+		if fn != was || view != v.view && arrived(view) {
 			if v.excludingResidencyRule = v.findExcludingResidencyRule(view); v.excludingResidencyRule != "" {
 				return false
 			}

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -47,6 +49,33 @@ func TestGatewayReroutesWithUpdatedPlacementAfterPeerRefusal(t *testing.T) {
 			}
 			equal(t, "tried", fmt.Sprint(h.tried()), c.tried)
 			equal(t, "what was asked for is told", strings.Contains(fmt.Sprint(spans.all), "/said"), !strings.Contains(c.name, "may not see"))
+		})
+	}
+}
+
+// A placement change can reach a gateway before the status in which the new replica announces its copy.
+func TestGatewayWaitsForNewReplicaOnlyAfterRecentPlacementChange(t *testing.T) {
+	for _, c := range []struct {
+		name              string
+		changed, announce time.Duration // the age of the change, and the delay of the replica's status
+		want              int
+	}{
+		{"recent change", time.Second, 100 * time.Millisecond, http.StatusOK},
+		{"the status comes too late", time.Second, 2 * viewUpdateTimeout, http.StatusServiceUnavailable},
+		{"old change", time.Hour, 100 * time.Millisecond, http.StatusServiceUnavailable},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := near("", ":absent")
+				w.change(func(m *perigee.Manifest) { m.Placement = perigee.Policy{Pin: []string{"fra"}} })
+				w.view.Load().Desired.Functions["hello"].Timeline = []perigee.Deployment{{At: time.Now().Add(-c.changed)}}
+				defer time.AfterFunc(c.announce, func() {
+					w.changeNode("fra-1", func(p *perigee.Peer) { p.Revisions = map[perigee.RevisionID]perigee.Warmth{testRev: perigee.Warm} })
+				}).Stop()
+				p := newProxy(t, w, "wdc-1", failing(nil), newHops().on("fra-1", answers("from fra ")))
+				rec, _ := send(p, request("GET", "/", nil))
+				equal(t, "status", rec.Code, c.want)
+			})
 		})
 	}
 }
