@@ -78,7 +78,12 @@ lab: bin/perigee ## test real clusters in network namespaces (Linux, root); SHOR
 
 .PHONY: race
 race: ## run the short tests under the race detector (needs a C compiler)
-	CGO_ENABLED=1 $(call gotest,-race -short) $$(go list $(PACKAGES) | grep -v /internal/test/sim/)
+	@# Package devcluster runs alone, because its cluster of ten nodes needs most of a core under the race detector.
+	go list $(PACKAGES) >/dev/null
+	for only in -v ''; do \
+		packages=$$(go list $(PACKAGES) | grep -v /internal/test/sim/ | grep $$only /internal/cli/devcluster) || continue; \
+		CGO_ENABLED=1 $(call gotest,-race -short) $$packages || exit 1; \
+	done
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME

@@ -163,8 +163,7 @@ func TestRequestsGoToNearestPinnedReplica(t *testing.T) {
 }
 
 func TestTenNodesRunInOneProcess(t *testing.T) {
-	need.LongOrRace(t)
-	t.Parallel()
+	need.LongOrRace(t) // not parallel, because ten nodes would starve the clusters of other tests
 	f := start(t, true, "fra", "fra", "wdc", "wdc", "syd", "syd", "tok", "sao", "lon", "mad")
 	m, archive := hello(t, perigee.Policy{})
 	rev := deploy(t, f, m, archive)
