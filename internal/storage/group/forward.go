@@ -15,6 +15,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
+// errNewElection ends the wait for a response. It is no sign that the node is down, so the request gets the full time to
+// be repeated.
+var errNewElection = errors.New("an election took place before the node responded")
+
 // forward sends a request to another node. It stops waiting after an election, even one that the same node has won:
 // that node may have restarted without the request.
 func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*http.Response, error) {
@@ -30,7 +34,8 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
 			v := s.cfg.View()
 			if now := s.primaryOf(v, function); election != 0 && (now != primary && now != node || s.latestElection(v, function) > election) {
-				break
+				decided.Do(func() { cancel(errNewElection) })
+				return
 			}
 			select {
 			case <-answered:
@@ -52,7 +57,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		if cancel(nil); r.Context().Err() != nil {
 			return nil, context.Cause(r.Context())
 		}
-		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", function, node, s.cfg.Self.ID, err), unreachable: true}
+		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", function, node, s.cfg.Self.ID, err), unreachable: !errors.Is(err, errNewElection)}
 	}
 	resp.Request, resp.Body = r, &cancelingBody{resp.Body, cancel}
 	return checkRedirect(resp)
