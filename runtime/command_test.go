@@ -99,7 +99,7 @@ func TestInstanceIsReusableAfterProcExit(t *testing.T) {
 	}
 }
 
-// The warning is about packages that read random bytes at startup. It does not apply to programs that start anew for
+// The warning is about packages that read random bytes at startup. It does not apply to programs that restart for
 // each request.
 func TestGoPackagesThatSeedRandomIDsAtStartupCauseWarning(t *testing.T) {
 	for _, name := range []string{"github.com/rs/xid", "github.com/oklog/ulid/v2", "github.com/rs/xids"} {
