@@ -45,6 +45,8 @@ type Manifest struct {
 	Lambda   Lambda   `toml:"lambda" json:"-"`
 	Wrangler Wrangler `toml:"wrangler" json:"-"`
 
+	StartupHooks *bool `toml:"startup_hooks" json:"-"` // false leaves the library-specific startup code out of the bundle; nil = true
+
 	Environment  Environment         `toml:"-" json:"environment,omitzero"` // zero = production
 	Environments map[string]Manifest `toml:"environments" json:"-"`         // keys that differ in each environment; applied before a deploy
 	Inherit      []string            `toml:"inherit" json:"-"`              // in an entry of Environments: parts of production's configuration to keep

@@ -20,8 +20,8 @@ node24:
 		{ echo "make test-apps needs Node.js 24 on PATH, or micromamba to install it"; exit 1; }
 
 .PHONY: test-apps
-test-apps: bin/perigee node24 ## compare apps with workerd, Node.js, Deno and CPython (needs Node.js 24 and python3); QUICK=1 for a subset, APP=NAME for one
-	PATH="$(NODE24_PATH)" PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) go test -trimpath -count=1 -timeout 2h -run '^TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
+test-apps: bin/perigee node24 ## compare apps with workerd, Node.js, Deno and CPython (needs Node.js 24 and python3); QUICK=1 for a subset, APP=NAME for one, HOOKS=off or both for startup_hooks = false
+	PATH="$(NODE24_PATH)" PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) PERIGEE_APPS_HOOKS=$(HOOKS) go test -trimpath -count=1 -timeout 2h -run '^TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
 
 .PHONY: js-modules
 js-modules: ## regenerate internal/lang/modules/npm and the Unicode tables from the lock file (needs npm)

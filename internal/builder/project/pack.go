@@ -91,6 +91,7 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 func (p *Project) bundleJavaScript() (*source.Program, error) {
 	m := p.Manifest
 	o := source.Options{Warm: m.WarmPaths(), Shared: m.Isolation == "shared", Include: m.Include, Platform: p.bundlerPlatformOptions()}
+	o.NoStartupHooks = p.startupHooksDisabled()
 	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
 	if mode, ok := m.Env["NODE_ENV"]; ok {
 		define := map[string]string{"process.env.NODE_ENV": fmt.Sprintf("%q", mode)}
@@ -98,6 +99,11 @@ func (p *Project) bundleJavaScript() (*source.Program, error) {
 		o.Platform.Define = define
 	}
 	return source.Bundle(p.Dir, cmp.Or(p.entryFile, m.Source), o)
+}
+
+// startupHooksDisabled reports whether the manifest says startup_hooks = false.
+func (p *Project) startupHooksDisabled() bool {
+	return p.Manifest.StartupHooks != nil && !*p.Manifest.StartupHooks
 }
 
 // locateStaticFiles returns a directory and the path of the static files below it, and checks their routing rules.

@@ -21,6 +21,7 @@ type resolver struct {
 	deno                    *denoResolver
 	preferNodePackageBuilds bool     // whether packages resolve to their builds for Node.js
 	includedFiles           []string // the files of Options.Include
+	startupHooks            bool     // whether known libraries get their startup code
 }
 
 func (p *resolver) setup(b esbuild.PluginBuild) {
@@ -40,8 +41,10 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 	if !p.platform.HasWranglerConfig {
 		preferNodePostgres(b)
 	}
-	setupLibraryHooks(b)
-	setupSeedRenewal(b)
+	if p.startupHooks {
+		setupLibraryHooks(b)
+		setupSeedRenewal(b)
+	}
 	p.setupNodeProject(b)
 }
 

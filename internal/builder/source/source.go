@@ -48,6 +48,8 @@ type Options struct {
 	Shared   bool     // instances serve several requests without a reset
 	Include  []string // files and directories that the program can read with node:fs
 	Platform Platform
+
+	NoStartupHooks bool // leave out all startup code that is specific to a library
 }
 
 // Bundle builds the program whose entry point is file in the project directory dir. Errors include source positions.
@@ -72,7 +74,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, preferNodePackageBuilds: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
+	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, startupHooks: !o.NoStartupHooks, preferNodePackageBuilds: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
 	optional := append([]string{globalsModule}, o.Platform.modulePaths()...)
 	if deno.isDenoProject {
 		optional = append(optional, "js/platform/deno-files.ts")

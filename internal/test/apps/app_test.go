@@ -33,6 +33,8 @@ type app struct {
 	name   string
 	dir    string // the working copy
 	probes bool
+
+	withoutHooks bool // deploy with startup_hooks = false
 }
 
 // configFiles make a project deployable as it is. Without one of them, the suite generates a perigee.toml.
@@ -89,6 +91,10 @@ func (a *app) prepare(t *testing.T, s *suite) {
 		writeFile(t, manifest, expand(a.generatedManifest()))
 	} else if a.Manifest != "" {
 		writeFile(t, manifest, expand(a.Manifest))
+	}
+	if a.withoutHooks {
+		text, _ := os.ReadFile(manifest) // a project with a Wrangler configuration may have none
+		writeFile(t, manifest, "startup_hooks = false\n"+string(text))
 	}
 }
 

@@ -40,11 +40,24 @@ func newSuite(t *testing.T) *suite {
 
 func TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes(t *testing.T) {
 	s := newSuite(t)
-	for _, a := range loadApps(t) {
-		if a.Quick || !quickOnly() {
-			t.Run(a.name, func(t *testing.T) { s.compare(t, a) })
+	for _, suffix := range hookVariants(t) {
+		for _, a := range loadApps(t) {
+			if a.withoutHooks = suffix != ""; a.Quick || !quickOnly() {
+				t.Run(a.name+suffix, func(t *testing.T) { s.compare(t, a) })
+			}
 		}
 	}
+}
+
+// hookVariants returns a suffix of the test names for each run of the apps. The run with startup hooks has none.
+func hookVariants(t *testing.T) []string {
+	const off = "-without-hooks"
+	value := os.Getenv("PERIGEE_APPS_HOOKS")
+	variants, ok := map[string][]string{"": {""}, "on": {""}, "off": {off}, "both": {"", off}}[value]
+	if !ok {
+		t.Fatalf("invalid HOOKS=%s: expected on, off or both", value)
+	}
+	return variants
 }
 
 func quickOnly() bool { return os.Getenv("PERIGEE_APPS_QUICK") != "" }
