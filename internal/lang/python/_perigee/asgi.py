@@ -109,10 +109,11 @@ class Connection:
     async def run(self, app: App, state: Message) -> None:
         x = self.exchange
         prefix, client = x.prefix, x.client
+        raw_path, _, query = (prefix + x.raw_target).encode('latin-1').partition(b'?')
         await app({
             'type': 'http', 'asgi': {'version': '3.0', 'spec_version': '2.4'}, 'http_version': '1.1', 'method': x.method, 'scheme': x.scheme,
-            'root_path': unquote(prefix), 'path': unquote(prefix + x.path), 'raw_path': (prefix + x.path).encode(),
-            'query_string': x.query.encode(), 'headers': wasi.encode_headers(x.headers_with_host()),
+            'root_path': unquote(prefix), 'path': unquote(prefix + x.path), 'raw_path': raw_path,
+            'query_string': query, 'headers': wasi.encode_headers(x.headers_with_host()),
             'client': (client, 0) if client else None, 'server': x.server, 'state': state.copy(),
         }, self.receive, self.send)
         if not x.finished:

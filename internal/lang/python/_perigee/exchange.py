@@ -24,9 +24,11 @@ class Exchange:
         else:
             self.method, self.scheme, self.host = 'GET', 'https', 'localhost'
             self.headers = [('accept', '*/*'), ('x-forwarded-for', '127.0.0.1')]
+            target = target.encode().decode('latin-1')
         self.last_values = dict(self.headers)
-        self.target = target
-        self.path, _, self.query = target.partition('?')
+        self.raw_target = target  # one character for each byte that the client sent
+        self.target = target if target.isascii() else target.encode('latin-1').decode(errors='replace')
+        self.path, _, self.query = self.target.partition('?')
 
     @property
     def url(self) -> str:

@@ -1,6 +1,5 @@
 """Arranges the heap so that a request writes to few pages. The host has to restore each page that a request changes."""
 import gc
-import operator
 import re
 import sys
 import types
@@ -36,7 +35,8 @@ def immortalize() -> None:
     """Stops the reference counting of code, constants, classes and namespaces, which would write to all their pages."""
     allowed = [*IMMORTAL_TYPES, *family(type)]
     objects = gc.get_objects()
-    objects += list(map(operator.attrgetter('__code__.co_consts'), filter(types.FunctionType.__instancecheck__, objects)))
+    # isinstance would read __class__, which makes a lazy proxy create its target.
+    objects += [o.__code__.co_consts for o in objects if type(o) is types.FunctionType]
     for at in range(0, len(objects), BATCH):
         batch = objects[at:at + BATCH]
         mark(batch + gc.get_referents(*batch), allowed)

@@ -9,7 +9,7 @@ from wit_world.imports import types
 
 from . import host, wasi
 
-Head = tuple[str, str, str, str, wasi.Headers]  # method, scheme, host, target, headers
+Head = tuple[str, str, str, str, wasi.Headers]  # method, scheme, host, target, headers, all decoded as Latin-1
 
 MAX_BLOCKING_WRITE = 4096  # The limit of blocking-write-and-flush in wasi:io.
 FINISH, RELEASE = 1, 2  # The flags of http.send.
@@ -34,8 +34,6 @@ class HostTransport:
     def read_head(self) -> Head:
         lines = imports.host.exchange(HEAD_CALL)[host.HEADER.size:].decode('latin-1').split('\n')
         method, scheme, authority, target = lines[:4]
-        if not target.isascii():
-            target = target.encode('latin-1').decode(errors='replace')
         return method, scheme, authority, target, list(zip(lines[4::2], lines[5::2]))
 
     def begin(self, status: int, headers: Iterable[tuple[str, str]]) -> None:
@@ -70,7 +68,8 @@ class WasiTransport:
         request = self.request
         method = request.method()
         return (method.value if isinstance(method, types.Method_Other) else type(method).__name__.removeprefix('Method_').upper(),
-                'http' if isinstance(request.scheme(), types.Scheme_Http) else 'https', request.authority(), request.path_with_query() or '/',
+                'http' if isinstance(request.scheme(), types.Scheme_Http) else 'https', request.authority(),
+                (request.path_with_query() or '/').encode().decode('latin-1'),
                 [(name.lower(), value.decode('latin-1')) for name, value in request.headers().entries()])
 
     def begin(self, status: int, headers: Iterable[tuple[str, str]]) -> None:

@@ -12,7 +12,7 @@ from .wasi import Headers
 
 
 def adapt(app: Callable[..., Any]) -> Handler:
-    script_name = os.environ.get('SCRIPT_NAME', '').rstrip('/')
+    script_name = os.environ.get('SCRIPT_NAME', '').rstrip('/').encode().decode('latin-1')
 
     def serve(exchange: Exchange) -> None:
         response = Response(exchange)
@@ -32,13 +32,14 @@ def adapt(app: Callable[..., Any]) -> Handler:
 
 def environment(exchange: Exchange, script_name: str) -> dict[str, Any]:
     name, port = exchange.server
-    prefix, path = exchange.prefix, exchange.path
-    uri = prefix + exchange.target
+    prefix = exchange.prefix
+    path, _, query = exchange.raw_target.partition('?')
+    uri = prefix + exchange.raw_target
     if not prefix and (path + '/').startswith(script_name + '/'):
         prefix, path = script_name, path.removeprefix(script_name)
     environ: dict[str, Any] = {
         'REQUEST_METHOD': exchange.method, 'SCRIPT_NAME': unquote(prefix, 'latin-1'), 'PATH_INFO': unquote(path, 'latin-1'),
-        'QUERY_STRING': exchange.query, 'RAW_URI': uri, 'REQUEST_URI': uri, 'REMOTE_ADDR': exchange.client, 'REMOTE_PORT': '0',
+        'QUERY_STRING': query, 'RAW_URI': uri, 'REQUEST_URI': uri, 'REMOTE_ADDR': exchange.client, 'REMOTE_PORT': '0',
         'SERVER_NAME': name, 'SERVER_PORT': str(port), 'SERVER_PROTOCOL': 'HTTP/1.1', 'SERVER_SOFTWARE': 'perigee',
         'wsgi.version': (1, 0), 'wsgi.url_scheme': exchange.scheme, 'wsgi.errors': sys.stderr,
         'wsgi.input': io.BufferedReader(exchange.body, 8192), 'wsgi.input_terminated': True,
@@ -58,6 +59,7 @@ def environment(exchange: Exchange, script_name: str) -> dict[str, Any]:
 class Response:
     """Holds back the headers until the body begins, so that an error handler can still replace them."""
     head: tuple[int, Headers] | None = None
+    remaining: int | None = None  # the bytes that Content-Length still allows
 
     def __init__(self, exchange: Exchange) -> None:
         self.exchange = exchange
@@ -67,12 +69,20 @@ class Response:
             if self.exchange.status:
                 raise exc_info[1].with_traceback(exc_info[2])
             traceback.print_exception(*exc_info)
-        self.head = int(status.split()[0]), headers
+        elif self.head:
+            raise AssertionError('start_response was called a second time without exc_info')
+        self.head, self.remaining = (int(status.split()[0]), headers), None
+        for name, value in headers:
+            if name.lower() == 'content-length':
+                self.remaining = max(0, int(value))
         return self.write
 
     def write(self, data: bytes) -> None:
         if not self.head:
             raise RuntimeError('the WSGI application did not call start_response')
+        if self.remaining is not None:
+            data = data[:self.remaining]
+            self.remaining -= len(data)
         if self.exchange.status:
             self.exchange.write(data)
         else:
