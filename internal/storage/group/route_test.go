@@ -6,7 +6,10 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -68,4 +71,39 @@ func TestOnlyRepeatableCallIsResentAfterLostResponse(t *testing.T) {
 			t.Errorf("repeatable=%v: %v", repeatable, err)
 		}
 	}
+}
+
+// The first attempt has taken longer than a request is repeated for a primary that is down.
+func TestCallIsRepeatedAfterElectionEvenIfItHasWaitedLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		group := newGroupID(1)
+		var view atomic.Pointer[perigee.View]
+		elect := func(term uint64) {
+			v := viewWithHome(&perigee.Home{Node: "ams-1", Number: homeNumber(nil, group, term)})()
+			v.Observed.Nodes = map[perigee.NodeID]*perigee.Peer{"ams-1": {NodeClaims: claims("ams-1"), State: perigee.NodeAlive}}
+			view.Store(v)
+		}
+		elect(2)
+		attempts := 0
+		primary := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			if attempts++; attempts > 1 {
+				return Respond(r, http.StatusNoContent, http.Header{}, nil), nil
+			}
+			time.Sleep(2 * primaryDownWait)
+			elect(3)
+			<-r.Context().Done()
+			return nil, r.Context().Err()
+		})
+		s := New(Config{Self: claims("fra-1"), View: view.Load, Control: func(perigee.NodeID) http.RoundTripper { return primary }, Legacy: func(*Service) Legacy { return nil }})
+		defer s.Close()
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://target/", strings.NewReader("data"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := s.Route(&Call{Kind: &Kind{PeerPath: "/test", Forward: func(_, _ *http.Request) {}}, Function: function, Name: "target", Request: r, Repeatable: true})
+		if err != nil || attempts != 2 {
+			t.Fatalf("%v after %d attempts", err, attempts)
+		}
+		resp.Body.Close()
+	})
 }
