@@ -145,10 +145,7 @@ func (n *Node) serveStateMove(r *http.Request) (any, error) {
 	if h == nil {
 		return nil, err
 	}
-	if h.Node == n.ID() {
-		return struct{}{}, n.state.Move(r.Context(), function, to)
-	}
-	return struct{}{}, n.relayStateCommand(r.Context(), "the primary", h.Node, "/state/move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)))
+	return struct{}{}, n.state.Move(r.Context(), function, to)
 }
 
 // stateHome is like state.Home, but its error distinguishes an unknown function from a function without state.
@@ -161,7 +158,7 @@ func (n *Node) stateHome(function string) (*perigee.Home, error) {
 	return h, err
 }
 
-// relayStateCommand runs a move or a promotion on another node. If that node refuses, the error is its message alone.
+// relayStateCommand runs a command such as a promotion on another node. If that node refuses, the error is its message alone.
 // role describes the node in the error if it is unreachable.
 func (n *Node) relayStateCommand(ctx context.Context, role string, id perigee.NodeID, path string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, http.NoBody)

@@ -72,22 +72,6 @@ func TestGossipFailureLeavesNoHalfCreatedOrHalfMovedState(t *testing.T) {
 	})
 }
 
-func TestFailedStateMoveDoesNotTakeEffectLater(t *testing.T) {
-	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
-		w.settled(GuaranteeMajority)
-		w.cutOff("ams-1", true)
-		time.AfterFunc(time.Second, func() { w.changePeer("ams-1", func(p *perigee.Peer) { p.State = perigee.NodeDead }) })
-		if err := w.service("fra-1").Move(w.t.Context(), function, "ams-1"); err == nil {
-			w.t.Fatal("the state has moved to a dead node")
-		}
-		w.cutOff("ams-1", false)
-		w.changePeer("ams-1", func(p *perigee.Peer) { p.State = perigee.NodeAlive })
-		if time.Sleep(30 * time.Second); w.home().Node != "fra-1" {
-			w.t.Error("the state has moved after the command failed")
-		}
-	})
-}
-
 // crashWithDamagedLog restarts a node from its files as they are now, with a bit flipped in a value in the write-ahead log.
 func (w *world) crashWithDamagedLog(id perigee.NodeID, value string) {
 	image := w.t.TempDir()

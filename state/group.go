@@ -78,8 +78,8 @@ func (s *Service) Found(ctx context.Context, function string) error {
 	return s.groups.Found(ctx, function)
 }
 
-// Move makes another node the primary of a function's state, and returns once it is. It must be called on the present
-// primary. No write is lost. The choice is permanent: after a failover, the state returns to that node.
+// Move makes another node the primary of a function's state, and returns once it is. No write is lost. The choice is
+// permanent: after a failover, the state returns to that node.
 func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) error {
 	return s.groups.Move(ctx, function, to)
 }

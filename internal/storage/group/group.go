@@ -63,6 +63,7 @@ type Service struct {
 	changedFunctions changedFunctionSet
 	claimErrors      sync.Map // by function: the error of the last Claim, if it failed
 	founding         sync.Map // the functions for which Found is running
+	moves            sync.Map // by function: a pointer to the destination of the move that this node is carrying out
 
 	storage              atomic.Pointer[Storage] // nil until the directory is open
 	shuttingDown         atomic.Bool             // the node is shutting down and is transferring its leaderships (HandOn)

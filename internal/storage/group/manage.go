@@ -17,87 +17,7 @@ const (
 	leaderPollInterval = 10 * time.Millisecond
 	// electionWait is how long Promote gives the remaining voters to elect a primary by themselves.
 	electionWait = 5 * time.Second
-	// announceWait is how long Move waits for the new primary's Home record. The move has succeeded even without one.
-	announceWait = 5 * time.Second
 )
-
-// Move makes another node the primary of a function's state, and returns once it is. It must be called on the present
-// primary. No write is lost. The choice is permanent: after a failover, the state returns to that node.
-func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) error {
-	if err := s.move(ctx, function, to); err != nil {
-		return fmt.Errorf("move the state of %s: %w", function, err)
-	}
-	return nil
-}
-
-func (s *Service) move(ctx context.Context, function string, to perigee.NodeID) error {
-	if h := LatestHome(s.cfg.View(), function); h == nil || h.Node != s.cfg.Self.ID {
-		return fmt.Errorf("node %s is not the primary of this state", s.cfg.Self.ID)
-	}
-	if err := checkDestination(s.cfg.View(), function, to); err != nil && to != s.cfg.Self.ID {
-		return err
-	}
-	g, err := s.awaitLeadership(ctx, function)
-	if err != nil {
-		return err
-	}
-	before := g.Status().Settings.Primary
-	for began := time.Now(); ; {
-		err := Propose(ctx, g, store.Op{Kind: store.OpSetPrimary, Key: string(to)})
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, replica.ErrNotLeader) || time.Since(began) > failoverWait || !Sleep(ctx, leaderPollInterval) {
-			return err
-		}
-	}
-	for unavailableSince, leadingSince := time.Now(), time.Now(); ; {
-		v := s.cfg.View()
-		if s.primaryOf(v, function) != to && (s.ReplicaOf(v, function) != nil || !s.leadsUnannounced(ctx, function, to)) {
-			leadingSince = time.Now()
-		}
-		if h := LatestHome(v, function); h != nil && h.Node == to || time.Since(leadingSince) > announceWait {
-			return nil
-		}
-		if err := checkDestination(v, function, to); err == nil {
-			unavailableSince = time.Now()
-		} else if time.Since(unavailableSince) > failoverWait {
-			if Propose(ctx, g, store.Op{Kind: store.OpSetPrimary, Key: before}) != nil {
-				return fmt.Errorf("%w; the state will move once that is resolved", err)
-			}
-			return fmt.Errorf("%w; the move was canceled", err)
-		}
-		if !Sleep(ctx, leaderPollInterval) {
-			return fmt.Errorf("%s has not taken over yet, but the move continues: %w", to, context.Cause(ctx))
-		}
-	}
-}
-
-// leadsUnannounced asks a node whether it leads a function's group. It is for a former member, which gets no other news.
-func (s *Service) leadsUnannounced(ctx context.Context, function string, node perigee.NodeID) bool {
-	ctx, cancel := context.WithTimeout(ctx, primaryDownWait)
-	defer cancel()
-	_, err := RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, "/state/replication/"+function, nil)
-	return Sleep(ctx, maxRetryPause) && err == nil
-}
-
-func checkDestination(v *perigee.View, function string, to perigee.NodeID) error {
-	p := v.Observed.Nodes[to]
-	if p == nil {
-		return fmt.Errorf("there is no node %s", to)
-	}
-	switch rule, allowed := MayStore(v, function, p.NodeClaims); {
-	case !allowed:
-		return fmt.Errorf("node %s may not store this state: %s", to, rule)
-	case v.Desired.Functions[function] == nil:
-		return errors.New("the function was removed, so its placement rules are unknown: deploy it again, or export its buckets")
-	case RunsEarlierRelease(v, to):
-		return fmt.Errorf("%s runs an earlier release: upgrade it first", to)
-	case !isAvailable(v, p):
-		return fmt.Errorf("%s is down, stopping or out of disk space: see `perigee node ls`", to)
-	}
-	return nil
-}
 
 // HandOn transfers the leadership of all Raft groups to other nodes before this node stops. The leadership moves back
 // after the node restarts.
@@ -239,10 +159,6 @@ func (s *Service) serveStandbyTakeover(r *http.Request, peer perigee.NodeClaims)
 		return respondWithOutcome(r, errors.New("the standby lacks writes that the primary's damaged copy has"))
 	}
 	return respondWithOutcome(r, s.Promote(r.Context(), function, false))
-}
-
-func (s *Service) serveMove(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return respondWithOutcome(r, s.Move(r.Context(), r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))))
 }
 
 func (s *Service) servePromote(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

@@ -32,6 +32,7 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 	routes := map[string]PeerHandler{
 		"POST /state/found/{function}":          s.FromAllowedNode(s.serveCreateState),
 		"POST /state/move/{function}":           s.serveMove,
+		"POST /state/prefer/{function}":         s.servePrefer,
 		"POST /state/promote/{function}":        s.servePromote,
 		"POST /state/replace/{function}":        s.serveStandbyTakeover,
 		"POST /state/reinstate/{function}/{id}": s.serveReinstate,

@@ -14,7 +14,7 @@ import (
 // reboot.
 const unreachableMemberTimeout = time.Minute
 
-// planMembers chooses the members and the leader of a function's Raft group. It implements replica.Config.Plan.
+// planMembers chooses the members and the leader of a function's Raft group.
 func (s *Service) planMembers(function string, status replica.Status) replica.Target {
 	v := s.cfg.View()
 	if h := LatestHome(v, function); h == nil || IDOf(h) > status.Group { // the group may not last, so it takes no new members

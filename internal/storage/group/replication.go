@@ -122,7 +122,7 @@ func (s *Service) localReplication(v *perigee.View, function string) (Replicatio
 		return Replication{}, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
 	}
 	status, self := g.Status(), s.cfg.Self
-	target := s.planMembers(function, status)
+	target := s.planWithMove(function, status)
 	r := Replication{Guarantee: GuaranteeSingle, Primary: self.ID, Replicas: []Replica{{Node: self.ID, Voter: true, Current: true}}}
 	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
 	if fn := v.Desired.Functions[function]; fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {

@@ -1,0 +1,244 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// A move has two steps, so that one that fails does not take effect later. The primary first copies the state to the future
+// members. It keeps that intention only in memory, so it ends with the request, the leadership or the process. It then
+// stores the new preferred primary, which takes over within moments. If it does not, the previous one is stored again.
+
+const (
+	// announceWait is how long Move waits for the new primary's Home record. The move has succeeded even without one.
+	announceWait = 5 * time.Second
+	// takeoverWait is how long a node with a current copy may take to become the primary. It allows for a failed transfer.
+	takeoverWait = 30 * time.Second
+)
+
+// Move makes another node the primary of a function's state, and returns once it is. No write is lost. The choice is
+// permanent: after a failover, the state returns to that node. After an error, the preferred primary is unchanged unless the
+// error says otherwise.
+func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) error {
+	var silence error // of a primary that may have received the request
+	for failingSince := time.Now(); ; {
+		primary, began := s.primaryOf(s.cfg.View(), function), time.Now()
+		var err error
+		switch primary {
+		case "":
+			return fmt.Errorf("move the state of %s: the function has no state", function)
+		case s.cfg.Self.ID:
+			err = s.moveAsPrimary(ctx, function, to)
+		default:
+			_, err = RequestFromPeer(ctx, s.cfg.Control(primary), http.MethodPost, "/state/move/"+function+"?to="+url.QueryEscape(string(to)), nil)
+		}
+		if err == nil {
+			return nil
+		}
+		refusal, answered := errors.AsType[*StatusError](err)
+		_, deposed := errors.AsType[*retryError](err)
+		unreachable := !answered && primary != s.cfg.Self.ID
+		if unreachable && ctx.Err() == nil {
+			silence = fmt.Errorf("the primary %s is unreachable: see `perigee status` for the next step, and whether it had already recorded the move: %w", primary, err)
+			err = silence
+		} else if time.Since(began) > failoverWait { // it was copying until now
+			failingSince = time.Now()
+		}
+		repeat := deposed || unreachable || answered && refusal.Status == http.StatusMisdirectedRequest
+		if !repeat || time.Since(failingSince) > s.retryTimeLimit(function, &retryError{unreachable: unreachable}) || !Sleep(ctx, maxRetryPause) {
+			if silence != nil && !unreachable {
+				return fmt.Errorf("%w; before that, %w", err, silence)
+			}
+			return err
+		}
+	}
+}
+
+// moveAsPrimary returns a retryError, and has changed nothing, if this node is not the primary.
+func (s *Service) moveAsPrimary(ctx context.Context, function string, to perigee.NodeID) (err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("move the state of %s: %w", function, err)
+		}
+	}()
+	if err := checkDestination(s.cfg.View(), function, to); err != nil && to != s.cfg.Self.ID {
+		return err
+	}
+	if st := s.storage.Load(); st != nil {
+		s.moves.Store(function, &to)
+		st.Replicas.Replan()
+		defer st.Replicas.Replan()
+		defer s.moves.CompareAndDelete(function, &to)
+	}
+	before, err := s.copyForMove(ctx, function, to)
+	if err != nil {
+		return err
+	}
+	if before == to {
+		return s.awaitTakeover(ctx, function, to)
+	}
+	if err = s.prefer(ctx, function, to); err == nil {
+		err = s.awaitTakeover(ctx, function, to)
+	}
+	if err == nil {
+		return nil
+	}
+	// The causes are not wrapped, because a retryError would make the caller start again.
+	if undoErr := s.prefer(context.WithoutCancel(ctx), function, before); undoErr != nil {
+		return fmt.Errorf("%v; the move could not be canceled (%v), so %s may still take over: to prevent that, run `perigee state move %s %s`", err, undoErr, to, function, s.cfg.Self.ID)
+	}
+	return fmt.Errorf("%v; the move was canceled", err)
+}
+
+// copyForMove returns the preferred primary once all members that a move needs have a current copy.
+func (s *Service) copyForMove(ctx context.Context, function string, to perigee.NodeID) (perigee.NodeID, error) {
+	for unavailableSince := time.Now(); ; {
+		v := s.cfg.View()
+		g := s.ReplicaOf(v, function)
+		if g != nil && g.Status().Fault != nil && len(g.Status().Members) == 1 {
+			return "", g.Status().Fault
+		}
+		if g == nil || !g.Status().IsLeader {
+			return "", RetryLater("%s is not the primary of this state: see `perigee status`", s.cfg.Self.ID)
+		}
+		status := g.Status()
+		if latest, ok := s.moves.Load(function); ok && *latest.(*perigee.NodeID) != to || !ok && status.Settings.Primary != string(to) {
+			return "", errors.New("another move has replaced this one")
+		}
+		future := s.planAfterMove(function, status, to)
+		lacksCopy := func(node perigee.NodeID) bool {
+			m := status.Member(node)
+			return m == nil || !m.Current && (node == to || !m.Voter)
+		}
+		if to == s.cfg.Self.ID || future.Leader == to && !slices.ContainsFunc(future.Voters, lacksCopy) {
+			return perigee.NodeID(status.Settings.Primary), nil
+		}
+		err := checkDestination(v, function, to)
+		if m := status.Member(to); err == nil && m != nil && !m.SilentSince.IsZero() {
+			err = fmt.Errorf("%s does not respond to the primary %s: check the network between them", to, s.cfg.Self.ID)
+		}
+		if err == nil {
+			unavailableSince = time.Now()
+		} else if time.Since(unavailableSince) > failoverWait {
+			return "", fmt.Errorf("%w; the move was canceled", err)
+		}
+		if !Sleep(ctx, leaderPollInterval) {
+			return "", fmt.Errorf("%w; the move was canceled", context.Cause(ctx))
+		}
+	}
+}
+
+// planAfterMove returns the membership that a group will have once a node is its preferred primary.
+func (s *Service) planAfterMove(function string, status replica.Status, to perigee.NodeID) replica.Target {
+	status.Settings.Primary = string(to)
+	return s.planMembers(function, status)
+}
+
+// planWithMove implements replica.Config.Plan. It adds the future members of a move as learners.
+func (s *Service) planWithMove(function string, status replica.Status) replica.Target {
+	t := s.planMembers(function, status)
+	if to, moving := s.moves.Load(function); moving && len(t.Voters) > 0 {
+		for _, node := range s.planAfterMove(function, status, *to.(*perigee.NodeID)).Voters {
+			if !slices.Contains(t.Voters, node) && !slices.Contains(t.Learners, node) {
+				t.Learners = append(t.Learners, node)
+			}
+		}
+	}
+	return t
+}
+
+// prefer stores the preferred primary through whichever node leads the group.
+func (s *Service) prefer(ctx context.Context, function string, node perigee.NodeID) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*failoverWait)
+	defer cancel()
+	_, err := s.Fetch(ctx, function, "/state/prefer/"+function+"?node="+url.QueryEscape(string(node)), nil, func() ([]byte, error) {
+		return nil, s.preferAsPrimary(ctx, function, node)
+	})
+	return err
+}
+
+func (s *Service) preferAsPrimary(ctx context.Context, function string, node perigee.NodeID) error {
+	g := s.ReplicaOf(s.cfg.View(), function)
+	if g == nil {
+		return RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
+	}
+	if err := Propose(ctx, g, store.Op{Kind: store.OpSetPrimary, Key: string(node)}); err != nil {
+		return s.StorageError(function, g, err)
+	}
+	return nil
+}
+
+// awaitTakeover waits until the preferred primary leads.
+func (s *Service) awaitTakeover(ctx context.Context, function string, to perigee.NodeID) error {
+	for began, availableAt, followingAt := time.Now(), time.Now(), time.Now(); ; {
+		v := s.cfg.View()
+		leads := s.primaryOf(v, function) == to
+		if h := LatestHome(v, function); leads && h != nil && h.Node == to {
+			return nil
+		}
+		if leads = leads || s.ReplicaOf(v, function) == nil && s.leadsUnannounced(ctx, function, to); !leads {
+			followingAt = time.Now()
+		}
+		err := checkDestination(v, function, to)
+		switch {
+		case time.Since(followingAt) > announceWait:
+			return nil
+		case err == nil && !leads && time.Since(began) > takeoverWait:
+			return fmt.Errorf("%s has not taken over within %v: see `perigee status`", to, takeoverWait)
+		case err == nil:
+			availableAt = time.Now()
+		case time.Since(availableAt) > failoverWait:
+			return err
+		}
+		if !Sleep(ctx, leaderPollInterval) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// leadsUnannounced asks a node whether it leads a function's group. It is for a former member, which gets no other news.
+func (s *Service) leadsUnannounced(ctx context.Context, function string, node perigee.NodeID) bool {
+	ctx, cancel := context.WithTimeout(ctx, primaryDownWait)
+	defer cancel()
+	_, err := RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, "/state/replication/"+function, nil)
+	return Sleep(ctx, maxRetryPause) && err == nil
+}
+
+func checkDestination(v *perigee.View, function string, to perigee.NodeID) error {
+	p := v.Observed.Nodes[to]
+	if p == nil {
+		return fmt.Errorf("there is no node %s", to)
+	}
+	switch rule, allowed := MayStore(v, function, p.NodeClaims); {
+	case !allowed:
+		return fmt.Errorf("node %s may not store this state: %s", to, rule)
+	case v.Desired.Functions[function] == nil:
+		return errors.New("the function was removed, so its placement rules are unknown: deploy it again, or export its buckets")
+	case RunsEarlierRelease(v, to):
+		return fmt.Errorf("%s runs an earlier release: upgrade it first", to)
+	case !isAvailable(v, p):
+		return fmt.Errorf("%s is down, stopping or out of disk space: see `perigee node ls`", to)
+	}
+	return nil
+}
+
+func (s *Service) serveMove(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	err := s.moveAsPrimary(r.Context(), r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to")))
+	if retry, deposed := errors.AsType[*retryError](err); deposed {
+		return nil, retry
+	}
+	return respondWithOutcome(r, err)
+}
+
+func (s *Service) servePrefer(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	return Respond(r, http.StatusNoContent, http.Header{}, nil), s.preferAsPrimary(r.Context(), r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("node")))
+}
