@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/klauspost/compress/gzip"
@@ -28,6 +29,9 @@ func (b build) writeArchive(w io.Writer) error {
 		{name: dir + "LICENSE", mode: 0o644, source: "LICENSE"},
 		{name: dir + "README.md", mode: 0o644, source: "README.md"},
 		{name: dir + "CHANGELOG.md", mode: 0o644, source: "CHANGELOG.md"},
+	}
+	for _, name := range []string{"perigee.1.gz", "perigee.bash", "perigee.zsh", "perigee.fish"} {
+		entries = append(entries, entry{name: dir + name, mode: 0o644, source: filepath.Join(b.manualDir, name)})
 	}
 	if b.os == "linux" {
 		entries = append(entries,

@@ -20,7 +20,7 @@ func (b build) writeDeb(w io.Writer) error {
 	if err := os.WriteFile(filepath.Join(b.workDir, "perigee.service"), []byte(unit), 0o644); err != nil {
 		return err
 	}
-	variables := map[string]string{"ARCH": b.arch, "VERSION": b.debianVersion(), "BUILD": b.workDir}
+	variables := map[string]string{"ARCH": b.arch, "VERSION": b.debianVersion(), "BUILD": b.workDir, "MANUAL": b.manualDir, "MAINTAINER": maintainer}
 	config, err := nfpm.ParseFileWithEnvMapping("packaging/deb/nfpm.yaml", func(name string) string { return variables[name] })
 	if err != nil {
 		return err

@@ -24,6 +24,7 @@ import (
 const (
 	homepage     = "https://github.com/perigee-edge/perigee"
 	description  = "Edge-distributed function gateway"
+	maintainer   = "The Perigee authors <perigee-edge@users.noreply.github.com>"
 	checksumFile = "SHA256SUMS"
 )
 
@@ -58,8 +59,16 @@ func release(out string, systems []string) error {
 			return err
 		}
 	}
+	manualDir, err := os.MkdirTemp("", "perigee-manual-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(manualDir)
+	if err := writeManual(manualDir, v); err != nil {
+		return err
+	}
 	for _, system := range systems {
-		if err := releaseSystem(out, v, system); err != nil {
+		if err := releaseSystem(out, build{version: v, manualDir: manualDir}, system); err != nil {
 			return fmt.Errorf("%s: %w", system, err)
 		}
 	}
@@ -74,16 +83,16 @@ func releaseFiles(out string) []string {
 // build is the compiled program for one system.
 type build struct {
 	version
-	os, arch string
-	workDir  string // temporary directory that contains the binary
+	os, arch  string // "" = this machine
+	workDir   string // temporary directory that contains the binary
+	manualDir string // temporary directory with the files of writeManual
 }
 
 func (b build) binary() string { return filepath.Join(b.workDir, "perigee") }
 
 func (b build) name() string { return fmt.Sprintf("perigee_%s_%s_%s", b.fileVersion(), b.os, b.arch) }
 
-func releaseSystem(out string, v version, system string) (err error) {
-	b := build{version: v}
+func releaseSystem(out string, b build, system string) (err error) {
 	if b.os, b.arch, _ = strings.Cut(system, "/"); b.os == "" || b.arch == "" {
 		return errors.New("invalid system: expected OS/ARCH, such as linux/amd64")
 	}

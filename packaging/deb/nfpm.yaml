@@ -5,14 +5,14 @@ version_schema: none
 arch: ${ARCH}
 section: net
 priority: optional
-maintainer: The Perigee authors <perigee-edge@users.noreply.github.com>
+maintainer: ${MAINTAINER}
 homepage: https://github.com/perigee-edge/perigee
 description: |-
   edge-distributed function gateway
   Perigee runs JavaScript, TypeScript, Python, Go and other WebAssembly
   functions on a cluster of your own machines. This package contains the node,
   the command line and a systemd unit.
-depends: [adduser, ca-certificates, init-system-helpers]
+depends: [adduser, ca-certificates, "init-system-helpers (>= 1.54~)"]
 
 # The package has no node.toml. `perigee cluster init` and `perigee cluster join` write it, and on a machine that only
 # uses the command line, an existing file would select a local node that does not exist.
@@ -21,7 +21,13 @@ contents:
   - {dst: /lib/systemd/system/perigee.service, src: "${BUILD}/perigee.service", expand: true, file_info: {mode: 0644}}
   - {dst: /etc/perigee, type: dir, file_info: {mode: 0755}}
   - {dst: /usr/share/doc/perigee/copyright, src: packaging/deb/copyright, file_info: {mode: 0644}}
-  - {dst: /usr/share/doc/perigee/CHANGELOG.md, src: CHANGELOG.md, file_info: {mode: 0644}}
+  - {dst: /usr/share/doc/perigee/changelog.gz, src: "${MANUAL}/changelog.gz", expand: true, file_info: {mode: 0644}}
+  - {dst: /usr/share/doc/perigee/NEWS.gz, src: "${MANUAL}/NEWS.gz", expand: true, file_info: {mode: 0644}}
+  - {dst: /usr/share/man/man1/perigee.1.gz, src: "${MANUAL}/perigee.1.gz", expand: true, file_info: {mode: 0644}}
+  - {dst: /usr/share/bash-completion/completions/perigee, src: "${MANUAL}/perigee.bash", expand: true, file_info: {mode: 0644}}
+  - {dst: /usr/share/zsh/vendor-completions/_perigee, src: "${MANUAL}/perigee.zsh", expand: true, file_info: {mode: 0644}}
+  - {dst: /usr/share/fish/vendor_completions.d/perigee.fish, src: "${MANUAL}/perigee.fish", expand: true, file_info: {mode: 0644}}
+  - {dst: /usr/share/lintian/overrides/perigee, src: packaging/deb/lintian-overrides, file_info: {mode: 0644}}
   - {dst: /usr/share/doc/perigee/examples/node.toml, src: configs/node.toml, file_info: {mode: 0644}}
   - {dst: /usr/share/perigee/prometheus-alerts.yml, src: configs/prometheus-alerts.yml, file_info: {mode: 0644}}
   - {dst: /usr/share/perigee/grafana-dashboard.json, src: configs/grafana-dashboard.json, file_info: {mode: 0644}}
