@@ -61,7 +61,7 @@ func (d *session) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) err
 				d.deploy(ctx)
 			}
 		case e := <-w.Events:
-			if ignoredByWatcher(e.Name) || isCacheDir(e.Name) || d.isBuildOutput(e.Name) || e.Op == fsnotify.Chmod {
+			if ignoredByWatcher(e.Name) || isCacheDir(e.Name) || d.isBuildOutput(e.Name) || d.isOwnOutput(e.Name) || e.Op == fsnotify.Chmod {
 				continue
 			}
 			if e.Has(fsnotify.Create) {
@@ -117,6 +117,19 @@ func (d *session) isBuildOutput(path string) bool {
 	m := d.project.Manifest
 	return err == nil && m.Build != "" && m.Source != "" && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
 		return name == "dist" || name == "build" || name == "out" || strings.Contains(name, ".timestamp-") // Vite's temporary configuration
+	})
+}
+
+// isOwnOutput reports whether the session's output is redirected to a file. Each deploy would otherwise cause the next.
+func (d *session) isOwnOutput(path string) bool {
+	changed, err := os.Stat(path)
+	return err == nil && slices.ContainsFunc([]io.Writer{d.Stdout, d.Stderr, os.Stdout, os.Stderr}, func(w io.Writer) bool {
+		f, ok := w.(*os.File)
+		if !ok {
+			return false
+		}
+		own, err := f.Stat()
+		return err == nil && os.SameFile(own, changed)
 	})
 }
 
@@ -177,9 +190,9 @@ func isCacheDir(path string) bool {
 // goTempSuffix ends the name of a file that `go build` briefly creates next to its output.
 const goTempSuffix = "-go-tmp-umask"
 
-// ignoredByWatcher reports whether a path is build output, an editor's file or part of version control. Installed packages
+// ignoredByWatcher reports whether a path is build output, a log, an editor's file or part of version control. Installed packages
 // are ignored too, because installing one also changes the package list.
 func ignoredByWatcher(path string) bool {
 	name := filepath.Base(path)
-	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, goTempSuffix) || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore" && !isLocalVariablesFile(path))
+	return name == "node_modules" || name == "__pycache__" || strings.HasSuffix(name, ".wasm") || strings.HasSuffix(name, ".log") || strings.HasSuffix(name, goTempSuffix) || strings.HasSuffix(name, "~") || (strings.HasPrefix(name, ".") && name != "." && name != ".." && name != ".perigeeignore" && !isLocalVariablesFile(path))
 }
