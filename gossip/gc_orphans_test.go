@@ -79,7 +79,7 @@ func TestRedeployAcrossPartitionKeepsSecrets(t *testing.T) {
 }
 
 // While a node of an earlier release is present, all nodes keep the records that it keeps, so that they are not resent
-// forever. They are collected once it is upgraded.
+// forever. They have no effect, and are collected once it is upgraded.
 func TestRecordsOfRemovedFunctionsAreKeptUntilAllNodesAreUpgraded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -95,7 +95,7 @@ func TestRecordsOfRemovedFunctionsAreKeptUntilAllNodesAreUpgraded(t *testing.T) 
 		hold := func(secrets int) func() bool {
 			return func() bool {
 				for _, n := range nodes {
-					if len(n.View().Desired.Secrets) != secrets || n.core.Root() != nodes[0].core.Root() {
+					if len(n.View().Desired.Secrets) != 0 || len(n.core.records.secrets) != secrets || n.core.Root() != nodes[0].core.Root() {
 						return false
 					}
 				}

@@ -95,11 +95,11 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 		obsolete = append(obsolete, gone...)
 		l = reduceFunction(name, excludeEntries(revisions, gone), excludeEntries(pointers, gone), secrets, auth)
 	}
-	if s.collectOrphans {
-		if ended := l.recordsBeforeRemoval(secrets); len(ended) > 0 {
+	if ended := l.recordsBeforeRemoval(secrets); len(ended) > 0 {
+		if s.collectOrphans {
 			obsolete = append(obsolete, ended...)
-			l.secrets = reduceSecrets(excludeEntries(secrets, ended), auth)
 		}
+		l.secrets = reduceSecrets(excludeEntries(secrets, ended), auth)
 	}
 	l.obsoleteRecords = append(obsolete, l.endPreview(s.now, excludeEntries(secrets, obsolete), auth)...)
 	return l

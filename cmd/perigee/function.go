@@ -110,6 +110,8 @@ func formatReplicaState(w perigee.Warmth) string {
 func newRmCommand(t *clusterTarget) *cobra.Command {
 	return addYesFlag(&cobra.Command{
 		Use: "rm FUNCTION", Short: "Remove a function from the cluster", Args: exactArgs("FUNCTION"),
+		Long: "Rm stops a function and deletes its code and secrets. Its buckets are kept for 30 days, and a deploy\n" +
+			"under the same name finds them again. On a terminal, rm asks for confirmation.",
 		Example: "  perigee rm shop --env staging",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())
