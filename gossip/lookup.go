@@ -138,6 +138,12 @@ func (g *Gossip) Heads(function string) []perigee.Digest {
 	return g.currentState.Load().latestDeployIDs(function)
 }
 
+// PreviewExpired reports whether a function is a preview that has expired, as opposed to one that was removed.
+func (g *Gossip) PreviewExpired(function string) bool {
+	l := g.currentState.Load().functions[function]
+	return l != nil && !l.previewEndedAt.IsZero() && !l.previewDeadline(l.history.winningDeploy()).IsZero()
+}
+
 // Past returns the IDs of earlier deployments that the function's next deployment record should list in
 // record.Pointer.Past. Listing them allows their records to be garbage-collected.
 func (g *Gossip) Past(function string) []perigee.Digest {

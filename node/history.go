@@ -90,6 +90,7 @@ func (n *Node) serveHistory(r *http.Request) (any, error) {
 		return names[key]
 	}
 	n.recordSplitRollbacks(n.View())
+	n.recordExpiredPreviews(n.View())
 	h := n.history.Query(q, func(c *admin.Change) bool {
 		return (mayRead(c.Function) || c.Key == caller.Key) && (q.Key == "" || q.Key == string(c.Key) || q.Key == nameOf(c.Key))
 	})

@@ -206,6 +206,7 @@ func (n *Node) watchView(ctx context.Context) error {
 			continue
 		case <-changed:
 			n.recordSplitRollbacks(n.View())
+			n.recordExpiredPreviews(n.View())
 		case <-tick.C:
 			load, now := n.totalLoad(), time.Now()
 			traffic, sudden := n.replicator.Traffic(n.proxy.Asked(), now)
