@@ -37,7 +37,7 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 	}
 	if o.outbound, err = e.Transport(m.Name, m.Outbound); err == nil {
 		o.outbound.Environment = m.Environment
-		o.guestRoundTripper = r.newServiceRouter(rev, &o)
+		o.guestRoundTripper = withEnvironmentNames(m, r.gossip.View, r.newServiceRouter(rev, &o))
 	}
 	return o, err
 }

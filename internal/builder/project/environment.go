@@ -39,7 +39,7 @@ func selectEnvironment(dir string, top *perigee.Manifest, doc *strict.Doc, o Opt
 		slices.Sort(defined)
 		return nil, fmt.Errorf("the environment %s is not defined (found: %s): add [environments.%[1]s] to %[3]s", name, strings.Join(slices.Compact(defined), ", "), bundle.ManifestName)
 	}
-	m, err := bundle.SelectEnvironment(top, doc, name)
+	m, err := bundle.SelectEnvironment(top, doc, o.Environment)
 	if err == nil && m.Wrangler.Environment == "" && slices.Contains(inWrangler, name) {
 		m.Wrangler.Environment = name
 	}
@@ -49,6 +49,14 @@ func selectEnvironment(dir string, top *perigee.Manifest, doc *strict.Doc, o Opt
 // inherits reports whether a part of another platform's top-level configuration applies to the selected environment.
 func (p *Project) inherits(part string) bool {
 	return p.options.Environment.Name == "" || p.Manifest.Wrangler.Environment != "" || slices.Contains(p.Manifest.Inherit, part)
+}
+
+// serviceFunction returns the function that a service binding may call in the selected environment.
+func (p *Project) serviceFunction(function string) string {
+	if p.inherits(bundle.InheritOutbound) || slices.Contains(p.Manifest.Outbound, "fn:"+function) {
+		return function
+	}
+	return bundle.Counterpart(function, p.options.Environment)
 }
 
 // skipsTrigger reports whether the selected environment leaves out a trigger from another platform's configuration.
@@ -101,11 +109,6 @@ func (p *Project) applyWranglerEnvironment(c *wrangler.Config) error {
 	if !p.inherits(bundle.InheritVariables) {
 		c.Vars = nil
 	}
-	if !p.inherits(bundle.InheritOutbound) {
-		c.Services = slices.DeleteFunc(c.Services, func(s wrangler.Service) bool {
-			return s.Service != c.Name && !slices.Contains(m.Outbound, "fn:"+toDNSLabel(s.Service))
-		})
-	}
 	if c.InheritsTriggers && len(c.Triggers.Crons) > 0 && !p.options.Environment.IsPreview() {
 		p.warn("%s: as in Wrangler, the environment %s runs the schedules of the top level: to turn them off, set triggers.crons to [] in its section", c.File, m.Wrangler.Environment)
 	}
@@ -151,6 +154,12 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 		isOtherScheme := func(s string) bool { return !strings.HasPrefix(s, scheme) || s == "fn:"+production.Name }
 		if len(slices.DeleteFunc(slices.Clone(m.Outbound), func(s string) bool { return isOtherScheme(s) || s == "fn:"+m.Name })) == 0 {
 			note("outbound", slices.DeleteFunc(slices.Clone(production.Outbound), isOtherScheme))
+		}
+	}
+	for _, s := range production.Outbound {
+		callee, ok := strings.CutPrefix(s, "fn:")
+		if own := bundle.Counterpart(callee, m.Environment); ok && callee != production.Name && slices.Contains(m.Outbound, "fn:"+own) && !slices.Contains(m.Outbound, s) {
+			notes = append(notes, fmt.Sprintf("outbound %s; calls to %s go to %s", s, callee, own))
 		}
 	}
 	note("outbound", slices.DeleteFunc(slices.Clone(production.Outbound), func(s string) bool {

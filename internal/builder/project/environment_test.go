@@ -55,9 +55,9 @@ func TestEnvironmentSectionOverridesBaseManifest(t *testing.T) {
 		"production is unchanged": {toml("[environments.staging]\nenv.MODE = 'test'"), perigee.Environment{},
 			[]string{`"name":"shop"`, `"MODE":"live"`, "fn:stock", `"cron"`, "!environment"}},
 		"isolated by default": {toml(""), staging, []string{
-			`"name":"shop-staging"`, `"routes":[{"path":"/api"}]`, `"outbound":["https://api.example.com"]`, `"on":[{"queue":"jobs","path":"/j"}]`,
+			`"name":"shop-staging"`, `"routes":[{"path":"/api"}]`, `"outbound":["https://api.example.com","fn:stock-staging"]`, `"on":[{"queue":"jobs","path":"/j"}]`,
 			`"state":{"carts":{}}`, `"secrets":["KEY"]`, `"residency":["eu"]`, `"memory":"64MiB"`, `!"env"`,
-			`[variables COLOR, MODE outbound fn:stock outbound tcp://db.example.com:5432 schedules "0 3 * * *" events deploy the sender keys of the queues jobs the external store of the buckets carts]`}},
+			`[variables COLOR, MODE outbound tcp://db.example.com:5432 outbound fn:stock; calls to stock go to stock-staging schedules "0 3 * * *" events deploy the sender keys of the queues jobs the external store of the buckets carts]`}},
 		"overrides": {toml("[environments.staging]\ninherit = ['env', 'outbound']\nenv.MODE = 'test'\nsecrets = []\nlimits.timeout = '5s'\nplacement.warm.ams = 1\n[[environments.staging.on]]\nqueue = 'q'\nretry = 0"), staging, []string{
 			`"env":{"COLOR":"red","MODE":"test"}`, "tcp://db", `!"secrets"`, `"memory":"64MiB","timeout":"5s"`, `"warm":{"ams":1}`, `"residency":["eu"]`, `"on":[{"queue":"q","retry":-1}]`, "!variables"}},
 		"preview":              {toml("[environments.staging]"), preview, []string{`"name":"shop-preview-feature-cart-`, `"branch":"feature/cart","ttl":"168h0m0s"`, `!"cron"`, `!"warm"`}},
@@ -74,7 +74,7 @@ func TestEnvironmentSectionOverridesBaseManifest(t *testing.T) {
 		"syntax of Wrangler":   {files{"perigee.toml": "name = 'a'\n[env.staging.vars]\nA = '1'"}, staging, []string{"write [environments.staging]"}},
 		"table in variables":   {files{"perigee.toml": "name = 'a'\n[env.staging]"}, staging, []string{"write [environments.staging]"}},
 		"no configuration":     {files{"package.json": `{"main": "app.js"}`}, staging, []string{`"name":"my-app-staging"`}},
-		"Wrangler's top level": {files{"wrangler.toml": wranglerEnvironments}, staging, []string{`"name":"shop-staging"`, `"outbound":["fn:shop-staging"]`, `!"cron"`, `[variables MODE outbound fn:stock schedules`}},
+		"Wrangler's top level": {files{"wrangler.toml": wranglerEnvironments}, staging, []string{`"name":"shop-staging"`, `"outbound":["fn:stock-staging","fn:shop-staging"]`, `!"cron"`, `[variables MODE outbound fn:stock; calls to stock go to stock-staging schedules`}},
 		"Wrangler's section": {files{"wrangler.toml": wranglerEnvironments + "[env.staging]\nvars.MODE = 'test'\nservices = [{ binding = 'STOCK', service = 'stock-staging' }]"}, staging,
 			[]string{`"name":"shop-staging"`, `"MODE":"test"`, `"outbound":["fn:stock-staging"]`, `"cron"`, "runs the schedules of the top level"}},
 		"Wrangler's own name": {files{"wrangler.toml": wranglerEnvironments + "[env.staging]\nname = 'beta'"}, staging, []string{`"name":"beta"`, `"of":"shop"`}},

@@ -212,12 +212,16 @@ func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 	}
 	for _, s := range c.Services {
 		function := toDNSLabel(s.Service)
+		allowed := p.serviceFunction(function)
 		if s.Service == c.Name {
 			function = cmp.Or(p.options.Name, m.Name)
+			allowed = function
 		} else if !foreignNamePattern.MatchString(s.Service) {
 			return fmt.Errorf("services: the binding %s names the invalid service %q: %s", s.Binding, s.Service, foreignNameAdvice)
 		}
-		p.allowOutboundTo(function)
+		if allowed != "" {
+			p.allowOutboundTo(allowed)
+		}
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: s.Binding, Type: bindService, Resource: function, Entrypoint: s.Entrypoint, Props: s.Props})
 	}
 	for _, q := range c.Queues.Producers {

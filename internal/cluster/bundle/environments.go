@@ -50,9 +50,10 @@ func CheckBranch(branch string) error {
 
 // SelectEnvironment returns the manifest of an environment: the top level of a decoded manifest, without its
 // connections to production, and with the environment's table applied if it has one. It does not rename the function.
-func SelectEnvironment(top *perigee.Manifest, doc *strict.Doc, name string) (*perigee.Manifest, error) {
+func SelectEnvironment(top *perigee.Manifest, doc *strict.Doc, e perigee.Environment) (*perigee.Manifest, error) {
+	name := e.Name
 	table, prefix := top.Environments[name], "environments."+name+"."
-	m := isolate(top, table.Inherit)
+	m := isolate(top, e, table.Inherit)
 	if name == perigee.PreviewEnvironment {
 		m.Placement.Warm = nil
 	}
@@ -93,7 +94,7 @@ func applyTable(m *perigee.Manifest, table perigee.Manifest, doc *strict.Doc, pr
 
 // isolate returns a copy of a manifest without the settings that would connect the copy to production's traffic or
 // data, except those named in inherit.
-func isolate(top *perigee.Manifest, inherit []string) *perigee.Manifest {
+func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string) *perigee.Manifest {
 	m := *top
 	m.Environments, m.Wrangler.Environment, m.Routes = nil, "", RoutesOnDefaultHost(top.Routes)
 	m.Env, m.Secrets, m.State = maps.Clone(m.Env), slices.Clone(m.Secrets), maps.Clone(m.State)
@@ -103,10 +104,17 @@ func isolate(top *perigee.Manifest, inherit []string) *perigee.Manifest {
 	}
 	if !slices.Contains(inherit, InheritOutbound) {
 		m.Wrangler.Queues = nil
-		m.Outbound = slices.DeleteFunc(m.Outbound, func(s string) bool {
-			r, _ := origin.ParseRule(s) // CheckManifest reports an invalid entry
-			return r.Scheme == origin.Function || r.Scheme == origin.TCP || IsOwnOrigin(top, s)
-		})
+		m.Outbound = m.Outbound[:0]
+		for _, s := range top.Outbound {
+			switch r, _ := origin.ParseRule(s); { // CheckManifest reports an invalid entry
+			case r.Scheme == origin.Function:
+				if name := Counterpart(r.Host, e); name != "" {
+					m.Outbound = append(m.Outbound, origin.Function+":"+name)
+				}
+			case r.Scheme != origin.TCP && !IsOwnOrigin(top, s):
+				m.Outbound = append(m.Outbound, s)
+			}
+		}
 	}
 	if !slices.Contains(inherit, InheritTriggers) {
 		// Queues, buckets and webhook paths belong to the copy, so their triggers see nothing of production.
@@ -125,6 +133,13 @@ func isolate(top *perigee.Manifest, inherit []string) *perigee.Manifest {
 		m.Budget = perigee.Budget{}
 	}
 	return &m
+}
+
+// Counterpart returns the name of another function in the environment e, or "" if that name would be too long.
+func Counterpart(function string, e perigee.Environment) string {
+	e.Of = function
+	name, _ := e.FunctionName()
+	return name
 }
 
 // IsOwnOrigin reports whether an entry of outbound is an HTTP origin on the host of one of the manifest's routes.

@@ -19,7 +19,7 @@ func ListingAdvice(o Origin, e perigee.Environment) string {
 	}
 	e.Of = o.Host
 	if name, err := e.FunctionName(); err == nil && !e.IsPreview() {
-		return fmt.Sprintf(`use %s instead and list "fn:%[1]s" %s (%q may be production)`, name, place, o)
+		return fmt.Sprintf(`deploy %s with --env %s and list "fn:%s" %s (%q may be production)`, o.Host, e.Name, name, place, o)
 	}
-	return fmt.Sprintf("list a test copy of %s %s and use that (%q may be production)", o.Host, place, o)
+	return fmt.Sprintf("deploy a preview of %s for the same branch, or list another environment of it %s (%q may be production)", o.Host, place, o)
 }
