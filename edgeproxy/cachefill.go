@@ -149,7 +149,7 @@ func (f *cacheFill) start(of *requestState, q *cacheLookup) {
 	}
 	v := &requestState{
 		proxy: p, startedAt: f.requestedAt, clientRequest: in, outRequest: in, meta: q.meta, trace: of.trace, host: of.host,
-		view: of.view, fn: of.fn, rollout: of.rollout, split: of.split, regionSteering: of.regionSteering, receiptLevel: ReceiptOff,
+		view: of.view, fn: of.fn, rollout: of.rollout, split: of.split, choseRevision: of.choseRevision, regionSteering: of.regionSteering, receiptLevel: ReceiptOff,
 	}
 	v.receipt = Receipt{Entry: of.receipt.Entry, Reason: ReasonRefused, ID: of.meta.id}
 	v.stallGuard.idleCtx = quiet

@@ -18,6 +18,12 @@ const (
 	headerForceRegion  = "Perigee-Force-Region"
 )
 
+// HeaderRevision is the request header with which a client chooses between the revisions of a traffic split.
+const HeaderRevision = "Perigee-Revision"
+
+// cookieRevision is HeaderRevision for browsers.
+const cookieRevision = "perigee-revision"
+
 // headerRobotsTag is the response header that keeps previews out of search engines.
 const headerRobotsTag = "X-Robots-Tag"
 

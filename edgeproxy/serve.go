@@ -40,6 +40,7 @@ type requestState struct {
 	fn              *perigee.Function  // nil until a function is found
 	rollout         *placement.Rollout // nil unless a rollout of fn is in progress
 	split           *placement.Split   // nil unless the request takes part in a traffic split
+	choseRevision   bool               // the client named a revision of the split, so the request is neither counted nor reassigned
 	functionRouting *routingState      // routing state of fn; set by forward
 	measurement     measurement
 	probedEjected   bool // the request tested an ejected replica
@@ -236,6 +237,9 @@ func (v *requestState) validateAndRoute() *errorResponse {
 	if !v.mayCall(&v.fn.Live.Manifest) { // the rollout of a public revision failed, so a private one still serves
 		return v.privateError(v.fn.Name)
 	}
+	if pr := v.checkChosenRevision(); pr != nil {
+		return pr
+	}
 	return v.applyRateLimit()
 }
 
@@ -383,6 +387,7 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		v.abortResponse()
 	}
 	problem := errorResponseFor(v.err, v.fn)
+	v.rewordRefusal(&problem)
 	v.receipt.Limit = exceededLimit(v.err, v.lastOverload)
 	problem.addLimitRemedy(v.receipt.Limit, v.fn)
 	if problem.status == http.StatusInternalServerError {

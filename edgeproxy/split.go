@@ -3,6 +3,7 @@ package edgeproxy
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -26,14 +27,40 @@ func (p *Proxy) splitOf(v *perigee.View, fn *perigee.Function) *placement.Split 
 // rest of the gateway, including the cache, then sees the candidate as the live revision. Triggers and webhooks take no
 // part in a split.
 func (v *requestState) applySplit(fn *perigee.Function) {
-	v.split = nil
+	v.split, v.choseRevision = nil, false
 	s := v.proxy.splitOf(v.view, fn)
 	if !s.Running() || v.isTrigger() || v.isWebhook() {
 		return
 	}
 	v.split = s
-	if s.Covers(v.proxy.cfg.Region, v.view.Desired.Regions) && s.Selects(v.splitClient(s.Key)) {
+	chosen := v.chosenRevision()
+	v.choseRevision = chosen == s.Candidate || chosen == s.Live
+	if chosen == s.Candidate || !v.choseRevision && s.Covers(v.proxy.cfg.Region, v.view.Desired.Regions) && s.Selects(v.splitClient(s.Key)) {
 		v.fn, v.rollout = s.CandidateFunction(), nil
+	}
+}
+
+// chosenRevision returns the revision that the client asks for, or "".
+func (v *requestState) chosenRevision() perigee.RevisionID {
+	if values := v.clientRequest.Header[HeaderRevision]; len(values) > 0 {
+		return perigee.RevisionID(strings.ToLower(values[0]))
+	}
+	if c, err := v.clientRequest.Cookie(cookieRevision); err == nil {
+		return perigee.RevisionID(strings.ToLower(c.Value))
+	}
+	return ""
+}
+
+// checkChosenRevision refuses a request whose header names a revision that will not serve it, so that a test of a
+// candidate cannot pass on other code. An outdated cookie is ignored, because it would lock its browser out.
+func (v *requestState) checkChosenRevision() *errorResponse {
+	if len(v.clientRequest.Header[HeaderRevision]) == 0 || v.chosenRevision() == v.fn.Live.ID {
+		return nil
+	}
+	return &errorResponse{
+		status: http.StatusConflict, causeLabel: "revision",
+		message: fmt.Sprintf("The revision %q of %q is not serving.", truncateForDisplay(string(v.chosenRevision())), v.fn.Name),
+		remedy:  "Remove the header " + HeaderRevision + ", or name a revision that `perigee split " + v.fn.Name + "` shows.",
 	}
 }
 
@@ -63,7 +90,7 @@ func (v *requestState) onCandidate() bool { return v.split != nil && v.fn.Live.I
 // Probes of ejected replicas do not count, because only the live revision sends them.
 func (v *requestState) forward(ctx context.Context) error {
 	err := v.tryCandidates(ctx)
-	if v.split == nil || v.probedEjected || v.isCandidateUnavailable(err) {
+	if v.split == nil || v.choseRevision || v.probedEjected || v.isCandidateUnavailable(err) {
 		return err
 	}
 	status := v.response.status
@@ -96,7 +123,7 @@ func (v *requestState) isCandidateUnavailable(err error) bool {
 // fallBackToLive reassigns a request to the live revision if the split's candidate was unavailable. It reports whether
 // the caller should run the request again.
 func (v *requestState) fallBackToLive() bool {
-	if body := v.body.state(); !v.isCandidateUnavailable(v.err) || v.response.headerWritten() || body == bodyTooLargeToReplay || body == bodyFailed {
+	if body := v.body.state(); v.choseRevision || !v.isCandidateUnavailable(v.err) || v.response.headerWritten() || body == bodyTooLargeToReplay || body == bodyFailed {
 		return false
 	}
 	fn := v.view.Desired.Functions[v.fn.Name]

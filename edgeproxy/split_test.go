@@ -235,3 +235,50 @@ func TestSplitCountsRequestsAndErrorsPerRevision(t *testing.T) {
 		}
 	}
 }
+
+func TestClientCanChooseARevisionOfASplitWithoutBeingCounted(t *testing.T) {
+	w, l := newWorld("fra-1"), &revisionLocal{}
+	p := splitProxy(t, w, "fra-1", l)
+	w.setSplit(perigee.SplitSettings{Percent: 0, Regions: []string{"syd"}})
+	if !getsCandidate(p, clientAddress(1), HeaderRevision, string(candidateRev)) || !getsCandidate(p, clientAddress(1), "Cookie", "a=b; perigee-revision="+string(candidateRev)) {
+		t.Error("the header or the cookie did not select the candidate")
+	}
+	w.setSplit(perigee.SplitSettings{Percent: 100})
+	if getsCandidate(p, clientAddress(1), HeaderRevision, string(testRev)) {
+		t.Error("the header did not select the live revision")
+	}
+	if l.counts != (perigee.SplitCounts{}) {
+		t.Errorf("requests that chose their revision were counted: %+v", l.counts)
+	}
+	if !getsCandidate(p, clientAddress(1), "Cookie", "perigee-revision=0123456789ab") {
+		t.Error("an outdated cookie was not ignored")
+	}
+	r := request("GET", "/", nil)
+	r.Header.Set(HeaderRevision, "0123456789ab")
+	if rec, _ := send(p, r); rec.Code != http.StatusConflict {
+		t.Errorf("a request for a revision that does not serve got %d %s", rec.Code, rec.Body)
+	}
+
+	l.before = func(rev perigee.RevisionID) error {
+		if rev == candidateRev {
+			return &perigee.HopError{Code: perigee.RefusedNotHere}
+		}
+		return nil
+	}
+	r = request("GET", "/", nil)
+	r.Header.Set(HeaderRevision, string(candidateRev))
+	if rec, _ := send(p, r); rec.Code != http.StatusServiceUnavailable {
+		t.Errorf("a request for an unavailable candidate got %d %s, want 503", rec.Code, rec.Body)
+	}
+}
+
+func TestRefusalNamesNodesOnlyWithTheFullReceipt(t *testing.T) {
+	refuse := &revisionLocal{before: func(perigee.RevisionID) error { return &perigee.HopError{Code: perigee.RefusedNotHere} }}
+	for _, level := range []string{ReceiptRegion, ReceiptFull} {
+		p := newProxy(t, newWorld("fra-1"), "fra-1", refuse, newHops(), func(cfg *Config) { cfg.Receipt = level })
+		rec, _ := send(p, request("GET", "/", nil))
+		if rec.Code != http.StatusServiceUnavailable || strings.Contains(rec.Body.String(), "fra-1") != (level == ReceiptFull) {
+			t.Errorf("receipt %s: got %d %s", level, rec.Code, rec.Body)
+		}
+	}
+}

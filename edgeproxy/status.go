@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -145,6 +146,27 @@ func errorResponseForRefusal(r *placement.Refusal, fn *perigee.Function) errorRe
 		pr.retryAfter = 30 * time.Second
 	}
 	return pr
+}
+
+// rewordRefusal adapts a placement error for the public. Node names and rollout states need the full receipt, and a
+// secret without a value is a better explanation than the nodes that refused because of it.
+func (v *requestState) rewordRefusal(pr *errorResponse) {
+	refusal, ok := errors.AsType[*placementRefusalError](v.err)
+	if !ok {
+		return
+	}
+	unavailable := refusal.Cause == placement.CauseAllowedDown || refusal.Cause == placement.CauseAllTried || refusal.Cause == placement.CauseNoCopy
+	switch {
+	case unavailable && len(v.view.Desired.Unset(&v.fn.Live.Manifest)) > 0:
+		pr.message, pr.responsibleRule = fmt.Sprintf("The function %q cannot start, because one of its secrets has no value.", v.fn.Name), ""
+		pr.remedy = "`perigee status` names the secret."
+	case v.receiptLevel == ReceiptFull:
+	case unavailable:
+		pr.message = fmt.Sprintf("No node that may run %q can serve the request now.", v.fn.Name)
+		pr.remedy += " `perigee explain route " + v.fn.Name + "` shows the state of each node."
+	default:
+		pr.message, _, _ = strings.Cut(pr.message, "; the nearest node")
+	}
 }
 
 func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {

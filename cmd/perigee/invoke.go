@@ -14,12 +14,14 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newInvoke(t *clusterTarget) *cobra.Command {
 	var method, data, path string
 	var headers []string
+	var candidate bool
 	c := &cobra.Command{
 		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS", Args: exactArgs("FUNCTION"),
 		Long: "Invoke sends a request through a node, as if a client had sent it to the function's first route. It\n" +
@@ -43,6 +45,11 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 			if len(s.URLs) == 0 && !s.Live.Manifest.Private {
 				return fmt.Errorf("%s has no route of its own: other functions claimed them first: `perigee show %s` names them", s.Name, s.Name)
 			}
+			if candidate {
+				if err := addressCandidate(p, s, r); err != nil {
+					return err
+				}
+			}
 			return t.invoke(cmd, p, args[0], r)
 		},
 	}
@@ -51,7 +58,24 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 	f.StringVarP(&data, "data", "d", "", "request `BODY`; @FILE reads a file and @- reads standard input")
 	f.StringVarP(&path, "path", "p", "/", "`PATH` and query, relative to the function's first route")
 	f.StringArrayVarP(&headers, "header", "H", nil, "request `HEADER`, like \"Name: value\" (repeatable)")
+	f.BoolVar(&candidate, "candidate", false, "send the request to the candidate of the function's traffic split")
 	return c
+}
+
+// addressCandidate makes r go to the candidate of a function's traffic split.
+func addressCandidate(p *admin.Person, s *admin.FunctionStatus, r *http.Request) error {
+	if s.SplitStatus == nil {
+		return fmt.Errorf("%s has no traffic split: `perigee deploy --split 0` adds a candidate that gets no clients", s.Name)
+	}
+	if !s.SplitStatus.Running() {
+		return fmt.Errorf("the candidate of %s takes no requests: %s", s.Name, s.SplitStatus.Text())
+	}
+	node, err := p.Status(r.Context())
+	if err == nil && !feature.RevisionHeader.InLevel(node.Manifests) {
+		return fmt.Errorf("node %s runs an older release that ignores --candidate: upgrade it first", node.Node)
+	}
+	r.Header.Set(edgeproxy.HeaderRevision, string(s.SplitStatus.Candidate))
+	return err
 }
 
 func newRequest(cmd *cobra.Command, method, path, data string, headers []string) (*http.Request, error) {

@@ -35,6 +35,10 @@ const (
 
 	// QueueConsent refuses messages from functions that a queue does not allow.
 	QueueConsent Feature = 7
+	// RevisionHeader lets a client choose between the revisions of a traffic split.
+	RevisionHeader Feature = 7
+	// PreviewSecrets gives a preview the secrets that are set for all previews of its function.
+	PreviewSecrets Feature = 7
 
 	// Lanes moves large bodies to connections of their own, which allows small windows on the shared ones.
 	Lanes Feature = 7
