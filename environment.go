@@ -28,6 +28,12 @@ const (
 	MaxPreviewTTL     = Duration(90 * 24 * time.Hour)
 )
 
+// PreviewSecretsOwner returns the name under which the secrets for all previews of a function are stored. No preview can
+// have that name, and a key scope such as shop-preview-* covers it.
+func PreviewSecretsOwner(function string) string { return function + previewSecretsSuffix }
+
+const previewSecretsSuffix = "-preview-shared"
+
 // IsPreview reports whether the environment is a preview.
 func (e Environment) IsPreview() bool { return e.Branch != "" }
 

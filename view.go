@@ -57,11 +57,37 @@ func (d *Desired) ByName() []*Function {
 // Unset lists the secrets of a manifest that have no value.
 func (d *Desired) Unset(m *Manifest) (names []string) {
 	for _, name := range m.SecretNames() {
-		if d.Secrets[m.Name][name] == nil {
+		if _, s := d.SecretFor(m, name); s == nil {
 			names = append(names, name)
 		}
 	}
 	return names
+}
+
+// SecretFor returns the value of a manifest's secret, or nil, and the name under which it is stored. A preview without
+// a value of its own gets the one for all previews, unless a real function has the name of that set.
+func (d *Desired) SecretFor(m *Manifest, name string) (owner string, s *Secret) {
+	if s = d.Secrets[m.Name][name]; s == nil && m.Environment.IsPreview() {
+		if shared := PreviewSecretsOwner(m.Environment.Of); d.Functions[shared] == nil {
+			return shared, d.Secrets[shared][name]
+		}
+	}
+	return m.Name, s
+}
+
+// SecretUsers returns the functions that can get the secrets which are stored under a name.
+func (d *Desired) SecretUsers(owner string) (users []*Function) {
+	if fn := d.Functions[owner]; fn != nil {
+		return []*Function{fn}
+	}
+	if production, ok := strings.CutSuffix(owner, previewSecretsSuffix); ok {
+		for _, fn := range d.Functions {
+			if e := fn.Live.Manifest.Environment; e.IsPreview() && e.Of == production {
+				users = append(users, fn)
+			}
+		}
+	}
+	return users
 }
 
 type routeEntry struct {

@@ -68,12 +68,9 @@ func NewSecrets(self *identity.Node, g *gossip.Gossip, control func(perigee.Node
 // it also deletes those of removed secrets.
 func (s *Secrets) Leave(d *perigee.Desired) {
 	outside := func(function string) bool {
-		fn := d.Functions[function]
-		if fn == nil {
-			return false // keep the keys in case the function is deployed again
-		}
-		_, ok := placement.Allowed(fn.Policy(), s.self.Claims(), d.Regions)
-		return !ok
+		users := d.SecretUsers(function)
+		_, ok := mayRunAny(users, s.self.Claims(), d.Regions)
+		return !ok && len(users) > 0 // without users, keep the keys in case the function is deployed again
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,12 +87,22 @@ func (s *Secrets) Leave(d *perigee.Desired) {
 	}
 }
 
+// mayRunAny reports whether a node may run one of the functions. If not, it returns a rule that excludes the node.
+func mayRunAny(functions []*perigee.Function, node perigee.NodeClaims, regions *perigee.Regions) (rule string, ok bool) {
+	for _, fn := range functions {
+		if rule, ok = placement.Allowed(fn.Policy(), node, regions); ok {
+			break
+		}
+	}
+	return rule, ok
+}
+
 // secretVersions returns a string that identifies the current versions of a manifest's secrets, or "" if it has none.
 func secretVersions(d *perigee.Desired, m *perigee.Manifest) string {
 	var b strings.Builder
 	for _, name := range m.Secrets {
 		fmt.Fprintf(&b, "%s=", name)
-		if e := d.Secrets[m.Name][name]; e != nil {
+		if _, e := d.SecretFor(m, name); e != nil {
 			fmt.Fprintf(&b, "%d", e.Version)
 		}
 		b.WriteByte(' ')
@@ -113,7 +120,7 @@ func (s *Secrets) guestEnv(ctx context.Context, m *perigee.Manifest) (map[string
 		env[k] = v
 	}
 	for _, name := range m.Secrets {
-		v, err := s.Value(ctx, m.Name, name)
+		v, err := s.valueFor(ctx, m, name)
 		if err != nil {
 			return nil, err
 		}
@@ -122,15 +129,23 @@ func (s *Secrets) guestEnv(ctx context.Context, m *perigee.Manifest) (map[string
 	return env, nil
 }
 
-// Value returns a secret's value. Peers may already have a newer version than this node, so after a failure it waits
+// Value returns the value of a function's secret.
+func (s *Secrets) Value(ctx context.Context, function, name string) (string, error) {
+	if fn := s.gossip.View().Desired.Functions[function]; fn != nil {
+		return s.valueFor(ctx, &fn.Live.Manifest, name)
+	}
+	return s.valueFor(ctx, &perigee.Manifest{Name: function}, name)
+}
+
+// valueFor returns a secret's value. Peers may already have a newer version than this node, so after a failure it waits
 // briefly for the next version.
-func (s *Secrets) Value(ctx context.Context, function, name string) (v string, err error) {
-	err = fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", name, function, name)
+func (s *Secrets) valueFor(ctx context.Context, m *perigee.Manifest, name string) (v string, err error) {
+	err = fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", name, m.Name, name)
 	tried := uint64(0)
 	control.Await(ctx, s.gossip, secretPropagationTimeout, func() bool {
-		if e := s.gossip.View().Desired.Secrets[function][name]; e != nil && e.Version != tried {
+		if owner, e := s.gossip.View().Desired.SecretFor(m, name); e != nil && e.Version != tried {
 			tried = e.Version
-			v, err = s.decrypt(ctx, function, e)
+			v, err = s.decrypt(ctx, owner, e)
 		}
 		return err == nil
 	})
@@ -228,8 +243,10 @@ func (s *Secrets) fetchKey(ctx context.Context, function string, e *perigee.Secr
 }
 
 func runsFunction(v *perigee.View, function string, p *perigee.Peer) bool {
-	fn := v.Desired.Functions[function]
-	return fn != nil && (p.Revisions[fn.Live.ID] == perigee.Warm || slices.ContainsFunc(fn.Kept, func(r *perigee.Revision) bool { return p.Revisions[r.ID] == perigee.Warm }))
+	isWarm := func(r *perigee.Revision) bool { return p.Revisions[r.ID] == perigee.Warm }
+	return slices.ContainsFunc(v.Desired.SecretUsers(function), func(fn *perigee.Function) bool {
+		return isWarm(fn.Live) || slices.ContainsFunc(fn.Kept, isWarm)
+	})
 }
 
 func (s *Secrets) fetchKeyFrom(ctx context.Context, id perigee.NodeID, function string, e *perigee.Secret) ([]byte, error) {
@@ -269,14 +286,14 @@ func (s *Secrets) Serve(w http.ResponseWriter, r *http.Request) {
 
 func (s *Secrets) wrapKeyFor(peer perigee.NodeClaims, function, name, version string) (none identity.WrappedKey, err error) {
 	v := s.gossip.View()
-	fn, e := v.Desired.Functions[function], v.Desired.Secrets[function][name]
+	users, e := v.Desired.SecretUsers(function), v.Desired.Secrets[function][name]
 	switch {
-	case fn == nil || e == nil || strconv.FormatUint(e.Version, 10) != version:
+	case len(users) == 0 || e == nil || strconv.FormatUint(e.Version, 10) != version:
 		return none, errors.New("function, secret or secret version not found on this node")
 	case v.Desired.Revoked[peer.ID]:
 		return none, fmt.Errorf("%s was removed from the cluster", peer.ID)
 	}
-	if rule, ok := placement.Allowed(fn.Policy(), peer, v.Desired.Regions); !ok {
+	if rule, ok := mayRunAny(users, peer, v.Desired.Regions); !ok {
 		return none, fmt.Errorf("%s in %s may not run %s: %s", peer.ID, peer.Region, function, rule)
 	}
 	p := v.Observed.Nodes[peer.ID]
