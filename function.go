@@ -1,6 +1,9 @@
 package perigee
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // Manifest is a function's configuration from perigee.toml, documented in docs/manifest.md. It is part of a signed
 // revision, so every node can verify its author.
@@ -165,6 +168,17 @@ type Revision struct {
 	Size     Bytes      `json:"size"` // the bundle's size
 	Author   KeyID      `json:"author"`
 	Created  time.Time  `json:"created"`
+	Commit   string     `json:"commit,omitempty"`  // the project's Git commit, followed by "-dirty" if files differed from it
+	Message  string     `json:"message,omitempty"` // one line that says what changed
+}
+
+// Note returns the revision's abbreviated commit and its message, as far as it has them.
+func (r *Revision) Note() string {
+	hash, dirty := strings.CutSuffix(r.Commit, "-dirty")
+	if hash = hash[:min(len(hash), 7)]; dirty {
+		hash += "-dirty"
+	}
+	return strings.TrimSpace(hash + " " + r.Message)
 }
 
 // Function is a name and the chain of its revisions. Live is never nil: a removed function is not

@@ -313,7 +313,7 @@ func (p *recordParser) parseRevision(e *recordEntry, r *record.Revision) error {
 	e.validationErr = p.checkManifest(&r.Manifest)
 	e.revision = &perigee.Revision{
 		ID: record.RevisionID(e.id), Manifest: r.Manifest, Bundle: r.Bundle, Size: r.Size,
-		Author: e.rec.Key, Created: e.rec.HLC.Time().UTC(),
+		Author: e.rec.Key, Created: e.rec.HLC.Time().UTC(), Commit: record.OneLine(r.Commit), Message: record.OneLine(r.Message),
 	}
 	return nil
 }

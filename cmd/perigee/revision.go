@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -136,9 +137,10 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 // printRevisions lists a function's revisions, newest first, and any conflicts.
 func printRevisions(cmd *cobra.Command, f *admin.FunctionStatus) error {
 	w := cmd.OutOrStdout()
-	out := display.NewTable("REVISION", "STATE", "AGE", "DEPLOYED BY", "STORED ON")
+	out := display.NewTable("REVISION", "STATE", "AGE", "DEPLOYED BY", "STORED ON", "CHANGE")
 	for _, r := range f.Revisions {
-		out.AddRow(string(r.ID), r.State, display.Age(r.Created), formatAuthor(f, r.Author), display.List(r.Nodes))
+		note := (&perigee.Revision{Commit: r.Commit, Message: r.Message}).Note()
+		out.AddRow(string(r.ID), r.State, display.Age(r.Created), formatAuthor(f, r.Author), display.List(r.Nodes), cmp.Or(note, "-"))
 	}
 	if err := out.Write(w); err != nil {
 		return err

@@ -131,6 +131,8 @@ type RevisionStatus struct {
 	Author     perigee.KeyID      `json:"author"`
 	AuthorName string             `json:"author_name,omitempty"` // name of the author's key, if it has one
 	Created    time.Time          `json:"created"`
+	Commit     string             `json:"commit,omitempty"`
+	Message    string             `json:"message,omitempty"`
 	Placement  perigee.Policy     `json:"placement"`
 	State      string             `json:"state"` // one of the constants below
 	Nodes      []perigee.NodeID   `json:"nodes"` // nodes that have the bundle
@@ -150,8 +152,9 @@ const (
 // SecretStatus describes a secret. Only the nodes that may run its function can decrypt the value.
 type SecretStatus struct {
 	perigee.Secret
-	Sealed []perigee.NodeID `json:"sealed_to"` // nodes that the value was originally encrypted for
-	Used   bool             `json:"used"`      // the manifest of the live revision lists this secret
+	Sealed []perigee.NodeID `json:"sealed_to"`        // nodes that the value was originally encrypted for
+	Used   bool             `json:"used"`             // the manifest of the live revision lists this secret
+	Shared bool             `json:"shared,omitempty"` // a preview gets the value from the set for all previews; only commands set this
 }
 
 // Holder is a replica: a node that has the live revision or is planned to have it.

@@ -202,6 +202,8 @@ type DeployOptions struct {
 	// Split, if set, makes the new revision the candidate of a traffic split instead of making it live. Placement and
 	// Rollout are then ignored.
 	Split *perigee.SplitSettings
+	// Commit and Message describe the new revision; see perigee.Revision. They do not count as a change of the function.
+	Commit, Message string
 }
 
 // NoRevision is the value of DeployOptions.If that requires the function not to exist.
@@ -268,7 +270,9 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 			return Deployed{}, err
 		}
 	}
-	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{Manifest: *m, Bundle: digest, Size: size})
+	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{
+		Manifest: *m, Bundle: digest, Size: size, Commit: record.OneLine(opt.Commit), Message: record.OneLine(opt.Message),
+	})
 	if err != nil {
 		return Deployed{}, err
 	}

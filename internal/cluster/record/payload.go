@@ -3,7 +3,9 @@ package record
 import (
 	"crypto/ed25519"
 	"path"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -197,6 +199,27 @@ type Revision struct {
 	Manifest perigee.Manifest `json:"manifest"`
 	Bundle   perigee.Digest   `json:"bundle"`
 	Size     perigee.Bytes    `json:"size"`
+	Commit   string           `json:"commit,omitempty"`
+	Message  string           `json:"message,omitempty"`
+}
+
+// MaxNoteBytes limits the commit and the message of a revision.
+const MaxNoteBytes = 200
+
+// OneLine makes a commit or a message safe to print. Nodes shorten them instead of rejecting the record, because earlier
+// releases accept it.
+func OneLine(s string) string {
+	s, _, _ = strings.Cut(strings.TrimSpace(s), "\n")
+	s = strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) {
+			return ' '
+		}
+		return r
+	}, s)
+	if len(s) > MaxNoteBytes {
+		s = strings.ToValidUTF8(s[:MaxNoteBytes-len("…")], "") + "…"
+	}
+	return strings.TrimSpace(s)
 }
 
 // RevisionID returns the short revision ID for a revision record's ID.

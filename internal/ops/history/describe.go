@@ -81,8 +81,11 @@ func (e *entry) describeDeployment(a gossip.Applied) {
 		e.Action, e.Detail = admin.ActionRollback, "the restore ended a traffic split or a failed rollout"
 	case split != "" && split != describeSplit(before.Split):
 		e.Action, e.Detail = admin.ActionSplit, split
+		if before.Split == nil || before.Split.Candidate.ID != after.Split.Candidate.ID {
+			e.Detail = joinParts(split, after.Split.Candidate.Note())
+		}
 	case before.Revision == nil && (a.NewRevision || !e.Partial), e.Previous != "" && a.NewRevision:
-		e.Action = admin.ActionDeploy
+		e.Action, e.Detail = admin.ActionDeploy, after.Revision.Note()
 	case e.Previous != "" && after.Revision.Created.Before(before.Revision.Created):
 		e.Action = admin.ActionRollback
 	case e.Previous == "" && before.Split != nil && after.Split == nil:
@@ -91,7 +94,7 @@ func (e *entry) describeDeployment(a gossip.Applied) {
 		e.Action, e.Detail = admin.ActionPlacement, placement
 		return
 	default:
-		e.Action = admin.ActionPromote
+		e.Action, e.Detail = admin.ActionPromote, after.Revision.Note()
 	}
 	if moved {
 		e.Detail = joinParts(e.Detail, "new placement: "+placement)
