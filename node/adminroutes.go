@@ -34,7 +34,7 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"POST /v1/upgrade", socketOnly(errRemoteUpgrade), jsonHandler(n.serveUpgrade)},
 
 		// Functions and their placement
-		{"GET /v1/functions", anyKey, jsonHandler(func(r *http.Request) (any, error) { return n.functionStatuses(r.URL.Query().Has("brief")), nil })},
+		{"GET /v1/functions", anyKey, jsonHandler(func(r *http.Request) (any, error) { return n.functionStatuses(r), nil })},
 		{"GET /v1/functions/{name}", anyKey, stream(n.serveFunction)},
 		{"GET /v1/functions/{name}/secrets", anyKey, jsonHandler(func(r *http.Request) (any, error) { return n.secretStatus(r.PathValue("name")), nil })},
 		{"POST /v1/plan", anyKey, jsonHandler(n.servePlan)},
@@ -58,7 +58,7 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"GET /v1/budgets", scopeCheckedByHandler, jsonHandler(n.serveBudgets)},
 
 		// State and triggers
-		{"GET /v1/state", scopeCheckedByHandler, jsonHandler(n.serveState)},
+		{"GET /v1/state", n.selectedFunctionInScope, jsonHandler(n.serveState)},
 		{"/v1/state/{function}/{bucket}", n.functionInScope, stream(n.serveBucket)},
 		{"GET /v1/state-export/{function}/{node}/{id}", n.functionInScope, stream(n.serveStateExport)},
 		{"GET /v1/state-replication/{function}", n.functionInScope, jsonHandler(n.serveStateReplication)},
@@ -67,8 +67,8 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"GET /v1/state-promote/{function}", n.functionInScope, jsonHandler(n.serveStatePromote)},
 		{"POST /v1/state-reinstate/{function}/{node}/{id}", n.functionInScope, jsonHandler(n.serveStateReinstate)},
 		{"POST /v1/state-discard/{function}/{node}/{id}", n.functionInScope, jsonHandler(n.serveStateDiscard)},
-		{"GET /v1/cron", scopeCheckedByHandler, jsonHandler(n.serveCron)},
-		{"GET /v1/queue", scopeCheckedByHandler, jsonHandler(n.serveQueues)},
+		{"GET /v1/cron", n.selectedFunctionInScope, jsonHandler(n.serveCron)},
+		{"GET /v1/queue", n.selectedFunctionInScope, jsonHandler(n.serveQueues)},
 		{"/v1/queue/{function}/{line}", n.functionInScope, stream(n.serveQueue)},
 
 		// Certificates
@@ -132,6 +132,15 @@ func scopeCheckedByHandler(*http.Request) error { return nil }
 // functionInScope admits the keys that may deploy the {function} of the route's pattern.
 func (n *Node) functionInScope(r *http.Request) error {
 	return n.functionAccessCheck(r)(r.PathValue("function"))
+}
+
+// selectedFunctionInScope is scopeCheckedByHandler for lists that ?function= narrows. It refuses a function outside the
+// key's scope, for which an empty list would be a false answer.
+func (n *Node) selectedFunctionInScope(r *http.Request) error {
+	if function := r.URL.Query().Get("function"); function != "" {
+		return n.functionAccessCheck(r)(function)
+	}
+	return nil
 }
 
 // operatorOnly admits operator keys. The refusal names the action.

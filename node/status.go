@@ -105,16 +105,16 @@ func (n *Node) nodeStatuses() []admin.NodeStatus {
 }
 
 // functionStatuses lists the functions. A brief list has no placement verdicts.
-func (n *Node) functionStatuses(brief bool) []admin.FunctionStatus {
-	v := n.View()
+func (n *Node) functionStatuses(r *http.Request) []admin.FunctionStatus {
+	v, may := n.View(), n.functionAccessCheck(r)
 	plans := n.plans.At(v)
 	plan := plans.Explain
-	if brief {
+	if r.URL.Query().Has("brief") {
 		plan = plans.Plan
 	}
 	out := []admin.FunctionStatus{}
 	for _, fn := range v.Desired.Functions {
-		out = append(out, n.functionStatus(v, fn, plan(fn)))
+		out = append(out, n.functionStatus(v, fn, plan(fn), may(fn.Name) == nil))
 	}
 	slices.SortFunc(out, func(a, b admin.FunctionStatus) int { return cmp.Compare(a.Name, b.Name) })
 	return out
@@ -131,7 +131,7 @@ func (n *Node) serveFunction(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	plans := n.plans.At(v)
-	s := n.functionStatus(v, fn, plans.Explain(fn))
+	s := n.functionStatus(v, fn, plans.Explain(fn), n.functionAccessCheck(r)(name) == nil)
 	s.Calls, s.Offers = plans.Demand(v, fn)
 	s.Revisions = n.revisionStatus(v, fn)
 	control.WriteJSON(w, http.StatusOK, s)
@@ -147,7 +147,7 @@ func (n *Node) revisionStatus(v *perigee.View, fn *perigee.Function) []admin.Rev
 		}
 		s := admin.RevisionStatus{
 			ID: id, Record: record, Author: rev.Author, AuthorName: n.gossip.KeyName(rev.Author), Created: rev.Created, Placement: rev.Manifest.Placement,
-			State: revisionState(fn, rev), Nodes: []perigee.NodeID{},
+			Commit: rev.Commit, Message: rev.Message, State: revisionState(fn, rev), Nodes: []perigee.NodeID{},
 		}
 		promoted := &perigee.Function{Name: fn.Name, Live: rev, Placement: fn.Policy()}
 		if r := rollouts.Of(promoted, plan, ""); r != nil && r.Stage == placement.StageStopped {
@@ -177,10 +177,14 @@ func revisionState(fn *perigee.Function, rev *perigee.Revision) string {
 	return admin.RevisionOld
 }
 
-func (n *Node) functionStatus(v *perigee.View, fn *perigee.Function, plan placement.Plan) admin.FunctionStatus {
+// functionStatus describes a function. Only a caller with the function in its scope gets the request counts of a split.
+func (n *Node) functionStatus(v *perigee.View, fn *perigee.Function, plan placement.Plan, inScope bool) admin.FunctionStatus {
 	s := admin.FunctionStatus{
 		Function: fn, Heads: n.gossip.Heads(fn.Name), Past: n.gossip.Past(fn.Name), Holders: []admin.Holder{},
 		Plan: plan, Rollout: n.rollouts.Of(v, fn), SplitStatus: n.rollouts.SplitOf(v, fn),
+	}
+	if s.SplitStatus != nil && !inScope {
+		s.SplitStatus = s.SplitStatus.WithoutCounts()
 	}
 	for _, p := range v.Observed.ByID() {
 		h := admin.Holder{
@@ -226,10 +230,15 @@ func (n *Node) tokenStatuses() []admin.TokenStatus {
 func (n *Node) secretStatus(function string) []admin.SecretStatus {
 	out := []admin.SecretStatus{}
 	d := n.View().Desired
-	fn := d.Functions[function]
+	users := d.SecretUsers(function)
 	for _, e := range d.Secrets[function] {
-		s := admin.SecretStatus{Secret: *e, Sealed: []perigee.NodeID{}, Used: fn != nil && slices.Contains(fn.Live.Manifest.SecretNames(), e.Name)}
-		s.Used = s.Used || fn != nil && fn.Split != nil && slices.Contains(fn.Split.Candidate.Manifest.SecretNames(), e.Name)
+		needs := func(rev *perigee.Revision) bool {
+			_, chosen := d.SecretFor(&rev.Manifest, e.Name)
+			return chosen == e && slices.Contains(rev.Manifest.SecretNames(), e.Name)
+		}
+		s := admin.SecretStatus{Secret: *e, Sealed: []perigee.NodeID{}, Used: slices.ContainsFunc(users, func(fn *perigee.Function) bool {
+			return needs(fn.Live) || fn.Split != nil && needs(fn.Split.Candidate)
+		})}
 		if env, err := identity.ParseEnvelope(e.Sealed); err == nil {
 			for _, w := range env.Keys {
 				s.Sealed = append(s.Sealed, w.Node)

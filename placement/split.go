@@ -33,12 +33,24 @@ type Split struct {
 	// zero when it restarts.
 	Total  perigee.SplitCounts `json:"total"`
 	Recent perigee.SplitCounts `json:"recent"`
+	// CountsHidden means that Total and Recent are zero because the caller's key does not cover the function.
+	CountsHidden bool `json:"counts_hidden,omitempty"`
 
 	Canary perigee.NodeID `json:"canary,omitempty"` // the node that tests the candidate; set only in SplitStarting
 
 	candidateFunction *perigee.Function
 	phase             string
 	comparisons       [2]perigee.SplitCounts // the counts on which the candidate is judged: since the last change, and recent
+}
+
+// WithoutCounts returns a copy of s that says nothing about the function's traffic.
+func (s *Split) WithoutCounts() *Split {
+	c := *s
+	c.Total, c.Recent, c.CountsHidden = perigee.SplitCounts{}, perigee.SplitCounts{}, true
+	if c.State == SplitRolledBack {
+		c.Reason = "the reason is visible only to keys that cover the function"
+	}
+	return &c
 }
 
 // SplitState says whether the candidate of a split gets traffic. It does only in SplitRunning.

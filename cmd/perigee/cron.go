@@ -35,7 +35,7 @@ func newCronLs(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			out := display.NewTable("FUNCTION", "CRON", "ZONE", "PATH", "NEXT", "LAST")
-			out.EmptyMessage = "no function has a schedule"
+			out.EmptyMessage = "no function has a schedule within this key's scope"
 			for _, s := range list {
 				var last []string
 				for _, run := range s.Runs {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -74,6 +76,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	addDeployOptionFlags(c, &d.opt)
 	d.split = addSplitFlags(c)
 	f.StringVar(&d.name, "name", "", "deploy under this `NAME` instead of the manifest's")
+	f.StringVarP(&d.opt.Message, "message", "m", "", "one line of `TEXT` that says what changed (default: the subject of the Git commit)")
 	f.Var(&d.ttl, "ttl", "with --preview, the `DURATION` after this deploy at which the preview expires (default 7d)")
 	f.BoolVar(&d.noBuild, "no-build", false, "skip the manifest's build command")
 	f.BoolVar(&d.dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
@@ -99,6 +102,8 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+	commit, subject := gitCommit(ctx, pipeline.ProjectDir(d.dir)) // before the build, whose output could count as a change
+	d.opt.Commit, d.opt.Message = commit, cmp.Or(d.opt.Message, subject)
 	m, archive, err := d.build(ctx, planned.Name, stderr)
 	if err != nil {
 		return err
@@ -138,6 +143,9 @@ func (d *deployCommand) parse(cmd *cobra.Command, args []string) (err error) {
 	if err := d.target.applyPreviewOptions(d.ttl, &d.opt); err != nil {
 		return err
 	}
+	if m := strings.TrimSpace(d.opt.Message); record.OneLine(m) != m {
+		return usageErrorf("--message: use one line of at most %d bytes, without control characters", record.MaxNoteBytes)
+	}
 	d.dir, d.project = pathArgOrDot(args), d.target.projectOptions(d.name)
 	return nil
 }
@@ -155,6 +163,7 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.Person, s
 		return nil, err
 	}
 	printNotInherited(stderr, d.dir, d.name, m)
+	printProductionOverride(ctx, stderr, p, m)
 	if isNamedAfterFile(d.dir) && d.name == "" && live != nil && m.Environment.Name == "" {
 		if err := checkDeploySource(p.Cluster, m.Name, d.dir); err != nil {
 			return nil, err

@@ -233,6 +233,22 @@ func printNotInherited(stderr io.Writer, path, name string, m *perigee.Manifest)
 	printInheritedCallers(stderr, production, m)
 }
 
+// printProductionOverride warns if production has hard rules from `perigee placement set` that an environment lacks.
+func printProductionOverride(ctx context.Context, stderr io.Writer, p *admin.Person, m *perigee.Manifest) {
+	if m.Environment.Name == "" {
+		return
+	}
+	production, _, err := p.Function(ctx, m.Environment.Of)
+	if err != nil || production.Placement == nil {
+		return
+	}
+	hardRules := func(p *perigee.Policy) string { return fmt.Sprint(p.Residency, p.Pin, p.Forbid, p.Callers) }
+	if rules := hardRules(production.Placement); rules != hardRules(&production.Live.Manifest.Placement) && rules != hardRules(&m.Placement) {
+		fmt.Fprintf(stderr, "warning: %s has hard rules from `perigee placement set`, which do not apply to %s: "+
+			"to keep its code and data there too, copy them from `perigee placement show %[1]s` to perigee.toml\n", production.Name, m.Name)
+	}
+}
+
 // applyPreviewOptions completes the options for a preview. A preview skips the canary, because its purpose is to show
 // the branch as it is, even if requests fail.
 func (t *clusterTarget) applyPreviewOptions(ttl previewTTLFlag, opt *admin.DeployOptions) error {

@@ -33,7 +33,7 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			out := display.NewTable("FUNCTION", "QUEUE", "PATH", "WAITING", "OLDEST", "DEAD")
-			out.EmptyMessage = "no function has a queue"
+			out.EmptyMessage = "no function has a queue within this key's scope"
 			unreadable := 0
 			for _, s := range list {
 				oldest, more := "-", ""

@@ -14,13 +14,18 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newSecret(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("secret", "Manage encrypted secrets", newSecretSet(t), newSecretImport(t), newSecretLs(t), newSecretRm(t))
+	commands := []*cobra.Command{newSecretSet(t), newSecretImport(t), newSecretLs(t), newSecretRm(t)}
+	for _, c := range commands {
+		addAllPreviewsFlag(t, c)
+	}
+	return newCommandGroup("secret", "Manage encrypted secrets", commands...)
 }
 
 func newSecretSet(t *clusterTarget) *cobra.Command {
@@ -69,6 +74,9 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 // placementPolicyForSecrets returns the placement rules that decide which nodes may decrypt a function's secrets, and
 // the manifest that they come from.
 func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *admin.Person, function string, secrets []string, dir string) (*perigee.Policy, *perigee.Manifest, error) {
+	if isForAllPreviews(cmd) {
+		return placementPolicyForPreviews(cmd.Context(), p, function, dir)
+	}
 	live, _, err := p.Function(cmd.Context(), function)
 	if err != nil && !errors.Is(err, admin.ErrNotFound) {
 		return nil, nil, err
@@ -128,7 +136,11 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			list, err := p.Secrets(cmd.Context(), args[0])
+			m := cmp.Or(t.selected, &perigee.Manifest{Name: args[0]})
+			if fn, _, err := p.Function(cmd.Context(), args[0]); err == nil {
+				m = &fn.Live.Manifest
+			}
+			list, err := remote.Secrets(cmd.Context(), p, m)
 			if err != nil {
 				return err
 			}
@@ -148,6 +160,9 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 					if k.Redeemed == string(s.Author) && k.Name != "" {
 						author = fmt.Sprintf("%s (%s)", k.Name, s.Author)
 					}
+				}
+				if s.Shared {
+					s.Name += " (all previews)"
 				}
 				out.AddRow(s.Name, display.Age(s.Created), author, used, display.List(s.Sealed))
 			}
@@ -173,6 +188,11 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 			}
 			for _, s := range list {
 				if s.Name == args[1] {
+					if s.Used && isForAllPreviews(cmd) {
+						if err := confirmOutage(cmd, "running previews need "+s.Name+", and cannot be loaded again without it"); err != nil {
+							return err
+						}
+					}
 					if err := confirmSecretRemoval(cmd, p, args[0], args[1]); err != nil {
 						return err
 					}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -136,6 +137,8 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 		return fmt.Errorf("%s has no split to watch: start one with `perigee deploy --split PERCENT`", name)
 	case wait > 0 && !s.Running():
 		return fmt.Errorf("%s: the split is still %s, so revision %s gets no traffic: see `perigee status`", name, s.State, s.Candidate)
+	case wait > 0 && s.CountsHidden:
+		return fmt.Errorf("%s: this key cannot see whether revision %s has served requests: use a key that may deploy the function", name, s.Candidate)
 	case wait > 0 && s.Total.Candidate.Requests == 0:
 		return fmt.Errorf("%s: revision %s has served no requests, so the split has not tested it: wait longer, or raise its share", name, s.Candidate)
 	}
@@ -149,6 +152,10 @@ func errSplitRolledBack(name string, s *placement.Split) error {
 // printSplit prints the state of a split and the counts of its two revisions.
 func printSplit(w io.Writer, name string, s *placement.Split) error {
 	fmt.Fprintf(w, "%s: %s\n", name, s.Text())
+	if s.CountsHidden {
+		fmt.Fprintln(w, "requests and errors are not shown, because this key does not cover the function")
+		return nil
+	}
 	out := display.NewTable("REVISION", "ROLE", "REQUESTS", "ERRORS", "ERROR RATE", "RECENT RATE")
 	row := func(id perigee.RevisionID, role string, total, recent perigee.RequestCounts) {
 		out.AddRow(string(id), role, strconv.FormatUint(total.Requests, 10), strconv.FormatUint(total.Errors, 10), formatErrorRate(total), formatErrorRate(recent))
@@ -160,6 +167,7 @@ func printSplit(w io.Writer, name string, s *placement.Split) error {
 	}
 	if s.State != placement.SplitRolledBack {
 		printSplitRule(w, s)
+		fmt.Fprintf(w, "try the candidate: perigee invoke %s --candidate, or send the header %s: %s\n", name, edgeproxy.HeaderRevision, s.Candidate)
 	}
 	return nil
 }

@@ -18,21 +18,41 @@ func CheckSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest, pat
 	if len(names) == 0 {
 		return nil
 	}
-	set, err := p.Secrets(ctx, m.Name)
+	set, err := Secrets(ctx, p, m)
 	if err != nil {
 		return err
 	}
 	var missing []string
 	function, flags := EnvironmentArgs(m)
+	alternative := ""
+	if m.Environment.IsPreview() {
+		alternative = ", or with --all-previews in place of --preview"
+	}
 	for _, name := range names {
 		if !slices.ContainsFunc(set, func(s admin.SecretStatus) bool { return s.Name == name }) {
-			missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`", name, function, name, shellQuote(path), flags))
+			missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`%s", name, function, name, shellQuote(path), flags, alternative))
 		}
 	}
 	if len(missing) > 0 {
 		return fmt.Errorf("deploy %s: nothing was changed: %s", m.Name, strings.Join(missing, "\n"))
 	}
 	return nil
+}
+
+// Secrets lists the secrets that have a value for a manifest's function, including those for all previews.
+func Secrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) ([]admin.SecretStatus, error) {
+	own, err := p.Secrets(ctx, m.Name)
+	if err != nil || !m.Environment.IsPreview() {
+		return own, err
+	}
+	shared, err := p.Secrets(ctx, perigee.PreviewSecretsOwner(m.Environment.Of))
+	for _, s := range shared {
+		if !slices.ContainsFunc(own, func(o admin.SecretStatus) bool { return o.Name == s.Name }) {
+			s.Shared, s.Used = true, s.Used && slices.Contains(m.SecretNames(), s.Name)
+			own = append(own, s)
+		}
+	}
+	return own, err
 }
 
 // EnvironmentArgs returns the arguments that select a manifest's function in a suggested command.
