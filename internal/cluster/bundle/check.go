@@ -200,8 +200,7 @@ func (c *manifestChecker) checkUpstream(s string) {
 	}
 }
 
-// checkOutbound checks the origins that the function may call. There is deliberately no allow-all entry, because a
-// compromised handler could abuse it.
+// checkOutbound checks the origins that the function may call.
 func (c *manifestChecker) checkOutbound(list []string) {
 	if len(list) > maxOutboundOrigins {
 		c.addProblem("outbound", "there are %d origins: use at most %d, or cover several with a wildcard host", len(list), maxOutboundOrigins)

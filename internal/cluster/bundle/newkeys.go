@@ -55,6 +55,9 @@ var manifestKeyLevels = []struct {
 	{6, "environments (--env and --preview)", func(m *perigee.Manifest) bool { return m.Environment != perigee.Environment{} }},
 	{6, "warm with several paths", func(m *perigee.Manifest) bool { return len(m.WarmMore) > 0 }},
 	{6, `isolation = "shared" with source`, func(m *perigee.Manifest) bool { return m.Source != "" && m.Isolation == "shared" }},
+	{7, `outbound with "*"`, func(m *perigee.Manifest) bool {
+		return slices.Contains(m.Outbound, origin.AnyHost) || slices.Contains(m.Outbound, origin.AnyHTTPSHost)
+	}},
 	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
 }
 

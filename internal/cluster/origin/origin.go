@@ -46,14 +46,30 @@ type Origin struct {
 // Rule is an allowlist entry that matches one origin or all of its subdomains.
 type Rule struct {
 	Origin
-	MatchSubdomains bool // match the subdomains of Host, but not Host itself
+	MatchSubdomains bool // match the subdomains of Host, but not Host itself; without a Host, see IsAnyHost
 }
 
+// Entries that allow any public host and port.
+const (
+	AnyHost      = "*"         // over HTTP or HTTPS
+	AnyHTTPSHost = "https://*" // only over HTTPS
+)
+
+// IsAnyHost reports whether the rule is AnyHost or AnyHTTPSHost. Package egress limits these to public addresses, whatever
+// else the operator allows.
+func (r Rule) IsAnyHost() bool { return r.MatchSubdomains && r.Host == "" }
+
 // ParseRule reads an entry of a manifest: "https://host", "http://host:port", "https://*.host" (one label
-// or more in place of "*"), "tcp://host:port" or "fn:<name>".
+// or more in place of "*"), "tcp://host:port", "fn:<name>", AnyHost or AnyHTTPSHost.
 func ParseRule(s string) (Rule, error) {
 	if len(s) > maxRuleBytes {
 		return Rule{}, fmt.Errorf("the origin has %d bytes: use at most %d", len(s), maxRuleBytes)
+	}
+	switch s {
+	case AnyHost:
+		return Rule{MatchSubdomains: true}, nil
+	case AnyHTTPSHost:
+		return Rule{Origin: Origin{Scheme: "https"}, MatchSubdomains: true}, nil
 	}
 	if name, ok := strings.CutPrefix(s, Function+":"); ok {
 		if err := perigee.CheckLabel(name); err != nil {
@@ -73,7 +89,7 @@ func ParseRule(s string) (Rule, error) {
 		below, u.Host = true, rest
 	}
 	if strings.Contains(u.Host, "*") {
-		return Rule{}, fmt.Errorf(`%.80q: a "*" is allowed only as the first label of a host, like "https://*.example.com"`, s)
+		return Rule{}, fmt.Errorf(`%.80q: a "*" is allowed only as the first label of a host, like "https://*.example.com"; for any public host, write "*" or "https://*"`, s)
 	}
 	o, err := fromURL(u)
 	if err != nil {
@@ -87,6 +103,9 @@ func ParseRule(s string) (Rule, error) {
 
 // Allows reports whether a request to o falls under the rule.
 func (r Rule) Allows(o Origin) bool {
+	if r.IsAnyHost() {
+		return o.Scheme == "https" || o.Scheme == "http" && r.Scheme == ""
+	}
 	if r.MatchSubdomains {
 		return o.Scheme == r.Scheme && o.Port == r.Port && strings.HasSuffix(o.Host, "."+r.Host)
 	}
@@ -171,7 +190,12 @@ func (o Origin) String() string {
 
 // String formats the rule in manifest syntax.
 func (r Rule) String() string {
-	if r.MatchSubdomains {
+	switch {
+	case r.IsAnyHost() && r.Scheme == "":
+		return AnyHost
+	case r.IsAnyHost():
+		return AnyHTTPSHost
+	case r.MatchSubdomains:
 		return r.Scheme + "://*." + r.Authority()
 	}
 	return r.Origin.String()

@@ -37,7 +37,6 @@ func TestParseRuleNormalizesOrRejectsOrigins(t *testing.T) {
 	}
 	for s, want := range map[string]string{
 		"":                           "invalid origin",
-		"*":                          "invalid origin",
 		"api.example.com":            "invalid origin",
 		"ftp://api.example.com":      "invalid origin",
 		"tcp://db.example.com":       "missing port",
@@ -53,7 +52,7 @@ func TestParseRuleNormalizesOrRejectsOrigins(t *testing.T) {
 		"https://a.example#":         "no path",
 		"https://u@a.example":        "user information",
 		"https://u:p@a.example":      "user information",
-		"https://*":                  "first label",
+		"tcp://*:443":                "first label",
 		"https://*.com":              "two labels",
 		"https://*.127.0.0.1":        "two labels",
 		"https://a.*.example.com":    "first label",
@@ -189,7 +188,7 @@ func FuzzOrigin(f *testing.F) {
 				t.Fatalf("%q goes to the host %q", target, o.Host)
 			}
 		}
-		if r.Allows(o) && (o.Scheme != r.Scheme || o.Port != r.Port || !strings.HasSuffix(o.Host, r.Host) || !r.MatchSubdomains && o.Host != r.Host) {
+		if r.Allows(o) && !r.IsAnyHost() && (o.Scheme != r.Scheme || o.Port != r.Port || !strings.HasSuffix(o.Host, r.Host) || !r.MatchSubdomains && o.Host != r.Host) {
 			t.Fatalf("%s allows %s", r, o)
 		}
 	})

@@ -23,7 +23,7 @@ func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) 
 	}
 	var conn net.Conn
 	if err == nil {
-		conn, err = t.dial(ctx, "tcp", o.Addr())
+		conn, err = t.dial(ctx, &t.egress.guard, "tcp", o.Addr())
 	}
 	if err != nil {
 		return nil, t.recordFailure(err)
@@ -53,8 +53,21 @@ func (c *meteredConn) CloseWrite() error {
 // maxDialAddrs limits how many of a host's addresses are tried.
 const maxDialAddrs = 8
 
+// dialHTTP connects to an HTTP origin. The operator's exceptions apply only if the function lists the origin by name, so
+// that a URL from a client cannot reach them. The choice depends only on the address, as pooled connections require.
+func (t *Transport) dialHTTP(ctx context.Context, network, address string) (net.Conn, error) {
+	guard := &t.egress.publicGuard
+	o, err := origin.FromTCPAddress(address)
+	for _, rule := range t.outboundRules {
+		if o.Scheme = rule.Scheme; err == nil && !rule.IsAnyHost() && rule.Scheme != origin.TCP && rule.Allows(o) {
+			guard = &t.egress.guard
+		}
+	}
+	return t.dial(ctx, guard, network, address)
+}
+
 // dial connects to a host. The Guard checks each resolved address immediately before the socket connects.
-func (t *Transport) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (t *Transport) dial(ctx context.Context, guard *Guard, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.limits.DialTimeout, errDialTimeout)
 	defer cancel()
 	host, port, err := net.SplitHostPort(address)
@@ -68,7 +81,7 @@ func (t *Transport) dial(ctx context.Context, network, address string) (net.Conn
 	if err := t.acquireConnSlot(ctx); err != nil {
 		return nil, err
 	}
-	conn, err := t.egress.dialAddresses(ctx, network, addrs, port)
+	conn, err := guard.dialAddresses(ctx, network, addrs, port)
 	if err != nil {
 		<-t.connSlots
 		return nil, err
@@ -120,11 +133,11 @@ func (t *Transport) acquireConnSlot(ctx context.Context) error {
 
 // dialAddresses tries each address in turn, dividing the remaining time among them. It returns the last network error,
 // or the Guard's error if every address was denied.
-func (e *Egress) dialAddresses(ctx context.Context, network string, addrs []netip.Addr, port string) (net.Conn, error) {
+func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip.Addr, port string) (net.Conn, error) {
 	var failed, denied error
 	for i, a := range addrs {
 		d := net.Dialer{
-			Control:  e.guard.dialControl,
+			Control:  g.dialControl,
 			Deadline: dialAttemptDeadline(ctx, len(addrs)-i),
 		}
 		conn, err := d.DialContext(ctx, network, net.JoinHostPort(a.String(), port))
@@ -178,7 +191,7 @@ func (e *Egress) ConnectLatency(ctx context.Context, host string) (time.Duration
 		return 0, err
 	}
 	began := time.Now()
-	conn, err := e.dialAddresses(ctx, "tcp", addrs[:1], port)
+	conn, err := e.guard.dialAddresses(ctx, "tcp", addrs[:1], port)
 	if err != nil {
 		return 0, err
 	}

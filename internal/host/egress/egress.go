@@ -73,6 +73,7 @@ type Config struct {
 // Egress creates the outbound transports for a node's functions. It is safe for concurrent use.
 type Egress struct {
 	guard        Guard
+	publicGuard  Guard // guard without its exceptions, for hosts that a function does not list by name
 	functions    Functions
 	resolver     Resolver
 	limits       Limits
@@ -91,6 +92,7 @@ func New(c Config) (*Egress, error) {
 		guard: c.Guard, functions: c.Functions, resolver: c.Resolver, limits: l.withDefaults(),
 		log: cmp.Or(c.Logger, slog.Default()), metrics: c.Metrics,
 	}
+	e.publicGuard = Guard{Deny: c.Guard.Deny, IsClusterEndpoint: c.Guard.IsClusterEndpoint, publicOnly: true}
 	if e.resolver == nil {
 		e.resolver = net.DefaultResolver
 	}

@@ -20,6 +20,8 @@ type Guard struct {
 
 	// IsClusterEndpoint reports whether an address is a mesh, gateway or admin endpoint of this cluster. It may be nil.
 	IsClusterEndpoint func(netip.AddrPort) bool
+
+	publicOnly bool // selects the remedy for destinations that only origin.AnyHost allows
 }
 
 // DeniedError reports that a policy blocked an outbound request. Rule is a short, stable identifier.
@@ -39,10 +41,14 @@ func (*DeniedError) Denied() bool { return true }
 
 // Check returns nil if a function may connect to an address, or a *DeniedError that names the rule.
 func (g *Guard) Check(a netip.AddrPort) error {
-	if rule := g.denyingRule(a); rule != "" {
-		return &DeniedError{Rule: rule, Target: a.String(), remedy: "functions can reach only public addresses and those listed under outbound_allow in node.toml"}
+	rule := g.denyingRule(a)
+	switch {
+	case rule == "":
+		return nil
+	case g.publicOnly:
+		return &DeniedError{Rule: rule, Target: a.String(), remedy: `"*" under outbound covers only public addresses: list this origin itself, and its address under outbound_allow in node.toml`}
 	}
-	return nil
+	return &DeniedError{Rule: rule, Target: a.String(), remedy: "functions can reach only public addresses and those listed under outbound_allow in node.toml"}
 }
 
 // denyingRule returns the rule that forbids an address, or "".

@@ -59,7 +59,7 @@ func TestObfuscatedForbiddenAddressesAreDenied(t *testing.T) {
 			denied(t, c.url, err)
 		}
 		// Test the address guard alone, with a resolver that accepts all of these notations.
-		_, err := tr.dial(t.Context(), "tcp", net.JoinHostPort(strings.Trim(c.host, "[]"), v.port))
+		_, err := tr.dialHTTP(t.Context(), "tcp", net.JoinHostPort(strings.Trim(c.host, "[]"), v.port))
 		denied(t, "dial "+c.host, err)
 	}
 	if listed < 100 {

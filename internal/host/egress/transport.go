@@ -34,6 +34,7 @@ type Transport struct {
 	egress            *Egress
 	function          string
 	outboundRules     []origin.Rule
+	keepsHost         bool // a request's Host may differ from its URL, as in Go's client
 	http              *http.Transport
 	cleartextHTTP2    *http.Transport // for cleartext HTTP/2
 	requestSlots      chan struct{}   // semaphore that limits the function's concurrent requests
@@ -48,7 +49,9 @@ func (e *Egress) Transport(function string, allowed []string) (*Transport, error
 	if err != nil {
 		return nil, fmt.Errorf("outbound of %s: %w", function, err)
 	}
-	return e.newTransport(function, rules), nil
+	t := e.newTransport(function, rules)
+	t.keepsHost = true
+	return t, nil
 }
 
 func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
@@ -59,7 +62,7 @@ func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 	}
 	t.http = &http.Transport{
 		Proxy:                  nil, // ignore proxy environment variables
-		DialContext:            t.dial,
+		DialContext:            t.dialHTTP,
 		ForceAttemptHTTP2:      true,
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
 		TLSHandshakeTimeout:    e.limits.TLSTimeout,
@@ -107,6 +110,9 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	if o.Scheme != origin.Function {
 		origin.KeepRawPath(out.URL)
+		if t.keepsHost && r.Host != r.URL.Host {
+			out.Host = r.Host
+		}
 	}
 	switch {
 	case o.Scheme == origin.Function:
