@@ -53,6 +53,7 @@
 //	Perigee-Hop-Upgrade    "websocket" if requested; the request body then carries the client's frames
 //	Perigee-Hop-Trigger    kind of trigger, such as "cron"; absent for other requests
 //	Perigee-Hop-Authorized "1" if a user whose key covers the function sent the request
+//	Perigee-Hop-Replayed   the region in which the function asked for a replay; absent if it has not
 //
 // The Host header is unchanged. The worker's response carries these headers for the entry node only:
 //

@@ -54,6 +54,9 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		v.warmUpLocally(candidates)
 		v.measurement.routed(candidates, now)
 		node, err := v.tryFirstCandidate(ctx, candidates, now)
+		if err == nil && v.response.replaying.Load() {
+			err = errReplay
+		}
 		if err != nil {
 			err = v.rootCause(ctx, err)
 		}
@@ -195,6 +198,9 @@ func (v *requestState) prepareReceipt(c *placement.Candidate) {
 	v.receipt.Region, v.receipt.Node, v.receipt.Revision = c.Region, c.Node, v.revisionOn(c.Node)
 	v.receipt.Relay = ""
 	v.receipt.Reason, v.receipt.Hop, v.receipt.Fuel, v.receipt.Partial = string(c.Reason), 0, 0, false
+	if v.meta.replayedFrom != "" {
+		v.receipt.Reason = string(placement.ReasonReplay)
+	}
 	v.receipt.Start = StartCold
 	if c.Warm {
 		v.receipt.Start = StartWarm

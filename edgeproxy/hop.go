@@ -290,8 +290,9 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	a.Accept()
 	a.wroteHeader = true
 	h := a.w.Header()
-	lifetime := h[cache.TargetedField]
+	lifetime, replay := h[cache.TargetedField], h[headerReplay]
 	dropInternalHeaders(h)
+	setOrDelete(h, headerReplay, replay)
 	setOrDelete(h, cache.TargetedField, lifetime)
 	if a.result.Start != "" {
 		h[headerHopStartKind] = []string{a.result.Start}

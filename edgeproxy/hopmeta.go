@@ -33,6 +33,7 @@ const (
 	headerHopUpgrade         = "Perigee-Hop-Upgrade"
 	headerHopTrigger         = "Perigee-Hop-Trigger"
 	headerHopAuthorized      = "Perigee-Hop-Authorized"
+	headerHopReplayedFrom    = "Perigee-Hop-Replayed"
 
 	headerHopStartKind = "Perigee-Hop-Start"
 	headerHopFuel      = "Perigee-Hop-Fuel"
@@ -64,6 +65,7 @@ type requestMeta struct {
 	httpVersion  string         // "HTTP/1.1" and the like, as http.Request.Proto
 	triggerKind  string         // kind of trigger that sent the request, such as "cron"; "" for other requests
 	authorized   bool           // sent by a user whose key covers the function
+	replayedFrom perigee.Region // where the function asked for a replay; "" if it has not
 }
 
 // hopMeta is the metadata that the entry node sends to the worker with a request.
@@ -141,6 +143,9 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.authorized {
 		set(headerHopAuthorized, "1")
 	}
+	if m.replayedFrom != "" {
+		set(headerHopReplayedFrom, string(m.replayedFrom))
+	}
 	path := make([]string, len(m.visitedNodes))
 	for i, id := range m.visitedNodes {
 		path[i] = string(id)
@@ -196,6 +201,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	}
 	m.triggerKind = p.dnsLabelValue(headerHopTrigger, false)
 	m.authorized = p.boolValue(headerHopAuthorized)
+	m.replayedFrom = perigee.Region(p.dnsLabelValue(headerHopReplayedFrom, false))
 	m.visitedNodes = p.nodeList(headerHopPath)
 	return m, p.err
 }
@@ -306,6 +312,9 @@ func (f *requestMeta) addGuestHeaders(h http.Header, region perigee.Region, host
 	}
 	if f.triggerKind != "" {
 		set(HeaderTrigger, f.triggerKind)
+	}
+	if f.replayedFrom != "" {
+		set(headerReplayedFrom, string(f.replayedFrom))
 	}
 	set(HeaderRequestID, f.id)
 	set(headerForwardedProto, f.scheme)

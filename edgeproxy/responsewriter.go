@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 )
 
@@ -34,6 +35,8 @@ type responseWriter struct {
 	contentCoding contentCoding
 	encoder       bodyEncoder // nil if this response is not compressed
 
+	replaying atomic.Bool // the response asks for a replay, so it is discarded
+
 	headerAt time.Time // when the function produced its final header
 
 	earlyHintsSent    int   // number of Early Hints responses sent
@@ -61,6 +64,9 @@ func (a *responseWriter) Header() http.Header { return a.w.Header() }
 // WriteHeader sends the response header. Informational responses are dropped, except for Early Hints (RFC 8297) and a
 // requested upgrade.
 func (a *responseWriter) WriteHeader(status int) {
+	if a.replaying.Load() {
+		return
+	}
 	if status == http.StatusEarlyHints && a.status == 0 && a.headerErr == nil && a.earlyHintsSent < maxEarlyHints {
 		a.earlyHintsSent++
 		stripResponseHeaders(a.w.Header())
@@ -70,8 +76,12 @@ func (a *responseWriter) WriteHeader(status int) {
 	if a.status != 0 || a.headerErr != nil || status >= 100 && status < 200 && !a.isUpgrade(status) {
 		return
 	}
-	a.headerAt = time.Now()
 	h := a.w.Header()
+	if len(h[headerReplay]) > 0 {
+		a.replaying.Store(true)
+		return
+	}
+	a.headerAt = time.Now()
 	if a.onHeader != nil {
 		a.onHeader(status, h)
 	}
@@ -180,7 +190,7 @@ func (a *responseWriter) Write(p []byte) (int, error) {
 	switch {
 	case a.headerErr != nil:
 		return 0, a.headerErr
-	case a.mustOmitBody:
+	case a.mustOmitBody, a.replaying.Load():
 		return len(p), nil
 	case a.status == http.StatusSwitchingProtocols:
 		n, err := a.upgrade.tunnel.Write(p)
@@ -224,7 +234,7 @@ func (a *responseWriter) Flush() { _ = a.FlushError() } // the next Write report
 // FlushError sends the header and any buffered data.
 func (a *responseWriter) FlushError() error {
 	a.WriteHeader(http.StatusOK)
-	if a.headerErr != nil || a.status == http.StatusSwitchingProtocols { // tunnels flush on every Write
+	if a.headerErr != nil || a.replaying.Load() || a.status == http.StatusSwitchingProtocols { // tunnels flush on every Write
 		return a.headerErr
 	}
 	return a.flush()
@@ -253,7 +263,7 @@ func (a *responseWriter) flush() error {
 // gateway manages itself. Like SetWriteDeadline, it supports http.ResponseController and may be called from any
 // goroutine.
 func (a *responseWriter) SetReadDeadline(t time.Time) error {
-	if isPast(t) {
+	if isPast(t) && !a.replaying.Load() { // a replay still needs the body
 		a.stallGuard.abortReads()
 	}
 	return nil
@@ -280,6 +290,7 @@ func (a *responseWriter) headerWritten() bool { return a.status != 0 }
 func (a *responseWriter) discardHeaders() {
 	clear(a.w.Header())
 	a.headerErr = nil
+	a.replaying.Store(false)
 }
 
 // isBodyTruncated reports whether the body is shorter than its Content-Length.

@@ -89,7 +89,7 @@ func (v *requestState) onCandidate() bool { return v.split != nil && v.fn.Live.I
 // forward runs the function on a suitable node, and counts the outcome if the request takes part in a traffic split.
 // Probes of ejected replicas do not count, because only the live revision sends them.
 func (v *requestState) forward(ctx context.Context) error {
-	err := v.tryCandidates(ctx)
+	err := v.tryWithReplays(ctx)
 	if v.split == nil || v.choseRevision || v.probedEjected || v.isCandidateUnavailable(err) {
 		return err
 	}

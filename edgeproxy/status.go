@@ -82,8 +82,11 @@ func errorResponseFor(err error, fn *perigee.Function) errorResponse {
 		guest   *GuestError
 		hop     *perigee.HopError
 		refusal *placementRefusalError
+		replay  *replayError
 	)
 	switch {
+	case errors.As(err, &replay):
+		return replay.response
 	case errors.As(err, &refusal):
 		return errorResponseForRefusal(refusal.Refusal, fn)
 	case errors.As(err, &guest):

@@ -22,6 +22,7 @@ const (
 	ReasonLastResort    Reason = "last-resort"
 	ReasonHealthier     Reason = "healthier"
 	ReasonProbe         Reason = "probe"
+	ReasonReplay        Reason = "replay"
 )
 
 // Reasons why a node is a replica.
@@ -86,6 +87,8 @@ func (r Reason) Text() string {
 		return "the function's requests fail on a node that would otherwise come first"
 	case ReasonProbe:
 		return "the request tests whether this node has recovered or is faster than expected"
+	case ReasonReplay:
+		return "the function asked for the request to run here"
 	case ReasonPinned:
 		return "each pinned location needs a replica"
 	case ReasonKeptWarm:

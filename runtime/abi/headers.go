@@ -81,18 +81,20 @@ var hopByHopHeaders = []string{"Connection", "Keep-Alive", "Proxy-Connection", "
 // reservedHeaderPrefix is the prefix of names that only the gateway sets.
 const reservedHeaderPrefix = "Perigee-"
 
-// cdnCacheControlHeader is the only Perigee-* header that a function may set. It controls the gateway's cache, and the
-// gateway strips it from the response.
-const cdnCacheControlHeader = "Perigee-Cdn-Cache-Control"
+// The only Perigee-* headers that a function may set. They instruct the gateway, which strips them from the response.
+const (
+	cdnCacheControlHeader = "Perigee-Cdn-Cache-Control"
+	replayHeader          = "Perigee-Replay"
+)
 
 func isForbiddenHeader(name string) bool {
-	return slices.Contains(hopByHopHeaders, name) || name == "Content-Length" || strings.HasPrefix(name, reservedHeaderPrefix) && name != cdnCacheControlHeader
+	return slices.Contains(hopByHopHeaders, name) || name == "Content-Length" || strings.HasPrefix(name, reservedHeaderPrefix) && name != cdnCacheControlHeader && name != replayHeader
 }
 
 // isForbiddenTrailer also rejects headers that recipients need before the body (RFC 9110, section 6.5.1).
 func isForbiddenTrailer(name string) bool {
 	switch name {
-	case "Host", "Content-Type", "Content-Encoding", "Content-Range", "Set-Cookie", "Cache-Control", cdnCacheControlHeader, "Expires", "Location", "Vary", "Date", "Authorization", "Www-Authenticate":
+	case "Host", "Content-Type", "Content-Encoding", "Content-Range", "Set-Cookie", "Cache-Control", cdnCacheControlHeader, replayHeader, "Expires", "Location", "Vary", "Date", "Authorization", "Www-Authenticate":
 		return true
 	}
 	return isForbiddenHeader(name)

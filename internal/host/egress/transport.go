@@ -138,6 +138,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		return nil, t.recordFailure(err)
 	}
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
+	delete(resp.Header, "Perigee-Replay") // a function that passes the response on must not let the origin reroute its request
 	resp.Request = r
 	resp.Body = &limitedResponseBody{ReadCloser: resp.Body, remainingBytes: t.egress.limits.MaxResponseBytes, metrics: t.egress.metrics, release: release}
 	return resp, nil

@@ -84,6 +84,7 @@ func TestHopByHopAndInternalHeadersAreNotSent(t *testing.T) {
 		got, body = r, string(b)
 		w.Header().Set("Content-Encoding", "gzip")
 		w.Header().Set("Trailer", "X-Sum")
+		w.Header().Set("Perigee-Replay", "primary")
 		_, _ = io.WriteString(w, "not gzip")
 		w.Header().Set("X-Sum", "8")
 	}))
@@ -102,6 +103,9 @@ func TestHopByHopAndInternalHeadersAreNotSent(t *testing.T) {
 	b, err := io.ReadAll(resp.Body)
 	if err != nil || string(b) != "not gzip" || resp.Trailer.Get("X-Sum") != "8" || resp.Request != r {
 		t.Errorf("response %q, %v, trailer %v", b, err, resp.Trailer)
+	}
+	if resp.Header.Get("Perigee-Replay") != "" {
+		t.Error("the origin can ask for a replay")
 	}
 	if got.Host != "tenant.test" || got.RequestURI != "/p%2fq?x=1" || body != "streamed" || len(got.Header["X-A"]) != 2 {
 		t.Errorf("got %s %s %q %v", got.Host, got.RequestURI, body, got.Header)

@@ -1,0 +1,104 @@
+package edgeproxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+const (
+	// headerReplay is the response header with which a function has the request run again somewhere else. Its value is
+	// "primary" or "region=NAME". Only a guest can set it: the gateway strips it from requests, and package egress from the
+	// responses of origins.
+	headerReplay = "Perigee-Replay"
+	// headerReplayedFrom tells the function in which region the replay was asked for.
+	headerReplayedFrom = "Perigee-Replayed-From"
+
+	maxReplays = 2 // enough for a region that in turn sends the request to the primary
+)
+
+// errReplay ends an attempt whose response asked for a replay.
+var errReplay = errors.New("the function asked for a replay")
+
+// replayError says why a replay is impossible.
+type replayError struct{ response errorResponse }
+
+func (e *replayError) Error() string { return e.response.message }
+
+// tryWithReplays is tryCandidates, repeated where the function asks for it.
+func (v *requestState) tryWithReplays(ctx context.Context) error {
+	err := v.tryCandidates(ctx)
+	for replays := 0; err == errReplay; replays++ {
+		target := strings.Join(v.response.Header()[headerReplay], ", ")
+		v.meta.replayedFrom, v.attempts = v.receipt.Region, 1
+		v.response.discardHeaders()
+		v.resetReceipt()
+		if err = v.steerReplay(target, replays); err != nil {
+			return err
+		}
+		err = v.tryCandidates(ctx)
+		if refusal, ok := errors.AsType[*placementRefusalError](err); ok && v.regionSteering.Mode == placement.SteerForce {
+			return v.replayRefused(refusal.Refusal)
+		}
+	}
+	return err
+}
+
+// steerReplay directs the next attempt to the target of a replay, after earlier replays of the same request.
+func (v *requestState) steerReplay(target string, earlier int) error {
+	refuse := func(status int, why, remedy string) error {
+		return &replayError{errorResponse{
+			status: status, causeLabel: "replay", remedy: remedy,
+			message: fmt.Sprintf("The function %q asked for a replay, but %s.", v.fn.Name, why),
+		}}
+	}
+	if earlier == maxReplays {
+		return refuse(http.StatusLoopDetected, fmt.Sprintf("the request was already replayed %d times", maxReplays), "Handle a request that has the header "+headerReplayedFrom+".")
+	}
+	if v.body.state() == bodyTooLargeToReplay {
+		return refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("more than %d KiB of the request body were already sent to it", maxReplayBufferBytes>>10), "Send a smaller body, or let the function handle large ones where they arrive.")
+	}
+	target = strings.ToLower(target)
+	if place, ok := strings.CutPrefix(target, "region="); ok && perigee.CheckLabel(place) == nil {
+		v.regionSteering = placement.Steer{Mode: placement.SteerForce, Place: place}
+		return nil
+	}
+	if target != "primary" {
+		return refuse(http.StatusBadGateway, "its header "+headerReplay+" is invalid", `Set it to "primary" or "region=NAME".`)
+	}
+	if !v.fn.Live.Manifest.KeepsState() {
+		return refuse(http.StatusBadGateway, "it has no primary", `Declare a bucket, or use "region=NAME".`)
+	}
+	// State is reachable from every allowed node, so the primary's region is only a preference. That keeps the function
+	// serving during a failover.
+	v.regionSteering = placement.Steer{}
+	for _, home := range v.view.Desired.Homes[v.fn.Name] {
+		if p := v.view.Observed.Nodes[home.Node]; p != nil && !v.view.Desired.Revoked[home.Node] {
+			v.regionSteering = placement.Steer{Mode: placement.SteerPrefer, Place: string(p.Region)}
+			break
+		}
+	}
+	return nil
+}
+
+// replayRefused explains that no node in the region of a replay can take the request.
+func (v *requestState) replayRefused(r *placement.Refusal) error {
+	pr := errorResponseForRefusal(r, v.fn)
+	why := "no node there can serve the request now"
+	switch r.Cause {
+	case placement.CauseForceDenied:
+		pr.status, why, pr.remedy = http.StatusBadGateway, "a hard rule excludes that location", "Name a location that the placement allows."
+	case placement.CauseForceUnknown:
+		pr.status, why, pr.remedy = http.StatusBadGateway, "there is no such location", "`perigee region ls` lists the regions."
+	}
+	if r.Cause != placement.CauseForceDenied {
+		pr.responsibleRule = ""
+	}
+	pr.message, pr.causeLabel = fmt.Sprintf("The function %q asked for a replay in %s, but %s.", v.fn.Name, v.regionSteering.Place, why), "replay"
+	return &replayError{pr}
+}
