@@ -111,7 +111,7 @@ func (s *stateSurvey) replicaOn(id perigee.NodeID, function string) state.LocalR
 func (s *stateSurvey) canVote(id perigee.NodeID, function string) bool {
 	_, reported := s.reports[id]
 	r := s.replicaOn(id, function)
-	return s.isUp(id) && (!reported || r.HasCopy() && !r.Faulty && !r.Outdated)
+	return s.isUp(id) && (!reported || r.HasCopy() && !r.Faulty && !r.Outdated && !r.Abstains)
 }
 
 // copies returns the running nodes that have a copy. Intact copies come first, and among them the most recent.

@@ -63,6 +63,14 @@ func TestStorageReplicaFailuresAreReportedWithCauseAndRemedy(t *testing.T) {
 		"election":        {func(s *stateSurvey) { s.kill("a"); s.alter("c", func(r *state.LocalReplica) { r.Applied++ }) }, "needs no action", "c"},
 		"replica cut off": {func(s *stateSurvey) { s.alter("c", leaderless) }, "on c does not reach the primary a", ""},
 		"lost majority":   {func(s *stateSurvey) { s.kill("a", "b"); s.alter("c", leaderless) }, "it has lost its majority: a is down and b is down, so only 1 of its 3 replicas is working: start a or b; if that is impossible, continue from the copy on c", "c"},
+		"old copy of a disk": {func(s *stateSurvey) {
+			s.kill("a")
+			s.alter("b", func(r *state.LocalReplica) { leaderless(r); r.Abstains, r.Applied = true, 1 })
+			s.alter("c", leaderless)
+		}, "a is down and b was started from an old copy of its disk, so only 1 of its 3 replicas is working: start a;", "c"},
+		"repaired replica": {fault: func(s *stateSurvey) {
+			s.reports["b"] = state.Report{Functions: s.reports["b"].Functions, Repairs: []replica.Repair{{Name: "shop", At: time.Now(), Damage: "the database is damaged"}}}
+		}, warning: "because the database is damaged: check that node's disk"},
 		"primary that has not noticed its lost majority": {func(s *stateSurvey) { s.kill("b", "c") }, "continue from the copy on a", "a"},
 		"primary and standby removed": {func(s *stateSurvey) {
 			s.kill("a", "b")

@@ -72,8 +72,26 @@ func (s *stateSurvey) warnings() (out []admin.Problem) {
 			out = append(out, stateProblem(kind, severity, []string{name}, text))
 		}
 	}
-	out = append(out, s.forkProblems("")...)
+	out = slices.Concat(out, s.forkProblems(""), s.repairProblems())
 	slices.SortFunc(out, func(a, b admin.Problem) int { return cmp.Compare(a.Message, b.Message) })
+	return out
+}
+
+// repairProblems reports the replicas that nodes have recently discarded, even if they have been copied again.
+func (s *stateSurvey) repairProblems() (out []admin.Problem) {
+	for id, report := range s.reports {
+		for _, r := range report.Repairs {
+			cause, next := "it was older than the writes that it had acknowledged", "find out whether its data directory was restored, or its disk loses synced writes"
+			if r.Damage != "" {
+				cause, next = r.Damage, "check that node's disk and memory, and replace the node if this happens again"
+			}
+			p := stateProblem(admin.ProblemStateRepaired, admin.SeverityWarning, []string{r.Name}, fmt.Sprintf(
+				"%s discarded its replica of the state of %s at %s, to be copied again from another node, because %s: %s; this warning ends after an hour",
+				id, r.Name, r.At.Format(time.RFC3339), cause, next))
+			p.Since = r.At
+			out = append(out, p)
+		}
+	}
 	return out
 }
 
@@ -112,6 +130,8 @@ func (s *stateSurvey) lostVoters(r *state.Replication, function string) string {
 			causes = append(causes, fmt.Sprintf("%s was removed", c.Node))
 		case !s.isUp(c.Node):
 			causes = append(causes, fmt.Sprintf("%s is down", c.Node))
+		case local.Abstains:
+			causes = append(causes, fmt.Sprintf("%s was started from an old copy of its disk", c.Node))
 		case local.Damaged:
 			causes = append(causes, fmt.Sprintf("%s has a damaged copy", c.Node))
 		case local.Faulty:

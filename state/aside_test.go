@@ -95,6 +95,10 @@ func TestDamagedLogOfPrimaryIsRecoveredFromPeers(t *testing.T) {
 			w.crashWithDamagedLog("fra-1", "the second")
 			w.want("fra-1", "GET", key, "", 200, "the second")
 			w.settled(guarantee)
+			w.restart("fra-1", func(string) {})
+			if repairs := w.service("fra-1").Report("").Repairs; len(repairs) != 1 || !strings.Contains(repairs[0].Damage, "write-ahead log") {
+				w.t.Errorf("the repairs are %+v", repairs)
+			}
 		})
 	}
 }
@@ -124,12 +128,32 @@ func TestStandbyThatIsBehindDoesNotReplaceDamagedPrimary(t *testing.T) {
 				w.crashWithDamagedLog("fra-1", "the last")
 				w.cutOff("ams-1", false)
 				if time.Sleep(30 * time.Second); !c.caughtUp {
-					w.want("ams-1", "GET", key, "", 503, "lacks some of its writes")
-					w.warns("fra-1", "lacks some of its writes")
+					w.want("ams-1", "GET", key, "", 503, "may lack some of its writes")
+					w.warns("fra-1", "may lack some of its writes")
 					w.must(w.service("fra-1").Promote(w.t.Context(), function, true))
 				}
 				w.want("ams-1", "GET", key, "", 200, "stored once")
 			})
+		})
+	}
+}
+
+func TestStandbyThatMayBeBehindDoesNotReplaceDeletedPrimary(t *testing.T) {
+	for _, async := range []bool{false, true} {
+		simulate(t, smallestClusters[GuaranteeStandby], func(w *world) {
+			if w.settled(GuaranteeStandby); async {
+				w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
+				w.settled(GuaranteeAsync)
+			}
+			w.cutOff("ams-1", true)
+			w.want("fra-1", "PUT", key, "stored once", 204, "")
+			w.restart("fra-1", func(dir string) { w.must(os.RemoveAll(dir)) })
+			w.cutOff("ams-1", false)
+			time.Sleep(30 * time.Second)
+			w.want("ams-1", "GET", key, "", 503, "may lack some of its writes")
+			w.warns("fra-1", "`perigee state promote shop --at ams-1`")
+			w.must(w.service("ams-1").Promote(w.t.Context(), function, false))
+			w.want("fra-1", "GET", key, "", 200, "one")
 		})
 	}
 }
@@ -142,6 +166,9 @@ func TestDamagedLogOfOnlyCopyIsReported(t *testing.T) {
 			w.want("fra-1", "GET", cartURL+"b", "", 503, "is damaged")
 			w.warns("fra-1", "is damaged")
 			w.restart("fra-1", func(string) {})
+		}
+		if repairs := w.service("fra-1").Report("").Repairs; len(repairs) > 0 {
+			w.t.Errorf("the only copy is reported as repaired: %+v", repairs)
 		}
 		if s := w.service("fra-1"); !s.LostHere(function) || s.Promote(w.t.Context(), function, false) == nil {
 			w.t.Error("the state cannot be restored, or was salvaged without force")

@@ -254,3 +254,23 @@ func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 		})
 	}
 }
+
+func TestRevertedReplicaAndLaggingReplicaDoNotServeWithoutPrimary(t *testing.T) {
+	simulate(t, smallestClusters[GuaranteeMajority], func(w *world) {
+		w.settled(GuaranteeMajority)
+		image := w.t.TempDir()
+		w.restart("ams-1", func(dir string) { w.must(os.CopyFS(image, os.DirFS(dir))) })
+		time.Sleep(3 * time.Second)
+		w.cutOff("par-1", true)
+		w.want("fra-1", "PUT", cartURL+"b", "acknowledged", 204, "")
+		w.cutOff("fra-1", true)
+		w.restart("ams-1", func(dir string) { w.must(os.RemoveAll(dir)); w.must(os.CopyFS(dir, os.DirFS(image))) })
+		w.cutOff("par-1", false)
+		time.Sleep(30 * time.Second)
+		w.want("par-1", "GET", cartURL+"b", "", 503, "")
+		w.warns("ams-1", "is from an old copy of its disk")
+		w.cutOff("fra-1", false)
+		w.settled(GuaranteeMajority)
+		w.want("par-1", "GET", cartURL+"b", "", 200, "acknowledged")
+	})
+}

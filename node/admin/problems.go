@@ -118,6 +118,7 @@ const (
 	ProblemStateUnavailable  ProblemKind = "state_unavailable"   // a function's buckets and queues have no primary
 	ProblemStateDegraded     ProblemKind = "state_degraded"      // a replica of a function's state needs attention
 	ProblemStateTwoPrimaries ProblemKind = "state_two_primaries" // two nodes accept writes to a function's state independently
+	ProblemStateRepaired     ProblemKind = "state_repaired"      // a node has recently discarded a damaged replica
 	ProblemStateSetAside     ProblemKind = "state_set_aside"     // a node has a superseded copy of a function's state
 	ProblemStateFewNodes     ProblemKind = "state_few_nodes"     // fewer than three nodes may store a function's state
 

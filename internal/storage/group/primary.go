@@ -73,10 +73,10 @@ func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response,
 		if h.Standby == "" && s.hasDamagedCopy(c.Function) {
 			return nil, Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(c.Function, h.Node))
 		}
-		if s.damagedCopyIsAhead(c.Function) {
-			return nil, Errorf(http.StatusServiceUnavailable, "%s", damagedAheadText(c.Function, h))
+		if s.standbyMayBeBehind(v, c.Function, h) {
+			return nil, Errorf(http.StatusServiceUnavailable, "%s", s.missingPrimaryCopyText(v, c.Function, h))
 		}
-		return nil, RetryLater("%s", lostPrimaryCopyText(c.Function, h))
+		return nil, RetryLater("%s", s.missingPrimaryCopyText(v, c.Function, h))
 	}
 	return s.legacy.Serve(c)
 }

@@ -236,6 +236,8 @@ func (s *Service) replicaWarning(v *perigee.View, function string, status replic
 		return fmt.Sprintf("%s cannot write its replica of the state of %s: %v: check its disk", s.cfg.Self.ID, function, status.Fault)
 	case status.IsLeader:
 		return replicationWarning(v, function, status, status.Target)
+	case status.Abstains && status.Leader == "" && time.Since(status.Leaderless) > electionWait:
+		return fmt.Sprintf("the replica of the state of %s on %s is from an old copy of its disk, and does not vote until it has caught up with a primary: start or reconnect the other replicas", function, s.cfg.Self.ID)
 	case status.Leader == "" && me != nil && me.Voter && time.Since(status.Leaderless) > electionWait:
 		return fmt.Sprintf("the state of %s is unavailable because %s reaches no majority of its replicas: start their nodes or, if they are lost, run `perigee state promote %[1]s --at %[2]s`", function, s.cfg.Self.ID)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -16,6 +17,7 @@ type Report struct {
 	Functions map[string]LocalReplica `json:"functions,omitempty"`
 	Warnings  []string                `json:"warnings,omitempty"` // problems that concern no current replica, or all of them
 	SetAside  []AsideCopy             `json:"set_aside,omitempty"`
+	Repairs   []replica.Repair        `json:"repairs,omitempty"`
 }
 
 // LocalReplica describes the replica of one function's state that a node has, or should have.
@@ -36,6 +38,7 @@ type LocalReplica struct {
 	Faulty     bool           `json:"faulty,omitempty"`     // it is damaged or cannot be written
 	Damaged    bool           `json:"damaged,omitempty"`
 	Outdated   bool           `json:"outdated,omitempty"` // it leads, but serves nothing because another node was the primary later
+	Abstains   bool           `json:"abstains,omitempty"` // it is from an old copy of its disk, and does not vote until it has caught up
 	Origin     replica.Origin `json:"origin,omitzero"`
 }
 
@@ -56,6 +59,7 @@ func (s *Service) Report(function string) Report {
 		r.Warnings = []string{warning}
 	}
 	r.Warnings, r.SetAside = append(r.Warnings, s.claimWarnings(v, function)...), s.asideCopies(v, st, function)
+	r.Repairs = s.repairs(v, st, function)
 	for name := range v.Desired.Homes {
 		if function != "" && name != function {
 			continue
@@ -95,10 +99,8 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 		r.Warning = conversionWarning
 	case r.Lost && s.hasDamagedCopy(function):
 		r.Warning = damagedCopyText(function, self)
-	case h.Node == self && s.damagedCopyIsAhead(function):
-		r.Warning, r.Damaged = damagedAheadText(function, h), true
 	case h.Node == self && !IsLegacyHome(h) && opened:
-		r.Warning = lostPrimaryCopyText(function, h)
+		r.Warning, r.Damaged = s.missingPrimaryCopyText(v, function, h), s.standbyMayBeBehind(v, function, h) && s.hasDamagedCopy(function)
 	case h.Standby == self && IsLegacyHome(h):
 		r.Warning = legacyReplication(v, function, h).Warning
 	}
@@ -111,7 +113,7 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 		return r
 	}
 	r.Group, r.Term, r.Applied, r.Confirmed, r.Leader = status.Group, status.Term, status.Applied, g.Confirmed(), status.Leader
-	r.Async, r.Origin = s.replicatesAsync(v, function, status), status.Origin
+	r.Async, r.Origin, r.Abstains = s.replicatesAsync(v, function, status), status.Origin, status.Abstains
 	r.Leaderless = status.Leader == "" && time.Since(status.Leaderless) > electionWait
 	for _, m := range status.Members {
 		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})
@@ -160,21 +162,35 @@ func (s *Service) hasDamagedCopy(function string) bool {
 	return len(unusedCopies(s.storage.Load(), function, true)) > 0
 }
 
-// damagedCopyIsAhead reports whether this node has given up a damaged replica with writes that its standby lacks.
-func (s *Service) damagedCopyIsAhead(function string) bool {
-	copies := unusedCopies(s.storage.Load(), function, true)
-	return len(copies) > 0 && copies[len(copies)-1].IsAhead()
+// standbyMayBeBehind reports whether this node, a primary without a usable copy, may have acknowledged writes that its standby
+// lacks. An asynchronous standby can always lack the last ones.
+func (s *Service) standbyMayBeBehind(v *perigee.View, function string, h *perigee.Home) bool {
+	return h.Standby != "" && (replica.IsAhead(s.cfg.Dir, function, IDOf(h)) || s.replicatesAsync(v, function, replica.Status{}))
 }
 
-func damagedAheadText(function string, h *perigee.Home) string {
-	return fmt.Sprintf("the primary copy of the state of %s, on %s, is damaged, and the standby %s lacks some of its writes: keep its readable keys with `perigee state promote %[1]s --at %[2]s --force`, or give up those writes with `perigee state promote %[1]s --at %[3]s`",
-		function, h.Node, h.Standby)
-}
-
-func lostPrimaryCopyText(function string, h *perigee.Home) string {
-	text := fmt.Sprintf("%s, the primary of the state of %s, has lost its copy: ", h.Node, function)
-	if h.Standby != "" {
-		return text + fmt.Sprintf("the standby %s takes over as primary when it is up", h.Standby)
+// missingPrimaryCopyText explains why this node, the primary in h, has no replica, and what happens next.
+func (s *Service) missingPrimaryCopyText(v *perigee.View, function string, h *perigee.Home) string {
+	text, behind := fmt.Sprintf("%s, the primary of the state of %s, has lost its copy", h.Node, function), s.standbyMayBeBehind(v, function, h)
+	switch {
+	case behind && s.hasDamagedCopy(function):
+		return fmt.Sprintf("the primary copy of the state of %s, on %s, is damaged, and the standby %s may lack some of its writes: keep its readable keys with `perigee state promote %[1]s --at %[2]s --force`, or give up those writes with `perigee state promote %[1]s --at %[3]s`",
+			function, h.Node, h.Standby)
+	case behind:
+		return text + fmt.Sprintf(", and the standby %s may lack some of its writes: put the directory buckets/ back and restart %s, or give up those writes with `perigee state promote %s --at %[1]s`", h.Standby, h.Node, function)
+	case h.Standby != "":
+		return text + fmt.Sprintf(": the other replicas take over only if they are up and known to have all writes, so start their nodes; if this lasts, run `perigee state promote %s`, which can lose the last writes", function)
 	}
-	return text + fmt.Sprintf("load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", function)
+	return text + fmt.Sprintf(": load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", function)
+}
+
+// repairs returns the replicas that this node has recently discarded. It omits a primary's copy that nothing has replaced yet,
+// which has its own warning.
+func (s *Service) repairs(v *perigee.View, st *Storage, function string) []replica.Repair {
+	if st == nil {
+		return nil
+	}
+	return slices.DeleteFunc(st.Replicas.Repairs(), func(r replica.Repair) bool {
+		h := LatestHome(v, r.Name)
+		return function != "" && r.Name != function || h == nil || h.Node == s.cfg.Self.ID && s.ReplicaOf(v, r.Name) == nil
+	})
 }

@@ -281,7 +281,7 @@ func (r *reconciler) findMissingReplicas(v *perigee.View, st *Storage, now time.
 		switch {
 		case IsLegacyHome(h) && !r.Upgrading(): // the previous process may still create buckets
 			r.legacy.Convert(function)
-		case !IsLegacyHome(h) && h.Standby != "" && now.Sub(missing[function]) > missingReplicaDelay && !r.damagedCopyIsAhead(function):
+		case !IsLegacyHome(h) && h.Standby != "" && now.Sub(missing[function]) > missingReplicaDelay && !r.standbyMayBeBehind(v, function, h):
 			r.askStandbyToTakeOver(function, h.Standby, 0)
 		}
 	}

@@ -6,21 +6,37 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 )
 
-// aheadFile exists in the directory of a sole voter that has acknowledged writes while its learner was away, until the
-// learner has them. It is outside the database so that it survives damage to it: the learner must not take over from such a
-// copy without an operator's consent.
-const aheadFile = "ahead"
+// A file with the database's name exists in the directory DIR.ahead while a sole voter has acknowledged writes that its learner
+// lacks because it was away. It contains the group's ID. The learner must not take over from such a copy without an operator's
+// consent, so the file is outside the Host's directory, where it survives the damage or deletion of the copy.
 
-// IsAhead reports whether the database had acknowledged writes that its learner lacked.
-func (s Stored) IsAhead() bool { return isAhead(s.Dir) }
+func aheadPath(hostDir, name string) string {
+	return filepath.Join(filepath.Clean(hostDir)+".ahead", name)
+}
 
-func isAhead(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, aheadFile))
-	return err == nil
+// IsAhead reports whether a Host's replica of a group has, or had, acknowledged writes that its learner lacks.
+func IsAhead(hostDir, name string, group uint64) bool {
+	data, err := os.ReadFile(aheadPath(hostDir, name))
+	other, errContent := strconv.ParseUint(string(data), 10, 64)
+	return !errors.Is(err, fs.ErrNotExist) && (errContent != nil || other == group)
+}
+
+func (g *Group) writeAhead() error {
+	path := aheadPath(g.host.cfg.Dir, g.name)
+	dir := filepath.Dir(path)
+	return errors.Join(os.MkdirAll(dir, 0o700), atomicfile.SyncDir(filepath.Dir(dir)), atomicfile.WriteSync(path, strconv.AppendUint(nil, g.group, 10)))
+}
+
+// removeAhead leaves the file of a later group alone. If a power cut undoes the removal, the next leadership repeats it.
+func (g *Group) removeAhead() {
+	if dir := g.host.cfg.Dir; !IsAhead(dir, g.name, g.group) || os.Remove(aheadPath(dir, g.name)) == nil {
+		g.aheadUpTo = 0
+	}
 }
 
 // noteAhead is called before the writes up to an index are acknowledged without waiting for a learner.
@@ -30,7 +46,7 @@ func (g *Group) noteAhead(index uint64) {
 		return
 	}
 	if g.aheadUpTo == 0 {
-		if err := atomicfile.WriteSync(filepath.Join(g.db.Load().Dir(), aheadFile), nil); err != nil {
+		if err := g.writeAhead(); err != nil {
 			g.log.Warn("cannot record that the standby is behind", "err", err)
 		}
 	}
@@ -42,8 +58,5 @@ func (g *Group) clearAhead() {
 	if g.aheadUpTo == 0 || g.learnerDropped || g.state.Config.isSoleVoter(g.id) && g.learnerMatch() < g.aheadUpTo {
 		return
 	}
-	// If a power cut undoes the removal, the next start repeats it.
-	if err := os.Remove(filepath.Join(g.db.Load().Dir(), aheadFile)); err == nil || errors.Is(err, fs.ErrNotExist) {
-		g.aheadUpTo = 0
-	}
+	g.removeAhead()
 }

@@ -48,6 +48,7 @@ func (h *Host) storeNote(dir string, note Note) {
 
 // noteReplaced keeps the damaged copies of a database from being offered for salvage again.
 func (h *Host) noteReplaced(name string) {
+	h.replaceRepairs(name)           // it was not copied from another node
 	damaged, _ := h.list(dirDamaged) // a copy without the note is merely offered again
 	for _, s := range damaged {
 		if s.Name == name && !s.Note().Replaced {

@@ -30,7 +30,7 @@ type envelopeKind uint64
 
 // The kinds of envelope. A receiver ignores kinds that it does not know.
 const (
-	kindPing    envelopeKind = 1 // between Hosts: from is the incarnation; for term and applied, see echo
+	kindPing    envelopeKind = 1 // between Hosts: from is the incarnation; for term and applied, see echo; for payload, marksFor
 	kindRaft    envelopeKind = 2 // payload is a Raft message
 	kindSleep   envelopeKind = 3 // the leader stops its heartbeats; payload is a uvarint, the index that all members have
 	kindHello   envelopeKind = 4 // the sender has no leader or doubts that it has one
@@ -43,7 +43,7 @@ const (
 // The flags of an envelope.
 const (
 	flagLeaving = 1 // in a ping: see Config.Leaving
-	flagAnswer  = 2 // in a ping: the sender has no group with the receiver, and only answers its pings
+	flagAnswer  = 2 // in a ping: it is an answer, and needs none
 	flagDamaged = 4 // the sender is damaged, and leaves as soon as the group can do without it
 
 	// The bits of flags above these complete the sender's position. Earlier releases ignore them.

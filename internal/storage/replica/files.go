@@ -80,6 +80,7 @@ func (h *Host) load() error {
 			continue
 		} else if db.Close(); errors.Is(err, store.ErrDamaged) {
 			h.log.Error("cannot open a damaged replica", "function", s.Name, "err", err)
+			h.noteRepair(s.Name, err)
 			newest[s.Name] = group // an older copy must not take its place
 			_, err = h.move(s.Dir, dirDamaged, s.Name)
 		} else if err == nil && group == state.Group { // a crash interrupted the installation of a snapshot

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -16,6 +17,7 @@ import (
 // snapshotDisk copies a running node's directory, and returns a function that stops the node and reverts it to the copy.
 func (c *cluster) snapshotDisk(name string) (revert func()) {
 	dir := filepath.Join(c.dir, name)
+	synctest.Wait() // until the Host has written its own files
 	inGroup(c.group(name), func() { c.must(os.CopyFS(dir+".backup", os.DirFS(dir))) })
 	return func() {
 		c.wipe(name)

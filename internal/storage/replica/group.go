@@ -44,6 +44,7 @@ type Group struct {
 	// soleVoter is set while no other replica can commit anything, so that reads need no round trip.
 	soleVoter    atomic.Bool
 	verification verification
+	abstention   abstention
 
 	signal chan struct{} // has a value when there are tasks
 	done   chan struct{} // closed when the goroutine has ended
@@ -76,7 +77,7 @@ type Group struct {
 	comparedAt    map[perigee.NodeID]time.Time
 	orphaned      bool     // see Status.Orphaned
 	winner        *history // the copy to which this one has given way
-	aheadUpTo     uint64   // the last write that aheadFile stands for; 0 if there is no such file
+	aheadUpTo     uint64   // the last write that the file of ahead.go stands for; 0 if there is no such file
 	requests
 	leadership
 }
@@ -101,6 +102,8 @@ func (h *Host) start(name string, db *store.DB, state persistentState) {
 	g.db.Store(db)
 	g.verification.pending.Store(state.Config.isSoleVoter(g.id) && len(state.Config.Learners) > 0)
 	g.verification.starting.Store(true)
+	g.abstention.pointless.Store(state.Applied == 0 || !g.isDispensable())
+	g.abstention.active.Store(h.witness.isAbstaining(g.id))
 	g.publish()
 	h.mu.Lock()
 	h.groups[name] = g
@@ -252,7 +255,7 @@ func (g *Group) restart() error {
 		return err
 	}
 	g.node = node
-	if isAhead(g.db.Load().Dir()) {
+	if IsAhead(g.host.cfg.Dir, g.name, g.group) {
 		g.aheadUpTo = g.raftLog.last
 	}
 	g.scheduleErasure()
@@ -305,12 +308,14 @@ func (g *Group) finish() {
 	var err error
 	switch g.disposition {
 	case deleteFiles:
+		g.removeAhead()
 		err = g.host.Delete(db.Dir())
 	case moveAside:
 		g.log.Warn("replica set aside because another copy has taken over; see `perigee state ls`")
 		g.writeNote(db.Dir())
 		_, err = g.host.move(db.Dir(), dirAside, g.name)
 	case moveToDamaged:
+		g.host.noteRepair(g.name, g.fault)
 		_, err = g.host.move(db.Dir(), dirDamaged, g.name)
 	}
 	if err != nil {

@@ -8,11 +8,12 @@
 //
 // A replica chooses a random member ID when it is created and stores it with its log. A node that loses its files
 // therefore rejoins as a new member, and cannot vote twice in one term. A node that starts from an old copy of its files
-// keeps its ID; lineage.go and fork.go detect that.
+// keeps its ID; witness.go, lineage.go and fork.go detect that.
 //
 // The Host's directory contains groups/NAME.N for each replica, aside/NAME.N for replicas of superseded groups
 // and forks, damaged/NAME.N for replicas that were abandoned as corrupt, and tmp/ for databases under
-// construction.
+// construction. Beside them are marks.json (witness.go) and repairs.json (repairs.go). The sibling directory DIR.ahead is
+// described in ahead.go.
 package replica
 
 import (
@@ -78,6 +79,9 @@ type Host struct {
 	// incarnation changes when this node restarts, or stops a replica without telling the other members.
 	incarnation atomic.Uint64
 
+	witness witness // its lock is taken before mu
+	repairs repairs
+
 	lifecycle chan struct{} // has a value while a replica is created or replaced; taken before mu
 
 	mu     sync.Mutex // guards the fields below
@@ -95,11 +99,14 @@ func Open(c Config) (*Host, error) {
 	h.lifecycle = make(chan struct{}, 1)
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	h.incarnation.Store(rand.Uint64())
+	h.loadMarks()
+	h.loadRepairs()
 	if err := h.load(); err != nil {
 		h.Close()
 		return nil, fmt.Errorf("open replicas in %s: %w", c.Dir, err)
 	}
 	h.spawn(h.watchPeers)
+	h.spawn(h.keepMarks)
 	return h, nil
 }
 

@@ -31,7 +31,10 @@ func (g *Group) sendRaft(m *pb.Message) {
 		g.sendSnapshot(m, node, withheld || g.isForbidden(m.GetTo()))
 		return
 	}
-	if payload, err := proto.Marshal(m); err == nil && !withheld {
+	if payload, err := proto.Marshal(m); err == nil && !withheld && !g.withholds(m) {
+		if isElection(m) { // the receiver must first learn whether its disk is an old copy
+			g.host.peer(node).ping(0)
+		}
 		g.send(node, envelope{kind: kindRaft, to: m.GetTo(), payload: payload, bulk: m.GetType() == pb.MsgApp})
 	}
 }
@@ -105,7 +108,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 		if !member {
 			g.routes[e.from] = from
 		}
-		g.receiveRaft(e)
+		g.receiveRaft(from, e)
 	case kindSleep:
 		g.followIntoSleep(e)
 	case kindHello:
@@ -133,12 +136,12 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	}
 }
 
-func (g *Group) receiveRaft(e envelope) {
+func (g *Group) receiveRaft(from perigee.NodeID, e envelope) {
 	m := &pb.Message{}
 	if err := proto.Unmarshal(e.payload, m); err != nil || m.GetFrom() != e.from || m.GetType() == pb.MsgSnap {
 		return
 	}
-	if g.detectRollback(m) {
+	if g.ignores(from, e, m) || g.detectRollback(m) {
 		return
 	}
 	if g.isLeader() {
@@ -154,6 +157,7 @@ func (g *Group) receiveRaft(e envelope) {
 	}
 	if s.Lead == e.from {
 		g.leaderHeardAt = g.ticks
+		g.endAbstentionIfCurrent()
 	}
 	switch {
 	case m.GetTerm() != s.GetTerm():

@@ -84,6 +84,9 @@ func (h *Host) receiveMessages(from perigee.NodeID, body io.Reader) error {
 		case h.ctx.Err() != nil:
 			return ErrClosed
 		}
+		if e.kind == kindPing {
+			h.noteMarks(from, e.payload)
+		}
 		if p.noteMessage(e); e.kind != kindPing {
 			e.sent = p.estimateSent()
 			h.deliver(from, e)
@@ -94,16 +97,19 @@ func (h *Host) receiveMessages(from perigee.NodeID, body io.Reader) error {
 // noteMessage wakes the groups that a peer belongs to if it was silent or has restarted.
 func (p *peer) noteMessage(e envelope) {
 	p.mu.Lock()
-	changed := p.silent
+	changed, restarted := p.silent, e.kind == kindPing && p.incarnation != e.from
 	p.heard, p.silent = time.Now(), false
 	if e.kind == kindPing {
 		p.echo.note(e)
-		changed = changed || p.incarnation != e.from || p.leaving != (e.flags&flagLeaving != 0)
+		changed = changed || restarted || p.leaving != (e.flags&flagLeaving != 0)
 		if p.incarnation, p.leaving = e.from, e.flags&flagLeaving != 0; e.flags&flagAnswer == 0 {
 			p.asked = p.heard
 		}
 	}
 	p.mu.Unlock()
+	if restarted { // its replicas wait for the mark in this ping
+		p.ping(flagAnswer)
+	}
 	if changed {
 		p.notifyGroups(false)
 	}
@@ -123,11 +129,6 @@ func (h *Host) watchPeers() {
 	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
 	for {
-		select {
-		case <-h.ctx.Done():
-			return
-		case <-ticker.C:
-		}
 		nodes := map[perigee.NodeID]bool{}
 		for _, g := range h.Groups() {
 			for _, m := range g.status.Load().Members {
@@ -149,6 +150,11 @@ func (h *Host) watchPeers() {
 				p.ping(flagAnswer)
 			}
 		}
+		select {
+		case <-h.ctx.Done():
+			return
+		case <-ticker.C:
+		}
 	}
 }
 
@@ -156,7 +162,7 @@ func (p *peer) ping(flags uint64) {
 	if p.host.leaving() {
 		flags |= flagLeaving
 	}
-	e := envelope{kind: kindPing, from: p.host.incarnation.Load() + p.failures.Load(), flags: flags}
+	e := envelope{kind: kindPing, from: p.host.incarnation.Load() + p.failures.Load(), flags: flags, payload: p.host.witness.marksFor(p.node)}
 	p.mu.Lock()
 	p.echo.stamp(&e)
 	p.mu.Unlock()

@@ -161,7 +161,8 @@ func (g *Group) installSnapshot(next *persistentState) error {
 		return err
 	}
 	old := g.db.Swap(db)
-	g.fault, g.aheadUpTo = nil, 0 // they concerned the old files
+	g.fault = nil // it concerned the old files
+	g.removeAhead()
 	g.state, g.settings, g.lineage, *g.raftLog = *next, settings, lineage, raftLog{g: g, last: next.Applied}
 	old.Close()
 	if err := errors.Join(g.host.Delete(old.Dir()), g.host.deleteDamaged(g.name)); err != nil {

@@ -30,6 +30,8 @@ type Status struct {
 	Origin     Origin // zero unless a promotion has created the group
 	// Orphaned means that this learner's sole voter has turned out to be an old copy. Only a promotion revives the group.
 	Orphaned bool
+	// Abstains means that the replica is from an old copy of its disk, and does not vote until it has caught up.
+	Abstains bool
 
 	// Only the leader sets the remaining fields.
 	Target         Target
@@ -123,7 +125,7 @@ func (g *Group) currentStatus() Status {
 	s := Status{
 		Group: g.group, Term: g.state.Term, Applied: g.state.Applied, HasData: g.state.Applied > 0, IsLeader: g.isLeader(),
 		Settings: g.settings, Fault: g.fault, Asleep: g.ticker == nil && g.node != nil, behind: g.sleepsBehind,
-		VotersTerm: g.lineage.lastChange().Term, Origin: g.lineage.Origin, Orphaned: g.orphaned,
+		VotersTerm: g.lineage.lastChange().Term, Origin: g.lineage.Origin, Orphaned: g.orphaned, Abstains: g.abstention.active.Load(),
 	}
 	if g.node != nil {
 		if leader := g.node.BasicStatus().Lead; leader != raft.None {
@@ -155,6 +157,7 @@ func (g *Group) publish() {
 	s, old := g.currentStatus(), g.status.Load()
 	if s.Leader != "" {
 		g.leaderless = time.Time{}
+		g.abstention.pointless.Store(true)
 	} else if g.leaderless.IsZero() {
 		g.leaderless = time.Now()
 	}
