@@ -48,7 +48,7 @@
 // Connections prefer UDP. If UDP does not respond within a short head start, or failed recently, they use a tunnel: a
 // TLS connection to the same TCP port, with the same authentication, that carries QUIC and membership packets. The
 // transport is remembered per peer, and only connections update that choice. UDP is retried after Config.UDPRetryInterval with
-// exponential backoff. The fallback is transparent to callers.
+// exponential backoff, and as soon as a probe shows that it works again. The fallback is transparent to callers.
 //
 // Each packet in a tunnel is prefixed with a 2-byte big-endian length. A length of 0 asks the receiver to use another
 // tunnel for new traffic. A TCP connection that starts with a probe (see below) is answered and closed.

@@ -31,6 +31,7 @@ type fallbackState struct {
 	dialingTunnel bool          // a tunnel is being opened for packets
 	udpBackoff    time.Duration // current backoff between UDP attempts
 	retryAt       time.Time     // time of the next UDP attempt if useTCP is set, otherwise when this entry expires
+	stopWatch     func()        // ends watchUDP; may be nil
 }
 
 // fallbackTable records which peers need the TCP fallback. It is safe for concurrent use.
@@ -86,6 +87,7 @@ func (p *fallbackTable) markUDPReachable(addr netip.AddrPort, now time.Time) (ch
 	if q == nil || !q.useTCP {
 		return false
 	}
+	q.endWatch()
 	q.useTCP, q.retryAt = false, now.Add(fallbackStateTTL)
 	p.refreshAnyPeerUsesTCP()
 	return true
@@ -117,6 +119,7 @@ func (p *fallbackTable) recordFailedUDPRetry(addr netip.AddrPort, now time.Time)
 		return
 	}
 	if q.tunnel == nil || !q.tunnel.alive() {
+		q.endWatch()
 		delete(p.byAddr, addr)
 		p.refreshAnyPeerUsesTCP()
 		return
@@ -273,6 +276,7 @@ func (l *Link) switchPeerToTCP(addr netip.AddrPort, t *tunnel) {
 		return
 	}
 	l.metrics.tcpFallbacks.Inc()
+	l.spawn(func() { l.watchUDP(addr) })
 	l.log.Info("peer is unreachable over UDP, falling back to TCP", "addr", addr.String())
 	for _, c := range l.conns.snapshot() {
 		if c.outbound && c.remote == addr && tunnelOf(c.quicConn) == nil && c.retire() {
