@@ -79,3 +79,16 @@ func TestRestoringBackupNeedsOperatorKeyAndInvalidatesOldTokens(t *testing.T) {
 		t.Errorf("the cluster's present epoch: %v", err)
 	}
 }
+
+func TestBackupIsIncompleteOnlyIfMissingCodeWasAllowedOnItsNode(t *testing.T) {
+	s := newSingle(t)
+	s.declare(s.pack("lost", guest("hi"), perigee.Policy{}))
+	s.declare(s.pack("away", guest("hi"), perigee.Policy{Pin: []string{"syd"}}))
+	var file bytes.Buffer
+	if err := s.writeBackup(t.Context(), &file, false); err != nil {
+		t.Fatal(err)
+	}
+	if b, err := join.ReadBackup(&file); err != nil || len(b.Missing) != 2 || !slices.Equal(b.Unfetched, []string{"lost"}) {
+		t.Fatalf("the backup has %+v, %v", b, err)
+	}
+}

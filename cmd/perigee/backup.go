@@ -27,8 +27,9 @@ func newBackup(t *clusterTarget) *cobra.Command {
 			"excludes the node that takes it, and names those functions. Take another backup for them on an\n" +
 			"allowed node, or select one with --node. The file is verified while it is written, and an incomplete\n" +
 			"file is deleted.\n\n" +
-			"If the node may store a function's state but cannot reach its primary, the file is written without that\n" +
-			"state and the command exits with status 1. --allow-stale saves the node's own replica instead.\n\n" +
+			"If the node may store a function but cannot fetch its live code or reach the primary of its state, the\n" +
+			"file is written without that part and the command exits with status 1. --allow-stale saves the node's\n" +
+			"own replica of such state instead.\n\n" +
 			"A restore needs operator.key and cannot decrypt secrets or imported certificates. Store those\n" +
 			"separately.",
 		Example: "  perigee backup perigee-$(date +%F).backup\n  perigee backup --node wdc-1 us.backup",
@@ -57,8 +58,12 @@ func newBackup(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := reportBackup(t, cmd, b, args[0]+" has ", nil); err != nil || len(b.Unreached) == 0 {
+			if err := reportBackup(t, cmd, b, args[0]+" has ", nil); err != nil || len(b.Unreached)+len(b.Unfetched) == 0 {
 				return err
+			}
+			if len(b.Unreached) == 0 {
+				return fmt.Errorf("%s is incomplete, because %s could not fetch the code of %s: keep your older backups, and take another one after starting a node that has the code, or after deploying it again",
+					args[0], b.Node, display.List(b.Unfetched))
 			}
 			next := "or save this node's replica with --allow-stale"
 			if allowStale {

@@ -37,6 +37,8 @@ type Backup struct {
 	Stateless []string `json:"stateless,omitempty"`
 	// Unreached lists the functions whose state is not in the backup although the node may store it.
 	Unreached []string `json:"unreached,omitempty"`
+	// Unfetched lists the functions whose live bundle or engine is not in the backup although the node may store it.
+	Unfetched []string `json:"unfetched,omitempty"`
 	// Stale lists the state that was read from the node's own replica during an outage, and may lack the last writes.
 	Stale []backup.StaleState `json:"stale,omitempty"`
 	// Fallbacks lists the failed rollouts. A restore rolls each function back to the revision that was serving.
@@ -125,6 +127,9 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		_, allowed := placement.Allowed(fn.Policy(), b.author, past.Regions)
 		if allowed && !kept[fn.Name] && (fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0) {
 			b.Unreached = append(b.Unreached, fn.Name)
+		}
+		if engine := fn.Live.Manifest.Engine; allowed && (!bundles[fn.Live.Bundle] || !engine.IsZero() && !bundles[engine]) {
+			b.Unfetched = append(b.Unfetched, fn.Name)
 		}
 	}
 	return b, nil
