@@ -50,7 +50,7 @@ state_test     = PERIGEE_FIGURES=1 PERIGEE_LONG=1 PERIGEE_LAB=$(CURDIR)/bin/peri
 bench-state: bin/perigee ## durability, failover and speed of state (Linux, root, etcd); ONLY=part,part selects parts
 	@$(MAKE) -s -k -j1 $(addprefix state-part-,$(STATE_PARTS))
 
-$(addprefix state-part-,$(STATE_PROGRAM)): state-part-%:
+$(addprefix state-part-,$(STATE_PROGRAM) cost): state-part-%:
 	$(call benchmark,state) $*
 state-part-linearizable:
 	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakLinearizability,./internal/storage/replica)

@@ -30,6 +30,25 @@ func (b *bench) measureThroughput(ctx context.Context, dir string) error {
 		return err
 	}
 	defer etcd.stop()
+	return b.withReplicatedBucket(ctx, dir, func(_ *survive.Cluster, client client) error {
+		var ours, theirs, ratios []float64
+		for range b.scaled(throughputTurns) {
+			our, errOur := putRate(writers, func(key string) error { return client.put(ctx, function, key) })
+			their, errTheir := putRate(writers, func(key string) error { return etcd.put(ctx, key) })
+			if err := errors.Join(errOur, errTheir); err != nil {
+				return err
+			}
+			ours, theirs, ratios = append(ours, our), append(theirs, their), append(ratios, our/their)
+		}
+		printFigure("state_puts_vs_etcd", stats.Median(ratios))
+		printCount("state_puts_per_s", int(stats.Median(ours)))
+		printCount("state_etcd_puts_per_s", int(stats.Median(theirs)))
+		return nil
+	})
+}
+
+// withReplicatedBucket calls use with three nodes that replicate a bucket, and a client of the primary.
+func (b *bench) withReplicatedBucket(ctx context.Context, dir string, use func(*survive.Cluster, client) error) error {
 	return b.withCluster(dir, 3, func(cfg survive.ClusterConfig) error {
 		c, err := cfg.Start(ctx)
 		if err != nil {
@@ -43,25 +62,12 @@ func (b *bench) measureThroughput(ctx context.Context, dir string) error {
 		if err != nil {
 			return err
 		}
-		client := newClient(c.DataDir(primary))
-		var ours, theirs, ratios []float64
-		for range b.scaled(throughputTurns) {
-			our, errOur := putRate(func(key string) error { return client.put(ctx, function, key) })
-			their, errTheir := putRate(func(key string) error { return etcd.put(ctx, key) })
-			if err := errors.Join(errOur, errTheir); err != nil {
-				return err
-			}
-			ours, theirs, ratios = append(ours, our), append(theirs, their), append(ratios, our/their)
-		}
-		printFigure("state_puts_vs_etcd", stats.Median(ratios))
-		printCount("state_puts_per_s", int(stats.Median(ours)))
-		printCount("state_etcd_puts_per_s", int(stats.Median(theirs)))
-		return nil
+		return use(c, newClient(c.DataDir(primary)))
 	})
 }
 
 // putRate returns the puts per second of concurrent writers.
-func putRate(put func(key string) error) (float64, error) {
+func putRate(writers int, put func(key string) error) (float64, error) {
 	var all sync.WaitGroup
 	var puts atomic.Int64
 	errs, began := make([]error, writers), time.Now()
