@@ -49,9 +49,13 @@ func TestMeasuresHowOftenRandomFaultsLoseWritesOrBreakLinearizability(t *testing
 	seed := numberFromEnv(t, "SEED", rand.Uint64())
 	fmt.Printf("FIGURE state_chaos_seed %d\n", seed)
 	r, rounds := begin(t, seed, "fra", "ams", "lon", "mad"), int(numberFromEnv(t, "ROUNDS", 8))
+	chosen := slices.DeleteFunc(slices.Concat(faults, moreFaults), func(f fault) bool { return !strings.Contains(f.name, os.Getenv("FAULT")) })
+	if len(chosen) == 0 {
+		t.Fatal("FAULT matches the name of no fault")
+	}
 	for range rounds {
-		for _, i := range r.rng.Perm(len(faults)) {
-			r.inject(faults[i], max(0, r.rng.IntN(4)-1))
+		for _, i := range r.rng.Perm(len(chosen)) {
+			r.inject(chosen[i], max(0, r.rng.IntN(4)-1))
 		}
 	}
 	res := r.finish()
@@ -80,9 +84,11 @@ type run struct {
 	workloads   map[string]*workload // by function
 	stopClients func()
 
-	logRead       map[perigee.NodeID]int // bytes of each log that newAlarms has seen
-	injected      int
-	slowestReport time.Duration
+	logRead        map[perigee.NodeID]int // bytes of each log that newAlarms has seen
+	deployed       time.Time
+	injected       int
+	scheduleChecks int
+	slowestReport  time.Duration
 }
 
 // begin starts one node in each region, deploys the functions and starts a client for each node and function.
@@ -123,6 +129,7 @@ func begin(t *testing.T, seed uint64, regions ...perigee.Region) *run {
 	r.must(cluster.WaitInSync(t.Context(), patience, r.Members()...))
 	r.deploy(trio, "")
 	r.deploy(pair, fmt.Sprintf("placement.pin = [%q, %q]", regions[0], regions[1]))
+	r.deployed = time.Now()
 	r.settle()
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -142,7 +149,7 @@ func begin(t *testing.T, seed uint64, regions ...perigee.Region) *run {
 }
 
 func (r *run) deploy(name, manifest string) {
-	f, err := cluster.NewFunction(r.TempDir(), name, relayModule(), manifest+"\n[state.kv]", nil)
+	f, err := cluster.NewFunction(r.TempDir(), name, relayModule(), manifest+"\n[state.kv]"+triggers, nil)
 	r.must(err)
 	operator, err := r.Operator(r.Context(), r.Members()[0])
 	r.must(err)
@@ -160,6 +167,7 @@ func (r *run) inject(f fault, rank int) {
 	damaged := f.run(r, victim, slices.Delete(replicas, rank, rank+1))
 	r.settle()
 	r.awaitAllClients()
+	r.awaitSchedules()
 	for _, m := range r.Members() {
 		if alarms := r.newAlarms(m); m != damaged && len(alarms) > 0 {
 			r.Fatalf("after the fault %q, %s gave up a healthy replica:\n%s", f.name, m.ID, strings.Join(alarms, ""))
@@ -187,6 +195,7 @@ func (r *run) finish() (sum result) {
 	r.stopClients()
 	for _, function := range []string{trio, pair} {
 		w := r.workloads[function]
+		r.awaitEmptyQueue(function)
 		for _, m := range r.replicas(function) {
 			r.movePrimary(function, m)
 			r.until(patience, "read all of "+function, func() error { return w.readAll(r.Context(), m) })
@@ -195,6 +204,7 @@ func (r *run) finish() (sum result) {
 		r.Logf("%s: %+v", function, res)
 		sum.add(res)
 	}
+	r.Logf("the schedules were checked %d times", r.scheduleChecks)
 	return sum
 }
 
@@ -237,11 +247,12 @@ func (r *run) movePrimary(function string, to *cluster.Member) {
 }
 
 // problems returns what makes a node's status unhealthy. It omits ejections and the TCP fallback, which outlast their
-// cause and which a busy machine can trigger too.
-func (r *run) problems(via *cluster.Member) ([]admin.Problem, error) {
+// cause and which a busy machine can trigger too. It omits repairs unless they are among the wanted kinds.
+func (r *run) problems(via *cluster.Member, wanted ...admin.ProblemKind) ([]admin.Problem, error) {
 	health, err := via.Client.Health(r.Context())
 	return slices.DeleteFunc(health.Problems, func(p admin.Problem) bool {
-		return p.Severity == admin.SeverityInfo || p.Kind == admin.ProblemReplicaEjected || p.Kind == admin.ProblemTransport
+		return p.Severity == admin.SeverityInfo || p.Kind == admin.ProblemReplicaEjected || p.Kind == admin.ProblemTransport ||
+			p.Kind == admin.ProblemStateRepaired && !slices.Contains(wanted, p.Kind)
 	}), err
 }
 
@@ -262,12 +273,16 @@ func (r *run) settle() {
 }
 
 // awaitReport fails the test unless a node's status reports a problem in time. Without kinds, any problem counts.
-func (r *run) awaitReport(via *cluster.Member, kinds ...admin.ProblemKind) (found admin.Problem) {
+func (r *run) awaitReport(via *cluster.Member, kinds ...admin.ProblemKind) admin.Problem {
+	return r.awaitMatchingReport(via, func(admin.Problem) bool { return true }, kinds...)
+}
+
+func (r *run) awaitMatchingReport(via *cluster.Member, matches func(admin.Problem) bool, kinds ...admin.ProblemKind) (found admin.Problem) {
 	began := time.Now()
 	r.until(reportTime, fmt.Sprintf("the status of %s reports the fault", via.ID), func() error {
-		problems, err := r.problems(via)
+		problems, err := r.problems(via, kinds...)
 		for _, found = range problems {
-			if len(kinds) == 0 || slices.Contains(kinds, found.Kind) {
+			if (len(kinds) == 0 || slices.Contains(kinds, found.Kind)) && matches(found) {
 				return nil
 			}
 		}

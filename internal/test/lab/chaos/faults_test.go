@@ -5,7 +5,6 @@ package chaos
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -15,13 +14,14 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
-// A fault lasts until the status reports it and trio has acknowledged writes in spite of it. Faults do not overlap.
+// A fault lasts until the status reports it and trio has acknowledged writes in spite of it.
 type fault struct {
 	name string
 	// run injects the fault and ends it. others are the remaining replicas of trio, with the primary first. It returns the
@@ -30,14 +30,21 @@ type fault struct {
 }
 
 var faults = []fault{
-	{"kill", (*run).kill},
+	{"kill during a partition", (*run).killDuringPartition},
 	{"pause", (*run).pause},
 	{"flipped bit", (*run).flipBit},
-	{"partition", (*run).partition},
 	{"clock offset", (*run).offsetClock},
 	{"partial partition", (*run).breakLink},
 	{"reverted disk", (*run).revertDisk},
 	{"one-way partition", (*run).deafen},
+}
+
+// moreFaults are only in the long test.
+var moreFaults = []fault{
+	{"kill", (*run).kill},
+	{"partition", (*run).partition},
+	{"overlap of a pause and a broken link", (*run).pauseDuringBrokenLink},
+	{"overlap of a reverted voter, a lagging voter and a kill", (*run).revertVoter},
 }
 
 // hold waits until the other replicas have noticed a fault and continue without the victim.
@@ -144,13 +151,11 @@ func (r *run) flipBit(victim *cluster.Member, others []*cluster.Member) *cluster
 	wal[offset] ^= 1 << bit
 	r.must(os.WriteFile(path, wal, 0o600))
 	r.Logf("flipped a bit at offset %d, in a log of %d frames", offset, frames)
+	flipped := time.Now()
 	r.must(victim.Restart(r.Context()))
-	r.until(reportTime, "the damage is detected", func() error {
-		if len(r.newAlarms(victim)) == 0 {
-			return errors.New("the node has logged nothing")
-		}
-		return nil
-	})
+	r.awaitMatchingReport(others[0], func(p admin.Problem) bool {
+		return p.Since.After(flipped) && strings.HasPrefix(p.Message, string(victim.ID)) && strings.Contains(p.Message, "damaged")
+	}, admin.ProblemStateRepaired)
 	return victim
 }
 
@@ -185,13 +190,9 @@ func (r *run) revertDisk(victim *cluster.Member, _ []*cluster.Member) *cluster.M
 	}
 	victim, successor := nodes[0], nodes[1]
 	others := slices.DeleteFunc(r.Members(), func(m *cluster.Member) bool { return m == victim })
-	shell := func(script string) {
-		_, err := victim.Run(r.Context(), "sh", "-c", script)
-		r.must(err)
-	}
 	r.movePrimary(pair, victim)
 	victim.Kill()
-	shell("cp -a data image")
+	r.shell(victim, "cp -a data image")
 	r.must(victim.Restart(r.Context()))
 	r.awaitWrites(pair, victim)
 	r.movePrimary(pair, successor)
@@ -199,7 +200,7 @@ func (r *run) revertDisk(victim *cluster.Member, _ []*cluster.Member) *cluster.M
 
 	victim.Kill()
 	r.hold(others)
-	shell("rm -r data && mv image data")
+	r.shell(victim, "rm -r data && mv image data")
 	// An old primary serves outdated values until it reaches its standby. That is documented, so clients stay away.
 	resume := r.workloads[pair].suspend()
 	defer resume()

@@ -3,6 +3,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -18,11 +19,15 @@ import (
 //
 // The client sends one byte with the length of the body, the body, and the head in the form that perigee_http.send takes.
 // The function responds with the head, an empty line, the body and a NUL byte. Without that byte, the request failed.
+//
+// A queue message has the same form. Its body is "!", which asks for status 409 unless the request succeeds. A scheduled run
+// has no body and does nothing.
 func relayModule() []byte {
 	const (
 		ifThen, end, drop, get, set, tee, branchIf = 0x04, 0x0b, 0x1a, 0x20, 0x21, 0x22, 0x0d
 		load, loadByte, store64                    = 0x28, 0x2d, 0x37
 		isZero, greater, add, sub, void            = 0x45, 0x4a, 0x6a, 0x6b, 0x40
+		equal, leave                               = 0x46, 0x0f
 
 		size, bodySize, handle, n          = 0, 1, 2, 3         // locals
 		result, newline, nul, buf, bufSize = 0, 8, 9, 16, 60000 // memory
@@ -32,11 +37,14 @@ func relayModule() []byte {
 	readBody, writeBody := m.Import("http_handler", "read_body", "iii:I"), m.Import("http_handler", "write_body", "iii:")
 	send, write := m.Import("perigee_http", "send", "iiiI:i"), m.Import("perigee_http", "write", "iii:i")
 	finish, head := m.Import("perigee_http", "finish", "i:i"), m.Import("perigee_http", "head", "iii:i")
-	read := m.Import("perigee_http", "read", "iii:i")
+	read, setStatus := m.Import("perigee_http", "read", "iii:i"), m.Import("http_handler", "set_status_code", "i:")
 	m.Memory(1, 0)
 	m.Data(newline, "\n")
 	ifPositive := func(local int, body ...any) []byte {
 		return cat(tee, local, i32(0), greater, ifThen, void, cat(body...), end)
+	}
+	setStatusIf := func(at int, char byte, status int) []byte {
+		return cat(i32(at), loadByte, 0, 0, i32(int(char)), equal, ifThen, void, i32(status), call(setStatus), end)
 	}
 	respond := func(at int, length ...any) []byte { return cat(i32(1), i32(at), cat(length...), call(writeBody)) }
 	m.Export("handle_request", 0, m.Func(":I", 4,
@@ -44,6 +52,8 @@ func relayModule() []byte {
 			i32(result), i32(0), i32(buf), get, size, add, i32(bufSize), get, size, sub, call(readBody), store64, 3, 0,
 			i32(result), load, 2, 0, get, size, add, set, size,
 			i32(result), load, 2, 4, isZero, branchIf, 0),
+		get, size, isZero, ifThen, void, wasmtest.Const64(0), leave, end,
+		setStatusIf(buf+1, '!', http.StatusConflict),
 		i32(buf), loadByte, 0, 0, tee, bodySize, i32(buf+1), add,
 		get, size, get, bodySize, sub, i32(1), sub,
 		get, bodySize, i32(0), greater, wasmtest.Const64(0), call(send),
@@ -51,6 +61,7 @@ func relayModule() []byte {
 			get, bodySize, ifPositive(bodySize, get, handle, i32(buf+1), get, bodySize, call(write), drop, get, handle, call(finish), drop),
 			get, handle, i32(buf), i32(bufSize), call(head),
 			ifPositive(n,
+				setStatusIf(buf, '2', http.StatusOK),
 				respond(buf, get, n), respond(newline, i32(1)),
 				wasmtest.Loop(get, handle, i32(buf), i32(bufSize), call(read), ifPositive(n, respond(buf, get, n), wasmtest.Br(1))),
 				get, n, isZero, ifThen, void, respond(nul, i32(1)), end)),
@@ -59,8 +70,17 @@ func relayModule() []byte {
 	return m.Bytes()
 }
 
-// bucketRequest is a request that a function sends to its bucket.
-type bucketRequest struct{ method, path, ifMatch, body string }
+// bucketRequest is a request that a function sends to its bucket, or to another host.
+type bucketRequest struct{ method, host, path, ifMatch, body string }
+
+// encode returns the form that the function reads.
+func (r bucketRequest) encode() string {
+	head := fmt.Sprintf("%s http://%s/%s\n", r.method, cmp.Or(r.host, "kv.state.internal"), r.path)
+	if r.ifMatch != "" {
+		head += "if-match: " + r.ifMatch + "\n"
+	}
+	return string([]byte{byte(len(r.body))}) + r.body + head
+}
 
 type bucketResponse struct {
 	status     int
@@ -69,11 +89,7 @@ type bucketResponse struct {
 
 // relay has a function send a request. After an error, the request may or may not take effect.
 func relay(ctx context.Context, gateway *http.Client, function string, r bucketRequest) (resp bucketResponse, err error) {
-	head := fmt.Sprintf("%s http://kv.state.internal/%s\n", r.method, r.path)
-	if r.ifMatch != "" {
-		head += "if-match: " + r.ifMatch + "\n"
-	}
-	outer, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+function+".lab/", strings.NewReader(string([]byte{byte(len(r.body))})+r.body+head))
+	outer, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+function+".lab/", strings.NewReader(r.encode()))
 	if err != nil {
 		return resp, err
 	}
@@ -90,6 +106,7 @@ func relay(ctx context.Context, gateway *http.Client, function string, r bucketR
 	if answer.StatusCode != http.StatusOK || !complete {
 		return resp, fmt.Errorf("the gateway responded with %s: %q", answer.Status, text)
 	}
+	var head string
 	head, resp.body, _ = strings.Cut(text, "\n\n")
 	if resp.status, err = strconv.Atoi(head[:3]); resp.status >= 500 {
 		return resp, fmt.Errorf("the bucket responded with %d: %s", resp.status, resp.body)

@@ -31,7 +31,8 @@ const (
 )
 
 // workload records what the clients of one function do. They share a register, which they read, put, increment and
-// compare-and-set. Since a put hides the loss of earlier writes, they also add keys to a ledger that nothing overwrites.
+// compare-and-set. Since a put hides the loss of earlier writes, they also add keys to a ledger that nothing overwrites,
+// either directly or through a queue message.
 type workload struct {
 	function string
 	prefix   string // of the files that show a rejected history
@@ -102,7 +103,12 @@ func (c client) step(ctx context.Context, rng *rand.Rand) {
 		}
 	default:
 		key := fmt.Sprint("ledger/", value/valueSpacing)
-		if _, ok := c.send(ctx, bucketRequest{method: http.MethodPut, path: key, body: "x"}, http.StatusNoContent); ok {
+		r, want := bucketRequest{method: http.MethodPut, path: key, body: "x"}, http.StatusNoContent
+		if rng.IntN(3) == 0 {
+			r.body = "!"
+			r, want = bucketRequest{method: http.MethodPost, host: "jobs.queue.internal", body: r.encode()}, http.StatusAccepted
+		}
+		if _, ok := c.send(ctx, r, want); ok {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.ledger = append(c.ledger, key)
