@@ -4,13 +4,32 @@ import (
 	"bytes"
 	"io"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 )
 
-// These tests and those in failover_test.go cover the tables in docs/replication.md.
+// Each row of the failure tables in docs/replication.md has a test:
+//
+//	The primary crashes       TestRequestsSucceedThroughoutFailover, TestManualFailoverKeepsSeparateCopyOfWritesThatOnlyOldPrimaryHad,
+//	                          TestUnreplicatedBucketIsUnavailableUntilItsNodeRestarts
+//	A replica is unreachable  TestWritesContinueWhileAnotherReplicaIsUnreachable
+//	... for a minute          TestReplicaThatStaysUnreachableIsReplaced
+//	Two are unreachable       TestStateIsUnavailableUntilOneOfTwoUnreachableReplicasReturns, TestPromotingSurvivorRestoresServiceAfterMajorityIsLost
+//	The primary stops         TestStoppingNodeHandsOverLeadership, TestUnreplicatedBucketIsUnavailableUntilItsNodeRestarts
+//	The primary is upgraded   TestOldAndNewProcessBothServeStateDuringUpgrade
+//	The placement changes     TestStateMovesToAllowedNodesAfterPlacementChange, TestBucketWithOneOrTwoReplicasMovesWhenResidencyChanges
+//	Free space is low         TestPrimaryWithFullDiskHandsOverAndIsReplaced, TestFullDisksOnMajorityRefuseWritesButAllowDeletes,
+//	                          and TestSoleVoterWithFullDiskServesOnlyReads in package replica
+//	A page is corrupted       TestPrimaryWithLostOrDamagedDataIsReplacedByAnotherReplica, TestDamageThatNoRequestReadsIsFoundAndRepaired
+//	The log is damaged        TestDamagedLogOfPrimaryIsRecoveredFromPeers, TestStandbyThatIsBehindDoesNotReplaceDamagedPrimary,
+//	                          and commits_test.go in package store
+//	buckets/ is deleted       TestPrimaryWithLostOrDamagedDataIsReplacedByAnotherReplica, TestStandbyThatMayBeBehindDoesNotReplaceDeletedPrimary
+//	An old copy starts        revert_test.go
+//	Two machines run a copy   TestNodeThatRunsOnTwoMachinesServesNoState, TestNodeWithDuplicateIdentityStopsLeadingAndReplicating
+//	The only copy is damaged  TestCorruptOnlyCopyNeverServesWrongData, TestDamagedLogOfOnlyCopyIsReported, TestBackupReplacesDamagedOnlyCopy
 
 // smallestClusters lists the nodes that each guarantee needs. The first one is the primary.
 var smallestClusters = map[Guarantee][]perigee.NodeID{
@@ -43,6 +62,74 @@ func TestWritesContinueWhileAnotherReplicaIsUnreachable(t *testing.T) {
 			w.copied("ams-1", "two")
 		})
 	}
+}
+
+func TestReplicaThatStaysUnreachableIsReplaced(t *testing.T) {
+	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeAsync} {
+		simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1", "mad-1"}, func(w *world) {
+			if guarantee == GuaranteeAsync {
+				w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
+			}
+			before := w.settled(guarantee)
+			lost := w.home().Standby
+			w.cutOff(lost, true)
+			w.changePeer(lost, func(p *perigee.Peer) { p.State = perigee.NodeDead })
+			time.Sleep(50 * time.Second)
+			w.warns("fra-1", "on "+string(lost)+" is unreachable")
+			time.Sleep(30 * time.Second)
+			if after := w.settled(guarantee); len(after) != len(before) || slices.Contains(after, lost) {
+				w.t.Errorf("the replicas have changed from %v to %v, without %s", before, after, lost)
+			}
+			w.copied(w.home().Standby, "one")
+		})
+	}
+}
+
+func TestStateIsUnavailableUntilOneOfTwoUnreachableReplicasReturns(t *testing.T) {
+	simulate(t, smallestClusters[GuaranteeMajority], func(w *world) {
+		w.settled(GuaranteeMajority)
+		w.cutOff("ams-1", true)
+		w.cutOff("par-1", true)
+		w.want("fra-1", "GET", key, "", 503, "majority")
+		w.want("fra-1", "PUT", cartURL+"b", "two", 503, "")
+		w.cutOff("par-1", false)
+		w.awaitStatus("fra-1", "GET", "", 200)
+		w.want("par-1", "GET", key, "", 200, "one")
+	})
+}
+
+func TestDamageThatNoRequestReadsIsFoundAndRepaired(t *testing.T) {
+	simulate(t, smallestClusters[GuaranteeStandby], func(w *world) {
+		w.settled(GuaranteeStandby)
+		w.want("fra-1", "PUT", cartURL+"large", strings.Repeat("x", 10_000)+"the damaged part"+strings.Repeat("x", 10_000), 204, "")
+		time.Sleep(30 * time.Second) // until the log is compacted and the files are closed
+		w.flipBit("ams-1", "the damaged part")
+		time.Sleep(time.Hour)
+		if repairs := w.service("ams-1").Report(function).Repairs; len(repairs) != 1 || w.filesWith("ams-1", "the damaged part") == nil {
+			w.t.Errorf("the replica was not copied again, or its repairs are %+v", repairs)
+		}
+		if time.Sleep(time.Hour); len(w.service("ams-1").Report(function).Repairs) > 0 {
+			w.t.Error("the warning does not end")
+		}
+	})
+}
+
+func TestBackupReplacesDamagedOnlyCopy(t *testing.T) {
+	simulate(t, smallestClusters[GuaranteeSingle], func(w *world) {
+		var parts [][]byte
+		w.must(w.service("fra-1").Dump(w.t.Context(), function, func(part []byte) error { parts = append(parts, bytes.Clone(part)); return nil }))
+		w.want("fra-1", "PUT", key, "the second", 204, "")
+		w.crashWithDamagedLog("fra-1", "the second")
+		w.want("fra-1", "GET", key, "", 503, "is damaged")
+		w.must(w.service("fra-1").Restore(w.t.Context(), function, func() (part []byte, err error) {
+			if len(parts) == 0 {
+				return nil, io.EOF
+			}
+			part, parts = parts[0], parts[1:]
+			return part, nil
+		}))
+		w.want("fra-1", "GET", key, "", 200, "one")
+	})
 }
 
 func TestBucketWithOneOrTwoReplicasMovesWhenResidencyChanges(t *testing.T) {
