@@ -61,6 +61,7 @@ type Log struct {
 	crashMessage string                // the last line that looks like a crash message
 
 	exception string // the last line that reports an exception
+	report    errorReport
 }
 
 // NewLog returns the log of one request. rate is shared by all requests to the function.
@@ -133,7 +134,7 @@ func (l *Log) Stream(level slog.Level) *Stream { return &Stream{log: l, level: l
 func (l *Log) Close() {
 	for level, b := range l.partialLines {
 		if len(b) > 0 {
-			l.Line(level, b)
+			l.streamLine(level, b)
 		}
 	}
 	clear(l.partialLines)
@@ -159,13 +160,21 @@ func (s *Stream) Write(p []byte) (int, error) {
 			rest = append(rest, line[:min(len(line), free)]...)
 		}
 		if whole {
-			s.log.Line(s.level, rest)
+			s.log.streamLine(s.level, rest)
 			rest = rest[:0]
 		}
 		p = after
 	}
 	s.log.partialLines[s.level] = rest
 	return n, nil
+}
+
+// streamLine logs a line of a stream. Standard error has the level WARN, except for reports of exceptions and crashes.
+func (l *Log) streamLine(level slog.Level, line []byte) {
+	if level == slog.LevelWarn {
+		level = l.report.level(line)
+	}
+	l.Line(level, line)
 }
 
 // ansiColorPattern matches the ANSI sequences that many request loggers print even without a terminal.

@@ -38,9 +38,9 @@ func TestLogSplitsAndSanitizesLines(t *testing.T) {
 	want := `level=WARN line=one
 level=INFO line=other
 level=WARN line=two
-level=WARN line="panic: it broke"
+level=ERROR line="panic: it broke"
 level=ERROR line=direct·second
-level=WARN line=forged·[2J··
+level=ERROR line=forged·[2J··
 `
 	if out.String() != want {
 		t.Errorf("log:\n%s\nwant:\n%s", &out, want)

@@ -1,0 +1,39 @@
+package abi
+
+import (
+	"bytes"
+	"log/slog"
+	"regexp"
+)
+
+// errorReport tracks the exception or crash report that a guest is writing to standard error. No ABI marks such a
+// report, and its lines are logged before the response is known, so it is recognized by its text.
+type errorReport uint8
+
+const (
+	noReport    errorReport = iota
+	inStack                 // continues with indented lines
+	inTraceback             // Python: continues with indented lines, and ends with the exception
+	inCrash                 // Go and Rust: continues until the guest exits
+)
+
+// exceptionStart matches the first line of an exception in JavaScript, Java and Python.
+var exceptionStart = regexp.MustCompile(`^(thrown: |Error while running |Uncaught |[\w.]*(Error|Exception)( \[\w+\])?(:|$))`)
+
+// level returns the level of the next line of standard error: ERROR within a report, and otherwise WARN.
+func (r *errorReport) level(line []byte) slog.Level {
+	starts := func(prefix string) bool { return bytes.HasPrefix(line, []byte(prefix)) }
+	switch {
+	case *r == inCrash, starts("panic: "), starts("fatal error: "), starts("thread '") && bytes.Contains(line, []byte("panicked at")):
+		*r = inCrash
+	case starts("Traceback (most recent call last):"):
+		*r = inTraceback
+	case *r != noReport && (starts(" ") || starts("\t") || starts("caused by ") || starts("Stack:")):
+	case *r == inTraceback, exceptionStart.Match(line):
+		*r = inStack
+	default:
+		*r = noReport
+		return slog.LevelWarn
+	}
+	return slog.LevelError
+}
