@@ -218,6 +218,18 @@ func loadPeers(fsys vfs.FS, dir string) (map[perigee.NodeID]knownPeer, error) {
 	return byID, nil
 }
 
+// LastKnownAddrs returns the addresses that the node with the given Config.Dir has saved of its peers, the most recently
+// seen first. The node need not be running.
+func LastKnownAddrs(dir string) (addrs []string, err error) {
+	byID, err := loadPeers(vfs.OS{}, dir)
+	for _, p := range slices.SortedFunc(maps.Values(byID), func(a, b knownPeer) int {
+		return cmp.Or(b.lastSeen.Compare(a.lastSeen), a.addr.Compare(b.addr))
+	}) {
+		addrs = append(addrs, p.addr.String())
+	}
+	return addrs, err
+}
+
 // savePeers replaces peers.json, keeping the maxSavedPeers most recently seen nodes.
 func savePeers(fsys vfs.FS, dir string, seen *knownPeers) error {
 	seen.mu.Lock()

@@ -104,6 +104,7 @@ func newNodeDrain(t *clusterTarget) *cobra.Command {
 			"Restart the node to make it accept traffic again.",
 		Example: "  perigee --config /etc/perigee/node.toml node drain",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			t.noFailover = true
 			p, err := t.adminClient(cmd.Context())
 			if err != nil {
 				return err

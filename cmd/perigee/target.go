@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/configs"
@@ -34,6 +35,8 @@ type clusterTarget struct {
 
 	environment perigee.Environment // from --env or --preview; see addEnvironmentFlags
 	selected    *perigee.Manifest   // name and environment of the function that these flags selected; nil if they selected none
+
+	noFailover bool // the command acts on the node that it connects to, so no other node may take the local one's place
 
 	closeConn func() // closes the connection; nil if there is none
 }
@@ -111,7 +114,7 @@ func (t *clusterTarget) connect(ctx context.Context) (*admin.Person, func(), err
 	case !errors.Is(err, errNoCurrentContext):
 		return nil, nil, err
 	case isPresent(systemConfigFile):
-		return t.connectViaSocket(ctx, systemConfigFile)
+		return t.connectLocally(ctx, systemConfigFile)
 	}
 	if _, err := loadContext(dev.ContextName); err == nil {
 		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", dev.ContextName, contextEnvVar)
@@ -131,19 +134,42 @@ func (t *clusterTarget) connectViaSocket(ctx context.Context, path string) (*adm
 	if err != nil {
 		return nil, nil, fmt.Errorf("the node configured in %s is not responding: %s: %w", path, adminSocketErrorHint(err, join.Dir(dataDir(path, cfg))), err)
 	}
-	keyPath := t.keyFile
-	if keyPath == "" {
-		keyPath = filepath.Join(filepath.Dir(path), operatorKeyFile)
-		if !isPresent(keyPath) {
-			keyPath = ""
-		}
-	}
-	key, err := loadKey(keyPath)
+	key, err := t.loadLocalKey(path)
 	if err != nil {
 		return nil, nil, err
 	}
 	p, err := admin.NewPerson(client, key, s.Record)
 	return p, func() {}, err
+}
+
+// loadLocalKey loads the key of --key, or else the operator key beside a node's settings. It returns nil if there is none.
+func (t *clusterTarget) loadLocalKey(config string) (ed25519.PrivateKey, error) {
+	if beside := filepath.Join(filepath.Dir(config), operatorKeyFile); t.keyFile == "" && isPresent(beside) {
+		return loadKey(beside)
+	}
+	return loadKey(t.keyFile)
+}
+
+// connectLocally is like connectViaSocket, but connects to one of the node's last known peers if the node is not running.
+func (t *clusterTarget) connectLocally(ctx context.Context, path string) (*admin.Person, func(), error) {
+	p, done, errLocal := t.connectViaSocket(ctx, path)
+	if t.noFailover || !errors.Is(errLocal, fs.ErrNotExist) && !errors.Is(errLocal, syscall.ECONNREFUSED) {
+		return p, done, errLocal
+	}
+	cfg, errConfig := configs.Load(path)
+	key, errKey := t.loadLocalKey(path)
+	if errConfig != nil || errKey != nil || key == nil {
+		return nil, nil, errLocal
+	}
+	genesis, addrs, err := join.Dir(dataDir(path, cfg)).LastKnownCluster()
+	if err != nil || len(addrs) == 0 {
+		return nil, nil, errLocal
+	}
+	if p, done, err = admin.Dial(ctx, addrs, key, genesis); err != nil {
+		return nil, nil, errors.Join(errLocal, err)
+	}
+	fmt.Fprintf(os.Stderr, "note: the node configured in %s is not running, so this command uses another node of its cluster\n", path)
+	return p, done, nil
 }
 
 // adminSocketErrorHint suggests a remedy for an unreachable admin socket.
@@ -168,7 +194,7 @@ func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*ad
 		if !exists(c.Config) {
 			return nil, nil, fmt.Errorf("context %s: %s no longer exists: select another cluster with `perigee context use`, --context or --config", name, c.Config)
 		}
-		return t.connectViaSocket(ctx, c.Config)
+		return t.connectLocally(ctx, c.Config)
 	}
 	keyPath := t.keyFile
 	if keyPath == "" {

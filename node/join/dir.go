@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -228,6 +229,15 @@ const (
 	adviceMissingSeeds   = "without this file the node contacts its last known peers, and needs advertise in node.toml if it " +
 		"is behind NAT"
 )
+
+// LastKnownCluster returns what a client needs to reach the peers of a node that is not running. It changes no file.
+func (d Dir) LastKnownCluster() (genesis []byte, addrs []string, err error) {
+	if genesis, err = os.ReadFile(d.Path(genesisFile)); err != nil {
+		return nil, nil, err
+	}
+	addrs, err = gossip.LastKnownAddrs(d.Path("state"))
+	return genesis, addrs, err
+}
 
 // Load reads the files that Fill wrote. Errors name the file and suggest a fix.
 func (d Dir) Load() (*Membership, SeedFile, error) {
