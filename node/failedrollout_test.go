@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -44,6 +45,11 @@ func TestRestoreAndRollbackSkipFailedRevision(t *testing.T) {
 	must(err)
 	if text := fmt.Sprint(health); !strings.Contains(text, "revision "+string(good.Revision)+" is serving") {
 		t.Errorf("the status does not report the failed rollout: %s", text)
+	}
+	h, err := op.History(ctx, admin.HistoryQuery{Function: "shop"})
+	must(err)
+	if c := h.Changes; len(c) != 3 || c[0].Action != admin.ActionRolloutFailed || c[0].Target != string(bad.Revision) || !c[1].Failed || c[2].Failed {
+		t.Errorf("the history does not show the failed rollout: %+v", c)
 	}
 
 	stream, err := op.Backup(ctx)

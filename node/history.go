@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -41,6 +43,41 @@ func (n *Node) historyPeer() http.RoundTripper {
 	}
 	next := slices.IndexFunc(peers, func(m gossip.Member) bool { return m.ID > n.ID() })
 	return n.meshLink.Control(peers[max(next, 0)].ID)
+}
+
+// recordFailedReleases adds what nodes have decided by themselves to the history.
+func (n *Node) recordFailedReleases(v *perigee.View) {
+	n.recordFailedRollouts(v)
+	n.recordSplitRollbacks(v)
+}
+
+// recordFailedRollouts adds the stopped rollouts to the history. It does not use the cached rollouts, which may lag behind
+// the last View before the next deploy.
+func (n *Node) recordFailedRollouts(v *perigee.View) {
+	failed := map[perigee.RevisionID]bool{}
+	for _, p := range v.Observed.Nodes {
+		for id, trial := range p.Trials {
+			if trial == perigee.TrialFailed {
+				failed[id] = true
+			}
+		}
+	}
+	if len(failed) == 0 {
+		return
+	}
+	rollouts := sync.OnceValue(func() *placement.Rollouts { return placement.NewRollouts(v) })
+	for _, fn := range v.Desired.Functions {
+		if !failed[fn.Live.ID] {
+			continue
+		}
+		if r := rollouts().Of(fn, n.plans.At(v).Plan(fn), ""); r != nil && r.Stage == placement.StageStopped {
+			n.history.Add(admin.Change{
+				ID:   digest.Sum(fmt.Appendf(nil, "failed rollout\x00%s\x00%s\x00%d", fn.Name, r.Live, fn.Live.Created.UnixNano())),
+				Time: time.Now().UTC(), Action: admin.ActionRolloutFailed, Function: fn.Name, Revision: r.Before, Target: string(r.Live),
+				Detail: history.Printable(strings.TrimPrefix(r.Text(), "stopped: ")),
+			})
+		}
+	}
 }
 
 // recordSplitRollbacks adds the automatic rollbacks of traffic splits to the history. They have no signed record, so
@@ -89,8 +126,8 @@ func (n *Node) serveHistory(r *http.Request) (any, error) {
 		}
 		return names[key]
 	}
-	n.recordSplitRollbacks(n.View())
 	n.recordExpiredPreviews(n.View())
+	n.recordFailedReleases(n.View())
 	h := n.history.Query(q, func(c *admin.Change) bool {
 		return (mayRead(c.Function) || c.Key == caller.Key) && (q.Key == "" || q.Key == string(c.Key) || q.Key == nameOf(c.Key))
 	})

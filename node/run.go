@@ -205,8 +205,8 @@ func (n *Node) watchView(ctx context.Context) error {
 			n.meshLink.CloseUnauthorized()
 			continue
 		case <-changed:
-			n.recordSplitRollbacks(n.View())
 			n.recordExpiredPreviews(n.View())
+			n.recordFailedReleases(n.View())
 		case <-tick.C:
 			load, now := n.totalLoad(), time.Now()
 			traffic, sudden := n.replicator.Traffic(n.proxy.Asked(), now)

@@ -18,7 +18,7 @@ type Change struct {
 	Time   time.Time      `json:"time"`
 	Action Action         `json:"action"`
 	// Key is the key that signed the change. For a login or a join, it is the key that created the token. It is ""
-	// for the automatic rollback of a traffic split.
+	// for a failed rollout and for the automatic rollback of a traffic split.
 	Key perigee.KeyID `json:"key"`
 	// KeyName is the current name of Key, or "" if it has none.
 	KeyName  string `json:"key_name,omitempty"`
@@ -32,6 +32,8 @@ type Change struct {
 	TargetName string `json:"target_name,omitempty"`
 	// Detail has further facts in plain text, such as the new placement rules. It never contains a secret's value.
 	Detail string `json:"detail,omitempty"`
+	// Failed is set if the rollout of Revision, which this change made live, failed afterwards.
+	Failed bool `json:"failed,omitempty"`
 }
 
 // Author returns the name of the key that signed the change, or its ID if it has no name. It returns
@@ -48,6 +50,7 @@ func (c Change) Description() string {
 		ActionDeploy:         "deployed " + revision,
 		ActionRollback:       "rolled back " + c.Function + " to " + string(c.Revision),
 		ActionPromote:        "promoted " + revision,
+		ActionRolloutFailed:  "stopped the failed rollout of " + c.Function + " " + c.Target,
 		ActionSplit:          "split the traffic of " + c.Function,
 		ActionPlacement:      "changed the placement of " + c.Function,
 		ActionRemove:         "removed " + c.Function,
@@ -67,6 +70,9 @@ func (c Change) Description() string {
 	}[c.Action]
 	if !known {
 		text = string(c.Action) + " " + cmp.Or(c.Function, target)
+	}
+	if c.Failed {
+		text += " (rollout failed)"
 	}
 	if c.Detail != "" {
 		text += ": " + c.Detail
@@ -88,6 +94,9 @@ const (
 	ActionSecretSet    Action = "secret_set"
 	ActionSecretRemove Action = "secret_remove"
 	ActionCachePurge   Action = "cache_purge"
+
+	// ActionRolloutFailed is automatic. Target is the revision that failed, and Revision is the one that serves instead, if any.
+	ActionRolloutFailed Action = "rollout_failed"
 )
 
 // The actions that concern the cluster.

@@ -177,7 +177,16 @@ func (j *Journal) trim() {
 func (j *Journal) Query(q admin.HistoryQuery, keep func(*admin.Change) bool) admin.History {
 	defer j.lock()()
 	h := admin.History{Changes: []admin.Change{}}
+	failed := map[[2]string]bool{} // by function and revision: a later rollout failed, and its change is still to come
 	for _, e := range slices.Backward(j.entries) {
+		c := e.Change
+		switch id := [2]string{e.Function, string(e.Revision)}; e.Action {
+		case admin.ActionRolloutFailed:
+			failed[[2]string{e.Function, e.Target}] = true
+		case admin.ActionDeploy, admin.ActionPromote, admin.ActionRollback:
+			c.Failed = failed[id]
+			delete(failed, id)
+		}
 		switch {
 		case e.Time.Before(q.Since):
 			return h
@@ -186,7 +195,7 @@ func (j *Journal) Query(q admin.HistoryQuery, keep func(*admin.Change) bool) adm
 			h.More = true
 			return h
 		default:
-			h.Changes = append(h.Changes, e.Change)
+			h.Changes = append(h.Changes, c)
 		}
 	}
 	return h
