@@ -3,6 +3,10 @@
 # They expect one scrape job per cluster, with a name that starts with "perigee".
 # Rates are over five minutes. Rules about a share of requests also need a minimum
 # rate, so that one failed request to an idle function does not page anyone.
+#
+# As in `perigee status`, only production is critical, other environments are a
+# warning, and previews raise no alert. Rules on perigee_function_problem take
+# their severity from that metric.
 
 groups:
   - name: perigee-functions
@@ -12,14 +16,86 @@ groups:
           sum by (job, function) (rate(perigee_function_requests_total{status="5xx"}[5m]))
             / sum by (job, function) (rate(perigee_function_requests_total[5m])) > 0.05
           and sum by (job, function) (rate(perigee_function_requests_total{status="5xx"}[5m])) > 0.02
+          and sum by (job, function) (rate(perigee_function_requests_total{status="5xx"}[2m]))
+            / sum by (job, function) (rate(perigee_function_requests_total[2m])) > 0.025
+          unless on (job, function) perigee_function_info{environment!="production"}
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.function }} get a 5xx response."
           description: "Run `perigee tail {{ $labels.function }} --status error --last 20` to see why."
 
+      - alert: PerigeeEnvironmentErrors
+        expr: |
+          sum by (job, function) (rate(perigee_function_requests_total{status="5xx"}[5m]))
+            / sum by (job, function) (rate(perigee_function_requests_total[5m])) > 0.05
+          and sum by (job, function) (rate(perigee_function_requests_total{status="5xx"}[5m])) > 0.02
+          and sum by (job, function) (rate(perigee_function_requests_total{status="5xx"}[2m]))
+            / sum by (job, function) (rate(perigee_function_requests_total[2m])) > 0.025
+          and on (job, function) perigee_function_info{environment!~"production|preview"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.function }} get a 5xx response."
+          description: "Run `perigee tail {{ $labels.function }} --status error --last 20` to see why."
+
+      - alert: PerigeeSplitErrors
+        expr: |
+          max by (job, function) (perigee_function_candidate_errors / perigee_function_candidate_requests) > 0.05
+          and max by (job, function) (perigee_function_candidate_errors) >= 7
+          unless on (job, function) perigee_function_info{environment="preview"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to the split candidate of {{ $labels.function }} fail."
+          description: "Run `perigee split {{ $labels.function }}` to compare it with the live revision."
+
+      - alert: PerigeeFunctionUnavailable
+        expr: max by (job, function, kind, severity) (perigee_function_problem{kind=~"function_unavailable|secret_missing|restore", severity!="info"})
+        for: 2m
+        annotations:
+          summary: "{{ $labels.function }} cannot serve requests ({{ $labels.kind }})."
+          description: "Run `perigee status` to see the cause and the remedy."
+
+      - alert: PerigeeCertificateMissing
+        expr: max by (job, function, kind, severity) (perigee_function_problem{kind="certificate_missing", severity!="info"})
+        for: 5m
+        annotations:
+          summary: "A host of {{ $labels.function }} has no valid public certificate."
+          description: "Run `perigee cert ls` to see the host and the CA's response."
+
+      - alert: PerigeeRolloutFailed
+        expr: max by (job, function, kind, severity) (perigee_function_problem{kind="rollout_failed", severity!="info"})
+        for: 1m
+        annotations:
+          summary: "The rollout of {{ $labels.function }} failed, so an earlier revision serves."
+          description: "Run `perigee logs {{ $labels.function }}`, and then deploy a fix or roll back."
+
+      - alert: PerigeeSplitRolledBack
+        expr: max by (job, function, kind, severity) (perigee_function_problem{kind="split_rolled_back", severity!="info"})
+        for: 1m
+        annotations:
+          summary: "The traffic split of {{ $labels.function }} was rolled back."
+          description: "Run `perigee split {{ $labels.function }}` to see why, and then deploy a fix or roll back."
+
+      - alert: PerigeeSplitPaused
+        expr: max by (job, function, kind, severity) (perigee_function_problem{kind="split_paused", severity!="info"})
+        for: 5m
+        annotations:
+          summary: "The traffic split of {{ $labels.function }} is paused."
+          description: "Run `perigee split {{ $labels.function }}` to see why."
+
+      - alert: PerigeeReplicaEjected
+        expr: max by (job, function, kind, severity) (perigee_function_problem{kind="replica_ejected", severity!="info"})
+        for: 5m
+        annotations:
+          summary: "A replica of {{ $labels.function }} fails more often than its peers, so gateways avoid it."
+          description: "Run `perigee status` to see the node and the cause."
+
       - alert: PerigeeFunctionExceptions
-        expr: sum by (job, function) (rate(perigee_function_exceptions_total[5m])) > 0.02
+        expr: |
+          sum by (job, function) (rate(perigee_function_exceptions_total[5m])) > 0.02
+          unless on (job, function) perigee_function_info{environment="preview"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -31,6 +107,7 @@ groups:
           sum by (job, function) (rate(perigee_function_refused_total{function!="_unrouted"}[5m]))
             / sum by (job, function) (rate(perigee_function_requests_total[5m])) > 0.25
           and sum by (job, function) (rate(perigee_function_refused_total[5m])) > 0.1
+          unless on (job, function) perigee_function_info{environment="preview"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -41,6 +118,7 @@ groups:
         expr: |
           histogram_quantile(0.95, sum by (job, function, entry_region, le) (rate(perigee_function_request_seconds_bucket[5m]))) > 1
           and sum by (job, function, entry_region) (rate(perigee_function_request_seconds_count[5m])) > 0.1
+          unless on (job, function) perigee_function_info{environment="preview"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -50,7 +128,9 @@ groups:
   - name: perigee-state
     rules:
       - alert: PerigeeQueueDeadLetters
-        expr: max by (job, function, queue) (perigee_queue_dead_messages) > 0
+        expr: |
+          max by (job, function, queue) (perigee_queue_dead_messages) > 0
+          unless on (job, function) perigee_function_info{environment="preview"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -61,6 +141,7 @@ groups:
         expr: |
           max by (job, function, queue) (perigee_queue_waiting_messages) > 1000
           and max by (job, function, queue) (deriv(perigee_queue_waiting_messages[15m])) >= 0
+          unless on (job, function) perigee_function_info{environment="preview"}
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -68,7 +149,9 @@ groups:
           description: "Run `perigee queue ls {{ $labels.function }}` and `perigee tail {{ $labels.function }}`."
 
       - alert: PerigeeScheduleFailed
-        expr: max by (job, function, schedule) (perigee_cron_last_run_failed) == 1
+        expr: |
+          max by (job, function, schedule) (perigee_cron_last_run_failed) == 1
+          unless on (job, function) perigee_function_info{environment="preview"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -76,7 +159,9 @@ groups:
           description: "Run `perigee cron ls {{ $labels.function }}` and `perigee logs {{ $labels.function }}`."
 
       - alert: PerigeeBucketAlmostFull
-        expr: max by (job, function, bucket) (perigee_bucket_bytes / perigee_bucket_limit_bytes) > 0.9
+        expr: |
+          max by (job, function, bucket) (perigee_bucket_bytes / perigee_bucket_limit_bytes) > 0.9
+          unless on (job, function) perigee_function_info{environment="preview"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -92,7 +177,9 @@ groups:
           description: "Run `perigee status` to see the affected functions."
 
       - alert: PerigeeBudgetAlmostSpent
-        expr: max by (job, budget) (perigee_budget_spent / perigee_budget_amount) > 0.8
+        expr: |
+          max by (job, budget) (perigee_budget_spent / perigee_budget_amount) > 0.8
+          unless on (job, budget) label_replace(perigee_function_info{environment="preview"}, "budget", "function $1", "function", "(.*)")
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -100,7 +187,9 @@ groups:
           description: "Run `perigee budget`."
 
       - alert: PerigeeBudgetSpent
-        expr: max by (job, budget) (perigee_budget_spent{then="stop"} / perigee_budget_amount) > 0.99
+        expr: |
+          max by (job, budget) (perigee_budget_spent{then="stop"} / perigee_budget_amount) > 0.99
+          unless on (job, budget) label_replace(perigee_function_info{environment!="production"}, "budget", "function $1", "function", "(.*)")
         labels: {severity: critical}
         annotations:
           summary: "The monthly budget of {{ $labels.budget }} is spent, so its requests are refused."

@@ -2,13 +2,17 @@ package node
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/usage"
@@ -98,6 +102,28 @@ func (n *Node) serveHourlyUsage(r *http.Request) (any, error) {
 	}
 	report.Keep(func(name string) bool { return may(name) == nil && (function == "" || name == function) })
 	return report, nil
+}
+
+// budgetProblems reports the functions that a key may see and whose budget is spent.
+func (n *Node) budgetProblems(ctx context.Context, key perigee.KeyID) (out []admin.Problem) {
+	spent, check := n.budgets.Spent(ctx), n.keyAccessCheck(key)
+	for _, name := range slices.Sorted(maps.Keys(spent)) {
+		if key != "" && check(name) != nil {
+			continue
+		}
+		b, severity, effect := spent[name], admin.SeverityCritical, "requests to "+name+" are refused with 503"
+		switch b.Terms.Then {
+		case perigee.BudgetThrottle:
+			severity, effect = admin.SeverityWarning, "requests to "+name+" are throttled"
+		case perigee.BudgetWarn:
+			severity, effect = admin.SeverityWarning, name+" costs more than planned"
+		}
+		p := functionProblem(admin.ProblemBudgetSpent, severity, name, "", fmt.Sprintf(
+			"the monthly budget of %s (%s) is spent, so %s: raise budget.amount in the manifest and deploy, or wait for the next month", b.Budget, b.Terms.Amount, effect))
+		p.Command = "perigee budget"
+		out = append(out, p)
+	}
+	return out
 }
 
 // serveBudgets handles GET /v1/budgets. It returns the billing.State of each budget that the caller may see.

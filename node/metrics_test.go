@@ -95,7 +95,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	worker.NewMetrics(&reg)
 	deploy.NewMetrics(&reg)
 	newUsageMetrics(&reg, testTable(t))
-	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil))
+	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), newProblemMetrics(nil))
 	newBucketRequestMetrics(&reg)
 	var made []metric
 	for _, c := range reg.all {

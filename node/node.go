@@ -235,7 +235,7 @@ func (n *Node) initComponents() error {
 	n.initEvents()
 	n.initBilling(mux)
 	n.initTraffic(mux)
-	n.metricsRegistry.MustRegister(newStateMetrics(n))
+	n.metricsRegistry.MustRegister(newStateMetrics(n), newProblemMetrics(n))
 	n.replicator = worker.NewReplicator(worker.Config{
 		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, RevisionMessages: n.queue.RevisionTransport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.meshLink.Control, RTT: n.meshLink.RTT,

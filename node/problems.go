@@ -29,15 +29,21 @@ const (
 	nodesForFailover = 3
 )
 
-// clusterStatus returns the status with the problems of all running nodes.
-func (n *Node) clusterStatus(ctx context.Context) admin.Status {
-	fromPeers := make(chan []admin.Problem, 1)
-	go func() { fromPeers <- n.peerProblems(ctx) }()
+// clusterStatus returns the status with the problems of all running nodes, as far as a key may see them.
+func (n *Node) clusterStatus(ctx context.Context, key perigee.KeyID) admin.Status {
+	limited, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
+	defer cancel()
+	var errorRates, budgets, certificates, fromPeers []admin.Problem
+	var all sync.WaitGroup
+	all.Go(func() { errorRates = n.errorRateProblems(ctx, key) })
+	all.Go(func() { budgets = n.budgetProblems(limited, key) })
+	all.Go(func() { certificates = n.missingCertificateProblems(limited) })
+	all.Go(func() { fromPeers = n.peerProblems(ctx) })
 	survey := n.surveyState(ctx, "")
-	more := <-fromPeers
+	all.Wait()
 	s := n.statusWith(survey)
-	s.Health = admin.NewHealth(withoutRepeatedEjections(append(s.Problems, more...)))
-	return s
+	s.Problems = slices.Concat(s.Problems, errorRates, budgets, certificates, fromPeers)
+	return n.judge(s, key)
 }
 
 // peerProblems asks the other running nodes for the problems that only they can see.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -12,14 +13,17 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 const (
@@ -72,6 +76,16 @@ state.carts.size = "1MiB"
 wasm = "f.wasm"
 budget = { amount = "1", price = { requests = "1" } }
 `, string(wasmtest.Answer("spent"))))
+	functions := []string{"shop", "spent", "stock", "tried", deployThrowing(t, f, "", shopStaging), deployThrowing(t, f, "", shopPreview)}
+	for _, name := range []string{"stock", "tried"} {
+		d, _, err := deployAs(t.Context(), f.Operator(), pack(t, name, wasmtest.Answer("good"), perigee.Policy{}))
+		noError(t, err)
+		warm(t, f, name, d.Revision)
+	}
+	splits, broken := splitFixture{f, t}, pack(t, "tried", trapAtRoot(), perigee.Policy{})
+	broken.Health = "/ok"
+	splits.must(splits.deploySplit(pack(t, "stock", wasmtest.Answer("next"), perigee.Policy{}), 50))
+	splits.must(splits.deploySplit(broken, 100))
 	operator := dialAdmin(t, f, m.ID(), f.Operator().Key)
 	for request, body := range map[string]string{
 		"POST /v1/queue/shop/mail":           "fails",
@@ -92,7 +106,7 @@ budget = { amount = "1", price = { requests = "1" } }
 			if series, err = p.query(query); len(series) > 0 {
 				return nil
 			}
-			for _, name := range []string{"shop", "spent"} {
+			for _, name := range functions {
 				_, _ = get(t.Context(), f, m, name) // a failure shows as a timeout
 			}
 			time.Sleep(100 * time.Millisecond)
@@ -107,6 +121,8 @@ budget = { amount = "1", price = { requests = "1" } }
 		`perigee_budget_spent{budget="function spent"} >= 1`,
 		`rate(perigee_function_exceptions_total{function="shop", entry_region="fra"}[5m]) > 0.02`,
 		`rate(perigee_function_refused_total{function="spent"}[5m]) > 0.1`,
+		`perigee_function_problem{function="tried", kind="split_rolled_back"}`,
+		`rate(perigee_function_requests_total{function="spent", status="5xx"}[5m]) > 0.02`,
 	} {
 		await(query)
 	}
@@ -115,22 +131,43 @@ budget = { amount = "1", price = { requests = "1" } }
 	expected := map[string]bool{
 		"PerigeeFunctionErrors": true, "PerigeeFunctionExceptions": true, "PerigeeFunctionRefused": true, "PerigeeQueueDeadLetters": true,
 		"PerigeeBucketAlmostFull": true, "PerigeeBudgetAlmostSpent": true, "PerigeeBudgetSpent": true,
+		"PerigeeEnvironmentErrors": true, "PerigeeSplitRolledBack": true,
 	}
 	dependsOnMachine := map[string]bool{"PerigeeFunctionSlow": true, "PerigeeNodeDown": true} // a busy machine may miss a scrape
 	var rules struct {
 		Groups []struct {
-			Rules []struct{ Name, Query string }
+			Rules []struct {
+				Name, Query string
+				Labels      struct{ Severity admin.Severity }
+			}
 		}
 	}
 	noError(t, p.get("rules", nil, &rules))
 	selector := regexp.MustCompile(`\b(perigee_\w+|up)(\{[^}]*\})?`)
+	kinds, err := os.ReadFile("../docs/troubleshooting.md")
+	noError(t, err)
+	alerted := map[string]admin.Severity{} // the worst alert of each function
 	for _, group := range rules.Groups {
 		for _, rule := range group.Rules {
 			for _, s := range selector.FindAllString(rule.Query, -1) { // a misspelled name would silence the alert forever
+				if match := regexp.MustCompile(`kind=~?"(.*?)"`).FindStringSubmatch(s); match != nil { // most kinds are absent here
+					for kind := range strings.SplitSeq(match[1], "|") {
+						if !strings.Contains(string(kinds), "`"+kind+"`") {
+							t.Errorf("%s: there is no problem of the kind %s", rule.Name, kind)
+						}
+					}
+					continue
+				}
 				await(strings.TrimSuffix(s, `{outcome="overloaded"}`)) // this series appears only under overload
 			}
 			if expected[rule.Name] {
-				await(rule.Query)
+				for _, labels := range await(rule.Query) {
+					name := cmp.Or(labels["function"], strings.TrimPrefix(labels["budget"], "function "))
+					brief := name == "tried" && rule.Name == "PerigeeFunctionErrors" // the rollback comes before the alert's delay ends
+					if !brief && alerted[name] != admin.SeverityCritical {
+						alerted[name] = cmp.Or(rule.Labels.Severity, admin.Severity(labels["severity"]))
+					}
+				}
 				delete(expected, rule.Name)
 			} else if series, err := p.query(rule.Query); err != nil || len(series) > 0 && !dependsOnMachine[rule.Name] {
 				t.Errorf("%s: got %v and error %v, want no result", rule.Name, series, err)
@@ -140,6 +177,28 @@ budget = { amount = "1", price = { requests = "1" } }
 	if len(expected) > 0 {
 		t.Errorf("Prometheus did not load %v", expected)
 	}
+
+	t.Log("agreement with the status")
+	want := map[string]admin.Severity{"shop": admin.SeverityCritical, "spent": admin.SeverityCritical, "shop-staging": admin.SeverityWarning, "tried": admin.SeverityWarning}
+	if !maps.Equal(alerted, want) {
+		t.Errorf("the alerts give the severities %v, want %v", alerted, want)
+	}
+	eventually(t, time.Minute, "the status agrees with the alerts", func() error {
+		for _, name := range functions {
+			_, _ = get(t.Context(), f, m, name)
+		}
+		h, err := operator.Health(t.Context())
+		reported := map[string]admin.Severity{}
+		for _, p := range slices.Backward(h.Problems) { // the worst comes last
+			if p.Subject.Function != "" && p.Severity != admin.SeverityInfo {
+				reported[p.Subject.Function] = p.Severity
+			}
+		}
+		if err == nil && !maps.Equal(reported, want) {
+			return fmt.Errorf("%+v", h)
+		}
+		return err
+	})
 
 	t.Log("Grafana dashboard")
 	var dashboard struct {

@@ -20,13 +20,14 @@ import (
 // serveStatus contacts other nodes only on request, because most commands begin by fetching the status.
 func (n *Node) serveStatus(r *http.Request) (any, error) {
 	if r.URL.Query().Get("cluster") != "" {
-		return n.clusterStatus(r.Context()), nil
+		return n.clusterStatus(r.Context(), callerKeyID(r)), nil
 	}
-	return n.status(), nil
+	return n.judge(n.status(), callerKeyID(r)), nil
 }
 
 func (n *Node) status() admin.Status { return n.statusWith(n.localStateSurvey(n.View(), "")) }
 
+// statusWith returns the status with the problems that this node sees by itself. Node.judge derives the verdict.
 func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	v := n.View()
 	me := n.Claims()
@@ -44,10 +45,10 @@ func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	s.Operators = n.gossip.Operators()
 	members, warnings := n.gossip.Members(), n.warnings(v, survey, time.Now())
 	s.Worries = messages(warnings)
-	s.Health = admin.NewHealth(slices.Concat(
+	s.Problems = slices.Concat(
 		regionProblems(v, members), warnings, stoppedNodeProblems(v, members), s.OwnProblems(), n.functionProblems(v), ingressProblems(v), n.ownDNSProblems(v), n.ejectionProblems(), n.issuerProblems(), fewStateNodesProblems(v),
 		n.detourProblems(),
-	))
+	)
 	s.FounderNames = n.founderNames()
 	for _, p := range members {
 		s.Nodes++
@@ -180,7 +181,7 @@ func revisionState(fn *perigee.Function, rev *perigee.Revision) string {
 // functionStatus describes a function. Only a caller with the function in its scope gets the request counts of a split.
 func (n *Node) functionStatus(v *perigee.View, fn *perigee.Function, plan placement.Plan, inScope bool) admin.FunctionStatus {
 	s := admin.FunctionStatus{
-		Function: fn, Heads: n.gossip.Heads(fn.Name), Past: n.gossip.Past(fn.Name), Holders: []admin.Holder{},
+		Function: fn, Heads: n.gossip.Heads(fn.Name), Past: n.gossip.Past(fn.Name), Holders: []admin.Holder{}, OutOfScope: !inScope,
 		Plan: plan, Rollout: n.rollouts.Of(v, fn), SplitStatus: n.rollouts.SplitOf(v, fn),
 	}
 	if s.SplitStatus != nil && !inScope {

@@ -24,7 +24,8 @@ func newStatus(t *clusterTarget) *cobra.Command {
 		Use: "status", Short: "Show the cluster's health", Args: exactArgs(),
 		Long: "Status starts with a verdict: healthy, degraded or critical. It then lists each problem with its\n" +
 			"severity, the affected functions and a command to run next. Entries marked \"info\" do not affect the\n" +
-			"verdict. The connected node asks all running nodes for their problems.\n\n" +
+			"verdict. The connected node asks all running nodes for their problems and error rates. Only production\n" +
+			"functions make the verdict critical, and a key with a scope sees only the problems of its functions.\n\n" +
 			"The \"metadata\" line is a digest of the cluster's configuration, with the number of nodes that agree on\n" +
 			"it. All nodes normally agree within a second of a change.",
 		Example: "  perigee status\n" +

@@ -111,6 +111,8 @@ type FunctionStatus struct {
 	Plan    placement.Plan   `json:"plan"`
 	Holders []Holder         `json:"holders"`
 	URLs    []string         `json:"urls"`
+	// OutOfScope is set if the caller's key may not see the function's requests, logs and data.
+	OutOfScope bool `json:"out_of_scope,omitempty"`
 	// Rollout is the progress of the live revision's rollout, or nil if it is complete.
 	Rollout *placement.Rollout `json:"rollout,omitempty"`
 	// SplitStatus is the state of the function's traffic split, or nil if it has none. After an automatic rollback it

@@ -104,6 +104,10 @@ const (
 	ProblemGeoDatabase        ProblemKind = "geo_database"        // a geolocation database cannot be used
 
 	ProblemFunctionUnavailable ProblemKind = "function_unavailable" // no node can run a function
+	ProblemFunctionErrors      ProblemKind = "function_errors"      // too many requests to a function get a 5xx response
+	ProblemSplitErrors         ProblemKind = "split_errors"         // too many requests to the candidate of a traffic split get a 5xx response
+	ProblemBudgetSpent         ProblemKind = "budget_spent"         // a monthly budget of a function or its account is spent
+	ProblemCertificateMissing  ProblemKind = "certificate_missing"  // a host's certificate could not be ordered or has expired
 	ProblemReplicaEjected      ProblemKind = "replica_ejected"      // a replica fails more often than its peers, so gateways avoid it
 	ProblemRolloutFailed       ProblemKind = "rollout_failed"       // an earlier revision serves in place of the live one
 	ProblemSecretMissing       ProblemKind = "secret_missing"       // a function cannot start because a secret is not set
@@ -160,12 +164,16 @@ var headlines = []struct {
 	{ProblemNodeUnresponsive, "node %s does not respond", "%d nodes do not respond"},
 	{ProblemNodeNotReady, "node %s is not ready", "%d nodes are not ready"},
 	{ProblemFunctionUnavailable, "function %s is unavailable", "%d functions are unavailable"},
+	{ProblemFunctionErrors, "function %s is failing", "%d functions are failing"},
+	{ProblemBudgetSpent, "the budget of %s is spent", "the budgets of %d functions are spent"},
+	{ProblemCertificateMissing, "function %s lacks a certificate", "%d functions lack certificates"},
 	{ProblemStateUnavailable, "the state of %s is unavailable", "the state of %d functions is unavailable"},
 	{ProblemStateTwoPrimaries, "the state of %s has two primaries", "the state of %d functions has two primaries"},
 	{ProblemDetour, "node %s needs a relay", "%d nodes need a relay"},
 	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
 	{ProblemReplicaEjected, "a replica of %s is failing", "%d functions have failing replicas"},
 	{ProblemSecretMissing, "function %s lacks a secret", "%d functions lack secrets"},
+	{ProblemSplitErrors, "the traffic split of %s is failing", "%d traffic splits are failing"},
 	{ProblemSplitRolledBack, "the traffic split of %s was rolled back", "%d traffic splits were rolled back"},
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"maps"
 	"slices"
 	"sync"
 
@@ -42,8 +43,8 @@ func (b *Budgets) ledgerCopies() []ledgerCopy {
 	return out
 }
 
-// States asks all nodes how much of each budget is spent.
-func (b *Budgets) States(ctx context.Context) ([]State, error) {
+// statesByID asks all nodes how much of each budget is spent.
+func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]State, error) {
 	books, terms := map[budgetID]budget.Book{}, map[budgetID]perigee.Budget{}
 	var mu sync.Mutex // guards books and terms
 	err := control.AskAll(ctx, b.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
@@ -76,19 +77,52 @@ func (b *Budgets) States(ctx context.Context) ([]State, error) {
 	}, func(p *perigee.Peer, err error) {
 		b.Log.Debug("failed to fetch budget spending from a peer", "peer", p.ID, "err", err)
 	})
-	out := []State{}
+	out := map[budgetID]State{}
 	for id, book := range books {
 		s := State{Budget: id.functionOrAccount(), Month: id.Month, Terms: terms[id]}
 		for _, e := range book {
 			s.Spent += e.Spent
 		}
-		out = append(out, s)
+		out[id] = s
 	}
+	return out, err
+}
+
+// States asks all nodes how much of each budget is spent.
+func (b *Budgets) States(ctx context.Context) ([]State, error) {
+	byID, err := b.statesByID(ctx)
+	out := slices.AppendSeq([]State{}, maps.Values(byID))
 	slices.SortFunc(out, func(a, b State) int {
 		return cmp.Or(cmp.Compare(a.Budget, b.Budget), cmp.Compare(a.Month, b.Month),
 			cmp.Compare(a.Terms.Amount.Float(), b.Terms.Amount.Float()), cmp.Compare(a.Terms.Then, b.Terms.Then), cmp.Compare(a.Spent, b.Spent))
 	})
 	return out, err
+}
+
+// spentFraction is the part of a budget from which it counts as spent. Nodes refuse requests slightly before the end,
+// because each of them holds a part of the remainder. The alert PerigeeBudgetSpent has the same threshold.
+const spentFraction = 0.99
+
+// Spent returns the spent budget of each function that has one. Of several, it prefers one that stops the function.
+func (b *Budgets) Spent(ctx context.Context) map[string]State {
+	meters := b.meters.Load()
+	if meters == nil || len(*meters) == 0 {
+		return nil
+	}
+	byID, _ := b.statesByID(ctx) // it fails only without members, and this node is one
+	out := map[string]State{}
+	for function, meter := range *meters {
+		for _, p := range meter.enforcedBudgets {
+			s, amount := byID[p.id], p.config.Amount.Float()
+			s.Terms = *p.config // another node may not have seen the latest deploy
+			_, found := out[function]
+			spent := s.Spent > spentFraction*amount || s.Spent+p.prices.perRequest > amount/spentFraction
+			if spent && (!found || cmp.Or(s.Terms.Then, perigee.BudgetStop) == perigee.BudgetStop) {
+				out[function] = s
+			}
+		}
+	}
+	return out
 }
 
 // Seen reports whether f returns true for any function that the budget applies to.

@@ -16,6 +16,12 @@ tests:
       - {series: 'perigee_function_request_seconds_bucket{function="shop",le="5"}', values: '0+601x60'}
       - {series: 'perigee_function_request_seconds_bucket{function="shop",le="+Inf"}', values: '0+601x60'}
       - {series: 'perigee_function_request_seconds_count{function="shop"}', values: '0+601x60'}
+      - {series: 'perigee_function_info{function="branch",environment="preview"}', values: '1x60'}
+      - {series: 'perigee_function_requests_total{function="branch",status="5xx"}', values: '0+600x60'}
+      - {series: 'perigee_function_exceptions_total{function="branch"}', values: '0+600x60'}
+      - {series: 'perigee_function_problem{function="branch",kind="secret_missing",severity="info"}', values: '1x60'}
+      - {series: 'perigee_budget_spent{budget="function branch",then="stop"}', values: '100x60'}
+      - {series: 'perigee_budget_amount{budget="function branch",then="stop"}', values: '100x60'}
       - {series: 'perigee_queue_dead_messages', values: '0x60'}
       - {series: 'perigee_queue_waiting_messages', values: '9000-100x60'}
       - {series: 'perigee_cron_last_run_failed', values: '1x30 0x30'}
@@ -52,6 +58,16 @@ tests:
       - {series: 'perigee_function_request_seconds_bucket{function="shop",le="5"}', values: '0+120x60'}
       - {series: 'perigee_function_request_seconds_bucket{function="shop",le="+Inf"}', values: '0+120x60'}
       - {series: 'perigee_function_request_seconds_count{function="shop"}', values: '0+120x60'}
+      - {series: 'perigee_function_info{function="shop-staging",environment="staging"}', values: '1x60'}
+      - {series: 'perigee_function_requests_total{function="shop-staging",status="5xx"}', values: '0+60x60'}
+      - {series: 'perigee_function_candidate_requests{function="shop"}', values: '100x60'}
+      - {series: 'perigee_function_candidate_errors{function="shop"}', values: '41x60'}
+      - {series: 'perigee_function_problem{function="shop",kind="secret_missing",severity="critical"}', values: '1x60'}
+      - {series: 'perigee_function_problem{function="shop",kind="certificate_missing",severity="critical"}', values: '1x60'}
+      - {series: 'perigee_function_problem{function="shop",kind="rollout_failed",severity="warning"}', values: '1x60'}
+      - {series: 'perigee_function_problem{function="shop",kind="split_rolled_back",severity="warning"}', values: '1x60'}
+      - {series: 'perigee_function_problem{function="shop",kind="split_paused",severity="warning"}', values: '1x60'}
+      - {series: 'perigee_function_problem{function="shop",kind="replica_ejected",severity="warning"}', values: '1x60'}
       - {series: 'perigee_queue_dead_messages', values: '2x60'}
       - {series: 'perigee_queue_waiting_messages', values: '900+100x60'}
       - {series: 'perigee_cron_last_run_failed', values: '1x60'}
@@ -75,6 +91,14 @@ tests:
         eval_time: 60m
         exp_samples:
           - {labels: '{alertname="PerigeeFunctionErrors"}', value: 1}
+          - {labels: '{alertname="PerigeeEnvironmentErrors"}', value: 1}
+          - {labels: '{alertname="PerigeeSplitErrors"}', value: 1}
+          - {labels: '{alertname="PerigeeFunctionUnavailable"}', value: 1}
+          - {labels: '{alertname="PerigeeCertificateMissing"}', value: 1}
+          - {labels: '{alertname="PerigeeRolloutFailed"}', value: 1}
+          - {labels: '{alertname="PerigeeSplitRolledBack"}', value: 1}
+          - {labels: '{alertname="PerigeeSplitPaused"}', value: 1}
+          - {labels: '{alertname="PerigeeReplicaEjected"}', value: 1}
           - {labels: '{alertname="PerigeeFunctionExceptions"}', value: 1}
           - {labels: '{alertname="PerigeeFunctionRefused"}', value: 1}
           - {labels: '{alertname="PerigeeFunctionSlow"}', value: 1}

@@ -246,12 +246,12 @@ func (r *run) movePrimary(function string, to *cluster.Member) {
 	})
 }
 
-// problems returns what makes a node's status unhealthy. It omits ejections and the TCP fallback, which outlast their
+// problems returns what makes a node's status unhealthy. It omits error rates, ejections and the TCP fallback, which outlast their
 // cause and which a busy machine can trigger too. It omits repairs unless they are among the wanted kinds.
 func (r *run) problems(via *cluster.Member, wanted ...admin.ProblemKind) ([]admin.Problem, error) {
 	health, err := via.Client.Health(r.Context())
 	return slices.DeleteFunc(health.Problems, func(p admin.Problem) bool {
-		return p.Severity == admin.SeverityInfo || p.Kind == admin.ProblemReplicaEjected || p.Kind == admin.ProblemTransport ||
+		return p.Severity == admin.SeverityInfo || p.Kind == admin.ProblemFunctionErrors || p.Kind == admin.ProblemReplicaEjected || p.Kind == admin.ProblemTransport ||
 			p.Kind == admin.ProblemStateRepaired && !slices.Contains(wanted, p.Kind)
 	}), err
 }

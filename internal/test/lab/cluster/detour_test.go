@@ -87,7 +87,7 @@ func TestNodesBehindNATJoinAndServe(t *testing.T) {
 	s.answersThrough(wdc, "hello", "")
 	s.answersThrough(lon, "hello", "fra")
 	s.prints(wdc, `mad-1 .* reverse`, "node", "ls")
-	s.prints(fra, `(?s)^healthy.*lon-1 reaches mad-1 through the relay fra-1`, "status")
+	s.prints(fra, `(?m)^info .*lon-1 reaches mad-1 through the relay fra-1`, "status")
 
 	s.upgrade(mad)
 	for _, m := range s.Members() {

@@ -1,0 +1,185 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/failures"
+	"github.com/perigee-edge/perigee/internal/ops/traffic"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// This file finds the functions whose clients get errors. It reads the statistics that gateways keep anyway, so it adds
+// nothing to the cost of a request.
+
+const (
+	// sampledRequests is the number of a failing function's latest requests in which its causes are looked for.
+	sampledRequests = 200
+	// maxSampledFunctions limits the cost of a status during a large outage. The others are judged by their counts alone.
+	maxSampledFunctions = 16
+)
+
+// errorRates holds the recent requests of a function. It omits revisions that no longer serve, so a rollback ends a
+// problem immediately.
+type errorRates struct {
+	fn        *perigee.Function
+	serving   []perigee.RevisionID // includes "", which stands for the requests that did not run
+	candidate perigee.RevisionID   // of a running split, or ""
+
+	all, ofCandidate failures.Minutes
+}
+
+// errorRateProblems reports the failing functions and split candidates among those that a key may see.
+func (n *Node) errorRateProblems(ctx context.Context, key perigee.KeyID) []admin.Problem {
+	now := time.Now()
+	surveyCtx, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
+	defer cancel()
+	survey, err := n.traffic.Survey(surveyCtx, key, now.Add(-failures.Window))
+	if err != nil {
+		return clusterProblems(admin.ProblemFunctionErrors, admin.SeverityInfo, "perigee tail --status 5xx --last 20 --no-follow",
+			[]string{"the verdict does not cover error rates, because they could not be computed: " + err.Error()})
+	}
+	failing := n.failingFunctions(n.View(), survey.Rows, now)
+
+	ctx, cancel = context.WithTimeout(ctx, peerProblemsTimeout)
+	defer cancel()
+	found := make([][]admin.Problem, len(failing))
+	var group errgroup.Group
+	group.SetLimit(4)
+	for i, rates := range failing {
+		if i < maxSampledFunctions {
+			group.Go(func() error { found[i] = n.examine(ctx, survey, rates, now); return nil })
+		} else {
+			found[i] = rates.problems(nil, false, nil)
+		}
+	}
+	_ = group.Wait() // the goroutines return no errors
+	return slices.Concat(found...)
+}
+
+// failingFunctions returns the functions whose counts show failures: production first, and then by the number of errors.
+func (n *Node) failingFunctions(v *perigee.View, rows []admin.TrafficRow, now time.Time) (failing []*errorRates) {
+	byName := map[string]*errorRates{}
+	for i := range rows {
+		row, fn := &rows[i], v.Desired.Functions[rows[i].Function]
+		if fn == nil {
+			continue
+		}
+		if byName[fn.Name] == nil {
+			byName[fn.Name] = newErrorRates(fn, n.rollouts.Of(v, fn), n.rollouts.SplitOf(v, fn))
+		}
+		byName[fn.Name].add(row, now)
+	}
+	for _, rates := range byName {
+		if rates.all.Failing() || rates.ofCandidate.Failing() {
+			failing = append(failing, rates)
+		}
+	}
+	slices.SortFunc(failing, func(a, b *errorRates) int {
+		return cmp.Or(cmp.Compare(severityRank(maxSeverity(b.fn)), severityRank(maxSeverity(a.fn))),
+			cmp.Compare(b.all.Total().Errors, a.all.Total().Errors), cmp.Compare(a.fn.Name, b.fn.Name))
+	})
+	return failing
+}
+
+func newErrorRates(fn *perigee.Function, rollout *placement.Rollout, split *placement.Split) *errorRates {
+	r := &errorRates{fn: fn, serving: []perigee.RevisionID{"", rollout.Function(fn).Live.ID}}
+	if rollout != nil {
+		r.serving = append(r.serving, rollout.Before)
+	}
+	if split != nil && split.State == placement.SplitRunning {
+		r.serving, r.candidate = append(r.serving, split.Candidate), split.Candidate
+	}
+	return r
+}
+
+func (r *errorRates) add(row *admin.TrafficRow, now time.Time) {
+	if slices.Contains(r.serving, row.Revision) {
+		r.all.Add(row, now)
+	}
+	if r.candidate != "" && row.Revision == r.candidate {
+		r.ofCandidate.Add(row, now)
+	}
+}
+
+// examine reads a function's latest requests, which tell the cause of its failures and whether they have ended.
+func (n *Node) examine(ctx context.Context, survey *traffic.Survey, rates *errorRates, now time.Time) []admin.Problem {
+	latest, complete := survey.Latest(ctx, rates.fn.Name, sampledRequests)
+	latest = slices.DeleteFunc(latest, func(r *admin.Request) bool {
+		return !slices.Contains(rates.serving, r.Revision) || now.Sub(r.Time) > failures.Window+time.Minute
+	})
+	var lastChange *admin.Change
+	if h := n.history.Query(admin.HistoryQuery{Function: rates.fn.Name, Limit: 1}, func(c *admin.Change) bool {
+		return c.Key != "" && c.Action != admin.ActionCachePurge
+	}); len(h.Changes) > 0 {
+		lastChange = &h.Changes[0]
+		lastChange.KeyName = n.gossip.KeyName(lastChange.Key)
+	}
+	return rates.problems(latest, complete, lastChange)
+}
+
+// problems returns the function's problem, if any. The latest requests can end a problem only if they are complete.
+func (r *errorRates) problems(latest []*admin.Request, complete bool, lastChange *admin.Change) []admin.Problem {
+	var changed time.Time
+	if lastChange != nil {
+		changed = lastChange.Time
+	}
+	ofCandidate := slices.DeleteFunc(slices.Clone(latest), func(q *admin.Request) bool { return q.Revision != r.candidate })
+	all, candidate, name := r.all.Total(), r.ofCandidate.Total(), r.fn.Name
+	candidateFails := r.ofCandidate.Failing() && !(complete && r.ofCandidate.Ended(ofCandidate, changed))
+
+	var p admin.Problem
+	switch {
+	case r.all.Failing() && !(complete && r.all.Ended(latest, changed)):
+		p = functionProblem(admin.ProblemFunctionErrors, admin.SeverityCritical, name, "perigee tail",
+			fmt.Sprintf("function %s fails %s in the last %.0f minutes", name, describeErrors(all), failures.Window.Minutes()))
+	case candidateFails:
+		p = functionProblem(admin.ProblemSplitErrors, admin.SeverityWarning, name, "perigee tail", "the traffic split of "+name+" is failing")
+		latest = ofCandidate
+	default:
+		return nil
+	}
+	p.Command += " --status 5xx --last 20 --no-follow"
+	if candidateFails {
+		others := failures.Counts{Requests: all.Requests - candidate.Requests, Errors: all.Errors - candidate.Errors}
+		p.Message += fmt.Sprintf("; candidate %s fails %s", r.candidate, describeErrors(candidate))
+		if others.Requests > 0 {
+			p.Message += fmt.Sprintf(", against %.0f%% of the others", 100*others.Share())
+		}
+		if others.Share() < candidate.Share()/2 {
+			p.Message += fmt.Sprintf(", so consider `perigee rollback %s`", name)
+		}
+	}
+	if causes := failures.Causes(slices.DeleteFunc(slices.Clone(latest), func(q *admin.Request) bool { return q.Status < 500 })); len(causes) > 0 {
+		// A guest chooses this text, so it must not look like a suggested command.
+		p.Message += "; most often: " + strings.ReplaceAll(strings.TrimSuffix(causes[0].Text(), "."), "`", "'")
+	}
+	if lastChange != nil {
+		p.Message += fmt.Sprintf("; last change: %s %s at %s", lastChange.Author(), lastChange.Description(), changed.UTC().Format(time.RFC3339))
+	}
+	return []admin.Problem{p}
+}
+
+func describeErrors(c failures.Counts) string {
+	return fmt.Sprintf("%.0f%% of its requests (%d of %d)", 100*c.Share(), c.Errors, c.Requests)
+}
+
+// withoutExplainedErrors drops the error rate of a function if another problem already says why its requests fail.
+func withoutExplainedErrors(problems []admin.Problem) []admin.Problem {
+	explained := map[string]bool{}
+	for _, p := range problems {
+		switch p.Kind {
+		case admin.ProblemBudgetSpent, admin.ProblemFunctionUnavailable, admin.ProblemSecretMissing, admin.ProblemRestore:
+			explained[p.Subject.Function] = explained[p.Subject.Function] || p.Severity == admin.SeverityCritical && p.Subject.Function != ""
+		}
+	}
+	return slices.DeleteFunc(problems, func(p admin.Problem) bool { return p.Kind == admin.ProblemFunctionErrors && explained[p.Subject.Function] })
+}

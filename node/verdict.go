@@ -1,0 +1,88 @@
+package node
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// This file turns the problems that were found into the verdict for one caller.
+
+const productionEnvironment = "production"
+
+func environmentName(fn *perigee.Function) string {
+	return cmp.Or(fn.Live.Manifest.Environment.Name, productionEnvironment)
+}
+
+// maxSeverity returns the severity that the problems of a function can have at most. Only production makes a cluster
+// critical, and the preview of a broken branch does not affect the verdict at all.
+func maxSeverity(fn *perigee.Function) admin.Severity {
+	switch environmentName(fn) {
+	case productionEnvironment:
+		return admin.SeverityCritical
+	case perigee.PreviewEnvironment:
+		return admin.SeverityInfo
+	}
+	return admin.SeverityWarning
+}
+
+func severityRank(s admin.Severity) int {
+	return slices.Index([]admin.Severity{admin.SeverityInfo, admin.SeverityWarning, admin.SeverityCritical}, s)
+}
+
+// isAboutFunctions reports whether a problem lies with its functions, and not with a node or region that they use.
+func isAboutFunctions(p *admin.Problem) bool {
+	return len(p.Functions) > 0 && p.Subject.Node == "" && p.Subject.Region == ""
+}
+
+// weighByEnvironment lowers the severity of problems that affect no production function.
+func weighByEnvironment(d *perigee.Desired, problems []admin.Problem) []admin.Problem {
+	for i := range problems {
+		p, limit := &problems[i], admin.SeverityInfo
+		for _, name := range p.Functions {
+			if fn := d.Functions[name]; fn == nil {
+				limit = admin.SeverityCritical
+			} else if severityRank(maxSeverity(fn)) > severityRank(limit) {
+				limit = maxSeverity(fn)
+			}
+		}
+		if isAboutFunctions(p) && severityRank(limit) < severityRank(p.Severity) {
+			p.Severity = limit
+		}
+	}
+	return problems
+}
+
+// judge sets the verdict from the problems of the status that a key may see. The key "" is the admin socket.
+func (n *Node) judge(s admin.Status, key perigee.KeyID) admin.Status {
+	if person, known := n.gossip.Person(key); key != "" && person.Role != record.TokenOperator {
+		restrictToScope(&s, func(function string) bool { return known && person.Scope.AllowsFunction(function) })
+	}
+	s.Health = admin.NewHealth(weighByEnvironment(n.View().Desired, withoutExplainedErrors(withoutRepeatedEjections(s.Problems))))
+	return s
+}
+
+// restrictToScope removes the functions that a key may not see from the problems and their copies in Worries.
+func restrictToScope(s *admin.Status, inScope func(function string) bool) {
+	var problems []admin.Problem
+	var worries []string
+	for _, p := range s.Problems {
+		isWorry := slices.Contains(s.Worries, p.Message)
+		visible := slices.DeleteFunc(slices.Clone(p.Functions), func(name string) bool { return !inScope(name) })
+		if len(visible) == 0 && isAboutFunctions(&p) {
+			continue
+		}
+		if len(visible) < len(p.Functions) && isAboutFunctions(&p) {
+			p.Message = strings.NewReplacer(strings.Join(p.Functions, ", "), abbreviate(visible), abbreviate(p.Functions), abbreviate(visible)).Replace(p.Message)
+		}
+		p.Functions = visible
+		if problems = append(problems, p); isWorry {
+			worries = append(worries, p.Message)
+		}
+	}
+	s.Problems, s.Worries = problems, worries
+}
