@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -94,6 +95,37 @@ func (d *devProcess) deploy(name, manifest, credential string) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		d.t.Fatalf("deploy %s: %v\n%s", name, err, out)
 	}
+}
+
+// deployScript deploys a JavaScript function in Sydney whose handler has the given statements. The path /ok always works.
+func (d *devProcess) deployScript(name, statements string, flags ...string) {
+	dir := d.t.TempDir()
+	manifest := fmt.Sprintf("name = %q\nsource = \"app.js\"\nhealth = \"/ok\"\nplacement.pin = [\"syd\"]\n", name)
+	source := "export default (r) => { if (!r.url.endsWith('/ok')) { " + statements + " } return new Response('hi') }"
+	if err := cmp.Or(os.WriteFile(filepath.Join(dir, "app.js"), []byte(source), 0o644), os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte(manifest), 0o644)); err != nil {
+		d.t.Fatal(err)
+	}
+	if err := d.command(append([]string{"deploy", dir}, flags...)...).Run(); err != nil {
+		d.t.Fatalf("deploy %s: %v", name, err)
+	}
+}
+
+// keepCalling calls functions from a region, each time as another user, until the test ends.
+func (d *devProcess) keepCalling(region string, functions ...string) {
+	var caller sync.WaitGroup
+	d.t.Cleanup(caller.Wait)
+	caller.Go(func() {
+		for user := 0; d.t.Context().Err() == nil; user++ {
+			for _, name := range functions {
+				r, _ := http.NewRequestWithContext(d.t.Context(), http.MethodGet, "https://"+name+".localhost/", nil)
+				r.Header.Set("User", fmt.Sprint(user))
+				if resp, err := d.clients[region].Do(r); err == nil {
+					resp.Body.Close()
+				}
+			}
+			time.Sleep(200 * time.Millisecond)
+		}
+	})
 }
 
 // credential creates a named key for CI.
@@ -188,11 +220,16 @@ func TestDashboardShowsDevClusterStateInBrowser(t *testing.T) {
 	d := startDevProcess(t, "fra,wdc,syd")
 	d.deploy("hello", "[placement]\npin = [\"syd\"]\n", "")
 	d.deploy("vault", "[placement]\nresidency = [\"us\"]\n[limits.rate]\nrequests = 1\nper = \"1h\"\n", "")
+	d.deploy("metered", "budget = { amount = \"3\", price = { requests = \"1\" } }\nplacement.pin = [\"syd\"]\n", "")
+	d.deployScript("cart", "throw new TypeError('no cart')", "--rollout", "all")
+	d.deployScript("search", "")
+	d.deployScript("search", "throw new RangeError('no index')", "--split", "50", "--split-key", "header:User")
 	d.deploy("ledger", "[placement]\npin = [\"wdc\"]\n", d.credential("release-bot"))
 	for range 100 { // so many that a stall of the test machine does not reach the 95th percentile
 		d.awaitStatus("syd", "hello", http.StatusOK)
 	}
 	d.awaitStatus("syd", "ledger", http.StatusOK)
 	d.awaitStatus("wdc", "vault", http.StatusOK)
+	d.keepCalling("syd", "metered", "cart", "search")
 	browser.Run(t, "questions.mjs", d.Dashboard, d.awaitStatus("wdc", "vault", http.StatusTooManyRequests))
 }

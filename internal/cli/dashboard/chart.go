@@ -119,8 +119,8 @@ func (t *traffic) LatencyChart(changes []admin.Change) chart {
 }
 
 // RequestsChart shows the rates of requests and errors in the table ByTime.
-func (t *traffic) RequestsChart() chart {
-	c, rows := t.newChart("requests", "Requests", "rate", nil), t.tables[admin.ByTime]
+func (t *traffic) RequestsChart(changes []admin.Change) chart {
+	c, rows := t.newChart("requests", "Requests and errors", "rate", changes), t.tables[admin.ByTime]
 	t.addSeries(&c, series{Label: "all", Color: "c0", Fill: true}, rows, perSecond(requests))
 	t.addSeries(&c, series{Label: "4xx", Color: "c3"}, rows, perSecond(func(s *admin.TrafficStats) uint64 { return s.Status4xx }))
 	t.addSeries(&c, series{Label: "5xx", Color: "bad"}, rows, perSecond(func(s *admin.TrafficStats) uint64 { return s.Status5xx }))

@@ -22,7 +22,7 @@ func TestChartShowsRequestsPerSecondWithGapsOnlyWhereDataIsMissing(t *testing.T)
 	}
 	latency := tr.LatencyChart([]admin.Change{{Time: at(100), KeyName: "ci", Action: admin.ActionRemove, Function: "shop"}, {Time: at(-1), Function: "shop"}, {Time: at(100), Action: admin.ActionKeyRename}})
 	for want, value := range map[string]any{
-		"[null,2,0,1,4]":                          tr.RequestsChart().Series[0].Values,
+		"[null,2,0,1,4]":                          tr.RequestsChart(nil).Series[0].Values,
 		"[null,7,null,7,7]":                       latency.Series[1].Values,
 		`[{"time":100,"text":"ci removed shop"}]`: latency.Marks,
 		"2": tr.Rate(330),

@@ -260,11 +260,13 @@ func (c *fakeCluster) LookupRequest(_ context.Context, id string) (l admin.Reque
 	return l, c.call()
 }
 
-func (c *fakeCluster) Tail(ctx context.Context, _ admin.TailQuery, event func(admin.TailEvent) error) error {
+func (c *fakeCluster) Tail(ctx context.Context, q admin.TailQuery, event func(admin.TailEvent) error) error {
 	for i := range min(20, 20*len(c.functions)) {
 		event(admin.TailEvent{Request: c.request(i)})
 	}
-	event(admin.TailEvent{CaughtUp: true})
+	if event(admin.TailEvent{CaughtUp: true}); !q.Follow {
+		return nil
+	}
 	return c.holdStream(ctx)
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/node/cron"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/schedule"
+	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/usage"
 )
 
@@ -42,6 +43,10 @@ func functionPage(tab tabLoader) pageLoader {
 		case f.Value == nil:
 			return notFound("The cluster has no function named " + name + ". It may have been removed.")
 		}
+		if f.Value.OutOfScope && strings.HasSuffix(v.request.Pattern, "{name}") {
+			return page{Template: "message", Title: name, Section: "functions", Status: http.StatusForbidden,
+				Data: "Your key may not deploy " + name + ", so it may not see its traffic. Ask an operator for a wider token."}
+		}
 		p := tab(v, f.Value)
 		var stats admin.TrafficStats
 		if t := recent(); t.OK {
@@ -53,7 +58,7 @@ func functionPage(tab tabLoader) pageLoader {
 		if len(problems) == 0 { // the function's own problems already name the nodes that cause them
 			problems = problemsOf(health, func(p admin.Problem) bool { return slices.Contains(p.Functions, name) })
 		}
-		p.Data = functionView{newFunctionRow(f.Value, stats), problems, p.Data}
+		p.Data = functionView{newFunctionRow(f.Value, stats, &health.Value), problems, p.Data}
 		return p
 	}
 }
@@ -70,15 +75,17 @@ func (v *visit) functionQuery(name string) query[*admin.FunctionStatus] {
 }
 
 func trafficTab(v *visit, f *admin.FunctionStatus) page {
-	history := v.historyQuery(f.Name, "").start(v)
-	t := v.trafficQuery(v.Range, admin.TrafficQuery{Function: f.Name, Groups: []admin.Grouping{admin.ByTime | admin.ByEntry, admin.ByEntry, byRoute}}).load(v)
+	loadHistory, sample := v.historyQuery(f.Name, "").start(v), v.failuresQuery(f).start(v)
+	t := v.trafficQuery(v.Range, admin.TrafficQuery{Function: f.Name, Groups: []admin.Grouping{admin.ByTime, admin.ByTime | admin.ByEntry, admin.ByEntry, byRoute}}).load(v)
+	history := loadHistory()
 	g := v.geography(t, v.Range, nil)
 	g.Function = f.Name
 	return page{Template: "function-traffic", Commands: []string{"show " + f.Name, "tail " + f.Name}, Data: struct {
 		Traffic   result[*traffic]
 		Geography geography
 		History   result[admin.History]
-	}{t, g, history()}}
+		Causes    causeList
+	}{t, g, history, newCauseList(sample(), v.Now.Add(-v.Range.Length), t.Value, history.Value.Changes)}}
 }
 
 // revisionRow is a revision with its traffic.
@@ -122,17 +129,25 @@ func revisionsTab(v *visit, f *admin.FunctionStatus) page {
 
 func stateTab(v *visit, f *admin.FunctionStatus) page {
 	ttl := v.refreshInterval()
-	state := query[admin.State]{"buckets", f.Name, ttl, func(ctx context.Context, c Cluster) (admin.State, error) { return c.State(ctx, f.Name) }}.start(v)
+	buckets := query[admin.State]{"buckets", f.Name, ttl, func(ctx context.Context, c Cluster) (admin.State, error) { return c.State(ctx, f.Name) }}.start(v)
 	queues := query[[]queue.Status]{"queues", f.Name, ttl, func(ctx context.Context, c Cluster) ([]queue.Status, error) { return c.Queues(ctx, f.Name) }}.start(v)
 	schedules := query[[]cron.Status]{"schedules", f.Name, ttl, func(ctx context.Context, c Cluster) ([]cron.Status, error) { return c.Schedules(ctx, f.Name) }}.start(v)
 	tab := struct {
-		State     result[admin.State]
-		Home      *admin.StateHome // nil = no primary
-		Queues    result[[]queue.Status]
-		Schedules result[[]cron.Status]
-	}{State: state(), Queues: queues(), Schedules: schedules()}
+		State         result[admin.State]
+		Home          *admin.StateHome // nil = no primary
+		Own, Internal []state.Kept
+		Queues        result[[]queue.Status]
+		Schedules     result[[]cron.Status]
+	}{State: buckets(), Queues: queues(), Schedules: schedules()}
 	if home, ok := tab.State.Value.Homes[f.Name]; ok {
 		tab.Home = &home
+	}
+	for _, b := range tab.State.Value.Buckets {
+		if strings.HasPrefix(b.Bucket, "_") {
+			tab.Internal = append(tab.Internal, b)
+		} else {
+			tab.Own = append(tab.Own, b)
+		}
 	}
 	return page{Template: "function-state", Title: "State", Commands: []string{"state ls " + f.Name, "queue ls " + f.Name, "cron ls " + f.Name}, Data: tab}
 }
@@ -165,6 +180,17 @@ func (r usageRow) GiBSeconds() string { return formatNumber(float64(r.PageMicros
 type budgetRow struct {
 	billing.State
 	Used float64 // fraction of the amount
+}
+
+// Health classifies the spending with the thresholds of the alert rules.
+func (b budgetRow) Health() health {
+	switch {
+	case b.Used > 0.99:
+		return bad
+	case b.Used > 0.8:
+		return warning
+	}
+	return ""
 }
 
 func usageTab(v *visit, f *admin.FunctionStatus) page {

@@ -9,23 +9,29 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/failures"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-const functionsPerPage = 50
+const (
+	functionsPerPage = 50
+	// errorRatesLevel is the feature level from which a node's status judges error rates.
+	errorRatesLevel = 7
+)
 
 // functionList is a table of functions with their traffic.
 type functionList struct {
 	Functions result[[]admin.FunctionStatus]
 	Traffic   result[*traffic]
 	Rows      []functionRow
-	Troubled  int // functions that have a problem
+	Troubled  int // functions that have a problem, apart from previews
 
 	Sortable       bool
 	Order          string
 	From           perigee.Region // only requests that entered here; "" = all
 	Regions        []*region
+	Environments   []string // those that have functions, sorted
 	Matches        int
 	Previous, Next int // page numbers; 0 = none
 }
@@ -35,6 +41,7 @@ type functionRow struct {
 	Stats         admin.TrafficStats
 	Ready, Wanted int // replicas
 	Badge         badge
+	Environment   string
 	failing       int // percentage of requests that fail; whole, so that one failure does not outrank a slow function
 }
 
@@ -49,15 +56,23 @@ func functionsPage(v *visit) page {
 	if from != "" {
 		grouping |= admin.ByEntry
 	}
-	functions := v.functionsQuery().start(v)
+	functions, status := v.functionsQuery().start(v), v.statusQuery().start(v)
 	t := v.trafficQuery(v.Range, admin.TrafficQuery{Groups: []admin.Grouping{grouping}}).load(v)
-	l := newFunctionList(functions(), t, grouping, from)
+	l := newFunctionList(functions(), status(), t, grouping, from)
 	l.Sortable, l.Regions = true, v.regions()
 	if from != "" && !slices.ContainsFunc(l.Regions, func(r *region) bool { return r.Code == from }) {
 		return notFound("The cluster has no nodes in the region " + string(from) + ".")
 	}
 	text := strings.ToLower(strings.TrimSpace(v.Query.Get("q")))
-	l.Rows = slices.DeleteFunc(l.Rows, func(r functionRow) bool { return !strings.Contains(r.Name, text) })
+	for _, r := range l.Rows {
+		l.Environments = append(l.Environments, r.Environment)
+	}
+	slices.Sort(l.Environments)
+	l.Environments = slices.Compact(l.Environments)
+	environment := v.Query.Get("environment")
+	l.Rows = slices.DeleteFunc(l.Rows, func(r functionRow) bool {
+		return !strings.Contains(r.Name, text) || environment != "" && r.Environment != environment
+	})
 	l.sort(v.Query.Get("sort"))
 
 	l.Matches = len(l.Rows)
@@ -69,7 +84,7 @@ func functionsPage(v *visit) page {
 	return page{Template: "functions", Title: "Functions", Section: "functions", Commands: []string{"ls"}, Data: l}
 }
 
-func newFunctionList(functions result[[]admin.FunctionStatus], t result[*traffic], grouping admin.Grouping, from perigee.Region) functionList {
+func newFunctionList(functions result[[]admin.FunctionStatus], status result[admin.Status], t result[*traffic], grouping admin.Grouping, from perigee.Region) functionList {
 	l := functionList{Functions: functions, Traffic: t, From: from}
 	stats := map[string]admin.TrafficStats{}
 	if t.OK {
@@ -80,7 +95,7 @@ func newFunctionList(functions result[[]admin.FunctionStatus], t result[*traffic
 		}
 	}
 	for i, f := range functions.Value {
-		l.Rows = append(l.Rows, newFunctionRow(&functions.Value[i], stats[f.Name]))
+		l.Rows = append(l.Rows, newFunctionRow(&functions.Value[i], stats[f.Name], &status.Value))
 		if l.Rows[i].Badge.Health.rank() >= warning.rank() {
 			l.Troubled++
 		}
@@ -88,8 +103,33 @@ func newFunctionList(functions result[[]admin.FunctionStatus], t result[*traffic
 	return l
 }
 
-func newFunctionRow(f *admin.FunctionStatus, stats admin.TrafficStats) functionRow {
-	r := functionRow{FunctionStatus: f, Stats: stats, failing: int(100 * stats.ErrorRate())}
+const productionEnvironment = "production"
+
+func environmentOf(f *admin.FunctionStatus) string {
+	return cmp.Or(f.Live.Manifest.Environment.Name, productionEnvironment)
+}
+
+// problemLabels has the kinds of problem that become a function's badge.
+var problemLabels = map[admin.ProblemKind]string{
+	admin.ProblemFunctionUnavailable: "Unavailable", admin.ProblemFunctionErrors: "Failing", admin.ProblemBudgetSpent: "Budget spent",
+	admin.ProblemSecretMissing: "Secret missing", admin.ProblemCertificateMissing: "No certificate", admin.ProblemRestore: "Restore pending",
+	admin.ProblemStateUnavailable: "State unavailable", admin.ProblemStateTwoPrimaries: "Two primaries", admin.ProblemRolloutFailed: "Rollout failed",
+	admin.ProblemSplitErrors: "Split failing", admin.ProblemSplitRolledBack: "Split rolled back", admin.ProblemReplicaEjected: "Replica ejected",
+}
+
+// problemBadge returns the badge for a function's worst problem, or the zero badge.
+func problemBadge(status *admin.Status, function string) badge {
+	for _, p := range status.Problems {
+		if label := problemLabels[p.Kind]; label != "" && slices.Contains(p.Functions, function) {
+			return badge{cmp.Or(map[admin.Severity]health{admin.SeverityCritical: bad, admin.SeverityWarning: warning}[p.Severity], neutral), label}
+		}
+	}
+	return badge{}
+}
+
+// newFunctionRow takes the badge from the status where it can, so that the dashboard agrees with `perigee status`.
+func newFunctionRow(f *admin.FunctionStatus, stats admin.TrafficStats, status *admin.Status) functionRow {
+	r := functionRow{FunctionStatus: f, Environment: environmentOf(f), Stats: stats, failing: int(100 * stats.ErrorRate())}
 	serving := false
 	for _, h := range f.Holders {
 		up := h.State == perigee.NodeAlive || h.State == perigee.NodeSuspect
@@ -101,12 +141,16 @@ func newFunctionRow(f *admin.FunctionStatus, stats admin.TrafficStats) functionR
 			}
 		}
 	}
-	switch errors := errorHealth(stats.ErrorRate()); {
+	switch errors, problem := errorHealth(stats.ErrorRate()), problemBadge(status, f.Name); {
+	case f.OutOfScope:
+		r.Badge = badge{neutral, "Outside your scope"}
+	case problem.Text != "":
+		r.Badge = problem
 	case f.Rollout != nil && f.Rollout.Stage == placement.StageStopped:
-		r.Badge = badge{bad, "Rollout stopped"}
+		r.Badge = badge{warning, "Rollout failed"}
 	case !serving && (f.Rollout == nil || r.Wanted == 0):
 		r.Badge, r.failing = badge{bad, "Unavailable"}, 100
-	case errors != good:
+	case errors != good && status.Manifests < errorRatesLevel:
 		r.Badge = badge{errors, "Errors"}
 	case len(f.Conflicts) > 0:
 		r.Badge = badge{warning, "Deploy conflict"}
@@ -121,13 +165,21 @@ func newFunctionRow(f *admin.FunctionStatus, stats admin.TrafficStats) functionR
 	default:
 		r.Badge = badge{good, "Serving"}
 	}
+	if r.Environment == perigee.PreviewEnvironment && r.Badge.Health != good {
+		r.Badge.Health = neutral
+	}
 	return r
+}
+
+// splitFailing reports whether the candidate's recent requests meet the condition of the alert PerigeeSplitErrors.
+func splitFailing(s *placement.Split) bool {
+	return s.Recent.Candidate.Errors >= failures.MinErrors && s.Recent.Candidate.ErrorPercent() > 100*failures.MaxShare
 }
 
 func splitBadge(s *placement.Split) badge {
 	switch s.State {
 	case placement.SplitRunning:
-		return badge{good, fmt.Sprintf("Split at %g%%", s.Percent)}
+		return badge{neutral, fmt.Sprintf("Split at %g%%", s.Percent)}
 	case placement.SplitStarting:
 		return badge{neutral, "Split starting"}
 	case placement.SplitRolledBack:
@@ -136,7 +188,23 @@ func splitBadge(s *placement.Split) badge {
 	return badge{warning, "Split " + string(s.State)}
 }
 
-// sort orders the rows by a column. The default order is worst first: by condition, error rate and latency.
+// group returns the row's position in the default order. Functions with problems come first. The others follow in groups:
+// production, other environments, previews, and those that the key may not see.
+func (r *functionRow) group() int {
+	switch {
+	case r.OutOfScope:
+		return 3
+	case r.Badge.Health.rank() >= warning.rank():
+		return -r.Badge.Health.rank()
+	case r.Environment == productionEnvironment:
+		return 0
+	case r.Environment == perigee.PreviewEnvironment:
+		return 2
+	}
+	return 1
+}
+
+// sort orders the rows by a column. The default order is worst first: by group, error rate and latency.
 func (l *functionList) sort(order string) {
 	key := map[string]func(*functionRow) float64{
 		"name":     func(*functionRow) float64 { return 0 },
@@ -152,7 +220,7 @@ func (l *functionList) sort(order string) {
 			return cmp.Or(cmp.Compare(key(&b), key(&a)), cmp.Compare(a.Name, b.Name))
 		}
 		return cmp.Or(
-			cmp.Compare(b.Badge.Health.rank(), a.Badge.Health.rank()),
+			cmp.Compare(a.group(), b.group()),
 			cmp.Compare(b.failing, a.failing), cmp.Compare(b.Stats.P95, a.Stats.P95), cmp.Compare(a.Name, b.Name),
 		)
 	})

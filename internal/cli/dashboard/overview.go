@@ -16,6 +16,7 @@ import (
 const (
 	overviewFunctions = 10
 	overviewChanges   = 5
+	overviewProblems  = 4
 	maxChanges        = 200 // changes that a page lists or marks
 )
 
@@ -35,7 +36,7 @@ func overviewPage(v *visit) page {
 	total := v.trafficQuery(v.Range, admin.TrafficQuery{Groups: []admin.Grouping{admin.ByTime, admin.ByFunction, byRoute}}).load(v)
 
 	o := overview{Status: status(), Traffic: total, History: history(), Geography: v.geography(live(), livePeriod, total.Value)}
-	o.Functions = newFunctionList(functions(), total, admin.ByFunction, "")
+	o.Functions = newFunctionList(functions(), o.Status, total, admin.ByFunction, "")
 	o.Functions.sort("")
 	o.Functions.Rows = o.Functions.Rows[:min(len(o.Functions.Rows), overviewFunctions)]
 	o.Faults = v.faultSwitches(&o.Geography.Map)
@@ -47,10 +48,37 @@ func (o overview) RecentChanges() []admin.Change {
 	return o.History.Value.Changes[:min(len(o.History.Value.Changes), overviewChanges)]
 }
 
+// Releases returns the changes that the overview's charts mark. Those of secrets, caches and other environments than
+// production would hide the lines.
+func (o overview) Releases() []admin.Change {
+	production := map[string]bool{"": true}
+	for _, f := range o.Functions.Functions.Value {
+		production[f.Name] = environmentOf(&f) == productionEnvironment
+	}
+	minor := []admin.Action{admin.ActionSecretSet, admin.ActionSecretRemove, admin.ActionCachePurge}
+	return slices.DeleteFunc(slices.Clone(o.History.Value.Changes), func(c admin.Change) bool {
+		return !production[c.Function] || slices.Contains(minor, c.Action)
+	})
+}
+
+// SplitProblems returns the problems that the overview shows, and those that it folds away. Notes make way for trouble.
+func (o overview) SplitProblems() [2][]admin.Problem {
+	all := o.Status.Value.Problems
+	shown := len(all)
+	if firstNote := slices.IndexFunc(all, func(p admin.Problem) bool { return p.Severity == admin.SeverityInfo }); firstNote > 0 {
+		shown = firstNote
+	}
+	shown = min(shown, overviewProblems)
+	return [2][]admin.Problem{all[:shown], all[shown:]}
+}
+
 // VerdictHealth classifies the verdict. An old verdict says nothing about the present.
 func (o overview) VerdictHealth() health {
 	if o.Status.Err != nil {
 		return neutral
+	}
+	if o.Status.Value.Verdict == admin.VerdictHealthy && o.Functions.Troubled > 0 {
+		return warning
 	}
 	return map[admin.Verdict]health{admin.VerdictHealthy: good, admin.VerdictDegraded: warning, admin.VerdictCritical: bad}[o.Status.Value.Health.Verdict]
 }

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -58,7 +59,24 @@ func (v *visit) followRequests(function string, node perigee.NodeID) (requestLis
 
 func logsTab(v *visit, f *admin.FunctionStatus) page {
 	text := strings.ToLower(strings.TrimSpace(v.Query.Get("q")))
-	return page{Template: "function-logs", Title: "Logs", Commands: []string{logsCommand(f.Name, text)}, Data: v.followLogs(f, text)}
+	lines := v.followLogs(f, text)
+	lines.Items = groupByRequest(lines.Items)
+	return page{Template: "function-logs", Title: "Logs", Commands: []string{logsCommand(f.Name, text)}, Data: lines}
+}
+
+// groupByRequest takes lines newest first. It keeps the latest request first, but puts the lines of each request in the
+// order in which they were written, so that a stack trace reads from the top. Startup lines are grouped by their node.
+func groupByRequest(lines []*admin.LogLine) []*admin.LogLine {
+	var groups [][]*admin.LogLine
+	index := map[string]int{}
+	for _, line := range lines {
+		key := cmp.Or(line.Request, string(line.Node)+" "+string(line.Revision))
+		if _, known := index[key]; !known {
+			index[key], groups = len(groups), append(groups, nil)
+		}
+		groups[index[key]] = slices.Insert(groups[index[key]], 0, line)
+	}
+	return slices.Concat(groups...)
 }
 
 func logsCommand(function, text string) string {

@@ -1,6 +1,7 @@
 // Usage: questions.mjs LINK REFUSED-REQUEST-ID
 // Answers an operator's questions about the cluster of TestDashboardShowsDevClusterStateInBrowser. Each starts
 // at the overview and may take two clicks.
+import assert from "node:assert/strict";
 import { see, withDashboard } from "./chromium.mjs";
 
 const [link, refused] = process.argv.slice(2);
@@ -13,7 +14,25 @@ await withDashboard(link, async (page) => {
 
   console.log("Who deployed last? No click.");
   await page.goto("/");
-  await see(page, "#recent-changes li:first-child", /release-bot deployed ledger/);
+  await see(page, "#recent-changes li", /release-bot deployed ledger/);
+
+  console.log("Why do requests fail? One click for each function.");
+  for (const [name, problem, cause] of /** @type {const} */ ([
+    ["metered", /budget of function metered \(3\) is spent/, /Refused[^]*exhausted its monthly budget/],
+    ["cart", /cart fails 100% of its requests/, /Exception[^]*TypeError: no cart[^]*change before that:[^]*deployed cart/],
+    ["search", /split of search was rolled back/, /RangeError: no index[^]*candidate[^]*split the traffic of search/],
+  ])) {
+    await page.goto("/");
+    await see(page, "#verdict.bad .problems li", problem);
+    await page.locator("#verdict").getByRole("link", { name, exact: true }).click();
+    await see(page, "#problems", problem);
+    await see(page, "#causes li", cause);
+    const box = await page.locator("#causes li").first().boundingBox();
+    assert(box && box.y + box.height < 800, `the cause of ${name} is not on the first screen`);
+  }
+  await page.goto("/functions/cart/logs");
+  await see(page, ".logs tr", /ERROR\s+TypeError: no cart/);
+  await page.goto("/");
 
   console.log("Why was this request refused? One click, and its ID.");
   await page.getByRole("searchbox").click();

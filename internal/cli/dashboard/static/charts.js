@@ -12,6 +12,7 @@
 const plots = new Map();
 
 const tickSeconds = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60);
+const maxMarkLines = 6; // more would hide the series, so only their triangles are drawn
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 3, notation: "compact" });
 
 /** @param {number} seconds since the Unix epoch */
@@ -54,7 +55,7 @@ function drawMarks({ ctx, bbox, valToPos }, data, color) {
   for (const mark of data.marks ?? []) {
     const x = Math.round(Math.min(valToPos(mark.time, "x", true), bbox.left + bbox.width)) + 0.5;
     if (x < bbox.left) continue;
-    ctx.stroke(new Path2D(`M${x} ${bbox.top}v${bbox.height}`));
+    if ((data.marks ?? []).length <= maxMarkLines) ctx.stroke(new Path2D(`M${x} ${bbox.top}v${bbox.height}`));
     ctx.fill(new Path2D(`M${x - 4 * px} ${bbox.top - 6 * px}h${8 * px}l${-4 * px} ${6 * px}z`));
   }
   ctx.restore();
