@@ -58,6 +58,9 @@ func functionPage(tab tabLoader) pageLoader {
 		if len(problems) == 0 { // the function's own problems already name the nodes that cause them
 			problems = problemsOf(health, func(p admin.Problem) bool { return slices.Contains(p.Functions, name) })
 		}
+		if len(problems) > 0 && problems[0].Severity != admin.SeverityInfo { // notes would push the causes off the screen
+			problems = slices.DeleteFunc(problems, func(p admin.Problem) bool { return p.Severity == admin.SeverityInfo })
+		}
 		p.Data = functionView{newFunctionRow(f.Value, stats, &health.Value), problems, p.Data}
 		return p
 	}

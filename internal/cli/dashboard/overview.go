@@ -94,6 +94,12 @@ func problemsOf(status result[admin.Status], match func(admin.Problem) bool) []a
 	return slices.DeleteFunc(slices.Clone(status.Value.Health.Problems), func(p admin.Problem) bool { return !match(p) })
 }
 
+// ProblemText returns a problem's message without the last change, which the pages show in their own way.
+func (*visit) ProblemText(p admin.Problem) string {
+	text, _, _ := strings.Cut(p.Message, "; last change: ")
+	return text
+}
+
 // ProblemCommand returns a problem's command with the flags that select this cluster.
 func (v *visit) ProblemCommand(p admin.Problem) string {
 	if args, ok := strings.CutPrefix(p.Command, "perigee "); ok {
