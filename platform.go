@@ -17,7 +17,7 @@ func (a Assets) IsZero() bool {
 // Lambda configures a program that exports an AWS Lambda handler. It is applied when the program is bundled.
 type Lambda struct {
 	Handler string `toml:"handler"` // name of the export; "" = "handler" or "lambdaHandler"
-	HTTP    string `toml:"http"`    // payload format of HTTP events: "2.0" (the default) or "1.0"; "off" = triggers only
+	HTTP    string `toml:"http"`    // payload format of HTTP events: "2.0" (the default), "1.0" or "alb"; "off" = triggers only
 }
 
 // Wrangler controls how the Wrangler configuration beside a manifest is read. It is applied when the program is

@@ -44,6 +44,11 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		}
 		ctx = q.bindContext(ctx)
 		if err := rev.hooks.start(ctx, q); err != nil {
+			if q.component != nil && rev.discardedPreload == "" {
+				if rev.discardedPreload = q.component.Startup().DiscardedPreload; rev.discardedPreload != "" {
+					return errPreloadDiscarded
+				}
+			}
 			if rev.program != nil {
 				err = q.startupError(q.classifyError(ctx, err, "during startup"), output)
 			}
@@ -93,6 +98,9 @@ func (q *invocation) checkStartupRandomness() error {
 	}
 	return nil
 }
+
+// errPreloadDiscarded means that a program has to be started again, without its optional startup work.
+var errPreloadDiscarded = errors.New("the program discarded its startup")
 
 // errWarmUpRandomness means that a program has to be started again, without its warm-up request.
 var errWarmUpRandomness = errors.New("the setting warm is ignored because the warm-up request generates random values, which all requests would share: choose a path that generates none")

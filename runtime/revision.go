@@ -80,9 +80,11 @@ type revision struct {
 	logRate                   *abi.LogRate
 	onLogLine                 func(abi.Line) // receives guest log lines; may be nil
 
-	skipWarmUp     bool   // the warm-up request is skipped because it reads random values
-	primed         bool   // see wasip2.Call.Prime
-	startupWarning string // a warning for the function's author, or ""
+	skipWarmUp bool // the warm-up request is skipped because it reads random values
+
+	discardedPreload string // why the program skips its optional startup work; "" = it does not
+	primed           bool   // see wasip2.Call.Prime
+	startupWarning   string // a warning for the function's author, or ""
 
 	startFiles *wasip2.StartFiles // the files that a program created or opened during startup
 
@@ -209,6 +211,9 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 		return err
 	}
 	err = r.prepareImage(ctx, rev) // other revisions can map their code meanwhile
+	if errors.Is(err, errPreloadDiscarded) {
+		err = r.prepareImage(ctx, rev)
+	}
 	if errors.Is(err, errWarmUpRandomness) {
 		rev.skipWarmUp = true
 		err = r.prepareImage(ctx, rev)

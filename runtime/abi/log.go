@@ -62,6 +62,7 @@ type Log struct {
 
 	exception string // the last line that reports an exception
 	report    errorReport
+	failed    bool // see MarkFailed
 }
 
 // NewLog returns the log of one request. rate is shared by all requests to the function.

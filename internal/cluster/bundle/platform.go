@@ -11,7 +11,7 @@ const maxAssetPatterns = 100
 
 // checkPlatformCompatKeys checks the keys for programs that were written for other platforms.
 func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
-	c.checkOneOf("lambda.http", m.Lambda.HTTP, "2.0", "1.0", "off")
+	c.checkOneOf("lambda.http", m.Lambda.HTTP, "2.0", "1.0", "alb", "off")
 	for i, name := range m.Include {
 		if err := checkPath(name); err != nil {
 			c.addProblem(fmt.Sprintf("include[%d]", i), "%v", err)

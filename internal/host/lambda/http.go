@@ -1,6 +1,7 @@
 package lambda
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/base64"
 	"encoding/json"
@@ -70,9 +71,7 @@ func restEvent(r *http.Request, body []byte, o Options, now time.Time) jsonObjec
 	if len(parameters) == 0 {
 		parameters = nil
 	}
-	headers, query := r.Header.Clone(), parseQuery(r.URL.RawQuery)
-	headers.Set("Host", r.Host)
-	last := func(values []string) string { return values[len(values)-1] }
+	headers, query := spellHeaders(r, o), parseQuery(r.URL.RawQuery)
 	context := requestContext(r, o)
 	context["httpMethod"], context["path"], context["resourcePath"], context["protocol"] = r.Method, path, resource, "HTTP/1.1"
 	context["requestTime"], context["requestTimeEpoch"] = now.UTC().Format(timeLayout), now.UnixMilli()
@@ -83,6 +82,41 @@ func restEvent(r *http.Request, body []byte, o Options, now time.Time) jsonObjec
 		"stageVariables": nil, "requestContext": context, "body": nil, "isBase64Encoded": false,
 	}
 	setBody(event, body, true)
+	return event
+}
+
+func last(values []string) string { return values[len(values)-1] }
+
+// rewrittenHeaders are capitalized by a REST API, however the client spelled them.
+var rewrittenHeaders = []string{"Authorization", "Host", "User-Agent", "X-Forwarded-For", "X-Forwarded-Port", "X-Forwarded-Proto"}
+
+// spellHeaders returns the headers for format 1.0. Only a REST API keeps the client's spelling. That is lower case from
+// HTTP/2 on. For HTTP/1, net/http has replaced it with the conventional one.
+func spellHeaders(r *http.Request, o Options) map[string][]string {
+	all, spelled := r.Header.Clone(), map[string][]string{}
+	all.Set("Host", r.Host)
+	for name, values := range all {
+		if o.Gateway != "" || r.ProtoMajor > 1 && !slices.Contains(rewrittenHeaders, name) {
+			name = strings.ToLower(name)
+		}
+		spelled[name] = values
+	}
+	return spelled
+}
+
+// loadBalancerEvent returns the event of an Application Load Balancer, which does not decode the query.
+func loadBalancerEvent(r *http.Request, body []byte, o Options) jsonObject {
+	query := map[string]string{}
+	for pair := range strings.FieldsFuncSeq(r.URL.RawQuery, func(r rune) bool { return r == '&' }) {
+		name, value, _ := strings.Cut(pair, "=")
+		query[name] = value
+	}
+	event := jsonObject{
+		"requestContext": jsonObject{"elb": jsonObject{"targetGroupArn": formatARN(r, "elasticloadbalancing", "targetgroup/"+o.Function)}},
+		"httpMethod":     r.Method, "path": r.URL.EscapedPath(), "queryStringParameters": query,
+		"headers": mapValues(spellHeaders(r, o), last), "body": "", "isBase64Encoded": false,
+	}
+	setBody(event, body, textContentTypePattern.MatchString(r.Header.Get("Content-Type")) && r.Header.Get("Content-Encoding") == "")
 	return event
 }
 
@@ -149,7 +183,11 @@ func (s *jsonScalar) UnmarshalJSON(b []byte) error {
 
 func httpResponse(result []byte, o Options) (Response, error) {
 	var fields map[string]json.RawMessage
-	if json.Unmarshal(result, &fields) != nil || fields["statusCode"] == nil {
+	err := json.Unmarshal(result, &fields)
+	if _, isSyntax := err.(*json.SyntaxError); isSyntax && bytes.Contains(result, []byte(`"statusCode"`)) {
+		return Response{}, fmt.Errorf("malformed Lambda proxy response: it is not valid JSON, which has no NaN or Infinity: %w", err)
+	}
+	if err != nil || fields["statusCode"] == nil {
 		if o.Version == "1.0" {
 			return Response{}, errors.New("malformed Lambda proxy response: it has no statusCode")
 		}

@@ -13,6 +13,7 @@ import (
 type Options struct {
 	Function       string
 	Version        string            // payload format of HTTP events: "1.0", or "2.0" by default
+	Gateway        string            // the sender of format 1.0: "http" (an HTTP API), "alb" (a load balancer), or a REST API by default
 	RouteMethod    string            // such as "GET" or "ANY"
 	RoutePath      string            // such as "/users/{id}"; "" or "$default" = the default route
 	PathParameters map[string]string // percent-encoded, as in the URL
@@ -45,6 +46,9 @@ func EventFromRequest(r *http.Request, body []byte, o Options, now time.Time) ([
 		return json.Marshal(scheduledEvent(r, o))
 	case triggerQueue:
 		return sqsEvent(r, body, o, now)
+	}
+	if o.Gateway == "alb" {
+		return json.Marshal(loadBalancerEvent(r, body, o))
 	}
 	if o.Version == "1.0" {
 		return json.Marshal(restEvent(r, body, o, now))

@@ -40,6 +40,28 @@ func TestRequestConvertsToLambdaEvent(t *testing.T) {
 	}
 }
 
+func TestFormat1SpellsHeadersAndQueryAsItsSenderDoes(t *testing.T) {
+	for _, tt := range []struct {
+		gateway  string
+		protocol int
+		want     []string
+	}{
+		{"", 1, []string{`"Cookie":"a=1"`, `"Host":"shop.example"`}},
+		{"", 2, []string{`"cookie":"a=1"`, `"cookie":["a=1"]`, `"Host":"shop.example"`}},
+		{"http", 1, []string{`"cookie":"a=1"`, `"host":"shop.example"`}},
+		{"alb", 1, []string{`"cookie":"a=1"`, `"q":"x;y+z"`, `"elb":{`, `"body":""`}},
+	} {
+		r := request("Cookie", "a=1")
+		r.ProtoMajor = tt.protocol
+		event, err := EventFromRequest(r, nil, Options{Version: "1.0", Gateway: tt.gateway}, time.Now())
+		for _, want := range tt.want {
+			if !strings.Contains(string(event), want) {
+				t.Errorf("%q over HTTP/%d: no %s in %s (error %v)", tt.gateway, tt.protocol, want, event, err)
+			}
+		}
+	}
+}
+
 func TestQueueBatchOf1000IsConvertedAndLargerIsRejected(t *testing.T) {
 	for n, accepted := range map[int]bool{1000: true, 1001: false} {
 		body := "[" + strings.Repeat(`{"id":"a"},`, n-1) + `{"id":"a"}]`
@@ -62,6 +84,7 @@ func TestLambdaResultConvertsToResponse(t *testing.T) {
 		{request(), "1.0", `{"statusCode":200,"headers":{"set-cookie":"a"},"multiValueHeaders":{"Set-Cookie":["a","b"]}}`, `200 [a b] `},
 		{request(), "1.0", `{"a":1}`, "error"},
 		{request(), "", `{"statusCode":200,"body":{}}`, "error"},
+		{request(), "", `{"statusCode":403,"score":NaN}`, "error"},
 		{request(), "", `{"statusCode":42}`, "error"},
 		{batch, "", `"done"`, "200 [] "},
 		{batch, "", failure, `200 [] {"retry":["a"]}`},

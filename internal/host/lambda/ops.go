@@ -1,6 +1,7 @@
 package lambda
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"slices"
@@ -9,12 +10,16 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 )
 
-// Ops are the host operations for language engines. The first argument of both is an object with the fields of
+// Ops returns the host operations for language engines. The first argument of both is an object with the fields of
 // Options and the request's method, url and headers (a list of pairs).
 //
 //	lambda.event(request, body)       the event as JSON text
 //	lambda.response(request, result)  bytes: {"status", "headers"} as one line of JSON, followed by the body
-var Ops = hostcall.Ops{"lambda.event": adaptRequestOp(eventOp), "lambda.response": adaptRequestOp(responseOp)}
+//
+// clientProtocol returns the major HTTP version of the request in a call's context.
+func Ops(clientProtocol func(context.Context) int) hostcall.Ops {
+	return hostcall.Ops{"lambda.event": adaptRequestOp(eventOp, clientProtocol), "lambda.response": adaptRequestOp(responseOp, clientProtocol)}
+}
 
 // The cost of converting a payload, per byte. JSON escapes make a body up to six times as long.
 const (
@@ -22,7 +27,7 @@ const (
 	memoryPerByte = 8
 )
 
-func adaptRequestOp(op func(*http.Request, []byte, Options) (any, error)) func(*hostcall.Call) (any, error) {
+func adaptRequestOp(op func(*http.Request, []byte, Options) (any, error), clientProtocol func(context.Context) int) func(*hostcall.Call) (any, error) {
 	return func(c *hostcall.Call) (any, error) {
 		var call struct {
 			Options
@@ -39,6 +44,7 @@ func adaptRequestOp(op func(*http.Request, []byte, Options) (any, error)) func(*
 		if err != nil {
 			return nil, err
 		}
+		r.ProtoMajor = clientProtocol(c.Context())
 		for _, header := range call.Headers {
 			r.Header.Add(header[0], header[1])
 		}

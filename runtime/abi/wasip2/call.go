@@ -23,6 +23,8 @@ import (
 
 // Config describes a component's WASI environment for one request.
 type Config struct {
+	DiscardedPreload string // Startup.DiscardedPreload of the previous start
+
 	Env      map[string]string                   // environment variables, also exposed through wasi:config
 	Input    string                              // standard input
 	Files    fs.FS                               // read-only at "/"; nil means no file system
@@ -66,6 +68,7 @@ type Call struct {
 	startup          Startup
 	usedRandom       bool // the guest read random bytes in the current startup phase
 	inTopLevel       bool // the current startup phase is the program's top-level code
+	wallClockReads   int  // reads of the time of day
 	clockReads       int  // reads of the monotonic clock
 	reuse            reuseState
 

@@ -15,6 +15,8 @@ type Startup struct {
 	Resumable      bool // the program can serve several requests without a reset
 	NeedsPriming   bool // the program expects Call.Prime before the snapshot
 
+	DiscardedPreload string // why the program has to be started again without its optional startup work
+
 	Warnings []string // problems to show to the person who deploys
 }
 

@@ -16,7 +16,7 @@ const hostCallInterface = "perigee:engine/host"
 const HostCallImport = hostCallInterface + ".call"
 
 // hostOpTables lists the tables of host operations that language engines can call.
-var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.StandardOps, intl.Ops, lambda.Ops}
+var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.StandardOps, intl.Ops, lambda.Ops(clientProtocol)}
 
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
@@ -28,6 +28,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.write":        writeBody,
 	"http.end":          endBody,
 	"http.abort":        abortResponse,
+	"http.failed":       reportFailure,
 	"http.readable":     bodyReadable,
 	"http.read":         readBody,
 	"http.linger":       continueInBackground,
@@ -40,6 +41,8 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"start.phase":       endStartPhase,
 	"start.warn":        addStartWarning,
 	"start.settings":    startSettings,
+	"start.preload":     describePreload,
+	"start.discard":     discardPreload,
 	"start.prime":       requestPriming,
 	"start.clockReads":  countClockReads,
 	"start.immortalize": immortalizeObjects,
@@ -113,6 +116,17 @@ func adaptRequestOps(ops map[string]func(*Call, *hostcall.Call) (any, error)) ho
 		}
 	}
 	return adapted
+}
+
+// clientProtocol returns the major HTTP version of the request that a host call belongs to.
+func clientProtocol(ctx context.Context) int {
+	return ctx.Value(callContextKey{}).(*Call).Request.ProtoMajor
+}
+
+// reportFailure implements http.failed(), with which a program reports an uncaught exception whose status is not 500.
+func reportFailure(c *Call, _ *hostcall.Call) (any, error) {
+	c.Log.MarkFailed()
+	return nil, nil
 }
 
 func (c *Call) newSession() *hostcall.Session {

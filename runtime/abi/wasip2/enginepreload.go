@@ -1,0 +1,28 @@
+package wasip2
+
+import (
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
+)
+
+// A program may do work during startup that its libraries would leave to the first request. It cannot undo that work,
+// so if the work turns out to be visible, the program calls start.discard and exits, and is started again.
+
+const maxDiscardReasonBytes = 100
+
+// describePreload implements start.preload(). It returns why the work was discarded in the previous start, and a
+// counter with which the program can tell whether the work reads the time of day.
+func describePreload(c *Call, _ *hostcall.Call) (any, error) {
+	return struct {
+		Discarded  string `json:"discarded"`
+		ClockReads int    `json:"clockReads"`
+	}{c.config.DiscardedPreload, c.wallClockReads}, nil
+}
+
+// discardPreload implements start.discard(reason).
+func discardPreload(c *Call, call *hostcall.Call) (any, error) {
+	reason := call.String(0)
+	c.startup.DiscardedPreload = strings.ToValidUTF8(reason[:min(len(reason), maxDiscardReasonBytes)], "")
+	return nil, nil
+}
