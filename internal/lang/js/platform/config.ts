@@ -15,6 +15,8 @@ export interface Config {
   lambda?: {
     handler?: string;
     http?: '1.0' | '2.0' | 'off';
+    /** The sender of payload format 1.0, unless it is a REST API. */
+    gateway?: 'alb';
     /** Milliseconds; 0 = none. */
     timeout: number;
     /** MiB. */
@@ -60,6 +62,7 @@ export interface LambdaRoute {
   method: string;
   path: string;
   version: string;
+  gateway?: 'http';
   target: Target;
 }
 

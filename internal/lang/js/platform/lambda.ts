@@ -1,6 +1,7 @@
 // Runs AWS Lambda handlers. The host converts between HTTP and Lambda's events (internal/host/lambda).
 //perigee:provides handler lambdaHandler
 import { host } from '../host.ts';
+import { logException } from '../runtime/console.ts';
 import type { Handler } from '../runtime/dispatch.ts';
 import { createResponse, splitHead } from './bytes.ts';
 import { config, triggerOf, type LambdaRoute, type Target } from './config.ts';
@@ -12,6 +13,7 @@ type LambdaHandler = (event: unknown, context: object, callback: Callback) => un
 /** lambda.Options in Go. */
 interface Options {
   version?: string;
+  gateway?: string;
   routeMethod?: string;
   routePath?: string;
   pathParameters?: Record<string, string>;
@@ -37,6 +39,8 @@ function required(module: Program, name: string, file = 'the program'): LambdaHa
 function defineVariables(): void {
   process.env.AWS_LAMBDA_FUNCTION_NAME ??= config.name;
   process.env.AWS_LAMBDA_FUNCTION_VERSION ??= '$LATEST';
+  process.env.AWS_REGION ??= process.env.AWS_DEFAULT_REGION ?? 'us-east-1';
+  process.env.LAMBDA_TASK_ROOT ??= process.cwd?.() ?? '/';
   if (settings) process.env.AWS_LAMBDA_FUNCTION_MEMORY_SIZE ??= String(settings.memory);
 }
 if (settings?.handler || settings?.routes) defineVariables();
@@ -51,7 +55,7 @@ if (settings?.routes) adapters.router = (program) => serveRoutes(program, settin
 
 function serveOne(handler: LambdaHandler): Handler {
   return (request) => {
-    if (settings?.http !== 'off') return invoke(handler, request, { version: settings?.http });
+    if (settings?.http !== 'off') return invoke(handler, request, { version: settings?.http, gateway: settings?.gateway });
     return request.headers.has('perigee-trigger') ? invoke(handler, request, {}) : notFound();
   };
 }
@@ -67,9 +71,9 @@ function serveRoutes(program: Program, routes: LambdaRoute[]): Handler {
     const triggered = triggers.get(triggerOf(request)!);
     if (triggered) return invoke(triggered, request, {});
     const { pathname } = new URL(request.url);
-    for (const { method, path, version, handler } of table) {
+    for (const { method, path, version, gateway, handler } of table) {
       const pathParameters = (method === 'ANY' || method === request.method) && matchPath(path, pathname);
-      if (pathParameters) return invoke(handler, request, { version, routeMethod: method, routePath: path, pathParameters });
+      if (pathParameters) return invoke(handler, request, { version, gateway, routeMethod: method, routePath: path, pathParameters });
     }
     return notFound();
   };
@@ -90,7 +94,23 @@ function matchPath(pattern: string, path: string): Record<string, string> | unde
 
 const maxPayload = 6 << 20; // bytes, as on Lambda
 
-async function invoke(handler: LambdaHandler, request: Request, options: Options): Promise<Response> {
+function invoke(handler: LambdaHandler, request: Request, options: Options): Promise<Response> {
+  const response = callHandler(handler, request, options);
+  return options.version !== '1.0' || options.gateway === 'http' || request.headers.has('perigee-trigger') ? response : response.catch(badGateway);
+}
+
+/** Responds to a failed handler as REST APIs and load balancers do. */
+function badGateway(error: unknown): Response {
+  logException(error);
+  try {
+    host('http.failed');
+  } catch {
+    // Nodes of earlier releases lack this operation.
+  }
+  return Response.json({ message: 'Internal server error' }, { status: 502 });
+}
+
+async function callHandler(handler: LambdaHandler, request: Request, options: Options): Promise<Response> {
   const tooLarge = () => Response.json({ message: 'Request Entity Too Large' }, { status: 413 });
   const trigger = triggerOf(request);
   if (!trigger && Number(request.headers.get('content-length')) > maxPayload) return tooLarge();

@@ -1,8 +1,7 @@
 """An ASGI 3 server with the HTTP and lifespan protocols. Where the specification leaves a choice, it behaves like uvicorn."""
 import asyncio
 import contextlib
-import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 from urllib.parse import unquote
 
@@ -23,7 +22,7 @@ class Server:
     def __init__(self, app: App) -> None:
         self.app, self.runner = app, background.Runner()
         lifespan = Lifespan(app)
-        with record_network_use() as attempts:
+        with outbound.record_network_use() as attempts:
             try:
                 self.runner.run(lifespan.startup())
                 if attempts:
@@ -50,23 +49,6 @@ class Server:
                 self.runner.serve(exchange, Connection(exchange).run(self.app, lifespan.state))
             finally:
                 self.runner.run(lifespan.shutdown())
-
-
-@contextlib.contextmanager
-def record_network_use() -> Iterator[list[str]]:
-    attempts: list[str] = []
-
-    def recording(function: App) -> App:
-        def call(*args: object, **options: object) -> Any:
-            attempts.append(function.__name__)
-            return function(*args, **options)
-        return call
-
-    with contextlib.ExitStack() as restore:
-        for owner, name in (socket, 'getaddrinfo'), (socket.socket, '__init__'), (outbound.Call, '__init__'):
-            restore.callback(setattr, owner, name, getattr(owner, name))
-            setattr(owner, name, recording(getattr(owner, name)))
-        yield attempts
 
 
 class Lifespan:

@@ -1,6 +1,5 @@
 """Imports the program and selects the adapter for its entry point."""
 import ast
-import contextlib
 import errno
 import importlib
 import importlib.metadata
@@ -12,28 +11,18 @@ import sys
 from types import ModuleType
 from typing import Any
 
-from . import simple, wsgi
+from . import shadowing, simple, wsgi
 from .exchange import Handler
 from .program import ROOT, settings
-
-# Libraries import the modules on the right on first use, which every request would have to repeat.
-LAZY_IMPORTS = {
-    'anyio': ['anyio._backends._asyncio', 'anyio.to_thread'],
-    'asyncio': ['concurrent.futures.thread'],
-    'httpx': ['httpcore', 'certifi'],
-    'httpx2': ['httpcore2'],
-    'requests': ['netrc'],
-    'werkzeug': ['encodings.idna'],
-}
 
 
 def load() -> Handler:
     file = settings['file']
     folders = settings.get('path') or ['.', 'src', 'lib', os.path.dirname(file)]
     sys.path += filter(os.path.isdir, dict.fromkeys(os.path.normpath(f'{ROOT}/{folder}') for folder in folders))
+    shadowing.install(os.path.normpath(f'{ROOT}/{folders[0]}'))
     try:
         handler = load_handler(file, settings.get('attribute') or settings.get('lambda', {}).get('handler', ''))
-        preload()
     except importlib.metadata.PackageNotFoundError as e:
         e.add_note('If this is your own project, set a static version in pyproject.toml or install the project into .venv. '
                    'Otherwise, declare the package as a dependency.')
@@ -42,9 +31,6 @@ def load() -> Handler:
         if e.errno == errno.EROFS:
             e.add_note('Project files are read-only. Use /tmp for temporary files, and a bucket or a database for data. '
                        'If a directory only has to exist, add a file such as .keep to it before you deploy.')
-        raise
-    except ModuleNotFoundError as e:
-        e.add_note(explain_missing(e.name or ''))
         raise
     return handler
 
@@ -139,26 +125,3 @@ def adapt(app: Any, name: str = 'app') -> Handler:
     if count not in (0, 2) or is_async:
         raise TypeError(f'{name}({", ".join(names)}) is not a WSGI or ASGI 3 application, a Lambda handler or handler(request)')
     return wsgi.adapt(app)
-
-
-def preload() -> None:
-    if 'django.core.handlers.base' in sys.modules:
-        from .platforms import django
-        django.preload()
-    for library, names in LAZY_IMPORTS.items():
-        for name in names if library in sys.modules else ():
-            with contextlib.suppress(ImportError):
-                importlib.import_module(name)
-
-
-def explain_missing(name: str) -> str:
-    """Never suggests a package to install: anyone can publish one under the name of a missing module."""
-    if name in settings.get('compiled', ()):
-        return f'{name} is a native module, which cannot run in a function. Use a pure Python alternative (docs/python.md).'
-    for file, reason in (settings.get('omitted') or {}).items():
-        if f'/{file}'.endswith(f'/{name.replace(".", "/")}.py'):
-            return f'{file} was left out of the bundle: {reason}'
-    if name.partition('.')[0] in sys.stdlib_module_names:
-        return f'{name} is a part of the standard library that is not available in a function (docs/python.md).'
-    return (f'{name} is not in the bundle. If it is your own module, check .gitignore and .perigeeignore. If it belongs to a dependency, '
-            'declare that dependency in requirements.txt or pyproject.toml. `perigee deploy --dry-run` lists the bundled files.')

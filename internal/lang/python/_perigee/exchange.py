@@ -4,7 +4,7 @@ import traceback
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from . import host, scheduler, wasi
+from . import host, missing, scheduler, wasi
 from .transport import FINISH, RELEASE, Transport
 
 
@@ -112,6 +112,7 @@ def log_exception() -> None:
     The host counts a request as failed if a traceback is printed before a response with status 500 is delivered.
     """
     kind, error, trace = sys.exc_info()
+    missing.add_note(error)
     while trace and (name := trace.tb_frame.f_code.co_filename).startswith(('<', '/')) and not name.startswith('/app/source/'):
         trace = trace.tb_next
     traceback.print_exception(kind, error, trace)

@@ -1,4 +1,5 @@
 """Patches modules when they are imported, so that a program pays only for the libraries that it uses."""
+import contextlib
 import pkgutil
 import sys
 from collections.abc import Callable, Sequence
@@ -8,6 +9,7 @@ from typing import Any, cast
 
 Patch = Callable[[Any], object] | str
 patches: dict[str, list[Patch]] = {}
+surroundings: dict[str, str] = {}
 
 
 def on_import(name: str, patch: Patch) -> None:
@@ -15,6 +17,12 @@ def on_import(name: str, patch: Patch) -> None:
     patches.setdefault(name, []).append(patch)
     if module := sys.modules.get(name):
         apply(patch, module)
+
+
+def around_import(name: str, manager: str) -> None:
+    """Loads a module inside the context manager that the function "module:function" returns."""
+    patches.setdefault(name, [])
+    surroundings[name] = manager
 
 
 def apply(patch: Patch, module: ModuleType) -> None:
@@ -37,7 +45,8 @@ class PatchingLoader:
     def exec_module(self, module: Any) -> None:
         name = module.__spec__.name
         module.__loader__ = module.__spec__.loader = self.loader
-        self.loader.exec_module(module)
+        with pkgutil.resolve_name(surroundings[name])() if name in surroundings else contextlib.nullcontext():
+            self.loader.exec_module(module)
         for patch in tuple(patches[name]):
             apply(patch, module)
 

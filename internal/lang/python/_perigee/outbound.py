@@ -3,6 +3,7 @@ import contextlib
 import errno
 import socket
 import sys
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from componentize_py_types import Err
@@ -109,6 +110,24 @@ class Call:
             case 'ConnectionTerminated':
                 return ConnectionResetError(errno.ECONNRESET, message)
         return TimeoutError(message) if name.endswith('Timeout') else ConnectError(message) if not self.future else ConnectionError(message)
+
+
+@contextlib.contextmanager
+def record_network_use() -> Iterator[list[str]]:
+    attempts: list[str] = []
+
+    def recording(function: Callable[..., Any]) -> Callable[..., Any]:
+        def call(*args: object, **options: object) -> Any:
+            if sys._getframe(1).f_code.co_name != '_has_ipv6':  # urllib3 creates a socket when it is imported.
+                attempts.append(function.__name__)
+            return function(*args, **options)
+        return call
+
+    with contextlib.ExitStack() as restore:
+        for owner, name in (socket, 'getaddrinfo'), (socket, 'gethostbyname'), (socket.socket, '__init__'), (Call, '__init__'):
+            restore.callback(setattr, owner, name, getattr(owner, name))
+            setattr(owner, name, recording(getattr(owner, name)))
+        yield attempts
 
 
 def failed_to_connect(error: BaseException) -> bool:

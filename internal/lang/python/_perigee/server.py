@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from . import clients, entry, heap, hooks, host, rehearsal, scheduler, stdlib, threads
+from . import clients, entry, heap, hooks, host, preload, scheduler, simple, stdlib, threads
 from .exchange import Exchange, Handler, flush_logs, log_exception
 from .program import ROOT, settings
 from .stdlib import seeds
@@ -48,8 +48,8 @@ def load() -> Handler:
     handler = entry.load()
     scheduler.finish_startup()
     stdlib.after_import()
-    for synthetic in rehearsal.handlers():
-        warm_up(synthetic, '/')
+    preload.run()
+    warm_up(simple.adapt(lambda request: ''), '/')  # This runs only the runtime's own code.
     for path in settings.get('warm') or ():
         warm_up_program(handler, path)
         scheduler.finish_startup()

@@ -46,7 +46,7 @@ def adapt(routes: list[dict[str, Any]]) -> Handler:
             return aws.invoke(handler, exchange)
         for route, handler in table:
             if route['method'] in ('ANY', exchange.method) and (parameters := match(route['path'], exchange.path)) is not None:
-                return aws.invoke(handler, exchange, version=route['version'], routeMethod=route['method'], routePath=route['path'],
-                                  pathParameters=parameters)
+                return aws.invoke(handler, exchange, version=route['version'], gateway=route.get('gateway'), routeMethod=route['method'],
+                                  routePath=route['path'], pathParameters=parameters)
         return aws.reject(exchange, 404, 'Not Found')
     return serve

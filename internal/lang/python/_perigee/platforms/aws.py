@@ -1,4 +1,5 @@
 """AWS Lambda handlers. The host converts between HTTP and Lambda's events (internal/host/lambda)."""
+import contextlib
 import decimal
 import inspect
 import io
@@ -13,14 +14,15 @@ from typing import Any
 from urllib.parse import unquote
 
 from .. import host
-from ..exchange import Exchange, Handler
-from ..program import settings
+from ..exchange import Exchange, Handler, flush_logs, log_exception
+from ..program import ROOT, settings
 
 # Lambda's own limits.
 MAX_PAYLOAD = 6 << 20
 MAX_TIMEOUT_MS = 900_000
 
 config = {**settings, **settings.get('lambda', {})}
+encode_scalar = json.JSONEncoder(ensure_ascii=False).encode
 
 
 class LambdaContext:
@@ -49,6 +51,8 @@ def define_environment() -> None:
     os.environ.setdefault('AWS_LAMBDA_FUNCTION_NAME', config.get('name', ''))
     os.environ.setdefault('AWS_LAMBDA_FUNCTION_VERSION', LambdaContext.function_version)
     os.environ.setdefault('AWS_LAMBDA_FUNCTION_MEMORY_SIZE', str(config.get('memory', 0)))
+    os.environ.setdefault('AWS_REGION', os.environ.get('AWS_DEFAULT_REGION', 'us-east-1'))
+    os.environ.setdefault('LAMBDA_TASK_ROOT', os.path.normpath(f'{ROOT}/{settings.get("path", ".")[0]}'))
     # This prints the records of top-level code. A handler on the root logger would disable the program's own basicConfig call.
     if logging.lastResort:
         logging.lastResort.setLevel(logging.NOTSET)
@@ -92,19 +96,42 @@ def invoke(handler: Callable[..., Any], exchange: Exchange, **route: object) -> 
             return reject(exchange, 413, 'Request Entity Too Large')
     trigger = find_trigger(exchange)
     call = {
-        'function': config.get('name'), 'version': config.get('http'), 'queue': trigger.get('name'),
+        'function': config.get('name'), 'version': config.get('http'), 'gateway': config.get('gateway'), 'queue': trigger.get('name'),
         'method': exchange.method, 'url': exchange.url, 'headers': exchange.headers_with_host(), **route,
     }
-    result = handler(json.loads(trigger.get('input') or host.call('lambda.event', call, stream.getvalue())), LambdaContext(exchange))
-    line, _, body = host.call('lambda.response', call, json.dumps(result, default=to_json).encode()).partition(b'\n')
+    try:
+        result = handler(json.loads(trigger.get('input') or host.call('lambda.event', call, stream.getvalue())), LambdaContext(exchange))
+        payload = result if isinstance(result, bytes) else to_json(result).encode(errors='backslashreplace')
+        line, _, body = host.call('lambda.response', call, payload).partition(b'\n')
+    except Exception:
+        if triggered or call['version'] != '1.0' or call['gateway'] == 'http':
+            raise
+        log_exception()  # REST APIs and load balancers respond with 502.
+        flush_logs()
+        with contextlib.suppress(host.HostError):  # Nodes of earlier releases lack this operation.
+            host.call('http.failed')
+        return reject(exchange, 502, 'Internal server error')
     head = json.loads(line)
     exchange.respond(head['status'], [(name, value.encode().decode('latin-1')) for name, value in head['headers']], body)
 
 
-def to_json(value: object) -> object:
-    """Lambda also serializes bytes, and the decimals that DynamoDB returns."""
+def to_json(value: Any) -> str:
+    """Serializes like Lambda's runtime client: decimals keep their digits, named tuples are objects, and bytes are text."""
     if isinstance(value, decimal.Decimal):
-        return int(value) if value == value.to_integral_value() else float(value)
+        return 'NaN' if value.is_nan() else str(value)
     if isinstance(value, bytes):
-        return value.decode()
-    raise TypeError(f'Object of type {type(value).__name__} is not JSON serializable')
+        value = value.decode()
+    elif callable(getattr(value, '_asdict', None)):
+        value = value._asdict()
+    if isinstance(value, dict):
+        return '{' + ', '.join(f'{to_json_key(key)}: {to_json(item)}' for key, item in value.items()) + '}'
+    if isinstance(value, (list, tuple)):
+        return '[' + ', '.join(map(to_json, value)) + ']'
+    return encode_scalar(value)
+
+
+def to_json_key(key: object) -> str:
+    if not isinstance(key, (str, bytes, int, float, decimal.Decimal, type(None))):
+        raise TypeError(f'keys must be str, int, float, bool or None, not {type(key).__name__}')
+    text = to_json(key)
+    return text if text.startswith('"') else f'"{text}"'

@@ -2,6 +2,8 @@
 import glob
 import hmac
 import importlib
+import importlib.machinery
+import importlib.util
 import inspect
 import json
 import logging
@@ -49,8 +51,8 @@ class Function:
         host = read_json('host.json') if os.path.exists('host.json') else {}
         prefix = host.get('extensions', {}).get('http', {}).get('routePrefix', 'api')
         self.name, self.run, self.folder = name, run, os.path.abspath(folder)
-        self.input, self.output = trigger['name'], by_type.get('http', {}).get('name', '$return')
-        self.takes_context = 'context' in inspect.signature(run).parameters
+        self.input, self.output = trigger['name'], by_type.get('http', {}).get('name')
+        self.takes_context = 'context' in inspect.signature(run).parameters and 'context' not in (self.input, self.output)
         self.template = Template(f'{prefix}/{trigger.get("route") or name}')
         self.methods = [method.upper() for method in trigger.get('methods') or ()]
         secrets = KEYS[(trigger.get('authLevel') or 'function').lower()]
@@ -71,22 +73,30 @@ class Function:
         arguments, output = {self.input: request}, Output()
         if self.takes_context:
             arguments['context'] = self.context(exchange)
-        if self.output != '$return':
+        if self.output not in (None, '$return'):
             arguments[self.output] = output
 
+        def finish(returned: object) -> None:
+            if returned is not None and self.output != '$return':
+                raise RuntimeError(f'function {self.name!r} without a $return binding returned a non-None value')
+            send(exchange, output.value if returned is None else returned)
+
         async def serve_async() -> None:
-            send(exchange, await self.run(**arguments) or output.value)
+            finish(await self.run(**arguments))
 
         if self.runner:
             self.runner.serve(exchange, serve_async())
         else:
-            send(exchange, self.run(**arguments) or output.value)
+            finish(self.run(**arguments))
 
     def context(self, exchange: Exchange) -> object:
+        parent, state = exchange.header('traceparent'), exchange.header('tracestate')
+        attributes: dict[str, str] = {}
+        trace = SimpleNamespace(trace_parent=parent, Traceparent=parent, trace_state=state, Tracestate=state, attributes=attributes, Attributes=attributes)
         return SimpleNamespace(
             invocation_id=exchange.header('perigee-request-id'), function_name=self.name, function_directory=self.folder,
             thread_local_storage=threading.local(), retry_context=SimpleNamespace(retry_count=0, max_retry_count=0, exception=None),
-            trace_context=SimpleNamespace(trace_parent=exchange.header('traceparent'), trace_state=exchange.header('tracestate'), attributes={}))
+            trace_context=trace)
 
 
 def send(exchange: Exchange, response: Any) -> None:
@@ -112,12 +122,16 @@ def functions_of_app(app: Any) -> list[Function]:
 
 
 def functions_in_folders() -> list[Function]:
+    """Like Azure's worker, it imports the functions from the package __app__, so that they can import their siblings."""
+    spec = importlib.machinery.ModuleSpec('__app__', None)
+    spec.submodule_search_locations = [os.getcwd()]
+    sys.modules[spec.name] = importlib.util.module_from_spec(spec)
     functions = []
     for file in sorted(glob.glob('*/function.json')):
         name, config = os.path.dirname(file), read_json(file)
         if is_enabled(name) and not config.get('disabled'):
             script = os.path.normpath(os.path.join(name, config.get('scriptFile', '__init__.py')))
-            module = importlib.import_module(script.removesuffix('.py').removesuffix('/__init__').replace('/', '.'))
+            module = importlib.import_module('__app__.' + script.removesuffix('.py').removesuffix('/__init__').replace('/', '.'))
             functions.append(Function(name, getattr(module, config.get('entryPoint', 'main')), config['bindings'], name))
     return functions
 

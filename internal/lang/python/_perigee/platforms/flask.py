@@ -1,4 +1,4 @@
-"""Does Flask's first-request work before the snapshot, without running any view, hook or signal receiver."""
+"""Sorts the routes of Flask apps and compiles their templates. See the module preload for the rules."""
 import contextlib
 import gc
 import operator
@@ -6,11 +6,10 @@ import sys
 import time
 from collections.abc import Iterator
 from importlib import import_module
-from types import FunctionType
+from types import FunctionType, MethodType
 from typing import Any, NoReturn
 
-from .. import heap, wsgi
-from ..exchange import Exchange, Handler
+from .. import heap
 
 TEMPLATE_SECONDS = 1  # The remaining templates are compiled on first use.
 TEMPLATE_SUFFIXES = '.html', '.htm', '.xml', '.txt', '.j2', '.jinja', '.jinja2'
@@ -23,38 +22,76 @@ compiler_options = operator.attrgetter(
 )
 
 
-def prepare() -> Iterator[Handler]:
-    """Prepares the program's apps, and yields a handler that exercises Flask with an app of our own."""
+def preload() -> None:
     cls = sys.modules['flask.app'].Flask
     deadline = time.monotonic() + TEMPLATE_SECONDS
     for app in filter(lambda o: issubclass(type(o), cls), gc.get_referrers(*heap.family(cls))):
         with contextlib.suppress(Exception):  # A step that fails here runs again in the request that needs it.
-            app.url_map.update()
-            compile_templates(app, deadline)
-    with contextlib.suppress(Exception):
-        if not is_instrumented(cls):
-            yield synthetic_handler(cls)
+            if is_from(type(app.url_map).update, 'werkzeug'):
+                app.url_map.update()
+            if (names := template_names(app)) and (env := environment(app)) and has_plain_compiler(env):
+                compile_templates(app, env, names, deadline)
 
 
-def compile_templates(app: Any, deadline: float) -> None:
-    """Other loaders than that for files may run the program's code."""
-    loaders = [part.jinja_loader for part in (app, *app.iter_blueprints()) if part.jinja_loader]
+def is_from(value: Any, *packages: str) -> bool:
+    """Reports whether a function, method or class belongs to a library, so that using it runs none of the program's code."""
+    if type(value) is MethodType:
+        value = value.__func__
+    module = value.__globals__['__name__'] if type(value) is FunctionType else value.__module__ if issubclass(type(value), type) else ''
+    return module.partition('.')[0] in packages
+
+
+def template_names(app: Any) -> list[str]:
+    """Lists the template files. Other loaders than that for files may run the program's code."""
+    parts = [app, *app.blueprints.values()]
+    if not all('jinja_loader' in vars(part) or is_from(getattr(type(part).jinja_loader, 'fget', None), 'flask') for part in parts):
+        return []
+    loaders = [part.jinja_loader for part in parts if part.jinja_loader is not None]
     if any(type(loader) is not import_module('jinja2').FileSystemLoader for loader in loaders):
-        return
-    names = [name for loader in loaders for name in loader.list_templates() if name.endswith(TEMPLATE_SUFFIXES)]
-    if not names or type(app.jinja_env.loader) is not import_module('flask.templating').DispatchingJinjaLoader:
-        return
-    env, load, compiled = app.jinja_env, app.jinja_env.loader.load, {}
+        return []
+    return [name for loader in loaders for name in loader.list_templates() if name.endswith(TEMPLATE_SUFFIXES)]
+
+
+def environment(app: Any) -> Any:
+    """Returns the app's Jinja environment. If the app has none yet, it adopts this one later unless its options have changed."""
+    if 'jinja_env' in vars(app):
+        return app.jinja_env
+    create = app.create_jinja_environment
+    if app.jinja_options or not all(is_from(part, 'flask') for part in (create, app.create_global_jinja_loader, app.jinja_environment)):
+        return None
+
+    def options() -> list[object]:
+        return [dict(app.jinja_options), app.jinja_environment, app.config['TEMPLATES_AUTO_RELOAD'], app.debug, app.json, app.url_for]
+
+    env, original = create(), options()
+
+    def adopt() -> Any:
+        del app.create_jinja_environment
+        return env if options() == original else create()
+    app.create_jinja_environment = adopt
+    return env
+
+
+def has_plain_compiler(env: Any) -> bool:
+    """Extensions, finalize and autoescape are called during the compilation."""
+    parts = [type(env), type(env.loader), env.code_generator_class, *map(type, env.extensions.values())]
+    parts += [] if type(env.autoescape) is bool else [env.autoescape]
+    is_dispatching = type(env.loader) is import_module('flask.templating').DispatchingJinjaLoader
+    return is_dispatching and env.finalize is None and env.bytecode_cache is None and all(is_from(part, 'flask', 'jinja2') for part in parts)
+
+
+def compile_templates(app: Any, env: Any, names: list[str], deadline: float) -> None:
+    load, compiled = env.loader.load, {}
     with builtin_filters_only(env):
         for name in names:
             if time.monotonic() < deadline:
                 with contextlib.suppress(Exception):
                     compiled[name] = load(env, name, env.make_globals(None))
-    settings = template_settings(app)
+    settings = template_settings(app, env)
 
     def load_compiled(environment: Any, name: str, globals: Any = None) -> Any:
         # A request may change the loaders or the options before it renders, for example to select a theme.
-        if environment is not env or name not in compiled or template_settings(app) != settings:
+        if environment is not env or name not in compiled or template_settings(app, env) != settings:
             return load(environment, name, globals)
         template = compiled.pop(name)
         template.globals = {} if globals is None else globals
@@ -62,9 +99,9 @@ def compile_templates(app: Any, deadline: float) -> None:
     env.loader.load = load_compiled
 
 
-def template_settings(app: Any) -> list[object]:
+def template_settings(app: Any, env: Any) -> list[object]:
     """Returns the values that determine which file a template name refers to and how it is compiled."""
-    settings: list[object] = [compiler_options(app.jinja_env), *app.jinja_env.extensions]
+    settings: list[object] = [compiler_options(env), *env.extensions]
     for part in app, *app.blueprints.values():
         settings += part.jinja_loader, *getattr(part.jinja_loader, 'searchpath', ())
     return settings
@@ -77,6 +114,8 @@ class Uncallable:
         self.function = function
 
     def __getattr__(self, name: str) -> Any:
+        if type(self.function) not in (FunctionType, MethodType, type, type(len)):  # It may be a lazy proxy.
+            self()
         return getattr(self.function, name)
 
     def __call__(self, *args: object, **kwargs: object) -> NoReturn:
@@ -97,25 +136,3 @@ def builtin_filters_only(env: Any) -> Iterator[None]:
         yield
     finally:
         env.filters, env.tests = filters, tests
-
-
-def is_instrumented(cls: type) -> bool:
-    """Reports whether other code, such as a tracing library, would see the requests of any app."""
-    signals = vars(import_module('flask.signals')).values()
-    if any(getattr(signal, 'receivers', None) for signal in signals if not isinstance(signal, type)):
-        return True
-    methods = (m for base in cls.__mro__[:-1] for m in vars(base).values() if callable(m) and not isinstance(m, (type, staticmethod)))
-    return any(type(m) is not FunctionType or '/flask/' not in f'/{m.__code__.co_filename}' for m in methods)
-
-
-def synthetic_handler(cls: Any) -> Handler:
-    flask, app = sys.modules['flask'], cls('perigee_rehearsal', root_path='/', instance_path='/', static_folder=None)
-    app.add_url_rule('/', 'json', lambda: [{'id': 1, 'name': flask.request.args.get('name', '')}])
-    app.add_url_rule('/<int:number>', 'text', lambda number: flask.request.headers['accept'] + flask.url_for('json'))
-    serve = wsgi.adapt(app)
-
-    def handler(exchange: Exchange) -> None:
-        with contextlib.suppress(Exception):
-            serve(exchange)
-            serve(Exchange(target='/1'))
-    return handler

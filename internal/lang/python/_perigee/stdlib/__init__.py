@@ -16,6 +16,8 @@ REPLACEMENTS = {
     'bcrypt._bcrypt': '.bcrypt',
     'cryptography.hazmat.bindings._rust': '.cryptography',
     'cryptography.hazmat.bindings.openssl.binding': '.cryptography.binding',
+    'psycopg.pq.pq_ctypes': '.libpq',
+    'rpds.rpds': '.rpds',
 }
 
 
@@ -52,6 +54,8 @@ def install() -> None:
         kdf.install()
         sys.meta_path.insert(0, Replacements())
         hooks.on_import('pydantic_core', match_pydantic_core)
+        hooks.around_import('psycopg.pq.misc', '_perigee.stdlib.psycopg:placeholder_ctypes')
+        hooks.on_import('psycopg_pool.pool', '_perigee.stdlib.psycopg:patch_pool')
         # argon2-cffi restricts its parameters under WebAssembly, but here the host computes the hash.
         hooks.on_import('argon2._utils', lambda module: setattr(module, '_is_wasm', lambda: False))
 

@@ -1,5 +1,7 @@
 """The parts of POSIX that WASI lacks and that libraries use without checking."""
+import _locale
 import errno
+import locale
 import os
 import socket
 import sys
@@ -8,6 +10,8 @@ from typing import Any
 
 NOBODY = 65534
 file_mode_mask = 0o022
+C_LOCALES = 'C', 'POSIX', 'C.UTF-8', 'C.utf8'
+set_any_locale = _locale.setlocale
 
 
 def chmod(path: Any, mode: int, **options: Any) -> None:
@@ -25,6 +29,15 @@ def gethostbyaddr(address: str) -> tuple[str, list[str], list[str]]:
     raise socket.herror(errno.ENOTSUP, 'reverse DNS lookups are not supported')
 
 
+def setlocale(category: int, name: str | None = None, /) -> str:
+    """Rejects other locales than C, as a system that lacks them does. The C library would accept them without any effect."""
+    wanted = os.environ.get('LC_ALL') or os.environ.get('LANG') or 'C' if name == '' else name
+    # A query for LC_ALL returns the locale of each category, and programs restore that value.
+    if wanted is not None and not all(part in C_LOCALES for part in wanted.split(';')):
+        raise locale.Error('unsupported locale setting')
+    return set_any_locale(category, name)
+
+
 def install() -> None:
     if os.environ.get('TZ', '').lstrip(':').removeprefix('Etc/') not in ('', 'UTC', 'UTC0', 'GMT'):
         print('TZ has no effect, because local time is always UTC: use zoneinfo.ZoneInfo', file=sys.stderr)
@@ -32,5 +45,6 @@ def install() -> None:
     os.environ.setdefault('LOGNAME', 'nobody')  # for getpass.getuser, which has no user database to consult
     vars(os).update(dict.fromkeys(('getuid', 'geteuid', 'getgid', 'getegid'), lambda: NOBODY), chmod=chmod, fchmod=chmod, umask=umask)
     vars(socket).update(gethostname=lambda: 'localhost', gethostbyaddr=gethostbyaddr)
+    vars(_locale)['setlocale'] = vars(locale)['_setlocale'] = setlocale
     # Many packages import multiprocessing without starting a process. This module is empty on systems without semaphores.
     sys.modules['_multiprocessing'] = ModuleType('_multiprocessing')

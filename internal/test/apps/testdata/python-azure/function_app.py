@@ -17,3 +17,13 @@ async def item(req, context):
 @app.route()
 def private(req):
     return req.get_json()['text']
+
+
+@app.route(auth_level=func.AuthLevel.ANONYMOUS)
+def trace(req, context):
+    return str(context.trace_context.Tracestate == context.trace_context.trace_state)
+
+
+@app.route(trigger_arg_name='context', auth_level=func.AuthLevel.ANONYMOUS)
+def named(context):
+    return context.method

@@ -1,0 +1,75 @@
+"""Does work before the snapshot that libraries leave to the first request, because every request would repeat it.
+
+The work must be invisible. It may import modules and compile templates, but never calls a handler or evaluates a lazy
+object. An import cannot be undone, so if the work has used something that a request would see differently, the host
+discards the instance and starts the program again without it (runtime/abi/wasip2/enginepreload.go).
+"""
+import contextlib
+import importlib
+import os
+import sys
+from typing import NoReturn
+
+from . import host, outbound, scheduler
+from .exchange import flush_logs
+from .program import settings
+from .stdlib import seeds
+
+# Libraries import the modules on the right on first use.
+LAZY_IMPORTS = {
+    'anyio': ['anyio._backends._asyncio', 'anyio.to_thread'],
+    'asyncio': ['concurrent.futures.thread'],
+    'httpx': ['httpcore', 'certifi'],
+    'httpx2': ['httpcore2'],
+    'requests': ['netrc'],
+    'werkzeug': ['encodings.idna'],
+}
+
+
+def run() -> None:
+    if not settings.get('startup_hooks', True):
+        return
+    try:
+        before = host.call('start.preload')
+    except (host.HostError, NotImplementedError):  # An earlier release could not discard the work.
+        return
+    if before['discarded']:
+        if not settings.get('warm') and not host.shared:
+            host.warn(f'modules that load in the first request, such as a Django URLconf, use {before["discarded"]} when imported, '
+                      'so every request imports them again, which is slow: move that code into a view, or set isolation = "shared"')
+        return
+    seeds.take_draws()
+    used: list[str] = []
+    with outbound.record_network_use() as attempts:
+        try:
+            prepare_libraries(used)
+            scheduler.finish_startup()
+        finally:  # A failure may be due to the missing network.
+            if attempts:
+                discard('the network')
+    if used:
+        discard(used[0])
+    if draws := seeds.take_draws():
+        discard(f'random values (in {min(draw.callers[0] for draw in draws)})')
+    if host.call('start.preload')['clockReads'] != before['clockReads']:
+        discard('the time of day')
+
+
+def prepare_libraries(used: list[str]) -> None:
+    """Adds to used whatever the work has read that belongs to a request."""
+    if 'django.core.handlers.base' in sys.modules:
+        from .platforms import django
+        django.preload(used)
+    for library, names in LAZY_IMPORTS.items():
+        for name in names if library in sys.modules else ():
+            with contextlib.suppress(ImportError):
+                importlib.import_module(name)
+    if 'flask.app' in sys.modules:
+        from .platforms import flask
+        flask.preload()
+
+
+def discard(reason: str) -> NoReturn:
+    host.call('start.discard', reason)
+    flush_logs()
+    os._exit(1)
