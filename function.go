@@ -48,6 +48,8 @@ type Manifest struct {
 	Lambda   Lambda   `toml:"lambda" json:"-"`
 	Wrangler Wrangler `toml:"wrangler" json:"-"`
 
+	EnginePydantic bool `toml:"engine_pydantic" json:"-"` // replace the pydantic 2 that a project pins with the version that the engine supports
+
 	StartupHooks *bool `toml:"startup_hooks" json:"-"` // false leaves the library-specific startup code out of the bundle; nil = true
 
 	Environment  Environment         `toml:"-" json:"environment,omitzero"` // zero = production

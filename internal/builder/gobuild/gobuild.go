@@ -12,6 +12,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"go/build"
 	"go/version"
 	"os"
 	"os/exec"
@@ -41,6 +42,8 @@ type Module struct {
 	Wasm        []byte
 	UsesAdapter bool // false if the program registers its handler with the guest package
 	Lambda      bool // the program imports the Lambda runtime
+
+	CgoPackages []string // the packages whose C code was left out
 }
 
 // ManualAdapterAdvice is the advice for a program that cannot be adapted.
@@ -66,9 +69,10 @@ type builder struct {
 
 // goPackage is part of the output of go list.
 type goPackage struct {
-	Dir, ImportPath, Name string
-	GoFiles               []string
-	Module                struct{ Main bool }
+	Dir, ImportPath, Name   string
+	GoFiles, IgnoredGoFiles []string
+	Standard                bool
+	Module                  struct{ Main bool }
 }
 
 var guestCallPattern = regexp.MustCompile(`\bguest\.(Serve|Middleware)\(`)
@@ -91,7 +95,7 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Module{UsesAdapter: !b.imports(guestImportPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaImportPath)}
+	m := &Module{UsesAdapter: !b.imports(guestImportPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaImportPath), CgoPackages: cgoPackages(b.packages)}
 	if m.UsesAdapter {
 		if err := b.addStdlibHooks(); err != nil {
 			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.goVersion, err, minGoVersion, ManualAdapterAdvice)
@@ -154,7 +158,7 @@ func (b *builder) findToolchain(ctx context.Context) error {
 }
 
 func (b *builder) listPackages(ctx context.Context) error {
-	out, err := b.runGo(ctx, slices.Concat([]string{"list", "-deps", "-buildvcs=false", "-json=Dir,ImportPath,Name,GoFiles,Module"}, b.Flags, []string{"--", b.Package})...)
+	out, err := b.runGo(ctx, slices.Concat([]string{"list", "-deps", "-buildvcs=false", "-json=Dir,ImportPath,Name,GoFiles,IgnoredGoFiles,Standard,Module"}, b.Flags, []string{"--", b.Package})...)
 	if err != nil {
 		return err
 	}
@@ -175,6 +179,21 @@ func (b *builder) mainPackage() goPackage { return b.packages[len(b.packages)-1]
 
 func (b *builder) imports(path string) bool {
 	return slices.ContainsFunc(b.packages, func(p goPackage) bool { return p.ImportPath == path })
+}
+
+// cgoPackages returns the packages that would use cgo on Linux. Many of them compile without it, and then fail at run time.
+func cgoPackages(packages []goPackage) (paths []string) {
+	linux := build.Default
+	linux.GOOS, linux.GOARCH, linux.CgoEnabled = "linux", "amd64", true
+	for _, p := range packages {
+		if p.Standard || len(p.IgnoredGoFiles) == 0 {
+			continue
+		}
+		if found, err := linux.ImportDir(p.Dir, 0); err == nil && len(found.CgoFiles) > 0 {
+			paths = append(paths, p.ImportPath)
+		}
+	}
+	return paths
 }
 
 // mainModuleSource returns the concatenated source of the program without its dependencies.

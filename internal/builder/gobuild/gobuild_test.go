@@ -50,7 +50,7 @@ func TestGoModuleBuiltWithoutHTTPAdapterIsDetected(t *testing.T) {
 func TestLambdaEventFormatIsInferredFromGoSource(t *testing.T) {
 	for source, want := range map[string]string{
 		"r events.APIGatewayProxyRequest": "1.0", "httpadapter.New(mux)": "1.0", "httpadapter.NewV2(mux)": "2.0",
-		"r events.LambdaFunctionURLRequest": "2.0", "e events.SQSEvent": "off", "e json.RawMessage": "2.0",
+		"r events.LambdaFunctionURLRequest": "2.0", "r events.ALBTargetGroupRequest": "alb", "e events.SQSEvent": "off", "e json.RawMessage": "2.0",
 	} {
 		if got := inferLambdaHTTPFormat([]byte(source)); got != want {
 			t.Errorf("%s: got %s, want %s", source, got, want)
@@ -67,5 +67,21 @@ func TestSearchForMainFunctionSkipsFilesExcludedFromBuild(t *testing.T) {
 	}
 	if got := FindMain(dir); !slices.Equal(got, []string{"server.go"}) {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestOnlyPackagesThatUseCgoOnLinuxAreReported(t *testing.T) {
+	var packages []goPackage
+	for name, constraint := range map[string]string{"sqlite": "cgo", "keychain": "darwin"} {
+		dir := t.TempDir()
+		for file, text := range map[string]string{"c.go": "//go:build " + constraint + "\n\npackage p\n\nimport \"C\"\n", "stub.go": "package p\n"} {
+			if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		packages = append(packages, goPackage{Dir: dir, ImportPath: name, IgnoredGoFiles: []string{"c.go"}})
+	}
+	if got := cgoPackages(packages); len(got) != 1 || got[0] != "sqlite" {
+		t.Errorf("got %v, want only sqlite", got)
 	}
 }

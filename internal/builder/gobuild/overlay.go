@@ -111,7 +111,8 @@ func addPackages(files map[string][]byte, dir string, tree fs.FS) error {
 
 var (
 	httpAPIEventPattern    = regexp.MustCompile(`\.(APIGatewayV2HTTPRequest|LambdaFunctionURLRequest)\b|\blambdaurl\.|adapter\.NewV2\(`)
-	restAPIEventPattern    = regexp.MustCompile(`\.(APIGatewayProxyRequest|ALBTargetGroupRequest)\b|adapter\.New(ALB)?\(`)
+	restAPIEventPattern    = regexp.MustCompile(`\.APIGatewayProxyRequest\b|adapter\.New\(`)
+	albEventPattern        = regexp.MustCompile(`\.ALBTargetGroupRequest\b|adapter\.NewALB\(`)
 	backgroundEventPattern = regexp.MustCompile(`\bevents\.\w+Event\b`)
 )
 
@@ -122,6 +123,8 @@ func inferLambdaHTTPFormat(source []byte) string {
 	case httpAPIEventPattern.Match(source):
 	case restAPIEventPattern.Match(source):
 		return "1.0"
+	case albEventPattern.Match(source):
+		return "alb"
 	case backgroundEventPattern.Match(source):
 		return "off"
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -105,7 +106,7 @@ func startPythonCompiler(ctx context.Context, e *engine.Engine) (*runtime.Runtim
 		Files: engine.WithGeneratedFiles(engine.InMemoryFS(source.PythonCompiler()), nil),
 	}
 	if err := r.Load(ctx, pythonCompilerName, runtime.Spec{Function: pythonCompilerName, Digest: e.Digest, Program: program, Limits: perigee.Limits{Memory: perigee.DefaultMemory}}); err != nil {
-		return nil, fmt.Errorf("%w, %v", err, r.Close(ctx))
+		return nil, errors.Join(err, r.Close(ctx))
 	}
 	return r, nil
 }

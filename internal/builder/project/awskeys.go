@@ -128,6 +128,8 @@ var samKeys = strict.Table{
 		switch (yamlValue{value}).get("Type").text() {
 		case samFunctionType:
 			return resource(samFunctionKeys)
+		case "AWS::Serverless::LayerVersion":
+			return resource(strict.Accepted) // addLayer reports a layer that is left out
 		case "AWS::Serverless::Api", "AWS::Serverless::HttpApi":
 			return resource(samAPIKeys)
 		}
@@ -140,7 +142,7 @@ var samAPIKeys = gatewaySettings(strict.Table{
 })
 
 var samFunctionKeys = literal(strict.Table{
-	"Runtime CodeUri Handler Timeout MemorySize": strict.Accepted,
+	"Runtime CodeUri Handler Timeout MemorySize Layers": strict.Accepted,
 	`Architectures AutoPublishAlias Description FunctionName LoggingConfig PropagateTags ProvisionedConcurrencyConfig
 	RuntimeManagementConfig SnapStart Tags Tracing VersionDescription`: strict.Accepted,
 

@@ -177,6 +177,9 @@ func (p *Project) finalRuntimeConfig() runtimeConfig {
 		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
 	}
 	config.Lambda.Handler, config.Lambda.HTTPEventFormat = m.Lambda.Handler, m.Lambda.HTTP
+	if m.Lambda.HTTP == "alb" { // nodes of earlier releases then send the similar event of a REST API
+		config.Lambda.HTTPEventFormat, config.Lambda.Gateway = "1.0", "alb"
+	}
 	config.Lambda.TimeoutMillis, config.Lambda.MemoryMiB = time.Duration(m.Limits.Timeout).Milliseconds(), int(m.Limits.Memory/perigee.MiB)
 	return config
 }

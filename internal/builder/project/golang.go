@@ -122,7 +122,14 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 	if err != nil {
 		return nil, err
 	}
+	if len(module.CgoPackages) > 0 {
+		p.warn("built without the C code of %s, because WebAssembly has no cgo: unless a package has a fallback, it fails when it is used, so replace it with one in pure Go", strings.Join(module.CgoPackages, ", "))
+	}
 	if module.Lambda {
+		p.setVariable("LAMBDA_TASK_ROOT", "/")
+		if !slices.Contains(m.Secrets, "AWS_DEFAULT_REGION") {
+			p.setVariable("AWS_REGION", cmp.Or(m.Env["AWS_DEFAULT_REGION"], "us-east-1"))
+		}
 		for name, value := range map[string]any{"NAME": m.Name, "VERSION": "$LATEST", "MEMORY_SIZE": int(m.Limits.Memory / perigee.MiB)} {
 			if name = "AWS_LAMBDA_FUNCTION_" + name; !p.hasVariable(name) {
 				p.setVariable(name, fmt.Sprint(value))

@@ -19,6 +19,7 @@ import (
 type lambdaConfig struct {
 	Handler         string        `json:"handler,omitempty"`
 	HTTPEventFormat string        `json:"http,omitempty"`
+	Gateway         string        `json:"gateway,omitempty"`
 	TimeoutMillis   int64         `json:"timeout"`
 	MemoryMiB       int           `json:"memory"`
 	Routes          []lambdaRoute `json:"routes,omitzero"`
@@ -28,6 +29,7 @@ type lambdaRoute struct {
 	Method         string     `json:"method"`
 	Path           string     `json:"path"`
 	PayloadVersion string     `json:"version"`
+	Gateway        string     `json:"gateway,omitempty"`
 	Handler        handlerRef `json:"target"`
 }
 
@@ -97,6 +99,9 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 		to, err = s.addNodeHandler(path.Join(codeDir, handler))
 	case strings.HasPrefix(runtime, "python"):
 		to, err = s.addPythonHandler(codeDir, handler)
+		if warning := pythonEngine.VersionWarning("the template", strings.TrimPrefix(runtime, "python")); warning != "" && !slices.Contains(s.warnings, warning) {
+			s.warn("%s", warning)
+		}
 	default:
 		err = fmt.Errorf("the runtime %s is not supported: expected Node.js or Python", runtime)
 	}
@@ -143,6 +148,9 @@ func (s *lambdaStack) addNodeHandler(handler string) (handlerRef, error) {
 	return handlerRef{File: file, Export: export[1:]}, nil
 }
 
+// restAPI is the version for the routes of a REST API, whose events differ from format 1.0 of an HTTP API.
+const restAPI = "rest"
+
 // addRoute adds an HTTP route. An empty path is the default route.
 func (s *lambdaStack) addRoute(to handlerRef, version, method, route string) error {
 	if method = strings.ToUpper(method); method == "" || method == "*" {
@@ -156,7 +164,14 @@ func (s *lambdaStack) addRoute(to handlerRef, version, method, route string) err
 	if strings.Contains(method+route, "${") || slices.ContainsFunc(s.jsRuntimeConfig.Lambda.Routes, func(r lambdaRoute) bool { return r.Method == method && r.Path == route }) {
 		return fmt.Errorf("the route %s %s contains an unresolved template expression, or belongs to two functions", method, route)
 	}
-	s.jsRuntimeConfig.Lambda.Routes = append(s.jsRuntimeConfig.Lambda.Routes, lambdaRoute{method, route, version, to})
+	gateway := ""
+	switch version {
+	case restAPI:
+		version = "1.0"
+	case "1.0":
+		gateway = "http"
+	}
+	s.jsRuntimeConfig.Lambda.Routes = append(s.jsRuntimeConfig.Lambda.Routes, lambdaRoute{method, route, version, gateway, to})
 	return nil
 }
 

@@ -34,6 +34,7 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 			return nil, err
 		}
 		archive.Notes = append(archive.Notes, p.embeddedVariableWarnings(archive.Wasm)...)
+		archive.Notes = append(archive.Notes, p.procfileWarnings()...)
 		return archive, nil
 	}
 	program, err := p.bundle(ctx, progress)
@@ -57,7 +58,7 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 	if err != nil {
 		return nil, err
 	}
-	archive.Notes = slices.Concat(p.warnings, archive.Notes, program.Notes)
+	archive.Notes = slices.Concat(p.warnings, archive.Notes, program.Notes, p.procfileWarnings())
 	return archive, nil
 }
 

@@ -41,13 +41,14 @@ type Project struct {
 	Omitted map[string]string // after Pack: why each file of a Python project was left out
 
 	options             Options
-	selectedEnvironment string // the name given to Load, which options lacks if that environment is production
-	realDir             string // Dir, absolute and without symbolic links
-	entryFile           string // the program's entry point, relative to Dir; empty if there is none or platform.Functions lists several
-	pythonAppAttribute  string // name of the Python application object in entryFile; empty means detect it
-	pythonImportRoot    string // the code directory of the Python handlers in a Lambda template
-	staticDir           string // the static files, relative to Dir; "" = none
-	staticIgnoreRules   string // rules in addition to .assetsignore
+	selectedEnvironment string   // the name given to Load, which options lacks if that environment is production
+	realDir             string   // Dir, absolute and without symbolic links
+	entryFile           string   // the program's entry point, relative to Dir; empty if there is none or platform.Functions lists several
+	pythonAppAttribute  string   // name of the Python application object in entryFile; empty means detect it
+	pythonImportRoot    string   // the code directory of the Python handlers in a Lambda template
+	pythonLayers        []string // the directories of that template's layers
+	staticDir           string   // the static files, relative to Dir; "" = none
+	staticIgnoreRules   string   // rules in addition to .assetsignore
 	platform            source.Platform
 	jsRuntimeConfig     runtimeConfig
 	warnings            []string

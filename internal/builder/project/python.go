@@ -7,8 +7,10 @@ import (
 	"io"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -20,7 +22,7 @@ var pythonEngine = pyproject.Engine{
 	Python:         "3.14",
 	Pydantic:       engine.Pydantic,
 	PydanticCore:   engine.PydanticCore,
-	NativePackages: []string{"pydantic_core", "bcrypt", "cryptography", "_argon2_cffi_bindings"},
+	NativePackages: []string{"pydantic_core", "bcrypt", "cryptography", "_argon2_cffi_bindings", "psycopg_binary", "psycopg_c", "rpds"},
 }
 
 // loadPython loads the project of a Python file, or of a module:attribute reference in the working directory.
@@ -87,6 +89,7 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 	m, entry := p.Manifest, filepath.ToSlash(filepath.Clean(p.entryFile))
 	contents, err := pyproject.Collect(ctx, pyproject.Config{
 		Dir: p.realDir, Entry: entry, ImportRoot: p.pythonImportRoot, Include: m.Include, Engine: pythonEngine, Progress: progress,
+		Layers: p.pythonLayers, EnginePydantic: m.EnginePydantic,
 	})
 	if err != nil {
 		return nil, err
@@ -95,7 +98,8 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 	config := p.finalRuntimeConfig()
 	settings := map[string]any{
 		"name": m.Name, "warm": m.WarmPaths(), "shares_random": m.Isolation == "image", "timeout": config.Lambda.TimeoutMillis, "memory": config.Lambda.MemoryMiB,
-		"lambda": config.Lambda,
+		"lambda": config.Lambda, "startup_hooks": !p.startupHooksDisabled(),
+		"strips_prefix": slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return r.StripPrefix }),
 	}
 	if p.pythonAppAttribute != "" {
 		settings["attribute"] = p.pythonAppAttribute

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"path"
+	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -16,9 +19,27 @@ func (s *lambdaStack) applySAM(root yamlValue) error {
 			if err := s.addSAMFunction(name, resource.get("Properties"), root.get("Globals", "Function")); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
+			for _, layer := range append(root.get("Globals", "Function", "Layers").list(), resource.get("Properties", "Layers").list()...) {
+				id := layer.get("Ref").orElse(layer.get("Fn::Ref")).text()
+				s.addLayer(name, cmp.Or(id, layer.text()), root.get("Resources", id, "Properties", "ContentUri").text())
+			}
 		}
 	}
 	return nil
+}
+
+// addLayer makes the modules of a Python layer importable. Its directory has a folder python, unless sam build adds that.
+func (s *lambdaStack) addLayer(function, name, dir string) {
+	if s.pythonImportRoot == "" || !filepath.IsLocal(dir) || !isDir(s.Dir, dir) {
+		s.warn("the layer %s of %s is left out, because only Python layers in a directory of the project are deployed: declare its packages as dependencies", name, function)
+		return
+	}
+	if dir = path.Clean(dir); isDir(s.Dir, dir, "python") {
+		dir = path.Join(dir, "python")
+	}
+	if !slices.Contains(s.pythonLayers, dir) {
+		s.pythonLayers = append(s.pythonLayers, dir)
+	}
 }
 
 func (s *lambdaStack) addSAMFunction(name string, function, globals yamlValue) error {
@@ -40,7 +61,7 @@ func (s *lambdaStack) addSAMFunction(name string, function, globals yamlValue) e
 		}
 		switch kind := function.get("Events", id, "Type").text(); kind {
 		case "Api":
-			err = s.addRoute(to, "1.0", event.get("Method").text(), event.get("Path").text())
+			err = s.addRoute(to, restAPI, event.get("Method").text(), event.get("Path").text())
 		case "HttpApi":
 			err = s.addRoute(to, cmp.Or(event.get("PayloadFormatVersion").text(), "2.0"), event.get("Method").text(), event.get("Path").text())
 		case "Schedule", "ScheduleV2":
@@ -98,7 +119,7 @@ func (s *lambdaStack) addServerlessEvent(to handlerRef, function, kind, version 
 			method, route, _ = strings.Cut(short, " ")
 		}
 		if kind == "http" {
-			version, route = "1.0", "/"+route
+			version, route = restAPI, "/"+route
 		}
 		return s.addRoute(to, version, method, route)
 	case "sqs":

@@ -2,6 +2,7 @@ package pyproject
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"path/filepath"
@@ -24,7 +25,7 @@ func (c *collector) addDependencies(ctx context.Context) error {
 		if missing := declared.missingFrom(vendored); missing != "" {
 			c.warn("%s lists packages that are not in %s: %s; install them there, or remove %[2]s to have them installed automatically", declared.file, LibDir, missing)
 		}
-		return c.Engine.checkPydantic(vendored)
+		return nil
 	}
 	if site := sitePackages(c.nearestDir(func(dir string) bool { return sitePackages(dir) != "" })); site != "" {
 		installed := installedVersions(site)
@@ -34,14 +35,39 @@ func (c *collector) addDependencies(ctx context.Context) error {
 		}
 		c.warn("the virtual environment is not used, because it lacks %s from %s", missing, declared.file)
 	}
-	if err != nil || declared.file == "" {
-		return err
-	}
-	site, err := c.install(ctx, declared)
 	if err != nil {
 		return err
 	}
+	return c.addDeclaredPackages(ctx, declared)
+}
+
+func (c *collector) addDeclaredPackages(ctx context.Context, declared *requirements) error {
+	if c.withholdReplacedPackages(declared); declared.file == "" {
+		return nil
+	}
+	site, err := c.install(ctx, declared)
+	if err != nil {
+		return errors.Join(err, c.explainPinnedPydantic(declared))
+	}
 	return c.addInstalledPackages(site, []string{"__editable__*"})
+}
+
+// addLayers adds the layers of a Lambda template. The function's own modules and packages take precedence.
+func (c *collector) addLayers(ctx context.Context) error {
+	for _, dir := range c.Layers {
+		c.addToPath(dir)
+		for _, site := range glob(c.Dir, path.Join(dir, "lib/python3*/site-packages")) {
+			c.addToPath(site)
+		}
+		declared, err := readRequirements(filepath.Join(c.Dir, dir))
+		if err == nil {
+			err = c.addDeclaredPackages(ctx, declared)
+		}
+		if err != nil {
+			return fmt.Errorf("layer %s: %w", dir, err)
+		}
+	}
+	return nil
 }
 
 // nearestDir returns the first matching directory from the entry point upwards, or else the project directory.
@@ -65,9 +91,6 @@ func sitePackages(dir string) string {
 
 // addInstalledPackages adds a directory of installed packages as LibDir.
 func (c *collector) addInstalledPackages(site string, skip []string) error {
-	if err := c.Engine.checkPydantic(installedVersions(site)); err != nil {
-		return err
-	}
 	rules, err := readIgnoreRules(filepath.Join(c.Dir, ".perigeeignore"), "")
 	if err != nil {
 		return err
@@ -163,8 +186,7 @@ func (e Engine) checkPydantic(installed packageVersions) error {
 	if supported, latest := splitPatchVersion(e.PydanticCore); series == supported && patch >= 0 && patch <= latest {
 		return nil
 	}
-	return fmt.Errorf("pydantic %s needs the native module pydantic-core %s, but the Python engine contains %s: use pydantic==%s, and update the lock file or the installed packages",
-		installed["pydantic"], core, e.PydanticCore, e.Pydantic)
+	return fmt.Errorf("pydantic %s needs the native module pydantic-core %s, but the Python engine contains %s: %s", installed["pydantic"], core, e.PydanticCore, e.pydanticAdvice())
 }
 
 // splitPatchVersion splits "2.14.3" into "2.14" and 3. The patch number of a prerelease is -1.

@@ -25,7 +25,7 @@ func (c *collector) install(ctx context.Context, r *requirements) (string, error
 		return "", fmt.Errorf("find a directory for Python packages: %w", err)
 	}
 	cache = filepath.Join(cache, "perigee", "python-packages")
-	key := sha256.Sum256(fmt.Appendf(nil, "%q %v %s", r.dir, c.Engine, r.cacheKeyInput))
+	key := sha256.Sum256(fmt.Appendf(nil, "%q %v %s%s", r.dir, c.Engine, r.cacheKeyInput, strings.Join(r.withheld, " ")))
 	site := filepath.Join(cache, fmt.Sprintf("%x", key[:16]))
 	if info, err := os.Stat(site); err == nil && !localPackageChanged(site, info.ModTime()) {
 		return site, nil
@@ -50,7 +50,7 @@ func (c *collector) install(ctx context.Context, r *requirements) (string, error
 		return "", err
 	}
 	// The constraint is only added when needed, because it would rule out pydantic 1 and hash-checking mode.
-	if unsupported := c.Engine.checkPydantic(installedVersions(target)); unsupported != nil {
+	if unsupported := c.Engine.checkPydantic(installedVersions(target)); unsupported != nil && !c.EnginePydantic {
 		if tool.install(ctx, r, c.Engine.Python, target, append(r.lockedVersions, "pydantic=="+c.Engine.Pydantic)) != nil {
 			return "", errors.Join(unsupported, ctx.Err())
 		}
@@ -89,9 +89,9 @@ func (tool installer) install(ctx context.Context, r *requirements, python, targ
 		}
 		args = append(args, "--constraint", file)
 	}
-	packages := append([]string{"--"}, r.specifiers...)
-	if r.file == requirementsFile || r.needsUV {
-		packages = []string{"-r", r.file}
+	packages, err := r.installArguments(target + "-requirements.txt")
+	if err != nil {
+		return err
 	}
 	// Prefer wheels for the engine's Python version. Older releases and source distributions have none, so the second
 	// attempt uses the local interpreter. Its native code is left out of the bundle in either case.
@@ -118,6 +118,29 @@ func (tool installer) install(ctx context.Context, r *requirements, python, targ
 		failure = fmt.Errorf("install the packages in %s with %s: %v\n%s", r.file, tool[0], err, bytes.TrimSpace(output))
 	}
 	return failure
+}
+
+// installArguments names the packages for the installer. It writes scratch if some have been withheld.
+func (r *requirements) installArguments(scratch string) ([]string, error) {
+	switch {
+	case r.file != requirementsFile && !r.needsUV:
+		return append([]string{"--"}, r.specifiers...), nil
+	case len(r.withheld) == 0:
+		return []string{"-r", r.file}, nil
+	case r.needsUV:
+		const never = "; python_version < '0'\n"
+		return []string{"-r", r.file, "--override", scratch}, os.WriteFile(scratch, []byte(strings.Join(r.withheld, never)+never), 0o600)
+	}
+	args := []string{"-r", scratch}
+	for file := range r.included {
+		if !file.required {
+			args = append(args, "--constraint", file.path)
+		}
+	}
+	if r.hasHashes() { // such a file is complete, and would be rejected for lacking a withheld package
+		args = append(args, "--no-deps")
+	}
+	return args, os.WriteFile(scratch, []byte(strings.Join(r.specifiers, "\n")), 0o600)
 }
 
 // localPackageChanged reports whether a package that was copied from a local path has been modified since then.

@@ -26,8 +26,11 @@ type Config struct {
 	Entry      string   // the main module's file, relative to Dir, with slashes
 	ImportRoot string   // the directory from which Entry is imported, relative to Dir; "" = infer it
 	Include    []string // files and directories to collect even if an ignore file lists them
+	Layers     []string // further import directories, relative to Dir, each with an optional requirements.txt
 	Engine     Engine
 	Progress   io.Writer // receives a line before packages are installed; nil = none
+
+	EnginePydantic bool // replace an unsupported pydantic 2 with the engine's version
 }
 
 // Engine describes the interpreter that will run the project.
@@ -50,7 +53,8 @@ type Contents struct {
 type collector struct {
 	Config
 	Contents
-	totalBytes int64 // size of all files collected so far
+	declared   map[string]bool // the declared packages that were withheld from the installer
+	totalBytes int64           // size of all files collected so far
 }
 
 // Collect reads a project and its dependencies, and installs the dependencies first if necessary.
@@ -58,7 +62,7 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	if _, err := os.Stat(filepath.Join(config.Dir, config.Entry)); err != nil {
 		return nil, fmt.Errorf("read the entry point: %w", err)
 	}
-	c := &collector{Config: config, Contents: Contents{Files: map[string][]byte{}, Omitted: map[string]string{}}}
+	c := &collector{Config: config, Contents: Contents{Files: map[string][]byte{}, Omitted: map[string]string{}}, declared: map[string]bool{}}
 	if err := c.addProject(); err != nil {
 		return nil, err
 	}
@@ -69,6 +73,16 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	if err := c.addDependencies(ctx); err != nil {
 		return nil, err
 	}
+	if err := c.addLayers(ctx); err != nil {
+		return nil, err
+	}
+	if err := c.replacePydantic(ctx); err != nil {
+		return nil, err
+	}
+	if err := c.replacePsycopg2(ctx); err != nil {
+		return nil, err
+	}
+	c.checkPythonVersion()
 	c.addProjectMetadata()
 	c.addFlaskInstanceFolder()
 	c.warnAboutOmissions()
@@ -96,6 +110,13 @@ var omissionAdvice = []struct{ reason, advice string }{
 	{reasonHomeOrTempDir, "move the app to its own directory to deploy all of its files"},
 }
 
+// unsupportedPackages are popular packages without a fallback for their native modules.
+var unsupportedPackages = []struct{ module, name, advice string }{
+	{"PIL", "Pillow", "process images in another service"},
+	{"numpy", "NumPy", "run such computations in another service"},
+	{"asyncpg", "asyncpg", "use psycopg 3, which also supports asyncio"},
+}
+
 const maxListedFiles = 12
 
 func (c *collector) warnAboutOmissions() {
@@ -108,10 +129,17 @@ func (c *collector) warnAboutOmissions() {
 			c.warn("left out (%s): %s; %s", o.reason, strings.Join(names, ", "), o.advice)
 		}
 	}
-	if len(c.OmittedNativeModules) > 0 {
-		slices.Sort(c.OmittedNativeModules)
-		c.OmittedNativeModules = slices.Compact(c.OmittedNativeModules)
-		c.warn("native modules are left out, so their packages work only if they have a pure Python fallback: %s", strings.Join(c.OmittedNativeModules, ", "))
+	slices.Sort(c.OmittedNativeModules)
+	c.OmittedNativeModules = slices.Compact(c.OmittedNativeModules)
+	others := slices.Clone(c.OmittedNativeModules)
+	for _, p := range unsupportedPackages {
+		before := len(others)
+		if others = slices.DeleteFunc(others, func(module string) bool { return strings.HasPrefix(module, p.module+".") }); len(others) < before {
+			c.warn("%s is not supported, because it needs native code, so code that uses it fails: %s", p.name, p.advice)
+		}
+	}
+	if len(others) > 0 {
+		c.warn("native modules are left out, so their packages work only if they have a pure Python fallback: %s", strings.Join(others, ", "))
 	}
 }
 

@@ -23,6 +23,7 @@ type requirements struct {
 	specifiers     []string // requirement specifiers
 	lockedVersions []string // name==version, from a lock file
 	needsUV        bool     // the project names package sources that pip would ignore
+	withheld       []string // the names of packages that were taken out, because others replace them
 	cacheKeyInput  []byte   // the text of all files that were read, for the cache key
 
 	included map[includedFile]bool // the requirements and constraints files that have been read
@@ -170,8 +171,8 @@ func (r *requirements) addPoetryDependencies(dependencies map[string]any) error 
 
 // readLockFile reads the versions in a lock file. If a package has several, the last one is for the newest Python.
 func (r *requirements) readLockFile() error {
-	for _, name := range []string{"uv.lock", "poetry.lock", "pdm.lock"} {
-		if !exists(r.dir, name) {
+	for _, name := range []string{"uv.lock", "poetry.lock", "pdm.lock", r.workspaceLockFile()} {
+		if name == "" || !exists(r.dir, name) {
 			continue
 		}
 		var lock struct {
@@ -188,6 +189,37 @@ func (r *requirements) readLockFile() error {
 		break
 	}
 	return nil
+}
+
+// workspaceLockFile returns the lock file of the uv workspace that the project is a member of, relative to it, or "".
+func (r *requirements) workspaceLockFile() string {
+	for root, up := r.dir, ""; root != filepath.Dir(root); {
+		root, up = filepath.Dir(root), up+"../"
+		var config struct {
+			Tool struct {
+				UV struct {
+					Workspace struct{ Members, Exclude []string }
+				}
+			}
+		}
+		if !exists(root, pyprojectFile) || (&requirements{dir: root}).readTOML(pyprojectFile, &config) != nil {
+			continue
+		}
+		member, _ := filepath.Rel(root, r.dir) // cannot fail: root is an ancestor
+		matches := func(pattern string) bool {
+			prefix, _, recursive := strings.Cut(filepath.Clean(pattern), "**")
+			ok, _ := filepath.Match(prefix, member) // uv rejects invalid patterns
+			return ok || recursive && strings.HasPrefix(member, prefix)
+		}
+		if workspace := config.Tool.UV.Workspace; slices.ContainsFunc(workspace.Members, matches) && !slices.ContainsFunc(workspace.Exclude, matches) {
+			return up + "uv.lock"
+		}
+	}
+	return ""
+}
+
+func (r *requirements) hasHashes() bool {
+	return slices.ContainsFunc(r.specifiers, func(line string) bool { return strings.Contains(line, "--hash") })
 }
 
 // missingFrom lists the declared packages that are not installed, or returns "".
