@@ -158,7 +158,6 @@ func TestUnsupportedProjectsAreRejectedWithReason(t *testing.T) {
 		"is outside the project":          wrangler(`"assets": {"directory": "link"}`),
 		"build the project first":         wrangler(`"assets": {"directory": "dist"}`),
 		"assets.html_handling":            wrangler(`"assets": {"directory": ".", "html_handling": "x"}`),
-		"index.js uses HTMLRewriter":      {"index.js": "export default () => new HTMLRewriter"},
 		"index.js uses WebSocketPair":     {"index.js": "export default () => new WebSocketPair()"},
 		"outside of the project's folder": {"package.json": "{}", "index.js": "import '../a.js'", "../a.js": "", "../package.json": `{"workspaces": ["other"]}`},
 		"decorator metadata":              {"package.json": `{"dependencies": {"@nestjs/core": "1"}}`, "src/main.ts": ""},

@@ -102,7 +102,6 @@ func (p *Platform) setup(b esbuild.PluginBuild, dir string) {
 
 // unsupportedGlobals are platform APIs that Perigee does not provide, with the advice for each.
 var unsupportedGlobals = []struct{ name, use, advice string }{
-	{"HTMLRewriter", "new HTMLRewriter(", "use an HTML parser from npm, such as htmlparser2"},
 	{"WebSocketPair", "new WebSocketPair(", "functions cannot be WebSocket servers, so use server-sent events"},
 }
 
