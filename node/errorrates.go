@@ -181,5 +181,7 @@ func withoutExplainedErrors(problems []admin.Problem) []admin.Problem {
 			explained[p.Subject.Function] = explained[p.Subject.Function] || p.Severity == admin.SeverityCritical && p.Subject.Function != ""
 		}
 	}
-	return slices.DeleteFunc(problems, func(p admin.Problem) bool { return p.Kind == admin.ProblemFunctionErrors && explained[p.Subject.Function] })
+	return slices.DeleteFunc(problems, func(p admin.Problem) bool {
+		return p.Kind == admin.ProblemFunctionErrors && explained[p.Subject.Function]
+	})
 }
