@@ -66,6 +66,11 @@ func TestDamageToSyncedCommitsIsDetected(t *testing.T) {
 	check("last commit", false, flipAt(synced-1))
 	check("truncated", false, func(wal []byte) []byte { return wal[:synced-frameBytes] })
 	check("emptied", false, func([]byte) []byte { return nil })
+	deleted := afterCrash(t, db, false, func(wal []byte) []byte { return wal })
+	must(t, os.Remove(filepath.Join(deleted.Dir(), walName)))
+	if n, err := countEntries(deleted); !errors.Is(err, ErrDamaged) {
+		t.Errorf("deleted: %d entries, %v; want ErrDamaged", n, err)
+	}
 	write(t, db, 5, false)
 	// Each field of the header and of a frame's header, and pages of the first and the last synced commit.
 	for _, offset := range []int{0, 3, 7, 10, 15, 16, 20, 24, 31, 35, 39, 40, 44, 48, 55, 100, synced - 1} {
@@ -123,5 +128,24 @@ func TestCorruptWALOfOpenDatabaseIsReportedAndNotCheckpointed(t *testing.T) {
 		if err := db.Update(true, func(*Tx) error { return nil }); !errors.Is(err, ErrDamaged) {
 			t.Errorf("read %v: Update = %v, want ErrDamaged", read, err)
 		}
+	}
+}
+
+// A transaction that outgrows the cache overwrites its own frames, and SQLite then rewrites their headers alone.
+func TestUnsyncedTransactionLargerThanCacheSurvivesCrashOfProcess(t *testing.T) {
+	const entries = 200
+	db := newDB(t)
+	must(t, db.Update(false, func(tx *Tx) error {
+		tx.exec("PRAGMA cache_size = 10")
+		for range 2 {
+			tx.DeleteLog(0, entries)
+			for i := range uint64(entries) {
+				tx.AppendLog(LogEntry{Index: i, Data: make([]byte, pageBytes/2)})
+			}
+		}
+		return nil
+	}))
+	if n, err := countEntries(afterCrash(t, db, false, func(wal []byte) []byte { return wal })); n != entries || err != nil {
+		t.Errorf("%d entries, %v; want %d", n, err, entries)
 	}
 }

@@ -51,7 +51,7 @@ func (o *openLogs) open(path string, file vfs.File) *walFile {
 		o.logs[path] = sums
 	}
 	sums.users++
-	return &walFile{file, sums, sync.OnceFunc(func() {
+	return &walFile{File: file, sums: sums, release: sync.OnceFunc(func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if sums.users--; sums.users == 0 {
@@ -65,6 +65,11 @@ type walFile struct {
 	vfs.File
 	sums    *walChecksums
 	release func()
+
+	// SQLite writes a frame's header and its page with two calls, which WriteAt joins into one system call.
+	frame    []byte // a header that waits for its page, or empty
+	frameAt  int64
+	lastRead int64 // the offset of the last read, if no write has followed; else 0
 }
 
 func isPage(p []byte, offset int64) bool {
@@ -83,11 +88,44 @@ func (f *walFile) WriteAt(p []byte, offset int64) (int, error) {
 	if isPage(p, offset) {
 		f.remember(p, offset)
 	}
+	rewritten := f.lastRead == offset // SQLite corrects a checksum by reading the frame and writing only its header
+	f.lastRead = 0
+	if len(f.frame) > 0 && offset == f.frameAt+frameHeaderBytes {
+		f.frame = append(f.frame, p...)
+		return len(p), f.flush()
+	}
+	if err := f.flush(); err != nil {
+		return 0, err
+	}
+	if len(p) == frameHeaderBytes && offset%frameBytes == walHeaderBytes && !rewritten {
+		f.frame, f.frameAt = append(f.frame, p...), offset
+		return len(p), nil
+	}
 	return f.File.WriteAt(p, offset)
+}
+
+func (f *walFile) flush() (err error) {
+	if len(f.frame) > 0 {
+		_, err = f.File.WriteAt(f.frame, f.frameAt)
+		f.frame = f.frame[:0]
+	}
+	return err
+}
+
+// Sync implements vfs.File.
+func (f *walFile) Sync(flags vfs.SyncFlag) error {
+	if err := f.flush(); err != nil {
+		return err
+	}
+	return f.File.Sync(flags)
 }
 
 // ReadAt implements vfs.File.
 func (f *walFile) ReadAt(p []byte, offset int64) (int, error) {
+	if err := f.flush(); err != nil {
+		return 0, err
+	}
+	f.lastRead = offset
 	n, err := f.File.ReadAt(p, offset)
 	switch {
 	case n == frameBytes: // a replay, in which SQLite verifies the frame
