@@ -46,8 +46,11 @@ func (c *collector) addDeclaredPackages(ctx context.Context, declared *requireme
 		return nil
 	}
 	site, err := c.install(ctx, declared)
+	if err != nil && !strings.Contains(err.Error(), c.Engine.pydanticAdvice()) {
+		err = errors.Join(err, c.explainPinnedPydantic(declared))
+	}
 	if err != nil {
-		return errors.Join(err, c.explainPinnedPydantic(declared))
+		return err
 	}
 	return c.addInstalledPackages(site, []string{"__editable__*"})
 }

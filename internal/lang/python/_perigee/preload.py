@@ -35,8 +35,8 @@ def run() -> None:
         return
     if before['discarded']:
         if not settings.get('warm') and not host.shared:
-            host.warn(f'modules that load in the first request, such as a Django URLconf, use {before["discarded"]} when imported, '
-                      'so every request imports them again, which is slow: move that code into a view, or set isolation = "shared"')
+            host.warn(f'every request imports the Django URLconf or other late modules, which is slow, because they use {before["discarded"]}: '
+                      'import them in top-level code if requests may share the result, or set isolation = "shared"')
         return
     seeds.take_draws()
     used: list[str] = []
