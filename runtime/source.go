@@ -76,6 +76,9 @@ func (q *invocation) startupError(err error, output []string) error {
 	if again := slices.IndexFunc(output, func(line string) bool { return strings.HasPrefix(line, "Additionally, some promises") }); again > 0 {
 		output = output[:again] // the engine repeats the error as an unhandled rejection
 	}
+	if guest.Kind == GuestDeadline {
+		output = append(slices.Clip(output), detail) // the output does not say why the start ended
+	}
 	if len(output) > 0 {
 		detail = strings.Join(output, "\n")
 	}
