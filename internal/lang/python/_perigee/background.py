@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Coroutine
 from typing import Any
 
-from . import host, scheduler
+from . import host, scheduler, wasi
 from .exchange import Exchange
 
 
@@ -34,6 +34,11 @@ class Runner:
             self.run(catch_up())
         try:
             self.run(coroutine)
+        except scheduler.Deadlock:
+            if not exchange.status or exchange.finished or not exchange.has_client or not wait_for_disconnect():
+                raise
+            for task in asyncio.all_tasks(self.loop) - earlier:
+                task.cancel()
         finally:
             self.resumed = host.shared and exchange.has_client
         with contextlib.suppress(scheduler.Deadlock):  # The remaining tasks are idle workers.
@@ -46,6 +51,15 @@ class Runner:
             for task in tasks:
                 task.cancel()
             self.run(asyncio.wait(tasks, timeout=1))
+
+
+def wait_for_disconnect() -> bool:
+    """Keeps an event stream open that waits for events which never come. Nodes of earlier releases cannot."""
+    try:
+        wasi.wait([host.subscribe('http.watch')], None)
+    except (host.HostError, NotImplementedError):
+        return False
+    return True
 
 
 async def catch_up() -> None:
