@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TestPythonDiscardsPreloadedModuleThatUsesNetworkTimeOrRandomness relies on httpcore being preloaded for httpx. The
+// TestPythonDiscardsPreloadedModuleThatUsesNetworkTimeOrRandomness relies on certifi being preloaded for httpx. The
 // module also changes another one, which only a new start can undo.
 func TestPythonDiscardsPreloadedModuleThatUsesNetworkTimeOrRandomness(t *testing.T) {
 	need.Long(t)
@@ -29,7 +29,7 @@ func TestPythonDiscardsPreloadedModuleThatUsesNetworkTimeOrRandomness(t *testing
 	} {
 		dir := t.TempDir()
 		for name, text := range map[string]string{
-			"app.py": "import httpx\ndef handler(request): return httpx.state", "httpx.py": "state = 'untouched'", "httpcore.py": "import httpx\nhttpx.state = 'preloaded'\n" + code,
+			"app.py": "import httpx\ndef handler(request): return httpx.state", "httpx.py": "state = 'untouched'", "certifi.py": "import httpx\nhttpx.state = 'preloaded'\n" + code,
 		} {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 				t.Fatal(err)
