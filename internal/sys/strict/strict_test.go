@@ -82,6 +82,15 @@ warm = { fra = 1 }
 	}
 }
 
+func TestDecodeAcceptsOptionalBoolean(t *testing.T) {
+	var config struct {
+		Hooks *bool `toml:"hooks"`
+	}
+	if _, err := Decode("a.toml", []byte("hooks = false"), &config); err != nil || config.Hooks == nil || *config.Hooks {
+		t.Errorf("got %v, %v; want false", config.Hooks, err)
+	}
+}
+
 func TestDecodeErrorsNamePositionAndCause(t *testing.T) {
 	tests := []struct{ name, text, want string }{
 		{"unknown", "colour = 1", `f.toml:1:1: unknown key "colour" at the top level; known: count, env, fuel, limits, list, name, on, route, size`},

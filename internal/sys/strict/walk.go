@@ -92,6 +92,9 @@ func (w *schemaChecker) resolveDottedKey(t reflect.Type, path string, key unstab
 
 // checkValue type-checks a value, recursing into arrays and inline tables.
 func (w *schemaChecker) checkValue(t reflect.Type, path string, key, v *unstable.Node) {
+	if t.Kind() == reflect.Pointer { // an optional value
+		t = t.Elem()
+	}
 	if !kindMatchesType(t, v.Kind) {
 		w.addProblem(path, key, "got %s: want %s", describeKind(v.Kind), describeType(t, path))
 		return
