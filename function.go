@@ -37,6 +37,10 @@ type Manifest struct {
 
 	Replication string `toml:"replication" json:"replication,omitempty"` // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
 
+	Release  string   `toml:"release" json:"release,omitempty"` // command that each deploy runs before its revision serves; "" = none
+	Args     []string `toml:"args" json:"args,omitempty"`       // command-line arguments of a module, after its name
+	Commands []string `toml:"commands" json:"-"`                // JavaScript files that one-off commands can run; bundled with Source
+
 	Private        bool     `toml:"private" json:"private,omitempty"`                 // no public URL: reachable only by triggers, AllowedCallers and authorized users
 	AllowedCallers []string `toml:"allowed_callers" json:"allowed_callers,omitempty"` // names of the functions that may call a private function; * is a wildcard
 

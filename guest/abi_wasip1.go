@@ -165,6 +165,9 @@ func (*hostResponseSink) writeTrailers(h http.Header) {
 	}
 }
 
+// readFailedFlag is set in the result of read_body if the client's connection has failed. See watchesClient.
+const readFailedFlag = 1 << 33
+
 // requestBody reads the request body as it arrives.
 type requestBody struct {
 	trailer     http.Header // request trailers; filled at EOF
@@ -182,6 +185,9 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	}
 	got := readBody(messageKindRequest, unsafe.Pointer(unsafe.SliceData(p)), uint32(min(len(p), 1<<30)))
 	n := int(uint32(got))
+	if got&readFailedFlag != 0 {
+		return n, io.ErrUnexpectedEOF
+	}
 	if b.eof = got>>32 != 0; b.eof {
 		maps.Copy(b.trailer, readHostHeaders(messageKindRequestTrailer))
 		if n == 0 {

@@ -15,6 +15,7 @@ type requestContext struct {
 	inner    context.Context
 	cancel   context.CancelFunc
 	finished bool
+	unwatch  func() // stops waiting for a disconnect; nil until Done is called
 }
 
 // getOrCreate returns the underlying context, creating it on first use.
@@ -42,16 +43,34 @@ func (c *requestContext) finish() {
 	if c.finished = true; c.cancel != nil {
 		c.cancel()
 	}
+	if c.unwatch != nil {
+		c.unwatch()
+	}
+}
+
+// checkClient cancels the context if the client has disconnected. With watch, it also cancels it if that happens later.
+func (c *requestContext) checkClient(watch bool) context.Context {
+	inner := c.getOrCreate()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case inner.Err() != nil:
+	case clientGone():
+		c.cancel()
+	case watch && c.unwatch == nil:
+		c.unwatch = onClientGone(c.cancel)
+	}
+	return inner
 }
 
 // Deadline returns the time at which the request times out.
 func (c *requestContext) Deadline() (time.Time, bool) { return c.getOrCreate().Deadline() }
 
-// Done is closed when the handler returns or the deadline passes.
-func (c *requestContext) Done() <-chan struct{} { return c.getOrCreate().Done() }
+// Done is closed when the handler returns, the deadline passes or the client disconnects.
+func (c *requestContext) Done() <-chan struct{} { return c.checkClient(true).Done() }
 
 // Err reports why Done was closed.
-func (c *requestContext) Err() error { return c.getOrCreate().Err() }
+func (c *requestContext) Err() error { return c.checkClient(false).Err() }
 
 // Value implements context.Context. A request has no values of its own.
 func (c *requestContext) Value(key any) any { return c.getOrCreate().Value(key) }

@@ -3,9 +3,11 @@ package guest
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
+	"syscall"
 )
 
 // responseSink receives a response. It is implemented by the host and by tests.
@@ -36,6 +38,7 @@ type response struct {
 	trailers []string // names announced in the Trailer header
 
 	bodyStarted       bool // body data or a flush has been sent to out
+	disconnected      bool // the client was gone when data was last sent to it
 	sentByNextHandler bool // the next handler sent the response
 }
 
@@ -89,6 +92,10 @@ func (w *response) Write(p []byte) (int, error) {
 	}
 	if len(w.buf)+len(p) > responseBufferBytes {
 		w.flushBuffer()
+		w.disconnected = clientGone()
+	}
+	if w.disconnected {
+		return 0, errDisconnected
 	}
 	if len(p) < responseBufferBytes {
 		if w.buf == nil {
@@ -115,11 +122,14 @@ func (w *response) Flush() {
 	w.flushBuffer()
 	w.bodyStarted = true
 	w.sink.writeBody(nil)
+	w.disconnected = clientGone()
 }
 
 // FlushError is Flush for http.ResponseController.
 func (w *response) FlushError() error {
-	w.Flush()
+	if w.Flush(); w.disconnected {
+		return errDisconnected
+	}
 	return nil
 }
 
@@ -154,6 +164,9 @@ func (w *response) finish() {
 		w.sink.writeTrailers(trailer)
 	}
 }
+
+// errDisconnected is the error that net/http would get from the connection of a client that has left.
+var errDisconnected error = &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
 
 // errSentByNextHandler is returned by Write after the next handler has sent the response.
 var errSentByNextHandler = errors.New("guest: the next handler has already sent the response")

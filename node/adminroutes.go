@@ -41,6 +41,7 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"GET /v1/explain/route", anyKey, jsonHandler(n.serveExplain)},
 		{"POST /v1/what-if", anyKey, jsonHandler(n.serveWhatIf)},
 		{"GET /v1/engines/{digest}", anyKey, jsonHandler(n.serveHasEngine)},
+		{"POST /v1/functions/{function}/commands", n.functionInScope, stream(n.serveCommand)},
 		{admin.InvokePath, scopeCheckedByHandler, stream(n.serveInvoke)},
 
 		// Changes

@@ -44,6 +44,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
@@ -104,6 +105,7 @@ type Node struct {
 	events          *events.Runner
 	replicator      *worker.Replicator
 	deployer        *deploy.Deployer
+	commands        *runner.Runner
 	certRenewer     *join.Renewer
 	certIssuer      *webcert.Issuer
 	webCertSigner   *webcert.Signer
@@ -241,9 +243,10 @@ func (n *Node) initComponents() error {
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable,
 	})
+	n.initCommands(mux)
 	n.deployer = deploy.New(deploy.Config{
 		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, Control: n.meshLink.Control,
-		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable,
+		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, Commands: n.commands, RecordCommand: n.recordCommand,
 	})
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
 	web := webcert.Config{Identity: n.membership.Identity, Epoch: n.membership.Epoch, CA: n.membership.Web, Gossip: n.gossip, Control: n.meshLink.Control, Logger: n.log}

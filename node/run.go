@@ -78,6 +78,7 @@ func (n *Node) Run(ctx context.Context) error {
 	state := start("state", n.state.Run)
 	// Components stop in reverse order. The health endpoint stops last so that it can report why the node is not ready.
 	inner := []runningComponent{
+		start("commands", n.commands.Run),
 		start("restore", n.runRestore),
 		start("history", n.runHistory),
 		start("address", n.watchAddress),
@@ -148,6 +149,7 @@ func (n *Node) drain(ctx context.Context) {
 	if err := n.proxy.Drain(ctx); err != nil {
 		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}
+	n.commands.Drain(ctx)
 	n.replicateUsageOnExit(ctx)
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.leaveTimeout())
 	defer cancel()

@@ -142,6 +142,9 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 	if err := n.checkUpgradeProgram(ctx, program); err != nil {
 		return err
 	}
+	if c, running := n.commands.Running(); running {
+		return fmt.Errorf("upgrade: it would cut off a running command: wait for it with `perigee run --attach %s %s`, or end it with --stop instead of --attach", c.Handle(), c.Function)
+	}
 	select {
 	case n.upgradeRequests <- program:
 		return nil

@@ -2,7 +2,6 @@ package runtime
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"sync"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/heap"
+	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
 // Lingering is implemented by response writers that account for background work done after Invoke returns.
@@ -22,34 +22,41 @@ type Lingering interface {
 // disconnects. The guest then gets another limits.timeout. This is requested in code rather than in the manifest,
 // because only the code knows which work must not be interrupted.
 type backgroundWork struct {
-	outlivesClient atomic.Bool // the guest has asked to keep running after its client disconnects
-	startTimeout   func()      // starts the timeout for background work
+	request, guest context.Context
+	end            context.CancelCauseFunc // cancels guest
+	timeout        time.Duration
+	client         *abi.Client
+
+	outlivesClient atomic.Bool // the guest keeps running after its client disconnects
+	requested      bool        // the guest has asked for background work
+	delivered      atomic.Bool // the client has the whole response
+	timedOut       atomic.Bool // the request was canceled at its deadline
+	timerOnce      sync.Once
 	deadline       atomic.Pointer[time.Time]
-	responseDone   chan Usage // receives the usage when the response is complete; capacity 1
+	responseDone   chan Usage // receives the usage when the response is complete; nil unless the guest has its own goroutine
 }
 
-// serveDetached runs serve in a goroutine and returns when the response is complete. The goroutine may keep running.
-func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usage, error) {
-	guestCtx, end := context.WithCancelCause(context.WithoutCancel(ctx))
-	l := &backgroundWork{responseDone: make(chan Usage, 1)}
-	l.startTimeout = sync.OnceFunc(func() {
+// startTimeout starts the timeout for background work.
+func (l *backgroundWork) startTimeout() {
+	l.timerOnce.Do(func() {
 		last := time.Time{}
-		if q.rev.timeout > 0 {
-			last = time.Now().Add(q.rev.timeout)
-			late := time.AfterFunc(q.rev.timeout, func() { end(errDeadline) })
-			context.AfterFunc(guestCtx, func() { late.Stop() })
+		if l.timeout > 0 {
+			last = time.Now().Add(l.timeout)
+			late := time.AfterFunc(l.timeout, func() { l.end(errDeadline) })
+			context.AfterFunc(l.guest, func() { late.Stop() })
 		}
 		l.deadline.Store(&last)
 	})
-	q.background = l
-	stop := context.AfterFunc(ctx, func() {
-		cause := context.Cause(ctx)
-		if !l.outlivesClient.Load() || errors.Is(cause, errDeadline) || errors.Is(cause, context.DeadlineExceeded) {
-			end(cause)
-			return
-		}
-		l.startTimeout()
-	})
+}
+
+// canLinger reports whether the guest can keep running after Invoke has returned.
+func (q *invocation) canLinger() bool { return q.background != nil && q.background.responseDone != nil }
+
+// serveDetached runs serve in a goroutine and returns when the response is complete. The goroutine may keep running.
+func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usage, error) {
+	guestCtx, release := q.detach(ctx)
+	l := q.background
+	l.responseDone = make(chan Usage, 1)
 	type result struct {
 		usage  Usage
 		err    error
@@ -61,11 +68,10 @@ func (q *invocation) serveDetached(ctx context.Context, next http.Handler) (Usag
 		var res result
 		defer func() {
 			res.failed = recover()
-			stop()
-			end(nil)
+			release()
 			ended <- res
 		}()
-		res.usage, res.err = q.serve(detachedContext{guestCtx, ctx, l}, next)
+		res.usage, res.err = q.serve(guestCtx, next)
 	}()
 	select {
 	case res := <-ended:
@@ -109,7 +115,7 @@ func (o detachedContext) Deadline() (time.Time, bool) {
 // the response and detaches the guest.
 func (q *invocation) continueInBackground(answered bool) {
 	l, x := q.background, q.exchange
-	if l == nil {
+	if !q.canLinger() {
 		// A program did not declare its background work. This client has to wait for it, but later ones do not.
 		if !q.preparingImage {
 			q.rev.mayOutliveClient.Store(true)
@@ -117,11 +123,16 @@ func (q *invocation) continueInBackground(answered bool) {
 		return
 	}
 	l.outlivesClient.Store(true)
+	l.requested = true
 	x.Answer.Alone()
 	if !answered || q.guestResponded {
 		return
 	}
 	x.Await(func() { x.Must(x.Answer.Finish()) })
+	if x.Answer.Lost() { // Nobody waits, and the result of Invoke must say that the request was abandoned.
+		return
+	}
+	l.delivered.Store(true)
 	x.Answer.Leave()
 	if q.component != nil {
 		x.Await(q.interruptBodyRead)

@@ -204,6 +204,8 @@ func startComponent(ctx context.Context, q *invocation) error {
 
 func saveComponentState(q *invocation) (err error) {
 	q.rev.mayOutliveClient.Store(q.component.Startup().Lingers)
+	q.rev.outlivesClient = q.component.Startup().OutlivesClient
+	q.rev.runsCommand = q.component.Startup().RunsCommand
 	q.rev.primed = q.component.Startup().NeedsPriming
 	if q.rev.program != nil {
 		q.rev.startFiles = q.component.TakeStartFiles()
@@ -234,7 +236,8 @@ func (q *invocation) componentConfig() wasip2.Config {
 		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve,
 		DiscardedPreload: q.rev.discardedPreload,
 
-		Lingers: q.background != nil, SkipWarmUp: q.rev.skipWarmUp, Shared: q.instance.Shared(), Primed: q.rev.primed,
+		Lingers: q.canLinger(), SkipWarmUp: q.rev.skipWarmUp, Shared: q.instance.Shared(), Primed: q.rev.primed,
+		Command:    q.rev.command.args(),
 		StartFiles: q.rev.startFiles, Modified: modified,
 	}
 }

@@ -46,6 +46,8 @@ type invocation struct {
 	holdsCPU         bool            // the request holds a slot in the CPU limiter
 	guestResponded   bool            // the guest has returned with a response
 	instanceReusable bool            // the request finished without a guest error, so the instance is reusable
+	abandoned        bool            // the guest ran on after its client had left
+	sawDisconnect    bool            // a sleep has ended because the client left
 	finalUsage       *Usage          // final usage, set when the instance is released
 	background       *backgroundWork // nil if the guest must stop when its client disconnects
 }
@@ -63,6 +65,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		Limits:  r.limits,
 		Await:   q.awaitIO,
 		Linger:  q.continueInBackground,
+		Outlive: q.outliveClient,
 		Charge:  q.chargeFuel,
 		Take:    i.Take,
 	}
@@ -71,6 +74,9 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		q.exchange.Log.Translate = rev.program.Places
 	}
 	q.exchange.Log.Tag(req.Header.Get(abi.RequestID), rev.onLogLine)
+	if rev.command != nil {
+		q.exchange.Log.Redirect = q.writeCommandOutput
+	}
 	q.outbound = outbound.NewCall(q.exchange, rev.outboundTransport)
 	q.flushResponse = func() {
 		if a := q.exchange.Answer; a.Waits() {
@@ -78,13 +84,16 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		}
 	}
 	c := wasip1.Config{
-		Args: []string{rev.function}, Env: rev.environ, Files: rev.files,
+		Args: rev.args, Env: rev.environ, Files: rev.files,
 		Stdout: q.exchange.Log.Stream(slog.LevelInfo), Stderr: q.exchange.Log.Stream(slog.LevelWarn),
 		Sleep: q.sleep, Check: q.abortIfCanceled, Charge: q.chargeFuel,
 		Connect: q.connect,
 		Temp:    i.TakeBeside, Random: q.exchange.Draws.Random, Clock: q.exchange.Draws.Time,
 	}
-	if rev.hooks.configureWASI != nil {
+	if rev.outlivesClient {
+		c.ClientGone = func() <-chan struct{} { return q.exchange.Answer.Client.Gone() }
+	}
+	if rev.hooks.configureWASI != nil && rev.command == nil {
 		rev.hooks.configureWASI(q, &c)
 	}
 	q.wasiPreview1 = wasip1.New(c)
@@ -214,6 +223,9 @@ func (q *invocation) finish() Usage {
 	q.releaseCPU()
 	q.close()
 	u := q.usage()
+	if q.abandoned {
+		u.Exception = "" // a broken pipe is not the function's error
+	}
 	q.finalUsage = &u
 	q.instance.End(q.instanceReusable)
 	return u
@@ -227,7 +239,13 @@ func (q *invocation) sleep(d time.Duration, wake <-chan struct{}) {
 		q.flushResponse()
 		t := time.NewTimer(d)
 		defer t.Stop()
+		var gone <-chan struct{}
+		if wake != nil && !q.sawDisconnect {
+			gone = x.Answer.Client.Gone()
+		}
 		select {
+		case <-gone:
+			q.sawDisconnect = true
 		case <-t.C:
 		case <-wake:
 		case <-q.ctx.Done():
@@ -282,8 +300,8 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 		return recorded
 	}
 	if cause := context.Cause(ctx); cause != nil && (recorded != nil || errors.Is(err, cause)) {
-		if errors.Is(cause, errDeadline) || errors.Is(cause, context.DeadlineExceeded) {
-			return &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", time.Since(q.started).Round(time.Millisecond))}
+		if isDeadline(cause) {
+			return q.deadlineError()
 		}
 		return cause
 	}
@@ -324,6 +342,10 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 		}
 	}
 	return guest
+}
+
+func (q *invocation) deadlineError() error {
+	return &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", time.Since(q.started).Round(time.Millisecond))}
 }
 
 // crashDetail returns the crash message from the guest's log in parentheses, or "".

@@ -91,7 +91,7 @@ var errDeadline = errors.New("limits.timeout")
 //  3. a *GuestError: the guest failed. The caller must send an error response or, if Usage.Sent is true,
 //     abort the response.
 //  4. any other error: the request was canceled (the error wraps the cause of ctx) or the connection
-//     failed. The caller handles Usage.Sent as in case 3.
+//     failed. The caller handles Usage.Sent as in case 3. A guest that outlives its client has run to its end by then.
 //
 // A panic in next propagates to the caller. On a timeout, Invoke expires the connection's deadlines, if w supports
 // that, so that a slow client cannot block it.
@@ -124,8 +124,16 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	r.config.Metrics.inFlight.Inc()
 	end := interruptIOOnCancel(ctx, w, q.exchange.Answer)
 	defer func() { end(err == nil) }()
+	if rev.outlivesClient && rev.program == nil {
+		next = q.withClientContext(ctx, next)
+	}
 	if rev.mayOutliveClient.Load() {
 		return q.serveDetached(ctx, next)
+	}
+	if rev.outlivesClient {
+		guestCtx, release := q.detach(ctx)
+		defer release()
+		return q.serve(guestCtx, next)
 	}
 	return q.serve(ctx, next)
 }
@@ -141,7 +149,7 @@ func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage,
 		r.config.Metrics.invokeSeconds.Observe(usage.Wall.Seconds())
 		r.config.Metrics.invocations.WithLabelValues(outcomeLabel(usage, err)).Inc()
 	}()
-	if err = q.run(ctx, next); err != nil {
+	if err = q.abandonedResult(q.run(ctx, next)); err != nil {
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
 	}
 	if names := q.exchange.Answer.Dropped(); len(names) > 0 {

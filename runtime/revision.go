@@ -32,6 +32,7 @@ type Spec struct {
 	Files    fs.FS             // optional files, mounted read-only at "/" and read concurrently
 	Limits   perigee.Limits    // zero Memory means the default; zero Timeout, Fuel and Concurrency mean unlimited
 	Env      map[string]string // the guest's environment
+	Args     []string          // a module's command-line arguments, after the function's name
 	Outbound http.RoundTripper // authorizes and sends outbound requests; nil denies them
 	Dial     socket.Dialer     // authorizes and opens TCP connections; nil denies them
 	Resolve  socket.Resolver   // answers the DNS queries of a Program; nil refuses them
@@ -40,6 +41,8 @@ type Spec struct {
 	// only random values generated during startup. With "fresh", the guest is restarted for each request. With
 	// "shared", instances are reused without being reset.
 	Isolation string
+
+	command *Command // set by RunCommand
 }
 
 // Line is a line of guest output, sanitized for display in a terminal.
@@ -61,12 +64,15 @@ type revision struct {
 	startupHandles            wasip2.Handles // component resources that the guest opened during startup
 	module                    *sandbox.Module
 	mayOutliveClient          atomic.Bool      // the guest may keep running after its client disconnects
+	outlivesClient            bool             // every request runs on after a disconnect; see disconnect.go
 	mayShareStartupRandomness bool             // requests may share random values from startup
 	randStates                goRandStateAddrs // addresses of Go's random number generators in the memory image
 	compileRecord             compileRecord
 	linkedEngine              *wasmbin.Rewritten // the linked language engine, or nil if not read yet
 	env                       map[string]string
 	environ                   []string // env as NAME=value strings
+	args                      []string // a module's command line
+	command                   *Command // nil unless the revision is loaded for one command
 	outboundTransport         http.RoundTripper
 	dial                      socket.Dialer
 	resolve                   socket.Resolver
@@ -85,6 +91,7 @@ type revision struct {
 	discardedPreload string // why the program skips its optional startup work; "" = it does not
 	primed           bool   // see wasip2.Call.Prime
 	startupWarning   string // a warning for the function's author, or ""
+	runsCommand      bool   // the program has accepted the command
 
 	startFiles *wasip2.StartFiles // the files that a program created or opened during startup
 
@@ -163,6 +170,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		timeout: time.Duration(spec.Limits.Timeout), fuelLimit: spec.Limits.Fuel,
 		maxConcurrent: int32(spec.Limits.Concurrency), reportedCapacity: int32(spec.Limits.Concurrency),
 		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),
+		args: append([]string{spec.Function}, spec.Args...), command: spec.command,
 	}
 	if r.config.Lines != nil {
 		rev.onLogLine = func(l abi.Line) {
@@ -240,6 +248,7 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 			return asRefusedError(err)
 		}
 	}
+	_, rev.outlivesClient = module.Export(watchesClientExport)
 	if rev.program != nil {
 		rev.linkedEngine = module // reused by other programs on this engine
 	}

@@ -49,6 +49,8 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 		Long: "Deploy runs the manifest's build command, validates the function and uploads a revision signed with\n" +
 			"your key. One node compiles it and another stores a copy before it goes live. The command then waits\n" +
 			"until the revision has passed its canary and the planned replicas are warm (loaded and ready to serve).\n\n" +
+			"If the manifest has a release command, it runs once before the revision serves, and its failure stops\n" +
+			"the deploy.\n\n" +
 			"If the function has state, deploy waits up to five more seconds for the replicas of the state, then prints\n" +
 			"the guarantee that holds for writes and their latency.\n\n" +
 			"The exit status is 1 if the revision does not go live, fails its canary, is not ready in time, or\n" +
@@ -110,6 +112,11 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	}
 	if d.name != "" && planned.Environment.Name == "" {
 		if err := moveRoutesToDefaultHost(ctx, p, m, d.dir, stderr); err != nil {
+			return err
+		}
+	}
+	if m.Release != "" { // its output is subject to residency
+		if p, err = d.target.viaResidency(ctx, p, m.Name, m.Placement.Residency); err != nil {
 			return err
 		}
 	}

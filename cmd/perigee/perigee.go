@@ -34,6 +34,11 @@ func usageErrorf(format string, args ...any) error { return usageError{fmt.Error
 // errAlreadyPrinted is returned by commands that have already printed their error.
 var errAlreadyPrinted = errors.New("reported")
 
+// exitStatus is returned by a command that passes on the exit status of a program.
+type exitStatus int
+
+func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
+
 // run runs one command and returns the exit status.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	var t clusterTarget
@@ -46,11 +51,14 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	addCompletion(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	var usage usageError
+	var status exitStatus
 	switch {
 	case err == nil:
 		return 0
 	case errors.Is(err, errAlreadyPrinted):
 		return 1
+	case errors.As(err, &status):
+		return int(status)
 	case errors.As(err, &usage):
 		fmt.Fprintf(stderr, "%s\nusage: %s\n", formatError(cmd, err), cmd.UseLine())
 		return 2
@@ -90,7 +98,7 @@ func newRoot(t *clusterTarget) *cobra.Command {
 		}
 	}
 	add("Develop", newNewCommand(t), newDev(t), newCheck(t), newBuild(t), newTypes(t))
-	add("Release", newDeploy(t), newPreview(t), newSplit(t), newPromote(t), newRollback(t), newSecret(t), newRmCommand(t))
+	add("Release", newDeploy(t), newPreview(t), newSplit(t), newPromote(t), newRollback(t), newRunCommand(t), newSecret(t), newRmCommand(t))
 	add("Inspect", newLsCommand(t), newShowCommand(t), newInvoke(t), newLogs(t), newTail(t), newStatus(t), newHistory(t), newDashboard(t))
 	add("Data", newState(t), newQueue(t), newCron(t), newTrigger(t), newCache(t))
 	add("Placement", newPlan(t), newPlacement(t), newExplain(t), newWhatIf(t), newRegion(t))

@@ -240,6 +240,7 @@ type DeployEvent struct {
 	Error    string             `json:"error,omitempty"`
 	Code     string             `json:"code,omitempty"`   // set with Error: CodeRestarting, or "" for any other cause
 	Output   string             `json:"output,omitempty"` // set with Error: the output of a program that failed to start
+	Data     []byte             `json:"data,omitempty"`   // set with StepOutput
 }
 
 // CodeRestarting is the error code of a deploy that was aborted because a new process took over the node. The deploy
@@ -251,6 +252,9 @@ const CodeRestarting = "restarting"
 const (
 	StepAdmitted = "admitted" // Node has stored, validated and loaded the bundle
 	StepAnswered = "answered" // Node has probed the function; Detail has the request and the result
+	StepRelease  = "release"  // Node has started the release command; Detail has the command
+	StepOutput   = "output"   // Data is the next part of the release command's output
+	StepReleased = "released" // the release command has succeeded
 	StepCopied   = "copied"   // Node has stored a second copy
 	StepWaiting  = "waiting"  // Node cannot accept the bundle now; Detail has the reason
 	StepRecorded = "recorded" // the revision is live

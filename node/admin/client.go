@@ -200,9 +200,12 @@ func (c *Client) Deploy(ctx context.Context, revision, pointer []byte, bundle io
 	if err == nil {
 		err = io.ErrUnexpectedEOF
 	}
-	return DeployEvent{}, fmt.Errorf("deploy through %s: the response ended early: %w; run the deploy again: it "+
-		"continues where this one stopped", c.name, err)
+	return DeployEvent{}, fmt.Errorf("deploy through %s: %w: %w; run the deploy again: it "+
+		"continues where this one stopped", c.name, ErrDeployCutOff, err)
 }
+
+// ErrDeployCutOff matches the error of a deploy whose connection ended before the result arrived.
+var ErrDeployCutOff = errors.New("the response ended early")
 
 // uploadEngine uploads a language engine unless a node already has it. The deploy's records authorize the upload.
 func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func() ([]byte, error), revision, pointer []byte) error {

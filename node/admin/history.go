@@ -57,6 +57,8 @@ func (c Change) Description() string {
 		ActionSecretSet:      "set secret " + target + " of " + c.Function,
 		ActionSecretRemove:   "removed secret " + target + " of " + c.Function,
 		ActionCachePurge:     "purged the cache of " + cmp.Or(c.Function, "all functions"),
+		ActionCommandStart:   "started command " + target + " of " + revision,
+		ActionCommandEnd:     "ended command " + target + " of " + revision,
 		ActionTokenCreate:    "created token " + target,
 		ActionTokenRevoke:    "revoked token " + target,
 		ActionKeyAdd:         "added key " + target,
@@ -94,6 +96,8 @@ const (
 	ActionSecretSet    Action = "secret_set"
 	ActionSecretRemove Action = "secret_remove"
 	ActionCachePurge   Action = "cache_purge"
+	ActionCommandStart Action = "command_start" // a one-off command or a release command began; Target identifies it
+	ActionCommandEnd   Action = "command_end"
 
 	// ActionRolloutFailed is automatic. Target is the revision that failed, and Revision is the one that serves instead, if any.
 	ActionRolloutFailed Action = "rollout_failed"

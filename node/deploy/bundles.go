@@ -20,6 +20,8 @@ import (
 //	POST /bundles                   store the archive that follows (unless already stored), then compile, load and
 //	                                probe the function -> the probe's DeployEvent, if there was a probe
 //	POST /bundles/fetch/{node}      download the bundle from that node and compile it
+//	POST /bundles/release           start or follow the release command; a command.Cursor follows -> a command.Status
+//	GET  /bundles/release/{function}  the command.Info of a running release command, or null
 //
 // Both sides enforce the hard placement rules, so a node outside a function's residency neither requests nor receives
 // its bundle.
@@ -31,6 +33,8 @@ func (d *Deployer) BundleHandler(trackWrite func(http.Handler) http.Handler) htt
 	mux.HandleFunc("POST /bundles/offer", d.serveBundleOffer)
 	mux.Handle("POST /bundles", trackWrite(http.HandlerFunc(d.serveUpload)))
 	mux.Handle("POST /bundles/fetch/{node}", trackWrite(http.HandlerFunc(d.serveFetch)))
+	mux.Handle("POST /bundles/release", control.MembersOnly(d.serveRelease))
+	mux.Handle("GET /bundles/release/{function}", control.MembersOnly(d.serveRunningRelease))
 	return mux
 }
 

@@ -18,7 +18,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -44,6 +46,8 @@ type Deployer struct {
 	metrics          *Metrics
 	log              *slog.Logger
 	disposable       bool
+	commands         *runner.Runner
+	recordCommand    func(command.Info)
 
 	deploySemaphore chan struct{} // semaphore for concurrent deploys
 	commitMu        sync.Mutex    // serializes commits so that the second of two concurrent deploys detects the conflict
@@ -71,6 +75,9 @@ type Config struct {
 	Metrics *Metrics
 	Logger  *slog.Logger
 
+	Commands      *runner.Runner     // runs release commands
+	RecordCommand func(command.Info) // adds a release command that a peer runs to this node's history
+
 	Disposable bool // see node.Config
 }
 
@@ -79,13 +86,15 @@ func New(cfg Config) *Deployer {
 	return &Deployer{
 		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State,
 		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
+		commands: cfg.Commands, recordCommand: cfg.RecordCommand,
 	}
 }
 
 // Deploy performs one deploy and calls progress after each step.
 func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive io.Reader, progress func(admin.DeployEvent)) (last admin.DeployEvent, err error) {
 	defer func() { d.metrics.countDeploy(err) }()
-	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %v", Timeout))
+	timeout := Timeout + releaseTimeout(revision)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v", timeout))
 	defer cancel()
 	select {
 	case d.deploySemaphore <- struct{}{}:
@@ -100,6 +109,12 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	first, err := d.deliverBundle(ctx, fn, plan, archive, progress, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
+	}
+	if d.needsRelease(fn) {
+		if err := d.runRelease(ctx, fn, first, progress, revision, pointer); err != nil {
+			return last, fmt.Errorf("deploy %s: the revision is not live: %w", fn.Name, err)
+		}
+		defer func() { err = afterRelease(err) }()
 	}
 	if !d.disposable {
 		d.copyToSecondReplica(ctx, fn, plan, first, progress, revision, pointer)

@@ -51,6 +51,9 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 				return fmt.Errorf("on %s: %w", d.self, wrapUploadTimeout(err))
 			}
 		}
+		if d.awaitsRelease(fn) { // The probe may need what the release command does.
+			return d.replicator.Ensure(ctx, fn.Live, perigee.Held, "")
+		}
 		to := perigee.Warm
 		if live := d.gossip.View().Desired.Functions[fn.Name]; live != nil && live.Live.ID == fn.Live.ID {
 			to = perigee.Held

@@ -223,10 +223,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	if err != nil {
 		return fmt.Errorf("read the bundle of %s %s: %w", name, rev.ID, err)
 	}
-	spec := runtime.Spec{
-		Function: name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.sourceProgram(rev, b), Files: zoneinfo.Files(b.Files),
-		Limits: rev.Manifest.Limits, Isolation: rev.Manifest.Isolation,
-	}
+	spec := r.newSpec(rev, b)
 	if state, _ := r.canaries.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it
 		if err := r.compile(ctx, &spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
@@ -238,20 +235,8 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		h.lastRequestUnixNanos.Store(old.lastRequestUnixNanos.Load()) // a revision that is loaded ahead of expected traffic keeps its last request time
 	}
 	if to == perigee.Warm {
-		if h.transports, err = r.newGuestTransports(rev, b); err != nil {
+		if h.transports, err = r.connectGuest(ctx, rev, b, &spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
-		}
-		asking, cancel := context.WithTimeout(ctx, baseDownloadTimeout) // secret keys may have to be fetched from peers
-		env, err := r.secrets.guestEnv(asking, &rev.Manifest)
-		cancel()
-		if err != nil {
-			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
-		}
-		if spec.Env, spec.Outbound, spec.Dial = env, h.transports.guestRoundTripper, h.transports.dialer(); b.Source != nil {
-			spec.Program.Files = engine.WithGeneratedFiles(b.Source, env)
-			if spec.Dial != nil {
-				spec.Resolve = h.transports.outbound.Resolve
-			}
 		}
 		load := r.loadAsCanary
 		if again {
@@ -273,6 +258,34 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		r.goroutines.Go(func() { r.probe(rev, h) })
 	}
 	return nil
+}
+
+// newSpec describes a revision to the runtime, which is enough to compile it.
+func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) runtime.Spec {
+	m := &rev.Manifest
+	return runtime.Spec{
+		Function: m.Name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.sourceProgram(rev, b), Files: zoneinfo.Files(b.Files),
+		Limits: m.Limits, Isolation: m.Isolation, Args: m.Args,
+	}
+}
+
+// connectGuest adds a revision's variables, secrets and transports to spec.
+func (r *Replicator) connectGuest(ctx context.Context, rev *perigee.Revision, b *bundle.Bundle, spec *runtime.Spec) (t guestTransports, err error) {
+	if t, err = r.newGuestTransports(rev, b); err != nil {
+		return t, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, baseDownloadTimeout) // secret keys may have to be fetched from peers
+	defer cancel()
+	if spec.Env, err = r.secrets.guestEnv(ctx, &rev.Manifest); err != nil {
+		return t, err
+	}
+	if spec.Outbound, spec.Dial = t.guestRoundTripper, t.dialer(); b.Source != nil {
+		spec.Program.Files = engine.WithGeneratedFiles(b.Source, spec.Env)
+		if spec.Dial != nil {
+			spec.Resolve = t.outbound.Resolve
+		}
+	}
+	return t, nil
 }
 
 // compile compiles a revision's module or language engine.

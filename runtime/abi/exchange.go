@@ -49,6 +49,9 @@ type Exchange struct {
 	// disconnects.
 	Linger func(answered bool)
 
+	// Outlive sets Answer.Client, if the guest was prepared for running on after a disconnect. It may be nil.
+	Outlive func()
+
 	// Charge deducts fuel for bytes that a host function processed. It must be called outside Await, and may be nil.
 	Charge func(bytes int)
 	// Take reserves memory for host-side buffers and reports whether it succeeded. If nil, there is no budget.

@@ -56,6 +56,8 @@ type Log struct {
 	Dropped        *atomic.Int64 // counter of dropped bytes, shared with the caller
 
 	Translate func(string) string // rewrites each line, for example with a source map; may be nil
+	// Redirect, if it is not nil, receives standard output and standard error as they are, instead of the log.
+	Redirect func(slog.Level, []byte)
 
 	partialLines map[slog.Level][]byte // unterminated lines of standard output and standard error
 	crashMessage string                // the last line that looks like a crash message
@@ -154,6 +156,10 @@ type Stream struct {
 // Write logs each complete line. It never fails, so that logging cannot affect the guest.
 func (s *Stream) Write(p []byte) (int, error) {
 	n := len(p)
+	if s.log.Redirect != nil {
+		s.log.Redirect(s.level, p)
+		return n, nil
+	}
 	rest := s.log.partialLines[s.level]
 	for len(p) > 0 {
 		line, after, whole := bytes.Cut(p, []byte{'\n'})

@@ -28,7 +28,11 @@ type Answer struct {
 	hasUnflushedData bool   // some body data has not been flushed
 	outlivesClient   bool   // the guest may keep running after the client disconnects
 	discardWrites    bool   // further writes are silently discarded
+	lost             bool   // a part of the response was discarded because Client had disconnected
 	droppedHeaders   []string
+
+	// Client is set if the guest runs on after a disconnect. The rest of the response is then discarded.
+	Client *Client
 
 	// Guess enables content sniffing with http.DetectContentType for responses without a Content-Type.
 	Guess bool
@@ -97,9 +101,21 @@ func (a *Answer) Leave() { a.discardWrites, a.hasUnflushedData = true, false }
 // Left reports whether further writes are discarded because the response is complete or the client has disconnected.
 func (a *Answer) Left() bool { return a.discardWrites }
 
+// Lost reports whether a part of the response was discarded because Client had disconnected.
+func (a *Answer) Lost() bool { return a.lost }
+
+// loseIfGone discards the rest of the response if Client has disconnected, and reports whether it did.
+func (a *Answer) loseIfGone() bool {
+	if a.Client.Err() != nil {
+		a.Leave()
+		a.lost = true
+	}
+	return a.lost
+}
+
 // appendBody appends to the body without checking Limits.Response.
 func (a *Answer) appendBody(p []byte) error {
-	if a.discardWrites {
+	if a.discardWrites || len(p) > 0 && a.loseIfGone() {
 		return nil
 	}
 	a.bytesWritten += int64(len(p))
@@ -134,7 +150,7 @@ func (a *Answer) Flush() error {
 		return nil
 	}
 	a.hasUnflushedData = false
-	if err := a.sendBuffered(nil); err != nil {
+	if err := a.sendBuffered(nil); err != nil || a.lost {
 		return err
 	}
 	_ = http.NewResponseController(a.w).Flush() // not all writers support flushing
@@ -152,7 +168,7 @@ func (a *Answer) Finish() error {
 			return err
 		}
 	}
-	if err := a.sendBuffered(nil); err != nil {
+	if err := a.sendBuffered(nil); err != nil || a.lost {
 		return err
 	}
 	if a.contentLength >= 0 && a.bytesWritten != a.contentLength && !a.omitsBody() {
@@ -191,13 +207,16 @@ func (a *Answer) sendBuffered(next []byte) error {
 }
 
 func (a *Answer) sendBody(p []byte) error {
-	if len(p) == 0 {
+	if len(p) == 0 || a.loseIfGone() {
 		return nil
 	}
 	if a.contentLength >= 0 && a.bytesWritten > a.contentLength {
 		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("body is longer than Content-Length %d", a.contentLength)}
 	}
-	if _, err := a.w.Write(p); err != nil && a.outlivesClient {
+	if _, err := a.w.Write(p); err != nil && a.Client != nil {
+		a.Client.Disconnect(fmt.Errorf("send the response: %w", err))
+		a.loseIfGone()
+	} else if err != nil && a.outlivesClient {
 		a.Leave()
 	} else if err != nil {
 		return fmt.Errorf("send the response: %w", err)
@@ -217,7 +236,7 @@ func (a *Answer) sendEarlyHints() {
 
 // sendHeaders sends the headers once. total is the body length, or -1 if unknown. start is the beginning of the body.
 func (a *Answer) sendHeaders(total int64, start []byte) error {
-	if a.headersSent {
+	if a.headersSent || a.loseIfGone() {
 		return nil
 	}
 	declared := a.declaredLength()

@@ -79,6 +79,9 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 	if err != nil {
 		return nil, err
 	}
+	if err := p.addCommands(program); err != nil {
+		return nil, err
+	}
 	if zone := m.Env["TZ"]; !slices.Contains([]string{"", "UTC", ":UTC", "Etc/UTC", "UTC0", "GMT"}, zone) {
 		program.Notes = append(program.Notes, fmt.Sprintf("the variable TZ has no effect, because local time is always UTC: pass timeZone: %q to Intl and the toLocaleString methods", zone))
 	}
@@ -90,6 +93,10 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 }
 
 func (p *Project) bundleJavaScript() (*source.Program, error) {
+	return source.Bundle(p.Dir, cmp.Or(p.entryFile, p.Manifest.Source), p.bundlerOptions())
+}
+
+func (p *Project) bundlerOptions() source.Options {
 	m := p.Manifest
 	o := source.Options{Warm: m.WarmPaths(), Shared: m.Isolation == "shared", Include: m.Include, Platform: p.bundlerPlatformOptions()}
 	o.NoStartupHooks = p.startupHooksDisabled()
@@ -99,7 +106,7 @@ func (p *Project) bundleJavaScript() (*source.Program, error) {
 		maps.Copy(define, o.Platform.Define)
 		o.Platform.Define = define
 	}
-	return source.Bundle(p.Dir, cmp.Or(p.entryFile, m.Source), o)
+	return o
 }
 
 // startupHooksDisabled reports whether the manifest says startup_hooks = false.

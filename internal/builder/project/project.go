@@ -192,6 +192,9 @@ func load(dir, file string, o Options) (*Project, error) {
 	if err = p.nameFunction(""); err == nil && o.Dev {
 		err = p.applyLocalVariables()
 	}
+	if err == nil && !doc.Has("release") && !doc.Has("environments."+o.Environment.Name+".release") {
+		err = p.applyProcfileRelease()
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,9 @@
 package project
 
 import (
+	"cmp"
+	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,6 +20,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node"
@@ -34,10 +39,14 @@ func TestMain(m *testing.M) {
 // Each archive starts with steps of these forms:
 //
 //	deploy DIR [=> START ERROR]
+//	deploy DIR => release: TEXT [| TEXT…]
+//	run WORD… => TEXT [| TEXT…]
+//	LEAVE PATH [PATH]
 //	METHOD PATH [Header:value…] [body:TEXT] => TEXT [| TEXT…]
 //
 // Requests go to the last function deployed. "STATUS BODY", followed by the headers, must contain each TEXT. The method
 // CRON runs a schedule, and POLL repeats a GET until it matches. internal/test/apps compares with reference runtimes.
+// LEAVE disconnects once the response has begun, or once the second path responds with "begun".
 // In the files, $GUEST stands for the directory of the guest module.
 func TestSampleProjectsRunOnCluster(t *testing.T) {
 	need.Long(t)
@@ -69,6 +78,10 @@ func TestSampleProjectsRunOnCluster(t *testing.T) {
 				step, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
 				if dir, ok := strings.CutPrefix(step, "deploy "); ok {
 					s.deploy(dir, want)
+				} else if words, ok := strings.CutPrefix(step, "run "); ok {
+					s.run(strings.Fields(words), want)
+				} else if paths, ok := strings.CutPrefix(step, "LEAVE "); ok {
+					s.leave(strings.Fields(paths))
 				} else if step != "" && step[0] != '#' {
 					s.expect(strings.Fields(step), want)
 				}
@@ -100,8 +113,13 @@ func (s *session) deploy(dir, wantOutput string) {
 	s.check(err)
 	s.function = p.Manifest.Name
 	ctx, operator := s.t.Context(), s.cluster.Operator()
-	_, err = operator.DeployWith(ctx, node.DeployOptions{Rollout: placement.RolloutAll}, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), archive.Open(), func(node.DeployEvent) {})
-	if wantOutput != "" {
+	var output []byte
+	_, err = operator.DeployWith(ctx, node.DeployOptions{Rollout: placement.RolloutAll}, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), archive.Open(), func(e node.DeployEvent) {
+		output = append(output, e.Data...)
+	})
+	if want, ok := strings.CutPrefix(wantOutput, "release: "); ok {
+		s.contains("deploy "+dir, string(output), want)
+	} else if wantOutput != "" {
 		if start, ok := errors.AsType[*node.StartError](err); !ok || !strings.Contains(start.Output, wantOutput) {
 			s.t.Errorf("deploy %s: got %v, want a start error with %q", dir, err, wantOutput)
 		}
@@ -114,6 +132,55 @@ func (s *session) deploy(dir, wantOutput string) {
 		}
 	}
 	s.t.Fatalf("%s did not become ready", s.function)
+}
+
+func (s *session) contains(step, got, want string) {
+	for text := range strings.SplitSeq(want, " | ") {
+		if !strings.Contains(got, text) {
+			s.t.Errorf("%s: want %s, got %s", step, text, got)
+		}
+	}
+}
+
+func (s *session) run(args []string, want string) {
+	ctx, operator := s.t.Context(), s.cluster.Operator()
+	fn, _, err := operator.Function(ctx, s.function)
+	s.check(err)
+	signed, err := operator.SignCommand(ctx, command.Request{
+		Node: s.cluster.Members()[1].ID(), ID: strings.ToLower(rand.Text()), Function: s.function, Revision: fn.Live.ID, Args: args, Timeout: 2 * time.Minute,
+	})
+	s.check(err)
+	output := map[bool]string{}
+	info, err := command.Follow(ctx, command.Cursor{Start: true}, func(ctx context.Context, at command.Cursor) (command.Status, error) {
+		return operator.CallCommand(ctx, s.function, command.Call{Signed: signed, Cursor: at})
+	}, func(status command.Status) {
+		for _, c := range status.Output {
+			output[c.Stderr] += string(c.Data)
+		}
+	})
+	s.check(err)
+	result := cmp.Or(info.Error, fmt.Sprint("status ", info.Exit))
+	s.contains(fmt.Sprint("run ", args), fmt.Sprintf("%s\nstdout: %s\nstderr: %s", result, output[false], output[true]), want)
+}
+
+func (s *session) leave(paths []string) {
+	ctx, leave := context.WithCancel(s.t.Context())
+	defer leave()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+s.function+".localhost"+paths[0], nil)
+	s.check(err)
+	client := s.cluster.Client(s.cluster.Members()[0])
+	defer client.CloseIdleConnections()
+	var sending sync.WaitGroup
+	sending.Go(func() {
+		if resp, err := client.Do(r); err == nil {
+			resp.Body.Close()
+		}
+	})
+	if len(paths) > 1 {
+		s.expect([]string{"POLL", paths[1]}, "200 begun")
+		leave()
+	}
+	sending.Wait()
 }
 
 func (s *session) expect(step []string, want string) {

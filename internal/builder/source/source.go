@@ -47,6 +47,7 @@ type Options struct {
 	Warm     []string // paths of the requests that the program answers while it starts
 	Shared   bool     // instances serve several requests without a reset
 	Include  []string // files and directories that the program can read with node:fs
+	Command  bool     // run the file once as a one-off command, instead of serving requests with it
 	Platform Platform
 
 	NoStartupHooks bool // leave out all startup code that is specific to a library
@@ -76,12 +77,15 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	}
 	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, startupHooks: !o.NoStartupHooks, preferNodePackageBuilds: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
 	optional := append([]string{globalsModule}, o.Platform.modulePaths()...)
+	if o.Command { // A command finds its unhandled rejections with the help of lowerAwait.
+		optional = slices.Insert(optional, 0, "js/web/async-promises.ts")
+	}
 	if deno.isDenoProject {
 		optional = append(optional, "js/platform/deno-files.ts")
 	}
 	for {
 		if p.preferNodePackageBuilds && !slices.Contains(optional, nodeTimersModule) {
-			optional = slices.Insert(optional, 1, nodeTimersModule)
+			optional = slices.Insert(optional, slices.Index(optional, globalsModule)+1, nodeTimersModule)
 		}
 		program, err := bundleScript(p, entryModule(name, optional, o))
 		if err != nil {
@@ -116,6 +120,10 @@ func entryModule(file string, optional []string, o Options) string {
 	fmt.Fprintf(&b, "import { run } from %s;\n", quoteJS(runtimeModule))
 	for _, module := range optional {
 		fmt.Fprintf(&b, "import %s;\n", quoteJS("perigee:"+module))
+	}
+	if o.Command {
+		fmt.Fprintf(&b, "import { runCommand } from %s;\nrunCommand(() => import(%s));\n", quoteJS("perigee:js/runtime/command.ts"), quoteJS("./"+file))
+		return b.String()
 	}
 	fmt.Fprintf(&b, "%sawait run(program, %s, %s);\n", o.Platform.importProgram(file), quoteJS(file), quoteJS(append([]string{}, o.Warm...)))
 	return b.String()

@@ -37,6 +37,7 @@ func (d *session) deploy(ctx context.Context) {
 			defer pipeline.AnnounceEngineCompile(d.Stderr)()
 		}
 		servePrivateLocally(d.Stderr, m, !d.examplePrinted)
+		skipRelease(d.Stderr, m, !d.examplePrinted)
 		var s *admin.FunctionStatus
 		if _, s, err = remote.DeployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, display.NewProgress(d.Stderr)); err == nil {
 			fmt.Fprintf(d.Stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, remote.ReplicaReadiness(s), time.Since(start).Seconds())
@@ -80,4 +81,14 @@ func servePrivateLocally(w io.Writer, m *perigee.Manifest, announce bool) {
 		fmt.Fprintf(w, "note: %s is private; `perigee dev` serves it anyway, but a deployed copy has no URL\n", m.Name)
 	}
 	m.Private, m.AllowedCallers = false, nil
+}
+
+// skipRelease removes the release command. Every save is a deploy here, and a half-written migration must not reach a
+// database. It prints a note if announce is set.
+func skipRelease(w io.Writer, m *perigee.Manifest, announce bool) {
+	if m.Release != "" && announce {
+		fmt.Fprintf(w, "note: `perigee dev` does not run the release command; to run it: perigee --context dev run %s %s\n",
+			m.Name, strings.ReplaceAll(m.Release, " && ", " && perigee --context dev run "+m.Name+" "))
+	}
+	m.Release = ""
 }

@@ -13,6 +13,7 @@ type Progress struct {
 	w           io.Writer
 	IsTerminal  bool
 	pendingText string
+	midLine     bool // PrintOutput has left a line unfinished
 }
 
 // NewProgress returns a Progress that prints to w.
@@ -25,6 +26,14 @@ func NewProgress(w io.Writer) *Progress {
 func (p *Progress) PrintStep(format string, args ...any) {
 	p.ClearPending()
 	fmt.Fprintf(p.w, format+"\n", args...)
+}
+
+// PrintOutput prints the output of a program as it is.
+func (p *Progress) PrintOutput(b []byte) {
+	if len(b) > 0 {
+		p.w.Write(b)
+		p.midLine = b[len(b)-1] != '\n'
+	}
 }
 
 // ShowPending shows a step that is still running.
@@ -43,6 +52,10 @@ func (p *Progress) ShowPending(format string, args ...any) {
 
 // ClearPending erases the pending step from the terminal.
 func (p *Progress) ClearPending() {
+	if p.midLine {
+		fmt.Fprintln(p.w)
+		p.midLine = false
+	}
 	if p.IsTerminal && p.pendingText != "" {
 		fmt.Fprint(p.w, "\r\x1b[K")
 	}

@@ -29,6 +29,7 @@ func DeployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions
 		opt.Engine = e.Component
 	}
 	show.ShowPending("sending %s (%s), to be checked and compiled", m.Name, display.Size(perigee.Bytes(archive.Size)))
+	var release *admin.DeployEvent // set while the release command runs
 	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
 		switch e.Step {
 		case admin.StepAdmitted:
@@ -39,12 +40,23 @@ func DeployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions
 				warning = "warning: "
 			}
 			show.PrintStep("%sprobed on %s: %s", warning, e.Node, e.Detail)
+		case admin.StepRelease:
+			release = &e
+			show.PrintStep("running the release command on %s: %s", e.Node, e.Detail)
+		case admin.StepOutput:
+			show.PrintOutput(e.Data)
+		case admin.StepReleased:
+			release = nil
+			show.PrintStep("the release command succeeded")
 		case admin.StepCopied:
 			show.PrintStep("copied to %s", e.Node)
 		case admin.StepWaiting:
 			show.PrintStep("%s cannot accept the bundle now: %s", e.Node, e.Detail)
 		}
 	})
+	if err != nil && release != nil {
+		err = interruptedRelease(ctx, p, m.Name, release, err)
+	}
 	if err != nil {
 		return d, nil, err
 	}

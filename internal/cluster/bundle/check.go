@@ -70,6 +70,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkEnv(m.Env)
 	c.checkBuckets(m.State)
 	c.checkTriggers(m)
+	c.checkCommands(m)
 	c.checkPrivate(m)
 	c.checkAllowedSenders(m)
 	c.checkPlatformCompatKeys(m)
@@ -87,6 +88,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Environment = perigee.Environment{}
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore = nil
+	old.Release, old.Args = "", nil
 	return CheckManifest(&old, nil)
 }
 

@@ -58,6 +58,8 @@ var manifestKeyLevels = []struct {
 	{7, `outbound with "*"`, func(m *perigee.Manifest) bool {
 		return slices.Contains(m.Outbound, origin.AnyHost) || slices.Contains(m.Outbound, origin.AnyHTTPSHost)
 	}},
+	{7, "release", func(m *perigee.Manifest) bool { return m.Release != "" }},
+	{7, "args", func(m *perigee.Manifest) bool { return len(m.Args) > 0 }},
 	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
 }
 

@@ -51,6 +51,8 @@ const (
 	GatewayChecks Feature = 7
 	// DNSChallenges orders wildcard certificates through the built-in name servers, and answers their challenges.
 	DNSChallenges Feature = 7
+	// Commands runs one-off commands and release commands.
+	Commands Feature = 7
 	// Relays forwards packets between members whose direct path is broken, and accepts such packets.
 	Relays Feature = 7
 )

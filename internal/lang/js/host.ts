@@ -99,9 +99,19 @@ export function prepare<T = void>(op: string, hasResult = true): (text: string) 
 /** Calls back once when the event that an operation returns has occurred. The returned function cancels the wait. */
 export function whenReady(callback: () => void, op: string, ...args: HostValue[]): () => void {
   host(op, ...args);
-  const timer = setTimer(callback, 0); // The host substitutes the event for this timer.
-  return () => clearTimer(timer);
+  const { pending } = waits;
+  if (!pending) {
+    const timer = setTimer(callback, 0); // The host substitutes the event for this timer.
+    return () => clearTimer(timer);
+  }
+  const wait = [op, ...args];
+  const timer = setTimer(() => (pending.delete(wait), callback()), 0);
+  pending.add(wait);
+  return () => (pending.delete(wait), clearTimer(timer));
 }
+
+/** A one-off command sets pending, and then finds the operation and arguments of each wait of whenReady there. */
+export const waits: { pending?: Set<HostValue[]> } = {};
 
 export function isBytes(value: unknown): value is ArrayBufferView | ArrayBuffer {
   return ArrayBuffer.isView(value) || value instanceof ArrayBuffer;

@@ -18,7 +18,11 @@ const (
 	bodyKindResponse
 )
 
-const eofFlag = 1 << 32
+// Flags in the result of read_body. Only a guest that outlives its client gets failedFlag.
+const (
+	eofFlag    = 1 << 32
+	failedFlag = 1 << 33
+)
 
 // readBody reads the next available part of a body. It returns eof<<32 | length.
 func (c *Call) readBody(mod api.Module, s []uint64) {
@@ -72,6 +76,9 @@ func (c *Call) readRequestBody(buf []byte) uint64 {
 		switch {
 		case errors.Is(err, io.EOF), n > 0 && c.requestBytesRead == c.Request.ContentLength:
 			return eofFlag | uint64(n)
+		case err != nil && c.Answer.Client != nil:
+			c.Answer.Client.Disconnect(fmt.Errorf("read the request: %w", err))
+			return failedFlag | uint64(n)
 		case err != nil:
 			c.Fail(fmt.Errorf("read the request: %w", err))
 		case n > 0:

@@ -20,6 +20,7 @@ const (
 	kindFile
 	kindDirectory
 	kindTCP
+	kindClient // see clientFD
 )
 
 // descriptor is an entry in the file descriptor table. It tracks its own offset instead of relying on the position of
@@ -87,6 +88,9 @@ func (d *descriptor) readAt(b []byte, offset int64) (int, errno) {
 func (s *System) descriptorAt(fd uint64) *descriptor {
 	if n := uint64(uint32(fd)); n < uint64(len(s.fds)) {
 		return s.fds[n]
+	}
+	if uint32(fd) == clientFD && s.clientGone() != nil {
+		return &descriptor{kind: kindClient, rights: rightRead | rightPoll, flags: flagNonblock}
 	}
 	return s.sockets[uint32(fd)]
 }

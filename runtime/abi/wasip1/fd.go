@@ -31,7 +31,9 @@ func fdClose(s *System, _ api.Memory, p []uint64) errno {
 	if s.descriptorAt(p[0]) == nil {
 		return errnoBadf
 	}
-	s.closeFD(uint32(p[0]))
+	if uint32(p[0]) != clientFD {
+		s.closeFD(uint32(p[0]))
+	}
 	return errnoSuccess
 }
 
@@ -40,7 +42,7 @@ func fdClose(s *System, _ api.Memory, p []uint64) errno {
 func fdRenumber(s *System, _ api.Memory, p []uint64) errno {
 	from, to := s.descriptorAt(p[0]), s.descriptorAt(p[1])
 	switch {
-	case from == nil, to == nil:
+	case from == nil, to == nil, from.kind == kindClient, to.kind == kindClient:
 		return errnoBadf
 	case from.preopen, to.preopen, from.kind == kindTCP, to.kind == kindTCP:
 		return errnoNotSup

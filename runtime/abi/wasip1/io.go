@@ -146,6 +146,8 @@ func fdRead(s *System, m api.Memory, p []uint64) errno {
 		return errnoBadf
 	case d.kind == kindStdin:
 		return s.readStdin(m, p)
+	case d.kind == kindClient:
+		return s.readClient(m, p)
 	case d.kind == kindTCP:
 		return s.socketRead(d, m, p[1], p[2], p[3])
 	}

@@ -55,8 +55,10 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 		case eventRead, eventWrite:
 			if pending := s.pendingSocket(sub); pending != nil {
 				wake = pending.Wake()
-			} else {
+			} else if !s.waitsForClient(sub) {
 				wait = 0
+			} else if wake == nil {
+				wake = s.clientGone()
 			}
 		default:
 			return errnoInval
@@ -95,7 +97,7 @@ func (s *System) waitForSockets(in []byte, timeoutNanos, start int64, wake <-cha
 // anySocketReady reports whether a socket among the subscriptions is ready.
 func (s *System) anySocketReady(in []byte) bool {
 	for ; len(in) > 0; in = in[subscriptionSize:] {
-		if in[8] != eventClock && s.pendingSocket(in) == nil {
+		if in[8] != eventClock && s.pendingSocket(in) == nil && !s.waitsForClient(in) {
 			return true
 		}
 	}
@@ -142,7 +144,7 @@ func (s *System) writeEventIfReady(out, sub []byte, start *clockReadings, waited
 	var e errno
 	var bytes uint64
 	user, tag := littleEndian.Uint64(sub), sub[8]
-	if tag != eventClock && s.pendingSocket(sub) != nil {
+	if tag != eventClock && s.pendingSocket(sub) != nil || s.waitsForClient(sub) {
 		return false
 	}
 	switch tag {

@@ -28,6 +28,10 @@ type Config struct {
 	// are unavailable.
 	Connect func(address string) *socket.Socket
 
+	// ClientGone returns a channel that is closed when the client disconnects, for the descriptor clientFD. Sleep must also
+	// return at that moment if it has a wake channel. If the function or its result is nil, there is no such descriptor.
+	ClientGone func() <-chan struct{}
+
 	// Check is called before each host function and periodically during long ones. It panics to unwind the guest when
 	// the request is canceled. It may be nil.
 	Check func()

@@ -40,6 +40,7 @@ type Config struct {
 	SkipWarmUp  bool            // tells a JavaScript program not to serve its warm-up request
 	Shared      bool            // the instance of a program serves further requests without a reset; see Call.Resume
 	Primed      bool            // Call.Prime has run in the guest's memory snapshot
+	Command     []string        // the one-off command that a program runs instead of serving requests; nil = none
 
 	StartFiles *StartFiles // the files that a program created or opened while it started; nil means none
 	Modified   time.Time   // the modification time of files that have none

@@ -10,10 +10,12 @@ import (
 // Startup holds the properties that a program reported during initialization.
 type Startup struct {
 	Lingers        bool // the program may have background work after a response
+	OutlivesClient bool // the program's handlers run on after their client disconnects
 	RandomTopLevel bool // the program's top-level code generated random values
 	RandomWarmUp   bool // the program's warm-up request generated random values
 	Resumable      bool // the program can serve several requests without a reset
 	NeedsPriming   bool // the program expects Call.Prime before the snapshot
+	RunsCommand    bool // the program runs Config.Command when it gets a request
 
 	DiscardedPreload string // why the program has to be started again without its optional startup work
 
@@ -72,8 +74,10 @@ func (c *Call) recordRandomUse() {
 func startSettings(c *Call, _ *hostcall.Call) (any, error) {
 	c.startup.Resumable = true
 	return struct {
-		Shared bool `json:"shared"`
-	}{c.config.Shared}, nil
+		Shared  bool     `json:"shared"`
+		Command []string `json:"command,omitempty"`
+		Watch   bool     `json:"watch"` // the node has start.outlives, http.gone and http.watch
+	}{c.config.Shared, c.config.Command, true}, nil
 }
 
 // requestPriming implements start.prime(), after which the first fetch event that the program gets is that of Prime.

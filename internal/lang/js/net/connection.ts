@@ -2,7 +2,7 @@
 import type { HostKey } from '../crypto/primitives.ts';
 import { codedError, host, whenReady } from '../host.ts';
 import { inRequest } from '../runtime/deferred.ts';
-import { busyChecks } from '../runtime/idle.ts';
+import { busyChecks, unreferencedSockets } from '../runtime/idle.ts';
 import { resolvedNames } from './ip.ts';
 
 /** See tlsOptions in internal/host/hostcall/tls.go. */
@@ -107,8 +107,14 @@ export class Connection {
     if (!this.#closed) host('socket.end', this.#handle);
   }
 
+  setReferenced(referenced: boolean): void {
+    if (referenced) unreferencedSockets.delete(this.#handle);
+    else if (!this.#closed) unreferencedSockets.add(this.#handle);
+  }
+
   close(): void {
     if (this.#closed) return;
+    this.setReferenced(true);
     this.#closed = true;
     busy.delete(this);
     for (const interrupt of this.#interrupts) interrupt();

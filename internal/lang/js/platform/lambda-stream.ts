@@ -13,7 +13,7 @@ interface Prelude {
 
 type Done = (error?: Error | null) => void;
 
-/** Sends the response's head with the first write. */
+/** Sends the response's head with the first write. As on Lambda, writes still succeed after the client has left. */
 class ResponseStream extends Writable {
   prelude: Prelude = {};
   #contentType = 'application/octet-stream';
@@ -28,11 +28,11 @@ class ResponseStream extends Writable {
   }
 
   override _write(chunk: Uint8Array, _encoding: string, done: Done): void {
-    this.#open().write(chunk).then(() => done(), done);
+    this.#open().write(chunk).then(() => done(), () => done());
   }
 
   override _final(done: Done): void {
-    this.#open().close().then(() => done(), done);
+    this.#open().close().then(() => done(), () => done());
   }
 
   override _destroy(error: Error | null, done: Done): void {

@@ -3,6 +3,7 @@
 import { host } from '../host.ts';
 import { logException } from '../runtime/console.ts';
 import type { Handler } from '../runtime/dispatch.ts';
+import { nodeSettings } from '../runtime/engine.ts';
 import { createResponse, splitHead } from './bytes.ts';
 import { config, triggerOf, type LambdaRoute, type Target } from './config.ts';
 import { adapters, type Program } from './entry.ts';
@@ -53,7 +54,13 @@ adapters.lambda = (program) => {
 if (settings?.handler) adapters.router = (program) => serveOne(required(program, settings.handler!));
 if (settings?.routes) adapters.router = (program) => serveRoutes(program, settings.routes!);
 
+/** A Lambda handler runs to its end, and does not learn that its client has left. */
+function outliveClients(): void {
+  if (nodeSettings?.watch) host('start.outlives');
+}
+
 function serveOne(handler: LambdaHandler): Handler {
+  outliveClients();
   return (request) => {
     if (settings?.http !== 'off') return invoke(handler, request, { version: settings?.http, gateway: settings?.gateway });
     return request.headers.has('perigee-trigger') ? invoke(handler, request, {}) : notFound();
@@ -62,6 +69,7 @@ function serveOne(handler: LambdaHandler): Handler {
 
 /** Routes like API Gateway: literal segments win over {name} and then {name+}, and a named method wins over ANY. */
 function serveRoutes(program: Program, routes: LambdaRoute[]): Handler {
+  outliveClients();
   const handlerOf = (target: Target) => required(program[target.file] as Program, target.export, target.file);
   const segmentRank = (segment: string) => (segment === '$default' ? 5 : segment.endsWith('+}') ? 4 : segment.endsWith('}') ? 3 : 2);
   const rank = ({ path, method }: LambdaRoute) => path.split('/').map(segmentRank).join('') + Number(method === 'ANY');

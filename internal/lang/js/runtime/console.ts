@@ -56,3 +56,6 @@ export function logException(thrown: unknown): void {
   const text = thrown instanceof Error ? formatError(thrown) : describe(printable(thrown));
   printError(/^\w*Error:/.test(text) ? text : `thrown: ${text}`);
 }
+
+/** Receives the exceptions of timers and microtasks. A request only logs them, but they end a one-off command. */
+export const uncaught = { handle: logException };

@@ -30,7 +30,7 @@ export const instance: {
   started: boolean;
 } = { event: undefined, method: '', requests: 0, started: false };
 
-function readSettings(): { shared: boolean } | undefined {
+function readSettings(): { shared: boolean; watch?: boolean; command?: string[] } | undefined {
   try {
     return host('start.settings');
   } catch {

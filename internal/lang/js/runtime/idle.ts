@@ -13,13 +13,16 @@ const pollInterval = 20;
 /** Functions that report whether an operation is in progress. */
 export const busyChecks = new Set<() => boolean>([() => Exchange.anyActive()]);
 
-/** Call this when the response has ended. The request continues while a fetch or a short timeout is pending. */
-export function keepAliveUntilIdle(): void {
+/** The handles of the sockets that do not keep a one-off command running. */
+export const unreferencedSockets = new Set<unknown>();
+
+/** Call this when the response has ended. The request continues while a fetch or a short timeout is pending, or working() is true. */
+export function keepAliveUntilIdle(working?: () => boolean): void {
   if (!instance.event) return;
   const horizon = now() + timerHorizon;
   waitUntil(new Promise<void>((resolve) => {
     const check = (): void => {
-      if (hasTimeoutBefore(horizon) || [...busyChecks].some((busy) => busy())) createTimer(check, pollInterval, [], false).referenced = false;
+      if (working?.() || hasTimeoutBefore(horizon) || [...busyChecks].some((busy) => busy())) createTimer(check, pollInterval, [], false).referenced = false;
       else resolve();
     };
     createTimer(check, 0, [], false).referenced = false;

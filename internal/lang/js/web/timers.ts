@@ -1,7 +1,7 @@
 // Timers. The engine's own fire in the order of their creation when several are due, end the request if a callback
 // throws, and do not exist during startup. This queue keeps one engine timer set for its earliest entry.
 import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
-import { logException } from '../runtime/console.ts';
+import { uncaught } from '../runtime/console.ts';
 import { engineClearTimeout, engineQueueMicrotask, engineSetTimeout, instance } from '../runtime/engine.ts';
 import { now } from './performance.ts';
 
@@ -74,6 +74,11 @@ export function hasTimeoutBefore(time: number): boolean {
   return queue.some((timer) => timer.referenced && !timer.repeats && timer.due <= time && timer.id > lastEarlierId);
 }
 
+/** Reports whether a timer that was created after the one with the given ID would keep a Node.js process running. */
+export function hasReferencedTimer(after = 0): boolean {
+  return queue.some((timer) => timer.referenced && timer.id > after);
+}
+
 export function hasOverdueTimer(): boolean {
   return queue.length > 0 && queue[0].due <= now();
 }
@@ -97,7 +102,7 @@ function runCallback(frame: Frame, callback: Callback, self: unknown, args: unkn
   try {
     runInFrame(frame, callback, self, args);
   } catch (error) {
-    logException(error);
+    uncaught.handle(error);
   }
 }
 

@@ -6,7 +6,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from . import background, eventloop, host, outbound, wasi
-from .exchange import Exchange
+from .exchange import Disconnected, Exchange
 
 Message = dict[str, Any]
 App = Callable[..., Any]
@@ -86,6 +86,7 @@ class Connection:
         self.exchange = exchange
         self.more_body = True
         self.reading = False  # whether the host may be waiting for more of the request body
+        self.knows_disconnect = False  # whether the app has been told that the client has left
         self.closed = asyncio.Event()
 
     async def run(self, app: App, state: Message) -> None:
@@ -98,10 +99,13 @@ class Connection:
             'query_string': query, 'headers': wasi.encode_headers(x.headers_with_host()),
             'client': (client, 0) if client else None, 'server': x.server, 'state': state.copy(),
         }, self.receive, self.send)
-        if not x.finished:
+        if not x.finished and not x.client_gone():
             raise RuntimeError('the ASGI application returned without completing its response')
 
     async def receive(self) -> Message:
+        # Starlette polls for a disconnect with a task that is already canceled, so this path must not suspend.
+        if not self.closed.is_set() and self.exchange.client_gone():
+            self.closed.set()
         if self.more_body and not self.closed.is_set():
             self.reading = True
             try:
@@ -110,11 +114,27 @@ class Connection:
                 return {'type': 'http.request', 'body': body, 'more_body': self.more_body}
             except ConnectionError:
                 self.closed.set()
-        await self.closed.wait()
+        await self.wait_until_closed()
+        self.knows_disconnect = not self.exchange.finished and self.exchange.client_gone()
         return {'type': 'http.disconnect'}
+
+    async def wait_until_closed(self) -> None:
+        if self.closed.is_set() or not (self.exchange.has_client and host.can_watch_client):
+            await self.closed.wait()
+            return
+        loop: Any = asyncio.get_running_loop()
+        pollable = host.subscribe('http.watch')
+        gone = loop.selector.waiters[pollable] = loop.create_future()
+        gone.add_done_callback(lambda _: self.closed.set())
+        try:
+            await self.closed.wait()
+        finally:
+            loop.selector.waiters.pop(pollable, None)
 
     async def send(self, message: Message) -> None:
         x = self.exchange
+        if self.knows_disconnect:
+            raise Disconnected
         if message['type'] == 'http.response.start' and not x.status:
             x.begin(message['status'], wasi.decode_headers(message.get('headers', ())))
         elif message['type'] == 'http.response.body' and x.status and not x.finished:

@@ -16,11 +16,16 @@ from .exchange import Handler
 from .program import ROOT, settings
 
 
-def load() -> Handler:
+def extend_path() -> None:
     file = settings['file']
     folders = settings.get('path') or ['.', 'src', 'lib', os.path.dirname(file)]
     sys.path += filter(os.path.isdir, dict.fromkeys(os.path.normpath(f'{ROOT}/{folder}') for folder in folders))
     shadowing.install(os.path.normpath(f'{ROOT}/{folders[0]}'))
+
+
+def load() -> Handler:
+    file = settings['file']
+    extend_path()
     try:
         handler = load_handler(file, settings.get('attribute') or settings.get('lambda', {}).get('handler', ''))
     except importlib.metadata.PackageNotFoundError as e:

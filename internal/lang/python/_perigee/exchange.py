@@ -1,4 +1,5 @@
 """One client request and its response, independent of the interface that the program implements."""
+import errno
 import sys
 import traceback
 from collections.abc import Callable, Iterable
@@ -8,11 +9,19 @@ from . import host, missing, scheduler, wasi
 from .transport import FINISH, RELEASE, Transport
 
 
+class Disconnected(BrokenPipeError):
+    """The client has left."""
+
+    def __init__(self) -> None:
+        super().__init__(errno.EPIPE, 'the client has disconnected')
+
+
 class Exchange:
     """Without a request from the host, it is a warm-up request for target, whose response is discarded."""
     status = 0  # 0 until the response has begun
     finished = False
     released = False
+    sent_body = False  # whether a part of the body has been written
 
     def __init__(self, request: Any = None, outparam: Any = None, target: str = '/') -> None:
         self.has_client = request is not None
@@ -64,11 +73,18 @@ class Exchange:
         data = checked_bytes(data)
         self.transport.begin(status, headers)
         self.transport.send(data, FINISH if finish else 0)
-        self.status, self.finished = status, finish
+        self.status, self.finished, self.sent_body = status, finish, bool(data)
 
     def write(self, data: bytes) -> None:
+        """As with a socket, the first write succeeds even if the client has left, so a plain response never raises."""
         if data := checked_bytes(data):
+            if self.sent_body and self.client_gone():
+                raise Disconnected
+            self.sent_body = True
             self.transport.send(data, 0)
+
+    def client_gone(self) -> bool:
+        return self.has_client and host.can_watch_client and bool(host.call('http.gone'))
 
     def finish(self, release: bool = False) -> None:
         """Completes the response. With release, it also does the work of release_client."""

@@ -93,4 +93,6 @@ def read_settings() -> dict[str, Any] | None:
 
 # None with the engine or on a node of an earlier release (runtime/abi/wasip2/enginestart.go).
 node_settings = read_settings()
+can_watch_client = bool(node_settings and node_settings.get('watch'))
+command: list[str] | None = node_settings.get('command') if node_settings else None
 shared = bool(node_settings and node_settings['shared'])

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from . import clients, entry, heap, hooks, host, preload, scheduler, simple, stdlib, threads
-from .exchange import Exchange, Handler, flush_logs, log_exception
+from .exchange import Disconnected, Exchange, Handler, flush_logs, log_exception
 from .program import ROOT, settings
 from .stdlib import seeds
 
@@ -18,6 +18,11 @@ WARM_UP_SECONDS = 0.5
 
 def start() -> Callable[[Any, Any], None]:
     """Loads the program and returns the function that the engine calls for each request."""
+    if args := host.command:
+        from . import command
+        prepare_process()
+        host.call('start.command')
+        return lambda *_: command.run(args)
     try:
         handler = load()
     except BaseException:
@@ -38,13 +43,17 @@ def start() -> Callable[[Any, Any], None]:
     return handle
 
 
-def load() -> Handler:
+def prepare_process() -> None:
     with open('/app/env.json') as f:
         os.environ.clear()
         os.environ.update(json.load(f))
     os.chdir(ROOT)
     sys.argv[:] = [settings['file']]
     install_patches()
+
+
+def load() -> Handler:
+    prepare_process()
     handler = entry.load()
     scheduler.finish_startup()
     stdlib.after_import()
@@ -55,6 +64,8 @@ def load() -> Handler:
         scheduler.finish_startup()
     if host.available:
         host.call('start.lingers')
+    if host.can_watch_client:
+        host.call('start.outlives')
     stdlib.before_snapshot()
     flush_logs()  # Buffered output would be repeated by every request.
     heap.prepare_snapshot()
@@ -104,8 +115,9 @@ def warm_up(handler: Handler, target: str) -> int:
 def serve(handler: Handler, exchange: Exchange) -> None:
     try:
         handler(exchange)
-    except BaseException:
-        log_exception()
+    except BaseException as e:
+        if not isinstance(e, Disconnected) and not isinstance(e.__context__, Disconnected):  # Starlette translates it.
+            log_exception()
         # A response that has begun stays unfinished, so that the client sees that it is incomplete.
         if not exchange.status:
             exchange.respond(500)

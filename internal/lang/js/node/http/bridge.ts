@@ -1,6 +1,9 @@
 // Serves a fetch Request with a Node.js request listener.
 import '../../web/streams.ts';
+import { whenReady } from '../../host.ts';
+import { instance, nodeSettings } from '../../runtime/engine.ts';
 import { keepAliveUntilIdle } from '../../runtime/idle.ts';
+import { hasReferencedTimer, lastTimerId } from '../../web/timers.ts';
 import type { Context, Handler } from '../../runtime/dispatch.ts';
 import { addHeader, connectionReset, IncomingMessage, receive } from './incoming.ts';
 import { close, drain, headerPairs, transmit } from './outgoing.ts';
@@ -28,8 +31,12 @@ export function serveRequest(target: RequestListener | Server, request: Request,
   const res = new (server?.options.ServerResponse ?? ServerResponse)(req);
   res.assignSocket(socket);
 
-  const response = writeResponse(res, socket);
-  ctx.waitUntil(new Promise((closed) => res.once('close', closed)).then(keepAliveUntilIdle)); // Loggers do their work in the last events.
+  const client = watchClient(res, socket);
+  const response = writeResponse(res, socket, client);
+  // Loggers do their work in the last events. A handler whose client has left goes on until it ends the response.
+  const earlierTimer = lastTimerId();
+  const working = (): boolean => client.gone && !res.finished && hasReferencedTimer(earlierTimer);
+  ctx.waitUntil(new Promise((closed) => res.once('close', closed)).then(() => keepAliveUntilIdle(working)));
   res.once('finish', () => process.nextTick(close, res));
   socket.once('close', () => {
     req.destroy(connectionReset('aborted'));
@@ -48,6 +55,18 @@ export function serveRequest(target: RequestListener | Server, request: Request,
   return response;
 }
 
+/** Closes the socket when the client disconnects. */
+function watchClient(res: ServerResponse, socket: Socket): { gone: boolean } {
+  const client = { gone: false };
+  if (!nodeSettings?.watch || !instance.event) return client;
+  const disconnect = (): void => {
+    client.gone = true;
+    socket.destroy();
+  };
+  res.once('close', whenReady(disconnect, 'http.watch'));
+  return client;
+}
+
 function readRequest(req: IncomingMessage, request: Request): void {
   const [, host, target] = /^\w+:\/\/([^/]*)(.*)/.exec(request.url)!;
   req.method = request.method;
@@ -59,17 +78,23 @@ function readRequest(req: IncomingMessage, request: Request): void {
 }
 
 /** Resolves when res is first written to. A body that is written in one piece does not need a stream. */
-function writeResponse(res: ServerResponse, socket: Socket): Promise<Response> {
+function writeResponse(res: ServerResponse, socket: Socket, client: { gone: boolean }): Promise<Response> {
   const { promise, resolve, reject } = Promise.withResolvers<Response>();
   let controller: ReadableStreamDefaultController<Uint8Array> | undefined;
+  let ended = false; // whether the stream is closed or canceled
 
+  const cancel = (): void => {
+    ended = client.gone = true;
+    res.destroy();
+  };
   const openStream = () =>
     new ReadableStream<Uint8Array>(
-      { start: (c) => void (controller = c), pull: () => drain(res), cancel: () => void res.destroy() },
+      { start: (c) => void (controller = c), pull: () => drain(res), cancel },
       { highWaterMark: res.writableHighWaterMark, size: (chunk) => chunk.length },
     );
 
   res[transmit] = (chunk, last) => {
+    if (client.gone) return false;
     socket.touch();
     if (!res._headerSent) {
       res._headerSent = true;
@@ -78,11 +103,16 @@ function writeResponse(res: ServerResponse, socket: Socket): Promise<Response> {
     }
     if (!controller) return true;
     if (chunk.length) controller.enqueue(chunk);
-    if (last) controller.close();
+    if ((ended = last)) controller.close();
     return (controller.desiredSize ?? 0) > 0;
   };
 
   socket.once('close', () => {
+    if (client.gone) {
+      resolve(new Response(null)); // The host discards it.
+      if (!ended) controller?.close();
+      return;
+    }
     if (res.finished) return;
     const error = res.errored ?? connectionReset('the response was destroyed before it ended');
     reject(error);

@@ -129,6 +129,7 @@ export abstract class OutgoingMessage extends Stream {
     if (this.finished || this.destroyed) {
       if (chunk) rejectWrite(this, callback);
       else if (callback) process.nextTick(callback);
+      this.finished = true;
       return this;
     }
     send(this, chunk || '', encoding as BufferEncoding | undefined, true);

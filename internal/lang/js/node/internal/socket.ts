@@ -196,6 +196,14 @@ export class Socket extends Duplex {
   // The node always enables TCP_NODELAY and keep-alive probes, and a socket never outlives its request.
   setNoDelay(): this { return this; }
   setKeepAlive(): this { return this; }
-  ref(): this { return this; }
-  unref(): this { return this; }
+
+  ref(): this {
+    this.#connection?.setReferenced(true);
+    return this;
+  }
+
+  unref(): this {
+    this.#connection?.setReferenced(false);
+    return this;
+  }
 }

@@ -1,0 +1,59 @@
+package runner
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// CallPeer sends a call to the node that runs a command, which answers with Reply.
+func CallPeer(ctx context.Context, peer http.RoundTripper, path string, body []byte) (s command.Status, err error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, bytes.NewReader(body))
+	if err != nil {
+		return s, err
+	}
+	resp, err := peer.RoundTrip(r)
+	if err != nil {
+		return s, err
+	}
+	defer resp.Body.Close()
+	switch resp.StatusCode {
+	case http.StatusOK:
+		return s, json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&s)
+	case http.StatusConflict:
+		return s, command.Refusal(control.ErrorText(resp.Body))
+	case http.StatusNotFound:
+		return s, command.Refusal("the node runs an earlier release, which has no commands: upgrade it")
+	}
+	return s, errors.New(control.ErrorText(resp.Body))
+}
+
+// Reply answers a peer's call. An error is final.
+func Reply(w http.ResponseWriter, s command.Status, err error) {
+	if err != nil {
+		control.Done(w, err)
+		return
+	}
+	control.WriteJSON(w, http.StatusOK, s)
+}
+
+// MayRead returns the check for Poll of whether a function's output may pass through a node. The node must satisfy the
+// residency under which the command started, and the current one.
+func MayRead(d *perigee.Desired, function string, reader perigee.NodeClaims) func(residency []string) bool {
+	inside := func(residency []string) bool {
+		_, ok := placement.Allowed(&perigee.Policy{Residency: residency}, reader, d.Regions)
+		return ok
+	}
+	return func(residency []string) bool {
+		fn := d.Functions[function]
+		return inside(residency) && (fn == nil || inside(fn.Policy().Residency))
+	}
+}

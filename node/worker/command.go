@@ -1,0 +1,59 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/ops/runner"
+	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/usage"
+)
+
+// RunCommand runs one command of a job with the code, secrets and outbound rules of its revision, and returns the exit
+// status. The command counts as one request in the function's usage.
+func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, stdout, stderr io.Writer) (int, error) {
+	r, rev := l.replicator, job.Revision
+	defer r.Use(rev.Bundle)()
+	// A spent budget does not stop a release command, because raising the budget takes a deploy.
+	spending, err := l.budgets.For(rev.Manifest.Name).Begin(ctx, nil)
+	if err != nil && !job.Info.Release {
+		return 0, err
+	}
+	defer spending.End()
+	if err := r.Ensure(ctx, rev, perigee.Held, ""); err != nil {
+		return 0, err
+	}
+	b, err := r.store.Load(rev.Bundle)
+	if err != nil {
+		return 0, fmt.Errorf("read the bundle: %w", err)
+	}
+	if b.Source != nil && !strings.HasSuffix(rev.Manifest.Source, ".py") {
+		program := *b
+		if program.Source, args, err = engine.SelectCommand(b.Source, args); err != nil {
+			return 0, err
+		}
+		b = &program
+	}
+	// The author's scope decides to which queues a guest may send, and a command runs the code of whoever starts it.
+	asCaller := *rev
+	asCaller.Author = job.Info.Key
+	spec := r.newSpec(rev, b)
+	transports, err := r.connectGuest(ctx, &asCaller, b, &spec)
+	defer transports.close()
+	if err != nil {
+		return 0, err
+	}
+	status, used, err := r.runtime.RunCommand(ctx, rev.ID, spec, runtime.Command{Args: args, Stdout: stdout, Stderr: stderr})
+	if used.Start != "" {
+		region := r.self().Region
+		meter := requestUsage{table: l.usage, spending: spending, key: usage.Key{
+			Function: rev.Manifest.Name, Revision: rev.ID, Region: region, Caller: string(region), Account: rev.Manifest.Account,
+		}}
+		meter.recordUsage(used, usage.Counts{})
+	}
+	return status, err
+}
