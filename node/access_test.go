@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -20,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -87,6 +89,7 @@ var adminRoutes = []struct {
 
 	{route: admin.InvokePath, request: "POST /v1/invoke/shop/yearly", trigger: "cron", needs: deployKey, reads: true, resident: true},
 	{route: admin.InvokePath, request: "POST /v1/invoke/shop/mail", trigger: "test", needs: deployKey, reads: true, resident: true},
+	{route: "POST /v1/functions/{function}/commands", request: "POST /v1/functions/shop/commands", body: commandCall, needs: deployKey, status: 409, resident: true},
 	{route: "GET /v1/functions/{function}/logs", needs: deployKey, reads: true, resident: true},
 	{route: "/v1/state/{function}/{bucket}", request: "PUT /v1/state/shop/carts?uri=/anna", body: literalBody(private), needs: deployKey, status: 204, resident: true},
 	{route: "/v1/state/{function}/{bucket}", request: "GET /v1/state/shop/carts?uri=/anna", needs: deployKey, reads: true, resident: true},
@@ -201,6 +204,15 @@ func TestAdminRoutesEnforcePermissionsAndResidency(t *testing.T) {
 			t.Errorf("%s outside the residency: %d %.300q", request, status, text)
 		}
 	}
+}
+
+// commandCall returns a call for a command that was never started.
+func commandCall(t *testing.T, p *admin.Person) []byte {
+	signed, err := p.SignCommand(t.Context(), command.Request{Node: "fra-1", ID: "none", Function: "shop", Args: []string{"migrate"}, Timeout: time.Minute})
+	noError(t, err)
+	body, err := json.Marshal(command.Call{Signed: signed})
+	noError(t, err)
+	return body
 }
 
 // deployShop deploys a function that has every kind of data, and returns the values for the placeholders in adminRoutes.

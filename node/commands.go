@@ -57,11 +57,13 @@ func (n *Node) serveCommand(w http.ResponseWriter, r *http.Request) {
 		err = fmt.Errorf("the command was signed for the function %s", request.Function)
 	case n.View().Observed.Nodes[request.Node] == nil:
 		err = fmt.Errorf("there is no node %q: `perigee node ls` lists them", request.Node)
-	case len(request.Args) > 0:
-		err = n.checkResidency(request.Function)
 	}
 	if err != nil {
 		writeJSONError(w, http.StatusBadRequest, err)
+		return
+	}
+	if err := n.checkResidency(request.Function); err != nil && len(request.Args) > 0 {
+		writeJSONError(w, http.StatusForbidden, err)
 		return
 	}
 	var s command.Status
