@@ -125,6 +125,9 @@ func (q *invocation) continueInBackground(answered bool) {
 	l.outlivesClient.Store(true)
 	l.requested = true
 	x.Answer.Alone()
+	if q.rev.program == nil && !x.Answer.Lost() {
+		x.Answer.Client = nil // After wait_until, a disconnect is no longer an event for the guest or its result.
+	}
 	if !answered || q.guestResponded {
 		return
 	}
