@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
@@ -41,7 +42,7 @@ func TestPythonDiscardsPreloadedModuleThatUsesNetworkTimeOrRandomness(t *testing
 		}
 		id := perigee.RevisionID("py " + reason)
 		if err := r.Load(t.Context(), id, runtime.Spec{
-			Function: "py", Digest: e.Digest, Limits: perigee.Limits{Memory: perigee.DefaultMemory},
+			Function: "py", Digest: digest.Sum([]byte(code)), Limits: perigee.Limits{Memory: perigee.DefaultMemory},
 			Program: &runtime.Program{
 				Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
 				Files: engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), nil),
