@@ -102,7 +102,7 @@ func (c *Core) appliedDeployments(name string, before, l *functionState, auth *a
 		return nil
 	}
 	if len(l.obsoleteRecords) > 0 { // l already omits them
-		l = reduceFunction(name, c.records.revisions[name], pointers, nil, auth)
+		l = reduceFunction(name, c.records.revisions[name], pointers, nil, l.history.good, auth)
 	}
 	for _, e := range pointers {
 		if !isNew(e) || l.history.validDeploy(e.id) == nil {

@@ -33,7 +33,7 @@ func mayWrite(a keyRole, k record.Kind) bool {
 		return a == roleSigner
 	case record.KindWeb:
 		return a == roleIssuer
-	case record.KindHome:
+	case record.KindHome, record.KindGood:
 		return a == roleNode
 	}
 	return false
@@ -290,7 +290,7 @@ func (a *authState) checkMayStore(e *recordEntry) *RefusedError {
 		return nil // parse accepts only the configured genesis record
 	case *record.Redeem:
 		return a.checkMayStoreRedemption(e, body)
-	case *record.SharedTLSData, *record.Home:
+	case *record.SharedTLSData, *record.Home, *record.GoodRevision:
 		return a.checkMayStoreNodeRecord(e)
 	}
 	known := a.grantsOf(e.rec.Key)
@@ -335,7 +335,8 @@ func (a *authState) checkMayStoreRedemption(e *recordEntry, r *record.Redeem) *R
 }
 
 // checkMayStoreNodeRecord checks a record signed by a node. Publishing certificates requires the issuer role. Any node
-// may write a record.Home, because it can only make the signing node the primary for a function's storage.
+// may write a record.Home, because it can only make the signing node the primary for a function's storage,
+// and a record.GoodRevision, because it can only retain a revision that a user has deployed.
 func (a *authState) checkMayStoreNodeRecord(e *recordEntry) *RefusedError {
 	if e.authorKey == nil && e.rec.Verify(e.signerKey) != nil {
 		return newRefusedError(RuleSignature, "node %s did not sign this record, or it was changed since", e.signer.ID)
@@ -365,7 +366,7 @@ func (a *authState) checkAuthorized(e *recordEntry) *RefusedError {
 	if err := a.checkMayStore(e); err != nil {
 		return err
 	}
-	if e.rec.Kind == record.KindWeb || e.rec.Kind == record.KindHome {
+	if e.isNodeRecord() {
 		return a.checkSignerNotRevoked(e)
 	}
 	if err := checkGrants(a.grantsOf(e.rec.Key), e, true); err != nil {

@@ -12,7 +12,7 @@ func (c *Core) withoutObsolete(entries []*recordEntry) (list []*recordEntry) {
 	if len(entries) == 0 {
 		return nil
 	}
-	some := &recordSet{now: c.records.now, maxRevisions: c.records.maxRevisions, maxCachePurges: c.records.maxCachePurges, collectOrphans: c.records.collectOrphans, cachePurges: map[string][]*recordEntry{}, storagePrimaryClaims: map[string][]*recordEntry{}, revisions: map[string][]*recordEntry{}, deployPointers: map[string][]*recordEntry{}, secrets: map[string][]*recordEntry{}, tlsRecords: map[perigee.WebName][]*recordEntry{}}
+	some := &recordSet{now: c.records.now, maxRevisions: c.records.maxRevisions, maxCachePurges: c.records.maxCachePurges, collectOrphans: c.records.collectOrphans, cachePurges: map[string][]*recordEntry{}, storagePrimaryClaims: map[string][]*recordEntry{}, revisions: map[string][]*recordEntry{}, deployPointers: map[string][]*recordEntry{}, secrets: map[string][]*recordEntry{}, goodRevisions: map[string][]*recordEntry{}, tlsRecords: map[perigee.WebName][]*recordEntry{}}
 	for _, e := range entries {
 		some.insertWithRelated(c.records, e)
 	}
@@ -53,6 +53,7 @@ func (part *recordSet) insertWithRelated(s *recordSet, e *recordEntry) {
 	name := e.functionName()
 	if _, there := part.deployPointers[name]; !there && name != "" {
 		part.revisions[name], part.deployPointers[name], part.secrets[name] = slices.Clone(s.revisions[name]), slices.Clone(s.deployPointers[name]), slices.Clone(s.secrets[name])
+		part.goodRevisions[name] = slices.Clone(s.goodRevisions[name])
 	}
 	part.insertByKind(e)
 }
@@ -80,9 +81,10 @@ func (c *Core) cacheObsoleteIDs(gone []*recordEntry) {
 
 // invalidateObsoleteCache clears the cache of obsolete IDs when deployment records (pointers) or revisions arrive. A
 // concurrent deployment may refer to a garbage-collected record, and a new revision may make such a deployment valid.
+// A record.GoodRevision may also refer to one.
 func (c *Core) invalidateObsoleteCache(entries []*recordEntry) {
 	if slices.ContainsFunc(entries, func(e *recordEntry) bool {
-		return e.rec.Kind == record.KindPointer || e.rec.Kind == record.KindRevision
+		return e.rec.Kind == record.KindPointer || e.rec.Kind == record.KindRevision || e.rec.Kind == record.KindGood
 	}) {
 		clear(c.obsoleteIDs)
 	}

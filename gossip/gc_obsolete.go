@@ -29,6 +29,7 @@ const maxHeadsExaminedByGC = 16
 // A replaced pointer is kept if:
 //   - it is the latest pointer to one of the last keep revisions that one of maxHeadsExaminedByGC heads replaced since
 //     a removal;
+//   - it is the latest such pointer to a good revision, however old;
 //   - it is the only one that lists some other pointer as replaced, which is needed if that pointer reappears;
 //   - it changes the routes or merges two branches, because such pointers determine the age of route claims;
 //   - it is a removal that no other removal replaced; or
@@ -45,8 +46,10 @@ func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, know
 	last := map[perigee.Digest]bool{}
 	for _, head := range h.latestDeploys[max(0, len(h.latestDeploys)-maxHeadsExaminedByGC):] {
 		served := c.pastDeployments(head)
-		for _, e := range served[:min(keep, len(served))] {
-			last[e.id] = true
+		for i, e := range served {
+			if i < keep || h.good.has(e.body.(*record.Pointer).Revision) {
+				last[e.id] = true
+			}
 		}
 		if len(served) >= keep && floor.before(served[keep-1]) {
 			floor = recordOrderOf(served[keep-1])

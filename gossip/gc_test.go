@@ -108,7 +108,7 @@ func (c *crowd) everything() *reducedState {
 	s.add(c.all...)
 	f := &reducedState{auth: c.auth, functions: map[string]*functionState{}}
 	for name := range s.deployPointers {
-		f.functions[name] = reduceFunction(name, s.revisions[name], s.deployPointers[name], s.secrets[name], c.auth)
+		f.functions[name] = reduceFunction(name, s.revisions[name], s.deployPointers[name], s.secrets[name], goodRevisions{}, c.auth)
 	}
 	domain := c.auth.genesis.Domain
 	f.desired = perigee.NewDesired(perigee.Desired{

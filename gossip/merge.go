@@ -58,7 +58,7 @@ func (c *Core) receiveRecords(now time.Time, raws [][]byte, src recordSource, th
 	}
 	parsed := c.parseAll(now, unknown)
 	if src.fromUntrustedPeer && len(c.state.auth.nodeKeys) > 0 { // a removed signer can still forge any node's certificate
-		parsed = slices.DeleteFunc(parsed, func(e *recordEntry) bool { return e.rec.Kind == record.KindWeb || e.rec.Kind == record.KindHome })
+		parsed = slices.DeleteFunc(parsed, (*recordEntry).isNodeRecord)
 	}
 	c.storeEntries(now, append(entries, c.withoutObsolete(c.acceptOrDeferRecords(now, parsed, false))...), src, then)
 }

@@ -148,6 +148,8 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 		err = validatePurge(b)
 	case *record.Home:
 		err = p.parsePrimaryClaim(e, b)
+	case *record.GoodRevision:
+		err = p.parseGoodRevision(e, b)
 	}
 	if err != nil {
 		return newRefusedError(RuleShape, "invalid %s record", rec.Kind).withCause(err)

@@ -19,6 +19,7 @@ type deployHistory struct {
 	latestDeploys          []*recordEntry          // valid deployments that nothing has replaced (heads), with the one in effect last
 	placementOnlyDeploys   map[perigee.Digest]bool // valid deployments written by keys that may only change placement
 	orderByID              map[perigee.Digest]recordOrder
+	good                   goodRevisions
 }
 
 // newDeployHistory builds the graph from a function's sorted pointers. hasEffect may query the history for earlier

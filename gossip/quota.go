@@ -31,6 +31,8 @@ func (s *recordSet) mayExceedQuota(e *recordEntry) bool {
 		return slices.ContainsFunc(s.secrets[body.Function], func(old *recordEntry) bool { return old.body.(*record.Secret).Name == body.Name })
 	case *record.Purge:
 		return slices.ContainsFunc(s.cachePurges[body.Function], func(old *recordEntry) bool { return old.body.(*record.Purge).PurgeMatch == body.PurgeMatch })
+	case *record.GoodRevision:
+		return len(s.goodRevisions[body.Function]) > 0
 	case *record.Home:
 		return len(s.storagePrimaryClaims[body.Function]) > 0
 	}

@@ -55,8 +55,13 @@ func (e *recordEntry) isAuthRecord() bool {
 	return false
 }
 
-// functionName returns the function name of a revision, deployment (pointer) or secret record, and "" for other
-// records.
+// isNodeRecord reports whether e is signed by a node and is not an authorization record.
+func (e *recordEntry) isNodeRecord() bool {
+	return e.rec.Kind == record.KindWeb || e.rec.Kind == record.KindHome || e.rec.Kind == record.KindGood
+}
+
+// functionName returns the function name of a revision, deployment (pointer), secret or good revision record, and ""
+// for other records.
 func (e *recordEntry) functionName() string {
 	switch body := e.body.(type) {
 	case *record.Revision:
@@ -64,6 +69,8 @@ func (e *recordEntry) functionName() string {
 	case *record.Pointer:
 		return body.Function
 	case *record.Secret:
+		return body.Function
+	case *record.GoodRevision:
 		return body.Function
 	}
 	return ""
@@ -81,6 +88,7 @@ type recordSet struct {
 	revisions            map[string][]*recordEntry          // revision records by function name, oldest first
 	deployPointers       map[string][]*recordEntry          // records that deploy or remove a function, by function name, oldest first
 	secrets              map[string][]*recordEntry          // secret records by function name, oldest first
+	goodRevisions        map[string][]*recordEntry          // statements that a revision worked, by function name, oldest first
 	tlsRecords           map[perigee.WebName][]*recordEntry // certificates and other shared TLS data by name, oldest first
 	cachePurges          map[string][]*recordEntry          // cache purge records by function name, oldest first
 	storagePrimaryClaims map[string][]*recordEntry          // claims to be a function's storage primary, by function name, oldest first
@@ -113,6 +121,7 @@ func newRecordSet() *recordSet {
 	return &recordSet{
 		maxRevisions: maxRevisionHistory, maxCachePurges: perigee.MaxPurges, cachePurges: map[string][]*recordEntry{}, storagePrimaryClaims: map[string][]*recordEntry{},
 		byID: map[perigee.Digest]*recordEntry{}, revisions: map[string][]*recordEntry{}, deployPointers: map[string][]*recordEntry{}, secrets: map[string][]*recordEntry{}, tlsRecords: map[perigee.WebName][]*recordEntry{}, merkle: newMerkleTree(),
+		goodRevisions: map[string][]*recordEntry{},
 	}
 }
 
@@ -147,6 +156,8 @@ func (s *recordSet) insertByKind(e *recordEntry) {
 		s.deployPointers[body.Function] = insertSorted(s.deployPointers[body.Function], e)
 	case *record.Secret:
 		s.secrets[body.Function] = insertSorted(s.secrets[body.Function], e)
+	case *record.GoodRevision:
+		s.goodRevisions[body.Function] = insertSorted(s.goodRevisions[body.Function], e)
 	case *record.SharedTLSData:
 		name := perigee.WebName{Item: body.Item, Name: body.Name}
 		s.tlsRecords[name] = insertSorted(s.tlsRecords[name], e)
@@ -187,7 +198,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 	}
 	s.regions = dropFrom(s.regions, gone)
 	for name := range functions {
-		for _, lists := range []map[string][]*recordEntry{s.revisions, s.deployPointers, s.secrets} {
+		for _, lists := range []map[string][]*recordEntry{s.revisions, s.deployPointers, s.secrets, s.goodRevisions} {
 			dropFromMap(lists, name, gone)
 		}
 	}

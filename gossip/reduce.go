@@ -78,7 +78,8 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 // newFunctionState computes one function's state and identifies its obsolete records.
 func newFunctionState(name string, s *recordSet, auth *authState) *functionState {
 	revisions, pointers, secrets := s.revisions[name], s.deployPointers[name], s.secrets[name]
-	if len(pointers) == 1 && len(revisions)+len(secrets) == 0 { // fast path: in an old cluster, most functions have been removed and have only their removal record
+	statements := s.goodRevisions[name]
+	if len(pointers) == 1 && len(revisions)+len(secrets)+len(statements) == 0 { // fast path: in an old cluster, most functions have been removed and have only their removal record
 		if e := pointers[0]; e.body.(*record.Pointer).Revision.IsZero() && (recordValidator{auth: auth}).validate(e) == nil {
 			l := &functionState{history: &deployHistory{latestDeploys: []*recordEntry{e}}}
 			l.previewEndedAt = l.previewEnd(s.now)
@@ -86,15 +87,17 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 		}
 	}
 	obsolete := obsoleteSecrets(secrets, auth)
-	l := reduceFunction(name, revisions, pointers, secrets, auth)
+	good, superseded := reduceGoodRevisions(statements, auth)
+	l := reduceFunction(name, revisions, pointers, secrets, good, auth)
 	keep := s.maxRevisions
 	if l.liveFunction != nil && isExpired(l.liveFunction, s.now) {
 		keep = expiredPreviewRevisions
 	}
 	if gone := l.history.obsoleteRecords(keep, revisions, l.revisions); len(gone) > 0 {
 		obsolete = append(obsolete, gone...)
-		l = reduceFunction(name, excludeEntries(revisions, gone), excludeEntries(pointers, gone), secrets, auth)
+		l = reduceFunction(name, excludeEntries(revisions, gone), excludeEntries(pointers, gone), secrets, good, auth)
 	}
+	obsolete = slices.Concat(obsolete, superseded, l.recordsBeforeRemoval(excludeEntries(statements, superseded)))
 	if ended := l.recordsBeforeRemoval(secrets); len(ended) > 0 {
 		if s.collectOrphans {
 			obsolete = append(obsolete, ended...)
@@ -105,7 +108,7 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 	return l
 }
 
-func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, auth *authState) *functionState {
+func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, good goodRevisions, auth *authState) *functionState {
 	l := &functionState{
 		revisions: map[perigee.Digest]*recordEntry{}, digestByRevisionID: map[perigee.RevisionID]perigee.Digest{}, secrets: reduceSecrets(secrets, auth),
 	}
@@ -124,6 +127,7 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, au
 		judge.findDeployPointer = func(_ string, id perigee.Digest) *recordEntry { return h.validDeploy(id) }
 		return judge.validate(e) == nil
 	}, auth.isPlacementOnly)
+	l.history.good = good
 	win := l.history.winningDeploy()
 	if win == nil {
 		return l
@@ -132,10 +136,10 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, au
 	if live == nil {
 		return l
 	}
-	kept := l.retainedRevisions(live)
+	kept, predecessors := l.retainedRevisions(live)
 	l.liveFunction = &perigee.Function{
 		Name: name, Live: live.revision, Head: win.id, Placement: win.body.(*record.Pointer).Placement, Rollout: win.body.(*record.Pointer).Rollout,
-		History: l.recentRevisions(revisions, live.revision, kept), Kept: kept, Timeline: l.recentDeployments(),
+		History: l.recentRevisions(revisions, live.revision, kept[:predecessors]), Kept: kept, Timeline: l.recentDeployments(),
 		Split: l.splitOf(win), Expires: l.previewDeadline(win),
 	}
 	heads := l.history.latestDeploys
@@ -179,12 +183,12 @@ func secretsByFunction(lineages map[string]*functionState) map[string]map[string
 	return out
 }
 
-// maxRetainedRevisions is the number of previously live revisions that replicas retain.
+// maxRetainedRevisions is the number of previously live revisions that replicas retain, besides the good ones.
 const maxRetainedRevisions = 2
 
-// retainedRevisions returns the revisions that replicas keep besides the live one: its predecessors since the last
-// removal, newest first, and the revisions of conflicting deploys.
-func (l *functionState) retainedRevisions(live *recordEntry) (out []*perigee.Revision) {
+// retainedRevisions returns the revisions that replicas keep besides the live one: its latest and its good
+// predecessors since the last removal, newest first, and then the revisions of conflicting deploys.
+func (l *functionState) retainedRevisions(live *recordEntry) (out []*perigee.Revision, predecessors int) {
 	add := func(pointer *recordEntry) {
 		rev := l.revisions[pointer.body.(*record.Pointer).Revision]
 		if rev != nil && rev != live && !slices.Contains(out, rev.revision) {
@@ -193,22 +197,26 @@ func (l *functionState) retainedRevisions(live *recordEntry) (out []*perigee.Rev
 	}
 	next := l.history.winningDeploy()
 	for _, e := range l.history.effectiveAncestors(next) {
-		if len(out) == maxRetainedRevisions || e.body.(*record.Pointer).Revision.IsZero() || l.expiredBefore(e, next) {
+		id := e.body.(*record.Pointer).Revision
+		if id.IsZero() || l.expiredBefore(e, next) {
 			break
 		}
-		add(e)
+		if len(out) < maxRetainedRevisions || l.history.good.has(id) {
+			add(e)
+		}
 		next = e
 	}
+	predecessors = len(out)
 	for _, e := range slices.Backward(l.history.latestDeploys) {
 		add(e)
 	}
-	return out
+	return out, predecessors
 }
 
 // recentRevisions returns up to maxRevisionHistory revision IDs, newest first. They always include the live revision
-// and the rollback targets among kept, however old those are.
+// and the retained predecessors, however old those are.
 func (l *functionState) recentRevisions(revisions []*recordEntry, live *perigee.Revision, kept []*perigee.Revision) []perigee.RevisionID {
-	required := append([]*perigee.Revision{live}, kept[:min(len(kept), maxRetainedRevisions)]...)
+	required := append([]*perigee.Revision{live}, kept...)
 	others := maxRevisionHistory - len(required)
 	out := make([]perigee.RevisionID, 0, min(len(revisions), maxRevisionHistory))
 	for _, e := range slices.Backward(revisions) {

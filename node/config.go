@@ -71,6 +71,7 @@ type Config struct {
 	DefaultHost  string // host whose certificate is sent to clients without SNI; "" = the alphabetically first host
 
 	Trial        time.Duration // duration of a new revision's canary run; default 2 s
+	UnloadDelay  time.Duration // how long an unneeded revision stays on the node; 0 = 10 s
 	DrainTimeout time.Duration // time for in-flight requests to finish at shutdown; default 30 s
 	Receipt      string        // default detail level of the Perigee-Receipt response header: "full", "region" (default) or "off"
 	Steer        string        // how far functions may let clients choose a region: "off", "prefer" or "force" (default)

@@ -2,9 +2,12 @@ package node_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
@@ -299,5 +303,53 @@ func TestNewRevisionInTrafficSplitRunsOnColdReplicaWithSecrets(t *testing.T) {
 	noError(t, err)
 	if s := f.split(); s != nil {
 		t.Errorf("a revision with other routes became the candidate: %+v", s)
+	}
+}
+
+// guardedFiles is a guest that passes requests on to its static files, but refuses paths longer than limit.
+func guardedFiles(limit int) []byte {
+	const greater, cond, ret, end = 0x4b, "\x04\x40", 0x0f, 0x0b
+	var m wasmtest.Module
+	uri, status := m.Import("http_handler", "get_uri", "ii:i"), m.Import("http_handler", "set_status_code", "i:")
+	m.Memory(1, 0)
+	m.Export("handle_request", 0, m.Func(":I", 0,
+		wasmtest.Const(0), wasmtest.Const(100), wasmtest.Call(uri), wasmtest.Const(limit), greater,
+		cond, wasmtest.Const(http.StatusForbidden), wasmtest.Call(status), wasmtest.Const64(0), ret, end, wasmtest.Const64(1)))
+	m.Export("handle_response", 0, m.Func("ii:", 0))
+	return m.Bytes()
+}
+
+// With one replica, one gateway runs the function itself, and the other forwards its requests.
+func TestSplitServesFileOfOtherRevisionThroughItsGuest(t *testing.T) {
+	f := splitFixture{clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra", "ams"}, NoLatency: true}), t}
+	site := func(limit int, names ...string) function {
+		dir := t.TempDir()
+		files := map[string]string{"f.wasm": string(guardedFiles(limit)), "perigee.toml": "name = 'shop'\nwasm = 'f.wasm'\nfiles = 'public'\n[placement]\npin = ['ams']\n"}
+		for _, name := range names {
+			files["public/"+name] = name
+		}
+		err := os.Mkdir(filepath.Join(dir, "public"), 0o755)
+		for name, text := range files {
+			err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+		}
+		m, errManifest := bundle.LoadManifest(dir)
+		f.must(node.Deployed{}, errors.Join(err, errManifest))
+		archive, err := bundle.Pack(dir, m)
+		f.must(node.Deployed{}, err)
+		return function{Manifest: m, Archive: archive}
+	}
+	_, _, err := deployAs(t.Context(), f.Operator(), site(99, "old.js"))
+	f.must(node.Deployed{}, err)
+	f.must(f.deploySplit(site(12, "new.js", "new.html", "for-staff-only.js"), 50))
+	f.await("the split runs", (*placement.Split).Running)
+	for _, m := range f.Members() {
+		for path, want := range map[string][]string{
+			"/old.js": {"old.js"}, "/new.js": {"new.js"}, "/for-staff-only.js": {""},
+			"/none.js": {"404 page not found\n"}, "/new.html": {"404 page not found\n", "new.html"},
+		} {
+			if got := slices.Compact(slices.Sorted(slices.Values(f.bodies(m, path, 40)))); !slices.Equal(got, want) {
+				t.Errorf("%s through %s: got %q, want %q", path, m.ID(), got, want)
+			}
+		}
 	}
 }

@@ -43,6 +43,13 @@ func (n *Node) claimState(ctx context.Context, function string, number uint64, s
 	return err
 }
 
+// signGoodRevision returns this node's signed statement that a revision worked.
+func (n *Node) signGoodRevision(g *record.GoodRevision) ([]byte, error) {
+	g.Chain = n.membership.Identity.Chain()
+	_, b, err := record.Sign(n.membership.Identity.Key(), n.membership.Genesis.Cluster, n.membership.Epoch, n.gossip.Now(), nil, g)
+	return b, err
+}
+
 // claimTimestamp returns the timestamp for a Home record. A node whose clock is ahead of its peers' uses their time,
 // because they would defer its record, or date all their later records after it.
 func claimTimestamp(now record.HLC, c gossip.Clocks) record.HLC {

@@ -1,11 +1,13 @@
 package placement
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // Rollout is the state of a staged rollout of a function's live revision. It is computed from the plan and the nodes'
@@ -20,7 +22,7 @@ import (
 //  3. All nodes, once it has passed on every replica of one region, or in two regions.
 //
 // The rollout stops if the revision has failed on at least one node, and on at least as many as it has passed on. The
-// latest revision that did not fail then serves everywhere. If a node becomes unresponsive during its trial, the
+// latest revision that passed then serves everywhere. If a node becomes unresponsive during its trial, the
 // rollout waits for it rather than choosing another canary.
 type Rollout struct {
 	Stage  Stage              `json:"stage"`
@@ -52,11 +54,13 @@ const RolloutAll = "all"
 type Rollouts struct {
 	view            *perigee.View
 	nodesByRevision map[perigee.RevisionID][]*perigee.Peer // nodes whose status mentions each revision, sorted by ID
+	skipUndecided   bool                                   // all nodes prefer a fallback that has passed its canary
 }
 
 // NewRollouts indexes the revisions and canary results that the nodes in v report.
 func NewRollouts(v *perigee.View) *Rollouts {
 	all := &Rollouts{view: v, nodesByRevision: map[perigee.RevisionID][]*perigee.Peer{}}
+	all.skipUndecided = len(feature.Lacking(v, feature.GoodRevisions)) == 0
 	for _, id := range slices.Sorted(maps.Keys(v.Observed.Nodes)) {
 		p := v.Observed.Nodes[id]
 		for rev := range p.Revisions {
@@ -157,19 +161,30 @@ func chooseCanary(live perigee.RevisionID, plan Plan, nodes map[perigee.NodeID]*
 	return ""
 }
 
-// setFallback selects the latest earlier revision that did not fail, for nodes that do not run the live one.
+// setFallback selects the latest earlier revision that did not fail, for nodes that do not run the live one. A revision
+// that was replaced before its canary had a result is the last resort.
 func (r *Rollout) setFallback(all *Rollouts, fn *perigee.Function, except perigee.NodeID) {
+	var best *perigee.Revision
 	for _, rev := range fn.Kept {
 		older := Rollout{Live: rev.ID}
-		if older.tallyCanaryResults(all, fn, except); len(older.Failed) == 0 || len(older.Failed) < len(older.Passed) {
-			r.Before = rev.ID
-			f := *fn
-			f.Placement = fn.Policy() // the current policy also applies to the fallback revision
-			f.Live, f.Kept = rev, slices.DeleteFunc(slices.Clone(fn.Kept), func(k *perigee.Revision) bool { return k == rev })
-			r.fallbackFunction = &f
-			return
+		if older.tallyCanaryResults(all, fn, except); len(older.Failed) > 0 && len(older.Failed) >= len(older.Passed) {
+			continue
 		}
+		// No node reports a result for a revision that passed and has not been loaded again since a restart.
+		undecided := len(older.Passed) == 0 && len(all.nodesByRevision[rev.ID]) > 0
+		if !undecided || !all.skipUndecided {
+			best = rev
+			break
+		}
+		best = cmp.Or(best, rev)
 	}
+	if best == nil {
+		return
+	}
+	f := *fn
+	f.Placement = fn.Policy() // the current policy also applies to the fallback revision
+	f.Live, f.Kept = best, slices.DeleteFunc(slices.Clone(fn.Kept), func(k *perigee.Revision) bool { return k == best })
+	r.Before, r.fallbackFunction = best.ID, &f
 }
 
 // On returns the version of the function that node p should run: fn itself, a copy with the fallback revision, or nil

@@ -258,18 +258,6 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	if m, err = p.withQueueExemptions(ctx, m, live); err != nil {
 		return Deployed{}, err
 	}
-	var kept perigee.RevisionID
-	if live != nil && opt.Split == nil {
-		if kept, err = p.keepLastGoodRevision(ctx, live, opt); err != nil {
-			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
-		}
-	}
-	if kept != "" {
-		old.Heads, old.Past = live.Heads, live.Past
-		if status, err = p.Status(ctx); err != nil { // the new records must be later than the rollback
-			return Deployed{}, err
-		}
-	}
 	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{
 		Manifest: *m, Bundle: digest, Size: size, Commit: record.OneLine(opt.Commit), Message: record.OneLine(opt.Message),
 	})
@@ -292,9 +280,6 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 		}
 	}
 	last, err := p.Client.Deploy(ctx, revBytes, ptrBytes, archive, progress)
-	if err != nil && kept != "" {
-		err = fmt.Errorf("%w (before this attempt, %s was rolled back to its last good revision, %s)", err, m.Name, kept)
-	}
 	return Deployed{Revision: last.Revision, Stored: last.Stored, Changed: true}, err
 }
 
@@ -388,6 +373,8 @@ func (p *Person) Rollback(ctx context.Context, name string, opt DeployOptions) (
 	for _, r := range fn.Kept {
 		if slices.ContainsFunc(fn.Revisions, func(s RevisionStatus) bool { return s.ID == r.ID && len(s.Failed) > 0 }) {
 			failed = append(failed, r)
+		} else if fn.Rollout != nil && fn.Rollout.Before == r.ID { // later ones were replaced before they passed
+			passed = slices.Insert(passed, 0, r)
 		} else {
 			passed = append(passed, r)
 		}

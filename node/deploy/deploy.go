@@ -123,6 +123,9 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	if err := d.assignStatePrimary(ctx, fn, first); err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: choose a primary for its buckets: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
+	if err := d.replicator.KeepGoodRevision(ctx, fn.Name); err != nil {
+		return last, fmt.Errorf("deploy %s: nothing was changed: record its last good revision: %w", fn.Name, control.OrRestarts(ctx, err))
+	}
 	ack, err := d.commitRecords(ctx, fn, first, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
@@ -149,6 +152,9 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	}
 	view := d.gossip.View()
 	if err := checkSplit(view, fn, revision, pointer); err != nil {
+		return fn, plan, err
+	}
+	if err := checkKeepsGoodRevision(view, fn, revision, pointer); err != nil {
 		return fn, plan, err
 	}
 	plan = placement.NewPlanner(view).Plan(fn)

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -22,6 +23,22 @@ func checkCanServe(v *perigee.View, fn *perigee.Function, plan placement.Plan) e
 		return errUnsatisfied(plan)
 	}
 	return nil
+}
+
+// checkKeepsGoodRevision rejects a deploy that would displace the last good revision in a cluster whose older nodes keep
+// only the two latest predecessors. next is the result of proposedFunction.
+func checkKeepsGoodRevision(v *perigee.View, next *perigee.Function, revision, pointer []byte) error {
+	_, ptr, err := decodeRecord[*record.Pointer](pointer)
+	fn, old := v.Desired.Functions[next.Name], feature.Lacking(v, feature.GoodRevisions)
+	if err != nil || startsSplit(ptr, revision) || next.Rollout == placement.RolloutAll || fn == nil || len(fn.Kept) < 2 || len(old) == 0 {
+		return err
+	}
+	r := placement.NewRollouts(v).Of(fn, placement.NewPlanner(v).Plan(fn), "")
+	if r == nil || r.Before != fn.Kept[1].ID || len(r.Passed) > len(r.Failed) {
+		return nil
+	}
+	return fmt.Errorf("the earlier release that runs on %s would delete revision %s, the last good one: run `perigee rollback %s` first, or upgrade there",
+		strings.Join(old, ", "), r.Before, fn.Name)
 }
 
 func errUnsatisfied(plan placement.Plan) error {

@@ -93,8 +93,8 @@ type meteredWriter struct {
 
 	upgrade *egress.Upgrade // nil unless the client requested a protocol upgrade
 
-	replaceNotFound func() // writes a response in place of one with status 404; may be nil
-	replaced        bool   // the original response is being discarded
+	replaceNotFound func() bool // reports whether another response will replace one with status 404; may be nil
+	replaced        bool        // the original response is being discarded
 }
 
 // Meter implements runtime.Metered.
@@ -118,12 +118,18 @@ func signalAccepted(w http.ResponseWriter) {
 // Unwrap is for http.ResponseController.
 func (m *meteredWriter) Unwrap() http.ResponseWriter { return m.ResponseWriter }
 
+// FlushError is for http.ResponseController. Flushing a discarded response would send its header.
+func (m *meteredWriter) FlushError() error {
+	if m.replaced {
+		return nil
+	}
+	return http.NewResponseController(m.ResponseWriter).Flush()
+}
+
 // WriteHeader implements http.ResponseWriter.
 func (m *meteredWriter) WriteHeader(status int) {
 	if replace := m.replaceNotFound; replace != nil && !m.wroteHeader && status == http.StatusNotFound {
-		m.replaceNotFound = nil
-		replace()
-		m.replaced = true
+		m.replaceNotFound, m.replaced = nil, replace()
 	}
 	if m.replaced {
 		return

@@ -32,6 +32,16 @@ func NewLocal(rep *Replicator, table *usage.Table, budgets *billing.Budgets, cra
 // Invoke runs a revision on this node. The live revision is loaded on demand, which happens if it is only stored here
 // or no replica could serve the request. Any other revision that is not loaded is rejected with RefusedNotHere.
 func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
+	other := l.otherRevisionFile(ctx, fn.Name, rev, w, r)
+	res, err := l.invoke(ctx, fn, rev, w, r, other)
+	if other != nil && other.found {
+		return other.serve()
+	}
+	return res, err
+}
+
+// invoke runs one revision. If other is set, it discards a 404 response that the other revision can replace.
+func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request, other *splitFile) (edgeproxy.Result, error) {
 	res, h, err := l.ensureLoaded(ctx, fn, rev, w)
 	if err != nil {
 		return res, err
@@ -54,7 +64,9 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		asked = &c
 	}
 	defer m.closeUnusedUpgrade()
-	m.replaceNotFound = l.otherRevisionFile(fn.Name, rev, m, asked)
+	if other != nil {
+		m.replaceNotFound = other.find
+	}
 	began := time.Now()
 	if h.rev.Manifest.Source != "" && h.transports.staticFiles.hasFile(asked) {
 		m.Meter(func() runtime.Usage {
@@ -63,6 +75,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		m.Accept()
 		h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path).ServeHTTP(m, asked)
 		m.finishMetering(m.readUsage(), nil)
+		l.countResponse(h, false)
 		return res, nil
 	}
 	used, err := l.replicator.runtime.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
@@ -82,13 +95,24 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 	if err == nil || guest != nil {
 		// The errors of a split's candidate are judged by comparison with the live revision's instead.
-		l.replicator.canaries.recordRequest(rev, (guest != nil || used.Exception != "") && !l.replicator.isSplitCandidate(h.rev))
+		if l.replicator.canaries.recordRequest(rev, (guest != nil || used.Exception != "") && !l.replicator.isSplitCandidate(h.rev)) {
+			l.replicator.requestRound()
+		}
+		l.countResponse(h, guest != nil || m.status >= http.StatusInternalServerError)
 	}
 	res.Fuel, res.Exception = used.Fuel, used.Exception
 	if err == nil {
 		err = m.tunnelWebSocket(ctx, r.Body)
 	}
 	return res, l.translateError(rev, err)
+}
+
+// countResponse counts a response if it may be one of the revision's first. Later ones take no lock.
+func (l *Local) countResponse(h *localRevision, failed bool) {
+	if h.responseCount.Load() < responsesToJudge {
+		h.responseCount.Add(1)
+		l.replicator.canaries.recordResponse(h.rev.ID, failed)
+	}
 }
 
 // ensureLoaded returns a loaded revision, loading it first if it is the live one.

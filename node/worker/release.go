@@ -24,9 +24,9 @@ const (
 
 	fullBundleGCInterval = 10 * time.Minute // interval between unconditional garbage collections of bundles
 
-	// bundleGCStartupDelay is how long after startup the bundles that this node may store are safe from deletion, because the
-	// peers' replicas are not known yet.
-	bundleGCStartupDelay = time.Minute
+	// bundleGCStartupPeriods is for how many grace periods after startup the bundles that this node may store are safe from
+	// deletion, because the peers' replicas are not known yet.
+	bundleGCStartupPeriods = 6
 )
 
 // pendingDeploy is a deploy whose bundle has arrived before its records.
@@ -101,7 +101,7 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 			h.unneededSince = time.Time{}
 		case h.unneededSince.IsZero() && r.placementAllows(view, h):
 			h.unneededSince = now
-		case now.Sub(h.unneededSince) < unloadGracePeriod && r.placementAllows(view, h):
+		case now.Sub(h.unneededSince) < r.unloadDelay && r.placementAllows(view, h):
 		default:
 			r.dropLocked(id, h)
 		}
@@ -127,7 +127,7 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 // for rollbacks is unloaded after unloadGracePeriod. The caller holds mu.
 func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, rollbackOnly bool) {
 	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
-	if load, _ := r.runtime.Stats(id); load.InFlight > 0 || rollbackOnly && idle < unloadGracePeriod || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
+	if load, _ := r.runtime.Stats(id); load.InFlight > 0 || rollbackOnly && idle < r.unloadDelay || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
 		return
 	}
 	held := &localRevision{rev: h.rev, replicaState: perigee.Held}
@@ -178,7 +178,7 @@ func currentPlacementPolicy(view *perigee.View, rev *perigee.Revision) *perigee.
 
 // deleteUnusedBundlesLocked deletes unused bundles. The caller holds mu so that no bundle can become needed in the meantime.
 func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	settling := now.Sub(r.startedAt) < bundleGCStartupDelay
+	settling := now.Sub(r.startedAt) < bundleGCStartupPeriods*r.unloadDelay
 	needed := map[perigee.Digest]bool{}
 	for _, fn := range view.Desired.Functions {
 		if targets[fn.Live.ID].keepBundle || settling && r.placementAllows(view, &localRevision{rev: fn.Live}) {

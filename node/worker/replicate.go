@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/guestcache"
 	"github.com/perigee-edge/perigee/node/control"
@@ -52,6 +53,8 @@ type Replicator struct {
 	metrics          *Metrics
 	log              *slog.Logger
 	disposable       bool
+	unloadDelay      time.Duration
+	signGood         func(*record.GoodRevision) ([]byte, error)
 
 	loadGroup               singleflight.Group // deduplicates loads by revision and target state
 	downloadGroup           singleflight.Group // deduplicates downloads by bundle
@@ -67,6 +70,8 @@ type Replicator struct {
 
 	revisions     localRevisions // modified only while mu is held
 	statusChanged chan struct{}  // capacity 1; signals a change that has not been advertised yet
+
+	recordingGood atomic.Bool // records of good revisions are being written
 
 	initialLoadsDone bool // every live revision has been attempted once, so those kept for rollbacks may be fetched; used only by reconcile
 
@@ -92,6 +97,8 @@ type localRevision struct {
 	secretVersions       string          // versions of the secrets that the guest was loaded with
 	lastRequestUnixNanos atomic.Int64    // time of the last request, in Unix nanoseconds
 	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
+
+	responseCount atomic.Uint64 // responses since the revision was loaded
 
 	requestDuration   medianDuration // median request duration
 	totalRequestNanos atomic.Int64   // total request duration in nanoseconds
@@ -183,7 +190,10 @@ type Config struct {
 	Metrics *Metrics
 	Logger  *slog.Logger
 
-	Disposable bool // see node.Config
+	SignGood func(*record.GoodRevision) ([]byte, error) // adds this node's certificates and signs; nil = write no such records
+
+	Disposable  bool          // see node.Config
+	UnloadDelay time.Duration // see node.Config
 }
 
 // NewReplicator returns a Replicator. Background reconciliation starts with Run.
@@ -191,7 +201,8 @@ func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
 		state: cfg.State, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
-		controlTransport: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable,
+		controlTransport: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, signGood: cfg.SignGood,
+		unloadDelay:             cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
 		foregroundLoadSemaphore: make(chan struct{}, maxForegroundLoads), backgroundLoadSemaphore: make(chan struct{}, maxBackgroundLoads),
 		replicationInProgress: map[perigee.RevisionID]bool{}, backoffs: map[perigee.RevisionID]retryBackoff{}, peerBannedUntil: map[perigee.NodeID]time.Time{},
 		pendingDeploys: map[perigee.RevisionID]pendingDeploy{}, bundleRefCounts: map[perigee.Digest]int{},
@@ -214,7 +225,10 @@ func (r *Replicator) Run(ctx context.Context) error {
 	defer tick.Stop()
 	for thorough := true; ; {
 		start := time.Now()
-		r.reconcile(start, thorough)
+		var canaryDue <-chan time.Time
+		if at := r.reconcile(start, thorough); !at.IsZero() {
+			canaryDue = time.After(time.Until(at))
+		}
 		control.Pause(ctx, min(max(minReconcileInterval, (reconcileDutyCycleDivisor-1)*time.Since(start)), maxReconcileDelay))
 		select {
 		case <-ctx.Done():
@@ -222,6 +236,8 @@ func (r *Replicator) Run(ctx context.Context) error {
 		case <-changed:
 			thorough = false
 		case <-r.statusChanged:
+			thorough = false
+		case <-canaryDue:
 			thorough = false
 		case <-tick.C:
 			thorough = true
@@ -246,9 +262,8 @@ type desiredRevisionState struct {
 }
 
 // reconcile runs one reconciliation round: it starts loading missing revisions, releases unneeded ones and advertises
-// the result. If checkDisk is set, it also checks the disk.
-func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
-	r.canaries.finishDueCanaryRuns(now)
+// the result. If checkDisk is set, it also checks the disk. It returns when a canary run next needs a round, or zero.
+func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult time.Time) {
 	view := r.gossip.View()
 	r.rollouts.refresh(view)
 	plans := r.plans.At(view)
@@ -256,6 +271,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
 	here := map[*perigee.Function]placement.Plan{}
 	warm := r.loadedRevisionsByFunction()
 	splitReports := map[perigee.RevisionID]perigee.SplitReport{}
+	serving := map[perigee.RevisionID]bool{}
 	missing := 0
 	_, full := r.disk.State()
 	for _, fn := range view.Desired.Functions {
@@ -274,7 +290,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
 			continue
 		}
 		a := r.desiredStateOfLiveRevision(view, mine, plan)
-		targets[mine.Live.ID] = a
+		targets[mine.Live.ID], serving[mine.Live.ID] = a, true
 		have := r.replicaState(mine.Live.ID)
 		if have < a.replicaState {
 			missing++
@@ -295,10 +311,14 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
 	}
 	for _, fn := range view.Desired.Functions {
 		if s := r.rollouts.SplitOf(view, fn); s != nil {
+			serving[s.Candidate] = true
 			splitReports[s.Candidate] = r.reconcileSplit(view, s, plans.Plan(fn), targets, now)
 		}
 	}
 	r.splitMeter.setReports(splitReports)
+	nextCanaryResult = r.canaries.timeCanaryRuns(serving, now)
+	r.canaries.finishDueCanaryRuns(now)
+	r.recordGoodRevisions(view, now)
 	r.mu.Lock()
 	idle := len(r.replicationInProgress) == 0
 	r.mu.Unlock()
@@ -309,9 +329,11 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) {
 	r.publishStatus()
 	r.initialLoadsDone = r.initialLoadsDone || idle
 	if checkDisk {
+		r.canaries.saveResponses()
 		r.collectGarbage(view, targets, now)
 	}
 	r.metrics.setRevisionGauges(r.revisions.all(), missing)
+	return nextCanaryResult
 }
 
 // reloadIfSecretsChanged reloads a loaded revision whose secrets have new values.
@@ -438,14 +460,19 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 		r.mu.Lock()
 		delete(r.replicationInProgress, rev.ID)
 		r.mu.Unlock()
-		select {
-		case r.statusChanged <- struct{}{}:
-		default: // a round is already pending
-		}
+		r.requestRound()
 		if err != nil && !errors.Is(err, errStopping) {
 			r.log.Warn("failed to replicate a revision; will retry", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
 		}
 	})
+}
+
+// requestRound makes Run reconcile soon.
+func (r *Replicator) requestRound() {
+	select {
+	case r.statusChanged <- struct{}{}:
+	default: // a round is already pending
+	}
 }
 
 // lookup returns the local state of a revision, or nil.

@@ -39,7 +39,7 @@ func (s *single) step(at time.Time) {
 func TestReplacedAndRemovedRevisionsAreUnloadedAndDeletedFromDisk(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
-	s.rep.startedAt = now.Add(-bundleGCStartupDelay)
+	s.rep.startedAt = now.Add(-bundleGCStartupPeriods * unloadGracePeriod)
 	one, two := s.pack("a", guest("1"), perigee.Policy{}), s.pack("a", guest("2"), perigee.Policy{})
 	other := s.pack("b", guest("1"), perigee.Policy{})
 	first := s.deploy(one)
@@ -125,7 +125,7 @@ func TestPreviousRevisionRunsUntilLiveOneLoads(t *testing.T) {
 func TestBundleOfUnfinishedDeployIsDeletedAfterTimeout(t *testing.T) {
 	s := newSingle(t)
 	now := time.Now()
-	s.rep.startedAt = now.Add(-bundleGCStartupDelay)
+	s.rep.startedAt = now.Add(-bundleGCStartupPeriods * unloadGracePeriod)
 	p := s.pack("a", guest("1"), perigee.Policy{})
 	rev, _, _ := s.sign(p)
 	s.arrive(p, rev)

@@ -12,6 +12,7 @@ import (
 type Rollouts struct {
 	plans    *Plans
 	snapshot atomic.Pointer[rolloutSet]
+	reported atomic.Pointer[rolloutSet] // only view and all are set; spares requests the work between a deploy and the next round
 }
 
 // rolloutSet is an immutable snapshot of the rollouts for one View.
@@ -27,7 +28,7 @@ func NewRollouts(p *Plans) *Rollouts { return &Rollouts{plans: p} }
 
 // refresh recomputes the rollouts for a View.
 func (r *Rollouts) refresh(v *perigee.View) {
-	set := &rolloutSet{view: v, all: placement.NewRollouts(v), byName: map[string]*placement.Rollout{}, splits: map[string]*placement.Split{}}
+	set := &rolloutSet{view: v, all: r.reportedRollouts(v), byName: map[string]*placement.Rollout{}, splits: map[string]*placement.Split{}}
 	plans := r.plans.At(v)
 	for name, fn := range v.Desired.Functions {
 		if ro := set.all.Of(fn, plans.Plan(fn), ""); ro != nil {
@@ -61,10 +62,12 @@ func (r *Rollouts) SplitOf(v *perigee.View, fn *perigee.Function) *placement.Spl
 
 // reportedRollouts returns the rollout state that the nodes in a View report, from the cache if possible.
 func (r *Rollouts) reportedRollouts(v *perigee.View) *placement.Rollouts {
-	if set := r.snapshot.Load(); set != nil && set.view.Observed == v.Observed && set.view.Desired == v.Desired {
-		return set.all
+	set := r.reported.Load()
+	if set == nil || set.view.Observed != v.Observed || set.view.Desired != v.Desired {
+		set = &rolloutSet{view: v, all: placement.NewRollouts(v)}
+		r.reported.Store(set)
 	}
-	return placement.NewRollouts(v)
+	return set.all
 }
 
 // On returns the function with the revision that a node should run, or nil if the node should not run it.

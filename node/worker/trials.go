@@ -55,6 +55,10 @@ type canaryRun struct {
 
 	SplitFailedAt int64 `json:"split_failed_at,omitempty"` // when its traffic split was rolled back, in Unix seconds
 
+	Responses perigee.RequestCounts `json:"responses,omitzero"` // its first responsesToJudge responses on this node
+
+	unsaved            bool // Responses has changed since the last save
+	serving            bool // the node ran the revision for clients in the last round
 	isFirstRevision    bool // there is no earlier revision, so failed requests do not fail the trial
 	startedAt          time.Time
 	requests, failures int
@@ -146,6 +150,7 @@ func (t *Trials) begin(id perigee.RevisionID, isFirstRevision, probe, forced boo
 		return fmt.Errorf("%w: %s", errCanaryFailed, tr.Reason)
 	}
 	tr.State, tr.isFirstRevision, tr.probeDone, tr.startedAt, tr.requests, tr.failures = perigee.Trying, isFirstRevision, nil, time.Time{}, 0, 0
+	tr.serving = false
 	if probe {
 		tr.probeDone = make(chan struct{})
 	}
@@ -173,23 +178,26 @@ func (t *Trials) markLoaded(id perigee.RevisionID, err error) {
 // errCanaryFailed is returned for a revision that failed on this node.
 var errCanaryFailed = errors.New("the revision failed on this node")
 
-// recordRequest counts a successful or failed request in a revision's canary run.
-func (t *Trials) recordRequest(id perigee.RevisionID, failed bool) {
+// recordRequest counts a successful or failed request in a revision's canary run. It reports whether the run now has
+// enough requests to pass.
+func (t *Trials) recordRequest(id perigee.RevisionID, failed bool) (due bool) {
 	t.mu.Lock()
 	tr := t.byRev[id]
 	if tr == nil || tr.State != perigee.Trying {
 		t.mu.Unlock()
-		return
+		return false
 	}
 	tr.requests++
 	if failed {
 		tr.failures++
 	}
 	faults, why := tr.failures >= maxCanaryFailures && !tr.isFirstRevision, tr.failureSummary()
+	due = tr.requests == canaryRequestsToPass
 	t.mu.Unlock()
 	if faults {
 		t.fail(id, why)
 	}
+	return due
 }
 
 // probePending reports whether a revision's probe is still pending.
@@ -237,6 +245,27 @@ func (t *Trials) awaitProbe(ctx context.Context, id perigee.RevisionID) (got pro
 	}
 	t.mu.Lock()
 	return tr.probeResult, true
+}
+
+// timeCanaryRuns restarts the timers of the canary runs that cannot get requests, because their deploy is not recorded
+// yet or has been replaced. Such a revision must not pass by doing nothing. It returns when the next timer expires, or
+// zero if none is running.
+func (t *Trials) timeCanaryRuns(serving map[perigee.RevisionID]bool, now time.Time) (next time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, tr := range t.byRev {
+		if tr.State != perigee.Trying || tr.startedAt.IsZero() {
+			continue
+		}
+		if !serving[id] || !tr.serving {
+			tr.startedAt = now
+		}
+		tr.serving = serving[id]
+		if due := tr.startedAt.Add(t.duration); tr.serving && (next.IsZero() || due.Before(next)) && (due.After(now) || tr.isProbePending()) {
+			next = due
+		}
+	}
+	return next
 }
 
 // finishDueCanaryRuns decides the canary runs that have reached their time limit or request count.
@@ -289,6 +318,7 @@ func (t *Trials) fail(id perigee.RevisionID, why string) {
 // Rest prepares for a clean exit. It resets running trials so that the next process repeats them without counting a
 // crash, and disables further writes.
 func (t *Trials) Rest() {
+	t.saveResponses()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer func() { t.closed = true }()

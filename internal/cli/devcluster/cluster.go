@@ -57,6 +57,7 @@ type Config struct {
 	GatewayDomains map[perigee.NodeID]string
 
 	CanaryDuration time.Duration // duration of a new revision's canary run; default 50 ms
+	UnloadDelay    time.Duration // see node.Config
 
 	AccessLog func(join.Dir) io.Writer // returns each node's access log; nil = off
 	Logger    *slog.Logger             // nil = slog.Default()
@@ -226,6 +227,7 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit, Disposable: f.cfg.Disposable,
 		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.TrustedProxies,
 		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
+		UnloadDelay: f.cfg.UnloadDelay,
 	}
 	cfg.NATS.Local = true // no external NATS server is needed
 	if f.cfg.PlainHTTP {

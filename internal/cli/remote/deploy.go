@@ -93,10 +93,11 @@ func AwaitRevision(ctx context.Context, p *admin.Person, name string, id perigee
 	})
 }
 
-// CanaryPending reports whether canary runs in progress could still return the function to an earlier revision.
+// CanaryPending reports whether canary runs in progress could still stop the rollout. Requests cannot fail a function's
+// first revision.
 func CanaryPending(s *admin.FunctionStatus) bool {
 	r := s.Rollout
-	if r == nil || r.Before == "" || r.Stage == placement.StageStopped {
+	if r == nil || r.Before == "" && (s.Function == nil || len(s.Kept) == 0) || r.Stage == placement.StageStopped {
 		return false
 	}
 	against := 0 // includes failures, because Holders can be more recent than Rollout

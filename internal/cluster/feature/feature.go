@@ -5,7 +5,11 @@
 // unreleased version. Manifest keys use the same levels, and are listed in package bundle.
 package feature
 
-import "github.com/perigee-edge/perigee"
+import (
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+)
 
 // Level is the level of this release. Raise it once per release that adds a feature or a manifest key.
 const Level = 7
@@ -55,11 +59,26 @@ const (
 	Commands Feature = 7
 	// Relays forwards packets between members whose direct path is broken, and accepts such packets.
 	Relays Feature = 7
+	// GoodRevisions keeps the revisions that record.GoodRevision names, and prefers a fallback that has passed its canary.
+	GoodRevisions Feature = 7
 )
 
 // Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.
 func Supports(peer *perigee.Peer, f Feature) bool {
 	return peer != nil && f.InLevel(peer.Manifests)
+}
+
+// Lacking returns the sorted names of the members that do not support f. A stopped node counts if its level is known,
+// because it may return with the same release.
+func Lacking(v *perigee.View, f Feature) (names []string) {
+	for id, p := range v.Observed.Nodes {
+		up := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
+		if !Supports(p, f) && (up || p.Manifests > 0) && !v.Desired.Revoked[id] {
+			names = append(names, string(id))
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // InLevel reports whether a node that advertises the given level supports f. It is for callers that have no View.

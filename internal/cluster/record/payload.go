@@ -26,6 +26,7 @@ const (
 	KindSecret   Kind = "secret"
 	KindPurge    Kind = "purge"
 	KindHome     Kind = "home"
+	KindGood     Kind = "good"
 )
 
 // Payload is the content of a record. Each Kind has one payload type.
@@ -55,6 +56,8 @@ func (k Kind) newPayload() Payload {
 		return new(Purge)
 	case KindHome:
 		return new(Home)
+	case KindGood:
+		return new(GoodRevision)
 	}
 	return nil
 }
@@ -281,6 +284,16 @@ type Home struct {
 	Chain    [][]byte       `json:"chain"`             // DER certificates of the node, leaf first, without the root
 }
 
+// GoodRevision is a node's statement that an earlier revision of a function worked. Replicas keep that revision however
+// many others are deployed after it. The latest record for each Function and value of Served wins.
+type GoodRevision struct {
+	Function string         `json:"function"`
+	Revision perigee.Digest `json:"revision"`         // ID of the revision record
+	Served   bool           `json:"served,omitempty"` // it served requests well; otherwise it only passed its canary, perhaps without any
+	Chain    [][]byte       `json:"chain"`            // DER certificates of the node, leaf first, without the root
+}
+
+func (*GoodRevision) kind() Kind  { return KindGood }
 func (*Home) kind() Kind          { return KindHome }
 func (*Purge) kind() Kind         { return KindPurge }
 func (*Secret) kind() Kind        { return KindSecret }

@@ -348,15 +348,8 @@ func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *admin.P
 				there["placement"] = uint64(f.Placement.Max)
 			}
 		case failingFunction:
-			// A deploy may first roll back to the last good revision, so the latest failed one need not be live.
-			for _, rev := range append([]*perigee.Revision{f.Live}, f.Kept...) {
-				if number, err = strconv.ParseUint(rev.Manifest.Env["NUMBER"], 10, 64); err != nil {
-					return nil, err
-				}
-				if !canaryFailed(nodes, rev.ID) {
-					number--
-				}
-				there["trial"] = max(there["trial"], number)
+			if there["trial"] = number; !canaryFailed(nodes, f.Live.ID) {
+				there["trial"]--
 			}
 		}
 	}
