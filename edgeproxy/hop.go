@@ -51,6 +51,9 @@ func (p *Proxy) serveHop(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	load := p.cfg.Local.Load(m.revision)
+	if m.isLastCandidateNode && load.Slots > 0 {
+		p.awaitDeployRecords(r.Context(), m.function, m.revision)
+	}
 	fn, code := p.validateHop(r, &m, load)
 	if code != "" {
 		p.refuseHop(hw, code, load, "")

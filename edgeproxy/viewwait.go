@@ -2,6 +2,7 @@ package edgeproxy
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -35,6 +36,17 @@ func (v *requestState) awaitReplica(ctx context.Context, demand placement.Demand
 		now := time.Now()
 		return placement.Route(demand, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, 0).Refusal == nil
 	})
+}
+
+// awaitDeployRecords waits up to one second until the View lists a revision that is loaded here. A deploy loads the
+// revision before it writes the records, and those can reach a gateway before they reach the replica.
+func (p *Proxy) awaitDeployRecords(ctx context.Context, function string, id perigee.RevisionID) {
+	for waited := time.Duration(0); waited < viewUpdateTimeout && ctx.Err() == nil; waited += viewPollInterval {
+		if fn := p.cfg.View().Desired.Functions[function]; fn != nil && (fn.Live.ID == id || slices.Contains(fn.History, id)) {
+			return
+		}
+		time.Sleep(viewPollInterval)
+	}
 }
 
 // awaitView waits until the function changes or a new View satisfies arrived, and then reloads the function.
