@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // serveBackup streams a backup. On failure it aborts the response, and the client detects the truncation.
@@ -111,12 +112,17 @@ func (n *Node) backupBlob(b *backup.Writer, d perigee.Digest, written map[perige
 	return b.Bundle(d, size, r)
 }
 
-// failedRolloutFallbacks lists the functions that serve an earlier revision because their rollout failed.
+// failedRolloutFallbacks lists the functions that serve an earlier revision because their rollout failed, or
+// has no result yet. A restored cluster has little traffic at first, so its canary could not judge the revision.
 func (n *Node) failedRolloutFallbacks() (list []backup.Fallback) {
 	v := n.View()
 	for _, fn := range v.Desired.ByName() {
-		if serving := n.rollouts.Of(v, fn).Function(fn).Live.ID; serving != fn.Live.ID {
-			list = append(list, backup.Fallback{Function: fn.Name, Failed: fn.Live.ID, Serving: serving})
+		r := n.rollouts.Of(v, fn)
+		if r == nil || r.Before == "" {
+			continue
+		}
+		if canary := v.Observed.Nodes[r.Canary]; r.Stage == placement.StageStopped || canary != nil && canary.Trials[r.Live] == perigee.Trying {
+			list = append(list, backup.Fallback{Function: fn.Name, Failed: fn.Live.ID, Serving: r.Before})
 		}
 	}
 	return list

@@ -97,6 +97,13 @@ func TestFailedDeploysNeverDisplaceLastGoodRevision(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	eventually(t, time.Minute, "the good revision passes its canary", func() error {
+		get(ctx, f, f.Members()[0], "shop")
+		if s := status(t, op, "shop"); s.Rollout != nil {
+			return fmt.Errorf("rollout %+v", s.Rollout)
+		}
+		return nil
+	})
 	for i := range deploys {
 		trap := pack(t, "shop", trapAtRoot(), perigee.Policy{})
 		trap.Health = fmt.Sprint("/healthz", i)
@@ -115,5 +122,49 @@ func TestFailedDeploysNeverDisplaceLastGoodRevision(t *testing.T) {
 	}
 	if back, err := op.Rollback(ctx, "shop", node.DeployOptions{}); err != nil || back.Revision != good.Revision {
 		t.Errorf("rolled back to %s with error %v, want %s", back.Revision, err, good.Revision)
+	}
+}
+
+func TestRestoreRollsBackUndecidedRevisionUnlessThatOpensAccess(t *testing.T) {
+	f := clusterWith(t, devcluster.Config{Regions: []perigee.Region{"fra"}, CanaryDuration: time.Hour})
+	op, ctx := f.Operator(), t.Context()
+	must := splitFixture{f, t}.must
+	want := map[string]perigee.RevisionID{}
+	for name, private := range map[string]bool{"shop": false, "ledger": true} {
+		first, _, err := deployAs(ctx, op, pack(t, name, wasmtest.Answer("first"), perigee.Policy{}))
+		must(first, err)
+		served(t, f, name, "first")
+		next := pack(t, name, wasmtest.Answer("next"), perigee.Policy{})
+		next.Private = private
+		second, _, err := deployAs(ctx, op, next)
+		must(second, err)
+		if want[name] = first.Revision; private {
+			want[name] = second.Revision
+		}
+		eventually(t, time.Minute, "the canary runs", func() error {
+			if s := status(t, op, name); s.Live.ID != second.Revision || s.Holders[0].Trial != perigee.Trying {
+				return fmt.Errorf("replicas %+v", s.Holders)
+			}
+			return nil
+		})
+	}
+	stream, err := op.Backup(ctx)
+	must(node.Deployed{}, err)
+	defer stream.Close()
+	file, err := io.ReadAll(stream)
+	must(node.Deployed{}, err)
+	dir := node.Dir(t.TempDir())
+	restored, err := node.Restore(ctx, node.RestoreConfig{FoundConfig: node.FoundConfig{Dir: dir, Region: "fra"}, Operator: op.Key, Backup: bytes.NewReader(file)})
+	must(node.Deployed{}, err)
+	if got := restored.NotRolledBack; len(got) != 1 || got[0].Function != "ledger" {
+		t.Errorf("not rolled back: %v, want ledger", got)
+	}
+	n, err := node.New(node.SingleConfig(t, dir))
+	must(node.Deployed{}, err)
+	defer n.Close()
+	for name, id := range want {
+		if got := n.View().Desired.Functions[name].Live.ID; got != id {
+			t.Errorf("%s: revision %s is live, want %s", name, got, id)
+		}
 	}
 }

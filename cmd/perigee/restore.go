@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/node/join"
@@ -33,7 +34,8 @@ func newRestore(t *clusterTarget) *cobra.Command {
 			"lists what is pending. If you take one backup per residency, name all of them. The newest one\n" +
 			"supplies the configuration.\n\n" +
 			"--resume loads missing code and state into a running cluster, from any machine. It never overwrites\n" +
-			"existing state, and it exits with status 1 if anything is still pending.\n\n" +
+			"existing state, and it exits with status 1 if anything is still pending, or if code that it loaded\n" +
+			"lacks a secret or does not pass its canary.\n\n" +
 			nodeConfigFlagsHelp,
 		Example: "  perigee restore eu.backup --region fra --key operator.key\n  perigee restore --resume us.backup\n  perigee restore --check eu.backup",
 		Args:    func(cmd *cobra.Command, args []string) error { return exactArgs("FILE")(cmd, args[:min(len(args), 1)]) },
@@ -141,6 +143,8 @@ type restoredCluster struct {
 	Pending        []pendingRestore `json:"pending"`
 	EndedSplits    []string         `json:"ended_splits,omitempty"` // functions whose traffic split the restore ended
 
+	NotRolledBack []backup.Fallback `json:"not_rolled_back,omitempty"`
+
 	files []*restore.File
 }
 
@@ -165,7 +169,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, t *clusterTarget, set *nodeC
 		return err
 	}
 	m.Epoch, m.Backup, m.MissingBundles, m.SecretsToSet = done.Epoch, done.Backup, done.Missing, done.Unset
-	m.EndedSplits = done.EndedSplits
+	m.EndedSplits, m.NotRolledBack = done.EndedSplits, done.NotRolledBack
 	for _, p := range done.Pending {
 		pending := pendingRestore{Function: p.Function, Kind: p.Kind, Rule: p.Rule}
 		for _, f := range slices.Backward(m.files) {
@@ -189,7 +193,10 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	fmt.Fprintf(w, "cluster %s restored to epoch %d from the backup that %s took at %s; this machine is its first node, %s in %s\n",
 		m.Cluster, m.Epoch, m.Backup.Node, m.Backup.Made.Format("2006-01-02 15:04:05 MST"), m.Node, m.Region)
 	for _, f := range m.Backup.Fallbacks {
-		fmt.Fprintf(w, "%s: rolled back to revision %s, which was serving because the rollout of %s had failed\n", f.Function, f.Serving, f.Failed)
+		fmt.Fprintf(w, "%s: rolled back to revision %s, which was serving because the rollout of %s had failed or had no result yet\n", f.Function, f.Serving, f.Failed)
+	}
+	for _, f := range m.NotRolledBack {
+		fmt.Fprintf(w, "%s: revision %s had not passed its canary, but stays live because %s admits more callers: deploy a fix, or accept that with `perigee promote %[1]s %[3]s`\n", f.Function, f.Failed, f.Serving)
 	}
 	for _, name := range m.EndedSplits {
 		fmt.Fprintf(w, "%s: its traffic split has ended, and the live revision serves all clients\n", name)

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -36,6 +39,7 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File)
 		return via.Client, hangUp, nil
 	}
 	var errs []error
+	var loaded []string // functions whose live revision was loaded
 	var text strings.Builder
 	progress, restored, pending := restore.Progress{}, []string{}, []string{}
 	for _, f := range files {
@@ -48,6 +52,9 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File)
 				warnIfStale(cmd, f.Backup, o.Function)
 			}
 			restored = append(restored, o.Function)
+			if slices.Contains(o.Pending, "code") {
+				loaded = append(loaded, o.Function)
+			}
 			fmt.Fprintf(&text, "restored %s on %s: %s\n", o.Function, o.Node, parts)
 		}
 		if err != nil { // do not fall back to an older backup
@@ -69,10 +76,32 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File)
 		pending = append(pending, n.Function)
 		errs = append(errs, fmt.Errorf("still pending: %s of %s: %s", strings.Join(n.Pending, " and "), n.Function, next))
 	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(loaded))) {
+		if slices.Contains(pending, name) {
+			continue
+		}
+		if err := awaitRestored(cmd, p, name); err != nil {
+			errs = append(errs, fmt.Errorf("%s is restored, but: %w", name, err))
+		}
+	}
 	if len(errs) == 0 {
 		text.WriteString("nothing is pending\n")
 	}
 	return errors.Join(append(errs, t.printResult(cmd, map[string][]string{"restored": restored, "pending": pending}, "%s", text.String()))...)
+}
+
+// awaitRestored returns an error unless a function whose code was loaded serves, by the same rules as after a rollback.
+func awaitRestored(cmd *cobra.Command, p *admin.Person, name string) error {
+	s, _, err := p.Function(cmd.Context(), name)
+	if err != nil {
+		return err
+	}
+	if missing, err := remote.MissingSecrets(cmd.Context(), p, &s.Live.Manifest); err != nil {
+		return err
+	} else if len(missing) > 0 {
+		return fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", strings.Join(missing, ", "), name, missing[0])
+	}
+	return awaitServing(cmd, p, name, s.Live.ID, time.Minute)
 }
 
 func newStateReset(t *clusterTarget) *cobra.Command {

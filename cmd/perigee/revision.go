@@ -46,7 +46,7 @@ func newRollback(t *clusterTarget) *cobra.Command {
 	var opt admin.DeployOptions
 	c := &cobra.Command{
 		Use: "rollback FUNCTION", Short: "Roll back to the previous revision, or abort a traffic split", Args: exactArgs("FUNCTION"),
-		Long: "Rollback makes the previously serving revision live. Replicas keep two earlier revisions, including\n" +
+		Long: "Rollback makes the previously serving revision live. Replicas keep two earlier revisions, and\n" +
 			"the last good one. Use `perigee promote` to choose a specific revision.\n\n" +
 			"If the function has a traffic split, rollback only ends the split, and the live revision stays live.\n\n" +
 			"The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
@@ -113,15 +113,11 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 	if err != nil {
 		return err
 	}
-	wait := remote.WaitCondition{MinReplicas: 1} // an unreachable replica must not hold up a rollback
-	if wait.Timeout, err = cmd.Flags().GetDuration("timeout"); err != nil {
+	timeout, err := cmd.Flags().GetDuration("timeout")
+	if err != nil {
 		return err
 	}
-	s, err := remote.AwaitRevision(cmd.Context(), p, name, d.Revision, wait, display.NewProgress(cmd.ErrOrStderr()))
-	if err == nil {
-		err = checkServing(s, d.Revision, wait)
-	}
-	if err != nil {
+	if err := awaitServing(cmd, p, name, d.Revision, timeout); err != nil {
 		return fmt.Errorf("%s: revision %s is recorded, but: %w", name, d.Revision, err)
 	}
 	if !d.Changed {
@@ -132,6 +128,16 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 	}
 	t.reportReplication(cmd, p, name, d.Revision, settleTimeout)
 	return nil
+}
+
+// awaitServing waits until a revision that was made live serves on one replica, and returns the result of checkServing.
+func awaitServing(cmd *cobra.Command, p *admin.Person, name string, id perigee.RevisionID, timeout time.Duration) error {
+	wait := remote.WaitCondition{MinReplicas: 1, Timeout: timeout} // an unreachable replica must not hold up a rollback
+	s, err := remote.AwaitRevision(cmd.Context(), p, name, id, wait, display.NewProgress(cmd.ErrOrStderr()))
+	if err != nil {
+		return err
+	}
+	return checkServing(s, id, wait)
 }
 
 // printRevisions lists a function's revisions, newest first, and any conflicts.

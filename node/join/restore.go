@@ -38,6 +38,8 @@ type Restored struct {
 	Pending []Pending
 	// EndedSplits lists the functions that had a traffic split. Their live revision now serves all clients.
 	EndedSplits []string
+	// NotRolledBack lists the failed rollouts whose fallback would have admitted callers that the live revision refuses.
+	NotRolledBack []backup.Fallback
 }
 
 // Pending is a part of a function that Restore could not put on the first node.
@@ -74,8 +76,25 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	return out, err
 }
 
+// opensAccess reports whether a rollback to a kept revision would admit callers that the live revision refuses. As a
+// fallback, that revision was subject to the rules of both.
+func opensAccess(fn *perigee.Function, to perigee.RevisionID) bool {
+	live := &fn.Live.Manifest
+	return live.Private && slices.ContainsFunc(fn.Kept, func(rev *perigee.Revision) bool {
+		refused := func(caller string) bool { return !slices.Contains(live.AllowedCallers, caller) }
+		return rev.ID == to && (!rev.Manifest.Private || slices.ContainsFunc(rev.Manifest.AllowedCallers, refused))
+	})
+}
+
 // writeRestoredData writes the cluster metadata and the bundles that the node may store.
 func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootstrap, out *Restored) error {
+	out.Backup.Fallbacks = slices.DeleteFunc(out.Backup.Fallbacks, func(f backup.Fallback) bool {
+		if !opensAccess(out.Backup.metadataHistory.Desired().Functions[f.Function], f.Serving) {
+			return false
+		}
+		out.NotRolledBack = append(out.NotRolledBack, f)
+		return true
+	})
 	for _, f := range out.Backup.Fallbacks {
 		if err := out.Backup.metadataHistory.RollBack(c.firstNode.GenesisRecord, c.operatorKey, f.Function, f.Serving); err != nil {
 			return err

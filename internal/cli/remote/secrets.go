@@ -14,11 +14,7 @@ import (
 // CheckSecrets reports the secrets of the project at path that have no value, with the commands that set them. The node
 // checks this too, but only after the build, and it does not know the project's path.
 func CheckSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest, path string) error {
-	names := m.SecretNames()
-	if len(names) == 0 {
-		return nil
-	}
-	set, err := Secrets(ctx, p, m)
+	names, err := MissingSecrets(ctx, p, m)
 	if err != nil {
 		return err
 	}
@@ -29,9 +25,7 @@ func CheckSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest, pat
 		alternative = ", or with --all-previews in place of --preview"
 	}
 	for _, name := range names {
-		if !slices.ContainsFunc(set, func(s admin.SecretStatus) bool { return s.Name == name }) {
-			missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`%s", name, function, name, shellQuote(path), flags, alternative))
-		}
+		missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`%s", name, function, name, shellQuote(path), flags, alternative))
 	}
 	if len(missing) > 0 {
 		return fmt.Errorf("deploy %s: nothing was changed: %s", m.Name, strings.Join(missing, "\n"))
@@ -53,6 +47,18 @@ func Secrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) ([]admin
 		}
 	}
 	return own, err
+}
+
+// MissingSecrets returns the names of the secrets that a manifest needs and that have no value.
+func MissingSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) ([]string, error) {
+	names := m.SecretNames()
+	if len(names) == 0 {
+		return nil, nil
+	}
+	set, err := Secrets(ctx, p, m)
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return slices.ContainsFunc(set, func(s admin.SecretStatus) bool { return s.Name == name })
+	}), err
 }
 
 // EnvironmentArgs returns the arguments that select a manifest's function in a suggested command.
