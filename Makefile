@@ -63,6 +63,11 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 test-compat: bin/perigee ## check that the APIs and data of earlier releases still work (Linux; needs curl, jq, openssl and python3)
 	internal/test/compat/run.sh
 
+.PHONY: test-releases
+test-releases: ## run random sequences of deploys, rollbacks, splits and restarts against a model (SEED, SEQUENCES, ROUNDS)
+	PERIGEE_LONG=1 SEED=$(SEED) go test ./cmd/perigee -v -count 1 -timeout 2h -parallel 3 -run '^TestRandomReleaseSequences' \
+		-sequences $(or $(SEQUENCES),1000) -rounds $(or $(ROUNDS),4)
+
 .PHONY: test-acme
 test-acme: bin/pebble ## test automatic certificates against Pebble (needs curl)
 	PERIGEE_PEBBLE=$(CURDIR)/bin/pebble go test -trimpath -count=1 -timeout 20m -parallel 1 -run '^TestClusterObtainsCertificatesFromPebbleACMEServer$$' ./cmd/perigee
