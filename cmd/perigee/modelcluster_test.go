@@ -129,7 +129,10 @@ func (c *commandCluster) disturb(rng *rand.Rand, bundles map[perigee.Digest]bool
 		}
 	}
 	c.status = c.Members()[0].Client()
-	return what, c.WaitInSync(c.t.Context())
+	if err = c.WaitInSync(c.t.Context()); err != nil { // for its first minute, a node keeps the secrets of removed functions
+		err = c.WaitInSync(c.t.Context())
+	}
+	return what, err
 }
 
 // collected returns an error while a node stores one of the given bundles, although its View has no use for it.
