@@ -42,10 +42,11 @@ func TestGoodRevisionOutlastsDeploysUntilReplacedOrRemoved(t *testing.T) {
 			t.Errorf("%s: %d revisions are kept, want the latest two and %v, listed in %v", when, len(fn.Kept), want, fn.History)
 		}
 	}
+	deploy(1) // the first deploy is never collected, because it dates the claim to the route
 	served, passed := deploy(1), deploy(1)
 	good("fra-1", served, true)
 	good("ams-1", passed, false)
-	later := deploy(record.MaxPast + 2*maxRevisionHistory)
+	later := deploy(record.MaxPast + 2)
 	expect("after many deploys", passed, served)
 
 	add(w.sign("operator", nil, &record.Revoke{Node: "fra-1"}))
