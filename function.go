@@ -36,6 +36,7 @@ type Manifest struct {
 	On        []Trigger         `toml:"on" json:"on,omitempty"`       // triggers, such as schedules and queues
 
 	Replication string `toml:"replication" json:"replication,omitempty"` // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
+	Reads       string `toml:"reads" json:"reads,omitempty"`             // "local" lets a nearby copy serve slightly stale reads; "primary" or "" = reads see the latest write
 
 	Release  string   `toml:"release" json:"release,omitempty"` // command that each deploy runs before its revision serves; "" = none
 	Args     []string `toml:"args" json:"args,omitempty"`       // command-line arguments of a module, after its name
@@ -83,6 +84,7 @@ type Bucket struct {
 	History int      `toml:"history" json:"history,omitempty"` // earlier values of a key that stay readable
 	Size    Bytes    `toml:"size" json:"size,omitempty"`       // disk space limit; 0 = unlimited
 	Store   string   `toml:"store" json:"store,omitempty"`     // StoreNATS for an external NATS cluster; "" = stored on the Perigee nodes
+	Reads   string   `toml:"reads" json:"reads,omitempty"`     // overrides Manifest.Reads; "" = the function's setting
 }
 
 // Values of Manifest.Replication.

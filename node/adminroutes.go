@@ -64,6 +64,7 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"GET /v1/state-export/{function}/{node}/{id}", n.functionInScope, stream(n.serveStateExport)},
 		{"GET /v1/state-replication/{function}", n.functionInScope, jsonHandler(n.serveStateReplication)},
 		{"POST /v1/state-move/{function}", n.functionInScope, jsonHandler(n.serveStateMove)},
+		{"POST /v1/state-auto/{function}", n.functionInScope, jsonHandler(n.serveStateAuto)},
 		{"POST /v1/state-promote/{function}", n.functionInScope, jsonHandler(n.serveStatePromote)},
 		{"GET /v1/state-promote/{function}", n.functionInScope, jsonHandler(n.serveStatePromote)},
 		{"POST /v1/state-reinstate/{function}/{node}/{id}", n.functionInScope, jsonHandler(n.serveStateReinstate)},

@@ -17,7 +17,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
 		Watch: n.gossip.Watch, Control: n.meshLink.Control, Bulk: n.meshLink.Bulk, Peer: control.PeerOf, Claim: n.claimState, Logger: n.log,
-		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of,
+		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.recordStateMove,
 		RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
 	})
 	n.state.Handle(mux)

@@ -145,7 +145,11 @@ func (n *Node) serveStateMove(r *http.Request) (any, error) {
 	if h == nil {
 		return nil, err
 	}
-	return struct{}{}, n.state.Move(r.Context(), function, to)
+	if err := n.state.Move(r.Context(), function, to); err != nil {
+		return nil, err
+	}
+	n.recordStateCommand(r, admin.Change{Action: admin.ActionStateMove, Function: function, Target: string(to)})
+	return struct{}{}, nil
 }
 
 // stateHome is like state.Home, but its error distinguishes an unknown function from a function without state.

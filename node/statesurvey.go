@@ -222,7 +222,7 @@ func (s *stateSurvey) countVoters(r *state.Replication, function string) (up, al
 // home describes a function that has state, with its problems and their remedies.
 func (s *stateSurvey) home(function string) admin.StateHome {
 	h, homeErr := state.Home(s.view, function)
-	out := admin.StateHome{Home: *h, Replication: s.replication(function)}
+	out := admin.StateHome{Home: *h, Replication: s.replication(function), ReadReplicas: s.readReplicas(function)}
 	r := out.Replication
 	switch {
 	case homeErr != nil && !s.view.Desired.Revoked[h.Node] && s.isUp(h.Node): // the placement no longer allows the primary

@@ -47,7 +47,7 @@ func (n *Node) statusWith(survey *stateSurvey) admin.Status {
 	s.Worries = messages(warnings)
 	s.Problems = slices.Concat(
 		regionProblems(v, members), warnings, stoppedNodeProblems(v, members), s.OwnProblems(), n.functionProblems(v), ingressProblems(v), n.ownDNSProblems(v), n.ejectionProblems(), n.issuerProblems(), fewStateNodesProblems(v),
-		n.detourProblems(),
+		n.detourProblems(), survey.placementHints(),
 	)
 	s.FounderNames = n.founderNames()
 	for _, p := range members {

@@ -32,7 +32,8 @@ type dumpHeader struct {
 	Number  uint64       `json:"number"` // highest primary generation (store.Version.Number) of any entry in the dump
 	Whole   bool         `json:"whole"`  // this is the last part
 	Buckets []dumpBucket `json:"buckets"`
-	Sync    bool         `json:"sync,omitempty"` // the function uses synchronous replication
+	Sync    bool         `json:"sync,omitempty"`    // the function uses synchronous replication
+	Chooser string       `json:"chooser,omitempty"` // see store.Settings
 
 	lastWrite time.Time // of the entries in this part
 }
@@ -150,7 +151,7 @@ func encodeDumpPart(header dumpHeader, entries *bytes.Buffer) ([]byte, error) {
 }
 
 func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (dumpHeader, error) {
-	header := dumpHeader{Number: tx.Settings().Number, Sync: !tx.Settings().Async, Whole: true}
+	header := dumpHeader{Number: tx.Settings().Number, Sync: !tx.Settings().Async, Chooser: tx.Settings().Chooser, Whole: true}
 	for _, b := range tx.Buckets() {
 		one := dumpBucket{Name: b.Name, Limits: wire.EncodeLimits(b.Limits), Next: max(next[b.Name], 1)}
 		for one.Next < b.Next && entries.Len() < engine.MaxValue {

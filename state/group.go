@@ -16,6 +16,9 @@ type Replication = group.Replication
 // Replica is a copy of a function's state.
 type Replica = group.Replica
 
+// ReadReplica describes a copy that only serves local reads.
+type ReadReplica = group.ReadReplica
+
 // Report describes the replicas on one node. It contains no keys or values, so any node may request it.
 type Report = group.Report
 
@@ -82,6 +85,11 @@ func (s *Service) Found(ctx context.Context, function string) error {
 // permanent: after a failover, the state returns to that node.
 func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) error {
 	return s.groups.Move(ctx, function, to)
+}
+
+// MoveAutomatically lets the primary of a function's state follow its traffic, which undoes the choice of Move.
+func (s *Service) MoveAutomatically(ctx context.Context, function string) error {
+	return s.groups.Automate(ctx, function)
 }
 
 // Promote makes this node's copy of a function's state the primary without the consent of the other replicas. It is for

@@ -45,6 +45,9 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		closeBody(r)
 		return respond(r, http.StatusNoContent, http.Header{"Allow": {"GET, HEAD, PUT, DELETE, POST"}}, nil), nil
 	}
+	if isBookmarkRequest(r) {
+		return serveBookmark(g.manifest.Name, r), nil
+	}
 	r = r.WithContext(context.WithValue(withBucketSettings(r.Context(), declared), manifestKey{}, g.manifest))
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	h := http.Header{}

@@ -35,6 +35,7 @@ type Kept struct {
 const (
 	KeptHome    = "home"           // this node is the bucket's primary
 	KeptCopy    = "copy"           // this node holds a replica, but is not the primary
+	KeptRead    = "read replica"   // this node has a temporary copy for local reads, which has no ID and cannot be exported
 	KeptPartial = "part of a copy" // an earlier release had not finished copying it
 	KeptNATS    = "in NATS"        // the bucket is in the operator's external NATS cluster
 	KeptAside   = "set aside"      // superseded by a promotion or a restore; it may have writes that are nowhere else
@@ -74,6 +75,16 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 			}
 			list = append(list, k)
 		}
+	}
+	for name, r := range s.groups.ReadReplicas(function) {
+		_ = r.Copy.View(func(tx *store.Tx) error { // fails if it has no usable data, which Report shows
+			for _, b := range tx.Buckets() {
+				k := s.describeBucket(name, b, tx.Settings())
+				k.Role, k.ID, k.Whole = KeptRead, "", r.Confirmed
+				list = append(list, k)
+			}
+			return nil
+		})
 	}
 	unused, err := st.Replicas.Unused()
 	for _, stored := range unused {

@@ -34,6 +34,7 @@ func (s *Service) route(function, bucket string, r *http.Request) (*http.Respons
 func (s *Service) newCall(function, bucket string, r *http.Request) *group.Call {
 	c := &group.Call{Kind: s.kind, Function: function, Name: bucket, Request: r, Repeatable: true, ReadOnly: isRead(r)}
 	c.MaxAge, c.AllowStale = maxStale(r)
+	c.LocalRead = mayReadLocally(r, bucket)
 	return c
 }
 

@@ -28,9 +28,9 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 	return resp, err
 }
 
-func (s *Service) serveRead(g *replica.Group, c *group.Call) (resp *http.Response, err error) {
+func (s *Service) serveRead(db group.Copy, c *group.Call) (resp *http.Response, err error) {
 	function, bucket, r := c.Function, c.Name, c.Request
-	err = g.View(func(tx *store.Tx) error {
+	err = db.View(func(tx *store.Tx) error {
 		keys := localKeyspace{tx, tx.Bucket(bucket)}
 		if keys.bucket == nil { // a bucket does not exist in the database until its first write
 			if _, err := s.limitsForNewBucket(r.Context(), function, bucket); err != nil {

@@ -37,6 +37,13 @@ func (s *Service) Restore(ctx context.Context, function string, next func() ([]b
 		return err
 	}
 	defer st.Replicas.Discard(db)
+	// These settings apply to empty state. A dump replaces them.
+	if err := db.Update(false, func(tx *store.Tx) error {
+		tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
+		return nil
+	}); err != nil {
+		return err
+	}
 	for {
 		part, err := next()
 		if err == io.EOF {
@@ -96,7 +103,7 @@ func loadDumpPart(db *store.DB, part []byte, durable bool) error {
 		return err
 	}
 	return db.Update(durable, func(tx *store.Tx) error {
-		tx.SetSettings(store.Settings{Number: max(tx.Settings().Number, header.Number+1), Async: !header.Sync})
+		tx.SetSettings(store.Settings{Number: max(tx.Settings().Number, header.Number+1), Async: !header.Sync, Chooser: header.Chooser})
 		for _, one := range header.Buckets {
 			b := tx.Bucket(one.Name)
 			if b == nil {

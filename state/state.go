@@ -44,6 +44,9 @@ type Config struct {
 	RTT func(perigee.NodeID) (time.Duration, bool)
 	// Upgrading reports that the process that this one replaces is still running. It is optional.
 	Upgrading func() bool
+	// Moved is called when an automatic move, decided at a time, has made this node a primary. It may be called for the same
+	// move again, and must not block. It is optional.
+	Moved func(function string, at time.Time, reason string)
 
 	NATS   NATS
 	Logger *slog.Logger // default slog.Default()
@@ -72,7 +75,7 @@ func New(c Config) *Service {
 	s.kind = s.newKind()
 	s.groups = group.New(group.Config{
 		Dir: c.Dir, Socket: c.Socket, Self: c.Self, View: c.View, Watch: c.Watch, Control: c.Control, Bulk: c.Bulk, Peer: c.Peer,
-		Claim: c.Claim, Full: c.Full, RTT: c.RTT, Upgrading: c.Upgrading, Logger: s.log,
+		Claim: c.Claim, Full: c.Full, RTT: c.RTT, Upgrading: c.Upgrading, Moved: c.Moved, Logger: s.log,
 		Fallback: s.fallbackManifest, Legacy: s.newLegacyReader,
 	})
 	s.kind.Routes = s.peerRoutes()

@@ -41,6 +41,8 @@ type world struct {
 	loseResponse atomic.Pointer[func(*http.Request) bool]
 	watchers     []chan struct{}
 	refuseClaims atomic.Bool
+	feedsStalled atomic.Bool
+	moves        sync.Map // the reasons of the automatic moves, by time
 	ownViews     sync.Map // by node; see isolate
 	simulated    bool     // time is fake, which rules out sockets
 }
@@ -90,6 +92,7 @@ func (w *world) start(id perigee.NodeID) *Service {
 			c, ok := r.Context().Value(peerKey{}).(perigee.NodeClaims)
 			return c, ok
 		},
+		Moved:   func(_ string, at time.Time, reason string) { w.moves.Store(at, reason) },
 		Rollout: func(*perigee.View, *perigee.Function) *placement.Rollout { return w.rollout.Load() },
 		Watch:   func(ctx context.Context) <-chan struct{} { return w.watch(ctx) },
 		Control: func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },
@@ -335,6 +338,9 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	to.Handle(mux)
 	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), peerKey{}, claims(l.from)), r.Method, r.URL.RequestURI(), checkedReader{r.Body, connected})
 	in.Header, in.ContentLength = r.Header, r.ContentLength
+	if strings.HasPrefix(r.URL.Path, "/state/feed/") {
+		return stream(mux, in, func() error { return cmp.Or(connected(), l.w.awaitFeed(r.Context())) })
+	}
 	out := httptest.NewRecorder()
 	mux.ServeHTTP(out, in)
 	if lose := l.w.loseResponse.Load(); lose != nil && (*lose)(r) {

@@ -201,6 +201,9 @@ func (d *deployCommand) build(ctx context.Context, name string, stderr io.Writer
 	if built.Manifest.Name != name {
 		return nil, nil, fmt.Errorf("the build changed the function's name from %s to %s: set name in perigee.toml", name, built.Manifest.Name)
 	}
+	if hint := built.LocalReadsHint(); hint != "" {
+		fmt.Fprintf(stderr, "hint: %s\n", hint)
+	}
 	return built.Manifest, archive, nil
 }
 

@@ -82,6 +82,7 @@ func explainState(w io.Writer, function string, h *admin.StateHome) {
 	case r != nil && r.Primary != "":
 		printReplication(w, function, r)
 		fmt.Fprintf(w, "  %s\n", replicaChoices[r.Guarantee])
+		explainPrimaryChoice(w, function, *h)
 	case h.Trouble != "":
 	case h.Standby == "": // the connected node runs an earlier release
 		fmt.Fprintf(w, "state: only on %s\n", h.Node)
@@ -95,8 +96,8 @@ func explainState(w io.Writer, function string, h *admin.StateHome) {
 
 // replicaChoices explains how the nodes are chosen under each guarantee.
 var replicaChoices = map[state.Guarantee]string{
-	state.GuaranteeMajority: "The first deploy or `perigee state move` chooses the primary. The replicas are the nearest allowed nodes that satisfy survive.",
-	state.GuaranteeStandby:  "The first deploy or `perigee state move` chooses the primary. Only two allowed nodes are available.",
+	state.GuaranteeMajority: "The replicas are the nearest allowed nodes that satisfy survive.",
+	state.GuaranteeStandby:  "Only two allowed nodes are available.",
 	state.GuaranteeAsync:    "Replication is asynchronous. For automatic failover on three nodes, set replication = \"sync\" in the manifest.",
 	state.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -35,7 +36,7 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 		Long: "Without a bucket, ls lists the buckets on every node with their role: \"primary\", \"replica\", \"set aside\" for\n" +
 			"data that a promotion or a restore has superseded, or \"removed\" for a bucket that is no longer in the\n" +
 			"manifest. Removed buckets are deleted after 30 days, unless you declare them again. In JSON, the first two\n" +
-			"roles are \"home\" and \"copy\".\n\n" +
+			"roles are \"home\" and \"copy\". A \"read replica\" only serves local reads, and does not protect the data.\n\n" +
 			"A second table shows when each function's writes are acknowledged: once two of three nodes have them\n" +
 			"(\"majority\"), once both nodes have them (\"standby\"), or once the primary has them (\"async\" and \"single\").\n" +
 			"The write latency is a disk sync plus the round trip from the primary to the replica that it waits for.\n\n" +
@@ -79,7 +80,7 @@ func printState(stdout, stderr io.Writer, s admin.State) error {
 		if k.Role == state.KeptNATS {
 			location, since = "-", "-"
 		}
-		out.AddRow(k.Function, k.Bucket, location, formatBucketRole(k), strconv.Itoa(k.Keys), display.Size(perigee.Bytes(k.Bytes)), since, k.ID)
+		out.AddRow(k.Function, k.Bucket, location, formatBucketRole(k), strconv.Itoa(k.Keys), display.Size(perigee.Bytes(k.Bytes)), since, cmp.Or(k.ID, "-"))
 	}
 	if err := out.Write(stdout); err != nil {
 		return err
@@ -341,18 +342,34 @@ func selectBucket(buckets []state.Kept, primary perigee.NodeID, bucket, id strin
 }
 
 func newStateMove(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
-		Use: "move FUNCTION NODE", Short: "Move a function's state to another node", Args: exactArgs("FUNCTION", "NODE"),
+	var auto bool
+	cmd := &cobra.Command{
+		Use: "move FUNCTION {NODE | --auto}", Short: "Move a function's state to another node, or let it follow its traffic",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if !auto {
+				return exactArgs("FUNCTION", "NODE")(cmd, args)
+			}
+			if len(args) == 2 {
+				return usageErrorf("--auto chooses the node: leave out %q or --auto", args[1])
+			}
+			return exactArgs("FUNCTION")(cmd, args)
+		},
 		Long: "Move makes an allowed node the primary of all buckets and queues of a function, after copying them there if\n" +
 			"necessary. The other replicas follow to nodes near it. The function keeps running, and no write is lost or\n" +
 			"rejected.\n\n" +
 			"The choice is permanent: after a failover or a restart, that node becomes the primary again as soon as it\n" +
-			"has caught up. To change that, move the state again.",
-		Example: "  perigee state move shop ams-1",
+			"has caught up. With --auto, the primary follows its traffic instead, as it does for a new function.",
+		Example: "  perigee state move shop ams-1\n  perigee state move shop --auto",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])
 			if err != nil {
 				return err
+			}
+			if auto {
+				if err := p.MoveStateAutomatically(cmd.Context(), args[0]); err != nil {
+					return err
+				}
+				return t.printResult(cmd, struct{}{}, "the primary of the state of %s now follows its traffic\n", args[0])
 			}
 			start := time.Now()
 			if err := moveState(cmd.Context(), p, args[0], perigee.NodeID(args[1]), display.NewProgress(cmd.ErrOrStderr())); err != nil {
@@ -361,6 +378,8 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, struct{}{}, "moved the state of %s to %s in %.1f s\n", args[0], args[1], time.Since(start).Seconds())
 		},
 	}
+	cmd.Flags().BoolVar(&auto, "auto", false, "let the primary move to the allowed node where requests wait least")
+	return cmd
 }
 
 // moveState moves a function's buckets and shows the progress.
@@ -377,7 +396,7 @@ func moveState(ctx context.Context, p *admin.Person, function string, to perigee
 		if s, err := p.State(ctx, function); err == nil {
 			sizes := map[perigee.NodeID]perigee.Bytes{}
 			for _, k := range s.Buckets {
-				if k.Role != state.KeptAside && k.Role != state.KeptNATS {
+				if k.Role != state.KeptAside && k.Role != state.KeptNATS && k.Role != state.KeptRead {
 					sizes[k.Node] += perigee.Bytes(k.Bytes)
 				}
 			}

@@ -92,13 +92,17 @@ func printReplication(w io.Writer, function string, r *state.Replication) {
 
 // replicationTable lists the replicas and the guarantee of each function. It returns nil if none are known.
 func replicationTable(homes map[string]admin.StateHome) (out *display.Table) {
+	columns := []string{"FUNCTION", "PRIMARY", "REPLICAS", "GUARANTEE", "WRITE LATENCY", "FAILOVER", "READ REPLICAS"}
+	if !slices.ContainsFunc(slices.Collect(maps.Values(homes)), func(h admin.StateHome) bool { return len(h.ReadReplicas) > 0 }) {
+		columns = columns[:len(columns)-1]
+	}
 	for _, name := range slices.Sorted(maps.Keys(homes)) {
 		r := homes[name].Replication
 		if r == nil {
 			continue
 		}
 		if out == nil {
-			out = display.NewTable("FUNCTION", "PRIMARY", "REPLICAS", "GUARANTEE", "WRITE LATENCY", "FAILOVER")
+			out = display.NewTable(columns...)
 		}
 		var others []string
 		for _, c := range r.Replicas {
@@ -127,9 +131,44 @@ func replicationTable(homes map[string]admin.StateHome) (out *display.Table) {
 		case state.GuaranteeSingle:
 			failover = "none"
 		}
-		out.AddRow(name, cmp.Or(string(r.Primary), "-"), cmp.Or(display.List(others), "-"), guarantee, latency, failover)
+		row := []string{name, cmp.Or(string(r.Primary), "-"), cmp.Or(display.List(others), "-"), guarantee, latency, failover, cmp.Or(listReadReplicas(homes[name]), "-")}
+		out.AddRow(row[:len(columns)]...)
 	}
 	return out
+}
+
+func listReadReplicas(h admin.StateHome) string {
+	var nodes []string
+	for _, r := range h.ReadReplicas {
+		if r.Current {
+			nodes = append(nodes, string(r.Node))
+		} else {
+			nodes = append(nodes, string(r.Node)+" (not current)")
+		}
+	}
+	return display.List(nodes)
+}
+
+// explainPrimaryChoice says who chooses the primary, and where else reads are served. h.Replication must not be nil.
+func explainPrimaryChoice(w io.Writer, function string, h admin.StateHome) {
+	switch r := h.Replication; r.Chooser {
+	case "":
+		fmt.Fprintln(w, "  The first deploy or `perigee state move` chooses the primary.")
+	case "auto":
+		fmt.Fprintln(w, "  The primary follows its traffic. `perigee state move` keeps it on one node instead.")
+	default:
+		who := "an earlier release"
+		if r.Chooser == "operator" {
+			who = "an operator"
+		}
+		fmt.Fprintf(w, "  The primary stays where %s put it. `perigee state move %s --auto` lets it follow its traffic.\n", who, function)
+	}
+	if advice := h.Replication.Advice; advice != "" {
+		fmt.Fprintf(w, "  Another primary would be faster: %s.\n", advice)
+	}
+	if len(h.ReadReplicas) > 0 {
+		fmt.Fprintf(w, "  Read replicas, which add nothing to the guarantee: %s.\n", listReadReplicas(h))
+	}
 }
 
 // stateProblems returns the outage and the warnings of a function's state.

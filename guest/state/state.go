@@ -7,8 +7,9 @@
 //
 //	n, err := visits.Add(r.Context(), "anna", 1)
 //
-// Reads see all acknowledged writes, wherever in the cluster they run. Each operation is an HTTP request to a URL such
-// as http://visits.state.internal/anna, and counts towards the request's limit on outbound calls. A [Batch]
+// Reads see all acknowledged writes, wherever in the cluster they run, unless the manifest sets reads = "local"; see
+// [Bucket.Bookmark]. Each operation is an HTTP request to a URL such as
+// http://visits.state.internal/anna, and counts towards the request's limit on outbound calls. A [Batch]
 // applies several operations atomically with one request.
 package state
 
@@ -30,6 +31,9 @@ import (
 
 // valueMediaType is the media type of the values that this package writes.
 const valueMediaType = "application/octet-stream"
+
+// bookmarkQuery addresses the request's bookmark instead of a key.
+const bookmarkQuery = "bookmark"
 
 // Bucket is the name of a bucket.
 type Bucket string
@@ -165,6 +169,22 @@ func (b Bucket) add(ctx context.Context, key string, n int64, extraQuery string)
 // Delete removes a key. Deleting a missing key is not an error.
 func (b Bucket) Delete(ctx context.Context, key string) error {
 	_, _, err := b.send(ctx, http.MethodDelete, key, "", "", nil)
+	return err
+}
+
+// Bookmark returns a short text that stands for this request's writes to all buckets of the function. With
+// reads = "local", a later request of the same client passes it to UseBookmark to see those writes in any region.
+func (b Bucket) Bookmark(ctx context.Context) (string, error) {
+	_, body, err := b.send(ctx, http.MethodGet, "", bookmarkQuery, "", nil)
+	return string(body), err
+}
+
+// UseBookmark makes this request's reads see the writes that a bookmark stands for. It ignores an empty bookmark.
+func (b Bucket) UseBookmark(ctx context.Context, bookmark string) error {
+	if bookmark == "" {
+		return nil
+	}
+	_, _, err := b.send(ctx, http.MethodPut, "", bookmarkQuery, "", []byte(bookmark))
 	return err
 }
 

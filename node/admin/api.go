@@ -31,6 +31,7 @@
 //	GET  /v1/state-export/{function}/{node}/{id}  lines of state.Exported
 //	GET  /v1/state-replication/{function}  state.Replication
 //	POST /v1/state-move/{function}     ?to= the new primary
+//	POST /v1/state-auto/{function}     let the primary follow its traffic
 //	POST /v1/state-promote/{function}  Promotion; ?at= a node with a copy, &force=1
 //	GET  /v1/state-promote/{function}  the Promotion that a POST would make
 //	POST /v1/state-reinstate/{function}/{node}/{id}  put a set-aside copy back into service

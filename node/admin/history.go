@@ -18,7 +18,8 @@ type Change struct {
 	Time   time.Time      `json:"time"`
 	Action Action         `json:"action"`
 	// Key is the key that signed the change. For a login or a join, it is the key that created the token. It is ""
-	// for a failed rollout and for the automatic rollback of a traffic split.
+	// for a failed rollout, the automatic rollback of a traffic split and the automatic move of a primary. For a command about
+	// state that used a node's admin socket, it is "socket:" and that node.
 	Key perigee.KeyID `json:"key"`
 	// KeyName is the current name of Key, or "" if it has none.
 	KeyName  string `json:"key_name,omitempty"`
@@ -59,6 +60,8 @@ func (c Change) Description() string {
 		ActionCachePurge:     "purged the cache of " + cmp.Or(c.Function, "all functions"),
 		ActionCommandStart:   "started command " + target + " of " + revision,
 		ActionCommandEnd:     "ended command " + target + " of " + revision,
+		ActionStateMove:      "moved the state of " + c.Function + " to " + target,
+		ActionStateAuto:      "let the state of " + c.Function + " follow its traffic",
 		ActionTokenCreate:    "created token " + target,
 		ActionTokenRevoke:    "revoked token " + target,
 		ActionKeyAdd:         "added key " + target,
@@ -101,6 +104,9 @@ const (
 
 	// ActionRolloutFailed is automatic. Target is the revision that failed, and Revision is the one that serves instead, if any.
 	ActionRolloutFailed Action = "rollout_failed"
+
+	ActionStateMove Action = "state_move" // the primary of the function's state moved to the node in Target
+	ActionStateAuto Action = "state_auto" // the primary may follow its traffic again
 )
 
 // The actions that concern the cluster.

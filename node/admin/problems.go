@@ -125,6 +125,8 @@ const (
 	ProblemStateRepaired     ProblemKind = "state_repaired"      // a node has recently discarded a damaged replica
 	ProblemStateSetAside     ProblemKind = "state_set_aside"     // a node has a superseded copy of a function's state
 	ProblemStateFewNodes     ProblemKind = "state_few_nodes"     // fewer than three nodes may store a function's state
+	ProblemStateFixed        ProblemKind = "state_fixed"         // a primary from an earlier release does not follow its traffic
+	ProblemReadReplica       ProblemKind = "read_replica"        // a read replica is not current, so reads on its node go to the primary
 
 	ProblemOther ProblemKind = "other" // a warning from a node of an earlier release, which reports only text
 )

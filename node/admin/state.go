@@ -33,6 +33,8 @@ type StateHome struct {
 	Warnings []string `json:"warnings,omitempty"` // problems that weaken the guarantee
 	// Replication is nil if no running node has a copy, or if the connected node runs an earlier release.
 	Replication *state.Replication `json:"replication,omitempty"`
+	// ReadReplicas serve local reads. They are not among Replication.Replicas, and add nothing to the guarantee.
+	ReadReplicas []state.ReadReplica `json:"read_replicas,omitempty"`
 }
 
 // Promotion is the result of a request to promote a copy. Nodes of earlier releases leave it empty.
@@ -149,6 +151,19 @@ func (c *Client) ExportBucket(ctx context.Context, k state.Kept) (io.ReadCloser,
 // MoveState moves the primary of a function's buckets to another node.
 func (c *Client) MoveState(ctx context.Context, function string, to perigee.NodeID) error {
 	return c.post(ctx, "/v1/state-move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)), nil, new(struct{}))
+}
+
+// MoveStateAutomatically lets the primary of a function's state follow its traffic.
+func (c *Client) MoveStateAutomatically(ctx context.Context, function string) error {
+	resp, err := c.do(ctx, http.MethodPost, "/v1/state-auto/"+url.PathEscape(function), nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound && !strings.Contains(resp.Header.Get("Content-Type"), "json") { // the route is missing, not the function
+		return errors.New("this node runs an earlier release, whose primaries do not follow their traffic: upgrade all nodes first")
+	}
+	return c.decode(resp, new(struct{}))
 }
 
 // PromoteState is FailOverState without the result.

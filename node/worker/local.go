@@ -51,6 +51,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		return res, l.translateError(rev, err)
 	}
 	defer spending.End()
+	ctx = l.withStateSession(ctx, fn, &h.rev.Manifest, r)
 	m := &meteredWriter{ResponseWriter: w, result: res, requestUsage: requestUsage{
 		table: l.usage, coldStart: res.Start == edgeproxy.StartCold, spending: spending,
 		key: usage.Key{Function: fn.Name, Revision: rev, Region: l.replicator.self().Region, Caller: usageCaller(ctx, r), Account: h.rev.Manifest.Account},

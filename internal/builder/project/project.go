@@ -52,6 +52,7 @@ type Project struct {
 	platform            source.Platform
 	jsRuntimeConfig     runtimeConfig
 	warnings            []string
+	workersKVBuckets    []string // the buckets that stand for Wrangler's KV namespaces
 }
 
 // Options adjust how a project is loaded.

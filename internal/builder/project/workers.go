@@ -193,6 +193,16 @@ func (p *Project) applyWranglerVariables(c *wrangler.Config) error {
 	return nil
 }
 
+// LocalReadsHint suggests local reads to a project that was written for Workers KV, whose reads are stale anyway. It
+// returns "" for other projects, and if the manifest has made the choice.
+func (p *Project) LocalReadsHint() string {
+	m := p.Manifest
+	if m.Reads != "" || !slices.ContainsFunc(p.workersKVBuckets, func(name string) bool { return m.State[name].Reads == "" && m.State[name].Store == "" }) {
+		return ""
+	}
+	return `KV reads go to the primary and see the latest write, which Workers KV does not promise: set reads = "local" in perigee.toml to serve them nearby, at most 5 s old, or reads = "primary" to keep this`
+}
+
 func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 	m := p.Manifest
 	buckets := map[string]string{} // by namespace ID: two bindings of one namespace share their data
@@ -208,6 +218,7 @@ func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 		if _, declared := m.State[bucket]; !declared {
 			m.State[bucket] = perigee.Bucket{}
 		}
+		p.workersKVBuckets = append(p.workersKVBuckets, bucket)
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: kv.Binding, Type: bindKV, Resource: bucket})
 	}
 	for _, s := range c.Services {

@@ -135,6 +135,7 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkStaticPage("not_found", m.NotFound, m)
 	c.checkOneOf("receipt", m.Receipt, "full", "region", "off")
 	c.checkOneOf("replication", m.Replication, perigee.ReplicationSync, perigee.ReplicationAsync)
+	c.checkOneOf("reads", m.Reads, "primary", "local")
 	c.checkOneOf("steer", m.Steer, "off", steeringModePrefer, "force")
 	c.checkOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared")
 	c.checkUpstream(m.Next)
@@ -367,6 +368,10 @@ func (c *manifestChecker) checkBuckets(all map[string]perigee.Bucket) {
 			c.addProblem(key, "%v", err)
 		}
 		c.checkOneOf(key+".store", b.Store, perigee.StoreNATS)
+		c.checkOneOf(key+".reads", b.Reads, "primary", "local")
+		if b.Reads == "local" && b.Store == perigee.StoreNATS {
+			c.addProblem(key+".reads", "a bucket in NATS has no copies on the nodes: remove this key or store")
+		}
 		if b.TTL != 0 && b.TTL < minBucketTTL {
 			c.addProblem(key+".ttl", `%s is too short: use "1s" or more, or omit it to keep values forever`, b.TTL)
 		}

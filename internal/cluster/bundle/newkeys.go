@@ -60,6 +60,9 @@ var manifestKeyLevels = []struct {
 	}},
 	{7, "release", func(m *perigee.Manifest) bool { return m.Release != "" }},
 	{7, "args", func(m *perigee.Manifest) bool { return len(m.Args) > 0 }},
+	{7, "reads", func(m *perigee.Manifest) bool {
+		return m.Reads != "" || slices.ContainsFunc(slices.Collect(maps.Values(m.State)), func(b perigee.Bucket) bool { return b.Reads != "" })
+	}},
 	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
 }
 

@@ -27,6 +27,10 @@ const (
 	RaftGroups Feature = 5
 	// Forks compares the histories of two replicas, and reports, reinstates and discards set-aside state.
 	Forks Feature = 7
+	// LocalReads sends the log of a function's state to read replicas, and confirms their age.
+	LocalReads Feature = 7
+	// FollowingPrimary reports where the calls to a primary come from, and records who chose the primary.
+	FollowingPrimary Feature = 7
 
 	// Splits divides a function's traffic between two revisions.
 	Splits Feature = perigee.SplitLevel

@@ -71,6 +71,9 @@ func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 		URL: &url.URL{Scheme: "http", Host: "perigee", Path: path, RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode()},
 	}).WithContext(ctx)
 	c.Kind.Forward(out, r)
+	if c.operation != nil {
+		out.Header.Set(headerOperation, formatOperation(c.operation))
+	}
 	if r.GetBody != nil && r.ContentLength > 0 {
 		out.ContentLength = r.ContentLength
 		out.Body, _ = r.GetBody() // never fails

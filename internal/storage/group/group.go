@@ -6,6 +6,9 @@
 // the function's placement allows. The leader is called the primary or the home. It announces itself in a Home record,
 // which is only a routing hint: a node that is not the primary answers 421 and names the primary in Perigee-Primary.
 //
+// The primary moves towards its traffic (follow.go). Other nodes can serve reads with a bounded staleness (reader.go) from
+// read replicas, which are not members of the group (feed.go). A Session lets a request see its own writes there.
+//
 // Nodes talk HTTP to each other (peers.go), and so do the two processes of an upgrade, over a Unix socket (upgrade.go).
 // The paths, the headers and the layout of Home.Number (home.go) are shared with released versions. Data in the format
 // of an earlier release is reached only through the Legacy interface.
@@ -23,6 +26,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
 // Config holds the dependencies of a Service.
@@ -49,6 +53,9 @@ type Config struct {
 	RTT func(perigee.NodeID) (time.Duration, bool)
 	// Upgrading reports that the process that this one replaces is still running. It is optional.
 	Upgrading func() bool
+	// Moved is called when an automatic move, decided at a time, has made this node a primary. After a restart, it is called
+	// for that move again. It must not block. It is optional.
+	Moved func(function string, at time.Time, reason string)
 
 	Logger *slog.Logger // default slog.Default()
 }
@@ -63,6 +70,9 @@ type Service struct {
 	changedFunctions changedFunctionSet
 	claimErrors      sync.Map // by function: the error of the last Claim, if it failed
 	founding         sync.Map // the functions for which Found is running
+	readers          sync.Map // by function: its *reader, while there are local reads
+	meters           sync.Map // by function: its *trafficMeter, while this node is the primary
+	reportedMoves    sync.Map // by function: the time of the last move that was passed to Config.Moved
 	moves            sync.Map // by function: a pointer to the destination of the move that this node is carrying out
 
 	storage              atomic.Pointer[Storage] // nil until the directory is open
@@ -116,6 +126,12 @@ func (s *Service) Found(ctx context.Context, function string) error {
 		return err
 	}
 	defer st.Replicas.Discard(db)
+	if err := db.Update(false, func(tx *store.Tx) error {
+		tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
+		return nil
+	}); err != nil {
+		return err
+	}
 	if err := s.CreateGroup(st, function, 1, db); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // Kind is a kind of storage that lives in the functions' groups. Its fields are required unless stated otherwise.
@@ -26,8 +27,8 @@ type Kind struct {
 	// ctx bounds those waits and ends when Serve returns, so a streamed body must use the request's context instead. A
 	// StatusError is final. An error of the replica leads to another attempt if the call is repeatable.
 	Serve func(ctx context.Context, g *replica.Group, c *Call) (*http.Response, error)
-	// ServeStale answers a call with AllowStale from any replica. It is needed only if such calls exist.
-	ServeStale func(g *replica.Group, c *Call) (*http.Response, error)
+	// ServeStale answers a call with AllowStale or LocalRead from any copy. It is needed only if such calls exist.
+	ServeStale func(db Copy, c *Call) (*http.Response, error)
 
 	// Routes are further routes for other nodes, by http.ServeMux pattern. They are optional.
 	Routes map[string]PeerHandler
@@ -55,8 +56,12 @@ type Call struct {
 	ReadOnly   bool          // the call changes nothing
 	AllowStale bool          // any replica may answer
 	MaxAge     time.Duration // with AllowStale: how long ago that replica must have been up to date
+	// LocalRead lets this node's copy answer if it is within MaxStaleness and has the writes of the request's Session. It also
+	// counts as demand for a read replica. With AllowStale, MaxAge replaces MaxStaleness.
+	LocalRead bool
 
-	started bool // the call may have reached a handler
+	started   bool                      // the call may have reached a handler
+	operation *placement.StateOperation // how the primary counts the call; nil if it does not
 }
 
 // HeaderRequestID carries the store.RequestID of a write between nodes, in hexadecimal.

@@ -2,8 +2,10 @@ package group
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -25,6 +27,15 @@ const (
 	takeoverWait = 30 * time.Second
 )
 
+// choice is a preferred primary and the reason for it; see store.Settings.
+type choice struct {
+	Node    perigee.NodeID `json:"node"`
+	Chooser string         `json:"chooser,omitempty"`
+	Moved   store.Move     `json:"moved,omitzero"`
+	// Yields is set for the steps of an automatic move, which must not replace an operator's choice.
+	Yields bool `json:"yields,omitempty"`
+}
+
 // Move makes another node the primary of a function's state, and returns once it is. No write is lost. The choice is
 // permanent: after a failover, the state returns to that node. After an error, the preferred primary is unchanged unless the
 // error says otherwise.
@@ -37,7 +48,7 @@ func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) 
 		case "":
 			return fmt.Errorf("move the state of %s: the function has no state", function)
 		case s.cfg.Self.ID:
-			err = s.moveAsPrimary(ctx, function, to)
+			err = s.moveAsPrimary(ctx, function, choice{Node: to, Chooser: store.ChosenByOperator})
 		default:
 			_, err = RequestFromPeer(ctx, s.cfg.Control(primary), http.MethodPost, "/state/move/"+function+"?to="+url.QueryEscape(string(to)), nil)
 		}
@@ -64,7 +75,8 @@ func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) 
 }
 
 // moveAsPrimary returns a retryError, and has changed nothing, if this node is not the primary.
-func (s *Service) moveAsPrimary(ctx context.Context, function string, to perigee.NodeID) (err error) {
+func (s *Service) moveAsPrimary(ctx context.Context, function string, next choice) (err error) {
+	to := next.Node
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("move the state of %s: %w", function, err)
@@ -74,6 +86,9 @@ func (s *Service) moveAsPrimary(ctx context.Context, function string, to perigee
 		return err
 	}
 	if st := s.storage.Load(); st != nil {
+		if _, moving := s.moves.LoadOrStore(function, &to); moving && next.Yields {
+			return errors.New("an operator is moving it")
+		}
 		s.moves.Store(function, &to)
 		st.Replicas.Replan()
 		defer st.Replicas.Replan()
@@ -83,10 +98,10 @@ func (s *Service) moveAsPrimary(ctx context.Context, function string, to perigee
 	if err != nil {
 		return err
 	}
-	if before == to {
+	if before.Yields = next.Yields; before == next {
 		return s.awaitTakeover(ctx, function, to)
 	}
-	if err = s.prefer(ctx, function, to); err == nil {
+	if err = s.prefer(ctx, function, next); err == nil {
 		err = s.awaitTakeover(ctx, function, to)
 	}
 	if err == nil {
@@ -100,19 +115,19 @@ func (s *Service) moveAsPrimary(ctx context.Context, function string, to perigee
 }
 
 // copyForMove returns the preferred primary once all members that a move needs have a current copy.
-func (s *Service) copyForMove(ctx context.Context, function string, to perigee.NodeID) (perigee.NodeID, error) {
+func (s *Service) copyForMove(ctx context.Context, function string, to perigee.NodeID) (choice, error) {
 	for unavailableSince := time.Now(); ; {
 		v := s.cfg.View()
 		g := s.ReplicaOf(v, function)
 		if g != nil && g.Status().Fault != nil && len(g.Status().Members) == 1 {
-			return "", g.Status().Fault
+			return choice{}, g.Status().Fault
 		}
 		if g == nil || !g.Status().IsLeader {
-			return "", RetryLater("%s is not the primary of this state: see `perigee status`", s.cfg.Self.ID)
+			return choice{}, RetryLater("%s is not the primary of this state: see `perigee status`", s.cfg.Self.ID)
 		}
 		status := g.Status()
 		if latest, ok := s.moves.Load(function); ok && *latest.(*perigee.NodeID) != to || !ok && status.Settings.Primary != string(to) {
-			return "", errors.New("another move has replaced this one")
+			return choice{}, errors.New("another move has replaced this one")
 		}
 		future := s.planAfterMove(function, status, to)
 		lacksCopy := func(node perigee.NodeID) bool {
@@ -120,7 +135,7 @@ func (s *Service) copyForMove(ctx context.Context, function string, to perigee.N
 			return m == nil || !m.Current && (node == to || !m.Voter)
 		}
 		if to == s.cfg.Self.ID || future.Leader == to && !slices.ContainsFunc(future.Voters, lacksCopy) {
-			return perigee.NodeID(status.Settings.Primary), nil
+			return choice{Node: perigee.NodeID(status.Settings.Primary), Chooser: status.Settings.Chooser, Moved: status.Settings.Moved}, nil
 		}
 		err := checkDestination(v, function, to)
 		if m := status.Member(to); err == nil && m != nil && !m.SilentSince.IsZero() {
@@ -129,10 +144,10 @@ func (s *Service) copyForMove(ctx context.Context, function string, to perigee.N
 		if err == nil {
 			unavailableSince = time.Now()
 		} else if time.Since(unavailableSince) > failoverWait {
-			return "", fmt.Errorf("%w; the move was canceled", err)
+			return choice{}, fmt.Errorf("%w; the move was canceled", err)
 		}
 		if !Sleep(ctx, leaderPollInterval) {
-			return "", fmt.Errorf("%w; the move was canceled", context.Cause(ctx))
+			return choice{}, fmt.Errorf("%w; the move was canceled", context.Cause(ctx))
 		}
 	}
 }
@@ -157,21 +172,29 @@ func (s *Service) planWithMove(function string, status replica.Status) replica.T
 }
 
 // prefer stores the preferred primary through whichever node leads the group.
-func (s *Service) prefer(ctx context.Context, function string, node perigee.NodeID) error {
+func (s *Service) prefer(ctx context.Context, function string, c choice) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*failoverWait)
 	defer cancel()
-	_, err := s.Fetch(ctx, function, "/state/prefer/"+function+"?node="+url.QueryEscape(string(node)), nil, func() ([]byte, error) {
-		return nil, s.preferAsPrimary(ctx, function, node)
+	request, _ := json.Marshal(c) // only strings and numbers
+	_, err := s.Fetch(ctx, function, "/state/prefer/"+function, request, func() ([]byte, error) {
+		return nil, s.preferAsPrimary(ctx, function, c)
 	})
 	return err
 }
 
-func (s *Service) preferAsPrimary(ctx context.Context, function string, node perigee.NodeID) error {
+func (s *Service) preferAsPrimary(ctx context.Context, function string, c choice) error {
 	g := s.ReplicaOf(s.cfg.View(), function)
 	if g == nil {
 		return RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
 	}
-	if err := Propose(ctx, g, store.Op{Kind: store.OpSetPrimary, Key: string(node)}); err != nil {
+	op := store.Op{Kind: store.OpSetPrimary, Key: string(c.Node), Type: c.Chooser}
+	if c.Moved != (store.Move{}) {
+		op.Value, _ = json.Marshal(c.Moved) // only strings and numbers
+	}
+	if c.Yields {
+		op.IfMatch = []string{store.ChosenAutomatically}
+	}
+	if err := Propose(ctx, g, op); err != nil {
 		return s.StorageError(function, g, err)
 	}
 	return nil
@@ -232,7 +255,7 @@ func checkDestination(v *perigee.View, function string, to perigee.NodeID) error
 }
 
 func (s *Service) serveMove(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	err := s.moveAsPrimary(r.Context(), r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to")))
+	err := s.moveAsPrimary(r.Context(), r.PathValue("function"), choice{Node: perigee.NodeID(r.URL.Query().Get("to")), Chooser: store.ChosenByOperator})
 	if retry, deposed := errors.AsType[*retryError](err); deposed {
 		return nil, retry
 	}
@@ -240,5 +263,9 @@ func (s *Service) serveMove(r *http.Request, _ perigee.NodeClaims) (*http.Respon
 }
 
 func (s *Service) servePrefer(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return Respond(r, http.StatusNoContent, http.Header{}, nil), s.preferAsPrimary(r.Context(), r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("node")))
+	var c choice
+	if err := json.NewDecoder(io.LimitReader(r.Body, 4<<10)).Decode(&c); err != nil {
+		return nil, Errorf(http.StatusBadRequest, "invalid choice of a primary: %v", err)
+	}
+	return Respond(r, http.StatusNoContent, http.Header{}, nil), s.preferAsPrimary(r.Context(), r.PathValue("function"), c)
 }

@@ -33,6 +33,8 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 		"POST /state/found/{function}":          s.FromAllowedNode(s.serveCreateState),
 		"POST /state/move/{function}":           s.serveMove,
 		"POST /state/prefer/{function}":         s.servePrefer,
+		"POST /state/confirm/{function}":        s.serveConfirm,
+		"POST /state/feed/{function}":           s.serveFeed,
 		"POST /state/promote/{function}":        s.servePromote,
 		"POST /state/replace/{function}":        s.serveStandbyTakeover,
 		"POST /state/reinstate/{function}/{id}": s.serveReinstate,
@@ -73,12 +75,27 @@ func writeResponseOf(w http.ResponseWriter, r *http.Request, serve func() (*http
 	defer resp.Body.Close()
 	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
-	for err = nil; err == nil; _, err = io.CopyN(w, resp.Body, peerReadPartBytes) {
+	var out io.Writer = w
+	if resp.ContentLength < 0 {
+		out = flushingWriter{w}
+	}
+	for err = nil; err == nil; _, err = io.CopyN(out, resp.Body, peerReadPartBytes) {
 		_ = setDeadline(time.Now().Add(peerReadStallTimeout))
 	}
 	if err != io.EOF { // abort the response, so that the peer does not take a truncated body as complete
 		panic(http.ErrAbortHandler)
 	}
+}
+
+// flushingWriter sends each part of a stream at once.
+type flushingWriter struct{ w http.ResponseWriter }
+
+func (f flushingWriter) Write(p []byte) (int, error) {
+	n, err := f.w.Write(p)
+	if err == nil {
+		err = http.NewResponseController(f.w).Flush()
+	}
+	return n, err
 }
 
 // FromAllowedNode refuses requests from nodes through which the function's values may not pass.

@@ -17,6 +17,7 @@ import (
 // sender.
 func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
 	v := s.cfg.View()
+	c.operation = parseOperation(c.Request.Header.Get(headerOperation))
 	if c.AllowStale {
 		if resp := s.serveStale(v, c); resp != nil {
 			return resp, nil
@@ -55,6 +56,10 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	c.started = true
 	resp, err := c.Kind.Serve(ctx, g, c)
 	if _, final := errors.AsType[*StatusError](err); err == nil || final {
+		if s.count(c); err == nil {
+			group, applied := g.Progress()
+			resp.Header.Set(headerBookmark, bookmark{group, applied}.String())
+		}
 		return resp, err
 	}
 	if r.Context().Err() != nil {

@@ -29,6 +29,10 @@ type Replication struct {
 	// Revision is the live revision whose placement and replication mode the primary follows. It is "" during a rollout that
 	// changes the mode.
 	Revision perigee.RevisionID `json:"revision,omitempty"`
+	// Chooser is "auto" if the primary follows its traffic. It stays if Chooser is "operator" or ChosenByEarlierRelease. Only a
+	// working primary of this release reports it.
+	Chooser string `json:"chooser,omitempty"`
+	Advice  string `json:"advice,omitempty"` // why another primary would be faster, if one would
 }
 
 // Guarantee says when a write is acknowledged, and what the loss of the primary means.
@@ -147,6 +151,7 @@ func (s *Service) localReplication(v *perigee.View, function string) (Replicatio
 		r.Guarantee, r.WriteLatency = GuaranteeAsync, 0
 	}
 	r.Warning = replicationWarning(v, function, status, target)
+	r.Chooser, r.Advice = cmp.Or(status.Settings.Chooser, ChosenByEarlierRelease), s.adviceFor(function)
 	return r, nil
 }
 

@@ -18,6 +18,9 @@ type Report struct {
 	Warnings  []string                `json:"warnings,omitempty"` // problems that concern no current replica, or all of them
 	SetAside  []AsideCopy             `json:"set_aside,omitempty"`
 	Repairs   []replica.Repair        `json:"repairs,omitempty"`
+
+	// ReadReplicas are by function. They are not in Functions, because nothing may count on them or promote them.
+	ReadReplicas map[string]ReadReplica `json:"read_replicas,omitempty"`
 }
 
 // LocalReplica describes the replica of one function's state that a node has, or should have.
@@ -60,6 +63,7 @@ func (s *Service) Report(function string) Report {
 	}
 	r.Warnings, r.SetAside = append(r.Warnings, s.claimWarnings(v, function)...), s.asideCopies(v, st, function)
 	r.Repairs = s.repairs(v, st, function)
+	r.ReadReplicas = s.ReadReplicas(function)
 	for name := range v.Desired.Homes {
 		if function != "" && name != function {
 			continue

@@ -28,9 +28,8 @@ const (
 	headerPrimary = "Perigee-Primary"
 )
 
-// Route sends a call to the primary. During a failover, it repeats a call that is repeatable or has not started.
-// The response must begin within forwardTimeout, and its body may be a stream.
-func (s *Service) Route(c *Call) (*http.Response, error) {
+// routeToPrimary is Route without local reads and sessions.
+func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 	function, r := c.Function, c.Request
 	var hint perigee.NodeID
 	for began, delay := time.Now(), minRetryPause; ; delay = min(2*delay, maxRetryPause) {

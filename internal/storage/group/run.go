@@ -86,6 +86,7 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	all := v.Desired != r.desired || nodes != r.nodesFingerprint || now.After(r.fullCheckAt)
 	if all {
 		r.desired, r.nodesFingerprint, r.fullCheckAt = v.Desired, nodes, now.Add(fullCheckInterval)
+		r.recheckReaders()
 		for _, k := range r.kinds {
 			if k.Expire != nil {
 				k.Expire(now)
@@ -104,6 +105,9 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	}
 	if r.legacy.Pending() && (all || ticked) {
 		r.legacy.Convert("")
+	}
+	if ticked {
+		r.followTraffic(v, now)
 	}
 	for _, g := range st.Replicas.Groups() {
 		if all || changed[g.Name()] || ticked {
@@ -145,6 +149,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 			}
 		})
 	case status.IsLeader:
+		r.reportMove(function, status)
 		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && (h != nil || v.Desired.Functions[function] != nil) {
 			r.jobs.start("announce", function, func(ctx context.Context) {
 				if _, busy := r.founding.Load(function); busy {

@@ -14,6 +14,7 @@
 // and forks, damaged/NAME.N for replicas that were abandoned as corrupt, and tmp/ for databases under
 // construction. Beside them are marks.json (witness.go) and repairs.json (repairs.go). The sibling directory DIR.ahead is
 // described in ahead.go.
+// Read replicas, which are not members of their groups, are in tmp/ too (readreplica.go).
 package replica
 
 import (

@@ -111,8 +111,8 @@ func (g *Group) handleReady(rd raft.Ready) error {
 	g.node.Advance(rd)
 	g.scheduleErasure()
 	g.recordOutcome(out.results, rd.ReadStates)
-	if len(out.written) > 0 {
-		g.notifyWatches(out.written)
+	if len(rd.CommittedEntries) > 0 {
+		g.notifyWatches(append(out.written, anyEntry))
 	}
 	if out.reconfigured && g.isLeader() {
 		g.dismissRemoved(previous)

@@ -66,10 +66,7 @@ func (tx *Tx) applyOp(op *Op, now time.Time) (OpResult, Failure) {
 		tx.sweep(now)
 		return OpResult{}, Succeeded
 	case OpSetPrimary:
-		s := tx.Settings()
-		s.Primary = op.Key
-		tx.SetSettings(s)
-		return OpResult{}, Succeeded
+		return OpResult{}, tx.setPrimary(op)
 	}
 	b := tx.Bucket(op.Bucket)
 	if b == nil {

@@ -3,6 +3,7 @@ package store
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
 // Settings are the replicated properties of a whole database.
@@ -15,6 +16,37 @@ type Settings struct {
 	Async bool `json:"async,omitempty"`
 	// Primary is the node that should lead whenever it can.
 	Primary string `json:"primary,omitempty"`
+	// Chooser says who chose Primary. It is "" if an earlier release did, because those drop it and Moved.
+	Chooser string `json:"chooser,omitempty"`
+	// Moved is the automatic move that set Primary, if one did.
+	Moved Move `json:"moved,omitzero"`
+}
+
+// Values of Settings.Chooser.
+const (
+	ChosenAutomatically = "auto"
+	ChosenByOperator    = "operator"
+)
+
+// Move describes an automatic change of the primary.
+type Move struct {
+	To     string `json:"to,omitempty"`
+	At     int64  `json:"at"`     // in Unix milliseconds
+	Series int    `json:"series"` // counts the moves that followed each other closely
+	Reason string `json:"reason,omitempty"`
+}
+
+// setPrimary applies OpSetPrimary.
+func (tx *Tx) setPrimary(op *Op) Failure {
+	s := tx.Settings()
+	if len(op.IfMatch) > 0 && !slices.Contains(op.IfMatch, s.Chooser) {
+		return ConditionFailed
+	}
+	if s.Primary, s.Chooser, s.Moved = op.Key, op.Type, (Move{}); json.Unmarshal(op.Value, &s.Moved) != nil {
+		s.Moved = Move{}
+	}
+	tx.SetSettings(s)
+	return Succeeded
 }
 
 const settingsName = "settings"

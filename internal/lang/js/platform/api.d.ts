@@ -72,7 +72,7 @@ declare namespace Perigee {
     expirationTtl?: number;
   }
 
-  /** A bucket, with the interface of Workers KV and the extensions getEntry(), add() and atomic(). */
+  /** A bucket, with the interface of Workers KV and the extensions getEntry(), add(), atomic(), bookmark() and useBookmark(). */
   interface KVNamespace {
     get<T extends keyof KVValues = 'text'>(key: string, type?: KVType<T>): Promise<KVValues[T] | null>;
     get<Value>(key: string, type: KVType<'json'>): Promise<Value | null>;
@@ -89,6 +89,10 @@ declare namespace Perigee {
     add(key: string, amount?: number, options?: KVAddOptions): Promise<number>;
     /** Starts a batch. Nothing is written until commit(). */
     atomic(): AtomicBatch;
+    /** Returns a short text that stands for this request's writes to all buckets of the function. */
+    bookmark(): Promise<string>;
+    /** Makes this request's local reads see the writes that a bookmark stands for. An empty bookmark is ignored. */
+    useBookmark(bookmark: string | null | undefined): Promise<void>;
   }
 
   interface InBucket {

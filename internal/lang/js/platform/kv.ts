@@ -1,5 +1,5 @@
 // Workers KV on a bucket. Values are stored as they are, so other languages and `perigee state` can read them.
-// getEntry(), add() and atomic() are extensions that Workers KV does not have.
+// getEntry(), add(), atomic(), bookmark() and useBookmark() are extensions that Workers KV does not have.
 import { AtomicBatch, bucketNames } from './atomic.ts';
 import { bind } from './config.ts';
 import { decodeAttributes, encodeAttributes, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
@@ -56,6 +56,14 @@ class KvNamespace {
     return new AtomicBatch(this.#origin);
   }
 
+  async bookmark(): Promise<string> {
+    return (await this.#send('?bookmark', { method: 'GET' }))!.text();
+  }
+
+  async useBookmark(bookmark: string | null | undefined): Promise<void> {
+    if (bookmark) await this.#send('?bookmark', { method: 'PUT', body: String(bookmark) });
+  }
+
   async delete(key: string): Promise<void> {
     await this.#send(pathOf('DELETE', key), { method: 'DELETE' });
   }
@@ -69,7 +77,7 @@ class KvNamespace {
     return { keys, list_complete: !page.next, ...(page.next && { cursor: page.next }), cacheStatus: null };
   }
 
-  // cacheTtl permits stale reads. Buckets always return the latest value, which satisfies it.
+  // cacheTtl permits stale reads. It is at least 30 seconds, which both current and local reads satisfy.
   async #read(key: string, options?: Perigee.KVType): Promise<Perigee.KVVersionedEntry | null> {
     const type = (typeof options === 'string' ? options : options?.type) ?? 'text';
     if (!['text', 'json', 'arrayBuffer', 'stream'].includes(type)) {

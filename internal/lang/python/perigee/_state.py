@@ -68,6 +68,15 @@ class Bucket:
         query = '' if ttl is None else f'&ttl={format_ttl(ttl)}'
         return int(request('POST', self._host, f'{path(key)}?add={amount:d}{query}', {})[1])
 
+    def bookmark(self) -> str:
+        """Returns a short text that stands for this request's writes to all buckets of the function."""
+        return request('GET', self._host, '/?bookmark', {})[1].decode()
+
+    def use_bookmark(self, bookmark: str | None) -> None:
+        """Makes this request's local reads see the writes that a bookmark stands for. An empty bookmark is ignored."""
+        if bookmark:
+            request('PUT', self._host, '/?bookmark', {}, bookmark.encode(errors='replace'))
+
     def batch(self) -> Batch:
         """Starts an atomic batch whose operations use this bucket by default."""
         return Batch(self)

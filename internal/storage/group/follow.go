@@ -1,0 +1,210 @@
+package group
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// The primary follows its traffic. It counts the calls that it serves, and asks placement.ChoosePrimary for a better node.
+// The move itself takes the same steps as Service.Move.
+
+const (
+	// An automatic move is canceled after moveTimeout, plus the time for the copy at slowestCopyRate.
+	moveTimeout     = 2 * time.Minute
+	slowestCopyRate = 256 << 10 // bytes per second
+	moveRetryDelay  = 5 * time.Minute
+)
+
+// ChosenByEarlierRelease is Replication.Chooser if it is unknown who chose the primary, which therefore stays.
+const ChosenByEarlierRelease = "unknown"
+
+// trafficMeter is what a primary knows about one function's traffic.
+type trafficMeter struct {
+	mu        sync.Mutex // guards the fields below
+	traffic   placement.StateTraffic
+	decidedAt time.Time
+	advice    string // see Replication.Advice
+}
+
+// parseOperation reverses formatOperation. It returns nil for invalid text.
+func parseOperation(text string) *placement.StateOperation {
+	trip, region, ok := strings.Cut(text, ";")
+	if !ok || region != "" && perigee.CheckLabel(region) != nil {
+		return nil
+	}
+	return &placement.StateOperation{Region: perigee.Region(region), Trip: trip == "true"}
+}
+
+// count records a call that this node has served as the primary.
+func (s *Service) count(c *Call) {
+	if c.operation == nil {
+		return
+	}
+	entry, ok := s.meters.Load(c.Function)
+	if !ok {
+		entry, _ = s.meters.LoadOrStore(c.Function, &trafficMeter{})
+	}
+	m, op := entry.(*trafficMeter), *c.operation
+	op.Write = !c.ReadOnly
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.traffic.Add(time.Now(), op)
+}
+
+// followTraffic starts a decision for each function that is due. It does not wake a group unless the primary moves.
+func (s *Service) followTraffic(v *perigee.View, now time.Time) {
+	for key, entry := range s.meters.Range {
+		function, m := key.(string), entry.(*trafficMeter)
+		m.mu.Lock()
+		due := now.Sub(m.decidedAt) >= placement.StateTrafficSlot
+		obsolete := due && m.traffic.IsObsolete(now)
+		if due {
+			m.decidedAt = now
+		}
+		m.mu.Unlock()
+		if !due {
+			continue
+		}
+		g := s.ReplicaOf(v, function)
+		if obsolete || g == nil || !g.Reads() {
+			s.meters.Delete(function)
+			continue
+		}
+		s.jobs.start("follow traffic", function, func(ctx context.Context) {
+			if err := s.reconsiderPrimary(ctx, function, m); err != nil && ctx.Err() == nil {
+				s.log.Warn("cannot move the primary towards its traffic; retrying later", "function", function, "err", err)
+				m.mu.Lock()
+				defer m.mu.Unlock()
+				m.decidedAt = time.Now().Add(moveRetryDelay)
+			}
+		})
+	}
+}
+
+// reconsiderPrimary moves the primary if that is better and allowed, and returns when the move has ended.
+func (s *Service) reconsiderPrimary(ctx context.Context, function string, m *trafficMeter) error {
+	v, now := s.cfg.View(), time.Now()
+	m.mu.Lock()
+	traffic := m.traffic.Clone() // calls must not wait for the decision
+	m.mu.Unlock()
+	g, err := s.leadingReplica(function)
+	if err != nil || !traffic.IsRecent(now) || s.shuttingDown.Load() || !FollowsTraffic(v) {
+		m.advise("")
+		return nil
+	}
+	status := g.Status()
+	in := s.primaryInput(v, function, status, now)
+	in.Traffic = traffic
+	if in.Bytes, err = sizeOf(g); err != nil {
+		return err
+	}
+	move, ok := placement.ChoosePrimary(in)
+	m.advise(move.Reason)
+	healthy := status.Settled && status.Fault == nil && !slices.ContainsFunc(status.Members, func(m replica.Member) bool { return !m.Current })
+	if !ok || !healthy || status.Settings.Chooser != store.ChosenAutomatically {
+		return nil
+	}
+	s.log.Info("moving the primary towards its traffic", "function", function, "peer", move.To, "reason", move.Reason)
+	ctx, cancel := context.WithTimeout(ctx, moveTimeout+time.Duration(in.Bytes/slowestCopyRate)*time.Second)
+	defer cancel()
+	return s.moveAsPrimary(ctx, function, choice{
+		Node: move.To, Chooser: store.ChosenAutomatically, Yields: true,
+		Moved: store.Move{To: string(move.To), At: now.UnixMilli(), Series: move.Series, Reason: move.Reason},
+	})
+}
+
+func (m *trafficMeter) advise(advice string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.advice = advice
+}
+
+func (s *Service) adviceFor(function string) string {
+	entry, ok := s.meters.Load(function)
+	if !ok {
+		return ""
+	}
+	m := entry.(*trafficMeter)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.advice
+}
+
+// primaryInput describes the choices of a leader: one available node in each region that the hard rules allow.
+func (s *Service) primaryInput(v *perigee.View, function string, status replica.Status, now time.Time) placement.PrimaryInput {
+	in := placement.PrimaryInput{
+		Now: now, Regions: v.Desired.Regions, Current: placement.PrimaryNode{ID: s.cfg.Self.ID, Region: s.cfg.Self.Region},
+		LastMove: time.UnixMilli(status.Settings.Moved.At), Series: status.Settings.Moved.Series,
+	}
+	planner := memberPlanner{view: v, function: function, self: s.cfg.Self, status: status, now: now, asyncReplication: s.replicatesAsync(v, function, status)}
+	nodes := slices.DeleteFunc(planner.candidates(&replica.Target{}), func(c replicaCandidate) bool { return !c.canLead || c.unreachableOrDiskFull })
+	slices.SortFunc(nodes, func(a, b replicaCandidate) int {
+		return cmp.Or(cmp.Compare(a.Region, b.Region), compareBool(!a.isMember, !b.isMember), planner.compareDistance(s.cfg.Self, a, b))
+	})
+	for _, c := range slices.CompactFunc(nodes, func(a, b replicaCandidate) bool { return a.Region == b.Region }) {
+		in.Candidates = append(in.Candidates, placement.PrimaryNode{ID: c.ID, Region: c.Region})
+	}
+	in.Layout = planner.layoutAround
+	return in
+}
+
+// layoutAround describes the members that the group would have with another preferred primary.
+func (p memberPlanner) layoutAround(primary placement.PrimaryNode) (layout placement.PrimaryLayout) {
+	p.status.Settings.Primary = string(primary.ID)
+	target := p.targetMembership()
+	for _, id := range slices.Concat(target.Voters, target.Learners) {
+		if p.status.Member(id) == nil {
+			layout.NewCopies++
+		}
+		if peer := p.view.Observed.Nodes[id]; peer != nil && id != primary.ID && target.WaitForLearner {
+			rtt := estimateRTT(p.view, primary.Region, peer.Region)
+			layout.WriteRTT = min(cmp.Or(layout.WriteRTT, rtt), rtt)
+		}
+	}
+	if len(target.Voters) > 1 {
+		layout.ReadRTT = layout.WriteRTT
+	}
+	return layout
+}
+
+// nodeWithoutFollowing returns a node whose release neither reports its traffic nor records who chose a primary, or "".
+func nodeWithoutFollowing(v *perigee.View) (id perigee.NodeID) {
+	for _, p := range v.Observed.Nodes {
+		if !v.Desired.Revoked[p.ID] && !supports(p, feature.FollowingPrimary) && (id == "" || p.ID < id) {
+			id = p.ID
+		}
+	}
+	return id
+}
+
+// FollowsTraffic reports whether all nodes run a release in which primaries can follow their traffic.
+func FollowsTraffic(v *perigee.View) bool { return nodeWithoutFollowing(v) == "" }
+
+// Automate lets the primary of a function's state follow its traffic. It works on any node.
+func (s *Service) Automate(ctx context.Context, function string) error {
+	if id := nodeWithoutFollowing(s.cfg.View()); id != "" {
+		return fmt.Errorf("primaries follow their traffic only when all nodes support it, and %s runs an earlier release: upgrade it first", id)
+	}
+	return s.prefer(ctx, function, choice{Node: s.primaryOf(s.cfg.View(), function), Chooser: store.ChosenAutomatically})
+}
+
+// reportMove tells Config.Moved about the automatic move that has made this node the primary. The new primary does that,
+// because the old one may be gone by then.
+func (s *Service) reportMove(function string, status replica.Status) {
+	if move := status.Settings.Moved; s.cfg.Moved != nil && move.To == string(s.cfg.Self.ID) {
+		if reported, _ := s.reportedMoves.Swap(function, move.At); reported != move.At {
+			s.cfg.Moved(function, time.UnixMilli(move.At).UTC(), move.Reason)
+		}
+	}
+}

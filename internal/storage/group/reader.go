@@ -1,0 +1,224 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// Local reads work like this. A node with demand has a copy: its replica if it is a member of the group, and otherwise a
+// read replica that follows the primary's log (feed.go). Every confirmInterval, the node notes the time and asks the
+// primary for its position, which the primary confirms like a linearizable read. A copy that has reached that position has
+// every write that was acknowledged before the noted time. The age of a copy is thus measured on one node's clock, from
+// before the question. No delay or pause between the question and the read can make a copy look newer than it is.
+
+const (
+	// MaxStaleness is the bound of local reads: they see every write that was acknowledged this long before they began.
+	MaxStaleness    = 5 * time.Second
+	confirmInterval = time.Second
+	// maxConfirmations covers MaxStaleness for a copy that is always a few entries behind.
+	maxConfirmations = 8
+	// catchUpWait is how long a read waits for a copy that lacks the session's writes. The primary sends an entry at the same
+	// time as the response to its write, so the entry is usually being applied.
+	catchUpWait = 20 * time.Millisecond
+)
+
+// Copy is a database on this node that may be stale.
+type Copy interface {
+	View(func(*store.Tx) error) error
+}
+
+// localCopy is a replica.Group or a replica.ReadReplica.
+type localCopy interface {
+	Copy
+	Position(context.Context) (replica.Position, error)
+	Progress() (group, applied uint64)
+	Advanced() <-chan struct{}
+}
+
+// reader serves the local reads of one function. It exists while there is demand for them.
+type reader struct {
+	*Service
+	function string
+	changed  chan struct{} // has a value if the placement may have changed
+
+	mu            sync.Mutex // guards the fields below
+	lastRead      time.Time
+	waited        time.Duration  // by the reads that went to the primary instead
+	copy          localCopy      // nil if there is none
+	confirmations []confirmation // for copy; oldest first
+	problem       error          // why the last attempt to update or to confirm the copy failed
+}
+
+// confirmation says that a copy at a position has all writes that were acknowledged before a time.
+type confirmation struct {
+	position bookmark
+	asked    instant
+}
+
+// instant is a reading of two clocks. The monotonic clock stands still while the machine is suspended, and the wall
+// clock can be set back, so the one that has advanced more counts.
+type instant struct{ monotonic, wall time.Time }
+
+func currentInstant() instant {
+	now := time.Now()
+	return instant{now, now.Round(0)}
+}
+
+func (i instant) age() time.Duration { return max(time.Since(i.monotonic), time.Since(i.wall)) }
+
+// readerFor notes a read that may be local, and returns the function's reader. It returns nil if this node may not have a
+// copy, or needs none.
+func (s *Service) readerFor(function string) *reader {
+	v := s.cfg.View()
+	if s.checkReadReplica(v, function, s.cfg.Self) != nil {
+		return nil
+	}
+	if g := s.ReplicaOf(v, function); g != nil && g.Reads() && g.Status().Voters() == 1 { // a current read takes no round trip
+		return nil
+	}
+	entry, ok := s.readers.Load(function)
+	if !ok {
+		r := &reader{Service: s, function: function, changed: make(chan struct{}, 1), lastRead: time.Now()}
+		if entry, ok = s.readers.LoadOrStore(function, r); !ok && !s.jobs.start("read locally", function, r.run) {
+			s.readers.Delete(function) // its predecessor is just ending
+		}
+	}
+	r := entry.(*reader)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lastRead = time.Now()
+	return r
+}
+
+// checkReadReplica returns an error unless a node may keep a copy of a function's state for local reads.
+func (s *Service) checkReadReplica(v *perigee.View, function string, node perigee.NodeClaims) error {
+	if _, ok := MayStore(v, function, node); !ok || v.Desired.Functions[function] == nil || v.Desired.Revoked[node.ID] {
+		return Errorf(http.StatusForbidden, "%s may not store the state of %.80q", node.ID, function)
+	}
+	return checkReplicaCall(v, replica.CallMessages, function, node.ID, s.cfg.Self.ID)
+}
+
+// noteWait records a read that began at a time and went to the primary.
+func (r *reader) noteWait(began time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.waited += time.Since(began)
+}
+
+// serve answers a read from the copy, if that is recent enough and has reached a position. Otherwise it returns nil.
+func (r *reader) serve(c *Call, required bookmark) *http.Response {
+	limit := MaxStaleness
+	if c.AllowStale {
+		limit = c.MaxAge
+	}
+	db, _, ok := r.confirmedCopy()
+	if !ok || !awaitPosition(db, required) {
+		return nil
+	}
+	current, age, ok := r.confirmedCopy()
+	if !ok || current != db || age > limit {
+		return nil
+	}
+	resp, err := c.Kind.ServeStale(db, c)
+	if p, ok := errors.AsType[*StatusError](err); ok {
+		resp = ErrorResponse(c.Request, p)
+	} else if err != nil {
+		return nil
+	}
+	resp.Header.Set("Age", strconv.Itoa(int(age/time.Second)))
+	return resp
+}
+
+// confirmedCopy returns the copy, and how long ago it had all acknowledged writes. ok is false if that is unknown.
+func (r *reader) confirmedCopy() (db localCopy, age time.Duration, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.copy == nil {
+		return nil, 0, false
+	}
+	group, applied := r.copy.Progress()
+	if h := LatestHome(r.cfg.View(), r.function); h == nil || IDOf(h) > group { // a promotion or restore has replaced it
+		return r.copy, 0, false
+	}
+	for _, c := range slices.Backward(r.confirmations) {
+		if c.position.group == group && c.position.index <= applied {
+			return r.copy, c.asked.age(), true
+		}
+	}
+	return r.copy, 0, false
+}
+
+// awaitPosition reports whether a copy reaches a position within catchUpWait.
+func awaitPosition(db localCopy, required bookmark) bool {
+	var advanced <-chan struct{}
+	var timeout <-chan time.Time
+	for {
+		group, applied := db.Progress()
+		if reached := !(bookmark{group, applied}).before(required); reached || required.group != group {
+			return reached
+		}
+		if timeout == nil {
+			timeout = time.After(catchUpWait)
+		} else {
+			select {
+			case <-advanced:
+			case <-timeout:
+				return false
+			}
+		}
+		advanced = db.Advanced()
+	}
+}
+
+// ReadReplica describes a copy that only serves local reads. It is no member of its group.
+type ReadReplica struct {
+	Node    perigee.NodeID `json:"node"`
+	Current bool           `json:"current"` // it is within MaxStaleness, so it serves reads
+	// Confirmed is when it last had all acknowledged writes. It is zero if that is unknown, as during the first copy.
+	Confirmed time.Time `json:"confirmed,omitzero"`
+	Problem   string    `json:"problem,omitempty"` // why it is not current, unless it is just being copied
+
+	Copy Copy `json:"-"` // nil on other nodes; its View fails with store.ErrClosed while there is no data
+}
+
+// ReadReplicas returns this node's read replicas by function. If function is not "", it returns only that one.
+func (s *Service) ReadReplicas(function string) map[string]ReadReplica {
+	list := map[string]ReadReplica{}
+	for _, entry := range s.readers.Range {
+		r := entry.(*reader)
+		db, age, confirmed := r.confirmedCopy()
+		if _, ok := db.(*replica.ReadReplica); !ok || function != "" && function != r.function {
+			continue
+		}
+		out := ReadReplica{Node: s.cfg.Self.ID, Current: confirmed && age <= MaxStaleness, Copy: db}
+		if confirmed {
+			out.Confirmed = time.Now().Add(-age).UTC()
+		}
+		r.mu.Lock()
+		if !out.Current && r.problem != nil {
+			out.Problem = r.problem.Error()
+		}
+		r.mu.Unlock()
+		list[r.function] = out
+	}
+	return list
+}
+
+// recheckReaders makes the readers compare themselves with the View at once.
+func (s *Service) recheckReaders() {
+	for _, entry := range s.readers.Range {
+		select {
+		case entry.(*reader).changed <- struct{}{}:
+		default:
+		}
+	}
+}

@@ -1,0 +1,23 @@
+package worker
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// withStateSession tells the storage where a request comes from, and lets the request see its own writes. m is the
+// manifest of the revision that runs.
+func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *perigee.Manifest, r *http.Request) context.Context {
+	if !m.KeepsState() {
+		return ctx
+	}
+	isTrigger := r.Header.Get(edgeproxy.HeaderTrigger) != ""
+	caller := placement.StateCallerOf(fn.Policy(), perigee.Region(r.Header.Get(edgeproxy.HeaderEntryRegion)), l.replicator.self().Region, isTrigger)
+	// A trigger, or a function that calls itself, expects to see the writes that led to the request.
+	return group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
+}
