@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -149,7 +150,7 @@ func begin(t *testing.T, seed uint64, regions ...perigee.Region) *run {
 }
 
 func (r *run) deploy(name, manifest string) {
-	f, err := cluster.NewFunction(r.TempDir(), name, relayModule(), manifest+"\n[state.kv]"+triggers, nil)
+	f, err := cluster.NewFunction(r.TempDir(), name, wasmtest.Relay(), manifest+"\n[state.kv]"+triggers, nil)
 	r.must(err)
 	operator, err := r.Operator(r.Context(), r.Members()[0])
 	r.must(err)
