@@ -154,3 +154,36 @@ func TestStateOutageWarningGivesAgeOfSurvivingCopy(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestStatusSuggestsAutomaticMovesOnlyForPrimariesOfEarlierReleases(t *testing.T) {
+	s := threeReplicas("shop")
+	s.view.Desired.Functions["shop"].Live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
+	for chooser, want := range map[string]int{"": 0, "auto": 0, "operator": 0, "unknown": 1} {
+		s.replicaOn("a", "shop").Replication.Chooser = chooser
+		got := s.placementHints()
+		if len(got) != want || want > 0 && (got[0].Severity != admin.SeverityInfo || !strings.Contains(got[0].Message, "`perigee state move shop --auto`")) {
+			t.Errorf("chosen by %q: %+v", chooser, got)
+		}
+	}
+	s.replicaOn("a", "shop").Replication.Chooser = "unknown"
+	s.view.Observed.Nodes["c"].Version = "0.3.0"
+	if got := s.placementHints(); got != nil {
+		t.Errorf("the command would be refused, but the status has %+v", got)
+	}
+}
+
+func TestReadReplicaIsListedButDoesNotCountAsACopy(t *testing.T) {
+	s := threeReplicas("shop")
+	s.view.Desired.Functions["shop"].Live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
+	s.view.Observed.Nodes["d"] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: "d", Region: "syd"}, State: perigee.NodeAlive}
+	s.reports["d"] = state.Report{ReadReplicas: map[string]state.ReadReplica{"shop": {Node: "d", Problem: "the disk is full"}}}
+	if h := s.home("shop"); len(h.ReadReplicas) != 1 || len(h.Replication.Replicas) != 3 || h.Standby == "d" {
+		t.Errorf("%+v", h)
+	}
+	if got := s.placementHints(); len(got) != 1 || got[0].Kind != admin.ProblemReadReplica || !strings.Contains(got[0].Message, "the disk is full") {
+		t.Errorf("%+v", got)
+	}
+	if s.kill("a", "b", "c"); s.intactCopy("shop") != "" {
+		t.Error("the read replica would be promoted")
+	}
+}

@@ -176,3 +176,23 @@ func TestUnsupportedProjectsAreRejectedWithReason(t *testing.T) {
 		}
 	}
 }
+
+func TestLocalReadsAreSuggestedToWorkersKVProjectsUntilTheyChoose(t *testing.T) {
+	const kv = `, "kv_namespaces": [{"binding": "LINKS"}]`
+	for _, c := range []struct {
+		bindings, manifest string
+		want               bool
+	}{
+		{kv, "", true}, {kv, "reads = 'local'", false}, {kv, "reads = 'primary'", false}, {kv, "state.links.reads = 'local'", false}, {"", "[state.links]", false},
+	} {
+		p, err := Load(files{
+			"wrangler.json": `{"name": "short", "main": "index.js"` + c.bindings + "}", "perigee.toml": c.manifest, "index.js": "export default {}",
+		}.write(t), Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if hint := p.LocalReadsHint(); strings.Contains(hint, `reads = "local"`) != c.want {
+			t.Errorf("%+v: %q", c, hint)
+		}
+	}
+}

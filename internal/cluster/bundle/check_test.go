@@ -99,6 +99,9 @@ func TestCheckManifestNamesKeyOfEachInvalidValue(t *testing.T) {
 		{"files above", func(m *M) { m.Files = ".." }, "files", "without '..'"},
 
 		{"receipt", func(m *M) { m.Receipt = "full" }, "", ""},
+		{"reads", func(m *M) { m.Reads, m.State = "local", map[string]perigee.Bucket{"locks": {Reads: "primary"}} }, "", ""},
+		{"reads unknown", func(m *M) { m.Reads = "nearest" }, "reads", `"primary" or "local"`},
+		{"local reads in NATS", func(m *M) { m.State = map[string]perigee.Bucket{"cart": {Store: "nats", Reads: "local"}} }, "state.cart.reads", "no copies on the nodes"},
 		{"replication", func(m *M) { m.Replication = "async" }, "", ""},
 		{"replication unknown", func(m *M) { m.Replication = "quorum" }, "replication", `"sync" or "async"`},
 		{"receipt unknown", func(m *M) { m.Receipt = "none" }, "receipt", `"full", "region" or "off"`},
