@@ -58,6 +58,9 @@ func newRunCommand(t *clusterTarget) *cobra.Command {
 			"  perigee run --env staging shop flask db upgrade\n" +
 			"  perigee run --timeout 4h api node scripts/backfill.js --all\n" +
 			"  perigee run --attach k3j5w2m7q4ab@fra-1 api    # follow a command that is already running",
+		Args: func(cmd *cobra.Command, args []string) error {
+			return exactArgs("FUNCTION")(cmd, args[:min(len(args), 1)])
+		},
 		RunE: r.run,
 	}
 	f := c.Flags()
@@ -99,9 +102,6 @@ func (r *runCommand) run(cmd *cobra.Command, args []string) error {
 }
 
 func (r *runCommand) parse(args []string) error {
-	if len(args) == 0 {
-		return usageErrorf("FUNCTION is missing")
-	}
 	words := args[1:]
 	if len(words) > 0 && words[0] == "--" {
 		words = words[1:]
