@@ -27,9 +27,7 @@ def run(args: list[str]) -> NoReturn:
         status = 0
     except SystemExit as e:
         status = status_of(e.code)
-    except BaseException as e:
-        if isinstance(e, ModuleNotFoundError):
-            e.add_note(entry.explain_missing(e.name or ''))
+    except BaseException:
         log_exception()
         status = 1
     scheduler.responded = True
