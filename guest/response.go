@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // responseSink receives a response. It is implemented by the host and by tests.
@@ -34,6 +36,8 @@ type response struct {
 	status         int  // 0 = not written yet
 	hasContentType bool // Content-Type or Content-Encoding is set, so the type is not sniffed
 	buf            []byte
+
+	writeDeadline time.Time // zero = none
 
 	trailers []string // names announced in the Trailer header
 
@@ -85,6 +89,9 @@ func (w *response) WriteHeader(status int) {
 func (w *response) Write(p []byte) (int, error) {
 	if w.sentByNextHandler {
 		return 0, errSentByNextHandler
+	}
+	if !w.writeDeadline.IsZero() && time.Now().After(w.writeDeadline) {
+		return 0, os.ErrDeadlineExceeded
 	}
 	w.WriteHeader(http.StatusOK)
 	if w.status == http.StatusNoContent || w.status == http.StatusNotModified {
@@ -167,6 +174,16 @@ func (w *response) finish() {
 
 // errDisconnected is the error that net/http would get from the connection of a client that has left.
 var errDisconnected error = &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
+
+// EnableFullDuplex is for http.ResponseController. A handler can always read the request while it responds.
+func (w *response) EnableFullDuplex() error { return nil }
+
+// SetWriteDeadline is for http.ResponseController. Writes that begin after the deadline fail. A write that is in progress is
+// limited by the gateway's timeout for slow clients instead.
+func (w *response) SetWriteDeadline(deadline time.Time) error {
+	w.writeDeadline = deadline
+	return nil
+}
 
 // errSentByNextHandler is returned by Write after the next handler has sent the response.
 var errSentByNextHandler = errors.New("guest: the next handler has already sent the response")

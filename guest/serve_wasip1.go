@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"unsafe"
+
+	"github.com/perigee-edge/perigee/guest/internal/host"
 )
 
 // registeredHandler is the module's handler, set once during initialization. It is global because the WebAssembly exports have no
@@ -63,6 +65,7 @@ func handleRequest() uint64 {
 		panic("guest: no handler: call guest.Serve in an init function, since main does not run in a module built with -buildmode=c-shared")
 	}
 	requestRand = nil
+	host.Invocations++
 	x := preallocatedExchange
 	if preallocatedExchange = nil; x == nil {
 		x = newHostExchange()

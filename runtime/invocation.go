@@ -78,6 +78,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		q.exchange.Log.Redirect = q.writeCommandOutput
 	}
 	q.outbound = outbound.NewCall(q.exchange, rev.outboundTransport)
+	q.outbound.Wake = func() func() { return q.requestSockets().NotifyGuest }
 	q.flushResponse = func() {
 		if a := q.exchange.Answer; a.Waits() {
 			q.exchange.Must(a.Flush())
@@ -87,8 +88,8 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		Args: rev.args, Env: rev.environ, Files: rev.files,
 		Stdout: q.exchange.Log.Stream(slog.LevelInfo), Stderr: q.exchange.Log.Stream(slog.LevelWarn),
 		Sleep: q.sleep, Check: q.abortIfCanceled, Charge: q.chargeFuel,
-		Connect: q.connect,
-		Temp:    i.TakeBeside, Random: q.exchange.Draws.Random, Clock: q.exchange.Draws.Time,
+		Connect: q.connect, Requests: (*requestPoller)(q),
+		Temp: i.TakeBeside, Random: q.exchange.Draws.Random, Clock: q.exchange.Draws.Time,
 	}
 	if rev.outlivesClient {
 		c.ClientGone = func() <-chan struct{} { return q.exchange.Answer.Client.Gone() }
@@ -263,10 +264,7 @@ func (q *invocation) connect(address string) *socket.Socket {
 	if q.shared != nil && q.rev.dial != nil {
 		return q.shared.sockets.Open(context.WithoutCancel(q.ctx), address) // A pool may connect for a later request.
 	}
-	if q.sockets == nil {
-		q.sockets = socket.NewSet(q.rev.dial, q.instance.Take)
-	}
-	switch {
+	switch q.requestSockets(); {
 	case q.exchange.Phase == abi.Starting:
 		return q.sockets.Failed(errors.New("a function cannot connect while it starts, because its startup state is copied for each request: connect in the request handler"))
 	case q.rev.dial == nil:
@@ -274,6 +272,22 @@ func (q *invocation) connect(address string) *socket.Socket {
 	}
 	return q.sockets.Open(q.ctx, address)
 }
+
+// requestSockets returns the sockets that end with the request.
+func (q *invocation) requestSockets() *socket.Set {
+	if q.sockets == nil {
+		q.sockets = socket.NewSet(q.rev.dial, q.instance.Take)
+	}
+	return q.sockets
+}
+
+// requestPoller lets a guest wait for its outbound requests and its sockets at once.
+type requestPoller invocation
+
+func (p *requestPoller) Poll(fd uint32, write bool) (ready, exists bool) {
+	return p.outbound.Poll(fd, write)
+}
+func (p *requestPoller) Wake() <-chan struct{} { return (*invocation)(p).requestSockets().Wake() }
 
 // outboundNotAllowedError refuses a connection to an address for a function without any outbound entries.
 type outboundNotAllowedError string

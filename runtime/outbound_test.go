@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -186,5 +187,53 @@ func TestGoMiddlewareGuestCanRejectOrModifyRequestsToHandlerBehindIt(t *testing.
 	}
 	if w := ask(get("/drop/")); w.Code != http.StatusTeapot {
 		t.Errorf("after a failure: %d", w.Code)
+	}
+}
+
+func TestGoGuestRunsOtherGoroutinesWhileRequestsWait(t *testing.T) {
+	need.LongOrRace(t)
+	var arrived atomic.Int32
+	sixteen := make(chan struct{})
+	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c := http.NewResponseController(w)
+		switch r.URL.Path {
+		case "/together":
+			if arrived.Add(1) == 16 {
+				close(sixteen)
+			}
+			select {
+			case <-sixteen:
+				fmt.Fprint(w, r.Host)
+			case <-r.Context().Done():
+			}
+		case "/hang":
+			if r.URL.RawQuery == "head" {
+				c.Flush()
+			}
+			<-r.Context().Done()
+		case "/echo":
+			c.EnableFullDuplex()
+			for err := c.Flush(); err == nil; c.Flush() {
+				_, err = io.CopyN(w, r.Body, 1000)
+			}
+		}
+	}))
+	defer up.Close()
+	r := open(t, runtime.Config{})
+	if err := r.Load(t.Context(), "c", runtime.Spec{
+		Function: "c", Wasm: build(t, filepath.Join("testdata", "caller")), Outbound: http.DefaultTransport, Isolation: "shared",
+		Limits: perigee.Limits{Memory: 64 * perigee.MiB, Timeout: perigee.Duration(time.Minute), Concurrency: 1},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range [][2]string{
+		{"/abandon?url=" + up.URL + "/hang", ""},
+		{"/concurrent?url=" + up.URL, "map[tenant.test:40]\ntrue\ntrue\ntrue <nil>\n"},
+		{"/abandon", "the request that started this call has ended"},
+	} {
+		w, _, err := invoke(t, r, "c", get(c[0]))
+		if err != nil || !strings.HasSuffix(w.Body.String(), c[1]) {
+			t.Errorf("%s: got %q, %v; want %q", c[0], w.Body, err, c[1])
+		}
 	}
 }

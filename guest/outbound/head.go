@@ -34,8 +34,14 @@ func formatHead(r *http.Request) (head string, hasBody bool, err error) {
 	case !hasBody && (method == http.MethodPost || method == http.MethodPut || method == http.MethodPatch):
 		b.WriteString("content-length: 0\n")
 	}
+	if r.Host != "" && r.Host != u.Host {
+		if strings.ContainsAny(r.Host, "\r\n\x00") {
+			return "", false, fmt.Errorf("outbound: invalid Host %q", r.Host)
+		}
+		b.WriteString("host: " + r.Host + "\n")
+	}
 	for name, values := range r.Header {
-		if name == "Content-Length" {
+		if name == "Content-Length" || strings.EqualFold(name, "Host") { // as in net/http, the fields of r decide
 			continue
 		}
 		for _, v := range values {

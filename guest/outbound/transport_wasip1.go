@@ -1,11 +1,14 @@
 package outbound
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"net/http"
+	"os"
 	"strconv"
+	"syscall"
 	"time"
 	"unsafe"
 
@@ -48,8 +51,12 @@ func httpError(buf unsafe.Pointer, limit uint32) uint32
 func httpDeadline() int64
 
 const (
-	flagHasBody    = 1
-	errCodeTimeout = -5
+	flagHasBody     = 1
+	flagNonblocking = 2
+	flagKeepHost    = 4
+
+	errCodeTimeout    = -5
+	errCodeWouldBlock = -6
 )
 
 func init() {
@@ -60,50 +67,53 @@ func init() {
 // transport is an http.RoundTripper that sends requests through the host.
 type transport struct{}
 
-// RoundTrip sends a request and waits for the response header. It blocks the whole module, which is single-threaded.
+// RoundTrip sends a request and waits for the response header.
 func (transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.Body != nil {
-		defer r.Body.Close()
-	}
 	head, hasBody, err := formatHead(r)
-	if err != nil {
-		return nil, err
-	}
-	body, err := startRequest(r.Context(), head, hasBody)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := body.exchange(r, hasBody)
-	if err != nil {
-		body.Close()
-		return nil, err
-	}
-	return resp, nil
-}
-
-// exchange sends the body of a request and waits for the response.
-func (b *responseBody) exchange(r *http.Request, hasBody bool) (*http.Response, error) {
+	flags := uint32(flagNonblocking | flagKeepHost)
 	if hasBody {
+		flags |= flagHasBody
+	}
+	var b *responseBody
+	if err == nil {
+		b, err = startRequest(r.Context(), head, flags)
+	}
+	if err != nil {
+		if r.Body != nil {
+			r.Body.Close()
+		}
+		return nil, err
+	}
+	send := func() {
+		defer r.Body.Close()
 		if err := b.sendRequestBody(r.Body); err != nil {
-			return nil, err
+			b.fail(err)
 		}
 	}
-	head, err := b.readHead()
+	switch {
+	case hasBody && b.descriptor != nil: // the response may begin before the request ends
+		go send()
+	case hasBody:
+		send()
+	}
+	if head, err = b.readHead(); err == nil {
+		b.response, err = parseResponse(head, r)
+	}
 	if err != nil {
+		b.fail(err)
 		return nil, err
 	}
-	resp, err := parseResponse(head, r)
-	if err != nil {
-		return nil, err
-	}
-	b.response = resp
-	resp.Body = b
-	return resp, nil
+	b.response.Body = b
+	return b.response, nil
 }
 
 // exchangeBuffered implements host.Exchange.
 func exchangeBuffered(ctx context.Context, head string, body []byte) (string, []byte, error) {
-	b, err := startRequest(ctx, head, len(body) > 0)
+	flags := uint32(0)
+	if len(body) > 0 {
+		flags = flagHasBody
+	}
+	b, err := startRequest(ctx, head, flags)
 	if err != nil {
 		return "", nil, err
 	}
@@ -124,39 +134,46 @@ func exchangeBuffered(ctx context.Context, head string, body []byte) (string, []
 }
 
 // startRequest sends the request line and headers.
-func startRequest(ctx context.Context, head string, hasBody bool) (*responseBody, error) {
-	if err := ctx.Err(); err != nil {
+func startRequest(ctx context.Context, head string, flags uint32) (*responseBody, error) {
+	if err := awaitFreeHandle(ctx); err != nil {
 		return nil, err
 	}
 	timeout := int64(0)
 	if end, ok := ctx.Deadline(); ok {
 		timeout = max(int64(time.Until(end)), 1)
 	}
-	flags := uint32(0)
-	if hasBody {
-		flags = flagHasBody
-	}
 	handle := httpSend(stringPointer(head), uint32(len(head)), flags, timeout)
 	if handle < 0 {
 		return nil, hostError(handle)
 	}
-	return &responseBody{ctx: ctx, handle: uint32(handle)}, nil
+	b := &responseBody{ctx: ctx, handle: uint32(handle), invocation: host.Invocations}
+	b.open()
+	return b, nil
+}
+
+// responseBody is a request on the host, and streams its response body.
+type responseBody struct {
+	ctx        context.Context // the request's context
+	handle     uint32
+	invocation uint64 // the value of host.Invocations when the request started
+	response   *http.Response
+	err        error // why the handle was released; io.EOF after a complete response
+	closed     bool
+
+	descriptor   *os.File    // nil if calls for the request block
+	stopWatching func() bool // unregisters the cancellation by ctx
 }
 
 // readHead waits for the response's status line and headers.
-func (b *responseBody) readHead() (string, error) {
-	code := int32(0)
-	head := readHostString(func(buf unsafe.Pointer, limit uint32) uint32 {
-		code = httpHead(b.handle, buf, limit)
-		return uint32(max(code, 0))
+func (b *responseBody) readHead() (head string, err error) {
+	_, err = b.call(syscall.RawConn.Read, func() (code int32) {
+		head = readHostString(func(buf unsafe.Pointer, limit uint32) uint32 {
+			code = httpHead(b.handle, buf, limit)
+			return uint32(max(code, 0))
+		})
+		return code
 	})
-	if code < 0 {
-		return "", hostError(code)
-	}
-	if err := b.ctx.Err(); err != nil {
-		return "", err
-	}
-	return head, nil
+	return head, err
 }
 
 // sendRequestBody streams a request body. It ignores write errors, because either the server has responded early or reading the
@@ -164,67 +181,49 @@ func (b *responseBody) readHead() (string, error) {
 func (b *responseBody) sendRequestBody(body io.Reader) error {
 	buf := make([]byte, 16<<10)
 	for {
-		n, err := body.Read(buf)
-		if n > 0 && httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(buf)), uint32(n)) < 0 {
+		n, readErr := body.Read(buf)
+		for p := buf[:n]; len(p) > 0; p = p[n:] {
+			var err error
+			if n, err = b.call(syscall.RawConn.Write, func() int32 { return httpWrite(b.handle, unsafe.Pointer(unsafe.SliceData(p)), uint32(len(p))) }); err != nil {
+				return nil
+			}
+		}
+		if readErr == io.EOF {
+			_, _ = b.call(syscall.RawConn.Write, func() int32 { return httpFinish(b.handle) })
 			return nil
 		}
-		if cerr := b.ctx.Err(); cerr != nil {
-			return cerr
-		}
-		if errors.Is(err, io.EOF) {
-			httpFinish(b.handle)
-			return nil
-		}
-		if err != nil {
-			return err
+		if readErr != nil {
+			return readErr
 		}
 	}
 }
 
-// responseBody streams a response body from the host.
-type responseBody struct {
-	ctx      context.Context // the request's context
-	handle   uint32
-	response *http.Response
-	readErr  error // sticky error returned by Read
-	closed   bool
-}
-
-// Read implements io.Reader.
+// Read implements io.Reader. It releases the request at the end of the body.
 func (b *responseBody) Read(p []byte) (int, error) {
 	switch {
 	case b.closed:
 		return 0, http.ErrBodyReadAfterClose
-	case b.readErr != nil:
-		return 0, b.readErr
 	case len(p) == 0:
-		return 0, nil
+		return 0, b.err
 	}
-	if err := b.ctx.Err(); err != nil {
-		return 0, err
+	n, err := b.call(syscall.RawConn.Read, func() int32 {
+		return httpRead(b.handle, unsafe.Pointer(unsafe.SliceData(p)), uint32(min(len(p), 1<<30)))
+	})
+	if n > 0 {
+		return n, nil
 	}
-	n := httpRead(b.handle, unsafe.Pointer(unsafe.SliceData(p)), uint32(min(len(p), 1<<30)))
-	switch {
-	case n > 0:
-		return int(n), nil
-	case n < 0:
-		b.readErr = hostError(n)
-	case b.response == nil: // exchangeBuffered does not use trailers
-		b.readErr = io.EOF
-	default:
-		b.readErr = io.EOF
+	if err == nil && b.response != nil { // exchangeBuffered does not use trailers
 		trailers := readHostString(func(buf unsafe.Pointer, limit uint32) uint32 { return uint32(httpTrailers(b.handle, buf, limit)) })
 		parseHeaderLines(trailers, b.response.Trailer)
 	}
-	return 0, b.readErr
+	b.fail(cmp.Or(err, io.EOF))
+	return 0, b.err
 }
 
 // Close releases the request on the host.
 func (b *responseBody) Close() error {
-	if !b.closed {
-		b.closed = true
-		httpClose(b.handle)
-	}
+	b.closed = true
+	b.fail(http.ErrBodyReadAfterClose)
 	return nil
 }
 

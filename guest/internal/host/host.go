@@ -16,6 +16,10 @@ var Deadline func() int64
 // builds.
 var Exchange func(ctx context.Context, head string, body []byte) (string, []byte, error)
 
+// Invocations counts the requests that the module has started to handle. In a shared instance, a goroutine can outlive
+// its request, whose handles are then no longer valid.
+var Invocations uint64
+
 // Field returns the value of a header in the response head (status line and headers) returned by Exchange, or "".
 func Field(head, name string) string {
 	_, rest, _ := strings.Cut(head, "\n"+name+": ")

@@ -30,18 +30,24 @@ const (
 	Limited   = -3 // a request or byte limit was exceeded
 	Failed    = -4 // network or server failure
 	TimedOut  = -5 // a guest or host timeout expired
+
+	wouldBlock = -6 // a nonblocking request is not ready
 )
 
 // Call tracks the outbound requests of one invocation. It must be used from the goroutine that runs the guest.
 type Call struct {
 	*abi.Exchange
 	Limits Limits
+	// Wake tells a guest that waits in poll_oneoff to check its descriptors again. If it is nil, all requests block. The
+	// function that it returns is called from other goroutines.
+	Wake func() func()
 
-	sender       Sender
-	exchanges    map[uint32]*exchange
-	requestCount uint32 // number of requests started, which is also the latest handle
-	bodyBytes    int64
-	lastError    string // text of the last error
+	sender          Sender
+	exchanges       map[uint32]*exchange
+	requestCount    uint32 // number of requests started, which is also the latest handle
+	firstDescriptor uint32 // the handles of nonblocking requests count from here; 0 until there is one
+	bodyBytes       int64
+	lastError       string // text of the last error
 }
 
 // NewCall returns a Call that sends through s. If s is nil, every request is denied with advice on how to allow it.
@@ -185,8 +191,9 @@ type exchange struct {
 
 	resp                  *http.Response
 	err                   error
-	formattedResponseHead string // formatted status line and headers, set on first use
-	sawEOF                bool   // the response body was read to EOF
+	formattedResponseHead string   // formatted status line and headers, set on first use
+	sawEOF                bool     // the response body was read to EOF
+	streams               *streams // nil unless the request is nonblocking
 }
 
 // startExchange sends a request in a goroutine.
@@ -209,6 +216,26 @@ func startExchange(ctx context.Context, cancel context.CancelFunc, s Sender, r *
 	return x
 }
 
+func (x *exchange) isDone() bool {
+	select {
+	case <-x.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// read waits for some of the response body, or for an error.
+func (x *exchange) read(buf []byte) (n int, err error) {
+	if <-x.done; x.err != nil {
+		return 0, x.err
+	}
+	for n == 0 && err == nil {
+		n, err = x.resp.Body.Read(buf)
+	}
+	return n, err
+}
+
 // close cancels the request and waits for its goroutine.
 func (x *exchange) close() {
 	x.stopCancelHook()
@@ -221,5 +248,8 @@ func (x *exchange) close() {
 	<-x.done
 	if x.resp != nil {
 		x.resp.Body.Close()
+	}
+	if x.streams != nil {
+		x.streams.stop()
 	}
 }

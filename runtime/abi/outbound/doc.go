@@ -23,9 +23,13 @@
 // headers with lowercase names. Trailers have the same format without the first line.
 //
 // Bit 0 of flags means that a body follows through write and finish. Without content-length, the body is chunked. The
-// host, connection, transfer-encoding and trailer headers are ignored; the host always comes from the URL. timeout
+// connection, transfer-encoding and trailer headers are ignored, and so is host unless bit 2 is set. timeout
 // covers the request and response, in nanoseconds. If it is not positive, only the invocation's deadline applies.
 // Redirects are not followed. Other functions in the cluster are at http://<name>.internal/.
+//
+// Bit 1 asks for a nonblocking request. Its handle is at least 2^30, and is also a descriptor for poll_oneoff: readable
+// when head or read has a result, and writable when write has room. Until then they return -6, and write may accept
+// fewer bytes than len. Gateways before release 0.4 ignore bits 1 and 2.
 //
 // Error codes are negative, and the error function returns a message for logging:
 //
@@ -35,11 +39,12 @@
 //	    request and connection limits
 //	-4  network or server failure
 //	-5  timeout
+//	-6  not ready; there is no message
 //
 // If the invocation is canceled, blocking calls (write, finish, head and read) abort the guest. An invalid handle, a
 // read with a limit of 0 and calls in the wrong order trap. The host closes open handles when the invocation finishes.
 //
 // Host functions get their state from the context (see Call.Context), so all guests share one host module instance.
-// Each outbound request has a goroutine, which exits before Call.Close returns. This package enforces per-invocation
+// Each outbound request has up to three goroutines, which exit before Call.Close returns. This package enforces per-invocation
 // limits, and the Sender enforces allowed destinations and per-node limits.
 package outbound

@@ -18,8 +18,12 @@ import (
 // Module is the name of the import module.
 const Module = "perigee_http"
 
-// flagHasBody is the flag that the guest passes to send if a request body follows.
-const flagHasBody = 1
+// The flags of send.
+const (
+	flagHasBody     = 1 << iota // a request body follows
+	flagNonblocking             // the handle is a descriptor for poll_oneoff, and no call waits
+	flagKeepHost                // the host header is sent instead of the URL's host
+)
 
 // hostFunction is a function that the guest can import. It receives its arguments on the stack and overwrites the first
 // with its result.
@@ -63,14 +67,14 @@ func Instantiate(ctx context.Context, r wazero.Runtime) error {
 func (c *Call) hostSend(ctx context.Context, mod api.Module, s []uint64) {
 	text := c.ReadString(mod, uint32(s[0]), uint32(s[1]))
 	flags, timeout := uint32(s[2]), int64(s[3])
-	handle, code := c.openRequest(ctx, text, flags&flagHasBody != 0, timeout)
+	handle, code := c.openRequest(ctx, text, flags, timeout)
 	if s[0] = uint64(handle); code != 0 {
 		s[0] = api.EncodeI32(code)
 	}
 }
 
 // openRequest starts an outbound request. It returns the request's handle, or an error code for the guest.
-func (c *Call) openRequest(ctx context.Context, text string, hasBody bool, timeout int64) (handle uint32, code int32) {
+func (c *Call) openRequest(ctx context.Context, text string, flags uint32, timeout int64) (handle uint32, code int32) {
 	if err := c.checkCanSend(); err != nil {
 		return 0, c.recordError(err)
 	}
@@ -79,8 +83,11 @@ func (c *Call) openRequest(ctx context.Context, text string, hasBody bool, timeo
 		c.recordError(err)
 		return 0, Malformed
 	}
+	if flags&flagKeepHost == 0 {
+		r.Host = ""
+	}
 	var pw *io.PipeWriter
-	if hasBody && length != 0 {
+	if flags&flagHasBody != 0 && length != 0 {
 		r.Body, pw = io.Pipe()
 		r.ContentLength = length
 	}
@@ -90,7 +97,9 @@ func (c *Call) openRequest(ctx context.Context, text string, hasBody bool, timeo
 	} else {
 		ctx, cancel = context.WithCancel(ctx)
 	}
-	c.addExchange(ctx, cancel, r, pw)
+	if x := c.addExchange(ctx, cancel, r, pw); flags&flagNonblocking != 0 && c.Wake != nil {
+		return c.makeNonblocking(x), 0
+	}
 	return c.requestCount, 0
 }
 
@@ -112,8 +121,12 @@ func (c *Call) abortIfCanceled(ctx context.Context) {
 
 func (c *Call) hostWrite(ctx context.Context, mod api.Module, s []uint64) {
 	x, p := c.exchangeByHandle("write", s[0]), c.Read(mod, uint32(s[1]), uint32(s[2]))
+	if x.streams != nil {
+		s[0] = api.EncodeI32(c.writeNonblocking(x.streams, p))
+		return
+	}
 	if x.bodyWriter == nil {
-		s[0] = api.EncodeI32(c.recordError(errors.New("cannot write the request body: the request has no body, or the body is already finished")))
+		s[0] = api.EncodeI32(c.recordError(errNoBodyToWrite))
 		return
 	}
 	err := c.Count(len(p))
@@ -129,7 +142,9 @@ func (c *Call) hostWrite(ctx context.Context, mod api.Module, s []uint64) {
 func (c *Call) hostFinishBody(_ context.Context, _ api.Module, s []uint64) {
 	x := c.exchangeByHandle("finish", s[0])
 	s[0] = 0
-	if x.bodyWriter != nil {
+	if x.streams != nil {
+		x.streams.finishBody()
+	} else if x.bodyWriter != nil {
 		x.bodyWriter.Close()
 		x.bodyWriter = nil
 	}
@@ -140,9 +155,12 @@ func (c *Call) hostResponseHead(ctx context.Context, mod api.Module, s []uint64)
 	if a := c.Answer; a != nil && a.Waits() { // flush to the client before blocking
 		c.Must(a.Flush())
 	}
-	c.Await(func() { // canceling ctx also cancels the exchange, which closes done
-		<-x.done
-	})
+	if x.streams == nil {
+		c.Await(func() { <-x.done }) // canceling ctx also cancels the exchange, which closes done
+	} else if !x.isDone() {
+		s[0] = api.EncodeI32(wouldBlock)
+		return
+	}
 	c.abortIfCanceled(ctx)
 	if x.err != nil {
 		s[0] = api.EncodeI32(c.recordError(x.err))
@@ -161,15 +179,12 @@ func (c *Call) hostRead(ctx context.Context, mod api.Module, s []uint64) {
 	}
 	buf := c.Room(mod, uint32(s[1]), min(limit, math.MaxInt32))
 	n, err := 0, error(nil)
-	c.Await(func() {
-		if <-x.done; x.err != nil {
-			err = x.err
-			return
-		}
-		for n == 0 && err == nil {
-			n, err = x.resp.Body.Read(buf)
-		}
-	})
+	if x.streams == nil {
+		c.Await(func() { n, err = x.read(buf) })
+	} else if n, err = x.streams.read(buf); n == 0 && err == nil {
+		s[0] = api.EncodeI32(wouldBlock)
+		return
+	}
 	c.abortIfCanceled(ctx)
 	c.Pay(n)
 	if n > 0 {

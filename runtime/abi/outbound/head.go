@@ -39,7 +39,9 @@ func parseRequestHead(text string, maxFields int) (r *http.Request, length int64
 			return nil, 0, fmt.Errorf("header %.40q has a control character in its value", name)
 		}
 		switch key := http.CanonicalHeaderKey(name); key {
-		case "Host", "Transfer-Encoding", "Connection", "Trailer": // determined by the URL and the transport
+		case "Host":
+			r.Host = value
+		case "Transfer-Encoding", "Connection", "Trailer": // determined by the transport
 		case "Content-Length":
 			if length >= 0 {
 				return nil, 0, errors.New("content-length occurs twice")

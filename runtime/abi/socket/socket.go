@@ -107,8 +107,11 @@ func (t *Set) Close() {
 	t.goroutines.Wait()
 }
 
-// notifyGuest notifies the guest of a state change without blocking.
-func (t *Set) notifyGuest() {
+// Wake returns the channel that NotifyGuest signals.
+func (t *Set) Wake() <-chan struct{} { return t.stateChanged }
+
+// NotifyGuest notifies the guest of a state change without blocking. It may be called from any goroutine.
+func (t *Set) NotifyGuest() {
 	select {
 	case t.stateChanged <- struct{}{}:
 	default:
@@ -146,7 +149,7 @@ func (s *Socket) run(ctx context.Context, address string) {
 		s.setCloseDeadlines()
 	}
 	s.mu.Unlock()
-	s.set.notifyGuest()
+	s.set.NotifyGuest()
 	if err != nil {
 		return
 	}
@@ -181,7 +184,7 @@ func (s *Socket) receiveLoop(conn net.Conn) {
 			return
 		}
 		s.recvBuf, s.recvErr = readBuf[:n], err
-		s.set.notifyGuest()
+		s.set.NotifyGuest()
 		for len(s.recvBuf) > 0 && !s.closed {
 			s.changed.Wait()
 		}
@@ -214,7 +217,7 @@ func (s *Socket) sendLoop(conn net.Conn) {
 		_, err := conn.Write(p)
 		s.mu.Lock()
 		s.sendBuf, s.sendErr = nil, err
-		s.set.notifyGuest()
+		s.set.NotifyGuest()
 		if err != nil {
 			return
 		}

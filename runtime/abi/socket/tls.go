@@ -41,7 +41,7 @@ func (s *Socket) handshake(ctx context.Context) net.Conn {
 	if s.pendingTLSConfig == nil || s.closed {
 		return nil
 	}
-	defer s.set.notifyGuest()
+	defer s.set.NotifyGuest()
 	conn, err := tls.Client(s.conn, s.pendingTLSConfig), s.err
 	if err == nil {
 		_ = s.conn.SetReadDeadline(time.Time{})

@@ -20,7 +20,8 @@ const (
 	kindFile
 	kindDirectory
 	kindTCP
-	kindClient // see clientFD
+	kindClient  // see clientFD
+	kindRequest // see Config.Requests
 )
 
 // descriptor is an entry in the file descriptor table. It tracks its own offset instead of relying on the position of
@@ -91,6 +92,11 @@ func (s *System) descriptorAt(fd uint64) *descriptor {
 	}
 	if uint32(fd) == clientFD && s.clientGone() != nil {
 		return &descriptor{kind: kindClient, rights: rightRead | rightPoll, flags: flagNonblock}
+	}
+	if r := s.config.Requests; r != nil {
+		if _, exists := r.Poll(uint32(fd), false); exists {
+			return &descriptor{kind: kindRequest, rights: rightPoll, flags: flagNonblock}
+		}
 	}
 	return s.sockets[uint32(fd)]
 }

@@ -28,10 +28,11 @@ const (
 
 // fdClose implements fd_close(fd).
 func fdClose(s *System, _ api.Memory, p []uint64) errno {
-	if s.descriptorAt(p[0]) == nil {
+	d := s.descriptorAt(p[0])
+	if d == nil {
 		return errnoBadf
 	}
-	if uint32(p[0]) != clientFD {
+	if d.kind != kindClient && d.kind != kindRequest {
 		s.closeFD(uint32(p[0]))
 	}
 	return errnoSuccess
@@ -42,7 +43,7 @@ func fdClose(s *System, _ api.Memory, p []uint64) errno {
 func fdRenumber(s *System, _ api.Memory, p []uint64) errno {
 	from, to := s.descriptorAt(p[0]), s.descriptorAt(p[1])
 	switch {
-	case from == nil, to == nil, from.kind == kindClient, to.kind == kindClient:
+	case from == nil, to == nil, from.kind == kindClient, to.kind == kindClient, from.kind == kindRequest, to.kind == kindRequest:
 		return errnoBadf
 	case from.preopen, to.preopen, from.kind == kindTCP, to.kind == kindTCP:
 		return errnoNotSup

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/tetratelabs/wazero/api"
-
-	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
 
 // Structure sizes and limits of poll_oneoff.
@@ -104,9 +102,16 @@ func (s *System) anySocketReady(in []byte) bool {
 	return false
 }
 
-// pendingSocket returns a subscription's socket if it is not ready yet, and nil otherwise.
-func (s *System) pendingSocket(sub []byte) *socket.Socket {
-	d := s.descriptorAt(uint64(littleEndian.Uint32(sub[16:])))
+// pendingSocket returns a subscription's socket or outbound request if it is not ready yet, and nil otherwise. They all
+// share one wake channel.
+func (s *System) pendingSocket(sub []byte) interface{ Wake() <-chan struct{} } {
+	fd := littleEndian.Uint32(sub[16:])
+	d := s.descriptorAt(uint64(fd))
+	if d != nil && d.kind == kindRequest {
+		if ready, _ := s.config.Requests.Poll(fd, sub[8] == eventWrite); !ready {
+			return s.config.Requests
+		}
+	}
 	if d == nil || d.kind != kindTCP {
 		return nil
 	}
@@ -147,15 +152,17 @@ func (s *System) writeEventIfReady(out, sub []byte, start *clockReadings, waited
 	if tag != eventClock && s.pendingSocket(sub) != nil || s.waitsForClient(sub) {
 		return false
 	}
-	switch tag {
-	case eventClock:
+	d := s.descriptorAt(uint64(littleEndian.Uint32(sub[16:])))
+	switch {
+	case (tag == eventRead || tag == eventWrite) && d != nil && d.kind == kindRequest:
+	case tag == eventClock:
 		var left int64
 		if left, e = start.nanosUntil(sub); left > waited {
 			return false
 		}
-	case eventRead:
+	case tag == eventRead:
 		bytes, e = s.readableBytes(uint64(littleEndian.Uint32(sub[16:])))
-	case eventWrite:
+	case tag == eventWrite:
 		if d, code := s.descriptorWithRights(uint64(littleEndian.Uint32(sub[16:])), rightPoll); code != errnoSuccess {
 			e = code
 		} else if d.rights&rightWrite == 0 {

@@ -32,6 +32,12 @@ type Config struct {
 	// return at that moment if it has a wake channel. If the function or its result is nil, there is no such descriptor.
 	ClientGone func() <-chan struct{}
 
+	// Requests adds descriptors that stand for outbound HTTP requests, and can only be polled. It may be nil.
+	Requests interface {
+		Poll(fd uint32, write bool) (ready, exists bool)
+		Wake() <-chan struct{} // the same channel as that of the sockets
+	}
+
 	// Check is called before each host function and periodically during long ones. It panics to unwind the guest when
 	// the request is canceled. It may be nil.
 	Check func()

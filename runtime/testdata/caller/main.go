@@ -92,6 +92,69 @@ func dial(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, err)
 }
 
+// concurrent makes requests that work only if other goroutines run while they wait.
+func concurrent(w http.ResponseWriter, r *http.Request) {
+	base := r.FormValue("url")
+	bodies := make(chan string)
+	for range 40 {
+		go func() {
+			req, _ := http.NewRequest("GET", base+"/together", nil)
+			req.Host = "tenant.test"
+			resp, err := http.DefaultClient.Do(req)
+			if err != nil {
+				bodies <- err.Error()
+				return
+			}
+			b, _ := io.ReadAll(resp.Body) // reading to the end releases the request
+			bodies <- string(b)
+		}()
+	}
+	counts := map[string]int{}
+	for range 40 {
+		counts[<-bodies]++
+	}
+	fmt.Fprintln(w, counts)
+
+	for _, path := range []string{"/hang", "/hang?head"} {
+		ctx, cancel := context.WithCancel(context.Background())
+		time.AfterFunc(20*time.Millisecond, cancel)
+		req, _ := http.NewRequestWithContext(ctx, "GET", base+path, nil)
+		resp, err := http.DefaultClient.Do(req)
+		if err == nil {
+			_, err = io.ReadAll(resp.Body)
+		}
+		fmt.Fprintln(w, errors.Is(err, context.Canceled))
+	}
+
+	body, send := io.Pipe()
+	resp, err := http.Post(base+"/echo", "", body)
+	if err != nil {
+		fmt.Fprintln(w, err)
+		return
+	}
+	defer resp.Body.Close()
+	sent, got := bytes.Repeat([]byte("0123456789"), 30_000), make([]byte, 300_000)
+	go send.Write(sent)
+	_, err = io.ReadFull(resp.Body, got)
+	fmt.Fprintln(w, bytes.Equal(sent, got), err)
+	send.Close()
+}
+
+var abandoned = make(chan error, 1)
+
+// abandon leaves a request in progress. In a shared instance, the next call reports how that request ended.
+func abandon(w http.ResponseWriter, r *http.Request) {
+	if r.FormValue("url") == "" {
+		fmt.Fprint(w, <-abandoned)
+		return
+	}
+	go func() {
+		_, err := http.Get(r.FormValue("url"))
+		abandoned <- err
+	}()
+	time.Sleep(time.Millisecond)
+}
+
 func middleware(next http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/warmed", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, warmed) })
@@ -158,6 +221,8 @@ func middleware(next http.Handler) http.Handler {
 		end, ok := r.Context().Deadline()
 		fmt.Fprint(w, ok, time.Until(end).Round(10*time.Second))
 	})
+	mux.HandleFunc("/concurrent", concurrent)
+	mux.HandleFunc("/abandon", abandon)
 	mux.HandleFunc("/dial", dial)
 	mux.HandleFunc("/keep", keep)
 	mux.HandleFunc("/rand", func(w http.ResponseWriter, r *http.Request) {
