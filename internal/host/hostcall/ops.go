@@ -9,11 +9,12 @@ var StandardOps = Ops{
 	"hash.digest": hashDigest,
 	"bytes.equal": bytesEqual,
 
-	"kdf.pbkdf2": kdfPBKDF2,
-	"kdf.hkdf":   kdfHKDF,
-	"kdf.scrypt": kdfScrypt,
-	"kdf.bcrypt": kdfBcrypt,
-	"kdf.argon2": kdfArgon2,
+	"kdf.pbkdf2":     kdfPBKDF2,
+	"kdf.hkdf":       kdfHKDF,
+	"kdf.scrypt":     kdfScrypt,
+	"kdf.bcrypt":     kdfBcrypt,
+	"kdf.argon2":     kdfArgon2,
+	"kdf.argon2full": kdfArgon2, // earlier releases would ignore the last three arguments of kdf.argon2
 
 	"cipher.blocks": cipherBlocksOp,
 	"cipher.xor":    cipherXORKeyStream,
