@@ -2,7 +2,10 @@
 import { Buffer } from 'node:buffer';
 import process from 'node:process';
 import { Readable, Writable } from 'node:stream';
-import { invalidType, notSupported, unsupported } from './internal/errors.ts';
+import { integer } from './internal/bytes.ts';
+import { codedError, invalidType, notSupported, unsupported } from './internal/errors.ts';
+import { checkAborted, toContent, toOptions, toPath, type Options, type Path } from './internal/file-arguments.ts';
+import { OpenFile } from './internal/file-tree.ts';
 import * as filesystem from './internal/filesystem.ts';
 
 type Operation = (...args: unknown[]) => unknown;
@@ -10,7 +13,8 @@ type Callback = (error?: Error | null) => void;
 
 interface StreamOptions {
   encoding?: BufferEncoding;
-  flags?: string;
+  fd?: unknown;
+  flags?: string | number;
   start?: number;
   end?: number;
 }
@@ -19,7 +23,7 @@ const { Dirent, Stats, constants, ...implemented } = filesystem;
 
 const missing = [
   'chmod', 'chown', 'close', 'cp', 'fchmod', 'fchown', 'fdatasync', 'fstat', 'fsync', 'ftruncate', 'futimes', 'glob', 'lchown', 'link',
-  'lutimes', 'open', 'opendir', 'read', 'readlink', 'readv', 'statfs', 'symlink', 'truncate', 'utimes', 'writev',
+  'lutimes', 'open', 'opendir', 'read', 'readlink', 'readv', 'statfs', 'symlink', 'utimes', 'writev',
 ];
 
 /** Loggers such as pino write to the file descriptors 1 and 2. There are no others. */
@@ -38,12 +42,13 @@ function withCallback(operation: Operation): Operation {
     try {
       setTimeout(callback, 0, null, operation(...args));
     } catch (error) {
+      if (error instanceof TypeError || error instanceof RangeError) throw error; // an invalid argument
       setTimeout(callback, 0, error);
     }
   };
 }
 
-function existsSync(path: filesystem.Path): boolean {
+function existsSync(path: Path): boolean {
   try {
     return filesystem.stat(path, { throwIfNoEntry: false }) !== undefined;
   } catch {
@@ -51,30 +56,54 @@ function existsSync(path: filesystem.Path): boolean {
   }
 }
 
-function openStream(stream: Readable | Writable, open: Operation, done: Callback): void {
-  withCallback(open)((error: Error | null) => {
-    done(error);
-    if (error) return;
-    stream.emit('open');
-    stream.emit('ready');
-  });
+function openStream(stream: ReadStream | WriteStream, options: StreamOptions, defaultFlags: string, done: Callback): OpenFile | undefined {
+  try {
+    const file = new OpenFile(String(stream.path), options.flags ?? defaultFlags);
+    file.position = options.start ?? 0;
+    setTimeout(() => {
+      stream.pending = false;
+      done();
+      stream.emit('open');
+      stream.emit('ready');
+    });
+    return file;
+  } catch (error) {
+    setTimeout(done, 0, error);
+    return undefined;
+  }
+}
+
+function checkStreamOptions(settings?: StreamOptions | BufferEncoding): StreamOptions {
+  const options = toOptions(settings);
+  const { fd, start, end = Infinity } = options;
+  if (fd !== undefined && fd !== null) throw notSupported('a file descriptor', 'pass a path');
+  if (start !== undefined) integer(start, 'start', 0, Number.MAX_SAFE_INTEGER);
+  if (end !== Infinity) integer(end, 'end', 0, Number.MAX_SAFE_INTEGER);
+  if (start !== undefined && start > end) throw codedError('ERR_OUT_OF_RANGE', `The value of "start" is out of range. It must be <= "end" (here: ${end})`, RangeError);
+  return options;
 }
 
 class ReadStream extends Readable {
+  readonly path: string;
   bytesRead = 0;
-  #content: Uint8Array = new Uint8Array();
+  pending = true;
+  readonly #options: StreamOptions;
+  #file: OpenFile | undefined;
 
-  constructor(readonly path: filesystem.Path, private readonly options: StreamOptions = {}) {
-    super(options);
+  constructor(path: Path, settings?: StreamOptions | BufferEncoding) {
+    const options = checkStreamOptions(settings);
+    super({ highWaterMark: 65536, ...options });
+    this.path = toPath(path);
+    this.#options = options;
   }
 
   override _construct(done: Callback): void {
-    const { start, end = Infinity } = this.options;
-    openStream(this, () => (this.#content = (filesystem.readFile(this.path) as Buffer).subarray(start, end + 1)), done);
+    this.#file = openStream(this, this.#options, 'r', done);
   }
 
   override _read(size: number): void {
-    const chunk = this.#content.subarray(this.bytesRead, this.bytesRead + size);
+    const { start = 0, end = Infinity } = this.#options;
+    const chunk = this.#file!.read(Math.min(size, end + 1 - start - this.bytesRead)); // Readable reports an exception as an error.
     this.bytesRead += chunk.length;
     this.push(chunk.length ? chunk : null);
   }
@@ -86,19 +115,29 @@ class ReadStream extends Readable {
 }
 
 class WriteStream extends Writable {
+  readonly path: string;
   bytesWritten = 0;
+  pending = true;
+  readonly #options: StreamOptions;
+  #file: OpenFile | undefined;
 
-  constructor(readonly path: filesystem.Path, private readonly options: StreamOptions = {}) {
+  constructor(path: Path, settings?: StreamOptions | BufferEncoding) {
+    const options = checkStreamOptions(settings);
     super({ ...options, defaultEncoding: options.encoding });
-    if (options.start) throw notSupported('the option start of fs.createWriteStream');
+    this.path = toPath(path);
+    this.#options = options;
   }
 
   override _construct(done: Callback): void {
-    openStream(this, () => filesystem.writeFile(this.path, '', { flag: this.options.flags }), done);
+    this.#file = openStream(this, this.#options, 'w', done);
   }
 
   override _write(chunk: Buffer, _encoding: string, done: Callback): void {
-    filesystem.appendFile(this.path, chunk);
+    try {
+      this.#file!.write(chunk);
+    } catch (error) {
+      return done(error as Error);
+    }
     this.bytesWritten += chunk.length;
     done();
   }
@@ -108,7 +147,21 @@ class WriteStream extends Writable {
   }
 }
 
-const streamOptions = (options?: StreamOptions | BufferEncoding) => (typeof options === 'string' ? { encoding: options } : options);
+/** Unlike its other forms, the promise form of writeFile and appendFile also takes a stream or another iterable. */
+function acceptingIterables(operation: Operation, defaultFlag: string): Operation {
+  return async (path, data, settings) => {
+    const isIterable = typeof data === 'object' && data !== null && !ArrayBuffer.isView(data) && (Symbol.iterator in data || Symbol.asyncIterator in data);
+    if (!isIterable) return operation(path, data, settings);
+    const options = toOptions(settings as Options);
+    checkAborted(options);
+    const file = new OpenFile(toPath(path as Path), options.flag || defaultFlag);
+    for await (const chunk of data as AsyncIterable<unknown>) {
+      checkAborted(options);
+      file.write(toContent(chunk, options));
+    }
+  };
+}
+
 const promises: Record<string, unknown> = { constants };
 const fs: Record<string, unknown> = {
   ...unsupported('fs', ['openAsBlob', 'unwatchFile', 'watch', 'watchFile']),
@@ -119,9 +172,9 @@ const fs: Record<string, unknown> = {
   constants,
   promises,
   existsSync,
-  exists: (path: filesystem.Path, callback: (exists: boolean) => void) => void setTimeout(callback, 0, existsSync(path)),
-  createReadStream: (path: filesystem.Path, options?: StreamOptions) => new ReadStream(path, streamOptions(options)),
-  createWriteStream: (path: filesystem.Path, options?: StreamOptions) => new WriteStream(path, streamOptions(options)),
+  exists: (path: Path, callback: (exists: boolean) => void) => void setTimeout(callback, 0, existsSync(path)),
+  createReadStream: (path: Path, options?: StreamOptions) => new ReadStream(path, options),
+  createWriteStream: (path: Path, options?: StreamOptions) => new WriteStream(path, options),
 };
 
 for (const [name, operation] of Object.entries({ ...unsupported('fs', missing), ...implemented, write }) as [string, Operation][]) {
@@ -129,6 +182,8 @@ for (const [name, operation] of Object.entries({ ...unsupported('fs', missing), 
   fs[name] = withCallback(operation);
   promises[name] = async (...args: unknown[]) => operation(...args);
 }
+promises.writeFile = acceptingIterables(filesystem.writeFile as Operation, 'w');
+promises.appendFile = acceptingIterables(filesystem.appendFile as Operation, 'a');
 for (const realpath of [fs.realpath, fs.realpathSync]) Object.assign(realpath as Operation, { native: realpath });
 
 export = fs;

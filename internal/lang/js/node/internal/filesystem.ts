@@ -1,84 +1,16 @@
-// The file system behind node:fs. It is in the instance's memory, and holds the files that the manifest includes, which
-// are read-only, and /tmp. Each exported function is the synchronous form of the node:fs function with the same name.
-import { Buffer } from 'node:buffer';
-import { basename, dirname, join, resolve } from 'node:path';
-import included from 'perigee-files:';
-import { abortError, codedError, invalidType, notSupported } from './errors.ts';
-
-export type Path = string | URL | Buffer;
-export interface Options {
-  bigint?: boolean;
-  encoding?: BufferEncoding | null;
-  flag?: string;
-  force?: boolean;
-  recursive?: boolean;
-  signal?: AbortSignal;
-  throwIfNoEntry?: boolean;
-  withFileTypes?: boolean;
-}
-
-/** A file has chunks, which are joined when it is read, so that appending is cheap. A directory has none. */
-interface Entry {
-  chunks?: Buffer[];
-  modified: number;
-}
-
-const entries = new Map<string, Entry>([['/', { modified: 0 }], ['/tmp', { modified: 0 }]]);
-for (const [path, { base64, modified }] of Object.entries(included)) {
-  entries.set(path, { chunks: [Buffer.from(base64, 'base64')], modified });
-  for (let dir = dirname(path); !entries.has(dir); dir = dirname(dir)) entries.set(dir, { modified: 0 });
-}
-
-const errors = {
-  ENOENT: [-2, 'no such file or directory'],
-  EEXIST: [-17, 'file already exists'],
-  ENOTDIR: [-20, 'not a directory'],
-  EISDIR: [-21, 'illegal operation on a directory'],
-  EROFS: [-30, 'read-only file system'],
-  ENOTEMPTY: [-39, 'directory not empty'],
-} as const;
-
-const isTemporary = (path: string) => `${path}/`.startsWith('/tmp/');
-
-function fail(code: keyof typeof errors, syscall: string, path: string): never {
-  const [errno, description] = errors[code];
-  let message = `${code}: ${description}, ${syscall} '${path}'`;
-  if (code === 'EROFS') message += ' (only /tmp is writable)';
-  if (code === 'ENOENT' && !isTemporary(path)) message += ' (to deploy a file with the function, add it to "include" in perigee.toml)';
-  throw Object.assign(codedError(code, message), { errno, syscall, path });
-}
-
-function absolute(path: Path): string {
-  if (path instanceof URL) return resolve(decodeURIComponent(path.pathname));
-  if (typeof path !== 'string' && !Buffer.isBuffer(path)) throw invalidType('path', 'a string, a Buffer or a URL');
-  return resolve(String(path));
-}
-
-const parse = (options?: Options | BufferEncoding | null): Options => (typeof options === 'string' ? { encoding: options } : (options ?? {}));
-const find = (path: string, syscall: string) => entries.get(path) ?? fail('ENOENT', syscall, path);
-
-function encodeName(name: string, options?: Options | BufferEncoding): string | Buffer {
-  const { encoding } = parse(options);
-  if (!encoding) return name;
-  return (encoding as string) === 'buffer' ? Buffer.from(name) : Buffer.from(name).toString(encoding);
-}
-
-function descendants(dir: string): string[] {
-  const prefix = join(dir, '/');
-  return [...entries.keys()].filter((path) => path !== dir && path.startsWith(prefix)).sort();
-}
-
-/** Checks that an entry may be created or removed at the path. */
-function checkWritable(path: string, syscall: string): void {
-  if (!isTemporary(dirname(path))) fail('EROFS', syscall, path);
-  if ((entries.get(dirname(path)) ?? fail('ENOENT', syscall, path)).chunks) fail('ENOTDIR', syscall, path);
-}
+// The operations on file-tree.ts. Each exported function is the synchronous form of the node:fs function with its name.
+import type { Buffer } from 'node:buffer';
+import { dirname, join, resolve } from 'node:path';
+import { integer } from './bytes.ts';
+import { codedError } from './errors.ts';
+import { checkAborted, encodeName, toBoolean, toContent, toFilePath, toOptions, toPath, type Options, type Path } from './file-arguments.ts';
+import { Entry, failure, find, link, locate, OpenFile, openFlags, type Fail } from './file-tree.ts';
 
 class FileType {
   readonly #isFile: boolean;
 
   constructor(entry: Entry) {
-    this.#isFile = entry.chunks !== undefined;
+    this.#isFile = !entry.children;
   }
 
   isFile(): boolean {
@@ -93,11 +25,17 @@ for (const type of ['BlockDevice', 'CharacterDevice', 'FIFO', 'Socket', 'Symboli
 
 export class Dirent extends FileType {}
 
+/** Programs compare inode numbers to learn whether two paths are one file. */
+const inodes = new WeakMap<Entry, number>();
+let lastInode = 0;
+
 export class Stats extends FileType {
   constructor(entry: Entry, bigint = false) {
     super(entry);
-    const size = entry.chunks?.reduce((sum, chunk) => sum + chunk.length, 0) ?? 0;
-    Object.assign(this, { size, mode: entry.chunks ? 0o100644 : 0o40755, dev: 0, ino: 0, nlink: 1, uid: 0, gid: 0 });
+    if (!inodes.has(entry)) inodes.set(entry, ++lastInode);
+    const { size } = entry;
+    Object.assign(this, { size, mode: entry.children ? 0o40755 : 0o100644, dev: 1, ino: inodes.get(entry), nlink: 1, uid: 0, gid: 0 });
+    Object.assign(this, { rdev: 0, blksize: 4096, blocks: Math.ceil(size / 512) });
     for (const time of ['atime', 'mtime', 'ctime', 'birthtime']) Object.assign(this, { [time]: new Date(entry.modified), [`${time}Ms`]: entry.modified });
     if (!bigint) return;
     for (const [key, value] of Object.entries(this)) {
@@ -107,110 +45,176 @@ export class Stats extends FileType {
   }
 }
 
-export const constants = { F_OK: 0, X_OK: 1, W_OK: 2, R_OK: 4, COPYFILE_EXCL: 1 };
+export const constants = { F_OK: 0, X_OK: 1, W_OK: 2, R_OK: 4, COPYFILE_EXCL: 1, COPYFILE_FICLONE: 2, S_IFMT: 0o170000, S_IFREG: 0o100000, S_IFDIR: 0o40000, ...openFlags };
 
-export function access(name: Path, mode = 0): void {
-  const path = absolute(name);
-  find(path, 'access');
-  if (mode & constants.W_OK && !isTemporary(path)) fail('EROFS', 'access', path);
+const codeOf = (error: unknown): unknown => (error as { code?: string }).code;
+
+export function access(name: Path, mode?: number): void {
+  const path = toPath(name);
+  const wanted = integer(mode ?? 0, 'mode', 0, 7);
+  const fail = failure('access', path);
+  const entry = find(path, fail);
+  if (wanted & constants.W_OK && !entry.writable) fail('EROFS');
+  if (wanted & constants.X_OK && !entry.children) fail('EACCES');
 }
 
-export function stat(name: Path, options?: Options): Stats | undefined {
-  const path = absolute(name);
-  return options?.throwIfNoEntry === false && !entries.has(path) ? undefined : new Stats(find(path, 'stat'), options?.bigint);
+function describe(syscall: string, name: Path, options?: Options): Stats | undefined {
+  const path = toPath(name);
+  try {
+    return new Stats(find(path, failure(syscall, path)), options?.bigint);
+  } catch (error) {
+    if (options?.throwIfNoEntry === false && (codeOf(error) === 'ENOENT' || codeOf(error) === 'ENOTDIR')) return undefined;
+    throw error;
+  }
 }
 
-export { stat as lstat };
+export const stat = (name: Path, options?: Options): Stats | undefined => describe('stat', name, options);
+export const lstat = (name: Path, options?: Options): Stats | undefined => describe('lstat', name, options);
 
 export function realpath(name: Path, options?: Options): string | Buffer {
-  access(name);
-  return encodeName(absolute(name), options);
+  const path = resolve(toPath(name));
+  find(path, failure('lstat', path));
+  return encodeName(path, toOptions(options));
 }
 
-export function readFile(name: Path, options?: Options | BufferEncoding): Buffer | string {
-  const path = absolute(name);
-  const { encoding, flag = 'r', signal } = parse(options);
-  if (signal?.aborted) throw abortError(signal);
-  if (/^[wa]/.test(flag)) writeFile(path, '', { flag });
-  const content = Buffer.concat(find(path, 'open').chunks ?? fail('EISDIR', 'read', path));
-  return encoding ? content.toString(encoding) : content;
+export function readFile(name: Path, settings?: Options | BufferEncoding): Buffer | string {
+  const options = toOptions(settings);
+  checkAborted(options);
+  const content = new OpenFile(toFilePath(name), options.flag ?? 'r').read();
+  return options.encoding ? content.toString(options.encoding as BufferEncoding) : content;
 }
 
-export function readdir(name: Path, options?: Options): (string | Buffer | Dirent)[] {
-  const dir = absolute(name);
-  if (find(dir, 'scandir').chunks) fail('ENOTDIR', 'scandir', dir);
-  const describe = (path: string) => Object.assign(new Dirent(find(path, 'scandir')), { name: encodeName(basename(path), options), parentPath: dirname(path) });
-  return descendants(dir)
-    .filter((path) => options?.recursive || dirname(path) === dir)
-    .map((path) => (options?.withFileTypes ? describe(path) : encodeName(path.slice(join(dir, '/').length), options)));
+export function readdir(name: Path, settings?: Options): (string | Buffer | Dirent)[] {
+  const options = toOptions(settings);
+  const path = toPath(name);
+  const fail = failure('scandir', path);
+  const result: (string | Buffer | Dirent)[] = [];
+  const pending: [dir: Entry, prefix: string][] = [[find(path, fail), '']];
+  for (const [dir, prefix] of pending) {
+    const children = dir.children ?? fail('ENOTDIR');
+    for (const child of [...children.keys()].sort()) {
+      const entry = children.get(child)!;
+      const parentPath = prefix ? join(path, prefix.slice(0, -1)) : path;
+      result.push(options.withFileTypes ? Object.assign(new Dirent(entry), { name: encodeName(child, options), parentPath }) : encodeName(prefix + child, options));
+      if (options.recursive && entry.children) pending.push([entry, `${prefix}${child}/`]);
+    }
+  }
+  return result;
 }
 
-export function writeFile(name: Path, data: string | ArrayBufferView, options?: Options | BufferEncoding): void {
-  const path = absolute(name);
-  const { encoding, flag = 'w', signal } = parse(options);
-  if (signal?.aborted) throw abortError(signal);
-  if (!/^[wa]/.test(flag)) throw notSupported(`the file flag ${flag}`, 'use "w" or "a"');
-  if (typeof data !== 'string' && !ArrayBuffer.isView(data)) throw invalidType('data', 'a string or a view of bytes');
-  checkWritable(path, 'open');
-  const existing = entries.get(path);
-  if (existing && flag.includes('x')) fail('EEXIST', 'open', path);
-  if (existing && !existing.chunks) fail('EISDIR', 'open', path);
-  const chunks = (flag.startsWith('a') && existing?.chunks) || [];
-  chunks.push(typeof data === 'string' ? Buffer.from(data, encoding ?? 'utf8') : Buffer.from(new Uint8Array(data.buffer, data.byteOffset, data.byteLength)));
-  entries.set(path, { chunks, modified: Date.now() });
+function write(name: Path, data: unknown, options: Options, defaultFlag: string): void {
+  const content = toContent(data, options);
+  checkAborted(options);
+  new OpenFile(toFilePath(name), options.flag || defaultFlag).write(content);
 }
 
-export function appendFile(name: Path, data: string | ArrayBufferView, options?: Options | BufferEncoding): void {
-  writeFile(name, data, { flag: 'a', ...parse(options) });
+export const writeFile = (name: Path, data: unknown, options?: Options | BufferEncoding): void => write(name, data, toOptions(options), 'w');
+export const appendFile = (name: Path, data: unknown, options?: Options | BufferEncoding): void => write(name, data, toOptions(options), 'a');
+
+export function truncate(name: Path, length = 0): void {
+  const { entry } = new OpenFile(toFilePath(name), 'r+');
+  entry.resize(Math.max(0, integer(length, 'len', Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER)));
 }
 
-export function copyFile(from: Path, to: Path, mode = 0): void {
-  writeFile(to, readFile(from), { flag: mode & constants.COPYFILE_EXCL ? 'wx' : 'w' });
+export function copyFile(from: Path, to: Path, mode?: number): void {
+  const [source, target] = [toPath(from, 'src'), toPath(to, 'dest')];
+  const exclusive = integer(mode ?? 0, 'mode', 0, 7) & constants.COPYFILE_EXCL;
+  const fail = failure('copyfile', source, target);
+  const original = find(source, fail);
+  const { entry } = new OpenFile(target, constants.O_WRONLY | constants.O_CREAT | (exclusive ? constants.O_EXCL : 0), fail);
+  if (entry === original) return;
+  if (original.children) {
+    link(locate(target, fail), undefined, fail); // Node.js removes the target of a failed copy.
+    fail('EISDIR');
+  }
+  entry.resize(0);
+  entry.write(original.read(), 0);
 }
 
-/** With the option recursive, mkdir returns the first directory that it created. */
+function createDirectory(path: string, fail: Fail): void {
+  const place = locate(path, fail);
+  if (place.entry) fail('EEXIST');
+  link(place, new Entry(true, true), fail);
+}
+
+/** Creates a directory and its parents, and returns the first one that it created. */
+function createDirectories(path: string, fail: Fail): string | undefined {
+  try {
+    createDirectory(path, fail);
+    return path;
+  } catch (error) {
+    if (codeOf(error) === 'EEXIST' && find(path, fail).children) return undefined;
+    if (codeOf(error) !== 'ENOENT' || path === '') throw error;
+  }
+  const first = createDirectories(dirname(path), fail);
+  const last = createDirectories(path, fail);
+  return first ?? last;
+}
+
 export function mkdir(name: Path, options?: Options): string | undefined {
-  const path = absolute(name);
-  const existing = entries.get(path);
-  if (existing) return options?.recursive && !existing.chunks ? undefined : fail('EEXIST', 'mkdir', path);
-  const first = options?.recursive ? (mkdir(dirname(path), options) ?? path) : undefined;
-  checkWritable(path, 'mkdir');
-  entries.set(path, { modified: Date.now() });
-  return first;
+  const path = toPath(name);
+  const fail = failure('mkdir', path);
+  return toBoolean(options?.recursive, 'recursive') ? createDirectories(path, fail) : void createDirectory(path, fail);
 }
 
-export function mkdtemp(prefix: string, options?: Options): string | Buffer {
-  const path = prefix + crypto.randomUUID().slice(0, 6);
-  mkdir(path);
+export function mkdtemp(prefix: Path, settings?: Options): string | Buffer {
+  const options = toOptions(settings);
+  const start = toPath(prefix, 'prefix');
+  const fail = failure('mkdtemp', `${start}XXXXXX`);
+  let path: string;
+  do path = start + crypto.randomUUID().slice(0, 6);
+  while (locate(path, fail).entry);
+  createDirectory(path, fail);
   return encodeName(path, options);
 }
 
-export function rm(name: Path, options?: Options): void {
-  const path = absolute(name);
-  if (options?.force && !entries.has(path)) return;
-  if (!find(path, 'unlink').chunks && !options?.recursive) fail('EISDIR', 'unlink', path);
-  checkWritable(path, 'unlink');
-  for (const removed of [path, ...descendants(path)]) entries.delete(removed);
-}
-
 export function unlink(name: Path): void {
-  rm(name);
+  const path = toPath(name);
+  const fail = failure('unlink', path);
+  if (find(path, fail).children) fail('EISDIR');
+  link(locate(path, fail), undefined, fail);
 }
 
 export function rmdir(name: Path, options?: Options): void {
-  if (readdir(name).length && !options?.recursive) fail('ENOTEMPTY', 'rmdir', absolute(name));
-  rm(name, { recursive: true });
+  const path = toPath(name);
+  const fail = failure('rmdir', path);
+  const place = locate(path, fail);
+  if (place.isSpecial) fail(place.name === '.' ? 'EINVAL' : 'ENOTEMPTY');
+  const children = find(path, fail).children ?? fail('ENOTDIR');
+  if (children.size > 0 && !toBoolean(options?.recursive, 'recursive')) fail('ENOTEMPTY');
+  link(place, undefined, fail);
+}
+
+export function rm(name: Path, options?: Options): void {
+  const path = toPath(name);
+  const [force, recursive] = [toBoolean(options?.force, 'force'), toBoolean(options?.recursive, 'recursive')];
+  let entry: Entry;
+  try {
+    entry = find(path, failure('lstat', path));
+  } catch (error) {
+    if (force && codeOf(error) === 'ENOENT') return;
+    throw error;
+  }
+  if (!entry.children) return unlink(path);
+  if (!recursive) throw Object.assign(codedError('ERR_FS_EISDIR', `Path is a directory: rm returned EISDIR (is a directory) ${path}`), { errno: 21, syscall: 'rm', path });
+  rmdir(path, { recursive });
 }
 
 export function rename(oldName: Path, newName: Path): void {
-  const [from, to] = [absolute(oldName), absolute(newName)];
-  const remove = find(from, 'rename').chunks ? unlink : rmdir;
-  checkWritable(from, 'rename');
-  checkWritable(to, 'rename');
-  if (from === to) return;
-  if (entries.has(to)) remove(to);
-  for (const path of [from, ...descendants(from)]) {
-    entries.set(to + path.slice(from.length), find(path, 'rename'));
-    entries.delete(path);
+  const [source, target] = [toPath(oldName, 'oldPath'), toPath(newName, 'newPath')];
+  const fail = failure('rename', source, target);
+  const [from, to] = [locate(source, fail), locate(target, fail)];
+  if (from.isSpecial || to.isSpecial) fail('EBUSY');
+  if (!from.parent.writable || !to.parent.writable) fail('EROFS');
+  const entry = from.entry ?? fail('ENOENT');
+  if (!entry.children && (from.needsDirectory || to.needsDirectory)) fail('ENOTDIR');
+  if (to.ancestors.includes(entry)) fail('EINVAL');
+  if (to.entry === entry) return;
+  if (to.entry) {
+    if (from.ancestors.includes(to.entry)) fail('ENOTEMPTY');
+    if (!entry.children !== !to.entry.children) fail(entry.children ? 'ENOTDIR' : 'EISDIR');
+    if (to.entry.children?.size) fail('ENOTEMPTY');
   }
+  link(from, undefined, fail);
+  link(to, entry, fail);
 }
